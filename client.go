@@ -12,7 +12,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -21,9 +20,9 @@ import (
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
 	"github.com/btrlog/btrlog/internal/sparselog"
 	"github.com/btrlog/btrlog/internal/storecount"
+	"github.com/btrlog/btrlog/internal/transport"
 	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -31,6 +30,11 @@ import (
 )
 
 const defaultTimeout = 10 * time.Second
+
+// minDatagram is the lowest Config.MaxDatagramBytes. Every small message of an open must fit.
+const minDatagram = 512
+
+const identityPath = "/btrlog/v1/identity"
 
 // readAhead is how many records of logs are read at the same time in a listing: enough for 100,000
 // in 10 s from a store that takes 20 ms for each. Nodes serve one client more than that.
@@ -49,26 +53,13 @@ type Client struct {
 	owned   bool // the store is closed with the client
 	cat     *meta.Catalog
 	cluster wire.ClusterID
-	begin   time.Time
 
-	sock      *ring.Socket
-	transport *http.Transport
-	dialer    httpstore.Dialer
-	http      *http.Client
+	transport *transport.Transport
 
 	ctx    context.Context // ends with Close; parent of everything in the background
 	cancel context.CancelCauseFunc
 
-	spawnMu sync.Mutex
-	over    bool           // no goroutine starts any more
-	wg      sync.WaitGroup // background goroutines, that which receives included
-
-	nodes   nodeTable
-	routes  routeTable
-	timers  timerQueue
-	jobs    jobPool
-	waiters waiterPool
-	trims   trims
+	trims trims
 
 	counters counters
 	requests requests
@@ -76,8 +67,6 @@ type Client struct {
 
 	// optionsFor is how long a writer relies on the options that it has read.
 	optionsFor time.Duration
-
-	receiver receiver
 
 	closeOnce sync.Once
 }
@@ -91,16 +80,16 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	ctx, done := bounded(ctx, cfg.Timeout)
 	defer done()
-	c := &Client{cfg: cfg, log: sparselog.New(cfg.Logger), begin: time.Now(),
-		receiver: receiver{wake: make(chan struct{}, 1)},
-		history:  historyLimits{protocol.DefaultHistoryLimit, protocol.RefuseHistory}, optionsFor: 10 * time.Minute}
+	c := &Client{cfg: cfg, log: sparselog.New(cfg.Logger),
+		history: historyLimits{protocol.DefaultHistoryLimit, protocol.RefuseHistory}, optionsFor: 10 * time.Minute}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.requests.metadata = storecount.New("metadata", &c.requests.health)
 	c.requests.archive = storecount.New("archive", &c.requests.health)
-	c.makeHTTP()
+	c.transport = transport.New(c.ctx,
+		transport.Config{Log: c.log, Timeout: cfg.Timeout, MaxDatagramBytes: cfg.MaxDatagramBytes})
 	fail := func(kind error, err error) (*Client, error) {
 		c.cancel(ErrClosed)
-		c.closeHTTP()
+		c.transport.Close()
 		if c.owned && c.store != nil {
 			_ = c.store.Close() // it is the first error that counts
 		}
@@ -124,10 +113,9 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 		return fail(ErrUnavailable, err)
 	}
 	c.cluster = wire.ClusterID(cluster.ID)
-	if c.sock, err = listen(); err != nil {
+	if err := c.transport.Start(c.cluster, cat); err != nil {
 		return fail(ErrUnavailable, err)
 	}
-	c.spawn(c.background)
 	return c, nil
 }
 
@@ -298,7 +286,7 @@ func (c *Client) askIdentity(ctx context.Context, url string) (id identity, err 
 	if err != nil {
 		return id, err
 	}
-	resp, err := c.http.Do(req)
+	resp, err := c.transport.HTTP().Do(req)
 	if err != nil {
 		return id, err
 	}
@@ -311,30 +299,13 @@ func (c *Client) askIdentity(ctx context.Context, url string) (id identity, err 
 	return id, json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id)
 }
 
-// listen binds the client's socket; hosts without IPv6 are served too.
-func listen() (*ring.Socket, error) {
-	s, err := ring.Listen(netip.AddrPortFrom(netip.IPv6Unspecified(), 0), ring.Config{})
-	if err != nil {
-		s, err = ring.Listen(netip.AddrPortFrom(netip.IPv4Unspecified(), 0), ring.Config{})
-	}
-	return s, err
-}
-
 // Close ends every Writer (as lost, without draining: Close those first), every wait and every background goroutine, and
 // closes the sockets. Later calls of anything return ErrClosed. It is idempotent and returns an error only of the store's Close.
 func (c *Client) Close() error {
 	var err error
 	c.closeOnce.Do(func() {
 		c.cancel(ErrClosed)
-		for _, e := range c.routes.all() {
-			e.clientClosed()
-		}
-		_ = c.sock.Close() // ErrClosed only, and closeOnce excludes it
-		c.spawnMu.Lock()
-		c.over = true
-		c.spawnMu.Unlock()
-		c.wg.Wait()
-		c.closeHTTP()
+		c.transport.Close()
 		if c.owned {
 			err = wrap("close", "", c.store.Close())
 		}
@@ -342,23 +313,12 @@ func (c *Client) Close() error {
 	return err
 }
 
-// spawn runs f on a goroutine that Close waits for; false: the client is closed and f will not run.
-func (c *Client) spawn(f func()) bool {
-	c.spawnMu.Lock()
-	defer c.spawnMu.Unlock()
-	if c.over {
-		return false
-	}
-	c.wg.Go(f)
-	return true
-}
-
 func (c *Client) closed() bool { return c.ctx.Err() != nil }
 
 func closedError(op, log string) error { return &Error{Kind: ErrClosed, Op: op, Log: log} }
 
 // now is the clock of the protocol machines.
-func (c *Client) now() protocol.Time { return protocol.Time(time.Since(c.begin)) }
+func (c *Client) now() protocol.Time { return c.transport.Now() }
 
 // call bounds ctx by Config.Timeout if it has no deadline, and by the life of the client.
 func (c *Client) call(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -400,7 +360,7 @@ func (c *Client) finish(op, log string, err error) error {
 	}
 	out := wrap(op, log, err)
 	if e, ok := out.(*Error); ok && len(e.Missing) > 0 {
-		if odd := c.incompatible(e.Missing); odd != nil {
+		if odd := c.transport.Incompatible(e.Missing); odd != nil {
 			told := *e // e may be kept by a writer
 			told.Incompatible = odd
 			return &told

@@ -51,8 +51,8 @@ func (w *Writer) OnCommit(f func(LSN)) {
 
 func (w *Writer) callBack() {
 	defer close(w.callbacks.ended)
-	w.c.receiver.wait()
-	defer w.c.receiver.waited()
+	w.c.transport.BeginWait()
+	defer w.c.transport.EndWait()
 	for over := false; !over; {
 		select {
 		case <-w.callbacks.wake:
@@ -84,12 +84,10 @@ func (w *Writer) Close(ctx context.Context) error {
 	w.mu.Lock()
 	w.closing = true
 	w.space.fail()
-	job := w.advance(w.c.now())
-	w.mu.Unlock()
-	w.c.transmit(job)
+	w.advanceAndUnlock()
 
-	w.c.receiver.wait()
-	defer w.c.receiver.waited()
+	w.c.transport.BeginWait()
+	defer w.c.transport.EndWait()
 	select {
 	case <-w.drained:
 	case <-w.done:
@@ -244,7 +242,7 @@ func (w *Writer) tokenTaken(rec *meta.LogRecord) error {
 
 // resume continues at the new epoch.
 func (w *Writer) resume(ctx context.Context, res *taken) error {
-	peers := w.connect(ctx, res.result.Config.Ensemble)
+	peers := w.endpoint.Connect(ctx, w.ctx, res.result.Config.Ensemble)
 	w.mu.Lock()
 	if w.err != nil {
 		defer w.mu.Unlock()
@@ -255,14 +253,13 @@ func (w *Writer) resume(ctx context.Context, res *taken) error {
 		w.mu.Unlock()
 		return err
 	}
-	w.peers, w.rec, w.result, w.times, w.reopening = peers, res.rec, res.result, res.times, false
+	w.setPeers(peers, res.result.Config.Qw)
+	w.rec, w.result, w.times, w.reopening = res.rec, res.result, res.times, false
 	w.m.SetFlushAge(res.rec.Settings().FlushAgeMS)
 	w.optionsAt = now
 	w.tracer.now.lsn = 0
 	w.space.wakeFirst()
-	job := w.advance(now)
-	w.mu.Unlock()
-	w.c.transmit(job)
+	w.advanceAndUnlock()
 	return nil
 }
 

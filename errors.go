@@ -247,3 +247,8 @@ func ended(op, log string, ctx context.Context, format string, args ...any) *Err
 	}
 	return &Error{Kind: ErrUnavailable, Op: op, Log: log, Retryable: true, Err: fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause)}
 }
+
+func isUnavailable(err error) bool {
+	kind, _, _ := kindOf(err)
+	return errors.Is(kind, ErrUnavailable)
+}

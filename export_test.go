@@ -10,7 +10,7 @@ const ReadAhead = readAhead
 func (c *Client) LimitHistory(shorten, refuse int) { c.history = historyLimits{shorten, refuse} }
 
 // Waiting is how many wait for what the receiver brings, for tests.
-func (c *Client) Waiting() int { return int(c.receiver.waiting.Load()) }
+func (c *Client) Waiting() int { return c.transport.Stats().Waiting }
 
 // ReadOptionsAfter sets how long writers rely on the options of their logs.
 func (c *Client) ReadOptionsAfter(d time.Duration) { c.optionsFor = d }

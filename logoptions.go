@@ -120,7 +120,7 @@ func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogIn
 func (w *Writer) refreshOptions(now protocol.Time) {
 	if w.m.CutByAge() && now-w.optionsAt >= protocol.Time(w.c.optionsFor) {
 		w.optionsAt = now
-		w.c.spawn(w.readOptions)
+		w.c.transport.Go(w.readOptions)
 	}
 }
 
@@ -139,7 +139,5 @@ func (w *Writer) readOptions() {
 	if w.err == nil && log.Record.ID == w.id {
 		w.m.SetFlushAge(log.Record.Settings().FlushAgeMS)
 	}
-	job := w.advance(w.c.now())
-	w.mu.Unlock()
-	w.c.transmit(job)
+	w.advanceAndUnlock()
 }

@@ -298,14 +298,14 @@ type answer struct {
 // not asked.
 func (c *Client) askAll(ctx context.Context, e protocol.Ensemble, message func(i int) protocol.Request) []answer {
 	out := make([]answer, len(e))
-	nodes := c.located(ctx, e)
+	nodes := c.transport.LocateAll(ctx, e)
 	var wg sync.WaitGroup
 	for i := range e {
 		m := message(i)
 		if m == nil {
 			continue
 		}
-		wg.Go(func() { out[i].msg, out[i].err = c.ask(ctx, nodes[i], m, askTimeout) })
+		wg.Go(func() { out[i].msg, out[i].err = c.transport.Call(ctx, nodes[i], m, askTimeout) })
 	}
 	wg.Wait()
 	return out

@@ -137,7 +137,7 @@ func (call *openCall) lookForLoss(ctx context.Context, look *protocol.LSN, read 
 		call.o.Handle(call.c.now(), reply)
 		call.mu.Unlock()
 	}
-	call.settle(call.c.now())
+	call.advanceAndSend()
 }
 
 // tellOwner calls AcceptLoss.Waiting if there is news.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/transport"
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
@@ -115,7 +116,7 @@ func (c *Client) takeover(ctx context.Context, op, name string, o *WriterOptions
 	}
 	began := time.Now()
 	defer func() { c.countOpen(began, err) }()
-	c.expectWait()
+	c.transport.ExpectWait()
 	raised, err := c.raise(ctx, name, raise, o)
 	if err != nil {
 		return nil, err
@@ -141,7 +142,7 @@ func (c *Client) takeover(ctx context.Context, op, name string, o *WriterOptions
 	call.consent = o.AcceptLoss
 	call.clock.since = time.Now()
 	call.clock.times.Token = call.clock.since.Sub(began)
-	c.routes.add(rec.ID, call)
+	call.endpoint.Register()
 	defer call.release()
 	installed, err := c.drive(ctx, call, &raised, qw)
 	if err != nil {
@@ -226,17 +227,17 @@ const tailBytes = 16 << 10
 
 // openCall drives one protocol.Opener over UDP and HTTP.
 type openCall struct {
-	c      *Client
-	op     string
-	name   string
-	id     protocol.LogID
-	epoch  protocol.Epoch
-	nonce  protocol.Nonce
-	t      timer
-	cancel context.CancelFunc
-	limit  int
-	nodes  map[protocol.NodeID]*openPeer
-	notify chan struct{} // something for drive to look at
+	c        *Client
+	op       string
+	name     string
+	id       protocol.LogID
+	epoch    protocol.Epoch
+	nonce    protocol.Nonce
+	endpoint *transport.Endpoint
+	cancel   context.CancelFunc
+	limit    int
+	nodes    map[protocol.NodeID]*transport.Peer
+	notify   chan struct{} // something for drive to look at
 
 	mu       sync.Mutex
 	o        *protocol.Opener
@@ -253,24 +254,18 @@ type openCall struct {
 	released bool        // nobody waits for it any more: it must send nothing
 }
 
-type openPeer struct {
-	node    *node
-	courier *courier
-	port    uint16 // learned by reply_to; 0: the well-known one
-}
-
 type openKey struct {
-	node protocol.NodeID
-	parcelKey
+	node    protocol.NodeID
+	request transport.RequestKey
 }
 
 func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord, recorded, target protocol.Ensemble, qw int,
 	loss *protocol.AcceptLoss) (*openCall, error) {
 
 	call := &openCall{c: c, op: op, name: rec.Name, id: rec.ID, epoch: rec.Epoch, nonce: rec.Owner().Short(),
-		nodes: map[protocol.NodeID]*openPeer{}, notify: make(chan struct{}, 1),
+		nodes: map[protocol.NodeID]*transport.Peer{}, notify: make(chan struct{}, 1),
 		answered: map[protocol.Incarnation]bool{}, tries: map[openKey]int{}}
-	call.t = newTimer(call)
+	call.endpoint = c.transport.NewEndpoint(rec.ID, call)
 	call.members = slices.Clone(recorded)
 	for _, m := range target {
 		if recorded.Index(m.Incarnation) < 0 {
@@ -280,11 +275,9 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 	inner, cancel := context.WithCancel(ctx)
 	call.cancel = cancel
 	call.limit = wire.MaxDatagramBytes
-	for i, n := range c.located(ctx, call.members) {
-		call.nodes[call.members[i].Node] = &openPeer{node: n, courier: newCourier(inner, c, n, call)}
-		if p := n.place.Load(); p != nil {
-			call.limit = min(call.limit, p.limit)
-		}
+	for _, p := range call.endpoint.Connect(ctx, inner, call.members) {
+		call.nodes[p.Node.ID] = p
+		call.limit = min(call.limit, p.Node.DatagramLimit())
 	}
 	deadline, _ := ctx.Deadline() // call has set one
 	o, err := protocol.NewOpener(protocol.OpenerConfig{
@@ -292,7 +285,7 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		Recorded: recorded, Qw: recordedQw(rec, recorded, qw), History: rec.History, Trimmed: rec.TrimBefore - 1,
 		Lost: rec.LostRanges(), Loss: loss, Target: target, TargetQw: qw, Settings: rec.Settings(),
 		BlockBytes: wire.BlockLimit(call.limit), TailBytes: tailBytes,
-		Deadline: protocol.Time(deadline.Sub(c.begin)), HistoryLimit: c.history.shorten,
+		Deadline: protocol.Time(deadline.Sub(c.transport.Began())), HistoryLimit: c.history.shorten,
 	})
 	if err != nil {
 		cancel()
@@ -317,7 +310,7 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 	call.mu.Lock()
 	call.o.Start(c.now())
 	call.mu.Unlock()
-	call.settle(c.now())
+	call.advanceAndSend()
 	for {
 		call.mu.Lock()
 		install, result, err := call.install, call.o.Result(), call.o.Err()
@@ -333,7 +326,7 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 			call.lookForLoss(ctx, look, read)
 			continue
 		case install != nil:
-			c.expectWait()
+			c.transport.ExpectWait()
 			log, err := c.installed(ctx, call.name, raised, install, qw)
 			if err == nil {
 				rec = log.Record
@@ -341,20 +334,22 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 			call.mu.Lock()
 			call.o.Installed(c.now(), err)
 			call.mu.Unlock()
-			call.settle(c.now())
+			call.advanceAndSend()
 			continue
 		}
-		if call.lead() {
+		if c.transport.PollUntil(func() bool { return len(call.notify) > 0 }) {
 			<-call.notify
 			continue
 		}
 		select {
 		case <-call.notify:
-			c.receiver.waited()
+			c.transport.EndWait()
 		case <-ctx.Done():
-			c.receiver.waited()
+			c.transport.EndWait()
 			// The opener's own deadline is the same instant; its error knows more.
-			call.tick(protocol.Time(1<<63 - 1))
+			var out transport.Outbox
+			call.Tick(never, &out)
+			c.transport.Send(&out)
 			call.mu.Lock()
 			err := call.o.Err()
 			call.mu.Unlock()
@@ -399,7 +394,7 @@ func (call *openCall) explain(ctx context.Context, err error) error {
 			continue
 		}
 		e.Missing = append(e.Missing, string(m.Node))
-		if p := call.nodes[m.Node].node.place.Load(); p != nil && p.inc != m.Incarnation && call.answered[p.inc] {
+		if inc := call.nodes[m.Node].Node.Incarnation(); inc != 0 && inc != m.Incarnation && call.answered[inc] {
 			e.Replaced = append(e.Replaced, string(m.Node))
 		}
 	}
@@ -410,23 +405,31 @@ func (call *openCall) release() {
 	call.mu.Lock()
 	call.released = true
 	call.mu.Unlock()
-	call.c.routes.remove(call.id, call)
-	call.c.timers.drop(&call.t)
+	call.endpoint.Unregister()
 	call.cancel()
 }
 
-func (call *openCall) timer() *timer { return &call.t }
+// Flush does nothing, because an open never defers its messages.
+func (call *openCall) Flush(protocol.Time, *transport.Outbox) {}
 
-func (call *openCall) clientClosed() { call.cancel() }
+// OnLookup does nothing, because the next retransmission uses the new address.
+func (call *openCall) OnLookup(transport.Lookup) {}
 
-func (call *openCall) onAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
+func (call *openCall) advanceAndSend() {
+	var out transport.Outbox
+	call.Advance(call.c.now(), &out)
+	call.c.transport.Send(&out)
+}
+
+func (call *openCall) Closed() { call.cancel() }
+
+func (call *openCall) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	if a.Epoch == call.epoch && a.Status == protocol.StatusWrongIncarnation {
 		for _, m := range call.members {
 			if m.Incarnation == a.Incarnation { // another node answers at its address
-				call.nodes[m.Node].port = 0
-				call.c.unexpected(call.nodes[m.Node].node)
+				call.nodes[m.Node].Relocate()
 			}
 		}
 		call.c.counters.refusal(a.Status)
@@ -437,7 +440,7 @@ func (call *openCall) onAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	call.o.Handle(now, a)
 }
 
-func (call *openCall) onMessage(now protocol.Time, h wire.Header, m protocol.Reply, whole bool) {
+func (call *openCall) OnReply(now protocol.Time, h wire.Header, m protocol.Reply, whole bool) {
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	call.heard(h)
@@ -447,7 +450,7 @@ func (call *openCall) onMessage(now protocol.Time, h wire.Header, m protocol.Rep
 		// is told over HTTP.
 		for _, member := range call.members {
 			if member.Incarnation == r.Incarnation {
-				call.courierOpen(member.Node)
+				call.openByHTTP(member.Node)
 			}
 		}
 		return
@@ -459,22 +462,22 @@ func (call *openCall) onMessage(now protocol.Time, h wire.Header, m protocol.Rep
 func (call *openCall) heard(h wire.Header) {
 	call.answered[h.Incarnation] = true
 	for _, m := range call.members {
-		if m.Incarnation == h.Incarnation && h.ReplyTo != 0 {
-			call.nodes[m.Node].port = h.ReplyTo
+		if m.Incarnation == h.Incarnation {
+			call.nodes[m.Node].OnReply(h)
 		}
 	}
 }
 
-func (call *openCall) tick(now protocol.Time) {
+func (call *openCall) Tick(now protocol.Time, out *transport.Outbox) {
 	call.mu.Lock()
 	call.o.Tick(now)
 	call.mu.Unlock()
 	call.tellOwner()
-	call.settle(now)
+	call.Advance(now, out)
 }
 
-// settle sends what the opener wants sent, arms its timer, and tells drive.
-func (call *openCall) settle(now protocol.Time) {
+// Advance sends what the opener wants sent, arms its timer, and tells drive.
+func (call *openCall) Advance(_ protocol.Time, out *transport.Outbox) {
 	call.mu.Lock()
 	if call.released {
 		call.mu.Unlock()
@@ -494,21 +497,19 @@ func (call *openCall) settle(now protocol.Time) {
 	over := call.o.Result() != nil || call.o.Err() != nil
 	wake := call.install != nil || call.look != nil || call.read != nil || over
 	next := call.o.NextTick()
-	job := call.c.jobs.get(call.c)
 	for sends := call.sends; len(sends) > 0; {
 		n := 1
 		if len(sends) > 1 && readsTail(sends[1].Msg) && sends[1].To == sends[0].To {
 			n = 2
 		}
-		job = call.post(job, sends[:n])
+		call.send(out, sends[:n])
 		sends = sends[n:]
 	}
 	clear(call.sends)
 	if !over {
-		call.c.arm(call, next)
+		call.endpoint.Arm(next)
 	}
 	call.mu.Unlock()
-	call.c.transmit(job)
 	if wake {
 		select {
 		case call.notify <- struct{}{}:
@@ -523,17 +524,17 @@ func readsTail(m protocol.Request) bool {
 	return ok && f.From == 0
 }
 
-// post sends one message of an open, or Open with the read of the tail, which need one packet and cost the node one forced
+// send sends one message of an open, or Open with the read of the tail, which need one packet and cost the node one forced
 // write: by UDP if it fits, over HTTP if it does not, and both ways from the second try on, so that neither a path without
 // UDP nor an answer that does not fit a datagram ends the open.
-func (call *openCall) post(job *sendJob, sends []protocol.OpenSend) *sendJob {
+func (call *openCall) send(out *transport.Outbox, sends []protocol.OpenSend) {
 	p := call.nodes[sends[0].To]
 	if p == nil {
-		return job
+		return
 	}
-	key := openKey{sends[0].To, keyOf(sends[0].Msg)}
+	key, kind := openKey{sends[0].To, transport.KeyOf(sends[0].Msg)}, sends[0].Msg.MessageKind()
 	try := 0
-	if key.kind == protocol.KindAppend { // there may be very many
+	if kind == protocol.KindAppend { // there may be very many
 		if sends[0].Again {
 			try = 1
 		}
@@ -542,39 +543,26 @@ func (call *openCall) post(job *sendJob, sends []protocol.OpenSend) *sendJob {
 		call.tries[key]++
 	}
 	if try > 1 {
-		p.port = 0 // the shard may have moved; the well-known port forwards
-		call.c.unexpected(p.node)
+		p.Relocate()
 	}
-	sent := false
-	if place := p.node.place.Load(); place != nil && key.kind != protocol.KindFetch {
-		pk := job.packet()
-		pk.w.Reset(pk.buf[:0], place.limit, call.c.cluster, 0)
-		if pk.w.Message(sends[0].Msg) == nil {
-			for _, s := range sends[1:] {
-				_ = pk.w.Message(s.Msg) // small; without it the opener asks again
-			}
-			addr := place.addr
-			if p.port != 0 {
-				addr = addr.WithPort(p.port)
-			}
-			job = job.add(call.c, addr, nil, pk.w.Finish())
-			sent = true
-		}
+	var tailRead protocol.Request
+	if len(sends) > 1 {
+		tailRead = sends[1].Msg
 	}
+	sent := kind != protocol.KindFetch && p.SendDatagram(out, sends[0].Msg, tailRead)
 	if !sent || try > 0 {
 		for _, s := range sends {
-			if err := p.courier.message(s.Msg); err != nil {
+			if err := p.Post(s.Msg); err != nil {
 				call.c.log.Error("btrlog: cannot encode a message of an open", "log", call.name, "node", string(s.To), "error", err)
 			}
 		}
 	}
-	return job
 }
 
-// courierOpen asks a node over HTTP what it holds.
-func (call *openCall) courierOpen(id protocol.NodeID) {
+// openByHTTP asks a node over HTTP what it holds.
+func (call *openCall) openByHTTP(id protocol.NodeID) {
 	m := &protocol.Open{Log: call.id, Epoch: call.epoch, Nonce: call.nonce, Req: uint64(call.epoch), Name: call.name}
-	if err := call.nodes[id].courier.message(m); err != nil {
+	if err := call.nodes[id].Post(m); err != nil {
 		call.c.log.Error("btrlog: cannot encode a message of an open", "log", call.name, "node", string(id), "error", err)
 	}
 }

@@ -165,8 +165,8 @@ func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 			return dst, r.c.finish(op, r.name, err)
 		}
 	}
-	for _, e := range r.c.routes.get(r.id) {
-		if w, ok := e.(*Writer); ok {
+	for _, e := range r.c.transport.EndpointsOf(r.id) {
+		if w, ok := e.Handler().(writerHandler); ok {
 			if out, ok := w.cached(lsn, dst); ok {
 				return out, nil
 			}
@@ -419,8 +419,8 @@ func (r *Reader) deep(
 
 // ask asks one member. Only answers of the recorded incarnation count; their watermark is noted.
 func (r *Reader) ask(ctx context.Context, e protocol.Ensemble, i int, ask protocol.Read, limit time.Duration) *protocol.ReadReply {
-	n := r.c.node(ctx, e[i].Node)
-	m, err := r.c.ask(ctx, n, &ask, limit)
+	n := r.c.transport.Locate(ctx, e[i].Node)
+	m, err := r.c.transport.Call(ctx, n, &ask, limit)
 	reply, ok := m.(*protocol.ReadReply)
 	if err != nil || !ok || reply.Incarnation != e[i].Incarnation {
 		return nil

@@ -127,7 +127,7 @@ func (r *Reader) stream(ctx context.Context, produce func(ctx context.Context, o
 			}
 		}
 		out := newSink(send)
-		started := r.c.spawn(func() {
+		started := r.c.transport.Go(func() {
 			defer close(chunks)
 			err := produce(ctx, out)
 			if err != nil {

@@ -162,12 +162,12 @@ type Stats struct {
 
 // Stats looks at every open writer for a moment.
 func (c *Client) Stats() Stats {
-	s := Stats{Connections: c.dialer.Open()}
+	s := Stats{Connections: c.transport.Stats().Connections}
 	if o, ok := c.store.(interface{ Connections() int }); ok {
 		s.Connections += o.Connections()
 	}
-	for _, e := range c.routes.all() {
-		if w, ok := e.(*Writer); ok {
+	for _, e := range c.transport.Endpoints() {
+		if w, ok := e.Handler().(writerHandler); ok {
 			w.addTo(&s)
 		}
 	}
@@ -193,16 +193,10 @@ func (w *Writer) addTo(s *Stats) {
 	s.RetainedRecords += int64(records)
 	s.RetainedBytes += int64(bytes)
 	for i := range w.peers {
-		messages, bytes := w.peers[i].courier.queued()
+		messages, bytes := w.peers[i].Queued()
 		s.QueuedMessages += messages
-		s.QueuedBytes += bytes
+		s.QueuedBytes += int64(bytes)
 	}
-}
-
-func (k *courier) queued() (messages int, bytes int64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return len(k.keys), int64(k.bytes)
 }
 
 // The metrics of a client.
@@ -282,11 +276,11 @@ func (c *Client) Metrics() []metrics.Family {
 	for i := protocol.StatusOK + 1; i < protocol.StatusEnd; i++ {
 		l.Add(clientRefusals, float64(k.refused[i].Load()), i.String())
 	}
-	u := c.sock.Stats()
+	u := c.transport.Stats()
 	for _, d := range []struct {
 		event string
 		n     uint64
-	}{{"sent", u.Sent}, {"received", u.Received}, {"send_dropped", u.SendDropped}, {"send_failed", u.SendFailed}, {"unreadable", c.receiver.packet.dropped.Load()}} {
+	}{{"sent", u.Sent}, {"received", u.Received}, {"send_dropped", u.SendDropped}, {"send_failed", u.SendFailed}, {"unreadable", u.Unreadable}} {
 		l.Add(clientDatagrams, float64(d.n), d.event)
 	}
 	for _, k := range []struct {

@@ -104,7 +104,7 @@ func (w *Writer) Traces() []AppendTrace {
 	ring := w.tracer.ring
 	names := make(map[protocol.Incarnation]string, len(w.peers))
 	for i := range w.peers {
-		names[w.peers[i].inc] = string(w.peers[i].node.id)
+		names[w.peers[i].Incarnation] = string(w.peers[i].Node.ID)
 	}
 	w.mu.Unlock()
 	if ring == nil {
@@ -112,7 +112,7 @@ func (w *Writer) Traces() []AppendTrace {
 	}
 	var out []AppendTrace
 	for _, x := range ring.All() {
-		t := AppendTrace{LSN: LSN(x.lsn), Epoch: Epoch(x.epoch), Begun: w.c.begin.Add(time.Duration(x.begun)), Queue: time.Duration(x.queue),
+		t := AppendTrace{LSN: LSN(x.lsn), Epoch: Epoch(x.epoch), Begun: w.c.transport.Began().Add(time.Duration(x.begun)), Queue: time.Duration(x.queue),
 			Hold: time.Duration(x.sent - x.begun), Commit: time.Duration(x.committed - x.begun)}
 		for i := range x.acks {
 			t.Acks = append(t.Acks, NodeAck{Node: names[x.by[i]], Incarnation: uint64(x.by[i]), After: time.Duration(x.at[i] - x.sent)})

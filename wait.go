@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/transport"
 )
 
 // waiter is one goroutine that waits for a commit or for window space. It is pooled; its channel holds one signal.
@@ -21,7 +22,8 @@ type waiter struct {
 	late  bool          // the signal says that the limit has passed
 }
 
-// waiterPool keeps waiters; as with jobPool, a garbage collection must not empty it.
+// waiterPool keeps the waiters of one writer for reuse. A sync.Pool would lose them in garbage
+// collections.
 type waiterPool struct {
 	mu   sync.Mutex
 	free []*waiter
@@ -46,6 +48,12 @@ func (p *waiterPool) put(wt *waiter) {
 	if len(p.free) < keepWaiters {
 		p.free = append(p.free, wt)
 	}
+}
+
+func (p *waiterPool) clear() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free = nil
 }
 
 func (wt *waiter) signal() {
@@ -139,7 +147,7 @@ func (q *waitQueue) fail() {
 
 // startWait takes a waiter.
 func (w *Writer) startWait(ctx context.Context, lsn LSN) *waiter {
-	wt := w.c.waiters.get()
+	wt := w.waiters.get()
 	wt.lsn, wt.limit, wt.late = lsn, never, false
 	if _, has := ctx.Deadline(); !has {
 		// One look of the thread's timer instead of a timer per wait.
@@ -204,10 +212,10 @@ func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 	}
 	w.mu.Unlock()
 
-	if w.lead(lsn) {
+	if w.c.transport.ReceiveUntil(func() bool { return w.Committed() >= lsn }) {
 		return nil
 	}
-	defer w.c.receiver.waited()
+	defer w.c.transport.EndWait()
 	w.mu.Lock()
 	switch {
 	case w.Committed() >= lsn:
@@ -237,7 +245,7 @@ func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 		wt.late = true
 	}
 	late := wt.late
-	w.c.waiters.put(wt)
+	w.waiters.put(wt)
 	switch {
 	case w.Committed() >= lsn:
 		return nil
@@ -259,18 +267,18 @@ func (w *Writer) notYet(op string, ctx context.Context, lsn LSN) error {
 // blame adds to e which nodes a writer waits for: those that do not answer, and what the others say. Callers hold mu.
 func (w *Writer) blame(e *Error) *Error {
 	saying := map[protocol.Status][]string{}
-	for i := range w.peers {
-		switch p := &w.peers[i]; {
-		case p.asked != 0:
-			e.Missing = append(e.Missing, string(p.node.id))
-		case p.status != protocol.StatusOK:
-			saying[p.status] = append(saying[p.status], string(p.node.id))
+	for i, p := range w.peers {
+		switch status := w.statuses[i]; {
+		case p.Silent():
+			e.Missing = append(e.Missing, string(p.Node.ID))
+		case status != protocol.StatusOK:
+			saying[status] = append(saying[status], string(p.Node.ID))
 		}
 	}
 	for _, s := range slices.Sorted(maps.Keys(saying)) {
 		e.Err = fmt.Errorf("%w; %s: %s", e.Err, strings.Join(saying[s], ", "), s.Explain())
 	}
-	e.Incompatible = w.c.incompatible(e.Missing)
+	e.Incompatible = w.c.transport.Incompatible(e.Missing)
 	return e
 }
 
@@ -286,18 +294,18 @@ func (w *Writer) lost(op string, lsn LSN) error {
 // appendWhenRoom waits in the queue for window space and appends. When the first is woken and there is still no room it stays
 // the first: nobody passes it.
 func (w *Writer) appendWhenRoom(ctx context.Context, op string, rec []byte, recs [][]byte) (first, last protocol.LSN, err error) {
-	w.c.receiver.wait()
-	defer w.c.receiver.waited()
+	w.c.transport.BeginWait()
+	defer w.c.transport.EndWait()
 	wt := w.startWait(ctx, 0)
-	defer w.c.waiters.put(wt)
+	defer w.waiters.put(wt)
 	began := max(w.c.now(), 1)
 	for since := protocol.Time(0); ; since = began {
 		w.mu.Lock()
-		var job *sendJob
-		if first, last, job, err = w.appendLocked(rec, recs, since); err != errNoRoom {
+		var out transport.Outbox
+		if first, last, err = w.appendLocked(&out, rec, recs, since); err != errNoRoom {
 			w.passOn(wt)
 			w.mu.Unlock()
-			w.c.transmit(job)
+			w.c.transport.Send(&out)
 			return first, last, err
 		}
 		// Back into the queue under the lock of the attempt: a commit between the two would be missed.

@@ -13,29 +13,22 @@ import (
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
 	"github.com/btrlog/btrlog/internal/stagetrace"
+	"github.com/btrlog/btrlog/internal/transport"
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // never is a time that no clock reaches.
 const never = protocol.Time(math.MaxInt64)
 
-const (
-	// fallbackAfter is the silence after which a node is asked at its well-known port again instead of the shard's own.
-	fallbackAfter = 100 * protocol.Millisecond
-	// lookAfter is the silence after which the node's record is read again: it may have moved.
-	lookAfter = 1000 * protocol.Millisecond
-)
-
 // Writer is an open log. It is the only writer of its log until another open fences it. All methods may be called
 // concurrently; records get their LSNs in the order in which Append takes the writer's lock.
 type Writer struct {
-	c    *Client
-	name string
-	id   protocol.LogID
-	t    timer
-	full error // of TryAppend: whoever offers too much must not be given more to collect
+	c        *Client
+	name     string
+	id       protocol.LogID
+	endpoint *transport.Endpoint
+	full     error // of TryAppend: whoever offers too much must not be given more to collect
 
 	ctx    context.Context // ends when the writer does
 	cancel context.CancelFunc
@@ -48,30 +41,34 @@ type Writer struct {
 
 	reopen sync.Mutex // one Reopen at a time
 
-	mu        sync.Mutex
-	m         *protocol.Writer
-	rec       meta.LogRecord
-	owner     meta.Owner // our claim: the last token that was taken
-	nonce     string     // of a token whose outcome is not known
-	result    *protocol.OpenResult
-	times     OpenTimes // of the open that result is of
-	peers     []writerPeer
-	sends     []protocol.Send
-	push      protocol.Watermark // scratch
-	armed     protocol.Time      // the thread ticks us by then
-	err       *Error             // final: closed, fenced, lost
-	closing   bool
-	wide      bool          // see widen
-	drained   chan struct{} // closed when a closing writer is settled
-	closed    bool          // a Close has ended
-	closeErr  *Error        // and this was its result
-	sealed    bool
-	reopening bool          // our own newer token is out, and its open is not complete
-	checking  bool          // the log's record is being read
-	optionsAt protocol.Time // when the log's options were read; see refreshOptions
-	syncs     waitHeap
-	space     waitQueue
-	expire    protocol.Time // earliest time limit of a waiter
+	mu          sync.Mutex
+	m           *protocol.Writer
+	rec         meta.LogRecord
+	owner       meta.Owner // our claim: the last token that was taken
+	nonce       string     // of a token whose outcome is not known
+	result      *protocol.OpenResult
+	times       OpenTimes                             // of the open that result is of
+	peers       []*transport.Peer                     // in the order of the ensemble
+	statuses    [protocol.MaxEnsemble]protocol.Status // the last reply of each peer
+	deferred    bool                                  // the transport will call Flush
+	unsentBytes int                                   // appended since the last send
+	sends       []protocol.Send
+	push        protocol.Watermark // scratch
+	armed       protocol.Time      // the thread ticks us by then
+	err         *Error             // final: closed, fenced, lost
+	closing     bool
+	wide        bool          // see widen
+	drained     chan struct{} // closed when a closing writer is settled
+	closed      bool          // a Close has ended
+	closeErr    *Error        // and this was its result
+	sealed      bool
+	reopening   bool          // our own newer token is out, and its open is not complete
+	checking    bool          // the log's record is being read
+	optionsAt   protocol.Time // when the log's options were read; see refreshOptions
+	waiters     waiterPool
+	syncs       waitHeap
+	space       waitQueue
+	expire      protocol.Time // earliest time limit of a waiter
 
 	callbacks callbacks
 	own       ownReader
@@ -79,20 +76,6 @@ type Writer struct {
 	mode   mode
 	stamps stamps
 	tracer tracer
-}
-
-// writerPeer is one node of the ensemble, at the index that the machine uses.
-type writerPeer struct {
-	inc     protocol.Incarnation
-	node    *node
-	courier *courier
-	port    uint16          // of the log's shard, learned from reply_to; 0: not known
-	asked   protocol.Time   // first message since the node was heard; 0: none
-	refused protocol.Time   // when another node answered at its address first, since its record was read; 0: none did
-	status  protocol.Status // its last answer
-
-	underWay map[protocol.LSN]underWay // appends on streams, by their first LSN
-	large    datagrams
 }
 
 // WriterInfo describes an open log.
@@ -129,29 +112,22 @@ func (c *Client) newWriter(ctx context.Context, name string, t *taken, o *Writer
 	m.SetFlushAge(t.rec.Settings().FlushAgeMS)
 	w := &Writer{c: c, name: name, id: cfg.Log, m: m, rec: t.rec, owner: t.rec.Owner(), result: t.result, times: t.times, armed: never, expire: never, done: make(chan struct{}),
 		drained: make(chan struct{})}
-	w.t = newTimer(w)
+	w.endpoint = c.transport.NewEndpoint(w.id, writerHandler{w})
 	w.full = w.refused("append", errNoRoom)
 	w.mode = modeOf(Durability(t.rec.Options.Durability))
 	w.optionsAt = c.now()
 	w.tracer.every = stagetrace.Interval(c.cfg.TraceEvery)
 	w.ctx, w.cancel = context.WithCancel(c.ctx)
 	w.committed.Store(uint64(m.Committed()))
-	w.peers = w.connect(ctx, cfg.Ensemble)
-	c.routes.add(w.id, w)
+	w.setPeers(w.endpoint.Connect(ctx, w.ctx, cfg.Ensemble), cfg.Qw)
+	w.endpoint.Register()
 	if c.closed() { // Close may have looked at the routes before
 		w.clientClosed()
 		return nil, closedError("open writer", name)
 	}
-	w.settle(c.now())
+	w.mu.Lock()
+	w.advanceAndUnlock()
 	return w, nil
-}
-
-func (w *Writer) connect(ctx context.Context, e protocol.Ensemble) []writerPeer {
-	peers := make([]writerPeer, len(e))
-	for i, n := range w.c.located(ctx, e) {
-		peers[i] = writerPeer{inc: e[i].Incarnation, node: n, courier: newCourier(w.ctx, w.c, n, w)}
-	}
-	return peers
 }
 
 // Info describes the writer as it is now.
@@ -230,26 +206,29 @@ var errNoRoom = protocol.ErrWindowFull
 // append is the hot path: lock, one step of the machine, unlock. If the record leaves at once, one encoding and one system call for all
 // nodes; else who receives the acknowledgement that ends a flight sends it, with all that have come by then.
 func (w *Writer) append(rec []byte, recs [][]byte) (first, last protocol.LSN, err error) {
+	var out transport.Outbox
 	w.mu.Lock()
-	first, last, job, err := w.appendLocked(rec, recs, 0)
+	first, last, err = w.appendLocked(&out, rec, recs, 0)
 	if err == errNoRoom && w.m.Full() {
 		w.noRoom.Store(true)
 	}
 	w.mu.Unlock()
-	w.c.transmit(job)
+	w.c.transport.Send(&out)
 	return first, last, err
 }
 
 // appendLocked appends rec, or recs if that is not nil. since is when the caller began to wait, if he is the first of those who
 // wait for space; zero: he has not waited.
-func (w *Writer) appendLocked(rec []byte, recs [][]byte, since protocol.Time) (first, last protocol.LSN, job *sendJob, err error) {
+func (w *Writer) appendLocked(
+	out *transport.Outbox, rec []byte, recs [][]byte, since protocol.Time,
+) (first, last protocol.LSN, err error) {
 	switch {
 	case w.err != nil:
-		return 0, 0, nil, w.err
+		return 0, 0, w.err
 	case w.closing:
-		return 0, 0, nil, closedError("append", w.name)
+		return 0, 0, closedError("append", w.name)
 	case w.reopening || (since == 0 && !w.space.empty()):
-		return 0, 0, nil, errNoRoom
+		return 0, 0, errNoRoom
 	}
 	now := w.c.now()
 	if recs == nil {
@@ -259,7 +238,7 @@ func (w *Writer) appendLocked(rec []byte, recs [][]byte, since protocol.Time) (f
 		first, last, err = w.m.AppendBatch(now, recs)
 	}
 	if err != nil {
-		return 0, 0, nil, err
+		return 0, 0, err
 	}
 	stamp := stamp{given: now}
 	if since != 0 {
@@ -268,9 +247,12 @@ func (w *Writer) appendLocked(rec []byte, recs [][]byte, since protocol.Time) (f
 	w.stamps.add(w.m.Committed(), first, last, stamp)
 	w.tracer.begin(w.id, w.m.Epoch(), first, last, now, stamp.queued)
 	w.c.counters.appended[w.mode].Add(uint64(last - first + 1))
-	job = w.collect(now)
-	w.rearm()
-	return first, last, job, nil
+	w.unsentBytes += len(rec)
+	for _, rec := range recs {
+		w.unsentBytes += len(rec)
+	}
+	w.sendOrDefer(now, out)
+	return first, last, nil
 }
 
 // refused makes the error of an append that gave out no LSN.
@@ -285,178 +267,11 @@ func (w *Writer) refused(op string, err error) error {
 	return wrap(op, w.name, err)
 }
 
-// collect takes what the machine wants sent and encodes it, each run of records once for all nodes. Callers hold mu.
-func (w *Writer) collect(now protocol.Time) *sendJob {
-	w.sends = w.m.TakeSends(w.sends[:0])
-	if len(w.sends) == 0 {
-		return nil
-	}
-	job := w.c.jobs.get(w.c)
-	for i := range w.sends {
-		s := w.sends[i]
-		if s.Node < 0 {
-			continue // went with an earlier one
-		}
-		switch s.Kind {
-		case protocol.SendAppend:
-			job = w.collectRun(job, now, i)
-		case protocol.SendWatermark: // often, so it takes no new memory
-			w.m.FillPush(s.Node, &w.push)
-			job = w.collectOne(job, now, s.Node, &w.push)
-		default:
-			job = w.collectOne(job, now, s.Node, w.m.Message(s))
-		}
-	}
-	return job
-}
-
-// collectRun encodes the records of send i and addresses them to every node that gets the same run.
-func (w *Writer) collectRun(job *sendJob, now protocol.Time, i int) *sendJob {
-	s := w.sends[i]
-	pk := job.packet()
-	pk.block = w.m.Fill(s, &pk.app, pk.block[:0])
-	pk.w.Reset(pk.buf, wire.MaxFrameBytes, w.c.cluster, 0)
-	if err := pk.w.Append(&pk.app); err != nil {
-		w.c.log.Error("btrlog: cannot encode an append", "log", w.name, "from", uint64(s.From), "to", uint64(s.To), "error", err)
-		return job
-	}
-	w.tracer.send(s.From, s.To, now)
-	body := pk.w.Body()
-	size := pk.w.Len()
-	pk.buf = pk.w.Finish()[:0]
-	shared := false
-	w.widen(&s, size)
-	for j := i; j < len(w.sends); j++ {
-		if o := &w.sends[j]; o.Node >= 0 && o.Kind == s.Kind && o.From == s.From && o.To == s.To {
-			p := &w.peers[o.Node]
-			o.Node = -1
-			place := w.place(p, now)
-			if place == nil {
-				continue
-			}
-			by, to := w.route(p, place, &s, size, now)
-			head := pk.w.Head(p.inc)
-			switch by {
-			case bySocket:
-				job = job.add(w.c, to, head[:], body)
-			case byRequest:
-				shared = true
-				p.courier.send(parcel{key: parcelKey{protocol.KindAppend, uint64(s.From), uint64(s.To)}, head: head, body: body})
-			}
-		}
-	}
-	if shared {
-		pk.buf = nil // the couriers keep it until the nodes have answered
-	}
-	return job
-}
-
-// collectOne encodes a message for one node.
-func (w *Writer) collectOne(job *sendJob, now protocol.Time, i int, m protocol.Request) *sendJob {
-	p := &w.peers[i]
-	place := w.place(p, now)
-	if place == nil {
-		return job
-	}
-	pk := job.packet()
-	pk.w.Reset(pk.buf, place.limit, w.c.cluster, 0)
-	if pk.w.Message(m) == nil {
-		data := pk.w.Finish()
-		pk.buf = data[:0]
-		return job.add(w.c, p.address(place), nil, data)
-	}
-	if err := p.courier.message(m); err != nil {
-		w.c.log.Error("btrlog: cannot encode a message", "log", w.name, "node", string(p.node.id), "error", err)
-	}
-	return job
-}
-
-// place returns where a peer is, and notices when it is silent for long; nil if that is not known.
-func (w *Writer) place(p *writerPeer, now protocol.Time) *place {
-	switch {
-	case p.asked == 0:
-		p.asked = max(now, 1)
-	case now-p.asked > fallbackAfter:
-		p.port = 0 // the shard may be another after a restart; the well-known port forwards
-		if now-p.asked > lookAfter {
-			w.c.unexpected(p.node)
-		}
-	}
-	at := p.node.place.Load()
-	if at == nil {
-		w.c.unexpected(p.node)
-	}
-	return at
-}
-
-// rearm makes sure that the thread ticks the writer in time. Callers hold mu.
-func (w *Writer) rearm() {
-	if at := min(w.m.NextTick(), w.expire); at < w.armed {
-		w.armed = at
-		w.c.arm(w, at)
-	}
-}
-
-func (w *Writer) timer() *timer { return &w.t }
-
-func (w *Writer) onAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for i := range w.peers {
-		if p := &w.peers[i]; p.inc == h.Incarnation {
-			if p.status = a.Status; a.Status == protocol.StatusWrongIncarnation {
-				if p.refused == 0 {
-					p.refused = now
-				}
-				w.c.unexpected(p.node)
-				continue
-			}
-			p.asked = 0
-			if h.ReplyTo != 0 {
-				p.port = h.ReplyTo
-			}
-			if a.Kind == protocol.AckAppend {
-				delete(p.underWay, a.First)
-			}
-		}
-	}
-	if Epoch(a.Epoch) == Epoch(w.m.Epoch()) {
-		w.c.counters.refusal(a.Status)
-	}
-	w.tracer.ack(a, h.Incarnation, now)
-	w.m.HandleAck(now, a)
-}
-
-func (w *Writer) onMessage(now protocol.Time, _ wire.Header, m protocol.Reply, _ bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.m.Handle(now, m)
-}
-
-func (w *Writer) tick(now protocol.Time) {
-	w.mu.Lock()
-	w.armed = never
-	w.m.Tick(now)
-	if w.m.Resting() {
-		w.stamps, w.sends = stamps{}, nil
-	}
-	job := w.advance(now)
-	w.mu.Unlock()
-	w.c.transmit(job)
-}
-
-func (w *Writer) settle(now protocol.Time) {
-	w.mu.Lock()
-	job := w.advance(now)
-	w.mu.Unlock()
-	w.c.transmit(job)
-}
-
 // advance does what a step of the machine made due: it publishes the watermark, wakes who waits, and returns what is to be
 // sent. Callers hold mu.
-func (w *Writer) advance(now protocol.Time) *sendJob {
+func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.err != nil {
-		return nil
+		return
 	}
 	if c := uint64(w.m.Committed()); c > w.committed.Load() {
 		w.countCommit(now, protocol.LSN(w.committed.Load()), protocol.LSN(c))
@@ -470,21 +285,19 @@ func (w *Writer) advance(now protocol.Time) *sendJob {
 	// While our own token is out a lost quorum is what the re-open is for.
 	if err := w.m.Err(); err != nil && !(w.reopening && errors.Is(err, protocol.ErrQuorumLost)) {
 		w.lose(err)
-		return nil
+		return
 	}
 	if w.expire <= now {
 		w.expireWaiters(now)
 	}
 	if w.m.NeedsRecordCheck() && !w.checking {
-		w.checking = w.c.spawn(w.checkRecord)
+		w.checking = w.c.transport.Go(w.checkRecord)
 	}
 	w.refreshOptions(now)
 	if w.closing {
 		w.drain()
 	}
-	job := w.collect(now)
-	w.rearm()
-	return job
+	w.sendOrDefer(now, out)
 }
 
 // lose ends a writer whose machine has given up. What it gave out and did not see committed is unknown to it for ever.
@@ -509,8 +322,7 @@ func (w *Writer) end(e *Error) {
 	w.stamps = stamps{}
 	w.syncs.fail()
 	w.space.fail()
-	w.c.routes.remove(w.id, w)
-	w.c.timers.drop(&w.t)
+	w.endpoint.Unregister()
 	w.cancel()
 	close(w.done)
 }
@@ -555,9 +367,7 @@ func (w *Writer) checkRecord() {
 		if w.err == nil {
 			w.m.RecordSeen(rec.Epoch, rec.State == protocol.RecordDeleted)
 		}
-		job := w.advance(w.c.now())
-		w.mu.Unlock()
-		w.c.transmit(job)
+		w.advanceAndUnlock()
 		return
 	}
 }
@@ -598,11 +408,4 @@ func (w *Writer) Trim(ctx context.Context, before LSN) error {
 		w.c.noteTrim(w.id, log.Record.TrimBefore)
 	}
 	return w.c.finish(op, w.name, err)
-}
-
-func (p *writerPeer) address(at *place) ring.Addr {
-	if p.port != 0 {
-		return at.addr.WithPort(p.port)
-	}
-	return at.addr
 }

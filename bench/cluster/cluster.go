@@ -42,6 +42,9 @@ type Config struct {
 
 // Cluster is running nodes.
 type Cluster struct {
+	// ClientProgram is another build to start clients from. If it is empty, this program is used.
+	ClientProgram string
+
 	cfg    Config
 	dir    string
 	nodes  []*member
@@ -106,7 +109,12 @@ func (c *Cluster) Client(cpus, prefix string, quorum int, durability string) (*l
 
 // BatchClient is Client for logs with this append window (0: the default), each of whose appends is a batch of so many records.
 func (c *Cluster) BatchClient(cpus, prefix string, quorum int, durability string, window, batch int) (*load.Client, error) {
-	return load.StartClient(Kind, cpus, c.store(), prefix, strconv.Itoa(c.cfg.Nodes), strconv.Itoa(quorum), durability, strconv.Itoa(window), strconv.Itoa(batch))
+	words := []string{c.store(), prefix, strconv.Itoa(c.cfg.Nodes), strconv.Itoa(quorum), durability,
+		strconv.Itoa(window), strconv.Itoa(batch)}
+	if c.ClientProgram != "" {
+		return load.StartClientOf(c.ClientProgram, Kind, cpus, words...)
+	}
+	return load.StartClient(Kind, cpus, words...)
 }
 
 // StartNode starts a node that does not run.

@@ -172,7 +172,12 @@ func StartClient(kind, cpus string, words ...string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := Start(os.Stderr, "", nil, self, append([]string{ClientRole, kind, cpus}, words...)...)
+	return StartClientOf(self, kind, cpus, words...)
+}
+
+// StartClientOf starts a program that calls ServeClient.
+func StartClientOf(program, kind, cpus string, words ...string) (*Client, error) {
+	p, err := Start(os.Stderr, "", nil, program, append([]string{ClientRole, kind, cpus}, words...)...)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ type Row struct {
 
 // Table is the package table of docs/ARCHITECTURE.md. Arrows point down only.
 var Table = []Row{
-	{Dir: ".", May: []string{"internal/protocol", "internal/wire", "internal/ring", "internal/meta", "internal/archive", "internal/sparselog", "internal/stagetrace", "internal/storecount", "internal/timelimit", "metrics", "objstore"},
+	{Dir: ".", May: []string{"internal/protocol", "internal/wire", "internal/transport", "internal/meta", "internal/archive", "internal/sparselog", "internal/stagetrace", "internal/storecount", "internal/timelimit", "metrics", "objstore"},
 		Why: "the client must stay light for the databases that embed it: neither engine nor node; talk to nodes by internal/wire"},
 	{Dir: "lst", Tests: true, Std: []string{"net"},
 		Why: "the engine is embedded alone, it knows nothing of replication; pass what it needs as an argument or an option"},
@@ -45,6 +45,10 @@ var Table = []Row{
 	{Dir: "internal/ring", Why: "the ring moves bytes between a thread and its socket; what they mean belongs into its user"},
 	{Dir: "internal/archive", May: []string{"internal/protocol", "internal/timelimit", "objstore"},
 		Why: "the archive reads records through an interface; the engine behind it belongs into internal/node"},
+	{Dir: "internal/transport",
+		May: []string{"internal/protocol", "internal/wire", "internal/ring", "internal/meta", "internal/sparselog",
+			"internal/timelimit", "objstore/httpstore"},
+		Why: "the transport moves messages for any handler; logs, writers and readers belong in the root package"},
 	{Dir: "internal/release", Std: []string{"net", "os"},
 		Why: "it says what this program is; formats ask it, it knows none of them"},
 	{Dir: "internal/meta", May: []string{"internal/protocol", "internal/release", "objstore"},

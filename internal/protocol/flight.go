@@ -149,3 +149,14 @@ func (w *Writer) joins(p, s Send) bool {
 	return p.Kind == SendAppend && p.To+1 == s.From && p.Again == s.Again && w.slot(p.From).segStart == w.slot(s.To).segStart &&
 		s.To-p.From < MaxBatchRecords && int(w.slot(s.To).segOff-w.slot(p.From).segOff)+EncodedSize(len(w.slot(s.To).data)) <= w.cfg.BlockBytes
 }
+
+// HasSends reports whether messages are queued for TakeSends.
+func (w *Writer) HasSends() bool { return len(w.outbox) > 0 }
+
+// Flush queues the records that are waiting for a send in flight. A driver calls it when it sends a
+// packet anyway, so that the records travel at no extra cost.
+func (w *Writer) Flush(now Time) {
+	if w.err == nil {
+		w.release(now)
+	}
+}

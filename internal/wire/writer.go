@@ -200,3 +200,6 @@ func encodeAck(b []byte, a *protocol.Ack) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.CLSN))
 	return setBody(b, n)
 }
+
+// Buffer returns the Writer's memory, which may have grown, for reuse with Reset.
+func (w *Writer) Buffer() []byte { return w.buf[:0] }

@@ -155,7 +155,7 @@ func (k *client) do(ctx context.Context, o *order) (*answer, error) {
 	case "wait":
 		took, a.Stuck, err = wait(ctx, ws[0], o)
 	case "callers":
-		took, err = callers(ctx, ws[0], o)
+		took, err = callers(ctx, ws, o)
 	case "open-loop":
 		all, a.Offered, a.Refused, err = k.openLoop(ctx, ws, o)
 		took = latencies(all)
@@ -265,14 +265,14 @@ func pipeline(ctx context.Context, w *btrlog.Writer, o *order) ([]time.Duration,
 }
 
 // callers are the order's Depth of goroutines that append and sync one record at a time.
-func callers(ctx context.Context, w *btrlog.Writer, o *order) ([]time.Duration, error) {
+func callers(ctx context.Context, ws []*btrlog.Writer, o *order) ([]time.Duration, error) {
 	n := o.Depth
 	took, errs := make([][]time.Duration, n), make([]error, n)
 	var wg sync.WaitGroup
 	began := time.Now()
 	for i := range n {
 		wg.Go(func() {
-			record := make([]byte, o.Bytes)
+			w, record := ws[i%len(ws)], make([]byte, o.Bytes)
 			took[i] = make([]time.Duration, 0, 1<<13)
 			for at := time.Duration(0); at < o.For && errs[i] == nil; {
 				lsn, err := w.Append(ctx, record)

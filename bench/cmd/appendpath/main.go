@@ -6,6 +6,7 @@
 //	go run ./cmd/appendpath overload     an open loop at a multiple of what can be sustained
 //	go run ./cmd/appendpath memory       memory durability over disk durability
 //	go run ./cmd/appendpath logs         many logs over one, the same rate in all
+//	go run ./cmd/appendpath callers      16 callers with a log each, over 16 callers on one log
 //	go run ./cmd/appendpath stages       where the time goes, by traces of writer and nodes, and what tracing costs
 //	go run ./cmd/appendpath sizes        what a record costs by its size, beside the floor of the same bytes, and what must be reached of it
 //
@@ -85,7 +86,7 @@ func (v *variants) Set(text string) error {
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
-		return errors.New("say what to measure: pipeline, loss, overload, memory, logs, stages or sizes")
+		return errors.New("say what to measure: pipeline, loss, overload, memory, logs, callers, stages or sizes")
 	}
 	if args[0] == clientRole && len(args) == 2 {
 		return runClient(ctx, args[1])
@@ -127,9 +128,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	o.flags = strings.Fields(nodeFlags)
 	measure, ok := map[string]func(context.Context, *options) error{"pipeline": measurePipeline, "loss": measureLoss, "overload": measureOverload, "memory": measureMemory,
-		"logs": measureLogs, "stages": measureStages, "sizes": measureSizes}[args[0]]
+		"logs": measureLogs, "callers": measureCallers, "stages": measureStages, "sizes": measureSizes}[args[0]]
 	if !ok || f.NArg() > 0 {
-		return fmt.Errorf("%q is not pipeline, loss, overload, memory, logs, stages or sizes, or there are arguments that are no flags", args[0])
+		return fmt.Errorf("%q is not pipeline, loss, overload, memory, logs, callers, stages or sizes, or there are arguments that are no flags", args[0])
 	}
 	if o.blocks < 1 || o.length <= 0 || o.nodes < 1 {
 		return fmt.Errorf("%d blocks of %v, %d nodes", o.blocks, o.length, o.nodes)
@@ -381,5 +382,30 @@ func measureLogs(ctx context.Context, o *options) error {
 		return err
 	}
 	table(fmt.Sprintf("%.0f appends a second, open loop", o.rate), ss)
+	return nil
+}
+
+// measureCallers compares callers that each have a log with callers that share one.
+func measureCallers(ctx context.Context, o *options) error {
+	const callers = 16
+	c, p, err := o.begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.stop()
+	var ss []*series
+	for _, n := range []int{1, callers} {
+		name := fmt.Sprintf("of%d-", n)
+		if _, err := p.order(order{Do: "open", Log: name, Count: n}); err != nil {
+			return err
+		}
+		ss = append(ss, &series{name: fmt.Sprintf("%d logs", n), run: func() (*answer, error) {
+			return p.order(order{Do: "callers", Log: name, Depth: callers, Bytes: o.bytes, For: o.length})
+		}})
+	}
+	if err := o.turns(c, ss); err != nil {
+		return err
+	}
+	table(fmt.Sprintf("%d callers that append and sync one record at a time", callers), ss)
 	return nil
 }

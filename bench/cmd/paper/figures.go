@@ -8,45 +8,45 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 )
 
+// loadFigure adds logs over time and plots the latency against the rate.
 func (o *options) loadFigure(r *report) error {
-	for _, d := range []string{"disk", "memory"} {
-		err := o.cluster(nodesFor(d, o.disk), func(c *cluster.Cluster) error {
-			client, err := c.Client(o.cpus, "load-"+d, 2, d)
+	type curve struct {
+		name, durability, client string
+		point                    **load.Point
+	}
+	curves := []curve{{"disk", "disk", "", &r.Load}, {"memory", "memory", "", &r.LoadMemory}}
+	if o.before != "" {
+		curves = append(curves, curve{"disk, older client", "disk", o.before, new(*load.Point)})
+	}
+	var lines []line
+	for _, x := range curves {
+		err := o.cluster(nodesFor(x.durability, o.disk), func(c *cluster.Cluster) error {
+			c.ClientProgram = x.client
+			client, err := c.Client(o.cpus, "load-"+x.durability, 2, x.durability)
 			if err != nil {
 				return err
 			}
-			p := load.Plan{Rate: o.peak, FirstLogs: 1, Logs: 60, RecordBytes: 128, Warmup: o.length / 5, Length: 6 * o.length, Seed: o.seed}
+			defer client.Stop()
 			before := c.Processor()
-			pt, err := client.Run(p)
-			client.Stop()
+			pt, err := client.Run(load.Plan{Rate: o.peak, FirstLogs: 1, Logs: 60, RecordBytes: 128,
+				Warmup: o.length / 5, Length: 6 * o.length, Seed: o.seed})
 			if err != nil {
 				return err
 			}
 			pt.NodeCPU = float64(c.Processor()-before) / 1e3 / float64(max(1, pt.Completed))
-			if d == "disk" {
-				r.Load = pt
-			} else {
-				r.LoadMemory = pt
-			}
+			*x.point = pt
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-	}
-	var lines []line
-	for _, x := range []struct {
-		name string
-		pt   *load.Point
-	}{{"disk", r.Load}, {"memory", r.LoadMemory}} {
-		p50, p99 := line{name: x.name + " p50"}, line{name: x.name + " p99"}
-		for _, i := range x.pt.Intervals {
+		p50, p99 := line{name: x.name + " p50", dots: true}, line{name: x.name + " p99", dots: true}
+		for _, i := range (*x.point).Intervals {
 			if i.Completed > 0 {
 				p50.add(i.Rate/1e3, i.P50/1e3)
 				p99.add(i.Rate/1e3, i.P99/1e3)
 			}
 		}
-		p50.dots, p99.dots = true, true
 		lines = append(lines, p50, p99)
 	}
 	return o.draw("load", "Latency against load, 3 nodes, 2 of 3", "appends/s, thousands", "ms", true, lines...)

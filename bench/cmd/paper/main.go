@@ -34,6 +34,7 @@ import (
 )
 
 type options struct {
+	before                                                  string
 	binary, disk, tmpfs, cpus, only, out, document, figures string
 	quick, check                                            bool
 	seed                                                    uint64
@@ -94,6 +95,7 @@ func role(args []string) error {
 	f.StringVar(&o.out, "json", "paper.json", "file for everything as JSON")
 	f.StringVar(&o.figures, "figures", filepath.Join("..", "docs", "figures"), "directory for the figures")
 	f.StringVar(&o.document, "doc", filepath.Join("..", "docs", "BENCHMARKS.md"), "document whose part between the marks is rewritten, if all parts ran; empty: none")
+	f.StringVar(&o.before, "before", "", "an older build of cmd/load, whose client gets its own curve in the load figure")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err

@@ -134,56 +134,20 @@ func (o *options) sweep(ctx context.Context, s *system, seed uint64) (points []*
 	if _, err := c.Closed(o.warm, o.bytes); err != nil {
 		return nil, 0, err
 	}
-	try := func(rate float64) (bool, error) {
-		for range 2 { // on a machine with other work one bad second is no limit
-			before := r.processor()
-			pt, err := c.Run(load.Plan{Rate: rate, Logs: o.logs, RecordBytes: o.bytes, Warmup: o.length / 4, Length: o.length, Seed: seed})
-			if err != nil {
-				return false, err
-			}
-			pt.NodeCPU = float64(r.processor()-before) / 1e3 / float64(max(1, pt.Completed))
-			points = append(points, pt)
-			if pt.Achieved >= 0.99 && pt.P99 < float64(o.limit)/1e3 {
-				best = max(best, float64(pt.Completed)/pt.Seconds)
-				return true, nil
-			}
-			if err := ctx.Err(); err != nil {
-				return false, err
-			}
-		}
-		return false, nil
-	}
-	low, high := 0.0, 0.0
-	for rate, bad := o.first, 0; bad < 3; rate *= o.factor { // three bad rates in a row: one may be the machine's
-		ok, err := try(rate)
+	search := load.Search{First: o.first, Factor: o.factor, Failures: 3, Refine: o.refine, Limit: o.limit}
+	best, err = search.Run(func(rate float64) (*load.Point, error) {
+		before := r.processor()
+		pt, err := c.Run(load.Plan{
+			Rate: rate, Logs: o.logs, RecordBytes: o.bytes, Warmup: o.length / 4, Length: o.length, Seed: seed,
+		})
 		if err != nil {
-			return points, best, err
+			return nil, err
 		}
-		if ok {
-			low, high, bad = rate, 0, 0
-			continue
-		}
-		bad++
-		if high == 0 {
-			high = rate
-		}
-	}
-	for range o.refine {
-		if low == 0 {
-			break
-		}
-		mid := (low + high) / 2
-		ok, err := try(mid)
-		if err != nil {
-			return points, best, err
-		}
-		if ok {
-			low = mid
-		} else {
-			high = mid
-		}
-	}
-	return points, best, nil
+		pt.NodeCPU = float64(r.processor()-before) / 1e3 / float64(max(1, pt.Completed))
+		points = append(points, pt)
+		return pt, ctx.Err()
+	})
+	return points, best, err
 }
 
 // limitOf says the bound of a sweep.

@@ -1,0 +1,111 @@
+package transport
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+// Handler drives one state machine. Its methods may be called concurrently and must not block.
+// They add their messages to out, and the transport sends them.
+type Handler interface {
+	// OnAck applies an acknowledgement, which is valid only during the call.
+	OnAck(now protocol.Time, h wire.Header, a *protocol.Ack)
+	// OnReply applies any other reply. Unless whole is set, the node may have shortened the reply's
+	// lists to fit a datagram.
+	OnReply(now protocol.Time, h wire.Header, m protocol.Reply, whole bool)
+	// Advance follows one or more replies. It wakes waiters and sends the messages that are due.
+	Advance(now protocol.Time, out *Outbox)
+	// Tick is called when the endpoint's timer expires.
+	Tick(now protocol.Time, out *Outbox)
+	// Flush sends the messages that the handler kept back after Endpoint.Defer.
+	Flush(now protocol.Time, out *Outbox)
+	// OnLookup reports that a node's metadata record was read.
+	OnLookup(l Lookup)
+	// Closed reports that the transport is closing.
+	Closed()
+}
+
+// Endpoint connects a Handler to the replies of its log and to a timer.
+type Endpoint struct {
+	transport *Transport
+	log       protocol.LogID
+	handler   Handler
+	timer     timer
+	touched   bool // it is in receiver.touched; only the receiver uses this field
+
+	quorum       atomic.Pointer[quorum]
+	isDeferred   atomic.Bool // it is in the transport's deferredSet
+	nextDeferred *Endpoint
+}
+
+// NewEndpoint returns an endpoint for h. It receives nothing before Register.
+func (t *Transport) NewEndpoint(log protocol.LogID, h Handler) *Endpoint {
+	return &Endpoint{transport: t, log: log, handler: h, timer: timer{index: -1, fire: h.Tick}}
+}
+
+// Handler returns the endpoint's handler.
+func (e *Endpoint) Handler() Handler { return e.handler }
+
+// Register starts the delivery of replies.
+func (e *Endpoint) Register() { e.transport.routes.add(e) }
+
+// Unregister stops replies and the timer. The handler may still get calls that were already due.
+func (e *Endpoint) Unregister() {
+	e.transport.routes.remove(e)
+	e.transport.timers.stop(&e.timer)
+}
+
+// Arm asks for a call of Tick at the given time. An earlier request stays in force.
+func (e *Endpoint) Arm(at protocol.Time) { e.transport.arm(&e.timer, at) }
+
+// Endpoints returns all registered endpoints.
+func (t *Transport) Endpoints() []*Endpoint { return t.routes.all() }
+
+// EndpointsOf returns the registered endpoints of one log. The caller must not change the slice.
+func (t *Transport) EndpointsOf(log protocol.LogID) []*Endpoint { return t.routes.get(log) }
+
+// routeTable finds the endpoints of a log. A log has several while an open fences a writer of the
+// same client. Each handler ignores the replies of other epochs.
+type routeTable struct {
+	mu    sync.RWMutex
+	byLog map[protocol.LogID][]*Endpoint // slices are replaced, never changed
+}
+
+func (t *routeTable) get(log protocol.LogID) []*Endpoint {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.byLog[log]
+}
+
+func (t *routeTable) add(e *Endpoint) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byLog == nil {
+		t.byLog = make(map[protocol.LogID][]*Endpoint)
+	}
+	t.byLog[e.log] = append(slices.Clone(t.byLog[e.log]), e)
+}
+
+func (t *routeTable) remove(e *Endpoint) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	rest := slices.DeleteFunc(slices.Clone(t.byLog[e.log]), func(x *Endpoint) bool { return x == e })
+	if len(rest) == 0 {
+		delete(t.byLog, e.log)
+		return
+	}
+	t.byLog[e.log] = rest
+}
+
+func (t *routeTable) all() (all []*Endpoint) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for _, endpoints := range t.byLog {
+		all = append(all, endpoints...)
+	}
+	return all
+}

@@ -1,0 +1,253 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+// Node is a log node as the client knows it. There is one for each name, even if the node moves.
+type Node struct {
+	ID protocol.NodeID
+
+	location atomic.Pointer[location] // nil until the node's metadata record has been read
+	mismatch atomic.Pointer[mismatch] // nil unless the node's replies are unusable
+
+	mu     sync.Mutex
+	finder protocol.Finder
+}
+
+// location holds the addresses of a node. It is immutable.
+type location struct {
+	incarnation protocol.Incarnation
+	addr        ring.Addr // well-known UDP port
+	http        string    // IP address and port for HTTP
+	host        string    // the same before name resolution
+	limit       int       // largest datagram, in bytes
+}
+
+// Incarnation returns the incarnation in the node's metadata record, or 0 if it is unknown.
+func (n *Node) Incarnation() protocol.Incarnation {
+	if at := n.location.Load(); at != nil {
+		return at.incarnation
+	}
+	return 0
+}
+
+// DatagramLimit returns the size of the largest datagram for this node in bytes. While the node's
+// address is unknown, that is the limit of the wire format.
+func (n *Node) DatagramLimit() int {
+	if at := n.location.Load(); at != nil {
+		return at.limit
+	}
+	return wire.MaxDatagramBytes
+}
+
+// mismatch explains why a node's replies are unusable. Without it the node would just seem silent.
+type mismatch struct {
+	why string
+	at  time.Time
+}
+
+// mismatchFor is how long a mismatch is reported. The node may have been upgraded since.
+const mismatchFor = time.Minute
+
+var errOtherCluster = errors.New("a node of another cluster answers at its address")
+
+// noteOutcome records whether a reply from the node was usable.
+func (n *Node) noteOutcome(err error) {
+	var v *wire.VersionError
+	switch {
+	case err == nil:
+		n.mismatch.Store(nil)
+	case errors.As(err, &v):
+		older, ours := "the node", strconv.Itoa(wire.Version)
+		if v.Newer() {
+			older = "this program"
+		}
+		if wire.OldestVersion != wire.Version {
+			ours = fmt.Sprintf("%d to %d", wire.OldestVersion, wire.Version)
+		}
+		why := fmt.Sprintf("speaks version %d of the protocol, this program %s; upgrade %s", v.Version, ours, older)
+		n.mismatch.Store(&mismatch{why, time.Now()})
+	case errors.Is(err, errOtherCluster):
+		n.mismatch.Store(&mismatch{errOtherCluster.Error(), time.Now()})
+	}
+}
+
+// Incompatible finds the named nodes that seem silent because their replies are unusable. It maps
+// each of them to the reason, and returns nil if there are none.
+func (t *Transport) Incompatible(silent []string) (reasons map[string]string) {
+	for _, name := range silent {
+		if m := t.nodes.get(protocol.NodeID(name)).mismatch.Load(); m != nil && time.Since(m.at) < mismatchFor {
+			if reasons == nil {
+				reasons = map[string]string{}
+			}
+			reasons[name] = m.why
+		}
+	}
+	return reasons
+}
+
+type nodeTable struct {
+	mu   sync.Mutex
+	byID map[protocol.NodeID]*Node
+}
+
+func (t *nodeTable) get(id protocol.NodeID) *Node {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byID == nil {
+		t.byID = make(map[protocol.NodeID]*Node)
+	}
+	if t.byID[id] == nil {
+		t.byID[id] = &Node{ID: id}
+	}
+	return t.byID[id]
+}
+
+// at returns the node with the given address, or nil.
+func (t *nodeTable) at(a ring.Addr) *Node {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, n := range t.byID {
+		if at := n.location.Load(); at != nil && at.addr == a {
+			return n
+		}
+	}
+	return nil
+}
+
+// Locate returns the named node and looks up its address if necessary. If the lookup fails, the
+// node counts as silent until a later lookup succeeds.
+func (t *Transport) Locate(ctx context.Context, id protocol.NodeID) *Node {
+	n := t.nodes.get(id)
+	if n.location.Load() == nil {
+		t.lookUp(ctx, n)
+	}
+	return n
+}
+
+// LocateAll locates the members concurrently and returns them in order.
+func (t *Transport) LocateAll(ctx context.Context, members protocol.Ensemble) []*Node {
+	nodes := make([]*Node, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() { nodes[i] = t.Locate(ctx, m.Node) })
+	}
+	wg.Wait()
+	return nodes
+}
+
+// Lookup is the result of reading a node's metadata record. Handlers pass it to Peer.OnLookup.
+type Lookup struct {
+	Incarnation protocol.Incarnation
+
+	node    *Node
+	began   protocol.Time
+	changed bool // the node has another address or incarnation
+}
+
+func (t *Transport) lookUp(ctx context.Context, n *Node) {
+	l := Lookup{node: n, began: t.Now()}
+	rec, err := t.catalog.LoadNode(ctx, n.ID)
+	if err == nil {
+		l.Incarnation = rec.Record.Incarnation
+		l.changed, err = t.setLocation(ctx, n, &rec.Record)
+	}
+	n.mu.Lock()
+	n.finder.Looked(t.Now(), l.changed)
+	n.mu.Unlock()
+	switch {
+	case err == nil:
+		for _, e := range t.routes.all() {
+			e.handler.OnLookup(l)
+		}
+	case ctx.Err() == nil:
+		t.cfg.Log.Repeat(slog.LevelWarn, string(n.ID), "btrlog: cannot find a log node; it counts as silent",
+			"node", string(n.ID), "error", err)
+	}
+}
+
+// suspect is called when a node is silent or a stranger replies at its address. The node may have
+// moved, so suspect starts a lookup in the background. protocol.Finder limits how often.
+func (t *Transport) suspect(n *Node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if t.ctx.Err() != nil || !n.finder.Unexpected(t.Now()) {
+		return
+	}
+	t.Go(func() {
+		ctx, cancel := context.WithTimeout(t.ctx, t.cfg.Timeout)
+		defer cancel()
+		t.lookUp(ctx, n)
+	})
+}
+
+// setLocation stores a node's location from its metadata record. A repeated lookup means that the
+// old address is suspect, so another address of the same host name is then preferred.
+func (t *Transport) setLocation(ctx context.Context, n *Node, r *meta.NodeRecord) (changed bool, err error) {
+	old := n.location.Load()
+	var last netip.Addr
+	if old != nil {
+		last = old.addr.AddrPort().Addr()
+	}
+	addr, err := resolve(ctx, r.UDP, last, old != nil)
+	if err != nil {
+		return false, err
+	}
+	at := &location{incarnation: r.Incarnation, addr: ring.AddrFrom(addr), host: r.HTTP}
+	if at.host == "" {
+		at.host = r.UDP // the admin endpoint has the same port number
+	}
+	// Resolve the name now. Otherwise, after the name has moved to another address, a connection to
+	// the old one would stay in use.
+	admin, err := resolve(ctx, at.host, addr.Addr(), false)
+	if err != nil {
+		return false, err
+	}
+	at.http = admin.String()
+	if old != nil && old.addr == at.addr {
+		at.limit = old.limit
+	} else {
+		at.limit = wire.DatagramLimit(ring.PathMTU(addr), !addr.Addr().Unmap().Is4())
+		if t.cfg.MaxDatagramBytes > 0 {
+			at.limit = min(at.limit, t.cfg.MaxDatagramBytes)
+		}
+	}
+	n.location.Store(at)
+	return old == nil || *old != *at, nil
+}
+
+// resolve returns an address of host:port. If there are several, it prefers the one that was used
+// last, unless something unexpected came from it.
+func resolve(ctx context.Context, hostport string, last netip.Addr, unexpected bool) (netip.AddrPort, error) {
+	host, port, err := net.SplitHostPort(hostport)
+	if err != nil {
+		return netip.AddrPort{}, err
+	}
+	n, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return netip.AddrPort{}, fmt.Errorf("address %q: %w", hostport, err)
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return netip.AddrPort{}, err
+	}
+	for i := range ips {
+		ips[i] = ips[i].Unmap()
+	}
+	return netip.AddrPortFrom(protocol.AddressOf(ips, last, unexpected), uint16(n)), nil
+}

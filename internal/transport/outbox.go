@@ -1,0 +1,255 @@
+package transport
+
+import (
+	"sync/atomic"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+const (
+	// MaxBundledBytes is the size above which a message gains nothing from sharing a packet.
+	MaxBundledBytes = 16 << 10
+	// streamFromBytes is the size from which a bundle costs less on a stream than in datagrams.
+	streamFromBytes = 3 * wire.SafeDatagramBytes
+	// fullBytes is how much the receiver gathers before it sends in the middle of a turn.
+	fullBytes = 512 << 10
+	// keepBytes is the size of the largest buffer that is kept for reuse.
+	keepBytes = 256 << 10
+	// batchPackets is the number of packets in one system call.
+	batchPackets = 64
+)
+
+// Outbox gathers messages until Transport.Send. The zero value is empty and ready for use. An
+// Outbox belongs to one goroutine at a time.
+type Outbox struct {
+	bundling bool     // messages to the same shard share packets
+	buffers  *buffers // nil while the outbox is empty
+}
+
+// buffers is the reusable memory of an Outbox. Its slices keep their elements beyond their length.
+type buffers struct {
+	batch    *ring.Batch
+	messages []*Message
+	packets  []packet
+	bundles  []bundle
+	byTarget map[target]int // index into bundles, used only when there are many
+	bytes    int
+	idle     bool // not used since the last trim
+}
+
+type packet struct {
+	to   ring.Addr
+	head [wire.HeaderBytes]byte
+	body []byte
+}
+
+// target is what the messages of one bundle have in common.
+type target struct {
+	to          ring.Addr
+	incarnation protocol.Incarnation
+	again       bool // retransmissions stay off the bundle stream, which may be what failed
+}
+
+type bundle struct {
+	target
+	lane     *lane          // nil if the shard is not known
+	limit    int            // largest datagram, in bytes
+	log      protocol.LogID // 0 if there are several
+	messages wire.Bundle
+}
+
+// Message is an encoded message that can go to several peers. It is valid until the next message is
+// added to its outbox.
+type Message struct {
+	writer  wire.Writer
+	buf     []byte
+	block   []byte
+	records protocol.Append
+	run     protocol.Send
+	inUse   bool // a packet refers to buf
+}
+
+// Len returns the size, in bytes, of a packet with only this message.
+func (m *Message) Len() int { return m.writer.Len() }
+
+// grow lengthens s by one element and returns it. The element keeps the memory of its last use.
+func grow[T any](s *[]T) *T {
+	if n := len(*s); n < cap(*s) {
+		*s = (*s)[:n+1]
+	} else {
+		*s = append(*s, *new(T))
+	}
+	return &(*s)[len(*s)-1]
+}
+
+func (t *Transport) newMessage(out *Outbox, limit int) *Message {
+	if out.buffers == nil {
+		out.buffers = t.outboxes.get(t.socket)
+	}
+	b := out.buffers
+	if n := len(b.messages); n == 0 || b.messages[n-1].inUse {
+		if slot := grow(&b.messages); *slot == nil {
+			*slot = new(Message)
+		}
+	}
+	m := b.messages[len(b.messages)-1]
+	m.writer.Reset(m.buf, limit, t.cluster, 0)
+	return m
+}
+
+// EncodeAppend encodes a run of a writer's records once, for use with Peer.SendAppend.
+func (t *Transport) EncodeAppend(out *Outbox, w *protocol.Writer, run protocol.Send) (*Message, error) {
+	m := t.newMessage(out, wire.MaxFrameBytes)
+	m.run, m.block = run, w.Fill(run, &m.records, m.block[:0])
+	err := m.writer.Append(&m.records)
+	m.buf = m.writer.Buffer()
+	return m, err
+}
+
+// add queues a message for a peer.
+func (out *Outbox) add(p *Peer, at *location, to target, m *Message) {
+	b, l, log := out.buffers, p.lane.Load(), p.endpoint.log
+	b.bytes += m.Len()
+	if !out.bundling || m.Len() > MaxBundledBytes {
+		b.addPacket(to.to, m.writer.Head(to.incarnation), m)
+		if l != nil {
+			l.sent(log)
+		}
+		return
+	}
+	k := b.findBundle(to)
+	if k == nil {
+		k = grow(&b.bundles)
+		k.target, k.lane, k.limit, k.log = to, l, min(at.limit, wire.SafeDatagramBytes), log
+		if len(b.bundles) > scannedBundles {
+			b.byTarget[to] = len(b.bundles) - 1
+		}
+	}
+	if k.log != log {
+		k.log = 0
+	}
+	k.messages.Add(m.writer.Body())
+}
+
+func (b *buffers) addPacket(to ring.Addr, head [wire.HeaderBytes]byte, m *Message) {
+	b.packets = append(b.packets, packet{to, head, m.writer.Body()})
+	m.inUse = true
+}
+
+// scannedBundles is how many bundles are found by a scan, which is faster than a map for a few.
+const scannedBundles = 8
+
+func (b *buffers) findBundle(to target) *bundle {
+	for i := range min(len(b.bundles), scannedBundles) {
+		if k := &b.bundles[i]; k.incarnation == to.incarnation && k.target == to {
+			return k
+		}
+	}
+	if i, ok := b.byTarget[to]; ok {
+		return &b.bundles[i]
+	}
+	return nil
+}
+
+func (t *Transport) sendIfFull(out *Outbox) {
+	if out.buffers != nil && out.buffers.bytes >= fullBytes {
+		t.Send(out)
+	}
+}
+
+// Send sends the messages in out and empties it. The caller should hold no lock.
+func (t *Transport) Send(out *Outbox) {
+	b := out.buffers
+	if b == nil {
+		return
+	}
+	// Bundles go first, so that small messages do not wait while the kernel copies large ones.
+	for i := range b.bundles {
+		t.sendBundle(b.batch, &b.bundles[i])
+	}
+	for i := range b.packets {
+		p := &b.packets[i]
+		t.sendPacket(b.batch, p.to, p.head[:], p.body)
+	}
+	_, _ = t.socket.SendBatch(b.batch) // it fails only after Close, when nobody waits any more
+	b.reset()
+	t.outboxes.put(b)
+	out.buffers = nil
+}
+
+func (t *Transport) sendBundle(batch *ring.Batch, k *bundle) {
+	to, limit := k.to, k.limit
+	if k.log == 0 {
+		t.lanes.shared.Add(1)
+	}
+	if k.lane != nil {
+		k.lane.sent(k.log)
+		if k.log == 0 && !k.again && !to.IsStream() && k.messages.Len() >= streamFromBytes {
+			if stream, ok := t.bundleStream(k.lane); ok {
+				to = stream
+			}
+		}
+	}
+	if to.IsStream() {
+		limit = keepBytes
+	}
+	for k.messages.Len() > 0 {
+		head, body := k.messages.Next(wire.Header{Cluster: t.cluster, Incarnation: k.incarnation}, limit)
+		t.sendPacket(batch, to, head, body)
+	}
+}
+
+func (t *Transport) sendPacket(batch *ring.Batch, to ring.Addr, head, body []byte) {
+	if !batch.AddParts(to, head, body) {
+		_, _ = t.socket.SendBatch(batch) // see Send
+		batch.AddParts(to, head, body)
+	}
+}
+
+func (b *buffers) reset() {
+	for _, m := range b.messages {
+		if m.inUse = false; cap(m.buf) > keepBytes || cap(m.block) > keepBytes {
+			*m = Message{}
+		}
+	}
+	for i := range b.bundles {
+		b.bundles[i].messages.Reset(keepBytes)
+	}
+	clear(b.packets)
+	clear(b.byTarget)
+	b.messages, b.packets, b.bundles, b.bytes = b.messages[:0], b.packets[:0], b.bundles[:0], 0
+}
+
+// outboxPool keeps buffers for reuse, without a lock. A sync.Pool would lose them in garbage
+// collections, and appends would allocate again.
+type outboxPool [64]atomic.Pointer[buffers]
+
+func (p *outboxPool) get(socket *ring.Socket) *buffers {
+	for i := range p {
+		if b := p[i].Load(); b != nil && p[i].CompareAndSwap(b, nil) {
+			b.idle = false
+			return b
+		}
+	}
+	return &buffers{batch: socket.NewBatch(batchPackets), byTarget: make(map[target]int)}
+}
+
+func (p *outboxPool) put(b *buffers) {
+	for i := range p {
+		if p[i].Load() == nil && p[i].CompareAndSwap(nil, b) {
+			return
+		}
+	}
+}
+
+// trim frees the buffers that were not used since the last call.
+func (p *outboxPool) trim() {
+	for i := range p {
+		if b := p[i].Swap(nil); b != nil && !b.idle {
+			b.idle = true
+			p[i].CompareAndSwap(nil, b)
+		}
+	}
+}

@@ -1,0 +1,249 @@
+package transport
+
+import (
+	"context"
+	"maps"
+	"sync/atomic"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+const (
+	// fallbackAfter is the silence after which messages go to the node's well-known port again.
+	fallbackAfter = 100 * protocol.Millisecond
+	// lookupAfter is the silence after which the node's address is looked up again.
+	lookupAfter = 1000 * protocol.Millisecond
+	// streamPatience is how long a stream may take to deliver a reply. An append gets more time for
+	// its size at streamRate, in bytes per second. After that it goes by HTTP.
+	streamPatience = 400 * protocol.Millisecond
+	streamRate     = 4 << 20
+	// maxStreamed is the number of unanswered appends above which expired ones are forgotten.
+	maxStreamed = 4096
+)
+
+// Peer is one endpoint's view of one node. The handler must serialize its calls.
+//
+// An append has three paths to a node, so it never depends on one that the network lacks:
+//
+//	datagram   if it fits; this is the fastest path
+//	stream     if it does not fit, or a large datagram went unanswered; TCP to the log's shard
+//	HTTP       if there is no stream, or the stream delivered no reply
+//
+// A reply returns on the path of its request.
+type Peer struct {
+	Node        *Node
+	Incarnation protocol.Incarnation
+
+	endpoint *Endpoint
+	lane     atomic.Pointer[lane] // nil until a reply names the port of the log's shard
+	http     httpQueue
+
+	unansweredSince protocol.Time // first send since the last reply, or 0
+	refusedAt       protocol.Time // first reply of a stranger since the last lookup, or 0
+	streamed        map[protocol.LSN]streamedAppend
+	large           largeDatagrams
+}
+
+// streamedAppend is an append on a stream that has no reply yet.
+type streamedAppend struct {
+	on      ring.Addr
+	expires protocol.Time
+}
+
+// Connect returns a peer for each member, in order. ctx limits the address lookups. The peers stop
+// making HTTP requests when lifetime ends.
+func (e *Endpoint) Connect(ctx, lifetime context.Context, members protocol.Ensemble) []*Peer {
+	peers := make([]*Peer, len(members))
+	for i, n := range e.transport.LocateAll(ctx, members) {
+		peers[i] = &Peer{Node: n, Incarnation: members[i].Incarnation, endpoint: e, http: httpQueue{ctx: lifetime}}
+	}
+	return peers
+}
+
+// Silent reports whether the node has not replied since the last message to it.
+func (p *Peer) Silent() bool { return p.unansweredSince != 0 }
+
+// OnReply records a reply from the node, and the shard that sent it.
+func (p *Peer) OnReply(h wire.Header) {
+	p.unansweredSince = 0
+	key := laneKey{h.Incarnation, h.ReplyTo}
+	if l := p.lane.Load(); h.ReplyTo != 0 && (l == nil || l.laneKey != key) {
+		p.lane.Store(p.endpoint.transport.lanes.findOrAdd(key, p.Node))
+	}
+}
+
+// OnAck records an acknowledgement whose header names the peer's incarnation.
+func (p *Peer) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
+	if a.Status == protocol.StatusWrongIncarnation {
+		if p.refusedAt == 0 {
+			p.refusedAt = now
+		}
+		p.endpoint.transport.suspect(p.Node)
+		return
+	}
+	p.OnReply(h)
+	if a.Kind == protocol.AckAppend {
+		delete(p.streamed, a.First)
+	}
+}
+
+// OnLookup applies a lookup. It reports whether the lookup explains a stranger's refusal at the
+// peer's address. Only a lookup that began after the refusal can do that.
+func (p *Peer) OnLookup(l Lookup) (explains bool) {
+	if l.node != p.Node {
+		return false
+	}
+	if l.changed {
+		p.lane.Store(nil)
+	}
+	if explains = p.refusedAt != 0 && p.refusedAt <= l.began; explains {
+		p.refusedAt = 0
+	}
+	return explains
+}
+
+// Relocate returns to the node's well-known port and looks its address up again.
+func (p *Peer) Relocate() {
+	p.lane.Store(nil)
+	p.endpoint.transport.suspect(p.Node)
+}
+
+// locate returns the node's location for a send, or nil. It also reacts to a long silence.
+func (p *Peer) locate(now protocol.Time) *location {
+	if p.unansweredSince == 0 {
+		p.unansweredSince = max(now, 1)
+	}
+	at := p.Node.location.Load()
+	switch silence := now - p.unansweredSince; {
+	case at == nil || silence > lookupAfter:
+		p.Relocate()
+	case silence > fallbackAfter:
+		p.lane.Store(nil) // a restart may have changed the port; the well-known port forwards
+	}
+	return at
+}
+
+func (p *Peer) address(at *location) ring.Addr {
+	if l := p.lane.Load(); l != nil {
+		return at.addr.WithPort(l.port)
+	}
+	return at.addr
+}
+
+// Send queues a request for the peer's incarnation. It uses HTTP if the request does not fit a
+// datagram. An error means that the request cannot be encoded.
+func (p *Peer) Send(now protocol.Time, out *Outbox, request protocol.Request) error {
+	at := p.locate(now)
+	if at == nil {
+		return nil
+	}
+	m := p.endpoint.transport.newMessage(out, min(at.limit, wire.SafeDatagramBytes))
+	if m.writer.Message(request) != nil {
+		return p.Post(request)
+	}
+	m.buf = m.writer.Buffer()
+	out.add(p, at, target{to: p.address(at), incarnation: p.Incarnation}, m)
+	return nil
+}
+
+// SendDatagram queues a request in a datagram of its own. It returns false if the request does not
+// fit or the node's address is unknown. The optional request is added if it is not nil and fits.
+func (p *Peer) SendDatagram(out *Outbox, request, optional protocol.Request) bool {
+	at := p.Node.location.Load()
+	if at == nil {
+		return false
+	}
+	m := p.endpoint.transport.newMessage(out, at.limit)
+	if m.writer.Message(request) != nil {
+		return false
+	}
+	if optional != nil {
+		_ = m.writer.Message(optional) // a failure leaves the packet as it was
+	}
+	m.buf = m.writer.Finish()
+	out.buffers.bytes += m.Len()
+	out.buffers.addPacket(p.address(at), [wire.HeaderBytes]byte(m.buf), m)
+	return true
+}
+
+// SendAppend queues an append on the best path. It reports whether the append needed a stream and
+// none was open.
+func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream bool) {
+	at := p.locate(now)
+	if at == nil {
+		return false
+	}
+	if p.fitsDatagram(at, m) {
+		out.add(p, at, target{p.address(at), p.Incarnation, m.run.Again}, m)
+		return false
+	}
+	if s, ok := p.streamed[m.run.From]; ok {
+		if now >= s.expires || !p.endpoint.transport.socket.Alive(s.on) {
+			delete(p.streamed, m.run.From)
+			p.postAppend(m)
+		}
+		return false // otherwise TCP is still delivering the first copy
+	}
+	to, ok := p.stream()
+	if !ok {
+		p.postAppend(m)
+		return true
+	}
+	if p.streamed == nil {
+		p.streamed = make(map[protocol.LSN]streamedAppend)
+	}
+	if len(p.streamed) > maxStreamed { // the node has died and will never reply
+		maps.DeleteFunc(p.streamed, func(_ protocol.LSN, s streamedAppend) bool { return now > s.expires })
+	}
+	transfer := protocol.Time(m.Len()) * 1000 * protocol.Millisecond / streamRate
+	p.streamed[m.run.From] = streamedAppend{to, now + streamPatience + transfer}
+	out.add(p, at, target{to: to, incarnation: p.Incarnation}, m)
+	return false
+}
+
+// HasStream reports whether a stream to the log's shard is open. If not, it starts to open one.
+func (p *Peer) HasStream() bool {
+	_, ok := p.stream()
+	return ok
+}
+
+func (p *Peer) stream() (ring.Addr, bool) {
+	l := p.lane.Load()
+	if l == nil {
+		return ring.Addr{}, false
+	}
+	return p.endpoint.transport.openStream(l, &l.large)
+}
+
+// fitsDatagram reports whether an append should go in a datagram. It lowers the node's limit if the
+// path drops large datagrams.
+func (p *Peer) fitsDatagram(at *location, m *Message) bool {
+	if m.Len() > at.limit || m.Len() <= wire.SafeDatagramBytes {
+		return m.Len() <= at.limit
+	}
+	if p.large.count(m.run.Again) {
+		narrow := *at
+		narrow.limit = wire.SafeDatagramBytes
+		p.Node.location.CompareAndSwap(at, &narrow)
+		p.endpoint.transport.cfg.Log.Warn("btrlog: the path to a node drops large datagrams; using TCP for them",
+			"node", string(p.Node.ID), "limit", narrow.limit)
+	}
+	return !m.run.Again
+}
+
+// largeDatagrams detects a path that silently drops datagrams above wire.SafeDatagramBytes.
+type largeDatagrams struct{ sent, resent int }
+
+// count records a first send or a retransmission, and reports whether most sends were lost.
+func (d *largeDatagrams) count(again bool) (mostlyLost bool) {
+	if !again {
+		if d.sent++; d.sent >= 1024 {
+			d.sent, d.resent = d.sent/2, d.resent/2
+		}
+		return false
+	}
+	d.resent++
+	return d.resent >= 4 && 2*d.resent > d.sent
+}

@@ -1,0 +1,145 @@
+// Package transport is the client's network. It moves messages between the protocol's state
+// machines and the log nodes, and it drives the machines' timers. All logs of a client share one
+// Transport, with one UDP socket and a few TCP connections to each node.
+//
+//	Handler ──► Peer ──► Outbox ──► datagram or stream ──► shard of a node
+//	   ▲          └────► HTTP request ───────────────────►      │
+//	   └─── Endpoint ◄── receiver ◄─────────────────────────────┘
+//
+// A Handler is a writer, or an open in progress. Its Endpoint connects it to the receiver, and it
+// has one Peer for each node of its log.
+//
+// The transport may drop, delay, duplicate or reorder any message. The protocol retransmits, so
+// safety never depends on this package. Handlers fill an Outbox under their own lock and send it
+// after they have released the lock. Appends allocate nothing in the steady state.
+package transport
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/sparselog"
+	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/objstore/httpstore"
+)
+
+// Config holds the settings of a Transport.
+type Config struct {
+	// Log receives warnings about nodes and network paths.
+	Log *sparselog.Logger
+	// Timeout limits each lookup, each dial, and the time an HTTP request may make no progress.
+	Timeout time.Duration
+	// MaxDatagramBytes limits the size of datagrams. Zero leaves the limit to the path's MTU.
+	MaxDatagramBytes int
+}
+
+// Transport connects one client to one cluster. All methods may be called concurrently.
+type Transport struct {
+	cfg     Config
+	ctx     context.Context
+	began   time.Time
+	cluster wire.ClusterID
+	catalog *meta.Catalog
+
+	socket *ring.Socket
+	dialer httpstore.Dialer
+	http   *http.Client
+
+	goMu       sync.Mutex
+	closed     bool // no more goroutines may start
+	goroutines sync.WaitGroup
+
+	nodes    nodeTable
+	lanes    laneTable
+	routes   routeTable
+	timers   timerQueue
+	outboxes outboxPool
+	deferred deferredSet
+	receiver receiver
+}
+
+// New returns a Transport that can make HTTP requests. Call Start before any other use. Background
+// work ends with ctx, which the caller must cancel before Close.
+func New(ctx context.Context, cfg Config) *Transport {
+	t := &Transport{cfg: cfg, ctx: ctx, began: time.Now()}
+	t.receiver.wake = make(chan struct{}, 1)
+	t.deferred.timer = timer{index: -1, fire: t.flushAll}
+	t.http = newHTTPClient(&t.dialer)
+	return t
+}
+
+// Start binds the UDP socket and starts the receiver. Node addresses come from catalog.
+func (t *Transport) Start(cluster wire.ClusterID, catalog *meta.Catalog) (err error) {
+	t.cluster, t.catalog = cluster, catalog
+	t.socket, err = ring.Listen(netip.AddrPortFrom(netip.IPv6Unspecified(), 0), ring.Config{})
+	if err != nil { // the host may have no IPv6
+		t.socket, err = ring.Listen(netip.AddrPortFrom(netip.IPv4Unspecified(), 0), ring.Config{})
+	}
+	if err == nil {
+		t.Go(t.background)
+	}
+	return err
+}
+
+// Close notifies all handlers, waits for the background goroutines and closes all connections.
+// Call it once.
+func (t *Transport) Close() {
+	for _, e := range t.routes.all() {
+		e.handler.Closed()
+	}
+	if t.socket != nil {
+		_ = t.socket.Close() // it fails only if it is closed already
+	}
+	t.goMu.Lock()
+	t.closed = true
+	t.goMu.Unlock()
+	t.goroutines.Wait()
+	t.http.CloseIdleConnections()
+	t.dialer.CloseAll() // some connections do not count as idle yet
+}
+
+// Go runs f on a goroutine that Close waits for. After Close it returns false and does not run f.
+func (t *Transport) Go(f func()) bool {
+	t.goMu.Lock()
+	defer t.goMu.Unlock()
+	if t.closed {
+		return false
+	}
+	t.goroutines.Go(f)
+	return true
+}
+
+// Now reads the monotonic clock that the state machines use.
+func (t *Transport) Now() protocol.Time { return protocol.Time(time.Since(t.began)) }
+
+// Began returns the moment at which Now was zero.
+func (t *Transport) Began() time.Time { return t.began }
+
+// HTTP returns the client for requests to the nodes' HTTP ports.
+func (t *Transport) HTTP() *http.Client { return t.http }
+
+// Stats holds the counters of a Transport.
+type Stats struct {
+	ring.Stats
+	Unreadable  uint64 // packets that were damaged, or of another cluster or version
+	Shared      uint64 // sends to one shard that carried messages of several logs
+	Connections int    // open HTTP connections
+	Waiting     int    // goroutines that wait for the receiver
+}
+
+// Stats returns the current counters.
+func (t *Transport) Stats() Stats {
+	return Stats{
+		Stats:       t.socket.Stats(),
+		Unreadable:  t.receiver.unreadable.Load(),
+		Shared:      t.lanes.shared.Load(),
+		Connections: t.dialer.Open(),
+		Waiting:     int(t.receiver.waiting.Load()),
+	}
+}

@@ -1,0 +1,46 @@
+package wire
+
+import "encoding/binary"
+
+// SafeDatagramBytes is a datagram size that every supported path carries. QUIC assumes the same
+// size (RFC 9000, section 14). Datagrams that combine messages never exceed it, so combining cannot
+// make a message undeliverable.
+const SafeDatagramBytes = 1200
+
+// Bundle gathers encoded messages for one node and cuts them into packets. The messages may belong
+// to different logs. The zero value is empty.
+type Bundle struct {
+	buf  []byte
+	next int // offset of the first message that Next has not returned
+	head [HeaderBytes]byte
+}
+
+// Add copies the messages that Writer.Body returned.
+func (b *Bundle) Add(messages []byte) { b.buf = append(b.buf, messages...) }
+
+// Len returns the size of the remaining messages in bytes.
+func (b *Bundle) Len() int { return len(b.buf) - b.next }
+
+// Next removes as many messages as fit a packet of limit bytes, but at least one. The packet is
+// head followed by body. head is valid until the next call, and body until Reset.
+func (b *Bundle) Next(h Header, limit int) (head, body []byte) {
+	rest := b.buf[b.next:]
+	n := 0
+	for n < len(rest) {
+		size := MessageHeaderBytes + int(binary.LittleEndian.Uint32(rest[n+8:]))
+		if n > 0 && HeaderBytes+n+size > limit {
+			break
+		}
+		n += size
+	}
+	b.next += n
+	PutHeader(&b.head, h, BodyCRC(rest[:n]))
+	return b.head[:], rest[:n]
+}
+
+// Reset empties the bundle. It keeps its memory unless that exceeds keepBytes.
+func (b *Bundle) Reset(keepBytes int) {
+	if b.buf, b.next = b.buf[:0], 0; cap(b.buf) > keepBytes {
+		b.buf = nil
+	}
+}

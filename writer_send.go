@@ -1,0 +1,180 @@
+package btrlog
+
+import (
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/transport"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+// wideBlock is how many bytes of records a busy writer puts into one message on a stream.
+const wideBlock = 32 << 10
+
+// writerHandler implements transport.Handler without adding methods to the public Writer.
+type writerHandler struct{ *Writer }
+
+func (w writerHandler) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i, p := range w.peers {
+		if p.Incarnation == h.Incarnation {
+			w.statuses[i] = a.Status
+			p.OnAck(now, h, a)
+		}
+	}
+	if a.Epoch == w.m.Epoch() {
+		w.c.counters.refusal(a.Status)
+	}
+	w.tracer.ack(a, h.Incarnation, now)
+	w.m.HandleAck(now, a)
+}
+
+func (w writerHandler) OnReply(now protocol.Time, _ wire.Header, m protocol.Reply, _ bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.m.Handle(now, m)
+}
+
+func (w writerHandler) Advance(now protocol.Time, out *transport.Outbox) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.advance(now, out)
+}
+
+func (w writerHandler) Tick(now protocol.Time, out *transport.Outbox) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.armed = never
+	w.m.Tick(now)
+	if w.m.Resting() {
+		w.stamps, w.sends = stamps{}, nil
+		w.waiters.clear()
+	}
+	w.advance(now, out)
+}
+
+func (w writerHandler) Flush(now protocol.Time, out *transport.Outbox) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err == nil && w.deferred {
+		w.send(now, out)
+	}
+}
+
+func (w writerHandler) OnLookup(l transport.Lookup) {
+	w.mu.Lock()
+	for _, p := range w.peers {
+		if p.OnLookup(l) {
+			w.m.NodeSeen(p.Incarnation, l.Incarnation)
+		}
+	}
+	w.advanceAndUnlock()
+}
+
+func (w writerHandler) Closed() { w.clientClosed() }
+
+// setPeers installs the nodes of a new epoch.
+func (w *Writer) setPeers(peers []*transport.Peer, writeQuorum int) {
+	w.peers = peers
+	clear(w.statuses[:])
+	w.endpoint.SetQuorum(peers, writeQuorum)
+}
+
+// advanceAndUnlock calls advance, releases mu, and then sends the resulting messages.
+func (w *Writer) advanceAndUnlock() {
+	var out transport.Outbox
+	w.advance(w.c.now(), &out)
+	w.mu.Unlock()
+	w.c.transport.Send(&out)
+}
+
+// sendOrDefer adds the machine's messages to out, unless they should wait for those of other logs.
+// A writer with much to send does not wait, which also limits its part of a shared packet. Callers
+// hold mu.
+func (w *Writer) sendOrDefer(now protocol.Time, out *transport.Outbox) {
+	switch {
+	case !w.m.HasSends():
+		w.rearm()
+	case w.unsentBytes < transport.MaxBundledBytes && w.endpoint.Defer(now):
+		w.deferred = true
+	default:
+		w.send(now, out)
+	}
+}
+
+// send adds the machine's messages to out. Callers hold mu.
+func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
+	if w.deferred {
+		w.m.Flush(now)
+	}
+	w.deferred, w.unsentBytes = false, 0
+	w.sends = w.m.TakeSends(w.sends[:0])
+	for i := range w.sends {
+		var err error
+		switch s := w.sends[i]; {
+		case s.Node < 0: // sendRun has sent it
+		case s.Kind == protocol.SendAppend:
+			err = w.sendRun(now, out, w.sends[i:])
+		case s.Kind == protocol.SendWatermark: // frequent, so it must not allocate
+			w.m.FillPush(s.Node, &w.push)
+			err = w.peers[s.Node].Send(now, out, &w.push)
+		default:
+			err = w.peers[s.Node].Send(now, out, w.m.Message(s))
+		}
+		if err != nil {
+			w.c.log.Error("btrlog: cannot encode a message", "log", w.name, "error", err)
+		}
+	}
+	w.rearm()
+}
+
+// sendRun encodes the records of sends[0] once, and sends them to every node that is due the same
+// run. It marks those sends as done.
+func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []protocol.Send) error {
+	run := sends[0]
+	m, err := w.c.transport.EncodeAppend(out, w.m, run)
+	if err != nil {
+		return err
+	}
+	w.tracer.send(run.From, run.To, now)
+	if !w.wide && run.From != run.To && !run.Again && w.worthWidening(m.Len()) {
+		w.wide = true
+		w.m.Widen(wideBlock)
+	}
+	for i := range sends {
+		s := &sends[i]
+		if s.Node < 0 || s.Kind != run.Kind || s.From != run.From || s.To != run.To || s.Again != run.Again {
+			continue
+		}
+		if noStream := w.peers[s.Node].SendAppend(now, out, m); noStream {
+			w.wide = false
+			w.m.Widen(0)
+		}
+		s.Node = -1
+	}
+	return nil
+}
+
+// worthWidening reports whether runs of this size fill datagrams, and all nodes have a stream. Such
+// a busy writer gains nothing from many small packets.
+func (w *Writer) worthWidening(size int) bool {
+	all := true
+	for _, p := range w.peers {
+		if size < p.Node.DatagramLimit()/2 {
+			return false
+		}
+		all = p.HasStream() && all
+	}
+	return all
+}
+
+// rearm sets the timer for the next deadline of the machine or a waiter. A deferred writer leaves
+// that to its flush, so it need not lock the client's timer queue. Callers hold mu.
+func (w *Writer) rearm() {
+	if w.deferred {
+		return
+	}
+	if at := min(w.m.NextTick(), w.expire); at < w.armed {
+		w.armed = at
+		w.endpoint.Arm(at)
+	}
+}
