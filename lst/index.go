@@ -247,8 +247,8 @@ func (x *index) grew(st *stream, seq uint64, n int, seg uint32, bytes uint64) {
 	}
 	ver := st.ver.Load()
 	st.ver.Store(ver + 1)
-	storeRelease(&st.bytes, st.bytes.Load()+bytes)
-	storeRelease(&st.eof, seq+uint64(n))
+	st.bytes.Store(st.bytes.Load() + bytes)
+	st.eof.Store(seq + uint64(n))
 	st.ver.Store(ver + 2)
 	x.liveAdd(seg, int64(n), int64(bytes))
 	x.touch(st, seq&^(leafSlots-1))
@@ -282,7 +282,7 @@ func (x *index) applyBatch(ops []batchOp, body []byte, at pos) {
 		delta, first, bytes := at.seg()-st.runSeg, i, uint64(0)
 		k := int(op.seq & (leafSlots - 1))
 		for {
-			storeRelease(&st.run[k], cellOf(slot{at + pos(op.off), uint32(op.n)}, delta))
+			st.run[k].Store(cellOf(slot{at + pos(op.off), uint32(op.n)}, delta))
 			bytes += uint64(op.n)
 			i, k = i+1, k+1
 			if i == len(ops) || ops[i].code != opAppendNext || k == leafSlots {
