@@ -16,7 +16,7 @@ import (
 )
 
 // Repair of damaged logs. A node starts even if its disk has lost something, and protocol.Shard
-// decides what it needs (protocol/damage.go): the record of a log whose state value is lost, or
+// decides what it needs (protocol/shard_damage.go): the record of a log whose state value is lost, or
 // committed records, which the log's other nodes send as to any reader. A few workers make these
 // requests outside the shards' threads, one after another, and the shard stores the answers.
 

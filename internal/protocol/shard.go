@@ -107,7 +107,7 @@ type Shard struct {
 	copies Copies
 	rules  Rules
 
-	// Repair of damaged logs; see damage.go.
+	// Repair of damaged logs; see shard_damage.go.
 	loss    uint32             // name of the last loss whose extent is unknown; 0: there was none
 	forgot  bool               // the node may have held logs that this shard does not know
 	hurt    map[LogID]*mending // damaged logs, and some that have just been repaired

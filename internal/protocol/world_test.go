@@ -27,7 +27,7 @@ type wnode struct {
 	recs   map[recKey][]byte
 	unread map[recKey]bool // reads of these fail (I/O error)
 
-	// Of losses (worlddamage_test.go).
+	// Of losses (world_damage_test.go).
 	old       *oldDisk
 	losses    uint32
 	lostState bool     // since the last start

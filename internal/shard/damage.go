@@ -11,7 +11,7 @@ import (
 )
 
 // A store that has lost something is opened all the same (lst.Options.Salvage), and everything that
-// the loss may have hit is unknown (P3; protocol/damage.go has the rules). The store reports a loss
+// the loss may have hit is unknown (P3; protocol/shard_damage.go has the rules). The store reports a loss
 // at every start until its next commit. So the first commit of a start must contain the conclusions
 // from the loss. If they were written later, a crash in between would turn "lost" into "never
 // there".

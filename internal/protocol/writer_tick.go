@@ -88,7 +88,7 @@ func (w *Writer) Seal() bool {
 
 // Finish seals the log and tells the nodes that this writer assigns no more LSNs. Everything must be
 // committed; the writer must not be appended to afterwards. A node whose disk loses its latest
-// records can then tell how many there were (see damage.go).
+// records can then tell how many there were (see shard_damage.go).
 func (w *Writer) Finish() {
 	w.Seal()
 	w.end = w.next

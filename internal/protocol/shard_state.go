@@ -25,7 +25,7 @@ type nodeLog struct {
 	damaged   []Range
 	lost      []Range // of the record that was activated last: there is nothing of these
 
-	// What a loss on this node's disk leaves open; see damage.go.
+	// What a loss on this node's disk leaves open; see shard_damage.go.
 	doubt  LSN    // from here on the node cannot tell what it held; 0: nothing is in doubt
 	before Epoch  // records that are damaged or in doubt were acknowledged at or below this epoch
 	unsure bool   // a newer state value may be lost: the log is not served until its record is read

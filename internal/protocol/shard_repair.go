@@ -6,7 +6,7 @@ import (
 )
 
 // Repair of damaged logs (D4): what a node asks its log's other nodes for, and what it does with their
-// answers. damage.go has the rules.
+// answers. shard_damage.go has the rules.
 
 // mending is the state of one damaged log's repair. It is not persistent.
 type mending struct {
