@@ -29,6 +29,7 @@ STAGE := .ci/stage
 .PHONY: help
 help: ## List the targets
 	@echo 'make build                 bin/btrlog, one static binary'
+	@echo 'make build-mutants         bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants'
 	@echo 'make test                  formatting, vet, lint, all tests under the race detector, $(SEEDS) simulator seeds'
 	@echo 'make demo                  three nodes, a writer that dies, a second that takes over, every byte compared'
 	@echo 'make fuzz FUZZTIME=10m     every fuzz target, one after another, so long each'
@@ -103,7 +104,8 @@ check-lint:
 .PHONY: check-race
 check-race:
 	@CGO_ENABLED=1 go test -race -vet=off -p 2 -parallel 4 -timeout 1200s \
-		$$(go list ./... | grep -v -e '/internal/lint$$' -e '/internal/protocol$$' -e '/internal/sim$$')
+		$$(go list ./... | grep -v -e '/internal/lint$$' -e '/internal/protocol$$' -e '/internal/sim$$' \
+			-e '/internal/explore$$')
 	@CGO_ENABLED=1 go test -race -vet=off -timeout 600s -run '^TestSeeds$$' ./internal/sim
 	@go test -vet=off -p 2 -timeout 600s ./lst ./internal/protocol
 	@$(MAKE) check-portable
@@ -118,12 +120,22 @@ check-portable:
 	@CGO_ENABLED=1 go test -race -vet=off -tags btrlog_portable -timeout 240s ./internal/ring
 	@go test -vet=off -tags btrlog_portable -timeout 240s -run '^Test($(PORTABLE))' .
 
+# Code that breaks a rule on purpose exists only under the build tag btrlog_mutants. Never deploy this program.
+.PHONY: build-mutants
+build-mutants: ## bin/btrlog-mutants, for btrlog sim mutants
+	@mkdir -p bin
+	go build -C cmd/btrlog -tags btrlog_mutants,nos3,nogcs,noazure -o ../../bin/btrlog-mutants .
+
+# Seeds and explorations run on the production build. The tests of internal/explore cover the default world of
+# "sim explore", so the command gets a tiny one here. A test that needs the tag belongs in a file mutants_test.go and
+# has "Mutant" in its name. Only those tests run with the tag.
 .PHONY: check-sim
-check-sim: build
-	@go test -vet=off -timeout 600s ./internal/sim
+check-sim: build build-mutants
+	@go test -vet=off -p 2 -timeout 600s ./internal/sim ./internal/explore
 	@bin/btrlog sim run --seeds $(SEEDS) --from $(FROM)
-	@bin/btrlog sim explore
-	@bin/btrlog sim mutants
+	@bin/btrlog sim explore --nodes 2
+	@go test -vet=off -p 2 -timeout 600s -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go))
+	@bin/btrlog-mutants sim mutants
 
 .PHONY: demo
 demo: ## The story of the README on this machine

@@ -70,20 +70,12 @@ func merges(a *Archive) error {
 
 // TestDeletersInAnyOrder has operators and collectors work at once, each stopped before any request
 // for any time, or for ever, while some of the copies are damaged. What could be read before can be
-// read after, whatever the order. With a rule broken it cannot, or the test would show nothing.
+// read after, whatever the order.
 func TestDeletersInAnyOrder(t *testing.T) {
 	root := seed(t)
 	for round := range uint64(150) {
 		if err := deleteInAnyOrder(t, root+round, Rules{}); err != nil {
 			t.Fatalf("BTRLOG_SEED=%d: %v", root+round, err)
-		}
-	}
-	for _, rules := range []Rules{{TrustListings: true}, {SpareLater: true}} {
-		for round := uint64(0); deleteInAnyOrder(t, root+round, rules) == nil; round++ {
-			if round == 1000 {
-				t.Errorf("%+v loses nothing in %d rounds", rules, round)
-				break
-			}
 		}
 	}
 }

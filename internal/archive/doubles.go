@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -78,8 +79,8 @@ func (d *doubles) end() error {
 
 // verify reads the cover, with all its checksums and its hash, and reports whether it is sound.
 func (d *doubles) verify() (bool, error) {
-	if d.read || d.a.o.Rules.TrustListings {
-		return d.sound || d.a.o.Rules.TrustListings, nil
+	if d.read || protocol.Mutated(d.a.o.Rules.TrustListings) {
+		return d.sound || protocol.Mutated(d.a.o.Rules.TrustListings), nil
 	}
 	c := &d.cover
 	err := d.a.Verify(d.ctx, &Stored{Key: c.key, Size: c.size, at: &object{key: c.key, size: c.size}})
@@ -91,7 +92,7 @@ func (d *doubles) verify() (bool, error) {
 // old, and this process has seen it for at least Options.Settled, if that is set.
 func (d *doubles) settled() bool {
 	o := &d.a.o
-	if o.Rules.TrustUnlisted {
+	if protocol.Mutated(o.Rules.TrustUnlisted) {
 		return true
 	}
 	known := d.cover.modified.IsZero() || d.cover.modified.Before(d.old)

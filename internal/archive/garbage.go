@@ -109,7 +109,7 @@ func (a *Archive) GarbagePacks(ctx context.Context, old time.Time, keep Keep, vi
 		return err
 	}
 	order := behind
-	if a.o.Rules.SpareLater {
+	if protocol.Mutated(a.o.Rules.SpareLater) {
 		order = func(holder, p *pack) bool { return holder.name < p.name }
 	}
 	s := spares{a: a, old: old, keep: keep, packs: packs, replaced: replaced, order: order}

@@ -114,7 +114,7 @@ func (a *Archive) removeMerged(ctx context.Context, merged []*pack, s *spares) (
 	}
 	for _, f := range fates {
 		switch {
-		case f.why == Doubled, a.o.Rules.TrustSources:
+		case f.why == Doubled, protocol.Mutated(a.o.Rules.TrustSources):
 			f.why = Merged
 		case f.why == "" && !f.later:
 			a.notes.keep(f.p, s.replaced[f.p.hash].level)

@@ -88,7 +88,7 @@ func (s *spares) decide(ctx context.Context, packs []*pack) ([]*fate, error) {
 	}
 	// First compare only the directories. They show that most packs have records that no other has,
 	// so that nothing else of those packs has to be read.
-	for _, read := range []bool{false, !s.a.o.Rules.TrustListings} {
+	for _, read := range []bool{false, !protocol.Mutated(s.a.o.Rules.TrustListings)} {
 		if err := s.look(fates, read); err != nil {
 			return nil, err
 		}

@@ -225,7 +225,7 @@ func (p *Planner) lookInto(l *logPlan) (taken bool) {
 // segment plans one stretch of the log that is being visited.
 func (p *Planner) segment(s protocol.Segment) {
 	now, grace := p.now, p.cfg.Grace
-	if p.cfg.Rules.NoRanks {
+	if protocol.Mutated(p.cfg.Rules.NoRanks) {
 		s.Rank = 0
 	}
 	key := keyOf(&s)

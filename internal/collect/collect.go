@@ -232,7 +232,7 @@ func (c *Collector) turn(l Known, round uint64) bool {
 func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 	ctx, cancel := c.cfg.Bound(ctx)
 	defer cancel()
-	thorough = thorough && !c.cfg.Rules.NeverAgain
+	thorough = thorough && !protocol.Mutated(c.cfg.Rules.NeverAgain)
 	id := l.ID
 	if c.done[id] == all && l.Deleted && !thorough { // a deleted log never comes back
 		return nil
@@ -271,7 +271,7 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 			return err
 		}
 		if point > rec.TrimBefore {
-			if c.cfg.Rules.DeleteFirst {
+			if protocol.Mutated(c.cfg.Rules.DeleteFirst) {
 				if _, err := c.below(ctx, id, point, time.Time{}); err != nil {
 					return err
 				}
@@ -319,7 +319,7 @@ func (c *Collector) retention(ctx context.Context, rec *meta.LogRecord) (archive
 	}
 	want.Now, want.Before = now, now.Add(-r.Age)
 	want.Aged = func(archived protocol.LSN) protocol.LSN {
-		if c.cfg.Rules.TrustWallClocks {
+		if protocol.Mutated(c.cfg.Rules.TrustWallClocks) {
 			return archived
 		}
 		return c.ages.saw(rec.ID, archived, r.Age, c.cfg.Elapsed())

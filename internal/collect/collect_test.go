@@ -168,41 +168,41 @@ func TestGarbage(t *testing.T) {
 
 // TestStalledCreator: a flusher whose PUT is under way for long makes an object again that was deleted meanwhile (A4, R8). It is below the
 // trim point, so nobody is shown what it holds, and it goes again; with the later look left out it stays.
-func TestStalledCreator(t *testing.T) {
-	for _, never := range []bool{false, true} {
-		p := newPlace(t, Rules{NeverAgain: never})
-		// Another node's PUT of the first object, which it began before that one was there, arrives late.
-		key := ""
-		for o, err := range objstore.All(t.Context(), p.inner, "r/arch/") {
-			if err != nil {
-				t.Fatal(err)
-			}
-			key = o.Key
-			break
-		}
-		body, info, err := objstore.ReadAll(t.Context(), p.inner, key, 1<<20)
+func TestStalledCreator(t *testing.T) { testStalledCreator(t, false) }
+
+func testStalledCreator(t *testing.T, never bool) {
+	p := newPlace(t, Rules{NeverAgain: never})
+	// Another node's PUT of the first object, which it began before that one was there, arrives late.
+	key := ""
+	for o, err := range objstore.All(t.Context(), p.inner, "r/arch/") {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.store.Add(faulty.Rule{Ops: faulty.PutIfAbsent, Prefix: "r/arch/", Fault: faulty.Late, Count: 1})
-		if _, err := p.store.Put(t.Context(), key, body, info.Metadata, objstore.IfAbsent()); !errors.Is(err, objstore.ErrUnknown) {
-			t.Fatalf("a put that is under way: %v", err)
-		}
-		if _, err := p.cat.Trim(t.Context(), "orders", p.log.ID, 21); err != nil {
-			t.Fatal(err)
-		}
-		p.rounds(1, 1, false)
-		if n := p.objects(); n != 2 {
-			t.Fatalf("%d objects are left of four, two of which are trimmed", n)
-		}
-		p.store.Release(t.Context())
-		if n := p.objects(); n != 3 {
-			t.Fatalf("%d objects: the stalled creator has not made its one again", n)
-		}
-		p.rounds(2, 5, false)
-		if n, want := p.objects(), map[bool]int{false: 2, true: 3}[never]; n != want {
-			t.Errorf("%d objects a few rounds later, want %d (rule broken: %v)", n, want, never)
-		}
+		key = o.Key
+		break
+	}
+	body, info, err := objstore.ReadAll(t.Context(), p.inner, key, 1<<20)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.store.Add(faulty.Rule{Ops: faulty.PutIfAbsent, Prefix: "r/arch/", Fault: faulty.Late, Count: 1})
+	if _, err := p.store.Put(t.Context(), key, body, info.Metadata, objstore.IfAbsent()); !errors.Is(err, objstore.ErrUnknown) {
+		t.Fatalf("a put that is under way: %v", err)
+	}
+	if _, err := p.cat.Trim(t.Context(), "orders", p.log.ID, 21); err != nil {
+		t.Fatal(err)
+	}
+	p.rounds(1, 1, false)
+	if n := p.objects(); n != 2 {
+		t.Fatalf("%d objects are left of four, two of which are trimmed", n)
+	}
+	p.store.Release(t.Context())
+	if n := p.objects(); n != 3 {
+		t.Fatalf("%d objects: the stalled creator has not made its one again", n)
+	}
+	p.rounds(2, 5, false)
+	if n, want := p.objects(), map[bool]int{false: 2, true: 3}[never]; n != want {
+		t.Errorf("%d objects a few rounds later, want %d (rule broken: %v)", n, want, never)
 	}
 }
 

@@ -5,18 +5,18 @@
 //
 // Rules, and what is lost without them:
 //
-//	O1  A directory that belongs to a cluster never founds one, and nobody founds a cluster in a
+//	ID1  A directory that belongs to a cluster never founds one, and nobody founds a cluster in a
 //	    store that has the records of one. Otherwise an emptied bucket would get a second cluster,
 //	    which refuses the directories that hold the data.
-//	O2  A store that lacks the cluster's record, or has that of another cluster, is not ours. Until
+//	ID2  A store that lacks the cluster's record, or has that of another cluster, is not ours. Until
 //	    the right store is back, no promise, archiving or deletion counts there. Otherwise a node
 //	    would drop records that it believes to be archived.
-//	O3  An incarnation is one living process. A process that starts first asks the one on record
+//	ID3  An incarnation is one living process. A process that starts first asks the one on record
 //	    whether it still runs. Otherwise the next open might ask a copy, which calls absent what the
 //	    original has acknowledged (P4).
-//	O4  A running node regularly records a new start, in its directory first. So a copy of the
+//	ID4  A running node regularly records a new start, in its directory first. So a copy of the
 //	    directory is recognized as soon as the original has done this once after the copy was made.
-//	O5  If two processes have run with the same incarnation all the same, neither has everything
+//	ID5  If two processes have run with the same incarnation all the same, neither has everything
 //	    that was acknowledged under it. This is put on record, both processes end, and neither
 //	    directory ever serves again.
 package identity
@@ -58,9 +58,9 @@ const (
 
 // Rules are switches for the simulator. Each one breaks a rule.
 type Rules struct {
-	// FoundAgain breaks O1.
+	// FoundAgain breaks ID1.
 	FoundAgain bool
-	// BesideTwin breaks O3 and O5: the process on record is not asked, and the record is not read
+	// BesideTwin breaks ID3 and ID5: the process on record is not asked, and the record is not read
 	// again.
 	BesideTwin bool
 }
@@ -94,7 +94,7 @@ var (
 )
 
 // Join finds the cluster's id and stores it in the directory. If there is no cluster yet and the
-// directory is new, it founds one (O1).
+// directory is new, it founds one (ID1).
 func (k *Keeper) Join(ctx context.Context) error {
 	d := &k.Dir
 	c, err := k.Catalog.LoadCluster(ctx)
@@ -115,7 +115,7 @@ func (k *Keeper) Join(ctx context.Context) error {
 }
 
 func (k *Keeper) found(ctx context.Context) (meta.ClusterRecord, error) {
-	if k.Rules.FoundAgain {
+	if protocol.Mutated(k.Rules.FoundAgain) {
 		return k.Catalog.Cluster(ctx)
 	}
 	if k.Dir.Cluster != 0 {
@@ -177,7 +177,7 @@ func (k *Keeper) Check(ctx context.Context) error {
 func (k *Keeper) check(r *meta.NodeRecord) error {
 	d := &k.Dir
 	switch {
-	case r.Incarnation != d.Incarnation || k.Rules.BesideTwin:
+	case r.Incarnation != d.Incarnation || protocol.Mutated(k.Rules.BesideTwin):
 		return nil // another directory had the name; RegisterNode checks whether its process runs
 	case r.Split:
 		return fmt.Errorf("%w: two processes have run with copies of data directory %s (incarnation %v), and neither "+
@@ -194,7 +194,7 @@ func (k *Keeper) check(r *meta.NodeRecord) error {
 }
 
 // Register writes the node's record, by which clients and other nodes find it. First it asks the
-// process that the current record names whether it still runs (O3).
+// process that the current record names whether it still runs (ID3).
 func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 	alive func(context.Context, meta.NodeRecord) bool) error {
 	sign, recorded := Gone, ""
@@ -208,7 +208,7 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 			return err
 		}
 		recorded = old.Record.Start
-		if !k.Rules.BesideTwin {
+		if !protocol.Mutated(k.Rules.BesideTwin) {
 			sign = k.Ask(ctx, old.Record)
 		}
 	}
@@ -224,7 +224,7 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 		return nil
 	}
 	// The other process may still run, cut off from this one. If so, it finds this start on record,
-	// notes the conflict there, and ends (O5). If this process served earlier, it would call absent
+	// notes the conflict there, and ends (ID5). If this process served earlier, it would call absent
 	// what the other one has acknowledged since the copy was made.
 	if err := k.Sleep(ctx, k.Settle); err != nil {
 		return fmt.Errorf("node %s may still run at %s, which does not answer: %w", k.Dir.Node, old.Record.HTTP, err)
@@ -256,7 +256,7 @@ func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, recorded string,
 	return k.Save(k.Dir)
 }
 
-// Renew records a new start, so that copies made of the directory before can be recognized (O4).
+// Renew records a new start, so that copies made of the directory before can be recognized (ID4).
 func (k *Keeper) Renew(ctx context.Context) error {
 	old, err := k.Catalog.LoadNode(ctx, k.Dir.Node)
 	if err != nil || old.Record.Incarnation != k.Dir.Incarnation {

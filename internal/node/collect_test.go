@@ -108,7 +108,7 @@ func TestNodeLearnsOfADeletionThatItDidNotHear(t *testing.T) {
 	}
 	// The log's record still refuses what comes late.
 	stopNode(t, n)
-	cfg.gate = protocol.Rules{}
+	cfg.hold = nil
 	n = startNode(t, cfg)
 	c = dial(t, n)
 	c.ack(to(c.inc, w.append(1, 100)), protocol.StatusNotActivated)

@@ -109,8 +109,8 @@ type Config struct {
 	// Observer, if not nil, is told of every batch.
 	Observer Observer
 
-	// gate switches off what this package's tests of other things cannot have: logs on record.
-	gate protocol.Rules
+	// hold stands in for protocol.Gate.Hold in tests whose logs have no metadata record.
+	hold holdFunc
 }
 
 // Observer is told what the shards do. Its methods are called on the shards' threads: they must not block or allocate.
@@ -250,4 +250,14 @@ func (c *Config) advertised(listen *net.UDPAddr, port int) (string, error) {
 		host = listen.IP.String()
 	}
 	return net.JoinHostPort(host, p), nil
+}
+
+// holdFunc is the type of protocol.Gate.Hold.
+type holdFunc func(*protocol.Gate[origin], *protocol.Shard, origin, protocol.Request) protocol.Held
+
+func (c *Config) holdFunc() holdFunc {
+	if c.hold != nil {
+		return c.hold
+	}
+	return (*protocol.Gate[origin]).Hold
 }

@@ -6,11 +6,11 @@
 //
 // Invariants:
 //
-//	N1  A directory has one process, one node and one cluster (identity.go).
-//	N2  A log lives in the shard in whose store its state value stands; only a log that no store knows goes by its hash.
+//	ND1  A directory has one process, one node and one cluster (identity.go).
+//	ND2  A log lives in the shard in whose store its state value stands; only a log that no store knows goes by its hash.
 //	    Otherwise a restart with another number of shards would find its promise forgotten.
-//	N3  A shard that cannot go on ends the node, and Run returns why (P14): a node that half lives would hang its clients.
-//	N4  Queues are bounded, and what does not fit is refused at once (P15).
+//	ND3  A shard that cannot go on ends the node, and Run returns why (P14): a node that half lives would hang its clients.
+//	ND4  Queues are bounded, and what does not fit is refused at once (P15).
 package node
 
 import (
@@ -51,7 +51,7 @@ type Node struct {
 	archive   *archive.Archive
 	threads   []*thread
 	active    int                    // shards that take new logs: the first ones
-	elsewhere map[protocol.LogID]int // logs that do not live where their hash says (N2)
+	elsewhere map[protocol.LogID]int // logs that do not live where their hash says (ND2)
 	reports   []lst.RecoveryReport
 
 	udp       net.UDPAddr
@@ -248,7 +248,7 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// Failed delivers the error of the first part that failed. The node must then be closed, and the process must end (N3).
+// Failed delivers the error of the first part that failed. The node must then be closed, and the process must end (ND3).
 func (n *Node) Failed() <-chan error { return n.failed }
 
 // Close stops the node: it receives no more, finishes the batches under way, and closes the stores. Requests that wait get an
@@ -295,7 +295,7 @@ func (n *Node) elapsed() time.Duration {
 	return time.Since(n.base)
 }
 
-// owner returns the shard in which a log lives, or will (N2).
+// owner returns the shard in which a log lives, or will (ND2).
 func (n *Node) owner(log protocol.LogID) int {
 	if i, ok := n.elsewhere[log]; ok {
 		return i
@@ -340,7 +340,8 @@ func (n *Node) joinCluster(ctx context.Context) error {
 func (n *Node) makeThreads() {
 	for i := range max(n.cfg.Shards, n.dir.id.Shards) {
 		t := &thread{n: n, index: i, parked: make(map[protocol.LogID][]parkedRead),
-			gate:     protocol.NewGate[origin](n.cfg.gate),
+			gate:     protocol.NewGate[origin](protocol.Rules{}),
+			hold:     n.cfg.holdFunc(),
 			maxBatch: int(min(maxBatchBytes, n.cfg.SegmentBytes/4))}
 		t.tracer.every = stagetrace.Interval(n.cfg.TraceEvery)
 		t.inbox.maxItems, t.inbox.maxBytes = n.cfg.InboxMessages, n.cfg.InboxBytes

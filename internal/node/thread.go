@@ -61,6 +61,7 @@ type thread struct {
 
 	origins []origin
 	gate    *protocol.Gate[origin]
+	hold    holdFunc
 	looking []protocol.Lookup
 	post    post
 	plan    planning
@@ -152,7 +153,7 @@ func (t *thread) turn() error {
 // receive steps the datagrams that have arrived, or lets them wait; more says that there may be others.
 func (t *thread) receive(now protocol.Time) (more bool, err error) {
 	for range maxReceives {
-		// A full batch ends it, but not while logs are mixed: who is quiet may be behind others in the socket (F1).
+		// A full batch ends it, but not while logs are mixed: who is quiet may be behind others in the socket (FA1).
 		if (t.core.BatchBytes() >= t.maxBatch || len(t.origins) >= maxBatchMessages) && !t.shares.isMixed(now) {
 			break
 		}
@@ -170,7 +171,7 @@ func (t *thread) receive(now protocol.Time) (more bool, err error) {
 	return true, nil
 }
 
-// packet steps the messages of one datagram. What cannot be read is counted and never answered (W3), but for a peer of another
+// packet steps the messages of one datagram. What cannot be read is counted and never answered (WI3), but for a peer of another
 // version, which is told ours.
 func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 	r := &t.reader
@@ -263,7 +264,7 @@ func (t *thread) step(now protocol.Time, m protocol.Request, from origin) {
 	if a, ok := m.(*protocol.Append); ok {
 		t.trace(a)
 	}
-	switch t.gate.Hold(t.core.Machine(), from, m) {
+	switch t.hold(t.gate, t.core.Machine(), from, m) {
 	case protocol.HeldNot:
 		t.take(now, m, from)
 	case protocol.HeldFull:

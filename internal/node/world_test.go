@@ -44,7 +44,12 @@ func testConfig(t testing.TB, id string, store objstore.Store) Config {
 	t.Helper()
 	return Config{Dir: filepath.Join(t.TempDir(), id), ID: protocol.NodeID(id), Listen: "127.0.0.1:0", Store: store, Root: "cluster",
 		Buffered: true, SegmentBytes: 4 << 20, StartTimeout: 5 * time.Second, PackEvery: -1,
-		gate: protocol.Rules{PromiseByNumber: true}} // the clients of these tests have no records of their logs
+		hold: holdNothing}
+}
+
+// holdNothing lets every request pass the gate. The clients of these tests write no metadata.
+func holdNothing(*protocol.Gate[origin], *protocol.Shard, origin, protocol.Request) protocol.Held {
+	return protocol.HeldNot
 }
 
 func startNode(t testing.TB, cfg Config) *Node {

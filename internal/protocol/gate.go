@@ -122,7 +122,7 @@ func (g *Gate[P]) Hold(s *Shard, from P, m Request) Held {
 		if w := g.waits[log]; w == nil || !w.awaits(c.epoch) {
 			return HeldNot
 		}
-	} else if g.rules.PromiseByNumber {
+	} else if Mutated(g.rules.PromiseByNumber) {
 		return HeldNot
 	}
 	w := g.waits[log]

@@ -152,52 +152,52 @@ func (c storedCopies) Compare(_ LogID, _ Epoch, lsn LSN, data []byte) Status {
 }
 
 // An LSN that is held is acknowledged again only for the same bytes, and a writer that meets others ends.
-func TestAppendIsCompared(t *testing.T) {
-	for _, uncompared := range []bool{false, true} {
-		s := NewShard(5, Rules{AckUncompared: uncompared})
-		stored := storedCopies{}
-		s.SetCopies(stored)
-		var out Out
-		send := func(m Request) Ack {
-			out.Reset()
-			s.Step(0, 0, m, &out)
-			for _, r := range out.Records {
-				stored[r.LSN] = bytes.Clone(r.Data)
-			}
-			return out.Acks[0].Ack
+func TestAppendIsCompared(t *testing.T) { testAppendIsCompared(t, false) }
+
+func testAppendIsCompared(t *testing.T, uncompared bool) {
+	s := NewShard(5, Rules{AckUncompared: uncompared})
+	stored := storedCopies{}
+	s.SetCopies(stored)
+	var out Out
+	send := func(m Request) Ack {
+		out.Reset()
+		s.Step(0, 0, m, &out)
+		for _, r := range out.Records {
+			stored[r.LSN] = bytes.Clone(r.Data)
 		}
-		record := func(data string) *Append {
-			return &Append{Log: testLog, Epoch: 1, Label: 1, Incarnation: 5, First: 1, Count: 1, SegStart: 1,
-				Block: AppendRecord(nil, []byte(data), false)}
+		return out.Acks[0].Ack
+	}
+	record := func(data string) *Append {
+		return &Append{Log: testLog, Epoch: 1, Label: 1, Incarnation: 5, First: 1, Count: 1, SegStart: 1,
+			Block: AppendRecord(nil, []byte(data), false)}
+	}
+	send(activateAt(1, 11))
+	if a := send(record("mine")); a.Status != StatusOK {
+		t.Fatalf("an append: %v", a.Status)
+	}
+	if a := send(record("mine")); a.Status != StatusOK || len(out.Records) != 0 {
+		t.Errorf("the same again: %v", a.Status)
+	}
+	other := send(record("yours"))
+	if uncompared {
+		if other.Status != StatusOK {
+			t.Errorf("the rule is off, and the answer %v", other.Status)
 		}
-		send(activateAt(1, 11))
-		if a := send(record("mine")); a.Status != StatusOK {
-			t.Fatalf("an append: %v", a.Status)
-		}
-		if a := send(record("mine")); a.Status != StatusOK || len(out.Records) != 0 {
-			t.Errorf("the same again: %v", a.Status)
-		}
-		other := send(record("yours"))
-		if uncompared {
-			if other.Status != StatusOK {
-				t.Errorf("the rule is off, and the answer %v", other.Status)
-			}
-			continue
-		}
-		if other.Status != StatusConflict {
-			t.Errorf("other bytes: %v", other.Status)
-		}
-		w, err := NewWriter(WriterConfig{Log: testLog, Epoch: 1, Start: 1,
-			Ensemble: Ensemble{{Node: "a", Incarnation: 5}, {Node: "b", Incarnation: 6}}, Qw: 1,
-			Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}}, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := w.Append(0, []byte("yours")); err != nil {
-			t.Fatal(err)
-		}
-		if w.HandleAck(1, &other); w.Err() == nil || w.Committed() != 0 {
-			t.Errorf("a writer whose record is another's: %v", w.Err())
-		}
+		return
+	}
+	if other.Status != StatusConflict {
+		t.Errorf("other bytes: %v", other.Status)
+	}
+	w, err := NewWriter(WriterConfig{Log: testLog, Epoch: 1, Start: 1,
+		Ensemble: Ensemble{{Node: "a", Incarnation: 5}, {Node: "b", Incarnation: 6}}, Qw: 1,
+		Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.Append(0, []byte("yours")); err != nil {
+		t.Fatal(err)
+	}
+	if w.HandleAck(1, &other); w.Err() == nil || w.Committed() != 0 {
+		t.Errorf("a writer whose record is another's: %v", w.Err())
 	}
 }

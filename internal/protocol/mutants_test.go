@@ -1,3 +1,5 @@
+//go:build btrlog_mutants
+
 package protocol
 
 import (
@@ -99,5 +101,22 @@ func TestLossSimulationKillsMutants(t *testing.T) {
 			}
 			t.Errorf("no violation in %d seeds", *mutantSeeds)
 		})
+	}
+}
+
+// TestScriptsWithMutants gives TestScripts a name that "make check-sim" selects in this build.
+func TestScriptsWithMutants(t *testing.T) { TestScripts(t) }
+
+func TestMutantAckUncompared(t *testing.T) { testAppendIsCompared(t, true) }
+
+func TestMutantCountAnyIncarnation(t *testing.T) {
+	if got := commitWithForeignAcks(t, Rules{CountAnyIncarnation: true}); got != 1 {
+		t.Errorf("the mutant commits %d: TestAckOfForeignIncarnation would not notice it", got)
+	}
+}
+
+func TestMutantFetchWithoutPromise(t *testing.T) {
+	if got := fetchStatus(Rules{FetchWithoutPromise: true}, 3); got != StatusOK {
+		t.Errorf("the mutant replies %s: TestFetchNeedsPromise would not notice it", got)
 	}
 }

@@ -328,7 +328,7 @@ func (o *Opener) answered(n NodeID) bool {
 }
 
 func (o *Opener) qr() int {
-	if o.cfg.Rules.DecideEarly {
+	if Mutated(o.cfg.Rules.DecideEarly) {
 		return max(1, len(o.cfg.Recorded)-o.cfg.Qw)
 	}
 	return len(o.cfg.Recorded) - o.cfg.Qw + 1
@@ -346,7 +346,7 @@ func (o *Opener) knowing() int {
 }
 
 func (o *Opener) knows(c *contact) bool {
-	return c.reply != nil && (c.recorded || o.cfg.Rules.BlankNodesVote)
+	return c.reply != nil && (c.recorded || Mutated(o.cfg.Rules.BlankNodesVote))
 }
 
 // Handle applies a reply. Late and foreign ones are harmless.
@@ -363,7 +363,7 @@ func (o *Opener) onOpen(r *OpenReply) {
 		return
 	}
 	c := o.contact(r.Incarnation)
-	if c == nil && o.cfg.Rules.BlankNodesVote && o.stage == StageFence && r.Status == StatusOK {
+	if c == nil && Mutated(o.cfg.Rules.BlankNodesVote) && o.stage == StageFence && r.Status == StatusOK {
 		o.contacts = append(o.contacts, contact{member: Member{Incarnation: r.Incarnation}, reply: r})
 		o.decide()
 		return
@@ -418,7 +418,7 @@ func (o *Opener) decide() {
 	o.r, o.choices = o.b+1, o.choices[:0]
 	for x := o.r; ; x++ {
 		label, copies, absent := o.survey(x)
-		if o.cfg.Rules.QuorumOfAbsents && absent >= o.qr() {
+		if Mutated(o.cfg.Rules.QuorumOfAbsents) && absent >= o.qr() {
 			copies = 0
 		}
 		if copies > 0 {
@@ -439,7 +439,7 @@ func (o *Opener) decide() {
 	}
 	o.stage = StageFetch
 	o.beginCopies(o.copyFrom())
-	if o.cfg.Rules.ActivateBeforeRecord {
+	if Mutated(o.cfg.Rules.ActivateBeforeRecord) {
 		o.sendActivates()
 	}
 	o.work()
@@ -453,7 +453,7 @@ func (o *Opener) addToHistory() error {
 		return err
 	}
 	settled := o.archived
-	if o.cfg.Rules.ShortenUnarchived {
+	if Mutated(o.cfg.Rules.ShortenUnarchived) {
 		settled = o.b
 	}
 	o.history = history.Shortened(settled, o.cfg.HistoryLimit)
@@ -464,7 +464,7 @@ func (o *Opener) addToHistory() error {
 // the recorded history is archived, whatever the answers say.
 func (o *Opener) floor() {
 	o.b, o.archived = 0, max(o.cfg.Trimmed, o.cfg.History.Floor()-1)
-	if !o.cfg.Rules.IgnoreRecordedStart {
+	if !Mutated(o.cfg.Rules.IgnoreRecordedStart) {
 		for _, h := range o.cfg.History {
 			o.b = max(o.b, h.Start-1)
 		}
@@ -472,7 +472,7 @@ func (o *Opener) floor() {
 	for i := range o.contacts {
 		if c := &o.contacts[i]; o.knows(c) {
 			o.b = max(o.b, c.reply.CLSN, c.reply.ArchivedThrough)
-			if c.reply.Start > 0 && !o.cfg.Rules.IgnoreRecordedStart {
+			if c.reply.Start > 0 && !Mutated(o.cfg.Rules.IgnoreRecordedStart) {
 				o.b = max(o.b, c.reply.Start-1)
 			}
 			o.archived = max(o.archived, c.reply.ArchivedThrough)
@@ -506,7 +506,7 @@ func (o *Opener) answer(r *OpenReply, x LSN) (Epoch, Answer) {
 	i := sort.Search(len(r.Held), func(i int) bool { return r.Held[i].From > x })
 	for _, e := range r.Held[:i] {
 		if e.To >= x && e.Label >= best && !o.cfg.History.Void(e.Label, x) &&
-			!(o.cfg.Rules.LabelIsOwner && x <= o.b && e.Label != o.cfg.History.owner(x)) {
+			!(Mutated(o.cfg.Rules.LabelIsOwner) && x <= o.b && e.Label != o.cfg.History.owner(x)) {
 			best, found = e.Label, true
 		}
 	}
@@ -520,7 +520,7 @@ func (o *Opener) answer(r *OpenReply, x LSN) (Epoch, Answer) {
 		return 0, Unknown
 	}
 	for _, d := range r.Damaged {
-		if x >= d.From && x <= d.To && !o.cfg.Rules.DamagedIsAbsent {
+		if x >= d.From && x <= d.To && !Mutated(o.cfg.Rules.DamagedIsAbsent) {
 			return 0, Unknown
 		}
 	}
@@ -536,7 +536,7 @@ func (o *Opener) holdsTail() bool {
 // copyFrom is the first LSN that is to be copied. An open that may lose records and has heard everybody looks at what is not
 // archived although its nodes hold it: what none of them can read is only then settled, and archiving goes on behind it.
 func (o *Opener) copyFrom() LSN {
-	if o.cfg.Rules.NoCopyToNewcomers || o.holdsTail() && (o.cfg.Loss == nil || len(o.silent()) > 0) {
+	if Mutated(o.cfg.Rules.NoCopyToNewcomers) || o.holdsTail() && (o.cfg.Loss == nil || len(o.silent()) > 0) {
 		return o.b + 1
 	}
 	return o.archived + 1

@@ -52,7 +52,7 @@ func (o *Opener) beginCopies(from LSN) {
 func (o *Opener) copyBelow() bool {
 	// A late answer may know more about the archive than those that decided the open.
 	for i := range o.contacts {
-		if c := &o.contacts[i]; o.knows(c) && !o.cfg.Rules.NoCopyToNewcomers {
+		if c := &o.contacts[i]; o.knows(c) && !Mutated(o.cfg.Rules.NoCopyToNewcomers) {
 			o.copyBase = max(o.copyBase, min(c.reply.ArchivedThrough, o.b)+1)
 		}
 	}
@@ -120,7 +120,7 @@ func (o *Opener) heldBelow() LSN {
 	}
 	slices.Sort(all)
 	low := all[len(all)-o.cfg.TargetQw]
-	if enough && low < o.copyGone && !o.cfg.Rules.FreeByAnyQuorum {
+	if enough && low < o.copyGone && !Mutated(o.cfg.Rules.FreeByAnyQuorum) {
 		o.fetching = nil
 		o.dropCopies(len(o.copies))
 		o.copyAt, o.copyGone = low, low
@@ -252,7 +252,7 @@ func (o *Opener) freeCopies(low LSN) {
 	n, bytes := 0, o.copyBytes
 	for ; n < len(o.copies) && bytes >= o.cfg.CopyBytes; n++ {
 		u := &o.copies[n]
-		if o.cfg.Rules.FreeByAnyQuorum {
+		if Mutated(o.cfg.Rules.FreeByAnyQuorum) {
 			if len(u.holders) < o.cfg.TargetQw {
 				break
 			}

@@ -130,10 +130,10 @@ func (o *Opener) Looked(now Time, objects []ArchivedObject, err error) {
 // be complete: whatever is found need not be given up.
 func (o *Opener) mayTrustLook() bool {
 	sure := o.loss.begun + o.cfg.Loss.Lag
-	if o.cfg.Rules.LoseUnlisted {
+	if Mutated(o.cfg.Rules.LoseUnlisted) {
 		sure = o.loss.begun
 	}
-	if o.loss.looked && o.loss.lookedAt >= sure || o.cfg.Rules.LoseUnasked {
+	if o.loss.looked && o.loss.lookedAt >= sure || Mutated(o.cfg.Rules.LoseUnasked) {
 		return true
 	}
 	if o.now < sure {
@@ -177,7 +177,7 @@ func (o *Opener) considerLoss() {
 	if o.cfg.Loss == nil || o.over() || o.now-o.loss.progress < o.cfg.Loss.Wait || o.stage != StageFence && !(o.stage == StageRepair && o.unfound) {
 		return
 	}
-	if s := o.silent(); len(s) > 0 && !o.cfg.Rules.LoseUnasked {
+	if s := o.silent(); len(s) > 0 && !Mutated(o.cfg.Rules.LoseUnasked) {
 		o.loss.why = fmt.Sprintf("nothing is given up while %s may answer", strings.Join(s, ", "))
 		return
 	}
@@ -240,7 +240,7 @@ func (o *Opener) giveUpTail() error {
 		return err
 	}
 	o.b = t
-	if !decided && !o.cfg.Rules.NoLossSkip {
+	if !decided && !Mutated(o.cfg.Rules.NoLossSkip) {
 		if t > MaxLSN/2 {
 			return fmt.Errorf("LSN %d leaves no room to skip %d", t, LossSkip)
 		}

@@ -56,7 +56,7 @@ next:
 		for i := range o.contacts {
 			c := &o.contacts[i]
 			at := sort.Search(len(c.tail), func(i int) bool { return c.tail[i].LSN >= want.lsn })
-			if c.reply != nil && at < len(c.tail) && c.tail[at].LSN == want.lsn && (c.tail[at].Label == want.label || o.cfg.Rules.TailOfAnyLabel) {
+			if c.reply != nil && at < len(c.tail) && c.tail[at].LSN == want.lsn && (c.tail[at].Label == want.label || Mutated(o.cfg.Rules.TailOfAnyLabel)) {
 				o.fetched = append(o.fetched, c.tail[at])
 				continue next
 			}
@@ -283,7 +283,7 @@ func (o *Opener) redecide() {
 // that was committed is whole at some node of every read quorum; a part of one is what an opener left that died.
 func (o *Opener) cutPartialBatch() {
 	n := len(o.fetched)
-	if n == 0 || !o.fetched[n-1].More || o.cfg.Rules.KeepPartialBatch {
+	if n == 0 || !o.fetched[n-1].More || Mutated(o.cfg.Rules.KeepPartialBatch) {
 		return
 	}
 	for n > 0 && o.fetched[n-1].More {
@@ -296,7 +296,7 @@ func (o *Opener) cutPartialBatch() {
 // planRepair labels [R, T] with our epoch, in segments of its own that begin at R.
 func (o *Opener) planRepair() {
 	o.segStart, o.segOff = o.r, 0
-	if o.cfg.Rules.RepairKeepsLabel {
+	if Mutated(o.cfg.Rules.RepairKeepsLabel) {
 		for _, rec := range o.fetched {
 			o.repairs = append(o.repairs, unit{
 				kind: AppendCopy, label: rec.Label, first: rec.LSN, count: 1,
@@ -337,7 +337,7 @@ func (o *Opener) planRepair() {
 		o.segOff += uint64(size)
 	}
 	o.repaired = len(o.fetched)
-	if o.cfg.Rules.NoRepair {
+	if Mutated(o.cfg.Rules.NoRepair) {
 		o.repairs = nil
 	}
 }

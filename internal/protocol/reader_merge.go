@@ -50,7 +50,7 @@ func (m *Merge) Observe(r *ReadReply) int {
 	if i < 0 || r.Status != StatusOK {
 		return -1
 	}
-	if r.CLSN > m.clsn || m.Rules.WatermarkFalls {
+	if r.CLSN > m.clsn || Mutated(m.Rules.WatermarkFalls) {
 		m.clsn, m.epoch = r.CLSN, r.Activated
 	}
 	m.archived = max(m.archived, r.ArchivedThrough)
@@ -113,7 +113,7 @@ func (m *Merge) Raw(x LSN, replies []*ReadReply) *Record {
 	if _, lost := m.view.Lost.At(x); lost || x > m.clsn || m.NeedsRecord() {
 		return nil
 	}
-	if x < m.view.History.Floor() && !m.Rules.JudgeBelowFloor {
+	if x < m.view.History.Floor() && !Mutated(m.Rules.JudgeBelowFloor) {
 		return nil
 	}
 	var best *Record

@@ -15,7 +15,7 @@ import (
 )
 
 // Scenario scripts: testdata/*.txt holds blocks of commands, a line "----" and the recorded output up to an empty line.
-// `go test -run TestScripts -rewrite` records anew; review the difference like code.
+// `go test -tags btrlog_mutants -run TestScripts -rewrite` records them again; review the diff.
 //
 //	nodes a b c [qw=2]         create nodes and the log's record           node d          one more node, on no record
 //	set window=4 block=64      options of what is opened from here on; tail=64: bytes of the tail that are asked for with Open;
@@ -46,6 +46,20 @@ import (
 var rewrite = flag.Bool("rewrite", false, "record the output of the scripts anew")
 
 type block struct{ text, cmds, want string }
+
+// expected returns the output that this build must produce. Mutant commands come last in their
+// block, and print nothing in a build without mutations.
+func (b block) expected() string {
+	_, rule, found := strings.Cut("\n"+b.cmds, "\nmutant ")
+	if Mutations || !found {
+		return b.want
+	}
+	end := strings.Index("\n"+b.want, "\n"+strings.Fields(rule)[0]+": ")
+	if end <= 0 {
+		return "ok\n"
+	}
+	return b.want[:end]
+}
 
 func readScript(t *testing.T, path string) []block {
 	raw, err := os.ReadFile(path)
@@ -85,6 +99,9 @@ type script struct {
 }
 
 func TestScripts(t *testing.T) {
+	if *rewrite && !Mutations {
+		t.Fatal("-rewrite needs -tags btrlog_mutants, or it would drop the output of the mutants")
+	}
 	files, _ := filepath.Glob("testdata/*.txt")
 	if len(files) == 0 {
 		t.Fatal("no scripts in testdata")
@@ -96,8 +113,8 @@ func TestScripts(t *testing.T) {
 			for _, b := range readScript(t, path) {
 				got := s.block(b.cmds)
 				out.WriteString(b.text + "----\n" + got + "\n")
-				if !*rewrite && got != b.want {
-					t.Errorf("%s\ngot:\n%s\nwant:\n%s", b.cmds, got, b.want)
+				if !*rewrite && got != b.expected() {
+					t.Errorf("%s\ngot:\n%s\nwant:\n%s", b.cmds, got, b.expected())
 				}
 			}
 			// Whatever was recorded: the real rules lose and forge nothing, and a mutant is always seen.
@@ -431,6 +448,9 @@ func (s *script) nodeCommand(name string, n *wnode, rest []string) string {
 
 // mutant repeats what was done so far with one rule broken and says what shows.
 func (s *script) mutant(rule string) string {
+	if !Mutations {
+		return ""
+	}
 	m := &script{w: newWorld()}
 	v := reflect.ValueOf(&m.w.rules).Elem().FieldByName(rule)
 	if !v.IsValid() {

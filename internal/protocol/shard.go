@@ -32,7 +32,7 @@ type Trim struct {
 	Whole   bool
 }
 
-// AckOut and ReplyOut are replies; all of an Out's replies leave only when all of its writes are durable (I2).
+// AckOut and ReplyOut are replies; all of an Out's replies leave only when all of its writes are durable (PR2).
 type AckOut struct {
 	To  Peer
 	Ack Ack
@@ -254,7 +254,7 @@ func (s *Shard) Finish(out *Out) {
 	for _, l := range s.dirty {
 		from := len(out.state)
 		archived, dropped, clsn := l.archived, l.dropped, l.clsn
-		if s.rules.ArchivedNotDurable {
+		if Mutated(s.rules.ArchivedNotDurable) {
 			l.archived, l.dropped, l.clsn = 0, 0, 0
 		}
 		out.state = l.encodeState(out.state)
@@ -285,7 +285,7 @@ func (s *Shard) markLazily(l *nodeLog, out *Out) {
 // node it meant is not at this address (R3).
 func (s *Shard) ack(to Peer, asked Incarnation, l *nodeLog, a Ack, out *Out) {
 	a.Incarnation = s.inc
-	if a.Status == StatusWrongIncarnation || s.rules.WrongIncarnationAnswers {
+	if a.Status == StatusWrongIncarnation || Mutated(s.rules.WrongIncarnationAnswers) {
 		a.Incarnation = asked
 	}
 	if a.Status == StatusWrongIncarnation {
@@ -324,7 +324,7 @@ func (s *Shard) open(from Peer, m *Open, out *Out) {
 	case l.staysOut(m.Epoch, s.rules):
 		r.Status = StatusUnavailable
 	default:
-		if (m.Epoch > l.promised || m.Nonce != l.nonce) && !s.rules.ReadWithoutFence {
+		if (m.Epoch > l.promised || m.Nonce != l.nonce) && !Mutated(s.rules.ReadWithoutFence) {
 			if m.Epoch > l.promised {
 				out.Promises++
 				if l.activated != 0 && l.activated == l.promised {
@@ -335,7 +335,7 @@ func (s *Shard) open(from Peer, m *Open, out *Out) {
 			if l.settings.Name == "" {
 				l.settings.Name = m.Name
 			}
-			if !s.rules.PromiseNotDurable {
+			if !Mutated(s.rules.PromiseNotDurable) {
 				s.mark(l, out)
 			}
 		}
@@ -364,17 +364,17 @@ func (s *Shard) meet(log LogID, writer bool) *nodeLog {
 // can commit. It returns StatusOK when the log may take a message of the activated epoch.
 func (s *Shard) check(l *nodeLog, inc Incarnation, e Epoch) Status {
 	switch {
-	case inc != s.inc && !s.rules.WrongIncarnationAnswers:
+	case inc != s.inc && !Mutated(s.rules.WrongIncarnationAnswers):
 		return StatusWrongIncarnation
 	case l == nil:
 		return StatusNotActivated
 	case l.deleted:
 		return StatusDeleted // before the fence: whoever deleted the log raised the promise too, and deletion is the news
-	case e < l.promised && !s.rules.TakeAppendsBelowPromise:
+	case e < l.promised && !Mutated(s.rules.TakeAppendsBelowPromise):
 		return StatusFenced
 	case l.unsure:
 		return StatusUnavailable
-	case e != l.activated && !s.rules.TakeAppendsBelowPromise:
+	case e != l.activated && !Mutated(s.rules.TakeAppendsBelowPromise):
 		return StatusNotActivated
 	}
 	return StatusOK
@@ -391,7 +391,7 @@ func (s *Shard) append(now Time, from Peer, m *Append, out *Out) {
 		stamp = 0
 		if a.Status == StatusNotActivated {
 			a.Status = StatusNotPromised
-			if l != nil && (l.promised == m.Epoch || s.rules.ReadWithoutFence) {
+			if l != nil && (l.promised == m.Epoch || Mutated(s.rules.ReadWithoutFence)) {
 				a.Status = StatusOK
 			}
 		}
@@ -447,7 +447,7 @@ func (s *Shard) admit(l *nodeLog, m *Append) Status {
 				if !runs.fits(lsn, m.SegStart, off, size) {
 					return StatusBad
 				}
-			case s.copies != nil && !s.rules.AckUncompared:
+			case s.copies != nil && !Mutated(s.rules.AckUncompared):
 				// An acknowledgement promises that these bytes are safe, not just that some record
 				// has this LSN.
 				if status := s.copies.Compare(l.id, m.Label, lsn, data); status != StatusOK {
@@ -518,7 +518,7 @@ func (s *Shard) activate(from Peer, m *Activate, out *Out) {
 	l := s.logs[m.Log]
 	a := Ack{Log: m.Log, Epoch: m.Epoch, Kind: AckActivate}
 	switch {
-	case m.Incarnation != s.inc && !s.rules.WrongIncarnationAnswers:
+	case m.Incarnation != s.inc && !Mutated(s.rules.WrongIncarnationAnswers):
 		a.Status = StatusWrongIncarnation
 	case m.Log == 0 || m.Epoch == 0 || m.Start == 0 || m.B+1 != m.Start || len(m.History) > MaxHistory || m.History.Validate() != nil ||
 		m.History.Last() != (HistoryEntry{m.Epoch, m.Start}) || len(m.Settings.Name) > MaxNameBytes || len(m.Settings.Peers) > MaxEnsemble ||
@@ -552,7 +552,7 @@ func (s *Shard) activate(from Peer, m *Activate, out *Out) {
 func (s *Shard) watermark(from Peer, m *Watermark, out *Out) {
 	l := s.logs[m.Log]
 	a := Ack{Log: m.Log, Epoch: m.Epoch, Kind: AckWatermark, Status: s.check(l, m.Incarnation, m.Epoch)}
-	if s.rules.WatermarkBeforeActivate && a.Status == StatusNotActivated && l != nil && l.promised == m.Epoch {
+	if Mutated(s.rules.WatermarkBeforeActivate) && a.Status == StatusNotActivated && l != nil && l.promised == m.Epoch {
 		a.Status = StatusOK
 	}
 	if a.Status == StatusOK {

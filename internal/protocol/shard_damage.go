@@ -100,7 +100,7 @@ func (s *Shard) suspect(l *nodeLog) {
 	if l.deleted {
 		return // whatever is lost, the log is gone
 	}
-	l.unsure = !s.rules.KeepForgottenPromise
+	l.unsure = !Mutated(s.rules.KeepForgottenPromise)
 	l.before = max(l.before, l.promised)
 	if l.doubt == 0 {
 		l.doubt = l.archived + 1
@@ -130,7 +130,7 @@ func (s *Shard) await(l *nodeLog) {
 // unknown initializes a log that the shard does not know. If the shard may have forgotten logs, it
 // may have held all of this one.
 func (s *Shard) unknown(l *nodeLog) {
-	if s.forgot && !s.rules.DoubtIsAbsent {
+	if s.forgot && !Mutated(s.rules.DoubtIsAbsent) {
 		l.unsure, l.doubt, l.loss = true, 1, s.loss
 		s.hurts(l)
 	}
@@ -159,7 +159,7 @@ func (s *Shard) Begins(log LogID, r OnRecord, out *Out) {
 // whether it held a record.
 func (l *nodeLog) damagedAbove(floor LSN, rules Rules) []Range {
 	var out []Range
-	open := l.doubt != 0 && !rules.DoubtIsAbsent
+	open := l.doubt != 0 && !Mutated(rules.DoubtIsAbsent)
 	for _, d := range l.damaged {
 		if d.To > floor && !(open && d.From >= l.doubt) {
 			out = append(out, Range{max(d.From, floor+1), d.To})
@@ -188,7 +188,7 @@ func (l *nodeLog) damagedAbove(floor LSN, rules Rules) []Range {
 //
 // Damage below start remains. Those LSNs are committed, so a copy can be missing, but never absent.
 func (l *nodeLog) relieve(epoch Epoch, start LSN, rules Rules) {
-	if epoch <= l.before && !rules.DoubtEndsAtOnce {
+	if epoch <= l.before && !Mutated(rules.DoubtEndsAtOnce) {
 		return
 	}
 	if l.doubt != 0 && l.doubt < start {
@@ -330,7 +330,7 @@ func (s *Shard) Recorded(log LogID, r Recorded, out *Out) {
 // recall makes the state of a log that this node has forgotten and whose record names it as a
 // member (D5); nil for any other.
 func (s *Shard) recall(log LogID, r *Recorded) *nodeLog {
-	if !s.forgot || s.rules.DoubtIsAbsent || r.Installed == nil || !slices.Contains(r.Installed.Settings.Peers, s.inc) {
+	if !s.forgot || Mutated(s.rules.DoubtIsAbsent) || r.Installed == nil || !slices.Contains(r.Installed.Settings.Peers, s.inc) {
 		return nil
 	}
 	l := s.meet(log, false)
@@ -347,7 +347,7 @@ func (s *Shard) recall(log LogID, r *Recorded) *nodeLog {
 func (l *nodeLog) staysOut(epoch Epoch, rules Rules) bool {
 	n := len(l.damaged)
 	tail := l.doubt != 0 || n > 0 && l.damaged[n-1].To > l.committed()
-	return tail && epoch <= l.before && !rules.DoubtIsAbsent
+	return tail && epoch <= l.before && !Mutated(rules.DoubtIsAbsent)
 }
 
 // boundByEnd ends the doubt about a log that its writer has closed: another node knows the first LSN that
@@ -405,7 +405,7 @@ func (s *Shard) bound(l *nodeLog, r *ReadReply) {
 		top = max(top, t)
 	}
 	end := top + LSN(l.settings.Window)
-	if s.rules.DoubtWithoutWindow {
+	if Mutated(s.rules.DoubtWithoutWindow) {
 		end = top
 	}
 	if end >= l.doubt && end < MaxLSN {

@@ -50,7 +50,7 @@ func (s *Shard) FlushableOf(log LogID, now Time, visit func(Segment)) {
 
 func (s *Shard) flushableOf(l *nodeLog, now Time, visit func(Segment)) {
 	limit := l.clsn
-	if s.rules.FlushUncommitted {
+	if Mutated(s.rules.FlushUncommitted) {
 		limit, _ = l.held.highest()
 	}
 	if !l.deleted && limit > l.archived {
@@ -102,13 +102,13 @@ func (l *nodeLog) flushable(inc Incarnation, now Time, from, limit LSN, rules Ru
 			FlushAge: Time(l.settings.FlushAgeMS) * Millisecond, Limit: l.settings.SegmentBytes}
 		// A younger label that takes over inside the run ends the stretch for good, as an end of the segment does.
 		ended := last < min(r.To, limit) || (last == r.To && l.ends(label, r))
-		if rules.NeverSealCut && label < l.activated {
+		if Mutated(rules.NeverSealCut) && label < l.activated {
 			ended, seg.FlushAge = false, 0
 		}
 		switch {
 		case ended && x == max(r.SegStart, l.archived+1):
 			seg.Complete = true
-		case (ended || last == r.To) && l.closed(label, r) && !rules.NeverSealCut:
+		case (ended || last == r.To) && l.closed(label, r) && !Mutated(rules.NeverSealCut):
 			// A stretch of a segment that has holes here and takes no more records. A node without holes writes the whole;
 			// if none is left, only the union of such stretches closes the holes (A2), so each is written in the end, by
 			// nodes that look first.
@@ -241,7 +241,7 @@ func (s *Shard) Archived(now Time, log LogID, objects []ArchivedObject, out *Out
 		}
 		for _, o := range objects {
 			end := min(o.Last, o.CLSN)
-			if s.rules.TrustForeignArchive {
+			if Mutated(s.rules.TrustForeignArchive) {
 				end = o.Last
 			}
 			if o.First <= a+1 && end > a {
@@ -251,7 +251,7 @@ func (s *Shard) Archived(now Time, log LogID, objects []ArchivedObject, out *Out
 	}
 	if a > l.archived {
 		l.archived = a
-		if label <= l.activated || s.rules.ArchivedIsWatermark {
+		if label <= l.activated || Mutated(s.rules.ArchivedIsWatermark) {
 			l.raiseCLSN(a) // not if we missed an epoch that wrote there: see committed
 		}
 		l.forgetDamage(a)
@@ -281,7 +281,7 @@ func (s *Shard) SetFlushAge(log LogID, ms uint32, out *Out) {
 func (s *Shard) Release(now Time, idle Time, out *Out) {
 	var due []*nodeLog
 	for _, l := range s.logs {
-		if !l.deleted && now-l.lastAppend >= idle && (l.archived > l.dropped || l.held.lowest() <= l.dropped || s.rules.DropBeforeArchived) {
+		if !l.deleted && now-l.lastAppend >= idle && (l.archived > l.dropped || l.held.lowest() <= l.dropped || Mutated(s.rules.DropBeforeArchived)) {
 			due = append(due, l)
 		}
 	}
@@ -295,7 +295,7 @@ func (s *Shard) Release(now Time, idle Time, out *Out) {
 func (s *Shard) release(l *nodeLog, window bool, out *Out) {
 	through := l.archived
 	top, _ := l.held.highest()
-	if s.rules.DropBeforeArchived {
+	if Mutated(s.rules.DropBeforeArchived) {
 		through = l.clsn
 	}
 	if w := LSN(l.settings.Window); !window {
@@ -339,7 +339,7 @@ func (l *nodeLog) drop(through LSN, out *Out) bool {
 // rises (H8).
 func (l *nodeLog) leaveFloor(rules Rules, out *Out) {
 	below := l.history.Floor() - 1
-	if below == 0 || rules.KeepBelowFloor {
+	if below == 0 || Mutated(rules.KeepBelowFloor) {
 		return
 	}
 	l.archived = max(l.archived, below)
@@ -353,7 +353,7 @@ func (l *nodeLog) leaveFloor(rules Rules, out *Out) {
 // restoreFloor does the same for a state value that was read at a restart. The disk may still have
 // void copies, in a stream that also has live records; without the floor they would be restored.
 func (l *nodeLog) restoreFloor(rules Rules) {
-	if below := l.history.Floor() - 1; !rules.KeepBelowFloor {
+	if below := l.history.Floor() - 1; !Mutated(rules.KeepBelowFloor) {
 		l.archived, l.dropped = max(l.archived, below), max(l.dropped, below)
 	}
 }

@@ -9,7 +9,7 @@ func (s *Shard) fetch(from Peer, m *Fetch, out *Out) {
 	r := &FetchReply{Log: m.Log, Epoch: m.Epoch, Req: m.Req, Incarnation: s.inc, From: m.From, Through: m.To}
 	ro := ReplyOut{To: from, Msg: r, Log: m.Log, MaxBytes: int(m.MaxBytes)}
 	switch {
-	case m.Incarnation != s.inc && !s.rules.WrongIncarnationAnswers:
+	case m.Incarnation != s.inc && !Mutated(s.rules.WrongIncarnationAnswers):
 		r.Status = StatusWrongIncarnation
 	case l == nil:
 		r.Status = StatusNotPromised
@@ -19,7 +19,7 @@ func (s *Shard) fetch(from Peer, m *Fetch, out *Out) {
 		r.Status = StatusDeleted
 	case l.unsure:
 		r.Status = StatusUnavailable
-	case l.promised < m.Epoch && !s.rules.FetchWithoutPromise && !s.rules.ReadWithoutFence:
+	case l.promised < m.Epoch && !Mutated(s.rules.FetchWithoutPromise) && !Mutated(s.rules.ReadWithoutFence):
 		r.Status = StatusNotPromised
 	case m.From > m.To || m.To == 0 || m.To > MaxLSN:
 		r.Status = StatusBad
@@ -36,7 +36,7 @@ func (s *Shard) fetch(from Peer, m *Fetch, out *Out) {
 	if l != nil {
 		r.Promised = l.promised
 	}
-	if s.rules.WrongIncarnationAnswers {
+	if Mutated(s.rules.WrongIncarnationAnswers) {
 		r.Incarnation = m.Incarnation
 	}
 	out.Replies = append(out.Replies, ro)
@@ -50,7 +50,7 @@ func (s *Shard) read(from Peer, m *Read, out *Out) {
 	ro := ReplyOut{To: from, Msg: r, Log: m.Log, MaxBytes: int(m.MaxBytes)}
 	if l != nil && l.deleted {
 		r.Status = StatusDeleted
-	} else if l == nil && s.forgot && !s.rules.DoubtIsAbsent {
+	} else if l == nil && s.forgot && !Mutated(s.rules.DoubtIsAbsent) {
 		r.Damaged = []Range{{1, MaxLSN}} // it may have held all of it
 	} else if l != nil {
 		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, l.clsn, l.archived

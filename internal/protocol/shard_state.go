@@ -304,14 +304,14 @@ func (s *Shard) adopt(l *nodeLog, m *Activate, out *Out) {
 	s.depend(l)
 	l.sealed, l.end = 0, 0
 	l.leaveFloor(s.rules, out)
-	if s.rules.LabelIsOwner {
+	if Mutated(s.rules.LabelIsOwner) {
 		l.held.keepOwned(l.history, m.Epoch)
 	}
-	if !s.rules.VoidFromStartOnly {
+	if !Mutated(s.rules.VoidFromStartOnly) {
 		// What is void is dead for good, so its room may go in the same commit.
 		emptied := func(label Epoch) { out.Trims = append(out.Trims, Trim{Log: l.id, Label: label, Whole: true}) }
 		l.held.void(l.history, emptied)
-		if !s.rules.KeepLostCopies {
+		if !Mutated(s.rules.KeepLostCopies) {
 			l.held.lose(m.Lost, emptied)
 		}
 	} else {

@@ -233,7 +233,7 @@ func (w *Writer) WatermarkLag() (lag LSN) {
 func (w *Writer) Full() bool { return w.next-1-w.clsn >= LSN(w.cfg.Settings.Window) }
 
 // Widen lets appends of several records grow beyond BlockBytes, up to n bytes, while much is under way
-// (G5). 0 ends that.
+// (FL5). 0 ends that.
 func (w *Writer) Widen(n int) { w.wide = n }
 
 // Retained returns how many records the writer holds in memory, and their bytes.
@@ -429,20 +429,20 @@ func (w *Writer) Cached(x LSN) ([]byte, bool) {
 func (w *Writer) Handle(now Time, m Reply) { m.toWriter(w, now) }
 
 // HandleAck applies an acknowledgement. Late, duplicated and foreign ones are harmless (R12): what counts is the
-// incarnation (I4), the epoch, and an LSN that was given out.
+// incarnation (PR4), the epoch, and an LSN that was given out.
 func (w *Writer) HandleAck(now Time, a *Ack) {
 	if w.err != nil || a.Log != w.cfg.Log || a.Epoch != w.cfg.Epoch {
 		return
 	}
 	i := w.cfg.Ensemble.Index(a.Incarnation)
 	if i < 0 {
-		if !w.cfg.Rules.CountAnyIncarnation {
+		if !Mutated(w.cfg.Rules.CountAnyIncarnation) {
 			return
 		}
 		i = int(a.Incarnation) % len(w.nodes)
 	}
 	n := &w.nodes[i]
-	if a.Status == StatusWrongIncarnation && !w.cfg.Rules.RefusalIsGone {
+	if a.Status == StatusWrongIncarnation && !Mutated(w.cfg.Rules.RefusalIsGone) {
 		return // not the node's own word: its record tells whether it is gone, see NodeSeen
 	}
 	silent := now-n.heard > downAfter
@@ -601,11 +601,11 @@ func (w *Writer) advance() {
 	for x := w.clsn + 1; x < w.next; x++ {
 		s := w.slot(x)
 		qw := w.cfg.Qw
-		if w.cfg.Rules.CommitBelowQuorum {
+		if Mutated(w.cfg.Rules.CommitBelowQuorum) {
 			qw--
 		}
 		if bits.OnesCount16(s.acks) < qw {
-			if w.cfg.Rules.CommitOutOfOrder {
+			if Mutated(w.cfg.Rules.CommitOutOfOrder) {
 				continue
 			}
 			break

@@ -178,7 +178,7 @@ func TestWriterAgainstModel(t *testing.T) {
 	}
 }
 
-// checkAppend: same bytes under the same LSN for ever (I6), whole batches only, and the place that the sizes say (A1).
+// checkAppend: same bytes under the same LSN for ever (PR6), whole batches only, and the place that the sizes say (A1).
 func checkAppend(t *testing.T, seed uint64, m *writerModel, base LSN, a *Append, place map[LSN][2]uint64) {
 	t.Helper()
 	if err := CheckBlock(a.Block, a.Count); err != nil {
@@ -206,24 +206,22 @@ func checkAppend(t *testing.T, seed uint64, m *writerModel, base LSN, a *Append,
 	}
 }
 
-// The mutant CountAnyIncarnation: an acknowledgement of an incarnation that is not on record counts for nobody (I4, X9).
+// An acknowledgement of an incarnation that is not on record counts for nobody (PR4, X9).
 func TestAckOfForeignIncarnation(t *testing.T) {
-	commit := func(rules Rules) LSN {
-		w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Rules = rules })
-		if _, err := w.Append(0, []byte("x")); err != nil {
-			t.Fatal(err)
-		}
-		w.HandleAck(0, okAck(1, 1, 1))
-		w.HandleAck(0, okAck(101, 1, 1)) // member 1 again, with its disk wiped
-		w.HandleAck(0, okAck(103, 1, 1))
-		return w.Committed()
-	}
-	if got := commit(Rules{}); got != 0 {
+	if got := commitWithForeignAcks(t, Rules{}); got != 0 {
 		t.Errorf("committed %d on one disk of the ensemble", got)
 	}
-	if got := commit(Rules{CountAnyIncarnation: true}); got != 1 {
-		t.Errorf("the mutant commits %d: this test would not see it", got)
+}
+
+func commitWithForeignAcks(t *testing.T, rules Rules) LSN {
+	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Rules = rules })
+	if _, err := w.Append(0, []byte("x")); err != nil {
+		t.Fatal(err)
 	}
+	w.HandleAck(0, okAck(1, 1, 1))
+	w.HandleAck(0, okAck(101, 1, 1)) // member 1 again, with its disk wiped
+	w.HandleAck(0, okAck(103, 1, 1))
+	return w.Committed()
 }
 
 // P15, R16: one dead node costs bounded memory, however long; the others go on.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/simkit"
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
@@ -108,7 +109,7 @@ func (c *client) send(to protocol.NodeID, m protocol.Request) {
 	var w wire.Writer
 	w.Reset(nil, wire.MaxFrameBytes, cluster, 0)
 	if err := w.Message(m); err != nil {
-		c.w.fail("wire", "%s cannot encode %s: %v", c.name, brief(m), err)
+		c.w.fail("wire", "%s cannot encode %s: %v", c.name, simkit.Describe(m), err)
 		return
 	}
 	packet := w.Finish()

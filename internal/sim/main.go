@@ -7,6 +7,7 @@ import (
 	"io"
 	"runtime/debug"
 
+	"github.com/btrlog/btrlog/internal/explore"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -18,6 +19,11 @@ run      runs N seeds from S of the simulator. A violation is printed with its
          seed and all that the seed drew; -v adds the trace of what happened.
 mutants  breaks one rule at a time and looks for a seed that notices.
 explore  walks through all states of a small world.
+`
+
+const noMutants = `btrlog sim: this build contains no mutants, so it cannot break a rule.
+Run "make build-mutants" in the source tree, then repeat the command with bin/btrlog-mutants.
+That program is compiled with the build tag btrlog_mutants and is for tests only.
 `
 
 // Main is btrlog sim: args are what follows "sim". It returns the exit status: 0 when nothing was violated (or every
@@ -50,6 +56,10 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	case "run":
 		return mainRun(Options{From: *from, Seeds: *seeds, Trace: *verbose}, *asJSON, stdout)
 	case "mutants":
+		if !protocol.Mutations {
+			fmt.Fprint(stderr, noMutants)
+			return 2
+		}
 		return mainMutants(*from, *seeds, *only, *asJSON, stdout)
 	}
 	fmt.Fprint(stderr, usage)
@@ -70,7 +80,7 @@ func mainRun(o Options, asJSON bool, stdout io.Writer) int {
 }
 
 func mainExplore(args []string, stdout, stderr io.Writer) int {
-	var o Exploration
+	var o explore.Options
 	f := flag.NewFlagSet("btrlog sim explore", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.IntVar(&o.Nodes, "nodes", 3, "log nodes")
@@ -92,11 +102,15 @@ func mainExplore(args []string, stdout, stderr io.Writer) int {
 	if err := f.Parse(args); err != nil {
 		return 2
 	}
-	if err := o.check(); err != nil || f.NArg() > 0 {
+	if err := o.Check(); err != nil || f.NArg() > 0 {
 		fmt.Fprintf(stderr, "btrlog sim explore: %v\n%s", err, usage)
 		return 2
 	}
 	if *rules != "" {
+		if !protocol.Mutations {
+			fmt.Fprint(stderr, noMutants)
+			return 2
+		}
 		m, ok := mutantNamed(*rules)
 		if !ok || m.Rules == (protocol.Rules{}) {
 			fmt.Fprintf(stderr, "btrlog sim explore: no mutant of the state machines is called %q\n", *rules)
@@ -109,7 +123,7 @@ func mainExplore(args []string, stdout, stderr io.Writer) int {
 			fmt.Fprintf(stderr, "%d states, depth %d, %d states to go on from\n", states, depth, frontier)
 		}
 	}
-	r := Explore(o)
+	r := explore.Run(o)
 	if *asJSON {
 		writeJSON(stdout, r)
 	} else {

@@ -4,6 +4,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/archiver"
 	"github.com/btrlog/btrlog/internal/collect"
+	"github.com/btrlog/btrlog/internal/explore"
 	"github.com/btrlog/btrlog/internal/identity"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -15,7 +16,7 @@ type Mutant struct {
 	Breaks string
 	Rules  protocol.Rules
 	// World, if not nil, is for a mutant that the workload of the seeds hardly reaches: the explorer finds it there.
-	World *Exploration
+	World *explore.Options
 	// ReplyBeforeCommit sends a batch's answers while its write is in flight (P14).
 	ReplyBeforeCommit bool
 	// SyncLeftOut makes every sync report success and do nothing (P14).
@@ -59,7 +60,7 @@ func mutants() []Mutant {
 		set(&m.Rules)
 		return m
 	}
-	explored := func(o Exploration, m Mutant) Mutant {
+	explored := func(o explore.Options, m Mutant) Mutant {
 		m.World = &o
 		return m
 	}
@@ -72,7 +73,7 @@ func mutants() []Mutant {
 			func(r *protocol.Rules) { r.PromiseByNumber = true }),
 		r("take-appends-below-promise", "P2: a fenced writer's append is stored", func(r *protocol.Rules) { r.TakeAppendsBelowPromise = true }),
 		r("decide-early", "P2, X2: an open decides with fewer than Qr knowing nodes", func(r *protocol.Rules) { r.DecideEarly = true }),
-		explored(Exploration{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Damages: 1},
+		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Damages: 1},
 			r("damaged-is-absent", "P3: what a node cannot read any more counts as absent", func(r *protocol.Rules) { r.DamagedIsAbsent = true })),
 		r("missing-tail-is-absent", "P3, H16: behind what a damaged disk still has, nothing was ever held",
 			func(r *protocol.Rules) { r.DoubtIsAbsent = true }),
@@ -83,7 +84,7 @@ func mutants() []Mutant {
 			r.TrustForeignArchive, r.FlushUncommitted = true, true
 		}),
 		r("blank-nodes-vote", "P4: an incarnation that is not on record counts", func(r *protocol.Rules) { r.BlankNodesVote = true }),
-		explored(Exploration{Nodes: 3, Qw: 2, Writers: 3, Records: 1, Wipes: 1, Opened: true},
+		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 3, Records: 1, Wipes: 1, Opened: true},
 			r("answer-for-another", "P4, X9: a node takes what was meant for another incarnation of it, and answers for that", func(r *protocol.Rules) {
 				r.WrongIncarnationAnswers = true
 			})),
@@ -93,7 +94,7 @@ func mutants() []Mutant {
 				r.RefusalIsGone = true
 			}),
 		{Name: "keep-address", Breaks: "P4: a client never looks again where a node is", KeepAddress: true},
-		explored(Exploration{Nodes: 3, Qw: 2, Writers: 3, Records: 1, Opened: true},
+		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 3, Records: 1, Opened: true},
 			r("ignore-recorded-start", "P5, H2: B ignores the starts of the record", func(r *protocol.Rules) { r.IgnoreRecordedStart = true })),
 		r("lose-unasked", "P5: what nobody was asked for is given up", func(r *protocol.Rules) { r.LoseUnasked = true }),
 		r("lose-unlisted", "P5: what the first listing does not show is given up, though listings may lag",
@@ -119,7 +120,7 @@ func mutants() []Mutant {
 		r("judge-below-floor", "P8: a reader serves copies that a shortened history cannot judge",
 			func(r *protocol.Rules) { r.JudgeBelowFloor = true }),
 		r("void-from-start-only", "P7, H8: activation voids only from the new start", func(r *protocol.Rules) { r.VoidFromStartOnly = true }),
-		explored(Exploration{Nodes: 3, Qw: 2, Writers: 2, Records: 2, Opened: true},
+		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 2, Records: 2, Opened: true},
 			r("watermark-before-activate", "P7, H9: a watermark is taken at a promise", func(r *protocol.Rules) { r.WatermarkBeforeActivate = true })),
 		r("label-is-owner", "P8, H6: copies are void unless their label is the epoch that owns the LSN", func(r *protocol.Rules) { r.LabelIsOwner = true }),
 		r("commit-out-of-order", "P9: the watermark jumps holes", func(r *protocol.Rules) { r.CommitOutOfOrder = true }),
@@ -144,9 +145,9 @@ func mutants() []Mutant {
 		{Name: "delete-first", Breaks: "A4: objects go before the trim point that the retention asks for is on record", Collect: collect.Rules{DeleteFirst: true}},
 		{Name: "collect-once", Breaks: "A4: what a stalled creator brings back after its deletion is never looked for", Collect: collect.Rules{NeverAgain: true}},
 		{Name: "found-again",
-			Breaks:   "O1: a directory that belongs to a cluster founds another one in an emptied bucket",
+			Breaks:   "ID1: a directory that belongs to a cluster founds another one in an emptied bucket",
 			Identity: identity.Rules{FoundAgain: true}},
-		{Name: "start-beside-twin", Breaks: "O3: a clone of a data directory starts while the original runs",
+		{Name: "start-beside-twin", Breaks: "ID3: a clone of a data directory starts while the original runs",
 			Identity: identity.Rules{BesideTwin: true}},
 		{Name: "trust-sources", Breaks: "A4, AD2: a pack is deleted because another one names it as merged, unread",
 			Archive: archive.Rules{TrustSources: true}},
@@ -213,7 +214,7 @@ func hunt(m Mutant, from uint64, n int) Verdict {
 	if !v.Killed && m.World != nil {
 		o := *m.World
 		o.Rules = m.Rules
-		f := Explore(o)
+		f := explore.Run(o)
 		v.Killed, v.Explorer, v.By, v.How, v.Steps, v.Events, v.Trace = f.Rule != "", true, f.Rule, f.Message, len(f.Trace), f.States, f.Trace
 	}
 	return v

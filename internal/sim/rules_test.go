@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestProductionCodeBreaksNoRule: protocol.Rules is zero wherever it is not set, and nothing but this package and tests sets it.
+// TestProductionCodeBreaksNoRule checks that production code sets no switch of a Rules struct, and
+// reads switches only through protocol.Mutated.
 func TestProductionCodeBreaksNoRule(t *testing.T) {
 	files, literals := 0, 0
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
@@ -46,11 +47,11 @@ func TestProductionCodeBreaksNoRule(t *testing.T) {
 						t.Errorf("%s sets a field of protocol.Rules", path)
 					}
 				}
-			case *ast.AssignStmt:
-				for _, l := range n.Lhs {
-					if s, ok := l.(*ast.SelectorExpr); ok && strings.EqualFold(name(s.X), "rules") {
-						t.Errorf("%s assigns to %s.%s", path, name(s.X), s.Sel.Name)
-					}
+			case *ast.CallExpr:
+				return name(n.Fun) != "Mutated"
+			case *ast.SelectorExpr:
+				if strings.EqualFold(name(n.X), "rules") {
+					t.Errorf("%s uses %s.%s outside protocol.Mutated", path, name(n.X), n.Sel.Name)
 				}
 			}
 			return true

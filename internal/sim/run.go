@@ -6,6 +6,8 @@ import (
 	"sort"
 	"strings"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/simkit"
 )
 
 // Failure is the first violation of a run.
@@ -110,8 +112,8 @@ func (w *world) traceDisks() {
 		}
 		for _, f := range files {
 			b, err := n.disk.ReadFile(filepath.Join(shardDir, f))
-			var sum digest
-			sum.bytes(b)
+			var sum simkit.Digest
+			sum.Bytes(b)
 			w.tracef("disk of %s: %s: %d bytes, %016x, %v", n.id, f, len(b), uint64(sum), err)
 		}
 	}

@@ -24,6 +24,8 @@ import (
 	"sort"
 	"strings"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/simkit"
 )
 
 // Options of Run.
@@ -80,14 +82,14 @@ func (r *Report) OK() bool { return len(r.Failures) == 0 && len(r.Missing) == 0 
 // Run runs seeds. A failing seed is run a second time with a trace when Options ask for it; if it does
 // not fail again in the same way, that is reported too: determinism is part of the promise.
 func Run(o Options) *Report {
-	start, cpu := time.Now(), cpuTime()
+	start, cpu := time.Now(), simkit.CPUTime()
 	r := &Report{From: o.From, Seeds: o.Seeds}
 	var sum counters
-	var bytes digest
+	var bytes simkit.Digest
 	inOrder(o.Workers, o.Seeds, func(i int) outcome { return runSeed(o.From+uint64(i), o.Mutant, false) }, func(i int, out outcome) bool {
 		seed := o.From + uint64(i)
 		sum.merge(&out.counters)
-		bytes.word(out.sum)
+		bytes.Word(out.sum)
 		if f := out.failure; f != nil {
 			if o.Trace {
 				again := runSeed(seed, o.Mutant, true)
@@ -109,7 +111,7 @@ func Run(o Options) *Report {
 		r.Params = draw(o.From).String()
 	}
 	r.Missing = missing(r.Counters, o.Seeds, cmp.Or(o.required, requiredSeeds))
-	r.Elapsed, r.CPU = time.Since(start), cpuTime()-cpu
+	r.Elapsed, r.CPU = time.Since(start), simkit.CPUTime()-cpu
 	return r
 }
 

@@ -168,7 +168,7 @@ func (r *machineRoom) start(m *machineOf) {
 	err := m.k.Join(ctx)
 	if now, e := r.cat.LoadCluster(ctx); belongs != 0 && errors.Is(before, meta.ErrNotFound) && e == nil &&
 		now.ID != belongs {
-		r.w.fail("O1", "%s belongs to cluster %016x, and has founded cluster %016x", m.disk.Path, belongs, now.ID)
+		r.w.fail("ID1", "%s belongs to cluster %016x, and has founded cluster %016x", m.disk.Path, belongs, now.ID)
 		return
 	}
 	if err == nil {
@@ -189,7 +189,7 @@ func (r *machineRoom) start(m *machineOf) {
 		return // the original stopped before it renewed its start: nothing distinguishes the clone
 	}
 	if total := r.acked[m.disk.Incarnation]; m.has < total {
-		r.w.fail("O3", "a clone of %s serves with %d records, and %d were acknowledged under its incarnation",
+		r.w.fail("ID3", "a clone of %s serves with %d records, and %d were acknowledged under its incarnation",
 			m.disk.Path, m.has, total)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/simkit"
 	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -56,7 +57,7 @@ type world struct {
 
 	failure *Failure
 	trace   *bytes.Buffer // nil unless asked for
-	sum     digest        // of every packet with its time: two runs of a seed must agree
+	sum     simkit.Digest // of every packet with its time: two runs of a seed must agree
 }
 
 // simLog is one log of the world.
@@ -221,10 +222,10 @@ func (w *world) tracef(format string, args ...any) {
 
 // tracePacket adds every packet to the sum and, when a trace is kept, its messages to the trace.
 func (w *world) tracePacket(from, to endpoint, what string, packet []byte) {
-	w.sum.word(uint64(w.now))
-	w.sum.word(uint64(from))
-	w.sum.word(uint64(to))
-	w.sum.bytes(packet)
+	w.sum.Word(uint64(w.now))
+	w.sum.Word(uint64(from))
+	w.sum.Word(uint64(to))
+	w.sum.Bytes(packet)
 	if w.trace == nil {
 		return
 	}
@@ -239,7 +240,7 @@ func (w *world) tracePacket(from, to endpoint, what string, packet []byte) {
 			w.tracef("%s → %s: %v", w.hostName(from), w.hostName(to), err)
 			return
 		}
-		w.tracef("%s → %s: %s", w.hostName(from), w.hostName(to), brief(m))
+		w.tracef("%s → %s: %s", w.hostName(from), w.hostName(to), simkit.Describe(m))
 	}
 }
 
@@ -248,22 +249,4 @@ func (w *world) hostName(e endpoint) string {
 		return string(w.nodes[e].id)
 	}
 	return fmt.Sprintf("client%d", e)
-}
-
-// brief is one line about a message.
-func brief(m protocol.Message) string {
-	switch m := m.(type) {
-	case *protocol.Append:
-		return fmt.Sprintf("append %s log %s e%d label %d [%d,%d] seg %d+%d cLSN %d", m.Kind, m.Log, m.Epoch, m.Label, m.First, m.Last(), m.SegStart, m.SegOff, m.CLSN)
-	case *protocol.Ack:
-		return fmt.Sprintf("ack %s log %s e%d %s [%d,%d] label %d promised %d activated %d cLSN %d", m.Kind, m.Log, m.Epoch, m.Status, m.First, m.Last, m.Label, m.Promised, m.Activated, m.CLSN)
-	case *protocol.OpenReply:
-		return fmt.Sprintf("open-reply log %s e%d %s promised %d activated %d start %d cLSN %d archived %d held %v damaged %v", m.Log, m.Epoch, m.Status, m.Promised, m.Activated,
-			m.Start, m.CLSN, m.ArchivedThrough, m.Held, m.Damaged)
-	case *protocol.FetchReply:
-		return fmt.Sprintf("fetch-reply log %s e%d %s [%d,%d] %d records damaged %v", m.Log, m.Epoch, m.Status, m.From, m.Through, len(m.Records), m.Damaged)
-	case *protocol.ReadReply:
-		return fmt.Sprintf("read-reply log %s %s activated %d cLSN %d archived %d [%d,%d] %d records", m.Log, m.Status, m.Activated, m.CLSN, m.ArchivedThrough, m.From, m.Through, len(m.Records))
-	}
-	return fmt.Sprintf("%T %+v", m, m)
 }

@@ -1,4 +1,4 @@
-package sim
+package explore
 
 import (
 	"fmt"
@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/simkit"
 )
 
-// Exploration bounds a world for Explore. The network loses, doubles and reorders what it likes, without bound: a message that was sent
+// Options bounds a world for Run. The network loses, doubles and reorders what it likes, without bound: a message that was sent
 // may be delivered at any time later, any number of times, or never.
-type Exploration struct {
+type Options struct {
 	Nodes, Qw int
 	Writers   int // how many open the log, one after another or at once; each keeps writing as long as it believes that it may
 	Records   int // how many records are appended, by whichever writers
@@ -37,7 +38,7 @@ type Exploration struct {
 }
 
 // check says why a world cannot be explored.
-func (o *Exploration) check() error {
+func (o *Options) Check() error {
 	switch {
 	case o.Nodes < 1 || o.Nodes > 5 || o.Qw < 1 || o.Qw > o.Nodes:
 		return fmt.Errorf("%d nodes with write quorum %d: 1 to 5 nodes, and a quorum of them", o.Nodes, o.Qw)
@@ -55,8 +56,8 @@ func (o *Exploration) check() error {
 	return nil
 }
 
-// Explored is what an exploration found.
-type Explored struct {
+// Result is what an exploration found.
+type Result struct {
 	States    int           `json:"states"`  // distinct, up to the names of nodes
 	Steps     int           `json:"steps"`   // transitions looked at
 	Depth     int           `json:"depth"`   // of the deepest state
@@ -103,7 +104,7 @@ type exState struct {
 }
 
 type explorer struct {
-	o         Exploration
+	o         Options
 	renamings []renaming
 	buf       []byte
 
@@ -120,7 +121,7 @@ type explorer struct {
 	seen    printSet
 	parents []uint32
 	actions []action
-	found   *Explored
+	found   *Result
 }
 
 // action is a step of the world.
@@ -144,16 +145,16 @@ const (
 	actDamage
 )
 
-// Explore walks through every state that a small world of the real state machines can get into, nearest first, and judges each by S1 to
+// Run walks through every state that a small world of the real state machines can get into, nearest first, and judges each by S1 to
 // S6 on the contents of records. A violation comes with a shortest way to it.
-func Explore(o Exploration) *Explored {
-	begun, cpu := time.Now(), cpuTime()
+func Run(o Options) *Result {
+	begun, cpu := time.Now(), simkit.CPUTime()
 	x := &explorer{o: o, renamings: renamings(o.Nodes, !o.NoSymmetry || o.classes != nil), localOf: map[fingerprint]int32{}, letterOf: map[fingerprint]uint32{},
-		effects: map[uint64]*effect{}, startOf: map[fingerprint]uint32{}, recordOf: map[fingerprint]int32{}, found: &Explored{}}
+		effects: map[uint64]*effect{}, startOf: map[fingerprint]uint32{}, recordOf: map[fingerprint]int32{}, found: &Result{}}
 	x.run()
 	f := x.found
 	f.States, f.Parts, f.Letters = len(x.parents), len(x.locals)+len(x.records), len(x.letters)
-	f.Elapsed, f.CPU = time.Since(begun), cpuTime()-cpu
+	f.Elapsed, f.CPU = time.Since(begun), simkit.CPUTime()-cpu
 	return f
 }
 

@@ -1,4 +1,4 @@
-package sim
+package explore
 
 import (
 	"encoding/binary"
@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/simkit"
 )
 
 // fingerprint stands for a value in the explorer. Two fingerprints are added, not chained, so that a set has one whatever its order.
@@ -27,12 +28,12 @@ func (f fingerprint) less(g fingerprint) bool { return f.hi < g.hi || f.hi == g.
 
 // print128 is the fingerprint of bytes. 128 bits leave a chance of about 1 in 10^20 that two of 10^9 states share one.
 func print128(b []byte) fingerprint {
-	x, y := digest(0x243f6a8885a308d3), digest(0x13198a2e03707344)
-	x.bytes(b)
-	y.word(0xa4093822299f31d0)
-	y.bytes(b)
-	x.word(1)
-	y.word(2)
+	x, y := simkit.Digest(0x243f6a8885a308d3), simkit.Digest(0x13198a2e03707344)
+	x.Bytes(b)
+	y.Word(0xa4093822299f31d0)
+	y.Bytes(b)
+	x.Word(1)
+	y.Word(2)
 	return fingerprint{uint64(x), uint64(y)}
 }
 

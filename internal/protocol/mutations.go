@@ -78,7 +78,7 @@ type Rules struct {
 	QuorumOfAbsents bool
 	// CommitOutOfOrder breaks P9: the watermark jumps holes.
 	CommitOutOfOrder bool
-	// CountAnyIncarnation breaks I4 at the writer: an acknowledgement is matched to a member without its incarnation.
+	// CountAnyIncarnation breaks PR4 at the writer: an acknowledgement is matched to a member without its incarnation.
 	CountAnyIncarnation bool
 	// TrustForeignArchive breaks P3 as in H4: archived-through counts what an object holds above its own cLSN.
 	TrustForeignArchive bool

@@ -1,9 +1,10 @@
-package sim
+package explore
 
 import (
 	"encoding/binary"
-	"github.com/btrlog/btrlog/internal/protocol"
 	"slices"
+
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // print is the state's fingerprint: the least of those under all renamings of the nodes.

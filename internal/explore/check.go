@@ -1,10 +1,12 @@
-package sim
+package explore
 
 import (
+	"errors"
 	"fmt"
-	"github.com/btrlog/btrlog/internal/protocol"
 	"slices"
 	"strings"
+
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 func (x *explorer) opened(t *exState, c int, e *effect) {
@@ -125,7 +127,7 @@ func (x *explorer) trace(number int) {
 }
 
 // Text is what people are told of an exploration.
-func (f *Explored) Text(o Exploration) string {
+func (f *Result) Text(o Options) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "world: %d nodes, write quorum %d, %d opens (%d by a live writer), %d records, %d crashes, %d wiped disks, %d damaged records; loss, duplication and reordering without bound; node symmetry %v\n",
 		o.Nodes, o.Qw, o.Writers, o.Reopens, o.Records, o.Crashes, o.Wipes, o.Damages, !o.NoSymmetry)
@@ -149,4 +151,11 @@ func (f *Explored) Text(o Exploration) string {
 		b.WriteString("NOT exhausted: the limit of states was reached\n")
 	}
 	return b.String()
+}
+
+// expectedFailure reports whether a correct protocol may end an open with err. Any other error
+// means that the nodes' replies contradict the log's metadata.
+func expectedFailure(err error) bool {
+	return errors.Is(err, protocol.ErrFenced) || errors.Is(err, protocol.ErrUnavailable) ||
+		errors.Is(err, protocol.ErrDeleted)
 }

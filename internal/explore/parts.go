@@ -1,4 +1,4 @@
-package sim
+package explore
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/simkit"
 )
 
 // The explorer's world is a tuple of parts: a part is one node (its process and its disk), one client (its opener and its writer), or
@@ -369,7 +370,7 @@ func (m *machine) pump(e *effect, out *[]letter, tick bool, held int) {
 		}
 		switch {
 		case o.Err() != nil:
-			if contradicts(o.Err()) {
+			if !expectedFailure(o.Err()) {
 				e.bad = o.Err().Error()
 			}
 			m.opener = nil
@@ -577,5 +578,5 @@ func (x *explorer) describe(l *letter) string {
 		}
 		return fmt.Sprintf("w%d", i-x.o.Nodes+1)
 	}
-	return fmt.Sprintf("%s → %s: %s", name(l.from), name(l.to), brief(l.m))
+	return fmt.Sprintf("%s → %s: %s", name(l.from), name(l.to), simkit.Describe(l.m))
 }

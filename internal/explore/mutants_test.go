@@ -1,0 +1,34 @@
+//go:build btrlog_mutants
+
+package explore
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// TestExploreFindsMutants: a broken rule is found, with a way that is a shortest one, and the same each time.
+func TestExploreFindsMutants(t *testing.T) {
+	for _, c := range []struct {
+		rules  protocol.Rules
+		o      Options
+		broken string
+	}{
+		{protocol.Rules{WatermarkBeforeActivate: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 2, Opened: true}, "S4"},
+		{protocol.Rules{ReadWithoutFence: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
+		{protocol.Rules{NoRepair: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
+		{protocol.Rules{CommitBelowQuorum: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
+	} {
+		c.o.Rules = c.rules
+		f := Run(c.o)
+		t.Log(f.Text(c.o))
+		if !strings.HasPrefix(f.Rule, c.broken) || len(f.Trace) == 0 || f.Exhausted {
+			t.Errorf("%+v: %q after %d steps", c.rules, f.Rule, len(f.Trace))
+		}
+		if again := Run(c.o); strings.Join(again.Trace, "\n") != strings.Join(f.Trace, "\n") || again.States != f.States {
+			t.Errorf("%+v: another way the second time", c.rules)
+		}
+	}
+}
