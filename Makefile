@@ -1,5 +1,5 @@
-# What is built here needs Go, git and make; the race detector of "make test" needs a C compiler too. Nothing else is
-# downloaded than the modules of go.sum.
+# Building needs Go, git and make. "make test" also needs a C compiler, for the race detector. Both download only
+# the modules listed in go.sum.
 
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -11,7 +11,7 @@ SEEDS ?= 500
 DURATION ?= 10m
 FROM ?= 1
 
-# The caches of go lie below HOME. Where there is none to write to, they go below .cache.
+# Go keeps its caches under HOME. If HOME is not writable, use .cache instead.
 ifneq ($(shell mkdir -p "$$HOME" 2>/dev/null && test -w "$$HOME" && echo ok),ok)
 export HOME := $(CURDIR)/.cache/home
 endif
@@ -21,7 +21,7 @@ ifneq ($(shell git rev-parse HEAD >/dev/null 2>&1 && echo ok),ok)
 export GOFLAGS := $(GOFLAGS) -buildvcs=false
 endif
 
-# Without cgo everything but the race detector's stage shares one set of compiled packages.
+# With cgo off, all stages except the race detector's share one set of compiled packages.
 export CGO_ENABLED := 0
 
 STAGE := .ci/stage
@@ -31,29 +31,31 @@ help: ## List the targets
 	@echo 'make build                 bin/btrlog, one static binary'
 	@echo 'make build-mutants         bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants'
 	@echo 'make test                  formatting, vet, lint, all tests under the race detector, $(SEEDS) simulator seeds'
-	@echo 'make demo                  three nodes, a writer that dies, a second that takes over, every byte compared'
-	@echo 'make fuzz FUZZTIME=10m     every fuzz target, one after another, so long each'
-	@echo 'make bench-lst             the storage engine beside its peers; writes docs/BENCHMARKS.md, some minutes'
-	@echo 'make torture DURATION=10m  real processes in network namespaces under seeded faults; needs Linux and root'
-	@echo 'make test-upgrade          an upgrade from the previous release under load, and back; builds that release'
-	@echo 'make test-s3               the S3 backend on servers that others wrote'
+	@echo 'make demo                  start three nodes, kill a writer, take over its log and verify every byte'
+	@echo 'make fuzz FUZZTIME=10m     run each fuzz target for FUZZTIME'
+	@echo 'make sentences SEED=1      print 40 random sentences from godoc, help and docs, for a readability review'
+	@echo 'make torture DURATION=10m  run real processes under seeded faults; needs Linux and root'
+	@echo 'make powercut              cut the power of nodes in a virtual machine and verify the acknowledged records'
+	@echo 'make test-upgrade          build the previous release, upgrade from it under load, and roll back'
+	@echo 'make test-s3               test the S3 backend against third-party servers'
 	@echo 'make test-cloud            the same for Google Cloud Storage (test-gcs) and Azure Blob (test-azure)'
-	@echo 'make test-windows          the storage engine compiled for Windows, under Wine; some minutes'
-	@echo 'make bench-manylogs        what many logs cost: memory, fairness, takeover, listing, attacks; half an hour'
-	@echo 'make bench-archive         what archiving costs and how fast the archive is read; needs versitygw (make test-s3), 20 minutes'
-	@echo 'make bench-raft            the store for hashicorp/raft beside raft-wal and raft-boltdb; three minutes'
-	@echo 'make bench-sizes           records from 64 bytes to 1 MiB beside the floor, loss, paths with holes; fails with what is missed; 15 minutes'
-	@echo 'make bench-latency         append and sync beside the floor of the hardware, on tmpfs and on the disk; two minutes'
-	@echo 'make bench-peers           beside etcd, NATS and BookKeeper; fetches them, writes docs/BENCHMARKS.md, 30 minutes'
-	@echo 'make bench-paper           the figures of the paper on this machine; writes docs/BENCHMARKS.md and docs/figures, 20 minutes'
-	@echo 'make bench-check           fails if latency is too far above the floor of the same run; two minutes, an idle machine'
-	@echo 'make bench-append          appends in flight, loss, overload, memory durability, many logs; some minutes'
-	@echo 'make bench-failover        a thousand takeovers, stage by stage, beside their floor'
-	@echo 'make powercut              power cuts of nodes in a virtual machine, compared with what was acknowledged'
+	@echo 'make test-windows          test the Windows build of the storage engine under Wine; a few minutes'
+	@echo 'make bench-lst             compare the storage engine with others; writes docs/BENCHMARKS.md; a few minutes'
+	@echo 'make bench-manylogs        measure memory, fairness, takeover, listing and attacks with many logs; 30 minutes'
+	@echo 'make bench-archive         measure archiving cost and read speed; needs versitygw (make test-s3); 20 minutes'
+	@echo 'make bench-raft            compare the store for hashicorp/raft with raft-wal and raft-boltdb; 3 minutes'
+	@echo 'make bench-sizes           check the targets for records of 64 bytes to 1 MiB, also on bad networks; 15 minutes'
+	@echo 'make bench-latency         compare append latency with the hardware floor, on tmpfs and on disk; 2 minutes'
+	@echo 'make bench-peers           fetch etcd, NATS and BookKeeper and compare; writes docs/BENCHMARKS.md; 30 minutes'
+	@echo 'make bench-paper           reproduce the paper; writes docs/BENCHMARKS.md and docs/figures; 20 minutes'
+	@echo 'make bench-check           fail if latency is too far above the floor; needs an idle machine; 2 minutes'
+	@echo 'make bench-append          measure pipelining, packet loss, overload, memory durability and many logs'
+	@echo 'make bench-failover        time each stage of 1,000 takeovers and compare with the floor'
 	@echo 'make clean                 remove bin and .cache'
 	@echo
-	@echo 'Benchmarks run in a network namespace whose loopback has an MTU of 1,500, for which they need root: -mtu 9001, or -mtu 0 without'
-	@echo 'Stages of make test, each runs alone too: check-fmt check-vet check-lint check-race check-sim'
+	@echo 'Benchmarks run in a network namespace with an MTU of 1,500, which needs root.'
+	@echo 'Their flag -mtu sets another MTU; -mtu 0 runs without a namespace.'
+	@echo 'The stages of make test also run on their own: check-fmt check-vet check-lint check-race check-sim'
 	@echo 'More seeds: make check-sim SEEDS=10000 FROM=1'
 
 .PHONY: build
@@ -81,8 +83,8 @@ check-fmt:
 	bad=$$(find . \( -path ./.cache -o -path ./.git -o -path ./bin \) -prune -o -name '*.go' -print0 | xargs -0 "$$gofmt" -l); \
 	if [ -n "$$bad" ]; then echo "not formatted, run gofmt -w on:"; echo "$$bad"; exit 1; fi
 
-# The program is a module of its own, so that who embeds the client gets neither its flags nor its clouds. The client and the
-# storage engine are promised for macOS and Windows too: vet compiles them for those, with their tests.
+# The command is a separate module, so that embedding the client pulls in no CLI library or cloud SDK. The client and
+# the storage engine also support macOS and Windows, so vet compiles them and their tests for those systems.
 .PHONY: check-vet
 check-vet:
 	@go vet ./...
@@ -92,7 +94,13 @@ check-vet:
 	@cd cmd/btrlog && go vet ./...
 	@cd compress/zstd && go vet ./...
 
-# The lint reads the whole tree and asks go list: its result is not to be taken from the test cache.
+SEED ?= 1
+ROOT ?= .
+.PHONY: sentences
+sentences: ## 40 random sentences from the tree at ROOT
+	@go run ./internal/lint/sentences -seed $(SEED) $(ROOT)
+
+# The lint reads the whole tree and runs go list, so its result must not come from the test cache.
 .PHONY: check-lint
 check-lint:
 	@go test -count=1 -timeout 240s ./internal/lint
@@ -112,8 +120,8 @@ check-race:
 	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
 	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags nogcs,noazure -timeout 1200s ./...
 
-# On other systems than Linux the client has another socket (internal/ring), which the build tag selects here. This is a
-# part of the client's tests; go test -tags btrlog_portable . runs all of them.
+# Outside Linux the client uses a portable socket (internal/ring). The build tag selects it on Linux too. This target
+# runs some of the client's tests; "go test -tags btrlog_portable ." runs them all.
 PORTABLE := AppendSyncRead|TakeoverFences|SyncReceives|LargeRecords|PathThatDrops|CloseEnds|ClientCloseWakes
 .PHONY: check-portable
 check-portable:
@@ -145,7 +153,7 @@ demo: ## The story of the README on this machine
 	@go build -o bin/demo ./demo
 	bin/demo -bin bin/btrlog-small
 
-# grep finds the targets, so that a new one is never forgotten. Modules of their own below this one bring their own.
+# grep finds the fuzz targets, so a new one is never forgotten. The listed nested modules are searched too.
 .PHONY: fuzz
 fuzz: ## Every fuzz target
 	@found=0; \
@@ -157,13 +165,13 @@ fuzz: ## Every fuzz target
 	[ "$$found" -gt 0 ] || { echo "no fuzz target found"; exit 1; }; \
 	echo "$$found fuzz targets, nothing found"
 
-# A module of its own, so that its peers are in nobody's module graph.
+# The benchmarks are a separate module, which keeps the compared engines out of users' module graphs.
 .PHONY: bench-lst
-bench-lst: ## The storage engine beside its peers
+bench-lst: ## Compare the storage engine with others
 	cd bench && go run ./cmd/lstpeers
 
 .PHONY: bench-raft
-bench-raft: ## The store for hashicorp/raft beside its peers
+bench-raft: ## Compare the store for hashicorp/raft with others
 	cd integrations/raft/bench && go run .
 
 .PHONY: bench-manylogs
@@ -178,11 +186,11 @@ bench-manylogs: build ## What many logs cost, as JSON
 # ARCHIVE='-only cold -stores embedded' passes flags.
 ARCHIVE ?=
 .PHONY: bench-archive
-bench-archive: build ## What archiving costs and how fast the archive is read, as a table and as JSON; fails if a row is not reached
+bench-archive: build ## Archiving cost and read speed, as a table and as JSON; fails if a target is missed
 	cd bench && go build -o ../.cache/bench-archive ./cmd/archive && ../.cache/bench-archive -btrlog ../bin/btrlog $(ARCHIVE)
 
 .PHONY: bench-latency
-bench-latency: build ## Append and sync beside the floor of the hardware; fails if the floor in Go is no floor
+bench-latency: build ## Append latency against the hardware floor; fails if the Go floor is too slow
 	cd bench && go run ./cmd/latency -btrlog ../bin/btrlog
 
 .PHONY: bench-append
@@ -196,18 +204,19 @@ bench-append: build ## The path of an append under load, loss and overload; some
 # SIZES='-quick -only curve,hole -mtu 9001' passes flags. The parts with loss need nft.
 SIZES ?=
 .PHONY: bench-sizes
-bench-sizes: build ## What a record costs by its size; fails with a list of what is not reached
+bench-sizes: build ## Cost of a record by size; fails with a list of the missed targets
 	mkdir -p .cache && cd bench && go build -o ../.cache/appendpath ./cmd/appendpath && ../.cache/appendpath sizes -btrlog ../bin/btrlog -json ../.cache/sizes.json $(SIZES)
 
 .PHONY: bench-failover
-bench-failover: ## 1,000 takeovers beside the floor of their stages
+bench-failover: ## 1,000 takeovers, each stage compared with its floor
 	cd bench && go run ./cmd/failover
 
-# PEERS='-quick', PEERS='-bytes 8192 -first 100', PAPER='-quick -only failure' pass flags. The peers are a module of their own, because they weigh much; BookKeeper also
-# needs a JDK and Maven, and the proof of the durability class strace. What is missing is said.
+# Pass flags with PEERS='-quick', PEERS='-bytes 8192 -first 100' or PAPER='-quick -only failure'. The peers are a
+# separate module because their dependencies are large. BookKeeper needs a JDK and Maven, and the durability check
+# needs strace. The command reports missing tools.
 PEERS ?=
 .PHONY: bench-peers
-bench-peers: build ## The product beside its peers, each in its quickest durable set-up
+bench-peers: build ## Compare BtrLog with its peers, each in its fastest durable configuration
 	cd bench/peerlogs && go run ./cmd/peers -btrlog ../../bin/btrlog -json ../../.cache/peers.json $(PEERS)
 
 PAPER ?=
@@ -216,18 +225,18 @@ bench-paper: build ## The paper's figures as tables, JSON, SVG and PNG
 	@mkdir -p .cache
 	cd bench && go build -o ../.cache/paper ./cmd/paper && ../.cache/paper -btrlog ../bin/btrlog -json ../.cache/paper.json $(PAPER)
 
-# Ratios to the floor of the same run, never a time. It wants a machine that does nothing else, so make test has it not.
+# This checks ratios to the floor of the same run. It needs an idle machine, so it is not part of make test.
 .PHONY: bench-check
 bench-check: build ## Fails if append and sync are too far above the floor
 	cd bench && go run ./cmd/latency -btrlog ../bin/btrlog -check
 
-# The adapter to Prometheus' library is a module of its own.
+# The Prometheus adapter is a separate module.
 .PHONY: check-prometheus
 check-prometheus:
 	@cd integrations/prometheus && go vet ./... && go test ./...
 
-# So is the store for hashicorp/raft. It is tested with an older release and the newest one, and, again in a module of its own, beside
-# raft-boltdb.
+# The store for hashicorp/raft is a separate module. It is tested with an older and the newest release of raft.
+# The migration from raft-boltdb and the benchmark are further modules.
 .PHONY: check-raft
 check-raft:
 	@cd integrations/raft && go vet ./... && go test -timeout 240s ./...
@@ -242,8 +251,8 @@ check-bench:
 	@cd bench && go vet ./... && go test -timeout 120s ./load ./cluster ./network ./floor ./cmd/appendpath
 	@cd bench/peerlogs && go vet ./...
 
-# The torture test is a module of its own, so that its checker is in nobody's module graph. It needs root, Linux, nft and ip;
-# flags of its own by ARGS, such as ARGS='--seed 7 --json'.
+# The torture test is a separate module, which keeps its checker out of users' module graphs. It needs root, Linux,
+# nft and ip. Pass flags with ARGS='--seed 7 --json'.
 ARGS ?=
 .PHONY: torture
 torture: ## Real nodes and clients under faults
@@ -267,20 +276,20 @@ test-upgrade: build ## An upgrade from the previous release under load, and back
 test-windows: ## The storage engine compiled for Windows, under Wine
 	@.ci/windows
 
-# The S3 backend is a module of its own too. What it needs from elsewhere is installed below .cache.
+# The S3 backend is a separate module. Its test servers are installed under .cache.
 .PHONY: test-s3
-test-s3: ## The S3 backend on servers that others wrote; the first time it builds one, some minutes
+test-s3: ## Test the S3 backend against third-party servers; the first run builds one
 	@.ci/s3
 
-# So are those for Google Cloud Storage and Azure Blob. The second needs Node.js.
+# The backends for Google Cloud Storage and Azure Blob are separate modules too. The Azure test needs Node.js.
 .PHONY: test-cloud test-gcs test-azure
-test-cloud: test-gcs test-azure ## The other clouds' backends on servers that others wrote; the first time it builds one, some minutes
+test-cloud: test-gcs test-azure ## Test these backends against third-party servers; the first run builds one
 test-gcs:
 	@.ci/cloud gcs
 test-azure:
 	@.ci/cloud azure
 
-# Needs qemu; what it downloads goes below .cache. A module of its own, not part of make test.
+# A separate module, not part of make test. It needs qemu and downloads a kernel into .cache.
 .PHONY: powercut
 powercut: ## Power cuts of real nodes in a virtual machine, half an hour on two busy cores. POWERCUT='-seed 7 -fs xfs' passes flags
 	@.ci/powercut $(POWERCUT)

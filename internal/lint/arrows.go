@@ -6,62 +6,80 @@ import (
 	"strings"
 )
 
-// Row says what one directory, and those below it, may import of this module.
+// Row lists the imports that are allowed in one directory and its subdirectories.
 type Row struct {
 	Dir string // relative to the root; "." is the root package alone
-	// May lists directories; each admits those below it too. Its own subtree is always admitted.
+	// May lists the subtrees of this module that may be imported, in addition to Dir itself.
 	May []string
-	// Std lists packages of the standard library that are forbidden, with those below them.
+	// Std lists forbidden standard packages. Their subpackages are forbidden too.
 	Std []string
-	// Tests says that the row binds tests too; otherwise a test may import anything but the simulator.
+	// Tests applies the row to test files too. Otherwise tests may import anything except the
+	// simulator.
 	Tests bool
 	// Why is printed with a problem.
 	Why string
 }
 
-// Table is the package table of docs/ARCHITECTURE.md. Arrows point down only.
+// Table mirrors the package table in docs/ARCHITECTURE.md. A package may import only lower layers.
 var Table = []Row{
-	{Dir: ".", May: []string{"internal/protocol", "internal/wire", "internal/ring", "internal/meta", "internal/archive", "internal/sparselog", "internal/stagetrace", "internal/storecount", "internal/timelimit", "metrics", "objstore"},
-		Why: "the client must stay light for the databases that embed it: neither engine nor node; talk to nodes by internal/wire"},
+	{
+		Dir: ".",
+		May: []string{
+			"internal/protocol", "internal/wire", "internal/ring", "internal/meta", "internal/archive",
+			"internal/sparselog", "internal/stagetrace", "internal/storecount", "internal/timelimit",
+			"metrics", "objstore",
+		},
+		Why: "the client must stay light for the databases that embed it: neither engine nor node; " +
+			"talk to nodes by internal/wire",
+	},
 	{Dir: "lst", Tests: true, Std: []string{"net"},
-		Why: "the engine is embedded alone, it knows nothing of replication; pass what it needs as an argument or an option"},
+		Why: "the engine is usable on its own and knows nothing about replication; pass what it needs as an argument " +
+			"or an option"},
 	{Dir: "objstore", Tests: true, May: []string{"internal/intake"},
-		Why: "the store is used alone, it knows nothing of logs; what is about logs belongs into internal/archive or internal/meta"},
+		Why: "the store is usable on its own; code that knows about logs belongs in internal/archive or internal/meta"},
 	{Dir: "metrics", Tests: true, Std: []string{"net", "os"},
-		Why: "it holds values and writes them as text; what they are of, and where they go, is its users'"},
+		Why: "it only stores and formats values; callers define and serve the metrics"},
 	{Dir: "internal/storecount", May: []string{"metrics", "objstore"},
 		Why: "it counts requests to any store for any user"},
 	{Dir: "internal/timelimit", Tests: true, Std: []string{"net", "os"},
-		Why: "it ends work of any kind, and learns of progress from whoever does the work"},
+		Why: "it times out any kind of work; callers report the progress"},
 	{Dir: "internal/intake", Tests: true, Why: "it bounds requests of any kind for any server"},
-	{Dir: "internal/sparselog", Tests: true, Why: "it writes fewer lines to a log, whatever they say"},
+	{Dir: "internal/sparselog", Tests: true, Why: "it rate-limits log lines of any kind"},
 	{Dir: "internal/stagetrace", Tests: true, May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
-		Why: "it picks by numbers alone, so that writers and nodes pick the same"},
-	{Dir: "internal/cost", Tests: true, Std: []string{"net", "os"}, Why: "it calculates with what it is given"},
+		Why: "it samples by numbers alone, so that writers and nodes choose the same appends"},
+	{Dir: "internal/cost", Tests: true, Std: []string{"net", "os"}, Why: "it computes only from its arguments"},
 	{Dir: "internal/protocol", Tests: true,
-		Why: "the protocol is a pure state machine that the node, the simulator and the explorer drive alike; return an output instead"},
+		Why: "the protocol is a pure state machine that the node, the simulator and the explorer drive alike; " +
+			"return an output instead"},
 	{Dir: "internal/wire", May: []string{"internal/protocol"}, Std: []string{"net", "os"},
-		Why: "wire turns messages into bytes and back; sockets belong into internal/ring and internal/node"},
-	{Dir: "internal/ring", Why: "the ring moves bytes between a thread and its socket; what they mean belongs into its user"},
+		Why: "wire turns messages into bytes and back; sockets belong in internal/ring and internal/node"},
+	{Dir: "internal/ring", Why: "the ring moves bytes between a thread and its socket; callers interpret them"},
 	{Dir: "internal/archive", May: []string{"internal/protocol", "internal/timelimit", "objstore"},
-		Why: "the archive reads records through an interface; the engine behind it belongs into internal/node"},
+		Why: "the archive reads records through an interface; the engine behind it belongs in internal/node"},
 	{Dir: "internal/release", Std: []string{"net", "os"},
-		Why: "it says what this program is; formats ask it, it knows none of them"},
+		Why: "it identifies the release; the formats depend on it, not the reverse"},
 	{Dir: "internal/meta", May: []string{"internal/protocol", "internal/release", "objstore"},
 		Why: "metadata is records in an object store and nothing else"},
-	{Dir: "internal/collect", May: []string{"internal/protocol", "internal/archive", "internal/meta", "internal/timelimit"}, Std: []string{"net", "os"},
-		Why: "it decides by records and objects alone, so that the simulator runs it on its own clock"},
+	{
+		Dir: "internal/collect",
+		May: []string{"internal/protocol", "internal/archive", "internal/meta", "internal/timelimit"},
+		Std: []string{"net", "os"},
+		Why: "it decides by records and objects alone, so that the simulator runs it on its own clock",
+	},
 	{Dir: "internal/identity", May: []string{"internal/protocol", "internal/meta"}, Std: []string{"net", "os"},
-		Why: "it decides by records alone, so that the simulator runs it; files and addresses belong into internal/node"},
+		Why: "it decides by records alone, so that the simulator runs it; files and addresses belong in internal/node"},
 	{Dir: "internal/shard", May: []string{"internal/protocol", "lst"}, Std: []string{"net"},
-		Why: "a shard is the protocol on one engine; the simulator runs it as it is, without sockets and object stores"},
+		Why: "a shard is the protocol on one engine; the simulator runs it as it is, " +
+			"without sockets and object stores"},
 	{Dir: "internal/archiver/work", Std: []string{"net", "os"},
 		May: []string{"internal/protocol", "internal/archive", "internal/archiver", "internal/collect",
 			"internal/meta", "internal/shard", "lst"},
-		Why: "it carries jobs out on any clock, so that the simulator runs it too; sockets and threads belong into internal/node"},
+		Why: "it carries jobs out on any clock, so that the simulator runs it too; " +
+			"sockets and threads belong in internal/node"},
 	{Dir: "internal/archiver", May: []string{"internal/protocol"},
 		Std: []string{"context", "math/rand", "net", "os", "sync", "time"},
-		Why: "the planner is a pure machine that the node and the simulator drive alike; return a job, and carry it out in internal/archiver/work"},
+		Why: "the planner is a pure machine that the node and the simulator drive alike; return a job, " +
+			"and carry it out in internal/archiver/work"},
 	{Dir: "internal/node", May: []string{"internal", "lst", "metrics", "objstore"},
 		Why: "a node serves the client and must not be one"},
 	{Dir: "internal/simkit", May: []string{"internal/protocol"},
@@ -73,15 +91,34 @@ var Table = []Row{
 		May: []string{"internal/protocol", "internal/wire", "internal/archive", "internal/archiver",
 			"internal/collect", "internal/identity", "internal/meta", "internal/shard", "lst", "objstore",
 			"internal/explore", "internal/simkit"},
-		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape its seed"},
+		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape " +
+			"its seed"},
 	{Dir: "internal/acktrace", Tests: true, May: []string{"internal/protocol", "internal/wire", "."},
 		Why: "it observes a built node from outside"},
-	{Dir: "internal/e2e", Tests: true, May: []string{"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "."},
-		Why: "it runs nodes as processes and counts in front of their store; what it needs to know it asks the processes, and the store by what archive verify does"},
+	{
+		Dir:   "internal/e2e",
+		Tests: true,
+		May:   []string{"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "."},
+		Why:   "it runs nodes as processes and observes them and their store from outside",
+	},
 	{Dir: "internal/lint", Tests: true, Why: "the rules must run while the rest does not compile"},
-	{Dir: "cmd/btrlog", May: []string{".", "compress", "internal", "lst", "metrics", "objstore"}, Why: "nothing is above the binary but nothing may import it"},
-	{Dir: "examples", Tests: true, May: []string{".", "metrics", "objstore"}, Why: "an example shows what a user can do with the public packages"},
-	{Dir: "demo", Tests: true, May: []string{".", "objstore"}, Why: "the demo shows what a user can do with the public packages"},
+	{
+		Dir: "cmd/btrlog",
+		May: []string{".", "compress", "internal", "lst", "metrics", "objstore"},
+		Why: "the binary is the top layer, and nothing may import it",
+	},
+	{
+		Dir:   "examples",
+		Tests: true,
+		May:   []string{".", "metrics", "objstore"},
+		Why:   "an example shows what a user can do with the public packages",
+	},
+	{
+		Dir:   "demo",
+		Tests: true,
+		May:   []string{".", "objstore"},
+		Why:   "the demo shows what a user can do with the public packages",
+	},
 }
 
 // simUsers may import the simulator.
@@ -93,8 +130,9 @@ func Arrows(t *Tree, table []Row) []string {
 	for f := range t.golang {
 		row := rowOf(table, f.Dir())
 		if row == nil {
-			problems = append(problems, t.at(f.AST.Name, "package %s is not in the table; add it to docs/ARCHITECTURE.md and internal/lint/arrows.go, "+
-				"or put the code into the package of its first user", f.Dir()))
+			problems = append(problems, t.at(f.AST.Name,
+				"package %s is not in the table; add it to docs/ARCHITECTURE.md and internal/lint/arrows.go, "+
+					"or put the code into the package of its first user", f.Dir()))
 			continue
 		}
 		for _, s := range f.AST.Imports {
@@ -105,11 +143,14 @@ func Arrows(t *Tree, table []Row) []string {
 			}
 			switch {
 			case !ours:
-				if (!f.Test() || row.Tests) && slices.ContainsFunc(row.Std, func(d string) bool { return below(p, d) }) {
+				if (!f.Test() || row.Tests) && slices.ContainsFunc(row.Std, func(d string) bool {
+					return below(p, d)
+				}) {
 					problems = append(problems, t.at(s, "%s must not import %s: %s", f.Dir(), p, row.Why))
 				}
 			case below(dir, "internal/sim") && !slices.Contains(simUsers, row.Dir):
-				problems = append(problems, t.at(s, "nothing imports the simulator; put what both need into a package below it"))
+				problems = append(problems,
+					t.at(s, "nothing imports the simulator; put what both need into a package below it"))
 			case f.Test() && !row.Tests, below(dir, row.Dir):
 			case !slices.ContainsFunc(row.May, func(d string) bool { return below(dir, d) }):
 				problems = append(problems, t.at(s, "%s must not import %s: %s", f.Dir(), dir, row.Why))
@@ -128,10 +169,10 @@ func rowOf(table []Row, dir string) *Row {
 	return nil
 }
 
-// below reports whether path p is d or lies below it. Below "." is only the root itself.
+// below reports whether path p is d or lies under it. If d is ".", only the root itself matches.
 func below(p, d string) bool { return p == d || strings.HasPrefix(p, d+"/") }
 
-// missingRows compares the table with the one that people read: every package named there must have its row here.
+// missingRows reports packages that docs/ARCHITECTURE.md lists but table does not.
 func missingRows(t *Tree, table []Row) []string {
 	const doc = "docs/ARCHITECTURE.md"
 	var problems []string
@@ -149,17 +190,20 @@ func missingRows(t *Tree, table []Row) []string {
 			if name == "btrlog" {
 				name = "."
 			}
-			if !strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "cmd/") && name != "." && name != "lst" && name != "objstore" {
+			if !strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "cmd/") && name != "." &&
+				name != "lst" && name != "objstore" {
 				continue // another table
 			}
 			rows++
 			if !slices.ContainsFunc(table, func(r Row) bool { return r.Dir == name }) {
-				problems = append(problems, fmt.Sprintf("%s:%d: package %s has no row in internal/lint/arrows.go", doc, i+1, name))
+				problems = append(problems,
+					fmt.Sprintf("%s:%d: package %s has no row in internal/lint/arrows.go", doc, i+1, name))
 			}
 		}
 	}
 	if rows == 0 {
-		problems = append(problems, doc+" has no package table; the rules in internal/lint/arrows.go must be readable there")
+		problems = append(problems,
+			doc+" has no package table; the rules in internal/lint/arrows.go must be readable there")
 	}
 	return problems
 }

@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// knownMethods implement interfaces of the standard library; what they do is said there.
+// knownMethods implement standard interfaces and need no comment of their own.
 var knownMethods = []string{"String", "GoString", "Error", "Unwrap", "Is", "As", "Len", "Less", "Swap", "Push", "Pop",
 	"MarshalJSON", "UnmarshalJSON", "MarshalText", "UnmarshalText", "Format"}
 
-// DocComments refuses packages and exported identifiers without a comment, and comments that only repeat the name. Programs
-// are not looked into, nor are methods that implement an interface of the standard library. A comment covers the
-// declarations on the lines directly below the one it stands at.
+// DocComments reports packages and exported identifiers that have no comment, and comments that
+// only repeat the name. Identifiers in main packages and methods of standard interfaces are exempt.
+// One comment may cover several declarations on consecutive lines.
 func DocComments(t *Tree) []string {
 	var problems []string
 	packages := make(map[string][]*File)
@@ -32,7 +32,8 @@ func DocComments(t *Tree) []string {
 		d := &docs{t: t}
 		files := packages[dir]
 		if !slices.ContainsFunc(files, func(f *File) bool { return f.AST.Doc != nil }) {
-			problems = append(problems, t.at(files[0].AST.Name, "package %s has no comment; say in one file what it is for and its invariants", files[0].AST.Name.Name))
+			problems = append(problems, t.at(files[0].AST.Name,
+				"package %s has no comment; say in one file what it is for and its invariants", files[0].AST.Name.Name))
 		}
 		if files[0].AST.Name.Name == "main" {
 			continue
@@ -47,8 +48,8 @@ func DocComments(t *Tree) []string {
 
 type docs struct {
 	t *Tree
-	// covered is the line behind the last declaration that has a comment: one that stands there, without an empty line
-	// between them, belongs to the same comment.
+	// covered is the line after the last commented declaration. A declaration on that line shares
+	// the comment.
 	covered  int
 	problems []string
 }
@@ -79,7 +80,8 @@ func (d *docs) check(n ast.Node, what, name string, comments ...*ast.CommentGrou
 			continue
 		}
 		if strings.EqualFold(strings.Trim(text, " ."), name) {
-			d.problems = append(d.problems, d.t.at(n, "the comment of %s %s repeats its name; say what it promises, its units, limits and errors", what, name))
+			d.problems = append(d.problems, d.t.at(n, "the comment of %s %s repeats its name; say what it promises, "+
+				"its units, limits and errors", what, name))
 		}
 		cover()
 		return
@@ -88,7 +90,8 @@ func (d *docs) check(n ast.Node, what, name string, comments ...*ast.CommentGrou
 		cover()
 		return
 	}
-	d.problems = append(d.problems, d.t.at(n, "exported %s %s has no comment; say what it promises, its units, limits and errors, or do not export it", what, name))
+	d.problems = append(d.problems, d.t.at(n, "exported %s %s has no comment; say what it promises, its units, "+
+		"limits and errors, or do not export it", what, name))
 }
 
 func (d *docs) types(g *ast.GenDecl) {
@@ -108,27 +111,29 @@ func (d *docs) function(f *ast.FuncDecl) {
 		d.check(f, "function", f.Name.Name, f.Doc)
 		return
 	}
-	recv := receiver(f.Recv.List[0].Type)
+	recv := Receiver(f.Recv.List[0].Type)
 	if ast.IsExported(recv) && !slices.Contains(knownMethods, f.Name.Name) {
 		d.check(f, "method", fmt.Sprintf("%s.%s", recv, f.Name.Name), f.Doc)
 	}
 }
 
-func receiver(e ast.Expr) string {
+// Receiver returns the type name of a method receiver, without pointer or type parameters.
+func Receiver(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.StarExpr:
-		return receiver(e.X)
+		return Receiver(e.X)
 	case *ast.IndexExpr:
-		return receiver(e.X)
+		return Receiver(e.X)
 	case *ast.IndexListExpr:
-		return receiver(e.X)
+		return Receiver(e.X)
 	case *ast.Ident:
 		return e.Name
 	}
 	return ""
 }
 
-// values accepts one comment for a group, and none for the enumeration of a type, whose comment covers it.
+// values checks constants and variables. One comment is enough for a group. The constants of an
+// enumeration are covered by the comment of their type.
 func (d *docs) values(g *ast.GenDecl) {
 	if g.Doc != nil {
 		return
@@ -149,7 +154,8 @@ func (d *docs) values(g *ast.GenDecl) {
 	}
 }
 
-// usesOnly reports whether the values are made of other names, such as the sums of an enumeration's flags.
+// usesOnly reports whether the values are made of other names, such as the sums of an enumeration's
+// flags.
 func usesOnly(values []ast.Expr) bool {
 	ok := true
 	for _, v := range values {

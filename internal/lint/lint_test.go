@@ -2,6 +2,7 @@ package lint
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,7 +12,9 @@ import (
 	"time"
 )
 
-// root is the module's directory: the nearest one above with a go.mod.
+var ratchet = flag.Bool("ratchet", false, "lower the allowances in "+ratchetFile+" to the current counts")
+
+// root returns the nearest enclosing directory that has a go.mod.
 func root(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()
@@ -29,10 +32,10 @@ func root(t *testing.T) string {
 	}
 }
 
-// exampleCheckout is where the trees in testdata pretend to lie.
+// exampleCheckout is the pretended location of the trees in testdata.
 const exampleCheckout = "/checkout/of/" + "btrlog"
 
-// rules are all that run on a tree alone.
+// rules lists the rules that need nothing but a tree.
 var rules = map[string]func(*Tree) []string{
 	"Arrows":        func(t *Tree) []string { return Arrows(t, Table) },
 	"Purity":        func(t *Tree) []string { return Purity(t, "internal/protocol") },
@@ -44,6 +47,10 @@ var rules = map[string]func(*Tree) []string{
 	"Format":        Format,
 	"DocComments":   DocComments,
 	"NamedTests":    NamedTests,
+	"Widths":        Widths,
+	"DocNames":      DocNames,
+	"Tags":          Tags,
+	"References":    References,
 	"GoMod":         func(t *Tree) []string { return GoMod(t, "go.mod", Modules) },
 	"ProgramGoMod":  func(t *Tree) []string { return GoMod(t, program+"/go.mod", ProgramModules) },
 	"CompressGoMod": func(t *Tree) []string { return GoMod(t, "compress/zstd/go.mod", CompressModules) },
@@ -60,7 +67,7 @@ var rules = map[string]func(*Tree) []string{
 	},
 }
 
-// TestHouse is the lint of this module.
+// TestHouse runs every rule on this repository.
 func TestHouse(t *testing.T) {
 	dir := root(t)
 	tree, err := Load(os.DirFS(dir))
@@ -69,6 +76,14 @@ func TestHouse(t *testing.T) {
 	}
 	if len(tree.Files) < 50 {
 		t.Fatalf("only %d files found below %s: the lint would see nothing", len(tree.Files), dir)
+	}
+	if *ratchet {
+		if err := os.WriteFile(filepath.Join(dir, ratchetFile), Ratchet(tree), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if tree, err = Load(os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
 	}
 	for name, rule := range rules {
 		t.Run(name, func(t *testing.T) {
@@ -89,7 +104,7 @@ func TestHouse(t *testing.T) {
 	})
 }
 
-// TestWeight runs go list, whose answer needs no network.
+// TestWeight checks the dependencies of the embeddable packages. It needs no network.
 func TestWeight(t *testing.T) {
 	dir := root(t)
 	tree, err := Load(os.DirFS(dir))
@@ -111,7 +126,8 @@ func list(t *testing.T, dir, pkg string) []Dependency {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "go", "list", "-deps", "-f", "{{.ImportPath}} {{with .Module}}{{.Path}}{{end}}", pkg)
+	cmd := exec.CommandContext(ctx, "go", "list",
+		"-deps", "-f", "{{.ImportPath}} {{with .Module}}{{.Path}}{{end}}", pkg)
 	cmd.Dir = dir
 	var stderr strings.Builder
 	cmd.Stderr = &stderr

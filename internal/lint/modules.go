@@ -6,20 +6,22 @@ import (
 	"strings"
 )
 
-// Module is a dependency that was decided on.
+// Module is an approved dependency.
 type Module struct {
 	Path    string
 	Licence string // SPDX
-	Why     string // why nothing of the standard library does
+	Why     string // why the standard library is not enough
 }
 
-// Modules is everything that go.mod may require: nothing. Who embeds the client or the engine gets the standard library.
+// Modules lists the allowed dependencies of the root module. It is empty, so embedding the client
+// or the engine adds no third-party code.
 var Modules []Module
 
-// ProgramModules is what the module of the program may require itself; what those require comes with them.
+// ProgramModules lists the allowed direct dependencies of the btrlog command.
 var ProgramModules = []Module{
-	{"github.com/btrlog/btrlog", "Apache-2.0", "the program is around it"},
-	{"github.com/btrlog/btrlog/compress/zstd", "Apache-2.0", "archived records that are compressed; it brings github.com/klauspost/compress (BSD-3-Clause)"},
+	{"github.com/btrlog/btrlog", "Apache-2.0", "the library that the command exposes"},
+	{"github.com/btrlog/btrlog/compress/zstd", "Apache-2.0",
+		"archived records that are compressed; it brings github.com/klauspost/compress (BSD-3-Clause)"},
 	{"github.com/btrlog/btrlog/objstore/azure", "Apache-2.0", "az:// stores; it brings the official SDK"},
 	{"github.com/btrlog/btrlog/objstore/gcs", "Apache-2.0", "gs:// stores; it brings the official SDK"},
 	{"github.com/btrlog/btrlog/objstore/s3", "Apache-2.0", "s3:// stores; it brings the official SDK"},
@@ -27,26 +29,26 @@ var ProgramModules = []Module{
 	{"github.com/spf13/pflag", "BSD-3-Clause", "flags of cobra's commands"},
 }
 
-// CompressModules is what the module of the compressor may require itself.
+// CompressModules lists the allowed direct dependencies of the zstd module.
 var CompressModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "it registers itself there"},
 	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd in Go; the standard library has none"},
 }
 
-// TortureModules is what the module of the torture test may require itself.
+// TortureModules lists the allowed direct dependencies of the torture test.
 var TortureModules = []Module{
-	{"github.com/btrlog/btrlog", "Apache-2.0", "it is what is tortured"},
-	{"github.com/anishathalye/porcupine", "MIT", "a checker of linearizability that others wrote and use"},
-	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that syscall has not, on every architecture"},
+	{"github.com/btrlog/btrlog", "Apache-2.0", "the system under test"},
+	{"github.com/anishathalye/porcupine", "MIT", "an independent linearizability checker"},
+	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
 }
 
-// RaftModules is what the module of the store for hashicorp/raft may require itself.
+// RaftModules lists the allowed direct dependencies of the store for hashicorp/raft.
 var RaftModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the engine below the store"},
 	{"github.com/hashicorp/raft", "MPL-2.0", "its interfaces are what the store implements"},
 }
 
-// RaftMigrateModules is what the module that copies older stores may require itself.
+// RaftMigrateModules lists the allowed direct dependencies of the Raft migration module.
 var RaftMigrateModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the engine below the store"},
 	{"github.com/btrlog/btrlog/integrations/raft", "Apache-2.0", "the store that is written"},
@@ -55,7 +57,7 @@ var RaftMigrateModules = []Module{
 	{"go.etcd.io/bbolt", "MIT", "the file of that store; it has no call that lists the keys"},
 }
 
-// RaftBenchModules is what the module that measures that store may require itself.
+// RaftBenchModules lists the allowed direct dependencies of the Raft benchmark.
 var RaftBenchModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "direct writes, for the floor"},
 	{"github.com/btrlog/btrlog/integrations/raft", "Apache-2.0", "the store that is measured"},
@@ -64,11 +66,11 @@ var RaftBenchModules = []Module{
 	{"github.com/hashicorp/raft-wal", "MPL-2.0", "a peer"},
 }
 
-// permissive are the licences that a user of the client can take without asking.
+// permissive lists the licences that are acceptable in every module.
 var permissive = []string{"Apache-2.0", "MIT", "BSD-2-Clause", "BSD-3-Clause", "ISC"}
 
-// licences returns those that a go.mod may bring. Who uses the store for hashicorp/raft has MPL-2.0 in the program
-// already.
+// licences returns the licences allowed for the dependencies in a go.mod file. Users of the Raft
+// store already depend on MPL-2.0 code through hashicorp/raft.
 func licences(file string) []string {
 	if below(file, "integrations/raft") {
 		return append([]string{"MPL-2.0"}, permissive...)
@@ -76,8 +78,9 @@ func licences(file string) []string {
 	return permissive
 }
 
-// GoMod checks a go.mod against a list. In the root's, replace and exclude are refused: they do not reach those who import the
-// module. In one below, what is required only indirectly is not looked at.
+// GoMod checks a go.mod file against a list of allowed modules. The root module must not use
+// replace or exclude, because Go ignores those directives in a dependency. Indirect requirements of
+// nested modules are not checked.
 func GoMod(t *Tree, file string, allowed []Module) []string {
 	var problems []string
 	for _, m := range allowed {
@@ -116,36 +119,46 @@ func GoMod(t *Tree, file string, allowed []Module) []string {
 				if f.Nested {
 					continue
 				}
-				problems = append(problems, fmt.Sprintf("%s:%d: %s does not reach those who import this module; require a version that works", file, i+1, words[0]))
+				problems = append(problems, fmt.Sprintf("%s:%d: %s does not reach importers of this module; "+
+					"require a version that works", file, i+1, words[0]))
 			case "require":
 				required[words[1]] = true
 				if !slices.ContainsFunc(allowed, func(m Module) bool { return m.Path == words[1] }) {
-					problems = append(problems, fmt.Sprintf("%s:%d: %s is not on the list; use the standard library, or add the module to "+
-						"internal/lint/modules.go with its licence and reason", file, i+1, words[1]))
+					problems = append(problems,
+						fmt.Sprintf("%s:%d: %s is not on the list; use the standard library, or add the module to "+
+							"internal/lint/modules.go with its licence and reason", file, i+1, words[1]))
 				}
 			}
 		}
 	}
 	for _, m := range allowed {
 		if !required[m.Path] {
-			problems = append(problems, fmt.Sprintf("%s does not require %s; remove it from internal/lint/modules.go", file, m.Path))
+			problems = append(problems,
+				fmt.Sprintf("%s does not require %s; remove it from internal/lint/modules.go", file, m.Path))
 		}
 	}
 	return problems
 }
 
-// Weight bounds what a user of a package gets with it.
+// Weight limits the transitive dependencies of a package.
 type Weight struct {
-	Dir     string   // of the package, as go list takes it
-	Modules []string // that it may depend on, besides this one
-	Not     []string // packages that it must not depend on, with those below them
+	Dir     string   // the package, as an argument for go list
+	Modules []string // other modules that it may depend on
+	Not     []string // forbidden packages, including their subpackages
 	Why     string
 }
 
-// Weights are the packages that others embed.
+// Weights lists the limits for the packages that other programs embed.
 var Weights = []Weight{
-	{Dir: ".", Not: []string{"github.com/btrlog/btrlog/lst", "github.com/btrlog/btrlog/internal/node", "github.com/btrlog/btrlog/internal/shard", "testing", "database/sql", "plugin"},
-		Why: "a database that embeds the client gets the standard library and this module, nothing else; move the import into cmd/btrlog or a module of its own"},
+	{
+		Dir: ".",
+		Not: []string{
+			"github.com/btrlog/btrlog/lst", "github.com/btrlog/btrlog/internal/node",
+			"github.com/btrlog/btrlog/internal/shard", "testing", "database/sql", "plugin",
+		},
+		Why: "a database that embeds the client gets the standard library and this module, nothing else; " +
+			"move the import into cmd/btrlog or a module of its own",
+	},
 	{Dir: "./lst", Not: []string{"net", "crypto/tls", "testing", "encoding/json", "database/sql", "plugin"},
 		Why: "the engine is embedded alone and touches files only; move the import to its user"},
 }
@@ -155,12 +168,13 @@ type Dependency struct {
 	Package, Module string // Module is empty for the standard library
 }
 
-// Heavy checks the dependencies of one package.
+// Heavy reports the dependencies of one package that w does not allow.
 func Heavy(w Weight, own string, deps []Dependency) []string {
 	var problems []string
 	for _, d := range deps {
 		if d.Module != "" && d.Module != own && !slices.Contains(w.Modules, d.Module) {
-			problems = append(problems, fmt.Sprintf("package %s depends on %s of module %s: %s", w.Dir, d.Package, d.Module, w.Why))
+			problems = append(problems,
+				fmt.Sprintf("package %s depends on %s of module %s: %s", w.Dir, d.Package, d.Module, w.Why))
 		}
 		if slices.ContainsFunc(w.Not, func(n string) bool { return below(d.Package, n) }) {
 			problems = append(problems, fmt.Sprintf("package %s depends on %s: %s", w.Dir, d.Package, w.Why))

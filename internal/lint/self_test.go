@@ -9,9 +9,9 @@ import (
 	"testing/fstest"
 )
 
-// parseTree reads a tree from one text: "-- path --" begins a file, "want: text" lines before the first file are
-// the problems that are expected, in any order. A "^" stands for nothing, so that the words that the
-// rules refuse do not stand in this module.
+// parseTree builds a tree from text. A line "-- path --" begins a file. Lines "want: text" before
+// the first file list the expected problems in any order. Every "^" is removed, so that test data
+// can spell forbidden words without containing them.
 func parseTree(text string) (wants []string, fsys fs.FS) {
 	files := fstest.MapFS{"go.mod": {Data: []byte("module github.com/btrlog/btrlog\n")}}
 	name := ""
@@ -33,7 +33,7 @@ func parseTree(text string) (wants []string, fsys fs.FS) {
 	return wants, files
 }
 
-// Each rule finds exactly what its trees are bad for, and nothing in the tree that is good for all.
+// Each rule finds exactly the faults of its own tree, and none in the good tree.
 func TestRulesCanFail(t *testing.T) {
 	seen := make(map[string]bool)
 	paths, err := filepath.Glob("testdata/*.txt")
@@ -117,12 +117,38 @@ func tree(t *testing.T, files map[string]string) *Tree {
 
 func TestFileLengthCanFail(t *testing.T) {
 	lines := func(n int) string { return "package a\n" + strings.Repeat("\n", n-1) }
-	tr := tree(t, map[string]string{"go.mod": "module m\n", "a/long.go": lines(MaxLines + 1), "a/fits.go": lines(MaxLines), "a/long_test.go": lines(2000)})
+	tr := tree(t, map[string]string{
+		"go.mod":         "module m\n",
+		"a/long.go":      lines(MaxLines + 1),
+		"a/fits.go":      lines(MaxLines),
+		"a/long_test.go": lines(2000),
+	})
 	compare(t, "FileLength", FileLength(tr), []string{"a/long.go:901: the file has 901 lines"})
 }
 
+func TestRatchetOnlyShrinks(t *testing.T) {
+	wide := func(n int) string { return "package a\n" + strings.Repeat("// "+strings.Repeat("x", 98)+"\n", n) }
+	files := map[string]string{"go.mod": "module m\n", "better.go": wide(1), "new.go": wide(1), "worse.go": wide(3)}
+	check := func(want string) {
+		t.Helper()
+		if got := string(Ratchet(tree(t, files))); got != ratchetHeader+want {
+			t.Errorf("got:\n%swant:\n%s", got, want)
+		}
+	}
+	check("better.go 1\nnew.go 1\nworse.go 3\n")
+	files[ratchetFile] = "better.go 2\ngone.go 2\nworse.go 2\n"
+	check("better.go 1\nworse.go 2\n")
+	files[ratchetFile] = ratchetHeader
+	check("")
+}
+
 func TestGoModCanFail(t *testing.T) {
-	allowed := []Module{{"good.example/a", "MIT", "reason"}, {"good.example/gone", "MIT", "reason"}, {"bad.example/gpl", "GPL-3.0", "reason"}, {"good.example/mute", "MIT", ""}}
+	allowed := []Module{
+		{"good.example/a", "MIT", "reason"},
+		{"good.example/gone", "MIT", "reason"},
+		{"bad.example/gpl", "GPL-3.0", "reason"},
+		{"good.example/mute", "MIT", ""},
+	}
 	tr := tree(t, map[string]string{"go.mod": `module m
 
 require good.example/a v1.0.0 // indirect
@@ -134,12 +160,13 @@ require (
 replace good.example/a => ../a
 `})
 	compare(t, "GoMod", GoMod(tr, "go.mod", allowed), []string{
-		"go.mod:5: heavy.example/sdk is not on the list", "go.mod:9: replace does not reach", "does not require good.example/gone",
+		"go.mod:5: heavy.example/sdk is not on the list", "go.mod:9: replace does not reach",
+		"does not require good.example/gone",
 		`bad.example/gpl has licence "GPL-3.0"`, `good.example/mute has licence "MIT" and reason ""`,
 	})
 }
 
-// What the program's module gets indirectly is not on the list, and its replace reaches nobody.
+// A nested module may have replace directives and unlisted indirect requirements.
 func TestProgramGoModCanFail(t *testing.T) {
 	tr := tree(t, map[string]string{"go.mod": "module m\n", program + "/go.mod": `module m/cmd
 
@@ -149,8 +176,10 @@ require (
 	heavy.example/sdk v1.2.3
 	any.example/thing v1.0.0 // indirect
 )`})
-	compare(t, "ProgramGoMod", GoMod(tr, program+"/go.mod", []Module{{"m", "MIT", "reason"}, {"good.example/gone", "MIT", "reason"}}), []string{
-		program + "/go.mod:6: heavy.example/sdk is not on the list", program + "/go.mod does not require good.example/gone",
+	compare(t, "ProgramGoMod", GoMod(tr, program+"/go.mod",
+		[]Module{{"m", "MIT", "reason"}, {"good.example/gone", "MIT", "reason"}}), []string{
+		program + "/go.mod:6: heavy.example/sdk is not on the list",
+		program + "/go.mod does not require good.example/gone",
 	})
 }
 
@@ -164,13 +193,22 @@ func TestRaftLicenceStaysThere(t *testing.T) {
 	if got := GoMod(tr, "integrations/raft/go.mod", mpl); len(got) > 0 {
 		t.Errorf("refused where it belongs: %q", got)
 	}
-	compare(t, "GoMod", GoMod(tr, "integrations/rafting/go.mod", mpl), []string{`some.example/mpl has licence "MPL-2.0"`})
+	compare(t, "GoMod", GoMod(tr, "integrations/rafting/go.mod", mpl),
+		[]string{`some.example/mpl has licence "MPL-2.0"`})
 }
 
 func TestWeightCanFail(t *testing.T) {
 	w := Weight{Dir: "./x", Modules: []string{"ok.example/m"}, Not: []string{"net"}, Why: "because"}
-	deps := []Dependency{{"fmt", ""}, {"netip", ""}, {"net/http", ""}, {"ok.example/m/p", "ok.example/m"}, {"heavy.example/sdk/p", "heavy.example/sdk"}, {"own/p", "own"}}
-	compare(t, "Heavy", Heavy(w, "own", deps), []string{"./x depends on net/http: because", "heavy.example/sdk/p of module heavy.example/sdk: because"})
+	deps := []Dependency{
+		{"fmt", ""},
+		{"netip", ""},
+		{"net/http", ""},
+		{"ok.example/m/p", "ok.example/m"},
+		{"heavy.example/sdk/p", "heavy.example/sdk"},
+		{"own/p", "own"},
+	}
+	compare(t, "Heavy", Heavy(w, "own", deps),
+		[]string{"./x depends on net/http: because", "heavy.example/sdk/p of module heavy.example/sdk: because"})
 	// And against the real go list: the binary is heavier than the client may be.
 	bad := Weights[0]
 	bad.Dir = "."
@@ -180,7 +218,8 @@ func TestWeightCanFail(t *testing.T) {
 }
 
 func TestPackageTableCanFail(t *testing.T) {
-	doc := "# A\n\n| package | what it holds | may import |\n|---|---|---|\n| `btrlog` (root) | x | y |\n| `lst` | x | y |\n| `internal/gone` | x | y |\n"
+	doc := "# A\n\n| package | what it holds | may import |\n|---|---|---|\n| `btrlog` (root) | x | y |\n" +
+		"| `lst` | x | y |\n| `internal/gone` | x | y |\n"
 	tr := tree(t, map[string]string{"go.mod": "module m\n", "docs/ARCHITECTURE.md": doc})
 	compare(t, "PackageTable", missingRows(tr, []Row{{Dir: "."}, {Dir: "lst"}}), []string{"internal/gone"})
 	if got := missingRows(tree(t, map[string]string{"go.mod": "module m\n"}), Table); len(got) != 1 {

@@ -11,15 +11,28 @@ import (
 	"strings"
 )
 
-// impureImports are what a pure state machine has no use for.
+// impureImports are the packages that a pure state machine must not import.
 var impureImports = map[string]string{
-	"os": "", "net": "", "sync": "", "syscall": "", "runtime": "", "log": "", "context": "", "unsafe": "", "crypto/rand": "", "io/ioutil": "",
+	"os":          "",
+	"net":         "",
+	"sync":        "",
+	"syscall":     "",
+	"runtime":     "",
+	"log":         "",
+	"context":     "",
+	"unsafe":      "",
+	"crypto/rand": "",
+	"io/ioutil":   "",
 }
 
-// pureRand are the names of math/rand and math/rand/v2 that draw from a source that the caller seeded.
-var pureRand = []string{"New", "NewSource", "NewPCG", "NewChaCha8", "NewZipf", "Rand", "Source", "Source64", "PCG", "ChaCha8", "Zipf"}
+// pureRand are the names of math/rand and math/rand/v2 that draw from a source that the caller
+// seeded.
+var pureRand = []string{
+	"New", "NewSource", "NewPCG", "NewChaCha8", "NewZipf", "Rand", "Source", "Source64", "PCG", "ChaCha8", "Zipf",
+}
 
-// Purity checks the packages below dir: no clock, goroutine, socket, file, lock or random source inside.
+// Purity checks that the packages under dir use no clock, goroutine, socket, file, lock or global
+// random source.
 func Purity(t *Tree, dir string) []string {
 	var problems []string
 	for f := range t.golang {
@@ -34,7 +47,8 @@ func Purity(t *Tree, dir string) []string {
 			top, _, _ := strings.Cut(p, "/")
 			_, whole := impureImports[p]
 			if _, sub := impureImports[top]; whole || sub && top != "io" {
-				report(s, "%s is pure and must not import %s; take what it needs as input, return what it wants as output", dir, p)
+				report(s, "%s is pure and must not import %s; take what it needs as input, "+
+					"return what it wants as output", dir, p)
 			}
 		}
 		selectors(f.AST, importName(f.AST, "time"), func(s *ast.SelectorExpr) {
@@ -46,7 +60,8 @@ func Purity(t *Tree, dir string) []string {
 		for _, p := range []string{"math/rand", "math/rand/v2"} {
 			selectors(f.AST, importName(f.AST, p), func(s *ast.SelectorExpr) {
 				if !slices.Contains(pureRand, s.Sel.Name) {
-					report(s, "%s draws from the process's random source: rand.%s; take a seeded *rand.Rand or the random value as input", dir, s.Sel.Name)
+					report(s, "%s draws from the process's random source: rand.%s; take a seeded *rand.Rand or the "+
+						"random value as input", dir, s.Sel.Name)
 				}
 			})
 		}
@@ -63,10 +78,10 @@ func Purity(t *Tree, dir string) []string {
 	return problems
 }
 
-// bannedNames of packages and directories say nothing about what is inside, so everything ends there.
+// bannedNames are so vague that a package with such a name attracts unrelated code.
 var bannedNames = []string{"common", "util", "utils", "types", "helper", "helpers", "misc", "shared"}
 
-// PackageNames refuses names that say nothing.
+// PackageNames reports vague package names such as "util".
 func PackageNames(t *Tree) []string {
 	var problems []string
 	for _, f := range t.Files {
@@ -75,7 +90,8 @@ func PackageNames(t *Tree) []string {
 		}
 		for _, name := range []string{strings.TrimSuffix(f.AST.Name.Name, "_test"), path.Base(f.Dir())} {
 			if slices.Contains(bannedNames, name) {
-				problems = append(problems, t.at(f.AST.Name, "package name %q says nothing; a helper lives with its first user, name the package after what it provides", name))
+				problems = append(problems, t.at(f.AST.Name, "package name %q says nothing; "+
+					"a helper lives with its first user, name the package after what it provides", name))
 				break
 			}
 		}
@@ -83,21 +99,22 @@ func PackageNames(t *Tree) []string {
 	return problems
 }
 
-// MaxLines of a Go file that is no test.
+// MaxLines is the maximum length of a non-test Go file.
 const MaxLines = 900
 
-// FileLength refuses files that nobody reads whole.
+// FileLength reports non-test Go files with more than MaxLines lines.
 func FileLength(t *Tree) []string {
 	var problems []string
 	for _, f := range t.Files {
 		if n := bytes.Count(f.Text, []byte("\n")); f.AST != nil && !f.Test() && n > MaxLines {
-			problems = append(problems, fmt.Sprintf("%s:%d: the file has %d lines, the limit is %d; split it by subject", f.Path, n, n, MaxLines))
+			problems = append(problems, fmt.Sprintf("%s:%d: the file has %d lines, the limit is %d; "+
+				"split it by subject", f.Path, n, n, MaxLines))
 		}
 	}
 	return problems
 }
 
-// TestManners refuses sleeping and skipping in tests and in packages that support tests.
+// TestManners reports calls to Sleep and Skip in tests and in test support code.
 func TestManners(t *Tree) []string {
 	var problems []string
 	for _, f := range t.Files {
@@ -106,7 +123,8 @@ func TestManners(t *Tree) []string {
 		}
 		selectors(f.AST, importName(f.AST, "time"), func(s *ast.SelectorExpr) {
 			if s.Sel.Name == "Sleep" {
-				problems = append(problems, t.at(s, "a test must not sleep: wait for the condition, with a deadline and a message, or use testing/synctest"))
+				problems = append(problems, t.at(s, "a test must not sleep: wait for the condition, "+
+					"with a deadline and a message, or use testing/synctest"))
 			}
 		})
 		ast.Inspect(f.AST, func(n ast.Node) bool {
@@ -117,7 +135,8 @@ func TestManners(t *Tree) []string {
 			if s, ok := call.Fun.(*ast.SelectorExpr); ok {
 				switch s.Sel.Name {
 				case "Skip", "Skipf", "SkipNow":
-					problems = append(problems, t.at(s, "a skipped test proves nothing: make it run everywhere, or put it behind a build tag or a command that says so"))
+					problems = append(problems, t.at(s, "a skipped test proves nothing: make it run everywhere, "+
+						"or put it behind a build tag or a command that says so"))
 				}
 			}
 			return true
@@ -126,35 +145,39 @@ func TestManners(t *Tree) []string {
 	return problems
 }
 
-// The words are put together here so that this file does not hold them itself.
+// The patterns are split so that this file does not match them.
 var (
 	marker      = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X|HA` + `CK)\b`)
-	machinePath = regexp.MustCompile(`(?:^|[^\w./-])(/(?:wo` + `rk|fa` + `rm|ho` + `me/[a-z]\w*|Us` + `ers/[A-Za-z]\w*|ro` + `ot))(?:/|\W|$)`)
+	machinePath = regexp.MustCompile(`(?:^|[^\w./-])(/(?:wo` + `rk|fa` + `rm|ho` + `me/[a-z]\w*|Us` +
+		`ers/[A-Za-z]\w*|ro` + `ot))(?:/|\W|$)`)
 )
 
-// Markers refuses notes of unfinished work.
+// Markers reports notes that mark unfinished work.
 func Markers(t *Tree) []string {
 	return grep(t, func(line []byte) string {
 		if m := marker.Find(line); m != nil {
-			return fmt.Sprintf("%q marks unfinished work; finish it, or write what does not work into the docs and an issue", m)
+			return fmt.Sprintf("%q marks unfinished work; finish it, or write what does not work into the docs and "+
+				"an issue", m)
 		}
 		return ""
 	})
 }
 
-// MachinePaths refuses absolute paths of the machine that the code was written on. checkout is this checkout's directory.
+// MachinePaths reports absolute paths that are specific to a developer's machine, including the
+// given checkout directory.
 func MachinePaths(t *Tree, checkout string) []string {
 	return grep(t, func(line []byte) string {
 		var m []byte
 		if groups := machinePath.FindSubmatch(line); groups != nil {
 			m = groups[1]
 		}
-		// A checkout in a short directory, such as /src, would match half of the world.
+		// A short checkout path, such as /src, would cause false matches.
 		if m == nil && strings.Count(checkout, "/") >= 2 && bytes.Contains(line, []byte(checkout)) {
 			m = []byte(checkout)
 		}
 		if m != nil {
-			return fmt.Sprintf("%q is a path of one machine; use a path relative to the module, t.TempDir() or an option", m)
+			return fmt.Sprintf("%q is a path of one machine; use a path relative to the module, "+
+				"t.TempDir() or an option", m)
 		}
 		return ""
 	})
@@ -177,7 +200,7 @@ func grep(t *Tree, check func(line []byte) string) []string {
 	return problems
 }
 
-// Format refuses what gofmt would change.
+// Format reports files that gofmt would change.
 func Format(t *Tree) []string {
 	var problems []string
 	for _, f := range t.Files {

@@ -1,8 +1,9 @@
-// Package lint enforces the rules of the house that a compiler does not know. Each rule is a function from
-// a source tree to problems; the tests run all of them on this module, and each on small trees in testdata that it must
-// find fault with: a check that cannot fail is no check.
+// Package lint enforces the project's conventions that the compiler cannot check. Each rule is a
+// function from a source tree to a list of problems. A problem names the file, the line and the
+// remedy.
 //
-// A problem names the file, the line, and what to do instead.
+// The tests run every rule on this repository. They also run each rule on a small faulty tree, to
+// prove that the rule can fail.
 package lint
 
 import (
@@ -12,41 +13,73 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"iter"
 	"path"
 	"strings"
 	"unicode/utf8"
 )
 
-// Tree is the part of a checkout that the rules look at.
+// Tree is the part of a checkout that the rules inspect.
 type Tree struct {
 	Module string // the module path of the root's go.mod
 	Files  []*File
 	fset   *token.FileSet
 	// scripts are the paths of the scenario scripts.
 	scripts []string
+	// paths lists the loaded files and the direct entries of testdata directories.
+	paths []string
 }
 
 // File is one text file of a tree.
 type File struct {
 	Path string // relative to the root, with slashes
 	Text []byte
-	// Nested says that the file belongs to a module of its own below the root.
+	// Nested reports whether the file belongs to a nested module.
 	Nested bool
-	// AST is nil for what is not Go.
+	// AST is nil unless the file is Go source.
 	AST *ast.File
 }
 
 // Test reports whether the file is a Go test.
 func (f *File) Test() bool { return strings.HasSuffix(f.Path, "_test.go") }
 
-// Dir is the file's directory, "." for the root.
+// Dir returns the file's directory, or "." for the root.
 func (f *File) Dir() string { return path.Dir(f.Path) }
 
-// maxTextBytes: a larger file is data, not text that people wrote.
+// lines yields each line of the file with its number.
+func (f *File) lines(yield func(int, string) bool) {
+	for i, line := range strings.Split(string(f.Text), "\n") {
+		if !yield(i+1, line) {
+			return
+		}
+	}
+}
+
+// prose yields the numbered lines of f that are written for people. These are the comments of a Go
+// file, and all lines of a document, a specification or the Makefile.
+func (t *Tree) prose(f *File) iter.Seq2[int, string] {
+	if ext := path.Ext(f.Path); ext == ".md" || ext == ".tla" || f.Path == "Makefile" {
+		return f.lines
+	}
+	return func(yield func(int, string) bool) {
+		if f.AST == nil {
+			return
+		}
+		for _, group := range f.AST.Comments {
+			for _, c := range group.List {
+				if !yield(t.fset.Position(c.Pos()).Line, c.Text) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// maxTextBytes is the size above which a file is assumed to be data and is skipped.
 const maxTextBytes = 1 << 20
 
-// Load reads all text files below fsys, without testdata, build output and hidden directories other than .ci and .github. A Go
-// file that does not parse is an error.
+// Load reads all text files in fsys. It skips testdata, build output and hidden directories other
+// than .ci and .github. It fails if a Go file does not parse.
 func Load(fsys fs.FS) (*Tree, error) {
 	t := &Tree{fset: token.NewFileSet()}
 	nested := make(map[string]bool)
@@ -56,6 +89,10 @@ func Load(fsys fs.FS) (*Tree, error) {
 		}
 		name := d.Name()
 		if d.IsDir() {
+			if name == "testdata" {
+				entries, _ := fs.Glob(fsys, p+"/*")
+				t.paths = append(t.paths, entries...)
+			}
 			hidden := strings.HasPrefix(name, ".") && name != "." && name != ".ci" && name != ".github"
 			if hidden || name == "testdata" || p == "bin" || name == "node_modules" {
 				return fs.SkipDir
@@ -67,7 +104,7 @@ func Load(fsys fs.FS) (*Tree, error) {
 			return nil
 		}
 		if name == ".git" {
-			return nil // of a linked worktree: a file with the path of the repository
+			return nil // in a linked worktree, this file contains the repository's path
 		}
 		info, err := d.Info()
 		if err != nil || !info.Mode().IsRegular() || info.Size() > maxTextBytes {
@@ -82,7 +119,8 @@ func Load(fsys fs.FS) (*Tree, error) {
 		}
 		f := &File{Path: p, Text: text, Nested: nested[path.Dir(p)]}
 		if strings.HasSuffix(p, ".go") {
-			if f.AST, err = parser.ParseFile(t.fset, p, text, parser.ParseComments|parser.SkipObjectResolution); err != nil {
+			if f.AST, err = parser.ParseFile(t.fset, p, text,
+				parser.ParseComments|parser.SkipObjectResolution); err != nil {
 				return err
 			}
 		}
@@ -91,24 +129,28 @@ func Load(fsys fs.FS) (*Tree, error) {
 			t.Module = strings.TrimSpace(strings.TrimPrefix(line, "module"))
 		}
 		t.Files = append(t.Files, f)
+		t.paths = append(t.paths, p)
 		return nil
 	})
 	if err == nil {
 		t.scripts, err = fs.Glob(fsys, scripts+"*.txt")
 	}
 	if err == nil && t.Module == "" {
-		err = fmt.Errorf("no go.mod that begins with its module line at the root")
+		err = fmt.Errorf("the root needs a go.mod that begins with its module line")
 	}
 	return t, err
 }
 
-// at formats a problem of a syntax node.
+// Line returns the line on which a syntax node begins.
+func (t *Tree) Line(n ast.Node) int { return t.fset.Position(n.Pos()).Line }
+
+// at formats a problem at the position of a syntax node.
 func (t *Tree) at(n ast.Node, format string, args ...any) string {
 	p := t.fset.Position(n.Pos())
 	return fmt.Sprintf("%s:%d: ", p.Filename, p.Line) + fmt.Sprintf(format, args...)
 }
 
-// program is the directory of the program: a module of its own for which the rules hold all the same.
+// program is the directory of the btrlog command. It is a nested module, but all rules apply to it.
 const program = "cmd/btrlog"
 
 // golang yields the Go files of the root module and of the program.
@@ -120,7 +162,7 @@ func (t *Tree) golang(yield func(*File) bool) {
 	}
 }
 
-// importName returns the name under which a file uses an import path; "" if it does not import it.
+// importName returns the name under which f imports a package, or "" if f does not import it.
 func importName(f *ast.File, importPath string) string {
 	for _, s := range f.Imports {
 		if strings.Trim(s.Path.Value, `"`) != importPath {

@@ -13,10 +13,11 @@ var (
 	testFunc  = regexp.MustCompile(`(?m)^func (Test[A-Za-z0-9_]+)\(`)
 )
 
-// scripts is where the scenario scripts lie: TestScripts/NAME runs scripts + NAME + ".txt".
+// scripts is the directory of the scenario scripts. TestScripts/NAME runs NAME.txt from there.
 const scripts = "internal/protocol/testdata/"
 
-// NamedTests refuses documents that name a test or a script that does not exist. Behind -run the beginning of a name is enough.
+// NamedTests reports documents that name a missing test or script. After -run, a prefix of the name
+// is enough.
 func NamedTests(t *Tree) []string {
 	tests := map[string]bool{}
 	for _, f := range t.Files {
@@ -51,10 +52,13 @@ func NamedTests(t *Tree) []string {
 			for _, m := range namedTest.FindAllStringSubmatch(line, -1) {
 				run, name, sub := m[1], m[2], m[3]
 				switch {
-				case tests[name] && sub != "" && name == "TestScripts" && !slices.Contains(t.scripts, scripts+sub[1:]+".txt"):
-					problems = append(problems, fmt.Sprintf("%s:%d: no script %s; record it, or name another", f.Path, i+1, scripts+sub[1:]+".txt"))
+				case tests[name] && sub != "" && name == "TestScripts" &&
+					!slices.Contains(t.scripts, scripts+sub[1:]+".txt"):
+					problems = append(problems, fmt.Sprintf("%s:%d: no script %s; record it, or name another",
+						f.Path, i+1, scripts+sub[1:]+".txt"))
 				case !tests[name] && !(run != "" && begins(name)):
-					problems = append(problems, fmt.Sprintf("%s:%d: there is no test %s; write it, or name the one that took its place", f.Path, i+1, name))
+					problems = append(problems, fmt.Sprintf("%s:%d: there is no test %s; write it, "+
+						"or name the one that took its place", f.Path, i+1, name))
 				}
 			}
 		}
