@@ -98,10 +98,10 @@ type Shard interface {
 	Touched(visit func(protocol.LogID))
 	FlushableOf(log protocol.LogID, now protocol.Time, visit func(protocol.Segment))
 	BehindOf(log protocol.LogID, visit func(log protocol.LogID, archived protocol.LSN, blank bool))
-	// StretchBytes returns the size of the records of a stretch, and the offset in its segment at
+	// RangeBytes returns the size of the records of a stretch, and the offset in its segment at
 	// which they end. An error may be temporary: a record of the current batch is not in the store
 	// yet.
-	StretchBytes(s protocol.Segment) (bytes, end uint64, err error)
+	RangeBytes(s protocol.Segment) (bytes, end uint64, err error)
 	Endangered(living *protocol.Living, unknown func(protocol.Incarnation),
 		visit func(log protocol.LogID, rank int, limit protocol.LSN, absent uint64))
 	Snapshot(log protocol.LogID, limit protocol.LSN, now protocol.Time, visit func(protocol.Segment))

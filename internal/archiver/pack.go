@@ -116,7 +116,7 @@ func (p *Planner) offer(now protocol.Time, l *logPlan, offers []Offer) []Offer {
 		if short, err := p.short(&s); err != nil || !short || !packable(&s) {
 			return
 		}
-		bytes, _, _ := p.shard.StretchBytes(s)
+		bytes, _, _ := p.shard.RangeBytes(s)
 		g.bytes += bytes
 		g.count++
 		e.busy = true
@@ -134,7 +134,7 @@ func packable(s *protocol.Segment) bool { return !s.Holed && s.CLSN >= s.Last }
 // earlier, and others may not know that yet. To them the segment is long, and they write it a grace
 // after its end. If this node left a short rest to its packer, the store would get the rest twice.
 func (p *Planner) short(s *protocol.Segment) (bool, error) {
-	_, end, err := p.shard.StretchBytes(*s)
+	_, end, err := p.shard.RangeBytes(*s)
 	return end <= min(s.Limit/p.cfg.PackShare, packLimit), err
 }
 

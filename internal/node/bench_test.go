@@ -8,8 +8,9 @@ import (
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
-// BenchmarkAppend is one writer with one append of 128 bytes at a time, to one node with direct I/O over the loopback: the
-// time from the send to the acknowledgement, of which the disk's write is the largest part.
+// BenchmarkAppend is one writer with one append of 128 bytes at a time, to one node with direct I/O
+// over the loopback: the time from the send to the acknowledgement, of which the disk's write is
+// the largest part.
 func BenchmarkAppend(b *testing.B) {
 	cfg := testConfig(b, "a", newStore())
 	cfg.Buffered, cfg.SegmentBytes = false, 64<<20
@@ -35,7 +36,8 @@ func BenchmarkAppend(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		if err := r.Reset(c.buf[:got], c.cluster); err != nil || !r.Next() || r.Ack(&ack) != nil || ack.Status != protocol.StatusOK {
+		if err := r.Reset(c.buf[:got], c.cluster); err != nil || !r.Next() || r.Ack(&ack) != nil ||
+			ack.Status != protocol.StatusOK {
 			b.Fatalf("%v %+v", err, ack)
 		}
 	}

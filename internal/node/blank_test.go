@@ -8,7 +8,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// A promise for a log that does not exist is forgotten, on the disk too; one for a log that does is kept, whatever its state.
+// A promise for a log that does not exist is forgotten, on the disk too; one for a log that does is
+// kept, whatever its state.
 func TestPromisesForNoLogAreForgotten(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.CollectEvery = 50 * time.Millisecond
@@ -17,14 +18,16 @@ func TestPromisesForNoLogAreForgotten(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	real, err := catalog.Create(t.Context(), "orders", meta.Options{N: 1, Qw: 1, SegmentBytes: 1 << 20, Window: 16, Durability: meta.Disk})
+	real, err := catalog.Create(t.Context(),
+		"orders", meta.Options{N: 1, Qw: 1, SegmentBytes: 1 << 20, Window: 16, Durability: meta.Disk})
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := dial(t, n)
 	open := func(log protocol.LogID) {
 		t.Helper()
-		if r := c.call(&protocol.Open{Log: log, Epoch: 1, Req: 1}).(*protocol.OpenReply); r.Status != protocol.StatusOK {
+		if r := c.call(&protocol.Open{Log: log, Epoch: 1,
+			Req: 1}).(*protocol.OpenReply); r.Status != protocol.StatusOK {
 			t.Fatalf("%+v", r)
 		}
 	}

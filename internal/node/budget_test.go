@@ -8,7 +8,8 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// What fits the memory budget is read without the disk; what does not is read from the shard's store.
+// What fits the memory budget is read without the disk; what does not is read from the shard's
+// store.
 func TestMemoryBudget(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 5})
 	cfg := testConfig(t, "a", newStore())

@@ -16,106 +16,124 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Config of a node. Fields without a default are required.
+// Config configures a node. Fields without a default are required.
 type Config struct {
-	// Dir is the data directory. It belongs to one node of one cluster, and to one process at a time. It is made if absent.
+	// Dir is the data directory, which is created if necessary. It belongs to one node of one
+	// cluster, and to one process at a time.
 	Dir string
-	// ID is the name of the node: it survives a wiped disk, the incarnation does not.
+	// ID is the name of the node. Unlike the incarnation, it survives a wiped disk.
 	ID protocol.NodeID
-	// Listen is the host:port of shard 0's UDP port and of HTTP over TCP, the same number for both. Shard k listens on port + k.
-	// Port 0 takes free ports.
+	// Listen is the host:port for both HTTP and shard 0's UDP socket. Shard k listens on port + k.
+	// Port 0 selects free ports.
 	Listen string
-	// Advertise is the host, or host:port, under which clients reach the node. Default: Listen, unless that is no address of a
-	// host.
+	// Advertise is the host, or host:port, at which clients reach the node. It defaults to Listen,
+	// and is required if Listen is a wildcard address.
 	Advertise string
-	// Zone is the failure domain, for placement; may be empty.
+	// Zone is the node's failure domain, used to place logs. It may be empty.
 	Zone string
-	// Shards is how many shards take new logs. Default 1.
+	// Shards is the number of shards that accept new logs. Default 1.
 	Shards int
 
-	// Store is the object store for metadata and archive; it stays the caller's to close. Root is the prefix of the cluster's
-	// keys in it, without slashes at its ends; may be empty.
+	// Store is the object store for the metadata and the archive. The caller closes it. Root is the
+	// optional prefix of the cluster's keys, without a leading or trailing slash.
 	Store objstore.Store
 	Root  string
 
-	// Mode is the way to the disk; the default of a node is lst.Direct, so set Buffered to have page cache and fdatasync.
+	// Buffered makes the node write through the page cache and call fdatasync. The default is
+	// direct I/O (lst.Direct).
 	Buffered bool
-	// SegmentBytes is the size of a file of the storage engine; default 64 MiB. Appends of more than half of it are refused.
+	// SegmentBytes is the size of each storage engine file. The node refuses appends larger than
+	// half a file. Default 64 MiB.
 	SegmentBytes int64
-	// DiskBudgetBytes bounds the files of all shards together; 0: no bound but the disk. When it is used up appends are
-	// refused, and each shard may go above it by reserveFiles for takeovers and by one file for what frees space: set it below
-	// the size of the disk by so much.
+	// DiskBudgetBytes bounds the total size of all shards' files; 0 means no limit. The node
+	// refuses appends when the budget is used up. Each shard may exceed its share by reserveFiles
+	// files for takeovers, plus one file for writes that free space. Leave that margin on the disk.
 	DiskBudgetBytes int64
-	// MemoryBudgetBytes bounds the memory in which all shards together keep what was written last, so that reading a hot tail
-	// costs no disk; older records are read from the shards' stores. Default 64 MiB, at least 1 MiB per shard.
+	// MemoryBudgetBytes bounds the total size of the shards' tail caches. The caches serve recent
+	// records without disk reads. Default 64 MiB; the minimum is 1 MiB per shard.
 	MemoryBudgetBytes int64
-	// FS is the file system of the storage engine; nil is the real one. Identity and lock are always real files.
+	// FS is the storage engine's file system; nil means the real one. The identity file and the
+	// lock file are always real files.
 	FS vfs.FS
 
-	// FlushWorkers is how many segments the node archives at a time, each held in memory. Default 2.
+	// FlushWorkers is the number of segments that the node archives concurrently. Each is kept in
+	// memory meanwhile. Default 2.
 	FlushWorkers int
-	// FlushGrace is how long the node of the next rank waits for the one before it to archive a segment. Default 2 s.
+	// FlushGrace is how long a node waits for the node ranked before it to archive a segment.
+	// Default 2 s.
 	FlushGrace time.Duration
-	// PackEvery is how often, at most, the node puts the short stretches that are due of all its logs into one object; it delays
-	// them by no more than that. Default 40 s; negative: each is an object of its own.
+	// PackEvery is the minimum interval between packs. A pack combines short record ranges from
+	// many logs in one object. Packing delays a range by at most this interval. Default 40 s. If
+	// PackEvery is negative, each range gets its own object.
 	PackEvery time.Duration
-	// Compression is how the node stores archived records; its codec must be linked. Whoever reads them needs the codec too: nodes
-	// and clients hand objects on as they are. Nodes of one cluster may differ.
+	// Compression selects how archived records are compressed. The codec must be linked into the
+	// node and into every reader, because objects are passed on unchanged. The nodes of a cluster
+	// may use different settings.
 	Compression archive.Compression
-	// PackSettled is how long the store must have had a pack before it is merged, or deleted because it was. Listings of the store
-	// must not lag by as much. Default 5 min.
+	// PackSettled is how long a pack must have been in the store before it is merged, or deleted
+	// after a merge. It must exceed the lag of the store's listings. Default 5 min.
 	PackSettled time.Duration
-	// IdleRelease is how long a log must have been idle before its archived window is dropped too. Default 1 min.
+	// IdleRelease is how long a log must be idle before the node also drops its last window of
+	// archived records. Default 1 min.
 	IdleRelease time.Duration
 
-	// PeerInterval is how often the node asks the other nodes for a sign of life, and PeerTimeout is how long one may give none
-	// before it is taken for down and failure snapshots are made (P12). Defaults 1 s and 5 s.
+	// PeerInterval is the interval between heartbeats to the other nodes. A node that does not
+	// reply for PeerTimeout is considered down, which triggers failure snapshots (P12). The
+	// defaults are 1 s and 5 s.
 	PeerInterval, PeerTimeout time.Duration
-	// CollectEvery is how often the node looks for archived objects that may go: below the trim point, beyond the retention, of
-	// deleted logs. Default 10 min; negative: never.
+	// CollectEvery is the interval between garbage collections of the archive. They delete objects
+	// that are below the trim point, have outlived the retention period, or belong to deleted logs.
+	// Default 10 min; a negative value disables collection.
 	CollectEvery time.Duration
-	// StoreGrace is for how long the object store may be silent before the node says that it is not ready. Default 1 min.
+	// StoreGrace is how long the object store may be unreachable before the node reports that it is
+	// not ready. Default 1 min.
 	StoreGrace time.Duration
-	// StoreProbe is how often the node asks the object store for a small object when nobody else asks for anything, and how often
-	// it asks again while there is no answer, at most. Default 30 s.
+	// StoreProbe is how often the node probes an otherwise idle object store. It is also the
+	// longest pause between probes while the store is unreachable. Default 30 s.
 	StoreProbe time.Duration
-	// LookEvery is how often the node checks whether the object store is still its cluster's, and
-	// whether another process has registered with a copy of its directory. Default 5 s.
+	// LookEvery is the interval between identity checks. Each check verifies that the object store
+	// still belongs to the cluster, and that no other process has registered with a copy of the
+	// data directory. Default 5 s.
 	LookEvery time.Duration
 
-	// StartTimeout bounds the wait for the object store at the start. Default 30 s.
+	// StartTimeout bounds the wait for the object store at startup. Default 30 s.
 	StartTimeout time.Duration
-	// InboxMessages and InboxBytes bound what waits for one shard from HTTP and from other shards. Default 4096 and 64 MiB.
+	// InboxMessages and InboxBytes bound each shard's queue of requests from HTTP and from other
+	// shards. The defaults are 4096 and 64 MiB.
 	InboxMessages int
 	InboxBytes    int
-	// MTU is that of the network to the clients, in bytes; default 1500. Larger answers wait to be asked for over HTTP.
+	// MTU is the MTU of the network between the node and its clients, in bytes. Clients must fetch
+	// larger replies over HTTP. Default 1500.
 	MTU int
 
-	// Spin is for how long a shard that has nothing to do looks for datagrams before it sleeps. It keeps a processor per shard busy
-	// for that long after every datagram, and helps only where the processors are not needed by others. At most 10 ms. Default: not.
+	// Spin is how long an idle shard polls for datagrams before it sleeps. Spinning keeps one CPU
+	// per shard busy, so it helps only if there are spare CPUs. Default 0; the maximum is 10 ms.
 	Spin time.Duration
-	// PinCPUs are the processors of the shards' threads, shard k on entry k modulo their number. A thread that is pinned waits for
-	// its processor although another one is free. Default: where the system puts them.
+	// PinCPUs pins the thread of shard k to CPU PinCPUs[k%len(PinCPUs)]. A pinned thread waits for
+	// its CPU even if another one is free. By default, threads are not pinned.
 	PinCPUs []int
 
-	// TraceEvery is how many LSNs of a log apart the appends are of which the node notes where their time went (TracesPath), rounded up
-	// to a power of two. Default stagetrace.Every, which is the writers' too; negative: none.
+	// TraceEvery samples one in N LSNs of each log for latency traces (TracesPath). N is rounded up
+	// to a power of two. The default is stagetrace.Every, as for writers. A negative value disables
+	// tracing.
 	TraceEvery int
 
-	elapsed func() time.Duration // tests: the monotonic clock by which archived records grow old
+	elapsed func() time.Duration // lets tests replace the monotonic clock that ages archived records
 
-	// Logger is where the node says what happens; default: nowhere.
+	// Logger receives the node's log messages. By default they are discarded.
 	Logger *slog.Logger
-	// Observer, if not nil, is told of every batch.
+	// Observer, if not nil, is notified of every batch.
 	Observer Observer
 
 	// hold stands in for protocol.Gate.Hold in tests whose logs have no metadata record.
 	hold holdFunc
 }
 
-// Observer is told what the shards do. Its methods are called on the shards' threads: they must not block or allocate.
+// Observer is notified of the shards' activity. Its methods run on the shards' threads and must not
+// block or allocate.
 type Observer interface {
-	// Batch is called after every commit with the messages and records of the batch and how long the commit took.
+	// Batch is called after every commit with the batch's message count, record count and commit
+	// time.
 	Batch(shard, messages, records int, commit time.Duration)
 }
 
@@ -161,18 +179,20 @@ func (c *Config) fill() error {
 	case c.SegmentBytes < 1<<20:
 		return fmt.Errorf("node: segment files of %d bytes; at least 1 MiB is needed", c.SegmentBytes)
 	case c.MemoryBudgetBytes < int64(c.Shards)<<20:
-		return fmt.Errorf("node: memory budget of %d bytes for %d shards; at least 1 MiB is needed for each", c.MemoryBudgetBytes, c.Shards)
+		return fmt.Errorf("node: memory budget of %d bytes for %d shards; at least 1 MiB is needed for each",
+			c.MemoryBudgetBytes, c.Shards)
 	case c.DiskBudgetBytes < 0:
 		return fmt.Errorf("node: disk budget of %d bytes", c.DiskBudgetBytes)
 	case c.PeerInterval < time.Millisecond || c.PeerTimeout < 2*c.PeerInterval:
-		return fmt.Errorf("node: a sign of life every %v, down after %v without: at least 1 ms, and twice that, are needed", c.PeerInterval, c.PeerTimeout)
+		return fmt.Errorf("node: heartbeat interval %v, timeout %v: the interval must be at least 1 ms, "+
+			"the timeout at least two intervals", c.PeerInterval, c.PeerTimeout)
 	case c.CollectEvery > 0 && c.CollectEvery < time.Millisecond:
 		return fmt.Errorf("node: collection every %v; at least 1 ms", c.CollectEvery)
 	case c.PackEvery > 0 && c.PackEvery < time.Millisecond:
 		return fmt.Errorf("node: packs every %v; at least 1 ms", c.PackEvery)
 	case c.FlushGrace < 0 || c.IdleRelease < 0 || c.StoreGrace < 0 || c.StoreProbe < 0 || c.LookEvery < 0 ||
 		c.StartTimeout < 0 || c.InboxMessages < 1 || c.InboxBytes < 1:
-		return errors.New("node: a negative limit")
+		return errors.New("node: limits and intervals must not be negative")
 	}
 	if err := meta.CheckName(string(c.ID)); err != nil {
 		return fmt.Errorf("node: id: %w", err)
@@ -186,12 +206,12 @@ func (c *Config) fill() error {
 }
 
 const (
-	// maxShards bounds the stores of a node.
+	// maxShards bounds the number of shards in a node.
 	maxShards = 256
-	// maxSpin bounds Config.Spin: a shard must do what is due by time.
+	// maxSpin bounds Config.Spin, so that spinning does not delay a shard's periodic work.
 	maxSpin = 10 * time.Millisecond
-	// minFiles is how many files a store's part of the disk budget must hold: one that is written, the next one, and one
-	// that waits for its records to be archived.
+	// minFiles is the smallest disk budget of a shard, in files. A shard needs the active file, the
+	// next file, and one file whose records are waiting to be archived.
 	minFiles = 3
 )
 
@@ -207,26 +227,29 @@ func setDuration(p *time.Duration, def time.Duration) {
 	}
 }
 
-// reserveFiles is how many files a shard may have above its disk budget for the repairs of takeovers (R15). A repair writes what is
-// given out and not known committed again: at most the window of a log. The reserve takes one window of 64 MiB of each of two
-// logs, or the few records of each of thousands; beyond it a repair is refused as an append is.
+// reserveFiles is the number of files by which a shard may exceed its disk budget for takeover
+// repairs (R15). A repair rewrites the records that have an LSN but are not known to be committed,
+// so at most one window. The reserve fits the full 64 MiB windows of two logs, or a few records
+// from each of thousands of logs. Once the reserve is used up, repairs are refused too.
 const reserveFiles = 2
 
-// storeOptions returns the options of one shard's store among n.
+// storeOptions returns the store options for each of n shards.
 func (c *Config) storeOptions(n int) lst.Options {
-	// All files have one size: a node is never nearly empty, and its budget is counted in files.
+	// All files have the same size, because a node is rarely almost empty and its budget is counted
+	// in files.
 	o := lst.Options{FS: c.FS, Mode: lst.Direct, Salvage: true, SegmentBytes: c.SegmentBytes,
 		MinSegmentBytes: c.SegmentBytes,
 		DiskBudgetBytes: c.DiskBudgetBytes / int64(n),
-		NoPageCache:     true, // what is read soon is in the tail cache, and most records are never read here
-		ReserveBytes:    reserveFiles * c.SegmentBytes, TailCacheBytes: int(max(c.MemoryBudgetBytes/int64(n), 512<<10))}
+		// The tail cache serves recent records, and most records are never read from a node.
+		NoPageCache:  true,
+		ReserveBytes: reserveFiles * c.SegmentBytes, TailCacheBytes: int(max(c.MemoryBudgetBytes/int64(n), 512<<10))}
 	if c.Buffered {
 		o.Mode = lst.Buffered
 	}
 	return o
 }
 
-// durability names the way to the disk for people.
+// durability describes the disk write mode in human-readable form.
 func (c *Config) durability() string {
 	if c.Buffered {
 		return "buffered, fdatasync"
@@ -234,7 +257,7 @@ func (c *Config) durability() string {
 	return "direct, O_DSYNC"
 }
 
-// advertised returns the host:port that the node's record shows for a node that listens on host and port.
+// advertised returns the host:port to publish in the node's metadata record.
 func (c *Config) advertised(listen *net.UDPAddr, port int) (string, error) {
 	host, p := c.Advertise, strconv.Itoa(port)
 	if h, q, err := net.SplitHostPort(c.Advertise); err == nil {
@@ -245,7 +268,8 @@ func (c *Config) advertised(listen *net.UDPAddr, port int) (string, error) {
 	}
 	if host == "" {
 		if listen.IP == nil || listen.IP.IsUnspecified() {
-			return "", fmt.Errorf("node: it listens on every address (%s), so say under which one clients reach it (advertise)", c.Listen)
+			return "", fmt.Errorf("node: %s is a wildcard address; set the address at which clients reach the node "+
+				"(advertise)", c.Listen)
 		}
 		host = listen.IP.String()
 	}

@@ -10,8 +10,9 @@ import (
 // maxConnections bounds the TCP connections of a node. Clients need one each.
 const maxConnections = 4096
 
-// connectionBound is maxConnections, or half of the process's descriptors if those are fewer: a store that cannot open its
-// next file stops the shard, so idle connections must never take the last ones (P15).
+// connectionBound returns the smaller of maxConnections and half the file descriptor limit. A shard
+// stops if its store cannot open the next file, so idle connections must never use up the
+// descriptors (P15).
 func connectionBound() int {
 	files, known := openFiles()
 	if !known || files/2 > maxConnections {
@@ -20,8 +21,8 @@ func connectionBound() int {
 	return max(1, int(files/2))
 }
 
-// boundListener closes connections above its bound at once, so that the peer learns it and the queue of the kernel stays
-// empty. One address gets at most half of them.
+// boundListener closes excess connections immediately, so that the peer notices and the kernel's
+// queue stays empty. A single address may use at most half of the connections.
 type boundListener struct {
 	net.Listener
 	slots *intake.Slots
@@ -51,7 +52,7 @@ type boundConn struct {
 	release func()
 }
 
-// Close gives the slot back, once.
+// Close closes the connection. The first call releases its slot.
 func (c *boundConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(c.release)

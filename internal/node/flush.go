@@ -34,41 +34,41 @@ const (
 // job is one job of a shard's planner, with the view of the store that belongs to it.
 type job struct {
 	archiver.Job
-	t    *thread
-	view lst.View
+	thread *thread
+	view   lst.View
 }
 
 // report is a message from a worker, the packer or the collector to a shard.
 type report struct {
 	archiver.Report
-	deleted bool            // the log of Key is deleted
-	forget  protocol.Epoch  // not zero: nobody can ask about the log of Key any more, and this is what it was promised
-	gather  gathering       // not nil: what there is to be packed is asked for, and nothing reported
-	found   *found          // not nil: the record of the log of Key was read
-	mended  *mended         // not nil: what a damaged log wanted
-	taken   chan<- struct{} // closed, if not nil, when the shard has taken the report
+	deleted      bool            // the log of Key is deleted
+	forget       protocol.Epoch  // if not zero, the log of Key can be forgotten; the value is its promised epoch
+	gather       gathering       // if not nil, the packer is requesting the ranges to pack
+	found        *found          // if not nil, the metadata record of the log of Key
+	repairResult *repairResult   // if not nil, the data that a damaged log requested
+	taken        chan<- struct{} // if not nil, closed once the shard has processed the report
 
-	flushAge *uint32 // not nil: the flush age in the record of the log of Key, in milliseconds
+	flushAge *uint32 // if not nil, the flush age from the log's metadata, in milliseconds
 }
 
-// flusher is the workers and their counters.
+// flusher holds the archiving workers and their counters.
 type flusher struct {
 	wg      sync.WaitGroup
 	flushed atomic.Uint64 // jobs carried out
 	failed  atomic.Uint64 // jobs that ended with an error
 	running atomic.Int64
-	// snapshots counts failure snapshots of logs that were completed.
+	// snapshots counts completed failure snapshots.
 	snapshots atomic.Uint64
 	mu        sync.Mutex
 	lastErr   string
 	lastTime  time.Time
-	since     time.Time // of the first failure behind the last job that was carried out; zero: none
+	since     time.Time // first failure since the last successful job; zero if none
 }
 
 // newWorker returns the worker that carries out the node's jobs. The node must already have its
 // catalog and its archive.
 func (n *Node) newWorker() *work.Worker {
-	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep, Yield: letOthers,
+	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep, Yield: yieldCPU,
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, flushTimeout)
 		},
@@ -78,7 +78,7 @@ func (n *Node) newWorker() *work.Worker {
 func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers int) {
 	for range workers {
 		f.wg.Go(func() {
-			giveWay()
+			lowerPriority()
 			for {
 				select {
 				case <-ctx.Done():
@@ -89,7 +89,7 @@ func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers in
 					f.running.Add(-1)
 					r := work.ResultOf(j.Key, objects, err)
 					f.note(n, &r)
-					j.t.tell(report{Report: r.Report})
+					j.thread.notify(report{Report: r.Report})
 				}
 			}
 		})
@@ -141,18 +141,18 @@ func (f *flusher) last() (string, time.Time) {
 // planning is a shard's planner, and the numbers that other threads may read.
 type planning struct {
 	*archiver.Planner
-	take      func(archiver.Job) bool // thread.dispatch
+	dispatch  func(archiver.Job) bool // thread.dispatch
 	sought    func(protocol.Incarnation, protocol.Time)
-	pending   atomic.Int64 // stretches that are due or will be
-	snapshots uint64       // as flusher.snapshots knows them
-	gather    gathering    // not nil: the packer waits for what there is to be packed
+	pending   atomic.Int64 // ranges that are or will be due
+	snapshots uint64       // the count already added to flusher.snapshots
+	gather    gathering    // not nil while the packer waits for ranges to pack
 	gathered  work.Gathered
 }
 
 // makePlanner makes the thread's planner. The thread must already have its core.
 func (t *thread) makePlanner() {
-	n := t.n
-	t.plan.take, t.plan.sought = t.dispatch, n.watcher.seek
+	n := t.node
+	t.plan.dispatch, t.plan.sought = t.dispatch, n.watcher.seek
 	t.plan.Planner = archiver.New(archiver.Config{
 		Grace: protocol.Time(n.cfg.FlushGrace), PackEvery: protocol.Time(max(n.cfg.PackEvery, 0)),
 		WatchEvery: min(protocol.Time(n.cfg.PeerInterval), watchEvery), Retry: protocol.Time(tickEvery)}, t.core)
@@ -160,33 +160,33 @@ func (t *thread) makePlanner() {
 
 // archive passes the jobs that are due to the workers, and wakes the packer if it is needed.
 func (t *thread) archive(now protocol.Time) {
-	w := &t.n.watcher
-	world := archiver.World{Answered: t.n.flusher.flushed.Load(), Living: w.living.Load(), Sought: t.plan.sought}
-	if t.plan.Tick(now, world, t.plan.take) {
-		t.n.packer.want()
+	w := &t.node.watcher
+	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Sought: t.plan.sought}
+	if t.plan.Tick(now, world, t.plan.dispatch) {
+		t.node.packer.want()
 	}
 	t.gatherSome(now)
 	t.plan.pending.Store(int64(t.plan.Pending()))
 	if s := t.plan.Snapshots(); s != t.plan.snapshots {
-		t.n.flusher.snapshots.Add(s - t.plan.snapshots)
+		t.node.flusher.snapshots.Add(s - t.plan.snapshots)
 		t.plan.snapshots = s
 	}
 }
 
-// dispatch passes a job to the workers. It returns false if they have enough to do.
+// dispatch passes a job to the workers. It returns false if their queue is full.
 func (t *thread) dispatch(j archiver.Job) bool {
 	select {
-	case t.n.jobs <- job{Job: j, t: t, view: t.core.View()}:
+	case t.node.jobs <- job{Job: j, thread: t, view: t.core.View()}:
 		return true
 	default:
 		return false
 	}
 }
 
-// tell sends a report to the thread.
-func (t *thread) tell(r report) {
+// notify sends a report to the thread.
+func (t *thread) notify(r report) {
 	t.inbox.report(r)
-	t.loop.Wake()
+	t.socket.Wake()
 }
 
 // reported adds a report to the shard's batch.
@@ -197,8 +197,8 @@ func (t *thread) reported(now protocol.Time, r *report) {
 	switch {
 	case r.found != nil:
 		t.found(now, r.Key.Log, r.found)
-	case r.mended != nil:
-		t.mended(now, r.mended)
+	case r.repairResult != nil:
+		t.applyRepair(now, r.repairResult)
 	case r.gather != nil:
 		t.beginGathering(r.gather)
 	case r.flushAge != nil:

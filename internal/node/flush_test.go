@@ -110,7 +110,8 @@ func TestOnePutPerSegment(t *testing.T) {
 	if err != nil || len(objects) != 5 {
 		t.Fatalf("%d objects, %v", len(objects), err)
 	}
-	// All of it is in the store's state on disk: after a restart too, archived-through is what it was (H5).
+	// All of it is in the store's state on disk: after a restart too, archived-through is what it
+	// was (H5).
 	cfg := x.nodes[2].cfg
 	stopNode(t, x.nodes[2])
 	if l, _ := logAt(startNode(t, cfg), 11); l.ArchivedThrough != 20 || l.DroppedThrough != 12 {
@@ -161,7 +162,8 @@ func TestAgedTailIsArchived(t *testing.T) {
 	}
 }
 
-// While the object store is down, appends go on and nothing is lost; when it is back, everything is archived (A7).
+// While the object store is down, appends go on and nothing is lost; when it is back, everything is
+// archived (A7).
 func TestStoreOutage(t *testing.T) {
 	store := &countingStore{Store: newStore(), part: "/arch/"}
 	cfg := testConfig(t, "a", store)
@@ -186,11 +188,13 @@ func TestStoreOutage(t *testing.T) {
 	})
 }
 
-// A full disk refuses appends, keeps answering everything else, and takes appends again when archiving has made room (R15, O3).
+// A full disk refuses appends, keeps answering everything else, and takes appends again when
+// archiving has made room (R15, O3).
 func TestDiskBudget(t *testing.T) {
 	store := &countingStore{Store: newStore(), part: "/arch/"}
 	cfg := testConfig(t, "a", store)
-	cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.FlushGrace, cfg.IdleRelease = 1<<20, 4<<20, 50*time.Millisecond, 100*time.Millisecond
+	cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.FlushGrace, cfg.IdleRelease =
+		1<<20, 4<<20, 50*time.Millisecond, 100*time.Millisecond
 	n := startNode(t, cfg)
 	c, w := dial(t, n), newWriter(41)
 	c.begin(w)

@@ -13,21 +13,22 @@ import (
 
 // HealthReport is the body of HealthPath and ReadyPath.
 //
-// HealthPath fails (503) when only a new process helps. ReadyPath fails when the node should get no new work, for whatever
-// reason; most of them pass by themselves, and restarting the process for them makes it worse.
+// HealthPath returns 503 when the process needs a restart. ReadyPath returns 503 whenever the node
+// should get no new work. Most readiness problems clear up on their own, and a restart makes them
+// worse.
 type HealthReport struct {
 	Status   string    `json:"status"` // ok, starting, or failing
 	Problems []Problem `json:"problems,omitempty"`
 }
 
-// Problem is one reason not to be healthy or ready.
+// Problem is one reason why the node is unhealthy or not ready.
 type Problem struct {
 	Part   string      `json:"part"` // node, shard 0, object store
 	Kind   ProblemKind `json:"kind"`
 	Detail string      `json:"detail"`
 }
 
-// ProblemKind is for programs; fields may be added.
+// ProblemKind is the machine-readable category of a Problem. More kinds may be added.
 type ProblemKind string
 
 const (
@@ -36,17 +37,19 @@ const (
 	StoreLatched    ProblemKind = "store_latched"     // not healthy: its store has failed for good (P14)
 	Starting        ProblemKind = "starting"          // not ready: recovering, or waiting for the object store
 	Stopping        ProblemKind = "stopping"          // not ready
-	DiskReserveOnly ProblemKind = "disk_reserve_only" // not ready: appends are refused for want of disk space
-	// not ready: the store is not, or not any more, this cluster's
+	DiskReserveOnly ProblemKind = "disk_reserve_only" // not ready: out of disk space, so appends are refused
+	// StoreLost means that the node is not ready because the store does not belong to its cluster.
 	StoreLost        ProblemKind = "object_store_lost"
 	StoreUnreachable ProblemKind = "object_store_unreachable" // not ready: no answer for Config.StoreGrace
-	NotArchiving     ProblemKind = "not_archiving"            // not ready: the store answers, and nothing could be archived for Config.StoreGrace
+	// NotArchiving means that the node is not ready because archiving has failed for
+	// Config.StoreGrace, although the store is reachable.
+	NotArchiving ProblemKind = "not_archiving"
 )
 
-// stuckAfter is when a shard that makes no turn is called stuck.
+// stuckAfter is how long one turn may take before the shard counts as stuck.
 const stuckAfter = 10 * time.Second
 
-// unhealthy lists what only a new process mends.
+// unhealthy lists the problems that require a restart.
 func (n *Node) unhealthy() (ps []Problem) {
 	if !n.serving() {
 		return nil
@@ -60,7 +63,10 @@ func (n *Node) unhealthy() (ps []Problem) {
 		case !t.alive.Load() && !n.stopping():
 			ps = append(ps, Problem{part, ShardDead, part + " does not run"})
 		case silent > stuckAfter && !n.stopping():
-			ps = append(ps, Problem{part, ShardStuck, fmt.Sprintf("%s has been in one write for %v; its disk may hang", part, silent.Round(time.Second))})
+			ps = append(ps, Problem{
+				part, ShardStuck, fmt.Sprintf("%s has been in one write for %v; its disk may hang",
+					part, silent.Round(time.Second)),
+			})
 		}
 	}
 	return ps
@@ -86,9 +92,10 @@ func (n *Node) unready() (ps []Problem) {
 	ps = append(ps, n.unhealthy()...)
 	if n.serving() {
 		for _, t := range n.threads {
-			if t.tally.full.Load() {
+			if t.metrics.full.Load() {
 				ps = append(ps, Problem{fmt.Sprintf("shard %d", t.index), DiskReserveOnly,
-					"the disk budget is used up, and what is left is kept for promises and archiving: appends are refused until segments are archived"})
+					"the disk budget is used up, except for a reserve for promises and archiving; " +
+						"appends are refused until segments are archived"})
 			}
 		}
 	}
@@ -96,14 +103,20 @@ func (n *Node) unready() (ps []Problem) {
 		ps = append(ps, Problem{"object store", StoreLost, fmt.Sprintf("%s: %v. Open writers continue; no log can be "+
 			"opened, and nothing is archived", n.cfg.Store, err)})
 	} else if d, err := n.requests.health.Failing(); d > n.cfg.StoreGrace {
-		ps = append(ps, Problem{"object store", StoreUnreachable, fmt.Sprintf("%s has not answered for %v: %v", n.cfg.Store, d.Round(time.Second), err)})
+		ps = append(ps, Problem{
+			"object store", StoreUnreachable,
+			fmt.Sprintf("%s has not answered for %v: %v", n.cfg.Store, d.Round(time.Second), err),
+		})
 	} else if d, why := n.flusher.failing(); d > n.cfg.StoreGrace {
-		ps = append(ps, Problem{"archive", NotArchiving, fmt.Sprintf("nothing could be archived for %v, and the disk fills: %s", d.Round(time.Second), why)})
+		ps = append(ps, Problem{
+			"archive", NotArchiving, fmt.Sprintf("nothing could be archived for %v, and the disk is filling up: %s",
+				d.Round(time.Second), why),
+		})
 	}
 	return ps
 }
 
-// ready says why the node should get no work, or nil.
+// ready returns the first reason why the node should get no work, or nil.
 func (n *Node) ready() error {
 	if ps := n.unready(); len(ps) > 0 {
 		return fmt.Errorf("%s: %s", ps[0].Part, ps[0].Detail)
@@ -111,8 +124,9 @@ func (n *Node) ready() error {
 	return nil
 }
 
-// well says which part of the node does not work, or nil. What a peer asks for is whether it can count on the node.
-func (n *Node) well() error {
+// checkHealth returns an error if the node is stopping or unhealthy. Heartbeats use it to tell
+// peers whether they can rely on the node.
+func (n *Node) checkHealth() error {
 	if n.stopping() {
 		return errors.New("the node is stopping")
 	}
@@ -140,11 +154,11 @@ func writeReport(w http.ResponseWriter, ps []Problem) {
 func (n *Node) serveHealth(w http.ResponseWriter, r *http.Request) { writeReport(w, n.unhealthy()) }
 
 func (n *Node) serveReady(w http.ResponseWriter, r *http.Request) {
-	_ = n.freshly() // an orchestrator and an operator want to know how it is now
+	_ = n.freshProblem() // orchestrators and operators need the current state
 	writeReport(w, n.unready())
 }
 
-// requests counts what this node asks of the object store, by who asks.
+// requests counts the node's object store requests by purpose.
 type requests struct {
 	health                          storecount.Health
 	metadata, archive, proxy, probe *storecount.Counter
@@ -155,7 +169,7 @@ func (r *requests) init() {
 	r.proxy, r.probe = storecount.New("proxy", &r.health), storecount.New("probe", &r.health)
 }
 
-// prober notices that the object store is silent although nobody asks it for anything, and that it is back, and tells the log.
+// prober probes the object store while it is idle or failing, and logs outages and recoveries.
 func (n *Node) prober(ctx context.Context) {
 	store := n.requests.probe.Wrap(n.cfg.Store)
 	key := "cluster.json"
@@ -173,7 +187,8 @@ func (n *Node) prober(ctx context.Context) {
 		switch d, err := n.requests.health.Failing(); {
 		case d > n.cfg.StoreGrace && !silent:
 			silent = true
-			n.cfg.Logger.Warn("object store does not answer; nothing is archived, and the disk fills", "store", n.cfg.Store.String(), "for", d.Round(time.Second), "error", err)
+			n.cfg.Logger.Warn("object store does not answer; nothing is archived, and the disk is filling up",
+				"store", n.cfg.Store.String(), "for", d.Round(time.Second), "error", err)
 		case d == 0 && silent:
 			silent = false
 			n.cfg.Logger.Warn("object store answers again", "store", n.cfg.Store.String())

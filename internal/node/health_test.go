@@ -43,7 +43,8 @@ func says(t testing.TB, address, path string, kind ProblemKind) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s to say %q", path, kind), func() bool {
 		_, r := health(t, address, path)
-		return kind == "" && len(r.Problems) == 0 || len(r.Problems) == 1 && r.Problems[0].Kind == kind && r.Problems[0].Part != "" && r.Problems[0].Detail != ""
+		return kind == "" && len(r.Problems) == 0 ||
+			len(r.Problems) == 1 && r.Problems[0].Kind == kind && r.Problems[0].Part != "" && r.Problems[0].Detail != ""
 	})
 }
 
@@ -57,10 +58,18 @@ func (s *silentStore) err(op, key string) error {
 	if !s.down.Load() {
 		return nil
 	}
-	return &objstore.Error{Store: s.String(), Op: op, Key: key, Kind: objstore.ErrUnavailable, Err: errors.New("test: down")}
+	return &objstore.Error{
+		Store: s.String(),
+		Op:    op,
+		Key:   key,
+		Kind:  objstore.ErrUnavailable,
+		Err:   errors.New("test: down"),
+	}
 }
 
-func (s *silentStore) Put(ctx context.Context, key string, body []byte, m map[string]string, c objstore.Condition) (objstore.Info, error) {
+func (s *silentStore) Put(
+	ctx context.Context, key string, body []byte, m map[string]string, c objstore.Condition,
+) (objstore.Info, error) {
 	if err := s.err("put", key); err != nil {
 		return objstore.Info{}, err
 	}
@@ -99,7 +108,8 @@ func freePort(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// A node that waits for its object store is alive and not ready, refuses what it cannot do yet, and says what it is doing.
+// A node that waits for its object store is alive and not ready, refuses what it cannot do yet, and
+// says what it is doing.
 func TestHealthWhileStarting(t *testing.T) {
 	store := &silentStore{Store: newStore()}
 	store.down.Store(true)
@@ -122,7 +132,8 @@ func TestHealthWhileStarting(t *testing.T) {
 	})
 	says(t, cfg.Listen, ReadyPath, Starting)
 	says(t, cfg.Listen, HealthPath, "")
-	if _, r := health(t, cfg.Listen, ReadyPath); r.Status != "starting" || !strings.Contains(r.Problems[0].Detail, "object store") {
+	if _, r := health(t, cfg.Listen, ReadyPath); r.Status != "starting" ||
+		!strings.Contains(r.Problems[0].Detail, "object store") {
 		t.Errorf("ready while the store is down: %+v", r)
 	}
 	for _, path := range []string{StatusPath, IdentityPath} {
@@ -157,7 +168,7 @@ func TestDeadShardIsUnhealthy(t *testing.T) {
 	cfg.Shards = 2
 	n := startNode(t, cfg)
 	says(t, n.Address(), HealthPath, "")
-	if err := n.threads[1].loop.Close(); err != nil { // its socket is gone
+	if err := n.threads[1].socket.Close(); err != nil { // its socket is gone
 		t.Fatal(err)
 	}
 	if err := <-n.Failed(); !strings.Contains(err.Error(), "shard 1") {
@@ -191,7 +202,9 @@ func TestSilentObjectStoreIsNotReady(t *testing.T) {
 	eventually(t, "the log to tell", func() bool { return strings.Count(out.String(), "does not answer") == 1 })
 	store.down.Store(false)
 	says(t, n.Address(), ReadyPath, "")
-	eventually(t, "the log to tell that it is back", func() bool { return strings.Count(out.String(), "answers again") == 1 })
+	eventually(t, "the log to tell that it is back", func() bool {
+		return strings.Count(out.String(), "answers again") == 1
+	})
 	if strings.Count(out.String(), "\n") != 2 {
 		t.Errorf("the log of one outage:\n%s", out.String())
 	}
@@ -203,15 +216,24 @@ type refusingStore struct {
 	refuse atomic.Bool
 }
 
-func (s *refusingStore) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *refusingStore) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if s.refuse.Load() {
-		return objstore.Info{}, &objstore.Error{Store: s.String(), Op: "put", Key: key, Kind: objstore.ErrDenied, Err: errors.New("403 AccessDenied")}
+		return objstore.Info{}, &objstore.Error{
+			Store: s.String(),
+			Op:    "put",
+			Key:   key,
+			Kind:  objstore.ErrDenied,
+			Err:   errors.New("403 AccessDenied"),
+		}
 	}
 	return s.Store.Put(ctx, key, body, meta, cond)
 }
 
-// A store that answers and takes no writes: the operator is told although nothing is silent, appends go on, and when the credentials are right
-// again all of it is archived, without a restart (A7).
+// A store that answers and takes no writes: the operator is told although nothing is silent,
+// appends go on, and when the credentials are right again all of it is archived, without a restart
+// (A7).
 func TestStoreThatRefusesWrites(t *testing.T) {
 	store := &refusingStore{Store: newStore()}
 	cfg := testConfig(t, "a", store)
@@ -240,12 +262,14 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	says(t, n.Address(), ReadyPath, "")
 }
 
-// A shard at its disk budget is not ready, and is again when there is room, although nobody has appended since.
+// A shard at its disk budget is not ready, and is again when there is room, although nobody has
+// appended since.
 func TestDiskReserveIsNotReady(t *testing.T) {
 	store := &countingStore{Store: newStore(), part: "/arch/"}
 	store.down.Store(1 << 40)
 	cfg := testConfig(t, "a", store)
-	cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.FlushGrace, cfg.IdleRelease = 1<<20, 4<<20, 50*time.Millisecond, 100*time.Millisecond
+	cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.FlushGrace, cfg.IdleRelease =
+		1<<20, 4<<20, 50*time.Millisecond, 100*time.Millisecond
 	n := startNode(t, cfg)
 	c, w := dial(t, n), newWriter(5)
 	w.set.Peers = []protocol.Incarnation{c.inc}

@@ -20,45 +20,48 @@ import (
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
-// Paths of a node. HTTP is the way of what does not fit a datagram; the messages are the same.
+// These are the HTTP paths of a node. HTTP carries the messages that do not fit in a datagram.
 const (
-	// MessagePath takes POST with one framed request (package wire) and answers with one framed reply.
+	// MessagePath accepts a POST with one framed request (package wire) and returns one framed
+	// reply.
 	MessagePath = "/btrlog/v1/message"
-	// StatusPath answers GET with Status in JSON.
+	// StatusPath serves Status as JSON.
 	StatusPath = "/btrlog/v1/status"
-	// identityPath answers GET with Identity in JSON.
+	// identityPath serves Identity as JSON.
 	identityPath = "/btrlog/v1/identity"
-	// HealthPath, ReadyPath and MetricsPath answer GET; see HealthReport and Descs.
+	// HealthPath and ReadyPath serve a HealthReport. MetricsPath serves the metrics in Descs.
 	HealthPath  = "/healthz"
 	ReadyPath   = "/readyz"
 	MetricsPath = "/metrics"
-	// TracesPath answers GET with the latest traces of appends (stagetrace.Node), a JSON array.
+	// TracesPath serves the latest append traces (stagetrace.Node) as a JSON array.
 	TracesPath = "/btrlog/v1/traces"
-	// IdentityPath is where a node says who it is.
+	// IdentityPath serves the node's Identity as JSON.
 	IdentityPath = identityPath
 )
 
 // Limits of HTTP.
 const (
-	// maxRequestBytes bounds a framed request: one largest append, or an activation with the longest history.
+	// maxRequestBytes bounds a framed request. It fits the largest append, or an activation with
+	// the longest history.
 	maxRequestBytes = protocol.MaxBlockBytes + 64<<10
-	// maxRequests and maxTrafficBytes bound the messages that are served at once, and the memory of their bodies and
-	// answers. maxArriving bounds the messages that are still arriving.
+	// maxRequests bounds the messages served concurrently, and maxArriving bounds those still being
+	// received. maxTrafficBytes bounds the memory for request and reply bodies.
 	maxRequests     = 8192
 	maxArriving     = 2048
 	maxTrafficBytes = 256 << 20
-	// defaultReplyBytes is the size of an answer whose asker names none.
+	// defaultReplyBytes bounds a reply if the request sets no limit.
 	defaultReplyBytes = 1 << 20
-	// bodyTimeout bounds the wait for each 64 KiB of a request, and writing an answer.
+	// bodyTimeout bounds the time to receive each 64 KiB of a request, and the time to write a
+	// reply.
 	bodyTimeout = 30 * time.Second
-	// answerTimeout bounds the wait for a shard: longer, and its disk hangs.
-	answerTimeout = 30 * time.Second
-	// longPoll is how long a read waits at most for the watermark to rise.
+	// replyTimeout bounds the wait for a shard. A longer wait suggests a hung disk.
+	replyTimeout = 30 * time.Second
+	// longPoll is the longest that a read waits for the watermark to rise.
 	longPoll = time.Second
 )
 
-// traffic bounds what HTTP messages take (P15). Requests that are still arriving have places and
-// deadlines of their own, so that slow clients do not hold up the others.
+// traffic bounds the resources used by HTTP messages (P15). Requests that are still arriving have
+// separate slots and deadlines, so that slow clients do not hold up the others.
 type traffic struct {
 	requests                             *intake.Slots
 	bodies                               *intake.Gate
@@ -84,27 +87,39 @@ func (n *Node) serve() {
 	mux.HandleFunc("GET "+ReadyPath, n.serveReady)
 	mux.HandleFunc("GET "+MetricsPath, n.serveMetrics)
 	mux.HandleFunc("GET "+TracesPath, n.whenServing(n.serveTraces))
-	// The store needs no shard, and an answer that is not the store's own would leave writes of clients unknown.
-	mux.Handle(httpstore.Path, httpstore.Handler(n.requests.proxy.Wrap(n.cfg.Store), n.cfg.Root, httpstore.HandlerOptions{}))
+	// The store proxy needs no shard, so it also runs during startup. An error that did not come
+	// from the store would leave a client unsure whether its write was applied.
+	mux.Handle(httpstore.Path,
+		httpstore.Handler(n.requests.proxy.Wrap(n.cfg.Store), n.cfg.Root, httpstore.HandlerOptions{}))
 	var p http.Protocols
 	p.SetHTTP1(true)
 	p.SetUnencryptedHTTP2(true)
 	n.server = &http.Server{
-		Handler: intake.Bounded(mux, bodyTimeout), Protocols: &p, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: 1000, MaxReceiveBufferPerConnection: 16 << 20, MaxReceiveBufferPerStream: 4 << 20},
+		Handler:           intake.Bounded(mux, bodyTimeout),
+		Protocols:         &p,
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       2 * time.Minute,
+		MaxHeaderBytes:    64 << 10,
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams:          1000,
+			MaxReceiveBufferPerConnection: 16 << 20,
+			MaxReceiveBufferPerStream:     4 << 20,
+		},
 		ErrorLog: slog.NewLogLogger(n.cfg.Logger.Handler(), slog.LevelDebug),
 	}
 	n.background.Go(func() {
-		if err := n.server.Serve(boundConnections(n.listener, connectionBound())); err != nil && !errors.Is(err, http.ErrServerClosed) {
+		if err := n.server.Serve(boundConnections(n.listener, connectionBound())); err != nil &&
+			!errors.Is(err, http.ErrServerClosed) {
 			n.fail(fmt.Errorf("node: HTTP: %w", err))
 		}
 	})
 }
 
-// serveIndex tells a person what can be asked here.
+// serveIndex lists the endpoints for a human visitor.
 func serveIndex(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	fmt.Fprintf(w, "a log node of BtrLog\n%s  is the process well\n%s   does it take appends\n%s  for Prometheus\n/status   everything, as JSON\n", HealthPath, ReadyPath, MetricsPath)
+	fmt.Fprintf(w, "BtrLog log node\n%s  liveness check\n%s   readiness check\n%s  for Prometheus\n"+
+		"/status   everything, as JSON\n", HealthPath, ReadyPath, MetricsPath)
 }
 
 // whenServing refuses requests while the node starts.
@@ -119,12 +134,14 @@ func (n *Node) whenServing(h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// serveMessage is a datagram's way without its size: one request, one answer.
+// serveMessage handles one request and sends one reply, like a datagram exchange with a higher size
+// limit.
 func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 	size := r.ContentLength
 	if size < 0 || size > maxRequestBytes {
 		n.traffic.malformed.Add(1)
-		http.Error(w, fmt.Sprintf("a message has its length announced, and at most %d bytes", maxRequestBytes), http.StatusRequestEntityTooLarge)
+		http.Error(w, fmt.Sprintf("a message needs a Content-Length of at most %d bytes", maxRequestBytes),
+			http.StatusRequestEntityTooLarge)
 		return
 	}
 	body, err := n.traffic.bodies.Receive(w, r)
@@ -144,12 +161,12 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 		n.traffic.malformed.Add(1)
 		if wire.Answerable(err) {
 			w.Header().Set("Content-Type", wire.FrameMediaType)
-			_ = wire.WriteNotice(w, n.cluster) // its loss is the peer's timeout
+			_ = wire.WriteNotice(w, n.cluster) // if this fails, the peer times out
 			return
 		}
 		code := http.StatusBadRequest
 		if errors.Is(err, wire.ErrCluster) {
-			code = http.StatusMisdirectedRequest // the asker must not take it for silence
+			code = http.StatusMisdirectedRequest // the client must not mistake this for an unreachable node
 		}
 		http.Error(w, err.Error(), code)
 		return
@@ -164,7 +181,7 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 	m, ok := got.(protocol.Request)
 	if !ok {
 		n.traffic.malformed.Add(1)
-		http.Error(w, "no request", http.StatusBadRequest)
+		http.Error(w, "the message is not a request", http.StatusBadRequest)
 		return
 	}
 	answer, held := n.ask(w, r, m)
@@ -181,11 +198,11 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(bodyTimeout))
 	w.Header().Set("Content-Type", wire.FrameMediaType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(frame)))
-	_, _ = w.Write(frame) // the asker is gone, or notices
+	_, _ = w.Write(frame) // on failure, the client has left or sees the error itself
 }
 
-// ask hands a request to its shard and returns the answer, or nil after it has answered with an HTTP error. held is memory
-// that the caller gives back.
+// ask passes a request to its shard and returns the reply. It returns nil if it has sent an HTTP
+// error or the client has left. The caller must release held bytes of the traffic budget.
 func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (answer protocol.Reply, held int64) {
 	t := n.threads[n.owner(m.LogID())]
 	c := newCall()
@@ -197,19 +214,20 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 			return m.Refusal(protocol.StatusUnavailable, 0, n.dir.inc), 0
 		}
 		t.counters.overloaded.Add(1)
-		t.tally.answered(m.MessageKind(), protocol.StatusOverloaded)
+		t.metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
 		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.inc), 0
 	}
-	t.loop.Wake()
-	timer := time.NewTimer(answerTimeout)
+	t.socket.Wake()
+	timer := time.NewTimer(replyTimeout)
 	defer timer.Stop()
 	select {
 	case <-c.done:
 	case <-r.Context().Done():
-		return nil, 0 // the asker is gone; what the shard does with the request is as if its answer was lost
+		return nil, 0 // the client has left; the effect is that of a lost reply
 	case <-timer.C:
 		n.traffic.timeouts.Add(1)
-		http.Error(w, fmt.Sprintf("shard %d did not answer within %v; its disk may hang", t.index, answerTimeout), http.StatusGatewayTimeout)
+		http.Error(w, fmt.Sprintf("shard %d did not answer within %v; its disk may hang", t.index, replyTimeout),
+			http.StatusGatewayTimeout)
 		return nil, 0
 	}
 	switch c.kind {
@@ -220,11 +238,13 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 	case callStop:
 		return m.Refusal(protocol.StatusUnavailable, 0, n.dir.inc), 0
 	}
-	http.Error(w, "the shard gave no answer: the request is malformed, or was undone for want of space", http.StatusServiceUnavailable)
+	http.Error(w, "the shard did not reply: the request is malformed, or was rolled back for lack of disk space",
+		http.StatusServiceUnavailable)
 	return nil, 0
 }
 
-// fill reads the records of a reply from the view that came with it, on this goroutine and not on the shard's thread.
+// fill loads a reply's records from the accompanying view. It runs on the HTTP goroutine to spare
+// the shard's thread.
 func (n *Node) fill(m protocol.Request, c *call) (answer protocol.Reply, held int64) {
 	if len(c.reply.Refs) == 0 {
 		return c.reply.Msg, 0
@@ -236,7 +256,7 @@ func (n *Node) fill(m protocol.Request, c *call) (answer protocol.Reply, held in
 	// The records, and their copy in the frame.
 	if held = 2 * int64(limit); !n.traffic.bodies.Charge(held) {
 		n.traffic.refused.Add(1)
-		n.threads[n.owner(c.reply.Log)].tally.answered(m.MessageKind(), protocol.StatusOverloaded)
+		n.threads[n.owner(c.reply.Log)].metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
 		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.inc), 0
 	}
 	shard.FillReply(c.view, &c.reply, limit)
@@ -248,7 +268,7 @@ func busy(w http.ResponseWriter, what string) {
 	http.Error(w, what, http.StatusServiceUnavailable)
 }
 
-// Identity is what a node says of itself at IdentityPath.
+// Identity describes a node. It is served at IdentityPath.
 type Identity struct {
 	Node        protocol.NodeID `json:"node"`
 	Incarnation string          `json:"incarnation"` // 16 hex digits
@@ -257,11 +277,10 @@ type Identity struct {
 	Root        string          `json:"root"`  // prefix of the cluster's keys in the store that the node serves
 	Ports       []int           `json:"ports"` // UDP port of each shard
 	Shards      int             `json:"shards"`
-	// ListingLagMS is how long listings of that store may lag behind its writes, at most.
+	// ListingLagMS is the longest that the object store's listings may lag behind its writes.
 	ListingLagMS int64 `json:"listing_lag_ms"`
-	// Version is the release that the node runs, and NewestLevel the highest format level that it
-	// knows. Level is that of the cluster, as far as the node has heard. Nodes of 0.1.0 say none of
-	// the three.
+	// Version is the node's release, and NewestLevel is the highest format level that it supports.
+	// Level is the cluster's format level as last seen by the node. Release 0.1.0 omits all three.
 	Version     string        `json:"version"`
 	NewestLevel release.Level `json:"newest_format_level"`
 	Level       release.Level `json:"format_level"`
@@ -293,5 +312,5 @@ func writeJSON(w http.ResponseWriter, v any) {
 func printJSON(w io.Writer, v any) {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
-	_ = e.Encode(v) // the asker is gone
+	_ = e.Encode(v) // fails only if the client has left
 }

@@ -9,25 +9,26 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// item is what other threads hand to a shard: a message that came over HTTP (call), or in a datagram to another shard (from).
+// item is a queued request. It arrived over HTTP (call) or in a datagram (from).
 type item struct {
 	msg  protocol.Request
 	size int
 	from ring.Addr
 	call *call
 
-	copied bool // msg was copied from a datagram, and its memory is used again
-	inbox  bool // it came through the inbox, which counts it until it is stepped
+	copied bool // msg was copied from a datagram into reusable memory
+	inbox  bool // counts against the inbox's limits until it is processed
 }
 
-// call is an HTTP request that waits for a shard. The shard sets the fields and closes done; then they belong to the waiter.
+// call is an HTTP request that waits for a shard. The shard sets the fields and closes done. After
+// that, the waiter owns the fields.
 type call struct {
 	done  chan struct{}
 	ack   protocol.Ack
 	reply protocol.ReplyOut
 	view  lst.View // with reply
 	kind  callKind
-	// waitAbove, with until, parks the read until the log's watermark exceeds it.
+	// waitAbove parks a read until the log's watermark exceeds it. until is the deadline.
 	waitAbove protocol.LSN
 	until     protocol.Time
 	read      *protocol.Read // of a long poll
@@ -36,7 +37,7 @@ type call struct {
 type callKind uint8
 
 const (
-	callLost  callKind = iota // the machine gave no answer: refused as malformed, or undone for want of space
+	callLost  callKind = iota // no reply: malformed, or rolled back for lack of space
 	callAck                   // ack is the answer
 	callReply                 // reply is the answer, to be filled from view
 	callStop                  // the shard has stopped
@@ -49,25 +50,25 @@ func (c *call) end(k callKind) {
 	close(c.done)
 }
 
-// inbox is a shard's bounded queue. Requests are bounded; reports of the flusher and questions of the status page are not
-// counted, because the shard itself, or the HTTP server, bounds how many there are.
+// inbox is a shard's queue of messages from other goroutines. Only requests count against its
+// limits. The shard itself bounds the flusher's reports, and the HTTP server bounds status queries.
 type inbox struct {
 	maxItems, maxBytes int
 
-	mu      sync.Mutex
-	items   []item
-	queued  int // requests that wait here or with the thread, and their bytes
-	bytes   int
-	use     map[protocol.LogID]int // of queued, by log
-	reports []report
-	asks    []question
-	looks   []chan<- *picture
-	closed  bool
-	refused uint64
+	mu             sync.Mutex
+	items          []item
+	queued         int // requests waiting here or in the thread's backlog
+	bytes          int
+	use            map[protocol.LogID]int // queued requests per log
+	reports        []report
+	queries        []statusQuery
+	sampleRequests []chan<- *shardSample
+	closed         bool
+	refused        uint64
 }
 
-// put queues a request; false when the queue is full or closed. A full queue has room for a log that has nothing in it, up to
-// twice its bounds: others' requests are no reason to refuse a log's only one (F3).
+// put queues a request. It returns false if the queue is full or closed. The limits are doubled for
+// a log with nothing queued, so that busy logs cannot crowd out a quiet one (FA3).
 func (b *inbox) put(it item) bool {
 	log := it.msg.LogID()
 	b.mu.Lock()
@@ -96,21 +97,22 @@ func (b *inbox) report(r report) {
 	b.reports = append(b.reports, r)
 }
 
-func (b *inbox) ask(q question) bool {
+func (b *inbox) ask(q statusQuery) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.closed {
-		b.asks = append(b.asks, q)
+		b.queries = append(b.queries, q)
 	}
 	return !b.closed
 }
 
-// look asks for a picture, which c must have room for. c is closed if the shard stops first.
-func (b *inbox) look(c chan<- *picture) bool {
+// requestSample requests a metrics sample on c, which must be buffered. c is closed if the shard
+// stops first.
+func (b *inbox) requestSample(c chan<- *shardSample) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.closed {
-		b.looks = append(b.looks, c)
+		b.sampleRequests = append(b.sampleRequests, c)
 	}
 	return !b.closed
 }
@@ -122,32 +124,33 @@ func (b *inbox) depth() (items, bytes int) {
 	return b.queued, b.bytes
 }
 
-// contents is what take moves out of an inbox, in memory that goes back and forth.
+// contents holds the messages taken from an inbox. The inbox and the thread swap these slices.
 type contents struct {
-	items   []item
-	reports []report
-	asks    []question
-	looks   []chan<- *picture
-	done    []done // what the thread has stepped of what it took before
+	items          []item
+	reports        []report
+	queries        []statusQuery
+	sampleRequests []chan<- *shardSample
+	done           []done // requests processed since the last take
 }
 
-// done is a request that waits no more.
+// done identifies a request that has been processed.
 type done struct {
 	log  protocol.LogID
 	size int
 }
 
-// take moves everything out. in's memory becomes the inbox's; what it held must be done with.
+// take moves all messages into in. The inbox reuses the old slices of in, so the caller must be
+// finished with them.
 func (b *inbox) take(in *contents) {
 	clear(in.items)
 	clear(in.reports)
-	clear(in.asks)
+	clear(in.queries)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	in.items, b.items = b.items, in.items[:0]
 	in.reports, b.reports = b.reports, in.reports[:0]
-	in.asks, b.asks = b.asks, in.asks[:0]
-	in.looks, b.looks = b.looks, in.looks[:0]
+	in.queries, b.queries = b.queries, in.queries[:0]
+	in.sampleRequests, b.sampleRequests = b.sampleRequests, in.sampleRequests[:0]
 	for _, d := range in.done {
 		b.queued--
 		b.bytes -= d.size
@@ -158,13 +161,13 @@ func (b *inbox) take(in *contents) {
 	in.done = in.done[:0]
 }
 
-// close refuses everything from now on and returns what is left.
+// close makes the inbox refuse new requests and returns its remaining contents.
 func (b *inbox) close() contents {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
-	c := contents{items: b.items, reports: b.reports, asks: b.asks, looks: b.looks}
-	b.items, b.reports, b.asks, b.looks, b.use, b.queued, b.bytes = nil, nil, nil, nil, nil, 0, 0
+	c := contents{items: b.items, reports: b.reports, queries: b.queries, sampleRequests: b.sampleRequests}
+	b.items, b.reports, b.queries, b.sampleRequests, b.use, b.queued, b.bytes = nil, nil, nil, nil, nil, 0, 0
 	return c
 }
 
@@ -174,7 +177,7 @@ func (b *inbox) refusals() uint64 {
 	return b.refused
 }
 
-// fillDatagram completes an answer so that it fits a packet of limit bytes.
+// fillDatagram loads as many of a reply's records as fit in a packet of limit bytes.
 func fillDatagram(v lst.View, r *protocol.ReplyOut, limit int) {
 	room := r.Msg.Fit(limit)
 	if _, _, through := r.Msg.Lists(); through != nil { // Fit may have lowered it

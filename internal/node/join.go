@@ -10,7 +10,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// probe makes sure that the store keeps its conditions, or the cluster's records could be overwritten by a writer that lost.
+// probe verifies that the store enforces conditional writes. Without them, the loser of a race
+// could overwrite the cluster's metadata.
 func (n *Node) probe(ctx context.Context) error {
 	pause := 100 * time.Millisecond
 	for {
@@ -18,12 +19,13 @@ func (n *Node) probe(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		// A store that answers wrongly is refused at once; one that does not answer gets time.
+		// Reject a misbehaving store immediately, but retry an unreachable one.
 		if !objstore.Retryable(err) && !errors.Is(err, objstore.ErrUnknown) && ctx.Err() == nil {
 			return fmt.Errorf("node: %w", err)
 		}
 		if sleep(ctx, pause) != nil {
-			return fmt.Errorf("node: object store %s did not answer within %v: %w", n.cfg.Store, n.cfg.StartTimeout, err)
+			return fmt.Errorf("node: object store %s did not answer within %v: %w",
+				n.cfg.Store, n.cfg.StartTimeout, err)
 		}
 		pause = min(2*pause, 2*time.Second)
 	}
@@ -42,5 +44,5 @@ func (n *Node) register(ctx context.Context) error {
 	return nil
 }
 
-// aliveTimeout bounds the question whether another process runs under this node's name.
+// aliveTimeout bounds the check for another process running under this node's name.
 const aliveTimeout = 2 * time.Second

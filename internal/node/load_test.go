@@ -125,7 +125,8 @@ func TestGroupCommit(t *testing.T) {
 		datagrams++
 	}
 	after := n.Status().Detail[0].Core
-	if commits := after.ForcedCommits - before.ForcedCommits; commits != 1 || datagrams != 1 || after.Records-before.Records != appends {
+	if commits := after.ForcedCommits - before.ForcedCommits; commits != 1 || datagrams != 1 ||
+		after.Records-before.Records != appends {
 		t.Fatalf("%d appends that waited together took %d commits and %d datagrams", appends, commits, datagrams)
 	}
 }
@@ -167,7 +168,8 @@ func TestManyAnswersOfOneBatch(t *testing.T) {
 	}
 }
 
-// A log with memory durability is acknowledged without a force, and its fence is forced all the same.
+// A log with memory durability is acknowledged without a force, and its fence is forced all the
+// same.
 func TestMemoryLog(t *testing.T) {
 	n := startNode(t, testConfig(t, "a", newStore()))
 	c, w := dial(t, n), newWriter(3)
@@ -178,7 +180,8 @@ func TestMemoryLog(t *testing.T) {
 		c.ack(to(c.inc, w.append(1, 100)), protocol.StatusOK)
 	}
 	s := n.Status().Detail[0]
-	if s.Core.ForcedCommits != before.ForcedCommits || s.Core.Commits != before.Commits+5 || !strings.HasPrefix(s.Logs[0].Durability, "memory") {
+	if s.Core.ForcedCommits != before.ForcedCommits || s.Core.Commits != before.Commits+5 ||
+		!strings.HasPrefix(s.Logs[0].Durability, "memory") {
 		t.Fatalf("before %+v, after %+v, %s", before, s.Core, s.Logs[0].Durability)
 	}
 	c.call(w.open(2))
@@ -187,9 +190,11 @@ func TestMemoryLog(t *testing.T) {
 	}
 }
 
-// The thread allocates nothing for an append: not when it receives, not when it commits, not when it answers; nor for the watermark that
-// an idle writer pushes behind each. What remains and is counted is the store's index, some objects for every 256 records. What is not
-// counted are the store's snapshots, which ride along with commits, the trace of one append in 1,024, and other goroutines.
+// The thread allocates nothing for an append: not when it receives, not when it commits, not when
+// it answers; nor for the watermark that an idle writer pushes behind each. What remains and is
+// counted is the store's index, some objects for every 256 records. What is not counted are the
+// store's snapshots, which ride along with commits, the trace of one append in 1,024, and other
+// goroutines.
 func TestThreadAllocatesNothingPerAppend(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.SegmentBytes, cfg.MemoryBudgetBytes = 64<<20, 1<<20
@@ -270,7 +275,8 @@ func threadAllocations(t *testing.T) map[string]int64 {
 			var f runtime.Frame
 			f, more = frames.Next()
 			ours = ours || strings.Contains(f.Function, "internal/node.(*thread).turn")
-			other = other || strings.Contains(f.Function, "lst.(*Store).rideAlong") || strings.Contains(f.Function, "internal/node.(*tracer)")
+			other = other || strings.Contains(f.Function, "lst.(*Store).rideAlong") ||
+				strings.Contains(f.Function, "internal/node.(*tracer)")
 			stack.WriteString(" < " + f.Function)
 		}
 		if ours && !other {

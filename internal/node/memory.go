@@ -8,14 +8,14 @@ const (
 	logMemory  = 8 << 10   // an idle log
 )
 
-// ExpectedMemory returns how much resident memory the process of a node may take, in bytes: the
-// memory budget, what the segments take that are being archived, and what the rest of the node and
-// its logs take. Requests that wait in an overload, or have large records, come on top; they have
-// bounds of their own. It may be called at any time.
+// ExpectedMemory returns the expected upper bound on the process's resident memory, in bytes. It
+// adds up the memory budget, the segments being archived, a fixed base and an amount per log. It
+// excludes large requests and requests queued during overload, which have their own limits. It may
+// be called at any time.
 func (n *Node) ExpectedMemory() int64 {
 	logs := int64(0)
 	for _, t := range n.threads {
-		logs += t.tally.logs.Load()
+		logs += t.metrics.logs.Load()
 	}
 	archiving := int64(n.cfg.FlushWorkers) * protocol.DefaultSegmentBytes
 	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory

@@ -19,88 +19,135 @@ import (
 // The metrics of a node. docs/METRICS.md is written from this table.
 var (
 	mInfo = gauge("btrlog_node_info", "1",
-		"Always 1; the labels say who the node is, how it writes, and which release it runs.", "node",
+		"Always 1. The labels give the node's identity, disk write mode and release.", "node",
 		"incarnation", "cluster", "zone", "durability", "version")
-	mUp        = gauge("btrlog_node_uptime_seconds", "seconds", "Time since the start.")
-	mLive      = gauge("btrlog_node_healthy", "1", "1 if /healthz says ok.")
-	mRdy       = gauge("btrlog_node_ready", "1", "1 if /readyz says ok.")
+	mUp        = gauge("btrlog_node_uptime_seconds", "seconds", "Time since the node started.")
+	mLive      = gauge("btrlog_node_healthy", "1", "1 if /healthz reports ok.")
+	mRdy       = gauge("btrlog_node_ready", "1", "1 if /readyz reports ok.")
 	mStoreLost = gauge("btrlog_node_store_lost", "1", "1 if the object store does not belong to the node's cluster.")
 	mShrd      = gauge("btrlog_shard_answers", "1",
-		"1 if the shard's thread answered this scrape; if not, its gauges are as it left them.", "shard")
+		"1 if the shard replied to this scrape. Otherwise its gauges show their last known values.", "shard")
 
-	mRequests = counter("btrlog_node_requests_total", "requests", "Requests that reached the shard's machine, by kind.", "shard", "request")
-	mRefusals = counter("btrlog_node_refusals_total", "requests", "Requests that were refused, by kind and reason.", "shard", "request", "reason")
-	mAppend   = &ours.Desc{Name: "btrlog_node_append_seconds", Kind: ours.Distribution, Unit: "seconds", Labels: []string{"shard", "stage", "durability"},
-		Help: "Times of append requests: apply is from the turn that received them into the batch, write the batch's commit, reply until the answers had left. " +
-			"Durability memory is of batches that were acknowledged before they were on disk, all of whose logs ask for that."}
+	mRequests = counter("btrlog_node_requests_total", "requests", "Requests that the shard processed, by kind.",
+		"shard", "request")
+	mRefusals = counter("btrlog_node_refusals_total", "requests", "Requests that were refused, by kind and reason.",
+		"shard", "request", "reason")
+	mAppend = &ours.Desc{
+		Name:   "btrlog_node_append_seconds",
+		Kind:   ours.Distribution,
+		Unit:   "seconds",
+		Labels: []string{"shard", "stage", "durability"},
+		Help: "Append latency by stage: building the batch (apply), committing it (write) and queuing the acks " +
+			"(reply). " +
+			"The durability label is memory if every log in the batch allows acks before the data is on disk.",
+	}
 	mRecords     = counter("btrlog_node_records_total", "records", "Records written.", "shard")
-	mRecordBytes = counter("btrlog_node_record_bytes_total", "bytes", "Bytes of these records.", "shard")
-	mCommits     = counter("btrlog_node_commits_total", "commits", "Commits of the shard's store, by whether they were forced to the device first (disk) or not (memory).", "shard", "durability")
-	mPromises    = counter("btrlog_node_promises_total", "promises", "Promises given: an open raised the epoch below which the node refuses.", "shard")
-	mFencings    = counter("btrlog_node_fencings_total", "promises", "Promises that ended the reign of a writer that was active here.", "shard")
+	mRecordBytes = counter("btrlog_node_record_bytes_total", "bytes", "Total size of the records written.", "shard")
+	mCommits     = counter("btrlog_node_commits_total", "commits", "Commits of the shard's store, "+
+		"either forced to the device (disk) or not forced (memory).", "shard", "durability")
+	mPromises = counter("btrlog_node_promises_total", "promises",
+		"Promises made. Each promise raises the lowest epoch that the node accepts for a log.", "shard")
+	mFencings = counter("btrlog_node_fencings_total", "promises",
+		"Promises that fenced a writer that was active on this node.", "shard")
 	mActivations = counter("btrlog_node_activations_total", "activations", "Epochs that were activated.", "shard")
 
-	mLogs    = gauge("btrlog_node_logs", "logs", "Logs the shard knows: active, promised (an open has not activated), deleted.", "shard", "state")
+	mLogs = gauge("btrlog_node_logs", "logs",
+		"Logs in the shard, by state: active, promised (not yet activated) or deleted.", "shard", "state")
 	mDamaged = gauge("btrlog_node_damaged_logs", "logs",
-		"Logs with damage on this node's disk that is not repaired yet.", "shard")
-	mMended = counter("btrlog_node_repaired_records_total", "records",
+		"Logs with unrepaired damage on this node's disk.", "shard")
+	mRepaired = counter("btrlog_node_repaired_records_total", "records",
 		"Damaged records that were restored from other nodes.", "shard")
-	mHeld        = gauge("btrlog_node_held_records", "records", "Record copies held.", "shard")
-	mUncommitted = gauge("btrlog_node_uncommitted_records", "records", "Sum over logs of LSNs above the watermark up to the highest held.", "shard")
-	mLag         = gauge("btrlog_node_watermark_lag_records", "records", "The same, of the log that has most.", "shard")
-	mUnarchived  = gauge("btrlog_node_unarchived_records", "records", "Record copies that are not known to be archived.", "shard")
-	mUnarchBytes = gauge("btrlog_node_unarchived_bytes", "bytes", "About their bytes.", "shard")
-	mFlushLag    = gauge("btrlog_node_flush_lag_seconds", "seconds", "Age of the oldest record that is not known to be archived.", "shard")
+	mHeld        = gauge("btrlog_node_held_records", "records", "Record copies stored in the shard.", "shard")
+	mUncommitted = gauge("btrlog_node_uncommitted_records", "records",
+		"Distance from the watermark to the highest stored LSN, summed over all logs.", "shard")
+	mLag = gauge("btrlog_node_watermark_lag_records", "records",
+		"Largest distance from the watermark to the highest stored LSN in any log.", "shard")
+	mUnarchived = gauge("btrlog_node_unarchived_records", "records",
+		"Record copies that are not known to be archived.", "shard")
+	mUnarchBytes = gauge("btrlog_node_unarchived_bytes", "bytes",
+		"Approximate size of the record copies that are not known to be archived.", "shard")
+	mFlushLag = gauge("btrlog_node_flush_lag_seconds", "seconds",
+		"Age of the oldest record that is not known to be archived.", "shard")
 
-	mInbox      = gauge("btrlog_node_inbox_requests", "requests", "Requests over HTTP, or for another shard, that wait for the shard.", "shard")
-	mInboxBytes = gauge("btrlog_node_inbox_bytes", "bytes", "About their memory.", "shard")
-	mWaiting    = gauge("btrlog_node_waiting_requests", "requests", "Requests that wait because their log has used its share of a batch.", "shard")
+	mInbox = gauge("btrlog_node_inbox_requests", "requests",
+		"Queued requests that arrived over HTTP or were forwarded by another shard.", "shard")
+	mInboxBytes = gauge("btrlog_node_inbox_bytes", "bytes",
+		"Approximate memory used by the requests in the shard's inbox.", "shard")
+	mWaiting = gauge("btrlog_node_waiting_requests", "requests",
+		"Requests that wait because their log has used its share of a batch.", "shard")
 	mParked     = gauge("btrlog_node_parked_reads", "requests", "Reads that wait for the watermark to rise.", "shard")
-	mFlushQueue = gauge("btrlog_node_flush_queue", "segments", "Segments that wait for a flush worker, and those that one has.")
-	mFlushDue   = gauge("btrlog_node_flush_pending", "segments", "Stretches of committed records that are not archived, due or not.")
-	mFlushes    = counter("btrlog_node_flushes_total", "segments", "Segments written by this node, found in the store instead, and failed tries.", "outcome")
-	mCollected  = counter("btrlog_node_collected_total", "events", "Collection of the archive by this node: objects deleted, trim points moved by retention (expired), logs that a round could not finish (failed), logs that do not exist, or are deleted and collected (forgotten).", "event")
-	mPacks      = counter("btrlog_node_packs_total", "events", "Packs, objects with short stretches of many logs: written by this node, merged into others by it, deleted by it after that; and stretches that it put into packs (stretches).", "event")
-	mHTTP       = gauge("btrlog_node_http_requests", "requests", "Messages over HTTP that are being served.")
-	mHTTPBytes  = gauge("btrlog_node_http_bytes", "bytes", "Memory of their bodies.")
-	mHTTPTotal  = counter("btrlog_node_http_requests_total", "requests", "Messages over HTTP, by outcome.", "outcome")
+	mFlushQueue = gauge("btrlog_node_flush_queue", "segments",
+		"Segments that are being archived or are waiting for a flush worker.")
+	mFlushDue = gauge("btrlog_node_flush_pending", "segments",
+		"Ranges of committed records that are not yet archived, including those not yet due.")
+	mFlushes = counter("btrlog_node_flushes_total", "segments",
+		"Attempts to archive a segment, by outcome: written, found (already in the store) or failed.", "outcome")
+	mCollected = counter("btrlog_node_collected_total", "events", "Archive garbage collection events: "+
+		"objects removed (deleted), trim points moved by retention (expired), logs that a round could not finish "+
+		"(failed), and nonexistent or fully deleted logs that the node dropped (forgotten).", "event")
+	mPacks = counter("btrlog_node_packs_total", "events", "Packs that this node has written, merged, "+
+		"or deleted after a merge. A pack is an object with short record ranges from many logs. "+
+		"The event named stretches counts the ranges packed.", "event")
+	mHTTP      = gauge("btrlog_node_http_requests", "requests", "HTTP messages currently being served.")
+	mHTTPBytes = gauge("btrlog_node_http_bytes", "bytes", "Memory used by the bodies of HTTP messages in progress.")
+	mHTTPTotal = counter("btrlog_node_http_requests_total", "requests", "Messages over HTTP, by outcome.", "outcome")
 
-	mBudget      = gauge("btrlog_node_disk_budget_bytes", "bytes", "The shard's part of the disk budget; 0 is no bound but the disk.", "shard")
-	mMemory      = gauge("btrlog_node_memory_budget_bytes", "bytes", "Memory in which the shard keeps what was written last; older records are read from its store.", "shard")
-	mUsed        = gauge("btrlog_node_disk_used_bytes", "bytes", "Preallocated size of the shard's segment files.", "shard")
+	mBudget = gauge("btrlog_node_disk_budget_bytes", "bytes",
+		"The shard's share of the disk budget; 0 means no limit.", "shard")
+	mMemory = gauge("btrlog_node_memory_budget_bytes", "bytes",
+		"Capacity of the shard's cache of recent records. Older records are read from disk.", "shard")
+	mUsed = gauge("btrlog_node_disk_used_bytes", "bytes",
+		"Preallocated size of the shard's segment files.", "shard")
 	mFiles       = gauge("btrlog_node_segment_files", "files", "Segment files in use.", "shard")
-	mReclaimable = gauge("btrlog_node_reclaimable_files", "files", "Of them, those that hold nothing any more and can be dropped.", "shard")
-	mPayload     = gauge("btrlog_node_payload_bytes", "bytes", "Bytes of the records in the shard's store, archived ones that are still there included.", "shard")
-	mStreams     = gauge("btrlog_node_streams", "streams", "Streams of the shard's store: one for each log and epoch with records.", "shard")
-	mSpare       = gauge("btrlog_node_spare_file", "1", "1 if the next segment file is preallocated.", "shard")
-	mFull        = gauge("btrlog_node_disk_reserve_only", "1", "1 if appends are refused because the disk budget, or the disk, is used up.", "shard")
-	mFullChanges = counter("btrlog_node_disk_full_changes_total", "changes", "Times that the shard began to refuse appends for want of disk space, or took them again.", "shard")
-	mWritten     = counter("btrlog_node_disk_written_bytes_total", "bytes", "Bytes written to segment files, with padding and index.", "shard")
-	mSyncs       = counter("btrlog_node_disk_syncs_total", "syncs", "Syncs of segment files.", "shard")
-	mSnapshots   = counter("btrlog_node_snapshots_total", "snapshots", "Index snapshots taken.", "shard")
-	mDropped     = counter("btrlog_node_dropped_files_total", "files", "Segment files dropped.", "shard")
+	mReclaimable = gauge("btrlog_node_reclaimable_files", "files",
+		"Segment files that contain no live data and can be dropped.", "shard")
+	mPayload = gauge("btrlog_node_payload_bytes", "bytes",
+		"Size of the records in the shard's store, including archived records not yet dropped.", "shard")
+	mStreams = gauge("btrlog_node_streams", "streams",
+		"Streams of the shard's store: one for each log and epoch with records.", "shard")
+	mSpare = gauge("btrlog_node_spare_file", "1", "1 if the next segment file is preallocated.", "shard")
+	mFull  = gauge("btrlog_node_disk_reserve_only", "1",
+		"1 if appends are refused because the disk budget, or the disk, is used up.", "shard")
+	mFullChanges = counter("btrlog_node_disk_full_changes_total", "changes",
+		"Number of times that the shard ran out of disk space or resumed accepting appends.", "shard")
+	mWritten = counter("btrlog_node_disk_written_bytes_total", "bytes",
+		"Bytes written to segment files, with padding and index.", "shard")
+	mSyncs     = counter("btrlog_node_disk_syncs_total", "syncs", "Syncs of segment files.", "shard")
+	mSnapshots = counter("btrlog_node_snapshots_total", "snapshots", "Index snapshots taken.", "shard")
+	mDropped   = counter("btrlog_node_dropped_files_total", "files", "Segment files dropped.", "shard")
 
-	mDatagrams = counter("btrlog_node_datagrams_total", "datagrams", "UDP datagrams: received, sent, and those dropped, by reason.", "shard", "event")
-	mCalls     = counter("btrlog_node_system_calls_total", "calls", "System calls of the shard's thread, by what they do: poll, receive, send, and write (one for each commit of the store).", "shard", "call")
-	mPerAppend = gauge("btrlog_node_system_calls_per_append", "calls", "All system calls of the thread since the start over its append requests, or over one; an idle node's waits count too.", "shard")
-	mForwarded = counter("btrlog_node_forwarded_total", "requests", "Requests handed to the shard that has their log.", "shard")
-	mLost      = counter("btrlog_node_unanswered_total", "requests", "Requests without an answer: malformed, undone for want of space, or no datagram took the answer.", "shard")
+	mDatagrams = counter("btrlog_node_datagrams_total", "datagrams",
+		"UDP datagrams: received, sent, and those dropped, by reason.", "shard", "event")
+	mCalls = counter("btrlog_node_system_calls_total", "calls", "System calls by the shard's thread: poll, "+
+		"receive, send and write. Each commit counts as one write.", "shard", "call")
+	mPerAppend = gauge("btrlog_node_system_calls_per_append", "calls", "Average system calls per append request "+
+		"since startup, including calls made while idle. Before the first append, this is the total number of calls.",
+		"shard")
+	mForwarded = counter("btrlog_node_forwarded_total", "requests",
+		"Requests forwarded to the shard that owns their log.", "shard")
+	mLost = counter("btrlog_node_unanswered_total", "requests", "Requests that got no reply. "+
+		"The request was malformed, it was rolled back for lack of space, or the reply did not fit in a datagram.",
+		"shard")
 
-	mRSS        = gauge("process_resident_memory_bytes", "bytes", "Resident memory of the process.")
-	mExpected   = gauge("btrlog_node_memory_expected_bytes", "bytes", "What the resident memory should stay below: the memory budget and what docs/OPERATIONS.md adds to it.")
-	mHeap       = gauge("go_memstats_heap_inuse_bytes", "bytes", "Bytes of heap objects.")
-	mGCs        = counter("btrlog_node_gc_cycles_total", "cycles", "Garbage collections of the process.")
-	mGCPauses   = counter("btrlog_node_gc_pause_seconds_total", "seconds", "Time for which garbage collections have stopped the whole process, shards included.")
-	mGCLongest  = gauge("btrlog_node_gc_pause_longest_seconds", "seconds", "Longest pause of the last 256 garbage collections.")
+	mRSS      = gauge("process_resident_memory_bytes", "bytes", "Resident memory of the process.")
+	mExpected = gauge("btrlog_node_memory_expected_bytes", "bytes",
+		"Expected upper bound on resident memory: the memory budget plus the overhead listed in docs/OPERATIONS.md.")
+	mHeap     = gauge("go_memstats_heap_inuse_bytes", "bytes", "Bytes of heap objects.")
+	mGCs      = counter("btrlog_node_gc_cycles_total", "cycles", "Go garbage collection cycles.")
+	mGCPauses = counter("btrlog_node_gc_pause_seconds_total", "seconds",
+		"Total time that Go garbage collection has paused the process, including the shards.")
+	mGCLongest = gauge("btrlog_node_gc_pause_longest_seconds", "seconds",
+		"Longest pause of the last 256 garbage collections.")
 	mGoroutines = gauge("go_goroutines", "goroutines", "Goroutines.")
 )
 
-// Descs are all of them, in the order in which they are written.
+// Descs describes all metrics of a node, in output order.
 var Descs = append([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShrd, mRequests, mRefusals, mAppend, mRecords,
 	mRecordBytes, mCommits, mPromises, mFencings, mActivations,
-	mLogs, mDamaged, mMended, mHeld, mUncommitted, mLag, mUnarchived, mUnarchBytes, mFlushLag, mInbox, mInboxBytes,
+	mLogs, mDamaged, mRepaired, mHeld, mUncommitted, mLag, mUnarchived, mUnarchBytes, mFlushLag, mInbox, mInboxBytes,
 	mWaiting, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHTTP, mHTTPBytes,
-	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges, mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mPerAppend, mForwarded, mLost,
+	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
+	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mPerAppend, mForwarded, mLost,
 	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, storecount.Descs...)
 
 func gauge(name, unit, help string, labels ...string) *ours.Desc {
@@ -111,18 +158,21 @@ func counter(name, unit, help string, labels ...string) *ours.Desc {
 	return &ours.Desc{Name: name, Kind: ours.Counter, Unit: unit, Help: help, Labels: labels}
 }
 
-// lookTimeout bounds the wait of a scrape for the shards' threads; what hangs must not hide the metrics that say so.
-const lookTimeout = 500 * time.Millisecond
+// scrapeTimeout bounds how long a scrape waits for the shards. A hung shard must not block the
+// metrics that reveal the problem.
+const scrapeTimeout = 500 * time.Millisecond
 
-// Metrics returns the node's metrics as they are now.
+// Metrics returns the node's current metrics.
 func (n *Node) Metrics() []ours.Family {
 	var l ours.List
 	l.Add(mUp, time.Since(n.started).Seconds())
 	l.Add(mLive, truth(len(n.unhealthy()) == 0))
 	l.Add(mRdy, truth(len(n.unready()) == 0))
 	l.Add(mStoreLost, truth(n.guard.problem() != nil))
-	n.collectProcess(&l)
-	for _, c := range []*storecount.Counter{n.requests.metadata, n.requests.archive, n.requests.proxy, n.requests.probe} {
+	n.addProcessMetrics(&l)
+	for _, c := range []*storecount.Counter{
+		n.requests.metadata, n.requests.archive, n.requests.proxy, n.requests.probe,
+	} {
 		c.Collect(&l)
 	}
 	failing, _ := n.requests.health.Failing()
@@ -132,7 +182,7 @@ func (n *Node) Metrics() []ours.Family {
 	}
 	l.Add(mInfo, 1, string(n.cfg.ID), n.dir.inc.String(), n.cluster.String(), n.cfg.Zone, n.cfg.durability(),
 		release.Version)
-	n.collectFlushes(&l)
+	n.addFlushMetrics(&l)
 	g := n.collector.status()
 	l.Add(mCollected, float64(g.Deleted), "deleted")
 	l.Add(mCollected, float64(g.Expired), "expired")
@@ -149,10 +199,15 @@ func (n *Node) Metrics() []ours.Family {
 	for _, o := range []struct {
 		name string
 		n    uint64
-	}{{"served", t.served.Load()}, {"refused", t.refused.Load()}, {"malformed", t.malformed.Load()}, {"timeout", t.timeouts.Load()}} {
+	}{
+		{"served", t.served.Load()},
+		{"refused", t.refused.Load()},
+		{"malformed", t.malformed.Load()},
+		{"timeout", t.timeouts.Load()},
+	} {
 		l.Add(mHTTPTotal, float64(o.n), o.name)
 	}
-	n.collectShards(&l)
+	n.addShardMetrics(&l)
 	return l.Families()
 }
 
@@ -163,7 +218,7 @@ func truth(b bool) float64 {
 	return 0
 }
 
-func (n *Node) collectFlushes(l *ours.List) {
+func (n *Node) addFlushMetrics(l *ours.List) {
 	c := n.archive.Counters()
 	l.Add(mFlushQueue, float64(int64(len(n.jobs))+n.flusher.running.Load()))
 	pending := int64(0)
@@ -176,21 +231,21 @@ func (n *Node) collectFlushes(l *ours.List) {
 	l.Add(mFlushes, float64(n.flusher.failed.Load()), "failed")
 }
 
-// collectShards asks all threads at the same time.
-func (n *Node) collectShards(l *ours.List) {
-	answers := make([]chan *picture, len(n.threads))
+// addShardMetrics samples all shards concurrently and adds their metrics to l.
+func (n *Node) addShardMetrics(l *ours.List) {
+	answers := make([]chan *shardSample, len(n.threads))
 	for i, t := range n.threads {
-		answers[i] = make(chan *picture, 1) // the shard never waits for the reader
-		if !t.inbox.look(answers[i]) {
+		answers[i] = make(chan *shardSample, 1) // the shard never waits for the reader
+		if !t.inbox.requestSample(answers[i]) {
 			close(answers[i])
 		}
-		t.loop.Wake()
+		t.socket.Wake()
 	}
-	timeout := time.NewTimer(lookTimeout)
+	timeout := time.NewTimer(scrapeTimeout)
 	defer timeout.Stop()
 	expired := false
 	for i, t := range n.threads {
-		var p *picture
+		var p *shardSample
 		if !expired {
 			select {
 			case p = <-answers[i]:
@@ -204,67 +259,81 @@ func (n *Node) collectShards(l *ours.List) {
 			default:
 			}
 		}
-		t.collect(l, p)
+		t.addMetrics(l, p)
 	}
 }
 
-// collect adds one shard. p is nil if its thread did not answer.
-func (t *thread) collect(l *ours.List, p *picture) {
+// addMetrics adds one shard's metrics to l. p is nil if the shard did not reply.
+func (t *thread) addMetrics(l *ours.List, p *shardSample) {
 	name := strconv.Itoa(t.index)
 	l.Add(mShrd, truth(p != nil), name)
 	for k := range protocol.KindEnd {
 		if !k.IsRequest() {
 			continue
 		}
-		l.Add(mRequests, float64(t.tally.requests[k].Load()), name, k.String())
+		l.Add(mRequests, float64(t.metrics.requests[k].Load()), name, k.String())
 		for s := protocol.StatusOK + 1; s < protocol.StatusEnd; s++ {
-			if v := t.tally.refused[k][s].Load(); v > 0 || k == protocol.KindAppend {
+			if v := t.metrics.refused[k][s].Load(); v > 0 || k == protocol.KindAppend {
 				l.Add(mRefusals, float64(v), name, k.String(), s.String())
 			}
 		}
 	}
 	for d, durability := range durabilities {
 		for s, stage := range stageNames {
-			l.AddHistogram(mAppend, t.tally.stages[d][s].Snapshot(), name, stage, durability)
+			l.AddHistogram(mAppend, t.metrics.stages[d][s].Snapshot(), name, stage, durability)
 		}
 	}
 	items, bytes := t.inbox.depth()
 	l.Add(mInboxBytes, float64(bytes), name)
-	l.Add(mFull, truth(t.tally.full.Load()), name)
-	l.Add(mBudget, float64(t.n.cfg.storeOptions(len(t.n.threads)).DiskBudgetBytes), name)
-	l.Add(mMemory, float64(t.n.cfg.storeOptions(len(t.n.threads)).TailCacheBytes), name)
+	l.Add(mFull, truth(t.metrics.full.Load()), name)
+	l.Add(mBudget, float64(t.node.cfg.storeOptions(len(t.node.threads)).DiskBudgetBytes), name)
+	l.Add(mMemory, float64(t.node.cfg.storeOptions(len(t.node.threads)).TailCacheBytes), name)
 	c := &t.counters
 	l.Add(mForwarded, float64(c.forwarded.Load()), name)
-	events := map[string]uint64{"bad": c.badPackets.Load(), "other_cluster": c.otherCluster.Load(), "other_version": c.otherVersion.Load(), "unexpected": c.unexpected.Load()}
+	events := map[string]uint64{
+		"bad":           c.badPackets.Load(),
+		"other_cluster": c.otherCluster.Load(),
+		"other_version": c.otherVersion.Load(),
+		"unexpected":    c.unexpected.Load(),
+	}
 	if p == nil {
-		p = t.tally.last.Load()
+		p = t.metrics.last.Load()
 	}
 	if p != nil {
 		events["received"], events["sent"] = p.socket.Received, p.socket.Sent
-		events["truncated"], events["send_dropped"], events["send_failed"] = p.socket.Truncated, p.socket.SendDropped, p.socket.SendFailed
-		p.collect(l, name)
+		events["truncated"], events["send_dropped"], events["send_failed"] =
+			p.socket.Truncated, p.socket.SendDropped, p.socket.SendFailed
+		p.addMetrics(l, name)
 		k := &p.socket
-		l.Add(mPerAppend, float64(k.PollCalls+k.ReceiveCalls+k.SendCalls+p.core.Commits)/float64(max(1, t.tally.requests[protocol.KindAppend].Load())), name)
+		l.Add(mPerAppend, float64(k.PollCalls+k.ReceiveCalls+k.SendCalls+
+			p.core.Commits)/float64(max(1, t.metrics.requests[protocol.KindAppend].Load())), name)
 		l.Add(mLost, float64(c.lost.Load()+p.unsent), name)
 	}
 	l.Add(mInbox, float64(items), name)
-	for _, e := range []string{"received", "sent", "bad", "other_cluster", "other_version", "unexpected", "truncated", "send_dropped", "send_failed"} {
+	for _, e := range []string{
+		"received", "sent", "bad", "other_cluster", "other_version", "unexpected", "truncated",
+		"send_dropped", "send_failed",
+	} {
 		l.Add(mDatagrams, float64(events[e]), name, e)
 	}
 }
 
-func (p *picture) collect(l *ours.List, name string) {
+func (p *shardSample) addMetrics(l *ours.List, name string) {
 	c, m, s := &p.core, &p.totals, &p.store
 	for _, v := range []struct {
 		d *ours.Desc
 		v float64
 	}{
-		{mRecords, float64(c.Records)}, {mRecordBytes, float64(c.RecordBytes)}, {mPromises, float64(c.Promises)}, {mFencings, float64(c.Fencings)},
-		{mActivations, float64(c.Activations)}, {mDamaged, float64(m.Damaged)}, {mMended, float64(c.Mended)},
+		{mRecords, float64(c.Records)}, {mRecordBytes, float64(c.RecordBytes)}, {mPromises, float64(c.Promises)},
+		{mFencings, float64(c.Fencings)},
+		{mActivations, float64(c.Activations)}, {mDamaged, float64(m.Damaged)}, {mRepaired, float64(c.Mended)},
 		{mHeld, float64(m.Held)}, {mUncommitted, float64(m.Uncommitted)}, {mLag, float64(m.MaxUncommitted)},
-		{mUnarchived, float64(m.Unarchived)}, {mUnarchBytes, float64(m.UnarchivedBytes)}, {mFlushLag, time.Duration(m.OldestAge).Seconds()},
-		{mParked, float64(p.parked)}, {mWaiting, float64(p.waiting)}, {mUsed, float64(s.SegmentBytes)}, {mFiles, float64(s.Segments)},
-		{mPayload, float64(s.PayloadBytes)}, {mStreams, float64(s.Streams)}, {mSpare, truth(s.SpareReady)}, {mFullChanges, float64(c.FullChanges)}, {mWritten, float64(s.WrittenBytes)},
+		{mUnarchived, float64(m.Unarchived)}, {mUnarchBytes, float64(m.UnarchivedBytes)},
+		{mFlushLag, time.Duration(m.OldestAge).Seconds()},
+		{mParked, float64(p.parked)}, {mWaiting, float64(p.waiting)}, {mUsed, float64(s.SegmentBytes)},
+		{mFiles, float64(s.Segments)},
+		{mPayload, float64(s.PayloadBytes)}, {mStreams, float64(s.Streams)}, {mSpare, truth(s.SpareReady)},
+		{mFullChanges, float64(c.FullChanges)}, {mWritten, float64(s.WrittenBytes)},
 		{mSyncs, float64(s.Syncs)}, {mSnapshots, float64(s.Snapshots)}, {mDropped, float64(s.Dropped)},
 		{mReclaimable, float64(max(0, int64(s.ReclaimableFrom)-int64(s.Active)+int64(s.Segments)-1))},
 	} {
@@ -273,7 +342,12 @@ func (p *picture) collect(l *ours.List, name string) {
 	for _, k := range []struct {
 		call string
 		n    uint64
-	}{{"poll", p.socket.PollCalls}, {"receive", p.socket.ReceiveCalls}, {"send", p.socket.SendCalls}, {"write", c.Commits}} {
+	}{
+		{"poll", p.socket.PollCalls},
+		{"receive", p.socket.ReceiveCalls},
+		{"send", p.socket.SendCalls},
+		{"write", c.Commits},
+	} {
 		l.Add(mCalls, float64(k.n), name, k.call)
 	}
 	l.Add(mCommits, float64(c.ForcedCommits), name, durabilities[0])
@@ -283,12 +357,12 @@ func (p *picture) collect(l *ours.List, name string) {
 	l.Add(mLogs, float64(m.Deleted), name, "deleted")
 }
 
-func (n *Node) collectProcess(l *ours.List) {
+func (n *Node) addProcessMetrics(l *ours.List) {
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	metrics.Read(heap)
 	l.Add(mHeap, float64(heap[0].Value.Uint64()))
 	var gc debug.GCStats
-	debug.ReadGCStats(&gc) // stops nobody
+	debug.ReadGCStats(&gc) // does not stop the world
 	l.Add(mGCs, float64(gc.NumGC))
 	l.Add(mGCPauses, gc.PauseTotal.Seconds())
 	longest := time.Duration(0)
@@ -301,7 +375,7 @@ func (n *Node) collectProcess(l *ours.List) {
 	l.Add(mExpected, float64(n.ExpectedMemory()))
 }
 
-// residentBytes is zero where the system does not tell.
+// residentBytes returns the process's resident memory, or zero if the system does not report it.
 func residentBytes() int64 {
 	text, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -321,5 +395,5 @@ func residentBytes() int64 {
 func (n *Node) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", ours.ContentType)
 	w.Header().Set("Cache-Control", "no-store")
-	_ = ours.Write(w, n.Metrics()) // the asker is gone
+	_ = ours.Write(w, n.Metrics()) // fails only if the client has left
 }

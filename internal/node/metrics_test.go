@@ -9,7 +9,8 @@ import (
 	"github.com/btrlog/btrlog/metrics"
 )
 
-// metricValues are a node's metrics by "name label label …"; of a distribution, the number of events.
+// metricValues are a node's metrics by "name label label …"; of a distribution, the number of
+// events.
 func metricValues(n *Node) map[string]float64 {
 	out := map[string]float64{}
 	for _, f := range n.Metrics() {
@@ -32,8 +33,8 @@ func metric(n *Node, name string) float64 {
 	return v
 }
 
-// step runs f and fails unless exactly the metrics in want moved by that much. What moves with the clock, and what the flusher
-// and the store do in the background, is left out.
+// step runs f and fails unless exactly the metrics in want moved by that much. What moves with the
+// clock, and what the flusher and the store do in the background, is left out.
 func step(t *testing.T, n *Node, what string, f func(), want map[string]float64) {
 	t.Helper()
 	before := metricValues(n)
@@ -52,10 +53,15 @@ func step(t *testing.T, n *Node, what string, f func(), want map[string]float64)
 }
 
 func exact(name string) bool {
-	for _, p := range []string{"btrlog_node_requests_", "btrlog_node_refusals", "btrlog_node_append", "btrlog_node_record", "btrlog_node_commits",
-		"btrlog_node_promises", "btrlog_node_fencings", "btrlog_node_activations", "btrlog_node_logs", "btrlog_node_held", "btrlog_node_uncommitted",
-		"btrlog_node_watermark", "btrlog_node_unarchived", "btrlog_node_parked", "btrlog_node_datagrams", "btrlog_node_forwarded", "btrlog_node_unanswered",
-		"btrlog_node_streams", "btrlog_object_store_requests_total archive put"} {
+	for _, p := range []string{
+		"btrlog_node_requests_", "btrlog_node_refusals", "btrlog_node_append", "btrlog_node_record",
+		"btrlog_node_commits",
+		"btrlog_node_promises", "btrlog_node_fencings", "btrlog_node_activations", "btrlog_node_logs",
+		"btrlog_node_held", "btrlog_node_uncommitted",
+		"btrlog_node_watermark", "btrlog_node_unarchived", "btrlog_node_parked", "btrlog_node_datagrams",
+		"btrlog_node_forwarded", "btrlog_node_unanswered",
+		"btrlog_node_streams", "btrlog_object_store_requests_total archive put",
+	} {
 		if strings.HasPrefix(name, p) {
 			return true
 		}
@@ -73,15 +79,28 @@ func TestNodeMetricsMoveExactly(t *testing.T) {
 		more["btrlog_node_datagrams_total 0 sent"]++
 		return more
 	}
-	step(t, n, "open", func() { c.call(w.open(1)) }, udp(map[string]float64{"btrlog_node_requests_total 0 open": 1, "btrlog_node_promises_total 0": 1,
-		"btrlog_node_commits_total 0 disk": 1, "btrlog_node_logs 0 promised": 1}))
-	step(t, n, "activate", func() { c.ack(w.activate(c.inc, 1, 1), protocol.StatusOK) }, udp(map[string]float64{"btrlog_node_requests_total 0 activate": 1,
-		"btrlog_node_activations_total 0": 1, "btrlog_node_commits_total 0 disk": 1, "btrlog_node_logs 0 promised": -1, "btrlog_node_logs 0 active": 1}))
+	step(t, n, "open", func() { c.call(w.open(1)) },
+		udp(map[string]float64{"btrlog_node_requests_total 0 open": 1, "btrlog_node_promises_total 0": 1,
+			"btrlog_node_commits_total 0 disk": 1, "btrlog_node_logs 0 promised": 1}))
+	step(t, n, "activate", func() { c.ack(w.activate(c.inc, 1, 1), protocol.StatusOK) },
+		udp(map[string]float64{
+			"btrlog_node_requests_total 0 activate": 1,
+			"btrlog_node_activations_total 0":       1,
+			"btrlog_node_commits_total 0 disk":      1,
+			"btrlog_node_logs 0 promised":           -1,
+			"btrlog_node_logs 0 active":             1,
+		}))
 
 	appended := func(requests, records float64) map[string]float64 {
-		m := map[string]float64{"btrlog_node_requests_total 0 append": requests, "btrlog_node_records_total 0": records, "btrlog_node_record_bytes_total 0": 100 * records,
-			"btrlog_node_commits_total 0 disk": requests, "btrlog_node_held_records 0": records, "btrlog_node_unarchived_records 0": records,
-			"btrlog_node_unarchived_bytes 0": 104 * records}
+		m := map[string]float64{
+			"btrlog_node_requests_total 0 append": requests,
+			"btrlog_node_records_total 0":         records,
+			"btrlog_node_record_bytes_total 0":    100 * records,
+			"btrlog_node_commits_total 0 disk":    requests,
+			"btrlog_node_held_records 0":          records,
+			"btrlog_node_unarchived_records 0":    records,
+			"btrlog_node_unarchived_bytes 0":      104 * records,
+		}
 		for _, s := range stageNames {
 			m["btrlog_node_append_seconds 0 "+s+" disk"] = requests
 		}
@@ -101,35 +120,71 @@ func TestNodeMetricsMoveExactly(t *testing.T) {
 	step(t, n, "the same append", func() { c.ack(first, protocol.StatusOK) }, udp(again))
 
 	w.cLSN = 2
-	step(t, n, "watermark", func() { c.ack(w.watermark(c.inc, 0), protocol.StatusOK) }, udp(map[string]float64{"btrlog_node_requests_total 0 watermark": 1,
-		"btrlog_node_commits_total 0 disk": 1, "btrlog_node_uncommitted_records 0": -2, "btrlog_node_watermark_lag_records 0": -2}))
+	step(t, n, "watermark", func() { c.ack(w.watermark(c.inc, 0), protocol.StatusOK) },
+		udp(map[string]float64{
+			"btrlog_node_requests_total 0 watermark": 1,
+			"btrlog_node_commits_total 0 disk":       1,
+			"btrlog_node_uncommitted_records 0":      -2,
+			"btrlog_node_watermark_lag_records 0":    -2,
+		}))
 
-	step(t, n, "read", func() { c.call(&protocol.Read{Log: 7, Req: 1, From: 1, To: 2}) }, udp(map[string]float64{"btrlog_node_requests_total 0 read": 1}))
+	step(t, n, "read", func() { c.call(&protocol.Read{Log: 7, Req: 1, From: 1, To: 2}) },
+		udp(map[string]float64{"btrlog_node_requests_total 0 read": 1}))
 
 	// A newer open fences the writer; what he sends then is refused.
-	step(t, n, "fence", func() { c.call(w.open(2)) }, udp(map[string]float64{"btrlog_node_requests_total 0 open": 1, "btrlog_node_promises_total 0": 1,
-		"btrlog_node_fencings_total 0": 1, "btrlog_node_commits_total 0 disk": 1, "btrlog_node_logs 0 active": -1, "btrlog_node_logs 0 promised": 1}))
+	step(t, n, "fence", func() { c.call(w.open(2)) },
+		udp(map[string]float64{
+			"btrlog_node_requests_total 0 open": 1,
+			"btrlog_node_promises_total 0":      1,
+			"btrlog_node_fencings_total 0":      1,
+			"btrlog_node_commits_total 0 disk":  1,
+			"btrlog_node_logs 0 active":         -1,
+			"btrlog_node_logs 0 promised":       1,
+		}))
 	late := to(c.inc, w.append(1, 100))
-	refused := map[string]float64{"btrlog_node_requests_total 0 append": 1, "btrlog_node_refusals_total 0 append fenced": 1}
+	refused := map[string]float64{
+		"btrlog_node_requests_total 0 append":        1,
+		"btrlog_node_refusals_total 0 append fenced": 1,
+	}
 	for _, s := range stageNames {
 		refused["btrlog_node_append_seconds 0 "+s+" disk"] = 1
 	}
 	step(t, n, "append of a fenced writer", func() { c.ack(late, protocol.StatusFenced) }, udp(refused))
-	step(t, n, "open of an old epoch", func() { c.call(w.open(1)) }, udp(map[string]float64{"btrlog_node_requests_total 0 open": 1, "btrlog_node_refusals_total 0 open fenced": 1}))
-	step(t, n, "fetch without a promise", func() { c.call(&protocol.Fetch{Log: 7, Epoch: 9, Incarnation: c.inc, From: 1, To: 2}) },
-		udp(map[string]float64{"btrlog_node_requests_total 0 fetch": 1, "btrlog_node_refusals_total 0 fetch not-promised": 1}))
+	step(t, n, "open of an old epoch", func() { c.call(w.open(1)) },
+		udp(map[string]float64{"btrlog_node_requests_total 0 open": 1, "btrlog_node_refusals_total 0 open fenced": 1}))
+	step(t, n, "fetch without a promise", func() {
+		c.call(&protocol.Fetch{Log: 7, Epoch: 9, Incarnation: c.inc, From: 1, To: 2})
+	},
+		udp(map[string]float64{
+			"btrlog_node_requests_total 0 fetch":              1,
+			"btrlog_node_refusals_total 0 fetch not-promised": 1,
+		}))
 
 	step(t, n, "garbage", func() {
 		c.sendRaw([]byte("garbage"))
 		c.call(&protocol.Read{Log: 7, Req: 2}) // whose answer says that the garbage has been looked at
-	}, map[string]float64{"btrlog_node_datagrams_total 0 received": 2, "btrlog_node_datagrams_total 0 bad": 1, "btrlog_node_datagrams_total 0 sent": 1,
-		"btrlog_node_requests_total 0 read": 1})
+	}, map[string]float64{
+		"btrlog_node_datagrams_total 0 received": 2,
+		"btrlog_node_datagrams_total 0 bad":      1,
+		"btrlog_node_datagrams_total 0 sent":     1,
+		"btrlog_node_requests_total 0 read":      1,
+	})
 
-	gone := map[string]float64{"btrlog_node_requests_total 0 drop": 1, "btrlog_node_commits_total 0 disk": 1, "btrlog_node_logs 0 promised": -1,
-		"btrlog_node_logs 0 deleted": 1, "btrlog_node_held_records 0": -3, "btrlog_node_unarchived_records 0": -3, "btrlog_node_unarchived_bytes 0": -312,
-		"btrlog_node_uncommitted_records 0": -1, "btrlog_node_watermark_lag_records 0": -1, "btrlog_node_streams 0": -1}
+	gone := map[string]float64{
+		"btrlog_node_requests_total 0 drop":   1,
+		"btrlog_node_commits_total 0 disk":    1,
+		"btrlog_node_logs 0 promised":         -1,
+		"btrlog_node_logs 0 deleted":          1,
+		"btrlog_node_held_records 0":          -3,
+		"btrlog_node_unarchived_records 0":    -3,
+		"btrlog_node_unarchived_bytes 0":      -312,
+		"btrlog_node_uncommitted_records 0":   -1,
+		"btrlog_node_watermark_lag_records 0": -1,
+		"btrlog_node_streams 0":               -1,
+	}
 
-	step(t, n, "drop", func() { c.ack(&protocol.Drop{Log: 7, Epoch: 3, Incarnation: c.inc}, protocol.StatusOK) }, udp(gone))
+	step(t, n, "drop", func() { c.ack(&protocol.Drop{Log: 7, Epoch: 3, Incarnation: c.inc}, protocol.StatusOK) },
+		udp(gone))
 
 }
 
@@ -162,17 +217,27 @@ func TestArchiveMetrics(t *testing.T) {
 	w.set.Peers = []protocol.Incarnation{c.inc}
 	c.begin(w)
 	c.ack(to(c.inc, w.append(5, 1000)), protocol.StatusOK)
-	if got := metricValues(n); got["btrlog_node_unarchived_records 0"] != 5 || got["btrlog_node_unarchived_bytes 0"] != 5*1004 {
-		t.Errorf("%v records, %v bytes are unarchived", got["btrlog_node_unarchived_records 0"], got["btrlog_node_unarchived_bytes 0"])
+	if got := metricValues(n); got["btrlog_node_unarchived_records 0"] != 5 ||
+		got["btrlog_node_unarchived_bytes 0"] != 5*1004 {
+		t.Errorf("%v records, %v bytes are unarchived",
+			got["btrlog_node_unarchived_records 0"], got["btrlog_node_unarchived_bytes 0"])
 	}
 	eventually(t, "the flush lag to grow", func() bool { return metric(n, "btrlog_node_flush_lag_seconds 0") > 0.02 })
 	w.cLSN = 5
 	c.ack(w.watermark(c.inc, 5), protocol.StatusOK)
-	eventually(t, "the segment to be archived and let go", func() bool { return metric(n, "btrlog_node_held_records 0") == 0 })
+	eventually(t, "the segment to be archived and let go", func() bool {
+		return metric(n, "btrlog_node_held_records 0") == 0
+	})
 	got := metricValues(n)
-	for name, want := range map[string]float64{"btrlog_node_unarchived_records 0": 0, "btrlog_node_unarchived_bytes 0": 0, "btrlog_node_flush_lag_seconds 0": 0,
-		"btrlog_node_flushes_total written": 1, "btrlog_node_flushes_total failed": 0, "btrlog_object_store_requests_total archive put ok": 1,
-		"btrlog_node_flush_queue": 0} {
+	for name, want := range map[string]float64{
+		"btrlog_node_unarchived_records 0":                  0,
+		"btrlog_node_unarchived_bytes 0":                    0,
+		"btrlog_node_flush_lag_seconds 0":                   0,
+		"btrlog_node_flushes_total written":                 1,
+		"btrlog_node_flushes_total failed":                  0,
+		"btrlog_object_store_requests_total archive put ok": 1,
+		"btrlog_node_flush_queue":                           0,
+	} {
 		if got[name] != want {
 			t.Errorf("%s is %v, want %v", name, got[name], want)
 		}
@@ -210,10 +275,13 @@ func TestQueueMetrics(t *testing.T) {
 	}
 	eventually(t, "two to wait and two to be refused", func() bool {
 		v := metricValues(n)
-		return v["btrlog_node_inbox_requests 0"] == 2 && v["btrlog_node_refusals_total 0 read overloaded"] == 2 && v["btrlog_shard_answers 0"] == 0
+		return v["btrlog_node_inbox_requests 0"] == 2 && v["btrlog_node_refusals_total 0 read overloaded"] == 2 &&
+			v["btrlog_shard_answers 0"] == 0
 	})
-	if v := metricValues(n); v["btrlog_node_inbox_bytes 0"] != 512 || v["btrlog_node_http_requests"] != 3 || v["btrlog_node_parked_reads 0"] != 1 {
-		t.Errorf("inbox of %v bytes, %v requests over HTTP, %v parked", v["btrlog_node_inbox_bytes 0"], v["btrlog_node_http_requests"], v["btrlog_node_parked_reads 0"])
+	if v := metricValues(n); v["btrlog_node_inbox_bytes 0"] != 512 || v["btrlog_node_http_requests"] != 3 ||
+		v["btrlog_node_parked_reads 0"] != 1 {
+		t.Errorf("inbox of %v bytes, %v requests over HTTP, %v parked",
+			v["btrlog_node_inbox_bytes 0"], v["btrlog_node_http_requests"], v["btrlog_node_parked_reads 0"])
 	}
 	close(release)
 	for range 5 {
@@ -223,11 +291,13 @@ func TestQueueMetrics(t *testing.T) {
 	}
 	eventually(t, "all to be served", func() bool {
 		v := metricValues(n)
-		return v["btrlog_node_http_requests_total served"] == 5 && v["btrlog_node_http_requests"] == 0 && v["btrlog_node_parked_reads 0"] == 0
+		return v["btrlog_node_http_requests_total served"] == 5 && v["btrlog_node_http_requests"] == 0 &&
+			v["btrlog_node_parked_reads 0"] == 0
 	})
 }
 
-// Every metric that is described is there, and every one that is there is described once, in the form that its readers expect.
+// Every metric that is described is there, and every one that is there is described once, in the
+// form that its readers expect.
 func TestNodeMetricsAreDescribed(t *testing.T) {
 	n := startNode(t, testConfig(t, "a", newStore()))
 	have := map[*metrics.Desc]bool{}
@@ -244,7 +314,8 @@ func TestNodeMetricsAreDescribed(t *testing.T) {
 			t.Errorf("%s is described twice", d.Name)
 		}
 		names[d.Name] = true
-		if strings.HasSuffix(d.Name, "_total") != (d.Kind == metrics.Counter) || d.Help == "" || d.Unit == "" || !strings.HasSuffix(d.Help, ".") {
+		if strings.HasSuffix(d.Name, "_total") != (d.Kind == metrics.Counter) || d.Help == "" || d.Unit == "" ||
+			!strings.HasSuffix(d.Help, ".") {
 			t.Errorf("%+v", d)
 		}
 	}
@@ -255,7 +326,8 @@ func TestNodeMetricsAreDescribed(t *testing.T) {
 		t.Errorf("status by its short name: %d %.100s", code, text)
 	}
 	code, text := httpGet(t, n, MetricsPath)
-	if code != 200 || !strings.Contains(text, "# TYPE btrlog_node_append_seconds histogram\n") || !strings.Contains(text, `btrlog_node_info{node="a",`) {
+	if code != 200 || !strings.Contains(text, "# TYPE btrlog_node_append_seconds histogram\n") ||
+		!strings.Contains(text, `btrlog_node_info{node="a",`) {
 		t.Errorf("%d %.500s", code, text)
 	}
 }

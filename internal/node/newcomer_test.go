@@ -10,8 +10,9 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// TestNewcomerLooksForTheArchive: a node that takes another's place holds nothing of a log that is archived. It must learn
-// archived-through from the store, and soon: an open that hears only newcomers would wait for records that no node has (P6).
+// TestNewcomerLooksForTheArchive: a node that takes another's place holds nothing of a log that is
+// archived. It must learn archived-through from the store, and soon: an open that hears only
+// newcomers would wait for records that no node has (P6).
 func TestNewcomerLooksForTheArchive(t *testing.T) {
 	x := startTrio(t, time.Hour) // rank 0 alone writes, and what the newcomer learns it learns by its own look
 	w := newWriter(31)
@@ -33,8 +34,8 @@ func TestNewcomerLooksForTheArchive(t *testing.T) {
 	}
 }
 
-// TestOlderCopyIsRefused: a directory that was copied, and put back after the node had started again, lacks what was
-// acknowledged since; its incarnation would count all the same (P4, O4).
+// TestOlderCopyIsRefused: a directory that was copied, and put back after the node had started
+// again, lacks what was acknowledged since; its incarnation would count all the same (P4, O4).
 func TestOlderCopyIsRefused(t *testing.T) {
 	store := newStore()
 	cfg := testConfig(t, "a", store)
@@ -65,7 +66,8 @@ func TestOlderCopyIsRefused(t *testing.T) {
 	stopNode(t, startNode(t, cfg))
 }
 
-// TestCrashBetweenStartAndItsRecord: a start that noted its nonce and died before it was registered is no older copy.
+// TestCrashBetweenStartAndItsRecord: a start that noted its nonce and died before it was registered
+// is no older copy.
 func TestCrashBetweenStartAndItsRecord(t *testing.T) {
 	store := newStore()
 	cfg := testConfig(t, "a", store)

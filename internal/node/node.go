@@ -1,16 +1,21 @@
-// Package node runs a log node: the shards' threads, their sockets, the flusher and HTTP, around internal/shard.
+// Package node runs a log node. It surrounds internal/shard with threads, sockets, an HTTP server
+// and background workers. Each shard has one goroutine, locked to an OS thread, which processes
+// requests in batches.
 //
-//	UDP datagrams ──► thread (one per shard, locked to its OS thread): receive, step, commit, answer
-//	                    ▲ inbox: HTTP requests, datagrams for a log of this shard, reports of the flusher
-//	HTTP/2 over TCP ────┘          flusher: a few goroutines, PUT or look, report
+//	UDP, streams ────────────► shard thread: receive, step, commit ──► outbox ──► replies
+//	                             ▲    │
+//	HTTP, other shards ──► inbox ┘    ▼ jobs
+//	                         ▲─────── workers: archive, repair, read metadata
+//	                         reports
 //
-// Invariants:
+// # Invariants
 //
-//	ND1  A directory has one process, one node and one cluster (identity.go).
-//	ND2  A log lives in the shard in whose store its state value stands; only a log that no store knows goes by its hash.
-//	    Otherwise a restart with another number of shards would find its promise forgotten.
-//	ND3  A shard that cannot go on ends the node, and Run returns why (P14): a node that half lives would hang its clients.
-//	ND4  Queues are bounded, and what does not fit is refused at once (P15).
+//   - A data directory belongs to one process, one node and one cluster (ND1). See datadir.go.
+//   - A log belongs to the shard that stores its state value (ND2). Only unknown logs are placed by
+//     hash. Otherwise a restart with a different shard count would lose the log's promise.
+//   - If a shard fails, the whole node stops and Run returns the error (ND3, P14). A partly working
+//     node would leave its clients hanging.
+//   - Queues are bounded, and a request that does not fit is refused immediately (ND4, P15).
 package node
 
 import (
@@ -50,8 +55,8 @@ type Node struct {
 	catalog   *meta.Catalog
 	archive   *archive.Archive
 	threads   []*thread
-	active    int                    // shards that take new logs: the first ones
-	elsewhere map[protocol.LogID]int // logs that do not live where their hash says (ND2)
+	active    int                    // the first active shards accept new logs
+	elsewhere map[protocol.LogID]int // logs stored in a shard other than their hash shard (ND2)
 	reports   []lst.RecoveryReport
 
 	udp       net.UDPAddr
@@ -78,7 +83,7 @@ type Node struct {
 	lookups    lookups
 	guard      guard
 	process    uint64 // random number of this process
-	mender     mender
+	repairer   repairer
 
 	stop       context.CancelFunc
 	background sync.WaitGroup // flusher's context: reclaimers, HTTP
@@ -89,8 +94,8 @@ type Node struct {
 	done       chan struct{} // closed when Close has begun
 }
 
-// Run runs a node until ctx ends, and returns nil, or until a part of it fails, and returns why. The caller must then end the
-// process with a non-zero status.
+// Run runs a node until ctx ends or a component fails. It returns nil after a clean shutdown. After
+// an error, the caller must exit the process with a non-zero status.
 func Run(ctx context.Context, cfg Config) error {
 	n, err := Start(ctx, cfg)
 	if err != nil {
@@ -99,15 +104,16 @@ func Run(ctx context.Context, cfg Config) error {
 	return n.Wait(ctx)
 }
 
-// Wait lets a started node run until ctx ends, closes it and returns what Close does; or until a part of it fails, and returns
-// why, whether or not the rest can be closed: the caller must then end the process with a non-zero status.
+// Wait blocks until ctx ends, then closes the node and returns the result of Close. If a component
+// fails first, Wait tries to close the node and returns that component's error. The caller must
+// then exit the process with a non-zero status.
 func (n *Node) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return n.Close()
 	case err := <-n.failed:
-		// The node is not whole any more, and closing says nothing that is more important. It may not even return, when a
-		// disk hangs; then the end of the process closes.
+		// The failure matters more than any error from Close. With a hung disk, Close may never
+		// return, and the process exit cleans up instead.
 		closed := make(chan struct{})
 		go func() {
 			defer close(closed)
@@ -123,7 +129,8 @@ func (n *Node) Wait(ctx context.Context) error {
 	}
 }
 
-// Start starts a node and returns when it serves. ctx bounds the start alone. Errors name what is wrong and what to do.
+// Start starts a node and returns once it is serving. ctx applies only to the startup. Errors
+// describe the problem and how to fix it.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -146,7 +153,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.traffic.limit()
 	n.streams = intake.NewSlots("streams", maxStreams, maxStreams/2)
 	n.packer.init()
-	n.mender.wants = make(chan mendJob, 4*menders)
+	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
 	n.makeThreads()
 	if err := n.start(ctx, background); err != nil {
 		n.abandon()
@@ -158,10 +165,10 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 func (n *Node) start(ctx, background context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout)
 	defer cancel()
-	// Before HTTP is served: without a phase the node counts as started.
+	// Set a phase before serving HTTP, because a node without a phase counts as started.
 	n.enter("waiting for the object store")
-	// The sockets are bound first: HTTP tells who waits for the node what it is doing, and no datagram that arrives before the
-	// threads run is lost.
+	// Bind the sockets first. HTTP can then report the startup's progress, and datagrams that
+	// arrive before the threads run are not lost.
 	if err := n.listen(); err != nil {
 		return err
 	}
@@ -181,9 +188,9 @@ func (n *Node) start(ctx, background context.Context) error {
 		return err
 	}
 	n.lookups.init(background)
-	n.startWatcher(background) // before the threads, which ask it who is down
+	n.startWatcher(background) // before the threads, which need to know which nodes are down
 	for _, t := range n.threads {
-		t.post.cluster = n.cluster
+		t.outbox.cluster = n.cluster
 		t.beat.Store(int64(n.now()))
 		t.alive.Store(true)
 		t.reclaim = make(chan struct{}, 1)
@@ -196,7 +203,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	}
 	worker := n.newWorker()
 	n.flusher.start(background, n, worker, n.cfg.FlushWorkers)
-	n.mender.start(background, n)
+	n.repairer.start(background, n)
 	n.collector.Collector = n.newCollector()
 	n.collector.wg.Go(func() { n.collectLoop(background) })
 	if n.packing() {
@@ -205,7 +212,8 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.background.Go(func() { n.prober(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	n.phase.Store(nil)
-	n.cfg.Logger.Info("node serves", "node", n.cfg.ID, "incarnation", n.dir.inc.String(), "cluster", n.cluster.String(), "address", n.advertise,
+	n.cfg.Logger.Info("node serves", "node", n.cfg.ID, "incarnation", n.dir.inc.String(), "cluster", n.cluster.String(),
+		"address", n.advertise,
 		"shards", len(n.threads), "durability", n.cfg.durability())
 	return nil
 }
@@ -220,8 +228,8 @@ func (n *Node) abandon() {
 	}
 	n.background.Wait()
 	for _, t := range n.threads {
-		if t.loop != nil {
-			t.loop.Close()
+		if t.socket != nil {
+			t.socket.Close()
 		}
 		if t.core == nil {
 			continue
@@ -233,26 +241,28 @@ func (n *Node) abandon() {
 	n.dir.close()
 }
 
-// enter says what the start is doing, until the node serves.
+// enter publishes the current startup phase.
 func (n *Node) enter(phase string) { n.phase.Store(&phase) }
 
-// serving reports whether the start is over. What the start sets up may be used by other goroutines only after that.
+// serving reports whether startup is complete. Until then, other goroutines must not use the fields
+// that startup initializes.
 func (n *Node) serving() bool { return n.phase.Load() == nil }
 
-// fail notes the first error of a part; Run returns it.
+// fail records the first component failure, which Run returns.
 func (n *Node) fail(err error) {
-	n.cfg.Logger.Info("node fails", "error", err) // whoever runs the node prints the error; once is enough
+	n.cfg.Logger.Info("node fails", "error", err) // only Info, because the caller prints the error too
 	select {
 	case n.failed <- err:
 	default:
 	}
 }
 
-// Failed delivers the error of the first part that failed. The node must then be closed, and the process must end (ND3).
+// Failed returns a channel that delivers the first component failure. The caller must then close
+// the node and exit the process (ND3).
 func (n *Node) Failed() <-chan error { return n.failed }
 
-// Close stops the node: it receives no more, finishes the batches under way, and closes the stores. Requests that wait get an
-// error or no answer; what was acknowledged stays.
+// Close stops receiving, finishes the batches in progress and closes the stores. Queued requests
+// get an error or no reply. Acknowledged records are preserved.
 func (n *Node) Close() error {
 	n.closing.Do(func() {
 		close(n.done)
@@ -269,7 +279,7 @@ func (n *Node) Close() error {
 		}
 		n.background.Wait()
 		n.flusher.wg.Wait()
-		n.mender.wg.Wait()
+		n.repairer.wg.Wait()
 		n.collector.wg.Wait()
 		n.watcher.wg.Wait()
 		errs := []error{err}
@@ -284,7 +294,7 @@ func (n *Node) Close() error {
 // closeTimeout bounds how long Close waits for HTTP clients.
 const closeTimeout = 5 * time.Second
 
-// now is the time since the node's start, the only clock of its shards.
+// now returns the time since the node started. It is the shards' only clock.
 func (n *Node) now() protocol.Time { return protocol.Time(time.Since(n.base)) + 1 }
 
 // elapsed returns the monotonic time by which the ages of archived records and packs are measured.
@@ -295,7 +305,7 @@ func (n *Node) elapsed() time.Duration {
 	return time.Since(n.base)
 }
 
-// owner returns the shard in which a log lives, or will (ND2).
+// owner returns the shard that stores a log, or that will store it if the log is new (ND2).
 func (n *Node) owner(log protocol.LogID) int {
 	if i, ok := n.elsewhere[log]; ok {
 		return i
@@ -303,15 +313,15 @@ func (n *Node) owner(log protocol.LogID) int {
 	return home(log, n.active)
 }
 
-// home is where a log goes that no store knows.
+// home returns the shard for a new log.
 func home(log protocol.LogID, shards int) int {
 	h := uint64(log) * 0x9e3779b97f4a7c15
 	h ^= h >> 32
 	return int(h % uint64(shards))
 }
 
-// joinCluster learns the cluster's id, and refuses a store that does not keep its conditions (A6) or a directory of another
-// cluster. While the store cannot be reached it tries again until the start's deadline.
+// joinCluster learns the cluster's ID. It rejects a store that ignores write conditions (A6) and a
+// directory from another cluster. It retries an unreachable store until the startup deadline.
 func (n *Node) joinCluster(ctx context.Context) error {
 	var err error
 	n.catalog, err = meta.New(n.requests.metadata.Wrap(n.cfg.Store),
@@ -336,10 +346,10 @@ func (n *Node) joinCluster(ctx context.Context) error {
 	return nil
 }
 
-// makeThreads makes a thread for every shard that the directory has, and for those that are to be.
+// makeThreads creates a thread for every existing or configured shard.
 func (n *Node) makeThreads() {
 	for i := range max(n.cfg.Shards, n.dir.id.Shards) {
-		t := &thread{n: n, index: i, parked: make(map[protocol.LogID][]parkedRead),
+		t := &thread{node: n, index: i, parked: make(map[protocol.LogID][]parkedRead),
 			gate:     protocol.NewGate[origin](protocol.Rules{}),
 			hold:     n.cfg.holdFunc(),
 			maxBatch: int(min(maxBatchBytes, n.cfg.SegmentBytes/4))}
@@ -349,11 +359,12 @@ func (n *Node) makeThreads() {
 	}
 }
 
-// openShards opens the store of every shard (steps 2 and 3 of identity.go).
+// openShards opens the store of every shard (steps 2 and 3 in datadir.go).
 func (n *Node) openShards() error {
 	total := len(n.threads)
 	if b := n.cfg.DiskBudgetBytes; b > 0 && b/int64(total) < minFiles*n.cfg.SegmentBytes {
-		return fmt.Errorf("node: disk budget of %d bytes: %s has shards: %d, each of which needs at least %d files of %d bytes; give it %d bytes or more, or smaller segment files",
+		return fmt.Errorf("node: disk budget of %d bytes: %s has %d shard(s), and each needs at least %d files of %d "+
+			"bytes; give it %d bytes or more, or smaller segment files",
 			b, n.dir.path, total, minFiles, n.cfg.SegmentBytes, int64(total)*minFiles*n.cfg.SegmentBytes)
 	}
 	n.reports = make([]lst.RecoveryReport, total)
@@ -374,14 +385,15 @@ func (n *Node) openShards() error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
-	n.sayLosses()
+	n.logLosses()
 	where := make(map[protocol.LogID]int)
 	for i, t := range n.threads {
 		t.makePlanner()
 		t.makeWalks()
 		for _, s := range t.core.Logs() {
 			if j, twice := where[s.Log]; twice {
-				return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; remove it", s.Log, n.dir.shardDir(j), n.dir.shardDir(i))
+				return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; remove it",
+					s.Log, n.dir.shardDir(j), n.dir.shardDir(i))
 			}
 			where[s.Log] = i
 			if home(s.Log, n.active) != i {
@@ -402,7 +414,7 @@ func (n *Node) openShards() error {
 
 // listen binds TCP and shard 0's UDP socket to one port, and the other shards' sockets.
 func (n *Node) listen() error {
-	const tries = 20 // with port 0 the TCP port that was free may be taken for UDP
+	const tries = 20 // with port 0, the chosen TCP port may already be in use for UDP
 	for try := 1; ; try++ {
 		err := n.listenOnce()
 		if err == nil {
@@ -420,7 +432,8 @@ func (n *Node) listen() error {
 
 func (n *Node) listenOnce() error {
 	var err error
-	if n.listener, err = net.ListenTCP("tcp", &net.TCPAddr{IP: n.udp.IP, Port: n.udp.Port, Zone: n.udp.Zone}); err != nil {
+	if n.listener, err = net.ListenTCP("tcp",
+		&net.TCPAddr{IP: n.udp.IP, Port: n.udp.Port, Zone: n.udp.Zone}); err != nil {
 		return err
 	}
 	n.port = n.listener.Addr().(*net.TCPAddr).Port
@@ -438,16 +451,16 @@ func (n *Node) listenOnce() error {
 			}
 		}
 		cfg := ring.Config{Batch: ringBatch, Spin: n.cfg.Spin, BusyPoll: n.cfg.Spin}
-		loop, err := ring.Listen(netip.AddrPortFrom(ip, uint16(port)), cfg)
+		socket, err := ring.Listen(netip.AddrPortFrom(ip, uint16(port)), cfg)
 		if errors.Is(err, syscall.EAFNOSUPPORT) && ip == netip.IPv6Unspecified() {
 			ip = netip.IPv4Unspecified() // a host without IPv6
-			loop, err = ring.Listen(netip.AddrPortFrom(ip, uint16(port)), cfg)
+			socket, err = ring.Listen(netip.AddrPortFrom(ip, uint16(port)), cfg)
 		}
 		if err != nil {
 			return fmt.Errorf("shard %d: %w", i, err)
 		}
-		t.loop, t.port = loop, loop.LocalAddr().Port()
-		t.post = post{loop: loop, port: t.port, mtu: n.cfg.MTU, open: make(map[ring.Addr]int)}
+		t.socket, t.port = socket, socket.LocalAddr().Port()
+		t.outbox = outbox{socket: socket, port: t.port, mtu: n.cfg.MTU, open: make(map[ring.Addr]int)}
 	}
 	return nil
 }
@@ -458,16 +471,17 @@ func (n *Node) unlisten() {
 		n.listener = nil
 	}
 	for _, t := range n.threads {
-		if t.loop != nil {
-			t.loop.Close()
-			t.loop = nil
+		if t.socket != nil {
+			t.socket.Close()
+			t.socket = nil
 		}
 	}
 }
 
-// reclaimer gives back the files of one store in which nothing lives any more, and once a second (releaseEvery) syncs what was
-// committed without force: what a power cut may take of a log of memory durability is no older than that and the sync, also when
-// nothing more is written. It writes and syncs, so it is no work for the shard's thread.
+// reclaimer syncs a store's unforced commits and frees its unused files, once per releaseEvery. A
+// power cut can therefore cost a log with memory durability at most that interval plus the sync
+// time, even if the log is idle. This work blocks on the disk, so it runs outside the shard's
+// thread.
 func (n *Node) reclaimer(ctx context.Context, t *thread) {
 	for {
 		select {
@@ -475,14 +489,15 @@ func (n *Node) reclaimer(ctx context.Context, t *thread) {
 			return
 		case <-t.reclaim:
 		}
-		err := t.core.Store().Sync() // nothing, if all was forced
+		err := t.core.Store().Sync() // does nothing if every commit was forced
 		dropped := 0
 		if err == nil {
 			dropped, err = t.core.Store().Reclaim()
 		}
 		switch {
 		case errors.Is(err, lst.ErrNoSpace):
-			n.log.Repeat(slog.LevelWarn, strconv.Itoa(t.index), "no space to reclaim files", "shard", t.index, "error", err)
+			n.log.Repeat(slog.LevelWarn, strconv.Itoa(t.index), "no space to reclaim files",
+				"shard", t.index, "error", err)
 		case errors.Is(err, lst.ErrClosed):
 			return
 		case err != nil:
@@ -494,16 +509,16 @@ func (n *Node) reclaimer(ctx context.Context, t *thread) {
 	}
 }
 
-// Incarnation is the identity of the node's data directory.
+// Incarnation returns the identity of the node's data directory.
 func (n *Node) Incarnation() protocol.Incarnation { return n.dir.inc }
 
-// Cluster is the id of the cluster that the node belongs to.
+// Cluster returns the ID of the node's cluster.
 func (n *Node) Cluster() wire.ClusterID { return n.cluster }
 
-// Address is the host:port under which clients reach the node, by UDP (shard 0) and HTTP.
+// Address returns the host:port at which clients reach the node over UDP (shard 0) and HTTP.
 func (n *Node) Address() string { return n.advertise }
 
-// Port is the UDP and TCP port of shard 0.
+// Port returns the port number shared by HTTP and shard 0's UDP socket.
 func (n *Node) Port() int { return n.port }
 
 func random64() uint64 {

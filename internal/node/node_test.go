@@ -69,7 +69,8 @@ func TestAppendReadAndCrash(t *testing.T) {
 	c = dial(t, n)
 	read(c)
 	old := newWriter(7)
-	if r := c.call(old.open(1)).(*protocol.OpenReply); r.Status != protocol.StatusOK || r.Activated != 1 || len(r.Held) != 1 || r.Held[0].To != 40 {
+	if r := c.call(old.open(1)).(*protocol.OpenReply); r.Status != protocol.StatusOK || r.Activated != 1 ||
+		len(r.Held) != 1 || r.Held[0].To != 40 {
 		t.Fatalf("open again: %+v", r)
 	}
 	if r := c.call(old.open(2)).(*protocol.OpenReply); r.Status != protocol.StatusOK {
@@ -82,7 +83,8 @@ func TestAppendReadAndCrash(t *testing.T) {
 	stopNode(t, n)
 }
 
-// Many writers at once, over both ways, with both shards: what was acknowledged is there after the power went.
+// Many writers at once, over both ways, with both shards: what was acknowledged is there after the
+// power went.
 func TestManyWritersAndACrash(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 4})
 	cfg := testConfig(t, "a", newStore())
@@ -143,14 +145,23 @@ func TestManyWritersAndACrash(t *testing.T) {
 	for log := 1; log <= logs; log++ {
 		l, _ := logAt(n, protocol.LogID(log))
 		if int64(l.Highest) < acked[log].Load() {
-			t.Fatalf("log %d: record %d was acknowledged, the highest after the crash is %d", log, acked[log].Load(), l.Highest)
+			t.Fatalf("log %d: record %d was acknowledged, the highest after the crash is %d",
+				log, acked[log].Load(), l.Highest)
 		}
-		r, err := dial(t, n).post(&protocol.Read{Log: protocol.LogID(log), From: 1, To: protocol.MaxLSN, MaxBytes: 8 << 20, Raw: true})
+		r, err := dial(t, n).post(&protocol.Read{
+			Log:      protocol.LogID(log),
+			From:     1,
+			To:       protocol.MaxLSN,
+			MaxBytes: 8 << 20,
+			Raw:      true,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := r.(*protocol.ReadReply); len(got.Damaged) != 0 || int64(len(got.Records)) < acked[log].Load() && len(got.Records) < 4000 {
-			t.Fatalf("log %d: %d records, damaged %v, %d acknowledged", log, len(got.Records), got.Damaged, acked[log].Load())
+		if got := r.(*protocol.ReadReply); len(got.Damaged) != 0 ||
+			int64(len(got.Records)) < acked[log].Load() && len(got.Records) < 4000 {
+			t.Fatalf("log %d: %d records, damaged %v, %d acknowledged",
+				log, len(got.Records), got.Damaged, acked[log].Load())
 		}
 	}
 }
@@ -166,7 +177,8 @@ func TestRunReturnsWhatBrokeAShard(t *testing.T) {
 	disk.Inject(vfs.Fault{Ops: vfs.OpWrite, Err: syscall.EIO})
 	c.send(to(c.inc, w.append(1, 10)))
 	err := <-result
-	if err == nil || !strings.Contains(err.Error(), "input/output error") || !strings.Contains(err.Error(), ".lst") || strings.Contains(err.Error(), "\n") {
+	if err == nil || !strings.Contains(err.Error(), "input/output error") || !strings.Contains(err.Error(), ".lst") ||
+		strings.Contains(err.Error(), "\n") {
 		t.Fatalf("the node ended with %v", err)
 	}
 }
@@ -186,7 +198,8 @@ func TestFailedShardIsNotReady(t *testing.T) {
 	if code != http.StatusServiceUnavailable || !strings.Contains(text, "shard 0") {
 		t.Fatalf("readyz: %d %s", code, text)
 	}
-	if code, text := httpGet(t, n, "/healthz"); code != http.StatusServiceUnavailable || !strings.Contains(text, string(StoreLatched)) {
+	if code, text := httpGet(t, n, "/healthz"); code != http.StatusServiceUnavailable ||
+		!strings.Contains(text, string(StoreLatched)) {
 		t.Fatalf("healthz: %d %s", code, text)
 	}
 	if s := n.Status(); s.Ready == "ready" || s.Detail[0].Problem == "" {
@@ -211,7 +224,8 @@ func TestLargeMessagesAndLongPollOverHTTP(t *testing.T) {
 	c, w := dial(t, n), newWriter(5)
 	c.begin(w)
 	const size = 3 << 20
-	if a, ok := c.mustPost(to(inc, w.append(1, size))).(*protocol.Ack); !ok || a.Status != protocol.StatusOK || a.Last != 1 {
+	if a, ok := c.mustPost(to(inc, w.append(1, size))).(*protocol.Ack); !ok ||
+		a.Status != protocol.StatusOK || a.Last != 1 {
 		t.Fatalf("append over HTTP: %+v", a)
 	}
 	w.cLSN = 1
@@ -219,13 +233,15 @@ func TestLargeMessagesAndLongPollOverHTTP(t *testing.T) {
 	// A datagram cannot carry it and says so; HTTP can.
 	r := c.call(&protocol.Read{Log: 5, From: 1, To: 2}).(*protocol.ReadReply)
 	if len(r.Records) != 0 || r.Through != 0 || r.CLSN != 1 {
-		t.Fatalf("read of a large record by datagram: %d records, through %d, committed %d", len(r.Records), r.Through, r.CLSN)
+		t.Fatalf("read of a large record by datagram: %d records, through %d, committed %d",
+			len(r.Records), r.Through, r.CLSN)
 	}
 	r = c.mustPost(&protocol.Read{Log: 5, From: 1, To: 2, MaxBytes: 8 << 20}).(*protocol.ReadReply)
 	checkRecords(t, 5, r.Records, 1, 1, size)
 	w2 := newWriter(5)
 	c.call(w2.open(2))
-	f := c.mustPost(&protocol.Fetch{Log: 5, Epoch: 2, Incarnation: inc, From: 1, To: 9, MaxBytes: 8 << 20}).(*protocol.FetchReply)
+	f := c.mustPost(&protocol.Fetch{Log: 5, Epoch: 2, Incarnation: inc, From: 1, To: 9,
+		MaxBytes: 8 << 20}).(*protocol.FetchReply)
 	if f.Status != protocol.StatusOK || len(f.Records) != 2 || f.Through != 9 {
 		t.Fatalf("fetch: %v, %d records, through %d", f.Status, len(f.Records), f.Through)
 	}
@@ -252,14 +268,16 @@ func TestLargeMessagesAndLongPollOverHTTP(t *testing.T) {
 	}
 	// Without a commit it is answered after a while.
 	began := time.Now()
-	if r := c.mustPost(&protocol.Read{Log: 5, From: 4, To: 9, WaitAbove: 100}).(*protocol.ReadReply); r.CLSN != 3 || len(r.Records) != 0 {
+	if r := c.mustPost(&protocol.Read{Log: 5, From: 4, To: 9, WaitAbove: 100}).(*protocol.ReadReply); r.CLSN != 3 ||
+		len(r.Records) != 0 {
 		t.Fatalf("long poll without a commit: %+v", r)
 	}
 	if d := time.Since(began); d < longPoll/2 || d > 10*longPoll {
 		t.Fatalf("answered after %v", d)
 	}
 	// HTTP/1 works too, and what is no message is refused.
-	if _, err := postTo(http.DefaultClient, "http://"+n.Address()+MessagePath, n.Cluster(), &protocol.Read{Log: 5}); err != nil {
+	if _, err := postTo(http.DefaultClient, "http://"+n.Address()+MessagePath, n.Cluster(),
+		&protocol.Read{Log: 5}); err != nil {
 		t.Fatal(err)
 	}
 	for _, body := range []string{"", "nonsense", strings.Repeat("x", 5000)} {
@@ -272,7 +290,8 @@ func TestLargeMessagesAndLongPollOverHTTP(t *testing.T) {
 			t.Fatalf("%d for %d bytes of nonsense", resp.StatusCode, len(body))
 		}
 	}
-	if _, err := postTo(http2Client, "http://"+n.Address()+MessagePath, n.Cluster()+2, &protocol.Read{Log: 5}); err == nil {
+	if _, err := postTo(http2Client, "http://"+n.Address()+MessagePath, n.Cluster()+2,
+		&protocol.Read{Log: 5}); err == nil {
 		t.Fatal("a message of another cluster was answered")
 	}
 }
@@ -288,10 +307,12 @@ func TestStatusIdentityAndStore(t *testing.T) {
 	if err := json.Unmarshal([]byte(body), &s); code != http.StatusOK || err != nil {
 		t.Fatalf("status: %d, %v", code, err)
 	}
-	if s.Node != "a" || s.Ready != "ready" || s.Incarnation != n.Incarnation().String() || len(s.Detail) != 1 || len(s.Detail[0].Logs) != 1 {
+	if s.Node != "a" || s.Ready != "ready" || s.Incarnation != n.Incarnation().String() || len(s.Detail) != 1 ||
+		len(s.Detail[0].Logs) != 1 {
 		t.Fatalf("status: %s", body)
 	}
-	if l := s.Detail[0].Logs[0]; l.Log != "000000000000beef" || l.Highest != 3 || l.Activated != 1 || l.Durability != "disk" {
+	if l := s.Detail[0].Logs[0]; l.Log != "000000000000beef" || l.Highest != 3 || l.Activated != 1 ||
+		l.Durability != "disk" {
 		t.Fatalf("log: %+v", l)
 	}
 	if s.Detail[0].Counters.Messages < 3 || s.Detail[0].Core.Records != 3 || s.Detail[0].Store.Streams != 1 {
@@ -299,7 +320,8 @@ func TestStatusIdentityAndStore(t *testing.T) {
 	}
 	code, body = httpGet(t, n, IdentityPath)
 	var id Identity
-	if err := json.Unmarshal([]byte(body), &id); code != http.StatusOK || err != nil || id.Cluster != n.Cluster().String() || len(id.Ports) != 1 || id.Ports[0] != n.Port() {
+	if err := json.Unmarshal([]byte(body), &id); code != http.StatusOK || err != nil ||
+		id.Cluster != n.Cluster().String() || len(id.Ports) != 1 || id.Ports[0] != n.Port() {
 		t.Fatalf("identity: %d %s", code, body)
 	}
 	if code, body := httpGet(t, n, "/"); code != http.StatusOK || !strings.Contains(body, "/metrics") {

@@ -16,13 +16,13 @@ import (
 // pack, and when.
 type packer struct {
 	wake chan struct{}
-	// hurry starts a round at once, because a shard has no room: what is archived can be dropped.
+	// hurry starts a round immediately, so that a full shard can drop the archived records.
 	hurry chan struct{}
 
 	packs, packed, merged, deleted atomic.Uint64
 }
 
-// full says that a shard has no room. Any thread may call it.
+// full reports that a shard is out of disk space. Any thread may call it.
 func (p *packer) full() {
 	select {
 	case p.hurry <- struct{}{}:
@@ -30,11 +30,11 @@ func (p *packer) full() {
 	}
 }
 
-// PackStatus says how packing goes. Counts are since the start of the node.
+// PackStatus reports on packing. The counts begin when the node starts.
 type PackStatus struct {
 	Packs   uint64 `json:"packs"`   // written
-	Packed  uint64 `json:"packed"`  // stretches in them
-	Merged  uint64 `json:"merged"`  // packs whose content was written anew
+	Packed  uint64 `json:"packed"`  // ranges in the packs written
+	Merged  uint64 `json:"merged"`  // packs merged into new objects
 	Deleted uint64 `json:"deleted"` // packs, after merging
 }
 
@@ -44,7 +44,7 @@ func (p *packer) status() PackStatus {
 
 func (p *packer) init() { p.wake, p.hurry = make(chan struct{}, 1), make(chan struct{}, 1) }
 
-// want has the packer make a round soon. Any thread may call it.
+// want asks the packer to run a round soon. Any thread may call it.
 func (p *packer) want() {
 	select {
 	case p.wake <- struct{}{}:
@@ -56,10 +56,10 @@ func (n *Node) packing() bool { return n.cfg.PackEvery > 0 }
 
 // packLoop runs until ctx ends.
 func (n *Node) packLoop(ctx context.Context, w *work.Worker) {
-	giveWay()
-	p := work.Packer{Worker: w, Owner: n.owner, Wall: time.Now, Wrote: func(stretches int) {
+	lowerPriority()
+	p := work.Packer{Worker: w, Owner: n.owner, Wall: time.Now, Wrote: func(ranges int) {
 		n.packer.packs.Add(1)
-		n.packer.packed.Add(uint64(stretches))
+		n.packer.packed.Add(uint64(ranges))
 	}}
 	for _, t := range n.threads {
 		p.Shards = append(p.Shards, packedShard{t})
@@ -98,7 +98,7 @@ func (n *Node) packRound(ctx context.Context, p *work.Packer) (now protocol.Time
 }
 
 // packedShard is the packer's view of a shard.
-type packedShard struct{ t *thread }
+type packedShard struct{ thread *thread }
 
 // Tell sends results to the shard in portions, and waits until each is processed: a large portion
 // would delay the appends of the same batch.
@@ -108,14 +108,14 @@ func (s packedShard) Tell(ctx context.Context, results []work.Result) {
 		for i := range portion {
 			r := report{Report: portion[i].Report}
 			if r.Outcome != archiver.Learned && r.Outcome != archiver.Untried {
-				s.t.n.flusher.note(s.t.n, &portion[i])
+				s.thread.node.flusher.note(s.thread.node, &portion[i])
 			}
 			if i == len(portion)-1 {
 				r.taken = taken
 			}
-			s.t.inbox.report(r)
+			s.thread.inbox.report(r)
 		}
-		s.t.loop.Wake()
+		s.thread.socket.Wake()
 		select {
 		case <-taken:
 		case <-ctx.Done(): // the node stops
@@ -124,10 +124,10 @@ func (s packedShard) Tell(ctx context.Context, results []work.Result) {
 	}
 }
 
-// Gather asks the shard for the stretches that may be packed.
+// Gather asks the shard for the ranges that may be packed.
 func (s packedShard) Gather(ctx context.Context) work.Gathered {
 	answer := make(gathering, 1)
-	s.t.tell(report{gather: answer})
+	s.thread.notify(report{gather: answer})
 	select {
 	case has := <-answer:
 		return has
@@ -136,7 +136,7 @@ func (s packedShard) Gather(ctx context.Context) work.Gathered {
 	}
 }
 
-// gathering receives the stretches that a shard offers to the packer. It is buffered, so the shard
+// gathering receives the ranges that a shard offers to the packer. It is buffered, so the shard
 // never waits.
 type gathering chan work.Gathered
 

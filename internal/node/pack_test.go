@@ -58,7 +58,8 @@ func segmentPuts(x *trio) (n uint64) {
 	return n
 }
 
-// Very many idle logs cost a few objects, every record of them is archived at all nodes, and each log reads back.
+// Very many idle logs cost a few objects, every record of them is archived at all nodes, and each
+// log reads back.
 func TestIdleLogsArePacked(t *testing.T) {
 	const logs = 200
 	x := startPacking(t, func(*Config) {})
@@ -70,7 +71,8 @@ func TestIdleLogsArePacked(t *testing.T) {
 	for _, w := range ws {
 		x.archived(w.log, 2)
 	}
-	// Each node makes a pack of what is due of its logs; a few wait for the pause behind their last failure.
+	// Each node makes a pack of what is due of its logs; a few wait for the pause behind their last
+	// failure.
 	if n := x.store.puts.Load() - before; n == 0 || n > logs/5 {
 		t.Errorf("%d packs for %d logs", n, logs)
 	}
@@ -87,7 +89,8 @@ func TestIdleLogsArePacked(t *testing.T) {
 	}
 }
 
-// The node that would pack a log is down: the next one does, and learns of what was packed before from the packs.
+// The node that would pack a log is down: the next one does, and learns of what was packed before
+// from the packs.
 func TestPackLeaderIsDown(t *testing.T) {
 	x := startPacking(t, func(c *Config) { c.PackEvery = 100 * time.Millisecond })
 	ws := x.idleLogs(60, 200)
@@ -145,7 +148,8 @@ func TestFullSegmentsAreNotPacked(t *testing.T) {
 		c.ack(w.watermark(c.inc, w.next-1), protocol.StatusOK)
 	}
 	x.archived(77, 60)
-	// On a busy machine another node may take over a segment that is late; TestOnePutForEachSegment counts exactly.
+	// On a busy machine another node may take over a segment that is late; TestOnePutForEachSegment
+	// counts exactly.
 	if n := x.store.puts.Load(); n != 0 || segmentPuts(x) < 3 || segmentPuts(x) > 5 {
 		t.Errorf("%d packs, %d PUTs in all", n, segmentPuts(x))
 	}
@@ -195,10 +199,12 @@ func TestCollectionMergesPacks(t *testing.T) {
 	}
 }
 
-// A node without room does not wait for the time of its next pack, nor for the age of what could go into it.
+// A node without room does not wait for the time of its next pack, nor for the age of what could go
+// into it.
 func TestFullNodePacksAtOnce(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
-	cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.FlushGrace, cfg.IdleRelease, cfg.PackEvery = 1<<20, 4<<20, 20*time.Millisecond, 100*time.Millisecond, time.Hour
+	cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.FlushGrace, cfg.IdleRelease, cfg.PackEvery =
+		1<<20, 4<<20, 20*time.Millisecond, 100*time.Millisecond, time.Hour
 	n := startNode(t, cfg)
 	c := dial(t, n)
 	log := protocol.LogID(500)
@@ -216,7 +222,10 @@ func TestFullNodePacksAtOnce(t *testing.T) {
 		return w, a.Status
 	}
 	first, _ := one(20) // the first pack does not wait, the next one would for an hour
-	eventually(t, "the first log to be archived", func() bool { l, _ := logAt(n, first.log); return l.ArchivedThrough == 1 })
+	eventually(t, "the first log to be archived", func() bool {
+		l, _ := logAt(n, first.log)
+		return l.ArchivedThrough == 1
+	})
 	full := false
 	for i := 0; i < 400 && !full; i++ {
 		_, status := one(3600_000)
@@ -225,5 +234,8 @@ func TestFullNodePacksAtOnce(t *testing.T) {
 	if !full {
 		t.Fatal("8 MB went into a budget of 4 MiB")
 	}
-	eventually(t, "appends to be taken again", func() bool { _, status := one(3600_000); return status == protocol.StatusOK })
+	eventually(t, "appends to be taken again", func() bool {
+		_, status := one(3600_000)
+		return status == protocol.StatusOK
+	})
 }

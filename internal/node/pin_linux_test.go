@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// pinned counts the threads of this process that may run on one processor only, by the kernel's own words. Without leader the first thread
-// of the process is left out: the runtime cannot end it, and puts it aside instead.
+// pinned counts the threads of this process that may run on one processor only, by the kernel's own
+// words. Without leader the first thread of the process is left out: the runtime cannot end it, and
+// puts it aside instead.
 func pinned(t *testing.T, leader bool) map[string]int {
 	t.Helper()
 	tasks, err := filepath.Glob("/proc/self/task/*/status")
@@ -34,7 +35,8 @@ func pinned(t *testing.T, leader bool) map[string]int {
 	return out
 }
 
-// The threads of shards are where PinCPUs says, and nothing else of the process is; they end with the node.
+// The threads of shards are where PinCPUs says, and nothing else of the process is; they end with
+// the node.
 func TestPinnedThreads(t *testing.T) {
 	before, others := pinned(t, true), pinned(t, false)
 	cfg := testConfig(t, "a", newStore())
@@ -73,11 +75,11 @@ func TestShardSpins(t *testing.T) {
 		nd := startNode(t, cfg)
 		c, w := dial(t, nd), newWriter(3)
 		c.begin(w)
-		before := nd.threads[0].loop.Stats().Sleeps
+		before := nd.threads[0].socket.Stats().Sleeps
 		for range n {
 			c.call(w.append(1, 100))
 		}
-		return nd.threads[0].loop.Stats().Sleeps - before
+		return nd.threads[0].socket.Stats().Sleeps - before
 	}
 	with, without := sleeps(maxSpin), sleeps(0)
 	t.Logf("%d and %d waits in the kernel for %d appends", with, without, n)

@@ -25,7 +25,8 @@ func watchful(cfg Config) Config {
 	return cfg
 }
 
-// inStore returns which LSNs up to last the objects of a log hold, and up to where they prove them committed.
+// inStore returns which LSNs up to last the objects of a log hold, and up to where they prove them
+// committed.
 func (x *trio) inStore(log protocol.LogID, last protocol.LSN) (held []bool, proven protocol.LSN) {
 	x.t.Helper()
 	objects, err := x.nodes[0].archive.Look(context.Background(), log, 0)
@@ -65,8 +66,8 @@ func wholeUpTo(held []bool) bool {
 	return true
 }
 
-// TestFailureSnapshot: with one of three nodes down the tail goes to the object store, what is committed with its proof and
-// what may be without; once, and not again for what comes after.
+// TestFailureSnapshot: with one of three nodes down the tail goes to the object store, what is
+// committed with its proof and what may be without; once, and not again for what comes after.
 func TestFailureSnapshot(t *testing.T) {
 	x := startWatchful(t)
 	w := newWriter(41)
@@ -76,7 +77,9 @@ func TestFailureSnapshot(t *testing.T) {
 		x.send(w.append(1, 200), 7)
 		w.cLSN = lsn - 1 // as a writer that has several in flight
 	}
-	eventually(t, "the nodes to know each other", func() bool { return len(x.nodes[0].Status().Peers) == 2 && len(x.nodes[1].Status().Peers) == 2 })
+	eventually(t, "the nodes to know each other", func() bool {
+		return len(x.nodes[0].Status().Peers) == 2 && len(x.nodes[1].Status().Peers) == 2
+	})
 	if got := x.store.puts.Load(); got != 0 {
 		t.Fatalf("%d objects although nobody is down", got)
 	}
@@ -96,10 +99,13 @@ func TestFailureSnapshot(t *testing.T) {
 			t.Errorf("node %s: archived through %d, want 4", n.cfg.ID, l.ArchivedThrough)
 		}
 	}
-	// What is written from here on has its quorum among the living, and is no reason for another snapshot.
+	// What is written from here on has its quorum among the living, and is no reason for another
+	// snapshot.
 	x.send(w.append(1, 200), 3)
 	turned := x.nodes[0].threads[0].beat.Load()
-	eventually(t, "the shard to look for endangered logs again", func() bool { return x.nodes[0].threads[0].beat.Load() > turned+2*int64(watchEvery) })
+	eventually(t, "the shard to look for endangered logs again", func() bool {
+		return x.nodes[0].threads[0].beat.Load() > turned+2*int64(watchEvery)
+	})
 	for _, n := range x.nodes[:2] {
 		if s := n.Status().Flush; s.Snapshots != 1 {
 			t.Errorf("node %s: %d snapshots of one failure", n.cfg.ID, s.Snapshots)
@@ -110,8 +116,8 @@ func TestFailureSnapshot(t *testing.T) {
 	}
 }
 
-// TestSnapshotOfEachNodesTail is trace H7: the leader's tail is not the tail. Each of the two that live lacks a record that the
-// other one holds, and only one knows that both are committed.
+// TestSnapshotOfEachNodesTail is trace H7: the leader's tail is not the tail. Each of the two that
+// live lacks a record that the other one holds, and only one knows that both are committed.
 func TestSnapshotOfEachNodesTail(t *testing.T) {
 	x := startWatchful(t)
 	w := newWriter(42)
@@ -120,7 +126,8 @@ func TestSnapshotOfEachNodesTail(t *testing.T) {
 	x.send(w.append(1, 200), 1|4) // b misses LSN 2
 	x.send(w.append(1, 200), 2|4) // a misses LSN 3
 	w.cLSN = 3
-	x.clients[0].ack(w.watermark(x.clients[0].inc, 0), protocol.StatusOK) // and b does not know that it holds a committed record
+	// and b does not know that it holds a committed record
+	x.clients[0].ack(w.watermark(x.clients[0].inc, 0), protocol.StatusOK)
 	stopNode(t, x.nodes[2])
 	for _, n := range x.nodes[:2] {
 		eventually(t, "a snapshot at "+string(n.cfg.ID), func() bool { return n.Status().Flush.Snapshots == 1 })
@@ -130,7 +137,8 @@ func TestSnapshotOfEachNodesTail(t *testing.T) {
 	}
 }
 
-// TestSnapshotAfterAWipe: a node that comes back with an empty disk answers, and holds nothing: the one that it was is down.
+// TestSnapshotAfterAWipe: a node that comes back with an empty disk answers, and holds nothing: the
+// one that it was is down.
 func TestSnapshotAfterAWipe(t *testing.T) {
 	x := startWatchful(t)
 	w := newWriter(43)
@@ -141,7 +149,9 @@ func TestSnapshotAfterAWipe(t *testing.T) {
 	if wiped.Incarnation() == x.peers[2] {
 		t.Fatal("the same incarnation on another disk")
 	}
-	eventually(t, "a snapshot", func() bool { return x.nodes[0].Status().Flush.Snapshots+x.nodes[1].Status().Flush.Snapshots > 0 })
+	eventually(t, "a snapshot", func() bool {
+		return x.nodes[0].Status().Flush.Snapshots+x.nodes[1].Status().Flush.Snapshots > 0
+	})
 	if held, _ := x.inStore(43, 2); !wholeUpTo(held) {
 		t.Errorf("the store holds %v", held[1:])
 	}
@@ -156,7 +166,8 @@ func TestSnapshotAfterAWipe(t *testing.T) {
 	})
 }
 
-// TestSnapshotWaitsForTheStore: what a store that fails did not take is written when it answers again.
+// TestSnapshotWaitsForTheStore: what a store that fails did not take is written when it answers
+// again.
 func TestSnapshotWaitsForTheStore(t *testing.T) {
 	x := startWatchful(t)
 	w := newWriter(44)
@@ -173,7 +184,8 @@ func TestSnapshotWaitsForTheStore(t *testing.T) {
 	}
 }
 
-// While one node is down, each record of a log that is archived up to its end is no reason for a snapshot, and an object, of its own.
+// While one node is down, each record of a log that is archived up to its end is no reason for a
+// snapshot, and an object, of its own.
 func TestNoSnapshotForEachRecord(t *testing.T) {
 	x := startWatchful(t)
 	w := newWriter(45)
@@ -199,7 +211,9 @@ func TestNoSnapshotForEachRecord(t *testing.T) {
 		write(3)
 		for _, n := range x.nodes[:2] {
 			turned := n.threads[0].beat.Load()
-			eventually(t, "two looks for endangered logs", func() bool { return n.threads[0].beat.Load() > turned+3*int64(watchEvery)/2 })
+			eventually(t, "two looks for endangered logs", func() bool {
+				return n.threads[0].beat.Load() > turned+3*int64(watchEvery)/2
+			})
 		}
 	}
 	if got := x.store.puts.Load() - puts; got != 0 {

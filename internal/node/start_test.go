@@ -63,7 +63,7 @@ func TestDirectoryRefusals(t *testing.T) {
 	if err := os.Rename(filepath.Join(cfg.Dir, identityName), aside); err != nil {
 		t.Fatal(err)
 	}
-	refused(cfg, "not whole")
+	refused(cfg, "incomplete")
 	if err := os.WriteFile(filepath.Join(cfg.Dir, identityName), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,8 @@ func TestRestartWithOtherShardCounts(t *testing.T) {
 		for log, w := range writers { // everything of the rounds before is where it was, and goes on
 			l, at := logAt(n, log)
 			if at != where[log] || l.Activated != 1 || l.Highest != w.next-1 {
-				t.Fatalf("round %d: log %d is in shard %d with %+v, was in %d with highest %d", round, log, at, l, where[log], w.next-1)
+				t.Fatalf("round %d: log %d is in shard %d with %+v, was in %d with highest %d",
+					round, log, at, l, where[log], w.next-1)
 			}
 			c.ack(to(inc, w.append(1, 40)), protocol.StatusOK)
 		}
@@ -187,7 +188,9 @@ func TestRestartWithOtherShardCounts(t *testing.T) {
 // brokenStore accepts every write, whatever the condition.
 type brokenStore struct{ objstore.Store }
 
-func (s brokenStore) Put(ctx context.Context, key string, body []byte, m map[string]string, _ objstore.Condition) (objstore.Info, error) {
+func (s brokenStore) Put(
+	ctx context.Context, key string, body []byte, m map[string]string, _ objstore.Condition,
+) (objstore.Info, error) {
 	return s.Store.Put(ctx, key, body, m, objstore.Always())
 }
 
@@ -220,8 +223,12 @@ func TestIdentityFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, bad := range map[string]string{
-		"newer": strings.Replace(golden, `"format": 1`, `"format": 2`, 1), "zero": strings.Replace(golden, "abc01", "00000", 1),
-		"hex": strings.Replace(golden, "abc01", "abcxy", 1), "shards": strings.Replace(golden, ": 2", ": 2000", 1), "cut": golden[:len(golden)/2], "empty": "",
+		"newer":  strings.Replace(golden, `"format": 1`, `"format": 2`, 1),
+		"zero":   strings.Replace(golden, "abc01", "00000", 1),
+		"hex":    strings.Replace(golden, "abc01", "abcxy", 1),
+		"shards": strings.Replace(golden, ": 2", ": 2000", 1),
+		"cut":    golden[:len(golden)/2],
+		"empty":  "",
 	} {
 		if err := os.WriteFile(path, []byte(bad), 0o600); err != nil {
 			t.Fatal(err)

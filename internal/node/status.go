@@ -17,31 +17,32 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Status is what StatusPath shows. It is for people and for tools that watch; fields may be added.
+// Status describes a node for operators and monitoring tools. It is served at StatusPath. More
+// fields may be added.
 type Status struct {
 	Identity
 	Address    string        `json:"address"`
 	UptimeMS   int64         `json:"uptime_ms"`
-	Durability string        `json:"durability"`        // the way to the disk; logs with memory durability say so themselves
+	Durability string        `json:"durability"`        // the disk write mode; see also LogStatus.Durability
 	Ready      string        `json:"ready"`             // "ready", or why not
-	DiskBudget int64         `json:"disk_budget_bytes"` // of all shards together; 0: none but the disk
+	DiskBudget int64         `json:"disk_budget_bytes"` // total for all shards; 0 means no limit
 	Flush      FlushStatus   `json:"flush"`
 	Pack       PackStatus    `json:"pack"`
 	Collect    CollectStatus `json:"collect"`
 	Peers      []PeerStatus  `json:"peers"`
 	HTTP       HTTPStatus    `json:"http"`
-	// Repairs are the latest of damaged logs, of which other nodes have sent records.
+	// Repairs lists the latest repairs of damaged logs from other nodes.
 	Repairs []Repair      `json:"repairs,omitempty"`
 	Detail  []ShardStatus `json:"shard_status"`
 }
 
-// FlushStatus says how archiving goes.
+// FlushStatus reports on archiving.
 type FlushStatus struct {
 	Done        uint64           `json:"done"`
 	Failed      uint64           `json:"failed"`
 	Running     int64            `json:"running"`
-	Pending     int64            `json:"pending"`   // stretches of committed records that are not archived
-	Snapshots   uint64           `json:"snapshots"` // failure snapshots of logs that were completed
+	Pending     int64            `json:"pending"`   // ranges of committed records that are not archived
+	Snapshots   uint64           `json:"snapshots"` // completed failure snapshots
 	LastError   string           `json:"last_error,omitempty"`
 	LastErrorAt *time.Time       `json:"last_error_at,omitempty"`
 	Store       string           `json:"store"`
@@ -54,7 +55,7 @@ type HTTPStatus struct {
 	Served, Refused, Malformed, Timeouts uint64
 }
 
-// ShardStatus is one shard.
+// ShardStatus describes one shard.
 type ShardStatus struct {
 	Shard    int          `json:"shard"`
 	Port     uint16       `json:"port"`
@@ -65,30 +66,31 @@ type ShardStatus struct {
 	Socket   SocketStatus `json:"socket"`
 	Parked   int          `json:"parked_reads"`
 	Logs     []LogStatus  `json:"logs"`
-	// MoreLogs is where the next page is, of an answer in pages.
+	// MoreLogs is the path of the next page, if there is one.
 	MoreLogs string `json:"more_logs,omitempty"`
 
 	ids []protocol.LogID // of all logs, in any order
 }
 
-// ShardCounts count since the start of the node.
+// ShardCounts holds a shard's counters. The counts begin when the node starts.
 type ShardCounts struct {
-	Messages, Batches, BadPackets, OtherCluster, OtherVersion, Unexpected, Forwarded, Overloaded, InboxRefused, Unanswered uint64
+	Messages, Batches, BadPackets, OtherCluster, OtherVersion, Unexpected uint64
+	Forwarded, Overloaded, InboxRefused, Unanswered                       uint64
 }
 
-// StoreStatus is a shard's store.
+// StoreStatus describes a shard's store.
 type StoreStatus struct {
 	Directory string
 	lst.Stats
-	// In place of the errors of lst.Stats, which have no JSON.
+	// NoSpace and IndexDamage replace the errors in lst.Stats, which JSON cannot encode.
 	NoSpace, IndexDamage string `json:",omitempty"`
 	Start                string `json:"start"`
 }
 
-// SocketStatus is a shard's socket.
+// SocketStatus describes a shard's socket.
 type SocketStatus struct {
 	ring.Stats
-	LastSendError string `json:",omitempty"` // in place of the error, which has no JSON
+	LastSendError string `json:",omitempty"` // replaces the error, which JSON cannot encode
 }
 
 func socketOf(s ring.Stats) SocketStatus {
@@ -99,7 +101,7 @@ func socketOf(s ring.Stats) SocketStatus {
 	return out
 }
 
-// LogStatus is what one node knows of one log.
+// LogStatus describes one log on one node.
 type LogStatus struct {
 	Log             string           `json:"log"`
 	Name            string           `json:"name"`
@@ -113,27 +115,36 @@ type LogStatus struct {
 	Highest         protocol.LSN     `json:"highest"`
 	Deleted         bool             `json:"deleted,omitempty"`
 	Damaged         []protocol.Range `json:"damaged,omitempty"`
-	// DoubtFrom, if not zero: the node may have held more from here on, and lost it. Unsure: what
-	// it has promised is lost too, and it takes part again when it has read the log's record.
+	// DoubtFrom, if not zero, is the first LSN from which the node may have lost records. Unsure
+	// means that the node has also lost its promise. It rejoins the log after reading the log's
+	// metadata.
 	DoubtFrom  protocol.LSN     `json:"doubt_from,omitempty"`
 	Unsure     bool             `json:"unsure,omitempty"`
 	IdleMS     int64            `json:"idle_ms"`
-	Unarchived uint64           `json:"unarchived_bytes"`  // held here above archived_through, committed or not
-	Missing    []protocol.Range `json:"missing,omitempty"` // above archived_through, of which no copy is here
+	Unarchived uint64           `json:"unarchived_bytes"`  // stored above archived_through, committed or not
+	Missing    []protocol.Range `json:"missing,omitempty"` // gaps in this node's records above archived_through
 
 	id       protocol.LogID
 	peers    []protocol.Incarnation
 	flushAge uint32 // in milliseconds
 }
 
-// status is called on the shard's thread; the result shares nothing with the machine. logWalk adds the logs.
+// status returns the shard's status without the logs, which logWalk adds. It runs on the shard's
+// thread. The result shares no memory with the state machine.
 func (t *thread) status(now protocol.Time) ShardStatus {
 	c := &t.counters
 	s := ShardStatus{
-		Shard: t.index, Port: t.port, Core: t.core.Stats(), Socket: socketOf(t.loop.Stats()), Parked: t.nparked,
-		Counters: ShardCounts{c.messages.Load(), c.batches.Load(), c.badPackets.Load(), c.otherCluster.Load(), c.otherVersion.Load(),
-			c.unexpected.Load(), c.forwarded.Load(), c.overloaded.Load(), t.inbox.refusals(), c.lost.Load() + t.post.unsent},
-		Store: StoreStatus{Directory: t.n.dir.shardDir(t.index), Stats: t.core.Store().Stats(), Start: startOf(&t.n.reports[t.index])},
+		Shard: t.index, Port: t.port, Core: t.core.Stats(), Socket: socketOf(t.socket.Stats()), Parked: t.parkedCount,
+		Counters: ShardCounts{
+			c.messages.Load(), c.batches.Load(), c.badPackets.Load(), c.otherCluster.Load(), c.otherVersion.Load(),
+			c.unexpected.Load(), c.forwarded.Load(), c.overloaded.Load(), t.inbox.refusals(),
+			c.lost.Load() + t.outbox.unsent,
+		},
+		Store: StoreStatus{
+			Directory: t.node.dir.shardDir(t.index),
+			Stats:     t.core.Store().Stats(),
+			Start:     startOf(&t.node.reports[t.index]),
+		},
 	}
 	if err := s.Store.Stats.NoSpace; err != nil {
 		s.Store.NoSpace, s.Store.Stats.NoSpace = err.Error(), nil
@@ -144,14 +155,16 @@ func (t *thread) status(now protocol.Time) ShardStatus {
 	return s
 }
 
-// startOf says in words what a store's recovery found.
+// startOf summarizes a store's recovery in words.
 func startOf(r *lst.RecoveryReport) string {
 	if r.Created {
 		return "created"
 	}
-	s := fmt.Sprintf("recovered %d files in %v, %d records replayed", r.Segments, r.Elapsed.Round(time.Millisecond), r.ReplayedRecords)
+	s := fmt.Sprintf("recovered %d files in %v, %d records replayed",
+		r.Segments, r.Elapsed.Round(time.Millisecond), r.ReplayedRecords)
 	if r.CutFile != "" {
-		s += fmt.Sprintf("; a torn tail of %d bytes was cut at offset %d of %s (%s)", r.CutBytes, r.CutOffset, r.CutFile, r.CutReason)
+		s += fmt.Sprintf("; a torn tail of %d bytes was cut at offset %d of %s (%s)",
+			r.CutBytes, r.CutOffset, r.CutFile, r.CutReason)
 	}
 	return s
 }
@@ -159,17 +172,17 @@ func startOf(r *lst.RecoveryReport) string {
 // statusTimeout bounds the wait for a shard's answer.
 const statusTimeout = 2 * time.Second
 
-var noAnswer = fmt.Sprintf("no answer within %v", statusTimeout)
+var noReply = fmt.Sprintf("no answer within %v", statusTimeout)
 
-// question asks a shard for its status, of all logs or of some.
-type question struct {
+// statusQuery requests a shard's status, including some or all of its logs.
+type statusQuery struct {
 	all    bool
 	logs   []protocol.LogID
 	ids    bool               // for ShardStatus.ids
-	answer chan<- ShardStatus // with room: the shard never waits for the reader
+	answer chan<- ShardStatus // buffered, so the shard never waits for the reader
 }
 
-func (t *thread) answer(now protocol.Time, q *question) {
+func (t *thread) answer(now protocol.Time, q *statusQuery) {
 	if q.all {
 		t.statuses.ask(now, t, q.answer)
 		return
@@ -186,29 +199,41 @@ func (t *thread) answer(now protocol.Time, q *question) {
 	q.answer <- s
 }
 
-// Status asks every shard and returns the whole picture. A shard that does not answer in time is named as such.
+// Status returns the status of the node and all its shards. If a shard does not reply in time, its
+// Problem field says so.
 func (n *Node) Status() Status {
-	s := n.status(question{all: true})
+	s := n.status(statusQuery{all: true})
 	for i := range s.Detail {
 		d := &s.Detail[i]
-		d.Logs = slices.Clone(d.Logs) // others may have got the same ones
+		d.Logs = slices.Clone(d.Logs) // other callers may share the slice
 		slices.SortFunc(d.Logs, func(a, b LogStatus) int { return cmp.Compare(a.id, b.id) })
 	}
 	return s
 }
 
-// status asks every shard the same question.
-func (n *Node) status(q question) Status {
-	s := Status{Identity: n.identity(), Address: n.advertise, UptimeMS: time.Since(n.started).Milliseconds(), Durability: n.cfg.durability(), Ready: "ready",
+// status sends the same query to every shard.
+func (n *Node) status(q statusQuery) Status {
+	s := Status{
+		Identity:   n.identity(),
+		Address:    n.advertise,
+		UptimeMS:   time.Since(n.started).Milliseconds(),
+		Durability: n.cfg.durability(),
+		Ready:      "ready",
 		DiskBudget: n.cfg.DiskBudgetBytes,
-		Flush: FlushStatus{Done: n.flusher.flushed.Load(), Failed: n.flusher.failed.Load(), Running: n.flusher.running.Load(), Snapshots: n.flusher.snapshots.Load(),
-			Store: n.cfg.Store.String(), Archive: n.archive.Counters()},
+		Flush: FlushStatus{
+			Done:      n.flusher.flushed.Load(),
+			Failed:    n.flusher.failed.Load(),
+			Running:   n.flusher.running.Load(),
+			Snapshots: n.flusher.snapshots.Load(),
+			Store:     n.cfg.Store.String(),
+			Archive:   n.archive.Counters(),
+		},
 		HTTP: HTTPStatus{int64(n.traffic.requests.Used()), n.traffic.bodies.Bytes(), n.traffic.served.Load(),
 			n.traffic.refused.Load(),
 			n.traffic.malformed.Load(), n.traffic.timeouts.Load()},
 	}
 	s.Pack, s.Collect, s.Peers, s.Repairs = n.packer.status(), n.collector.status(), n.watcher.status(),
-		n.mender.status()
+		n.repairer.status()
 	if err := n.ready(); err != nil {
 		s.Ready = err.Error()
 	}
@@ -228,7 +253,7 @@ func (n *Node) status(q question) Status {
 			case got := <-c:
 				s.Detail = append(s.Detail, got)
 			default:
-				s.Detail = append(s.Detail, ShardStatus{Shard: i, Problem: noAnswer})
+				s.Detail = append(s.Detail, ShardStatus{Shard: i, Problem: noReply})
 			}
 			continue
 		}
@@ -237,30 +262,30 @@ func (n *Node) status(q question) Status {
 			s.Detail = append(s.Detail, got)
 		case <-timeout:
 			expired = true
-			s.Detail = append(s.Detail, ShardStatus{Shard: i, Problem: noAnswer})
+			s.Detail = append(s.Detail, ShardStatus{Shard: i, Problem: noReply})
 		}
 	}
 	return s
 }
 
-// wait asks, and waits for the answer.
-func (t *thread) wait(q question) ShardStatus {
+// wait sends a query and waits for the reply.
+func (t *thread) wait(q statusQuery) ShardStatus {
 	select {
 	case s := <-t.ask(q):
 		return s
 	case <-time.After(statusTimeout):
-		return ShardStatus{Shard: t.index, Problem: noAnswer}
+		return ShardStatus{Shard: t.index, Problem: noReply}
 	}
 }
 
-// ask returns where the answer will be.
-func (t *thread) ask(q question) chan ShardStatus {
+// ask sends a query and returns the channel for the reply.
+func (t *thread) ask(q statusQuery) chan ShardStatus {
 	c := make(chan ShardStatus, 1)
 	q.answer = c
 	if !t.inbox.ask(q) {
 		c <- ShardStatus{Shard: t.index, Problem: "the shard has stopped"}
 	}
-	t.loop.Wake()
+	t.socket.Wake()
 	return c
 }
 
@@ -269,8 +294,8 @@ func (n *Node) serveStatus(w http.ResponseWriter, _ *http.Request) { writeJSON(w
 // pageLogs is how many logs a page of /status shows.
 const pageLogs = 1000
 
-// pages is what /status keeps for a while if there are many logs: their ids, and the latest page. So a
-// shard has to describe no more logs than a page shows, however often people ask.
+// pages briefly caches the log IDs and the latest page of /status if there are many logs. A shard
+// then describes at most one page of logs, however often the page is requested.
 type pages struct {
 	mu    sync.Mutex
 	until time.Time
@@ -282,8 +307,8 @@ type pages struct {
 // pageAge is how long pages are kept.
 const pageAge = time.Second
 
-// servePage answers people: a page of logs, from the one that the query names. Programs take
-// StatusPath, which has all of them.
+// servePage serves one page of logs for human readers, starting after the log named in the query.
+// Programs use StatusPath, which lists all logs.
 func (n *Node) servePage(w http.ResponseWriter, r *http.Request) {
 	p, after := &n.pages, r.URL.Query().Get("after")
 	p.mu.Lock()
@@ -296,12 +321,12 @@ func (n *Node) servePage(w http.ResponseWriter, r *http.Request) {
 	text := p.text
 	p.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(text) // the asker is gone
+	_, _ = w.Write(text) // fails only if the client has left
 }
 
-// page makes a page, from new ids or from those in n.pages, which must be locked.
+// page builds a page, and reloads the log IDs if fresh is set. The caller must lock n.pages.
 func (n *Node) page(after string, fresh bool) Status {
-	p, s := &n.pages, n.status(question{ids: fresh})
+	p, s := &n.pages, n.status(statusQuery{ids: fresh})
 	if fresh {
 		p.ids = make([][]protocol.LogID, len(s.Detail))
 	}
@@ -321,13 +346,13 @@ func (n *Node) page(after string, fresh bool) Status {
 		}
 		for some := range slices.Chunk(ids, walkSlice) {
 			if d.Problem == "" {
-				got := n.threads[i].wait(question{logs: some})
+				got := n.threads[i].wait(statusQuery{logs: some})
 				d.Logs, d.Problem = append(d.Logs, got.Logs...), got.Problem
 			}
 		}
 		incomplete = incomplete || d.Problem != ""
 	}
-	// If a shard hangs, those who ask meanwhile must not wait for it one after the other.
+	// Cache an incomplete page too, or every request would wait for a hung shard in turn.
 	if fresh && (logs > walkSlice || incomplete) {
 		p.until = time.Now().Add(pageAge)
 	}

@@ -12,19 +12,19 @@ import (
 	"github.com/btrlog/btrlog/internal/ring"
 )
 
-// StreamPath takes GET with the parameter port, the UDP port of a shard. The connection then becomes a
-// stream to that shard's thread: packets with their length in front, both ways (ring.Socket.Attach).
-// It is the way of messages that no datagram takes.
+// StreamPath upgrades a GET request to a stream, which carries messages too large for a datagram.
+// The query parameter "port" selects a shard by its UDP port. Both sides then exchange
+// length-prefixed packets (ring.Socket.Attach).
 const StreamPath = "/btrlog/v1/stream"
 
-// streamProtocol is what the connection is upgraded to.
+// streamProtocol is the value of the Upgrade header.
 const streamProtocol = "btrlog-stream"
 
 // maxStreams bounds the streams of a node. A client has one to each shard.
 const maxStreams = 2048
 
-// attached are the streams of a shard, by the address of the client that has each. Their slots are given back
-// when they have ended.
+// attached maps a shard's streams to their clients' addresses, so that each slot can be released
+// when its stream ends.
 type attached struct {
 	mu   sync.Mutex
 	from map[ring.Addr]string
@@ -55,7 +55,7 @@ func (n *Node) serveStream(w http.ResponseWriter, r *http.Request) {
 	a, err := t.attach(w)
 	if err != nil {
 		n.streams.Leave(r.RemoteAddr)
-		n.cfg.Logger.Debug("a stream was not taken", "from", r.RemoteAddr, "error", err)
+		n.cfg.Logger.Debug("stream not accepted", "from", r.RemoteAddr, "error", err)
 		return
 	}
 	t.attached.mu.Lock()
@@ -69,31 +69,32 @@ func (n *Node) serveStream(w http.ResponseWriter, r *http.Request) {
 func (t *thread) attach(w http.ResponseWriter) (ring.Addr, error) {
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		http.Error(w, "ask with HTTP/1.1", http.StatusHTTPVersionNotSupported)
+		http.Error(w, "streams require HTTP/1.1", http.StatusHTTPVersionNotSupported)
 		return ring.Addr{}, err
 	}
 	if buffered.Reader.Buffered() > 0 {
 		conn.Close()
 		return ring.Addr{}, errors.New("the client did not wait for the answer")
 	}
-	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", streamProtocol); err != nil {
+	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
+		streamProtocol); err != nil {
 		conn.Close()
 		return ring.Addr{}, err
 	}
-	return t.loop.Attach(conn, maxRequestBytes)
+	return t.socket.Attach(conn, maxRequestBytes)
 }
 
-// SyscallConn is for ring.Socket.Attach.
+// SyscallConn exposes the raw connection to ring.Socket.Attach.
 func (c *boundConn) SyscallConn() (syscall.RawConn, error) {
 	return c.Conn.(syscall.Conn).SyscallConn() // of a TCP listener
 }
 
-// leave gives back the slots of streams that have ended.
+// leave releases the slots of streams that have ended.
 func (t *thread) leave(slots *intake.Slots) {
 	t.attached.mu.Lock()
 	defer t.attached.mu.Unlock()
 	for a, from := range t.attached.from {
-		if !t.loop.Alive(a) {
+		if !t.socket.Alive(a) {
 			delete(t.attached.from, a)
 			slots.Leave(from)
 		}

@@ -7,17 +7,17 @@ import (
 	"runtime"
 )
 
-// Log nodes are made for Linux. Elsewhere they run too, so that programs that embed the client can be tested with a
-// cluster of their own, but without what is left out here.
+// Log nodes are designed for Linux. They also run on other systems, so that programs that embed the
+// client can test against a local cluster. This file stubs out the Linux-only features.
 
 // pin is for Linux only.
 func pin(int) error { return errors.New("threads can be pinned to processors on Linux only") }
 
-// giveWay does nothing: what runs in the background competes with the shards.
-func giveWay() {}
+// lowerPriority does nothing, so background work competes with the shards.
+func lowerPriority() {}
 
-// letOthers lets other goroutines run, but not other threads.
-func letOthers() { runtime.Gosched() }
+// yieldCPU lets other goroutines run, but not other threads.
+func yieldCPU() { runtime.Gosched() }
 
-// openFiles is not known.
+// openFiles reports that the descriptor limit is unknown.
 func openFiles() (limit uint64, known bool) { return 0, false }

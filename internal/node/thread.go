@@ -14,40 +14,42 @@ import (
 )
 
 const (
-	// tickEvery is how often a shard looks for segments to archive and for reads that waited long enough.
+	// tickEvery is how often a shard checks for segments to archive and for expired long polls.
 	tickEvery = 50 * time.Millisecond
-	// maxTick bounds the pause between two looks.
+	// maxTick bounds the interval between two ticks.
 	maxTick = time.Second
-	// releaseEvery is how often it looks for idle logs, and has the store give back files.
+	// releaseEvery is how often a shard checks for idle logs and reclaims files.
 	releaseEvery = time.Second
-	// maxBatchBytes, maxBatchMessages and maxReceives are where a batch ends although more has arrived: whoever waits for its
-	// answer, and what is due by time, must not wait for a flood of others to end.
+	// maxBatchBytes, maxBatchMessages and maxReceives end a batch even if more requests have
+	// arrived. A flood of requests must not hold up replies or periodic work.
 	maxBatchBytes    = 2 << 20
 	maxBatchMessages = 4096
 	maxReceives      = 16
-	// yieldEvery is how often the thread goes through the scheduler. A goroutine that never does counts as one that hogs its
-	// processor after 10 ms, and from then on the scheduler's monitor takes the processor away from every system call that it sees
-	// under way, and looks fifty times as often: that was a tenth of a node's processor time.
+	// yieldEvery is how often the thread yields to the Go scheduler. After 10 ms without a yield,
+	// the runtime treats a goroutine as a CPU hog. Its monitor then takes the processor away during
+	// every system call that it sees, and wakes fifty times as often. That cost a tenth of a node's
+	// CPU time.
 	yieldEvery = 5 * time.Millisecond
 )
 
 // thread is one shard: a core, a socket, and the one OS thread that drives both.
 type thread struct {
-	n     *Node
+	node  *Node
 	index int
 	port  uint16
-	// maxBatch is maxBatchBytes, or less when the store's files are small: a batch goes into one file.
+	// maxBatch is maxBatchBytes, or less if the store's files are small. A batch must fit in one
+	// file.
 	maxBatch int
 	core     *shard.Core
-	loop     *ring.Socket
+	socket   *ring.Socket
 	inbox    inbox
 
 	reclaim  chan struct{} // wakes the reclaimer
 	stopping atomic.Bool
-	alive    atomic.Bool  // in the loop, not latched
+	alive    atomic.Bool  // the loop is running and the store has not failed
 	beat     atomic.Int64 // protocol.Time of the last turn
 
-	// The thread's own.
+	// The shard's thread owns the remaining fields.
 	reader  wire.Reader
 	app     protocol.Append
 	push    protocol.Watermark
@@ -57,26 +59,27 @@ type thread struct {
 
 	attached attached
 	statuses logWalk[ShardStatus]
-	pictures logWalk[*picture]
+	samples  logWalk[*shardSample]
 
-	origins []origin
-	gate    *protocol.Gate[origin]
-	hold    holdFunc
-	looking []protocol.Lookup
-	post    post
-	plan    planning
-	parked  map[protocol.LogID][]parkedRead
-	nparked int
+	origins     []origin
+	gate        *protocol.Gate[origin]
+	hold        holdFunc
+	looking     []protocol.Lookup
+	outbox      outbox
+	plan        planning
+	parked      map[protocol.LogID][]parkedRead
+	parkedCount int
 
 	nextTick, nextRelease protocol.Time
 	yielded               protocol.Time
-	stepped               uint64 // messages when shrink looked last
+	stepped               uint64 // the message count at the last shrink
 	counters              counters
-	tally                 tally
+	metrics               shardMetrics
 	tracer                tracer
 }
 
-// origin is where the answer to a message goes: a socket or an HTTP request. Its index plus one is the machine's Peer.
+// origin is the destination of a reply: a socket address or an HTTP request. The state machine's
+// Peer is the index in thread.origins plus one.
 type origin struct {
 	to   ring.Addr
 	call *call
@@ -88,15 +91,15 @@ type parkedRead struct {
 	msg  *protocol.Read
 }
 
-// counters of a thread, for the status page. Each is written by the thread alone.
+// counters holds a thread's counts for the status page.
 type counters struct {
 	messages, batches, badPackets, otherCluster, otherVersion, unexpected, forwarded, overloaded, lost atomic.Uint64
 }
 
-// run is the thread's life. It returns nil after stop, and otherwise why the node must end.
+// run is the thread's main loop. It returns nil after stop. Any error must stop the node.
 func (t *thread) run() error {
 	runtime.LockOSThread()
-	if cpus := t.n.cfg.PinCPUs; len(cpus) == 0 {
+	if cpus := t.node.cfg.PinCPUs; len(cpus) == 0 {
 		defer runtime.UnlockOSThread()
 	} else if err := pin(cpus[t.index%len(cpus)]); err != nil { // and the OS thread ends with the goroutine
 		return fmt.Errorf("node: shard %d: %w", t.index, err)
@@ -107,18 +110,21 @@ func (t *thread) run() error {
 			return fmt.Errorf("node: shard %d: %w", t.index, err)
 		}
 	}
-	return t.loop.Flush() // the answers of the last batch
+	return t.socket.Flush() // sends the replies of the last batch
 }
 
-// stop makes run return after the batch under way. Any goroutine may call it.
+// stop makes run return after the current batch. Any goroutine may call it.
 func (t *thread) stop() {
 	t.stopping.Store(true)
-	t.loop.Wake()
+	t.socket.Wake()
 }
 
-// turn is one batch: what has arrived, one commit, the answers.
+// turn processes one batch. It steps the state machine with new datagrams, then with requests from
+// the inbox and the backlog. Next it does any periodic work that is due. A single commit then
+// covers all these changes and releases their replies. If no work remains, turn sleeps until a
+// message arrives or the next tick is due.
 func (t *thread) turn() error {
-	now := t.n.now()
+	now := t.node.now()
 	t.beat.Store(int64(now))
 	before := t.counters.messages.Load()
 	t.shares.begin(now, len(t.backlog.order), t.maxBatch)
@@ -132,32 +138,34 @@ func (t *thread) turn() error {
 	if now >= t.nextTick {
 		t.tick(now)
 	}
-	t.statuses.goOn(now)
-	t.pictures.goOn(now)
+	t.statuses.advance(now)
+	t.samples.advance(now)
 	if err := t.commit(now, int(t.counters.messages.Load()-before)); err != nil {
 		return err
 	}
-	// The answers leave with the wait, or else with the next turn's receive.
-	if !more && t.backlog.empty() && !t.statuses.under() && !t.pictures.under() {
+	// The replies are sent by Wait, or else by the next turn's Recv.
+	if !more && t.backlog.empty() && !t.statuses.inProgress() && !t.samples.inProgress() {
 		if now-t.yielded > protocol.Time(yieldEvery) {
 			t.yielded = now
 			runtime.Gosched()
 		}
-		if _, err := t.loop.Wait(time.Duration(t.nextTick - t.n.now())); err != nil {
+		if _, err := t.socket.Wait(time.Duration(t.nextTick - t.node.now())); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// receive steps the datagrams that have arrived, or lets them wait; more says that there may be others.
+// receive processes or queues the datagrams that have arrived. more reports that the socket may
+// hold further datagrams.
 func (t *thread) receive(now protocol.Time) (more bool, err error) {
 	for range maxReceives {
-		// A full batch ends it, but not while logs are mixed: who is quiet may be behind others in the socket (FA1).
+		// Stop at a full batch, unless traffic is mixed. A quiet log's datagram may then be queued
+		// after others in the socket (FA1).
 		if (t.core.BatchBytes() >= t.maxBatch || len(t.origins) >= maxBatchMessages) && !t.shares.isMixed(now) {
 			break
 		}
-		packets, err := t.loop.Recv()
+		packets, err := t.socket.Recv()
 		if err != nil {
 			return false, err
 		}
@@ -171,17 +179,17 @@ func (t *thread) receive(now protocol.Time) (more bool, err error) {
 	return true, nil
 }
 
-// packet steps the messages of one datagram. What cannot be read is counted and never answered (WI3), but for a peer of another
-// version, which is told ours.
+// packet processes the messages of one datagram. Unreadable packets are counted and get no reply
+// (WI3). The exception is a peer with another wire version, which gets a version notice.
 func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 	r := &t.reader
-	if err := r.Reset(p.Data, t.n.cluster); err != nil {
+	if err := r.Reset(p.Data, t.node.cluster); err != nil {
 		switch {
 		case errors.Is(err, wire.ErrCluster):
 			t.counters.otherCluster.Add(1)
 		case wire.Answerable(err):
 			t.counters.otherVersion.Add(1)
-			t.post.raw(p.From, wire.AppendNotice(nil, t.n.cluster))
+			t.outbox.raw(p.From, wire.AppendNotice(nil, t.node.cluster))
 		default:
 			t.counters.badPackets.Add(1)
 		}
@@ -192,9 +200,10 @@ func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 		to = to.WithPort(port)
 	}
 	for r.Next() {
-		if owner := t.n.owner(r.Log()); owner != t.index {
+		if owner := t.node.owner(r.Log()); owner != t.index {
 			if stream {
-				// The other thread cannot answer on it. The client asks by HTTP next, and learns the port.
+				// The owning thread cannot reply on this stream. The client retries over HTTP and
+				// learns the right port.
 				t.counters.unexpected.Add(1)
 				continue
 			}
@@ -210,7 +219,7 @@ func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 			}
 			t.admit(now, &t.app, to)
 			continue
-		case protocol.KindWatermark: // one for each record of a log that gets one now and then
+		case protocol.KindWatermark: // frequent, because a quiet log sends one per record
 			if err := r.Watermark(&t.push); err != nil {
 				t.counters.badPackets.Add(1)
 				continue
@@ -235,8 +244,8 @@ func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 	}
 }
 
-// forward hands the current message to the shard that owns its log, which answers from its own socket and says its port, so
-// that the next message goes there.
+// forward passes the current message to the shard that owns its log. That shard replies from its
+// own socket and includes its port, so the client sends the next message there.
 func (t *thread) forward(owner int, to ring.Addr) {
 	got, err := t.reader.Message() // a copy: the datagram's memory is ours only for this batch
 	if err != nil {
@@ -249,36 +258,36 @@ func (t *thread) forward(owner int, to ring.Addr) {
 		return
 	}
 	t.counters.forwarded.Add(1)
-	if o := t.n.threads[owner]; o.inbox.put(item{msg: m, size: m.MemoryBytes(), from: to}) {
-		o.loop.Wake()
+	if o := t.node.threads[owner]; o.inbox.put(item{msg: m, size: m.MemoryBytes(), from: to}) {
+		o.socket.Wake()
 		return
 	}
 	t.counters.overloaded.Add(1)
-	t.n.threads[owner].tally.answered(m.MessageKind(), protocol.StatusOverloaded)
-	t.post.message(to, m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation()))
+	t.node.threads[owner].metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
+	t.outbox.message(to, m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation()))
 }
 
 func (t *thread) step(now protocol.Time, m protocol.Request, from origin) {
 	t.counters.messages.Add(1)
-	t.tally.stepped(m)
+	t.metrics.stepped(m)
 	if a, ok := m.(*protocol.Append); ok {
 		t.trace(a)
 	}
 	switch t.hold(t.gate, t.core.Machine(), from, m) {
 	case protocol.HeldNot:
-		t.take(now, m, from)
+		t.apply(now, m, from)
 	case protocol.HeldFull:
 		t.refuse(m, from, protocol.Verdict{Status: protocol.StatusOverloaded})
 	}
 }
 
-// take passes a request to the shard after the gate has let it pass.
-func (t *thread) take(now protocol.Time, m protocol.Request, from origin) {
+// apply passes a request to the shard after the gate has admitted it.
+func (t *thread) apply(now protocol.Time, m protocol.Request, from origin) {
 	t.origins = append(t.origins, from)
 	t.core.Step(now, protocol.Peer(len(t.origins)), m)
 }
 
-// drain takes what other threads have queued into the backlog.
+// drain empties the inbox. It moves requests to the backlog and handles reports and queries.
 func (t *thread) drain(now protocol.Time) {
 	t.inbox.take(&t.in)
 	for i := range t.in.items {
@@ -291,65 +300,68 @@ func (t *thread) drain(now protocol.Time) {
 	for i := range t.in.reports {
 		t.reported(now, &t.in.reports[i])
 	}
-	for i := range t.in.asks {
-		t.answer(now, &t.in.asks[i])
+	for i := range t.in.queries {
+		t.answer(now, &t.in.queries[i])
 	}
-	for _, c := range t.in.looks {
-		t.pictures.ask(now, t, c)
+	for _, c := range t.in.sampleRequests {
+		t.samples.ask(now, t, c)
 	}
 }
 
-// fullRelease is how long a log must have been idle before its archived window is dropped at a node that has no room.
+// fullRelease caps Config.IdleRelease while a shard is out of disk space.
 const fullRelease = 2 * time.Second
 
-// tick does what is due by time.
+// tick does the periodic work.
 func (t *thread) tick(now protocol.Time) {
 	began := time.Now()
 	t.expire(now)
 	t.archive(now)
-	t.mend(now)
+	t.repair(now)
 	if now >= t.nextRelease {
 		t.nextRelease = now + protocol.Time(releaseEvery)
-		idle := t.n.cfg.IdleRelease
+		idle := t.node.cfg.IdleRelease
 		if t.core.Stats().Full {
-			idle = min(idle, fullRelease) // room for those who write is worth more than the memory of those who do not
+			idle = min(idle, fullRelease) // active logs need the space more than idle ones
 			if !t.plan.Gathering() && !t.plan.Idle() {
-				t.n.packer.full()
+				t.node.packer.full()
 			}
 		}
 		t.core.Release(now, protocol.Time(idle))
-		t.core.AskForRoom(now)
-		t.loop.Reap(time.Now())
-		t.leave(t.n.streams)
+		t.core.RecheckSpace(now)
+		t.socket.Reap(time.Now())
+		t.leave(t.node.streams)
 		t.shrink()
 		t.statuses.forget(now)
-		t.pictures.forget(now)
-		t.tally.logs.Store(int64(t.core.Count()))
+		t.samples.forget(now)
+		t.metrics.logs.Store(int64(t.core.Count()))
 		select {
 		case t.reclaim <- struct{}{}:
 		default:
 		}
 	}
-	// With very many logs a look at all of them takes long; it must stay a small part of the thread's time. A process that was
-	// stopped inside the look has not looked long, so there is a bound.
-	t.nextTick = t.n.now() + protocol.Time(min(max(tickEvery, 20*time.Since(began)), maxTick))
+	// With many logs a tick is slow, so scale the interval to keep ticks a small part of the
+	// thread's time. Cap the interval, because a tick also looks slow if the process was suspended.
+	t.nextTick = t.node.now() + protocol.Time(min(max(tickEvery, 20*time.Since(began)), maxTick))
 }
 
-// shrink gives back the memory of a burst when nothing has arrived for a while.
+// shrink releases the memory left over from a burst once the shard is idle.
 func (t *thread) shrink() {
 	n := t.counters.messages.Load()
-	if n == t.stepped && len(t.origins) == 0 && t.post.used == 0 {
+	if n == t.stepped && len(t.origins) == 0 && t.outbox.used == 0 {
 		t.backlog.shrink()
-		t.post.packets, t.origins, t.in.items, t.in.done = nil, nil, nil, nil
+		t.outbox.packets, t.origins, t.in.items, t.in.done = nil, nil, nil, nil
 	}
 	t.stepped = n
 }
 
-// commit ends the batch that began at turn, and sends its answers, which is all that the outside ever hears of it.
+// commit ends the batch that began at time turn. Core.Commit returns the replies only after it has
+// written the batch, so clients cannot observe the batch earlier. commit routes each reply to its
+// HTTP call or to the outbox, and wakes the long polls whose watermark has risen. Finally it
+// records the batch's latencies.
 func (t *thread) commit(turn protocol.Time, messages int) error {
 	before := t.core.Stats()
 	began := time.Now()
-	now := t.n.now()
+	now := t.node.now()
 	answers, err := t.core.Commit(now)
 	if err != nil {
 		t.alive.Store(false)
@@ -360,13 +372,13 @@ func (t *thread) commit(turn protocol.Time, messages int) error {
 	t.noteFull(after.Full)
 	if len(t.origins) > 0 {
 		t.counters.batches.Add(1)
-		if t.n.cfg.Observer != nil {
-			t.n.cfg.Observer.Batch(t.index, messages, int(after.Records-before.Records), written)
+		if t.node.cfg.Observer != nil {
+			t.node.cfg.Observer.Batch(t.index, messages, int(after.Records-before.Records), written)
 		}
 	}
 	for i := range answers.Acks {
 		a := &answers.Acks[i]
-		t.tally.answered(a.Ack.Answers(), a.Ack.Status)
+		t.metrics.countReply(a.Ack.Answers(), a.Ack.Status)
 		if a.Ack.Status == protocol.StatusConflict {
 			t.conflict(&a.Ack)
 		}
@@ -376,16 +388,16 @@ func (t *thread) commit(turn protocol.Time, messages int) error {
 			o.call.end(callAck)
 			o.call = nil
 		} else {
-			t.post.ack(o.to, &a.Ack)
+			t.outbox.ack(o.to, &a.Ack)
 		}
-		if t.nparked > 0 {
+		if t.parkedCount > 0 {
 			t.unpark(a.Ack.Log, a.Ack.CLSN)
 		}
 	}
 	for i := range answers.Replies {
 		t.reply(now, &answers.Replies[i])
 	}
-	// A request without an answer is told so: it was malformed in a way that the machine does not answer, or undone.
+	// End the HTTP calls that got no reply. Their requests were malformed or rolled back.
 	for i := range t.origins {
 		if c := t.origins[i].call; c != nil {
 			t.counters.lost.Add(1)
@@ -394,49 +406,51 @@ func (t *thread) commit(turn protocol.Time, messages int) error {
 	}
 	clear(t.origins)
 	t.origins = t.origins[:0]
-	err = t.post.queue()
-	if t.tally.appends > 0 {
-		// A batch that wrote nothing, such as one of records that are held already, made no difference of durability.
+	err = t.outbox.queue()
+	if t.metrics.appends > 0 {
+		// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
 		forced := after.Commits == before.Commits || after.ForcedCommits > before.ForcedCommits
 		apply, reply := time.Duration(now-turn), time.Since(began)-written
 		if t.tracer.lsn != 0 {
-			t.tracer.done(t.tally.appends, now, written, reply)
+			t.tracer.done(t.metrics.appends, now, written, reply)
 		}
-		t.tally.times(forced, apply, written, reply)
+		t.metrics.times(forced, apply, written, reply)
 	}
 	return err
 }
 
-// noteFull publishes whether appends are refused for want of space, and says when that changes.
+// noteFull publishes whether appends are refused for lack of space, and logs each change.
 func (t *thread) noteFull(full bool) {
-	if full == t.tally.full.Load() {
+	if full == t.metrics.full.Load() {
 		return
 	}
-	t.tally.full.Store(full)
+	t.metrics.full.Store(full)
 	if full {
-		t.n.cfg.Logger.Warn("disk budget used up, or disk full: appends are refused until there is room for a while", "shard", t.index)
+		t.node.cfg.Logger.Warn("disk budget used up, or disk full: appends are refused until space stays available",
+			"shard", t.index)
 	} else {
-		t.n.cfg.Logger.Warn("appends are taken again", "shard", t.index)
+		t.node.cfg.Logger.Warn("appends are accepted again", "shard", t.index)
 	}
 }
 
 // reply sends one reply, or parks it.
 func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut) {
-	t.tally.answered(r.Msg.Answers(), r.Msg.Outcome())
+	t.metrics.countReply(r.Msg.Answers(), r.Msg.Outcome())
 	o := &t.origins[r.To-1]
 	if o.call == nil {
-		limit := t.post.limit(o.to)
+		limit := t.outbox.limit(o.to)
 		if len(r.Refs) > 0 {
 			limit = min(limit, maxDatagramReply)
 		}
 		fillDatagram(t.core.View(), r, limit)
-		t.post.message(o.to, r.Msg)
+		t.outbox.message(o.to, r.Msg)
 		return
 	}
 	c := o.call
 	o.call = nil
-	if m, ok := r.Msg.(*protocol.ReadReply); ok && c.waitAbove != 0 && m.Status == protocol.StatusOK && m.CLSN <= c.waitAbove && now < c.until {
-		if t.nparked < maxParked {
+	if m, ok := r.Msg.(*protocol.ReadReply); ok && c.waitAbove != 0 && m.Status == protocol.StatusOK &&
+		m.CLSN <= c.waitAbove && now < c.until {
+		if t.parkedCount < maxParked {
 			t.park(m.Log, c)
 			return
 		}
@@ -445,18 +459,19 @@ func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut) {
 	c.end(callReply)
 }
 
-// maxDatagramReply bounds what a thread reads from its store for one answer, in bytes, however large a datagram the path takes.
+// maxDatagramReply bounds the bytes that a thread reads from its store for one reply, even if the
+// network allows larger datagrams.
 const maxDatagramReply = 16 << 10
 
-// maxParked bounds the long polls of one shard; more are answered at once.
+// maxParked bounds the long polls of one shard. Further reads get an immediate reply.
 const maxParked = 4096
 
 func (t *thread) park(log protocol.LogID, c *call) {
 	t.parked[log] = append(t.parked[log], parkedRead{c, c.read})
-	t.nparked++
+	t.parkedCount++
 }
 
-// unpark queues the reads that waited for a watermark below clsn again.
+// unpark requeues the reads that were waiting for the watermark to reach clsn.
 func (t *thread) unpark(log protocol.LogID, clsn protocol.LSN) {
 	list := t.parked[log]
 	if len(list) == 0 {
@@ -465,9 +480,9 @@ func (t *thread) unpark(log protocol.LogID, clsn protocol.LSN) {
 	t.resume(log, func(p *parkedRead) bool { return clsn > p.call.waitAbove })
 }
 
-// expire queues the reads that waited long enough.
+// expire requeues the parked reads whose deadline has passed.
 func (t *thread) expire(now protocol.Time) {
-	if t.nparked == 0 {
+	if t.parkedCount == 0 {
 		return
 	}
 	for log := range t.parked {
@@ -475,15 +490,15 @@ func (t *thread) expire(now protocol.Time) {
 	}
 }
 
-// resume moves the parked reads of a log for which due holds to what waits for the next turn, to be stepped again.
+// resume moves a log's parked reads to the backlog if due returns true for them.
 func (t *thread) resume(log protocol.LogID, due func(*parkedRead) bool) {
 	list := t.parked[log]
 	keep := list[:0]
 	for i := range list {
 		if due(&list[i]) {
-			list[i].call.waitAbove = 0 // this time the answer stands
+			list[i].call.waitAbove = 0 // do not park the read again
 			t.backlog.push(log, item{msg: list[i].msg, size: 256, call: list[i].call})
-			t.nparked--
+			t.parkedCount--
 		} else {
 			keep = append(keep, list[i])
 		}
@@ -496,12 +511,12 @@ func (t *thread) resume(log protocol.LogID, due func(*parkedRead) bool) {
 	}
 }
 
-// finish answers everything that still waits, and closes the inbox and the loop, which is its owner's to close. No answer of it
-// speaks of a write.
+// finish closes the socket and the inbox, and fails every waiting request. It never acknowledges a
+// write. It runs on the shard's thread because only the socket's owner may close the socket.
 func (t *thread) finish() {
 	t.alive.Store(false)
-	if err := t.loop.Close(); err != nil {
-		t.n.cfg.Logger.Warn("closing a socket", "shard", t.index, "error", err)
+	if err := t.socket.Close(); err != nil {
+		t.node.cfg.Logger.Warn("closing a socket", "shard", t.index, "error", err)
 	}
 	left := t.inbox.close()
 	for _, it := range append(left.items, t.backlog.all()...) {
@@ -524,11 +539,11 @@ func (t *thread) finish() {
 			p.call.end(callStop)
 		}
 	}
-	for _, c := range append(left.looks, t.pictures.waiting...) {
+	for _, c := range append(left.sampleRequests, t.samples.waiting...) {
 		close(c)
 	}
 	stopped := ShardStatus{Shard: t.index, Problem: "the shard has stopped"}
-	for _, q := range left.asks {
+	for _, q := range left.queries {
 		q.answer <- stopped
 	}
 	for _, c := range t.statuses.waiting {

@@ -9,12 +9,12 @@ import (
 	"github.com/btrlog/btrlog/internal/stagetrace"
 )
 
-// tracer notes where the time of some appends goes: those that their writer notes too (stagetrace). One of a batch is enough, since
-// all of a batch have the same times.
+// tracer records stage latencies for the same appends that the writer samples (stagetrace). One
+// trace per batch is enough, because all appends in a batch have the same timings.
 type tracer struct {
-	ring stagetrace.Ring[stagetrace.Node] // anybody's
+	ring stagetrace.Ring[stagetrace.Node] // safe for concurrent use
 
-	// The thread's own: what is picked, and the append of this batch.
+	// The shard's thread owns the sampling interval and the current batch's sampled append.
 	every uint64
 	log   protocol.LogID
 	epoch protocol.Epoch
@@ -22,15 +22,15 @@ type tracer struct {
 	since protocol.Time
 }
 
-// trace looks whether an append is one to be traced.
+// trace starts a trace if the append is sampled.
 func (t *thread) trace(a *protocol.Append) {
 	tr := &t.tracer
 	if tr.lsn != 0 || a.Kind != protocol.AppendNormal || a.Count == 0 {
 		return
 	}
 	if lsn := stagetrace.Pick(a.Log, a.First, a.Last(), tr.every); lsn != 0 {
-		// The turn has begun before the append was there.
-		tr.log, tr.epoch, tr.lsn, tr.since = a.Log, a.Epoch, lsn, t.n.now()
+		// Read the clock again, because the turn may have begun before the append arrived.
+		tr.log, tr.epoch, tr.lsn, tr.since = a.Log, a.Epoch, lsn, t.node.now()
 	}
 }
 
@@ -41,7 +41,7 @@ func (t *tracer) done(appends int, committed protocol.Time, write, reply time.Du
 	t.lsn = 0
 }
 
-// Traces returns the latest traces of all shards, in no order.
+// Traces returns the latest traces of all shards, in no particular order.
 func (n *Node) Traces() (all []stagetrace.Node) {
 	for _, t := range n.threads {
 		all = append(all, t.tracer.ring.All()...)
@@ -52,5 +52,5 @@ func (n *Node) Traces() (all []stagetrace.Node) {
 func (n *Node) serveTraces(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	_ = json.NewEncoder(w).Encode(n.Traces()) // the asker is gone
+	_ = json.NewEncoder(w).Encode(n.Traces()) // fails only if the client has left
 }

@@ -42,9 +42,18 @@ func eventually(t testing.TB, what string, ok func() bool) {
 
 func testConfig(t testing.TB, id string, store objstore.Store) Config {
 	t.Helper()
-	return Config{Dir: filepath.Join(t.TempDir(), id), ID: protocol.NodeID(id), Listen: "127.0.0.1:0", Store: store, Root: "cluster",
-		Buffered: true, SegmentBytes: 4 << 20, StartTimeout: 5 * time.Second, PackEvery: -1,
-		hold: holdNothing}
+	return Config{
+		Dir:          filepath.Join(t.TempDir(), id),
+		ID:           protocol.NodeID(id),
+		Listen:       "127.0.0.1:0",
+		Store:        store,
+		Root:         "cluster",
+		Buffered:     true,
+		SegmentBytes: 4 << 20,
+		StartTimeout: 5 * time.Second,
+		PackEvery:    -1,
+		hold:         holdNothing,
+	}
 }
 
 // holdNothing lets every request pass the gate. The clients of these tests write no metadata.
@@ -216,7 +225,11 @@ type writer struct {
 }
 
 func newWriter(log protocol.LogID) *writer {
-	return &writer{log: log, next: 1, set: protocol.Settings{Name: "orders-" + log.String(), Window: 8, SegmentBytes: 1 << 20, Qw: 2}}
+	return &writer{
+		log:  log,
+		next: 1,
+		set:  protocol.Settings{Name: "orders-" + log.String(), Window: 8, SegmentBytes: 1 << 20, Qw: 2},
+	}
 }
 
 func (w *writer) open(e protocol.Epoch) *protocol.Open {
@@ -231,12 +244,29 @@ func (w *writer) activate(inc protocol.Incarnation, e protocol.Epoch, start prot
 		}
 		w.history, w.epoch, w.next, w.seg, w.off = h, e, start, start, 0
 	}
-	return &protocol.Activate{Log: w.log, Epoch: e, Incarnation: inc, Start: start, B: start - 1, History: w.history, Settings: w.set}
+	return &protocol.Activate{
+		Log:         w.log,
+		Epoch:       e,
+		Incarnation: inc,
+		Start:       start,
+		B:           start - 1,
+		History:     w.history,
+		Settings:    w.set,
+	}
 }
 
 // append makes the next append of n records; the addressee is set by the caller.
 func (w *writer) append(n, size int) *protocol.Append {
-	a := &protocol.Append{Log: w.log, Epoch: w.epoch, Label: w.epoch, First: w.next, Count: uint32(n), SegStart: w.seg, SegOff: w.off, CLSN: w.cLSN}
+	a := &protocol.Append{
+		Log:      w.log,
+		Epoch:    w.epoch,
+		Label:    w.epoch,
+		First:    w.next,
+		Count:    uint32(n),
+		SegStart: w.seg,
+		SegOff:   w.off,
+		CLSN:     w.cLSN,
+	}
 	for range n {
 		p := payload(w.log, w.next, size)
 		a.Block = protocol.AppendRecord(a.Block, p, false)
@@ -297,11 +327,19 @@ type countingStore struct {
 	down atomic.Int64 // so many more fail
 }
 
-func (s *countingStore) Put(ctx context.Context, key string, body []byte, m map[string]string, c objstore.Condition) (objstore.Info, error) {
+func (s *countingStore) Put(
+	ctx context.Context, key string, body []byte, m map[string]string, c objstore.Condition,
+) (objstore.Info, error) {
 	if strings.Contains(key, s.part) {
 		s.puts.Add(1)
 		if s.down.Add(-1) >= 0 {
-			return objstore.Info{}, &objstore.Error{Store: s.String(), Op: "put", Key: key, Kind: objstore.ErrUnavailable, Err: errors.New("test: down")}
+			return objstore.Info{}, &objstore.Error{
+				Store: s.String(),
+				Op:    "put",
+				Key:   key,
+				Kind:  objstore.ErrUnavailable,
+				Err:   errors.New("test: down"),
+			}
 		}
 	}
 	return s.Store.Put(ctx, key, body, m, c)
@@ -323,7 +361,8 @@ func httpGet(t testing.TB, n *Node, path string) (int, string) {
 	return resp.StatusCode, string(b)
 }
 
-// runNode runs a node as a program does, and returns a client of it, what Run returned, and how to stop it.
+// runNode runs a node as a program does, and returns a client of it, what Run returned, and how to
+// stop it.
 func runNode(t testing.TB, cfg Config) (*client, <-chan error, context.CancelFunc) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -12,8 +12,8 @@ const (
 	optMTU6 = 24 // IPV6_MTU
 )
 
-// PathMTU asks the kernel for the MTU of the path to addr, as it knows it now: a datagram socket is connected for it, which
-// sends nothing.
+// PathMTU returns the kernel's current estimate of the path MTU to addr. It connects a temporary
+// datagram socket, which sends nothing.
 func PathMTU(addr netip.AddrPort) int {
 	family, level, opt := syscall.AF_INET6, syscall.IPPROTO_IPV6, optMTU6
 	var sa syscall.Sockaddr = &syscall.SockaddrInet6{Port: int(addr.Port()), Addr: addr.Addr().As16()}

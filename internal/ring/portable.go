@@ -14,19 +14,21 @@ import (
 	"time"
 )
 
-// Socket is an event loop over one UDP socket, built on package net. It serves clients on systems other than Linux on
-// amd64 and arm64. It is slower than the socket of system calls, because each datagram passes through a goroutine of
-// its own and takes a system call of its own.
+// Socket is an event loop over one UDP socket, built on package net. It is used everywhere except
+// on linux/amd64 and linux/arm64. It is slower than the Linux implementation, because each datagram
+// needs a goroutine handoff and its own system call.
 //
-// One goroutine reads the datagrams, and one each stream. They hand packets to the owner through a channel. Packets
-// that do not fit into it wait in the kernel, which drops datagrams when its buffer is full.
+// One goroutine reads datagrams, and each stream has another. These goroutines pass packets to the
+// owner through a channel. While the channel is full, packets wait in the kernel, which drops
+// datagrams once its buffer is full.
 //
-// All methods but Wake, NewBatch, SendBatch, Attach, Detach, Alive, Stats, LocalAddr and Close are for the owner alone:
-// one goroutine at a time. Config.Spin and Config.BusyPoll have no effect.
+// One goroutine at a time owns the socket. Other goroutines may call only Wake, NewBatch,
+// SendBatch, Attach, Detach, Alive, Stats, LocalAddr and Close. Config.Spin and Config.BusyPoll
+// have no effect.
 type Socket struct {
 	conn  *net.UDPConn
 	local Addr
-	size  int // Config.SocketBytes, as far as the system granted it
+	size  int // the buffer size that the system granted
 
 	arrived chan arrival  // from the readers to the owner
 	free    chan []byte   // memory for datagrams
@@ -35,9 +37,9 @@ type Socket struct {
 	readers sync.WaitGroup
 	streams streams
 
-	// The owner's.
-	taken   []arrival // what the last Recv returned
-	ahead   []arrival // what Wait took; the next Recv returns it
+	// Only the owner uses these fields.
+	taken   []arrival // returned by the last Recv
+	ahead   []arrival // received by Wait, for the next Recv
 	packets []Packet
 	timer   *time.Timer
 	out     *Batch
@@ -48,23 +50,25 @@ type Socket struct {
 	recvCalls, sendCalls, polls, sleeps             atomic.Uint64
 }
 
-// arrival is a received packet and the memory that is given back when the owner is done with it.
+// arrival is a received packet, with the memory to release once the owner is done with it.
 type arrival struct {
 	Packet
-	datagram []byte   // of Socket.free
-	large    *holding // of Socket.streams
+	datagram []byte       // returns to Socket.free
+	large    *reservation // counted by Socket.streams
 }
 
 const (
-	// sendTries and sendPause bound how long a full socket buffer may hold up a sender. UDP may drop, the protocol sends
-	// again. One try is not enough: a sender that gets no processor for a while finds the pause over before it has tried.
+	// sendTries and sendPause bound how long a full socket buffer may block a sender. Dropping is
+	// safe, because the protocol retransmits. One try is not enough, because a descheduled sender
+	// can miss its deadline before it has sent anything.
 	sendTries = 4
 	sendPause = 5 * time.Millisecond
-	// errorPause follows a failed receive, so that an error that stays does not keep a processor busy.
+	// errorPause follows a failed receive, so that a persistent error does not keep a CPU busy.
 	errorPause = time.Millisecond
 )
 
-// Listen binds a UDP socket to addr; port zero takes a free one. The address :: takes IPv4 and IPv6.
+// Listen binds a UDP socket to addr. Port zero selects a free port. The address :: accepts both
+// IPv4 and IPv6.
 func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -82,11 +86,20 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	}
 	n := cfg.Batch
 	local := numbered(conn.LocalAddr().(*net.UDPAddr).AddrPort(), map[string]string{})
-	s := &Socket{conn: conn, local: AddrFrom(local), size: buffers(conn, cfg.SocketBytes),
-		arrived: make(chan arrival, n), free: make(chan []byte, n), wake: make(chan struct{}, 1), done: make(chan struct{}),
-		packets: make([]Packet, 0, n), timer: time.NewTimer(0), out: newBatch(n)}
+	s := &Socket{
+		conn:    conn,
+		local:   AddrFrom(local),
+		size:    buffers(conn, cfg.SocketBytes),
+		arrived: make(chan arrival, n),
+		free:    make(chan []byte, n),
+		wake:    make(chan struct{}, 1),
+		done:    make(chan struct{}),
+		packets: make([]Packet, 0, n),
+		timer:   time.NewTimer(0),
+		out:     newBatch(n),
+	}
 	s.streams.init(cfg.StreamBytes)
-	size := cfg.MaxDatagram + 1 // one byte more tells that a datagram was longer
+	size := cfg.MaxDatagram + 1 // the extra byte reveals an oversized datagram
 	memory := make([]byte, n*size)
 	for i := range n {
 		s.free <- memory[i*size : (i+1)*size : (i+1)*size]
@@ -95,7 +108,8 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	return s, nil
 }
 
-// buffers asks for the size of the socket's buffers, and for less if the system refuses it. It returns what was granted.
+// buffers sets the size of the socket's buffers, halving it while the system refuses. It returns
+// the final size.
 func buffers(conn *net.UDPConn, size int) int {
 	for ; size > 64<<10; size /= 2 {
 		if errors.Join(conn.SetReadBuffer(size), conn.SetWriteBuffer(size)) == nil {
@@ -105,7 +119,7 @@ func buffers(conn *net.UDPConn, size int) int {
 	return size
 }
 
-func (s *Socket) over() bool {
+func (s *Socket) isClosed() bool {
 	select {
 	case <-s.done:
 		return true
@@ -151,8 +165,8 @@ func (s *Socket) readDatagrams() {
 	}
 }
 
-// numbered returns the address with its zone as a number, as AddrFrom wants it. Package net gives a name. zones keeps
-// what was found.
+// numbered replaces the zone name from package net with the interface number that AddrFrom needs.
+// zones caches the lookups.
 func numbered(a netip.AddrPort, zones map[string]string) netip.AddrPort {
 	name := a.Addr().Zone()
 	if name == "" {
@@ -181,13 +195,14 @@ func (s *Socket) deliver(a arrival) bool {
 	}
 }
 
-// Wait sends what is queued and blocks until packets are there, Wake is called, or timeout has passed; zero or less polls.
-// It may return early with no event. It returns ErrClosed after Close.
+// Wait sends the queued packets, then blocks until a packet arrives, Wake is called, or the timeout
+// expires. A timeout of zero or less polls without blocking. Wait may return early with no event.
+// It returns ErrClosed after Close.
 func (s *Socket) Wait(timeout time.Duration) (Event, error) {
-	if s.over() {
+	if s.isClosed() {
 		return 0, ErrClosed
 	}
-	_ = s.Flush() // ErrClosed is told below
+	_ = s.Flush() // ErrClosed is reported below
 	s.polls.Add(1)
 	ev := s.events()
 	if ev != 0 || timeout <= 0 {
@@ -209,7 +224,7 @@ func (s *Socket) Wait(timeout time.Duration) (Event, error) {
 	}
 }
 
-// events returns what has happened already.
+// events returns the pending events without blocking.
 func (s *Socket) events() (ev Event) {
 	select {
 	case <-s.wake:
@@ -228,8 +243,8 @@ func (s *Socket) events() (ev Event) {
 	return ev
 }
 
-// Wake makes the current or the next Wait return. Any goroutine may call it; many calls cost one wake-up. What was
-// published before Wake is visible to the owner after that Wait.
+// Wake makes the current or the next Wait return. Any goroutine may call it, and repeated calls are
+// coalesced. Writes made before Wake are visible to the owner after that Wait.
 func (s *Socket) Wake() {
 	select {
 	case s.wake <- struct{}{}:
@@ -238,10 +253,11 @@ func (s *Socket) Wake() {
 	}
 }
 
-// Recv sends what is queued and returns the packets that are there, at most Config.Batch, without blocking. Packets and
-// their Data belong to the loop and are valid until the next Recv or RecvWait. A full batch says that there may be more.
+// Recv sends the queued packets and returns up to Config.Batch received packets, without blocking.
+// The packets and their Data are valid until the next Recv or RecvWait. After a full batch, more
+// packets may be waiting.
 func (s *Socket) Recv() ([]Packet, error) {
-	if s.over() {
+	if s.isClosed() {
 		return nil, ErrClosed
 	}
 	_ = s.Flush() // ErrClosed only, which the next call returns
@@ -262,10 +278,10 @@ func (s *Socket) Recv() ([]Packet, error) {
 	return s.packets, nil
 }
 
-// RecvWait is Wait and Recv for an owner that knows that packets are coming: it waits for at most about RecvWaitTime, and
-// Wake does not end it sooner.
+// RecvWait combines Wait and Recv for an owner that expects packets soon. It waits up to about
+// RecvWaitTime. Wake does not interrupt it.
 func (s *Socket) RecvWait() ([]Packet, error) {
-	_ = s.Flush() // ErrClosed is told by Recv
+	_ = s.Flush() // Recv reports ErrClosed
 	if len(s.ahead) == 0 {
 		s.timer.Reset(RecvWaitTime)
 		select {
@@ -279,11 +295,11 @@ func (s *Socket) RecvWait() ([]Packet, error) {
 	return s.Recv()
 }
 
-// release gives back the memory of the packets that the last Recv returned.
+// release frees the memory of the packets that the last Recv returned.
 func (s *Socket) release() {
 	for i := range s.taken {
 		if a := &s.taken[i]; a.datagram != nil {
-			s.free <- a.datagram // there is room for all
+			s.free <- a.datagram // never blocks: the channel has space for every buffer
 		} else {
 			s.streams.release(a.large)
 		}
@@ -295,10 +311,21 @@ func (s *Socket) release() {
 // Stats returns the counters since Listen. Any goroutine may call it.
 func (s *Socket) Stats() Stats {
 	st := Stats{
-		Received: s.received.Load(), ReceivedBytes: s.receivedBytes.Load(), Truncated: s.truncated.Load(), ReceiveErrors: s.recvErrors.Load(),
-		Sent: s.sent.Load(), SentBytes: s.sentBytes.Load(), SendDropped: s.sendDropped.Load(), SendFailed: s.sendFailed.Load(),
-		ReceiveCalls: s.recvCalls.Load(), SendCalls: s.sendCalls.Load(), PollCalls: s.polls.Load(), Sleeps: s.sleeps.Load(),
-		Wakes: s.wakes.Load(), RecvBuffer: s.size, SendBuffer: s.size,
+		Received:      s.received.Load(),
+		ReceivedBytes: s.receivedBytes.Load(),
+		Truncated:     s.truncated.Load(),
+		ReceiveErrors: s.recvErrors.Load(),
+		Sent:          s.sent.Load(),
+		SentBytes:     s.sentBytes.Load(),
+		SendDropped:   s.sendDropped.Load(),
+		SendFailed:    s.sendFailed.Load(),
+		ReceiveCalls:  s.recvCalls.Load(),
+		SendCalls:     s.sendCalls.Load(),
+		PollCalls:     s.polls.Load(),
+		Sleeps:        s.sleeps.Load(),
+		Wakes:         s.wakes.Load(),
+		RecvBuffer:    s.size,
+		SendBuffer:    s.size,
 	}
 	if e := s.sendError.Load(); e != nil {
 		st.LastSendError = *e
@@ -306,20 +333,21 @@ func (s *Socket) Stats() Stats {
 	return st
 }
 
-// Close ends every Wait and closes the socket and its streams. Any goroutine may call it. Calls made later return ErrClosed.
+// Close interrupts Wait and closes the socket and its streams. Any goroutine may call it. Later
+// calls return ErrClosed.
 func (s *Socket) Close() error {
 	if !s.streams.close(s.done) {
 		return ErrClosed
 	}
-	_ = s.conn.Close() // of a socket: nothing can be lost
+	_ = s.conn.Close() // closing a socket cannot lose data
 	s.readers.Wait()
 	return nil
 }
 
-// Batch is a queue of packets. It is made once by NewBatch and used again and again. It belongs to one goroutine at a time.
+// Batch is a reusable queue of packets, created by NewBatch. It is not safe for concurrent use.
 type Batch struct {
 	queue  []queued
-	packet []byte // a datagram whose head and body were put together
+	packet []byte // scratch space for joining a head and a body
 }
 
 // queued is a packet in a Batch.
@@ -330,7 +358,8 @@ type queued struct {
 	body []byte
 }
 
-// NewBatch returns a queue of at most n packets for SendBatch. It belongs to one goroutine at a time.
+// NewBatch returns a queue of at most n packets for SendBatch. It belongs to one goroutine at a
+// time.
 func (s *Socket) NewBatch(n int) *Batch { return newBatch(max(1, min(n, maxBatch))) }
 
 func newBatch(n int) *Batch { return &Batch{queue: make([]queued, 0, n)} }
@@ -341,8 +370,9 @@ func (b *Batch) Len() int { return len(b.queue) }
 // Add adds a packet and borrows data until SendBatch. It returns false when the batch is full.
 func (b *Batch) Add(to Addr, data []byte) bool { return b.AddParts(to, nil, data) }
 
-// AddParts adds a packet made of head and body. head is copied, at most MaxHead bytes (more panics: it is a bug of the
-// caller); body is borrowed until SendBatch. So one body goes to many nodes, each with its own header.
+// AddParts adds a packet made of head and body, so that one body can go to many nodes with
+// different headers. It copies head and borrows body until SendBatch. It panics if head is longer
+// than MaxHead.
 func (b *Batch) AddParts(to Addr, head, body []byte) bool {
 	if len(head) > MaxHead {
 		panic("ring: head of a datagram longer than MaxHead")
@@ -355,25 +385,28 @@ func (b *Batch) AddParts(to Addr, head, body []byte) bool {
 	return true
 }
 
-// Send queues a packet. data is borrowed until the next Flush, Wait or Recv, which sends it. A full queue is flushed.
+// Send queues a packet. data is borrowed until the next Flush, Wait or Recv, which sends it. A full
+// queue is flushed.
 func (s *Socket) Send(to Addr, data []byte) { s.SendParts(to, nil, data) }
 
-// SendParts queues a packet made of head, at most MaxHead bytes and copied, and body, borrowed as by Send.
+// SendParts is like Send for a packet made of head and body. It borrows body and copies head, which
+// must not exceed MaxHead bytes.
 func (s *Socket) SendParts(to Addr, head, body []byte) {
 	if !s.out.AddParts(to, head, body) {
-		_ = s.Flush() // ErrClosed is told by the caller's own Flush
+		_ = s.Flush() // the caller's own Flush reports ErrClosed
 		s.out.AddParts(to, head, body)
 	}
 }
 
-// Flush sends what is queued. It returns only ErrClosed: a packet that cannot be sent is dropped and counted.
+// Flush sends the queued packets. It drops and counts those that cannot be sent, so the only
+// possible error is ErrClosed.
 func (s *Socket) Flush() error {
 	_, err := s.SendBatch(s.out)
 	return err
 }
 
-// SendBatch sends the packets of b, empties it, and returns how many went out. Any goroutine may call it, several at the
-// same time with a batch each. It returns only ErrClosed.
+// SendBatch sends the packets in b, empties b, and returns the number sent. Goroutines may call it
+// concurrently with separate batches. The only possible error is ErrClosed.
 func (s *Socket) SendBatch(b *Batch) (sent int, err error) {
 	if len(b.queue) == 0 {
 		return 0, nil
@@ -382,7 +415,7 @@ func (s *Socket) SendBatch(b *Batch) (sent int, err error) {
 		clear(b.queue) // lets go of the caller's memory
 		b.queue = b.queue[:0]
 	}()
-	if s.conn.SetWriteDeadline(time.Now().Add(sendPause)) != nil || s.over() {
+	if s.conn.SetWriteDeadline(time.Now().Add(sendPause)) != nil || s.isClosed() {
 		return 0, ErrClosed
 	}
 	for i, tries := 0, 0; i < len(b.queue); {
@@ -406,7 +439,7 @@ func (s *Socket) SendBatch(b *Batch) (sent int, err error) {
 			s.sendDropped.Add(1)
 		default:
 			s.sendFailed.Add(1)
-			reason := err // so that only this one is allocated
+			reason := err // a copy, so that err does not escape to the heap
 			s.sendError.Store(&reason)
 		}
 	}
@@ -427,7 +460,8 @@ func (s *Socket) send(b *Batch, m *queued) error {
 	return err
 }
 
-// PathMTU returns the MTU of the interface that leads to addr. The path beyond it may take less.
+// PathMTU returns the MTU of the interface that leads to addr. The rest of the path may have a
+// smaller MTU.
 func PathMTU(addr netip.AddrPort) int {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(addr)) // sends nothing
 	if err != nil {

@@ -13,44 +13,44 @@ import (
 	"time"
 )
 
-// errStreamLost: a packet was not sent because its stream has ended, or takes no more.
-var errStreamLost = errors.New("ring: the stream takes no packet")
+// errStreamLost means that a packet was dropped because its stream has ended or is backed up.
+var errStreamLost = errors.New("ring: the stream is closed or full")
 
-// stream is one connection. A goroutine reads from it, another one writes to it.
+// stream is one connection, with one reading and one writing goroutine.
 type stream struct {
-	conn  net.Conn
-	addr  Addr
-	most  int          // bytes of a packet
-	since atomic.Int64 // when the last byte of an incomplete packet came, in nanoseconds since the epoch; 0: there is none
+	conn     net.Conn
+	addr     Addr
+	maxBytes int          // largest packet accepted
+	since    atomic.Int64 // Unix nanoseconds of an incomplete packet's latest byte; 0 if none
 
 	mu      sync.Mutex
-	out     []byte        // what the writer has not taken yet
-	waiting int           // bytes in out and with the writer
-	more    chan struct{} // holds a value while out may have something
+	out     []byte        // bytes queued for the writer
+	waiting int           // bytes in out or being written
+	more    chan struct{} // signals that out may have data
 	ended   chan struct{}
 }
 
-// streams are those of a socket.
+// streams holds the streams of a socket.
 type streams struct {
 	mu     sync.Mutex
 	closed bool
 	byAddr map[Addr]*stream
 	next   uint64
 
-	most   int        // Config.StreamBytes
-	held   int        // bytes of packets beyond streamStart each
-	beyond *holding   // the packet that may go beyond most (S2)
-	less   *sync.Cond // held, beyond or byAddr has changed
+	maxBytes int          // Config.StreamBytes
+	held     int          // total bytes by which packets exceed streamStart
+	beyond   *reservation // the packet that may exceed maxBytes (ST2)
+	changed  *sync.Cond   // signals a change in held, beyond or byAddr
 }
 
-// holding is the memory of one packet beyond streamStart.
-type holding struct{ bytes int }
+// reservation counts the memory that one packet uses beyond streamStart.
+type reservation struct{ bytes int }
 
-func (t *streams) init(most int) {
-	t.most, t.byAddr, t.less = most, make(map[Addr]*stream), sync.NewCond(&t.mu)
+func (t *streams) init(maxBytes int) {
+	t.maxBytes, t.byAddr, t.changed = maxBytes, make(map[Addr]*stream), sync.NewCond(&t.mu)
 }
 
-// close ends all streams and closes done. It returns false if that was done before.
+// close ends all streams and closes done. It returns false if they were already closed.
 func (t *streams) close(done chan struct{}) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,15 +65,15 @@ func (t *streams) close(done chan struct{}) bool {
 	return true
 }
 
-// end closes a stream, once. Under mu.
+// end closes a stream if it is still open. The caller must hold mu.
 func (t *streams) end(st *stream) {
 	if t.byAddr[st.addr] == nil {
 		return
 	}
 	delete(t.byAddr, st.addr)
 	close(st.ended)
-	_ = st.conn.Close() // the other end notices what it has not got
-	t.less.Broadcast()
+	_ = st.conn.Close() // the peer detects any missing data
+	t.changed.Broadcast()
 }
 
 func (t *streams) get(a Addr) *stream {
@@ -82,10 +82,10 @@ func (t *streams) get(a Addr) *stream {
 	return t.byAddr[a]
 }
 
-// Attach makes a TCP connection a stream, which takes packets of at most most bytes. It returns the address
-// of the other end. The connection belongs to the socket from now on, also after an error. Any goroutine may
-// call it.
-func (s *Socket) Attach(c net.Conn, most int) (Addr, error) {
+// Attach turns a TCP connection into a stream that accepts packets of up to maxBytes. It returns
+// the address of the other end. The socket takes ownership of the connection, even on error. Any
+// goroutine may call Attach.
+func (s *Socket) Attach(c net.Conn, maxBytes int) (Addr, error) {
 	t := &s.streams
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +98,13 @@ func (s *Socket) Attach(c net.Conn, most int) (Addr, error) {
 		return Addr{}, err
 	}
 	t.next++
-	st := &stream{conn: c, addr: streamAddr(t.next), most: most, more: make(chan struct{}, 1), ended: make(chan struct{})}
+	st := &stream{
+		conn:     c,
+		addr:     streamAddr(t.next),
+		maxBytes: maxBytes,
+		more:     make(chan struct{}, 1),
+		ended:    make(chan struct{}),
+	}
 	t.byAddr[st.addr] = st
 	s.readers.Go(func() {
 		s.readStream(st)
@@ -111,7 +117,7 @@ func (s *Socket) Attach(c net.Conn, most int) (Addr, error) {
 	return st.addr, nil
 }
 
-// Alive reports whether a stream takes packets.
+// Alive reports whether a stream is still open.
 func (s *Socket) Alive(a Addr) bool { return s.streams.get(a) != nil }
 
 // Detach ends a stream. Any goroutine may call it, any number of times.
@@ -123,7 +129,7 @@ func (s *Socket) Detach(a Addr) {
 	}
 }
 
-// Reap closes the streams on which a packet has begun and does not go on. The owner calls it now and then.
+// Reap closes streams that have stalled in the middle of a packet. The owner calls it periodically.
 func (s *Socket) Reap(now time.Time) {
 	t := &s.streams
 	t.mu.Lock()
@@ -157,7 +163,7 @@ func (t *streams) send(to Addr, head, body []byte) error {
 	return nil
 }
 
-// write sends what is queued until the stream ends.
+// write sends queued data until the stream ends.
 func (st *stream) write() {
 	var spare []byte
 	for {
@@ -182,7 +188,7 @@ func (st *stream) write() {
 	}
 }
 
-// keepWritten is the size, in bytes, of the largest memory that a stream keeps for what it sends next.
+// keepWritten is the largest send buffer that a stream reuses, in bytes.
 const keepWritten = 256 << 10
 
 // readStream hands the packets of a stream to the owner until the stream ends.
@@ -198,10 +204,10 @@ func (s *Socket) readStream(st *stream) {
 			return
 		}
 		size := int(binary.LittleEndian.Uint32(length))
-		if size <= 0 || size > st.most {
+		if size <= 0 || size > st.maxBytes {
 			return
 		}
-		_, _ = in.Discard(4) // it has just been seen
+		_, _ = in.Discard(4) // cannot fail after Peek
 		data, large := s.readPacket(st, in, size)
 		if data == nil || !s.deliver(arrival{Packet: Packet{From: st.addr, Data: data}, large: large}) {
 			s.streams.release(large)
@@ -210,17 +216,17 @@ func (s *Socket) readStream(st *stream) {
 	}
 }
 
-// readPacket reads a packet of size bytes. Its memory grows as the bytes arrive (S2). The data is nil if the stream
-// has ended.
-func (s *Socket) readPacket(st *stream, in io.Reader, size int) (data []byte, large *holding) {
+// readPacket reads a packet of size bytes. Its memory grows as the bytes arrive (ST2). The data is
+// nil if the stream has ended.
+func (s *Socket) readPacket(st *stream, in io.Reader, size int) (data []byte, large *reservation) {
 	data = make([]byte, min(size, streamStart))
 	for n := 0; n < size; {
 		if n == len(data) {
 			if large == nil {
-				large = new(holding)
+				large = new(reservation)
 			}
 			more := min(size, 2*n) - n
-			if !s.streams.hold(st, large, more) {
+			if !s.streams.reserve(st, large, more) {
 				return nil, large
 			}
 			data = append(data, make([]byte, more)...)
@@ -236,11 +242,12 @@ func (s *Socket) readPacket(st *stream, in io.Reader, size int) (data []byte, la
 	return data, large
 }
 
-// hold waits until a packet may take n bytes more, and counts them. It returns false if the stream has ended.
-func (t *streams) hold(st *stream, large *holding, n int) bool {
+// reserve reserves n more bytes for a packet, waiting if necessary. It returns false if the stream
+// has ended.
+func (t *streams) reserve(st *stream, large *reservation, n int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for t.held+n > t.most && t.beyond != large {
+	for t.held+n > t.maxBytes && t.beyond != large {
 		if t.byAddr[st.addr] == nil {
 			return false
 		}
@@ -248,15 +255,15 @@ func (t *streams) hold(st *stream, large *holding, n int) bool {
 			t.beyond = large
 			break
 		}
-		t.less.Wait()
+		t.changed.Wait()
 	}
 	large.bytes += n
 	t.held += n
 	return true
 }
 
-// release gives back the memory of a packet; nil is one that held none.
-func (t *streams) release(large *holding) {
+// release frees a packet's reservation, which may be nil.
+func (t *streams) release(large *reservation) {
 	if large == nil {
 		return
 	}
@@ -266,5 +273,5 @@ func (t *streams) release(large *holding) {
 	if t.beyond == large {
 		t.beyond = nil
 	}
-	t.less.Broadcast()
+	t.changed.Broadcast()
 }

@@ -1,30 +1,38 @@
-// Package ring is the event loop of one thread: datagrams in, datagrams out, wake-ups and a deadline, all from the same
-// thread and without the scheduler between a datagram and its answer. A log node's shard owns one, and so does a client's
-// receiver; the client's senders share the client's through SendBatch.
+// Package ring provides a single-threaded network event loop. One thread receives datagrams, sends
+// replies and waits for wake-ups or a deadline. The Go scheduler never comes between a datagram and
+// its reply. Each shard of a log node owns a Socket, and so does a client's receiver. The client's
+// senders share that socket through SendBatch.
 //
-// Socket is the loop. Send only queues; Flush, Wait and Recv send what is queued.
+// Send only queues a packet. Flush, Wait and Recv transmit the queue. A typical loop is:
 //
-//	loop:
-//		packets := Recv()                  never blocks; step each; write what must be durable; encode replies
-//		Send…
-//		Wait(until the next deadline)      sends them; Recv does, if there may be more and one must not wait
+//	Recv()            never blocks
+//	...               process the packets, make the changes durable, encode the replies
+//	Send(...)         queues the replies
+//	Wait(timeout)     sends them; skip it if more packets may be waiting
 //
-// There are two kinds of Socket, with the same methods. The files with _linux in their names hold that of plain system calls, for
-// Linux on amd64 and arm64. The files portable.go and portable_stream.go hold that of package net, for all other systems. The
-// build tag btrlog_portable selects it on Linux, for tests. The rest of this comment is about the first.
+// Socket has two implementations with the same methods. The Linux one uses raw system calls on
+// amd64 and arm64. The portable one (portable.go, portable_stream.go) uses package net on all other
+// systems. Tests select it on Linux with the build tag btrlog_portable. The rest of this comment
+// describes the Linux implementation.
 //
-// Why not io_uring: it was built and measured, and did not win (docs/ARCHITECTURE.md, "Event loop").
-// Why not package net: its poller wakes a goroutine on whatever thread is free and makes two passes through the scheduler
-// per datagram, which was measured at 15 to 60 µs; its reads take one datagram per call and its write path locks.
-// Why package syscall and not golang.org/x/sys/unix: recvmmsg and sendmmsg need raw calls in both, everything else that
-// is used here is in syscall, and this package is linked into every client.
+// # Alternatives
 //
-// Rules:
+// An io_uring implementation was measured and was not faster (docs/ARCHITECTURE.md, "Event loop").
 //
-//	L1  Calls that can block (Wait, RecvWait, a send without room) tell the runtime so, else a garbage collection
-//	    would wait for the network. Calls that cannot block do not tell it: that costs more than the call.
-//	L2  Nothing is allocated after Listen and NewBatch.
-//	L3  Datagrams may be dropped, by us too; every drop is counted in Stats.
+// Package net wakes a goroutine on any free thread. That takes two passes through the scheduler per
+// datagram, measured at 15 to 60 µs. It also reads only one datagram per call and takes a lock to
+// write.
+//
+// Package golang.org/x/sys/unix would add a dependency to every client for no gain. It also needs
+// raw calls for recvmmsg and sendmmsg, and package syscall has everything else.
+//
+// # Invariants
+//
+//   - Calls that can block notify the Go runtime, so that garbage collection never waits for the
+//     network (RG1). These are Wait, RecvWait, and sends on a full buffer. Other calls skip the
+//     notification, which would cost more than the call.
+//   - Datagrams cause no allocations after Listen and NewBatch (RG2).
+//   - The socket may drop datagrams, and counts every drop in Stats (RG3).
 package ring
 
 import (
@@ -35,17 +43,17 @@ import (
 	"time"
 )
 
-// Event tells why Wait returned; zero: the timeout passed.
+// Event reports why Wait returned. It is zero after a timeout.
 type Event uint8
 
 const (
-	// Readable: Recv will find datagrams.
+	// Readable means that Recv will find packets.
 	Readable Event = 1 << iota
-	// Woken: Wake was called.
+	// Woken means that Wake was called.
 	Woken
 )
 
-// ErrClosed: the loop was closed.
+// ErrClosed is returned by calls on a closed Socket.
 var ErrClosed = errors.New("ring: closed")
 
 // Packet is one received datagram.
@@ -54,23 +62,24 @@ type Packet struct {
 	Data []byte
 }
 
-// Config of a loop. Zero fields take the default.
+// Config configures a Socket. A zero field selects its default.
 type Config struct {
-	// Batch is the most datagrams received or sent by one system call. Default 64, at most 1024.
+	// Batch is the maximum number of datagrams per system call. Default 64, at most 1024.
 	Batch int
-	// MaxDatagram is the largest datagram that is received, in bytes; larger ones are dropped and counted as Truncated.
-	// Default and limit 65536.
+	// MaxDatagram is the largest datagram accepted, in bytes. Larger ones are dropped and counted
+	// as Truncated. The default and maximum is 65536.
 	MaxDatagram int
-	// SocketBytes is the size asked for each of the socket's two buffers. The kernel may grant less: Stats says what
-	// it granted. Default 4 MiB.
+	// SocketBytes is the requested size of the send buffer and of the receive buffer. The kernel
+	// may grant less; Stats has the actual sizes. Default 4 MiB.
 	SocketBytes int
-	// StreamBytes bounds the memory of packets that are arriving on streams and are not complete. Default 64 MiB.
+	// StreamBytes bounds the memory for partly received packets on streams. Default 64 MiB.
 	StreamBytes int
-	// Spin is for how long Wait looks again and again before it sleeps. It keeps a processor busy that the sender may need, so it
-	// helps only where every loop has a processor of its own. Zero sleeps at once.
+	// Spin is how long Wait polls before it sleeps. Spinning occupies a CPU that the sender may
+	// need, so it helps only if every loop has its own CPU. Zero disables spinning.
 	Spin time.Duration
-	// BusyPoll is for how long a system call that finds no datagram asks the network card itself (SO_BUSY_POLL), rounded to
-	// microseconds; without the privilege, or a driver that can do it, it changes nothing. It does nothing on the loopback.
+	// BusyPoll is how long a system call polls the network card if no datagram is waiting
+	// (SO_BUSY_POLL). It is rounded to microseconds. It requires privileges and driver support, and
+	// has no effect on loopback.
 	BusyPoll time.Duration
 }
 
@@ -82,10 +91,10 @@ const (
 	defaultStreams = 64 << 20
 	maxSocketBytes = 1 << 30
 
-	// MaxHead is the longest head of SendParts and Batch.AddParts, in bytes.
+	// MaxHead is the longest head that SendParts and Batch.AddParts accept, in bytes.
 	MaxHead = 64
 
-	// defaultMTU is what PathMTU returns where the system does not tell: Ethernet's.
+	// defaultMTU is the Ethernet MTU. PathMTU returns it if the system reports none.
 	defaultMTU = 1500
 )
 
@@ -114,24 +123,24 @@ func (c *Config) fill() error {
 	return set("StreamBytes", &c.StreamBytes, defaultStreams, maxSocketBytes)
 }
 
-// Stats counts since Listen.
+// Stats holds a socket's counters since Listen.
 type Stats struct {
 	Received, ReceivedBytes uint64
-	Truncated               uint64 // received datagrams dropped because they were larger than Config.MaxDatagram
-	ReceiveErrors           uint64 // receive calls that failed for a reason that passes
+	Truncated               uint64 // datagrams dropped for exceeding Config.MaxDatagram
+	ReceiveErrors           uint64 // receive calls that failed with a transient error
 	Sent, SentBytes         uint64
 	SendDropped             uint64 // not sent because the socket's buffer stayed full
 	SendFailed              uint64 // refused by the kernel: too large, no route, wrong address family
-	LastSendError           error  // the reason of the latest SendFailed
+	LastSendError           error  // the cause of the latest failed send
 	Wakes                   uint64 // wake-ups that reached the kernel
-	// System calls by kind; of sends, also those of SendBatch.
+	// ReceiveCalls, SendCalls and PollCalls count system calls, including those of SendBatch.
 	ReceiveCalls, SendCalls, PollCalls uint64
-	Sleeps                             uint64 // waits that were left to the kernel, which may have taken the thread off its processor
-	RecvBuffer, SendBuffer             int    // bytes granted by the kernel, its own bookkeeping included
+	Sleeps                             uint64 // waits in which the thread may have slept
+	RecvBuffer, SendBuffer             int    // bytes granted by the kernel, including its overhead
 }
 
-// Addr is the address of a UDP socket: 24 bytes without a pointer, comparable, usable as the key of a map. IPv4 is kept in
-// its IPv6 form. The zero Addr is no address.
+// Addr is the address of a UDP socket. It is 24 bytes long, contains no pointers, and can be a map
+// key. IPv4 addresses are stored in IPv6-mapped form. The zero Addr is invalid.
 type Addr struct {
 	ip    [16]byte
 	scope uint32 // zone of a link-local IPv6 address
@@ -140,7 +149,7 @@ type Addr struct {
 
 var mapped = [12]byte{10: 0xff, 11: 0xff}
 
-// AddrFrom converts an address. A zone must be numeric, as the kernel counts interfaces; other zones are lost.
+// AddrFrom converts a netip.AddrPort. It keeps the zone only if it is a numeric interface index.
 func AddrFrom(a netip.AddrPort) Addr {
 	out := Addr{ip: a.Addr().As16(), port: a.Port()}
 	for _, c := range []byte(a.Addr().Zone()) {
@@ -153,7 +162,7 @@ func AddrFrom(a netip.AddrPort) Addr {
 	return out
 }
 
-// AddrPort converts back; an IPv4 address comes out as IPv4. It allocates when the address has a zone.
+// AddrPort converts a to a netip.AddrPort, unmapping IPv4 addresses. It allocates if a has a zone.
 func (a Addr) AddrPort() netip.AddrPort {
 	ip := netip.AddrFrom16(a.ip).Unmap()
 	if a.scope != 0 {
@@ -168,7 +177,7 @@ func (a Addr) AddrPort() netip.AddrPort {
 	return netip.AddrPortFrom(ip, a.port)
 }
 
-// WithPort returns the same host at another port: the answering shard of a node (wire.Header.ReplyTo).
+// WithPort returns the same host with another port, such as a shard's wire.Header.ReplyTo.
 func (a Addr) WithPort(port uint16) Addr {
 	a.port = port
 	return a
@@ -177,13 +186,14 @@ func (a Addr) WithPort(port uint16) Addr {
 // Port returns the UDP port.
 func (a Addr) Port() uint16 { return a.port }
 
-// IsValid reports whether a is an address.
+// IsValid reports whether a is not the zero Addr.
 func (a Addr) IsValid() bool { return a != Addr{} }
 
 // Is4 reports whether a is an IPv4 address.
 func (a Addr) Is4() bool { return [12]byte(a.ip[:12]) == mapped }
 
-// Hash mixes the address, for choosing a queue or a shard. It is the same in every process.
+// Hash returns a hash of the address, for choosing a queue or a shard. The result is the same in
+// every process.
 func (a Addr) Hash() uint64 {
 	h := binary.LittleEndian.Uint64(a.ip[:8]) ^ binary.LittleEndian.Uint64(a.ip[8:])*0x9e3779b97f4a7c15
 	h ^= uint64(a.port)<<32 | uint64(a.scope)
@@ -198,27 +208,25 @@ func (a Addr) String() string {
 	return a.AddrPort().String()
 }
 
-// Streams carry packets that no datagram takes: a TCP connection, on which each packet has its length
-// in front (4 bytes, little endian). The kernel cuts them to what the path takes, sends again what was
-// lost, and slows down for others. To the owner of the socket, a packet that came on a stream is like
-// one that came in a datagram, from an address of its own, to which answers go back.
+// Streams carry packets that are too large for a datagram. A stream is a TCP connection on which
+// each packet is prefixed with its length (4 bytes, little-endian). TCP provides segmentation,
+// retransmission and congestion control. To the socket's owner, a stream packet looks like a
+// datagram from a special address. Replies to that address use the same stream.
 //
-// Rules:
-//
-//	S1  Nobody waits for a stream. What the kernel does not take at once waits in memory, up to
-//	    streamBacklog; beyond that, packets are dropped as datagrams are (L3).
-//	S2  Memory for a packet grows as its bytes arrive. All streams of a socket together hold at most
-//	    Config.StreamBytes of packets that are not complete; one stream may go beyond that, so that
-//	    packets are completed one after another.
-//	S3  A stream that ends, or that sends what is no packet, is closed. Whoever sends to it next is
-//	    told nothing: the packet is lost, as in a datagram to a host that is gone. Alive tells.
+//   - Sending never blocks (ST1). Data that the kernel cannot accept yet waits in memory, up to
+//     streamBacklog. Further packets are dropped like datagrams (RG3).
+//   - A packet's buffer grows as its bytes arrive (ST2). A socket holds at most Config.StreamBytes
+//     of incomplete packets. One stream may exceed that limit, so that some packet can always be
+//     completed.
+//   - A stream is closed when it ends or delivers an invalid packet (ST3). Later packets for it are
+//     silently lost, like datagrams to a dead host. Use Alive to detect this.
 
 const (
 	// streamStart is the size of a stream's first receive buffer, in bytes.
 	streamStart = 16 << 10
-	// streamBacklog is how much waits for a stream that the kernel takes no more of.
+	// streamBacklog bounds the bytes queued for a stream while its kernel buffer is full.
 	streamBacklog = 16 << 20
-	// streamIdle is how long a packet may be incomplete without a byte arriving.
+	// streamIdle is how long a stream may stall in the middle of a packet.
 	streamIdle = 30 * time.Second
 )
 

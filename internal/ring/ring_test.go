@@ -95,10 +95,12 @@ func TestBatchesOfAllSizes(t *testing.T) {
 			from, got := receive(t, b, len(want))
 			for i := range want {
 				if from[i] != a.LocalAddr() || !bytes.Equal(got[i], want[i]) {
-					t.Errorf("datagram %d: %d bytes from %v, want %d from %v", i, len(got[i]), from[i], len(want[i]), a.LocalAddr())
+					t.Errorf("datagram %d: %d bytes from %v, want %d from %v",
+						i, len(got[i]), from[i], len(want[i]), a.LocalAddr())
 				}
 			}
-			if sa, sb := a.Stats(), b.Stats(); sa.Sent != uint64(len(want)) || sb.Received != sa.Sent || sb.ReceivedBytes != sa.SentBytes || sa.SentBytes == 0 {
+			if sa, sb := a.Stats(), b.Stats(); sa.Sent != uint64(len(want)) || sb.Received != sa.Sent ||
+				sb.ReceivedBytes != sa.SentBytes || sa.SentBytes == 0 {
 				t.Errorf("sender %+v\nreceiver %+v", sa, sb)
 			}
 		})
@@ -178,7 +180,8 @@ func TestLinkLocal(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, a := range addrs {
-			if n, ok := a.(*net.IPNet); ok && n.IP.To4() == nil && n.IP.IsLinkLocalUnicast() && i.Flags&net.FlagUp != 0 {
+			if n, ok := a.(*net.IPNet); ok && n.IP.To4() == nil && n.IP.IsLinkLocalUnicast() &&
+				i.Flags&net.FlagUp != 0 {
 				local = netip.AddrPortFrom(netip.AddrFrom16([16]byte(n.IP)).WithZone(strconv.Itoa(i.Index)), 0)
 			}
 		}
@@ -272,7 +275,8 @@ func TestWakeIsCoalescedAndKept(t *testing.T) {
 	}
 }
 
-// TestNoWakeIsLost: what was published before a Wake is seen after the Wait, however they interleave.
+// TestNoWakeIsLost: what was published before a Wake is seen after the Wait, however they
+// interleave.
 func TestNoWakeIsLost(t *testing.T) {
 	s := listen(t, "127.0.0.1:0", Config{})
 	const producers, each = 4, 50_000
@@ -480,10 +484,16 @@ func TestClose(t *testing.T) {
 
 func TestListenErrors(t *testing.T) {
 	s := listen(t, "127.0.0.1:0", Config{})
-	if _, err := Listen(s.LocalAddr().AddrPort(), Config{}); !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), s.LocalAddr().String()) {
+	if _, err := Listen(s.LocalAddr().AddrPort(), Config{}); !errors.Is(err, syscall.EADDRINUSE) ||
+		!strings.Contains(err.Error(), s.LocalAddr().String()) {
 		t.Errorf("second socket on %v: %v", s.LocalAddr(), err)
 	}
-	for _, cfg := range []Config{{Batch: -1}, {Batch: maxBatch + 1}, {MaxDatagram: maxDatagram + 1}, {SocketBytes: -5}} {
+	for _, cfg := range []Config{
+		{Batch: -1},
+		{Batch: maxBatch + 1},
+		{MaxDatagram: maxDatagram + 1},
+		{SocketBytes: -5},
+	} {
 		if l, err := Listen(netip.MustParseAddrPort("127.0.0.1:0"), cfg); err == nil {
 			l.Close()
 			t.Errorf("%+v was accepted", cfg)
@@ -496,7 +506,9 @@ func TestListenErrors(t *testing.T) {
 
 func TestAddr(t *testing.T) {
 	seen := map[Addr]string{}
-	for _, text := range []string{"127.0.0.1:7", "127.0.0.1:8", "[::1]:7", "[fe80::1%3]:7", "[fe80::1%12]:7", "[2001:db8::1]:65535"} {
+	for _, text := range []string{
+		"127.0.0.1:7", "127.0.0.1:8", "[::1]:7", "[fe80::1%3]:7", "[fe80::1%12]:7", "[2001:db8::1]:65535",
+	} {
 		a := AddrFrom(netip.MustParseAddrPort(text))
 		if a.String() != text || AddrFrom(a.AddrPort()) != a || !a.IsValid() {
 			t.Errorf("%s became %v", text, a)
@@ -512,12 +524,14 @@ func TestAddr(t *testing.T) {
 	if (Addr{}).IsValid() || (Addr{}).String() != "no address" {
 		t.Error("the zero Addr is an address")
 	}
-	if a := AddrFrom(netip.MustParseAddrPort("10.0.0.1:7")); a.WithPort(9).Hash() == a.Hash() || a.WithPort(7).Hash() != a.Hash() {
+	if a := AddrFrom(netip.MustParseAddrPort("10.0.0.1:7")); a.WithPort(9).Hash() == a.Hash() ||
+		a.WithPort(7).Hash() != a.Hash() {
 		t.Error("hash")
 	}
 }
 
-// TestManyMoreThanBuffers: what comes while the owner is away is neither lost nor out of order as long as the socket has room.
+// TestManyMoreThanBuffers: what comes while the owner is away is neither lost nor out of order as
+// long as the socket has room.
 func TestManyMoreThanBuffers(t *testing.T) {
 	a, b := listen(t, "127.0.0.1:0", Config{}), listen(t, "127.0.0.1:0", Config{Batch: 8})
 	const n = 300

@@ -7,25 +7,25 @@ import (
 	"unsafe"
 )
 
-// sendTries and sendPause bound how long a full socket buffer may hold up a sender: about a millisecond. UDP may drop, the
-// protocol sends again; a shard that waits for its network answers nobody.
+// sendTries and sendPauseNS let a full socket buffer block a sender for about a millisecond.
+// Dropping is safe, because the protocol retransmits. Waiting longer would stall the whole shard.
 const (
 	sendTries   = 4
 	sendPauseNS = 250_000
 )
 
-// Batch is a queue of datagrams with all that the kernel wants to know of them. It is made once by NewBatch and used again
-// and again. It belongs to one goroutine at a time.
+// Batch is a reusable queue of datagrams in the layout that sendmmsg needs. NewBatch creates it. It
+// is not safe for concurrent use.
 type Batch struct {
 	v6    bool
 	n     int
 	hdrs  []mmsghdr
-	iovs  []syscall.Iovec // two for each
+	iovs  []syscall.Iovec // two per datagram
 	names []syscall.RawSockaddrInet6
 	heads [][MaxHead]byte
 	skip  uint64 // datagrams whose address this socket cannot express
 
-	streams []streamed // what goes on streams
+	streams []streamed // packets for streams
 }
 
 // streamed is a packet for a stream.
@@ -36,10 +36,17 @@ type streamed struct {
 	body []byte
 }
 
-// NewBatch returns a queue of at most n datagrams for SendBatch. It belongs to one goroutine at a time.
+// NewBatch returns a queue of at most n datagrams for SendBatch. It belongs to one goroutine at a
+// time.
 func (s *Socket) NewBatch(n int) *Batch {
 	n = max(1, min(n, maxBatch))
-	b := &Batch{v6: s.v6, hdrs: make([]mmsghdr, n), iovs: make([]syscall.Iovec, 2*n), names: make([]syscall.RawSockaddrInet6, n), heads: make([][MaxHead]byte, n)}
+	b := &Batch{
+		v6:    s.v6,
+		hdrs:  make([]mmsghdr, n),
+		iovs:  make([]syscall.Iovec, 2*n),
+		names: make([]syscall.RawSockaddrInet6, n),
+		heads: make([][MaxHead]byte, n),
+	}
 	for i := range n {
 		b.hdrs[i].hdr.Name = (*byte)(unsafe.Pointer(&b.names[i]))
 	}
@@ -54,8 +61,9 @@ func (b *Batch) empty() bool { return b.Len() == 0 && b.skip == 0 }
 // Add adds a datagram and borrows data until SendBatch. It returns false when the batch is full.
 func (b *Batch) Add(to Addr, data []byte) bool { return b.AddParts(to, nil, data) }
 
-// AddParts adds a datagram made of head and body. head is copied, at most MaxHead bytes (more panics: it is a bug of the
-// caller); body is borrowed until SendBatch. So one body goes to many nodes, each with its own header.
+// AddParts adds a datagram made of head and body, so that one body can go to many nodes with
+// different headers. It copies head and borrows body until SendBatch. It panics if head is longer
+// than MaxHead.
 func (b *Batch) AddParts(to Addr, head, body []byte) bool {
 	if len(head) > MaxHead {
 		panic("ring: head of a datagram longer than MaxHead")
@@ -98,25 +106,28 @@ func (b *Batch) reset() {
 	b.n, b.skip, b.streams = 0, 0, b.streams[:0]
 }
 
-// Send queues a datagram. data is borrowed until the next Flush, Wait or Recv, which sends it. A full queue is flushed.
+// Send queues a datagram. data is borrowed until the next Flush, Wait or Recv, which sends it. A
+// full queue is flushed.
 func (s *Socket) Send(to Addr, data []byte) { s.SendParts(to, nil, data) }
 
-// SendParts queues a datagram made of head, at most MaxHead bytes and copied, and body, borrowed as by Send.
+// SendParts is like Send for a datagram made of head and body. It borrows body and copies head,
+// which must not exceed MaxHead bytes.
 func (s *Socket) SendParts(to Addr, head, body []byte) {
 	if !s.out.AddParts(to, head, body) {
-		_ = s.Flush() // ErrClosed is told by the caller's own Flush
+		_ = s.Flush() // the caller's own Flush reports ErrClosed
 		s.out.AddParts(to, head, body)
 	}
 }
 
-// Flush sends what is queued. It returns only ErrClosed: a datagram that cannot be sent is dropped and counted.
+// Flush sends the queued packets. It drops and counts those that cannot be sent, so the only
+// possible error is ErrClosed.
 func (s *Socket) Flush() error {
 	_, err := s.SendBatch(s.out)
 	return err
 }
 
-// SendBatch sends the datagrams of b, empties it, and returns how many went out. Any goroutine may call it, several at the
-// same time with a batch each. It returns only ErrClosed.
+// SendBatch sends the packets in b, empties b, and returns the number sent. Goroutines may call it
+// concurrently with separate batches. The only possible error is ErrClosed.
 func (s *Socket) SendBatch(b *Batch) (int, error) {
 	if b.empty() {
 		return 0, nil
@@ -133,7 +144,8 @@ func (s *Socket) SendBatch(b *Batch) (int, error) {
 	var bytes uint64
 	for i, tries := 0, 0; i < b.n; {
 		s.sendCalls.Add(1)
-		n, _, e := syscall.RawSyscall6(sysSendmmsg, uintptr(s.fd), uintptr(unsafe.Pointer(&b.hdrs[i])), uintptr(b.n-i), syscall.MSG_DONTWAIT, 0, 0)
+		n, _, e := syscall.RawSyscall6(sysSendmmsg, uintptr(s.fd), uintptr(unsafe.Pointer(&b.hdrs[i])), uintptr(b.n-i),
+			syscall.MSG_DONTWAIT, 0, 0)
 		switch e {
 		case 0:
 			for j := range int(n) {
@@ -149,8 +161,8 @@ func (s *Socket) SendBatch(b *Batch) (int, error) {
 				s.waitWritable()
 			}
 		case syscall.ECONNREFUSED:
-			// An earlier datagram's echo, reported once in the place of this one: this one was not tried. The bound is there
-			// because a peer can make these at will.
+			// The error belongs to an earlier datagram, and this one was not sent. Limit the
+			// retries, because a peer can trigger this error at will.
 			if tries++; tries > sendTries {
 				s.fail(1, e)
 				i, tries = i+1, 0
@@ -179,7 +191,7 @@ func (s *Socket) fail(n uint64, e syscall.Errno) {
 	s.sendErrno.Store(uint32(e))
 }
 
-// waitWritable waits until the socket's buffer has room again, for sendPauseNS at most.
+// waitWritable waits up to sendPauseNS for space in the socket's buffer.
 func (s *Socket) waitWritable() {
 	p := pollfd{fd: int32(s.fd), events: pollout}
 	ts := syscall.NsecToTimespec(sendPauseNS)

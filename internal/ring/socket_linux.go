@@ -37,29 +37,30 @@ const (
 	msgWaitForOne = 0x10000
 )
 
-// Socket is an event loop over one UDP socket. All methods but Wake, NewBatch, SendBatch, Stats, LocalAddr and Close are for
-// its owner alone: one goroutine at a time.
+// Socket is an event loop over one UDP socket. One goroutine at a time owns it. Other goroutines
+// may call only Wake, NewBatch, SendBatch, Attach, Detach, Alive, Stats, LocalAddr and Close.
 type Socket struct {
 	fd, wakefd int
 	v6         bool // an AF_INET6 socket: IPv4 peers have mapped addresses
 	local      Addr
 
-	// users counts calls in the kernel on fd or wakefd; Close subtracts closing and waits for exactly that. Without it a
-	// late Wake could write into whatever file got the number of the closed descriptor.
+	// users counts the calls that are using fd or wakefd. Close subtracts closing and waits until
+	// the value is -closing. Otherwise a late Wake could write to an unrelated file that has reused
+	// the descriptor number.
 	users atomic.Int64
-	// woken is set from a Wake until the owner drained the event counter.
+	// woken is set by Wake and cleared once the owner has drained the event counter.
 	woken atomic.Uint32
 
 	poll    [3]pollfd
 	streams streams
 	timeout syscall.Timespec
 
-	rhdrs   []mmsghdr
-	riovs   []syscall.Iovec
-	rnames  []syscall.RawSockaddrInet6
-	rbufs   []byte
-	packets []Packet
-	used    int // headers that the last Recv left to be reset
+	recvHeaders []mmsghdr
+	recvIovecs  []syscall.Iovec
+	recvNames   []syscall.RawSockaddrInet6
+	recvBuffers []byte
+	packets     []Packet
+	used        int // headers that the last Recv used, which need resetting
 
 	out *Batch
 
@@ -73,30 +74,38 @@ type Socket struct {
 
 const closing = 1 << 40
 
-// Listen binds a UDP socket to addr; port zero takes a free one. The address :: takes IPv4 and IPv6.
+// Listen binds a UDP socket to addr. Port zero selects a free port. The address :: accepts both
+// IPv4 and IPv6.
 func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
 	}
-	s := &Socket{fd: -1, wakefd: -1, streams: streams{epfd: -1}, spin: cfg.Spin, v6: addr.Addr().Is6() && !addr.Addr().Is4In6()}
+	s := &Socket{
+		fd:      -1,
+		wakefd:  -1,
+		streams: streams{epfd: -1},
+		spin:    cfg.Spin,
+		v6:      addr.Addr().Is6() && !addr.Addr().Is4In6(),
+	}
 	if err := s.open(addr, cfg); err != nil {
 		s.closeFDs()
 		return nil, fmt.Errorf("ring: listen on %v: %w", addr, err)
 	}
 	n := cfg.Batch
-	s.rhdrs, s.riovs, s.rnames = make([]mmsghdr, n), make([]syscall.Iovec, n), make([]syscall.RawSockaddrInet6, n)
-	s.rbufs, s.packets = make([]byte, n*cfg.MaxDatagram), make([]Packet, n)
+	s.recvHeaders, s.recvIovecs, s.recvNames =
+		make([]mmsghdr, n), make([]syscall.Iovec, n), make([]syscall.RawSockaddrInet6, n)
+	s.recvBuffers, s.packets = make([]byte, n*cfg.MaxDatagram), make([]Packet, n)
 	for i := range n {
-		s.riovs[i].Base = &s.rbufs[i*cfg.MaxDatagram]
-		s.riovs[i].Len = uint64(cfg.MaxDatagram)
-		h := &s.rhdrs[i].hdr
-		h.Iov, h.Iovlen = &s.riovs[i], 1
-		h.Name = (*byte)(unsafe.Pointer(&s.rnames[i]))
+		s.recvIovecs[i].Base = &s.recvBuffers[i*cfg.MaxDatagram]
+		s.recvIovecs[i].Len = uint64(cfg.MaxDatagram)
+		h := &s.recvHeaders[i].hdr
+		h.Iov, h.Iovlen = &s.recvIovecs[i], 1
+		h.Name = (*byte)(unsafe.Pointer(&s.recvNames[i]))
 	}
 	s.used = n
 	s.poll = [3]pollfd{{fd: int32(s.fd), events: pollin}, {fd: int32(s.wakefd), events: pollin},
 		{fd: int32(s.streams.epfd), events: pollin}}
-	s.streams.most = cfg.StreamBytes
+	s.streams.maxBytes = cfg.StreamBytes
 	s.out = s.NewBatch(n)
 	return s, nil
 }
@@ -121,13 +130,13 @@ func (s *Socket) open(addr netip.AddrPort, cfg Config) error {
 	}
 	s.rcvbuf = buffer(s.fd, soRcvbufForce, syscall.SO_RCVBUF, cfg.SocketBytes)
 	s.sndbuf = buffer(s.fd, soSndbufForce, syscall.SO_SNDBUF, cfg.SocketBytes)
-	// Every other call says that it does not wait.
+	// The timeout applies only to RecvWait. All other calls pass MSG_DONTWAIT.
 	wait := syscall.NsecToTimeval(int64(RecvWaitTime))
 	if err := syscall.SetsockoptTimeval(s.fd, syscall.SOL_SOCKET, syscall.SO_RCVTIMEO, &wait); err != nil {
 		return os.NewSyscallError("setsockopt", err)
 	}
 	if us := int(cfg.BusyPoll.Microseconds()); us > 0 {
-		_ = syscall.SetsockoptInt(s.fd, syscall.SOL_SOCKET, soBusyPoll, us) // it is a wish
+		_ = syscall.SetsockoptInt(s.fd, syscall.SOL_SOCKET, soBusyPoll, us) // best effort
 	}
 	var name syscall.RawSockaddrInet6
 	a := AddrFrom(addr)
@@ -135,11 +144,13 @@ func (s *Socket) open(addr netip.AddrPort, cfg Config) error {
 	if !ok {
 		return fmt.Errorf("address family of %v", addr)
 	}
-	if _, _, e := syscall.RawSyscall(syscall.SYS_BIND, uintptr(s.fd), uintptr(unsafe.Pointer(&name)), uintptr(n)); e != 0 {
+	if _, _, e := syscall.RawSyscall(syscall.SYS_BIND, uintptr(s.fd), uintptr(unsafe.Pointer(&name)),
+		uintptr(n)); e != 0 {
 		return os.NewSyscallError("bind", e)
 	}
 	n = syscall.SizeofSockaddrInet6
-	if _, _, e := syscall.RawSyscall(syscall.SYS_GETSOCKNAME, uintptr(s.fd), uintptr(unsafe.Pointer(&name)), uintptr(unsafe.Pointer(&n))); e != 0 {
+	if _, _, e := syscall.RawSyscall(syscall.SYS_GETSOCKNAME, uintptr(s.fd), uintptr(unsafe.Pointer(&name)),
+		uintptr(unsafe.Pointer(&n))); e != 0 {
 		return os.NewSyscallError("getsockname", e)
 	}
 	s.local, _ = getName(&name)
@@ -151,10 +162,11 @@ func (s *Socket) open(addr netip.AddrPort, cfg Config) error {
 	return s.streams.open()
 }
 
-// buffer asks for a socket buffer, beyond the system's limit if we may, and returns what was granted.
+// buffer sets the size of a socket buffer and returns the size granted. A privileged process may
+// exceed the system's limit.
 func buffer(fd, force, option, size int) int {
 	if syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, force, size) != nil {
-		// A smaller buffer works, it only drops sooner; Stats shows it.
+		// A smaller buffer still works, but drops datagrams sooner. Stats reports its size.
 		_ = syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, option, size)
 	}
 	got, err := syscall.GetsockoptInt(fd, syscall.SOL_SOCKET, option)
@@ -178,15 +190,16 @@ func (s *Socket) leave() { s.users.Add(-1) }
 // LocalAddr returns the bound address.
 func (s *Socket) LocalAddr() Addr { return s.local }
 
-// Wait sends what is queued and blocks until datagrams are there, Wake is called, or timeout has passed; zero or less polls.
-// It may return early with no event. It returns ErrClosed after Close.
+// Wait sends the queued packets, then blocks until a packet arrives, Wake is called, or the timeout
+// expires. A timeout of zero or less polls without blocking. Wait may return early with no event.
+// It returns ErrClosed after Close.
 func (s *Socket) Wait(timeout time.Duration) (Event, error) {
 	if !s.enter() {
 		return 0, ErrClosed
 	}
 	defer s.leave()
 	if !s.out.empty() {
-		_ = s.Flush() // ErrClosed is told below
+		_ = s.Flush() // ErrClosed is reported below
 	}
 	var n int
 	var e syscall.Errno
@@ -229,20 +242,22 @@ func (s *Socket) pollFor(timeout time.Duration) (int, syscall.Errno) {
 		call = syscall.Syscall6
 		s.sleeps.Add(1)
 	}
-	n, _, e := call(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&s.poll)), uintptr(len(s.poll)), uintptr(unsafe.Pointer(&s.timeout)), 0, 0, 0)
+	n, _, e := call(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&s.poll)), uintptr(len(s.poll)),
+		uintptr(unsafe.Pointer(&s.timeout)), 0, 0, 0)
 	return int(n), e
 }
 
 func (s *Socket) drainWake() {
 	var count [8]byte
 	syscall.RawSyscall(syscall.SYS_READ, uintptr(s.wakefd), uintptr(unsafe.Pointer(&count)), 8)
-	// The counter is drained before the flag falls. The other way round, a Wake between the two would add to the counter,
-	// be drained with it, and leave the flag up: every later Wake would believe that one is under way, and be lost.
+	// Drain the counter before clearing the flag. In the opposite order, a Wake in between would
+	// set the flag and then have its signal drained. Every later Wake would assume that a signal is
+	// pending, and would be lost.
 	s.woken.Store(0)
 }
 
-// Wake makes the current or the next Wait return. Any goroutine may call it; many calls cost one wake-up. What was
-// published before Wake is visible to the owner after that Wait.
+// Wake makes the current or the next Wait return. Any goroutine may call it, and repeated calls are
+// coalesced. Writes made before Wake are visible to the owner after that Wait.
 func (s *Socket) Wake() {
 	if s.woken.Swap(1) != 0 || !s.enter() {
 		return
@@ -259,12 +274,13 @@ func (s *Socket) signal() {
 	s.wakes.Add(1)
 }
 
-// Recv sends what is queued and returns the datagrams that are there, at most Config.Batch, without blocking. Packets and
-// their Data belong to the loop and are valid until the next Recv or RecvWait. A full batch says that there may be more.
+// Recv sends the queued packets and returns the received ones, without blocking. It returns at most
+// Config.Batch datagrams, so more may be waiting after a full batch. The packets and their Data are
+// valid until the next Recv or RecvWait.
 func (s *Socket) Recv() ([]Packet, error) { return s.recv(false) }
 
-// RecvWait is Wait and Recv in one system call, for an owner that knows that datagrams are coming: it waits for at most about
-// RecvWaitTime, and neither Wake nor Close ends it sooner.
+// RecvWait combines Wait and Recv in one system call, for an owner that expects datagrams soon. It
+// waits up to about RecvWaitTime. Neither Wake nor Close interrupts it.
 func (s *Socket) RecvWait() ([]Packet, error) {
 	if s.streams.busy() {
 		if _, err := s.Wait(RecvWaitTime); err != nil {
@@ -295,7 +311,7 @@ func (s *Socket) recv(wait bool) ([]Packet, error) {
 
 func (s *Socket) datagrams(wait bool) ([]Packet, error) {
 	for i := range s.used { // the kernel shortened these
-		s.rhdrs[i].hdr.Namelen = syscall.SizeofSockaddrInet6
+		s.recvHeaders[i].hdr.Namelen = syscall.SizeofSockaddrInet6
 	}
 	s.used = 0
 	var got int
@@ -304,9 +320,11 @@ func (s *Socket) datagrams(wait bool) ([]Packet, error) {
 		var n uintptr
 		var e syscall.Errno
 		if wait {
-			n, _, e = syscall.Syscall6(syscall.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.rhdrs[0])), uintptr(len(s.rhdrs)), msgWaitForOne, 0, 0)
+			n, _, e = syscall.Syscall6(syscall.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.recvHeaders[0])),
+				uintptr(len(s.recvHeaders)), msgWaitForOne, 0, 0)
 		} else {
-			n, _, e = syscall.RawSyscall6(syscall.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.rhdrs[0])), uintptr(len(s.rhdrs)),
+			n, _, e = syscall.RawSyscall6(syscall.SYS_RECVMMSG, uintptr(s.fd),
+				uintptr(unsafe.Pointer(&s.recvHeaders[0])), uintptr(len(s.recvHeaders)),
 				syscall.MSG_DONTWAIT, 0, 0)
 		}
 		if e == 0 {
@@ -324,23 +342,23 @@ func (s *Socket) datagrams(wait bool) ([]Packet, error) {
 		case syscall.EBADF, syscall.ENOTSOCK, syscall.EFAULT, syscall.EINVAL:
 			return nil, os.NewSyscallError("recvmmsg", e)
 		}
-		// What is left is an error that a peer or the network caused; the kernel reports it once and it passes.
+		// Any other error comes from a peer or the network. The kernel reports it only once.
 		s.recvErrors.Add(1)
 		return s.packets[:0], nil
 	}
 	s.used = got
-	size := int(s.riovs[0].Len)
+	size := int(s.recvIovecs[0].Len)
 	var kept int
 	var total uint64
 	for i := range got {
-		h := &s.rhdrs[i]
-		from, ok := getName(&s.rnames[i])
+		h := &s.recvHeaders[i]
+		from, ok := getName(&s.recvNames[i])
 		if h.hdr.Flags&syscall.MSG_TRUNC != 0 || !ok {
 			s.truncated.Add(1)
 			continue
 		}
 		end := i*size + int(h.n)
-		s.packets[kept] = Packet{From: from, Data: s.rbufs[i*size : end : end]}
+		s.packets[kept] = Packet{From: from, Data: s.recvBuffers[i*size : end : end]}
 		kept++
 		total += uint64(h.n)
 	}
@@ -352,10 +370,21 @@ func (s *Socket) datagrams(wait bool) ([]Packet, error) {
 // Stats returns the counters since Listen. Any goroutine may call it.
 func (s *Socket) Stats() Stats {
 	st := Stats{
-		Received: s.received.Load(), ReceivedBytes: s.receivedBytes.Load(), Truncated: s.truncated.Load(), ReceiveErrors: s.recvErrors.Load(),
-		Sent: s.sent.Load(), SentBytes: s.sentBytes.Load(), SendDropped: s.sendDropped.Load(), SendFailed: s.sendFailed.Load(),
-		ReceiveCalls: s.recvCalls.Load(), SendCalls: s.sendCalls.Load(), PollCalls: s.polls.Load(), Sleeps: s.sleeps.Load(),
-		Wakes: s.wakes.Load(), RecvBuffer: s.rcvbuf, SendBuffer: s.sndbuf,
+		Received:      s.received.Load(),
+		ReceivedBytes: s.receivedBytes.Load(),
+		Truncated:     s.truncated.Load(),
+		ReceiveErrors: s.recvErrors.Load(),
+		Sent:          s.sent.Load(),
+		SentBytes:     s.sentBytes.Load(),
+		SendDropped:   s.sendDropped.Load(),
+		SendFailed:    s.sendFailed.Load(),
+		ReceiveCalls:  s.recvCalls.Load(),
+		SendCalls:     s.sendCalls.Load(),
+		PollCalls:     s.polls.Load(),
+		Sleeps:        s.sleeps.Load(),
+		Wakes:         s.wakes.Load(),
+		RecvBuffer:    s.rcvbuf,
+		SendBuffer:    s.sndbuf,
 	}
 	if e := s.sendErrno.Load(); e != 0 {
 		st.LastSendError = os.NewSyscallError("sendmmsg", syscall.Errno(e))
@@ -363,8 +392,8 @@ func (s *Socket) Stats() Stats {
 	return st
 }
 
-// Close ends every Wait, waits for calls under way, and closes the socket. Any goroutine may call it. Calls made later return
-// ErrClosed. The owner must not use packets of an earlier Recv after it called Recv again, as ever; Close leaves them alone.
+// Close interrupts Wait, waits for calls in progress, and closes the socket. Any goroutine may call
+// it. Later calls return ErrClosed. Packets from the last Recv remain valid.
 func (s *Socket) Close() error {
 	for {
 		n := s.users.Load()
@@ -375,7 +404,7 @@ func (s *Socket) Close() error {
 			break
 		}
 	}
-	s.signal() // a Wait under way returns; every other call is short by itself
+	s.signal() // interrupts Wait; all other calls return quickly anyway
 	for s.users.Load() != -closing {
 		runtime.Gosched()
 	}
@@ -387,12 +416,13 @@ func (s *Socket) closeFDs() {
 	s.streams.close()
 	for _, fd := range []int{s.fd, s.wakefd} {
 		if fd >= 0 {
-			_ = syscall.Close(fd) // of a socket and a counter: nothing can be lost
+			_ = syscall.Close(fd) // closing a socket or an event counter cannot lose data
 		}
 	}
 }
 
-// putName writes a as the kernel's socket address and returns its length; false if the socket's family cannot express it.
+// putName encodes a as a kernel socket address and returns its length. It returns false if the
+// socket's address family cannot represent a.
 func putName(name *syscall.RawSockaddrInet6, a Addr, v6 bool) (uint32, bool) {
 	if v6 {
 		name.Family, name.Flowinfo, name.Addr, name.Scope_id = syscall.AF_INET6, 0, a.ip, a.scope

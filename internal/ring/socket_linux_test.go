@@ -41,7 +41,8 @@ func TestCloseLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestSpinDoesNotSleep: what comes while a loop spins is answered without a wait that the kernel ends.
+// TestSpinDoesNotSleep: what comes while a loop spins is answered without a wait that the kernel
+// ends.
 func TestSpinDoesNotSleep(t *testing.T) {
 	a := listen(t, "127.0.0.1:0", Config{})
 	sleeps := func(spin time.Duration, wait func(*Socket)) uint64 {
@@ -116,12 +117,14 @@ func TestCallsPerAnswer(t *testing.T) {
 		one()
 	}
 	s := b.Stats()
-	if calls := s.PollCalls + s.ReceiveCalls + s.SendCalls - before.PollCalls - before.ReceiveCalls - before.SendCalls; calls != 3*n {
+	if calls := s.PollCalls + s.ReceiveCalls +
+		s.SendCalls - before.PollCalls - before.ReceiveCalls - before.SendCalls; calls != 3*n {
 		t.Errorf("%d calls for %d answers, want %d: %+v", calls, n, 3*n, s)
 	}
 }
 
-// TestFullSocketBufferDropsSoon uses a pair of local sockets, which, unlike UDP on loopback, can push back.
+// TestFullSocketBufferDropsSoon uses a pair of local sockets, which, unlike UDP on loopback, can
+// push back.
 func TestFullSocketBufferDropsSoon(t *testing.T) {
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_DGRAM|syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -141,7 +144,8 @@ func TestFullSocketBufferDropsSoon(t *testing.T) {
 	if err != nil || sent == 0 || sent == maxBatch {
 		t.Fatalf("%d sent, %v", sent, err)
 	}
-	if st := s.Stats(); st.Sent != uint64(sent) || st.SendDropped != uint64(maxBatch-sent) || st.SentBytes != uint64(sent)*2000 {
+	if st := s.Stats(); st.Sent != uint64(sent) || st.SendDropped != uint64(maxBatch-sent) ||
+		st.SentBytes != uint64(sent)*2000 {
 		t.Errorf("%d of %d sent, %+v", sent, maxBatch, st)
 	}
 	if d := time.Since(start); d > patience {

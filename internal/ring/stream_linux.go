@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// streamRoom is the size, in bytes, to which a stream's receive buffer grows if the stream fills it again and
-	// again. Beyond that it grows for a packet that is larger.
-	streamRoom = 256 << 10
-	// longCopy is how many bytes the kernel copies in some ten microseconds.
+	// streamBufferBytes is the size in bytes to which a busy stream's receive buffer grows. Only a
+	// larger packet makes the buffer grow further.
+	streamBufferBytes = 256 << 10
+	// longCopy is the number of bytes that the kernel copies in a few tens of microseconds.
 	longCopy = 64 << 10
-	// streamTurn is how much one Recv takes of one stream, in bytes, so that a fast one does not hold up
-	// the others.
+	// streamTurn bounds the bytes that one Recv reads from one stream, so that a fast stream does
+	// not hold up the others.
 	streamTurn = 512 << 10
-	// streamAnswer is how long after a packet was sent on a stream RecvWait looks at streams, too.
-	streamAnswer = 100 * time.Millisecond
-	// streamPoll is after how many Recv the streams are looked at although no Wait has said that they
-	// have something.
+	// streamReplyWait is how long RecvWait keeps watching streams after a packet was sent on one.
+	streamReplyWait = 100 * time.Millisecond
+	// streamPoll is the number of Recv calls after which streams are polled even if Wait has not
+	// reported them readable.
 	streamPoll = 16
 
 	epollin, epollout, epollrdhup = 0x1, 0x4, 0x2000
@@ -35,40 +35,40 @@ const (
 
 // stream is one connection.
 type stream struct {
-	fd   int
-	addr Addr
-	most int // bytes of a packet
+	fd       int
+	addr     Addr
+	maxBytes int // largest packet accepted
 
-	// The owner's.
+	// Only the owner uses these fields.
 	in       []byte
-	n        int       // bytes in it
-	start    int       // where the packets that are not handed out yet begin
-	full     bool      // the last Recv ended because there was no room
+	n        int       // bytes buffered
+	start    int       // offset of the first packet not yet returned
+	full     bool      // the last Recv stopped because the buffer was full
 	progress time.Time // when the last byte came
 
-	mu     sync.Mutex // sending
-	out    []byte     // what the kernel did not take yet
+	mu     sync.Mutex // guards sending
+	out    []byte     // bytes that the kernel has not accepted yet
 	closed bool
 	dead   atomic.Bool
 }
 
-// streams are those of a socket.
+// streams holds the streams of a socket.
 type streams struct {
 	epfd  int
 	count atomic.Int32
-	ready bool // Wait has seen that there is something
-	quiet int  // Recv since the streams were looked at
+	ready bool // Wait has seen a ready stream
+	quiet int  // Recv calls since the streams were last polled
 
 	mu   sync.RWMutex
 	byID map[uint64]*stream
 	next uint64
-	used atomic.Int64 // when something was sent on one last, in nanoseconds since the epoch
+	used atomic.Int64 // time of the last send on any stream, in Unix nanoseconds
 
-	events  [64]syscall.EpollEvent
-	partial []*stream // that have handed out packets in the last Recv, and must be tidied
-	held    int       // bytes of buffers beyond streamStart
-	beyond  *stream   // the one that may go beyond StreamBytes (S2)
-	most    int       // Config.StreamBytes
+	events   [64]syscall.EpollEvent
+	partial  []*stream // streams read by the last Recv, which need compacting
+	held     int       // bytes of buffers beyond streamStart
+	beyond   *stream   // the stream that may exceed maxBytes (ST2)
+	maxBytes int       // Config.StreamBytes
 }
 
 func (t *streams) open() error {
@@ -80,19 +80,19 @@ func (t *streams) open() error {
 	return nil
 }
 
-// Attach makes a TCP connection a stream, which takes packets of at most most bytes. It returns the address
-// of the other end. The connection belongs to the socket from now on, also after an error. Any goroutine may
-// call it.
-func (s *Socket) Attach(c net.Conn, most int) (Addr, error) {
+// Attach turns a TCP connection into a stream that accepts packets of up to maxBytes. It returns
+// the address of the other end. The socket takes ownership of the connection, even on error. Any
+// goroutine may call Attach.
+func (s *Socket) Attach(c net.Conn, maxBytes int) (Addr, error) {
 	fd, err := descriptor(c)
 	_ = c.Close() // the other end does not notice: fd keeps the connection open
 	if err != nil {
 		return Addr{}, fmt.Errorf("ring: attach a stream: %w", err)
 	}
-	return s.attach(fd, most)
+	return s.attach(fd, maxBytes)
 }
 
-// descriptor returns a descriptor of its own for a connection.
+// descriptor duplicates a connection's file descriptor.
 func descriptor(c net.Conn) (fd int, err error) {
 	s, ok := c.(syscall.Conn)
 	if !ok {
@@ -112,8 +112,8 @@ func descriptor(c net.Conn) (fd int, err error) {
 	return fd, errors.Join(err, dup)
 }
 
-// attach makes a connected TCP socket a stream, and closes it after an error.
-func (s *Socket) attach(fd, most int) (Addr, error) {
+// attach turns a connected TCP socket into a stream. It closes fd on error.
+func (s *Socket) attach(fd, maxBytes int) (Addr, error) {
 	if !s.enter() {
 		_ = syscall.Close(fd) // nothing was sent on it
 		return Addr{}, ErrClosed
@@ -133,7 +133,7 @@ func (s *Socket) attach(fd, most int) (Addr, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.next++
-	st := &stream{fd: fd, addr: streamAddr(t.next), most: most}
+	st := &stream{fd: fd, addr: streamAddr(t.next), maxBytes: maxBytes}
 	if err := t.watch(syscall.EPOLL_CTL_ADD, st, false); err != nil {
 		return fail("epoll_ctl", err)
 	}
@@ -142,7 +142,7 @@ func (s *Socket) attach(fd, most int) (Addr, error) {
 	return st.addr, nil
 }
 
-// watch has the kernel tell when there is something to read, and if full is set, when there is room.
+// watch registers st with epoll for reading, and also for writing if full is set.
 func (t *streams) watch(op int, st *stream, full bool) error {
 	id := st.addr.stream()
 	e := syscall.EpollEvent{Events: epollin | epollrdhup, Fd: int32(uint32(id)), Pad: int32(uint32(id >> 32))}
@@ -158,7 +158,7 @@ func (t *streams) get(id uint64) *stream {
 	return t.byID[id]
 }
 
-// Alive reports whether a stream takes packets.
+// Alive reports whether a stream is still open.
 func (s *Socket) Alive(a Addr) bool {
 	st := s.streams.get(a.stream())
 	return st != nil && !st.dead.Load()
@@ -177,12 +177,13 @@ func (s *Socket) Detach(a Addr) {
 	}
 }
 
-// end has the owner close the stream: only he knows that nobody reads from the descriptor. Under mu.
+// end marks the stream for closing. Only the owner may close the descriptor, because the owner may
+// be reading from it. The caller must hold mu.
 func (st *stream) end() {
 	st.dead.Store(true)
 	st.out = nil
 	if !st.closed {
-		_ = syscall.Shutdown(st.fd, syscall.SHUT_RDWR) // the owner's next look finds it readable
+		_ = syscall.Shutdown(st.fd, syscall.SHUT_RDWR) // the owner's next poll finds it readable
 	}
 }
 
@@ -196,7 +197,7 @@ func (t *streams) remove(st *stream) {
 	defer st.mu.Unlock()
 	st.dead.Store(true)
 	st.closed, st.out = true, nil
-	_ = syscall.Close(st.fd) // the other end notices what it has not got
+	_ = syscall.Close(st.fd) // the peer detects any missing data
 }
 
 func (t *streams) close() {
@@ -209,7 +210,7 @@ func (t *streams) close() {
 	_ = syscall.Close(t.epfd)
 }
 
-// send sends a packet made of head and body on a stream. It returns false if the packet is lost.
+// sendOn sends a packet made of head and body on a stream. It returns false if the packet is lost.
 func (s *Socket) sendOn(to Addr, head, body []byte) bool {
 	st := s.streams.get(to.stream())
 	if st == nil {
@@ -252,7 +253,7 @@ func (s *Socket) sendOn(to Addr, head, body []byte) bool {
 	return true
 }
 
-// sendParts sends as much as the kernel takes at once.
+// sendParts sends as much as the kernel accepts without blocking.
 func sendParts(fd int, parts ...[]byte) (sent int, e syscall.Errno) {
 	var iovs [3]syscall.Iovec
 	n, size := 0, 0
@@ -265,10 +266,11 @@ func sendParts(fd int, parts ...[]byte) (sent int, e syscall.Errno) {
 	h := syscall.Msghdr{Iov: &iovs[0], Iovlen: uint64(n)}
 	call := syscall.RawSyscall
 	if size > longCopy {
-		call = syscall.Syscall // it takes a while (L1)
+		call = syscall.Syscall // it takes a while (RG1)
 	}
 	for {
-		r, _, errno := call(syscall.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(&h)), syscall.MSG_DONTWAIT|syscall.MSG_NOSIGNAL)
+		r, _, errno := call(syscall.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(&h)),
+			syscall.MSG_DONTWAIT|syscall.MSG_NOSIGNAL)
 		switch errno {
 		case 0:
 			return int(r), 0
@@ -279,7 +281,7 @@ func sendParts(fd int, parts ...[]byte) (sent int, e syscall.Errno) {
 	}
 }
 
-// flush sends what waits for room in the kernel.
+// flush sends a stream's backlog.
 func (t *streams) flush(st *stream) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -295,16 +297,16 @@ func (t *streams) flush(st *stream) {
 	}
 }
 
-// busy reports whether an answer may be coming on a stream.
+// busy reports whether a reply may be arriving on a stream.
 func (t *streams) busy() bool {
-	return t.count.Load() > 0 && time.Now().UnixNano()-t.used.Load() < int64(streamAnswer)
+	return t.count.Load() > 0 && time.Now().UnixNano()-t.used.Load() < int64(streamReplyWait)
 }
 
-// recvStreams adds the packets of the streams to those of a Recv.
+// recvStreams appends the packets received on streams to packets.
 func (s *Socket) recvStreams(packets []Packet) []Packet {
 	t := &s.streams
 	for _, st := range t.partial {
-		t.tidy(st)
+		t.compact(st)
 	}
 	t.partial = t.partial[:0]
 	if t.count.Load() == 0 {
@@ -316,14 +318,14 @@ func (s *Socket) recvStreams(packets []Packet) []Packet {
 	t.ready, t.quiet = false, 0
 	n, err := syscall.EpollWait(t.epfd, t.events[:], 0)
 	if err != nil {
-		return packets // EINTR; the next Recv looks again
+		return packets // EINTR; a later Recv polls again
 	}
 	for _, e := range t.events[:max(n, 0)] {
 		st := t.get(uint64(uint32(e.Fd)) | uint64(uint32(e.Pad))<<32)
 		if st == nil {
 			continue
 		}
-		t.ready = true // until a look finds nothing
+		t.ready = true // until a poll finds nothing
 		if e.Events&epollout != 0 {
 			t.flush(st)
 		}
@@ -334,19 +336,20 @@ func (s *Socket) recvStreams(packets []Packet) []Packet {
 	return packets
 }
 
-// read takes what has arrived on a stream, and closes it if that is its end.
+// read appends a stream's new packets to packets, and closes the stream if it has ended.
 func (s *Socket) read(st *stream, packets []Packet) []Packet {
 	t := &s.streams
 	t.partial = append(t.partial, st)
 	ended := st.dead.Load()
 	for taken := 0; taken < streamTurn && !ended; {
 		if st.n == len(st.in) && (st.start > 0 || !t.grow(st)) {
-			st.full = st.start > 0 // the packets that were handed out take the room until the next Recv
+			st.full = st.start > 0 // returned packets occupy the buffer until the next Recv
 			break
 		}
-		room := st.in[st.n:]
+		space := st.in[st.n:]
 		s.recvCalls.Add(1)
-		n, _, e := syscall.RawSyscall(syscall.SYS_READ, uintptr(st.fd), uintptr(unsafe.Pointer(unsafe.SliceData(room))), uintptr(len(room)))
+		n, _, e := syscall.RawSyscall(syscall.SYS_READ, uintptr(st.fd),
+			uintptr(unsafe.Pointer(unsafe.SliceData(space))), uintptr(len(space)))
 		if e == syscall.EAGAIN || e == syscall.EINTR {
 			break
 		}
@@ -361,7 +364,7 @@ func (s *Socket) read(st *stream, packets []Packet) []Packet {
 		if packets, err = st.split(packets, &s.received, &s.receivedBytes); err != nil {
 			ended = true
 		}
-		if int(n) < len(room) {
+		if int(n) < len(space) {
 			break
 		}
 	}
@@ -373,7 +376,7 @@ func (s *Socket) read(st *stream, packets []Packet) []Packet {
 
 var errNoPacket = errors.New("ring: the length of a packet on a stream is out of bounds")
 
-// split hands out the packets that are complete.
+// split appends the complete packets in the buffer to packets.
 func (st *stream) split(packets []Packet, received, bytes *atomic.Uint64) ([]Packet, error) {
 	for {
 		rest := st.in[st.start:st.n]
@@ -381,7 +384,7 @@ func (st *stream) split(packets []Packet, received, bytes *atomic.Uint64) ([]Pac
 			return packets, nil
 		}
 		size := int(binary.LittleEndian.Uint32(rest))
-		if size <= 0 || size > st.most {
+		if size <= 0 || size > st.maxBytes {
 			return packets, errNoPacket
 		}
 		if len(rest) < 4+size {
@@ -394,13 +397,13 @@ func (st *stream) split(packets []Packet, received, bytes *atomic.Uint64) ([]Pac
 	}
 }
 
-// grow makes room behind the part of a packet that a stream has received, if it may (S2).
+// grow enlarges the buffer of a partly received packet if the memory limit allows (ST2).
 func (t *streams) grow(st *stream) bool {
 	size := streamStart
 	if st.n >= 4 {
 		size = max(size, min(4+int(binary.LittleEndian.Uint32(st.in)), 2*st.n))
 	}
-	if size > streamStart && t.held+size > t.most && t.beyond != st {
+	if size > streamStart && t.held+size > t.maxBytes && t.beyond != st {
 		if t.beyond != nil {
 			return false
 		}
@@ -410,7 +413,7 @@ func (t *streams) grow(st *stream) bool {
 	return true
 }
 
-// resize gives a stream another buffer, 0 for none.
+// resize replaces a stream's buffer. Size 0 frees it.
 func (t *streams) resize(st *stream, size int) {
 	t.held += max(0, size-streamStart) - max(0, len(st.in)-streamStart)
 	var in []byte
@@ -421,9 +424,9 @@ func (t *streams) resize(st *stream, size int) {
 	st.in = in
 }
 
-// tidy moves what is left of a stream's buffer to its front. The packets of the last Recv are done
-// with.
-func (t *streams) tidy(st *stream) {
+// compact moves a stream's unread bytes to the front of its buffer. This invalidates the packets of
+// the last Recv.
+func (t *streams) compact(st *stream) {
 	if st.start > 0 {
 		st.n = copy(st.in, st.in[st.start:st.n])
 		st.start = 0
@@ -432,9 +435,9 @@ func (t *streams) tidy(st *stream) {
 	case st.dead.Load():
 		st.n = 0
 		t.resize(st, 0)
-	case st.n == 0 && len(st.in) > streamRoom && t.held > t.most/2:
-		t.resize(st, 0) // else the next large packet finds it ready, until Reap
-	case st.full && len(st.in) < streamRoom:
+	case st.n == 0 && len(st.in) > streamBufferBytes && t.held > t.maxBytes/2:
+		t.resize(st, 0) // memory is scarce; otherwise keep the buffer until Reap
+	case st.full && len(st.in) < streamBufferBytes:
 		t.resize(st, 2*len(st.in))
 	}
 	st.full = false
@@ -443,8 +446,8 @@ func (t *streams) tidy(st *stream) {
 	}
 }
 
-// Reap closes the streams on which a packet has begun and does not go on, and gives back the buffers
-// of those that are idle. The owner calls it now and then.
+// Reap closes streams that have stalled in the middle of a packet, and frees the buffers of idle
+// streams. The owner calls it periodically.
 func (s *Socket) Reap(now time.Time) {
 	t := &s.streams
 	t.mu.RLock()

@@ -30,10 +30,10 @@ func pair(t testing.TB) (ours net.Conn, peer *net.TCPConn) {
 	return ours, out.(*net.TCPConn)
 }
 
-func attach(t testing.TB, s *Socket, most int) (Addr, *net.TCPConn) {
+func attach(t testing.TB, s *Socket, maxBytes int) (Addr, *net.TCPConn) {
 	t.Helper()
 	ours, peer := pair(t)
-	a, err := s.Attach(ours, most)
+	a, err := s.Attach(ours, maxBytes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,8 +50,8 @@ func random(seed uint64, n int) []byte {
 	return b
 }
 
-// Packets of every size arrive whole and in order, in whatever pieces the stream brings them, and the
-// answers go back.
+// Packets of every size arrive whole and in order, in whatever pieces the stream brings them, and
+// the answers go back.
 func TestStreams(t *testing.T) {
 	s := listen(t, "127.0.0.1:0", Config{})
 	addr, peer := attach(t, s, 1<<20)
@@ -165,14 +165,16 @@ func TestStreamsEnd(t *testing.T) {
 	if _, err := otherPeer.Write(frame([]byte("still here"))); err != nil {
 		t.Fatal(err)
 	}
-	until(t, s, "the other stream", func(p []Packet) bool { return len(p) == 1 && p[0].From == other && string(p[0].Data) == "still here" })
+	until(t, s, "the other stream", func(p []Packet) bool {
+		return len(p) == 1 && p[0].From == other && string(p[0].Data) == "still here"
+	})
 }
 
-// What is announced and does not come takes no memory, and all that is incomplete takes no more than
-// was allowed, but packets go through one after another.
+// What is announced and does not come takes no memory, and all that is incomplete takes no more
+// than was allowed, but packets go through one after another.
 func TestStreamsBoundTheirMemory(t *testing.T) {
-	const size, most = 1 << 20, 2 << 20
-	s := listen(t, "127.0.0.1:0", Config{StreamBytes: most})
+	const size, maxBytes = 1 << 20, 2 << 20
+	s := listen(t, "127.0.0.1:0", Config{StreamBytes: maxBytes})
 	const streams = 8
 	for i := range streams {
 		_, peer := attach(t, s, size)
@@ -184,13 +186,13 @@ func TestStreamsBoundTheirMemory(t *testing.T) {
 	}
 	got := 0
 	until(t, s, "all packets", func(packets []Packet) bool {
-		if s.streams.holds() > most+2*size {
+		if s.streams.holds() > maxBytes+2*size {
 			t.Fatalf("%d bytes are held", s.streams.holds())
 		}
 		got += len(packets)
 		return got == streams
 	})
-	until(t, s, "memory to be given back", func([]Packet) bool { return s.streams.holds() <= most/2+size })
+	until(t, s, "memory to be given back", func([]Packet) bool { return s.streams.holds() <= maxBytes/2+size })
 	s.Reap(time.Now().Add(streamIdle + time.Second))
 	if s.streams.holds() != 0 {
 		t.Errorf("%d bytes are held by idle streams", s.streams.holds())

@@ -2,5 +2,5 @@
 
 package ring
 
-// sysSendmmsg is younger than the frozen table of package syscall for this architecture.
+// sysSendmmsg is missing from package syscall's frozen table for this architecture.
 const sysSendmmsg = 307

@@ -1,26 +1,30 @@
-// Package shard is one protocol.Shard on one lst.Store: the batch, the commit and the replies of one shard of a log node.
-// It has no goroutine, socket or clock, so that the node's thread and the simulator drive the very same code.
+// Package shard connects a protocol.Shard state machine to an lst.Store. It batches requests,
+// commits their writes, and then releases the replies. It has no goroutines, sockets or clocks, so
+// the node and the simulator run exactly the same code.
 //
-//	core.Step(now, peer, m) … Archived, Release      any number: one batch
-//	answers, err := core.Commit(now)                  one atomic LST commit, then the answers
-//	shard.FillReply(core.View(), &answers.Replies[i], max)   on any goroutine
+//	core.Step(now, peer, m)            any number of Step, Archived or Release calls form a batch
+//	answers, err := core.Commit(now)   commits the batch atomically, then returns its replies
+//	shard.FillReply(view, reply, max)  loads a reply's records, on any goroutine
 //
-// Layout in the store:
+// # Store layout
 //
-//	stream  log id (8, big-endian) ‖ label (8, big-endian), sequence LSN    a record: stored head, payload
-//	key     's' ‖ log id (8, big-endian)                                    the log's state value, first piece
-//	key     's' ‖ log id ‖ piece number (1), from 1                         its further pieces
-//	key     'i'                                                             the incarnation (8, big-endian) whose store it is
-//	key     'd'                                                             the names (4, 4) of two losses: see damage.go
+// Sizes are in bytes, and numbers are big-endian.
 //
-// Invariants:
+//	stream  log ID (8) ‖ label (8)           records (stored head, payload), numbered by LSN
+//	key     's' ‖ log ID (8)                 first piece of the log's state value
+//	key     's' ‖ log ID (8) ‖ piece (1)     further pieces, numbered from 1
+//	key     'i'                              the incarnation (8) that owns the store
+//	key     'd'                              two loss IDs (4 each); see damage.go
 //
-//	C1  Nothing is handed out before the commit that covers it has returned (P14). An answer that left earlier could name a
-//	    record, a promise or an activation that a power cut then takes: a quorum that does not exist.
-//	C2  After a commit whose outcome is not "nothing was written" the store and this Core are dead; the process must end
-//	    (P14): what the disk holds is unknown until it is read again.
-//	C3  The operations of a batch stand in the store's batch in the order in which the machine asked for them: a label that
-//	    was voided and dropped, and records written after that, end up as they do in the machine's memory.
+// # Invariants
+//
+//   - No reply is released before its commit has returned (SH1, P14). Otherwise a power cut could
+//     erase a record, promise or activation that a client has already counted toward a quorum.
+//   - A failed commit stops the Core for good, unless it is certain that nothing was written (SH2,
+//     P14). The process must exit, because the disk's contents are unknown until recovery reads
+//     them.
+//   - The store applies operations in the order in which the state machine issued them (SH3). So
+//     disk and memory agree even if one batch drops a voided label and then writes records.
 package shard
 
 import (
@@ -32,26 +36,26 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Core is one shard. It belongs to one goroutine at a time, except that View may be called on any.
+// Core is one shard. It is not safe for concurrent use, except that any goroutine may call View.
 type Core struct {
-	dir      string
-	rules    protocol.Rules
-	store    *lst.Store
-	machine  *protocol.Shard
-	out      protocol.Out
-	batch    lst.Batch
-	early    lst.Batch // state values that do not fit into batch
-	key      []byte
-	value    []byte
-	pieces   map[protocol.LogID]int // number of pieces of state values that have more than one
-	copies   *copies                // what this batch has written, and what the store has
-	unread   []unread               // what the store has and the machine knows nothing of
-	loss     uint32                 // the last loss that may have hit anything; 0: there was none
-	lastLoss uint32                 // the last loss of any kind
-	named    bool                   // by this start
-	forgot   bool                   // another shard of the node has had such a loss
-	handed   bool                   // the answers of the last batch are with the caller; the next call begins a batch
-	space    protocol.Space         // what there is room for
+	dir        string
+	rules      protocol.Rules
+	store      *lst.Store
+	machine    *protocol.Shard
+	out        protocol.Out
+	batch      lst.Batch
+	early      lst.Batch // state values that do not fit into batch
+	key        []byte
+	value      []byte
+	pieces     map[protocol.LogID]int // number of pieces of state values that have more than one
+	copies     *copies                // compares retransmitted records with stored ones
+	unread     []unread               // stored records that the machine does not track
+	loss       uint32                 // ID of the latest loss of unknown extent; 0 if none
+	lastLoss   uint32                 // ID of the latest loss of any kind
+	named      bool                   // this startup has already assigned a loss ID
+	forgot     bool                   // another shard has had a loss of unknown extent
+	batchEnded bool                   // the last batch has ended, so the next call begins a new one
+	space      protocol.Space         // which kinds of append there is space for
 
 	full fullness
 	err  error // the error that stopped this core
@@ -60,36 +64,37 @@ type Core struct {
 	stats Stats
 }
 
-// lastRecord is the record that joined the batch last: its successor needs no look into the store.
+// lastRecord identifies the batch's latest record, whose successor needs no lookup in the store.
 type lastRecord struct {
 	log   protocol.LogID
 	label protocol.Epoch
 	lsn   protocol.LSN
 }
 
-// Stats counts since Open.
+// Stats holds a shard's counters since Open.
 type Stats struct {
 	Commits        uint64 // store commits
-	ForcedCommits  uint64 // of them, on the device before the answers left
+	ForcedCommits  uint64 // commits that were durable before their replies were released
 	Records        uint64 // records written
-	RefusedNoSpace uint64 // appends refused for want of space, repairs among them
-	Rebuilds       uint64 // times that the machine was read again from the store because a commit found no space
+	RefusedNoSpace uint64 // appends and repairs refused for lack of space
+	Rebuilds       uint64 // state machine reloads after a commit ran out of space
 	RecordBytes    uint64 // payload bytes of the records written
 	Promises       uint64 // promises that were raised
-	Fencings       uint64 // of them, those that ended the reign of a writer that was active here
+	Fencings       uint64 // promises that fenced a writer that was active here
 	Activations    uint64 // epochs that were activated
-	Compared       uint64 // records that were sent again and compared with what is held
-	Conflicts      uint64 // of them, those with other bytes, which were refused
-	Mended         uint64 // damaged records that other nodes have sent
-	// Full: appends are refused now, of whatever size. FullChanges counts how often that began or ended; it does not end before
-	// there has been room for a while.
+	Compared       uint64 // retransmitted records compared with the stored copy
+	Conflicts      uint64 // compared records that differed and were refused
+	Mended         uint64 // damaged records restored from other nodes
+	// Full means that appends of any size are being refused. It clears only after space has been
+	// available for a while. FullChanges counts the transitions in both directions.
 	Full        bool
 	FullChanges uint64
 	ReserveUsed bool // repairs are refused too
 }
 
-// Answers is what a batch answers. The slices, and what they point to, are valid until the next Step, Archived or Release;
-// a caller that fills a reply on another goroutine copies the ReplyOut, whose Msg and Refs it then owns.
+// Answers holds the acks and replies of a batch. Its contents are valid until the next Step,
+// Archived or Release. To fill a reply on another goroutine, copy the ReplyOut. The caller then
+// owns its Msg and Refs.
 type Answers struct {
 	Acks    []protocol.AckOut
 	Replies []protocol.ReplyOut
@@ -98,19 +103,24 @@ type Answers struct {
 // ErrStopped is wrapped by every error after a failed commit.
 var ErrStopped = errors.New("shard stopped after a failed commit; restart the node")
 
-// Open opens the store in dir and restores every log from it; it creates the store if there is
-// none. inc is the incarnation of the node's data directory; the store of another incarnation is
-// refused. Unreadable records become "unknown" (P3). With lst.Options.Salvage, so does everything
-// else that the store has lost; without it, a damaged store is an error. If the caller knows that
-// there was a store before, it must call Reopen instead: a new store has promised nothing.
-func Open(dir string, opt lst.Options, inc protocol.Incarnation, rules protocol.Rules, now protocol.Time) (*Core, lst.RecoveryReport, error) {
+// Open opens or creates the store in dir and restores every log from it. inc is the incarnation of
+// the node's data directory. Open rejects a store that belongs to another incarnation.
+//
+// Unreadable records become "unknown" (P3). With lst.Options.Salvage, all other lost data also
+// becomes unknown. Without that option, a damaged store is an error.
+//
+// If the store is known to have existed, call Reopen instead. Open would silently replace a missing
+// store, and its promises would be forgotten.
+func Open(
+	dir string, opt lst.Options, inc protocol.Incarnation, rules protocol.Rules, now protocol.Time,
+) (*Core, lst.RecoveryReport, error) {
 	return openCore(dir, opt, inc, nil, rules, now)
 }
 
-// Reopen is Open for a store that must already exist. loss is the last loss that the store is known
-// to have named (Core.Loss). If the store is gone, everything is lost. If it names another loss, it
-// is an older copy, such as a volume that was not mounted for a while, and may also have lost
-// anything.
+// Reopen is like Open for a store that should already exist. loss is the last known result of
+// Core.Loss. If the store is missing, all its data counts as lost. A store with a different loss ID
+// is an outdated copy, such as a volume that was unmounted for a while. Reopen treats that as a
+// loss of unknown extent.
 func Reopen(
 	dir string, opt lst.Options, inc protocol.Incarnation, loss uint32, rules protocol.Rules, now protocol.Time,
 ) (*Core, lst.RecoveryReport, error) {
@@ -125,7 +135,7 @@ func openCore(
 	if err != nil {
 		return nil, report, err
 	}
-	c := &Core{dir: dir, rules: rules, store: store, handed: true, full: fullness{half: halfOf(opt.SegmentBytes)}}
+	c := &Core{dir: dir, rules: rules, store: store, batchEnded: true, full: fullness{half: halfOf(opt.SegmentBytes)}}
 	c.copies = newCopies(c)
 	if err = c.own(inc, &report, again, opt.Random); err == nil {
 		err = c.restoreDamaged(inc, now, &report, opt.Random)
@@ -139,26 +149,26 @@ func openCore(
 	return c, report, nil
 }
 
-// begin starts a batch if the last one was handed out.
+// begin starts a new batch if the previous one has ended.
 func (c *Core) begin() {
-	if c.handed {
+	if c.batchEnded {
 		c.out.Reset()
 		c.batch.Reset()
 		c.copies.begin()
 		c.last = lastRecord{}
-		c.handed = false
+		c.batchEnded = false
 	}
 }
 
-// Step applies one request and adds what it writes and answers to the batch. m, and the memory it points to, is borrowed
-// for this call only. After a failed commit it does nothing.
+// Step applies one request and adds its writes and replies to the batch. It does not retain m or
+// the memory that m points to. After a failed commit, Step does nothing.
 func (c *Core) Step(now protocol.Time, from protocol.Peer, m protocol.Request) {
 	if c.err != nil {
 		return
 	}
 	c.begin()
 	if a, ok := m.(*protocol.Append); ok {
-		c.checkRoom(now, a)
+		c.checkSpace(now, a)
 		n := len(c.out.Acks)
 		c.machine.Step(now, from, m, &c.out)
 		c.machine.SetSpace(c.space)
@@ -166,7 +176,7 @@ func (c *Core) Step(now protocol.Time, from protocol.Peer, m protocol.Request) {
 			c.stats.RefusedNoSpace++
 		}
 		if a.Kind == protocol.AppendRepair && len(c.out.Records) > 0 {
-			// What else is in the batch was found room for without the reserve.
+			// The rest of the batch is already known to fit without the reserve.
 			c.batch.UseReserve()
 		}
 	} else {
@@ -175,7 +185,7 @@ func (c *Core) Step(now protocol.Time, from protocol.Peer, m protocol.Request) {
 	c.drain()
 }
 
-// Refuse answers a request that a Gate did not let pass; see protocol.Shard.Refuse.
+// Refuse replies to a request that a Gate has rejected (see protocol.Shard.Refuse).
 func (c *Core) Refuse(from protocol.Peer, m protocol.Request, v protocol.Verdict) {
 	if c.err == nil {
 		c.begin()
@@ -183,10 +193,11 @@ func (c *Core) Refuse(from protocol.Peer, m protocol.Request, v protocol.Verdict
 	}
 }
 
-// Machine returns the shard, which a Gate needs. Only Core may step it.
+// Machine returns the state machine, for use by a Gate. Only Core may step it.
 func (c *Core) Machine() *protocol.Shard { return c.machine }
 
-// Archived tells the shard which objects of log the object store holds, in any order (see protocol.Shard.Archived).
+// Archived notifies the shard of a log's archived objects, which may be in any order (see
+// protocol.Shard.Archived).
 func (c *Core) Archived(now protocol.Time, log protocol.LogID, objects []protocol.ArchivedObject) {
 	if c.err != nil {
 		return
@@ -196,7 +207,7 @@ func (c *Core) Archived(now protocol.Time, log protocol.LogID, objects []protoco
 	c.drain()
 }
 
-// Forget drops the state of a log about which nobody can ask any more (see protocol.Shard.Forget).
+// Forget drops the state of a log that clients can no longer use (see protocol.Shard.Forget).
 func (c *Core) Forget(log protocol.LogID, promised protocol.Epoch) {
 	if c.err != nil {
 		return
@@ -207,8 +218,8 @@ func (c *Core) Forget(log protocol.LogID, promised protocol.Epoch) {
 	}
 }
 
-// dropStreams deletes what the store still has of a forgotten log: empty streams, and records that
-// could not be read. A restart would refuse records of a log that has no state value.
+// dropStreams deletes the empty streams and unreadable records of a forgotten log. A restart would
+// fail on records whose log has no state value.
 func (c *Core) dropStreams(log protocol.LogID) {
 	id := streamID(log, 0)
 	c.store.View().Streams(id[:8], func(id lst.StreamID) bool {
@@ -217,7 +228,7 @@ func (c *Core) dropStreams(log protocol.LogID) {
 	})
 }
 
-// Deleted drops what is held of a log that is deleted (see protocol.Shard.Deleted).
+// Deleted drops the stored records of a deleted log (see protocol.Shard.Deleted).
 func (c *Core) Deleted(log protocol.LogID) {
 	if c.err != nil {
 		return
@@ -237,7 +248,8 @@ func (c *Core) SetFlushAge(log protocol.LogID, ms uint32) {
 	c.drain()
 }
 
-// Release drops what is archived, the window included, of logs that took no append for at least idle.
+// Release drops all archived records, including the last window, from logs that have had no append
+// for the duration idle.
 func (c *Core) Release(now protocol.Time, idle protocol.Time) {
 	if c.err != nil {
 		return
@@ -248,12 +260,12 @@ func (c *Core) Release(now protocol.Time, idle protocol.Time) {
 	c.drain()
 }
 
-// recordOverhead bounds what one record takes in the store beyond its payload: the operation, its stream, sequence, length
-// and checksum, and the stored head.
+// recordOverhead bounds the bytes stored per record in addition to the payload. It covers the
+// operation, stream, sequence, length, checksum and stored head.
 const recordOverhead = 96
 
-// drain moves what the last call wrote into the store's batch, in order (C3). It copies, so that the memory of the request
-// is free again.
+// drain copies the state machine's pending writes into the store's batch, in order (SH3). The
+// request's memory can then be reused.
 func (c *Core) drain() {
 	for i := range c.out.Records {
 		c.addRecord(&c.out.Records[i])
@@ -303,13 +315,13 @@ func (c *Core) wrote(r *protocol.RecordWrite) {
 type place uint8
 
 const (
-	placeEnd     place = iota // behind everything that the stream ever held
+	placeEnd     place = iota // past the end of the stream
 	placeHole                 // absent, inside the stream
-	placeTaken                // something is there that the machine does not count: void, or damaged
-	placeTrimmed              // below the trim point: archived and dropped before, so that nothing needs to be written
+	placeTaken                // occupied by a void or damaged record
+	placeTrimmed              // already archived and trimmed, so no write is needed
 )
 
-// place says what the store has at the place of a record that the machine does not hold.
+// place classifies the store position of a record that is new to the state machine.
 func (c *Core) place(id lst.StreamID, lsn protocol.LSN) place {
 	v := c.store.View()
 	st, ok := v.Stat(id)
@@ -324,20 +336,22 @@ func (c *Core) place(id lst.StreamID, lsn protocol.LSN) place {
 	return placeHole
 }
 
-// Commit ends the batch: it makes everything that the batch writes durable in one atomic commit, and only then hands out the
-// answers (C1). The commit is forced when anything in the batch asks for it, which is everything but plain appends and
-// watermarks of logs with memory durability.
+// Commit writes the batch in one atomic commit, and only then returns its replies (SH1). The commit
+// is forced to disk, unless the batch contains only plain appends and watermarks for logs with
+// memory durability.
 //
-// An error is final (C2): nothing is handed out, every later call does nothing, and the process must end. When the store
-// finds no space in spite of what it said before, Commit returns no answers and no error: the machine is read again from the
-// store, and the senders send again.
+// An error is fatal (SH2). Commit returns no replies, all later calls do nothing, and the process
+// must exit.
+//
+// If the store unexpectedly runs out of space, Commit returns no replies and no error. It reloads
+// the state machine from the store, and the clients retransmit.
 func (c *Core) Commit(now protocol.Time) (Answers, error) {
 	if c.err != nil {
 		return Answers{}, c.err
 	}
 	c.begin()
 	c.machine.Finish(&c.out)
-	c.handed = true
+	c.batchEnded = true
 	if err := c.addStates(); err != nil {
 		return Answers{}, c.failed(now, err)
 	}
@@ -357,19 +371,20 @@ func (c *Core) Commit(now protocol.Time) (Answers, error) {
 	c.stats.Promises += uint64(c.out.Promises)
 	c.stats.Fencings += uint64(c.out.Fencings)
 	c.stats.Activations += uint64(c.out.Activations)
-	// From here on the answers are true. Before the commit they would be promises about bytes that a power cut takes (C1).
+	// Only now is it safe to reply. Before the commit, a power cut could still erase the data
+	// (SH1).
 	return Answers{Acks: c.out.Acks, Replies: c.out.Replies}, nil
 }
 
-// failed decides what a failed commit means.
+// failed recovers from a commit that ran out of space, and stops the core after any other error.
 func (c *Core) failed(now protocol.Time, err error) error {
 	if errors.Is(err, lst.ErrNoSpace) {
-		// Definite: nothing was written. The machine is ahead of the disk by this batch; what the disk says counts.
+		// Nothing was written, so the state machine is one batch ahead of the disk. Reload it.
 		c.stats.Rebuilds++
 		if err = c.restore(c.machine.Incarnation(), now, nil); err == nil {
-			c.full.tried, c.full.urged = now, now
+			c.full.tried, c.full.reserveChecked = now, now
 			c.setSpace(now, protocol.SpaceNone)
-			c.machine.SetSpace(c.space) // it is a new one
+			c.machine.SetSpace(c.space) // restore has replaced the machine
 			return nil
 		}
 	}
@@ -380,15 +395,15 @@ func (c *Core) failed(now protocol.Time, err error) error {
 const (
 	// maxPieceBytes is the size of a piece of a state value: the store's limit for values.
 	maxPieceBytes = 32 << 10
-	// maxStateBytes bounds the state values of one store commit, so that it fits into a file of the store whatever the logs'
-	// histories are.
+	// maxStateBytes bounds the state values in one commit, so that the commit fits in one file
+	// however long the logs' histories are.
 	maxStateBytes = 4 << 20
 )
 
-// addStates adds the state values that Finish asked for. When they are too many for one commit they are committed before the
-// rest of the batch. A crash between leaves states that are ahead of their records, of which none was acknowledged, and of
-// their trims, which restore makes up for. The other way round, records could be dropped whose archiving is not on
-// record (H5).
+// addStates adds the state values produced by Finish to the batch. If they are too large for one
+// commit, it commits them first. A crash may then lose the rest of the batch. That is safe, because
+// its records were not acknowledged and restore makes up for its trims. The opposite order could
+// drop records before the state says that they are archived (H5).
 func (c *Core) addStates() error {
 	for _, log := range c.out.Forgotten {
 		for i := range max(1, c.pieces[log]) {
@@ -419,8 +434,8 @@ func (c *Core) addStates() error {
 	return nil
 }
 
-// addState adds one state value. Its first piece begins with the number of pieces, so that a state that shrank never takes an
-// older one's rest for its own.
+// addState adds one state value to b. The first piece begins with the piece count, so that leftover
+// pieces of an older, longer value are never read as part of it.
 func (c *Core) addState(b *lst.Batch, s protocol.StateWrite) {
 	rest := s.Value
 	first := rest[:min(len(rest), maxPieceBytes-2)]
@@ -462,31 +477,31 @@ func streamID(log protocol.LogID, label protocol.Epoch) (id lst.StreamID) {
 	return id
 }
 
-// BatchBytes is what the batch takes in the store so far, in bytes: the driver commits when it is large enough.
+// BatchBytes returns the current size of the batch. The caller uses it to decide when to commit.
 func (c *Core) BatchBytes() int {
-	if c.handed {
+	if c.batchEnded {
 		return 0
 	}
 	return c.batch.Bytes()
 }
 
-// View returns a view of what was committed, for FillReply and NewSource. It may be used on any goroutine.
+// View returns a view of the committed data, for FillReply and NewSource. Any goroutine may use it.
 func (c *Core) View() lst.View { return c.store.View() }
 
 // Store returns the store, for its statistics and for Reclaim.
 func (c *Core) Store() *lst.Store { return c.store }
 
-// Incarnation returns the incarnation that every answer carries.
+// Incarnation returns the incarnation that every reply carries.
 func (c *Core) Incarnation() protocol.Incarnation { return c.machine.Incarnation() }
 
-// Flushable lists what may be flushed (see protocol.Shard.Flushable). A View taken before the next Step, on the same
-// thread, is one snapshot with it (A3).
+// Flushable visits the ranges that may be archived (see protocol.Shard.Flushable). They are
+// consistent with a View taken on the same thread before the next Step (A3).
 func (c *Core) Flushable(now protocol.Time, visit func(protocol.Segment)) {
 	c.machine.Flushable(now, visit)
 }
 
-// Touched visits the logs of which Flushable or Behind may tell something new (see protocol.Shard.Touched); after the machine was
-// read again from the store, all.
+// Touched visits each log whose Flushable or Behind result may have changed (see
+// protocol.Shard.Touched). After a reload of the state machine, it visits all logs.
 func (c *Core) Touched(visit func(protocol.LogID)) { c.machine.Touched(visit) }
 
 // FlushableOf is Flushable for one log.
@@ -494,9 +509,10 @@ func (c *Core) FlushableOf(log protocol.LogID, now protocol.Time, visit func(pro
 	c.machine.FlushableOf(log, now, visit)
 }
 
-// StretchBytes returns the size of the committed records of a stretch, and the offset in its segment at which they end.
-func (c *Core) StretchBytes(s protocol.Segment) (bytes, end uint64, err error) {
-	return StretchBytes(c.View(), s)
+// RangeBytes returns the size of a range of committed records, and the segment offset at which
+// the range ends.
+func (c *Core) RangeBytes(s protocol.Segment) (bytes, end uint64, err error) {
+	return RangeBytes(c.View(), s)
 }
 
 // BehindOf is Behind for one log.
@@ -504,18 +520,22 @@ func (c *Core) BehindOf(log protocol.LogID, visit func(log protocol.LogID, archi
 	c.machine.BehindOf(log, visit)
 }
 
-// Behind lists the logs for which only a look at the object store helps (see protocol.Shard.Behind).
+// Behind visits the logs that need an object store listing to catch up (see protocol.Shard.Behind).
 func (c *Core) Behind(visit func(log protocol.LogID, archived protocol.LSN, blank bool)) {
 	c.machine.Behind(visit)
 }
 
 // Endangered lists the logs that wait for a failure snapshot (see protocol.Shard.Endangered).
-func (c *Core) Endangered(living *protocol.Living, unknown func(protocol.Incarnation), visit func(log protocol.LogID, rank int, limit protocol.LSN, absent uint64)) {
+func (c *Core) Endangered(
+	living *protocol.Living, unknown func(
+		protocol.Incarnation,
+	), visit func(log protocol.LogID, rank int, limit protocol.LSN, absent uint64),
+) {
 	c.machine.Endangered(living, unknown, visit)
 }
 
-// Snapshot lists what a failure snapshot of a log writes (see protocol.Shard.Snapshot); the same holds of its views as of
-// Flushable's.
+// Snapshot visits the ranges that belong in a log's failure snapshot (see protocol.Shard.Snapshot).
+// They are consistent with a View in the same way as for Flushable.
 func (c *Core) Snapshot(log protocol.LogID, limit protocol.LSN, now protocol.Time, visit func(protocol.Segment)) {
 	c.machine.Snapshot(log, limit, now, visit)
 }
@@ -531,7 +551,7 @@ func (c *Core) Count() int { return c.machine.Count() }
 // Logs returns the status of all logs, ascending by id.
 func (c *Core) Logs() []protocol.LogStatus { return c.machine.Logs() }
 
-// AppendLogs appends the ids of all logs to dst, in no order.
+// AppendLogs appends the IDs of all logs to dst, in no particular order.
 func (c *Core) AppendLogs(dst []protocol.LogID) []protocol.LogID { return c.machine.AppendLogs(dst) }
 
 // Log returns the status of one log.
@@ -544,14 +564,14 @@ func (c *Core) Stats() Stats {
 	return s
 }
 
-// Loss returns the name of the store's last loss; 0 means that there was none.
+// Loss returns the ID of the store's latest data loss, or 0 if there has been none.
 func (c *Core) Loss() uint32 { return c.lastLoss }
 
 // Forgetful reports whether the store may have lost whole logs.
 func (c *Core) Forgetful() bool { return c.loss != 0 }
 
-// Forgot notes that another shard of the node has had a loss that may have hit anything; see
-// protocol.Shard.Forgot.
+// Forgot notes that another shard of the node has had a loss of unknown extent (see
+// protocol.Shard.Forgot).
 func (c *Core) Forgot() {
 	c.forgot = true
 	c.machine.Forgot()
@@ -560,5 +580,5 @@ func (c *Core) Forgot() {
 // Err returns the error that stopped this core, or nil.
 func (c *Core) Err() error { return c.err }
 
-// Close closes the store. Answers of an uncommitted batch are lost, as its writes are.
+// Close closes the store. It discards the writes and replies of an uncommitted batch.
 func (c *Core) Close() error { return c.store.Close() }

@@ -10,15 +10,14 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// A store that has lost something is opened all the same (lst.Options.Salvage), and everything that
-// the loss may have hit is unknown (P3; protocol/shard_damage.go has the rules). The store reports a loss
-// at every start until its next commit. So the first commit of a start must contain the conclusions
-// from the loss. If they were written later, a crash in between would turn "lost" into "never
-// there".
+// A store that has lost data is still opened (lst.Options.Salvage). All data that may be affected
+// becomes "unknown" (P3), following the rules in protocol/shard_damage.go. The store reports a loss
+// only until its next commit. So the first commit after startup must record the consequences of the
+// loss. Otherwise a crash could make lost data look as if it had never existed.
 //
-// If a loss names records or a state value, the log's state value notes the doubt. If a loss may
-// have hit anything, it gets a name: a random number under a key of its own. Every log is then in
-// doubt until its state value names that loss, and so are logs that the store no longer knows.
+// A loss of specific records or of a state value is noted in that log's state value. A loss of
+// unknown extent gets a random ID, stored under its own key. Every log is then in doubt until its
+// state value contains that ID. This includes logs that the store no longer knows.
 
 var (
 	ownerKey = []byte{'i'}
@@ -33,14 +32,15 @@ func (c *Core) own(inc protocol.Incarnation, report *lst.RecoveryReport, again *
 	}
 	v := c.store.View()
 	got, err := v.GetKV(ownerKey, nil)
-	// A store without any key-value may be a new one whose first commit a crash has prevented.
+	// A store without keys may be a new one that crashed before its first commit.
 	lost := report.Created || c.store.Stats().KVs == 0 && again != nil
 	for _, l := range report.Losses {
 		lost = lost || l.All || len(l.Key) == 1 // ownerKey or lossKey
 	}
 	if was := protocol.Incarnation(0); err == nil && len(got) == 8 {
 		if was = protocol.Incarnation(binary.BigEndian.Uint64(got)); was != inc {
-			return fmt.Errorf("its store belongs to the data directory with incarnation %v, not to this one with %v: it was put here by mistake", was, inc)
+			return fmt.Errorf("its store belongs to the data directory with incarnation %v, not to this one with %v: "+
+				"it was put here by mistake", was, inc)
 		}
 	} else if !lost {
 		return errors.New("its store does not name the data directory that it belongs to: no shard of this program " +
@@ -50,20 +50,20 @@ func (c *Core) own(inc protocol.Incarnation, report *lst.RecoveryReport, again *
 		c.loss, c.lastLoss = binary.BigEndian.Uint32(got), binary.BigEndian.Uint32(got[4:])
 	}
 	if lost || again != nil && *again != c.lastLoss {
-		return c.loseAnything(inc, random)
+		return c.recordUnknownLoss(inc, random)
 	}
 	return nil
 }
 
-// loseAnything names a loss that may have hit anything. It must be durable before the shard answers
-// any request.
-func (c *Core) loseAnything(inc protocol.Incarnation, random func([]byte)) error {
-	c.loss = lossName(random)
+// recordUnknownLoss records a loss of unknown extent. The loss must be durable before the shard
+// replies to any request.
+func (c *Core) recordUnknownLoss(inc protocol.Incarnation, random func([]byte)) error {
+	c.loss = newLossID(random)
 	c.lastLoss, c.named = c.loss, true
 	return c.mark(inc)
 }
 
-func lossName(random func([]byte)) (name uint32) {
+func newLossID(random func([]byte)) (name uint32) {
 	var b [4]byte
 	for ; name == 0; name = binary.BigEndian.Uint32(b[:]) {
 		if random == nil {
@@ -89,8 +89,7 @@ func (c *Core) putLoss() {
 	}
 }
 
-// restoreDamaged restores the machine, and commits the conclusions from the losses that the store
-// reports.
+// restoreDamaged restores the state machine and commits the consequences of the reported losses.
 func (c *Core) restoreDamaged(inc protocol.Incarnation, now protocol.Time, report *lst.RecoveryReport,
 	random func([]byte)) error {
 	if err := c.restore(inc, now, report.Losses); err != nil {
@@ -98,15 +97,14 @@ func (c *Core) restoreDamaged(inc protocol.Incarnation, now protocol.Time, repor
 	}
 	c.begin()
 	c.machine.Finish(&c.out)
-	c.handed = true
+	c.batchEnded = true
 	total := 0
 	for _, s := range c.out.State {
 		total += len(s.Value)
 	}
 	if total > maxStateBytes {
-		// The state values do not fit into one commit. A loss that may have hit anything covers
-		// them all.
-		if err := c.loseAnything(inc, random); err != nil {
+		// The state values do not fit in one commit. A loss of unknown extent covers them all.
+		if err := c.recordUnknownLoss(inc, random); err != nil {
 			return err
 		}
 		return c.restore(inc, now, nil)
@@ -115,7 +113,7 @@ func (c *Core) restoreDamaged(inc protocol.Incarnation, now protocol.Time, repor
 		return err
 	}
 	if len(report.Losses) > 0 && !c.named {
-		c.lastLoss = lossName(random)
+		c.lastLoss = newLossID(random)
 		c.putLoss()
 	}
 	if c.batch.Len() == 0 {
@@ -125,8 +123,8 @@ func (c *Core) restoreDamaged(inc protocol.Incarnation, now protocol.Time, repor
 	return err
 }
 
-// lostOf passes a loss to the machine, which already has the logs' state values.
-func lostOf(m *protocol.Shard, l *lst.Loss) {
+// restoreLoss passes a loss to the machine, which already has the logs' state values.
+func restoreLoss(m *protocol.Shard, l *lst.Loss) {
 	switch {
 	case len(l.Key) >= 9 && l.Key[0] == stateKeyPrefix:
 		m.RestoreLostState(protocol.LogID(binary.BigEndian.Uint64(l.Key[1:9])))
@@ -149,8 +147,7 @@ func (c *Core) Wants(now protocol.Time, limit int) []protocol.Want {
 	return c.machine.Wants(now, limit, &c.out)
 }
 
-// Recorded passes the record of a log to the shard that has lost its state value; see
-// protocol.Shard.Recorded.
+// Recorded supplies the metadata of a log whose state value was lost (see protocol.Shard.Recorded).
 func (c *Core) Recorded(log protocol.LogID, r protocol.Recorded) {
 	if c.err != nil {
 		return
@@ -164,7 +161,7 @@ func (c *Core) Recorded(log protocol.LogID, r protocol.Recorded) {
 	}
 }
 
-// Begins tells the shard what a Gate has read of a log (see protocol.Shard.Begins).
+// Begins passes the log metadata that a Gate has read to the shard (see protocol.Shard.Begins).
 func (c *Core) Begins(log protocol.LogID, r protocol.OnRecord) {
 	if c.err != nil {
 		return
@@ -174,8 +171,8 @@ func (c *Core) Begins(log protocol.LogID, r protocol.OnRecord) {
 	c.drain()
 }
 
-// Mend replaces damaged records by those of another node, as far as there is room, and returns how
-// many it stored; see protocol.Shard.Mend.
+// Mend replaces damaged records with another node's copies if there is space. It returns the number
+// of records stored (see protocol.Shard.Mend).
 func (c *Core) Mend(now protocol.Time, r *protocol.ReadReply) int {
 	if c.err != nil {
 		return 0
@@ -186,7 +183,7 @@ func (c *Core) Mend(now protocol.Time, r *protocol.ReadReply) int {
 		need += int64(len(r.Records[i].Data)) + recordOverhead
 	}
 	if c.space == protocol.SpaceFree && !c.store.HasRoom(need) {
-		r.Records = nil // the room that is left is for appends; the rest of the answer still counts
+		r.Records = nil // leave the space for appends; the rest of the reply is still useful
 	}
 	stored := c.machine.Mend(now, r, &c.out)
 	c.drain()

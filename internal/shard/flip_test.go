@@ -8,10 +8,11 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// TestNoFlippedByteMakesARecordAbsent: whatever byte of the store is damaged, the shard either refuses to start, stops at its
-// first commit, or answers present or unknown for what it acknowledged; never absent (P3, R4). The engine loads streams and
-// keys on demand here, as in a node: what it cannot list must not be taken for what was never there. The records of the last
-// two commits are left out: damage there looks like the torn end of a write that nobody was told of.
+// TestNoFlippedByteMakesARecordAbsent: whatever byte of the store is damaged, the shard either
+// refuses to start, stops at its first commit, or answers present or unknown for what it
+// acknowledged; never absent (P3, R4). The engine loads streams and keys on demand here, as in a
+// node: what it cannot list must not be taken for what was never there. The records of the last two
+// commits are left out: damage there looks like the torn end of a write that nobody was told of.
 func TestNoFlippedByteMakesARecordAbsent(t *testing.T) {
 	const logs, perLog, last = 12, 40, 2
 	opt := func(fs vfs.FS) lst.Options {
@@ -79,7 +80,8 @@ func TestNoFlippedByteMakesARecordAbsent(t *testing.T) {
 				r := ro.Msg.(*protocol.OpenReply)
 				for x := protocol.LSN(1); x <= perLog-last; x++ {
 					if !told1(r, x) {
-						t.Fatalf("byte %d of %s flipped: log %v calls LSN %d absent, which it acknowledged", at, name, r.Log, x)
+						t.Fatalf("byte %d of %s flipped: log %v calls LSN %d absent, which it acknowledged",
+							at, name, r.Log, x)
 					}
 				}
 				told++

@@ -13,9 +13,11 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew; review the difference as a change of the format")
+var rewrite = flag.Bool("rewrite", false,
+	"write the golden files anew; review the difference as a change of the format")
 
-// dump lists everything that a shard's store holds, in hexadecimal; long values by their first bytes and length.
+// dump lists everything that a shard's store holds, in hexadecimal; long values by their first
+// bytes and length.
 func dump(t *testing.T, v lst.View) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -44,7 +46,8 @@ func dump(t *testing.T, v lst.View) []byte {
 	return b.Bytes()
 }
 
-// What a store of this version holds must stay readable: a difference here is a new version of the format.
+// What a store of this version holds must stay readable: a difference here is a new version of the
+// format.
 func TestLayout(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 15})
 	opt := options(disk, lst.Direct)

@@ -8,7 +8,8 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// BenchmarkRestart opens a shard that holds 200,000 records of 200 logs: what a node takes to start after a crash.
+// BenchmarkRestart opens a shard that holds 200,000 records of 200 logs: what a node takes to start
+// after a crash.
 func BenchmarkRestart(b *testing.B) {
 	const logs, each = 200, 1000
 	dir := b.TempDir()

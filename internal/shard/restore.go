@@ -10,7 +10,9 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// restore rebuilds the machine from what the store holds and from the losses that it reports.
+// restore rebuilds the state machine from the store's contents and reported losses. It loads the
+// state values first, then applies the losses, then replays each log's records. Unreadable records
+// are reported as damage. The old machine is replaced only if all this succeeds.
 func (c *Core) restore(inc protocol.Incarnation, now protocol.Time, losses []lst.Loss) error {
 	m := protocol.NewShard(inc, c.rules)
 	m.SetCopies(c.copies)
@@ -26,23 +28,23 @@ func (c *Core) restore(inc protocol.Incarnation, now protocol.Time, losses []lst
 		return err
 	}
 	for i := range losses {
-		lostOf(m, &losses[i])
+		restoreLoss(m, &losses[i])
 	}
 	var streams []lst.StreamID
 	v.Streams(nil, func(id lst.StreamID) bool {
 		streams = append(streams, id)
 		return true
 	})
-	// Streams ascend, so those of one log stand together.
+	// Streams are sorted by ID, so the streams of one log are adjacent.
 	var d damageList
 	for i, id := range streams {
 		log := protocol.LogID(binary.BigEndian.Uint64(id[:8]))
 		if i == 0 || log != d.log {
-			d.tell(m)
+			d.reportTo(m)
 			st, ok := m.Log(log)
 			if !ok && !damaged {
-				// The state value is committed before the first record. Without it the promise is unknown, and a node
-				// that answered for the log could break one.
+				// The state value is committed before the first record. Without it the promise is
+				// unknown, and serving the log could break that promise.
 				return fmt.Errorf("stream %v holds records of log %v, which has no state value", id, log)
 			}
 			if !ok {
@@ -58,11 +60,11 @@ func (c *Core) restore(inc protocol.Incarnation, now protocol.Time, losses []lst
 			c.unread = append(c.unread, u)
 		}
 	}
-	d.tell(m)
-	// The listings above have no error of their own: a damaged index shows what it can. What it does not show would be called
-	// absent (P3), so the shard must not serve.
+	d.reportTo(m)
+	// The listings above silently skip damaged parts of the index. The skipped records would be
+	// reported as absent (P3), so the shard must not serve.
 	if err := v.Err(); err != nil {
-		return fmt.Errorf("what the store holds cannot be listed: %w", err)
+		return fmt.Errorf("cannot list the store's contents: %w", err)
 	}
 	for _, s := range m.Logs() {
 		m.RestoreDone(s.Log)
@@ -71,10 +73,10 @@ func (c *Core) restore(inc protocol.Incarnation, now protocol.Time, losses []lst
 	return nil
 }
 
-// unread are records of a stream that the machine did not take at a restore, from the first to the last: they could not be read, are void
-// or lost, or their log is dropped that far. The machine names no label for them when it drops, and a stream of which it holds
-// nothing else would never be trimmed: one such record would keep its segment file, and all files behind it, until the node is
-// replaced.
+// unread spans the records of a stream that the state machine skipped during restore. They are
+// unreadable, void, lost or already dropped. The machine trims only streams in which it tracks
+// records, so Core must trim these. Otherwise one such record would pin its segment file and all
+// later files forever.
 type unread struct {
 	stream   lst.StreamID
 	log      protocol.LogID
@@ -88,8 +90,9 @@ func (u *unread) add(lsn protocol.LSN) {
 	u.to = lsn
 }
 
-// releaseUnread trims what could not be read as far as its log is dropped: the machine's own trims went that far in this commit or one
-// before, so nothing that it holds is below, and what is to be called unknown (P3) is above.
+// releaseUnread trims skipped records up to their log's DroppedThrough. The state machine has
+// already trimmed that far, in this commit or an earlier one. So all tracked records, and all that
+// must remain unknown (P3), are above that point.
 func (c *Core) releaseUnread() {
 	left := c.unread[:0]
 	for _, u := range c.unread {
@@ -99,7 +102,7 @@ func (c *Core) releaseUnread() {
 			through = u.to
 		}
 		if has, ok := c.store.View().Stat(u.stream); !ok || has.Trim > uint64(u.to) {
-			continue // its label went whole, or was trimmed further
+			continue // the stream was deleted, or trimmed past these records
 		}
 		if through >= u.from {
 			c.batch.Trim(u.stream, uint64(through)+1)
@@ -112,11 +115,12 @@ func (c *Core) releaseUnread() {
 	c.unread = left
 }
 
-// maxSweep bounds the streams that one start deletes; the next one goes on.
+// maxSweep bounds the streams deleted per startup. The next startup continues the work.
 const maxSweep = 10_000
 
-// sweep deletes streams of which nothing can be needed: those of deleted logs, and empty ones under labels that were outlived.
-// Each epoch of each log would leave one behind otherwise. It needs no force: what comes back is swept again.
+// sweep deletes the streams of deleted logs and the empty streams of old labels. Otherwise every
+// epoch of every log would leave a stream behind. The commit is not forced, because a lost sweep is
+// simply repeated.
 func (c *Core) sweep() error {
 	v := c.store.View()
 	c.batch.Reset()
@@ -133,7 +137,7 @@ func (c *Core) sweep() error {
 		return c.batch.Len() < maxSweep
 	})
 	if err := v.Err(); err != nil {
-		return fmt.Errorf("what the store holds cannot be listed: %w", err)
+		return fmt.Errorf("cannot list the store's contents: %w", err)
 	}
 	if c.batch.Len() == 0 {
 		return nil
@@ -151,7 +155,9 @@ func (c *Core) restoreStates(v lst.View, m *protocol.Shard, damaged bool) error 
 	var err error
 	var log protocol.LogID
 	var state []byte
-	want, got, seen := 0, 0, 0 // pieces that the first one claims, that came in order, and the last one's number + 1
+	// want is the declared piece count, got counts the pieces found in order, and seen is the last
+	// piece's number plus one.
+	want, got, seen := 0, 0, 0
 	finish := func() {
 		if seen == 0 || err != nil {
 			return
@@ -195,13 +201,14 @@ func (c *Core) restoreStates(v lst.View, m *protocol.Shard, damaged bool) error 
 	return err
 }
 
-// restoreStream hands the records of one stream to the machine. A record whose bytes are damaged is "unknown" (P3, R4), the
-// more so an index that cannot be read. An I/O error is neither: it may pass, and the start fails instead.
+// restoreStream passes the records of one stream to the state machine. A record with corrupt data
+// or a corrupt index entry becomes "unknown" (P3, R4). An I/O error may be transient, so it fails
+// the startup instead.
 func restoreStream(v lst.View, m *protocol.Shard, id lst.StreamID, now protocol.Time, d *damageList, u *unread) error {
 	log := protocol.LogID(binary.BigEndian.Uint64(id[:8]))
 	label := protocol.Epoch(binary.BigEndian.Uint64(id[8:]))
 	if log == 0 || label == 0 {
-		return fmt.Errorf("stream %v is no stream of a log", id)
+		return fmt.Errorf("stream %v does not belong to a log", id)
 	}
 	var bad *lst.Corruption
 	for _, e := range v.Extents(id, nil) {
@@ -234,23 +241,24 @@ func restoreStream(v lst.View, m *protocol.Shard, id lst.StreamID, now protocol.
 	return nil
 }
 
-// maxDamage bounds the ranges that a restore tells of one log; the machine keeps no more than protocol.MaxExtents.
+// maxDamage bounds the damaged ranges that restore reports per log. The state machine keeps at most
+// protocol.MaxExtents.
 const maxDamage = protocol.MaxExtents / 4
 
-// damageList collects the LSNs of one log that cannot be read.
+// damageList accumulates the unreadable LSNs of one log.
 type damageList struct {
 	log   protocol.LogID
-	above protocol.LSN // what is archived needs no local copy
-	// known was noted by an earlier start, and is of copies written under the epoch before or older ones.
+	above protocol.LSN // records up to here are archived and need no local copy
+	// known is the damage found by earlier startups. It applies to copies with label <= before.
 	known  []protocol.Range
 	before protocol.Epoch
 	lsns   []protocol.LSN
 }
 
-// add notes a copy that cannot be read. Damage of its LSN may be known from an earlier start. If the
-// copy is younger than that, the node has stored the record again and has lost it again, which is a
-// new loss. If the machine did not learn of it, the old damage would end when the node activates the
-// epoch of the younger copy, and the node would call a record absent that it has acknowledged (D3).
+// add notes an unreadable copy, unless the damage is already known. A copy that is newer than the
+// known damage was stored again and lost again, so it is a new loss. The state machine must learn
+// of it. Otherwise activating the newer copy's epoch would clear the old damage, and the node would
+// report an acknowledged record as absent (D3).
 func (d *damageList) add(label protocol.Epoch, lsn protocol.LSN) {
 	known := label <= d.before &&
 		slices.ContainsFunc(d.known, func(r protocol.Range) bool { return r.From <= lsn && lsn <= r.To })
@@ -259,9 +267,10 @@ func (d *damageList) add(label protocol.Epoch, lsn protocol.LSN) {
 	}
 }
 
-// tell hands the damage to the machine as few ranges. When there are too many, neighbours are joined over the gap: calling a
-// readable record unknown costs a question to another node, calling an unreadable one absent costs the record.
-func (d *damageList) tell(m *protocol.Shard) {
+// reportTo passes the damage to the state machine, merging nearby ranges if there are too many.
+// Merging is safe. Calling a readable record unknown costs only a request to another node, while
+// calling an unreadable record absent could lose it.
+func (d *damageList) reportTo(m *protocol.Shard) {
 	slices.Sort(d.lsns)
 	for gap := protocol.LSN(1); len(d.lsns) > 0; gap *= 2 {
 		var rs []protocol.Range

@@ -60,7 +60,8 @@ func TestLongHistoryIsKeptInPieces(t *testing.T) {
 	}
 }
 
-// A flipped byte of a record is "unknown" from the next start on, for that LSN alone; a copy of it heals the bytes.
+// A flipped byte of a record is "unknown" from the next start on, for that LSN alone; a copy of it
+// heals the bytes.
 func TestDamagedRecordIsUnknown(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 7})
 	c := open(t, disk, lst.Buffered)
@@ -101,7 +102,8 @@ func TestDamagedRecordIsUnknown(t *testing.T) {
 		c = open(t, disk, lst.Buffered)
 		r := do(t, c, w.open(w.epoch+1)).Replies[0].Msg.(*protocol.OpenReply)
 		w.epoch++
-		if len(r.Damaged) != 1 || r.Damaged[0] != (protocol.Range{From: 6, To: 6}) || len(r.Held) != 2 || r.Held[0].To != 5 || r.Held[1].From != 7 {
+		if len(r.Damaged) != 1 || r.Damaged[0] != (protocol.Range{From: 6, To: 6}) || len(r.Held) != 2 ||
+			r.Held[0].To != 5 || r.Held[1].From != 7 {
 			t.Fatalf("held %v, damaged %v", r.Held, r.Damaged)
 		}
 		if err := c.Close(); err != nil {
@@ -115,7 +117,8 @@ func TestDamagedRecordIsUnknown(t *testing.T) {
 	copied := one.append(1, 200)
 	copied.Kind, copied.Epoch = protocol.AppendCopy, w.epoch
 	wantAck(t, do(t, c, copied), protocol.StatusOK)
-	if got, err := c.View().Get(streamID(testLog, 1), 6, nil); err != nil || !bytes.Contains(got, payload(testLog, 1, 6, 200)) {
+	if got, err := c.View().Get(streamID(testLog, 1), 6, nil); err != nil ||
+		!bytes.Contains(got, payload(testLog, 1, 6, 200)) {
 		t.Fatalf("record 6 after a copy: %q, %v", got, err)
 	}
 }
@@ -176,8 +179,9 @@ func TestRecordThatIsLostTwiceIsNotAbsent(t *testing.T) {
 	wantDamaged("after the activation")
 }
 
-// A record that is damaged, and archived by others, is not held: nothing names its label when the log is dropped. Its segment file must
-// go all the same, or a node with a disk budget stays full for ever.
+// A record that is damaged, and archived by others, is not held: nothing names its label when the
+// log is dropped. Its segment file must go all the same, or a node with a disk budget stays full
+// for ever.
 func TestDamagedRecordLeavesItsFile(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 15})
 	c := open(t, disk, lst.Buffered)
@@ -228,16 +232,18 @@ func TestDamagedRecordLeavesItsFile(t *testing.T) {
 		commit(t, c)
 	}
 	if got := c.Store().Stats(); got.Records != 0 || got.ReclaimableFrom != got.Active {
-		t.Fatalf("all is archived and dropped, and %d records hold the files from %d of %d", got.Records, got.ReclaimableFrom, got.Active)
+		t.Fatalf("all is archived and dropped, and %d records hold the files from %d of %d",
+			got.Records, got.ReclaimableFrom, got.Active)
 	}
 	if n, err := c.Store().Reclaim(); err != nil || n == 0 {
 		t.Fatalf("reclaimed %d files: %v", n, err)
 	}
 }
 
-// A void record that a restart found is held by nobody: nothing names its label when the log is dropped. It must go with its log all the
-// same. Its label is not empty when the record becomes void, since a repair has just told the node of records that it
-// had archived and dropped. Found by the simulator (seed 2726: L3).
+// A void record that a restart found is held by nobody: nothing names its label when the log is
+// dropped. It must go with its log all the same. Its label is not empty when the record becomes
+// void, since a repair has just told the node of records that it had archived and dropped. Found by
+// the simulator (seed 2726: L3).
 func TestVoidRecordLeavesItsFileAfterARestart(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 17})
 	c := open(t, disk, lst.Direct)
@@ -326,7 +332,7 @@ func TestDamageListJoinsWhatIsTooMuch(t *testing.T) {
 	for lsn := protocol.LSN(1 << 40); lsn < 1<<40+100; lsn++ {
 		d.add(1, lsn)
 	}
-	d.tell(m)
+	d.reportTo(m)
 	st, _ := m.Log(testLog)
 	if len(st.Damaged) == 0 || len(st.Damaged) > maxDamage {
 		t.Fatalf("%d ranges", len(st.Damaged))
@@ -364,7 +370,8 @@ func TestRecordsWithoutStateAreRefused(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := Open(testDir, options(disk, lst.Direct), testInc, protocol.Rules{}, 1); err == nil || !strings.Contains(err.Error(), "no state value") {
+	if _, _, err := Open(testDir, options(disk, lst.Direct), testInc, protocol.Rules{}, 1); err == nil ||
+		!strings.Contains(err.Error(), "no state value") {
 		t.Fatalf("a store whose promises are gone: %v", err)
 	}
 	// The store was closed all the same.
@@ -385,11 +392,13 @@ func TestStoreOfAnotherDirectoryIsRefused(t *testing.T) {
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := Open(testDir, options(disk, lst.Direct), testInc+1, protocol.Rules{}, 1); err == nil || !strings.Contains(err.Error(), testInc.String()) {
+	if _, _, err := Open(testDir, options(disk, lst.Direct), testInc+1, protocol.Rules{}, 1); err == nil ||
+		!strings.Contains(err.Error(), testInc.String()) {
 		t.Fatalf("another incarnation: %v", err)
 	}
 	// An empty store is not a new one.
-	if _, report, err = Open(testDir, options(disk, lst.Direct), testInc, protocol.Rules{}, 1); err != nil || report.Created {
+	if _, report, err = Open(testDir, options(disk, lst.Direct), testInc, protocol.Rules{}, 1); err != nil ||
+		report.Created {
 		t.Fatalf("opened again: created %v, %v", report.Created, err)
 	}
 }
@@ -409,7 +418,8 @@ func TestEmptyStreamsAreSwept(t *testing.T) {
 	}
 	do(t, c, w.append(2, 50))
 	gone := newWriter(8)
-	do(t, c, gone.open(1), gone.activate(1, 1), gone.append(3, 50), &protocol.Drop{Log: 8, Epoch: 2, Incarnation: testInc})
+	do(t, c, gone.open(1), gone.activate(1, 1), gone.append(3, 50),
+		&protocol.Drop{Log: 8, Epoch: 2, Incarnation: testInc})
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -422,15 +432,16 @@ func TestEmptyStreamsAreSwept(t *testing.T) {
 	}
 }
 
-// Within one batch a label is voided, and written again after that: both must end up as the machine believes (C3).
+// Within one batch a label is voided, and written again after that: both must end up as the machine
+// believes (SH3).
 func TestOrderWithinABatch(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 9})
 	c := open(t, disk, lst.Direct)
 	w := start(t, c)
 	first := w.append(3, 60)
 	do(t, c, first)
-	// Epoch 2 starts at 1 and voids everything; then epoch 3 repairs LSN 1 under its own label, and epoch 2's record 2 is
-	// written and dropped.
+	// Epoch 2 starts at 1 and voids everything; then epoch 3 repairs LSN 1 under its own label, and
+	// epoch 2's record 2 is written and dropped.
 	w2 := newWriter(testLog)
 	w2.hist = w.hist
 	c.Step(1, 5, w2.activate(2, 2)) // voids 2 and 3 of label 1, keeps 1
@@ -446,14 +457,17 @@ func TestOrderWithinABatch(t *testing.T) {
 	c.Step(1, 5, w3.activate(3, 2)) // voids label 2 altogether
 	c.Step(1, 5, w3.append(1, 60))  // 2 at label 3: held by the repair
 	a := commit(t, c)
-	for i, want := range []protocol.Status{protocol.StatusOK, protocol.StatusOK, protocol.StatusOK, protocol.StatusOK, protocol.StatusOK} {
+	for i, want := range []protocol.Status{
+		protocol.StatusOK, protocol.StatusOK, protocol.StatusOK, protocol.StatusOK, protocol.StatusOK,
+	} {
 		if got := a.Acks[i].Ack.Status; got != want {
 			t.Fatalf("acknowledgement %d is %v", i, got)
 		}
 	}
 	for range 2 {
 		got := read(t, c, testLog, 1, 10, 1<<20)
-		if len(got.Records) != 2 || got.Records[0].Label != 1 || got.Records[1].Label != 3 || got.Records[1].LSN != 2 || len(got.Damaged) != 0 {
+		if len(got.Records) != 2 || got.Records[0].Label != 1 || got.Records[1].Label != 3 || got.Records[1].LSN != 2 ||
+			len(got.Damaged) != 0 {
 			t.Fatalf("records %+v, damaged %v", got.Records, got.Damaged)
 		}
 		if _, ok := c.View().Stat(streamID(testLog, 2)); ok {
@@ -495,7 +509,8 @@ func TestCopyBehindAnEmptiedLabel(t *testing.T) {
 	}
 }
 
-// A repair that is sent again for what was archived and dropped meanwhile is acknowledged: the archive has it.
+// A repair that is sent again for what was archived and dropped meanwhile is acknowledged: the
+// archive has it.
 func TestRepairBelowTheTrimPoint(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 10})
 	c := open(t, disk, lst.Direct)
@@ -521,10 +536,19 @@ func TestFillLimits(t *testing.T) {
 	for _, tc := range []struct {
 		max, records int
 		through      protocol.LSN
-	}{{1, 1, 1}, {size, 1, 1}, {size + 1, 2, 2}, {3 * size, 3, 3}, {10 * size, 10, 10}, {10*size + 1, 11, 11}, {1 << 20, 12, protocol.MaxLSN}} {
+	}{
+		{1, 1, 1},
+		{size, 1, 1},
+		{size + 1, 2, 2},
+		{3 * size, 3, 3},
+		{10 * size, 10, 10},
+		{10*size + 1, 11, 11},
+		{1 << 20, 12, protocol.MaxLSN},
+	} {
 		r := read(t, c, testLog, 1, protocol.MaxLSN, tc.max)
 		if len(r.Records) != tc.records || r.Through != tc.through {
-			t.Fatalf("limit %d: %d records through %d, want %d through %d", tc.max, len(r.Records), r.Through, tc.records, tc.through)
+			t.Fatalf("limit %d: %d records through %d, want %d through %d",
+				tc.max, len(r.Records), r.Through, tc.records, tc.through)
 		}
 	}
 	datagram := func(from protocol.LSN, maxBytes int) *protocol.ReadReply {

@@ -83,11 +83,28 @@ func (w *writer) activate(e protocol.Epoch, start protocol.LSN) *protocol.Activa
 		panic(err)
 	}
 	w.hist, w.epoch, w.next, w.seg, w.off = h, e, start, start, 0
-	return &protocol.Activate{Log: w.log, Epoch: e, Incarnation: testInc, Start: start, B: start - 1, History: h, Settings: w.set}
+	return &protocol.Activate{
+		Log:         w.log,
+		Epoch:       e,
+		Incarnation: testInc,
+		Start:       start,
+		B:           start - 1,
+		History:     h,
+		Settings:    w.set,
+	}
 }
 
 func (w *writer) append(n int, size int) *protocol.Append {
-	a := &protocol.Append{Log: w.log, Epoch: w.epoch, Label: w.epoch, Incarnation: testInc, First: w.next, Count: uint32(n), SegStart: w.seg, SegOff: w.off}
+	a := &protocol.Append{
+		Log:         w.log,
+		Epoch:       w.epoch,
+		Label:       w.epoch,
+		Incarnation: testInc,
+		First:       w.next,
+		Count:       uint32(n),
+		SegStart:    w.seg,
+		SegOff:      w.off,
+	}
 	for range n {
 		p := payload(w.log, w.epoch, w.next, size)
 		a.Block = protocol.AppendRecord(a.Block, p, false)
@@ -153,7 +170,8 @@ func TestAppendReadRestart(t *testing.T) {
 			t.Fatalf("read %d records, damaged %v, activated %d", len(r.Records), r.Damaged, r.Activated)
 		}
 		for i, rec := range r.Records {
-			if lsn := protocol.LSN(i + 1); rec.LSN != lsn || !bytes.Equal(rec.Data, payload(testLog, 1, lsn, 50)) || rec.Label != 1 || rec.SegStart != 1 {
+			if lsn := protocol.LSN(i + 1); rec.LSN != lsn || !bytes.Equal(rec.Data, payload(testLog, 1, lsn, 50)) ||
+				rec.Label != 1 || rec.SegStart != 1 {
 				t.Fatalf("record %d is %+v", lsn, rec)
 			}
 		}
@@ -187,7 +205,8 @@ type acked struct {
 	records             map[protocol.LSN]protocol.Epoch
 }
 
-// crashRun drives random writers of several logs against a disk that crashes, and returns the first broken promise.
+// crashRun drives random writers of several logs against a disk that crashes, and returns the first
+// broken promise.
 func crashRun(seed uint64, lie bool) error {
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	mode := lst.Mode(rnd.IntN(2))
@@ -206,7 +225,8 @@ func crashRun(seed uint64, lie bool) error {
 			if err := verify(c, w.log, known[w.log]); err != nil {
 				return err
 			}
-			// What the shard holds without having said so is true as well; the writer goes on behind it.
+			// What the shard holds without having said so is true as well; the writer goes on
+			// behind it.
 			if st, ok := c.Log(w.log); ok && st.Promised > w.epoch {
 				w.epoch = st.Promised
 			}
@@ -274,7 +294,8 @@ func verify(c *Core, log protocol.LogID, k *acked) error {
 		return fmt.Errorf("log %v: forgotten, promised %d", log, k.promised)
 	}
 	if st.Promised < k.promised || st.Activated < k.activated {
-		return fmt.Errorf("log %v: promised %d activated %d, said %d and %d", log, st.Promised, st.Activated, k.promised, k.activated)
+		return fmt.Errorf("log %v: promised %d activated %d, said %d and %d",
+			log, st.Promised, st.Activated, k.promised, k.activated)
 	}
 	v := c.View()
 	for lsn, label := range k.records {
@@ -364,7 +385,8 @@ func TestFullDiskRefusesAppendsAndNothingElse(t *testing.T) {
 	w2 := newWriter(testLog)
 	w2.hist = w.hist
 	for e := protocol.Epoch(2); e < 40; e++ {
-		if r := do(t, c, w2.open(e)).Replies[0].Msg.(*protocol.OpenReply); r.Status != protocol.StatusOK || r.Promised != e {
+		if r := do(t, c, w2.open(e)).Replies[0].Msg.(*protocol.OpenReply); r.Status != protocol.StatusOK ||
+			r.Promised != e {
 			t.Fatalf("open at epoch %d of a full shard: %+v", e, r)
 		}
 	}
@@ -395,8 +417,8 @@ func TestUnexpectedNoSpaceReadsTheMachineAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := start(t, c)
-	// One batch that is larger than what is left: each append by itself has room, but not the batch, because the test fills the
-	// store behind the shard's back.
+	// One batch that is larger than what is left: each append by itself has room, but not the
+	// batch, because the test fills the store behind the shard's back.
 	var b lst.Batch
 	for i := uint64(0); c.Store().HasRoom(300 << 10); i++ {
 		b.Reset()
@@ -461,8 +483,17 @@ func TestAppendAllocatesNothing(t *testing.T) {
 	runs := 0
 	one := func() {
 		runs++
-		*a = protocol.Append{Log: w.log, Epoch: 1, Label: 1, Incarnation: testInc, First: protocol.LSN(runs), Count: 1, SegStart: 1,
-			SegOff: uint64(runs-1) * uint64(len(block)), Block: block}
+		*a = protocol.Append{
+			Log:         w.log,
+			Epoch:       1,
+			Label:       1,
+			Incarnation: testInc,
+			First:       protocol.LSN(runs),
+			Count:       1,
+			SegStart:    1,
+			SegOff:      uint64(runs-1) * uint64(len(block)),
+			Block:       block,
+		}
 		c.Step(protocol.Time(runs), 5, a)
 		got, err := c.Commit(protocol.Time(runs))
 		if err != nil || len(got.Acks) != 1 || got.Acks[0].Ack.Status != protocol.StatusOK {
@@ -472,7 +503,8 @@ func TestAppendAllocatesNothing(t *testing.T) {
 	for range 1000 {
 		one()
 	}
-	// The store keeps an index that grows: a leaf for every 256 records. A tenth of an allocation per append is that.
+	// The store keeps an index that grows: a leaf for every 256 records. A tenth of an allocation
+	// per append is that.
 	if n := testing.AllocsPerRun(2000, one); n > 0 {
 		t.Fatalf("%v allocations per append", n)
 	}

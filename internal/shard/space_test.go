@@ -8,9 +8,9 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// A shard whose segments are smaller than the room it wants to see before it takes appends again must take them again all
-// the same. And however many promises and watermarks arrive while it is full, the trims that free it must still fit. Both
-// found by the simulator (its seed 41 of then).
+// A shard whose segments are smaller than the room it wants to see before it takes appends again
+// must take them again all the same. And however many promises and watermarks arrive while it is
+// full, the trims that free it must still fit. Both found by the simulator (its seed 41 of then).
 func TestFullShardOfSmallSegmentsRecovers(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 4})
 	opt := options(disk, lst.Direct)
@@ -37,7 +37,8 @@ func TestFullShardOfSmallSegmentsRecovers(t *testing.T) {
 			t.Fatal("the budget is not kept")
 		}
 	}
-	// Takeovers go on while the shard is full, until it has to refuse those too; then nothing is answered.
+	// Takeovers go on while the shard is full, until it has to refuse those too; then nothing is
+	// answered.
 	refused := false
 	for e := protocol.Epoch(2); e < 2000 && !refused; e++ {
 		c.Step(2, 5, w.open(e))
@@ -68,8 +69,9 @@ func TestFullShardOfSmallSegmentsRecovers(t *testing.T) {
 	}
 }
 
-// R15: a full shard takes the repairs of takeovers, as many as its reserve is large; beyond that it refuses them as it does
-// appends. Then archiving frees it all the same, and it takes appends again.
+// R15: a full shard takes the repairs of takeovers, as many as its reserve is large; beyond that it
+// refuses them as it does appends. Then archiving frees it all the same, and it takes appends
+// again.
 func TestRepairsFitIntoAFullShard(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 8})
 	opt := options(disk, lst.Direct)
@@ -106,7 +108,8 @@ func TestRepairsFitIntoAFullShard(t *testing.T) {
 	for full := false; !full; {
 		epoch++
 		do(t, c, w.open(epoch))
-		// What is repaired is committed with the takeover and stays, as nothing is archived: the worst case.
+		// What is repaired is committed with the takeover and stays, as nothing is archived: the
+		// worst case.
 		rep := newWriter(testLog)
 		rep.epoch, rep.next, rep.seg = epoch, last+1, last+1
 		for i := range 8 {
@@ -131,7 +134,8 @@ func TestRepairsFitIntoAFullShard(t *testing.T) {
 		if a := step(w.activate(epoch, last+1)); a.Status != protocol.StatusOK {
 			t.Fatalf("activation at epoch %d of a full shard: %+v", epoch, a)
 		}
-		if a := step(&protocol.Watermark{Log: testLog, Epoch: epoch, Incarnation: testInc, CLSN: last}); a.Status != protocol.StatusOK {
+		if a := step(&protocol.Watermark{Log: testLog, Epoch: epoch, Incarnation: testInc,
+			CLSN: last}); a.Status != protocol.StatusOK {
 			t.Fatalf("watermark at epoch %d of a full shard: %+v", epoch, a)
 		}
 		if a := step(w.append(1, 4_000)); a.Status != protocol.StatusNoSpace {
@@ -142,7 +146,8 @@ func TestRepairsFitIntoAFullShard(t *testing.T) {
 		t.Fatalf("stats of a shard whose reserve is used up: %+v", s)
 	}
 	if used := disk.UsedBytes(); used > opt.DiskBudgetBytes+opt.ReserveBytes+2*opt.SegmentBytes {
-		t.Fatalf("%d bytes are used with a budget of %d and a reserve of %d", used, opt.DiskBudgetBytes, opt.ReserveBytes)
+		t.Fatalf("%d bytes are used with a budget of %d and a reserve of %d",
+			used, opt.DiskBudgetBytes, opt.ReserveBytes)
 	}
 	c.Archived(now, testLog, []protocol.ArchivedObject{{Label: 1, First: 1, Last: last, CLSN: last}})
 	commit(t, c)
@@ -153,7 +158,7 @@ func TestRepairsFitIntoAFullShard(t *testing.T) {
 		t.Fatalf("activation: %+v", a)
 	}
 	waitForRoom(t, c, now+60*protocol.Millisecond)
-	now += 2 * roomFor
+	now += 2 * recoveryDelay
 	if a := step(w.append(1, 4_000)); a.Status != protocol.StatusOK || c.Stats().Full {
 		t.Fatalf("append after everything was archived: %+v, %+v", a, c.Stats())
 	}

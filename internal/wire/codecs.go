@@ -28,8 +28,8 @@ var codecs = byKind([...]codec{
 	plain(encodeDrop, (*decoder).drop),
 })
 
-// byKind takes one codec for each kind. Its call does not compile if one is missing. If two are for
-// the same kind, the program ends at its start.
+// byKind indexes the codecs by kind. A missing codec is a compile error, and a duplicate causes a
+// panic at startup.
 func byKind(all [protocol.KindEnd - 1]codec) (table [protocol.KindEnd]codec) {
 	for _, c := range all {
 		if table[c.kind].write != nil {
@@ -40,13 +40,13 @@ func byKind(all [protocol.KindEnd - 1]codec) (table [protocol.KindEnd]codec) {
 	return table
 }
 
-// pointer is a message type M, whose pointers are messages.
+// pointer constrains a type to be *M and to implement protocol.Message.
 type pointer[M any] interface {
 	*M
 	protocol.Message
 }
 
-// direct returns the codec of a message that has methods of Writer and Reader.
+// direct returns a codec built from dedicated Writer and Reader methods.
 func direct[M any, P pointer[M]](write func(*Writer, P) error, read func(*Reader, P) error) codec {
 	return codec{
 		kind:  P(nil).MessageKind(),
@@ -61,8 +61,8 @@ func direct[M any, P pointer[M]](write func(*Writer, P) error, read func(*Reader
 	}
 }
 
-// plain returns the codec of a message whose encoder appends its header and body, and whose decoder
-// sets all its fields.
+// plain returns a codec built from two functions. encode appends the message's header and body, and
+// decode sets all its fields.
 func plain[M any, P pointer[M]](encode func([]byte, P) ([]byte, error), decode func(*decoder, P)) codec {
 	return direct(
 		func(w *Writer, m P) error {

@@ -18,8 +18,8 @@ type decoder struct {
 	err   error
 }
 
-// header is those fields of a message's header that not every kind has. A decoder clears those that
-// it takes. The others must be zero.
+// header holds the message header fields that only some kinds use. A decoder clears each field that
+// it consumes. The remaining fields must be zero.
 type header struct {
 	epoch       protocol.Epoch
 	sub, status byte
@@ -34,8 +34,8 @@ func take[T any](field *T) T {
 	return v
 }
 
-// sub takes the sub-kind, which says what follows at the end of the body. known are the bits that
-// it may have.
+// sub consumes the known bits of the sub-kind. They indicate optional fields at the end of the
+// body.
 func (d *decoder) sub(known byte) byte {
 	sub := d.rest.sub & known
 	d.rest.sub &^= known
@@ -44,7 +44,7 @@ func (d *decoder) sub(known byte) byte {
 
 func (d *decoder) status() protocol.Status { return protocol.Status(take(&d.rest.status)) }
 
-// end returns the first failure. What was not taken is one too.
+// end returns the first decoding error. Unconsumed fields or bytes are also an error.
 func (d *decoder) end() error {
 	if h := &d.rest; h.sub != 0 || h.status != 0 || h.count != 0 {
 		d.fail("header", "sub-kind %d, status %d, count %d", h.sub, h.status, h.count)
@@ -53,7 +53,7 @@ func (d *decoder) end() error {
 		d.fail("epoch", "%d, must be zero", d.rest.epoch)
 	}
 	if d.err == nil && len(d.body) != 0 {
-		d.fail("body length", "%d bytes behind the last field", len(d.body))
+		d.fail("body length", "%d bytes after the last field", len(d.body))
 	}
 	return d.err
 }
@@ -99,10 +99,10 @@ func (d *decoder) u64(field string) uint64 {
 	return 0
 }
 
-func (d *decoder) yes(field string) bool {
+func (d *decoder) boolean(field string) bool {
 	v := d.u8(field)
 	if v > 1 {
-		d.fail(field, "%d is neither yes nor no", v)
+		d.fail(field, "%d is not a boolean", v)
 	}
 	return v == 1
 }
@@ -110,7 +110,8 @@ func (d *decoder) yes(field string) bool {
 func (d *decoder) lsn(field string) protocol.LSN     { return protocol.LSN(d.u64(field)) }
 func (d *decoder) epoch(field string) protocol.Epoch { return protocol.Epoch(d.u64(field)) }
 
-// list reads the length of a list and checks it against its limit and against the bytes left, before anyone allocates.
+// list checks a list's length n against its limit and the remaining bytes. Call it before
+// allocating the list.
 func (d *decoder) list(field string, n, limit, each int) int {
 	if d.err == nil && (n < 0 || n > limit || n*each > len(d.body)) {
 		d.fail(field, "%d entries of %d bytes, at most %d and %d bytes left", n, each, limit, len(d.body))
@@ -160,8 +161,8 @@ func (d *decoder) ranges(field string, limit int) []protocol.Range {
 	return rs
 }
 
-// records reads the records that the header counts, in runs. A record takes at least RecordOverhead
-// bytes, so their number is bounded by the bytes that are there.
+// records decodes runs of records until it reaches the count in the header. Each record occupies at
+// least RecordOverhead bytes, so the body's size bounds the count.
 func (d *decoder) records() []protocol.Record {
 	n := d.list("records", int(take(&d.rest.count)), MaxReplyRecords, protocol.RecordOverhead)
 	if n == 0 {
@@ -214,8 +215,9 @@ func (d *decoder) activate(m *protocol.Activate) {
 		}
 	}
 	s := &m.Settings
-	s.Name, s.Window, s.SegmentBytes, s.FlushAgeMS = d.name(), d.u32("window"), d.u64("segment bytes"), d.u32("flush age")
-	s.Memory, s.Qw = d.yes("memory"), d.u8("qw")
+	s.Name, s.Window, s.SegmentBytes, s.FlushAgeMS =
+		d.name(), d.u32("window"), d.u64("segment bytes"), d.u32("flush age")
+	s.Memory, s.Qw = d.boolean("memory"), d.u8("qw")
 	if n := d.list("peers", int(d.u8("peers")), protocol.MaxEnsemble, 8); n > 0 {
 		s.Peers = make([]protocol.Incarnation, n)
 		for i := range s.Peers {
@@ -227,7 +229,7 @@ func (d *decoder) activate(m *protocol.Activate) {
 	}
 	if sub&activateLost != 0 {
 		if m.Lost = d.ranges("lost", protocol.MaxLost); len(m.Lost) == 0 {
-			d.fail("lost", "no ranges in a message that is to have some")
+			d.fail("lost", "the flag is set, but the list is empty")
 		}
 	}
 	if d.err == nil {
@@ -287,16 +289,28 @@ func (d *decoder) watermark(m *protocol.Watermark) {
 func (d *decoder) read(m *protocol.Read) {
 	*m = protocol.Read{
 		Log: d.log, Req: d.u64("req"), From: d.lsn("from"), To: d.lsn("to"), WaitAbove: d.lsn("wait above"),
-		MaxBytes: d.maxBytes(), Raw: d.yes("raw"),
+		MaxBytes: d.maxBytes(), Raw: d.boolean("raw"),
 	}
 }
 
 func (d *decoder) readReply(m *protocol.ReadReply) {
 	*m = protocol.ReadReply{
-		Log: d.log, Incarnation: d.inc, Status: d.status(), Req: d.u64("req"), Activated: d.epoch("activated"),
-		Start: d.lsn("start"), CLSN: d.lsn("clsn"), ArchivedThrough: d.lsn("archived through"),
-		Highest: d.lsn("highest"), HighestLabel: d.epoch("highest label"), End: d.lsn("end"), From: d.lsn("from"), Through: d.lsn("through"),
-		Uncommitted: d.extents("uncommitted"), Damaged: d.damaged(), Records: d.records(),
+		Log:             d.log,
+		Incarnation:     d.inc,
+		Status:          d.status(),
+		Req:             d.u64("req"),
+		Activated:       d.epoch("activated"),
+		Start:           d.lsn("start"),
+		CLSN:            d.lsn("clsn"),
+		ArchivedThrough: d.lsn("archived through"),
+		Highest:         d.lsn("highest"),
+		HighestLabel:    d.epoch("highest label"),
+		End:             d.lsn("end"),
+		From:            d.lsn("from"),
+		Through:         d.lsn("through"),
+		Uncommitted:     d.extents("uncommitted"),
+		Damaged:         d.damaged(),
+		Records:         d.records(),
 	}
 }
 

@@ -13,15 +13,15 @@ func u64s[T ~uint64](b []byte, vs ...T) []byte {
 	return b
 }
 
-func yes(v bool) byte {
+func boolean(v bool) byte {
 	if v {
 		return 1
 	}
 	return 0
 }
 
-// The encoders below append the header of a message and its body, whose length Writer.add fills in.
-// After an error the result means nothing.
+// The encoders below append a message's header and body. Writer.add fills in the body length. After
+// an error, the returned slice is undefined.
 
 func encodeOpen(b []byte, m *protocol.Open) ([]byte, error) {
 	sub := byte(0)
@@ -73,7 +73,7 @@ func encodeRead(b []byte, m *protocol.Read) ([]byte, error) {
 	b = appendHead(b, protocol.KindRead, 0, 0, 0, m.Log, 0)
 	b = u64s(b, m.Req, uint64(m.From), uint64(m.To), uint64(m.WaitAbove))
 	b, err := appendMaxBytes(b, protocol.KindRead, m.MaxBytes)
-	return append(b, yes(m.Raw)), err
+	return append(b, boolean(m.Raw)), err
 }
 
 func encodeReadReply(b []byte, m *protocol.ReadReply) ([]byte, error) {
@@ -142,7 +142,8 @@ func encodeActivate(b []byte, m *protocol.Activate) ([]byte, error) {
 	b = appendHead(b, protocol.KindActivate, sub, 0, 0, m.Log, m.Epoch)
 	b = u64s(b, m.Start, m.B)
 	if len(m.History) > protocol.MaxHistory {
-		return nil, badField(protocol.KindActivate, "history", "%d entries, at most %d", len(m.History), protocol.MaxHistory)
+		return nil, badField(protocol.KindActivate, "history", "%d entries, at most %d",
+			len(m.History), protocol.MaxHistory)
 	}
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(m.History)))
 	for _, e := range m.History {
@@ -159,7 +160,7 @@ func encodeActivate(b []byte, m *protocol.Activate) ([]byte, error) {
 	if len(s.Peers) > protocol.MaxEnsemble {
 		return nil, badField(protocol.KindActivate, "peers", "%d nodes, at most %d", len(s.Peers), protocol.MaxEnsemble)
 	}
-	b = append(b, yes(s.Memory), s.Qw, byte(len(s.Peers)))
+	b = append(b, boolean(s.Memory), s.Qw, byte(len(s.Peers)))
 	b = u64s(b, s.Peers...)
 	if m.Nonce != 0 {
 		b = u64s(b, m.Nonce)
@@ -172,37 +173,41 @@ func encodeActivate(b []byte, m *protocol.Activate) ([]byte, error) {
 	return s.AppendAdded(b), nil
 }
 
-// Sub-kinds. Their additional fields are at the end of the body, in this order: the nonce of the
-// open, lost ranges. Behind them an Activate may have added options, without a sub-kind.
+// Sub-kind bits mark optional fields at the end of the body: first the open's nonce, then the lost
+// ranges. An Activate may end with added options, which have no sub-kind bit.
 const (
 	openNonce     = 1
 	activateLost  = 1 << 0
 	activateNonce = 1 << 1
 )
 
-// RunBytes is the head of a run of records in a reply: first LSN, label, segment start, segment offset and count. A reply
-// takes at most RunBytes + protocol.EncodedSize per record; consecutive records of one label and segment share one head.
+// RunBytes is the size of a run header in a reply: first LSN, label, segment start, segment offset
+// and count. Consecutive records with the same label and segment share one header. So a record
+// needs at most RunBytes + protocol.EncodedSize.
 const RunBytes = 4*8 + 4
 
-// follows reports whether r continues the run of p, so that all but its payload can be computed.
+// follows reports whether r continues the run of p, so that only its payload needs encoding.
 func follows(p, r *protocol.Record) bool {
 	return r.LSN == p.LSN+1 && r.Label == p.Label && r.SegStart == p.SegStart &&
 		r.SegOff == p.SegOff+uint64(protocol.EncodedSize(len(p.Data)))
 }
 
-// checkRun bounds the head of a run. Its sums stay far from wrapping: at most MaxReplyRecords steps of MaxRecordBytes.
+// checkRun validates a run header. The limits rule out overflow, because a run adds at most
+// MaxReplyRecords records of MaxRecordBytes each.
 func checkRun(k protocol.Kind, r *protocol.Record, count uint32) error {
 	if r.LSN == 0 || r.LSN > protocol.MaxLSN-protocol.LSN(count)+1 {
 		return badField(k, "run", "%d records from LSN %d", count, r.LSN)
 	}
 	if r.SegOff > protocol.MaxSegmentBytes+protocol.MaxBlockBytes {
-		return badField(k, "run", "LSN %d at offset %d, a segment has at most %d bytes", r.LSN, r.SegOff, protocol.MaxSegmentBytes)
+		return badField(k, "run", "LSN %d at offset %d, a segment has at most %d bytes",
+			r.LSN, r.SegOff, protocol.MaxSegmentBytes)
 	}
 	return nil
 }
 
-// appendRecords writes records as runs: consecutive LSNs of one label and segment share one head, and the run itself is a
-// record block as in an Append. The number of all records stands in the message header.
+// appendRecords encodes records as runs. A run is one header followed by a record block, as in an
+// Append. It covers consecutive LSNs with the same label and segment. The message header holds the
+// total record count.
 func appendRecords(b []byte, k protocol.Kind, rs []protocol.Record) ([]byte, error) {
 	if len(rs) > MaxReplyRecords {
 		return nil, badField(k, "records", "%d records, at most %d", len(rs), MaxReplyRecords)
@@ -220,7 +225,8 @@ func appendRecords(b []byte, k protocol.Kind, rs []protocol.Record) ([]byte, err
 		b = binary.LittleEndian.AppendUint32(b, uint32(end-i))
 		for ; i < end; i++ {
 			if len(rs[i].Data) > protocol.MaxRecordBytes {
-				return nil, badField(k, "records", "record %d has %d bytes, at most %d", rs[i].LSN, len(rs[i].Data), protocol.MaxRecordBytes)
+				return nil, badField(k, "records", "record %d has %d bytes, at most %d",
+					rs[i].LSN, len(rs[i].Data), protocol.MaxRecordBytes)
 			}
 			b = protocol.AppendRecord(b, rs[i].Data, rs[i].More)
 		}

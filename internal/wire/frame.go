@@ -13,17 +13,18 @@ import (
 // FrameMediaType is the content type of HTTP bodies that hold frames.
 const FrameMediaType = "application/vnd.btrlog.frame"
 
-// frameStep is how much a reader trusts a length before bytes arrive: memory grows with what was received, not with what
-// was announced.
+// frameStep is the most that a reader allocates before data arrives. After that, the buffer grows
+// with the bytes received, not with the announced length.
 const frameStep = 64 << 10
 
-// AppendFrame appends a frame with one message: the packet's length (u32) and the packet. It returns ErrTooLarge above
-// MaxFrameBytes. dst may be nil; what it holds stays in front of the frame.
+// AppendFrame appends a frame with one message to dst, which may be nil. A frame is a packet
+// prefixed with its length (u32). AppendFrame returns ErrTooLarge if the packet exceeds
+// MaxFrameBytes.
 func AppendFrame(dst []byte, cluster ClusterID, replyTo uint16, m protocol.Message) ([]byte, error) {
 	n := len(dst)
 	dst = slices.Grow(dst, 4+HeaderBytes+sizeHint(m))
 	w := Writer{}
-	w.Reset(dst[n+4:n+4], MaxFrameBytes, cluster, replyTo) // the packet grows where it belongs, behind its length
+	w.Reset(dst[n+4:n+4], MaxFrameBytes, cluster, replyTo) // build the packet in place, after its length
 	if err := w.Message(m); err != nil {
 		return nil, err
 	}
@@ -32,7 +33,7 @@ func AppendFrame(dst []byte, cluster ClusterID, replyTo uint16, m protocol.Messa
 	return append(dst, packet...), nil // a copy onto itself, unless the hint was too small
 }
 
-// sizeHint returns about the size of m in a packet, and at least it for messages with records.
+// sizeHint estimates the encoded size of m. It does not underestimate the size of records.
 func sizeHint(m protocol.Message) int {
 	if r, ok := m.(protocol.Request); ok {
 		return MessageHeaderBytes + r.MemoryBytes()
@@ -62,9 +63,12 @@ func WriteMessage(w io.Writer, cluster ClusterID, replyTo uint16, m protocol.Mes
 	return err
 }
 
-// ReadMessage reads one frame of at most limit bytes (MaxFrameBytes when limit is zero or above it). The message owns its
-// memory. At the end of the stream it returns io.EOF, inside a frame io.ErrUnexpectedEOF; after any other error the stream cannot be continued,
-// except that a *VersionError may be answered with WriteNotice (see Answerable).
+// ReadMessage reads one frame of at most limit bytes. A limit of zero or above MaxFrameBytes means
+// MaxFrameBytes. The returned message owns its memory.
+//
+// ReadMessage returns io.EOF if the stream ends between frames, and io.ErrUnexpectedEOF if it ends
+// within one. After any other error, stop reading the stream. The caller may still reply to a
+// *VersionError with WriteNotice (see Answerable).
 func ReadMessage(r io.Reader, cluster ClusterID, limit int) (Header, protocol.Message, error) {
 	if limit <= 0 || limit > MaxFrameBytes {
 		limit = MaxFrameBytes
@@ -107,9 +111,9 @@ func ReadMessage(r io.Reader, cluster ClusterID, limit int) (Header, protocol.Me
 		return Header{}, nil, err
 	}
 	if len(rd.rest) != 0 {
-		return Header{}, nil, badField(rd.Kind(), "frame", "%d bytes behind its one message", len(rd.rest))
+		return Header{}, nil, badField(rd.Kind(), "frame", "%d bytes after the message", len(rd.rest))
 	}
-	return rd.h, m, nil
+	return rd.header, m, nil
 }
 
 // WriteNotice writes a version notice as a frame.

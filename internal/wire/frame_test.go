@@ -33,10 +33,20 @@ func TestFramesOnAStream(t *testing.T) {
 	}
 }
 
-// TestLargestRecord: what no datagram carries goes over the stream, with the bytes that a datagram would have.
+// TestLargestRecord: what no datagram carries goes over the stream, with the bytes that a datagram
+// would have.
 func TestLargestRecord(t *testing.T) {
 	data := bytes.Repeat([]byte("8MiB"), protocol.MaxRecordBytes/4)
-	a := &protocol.Append{Log: 1, Epoch: 2, Label: 2, Incarnation: 3, First: 4, Count: 1, SegStart: 4, Block: protocol.AppendRecord(nil, data, false)}
+	a := &protocol.Append{
+		Log:         1,
+		Epoch:       2,
+		Label:       2,
+		Incarnation: 3,
+		First:       4,
+		Count:       1,
+		SegStart:    4,
+		Block:       protocol.AppendRecord(nil, data, false),
+	}
 	var w Writer
 	w.Reset(nil, MaxDatagramBytes, testCluster, 0)
 	if err := w.Append(a); !errors.Is(err, ErrTooLarge) {
@@ -70,8 +80,8 @@ func encode0(t *testing.T, m protocol.Message) []byte {
 
 func TestFullestMessagesFitAFrame(t *testing.T) {
 	extents, ranges := make([]protocol.Extent, protocol.MaxExtents), make([]protocol.Range, protocol.MaxExtents)
-	// The node stops after the record that reaches MaxReplyBytes: one byte short of it, and then a largest record. Every
-	// record is a run by itself, the worst case of RunBytes.
+	// The node stops after the record that reaches MaxReplyBytes: one byte short of it, and then a
+	// largest record. Every record is a run by itself, the worst case of RunBytes.
 	var records []protocol.Record
 	for i := range MaxReplyRecords {
 		records = append(records, protocol.Record{LSN: protocol.LSN(2*i + 1), SegStart: 1})
@@ -81,14 +91,18 @@ func TestFullestMessagesFitAFrame(t *testing.T) {
 	records[1].Data = data
 	for _, m := range []protocol.Message{
 		&protocol.OpenReply{Held: extents, Damaged: ranges},
-		&protocol.Activate{History: make(protocol.History, protocol.MaxHistory), Lost: make([]protocol.Range, protocol.MaxLost)},
+		&protocol.Activate{
+			History: make(protocol.History, protocol.MaxHistory),
+			Lost:    make([]protocol.Range, protocol.MaxLost),
+		},
 		&protocol.ReadReply{Uncommitted: extents, Damaged: ranges, Records: records},
 	} {
 		frame, err := AppendFrame(nil, testCluster, 0, m)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, got, err := ReadMessage(bytes.NewReader(frame), testCluster, 0); err != nil || got.MessageKind() != m.MessageKind() {
+		if _, got, err := ReadMessage(bytes.NewReader(frame), testCluster, 0); err != nil ||
+			got.MessageKind() != m.MessageKind() {
 			t.Errorf("%v of %d bytes: %v", m.MessageKind(), len(frame), err)
 		}
 	}
@@ -131,7 +145,8 @@ func TestDamagedFrames(t *testing.T) {
 	}
 }
 
-// TestAnnouncedLengthTakesNoMemory: a peer that announces a large frame and sends little gets little.
+// TestAnnouncedLengthTakesNoMemory: a peer that announces a large frame and sends little gets
+// little.
 func TestAnnouncedLengthTakesNoMemory(t *testing.T) {
 	liar := append(binary.LittleEndian.AppendUint32(nil, MaxFrameBytes), make([]byte, 100)...)
 	if n := allocated(func() { _, _, _ = ReadMessage(bytes.NewReader(liar), testCluster, 0) }); n > 2*frameStep {
@@ -139,7 +154,8 @@ func TestAnnouncedLengthTakesNoMemory(t *testing.T) {
 	}
 }
 
-// TestCountsTakeNoMemory: a small message that claims long lists is refused before they are allocated.
+// TestCountsTakeNoMemory: a small message that claims long lists is refused before they are
+// allocated.
 func TestCountsTakeNoMemory(t *testing.T) {
 	for _, m := range samples() {
 		packet := encode(t, m)
@@ -148,7 +164,8 @@ func TestCountsTakeNoMemory(t *testing.T) {
 			binary.LittleEndian.PutUint32(p[off:], 0x0000ffff)
 			putHeader(p, 0, Header{Cluster: testCluster}, BodyCRC(p[HeaderBytes:]))
 			if n := allocated(func() { _, _, _ = decode(p) }); n > 16<<10 {
-				t.Errorf("%v with a large number at %d: %d bytes allocated for a packet of %d", m.MessageKind(), off, n, len(p))
+				t.Errorf("%v with a large number at %d: %d bytes allocated for a packet of %d",
+					m.MessageKind(), off, n, len(p))
 			}
 		}
 	}
@@ -162,8 +179,9 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// FuzzDecode: whatever the bytes are, nothing panics, memory stays in proportion, and what decodes survives a round trip.
-// The input is tried as a packet, which a checksum guards, and as the body of a valid one, which nothing guards.
+// FuzzDecode: whatever the bytes are, nothing panics, memory stays in proportion, and what decodes
+// survives a round trip. The input is tried as a packet, which a checksum guards, and as the body
+// of a valid one, which nothing guards.
 func FuzzDecode(f *testing.F) {
 	for _, m := range samples() {
 		f.Add(encode(f, m)[HeaderBytes:])

@@ -9,7 +9,9 @@ import (
 
 // Reader iterates over the messages of a packet:
 //
-//	if err := r.Reset(data, cluster); err != nil { count it; if wire.Answerable(err) { send AppendNotice } }
+//	if err := r.Reset(data, cluster); err != nil {
+//		return // count it, and send AppendNotice if Answerable(err)
+//	}
 //	for r.Next() {
 //		switch r.Kind() {
 //		case protocol.KindAppend:
@@ -22,23 +24,24 @@ import (
 //
 // Reset, Next, Append and Ack allocate nothing unless they fail.
 type Reader struct {
-	h     Header
-	rest  []byte // from the header of the next message on
-	msg   []byte // header and body of the current message
-	err   error
-	owned bool // the packet's memory may be kept by the messages
+	header Header
+	rest   []byte // from the header of the next message on
+	msg    []byte // header and body of the current message
+	err    error
+	owned  bool // the packet's memory may be kept by the messages
 
-	decoder decoder // of Message
+	decoder decoder // used by Message
 }
 
-// Reset begins with a packet, which it borrows until the next Reset. It verifies everything that concerns the packet as
-// a whole; the errors are ErrNotOurs, ErrCluster, *VersionError, ErrAuthenticated, ErrChecksum and ErrNotice.
+// Reset starts reading a packet, which it borrows until the next Reset. It verifies the packet's
+// header and checksum. The possible errors are ErrNotOurs, ErrCluster, *VersionError,
+// ErrAuthenticated, ErrChecksum and ErrNotice.
 func (r *Reader) Reset(packet []byte, cluster ClusterID) error {
-	r.h, r.rest, r.msg, r.err, r.owned = Header{}, nil, nil, nil, false
+	r.header, r.rest, r.msg, r.err, r.owned = Header{}, nil, nil, nil, false
 	if len(packet) < HeaderBytes || binary.LittleEndian.Uint32(packet) != magic {
 		return ErrNotOurs
 	}
-	// The cluster comes before the version: a stranger of whatever version is not answered.
+	// Check the cluster before the version, so that other clusters never get a reply.
 	if ClusterID(binary.LittleEndian.Uint64(packet[8:])) != cluster {
 		return ErrCluster
 	}
@@ -59,7 +62,7 @@ func (r *Reader) Reset(packet []byte, cluster ClusterID) error {
 	if flags&flagNotice != 0 {
 		return ErrNotice
 	}
-	r.h = Header{
+	r.header = Header{
 		Cluster:     cluster,
 		Incarnation: protocol.Incarnation(binary.LittleEndian.Uint64(packet[16:])),
 		ReplyTo:     binary.LittleEndian.Uint16(packet[6:]),
@@ -68,11 +71,11 @@ func (r *Reader) Reset(packet []byte, cluster ClusterID) error {
 	return nil
 }
 
-// Header returns what the packet says of itself.
-func (r *Reader) Header() Header { return r.h }
+// Header returns the packet's header.
+func (r *Reader) Header() Header { return r.header }
 
-// Next moves to the next message. It returns false at the end of the packet and at a message whose extent cannot be
-// trusted; Err tells which.
+// Next advances to the next message. It returns false at the end of the packet or at an invalid
+// message header. Err distinguishes the two cases.
 func (r *Reader) Next() bool {
 	r.msg = nil
 	if r.err != nil || len(r.rest) == 0 {
@@ -102,7 +105,7 @@ func (r *Reader) Next() bool {
 	return true
 }
 
-// Err returns why Next stopped before the end of the packet, or nil. Messages returned before it are whole.
+// Err returns the error that stopped Next, if any. The messages before the error are intact.
 func (r *Reader) Err() error { return r.err }
 
 // Kind returns the kind of the current message.
@@ -123,21 +126,30 @@ func (r *Reader) u64(off int) uint64 {
 	return binary.LittleEndian.Uint64(r.msg[MessageHeaderBytes+off:])
 }
 
-// Append decodes the current message into a. Block aliases the packet. The records inside the block are not checked:
-// protocol.CheckBlock is the receiver's step.
+// Append decodes the current message into a. Block aliases the packet. The caller must validate the
+// block's records with protocol.CheckBlock.
 func (r *Reader) Append(a *protocol.Append) error {
 	switch {
 	case r.Kind() != protocol.KindAppend:
 		return badField(r.Kind(), "kind", "read as an append")
 	case len(r.msg) < MessageHeaderBytes+appendBody:
-		return badField(protocol.KindAppend, "body length", "%d bytes, at least %d", len(r.msg)-MessageHeaderBytes, appendBody)
+		return badField(protocol.KindAppend, "body length", "%d bytes, at least %d",
+			len(r.msg)-MessageHeaderBytes, appendBody)
 	case r.msg[2] != 0:
 		return badField(protocol.KindAppend, "status", "%d in a request", r.msg[2])
 	}
 	*a = protocol.Append{
-		Log: r.Log(), Epoch: r.Epoch(), Kind: protocol.AppendKind(r.msg[1]), Incarnation: r.h.Incarnation, Count: r.count(),
-		Label: protocol.Epoch(r.u64(0)), First: protocol.LSN(r.u64(8)), SegStart: protocol.LSN(r.u64(16)), SegOff: r.u64(24),
-		CLSN: protocol.LSN(r.u64(32)), Block: r.msg[MessageHeaderBytes+appendBody:],
+		Log:         r.Log(),
+		Epoch:       r.Epoch(),
+		Kind:        protocol.AppendKind(r.msg[1]),
+		Incarnation: r.header.Incarnation,
+		Count:       r.count(),
+		Label:       protocol.Epoch(r.u64(0)),
+		First:       protocol.LSN(r.u64(8)),
+		SegStart:    protocol.LSN(r.u64(16)),
+		SegOff:      r.u64(24),
+		CLSN:        protocol.LSN(r.u64(32)),
+		Block:       r.msg[MessageHeaderBytes+appendBody:],
 	}
 	return checkAppend(a)
 }
@@ -153,7 +165,7 @@ func (r *Reader) Ack(a *protocol.Ack) error {
 		return badField(protocol.KindAck, "count", "%d, must be zero", r.count())
 	}
 	*a = protocol.Ack{
-		Log: r.Log(), Epoch: r.Epoch(), Incarnation: r.h.Incarnation, Kind: protocol.AckKind(r.msg[1] >> 4),
+		Log: r.Log(), Epoch: r.Epoch(), Incarnation: r.header.Incarnation, Kind: protocol.AckKind(r.msg[1] >> 4),
 		Append: protocol.AppendKind(r.msg[1] & 15), Status: protocol.Status(r.msg[2]),
 		First: protocol.LSN(r.u64(0)), Last: protocol.LSN(r.u64(8)), Label: protocol.Epoch(r.u64(16)),
 		Promised: protocol.Epoch(r.u64(24)), Activated: protocol.Epoch(r.u64(32)), CLSN: protocol.LSN(r.u64(40)),
@@ -189,7 +201,7 @@ func (r *Reader) Message() (protocol.Message, error) { return codecs[r.Kind()].r
 // decode begins to decode the current message.
 func (r *Reader) decode() decoder {
 	return decoder{
-		kind: r.Kind(), log: r.Log(), inc: r.h.Incarnation, owned: r.owned, body: r.msg[MessageHeaderBytes:],
+		kind: r.Kind(), log: r.Log(), inc: r.header.Incarnation, owned: r.owned, body: r.msg[MessageHeaderBytes:],
 		rest: header{epoch: r.Epoch(), sub: r.msg[1], status: r.msg[2], count: r.count()},
 	}
 }

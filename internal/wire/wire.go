@@ -1,19 +1,27 @@
-// Package wire gives the messages of package protocol their bytes. docs/FORMAT-WIRE.md draws them.
+// Package wire encodes and decodes the messages of package protocol. docs/FORMAT-WIRE.md specifies
+// the format.
 //
-// A packet is one header and one or more messages, all of them to or from one node. It is a UDP datagram as it stands;
-// on a TCP connection or in an HTTP body the identical packet follows its length (frame.go), which is how a record that
-// is larger than a datagram travels. Fragments have fields but are not sent: reassembly would need memory per sender and
-// a timer on the hot path, and TCP has both already.
+// A packet is a header followed by one or more messages, all to or from the same node:
 //
-// Invariants:
+//	datagram:          [packet header][message header|body][message header|body]...
+//	frame:     [length][packet header][message header|body]...
 //
-//	W1  Every length and count is compared with its limit and with the bytes that are there before memory is taken for it.
-//	W2  The first 16 bytes of a packet mean the same in every version, so that any two versions can tell each other apart.
-//	W3  A packet that is authenticated, of another cluster, damaged or a notice is never answered (Answerable).
-//	W4  The incarnation stands once, in the packet header, which is hashed last: everything behind the header is the same
-//	    for all nodes of an ensemble and is encoded and hashed once.
+// UDP carries bare packets. Records too large for a datagram travel in frames, over TCP or HTTP.
+// The format reserves fields for fragments but does not use them. Reassembly would need per-sender
+// memory and a timer on the hot path, and TCP already provides both.
 //
-// Concurrency: a Writer or Reader belongs to one goroutine at a time; the functions are pure.
+// A Writer or Reader is not safe for concurrent use. The package's functions keep no state.
+//
+// # Invariants
+//
+//   - Before allocating, a decoder checks each length and count against its limit and against the
+//     available bytes (WI1).
+//   - The first 16 bytes of a packet have the same meaning in every version, so peers can always
+//     detect a version mismatch (WI2).
+//   - Notices, damaged packets, authenticated packets and packets from other clusters never get a
+//     reply (WI3). See Answerable.
+//   - The incarnation appears only in the packet header, which is hashed last (WI4). So a sender
+//     encodes and hashes the body once for all nodes of an ensemble.
 package wire
 
 import (
@@ -25,36 +33,43 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// ClusterID is the random number drawn when a cluster is made. Nodes and clients of different clusters ignore each other.
+// ClusterID is a random number chosen when a cluster is created. Nodes and clients of different
+// clusters ignore each other.
 type ClusterID uint64
 
 func (c ClusterID) String() string { return fmt.Sprintf("%016x", uint64(c)) }
 
 const (
-	// Version is the version of the packets that this package writes; OldestVersion is the oldest that it reads.
+	// Version is the version of the packets that this package writes; OldestVersion is the oldest
+	// that it reads.
 	Version       = 2
 	OldestVersion = 2
 
-	// HeaderBytes is the size of a packet header, MessageHeaderBytes that of the header of each message in it.
+	// HeaderBytes is the size of a packet header. MessageHeaderBytes is the size of a message
+	// header.
 	HeaderBytes        = 32
 	MessageHeaderBytes = 32
 
-	// AuthBytes is what an authenticated packet will carry beyond a plain one: session id, packet counter and key
-	// generation behind the header (16 bytes, in clear) and a tag at the end (16 bytes). DatagramLimit leaves room for it
-	// already, so that switching authentication on changes no limit.
+	// AuthBytes is the space reserved for future packet authentication. It covers a 16-byte
+	// trailing tag and 16 plaintext bytes after the header (session ID, packet counter, key
+	// generation). DatagramLimit already subtracts it, so enabling authentication will not change
+	// any limit.
 	AuthBytes = 32
 
-	// AppendOverhead is what a packet with one Append takes beyond its record block; AckBytes is one Ack in a packet.
+	// AppendOverhead is the size of a packet with one Append, excluding the record block. AckBytes
+	// is the encoded size of one Ack.
 	AppendOverhead = HeaderBytes + MessageHeaderBytes + appendBody
 	AckBytes       = MessageHeaderBytes + ackBody
 
-	// MaxDatagramBytes is the largest payload of a UDP datagram (over IPv4; IPv6 would allow 20 more).
+	// MaxDatagramBytes is the largest payload of a UDP datagram (over IPv4; IPv6 would allow 20
+	// more).
 	MaxDatagramBytes = 65507
 
-	// MaxFrameBytes bounds a packet on the TCP path: a FetchReply that stopped after the record that reached
-	// MaxReplyBytes, and all lists of a message at their limits.
+	// MaxFrameBytes bounds a packet sent over TCP. It fits a FetchReply that exceeds MaxReplyBytes
+	// by one record and has every list at its maximum length.
 	MaxFrameBytes = 32 << 20
-	// MaxReplyBytes is the most that a MaxBytes of Fetch or Read may ask for, counted in protocol.EncodedSize.
+	// MaxReplyBytes is the largest MaxBytes allowed in a Fetch or Read. Records are measured with
+	// protocol.EncodedSize.
 	MaxReplyBytes = protocol.MaxBlockBytes
 	// MaxReplyRecords bounds the records of one FetchReply or ReadReply.
 	MaxReplyRecords = protocol.MaxWindow
@@ -69,37 +84,42 @@ const (
 	flagsKnown        = flagAuthenticated | flagNotice
 )
 
-// Header is what a packet says of itself.
+// Header holds the fields of a packet header.
 type Header struct {
 	Cluster ClusterID
-	// Incarnation is the addressed node's in requests and the answering node's in replies; zero when no message of the
-	// packet has one (Open, Read).
+	// Incarnation identifies the node that receives a request or sends a reply. It is zero if the
+	// packet contains only Open and Read messages.
 	Incarnation protocol.Incarnation
-	// ReplyTo is a UDP port at the address that the packet came from: the shard that wants what is sent next about the
-	// logs of this packet. Zero means the well-known port of a node and the source port of a client. It is never an
-	// address, so a forged packet cannot turn a node's answers against a third host.
+	// ReplyTo is the sender's UDP port for further messages about this packet's logs. A node sets
+	// it to the port of the owning shard. Zero means a node's well-known port or a client's source
+	// port. The field cannot name a host, so it cannot be used to redirect replies to a third
+	// party.
 	ReplyTo uint16
 }
 
-// Reasons to drop a packet. Count them; only *VersionError may be answered, and only when Answerable says so.
+// These errors are reasons to count and drop a packet without replying. Only a *VersionError may
+// get a reply (see Answerable).
 var (
-	// ErrNotOurs: too short, or no packet of this protocol.
+	// ErrNotOurs means that the packet is too short or belongs to another protocol.
 	ErrNotOurs = errors.New("wire: not a packet of this protocol")
-	// ErrCluster: the packet belongs to another cluster.
+	// ErrCluster means that the packet belongs to another cluster.
 	ErrCluster = errors.New("wire: packet of another cluster")
-	// ErrAuthenticated: the packet is sealed and this version holds no keys.
+	// ErrAuthenticated means that the packet is encrypted, which this version does not support.
 	ErrAuthenticated = errors.New("wire: authenticated packet, and no keys are configured")
-	// ErrChecksum: the packet was damaged on its way.
+	// ErrChecksum means that the packet was damaged in transit.
 	ErrChecksum = errors.New("wire: packet checksum does not match")
-	// ErrNotice: a version notice of a peer that speaks this version; nothing to do.
+	// ErrNotice means that the packet is a version notice from a compatible peer. It needs no
+	// action.
 	ErrNotice = errors.New("wire: version notice")
 )
 
-// Errors of a Writer.
+// These errors are returned by a Writer.
 var (
-	// ErrTooLarge: the message does not fit the packet. Start another one, or send it over TCP when it is alone.
+	// ErrTooLarge means that the message does not fit in the packet. Start a new packet, or use TCP
+	// if the packet was empty.
 	ErrTooLarge = errors.New("wire: message does not fit the packet")
-	// ErrMixed: the message names another incarnation than those before it in the packet.
+	// ErrMixed means that the message's incarnation differs from that of earlier messages in the
+	// packet.
 	ErrMixed = errors.New("wire: messages of two incarnations in one packet")
 )
 
@@ -109,7 +129,7 @@ type VersionError struct {
 	Notice  bool  // the packet is a notice: the peer refused ours
 }
 
-// Newer reports whether the peer is newer than we are: then it is we who must be upgraded.
+// Newer reports whether the peer has the newer version, in which case this side needs the upgrade.
 func (e *VersionError) Newer() bool { return e.Version > Version }
 
 func (e *VersionError) Error() string {
@@ -117,17 +137,18 @@ func (e *VersionError) Error() string {
 	if e.Newer() {
 		side = "newer: upgrade this side"
 	}
-	return fmt.Sprintf("wire: peer speaks version %d, this side reads %d to %d; the peer is %s", e.Version, OldestVersion, Version, side)
+	return fmt.Sprintf("wire: peer speaks version %d, this side reads %d to %d; the peer is %s",
+		e.Version, OldestVersion, Version, side)
 }
 
-// Answerable reports whether the packet that Reader.Reset refused with err should be answered with AppendNotice.
+// Answerable reports whether an error from Reader.Reset calls for a version notice (AppendNotice).
 func Answerable(err error) bool {
 	var v *VersionError
 	return errors.As(err, &v) && !v.Notice
 }
 
-// AppendNotice appends a whole packet that tells a peer which version is spoken here. It is never larger than the packet
-// that it answers.
+// AppendNotice appends a packet that announces this side's version. A notice is never larger than
+// the packet that triggered it.
 func AppendNotice(dst []byte, cluster ClusterID) []byte {
 	n := len(dst)
 	dst = append(dst, make([]byte, HeaderBytes)...)
@@ -135,7 +156,8 @@ func AppendNotice(dst []byte, cluster ClusterID) []byte {
 	return dst
 }
 
-// MessageError reports a message that breaks the format or a limit. It wraps protocol.ErrBadMessage.
+// MessageError reports a message that breaks the format or a limit. It wraps
+// protocol.ErrBadMessage.
 type MessageError struct {
 	Kind   protocol.Kind
 	Field  string
@@ -153,9 +175,9 @@ func badField(k protocol.Kind, field, format string, args ...any) error {
 	return &MessageError{k, field, fmt.Sprintf(format, args...)}
 }
 
-// DatagramLimit returns the largest packet, in bytes, that crosses a path of the given MTU in one piece: without the IP
-// and UDP headers and without the room for authentication. One lost IP fragment loses the whole datagram, so a packet
-// never asks for fragmentation; what does not fit goes over TCP.
+// DatagramLimit returns the largest packet, in bytes, that fits the given MTU without
+// fragmentation. It subtracts the IP header, the UDP header and AuthBytes. Larger packets go over
+// TCP, because losing one IP fragment would lose the whole datagram.
 func DatagramLimit(mtu int, ipv6 bool) int {
 	ip := 20
 	if ipv6 {
@@ -164,16 +186,17 @@ func DatagramLimit(mtu int, ipv6 bool) int {
 	return max(0, min(mtu-ip-8, MaxDatagramBytes)-AuthBytes)
 }
 
-// BlockLimit returns the largest record block, in bytes, of a packet that carries one Append within limit bytes.
+// BlockLimit returns the largest record block that a single Append can carry in a packet of limit
+// bytes.
 func BlockLimit(limit int) int { return max(0, limit-AppendOverhead) }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// BodyCRC hashes what follows a packet header, for PutHeader.
+// BodyCRC returns the checksum of the bytes after a packet header, for PutHeader.
 func BodyCRC(body []byte) uint32 { return crc32.Update(0, castagnoli, body) }
 
-// PutHeader writes a packet header in front of a body whose BodyCRC is known. The header is hashed behind the body, so
-// that the body, which is the same for every node, is hashed once however many nodes it goes to.
+// PutHeader writes the packet header for a body with the given BodyCRC. The checksum covers the
+// body first and the header last, so a body sent to several nodes is hashed only once.
 func PutHeader(dst *[HeaderBytes]byte, h Header, bodyCRC uint32) { putHeader(dst[:], 0, h, bodyCRC) }
 
 func putHeader(dst []byte, flags byte, h Header, bodyCRC uint32) {

@@ -38,25 +38,94 @@ func samples() []protocol.Message {
 	ranges := []protocol.Range{{From: 11, To: 12}, {From: 15, To: 15}}
 	return []protocol.Message{
 		&protocol.Open{Log: 1, Epoch: 7, Nonce: 0x99aa, Req: 0x1122334455667788, Name: "orders/wal"},
-		&protocol.OpenReply{Log: 2, Epoch: 7, Req: 9, Incarnation: 0xaabb, Status: protocol.StatusFenced, Promised: 8, Activated: 6, Start: 5,
-			CLSN: 4, ArchivedThrough: 3, Held: extents, Damaged: ranges, Through: protocol.MaxLSN},
-		&protocol.Append{Log: 3, Epoch: 7, Label: 6, Kind: protocol.AppendCopy, Incarnation: 0xaabb, First: 100, Count: 2, SegStart: 90, SegOff: 1000,
-			CLSN: 99, Block: block},
-		&protocol.Ack{Log: 4, Epoch: 7, Incarnation: 0xaabb, Kind: protocol.AckDrop, Append: protocol.AppendRepair, Status: protocol.StatusNoSpace,
-			First: 100, Last: 101, Label: 6, Promised: 7, Activated: 5, CLSN: 98},
+		&protocol.OpenReply{
+			Log:             2,
+			Epoch:           7,
+			Req:             9,
+			Incarnation:     0xaabb,
+			Status:          protocol.StatusFenced,
+			Promised:        8,
+			Activated:       6,
+			Start:           5,
+			CLSN:            4,
+			ArchivedThrough: 3,
+			Held:            extents,
+			Damaged:         ranges,
+			Through:         protocol.MaxLSN,
+		},
+		&protocol.Append{
+			Log:         3,
+			Epoch:       7,
+			Label:       6,
+			Kind:        protocol.AppendCopy,
+			Incarnation: 0xaabb,
+			First:       100,
+			Count:       2,
+			SegStart:    90,
+			SegOff:      1000,
+			CLSN:        99,
+			Block:       block,
+		},
+		&protocol.Ack{
+			Log:         4,
+			Epoch:       7,
+			Incarnation: 0xaabb,
+			Kind:        protocol.AckDrop,
+			Append:      protocol.AppendRepair,
+			Status:      protocol.StatusNoSpace,
+			First:       100,
+			Last:        101,
+			Label:       6,
+			Promised:    7,
+			Activated:   5,
+			CLSN:        98,
+		},
 		&protocol.Fetch{Log: 5, Epoch: 7, Req: 10, Incarnation: 0xaabb, From: 1, To: 2, Label: 3, MaxBytes: 65536},
-		&protocol.FetchReply{Log: 6, Epoch: 7, Req: 11, Incarnation: 0xaabb, Status: protocol.StatusNotPromised, Promised: 8, ArchivedThrough: 9,
-			From: 100, Through: 103, Records: records, Damaged: ranges},
+		&protocol.FetchReply{
+			Log:             6,
+			Epoch:           7,
+			Req:             11,
+			Incarnation:     0xaabb,
+			Status:          protocol.StatusNotPromised,
+			Promised:        8,
+			ArchivedThrough: 9,
+			From:            100,
+			Through:         103,
+			Records:         records,
+			Damaged:         ranges,
+		},
 		&protocol.Activate{Log: 7, Epoch: 7, Nonce: 0x99aa, Incarnation: 0xaabb, Start: 100, B: 99,
 			History: protocol.History{{Epoch: 3, Start: 1}, {Epoch: 7, Start: 100}},
 			Lost:    []protocol.Range{{From: 5, To: 9}, {From: 40, To: 40}},
-			Settings: protocol.Settings{Name: "orders/wal", Window: 1024, SegmentBytes: 16 << 20, FlushAgeMS: 5000, Memory: true,
-				Peers: []protocol.Incarnation{0xaabb, 0xccdd, 0xeeff}, Qw: 2}},
+			Settings: protocol.Settings{
+				Name:         "orders/wal",
+				Window:       1024,
+				SegmentBytes: 16 << 20,
+				FlushAgeMS:   5000,
+				Memory:       true,
+				Peers:        []protocol.Incarnation{0xaabb, 0xccdd, 0xeeff},
+				Qw:           2,
+			}},
 		&protocol.Watermark{Log: 8, Epoch: 7, Incarnation: 0xaabb, CLSN: 100, Sealed: 95, End: 101},
 		&protocol.Read{Log: 9, Req: 12, From: 1, To: 2, MaxBytes: 4096, WaitAbove: 77, Raw: true},
-		&protocol.ReadReply{Log: 10, Req: 13, Incarnation: 0xaabb, Status: protocol.StatusOverloaded, Activated: 7, Start: 6, CLSN: 5, ArchivedThrough: 4,
-			Highest: 3, HighestLabel: 2, End: 4, Uncommitted: extents, From: 100, Through: 103, Records: records,
-			Damaged: ranges},
+		&protocol.ReadReply{
+			Log:             10,
+			Req:             13,
+			Incarnation:     0xaabb,
+			Status:          protocol.StatusOverloaded,
+			Activated:       7,
+			Start:           6,
+			CLSN:            5,
+			ArchivedThrough: 4,
+			Highest:         3,
+			HighestLabel:    2,
+			End:             4,
+			Uncommitted:     extents,
+			From:            100,
+			Through:         103,
+			Records:         records,
+			Damaged:         ranges,
+		},
 		&protocol.Drop{Log: 11, Epoch: 7, Incarnation: 0xaabb},
 	}
 }
@@ -98,7 +167,8 @@ func TestSamplesAreComplete(t *testing.T) {
 				continue // it takes the place of Promised in one refusal, which TestGolden has
 			}
 			if v.Field(i).IsZero() {
-				t.Errorf("%v: field %s of the sample is zero, so nothing shows that it is encoded", m.MessageKind(), v.Type().Field(i).Name)
+				t.Errorf("%v: field %s of the sample is zero, so nothing shows that it is encoded",
+					m.MessageKind(), v.Type().Field(i).Name)
 			}
 		}
 	}
@@ -179,7 +249,8 @@ func TestEveryTruncationAndEveryFlippedBitIsRefused(t *testing.T) {
 	}
 }
 
-// TestTruncatedBodies cuts each message inside a packet that is otherwise sound: the error names the kind.
+// TestTruncatedBodies cuts each message inside a packet that is otherwise sound: the error names
+// the kind.
 func TestTruncatedBodies(t *testing.T) {
 	for _, m := range samples() {
 		whole := encode(t, m)
@@ -192,7 +263,8 @@ func TestTruncatedBodies(t *testing.T) {
 			if m, is := m.(*protocol.Append); is && n >= len(whole)-len(m.Block) {
 				continue // a shorter block is the receiver's to find, by CheckBlock
 			}
-			if !errors.As(err, &me) || me.Kind != m.MessageKind() || me.Field == "" || !errors.Is(err, protocol.ErrBadMessage) {
+			if !errors.As(err, &me) || me.Kind != m.MessageKind() || me.Field == "" ||
+				!errors.Is(err, protocol.ErrBadMessage) {
 				t.Fatalf("%v cut to %d of %d bytes: %v", m.MessageKind(), n, len(whole), err)
 			}
 		}
@@ -245,7 +317,8 @@ func TestVersions(t *testing.T) {
 		notice[4] = c.version
 		_, _, err = decode(notice)
 		if !errors.As(err, &v) || v.Version != c.version || Answerable(err) {
-			t.Errorf("notice of version %d: %v; a notice must not be answered, two nodes would go on for ever", c.version, err)
+			t.Errorf("notice of version %d: %v; a notice must not be answered, two nodes would go on for ever",
+				c.version, err)
 		}
 	}
 }
@@ -323,17 +396,24 @@ func TestWriterRefusesWhatNobodyWouldRead(t *testing.T) {
 		"segment start":  &protocol.Append{First: 1, SegStart: 2, Count: 1},
 		"segment offset": &protocol.Append{First: 1, SegStart: 1, Count: 1, SegOff: 1 << 40},
 		"append kind":    &protocol.Append{First: 1, SegStart: 1, Count: 1, Kind: 3},
-		"block":          &protocol.Append{First: 1, SegStart: 1, Count: 1, Block: make([]byte, protocol.MaxBlockBytes+1)},
-		"ack kind":       &protocol.Ack{Kind: protocol.AckDrop + 1},
-		"name":           &protocol.Open{Name: long},
-		"held":           &protocol.OpenReply{Held: make([]protocol.Extent, protocol.MaxExtents+1)},
-		"damaged":        &protocol.FetchReply{Damaged: make([]protocol.Range, protocol.MaxExtents+1)},
-		"records":        &protocol.FetchReply{Records: make([]protocol.Record, MaxReplyRecords+1)},
-		"run":            &protocol.ReadReply{Records: make([]protocol.Record, 1)},
-		"max bytes":      &protocol.Fetch{MaxBytes: MaxReplyBytes + 1},
-		"history":        &protocol.Activate{History: make(protocol.History, protocol.MaxHistory+1)},
-		"lost":           &protocol.Activate{Lost: make([]protocol.Range, protocol.MaxLost+1)},
-		"peers":          &protocol.Activate{Settings: protocol.Settings{Peers: make([]protocol.Incarnation, protocol.MaxEnsemble+1)}},
+		"block": &protocol.Append{
+			First:    1,
+			SegStart: 1,
+			Count:    1,
+			Block:    make([]byte, protocol.MaxBlockBytes+1),
+		},
+		"ack kind":  &protocol.Ack{Kind: protocol.AckDrop + 1},
+		"name":      &protocol.Open{Name: long},
+		"held":      &protocol.OpenReply{Held: make([]protocol.Extent, protocol.MaxExtents+1)},
+		"damaged":   &protocol.FetchReply{Damaged: make([]protocol.Range, protocol.MaxExtents+1)},
+		"records":   &protocol.FetchReply{Records: make([]protocol.Record, MaxReplyRecords+1)},
+		"run":       &protocol.ReadReply{Records: make([]protocol.Record, 1)},
+		"max bytes": &protocol.Fetch{MaxBytes: MaxReplyBytes + 1},
+		"history":   &protocol.Activate{History: make(protocol.History, protocol.MaxHistory+1)},
+		"lost":      &protocol.Activate{Lost: make([]protocol.Range, protocol.MaxLost+1)},
+		"peers": &protocol.Activate{
+			Settings: protocol.Settings{Peers: make([]protocol.Incarnation, protocol.MaxEnsemble+1)},
+		},
 	}
 	for field, m := range bad {
 		var w Writer
@@ -349,9 +429,11 @@ func TestWriterRefusesWhatNobodyWouldRead(t *testing.T) {
 	}
 }
 
-// An Activate may end with options that joined later. One that this program does not know is refused.
+// An Activate may end with options that joined later. One that this program does not know is
+// refused.
 func TestActivateWithAnUnknownOption(t *testing.T) {
-	b := encode(t, &protocol.Activate{Log: 1, Epoch: 2, Incarnation: 3, Start: 1, Settings: protocol.Settings{Name: "orders"}})
+	b := encode(t,
+		&protocol.Activate{Log: 1, Epoch: 2, Incarnation: 3, Start: 1, Settings: protocol.Settings{Name: "orders"}})
 	options := make([]byte, 1+binary.Size(protocol.AddedOptions{})+1)
 	options[0], options[len(options)-1] = byte(len(options)-1), 1
 	body := append(b[HeaderBytes:], options...)
@@ -408,7 +490,8 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 	if n != 0 {
 		t.Errorf("%v allocations", n)
 	}
-	if !reflect.DeepEqual(&gotA, a) || gotK != *ack || gotW != *push || !bytes.Equal(head[:], w.Finish()[:HeaderBytes]) {
+	if !reflect.DeepEqual(&gotA, a) || gotK != *ack || gotW != *push ||
+		!bytes.Equal(head[:], w.Finish()[:HeaderBytes]) {
 		t.Errorf("got %+v and %+v", gotA, gotK)
 	}
 	if &gotA.Block[0] != &buf[HeaderBytes+2*(MessageHeaderBytes+appendBody)+len(a.Block)] {
@@ -433,7 +516,13 @@ func TestDatagramLimit(t *testing.T) {
 		mtu  int
 		v6   bool
 		want int
-	}{{1500, false, 1440}, {1500, true, 1420}, {9001, false, 8941}, {65536, false, MaxDatagramBytes - AuthBytes}, {0, true, 0}} {
+	}{
+		{1500, false, 1440},
+		{1500, true, 1420},
+		{9001, false, 8941},
+		{65536, false, MaxDatagramBytes - AuthBytes},
+		{0, true, 0},
+	} {
 		if got := DatagramLimit(c.mtu, c.v6); got != c.want {
 			t.Errorf("MTU %d, IPv6 %v: %d bytes, want %d", c.mtu, c.v6, got, c.want)
 		}
@@ -524,10 +613,18 @@ func randomMessage(rng *rand.Rand, inc protocol.Incarnation) protocol.Message {
 	}
 	var records []protocol.Record
 	for range rng.IntN(6) {
-		r := protocol.Record{LSN: lsn(), Label: epoch(), SegStart: lsn(), SegOff: uint64(rng.IntN(protocol.MaxSegmentBytes)), More: rng.IntN(2) == 0, Data: data()}
+		r := protocol.Record{
+			LSN:      lsn(),
+			Label:    epoch(),
+			SegStart: lsn(),
+			SegOff:   uint64(rng.IntN(protocol.MaxSegmentBytes)),
+			More:     rng.IntN(2) == 0,
+			Data:     data(),
+		}
 		if n := len(records); n > 0 && rng.IntN(3) > 0 {
 			p := records[n-1]
-			r.LSN, r.Label, r.SegStart, r.SegOff = p.LSN+1, p.Label, p.SegStart, p.SegOff+uint64(protocol.EncodedSize(len(p.Data)))
+			r.LSN, r.Label, r.SegStart, r.SegOff =
+				p.LSN+1, p.Label, p.SegStart, p.SegOff+uint64(protocol.EncodedSize(len(p.Data)))
 		}
 		records = append(records, r)
 	}
@@ -536,33 +633,92 @@ func randomMessage(rng *rand.Rand, inc protocol.Incarnation) protocol.Message {
 	case protocol.KindOpen:
 		return &protocol.Open{Log: log, Epoch: epoch(), Nonce: protocol.Nonce(rng.Uint64N(3)), Req: req, Name: name}
 	case protocol.KindOpenReply:
-		return &protocol.OpenReply{Log: log, Epoch: epoch(), Req: req, Incarnation: inc, Status: status, Promised: epoch(), Activated: epoch(), Start: lsn(),
-			CLSN: lsn(), ArchivedThrough: lsn(), Held: extents, Damaged: ranges, Through: lsn()}
+		return &protocol.OpenReply{
+			Log:             log,
+			Epoch:           epoch(),
+			Req:             req,
+			Incarnation:     inc,
+			Status:          status,
+			Promised:        epoch(),
+			Activated:       epoch(),
+			Start:           lsn(),
+			CLSN:            lsn(),
+			ArchivedThrough: lsn(),
+			Held:            extents,
+			Damaged:         ranges,
+			Through:         lsn(),
+		}
 	case protocol.KindAppend:
-		a := &protocol.Append{Log: log, Epoch: epoch(), Label: epoch(), Kind: protocol.AppendKind(rng.IntN(3)), Incarnation: inc, First: lsn(),
-			Count: uint32(1 + rng.IntN(3)), SegOff: uint64(rng.IntN(protocol.MaxSegmentBytes)), CLSN: lsn()}
+		a := &protocol.Append{
+			Log:         log,
+			Epoch:       epoch(),
+			Label:       epoch(),
+			Kind:        protocol.AppendKind(rng.IntN(3)),
+			Incarnation: inc,
+			First:       lsn(),
+			Count:       uint32(1 + rng.IntN(3)),
+			SegOff:      uint64(rng.IntN(protocol.MaxSegmentBytes)),
+			CLSN:        lsn(),
+		}
 		a.SegStart = 1 + protocol.LSN(rng.Uint64N(uint64(a.First)))
 		for range a.Count {
 			a.Block = protocol.AppendRecord(a.Block, data(), rng.IntN(2) == 0)
 		}
 		return a
 	case protocol.KindAck:
-		a := &protocol.Ack{Log: log, Epoch: epoch(), Incarnation: inc, Kind: protocol.AckKind(rng.IntN(int(protocol.AckEnd))),
-			Append: protocol.AppendKind(rng.IntN(3)),
-			Status: status, First: lsn(), Last: lsn(), Label: epoch(), Promised: epoch(), Activated: epoch(), CLSN: lsn()}
+		a := &protocol.Ack{
+			Log:         log,
+			Epoch:       epoch(),
+			Incarnation: inc,
+			Kind:        protocol.AckKind(rng.IntN(int(protocol.AckEnd))),
+			Append:      protocol.AppendKind(rng.IntN(3)),
+			Status:      status,
+			First:       lsn(),
+			Last:        lsn(),
+			Label:       epoch(),
+			Promised:    epoch(),
+			Activated:   epoch(),
+			CLSN:        lsn(),
+		}
 		if a.Status == protocol.StatusWrongIncarnation {
 			a.By, a.Promised = protocol.Incarnation(rng.Uint64()), 0
 		}
 		return a
 	case protocol.KindFetch:
-		return &protocol.Fetch{Log: log, Epoch: epoch(), Req: req, Incarnation: inc, From: lsn(), To: lsn(), Label: epoch(), MaxBytes: rng.Uint32N(MaxReplyBytes)}
+		return &protocol.Fetch{
+			Log:         log,
+			Epoch:       epoch(),
+			Req:         req,
+			Incarnation: inc,
+			From:        lsn(),
+			To:          lsn(),
+			Label:       epoch(),
+			MaxBytes:    rng.Uint32N(MaxReplyBytes),
+		}
 	case protocol.KindFetchReply:
-		return &protocol.FetchReply{Log: log, Epoch: epoch(), Req: req, Incarnation: inc, Status: status, Promised: epoch(), ArchivedThrough: lsn(),
-			From: lsn(), Through: lsn(), Records: records, Damaged: ranges}
+		return &protocol.FetchReply{
+			Log:             log,
+			Epoch:           epoch(),
+			Req:             req,
+			Incarnation:     inc,
+			Status:          status,
+			Promised:        epoch(),
+			ArchivedThrough: lsn(),
+			From:            lsn(),
+			Through:         lsn(),
+			Records:         records,
+			Damaged:         ranges,
+		}
 	case protocol.KindActivate:
 		m := &protocol.Activate{Log: log, Epoch: epoch(), Nonce: protocol.Nonce(rng.Uint64N(3)), Incarnation: inc,
-			Start: lsn(), B: lsn(), Settings: protocol.Settings{Name: name,
-				Window: rng.Uint32(), SegmentBytes: rng.Uint64(), FlushAgeMS: rng.Uint32(), Memory: rng.IntN(2) == 0, Qw: uint8(rng.IntN(16))}}
+			Start: lsn(), B: lsn(), Settings: protocol.Settings{
+				Name:         name,
+				Window:       rng.Uint32(),
+				SegmentBytes: rng.Uint64(),
+				FlushAgeMS:   rng.Uint32(),
+				Memory:       rng.IntN(2) == 0,
+				Qw:           uint8(rng.IntN(16)),
+			}}
 		for range rng.IntN(5) {
 			m.History = append(m.History, protocol.HistoryEntry{Epoch: epoch(), Start: lsn()})
 		}
@@ -576,11 +732,34 @@ func randomMessage(rng *rand.Rand, inc protocol.Incarnation) protocol.Message {
 	case protocol.KindWatermark:
 		return &protocol.Watermark{Log: log, Epoch: epoch(), Incarnation: inc, CLSN: lsn(), Sealed: lsn(), End: lsn()}
 	case protocol.KindRead:
-		return &protocol.Read{Log: log, Req: req, From: lsn(), To: lsn(), MaxBytes: rng.Uint32N(MaxReplyBytes), WaitAbove: lsn(), Raw: rng.IntN(2) == 0}
+		return &protocol.Read{
+			Log:       log,
+			Req:       req,
+			From:      lsn(),
+			To:        lsn(),
+			MaxBytes:  rng.Uint32N(MaxReplyBytes),
+			WaitAbove: lsn(),
+			Raw:       rng.IntN(2) == 0,
+		}
 	case protocol.KindReadReply:
-		return &protocol.ReadReply{Log: log, Req: req, Incarnation: inc, Status: status, Activated: epoch(), Start: lsn(), CLSN: lsn(), ArchivedThrough: lsn(),
-			Highest: lsn(), HighestLabel: epoch(), End: lsn(), Uncommitted: extents, From: lsn(), Through: lsn(),
-			Records: records, Damaged: ranges}
+		return &protocol.ReadReply{
+			Log:             log,
+			Req:             req,
+			Incarnation:     inc,
+			Status:          status,
+			Activated:       epoch(),
+			Start:           lsn(),
+			CLSN:            lsn(),
+			ArchivedThrough: lsn(),
+			Highest:         lsn(),
+			HighestLabel:    epoch(),
+			End:             lsn(),
+			Uncommitted:     extents,
+			From:            lsn(),
+			Through:         lsn(),
+			Records:         records,
+			Damaged:         ranges,
+		}
 	}
 	const _ = protocol.KindDrop + 1 - protocol.KindEnd // does not compile if a kind comes after KindDrop
 	return &protocol.Drop{Log: log, Epoch: epoch(), Incarnation: inc}
@@ -598,8 +777,10 @@ func TestRefusals(t *testing.T) {
 		}
 		refusal := request.Refusal(protocol.StatusOverloaded, 9, 0xaabb)
 		inc, named := refusal.Node()
-		if refusal.Answers() != m.MessageKind() || refusal.Outcome() != protocol.StatusOverloaded || inc != 0xaabb || !named {
-			t.Errorf("%v is refused by a reply to %v of node %v with status %v", m.MessageKind(), refusal.Answers(), inc,
+		if refusal.Answers() != m.MessageKind() || refusal.Outcome() != protocol.StatusOverloaded ||
+			inc != 0xaabb || !named {
+			t.Errorf("%v is refused by a reply to %v of node %v with status %v",
+				m.MessageKind(), refusal.Answers(), inc,
 				refusal.Outcome())
 		}
 		got, _, err := decode(encode(t, refusal))

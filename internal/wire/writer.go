@@ -12,26 +12,27 @@ const (
 	ackBody    = 48
 )
 
-// Writer builds one packet after another. Append and Ack do not allocate while the buffer's capacity suffices.
+// Writer builds one packet after another. Append and Ack do not allocate while the buffer's
+// capacity suffices.
 //
-// The packet for another node of the same ensemble is had for the price of hashing 32 bytes: either Readdress, which
-// patches the packet in place and serves a sender that makes one system call per node, or Head with Body, which leaves
-// the shared body alone and serves a gathering sendmmsg to all nodes at once (ring's SendParts). The second is the one to
-// use on the append path: one copy of the bytes, one system call.
+// Addressing the same packet to another node costs only a 32-byte hash. Readdress patches the
+// packet in place, which suits one system call per node. Head and Body leave the shared body
+// untouched, so a single sendmmsg can reach all nodes (ring.Socket.SendParts). Use Head and Body on
+// the append path, because they need only one copy and one system call.
 type Writer struct {
 	buf     []byte
 	limit   int
-	h       Header
-	known   bool // an earlier message fixed h.Incarnation
-	hashed  bool // bodyCRC is of the body as it stands
+	header  Header
+	known   bool // an earlier message has set the header's incarnation
+	hashed  bool // bodyCRC is up to date
 	bodyCRC uint32
-	head    [HeaderBytes]byte // scratch: the checksum code lets what it is given escape
+	head    [HeaderBytes]byte // scratch space; a local would escape through the checksum code
 }
 
-// Reset starts a packet of at most limit bytes in buf, whose capacity it uses and which it may outgrow. The incarnation of
-// the header is that of the messages.
+// Reset starts a packet of at most limit bytes. The Writer reuses buf and grows it if necessary.
+// The header takes its incarnation from the messages.
 func (w *Writer) Reset(buf []byte, limit int, cluster ClusterID, replyTo uint16) {
-	*w = Writer{limit: limit, h: Header{Cluster: cluster, ReplyTo: replyTo}}
+	*w = Writer{limit: limit, header: Header{Cluster: cluster, ReplyTo: replyTo}}
 	w.buf = append(buf[:0], w.head[:]...)
 }
 
@@ -41,19 +42,20 @@ func (w *Writer) Len() int { return len(w.buf) }
 // Empty reports whether no message was added since Reset.
 func (w *Writer) Empty() bool { return len(w.buf) <= HeaderBytes }
 
-// admit checks that n more bytes of a message of incarnation inc belong into this packet.
+// admit checks that a message of n bytes for incarnation inc can join this packet.
 func (w *Writer) admit(n int, inc protocol.Incarnation) error {
 	if len(w.buf)+n > w.limit {
 		return ErrTooLarge
 	}
-	if w.known && w.h.Incarnation != inc {
+	if w.known && w.header.Incarnation != inc {
 		return ErrMixed
 	}
-	w.h.Incarnation, w.known, w.hashed = inc, true, false
+	w.header.Incarnation, w.known, w.hashed = inc, true, false
 	return nil
 }
 
-// Append adds an Append. It fails with ErrTooLarge, ErrMixed or a *MessageError, and then the packet is as it was.
+// Append adds an Append. On failure it returns ErrTooLarge, ErrMixed or a *MessageError and leaves
+// the packet unchanged.
 func (w *Writer) Append(a *protocol.Append) error {
 	if err := checkAppend(a); err != nil {
 		return err
@@ -65,7 +67,8 @@ func (w *Writer) Append(a *protocol.Append) error {
 	return nil
 }
 
-// Ack adds an Ack. A node sends all that one commit covered in as few packets as fit. Errors are those of Append.
+// Ack adds an Ack. A node packs the acks of one commit into as few packets as possible. Ack returns
+// the same errors as Append.
 func (w *Writer) Ack(a *protocol.Ack) error {
 	if err := checkAck(a); err != nil {
 		return err
@@ -77,16 +80,16 @@ func (w *Writer) Ack(a *protocol.Ack) error {
 	return nil
 }
 
-// Message adds a message of any kind. Errors are those of Append.
+// Message adds a message of any kind. It returns the same errors as Append.
 func (w *Writer) Message(m protocol.Message) error {
 	return codecs[m.MessageKind()].write(w, m)
 }
 
-// add takes over b, which is the packet with m behind it.
+// add adopts b, which holds the current packet followed by the encoding of m.
 func (w *Writer) add(b []byte, m protocol.Message) error {
 	n := len(w.buf)
 	if len(b) > w.limit {
-		w.buf = b[:n] // keep what it grew to: the next message will want it
+		w.buf = b[:n] // keep the grown buffer for the next message
 		return ErrTooLarge
 	}
 	if inc, named := m.Node(); named {
@@ -98,8 +101,8 @@ func (w *Writer) add(b []byte, m protocol.Message) error {
 	return nil
 }
 
-// Finish completes the packet and returns it. The slice is the Writer's until Reset is given another buffer.
-func (w *Writer) Finish() []byte { return w.Readdress(w.h.Incarnation) }
+// Finish completes the packet and returns it. The slice aliases the Writer's buffer.
+func (w *Writer) Finish() []byte { return w.Readdress(w.header.Incarnation) }
 
 // Readdress completes the packet for the node of incarnation inc, in place, and returns it.
 func (w *Writer) Readdress(inc protocol.Incarnation) []byte {
@@ -108,7 +111,8 @@ func (w *Writer) Readdress(inc protocol.Incarnation) []byte {
 	return w.buf
 }
 
-// Head returns the packet header for the node of incarnation inc. A datagram of Head and Body is the packet.
+// Head returns the packet header for the node with incarnation inc. Head followed by Body forms the
+// complete packet.
 func (w *Writer) Head(inc protocol.Incarnation) [HeaderBytes]byte {
 	w.fill(inc)
 	return w.head
@@ -118,16 +122,18 @@ func (w *Writer) fill(inc protocol.Incarnation) {
 	if !w.hashed {
 		w.bodyCRC, w.hashed = BodyCRC(w.buf[HeaderBytes:]), true
 	}
-	h := w.h
+	h := w.header
 	h.Incarnation = inc
 	PutHeader(&w.head, h, w.bodyCRC)
 }
 
-// Body returns what follows the header. The slice is the Writer's until Reset is given another buffer.
+// Body returns the bytes after the packet header. The slice aliases the Writer's buffer.
 func (w *Writer) Body() []byte { return w.buf[HeaderBytes:] }
 
 // appendHead appends a message header whose body length is still to be set.
-func appendHead(b []byte, k protocol.Kind, sub, status byte, count uint32, log protocol.LogID, epoch protocol.Epoch) []byte {
+func appendHead(
+	b []byte, k protocol.Kind, sub, status byte, count uint32, log protocol.LogID, epoch protocol.Epoch,
+) []byte {
 	b = append(b, byte(k), sub, status, 0)
 	b = binary.LittleEndian.AppendUint32(b, 0) // fragment index and count: whole
 	b = binary.LittleEndian.AppendUint32(b, 0) // body length
@@ -147,11 +153,13 @@ func checkAppend(a *protocol.Append) error {
 	case a.Count == 0 || a.Count > protocol.MaxBatchRecords:
 		return badField(protocol.KindAppend, "count", "%d records, want 1 to %d", a.Count, protocol.MaxBatchRecords)
 	case a.First == 0 || a.First > protocol.MaxLSN-protocol.LSN(a.Count)+1:
-		return badField(protocol.KindAppend, "first", "LSN %d with %d records is outside 1 to %d", a.First, a.Count, protocol.MaxLSN)
+		return badField(protocol.KindAppend, "first", "LSN %d with %d records is outside 1 to %d",
+			a.First, a.Count, protocol.MaxLSN)
 	case a.SegStart == 0 || a.SegStart > a.First:
 		return badField(protocol.KindAppend, "segment start", "LSN %d for a run that begins at %d", a.SegStart, a.First)
 	case a.SegOff > protocol.MaxSegmentBytes+protocol.MaxBlockBytes:
-		return badField(protocol.KindAppend, "segment offset", "%d bytes, a segment has at most %d", a.SegOff, protocol.MaxSegmentBytes)
+		return badField(protocol.KindAppend, "segment offset", "%d bytes, a segment has at most %d",
+			a.SegOff, protocol.MaxSegmentBytes)
 	case a.Kind > protocol.AppendCopy:
 		return badField(protocol.KindAppend, "append kind", "%d is unknown", uint8(a.Kind))
 	case len(a.Block) > protocol.MaxBlockBytes:

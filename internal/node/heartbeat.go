@@ -15,28 +15,27 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Heartbeats (P12, paper 4.3). Once per interval, every node asks every other node of the cluster
-// over HTTP who it is, even if no client writes to their logs. An answer counts for the incarnation
-// that it names, so a node that came back with an empty disk does not keep its predecessor alive. A
-// node gives no answer if one of its shards hangs or its store has failed (HeartbeatPath). An
-// answer counts whatever address it comes from: nodes move, and one may answer at the old address
-// of another.
+// Heartbeats (P12, paper 4.3). Once per interval, every node requests the identity of every other
+// node over HTTP, even if no client is writing. A reply counts only for the incarnation that it
+// names. So a node that returns with an empty disk does not keep its predecessor alive. A node
+// fails the heartbeat if a shard hangs or a store has failed. The reply's address does not matter,
+// because a node may move to another node's old address.
 
-// HeartbeatPath answers like IdentityPath while all shards of the node are well, and with 503 otherwise.
+// HeartbeatPath serves the node's Identity while all shards are healthy, and status 503 otherwise.
 const HeartbeatPath = "/v1/heartbeat"
 
-// registryEvery is after how many intervals the list of nodes is read again.
+// registryEvery is the number of heartbeat intervals between reloads of the node list.
 const registryEvery = 60
 
-// PeerStatus is what a node knows of another one.
+// PeerStatus is one node's view of another node.
 type PeerStatus struct {
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"`
 	Down        bool   `json:"down"`
-	Problem     string `json:"problem,omitempty"` // why the last question had no answer
+	Problem     string `json:"problem,omitempty"` // why the last heartbeat failed
 }
 
-// watcher asks the other nodes.
+// watcher sends heartbeats and tracks which nodes are down.
 type watcher struct {
 	wg     sync.WaitGroup
 	living atomic.Pointer[protocol.Living]
@@ -45,18 +44,19 @@ type watcher struct {
 	mu       sync.Mutex
 	detector *protocol.Detector
 	nodes    []meta.NodeRecord
-	stale    bool                     // a node is depended on that the list lacks, or one is not where the list has it
-	look     protocol.Finder          // when an answer that was not expected makes it stale
-	asked    map[protocol.NodeID]bool // a question is under way
+	stale    bool                     // the list lacks a needed node, or has an outdated address
+	finder   protocol.Finder          // decides when an unexpected reply makes the list stale
+	asked    map[protocol.NodeID]bool // a heartbeat is in flight
 	problem  map[protocol.NodeID]string
 }
 
 func (n *Node) startWatcher(ctx context.Context) {
 	w := &n.watcher
 	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
-	w.look.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
+	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
 	w.asked, w.problem = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]string)
-	transport := &http.Transport{MaxIdleConnsPerHost: 1, IdleConnTimeout: 2 * time.Minute} // and no proxy: it could answer for a node that is gone
+	// Use no proxy, because a proxy could reply for a node that is gone.
+	transport := &http.Transport{MaxIdleConnsPerHost: 1, IdleConnTimeout: 2 * time.Minute}
 	w.client = &http.Client{Transport: transport}
 	w.wg.Go(func() {
 		defer transport.CloseIdleConnections()
@@ -95,8 +95,8 @@ func (n *Node) watch(ctx context.Context) {
 			w.asked[r.ID] = true
 			all.Go(func() { n.askPeer(ctx, r) })
 		}
-		// A process that was stopped, or got no processor, comes back to answers that are old. Without this it would take all
-		// nodes for down at once, and write a snapshot of every log.
+		// After this process was suspended or starved of CPU, all replies look old. Without this
+		// correction, it would consider every node down and write a failure snapshot of every log.
 		now := n.now()
 		if late := now - last - protocol.Time(n.cfg.PeerInterval); late > protocol.Time(n.cfg.PeerTimeout)/4 {
 			w.detector.Deaf(late, now)
@@ -109,7 +109,8 @@ func (n *Node) watch(ctx context.Context) {
 			is, _ := living.Down(r.Incarnation)
 			switch {
 			case is && !was:
-				n.cfg.Logger.Warn("node is down: it gave no sign of life", "node", string(r.ID), "incarnation", r.Incarnation.String(), "for", n.cfg.PeerTimeout, "problem", w.problem[r.ID])
+				n.cfg.Logger.Warn("node is down: it does not reply to heartbeats", "node", string(r.ID),
+					"incarnation", r.Incarnation.String(), "for", n.cfg.PeerTimeout, "problem", w.problem[r.ID])
 			case was && !is:
 				n.cfg.Logger.Warn("node is back", "node", string(r.ID), "incarnation", r.Incarnation.String())
 			}
@@ -123,16 +124,19 @@ func (n *Node) watch(ctx context.Context) {
 	}
 }
 
-// seek makes sure that a node is asked that a log depends on: it may have joined the cluster since the list was read.
+// seek starts monitoring a node that a log depends on. That node may have joined the cluster after
+// the list was read.
 func (w *watcher) seek(inc protocol.Incarnation, now protocol.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.detector.Sought(inc, now) && !slices.ContainsFunc(w.nodes, func(r meta.NodeRecord) bool { return r.Incarnation == inc }) {
+	if w.detector.Sought(inc, now) && !slices.ContainsFunc(w.nodes, func(r meta.NodeRecord) bool {
+		return r.Incarnation == inc
+	}) {
 		w.stale = true
 	}
 }
 
-// readRegistry lists the other nodes of the cluster. Without an answer the old list stays.
+// readRegistry lists the other nodes of the cluster. On failure it keeps the old list.
 func (n *Node) readRegistry(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, registryEvery*n.cfg.PeerInterval+n.cfg.PeerTimeout)
 	defer cancel()
@@ -140,7 +144,7 @@ func (n *Node) readRegistry(ctx context.Context) {
 	for r, err := range n.catalog.Nodes(ctx) {
 		if err != nil {
 			n.watcher.mu.Lock()
-			n.watcher.look.Looked(n.now(), false)
+			n.watcher.finder.Looked(n.now(), false)
 			n.watcher.mu.Unlock()
 			return
 		}
@@ -150,7 +154,7 @@ func (n *Node) readRegistry(ctx context.Context) {
 	}
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()
-	n.watcher.look.Looked(n.now(), !slices.Equal(n.watcher.nodes, nodes))
+	n.watcher.finder.Looked(n.now(), !slices.Equal(n.watcher.nodes, nodes))
 	n.watcher.nodes = nodes
 	for _, r := range nodes {
 		n.watcher.detector.Sought(r.Incarnation, n.now())
@@ -166,13 +170,13 @@ func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
 	if inc != 0 {
 		w.detector.Heard(inc, n.now())
 	}
-	if problem != "" && w.look.Unexpected(n.now()) {
+	if problem != "" && w.finder.Unexpected(n.now()) {
 		w.stale = true // it may have moved
 	}
 }
 
-// heartbeat asks the address on a record which node answers there. It returns the incarnation of
-// that node, 0 if no node of the cluster answers, and a description of the problem, if any.
+// heartbeat contacts the address in r. It returns the incarnation of the node that replies, or 0 if
+// no node of this cluster does. The string describes any problem.
 func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Incarnation, string) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.PeerTimeout)
 	defer cancel()
@@ -194,7 +198,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 	}
 	var who Identity
 	if err := json.Unmarshal(body, &who); err != nil {
-		return 0, "no answer of a log node: " + err.Error()
+		return 0, "the reply is not from a log node: " + err.Error()
 	}
 	inc, err := strconv.ParseUint(who.Incarnation, 16, 64)
 	switch {
@@ -209,7 +213,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 }
 
 func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
-	if err := n.well(); err != nil {
+	if err := n.checkHealth(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
@@ -223,7 +227,8 @@ func (w *watcher) status() []PeerStatus {
 	out := make([]PeerStatus, 0, len(w.nodes))
 	for _, r := range w.nodes {
 		down, _ := living.Down(r.Incarnation)
-		out = append(out, PeerStatus{Node: string(r.ID), Incarnation: r.Incarnation.String(), Down: down, Problem: w.problem[r.ID]})
+		out = append(out,
+			PeerStatus{Node: string(r.ID), Incarnation: r.Incarnation.String(), Down: down, Problem: w.problem[r.ID]})
 	}
 	return out
 }

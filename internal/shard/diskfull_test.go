@@ -11,16 +11,17 @@ import (
 // waitForRoom has a full shard look at its store until it is full no more, from time at on.
 func waitForRoom(t testing.TB, c *Core, at protocol.Time) {
 	t.Helper()
-	for end := at + 2*roomFor; c.Stats().Full; at += 100 * protocol.Millisecond {
+	for end := at + 2*recoveryDelay; c.Stats().Full; at += 100 * protocol.Millisecond {
 		if at > end {
-			t.Fatalf("still full after %v of room", 2*roomFor)
+			t.Fatalf("still full after %v of room", 2*recoveryDelay)
 		}
-		c.AskForRoom(at)
+		c.RecheckSpace(at)
 	}
 }
 
-// O3, L11: a shard that has refused a large append refuses small ones too, which would fit, until there has been room for a
-// while; and one append that fits into no file is no want of space. It used to be called full and not full by turns.
+// O3, LC11: a shard that has refused a large append refuses small ones too, which would fit, until
+// there has been room for a while; and one append that fits into no file is no want of space. It
+// used to be called full and not full by turns.
 func TestFullIsAState(t *testing.T) {
 	opt := options(vfs.NewMem(vfs.MemOptions{Seed: 4}), lst.Direct)
 	opt.DiskBudgetBytes, opt.MaxRecordBytes = 4<<20, 1<<20
@@ -64,11 +65,11 @@ func TestFullIsAState(t *testing.T) {
 	}
 	room := now
 	for try(100) == protocol.StatusNoSpace {
-		if now-room > 2*roomFor {
+		if now-room > 2*recoveryDelay {
 			t.Fatal("still full")
 		}
 	}
-	if now-room < roomFor {
+	if now-room < recoveryDelay {
 		t.Fatalf("full no more after %v of room", now-room)
 	}
 	if s := c.Stats(); s.Full || s.FullChanges != 2 {

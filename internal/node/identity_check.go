@@ -15,24 +15,24 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Whether this node may serve is decided by package identity: once at its start, and then by a
-// check of the object store every Config.LookEvery.
+// Package identity decides whether this node may serve. It checks the object store at startup and
+// then every Config.LookEvery.
 //
-// While the store is not the cluster's (O2), the node is not ready, promises nothing, and archives
-// and deletes nothing. It still acknowledges appends of writers that are open. Their records are as
-// safe on two disks as before, because no node drops any of them. Refusing them would turn a
-// mistake with a bucket into an outage of every database, without saving a single record.
+// While the store does not belong to the cluster (ID2), the node is not ready. It does not promise,
+// archive or delete anything. It still acknowledges appends from open writers. Their records remain
+// safe on the nodes' disks, because no node drops them. Refusing them would turn a bucket mistake
+// into an outage of every database, without saving a single record.
 
 const (
-	// renewEvery is how often a node records a new start (O4).
+	// renewEvery is how often a node records a new start (ID4).
 	renewEvery = time.Minute
-	// settleLooks is how many check intervals a process waits if it replaced one that does not
-	// answer.
-	settleLooks = 3
-	// freshLook is the maximum age of a check when a client asks whether the node is ready.
-	freshLook = time.Second
-	// lookTime bounds one check.
-	lookTime = 5 * time.Second
+	// settleChecks is the number of check intervals that a process waits after replacing an
+	// unresponsive process.
+	settleChecks = 3
+	// maxCheckAge is the maximum age of a check when a client asks whether the node is ready.
+	maxCheckAge = time.Second
+	// checkTimeout bounds one check.
+	checkTimeout = 5 * time.Second
 )
 
 // guard holds the node's identity.Keeper and the result of its last check.
@@ -48,7 +48,7 @@ type guard struct {
 func (n *Node) makeKeeper() {
 	d := n.dir
 	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.state(), Save: d.save, Ask: n.whoIs, Sleep: sleep,
-		Settle: settleLooks * n.cfg.LookEvery}
+		Settle: settleChecks * n.cfg.LookEvery}
 }
 
 // problem returns why the object store is not the cluster's, or nil.
@@ -58,8 +58,8 @@ func (g *guard) problem() error {
 	return g.lost
 }
 
-// took stores the result of a check, and logs a change.
-func (n *Node) took(err error) error {
+// recordCheck stores the result of a check, and logs a change.
+func (n *Node) recordCheck(err error) error {
 	g := &n.guard
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -79,35 +79,35 @@ func (n *Node) took(err error) error {
 	return g.lost
 }
 
-// confirm checks whether the store is the cluster's now. It also returns nil if the store does not
-// answer: its other users notice that.
+// confirm checks that the store still belongs to the cluster. It also returns nil if the store is
+// unreachable, because other requests will detect that.
 func (n *Node) confirm(ctx context.Context) error {
 	n.guard.turn.Lock()
 	defer n.guard.turn.Unlock()
-	return n.took(n.guard.keeper.Look(ctx))
+	return n.recordCheck(n.guard.keeper.Look(ctx))
 }
 
-// freshly is problem, but repeats the check first if the last one is older than freshLook.
-func (n *Node) freshly() error {
+// freshProblem is like guard.problem, but first repeats a check that is older than maxCheckAge.
+func (n *Node) freshProblem() error {
 	g := &n.guard
 	g.mu.Lock()
-	lost, old := g.lost, time.Since(g.at) > freshLook
+	lost, old := g.lost, time.Since(g.at) > maxCheckAge
 	g.mu.Unlock()
 	if !old || !n.serving() || !g.turn.TryLock() {
 		return lost
 	}
 	defer g.turn.Unlock()
-	ctx, cancel := context.WithTimeout(n.lookups.ctx, freshLook)
+	ctx, cancel := context.WithTimeout(n.lookups.ctx, maxCheckAge)
 	defer cancel()
-	return n.took(g.keeper.Look(ctx))
+	return n.recordCheck(g.keeper.Look(ctx))
 }
 
-// watchIdentity checks regularly whose the store is, and whether another process has taken the
-// node's place.
+// watchIdentity periodically checks that the store belongs to the cluster and that no other process
+// has replaced this node.
 func (n *Node) watchIdentity(ctx context.Context) {
 	renewed := time.Now()
 	for sleep(ctx, n.cfg.LookEvery) == nil {
-		err := n.lookAround(ctx, time.Since(renewed) >= renewEvery)
+		err := n.checkIdentity(ctx, time.Since(renewed) >= renewEvery)
 		if errors.Is(err, identity.ErrTwin) {
 			n.fail(fmt.Errorf("node: %w", err))
 			return
@@ -118,13 +118,13 @@ func (n *Node) watchIdentity(ctx context.Context) {
 	}
 }
 
-func (n *Node) lookAround(ctx context.Context, renew bool) error {
+func (n *Node) checkIdentity(ctx context.Context, renew bool) error {
 	n.guard.turn.Lock()
 	defer n.guard.turn.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	err := n.guard.keeper.Look(ctx)
-	n.took(err)
+	n.recordCheck(err)
 	if err == nil && renew {
 		err = n.guard.keeper.Renew(ctx)
 	}
@@ -134,8 +134,8 @@ func (n *Node) lookAround(ctx context.Context, renew bool) error {
 	return err
 }
 
-// ownStore prevents writes to an object store that is not the cluster's. It checks again after each
-// write, before the caller relies on it: the node drops its own copy of what it has archived.
+// ownStore prevents writes to an object store that does not belong to the cluster. It checks again
+// after each write, because the node drops its local copy of archived records.
 type ownStore struct {
 	objstore.Store
 	n *Node
@@ -167,17 +167,17 @@ func (s ownStore) Delete(ctx context.Context, key string) error {
 	return s.Store.Delete(ctx, key)
 }
 
-// processHeader is the header by which a node identifies itself in every answer about its identity,
-// even while it starts: node, incarnation, and a random number of the process. By that number, a
-// process recognizes an answer of its own.
+// processHeader names the header that identifies a node in every identity reply, even during
+// startup. It holds the node ID, the incarnation and a random process number. The number lets a
+// process recognize its own reply.
 const processHeader = "Btrlog-Process"
 
 func (n *Node) sign(w http.ResponseWriter) {
 	w.Header().Set(processHeader, fmt.Sprintf("%s %v %016x", n.cfg.ID, n.dir.inc, n.process))
 }
 
-// whoIs asks the address on a node's record whether the process that the record describes still
-// runs.
+// whoIs contacts the address in a node's metadata record to find out whether the registered process
+// is still running.
 func (n *Node) whoIs(ctx context.Context, old meta.NodeRecord) identity.Sign {
 	if old.HTTP == "" {
 		return identity.Silent
@@ -206,7 +206,7 @@ func (n *Node) whoIs(ctx context.Context, old meta.NodeRecord) identity.Sign {
 	return identity.Alive
 }
 
-// alive reports whether that process answers.
+// alive reports whether the process registered in old still replies.
 func (n *Node) alive(ctx context.Context, old meta.NodeRecord) bool {
 	return n.whoIs(ctx, old) == identity.Alive
 }

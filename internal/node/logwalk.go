@@ -9,14 +9,13 @@ import (
 const (
 	// walkSlice is how many logs a shard visits without a break. Its appends wait that long.
 	walkSlice = 256
-	// walkAge is how old an answer may be that several get, if there are more logs than that.
+	// walkAge is how long a result is cached if the shard has more than walkSlice logs.
 	walkAge = protocol.Time(1000 * protocol.Millisecond)
 )
 
-// logWalk visits all logs of a shard to answer a question about all of them, a few logs between two
-// batches. All who ask meanwhile get the same answer, and so do those who ask soon after: with a
-// hundred thousand logs, one walk for each request would stop the appends. Only the shard's thread
-// uses it.
+// logWalk computes a result over all logs of a shard, visiting a few logs between batches. Requests
+// that arrive during or shortly after a walk share its result. With a hundred thousand logs, one
+// walk per request would stall the appends. Only the shard's thread uses a logWalk.
 type logWalk[A any] struct {
 	begin func()
 	visit func(protocol.LogID, protocol.Time)
@@ -29,12 +28,12 @@ type logWalk[A any] struct {
 	ended   protocol.Time
 }
 
-// under reports whether a walk is under way.
-func (w *logWalk[A]) under() bool { return len(w.waiting) > 0 }
+// inProgress reports whether a walk is in progress.
+func (w *logWalk[A]) inProgress() bool { return len(w.waiting) > 0 }
 
-// ask answers c, which must have room, now or at the end of a walk.
+// ask sends the result on c, either now or at the end of a walk. c must be buffered.
 func (w *logWalk[A]) ask(now protocol.Time, t *thread, c chan<- A) {
-	if !w.under() {
+	if !w.inProgress() {
 		if w.kept && now-w.ended < walkAge {
 			c <- w.last
 			return
@@ -44,12 +43,12 @@ func (w *logWalk[A]) ask(now protocol.Time, t *thread, c chan<- A) {
 		w.begin()
 	}
 	w.waiting = append(w.waiting, c)
-	w.goOn(now)
+	w.advance(now)
 }
 
-// goOn visits some more logs, and answers if there are none left.
-func (w *logWalk[A]) goOn(now protocol.Time) {
-	if !w.under() {
+// advance visits the next few logs, and sends the result after the last one.
+func (w *logWalk[A]) advance(now protocol.Time) {
+	if !w.inProgress() {
 		return
 	}
 	some := w.left[max(0, len(w.left)-walkSlice):]
@@ -70,9 +69,9 @@ func (w *logWalk[A]) goOn(now protocol.Time) {
 	}
 }
 
-// forget drops an answer that is too old.
+// forget drops an expired result.
 func (w *logWalk[A]) forget(now protocol.Time) {
-	if !w.under() && w.kept && now-w.ended > walkAge {
+	if !w.inProgress() && w.kept && now-w.ended > walkAge {
 		*w = logWalk[A]{begin: w.begin, visit: w.visit, end: w.end}
 	}
 }
@@ -94,10 +93,10 @@ func (t *thread) makeWalks() {
 		},
 	}
 	var totals protocol.Totals
-	t.pictures = logWalk[*picture]{
+	t.samples = logWalk[*shardSample]{
 		begin: func() { totals = protocol.Totals{} },
 		visit: func(id protocol.LogID, now protocol.Time) { t.core.AddTotals(&totals, id, now) },
-		end:   func(protocol.Time) *picture { return t.look(totals) },
+		end:   func(protocol.Time) *shardSample { return t.sample(totals) },
 	}
 }
 

@@ -8,20 +8,24 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// FillReply reads the records of a Fetch or Read reply from the store: those of r.Refs in order, until their encoded size
-// reaches maxBytes or the request's own limit, whichever is less, and at least one. An early end lowers Through. A record
-// that cannot be read, for whatever reason, joins Damaged: unknown, never absent (P3). Other replies are left alone. It may
-// be called on any goroutine, with a view that was taken after the Commit that handed r out. The records own their memory.
+// FillReply loads the records of a Fetch or Read reply from the store, and ignores other replies.
+// It reads r.Refs in order until the encoded size reaches maxBytes or the request's own limit. It
+// always reads at least one record. If it stops early, it lowers Through. It lists any unreadable
+// record in Damaged, so that the record counts as unknown rather than absent (P3).
+//
+// Any goroutine may call FillReply. The view must have been taken after the Commit that returned r.
+// The loaded records own their memory.
 func FillReply(v lst.View, r *protocol.ReplyOut, maxBytes int) { fill(v, r, limit(r, maxBytes), false) }
 
-// FillDatagram is FillReply for a reply that must fit a datagram: what is added to it never takes more than maxBytes, so that
-// it may stay without a record although there are some; Through then says that nothing was told, and the asker asks again
-// where large replies travel.
+// FillDatagram is like FillReply, but never adds more than maxBytes, so that the reply fits in a
+// datagram. If even the first record is too large, Through shows that the reply covers no records.
+// The client then repeats the request over TCP.
 func FillDatagram(v lst.View, r *protocol.ReplyOut, maxBytes int) {
 	fill(v, r, limit(r, maxBytes), true)
 }
 
-// RunBytes is what FillDatagram counts for each record beyond protocol.EncodedSize: at worst each begins a run of its own.
+// RunBytes is the overhead that FillDatagram adds to each record's protocol.EncodedSize. In the
+// worst case, every record starts a new run.
 const RunBytes = 36
 
 func limit(r *protocol.ReplyOut, maxBytes int) int {
@@ -41,7 +45,8 @@ func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
 		id := streamID(r.Log, ref.Label)
 		if strict {
 			// The index knows the size: a record that does not fit is not read.
-			if at, err := v.Locate(id, uint64(ref.LSN)); err == nil && used+at.Length+RunBytes+protocol.RecordOverhead > maxBytes {
+			if at, err := v.Locate(id, uint64(ref.LSN)); err == nil &&
+				used+at.Length+RunBytes+protocol.RecordOverhead > maxBytes {
 				*through = ref.LSN - 1
 				r.Refs = r.Refs[:i]
 				return
@@ -80,10 +85,9 @@ func addDamage(rs *[]protocol.Range, lsn protocol.LSN) {
 	*rs = append(*rs, protocol.Range{From: lsn, To: lsn})
 }
 
-// StretchBytes returns how many bytes the records of a stretch take, and at which offset of its
-// segment they end. It reads the first and the last of them. v is the view that belongs to the
-// stretch, as for NewSource.
-func StretchBytes(v lst.View, seg protocol.Segment) (bytes, end uint64, err error) {
+// RangeBytes returns the size of a range of records, and the segment offset at which the range
+// ends. It reads only the first and last record. v must match the range, as for NewSource.
+func RangeBytes(v lst.View, seg protocol.Segment) (bytes, end uint64, err error) {
 	record := func(lsn protocol.LSN) (protocol.Record, error) {
 		value, err := v.Get(streamID(seg.Log, seg.Label), uint64(lsn), nil)
 		if err != nil {
@@ -101,14 +105,15 @@ func StretchBytes(v lst.View, seg protocol.Segment) (bytes, end uint64, err erro
 		return 0, 0, err
 	}
 	if last.SegOff < first.SegOff {
-		return 0, 0, fmt.Errorf("log %v: record %d of label %d stands before record %d in its segment", seg.Log,
+		return 0, 0, fmt.Errorf("log %v: record %d of label %d precedes record %d in its segment", seg.Log,
 			seg.Last, seg.Label, seg.First)
 	}
 	end = last.SegOff + uint64(protocol.EncodedSize(len(last.Data)))
 	return end - first.SegOff, end, nil
 }
 
-// Source reads the records of one segment in order, for the archive. It belongs to one goroutine, which may be any.
+// Source reads the records of one segment in order, for archiving. It is not safe for concurrent
+// use.
 type Source struct {
 	it    *lst.Iterator
 	seg   protocol.Segment
@@ -118,17 +123,22 @@ type Source struct {
 	ended bool
 }
 
-// NewSource returns the records [seg.First, seg.Last] at seg.Label. v must have been taken with the Flushable that named
-// seg, on the shard's thread, so that records, labels and watermark are one snapshot (A3).
+// NewSource returns a Source for the records [seg.First, seg.Last] with label seg.Label. v must
+// have been taken on the shard's thread, together with the Flushable call that produced seg. This
+// keeps the records, labels and watermark consistent (A3).
 func NewSource(v lst.View, seg protocol.Segment) *Source {
-	return &Source{it: v.Range(streamID(seg.Log, seg.Label), uint64(seg.First), uint64(seg.Last)+1), seg: seg, next: seg.First}
+	return &Source{
+		it:   v.Range(streamID(seg.Log, seg.Label), uint64(seg.First), uint64(seg.Last)+1),
+		seg:  seg,
+		next: seg.First,
+	}
 }
 
-// ErrGone is wrapped when a record of a segment is not there any more: it was archived by another node and dropped, or voided,
-// since the plan was made. Make a new plan.
-var ErrGone = errors.New("record is gone since the plan was made")
+// ErrGone means that a record disappeared after its segment was scheduled for archiving. The record
+// was voided, or was dropped after another node archived it. The caller should plan again.
+var ErrGone = errors.New("record was dropped after archiving was planned")
 
-// Next moves to the next record; false at the end and after an error.
+// Next advances to the next record. It returns false at the end or after an error.
 func (s *Source) Next() bool {
 	if s.err != nil || s.ended {
 		return false
@@ -158,5 +168,5 @@ func (s *Source) Next() bool {
 // Record returns the current record. Its Data is valid until the next call of Next.
 func (s *Source) Record() protocol.Record { return s.rec }
 
-// Err returns why Next returned false, or nil at the end.
+// Err returns the error that stopped Next, if any.
 func (s *Source) Err() error { return s.err }

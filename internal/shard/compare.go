@@ -7,9 +7,9 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// copies compares retransmitted records with those that the shard holds (protocol.Copies). It reads
-// a record of an earlier batch back from the store. For records of the current batch, which the
-// store does not have yet, it keeps a hash.
+// copies compares retransmitted records with the stored ones (protocol.Copies). It reads records of
+// earlier batches back from the store. It keeps hashes for the current batch, which is not in the
+// store yet.
 type copies struct {
 	core  *Core
 	value []byte // buffer for the record that was read last
@@ -64,7 +64,7 @@ func (c *copies) Compare(log protocol.LogID, label protocol.Epoch, lsn protocol.
 		stored, bad := protocol.DecodeStored(lsn, label, value)
 		switch {
 		case err != nil || bad != nil:
-			return protocol.StatusUnavailable // unreadable: nobody can say whether the bytes differ
+			return protocol.StatusUnavailable // the stored copy is unreadable, so it cannot be compared
 		case !bytes.Equal(stored.Data, data):
 			status = protocol.StatusConflict
 		}

@@ -16,7 +16,7 @@ func TestArchivingGivesWay(t *testing.T) {
 	}
 	before, background := nice(), make(chan int)
 	go func() {
-		giveWay()
+		lowerPriority()
 		background <- nice()
 	}()
 	if got := <-background; got != min(before+backgroundNice, 19) {

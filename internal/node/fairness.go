@@ -7,36 +7,38 @@ import (
 	"github.com/btrlog/btrlog/internal/ring"
 )
 
-// Fairness among the logs of a shard. They share one batch, one commit and one socket, so a log that sends all it can would
-// make the others wait twice: in a commit that is large for its sake, and behind it in the socket and the inbox. So each log
-// has a share of a batch, and what exceeds it waits in a queue of its log for the next ones:
+// The logs of a shard share one batch, one commit and one socket. A very busy log would delay the
+// others twice: it would enlarge every commit, and it would fill the socket and the inbox. So each
+// log gets a share of a batch, and its excess messages wait in a per-log queue. Traffic is called
+// mixed while more than one log is sending.
 //
-//	F1  A message is stepped at once if its log has nothing waiting and its share of the batch is not used up. So the
-//	    messages of a quiet log never wait for those of others, but for the batch that is being written.
-//	F2  While logs are mixed, what waits gets into a batch in turns, fairBytes of all logs together. A log that is alone may fill
-//	    the batch: it delays nobody, and larger writes are cheaper.
-//	F3  What waits is bounded (P15): datagrams by deferredBytes, of which no log gets more than what is left for others; the
-//	    inbox by its own limits, past which a log that has nothing queued there finds room all the same.
+//   - A message is processed immediately if its log has an empty queue and some share left (FA1).
+//     So a quiet log waits only for the batch that is being written.
+//   - While traffic is mixed, the queues take turns and add fairBytes in total to a batch (FA2). A
+//     lone log may fill the batch, because it delays no other log and larger writes are cheaper.
+//   - The queues are bounded (FA3, P15). Queued datagrams use at most deferredBytes, and no log may
+//     use more than remains free. The inbox has its own limits, which a log with nothing queued
+//     there may exceed.
 const (
 	fairBytes     = 256 << 10
 	minQuantum    = 32 << 10
 	deferredBytes = 16 << 20
-	// mixedFor is how long after a message of another log the logs count as mixed.
+	// mixedFor is how long traffic counts as mixed after a message from a different log.
 	mixedFor = 100 * time.Millisecond
-	// readCost is what a read over UDP counts for: its answer is read from the store on the shard's thread.
+	// readCost is the cost of a read over UDP, whose records are loaded on the shard's thread.
 	readCost = maxDatagramReply
 	// slots is the size of the table of shares.
 	slots = 1024
 )
 
-// shares says how much of this turn's batch each log has used.
+// shares tracks how much of the current batch each log has used.
 type shares struct {
 	turn     uint32
-	quantum  int // what a log may use in this turn
-	fair     int // and what it may when logs are mixed
+	quantum  int // bytes that a log may use in this turn
+	fair     int // the quantum while traffic is mixed
 	last     protocol.LogID
-	mixed    protocol.Time // when a message of another log than the one before came last
-	remember protocol.Time // at least mixedFor; tests set more
+	mixed    protocol.Time // when two consecutive messages last belonged to different logs
+	remember protocol.Time // lets tests extend mixedFor
 	table    [slots]share
 }
 
@@ -46,7 +48,8 @@ type share struct {
 	used int
 }
 
-// begin starts a turn. waiting is how many logs have a queue, most what the batch takes.
+// begin starts a turn. waiting is the number of logs with a queue, and most is the batch's capacity
+// in bytes.
 func (s *shares) begin(now protocol.Time, waiting, most int) {
 	s.turn++
 	s.fair = min(most, max(minQuantum, fairBytes/max(1, waiting)))
@@ -70,9 +73,10 @@ func (s *shares) saw(now protocol.Time, log protocol.LogID) {
 	}
 }
 
-// take uses up cost bytes of a log's share; false if they exceed what is left. The first message always fits. Two logs in one
-// slot of the table forget each other's use, which at worst lets a log have two shares.
-func (s *shares) take(log protocol.LogID, cost int) bool {
+// charge deducts cost bytes from a log's share and reports whether they fit. The first message
+// always fits. Two logs that hash to the same slot reset each other's usage, which at worst gives a
+// log two shares.
+func (s *shares) charge(log protocol.LogID, cost int) bool {
 	e := &s.table[uint64(log)*0x9e3779b97f4a7c15>>(64-10)]
 	if e.turn != s.turn || e.log != log {
 		*e = share{log: log, turn: s.turn}
@@ -84,8 +88,8 @@ func (s *shares) take(log protocol.LogID, cost int) bool {
 	return true
 }
 
-// costOf is what a message counts for. Over HTTP the records of an answer are read elsewhere, and a log that is alone delays
-// nobody with its reads.
+// costOf returns the bytes to charge for a message. A read costs extra only over UDP in mixed
+// traffic. HTTP reads load their records on another goroutine, and a lone log delays no other.
 func (s *shares) costOf(m protocol.Request, http bool, now protocol.Time) int {
 	bytes, reads := m.Cost()
 	if reads && !http && s.isMixed(now) {
@@ -94,10 +98,10 @@ func (s *shares) costOf(m protocol.Request, http bool, now protocol.Time) int {
 	return bytes
 }
 
-// backlog is what waits for later turns. It belongs to the thread.
+// backlog holds the requests that wait for a later turn. Only the shard's thread uses it.
 type backlog struct {
 	queues map[protocol.LogID]*queue
-	order  []*queue // those that are not empty, the next one to be served first
+	order  []*queue // the non-empty queues, in serving order
 	idle   []*queue
 	spare  []*protocol.Append
 	items  int
@@ -144,8 +148,8 @@ func (b *backlog) push(log protocol.LogID, it item) {
 	}
 }
 
-// room reports whether a datagram may wait (F3).
-func (b *backlog) room(log protocol.LogID, size int) bool {
+// hasSpace reports whether a datagram may be queued (FA3).
+func (b *backlog) hasSpace(log protocol.LogID, size int) bool {
 	used := 0
 	if q := b.queues[log]; q != nil {
 		used = q.bytes
@@ -165,7 +169,7 @@ func (b *backlog) pop(q *queue) item {
 	return it
 }
 
-// copyOf is an append that outlives its datagram.
+// copyOf copies an append so that it can outlive its datagram.
 func (b *backlog) copyOf(a *protocol.Append) *protocol.Append {
 	var c *protocol.Append
 	if n := len(b.spare); n > 0 {
@@ -185,7 +189,7 @@ func (b *backlog) recycle(it *item) {
 	}
 }
 
-// drop forgets queues that are empty, and moves the one that was served first to the end.
+// drop removes empty queues and rotates the first remaining queue to the end.
 func (b *backlog) drop() {
 	rest := b.order[:0]
 	for _, q := range b.order {
@@ -207,7 +211,7 @@ func (b *backlog) drop() {
 	}
 }
 
-// all returns everything that waits and forgets it.
+// all removes and returns every queued request.
 func (b *backlog) all() (out []item) {
 	for _, q := range b.order {
 		out = append(out, q.items[q.first:]...)
@@ -216,35 +220,37 @@ func (b *backlog) all() (out []item) {
 	return out
 }
 
-// shrink gives back what only a burst needs.
+// shrink releases the memory left over from a burst.
 func (b *backlog) shrink() {
 	if b.empty() {
 		*b = backlog{}
 	}
 }
 
-// admit steps a message of a datagram if its log may go on in this batch, and else lets it wait, or refuses it.
+// admit processes a datagram's request if it fits its log's share of this batch. Otherwise admit
+// queues the request, or refuses it if the backlog is full.
 func (t *thread) admit(now protocol.Time, m protocol.Request, to ring.Addr) {
 	log := m.LogID()
 	t.shares.saw(now, log)
 	cost := t.shares.costOf(m, false, now)
-	if !t.backlog.waits(log) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages && t.shares.take(log, cost) {
+	if !t.backlog.waits(log) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages &&
+		t.shares.charge(log, cost) {
 		t.step(now, m, origin{to: to})
 		return
 	}
 	size := m.MemoryBytes()
-	if !t.backlog.room(log, size) {
+	if !t.backlog.hasSpace(log, size) {
 		t.counters.overloaded.Add(1)
-		t.tally.answered(m.MessageKind(), protocol.StatusOverloaded)
+		t.metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
 		switch r := m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation()).(type) {
 		case *protocol.Ack:
-			t.post.ack(to, r)
+			t.outbox.ack(to, r)
 		default:
-			t.post.message(to, r)
+			t.outbox.message(to, r)
 		}
 		return
 	}
-	switch a := m.(type) { // these two are in memory that the next datagram is read into
+	switch a := m.(type) { // the next datagram overwrites the memory of these two
 	case *protocol.Append:
 		m = t.backlog.copyOf(a)
 	case *protocol.Watermark:
@@ -254,7 +260,7 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to ring.Addr) {
 	t.backlog.push(log, item{msg: m, size: size, from: to, copied: true})
 }
 
-// serve steps what waits, in turns.
+// serve processes queued requests, taking the logs in turn.
 func (t *thread) serve(now protocol.Time) {
 	b := &t.backlog
 	if b.empty() {
@@ -263,7 +269,7 @@ func (t *thread) serve(now protocol.Time) {
 	for _, q := range b.order {
 		for q.first < len(q.items) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages {
 			it := &q.items[q.first]
-			if !t.shares.take(q.log, t.shares.costOf(it.msg, it.call != nil, now)) {
+			if !t.shares.charge(q.log, t.shares.costOf(it.msg, it.call != nil, now)) {
 				break
 			}
 			next := b.pop(q)

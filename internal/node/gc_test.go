@@ -68,8 +68,9 @@ func TestRetentionGoesByTheTimeThatHasPassed(t *testing.T) {
 	}
 }
 
-// A node that did not hear of a deletion reads of it in the metadata, drops what it holds, and takes nothing more (R11); else it would
-// hold it for ever, and archive again and again what is deleted from the archive.
+// A node that did not hear of a deletion reads of it in the metadata, drops what it holds, and
+// takes nothing more (R11); else it would hold it for ever, and archive again and again what is
+// deleted from the archive.
 func TestNodeLearnsOfADeletionThatItDidNotHear(t *testing.T) {
 	cfg := testConfig(t, "a", memory.New(memory.Options{}))
 	cfg.CollectEvery, cfg.FlushGrace = -1, 20*time.Millisecond
@@ -93,7 +94,10 @@ func TestNodeLearnsOfADeletionThatItDidNotHear(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.collect(ctx, 2)
-	eventually(t, "the node to drop the log", func() bool { l, _ := logAt(n, w.log); return l.Deleted && l.Highest == 0 })
+	eventually(t, "the node to drop the log", func() bool {
+		l, _ := logAt(n, w.log)
+		return l.Deleted && l.Highest == 0
+	})
 	c.ack(to(c.inc, w.append(1, 100)), protocol.StatusDeleted)
 	// When the archive has nothing of it any more, the node forgets it.
 	n.collect(ctx, 3)

@@ -13,10 +13,11 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// collectTimeout bounds the work on one log in one round; the next round goes on.
+// collectTimeout bounds the work on one log in one round. The next round continues it.
 const collectTimeout = 10 * time.Minute
 
-// collector is the goroutine of a node that collects (internal/collect), beside the shards (A7), one request after another.
+// collector is the node's garbage collection goroutine (internal/collect). It runs outside the
+// shards' threads (A7) and makes one request at a time.
 type collector struct {
 	*collect.Collector
 	wg sync.WaitGroup
@@ -26,7 +27,7 @@ type collector struct {
 	lastTime time.Time
 }
 
-// CollectStatus says how collection goes. Counts are since the start of the node.
+// CollectStatus reports on garbage collection. The counts begin when the node starts.
 type CollectStatus struct {
 	Rounds      uint64     `json:"rounds"`
 	Deleted     uint64     `json:"deleted"` // objects
@@ -48,17 +49,23 @@ func (c *collector) status() CollectStatus {
 	return s
 }
 
-// newCollector makes the collector of a node that has its incarnation, its catalog and its archive.
+// newCollector returns the node's collector. The node must already have its incarnation, its
+// catalog and its archive.
 func (n *Node) newCollector() *collect.Collector {
-	return collect.New(collect.Config{Incarnation: n.dir.inc, Catalog: n.catalog, Archive: n.archive,
-		Elapsed: n.elapsed, Settled: n.cfg.PackSettled, Notes: meta.NewNotes(n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root, n.cfg.ID),
+	return collect.New(collect.Config{
+		Incarnation: n.dir.inc,
+		Catalog:     n.catalog,
+		Archive:     n.archive,
+		Elapsed:     n.elapsed,
+		Settled:     n.cfg.PackSettled,
+		Notes:       meta.NewNotes(n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root, n.cfg.ID),
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, collectTimeout)
 		},
-		Forget:  func(l collect.Known) { n.threads[l.Shard].tell(about(l.ID, report{forget: l.Promised})) },
-		Deleted: func(l collect.Known) { n.threads[l.Shard].tell(about(l.ID, report{deleted: true})) },
+		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{forget: l.Promised})) },
+		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{deleted: true})) },
 		FlushAge: func(l collect.Known, ms uint32) {
-			n.threads[l.Shard].tell(about(l.ID, report{flushAge: &ms}))
+			n.threads[l.Shard].notify(about(l.ID, report{flushAge: &ms}))
 		},
 		Failed: func(id protocol.LogID, err error) {
 			c := &n.collector
@@ -69,7 +76,8 @@ func (n *Node) newCollector() *collect.Collector {
 				n.log.Repeat(slog.LevelWarn, "", "packs not merged, will be tried again", "error", err)
 				return
 			}
-			n.log.Repeat(slog.LevelWarn, "", "archived objects not collected, will be tried again", "log", id.String(), "error", err)
+			n.log.Repeat(slog.LevelWarn, "", "archived objects not collected, will be tried again",
+				"log", id.String(), "error", err)
 		},
 	})
 }
@@ -80,9 +88,10 @@ func about(log protocol.LogID, r report) report {
 	return r
 }
 
-// collectLoop runs until ctx ends. Nodes begin at different parts of the interval.
+// collectLoop collects garbage until ctx ends. Each node starts its rounds at a different offset
+// within the interval.
 func (n *Node) collectLoop(ctx context.Context) {
-	giveWay()
+	lowerPriority()
 	every := n.cfg.CollectEvery
 	if every < 0 {
 		return
@@ -104,18 +113,26 @@ func (n *Node) collectLoop(ctx context.Context) {
 	}
 }
 
-// collect does one round.
+// collect runs one round of garbage collection.
 func (n *Node) collect(ctx context.Context, round uint64) {
 	var known []collect.Known
 	for _, s := range n.Status().Detail {
 		for i := range s.Logs {
 			l := &s.Logs[i]
-			known = append(known, collect.Known{Shard: s.Shard, ID: l.id, Name: l.Name, Peers: l.peers, Promised: l.Promised,
-				Archived: l.ArchivedThrough, FlushAgeMS: l.flushAge, Deleted: l.Deleted,
-				Blank: l.Activated == 0 && l.Highest == 0 && !l.Deleted})
+			known = append(known, collect.Known{
+				Shard:      s.Shard,
+				ID:         l.id,
+				Name:       l.Name,
+				Peers:      l.peers,
+				Promised:   l.Promised,
+				Archived:   l.ArchivedThrough,
+				FlushAgeMS: l.flushAge,
+				Deleted:    l.Deleted,
+				Blank:      l.Activated == 0 && l.Highest == 0 && !l.Deleted,
+			})
 		}
 	}
-	// What ended the round early is counted and told; the next round tries again.
+	// The collector has already counted and logged any error. The next round tries again.
 	if n.collector.Round(ctx, round, known) == nil && n.packing() {
 		_ = n.collector.Note(ctx, 0, n.mergePacks(ctx))
 	}

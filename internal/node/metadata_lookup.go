@@ -9,25 +9,25 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// A node promises only to opens that are on record in its own object store (protocol.Gate). The
-// shard's thread keeps the request, one goroutine per log reads the record, and the result comes
-// back through the thread's inbox.
+// A node promises an epoch only if the log's metadata in its own object store lists the open
+// (protocol.Gate). The shard's thread holds the request while one goroutine per log reads the
+// metadata. The result returns through the thread's inbox.
 
 const (
-	// lookupTimeout bounds the read of a log's record. After it, the opener is told that the node
-	// cannot answer now, and tries again.
+	// lookupTimeout bounds the read of a log's metadata. On a timeout, the node refuses the open
+	// for now, and the client retries.
 	lookupTimeout = 5 * time.Second
-	// maxLookups bounds how many records a node reads at the same time.
+	// maxLookups bounds a node's concurrent metadata reads.
 	maxLookups = 64
 )
 
-// found is the result of reading a log's record.
+// found is the result of reading a log's metadata.
 type found struct {
 	record protocol.OnRecord
 	err    error
 }
 
-// lookups reads the records of logs for the shards' gates.
+// lookups reads log metadata for the shards' gates.
 type lookups struct {
 	ctx   context.Context
 	turns chan struct{}
@@ -39,9 +39,9 @@ func (l *lookups) init(ctx context.Context) { l.ctx, l.turns = ctx, make(chan st
 func (t *thread) lookUp() {
 	t.looking = t.gate.Lookups(t.looking[:0])
 	for _, l := range t.looking {
-		t.n.background.Go(func() {
-			f := t.n.onRecord(l)
-			t.tell(report{Report: archiver.Report{Key: archiver.Key{Log: l.Log}}, found: &f})
+		t.node.background.Go(func() {
+			f := t.node.onRecord(l)
+			t.notify(report{Report: archiver.Report{Key: archiver.Key{Log: l.Log}}, found: &f})
 		})
 	}
 }
@@ -68,19 +68,20 @@ func (n *Node) onRecord(l protocol.Lookup) (f found) {
 	return f
 }
 
-// found processes the requests that waited for a log's record, or refuses them.
+// found processes or refuses the requests that were waiting for a log's metadata.
 func (t *thread) found(now protocol.Time, log protocol.LogID, f *found) {
 	if f.err == nil {
 		t.core.Begins(log, f.record)
 	}
 	t.gate.Found(log, f.record, f.err != nil, func(k protocol.Kept[origin], v protocol.Verdict) {
 		if v.Status == protocol.StatusOK {
-			t.take(now, k.Msg, k.From)
+			t.apply(now, k.Msg, k.From)
 			return
 		}
 		if v.Status == protocol.StatusNotOnRecord {
-			t.n.log.Repeat(slog.LevelWarn, log.String(), "refused an open or a deletion that is not on record in this "+
-				"node's object store: the client uses another store, or a copy of this one", "log", log.String(),
+			t.node.log.Repeat(slog.LevelWarn,
+				log.String(), "refused an open or a deletion that is not on record in this "+
+					"node's object store: the client uses another store, or a copy of this one", "log", log.String(),
 				"recorded_epoch", uint64(f.record.Epoch))
 		}
 		t.refuse(k.Msg, k.From, v)
@@ -92,13 +93,13 @@ func (t *thread) refuse(m protocol.Request, from origin, v protocol.Verdict) {
 	t.core.Refuse(protocol.Peer(len(t.origins)), m, v)
 }
 
-// conflict logs that an append was refused because the shard holds other bytes.
+// conflict logs that an append was refused because it differs from a stored record.
 func (t *thread) conflict(a *protocol.Ack) {
 	name := ""
 	if l, ok := t.core.Log(a.Log); ok {
 		name = l.Settings.Name
 	}
-	t.n.log.Repeat(slog.LevelError, a.Log.String(), "refused an append: this node holds other bytes under the same "+
+	t.node.log.Repeat(slog.LevelError, a.Log.String(), "refused an append: this node holds other bytes under the same "+
 		"LSN and epoch, so two processes write with one token",
 		"log", a.Log.String(), "name", name, "first", uint64(a.First), "last", uint64(a.Last), "epoch",
 		uint64(a.Epoch), "label", uint64(a.Label), "activated", uint64(a.Activated))

@@ -23,18 +23,18 @@ import (
 // The data directory:
 //
 //	LOCK        held by the process that runs the node
-//	node.json   whose directory this is
+//	node.json   the identity of the node that owns the directory
 //	shard-0 …   the stores
 //
-// Order of a first start, and what is lost otherwise:
+// The first startup proceeds in this order:
 //
-//	1 node.json with a fresh random incarnation and no shards
-//	2 the shards' stores
-//	3 node.json with their number
-//	4 only then the node answers
+//	1  Write node.json with a new random incarnation and no shards.
+//	2  Create the shards' stores.
+//	3  Write node.json with the number of shards.
+//	4  Begin to reply to requests.
 //
-// A shard that answered before step 3 could vanish without anyone noticing: at the next start its directory would look like
-// one that is new, and the node would call absent what it had acknowledged, at the same incarnation (P4).
+// If a shard replied before step 3, its store could vanish unnoticed. The next startup would treat
+// the shard as new. The same incarnation would then report acknowledged records as absent (P4).
 
 const (
 	identityName   = "node.json"
@@ -50,15 +50,14 @@ type identityFile struct {
 	Cluster     string          `json:"cluster_id"`
 	Node        protocol.NodeID `json:"node"`
 	Incarnation string          `json:"incarnation"`
-	// Shards is how many stores the directory must hold; a missing one is a loss.
+	// Shards is the number of stores that the directory must contain. A missing store is data loss.
 	Shards int `json:"shards"`
-	// Losses holds, by shard, the name of the store's last loss that may have hit anything
-	// (shard.Core.Loss). A store that names another loss is older than this file. The field is
-	// omitted if there has been no loss.
+	// Losses identifies each shard's latest data loss of unknown extent (shard.Core.Loss). A store
+	// that reports a different loss is older than this file. The field is omitted if there has been
+	// no loss.
 	Losses []uint32 `json:"losses,omitempty"`
-	// Start is the nonce of the last start and Previous that of the one before. The node's record
-	// in the object store names one of them, unless this directory is an older copy of the one that
-	// started last; see identity.Directory.
+	// Start and Previous are the nonces of the last two startups. The node's metadata record
+	// contains one of them, unless this directory is an outdated copy. See identity.Directory.
 	Start    string `json:"start,omitempty"`
 	Previous string `json:"previous_start,omitempty"`
 	Revision int64  `json:"record_revision,omitempty"`
@@ -74,14 +73,15 @@ type directory struct {
 	fresh   bool // node.json is not written yet
 }
 
-// openDirectory takes the lock of dir and reads whose it is. Nothing is written but the lock file.
+// openDirectory locks dir and reads its identity. It writes only the lock file.
 func openDirectory(dir string, node protocol.NodeID) (*directory, error) {
 	if err := vfs.OS.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("node: data directory %s: %w", dir, err)
 	}
 	lock, err := vfs.OS.Lock(filepath.Join(dir, lockName))
 	if errors.Is(err, vfs.ErrLocked) {
-		return nil, fmt.Errorf("node: data directory %s is in use by another process; stop it, or give this node a directory of its own", dir)
+		return nil, fmt.Errorf("node: data directory %s is in use by another process; stop it, "+
+			"or give this node a directory of its own", dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node: lock of data directory %s: %w", dir, err)
@@ -110,18 +110,22 @@ func (d *directory) read(node protocol.NodeID) error {
 	}
 	dec := json.NewDecoder(bytes.NewReader(body))
 	if err := dec.Decode(&d.id); err != nil {
-		return fmt.Errorf("node: %s is damaged (%w): wipe the directory and let the node join as a blank one", path, err)
+		return fmt.Errorf("node: %s is damaged (%w): wipe the directory and let the node join as a blank one",
+			path, err)
 	}
 	if d.id.Format != identityFormat {
-		return fmt.Errorf("node: %s has format %d, this program knows %d: use the version that wrote it, or a newer one", path, d.id.Format, identityFormat)
+		return fmt.Errorf("node: %s has format %d, this program knows %d: use the version that wrote it, "+
+			"or a newer one", path, d.id.Format, identityFormat)
 	}
 	inc, err1 := strconv.ParseUint(d.id.Incarnation, 16, 64)
 	cluster, err2 := strconv.ParseUint(d.id.Cluster, 16, 64)
 	if err1 != nil || err2 != nil || inc == 0 || cluster == 0 || d.id.Shards < 0 || d.id.Shards > maxShards {
-		return fmt.Errorf("node: %s is damaged: incarnation %q, cluster %q, %d shards", path, d.id.Incarnation, d.id.Cluster, d.id.Shards)
+		return fmt.Errorf("node: %s is damaged: incarnation %q, cluster %q, %d shards",
+			path, d.id.Incarnation, d.id.Cluster, d.id.Shards)
 	}
 	if d.id.Node != node {
-		return fmt.Errorf("node: data directory %s belongs to node %q, not to %q: give this node its own directory", d.path, d.id.Node, node)
+		return fmt.Errorf("node: data directory %s belongs to node %q, not to %q: give this node its own directory",
+			d.path, d.id.Node, node)
 	}
 	d.inc, d.cluster = protocol.Incarnation(inc), wire.ClusterID(cluster)
 	return nil
@@ -135,7 +139,8 @@ func (d *directory) initial(node protocol.NodeID) error {
 	}
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), shardPrefix) {
-			return fmt.Errorf("node: data directory %s holds %s but no %s: it is not whole; wipe it and let the node join as a blank one",
+			return fmt.Errorf("node: data directory %s holds %s but no %s: it is incomplete; "+
+				"wipe it and let the node join as a blank one",
 				d.path, e.Name(), identityName)
 		}
 	}
@@ -149,20 +154,20 @@ func (d *directory) initial(node protocol.NodeID) error {
 	return nil
 }
 
-// state is what the rules of package identity need to know of the directory.
+// state describes the directory for package identity.
 func (d *directory) state() identity.Directory {
 	return identity.Directory{Path: d.path, Node: d.id.Node, Incarnation: d.inc, Cluster: uint64(d.cluster),
 		Start: d.id.Start, Previous: d.id.Previous, Revision: d.id.Revision}
 }
 
-// save makes a new state durable. The first one makes the directory the cluster's (step 1).
+// save makes a new state durable. The first call binds the directory to the cluster (step 1).
 func (d *directory) save(s identity.Directory) error {
 	d.cluster, d.fresh = wire.ClusterID(s.Cluster), false
 	d.id.Cluster, d.id.Start, d.id.Previous, d.id.Revision = d.cluster.String(), s.Start, s.Previous, s.Revision
 	return d.write()
 }
 
-// setShards records the stores that are there, each with the name of its last loss (step 3).
+// setShards records the number of stores and the latest loss of each (step 3).
 func (d *directory) setShards(losses []uint32) error {
 	same := true
 	for i, l := range losses {
@@ -178,7 +183,7 @@ func (d *directory) setShards(losses []uint32) error {
 	return d.write()
 }
 
-// loss is the name of a shard's last loss.
+// loss returns the identifier of a shard's latest loss.
 func (d *directory) loss(shard int) uint32 {
 	if shard < len(d.id.Losses) {
 		return d.id.Losses[shard]
@@ -186,7 +191,7 @@ func (d *directory) loss(shard int) uint32 {
 	return 0
 }
 
-// write replaces node.json so that any crash leaves the old or the new one.
+// write replaces node.json atomically and durably.
 func (d *directory) write() error {
 	body, err := json.MarshalIndent(d.id, "", " ")
 	if err != nil {
@@ -197,8 +202,8 @@ func (d *directory) write() error {
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err == nil {
 		_, err = f.Write(append(body, '\n'))
-		// Synced before the rename: the other way round, a power cut could leave the name with an empty file, and the
-		// directory without an owner.
+		// Sync before renaming. Otherwise a power cut could leave an empty node.json, and the
+		// directory would have no owner.
 		err = errors.Join(err, f.Sync(), f.Close())
 	}
 	if err == nil {

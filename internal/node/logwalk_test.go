@@ -57,7 +57,8 @@ func TestStatusOfManyLogs(t *testing.T) {
 	for range 20 {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		n.servePage(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/status?after="+protocol.LogID(logs).String(), nil))
+		n.servePage(httptest.NewRecorder(),
+			httptest.NewRequest(http.MethodGet, "/status?after="+protocol.LogID(logs).String(), nil))
 		runtime.ReadMemStats(&after)
 		least = min(least, after.TotalAlloc-before.TotalAlloc)
 	}
@@ -79,11 +80,11 @@ func TestWalkIsDoneInSlices(t *testing.T) {
 	w := &th.statuses
 	w.ask(1, th, answers)
 	steps := 1
-	for ; w.under(); steps++ {
+	for ; w.inProgress(); steps++ {
 		if len(answers) != 0 || len(w.left) != (3-steps)*walkSlice {
 			t.Fatalf("%d answers, and %d logs left after %d steps", len(answers), len(w.left), steps)
 		}
-		w.goOn(1)
+		w.advance(1)
 	}
 	w.ask(2, th, answers)
 	a, b := <-answers, <-answers
@@ -92,12 +93,12 @@ func TestWalkIsDoneInSlices(t *testing.T) {
 		t.Fatalf("%d steps, %d and %d logs", steps, len(a.Logs), len(b.Logs))
 	}
 	// The metrics count them in the same way.
-	pictures := make(chan *picture, 1)
-	th.pictures.ask(1, th, pictures)
-	for steps = 1; th.pictures.under(); steps++ {
-		th.pictures.goOn(1)
+	samples := make(chan *shardSample, 1)
+	th.samples.ask(1, th, samples)
+	for steps = 1; th.samples.inProgress(); steps++ {
+		th.samples.advance(1)
 	}
-	if p := <-pictures; steps != 3 || p.totals.Promised != 3*walkSlice {
+	if p := <-samples; steps != 3 || p.totals.Promised != 3*walkSlice {
 		t.Fatalf("%d steps, totals %+v", steps, p.totals)
 	}
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// batches is an Observer that holds the thread once, and then notes how many messages each batch had.
+// batches is an Observer that holds the thread once, and then notes how many messages each batch
+// had.
 type batches struct {
 	gate
 	thread *thread
@@ -72,8 +73,8 @@ func (c *client) acks(n int) {
 	}
 }
 
-// Appends of 16 KiB, of which fifteen fit a share. A quiet log's append that arrives behind a hundred of them is in the first
-// batch all the same, and the others come by shares.
+// Appends of 16 KiB, of which fifteen fit a share. A quiet log's append that arrives behind a
+// hundred of them is in the first batch all the same, and the others come by shares.
 func TestQuietLogPassesAFirehose(t *testing.T) {
 	c, g, w, release := held(t)
 	c.send(to(c.inc, w[1].append(1, 100)))
@@ -129,8 +130,9 @@ func TestBacklogIsBounded(t *testing.T) {
 	var b backlog
 	const size = 64 << 10
 	fill := func(log protocol.LogID) (n int) {
-		for b.room(log, size) {
-			b.push(log, item{msg: b.copyOf(&protocol.Append{Log: log, Block: make([]byte, 10)}), size: size, copied: true})
+		for b.hasSpace(log, size) {
+			b.push(log,
+				item{msg: b.copyOf(&protocol.Append{Log: log, Block: make([]byte, 10)}), size: size, copied: true})
 			n++
 		}
 		return n
@@ -150,14 +152,16 @@ func TestBacklogIsBounded(t *testing.T) {
 		b.drop()
 	}
 	if b.bytes != 0 || len(b.queues) != 0 || len(b.order) != 0 || len(b.spare) != min(keepAppends, first+second+third) {
-		t.Errorf("emptied: %d bytes, %d queues, %d in order, %d spare", b.bytes, len(b.queues), len(b.order), len(b.spare))
+		t.Errorf("emptied: %d bytes, %d queues, %d in order, %d spare",
+			b.bytes, len(b.queues), len(b.order), len(b.spare))
 	}
 	if b.shrink(); b.spare != nil || b.idle != nil {
 		t.Error("an empty backlog keeps memory")
 	}
 }
 
-// A full inbox has room for a log that has nothing in it, up to twice its bounds, and counts what the thread has not stepped.
+// A full inbox has room for a log that has nothing in it, up to twice its bounds, and counts what
+// the thread has not stepped.
 func TestInboxHasRoomForOthers(t *testing.T) {
 	b := &inbox{maxItems: 2, maxBytes: 1 << 20}
 	put := func(log protocol.LogID) bool { return b.put(item{msg: &protocol.Read{Log: log}, size: 256}) }

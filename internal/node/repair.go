@@ -15,33 +15,33 @@ import (
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
-// Repair of damaged logs. A node starts even if its disk has lost something, and protocol.Shard
-// decides what it needs (protocol/shard_damage.go): the record of a log whose state value is lost, or
-// committed records, which the log's other nodes send as to any reader. A few workers make these
-// requests outside the shards' threads, one after another, and the shard stores the answers.
+// A node starts even if its disk has lost data. protocol.Shard decides what each damaged log needs.
+// A log that lost its state value needs its metadata record. A log that lost committed records
+// reads them from its other nodes. A few workers make these requests outside the shards' threads,
+// and the shard stores the results.
 
 const (
-	// menders is how many requests of a node are in flight at the same time.
-	menders = 2
-	// mendTimeout bounds one request.
-	mendTimeout = 10 * time.Second
-	// mendEvery is how long a worker pauses after an answer with records, to leave the disk and the
-	// other nodes to their clients.
-	mendEvery = 20 * time.Millisecond
-	// maxLossLines bounds how many losses of each shard a start logs.
+	// repairWorkers is the number of concurrent repair requests per node.
+	repairWorkers = 2
+	// repairTimeout bounds one request.
+	repairTimeout = 10 * time.Second
+	// repairPause is how long a worker pauses after an answer with records, to leave the disk and
+	// the other nodes to their clients.
+	repairPause = 20 * time.Millisecond
+	// maxLossLines bounds the losses logged per shard at startup.
 	maxLossLines = 10
 )
 
-// mender holds the workers that make the requests for damaged logs.
-type mender struct {
+// repairer holds the workers that make the requests for damaged logs.
+type repairer struct {
 	wg    sync.WaitGroup
-	wants chan mendJob
+	wants chan repairJob
 
 	mu   sync.Mutex
-	done []Repair // the latest last
+	done []Repair // oldest first
 }
 
-// Repair says what one node has sent for a log that is damaged here.
+// Repair describes the records that another node supplied to repair a damaged log.
 type Repair struct {
 	Log     string          `json:"log"` // its name
 	Records int             `json:"records"`
@@ -52,7 +52,7 @@ type Repair struct {
 // maxRepairs is how many repairs the status shows.
 const maxRepairs = 20
 
-func (m *mender) note(r Repair) {
+func (m *repairer) note(r Repair) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if i := slices.IndexFunc(m.done, func(o Repair) bool { return o.Log == r.Log && o.From == r.From }); i >= 0 {
@@ -64,52 +64,53 @@ func (m *mender) note(r Repair) {
 	}
 }
 
-func (m *mender) status() []Repair {
+func (m *repairer) status() []Repair {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.done)
 }
 
-type mendJob struct {
-	t    *thread
-	want protocol.Want
+type repairJob struct {
+	thread *thread
+	want   protocol.Want
 }
 
-// mended is the answer that a worker received.
-type mended struct {
+// repairResult is the reply that a repair worker received.
+type repairResult struct {
 	log      protocol.LogID
 	recorded *protocol.Recorded
 	reply    *protocol.ReadReply
 	peer     protocol.NodeID
 }
 
-func (m *mender) start(ctx context.Context, n *Node) {
+func (m *repairer) start(ctx context.Context, n *Node) {
 	if slices.ContainsFunc(n.threads, func(t *thread) bool { return t.core.Forgetful() }) {
 		m.wg.Go(func() { n.recall(ctx) })
 	}
-	for range menders {
+	for range repairWorkers {
 		m.wg.Go(func() {
-			giveWay()
+			lowerPriority()
 			for {
 				select {
 				case <-ctx.Done():
 					return
 				case j := <-m.wants:
-					n.mend(ctx, &j)
+					n.repair(ctx, &j)
 				}
 			}
 		})
 	}
 }
 
-// recall brings the logs back that this node has forgotten (D5). Nobody may ask for them for months;
-// until then they would have one copy less, and the next damaged disk another one.
+// recall restores the logs that this node has forgotten (D5). It does not wait for a client to use
+// them, which could take months. Until then they would be one copy short, and the next disk failure
+// would cost them another.
 func (n *Node) recall(ctx context.Context) {
-	giveWay()
+	lowerPriority()
 	for pause := time.Second; ; pause = min(2*pause, time.Hour) {
 		err := n.catalog.EachRecorded(ctx, func(log protocol.LogID, r protocol.Recorded) {
 			if r.Installed != nil && slices.Contains(r.Installed.Settings.Peers, n.dir.inc) {
-				n.threads[n.owner(log)].tell(about(log, report{mended: &mended{log: log, recorded: &r}}))
+				n.threads[n.owner(log)].notify(about(log, report{repairResult: &repairResult{log: log, recorded: &r}}))
 			}
 		})
 		if err == nil || ctx.Err() != nil {
@@ -122,8 +123,8 @@ func (n *Node) recall(ctx context.Context) {
 	}
 }
 
-// sayLosses logs what the disks have lost. The operator does not have to do anything about it.
-func (n *Node) sayLosses() {
+// logLosses logs what the disks have lost. The operator does not have to do anything about it.
+func (n *Node) logLosses() {
 	for i := range n.reports {
 		losses := n.reports[i].Losses
 		if len(losses) == 0 && n.threads[i].core.Loss() != n.dir.loss(i) {
@@ -131,7 +132,8 @@ func (n *Node) sayLosses() {
 				"from the other nodes", "shard", i)
 		}
 		for _, l := range losses[:min(len(losses), maxLossLines)] {
-			n.cfg.Logger.Warn("damaged disk: lost data is repaired from the other nodes", "shard", i, "loss", l.String())
+			n.cfg.Logger.Warn("damaged disk: lost data is repaired from the other nodes", "shard", i,
+				"loss", l.String())
 		}
 		if more := len(losses) - maxLossLines; more > 0 {
 			n.cfg.Logger.Warn("damaged disk: more losses", "shard", i, "number", more)
@@ -139,24 +141,24 @@ func (n *Node) sayLosses() {
 	}
 }
 
-// mend passes the current requests for damaged logs to the workers. The shard repeats those for
-// which no worker has time.
-func (t *thread) mend(now protocol.Time) {
-	m := &t.n.mender
+// repair passes the pending repair requests to the workers. If the workers are busy, the shard
+// repeats the requests later.
+func (t *thread) repair(now protocol.Time) {
+	m := &t.node.repairer
 	for _, w := range t.core.Wants(now, cap(m.wants)-len(m.wants)) {
 		select {
-		case m.wants <- mendJob{t, w}:
+		case m.wants <- repairJob{t, w}:
 		default:
 			return
 		}
 	}
 }
 
-// mend makes one request. If there is no answer, the shard is not told: it asks again.
-func (n *Node) mend(ctx context.Context, j *mendJob) {
-	ctx, cancel := context.WithTimeout(ctx, mendTimeout)
+// repair makes one repair request. It does not report a failure to the shard, which retries anyway.
+func (n *Node) repair(ctx context.Context, j *repairJob) {
+	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
-	got := &mended{log: j.want.Log}
+	got := &repairResult{log: j.want.Log}
 	var err error
 	if j.want.Record {
 		var r protocol.Recorded
@@ -170,9 +172,9 @@ func (n *Node) mend(ctx context.Context, j *mendJob) {
 			"error", err)
 		return
 	}
-	j.t.tell(report{mended: got})
+	j.thread.notify(report{repairResult: got})
 	if got.reply != nil && len(got.reply.Records) > 0 {
-		_ = sleep(ctx, mendEvery) // ends early if the node stops or the request took too long
+		_ = sleep(ctx, repairPause) // ends early if the node stops or the request took too long
 	}
 }
 
@@ -227,8 +229,8 @@ func (w *watcher) address(inc protocol.Incarnation) (protocol.NodeID, string) {
 	return "", ""
 }
 
-// mended adds an answer to the shard's batch.
-func (t *thread) mended(now protocol.Time, m *mended) {
+// applyRepair adds the result of a repair request to the shard's batch.
+func (t *thread) applyRepair(now protocol.Time, m *repairResult) {
 	if m.recorded != nil {
 		t.core.Recorded(m.log, *m.recorded)
 		return
@@ -241,7 +243,8 @@ func (t *thread) mended(now protocol.Time, m *mended) {
 	if l, ok := t.core.Log(m.log); ok && l.Settings.Name != "" {
 		name = l.Settings.Name
 	}
-	t.n.mender.note(Repair{Log: name, Records: stored, From: m.peer, At: time.Now()})
-	t.n.log.Repeat(slog.LevelInfo, m.log.String(), "damaged records repaired", "log", name, "records", stored, "from",
+	t.node.repairer.note(Repair{Log: name, Records: stored, From: m.peer, At: time.Now()})
+	t.node.log.Repeat(slog.LevelInfo, m.log.String(), "damaged records repaired", "log", name,
+		"records", stored, "from",
 		string(m.peer))
 }

@@ -1,0 +1,96 @@
+package node
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/shard"
+	"github.com/btrlog/btrlog/lst"
+	"github.com/btrlog/btrlog/metrics"
+)
+
+// An append passes through three stages on a node: building the batch, committing it, and queuing
+// the replies.
+const (
+	stageApply = iota
+	stageWrite
+	stageReply
+	stages
+)
+
+var stageNames = [stages]string{"apply", "write", "reply"}
+
+// durabilities labels a batch as forced to the device or acknowledged from memory. A batch is
+// acknowledged from memory only if all its logs use memory durability (P14).
+var durabilities = [2]string{"disk", "memory"}
+
+// shardMetrics holds a shard's metrics. They are atomic, so reading them never blocks the shard.
+type shardMetrics struct {
+	requests [protocol.KindEnd]atomic.Uint64
+	refused  [protocol.KindEnd][protocol.StatusEnd]atomic.Uint64 // by the kind of the request
+	stages   [2][stages]metrics.Histogram
+	full     atomic.Bool  // appends are refused for lack of space
+	logs     atomic.Int64 // number of logs, updated periodically
+	last     atomic.Pointer[shardSample]
+
+	appends int // appends in the current batch; used only by the shard's thread
+}
+
+func (t *shardMetrics) stepped(m protocol.Request) {
+	k := m.MessageKind()
+	t.requests[k].Add(1)
+	if k == protocol.KindAppend {
+		t.appends++
+	}
+}
+
+// countReply counts the reply to a request of kind k if it is a refusal.
+func (t *shardMetrics) countReply(k protocol.Kind, s protocol.Status) {
+	if s != protocol.StatusOK && s < protocol.StatusEnd {
+		t.refused[k][s].Add(1)
+	}
+}
+
+// times records the stage latencies of the batch's appends.
+func (t *shardMetrics) times(forced bool, apply, write, reply time.Duration) {
+	n := uint64(t.appends)
+	t.appends = 0
+	if n == 0 {
+		return
+	}
+	h := &t.stages[0]
+	if !forced {
+		h = &t.stages[1]
+	}
+	h[stageApply].Observe(apply, n)
+	h[stageWrite].Observe(write, n)
+	h[stageReply].Observe(reply, n)
+}
+
+// shardSample holds a shard's statistics at one point in time.
+type shardSample struct {
+	core    shard.Stats
+	totals  protocol.Totals
+	store   lst.Stats
+	socket  ring.Stats
+	parked  int
+	waiting int // datagrams that exceeded their log's share of a batch
+	unsent  uint64
+}
+
+// sample captures the shard's statistics. It runs on the shard's thread.
+func (t *thread) sample(totals protocol.Totals) *shardSample {
+	p := &shardSample{
+		core:    t.core.Stats(),
+		totals:  totals,
+		store:   t.core.Store().Stats(),
+		socket:  t.socket.Stats(),
+		parked:  t.parkedCount,
+		waiting: t.backlog.items,
+		unsent:  t.outbox.unsent,
+	}
+	t.metrics.last.Store(p)
+	return p
+}

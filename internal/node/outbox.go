@@ -1,0 +1,119 @@
+package node
+
+import (
+	"errors"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+// ringBatch is how many datagrams one system call receives or sends.
+const ringBatch = 64
+
+// outbox buffers and sends the replies of a batch. It packs the acks for each peer into as few
+// datagrams as possible.
+type outbox struct {
+	socket  *ring.Socket
+	cluster wire.ClusterID
+	port    uint16 // tells peers which shard to send to next
+	mtu     int
+
+	open    map[ring.Addr]int // index in packets of each peer's unfinished packet
+	packets []packet
+	used    int
+	unsent  uint64 // replies that did not fit in a datagram
+	err     error  // from an early flush; the next call to queue returns it
+}
+
+type packet struct {
+	w   wire.Writer
+	to  ring.Addr
+	buf []byte // its memory, kept from batch to batch
+	raw bool   // buf is the packet
+}
+
+// limit returns the largest packet for a peer, in bytes. Loopback packets can be large, because no
+// network fragments them.
+func (o *outbox) limit(to ring.Addr) int {
+	if to.IsStream() {
+		return wire.MaxFrameBytes
+	}
+	mtu := o.mtu
+	if to.AddrPort().Addr().IsLoopback() {
+		mtu = 65536
+	}
+	return wire.DatagramLimit(mtu, !to.Is4())
+}
+
+// maxPackets bounds the datagrams buffered between flushes, and thus the memory for replies. An
+// early flush is safe, because replies are added only after their commit.
+const maxPackets = 256
+
+func (o *outbox) next(to ring.Addr) *packet {
+	if o.used >= maxPackets {
+		o.err = errors.Join(o.err, o.queue(), o.socket.Flush())
+	}
+	if o.used == len(o.packets) {
+		o.packets = append(o.packets, packet{buf: make([]byte, 0, 2048)})
+	}
+	k := &o.packets[o.used]
+	o.used++
+	k.to, k.raw = to, false
+	return k
+}
+
+func (o *outbox) start(to ring.Addr) *packet {
+	k := o.next(to)
+	k.w.Reset(k.buf, o.limit(to), o.cluster, o.port)
+	return k
+}
+
+// ack adds one acknowledgement. a is copied.
+func (o *outbox) ack(to ring.Addr, a *protocol.Ack) {
+	if i, ok := o.open[to]; ok {
+		if o.packets[i].w.Ack(a) == nil {
+			return
+		}
+	}
+	k := o.start(to)
+	o.open[to] = o.used - 1
+	if k.w.Ack(a) != nil {
+		o.unsent++
+	}
+}
+
+// message adds a datagram with one message, which must fit (fillDatagram).
+func (o *outbox) message(to ring.Addr, m protocol.Reply) {
+	if o.start(to).w.Message(m) != nil {
+		o.used--
+		o.unsent++
+	}
+}
+
+// raw adds a datagram that is already encoded.
+func (o *outbox) raw(to ring.Addr, data []byte) {
+	k := o.next(to)
+	k.buf, k.raw = append(k.buf[:0], data...), true
+}
+
+// queue passes all packets to the socket, which sends them during the next Wait or Recv. Their
+// memory remains in use until then.
+func (o *outbox) queue() error {
+	if o.used == 0 || o.err != nil {
+		return o.err
+	}
+	for i := range o.packets[:o.used] {
+		k := &o.packets[i]
+		if !k.raw {
+			if k.w.Empty() {
+				continue
+			}
+			k.buf = k.w.Finish()
+		}
+		o.socket.Send(k.to, k.buf)
+	}
+	clear(o.open)
+	o.used = 0
+	return nil
+}
