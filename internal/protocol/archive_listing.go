@@ -1,8 +1,8 @@
 package protocol
 
-// Listing decides whether an archived object that a listing of the object store does not show is
-// gone, or just not listed yet. Listings may lag behind writes. An object is gone only if it was
-// written so long ago that the listing had to show it.
+// Listing decides whether an archived object is really gone when a listing of the object store
+// omits it. Listings may lag behind writes. An object counts as gone only if it is so old that the
+// listing would have to include it.
 //
 // The zero value trusts every listing.
 type Listing struct {
@@ -22,7 +22,7 @@ func (l *Listing) Archived(now Time, through LSN) {
 	}
 }
 
-// Shows reports whether a listing that begins now must show the object that holds x, an LSN that a
-// node has reported as archived. It becomes true between one and two Lags after that report,
-// because only two points in time are remembered.
+// Shows reports whether a listing that begins now must include the object that contains x. A node
+// must have reported x as archived. The result becomes true between Lag and twice Lag after that
+// report, because Listing remembers only two points in time.
 func (l *Listing) Shows(x LSN) bool { return l.Lag <= 0 || x <= l.shown }

@@ -1,17 +1,18 @@
 package protocol
 
-// Detector takes nodes for down that were not heard for a while (P12, paper 4.3: heartbeats from node to node, whether or not
-// there are clients). It is fed with heartbeats and asked for the Living; it knows no clock and no network. Its judgement may
-// be wrong: a node that is taken for down and is not costs a PUT, nothing else.
+// Detector considers a node down when its heartbeats stop (P12, paper 4.3). Nodes exchange
+// heartbeats whether or not there are clients. The driver reports each heartbeat with Heard and
+// gets the result from Living. A false alarm costs only a PUT.
 //
-// It is not safe for concurrent use; a Living is.
+// A Detector is not safe for concurrent use, but a Living is.
 type Detector struct {
-	after Time // so long unheard is down
+	after Time // a node that is silent for longer is down
 	heard map[Incarnation]Time
 	last  *Living
 }
 
-// NewDetector returns a Detector of nobody, which takes for down what was not heard for longer than after.
+// NewDetector returns a Detector that knows no nodes yet. It considers a node down once the node
+// has been silent for longer than the given time.
 func NewDetector(after Time) *Detector {
 	return &Detector{after: after, heard: make(map[Incarnation]Time), last: &Living{}}
 }
@@ -19,8 +20,8 @@ func NewDetector(after Time) *Detector {
 // Heard notes a heartbeat.
 func (d *Detector) Heard(inc Incarnation, now Time) { d.heard[inc] = now }
 
-// Sought notes that somebody depends on a node, and reports whether that is news. One that was never heard gets as long as one
-// that was heard just now.
+// Sought starts monitoring a node that a log depends on, and reports whether the node was unknown.
+// A new node is treated as if it had just sent a heartbeat.
 func (d *Detector) Sought(inc Incarnation, now Time) bool {
 	if _, known := d.heard[inc]; known {
 		return false
@@ -29,14 +30,16 @@ func (d *Detector) Sought(inc Incarnation, now Time) bool {
 	return true
 }
 
-// Deaf notes that nobody listened for so long, up to now: that is no silence of theirs.
+// Deaf records that this node was not listening for the duration gap, ending now. That time does
+// not count as silence of the other nodes.
 func (d *Detector) Deaf(gap, now Time) {
 	for inc, at := range d.heard {
 		d.heard[inc] = max(at, min(at+gap, now))
 	}
 }
 
-// Living returns who lives as of now. As long as nothing changes it is the same pointer.
+// Living returns the current state of all known nodes. It returns the same pointer until a state
+// changes.
 func (d *Detector) Living(now Time) *Living {
 	changed := len(d.heard) != len(d.last.down)
 	for inc, at := range d.heard {
@@ -54,10 +57,11 @@ func (d *Detector) Living(now Time) *Living {
 	return d.last
 }
 
-// Living is an immutable picture of which nodes live. The zero value and nil know nobody.
+// Living is an immutable view of which nodes are up. A nil or zero Living knows no nodes.
 type Living struct{ down map[Incarnation]bool }
 
-// Down reports whether a node is taken for down. Of one that the Detector does not know it is not known either.
+// Down reports whether a node is considered down. known is false if the Detector does not monitor
+// the node.
 func (l *Living) Down(inc Incarnation) (down, known bool) {
 	if l == nil {
 		return false, false
@@ -66,11 +70,18 @@ func (l *Living) Down(inc Incarnation) (down, known bool) {
 	return down, known
 }
 
-// Endangered visits the logs of which so many other nodes are down that one more failure could stop them or lose records: N − Qw
-// (paper 4.3), but at least one. rank is this node's place among the living ones; limit is the highest LSN held, committed or
-// not, archived or not; absent tells one set of absent nodes from another. unknown gets the nodes that the Detector is to be told
-// of (Sought). While all nodes live it looks at no log.
-func (s *Shard) Endangered(living *Living, unknown func(Incarnation), visit func(log LogID, rank int, limit LSN, absent uint64)) {
+// Endangered visits each log that one more node failure could stall or damage. These are the logs
+// with N − Qw or more peers down, and at least one (paper 4.3). While all nodes are up, Endangered
+// examines no log. The arguments of visit are:
+//
+//   - rank: this node's position among the log's running nodes
+//   - limit: the highest LSN stored here, whether or not it is committed or archived
+//   - absent: a fingerprint of the set of nodes that are down
+//
+// Endangered calls unknown for each peer that the caller must pass to Detector.Sought.
+func (s *Shard) Endangered(
+	living *Living, unknown func(Incarnation), visit func(log LogID, rank int, limit LSN, absent uint64),
+) {
 	some := false
 	for p := range s.peers {
 		down, known := living.Down(p)
@@ -87,7 +98,7 @@ func (s *Shard) Endangered(living *Living, unknown func(Incarnation), visit func
 		if l.deleted || l.settings.Qw == 0 {
 			continue
 		}
-		s.depend(l)
+		s.addPeers(l)
 		n, absent, rank := 0, uint64(0), 0
 		mine := weight(s.inc, l.id, 0)
 		for _, p := range l.settings.Peers {
@@ -111,8 +122,8 @@ func (s *Shard) Endangered(living *Living, unknown func(Incarnation), visit func
 	}
 }
 
-// depend notes which other nodes a log depends on.
-func (s *Shard) depend(l *nodeLog) {
+// addPeers records the other nodes that a log depends on.
+func (s *Shard) addPeers(l *nodeLog) {
 	for _, p := range l.settings.Peers {
 		if p != s.inc {
 			s.peers[p] = true
@@ -120,9 +131,12 @@ func (s *Shard) depend(l *nodeLog) {
 	}
 }
 
-// Snapshot visits what a failure snapshot of a log writes: every stretch that is held in (archived-through, limit], what is
-// committed and what may be apart, so that the objects of the former prove their records (A2). It is complete when the nodes
-// that live have written theirs: one may lack a record that another one knows to be committed (H7).
+// Snapshot visits the segments of a log's failure snapshot, which cover all stored LSNs in
+// (archived-through, limit]. Records known to be committed get separate segments, so that their
+// objects prove the commit (A2).
+//
+// A failure snapshot is complete only when every running node has written its part. One node may
+// lack a record that another knows to be committed (H7).
 func (s *Shard) Snapshot(log LogID, limit LSN, now Time, visit func(Segment)) {
 	l := s.logs[log]
 	if l == nil || l.deleted {

@@ -1,36 +1,36 @@
 package protocol
 
-// A log's record cannot keep an entry for every takeover forever. Shortened drops the oldest
+// A log's metadata cannot keep an entry for every takeover forever, so Shortened drops the oldest
 // entries. One invariant replaces the information that they held:
 //
-//	Everything below the start of the first entry is trimmed, recorded as lost, or proven by an
-//	object of the archive up to that object's own cLSN (P3).
+//	Every LSN below the start of the first entry is trimmed, recorded as lost, or stored in an
+//	archive object whose own cLSN proves it committed (P3).
 //
 // A history that was never shortened begins at LSN 1.
 //
-// The start of the first entry is the history's floor. From the floor on, a shortened history
-// judges every copy as the full one would (P8). Below it, nobody can distinguish a void copy from a
-// committed one. So below the floor
+// The start of the first entry is the history's floor. From the floor upward, a shortened history
+// voids the same copies as the full one (P8). Below the floor, a void copy cannot be distinguished
+// from a committed one, so three rules apply there:
 //
-//   - a node keeps no copies once it has activated an epoch with such a history,
-//   - a reader serves no copy under another node's watermark,
-//   - a reader serves from an archive object only what that object proves by itself.
+//   - A node drops its copies when it activates an epoch with the shortened history.
+//   - A reader does not use one node's watermark to serve another node's copy.
+//   - A reader serves a record from an archive object only if that object proves it committed.
 
 // DefaultHistoryLimit is how many entries a history may have before an open shortens it to half
 // that number.
 const DefaultHistoryLimit = 256
 
 const (
-	// LongHistory is the number of entries from which on operators are warned: archiving is so far
-	// behind that entries cannot be dropped.
+	// LongHistory is the number of entries at which operators are warned. A history grows this long
+	// when archiving lags too far for old entries to be dropped.
 	LongHistory = 1024
-	// RefuseHistory is the number of entries at which an ordinary open is refused. The rest, up to
-	// MaxHistory, is reserved for opens that move the log to other nodes or accept a loss:
-	// archiving may need them to continue.
+	// RefuseHistory is the number of entries at which an ordinary open is refused. The remaining
+	// entries, up to MaxHistory, are reserved for opens that move the log to other nodes or accept
+	// a loss. Archiving may be stuck until such an open succeeds.
 	RefuseHistory = MaxHistory * 3 / 4
 )
 
-// Floor returns the lowest LSN whose copies the history can judge.
+// Floor returns the lowest LSN for which the history can decide whether a copy is void.
 func (h History) Floor() LSN {
 	if len(h) == 0 {
 		return 1
@@ -47,9 +47,9 @@ func (h History) From(floor LSN) History {
 	return h
 }
 
-// Shortened returns the newest limit/2 entries if there are more than limit. It keeps more of them
-// if not everything below is archived: an entry is dropped only when nobody can still need a copy
-// that it voids. archived is the archived-through LSN that a recorded node reported.
+// Shortened returns the newest limit/2 entries if h has more than limit. It keeps more entries if
+// necessary, so that all LSNs below the new floor are archived. archived is the archived-through
+// LSN reported by a member of the recorded ensemble.
 func (h History) Shortened(archived LSN, limit int) History {
 	if len(h) <= limit {
 		return h

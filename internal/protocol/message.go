@@ -6,20 +6,19 @@ import (
 	"slices"
 )
 
-// Message is one message between a client and a log node: a Request or a Reply. The concrete types
-// below are pointers. Package wire gives each its bytes.
+// Message is a Request from a client to a log node, or the node's Reply. All implementations are
+// pointer types. Package wire encodes them.
 //
-// What the program must know of a message is a method of the message, next to its declaration, or
-// an entry in a table whose length is KindEnd. So a new message does not compile until each of
-// these questions has an answer. docs/ARCHITECTURE.md has the steps.
+// All message-specific behaviour is either a method of the message or an entry in a table of length
+// KindEnd. A new message therefore does not compile until it is handled everywhere.
+// docs/ARCHITECTURE.md lists the steps for adding one.
 type Message interface {
 	// MessageKind returns the constant that stands for the message's type.
 	MessageKind() Kind
-	// Node returns the incarnation that the packet's header names: the addressed node's in a
-	// request, the answering node's in a reply. named is false if the sender of a request need not
-	// know whom it asks.
+	// Node returns the incarnation for the packet header: the recipient of a request, or the sender
+	// of a reply. named is false for requests that may be sent to an unknown incarnation.
 	Node() (inc Incarnation, named bool)
-	// split returns the message as what it is. The other result is nil.
+	// split returns the message as either a Request or a Reply. The other result is nil.
 	split() (Request, Reply)
 }
 
@@ -28,44 +27,46 @@ type Request interface {
 	Message
 	// LogID returns the log that the request is about.
 	LogID() LogID
-	// Key tells apart the requests of one kind that one sender has under way. It sends no second
-	// one with the same key.
+	// Key distinguishes a sender's in-flight requests of the same kind. A sender never has two of
+	// them in flight with the same key.
 	Key() (a, b uint64)
-	// MemoryBytes returns about how much memory the request takes while it waits.
+	// MemoryBytes estimates the memory that the request uses while it is queued.
 	MemoryBytes() int
-	// Cost returns what the request uses of its log's share of a batch, in bytes. reads says that
-	// the node reads records from its store to answer.
+	// Cost returns the bytes that the request counts against its log's share of a batch. reads is
+	// true if the node must read records from its store to reply.
 	Cost() (bytes int, reads bool)
-	// Refusal returns the reply of node inc that refuses the request with status s. promised is the
-	// epoch that stands against it, or 0.
+	// Refusal returns the reply with which node inc refuses the request with status s. promised is
+	// the epoch that fences the request, or 0.
 	Refusal(s Status, promised Epoch, inc Incarnation) Reply
-	// claim returns what must be on record about the log before s may apply the request. It is zero
-	// if nothing must, and also if s would refuse the request anyway.
+	// claim returns the fact that the log's metadata must confirm before s applies the request. The
+	// result is zero if no check is needed or if s would refuse the request anyway.
 	claim(s *Shard) claim
 	// step applies the request to s.
 	step(s *Shard, now Time, from Peer, out *Out)
 }
 
-// Reply is the answer of a log node to a Request.
+// Reply is a log node's response to a Request.
 type Reply interface {
 	Message
-	// Answers returns the kind of the request.
+	// Answers returns the kind of request that this reply responds to.
 	Answers() Kind
 	// Outcome returns the status that the reply carries.
 	Outcome() Status
-	// Lists returns the fields that are completed from the node's store: the records, the LSNs that
-	// cannot be read, and up to which LSN both speak. All are nil if the reply carries no records.
+	// Lists returns the fields that the driver completes from the node's store: the records, the
+	// unreadable LSNs, and the highest LSN that both lists cover. All results are nil for reply
+	// types without records.
 	Lists() (records *[]Record, damaged *[]Range, through *LSN)
-	// Fit shortens the reply's lists for a packet of at most limit bytes. The reply then speaks of
-	// fewer LSNs. Fit returns how many bytes are left for records.
+	// Fit shortens the reply's lists to fit a packet of limit bytes. The reply then covers fewer
+	// LSNs. Fit returns the number of bytes left for records.
 	Fit(limit int) (room int)
-	// toOpener and toWriter pass the reply to the machine, or do nothing if that has no use for it.
+	// toOpener and toWriter pass the reply to a machine. They do nothing if the machine does not
+	// use this type of reply.
 	toOpener(o *Opener)
 	toWriter(w *Writer, now Time)
 }
 
-// Kind tells the messages apart, also on the wire. A number is never reused: new kinds go to the
-// end.
+// Kind identifies the type of a message, both in the program and on the wire. Add new kinds at the
+// end, and never reuse a number.
 type Kind uint8
 
 const (
@@ -80,7 +81,7 @@ const (
 	KindRead
 	KindReadReply
 	KindDrop
-	// KindEnd is the first number that is no kind.
+	// KindEnd is one more than the highest valid Kind.
 	KindEnd
 )
 
@@ -121,17 +122,17 @@ func (k Kind) IsRequest() bool {
 	return ok
 }
 
-// waitingBytes is about what a request without lists takes while it waits.
+// waitingBytes is the approximate memory use of a queued request, excluding its lists.
 const waitingBytes = 256
 
-// Open asks a node to promise Epoch, durably, before it answers, and to say what it holds: fence and read in one
-// message (P2). It is the only request that may be sent to an unknown incarnation.
+// Open asks a node to promise Epoch durably and then to report which copies it stores. One message
+// thus both fences and reads (P2). The sender need not know the node's incarnation.
 type Open struct {
 	Log   LogID
 	Epoch Epoch
-	Nonce Nonce  // of the open that won Epoch
+	Nonce Nonce  // identifies the open that won Epoch
 	Req   uint64 // chosen by the sender, returned in the reply
-	Name  string // the log's name, so that the node can find its record
+	Name  string // the log's name, which the node needs to find the log's metadata
 }
 
 // MessageKind and the methods below make Open a Request.
@@ -156,10 +157,11 @@ func (m *Open) claim(s *Shard) claim {
 	return claim{kind: claimOpen, epoch: m.Epoch, nonce: m.Nonce, name: m.Name}
 }
 
-// OpenReply is a node's answer to Open. With StatusFenced only Promised and Incarnation mean anything.
+// OpenReply is a node's reply to Open. With StatusFenced, only Promised and Incarnation are
+// meaningful.
 type OpenReply struct {
 	Log             LogID
-	Epoch           Epoch // the epoch asked for
+	Epoch           Epoch // the requested epoch
 	Req             uint64
 	Incarnation     Incarnation
 	Status          Status
@@ -168,12 +170,14 @@ type OpenReply struct {
 	Start           LSN
 	CLSN            LSN
 	ArchivedThrough LSN
-	// Held lists every copy above ArchivedThrough that is not void by this node's history, ascending in (From, Label).
+	// Held lists the stored copies above ArchivedThrough, sorted by (From, Label). It omits copies
+	// that the node's history voids.
 	Held []Extent
-	// Damaged lists LSNs above ArchivedThrough of which this node cannot say what it had: unknown, never absent (P3).
+	// Damaged lists the LSNs above ArchivedThrough whose copies the node may have lost. They count
+	// as unknown, never as absent (P3).
 	Damaged []Range
-	// Through is the highest LSN that Held and Damaged speak of completely; above it everything is unknown. It is
-	// MaxLSN unless the lists hit MaxExtents.
+	// Through is the LSN up to which Held and Damaged are complete. All higher LSNs are unknown. It
+	// is MaxLSN unless the lists were truncated by MaxExtents or Fit.
 	Through LSN
 }
 
@@ -186,10 +190,11 @@ func (m *OpenReply) split() (Request, Reply)   { return nil, m }
 func (m *OpenReply) toOpener(o *Opener)        { o.onOpen(m) }
 func (*OpenReply) toWriter(*Writer, Time)      {}
 
-// Lists returns nothing.
+// Lists returns nil, because an OpenReply carries no records.
 func (*OpenReply) Lists() (*[]Record, *[]Range, *LSN) { return nil, nil, nil }
 
-// Fit lowers Through. Of what is above it the opener then knows nothing, and asks again over HTTP.
+// Fit truncates the lists and lowers Through. The opener asks again over HTTP to learn about the
+// higher LSNs.
 func (m *OpenReply) Fit(limit int) (room int) {
 	room = max(0, limit-fixedBytes)
 	if len(m.Held)*extentBytes+len(m.Damaged)*rangeBytes <= room {
@@ -220,15 +225,18 @@ func (m *OpenReply) Fit(limit int) (room int) {
 	return 0
 }
 
-// AppendKind tells the three ways in which records are written to a node.
+// AppendKind distinguishes the three ways in which records are written to a node.
 type AppendKind uint8
 
 const (
-	// AppendNormal: by the writer, at the epoch that the node activated; Label equals Epoch.
+	// AppendNormal is a writer's append in the epoch that the node has activated. Label equals
+	// Epoch.
 	AppendNormal AppendKind = iota
-	// AppendRepair: by an opener, [R, T] again under its own epoch, before that epoch is activated (P6); Label equals Epoch.
+	// AppendRepair rewrites records in [R, T] under an opener's epoch, before that epoch is
+	// activated (P6). Label equals Epoch.
 	AppendRepair
-	// AppendCopy: by an opener, committed records below R under the label they have (P6, second half); Label < Epoch.
+	// AppendCopy is an opener's copy of committed records below R (P6, second half). The records
+	// keep their label, so Label is less than Epoch.
 	AppendCopy
 )
 
@@ -237,13 +245,13 @@ func (k AppendKind) String() string { return [...]string{"normal", "repair", "co
 // Append carries a run of consecutive records to a node. One Append is stored whole or not at all.
 type Append struct {
 	Log         LogID
-	Epoch       Epoch // the sender's epoch, whose authority it is
+	Epoch       Epoch // the sender's epoch, which authorizes the write
 	Label       Epoch // the label of the copies
 	Kind        AppendKind
-	Incarnation Incarnation // the addressed incarnation; another one refuses (R3)
+	Incarnation Incarnation // the recipient; any other incarnation refuses (R3)
 	First       LSN
 	Count       uint32
-	SegStart    LSN    // first LSN of the segment that the run lies in; a run never straddles two segments
+	SegStart    LSN    // first LSN of the run's segment; a run never spans two segments
 	SegOff      uint64 // offset in bytes of the first record in its segment's body
 	CLSN        LSN    // the sender's watermark
 	Block       []byte // Count records, encoded by AppendRecord; borrowed for the duration of the step
@@ -258,7 +266,7 @@ func (m *Append) Cost() (bytes int, reads bool)                { return len(m.Bl
 func (m *Append) split() (Request, Reply)                      { return m, nil }
 func (m *Append) step(s *Shard, now Time, from Peer, out *Out) { s.append(now, from, m, out) }
 
-// Key returns the first record and how it is written.
+// Key combines the first LSN, the label and the kind of append.
 func (m *Append) Key() (a, b uint64) { return uint64(m.First), uint64(m.Label)<<2 | uint64(m.Kind) }
 
 // Refusal returns an Ack.
@@ -272,13 +280,14 @@ func (*Append) claim(*Shard) claim { return claim{} }
 // Last returns the highest LSN of the run.
 func (a *Append) Last() LSN { return a.First + LSN(a.Count) - 1 }
 
-// Ack answers Append, Activate, Watermark and Drop. For Append [First, Last] echoes the run; for Watermark Last is the
-// seal that the node holds durably, and First the end.
+// Ack is the reply to Append, Activate, Watermark and Drop. For an Append, [First, Last] echoes the
+// LSNs of the request. For a Watermark, Last and First are the node's durable values of Sealed and
+// End, respectively.
 type Ack struct {
 	Log   LogID
 	Epoch Epoch // echo of the request's epoch
-	// Incarnation is the node's own. With StatusWrongIncarnation it is the one that the request
-	// named, and By is that of the node that answers.
+	// Incarnation identifies the replying node. With StatusWrongIncarnation it echoes the request
+	// instead, and By identifies the replying node.
 	Incarnation Incarnation
 	By          Incarnation
 	Kind        AckKind
@@ -300,13 +309,13 @@ func (m *Ack) split() (Request, Reply)      { return nil, m }
 func (m *Ack) toOpener(o *Opener)           { o.onAck(m) }
 func (m *Ack) toWriter(w *Writer, now Time) { w.HandleAck(now, m) }
 
-// Lists returns nothing.
+// Lists returns nil, because an Ack carries no records.
 func (*Ack) Lists() (*[]Record, *[]Range, *LSN) { return nil, nil, nil }
 
 // Fit does nothing: an Ack fits any packet.
 func (*Ack) Fit(int) (room int) { return 0 }
 
-// AckKind tells which request an Ack answers.
+// AckKind identifies the type of request that an Ack responds to.
 type AckKind uint8
 
 const (
@@ -314,7 +323,7 @@ const (
 	AckActivate
 	AckWatermark
 	AckDrop
-	// AckEnd is the first number that is no AckKind. On the wire there is room for 16.
+	// AckEnd is one more than the highest valid AckKind. The wire format allows 16 kinds.
 	AckEnd
 )
 
@@ -330,8 +339,11 @@ func (k AckKind) request() Kind {
 
 func (k AckKind) String() string { return k.request().String() }
 
-// Fetch is a recovery read of [From, To], refused unless the node promised Epoch (P2). From zero is the node's own watermark or
-// archived-through, whichever is higher, plus one: the read of a tail that goes out with Open, when nothing is known of where it begins.
+// Fetch is a recovery read of [From, To]. A node refuses it unless the node has promised Epoch
+// (P2).
+//
+// If From is zero, the read starts just after the node's watermark or archived-through, whichever
+// is higher. An opener sends such a Fetch along with Open, before it knows where the tail begins.
 type Fetch struct {
 	Log         LogID
 	Epoch       Epoch
@@ -339,7 +351,7 @@ type Fetch struct {
 	Incarnation Incarnation
 	From, To    LSN
 	Label       Epoch  // only copies of this label; zero asks for the highest label that is not void
-	MaxBytes    uint32 // the node stops after the record that reaches it
+	MaxBytes    uint32 // the node stops after the record that reaches this limit
 }
 
 // MessageKind and the methods below make Fetch a Request.
@@ -360,18 +372,18 @@ func (m *Fetch) Refusal(s Status, promised Epoch, inc Incarnation) Reply {
 
 func (m *Fetch) claim(*Shard) claim { return claim{kind: claimBehindOpen, epoch: m.Epoch} }
 
-// Record is one record with all that recovery needs of it.
+// Record is a record's payload together with the attributes that recovery needs.
 type Record struct {
 	LSN      LSN
 	Label    Epoch
-	More     bool // the record's batch goes on with the next LSN
+	More     bool // the batch continues with the next LSN
 	SegStart LSN
 	SegOff   uint64
 	Data     []byte
 }
 
-// FetchReply carries the records found in [From, Through]; an LSN in that range without a record is Absent, Archived (at
-// or below ArchivedThrough) or Unknown (in Damaged).
+// FetchReply carries the records found in [From, Through]. A missing LSN in that range is Archived
+// if it is at or below ArchivedThrough, Unknown if it is in Damaged, and otherwise Absent.
 type FetchReply struct {
 	Log             LogID
 	Epoch           Epoch
@@ -394,7 +406,7 @@ func (m *FetchReply) split() (Request, Reply)   { return nil, m }
 func (m *FetchReply) toOpener(o *Opener)        { o.onFetch(m) }
 func (*FetchReply) toWriter(*Writer, Time)      {}
 
-// Lists returns the fields of these names.
+// Lists returns pointers to Records, Damaged and Through.
 func (m *FetchReply) Lists() (*[]Record, *[]Range, *LSN) { return &m.Records, &m.Damaged, &m.Through }
 
 // Fit shortens Damaged.
@@ -404,18 +416,19 @@ func (m *FetchReply) Fit(limit int) (room int) {
 	return room - rangeBytes*len(m.Damaged)
 }
 
-// Activate tells a node that the epoch is on record (P7): it persists the activation, voids by P8 every copy it holds,
-// seals the older segment and raises its watermark to B, in one step.
+// Activate notifies a node that the epoch is recorded in the log's history (P7). In one step, the
+// node persists the activation, drops its void copies (P8), seals the previous segment and raises
+// its watermark to B.
 type Activate struct {
 	Log         LogID
 	Epoch       Epoch
-	Nonce       Nonce // of the open that won Epoch
+	Nonce       Nonce // identifies the open that won Epoch
 	Incarnation Incarnation
 	Start       LSN // R
 	B           LSN
 	History     History // up to and including (Epoch, Start)
-	// Lost are the lost ranges of the record, ascending: every copy of their LSNs is void, whatever its label, and nothing of them
-	// will ever be archived (see Lost).
+	// Lost lists the lost ranges from the log's metadata in ascending order. All copies of these
+	// LSNs are void, whatever their label, and will never be archived (see type Lost).
 	Lost     []Range
 	Settings Settings
 }
@@ -442,28 +455,29 @@ func (m *Activate) claim(s *Shard) claim {
 	return claim{kind: claimActivation, epoch: m.Epoch, nonce: m.Nonce, name: m.Settings.Name}
 }
 
-// Settings is what a node must know of a log's options and surroundings; it travels with Activate.
+// Settings holds the options and the membership of a log that a node must know. Activate carries
+// them.
 type Settings struct {
 	Name         string
 	Window       uint32 // W in LSNs
 	SegmentBytes uint64
-	FlushAgeMS   uint32 // an idle tail older than this is archived; zero never
-	Memory       bool   // memory durability: acknowledged without a force, and so named everywhere
+	FlushAgeMS   uint32 // an idle tail older than this is archived; zero means never
+	Memory       bool   // memory durability: appends are acknowledged without a forced commit
 	Peers        []Incarnation
 	Qw           uint8
 	AddedOptions
 }
 
-// Watermark tells a node how far the log is committed when no append carries it (P9: an idle writer still pushes it).
+// Watermark sends the writer's watermark to a node when there is no append to carry it (P9).
 type Watermark struct {
 	Log         LogID
 	Epoch       Epoch
 	Incarnation Incarnation
 	CLSN        LSN
-	// Sealed is the last LSN of the writer's segment that was cut by age or at a close; zero when none was. The segment
-	// that ends there takes no more records.
+	// Sealed is the last LSN of the newest segment that the writer cut by age or on close, or zero
+	// if there is none. That segment receives no more records.
 	Sealed LSN
-	// End is the first LSN that the writer has not assigned and never will; zero while it is open.
+	// End is the first LSN that the writer will never assign. It is zero while the writer is open.
 	End LSN
 }
 
@@ -489,12 +503,14 @@ type Read struct {
 	Log      LogID
 	Req      uint64
 	From, To LSN    // From = 0 asks for the state only
-	MaxBytes uint32 // the node stops after the record that reaches it
-	// WaitAbove, when not zero, asks the node to hold the answer until its watermark exceeds it or a short time has
-	// passed (long poll of a follower). It is a hint to the driver; the machine answers at once.
+	MaxBytes uint32 // the node stops after the record that reaches this limit
+	// WaitAbove, if not zero, makes the read a long poll. The node delays its reply until its
+	// watermark exceeds WaitAbove or a short time has passed. The driver implements the delay;
+	// Shard replies at once.
 	WaitAbove LSN
-	// Raw asks for every copy that is not void by the node's own history, committed or not. The reader serves one of them
-	// only at or below a watermark from elsewhere and not void by a history up to that watermark's epoch (P8).
+	// Raw also requests uncommitted copies, except those that the node's history voids. The reader
+	// may serve such a copy only if a watermark from another source covers it. The copy must also
+	// be valid according to a history that includes that watermark's epoch (P8).
 	Raw bool
 }
 
@@ -515,8 +531,9 @@ func (m *Read) Refusal(s Status, _ Epoch, inc Incarnation) Reply {
 
 func (*Read) claim(*Shard) claim { return claim{} }
 
-// ReadReply is a node's answer to Read. Records are committed and not void by this node's own history, so a record it
-// carries may be served as it is; what it lacks in [From, min(To, CLSN)] must come from another node or the archive.
+// ReadReply is a node's reply to Read. Unless the read was raw, its records are committed and not
+// void, so the reader may serve them directly. Records missing from [From, min(To, CLSN)] must come
+// from another node or from the archive.
 type ReadReply struct {
 	Log         LogID
 	Req         uint64
@@ -524,20 +541,23 @@ type ReadReply struct {
 	Status      Status
 	Activated   Epoch
 	Start       LSN
-	// CLSN proves what this node holds, at the epoch it activated. ArchivedThrough may be above it, at a node that missed
-	// an epoch: what is at or below is committed and in the archive, but the copies here may be others.
+	// CLSN is the node's watermark in the activated epoch. The node's copies up to CLSN are
+	// committed. ArchivedThrough may be higher if the node missed an epoch. The LSNs in between are
+	// committed and archived, but this node's copies of them may be stale.
 	CLSN            LSN
 	ArchivedThrough LSN
-	Highest         LSN // highest LSN held that is not void, committed or not (for a linearizable tail)
+	Highest         LSN // highest non-void LSN stored, committed or not (for a linearizable tail)
 	HighestLabel    Epoch
-	// End is the first LSN that the writer of Activated never assigned, if that writer has closed the
-	// log and this node has heard so; otherwise zero.
+	// End is the first LSN that the writer of the activated epoch never assigned. It is zero unless
+	// the node knows that this writer has closed the log.
 	End LSN
-	// Uncommitted lists what the node holds above CLSN, so that a reader can count copies itself (X11).
+	// Uncommitted lists the node's copies above CLSN, so that a reader can count copies itself
+	// (X11).
 	Uncommitted   []Extent
 	From, Through LSN
 	Records       []Record
-	// Damaged lists LSNs of which the node cannot say what it had: those of the range read and all above CLSN.
+	// Damaged lists the LSNs whose copies the node may have lost. It covers the requested range and
+	// everything above CLSN.
 	Damaged []Range
 }
 
@@ -547,14 +567,14 @@ func (m *ReadReply) Node() (Incarnation, bool) { return m.Incarnation, true }
 func (*ReadReply) Answers() Kind               { return KindRead }
 func (m *ReadReply) Outcome() Status           { return m.Status }
 func (m *ReadReply) split() (Request, Reply)   { return nil, m }
-func (*ReadReply) toOpener(*Opener)            {} // it is for a Merge
+func (*ReadReply) toOpener(*Opener)            {} // only Merge uses a ReadReply
 func (*ReadReply) toWriter(*Writer, Time)      {}
 
-// Lists returns the fields of these names.
+// Lists returns pointers to Records, Damaged and Through.
 func (m *ReadReply) Lists() (*[]Record, *[]Range, *LSN) { return &m.Records, &m.Damaged, &m.Through }
 
-// Fit shortens Damaged and Uncommitted. A reader that counts copies then counts fewer: it waits, it
-// does not err.
+// Fit shortens Damaged and Uncommitted. A reader may then count too few copies, which delays it but
+// cannot make its result wrong.
 func (m *ReadReply) Fit(limit int) (room int) {
 	room = max(0, limit-fixedBytes)
 	cutDamage(&m.Damaged, &m.Through, room/4)
@@ -564,8 +584,9 @@ func (m *ReadReply) Fit(limit int) (room int) {
 	return room - rangeBytes*len(m.Damaged) - extentBytes*len(m.Uncommitted)
 }
 
-// Drop tells a node that the log was deleted at Epoch, whose tombstone is on record: its local copies may go. The node
-// keeps the promise and the deletion mark, so that late appends are refused (R11).
+// Drop notifies a node that the log was deleted at Epoch and that the tombstone is on record. The
+// node may discard its copies. It keeps the promise and a deletion mark, so that it refuses late
+// appends (R11).
 type Drop struct {
 	Log         LogID
 	Epoch       Epoch
@@ -595,14 +616,15 @@ func (m *Drop) claim(s *Shard) claim {
 	return claim{kind: claimDeletion}
 }
 
-// Sizes of what Fit counts: the fixed fields with the headers at most, an Extent, and a Range.
+// Encoded sizes used by Fit. fixedBytes is an upper bound for the headers and fixed fields.
 const (
 	fixedBytes  = 256
 	extentBytes = 24
 	rangeBytes  = 16
 )
 
-// cutDamage keeps as many ranges as fit into room bytes and lowers through to what they speak of.
+// cutDamage keeps as many ranges as fit into the given number of bytes. It lowers through to just
+// below the first range that it drops.
 func cutDamage(rs *[]Range, through *LSN, room int) {
 	if n := room / rangeBytes; len(*rs) > n {
 		sortRanges(*rs)

@@ -2,15 +2,15 @@ package protocol
 
 import "slices"
 
-// Finder decides when a client reads a log node's record again to learn the node's address. Nodes
-// move: a container restarts at another address, and another node may get the old one. So neither
-// an answer from an address nor silence proves anything about the node that used to be there:
+// Finder decides when a client rereads a log node's record to learn the node's address. Nodes move:
+// a container restarts at a new address, and another node may get the old one. So neither a reply
+// from an address nor silence proves anything about the node that used to be there.
 //
-//   - Anything unexpected is a reason to read the node's record: an answer from another node or
-//     incarnation, a refusal because the message was meant for another incarnation, a refused
-//     connection, silence.
-//   - An incarnation is gone only if the node's own record names another one; see Writer.NodeSeen.
-//   - Lookups are bounded: the pause between them doubles as long as they bring nothing new.
+//   - Any unexpected event triggers a lookup. Such events are a reply from another node or
+//     incarnation, StatusWrongIncarnation, a refused connection, and silence.
+//   - An incarnation is gone only if the node's own record names a different one; see
+//     Writer.NodeSeen.
+//   - The pause between lookups doubles for as long as they find no change.
 //
 // The zero value is ready for use.
 type Finder struct {
@@ -23,8 +23,8 @@ type Finder struct {
 }
 
 const (
-	minLookPause = 100 * Millisecond
-	maxLookPause = 2000 * Millisecond
+	minLookupPause = 100 * Millisecond
+	maxLookupPause = 2000 * Millisecond
 )
 
 // Unexpected notes an unexpected event. If it returns true, the caller must read the node's record
@@ -37,23 +37,22 @@ func (f *Finder) Unexpected(now Time) bool {
 	return true
 }
 
-// Looked ends a lookup. news means that the record names another address or incarnation than
-// before.
+// Looked ends a lookup. news means that the node's address or incarnation has changed.
 func (f *Finder) Looked(now Time, news bool) {
 	f.looking = false
 	slowest := f.Slowest
 	if slowest == 0 {
-		slowest = maxLookPause
+		slowest = maxLookupPause
 	}
-	if f.pause = min(slowest, max(minLookPause, 2*f.pause)); news {
-		f.pause = minLookPause
+	if f.pause = min(slowest, max(minLookupPause, 2*f.pause)); news {
+		f.pause = minLookupPause
 	}
 	f.next = now + f.pause
 }
 
-// AddressOf picks one of the addresses that a node's name resolves to; all must not be empty. It
-// returns last again, unless something unexpected came from there: then it returns the address that
-// follows it in the list.
+// AddressOf picks one of the addresses that a node's name resolves to. It keeps the address used
+// last, unless that address behaved unexpectedly. In that case it returns the next one in the list.
+// The list must not be empty.
 func AddressOf[A comparable](all []A, last A, unexpected bool) A {
 	i := slices.Index(all, last)
 	if i >= 0 && unexpected {
@@ -62,12 +61,12 @@ func AddressOf[A comparable](all []A, last A, unexpected bool) A {
 	return all[max(i, 0)%len(all)]
 }
 
-// NodeSeen passes the incarnation that a member's record names to the writer. The caller has read
-// the record after a process at the member's address refused a message for it. The member is gone
-// for good only if the record names another incarnation.
+// NodeSeen gives the writer the incarnation found in a member's node record. The caller reads that
+// record after a StatusWrongIncarnation reply from the member's address. The member is permanently
+// gone only if the record names a different incarnation.
 func (w *Writer) NodeSeen(member, recorded Incarnation) {
 	if i := w.cfg.Ensemble.Index(member); w.err == nil && i >= 0 && recorded != member {
-		w.nodes[i].refuses = StatusWrongIncarnation
-		w.checkReach()
+		w.nodes[i].refusal = StatusWrongIncarnation
+		w.checkQuorum()
 	}
 }

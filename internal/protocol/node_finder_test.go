@@ -22,7 +22,7 @@ func TestFinderIsBounded(t *testing.T) {
 		t.Errorf("%d looks in a minute", looks)
 	}
 	f.Looked(0, true)
-	if !f.Unexpected(minLookPause) {
+	if !f.Unexpected(minLookupPause) {
 		t.Error("no look soon after news")
 	}
 }

@@ -5,20 +5,23 @@ import (
 	"fmt"
 )
 
-// A record block is the encoded run of records inside an Append and, with the same framing, the body of a segment
-// object, so that the segment offset of a record is the prefix sum of EncodedSize over its predecessors (A1; paper 4.1:
-// "computed as the prefix sum of payload sizes of preceding records").
+// A record block is the encoded run of records in an Append. The body of a segment object uses the
+// same framing. A record's offset in its segment is therefore the sum of EncodedSize over the
+// preceding records (A1; paper 4.1: "computed as the prefix sum of payload sizes of preceding
+// records").
 //
-//	+----------------+------------------+
-//	| u32 len | more | payload          |     more is bit 31: the record's batch goes on with the next LSN
-//	+----------------+------------------+
+//	+----------------+---------+
+//	| u32 len | more | payload |
+//	+----------------+---------+
+//
+// The "more" flag is bit 31 of the length. It is set if the batch continues with the next LSN.
 
 // RecordOverhead is the framing of one record in a block and in a segment body, in bytes.
 const RecordOverhead = 4
 
 const moreBit = 1 << 31
 
-// EncodedSize returns the bytes that a record with an n-byte payload takes in a block.
+// EncodedSize returns the size in a block of a record with an n-byte payload.
 func EncodedSize(n int) int { return RecordOverhead + n }
 
 // AppendRecord appends one record to a block and returns the extended block.
@@ -40,12 +43,14 @@ func NextRecord(block []byte) (data []byte, more bool, rest []byte, err error) {
 	more = n&moreBit != 0
 	n &^= moreBit
 	if n > MaxRecordBytes || int(n) > len(block)-RecordOverhead {
-		return nil, false, nil, fmt.Errorf("%w: record of %d bytes in a block with %d left", ErrBadMessage, n, len(block)-RecordOverhead)
+		return nil, false, nil, fmt.Errorf("%w: record of %d bytes in a block with %d left",
+			ErrBadMessage, n, len(block)-RecordOverhead)
 	}
 	return block[RecordOverhead : RecordOverhead+n], more, block[RecordOverhead+n:], nil
 }
 
-// CheckBlock verifies that block holds exactly count records, so that a node stores all of a run or nothing.
+// CheckBlock verifies that block holds exactly count records, so that a node stores all of a run or
+// nothing.
 func CheckBlock(block []byte, count uint32) error {
 	if count == 0 || count > MaxBatchRecords {
 		return fmt.Errorf("%w: run of %d records", ErrBadMessage, count)
@@ -63,15 +68,19 @@ func CheckBlock(block []byte, count uint32) error {
 	return nil
 }
 
-// storedHead is what a node stores in front of each payload: flags, the record's place in its segment, and the watermark
-// that travelled with it, so that the watermark is durable in the same commit as the data it speaks of (R10).
+// maxStoredHead is the maximum size of the header that a node stores before each payload. The
+// header holds flags, the record's position in its segment, and the watermark that arrived with the
+// record. The watermark thus becomes durable in the same commit as the data (R10).
 //
-//	| flags u8 | uvarint lsn−segStart | uvarint segOff | uvarint max(0, lsn−cLSN) |      0 in the last field: no watermark
+//	| flags u8 | uvarint lsn−segStart | uvarint segOff | uvarint max(0, lsn−cLSN) |
+//
+// Zero in the last field means no watermark.
 const maxStoredHead = 1 + 3*binary.MaxVarintLen64
 
 const (
 	storedMore = 1 << 0
-	// storedVersion sits in the high bits of the flags, so that a later layout is told from this one.
+	// storedVersion occupies the high bits of the flags and distinguishes this layout from future
+	// ones.
 	storedVersion     = 1 << 4
 	storedVersionMask = 0xf0
 )
@@ -94,10 +103,11 @@ func appendStoredHead(dst []byte, lsn, segStart LSN, segOff uint64, clsn LSN, mo
 // Stored is the decoded form of a stored record.
 type Stored struct {
 	Record
-	CLSN LSN // the watermark that travelled with the record; zero if it carried none of use
+	CLSN LSN // the watermark that arrived with the record; zero if there was no usable one
 }
 
-// DecodeStored decodes the value under which a node stores LSN lsn of label. Data aliases value.
+// DecodeStored decodes the value that a node stores for the given LSN and label. The result's Data
+// aliases value.
 func DecodeStored(lsn LSN, label Epoch, value []byte) (Stored, error) {
 	bad := func(what string) (Stored, error) {
 		return Stored{}, fmt.Errorf("%w: stored record %d@%d: %s", ErrBadMessage, lsn, label, what)
@@ -117,7 +127,16 @@ func DecodeStored(lsn LSN, label Epoch, value []byte) (Stored, error) {
 	if f[0] >= uint64(lsn) || f[2] > uint64(lsn) || f[1] > MaxSegmentBytes+MaxBlockBytes {
 		return bad("head out of bounds")
 	}
-	s := Stored{Record: Record{LSN: lsn, Label: label, More: flags&storedMore != 0, SegStart: lsn - LSN(f[0]), SegOff: f[1], Data: rest}}
+	s := Stored{
+		Record: Record{
+			LSN:      lsn,
+			Label:    label,
+			More:     flags&storedMore != 0,
+			SegStart: lsn - LSN(f[0]),
+			SegOff:   f[1],
+			Data:     rest,
+		},
+	}
 	if f[2] != 0 {
 		s.CLSN = lsn - LSN(f[2])
 	}

@@ -5,23 +5,22 @@ import (
 	"fmt"
 )
 
-// AddedOptions are the options of a log that its nodes must know and that the formats have no
-// field of their own for. A field that is added here is stored in the log's record, is sent to the
-// nodes with Activate, and is kept by them in the log's state value. No format needs a new version
-// for it. For example:
+// AddedOptions is the extension point for log options that nodes must know. A field added here is
+// stored in the log's metadata, sent with Activate, and kept in each node's state value for the
+// log. No format needs a new version. For example:
 //
 //	SyncEvery uint32 `json:"sync_every,omitempty" level:"2"`
 //
-// The order of the fields is the format. So a new field goes to the end, and a field is never
-// removed. Each has a type of fixed size, such as uint32 or bool. Zero must mean what older
-// programs do. The level is the cluster's format level from which on logs may set the option
-// (internal/release). A program that does not know a field refuses a log that sets it, and serves
-// all others.
+// The order of the fields defines the encoding, so add new fields at the end and never remove one.
+// Each field must have a fixed-size type, such as uint32 or bool. Its zero value must select the
+// behaviour of older programs. The level tag is the lowest cluster format level at which logs may
+// set the option (see internal/release). A program that does not know a field refuses only the logs
+// that set it.
 type AddedOptions struct{}
 
-// AppendAdded appends the added options to a message or a state value, of which they are the last
-// field: one byte with their length, then the fields in their order, little-endian, without the
-// zeros at the end. If none is set it appends nothing, so older programs can read the result.
+// AppendAdded appends the options to b as the last field of a message or state value. The encoding
+// is a length byte followed by the fields in order, little-endian, with trailing zero bytes
+// removed. If no option is set, nothing is appended, so older programs can read the result.
 func (o *AddedOptions) AppendAdded(b []byte) []byte {
 	if *o == (AddedOptions{}) {
 		return b
@@ -29,7 +28,8 @@ func (o *AddedOptions) AppendAdded(b []byte) []byte {
 	return appendFields(b, o)
 }
 
-// ReadAdded reads what AppendAdded wrote. b goes to the end of the message or the state value.
+// ReadAdded decodes the output of AppendAdded. b must extend to the end of the message or state
+// value.
 func (o *AddedOptions) ReadAdded(b []byte) error { return readFields(b, o) }
 
 func appendFields(b []byte, fields any) []byte {

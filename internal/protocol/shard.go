@@ -210,7 +210,7 @@ func (s *Shard) RestoreDone(log LogID) {
 		if l.damagedNow() && !l.deleted {
 			s.hurts(l)
 		}
-		s.depend(l)
+		s.addPeers(l)
 		s.touch(l)
 	}
 }

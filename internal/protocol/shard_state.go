@@ -301,7 +301,7 @@ func (s *Shard) adopt(l *nodeLog, m *Activate, out *Out) {
 	l.history = append(History(nil), m.History...)
 	l.settings = m.Settings
 	l.settings.Peers = append([]Incarnation(nil), m.Settings.Peers...)
-	s.depend(l)
+	s.addPeers(l)
 	l.sealed, l.end = 0, 0
 	l.leaveFloor(s.rules, out)
 	if Mutated(s.rules.LabelIsOwner) {

@@ -1,18 +1,43 @@
-// Package protocol is the replication protocol of BtrLog as pure state machines: the log node's shard (Shard), the
-// takeover (Opener), the append path of a writer (Writer) and the merge of hot reads (Merge). Nothing in this package
-// reads a clock, starts a goroutine, opens a socket or a file, or draws a random number: every machine is driven by
-// step(input, now) → outputs, by the production runtime, by the simulator and by the tests alike.
+// Package protocol implements BtrLog's replication protocol as pure state machines. It uses no
+// clock, goroutine, socket, file or random number. A driver passes an input and the current time to
+// a machine and carries out the resulting outputs. Production code, the simulator and the tests all
+// drive the same machines.
 //
-// Invariants that the rest of the code cites by number (they are the rules P1–P15 of docs/PROTOCOL.md in short):
+//	client                                                   log node
+//	Opener (takeover)  -- Open, Fetch, Append, Activate -->
+//	Writer (appends)   -- Append, Watermark, Activate ---->  Gate --> Shard --> writes, replies
+//	Merge  (hot reads) -- Read --------------------------->
 //
-//	I1  A node's promise never falls; a message of a lower epoch is refused.
-//	I2  Every reply of a node leaves after the writes of the step that made it are durable (Out: "replies after writes").
-//	I3  A copy of LSN x labelled e is void iff some e' > e in the history starts at or below x (History.Void, P8).
-//	I4  Only the incarnations of the recorded ensemble count, for fencing, for "absent" and for acknowledgements.
-//	I5  B never falls: it is the maximum over answers and over every start − 1 of the record (P5).
-//	I6  An LSN that was given out is spent: same bytes or an unknown outcome, never another record (P10).
+// A machine must be used by only one goroutine at a time.
 //
-// Concurrency: a machine belongs to one goroutine at a time.
+// # Notation
+//
+//	N     number of nodes in a log's ensemble
+//	Qw    write quorum
+//	Qr    read quorum, N − Qw + 1
+//	W     window: the maximum number of uncommitted LSNs
+//	cLSN  watermark: all LSNs up to it are committed
+//	B     highest LSN that a takeover knows to be committed before it repairs anything
+//	R     first LSN that a takeover rewrites; the start of its epoch
+//	T     tail: the last LSN that a takeover recovers
+//
+// A copy is one node's replica of a record. A fact is "on record" if the log's metadata record in
+// the object store contains it.
+//
+// # Invariants
+//
+// The code cites these invariants by tag. They summarize rules P1 to P15 of docs/PROTOCOL.md.
+//
+//   - A node's promise never decreases. The node refuses messages from lower epochs (PR1).
+//   - A node sends a reply only after the writes of the same step are durable (PR2; see Out).
+//   - A copy of LSN x with label e is void if and only if the history has a later epoch that starts
+//     at or below x (PR3; History.Void, P8).
+//   - Promises, "absent" replies and acks count only from incarnations in the recorded ensemble
+//     (PR4).
+//   - B never decreases. It is the maximum over the nodes' replies and over start − 1 of every
+//     history entry (PR5; P5).
+//   - An assigned LSN is spent. It commits with the same bytes or its outcome is unknown; the
+//     writer never reuses it for another record (PR6; P10).
 package protocol
 
 import (
@@ -22,55 +47,66 @@ import (
 	"sort"
 )
 
-// LogID names one log for ever; ids are never reused, a deleted and re-created log has another one. Zero is no log.
+// LogID identifies a log. IDs are never reused, so a log that is deleted and created again gets a
+// new one. Zero means no log.
 type LogID uint64
 
 func (id LogID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 
-// Epoch is a writer's reign over a log (the paper's write token), raised by compare-and-swap in the log's record. The
-// label of a copy is the epoch under which it was last written. Zero is "never".
+// Epoch numbers the successive writers of a log; the paper calls it the write token. An open
+// increments the epoch in the log's metadata by compare-and-swap. The label of a copy is the epoch
+// in which the copy was last written. Zero means no epoch.
 type Epoch uint64
 
 // Nonce distinguishes opens of a log that won the same epoch number in different object stores.
-// Each open draws one, and the log's record names it beside the epoch. Zero means none.
+// Each open draws a random nonce and stores it with the epoch in the log's metadata. Zero means
+// none.
 type Nonce uint64
 
 // LSN numbers the records of a log: 1, 2, 3 … without holes. Zero is "before the first".
 type LSN uint64
 
-// MaxLSN is the highest LSN that a log may give out; the room above keeps LSN arithmetic from wrapping.
+// MaxLSN is the highest possible LSN. The unused values above it keep LSN arithmetic from wrapping.
 const MaxLSN LSN = math.MaxInt64
 
-// NodeID names a log node for its operator; it survives a wiped disk, the Incarnation does not.
+// NodeID is the operator's name for a log node. Unlike the Incarnation, it survives a wiped disk.
 type NodeID string
 
-// Incarnation is the random identity of a node's data directory, made when the directory is initialised. A wiped disk is
-// another incarnation (P4). Zero means "any": it is used only by Open, which asks a node who it is.
+// Incarnation is the random identity that a node's data directory gets when it is initialised.
+// Wiping the disk creates a new incarnation (P4). Zero means "any" and is used by requests such as
+// Open, whose sender may not know the incarnation yet.
 type Incarnation uint64
 
 func (i Incarnation) String() string { return fmt.Sprintf("%016x", uint64(i)) }
 
-// Time is a monotonic time in nanoseconds, of which only differences mean anything. The driver supplies it.
+// Time is a monotonic time in nanoseconds, supplied by the driver. Only differences between times
+// are meaningful.
 type Time int64
 
 // Millisecond is the unit in which the timeouts of this package are written.
 const Millisecond Time = 1e6
 
-// HistoryEntry says that the writer of Epoch began at Start: copies of older labels from Start upward are void.
+// HistoryEntry records that the writer of Epoch began at Start. From Start upward, copies with
+// older labels are void.
 type HistoryEntry struct {
 	Epoch Epoch `json:"epoch"`
 	Start LSN   `json:"start"`
 }
 
-// History is the (epoch, start) list of a log's record, ascending in epoch; starts never fall (I5).
+// History lists the epochs of a log and their start LSNs, in ascending order of epoch. It is part
+// of the log's metadata. Starts never decrease (PR5).
 type History []HistoryEntry
 
-// Void reports whether a copy of lsn labelled label is void (P8): a later recorded epoch starts at or below it. Because
-// starts never fall, the first later entry decides. A label whose epoch was never recorded is a repair and is valid until
-// a later epoch voids it, so it needs no entry of its own.
+// Void reports whether a copy of lsn with the given label is void, which means that a later
+// recorded epoch starts at or below lsn (P8). Starts never decrease, so the first later entry
+// decides.
+//
+// The label itself need not be in the history. A copy with an unrecorded label comes from a repair
+// and is valid until a later epoch voids it.
 func (h History) Void(label Epoch, lsn LSN) bool { return lsn >= h.VoidFrom(label) }
 
-// VoidFrom returns the lowest LSN at which copies labelled label are void, or MaxLSN+1 when none is.
+// VoidFrom returns the lowest LSN at which copies with the given label are void, or MaxLSN+1 if
+// there is none.
 func (h History) VoidFrom(label Epoch) LSN {
 	if i := sort.Search(len(h), func(i int) bool { return h[i].Epoch > label }); i < len(h) {
 		return h[i].Start
@@ -78,7 +114,7 @@ func (h History) VoidFrom(label Epoch) LSN {
 	return MaxLSN + 1
 }
 
-// Last returns the newest entry, or a zero entry for a log that nobody opened yet.
+// Last returns the newest entry, or a zero entry if the log has never been opened.
 func (h History) Last() HistoryEntry {
 	if len(h) == 0 {
 		return HistoryEntry{}
@@ -86,9 +122,9 @@ func (h History) Last() HistoryEntry {
 	return h[len(h)-1]
 }
 
-// At returns the entry of the reign to which lsn belongs, or a zero entry when it is before the first.
+// At returns the entry of the epoch that contains lsn, or a zero entry if lsn precedes all entries.
 func (h History) At(lsn LSN) HistoryEntry {
-	for i := len(h) - 1; i >= 0; i-- { // most questions are about the newest
+	for i := len(h) - 1; i >= 0; i-- { // most lookups hit the newest entry
 		if h[i].Start <= lsn {
 			return h[i]
 		}
@@ -96,13 +132,16 @@ func (h History) At(lsn LSN) HistoryEntry {
 	return HistoryEntry{}
 }
 
-// Add returns a copy of h with (e, start) added. Of two entries with the same start only the younger is kept: it voids
-// everything that the older voids, so a log that is re-opened without appends does not grow its record. It fails when the
-// entry would break the order of the history, which a caller must treat as a bug or a damaged record.
+// Add returns a copy of h with (e, start) added. The new entry replaces an older one with the same
+// start, because it voids all the same copies. Reopening a log without appending therefore does not
+// grow its history.
+//
+// Add fails if the entry is out of order, which indicates a bug or damaged metadata.
 func (h History) Add(e Epoch, start LSN) (History, error) {
 	last := h.Last()
 	if e <= last.Epoch || start < last.Start || start == 0 {
-		return nil, fmt.Errorf("history: entry (epoch %d, start %d) after (epoch %d, start %d)", e, start, last.Epoch, last.Start)
+		return nil, fmt.Errorf("history: entry (epoch %d, start %d) after (epoch %d, start %d)",
+			e, start, last.Epoch, last.Start)
 	}
 	out := make(History, 0, len(h)+1)
 	out = append(out, h...)
@@ -112,7 +151,7 @@ func (h History) Add(e Epoch, start LSN) (History, error) {
 	return append(out, HistoryEntry{e, start}), nil
 }
 
-// Validate reports a history that no sequence of Adds could have made.
+// Validate returns an error if an entry is out of range or out of order.
 func (h History) Validate() error {
 	for i := range h {
 		if h[i].Epoch == 0 || h[i].Start == 0 || h[i].Start > MaxLSN {
@@ -136,8 +175,8 @@ type Member struct {
 // Ensemble is the immutable list of the nodes of a log.
 type Ensemble []Member
 
-// Index returns the position of the member with incarnation inc, or −1. An incarnation identifies a node by itself, so
-// that acknowledgements need no address (I4).
+// Index returns the position of the member with incarnation inc, or −1. The incarnation alone
+// identifies a node, so the source address of an ack does not matter (PR4).
 func (e Ensemble) Index(inc Incarnation) int {
 	for i := range e {
 		if e[i].Incarnation == inc {
@@ -147,7 +186,7 @@ func (e Ensemble) Index(inc Incarnation) int {
 	return -1
 }
 
-// Equal reports whether both hold the same incarnations in the same order.
+// Equal reports whether e and o have the same nodes and incarnations in the same order.
 func (e Ensemble) Equal(o Ensemble) bool {
 	if len(e) != len(o) {
 		return false
@@ -169,17 +208,18 @@ type Extent struct {
 // Range is a run of LSNs [From, To], both inclusive.
 type Range struct{ From, To LSN }
 
-// Answer is what a node says about one LSN (P3).
+// Answer is the state of one LSN according to one node (P3).
 type Answer uint8
 
 const (
-	// Unknown: the node cannot tell (I/O error, checksum failure, starting). It never counts as absent.
+	// Unknown means that the node cannot tell, because of an I/O error or a bad checksum or because
+	// it is starting. Unknown never counts as Absent.
 	Unknown Answer = iota
-	// Present: the node holds a copy that is not void, under the label it names.
+	// Present means that the node stores a non-void copy. The node also reports the copy's label.
 	Present
-	// Archived: at or below the node's archived-through.
+	// Archived means that the LSN is at or below the node's archived-through.
 	Archived
-	// Absent: the node holds no copy that is not void and would know if it did.
+	// Absent means that the node is certain that it has no non-void copy.
 	Absent
 )
 
@@ -191,35 +231,41 @@ func (a Answer) String() string {
 type Status uint8
 
 const (
-	// StatusOK: done, and durable.
+	// StatusOK means that the request was applied and its effect is durable.
 	StatusOK Status = iota
-	// StatusFenced: the node promised a higher epoch; Promised says which. Definite: nothing was stored.
+	// StatusFenced means that the node has promised a higher epoch, given in the reply's Promised
+	// field. Nothing was stored.
 	StatusFenced
-	// StatusNotActivated: the node has not activated the message's epoch: send Activate, then again. Nothing was stored.
+	// StatusNotActivated means that the node has not activated the message's epoch. Send Activate
+	// and retry. Nothing was stored.
 	StatusNotActivated
-	// StatusNotPromised: a recovery read or repair of an epoch that this node did not promise: send Open first.
+	// StatusNotPromised means that the node has not promised the epoch of a recovery read or
+	// repair. Send Open first.
 	StatusNotPromised
-	// StatusWrongIncarnation: the message was meant for another incarnation. This node's disk was
-	// replaced, or another node had this address before.
+	// StatusWrongIncarnation means that the message was addressed to another incarnation. Either
+	// the node's disk was replaced, or the address used to belong to another node.
 	StatusWrongIncarnation
-	// StatusOverloaded: a bounded queue is full; retry later. Nothing was stored.
+	// StatusOverloaded means that a queue is full. Retry later. Nothing was stored.
 	StatusOverloaded
-	// StatusNoSpace: the node's disk budget is used up; ends by itself when space returns. Nothing was stored.
+	// StatusNoSpace means that the node's disk budget is used up. The node recovers by itself when
+	// space is freed. Nothing was stored.
 	StatusNoSpace
-	// StatusDeleted: the log was deleted. Nothing was stored.
+	// StatusDeleted means that the log was deleted. Nothing was stored.
 	StatusDeleted
-	// StatusBad: the message contradicts itself or what the node holds; a bug or corruption at the sender.
+	// StatusBad means that the message contradicts itself or the node's state. It indicates a bug
+	// or corruption at the sender.
 	StatusBad
-	// StatusUnavailable: the node is starting or stopping, cannot read the log's record now, or stays
-	// out of this open after a loss on its disk (D6). Nothing was stored.
+	// StatusUnavailable means that the node is starting, is stopping, or cannot read the log's
+	// metadata. A node also uses it to abstain from an open after losing data (D6). Nothing was
+	// stored.
 	StatusUnavailable
-	// StatusNotOnRecord: the node's object store does not have this open or deletion on record. The
-	// sender uses another store, or a copy. Nothing was stored.
+	// StatusNotOnRecord means that the metadata in the node's object store does not show this open
+	// or deletion. The sender uses a different store, or a copy of the store. Nothing was stored.
 	StatusNotOnRecord
-	// StatusConflict: the node holds other bytes under this LSN and label, so two processes write
-	// with the same token. Nothing was stored.
+	// StatusConflict means that the node stores different bytes under this LSN and label, so two
+	// processes are writing with the same token. Nothing was stored.
 	StatusConflict
-	// StatusEnd is the first number that is no status.
+	// StatusEnd is one more than the highest valid Status.
 	StatusEnd
 )
 
@@ -235,11 +281,12 @@ func (s Status) String() string {
 	return fmt.Sprintf("status(%d)", uint8(s))
 }
 
-// Explain is String for people who wait for a node that answers so.
+// Explain is like String but adds an explanation for users where the name is not enough.
 func (s Status) Explain() string {
 	switch s {
 	case StatusNoSpace:
-		return s.String() + ": its disk budget is used up, or its disk is full; it takes records again when what it holds is archived"
+		return s.String() + ": its disk budget is used up, or its disk is full; it takes records again when what it " +
+			"holds is archived"
 	case StatusNotOnRecord:
 		return s.String() + ": this open is not on record in its object store; client and node use different stores, " +
 			"or one is a copy of the other"
@@ -249,36 +296,39 @@ func (s Status) Explain() string {
 	return s.String()
 }
 
-// Limits of the protocol, in one place; limits_test.go checks their relations.
+// Limits of the protocol. limits_test.go checks that they are consistent with each other.
 const (
 	// MaxRecordBytes is the largest payload of one record.
 	MaxRecordBytes = 8 << 20
-	// MaxBatchRecords is the most records that one Append may carry, batches included.
+	// MaxBatchRecords is the maximum number of records in one Append, and thus in one batch.
 	MaxBatchRecords = 4096
-	// MaxBlockBytes bounds the encoded records of one Append: one largest record, or a batch, with its framing.
+	// MaxBlockBytes bounds the record block of one Append. It fits the largest record or batch,
+	// including framing.
 	MaxBlockBytes = MaxRecordBytes + MaxBatchRecords*RecordOverhead
 	// MaxWindow bounds the window W of a log.
 	MaxWindow = 1 << 16
-	// DefaultWindow is the window of a log that does not name one.
+	// DefaultWindow is the default window of a log, in LSNs.
 	DefaultWindow = 1024
-	// DefaultSegmentBytes is the segment size of a log that does not name one.
+	// DefaultSegmentBytes is the default segment size of a log.
 	DefaultSegmentBytes = 16 << 20
 	// MinSegmentBytes and MaxSegmentBytes bound a log's segment size.
 	MinSegmentBytes = 64 << 10
 	MaxSegmentBytes = 256 << 20
-	// MaxEnsemble bounds the nodes of one log.
+	// MaxEnsemble bounds the number of nodes in an ensemble.
 	MaxEnsemble = 15
-	// MaxHistory bounds the entries of a history in a message or a record.
+	// MaxHistory bounds the number of history entries in a message or in a log's metadata.
 	MaxHistory = 1 << 16
-	// MaxExtents bounds the extents in one OpenReply; a node that holds more answers with its lowest and says so.
+	// MaxExtents bounds the number of extents in an OpenReply. A node that has more sends the
+	// lowest ones and lowers OpenReply.Through.
 	MaxExtents = 1 << 14
-	// MaxLogs bounds the logs of one shard, and MaxBlankLogs those of them that never had a writer there: an open, or a delete, of
-	// a log that is not known takes memory and disk for good, and whoever can send a datagram can ask for one.
+	// MaxLogs bounds the number of logs in a shard. MaxBlankLogs bounds the logs that never had a
+	// writer on that shard. Opening or deleting an unknown log permanently uses memory and disk
+	// space, and anyone who can send a datagram can request it.
 	MaxLogs      = 1 << 20
 	MaxBlankLogs = 1 << 16
-	// MaxNameBytes bounds a log's name.
+	// MaxNameBytes bounds the length of a log's name.
 	MaxNameBytes = 128
 )
 
-// ErrBadMessage is wrapped by every decoding error of record blocks and node state.
+// ErrBadMessage is wrapped by all errors from decoding record blocks and node state.
 var ErrBadMessage = errors.New("bad message")

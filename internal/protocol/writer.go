@@ -6,100 +6,106 @@ import (
 	"math/bits"
 )
 
-// Errors of a Writer. ErrWindowFull and ErrTooLarge mean that no LSN was given out; the others end the writer.
+// Errors of a Writer. ErrWindowFull and ErrTooLarge mean that no LSN was assigned. The others stop
+// the writer.
 var (
-	// ErrWindowFull: W LSNs (or the window's bytes) are not acknowledged by a quorum yet.
+	// ErrWindowFull means that the uncommitted records fill the window, by count or by bytes.
 	ErrWindowFull = errors.New("append window is full")
-	// ErrTooLarge: the record or batch exceeds a limit.
+	// ErrTooLarge means that the record or batch exceeds a limit.
 	ErrTooLarge = errors.New("record or batch too large")
-	// ErrFenced: the log's record shows a higher epoch: another writer has opened the log.
+	// ErrFenced means that another writer has opened the log with a higher epoch.
 	ErrFenced = errors.New("fenced by a newer writer")
-	// ErrDeleted: the log was deleted.
+	// ErrDeleted means that the log was deleted.
 	ErrDeleted = errors.New("log was deleted")
-	// ErrQuorumLost: so many nodes refuse this writer for good that no quorum can be reached at its epoch.
+	// ErrQuorumLost means that too many nodes permanently refuse this writer. It cannot reach a
+	// quorum in its epoch.
 	ErrQuorumLost = errors.New("quorum cannot be reached at this epoch")
-	// ErrConflict: a node holds another record under an LSN and epoch of this writer, so there are
-	// two writers with the same token.
+	// ErrConflict means that two writers use the same token: a node stores a different record under
+	// this writer's LSN and epoch.
 	ErrConflict = errors.New("another process writes with this writer's token")
 )
 
-// WriterConfig is what a completed open hands to the append path.
+// WriterConfig configures a Writer. It is the result of a completed open.
 type WriterConfig struct {
 	Log      LogID
 	Epoch    Epoch
-	Nonce    Nonce // of the open
-	Start    LSN   // R
-	B        LSN
-	Tail     LSN // T: everything at or below is committed; the next LSN is Tail + 1
+	Nonce    Nonce // identifies the open
+	Start    LSN   // R: the first LSN of the epoch
+	B        LSN   // B: the highest LSN that the open knew to be committed before its repair
+	Tail     LSN   // T: everything at or below is committed; the next LSN is Tail + 1
 	Ensemble Ensemble
 	Qw       int
 	History  History
-	Lost     []Range // for activations
+	Lost     []Range // sent with Activate
 	Settings Settings
 	SegStart LSN    // the segment that the next record continues
-	SegOff   uint64 // its length so far
+	SegOff   uint64 // the length of that segment so far
 	// WindowBytes bounds the payload bytes not yet acknowledged by a quorum; 0 means 64 MiB.
 	WindowBytes int
-	// Retain is how many committed LSNs are kept for slow nodes beyond the window; past it a slow node's backlog is
-	// dropped (P15) and it catches up from peers or is covered by the archive. 0 means the window.
+	// Retain is the number of committed LSNs kept for slow nodes, in addition to the window. An
+	// older backlog is dropped (P15), and the node's peers or the archive cover the gap. 0 means
+	// the size of the window.
 	Retain int
-	// RetainBytes bounds the payload kept beyond the window likewise; 0 means 8 MiB.
+	// RetainBytes bounds the payload of the retained records; 0 means 8 MiB.
 	RetainBytes int
-	// BlockBytes is the most that an append of several records may fill (the datagram's payload). A larger single record
-	// or batch travels alone.
+	// BlockBytes is the size limit for an append that combines several records, normally the
+	// payload of a datagram. A larger record or batch is sent in a message of its own.
 	BlockBytes int
-	// Flights is how many sends that do not fill a datagram may be under way; see launch. 0 means defaultFlights.
+	// Flights limits the sends in flight that do not fill a datagram; see inFlight. 0 means
+	// defaultFlights.
 	Flights int
-	// SegmentAge cuts a segment of an idle or slow log, so that its tail can be archived; 0 means never.
+	// SegmentAge is the age at which a segment is cut, so that the tail of an idle or slow log can
+	// be archived. 0 means never.
 	SegmentAge Time
 	Rules      Rules
 }
 
-// Timing of retransmission: the paper's prototype waits 30 ms × 1.5. The round trip is measured; these bound it.
+// Limits for retransmission. The retransmission timeout (RTO) follows the measured round trip
+// within these bounds. The paper's prototype starts at 30 ms and backs off by a factor of 1.5.
 const (
-	initialRTO  = 30 * Millisecond
-	minRTO      = 10 * Millisecond
-	maxRTO      = 500 * Millisecond
-	minProbe    = 2 * Millisecond    // see probe
-	downAfter   = 2000 * Millisecond // a node silent so long gets probes only
-	pushDelay   = 2 * Millisecond    // idle time after which the watermark is pushed by itself
-	resendBurst = 64                 // appends sent again to one node in one tick
-	maxRelease  = 256                // and at most so many for one acknowledgement
+	initialRTO      = 30 * Millisecond
+	minRTO          = 10 * Millisecond
+	maxRTO          = 500 * Millisecond
+	minProbe        = 2 * Millisecond    // see probe
+	downAfter       = 2000 * Millisecond // a node that is silent for this long gets only probes
+	pushDelay       = 2 * Millisecond    // idle time after which the watermark is sent without an append
+	resendBurst     = 64                 // maximum number of appends resent to one node per tick
+	maxResendPerAck = 256                // maximum number of appends resent in response to one ack
 )
 
-// slot is one LSN that was given out.
+// slot holds the record of one assigned LSN.
 type slot struct {
 	data     []byte // owned by the writer; reused
 	segStart LSN
 	segOff   uint64
 	sentAt   Time
-	acks     uint16 // bit i: member i holds it durably
-	again    uint16 // bit i: it was sent to member i other than at sentAt, so that an answer does not tell which try it answers
-	more     bool   // the batch goes on
-	inBatch  bool   // the batch began before: never the first record of an append
+	acks     uint16 // bit i: member i has stored the record durably
+	again    uint16 // bit i: sent to member i after sentAt, so its ack is not a round-trip sample
+	more     bool   // the batch continues with the next LSN
+	inBatch  bool   // the batch began at an earlier LSN, so no append may start here
 }
 
 // follower is the writer's view of one member.
 type follower struct {
-	lo        LSN // every LSN below is acknowledged by it or given up
-	sent      LSN // highest LSN sent to it in this epoch
-	wm        LSN // watermark it is known to hold durably
-	wmSent    LSN // watermark last sent to it, by append or push
-	heard     Time
-	resendAt  Time
-	rto       Time
-	probes    uint8 // probes since it was last heard without one: each doubles the time to the next
-	resent    LSN   // highest LSN sent again since the timer fired; what follows goes out with the acknowledgements
-	passed    LSN   // highest LSN that was looked at because a later one was acknowledged; see sendPassed
-	activated bool  // it has activated this epoch (or was not found to lack it)
-	refuses   Status
-	promised  Epoch
-	wmAt      Time // when the watermark may be pushed again
-	sealed    LSN  // seal it is known to hold
-	end       LSN  // end that it is known to hold
+	firstUnacked  LSN // every lower LSN is acknowledged by the member or was evicted
+	sent          LSN // highest LSN sent to the member in this epoch
+	watermark     LSN // watermark that the member has confirmed as durable
+	watermarkSent LSN // watermark last sent, by append or push
+	lastHeard     Time
+	resendAt      Time
+	rto           Time
+	probes        uint8  // probes since the last round-trip sample; each doubles the next wait
+	resent        LSN    // highest LSN resent since the timeout; acks trigger further resends
+	lossChecked   LSN    // highest LSN that fastRetransmit has examined
+	activated     bool   // true unless the member reported that it has not activated this epoch
+	refusal       Status // the member's permanent refusal, or StatusOK
+	promised      Epoch
+	pushAt        Time // when the watermark may be pushed again
+	sealed        LSN  // Watermark.Sealed as confirmed by the member
+	end           LSN  // Watermark.End as confirmed by the member
 }
 
-// SendKind tells what a Send is.
+// SendKind is the type of message that a Send stands for.
 type SendKind uint8
 
 const (
@@ -109,47 +115,52 @@ const (
 	sendEnd
 )
 
-// Send is one message to one member: for SendAppend the records [From, To].
+// Send describes one message to one member. A SendAppend carries the records [From, To].
 type Send struct {
 	Node     int // index into the ensemble
 	Kind     SendKind
 	From, To LSN
-	Again    bool // the member was sent them before
+	Again    bool // this is a retransmission
 }
 
-// Writer is the append path of an open log (paper 4.1): it numbers records, sends each to all members, and commits in
-// order once Qw of them hold it durably (P9). It is driven by Append, HandleAck and Tick, and TakeSends says what to send.
+// Writer is the append path of an open log (paper 4.1). It assigns LSNs and sends each record to
+// all members. Records commit in order, once Qw members have stored them durably (P9). The driver
+// calls Append, HandleAck and Tick, and gets the outgoing messages from TakeSends.
 //
-// Window: LSN X is not given out before X − W is committed. All that is not committed is kept, so that nothing given out
-// is ever renumbered or lost by the writer (P10).
+// With a window of W, LSN X is not assigned until X − W is committed. The writer keeps every
+// uncommitted record, so it never renumbers or loses one (P10). Its ring has three parts:
+//
+//	[low, committed]                committed; kept for slow members and for reads
+//	(committed, inFlight.lastSent]  sent; waiting for a quorum
+//	(inFlight.lastSent, next)       held back to share a datagram
 type Writer struct {
-	cfg    WriterConfig
-	ring   []slot // power of two; LSN x lives in ring[x & mask]
-	low    LSN    // lowest LSN still in the ring
-	next   LSN    // next LSN to give out
-	clsn   LSN
-	out    flights
-	sealed LSN
-	end    LSN // the first LSN that it will never assign; 0 until Finish
-	unack  int // payload bytes in (clsn, next)
-	kept   int // payload bytes in [low, clsn]
+	cfg              WriterConfig
+	ring             []slot // the length is a power of two; LSN x is at x mod the length
+	low              LSN    // lowest LSN still in the ring
+	next             LSN    // next LSN to assign
+	committed        LSN
+	inFlight         inFlight
+	sealed           LSN
+	end              LSN // the first LSN that will never be assigned; 0 until Finish
+	uncommittedBytes int // payload bytes in (committed, next)
+	retainedBytes    int // payload bytes in [low, committed]
 
 	segStart LSN
 	segOff   uint64
 	segSince Time // when the segment got its first record; 0 when it is empty
 	cutByAge bool // see CutByAge
 
-	nodes  []follower
-	srtt   Time
-	rttvar Time // mean deviation from it
-	lastAt Time // last append
-	err    error
-	token  Epoch // the last token that this client took: the writer's own, or that of a re-open under way
-	check  bool  // the driver must read the log's record and call RecordSeen
+	nodes         []follower
+	smoothedRTT   Time
+	rttDeviation  Time // mean deviation from smoothedRTT
+	lastAppend    Time // time of the last append
+	err           error
+	token         Epoch // newest epoch acquired by this client, for the writer or for a reopen
+	checkMetadata bool  // the driver must read the log's metadata and call RecordSeen
 
-	wide    int    // see Widen
-	resting bool   // see rest
-	outbox  []Send // what to send now; the driver empties it with TakeSends
+	wideBlockBytes int    // see Widen
+	idle           bool   // see shrinkIfIdle
+	outbox         []Send // queued sends; the driver removes them with TakeSends
 }
 
 const defaultWindowBytes = 64 << 20
@@ -159,9 +170,19 @@ func NewWriter(cfg WriterConfig, now Time) (*Writer, error) {
 	if err := checkWriterConfig(&cfg); err != nil {
 		return nil, err
 	}
-	w := &Writer{cfg: cfg, next: cfg.Tail + 1, low: cfg.Tail + 1, clsn: cfg.Tail, token: cfg.Epoch, segStart: cfg.SegStart, segOff: cfg.SegOff, lastAt: now,
-		ring: make([]slot, idleRecords), resting: true}
-	w.out.flown = cfg.Tail
+	w := &Writer{
+		cfg:        cfg,
+		next:       cfg.Tail + 1,
+		low:        cfg.Tail + 1,
+		committed:  cfg.Tail,
+		token:      cfg.Epoch,
+		segStart:   cfg.SegStart,
+		segOff:     cfg.SegOff,
+		lastAppend: now,
+		ring:       make([]slot, idleRecords),
+		idle:       true,
+	}
+	w.inFlight.lastSent = cfg.Tail
 	if w.segOff > 0 {
 		w.segSince = now
 	}
@@ -174,8 +195,10 @@ func checkWriterConfig(cfg *WriterConfig) error {
 	if n == 0 || n > MaxEnsemble || cfg.Qw < 1 || cfg.Qw > n || cfg.Epoch == 0 || cfg.Log == 0 {
 		return fmt.Errorf("writer of log %s: epoch %d, %d nodes, write quorum %d", cfg.Log, cfg.Epoch, n, cfg.Qw)
 	}
-	if cfg.Settings.Window == 0 || cfg.Settings.Window > MaxWindow || cfg.Settings.SegmentBytes < MinSegmentBytes || cfg.Settings.SegmentBytes > MaxSegmentBytes {
-		return fmt.Errorf("writer of log %s: window %d, segment of %d bytes", cfg.Log, cfg.Settings.Window, cfg.Settings.SegmentBytes)
+	if cfg.Settings.Window == 0 || cfg.Settings.Window > MaxWindow || cfg.Settings.SegmentBytes < MinSegmentBytes ||
+		cfg.Settings.SegmentBytes > MaxSegmentBytes {
+		return fmt.Errorf("writer of log %s: window %d, segment of %d bytes",
+			cfg.Log, cfg.Settings.Window, cfg.Settings.SegmentBytes)
 	}
 	if cfg.WindowBytes == 0 {
 		cfg.WindowBytes = defaultWindowBytes
@@ -204,50 +227,69 @@ func checkWriterConfig(cfg *WriterConfig) error {
 func (w *Writer) resetNodes(now Time) {
 	w.nodes = make([]follower, len(w.cfg.Ensemble))
 	for i := range w.nodes {
-		// wm = 0 and wmSent = Tail−1 make an idle new writer push its watermark once.
-		w.nodes[i] = follower{lo: w.clsn + 1, sent: w.clsn, heard: now, rto: initialRTO, activated: true}
+		// The member's watermark starts at 0, so even an idle new writer pushes its watermark once.
+		w.nodes[i] = follower{
+			firstUnacked: w.committed + 1,
+			sent:         w.committed,
+			lastHeard:    now,
+			rto:          initialRTO,
+			activated:    true,
+		}
 	}
 }
 
 func (w *Writer) slot(x LSN) *slot { return &w.ring[uint64(x)&uint64(len(w.ring)-1)] }
 
-// Accessors. Err is not nil once the writer has lost the log; it then gives out nothing and commits nothing.
-func (w *Writer) Committed() LSN     { return w.clsn }
-func (w *Writer) Next() LSN          { return w.next }
-func (w *Writer) Epoch() Epoch       { return w.cfg.Epoch }
-func (w *Writer) Ensemble() Ensemble { return w.cfg.Ensemble }
-func (w *Writer) Err() error         { return w.err }
+// Committed returns the watermark: all LSNs up to it are committed.
+func (w *Writer) Committed() LSN { return w.committed }
 
-// WatermarkLag sums over the members the committed LSNs of which they are not known to have heard that they are.
+// Next returns the LSN that the next append will be assigned.
+func (w *Writer) Next() LSN { return w.next }
+
+// Epoch returns the writer's epoch.
+func (w *Writer) Epoch() Epoch { return w.cfg.Epoch }
+
+// Ensemble returns the nodes to which the writer appends.
+func (w *Writer) Ensemble() Ensemble { return w.cfg.Ensemble }
+
+// Err returns the reason why the writer has stopped, or nil. A stopped writer neither assigns nor
+// commits LSNs.
+func (w *Writer) Err() error { return w.err }
+
+// WatermarkLag returns how far each member's confirmed watermark trails the writer's, summed over
+// all members.
 func (w *Writer) WatermarkLag() (lag LSN) {
 	for i := range w.nodes {
-		// A member that has acknowledged nothing yet is not known to hold anything; what it lacks begins with this reign.
-		if wm := max(w.nodes[i].wm, w.cfg.B); wm < w.clsn {
-			lag += w.clsn - wm
+		// A member's watermark is unknown until its first ack. Count only the lag of this epoch.
+		if wm := max(w.nodes[i].watermark, w.cfg.B); wm < w.committed {
+			lag += w.committed - wm
 		}
 	}
 	return lag
 }
 
-// Full reports whether no LSN can be given out before another is committed.
-func (w *Writer) Full() bool { return w.next-1-w.clsn >= LSN(w.cfg.Settings.Window) }
+// Full reports whether the window is full, so that the next append must wait for a commit.
+func (w *Writer) Full() bool { return w.next-1-w.committed >= LSN(w.cfg.Settings.Window) }
 
-// Widen lets appends of several records grow beyond BlockBytes, up to n bytes, while much is under way
-// (FL5). 0 ends that.
-func (w *Writer) Widen(n int) { w.wide = n }
+// Widen raises the size limit of combined appends from BlockBytes to n. The higher limit applies
+// only while a lot of data is in flight (FL5). Widen(0) turns this off.
+func (w *Writer) Widen(n int) { w.wideBlockBytes = n }
 
-// Retained returns how many records the writer holds in memory, and their bytes.
-func (w *Writer) Retained() (records, bytes int) { return int(w.next - w.low), w.unack + w.kept }
+// Retained returns the number and the total size of the records that the writer keeps in memory.
+func (w *Writer) Retained() (records, bytes int) {
+	return int(w.next - w.low), w.uncommittedBytes + w.retainedBytes
+}
 
-// NeedsRecordCheck reports, once, that a node refused with a higher epoch: the driver reads the log's record and calls
-// RecordSeen. One refusal alone is not loss (X6).
+// NeedsRecordCheck reports whether a node has refused with a higher epoch since the last call. If
+// so, the driver must read the log's metadata and call RecordSeen. One refusal does not prove that
+// the writer has lost the log (X6).
 func (w *Writer) NeedsRecordCheck() bool {
-	c := w.check && w.err == nil
-	w.check = false
+	c := w.checkMetadata && w.err == nil
+	w.checkMetadata = false
 	return c
 }
 
-// RecordSeen tells the writer which epoch the log's record shows, or that the log is deleted.
+// RecordSeen passes the epoch and the deletion state in the log's metadata to the writer.
 func (w *Writer) RecordSeen(e Epoch, deleted bool) {
 	switch {
 	case w.err != nil:
@@ -258,20 +300,21 @@ func (w *Writer) RecordSeen(e Epoch, deleted bool) {
 	}
 }
 
-// Append gives out the next LSN to a copy of data, or says why not; then no LSN was given out.
+// Append copies data and assigns the next LSN to it. If Append fails, no LSN was assigned.
 func (w *Writer) Append(now Time, data []byte) (LSN, error) {
-	if err := w.room(1, len(data), len(data)); err != nil {
+	if err := w.admit(1, len(data), len(data)); err != nil {
 		return 0, err
 	}
 	size := EncodedSize(len(data))
-	w.makeWay(now, 1, size)
+	w.sendHeldIfFull(now, 1, size)
 	w.cutFor(size)
 	x := w.push(now, data, false, false)
-	w.launch(now, 1, size)
+	w.sendOrHold(now, 1, size)
 	return x, nil
 }
 
-// AppendBatch gives out consecutive LSNs to copies of recs; after any crash all of them are in the log or none.
+// AppendBatch copies recs and assigns consecutive LSNs to them. After a crash, the log contains
+// either all of these records or none.
 func (w *Writer) AppendBatch(now Time, recs [][]byte) (first, last LSN, err error) {
 	total, largest := 0, 0
 	for _, r := range recs {
@@ -281,21 +324,21 @@ func (w *Writer) AppendBatch(now Time, recs [][]byte) (first, last LSN, err erro
 	if len(recs) == 0 {
 		return 0, 0, fmt.Errorf("%w: empty batch", ErrTooLarge)
 	}
-	if err := w.room(len(recs), total, largest); err != nil {
+	if err := w.admit(len(recs), total, largest); err != nil {
 		return 0, 0, err
 	}
 	size := total + len(recs)*RecordOverhead
-	w.makeWay(now, len(recs), size)
+	w.sendHeldIfFull(now, len(recs), size)
 	w.cutFor(size)
 	first = w.next
 	for i, r := range recs {
 		last = w.push(now, r, i+1 < len(recs), i > 0)
 	}
-	w.launch(now, len(recs), size)
+	w.sendOrHold(now, len(recs), size)
 	return first, last, nil
 }
 
-func (w *Writer) room(n, bytes, largest int) error {
+func (w *Writer) admit(n, bytes, largest int) error {
 	switch {
 	case w.err != nil:
 		return w.err
@@ -304,16 +347,17 @@ func (w *Writer) room(n, bytes, largest int) error {
 			ErrTooLarge, n, bytes, MaxBatchRecords, w.cfg.Settings.Window, MaxRecordBytes)
 	case w.next+LSN(n) > MaxLSN:
 		return fmt.Errorf("%w: the log is at its last LSN", ErrTooLarge)
-	case w.next+LSN(n)-1-w.clsn > LSN(w.cfg.Settings.Window):
+	case w.next+LSN(n)-1-w.committed > LSN(w.cfg.Settings.Window):
 		return ErrWindowFull
-	case w.unack > 0 && w.unack+bytes > w.cfg.WindowBytes:
+	case w.uncommittedBytes > 0 && w.uncommittedBytes+bytes > w.cfg.WindowBytes:
 		return ErrWindowFull
 	}
 	return nil
 }
 
-// cutFor begins a new segment when size more bytes would not fit: the cut depends on sizes alone, so every node cuts at
-// the same place (A1). A record or batch never straddles two segments; one larger than a segment has its own.
+// cutFor begins a new segment if size more bytes do not fit into the current one. The cut depends
+// only on sizes, so every node cuts at the same place (A1). A record or batch never spans two
+// segments. If it exceeds the segment size, it gets a segment of its own.
 func (w *Writer) cutFor(size int) {
 	if w.segOff > 0 && w.segOff+uint64(size) > w.cfg.Settings.SegmentBytes {
 		w.segStart, w.segOff, w.segSince = w.next, 0, 0
@@ -322,10 +366,10 @@ func (w *Writer) cutFor(size int) {
 
 func (w *Writer) push(now Time, data []byte, more, inBatch bool) LSN {
 	if int(w.next-w.low) == len(w.ring) {
-		w.makeRoom()
+		w.growOrEvict()
 	}
 	x := w.next
-	w.resting = false
+	w.idle = false
 	s := w.slot(x)
 	s.data = append(s.data[:0], data...)
 	s.segStart, s.segOff, s.acks, s.again, s.more, s.inBatch = w.segStart, w.segOff, 0, 0, more, inBatch
@@ -334,14 +378,15 @@ func (w *Writer) push(now Time, data []byte, more, inBatch bool) LSN {
 	}
 	w.segOff += uint64(EncodedSize(len(data)))
 	w.next++
-	w.unack += len(data)
-	w.lastAt = now
+	w.uncommittedBytes += len(data)
+	w.lastAppend = now
 	return x
 }
 
-// makeRoom doubles the ring while it is smaller than the window and what is retained, and else forgets the oldest
-// committed LSN: the window check has made sure that there is one.
-func (w *Writer) makeRoom() {
+// growOrEvict frees a slot in a full ring. It doubles a ring that is smaller than the window plus
+// Retain. Otherwise it evicts the oldest committed record; the window check guarantees that there
+// is one.
+func (w *Writer) growOrEvict() {
 	want := int(w.cfg.Settings.Window) + w.cfg.Retain
 	if len(w.ring) < want {
 		old := w.ring
@@ -351,25 +396,29 @@ func (w *Writer) makeRoom() {
 		}
 		return
 	}
-	w.forget()
+	w.evictOldest()
 }
 
-// forget drops the oldest committed LSN from the ring, and with it the backlog of any node that still lacks it (P15).
-func (w *Writer) forget() {
+// evictOldest drops the oldest committed record from the ring. A node that still lacks the record
+// will not get it from this writer (P15).
+func (w *Writer) evictOldest() {
 	s := w.slot(w.low)
-	w.kept -= len(s.data)
+	w.retainedBytes -= len(s.data)
 	if cap(s.data) > 1<<16 {
-		s.data = nil // one large record must not pin its buffer for ever
+		s.data = nil // one large record must not pin its buffer forever
 	}
 	w.low++
 	for i := range w.nodes {
-		w.nodes[i].lo = max(w.nodes[i].lo, w.low)
+		w.nodes[i].firstUnacked = max(w.nodes[i].firstUnacked, w.low)
 	}
 }
 
-// Fill builds the message of an append send. The block is appended to buf and returned inside m; the caller owns both.
-// Fill comes before the next call of any other method: an acknowledgement may let the ring forget what a send names, and
-// another record take its slot. Fill then leaves m empty (Count 0), which must not be sent; the timer looks at the rest.
+// Fill builds the message for a SendAppend in m. It appends the record block to buf and points
+// m.Block at it. The caller owns both m and buf.
+//
+// Call Fill after TakeSends and before any other method, because an ack may evict the records of s
+// from the ring. If they are gone, Fill leaves m empty (Count 0) and m must not be sent. The resend
+// timer handles any remaining records.
 func (w *Writer) Fill(s Send, m *Append, buf []byte) []byte {
 	if s.From < w.low || s.To >= w.next {
 		*m = Append{}
@@ -381,20 +430,31 @@ func (w *Writer) Fill(s Send, m *Append, buf []byte) []byte {
 		sl := w.slot(x)
 		buf = AppendRecord(buf, sl.data, sl.more)
 	}
-	*m = Append{Log: w.cfg.Log, Epoch: w.cfg.Epoch, Label: w.cfg.Epoch, Kind: AppendNormal, Incarnation: w.cfg.Ensemble[s.Node].Incarnation,
-		First: s.From, Count: uint32(s.To - s.From + 1), SegStart: first.segStart, SegOff: first.segOff, CLSN: w.clsn, Block: buf[from:]}
+	*m = Append{
+		Log:         w.cfg.Log,
+		Epoch:       w.cfg.Epoch,
+		Label:       w.cfg.Epoch,
+		Kind:        AppendNormal,
+		Incarnation: w.cfg.Ensemble[s.Node].Incarnation,
+		First:       s.From,
+		Count:       uint32(s.To - s.From + 1),
+		SegStart:    first.segStart,
+		SegOff:      first.segOff,
+		CLSN:        w.committed,
+		Block:       buf[from:],
+	}
 	return buf
 }
 
 // sendMessages is indexed by SendKind. It does not compile if an entry is missing.
 var sendMessages [sendEnd]func(w *Writer, node int) Request = [...]func(w *Writer, node int) Request{
-	nil, // Fill makes the appends
+	nil, // Fill builds appends
 	(*Writer).activation,
 	(*Writer).pushMessage,
 }
 
-// Message builds the message of a Send that is no SendAppend, as of now. Its lists are shared and
-// not to be changed.
+// Message builds the message for s from the writer's current state. For a SendAppend, use Fill
+// instead. The slices in the message are shared and must not be modified.
 func (w *Writer) Message(s Send) Request { return sendMessages[s.Kind](w, s.Node) }
 
 func (w *Writer) activation(node int) Request {
@@ -410,14 +470,15 @@ func (w *Writer) pushMessage(node int) Request {
 	return m
 }
 
-// FillPush builds the message of a SendWatermark in the caller's memory: an idle writer pushes
-// after every append.
+// FillPush builds the message for a SendWatermark in m. This avoids an allocation, which matters
+// because a lightly loaded writer pushes its watermark after every append.
 func (w *Writer) FillPush(node int, m *Watermark) {
-	*m = Watermark{Log: w.cfg.Log, Epoch: w.cfg.Epoch, Incarnation: w.cfg.Ensemble[node].Incarnation, CLSN: w.clsn,
+	*m = Watermark{Log: w.cfg.Log, Epoch: w.cfg.Epoch, Incarnation: w.cfg.Ensemble[node].Incarnation, CLSN: w.committed,
 		Sealed: w.sealed, End: w.end}
 }
 
-// Cached returns the payload of an LSN that is still in the ring; it aliases the ring until the next call.
+// Cached returns the payload of x if it is still in the ring. The slice is valid until the next
+// call on w.
 func (w *Writer) Cached(x LSN) ([]byte, bool) {
 	if x < w.low || x >= w.next {
 		return nil, false
@@ -428,8 +489,8 @@ func (w *Writer) Cached(x LSN) ([]byte, bool) {
 // Handle applies a reply.
 func (w *Writer) Handle(now Time, m Reply) { m.toWriter(w, now) }
 
-// HandleAck applies an acknowledgement. Late, duplicated and foreign ones are harmless (R12): what counts is the
-// incarnation (PR4), the epoch, and an LSN that was given out.
+// HandleAck applies an ack. Late, duplicate and misdirected acks are harmless (R12). An ack counts
+// only if it names a member's incarnation (PR4), the writer's epoch and an assigned LSN.
 func (w *Writer) HandleAck(now Time, a *Ack) {
 	if w.err != nil || a.Log != w.cfg.Log || a.Epoch != w.cfg.Epoch {
 		return
@@ -443,26 +504,26 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 	}
 	n := &w.nodes[i]
 	if a.Status == StatusWrongIncarnation && !Mutated(w.cfg.Rules.RefusalIsGone) {
-		return // not the node's own word: its record tells whether it is gone, see NodeSeen
+		return // another process replied; only the node's record shows that it is gone (NodeSeen)
 	}
-	silent := now-n.heard > downAfter
-	n.heard = now
+	silent := now-n.lastHeard > downAfter
+	n.lastHeard = now
 	switch a.Status {
 	case StatusOK:
 		n.activated = true
 		if silent && n.rto >= maxRTO {
-			n.rto = w.baseRTO() // so long a silence was an outage, and says nothing of the path
+			n.rto = w.baseRTO() // the silence was an outage and says nothing about the round trip
 		}
-		const _ = AckDrop + 1 - AckEnd // does not compile if a kind comes after AckDrop: does it matter here?
+		const _ = AckDrop + 1 - AckEnd // a new AckKind fails to compile here, so that this switch is reviewed
 		switch a.Kind {
 		case AckAppend:
 			w.ackAppend(now, i, a, silent)
 		case AckActivate:
-			n.resendAt = now // what it missed goes out at the next tick
-			n.wmSent = 0
+			n.resendAt = now // resend the missed records at the next tick
+			n.watermarkSent = 0
 		}
-		// The watermark in an acknowledgement is what the node holds durably.
-		n.wm = max(n.wm, a.CLSN)
+		// The watermark in an ack is durable at the node.
+		n.watermark = max(n.watermark, a.CLSN)
 		if a.Kind == AckWatermark {
 			n.sealed, n.end = max(n.sealed, a.Last), max(n.end, a.First)
 		}
@@ -474,43 +535,44 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 		}
 	case StatusFenced:
 		n.promised = max(n.promised, a.Promised)
-		if n.refuses != StatusFenced {
-			n.refuses = StatusFenced
-			w.check = n.promised > w.token // our own re-open fences us too, and that is not news
+		if n.refusal != StatusFenced {
+			n.refusal = StatusFenced
+			w.checkMetadata = n.promised > w.token // being fenced by our own reopen is expected
 		}
-		w.checkReach()
+		w.checkQuorum()
 	case StatusDeleted:
 		w.err = ErrDeleted
 	case StatusConflict:
-		// One conflict is enough to end the writer. Otherwise both writers would go on, each with
-		// the LSNs that it was the first to bring to a quorum.
+		// One conflict is enough to stop the writer. Otherwise both writers would continue, and
+		// each would commit the LSNs for which it reached a quorum first.
 		w.err = fmt.Errorf("%w: node %s holds other bytes under LSNs %d to %d of epoch %d. "+
 			"Was the machine copied or resumed twice? Open the log again: that fences the other process",
 			ErrConflict, w.cfg.Ensemble[i].Node, a.First, a.Last, a.Epoch)
 	case StatusWrongIncarnation, StatusBad, StatusNotOnRecord:
-		n.refuses = a.Status
-		w.checkReach()
+		n.refusal = a.Status
+		w.checkQuorum()
 	default:
-		// Overloaded, no space, starting: unacknowledged; the resend timer tries again.
+		// The node is overloaded, out of space or starting. The resend timer tries again.
 	}
 }
 
-// checkReach ends the writer when the members that refuse it for good leave no quorum.
-func (w *Writer) checkReach() {
+// checkQuorum stops the writer if permanent refusals leave too few members for a quorum.
+func (w *Writer) checkQuorum() {
 	reach := 0
 	for i := range w.nodes {
-		if n := &w.nodes[i]; n.refuses == StatusOK || n.refuses == StatusFenced && n.promised <= w.token {
-			reach++ // fenced by our own re-open is not lost: Reopened goes on with what was given out
+		if n := &w.nodes[i]; n.refusal == StatusOK || n.refusal == StatusFenced && n.promised <= w.token {
+			reach++ // a member fenced by our own reopen still counts, because Reopened resends to it
 		}
 	}
 	if reach < w.cfg.Qw {
-		w.err = fmt.Errorf("%w: %d of %d nodes left at epoch %d, need %d: %s", w.lostKind(), reach, len(w.nodes), w.cfg.Epoch, w.cfg.Qw, w.refusals())
+		w.err = fmt.Errorf("%w: %d of %d nodes left at epoch %d, need %d: %s",
+			w.lostKind(), reach, len(w.nodes), w.cfg.Epoch, w.cfg.Qw, w.refusals())
 	}
 }
 
 func (w *Writer) lostKind() error {
 	for i := range w.nodes {
-		if w.nodes[i].refuses == StatusFenced {
+		if w.nodes[i].refusal == StatusFenced {
 			return ErrFenced
 		}
 	}
@@ -520,7 +582,7 @@ func (w *Writer) lostKind() error {
 func (w *Writer) refusals() string {
 	out := ""
 	for i := range w.nodes {
-		if r := w.nodes[i].refuses; r != StatusOK {
+		if r := w.nodes[i].refusal; r != StatusOK {
 			if out != "" {
 				out += ", "
 			}
@@ -533,22 +595,25 @@ func (w *Writer) refusals() string {
 	return out
 }
 
-// ackAppend notes what member i holds. silent: it was not heard for long, and has been probed only.
+// ackAppend marks records as stored by member i, resends the member's backlog and advances the
+// watermark. silent means that the member had been silent for so long that it was getting only
+// probes.
 func (w *Writer) ackAppend(now Time, i int, a *Ack, silent bool) {
 	if a.Append != AppendNormal || a.Last < a.First {
 		return
 	}
 	n, bit := &w.nodes[i], uint16(1)<<i
-	from, to := max(a.First, w.low), min(a.Last, w.out.flown)
+	from, to := max(a.First, w.low), min(a.Last, w.inFlight.lastSent)
 	if to >= from {
-		// Karn's rule: the answer to a record that was sent again tells nothing of the path, and leaves the longer time-out
-		// until one does. With the time of an outage as round trip every later loss would wait for the longest time-out.
+		// Karn's rule: the ack of a resent record is not a round-trip sample, so the longer timeout
+		// stays until a valid sample arrives. If an outage counted as a round trip, every later
+		// loss would wait for the maximum timeout.
 		if s := w.slot(to); (s.acks|s.again)&bit == 0 {
-			w.measure(now - s.sentAt)
+			w.sampleRTT(now - s.sentAt)
 			n.rto, n.probes = w.baseRTO(), 0
 		}
 	}
-	arrived := 0 // appends that were sent again
+	arrived := 0 // resent appends that this ack confirms
 	for x := from; x <= to; x++ {
 		s := w.slot(x)
 		if s.again&^s.acks&bit != 0 && !s.inBatch {
@@ -556,49 +621,51 @@ func (w *Writer) ackAppend(now Time, i int, a *Ack, silent bool) {
 		}
 		s.acks |= bit
 	}
-	lo := n.lo
-	for n.lo <= w.out.flown && w.slot(n.lo).acks&bit != 0 {
-		n.lo++
+	lo := n.firstUnacked
+	for n.firstUnacked <= w.inFlight.lastSent && w.slot(n.firstUnacked).acks&bit != 0 {
+		n.firstUnacked++
 	}
-	if n.lo > lo {
-		// Not for what is acknowledged above: as long as that goes on, a record that was lost twice would wait for ever.
+	if n.firstUnacked > lo {
+		// Restart the timer only when the oldest gap closes. If acks above the gap restarted it, a
+		// record that was lost twice could wait forever.
 		n.resendAt = now + n.rto
 	}
 	if arrived > 0 {
-		// Two for each that arrived: a backlog drains in a few round trips, and what is under way at most doubles with each.
-		burst := min(2*arrived, maxRelease)
+		// Resend two appends for each one that arrived. A backlog then drains in a few round trips,
+		// and the data in flight at most doubles per round trip.
+		burst := min(2*arrived, maxResendPerAck)
 		if silent {
 			burst = resendBurst // this was the probe
 		}
-		w.sendAgain(now, i, max(n.lo, n.resent+1), burst)
+		w.sendAgain(now, i, max(n.firstUnacked, n.resent+1), burst)
 	}
-	if to >= from && n.lo < from && !silent {
-		w.sendPassed(now, i, from, w.slot(to).sentAt)
+	if to >= from && n.firstUnacked < from && !silent {
+		w.fastRetransmit(now, i, from, w.slot(to).sentAt)
 	}
 	w.advance()
-	w.land(now)
+	w.sendAfterCommit(now)
 }
 
-func (w *Writer) measure(d Time) {
-	if w.srtt == 0 {
-		w.srtt, w.rttvar = d, d/2
+func (w *Writer) sampleRTT(d Time) {
+	if w.smoothedRTT == 0 {
+		w.smoothedRTT, w.rttDeviation = d, d/2
 		return
 	}
-	off := d - w.srtt
-	w.rttvar += (max(off, -off) - w.rttvar) / 4
-	w.srtt += off / 8
+	off := d - w.smoothedRTT
+	w.rttDeviation += (max(off, -off) - w.rttDeviation) / 4
+	w.smoothedRTT += off / 8
 }
 
 func (w *Writer) baseRTO() Time {
-	if w.srtt == 0 {
+	if w.smoothedRTT == 0 {
 		return initialRTO
 	}
-	return max(minRTO, min(maxRTO, 4*w.srtt))
+	return max(minRTO, min(maxRTO, 4*w.smoothedRTT))
 }
 
-// advance commits in order (P9).
+// advance commits, in order, the records that have reached a quorum (P9).
 func (w *Writer) advance() {
-	for x := w.clsn + 1; x < w.next; x++ {
+	for x := w.committed + 1; x < w.next; x++ {
 		s := w.slot(x)
 		qw := w.cfg.Qw
 		if Mutated(w.cfg.Rules.CommitBelowQuorum) {
@@ -610,13 +677,13 @@ func (w *Writer) advance() {
 			}
 			break
 		}
-		for y := w.clsn + 1; y <= x; y++ {
-			w.unack -= len(w.slot(y).data)
-			w.kept += len(w.slot(y).data)
+		for y := w.committed + 1; y <= x; y++ {
+			w.uncommittedBytes -= len(w.slot(y).data)
+			w.retainedBytes += len(w.slot(y).data)
 		}
-		w.clsn = x
+		w.committed = x
 	}
-	for w.kept > w.cfg.RetainBytes && w.low <= w.clsn {
-		w.forget()
+	for w.retainedBytes > w.cfg.RetainBytes && w.low <= w.committed {
+		w.evictOldest()
 	}
 }

@@ -2,7 +2,8 @@ package protocol
 
 import "testing"
 
-// linkWorld is a writer and its nodes over links of one round trip, in simulated time. A deaf node loses what is sent to it.
+// linkWorld is a writer and its nodes over links of one round trip, in simulated time. A deaf node
+// loses what is sent to it.
 type linkWorld struct {
 	t    *testing.T
 	w    *Writer
@@ -45,7 +46,7 @@ func (l *linkWorld) send() {
 		ack := &Ack{Log: testLog, Epoch: 3, Incarnation: l.w.cfg.Ensemble[s.Node].Incarnation}
 		switch s.Kind {
 		case SendWatermark:
-			ack.Kind, ack.CLSN = AckWatermark, l.w.clsn
+			ack.Kind, ack.CLSN = AckWatermark, l.w.committed
 		case SendAppend:
 			ack.Kind, ack.First, ack.Last, ack.Label = AckAppend, s.From, s.To, 3
 			l.sent += int(s.To - s.From + 1)
@@ -66,8 +67,9 @@ func (l *linkWorld) append(n int) {
 	}
 }
 
-// An outage that meets the very first append must not pass for the round trip of the path, and a full window that it has
-// left behind drains with the acknowledgements, not with the timer. Found by a newcomer: 128 records per second, for ever.
+// An outage that meets the very first append must not pass for the round trip of the path, and a
+// full window that it has left behind drains with the acknowledgements, not with the timer. Found
+// by a newcomer: 128 records per second, for ever.
 func TestWindowDrainsAfterAnOutage(t *testing.T) {
 	const window, rtt, outage = 1024, Millisecond, 5000 * Millisecond
 	for _, first := range []int{1, 50, window} { // records given out before the outage is noticed
@@ -91,9 +93,10 @@ func TestWindowDrainsAfterAnOutage(t *testing.T) {
 		for w.Committed() < window && l.turn(2*outage) {
 		}
 		if took := l.now - heard; w.Committed() != window || took > 10*rtt {
-			t.Errorf("%d records first: committed %d of %d, %d µs after the first message arrived", first, w.Committed(), window, took/1000)
+			t.Errorf("%d records first: committed %d of %d, %d µs after the first message arrived",
+				first, w.Committed(), window, took/1000)
 		}
-		if l.sent > 3*(window+2*maxRelease) {
+		if l.sent > 3*(window+2*maxResendPerAck) {
 			t.Errorf("%d records first: %d records sent to drain %d to three nodes", first, l.sent, window)
 		}
 		for l.turn(2 * outage) { // the third node has everything too
@@ -116,8 +119,9 @@ func TestWindowDrainsAfterAnOutage(t *testing.T) {
 	}
 }
 
-// A path that is slower than the first time-out is learned, though its first records are all sent again: their answers leave
-// the longer time-out, under which a record is answered before it is sent again.
+// A path that is slower than the first time-out is learned, though its first records are all sent
+// again: their answers leave the longer time-out, under which a record is answered before it is
+// sent again.
 func TestSlowPathIsLearned(t *testing.T) {
 	for _, rtt := range []Time{15 * Millisecond, 120 * Millisecond, 400 * Millisecond} {
 		w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Settings.Window = 64 })
@@ -149,7 +153,8 @@ func TestSlowPathIsLearned(t *testing.T) {
 	}
 }
 
-// A lost append is sent again when a later one is acknowledged, not when the timer fires; once, and only to the node that lacks it.
+// A lost append is sent again when a later one is acknowledged, not when the timer fires; once, and
+// only to the node that lacks it.
 func TestLostAppendIsPassed(t *testing.T) {
 	const rtt = Millisecond
 	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Settings.Window, c.Flights = 64, 8 })

@@ -12,7 +12,12 @@ func ackAll(w *Writer, now Time, mask int) {
 			if mask>>s.Node&1 == 0 {
 				continue
 			}
-			a := &Ack{Log: w.cfg.Log, Epoch: w.cfg.Epoch, Incarnation: w.cfg.Ensemble[s.Node].Incarnation, CLSN: w.clsn}
+			a := &Ack{
+				Log:         w.cfg.Log,
+				Epoch:       w.cfg.Epoch,
+				Incarnation: w.cfg.Ensemble[s.Node].Incarnation,
+				CLSN:        w.committed,
+			}
 			if s.Kind == SendAppend {
 				a.Kind, a.First, a.Last, a.Label = AckAppend, s.From, s.To, w.cfg.Epoch
 			} else {
@@ -32,8 +37,8 @@ func capacity(w *Writer) (bytes int) {
 	return bytes
 }
 
-// A writer that has been idle gives back the memory of its window, keeps its newest records for reads, and goes on as if nothing
-// had been.
+// A writer that has been idle gives back the memory of its window, keeps its newest records for
+// reads, and goes on as if nothing had been.
 func TestIdleWriterGoesToRest(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Settings.Window = 1000 })
 	now := Time(Millisecond)
@@ -49,8 +54,10 @@ func TestIdleWriterGoesToRest(t *testing.T) {
 	now += 100 * Millisecond
 	w.Tick(now)
 	ackAll(w, now, 7) // the watermark
-	if records, bytes := w.Retained(); w.Committed() != base+900 || records != 900 || bytes < 900*2000 || len(w.ring) != 1024 {
-		t.Fatalf("committed %d, %d records of %d bytes are kept, ring of %d", w.Committed(), records, bytes, len(w.ring))
+	if records, bytes := w.Retained(); w.Committed() != base+900 || records != 900 || bytes < 900*2000 ||
+		len(w.ring) != 1024 {
+		t.Fatalf("committed %d, %d records of %d bytes are kept, ring of %d",
+			w.Committed(), records, bytes, len(w.ring))
 	}
 	if at := w.NextTick(); at != last+idleAfter {
 		t.Fatalf("the next tick is due at %d, want %d", at, last+idleAfter)
@@ -62,8 +69,10 @@ func TestIdleWriterGoesToRest(t *testing.T) {
 	now = last + idleAfter
 	w.Tick(now)
 	records, bytes := w.Retained()
-	if !w.Resting() || records != 8 || bytes > idleBytes || len(w.ring) != idleRecords || capacity(w) > idleBytes+idleRecords*64 {
-		t.Fatalf("resting %v: %d records of %d bytes, ring of %d with %d bytes", w.Resting(), records, bytes, len(w.ring), capacity(w))
+	if !w.Resting() || records != 8 || bytes > idleBytes || len(w.ring) != idleRecords ||
+		capacity(w) > idleBytes+idleRecords*64 {
+		t.Fatalf("resting %v: %d records of %d bytes, ring of %d with %d bytes",
+			w.Resting(), records, bytes, len(w.ring), capacity(w))
 	}
 	if at := w.NextTick(); at != never {
 		t.Errorf("a resting writer wants a tick at %d", at)
@@ -96,7 +105,8 @@ func TestIdleWriterGoesToRest(t *testing.T) {
 	}
 }
 
-// While a member lacks something it is kept for it, for ten minutes; what is not committed is kept for ever.
+// While a member lacks something it is kept for it, for ten minutes; what is not committed is kept
+// for ever.
 func TestIdleWriterKeepsWhatAMemberLacks(t *testing.T) {
 	for _, c := range []struct {
 		mask int
@@ -110,7 +120,7 @@ func TestIdleWriterKeepsWhatAMemberLacks(t *testing.T) {
 			}
 		}
 		ackAll(w, now, c.mask)
-		if at := w.restAt(); at != c.rest && at != now+c.rest {
+		if at := w.idleAt(); at != c.rest && at != now+c.rest {
 			t.Errorf("acknowledged by %03b: rest at %d, want %d", c.mask, at, now+c.rest)
 		}
 		for _, at := range []Time{now + idleAfter, now + idleAnyway} {

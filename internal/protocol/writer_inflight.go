@@ -1,99 +1,110 @@
 package protocol
 
-// Flights: when a record leaves. A send costs the writer's process a system call and each node a message, whatever is in it, so
-// records share one when they come faster than the answers; and yet none waits for others that may never come:
+// inFlight tracks the sends that are not committed yet, to decide when the next record is sent.
 //
-//	G1  While fewer than Flights sends are under way (not committed), a record leaves at once. One record at a time is never held.
-//	G2  Else it is held, and leaves with all that are held then when the oldest send is committed: the quorum's answer is the
-//	    clock, there is no timer. It waits for what it would have waited for at the nodes, where a commit is under way.
-//	G3  What fills a datagram leaves at once, and is no flight: it shares its costs among as many records as it can.
-//	G4  When a send is not answered in time, what is held leaves too. It does not wait for what the network has lost, and a node that
-//	    is left alone holds all that was given out.
-//	G5  After Widen, while more than wideFrom full datagrams are not committed, G3 begins at a larger size: a writer with much
-//	    under way makes a few large sends of it. With less under way its records would wait for each other too long.
+// A send costs the writer one system call and each node one message, whatever its size. Records
+// therefore share a send when they arrive faster than the acks. But a record never waits for
+// further records, which may never come. The rules are:
 //
-// This is Nagle's rule (RFC 896) as Minshall changed it, with K small sends under way instead of one. A record waits for the K-th part of
-// a round trip at most, about, and a round trip costs K sends at most that do not fill a datagram. With one, a record waits for a whole
-// round trip, in which the nodes may be idle; what 1, 2 and 4 cost was measured (docs/BENCHMARKS.md, "The append path").
+//   - While fewer than WriterConfig.Flights sends are in flight (not committed), a record is sent
+//     at once. A caller that appends one record at a time is never delayed (FL1).
+//   - Otherwise the record is held back. All held records are sent when the oldest send commits, so
+//     acks set the pace and no timer is needed. The record would have waited for that commit at the
+//     nodes anyway (FL2).
+//   - A full datagram is sent at once and does not count as in flight. It already spreads its cost
+//     over as many records as possible (FL3).
+//   - When a send times out, the held records are sent too. They do not wait for a message that the
+//     network has lost, and a sole surviving node receives every assigned LSN (FL4).
+//   - After Widen, FL3 uses a larger size while more than widenAbove full datagrams are
+//     uncommitted. A busy writer then makes a few large sends. With less data in flight, records
+//     would wait too long for such a send to fill (FL5).
 //
-// A held record has its LSN and its place in its segment, so nothing else depends on when it leaves: it is committed in order (P9),
-// spent (P10), in the window, and a member is asked for nothing above flown.
-type flights struct {
-	flown LSN // highest LSN that was sent; what is above is held
-	bytes int // encoded, of what is held
-	n     int // sends under way that did not fill a datagram
-	ends  [maxFlights]LSN
+// This is Minshall's variant of Nagle's algorithm (RFC 896), with K small sends in flight instead
+// of one. A record waits for at most about 1/K of a round trip, and each round trip has at most K
+// small sends. With K = 1 a record waits for a whole round trip while the nodes may be idle.
+// docs/BENCHMARKS.md, "The append path", has measurements for K = 1, 2 and 4.
+//
+// A held record already has its LSN and its position in a segment, so nothing else depends on when
+// it is sent. It commits in order (P9), its LSN is spent (P10), and it counts against the window.
+// The writer expects no acks above lastSent.
+type inFlight struct {
+	lastSent  LSN             // highest LSN sent; higher ones are held back
+	heldBytes int             // encoded size of the held records
+	count     int             // number of sends in flight that did not fill a datagram
+	ends      [maxFlights]LSN // last LSN of each such send, oldest first
 }
 
 const (
 	defaultFlights = 4
 	maxFlights     = 8
-	wideFrom       = 12
+	widenAbove     = 12
 )
 
-// begin notes a send up to LSN end; what is committed already is none.
-func (f *flights) begin(end, committed LSN) {
+// begin tracks a send whose last LSN is end, unless that LSN is already committed.
+func (f *inFlight) begin(end, committed LSN) {
 	if end > committed {
-		f.ends[f.n] = end
-		f.n++
+		f.ends[f.count] = end
+		f.count++
 	}
 }
 
-// land forgets the sends that are committed.
-func (f *flights) land(committed LSN) {
+// dropCommitted stops tracking the sends that are committed.
+func (f *inFlight) dropCommitted(committed LSN) {
 	done := 0
-	for done < f.n && f.ends[done] <= committed {
+	for done < f.count && f.ends[done] <= committed {
 		done++
 	}
 	if done > 0 {
-		f.n = copy(f.ends[:], f.ends[done:f.n])
-		clear(f.ends[f.n:]) // states that behave alike are equal: the explorer compares them
+		f.count = copy(f.ends[:], f.ends[done:f.count])
+		clear(f.ends[f.count:]) // the explorer needs equivalent states to compare equal
 	}
 }
 
-// Held returns how many records were given out and not sent yet.
-func (w *Writer) Held() int { return int(w.next - 1 - w.out.flown) }
+// Held returns the number of records that have an LSN but have not been sent yet.
+func (w *Writer) Held() int { return int(w.next - 1 - w.inFlight.lastSent) }
 
-// fits reports whether count more records of size bytes would share a datagram with what is held.
+// fits reports whether count more records, of size bytes in total, fit into one datagram with the
+// held records.
 func (w *Writer) fits(count, size int) bool {
-	most := w.cfg.BlockBytes
-	if w.wide > most && w.unack > wideFrom*most {
-		most = w.wide
+	limit := w.cfg.BlockBytes
+	if w.wideBlockBytes > limit && w.uncommittedBytes > widenAbove*limit {
+		limit = w.wideBlockBytes
 	}
-	return w.out.bytes+size <= most && w.Held()+count <= MaxBatchRecords
+	return w.inFlight.heldBytes+size <= limit && w.Held()+count <= MaxBatchRecords
 }
 
-// makeWay sends what is held if the record, or the batch of count, that is about to be given out does not fit in with it.
-func (w *Writer) makeWay(now Time, count, size int) {
-	if w.out.bytes > 0 && !w.fits(count, size) {
-		w.release(now)
+// sendHeldIfFull sends the held records if the next record or batch does not fit into their
+// datagram.
+func (w *Writer) sendHeldIfFull(now Time, count, size int) {
+	if w.inFlight.heldBytes > 0 && !w.fits(count, size) {
+		w.sendHeld(now)
 	}
 }
 
-// launch sends the record or batch of size bytes that was given out last, or holds it.
-func (w *Writer) launch(now Time, count, size int) {
-	w.out.bytes += size
+// sendOrHold sends the newest record or batch, or holds it back (FL1 to FL3).
+func (w *Writer) sendOrHold(now Time, count, size int) {
+	w.inFlight.heldBytes += size
 	switch {
-	case w.out.n < w.cfg.Flights:
-		w.release(now)
-		w.out.begin(w.out.flown, w.clsn)
-	case !w.fits(count, size): // another like it
-		w.release(now)
+	case w.inFlight.count < w.cfg.Flights:
+		w.sendHeld(now)
+		w.inFlight.begin(w.inFlight.lastSent, w.committed)
+	case !w.fits(count, size): // another one of this size would not fit
+		w.sendHeld(now)
 	}
 }
 
-// land sends what is held if a flight is over.
-func (w *Writer) land(now Time) {
-	w.out.land(w.clsn)
-	if w.out.bytes > 0 && w.out.n < w.cfg.Flights {
-		w.release(now)
-		w.out.begin(w.out.flown, w.clsn)
+// sendAfterCommit sends the held records if a send in flight has committed (FL2).
+func (w *Writer) sendAfterCommit(now Time) {
+	w.inFlight.dropCommitted(w.committed)
+	if w.inFlight.heldBytes > 0 && w.inFlight.count < w.cfg.Flights {
+		w.sendHeld(now)
+		w.inFlight.begin(w.inFlight.lastSent, w.committed)
 	}
 }
 
-// release sends what is held, in as few messages as the cuts of segments allow.
-func (w *Writer) release(now Time) {
-	for x := w.out.flown + 1; x < w.next; {
+// sendHeld sends the held records in as few messages as the segment boundaries allow.
+func (w *Writer) sendHeld(now Time) {
+	for x := w.inFlight.lastSent + 1; x < w.next; {
 		first := w.slot(x)
 		last := x
 		for last+1 < w.next && w.slot(last+1).segStart == first.segStart {
@@ -102,36 +113,37 @@ func (w *Writer) release(now Time) {
 		w.sendNew(now, x, last)
 		x = last + 1
 	}
-	w.out.flown, w.out.bytes = w.next-1, 0
+	w.inFlight.lastSent, w.inFlight.heldBytes = w.next-1, 0
 }
 
-// sendNew queues [from, to] to every member that takes appends.
+// sendNew queues [from, to] for every member that accepts appends.
 func (w *Writer) sendNew(now Time, from, to LSN) {
 	for x := from; x <= to; x++ {
 		w.slot(x).sentAt = now
 	}
 	for i := range w.nodes {
 		n := &w.nodes[i]
-		if n.refuses != StatusOK || !n.activated || now-n.heard > downAfter && n.lo < from {
-			continue // it catches up by resend once it answers
+		if n.refusal != StatusOK || !n.activated || now-n.lastHeard > downAfter && n.firstUnacked < from {
+			continue // resends let the node catch up once it replies
 		}
 		w.outbox = append(w.outbox, Send{Node: i, Kind: SendAppend, From: from, To: to})
 		n.sent = max(n.sent, to)
-		n.wmSent = w.clsn
-		if n.lo == from {
+		n.watermarkSent = w.committed
+		if n.firstUnacked == from {
 			n.resendAt = now + n.rto
-			n.heard = now // silence counts from the first append that goes unanswered
+			n.lastHeard = now // silence counts from the first unacknowledged append
 		}
 	}
 }
 
-// TakeSends moves what is to be sent into dst and returns it. Adjacent appends to one node are joined up to BlockBytes.
+// TakeSends moves the queued sends to dst and returns the extended slice. It joins adjacent appends
+// to the same node, up to BlockBytes.
 func (w *Writer) TakeSends(dst []Send) []Send {
 	var last [MaxEnsemble]int // per member: 1 + the index of its last send in dst
 	for _, s := range w.outbox {
 		if s.Kind == SendAppend {
 			if s.From < w.low {
-				continue // committed and forgotten since; the resend timer looks at what is left
+				continue // committed and evicted in the meantime; the resend timer handles the rest
 			}
 			if i := last[s.Node]; i > 0 && w.joins(dst[i-1], s) {
 				dst[i-1].To = s.To
@@ -146,6 +158,8 @@ func (w *Writer) TakeSends(dst []Send) []Send {
 }
 
 func (w *Writer) joins(p, s Send) bool {
-	return p.Kind == SendAppend && p.To+1 == s.From && p.Again == s.Again && w.slot(p.From).segStart == w.slot(s.To).segStart &&
-		s.To-p.From < MaxBatchRecords && int(w.slot(s.To).segOff-w.slot(p.From).segOff)+EncodedSize(len(w.slot(s.To).data)) <= w.cfg.BlockBytes
+	return p.Kind == SendAppend && p.To+1 == s.From && p.Again == s.Again &&
+		w.slot(p.From).segStart == w.slot(s.To).segStart &&
+		s.To-p.From < MaxBatchRecords &&
+		int(w.slot(s.To).segOff-w.slot(p.From).segOff)+EncodedSize(len(w.slot(s.To).data)) <= w.cfg.BlockBytes
 }

@@ -30,7 +30,7 @@ func appendN(t *testing.T, w *Writer, now Time, n, size int) {
 	}
 }
 
-// G1 to G3, and that an acknowledgement of what is held counts for nobody.
+// FL1 to FL3, and that an acknowledgement of what is held counts for nobody.
 func TestFlights(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) {
 		c.Flights, c.BlockBytes, c.Settings.Window = 2, 10*EncodedSize(100), 1000
@@ -81,14 +81,14 @@ func TestFlights(t *testing.T) {
 	ack(now, 3, 5) // what filled a datagram is no flight, so one is free
 	flightSends(t, w, Range{20, 20})
 	ack(now, 6, 20)
-	if w.Committed() != 20 || w.out.n != 0 || w.out.ends != ([maxFlights]LSN{}) {
-		t.Fatalf("committed %d, flights %+v", w.Committed(), w.out)
+	if w.Committed() != 20 || w.inFlight.count != 0 || w.inFlight.ends != ([maxFlights]LSN{}) {
+		t.Fatalf("committed %d, flights %+v", w.Committed(), w.inFlight)
 	}
 	appendN(t, w, now, 1, 100)
 	flightSends(t, w, Range{21, 21})
 }
 
-// G4: what is held leaves with the first time-out, once, to the members that are there.
+// FL4: what is held leaves with the first time-out, once, to the members that are there.
 func TestHeldLeavesWithTheTimeOut(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Flights = 1 })
 	appendN(t, w, Millisecond, 4, 100)
@@ -113,7 +113,8 @@ func TestHeldLeavesWithTheTimeOut(t *testing.T) {
 	flightSends(t, w) // the flight is still under way
 }
 
-// What is held across the cut of a segment leaves as two messages, and what a re-open sends again is one flight.
+// What is held across the cut of a segment leaves as two messages, and what a re-open sends again
+// is one flight.
 func TestFlightsAcrossACutAndAReopen(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Flights, c.BlockBytes, c.Settings.Window = 1, 1<<20, 1000 })
 	per := MinSegmentBytes / EncodedSize(1000)
@@ -133,8 +134,8 @@ func TestFlightsAcrossACutAndAReopen(t *testing.T) {
 		t.Fatal(err)
 	}
 	last := cut + 7
-	if w.out.flown != last || w.out.bytes != 0 || w.out.n != 1 {
-		t.Fatalf("after the re-open: %+v", w.out)
+	if w.inFlight.lastSent != last || w.inFlight.heldBytes != 0 || w.inFlight.count != 1 {
+		t.Fatalf("after the re-open: %+v", w.inFlight)
 	}
 	w.TakeSends(nil)
 	appendN(t, w, 5, 1, 1000)

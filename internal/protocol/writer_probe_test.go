@@ -2,7 +2,8 @@ package protocol
 
 import "testing"
 
-// probeWorld is a writer with one record in flight at a time on a path of a tenth of a millisecond that it knows.
+// probeWorld is a writer with one record in flight at a time on a path of a tenth of a millisecond
+// that it knows.
 func probeWorld(t *testing.T) (l *linkWorld, step func() (took Time)) {
 	w := testWriter(t, 3, 2, nil)
 	l = &linkWorld{t: t, w: w, rtt: Millisecond / 10, deaf: func(int, LSN, Time) bool { return false }}
@@ -22,8 +23,9 @@ func probeWorld(t *testing.T) (l *linkWorld, step func() (took Time)) {
 	return l, step
 }
 
-// With one record in flight nothing later is acknowledged that would tell of a loss: the record goes again after some round trips, not
-// after the time-out, and only to who has not acknowledged it.
+// With one record in flight nothing later is acknowledged that would tell of a loss: the record
+// goes again after some round trips, not after the time-out, and only to who has not acknowledged
+// it.
 func TestLostAppendIsProbed(t *testing.T) {
 	l, step := probeWorld(t)
 	lost, begin := l.w.Next(), l.now
@@ -35,7 +37,8 @@ func TestLostAppendIsProbed(t *testing.T) {
 	if l.sent != 5 {
 		t.Errorf("the lost append was sent %d times: three nodes, and two again", l.sent)
 	}
-	// A minority that loses it delays nobody: there is no hurry, the time-out of the node or what follows is enough.
+	// A minority that loses it delays nobody: there is no hurry, the time-out of the node or what
+	// follows is enough.
 	lost, begin = l.w.Next(), l.now
 	l.deaf = func(node int, from LSN, now Time) bool { return node == 0 && from == lost && now == begin }
 	l.sent = 0
@@ -50,7 +53,8 @@ func TestLostAppendIsProbed(t *testing.T) {
 	}
 }
 
-// Nodes that become slow are not probed for ever: each probe that was for nothing doubles the time to the next, until the path is known.
+// Nodes that become slow are not probed for ever: each probe that was for nothing doubles the time
+// to the next, until the path is known.
 func TestProbesBackOff(t *testing.T) {
 	for _, slow := range []Time{3 * Millisecond, 5 * Millisecond, 9 * Millisecond} {
 		l, step := probeWorld(t)

@@ -34,7 +34,8 @@ func okAck(inc Incarnation, from, to LSN) *Ack {
 	return &Ack{Log: testLog, Epoch: 3, Incarnation: inc, Kind: AckAppend, First: from, Last: to, Label: 3}
 }
 
-// writerModel is the dumb second implementation: every record that was ever given out, and who acknowledged it.
+// writerModel is the dumb second implementation: every record that was ever given out, and who
+// acknowledged it.
 type writerModel struct {
 	data    []string // LSN x at x − 1
 	batchTo []LSN    // last LSN of the batch of x
@@ -62,7 +63,8 @@ func TestWriterAgainstModel(t *testing.T) {
 			dead = rng.IntN(n)
 		}
 		w := testWriter(t, n, qw, func(c *WriterConfig) {
-			c.Settings.Window, c.Retain, c.RetainBytes, c.BlockBytes = uint32(window), 1+rng.IntN(20), 1+rng.IntN(4000), 20+rng.IntN(200)
+			c.Settings.Window, c.Retain, c.RetainBytes, c.BlockBytes =
+				uint32(window), 1+rng.IntN(20), 1+rng.IntN(4000), 20+rng.IntN(200)
 			c.Tail, c.Start = LSN(rng.IntN(50)), 1
 		})
 		base := w.cfg.Tail
@@ -80,7 +82,8 @@ func TestWriterAgainstModel(t *testing.T) {
 				}
 				var recs [][]byte
 				for j := range k {
-					recs = append(recs, []byte(strings.Repeat(string(rune('a'+len(m.data)%26)), rng.IntN(40))+fmt.Sprint(".", len(m.data)+j)))
+					recs = append(recs, []byte(strings.Repeat(string(rune('a'+len(m.data)%26)), rng.IntN(40))+
+						fmt.Sprint(".", len(m.data)+j)))
 				}
 				var first, last LSN
 				var err error
@@ -104,7 +107,8 @@ func TestWriterAgainstModel(t *testing.T) {
 					t.Fatalf("seed %d step %d: LSNs %d to %d after %d", seed, step, first, last, base+LSN(len(m.data)))
 				}
 				for j := range k {
-					m.data, m.first, m.batchTo = append(m.data, string(recs[j])), append(m.first, first), append(m.batchTo, last)
+					m.data, m.first, m.batchTo =
+						append(m.data, string(recs[j])), append(m.first, first), append(m.batchTo, last)
 					m.acks = append(m.acks, map[Incarnation]bool{})
 				}
 			case 2:
@@ -152,33 +156,38 @@ func TestWriterAgainstModel(t *testing.T) {
 			if w.Err() != nil {
 				t.Fatalf("seed %d step %d: %v", seed, step, w.Err())
 			}
-			// Memory: the window and what is retained, rounded up to a power of two, dead node or not.
+			// Memory: the window and what is retained, rounded up to a power of two, dead node or
+			// not.
 			if limit := 2 * max(16, window+w.cfg.Retain); len(w.ring) > limit {
-				t.Fatalf("seed %d step %d: ring of %d slots for window %d, retain %d", seed, step, len(w.ring), window, w.cfg.Retain)
+				t.Fatalf("seed %d step %d: ring of %d slots for window %d, retain %d",
+					seed, step, len(w.ring), window, w.cfg.Retain)
 			}
-			if w.kept > w.cfg.RetainBytes {
-				t.Fatalf("seed %d step %d: %d bytes retained, limit %d", seed, step, w.kept, w.cfg.RetainBytes)
+			if w.retainedBytes > w.cfg.RetainBytes {
+				t.Fatalf("seed %d step %d: %d bytes retained, limit %d", seed, step, w.retainedBytes, w.cfg.RetainBytes)
 			}
 			kept, unack := 0, 0
 			for x := w.low; x < w.next; x++ {
 				d, ok := w.Cached(x)
 				if !ok || string(d) != m.data[x-base-1] {
-					t.Fatalf("seed %d step %d: LSN %d is kept as %q, was given out as %q", seed, step, x, d, m.data[x-base-1])
+					t.Fatalf("seed %d step %d: LSN %d is kept as %q, was given out as %q",
+						seed, step, x, d, m.data[x-base-1])
 				}
-				if x <= w.clsn {
+				if x <= w.committed {
 					kept += len(d)
 				} else {
 					unack += len(d)
 				}
 			}
-			if kept != w.kept || unack != w.unack {
-				t.Fatalf("seed %d step %d: kept %d, unack %d; counted %d, %d", seed, step, w.kept, w.unack, kept, unack)
+			if kept != w.retainedBytes || unack != w.uncommittedBytes {
+				t.Fatalf("seed %d step %d: kept %d, unack %d; counted %d, %d",
+					seed, step, w.retainedBytes, w.uncommittedBytes, kept, unack)
 			}
 		}
 	}
 }
 
-// checkAppend: same bytes under the same LSN for ever (PR6), whole batches only, and the place that the sizes say (A1).
+// checkAppend: same bytes under the same LSN for ever (PR6), whole batches only, and the place that
+// the sizes say (A1).
 func checkAppend(t *testing.T, seed uint64, m *writerModel, base LSN, a *Append, place map[LSN][2]uint64) {
 	t.Helper()
 	if err := CheckBlock(a.Block, a.Count); err != nil {
@@ -192,7 +201,8 @@ func checkAppend(t *testing.T, seed uint64, m *writerModel, base LSN, a *Append,
 		data, more, tail, _ := NextRecord(rest)
 		rest = tail
 		if string(data) != m.data[x-base-1] || more != (x < m.batchTo[x-base-1]) {
-			t.Fatalf("seed %d: LSN %d is sent as %q (more %v), was given out as %q", seed, x, data, more, m.data[x-base-1])
+			t.Fatalf("seed %d: LSN %d is sent as %q (more %v), was given out as %q",
+				seed, x, data, more, m.data[x-base-1])
 		}
 		at := [2]uint64{uint64(a.SegStart), off}
 		if old, ok := place[x]; ok && old != at {
@@ -200,7 +210,8 @@ func checkAppend(t *testing.T, seed uint64, m *writerModel, base LSN, a *Append,
 		}
 		place[x] = at
 		if prev, ok := place[x-1]; ok && prev[0] == at[0] && prev[1]+uint64(EncodedSize(len(m.data[x-base-2]))) != off {
-			t.Fatalf("seed %d: LSN %d at offset %d, its predecessor of %d bytes at %d", seed, x, off, len(m.data[x-base-2]), prev[1])
+			t.Fatalf("seed %d: LSN %d at offset %d, its predecessor of %d bytes at %d",
+				seed, x, off, len(m.data[x-base-2]), prev[1])
 		}
 		off += uint64(EncodedSize(len(data)))
 	}
@@ -240,8 +251,8 @@ func TestDeadNodeCostsBoundedMemory(t *testing.T) {
 		w.Tick(now)
 		sends = w.TakeSends(sends[:0])
 		most = max(most, len(sends))
-		if len(w.ring) > 256 || w.kept > 1<<16 {
-			t.Fatalf("LSN %d: ring of %d slots, %d bytes retained", i, len(w.ring), w.kept)
+		if len(w.ring) > 256 || w.retainedBytes > 1<<16 {
+			t.Fatalf("LSN %d: ring of %d slots, %d bytes retained", i, len(w.ring), w.retainedBytes)
 		}
 	}
 	if w.Committed() != 20000 {
@@ -251,8 +262,8 @@ func TestDeadNodeCostsBoundedMemory(t *testing.T) {
 		t.Errorf("%d messages in one step", most)
 	}
 	// It comes back, and its backlog is what is still kept, not what it missed.
-	if n := w.nodes[2]; n.lo < w.low {
-		t.Errorf("node 3 is owed LSN %d, the ring begins at %d", n.lo, w.low)
+	if n := w.nodes[2]; n.firstUnacked < w.low {
+		t.Errorf("node 3 is owed LSN %d, the ring begins at %d", n.firstUnacked, w.low)
 	}
 	w.HandleAck(11000*Millisecond, okAck(3, w.low, w.low))
 	w.Tick(12000 * Millisecond)
@@ -286,7 +297,8 @@ func TestWriterRefusals(t *testing.T) {
 	if w.Next() != 2 {
 		t.Errorf("refusals gave out LSNs: next is %d", w.Next())
 	}
-	// One record larger than the window's bytes goes when nothing else is out (else it never could).
+	// One record larger than the window's bytes goes when nothing else is out (else it never
+	// could).
 	w.HandleAck(0, okAck(1, 1, 1))
 	w.HandleAck(0, okAck(2, 1, 1))
 	if _, err := w.Append(0, make([]byte, 200)); err != nil {

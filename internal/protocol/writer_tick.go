@@ -8,8 +8,8 @@ import (
 // never is a time that no clock reaches.
 const never Time = 1<<63 - 1
 
-// Tick does what is due: appends again what a member has not acknowledged, Activate again, the watermark when no append
-// has carried it, and the cut of an old segment.
+// Tick runs the timers that are due. It cuts an old segment, resends unacknowledged appends and
+// activations, and pushes the watermark if no append has carried it.
 func (w *Writer) Tick(now Time) {
 	if w.err != nil {
 		return
@@ -18,10 +18,10 @@ func (w *Writer) Tick(now Time) {
 	for i := range w.nodes {
 		w.tickNode(now, i)
 	}
-	w.rest(now)
+	w.shrinkIfIdle(now)
 }
 
-// NextTick returns when Tick must be called next at the latest; never if nothing is due.
+// NextTick returns the deadline for the next call of Tick, or the maximum Time if no timer is set.
 func (w *Writer) NextTick() Time {
 	if w.err != nil {
 		return never
@@ -29,32 +29,33 @@ func (w *Writer) NextTick() Time {
 	at := never
 	for i := range w.nodes {
 		n := &w.nodes[i]
-		if n.refuses != StatusOK {
+		if n.refusal != StatusOK {
 			continue
 		}
-		if n.lo <= w.out.flown || !n.activated {
+		if n.firstUnacked <= w.inFlight.lastSent || !n.activated {
 			at = min(at, n.resendAt, w.probeAt(i))
 		}
 		if w.pushDue(n) {
-			at = min(at, max(n.wmAt, w.lastAt+pushDelay))
+			at = min(at, max(n.pushAt, w.lastAppend+pushDelay))
 		}
 	}
-	if w.cfg.SegmentAge > 0 && w.segOff > 0 && w.clsn == w.next-1 {
-		// Not before all is committed: a driver that was told a time at which Tick does nothing would spin.
+	if w.cfg.SegmentAge > 0 && w.segOff > 0 && w.committed == w.next-1 {
+		// The cut needs all records committed. A deadline at which Tick does nothing would make the
+		// driver spin.
 		at = min(at, w.segSince+w.cfg.SegmentAge)
 	}
-	at = min(at, w.restAt())
+	at = min(at, w.idleAt())
 	return at
 }
 
 func (w *Writer) pushDue(n *follower) bool {
-	return n.activated && n.refuses == StatusOK && (n.wm < w.clsn || n.sealed < w.sealed || n.end < w.end)
+	return n.activated && n.refusal == StatusOK && (n.watermark < w.committed || n.sealed < w.sealed || n.end < w.end)
 }
 
-// cutAged seals a segment that has waited too long and is committed, so that an idle tail gets archived and pins no
-// file of a node's store.
+// cutAged seals a fully committed segment that has reached SegmentAge. An idle tail is then
+// archived and does not pin a file in a node's store.
 func (w *Writer) cutAged(now Time) {
-	if w.cfg.SegmentAge > 0 && w.segOff > 0 && w.clsn == w.next-1 && now-w.segSince >= w.cfg.SegmentAge {
+	if w.cfg.SegmentAge > 0 && w.segOff > 0 && w.committed == w.next-1 && now-w.segSince >= w.cfg.SegmentAge {
 		w.cutByAge = w.Seal() || w.cutByAge
 	}
 }
@@ -66,74 +67,76 @@ func (w *Writer) CutByAge() bool {
 	return cut
 }
 
-// SetFlushAge changes the age at which segments are cut, to that in the log's record. Nodes that
-// activate later get it too.
+// SetFlushAge sets the age at which segments are cut. ms is the value in the log's metadata. Nodes
+// that activate later also receive the new value.
 func (w *Writer) SetFlushAge(ms uint32) {
 	w.cfg.Settings.FlushAgeMS, w.cfg.SegmentAge = ms, Time(ms)*Millisecond
 }
 
-// Seal cuts the segment behind the last record, if that is committed; the nodes learn it with the next watermark. It
-// reports whether there was something to cut.
+// Seal ends the current segment if it is non-empty and fully committed, and reports whether it did.
+// The next watermark push notifies the nodes.
 func (w *Writer) Seal() bool {
-	if w.segOff == 0 || w.clsn != w.next-1 {
+	if w.segOff == 0 || w.committed != w.next-1 {
 		return false
 	}
 	w.sealed = w.next - 1
 	w.segStart, w.segOff, w.segSince = w.next, 0, 0
 	for i := range w.nodes {
-		w.nodes[i].wmAt = 0
+		w.nodes[i].pushAt = 0
 	}
 	return true
 }
 
-// Finish seals the log and tells the nodes that this writer assigns no more LSNs. Everything must be
-// committed; the writer must not be appended to afterwards. A node whose disk loses its latest
-// records can then tell how many there were (see shard_damage.go).
+// Finish seals the segment and notifies the nodes that this writer will assign no more LSNs. If a
+// node's disk later loses its newest records, the node knows how many there were (see
+// shard_damage.go). All records must be committed before the call, and none may be appended after
+// it.
 func (w *Writer) Finish() {
 	w.Seal()
 	w.end = w.next
 	for i := range w.nodes {
-		w.nodes[i].wmAt = 0
+		w.nodes[i].pushAt = 0
 	}
 }
 
-// Settled reports whether every LSN is committed and at least Qw members hold the watermark (and the
-// seal, and the end of a writer that has finished) durably, so that a successor finds nothing unknown.
+// Settled reports whether every LSN is committed and at least Qw members have made the watermark
+// durable. These members must also have the seal and, after Finish, the end LSN. The next writer
+// then finds no record with an unknown outcome.
 func (w *Writer) Settled() bool {
-	if w.clsn != w.next-1 {
+	if w.committed != w.next-1 {
 		return false
 	}
-	told := 0
+	confirmed := 0
 	for i := range w.nodes {
-		if n := &w.nodes[i]; n.wm >= w.clsn && n.sealed >= w.sealed && n.end >= w.end {
-			told++
+		if n := &w.nodes[i]; n.watermark >= w.committed && n.sealed >= w.sealed && n.end >= w.end {
+			confirmed++
 		}
 	}
-	return told >= w.cfg.Qw
+	return confirmed >= w.cfg.Qw
 }
 
 func (w *Writer) tickNode(now Time, i int) {
 	n := &w.nodes[i]
 	switch {
-	case n.refuses != StatusOK:
-		return // for good at this epoch: a promise never falls and an incarnation never comes back
+	case n.refusal != StatusOK:
+		return // permanent in this epoch: a promise never decreases and an incarnation never returns
 	case !n.activated:
 		if now >= n.resendAt {
 			w.outbox = append(w.outbox, Send{Node: i, Kind: SendActivate})
 			w.backoff(n, now)
 		}
 		return
-	case n.lo <= w.out.flown && now >= n.resendAt:
+	case n.firstUnacked <= w.inFlight.lastSent && now >= n.resendAt:
 		w.resend(now, i)
 	case now >= w.probeAt(i):
 		w.probe(i)
 	}
-	if w.pushDue(n) && now >= n.wmAt && now-w.lastAt >= pushDelay {
+	if w.pushDue(n) && now >= n.pushAt && now-w.lastAppend >= pushDelay {
 		w.outbox = append(w.outbox, Send{Node: i, Kind: SendWatermark})
-		n.wmSent = w.clsn
-		n.wmAt = now + max(n.rto, minRTO)
-		if now-n.heard > downAfter {
-			n.wmAt = now + maxRTO
+		n.watermarkSent = w.committed
+		n.pushAt = now + max(n.rto, minRTO)
+		if now-n.lastHeard > downAfter {
+			n.pushAt = now + maxRTO
 		}
 	}
 }
@@ -143,48 +146,52 @@ func (w *Writer) backoff(n *follower, now Time) {
 	n.resendAt = now + n.rto
 }
 
-// resend sends again what node i has not acknowledged and should have by now. A node that has been silent for long gets
-// one append as a probe.
+// resend handles a timeout of node i by resending its overdue records. A node that has long been
+// silent gets only one append, as a probe.
 func (w *Writer) resend(now Time, i int) {
 	n := &w.nodes[i]
-	w.release(now) // G4
+	w.sendHeld(now) // FL4
 	burst := resendBurst
-	if now-n.heard > downAfter {
+	if now-n.lastHeard > downAfter {
 		burst = 1
 	}
 	n.resent = 0
-	w.sendAgain(now, i, n.lo, burst)
+	w.sendAgain(now, i, n.firstUnacked, burst)
 	w.backoff(n, now)
 }
 
-// probeAt returns when the oldest record that is not committed is sent again to node i, as one message, because a quorum has not
-// acknowledged it for longer than the path takes as a rule: its mean and four mean deviations (RFC 6298), and not less than minProbe. With
-// one record in flight nothing later tells of a loss, and the time-out of minRTO is a hundred round trips of a fast network. never: it
-// has the record, or has been probed with it, or has been probed so often without an answer that the time-out comes first.
+// probeAt returns when to resend the oldest uncommitted record to node i, ahead of the timeout.
+// With only one record in flight, no later ack reveals a loss, and minRTO is a hundred round trips
+// on a fast network. The probe is due after the mean round trip plus four mean deviations (RFC
+// 6298), but not before minProbe.
+//
+// The result is never if the node has the record or was already probed with it. It is also never if
+// probes have backed off so far that the timeout comes first.
 func (w *Writer) probeAt(i int) Time {
-	n, x := &w.nodes[i], w.clsn+1
-	if x > w.out.flown || x > n.sent || x < n.lo || n.refuses != StatusOK || !n.activated {
+	n, x := &w.nodes[i], w.committed+1
+	if x > w.inFlight.lastSent || x > n.sent || x < n.firstUnacked || n.refusal != StatusOK || !n.activated {
 		return never
 	}
-	s, wait := w.slot(x), max(minProbe, w.srtt+4*w.rttvar)<<n.probes
-	if (s.acks|s.again)>>i&1 != 0 || w.srtt == 0 || wait >= n.rto {
+	s, wait := w.slot(x), max(minProbe, w.smoothedRTT+4*w.rttDeviation)<<n.probes
+	if (s.acks|s.again)>>i&1 != 0 || w.smoothedRTT == 0 || wait >= n.rto {
 		return never
 	}
 	return s.sentAt + wait
 }
 
-// probe sends node i what probeAt says. If the node is slow and nothing was lost, the record goes twice; so the next probe waits
-// twice as long, until it has answered something that was sent once (Karn's rule: only that tells how long it takes).
+// probe resends the oldest uncommitted record to node i. If the node is merely slow, the probe is a
+// duplicate. Each probe therefore doubles the wait for the next one, until the node acknowledges a
+// record that was sent only once (Karn's rule).
 func (w *Writer) probe(i int) {
-	w.sendUnit(i, w.clsn+1)
+	w.sendUnit(i, w.committed+1)
 	w.nodes[i].probes++
 }
 
-// sendAgain sends node i at most burst appends, from LSN x on, that it has not acknowledged and should have by now. It is
-// bounded: between two time-outs x only rises, so that nothing goes out twice.
+// sendAgain resends at most burst overdue appends to node i, starting at LSN x. Between two
+// timeouts x only increases, so no record is resent twice.
 func (w *Writer) sendAgain(now Time, i int, x LSN, burst int) {
 	n, bit := &w.nodes[i], uint16(1)<<i
-	for ; x <= w.out.flown && burst > 0; x++ {
+	for ; x <= w.inFlight.lastSent && burst > 0; x++ {
 		s := w.slot(x)
 		if s.acks&bit != 0 {
 			continue
@@ -201,18 +208,19 @@ func (w *Writer) sendAgain(now Time, i int, x LSN, burst int) {
 	}
 }
 
-// sendUnit sends node i the record or the batch that x is of, and returns its last LSN. A batch goes whole or not at all.
+// sendUnit resends record x to node i, together with the rest of its batch, and returns the batch's
+// last LSN. A batch is sent whole or not at all.
 func (w *Writer) sendUnit(i int, x LSN) (last LSN, sent bool) {
 	n, bit := &w.nodes[i], uint16(1)<<i
 	first := x
 	for w.slot(first).inBatch && first > w.low {
 		first--
 	}
-	for last = x; w.slot(last).more && last < w.out.flown; {
+	for last = x; w.slot(last).more && last < w.inFlight.lastSent; {
 		last++
 	}
 	if w.slot(first).inBatch {
-		n.lo = last + 1 // its head is forgotten: the rest must not travel alone
+		n.firstUnacked = last + 1 // the start of the batch was evicted, and the rest must not be sent alone
 		return last, false
 	}
 	for y := first; y <= last; y++ {
@@ -220,25 +228,26 @@ func (w *Writer) sendUnit(i int, x LSN) (last LSN, sent bool) {
 	}
 	w.outbox = append(w.outbox, Send{Node: i, Kind: SendAppend, From: first, To: last, Again: true})
 	n.sent = max(n.sent, last)
-	n.wmSent = w.clsn
+	n.watermarkSent = w.committed
 	return last, true
 }
 
-// sendPassed sends node i again what it has not acknowledged below an acknowledged record from, although it was sent half a
-// round trip before that: then the network has lost it, or its answer, and there is no need to wait for the time-out. Each record is
-// looked at once; if it is lost again the time-out remains. A path that overtakes itself by less than that is taken for no loss.
-func (w *Writer) sendPassed(now Time, i int, from LSN, sentAt Time) {
+// fastRetransmit resends records that were overtaken, without waiting for the timeout. Node i has
+// just acknowledged LSN from, which was sent at sentAt. An unacknowledged record counts as lost if
+// it was sent more than half a round trip earlier. A smaller difference is treated as reordering.
+// Each record is examined once, so a second loss waits for the timeout.
+func (w *Writer) fastRetransmit(now Time, i int, from LSN, sentAt Time) {
 	n, bit := &w.nodes[i], uint16(1)<<i
-	if n.refuses != StatusOK || !n.activated {
+	if n.refusal != StatusOK || !n.activated {
 		return
 	}
 	burst := resendBurst
-	for x := max(n.lo, n.passed+1); x < from && burst > 0; x++ {
+	for x := max(n.firstUnacked, n.lossChecked+1); x < from && burst > 0; x++ {
 		s := w.slot(x)
-		if x > n.sent || s.sentAt+w.srtt/2 >= sentAt {
+		if x > n.sent || s.sentAt+w.smoothedRTT/2 >= sentAt {
 			break
 		}
-		n.passed = x
+		n.lossChecked = x
 		if (s.acks|s.again)&bit != 0 {
 			continue
 		}
@@ -247,17 +256,20 @@ func (w *Writer) sendPassed(now Time, i int, from LSN, sentAt Time) {
 			n.resendAt = now + n.rto
 			burst--
 		}
-		n.passed, x = last, last
+		n.lossChecked, x = last, last
 	}
 }
 
-// TokenTaken tells a live writer that its own client raised the log's token to e, for a re-open. The token must follow the
-// last one that this client held: a number in between was another client's, who may have written under LSNs that this
-// writer gave out. Re-opening over that would report the other's records as committed under our LSNs (P10), and neither
-// the tail nor the history can tell: entries of equal start are one. So the writer is lost, and says so.
+// TokenTaken notifies a live writer that its own client has acquired epoch e for a reopen. The
+// writer stops with ErrFenced unless e directly follows the client's previous epoch.
+//
+// An epoch in between belonged to another client, which may have written under LSNs that this
+// writer assigned. Continuing would report that client's records as ours (P10). Neither the tail
+// nor the history reveals this case, because history entries with the same start are merged.
 func (w *Writer) TokenTaken(e Epoch) error {
 	if w.err == nil && e != w.token+1 {
-		w.err = fmt.Errorf("%w: the log's record went from epoch %d, which this writer held, to %d", ErrFenced, w.token, e)
+		w.err = fmt.Errorf("%w: the log's record went from epoch %d, which this writer held, to %d",
+			ErrFenced, w.token, e)
 	}
 	if w.err == nil {
 		w.token = e
@@ -265,42 +277,47 @@ func (w *Writer) TokenTaken(e Epoch) error {
 	return w.err
 }
 
-// Reopened moves a live writer to a new epoch of its own (P11): what was given out above the recovered tail is sent
-// again, same LSN and bytes, before anything new (P10, X7). TokenTaken comes first, once for every token, also of a
-// re-open that failed; a single one may be left out.
+// Reopened moves a live writer to a new epoch acquired by its own client (P11). Records above the
+// recovered tail are resent before any new record, with the same LSNs and bytes (P10, X7).
+//
+// The caller must first call TokenTaken for each epoch that it acquired, including those of failed
+// reopens. The call for the last epoch may be omitted.
 func (w *Writer) Reopened(now Time, cfg WriterConfig) error {
 	if err := checkWriterConfig(&cfg); err != nil {
 		return err
 	}
 	if w.err != nil && !errors.Is(w.err, ErrQuorumLost) {
-		return w.err // a writer that has lost stops
+		return w.err // a writer that has lost the log stays stopped
 	}
 	if cfg.Epoch != w.token || cfg.Epoch == w.cfg.Epoch {
 		if err := w.TokenTaken(cfg.Epoch); err != nil {
 			return err
 		}
 	}
-	if cfg.Log != w.cfg.Log || cfg.Tail >= w.next || cfg.Tail < w.clsn {
-		w.err = fmt.Errorf("%w: the open at epoch %d found tail %d, this writer has given out %d to %d", ErrFenced, cfg.Epoch, cfg.Tail, w.clsn+1, w.next-1)
+	if cfg.Log != w.cfg.Log || cfg.Tail >= w.next || cfg.Tail < w.committed {
+		w.err = fmt.Errorf("%w: the open at epoch %d found tail %d, this writer has assigned LSNs %d to %d",
+			ErrFenced, cfg.Epoch, cfg.Tail, w.committed+1, w.next-1)
 		return w.err
 	}
 	if cfg.Tail+1 < w.low {
 		w.err = ErrQuorumLost
 		return w.err
 	}
-	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes, cfg.BlockBytes = w.cfg.WindowBytes, w.cfg.Retain, w.cfg.RetainBytes, w.cfg.BlockBytes
+	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes, cfg.BlockBytes =
+		w.cfg.WindowBytes, w.cfg.Retain, w.cfg.RetainBytes, w.cfg.BlockBytes
 	cfg.Flights, cfg.SegmentAge = w.cfg.Flights, w.cfg.SegmentAge
 	w.cfg = cfg
-	w.err, w.check, w.sealed, w.end, w.srtt, w.rttvar = nil, false, 0, 0, 0, 0
+	w.err, w.checkMetadata, w.sealed, w.end, w.smoothedRTT, w.rttDeviation = nil, false, 0, 0, 0, 0
 	w.outbox = w.outbox[:0]
-	for w.clsn < cfg.Tail {
-		w.clsn++
-		w.unack -= len(w.slot(w.clsn).data)
-		w.kept += len(w.slot(w.clsn).data)
+	for w.committed < cfg.Tail {
+		w.committed++
+		w.uncommittedBytes -= len(w.slot(w.committed).data)
+		w.retainedBytes += len(w.slot(w.committed).data)
 	}
-	// Copies at or below the tail carry labels of the open; a slow node gets them from its peers or the archive.
-	for w.low <= w.clsn {
-		w.forget()
+	// The open determined the labels of the copies up to the tail. A slow node gets these copies
+	// from its peers or the archive.
+	for w.low <= w.committed {
+		w.evictOldest()
 	}
 	w.segStart, w.segOff, w.segSince = cfg.SegStart, cfg.SegOff, now
 	w.resetNodes(now)
@@ -324,7 +341,7 @@ func (w *Writer) Reopened(now Time, cfg WriterConfig) error {
 		x = last + 1
 	}
 	w.next = end
-	w.out = flights{flown: end - 1}
-	w.out.begin(end-1, w.clsn) // what is sent again is a flight of its own
+	w.inFlight = inFlight{lastSent: end - 1}
+	w.inFlight.begin(end-1, w.committed) // the resent records count as one send in flight
 	return nil
 }

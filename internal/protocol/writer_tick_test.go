@@ -2,8 +2,9 @@ package protocol
 
 import "testing"
 
-// A segment that is old enough to be cut but not committed yet must not make NextTick name a time that is past: the driver
-// would spin until the acknowledgements come. Found by the simulator (seed 2).
+// A segment that is old enough to be cut but not committed yet must not make NextTick name a time
+// that is past: the driver would spin until the acknowledgements come. Found by the simulator (seed
+// 2).
 func TestNextTickDoesNotSpinOnAgedSegment(t *testing.T) {
 	const now = 100 * Millisecond
 	w, err := NewWriter(WriterConfig{Log: 1, Epoch: 1, Start: 1, Qw: 1, Ensemble: Ensemble{{Node: "a", Incarnation: 7}},
@@ -43,7 +44,14 @@ func TestWriterTakesAFlushAge(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range w.nodes {
-			w.HandleAck(now, &Ack{Log: w.cfg.Log, Epoch: w.cfg.Epoch, Incarnation: w.cfg.Ensemble[i].Incarnation, First: x, Last: x, Label: w.cfg.Epoch})
+			w.HandleAck(now, &Ack{
+				Log:         w.cfg.Log,
+				Epoch:       w.cfg.Epoch,
+				Incarnation: w.cfg.Ensemble[i].Incarnation,
+				First:       x,
+				Last:        x,
+				Label:       w.cfg.Epoch,
+			})
 		}
 	}
 	write(0)
