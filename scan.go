@@ -199,7 +199,7 @@ func (r *Reader) records(in []protocol.Record) []Record {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range in {
-		out[i] = Record{LSN: LSN(in[i].LSN), Epoch: Epoch(r.m.Reign(in[i].LSN)), Data: in[i].Data}
+		out[i] = Record{LSN: LSN(in[i].LSN), Epoch: Epoch(r.m.EpochAt(in[i].LSN)), Data: in[i].Data}
 	}
 	return out
 }
@@ -209,7 +209,7 @@ func (r *Reader) reigns(recs []Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range recs {
-		recs[i].Epoch = Epoch(r.m.Reign(protocol.LSN(recs[i].LSN)))
+		recs[i].Epoch = Epoch(r.m.EpochAt(protocol.LSN(recs[i].LSN)))
 	}
 }
 

@@ -2,13 +2,29 @@ package protocol
 
 import "testing"
 
-// The hot path allocates nothing in steady state, at the node and at the writer (DESIGN section 7).
+// The hot path allocates nothing in steady state, at the node and at the writer.
 
 func TestShardAppendAllocatesNothing(t *testing.T) {
 	s := NewShard(5, Rules{})
 	var out Out
-	s.Step(0, 0, &Activate{Log: testLog, Epoch: 2, Incarnation: 5, Start: 1, History: History{{2, 1}}, Settings: Settings{Window: 64, SegmentBytes: MinSegmentBytes}}, &out)
-	m := &Append{Log: testLog, Epoch: 2, Label: 2, Incarnation: 5, First: 1, Count: 1, SegStart: 1, Block: AppendRecord(nil, make([]byte, 128), false)}
+	s.Step(0, 0, &Activate{
+		Log:         testLog,
+		Epoch:       2,
+		Incarnation: 5,
+		Start:       1,
+		History:     History{{2, 1}},
+		Settings:    Settings{Window: 64, SegmentBytes: MinSegmentBytes},
+	}, &out)
+	m := &Append{
+		Log:         testLog,
+		Epoch:       2,
+		Label:       2,
+		Incarnation: 5,
+		First:       1,
+		Count:       1,
+		SegStart:    1,
+		Block:       AppendRecord(nil, make([]byte, 128), false),
+	}
 	step := func() {
 		out.Reset()
 		s.Step(1, 0, m, &out)
@@ -24,7 +40,8 @@ func TestShardAppendAllocatesNothing(t *testing.T) {
 		}
 	}
 	step()
-	// One segment in some hundred appends begins a run, whose slice grows now and then: amortised to nothing.
+	// One segment in some hundred appends begins a run, whose slice grows now and then: amortised
+	// to nothing.
 	if n := testing.AllocsPerRun(2000, step); n != 0 {
 		t.Errorf("%v allocations per append", n)
 	}

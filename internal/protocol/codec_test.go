@@ -11,10 +11,25 @@ import (
 )
 
 func randomState(rng *rand.Rand) *nodeLog {
-	l := &nodeLog{id: testLog, promised: Epoch(5 + rng.IntN(9)), activated: Epoch(rng.IntN(5)), start: LSN(rng.IntN(100)), clsn: LSN(rng.IntN(100)),
-		archived: LSN(rng.IntN(100)), sealed: LSN(rng.IntN(100)), dropped: LSN(rng.IntN(100)), deleted: rng.IntN(2) == 0,
-		settings: Settings{Name: strings.Repeat("n", rng.IntN(MaxNameBytes+1)), Window: rng.Uint32(), SegmentBytes: rng.Uint64(), FlushAgeMS: rng.Uint32(),
-			Memory: rng.IntN(2) == 0, Qw: uint8(rng.IntN(16))}}
+	l := &nodeLog{
+		id:        testLog,
+		promised:  Epoch(5 + rng.IntN(9)),
+		activated: Epoch(rng.IntN(5)),
+		start:     LSN(rng.IntN(100)),
+		watermark: LSN(rng.IntN(100)),
+		archived:  LSN(rng.IntN(100)),
+		sealed:    LSN(rng.IntN(100)),
+		dropped:   LSN(rng.IntN(100)),
+		deleted:   rng.IntN(2) == 0,
+		settings: Settings{
+			Name:         strings.Repeat("n", rng.IntN(MaxNameBytes+1)),
+			Window:       rng.Uint32(),
+			SegmentBytes: rng.Uint64(),
+			FlushAgeMS:   rng.Uint32(),
+			Memory:       rng.IntN(2) == 0,
+			Qw:           uint8(rng.IntN(16)),
+		},
+	}
 	for range rng.IntN(MaxEnsemble + 1) {
 		l.settings.Peers = append(l.settings.Peers, Incarnation(rng.Uint64()))
 	}
@@ -23,7 +38,8 @@ func randomState(rng *rand.Rand) *nodeLog {
 		l.damaged = append(l.damaged, Range{20 * i, 20*i + LSN(rng.IntN(9))})
 	}
 	if rng.IntN(3) == 0 {
-		l.doubt, l.before, l.loss, l.unsure = 1+LSN(rng.IntN(200)), Epoch(rng.IntN(9)), rng.Uint32(), rng.IntN(2) == 0
+		l.doubt, l.lossEpoch, l.loss, l.unsure =
+			1+LSN(rng.IntN(200)), Epoch(rng.IntN(9)), rng.Uint32(), rng.IntN(2) == 0
 	}
 	if rng.IntN(3) == 0 {
 		l.start += 100
@@ -60,9 +76,26 @@ func TestStateRoundTrip(t *testing.T) {
 // version 3, which has no nonce.
 func TestStateOfEarlierVersions(t *testing.T) {
 	u32, u64 := binary.LittleEndian.AppendUint32, binary.LittleEndian.AppendUint64
-	l := &nodeLog{id: testLog, promised: 9, activated: 7, start: 50, clsn: 60, archived: 20, sealed: 55, dropped: 10,
-		settings: Settings{Name: "orders", Window: 8, SegmentBytes: 1 << 20, FlushAgeMS: 300, Qw: 2, Peers: []Incarnation{11, 12}},
-		history:  History{{2, 1}, {5, 30}, {7, 50}}, damaged: []Range{{21, 22}}}
+	l := &nodeLog{
+		id:        testLog,
+		promised:  9,
+		activated: 7,
+		start:     50,
+		watermark: 60,
+		archived:  20,
+		sealed:    55,
+		dropped:   10,
+		settings: Settings{
+			Name:         "orders",
+			Window:       8,
+			SegmentBytes: 1 << 20,
+			FlushAgeMS:   300,
+			Qw:           2,
+			Peers:        []Incarnation{11, 12},
+		},
+		history: History{{2, 1}, {5, 30}, {7, 50}},
+		damaged: []Range{{21, 22}},
+	}
 	for version, lost := range map[byte][]Range{stateVersionPlain: nil, stateVersionLost: {{31, 33}, {40, 49}}} {
 		l.lost = lost
 		b := []byte{version, 0}
@@ -114,7 +147,7 @@ func TestStateContradictions(t *testing.T) {
 	for name, change := range map[string]func(l *nodeLog){
 		"activated above promised": func(l *nodeLog) { l.activated = l.promised + 1 },
 		"start out of range":       func(l *nodeLog) { l.start = MaxLSN + 1 },
-		"cLSN out of range":        func(l *nodeLog) { l.clsn = MaxLSN + 1 },
+		"cLSN out of range":        func(l *nodeLog) { l.watermark = MaxLSN + 1 },
 		"archived out of range":    func(l *nodeLog) { l.archived = MaxLSN + 1 },
 		"sealed out of range":      func(l *nodeLog) { l.sealed = MaxLSN + 1 },
 		"dropped out of range":     func(l *nodeLog) { l.dropped = MaxLSN + 1 },
@@ -181,7 +214,8 @@ func TestStoredRoundTrip(t *testing.T) {
 			wantCLSN = 0 // no room for it: the node writes its state instead
 		}
 		want := Stored{Record{lsn, 4, more, start, off, data}, wantCLSN}
-		if st.CLSN != want.CLSN || st.LSN != lsn || st.Label != 4 || st.More != more || st.SegStart != start || st.SegOff != off || !bytes.Equal(st.Data, data) {
+		if st.CLSN != want.CLSN || st.LSN != lsn || st.Label != 4 || st.More != more || st.SegStart != start ||
+			st.SegOff != off || !bytes.Equal(st.Data, data) {
 			t.Fatalf("seed %d: got %+v, want %+v", seed, st, want)
 		}
 		for n := range head {
@@ -265,8 +299,10 @@ func FuzzDecodeStored(f *testing.F) {
 		if st.SegStart == 0 || st.SegStart > x || st.CLSN >= x || len(st.Data) > len(b) {
 			t.Fatalf("LSN %d: %+v", x, st)
 		}
-		again, err := DecodeStored(x, 1, append(appendStoredHead(nil, x, st.SegStart, st.SegOff, st.CLSN, st.More), st.Data...))
-		if err != nil || !bytes.Equal(again.Data, st.Data) || again.SegStart != st.SegStart || again.SegOff != st.SegOff || again.CLSN != st.CLSN {
+		again, err := DecodeStored(x, 1,
+			append(appendStoredHead(nil, x, st.SegStart, st.SegOff, st.CLSN, st.More), st.Data...))
+		if err != nil || !bytes.Equal(again.Data, st.Data) || again.SegStart != st.SegStart ||
+			again.SegOff != st.SegOff || again.CLSN != st.CLSN {
 			t.Fatalf("%v: %+v became %+v", err, st, again)
 		}
 	})
@@ -292,19 +328,36 @@ func FuzzCheckBlock(f *testing.F) {
 	})
 }
 
-// FuzzShardStep: no bytes in an Append, however wrong, make a node store part of a run or hold what it cannot read back.
+// FuzzShardStep: no bytes in an Append, however wrong, make a node store part of a run or hold what
+// it cannot read back.
 func FuzzShardStep(f *testing.F) {
-	f.Add(uint64(1), uint32(1), uint64(1), uint64(0), uint64(0), uint8(0), uint64(2), AppendRecord(nil, []byte("x"), false))
-	f.Add(uint64(3), uint32(2), uint64(2), uint64(9), uint64(7), uint8(1), uint64(2), AppendRecord(AppendRecord(nil, nil, true), nil, false))
-	f.Add(uint64(1<<64-1), uint32(2), uint64(1), uint64(0), uint64(0), uint8(0), uint64(2), AppendRecord(AppendRecord(nil, nil, true), nil, false))
-	f.Fuzz(func(t *testing.T, first uint64, count uint32, segStart, segOff, clsn uint64, kind uint8, label uint64, b []byte) {
+	f.Add(uint64(1), uint32(1), uint64(1), uint64(0), uint64(0), uint8(0), uint64(2),
+		AppendRecord(nil, []byte("x"), false))
+	f.Add(uint64(3), uint32(2), uint64(2), uint64(9), uint64(7), uint8(1), uint64(2),
+		AppendRecord(AppendRecord(nil, nil, true), nil, false))
+	f.Add(uint64(1<<64-1), uint32(2), uint64(1), uint64(0), uint64(0), uint8(0), uint64(2),
+		AppendRecord(AppendRecord(nil, nil, true), nil, false))
+	f.Fuzz(func(
+		t *testing.T, first uint64, count uint32, segStart, segOff, clsn uint64, kind uint8, label uint64, b []byte,
+	) {
 		s := NewShard(5, Rules{})
 		var out Out
 		s.Step(0, 0, &Activate{Log: testLog, Epoch: 2, Incarnation: 5, Start: 1, History: History{{2, 1}}}, &out)
 		s.Finish(&out)
 		out.Reset()
-		s.Step(0, 0, &Append{Log: testLog, Epoch: 2, Label: Epoch(label), Kind: AppendKind(kind), Incarnation: 5, First: LSN(first), Count: count,
-			SegStart: LSN(segStart), SegOff: segOff, CLSN: LSN(clsn), Block: b}, &out)
+		s.Step(0, 0, &Append{
+			Log:         testLog,
+			Epoch:       2,
+			Label:       Epoch(label),
+			Kind:        AppendKind(kind),
+			Incarnation: 5,
+			First:       LSN(first),
+			Count:       count,
+			SegStart:    LSN(segStart),
+			SegOff:      segOff,
+			CLSN:        LSN(clsn),
+			Block:       b,
+		}, &out)
 		s.Finish(&out)
 		a := out.Acks[0].Ack
 		if a.Status != StatusOK {

@@ -100,9 +100,9 @@ func (s *Shard) Endangered(
 		}
 		s.addPeers(l)
 		n, absent, rank := 0, uint64(0), 0
-		mine := weight(s.inc, l.id, 0)
+		mine := weight(s.incarnation, l.id, 0)
 		for _, p := range l.settings.Peers {
-			if p == s.inc {
+			if p == s.incarnation {
 				continue
 			}
 			down, _ := living.Down(p)
@@ -110,14 +110,14 @@ func (s *Shard) Endangered(
 			case down:
 				n++
 				absent ^= w
-			case w > mine || w == mine && p > s.inc:
+			case w > mine || w == mine && p > s.incarnation:
 				rank++
 			}
 		}
 		if n < max(1, len(l.settings.Peers)-int(l.settings.Qw)) {
 			continue
 		}
-		limit, _ := l.held.highest()
+		limit, _ := l.stored.highest()
 		visit(l.id, rank, limit, absent)
 	}
 }
@@ -125,7 +125,7 @@ func (s *Shard) Endangered(
 // addPeers records the other nodes that a log depends on.
 func (s *Shard) addPeers(l *nodeLog) {
 	for _, p := range l.settings.Peers {
-		if p != s.inc {
+		if p != s.incarnation {
 			s.peers[p] = true
 		}
 	}
@@ -142,6 +142,6 @@ func (s *Shard) Snapshot(log LogID, limit LSN, now Time, visit func(Segment)) {
 	if l == nil || l.deleted {
 		return
 	}
-	l.flushable(s.inc, now, l.archived+1, min(limit, l.clsn), s.rules, visit)
-	l.flushable(s.inc, now, max(l.archived, l.clsn)+1, limit, s.rules, visit)
+	l.flushable(s.incarnation, now, l.archived+1, min(limit, l.watermark), s.rules, visit)
+	l.flushable(s.incarnation, now, max(l.archived, l.watermark)+1, limit, s.rules, visit)
 }

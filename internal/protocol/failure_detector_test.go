@@ -40,12 +40,24 @@ func TestDetector(t *testing.T) {
 	is("back", 1, false, true)
 }
 
-// Which logs need a snapshot: N − Qw others down, at least one; and who writes first among those that live.
+// Which logs need a snapshot: N − Qw others down, at least one; and who writes first among those
+// that live.
 func TestEndangered(t *testing.T) {
 	for _, c := range []struct {
 		n, qw, down int
 		want        bool
-	}{{3, 2, 0, false}, {3, 2, 1, true}, {3, 2, 2, true}, {3, 3, 0, false}, {3, 3, 1, true}, {5, 3, 1, false}, {5, 3, 2, true}, {6, 4, 1, false}, {6, 4, 2, true}, {1, 1, 0, false}} {
+	}{
+		{3, 2, 0, false},
+		{3, 2, 1, true},
+		{3, 2, 2, true},
+		{3, 3, 0, false},
+		{3, 3, 1, true},
+		{5, 3, 1, false},
+		{5, 3, 2, true},
+		{6, 4, 1, false},
+		{6, 4, 2, true},
+		{1, 1, 0, false},
+	} {
 		ranks := map[int]bool{}
 		for me := range c.n - c.down {
 			d := NewDetector(1)
@@ -60,17 +72,18 @@ func TestEndangered(t *testing.T) {
 			}
 			s := NewShard(peers[me], Rules{})
 			l := &nodeLog{id: testLog, settings: Settings{Peers: peers, Qw: uint8(c.qw)}}
-			l.held.ensure(1).add(1, 1, 0, 1)
+			l.stored.ensure(1).add(1, 1, 0, 1)
 			s.logs[testLog] = l
 			s.addPeers(l)
 			n := 0
-			s.Endangered(d.Living(10), func(inc Incarnation) { t.Errorf("node %d is not known", inc) }, func(log LogID, rank int, limit LSN, absent uint64) {
-				n++
-				ranks[rank] = true
-				if log != testLog || limit != 1 || absent == 0 {
-					t.Errorf("log %v up to %d, absent %x", log, limit, absent)
-				}
-			})
+			s.Endangered(d.Living(10), func(inc Incarnation) { t.Errorf("node %d is not known", inc) },
+				func(log LogID, rank int, limit LSN, absent uint64) {
+					n++
+					ranks[rank] = true
+					if log != testLog || limit != 1 || absent == 0 {
+						t.Errorf("log %v up to %d, absent %x", log, limit, absent)
+					}
+				})
 			if (n == 1) != c.want {
 				t.Errorf("%d/%d with %d down: %d logs at node %d, want %v", c.n, c.qw, c.down, n, me, c.want)
 			}

@@ -2,19 +2,19 @@ package protocol
 
 import "reflect"
 
-// RecordState says whether a log exists, according to its record.
+// RecordState indicates whether a log exists according to its metadata record.
 type RecordState uint8
 
 const (
-	// RecordAbsent: this object store has no record of a log with that id.
+	// RecordAbsent means that the object store has no metadata for the log's ID.
 	RecordAbsent RecordState = iota
 	RecordLive
 	RecordDeleted
 )
 
-// OnRecord is what a node has read about a log in its own object store. Epoch and Nonce are those
-// of the last open that acquired the log. New says that no epoch was ever installed, so that nobody
-// has written to the log yet.
+// OnRecord is the metadata that a node has read about a log from its own object store. Epoch and
+// Nonce identify the last open that acquired the log. New means that no epoch was ever installed,
+// so the log has never been written.
 type OnRecord struct {
 	State RecordState
 	Epoch Epoch
@@ -22,8 +22,8 @@ type OnRecord struct {
 	New   bool
 }
 
-// Lookup asks the driver of a Gate to read the record of a log. Name is where to look first; it may
-// be empty or wrong. Want is what the first waiting request claims to be on record.
+// Lookup asks the driver of a Gate to read a log's metadata. Name is the log name to try first; it
+// may be empty or wrong. Want is the metadata that the first waiting request expects.
 type Lookup struct {
 	Log  LogID
 	Name string
@@ -37,43 +37,44 @@ type Kept[P comparable] struct {
 	claim claim
 }
 
-// claim is what a request says is on record about its log.
+// claim is a request's assertion about its log's metadata.
 type claim struct {
 	kind  claimKind
 	epoch Epoch
 	nonce Nonce
-	name  string // of the log; the record is looked for there first
+	name  string // the log name to try first in the lookup
 }
 
 type claimKind uint8
 
 const (
-	// claimNone: nothing. Also for a request that the shard would refuse anyway, or that only
-	// confirms the promise.
+	// claimNone needs no lookup. It also covers requests that the shard would refuse anyway or that
+	// only repeat the current promise.
 	claimNone claimKind = iota
-	// claimOpen: the open with this epoch and nonce acquired the log.
+	// claimOpen asserts that the open with this epoch and nonce acquired the log.
 	claimOpen
-	// claimActivation: likewise, by the open that now activates its epoch.
+	// claimActivation is the same assertion, made by an Activate.
 	claimActivation
-	// claimDeletion: the log was deleted.
+	// claimDeletion asserts that the log was deleted.
 	claimDeletion
-	// claimBehindOpen: nothing by itself, but the request waits while an Open of its epoch does.
-	claimBehindOpen
+	// claimAfterOpen asserts nothing, but the request must not overtake a waiting Open of its
+	// epoch.
+	claimAfterOpen
 )
 
-// Gate stands in front of a Shard. It lets a request raise a promise or delete a log only after the
-// node has read, in its own object store, that the deletion or the open with this epoch and nonce
-// is on record. An epoch number alone proves nothing: a client that opens the log in a copy of the
-// bucket wins the same numbers there, and reaches the same nodes.
+// Gate checks requests against the log's metadata before they reach a Shard. A request may raise a
+// promise only if the node's own object store shows the same epoch and nonce. It may delete a log
+// only if that store shows the deletion. An epoch number alone proves nothing: a client that uses a
+// copy of the bucket acquires the same numbers and reaches the same nodes.
 //
-// A request that needs a lookup waits in the gate, and the recovery read that follows it waits too.
-// To the Shard, such a request looks like a message that was delayed; to its sender, a refusal is a
-// lost request with a reason. So everything that holds for a network that delays and loses messages
-// also holds with a Gate in front. What was once on record remains true, so an old answer may let a
-// request pass. An answer may refuse only requests that had arrived before the read began.
+// A request that needs a lookup waits in the gate, as does any recovery read that follows it.
+// Waiting is equivalent to a delayed message, and a refusal to a lost one. The protocol tolerates
+// both, so the Gate preserves its guarantees. A fact that was once on record stays true, so even an
+// old lookup may admit a request. But a lookup may report "not on record" only for requests that
+// arrived before it began.
 //
 // The driver calls Hold for each request, starts the reads that Lookups returns, and passes each
-// answer to Found. P is the type by which it identifies a sender. A Gate belongs to the same
+// result to Found. P is the driver's type for identifying a sender. A Gate must be used on the same
 // goroutine as its Shard.
 type Gate[P comparable] struct {
 	waits   map[LogID]*wait[P]
@@ -88,26 +89,26 @@ type wait[P comparable] struct {
 	name  string
 }
 
-// Bounds of the requests that wait in a Gate, in all and per log.
+// Limits on the number of requests waiting in a Gate, in total and per log.
 const (
 	maxKept    = 4096
 	maxKeptLog = 64
 )
 
-// NewGate returns a gate in which nothing waits.
+// NewGate returns an empty gate.
 func NewGate[P comparable](rules Rules) *Gate[P] {
 	return &Gate[P]{waits: make(map[LogID]*wait[P]), rules: rules}
 }
 
-// Held says what a Gate did with a request.
+// Held is the result of Gate.Hold.
 type Held uint8
 
 const (
-	// HeldNot: the request need not wait. Pass it to the shard.
+	// HeldNot means that the request need not wait. Pass it to the shard.
 	HeldNot Held = iota
-	// HeldHere: the request waits. Found will pass it on.
+	// HeldHere means that the request waits in the gate until Found releases it.
 	HeldHere
-	// HeldFull: too many requests wait. Refuse this one with StatusOverloaded.
+	// HeldFull means that too many requests are waiting. Refuse this one with StatusOverloaded.
 	HeldFull
 )
 
@@ -118,7 +119,7 @@ func (g *Gate[P]) Hold(s *Shard, from P, m Request) Held {
 		return HeldNot
 	}
 	log := m.LogID()
-	if c.kind == claimBehindOpen {
+	if c.kind == claimAfterOpen {
 		if w := g.waits[log]; w == nil || !w.awaits(c.epoch) {
 			return HeldNot
 		}
@@ -131,7 +132,7 @@ func (g *Gate[P]) Hold(s *Shard, from P, m Request) Held {
 	}
 	for i := range w.kept {
 		if w.kept[i].From == from && reflect.DeepEqual(w.kept[i].Msg, m) {
-			return HeldHere // a retransmission: one answer serves both
+			return HeldHere // a retransmission; one reply serves both
 		}
 	}
 	if g.kept == maxKept || len(w.kept) == maxKeptLog {
@@ -148,13 +149,13 @@ func (g *Gate[P]) Hold(s *Shard, from P, m Request) Held {
 	}
 	if len(w.kept) == 1 {
 		g.waits[log] = w
-		g.look(log, w)
+		g.startLookup(log, w)
 	}
 	return HeldHere
 }
 
-// look starts a read for all requests that wait for a log now.
-func (g *Gate[P]) look(log LogID, w *wait[P]) {
+// startLookup queues one lookup for all requests that are currently waiting for the log.
+func (g *Gate[P]) startLookup(log LogID, w *wait[P]) {
 	w.asked = len(w.kept)
 	l := Lookup{Log: log, Name: w.name}
 	if c := &w.kept[0].claim; c.kind == claimOpen || c.kind == claimActivation {
@@ -174,30 +175,30 @@ func (g *Gate[P]) Lookups(dst []Lookup) []Lookup {
 // Waiting returns the number of waiting requests.
 func (g *Gate[P]) Waiting() int { return g.kept }
 
-// Holds reports whether a request of the log is waiting.
+// Holds reports whether a request for the log is waiting.
 func (g *Gate[P]) Holds(log LogID) bool { return g.waits[log] != nil }
 
-// Verdict says what to do with a request that has waited. With StatusOK, the driver passes it to
-// the shard now. Any other status is a refusal, to be sent with Shard.Refuse; Epoch is the promise
-// that it names.
+// Verdict is the gate's decision on a request that has waited. With StatusOK, the driver passes the
+// request to the shard. With any other status, the driver calls Shard.Refuse, and the refusal
+// reports Epoch as the promised epoch.
 type Verdict struct {
 	Status Status
 	Epoch  Epoch
 }
 
-// Found ends a read. r is the result; failed means that the store could not be read. Found calls
-// visit, in the order of arrival, for each request that no longer has to wait.
+// Found completes a lookup with the result r. failed means that the store could not be read. Found
+// calls visit, in order of arrival, for each request that no longer has to wait.
 func (g *Gate[P]) Found(log LogID, r OnRecord, failed bool, visit func(Kept[P], Verdict)) {
 	w := g.waits[log]
 	if w == nil {
 		return
 	}
 	rest := &wait[P]{name: w.name}
-	// The last visited Open and its verdict, which also applies to the recovery read behind it.
+	// The last visited Open and its verdict, which also applies to the recovery read after it.
 	var opened Epoch
 	var outcome Verdict
 	for i, k := range w.kept {
-		v := judge(&r, &k.claim)
+		v := checkClaim(&r, &k.claim)
 		if failed {
 			v = Verdict{Status: StatusUnavailable}
 		}
@@ -207,7 +208,7 @@ func (g *Gate[P]) Found(log LogID, r OnRecord, failed bool, visit func(Kept[P], 
 			if !stay {
 				opened, outcome = k.claim.epoch, v
 			}
-		case claimBehindOpen:
+		case claimAfterOpen:
 			stay = rest.awaits(k.claim.epoch)
 			if v = (Verdict{}); k.claim.epoch == opened {
 				v = outcome
@@ -225,7 +226,7 @@ func (g *Gate[P]) Found(log LogID, r OnRecord, failed bool, visit func(Kept[P], 
 		return
 	}
 	g.waits[log] = rest
-	g.look(log, rest)
+	g.startLookup(log, rest)
 }
 
 // Drain removes and returns all waiting requests, for a driver that stops.
@@ -238,8 +239,8 @@ func (g *Gate[P]) Drain() (all []Kept[P]) {
 	return all
 }
 
-// awaits reports whether an Open of epoch e is waiting. A recovery read at that epoch must wait
-// behind it.
+// awaits reports whether an Open of epoch e is waiting. A recovery read of that epoch must not
+// overtake the Open.
 func (w *wait[P]) awaits(e Epoch) bool {
 	for i := range w.kept {
 		if c := &w.kept[i].claim; c.kind == claimOpen && c.epoch == e {
@@ -249,8 +250,8 @@ func (w *wait[P]) awaits(e Epoch) bool {
 	return false
 }
 
-// judge compares a claim with the log's record.
-func judge(r *OnRecord, c *claim) Verdict {
+// checkClaim compares a claim with the log's metadata.
+func checkClaim(r *OnRecord, c *claim) Verdict {
 	if c.kind == claimDeletion {
 		if r.State != RecordDeleted {
 			return Verdict{Status: StatusNotOnRecord}
@@ -263,8 +264,8 @@ func judge(r *OnRecord, c *claim) Verdict {
 	case r.State == RecordLive && r.Epoch == c.epoch && r.Nonce == c.nonce:
 		return Verdict{}
 	case r.State == RecordLive && r.Epoch > c.epoch:
-		// Nobody can tell any more whether this open was ever on record. It does not matter: it has
-		// lost either way.
+		// The metadata no longer shows whether this open was genuine, but the open is fenced either
+		// way.
 		return Verdict{StatusFenced, r.Epoch}
 	}
 	return Verdict{Status: StatusNotOnRecord}
@@ -282,9 +283,10 @@ func (s *Shard) nameOf(log LogID) string {
 	return ""
 }
 
-// Refuse answers a request that the gate did not let pass. It does not change the shard's state.
+// Refuse queues the reply to a request that the gate rejected. It does not change the shard's
+// state.
 func (s *Shard) Refuse(from Peer, m Request, v Verdict, out *Out) {
-	switch r := m.Refusal(v.Status, v.Epoch, s.inc).(type) {
+	switch r := m.Refusal(v.Status, v.Epoch, s.incarnation).(type) {
 	case *Ack:
 		out.Acks = append(out.Acks, AckOut{from, *r})
 	default:

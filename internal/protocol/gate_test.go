@@ -76,7 +76,8 @@ func activateAt(e Epoch, n Nonce) *Activate {
 		Settings: Settings{Name: "log", Window: 8, SegmentBytes: MinSegmentBytes}}
 }
 
-// A node promises only to an open that it has seen on record, and reads the record once for an open.
+// A node promises only to an open that it has seen on record, and reads the record once for an
+// open.
 func TestPromiseNeedsRecord(t *testing.T) {
 	g := newGated(t, Rules{})
 	fetch := &Fetch{Log: testLog, Epoch: 1, Incarnation: 5, To: MaxLSN, MaxBytes: 100}
@@ -112,7 +113,8 @@ func TestPromiseNeedsRecord(t *testing.T) {
 	}
 }
 
-// What a read did not find refuses only what had arrived when it began: the record may have changed since.
+// What a read did not find refuses only what had arrived when it began: the record may have changed
+// since.
 func TestPromiseReadsRecordAgain(t *testing.T) {
 	g := newGated(t, Rules{})
 	g.send(1, openAt(1, 11))
@@ -151,7 +153,8 @@ func (c storedCopies) Compare(_ LogID, _ Epoch, lsn LSN, data []byte) Status {
 	return StatusOK
 }
 
-// An LSN that is held is acknowledged again only for the same bytes, and a writer that meets others ends.
+// An LSN that is held is acknowledged again only for the same bytes, and a writer that meets others
+// ends.
 func TestAppendIsCompared(t *testing.T) { testAppendIsCompared(t, false) }
 
 func testAppendIsCompared(t *testing.T, uncompared bool) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// voidByDefinition is P8 word for word: a copy of LSN x labelled e is void if and only if an epoch e' > e in the record's
-// history has start ≤ x.
+// voidByDefinition is P8 word for word: a copy of LSN x labelled e is void if and only if an epoch
+// e' > e in the record's history has start ≤ x.
 func voidByDefinition(h History, e Epoch, x LSN) bool {
 	for _, entry := range h {
 		if entry.Epoch > e && entry.Start <= x {
@@ -44,7 +44,8 @@ func TestVoidIsItsDefinition(t *testing.T) {
 	}
 }
 
-// Add leaves out an entry of the same start; what is void does not change by that for any label that a node could hold.
+// Add leaves out an entry of the same start; what is void does not change by that for any label
+// that a node could hold.
 func TestAddKeepsWhatIsVoid(t *testing.T) {
 	for seed := uint64(1); seed <= 2000; seed++ {
 		rng := rand.New(rand.NewPCG(seed, 4))
@@ -87,7 +88,14 @@ func TestHistoryRefusesDisorder(t *testing.T) {
 			t.Errorf("Add(%v) to %v", bad, h)
 		}
 	}
-	for _, bad := range []History{{{0, 1}}, {{1, 0}}, {{1, MaxLSN + 1}}, {{2, 1}, {2, 1}}, {{2, 1}, {1, 2}}, {{1, 5}, {2, 4}}} {
+	for _, bad := range []History{
+		{{0, 1}},
+		{{1, 0}},
+		{{1, MaxLSN + 1}},
+		{{2, 1}, {2, 1}},
+		{{2, 1}, {1, 2}},
+		{{1, 5}, {2, 4}},
+	} {
 		if bad.Validate() == nil {
 			t.Errorf("%v is valid", bad)
 		}
@@ -128,7 +136,7 @@ func TestShortenedJudgesAlike(t *testing.T) {
 // A void copy can outlive on the disk the entry that voids it, in a stream that has something else.
 // A restart does not bring it back.
 func TestRestartKeepsTheFloor(t *testing.T) {
-	old := &nodeLog{id: testLog, promised: 5, activated: 5, start: 10, clsn: 9, history: History{{5, 10}}}
+	old := &nodeLog{id: testLog, promised: 5, activated: 5, start: 10, watermark: 9, history: History{{5, 10}}}
 	s := NewShard(5, Rules{})
 	if err := s.Restore(testLog, old.encodeState(nil)); err != nil {
 		t.Fatal(err)

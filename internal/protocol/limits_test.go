@@ -23,7 +23,8 @@ func TestLimits(t *testing.T) {
 	check(MaxRecordBytes+MaxBatchRecords*RecordOverhead <= MaxBlockBytes, "the largest batch has a block")
 	check(MaxBatchRecords <= MaxWindow, "a batch fits the largest window")
 	check(MaxBatchRecords <= maxRefs, "a batch can be read in one reply")
-	check(MinSegmentBytes <= DefaultSegmentBytes && DefaultSegmentBytes <= MaxSegmentBytes, "the default segment is in bounds")
+	check(MinSegmentBytes <= DefaultSegmentBytes && DefaultSegmentBytes <= MaxSegmentBytes,
+		"the default segment is in bounds")
 	check(DefaultWindow <= MaxWindow, "the default window is in bounds")
 	check(MaxEnsemble <= 16, "a slot has a bit for each member")
 	check(MaxEnsemble < 256 && MaxNameBytes < 256, "the state value counts peers and the name in a byte")
@@ -35,8 +36,9 @@ func TestLimits(t *testing.T) {
 	check(minProbe < minRTO, "a probe comes before the time-out")
 	check(pushDelay < minRTO, "an idle writer pushes its watermark before it sends anything again")
 	check(minUnitsInFlight < maxUnitsInFlight, "time-outs leave something in flight")
-	check(maxRTO < quiet*4, "a node that hangs is asked again meanwhile")
-	check(storedMore&storedVersionMask == 0 && storedVersion&^storedVersionMask == 0, "flags and version of a stored head do not overlap")
+	check(maxRTO < unresponsiveAfter*4, "a node that hangs is asked again meanwhile")
+	check(storedMore&storedVersionMask == 0 && storedVersion&^storedVersionMask == 0,
+		"flags and version of a stored head do not overlap")
 }
 
 func TestKindsAreInOrder(t *testing.T) {
@@ -49,7 +51,7 @@ func TestKindsAreInOrder(t *testing.T) {
 	}
 }
 
-// The package is pure: no operating system, no network, no locks, no clock, no random source (DESIGN section 3).
+// The package is pure: no operating system, no network, no locks, no clock, no random source.
 func TestPackageIsPure(t *testing.T) {
 	files, err := os.ReadDir(".")
 	if err != nil {
@@ -68,7 +70,10 @@ func TestPackageIsPure(t *testing.T) {
 		}
 		for _, imp := range parsed.Imports {
 			path := strings.Trim(imp.Path.Value, `"`)
-			for _, banned := range []string{"os", "net", "sync", "time", "math/rand", "crypto/rand", "runtime", "syscall", "log", "context", "io", "unsafe"} {
+			for _, banned := range []string{
+				"os", "net", "sync", "time", "math/rand", "crypto/rand", "runtime", "syscall", "log",
+				"context", "io", "unsafe",
+			} {
 				if path == banned || strings.HasPrefix(path, banned+"/") {
 					t.Errorf("%s imports %s: the machines are driven by step(input, now) alone", f.Name(), path)
 				}

@@ -7,31 +7,33 @@ import (
 	"sort"
 )
 
-// Lost is a run of LSNs [From, To] that an open gave up because its owner accepted the loss (P5). The log's record keeps it: of
-// these LSNs there is nothing, for ever and for everybody, be it that a node comes back with a copy. Readers are told so, and
-// archiving, repair and later opens do not wait for them.
+// Lost is a range of LSNs [From, To] that an open gave up with the consent of the log's owner (P5).
+// The log's metadata records the range. These LSNs stay lost even if a node later returns with
+// copies. Readers are notified of the loss. Archiving, repair and later opens skip the range.
 type Lost struct {
 	From, To LSN
-	// Epoch is the one whose open gave them up; its start is above To.
+	// Epoch is the epoch whose open gave up the range. It starts above To.
 	Epoch Epoch
-	// Skipped: the LSNs were not known committed. They are behind the last one that was found, and fewer than a read quorum said
-	// where the log ends, so an earlier writer may have given them out, and have had them acknowledged. They are never given again.
+	// Skipped means that the LSNs follow the last record found and were not known to be committed.
+	// No read quorum confirmed where the log ended, so an earlier writer may have assigned and
+	// acknowledged them. They are never assigned again.
 	Skipped bool
 }
 
 const (
-	// MaxLost bounds the ranges of a log's record.
+	// MaxLost bounds the number of lost ranges in a log's metadata.
 	MaxLost = 1024
-	// LossSkip is how many LSNs an open skips whose tail was not decided by a read quorum. It is more than a writer that was not
-	// fenced can give out until it is noticed: a million a second for eleven days. So nothing of what it or its nodes still do, an
-	// acknowledgement, a watermark, an archived object, can speak of an LSN that a later writer gives out.
+	// LossSkip is the number of LSNs that an open skips if no read quorum has decided the tail. An
+	// unfenced writer would need eleven days at a million appends per second to use them up, and
+	// should be noticed well before that. Its acks, watermarks and archived objects therefore
+	// cannot refer to an LSN that a later writer assigns.
 	LossSkip LSN = 1_000_000_000_000
 )
 
-// LostRanges are the lost runs of a log, ascending and disjoint.
+// LostRanges lists the lost ranges of a log, ascending and disjoint.
 type LostRanges []Lost
 
-// Ranges returns the LSNs alone.
+// Ranges returns the lost LSNs as plain ranges, merging adjacent ones.
 func (l LostRanges) Ranges() []Range {
 	var out []Range
 	for _, r := range l {
@@ -45,7 +47,7 @@ func (l LostRanges) find(x LSN) int {
 	return sort.Search(len(l), func(i int) bool { return l[i].To >= x })
 }
 
-// At returns the range that x is in.
+// At returns the range that contains x.
 func (l LostRanges) At(x LSN) (Lost, bool) {
 	if i := l.find(x); i < len(l) && l[i].From <= x {
 		return l[i], true
@@ -61,14 +63,15 @@ func (l LostRanges) Next(x LSN) LSN {
 	return MaxLSN + 1
 }
 
-// With returns the ranges of both, or an error if they overlap or are too many. Neither is changed.
+// With returns the union of l and more without modifying either. It fails if ranges overlap or if
+// there are more than MaxLost.
 func (l LostRanges) With(more LostRanges) (LostRanges, error) {
 	out := slices.Concat(l, more)
 	slices.SortFunc(out, func(a, b Lost) int { return cmp.Compare(a.From, b.From) })
 	return out, out.Validate()
 }
 
-// Validate reports ranges that no sequence of opens could have left.
+// Validate returns an error if the ranges are malformed, out of order or too many.
 func (l LostRanges) Validate() error {
 	if len(l) > MaxLost {
 		return fmt.Errorf("%d lost ranges, the limit is %d", len(l), MaxLost)
@@ -84,7 +87,7 @@ func (l LostRanges) Validate() error {
 	return nil
 }
 
-// rangeAt returns the one of ascending, disjoint ranges that x is in.
+// rangeAt returns the range that contains x. rs must be ascending and disjoint.
 func rangeAt(rs []Range, x LSN) (Range, bool) {
 	i := sort.Search(len(rs), func(i int) bool { return rs[i].To >= x })
 	if i < len(rs) && rs[i].From <= x {
@@ -93,7 +96,8 @@ func rangeAt(rs []Range, x LSN) (Range, bool) {
 	return Range{}, false
 }
 
-// without returns what of ascending, disjoint ranges is in none of the others, which are so too. Both are left alone.
+// without returns rs minus others. Both lists must be ascending and disjoint, and neither is
+// modified.
 func without(rs, others []Range) []Range {
 	if len(others) == 0 || len(rs) == 0 {
 		return rs
@@ -105,9 +109,10 @@ func without(rs, others []Range) []Range {
 	return out
 }
 
-// clearLost takes what is lost out of the damage: lost is known, damaged is not. That splits ranges; if they become more than a state value
-// may list, those with the smallest gaps are joined, over what is whole: that is called unknown then (P3), but nothing that is lost is. A state
-// value that lists more could not be read at the next start.
+// clearLost removes the lost ranges from the damage list, because their state is no longer unknown.
+// This can split ranges, and a state value with more than MaxExtents of them would be unreadable at
+// the next startup. If necessary, clearLost therefore merges the closest ranges. Intact LSNs
+// between them become unknown (P3), but lost LSNs never do.
 func (l *nodeLog) clearLost() {
 	d := without(l.damaged, l.lost)
 	if len(d) > MaxExtents {
@@ -115,12 +120,12 @@ func (l *nodeLog) clearLost() {
 		for i, r := range l.lost {
 			between[i] = Lost{From: r.From, To: r.To}
 		}
-		d, _ = fewer(d, between, MaxExtents) // there are fewer gaps with something lost than there may be ranges
+		d, _ = coalesce(d, between, MaxExtents) // cannot fail, because MaxLost < MaxExtents
 	}
 	l.damaged = d
 }
 
-// validRanges reports ranges that are not ascending and disjoint, or that end at or above limit.
+// validRanges reports whether the ranges are ascending, disjoint and entirely below limit.
 func validRanges(rs []Range, limit LSN) bool {
 	for i, r := range rs {
 		if r.From == 0 || r.From > r.To || r.To >= limit || i > 0 && r.From <= rs[i-1].To {
@@ -144,7 +149,7 @@ func joined(rs []Range) []Range {
 	return out
 }
 
-// uncovered returns the runs of [from, to] that are in none of the ranges given. It may change have.
+// uncovered returns the parts of [from, to] that no range in have covers. It may modify have.
 func uncovered(from, to LSN, have []Range) []Range {
 	var out []Range
 	for _, h := range joined(have) {
@@ -162,9 +167,10 @@ func uncovered(from, to LSN, have []Range) []Range {
 	return out
 }
 
-// fewer joins ascending ranges over the smallest gaps between them until there are at most n: lost may be said of too much,
-// never of too little. A gap with one of the ranges in between is not joined; when that leaves too many, ok is false.
-func fewer(rs []Range, between LostRanges, n int) (out []Range, ok bool) {
+// coalesce reduces ascending ranges to at most n by closing the smallest gaps. The result may cover
+// more LSNs than rs, but never fewer. A gap that contains a range from between stays open. ok is
+// false if that leaves more than n ranges.
+func coalesce(rs []Range, between LostRanges, n int) (out []Range, ok bool) {
 	if len(rs) <= n {
 		return rs, true
 	}

@@ -9,7 +9,11 @@ import (
 )
 
 func TestLostRanges(t *testing.T) {
-	l := LostRanges{{From: 5, To: 9, Epoch: 2}, {From: 10, To: 10, Epoch: 3}, {From: 20, To: 30, Epoch: 2, Skipped: true}}
+	l := LostRanges{
+		{From: 5, To: 9, Epoch: 2},
+		{From: 10, To: 10, Epoch: 3},
+		{From: 20, To: 30, Epoch: 2, Skipped: true},
+	}
 	if err := l.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -29,8 +33,12 @@ func TestLostRanges(t *testing.T) {
 		t.Errorf("with two more: %v, %v", more, err)
 	}
 	for _, bad := range []LostRanges{
-		{{From: 0, To: 4, Epoch: 1}}, {{From: 5, To: 4, Epoch: 1}}, {{From: 5, To: MaxLSN, Epoch: 1}}, {{From: 5, To: 6}},
-		{{From: 5, To: 6, Epoch: 1}, {From: 6, To: 7, Epoch: 1}}, make(LostRanges, MaxLost+1),
+		{{From: 0, To: 4, Epoch: 1}},
+		{{From: 5, To: 4, Epoch: 1}},
+		{{From: 5, To: MaxLSN, Epoch: 1}},
+		{{From: 5, To: 6}},
+		{{From: 5, To: 6, Epoch: 1}, {From: 6, To: 7, Epoch: 1}},
+		make(LostRanges, MaxLost+1),
 	} {
 		if bad.Validate() == nil {
 			t.Errorf("%.80v is valid", bad)
@@ -98,7 +106,8 @@ func TestRangesAgainstSets(t *testing.T) {
 			if has != (had && !others[x]) {
 				t.Fatalf("seed %d: %d is held after %v were cut: %v", seed, x, jb, has)
 			}
-			if has && (l.runs[j].SegStart != before[i].SegStart || l.runs[j].Off != unknownOff && l.runs[j].Off != uint64(l.runs[j].From)*10 ||
+			if has && (l.runs[j].SegStart != before[i].SegStart ||
+				l.runs[j].Off != unknownOff && l.runs[j].Off != uint64(l.runs[j].From)*10 ||
 				l.runs[j].Next != unknownOff && l.runs[j].Next != uint64(l.runs[j].To)*10+10) {
 				t.Fatalf("seed %d: run %+v, was %+v", seed, l.runs[j], before[i])
 			}
@@ -124,16 +133,16 @@ func TestFewer(t *testing.T) {
 		2: {{1, 15}, {40, 41}},
 		1: {{1, 41}},
 	} {
-		if got, ok := fewer(rs, nil, n); !ok || !slices.Equal(got, want) {
+		if got, ok := coalesce(rs, nil, n); !ok || !slices.Equal(got, want) {
 			t.Errorf("at most %d: %v %v, want %v", n, got, ok, want)
 		}
 	}
 	// What was lost before stays apart.
 	between := LostRanges{{From: 3, To: 3, Epoch: 1}}
-	if got, ok := fewer(rs, between, 3); !ok || !slices.Equal(got, []Range{{1, 2}, {4, 15}, {40, 41}}) {
+	if got, ok := coalesce(rs, between, 3); !ok || !slices.Equal(got, []Range{{1, 2}, {4, 15}, {40, 41}}) {
 		t.Errorf("with 3 between: %v %v", got, ok)
 	}
-	if _, ok := fewer(rs, between, 1); ok {
+	if _, ok := coalesce(rs, between, 1); ok {
 		t.Error("ranges were joined over one that was lost before")
 	}
 }
@@ -152,23 +161,49 @@ func TestLostIsVoidAfterRestart(t *testing.T) {
 	records := map[LSN][]byte{}
 	step(&Activate{Log: testLog, Epoch: 3, Incarnation: 5, Start: 1, History: History{{3, 1}}})
 	for x := LSN(1); x <= 9; x++ {
-		step(&Append{Log: testLog, Epoch: 3, Label: 3, Incarnation: 5, First: x, Count: 1, SegStart: 1, SegOff: uint64(x-1) * 5, Block: AppendRecord(nil, []byte{byte(x)}, false)})
+		step(&Append{
+			Log:         testLog,
+			Epoch:       3,
+			Label:       3,
+			Incarnation: 5,
+			First:       x,
+			Count:       1,
+			SegStart:    1,
+			SegOff:      uint64(x-1) * 5,
+			Block:       AppendRecord(nil, []byte{byte(x)}, false),
+		})
 		records[x] = append(slices.Clone(out.Records[0].Head), out.Records[0].Data...)
 	}
 	for _, bad := range [][]Range{{{3, 9}, {8, 12}}, {{12, 20}}, {{0, 1}}, make([]Range, MaxLost+1)} {
-		if st := step(&Activate{Log: testLog, Epoch: 4, Incarnation: 5, Start: 20, B: 19, History: History{{3, 1}, {4, 20}}, Lost: bad}); st != StatusBad {
+		if st := step(&Activate{
+			Log:         testLog,
+			Epoch:       4,
+			Incarnation: 5,
+			Start:       20,
+			B:           19,
+			History:     History{{3, 1}, {4, 20}},
+			Lost:        bad,
+		}); st != StatusBad {
 			t.Fatalf("activation with lost ranges %.60v: %v", bad, st)
 		}
 	}
 	lost := []Range{{1, 2}, {5, 6}, {10, 19}}
-	if st := step(&Activate{Log: testLog, Epoch: 4, Incarnation: 5, Start: 20, B: 19, History: History{{3, 1}, {4, 20}}, Lost: lost}); st != StatusOK {
+	if st := step(&Activate{
+		Log:         testLog,
+		Epoch:       4,
+		Incarnation: 5,
+		Start:       20,
+		B:           19,
+		History:     History{{3, 1}, {4, 20}},
+		Lost:        lost,
+	}); st != StatusOK {
 		t.Fatalf("activation: %v", st)
 	}
 	state := slices.Clone(out.State[0].Value)
 	check := func(when string) {
 		t.Helper()
 		l := s.logs[testLog]
-		got, _ := l.held.extents(0, MaxExtents)
+		got, _ := l.stored.extents(0, MaxExtents)
 		if want := []Extent{{3, 4, 3}, {7, 9, 3}}; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: holds %v, want %v", when, got, want)
 		}
@@ -203,7 +238,8 @@ func TestLostIsVoidAfterRestart(t *testing.T) {
 	}
 }
 
-// The record bounds the ranges: beyond that an open gives up what is between the nearest of them too, rather than nothing.
+// The record bounds the ranges: beyond that an open gives up what is between the nearest of them
+// too, rather than nothing.
 func TestManyHoles(t *testing.T) {
 	recorded := Ensemble{{Node: "a", Incarnation: 1}, {Node: "b", Incarnation: 2}, {Node: "c", Incarnation: 3}}
 	target := Ensemble{{Node: "a", Incarnation: 1}, {Node: "d", Incarnation: 4}}
@@ -213,9 +249,19 @@ func TestManyHoles(t *testing.T) {
 			lost = append(lost, Lost{From: 1 + i*4, To: 2 + i*4, Epoch: 2})
 		}
 		top := LSN(before)*4 + 10
-		o, err := NewOpener(OpenerConfig{Log: 1, Epoch: 5, Recorded: recorded, Qw: 2, History: History{{4, top}}, Target: target, TargetQw: 1,
-			Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}, Deadline: 60_000 * Millisecond, Lost: lost,
-			Loss: &AcceptLoss{Gone: []Incarnation{2, 3}, Wait: 100 * Millisecond}})
+		o, err := NewOpener(OpenerConfig{
+			Log:      1,
+			Epoch:    5,
+			Recorded: recorded,
+			Qw:       2,
+			History:  History{{4, top}},
+			Target:   target,
+			TargetQw: 1,
+			Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes},
+			Deadline: 60_000 * Millisecond,
+			Lost:     lost,
+			Loss:     &AcceptLoss{Gone: []Incarnation{2, 3}, Wait: 100 * Millisecond},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -226,8 +272,19 @@ func TestManyHoles(t *testing.T) {
 		held[40].To += 90
 		held = append(held[:41], held[90:]...)
 		o.Start(0)
-		o.Handle(0, &OpenReply{Log: 1, Epoch: 5, Req: 5, Incarnation: 1, Promised: 5, Activated: 4, Start: top, CLSN: top - 1,
-			ArchivedThrough: top - 1, Through: MaxLSN, Held: held})
+		o.Handle(0, &OpenReply{
+			Log:             1,
+			Epoch:           5,
+			Req:             5,
+			Incarnation:     1,
+			Promised:        5,
+			Activated:       4,
+			Start:           top,
+			CLSN:            top - 1,
+			ArchivedThrough: top - 1,
+			Through:         MaxLSN,
+			Held:            held,
+		})
 		o.Tick(200 * Millisecond)
 		if _, ok := o.PendingLook(); !ok {
 			t.Fatalf("with %d before: the archive is not looked at: %s", before, o.lacks())
@@ -262,10 +319,11 @@ func TestManyHoles(t *testing.T) {
 	}
 }
 
-// A list of what a node lacks that is shorter than its bound is whole: what is lost is left out before it is cut.
+// A list of what a node lacks that is shorter than its bound is whole: what is lost is left out
+// before it is cut.
 func TestMissingIsBoundedLast(t *testing.T) {
 	l := &nodeLog{id: testLog}
-	held := l.held.ensure(1)
+	held := l.stored.ensure(1)
 	for x := LSN(2); x <= 4*MaxMissing; x += 2 {
 		held.add(x, 1, unknownOff, 1) // every odd LSN is missing
 		if x <= MaxMissing {
@@ -278,8 +336,9 @@ func TestMissingIsBoundedLast(t *testing.T) {
 	}
 }
 
-// Lost records in the middle of damaged ones split the list of damage, which must still fit the state value that a restart reads. What was
-// damaged and is not lost stays so, and nothing lost is called damaged.
+// Lost records in the middle of damaged ones split the list of damage, which must still fit the
+// state value that a restart reads. What was damaged and is not lost stays so, and nothing lost is
+// called damaged.
 func TestDamageSplitByLossFitsTheStateValue(t *testing.T) {
 	l := nodeLog{start: 1 << 20}
 	for i := LSN(1); i <= MaxExtents; i++ {

@@ -370,7 +370,7 @@ func (m *Fetch) Refusal(s Status, promised Epoch, inc Incarnation) Reply {
 		From: m.From, Through: max(m.From, 1) - 1}
 }
 
-func (m *Fetch) claim(*Shard) claim { return claim{kind: claimBehindOpen, epoch: m.Epoch} }
+func (m *Fetch) claim(*Shard) claim { return claim{kind: claimAfterOpen, epoch: m.Epoch} }
 
 // Record is a record's payload together with the attributes that recovery needs.
 type Record struct {
@@ -449,7 +449,7 @@ func (m *Activate) Refusal(s Status, promised Epoch, inc Incarnation) Reply {
 }
 
 func (m *Activate) claim(s *Shard) claim {
-	if m.Incarnation != s.inc || m.Log == 0 || m.Epoch == 0 || !s.logs[m.Log].mayRaise(m.Epoch, m.Nonce) {
+	if m.Incarnation != s.incarnation || m.Log == 0 || m.Epoch == 0 || !s.logs[m.Log].mayRaise(m.Epoch, m.Nonce) {
 		return claim{}
 	}
 	return claim{kind: claimActivation, epoch: m.Epoch, nonce: m.Nonce, name: m.Settings.Name}
@@ -610,7 +610,7 @@ func (m *Drop) Refusal(s Status, promised Epoch, inc Incarnation) Reply {
 
 func (m *Drop) claim(s *Shard) claim {
 	l := s.logs[m.Log]
-	if m.Incarnation != s.inc || m.Log == 0 || m.Epoch == 0 || l != nil && (l.deleted || m.Epoch < l.promised) {
+	if m.Incarnation != s.incarnation || m.Log == 0 || m.Epoch == 0 || l != nil && (l.deleted || m.Epoch < l.promised) {
 		return claim{}
 	}
 	return claim{kind: claimDeletion}

@@ -10,7 +10,8 @@ import (
 
 var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for a mutant's violation tries")
 
-// simKills lists the mutants that the simulation must find by search over seeds. The others need a test that aims:
+// simKills lists the mutants that the simulation must find by search over seeds. The others need a
+// test that aims:
 //
 //	FreeByAnyQuorum          loses nothing: a move of the nodes stands still     TestMoveUnderLoss, internal/sim
 //	RefusalIsGone            nodes do not move here                              TestNodesTradeAddresses, internal/sim
@@ -31,11 +32,15 @@ var simKills = map[string]bool{
 	"ReadWithoutFence": true, "PromiseNotDurable": true, "DecideEarly": true, "DamagedIsAbsent": false,
 	"DoubtIsAbsent": true, "DoubtEndsAtOnce": true, "DoubtWithoutWindow": false,
 	"KeepForgottenPromise": false, "RepairKeepsLabel": true, "KeepPartialBatch": false,
-	"LabelIsOwner": false, "CommitBelowQuorum": true, "WrongIncarnationAnswers": true, "ArchivedNotDurable": false, "ArchivedIsWatermark": true,
-	"FlushUncommitted": false, "NeverSealCut": false, "WatermarkFalls": false, "NoLossSkip": false,
+	"LabelIsOwner": false, "CommitBelowQuorum": true, "WrongIncarnationAnswers": true, "ArchivedNotDurable": false,
+	"ArchivedIsWatermark": true,
+	"FlushUncommitted":    false, "NeverSealCut": false, "WatermarkFalls": false, "NoLossSkip": false,
 	"KeepLostCopies": false, "LoseUnasked": false, "LoseUnlisted": false,
-	"TakeAppendsBelowPromise": true, "FetchWithoutPromise": false, "VoidFromStartOnly": true, "WatermarkBeforeActivate": false,
-	"BlankNodesVote": true, "IgnoreRecordedStart": true, "ActivateBeforeRecord": true, "NoCopyToNewcomers": true, "NoRepair": true,
+	"TakeAppendsBelowPromise": true, "FetchWithoutPromise": false, "VoidFromStartOnly": true,
+	"WatermarkBeforeActivate": false,
+	"BlankNodesVote":          true, "IgnoreRecordedStart": true, "ActivateBeforeRecord": true,
+	"NoCopyToNewcomers": true,
+	"NoRepair":          true,
 	"ShortenUnarchived": true, "FreeByAnyQuorum": false, "KeepBelowFloor": false, "JudgeBelowFloor": true,
 	"PromiseByNumber": false, "AckUncompared": false, "QuorumOfAbsents": false, "TailOfAnyLabel": true,
 	"CommitOutOfOrder": true, "CountAnyIncarnation": false, "TrustForeignArchive": true, "DropBeforeArchived": true,

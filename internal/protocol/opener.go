@@ -6,68 +6,75 @@ import (
 	"sort"
 )
 
-// ErrUnavailable: an open cannot be decided or completed with the nodes that answered; nothing was guessed.
+// ErrUnavailable means that the nodes that replied are not enough to decide or complete an open.
+// The opener fails rather than guess.
 var ErrUnavailable = errors.New("not enough log nodes")
 
-// OpenerConfig is what an open starts from. The token is already taken: the log's record shows Epoch with our nonce (P1).
+// OpenerConfig configures an Opener. The caller must already have acquired the token, so that the
+// log's metadata shows Epoch and Nonce (P1).
 type OpenerConfig struct {
 	Log      LogID
 	Epoch    Epoch
-	Nonce    Nonce    // of this open, as the record has it
-	Recorded Ensemble // the ensemble of the record: only these incarnations know (P2, P4)
+	Nonce    Nonce    // identifies this open in the log's metadata
+	Recorded Ensemble // the ensemble in the metadata; only these incarnations vote (P2, P4)
 	Qw       int      // write quorum of the recorded ensemble
-	History  History  // of the record
+	History  History  // from the metadata
 	Trimmed  LSN      // everything at or below is trimmed
 	Target   Ensemble // the ensemble to install; equal to Recorded when membership does not change (P11)
 	TargetQw int
 	Settings Settings
-	// BlockBytes bounds the block of one repair message; a larger record or batch travels alone.
+	// BlockBytes bounds the block of one repair message. A larger record or batch is sent in a
+	// message of its own.
 	BlockBytes int
 	// FetchBytes bounds one recovery read; 0 means 1 MiB.
 	FetchBytes int
 	// CopyBytes bounds the memory for copies to new nodes, not counting the last read; 0 means 2
 	// MiB.
 	CopyBytes int
-	// TailBytes bounds what each recorded node sends of its tail beside its answer to Open; 0: none of them is asked to.
+	// TailBytes bounds the tail records that each recorded node sends along with its OpenReply. 0
+	// disables this prefetch.
 	TailBytes int
 	// HistoryLimit is how many entries the history may have before it is shortened; 0 means
 	// DefaultHistoryLimit.
 	HistoryLimit int
-	// Lost are the LSNs that the record calls lost: there is nothing of them, and nothing to wait for.
+	// Lost lists the ranges that the metadata already records as lost. The open does not wait for
+	// them.
 	Lost LostRanges
-	// Loss, if not nil, is the owner's consent to give up what cannot be had.
+	// Loss, if not nil, is the owner's consent to give up records that cannot be recovered.
 	Loss *AcceptLoss
-	// Deadline is when the open gives up, with an error that names what is missing.
+	// Deadline is the time at which the open fails. The error describes what the open was waiting
+	// for.
 	Deadline Time
 	Rules    Rules
 }
 
-// OpenResult is a completed open.
+// OpenResult describes a completed open.
 type OpenResult struct {
 	Config WriterConfig
-	// Copied and Repaired count LSNs that were written again, below R and from R upward.
+	// Copied counts the LSNs rewritten below R, and Repaired counts those from R upward.
 	Copied, Repaired int
-	// Lost is what was given up by this open.
+	// Lost lists the ranges that this open gave up.
 	Lost LostRanges
 }
 
-// Install asks the driver for P7's compare-and-swap: write the ensemble with its incarnations, and add (Epoch, Start) to
-// the history and what is lost to the lost ranges, epoch and nonce still ours. The driver answers with Installed.
+// Install asks the driver to update the log's metadata by compare-and-swap (P7). The update sets
+// the ensemble and the history and adds the lost ranges. It must succeed only if the metadata still
+// shows this open's epoch and nonce. The driver reports the outcome with Opener.Installed.
 type Install struct {
 	Ensemble Ensemble
 	Start    LSN
 	History  History    // with the new entry
-	Lost     LostRanges // what this open gave up: joins the record in the same write
+	Lost     LostRanges // ranges that this open gave up; recorded in the same write
 }
 
-// OpenSend is one message of an open to one node.
+// OpenSend is a message from an Opener to one node.
 type OpenSend struct {
 	To    NodeID
 	Msg   Request
-	Again bool // an Append: it, or the answer to it, was lost
+	Again bool // this is a retransmitted Append
 }
 
-// Stage names where an open is, for errors and for timing.
+// Stage is the current phase of an open. It is used in errors and timings.
 type Stage uint8
 
 const (
@@ -86,63 +93,71 @@ func (s Stage) String() string {
 
 // contact is one incarnation that takes part in an open.
 type contact struct {
-	member   Member
-	recorded bool // it knows: its "absent" counts, its promise fences
-	target   bool
-	reply    *OpenReply // its answer to Open at our epoch
-	active   bool       // it acknowledged Activate
-	repaired int        // units of the repair that it holds
-	full     LSN        // it holds every record to be copied below this LSN
-	copied   []Range    // copies above full that it has acknowledged; ascending
-	pace     pace
-	refused  Status
-	tailReq  uint64   // the read of its tail that went out with Open; 0: none
-	awaited  bool     // and its answer is not here
-	tail     []Record // what it brought, ascending, payloads owned
+	member        Member
+	recorded      bool       // in the recorded ensemble, so its promise and its "absent" count
+	target        bool       // in the ensemble to install
+	reply         *OpenReply // its reply to our Open
+	active        bool       // it acknowledged Activate
+	repaired      int        // number of repair units that it has stored
+	completeBelow LSN        // below this LSN, it stores every record that must be copied
+	copied        []Range    // acknowledged copies above completeBelow, ascending
+	pace          pace
+	refused       Status
+	tailReq       uint64   // request number of the tail prefetch sent with Open; 0 if none
+	tailPending   bool     // the reply to the prefetch is outstanding
+	tail          []Record // the prefetched records, ascending; the opener owns the payloads
 }
 
-// Opener is a takeover: fence, find the tail, repair, record, activate (paper 4.2; P2–P8). Drive it with Start, Handle,
-// Installed and Tick; after each call take Sends and look at PendingInstall, Result and Err.
+// Opener takes over a log (paper 4.2; P2–P8). The driver calls Start, Handle, Installed and Tick.
+// After each call it sends the messages from Sends and checks PendingInstall, Result and Err.
 //
-// Order, and what is lost if it is reversed: Qr promises before any LSN is decided (R1: an append behind the recovery
-// read would commit and be cut); repair on Qw before the CAS (a record of which only a void copy is left); the CAS
-// before any Activate (H1); Activate on Qw before the first append.
+// The stages must run in this order:
+//
+//  1. Fence: obtain Qr promises before deciding any LSN. Otherwise an append could commit after the
+//     recovery read and then be cut off (R1).
+//  2. Fetch: read the tail [R, T].
+//  3. Repair: write the tail to Qw nodes under the new epoch. If the epoch were recorded first, a
+//     record could be left with only void copies.
+//  4. Install: record the epoch by compare-and-swap, before any node activates it (H1).
+//  5. Activate: activate the epoch on Qw nodes, before the first append.
 type Opener struct {
 	cfg      OpenerConfig
 	stage    Stage
-	failedIn Stage // with stage failed: the one before
+	failedIn Stage // the stage before StageFailed
 	contacts []contact
-	nodes    []NodeID // distinct, for Open
-	out      []OpenSend
+	nodes    []NodeID // the distinct nodes to send Open to
+	outbox   []OpenSend
 	err      error
 	install  *Install
 	history  History // with our entry, once R is known
 
-	b, r, t  LSN
-	archived LSN
-	choices  []choice   // what has to be fetched, ascending
-	fetching *fetchCall // the one recovery read under way
-	fetched  []Record   // [R, T] so far, payloads owned
-	repairs  []unit     // [R, T] under our epoch
-	segStart LSN
-	segOff   uint64
-	copying  // (archived-through, B] to new nodes
-	repaired int
-	req      uint64
-	rto      Time
-	resendAt Time
-	patience Time // with one recovery read
-	result   *OpenResult
-	missing  string // why it waits, in words
-	now      Time
-	loss     lossState
-	unfound  bool // it waits for committed LSNs that no answer holds and no answer calls archived
+	b, r, t      LSN // B, R and T; see the package comment
+	archived     LSN
+	choices      []choice   // the copies to fetch, ascending
+	fetching     *fetchCall // the recovery read in flight, if any
+	fetched      []Record   // the part of [R, T] fetched so far; the opener owns the payloads
+	repairs      []unit     // [R, T] under our epoch
+	segStart     LSN
+	segOff       uint64
+	copying      // (archived-through, B] to new nodes
+	repaired     int
+	req          uint64
+	rto          Time
+	resendAt     Time
+	fetchTimeout Time // timeout for one recovery read
+	result       *OpenResult
+	missing      string // what the open is waiting for, for error messages
+	now          Time
+	loss         lossState
+	copyMissing  bool // some committed LSN is neither stored nor archived according to the replies
 }
 
 // NewOpener prepares an open.
 func NewOpener(cfg OpenerConfig) (*Opener, error) {
-	if cfg.Log == 0 || cfg.Epoch == 0 || len(cfg.Recorded) == 0 || len(cfg.Target) == 0 || cfg.Qw < 1 || cfg.Qw > len(cfg.Recorded) ||
-		cfg.TargetQw < 1 || cfg.TargetQw > len(cfg.Target) || len(cfg.Recorded) > MaxEnsemble || len(cfg.Target) > MaxEnsemble {
+	if cfg.Log == 0 || cfg.Epoch == 0 || len(cfg.Recorded) == 0 || len(cfg.Target) == 0 || cfg.Qw < 1 ||
+		cfg.Qw > len(cfg.Recorded) ||
+		cfg.TargetQw < 1 || cfg.TargetQw > len(cfg.Target) || len(cfg.Recorded) > MaxEnsemble ||
+		len(cfg.Target) > MaxEnsemble {
 		return nil, fmt.Errorf("open of log %s at epoch %d: %d recorded nodes, quorum %d; %d target nodes, quorum %d",
 			cfg.Log, cfg.Epoch, len(cfg.Recorded), cfg.Qw, len(cfg.Target), cfg.TargetQw)
 	}
@@ -152,7 +167,8 @@ func NewOpener(cfg OpenerConfig) (*Opener, error) {
 	if cfg.Loss != nil {
 		for _, gone := range cfg.Loss.Gone {
 			if cfg.Target.Index(gone) >= 0 {
-				return nil, fmt.Errorf("open of log %s: incarnation %v is given up as gone and is to hold the log", cfg.Log, gone)
+				return nil, fmt.Errorf("open of log %s: incarnation %v is declared gone but is in the target ensemble",
+					cfg.Log, gone)
 			}
 		}
 	}
@@ -173,9 +189,10 @@ func NewOpener(cfg OpenerConfig) (*Opener, error) {
 	for _, m := range cfg.Target {
 		cfg.Settings.Peers = append(cfg.Settings.Peers, m.Incarnation)
 	}
-	o := &Opener{cfg: cfg, rto: initialRTO, patience: initialRTO, loss: lossState{lost: cfg.Lost}}
+	o := &Opener{cfg: cfg, rto: initialRTO, fetchTimeout: initialRTO, loss: lossState{lost: cfg.Lost}}
 	for _, m := range cfg.Recorded {
-		o.contacts = append(o.contacts, contact{member: m, recorded: true, target: cfg.Target.Index(m.Incarnation) >= 0})
+		o.contacts = append(o.contacts,
+			contact{member: m, recorded: true, target: cfg.Target.Index(m.Incarnation) >= 0})
 	}
 	for _, m := range cfg.Target {
 		if cfg.Recorded.Index(m.Incarnation) < 0 {
@@ -192,31 +209,34 @@ func NewOpener(cfg OpenerConfig) (*Opener, error) {
 	return o, nil
 }
 
-// Sends takes the messages to send now.
+// Sends moves the queued messages to dst and returns the extended slice.
 func (o *Opener) Sends(dst []OpenSend) []OpenSend {
-	dst = append(dst, o.out...)
-	o.out = o.out[:0]
+	dst = append(dst, o.outbox...)
+	o.outbox = o.outbox[:0]
 	return dst
 }
 
-// PendingInstall takes the CAS that the driver must do now, once.
+// PendingInstall returns the compare-and-swap that the driver must perform now, or nil. It returns
+// each request only once.
 func (o *Opener) PendingInstall() *Install {
 	i := o.install
 	o.install = nil
 	return i
 }
 
-// Result is not nil when the log is open; Err when the open has failed for good. Both nil: it goes on.
+// Result returns the completed open, or nil if the open is in progress or has failed.
 func (o *Opener) Result() *OpenResult { return o.result }
-func (o *Opener) Err() error          { return o.err }
 
-// Stage returns where the open is.
+// Err returns the reason why the open has failed, or nil. A failure is final.
+func (o *Opener) Err() error { return o.err }
+
+// Stage returns the current stage.
 func (o *Opener) Stage() Stage { return o.stage }
 
-// FailedIn returns the stage in which a failed open was.
+// FailedIn returns the stage in which the open failed.
 func (o *Opener) FailedIn() Stage { return o.failedIn }
 
-// Start begins with Open to every node that is or shall be of the ensemble.
+// Start sends Open to every node of the recorded and target ensembles.
 func (o *Opener) Start(now Time) {
 	o.now, o.loss.begun, o.loss.progress = now, now, now
 	o.resendAt = now + o.rto
@@ -225,10 +245,11 @@ func (o *Opener) Start(now Time) {
 	}
 }
 
-// sendOpen sends Open, and behind it to a recorded node the read of its tail: a recovery read like every other, refused
-// unless the promise was made before it. A driver that puts both into one packet saves the round trip of that read.
+// sendOpen sends Open to a node. For a recorded node it adds a Fetch that prefetches the tail. Like
+// any recovery read, this Fetch is refused unless the promise comes first. A driver that puts both
+// messages into one packet saves a round trip.
 func (o *Opener) sendOpen(n NodeID) {
-	o.out = append(o.out, OpenSend{To: n, Msg: &Open{
+	o.outbox = append(o.outbox, OpenSend{To: n, Msg: &Open{
 		Log: o.cfg.Log, Epoch: o.cfg.Epoch, Nonce: o.cfg.Nonce, Req: uint64(o.cfg.Epoch), Name: o.cfg.Settings.Name,
 	}})
 	for i := range o.contacts {
@@ -240,8 +261,8 @@ func (o *Opener) sendOpen(n NodeID) {
 			o.req++
 			c.tailReq = o.req
 		}
-		c.awaited = true
-		o.out = append(o.out, OpenSend{To: n, Msg: &Fetch{
+		c.tailPending = true
+		o.outbox = append(o.outbox, OpenSend{To: n, Msg: &Fetch{
 			Log: o.cfg.Log, Epoch: o.cfg.Epoch, Req: c.tailReq, Incarnation: c.member.Incarnation,
 			To: MaxLSN, MaxBytes: uint32(o.cfg.TailBytes),
 		}})
@@ -263,21 +284,22 @@ func (o *Opener) fail(err error) {
 	}
 }
 
-func (o *Opener) over() bool { return o.err != nil || o.result != nil }
+func (o *Opener) finished() bool { return o.err != nil || o.result != nil }
 
-// Tick sends again what was not answered, and fails at the deadline with what is missing.
+// Tick resends the requests that have timed out. At the deadline it fails the open.
 func (o *Opener) Tick(now Time) {
-	if o.over() {
+	if o.finished() {
 		return
 	}
 	o.now = now
 	if now >= o.cfg.Deadline {
-		o.fail(fmt.Errorf("%w: open of log %s at epoch %d ended by its deadline in stage %q: %s", ErrUnavailable, o.cfg.Log, o.cfg.Epoch, o.stage, o.lacks()))
+		o.fail(fmt.Errorf("%w: open of log %s at epoch %d reached its deadline in stage %q: %s",
+			ErrUnavailable, o.cfg.Log, o.cfg.Epoch, o.stage, o.lacks()))
 		return
 	}
 	if o.stage == StageFetch || o.stage == StageRepair {
-		o.dueUnits()
-		o.dueRead()
+		o.retryUnits()
+		o.retryFetch()
 	}
 	if now < o.resendAt {
 		return
@@ -285,12 +307,12 @@ func (o *Opener) Tick(now Time) {
 	o.rto = min(maxRTO, o.rto+o.rto/2)
 	o.resendAt = now + o.rto
 	for i := range o.contacts {
-		o.contacts[i].awaited = false // lost on the way
+		o.contacts[i].tailPending = false // assume that the prefetch was lost
 	}
 	for _, n := range o.nodes {
-		// A node that answered is asked again when committed LSNs are neither found nor archived: it may have looked at the
-		// store since.
-		if (!o.answered(n) || o.unfound) && o.stage != StageActivate {
+		// If committed LSNs are neither found nor archived, also ask the nodes that have replied.
+		// They may have listed the archive in the meantime.
+		if (!o.replied(n) || o.copyMissing) && o.stage != StageActivate {
 			o.sendOpen(n)
 		}
 	}
@@ -299,26 +321,26 @@ func (o *Opener) Tick(now Time) {
 		o.loss.late = o.cfg.Loss != nil && now-o.loss.begun >= o.cfg.Loss.Wait
 		o.decide()
 	case StageFetch, StageRepair:
-		o.work()
+		o.advance()
 	case StageActivate:
 		o.sendActivates()
 	}
 	o.considerLoss()
 }
 
-// NextTick returns when Tick must be called at the latest.
+// NextTick returns the deadline for the next call of Tick.
 func (o *Opener) NextTick() Time {
-	if o.over() {
+	if o.finished() {
 		return never
 	}
 	at := min(o.resendAt, o.cfg.Deadline)
 	if o.stage == StageFetch || o.stage == StageRepair {
-		at = min(at, o.readDue(), o.unitsDue())
+		at = min(at, o.fetchDue(), o.unitsDue())
 	}
 	return at
 }
 
-func (o *Opener) answered(n NodeID) bool {
+func (o *Opener) replied(n NodeID) bool {
 	for _, c := range o.contacts {
 		if c.member.Node == n && c.reply != nil {
 			return true
@@ -334,24 +356,24 @@ func (o *Opener) qr() int {
 	return len(o.cfg.Recorded) - o.cfg.Qw + 1
 }
 
-// knowing counts the recorded incarnations that have promised and answered.
-func (o *Opener) knowing() int {
+// voters counts the recorded incarnations that have replied with a promise.
+func (o *Opener) voters() int {
 	n := 0
 	for i := range o.contacts {
-		if o.knows(&o.contacts[i]) {
+		if o.isVoter(&o.contacts[i]) {
 			n++
 		}
 	}
 	return n
 }
 
-func (o *Opener) knows(c *contact) bool {
+func (o *Opener) isVoter(c *contact) bool {
 	return c.reply != nil && (c.recorded || Mutated(o.cfg.Rules.BlankNodesVote))
 }
 
-// Handle applies a reply. Late and foreign ones are harmless.
+// Handle applies a reply. Late and misdirected replies are harmless.
 func (o *Opener) Handle(now Time, m Reply) {
-	if o.over() {
+	if o.finished() {
 		return
 	}
 	o.now = now
@@ -370,10 +392,12 @@ func (o *Opener) onOpen(r *OpenReply) {
 	}
 	switch {
 	case c == nil:
-		return // an incarnation that is not on record and not wanted: it knows nothing and fences nobody (P4, X8)
+		return // an incarnation outside both ensembles neither votes nor fences (P4, X8)
 	case r.Status == StatusFenced:
-		// A promise comes after its CAS, so the record shows that epoch: our own CAS cannot succeed any more.
-		o.fail(fmt.Errorf("%w: node %s promised epoch %d, this open has %d", ErrFenced, c.member.Node, r.Promised, o.cfg.Epoch))
+		// An epoch is recorded before it is promised, so our compare-and-swap can no longer
+		// succeed.
+		o.fail(fmt.Errorf("%w: node %s promised epoch %d, this open has %d",
+			ErrFenced, c.member.Node, r.Promised, o.cfg.Epoch))
 		return
 	case r.Status == StatusDeleted:
 		o.fail(ErrDeleted)
@@ -382,11 +406,11 @@ func (o *Opener) onOpen(r *OpenReply) {
 		o.refusedBy(c, r.Status)
 		return
 	case c.reply != nil:
-		// What it holds was told and has been used; only what the archive holds is news.
-		if o.unfound && r.ArchivedThrough > c.reply.ArchivedThrough {
+		// The node's first reply is already in use. Only a higher archived-through matters now.
+		if o.copyMissing && r.ArchivedThrough > c.reply.ArchivedThrough {
 			c.reply.ArchivedThrough = r.ArchivedThrough
 			o.noteProgress()
-			o.work()
+			o.advance()
 		}
 		return
 	}
@@ -399,22 +423,26 @@ func (o *Opener) onOpen(r *OpenReply) {
 		if c.recorded || len(r.Held) > 0 {
 			o.undoLoss()
 		}
-		o.work() // a late promise joins the repair
+		o.advance() // a late promise joins the repair
 	}
 }
 
-// choice is one LSN of [R, T] with the label under which its bytes are taken.
+// choice selects, by its label, the copy to recover for one LSN of [R, T].
 type choice struct {
 	lsn   LSN
 	label Epoch
 }
 
-// decide is P5: B, R and T from the answers of at least Qr knowing nodes.
+// decide computes B, R and T once at least Qr recorded nodes have replied (P5). R is B + 1. From R
+// upward, an LSN belongs to the tail if any of these nodes has a non-void copy, and the highest
+// label wins. The tail ends before the first LSN that has no copy and that Qr nodes report as
+// absent. Such an LSN cannot be on a write quorum. If an LSN meets neither condition, decide waits
+// for more replies.
 func (o *Opener) decide() {
-	if o.knowing() < o.qr() || !o.hearsEveryone() {
+	if o.voters() < o.qr() || !o.doneWaiting() {
 		return
 	}
-	o.floor()
+	o.computeBounds()
 	o.r, o.choices = o.b+1, o.choices[:0]
 	for x := o.r; ; x++ {
 		label, copies, absent := o.survey(x)
@@ -429,7 +457,7 @@ func (o *Opener) decide() {
 			o.t = x - 1
 			break
 		}
-		o.missing = fmt.Sprintf("LSN %d: no copy, %d nodes call it absent, need %d", x, absent, o.qr())
+		o.missing = fmt.Sprintf("LSN %d: no copy, %d nodes report it absent, need %d", x, absent, o.qr())
 		return // wait for more nodes; never guess
 	}
 	o.missing = ""
@@ -442,11 +470,11 @@ func (o *Opener) decide() {
 	if Mutated(o.cfg.Rules.ActivateBeforeRecord) {
 		o.sendActivates()
 	}
-	o.work()
+	o.advance()
 }
 
-// addToHistory builds the history that this open records. It adds the open's own entry, for which R
-// must be known, and drops the entries that nobody needs any more.
+// addToHistory builds the history that this open will record. It adds the open's own entry and
+// drops entries that are no longer needed. R must be known.
 func (o *Opener) addToHistory() error {
 	history, err := o.cfg.History.Add(o.cfg.Epoch, o.r)
 	if err != nil {
@@ -460,9 +488,9 @@ func (o *Opener) addToHistory() error {
 	return nil
 }
 
-// floor computes what the answers call committed (B) and archived. Everything below the floor of
-// the recorded history is archived, whatever the answers say.
-func (o *Opener) floor() {
+// computeBounds derives B and archived-through from the replies and the recorded history. All LSNs
+// below the history's floor count as archived, regardless of the replies.
+func (o *Opener) computeBounds() {
 	o.b, o.archived = 0, max(o.cfg.Trimmed, o.cfg.History.Floor()-1)
 	if !Mutated(o.cfg.Rules.IgnoreRecordedStart) {
 		for _, h := range o.cfg.History {
@@ -470,7 +498,7 @@ func (o *Opener) floor() {
 		}
 	}
 	for i := range o.contacts {
-		if c := &o.contacts[i]; o.knows(c) {
+		if c := &o.contacts[i]; o.isVoter(c) {
 			o.b = max(o.b, c.reply.CLSN, c.reply.ArchivedThrough)
 			if c.reply.Start > 0 && !Mutated(o.cfg.Rules.IgnoreRecordedStart) {
 				o.b = max(o.b, c.reply.Start-1)
@@ -481,12 +509,12 @@ func (o *Opener) floor() {
 	o.b = max(o.b, o.archived)
 }
 
-// survey asks the knowing nodes' answers about x: the highest label of a copy that is not void by the record's history,
-// how many hold a copy, and how many call it absent.
+// survey tallies the votes on x. It returns the highest label among the non-void copies, the number
+// of nodes with such a copy, and the number of nodes that report x as absent.
 func (o *Opener) survey(x LSN) (label Epoch, copies, absent int) {
 	for i := range o.contacts {
 		c := &o.contacts[i]
-		if !o.knows(c) {
+		if !o.isVoter(c) {
 			continue
 		}
 		switch e, a := o.answer(c.reply, x); a {
@@ -500,7 +528,8 @@ func (o *Opener) survey(x LSN) (label Epoch, copies, absent int) {
 	return label, copies, absent
 }
 
-// answer is what one reply says about x (P3), under the record's history.
+// answer returns the state of x according to one reply (P3). It ignores copies that the recorded
+// history voids.
 func (o *Opener) answer(r *OpenReply, x LSN) (Epoch, Answer) {
 	best, found := Epoch(0), false
 	i := sort.Search(len(r.Held), func(i int) bool { return r.Held[i].From > x })
@@ -527,16 +556,18 @@ func (o *Opener) answer(r *OpenReply, x LSN) (Epoch, Answer) {
 	return 0, Absent
 }
 
-// holdsTail reports whether the target holds (archived-through, B] as safely as it must by being what it is: the recorded
-// nodes, and no higher write quorum. A higher one promises to survive more lost disks than the copies there can (S6).
-func (o *Opener) holdsTail() bool {
+// needsNoCopies reports whether (archived-through, B] is already replicated well enough on the
+// target ensemble. That requires the same nodes and a write quorum that is no higher. A higher
+// quorum promises to survive more disk losses than the existing copies can (S6).
+func (o *Opener) needsNoCopies() bool {
 	return o.cfg.Recorded.Equal(o.cfg.Target) && o.cfg.TargetQw <= o.cfg.Qw
 }
 
-// copyFrom is the first LSN that is to be copied. An open that may lose records and has heard everybody looks at what is not
-// archived although its nodes hold it: what none of them can read is only then settled, and archiving goes on behind it.
+// copyFrom returns the first LSN to copy. An open that accepts loss and has heard from all nodes
+// checks every unarchived LSN, even if the ensemble is unchanged. Only this check gives up records
+// that no node can read, so that archiving can continue past them.
 func (o *Opener) copyFrom() LSN {
-	if Mutated(o.cfg.Rules.NoCopyToNewcomers) || o.holdsTail() && (o.cfg.Loss == nil || len(o.silent()) > 0) {
+	if Mutated(o.cfg.Rules.NoCopyToNewcomers) || o.needsNoCopies() && (o.cfg.Loss == nil || len(o.silent()) > 0) {
 		return o.b + 1
 	}
 	return o.archived + 1

@@ -2,8 +2,8 @@ package protocol
 
 import "testing"
 
-// TestOpenLearnsTheArchiveLate: an open whose committed LSNs no node holds goes on when a node that has looked at the store
-// meanwhile says that they are archived (P6).
+// TestOpenLearnsTheArchiveLate: an open whose committed LSNs no node holds goes on when a node that
+// has looked at the store meanwhile says that they are archived (P6).
 func TestOpenLearnsTheArchiveLate(t *testing.T) {
 	recorded := Ensemble{{Node: "a", Incarnation: 1}, {Node: "b", Incarnation: 2}}
 	target := Ensemble{{Node: "a", Incarnation: 1}, {Node: "c", Incarnation: 3}}
@@ -15,7 +15,18 @@ func TestOpenLearnsTheArchiveLate(t *testing.T) {
 	}
 	o.Start(0)
 	answer := func(inc Incarnation, archived LSN) {
-		o.Handle(0, &OpenReply{Log: 1, Epoch: 5, Req: 5, Incarnation: inc, Promised: 5, Activated: 4, Start: 11, CLSN: 10, ArchivedThrough: archived, Through: MaxLSN})
+		o.Handle(0, &OpenReply{
+			Log:             1,
+			Epoch:           5,
+			Req:             5,
+			Incarnation:     inc,
+			Promised:        5,
+			Activated:       4,
+			Start:           11,
+			CLSN:            10,
+			ArchivedThrough: archived,
+			Through:         MaxLSN,
+		})
 	}
 	for inc := range Incarnation(3) {
 		answer(inc+1, 0)

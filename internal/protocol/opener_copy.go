@@ -6,25 +6,25 @@ import (
 	"sort"
 )
 
-// maxWaited is how long an open waits, in total, for new nodes that it can do without.
+// maxWaited is the total time that an open waits for new nodes that it does not need for a quorum.
 const maxWaited = 1000 * Millisecond
 
-// copying is the second half of P6: if the ensemble or an incarnation changes, every record in
-// (archived-through, B] is also written to the new nodes, under the label that it has. That can be
-// gigabytes, and the open runs in the process of a database. Hence:
+// copying is the state of the second half of P6. If the ensemble or an incarnation changes, the
+// open copies every record in (archived-through, B] to the new nodes, keeping its label. This can
+// be gigabytes, and the open runs inside the application's process, so memory must be bounded:
 //
-//   - The open is complete when the same Qw nodes hold every record.
-//   - When too many bytes are in memory, only those below the LSN to which Qw nodes hold everything
-//     are freed. If a record were freed as soon as any Qw nodes have it, two lost datagrams to two
-//     different nodes could leave no node that can become complete.
-//   - If one of those Qw nodes falls silent and another must take its place, the records that the
-//     new one lacks are read again.
+//   - The open is complete when the same Qw nodes store every record.
+//   - A buffered record is freed only when Qw nodes store it and all records before it. If any Qw
+//     nodes were enough, two datagrams lost to different nodes could leave too few nodes that can
+//     become complete.
+//   - If one of those nodes falls silent and another replaces it, the open rereads the records that
+//     the replacement lacks.
 //
-// The three positions are ascending. Each is the first LSN that is not yet:
+// Three positions track the progress, in ascending order:
 //
-//	copyBase    archived, trimmed or lost
-//	copyGone    freed; the bytes of [copyGone, copyAt) are in copies
-//	copyAt      read
+//	copyBase  first LSN that is not archived, trimmed or lost
+//	copyGone  first LSN that is not freed; copies buffers [copyGone, copyAt)
+//	copyAt    first LSN that has not been read
 type copying struct {
 	copyBase, copyGone, copyAt LSN
 
@@ -33,7 +33,7 @@ type copying struct {
 	copyBytes int    // total size of the blocks in copies
 	counted   LSN    // copied includes every record below it
 	copied    int
-	waits     bool // since waitSince, for nodes that the open can do without
+	waits     bool // waiting, since waitSince, for nodes beyond the quorum
 	waitSince Time
 	waited    Time // total of the earlier waits
 }
@@ -43,72 +43,78 @@ func (o *Opener) beginCopies(from LSN) {
 	no := o.copyNo + uint64(len(o.copies))
 	o.copying = copying{copyBase: from, copyGone: from, copyAt: from, copyNo: no}
 	for i := range o.contacts {
-		o.contacts[i].full, o.contacts[i].copied = from, nil
+		o.contacts[i].completeBelow, o.contacts[i].copied = from, nil
 	}
 }
 
-// copyBelow reads the records to be copied and sends them. It reports whether all have been read;
-// repairComplete reports whether they are stored.
+// copyBelow advances the copying of the committed records below R. It reports whether all have been
+// read; repairComplete reports whether they are stored.
+//
+// It first frees the buffers that are no longer needed. It then skips LSNs that are archived, lost
+// or already on every target, and fetches the next run with a single label. The reply goes to
+// planCopy, which queues units for sendUnits. Copying pauses while a read is in flight, the buffer
+// is full, or no source has the next LSN.
 func (o *Opener) copyBelow() bool {
-	// A late answer may know more about the archive than those that decided the open.
+	// A late reply may report a higher archived-through than the replies that decided the open.
 	for i := range o.contacts {
-		if c := &o.contacts[i]; o.knows(c) && !Mutated(o.cfg.Rules.NoCopyToNewcomers) {
+		if c := &o.contacts[i]; o.isVoter(c) && !Mutated(o.cfg.Rules.NoCopyToNewcomers) {
 			o.copyBase = max(o.copyBase, min(c.reply.ArchivedThrough, o.b)+1)
 		}
 	}
 	o.copyAt = max(o.copyAt, o.copyBase)
-	low := o.heldBelow()
+	low := o.quorumCompleteBelow()
 	o.freeCopies(low)
-	o.unfound = false
+	o.copyMissing = false
 	for o.copyAt <= o.b {
 		if o.fetching != nil || o.copyBytes >= o.cfg.CopyBytes {
 			return false
 		}
 		if o.waited >= maxWaited && low > o.copyAt {
-			o.copyAt = low // Qw nodes hold it, and the others have had enough time
+			o.copyAt = low // Qw nodes store these records, and the others have had enough time
 			continue
 		}
-		if to := o.settled(o.copyAt); to >= o.copyAt {
+		if to := o.skipThrough(o.copyAt); to >= o.copyAt {
 			o.copyAt = to + 1
 			continue
 		}
 		label, ok := o.bestLabel(o.copyAt)
 		if !ok {
-			o.unfound = true
+			o.copyMissing = true
 			o.missing = fmt.Sprintf("LSN %d is committed but neither found nor archived", o.copyAt)
 			return false
 		}
-		if o.heldByTargets(o.copyAt) {
-			o.copyAt++ // every target holds it
+		if o.storedByTargets(o.copyAt) {
+			o.copyAt++ // nothing to copy
 			continue
 		}
 		end := o.copyAt
 		for end < o.b {
 			l, ok := o.bestLabel(end + 1)
-			if !ok || l != label || end-o.copyAt >= MaxBatchRecords || o.settled(end+1) > end {
+			if !ok || l != label || end-o.copyAt >= MaxBatchRecords || o.skipThrough(end+1) > end {
 				break
 			}
 			end++
 		}
-		o.ask(o.copyAt, end, label, true)
+		o.sendFetch(o.copyAt, end, label, true)
 		return false
 	}
 	return true
 }
 
-// heldBelow returns the LSN below which Qw targets hold everything. If bytes above it are already
-// freed, it restarts reading there. Nodes that hang count only if there are not enough others.
-func (o *Opener) heldBelow() LSN {
+// quorumCompleteBelow returns the LSN below which Qw targets store every record. If later records
+// are already freed, it restarts reading at that LSN. Unresponsive nodes count only if there are
+// too few others.
+func (o *Opener) quorumCompleteBelow() LSN {
 	var all, alive []LSN
 	for i := range o.contacts {
 		c := &o.contacts[i]
 		if !c.target || c.reply == nil {
 			continue
 		}
-		o.raiseFull(c)
-		all = append(all, c.full)
-		if !o.hangs(c) {
-			alive = append(alive, c.full)
+		o.advanceComplete(c)
+		all = append(all, c.completeBelow)
+		if !o.unresponsive(c) {
+			alive = append(alive, c.completeBelow)
 		}
 	}
 	enough := len(alive) >= o.cfg.TargetQw
@@ -128,28 +134,28 @@ func (o *Opener) heldBelow() LSN {
 	return low
 }
 
-// raiseFull advances c.full past the records that c holds and those that need not be copied.
-func (o *Opener) raiseFull(c *contact) {
-	c.full = max(c.full, o.copyBase)
-	for c.full <= o.b {
-		for len(c.copied) > 0 && c.copied[0].To < c.full {
+// advanceComplete moves c.completeBelow past the records that c stores or that need no copy.
+func (o *Opener) advanceComplete(c *contact) {
+	c.completeBelow = max(c.completeBelow, o.copyBase)
+	for c.completeBelow <= o.b {
+		for len(c.copied) > 0 && c.copied[0].To < c.completeBelow {
 			c.copied = c.copied[1:]
 		}
-		if to := o.settled(c.full); to >= c.full {
-			c.full = to + 1
-		} else if len(c.copied) > 0 && c.copied[0].From <= c.full {
-			c.full = c.copied[0].To + 1
-		} else if _, a := o.answer(c.reply, c.full); a == Present {
-			c.full++
+		if to := o.skipThrough(c.completeBelow); to >= c.completeBelow {
+			c.completeBelow = to + 1
+		} else if len(c.copied) > 0 && c.copied[0].From <= c.completeBelow {
+			c.completeBelow = c.copied[0].To + 1
+		} else if _, a := o.answer(c.reply, c.completeBelow); a == Present {
+			c.completeBelow++
 		} else {
 			return
 		}
 	}
 }
 
-// holds reports whether c holds the committed record x under a label that is not void.
-func (o *Opener) holds(c *contact, x LSN) bool {
-	if x < c.full {
+// hasCopy reports whether c stores a non-void copy of the committed record x.
+func (o *Opener) hasCopy(c *contact, x LSN) bool {
+	if x < c.completeBelow {
 		return true
 	}
 	if _, copied := rangeAt(c.copied, x); copied {
@@ -159,11 +165,11 @@ func (o *Opener) holds(c *contact, x LSN) bool {
 	return a == Present
 }
 
-// cannotRead notes that c, which was believed to hold x, cannot read it.
+// cannotRead records that c's copy of x has turned out to be unreadable.
 func (c *contact) cannotRead(x LSN) {
-	if x < c.full {
-		c.copied = withRange(c.copied, Range{x, c.full - 1})
-		c.full = x
+	if x < c.completeBelow {
+		c.copied = withRange(c.copied, Range{x, c.completeBelow - 1})
+		c.completeBelow = x
 	}
 	for i, r := range c.copied {
 		if r.From <= x && x <= r.To {
@@ -190,7 +196,7 @@ func withRange(rs []Range, r Range) []Range {
 	return slices.Replace(rs, i, j, r)
 }
 
-// bestLabel returns the highest label under which any answer holds x and that is not void there.
+// bestLabel returns the highest label among the non-void copies of x in all replies.
 func (o *Opener) bestLabel(x LSN) (Epoch, bool) {
 	best, found := Epoch(0), false
 	for i := range o.contacts {
@@ -203,10 +209,10 @@ func (o *Opener) bestLabel(x LSN) (Epoch, bool) {
 	return best, found
 }
 
-// heldByTargets reports whether every target has answered and holds x.
-func (o *Opener) heldByTargets(x LSN) bool {
+// storedByTargets reports whether every target has replied and stores x.
+func (o *Opener) storedByTargets(x LSN) bool {
 	for i := range o.contacts {
-		if c := &o.contacts[i]; c.target && (c.reply == nil || !o.holds(c, x)) {
+		if c := &o.contacts[i]; c.target && (c.reply == nil || !o.hasCopy(c, x)) {
 			return false
 		}
 	}
@@ -233,7 +239,7 @@ func (o *Opener) planCopy(rec Record) {
 		}
 	}
 	for i := range o.contacts {
-		if c := &o.contacts[i]; c.target && c.reply != nil && u.heldBy(c) && !o.holds(c, rec.LSN) {
+		if c := &o.contacts[i]; c.target && c.reply != nil && u.storedBy(c) && !o.hasCopy(c, rec.LSN) {
 			u.holders = slices.DeleteFunc(u.holders, func(inc Incarnation) bool { return inc == c.member.Incarnation })
 		}
 	}
@@ -246,8 +252,8 @@ func (o *Opener) planCopy(rec Record) {
 	}
 }
 
-// freeCopies frees the oldest copies if there are too many. It frees only those below low, which Qw
-// complete nodes hold. For a limited time it keeps them for the other nodes too.
+// freeCopies frees the oldest buffered copies if the buffer is full. It frees only LSNs below low,
+// up to which Qw nodes are complete. It also waits a limited time for the other nodes.
 func (o *Opener) freeCopies(low LSN) {
 	n, bytes := 0, o.copyBytes
 	for ; n < len(o.copies) && bytes >= o.cfg.CopyBytes; n++ {
@@ -269,18 +275,18 @@ func (o *Opener) freeCopies(low LSN) {
 	}
 }
 
-// lackedByOthers reports whether any target that does not hang lacks u.
+// lackedByOthers reports whether any responsive target lacks u.
 func (o *Opener) lackedByOthers(u *unit) bool {
 	for i := range o.contacts {
-		if c := &o.contacts[i]; c.target && c.reply != nil && !u.heldBy(c) && !o.hangs(c) {
+		if c := &o.contacts[i]; c.target && c.reply != nil && !u.storedBy(c) && !o.unresponsive(c) {
 			return true
 		}
 	}
 	return false
 }
 
-// waitedEnough reports whether the open has waited long enough for nodes that it can do without.
-// The first call starts the wait.
+// waitedEnough reports whether the open has waited long enough for nodes beyond the quorum. The
+// first call starts the wait.
 func (o *Opener) waitedEnough() bool {
 	if !o.waits {
 		o.waits, o.waitSince = true, o.now
@@ -300,9 +306,9 @@ func (o *Opener) dropCopies(n int) {
 	o.copies, o.copyNo = o.copies[n:], o.copyNo+uint64(n)
 }
 
-// repairComplete reports whether Qw nodes of the target have promised and hold every record that
-// was written: the same Qw nodes all of them (P6). Before that, everything that the other nodes
-// lack has been sent to them at least once.
+// repairComplete reports whether Qw targets have promised and each of them stores every repaired
+// and copied record (P6). It also waits, up to maxWaited, until the other responsive targets have
+// been sent all their missing records once.
 func (o *Opener) repairComplete() bool {
 	full, sent := 0, true
 	for i := range o.contacts {
@@ -310,15 +316,15 @@ func (o *Opener) repairComplete() bool {
 		if !c.target || c.reply == nil {
 			continue
 		}
-		if o.raiseFull(c); c.repaired == len(o.repairs) && c.full > o.b {
+		if o.advanceComplete(c); c.repaired == len(o.repairs) && c.completeBelow > o.b {
 			full++
-		} else if o.unsent(c) && !o.hangs(c) {
+		} else if o.unsent(c) && !o.unresponsive(c) {
 			sent = false
 		}
 	}
 	switch {
 	case full < o.cfg.TargetQw:
-		o.missing = fmt.Sprintf("every record from LSN %d on is on %d of %d nodes, need %d",
+		o.missing = fmt.Sprintf("all records from LSN %d upward are on %d of %d nodes, need %d",
 			min(o.copyBase, o.r), full, len(o.cfg.Target), o.cfg.TargetQw)
 		return false
 	case !sent && !o.waitedEnough():

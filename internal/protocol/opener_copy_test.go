@@ -233,22 +233,25 @@ func TestMoveUnderLoss(t *testing.T) {
 	}
 }
 
-// A record is not lost to a node that was passed over because it had everything before that record. While a log
-// moves, a late answer can say that the first record of a unit is archived and need not be copied.
+// A record is not lost to a node that was passed over because it had everything before that record.
+// While a log moves, a late answer can say that the first record of a unit is archived and need not
+// be copied.
 func TestRecordJoinsNoUnitThatWasPassedOver(t *testing.T) {
 	o := &Opener{cfg: OpenerConfig{Log: 1, Epoch: 3, BlockBytes: 1 << 10, TargetQw: 1}, b: 2}
-	o.contacts = []contact{{member: Member{Node: "d", Incarnation: 4}, target: true, reply: &OpenReply{Incarnation: 4}, full: 2}}
+	o.contacts = []contact{
+		{member: Member{Node: "d", Incarnation: 4}, target: true, reply: &OpenReply{Incarnation: 4}, completeBelow: 2},
+	}
 	rec := func(x LSN) Record {
 		return Record{LSN: x, Label: 2, SegStart: 1, SegOff: uint64(x-1) * 5, Data: []byte("x")}
 	}
 	o.planCopy(rec(1))
 	o.sendUnits()
-	if len(o.out) != 0 {
-		t.Fatalf("sent what the node has: %+v", o.out)
+	if len(o.outbox) != 0 {
+		t.Fatalf("sent what the node has: %+v", o.outbox)
 	}
 	o.planCopy(rec(2))
 	o.sendUnits()
-	if len(o.out) != 1 || o.out[0].Msg.(*Append).First != 2 {
-		t.Fatalf("LSN 2, which the node lacks, was not sent: %d messages", len(o.out))
+	if len(o.outbox) != 1 || o.outbox[0].Msg.(*Append).First != 2 {
+		t.Fatalf("LSN 2, which the node lacks, was not sent: %d messages", len(o.outbox))
 	}
 }

@@ -36,7 +36,17 @@ func randomWords(rng *rand.Rand) nodeWords {
 }
 
 func (n *nodeWords) reply(inc Incarnation, e Epoch) *OpenReply {
-	r := &OpenReply{Log: testLog, Epoch: e, Incarnation: inc, Promised: e, Activated: n.activated, Start: n.start, CLSN: n.clsn, ArchivedThrough: n.archived, Through: n.through}
+	r := &OpenReply{
+		Log:             testLog,
+		Epoch:           e,
+		Incarnation:     inc,
+		Promised:        e,
+		Activated:       n.activated,
+		Start:           n.start,
+		CLSN:            n.clsn,
+		ArchivedThrough: n.archived,
+		Through:         n.through,
+	}
 	m := heldModel{}
 	for k := range n.copies {
 		if k.lsn <= n.through {
@@ -71,7 +81,8 @@ func (n *nodeWords) says(x LSN, h History) (Epoch, Answer) {
 	return 0, Absent
 }
 
-// bruteDecide is P5 word for word. It returns B, the labels of [R, T] and whether the answers decide it.
+// bruteDecide is P5 word for word. It returns B, the labels of [R, T] and whether the answers
+// decide it.
 func bruteDecide(h History, trimmed LSN, qr int, answers []nodeWords) (b LSN, labels []Epoch, ok bool) {
 	if len(answers) < qr {
 		return 0, nil, false
@@ -119,8 +130,18 @@ func TestDecideAgainstBruteForce(t *testing.T) {
 		}
 		h := randomHistory(rng, 4, 12)
 		trimmed := LSN(max(0, rng.IntN(6)-4))
-		o, err := NewOpener(OpenerConfig{Log: testLog, Epoch: 9, Recorded: ens, Qw: qw, History: h, Trimmed: trimmed, Target: ens, TargetQw: qw,
-			Settings: Settings{Window: 16, SegmentBytes: MinSegmentBytes}, Deadline: never})
+		o, err := NewOpener(OpenerConfig{
+			Log:      testLog,
+			Epoch:    9,
+			Recorded: ens,
+			Qw:       qw,
+			History:  h,
+			Trimmed:  trimmed,
+			Target:   ens,
+			TargetQw: qw,
+			Settings: Settings{Window: 16, SegmentBytes: MinSegmentBytes},
+			Deadline: never,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +158,8 @@ func TestDecideAgainstBruteForce(t *testing.T) {
 			if !ok {
 				waited++
 				if o.stage != StageFence || o.Err() != nil {
-					t.Fatalf("seed %d: %d answers decide nothing, the opener is in stage %s, %v", seed, len(answers), o.stage, o.Err())
+					t.Fatalf("seed %d: %d answers decide nothing, the opener is in stage %s, %v",
+						seed, len(answers), o.stage, o.Err())
 				}
 				continue
 			}
@@ -149,8 +171,10 @@ func TestDecideAgainstBruteForce(t *testing.T) {
 				}
 				got = append(got, c.label)
 			}
-			if o.stage == StageFence || o.b != b || o.r != b+1 || o.t != b+LSN(len(labels)) || !slices.Equal(got, labels) {
-				t.Fatalf("seed %d: stage %s B=%d R=%d T=%d labels %v, want B=%d labels %v (%v)", seed, o.stage, o.b, o.r, o.t, got, b, labels, o.Err())
+			if o.stage == StageFence || o.b != b || o.r != b+1 || o.t != b+LSN(len(labels)) ||
+				!slices.Equal(got, labels) {
+				t.Fatalf("seed %d: stage %s B=%d R=%d T=%d labels %v, want B=%d labels %v (%v)",
+					seed, o.stage, o.b, o.r, o.t, got, b, labels, o.Err())
 			}
 			break
 		}

@@ -7,33 +7,34 @@ import (
 	"strings"
 )
 
-// AcceptLoss is the owner's consent to an open that continues without records that are lost for
-// good (P5). The open starts like any other. It gives something up only when every recorded node
-// that is not Gone has answered, nobody has reported anything new for Wait, and the archive does
-// not have it either, in a look that began at least Lag after the open. Records that a recorded
-// node calls archived are never given up.
+// AcceptLoss is the owner's consent to open a log without records that are permanently lost (P5).
+// The open starts like any other. It gives up a record only if all of these conditions hold:
 //
-// It gives up two things, and nothing else:
+//   - Every recorded node that is not in Gone has replied.
+//   - No node has reported anything new for the duration Wait.
+//   - The record is missing from an archive listing that began at least Lag after the open.
+//   - No recorded node reports the record as archived.
 //
-//   - Committed LSNs above archived-through that no answer holds and the archive lacks. They become
-//     lost ranges of the record.
-//   - The decision of the tail by a read quorum. Let T be the last LSN that anybody names.
-//     Everything found up to T, at nodes or in the archive, counts as committed and is copied to
-//     the new nodes under its own label; what is missing below T is lost. If fewer than Qr knowing
-//     nodes have promised, LossSkip LSNs after T are skipped and recorded as lost, too: an earlier
-//     writer may have assigned them, they may have been acknowledged, and that writer may not be
-//     fenced.
+// The open can give up only two things:
 //
-// So R is above every LSN that may have been assigned, and nothing is renumbered. Two guarantees no
-// longer hold: the records of the recorded ranges are gone, and S5 does not hold for a writer that
-// was not fenced. If that writer reaches Qw of the nodes that were given up, it continues to
-// acknowledge records that are not in the log. Nobody else relies on these acknowledgements: the
-// ensemble that the CAS installs has none of those nodes, and each of its other nodes that knows
-// the log has promised.
+//   - Committed LSNs above archived-through that neither a node nor the archive has. They become
+//     lost ranges in the log's metadata.
+//   - The rule that a read quorum decides the tail. Let T be the highest LSN that any source
+//     reports. Every record found up to T counts as committed and is copied to the new nodes under
+//     its own label. Records missing below T are lost. Unless Qr recorded nodes confirm that the
+//     log ends at T, the next LossSkip LSNs are recorded as lost too. An earlier writer may have
+//     assigned and acknowledged them, and may not be fenced.
+//
+// R is thus above every LSN that may have been assigned, and no record is renumbered. Two
+// guarantees no longer hold. The records in the lost ranges are gone, and S5 does not apply to a
+// writer that was not fenced. If that writer reaches Qw of the abandoned nodes, it keeps
+// acknowledging records that are not in the log. Other clients are unaffected: the new ensemble
+// contains no abandoned node, and every member that already knew the log has promised the new
+// epoch.
 type AcceptLoss struct {
-	// Gone are the recorded incarnations that are not waited for.
+	// Gone lists the recorded incarnations that the open does not wait for.
 	Gone []Incarnation
-	// Wait is how long nobody must have said anything new.
+	// Wait is how long the open must have made no progress before it gives up records.
 	Wait Time
 	// Lag is the longest time by which listings of the object store may lag behind writes. An
 	// object that a gone node wrote just before the open began may be missing from every listing
@@ -41,63 +42,69 @@ type AcceptLoss struct {
 	Lag Time
 }
 
-// ArchiveNode is the name under which an open that may lose records asks the archive for copies, as it asks nodes.
+// ArchiveNode is the node name of the archive when an open that accepts loss uses it as a source of
+// copies.
 const ArchiveNode NodeID = ""
 
-// archiveIncarnation stands for the archive among the contacts. It knows nothing in the sense of P4 and holds what unproven copies
-// of objects there are.
+// archiveIncarnation represents the archive among the contacts. It has no vote (P4). Its copies are
+// the archived records that their own objects do not prove committed.
 const archiveIncarnation = ^Incarnation(0)
 
-// ArchiveRead asks the driver for records of the archive: it answers with a FetchReply of the Fetch's Req and Incarnation, with records
-// served under the watermark B and the history, as to a cold reader (P8), in segments of its own making; what cannot be read is Damaged.
+// ArchiveRead asks the driver to read records from the archive. The driver selects them as for a
+// cold read, using the watermark B and History (P8), and chooses their segment positions itself. It
+// returns them in a FetchReply with the Req and Incarnation of Fetch, and lists unreadable records
+// in Damaged.
 type ArchiveRead struct {
 	Fetch   Fetch
 	B       LSN
 	History History
 }
 
-// lossState is what an open that may lose records keeps beyond the others.
+// lossState is the additional state of an open that accepts loss.
 type lossState struct {
 	begun, progress Time
-	late            bool // it has waited for everybody for long enough to begin with
-	look            bool // the driver must look at the archive
-	looking         bool
-	lookSince       Time       // progress when it was asked to
-	lookedAt        Time       // when it was asked to
-	looked          bool       // since the last progress
-	proven          []Range    // what objects prove, ascending and disjoint
-	committed       LSN        // highest LSN that objects know committed
+	late            bool // the initial wait for all nodes has expired
+	listingWanted   bool // the driver must list the archive
+	listing         bool
+	listedProgress  Time       // value of progress when the listing was requested
+	listedAt        Time       // when the listing was requested
+	listed          bool       // the archive was listed after the last progress
+	proven          []Range    // LSNs that objects prove committed, ascending and disjoint
+	committed       LSN        // highest watermark of any object
 	tail            bool       // the tail was given up
-	lost            LostRanges // those of the record, and what was given up
+	lost            LostRanges // the recorded ranges plus those that this open gave up
 	why             string     // why nothing is given up yet
 	read            *ArchiveRead
 }
 
-// PendingLook takes the question what the archive holds above an LSN; the driver answers with Looked.
+// PendingLook reports whether the driver must list the archive above the LSN after. It returns each
+// request only once. The driver passes the result to Looked.
 func (o *Opener) PendingLook() (after LSN, ok bool) {
-	ok, o.loss.look = o.loss.look, false
+	ok, o.loss.listingWanted = o.loss.listingWanted, false
 	return o.archived, ok
 }
 
-// PendingRead takes a read of the archive, or nil.
+// PendingRead returns the archive read that the driver must perform now, or nil. It returns each
+// request only once.
 func (o *Opener) PendingRead() *ArchiveRead {
 	r := o.loss.read
 	o.loss.read = nil
 	return r
 }
 
-// Looked tells what the archive holds: every object that ends above the LSN that PendingLook named. An err other than nil says
-// that it could not be looked at: then nothing is given up, and it is asked for again.
+// Looked delivers the listing that PendingLook requested. objects must include every object that
+// ends above the requested LSN. If err is not nil, the open gives up nothing and requests another
+// listing.
 func (o *Opener) Looked(now Time, objects []ArchivedObject, err error) {
-	if o.over() {
+	if o.finished() {
 		return
 	}
-	o.now, o.loss.looking = now, false
+	o.now, o.loss.listing = now, false
 	if err != nil {
-		o.loss.why = fmt.Sprintf("the archive cannot be looked at: %v", err)
+		o.loss.why = fmt.Sprintf("cannot list the archive: %v", err)
 		return
 	}
-	o.loss.looked, o.loss.proven, o.loss.committed = o.loss.lookSince == o.loss.progress, nil, 0
+	o.loss.listed, o.loss.proven, o.loss.committed = o.loss.listedProgress == o.loss.progress, nil, 0
 	held := &OpenReply{Log: o.cfg.Log, Epoch: o.cfg.Epoch, Incarnation: archiveIncarnation}
 	for _, a := range objects {
 		end := min(a.Last, a.CLSN)
@@ -117,23 +124,24 @@ func (o *Opener) Looked(now Time, objects []ArchivedObject, err error) {
 	if c := o.contact(archiveIncarnation); c != nil {
 		c.reply = held
 	} else {
-		o.contacts = append(o.contacts, contact{member: Member{Node: ArchiveNode, Incarnation: archiveIncarnation}, reply: held})
+		o.contacts = append(o.contacts,
+			contact{member: Member{Node: ArchiveNode, Incarnation: archiveIncarnation}, reply: held})
 	}
 	if o.stage == StageRepair {
-		o.work() // with what was not listed before
+		o.advance() // the listing may have revealed new objects
 	}
 	o.considerLoss()
 }
 
-// mayTrustLook reports whether the last look at the archive has shown every object that existed
-// when the open began. If not, it sets the reason, and requests further looks until a listing must
-// be complete: whatever is found need not be given up.
-func (o *Opener) mayTrustLook() bool {
+// listingComplete reports whether the last listing is certain to include every object that existed
+// when the open began. If not, it records the reason and periodically requests another listing.
+// Early listings are useful because they may find the missing records.
+func (o *Opener) listingComplete() bool {
 	sure := o.loss.begun + o.cfg.Loss.Lag
 	if Mutated(o.cfg.Rules.LoseUnlisted) {
 		sure = o.loss.begun
 	}
-	if o.loss.looked && o.loss.lookedAt >= sure || Mutated(o.cfg.Rules.LoseUnasked) {
+	if o.loss.listed && o.loss.listedAt >= sure || Mutated(o.cfg.Rules.LoseUnasked) {
 		return true
 	}
 	if o.now < sure {
@@ -142,39 +150,41 @@ func (o *Opener) mayTrustLook() bool {
 			"lag by %d s",
 			(sure-o.now+second-1)/second, (o.cfg.Loss.Lag+second-1)/second)
 	}
-	if o.loss.looking || o.loss.looked && o.now < min(sure, o.loss.lookedAt+max(o.cfg.Loss.Wait, o.cfg.Loss.Lag/16)) {
+	if o.loss.listing || o.loss.listed && o.now < min(sure, o.loss.listedAt+max(o.cfg.Loss.Wait, o.cfg.Loss.Lag/16)) {
 		return false
 	}
 	if o.stage == StageFence {
-		o.floor()
+		o.computeBounds()
 	}
-	o.loss.look, o.loss.looking, o.loss.lookSince, o.loss.lookedAt = true, true, o.loss.progress, o.now
+	o.loss.listingWanted, o.loss.listing, o.loss.listedProgress, o.loss.listedAt = true, true, o.loss.progress, o.now
 	return false
 }
 
-// noteProgress: somebody has said something new.
-func (o *Opener) noteProgress() { o.loss.progress, o.loss.looked, o.loss.why = o.now, false, "" }
+// noteProgress restarts the wait for AcceptLoss.Wait, because the open has learned something new.
+func (o *Opener) noteProgress() { o.loss.progress, o.loss.listed, o.loss.why = o.now, false, "" }
 
-// hearsEveryone reports whether an open that may lose records may decide: all that are not gone have answered, or have had the
-// time to.
-func (o *Opener) hearsEveryone() bool {
+// doneWaiting reports whether the open may decide. An open that accepts loss first waits until
+// every node not in Gone has replied or timed out.
+func (o *Opener) doneWaiting() bool {
 	return o.cfg.Loss == nil || o.loss.late || len(o.silent()) == 0
 }
 
-// silent lists the recorded nodes that have not answered and are not given up as gone.
+// silent lists the recorded nodes that have not replied and are not in Gone.
 func (o *Opener) silent() []string {
 	var out []string
 	for i := range o.contacts {
-		if c := &o.contacts[i]; c.recorded && c.reply == nil && !slices.Contains(o.cfg.Loss.Gone, c.member.Incarnation) {
+		if c := &o.contacts[i]; c.recorded && c.reply == nil &&
+			!slices.Contains(o.cfg.Loss.Gone, c.member.Incarnation) {
 			out = append(out, string(c.member.Node))
 		}
 	}
 	return out
 }
 
-// considerLoss gives up what cannot be had, if it is time to.
+// considerLoss gives up unrecoverable records once the conditions of AcceptLoss are met.
 func (o *Opener) considerLoss() {
-	if o.cfg.Loss == nil || o.over() || o.now-o.loss.progress < o.cfg.Loss.Wait || o.stage != StageFence && !(o.stage == StageRepair && o.unfound) {
+	if o.cfg.Loss == nil || o.finished() || o.now-o.loss.progress < o.cfg.Loss.Wait ||
+		o.stage != StageFence && !(o.stage == StageRepair && o.copyMissing) {
 		return
 	}
 	if s := o.silent(); len(s) > 0 && !Mutated(o.cfg.Rules.LoseUnasked) {
@@ -182,12 +192,13 @@ func (o *Opener) considerLoss() {
 		return
 	}
 	for i := range o.contacts {
-		if c := &o.contacts[i]; c.reply != nil && c.member.Incarnation != archiveIncarnation && c.reply.Through < MaxLSN {
+		if c := &o.contacts[i]; c.reply != nil && c.member.Incarnation != archiveIncarnation &&
+			c.reply.Through < MaxLSN {
 			o.loss.why = fmt.Sprintf("nothing is given up: %s holds more than it can list", c.member.Node)
 			return
 		}
 	}
-	if !o.mayTrustLook() {
+	if !o.listingComplete() {
 		return
 	}
 	var err error
@@ -201,12 +212,13 @@ func (o *Opener) considerLoss() {
 		return
 	}
 	o.noteProgress()
-	o.work()
+	o.advance()
 }
 
-// giveUpTail decides B, R and T without a read quorum that says where the log ends, or behind LSNs that nobody can read.
+// giveUpTail decides B, R and T when decide cannot. Either no read quorum confirms where the log
+// ends, or the tail contains LSNs that no node can read.
 func (o *Opener) giveUpTail() error {
-	o.floor()
+	o.computeBounds()
 	o.b = max(o.b, o.loss.committed)
 	t := o.b
 	for i := range o.contacts {
@@ -220,18 +232,17 @@ func (o *Opener) giveUpTail() error {
 			}
 		}
 		for _, d := range c.reply.Damaged {
-			if d.To < MaxLSN { // a node in doubt names no LSN
+			if d.To < MaxLSN { // doubt has no upper bound to use
 				t = max(t, d.To)
 			}
 		}
 	}
-	// A read quorum must say that the log ends here. A node that may have lost its latest writes
-	// cannot.
+	// A read quorum must confirm that the log ends here. A node in doubt cannot confirm that.
 	_, _, absent := o.survey(t + 1)
 	decided := absent >= o.qr()
 	for x := o.b + 1; decided && x <= t; x++ {
 		if _, copies, absent := o.survey(x); copies == 0 && absent >= o.qr() {
-			t = x - 1 // what is behind cannot have been committed
+			t = x - 1 // later LSNs cannot have been committed
 		}
 	}
 	o.loss.tail = true
@@ -242,7 +253,7 @@ func (o *Opener) giveUpTail() error {
 	o.b = t
 	if !decided && !Mutated(o.cfg.Rules.NoLossSkip) {
 		if t > MaxLSN/2 {
-			return fmt.Errorf("LSN %d leaves no room to skip %d", t, LossSkip)
+			return fmt.Errorf("LSN %d is too high to skip %d LSNs", t, LossSkip)
 		}
 		o.b = t + LossSkip
 		lost, err := o.loss.lost.With(LostRanges{{From: t + 1, To: o.b, Epoch: o.cfg.Epoch, Skipped: true}})
@@ -251,20 +262,21 @@ func (o *Opener) giveUpTail() error {
 		}
 		o.loss.lost = lost
 	}
-	// Everything found is copied under the label that it has and nothing repaired: no hole may be left in [R, T].
+	// [R, T] must not have holes, so leave it empty. All records found are copied under their own
+	// labels instead of being repaired.
 	o.r, o.t, o.choices, o.fetched = o.b+1, o.b, nil, nil
 	o.stage, o.missing = StageFetch, ""
 	return o.addToHistory()
 }
 
-// giveUp notes as lost what of [from, to] no answer holds and the archive does not prove.
+// giveUp marks the LSNs that notFound returns for [from, to] as lost.
 func (o *Opener) giveUp(from, to LSN) error {
 	missing := o.notFound(from, to)
 	if len(missing) == 0 {
 		return nil
 	}
-	budget := MaxLost - len(o.loss.lost) - 1 // one for what is skipped
-	missing, ok := fewer(missing, o.loss.lost, max(budget, 0))
+	budget := MaxLost - len(o.loss.lost) - 1 // reserve one range for the skipped LSNs
+	missing, ok := coalesce(missing, o.loss.lost, max(budget, 0))
 	if !ok {
 		return fmt.Errorf("the log would have more than %d lost ranges: trim it", MaxLost)
 	}
@@ -277,7 +289,7 @@ func (o *Opener) giveUp(from, to LSN) error {
 	return err
 }
 
-// newLost is what this open has given up.
+// newLost returns the ranges that this open has given up.
 func (o *Opener) newLost() LostRanges {
 	var out LostRanges
 	for _, l := range o.loss.lost {
@@ -288,7 +300,8 @@ func (o *Opener) newLost() LostRanges {
 	return out
 }
 
-// notFound returns what of [from, to] no answer holds, the archive does not prove, and is not lost already.
+// notFound returns the LSNs in [from, to] that are in no reply, not proven by the archive, and not
+// already lost.
 func (o *Opener) notFound(from, to LSN) []Range {
 	have := slices.Clone(o.loss.proven)
 	for i := range o.contacts {
@@ -308,9 +321,9 @@ func (o *Opener) notFound(from, to LSN) []Range {
 	return uncovered(from, to, have)
 }
 
-// settled returns the LSN up to which nothing has to be copied from x on, because it is lost or in the archive; below x if x is
-// neither.
-func (o *Opener) settled(x LSN) LSN {
+// skipThrough returns the end of the lost or archived range that contains x. Such a range need not
+// be copied. It returns x − 1 if there is none.
+func (o *Opener) skipThrough(x LSN) LSN {
 	if l, ok := o.loss.lost.At(x); ok {
 		return l.To
 	}
@@ -321,14 +334,15 @@ func (o *Opener) settled(x LSN) LSN {
 	return x - 1
 }
 
-// undoLoss begins again with an answer that came after something was given up and before it was recorded: what that node holds
-// need not be lost. What was sent to the new nodes is of the log whatever is decided now, and is sent again.
+// undoLoss reverts a loss that is not recorded yet, because a late node may have the missing
+// records. The copies already sent to the new nodes belong to the log under any new decision. They
+// are sent again.
 func (o *Opener) undoLoss() {
 	if len(o.newLost()) == 0 && !o.loss.tail {
 		return
 	}
 	o.loss.lost = o.cfg.Lost
-	o.fetching, o.repairs, o.unfound = nil, nil, false
+	o.fetching, o.repairs, o.copyMissing = nil, nil, false
 	for i := range o.contacts {
 		o.contacts[i].repaired, o.contacts[i].pace = 0, pace{}
 	}

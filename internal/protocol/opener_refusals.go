@@ -6,12 +6,13 @@ import (
 	"strings"
 )
 
-// ErrNotOnRecord: the open can never complete, because too many nodes do not find it in their
-// object store. Its token is on record in another store, or in a copy of theirs.
+// ErrNotOnRecord means that the open can never complete, because too many nodes cannot find it in
+// their object store. The client acquired its token in a different store, or in a copy of the
+// nodes' store.
 var ErrNotOnRecord = errors.New("the log's nodes use another object store than this client")
 
-// refusedBy notes why a node does not take part in the open. It fails the open if too few nodes
-// remain that can find it on record.
+// refusedBy records a node's refusal. It fails the open if StatusNotOnRecord refusals leave too few
+// nodes for a quorum.
 func (o *Opener) refusedBy(c *contact, s Status) {
 	c.refused = s
 	if s != StatusNotOnRecord {
@@ -38,12 +39,12 @@ func (o *Opener) refusedBy(c *contact, s Status) {
 	}
 }
 
-// Lacks describes what the open is waiting for. It does not name the nodes that have not answered
-// at all.
+// Lacks describes what the open is waiting for. It does not name the nodes that have not replied at
+// all.
 func (o *Opener) Lacks() string {
 	out := o.missing
 	if out == "" {
-		out = fmt.Sprintf("%d of %d recorded nodes answered, need %d", o.knowing(), len(o.cfg.Recorded), o.qr())
+		out = fmt.Sprintf("%d of %d recorded nodes answered, need %d", o.voters(), len(o.cfg.Recorded), o.qr())
 	}
 	for _, c := range o.contacts {
 		if c.reply == nil && c.refused != StatusOK {
@@ -56,7 +57,7 @@ func (o *Opener) Lacks() string {
 	return out
 }
 
-// lacks is Lacks plus the names of the nodes that have not answered.
+// lacks is like Lacks, but also names the nodes that have not replied.
 func (o *Opener) lacks() string {
 	out := o.Lacks()
 	var silent []string

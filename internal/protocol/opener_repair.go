@@ -5,19 +5,20 @@ import (
 	"sort"
 )
 
-// work drives the stages fetch, repair and record as far as the answers allow.
-func (o *Opener) work() {
+// advance moves the open through the fetch and repair stages as far as the replies allow. When the
+// repair is complete, it requests the install.
+func (o *Opener) advance() {
 	for o.stage == StageFetch || o.stage == StageRepair {
 		if o.stage == StageFetch {
 			if !o.fetchTail() {
 				return
 			}
 			for i := range o.contacts {
-				o.contacts[i].tail = nil // what was needed of it is taken
+				o.contacts[i].tail = nil // the needed records are now in o.fetched
 			}
 			o.cutPartialBatch()
 			o.planRepair()
-			o.copyNo = max(o.copyNo, uint64(len(o.repairs))) // copies are numbered behind the repair
+			o.copyNo = max(o.copyNo, uint64(len(o.repairs))) // copies are numbered after the repairs
 			o.stage = StageRepair
 		}
 		o.sendUnits()
@@ -29,11 +30,11 @@ func (o *Opener) work() {
 	}
 }
 
-// fetchTail gets the bytes of [R, T], the highest label of each; it reports whether all are here. It asks for what did not come
-// with the answers to Open and is not on its way with one.
+// fetchTail fetches the chosen copies of [R, T] and reports whether all have arrived. It requests
+// only records that no prefetch has delivered or is about to deliver.
 func (o *Opener) fetchTail() bool {
 	if o.fetching == nil {
-		o.takeTails()
+		o.usePrefetched()
 	}
 	if len(o.fetched) == len(o.choices) {
 		return true
@@ -43,20 +44,21 @@ func (o *Opener) fetchTail() bool {
 		for n < len(rest) && rest[n].label == rest[0].label {
 			n++
 		}
-		o.ask(rest[0].lsn, rest[n-1].lsn, rest[0].label, false)
+		o.sendFetch(rest[0].lsn, rest[n-1].lsn, rest[0].label, false)
 	}
 	return false
 }
 
-// takeTails takes the next records of [R, T] from what came with the answers to Open. A copy is a copy wherever it was read: two
-// records of one LSN under one label have the same bytes.
-func (o *Opener) takeTails() {
+// usePrefetched adds the next records of [R, T] from the prefetched tails. The source node does not
+// matter, because copies with the same LSN and label have the same bytes.
+func (o *Opener) usePrefetched() {
 next:
 	for _, want := range o.choices[len(o.fetched):] {
 		for i := range o.contacts {
 			c := &o.contacts[i]
 			at := sort.Search(len(c.tail), func(i int) bool { return c.tail[i].LSN >= want.lsn })
-			if c.reply != nil && at < len(c.tail) && c.tail[at].LSN == want.lsn && (c.tail[at].Label == want.label || Mutated(o.cfg.Rules.TailOfAnyLabel)) {
+			if c.reply != nil && at < len(c.tail) && c.tail[at].LSN == want.lsn &&
+				(c.tail[at].Label == want.label || Mutated(o.cfg.Rules.TailOfAnyLabel)) {
 				o.fetched = append(o.fetched, c.tail[at])
 				continue next
 			}
@@ -65,11 +67,11 @@ next:
 	}
 }
 
-// awaits reports whether the bytes of a choice are to be expected with the tail of a node that has answered Open.
+// awaits reports whether an outstanding prefetch should deliver the chosen copy.
 func (o *Opener) awaits(want choice) bool {
 	for i := range o.contacts {
-		if c := &o.contacts[i]; c.awaited && c.reply != nil {
-			if _, ok := heldUntil(c.reply.Held, want.lsn, want.label); ok {
+		if c := &o.contacts[i]; c.tailPending && c.reply != nil {
+			if _, ok := extentEnd(c.reply.Held, want.lsn, want.label); ok {
 				return true
 			}
 		}
@@ -77,9 +79,10 @@ func (o *Opener) awaits(want choice) bool {
 	return false
 }
 
-// onTail keeps what a node sent of its tail. Of a refusal, an older node's for instance, nothing comes but the end of the wait.
+// onTail keeps the records of a prefetch. A refusal, for example from an older node, only ends the
+// wait.
 func (o *Opener) onTail(c *contact, r *FetchReply) {
-	c.awaited = false
+	c.tailPending = false
 	if r.Status == StatusOK && c.tail == nil && o.stage <= StageFetch {
 		for i := range r.Records {
 			rec := r.Records[i]
@@ -91,12 +94,13 @@ func (o *Opener) onTail(c *contact, r *FetchReply) {
 		}
 	}
 	if o.stage == StageFetch {
-		o.work()
+		o.advance()
 	}
 }
 
-// ask sends a recovery read for [from, to]@label to a node that named from, and that was not tried in vain.
-func (o *Opener) ask(from, to LSN, label Epoch, copying bool) {
+// sendFetch requests the copies of [from, to] with the given label. It picks a source that listed
+// the first copy and has not failed to deliver it.
+func (o *Opener) sendFetch(from, to LSN, label Epoch, copying bool) {
 	f := o.fetching
 	if f == nil {
 		f = &fetchCall{tried: map[Incarnation]bool{}, since: o.now}
@@ -106,7 +110,7 @@ func (o *Opener) ask(from, to LSN, label Epoch, copying bool) {
 		if c.reply == nil || f.tried[c.member.Incarnation] {
 			continue
 		}
-		end, ok := heldUntil(c.reply.Held, from, label)
+		end, ok := extentEnd(c.reply.Held, from, label)
 		if !ok {
 			continue
 		}
@@ -116,21 +120,31 @@ func (o *Opener) ask(from, to LSN, label Epoch, copying bool) {
 			copying: copying, since: f.since, asked: o.now,
 		}
 		o.fetching = f
-		fetch := Fetch{Log: o.cfg.Log, Epoch: o.cfg.Epoch, Req: o.req, Incarnation: f.inc, From: f.from, To: f.to, Label: label, MaxBytes: uint32(o.cfg.FetchBytes)}
+		fetch := Fetch{
+			Log:         o.cfg.Log,
+			Epoch:       o.cfg.Epoch,
+			Req:         o.req,
+			Incarnation: f.inc,
+			From:        f.from,
+			To:          f.to,
+			Label:       label,
+			MaxBytes:    uint32(o.cfg.FetchBytes),
+		}
 		if f.inc == archiveIncarnation {
 			o.loss.read = &ArchiveRead{Fetch: fetch, B: o.b, History: o.history}
 		} else {
-			o.out = append(o.out, OpenSend{To: c.member.Node, Msg: &fetch})
+			o.outbox = append(o.outbox, OpenSend{To: c.member.Node, Msg: &fetch})
 		}
 		return
 	}
-	// Every source was asked. The timer begins again with the first; a late answer to Open may bring another one before.
+	// All sources have failed. The timer starts over with the first, unless a late OpenReply adds a
+	// source before then.
 	o.fetching = nil
-	o.missing = fmt.Sprintf("LSN %d@%d is held by no node that answered, or cannot be read there", from, label)
+	o.missing = fmt.Sprintf("LSN %d@%d cannot be read from any node that replied", from, label)
 }
 
-// maxPatience bounds how long the open waits for one recovery read before it asks another node.
-const maxPatience = 4000 * Millisecond
+// maxFetchTimeout bounds how long the open waits for a recovery read before it asks another node.
+const maxFetchTimeout = 4000 * Millisecond
 
 type fetchCall struct {
 	from, to LSN
@@ -140,37 +154,38 @@ type fetchCall struct {
 	tried    map[Incarnation]bool // sources that failed for this range
 	copying  bool
 	since    Time // when the first source was asked
-	asked    Time // and the last
+	asked    Time // when the current source was asked
 }
 
-// answeredBy reports whether a late answer, to an earlier request, contains the records that are
-// wanted. Otherwise an answer that always takes longer than the open's patience would never count.
+// answeredBy reports whether a late reply to an earlier request contains the wanted records.
+// Accepting such replies lets the open progress even if every reply exceeds the timeout.
 func (f *fetchCall) answeredBy(r *FetchReply) bool {
 	return r.Status == StatusOK && len(r.Records) > 0 && r.Records[0].LSN == f.from && r.Records[0].Label == f.label
 }
 
-// readDue returns the time from which on the source of a recovery read counts as silent. The
-// archive always answers, if only with an error.
-func (o *Opener) readDue() Time {
+// fetchDue returns when the current recovery read times out. A read of the archive never does,
+// because the driver always replies, if only with an error.
+func (o *Opener) fetchDue() Time {
 	if f := o.fetching; f != nil && f.inc != archiveIncarnation {
-		return f.asked + o.patience
+		return f.asked + o.fetchTimeout
 	}
 	return never
 }
 
-// dueRead asks another source if the current one is silent. After the last source it starts over
-// with the first.
-func (o *Opener) dueRead() {
-	if o.now >= o.readDue() {
+// retryFetch asks the next source if the current read has timed out. After the last source, the
+// open starts over with the first.
+func (o *Opener) retryFetch() {
+	if o.now >= o.fetchDue() {
 		f := o.fetching
-		o.patience = min(maxPatience, 2*o.patience)
+		o.fetchTimeout = min(maxFetchTimeout, 2*o.fetchTimeout)
 		f.tried[f.inc] = true
-		o.ask(f.from, f.to, f.label, f.copying)
+		o.sendFetch(f.from, f.to, f.label, f.copying)
 	}
 }
 
-// heldUntil reports whether held has x under label, and how far the extent goes.
-func heldUntil(held []Extent, x LSN, label Epoch) (LSN, bool) {
+// extentEnd returns the last LSN of the extent that contains x with the given label, if there is
+// one.
+func extentEnd(held []Extent, x LSN, label Epoch) (LSN, bool) {
 	for _, e := range held {
 		if e.Label == label && e.From <= x && x <= e.To {
 			return e.To, true
@@ -181,7 +196,8 @@ func heldUntil(held []Extent, x LSN, label Epoch) (LSN, bool) {
 
 func (o *Opener) onFetch(r *FetchReply) {
 	f := o.fetching
-	// The epoch too: requests are numbered within one open, and an answer to an earlier open of the same client may come late.
+	// Check the epoch too. Request numbers restart with each open, and a reply to an earlier open
+	// may arrive late.
 	if r.Log != o.cfg.Log || r.Epoch != o.cfg.Epoch {
 		return
 	}
@@ -198,7 +214,7 @@ func (o *Opener) onFetch(r *FetchReply) {
 		o.onTail(c, r)
 		return
 	}
-	o.fetching, o.patience = nil, max(initialRTO, min(maxPatience, 2*(o.now-f.since)))
+	o.fetching, o.fetchTimeout = nil, max(initialRTO, min(maxFetchTimeout, 2*(o.now-f.since)))
 	next := f.from
 	for i := range r.Records {
 		rec := &r.Records[i]
@@ -215,31 +231,33 @@ func (o *Opener) onFetch(r *FetchReply) {
 		next++
 	}
 	if next == f.from {
-		if r.Status == StatusOK && c.corrected(f.from, f.label, r) {
+		if r.Status == StatusOK && c.correctReply(f.from, f.label, r) {
 			if f.copying {
-				o.work()
+				o.advance()
 			} else {
 				o.redecide()
 			}
 			return
 		}
-		// The node named the copy and does not give it. Another source, or wait.
+		// The node listed the copy but did not deliver it. Try another source, or wait.
 		f.tried[f.inc] = true
-		o.missing = fmt.Sprintf("LSN %d@%d cannot be read at the node that named it", f.from, f.label)
+		o.missing = fmt.Sprintf("LSN %d@%d cannot be read at the node that listed it", f.from, f.label)
 		o.fetching = f
-		o.ask(f.from, f.to, f.label, f.copying)
-		return // not work(): with no source left it would ask the first again at the speed of the network
+		o.sendFetch(f.from, f.to, f.label, f.copying)
+		return // with no source left, advance would retry the first one without a pause
 	}
 	o.missing = ""
 	o.noteProgress()
-	o.work()
+	o.advance()
 }
 
-// corrected takes from an answer the copy x@label that its node turned out not to be able to read: unknown, neither present
-// nor absent (P3). Left in, it would hide a lower label's copy of the same bytes at another node, and the open would wait
-// for it for ever. It also takes a later archived-through, of a node that dropped the copy meanwhile. It reports whether
-// the answer changed.
-func (c *contact) corrected(x LSN, label Epoch, r *FetchReply) bool {
+// correctReply updates c's OpenReply after c failed to deliver its copy of x. It reports whether
+// the state of x has changed.
+//
+// If the node has archived and dropped the copy in the meantime, its archived-through rises. If the
+// copy is unreadable, x becomes unknown (P3). Left in the list, that copy would hide another node's
+// copy with a lower label and the same bytes, and the open would wait forever.
+func (c *contact) correctReply(x LSN, label Epoch, r *FetchReply) bool {
 	if r.ArchivedThrough > c.reply.ArchivedThrough {
 		reply := *c.reply
 		reply.ArchivedThrough = r.ArchivedThrough
@@ -273,14 +291,16 @@ func (c *contact) corrected(x LSN, label Epoch, r *FetchReply) bool {
 	return false
 }
 
-// redecide begins again with the answers as they are now: nothing has been written yet.
+// redecide repeats the decision with the current replies. This is safe because nothing has been
+// repaired yet.
 func (o *Opener) redecide() {
 	o.stage, o.fetched = StageFence, nil
 	o.decide()
 }
 
-// cutPartialBatch moves T back to before a batch whose rest is not in the log. A batch reaches a node whole, so a batch
-// that was committed is whole at some node of every read quorum; a part of one is what an opener left that died.
+// cutPartialBatch lowers T to exclude an incomplete batch at the end of the tail. A writer sends
+// each batch whole, so every read quorum has a node with all of a committed batch. A partial batch
+// can only have been left by an opener that crashed.
 func (o *Opener) cutPartialBatch() {
 	n := len(o.fetched)
 	if n == 0 || !o.fetched[n-1].More || Mutated(o.cfg.Rules.KeepPartialBatch) {
@@ -293,7 +313,7 @@ func (o *Opener) cutPartialBatch() {
 	o.t = o.r + LSN(n) - 1
 }
 
-// planRepair labels [R, T] with our epoch, in segments of its own that begin at R.
+// planRepair builds the units that rewrite [R, T] under our epoch. A new segment begins at R.
 func (o *Opener) planRepair() {
 	o.segStart, o.segOff = o.r, 0
 	if Mutated(o.cfg.Rules.RepairKeepsLabel) {
@@ -345,17 +365,18 @@ func (o *Opener) planRepair() {
 func (o *Opener) onAck(a *Ack) {
 	c := o.contact(a.Incarnation)
 	if c == nil || a.Log != o.cfg.Log || a.Epoch != o.cfg.Epoch {
-		return // acknowledgements count only from the incarnations that the CAS writes (P7, X9)
+		return // acks count only from the incarnations that the install records (P7, X9)
 	}
-	if a.Status == StatusWrongIncarnation { // of another node at its address
+	if a.Status == StatusWrongIncarnation { // another node replied from this member's address
 		c.refused = a.Status
 		return
 	}
-	c.pace.owes = false
-	const _ = AckDrop + 1 - AckEnd // does not compile if a kind comes after AckDrop: does it matter here?
+	c.pace.replyDue = false
+	const _ = AckDrop + 1 - AckEnd // a new AckKind fails to compile here, so that this switch is reviewed
 	switch {
 	case a.Status == StatusFenced:
-		o.fail(fmt.Errorf("%w: node %s promised epoch %d, this open has %d", ErrFenced, c.member.Node, a.Promised, o.cfg.Epoch))
+		o.fail(fmt.Errorf("%w: node %s promised epoch %d, this open has %d",
+			ErrFenced, c.member.Node, a.Promised, o.cfg.Epoch))
 	case a.Status == StatusDeleted:
 		o.fail(ErrDeleted)
 	case a.Status != StatusOK:
@@ -365,7 +386,7 @@ func (o *Opener) onAck(a *Ack) {
 		if no, u := o.unitOf(a); u != nil {
 			o.stored(c, no, u)
 		}
-		o.work()
+		o.advance()
 	case a.Kind == AckActivate && c.target:
 		c.active = true
 		if o.stage == StageActivate {
@@ -374,10 +395,11 @@ func (o *Opener) onAck(a *Ack) {
 	}
 }
 
-// Installed tells the outcome of the CAS that PendingInstall asked for: nil, or why the token is lost. Only after it do
-// Activates go out (P7, H1).
+// Installed reports the outcome of the compare-and-swap that PendingInstall requested. A non-nil
+// err means that the token is lost. The opener sends Activate only after a successful install (P7,
+// H1).
 func (o *Opener) Installed(now Time, err error) {
-	if o.over() || o.stage != StageInstall {
+	if o.finished() || o.stage != StageInstall {
 		return
 	}
 	if err != nil {
@@ -395,7 +417,7 @@ func (o *Opener) sendActivates() {
 	for i := range o.contacts {
 		c := &o.contacts[i]
 		if c.target && !c.active {
-			o.out = append(o.out, OpenSend{To: c.member.Node, Msg: &Activate{
+			o.outbox = append(o.outbox, OpenSend{To: c.member.Node, Msg: &Activate{
 				Log: o.cfg.Log, Epoch: o.cfg.Epoch, Nonce: o.cfg.Nonce, Incarnation: c.member.Incarnation,
 				Start: o.r, B: o.b, History: o.history, Lost: o.loss.lost.Ranges(), Settings: o.cfg.Settings,
 			}})
@@ -403,8 +425,8 @@ func (o *Opener) sendActivates() {
 	}
 }
 
-// finish completes the open when Qw nodes of the new ensemble have activated. [R, T] is committed with that: Qw nodes of
-// the recorded ensemble hold it under an epoch that is on record.
+// finish completes the open once Qw nodes of the new ensemble have activated. [R, T] is then
+// committed, because Qw nodes of the now recorded ensemble store it under a recorded epoch.
 func (o *Opener) finish() {
 	active := 0
 	for i := range o.contacts {
@@ -417,8 +439,20 @@ func (o *Opener) finish() {
 	}
 	o.stage = StageDone
 	o.result = &OpenResult{Copied: o.copied, Repaired: o.repaired, Lost: o.newLost(), Config: WriterConfig{
-		Log: o.cfg.Log, Epoch: o.cfg.Epoch, Nonce: o.cfg.Nonce, Start: o.r, B: o.b, Tail: o.t,
-		Ensemble: o.cfg.Target, Qw: o.cfg.TargetQw, History: o.history, Lost: o.loss.lost.Ranges(),
-		Settings: o.cfg.Settings, SegStart: o.segStart, SegOff: o.segOff, BlockBytes: o.cfg.BlockBytes, Rules: o.cfg.Rules,
+		Log:        o.cfg.Log,
+		Epoch:      o.cfg.Epoch,
+		Nonce:      o.cfg.Nonce,
+		Start:      o.r,
+		B:          o.b,
+		Tail:       o.t,
+		Ensemble:   o.cfg.Target,
+		Qw:         o.cfg.TargetQw,
+		History:    o.history,
+		Lost:       o.loss.lost.Ranges(),
+		Settings:   o.cfg.Settings,
+		SegStart:   o.segStart,
+		SegOff:     o.segOff,
+		BlockBytes: o.cfg.BlockBytes,
+		Rules:      o.cfg.Rules,
 	}}
 }

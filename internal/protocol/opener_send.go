@@ -5,19 +5,18 @@ import (
 	"sort"
 )
 
-// Bounds of what an open has in flight to one node. A lost datagram costs a round trip instead of a
-// timeout as long as others follow it.
+// Limits on the data that an open has in flight to one node. With several units in flight, a lost
+// datagram costs a round trip instead of a timeout.
 const (
 	maxUnitsInFlight = 64
 	minUnitsInFlight = 8 // after timeouts
 	maxBytesInFlight = 1 << 20
 )
 
-// quiet is how long a node may leave an open without an answer before the open continues without
-// it.
-const quiet = 250 * Millisecond
+// unresponsiveAfter is how long a node may fail to reply before the open continues without it.
+const unresponsiveAfter = 250 * Millisecond
 
-// unit is one message that rewrites records, and the nodes that hold them durably.
+// unit is one Append of a repair or copy. It tracks the nodes that have stored its records durably.
 type unit struct {
 	kind     AppendKind
 	label    Epoch
@@ -26,36 +25,36 @@ type unit struct {
 	segStart LSN
 	segOff   uint64
 	block    []byte
-	closed   bool // it has been sent, or passed over, so no record may be added
+	closed   bool // already sent or skipped, so no record may be added
 	holders  []Incarnation
 }
 
 func (u *unit) last() LSN { return u.first + LSN(u.count) - 1 }
 
-func (u *unit) heldBy(c *contact) bool { return slices.Contains(u.holders, c.member.Incarnation) }
+func (u *unit) storedBy(c *contact) bool { return slices.Contains(u.holders, c.member.Incarnation) }
 
-// pace decides when an open sends a unit to a node for the first time, and when it sends it again.
-// Nothing else depends on it. Units are numbered: repairs from 0, copies from Opener.copyNo.
+// pace decides when units are sent and resent to one node. It affects only timing. Repair units are
+// numbered from 0, and copy units from Opener.copyNo.
 type pace struct {
-	next   uint64     // number of the first unit that was never sent to this node
-	flight []sentUnit // unanswered, in the order in which they were sent
-	bytes  int        // total size of the blocks in flight
-	lost   []uint64   // units to be sent again
-	fewer  int        // reduces the limit maxUnitsInFlight
-	srtt   Time
-	rto    Time // 0: initialRTO
-	owes   bool // it has not answered since something was sent to it at since
-	since  Time
+	next        uint64     // number of the first unit that was never sent to this node
+	inFlight    []sentUnit // unacknowledged units, in the order sent
+	bytes       int        // total size of the blocks in flight
+	lost        []uint64   // units to be sent again
+	throttle    int        // subtracted from maxUnitsInFlight after timeouts
+	smoothedRTT Time
+	rto         Time // 0: initialRTO
+	replyDue    bool // the node has not replied to anything sent from the time since
+	since       Time
 }
 
 type sentUnit struct {
 	no    uint64
 	bytes int
 	at    Time
-	again bool // sent before: the answer does not say which attempt it belongs to (Karn's rule)
+	again bool // a retransmission, so its ack is not a round-trip sample (Karn's rule)
 }
 
-// unitNo returns the unit with a number, or nil if its bytes are freed.
+// unitNo returns the unit with the given number, or nil if it is not in memory.
 func (o *Opener) unitNo(no uint64) *unit {
 	if no < uint64(len(o.repairs)) {
 		return &o.repairs[no]
@@ -82,8 +81,7 @@ func (o *Opener) unitOf(a *Ack) (no uint64, u *unit) {
 	return from + uint64(i), u
 }
 
-// sendUnits sends every target that has promised the units that it lacks, within the limits on what
-// may be in flight.
+// sendUnits sends the missing units to each target that has promised, within the in-flight limits.
 func (o *Opener) sendUnits() {
 	for sent := true; sent; {
 		sent = false
@@ -97,7 +95,7 @@ func (o *Opener) sendUnits() {
 
 func (o *Opener) sendNext(c *contact) bool {
 	p := &c.pace
-	if len(p.flight) >= maxUnitsInFlight-p.fewer || p.bytes >= maxBytesInFlight {
+	if len(p.inFlight) >= maxUnitsInFlight-p.throttle || p.bytes >= maxBytesInFlight {
 		return false
 	}
 	no, again := o.nextUnit(c)
@@ -105,13 +103,13 @@ func (o *Opener) sendNext(c *contact) bool {
 	if u == nil {
 		return false
 	}
-	if !p.owes {
-		p.owes, p.since = true, o.now
+	if !p.replyDue {
+		p.replyDue, p.since = true, o.now
 	}
 	u.closed = true
-	p.flight = append(p.flight, sentUnit{no, len(u.block), o.now, again})
+	p.inFlight = append(p.inFlight, sentUnit{no, len(u.block), o.now, again})
 	p.bytes += len(u.block)
-	o.out = append(o.out, OpenSend{To: c.member.Node, Again: again, Msg: &Append{
+	o.outbox = append(o.outbox, OpenSend{To: c.member.Node, Again: again, Msg: &Append{
 		Log: o.cfg.Log, Epoch: o.cfg.Epoch, Label: u.label, Kind: u.kind, Incarnation: c.member.Incarnation,
 		First: u.first, Count: u.count, SegStart: u.segStart, SegOff: u.segOff, Block: u.block,
 	}})
@@ -124,17 +122,17 @@ func (o *Opener) nextUnit(c *contact) (no uint64, again bool) {
 	p := &c.pace
 	for len(p.lost) > 0 {
 		no, p.lost = p.lost[0], p.lost[1:]
-		if u := o.unitNo(no); u != nil && !u.heldBy(c) {
+		if u := o.unitNo(no); u != nil && !u.storedBy(c) {
 			return no, true
 		}
 	}
 	for ; o.unsent(c); p.next++ {
 		u := o.unitNo(p.next)
-		if !u.heldBy(c) {
+		if !u.storedBy(c) {
 			p.next++
 			return p.next - 1, false
 		}
-		u.closed = true // c is not asked again whether it lacks a record of it
+		u.closed = true // c has skipped the unit and would miss any record added to it
 	}
 	return ^uint64(0), false
 }
@@ -147,10 +145,10 @@ func (o *Opener) unsent(c *contact) bool {
 	return o.unitNo(c.pace.next) != nil
 }
 
-// stored notes that c holds a unit durably, and finds out which earlier units were lost on the way
-// to it.
+// stored records that c has stored a unit durably. It also detects earlier units that were lost in
+// transit.
 func (o *Opener) stored(c *contact, no uint64, u *unit) {
-	if !u.heldBy(c) {
+	if !u.storedBy(c) {
 		u.holders = append(u.holders, c.member.Incarnation)
 		if no < uint64(len(o.repairs)) {
 			c.repaired++
@@ -160,41 +158,41 @@ func (o *Opener) stored(c *contact, no uint64, u *unit) {
 		o.noteProgress()
 	}
 	p := &c.pace
-	i := slices.IndexFunc(p.flight, func(s sentUnit) bool { return s.no == no })
+	i := slices.IndexFunc(p.inFlight, func(s sentUnit) bool { return s.no == no })
 	if i < 0 {
 		return
 	}
-	if s := p.flight[i]; !s.again {
+	if s := p.inFlight[i]; !s.again {
 		if p.rto == 0 {
-			p.srtt = o.now - s.at
+			p.smoothedRTT = o.now - s.at
 		}
-		p.srtt += (o.now - s.at - p.srtt) / 8
-		p.rto = max(minRTO, min(maxRTO, 4*p.srtt))
+		p.smoothedRTT += (o.now - s.at - p.smoothedRTT) / 8
+		p.rto = max(minRTO, min(maxRTO, 4*p.smoothedRTT))
 	}
-	p.fewer = max(0, p.fewer-1)
-	// Units that were sent at least half a round trip before this one and are not answered are
-	// lost.
-	n, before := 0, p.flight[i].at-p.srtt/2
-	for n < i && p.flight[n].at < before {
+	p.throttle = max(0, p.throttle-1)
+	// An unacknowledged unit counts as lost if it was sent more than half a round trip before this
+	// one.
+	n, before := 0, p.inFlight[i].at-p.smoothedRTT/2
+	for n < i && p.inFlight[n].at < before {
 		n++
 	}
-	p.bytes -= p.flight[i].bytes
-	p.flight = slices.Delete(p.flight, i, i+1)
+	p.bytes -= p.inFlight[i].bytes
+	p.inFlight = slices.Delete(p.inFlight, i, i+1)
 	p.lose(n)
 }
 
 // lose declares the first n units in flight lost.
 func (p *pace) lose(n int) {
 	for i := range n {
-		p.lost = append(p.lost, p.flight[i].no)
-		p.bytes -= p.flight[i].bytes
+		p.lost = append(p.lost, p.inFlight[i].no)
+		p.bytes -= p.inFlight[i].bytes
 	}
-	p.flight = slices.Delete(p.flight, 0, n)
+	p.inFlight = slices.Delete(p.inFlight, 0, n)
 }
 
-// forget removes the units numbered [lo, hi) from those in flight: their bytes are freed.
+// forget stops tracking the units numbered [lo, hi), which have been freed.
 func (p *pace) forget(lo, hi uint64) {
-	p.flight = slices.DeleteFunc(p.flight, func(s sentUnit) bool {
+	p.inFlight = slices.DeleteFunc(p.inFlight, func(s sentUnit) bool {
 		gone := s.no >= lo && s.no < hi
 		if gone {
 			p.bytes -= s.bytes
@@ -203,9 +201,9 @@ func (p *pace) forget(lo, hi uint64) {
 	})
 }
 
-// hangs reports whether c has left the open without an answer for at least quiet.
-func (o *Opener) hangs(c *contact) bool {
-	return c.pace.owes && o.now-c.pace.since >= quiet
+// unresponsive reports whether c has owed a reply for at least unresponsiveAfter.
+func (o *Opener) unresponsive(c *contact) bool {
+	return c.pace.replyDue && o.now-c.pace.since >= unresponsiveAfter
 }
 
 func (p *pace) timeout() Time {
@@ -215,30 +213,30 @@ func (p *pace) timeout() Time {
 	return p.rto
 }
 
-// dueUnits declares the units lost that were not answered in time. It reduces the number in flight
-// to that node until it answers again.
-func (o *Opener) dueUnits() {
+// retryUnits resends the units that have timed out. It lowers the node's in-flight limit until the
+// node replies again.
+func (o *Opener) retryUnits() {
 	for i := range o.contacts {
 		p, n := &o.contacts[i].pace, 0
-		for n < len(p.flight) && o.now-p.flight[n].at >= p.timeout() {
+		for n < len(p.inFlight) && o.now-p.inFlight[n].at >= p.timeout() {
 			n++
 		}
 		if n == 0 {
 			continue
 		}
 		p.lose(n)
-		p.fewer = min(maxUnitsInFlight-minUnitsInFlight, (maxUnitsInFlight+p.fewer)/2)
+		p.throttle = min(maxUnitsInFlight-minUnitsInFlight, (maxUnitsInFlight+p.throttle)/2)
 		p.rto = min(maxRTO, p.timeout()*3/2)
 	}
 	o.sendUnits()
 }
 
-// unitsDue returns the time at which dueUnits must be called next.
+// unitsDue returns the time at which retryUnits must be called next.
 func (o *Opener) unitsDue() Time {
 	at := never
 	for i := range o.contacts {
-		if p := &o.contacts[i].pace; len(p.flight) > 0 {
-			at = min(at, p.flight[0].at+p.timeout())
+		if p := &o.contacts[i].pace; len(p.inFlight) > 0 {
+			at = min(at, p.inFlight[0].at+p.timeout())
 		}
 	}
 	return at

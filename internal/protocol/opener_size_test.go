@@ -15,26 +15,48 @@ func cpuTime(t testing.TB) time.Duration {
 	return time.Duration(r.Utime.Nano())
 }
 
-// openSize drives an open that replaces a node over a tail of n committed, unarchived records, with nodes that answer at
-// once, and returns the processor time that it took.
+// openSize drives an open that replaces a node over a tail of n committed, unarchived records, with
+// nodes that answer at once, and returns the processor time that it took.
 func openSize(t testing.TB, n LSN, blockBytes int) time.Duration {
 	data := make([]byte, 128)
 	ens := testEnsemble(3)
 	shards := map[Incarnation]*wnode{}
 	var out Out
 	for _, m := range append(append(Ensemble(nil), ens...), Member{Node: "new", Incarnation: 9}) {
-		node := &wnode{name: string(m.Node), inc: m.Incarnation, shard: NewShard(m.Incarnation, Rules{}), recs: map[recKey][]byte{}}
+		node := &wnode{
+			name:  string(m.Node),
+			inc:   m.Incarnation,
+			shard: NewShard(m.Incarnation, Rules{}),
+			recs:  map[recKey][]byte{},
+		}
 		shards[m.Incarnation] = node
 		if m.Incarnation == 9 {
 			continue
 		}
 		out.Reset()
-		node.shard.Step(0, 0, &Activate{Log: testLog, Epoch: 1, Incarnation: m.Incarnation, Start: 1, History: History{{1, 1}}, Settings: Settings{Window: 16}}, &out)
+		node.shard.Step(0, 0, &Activate{
+			Log:         testLog,
+			Epoch:       1,
+			Incarnation: m.Incarnation,
+			Start:       1,
+			History:     History{{1, 1}},
+			Settings:    Settings{Window: 16},
+		}, &out)
 		off, seg := uint64(0), LSN(1)
 		for x := LSN(1); x <= n; x++ {
 			out.Reset()
-			node.shard.Step(0, 0, &Append{Log: testLog, Epoch: 1, Label: 1, Incarnation: m.Incarnation, First: x, Count: 1, SegStart: seg, SegOff: off, CLSN: x,
-				Block: AppendRecord(nil, data, false)}, &out)
+			node.shard.Step(0, 0, &Append{
+				Log:         testLog,
+				Epoch:       1,
+				Label:       1,
+				Incarnation: m.Incarnation,
+				First:       x,
+				Count:       1,
+				SegStart:    seg,
+				SegOff:      off,
+				CLSN:        x,
+				Block:       AppendRecord(nil, data, false),
+			}, &out)
 			r := out.Records[0]
 			node.recs[recKey{1, x}] = append(append([]byte(nil), r.Head...), r.Data...)
 			if off += uint64(EncodedSize(len(data))); off > DefaultSegmentBytes {
@@ -43,8 +65,18 @@ func openSize(t testing.TB, n LSN, blockBytes int) time.Duration {
 		}
 	}
 	target := Ensemble{ens[0], ens[1], {Node: "new", Incarnation: 9}}
-	o, err := NewOpener(OpenerConfig{Log: testLog, Epoch: 2, Recorded: ens, Qw: 2, History: History{{1, 1}}, Target: target, TargetQw: 2,
-		Settings: Settings{Window: 16, SegmentBytes: DefaultSegmentBytes}, BlockBytes: blockBytes, Deadline: never})
+	o, err := NewOpener(OpenerConfig{
+		Log:        testLog,
+		Epoch:      2,
+		Recorded:   ens,
+		Qw:         2,
+		History:    History{{1, 1}},
+		Target:     target,
+		TargetQw:   2,
+		Settings:   Settings{Window: 16, SegmentBytes: DefaultSegmentBytes},
+		BlockBytes: blockBytes,
+		Deadline:   never,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,13 +122,14 @@ func openSize(t testing.TB, n LSN, blockBytes int) time.Duration {
 	return took
 }
 
-// A node is replaced in time that grows with the tail, not with its square: two segments of small records are a quarter of
-// a million. The bound is loose; the square is beyond it by far.
+// A node is replaced in time that grows with the tail, not with its square: two segments of small
+// records are a quarter of a million. The bound is loose; the square is beyond it by far.
 func TestReplacingANodeIsLinear(t *testing.T) {
 	small := openSize(t, 5000, 300)
 	large := openSize(t, 40000, 300)
 	t.Logf("5,000 records: %v, 40,000: %v", small, large)
 	if large > 24*small && large > 500*time.Millisecond {
-		t.Errorf("8 times the records take %.1f times as long: %v against %v", float64(large)/float64(small), large, small)
+		t.Errorf("8 times the records take %.1f times as long: %v against %v",
+			float64(large)/float64(small), large, small)
 	}
 }

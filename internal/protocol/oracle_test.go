@@ -2,8 +2,8 @@ package protocol
 
 import "fmt"
 
-// oracle knows what was committed, from the outside: what a writer told its user, and what a completed open reported. It
-// judges record contents (S1–S6).
+// oracle knows what was committed, from the outside: what a writer told its user, and what a
+// completed open reported. It judges record contents (S1–S6).
 type oracle struct {
 	committed map[LSN]string
 	high      LSN
@@ -52,7 +52,8 @@ func (o *oracle) writerCommitted(w *world, c *client, from, to LSN) {
 			if f.unfenced && f.epoch > wr.Epoch() {
 				o.forked++
 			} else if f.epoch > wr.Epoch() && x > f.t {
-				o.violate("S5: %s (epoch %d) committed LSN %d after epoch %d opened with tail %d", c.name, wr.Epoch(), x, f.epoch, f.t)
+				o.violate("S5: %s (epoch %d) committed LSN %d after epoch %d opened with tail %d",
+					c.name, wr.Epoch(), x, f.epoch, f.t)
 			}
 		}
 		if x > wr.cfg.Tail {
@@ -112,14 +113,16 @@ func (o *oracle) keepFound(w *world, b LSN) {
 			for _, m := range w.reg.ensemble {
 				n := w.byInc(m.Incarnation)
 				for label := w.reg.epoch; label > 0 && n != nil; label-- {
-					if st, err := DecodeStored(x, label, n.recs[recKey{label, x}]); err == nil && !w.reg.history.Void(label, x) {
+					if st, err := DecodeStored(x, label, n.recs[recKey{label, x}]); err == nil &&
+						!w.reg.history.Void(label, x) {
 						o.commit("open", x, string(st.Data))
 						break
 					}
 				}
 			}
 			if _, known := o.committed[x]; !known {
-				o.violate("S1: LSN %d is neither lost nor anywhere on the ensemble of epoch %d", x, w.reg.history.Last().Epoch)
+				o.violate("S1: LSN %d is neither lost nor anywhere on the ensemble of epoch %d",
+					x, w.reg.history.Last().Epoch)
 			}
 		}
 	}
@@ -144,8 +147,8 @@ func (w *world) archivedProof(x LSN) bool {
 	return false
 }
 
-// checkDurable: every committed record that is not trimmed is in the archive or, not void and with its bytes, on a disk
-// of a node (S1, S6).
+// checkDurable: every committed record that is not trimmed is in the archive or, not void and with
+// its bytes, on a disk of a node (S1, S6).
 func (w *world) checkDurable(when string) {
 	for x := w.reg.trimmed + 1; x <= w.oracle.high; x++ {
 		if l, lost := w.reg.lost.At(x); lost {
@@ -160,7 +163,8 @@ func (w *world) checkDurable(when string) {
 	}
 }
 
-// copies counts the disks with a copy of x that is not void by the record's history and has the bytes.
+// copies counts the disks with a copy of x that is not void by the record's history and has the
+// bytes.
 func (w *world) copies(x LSN, want string) int {
 	count := 0
 	for _, n := range w.nodes {

@@ -5,7 +5,7 @@ import (
 	"sort"
 )
 
-// ReadView is what a reader knows of a log from its record.
+// ReadView is the part of a log's metadata that a reader needs.
 type ReadView struct {
 	Ensemble   Ensemble
 	Qw         int
@@ -14,82 +14,87 @@ type ReadView struct {
 	Lost       LostRanges
 }
 
-// Qr is the read quorum.
+// Qr returns the read quorum.
 func (v *ReadView) Qr() int { return len(v.Ensemble) - v.Qw + 1 }
 
-// Merge joins what the nodes of a log say to its readers: how far the log is committed, which copies may be served, and
-// what it means that nobody has one. It never fences and decides nothing that is not decided already.
+// Merge combines the nodes' replies to a reader. It determines how far the log is committed, which
+// copies may be served, and whether a missing record is lost. It only observes: it never fences a
+// writer or changes the outcome of an append.
 //
-// A record that a node sends as committed is served as it is: the node has voided by its own history and takes watermarks
-// only at the epoch that it activated (H8, H9). A copy of a node that lags is served only under a watermark from elsewhere
-// and the history up to that watermark's epoch (P8); a reader who lacks that history reads the record again first.
+// A record that a node sends as committed is served directly. That node has removed its void copies
+// and accepts watermarks only in its activated epoch (H8, H9). A lagging node's copy needs a
+// watermark from another source and the history up to that watermark's epoch (P8). A reader that
+// lacks this history must first reread the metadata.
 type Merge struct {
-	view     ReadView
-	clsn     LSN   // never falls (P9)
-	epoch    Epoch // of the reign that told clsn
-	archived LSN   // committed and in the archive; says nothing about what copies nodes hold
-	Rules    Rules
+	view      ReadView
+	watermark LSN   // never decreases (P9)
+	epoch     Epoch // the epoch of the watermark
+	archived  LSN   // committed and archived; does not vouch for the nodes' copies
+	Rules     Rules
 }
 
-// SetView takes a record that was read. What it starts at is committed up to there.
+// SetView installs newly read metadata. All LSNs below the start of its last epoch are committed.
 func (m *Merge) SetView(v ReadView) {
 	m.view = v
-	if last := v.History.Last(); last.Start > 0 && last.Start-1 > m.clsn {
-		m.clsn, m.epoch = last.Start-1, last.Epoch
+	if last := v.History.Last(); last.Start > 0 && last.Start-1 > m.watermark {
+		m.watermark, m.epoch = last.Start-1, last.Epoch
 	}
 	m.archived = max(m.archived, v.History.Floor()-1)
 }
 
-// View returns the record's view; its slices are not to be changed.
+// View returns the current view. Its slices must not be modified.
 func (m *Merge) View() *ReadView { return &m.view }
 
-// Observe takes the watermark of an answer. It returns the member that gave it, or −1: an incarnation that is not on record
-// knows nothing (P4), and its answer must not be used.
+// Observe updates the watermark from a reply and returns the index of the member that sent it. It
+// returns −1 for a refusal or for an incarnation outside the recorded ensemble (P4). Such a reply
+// must not be used.
 func (m *Merge) Observe(r *ReadReply) int {
 	i := m.view.Ensemble.Index(r.Incarnation)
 	if i < 0 || r.Status != StatusOK {
 		return -1
 	}
-	if r.CLSN > m.clsn || Mutated(m.Rules.WatermarkFalls) {
-		m.clsn, m.epoch = r.CLSN, r.Activated
+	if r.CLSN > m.watermark || Mutated(m.Rules.WatermarkFalls) {
+		m.watermark, m.epoch = r.CLSN, r.Activated
 	}
 	m.archived = max(m.archived, r.ArchivedThrough)
 	return i
 }
 
-// Counted takes a tail that Tail decided. Copies counted above the archive are of labels that the view knows, so that the
-// view judges what is below them as well.
+// Counted raises the watermark to a tail that Tail has decided. Tail counts only labels that the
+// view knows, so the view's history is also sufficient for all lower LSNs.
 func (m *Merge) Counted(tail LSN) {
 	if tail > m.Known() {
-		m.clsn, m.epoch = tail, max(m.epoch, m.view.History.Last().Epoch)
+		m.watermark, m.epoch = tail, max(m.epoch, m.view.History.Last().Epoch)
 	}
 }
 
-// Known returns the highest LSN known committed, be it that only the archive has it. It never falls.
-func (m *Merge) Known() LSN { return max(m.clsn, m.archived) }
+// Known returns the highest LSN known to be committed, even if only the archive has it. It never
+// decreases.
+func (m *Merge) Known() LSN { return max(m.watermark, m.archived) }
 
-// Watermark returns the highest LSN under which copies of nodes may be judged, and the epoch of the reign that told it.
-func (m *Merge) Watermark() (LSN, Epoch) { return m.clsn, m.epoch }
+// Watermark returns the watermark that applies to the nodes' copies, and the epoch that it comes
+// from.
+func (m *Merge) Watermark() (LSN, Epoch) { return m.watermark, m.epoch }
 
-// Archived returns the highest archived-through that a node told.
+// Archived returns the highest known archived-through.
 func (m *Merge) Archived() LSN { return m.archived }
 
-// NeedsRecord reports that the watermark is of a reign that the view does not know: the record must be read again before a
-// copy is served under that watermark (P8).
+// NeedsRecord reports whether the watermark comes from an epoch that the view does not know. If so,
+// the reader must reread the metadata before it serves a copy under that watermark (P8).
 func (m *Merge) NeedsRecord() bool { return m.epoch > m.view.History.Last().Epoch }
 
-// Reign returns the epoch of the reign to which the committed LSN x belongs, or 0 where the view cannot know: a reign that it lacks
-// begins at or above the last start that it has, and below it the history is whole. At or below a watermark whose reign the view
-// has, no younger one can begin.
-func (m *Merge) Reign(x LSN) Epoch {
-	if x >= m.view.History.Last().Start && (x > m.clsn || m.NeedsRecord()) {
+// EpochAt returns the epoch that contains the committed LSN x, or 0 if the view may be too old to
+// tell. An epoch missing from the view cannot start below the view's last start. Nor can it start
+// at or below a watermark whose epoch the view knows.
+func (m *Merge) EpochAt(x LSN) Epoch {
+	if x >= m.view.History.Last().Start && (x > m.watermark || m.NeedsRecord()) {
 		return 0
 	}
 	return m.view.History.At(x).Epoch
 }
 
-// Prefix returns how many of an answer's records, from the LSN from on and without a hole, may be served as they are, and
-// the index of the first.
+// Prefix finds the records of r that may be served directly, starting at LSN from and without a
+// hole. It returns the index of the first record and their number.
 func (m *Merge) Prefix(r *ReadReply, from LSN) (first, n int) {
 	for first < len(r.Records) && r.Records[first].LSN < from {
 		first++
@@ -104,13 +109,14 @@ func (m *Merge) Prefix(r *ReadReply, from LSN) (first, n int) {
 	return first, n
 }
 
-// Raw picks the copy of x to serve from the answers to raw reads, one answer per member, nil for
-// none: the one with the highest label that is not void by the view's history. It serves only LSNs
-// at or below a watermark whose epoch the view knows. Below the history's floor it returns nil: the
-// copy of a node that has missed an epoch may be void by an entry that was dropped, and the archive
-// has the record.
+// Raw picks the copy of x to serve from the replies to raw reads. replies has one entry per member,
+// nil for a silent one. Raw returns the non-void copy with the highest label, provided that x is
+// covered by a watermark whose epoch the view knows.
+//
+// Below the history's floor Raw returns nil, and the reader must use the archive. A dropped history
+// entry may void the copy of a node that missed an epoch.
 func (m *Merge) Raw(x LSN, replies []*ReadReply) *Record {
-	if _, lost := m.view.Lost.At(x); lost || x > m.clsn || m.NeedsRecord() {
+	if _, lost := m.view.Lost.At(x); lost || x > m.watermark || m.NeedsRecord() {
 		return nil
 	}
 	if x < m.view.History.Floor() && !Mutated(m.Rules.JudgeBelowFloor) {
@@ -121,7 +127,7 @@ func (m *Merge) Raw(x LSN, replies []*ReadReply) *Record {
 		if r == nil {
 			continue
 		}
-		// A node's records ascend, with one label each: its highest that is not void there.
+		// A node sends records in ascending order, each under its highest non-void label.
 		i := sort.Search(len(r.Records), func(i int) bool { return r.Records[i].LSN >= x })
 		if i < len(r.Records) {
 			c := &r.Records[i]
@@ -133,7 +139,7 @@ func (m *Merge) Raw(x LSN, replies []*ReadReply) *Record {
 	return best
 }
 
-// RawRun appends to dst the copies to serve from LSN from on, without a hole, up to to.
+// RawRun appends the copies that Raw picks for [from, to] to dst. It stops at the first hole.
 func (m *Merge) RawRun(from, to LSN, replies []*ReadReply, dst []Record) []Record {
 	for x := from; x <= to; x++ {
 		c := m.Raw(x, replies)
@@ -145,13 +151,15 @@ func (m *Merge) RawRun(from, to LSN, replies []*ReadReply, dst []Record) []Recor
 	return dst
 }
 
-// Lost says whether LSN x, at or below the watermark, of which no answer has a copy to serve, is lost: Qr members have no copy and would know,
-// or all have answered and none can read one (R18). Else it says for whom to wait. It does not know of the archive: the
-// reader has looked there. The question must have been asked after x was known to be committed: an earlier answer may be
-// from before the record came.
+// Lost reports whether the committed LSN x is lost. It is lost if Qr members report it as absent,
+// or if all members have replied and none can read it (R18). silent lists the members to wait for
+// otherwise.
+//
+// The caller must have found no usable copy in the replies or in the archive. It must have sent the
+// reads after learning that x is committed, because an earlier reply may predate the record.
 func (m *Merge) Lost(x LSN, replies []*ReadReply) (lost bool, silent []NodeID) {
-	if x > m.clsn || m.NeedsRecord() {
-		return false, silent // it cannot be judged
+	if x > m.watermark || m.NeedsRecord() {
+		return false, silent // too early to decide
 	}
 	absent, answered, last := 0, 0, m.view.History.Last().Epoch
 	for i, member := range m.view.Ensemble {
@@ -180,7 +188,7 @@ func (r *ReadReply) damagedAt(x LSN) bool {
 	return false
 }
 
-// NextHeld returns the lowest LSN above x of which an answer has a record, or 0.
+// NextHeld returns the lowest LSN above x for which a reply has a record, or 0.
 func NextHeld(x LSN, replies []*ReadReply) LSN {
 	next := LSN(0)
 	for _, r := range replies {
@@ -196,10 +204,9 @@ func NextHeld(x LSN, replies []*ReadReply) LSN {
 	return next
 }
 
-// Highest returns the highest LSN that any answer names. A committed LSN is on Qw members, so at
-// least one of Qr answers names it, has it below its watermark, or calls it damaged. If a node is
-// in doubt about everything from some LSN on, it may have held one record more than any answer
-// names.
+// Highest returns the highest LSN that any reply mentions. A committed LSN is on Qw members, so at
+// least one of Qr replies lists it, covers it with a watermark, or reports it as damaged. If a node
+// is in doubt, the result is one higher, because that node may have stored a further record.
 func (m *Merge) Highest(replies []*ReadReply) LSN {
 	top, more := m.Known(), LSN(0)
 	for _, r := range replies {
@@ -217,17 +224,22 @@ func (m *Merge) Highest(replies []*ReadReply) LSN {
 	return top + more
 }
 
-// Tail decides a linearizable tail (X11): of the LSNs above the watermark up to highest, an LSN is in when Qw members at
-// their recorded incarnations hold it under one label that is not void, and out when with all silent members they would
-// be fewer. replies has one entry per member, nil for one that is silent. decided is false, with the reason, when neither
-// holds yet for some LSN: then the reader waits for the watermark or for more answers. The view must have been read after
-// the question was asked, and the answers after the view.
+// Tail determines a linearizable tail by counting copies of the LSNs between the watermark and
+// highest (X11). An LSN is included if Qw recorded members store it under the same non-void label.
+// It is excluded if it could not reach Qw even with all silent members. If some LSN is neither,
+// decided is false and why gives the reason. The reader then waits for the watermark or for more
+// replies.
+//
+// replies has one entry per member, nil for a silent one. The caller must read the view after the
+// tail was requested, and obtain the replies after reading the view.
 func (m *Merge) Tail(highest LSN, replies []*ReadReply) (tail LSN, decided bool, why string) {
 	known := m.Known()
 	for i, r := range replies {
 		if r != nil && r.Activated > m.view.History.Last().Epoch {
-			// It has voided by a history that we do not have: what it lacks was perhaps committed under this view.
-			return known, false, fmt.Sprintf("node %s is at epoch %d, the record that was read at %d", m.view.Ensemble[i].Node, r.Activated,
+			// The node applied a newer history, so it may have dropped copies that were committed
+			// under this view.
+			return known, false, fmt.Sprintf("node %s is at epoch %d, but the metadata showed epoch %d",
+				m.view.Ensemble[i].Node, r.Activated,
 				m.view.History.Last().Epoch)
 		}
 	}
@@ -238,13 +250,15 @@ func (m *Merge) Tail(highest LSN, replies []*ReadReply) (tail LSN, decided bool,
 		case most+silent < m.view.Qw:
 			return x - 1, true, ""
 		default:
-			return x - 1, false, fmt.Sprintf("LSN %d: %d equal copies, %d nodes silent, %d copies decide", x, most, silent, m.view.Qw)
+			return x - 1, false, fmt.Sprintf("LSN %d: %d equal copies, %d nodes silent, need %d copies",
+				x, most, silent, m.view.Qw)
 		}
 	}
 	return max(highest, known), true, ""
 }
 
-// copies counts the largest set of equal copies of x, and the members that may hold one more.
+// copies returns the size of the largest set of equal copies of x, and the number of members that
+// may have another copy.
 func (m *Merge) copies(x LSN, replies []*ReadReply) (most, silent int) {
 	var labels [MaxEnsemble]Epoch
 	var counts [MaxEnsemble]int
@@ -256,7 +270,7 @@ func (m *Merge) copies(x LSN, replies []*ReadReply) (most, silent int) {
 			continue
 		}
 		if n := len(r.Uncommitted); n == MaxExtents && x > r.Uncommitted[n-1].To {
-			silent++ // its list was cut: it may hold more
+			silent++ // the list was truncated, so the node may store more
 			continue
 		}
 		var best Epoch
@@ -272,7 +286,7 @@ func (m *Merge) copies(x LSN, replies []*ReadReply) (most, silent int) {
 		case best == 0:
 			continue
 		case best > m.view.History.Last().Epoch:
-			silent++ // a repair of an epoch that is not on record, or a record that is newer than ours: it may be either
+			silent++ // either a repair by an unrecorded epoch, or our view is out of date
 			continue
 		}
 		k := 0

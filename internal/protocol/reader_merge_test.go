@@ -6,8 +6,12 @@ import (
 
 func mergeOf(h History, trim LSN) *Merge {
 	m := &Merge{}
-	m.SetView(ReadView{Ensemble: Ensemble{{Node: "a", Incarnation: 1}, {Node: "b", Incarnation: 2}, {Node: "c", Incarnation: 3}}, Qw: 2,
-		History: h, TrimBefore: trim})
+	m.SetView(ReadView{
+		Ensemble:   Ensemble{{Node: "a", Incarnation: 1}, {Node: "b", Incarnation: 2}, {Node: "c", Incarnation: 3}},
+		Qw:         2,
+		History:    h,
+		TrimBefore: trim,
+	})
 	return m
 }
 
@@ -15,7 +19,12 @@ func rec(x LSN, e Epoch) Record { return Record{LSN: x, Label: e} }
 
 func TestMergeServesPrefixOfOneNode(t *testing.T) {
 	m := mergeOf(History{{1, 1}}, 1)
-	r := &ReadReply{Incarnation: 1, CLSN: 5, Activated: 1, Records: []Record{rec(2, 1), rec(3, 1), rec(5, 1), rec(6, 1)}}
+	r := &ReadReply{
+		Incarnation: 1,
+		CLSN:        5,
+		Activated:   1,
+		Records:     []Record{rec(2, 1), rec(3, 1), rec(5, 1), rec(6, 1)},
+	}
 	if i := m.Observe(r); i != 0 || m.Known() != 5 {
 		t.Fatalf("member %d, known %d", i, m.Known())
 	}
@@ -58,7 +67,7 @@ func TestMergeReign(t *testing.T) {
 	check := func(when string, want map[LSN]Epoch) {
 		t.Helper()
 		for x, e := range want {
-			if got := m.Reign(x); got != e {
+			if got := m.EpochAt(x); got != e {
 				t.Errorf("%s: LSN %d is of epoch %d, want %d", when, x, got, e)
 			}
 		}
@@ -68,7 +77,7 @@ func TestMergeReign(t *testing.T) {
 	check("under a watermark of an epoch that is not known", map[LSN]Epoch{1: 2, 7: 2, 8: 0, 20: 0})
 	m.SetView(ReadView{Ensemble: m.View().Ensemble, Qw: 2, History: History{{2, 1}, {3, 8}, {4, 12}}})
 	check("with the record", map[LSN]Epoch{7: 2, 8: 3, 11: 3, 12: 4, 20: 4, 21: 0})
-	if e := (&Merge{}).Reign(1); e != 0 {
+	if e := (&Merge{}).EpochAt(1); e != 0 {
 		t.Errorf("a log that was never opened has a reign of epoch %d", e)
 	}
 }
@@ -118,7 +127,8 @@ func TestMergeLost(t *testing.T) {
 		{"one answered", []*ReadReply{empty(), nil, nil}, false, 2},
 		{"a read quorum has none", []*ReadReply{empty(), empty(), nil}, true, 1},
 		{"damage is no absence", []*ReadReply{empty(), empty(Range{4, 4}), nil}, false, 1},
-		{"all answered and none can read it", []*ReadReply{empty(Range{4, 4}), empty(Range{4, 4}), empty(Range{1, 5})}, true, 0},
+		{"all answered and none can read it", []*ReadReply{empty(Range{4, 4}), empty(Range{4, 4}), empty(Range{1, 5})},
+			true, 0},
 		{"an answer that ends before it is none", []*ReadReply{empty(), {Activated: 1, From: 1, Through: 3}, nil},
 			false, 2},
 		{"a node that missed the last epoch is no witness", []*ReadReply{empty(), {From: 4, Through: 9}, nil}, false,
@@ -129,7 +139,8 @@ func TestMergeLost(t *testing.T) {
 			t.Errorf("%s: lost %v, silent %v", c.what, lost, silent)
 		}
 	}
-	if next := NextHeld(4, []*ReadReply{{Records: []Record{rec(3, 1), rec(9, 1)}}, nil, {Records: []Record{rec(7, 1)}}}); next != 7 {
+	if next := NextHeld(4,
+		[]*ReadReply{{Records: []Record{rec(3, 1), rec(9, 1)}}, nil, {Records: []Record{rec(7, 1)}}}); next != 7 {
 		t.Errorf("the next held LSN is %d, want 7", next)
 	}
 }
@@ -154,10 +165,12 @@ func TestMergeTail(t *testing.T) {
 		{"two equal copies are in", []*ReadReply{holds(9, e(10, 12, 2)), holds(9, e(10, 11, 2)), holds(9)}, 11, true},
 		{"one copy and nobody silent is out", []*ReadReply{holds(9, e(10, 10, 2)), holds(9), holds(9)}, 9, true},
 		{"one copy and one silent is open", []*ReadReply{holds(9, e(10, 10, 2)), holds(9), nil}, 9, false},
-		{"copies of two labels are not equal", []*ReadReply{holds(9, e(10, 10, 1)), holds(9, e(10, 10, 2)), holds(9)}, 9, true},
+		{"copies of two labels are not equal", []*ReadReply{holds(9, e(10, 10, 1)), holds(9, e(10, 10, 2)), holds(9)},
+			9, true},
 		{"a void copy counts for nothing", []*ReadReply{holds(4, e(5, 5, 1)), holds(4), nil}, 4, true},
 		{"a hole ends it", []*ReadReply{holds(9, e(11, 11, 2)), holds(9, e(11, 11, 2)), holds(9)}, 9, true},
-		{"a label that is not on record decides nothing", []*ReadReply{holds(9, e(10, 10, 3)), holds(9, e(10, 10, 3)), holds(9)}, 9, false},
+		{"a label that is not on record decides nothing",
+			[]*ReadReply{holds(9, e(10, 10, 3)), holds(9, e(10, 10, 3)), holds(9)}, 9, false},
 	} {
 		m := mergeOf(History{{1, 1}, {2, 5}}, 1)
 		for i, r := range c.replies {

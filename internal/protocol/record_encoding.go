@@ -63,7 +63,7 @@ func CheckBlock(block []byte, count uint32) error {
 		}
 	}
 	if len(rest) != 0 {
-		return fmt.Errorf("%w: %d bytes behind the last record of a run", ErrBadMessage, len(rest))
+		return fmt.Errorf("%w: %d bytes after the last record of a run", ErrBadMessage, len(rest))
 	}
 	return nil
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// One test for every fault that was found in the machines; each failed before its fix. Those that the scripts or the
-// simulation show best live there.
+// One test for every fault that was found in the machines; each failed before its fix. Those that
+// the scripts or the simulation show best live there.
 
 // newScript runs commands and returns the script, with the test failed on any violation.
 func newScript(t *testing.T, cmds ...string) *script {
@@ -30,8 +30,9 @@ func (s *script) do(t *testing.T, cmds ...string) string {
 	return out
 }
 
-// A node that learns from the archive that LSN 1 is committed must not serve its own stale copy of it as committed: it
-// missed the epoch that voids the copy, as in H8 and H9, with the archive in the watermark's part.
+// A node that learns from the archive that LSN 1 is committed must not serve its own stale copy of
+// it as committed: it missed the epoch that voids the copy, as in H8 and H9, with the archive in
+// the watermark's part.
 func TestArchiveIsNoWatermarkForStaleCopies(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->a w1->b", "append w1 y", "run", // y@1 on c only
@@ -47,13 +48,19 @@ func TestArchiveIsNoWatermarkForStaleCopies(t *testing.T) {
 		}
 		r := s.w.hotRead(s.w.node("c"), 1, 1)
 		if r.CLSN != 0 || r.ArchivedThrough != 1 {
-			t.Errorf("restart %v: c reports cLSN %d, archived-through %d, want 0 and 1", restart, r.CLSN, r.ArchivedThrough)
+			t.Errorf("restart %v: c reports cLSN %d, archived-through %d, want 0 and 1",
+				restart, r.CLSN, r.ArchivedThrough)
 		}
-		// A reader that has only this answer and the record of before must not serve y under the archive's word either.
+		// A reader that has only this answer and the record of before must not serve y under the
+		// archive's word either.
 		var m Merge
 		m.SetView(ReadView{Ensemble: s.w.reg.ensemble, Qw: 2, History: History{{1, 1}}})
 		m.Observe(r)
-		raw := &ReadReply{Incarnation: r.Incarnation, Through: 1, Records: []Record{{LSN: 1, Label: 1, Data: []byte("y")}}}
+		raw := &ReadReply{
+			Incarnation: r.Incarnation,
+			Through:     1,
+			Records:     []Record{{LSN: 1, Label: 1, Data: []byte("y")}},
+		}
 		if rec := m.Raw(1, []*ReadReply{nil, nil, raw}); rec != nil {
 			t.Errorf("restart %v: a raw read serves %q", restart, rec.Data)
 		}
@@ -63,15 +70,26 @@ func TestArchiveIsNoWatermarkForStaleCopies(t *testing.T) {
 	}
 }
 
-// A watermark that an acknowledgement calls durable survives a restart, also when it came with a record at or below it,
-// whose stored head has no room for it (R10, Ack.CLSN).
+// A watermark that an acknowledgement calls durable survives a restart, also when it came with a
+// record at or below it, whose stored head has no room for it (R10, Ack.CLSN).
 func TestAcknowledgedWatermarkIsDurable(t *testing.T) {
-	s := newScript(t, "nodes a b c", "open w1", "run", "hold w1->c append 1", "append w1 x y z", "run", "append w1 v", "run", "drop ->c 1")
+	s := newScript(t, "nodes a b c", "open w1", "run", "hold w1->c append 1", "append w1 x y z", "run", "append w1 v",
+		"run", "drop ->c 1")
 	c := s.w.node("c")
 	var out Out
 	inc := c.inc
 	// The writer sends LSN 1 again, with the watermark it has by now.
-	m := &Append{Log: testLog, Epoch: 1, Label: 1, Incarnation: inc, First: 1, Count: 1, SegStart: 1, CLSN: 4, Block: AppendRecord(nil, []byte("x"), false)}
+	m := &Append{
+		Log:         testLog,
+		Epoch:       1,
+		Label:       1,
+		Incarnation: inc,
+		First:       1,
+		Count:       1,
+		SegStart:    1,
+		CLSN:        4,
+		Block:       AppendRecord(nil, []byte("x"), false),
+	}
 	c.shard.Step(0, 0, m, &out)
 	if a := out.Acks[0].Ack; a.Status != StatusOK || a.CLSN != 4 {
 		t.Fatalf("ack %+v", a)
@@ -84,19 +102,23 @@ func TestAcknowledgedWatermarkIsDurable(t *testing.T) {
 	}
 }
 
-// A source that falls silent after it answered Open is not asked for ever: another one has the record.
+// A source that falls silent after it answered Open is not asked for ever: another one has the
+// record.
 func TestRecoveryReadTriesAnotherSource(t *testing.T) {
 	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->c", "append w1 x", "run", "kill w1", "cut w2->c")
-	s.do(t, "open w2", "deliver w2->a open", "deliver w2->b open", "deliver a->w2 open-reply", "deliver b->w2 open-reply", "crash a")
+	s.do(t, "open w2", "deliver w2->a open", "deliver w2->b open", "deliver a->w2 open-reply",
+		"deliver b->w2 open-reply", "crash a")
 	s.do(t, "heal w2->c", "run 2s")
 	if c := s.w.client("w2"); c.writer == nil {
 		t.Errorf("the open does not complete: %s", s.w.status())
 	}
 }
 
-// A record that its only holder cannot read is asked for at the pace of the timer, not of the network.
+// A record that its only holder cannot read is asked for at the pace of the timer, not of the
+// network.
 func TestDamagedSourceIsNotAskedInALoop(t *testing.T) {
-	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->b w1->c", "append w1 x", "run", "kill w1", "unread a 1@1", "cut w2->c", "open w2", "run")
+	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->b w1->c", "append w1 x", "run", "kill w1",
+		"unread a 1@1", "cut w2->c", "open w2", "run")
 	sent := s.w.nextPkt
 	s.w.run(1000 * Millisecond)
 	if n := s.w.nextPkt - sent; n > 60 {
@@ -107,26 +129,30 @@ func TestDamagedSourceIsNotAskedInALoop(t *testing.T) {
 	}
 }
 
-// A re-labelled copy that cannot be read must not hide a good copy of the same record under a lower label: w2 repaired x on a
-// and died, a cannot read its repair, b has x as w1 wrote it.
+// A re-labelled copy that cannot be read must not hide a good copy of the same record under a lower
+// label: w2 repaired x on a and died, a cannot read its repair, b has x as w1 wrote it.
 func TestUnreadableRepairDoesNotHideACopy(t *testing.T) {
-	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->c", "append w1 x y", "run", "kill w1", "hold w2->b repair", "hold w2->c repair",
+	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->c", "append w1 x y", "run", "kill w1",
+		"hold w2->b repair", "hold w2->c repair",
 		"open w2 hold-cas", "run", "kill w2", "unread a 1@2", "unread a 2@2", "cut w3->c", "open w3", "run 2s")
 	if c := s.w.client("w3"); c.writer == nil || c.writer.cfg.Tail != 2 {
 		t.Errorf("w3 is not open with tail 2: %s", s.w.status())
 	}
 }
 
-// A copy that cannot be read, and that a read quorum calls absent, was not committed: unknown is not present (P5).
+// A copy that cannot be read, and that a read quorum calls absent, was not committed: unknown is
+// not present (P5).
 func TestUnreadableCopyAgainstAbsents(t *testing.T) {
-	s := newScript(t, "nodes a b c", "open w1", "run", "append w1 x", "run", "cut w1->b w1->c", "append w1 y", "run", "kill w1", "unread a 2@1", "open w2", "run 2s",
+	s := newScript(t, "nodes a b c", "open w1", "run", "append w1 x", "run", "cut w1->b w1->c", "append w1 y", "run",
+		"kill w1", "unread a 2@1", "open w2", "run 2s",
 		"append w2 z", "run 1s")
 	if c := s.w.client("w2"); c.writer == nil || c.writer.cfg.Tail != 1 || s.w.oracle.committed[2] != "z" {
 		t.Errorf("w2 is not open with tail 1: %s", s.w.status())
 	}
 }
 
-// A block of tiny records is bounded by its count too, in copies as in repairs; a node refuses more for good.
+// A block of tiny records is bounded by its count too, in copies as in repairs; a node refuses more
+// for good.
 func TestCopyUnitsAreBoundedInRecords(t *testing.T) {
 	w := newWorld()
 	w.settings.Window, w.block = MaxWindow, 60<<10
@@ -190,7 +216,7 @@ func TestDamageIsNotedOnce(t *testing.T) {
 		s.do(t, "crash a", "restart a")
 		s.w.out.Reset() // the state value is written once more, damage included
 		a := s.w.node("a")
-		a.shard.mark(a.shard.logs[testLog], &s.w.out)
+		a.shard.markDirty(a.shard.logs[testLog], &s.w.out)
 		s.w.commit(a)
 	}
 	if got := s.w.node("a").shard.logs[testLog].damaged; len(got) != 2 {
@@ -211,9 +237,11 @@ func TestDamageOfAVoidCopyDoesNotMatter(t *testing.T) {
 	}
 }
 
-// Raising the write quorum of the same nodes puts the committed tail on as many nodes as the new quorum promises (P6, S6).
+// Raising the write quorum of the same nodes puts the committed tail on as many nodes as the new
+// quorum promises (P6, S6).
 func TestRaisedWriteQuorumCopiesTheTail(t *testing.T) {
-	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->c", "append w1 x", "run 100ms", "kill w1", "open w2 a b c qw=3", "run 1s")
+	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->c", "append w1 x", "run 100ms", "kill w1",
+		"open w2 a b c qw=3", "run 1s")
 	if s.w.client("w2").writer == nil {
 		t.Fatal(s.w.status())
 	}
@@ -230,7 +258,14 @@ func TestActivateRefusesTooLongHistory(t *testing.T) {
 		h[i] = HistoryEntry{Epoch(i + 1), LSN(i + 1)}
 	}
 	var out Out
-	s.Step(0, 0, &Activate{Log: testLog, Epoch: h.Last().Epoch, Incarnation: 1, Start: h.Last().Start, B: h.Last().Start - 1, History: h}, &out)
+	s.Step(0, 0, &Activate{
+		Log:         testLog,
+		Epoch:       h.Last().Epoch,
+		Incarnation: 1,
+		Start:       h.Last().Start,
+		B:           h.Last().Start - 1,
+		History:     h,
+	}, &out)
 	if got := out.Acks[0].Ack.Status; got != StatusBad {
 		t.Errorf("status %s", got)
 	}
@@ -238,18 +273,23 @@ func TestActivateRefusesTooLongHistory(t *testing.T) {
 
 // A node that answers late and knows more of the archive spares the open what it cannot find.
 func TestLateAnswerRaisesArchivedThrough(t *testing.T) {
-	s := newScript(t, "nodes a b c d e qw=3", "node f", "set window=1", "open w1", "run", "cut w1->d w1->e", "append w1 x", "run", "append w1 y", "run",
+	s := newScript(t, "nodes a b c d e qw=3", "node f", "set window=1", "open w1", "run", "cut w1->d w1->e",
+		"append w1 x", "run", "append w1 y", "run",
 		"run 100ms", "kill w1", "flush b", "look b", "look c", "idle b", "idle c",
-		"cut w2->b w2->c", "hold w2-> fetch", "open w2 b c d e f", "run", "crash a", "release w2-> fetch", "heal w2->b w2->c", "run 2s")
+		"cut w2->b w2->c", "hold w2-> fetch", "open w2 b c d e f", "run", "crash a", "release w2-> fetch",
+		"heal w2->b w2->c", "run 2s")
 	if s.w.client("w2").writer == nil {
 		t.Errorf("all of the tail is archived and the open waits: %s", s.w.status())
 	}
 }
 
-// A live re-open while another client held the log in between would take the other's records for its own (P10).
+// A live re-open while another client held the log in between would take the other's records for
+// its own (P10).
 func TestReopenAfterForeignEpochStops(t *testing.T) {
-	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->b w1->c", "append w1 x1 x2", "run", // given out, on a only
-		"cut w2->a", "open w2", "run 100ms", "append w2 y1", "run 100ms", "kill w2", "heal w1->b w1->c", "open w1", "run 3s")
+	// given out, on a only
+	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->b w1->c", "append w1 x1 x2", "run",
+		"cut w2->a", "open w2", "run 100ms", "append w2 y1", "run 100ms", "kill w2", "heal w1->b w1->c",
+		"open w1", "run 3s")
 	w1 := s.w.client("w1")
 	if !errors.Is(w1.writer.Err(), ErrFenced) {
 		t.Errorf("w1: %v", w1.writer.Err())
@@ -259,12 +299,15 @@ func TestReopenAfterForeignEpochStops(t *testing.T) {
 	}
 }
 
-// A live re-open fences the writer's own appends in flight; that is not the loss of the log (P10, P11).
+// A live re-open fences the writer's own appends in flight; that is not the loss of the log (P10,
+// P11).
 func TestOwnReopenIsNotALoss(t *testing.T) {
-	s := newScript(t, "nodes a b c d", "open w1", "run", "append w1 x y", "hold append", "run", "open w1 a b d", "run", "append w1 z", "release append", "run 2s")
+	s := newScript(t, "nodes a b c d", "open w1", "run", "append w1 x y", "hold append", "run", "open w1 a b d", "run",
+		"append w1 z", "release append", "run 2s")
 	c := s.w.client("w1")
 	if c.writer.Err() != nil || c.writer.Committed() != 3 || c.reopened != 1 {
-		t.Errorf("%v, committed %d, re-opened %d times\n%s", c.writer.Err(), c.writer.Committed(), c.reopened, s.w.status())
+		t.Errorf("%v, committed %d, re-opened %d times\n%s",
+			c.writer.Err(), c.writer.Committed(), c.reopened, s.w.status())
 	}
 	for x, want := range []string{1: "x", 2: "y", 3: "z"} {
 		if x > 0 && s.w.oracle.committed[LSN(x)] != want {
@@ -273,10 +316,19 @@ func TestOwnReopenIsNotALoss(t *testing.T) {
 	}
 }
 
-// Fill after an acknowledgement has let the ring forget the send must not put other bytes under its LSN.
+// Fill after an acknowledgement has let the ring forget the send must not put other bytes under its
+// LSN.
 func TestFillOfAForgottenSendIsRefused(t *testing.T) {
 	e := Ensemble{{Node: "a", Incarnation: 1}}
-	w, err := NewWriter(WriterConfig{Log: testLog, Epoch: 1, Start: 1, Ensemble: e, Qw: 1, Settings: Settings{Window: 4, SegmentBytes: MinSegmentBytes}, Retain: 1}, 0)
+	w, err := NewWriter(WriterConfig{
+		Log:      testLog,
+		Epoch:    1,
+		Start:    1,
+		Ensemble: e,
+		Qw:       1,
+		Settings: Settings{Window: 4, SegmentBytes: MinSegmentBytes},
+		Retain:   1,
+	}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -318,8 +370,9 @@ func TestTailDoesNotCountDamageAsAbsent(t *testing.T) {
 	}
 }
 
-// A node that activated an epoch which the reader's view lacks has voided by a history that the reader does not know: that it
-// has no copy says nothing under this view (P8, X11). Found by the simulation: LSN 1 was committed under epoch 3.
+// A node that activated an epoch which the reader's view lacks has voided by a history that the
+// reader does not know: that it has no copy says nothing under this view (P8, X11). Found by the
+// simulation: LSN 1 was committed under epoch 3.
 func TestTailDoesNotCountAbsentsOfANewerReign(t *testing.T) {
 	var m Merge
 	m.SetView(ReadView{Ensemble: testEnsemble(3), Qw: 3, History: History{{3, 1}}})
@@ -349,18 +402,29 @@ func TestAppendRefusesWrappedLSNs(t *testing.T) {
 			if kind == AppendCopy {
 				label = 1
 			}
-			s.Step(0, 0, &Append{Log: testLog, Epoch: 2, Label: label, Kind: kind, Incarnation: 5, First: first, Count: 3, SegStart: 1,
-				Block: AppendRecord(AppendRecord(AppendRecord(nil, nil, false), nil, false), nil, false)}, &out)
+			s.Step(0, 0, &Append{
+				Log:         testLog,
+				Epoch:       2,
+				Label:       label,
+				Kind:        kind,
+				Incarnation: 5,
+				First:       first,
+				Count:       3,
+				SegStart:    1,
+				Block:       AppendRecord(AppendRecord(AppendRecord(nil, nil, false), nil, false), nil, false),
+			}, &out)
 			if a := out.Acks[0].Ack; a.Status != StatusBad || !out.Empty() {
-				t.Errorf("%s of three records from LSN %d: %s, %d records stored", kind, first, a.Status, len(out.Records))
+				t.Errorf("%s of three records from LSN %d: %s, %d records stored",
+					kind, first, a.Status, len(out.Records))
 			}
 		}
 	}
 }
 
-// Requests are numbered within one open. An answer to a recovery read of an earlier open of the same client, which came late, was taken
-// for that of this one: the open failed as fenced by its own promise. Found by the simulator (P1: told that it lost the log while its
-// token was on record).
+// Requests are numbered within one open. An answer to a recovery read of an earlier open of the
+// same client, which came late, was taken for that of this one: the open failed as fenced by its
+// own promise. Found by the simulator (P1: told that it lost the log while its token was on
+// record).
 func TestLateAnswerToAnEarlierOpenIsIgnored(t *testing.T) {
 	s := newScript(t, "nodes a b c", "open w1", "run", "cut w1->b w1->c", "append w1 x", "run", "hold fetch")
 	s.w.cuts = map[string]bool{}
@@ -372,8 +436,16 @@ func TestLateAnswerToAnEarlierOpenIsIgnored(t *testing.T) {
 	if o == nil || o.fetching == nil {
 		t.Fatal("the open does not wait for a recovery read: the scenario is not what it says")
 	}
-	late := &FetchReply{Log: testLog, Epoch: o.cfg.Epoch - 1, Req: o.fetching.req, Incarnation: o.fetching.inc, Status: StatusFenced, Promised: o.cfg.Epoch,
-		From: 1, Through: 1}
+	late := &FetchReply{
+		Log:         testLog,
+		Epoch:       o.cfg.Epoch - 1,
+		Req:         o.fetching.req,
+		Incarnation: o.fetching.inc,
+		Status:      StatusFenced,
+		Promised:    o.cfg.Epoch,
+		From:        1,
+		Through:     1,
+	}
 	o.Handle(s.w.now, late)
 	if o.Err() != nil || o.fetching == nil {
 		t.Fatalf("the late answer counts: %v", o.Err())

@@ -14,8 +14,9 @@ import (
 	"time"
 )
 
-// Scenario scripts: testdata/*.txt holds blocks of commands, a line "----" and the recorded output up to an empty line.
-// `go test -tags btrlog_mutants -run TestScripts -rewrite` records them again; review the diff.
+// Scenario scripts: testdata/*.txt holds blocks of commands, a line "----" and the recorded output
+// up to an empty line. `go test -tags btrlog_mutants -run TestScripts -rewrite` records them again;
+// review the diff.
 //
 //	nodes a b c [qw=2]         create nodes and the log's record           node d          one more node, on no record
 //	set window=4 block=64      options of what is opened from here on; tail=64: bytes of the tail that are asked for with Open;
@@ -117,7 +118,8 @@ func TestScripts(t *testing.T) {
 					t.Errorf("%s\ngot:\n%s\nwant:\n%s", b.cmds, got, b.expected())
 				}
 			}
-			// Whatever was recorded: the real rules lose and forge nothing, and a mutant is always seen.
+			// Whatever was recorded: the real rules lose and forge nothing, and a mutant is always
+			// seen.
 			if len(s.w.oracle.bad) > 0 {
 				t.Errorf("violations under the real rules:\n%s", strings.Join(s.w.oracle.bad, "\n"))
 			}
@@ -414,7 +416,8 @@ func (s *script) nodeCommand(name string, n *wnode, rest []string) string {
 	case "segments":
 		var out []string
 		n.shard.Flushable(w.now, func(g Segment) {
-			out = append(out, fmt.Sprintf("segment %d: %d-%d@%d cLSN %d complete=%v", g.SegStart, g.First, g.Last, g.Label, g.CLSN, g.Complete))
+			out = append(out, fmt.Sprintf("segment %d: %d-%d@%d cLSN %d complete=%v",
+				g.SegStart, g.First, g.Last, g.Label, g.CLSN, g.Complete))
 		})
 		return strings.Join(out, "\n")
 	case "look":
@@ -539,7 +542,8 @@ func describe(m Message) string {
 		if m.Status != StatusOK {
 			return fmt.Sprintf("open-reply e%d %s promised=%d", m.Epoch, m.Status, m.Promised)
 		}
-		return fmt.Sprintf("open-reply e%d ok activated=%d start=%d clsn=%d archived=%d held=%s", m.Epoch, m.Activated, m.Start, m.CLSN,
+		return fmt.Sprintf("open-reply e%d ok activated=%d start=%d clsn=%d archived=%d held=%s",
+			m.Epoch, m.Activated, m.Start, m.CLSN,
 			m.ArchivedThrough, extents(m.Held)) + ranges(" damaged=", m.Damaged)
 	case *Append:
 		kind := m.Kind.String()
@@ -560,7 +564,8 @@ func describe(m Message) string {
 	case *Fetch:
 		return fmt.Sprintf("fetch %s e%d @%d", span(m.From, m.To), m.Epoch, m.Label)
 	case *FetchReply:
-		return fmt.Sprintf("fetched %s e%d %s records=%d", span(m.From, m.Through), m.Epoch, m.Status, len(m.Records)) + ranges(" damaged=", m.Damaged)
+		return fmt.Sprintf("fetched %s e%d %s records=%d", span(m.From, m.Through), m.Epoch, m.Status, len(m.Records)) +
+			ranges(" damaged=", m.Damaged)
 	case *Activate:
 		return fmt.Sprintf("activate e%d R=%d history=%s", m.Epoch, m.Start, historyString(m.History))
 	case *Watermark:
@@ -581,9 +586,10 @@ func (w *world) status() string {
 			out = append(out, n.name+" blank")
 			continue
 		}
-		held, _ := l.held.extents(0, MaxExtents)
-		out = append(out, fmt.Sprintf("%s promised=%d activated=%d start=%d clsn=%d archived=%d held=%s", n.name, l.promised, l.activated, l.start,
-			l.clsn, l.archived, extents(held))+ranges(" damaged=",
+		held, _ := l.stored.extents(0, MaxExtents)
+		out = append(out, fmt.Sprintf("%s promised=%d activated=%d start=%d clsn=%d archived=%d held=%s",
+			n.name, l.promised, l.activated, l.start,
+			l.watermark, l.archived, extents(held))+ranges(" damaged=",
 			l.damagedAbove(0, w.rules))+map[bool]string{true: " unsure"}[l.unsure])
 	}
 	var ens []string
@@ -594,17 +600,20 @@ func (w *world) status() string {
 		}
 		ens = append(ens, name)
 	}
-	out = append(out, fmt.Sprintf("record epoch=%d ensemble=%s qw=%d history=%s%s", w.reg.epoch, strings.Join(ens, ","), w.reg.qw, historyString(w.reg.history), lostString(w.reg.lost)))
+	out = append(out, fmt.Sprintf("record epoch=%d ensemble=%s qw=%d history=%s%s",
+		w.reg.epoch, strings.Join(ens, ","), w.reg.qw, historyString(w.reg.history), lostString(w.reg.lost)))
 	for _, c := range w.clients {
 		switch {
 		case c.dead:
 			out = append(out, c.name+" dead")
 		case c.opener != nil:
-			out = append(out, fmt.Sprintf("%s opening at epoch %d: %s; %s", c.name, c.epoch, c.opener.Stage(), c.opener.lacks()))
+			out = append(out,
+				fmt.Sprintf("%s opening at epoch %d: %s; %s", c.name, c.epoch, c.opener.Stage(), c.opener.lacks()))
 		case c.writer != nil && c.writer.Err() != nil:
 			out = append(out, fmt.Sprintf("%s stopped: %v", c.name, c.writer.Err()))
 		case c.writer != nil:
-			out = append(out, fmt.Sprintf("%s writes at epoch %d: committed %d, next %d", c.name, c.writer.Epoch(), c.writer.Committed(), c.writer.Next()))
+			out = append(out, fmt.Sprintf("%s writes at epoch %d: committed %d, next %d",
+				c.name, c.writer.Epoch(), c.writer.Committed(), c.writer.Next()))
 		}
 	}
 	xs := make([]int, 0, len(w.oracle.committed))

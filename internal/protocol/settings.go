@@ -52,7 +52,7 @@ func readFields(b []byte, fields any) error {
 	case len(b) == 0:
 		return nil
 	case len(b) == 1 || int(b[0]) != len(b)-1 || b[len(b)-1] == 0:
-		return fmt.Errorf("%w: %d bytes at the end are no options", ErrBadMessage, len(b))
+		return fmt.Errorf("%w: %d trailing bytes are not valid options", ErrBadMessage, len(b))
 	case len(b)-1 > binary.Size(fields):
 		return fmt.Errorf("%w: the log has an option that this program does not know: upgrade it", ErrBadMessage)
 	}

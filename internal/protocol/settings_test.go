@@ -29,7 +29,8 @@ func TestAddedOptionsGrow(t *testing.T) {
 		t.Errorf("the newer program reads %+v, %v", newer, err)
 	}
 	var older first
-	if err := readFields(appendFields(nil, &second{first: first{7, false}}), &older); err != nil || older != (first{7, false}) {
+	if err := readFields(appendFields(nil, &second{first: first{7, false}}), &older); err != nil ||
+		older != (first{7, false}) {
 		t.Errorf("the older program reads %+v, %v", older, err)
 	}
 	b = appendFields(nil, &second{Large: 1})

@@ -6,7 +6,8 @@ import (
 	"sort"
 )
 
-// Peer is an opaque handle of the sender of a request; the driver gives it and gets it back with the reply.
+// Peer is an opaque handle for the sender of a request. The driver passes it in with the request
+// and gets it back with the reply.
 type Peer uint64
 
 // RecordWrite is one record to store under (Log, Label, LSN): the value is Head followed by Data.
@@ -24,7 +25,8 @@ type StateWrite struct {
 	Value []byte
 }
 
-// Trim drops the local records of (Log, Label) at or below Through; Whole drops the label altogether.
+// Trim drops the local records of (Log, Label) at or below Through; Whole drops the label
+// altogether.
 type Trim struct {
 	Log     LogID
 	Label   Epoch
@@ -32,20 +34,21 @@ type Trim struct {
 	Whole   bool
 }
 
-// AckOut and ReplyOut are replies; all of an Out's replies leave only when all of its writes are durable (PR2).
+// AckOut is an ack to send once all writes of its Out are durable (PR2).
 type AckOut struct {
 	To  Peer
 	Ack Ack
 }
 
-// Ref names a stored record that belongs into a reply.
+// Ref identifies a stored record to include in a reply.
 type Ref struct {
 	Label Epoch
 	LSN   LSN
 }
 
-// ReplyOut is a reply whose Records the driver fills from the store: those of Refs, in order, until MaxBytes is reached
-// (at least one). A record that cannot be read goes to Damaged; an early end lowers Through.
+// ReplyOut is a reply to send once all writes of its Out are durable (PR2). The driver first reads
+// the records in Refs from the store and adds them in order. It adds at least one record and stops
+// at MaxBytes, lowering Through if records remain. It lists unreadable records in Damaged.
 type ReplyOut struct {
 	To       Peer
 	Msg      Reply
@@ -54,23 +57,27 @@ type ReplyOut struct {
 	MaxBytes int
 }
 
-// Out collects what the steps of one batch ask for. The driver makes all of Records, State and Trims durable in one
-// atomic commit, Trims before Records, and only then sends Acks and Replies. (A copy may come back under a label that an
-// activation of the same batch emptied; trimmed last, it would be gone and yet called present.) Reversed, an acknowledged record or a promise could be lost with
-// the power, and with it P2 and P14. Memory logs are the exception that their options name: see NeedForce.
+// Out accumulates the writes and replies of one batch. The driver makes Records, State and Trims
+// durable in one atomic commit, and only then sends Acks and Replies. Otherwise a power failure
+// could lose an acknowledged record or a promise (P2, P14). Logs with memory durability are the
+// exception; see NeedForce.
+//
+// Within the commit, Trims must precede Records. A batch may empty a label and then store a new
+// copy under it. Trimming last would delete a copy that the shard reports as present.
 type Out struct {
 	Records []RecordWrite
 	State   []StateWrite
 	Trims   []Trim
 	Acks    []AckOut
 	Replies []ReplyOut
-	// NeedForce is set when anything in the batch must be on the device before the replies leave: everything except the
-	// plain appends and watermarks of logs with memory durability.
+	// NeedForce is set if the batch must reach the device before the replies are sent. The
+	// exceptions are the appends and watermarks of logs with memory durability.
 	NeedForce bool
-	// Promises counts the promises of the batch that were raised, Fencings those of them that ended the reign of a writer that
-	// was active here, and Activations the epochs that were activated.
+	// Promises counts the promises raised in this batch. Fencings counts the ones that fenced a
+	// writer active on this node. Activations counts the epochs activated.
 	Promises, Fencings, Activations int
-	// Forgotten are logs whose state values go in the same commit, before State is written.
+	// Forgotten lists the logs whose state values must be deleted in the same commit, before State
+	// is written.
 	Forgotten []LogID
 
 	heads []byte
@@ -80,39 +87,50 @@ type Out struct {
 // Reset empties o and keeps its memory.
 func (o *Out) Reset() {
 	clear(o.Replies)
-	*o = Out{Records: o.Records[:0], State: o.State[:0], Trims: o.Trims[:0], Acks: o.Acks[:0], Replies: o.Replies[:0], Forgotten: o.Forgotten[:0],
-		heads: o.heads[:0], state: o.state[:0]}
+	*o = Out{
+		Records:   o.Records[:0],
+		State:     o.State[:0],
+		Trims:     o.Trims[:0],
+		Acks:      o.Acks[:0],
+		Replies:   o.Replies[:0],
+		Forgotten: o.Forgotten[:0],
+		heads:     o.heads[:0],
+		state:     o.state[:0],
+	}
 }
 
-// Empty reports whether nothing is to be written.
+// Empty reports whether o contains no writes.
 func (o *Out) Empty() bool {
 	return len(o.Records) == 0 && len(o.State) == 0 && len(o.Trims) == 0 && len(o.Forgotten) == 0
 }
 
 // Shard is the node side of the protocol for all logs of one shard.
 //
-// One batch is: Out.Reset, any number of Step, Archived and Release calls, Finish, then the driver's commit and sends.
-// The machine's memory runs ahead of the disk within a batch; that is sound because no reply leaves before the commit and
-// a failed commit ends the process (P14).
+// The driver works in batches. It calls Out.Reset, then any mix of Step, Archived and Release, and
+// then Finish. Finally it commits the writes and sends the replies.
+//
+// Within a batch, the state in memory is ahead of the disk. This is safe because no reply is sent
+// before the commit, and a failed commit terminates the process (P14).
 type Shard struct {
-	inc   Incarnation
-	logs  map[LogID]*nodeLog
-	blank int // of logs: those that were never activated
-	dirty []*nodeLog
-	space Space
-	// touched are the logs in which something changed that Flushable or Behind tell of, since Touched.
+	incarnation Incarnation
+	logs        map[LogID]*nodeLog
+	blank       int // number of logs that were never activated
+	dirty       []*nodeLog
+	space       Space
+	// touched lists the logs that the next call of Touched will visit.
 	touched []LogID
-	// peers are the other nodes that logs depend on; more than they are until Endangered looks at all logs.
+	// peers is the set of other nodes that the logs depend on. It may have stale entries until
+	// Endangered rebuilds it.
 	peers  map[Incarnation]bool
 	copies Copies
 	rules  Rules
 
 	// Repair of damaged logs; see shard_damage.go.
-	loss    uint32             // name of the last loss whose extent is unknown; 0: there was none
-	forgot  bool               // the node may have held logs that this shard does not know
-	hurt    map[LogID]*mending // damaged logs, and some that have just been repaired
-	awaited []LogID            // logs whose record must be read because a request waits for it
-	mended  []*nodeLog         // damaged logs of which this batch stores records
+	loss     uint32                 // identifies the last loss of unknown extent; 0 if there was none
+	forgot   bool                   // the node may have stored logs that this shard does not know
+	repairs  map[LogID]*repairState // damaged logs, and some that have just been repaired
+	awaited  []LogID                // logs with a request that waits for a metadata lookup
+	repaired []*nodeLog             // damaged logs that receive records in this batch
 }
 
 // Copies gives access to the records that the driver has stored. Compare reports whether the stored
@@ -122,20 +140,21 @@ type Copies interface {
 	Compare(log LogID, label Epoch, lsn LSN, data []byte) Status
 }
 
-// SetCopies sets the stored records with which retransmitted ones are compared before they are
-// acknowledged again.
+// SetCopies gives the shard access to the stored records. The shard compares a retransmitted record
+// with the stored one before acknowledging it again.
 func (s *Shard) SetCopies(c Copies) { s.copies = c }
 
 // NewShard returns an empty shard of the node at incarnation inc.
 func NewShard(inc Incarnation, rules Rules) *Shard {
-	return &Shard{inc: inc, logs: make(map[LogID]*nodeLog), peers: make(map[Incarnation]bool), rules: rules}
+	return &Shard{incarnation: inc, logs: make(map[LogID]*nodeLog), peers: make(map[Incarnation]bool), rules: rules}
 }
 
-// Incarnation returns the incarnation that every answer carries.
-func (s *Shard) Incarnation() Incarnation { return s.inc }
+// Incarnation returns the incarnation of the shard's node.
+func (s *Shard) Incarnation() Incarnation { return s.incarnation }
 
-// Restore loads the state value of a log at start; RestoreRecord and RestoreDamage follow for its records, then
-// RestoreDone. A log whose state cannot be decoded is an error: the node must not answer for it.
+// Restore loads the state value of a log at startup. The driver then calls RestoreRecord and
+// RestoreDamage for the log's records, followed by RestoreDone. If the state cannot be decoded,
+// Restore returns an error and the node must not serve the log.
 func (s *Shard) Restore(log LogID, state []byte) error {
 	l, err := decodeState(log, state)
 	if err != nil {
@@ -152,8 +171,8 @@ func (s *Shard) Restore(log LogID, state []byte) error {
 	return nil
 }
 
-// RestoreRecord notes a stored record found at start, in any order within a label. It reports whether the shard holds the record now: not
-// if it is void, lost, dropped, or cannot be understood.
+// RestoreRecord adds a record found at startup to the index. Records of one label may come in any
+// order. It returns false if the record is void, lost, dropped or undecodable.
 func (s *Shard) RestoreRecord(log LogID, label Epoch, lsn LSN, value []byte, now Time) (held bool, err error) {
 	l := s.logs[log]
 	if l == nil {
@@ -163,24 +182,24 @@ func (s *Shard) RestoreRecord(log LogID, label Epoch, lsn LSN, value []byte, now
 	_, lost := rangeAt(l.lost, lsn)
 	void := lost || l.history.Void(label, lsn)
 	if err != nil && (lsn <= l.dropped || void) {
-		return false, nil // it was not wanted any more
+		return false, nil // the record is no longer needed
 	}
 	if err != nil {
-		// The record was there and cannot be understood: unknown, never absent (P3, R4).
+		// The record existed but cannot be decoded, so it is unknown, not absent (P3, R4).
 		s.RestoreDamage(log, Range{lsn, lsn})
 		return false, nil
 	}
-	// A stamp remains true whatever became of the record that carries it, so it is taken from void
-	// copies too. But if the label is above the epoch that is activated here, the activation itself
-	// was lost: the watermark would then prove copies that this activation has voided (H9). Without
-	// a loss, such a record is a repair or a copy, and has no stamp.
+	// The watermark stored with a record stays valid even if the record becomes void. But it must
+	// be ignored if the label is above the activated epoch. In that case the disk may have lost the
+	// activation, and the watermark would vouch for copies that the activation voided (H9). If
+	// nothing was lost, such a record is a repair or a copy and carries no watermark.
 	if label <= l.activated {
-		l.raiseCLSN(st.CLSN)
+		l.raiseWatermark(st.CLSN)
 	}
 	if lsn <= l.dropped || void {
 		return false, nil
 	}
-	r := l.held.ensure(label)
+	r := l.stored.ensure(label)
 	if !r.has(lsn) {
 		r.add(lsn, st.SegStart, st.SegOff, EncodedSize(len(st.Data)))
 	}
@@ -190,32 +209,32 @@ func (s *Shard) RestoreRecord(log LogID, label Epoch, lsn LSN, value []byte, now
 	return true, nil
 }
 
-// RestoreDamage notes LSNs of which this node once held records that it can no longer read. It
-// answers "unknown" for them.
+// RestoreDamage marks LSNs whose records this node once stored but can no longer read. The node
+// reports them as unknown.
 func (s *Shard) RestoreDamage(log LogID, r Range) {
 	if l := s.logs[log]; l != nil && r.From <= r.To {
 		l.addDamage(r)
-		l.before = max(l.before, l.promised)
+		l.lossEpoch = max(l.lossEpoch, l.promised)
 	}
 }
 
-// RestoreDone ends the restore of a log: the watermark is at least start − 1 (P9).
+// RestoreDone completes the restore of a log. It raises the watermark to at least start − 1 (P9).
 func (s *Shard) RestoreDone(log LogID) {
 	if l := s.logs[log]; l != nil {
 		if l.start > 0 {
-			l.raiseCLSN(l.start - 1)
+			l.raiseWatermark(l.start - 1)
 		}
 		l.clearLost()
 		l.lastAppend = l.oldest
-		if l.damagedNow() && !l.deleted {
-			s.hurts(l)
+		if l.isDamaged() && !l.deleted {
+			s.startRepair(l)
 		}
 		s.addPeers(l)
 		s.touch(l)
 	}
 }
 
-// SetSpace tells the shard for what there is room.
+// SetSpace sets which kinds of records the shard has disk space for.
 func (s *Shard) SetSpace(space Space) { s.space = space }
 
 // Logs returns the status of all logs, ascending by id.
@@ -228,7 +247,7 @@ func (s *Shard) Logs() []LogStatus {
 	return out
 }
 
-// AppendLogs appends the ids of all logs to dst, in no order.
+// AppendLogs appends the IDs of all logs to dst, in no particular order.
 func (s *Shard) AppendLogs(dst []LogID) []LogID {
 	for id := range s.logs {
 		dst = append(dst, id)
@@ -248,70 +267,72 @@ func (s *Shard) Log(id LogID) (LogStatus, bool) {
 // Step applies one request.
 func (s *Shard) Step(now Time, from Peer, m Request, out *Out) { m.step(s, now, from, out) }
 
-// Finish ends a batch: the state values of all logs that changed join it. It must be called before the commit, or a
-// promise would leave without having been written.
+// Finish ends a batch by adding the state values of all changed logs to out. Call it before the
+// commit, or a promise would be sent without having been written.
 func (s *Shard) Finish(out *Out) {
 	for _, l := range s.dirty {
 		from := len(out.state)
-		archived, dropped, clsn := l.archived, l.dropped, l.clsn
+		archived, dropped, clsn := l.archived, l.dropped, l.watermark
 		if Mutated(s.rules.ArchivedNotDurable) {
-			l.archived, l.dropped, l.clsn = 0, 0, 0
+			l.archived, l.dropped, l.watermark = 0, 0, 0
 		}
 		out.state = l.encodeState(out.state)
-		l.archived, l.dropped, l.clsn = archived, dropped, clsn
+		l.archived, l.dropped, l.watermark = archived, dropped, clsn
 		out.State = append(out.State, StateWrite{l.id, out.state[from:len(out.state):len(out.state)]})
 		l.dirty = false
 	}
-	s.dirty, s.mended = s.dirty[:0], s.mended[:0]
+	s.dirty, s.repaired = s.dirty[:0], s.repaired[:0]
 }
 
-func (s *Shard) mark(l *nodeLog, out *Out) {
+// markDirty adds the log's state value to the batch and requests a forced commit.
+func (s *Shard) markDirty(l *nodeLog, out *Out) {
 	out.NeedForce = true
 	s.touch(l)
-	s.write(l)
+	s.queueState(l)
 }
 
-// markLazily is mark for a change that a memory log need not force.
-func (s *Shard) markLazily(l *nodeLog, out *Out) {
+// markDirtyLazily is like markDirty, but does not force the commit for a log with memory
+// durability.
+func (s *Shard) markDirtyLazily(l *nodeLog, out *Out) {
 	s.touch(l)
 	if !l.settings.Memory {
 		out.NeedForce = true
 	}
-	s.write(l)
+	s.queueState(l)
 }
 
-// ack answers a request that named the incarnation `asked`. A refusal for a wrong incarnation names
-// both incarnations: the one that answers may be unknown to the sender, which has to learn that the
-// node it meant is not at this address (R3).
+// ack queues the reply to a request that was addressed to the incarnation asked. A
+// StatusWrongIncarnation reply names both incarnations. The sender may not know this node, and must
+// learn which of its nodes is not at this address (R3).
 func (s *Shard) ack(to Peer, asked Incarnation, l *nodeLog, a Ack, out *Out) {
-	a.Incarnation = s.inc
+	a.Incarnation = s.incarnation
 	if a.Status == StatusWrongIncarnation || Mutated(s.rules.WrongIncarnationAnswers) {
 		a.Incarnation = asked
 	}
 	if a.Status == StatusWrongIncarnation {
-		a.By = s.inc
+		a.By = s.incarnation
 	} else if l != nil {
-		a.Promised, a.Activated, a.CLSN = l.promised, l.activated, l.clsn
+		a.Promised, a.Activated, a.CLSN = l.promised, l.activated, l.watermark
 	}
 	out.Acks = append(out.Acks, AckOut{to, a})
 }
 
-// open implements P2: promise, then answer with what is held. The driver must make the promise
-// durable before it sends the answer; otherwise a restart would forget the promise and let a fenced
-// writer continue. The Gate has checked that the open is on record.
+// open promises the epoch and replies with a list of the stored copies (P2). The driver must make
+// the promise durable before it sends the reply. Otherwise a restart would forget the promise and
+// let a fenced writer continue. The Gate has checked that the open is on record.
 func (s *Shard) open(from Peer, m *Open, out *Out) {
 	if m.Log == 0 || m.Epoch == 0 || len(m.Name) > MaxNameBytes {
 		return
 	}
-	r := &OpenReply{Log: m.Log, Epoch: m.Epoch, Req: m.Req, Incarnation: s.inc}
+	r := &OpenReply{Log: m.Log, Epoch: m.Epoch, Req: m.Req, Incarnation: s.incarnation}
 	l := s.logs[m.Log]
 	if l == nil {
-		if l = s.meet(m.Log, false); l == nil {
+		if l = s.addLog(m.Log, false); l == nil {
 			r.Status = StatusOverloaded
 			out.Replies = append(out.Replies, ReplyOut{To: from, Msg: r, Log: m.Log})
 			return
 		}
-		s.unknown(l)
+		s.doubtIfForgotten(l)
 	}
 	switch {
 	case l.deleted:
@@ -319,9 +340,9 @@ func (s *Shard) open(from Peer, m *Open, out *Out) {
 	case m.Epoch < l.promised:
 		r.Status = StatusFenced
 	case l.unsure:
-		r.Status = StatusUnavailable // until the log's record has said what was promised
-		s.await(l)
-	case l.staysOut(m.Epoch, s.rules):
+		r.Status = StatusUnavailable // until the promise is restored from the log's metadata
+		s.awaitMetadata(l)
+	case l.abstains(m.Epoch, s.rules):
 		r.Status = StatusUnavailable
 	default:
 		if (m.Epoch > l.promised || m.Nonce != l.nonce) && !Mutated(s.rules.ReadWithoutFence) {
@@ -336,19 +357,20 @@ func (s *Shard) open(from Peer, m *Open, out *Out) {
 				l.settings.Name = m.Name
 			}
 			if !Mutated(s.rules.PromiseNotDurable) {
-				s.mark(l, out)
+				s.markDirty(l, out)
 			}
 		}
-		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, l.clsn, l.archived
-		r.Held, r.Through = l.held.extents(l.archived, MaxExtents)
+		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, l.watermark, l.archived
+		r.Held, r.Through = l.stored.extents(l.archived, MaxExtents)
 		r.Damaged = l.damagedAbove(l.archived, s.rules)
 	}
 	r.Promised = l.promised
 	out.Replies = append(out.Replies, ReplyOut{To: from, Msg: r, Log: m.Log})
 }
 
-// meet makes the state of a log that is not known yet; nil if there are too many. writer says that it has one from the start.
-func (s *Shard) meet(log LogID, writer bool) *nodeLog {
+// addLog creates the state for a new log. It returns nil if the shard has too many logs. writer
+// means that the log is being activated, so MaxBlankLogs does not apply.
+func (s *Shard) addLog(log LogID, writer bool) *nodeLog {
 	if len(s.logs) >= MaxLogs || !writer && s.blank >= MaxBlankLogs {
 		return nil
 	}
@@ -360,16 +382,16 @@ func (s *Shard) meet(log LogID, writer bool) *nodeLog {
 	return l
 }
 
-// check is the gate of every request that names an incarnation and an epoch (P7, R3, R9): one place for all paths that
-// can commit. It returns StatusOK when the log may take a message of the activated epoch.
+// check validates the incarnation and epoch of a request (P7, R3, R9). Every path that can commit
+// records goes through it. It returns StatusOK if e is the activated epoch and is not fenced.
 func (s *Shard) check(l *nodeLog, inc Incarnation, e Epoch) Status {
 	switch {
-	case inc != s.inc && !Mutated(s.rules.WrongIncarnationAnswers):
+	case inc != s.incarnation && !Mutated(s.rules.WrongIncarnationAnswers):
 		return StatusWrongIncarnation
 	case l == nil:
 		return StatusNotActivated
 	case l.deleted:
-		return StatusDeleted // before the fence: whoever deleted the log raised the promise too, and deletion is the news
+		return StatusDeleted // takes precedence over StatusFenced, since a deletion also raises the promise
 	case e < l.promised && !Mutated(s.rules.TakeAppendsBelowPromise):
 		return StatusFenced
 	case l.unsure:
@@ -382,12 +404,20 @@ func (s *Shard) check(l *nodeLog, inc Incarnation, e Epoch) Status {
 
 func (s *Shard) append(now Time, from Peer, m *Append, out *Out) {
 	l := s.logs[m.Log]
-	a := Ack{Log: m.Log, Epoch: m.Epoch, Kind: AckAppend, Append: m.Kind, First: m.First, Last: m.Last(), Label: m.Label}
+	a := Ack{
+		Log:    m.Log,
+		Epoch:  m.Epoch,
+		Kind:   AckAppend,
+		Append: m.Kind,
+		First:  m.First,
+		Last:   m.Last(),
+		Label:  m.Label,
+	}
 	a.Status = s.check(l, m.Incarnation, m.Epoch)
 	stamp := m.CLSN
 	if m.Kind != AppendNormal {
-		// Repairs come between promise and activation. Their watermark is not taken: what the opener believes is
-		// committed is so only after its CAS (H12).
+		// Repairs arrive between promise and activation. Ignore their watermark, because the
+		// opener's decision is not final until its compare-and-swap succeeds (H12).
 		stamp = 0
 		if a.Status == StatusNotActivated {
 			a.Status = StatusNotPromised
@@ -403,18 +433,19 @@ func (s *Shard) append(now Time, from Peer, m *Append, out *Out) {
 		s.ack(from, m.Incarnation, l, a, out)
 		return
 	}
-	raised := m.Kind == AppendNormal && l.raiseCLSN(m.CLSN)
+	raised := m.Kind == AppendNormal && l.raiseWatermark(m.CLSN)
 	if last := s.store(now, l, m, stamp, out); raised && last <= m.CLSN {
-		// No new record carries the stamp, for a head has room only for one below its LSN, and the acknowledgement names
-		// the watermark as durable.
-		s.markLazily(l, out)
+		// The ack reports the watermark as durable, but no new record carries it: a record header
+		// can hold only a watermark below its own LSN. Write it to the state value.
+		s.markDirtyLazily(l, out)
 	}
 	s.ack(from, m.Incarnation, l, a, out)
 }
 
-// admit checks an append that passed the gate against the log. It changes nothing.
+// admit validates an append that has passed check against the log's contents. It changes nothing.
 func (s *Shard) admit(l *nodeLog, m *Append) Status {
-	if m.First == 0 || m.First > MaxLSN || m.Last() > MaxLSN || m.SegStart == 0 || m.SegStart > m.First || m.SegOff > MaxSegmentBytes+MaxBlockBytes ||
+	if m.First == 0 || m.First > MaxLSN || m.Last() > MaxLSN || m.SegStart == 0 || m.SegStart > m.First ||
+		m.SegOff > MaxSegmentBytes+MaxBlockBytes ||
 		CheckBlock(m.Block, m.Count) != nil {
 		return StatusBad
 	}
@@ -434,10 +465,10 @@ func (s *Shard) admit(l *nodeLog, m *Append) Status {
 	default:
 		return StatusBad
 	}
-	if !s.space.roomFor(m.Kind) && !l.holds(m) {
-		return StatusNoSpace // what is held already needs no room: it is acknowledged again
+	if !s.space.admits(m.Kind) && !l.storesAll(m) {
+		return StatusNoSpace // a duplicate needs no space and is still acknowledged
 	}
-	if runs := l.held.label(m.Label); runs != nil {
+	if runs := l.stored.label(m.Label); runs != nil {
 		off, rest := m.SegOff, m.Block
 		for i := range m.Count {
 			data, _, tail, _ := NextRecord(rest)
@@ -460,9 +491,9 @@ func (s *Shard) admit(l *nodeLog, m *Append) Status {
 	return StatusOK
 }
 
-// holds reports whether every record of an append is held under its label.
-func (l *nodeLog) holds(m *Append) bool {
-	runs := l.held.label(m.Label)
+// storesAll reports whether every record of m is already stored under m's label.
+func (l *nodeLog) storesAll(m *Append) bool {
+	runs := l.stored.label(m.Label)
 	if runs == nil {
 		return false
 	}
@@ -476,29 +507,30 @@ func (l *nodeLog) holds(m *Append) bool {
 	return false
 }
 
-// store writes the records of an admitted append that are not held yet. A record that is held already is durable, or is
-// in this very batch, so its acknowledgement is true either way. It returns the highest LSN written, or zero.
+// store writes the new records of an admitted append and returns the highest LSN written, or zero.
+// Duplicates are safe to acknowledge, because they are either durable or part of this batch.
 func (s *Shard) store(now Time, l *nodeLog, m *Append, stamp LSN, out *Out) (last LSN) {
-	runs := l.held.ensure(m.Label)
+	runs := l.stored.ensure(m.Label)
 	off, rest := m.SegOff, m.Block
 	for i := range m.Count {
 		data, more, tail, _ := NextRecord(rest)
 		rest = tail
 		lsn, size := m.First+LSN(i), EncodedSize(len(data))
-		// What was dropped is archived; a normal append of it is a late copy and needs no room. A repair is always
-		// stored: its label may outrank the archived copy.
+		// A normal append of an archived LSN is a late duplicate and need not be stored. A repair
+		// is always stored, because its label may outrank the archived copy.
 		if !runs.has(lsn) && !(m.Kind == AppendNormal && lsn <= l.archived) {
 			runs.add(lsn, m.SegStart, off, size)
 			from := len(out.heads)
 			out.heads = appendStoredHead(out.heads, lsn, m.SegStart, off, stamp, more)
-			out.Records = append(out.Records, RecordWrite{l.id, m.Label, lsn, out.heads[from:len(out.heads):len(out.heads)], data})
+			out.Records = append(out.Records,
+				RecordWrite{l.id, m.Label, lsn, out.heads[from:len(out.heads):len(out.heads)], data})
 			last = lsn
 		}
 		off += uint64(size)
 	}
 	if last != 0 {
 		s.touch(l)
-		s.stores(l)
+		s.noteRepaired(l)
 		l.lastAppend = now
 		if l.oldest == 0 {
 			l.oldest = now
@@ -508,20 +540,27 @@ func (s *Shard) store(now Time, l *nodeLog, m *Append, stamp LSN, out *Out) (las
 		}
 	}
 	if len(runs.runs) == 0 {
-		l.held.dropThrough(0) // no label without runs stays in the index
+		l.stored.dropThrough(0) // remove the empty label from the index
 	}
 	return last
 }
 
-// activate is P7: durable, void by P8, seal, raise the watermark, in one step.
+// activate handles an Activate request (P7). The node refuses if the request is malformed, a higher
+// epoch is promised, or the log is deleted. It also refuses while a lost promise has yet to be
+// restored. A repeated activation is acknowledged without effect.
+//
+// Otherwise the node promises the epoch, since it may have missed the Open, and calls
+// applyActivation. All changes become durable in one commit, before the ack is sent.
 func (s *Shard) activate(from Peer, m *Activate, out *Out) {
 	l := s.logs[m.Log]
 	a := Ack{Log: m.Log, Epoch: m.Epoch, Kind: AckActivate}
 	switch {
-	case m.Incarnation != s.inc && !Mutated(s.rules.WrongIncarnationAnswers):
+	case m.Incarnation != s.incarnation && !Mutated(s.rules.WrongIncarnationAnswers):
 		a.Status = StatusWrongIncarnation
-	case m.Log == 0 || m.Epoch == 0 || m.Start == 0 || m.B+1 != m.Start || len(m.History) > MaxHistory || m.History.Validate() != nil ||
-		m.History.Last() != (HistoryEntry{m.Epoch, m.Start}) || len(m.Settings.Name) > MaxNameBytes || len(m.Settings.Peers) > MaxEnsemble ||
+	case m.Log == 0 || m.Epoch == 0 || m.Start == 0 || m.B+1 != m.Start || len(m.History) > MaxHistory ||
+		m.History.Validate() != nil ||
+		m.History.Last() != (HistoryEntry{m.Epoch, m.Start}) || len(m.Settings.Name) > MaxNameBytes ||
+		len(m.Settings.Peers) > MaxEnsemble ||
 		len(m.Lost) > MaxLost || !validRanges(m.Lost, m.Start):
 		a.Status = StatusBad
 	case l != nil && m.Epoch < l.promised:
@@ -534,17 +573,17 @@ func (s *Shard) activate(from Peer, m *Activate, out *Out) {
 		a.Status = StatusOverloaded
 	default:
 		if l == nil {
-			l = s.meet(m.Log, true)
-			s.blank++ // until it is adopted
-			s.unknown(l)
+			l = s.addLog(m.Log, true)
+			s.blank++ // applyActivation decrements it again
+			s.doubtIfForgotten(l)
 		}
 		if l.unsure {
 			a.Status = StatusUnavailable
-			s.await(l)
+			s.awaitMetadata(l)
 			break
 		}
 		l.promised, l.nonce = m.Epoch, m.Nonce
-		s.adopt(l, m, out)
+		s.applyActivation(l, m, out)
 	}
 	s.ack(from, m.Incarnation, l, a, out)
 }
@@ -556,7 +595,7 @@ func (s *Shard) watermark(from Peer, m *Watermark, out *Out) {
 		a.Status = StatusOK
 	}
 	if a.Status == StatusOK {
-		changed := l.raiseCLSN(m.CLSN)
+		changed := l.raiseWatermark(m.CLSN)
 		if m.Sealed > l.sealed && m.Sealed <= MaxLSN {
 			l.sealed, changed = m.Sealed, true
 		}
@@ -564,12 +603,12 @@ func (s *Shard) watermark(from Peer, m *Watermark, out *Out) {
 			l.end, changed = m.End, true
 		}
 		if changed {
-			s.markLazily(l, out)
+			s.markDirtyLazily(l, out)
 		}
 		a.First, a.Last = l.end, l.sealed
 	}
 	s.ack(from, m.Incarnation, l, a, out)
 }
 
-// ErrNoSuchLog is returned for a log of which this shard knows nothing.
+// ErrNoSuchLog is returned for a log that this shard does not know.
 var ErrNoSuchLog = errors.New("no such log at this node")

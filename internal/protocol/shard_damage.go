@@ -5,38 +5,38 @@ import (
 	"sort"
 )
 
-// Damage: what a node does about records and state values that its disk has lost (P3). The node
-// keeps serving. It answers "unknown" for everything that the loss may have hit, and restores its
-// copies from the log's other nodes. Six rules, and what is lost without them:
+// This file handles records and state values that a node's disk has lost (P3). The node keeps
+// serving. It reports every LSN that may be affected as unknown, and restores its copies from the
+// log's other nodes. "Damage" is a bounded range of such LSNs. "Doubt" is a range with no known
+// upper bound. There are six rules:
 //
-//	D1  A loss at the end has no upper bound. A node that may have lost its latest writes answers
-//	    "unknown" for every LSN above archived-through that it does not hold, including LSNs above
-//	    everything that it can still see: it may have acknowledged them. If it called them absent,
-//	    its answer would outvote the copies of a node that is down, and their LSNs would be assigned
-//	    again.
-//	D2  A promise that may be lost is looked up. The log's record names an epoch at least as high as
-//	    any that this node can have promised, because a token is on record before the first message
-//	    of its open is sent. The node takes part in nothing until it has read the record. Otherwise
-//	    a fenced writer could still commit.
-//	D3  Doubt ends with an epoch younger than the loss: one above `before`, the highest epoch under
-//	    which this node can have acknowledged anything before it. See relieve.
-//	D4  Only committed records are restored from other nodes, under the label that they have there.
-//	    Committed records may be served as they are (P8). They are stored first, and leave the
-//	    damage list with a later commit.
-//	D5  A node that may have forgotten whole logs reads the records of all logs, and takes those back
-//	    that name it as a member. If it waited for somebody to open them, the copies of an idle log
-//	    would be lost one after another, by damage that lies months apart.
-//	D6  A node takes no part in an open that would leave it in doubt, and takes part in the next. If
-//	    fewer than Qr nodes of the new ensemble could tell where the log ends, it could never be
-//	    opened again. A refusal is safe: to the opener it is a lost message.
+//   - A loss at the end has no upper bound (D1). A node that may have lost its latest writes
+//     reports every missing LSN above archived-through as unknown. This includes LSNs above its
+//     highest surviving record, because it may have acknowledged them. Reporting them as absent
+//     would outvote the copies on a node that is down, and the LSNs would be assigned again.
+//   - A promise that may be lost is restored from the log's metadata (D2). An open records its
+//     epoch before it sends any message, so the recorded epoch is at least as high as any promise.
+//     The node does not serve the log until it has read the metadata. Otherwise a fenced writer
+//     could still commit.
+//   - Doubt ends with an epoch that is newer than the loss (D3). Such an epoch is above lossEpoch,
+//     the highest epoch in which the node can have acknowledged a lost record. See clearDamageFrom.
+//   - Only committed records are restored from other nodes (D4). They keep their labels and may be
+//     served directly (P8). One commit stores them, and a later commit removes them from the damage
+//     list.
+//   - A node that may have forgotten whole logs reads the metadata of all logs (D5). It restores
+//     the logs that list it as a member. If it waited for an open instead, unrelated failures over
+//     months could destroy the copies of an idle log one by one.
+//   - A node abstains from an open that would leave it in doubt, and joins the next open (D6). If
+//     fewer than Qr nodes of the new ensemble knew where the log ends, the log could never be
+//     opened again. Abstaining is safe, because it has the same effect as a lost message.
 
-// RestoreLoss sets the name of the store's last loss whose extent is unknown; 0 means none. Call it
-// before Restore. A log whose state value does not name that loss may lack its latest writes,
-// including a younger state value. So may logs that the shard no longer knows.
+// RestoreLoss sets the identifier of the store's last loss of unknown extent; 0 means none. Call it
+// before Restore. If a log's state value has a different identifier, the log may have lost its
+// latest writes, including a newer state value. Whole logs may be missing too.
 func (s *Shard) RestoreLoss(name uint32) { s.loss, s.forgot = name, s.forgot || name != 0 }
 
-// Forgot notes that the node may have held logs that this shard does not know. Another shard of the
-// node has lost something, and a log that no shard knows can be assigned to any of them.
+// Forgot records that the node may have stored logs that this shard does not know. The driver calls
+// it when another shard has lost data, because a forgotten log can be assigned to any shard.
 func (s *Shard) Forgot() { s.forgot = true }
 
 // RestoreLostState notes that the newest state value of a log is lost or unreadable. An older one
@@ -49,11 +49,11 @@ func (s *Shard) RestoreLostState(log LogID) {
 		s.blank++
 	}
 	s.suspect(l)
-	s.write(l) // the store does not report the loss again
+	s.queueState(l) // the store does not report the loss again
 }
 
 // RestoreLostRecords notes that the store may have lost the records r of a log under one label.
-// r.To is MaxLSN if nobody knows how many there were.
+// r.To is MaxLSN if the number of lost records is unknown.
 func (s *Shard) RestoreLostRecords(log LogID, label Epoch, r Range) {
 	l := s.logs[log]
 	if l == nil || l.deleted {
@@ -70,13 +70,13 @@ func (s *Shard) RestoreLostRecords(log LogID, label Epoch, r Range) {
 		if l.doubt == 0 || r.From < l.doubt {
 			l.doubt = r.From
 		}
-		l.before = max(l.before, l.promised)
+		l.lossEpoch = max(l.lossEpoch, l.promised)
 	}
-	s.write(l)
+	s.queueState(l)
 }
 
-// Misses reports whether an unreadable record is missing from the log: it is not archived, not
-// void, and not recorded as lost.
+// Misses reports whether the log still needs an unreadable record. It does unless the record is
+// archived, void or recorded as lost.
 func (s *Shard) Misses(log LogID, label Epoch, lsn LSN) bool {
 	l := s.logs[log]
 	if l == nil {
@@ -86,77 +86,77 @@ func (s *Shard) Misses(log LogID, label Epoch, lsn LSN) bool {
 	return !lost && lsn > l.archived && !l.history.Void(label, lsn)
 }
 
-// write queues the log's state value for the next batch.
-func (s *Shard) write(l *nodeLog) {
+// queueState adds the log's state value to the next commit.
+func (s *Shard) queueState(l *nodeLog) {
 	if !l.dirty {
 		l.dirty = true
 		s.dirty = append(s.dirty, l)
 	}
 }
 
-// suspect marks everything that the node may have written last as in doubt, including its promise.
+// suspect puts the log's latest writes in doubt, including its promise.
 func (s *Shard) suspect(l *nodeLog) {
 	l.loss = s.loss
 	if l.deleted {
-		return // whatever is lost, the log is gone
+		return // a loss does not matter for a deleted log
 	}
 	l.unsure = !Mutated(s.rules.KeepForgottenPromise)
-	l.before = max(l.before, l.promised)
+	l.lossEpoch = max(l.lossEpoch, l.promised)
 	if l.doubt == 0 {
 		l.doubt = l.archived + 1
 	}
-	s.hurts(l)
+	s.startRepair(l)
 }
 
-func (l *nodeLog) damagedNow() bool { return l.unsure || l.doubt != 0 || len(l.damaged) > 0 }
+func (l *nodeLog) isDamaged() bool { return l.unsure || l.doubt != 0 || len(l.damaged) > 0 }
 
-func (s *Shard) hurts(l *nodeLog) {
-	if s.hurt == nil {
-		s.hurt = make(map[LogID]*mending)
+func (s *Shard) startRepair(l *nodeLog) {
+	if s.repairs == nil {
+		s.repairs = make(map[LogID]*repairState)
 	}
-	if s.hurt[l.id] == nil {
-		s.hurt[l.id] = &mending{heard: make(map[Incarnation]LSN)}
+	if s.repairs[l.id] == nil {
+		s.repairs[l.id] = &repairState{peerHighest: make(map[Incarnation]LSN)}
 	}
 }
 
-// await queues a lookup of the log's record, which a request is waiting for.
-func (s *Shard) await(l *nodeLog) {
-	s.hurts(l)
+// awaitMetadata queues an urgent lookup of the log's metadata, because a request is waiting.
+func (s *Shard) awaitMetadata(l *nodeLog) {
+	s.startRepair(l)
 	if !slices.Contains(s.awaited, l.id) {
 		s.awaited = append(s.awaited, l.id)
 	}
 }
 
-// unknown initializes a log that the shard does not know. If the shard may have forgotten logs, it
-// may have held all of this one.
-func (s *Shard) unknown(l *nodeLog) {
+// doubtIfForgotten puts a newly added log in doubt if the node may have forgotten logs. The node
+// may once have stored any record of it.
+func (s *Shard) doubtIfForgotten(l *nodeLog) {
 	if s.forgot && !Mutated(s.rules.DoubtIsAbsent) {
 		l.unsure, l.doubt, l.loss = true, 1, s.loss
-		s.hurts(l)
+		s.startRepair(l)
 	}
 }
 
-// Begins passes on what a Gate has read about a log. The driver calls it before Gate.Found. If the
-// record names no installed epoch, nobody had written to the log when the read began, so this node
-// has lost nothing of it. Without this rule, a node that has forgotten logs would be in doubt about
-// logs that are created after the loss, too: when it reads the record again for itself, the first
-// epoch may already be installed.
+// Begins passes the result of a Gate's lookup to the shard. The driver calls it before Gate.Found.
+// If the metadata shows no installed epoch, the log was still unwritten when the lookup began, so
+// this node has lost none of its records.
+//
+// Without this rule, a node that has forgotten logs would also doubt logs created after the loss.
+// By the time the shard looked up the metadata itself, the first epoch could already be installed.
 func (s *Shard) Begins(log LogID, r OnRecord, out *Out) {
 	if !s.forgot || r.State != RecordLive || !r.New {
 		return
 	}
 	if s.logs[log] == nil {
-		l := s.meet(log, false)
+		l := s.addLog(log, false)
 		if l == nil {
 			return
 		}
-		s.unknown(l)
+		s.doubtIfForgotten(l)
 	}
 	s.Recorded(log, Recorded{Epoch: r.Epoch, Nonce: r.Nonce}, out)
 }
 
-// damagedAbove lists, in ascending order, the LSNs above floor for which this node cannot say
-// whether it held a record.
+// damagedAbove lists the LSNs above floor that are damaged or in doubt, in ascending order.
 func (l *nodeLog) damagedAbove(floor LSN, rules Rules) []Range {
 	var out []Range
 	open := l.doubt != 0 && !Mutated(rules.DoubtIsAbsent)
@@ -176,19 +176,18 @@ func (l *nodeLog) damagedAbove(floor LSN, rules Rules) []Range {
 	return out
 }
 
-// relieve ends damage and doubt from start upward when the node activates an epoch younger than
-// them (D3).
+// clearDamageFrom clears damage and doubt from start upward when the node activates an epoch that
+// is newer than the loss (D3).
 //
-// Why this is safe: everything that this node acknowledged before the loss has an epoch at or below
-// l.before. The open of the younger epoch decided the log's tail while this node answered
-// "unknown", so without relying on it. Since then, every record of the log in [start, ∞) is on a
-// write quorum under the young label, and everything newer belongs to that epoch or a later one. If
-// this node is in such a quorum, it acknowledged the record after the loss and holds it. If not,
-// "absent" is the correct answer.
+// This is safe because all acks from before the loss belong to epochs up to l.lossEpoch. The newer
+// open decided the tail without relying on this node, which replied "unknown". Every committed
+// record from start upward is now on a write quorum under the new label or a later one. If this
+// node is in such a quorum, it acknowledged the record after the loss and still has it. If not,
+// "absent" is the correct reply.
 //
-// Damage below start remains. Those LSNs are committed, so a copy can be missing, but never absent.
-func (l *nodeLog) relieve(epoch Epoch, start LSN, rules Rules) {
-	if epoch <= l.before && !Mutated(rules.DoubtEndsAtOnce) {
+// Damage below start remains. Those LSNs are committed, so they must never be reported as absent.
+func (l *nodeLog) clearDamageFrom(epoch Epoch, start LSN, rules Rules) {
+	if epoch <= l.lossEpoch && !Mutated(rules.DoubtEndsAtOnce) {
 		return
 	}
 	if l.doubt != 0 && l.doubt < start {
@@ -204,10 +203,10 @@ func (l *nodeLog) relieve(epoch Epoch, start LSN, rules Rules) {
 	l.damaged = kept
 }
 
-// addDamage adds a range to l.damaged, which stays ascending and disjoint, so damage that is found
-// again at every start remains one entry. If the list is full, the range is merged with its
-// neighbour, including the gap between them. That is safe: the node may answer "unknown" for too
-// many LSNs, but must never call a lost record absent.
+// addDamage adds a range to l.damaged. The list stays sorted and disjoint, so finding the same
+// damage at every startup does not grow it. If the list is full, the range is merged with a
+// neighbour, including the gap between them. Reporting too many LSNs as unknown is safe; reporting
+// a lost record as absent is not.
 func (l *nodeLog) addDamage(r Range) {
 	d := l.damaged
 	i := sort.Search(len(d), func(i int) bool { return d[i].To+1 >= r.From })
@@ -222,13 +221,13 @@ func (l *nodeLog) addDamage(r Range) {
 	l.damaged = withRange(d, r)
 }
 
-// missingDamage lists the LSNs that are damaged or in doubt, known to be committed, not archived,
-// and not held.
+// missingDamage lists the LSNs to restore from peers. They are damaged or in doubt, known to be
+// committed, and neither archived nor stored.
 func (l *nodeLog) missingDamage() []Range {
-	if l.clsn <= l.archived {
+	if l.watermark <= l.archived {
 		return nil
 	}
-	missing := without(l.held.missing(l.archived, l.clsn), l.lost)
+	missing := without(l.stored.missing(l.archived, l.watermark), l.lost)
 	suspects := slices.Clone(l.damaged)
 	if l.doubt != 0 {
 		suspects = joined(append(suspects, Range{l.doubt, MaxLSN}))
@@ -243,11 +242,11 @@ func (l *nodeLog) missingDamage() []Range {
 	return out
 }
 
-// settle removes from the damage what is archived, or committed and held again. It reports whether
-// anything changed.
-func (l *nodeLog) settle() bool {
+// pruneDamage clears the damage of LSNs that are archived, or committed and stored again. It
+// reports whether anything changed.
+func (l *nodeLog) pruneDamage() bool {
 	missing := l.missingDamage()
-	known := max(l.clsn, l.archived)
+	known := max(l.watermark, l.archived)
 	damaged := make([]Range, 0, len(l.damaged)+1)
 	for _, m := range missing {
 		if l.doubt == 0 || m.From < l.doubt {
@@ -276,10 +275,10 @@ func (l *nodeLog) settle() bool {
 	return true
 }
 
-// Recorded is what the log's record says, for a node that has lost its state value.
+// Recorded is the part of a log's metadata from which a node restores a lost state value.
 type Recorded struct {
 	Epoch Epoch // the highest epoch ever assigned
-	Nonce Nonce // of the open that was assigned Epoch
+	Nonce Nonce // identifies the open that acquired Epoch
 	// Installed is the activation of the last epoch that was installed, as its opener would send
 	// it; nil if no epoch was ever installed.
 	Installed *Activate
@@ -287,9 +286,10 @@ type Recorded struct {
 	Missing   bool // no log has the id
 }
 
-// Recorded restores a lost state value (D2). The log's record names an epoch at least as high as
-// any that this node has promised, and the last activation. The record must have been read after
-// the store was opened: an older one may lack an epoch that the node promised just before the loss.
+// Recorded restores a lost state value from the log's metadata (D2). The metadata supplies the last
+// activation and an epoch at least as high as any promise of this node. It must have been read
+// after the node's store was opened. An earlier read could miss an epoch that the node promised
+// just before the loss.
 func (s *Shard) Recorded(log LogID, r Recorded, out *Out) {
 	l := s.logs[log]
 	if l == nil {
@@ -298,70 +298,71 @@ func (s *Shard) Recorded(log LogID, r Recorded, out *Out) {
 	if l == nil || !l.unsure || l.deleted {
 		return
 	}
-	if m := s.hurt[log]; m != nil {
+	if m := s.repairs[log]; m != nil {
 		m.next, m.pause = 0, 0
 	}
 	switch {
 	case r.Missing:
-		if l.activated == 0 && len(l.held) == 0 && !l.dirty {
-			// Nobody holds a token of such a log. If the id is claimed later, the record is read
-			// again then.
+		if l.activated == 0 && len(l.stored) == 0 && !l.dirty {
+			// No writer has a token for a log that does not exist. If the ID is claimed later, the
+			// node reads the metadata again.
 			s.forget(l, out)
 		}
 		return
 	case r.Deleted:
-		s.empty(l, out)
+		s.markDeleted(l, out)
 		return
 	}
 	l.unsure = false
 	if r.Epoch >= l.promised {
 		l.promised, l.nonce = r.Epoch, r.Nonce
 	}
-	l.before = l.promised
+	l.lossEpoch = l.promised
 	switch a := r.Installed; {
 	case a == nil:
-		l.doubt, l.damaged = 0, nil // nobody has ever written to it
-	case a.Epoch > l.activated && (l.activated != 0 || slices.Contains(a.Settings.Peers, s.inc)):
-		s.adopt(l, a, out)
+		l.doubt, l.damaged = 0, nil // the log has never been written
+	case a.Epoch > l.activated && (l.activated != 0 || slices.Contains(a.Settings.Peers, s.incarnation)):
+		s.applyActivation(l, a, out)
 	}
-	s.mark(l, out)
+	s.markDirty(l, out)
 }
 
-// recall makes the state of a log that this node has forgotten and whose record names it as a
-// member (D5); nil for any other.
+// recall recreates the state of a forgotten log whose metadata lists this node as a member (D5). It
+// returns nil for any other log.
 func (s *Shard) recall(log LogID, r *Recorded) *nodeLog {
-	if !s.forgot || Mutated(s.rules.DoubtIsAbsent) || r.Installed == nil || !slices.Contains(r.Installed.Settings.Peers, s.inc) {
+	if !s.forgot || Mutated(s.rules.DoubtIsAbsent) || r.Installed == nil ||
+		!slices.Contains(r.Installed.Settings.Peers, s.incarnation) {
 		return nil
 	}
-	l := s.meet(log, false)
+	l := s.addLog(log, false)
 	if l != nil {
-		s.unknown(l)
+		s.doubtIfForgotten(l)
 	}
 	return l
 }
 
-// staysOut reports whether this node must refuse an open because the open began before the node's
-// loss was looked up (D6). It may have acknowledged records of this very open and lost them. So it
-// would remain in doubt after the activation (D3), and could not tell the next open where the log
-// ends. Damage of records that are known to be committed does not matter: the log does not end there.
-func (l *nodeLog) staysOut(epoch Epoch, rules Rules) bool {
+// abstains reports whether this node must refuse an open that may predate its loss (D6). The node
+// may have acknowledged records of this very open and then lost them. It would remain in doubt
+// after the activation (D3) and could not tell the next open where the log ends. Damage to records
+// known to be committed does not matter, because it does not hide the end of the log.
+func (l *nodeLog) abstains(epoch Epoch, rules Rules) bool {
 	n := len(l.damaged)
 	tail := l.doubt != 0 || n > 0 && l.damaged[n-1].To > l.committed()
-	return tail && epoch <= l.before && !Mutated(rules.DoubtIsAbsent)
+	return tail && epoch <= l.lossEpoch && !Mutated(rules.DoubtIsAbsent)
 }
 
-// boundByEnd ends the doubt about a log that its writer has closed: another node knows the first LSN that
-// the writer never assigned. What this node acknowledged before the loss was under an epoch at or
-// below l.before. If that is the epoch of the closed writer, there is nothing from its end on. If it
-// is a younger one, its open may have repaired records there.
+// boundByEnd ends the doubt about a closed log, using the end LSN that a peer reports. It applies
+// only if l.lossEpoch is no newer than the closed writer's epoch. This node then cannot have
+// acknowledged anything from that end upward. The open of a newer epoch could have repaired records
+// there.
 func (l *nodeLog) boundByEnd(r *ReadReply) bool {
-	if r.End == 0 || r.End > MaxLSN || r.Activated != l.activated || l.before > l.activated {
+	if r.End == 0 || r.End > MaxLSN || r.Activated != l.activated || l.lossEpoch > l.activated {
 		return false
 	}
 	if l.doubt != 0 && l.doubt < r.End {
 		l.addDamage(Range{l.doubt, r.End - 1})
 	}
-	l.doubt, l.end = 0, r.End // this node can tell the next one
+	l.doubt, l.end = 0, r.End // keep the end to pass it on to other nodes
 	kept := l.damaged[:0]
 	for _, d := range l.damaged {
 		if d.From < r.End {
@@ -372,19 +373,20 @@ func (l *nodeLog) boundByEnd(r *ReadReply) bool {
 	return true
 }
 
-// bound gives a doubt an upper bound once Qr other nodes have said, after the loss, what they hold.
-// Let H be the highest LSN that any of them names. Nothing above H was committed at the time of the
-// loss: it would be on Qw nodes, and these Qr nodes include at least one of them. So no writer had
-// assigned an LSN above H + Window, and this node has acknowledged none. This ends the doubt under
-// a live writer, without a takeover.
-func (s *Shard) bound(l *nodeLog, r *ReadReply) {
-	m := s.hurt[l.id]
-	if m == nil || r.Incarnation == s.inc || r.Activated < l.activated {
+// boundDoubt turns doubt into bounded damage once Qr peers have reported their state after the
+// loss. This ends the doubt under a live writer, without a takeover.
+//
+// Let H be the highest LSN that these peers report. Nothing above H was committed at the time of
+// the loss, because every write quorum includes one of them. So no writer had assigned an LSN above
+// H + Window, and this node cannot have acknowledged one.
+func (s *Shard) boundDoubt(l *nodeLog, r *ReadReply) {
+	m := s.repairs[l.id]
+	if m == nil || r.Incarnation == s.incarnation || r.Activated < l.activated {
 		return
 	}
 	if l.boundByEnd(r) {
-		clear(m.heard)
-		s.write(l)
+		clear(m.peerHighest)
+		s.queueState(l)
 		return
 	}
 	if l.doubt == 0 {
@@ -393,15 +395,15 @@ func (s *Shard) bound(l *nodeLog, r *ReadReply) {
 	top := max(r.Highest, r.CLSN, r.ArchivedThrough)
 	for _, d := range r.Damaged {
 		if d.To == MaxLSN {
-			return // it is in doubt itself
+			return // the peer is in doubt too
 		}
 		top = max(top, d.To)
 	}
-	m.heard[r.Incarnation] = top
-	if need := len(l.settings.Peers) - int(l.settings.Qw) + 1; len(m.heard) < need || l.settings.Qw < 2 {
+	m.peerHighest[r.Incarnation] = top
+	if need := len(l.settings.Peers) - int(l.settings.Qw) + 1; len(m.peerHighest) < need || l.settings.Qw < 2 {
 		return
 	}
-	for _, t := range m.heard {
+	for _, t := range m.peerHighest {
 		top = max(top, t)
 	}
 	end := top + LSN(l.settings.Window)
@@ -412,6 +414,6 @@ func (s *Shard) bound(l *nodeLog, r *ReadReply) {
 		l.addDamage(Range{l.doubt, end})
 	}
 	l.doubt = 0
-	clear(m.heard)
-	s.write(l)
+	clear(m.peerHighest)
+	s.queueState(l)
 }

@@ -10,11 +10,11 @@ import (
 // the damage lasts as long.
 func TestDamageThatOthersHaveArchivedAsksForALook(t *testing.T) {
 	s := NewShard(1, Rules{})
-	l := &nodeLog{id: testLog, promised: 1, activated: 1, start: 1, clsn: 5,
+	l := &nodeLog{id: testLog, promised: 1, activated: 1, start: 1, watermark: 5,
 		settings: Settings{Qw: 2, Peers: []Incarnation{1, 2, 3}}}
 	s.logs[testLog] = l
 	for x := LSN(1); x <= 3; x++ {
-		l.held.ensure(1).add(x, 1, uint64(x-1)*100, 100)
+		l.stored.ensure(1).add(x, 1, uint64(x-1)*100, 100)
 	}
 	s.RestoreDamage(testLog, Range{4, 5})
 	s.RestoreDone(testLog)
@@ -40,7 +40,7 @@ func TestDamageThatOthersHaveArchivedAsksForALook(t *testing.T) {
 		t.Errorf("touched %d times, %d looks", touched, looks())
 	}
 	s.Archived(3, testLog, []ArchivedObject{{First: 1, Last: 5, Label: 1, CLSN: 5}}, &out)
-	if looks() != 0 || l.damagedNow() {
+	if looks() != 0 || l.isDamaged() {
 		t.Errorf("after the look: %+v", l.status())
 	}
 }
@@ -62,10 +62,10 @@ func TestEndOfAClosedLogEndsTheDoubt(t *testing.T) {
 		s := NewShard(1, Rules{})
 		l := &nodeLog{id: testLog, promised: 4, activated: 3, start: 1,
 			settings: Settings{Window: 16, Qw: 2, Peers: []Incarnation{1, 2, 3}}}
-		l.doubt, l.before = 5, c.before
+		l.doubt, l.lossEpoch = 5, c.before
 		s.logs[testLog] = l
 		s.RestoreDone(testLog)
-		s.hurts(l)
+		s.startRepair(l)
 		var out Out
 		s.Mend(1, &ReadReply{Log: testLog, Incarnation: 2, Activated: 3, Highest: 7, End: c.end}, &out)
 		if l.doubt != c.doubt || !slices.Equal(l.damaged, c.damaged) || l.end != c.end && c.doubt == 0 {
@@ -115,7 +115,8 @@ func TestNodesLearnTheEndOfAClosedLog(t *testing.T) {
 
 // Two nodes lose records of an open under way. If that open installed them, they would be in doubt
 // after it, and the third node alone could not tell any later open where the log ends. So a node
-// refuses the open that it had promised to before its loss was looked up, and takes part in the next.
+// refuses the open that it had promised to before its loss was looked up, and takes part in the
+// next.
 func TestNodeStaysOutOfAnOpenThatLeavesItInDoubt(t *testing.T) {
 	for _, c := range []struct {
 		what    string
@@ -132,9 +133,9 @@ func TestNodeStaysOutOfAnOpenThatLeavesItInDoubt(t *testing.T) {
 		{"only committed records are damaged", 0, []Range{{2, 6}}, 4, StatusOK},
 	} {
 		s := NewShard(1, Rules{})
-		l := &nodeLog{id: testLog, promised: 4, activated: 3, start: 1, clsn: 6,
+		l := &nodeLog{id: testLog, promised: 4, activated: 3, start: 1, watermark: 6,
 			settings: Settings{Window: 16, Qw: 2, Peers: []Incarnation{1, 2, 3}}}
-		l.doubt, l.damaged, l.before = c.doubt, c.damaged, 4
+		l.doubt, l.damaged, l.lossEpoch = c.doubt, c.damaged, 4
 		s.logs[testLog] = l
 		var out Out
 		s.Step(1, 0, &Open{Log: testLog, Epoch: c.epoch}, &out)

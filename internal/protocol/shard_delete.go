@@ -1,18 +1,21 @@
 package protocol
 
-// Forget drops the state of a log about which nobody can ask any more, so that it does not take
-// room for ever. There are two kinds.
+// Forget deletes the state of a log that is no longer needed, to free its space. It reports whether
+// it did so. Two kinds of logs qualify.
 //
-// A log that does not exist: somebody made up an open. After the promise was given, the driver has
-// looked for the claim of the id in the metadata, which precedes every token, and found none. Nobody
-// relies on the promise. If the id is claimed later, its first open asks for a new one.
+// The first kind never existed, because its open was forged. A log's ID is claimed in the metadata
+// before any epoch is acquired, and the driver has found no such claim after the promise was made.
+// No writer relies on the promise. If the ID is claimed later, the first open obtains a new
+// promise.
 //
-// A deleted log (R11). Its record stays deleted, and a Gate lets no open and no activation pass
-// without reading it. So a late append meets a log that is not activated here, and its writer learns
-// of the deletion when it tries to activate. The driver must not call Forget while its Gate holds a
-// request of the log: an answer from before the deletion may still let that request pass.
+// The second kind is a deleted log (R11). Its tombstone is permanent, and the Gate reads the
+// metadata before it admits an open or activation. A late append therefore gets StatusNotActivated,
+// and the writer learns of the deletion when it tries to activate. The driver must not call Forget
+// while the Gate holds a request for the log, because a lookup from before the deletion could still
+// admit that request.
 //
-// Forget does nothing if the log has anything, or if its promise is not the one that the driver saw.
+// Forget does nothing if the log is neither blank nor deleted, or if its promise differs from the
+// one that the driver saw.
 func (s *Shard) Forget(log LogID, promised Epoch, out *Out) bool {
 	l := s.logs[log]
 	if l == nil || l.dirty || l.promised != promised || !l.deleted && !l.isBlank() {
@@ -22,9 +25,9 @@ func (s *Shard) Forget(log LogID, promised Epoch, out *Out) bool {
 	return true
 }
 
-// isBlank reports whether a promise is all that the node has of the log.
+// isBlank reports whether the node has nothing but a promise for the log.
 func (l *nodeLog) isBlank() bool {
-	return l.activated == 0 && len(l.held) == 0 && !l.damagedNow() && l.archived == 0
+	return l.activated == 0 && len(l.stored) == 0 && !l.isDamaged() && l.archived == 0
 }
 
 func (s *Shard) forget(l *nodeLog, out *Out) {
@@ -36,11 +39,12 @@ func (s *Shard) forget(l *nodeLog, out *Out) {
 	out.Forgotten = append(out.Forgotten, l.id)
 }
 
-// Deleted drops what is held of a log that is deleted, as Drop does: the driver has read of the deletion in the metadata, because the
-// node did not hear of it. Nobody can open the log any more, so its promise does not matter.
+// Deleted discards the copies of a deleted log, as a Drop request does. The driver calls it when
+// the metadata shows a deletion that the node has missed. The promise no longer matters, because
+// the log cannot be opened again.
 func (s *Shard) Deleted(log LogID, out *Out) {
 	if l := s.logs[log]; l != nil && !l.deleted {
-		s.empty(l, out)
+		s.markDeleted(l, out)
 	}
 }
 
@@ -49,29 +53,29 @@ func (s *Shard) drop(from Peer, m *Drop, out *Out) {
 	l := s.logs[m.Log]
 	a := Ack{Log: m.Log, Epoch: m.Epoch, Kind: AckDrop}
 	switch {
-	case m.Incarnation != s.inc:
+	case m.Incarnation != s.incarnation:
 		a.Status = StatusWrongIncarnation
 	case m.Log == 0 || m.Epoch == 0:
 		a.Status = StatusBad
 	case l != nil && m.Epoch < l.promised:
 		a.Status = StatusFenced
 	case l == nil || l.deleted:
-		// There is nothing to drop, and the record remembers the deletion.
+		// There is nothing to drop, and the metadata records the deletion.
 	default:
 		l.promised = m.Epoch
-		s.empty(l, out)
+		s.markDeleted(l, out)
 	}
 	s.ack(from, m.Incarnation, l, a, out)
 }
 
-// empty drops all copies of a log. Until Forget, it remembers that the log was deleted, so that late
-// appends are refused at once (R11).
-func (s *Shard) empty(l *nodeLog, out *Out) {
+// markDeleted drops all copies of a log. The deletion mark stays until Forget, so that late appends
+// are refused at once (R11).
+func (s *Shard) markDeleted(l *nodeLog, out *Out) {
 	l.deleted = true
-	for i := range l.held {
-		out.Trims = append(out.Trims, Trim{Log: l.id, Label: l.held[i].label, Whole: true})
+	for i := range l.stored {
+		out.Trims = append(out.Trims, Trim{Log: l.id, Label: l.stored[i].label, Whole: true})
 	}
-	l.held, l.damaged, l.oldest = nil, nil, 0
+	l.stored, l.damaged, l.oldest = nil, nil, 0
 	l.doubt, l.unsure = 0, false
-	s.mark(l, out)
+	s.markDirty(l, out)
 }

@@ -2,8 +2,8 @@ package protocol
 
 import "testing"
 
-// TestDeletedIsSaidBeforeFenced: whoever deletes a log raises the promise first, so a late append meets both; deletion is the
-// news (R11).
+// TestDeletedIsSaidBeforeFenced: whoever deletes a log raises the promise first, so a late append
+// meets both; deletion is the news (R11).
 func TestDeletedIsSaidBeforeFenced(t *testing.T) {
 	const inc, log = Incarnation(7), LogID(1)
 	s, out := NewShard(inc, Rules{}), &Out{}
@@ -12,9 +12,25 @@ func TestDeletedIsSaidBeforeFenced(t *testing.T) {
 		s.Step(0, 1, m, out)
 		s.Finish(out)
 	}
-	step(&Activate{Log: log, Epoch: 1, Incarnation: inc, Start: 1, History: History{{1, 1}}, Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}})
+	step(&Activate{
+		Log:         log,
+		Epoch:       1,
+		Incarnation: inc,
+		Start:       1,
+		History:     History{{1, 1}},
+		Settings:    Settings{Window: 8, SegmentBytes: MinSegmentBytes},
+	})
 	step(&Drop{Log: log, Epoch: 2, Incarnation: inc})
-	step(&Append{Log: log, Epoch: 1, Label: 1, Incarnation: inc, First: 1, Count: 1, SegStart: 1, Block: AppendRecord(nil, []byte("late"), false)})
+	step(&Append{
+		Log:         log,
+		Epoch:       1,
+		Label:       1,
+		Incarnation: inc,
+		First:       1,
+		Count:       1,
+		SegStart:    1,
+		Block:       AppendRecord(nil, []byte("late"), false),
+	})
 	if len(out.Acks) != 1 || out.Acks[0].Ack.Status != StatusDeleted || len(out.Records) != 0 {
 		t.Fatalf("a late append to a deleted log: %+v, %d records stored", out.Acks, len(out.Records))
 	}
@@ -24,8 +40,8 @@ func TestDeletedIsSaidBeforeFenced(t *testing.T) {
 	}
 }
 
-// TestDeletedOverAHigherPromise: a node that learns from the metadata that a log is deleted drops it whatever it has promised, and refuses
-// what comes late, after a restart too.
+// TestDeletedOverAHigherPromise: a node that learns from the metadata that a log is deleted drops
+// it whatever it has promised, and refuses what comes late, after a restart too.
 func TestDeletedOverAHigherPromise(t *testing.T) {
 	const inc, log = Incarnation(7), LogID(1)
 	s, out := NewShard(inc, Rules{}), &Out{}
@@ -34,8 +50,24 @@ func TestDeletedOverAHigherPromise(t *testing.T) {
 		s.Step(0, 1, m, out)
 		s.Finish(out)
 	}
-	step(&Activate{Log: log, Epoch: 3, Incarnation: inc, Start: 1, History: History{{3, 1}}, Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}})
-	late := &Append{Log: log, Epoch: 3, Label: 3, Incarnation: inc, First: 1, Count: 1, SegStart: 1, Block: AppendRecord(nil, []byte("late"), false)}
+	step(&Activate{
+		Log:         log,
+		Epoch:       3,
+		Incarnation: inc,
+		Start:       1,
+		History:     History{{3, 1}},
+		Settings:    Settings{Window: 8, SegmentBytes: MinSegmentBytes},
+	})
+	late := &Append{
+		Log:         log,
+		Epoch:       3,
+		Label:       3,
+		Incarnation: inc,
+		First:       1,
+		Count:       1,
+		SegStart:    1,
+		Block:       AppendRecord(nil, []byte("late"), false),
+	}
 	step(late)
 	step(&Drop{Log: log, Epoch: 2, Incarnation: inc})
 	if out.Acks[0].Ack.Status != StatusFenced {

@@ -2,8 +2,8 @@ package protocol
 
 import "testing"
 
-// flushables steps a shard with one log whose epoch 1 wrote records 1..n, of which the node holds the given LSNs, and lists
-// what it would flush after epoch 2 (start n+1) was activated.
+// flushables steps a shard with one log whose epoch 1 wrote records 1..n, of which the node holds
+// the given LSNs, and lists what it would flush after epoch 2 (start n+1) was activated.
 func flushables(t *testing.T, n LSN, has []LSN, repaired []LSN) []Segment {
 	t.Helper()
 	s := NewShard(7, Rules{})
@@ -22,7 +22,18 @@ func flushables(t *testing.T, n LSN, has []LSN, repaired []LSN) []Segment {
 	}
 	record := func(kind AppendKind, e Epoch, x, seg LSN) {
 		b := AppendRecord(nil, []byte("r"), false)
-		step(&Append{Log: 1, Epoch: e, Label: e, Kind: kind, Incarnation: 7, First: x, Count: 1, SegStart: seg, SegOff: uint64(x-seg) * uint64(len(b)), Block: b})
+		step(&Append{
+			Log:         1,
+			Epoch:       e,
+			Label:       e,
+			Kind:        kind,
+			Incarnation: 7,
+			First:       x,
+			Count:       1,
+			SegStart:    seg,
+			SegOff:      uint64(x-seg) * uint64(len(b)),
+			Block:       b,
+		})
 	}
 	step(&Open{Log: 1, Epoch: 1, Name: "x"})
 	step(&Activate{Log: 1, Epoch: 1, Incarnation: 7, Start: 1, History: History{{1, 1}}, Settings: set})
@@ -34,23 +45,32 @@ func flushables(t *testing.T, n LSN, has []LSN, repaired []LSN) []Segment {
 		record(AppendRepair, 2, x, repaired[0])
 	}
 	step(&Open{Log: 1, Epoch: 3, Name: "x"})
-	step(&Activate{Log: 1, Epoch: 3, Incarnation: 7, Start: n + 1, B: n, History: History{{1, 1}, {3, n + 1}}, Settings: set})
+	step(&Activate{
+		Log:         1,
+		Epoch:       3,
+		Incarnation: 7,
+		Start:       n + 1,
+		B:           n,
+		History:     History{{1, 1}, {3, n + 1}},
+		Settings:    set,
+	})
 	var segs []Segment
 	s.Flushable(2, func(g Segment) { segs = append(segs, g) })
 	return segs
 }
 
-// A segment that a repair of a dead opener outranks in its middle never fills: it must count as complete up to there, or
-// it is never archived. Found by the simulator (seed 76: L3).
+// A segment that a repair of a dead opener outranks in its middle never fills: it must count as
+// complete up to there, or it is never archived. Found by the simulator (seed 76: L3).
 func TestFlushableSegmentCutByRepairLabel(t *testing.T) {
 	segs := flushables(t, 2, []LSN{1, 2}, []LSN{2})
-	if len(segs) != 2 || segs[0].Last != 1 || !segs[0].Complete || segs[1].First != 2 || segs[1].Label != 2 || !segs[1].Complete {
+	if len(segs) != 2 || segs[0].Last != 1 || !segs[0].Complete || segs[1].First != 2 || segs[1].Label != 2 ||
+		!segs[1].Complete {
 		t.Fatalf("flushable: %+v", segs)
 	}
 }
 
-// When no node holds a segment whole, the union of the stretches must get into the archive (A2): each is offered, behind
-// every node that has the whole.
+// When no node holds a segment whole, the union of the stretches must get into the archive (A2):
+// each is offered, behind every node that has the whole.
 func TestFlushableStretchesOfHoledSegment(t *testing.T) {
 	segs := flushables(t, 5, []LSN{1, 2, 4, 5}, nil)
 	if len(segs) != 2 || segs[0].Last != 2 || segs[1].First != 4 || segs[1].Last != 5 {
@@ -58,17 +78,19 @@ func TestFlushableStretchesOfHoledSegment(t *testing.T) {
 	}
 	for _, g := range segs {
 		if !g.Complete || g.Rank < 3 {
-			t.Fatalf("stretch [%d, %d]: complete %v, rank %d; want complete, behind the 3 nodes of the log", g.First, g.Last, g.Complete, g.Rank)
+			t.Fatalf("stretch [%d, %d]: complete %v, rank %d; want complete, behind the 3 nodes of the log",
+				g.First, g.Last, g.Complete, g.Rank)
 		}
 	}
-	if whole := flushables(t, 5, []LSN{1, 2, 3, 4, 5}, nil); len(whole) != 1 || !whole[0].Complete || whole[0].Rank > 2 {
+	if whole := flushables(t, 5, []LSN{1, 2, 3, 4, 5}, nil); len(whole) != 1 || !whole[0].Complete ||
+		whole[0].Rank > 2 {
 		t.Fatalf("flushable of the whole: %+v", whole)
 	}
 }
 
-// A newcomer that promised and was never activated may be the only one left who can say what is archived: it has to look, or its log
-// can never be opened again. Found by the simulator (L1: write quorum 2 of 2, all records archived, one disk after the other
-// replaced).
+// A newcomer that promised and was never activated may be the only one left who can say what is
+// archived: it has to look, or its log can never be opened again. Found by the simulator (L1: write
+// quorum 2 of 2, all records archived, one disk after the other replaced).
 func TestBehindNamesALogThatWasPromisedOnly(t *testing.T) {
 	s := NewShard(7, Rules{})
 	var out Out
@@ -90,12 +112,21 @@ func TestBehindNamesALogThatWasPromisedOnly(t *testing.T) {
 		t.Fatalf("the next opener is told %+v", r)
 	}
 	// The epoch is activated, and nothing is missing: there is nothing to look for.
-	s.Step(4, 1, &Activate{Log: 1, Epoch: 6, Incarnation: 7, Start: 63, B: 62, History: History{{6, 63}}, Settings: Settings{Window: 8}}, &out)
+	s.Step(4, 1, &Activate{
+		Log:         1,
+		Epoch:       6,
+		Incarnation: 7,
+		Start:       63,
+		B:           62,
+		History:     History{{6, 63}},
+		Settings:    Settings{Window: 8},
+	}, &out)
 	s.Behind(func(LogID, LSN, bool) { t.Error("still behind") })
 }
 
-// A takeover's repair may bring a record back to a node that has archived and dropped it: another node still had it, and the opener asked both.
-// It has to go again, or it pins its file of the store for ever. Found by the simulator (seed 2726: L3).
+// A takeover's repair may bring a record back to a node that has archived and dropped it: another
+// node still had it, and the opener asked both. It has to go again, or it pins its file of the
+// store for ever. Found by the simulator (seed 2726: L3).
 func TestRepairOfWhatIsDroppedGoesAgain(t *testing.T) {
 	for _, idle := range []bool{false, true} {
 		s := NewShard(7, Rules{})
@@ -114,7 +145,18 @@ func TestRepairOfWhatIsDroppedGoesAgain(t *testing.T) {
 		set := Settings{Name: "x", Window: 1, SegmentBytes: MinSegmentBytes, Qw: 2, Peers: []Incarnation{7, 8, 9}}
 		block := AppendRecord(nil, []byte("r"), false)
 		add := func(kind AppendKind, e, label Epoch, x LSN) {
-			step(&Append{Log: 1, Epoch: e, Label: label, Kind: kind, Incarnation: 7, First: x, Count: 1, SegStart: 1, SegOff: uint64(x-1) * uint64(len(block)), Block: block})
+			step(&Append{
+				Log:         1,
+				Epoch:       e,
+				Label:       label,
+				Kind:        kind,
+				Incarnation: 7,
+				First:       x,
+				Count:       1,
+				SegStart:    1,
+				SegOff:      uint64(x-1) * uint64(len(block)),
+				Block:       block,
+			})
 		}
 		step(&Open{Log: 1, Epoch: 1, Name: "x"})
 		step(&Activate{Log: 1, Epoch: 1, Incarnation: 7, Start: 1, History: History{{1, 1}}, Settings: set})
@@ -141,7 +183,7 @@ func TestRepairOfWhatIsDroppedGoesAgain(t *testing.T) {
 		if len(out.Trims) != 1 || out.Trims[0].Through != 3 || out.Trims[0].Label != 1 {
 			t.Fatalf("idle %v: trims %+v; want label 1 through 3", idle, out.Trims)
 		}
-		if r := s.logs[1].held.lowest(); r != 4 {
+		if r := s.logs[1].stored.lowest(); r != 4 {
 			t.Fatalf("idle %v: lowest record held is %d, want 4", idle, r)
 		}
 		out.Reset()

@@ -5,15 +5,16 @@ import (
 	"sort"
 )
 
-// run is a stretch of consecutive LSNs of one label and one segment that a node holds.
+// run is a range of consecutive stored LSNs with the same label and segment.
 type run struct {
 	From, To LSN
 	SegStart LSN
 	Off      uint64 // offset of From in the segment body, or unknownOff
-	Next     uint64 // offset behind To, or unknownOff
+	Next     uint64 // offset just after To, or unknownOff
 }
 
-// unknownOff stands where a run was cut in its middle: the sizes of the records are not in the index.
+// unknownOff replaces the offset at which a run was split. The index has no record sizes from which
+// to compute it.
 const unknownOff = ^uint64(0)
 
 // labelRuns are the runs of one label, ascending and disjoint.
@@ -22,11 +23,11 @@ type labelRuns struct {
 	runs  []run
 }
 
-// held is what a node holds of one log: an index over labels and LSNs without the bytes. The common append extends the
-// last run of the last label and costs two comparisons.
-type held []labelRuns
+// storedIndex lists the copies of one log that a node stores, by label and LSN. It contains no
+// payloads. A typical append extends the last run of the last label and costs two comparisons.
+type storedIndex []labelRuns
 
-func (h held) label(e Epoch) *labelRuns {
+func (h storedIndex) label(e Epoch) *labelRuns {
 	for i := len(h) - 1; i >= 0; i-- {
 		if h[i].label == e {
 			return &h[i]
@@ -35,7 +36,7 @@ func (h held) label(e Epoch) *labelRuns {
 	return nil
 }
 
-func (h *held) ensure(e Epoch) *labelRuns {
+func (h *storedIndex) ensure(e Epoch) *labelRuns {
 	if l := h.label(e); l != nil {
 		return l
 	}
@@ -60,8 +61,9 @@ func (l *labelRuns) has(lsn LSN) bool {
 	return i < len(l.runs) && l.runs[i].From <= lsn
 }
 
-// fits reports whether a record of size bytes at (segStart, off) agrees with its neighbours: within one segment the
-// offset is the prefix sum of the sizes, or the body would differ from node to node (A1).
+// fits reports whether a record of size bytes at (segStart, off) agrees with its neighbours. Within
+// a segment, each offset must be the sum of the preceding sizes. Otherwise nodes would build
+// different segment bodies (A1).
 func (l *labelRuns) fits(lsn, segStart LSN, off uint64, size int) bool {
 	i := l.find(lsn)
 	if i > 0 {
@@ -70,14 +72,15 @@ func (l *labelRuns) fits(lsn, segStart LSN, off uint64, size int) bool {
 		}
 	}
 	if i < len(l.runs) {
-		if n := &l.runs[i]; n.SegStart == segStart && n.Off != unknownOff && (n.From == lsn+1) != (n.Off == off+uint64(size)) {
+		if n := &l.runs[i]; n.SegStart == segStart && n.Off != unknownOff &&
+			(n.From == lsn+1) != (n.Off == off+uint64(size)) {
 			return false
 		}
 	}
 	return true
 }
 
-// add notes a record that is not held yet.
+// add inserts a record that is not in the index yet.
 func (l *labelRuns) add(lsn, segStart LSN, off uint64, size int) {
 	r := run{lsn, lsn, segStart, off, off + uint64(size)}
 	i := l.find(lsn)
@@ -98,7 +101,7 @@ func (l *labelRuns) add(lsn, segStart LSN, off uint64, size int) {
 	}
 }
 
-// cutFrom forgets every LSN of the label at or above from.
+// cutFrom removes all LSNs at or above from.
 func (l *labelRuns) cutFrom(from LSN) {
 	for len(l.runs) > 0 {
 		r := &l.runs[len(l.runs)-1]
@@ -113,7 +116,7 @@ func (l *labelRuns) cutFrom(from LSN) {
 	}
 }
 
-// cutThrough forgets every LSN of the label at or below through.
+// cutThrough removes all LSNs at or below through.
 func (l *labelRuns) cutThrough(through LSN) {
 	n := 0
 	for n < len(l.runs) && l.runs[n].To <= through {
@@ -125,9 +128,9 @@ func (l *labelRuns) cutThrough(through LSN) {
 	}
 }
 
-// void forgets what the history voids (P8): every label, below the newest start too (H8). It calls emptied for each label
-// of which nothing is left.
-func (h *held) void(hist History, emptied func(Epoch)) {
+// removeVoid removes all copies that the history voids (P8), including those below the newest start
+// (H8). It calls emptied for each label that has no copies left.
+func (h *storedIndex) removeVoid(hist History, emptied func(Epoch)) {
 	out := (*h)[:0]
 	for _, l := range *h {
 		l.cutFrom(hist.VoidFrom(l.label))
@@ -140,7 +143,7 @@ func (h *held) void(hist History, emptied func(Epoch)) {
 	*h = out
 }
 
-// cutRange forgets the LSNs of the label that are in r.
+// cutRange removes the LSNs in r.
 func (l *labelRuns) cutRange(r Range) {
 	var out []run
 	for i, x := range l.runs {
@@ -165,8 +168,9 @@ func (l *labelRuns) cutRange(r Range) {
 	}
 }
 
-// lose forgets what is lost: every label. It calls emptied as void does.
-func (h *held) lose(lost []Range, emptied func(Epoch)) {
+// removeLost removes the lost LSNs from all labels. It calls emptied for each label that has no
+// copies left.
+func (h *storedIndex) removeLost(lost []Range, emptied func(Epoch)) {
 	if len(lost) == 0 {
 		return
 	}
@@ -184,8 +188,8 @@ func (h *held) lose(lost []Range, emptied func(Epoch)) {
 	*h = out
 }
 
-// dropThrough forgets everything at or below through and the labels that are left empty.
-func (h *held) dropThrough(through LSN) {
+// dropThrough removes all LSNs at or below through, and any empty labels.
+func (h *storedIndex) dropThrough(through LSN) {
 	out := (*h)[:0]
 	for _, l := range *h {
 		l.cutThrough(through)
@@ -196,8 +200,8 @@ func (h *held) dropThrough(through LSN) {
 	*h = out
 }
 
-// best returns the highest label under which lsn is held.
-func (h held) best(lsn LSN) (Epoch, bool) {
+// best returns the highest label under which lsn is stored.
+func (h storedIndex) best(lsn LSN) (Epoch, bool) {
 	for i := len(h) - 1; i >= 0; i-- {
 		if h[i].has(lsn) {
 			return h[i].label, true
@@ -206,8 +210,8 @@ func (h held) best(lsn LSN) (Epoch, bool) {
 	return 0, false
 }
 
-// highest returns the highest LSN held and its highest label.
-func (h held) highest() (LSN, Epoch) {
+// highest returns the highest stored LSN and its highest label.
+func (h storedIndex) highest() (LSN, Epoch) {
 	var top LSN
 	var label Epoch
 	for i := range h {
@@ -218,8 +222,8 @@ func (h held) highest() (LSN, Epoch) {
 	return top, label
 }
 
-// lowest returns the lowest LSN held, or MaxLSN+1.
-func (h held) lowest() LSN {
+// lowest returns the lowest stored LSN, or MaxLSN+1.
+func (h storedIndex) lowest() LSN {
 	low := MaxLSN + 1
 	for i := range h {
 		if r := h[i].runs; len(r) > 0 {
@@ -229,9 +233,9 @@ func (h held) lowest() LSN {
 	return low
 }
 
-// extents lists what is held above floor, ascending in (From, Label), merged over segments; at most limit, with the
-// highest LSN of which the list is complete.
-func (h held) extents(floor LSN, limit int) (list []Extent, through LSN) {
+// extents lists the copies above floor, sorted by (From, Label) and merged across segments. It
+// returns at most limit extents, and the LSN up to which the list is complete.
+func (h storedIndex) extents(floor LSN, limit int) (list []Extent, through LSN) {
 	for i := range h {
 		first := len(list)
 		for _, r := range h[i].runs {
@@ -253,7 +257,7 @@ func (h held) extents(floor LSN, limit int) (list []Extent, through LSN) {
 		return list[i].Label < list[j].Label
 	})
 	if len(list) > limit {
-		// Everything from the first extent that is left out upward is not told: unknown, never absent.
+		// All LSNs from the first omitted extent upward must count as unknown, not absent.
 		cut := list[limit].From
 		list = list[:limit]
 		for i := range list {
@@ -270,8 +274,9 @@ func (h held) extents(floor LSN, limit int) (list []Extent, through LSN) {
 	return list, MaxLSN
 }
 
-// bytesAbove estimates the bytes of the records above floor: exact but for runs that were cut in their middle.
-func (h held) bytesAbove(floor LSN) (sum uint64) {
+// bytesAbove estimates the size of the records above floor. The result is exact unless a run was
+// split.
+func (h storedIndex) bytesAbove(floor LSN) (sum uint64) {
 	for i := range h {
 		for j := range h[i].runs {
 			if r := &h[i].runs[j]; r.To > floor {
@@ -282,8 +287,8 @@ func (h held) bytesAbove(floor LSN) (sum uint64) {
 	return sum
 }
 
-// missing lists the LSNs above floor, up to top, that are held under no label.
-func (h held) missing(floor, top LSN) (out []Range) {
+// missing lists the LSNs in (floor, top] that are not stored under any label.
+func (h storedIndex) missing(floor, top LSN) (out []Range) {
 	list, _ := h.extents(floor, math.MaxInt)
 	next := floor + 1
 	for _, e := range list {

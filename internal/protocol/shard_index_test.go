@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// heldModel is the dumb second implementation of held: a set of (label, LSN) with the place of each.
+// heldModel is the dumb second implementation of held: a set of (label, LSN) with the place of
+// each.
 type heldModel map[recKey]place
 
 type place struct {
@@ -52,7 +53,7 @@ func (m heldModel) extents(floor LSN) []Extent {
 }
 
 // check compares everything that held answers with the model.
-func (m heldModel) check(h held) error {
+func (m heldModel) check(h storedIndex) error {
 	const maxLSN = 40
 	if got, _ := h.extents(0, MaxExtents); !slices.Equal(got, m.extents(0)) {
 		return fmt.Errorf("extents %v, want %v", got, m.extents(0))
@@ -95,7 +96,8 @@ func (m heldModel) check(h held) error {
 			if p := m[recKey{h[i].label, r.From}]; r.SegStart != p.segStart || r.Off != unknownOff && r.Off != p.off {
 				return fmt.Errorf("run %+v begins at %+v", r, p)
 			}
-			if p := m[recKey{h[i].label, r.To}]; r.SegStart != p.segStart || r.Next != unknownOff && r.Next != p.off+uint64(p.size) {
+			if p := m[recKey{h[i].label, r.To}]; r.SegStart != p.segStart ||
+				r.Next != unknownOff && r.Next != p.off+uint64(p.size) {
 				return fmt.Errorf("run %+v ends at %+v", r, p)
 			}
 		}
@@ -103,9 +105,9 @@ func (m heldModel) check(h held) error {
 	return nil
 }
 
-// checkStatus compares what held tells operators: what is missing, exactly, and the bytes, exactly where no run is cut by the floor or was cut
-// before.
-func (m heldModel) checkStatus(h held, floor, top LSN) error {
+// checkStatus compares what held tells operators: what is missing, exactly, and the bytes, exactly
+// where no run is cut by the floor or was cut before.
+func (m heldModel) checkStatus(h storedIndex, floor, top LSN) error {
 	var missing []Range
 	for x := floor + 1; x <= top; x++ {
 		if _, ok := m.best(x); ok {
@@ -137,9 +139,10 @@ func (m heldModel) checkStatus(h held, floor, top LSN) error {
 	return nil
 }
 
-// Where a run was cut in its middle the bytes are estimated: equal records are counted exactly, and nothing is counted that is not there.
+// Where a run was cut in its middle the bytes are estimated: equal records are counted exactly, and
+// nothing is counted that is not there.
 func TestHeldBytesOfCutRuns(t *testing.T) {
-	var h held
+	var h storedIndex
 	l := h.ensure(1)
 	for x := LSN(1); x <= 10; x++ {
 		l.add(x, 1, uint64(x-1)*100, 100)
@@ -180,7 +183,7 @@ func TestHeldAgainstModel(t *testing.T) {
 			}
 			return p
 		}
-		var h held
+		var h storedIndex
 		m := heldModel{}
 		for step := range 400 {
 			x, e := LSN(1+rng.IntN(40)), Epoch(1+rng.IntN(5))
@@ -212,7 +215,7 @@ func TestHeldAgainstModel(t *testing.T) {
 				for k := range m {
 					before[k.label] = true
 				}
-				h.void(hist, func(e Epoch) { emptied = append(emptied, e) })
+				h.removeVoid(hist, func(e Epoch) { emptied = append(emptied, e) })
 				for k := range m {
 					if voidByDefinition(hist, k.label, k.lsn) {
 						delete(m, k)
@@ -237,9 +240,10 @@ func TestHeldAgainstModel(t *testing.T) {
 	}
 }
 
-// A record at another place than the prefix sum of its predecessors says would make the body differ from node to node (A1).
+// A record at another place than the prefix sum of its predecessors says would make the body differ
+// from node to node (A1).
 func TestHeldRefusesWhatDoesNotFit(t *testing.T) {
-	var h held
+	var h storedIndex
 	l := h.ensure(1)
 	l.add(1, 1, 0, 10)
 	l.add(2, 1, 10, 10)
@@ -250,8 +254,16 @@ func TestHeldRefusesWhatDoesNotFit(t *testing.T) {
 		size int
 		want bool
 	}{
-		{3, 20, 10, true}, {3, 21, 10, false}, {3, 20, 30, false}, {4, 40, 10, true}, {4, 40, 9, false}, {4, 20, 30, false}, {6, 60, 5, true}, {6, 61, 5, false},
-		{7, 60, 5, false}, {7, 70, 5, true},
+		{3, 20, 10, true},
+		{3, 21, 10, false},
+		{3, 20, 30, false},
+		{4, 40, 10, true},
+		{4, 40, 9, false},
+		{4, 20, 30, false},
+		{6, 60, 5, true},
+		{6, 61, 5, false},
+		{7, 60, 5, false},
+		{7, 70, 5, true},
 	} {
 		if got := l.fits(c.lsn, 1, c.off, c.size); got != c.want {
 			t.Errorf("LSN %d of %d bytes at %d: fits %v", c.lsn, c.size, c.off, got)
@@ -263,7 +275,7 @@ func TestHeldRefusesWhatDoesNotFit(t *testing.T) {
 func TestExtentsLimit(t *testing.T) {
 	for seed := uint64(1); seed <= 200; seed++ {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		var h held
+		var h storedIndex
 		m := heldModel{}
 		for range 60 {
 			k := recKey{Epoch(1 + rng.IntN(3)), LSN(1 + rng.IntN(40))}
@@ -285,7 +297,8 @@ func TestExtentsLimit(t *testing.T) {
 			}
 			for k := range m {
 				if k.lsn > 3 && k.lsn <= through && !told[k] {
-					t.Fatalf("seed %d limit %d: %d@%d is held, the list speaks through %d and does not name it: %v", seed, limit, k.lsn, k.label, through, list)
+					t.Fatalf("seed %d limit %d: %d@%d is held, the list speaks through %d and does not name it: %v",
+						seed, limit, k.lsn, k.label, through, list)
 				}
 			}
 			for k := range told {

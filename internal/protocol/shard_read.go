@@ -1,15 +1,16 @@
 package protocol
 
-// maxRefs bounds the records of one reply.
+// maxRefs bounds the number of records in one reply.
 const maxRefs = 4096
 
-// fetch is the recovery read of P2. From zero it begins above what this node knows to be committed.
+// fetch handles a recovery read (P2). If From is zero, the read starts after the last LSN that this
+// node knows to be committed.
 func (s *Shard) fetch(from Peer, m *Fetch, out *Out) {
 	l := s.logs[m.Log]
-	r := &FetchReply{Log: m.Log, Epoch: m.Epoch, Req: m.Req, Incarnation: s.inc, From: m.From, Through: m.To}
+	r := &FetchReply{Log: m.Log, Epoch: m.Epoch, Req: m.Req, Incarnation: s.incarnation, From: m.From, Through: m.To}
 	ro := ReplyOut{To: from, Msg: r, Log: m.Log, MaxBytes: int(m.MaxBytes)}
 	switch {
-	case m.Incarnation != s.inc && !Mutated(s.rules.WrongIncarnationAnswers):
+	case m.Incarnation != s.incarnation && !Mutated(s.rules.WrongIncarnationAnswers):
 		r.Status = StatusWrongIncarnation
 	case l == nil:
 		r.Status = StatusNotPromised
@@ -42,55 +43,56 @@ func (s *Shard) fetch(from Peer, m *Fetch, out *Out) {
 	out.Replies = append(out.Replies, ro)
 }
 
-// read is a hot read: committed and not void by this node's own history, so one node's records may be served as they are
-// (H8 and H9 are closed by voiding at activation and by taking watermarks only at the activated epoch).
+// read handles a hot read. Unless the read is raw, it returns only committed, non-void records, so
+// a reader can serve them without asking another node. This relies on two rules: activation removes
+// void copies (H8), and the node accepts watermarks only in the activated epoch (H9).
 func (s *Shard) read(from Peer, m *Read, out *Out) {
 	l := s.logs[m.Log]
-	r := &ReadReply{Log: m.Log, Req: m.Req, Incarnation: s.inc, From: m.From}
+	r := &ReadReply{Log: m.Log, Req: m.Req, Incarnation: s.incarnation, From: m.From}
 	ro := ReplyOut{To: from, Msg: r, Log: m.Log, MaxBytes: int(m.MaxBytes)}
 	if l != nil && l.deleted {
 		r.Status = StatusDeleted
 	} else if l == nil && s.forgot && !Mutated(s.rules.DoubtIsAbsent) {
-		r.Damaged = []Range{{1, MaxLSN}} // it may have held all of it
+		r.Damaged = []Range{{1, MaxLSN}} // the node may have lost the whole log
 	} else if l != nil {
-		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, l.clsn, l.archived
-		r.Highest, r.HighestLabel = l.held.highest()
+		r.Activated, r.Start, r.CLSN, r.ArchivedThrough = l.activated, l.start, l.watermark, l.archived
+		r.Highest, r.HighestLabel = l.stored.highest()
 		r.End = l.end
-		r.Uncommitted, _ = l.held.extents(l.clsn, MaxExtents)
-		r.Damaged = l.damagedAbove(l.clsn, s.rules) // also for a reader that only counts copies: unknown is not absent
+		r.Uncommitted, _ = l.stored.extents(l.watermark, MaxExtents)
+		r.Damaged = l.damagedAbove(l.watermark, s.rules) // a reader that counts copies must not treat these as absent
 		if m.From > 0 {
-			r.Through = min(m.To, l.clsn)
+			r.Through = min(m.To, l.watermark)
 			if m.Raw {
 				r.Through = min(m.To, MaxLSN)
 			}
 			if m.From <= r.Through {
 				ro.Refs, r.Through = l.refs(m.From, r.Through, 0)
-				r.Damaged = l.damagedAbove(min(m.From-1, l.clsn), s.rules)
+				r.Damaged = l.damagedAbove(min(m.From-1, l.watermark), s.rules)
 			}
 		}
 	}
 	out.Replies = append(out.Replies, ro)
 }
 
-// refs lists the copies in [from, to], of one label or of the highest that is held, and the LSN up to which the list
-// speaks.
+// refs lists the copies in [from, to] with the given label. Label 0 selects the highest label of
+// each LSN. The second result is the LSN up to which the list is complete.
 func (l *nodeLog) refs(from, to LSN, label Epoch) ([]Ref, LSN) {
-	top, _ := l.held.highest()
+	top, _ := l.stored.highest()
 	through := to
 	to = min(to, top)
 	var out []Ref
 	for x := from; x <= to; x++ {
 		e, ok := label, false
 		if label == 0 {
-			e, ok = l.held.best(x)
-		} else if lr := l.held.label(label); lr != nil {
+			e, ok = l.stored.best(x)
+		} else if lr := l.stored.label(label); lr != nil {
 			ok = lr.has(x)
 		}
 		if !ok {
-			if x = l.skip(x, label); x > to {
+			if x = l.nextStored(x, label); x > to {
 				break
 			}
-			x-- // the loop's increment lands on the next LSN that is held
+			x-- // the loop's increment lands on the next stored LSN
 			continue
 		}
 		if len(out) == maxRefs {
@@ -101,11 +103,12 @@ func (l *nodeLog) refs(from, to LSN, label Epoch) ([]Ref, LSN) {
 	return out, through
 }
 
-// skip returns the next LSN above x that is held, so that a read over a wide range costs what it finds.
-func (l *nodeLog) skip(x LSN, label Epoch) LSN {
+// nextStored returns the lowest stored LSN above x, or MaxLSN+1. It lets a read skip holes of any
+// size.
+func (l *nodeLog) nextStored(x LSN, label Epoch) LSN {
 	next := MaxLSN + 1
-	for i := range l.held {
-		lr := &l.held[i]
+	for i := range l.stored {
+		lr := &l.stored[i]
 		if label != 0 && lr.label != label {
 			continue
 		}

@@ -5,57 +5,60 @@ import (
 	"slices"
 )
 
-// Repair of damaged logs (D4): what a node asks its log's other nodes for, and what it does with their
-// answers. shard_damage.go has the rules.
+// This file restores the damaged records of a log from the log's other nodes (D4). See
+// shard_damage.go for the rules.
 
-// mending is the state of one damaged log's repair. It is not persistent.
-type mending struct {
-	last, next Time                // when a request was last sent, and when the next one is due
-	pause      Time                // between requests
-	turn       int                 // selects the peer that is asked next
-	heard      map[Incarnation]LSN // by peer: the highest LSN it named after the loss
+// repairState tracks the repair of one damaged log. It is not persistent.
+type repairState struct {
+	last, next  Time                // when a request was last sent, and when the next one is due
+	pause       Time                // between requests
+	turn        int                 // selects the peer that is asked next
+	peerHighest map[Incarnation]LSN // the highest LSN that each peer has reported since the loss
 }
 
 // Want is a request that the driver should make to repair a damaged log.
 type Want struct {
 	Log LogID
-	// Record asks for the log's record, which goes to Recorded. Opens of the log wait for it.
+	// Record asks the driver to read the log's metadata and pass it to Shard.Recorded. Opens of the
+	// log wait for this.
 	Record bool
-	// Otherwise, Read goes to one of the log's other nodes, Peer, and the answer to Mend.
+	// Read is used if Record is false. The driver sends it to Peer and passes the reply to
+	// Shard.Mend.
 	Read Read
 	Peer Incarnation
 }
 
 const (
-	// mendPause is how long a node waits before it asks again for something it did not get. The
-	// pause doubles with each attempt, up to maxMendPause, or up to idleMendPause if no record
-	// known to be committed is missing.
-	mendPause     = 200 * Millisecond
-	maxMendPause  = 30_000 * Millisecond
-	idleMendPause = 600_000 * Millisecond
-	// mendBytes bounds the records of one answer, so that repairs leave disk bandwidth to appends.
-	mendBytes = 256 << 10
+	// repairPause is the initial pause before a request is retried. It doubles with each attempt,
+	// up to maxRepairPause. The limit is idleRepairPause if no record known to be committed is
+	// missing.
+	repairPause     = 200 * Millisecond
+	maxRepairPause  = 30_000 * Millisecond
+	idleRepairPause = 600_000 * Millisecond
+	// repairBytes bounds the size of one reply, so that repairs leave disk bandwidth for appends.
+	repairBytes = 256 << 10
 )
 
-// Wants returns at most limit requests that are due now. Lookups that a client waits for come
-// first. The driver makes them off the shard's thread; it does not have to report failures.
+// Wants returns the repair requests that are due. Lookups that a client is waiting for come first,
+// and other requests fill the list up to limit. The driver performs them outside the shard's thread
+// and need not report failures.
 func (s *Shard) Wants(now Time, limit int, out *Out) (wants []Want) {
 	for _, log := range s.awaited {
-		l, m := s.logs[log], s.hurt[log]
-		if l != nil && m != nil && l.unsure && (now >= m.next || now-m.last >= mendPause) {
+		l, m := s.logs[log], s.repairs[log]
+		if l != nil && m != nil && l.unsure && (now >= m.next || now-m.last >= repairPause) {
 			m.wait(now)
 			wants = append(wants, Want{Log: log, Record: true})
 		}
 	}
 	s.awaited = s.awaited[:0]
-	if len(s.hurt) == 0 {
+	if len(s.repairs) == 0 {
 		return wants
 	}
 	var due []*nodeLog
-	for log, m := range s.hurt {
+	for log, m := range s.repairs {
 		switch l := s.logs[log]; {
-		case l == nil || l.deleted || !l.damagedNow():
-			delete(s.hurt, log)
+		case l == nil || l.deleted || !l.isDamaged():
+			delete(s.repairs, log)
 		case now >= m.next:
 			due = append(due, l)
 		}
@@ -72,33 +75,33 @@ func (s *Shard) Wants(now Time, limit int, out *Out) (wants []Want) {
 	return wants
 }
 
-func (m *mending) wait(now Time) {
+func (m *repairState) wait(now Time) {
 	m.last = now
-	m.pause = max(mendPause, 2*m.pause)
-	m.next = now + min(m.pause, maxMendPause)
+	m.pause = max(repairPause, 2*m.pause)
+	m.next = now + min(m.pause, maxRepairPause)
 }
 
 // idle prolongs the pause that wait has set.
-func (m *mending) idle(now Time) {
-	m.pause = min(m.pause, idleMendPause)
+func (m *repairState) idle(now Time) {
+	m.pause = min(m.pause, idleRepairPause)
 	m.next = now + m.pause
 }
 
 func (s *Shard) want(now Time, l *nodeLog, out *Out) (Want, bool) {
-	m := s.hurt[l.id]
+	m := s.repairs[l.id]
 	m.wait(now)
 	if l.unsure {
 		return Want{Log: l.id, Record: true}, true
 	}
 	// Records stored in this batch count only from the next batch on: the state value may become
 	// durable before the records (D4).
-	if !slices.Contains(s.mended, l) && l.settle() {
-		s.markLazily(l, out)
-		if !l.damagedNow() {
+	if !slices.Contains(s.repaired, l) && l.pruneDamage() {
+		s.markDirtyLazily(l, out)
+		if !l.isDamaged() {
 			return Want{}, false
 		}
 	}
-	read := Read{Log: l.id, From: max(l.clsn, l.archived) + 1, To: MaxLSN, MaxBytes: mendBytes}
+	read := Read{Log: l.id, From: max(l.watermark, l.archived) + 1, To: MaxLSN, MaxBytes: repairBytes}
 	if missing := l.missingDamage(); len(missing) > 0 {
 		read.From = missing[0].From
 		if l.doubt == 0 {
@@ -107,7 +110,7 @@ func (s *Shard) want(now Time, l *nodeLog, out *Out) (Want, bool) {
 	} else {
 		m.idle(now)
 	}
-	peers := slices.DeleteFunc(slices.Clone(l.settings.Peers), func(p Incarnation) bool { return p == s.inc })
+	peers := slices.DeleteFunc(slices.Clone(l.settings.Peers), func(p Incarnation) bool { return p == s.incarnation })
 	if len(peers) == 0 {
 		return Want{}, false
 	}
@@ -115,22 +118,22 @@ func (s *Shard) want(now Time, l *nodeLog, out *Out) (Want, bool) {
 	return Want{Log: l.id, Read: read, Peer: peers[m.turn%len(peers)]}, true
 }
 
-// Mend replaces damaged records by committed ones that another node of the log has sent in answer
-// to an ordinary read (D4). It returns how many it stored.
+// Mend repairs damaged records from a peer's reply to an ordinary read (D4). It uses only committed
+// records and returns the number that it stored.
 func (s *Shard) Mend(now Time, r *ReadReply, out *Out) (stored int) {
 	l := s.logs[r.Log]
 	if l == nil || l.deleted || l.unsure || r.Status != StatusOK || r.CLSN > MaxLSN ||
 		!slices.Contains(l.settings.Peers, r.Incarnation) {
 		return 0
 	}
-	if r.Activated != 0 && r.Activated <= l.activated && l.raiseCLSN(r.CLSN) {
-		s.markLazily(l, out) // a watermark from elsewhere, and the history up to its epoch: P8
+	if r.Activated != 0 && r.Activated <= l.activated && l.raiseWatermark(r.CLSN) {
+		s.markDirtyLazily(l, out) // the peer's watermark is usable because our history covers its epoch (P8)
 	}
-	s.bound(l, r)
-	if r.ArchivedThrough > max(l.archived, l.elsewhere) {
-		// The other nodes may have dropped what is damaged here, and then only a look at the store
-		// ends the damage; see behind.
-		l.elsewhere = r.ArchivedThrough
+	s.boundDoubt(l, r)
+	if r.ArchivedThrough > max(l.archived, l.peerArchived) {
+		// The peers may have dropped the records that are damaged here. In that case only a listing
+		// of the archive can clear the damage; see Behind.
+		l.peerArchived = r.ArchivedThrough
 		s.touch(l)
 	}
 	if s.space != SpaceFree {
@@ -143,7 +146,7 @@ func (s *Shard) Mend(now Time, r *ReadReply, out *Out) (stored int) {
 			stored++
 		}
 	}
-	if m := s.hurt[l.id]; m != nil && stored > 0 {
+	if m := s.repairs[l.id]; m != nil && stored > 0 {
 		m.next, m.pause = now, 0
 	}
 	return stored
@@ -159,22 +162,22 @@ func (l *nodeLog) lacks(rec *Record) bool {
 		l.history.Void(rec.Label, x) || rec.SegStart == 0 || rec.SegStart > x || len(rec.Data) > MaxRecordBytes {
 		return false
 	}
-	if _, held := l.held.best(x); held && x <= l.clsn {
+	if _, held := l.stored.best(x); held && x <= l.watermark {
 		return false
 	}
-	runs := l.held.label(rec.Label)
+	runs := l.stored.label(rec.Label)
 	return runs == nil || !runs.has(x) && runs.fits(x, rec.SegStart, rec.SegOff, EncodedSize(len(rec.Data)))
 }
 
 // put stores one record that was received from another node.
 func (s *Shard) put(now Time, l *nodeLog, rec *Record, out *Out) {
-	l.held.ensure(rec.Label).add(rec.LSN, rec.SegStart, rec.SegOff, EncodedSize(len(rec.Data)))
+	l.stored.ensure(rec.Label).add(rec.LSN, rec.SegStart, rec.SegOff, EncodedSize(len(rec.Data)))
 	from := len(out.heads)
 	out.heads = appendStoredHead(out.heads, rec.LSN, rec.SegStart, rec.SegOff, 0, rec.More)
 	head := out.heads[from:len(out.heads):len(out.heads)]
 	out.Records = append(out.Records, RecordWrite{l.id, rec.Label, rec.LSN, head, rec.Data})
 	s.touch(l)
-	s.stores(l)
+	s.noteRepaired(l)
 	if l.oldest == 0 {
 		l.oldest = now
 	}
@@ -183,9 +186,9 @@ func (s *Shard) put(now Time, l *nodeLog, rec *Record, out *Out) {
 	}
 }
 
-// stores notes that this batch contains records of a damaged log.
-func (s *Shard) stores(l *nodeLog) {
-	if l.damagedNow() && !slices.Contains(s.mended, l) {
-		s.mended = append(s.mended, l)
+// noteRepaired records that this batch stores records for l, if l is damaged.
+func (s *Shard) noteRepaired(l *nodeLog) {
+	if l.isDamaged() && !slices.Contains(s.repaired, l) {
+		s.repaired = append(s.repaired, l)
 	}
 }

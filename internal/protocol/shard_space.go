@@ -1,20 +1,22 @@
 package protocol
 
-// Space says for what a shard has room. Promises, activation, watermarks and reads are never refused for want of it (R15).
+// Space specifies which records a shard has disk space for. Promises, activations, watermarks and
+// reads are never refused for lack of space (R15).
 type Space uint8
 
 const (
-	// SpaceFree: for all records.
+	// SpaceFree admits all records.
 	SpaceFree Space = iota
-	// SpaceRepairs: for the repairs of openers alone. [R, T] is at most the window of a log, and without it on Qw nodes no
-	// open could complete while its nodes are full. Appends and copies are refused with StatusNoSpace (P14: a refusal that
-	// ends by itself): a copy is for a change of the nodes, which may be all that is not archived, and wants nodes with room.
+	// SpaceRepairs admits only an opener's repairs, so that a log can be opened while its nodes are
+	// full. A repair of [R, T] is at most one window long. Appends and copies get StatusNoSpace
+	// until space is freed (P14). Copies serve a membership change and may cover all unarchived
+	// records, so they need nodes with free space.
 	SpaceRepairs
-	// SpaceNone: for no record.
+	// SpaceNone admits no records.
 	SpaceNone
 )
 
-// roomFor reports whether there is room for records of a kind.
-func (s Space) roomFor(k AppendKind) bool {
+// admits reports whether there is space for appends of kind k.
+func (s Space) admits(k AppendKind) bool {
 	return s == SpaceFree || s == SpaceRepairs && k == AppendRepair
 }

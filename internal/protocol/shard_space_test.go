@@ -2,8 +2,9 @@ package protocol
 
 import "testing"
 
-// TestFullNodeAcknowledgesWhatItHolds: a full node refuses new records and still answers truly about those that it holds, so
-// that a writer whose acknowledgement was lost does not wait for space.
+// TestFullNodeAcknowledgesWhatItHolds: a full node refuses new records and still answers truly
+// about those that it holds, so that a writer whose acknowledgement was lost does not wait for
+// space.
 func TestFullNodeAcknowledgesWhatItHolds(t *testing.T) {
 	const inc, log = Incarnation(7), LogID(1)
 	s, out := NewShard(inc, Rules{}), &Out{}
@@ -21,9 +22,26 @@ func TestFullNodeAcknowledgesWhatItHolds(t *testing.T) {
 		for range n {
 			block = AppendRecord(block, []byte("abcd"), false)
 		}
-		return &Append{Log: log, Epoch: 1, Label: 1, Incarnation: inc, First: first, Count: uint32(n), SegStart: 1, SegOff: off, Block: block}
+		return &Append{
+			Log:         log,
+			Epoch:       1,
+			Label:       1,
+			Incarnation: inc,
+			First:       first,
+			Count:       uint32(n),
+			SegStart:    1,
+			SegOff:      off,
+			Block:       block,
+		}
 	}
-	if st := step(&Activate{Log: log, Epoch: 1, Incarnation: inc, Start: 1, History: History{{1, 1}}, Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}}); st != StatusOK {
+	if st := step(&Activate{
+		Log:         log,
+		Epoch:       1,
+		Incarnation: inc,
+		Start:       1,
+		History:     History{{1, 1}},
+		Settings:    Settings{Window: 8, SegmentBytes: MinSegmentBytes},
+	}); st != StatusOK {
 		t.Fatalf("activate: %v", st)
 	}
 	if st := step(run(1, 4, 0)); st != StatusOK {
@@ -34,7 +52,11 @@ func TestFullNodeAcknowledgesWhatItHolds(t *testing.T) {
 		m    *Append
 		want Status
 	}{
-		{run(1, 4, 0), StatusOK}, {run(2, 2, 8), StatusOK}, {run(4, 2, 24), StatusNoSpace}, {run(5, 1, 32), StatusNoSpace}, {run(7, 1, 48), StatusNoSpace},
+		{run(1, 4, 0), StatusOK},
+		{run(2, 2, 8), StatusOK},
+		{run(4, 2, 24), StatusNoSpace},
+		{run(5, 1, 32), StatusNoSpace},
+		{run(7, 1, 48), StatusNoSpace},
 	} {
 		if got := step(c.m); got != c.want {
 			t.Errorf("append of %d to %d on a full node: %v, want %v", c.m.First, c.m.Last(), got, c.want)

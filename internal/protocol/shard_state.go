@@ -5,38 +5,37 @@ import (
 	"fmt"
 )
 
-// nodeLog is what one shard knows of one log. Its durable part is the state value (encodeState) and the stored records;
-// held is rebuilt from the records.
+// nodeLog is a shard's state for one log. The state value (see encodeState) and the records are
+// durable. The index of stored copies is rebuilt from the records at startup.
 type nodeLog struct {
 	id        LogID
 	promised  Epoch
-	nonce     Nonce // of the open that it was promised to; 0: promised by a program that did not ask
+	nonce     Nonce // identifies the promised open; 0 if the promise predates nonces
 	activated Epoch
 	start     LSN
-	clsn      LSN // proves the copies held, see committed
+	watermark LSN // the stored copies up to here are committed; see committed
 	archived  LSN
 	sealed    LSN // last LSN of a segment that was cut by age or close, under the activated epoch
-	dropped   LSN // everything at or below is gone locally (archived before)
-	end       LSN // first LSN that the writer of the activated epoch never assigned; 0 unless it has closed the log
+	dropped   LSN // copies up to here are archived and were deleted locally
+	end       LSN // first LSN that the activated epoch's writer never assigned; 0 until it closes
 	deleted   bool
 	settings  Settings
 	history   History
-	held      held
+	stored    storedIndex
 	damaged   []Range
-	lost      []Range // of the record that was activated last: there is nothing of these
+	lost      []Range // lost ranges as of the last activation
 
-	// What a loss on this node's disk leaves open; see shard_damage.go.
-	doubt  LSN    // from here on the node cannot tell what it held; 0: nothing is in doubt
-	before Epoch  // records that are damaged or in doubt were acknowledged at or below this epoch
-	unsure bool   // a newer state value may be lost: the log is not served until its record is read
-	loss   uint32 // the last loss of the shard that this state value has taken into account
-	// elsewhere is how far another node has archived the log, as it said when it was asked for
-	// damaged records.
-	elsewhere LSN
+	// Effects of a loss on this node's disk; see shard_damage.go.
+	doubt     LSN    // the node may have lost any record from here upward; 0 means no doubt
+	lossEpoch Epoch  // highest epoch in which a lost record can have been acknowledged
+	unsure    bool   // a newer state value may be lost; read the metadata before serving the log
+	loss      uint32 // the last loss of the shard that this state value has taken into account
+	// peerArchived is the highest archived-through that a peer has reported during repair.
+	peerArchived LSN
 
 	dirty      bool // state value must be written in this step's batch
 	touched    bool // something changed since Touched
-	lastAppend Time // of the last record stored
+	lastAppend Time // when the last record was stored
 	oldest     Time // arrival of the oldest record that is not archived yet; 0 when there is none
 }
 
@@ -49,12 +48,13 @@ type nodeLog struct {
 //	| damaged u32, (from u64, to u64) … | lost u32, (from u64, to u64) … |
 //	| doubt u64 | before u64 | end u64 | loss u32 | added options, see AppendAdded |   little-endian
 //
-// Each history entry is written as the difference to the previous one, the first as the difference
-// to zero: every promise and every activation rewrites the whole history, and this way most entries
-// take two or three bytes.
+// Each history entry is encoded as its difference from the previous entry, or from zero for the
+// first. Most entries then need two or three bytes. This matters because every promise and every
+// activation rewrites the whole history.
 //
-// This is version 4. Version 3 has no nonce and ends with the lost ranges. Versions 1 and 2 have
-// epoch u64, start u64 in the history; version 1 has no lost ranges, version 2 has one or more.
+// The layout above is version 4. Version 3 has no nonce and ends with the lost ranges. Versions 1
+// and 2 encode history entries as (epoch u64, start u64). Version 1 has no lost ranges, and version
+// 2 has at least one.
 const (
 	stateVersionPlain   = 1
 	stateVersionLost    = 2
@@ -81,7 +81,7 @@ func (l *nodeLog) encodeState(dst []byte) []byte {
 	}
 	dst = append(dst, stateVersion, flags)
 	for _, v := range [...]uint64{
-		uint64(l.promised), uint64(l.activated), uint64(l.start), uint64(l.clsn),
+		uint64(l.promised), uint64(l.activated), uint64(l.start), uint64(l.watermark),
 		uint64(l.archived), uint64(l.sealed), uint64(l.dropped), uint64(l.nonce),
 	} {
 		dst = binary.LittleEndian.AppendUint64(dst, v)
@@ -114,19 +114,20 @@ func (l *nodeLog) encodeState(dst []byte) []byte {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(r.To))
 	}
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(l.doubt))
-	dst = binary.LittleEndian.AppendUint64(dst, uint64(l.before))
+	dst = binary.LittleEndian.AppendUint64(dst, uint64(l.lossEpoch))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(l.end))
 	dst = binary.LittleEndian.AppendUint32(dst, l.loss)
 	return s.AppendAdded(dst)
 }
 
-// stateReader takes fields off a state value; the first shortfall is remembered and ends the reading.
+// stateReader decodes the fields of a state value. It keeps the first error in err for the caller
+// to check at the end.
 type stateReader struct {
 	b   []byte
 	err error
 }
 
-func (r *stateReader) take(n int) []byte {
+func (r *stateReader) next(n int) []byte {
 	if r.err == nil && len(r.b) < n {
 		r.err = fmt.Errorf("%w: state value cut short", ErrBadMessage)
 	}
@@ -138,14 +139,14 @@ func (r *stateReader) take(n int) []byte {
 	return v
 }
 
-func (r *stateReader) u8() byte    { return r.take(1)[0] }
-func (r *stateReader) u32() uint32 { return binary.LittleEndian.Uint32(r.take(4)) }
-func (r *stateReader) u64() uint64 { return binary.LittleEndian.Uint64(r.take(8)) }
+func (r *stateReader) u8() byte    { return r.next(1)[0] }
+func (r *stateReader) u32() uint32 { return binary.LittleEndian.Uint32(r.next(4)) }
+func (r *stateReader) u64() uint64 { return binary.LittleEndian.Uint64(r.next(8)) }
 
 func (r *stateReader) uvarint() uint64 {
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 {
-		r.take(len(r.b) + 1) // cut short, or no number
+		r.next(len(r.b) + 1) // set the error: the varint is truncated or invalid
 		return 0
 	}
 	r.b = r.b[n:]
@@ -186,19 +187,20 @@ func decodeState(id LogID, b []byte) (*nodeLog, error) {
 	r := &stateReader{b: b}
 	version := r.u8()
 	if r.err == nil && (version < stateVersionPlain || version > stateVersion) {
-		return nil, fmt.Errorf("%w: state of log %s has version %d, this program knows up to %d", ErrBadMessage, id, version, stateVersion)
+		return nil, fmt.Errorf("%w: state of log %s has version %d, this program knows up to %d",
+			ErrBadMessage, id, version, stateVersion)
 	}
 	flags := r.u8()
 	l := &nodeLog{id: id, deleted: flags&stateDeleted != 0, unsure: flags&stateUnsure != 0}
 	l.promised, l.activated, l.start = Epoch(r.u64()), Epoch(r.u64()), LSN(r.u64())
-	l.clsn, l.archived, l.sealed, l.dropped = LSN(r.u64()), LSN(r.u64()), LSN(r.u64()), LSN(r.u64())
+	l.watermark, l.archived, l.sealed, l.dropped = LSN(r.u64()), LSN(r.u64()), LSN(r.u64()), LSN(r.u64())
 	if version >= stateVersion {
 		l.nonce = Nonce(r.u64())
 	}
 	s := &l.settings
 	s.Memory = flags&stateMemory != 0
 	s.Window, s.SegmentBytes, s.FlushAgeMS, s.Qw = r.u32(), r.u64(), r.u32(), r.u8()
-	s.Name = string(r.take(int(r.u8())))
+	s.Name = string(r.next(int(r.u8())))
 	for n := int(r.u8()); n > 0 && r.err == nil; n-- {
 		s.Peers = append(s.Peers, Incarnation(r.u64()))
 	}
@@ -215,13 +217,13 @@ func decodeState(id LogID, b []byte) (*nodeLog, error) {
 		}
 	}
 	if version >= stateVersion {
-		l.doubt, l.before, l.end, l.loss = LSN(r.u64()), Epoch(r.u64()), LSN(r.u64()), r.u32()
+		l.doubt, l.lossEpoch, l.end, l.loss = LSN(r.u64()), Epoch(r.u64()), LSN(r.u64()), r.u32()
 		if r.err == nil {
 			r.err, r.b = s.ReadAdded(r.b), nil
 		}
 	}
 	if r.err == nil && len(r.b) != 0 {
-		r.err = fmt.Errorf("%w: %d bytes behind the state value", ErrBadMessage, len(r.b))
+		r.err = fmt.Errorf("%w: %d bytes after the state value", ErrBadMessage, len(r.b))
 	}
 	if r.err == nil {
 		if err := l.history.Validate(); err != nil {
@@ -234,7 +236,7 @@ func decodeState(id LogID, b []byte) (*nodeLog, error) {
 			r.err = fmt.Errorf("%w: state value lists damage out of order", ErrBadMessage)
 		}
 	}
-	highest := max(l.start, l.clsn, l.archived, l.sealed, l.dropped, l.doubt)
+	highest := max(l.start, l.watermark, l.archived, l.sealed, l.dropped, l.doubt)
 	if r.err == nil && (l.activated > l.promised || highest > MaxLSN) {
 		r.err = fmt.Errorf("%w: state value contradicts itself", ErrBadMessage)
 	}
@@ -257,20 +259,22 @@ type LogStatus struct {
 	Highest         LSN
 	Deleted         bool
 	Damaged         []Range
-	// Doubt, if not zero, is the LSN from which on the node cannot tell what it held of the log,
-	// apart from the records that it holds now.
+	// Doubt, if not zero, means that the node may have lost any record from this LSN upward.
 	Doubt LSN
-	// Before is the newest epoch under which the node may have written what Damaged and Doubt speak of.
+	// Before is the newest epoch in which the node may have written the records covered by Damaged
+	// and Doubt.
 	Before Epoch
 	// Unsure means that the node may have forgotten a promise. It does not serve the log until it
-	// has read the log's record.
+	// has read the log's metadata.
 	Unsure     bool
 	LastAppend Time
-	// Unarchived is how many bytes of records this node holds above ArchivedThrough, committed or not; an estimate where a record in
-	// the middle of a segment was archived or lost, since the index has no sizes of single records.
+	// Unarchived is the size in bytes of the stored records above ArchivedThrough, committed or
+	// not. It is an estimate if a segment is partly archived or lost, because the index does not
+	// keep record sizes.
 	Unarchived uint64
-	// Missing are the LSNs above ArchivedThrough, up to the highest that the node holds or knows committed, of which it holds no
-	// copy and that are not lost on record: the lowest MaxMissing stretches. Only with fewer than that it is known that there are no others.
+	// Missing lists the node's holes above ArchivedThrough, up to its highest stored or committed
+	// LSN. LSNs recorded as lost are excluded. Only the lowest MaxMissing ranges are listed, so a
+	// list of that length may be incomplete.
 	Missing []Range
 }
 
@@ -278,20 +282,36 @@ type LogStatus struct {
 const MaxMissing = 64
 
 func (l *nodeLog) status() LogStatus {
-	top, _ := l.held.highest()
-	// The bound comes last: cut before what is lost is left out, a list of a few could stand for many.
-	missing := without(l.held.missing(l.archived, max(top, l.clsn)), l.lost)
+	top, _ := l.stored.highest()
+	// Truncate after removing the lost ranges. Otherwise an incomplete list could look complete.
+	missing := without(l.stored.missing(l.archived, max(top, l.watermark)), l.lost)
 	missing = missing[:min(len(missing), MaxMissing)]
 	return LogStatus{
-		Log: l.id, Settings: l.settings, Promised: l.promised, Activated: l.activated, Start: l.start,
-		CLSN: l.committed(), ArchivedThrough: l.archived, DroppedThrough: l.dropped, Highest: top,
-		Deleted: l.deleted, Damaged: l.damaged, Doubt: l.doubt, Before: l.before, Unsure: l.unsure, LastAppend: l.lastAppend,
-		Unarchived: l.held.bytesAbove(l.archived), Missing: missing,
+		Log:             l.id,
+		Settings:        l.settings,
+		Promised:        l.promised,
+		Activated:       l.activated,
+		Start:           l.start,
+		CLSN:            l.committed(),
+		ArchivedThrough: l.archived,
+		DroppedThrough:  l.dropped,
+		Highest:         top,
+		Deleted:         l.deleted,
+		Damaged:         l.damaged,
+		Doubt:           l.doubt,
+		Before:          l.lossEpoch,
+		Unsure:          l.unsure,
+		LastAppend:      l.lastAppend,
+		Unarchived:      l.stored.bytesAbove(l.archived),
+		Missing:         missing,
 	}
 }
 
-// adopt applies an activation that is on record, in one step.
-func (s *Shard) adopt(l *nodeLog, m *Activate, out *Out) {
+// applyActivation switches the log to a recorded epoch. It adopts the epoch's history and settings.
+// It drops the copies that are void, lost or below the history's floor, and clears damage that the
+// new epoch makes irrelevant. The remaining copies up to B are then the committed ones, so the
+// watermark can rise to B.
+func (s *Shard) applyActivation(l *nodeLog, m *Activate, out *Out) {
 	if l.activated == 0 {
 		s.blank--
 	}
@@ -303,53 +323,54 @@ func (s *Shard) adopt(l *nodeLog, m *Activate, out *Out) {
 	l.settings.Peers = append([]Incarnation(nil), m.Settings.Peers...)
 	s.addPeers(l)
 	l.sealed, l.end = 0, 0
-	l.leaveFloor(s.rules, out)
+	l.dropBelowFloor(s.rules, out)
 	if Mutated(s.rules.LabelIsOwner) {
-		l.held.keepOwned(l.history, m.Epoch)
+		l.stored.keepOwned(l.history, m.Epoch)
 	}
 	if !Mutated(s.rules.VoidFromStartOnly) {
-		// What is void is dead for good, so its room may go in the same commit.
+		// A void copy never becomes valid again, so the same commit can free its space.
 		emptied := func(label Epoch) { out.Trims = append(out.Trims, Trim{Log: l.id, Label: label, Whole: true}) }
-		l.held.void(l.history, emptied)
+		l.stored.removeVoid(l.history, emptied)
 		if !Mutated(s.rules.KeepLostCopies) {
-			l.held.lose(m.Lost, emptied)
+			l.stored.removeLost(m.Lost, emptied)
 		}
 	} else {
-		for i := range l.held {
-			if l.held[i].label < m.Epoch {
-				l.held[i].cutFrom(m.Start)
+		for i := range l.stored {
+			if l.stored[i].label < m.Epoch {
+				l.stored[i].cutFrom(m.Start)
 			}
 		}
-		l.held.dropThrough(0)
+		l.stored.dropThrough(0)
 	}
-	l.relieve(m.Epoch, m.Start, s.rules)
-	if h := s.hurt[l.id]; h != nil {
-		clear(h.heard) // its peers are others
+	l.clearDamageFrom(m.Epoch, m.Start, s.rules)
+	if h := s.repairs[l.id]; h != nil {
+		clear(h.peerHighest) // the set of peers may have changed
 	}
 	l.lost = append([]Range(nil), m.Lost...)
 	l.clearLost()
-	l.passLost()
-	l.raiseCLSN(m.B)
-	s.mark(l, out)
+	l.skipLost()
+	l.raiseWatermark(m.B)
+	s.markDirty(l, out)
 }
 
-// raiseCLSN is the one place where a watermark rises; it never falls while the node runs (P9).
-func (l *nodeLog) raiseCLSN(c LSN) bool {
-	if c <= l.clsn || c > MaxLSN {
+// raiseWatermark raises the watermark to c and reports whether it changed. All updates go through
+// here, so the watermark never decreases while the node runs (P9).
+func (l *nodeLog) raiseWatermark(c LSN) bool {
+	if c <= l.watermark || c > MaxLSN {
 		return false
 	}
-	l.clsn = c
+	l.watermark = c
 	return true
 }
 
-// committed is how far the log is known to be committed. It is not what the node serves by: archived-through tells that
-// LSNs are committed, and nothing of whether the copies held here are the committed ones. A node that missed an epoch may
-// hold copies that are void without knowing it, and only the watermark of an epoch that it activated proves its copies
-// (H8, H9). So answers carry the two apart.
-func (l *nodeLog) committed() LSN { return max(l.clsn, l.archived) }
+// committed returns the highest LSN known to be committed. The node must not use it to decide which
+// copies to serve. Archived-through shows that LSNs are committed, but not that the local copies
+// are the committed ones. A node that missed an epoch may unknowingly store void copies. Only the
+// watermark of an activated epoch vouches for local copies (H8, H9), so replies carry both values.
+func (l *nodeLog) committed() LSN { return max(l.watermark, l.archived) }
 
-// passLost raises archived-through over what is lost: there is nothing to archive.
-func (l *nodeLog) passLost() {
+// skipLost advances archived-through past a lost range, which has nothing to archive.
+func (l *nodeLog) skipLost() {
 	if r, ok := rangeAt(l.lost, l.archived+1); ok {
 		l.archived = r.To
 	}

@@ -1,21 +1,24 @@
 package protocol
 
-// Totals sums over the logs of a shard, for its operator.
+// Totals holds statistics over the logs of a shard, for monitoring.
 type Totals struct {
-	// Active logs have a writer that may append; Promised ones have given their promise to an open that has not activated here,
-	// or never did; Deleted ones are only remembered. NeverActivated are the promised logs that never had a writer here.
+	// Active counts the logs whose writer may append. Promised counts the logs whose promised epoch
+	// is not activated here. Deleted counts the logs that have only a deletion mark left.
+	// NeverActivated counts the promised logs that never had a writer here.
 	Active, Promised, Deleted, NeverActivated int
-	// Held are record copies on this node, and Unarchived those above archived-through, with about their bytes.
+	// Held counts the stored copies. Unarchived counts the ones above archived-through, and
+	// UnarchivedBytes estimates their size.
 	Held, Unarchived, UnarchivedBytes uint64
-	// Uncommitted are LSNs above the watermark up to the highest that is held: of all logs, and of the log with most.
+	// Uncommitted is the distance from the watermark to the highest stored LSN, summed over all
+	// logs. MaxUncommitted is the largest such distance.
 	Uncommitted, MaxUncommitted uint64
-	// Damaged logs have records, or more, that this node's disk has lost.
+	// Damaged counts the logs that have lost records or state on this node's disk.
 	Damaged int
 	// OldestAge is the age of the oldest record that is not archived.
 	OldestAge Time
 }
 
-// AddTotals adds one log, if the shard knows it.
+// AddTotals adds the statistics of one log to t. It ignores an unknown log.
 func (s *Shard) AddTotals(t *Totals, log LogID, now Time) {
 	l := s.logs[log]
 	if l == nil {
@@ -33,13 +36,13 @@ func (s *Shard) AddTotals(t *Totals, log LogID, now Time) {
 			t.NeverActivated++
 		}
 	}
-	if top, _ := l.held.highest(); top > l.clsn {
-		lag := uint64(top - l.clsn)
+	if top, _ := l.stored.highest(); top > l.watermark {
+		lag := uint64(top - l.watermark)
 		t.Uncommitted += lag
 		t.MaxUncommitted = max(t.MaxUncommitted, lag)
 	}
-	for i := range l.held {
-		for _, r := range l.held[i].runs {
+	for i := range l.stored {
+		for _, r := range l.stored[i].runs {
 			t.Held += uint64(r.To-r.From) + 1
 			if r.To > l.archived {
 				t.Unarchived += uint64(r.To - max(r.From-1, l.archived))
@@ -47,7 +50,7 @@ func (s *Shard) AddTotals(t *Totals, log LogID, now Time) {
 			}
 		}
 	}
-	if l.damagedNow() {
+	if l.isDamaged() {
 		t.Damaged++
 	}
 	if l.oldest != 0 {
@@ -58,8 +61,9 @@ func (s *Shard) AddTotals(t *Totals, log LogID, now Time) {
 // Count returns how many logs the shard knows, in any state.
 func (s *Shard) Count() int { return len(s.logs) }
 
-// bytesAbove is about how many bytes the records of a run above floor take in their segment. The index has no sizes but the
-// offsets of its two ends: exact for a run that is whole, and by the mean size for a part of one.
+// bytesAbove estimates the encoded size of the run's records above floor. The index keeps only the
+// offsets of a run's two ends. The result is exact for a whole run and uses the mean record size
+// for part of a run.
 func (r *run) bytesAbove(floor LSN) uint64 {
 	n := uint64(r.To - max(r.From-1, floor))
 	switch {

@@ -32,7 +32,8 @@ func TestTotals(t *testing.T) {
 	counted := func(what string, promises, fencings, activations int) {
 		t.Helper()
 		if out.Promises != promises || out.Fencings != fencings || out.Activations != activations {
-			t.Fatalf("%s: %d promises, %d fencings, %d activations, want %d, %d, %d", what, out.Promises, out.Fencings, out.Activations, promises, fencings, activations)
+			t.Fatalf("%s: %d promises, %d fencings, %d activations, want %d, %d, %d",
+				what, out.Promises, out.Fencings, out.Activations, promises, fencings, activations)
 		}
 	}
 	activate := func(log LogID, e Epoch, start LSN, h History) *Activate {
@@ -54,26 +55,69 @@ func TestTotals(t *testing.T) {
 	}
 	step(&Append{Log: 1, Epoch: 1, Label: 1, Incarnation: inc, First: 1, Count: 10, SegStart: 1, CLSN: 0, Block: block})
 	now += 500
-	check("ten records", Totals{Active: 1, Promised: 1, NeverActivated: 1, Held: 10, Unarchived: 10, UnarchivedBytes: 1000, Uncommitted: 10, MaxUncommitted: 10,
-		OldestAge: 500})
+	check("ten records", Totals{
+		Active:          1,
+		Promised:        1,
+		NeverActivated:  1,
+		Held:            10,
+		Unarchived:      10,
+		UnarchivedBytes: 1000,
+		Uncommitted:     10,
+		MaxUncommitted:  10,
+		OldestAge:       500,
+	})
 	step(&Watermark{Log: 1, Epoch: 1, Incarnation: inc, CLSN: 8})
-	check("watermark", Totals{Active: 1, Promised: 1, NeverActivated: 1, Held: 10, Unarchived: 10, UnarchivedBytes: 1000, Uncommitted: 2, MaxUncommitted: 2,
-		OldestAge: 500})
+	check("watermark", Totals{
+		Active:          1,
+		Promised:        1,
+		NeverActivated:  1,
+		Held:            10,
+		Unarchived:      10,
+		UnarchivedBytes: 1000,
+		Uncommitted:     2,
+		MaxUncommitted:  2,
+		OldestAge:       500,
+	})
 	out.Reset()
 	s.Archived(now, 1, []ArchivedObject{{Label: 1, First: 1, Last: 4, CLSN: 4}}, &out)
-	check("archived to 4, window of 4", Totals{Active: 1, Promised: 1, NeverActivated: 1, Held: 6, Unarchived: 6, UnarchivedBytes: 600, Uncommitted: 2, MaxUncommitted: 2})
+	check("archived to 4, window of 4", Totals{
+		Active:          1,
+		Promised:        1,
+		NeverActivated:  1,
+		Held:            6,
+		Unarchived:      6,
+		UnarchivedBytes: 600,
+		Uncommitted:     2,
+		MaxUncommitted:  2,
+	})
 
 	step(&Open{Log: 1, Epoch: 2})
 	counted("an open that fences", 1, 1, 0)
-	check("fenced", Totals{Promised: 2, NeverActivated: 1, Held: 6, Unarchived: 6, UnarchivedBytes: 600, Uncommitted: 2, MaxUncommitted: 2})
+	check("fenced", Totals{
+		Promised:        2,
+		NeverActivated:  1,
+		Held:            6,
+		Unarchived:      6,
+		UnarchivedBytes: 600,
+		Uncommitted:     2,
+		MaxUncommitted:  2,
+	})
 	step(&Open{Log: 1, Epoch: 3})
 	counted("another open before it activated", 1, 0, 0)
 	step(&Drop{Log: 2, Epoch: 2, Incarnation: inc})
-	check("deleted", Totals{Promised: 1, Deleted: 1, Held: 6, Unarchived: 6, UnarchivedBytes: 600, Uncommitted: 2, MaxUncommitted: 2})
+	check("deleted", Totals{
+		Promised:        1,
+		Deleted:         1,
+		Held:            6,
+		Unarchived:      6,
+		UnarchivedBytes: 600,
+		Uncommitted:     2,
+		MaxUncommitted:  2,
+	})
 }
 
-// Opens and deletes of logs that nobody knows take room for good, so there is an end to them. A log that has had a writer does
-// not count, and what is known is served as ever.
+// Opens and deletes of logs that nobody knows take room for good, so there is an end to them. A log
+// that has had a writer does not count, and what is known is served as ever.
 func TestUnknownLogsAreBounded(t *testing.T) {
 	const inc = Incarnation(7)
 	s := NewShard(inc, Rules{})
@@ -91,7 +135,14 @@ func TestUnknownLogsAreBounded(t *testing.T) {
 		return o.Replies[0].Msg.(*OpenReply).Status
 	}
 	activate := func(log LogID) *Activate {
-		return &Activate{Log: log, Epoch: 1, Incarnation: inc, Start: 1, History: History{{1, 1}}, Settings: Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2}}
+		return &Activate{
+			Log:         log,
+			Epoch:       1,
+			Incarnation: inc,
+			Start:       1,
+			History:     History{{1, 1}},
+			Settings:    Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2},
+		}
 	}
 	var states [][]byte
 	for i := range LogID(MaxBlankLogs) {
@@ -117,7 +168,14 @@ func TestUnknownLogsAreBounded(t *testing.T) {
 		t.Errorf("an open of a known log: %v", status(o))
 	}
 	// A log with a writer makes room, and one that comes with its writer needs none.
-	if o := step(&Activate{Log: 1, Epoch: 2, Incarnation: inc, Start: 1, History: History{{2, 1}}, Settings: Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2}}); status(o) != StatusOK {
+	if o := step(&Activate{
+		Log:         1,
+		Epoch:       2,
+		Incarnation: inc,
+		Start:       1,
+		History:     History{{2, 1}},
+		Settings:    Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2},
+	}); status(o) != StatusOK {
 		t.Fatal(status(o))
 	}
 	if o := step(activate(next + 1)); status(o) != StatusOK {
@@ -156,21 +214,53 @@ func TestForget(t *testing.T) {
 			t.Error("forgotten in the batch that writes its promise")
 		}
 		s.Step(1, 1, &Open{Log: 2, Epoch: 1}, &out)
-		s.Step(1, 1, &Activate{Log: 2, Epoch: 1, Incarnation: inc, Start: 1, History: History{{1, 1}}, Settings: Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2}}, &out)
+		s.Step(1, 1, &Activate{
+			Log:         2,
+			Epoch:       1,
+			Incarnation: inc,
+			Start:       1,
+			History:     History{{1, 1}},
+			Settings:    Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2},
+		}, &out)
 		s.Step(1, 1, &Open{Log: 3, Epoch: 1}, &out)
-		s.Step(1, 1, &Activate{Log: 3, Epoch: 1, Incarnation: inc, Start: 1, History: History{{1, 1}}, Settings: Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2}}, &out)
+		s.Step(1, 1, &Activate{
+			Log:         3,
+			Epoch:       1,
+			Incarnation: inc,
+			Start:       1,
+			History:     History{{1, 1}},
+			Settings:    Settings{Window: 4, SegmentBytes: 1 << 20, Qw: 2},
+		}, &out)
 		s.Step(1, 1, &Drop{Log: 3, Epoch: 2, Incarnation: inc}, &out)
 		// A repair before its activation: the node holds something.
 		s.Step(1, 1, &Open{Log: 4, Epoch: 1}, &out)
-		s.Step(1, 1, &Append{Log: 4, Epoch: 1, Label: 1, Kind: AppendRepair, Incarnation: inc, First: 1, Count: 1, SegStart: 1,
-			Block: AppendRecord(nil, []byte("x"), false)}, &out)
+		s.Step(1, 1, &Append{
+			Log:         4,
+			Epoch:       1,
+			Label:       1,
+			Kind:        AppendRepair,
+			Incarnation: inc,
+			First:       1,
+			Count:       1,
+			SegStart:    1,
+			Block:       AppendRecord(nil, []byte("x"), false),
+		}, &out)
 	})
 	batch(func() {
 		for _, c := range []struct {
 			log      LogID
 			promised Epoch
 			want     bool
-		}{{1, 2, false}, {2, 1, false}, {3, 1, false}, {4, 1, false}, {5, 1, false}, {1, 3, true}, {1, 3, false}, {3, 2, true}} {
+		}{
+			{1, 2, false},
+			{2, 1, false},
+			{3, 1, false},
+			{4, 1, false},
+			{5, 1, false},
+			{1, 3, true},
+			{1, 3, false},
+			{3, 2, true},
+		} {
 			if got := s.Forget(c.log, c.promised, &out); got != c.want {
 				t.Errorf("forget log %d promised %d: %v", c.log, c.promised, got)
 			}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// What Flushable and Behind tell of a log changes only if Touched names the log: a driver that looks at no other log loses no
-// flush. Random requests, good and bad, with a fixed seed.
+// What Flushable and Behind tell of a log changes only if Touched names the log: a driver that
+// looks at no other log loses no flush. Random requests, good and bad, with a fixed seed.
 func TestTouchedNamesWhatChanged(t *testing.T) {
 	rng := rand.New(rand.NewPCG(17, 4))
 	for round := range 40 {
@@ -16,7 +16,9 @@ func TestTouchedNamesWhatChanged(t *testing.T) {
 		picture := func() map[LogID]string {
 			m := make(map[LogID]string)
 			s.Flushable(1, func(g Segment) { g.Age, g.CLSN = 0, 0; m[g.Log] += fmt.Sprintf("%+v ", g) })
-			s.Behind(func(log LogID, archived LSN, blank bool) { m[log] += fmt.Sprintf("behind %d %v ", archived, blank) })
+			s.Behind(func(log LogID, archived LSN, blank bool) {
+				m[log] += fmt.Sprintf("behind %d %v ", archived, blank)
+			})
 			return m
 		}
 		touched := make(map[LogID]bool)
@@ -36,8 +38,19 @@ func TestTouchedNamesWhatChanged(t *testing.T) {
 			log := LogID(i)
 			record := func(kind AppendKind, e, label Epoch, x LSN) *Append {
 				b := AppendRecord(nil, []byte("r"), false)
-				return &Append{Log: log, Epoch: e, Label: label, Kind: kind, Incarnation: 7, First: x, Count: 1, SegStart: min(seg[i], x), SegOff: uint64(x-min(seg[i], x)) * uint64(len(b)),
-					CLSN: x - min(x, LSN(rng.IntN(4))), Block: b}
+				return &Append{
+					Log:         log,
+					Epoch:       e,
+					Label:       label,
+					Kind:        kind,
+					Incarnation: 7,
+					First:       x,
+					Count:       1,
+					SegStart:    min(seg[i], x),
+					SegOff:      uint64(x-min(seg[i], x)) * uint64(len(b)),
+					CLSN:        x - min(x, LSN(rng.IntN(4))),
+					Block:       b,
+				}
 			}
 			switch rng.IntN(12) {
 			case 0:
@@ -48,15 +61,28 @@ func TestTouchedNamesWhatChanged(t *testing.T) {
 					t.Fatal(err)
 				}
 				epoch[i], hist[i], seg[i] = epoch[i]+2, h, next[i]
-				s.Step(1, 1, &Activate{Log: log, Epoch: epoch[i], Incarnation: 7, Start: next[i], B: next[i] - 1, History: h,
-					Settings: Settings{Name: "x", Window: 2, SegmentBytes: MinSegmentBytes, Qw: 2, Peers: []Incarnation{7, 8, 9}}}, &out)
+				s.Step(1,
+					1, &Activate{Log: log, Epoch: epoch[i], Incarnation: 7, Start: next[i], B: next[i] - 1, History: h,
+						Settings: Settings{
+							Name:         "x",
+							Window:       2,
+							SegmentBytes: MinSegmentBytes,
+							Qw:           2,
+							Peers:        []Incarnation{7, 8, 9},
+						}}, &out)
 			case 2, 3, 4, 5:
 				s.Step(1, 1, record(AppendNormal, epoch[i], epoch[i], next[i]), &out)
 				next[i]++
 			case 6:
 				next[i]++ // a hole
 			case 7:
-				s.Step(1, 1, &Watermark{Log: log, Epoch: epoch[i], Incarnation: 7, CLSN: LSN(rng.IntN(int(next[i]))), Sealed: LSN(rng.IntN(int(next[i])))}, &out)
+				s.Step(1, 1, &Watermark{
+					Log:         log,
+					Epoch:       epoch[i],
+					Incarnation: 7,
+					CLSN:        LSN(rng.IntN(int(next[i]))),
+					Sealed:      LSN(rng.IntN(int(next[i]))),
+				}, &out)
 			case 8:
 				seg[i] = next[i]
 			case 9:
@@ -64,7 +90,9 @@ func TestTouchedNamesWhatChanged(t *testing.T) {
 				s.Step(1, 1, record(AppendRepair, epoch[i]+1, epoch[i]+1, x), &out)
 			case 10:
 				from := LSN(rng.IntN(int(next[i]))) + 1
-				s.Archived(1, log, []ArchivedObject{{Label: epoch[i], First: from, Last: from + 3, CLSN: from + LSN(rng.IntN(4))}}, &out)
+				s.Archived(1, log, []ArchivedObject{
+					{Label: epoch[i], First: from, Last: from + 3, CLSN: from + LSN(rng.IntN(4))},
+				}, &out)
 			case 11:
 				if rng.IntN(20) == 0 {
 					s.Step(1, 1, &Drop{Log: log, Epoch: epoch[i] + 1, Incarnation: 7}, &out)
@@ -80,7 +108,8 @@ func TestTouchedNamesWhatChanged(t *testing.T) {
 					continue
 				}
 				if seen++; !touched[log] {
-					t.Fatalf("round %d: of log %v was told\n%q, now\n%q, and nobody is told to look", round, log, before[log], after[log])
+					t.Fatalf("round %d: of log %v was told\n%q, now\n%q, and nobody is told to look",
+						round, log, before[log], after[log])
 				}
 			}
 			if len(touched) == 0 {

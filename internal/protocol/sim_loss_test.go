@@ -10,8 +10,9 @@ import (
 
 var lossCount = flag.Int("loss-seeds", 300, "how many seeds the simulation with accepted losses runs")
 
-// disaster takes more nodes from a log than it survives, some for good, some only from the next opener, which calls them gone
-// all the same: their old writer may go on. Then an open that may lose records must complete, whatever is left.
+// disaster takes more nodes from a log than it survives, some for good, some only from the next
+// opener, which calls them gone all the same: their old writer may go on. Then an open that may
+// lose records must complete, whatever is left.
 func (s *sim) disaster() {
 	for _, c := range s.clients {
 		c.dead = c.dead || c.opener != nil
@@ -135,8 +136,9 @@ func runLossSim(seed uint64, rules Rules, trace bool) *sim {
 	return s
 }
 
-// TestLossSimulation: an accepted loss loses what it records and nothing else, forges nothing, and gives no LSN twice, though the
-// nodes that were called gone and their writer go on; and the log is a log again after it.
+// TestLossSimulation: an accepted loss loses what it records and nothing else, forges nothing, and
+// gives no LSN twice, though the nodes that were called gone and their writer go on; and the log is
+// a log again after it.
 func TestLossSimulation(t *testing.T) {
 	if *simSeed != 0 {
 		s := runLossSim(*simSeed, Rules{}, true)
@@ -159,14 +161,17 @@ func TestLossSimulation(t *testing.T) {
 			}
 		}
 		if len(s.oracle.bad) > 0 {
-			t.Errorf("seed %d (%s): %v\nrepeat with: go test ./internal/protocol -run TestLossSimulation -v -seed %d", seed, s.params(), s.oracle.bad, seed)
+			t.Errorf("seed %d (%s): %v\nrepeat with: go test ./internal/protocol -run TestLossSimulation -v -seed %d",
+				seed, s.params(), s.oracle.bad, seed)
 			if failures++; failures == 10 {
 				t.FailNow()
 			}
 		}
 	}
-	t.Logf("%d seeds: %d disasters survived, %d lost ranges, %d skips, %d commits of writers that were not fenced", *lossCount, losses, holes, skips, forks)
+	t.Logf("%d seeds: %d disasters survived, %d lost ranges, %d skips, %d commits of writers that were not fenced",
+		*lossCount, losses, holes, skips, forks)
 	if n := *lossCount; losses < n/2 || holes < n/20 || skips < n/2 || forks < max(1, n/150) {
-		t.Errorf("the simulation does too little: %d disasters, %d lost ranges, %d skips, %d unfenced commits in %d seeds", losses, holes, skips, forks, n)
+		t.Errorf("the simulation does too little: %d disasters, %d lost ranges, %d skips, "+
+			"%d unfenced commits in %d seeds", losses, holes, skips, forks, n)
 	}
 }

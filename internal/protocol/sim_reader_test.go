@@ -2,8 +2,9 @@ package protocol
 
 import "fmt"
 
-// simReader is a reader of the simulation: it reads the record, asks nodes one by one while the world goes on, and then
-// decides a tail (X11) and serves copies under a watermark from elsewhere (P8), all through Merge.
+// simReader is a reader of the simulation: it reads the record, asks nodes one by one while the
+// world goes on, and then decides a tail (X11) and serves copies under a watermark from elsewhere
+// (P8), all through Merge.
 type simReader struct {
 	m       Merge
 	asking  bool
@@ -34,7 +35,8 @@ func (s *sim) readerStep() {
 		n.shard.Step(s.now, 1<<30, &Read{Log: testLog, From: 1, To: MaxLSN, MaxBytes: 1 << 20, Raw: true}, &out)
 		n.fill(&out.Replies[0])
 		reply := out.Replies[0].Msg.(*ReadReply)
-		s.say("reader hears %s: activated=%d clsn=%d uncommitted=%s", n.name, reply.Activated, reply.CLSN, extents(reply.Uncommitted))
+		s.say("reader hears %s: activated=%d clsn=%d uncommitted=%s",
+			n.name, reply.Activated, reply.CLSN, extents(reply.Uncommitted))
 		before := r.m.Known()
 		if r.m.Observe(reply) == i {
 			r.replies[i] = reply
@@ -70,18 +72,20 @@ func (s *sim) readerStep() {
 	r.asking = false
 }
 
-// rawPrefixOK: what an answer holds at or below its own watermark is served without further question.
+// rawPrefixOK: what an answer holds at or below its own watermark is served without further
+// question.
 func (r *ReadReply) rawPrefixOK(s *sim) bool {
 	for _, rec := range r.Records {
 		if rec.LSN <= r.CLSN {
-			s.oracle.served(fmt.Sprintf("node %s, at or below its watermark %d", r.Incarnation, r.CLSN), rec.LSN, string(rec.Data))
+			s.oracle.served(fmt.Sprintf("node %s, at or below its watermark %d", r.Incarnation, r.CLSN), rec.LSN,
+				string(rec.Data))
 		}
 	}
 	return len(s.oracle.bad) == 0
 }
 
-// readerServes reads every LSN from the raw copies, under the watermark that the reader has. It reports whether the round
-// goes on: not when the record had to be read again.
+// readerServes reads every LSN from the raw copies, under the watermark that the reader has. It
+// reports whether the round goes on: not when the record had to be read again.
 func (s *sim) readerServes() bool {
 	r := &s.reader
 	if r.m.NeedsRecord() {
@@ -100,7 +104,8 @@ func (s *sim) readerServes() bool {
 	return true
 }
 
-// readerTail: a reader was told that the log ends at tail. What was committed before it asked is in it, and it stays.
+// readerTail: a reader was told that the log ends at tail. What was committed before it asked is in
+// it, and it stays.
 func (s *sim) readerTail(tail LSN) {
 	r := &s.reader
 	if tail < r.floor {
@@ -118,7 +123,8 @@ func (s *sim) readerTail(tail LSN) {
 				continue
 			}
 			for i := range reply.Records {
-				if c := &reply.Records[i]; c.LSN == x && !v.History.Void(c.Label, x) && (best == nil || c.Label > best.Label) {
+				if c := &reply.Records[i]; c.LSN == x && !v.History.Void(c.Label, x) &&
+					(best == nil || c.Label > best.Label) {
 					best = c
 				}
 			}

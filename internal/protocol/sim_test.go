@@ -8,9 +8,10 @@ import (
 	"testing"
 )
 
-// A first randomized simulation of the machines alone: 3 to 5 nodes, several clients that open, append, re-open and die,
-// a network that drops, doubles and reorders, crashes before and after the commit, wiped disks within the failure model,
-// ensemble changes, an archive. The oracle checks S1–S6 on record contents. One seed decides everything.
+// A first randomized simulation of the machines alone: 3 to 5 nodes, several clients that open,
+// append, re-open and die, a network that drops, doubles and reorders, crashes before and after the
+// commit, wiped disks within the failure model, ensemble changes, an archive. The oracle checks
+// S1–S6 on record contents. One seed decides everything.
 var (
 	simSeed  = flag.Uint64("seed", 0, "run only this seed of the simulation, with its events printed")
 	simCount = flag.Int("seeds", 400, "how many seeds the simulation runs")
@@ -88,8 +89,8 @@ func (s *sim) gone(e Ensemble) int {
 	return k
 }
 
-// mayWipe keeps to the failure model (S6): in no ensemble that is or may become the recorded one are more than Qw − 1
-// disks gone at once, this one included.
+// mayWipe keeps to the failure model (S6): in no ensemble that is or may become the recorded one
+// are more than Qw − 1 disks gone at once, this one included.
 func (s *sim) mayWipe(n *wnode) bool {
 	ok := func(e Ensemble, qw int) bool { return e.Index(n.inc) < 0 || n.lossy || s.gone(e)+1 <= qw-1 }
 	if !ok(s.reg.ensemble, s.reg.qw) {
@@ -103,7 +104,8 @@ func (s *sim) mayWipe(n *wnode) bool {
 	return true
 }
 
-// target draws the ensemble of an open: mostly the recorded nodes at the incarnations they have now, sometimes others.
+// target draws the ensemble of an open: mostly the recorded nodes at the incarnations they have
+// now, sometimes others.
 func (s *sim) target() (Ensemble, int) {
 	if s.rng.IntN(3) > 0 && s.gone(s.reg.ensemble) == 0 {
 		return nil, 0
@@ -200,7 +202,8 @@ func (s *sim) stepNet() {
 		} else {
 			s.deliver(p, crash)
 		}
-		// What may change what a node serves is looked at at once: the wrong record is often there for a moment only.
+		// What may change what a node serves is looked at at once: the wrong record is often there
+		// for a moment only.
 		n := s.node(p.to)
 		const _ = KindDrop + 1 - KindEnd // does not compile if a kind comes after KindDrop
 		switch p.msg.(type) {
@@ -364,7 +367,8 @@ func (s *sim) archiveStep() {
 	}
 }
 
-// heal brings every node back, kills the clients and demands an open and a commit (L1, L2), with everything readable.
+// heal brings every node back, kills the clients and demands an open and a commit (L1, L2), with
+// everything readable.
 func (s *sim) heal() {
 	for _, c := range s.clients {
 		c.dead = true
@@ -420,7 +424,8 @@ func (s *sim) heal() {
 	}
 	s.run(2000 * Millisecond)
 	if c.writer.Committed() != c.writer.Next()-1 || !c.writer.Settled() {
-		s.oracle.violate("L2: committed %d, next %d, settled %v", c.writer.Committed(), c.writer.Next(), c.writer.Settled())
+		s.oracle.violate("L2: committed %d, next %d, settled %v",
+			c.writer.Committed(), c.writer.Next(), c.writer.Settled())
 	}
 	s.checkDurable("end")
 	// All nodes together with the proven part of the archive serve the whole log.
@@ -463,7 +468,8 @@ func runSim(seed uint64, rules Rules, trace bool) *sim {
 }
 
 func (s *sim) params() string {
-	return fmt.Sprintf("n=%d qw=%d drop=%d dup=%d bias=%d steps=%d batches=%v archiving=%v window=%d block=%d", s.n, s.qw, s.drop, s.dup, s.bias, s.steps,
+	return fmt.Sprintf("n=%d qw=%d drop=%d dup=%d bias=%d steps=%d batches=%v archiving=%v window=%d block=%d",
+		s.n, s.qw, s.drop, s.dup, s.bias, s.steps,
 		s.batches, s.archiving, s.settings.Window, s.block) + fmt.Sprintf(" entries=%d", s.entries)
 }
 
@@ -488,17 +494,20 @@ func TestSimulation(t *testing.T) {
 			reopens += c.reopened
 		}
 		if len(s.oracle.bad) > 0 {
-			t.Errorf("seed %d (%s): %v\nrepeat with: go test ./internal/protocol -run TestSimulation -v -seed %d", seed, s.params(), s.oracle.bad, seed)
+			t.Errorf("seed %d (%s): %v\nrepeat with: go test ./internal/protocol -run TestSimulation -v -seed %d",
+				seed, s.params(), s.oracle.bad, seed)
 			if failures++; failures == 10 {
 				t.FailNow()
 			}
 		}
 	}
-	t.Logf("%d seeds: %d opens, %d records committed, %d live re-opens, %d tails read; %d disks lost something, %d became whole again", *simCount, opens, commits, reopens, tails,
+	t.Logf("%d seeds: %d opens, %d records committed, %d live re-opens, %d tails read; %d disks lost something, "+
+		"%d became whole again", *simCount, opens, commits, reopens, tails,
 		lost, mended)
 	if opens < *simCount || commits < *simCount || reopens < *simCount/12 || tails < *simCount/3 ||
 		lost < *simCount/10 || mended < *simCount/20 {
-		t.Errorf("the simulation does too little: %d opens, %d commits, %d live re-opens, %d tails, %d losses and %d repairs in %d seeds", opens, commits,
+		t.Errorf("the simulation does too little: %d opens, %d commits, %d live re-opens, %d tails, "+
+			"%d losses and %d repairs in %d seeds", opens, commits,
 			reopens, tails, lost, mended, *simCount)
 	}
 }

@@ -291,7 +291,7 @@ func (s Status) Explain() string {
 		return s.String() + ": this open is not on record in its object store; client and node use different stores, " +
 			"or one is a copy of the other"
 	case StatusConflict:
-		return s.String() + ": it holds other bytes under the same LSN and epoch"
+		return s.String() + ": it stores different bytes under the same LSN and epoch"
 	}
 	return s.String()
 }

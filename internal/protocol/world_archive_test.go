@@ -1,21 +1,22 @@
 package protocol
 
-// snapshot is what a node would flush: everything it holds above its archived-through, one object for each run of one
-// label, with the node's watermark of this very moment (A3). Without all it ends at the watermark.
+// snapshot is what a node would flush: everything it holds above its archived-through, one object
+// for each run of one label, with the node's watermark of this very moment (A3). Without all it
+// ends at the watermark.
 func (w *world) snapshot(n *wnode, all bool) []object {
 	l := n.shard.logs[testLog]
 	if l == nil {
 		return nil
 	}
 	var out []object
-	top, _ := l.held.highest()
+	top, _ := l.stored.highest()
 	if !all {
-		top = min(top, l.clsn)
+		top = min(top, l.watermark)
 	}
 	for x := l.archived + 1; x <= top; x++ {
-		label, ok := l.held.best(x)
+		label, ok := l.stored.best(x)
 		if !ok {
-			x = l.skip(x, 0) - 1
+			x = l.nextStored(x, 0) - 1
 			continue
 		}
 		st, err := DecodeStored(x, label, n.recs[recKey{label, x}])
@@ -23,7 +24,7 @@ func (w *world) snapshot(n *wnode, all bool) []object {
 			continue
 		}
 		if k := len(out) - 1; k < 0 || out[k].label != label || out[k].last+1 != x {
-			out = append(out, object{label: label, first: x, clsn: l.clsn, recs: map[LSN]string{}})
+			out = append(out, object{label: label, first: x, clsn: l.watermark, recs: map[LSN]string{}})
 		}
 		o := &out[len(out)-1]
 		o.last = x
@@ -32,7 +33,8 @@ func (w *world) snapshot(n *wnode, all bool) []object {
 	return out
 }
 
-// put stores objects in the archive; the proven part of each is what a cold reader serves (A3, H11).
+// put stores objects in the archive; the proven part of each is what a cold reader serves (A3,
+// H11).
 func (w *world) put(objs []object) {
 	for _, o := range objs {
 		w.archive = append(w.archive, o)
@@ -46,7 +48,8 @@ func (w *world) put(objs []object) {
 func (w *world) look(n *wnode) {
 	var objs []ArchivedObject
 	if t := w.reg.trimmed; t > 0 {
-		// Archived-through counts untrimmed LSNs only (P3): what is trimmed stands for an object that nobody needs.
+		// Archived-through counts untrimmed LSNs only (P3): what is trimmed stands for an object
+		// that nobody needs.
 		objs = append(objs, ArchivedObject{w.reg.epoch, 1, t, t})
 	}
 	objs = append(objs, w.objects(0)...)
@@ -63,7 +66,7 @@ func (w *world) coldRead(n *wnode) {
 		return
 	}
 	for _, o := range w.archive {
-		for x := o.first; x <= min(o.last, l.clsn); x++ {
+		for x := o.first; x <= min(o.last, l.watermark); x++ {
 			if _, lost := w.reg.lost.At(x); x > o.clsn && !lost && !w.reg.history.Void(o.label, x) &&
 				(x >= w.reg.history.Floor() || w.rules.JudgeBelowFloor) {
 				w.oracle.served("cold read with the watermark of "+n.name, x, o.recs[x])
@@ -99,7 +102,8 @@ func (w *world) archiveRead(r *ArchiveRead) *FetchReply {
 			out.Damaged = append(out.Damaged, Range{x, x})
 			break
 		}
-		out.Records = append(out.Records, Record{LSN: x, Label: f.Label, SegStart: f.From, SegOff: off, Data: []byte(data)})
+		out.Records = append(out.Records,
+			Record{LSN: x, Label: f.Label, SegStart: f.From, SegOff: off, Data: []byte(data)})
 		off += uint64(EncodedSize(len(data)))
 	}
 	return out

@@ -110,7 +110,7 @@ func (n *wnode) whole() bool {
 		return false
 	}
 	l := n.shard.logs[testLog]
-	return l != nil && !l.damagedNow()
+	return l != nil && !l.isDamaged()
 }
 
 // damageSim draws losses within the failure model: a disk that has lost something counts as gone
@@ -172,7 +172,7 @@ func (s *sim) damageStep() {
 		}
 	case n.shard == nil:
 	case r < 6:
-		for _, m := range n.shard.hurt {
+		for _, m := range n.shard.repairs {
 			m.next = 0 // the world's clock hardly moves while messages are under way
 		}
 		s.wants(n)

@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// The test world: shards with a durable copy each, clients (openers and writers), the log's record as a register with
-// compare-and-swap, an archive, and a network in which every message waits until the test delivers, drops or doubles it.
-// Scripts and the randomized simulation drive the same world, and the same oracle watches both.
+// The test world: shards with a durable copy each, clients (openers and writers), the log's record
+// as a register with compare-and-swap, an archive, and a network in which every message waits until
+// the test delivers, drops or doubles it. Scripts and the randomized simulation drive the same
+// world, and the same oracle watches both.
 
 const testLog LogID = 7
 
@@ -73,8 +74,9 @@ type client struct {
 	install          *Install
 	opened, reopened int // completed opens, and those of a live writer
 	lastErr          error
-	// highAtCAS is what was committed when this client's compare-and-swap took effect, which is where its open takes
-	// place: a later token may have moved on before the last Activate is acknowledged.
+	// highAtCAS is what was committed when this client's compare-and-swap took effect, which is
+	// where its open takes place: a later token may have moved on before the last Activate is
+	// acknowledged.
 	highAtCAS LSN
 }
 
@@ -106,8 +108,15 @@ type world struct {
 }
 
 func newWorld() *world {
-	return &world{cuts: map[string]bool{}, ever: map[Incarnation]map[recKey]bool{}, nextInc: 100, deadline: 5000 * Millisecond,
-		settings: Settings{Name: "log", Window: 16, SegmentBytes: MinSegmentBytes}, oracle: oracle{committed: map[LSN]string{}}, block: 64}
+	return &world{
+		cuts:     map[string]bool{},
+		ever:     map[Incarnation]map[recKey]bool{},
+		nextInc:  100,
+		deadline: 5000 * Millisecond,
+		settings: Settings{Name: "log", Window: 16, SegmentBytes: MinSegmentBytes},
+		oracle:   oracle{committed: map[LSN]string{}},
+		block:    64,
+	}
 }
 
 func (w *world) event(format string, args ...any) {
@@ -197,8 +206,8 @@ func (n *wnode) sortedRecs() []recKey {
 	return keys
 }
 
-// step runs one batch of requests through a node: Step, Finish, commit, replies. With crash the process dies after the
-// step and before the commit.
+// step runs one batch of requests through a node: Step, Finish, commit, replies. With crash the
+// process dies after the step and before the commit.
 func (w *world) step(n *wnode, crash bool, pkts ...*packet) {
 	w.out.Reset()
 	for _, p := range pkts {
@@ -285,7 +294,8 @@ func (w *world) send(from, to string, m Message) {
 	w.net = append(w.net, p)
 }
 
-// matches reports whether all words of a pattern are in the packet's description; "w1->a" also matches by parts.
+// matches reports whether all words of a pattern are in the packet's description; "w1->a" also
+// matches by parts.
 func (p *packet) matches(pattern string) bool {
 	desc := p.String()
 	for _, f := range strings.Fields(pattern) {
@@ -354,7 +364,8 @@ func (w *world) members(names ...string) Ensemble {
 	return e
 }
 
-// open takes the token for a client by compare-and-swap and starts its opener. A client with a live writer re-opens.
+// open takes the token for a client by compare-and-swap and starts its opener. A client with a live
+// writer re-opens.
 func (w *world) open(c *client, target Ensemble, qw int, loss *AcceptLoss) error {
 	w.reg.epoch++
 	w.reg.owner = c
@@ -363,9 +374,25 @@ func (w *world) open(c *client, target Ensemble, qw int, loss *AcceptLoss) error
 	if target == nil {
 		target, qw = w.reg.ensemble, w.reg.qw
 	}
-	o, err := NewOpener(OpenerConfig{Log: testLog, Epoch: c.epoch, Recorded: w.reg.ensemble, Qw: w.reg.qw, History: w.reg.history,
-		Trimmed: w.reg.trimmed, Lost: w.reg.lost, Loss: loss, Target: target, TargetQw: qw, Settings: w.settings, BlockBytes: w.block, FetchBytes: 64, TailBytes: w.tail,
-		Deadline: w.now + w.deadline, HistoryLimit: w.entries, Rules: w.rules})
+	o, err := NewOpener(OpenerConfig{
+		Log:          testLog,
+		Epoch:        c.epoch,
+		Recorded:     w.reg.ensemble,
+		Qw:           w.reg.qw,
+		History:      w.reg.history,
+		Trimmed:      w.reg.trimmed,
+		Lost:         w.reg.lost,
+		Loss:         loss,
+		Target:       target,
+		TargetQw:     qw,
+		Settings:     w.settings,
+		BlockBytes:   w.block,
+		FetchBytes:   64,
+		TailBytes:    w.tail,
+		Deadline:     w.now + w.deadline,
+		HistoryLimit: w.entries,
+		Rules:        w.rules,
+	})
 	if err != nil {
 		return err
 	}
@@ -480,7 +507,8 @@ func (w *world) openDone(c *client, o *Opener) {
 	c.opener = nil
 	c.opened++
 	cfg := res.Config
-	w.event("%s: open at epoch %d: R=%d T=%d repaired=%d copied=%d%s", c.name, cfg.Epoch, cfg.Start, cfg.Tail, res.Repaired, res.Copied, lostString(res.Lost))
+	w.event("%s: open at epoch %d: R=%d T=%d repaired=%d copied=%d%s",
+		c.name, cfg.Epoch, cfg.Start, cfg.Tail, res.Repaired, res.Copied, lostString(res.Lost))
 	var err error
 	if c.writer != nil {
 		if err = c.writer.Reopened(w.now, cfg); err != nil {
@@ -537,7 +565,8 @@ func (w *world) tick() {
 	}
 }
 
-// run delivers everything that is not held, in order, to quiescence, and goes on through the timers for d.
+// run delivers everything that is not held, in order, to quiescence, and goes on through the timers
+// for d.
 func (w *world) run(d Time) {
 	end := w.now + d
 	for guard := 0; guard < 200000; guard++ {

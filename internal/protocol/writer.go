@@ -216,7 +216,7 @@ func checkWriterConfig(cfg *WriterConfig) error {
 		cfg.Flights = defaultFlights
 	}
 	if cfg.Flights < 1 || cfg.Flights > maxFlights {
-		return fmt.Errorf("writer of log %s: %d flights, 1 to %d are possible", cfg.Log, cfg.Flights, maxFlights)
+		return fmt.Errorf("writer of log %s: Flights is %d, must be 1 to %d", cfg.Log, cfg.Flights, maxFlights)
 	}
 	if cfg.SegStart == 0 || cfg.SegOff == 0 {
 		cfg.SegStart, cfg.SegOff = cfg.Tail+1, 0
@@ -296,7 +296,7 @@ func (w *Writer) RecordSeen(e Epoch, deleted bool) {
 	case deleted:
 		w.err = ErrDeleted
 	case e > w.token:
-		w.err = fmt.Errorf("%w: the log's record shows epoch %d, this writer has %d", ErrFenced, e, w.token)
+		w.err = fmt.Errorf("%w: the log's metadata shows epoch %d, this writer has %d", ErrFenced, e, w.token)
 	}
 }
 
@@ -545,7 +545,7 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 	case StatusConflict:
 		// One conflict is enough to stop the writer. Otherwise both writers would continue, and
 		// each would commit the LSNs for which it reached a quorum first.
-		w.err = fmt.Errorf("%w: node %s holds other bytes under LSNs %d to %d of epoch %d. "+
+		w.err = fmt.Errorf("%w: node %s stores different bytes under LSNs %d to %d of epoch %d. "+
 			"Was the machine copied or resumed twice? Open the log again: that fences the other process",
 			ErrConflict, w.cfg.Ensemble[i].Node, a.First, a.Last, a.Epoch)
 	case StatusWrongIncarnation, StatusBad, StatusNotOnRecord:

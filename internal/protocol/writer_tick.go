@@ -268,7 +268,7 @@ func (w *Writer) fastRetransmit(now Time, i int, from LSN, sentAt Time) {
 // nor the history reveals this case, because history entries with the same start are merged.
 func (w *Writer) TokenTaken(e Epoch) error {
 	if w.err == nil && e != w.token+1 {
-		w.err = fmt.Errorf("%w: the log's record went from epoch %d, which this writer held, to %d",
+		w.err = fmt.Errorf("%w: the log's metadata went from epoch %d, which this writer held, to %d",
 			ErrFenced, w.token, e)
 	}
 	if w.err == nil {
