@@ -10,34 +10,34 @@ import (
 	"github.com/btrlog/btrlog/internal/simkit"
 )
 
-// Options bounds a world for Run. The network loses, doubles and reorders what it likes, without bound: a message that was sent
-// may be delivered at any time later, any number of times, or never.
+// Options sets the bounds of the world that Run explores. Network faults are unbounded: a message
+// may be delivered at any later time, any number of times, or never.
 type Options struct {
 	Nodes, Qw int
-	Writers   int // how many open the log, one after another or at once; each keeps writing as long as it believes that it may
-	Records   int // how many records are appended, by whichever writers
-	Crashes   int // of nodes, which start again on their disks
-	Wipes     int // of disks, within the failure model
-	Damages   int // of records on a disk, which counts as one that is lost: 0 or 1, and then no wipe
-	Reopens   int // how many of the opens may be a live writer's
-	Flights   int // sends of a writer under way before it holds a record; 0 stands for more than there are records
+	Writers   int // number of opens, which may overlap; a writer continues until it is fenced
+	Records   int // number of appends, over all writers
+	Crashes   int // number of node restarts that keep the disk
+	Wipes     int // number of wiped disks, within the failure model
+	Damages   int // damaged records, 0 or 1; counts as a lost disk and excludes a wipe
+	Reopens   int // how many of the opens may be reopens by a live writer
+	Flights   int // sends in flight before a writer holds records back; 0 means no limit
 	Rules     protocol.Rules
-	// Opened begins with a log that the first writer has opened, with every node active. It leaves out what goes wrong in the first open, and
-	// gets one open deeper with the same effort.
+	// Opened starts with a log that the first writer has opened and every node has activated. This
+	// skips the faults of the first open, and reaches one more open for the same effort.
 	Opened bool
-	// Tails has the tail read with Open, as the client does; it makes many more states.
+	// Tails makes Open also read the tail, as the client does. This adds many states.
 	Tails bool
-	// NoSymmetry counts worlds apart that differ only in the names of nodes.
+	// NoSymmetry distinguishes states that differ only in the names of nodes.
 	NoSymmetry bool
-	// classes, if not nil, gets what the states are up to the names of nodes, for a test of the reduction.
-	classes *printSet
-	// MaxStates ends the search, which is then not exhausted; 0 is no limit.
+	// classes, if not nil, collects the states modulo node names, to test the symmetry reduction.
+	classes *fingerprintSet
+	// MaxStates stops the search early after this many states. 0 means no limit.
 	MaxStates int
-	// Progress, if not nil, is called now and then.
+	// Progress, if not nil, is called periodically.
 	Progress func(states, frontier, depth int)
 }
 
-// check says why a world cannot be explored.
+// Check returns an error if the options are out of range.
 func (o *Options) Check() error {
 	switch {
 	case o.Nodes < 1 || o.Nodes > 5 || o.Qw < 1 || o.Qw > o.Nodes:
@@ -48,40 +48,40 @@ func (o *Options) Check() error {
 		return fmt.Errorf("%d records: 0 to 6", o.Records)
 	case o.Damages < 0 || o.Damages > 1:
 		return fmt.Errorf("%d damaged records: 0 or 1", o.Damages)
-	case o.Flights < 0 || o.Flights > exFlights:
-		return fmt.Errorf("%d flights: 0 to %d", o.Flights, exFlights)
+	case o.Flights < 0 || o.Flights > maxFlights:
+		return fmt.Errorf("%d flights: 0 to %d", o.Flights, maxFlights)
 	case min(o.Crashes, o.Wipes, o.Reopens, o.MaxStates) < 0 || max(o.Crashes, o.Wipes, o.Reopens) > 15:
 		return fmt.Errorf("%d crashes, %d wipes, %d re-opens: 0 to 15", o.Crashes, o.Wipes, o.Reopens)
 	}
 	return nil
 }
 
-// Result is what an exploration found.
+// Result is the outcome of an exploration.
 type Result struct {
-	States    int           `json:"states"`  // distinct, up to the names of nodes
-	Steps     int           `json:"steps"`   // transitions looked at
-	Depth     int           `json:"depth"`   // of the deepest state
-	Parts     int           `json:"parts"`   // states of single nodes, clients and records
-	Letters   int           `json:"letters"` // distinct messages
-	Opens     int           `json:"opens"`   // states in which an open has just completed, and so on: what was reached
+	States    int           `json:"states"`  // distinct states, ignoring node names
+	Steps     int           `json:"steps"`   // transitions examined
+	Depth     int           `json:"depth"`   // steps to the deepest state
+	Parts     int           `json:"parts"`   // distinct states of individual parts
+	Messages  int           `json:"letters"` // distinct messages
+	Opens     int           `json:"opens"`   // transitions that completed an open
 	Commits   int           `json:"commits"`
 	Takeovers int           `json:"takeovers"`
 	Exhausted bool          `json:"exhausted"`
-	Rule      string        `json:"rule,omitempty"` // that was found broken
+	Rule      string        `json:"rule,omitempty"` // the violated rule
 	Message   string        `json:"message,omitempty"`
-	Trace     []string      `json:"trace,omitempty"` // a shortest way there
+	Trace     []string      `json:"trace,omitempty"` // a shortest path to the violation
 	Elapsed   time.Duration `json:"elapsed_ns"`
 	CPU       time.Duration `json:"cpu_ns"`
 }
 
 const (
-	exLog     protocol.LogID = 7
-	exMaxLSN  protocol.LSN   = 6
-	exFlights                = 7 // more than there are records
-	exAsks                   = 6 // recovery reads of one open at most: a source that does not answer is not asked for ever
+	logID      protocol.LogID = 7
+	maxLSN     protocol.LSN   = 6
+	maxFlights                = 7 // more than there are records
+	maxFetches                = 6 // limit on one open's recovery reads, so that retries end
 )
 
-// record is the log's record (P1, P7).
+// record is the log's metadata record (P1, P7).
 type record struct {
 	epoch    protocol.Epoch
 	owner    int
@@ -90,38 +90,39 @@ type record struct {
 	prints   []fingerprint
 }
 
-// exState is a state of the world.
-type exState struct {
+// state is one state of the whole world.
+type state struct {
 	nodes                                            []int32 // part states
 	clients                                          []int32
 	record                                           int32
-	letters                                          []uint32 // what was sent and may still do something, ascending
+	inFlight                                         []uint32 // sent messages that can still have an effect, ascending
 	opens, appends, crashes, wipes, reopens, damages uint8
-	// What was told: the content of each LSN, the epoch that gave each content out, and the tail of each completed open plus 1.
-	told  [exMaxLSN + 1]byte
-	gave  [8]uint8
-	tails [8]uint8
+	// The clients' observations: the content of each LSN, the epoch in which each content was
+	// appended, and each completed open's tail plus 1.
+	observed   [maxLSN + 1]byte
+	appendedIn [8]uint8
+	tails      [8]uint8
 }
 
 type explorer struct {
-	o         Options
+	options   Options
 	renamings []renaming
 	buf       []byte
 
-	locals   []local
-	localOf  map[fingerprint]int32
-	letters  []letter
-	letterOf map[fingerprint]uint32
-	effects  map[uint64]*effect
-	starts   []start
-	startOf  map[fingerprint]uint32
-	records  []record
-	recordOf map[fingerprint]int32
+	parts     []partState
+	partOf    map[fingerprint]int32
+	messages  []message
+	messageOf map[fingerprint]uint32
+	effects   map[uint64]*effect
+	starts    []start
+	startOf   map[fingerprint]uint32
+	records   []record
+	recordOf  map[fingerprint]int32
 
-	seen    printSet
+	seen    fingerprintSet
 	parents []uint32
 	actions []action
-	found   *Result
+	result  *Result
 }
 
 // action is a step of the world.
@@ -145,54 +146,62 @@ const (
 	actDamage
 )
 
-// Run walks through every state that a small world of the real state machines can get into, nearest first, and judges each by S1 to
-// S6 on the contents of records. A violation comes with a shortest way to it.
+// Run visits every reachable state of a small world in breadth-first order, and checks S1 to S6 in
+// each. It stops at the first violation and returns a shortest path to it.
 func Run(o Options) *Result {
 	begun, cpu := time.Now(), simkit.CPUTime()
-	x := &explorer{o: o, renamings: renamings(o.Nodes, !o.NoSymmetry || o.classes != nil), localOf: map[fingerprint]int32{}, letterOf: map[fingerprint]uint32{},
-		effects: map[uint64]*effect{}, startOf: map[fingerprint]uint32{}, recordOf: map[fingerprint]int32{}, found: &Result{}}
+	x := &explorer{
+		options:   o,
+		renamings: renamings(o.Nodes, !o.NoSymmetry || o.classes != nil),
+		partOf:    map[fingerprint]int32{},
+		messageOf: map[fingerprint]uint32{},
+		effects:   map[uint64]*effect{},
+		startOf:   map[fingerprint]uint32{},
+		recordOf:  map[fingerprint]int32{},
+		result:    &Result{},
+	}
 	x.run()
-	f := x.found
-	f.States, f.Parts, f.Letters = len(x.parents), len(x.locals)+len(x.records), len(x.letters)
+	f := x.result
+	f.States, f.Parts, f.Messages = len(x.parents), len(x.parts)+len(x.records), len(x.messages)
 	f.Elapsed, f.CPU = time.Since(begun), simkit.CPUTime()-cpu
 	return f
 }
 
 // root adds the state of a new machine.
 func (x *explorer) root(node bool, part int, inc protocol.Incarnation) int32 {
-	l := local{node: node, part: part, inc: inc, parent: -1}
-	m := &machine{x: x, l: &l, given: map[protocol.LSN]byte{}, recs: map[protocol.Ref][]byte{}}
+	l := partState{node: node, part: part, inc: inc, parent: -1}
+	m := &machine{explorer: x, origin: &l, assigned: map[protocol.LSN]byte{}, recs: map[protocol.Ref][]byte{}}
 	if node {
-		m.shard = protocol.NewShard(inc, x.o.Rules)
+		m.shard = protocol.NewShard(inc, x.options.Rules)
 	}
 	return m.intern(-1, input{})
 }
 
-func (x *explorer) first() *exState {
-	s := &exState{}
+func (x *explorer) first() *state {
+	s := &state{}
 	var e protocol.Ensemble
-	for i := range x.o.Nodes {
+	for i := range x.options.Nodes {
 		s.nodes = append(s.nodes, x.root(true, i, incOf(i, 0)))
 		e = append(e, protocol.Member{Node: protocol.NodeID(rune('a' + i)), Incarnation: incOf(i, 0)})
 	}
-	for i := range x.o.Writers {
+	for i := range x.options.Writers {
 		s.clients = append(s.clients, x.root(false, i, 0))
 	}
 	s.record = x.internRecord(record{ensemble: e, owner: -1})
-	if x.o.Opened {
+	if x.options.Opened {
 		s = x.token(s, 0, e, false)
 		for progress := true; progress; {
 			progress = false
-			if x.locals[s.clients[0]].install != nil {
+			if x.parts[s.clients[0]].install != nil {
 				s, progress = x.installed(s, 0), true
 			}
-			for _, n := range s.letters {
-				to, in := x.letters[n].to, input{inMessage, n}
-				var t *exState
-				if to < x.o.Nodes {
+			for _, n := range s.inFlight {
+				to, in := x.messages[n].to, input{inMessage, n}
+				var t *state
+				if to < x.options.Nodes {
 					t = x.node(s, to, in)
 				} else {
-					t = x.client(s, to-x.o.Nodes, in)
+					t = x.client(s, to-x.options.Nodes, in)
 				}
 				if t != nil {
 					s, progress = t, true
@@ -206,14 +215,14 @@ func (x *explorer) first() *exState {
 
 func (x *explorer) internRecord(r record) int32 {
 	for i, ren := range x.renamings {
-		d := dumper{r: ren, buf: x.buf[:0]}
+		d := dumper{renaming: ren, buf: x.buf[:0]}
 		d.word(3)
 		d.word(uint64(r.epoch))
 		d.word(uint64(r.owner))
 		d.value(reflect.ValueOf(r.ensemble))
 		d.value(reflect.ValueOf(r.history))
 		x.buf = d.buf
-		f := print128(d.buf)
+		f := fingerprintOf(d.buf)
 		if i == 0 {
 			if id, ok := x.recordOf[f]; ok {
 				return id
@@ -227,10 +236,10 @@ func (x *explorer) internRecord(r record) int32 {
 }
 
 func (x *explorer) internStart(s start) uint32 {
-	d := dumper{r: x.renamings[0], buf: x.buf[:0]}
+	d := dumper{renaming: x.renamings[0], buf: x.buf[:0]}
 	d.value(reflect.ValueOf(s))
 	x.buf = d.buf
-	f := print128(d.buf)
+	f := fingerprintOf(d.buf)
 	if id, ok := x.startOf[f]; ok {
 		return id
 	}
@@ -240,42 +249,44 @@ func (x *explorer) internStart(s start) uint32 {
 	return id
 }
 
-// run is the search.
+// run is the breadth-first search. Only the current and the next level are kept as encoded states.
+// For every other state it keeps a fingerprint, the parent and the action, which suffice for a
+// trace.
 func (x *explorer) run() {
-	o := &x.o
+	o := &x.options
 	s := x.first()
-	x.seen.add(x.print(s, false))
+	x.seen.add(x.fingerprint(s, false))
 	if o.classes != nil {
-		o.classes.add(x.print(s, true))
+		o.classes.add(x.fingerprint(s, true))
 	}
 	x.parents, x.actions = append(x.parents, 0), append(x.actions, action{})
 	frontier, next := x.encode(nil, 0, s), []byte(nil)
 	for depth := 0; len(frontier) > 0; depth++ {
-		x.found.Depth = depth
+		x.result.Depth = depth
 		width, done := 0, 0
 		for rest := frontier; len(rest) > 0; {
 			var number uint32
-			var from *exState
+			var from *state
 			number, from, rest = x.decode(rest)
 			done++
-			more := x.successors(from, func(a action, to *exState) bool {
-				x.found.Steps++
-				fresh := x.seen.add(x.print(to, false))
+			more := x.successors(from, func(a action, to *state) bool {
+				x.result.Steps++
+				fresh := x.seen.add(x.fingerprint(to, false))
 				if fresh && o.classes != nil {
-					o.classes.add(x.print(to, true))
+					o.classes.add(x.fingerprint(to, true))
 				}
-				if x.found.Rule == "" && !fresh {
+				if x.result.Rule == "" && !fresh {
 					return true
 				}
 				x.parents, x.actions = append(x.parents, number), append(x.actions, a)
-				if x.found.Rule != "" {
+				if x.result.Rule != "" {
 					return false
 				}
 				next = x.encode(next, uint32(len(x.parents)-1), to)
 				width++
 				return o.MaxStates == 0 || len(x.parents) < o.MaxStates
 			})
-			if x.found.Rule != "" {
+			if x.result.Rule != "" {
 				x.trace(len(x.parents) - 1)
 				return
 			}
@@ -288,15 +299,15 @@ func (x *explorer) run() {
 		}
 		frontier, next = next, frontier[:0]
 	}
-	x.found.Exhausted = true
+	x.result.Exhausted = true
 }
 
 // successors calls visit for each step that the world can take.
-func (x *explorer) successors(s *exState, visit func(action, *exState) bool) bool {
-	o := &x.o
+func (x *explorer) successors(s *state, visit func(action, *state) bool) bool {
+	o := &x.options
 	for c, id := range s.clients {
-		l := x.locals[id]
-		fresh := l.epoch == 0 && (c == 0 || x.locals[s.clients[c-1]].epoch != 0) // writers are alike: the first that is left
+		l := x.parts[id]
+		fresh := l.epoch == 0 && (c == 0 || x.parts[s.clients[c-1]].epoch != 0) // by symmetry
 		live := l.writing && !l.opening && x.records[s.record].owner == c && int(s.reopens) < o.Reopens
 		if int(s.opens) < o.Writers && (fresh || live) {
 			for _, target := range x.targets(s) {
@@ -324,15 +335,15 @@ func (x *explorer) successors(s *exState, visit func(action, *exState) bool) boo
 				}
 			}
 		}
-		if l.opening && l.asked > 0 && l.asked < exAsks {
+		if l.opening && l.asked > 0 && l.asked < maxFetches {
 			if t := x.client(s, c, input{inTick, 0}); t != nil && !visit(action{actTick, uint8(c), 0}, t) {
 				return false
 			}
 		}
 	}
-	for _, n := range s.letters {
-		var t *exState
-		if to := x.letters[n].to; to < o.Nodes {
+	for _, n := range s.inFlight {
+		var t *state
+		if to := x.messages[n].to; to < o.Nodes {
 			t = x.node(s, to, input{inMessage, n})
 		} else {
 			t = x.client(s, to-o.Nodes, input{inMessage, n})
@@ -351,7 +362,7 @@ func (x *explorer) successors(s *exState, visit func(action, *exState) bool) boo
 			}
 		}
 		if int(s.damages) < o.Damages && s.wipes == 0 && x.mayWipe(s, i) {
-			for _, r := range x.locals[s.nodes[i]].stored {
+			for _, r := range x.parts[s.nodes[i]].stored {
 				if t := x.node(s, i, input{inDamage, argOf(r)}); t != nil {
 					t.damages++
 					if !visit(action{actDamage, uint8(i), argOf(r)}, t) {
@@ -369,16 +380,16 @@ func (x *explorer) successors(s *exState, visit func(action, *exState) bool) boo
 	return true
 }
 
-// current returns the members that the recorded nodes are now.
-func (x *explorer) current(s *exState, e protocol.Ensemble) protocol.Ensemble {
+// current returns e with each member's current incarnation.
+func (x *explorer) current(s *state, e protocol.Ensemble) protocol.Ensemble {
 	out := slices.Clone(e)
 	for i := range out {
-		out[i].Incarnation = x.locals[s.nodes[int(out[i].Node[0]-'a')]].inc
+		out[i].Incarnation = x.parts[s.nodes[int(out[i].Node[0]-'a')]].inc
 	}
 	return out
 }
 
-func (x *explorer) targets(s *exState) []protocol.Ensemble {
+func (x *explorer) targets(s *state) []protocol.Ensemble {
 	recorded := x.records[s.record].ensemble
 	out := []protocol.Ensemble{recorded}
 	if now := x.current(s, recorded); !now.Equal(recorded) {
@@ -387,7 +398,7 @@ func (x *explorer) targets(s *exState) []protocol.Ensemble {
 	return out
 }
 
-func (x *explorer) token(s *exState, c int, target protocol.Ensemble, live bool) *exState {
+func (x *explorer) token(s *state, c int, target protocol.Ensemble, live bool) *state {
 	r := x.records[s.record]
 	in := input{inStart, x.internStart(start{r.epoch + 1, r.ensemble, r.history, target})}
 	if live {
@@ -407,8 +418,8 @@ func (x *explorer) token(s *exState, c int, target protocol.Ensemble, live bool)
 	return t
 }
 
-func (x *explorer) installed(s *exState, c int) *exState {
-	l := x.locals[s.clients[c]]
+func (x *explorer) installed(s *state, c int) *state {
+	l := x.parts[s.clients[c]]
 	r := x.records[s.record]
 	if r.owner != c || r.epoch != l.epoch {
 		return x.client(s, c, input{inRefused, 0})
@@ -419,10 +430,10 @@ func (x *explorer) installed(s *exState, c int) *exState {
 	return x.client(&u, c, input{inInstalled, 0})
 }
 
-// client steps a client; nil is a step without any effect.
-func (x *explorer) client(s *exState, c int, in input) *exState {
+// client applies an input to a client. It returns nil if the input has no effect.
+func (x *explorer) client(s *state, c int, in input) *state {
 	e := x.effect(s.clients[c], in)
-	if e.next == s.clients[c] && !x.news(s, e) {
+	if e.next == s.clients[c] && !x.sendsNew(s, e) {
 		return nil
 	}
 	t := s.clone()
@@ -432,20 +443,21 @@ func (x *explorer) client(s *exState, c int, in input) *exState {
 		x.violated("machine", "%s", e.bad)
 	}
 	epoch := uint8(e.epoch)
-	for _, f := range e.gave {
-		t.gave[f.data-'a'] = uint8(x.locals[e.next].reign)
+	for _, f := range e.assigned {
+		t.appendedIn[f.data-'a'] = uint8(x.parts[e.next].writerEpoch)
 	}
 	for _, f := range e.acked {
-		x.found.Commits++
-		x.told(t, f, fmt.Sprintf("w%d", c+1))
+		x.result.Commits++
+		x.observe(t, f, fmt.Sprintf("w%d", c+1))
 		for later := int(epoch) + 1; later < len(t.tails); later++ {
 			if t.tails[later] != 0 && uint8(f.lsn) > t.tails[later]-1 {
-				x.violated("S5", "w%d is told that LSN %d of epoch %d is committed, but epoch %d was opened with tail %d", c+1, f.lsn, epoch, later, t.tails[later]-1)
+				x.violated("S5", "w%d is told that LSN %d of epoch %d is committed, "+
+					"but epoch %d was opened with tail %d", c+1, f.lsn, epoch, later, t.tails[later]-1)
 			}
 		}
 	}
 	if len(e.acked) > 0 {
-		x.kept(t)
+		x.checkStored(t)
 	}
 	if e.opened {
 		x.opened(t, c, e)
@@ -455,19 +467,20 @@ func (x *explorer) client(s *exState, c int, in input) *exState {
 	return t
 }
 
-// push lets a writer's timer fire: that its watermark is under way forces nobody to take it.
-func (x *explorer) push(t *exState, c int) {
-	if l := &x.locals[t.clients[c]]; l.writing && !l.opening {
+// push fires a writer's timer immediately. This hides no behaviour, because the watermark that the
+// writer sends may still be delayed or lost.
+func (x *explorer) push(t *state, c int) {
+	if l := &x.parts[t.clients[c]]; l.writing && !l.opening {
 		e := x.effect(t.clients[c], input{inTick, 0})
 		t.clients[c] = e.next
 		x.sent(t, e.out)
 	}
 }
 
-// node steps a node; nil is a step without any effect.
-func (x *explorer) node(s *exState, i int, in input) *exState {
+// node applies an input to a node. It returns nil if the input has no effect.
+func (x *explorer) node(s *state, i int, in input) *state {
 	e := x.effect(s.nodes[i], in)
-	if e.next == s.nodes[i] && !x.news(s, e) {
+	if e.next == s.nodes[i] && !x.sendsNew(s, e) {
 		return nil
 	}
 	t := s.clone()
@@ -476,17 +489,17 @@ func (x *explorer) node(s *exState, i int, in input) *exState {
 	if e.bad != "" {
 		x.violated("machine", "%s", e.bad)
 	}
-	x.look(t, i)
+	x.checkNode(t, i)
 	x.tidy(t)
 	return t
 }
 
-func (x *explorer) wipe(s *exState, i int) *exState {
+func (x *explorer) wipe(s *state, i int) *state {
 	t := s.clone()
 	t.wipes++
-	_, generation := slotOf(x.locals[s.nodes[i]].inc)
+	_, generation := slotOf(x.parts[s.nodes[i]].inc)
 	t.nodes[i] = x.root(true, i, incOf(i, generation+1))
-	x.kept(t)
+	x.checkStored(t)
 	x.tidy(t)
 	return t
 }

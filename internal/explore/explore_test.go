@@ -6,7 +6,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// TestExploreSmallWorlds walks through whole worlds: nothing is left, and nothing is broken. What must have happened in them has.
+// TestExploreSmallWorlds exhausts several worlds. Each must have takeovers, commits and no
+// violation.
 func TestExploreSmallWorlds(t *testing.T) {
 	worlds := []Options{
 		{Nodes: 3, Qw: 2, Writers: 2, Records: 1},
@@ -28,13 +29,13 @@ func TestExploreSmallWorlds(t *testing.T) {
 	}
 }
 
-// TestExploreSymmetry: worlds that differ in the names of nodes alone are one. Without the reduction the search finds every one of them,
-// and as many as there are up to names; with it, it finds the same number.
+// TestExploreSymmetry checks that the symmetry reduction finds as many states as a full search
+// finds when node names are ignored.
 func TestExploreSymmetry(t *testing.T) {
 	o := Options{Nodes: 3, Qw: 2, Writers: 2, Records: 0, Wipes: 1}
 	with := Run(o)
 	o.NoSymmetry = true
-	o.classes = &printSet{}
+	o.classes = &fingerprintSet{}
 	without := Run(o)
 	t.Logf("%d states, %d up to names; %d found with the reduction", without.States, o.classes.n, with.States)
 	if !with.Exhausted || !without.Exhausted {

@@ -11,7 +11,8 @@ import (
 	"github.com/btrlog/btrlog/internal/simkit"
 )
 
-// fingerprint stands for a value in the explorer. Two fingerprints are added, not chained, so that a set has one whatever its order.
+// fingerprint is a 128-bit hash. Fingerprints combine by addition, so the fingerprint of a set does
+// not depend on the order of its elements.
 type fingerprint struct{ hi, lo uint64 }
 
 func (f fingerprint) plus(g fingerprint) fingerprint {
@@ -26,8 +27,8 @@ func (f fingerprint) minus(g fingerprint) fingerprint {
 
 func (f fingerprint) less(g fingerprint) bool { return f.hi < g.hi || f.hi == g.hi && f.lo < g.lo }
 
-// print128 is the fingerprint of bytes. 128 bits leave a chance of about 1 in 10^20 that two of 10^9 states share one.
-func print128(b []byte) fingerprint {
+// fingerprintOf hashes b. Among 10^9 states, the chance of a collision is about 1 in 10^20.
+func fingerprintOf(b []byte) fingerprint {
 	x, y := simkit.Digest(0x243f6a8885a308d3), simkit.Digest(0x13198a2e03707344)
 	x.Bytes(b)
 	y.Word(0xa4093822299f31d0)
@@ -37,7 +38,7 @@ func print128(b []byte) fingerprint {
 	return fingerprint{uint64(x), uint64(y)}
 }
 
-// renaming is a permutation of the nodes: slot i of the world is called to[i]. Incarnations are renamed with their slot.
+// renaming is a permutation of the nodes that maps slot i to to[i]. Incarnations follow their slot.
 type renaming struct{ to []int }
 
 // slotOf splits an incarnation of the explorer into slot and generation.
@@ -62,7 +63,8 @@ func (r renaming) node(id protocol.NodeID) protocol.NodeID {
 	return protocol.NodeID(rune('a' + r.to[id[0]-'a']))
 }
 
-// renamings returns all permutations of n nodes, the identity first, or the identity alone.
+// renamings returns all permutations of n nodes, starting with the identity. If all is false, it
+// returns only the identity.
 func renamings(n int, all bool) []renaming {
 	id := make([]int, n)
 	for i := range id {
@@ -90,12 +92,15 @@ func renamings(n int, all bool) []renaming {
 	return out
 }
 
-// dumper writes the whole state of a machine, unexported fields too, in a canonical form: what two machines that behave alike have in
-// common. Times are left out, because every timer of the explorer may have fired (zeroTimes); so are words for people. The order of an
-// ensemble is left out: it decides only who is asked first.
+// dumper serializes a machine, including its unexported fields, in a canonical form. It omits
+// details that do not affect the protocol:
+//
+//   - Times, because the explorer assumes that any timer may have fired (see zeroTimes).
+//   - Diagnostic text.
+//   - The order of an ensemble, which only decides which node is asked first.
 type dumper struct {
-	r   renaming
-	buf []byte
+	renaming renaming
+	buf      []byte
 }
 
 var (
@@ -109,14 +114,13 @@ var (
 	typeRules       = reflect.TypeFor[protocol.Rules]()
 )
 
-// sets are slices whose order means nothing.
-var sets = map[string]bool{"contact": true, "Member": true, "NodeID": true, "Incarnation": true}
+// unordered names the element types of slices whose order does not matter.
+var unordered = map[string]bool{"contact": true, "Member": true, "NodeID": true, "Incarnation": true}
 
-// words lists fields that do not affect the protocol: they are only for messages to people, or
-// decide when an opener sends something again. In the explorer, everything that may be sent again
-// is always in flight.
-var words = map[string]bool{"missing": true, "failedIn": true, "out": true, "outbox": true, "refused": true,
-	"pace": true, "copyNo": true}
+// ignoredFields lists the fields that only serve diagnostics or time an opener's retransmissions.
+// The explorer needs no retransmissions, because every message stays in flight.
+var ignoredFields = map[string]bool{"missing": true, "failedIn": true, "out": true, "outbox": true, "refused": true,
+	"pace": true, "copyNo": true, "inFlight": true}
 
 func (d *dumper) word(v uint64) { d.buf = binary.AppendUvarint(d.buf, v) }
 
@@ -126,10 +130,10 @@ func (d *dumper) value(v reflect.Value) {
 	case typeTime, typeRules:
 		return
 	case typeIncarnation:
-		d.word(uint64(d.r.inc(protocol.Incarnation(v.Uint()))))
+		d.word(uint64(d.renaming.inc(protocol.Incarnation(v.Uint()))))
 		return
 	case typeNodeID:
-		d.text(string(d.r.node(protocol.NodeID(v.String()))))
+		d.text(string(d.renaming.node(protocol.NodeID(v.String()))))
 		return
 	case typeError:
 		d.flag(!v.IsNil()) // a machine that failed does nothing more
@@ -160,7 +164,7 @@ func (d *dumper) value(v reflect.Value) {
 		}
 	case reflect.Struct:
 		for i := range t.NumField() {
-			if !words[t.Field(i).Name] {
+			if !ignoredFields[t.Field(i).Name] {
 				d.value(v.Field(i))
 			}
 		}
@@ -170,7 +174,7 @@ func (d *dumper) value(v reflect.Value) {
 			d.buf = append(d.buf, v.Bytes()...)
 			return
 		}
-		if sets[t.Elem().Name()] {
+		if unordered[t.Elem().Name()] {
 			d.sorted(v.Len(), func(i int) { d.value(v.Index(i)) })
 			return
 		}
@@ -217,12 +221,12 @@ func (d *dumper) sorted(n int, item func(i int)) {
 	}
 }
 
-// opener dumps an Opener. From the compare-and-swap on it needs nothing of what it was answered before.
+// opener dumps an Opener. Once it reaches the compare-and-swap, earlier replies no longer matter.
 func (d *dumper) opener(v reflect.Value) {
 	late := protocol.Stage(v.FieldByName("stage").Uint()) >= protocol.StageInstall
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Name; {
-		case words[name]:
+		case ignoredFields[name]:
 		case late && slices.Contains([]string{"choices", "fetching", "fetched", "repairs", "copying", "req"}, name):
 		case late && name == "contacts":
 			contacts := v.Field(i)
@@ -238,12 +242,13 @@ func (d *dumper) opener(v reflect.Value) {
 	}
 }
 
-// writer dumps a Writer, whose members go by their place in the ensemble and whose ring has slots that are not in use.
+// writer dumps a Writer. It identifies members by incarnation instead of by ensemble position, and
+// skips the unused slots of the ring.
 func (d *dumper) writer(v reflect.Value) {
 	cfg := v.FieldByName("cfg")
 	members := cfg.FieldByName("Ensemble")
 	member := func(i int) uint64 {
-		return uint64(d.r.inc(protocol.Incarnation(members.Index(i).FieldByName("Incarnation").Uint())))
+		return uint64(d.renaming.inc(protocol.Incarnation(members.Index(i).FieldByName("Incarnation").Uint())))
 	}
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Name; name {
@@ -259,7 +264,7 @@ func (d *dumper) writer(v reflect.Value) {
 				d.value(nodes.Index(i))
 			})
 		default:
-			if !words[name] {
+			if !ignoredFields[name] {
 				d.value(v.Field(i))
 			}
 		}
@@ -288,14 +293,15 @@ func (d *dumper) slot(s reflect.Value, n int, member func(int) uint64) {
 	}
 }
 
-// forget makes a writer forget what decides only when it sends something again: which watermark a node is known to hold, what was sent to
-// it, whether it lacks the epoch, who else holds what is committed. In the explorer everything that may be sent again is under way for ever.
+// forget resets the writer's state that only controls retransmissions. For each node, that is its
+// known watermark, the ranges sent to it, whether it has activated the epoch, and which committed
+// records it stores. The explorer needs none of this, because every message stays in flight.
 func forget(w *protocol.Writer) {
 	if w == nil {
 		return
 	}
 	v := reflect.ValueOf(w).Elem()
-	nodes, ring, committed := v.FieldByName("nodes"), v.FieldByName("ring"), v.FieldByName("clsn").Uint()
+	nodes, ring, committed := v.FieldByName("nodes"), v.FieldByName("ring"), v.FieldByName("committed").Uint()
 	for x := v.FieldByName("low").Uint(); x <= committed; x++ {
 		s := ring.Index(int(x & uint64(ring.Len()-1)))
 		*(*uint16)(unsafe.Pointer(s.FieldByName("acks").UnsafeAddr())) = 0
@@ -303,16 +309,16 @@ func forget(w *protocol.Writer) {
 	}
 	for i := range nodes.Len() {
 		n := nodes.Index(i)
-		for _, name := range []string{"wm", "wmSent", "sent", "resent", "sealed", "end"} {
+		for _, name := range []string{"watermark", "watermarkSent", "sent", "resent", "sealed", "end"} {
 			*(*protocol.LSN)(unsafe.Pointer(n.FieldByName(name).UnsafeAddr())) = 0
 		}
-		*(*protocol.LSN)(unsafe.Pointer(n.FieldByName("lo").UnsafeAddr())) = protocol.LSN(committed) + 1
+		*(*protocol.LSN)(unsafe.Pointer(n.FieldByName("firstUnacked").UnsafeAddr())) = protocol.LSN(committed) + 1
 		*(*bool)(unsafe.Pointer(n.FieldByName("activated").UnsafeAddr())) = true
 	}
 }
 
-// zeroTimes sets every time in a machine to zero, but for deadlines: before each step every timer may have fired, so that what a machine
-// does depends on nothing that the dump leaves out.
+// zeroTimes sets every time in a machine to zero, except deadlines. All timers are then due before
+// each step, so the machine's behaviour does not depend on the times that the dump omits.
 func zeroTimes(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:

@@ -9,14 +9,18 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// TestExploreFindsMutants: a broken rule is found, with a way that is a shortest one, and the same each time.
+// TestExploreFindsMutants checks that the explorer finds a broken rule, by the same path each time.
 func TestExploreFindsMutants(t *testing.T) {
 	for _, c := range []struct {
 		rules  protocol.Rules
 		o      Options
 		broken string
 	}{
-		{protocol.Rules{WatermarkBeforeActivate: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 2, Opened: true}, "S4"},
+		{
+			protocol.Rules{WatermarkBeforeActivate: true},
+			Options{Nodes: 3, Qw: 2, Writers: 2, Records: 2, Opened: true},
+			"S4",
+		},
 		{protocol.Rules{ReadWithoutFence: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
 		{protocol.Rules{NoRepair: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
 		{protocol.Rules{CommitBelowQuorum: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
@@ -27,7 +31,8 @@ func TestExploreFindsMutants(t *testing.T) {
 		if !strings.HasPrefix(f.Rule, c.broken) || len(f.Trace) == 0 || f.Exhausted {
 			t.Errorf("%+v: %q after %d steps", c.rules, f.Rule, len(f.Trace))
 		}
-		if again := Run(c.o); strings.Join(again.Trace, "\n") != strings.Join(f.Trace, "\n") || again.States != f.States {
+		if again := Run(c.o); strings.Join(again.Trace, "\n") != strings.Join(f.Trace, "\n") ||
+			again.States != f.States {
 			t.Errorf("%+v: another way the second time", c.rules)
 		}
 	}

@@ -10,25 +10,27 @@ import (
 	"github.com/btrlog/btrlog/internal/simkit"
 )
 
-// The explorer's world is a tuple of parts: a part is one node (its process and its disk), one client (its opener and its writer), or
-// the log's record. Each state that a part can be in is known by a number, and so is each message. What an input does to a part in a
-// state is worked out once, by the real machine, and remembered; a step of the world is then a look into a table.
+// The world is a tuple of parts. A part is a node (process and disk), a client (opener and writer),
+// or the log's metadata record. Each distinct part state and each distinct message gets a number.
+// The real state machine computes the effect of an input on a part state once. After that, the step
+// is a table lookup.
 //
-// A machine cannot be copied, so a part is brought into a state by feeding a new machine what led there first.
+// State machines cannot be copied. To recreate a state, the explorer replays the inputs that first
+// led to it on a new machine.
 
 // inputKind is a kind of input of a part.
 type inputKind uint8
 
 const (
 	inMessage   inputKind = iota
-	inStart               // client: a token was taken; a new process opens the log
-	inReopen              // client: a token was taken; the live writer opens its log again
+	inStart               // client: a new process has acquired a token and opens the log
+	inReopen              // client: the live writer has acquired a token and reopens its log
 	inInstalled           // client: the compare-and-swap took effect
-	inRefused             // client: it did not, the token is another's
+	inRefused             // client: the compare-and-swap failed, another client has the token
 	inAppend
 	inTick
 	inRestart // node: the process dies and starts again on its disk
-	inDamage  // node: and one record there cannot be read any more
+	inDamage  // node: like inRestart, but one record becomes unreadable
 )
 
 // input is one input of a part; arg is a message, a start, or the content of an append.
@@ -37,7 +39,7 @@ type input struct {
 	arg  uint32
 }
 
-// start is what an open begins with.
+// start holds the arguments of an open.
 type start struct {
 	epoch    protocol.Epoch
 	recorded protocol.Ensemble
@@ -45,8 +47,8 @@ type start struct {
 	target   protocol.Ensemble
 }
 
-// local is a state of a part.
-type local struct {
+// partState is one state of a node or a client.
+type partState struct {
 	node   bool
 	part   int // slot of the node, or number of the client
 	inc    protocol.Incarnation
@@ -54,20 +56,21 @@ type local struct {
 	in     input
 	prints []fingerprint // under each renaming
 
-	// Of a node: what a reader is served, and what it holds, as one bit for each LSN and content.
+	// Node fields: the records that it serves to readers, and the records that it stores. The mask
+	// holds has one bit per LSN and content.
 	served []fact
 	holds  uint64
 	stored []protocol.Ref
-	// Of a client.
-	epoch    protocol.Epoch    // its last token
-	reign    protocol.Epoch    // under which it writes
-	target   protocol.Ensemble // of its open under way
-	opening  bool
-	writing  bool
-	install  *protocol.Install // wanted
-	promised protocol.Epoch    // of a node
-	stage    protocol.Stage
-	asked    uint64
+	// Client fields.
+	epoch       protocol.Epoch    // its last token
+	writerEpoch protocol.Epoch    // the epoch of its writer
+	target      protocol.Ensemble // the ensemble that its current open will install
+	opening     bool
+	writing     bool
+	install     *protocol.Install // the pending compare-and-swap
+	promised    protocol.Epoch    // nodes only
+	stage       protocol.Stage
+	asked       uint64
 }
 
 // fact is a record at its LSN.
@@ -78,65 +81,65 @@ type fact struct {
 
 func (f fact) bit() uint64 { return 1 << (uint(f.lsn)*8 + uint(f.data-'a')) }
 
-// effect is what an input does.
+// effect is the result of applying an input to a part state.
 type effect struct {
-	next   int32
-	out    []uint32 // messages
-	acked  []fact   // told to the writer's client
-	gave   []fact
-	opened bool // an open completed, with tail
-	epoch  protocol.Epoch
-	tail   protocol.LSN
-	// status of the answer of a node to a request, for what may be forgotten
+	next     int32
+	out      []uint32 // messages
+	acked    []fact   // acknowledged to the application
+	assigned []fact
+	opened   bool // an open completed, with tail
+	epoch    protocol.Epoch
+	tail     protocol.LSN
+	// final is set if the node accepted the request or refused it permanently. See idle.
 	final bool
 	bad   string
 }
 
-// letter is a message with its way.
-type letter struct {
-	m        protocol.Message
+// message is a protocol message with its sender and receiver.
+type message struct {
+	body     protocol.Message
 	from, to int // node slot, or nodes + client
 	prints   []fingerprint
 	epoch    protocol.Epoch
 	inc      protocol.Incarnation
 }
 
-// machine is a part brought to life.
+// machine holds the real state machines of one part.
 type machine struct {
-	x *explorer
-	l *local
+	explorer *explorer
+	origin   *partState
 
 	shard *protocol.Shard
 	state []byte
 	recs  map[protocol.Ref][]byte
 
-	opener *protocol.Opener
-	writer *protocol.Writer
-	given  map[protocol.LSN]byte
-	told   protocol.LSN
-	epoch  protocol.Epoch
-	target protocol.Ensemble
+	opener   *protocol.Opener
+	writer   *protocol.Writer
+	assigned map[protocol.LSN]byte
+	reported protocol.LSN
+	epoch    protocol.Epoch
+	target   protocol.Ensemble
 
 	install *protocol.Install
 	stopped bool
 }
 
-// exNow is the time at which everything happens; every timer has fired.
-const exNow = 1000 * protocol.Millisecond
+// now is the time of every step. It is late enough for every timer to be due.
+const now = 1000 * protocol.Millisecond
 
 func (x *explorer) build(id int32) *machine {
 	var path []input
-	l := &x.locals[id]
+	l := &x.parts[id]
 	at := l
 	for at.parent >= 0 {
 		path = append(path, at.in)
-		at = &x.locals[at.parent]
+		at = &x.parts[at.parent]
 	}
-	m := &machine{x: x, l: l}
+	m := &machine{explorer: x, origin: l}
 	if l.node {
-		m.shard, m.recs = protocol.NewShard(l.inc, x.o.Rules), map[protocol.Ref][]byte{}
+		m.shard, m.recs = protocol.NewShard(l.inc, x.options.Rules), map[protocol.Ref][]byte{}
 	} else {
-		m.given = map[protocol.LSN]byte{}
+		m.assigned = map[protocol.LSN]byte{}
 	}
 	for _, in := range slices.Backward(path) {
 		m.step(in)
@@ -144,9 +147,9 @@ func (x *explorer) build(id int32) *machine {
 	return m
 }
 
-// step feeds one input and returns what the machine sent.
-func (m *machine) step(in input) (e effect, out []letter) {
-	if m.l.node {
+// step applies one input and returns its effect and the messages sent.
+func (m *machine) step(in input) (e effect, out []message) {
+	if m.origin.node {
 		if m.shard != nil {
 			zeroTimes(reflect.ValueOf(m.shard))
 		}
@@ -158,35 +161,35 @@ func (m *machine) step(in input) (e effect, out []letter) {
 	return m.stepClient(in)
 }
 
-func (m *machine) stepNode(in input) (e effect, out []letter) {
+func (m *machine) stepNode(in input) (e effect, out []message) {
 	if in.kind == inDamage {
 		m.recs[refOf(in.arg)] = []byte{0}
 	}
 	if in.kind == inRestart || in.kind == inDamage {
-		m.shard = protocol.NewShard(m.l.inc, m.x.o.Rules)
+		m.shard = protocol.NewShard(m.origin.inc, m.explorer.options.Rules)
 		if m.state == nil {
 			return e, nil
 		}
-		if err := m.shard.Restore(exLog, m.state); err != nil {
+		if err := m.shard.Restore(logID, m.state); err != nil {
 			e.bad = err.Error()
 			return e, nil
 		}
 		for _, r := range m.refs() {
-			if _, err := m.shard.RestoreRecord(exLog, r.Label, r.LSN, m.recs[r], exNow); err != nil {
+			if _, err := m.shard.RestoreRecord(logID, r.Label, r.LSN, m.recs[r], now); err != nil {
 				e.bad = err.Error()
 				return e, nil
 			}
 		}
-		m.shard.RestoreDone(exLog)
+		m.shard.RestoreDone(logID)
 		return e, nil
 	}
-	msg := &m.x.letters[in.arg]
+	msg := &m.explorer.messages[in.arg]
 	var o protocol.Out
-	if w, ok := msg.m.(openWithTail); ok {
-		m.shard.Step(exNow, protocol.Peer(msg.from), w.Open, &o)
-		m.shard.Step(exNow, protocol.Peer(msg.from), w.read, &o)
+	if w, ok := msg.body.(openWithTail); ok {
+		m.shard.Step(now, protocol.Peer(msg.from), w.Open, &o)
+		m.shard.Step(now, protocol.Peer(msg.from), w.read, &o)
 	} else {
-		m.shard.Step(exNow, protocol.Peer(msg.from), msg.m.(protocol.Request), &o)
+		m.shard.Step(now, protocol.Peer(msg.from), msg.body.(protocol.Request), &o)
 	}
 	m.shard.Finish(&o)
 	for _, t := range o.Trims {
@@ -202,7 +205,8 @@ func (m *machine) stepNode(in input) (e effect, out []letter) {
 	for _, s := range o.State {
 		m.state = slices.Clone(s.Value)
 	}
-	// A refusal for good is lost always: a client who never hears of it goes on, and can do all that one who does can do, who stops.
+	// Always drop permanent refusals. A client that receives one merely stops, so a client that
+	// never receives it covers all the same behaviours.
 	for i := range o.Acks {
 		a := o.Acks[i].Ack
 		if a.Status == protocol.StatusFenced || a.Status == protocol.StatusWrongIncarnation {
@@ -212,7 +216,7 @@ func (m *machine) stepNode(in input) (e effect, out []letter) {
 		a.CLSN, a.Activated = 0, 0 // see forget
 		a.Promised = 0
 		e.final = a.Status == protocol.StatusOK
-		out = append(out, letter{m: &a, from: m.l.part, to: int(o.Acks[i].To), epoch: a.Epoch})
+		out = append(out, message{body: &a, from: m.origin.part, to: int(o.Acks[i].To), epoch: a.Epoch})
 	}
 	for i := range o.Replies {
 		r := &o.Replies[i]
@@ -221,10 +225,10 @@ func (m *machine) stepNode(in input) (e effect, out []letter) {
 			e.final = true
 			continue
 		}
-		l := letter{m: r.Msg, from: m.l.part, to: int(r.To), epoch: msg.epoch}
+		l := message{body: r.Msg, from: m.origin.part, to: int(r.To), epoch: msg.epoch}
 		if f, ok := r.Msg.(*protocol.FetchReply); ok && i > 0 {
-			// The promise alone is in out too: the tail may be lost.
-			l.m = promiseWithTail{out[len(out)-1].m.(*protocol.OpenReply), f}
+			// The promise is also sent alone, because the tail may be lost.
+			l.body = promiseWithTail{out[len(out)-1].body.(*protocol.OpenReply), f}
 		}
 		out = append(out, l)
 	}
@@ -237,7 +241,7 @@ func refOf(arg uint32) protocol.Ref {
 }
 func argOf(r protocol.Ref) uint32 { return uint32(r.Label)*16 + uint32(r.LSN) }
 
-// refs lists what is stored, in order.
+// refs lists the stored records in order.
 func (m *machine) refs() []protocol.Ref {
 	refs := make([]protocol.Ref, 0, len(m.recs))
 	for r := range m.recs {
@@ -258,11 +262,11 @@ func (m *machine) fill(r *protocol.ReplyOut) {
 	}
 }
 
-// look reads a node as readers do, and notes what it shows.
-func (m *machine) look(l *local) {
+// inspect reads a node as a reader would, and saves the results in l.
+func (m *machine) inspect(l *partState) {
 	read := func(raw bool) []protocol.Record {
 		var o protocol.Out
-		m.shard.Step(exNow, 0, &protocol.Read{Log: exLog, From: 1, To: exMaxLSN, MaxBytes: 1 << 20, Raw: raw}, &o)
+		m.shard.Step(now, 0, &protocol.Read{Log: logID, From: 1, To: maxLSN, MaxBytes: 1 << 20, Raw: raw}, &o)
 		m.fill(&o.Replies[0])
 		return o.Replies[0].Msg.(*protocol.ReadReply).Records
 	}
@@ -273,55 +277,66 @@ func (m *machine) look(l *local) {
 		l.holds |= fact{r.LSN, r.Data[0]}.bit()
 	}
 	l.stored = m.refs()
-	if st, ok := m.shard.Log(exLog); ok {
+	if st, ok := m.shard.Log(logID); ok {
 		l.promised = st.Promised
 	}
 }
 
-func (m *machine) stepClient(in input) (e effect, out []letter) {
-	x := m.x
+func (m *machine) stepClient(in input) (e effect, out []message) {
+	x := m.explorer
 	held := 0
 	switch in.kind {
 	case inStart, inReopen:
 		s := &x.starts[in.arg]
 		tail := 0
-		if x.o.Tails {
+		if x.options.Tails {
 			tail = 1 << 10
 		}
 		m.epoch, m.target, m.install = s.epoch, s.target, nil
 		if in.kind == inStart {
-			m.writer, m.given = nil, map[protocol.LSN]byte{}
+			m.writer, m.assigned = nil, map[protocol.LSN]byte{}
 		} else if err := m.writer.TokenTaken(s.epoch); err != nil {
 			return e, nil
 		}
-		op, err := protocol.NewOpener(protocol.OpenerConfig{Log: exLog, Epoch: s.epoch, Recorded: s.recorded, Qw: x.o.Qw, History: s.history, Target: s.target,
-			TargetQw: x.o.Qw, BlockBytes: 1 << 10, TailBytes: tail, Deadline: 1 << 60, Rules: x.o.Rules,
-			Settings: protocol.Settings{Name: "log", Window: 16, SegmentBytes: protocol.MinSegmentBytes}})
+		op, err := protocol.NewOpener(protocol.OpenerConfig{
+			Log:        logID,
+			Epoch:      s.epoch,
+			Recorded:   s.recorded,
+			Qw:         x.options.Qw,
+			History:    s.history,
+			Target:     s.target,
+			TargetQw:   x.options.Qw,
+			BlockBytes: 1 << 10,
+			TailBytes:  tail,
+			Deadline:   1 << 60,
+			Rules:      x.options.Rules,
+			Settings:   protocol.Settings{Name: "log", Window: 16, SegmentBytes: protocol.MinSegmentBytes},
+		})
 		if err != nil {
 			e.bad = err.Error()
 			return e, nil
 		}
 		m.opener = op
-		op.Start(exNow)
+		op.Start(now)
 	case inMessage:
-		msg := x.letters[in.arg].m
+		msg := x.messages[in.arg].body
 		var tail *protocol.FetchReply
 		if w, ok := msg.(promiseWithTail); ok {
 			msg, tail = w.OpenReply, w.read
 		}
 		reply := msg.(protocol.Reply)
 		if r, ok := reply.(*protocol.OpenReply); ok {
-			mine := *r // an opener keeps it, and notes there what it learns later
+			mine := *r // copied, because the opener keeps and modifies it
 			reply = &mine
 		}
 		if m.opener != nil {
-			m.opener.Handle(exNow, reply)
+			m.opener.Handle(now, reply)
 			if tail != nil {
-				m.opener.Handle(exNow, tail)
+				m.opener.Handle(now, tail)
 			}
 		}
 		if m.writer != nil {
-			m.writer.Handle(exNow, reply)
+			m.writer.Handle(now, reply)
 		}
 	case inInstalled, inRefused:
 		var err error
@@ -329,41 +344,41 @@ func (m *machine) stepClient(in input) (e effect, out []letter) {
 			err = protocol.ErrFenced
 		}
 		m.install = nil
-		m.opener.Installed(exNow, err)
+		m.opener.Installed(now, err)
 	case inAppend:
 		data := []byte{byte(in.arg)}
-		lsn, err := m.writer.Append(exNow, data)
+		lsn, err := m.writer.Append(now, data)
 		if err == nil {
-			m.given[lsn] = data[0]
-			e.gave = append(e.gave, fact{lsn, data[0]})
+			m.assigned[lsn] = data[0]
+			e.assigned = append(e.assigned, fact{lsn, data[0]})
 		}
 	case inTick:
 		if m.writer != nil {
 			held = m.writer.Held()
 		}
 		if m.opener != nil {
-			m.opener.Tick(exNow)
+			m.opener.Tick(now)
 		} else if m.writer != nil {
-			m.writer.Tick(exNow)
+			m.writer.Tick(now)
 		}
 	}
 	m.pump(&e, &out, in.kind == inTick, held)
 	return e, out
 }
 
-// pump takes what a client's machines want: what they send, the compare-and-swap, a completed open, a raised watermark. held is how many
-// records the writer held before a tick.
-func (m *machine) pump(e *effect, out *[]letter, tick bool, held int) {
-	x := m.x
-	from := x.o.Nodes + m.l.part
+// pump collects the outputs of a client's machines: messages, a compare-and-swap, a completed open
+// and new commits. The argument held is how many records the writer held back before a tick.
+func (m *machine) pump(e *effect, out *[]message, tick bool, held int) {
+	x := m.explorer
+	from := x.options.Nodes + m.origin.part
 	if o := m.opener; o != nil {
 		for _, s := range o.Sends(nil) {
 			if f, ok := s.Msg.(*protocol.Fetch); ok && f.From == 0 {
 				l := &(*out)[len(*out)-1] // Open, to the same node
-				l.m = openWithTail{l.m.(*protocol.Open), f}
+				l.body = openWithTail{l.body.(*protocol.Open), f}
 				continue
 			}
-			*out = append(*out, letter{m: s.Msg, from: from, to: int(s.To[0] - 'a'), epoch: m.epoch})
+			*out = append(*out, message{body: s.Msg, from: from, to: int(s.To[0] - 'a'), epoch: m.epoch})
 		}
 		if i := o.PendingInstall(); i != nil {
 			m.install = i
@@ -376,21 +391,21 @@ func (m *machine) pump(e *effect, out *[]letter, tick bool, held int) {
 			m.opener = nil
 		case o.Result() != nil:
 			cfg := o.Result().Config
-			if cfg.Flights = x.o.Flights; cfg.Flights == 0 {
-				cfg.Flights = exFlights
+			if cfg.Flights = x.options.Flights; cfg.Flights == 0 {
+				cfg.Flights = maxFlights
 			}
 			m.opener = nil
 			e.opened, e.epoch, e.tail = true, cfg.Epoch, cfg.Tail
 			if m.writer != nil {
-				if m.writer.Reopened(exNow, cfg) == nil { // a refusal is the writer's end, which its error says
-					for lsn := cfg.Tail + 1; lsn <= exMaxLSN; lsn++ {
-						if c := m.given[lsn]; c != 0 {
-							e.gave = append(e.gave, fact{lsn, c}) // given out again, under the new epoch
+				if m.writer.Reopened(now, cfg) == nil { // on failure, the writer's Err is set
+					for lsn := cfg.Tail + 1; lsn <= maxLSN; lsn++ {
+						if c := m.assigned[lsn]; c != 0 {
+							e.assigned = append(e.assigned, fact{lsn, c}) // assigned again in the new epoch
 						}
 					}
 				}
-			} else if w, err := protocol.NewWriter(cfg, exNow); err == nil {
-				m.writer, m.told = w, cfg.Tail
+			} else if w, err := protocol.NewWriter(cfg, now); err == nil {
+				m.writer, m.reported = w, cfg.Tail
 			} else {
 				e.bad = err.Error()
 			}
@@ -402,28 +417,28 @@ func (m *machine) pump(e *effect, out *[]letter, tick bool, held int) {
 	}
 	for _, s := range w.TakeSends(nil) {
 		to := w.Ensemble()[s.Node]
-		l := letter{from: from, to: int(to.Node[0] - 'a'), epoch: w.Epoch()}
+		l := message{from: from, to: int(to.Node[0] - 'a'), epoch: w.Epoch()}
 		switch s.Kind {
 		case protocol.SendAppend:
 			if tick && s.From < w.Next()-protocol.LSN(held) {
-				continue // it is under way already: nothing is ever lost for good
+				continue // a retransmission; the original is still in flight
 			}
 			a := &protocol.Append{}
 			w.Fill(s, a, nil)
 			if a.Count == 0 {
 				continue
 			}
-			l.m = a
+			l.body = a
 		default:
-			l.m = w.Message(s)
+			l.body = w.Message(s)
 		}
 		*out = append(*out, l)
 	}
-	w.NeedsRecordCheck() // one who never looks at the record is the bolder writer
-	for m.told < w.Committed() {
-		m.told++
-		if c, ok := m.given[m.told]; ok {
-			e.acked = append(e.acked, fact{m.told, c})
+	w.NeedsRecordCheck() // ignored: a writer that never checks the metadata has more behaviours
+	for m.reported < w.Committed() {
+		m.reported++
+		if c, ok := m.assigned[m.reported]; ok {
+			e.acked = append(e.acked, fact{m.reported, c})
 		}
 		e.epoch = w.Epoch()
 	}
@@ -432,28 +447,37 @@ func (m *machine) pump(e *effect, out *[]letter, tick bool, held int) {
 	}
 }
 
-// print notes the state that a machine is in and returns its number.
+// intern returns the number of the machine's current state, adding the state if it is new.
 func (m *machine) intern(parent int32, in input) int32 {
-	x := m.x
-	d := dumper{r: x.renamings[0], buf: x.buf[:0]}
+	x := m.explorer
+	d := dumper{renaming: x.renamings[0], buf: x.buf[:0]}
 	m.dump(&d)
 	x.buf = d.buf
-	key := print128(d.buf)
-	if id, ok := x.localOf[key]; ok {
+	key := fingerprintOf(d.buf)
+	if id, ok := x.partOf[key]; ok {
 		return id
 	}
-	l := local{node: m.l.node, part: m.l.part, inc: m.l.inc, parent: parent, in: in, prints: []fingerprint{key}, epoch: m.epoch, install: m.install}
+	l := partState{
+		node:    m.origin.node,
+		part:    m.origin.part,
+		inc:     m.origin.inc,
+		parent:  parent,
+		in:      in,
+		prints:  []fingerprint{key},
+		epoch:   m.epoch,
+		install: m.install,
+	}
 	for _, r := range x.renamings[1:] {
-		d := dumper{r: r, buf: x.buf[:0]}
+		d := dumper{renaming: r, buf: x.buf[:0]}
 		m.dump(&d)
 		x.buf = d.buf
-		l.prints = append(l.prints, print128(d.buf))
+		l.prints = append(l.prints, fingerprintOf(d.buf))
 	}
 	if l.node {
-		m.look(&l)
+		m.inspect(&l)
 	} else {
 		if m.writer != nil && m.writer.Err() == nil {
-			l.reign = m.writer.Epoch()
+			l.writerEpoch = m.writer.Epoch()
 		}
 		l.opening, l.writing = m.opener != nil, m.writer != nil && m.writer.Err() == nil
 		if l.opening {
@@ -461,18 +485,18 @@ func (m *machine) intern(parent int32, in input) int32 {
 			l.asked = reflect.ValueOf(m.opener).Elem().FieldByName("req").Uint()
 		}
 	}
-	id := int32(len(x.locals))
-	x.locals = append(x.locals, l)
-	x.localOf[key] = id
+	id := int32(len(x.parts))
+	x.parts = append(x.parts, l)
+	x.partOf[key] = id
 	return id
 }
 
 func (m *machine) dump(d *dumper) {
-	if m.l.node {
+	if m.origin.node {
 		d.word(1)
-		d.word(uint64(d.r.to[m.l.part]))
+		d.word(uint64(d.renaming.to[m.origin.part]))
 		d.value(reflect.ValueOf(m.shard))
-		d.text(string(m.renamedState(d.r)))
+		d.text(string(m.renamedState(d.renaming)))
 		refs := m.refs()
 		d.sorted(len(refs), func(i int) {
 			d.word(uint64(refs[i].Label))
@@ -482,7 +506,7 @@ func (m *machine) dump(d *dumper) {
 		return
 	}
 	d.word(2)
-	d.word(uint64(m.l.part))
+	d.word(uint64(m.origin.part))
 	d.word(uint64(m.epoch))
 	d.flag(m.opener != nil)
 	if m.opener != nil {
@@ -493,63 +517,63 @@ func (m *machine) dump(d *dumper) {
 	d.flag(m.writer != nil)
 	if m.writer != nil {
 		if m.writer.Err() != nil && m.opener == nil {
-			d.word(3) // a writer that has lost does nothing more
+			d.word(3) // a failed writer does nothing more
 			return
 		}
 		d.value(reflect.ValueOf(m.writer).Elem())
 	}
-	d.word(uint64(m.told))
-	for lsn := protocol.LSN(1); lsn <= exMaxLSN; lsn++ {
-		d.word(uint64(m.given[lsn]))
+	d.word(uint64(m.reported))
+	for lsn := protocol.LSN(1); lsn <= maxLSN; lsn++ {
+		d.word(uint64(m.assigned[lsn]))
 	}
 }
 
-// renamedState is the node's state value as a node of another name would have it.
+// renamedState dumps the node's durable state under a renaming.
 func (m *machine) renamedState(r renaming) []byte {
 	if m.state == nil {
 		return nil
 	}
-	s := protocol.NewShard(m.l.inc, protocol.Rules{})
-	if err := s.Restore(exLog, m.state); err != nil {
+	s := protocol.NewShard(m.origin.inc, protocol.Rules{})
+	if err := s.Restore(logID, m.state); err != nil {
 		return []byte(err.Error())
 	}
-	d := dumper{r: r}
+	d := dumper{renaming: r}
 	d.value(reflect.ValueOf(s))
 	return d.buf
 }
 
-// post notes a message and returns its number.
-func (x *explorer) post(l letter) uint32 {
+// internMessage returns the number of a message, adding the message if it is new.
+func (x *explorer) internMessage(l message) uint32 {
 	var first fingerprint
 	for i, r := range x.renamings {
-		d := dumper{r: r, buf: x.buf[:0]}
+		d := dumper{renaming: r, buf: x.buf[:0]}
 		to, from := l.to, l.from
-		if to < x.o.Nodes {
+		if to < x.options.Nodes {
 			to = r.to[to]
 		}
-		if from < x.o.Nodes {
+		if from < x.options.Nodes {
 			from = r.to[from]
 		}
 		d.word(uint64(to))
 		d.word(uint64(from))
-		d.value(reflect.ValueOf(&l.m).Elem())
+		d.value(reflect.ValueOf(&l.body).Elem())
 		x.buf = d.buf
-		f := print128(d.buf)
+		f := fingerprintOf(d.buf)
 		if i == 0 {
-			if id, ok := x.letterOf[f]; ok {
+			if id, ok := x.messageOf[f]; ok {
 				return id
 			}
 			first = f
 		}
 		l.prints = append(l.prints, f)
 	}
-	id := uint32(len(x.letters))
-	x.letters = append(x.letters, l)
-	x.letterOf[first] = id
+	id := uint32(len(x.messages))
+	x.messages = append(x.messages, l)
+	x.messageOf[first] = id
 	return id
 }
 
-// effect works out what an input does to a part in a state, or remembers it.
+// effect returns the effect of an input on a part state. Results are cached.
 func (x *explorer) effect(id int32, in input) *effect {
 	key := uint64(id)<<32 | uint64(in.kind)<<28 | uint64(in.arg)
 	if e, ok := x.effects[key]; ok {
@@ -558,12 +582,12 @@ func (x *explorer) effect(id int32, in input) *effect {
 	m := x.build(id)
 	e, out := m.step(in)
 	for _, l := range out {
-		n := x.post(l)
+		n := x.internMessage(l)
 		if !slices.Contains(e.out, n) {
 			e.out = append(e.out, n)
 		}
 	}
-	if !m.l.node {
+	if !m.origin.node {
 		forget(m.writer)
 	}
 	e.next = m.intern(id, in)
@@ -571,12 +595,12 @@ func (x *explorer) effect(id int32, in input) *effect {
 	return &e
 }
 
-func (x *explorer) describe(l *letter) string {
+func (x *explorer) describe(l *message) string {
 	name := func(i int) string {
-		if i < x.o.Nodes {
+		if i < x.options.Nodes {
 			return string(rune('a' + i))
 		}
-		return fmt.Sprintf("w%d", i-x.o.Nodes+1)
+		return fmt.Sprintf("w%d", i-x.options.Nodes+1)
 	}
-	return fmt.Sprintf("%s → %s: %s", name(l.from), name(l.to), simkit.Describe(l.m))
+	return fmt.Sprintf("%s → %s: %s", name(l.from), name(l.to), simkit.Describe(l.body))
 }

@@ -9,89 +9,90 @@ import (
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
-// In some worlds, the nodes' addresses change: a node restarts at another node's address or at a
-// new one. A client knows the addresses that the nodes' records had when it last read them. When it
-// reads them again is decided by protocol.Finder, as in the client library.
+// In some worlds, a node restarts at another node's address or at a new one. A client knows only
+// the addresses that it last read from the nodes' metadata records. As in the client library,
+// protocol.Finder decides when to read them again.
 
 // whereabouts is what a client knows about a node's location.
 type whereabouts struct {
-	at      int                  // address
-	inc     protocol.Incarnation // the incarnation that its record named
-	look    protocol.Finder
-	asked   protocol.Time // first message since its last answer; 0: none
-	refused protocol.Time // first refusal for a wrong incarnation since its record was read; 0: none
+	address int                  // address
+	inc     protocol.Incarnation // the incarnation in the node's metadata record
+	finder  protocol.Finder
+	asked   protocol.Time // time of the first request since the last reply; 0: none
+	refused protocol.Time // time of the first wrong-incarnation refusal since the last lookup; 0: none
 }
 
-// silentFor is how long a node may be silent before a client reads its record again.
+// silentFor is how long a node may be silent before a client looks up its address again.
 const silentFor = second
 
-// addressee returns the node that receives what the client sends to a node, or nil if nobody is at
-// the address that the client knows.
+// addressee returns the node that is now at the address that the client has for the given ID. It
+// returns nil if that address is vacant.
 func (c *client) addressee(to protocol.NodeID) *node {
-	w := c.w
-	if !w.p.addresses {
+	w := c.world
+	if !w.params.addresses {
 		return w.byID[to]
 	}
-	b := c.book[to]
+	b := c.addresses[to]
 	if b == nil {
-		b = &whereabouts{at: w.byID[to].at, inc: w.byID[to].inc} // its record was read when the client began
-		c.book[to] = b
+		b = &whereabouts{address: w.byID[to].address, inc: w.byID[to].inc} // as if looked up when the client started
+		c.addresses[to] = b
 	}
 	if b.asked == 0 {
 		b.asked = w.now
 	} else if w.now-b.asked > silentFor {
 		c.unexpected(to)
 	}
-	return w.places[b.at]
+	return w.byAddress[b.address]
 }
 
-// heard notes which node answered from an address, and draws conclusions about where nodes are.
+// heard notes which node replied from an address. If the client expected another node there, it
+// looks that node up again.
 func (c *client) heard(from endpoint, h wire.Header, m protocol.Message) {
-	w := c.w
-	if !w.p.addresses || int(from) >= len(w.nodes) {
+	w := c.world
+	if !w.params.addresses || int(from) >= len(w.nodes) {
 		return
 	}
 	a, _ := m.(*protocol.Ack)
 	if a != nil && a.Status == protocol.StatusWrongIncarnation {
-		if b := c.book[c.meant[a.Incarnation]]; b != nil {
+		if b := c.addresses[c.nodeOf[a.Incarnation]]; b != nil {
 			if b.refused == 0 {
 				b.refused = w.now
 			}
-			c.unexpected(c.meant[a.Incarnation])
+			c.unexpected(c.nodeOf[a.Incarnation])
 		}
 		return
 	}
 	for _, n := range w.nodes {
-		switch b := c.book[n.id]; {
+		switch b := c.addresses[n.id]; {
 		case b == nil:
 		case b.inc == h.Incarnation:
 			b.asked = 0
-		case b.at == w.nodes[from].at:
+		case b.address == w.nodes[from].address:
 			c.unexpected(n.id)
 		}
 	}
 }
 
-// unexpected reads a node's record again, unless it is too soon.
+// unexpected reads a node's metadata record again, unless the last read was too recent.
 func (c *client) unexpected(id protocol.NodeID) {
-	w, b := c.w, c.book[id]
-	if w.mutant.KeepAddress || !b.look.Unexpected(w.now) {
+	w, b := c.world, c.addresses[id]
+	if w.mutant.KeepAddress || !b.finder.Unexpected(w.now) {
 		return
 	}
 	w.spawn(c.name+" looks for "+string(id), func(p *proc) {
 		began := w.now
-		rec, err := c.cat.LoadNode(p.context(w.now+3*second), id)
+		rec, err := c.catalog.LoadNode(p.context(w.now+3*second), id)
 		if err != nil {
-			b.look.Looked(w.now, false)
+			b.finder.Looked(w.now, false)
 			return
 		}
 		at := addressOf(rec.Record.UDP)
-		news := at != b.at || rec.Record.Incarnation != b.inc
-		if at != b.at {
-			w.c.add(&w.c.NodesFoundAgain)
+		news := at != b.address || rec.Record.Incarnation != b.inc
+		if at != b.address {
+			w.counters.add(&w.counters.NodesFoundAgain)
 		}
-		b.at, b.inc = at, rec.Record.Incarnation
-		b.look.Looked(w.now, news)
+		b.address, b.inc = at, rec.Record.Incarnation
+		b.finder.Looked(w.now, news)
 		if b.refused == 0 || b.refused > began {
 			return
 		}
@@ -106,56 +107,58 @@ func (c *client) unexpected(id protocol.NodeID) {
 	})
 }
 
-// noteRefusal passes a refusal for a wrong incarnation on at once. It is for worlds in which nodes
-// do not move.
+// noteRefusal reports a node's new incarnation to the writer as soon as the node refuses the old
+// one. It applies only to worlds in which nodes keep their addresses.
 func (a *writerActor) noteRefusal(ack *protocol.Ack) {
-	if i := a.w.Ensemble().Index(ack.Incarnation); i >= 0 && ack.Status == protocol.StatusWrongIncarnation &&
-		!a.client.w.p.addresses {
-		a.w.NodeSeen(ack.Incarnation, a.client.w.byID[a.w.Ensemble()[i].Node].inc)
+	if i := a.writer.Ensemble().Index(ack.Incarnation); i >= 0 && ack.Status == protocol.StatusWrongIncarnation &&
+		!a.world.params.addresses {
+		a.writer.NodeSeen(ack.Incarnation, a.world.byID[a.writer.Ensemble()[i].Node].inc)
 	}
 }
 
-// mayEnd checks a writer that reports the loss of its quorum: that many of its nodes must have lost
-// their disks (P4).
-func (a *writerActor) mayEnd() {
-	if !errors.Is(a.w.Err(), protocol.ErrQuorumLost) {
+// checkQuorumLost verifies a writer's claim that it has lost its quorum. Fewer than Qw of its nodes
+// may still have their disks (P4).
+func (a *writerActor) checkQuorumLost() {
+	if !errors.Is(a.writer.Err(), protocol.ErrQuorumLost) {
 		return
 	}
-	w, there := a.client.w, 0
-	for _, m := range a.w.Ensemble() {
+	w, there := a.world, 0
+	for _, m := range a.writer.Ensemble() {
 		if w.byID[m.Node].inc == m.Incarnation {
 			there++
 		}
 	}
-	if there >= w.p.qw {
-		w.fail("P4", "log %s: %s took its quorum for lost while %d of its nodes are there: %v", a.l.name, a.name,
-			there, a.w.Err())
+	if there >= w.params.qw {
+		w.fail("P4", "log %s: %s reports a lost quorum, but %d of its nodes still have their disks: %v",
+			a.log.name, a.name,
+			there, a.writer.Err())
 	}
 }
 
-// trade restarts two nodes at each other's address. If both are the same, it restarts at a new one.
+// trade restarts two nodes at each other's address. If n and o are the same node, it restarts at a
+// new address.
 func (w *world) trade(n, o *node) {
-	if !w.p.addresses || n.state != nodeUp || o.state != nodeUp {
+	if !w.params.addresses || n.state != nodeUp || o.state != nodeUp {
 		return
 	}
-	w.c.add(&w.c.Moves)
+	w.counters.add(&w.counters.Moves)
 	n.kill()
 	if o == n {
-		w.places[n.at], n.at = nil, len(w.places)
-		w.places = append(w.places, n)
+		w.byAddress[n.address], n.address = nil, len(w.byAddress)
+		w.byAddress = append(w.byAddress, n)
 	} else {
 		o.kill()
-		n.at, o.at = o.at, n.at
-		w.places[n.at], w.places[o.at] = n, o
+		n.address, o.address = o.address, n.address
+		w.byAddress[n.address], w.byAddress[o.address] = n, o
 	}
-	w.tracef("%s moves to address %d, %s to %d", n.id, n.at, o.id, o.at)
+	w.tracef("%s moves to address %d, %s to %d", n.id, n.address, o.id, o.address)
 	for _, m := range []*node{n, o} {
 		m.register()
-		m.restartIn(between(w.chance, millisecond, second))
+		m.restartIn(between(w.faultRand, millisecond, second))
 	}
 }
 
-// addressOf returns the address on a node's record.
+// addressOf converts the UDP address in a node's metadata record to a simulated address.
 func addressOf(udp string) int {
 	_, port, _ := strings.Cut(udp, ":")
 	n, err := strconv.Atoi(port)

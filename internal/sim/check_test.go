@@ -8,7 +8,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// story is a history told to the checker; broken is the rule that it must name, empty for none.
+// story is a history for the checker. It violates the rule named by broken, if any.
 type story struct {
 	name   string
 	tell   func(c *checker)
@@ -19,9 +19,9 @@ const storyLog protocol.LogID = 7
 
 func one(id uint64) []byte { return makePayload(id, 0, 1, 40) }
 
-// TestChecker plants bad histories: a checker that cannot fail is none.
+// TestChecker feeds the checker bad histories to prove that it can fail.
 func TestChecker(t *testing.T) {
-	gave := func(c *checker, e protocol.Epoch, lsn protocol.LSN, id uint64) { c.gave(storyLog, e, lsn, one(id)) }
+	gave := func(c *checker, e protocol.Epoch, lsn protocol.LSN, id uint64) { c.assigned(storyLog, e, lsn, one(id)) }
 	acked := func(c *checker, e protocol.Epoch, lsn protocol.LSN, id uint64) {
 		c.acked(storyLog, e, lsn, one(id), "w")
 	}
@@ -45,9 +45,12 @@ func TestChecker(t *testing.T) {
 			c.read(storyLog, 1, one(2), "r")
 		}, "S1"},
 		{"two contents acknowledged", func(c *checker) { acked(c, 1, 1, 1); acked(c, 2, 1, 2) }, "S2"},
-		{"open below an acknowledged record", func(c *checker) { acked(c, 1, 1, 1); acked(c, 1, 2, 2); c.opened(storyLog, 2, 2, 1, "v") }, "S1"},
-		{"open below an older one", func(c *checker) { c.opened(storyLog, 1, 1, 5, "w"); c.opened(storyLog, 2, 5, 4, "v") }, "S3"},
-		{"epoch opened twice", func(c *checker) { c.opened(storyLog, 2, 1, 0, "w"); c.opened(storyLog, 2, 1, 0, "v") }, "S5"},
+		{"open below an acknowledged record",
+			func(c *checker) { acked(c, 1, 1, 1); acked(c, 1, 2, 2); c.opened(storyLog, 2, 2, 1, "v") }, "S1"},
+		{"open below an older one",
+			func(c *checker) { c.opened(storyLog, 1, 1, 5, "w"); c.opened(storyLog, 2, 5, 4, "v") }, "S3"},
+		{"epoch opened twice", func(c *checker) { c.opened(storyLog, 2, 1, 0, "w"); c.opened(storyLog, 2, 1, 0, "v") },
+			"S5"},
 		{"acknowledged behind a newer epoch", func(c *checker) {
 			c.opened(storyLog, 1, 1, 0, "w")
 			c.opened(storyLog, 2, 1, 0, "v")
@@ -60,9 +63,18 @@ func TestChecker(t *testing.T) {
 			c.read(storyLog, 1, one(1), "r")
 			c.read(storyLog, 1, one(2), "s")
 		}, "S4"},
-		{"read, then gone", func(c *checker) { gave(c, 1, 1, 1); c.read(storyLog, 1, one(1), "r"); c.opened(storyLog, 2, 1, 0, "v") }, "S4"},
-		{"read, then acknowledged with other bytes", func(c *checker) { gave(c, 1, 1, 1); c.read(storyLog, 1, one(1), "r"); acked(c, 2, 1, 2) }, "S4"},
-		{"older record behind an open", func(c *checker) { gave(c, 1, 1, 1); c.opened(storyLog, 2, 1, 0, "v"); c.read(storyLog, 1, one(1), "r") }, "S3"},
+		{"read, then gone", func(c *checker) {
+			gave(c, 1, 1, 1)
+			c.read(storyLog, 1, one(1), "r")
+			c.opened(storyLog, 2, 1, 0, "v")
+		}, "S4"},
+		{"read, then acknowledged with other bytes",
+			func(c *checker) { gave(c, 1, 1, 1); c.read(storyLog, 1, one(1), "r"); acked(c, 2, 1, 2) }, "S4"},
+		{"older record behind an open", func(c *checker) {
+			gave(c, 1, 1, 1)
+			c.opened(storyLog, 2, 1, 0, "v")
+			c.read(storyLog, 1, one(1), "r")
+		}, "S3"},
 		{"re-sent by a live re-open", func(c *checker) {
 			gave(c, 1, 1, 1)
 			c.opened(storyLog, 2, 1, 0, "w")
@@ -72,14 +84,19 @@ func TestChecker(t *testing.T) {
 			c.final(storyLog, 1, map[protocol.LSN][]byte{1: one(1)}, "a")
 		}, ""},
 		{"lost", func(c *checker) { acked(c, 1, 1, 1); c.lost(storyLog, 1, "r") }, "S6"},
-		{"seen, then not in the end", func(c *checker) { gave(c, 1, 1, 1); c.read(storyLog, 1, one(1), "r"); c.final(storyLog, 0, nil, "a") }, "S4"},
+		{"seen, then not in the end", func(c *checker) {
+			gave(c, 1, 1, 1)
+			c.read(storyLog, 1, one(1), "r")
+			c.final(storyLog, 0, nil, "a")
+		}, "S4"},
 		{"watermark falls", func(c *checker) {
 			c.watermark(storyLog, 5, "r")
 			c.watermark(storyLog, 3, "s")
 			c.watermark(storyLog, 4, "r")
 		}, "S4"},
 		{"stale tail", func(c *checker) { c.tailRead(storyLog, 1, 5, 4, "r") }, "S4"},
-		{"tail, then gone", func(c *checker) { c.tailRead(storyLog, 1, 5, 6, "r"); c.opened(storyLog, 2, 6, 5, "v") }, "S4"},
+		{"tail, then gone", func(c *checker) { c.tailRead(storyLog, 1, 5, 6, "r"); c.opened(storyLog, 2, 6, 5, "v") },
+			"S4"},
 		{"missing at the end", func(c *checker) {
 			gave(c, 1, 2, 2)
 			acked(c, 1, 1, 1)
@@ -157,16 +174,17 @@ func TestChecker(t *testing.T) {
 		{"acknowledged after its log was deleted", func(c *checker) {
 			gave(c, 1, 1, 1)
 			c.deleted(storyLog)
-			acked(c, 1, 1, 1) // it was given out before
+			acked(c, 1, 1, 1) // assigned before the deletion
 			gave(c, 1, 2, 2)
 			acked(c, 1, 2, 2)
 		}, "A5"},
-		{"acknowledged after its log was deleted, and another record of its LSN given out by one who was fenced", func(c *checker) {
-			gave(c, 2, 1, 1)
-			c.deleted(storyLog)
-			gave(c, 1, 1, 2)
-			acked(c, 2, 1, 1)
-		}, ""},
+		{"acknowledged after its log was deleted, and another record of its LSN given out by one who was fenced",
+			func(c *checker) {
+				gave(c, 2, 1, 1)
+				c.deleted(storyLog)
+				gave(c, 1, 1, 2)
+				acked(c, 2, 1, 1)
+			}, ""},
 		{"given out again after its log was deleted, and acknowledged of that epoch", func(c *checker) {
 			gave(c, 1, 1, 1)
 			c.deleted(storyLog)
@@ -175,8 +193,8 @@ func TestChecker(t *testing.T) {
 		}, "A5"},
 		{"half a batch", func(c *checker) {
 			a, b := makePayload(5, 0, 2, 40), makePayload(5, 1, 2, 40)
-			c.gave(storyLog, 1, 1, a)
-			c.gave(storyLog, 1, 2, b)
+			c.assigned(storyLog, 1, 1, a)
+			c.assigned(storyLog, 1, 2, b)
 			c.final(storyLog, 1, map[protocol.LSN][]byte{1: a}, "a")
 		}, "S1"},
 	}
@@ -193,11 +211,14 @@ func TestChecker(t *testing.T) {
 	}
 }
 
-// An accepted loss can skip 10^12 LSNs, and a judge that went through them would not end: seed 7001 and those behind it stood still for a quarter
-// of an hour.
+// An accepted loss can skip 10^12 LSNs, and a judge that went through them would not end: seed 7001
+// and those behind it stood still for a quarter of an hour.
 func TestJudgeOfTheTailPassesOverASkip(t *testing.T) {
 	const far = protocol.LSN(1e12)
-	j := onlyCommitted{seen: map[protocol.LSN]told{3: {[]byte("a"), "reader", 1}, far + 3: {[]byte("b"), "reader", 9}}, top: far + 3}
+	j := onlyCommitted{
+		seen: map[protocol.LSN]observation{3: {[]byte("a"), "reader", 1}, far + 3: {[]byte("b"), "reader", 9}},
+		top:  far + 3,
+	}
 	if c := j.opened(openFact{epoch: 5, tail: 3, who: "writer"}); c != "" {
 		t.Errorf("nothing above the tail is of an earlier epoch: %s", c)
 	}

@@ -15,45 +15,45 @@ import (
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
-// client is one process that uses logs: its proc, its address and what has arrived for it.
+// client is one simulated process that uses logs.
 type client struct {
-	w      *world
-	name   string
-	ep     endpoint
-	p      *proc
-	rng    *rand.Rand
-	cat    *meta.Catalog
-	inbox  []protocol.Reply
-	paused protocol.Time          // stopped until then (SIGSTOP): what arrives waits
-	aside  func(m protocol.Reply) // what arrives during an open and is not for it
-	raced  *raceStore             // a mutant
-	// beganOpen is when the latest open of this client asked the first node.
+	world      *world
+	name       string
+	endpoint   endpoint
+	proc       *proc
+	rng        *rand.Rand
+	catalog    *meta.Catalog
+	inbox      []protocol.Reply
+	paused     protocol.Time          // stopped until this time, as by SIGSTOP; replies queue up
+	duringOpen func(m protocol.Reply) // also receives the replies that arrive during an open
+	raced      *raceStore             // only for the mutant LostRace
+	// beganOpen is when this client's latest open sent its first request to a node.
 	beganOpen time.Time
-	again     func() // starts another process of the kind, after this one was killed
+	respawn   func() // starts a replacement after this process is killed
 
-	book    map[protocol.NodeID]*whereabouts         // see address.go
-	meant   map[protocol.Incarnation]protocol.NodeID // whom messages were for
-	writing *protocol.Writer                         // that learns whose disk is gone; may be nil
+	addresses map[protocol.NodeID]*whereabouts         // see address.go
+	nodeOf    map[protocol.Incarnation]protocol.NodeID // the node that each addressed incarnation belongs to
+	writing   *protocol.Writer                         // notified when a member's disk is gone; may be nil
 }
 
 // newClient starts a process that runs fn.
 func (w *world) newClient(kind string, fn func(c *client)) *client {
 	w.clients++
-	c := &client{w: w, name: fmt.Sprintf("%s%d", kind, w.clients), ep: w.clients,
-		rng: derive(w.p.seed, fmt.Sprintf("client%d", w.clients)), cat: w.newCatalog(),
-		book: map[protocol.NodeID]*whereabouts{}, meant: map[protocol.Incarnation]protocol.NodeID{}}
+	c := &client{world: w, name: fmt.Sprintf("%s%d", kind, w.clients), endpoint: w.clients,
+		rng: derive(w.params.seed, fmt.Sprintf("client%d", w.clients)), catalog: w.newCatalog(),
+		addresses: map[protocol.NodeID]*whereabouts{}, nodeOf: map[protocol.Incarnation]protocol.NodeID{}}
 	if w.mutant.LostRace {
 		c.raced = &raceStore{store: w.store}
-		c.cat = w.catalogOn(c.raced)
+		c.catalog = w.catalogOn(c.raced)
 	}
-	w.net.hosts[c.ep] = c.receive
+	w.net.hosts[c.endpoint] = c.receive
 	w.actors = append(w.actors, c)
-	c.p = w.spawn(c.name, func(p *proc) {
-		c.p = p
+	c.proc = w.spawn(c.name, func(p *proc) {
+		c.proc = p
 		fn(c)
 	})
-	c.p.atEnd = func() {
-		delete(w.net.hosts, c.ep)
+	c.proc.atEnd = func() {
+		delete(w.net.hosts, c.endpoint)
 		delete(w.targets, c)
 		w.actors = slices.DeleteFunc(w.actors, func(o *client) bool { return o == c })
 	}
@@ -61,7 +61,7 @@ func (w *world) newClient(kind string, fn func(c *client)) *client {
 }
 
 func (c *client) receive(from endpoint, b []byte) {
-	const limit = 4096 // what does not fit is lost, as in a socket's buffer
+	const limit = 4096 // further packets are dropped, as in a full socket buffer
 	var r wire.Reader
 	if err := r.Reset(b, cluster); err != nil || len(c.inbox) >= limit {
 		return
@@ -70,29 +70,29 @@ func (c *client) receive(from endpoint, b []byte) {
 		m, err := r.Message()
 		reply, ok := m.(protocol.Reply)
 		if err != nil || !ok {
-			c.w.fail("wire", "%s cannot read what a node sent: %T, %v", c.name, m, err)
+			c.world.fail("wire", "%s cannot decode a node's message: %T, %v", c.name, m, err)
 			return
 		}
 		c.heard(from, r.Header(), m)
 		c.inbox = append(c.inbox, reply)
 	}
-	if c.w.now >= c.paused {
-		c.p.wake()
+	if c.world.now >= c.paused {
+		c.proc.wake()
 	}
 }
 
-// idle waits for a message or the deadline. A paused process does neither until its pause is over.
+// idle waits for a message or the deadline. A paused process also waits for its pause to end.
 func (c *client) idle(deadline protocol.Time) {
-	if len(c.inbox) == 0 && c.w.now < deadline {
-		c.p.wait(deadline)
+	if len(c.inbox) == 0 && c.world.now < deadline {
+		c.proc.wait(deadline)
 	}
-	for c.w.now < c.paused {
-		c.p.wait(c.paused)
+	for c.world.now < c.paused {
+		c.proc.wait(c.paused)
 	}
 }
 
-// take returns the oldest message that has arrived, or nil.
-func (c *client) take() protocol.Reply {
+// nextReply removes and returns the oldest reply in the inbox, or nil if the inbox is empty.
+func (c *client) nextReply() protocol.Reply {
 	if len(c.inbox) == 0 {
 		return nil
 	}
@@ -109,21 +109,21 @@ func (c *client) send(to protocol.NodeID, m protocol.Request) {
 	var w wire.Writer
 	w.Reset(nil, wire.MaxFrameBytes, cluster, 0)
 	if err := w.Message(m); err != nil {
-		c.w.fail("wire", "%s cannot encode %s: %v", c.name, simkit.Describe(m), err)
+		c.world.fail("wire", "%s cannot encode %s: %v", c.name, simkit.Describe(m), err)
 		return
 	}
 	packet := w.Finish()
-	if c.w.p.addresses {
-		c.meant[protocol.Incarnation(binary.LittleEndian.Uint64(packet[16:]))] = to
+	if c.world.params.addresses {
+		c.nodeOf[protocol.Incarnation(binary.LittleEndian.Uint64(packet[16:]))] = to
 	}
-	c.w.net.send(c.ep, n.ep, classOf(m), packet)
+	c.world.net.send(c.endpoint, n.endpoint, classOf(m), packet)
 }
 
-func (c *client) context(d protocol.Time) context.Context { return c.p.context(c.w.now + d) }
+func (c *client) context(d protocol.Time) context.Context { return c.proc.context(c.world.now + d) }
 
-// load reads a log's record with its ensemble.
+// load reads a log's metadata record and its ensemble.
 func (c *client) load(l *simLog) (meta.LogRecord, protocol.Ensemble, error) {
-	rec, err := c.cat.Load(c.context(3*second), l.name)
+	rec, err := c.catalog.Load(c.context(3*second), l.name)
 	if err != nil {
 		return meta.LogRecord{}, nil, err
 	}
@@ -133,19 +133,19 @@ func (c *client) load(l *simLog) (meta.LogRecord, protocol.Ensemble, error) {
 	if rec.Record.Ensemble == "" {
 		return rec.Record, nil, nil
 	}
-	e, err := c.cat.LoadEnsemble(c.context(3*second), rec.Record.Ensemble)
+	e, err := c.catalog.LoadEnsemble(c.context(3*second), rec.Record.Ensemble)
 	return rec.Record, e, err
 }
 
-// choose picks the ensemble to install: the recorded one with the members that are gone replaced, and sometimes another
-// one for no reason at all.
+// choose picks the ensemble to install. It starts from the recorded ensemble and replaces the
+// members that are gone. If change is set, it also draws one healthy member's place again.
 func (c *client) choose(
 	l *simLog, recorded protocol.Ensemble, change bool, gone []protocol.Incarnation,
 ) (protocol.Ensemble, error) {
-	n := c.w.p.n
+	n := c.world.params.n
 	alive := map[protocol.NodeID]protocol.Member{}
 	var all []protocol.Member
-	for rec, err := range c.cat.Nodes(c.context(3 * second)) {
+	for rec, err := range c.catalog.Nodes(c.context(3 * second)) {
 		if err != nil {
 			return nil, err
 		}
@@ -158,7 +158,7 @@ func (c *client) choose(
 	}
 	var e protocol.Ensemble
 	for _, m := range recorded {
-		// The same node at another incarnation is a blank newcomer of that name.
+		// A node with a new incarnation counts as a new, empty node.
 		if a, ok := alive[m.Node]; ok && a.Incarnation == m.Incarnation {
 			e = append(e, m)
 		}
@@ -169,8 +169,8 @@ func (c *client) choose(
 	}
 	c.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	for _, m := range all {
-		// To bring one more damaged disk into an ensemble is beyond the failure model (S6).
-		if len(e) < n && e.Index(m.Incarnation) < 0 && (c.w.healed || !c.w.byID[m.Node].wounded(l.id).any) {
+		// Adding another damaged disk to an ensemble would exceed the failure model (S6).
+		if len(e) < n && e.Index(m.Incarnation) < 0 && (c.world.healed || !c.world.byID[m.Node].damageOf(l.id).any) {
 			e = append(e, m)
 		}
 	}
@@ -180,10 +180,10 @@ func (c *client) choose(
 	return e, nil
 }
 
-// others picks an ensemble with as few of the recorded nodes as there can be.
+// others picks an ensemble that has as few of the recorded nodes as possible.
 func (c *client) others(recorded protocol.Ensemble) (protocol.Ensemble, error) {
 	var e, old protocol.Ensemble
-	for rec, err := range c.cat.Nodes(c.context(3 * second)) {
+	for rec, err := range c.catalog.Nodes(c.context(3 * second)) {
 		if err != nil {
 			return nil, err
 		}
@@ -194,31 +194,33 @@ func (c *client) others(recorded protocol.Ensemble) (protocol.Ensemble, error) {
 			old = append(old, m)
 		}
 	}
-	return append(e, old...)[:c.w.p.n], nil
+	return append(e, old...)[:c.world.params.n], nil
 }
 
 // openOptions say how a log is opened.
 type openOptions struct {
-	from    meta.Owner // not zero: a live re-open of this owner's log
+	from    meta.Owner // if not zero, this owner reopens its own log
 	change  bool       // install another ensemble
-	move    bool       // to as many other nodes as there are
-	survey  bool       // look which nodes are gone, and replace them
-	consent bool       // the owner accepts that what is missing is lost
+	move    bool       // replace as many members as possible
+	survey  bool       // replace the members that are gone
+	consent bool       // the owner accepts the loss of missing records
 	timeout protocol.Time
 }
 
-// opened is a completed open with what a writer needs to know besides.
+// opened is the result of a completed open, along with the owner's token.
 type opened struct {
 	res   *protocol.OpenResult
 	owner meta.Owner
 }
 
-// open is a takeover: token, fence, tail, repair, record, activate, with the real opener and the real catalog.
+// open takes over a log, using the real opener and the real catalog. It acquires the token and then
+// lets drive fence the nodes, repair the tail, and install and activate the epoch. It reports the
+// outcome to the checker.
 func (c *client) open(l *simLog, o openOptions) (*opened, error) {
-	w := c.w
-	w.c.add(&w.c.Opens)
+	w := c.world
+	w.counters.add(&w.counters.Opens)
 	deadline := w.now + o.timeout
-	nonce := c.cat.Nonce()
+	nonce := c.catalog.Nonce()
 	var loss *protocol.AcceptLoss
 	if o.consent {
 		var err error
@@ -226,19 +228,20 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 			return nil, err
 		}
 	}
-	raised, err := c.cat.RaiseEpoch(c.p.context(deadline), l.name, meta.Raise{Nonce: nonce, Opener: c.name, From: o.from})
+	raised, err := c.catalog.RaiseEpoch(c.proc.context(deadline), l.name,
+		meta.Raise{Nonce: nonce, Opener: c.name, From: o.from})
 	if c.raced.takeLost() {
 		err = meta.ErrFenced
 	}
 	if lostTheRace(err) {
-		c.fenced(l, meta.Owner{Nonce: nonce})
+		c.checkFenced(l, meta.Owner{Nonce: nonce})
 	}
 	if err != nil {
 		return nil, err
 	}
 	rec := raised.Record
 	if rec.ID != l.id {
-		return nil, errNameTaken // as one who dies with the token: the next open of that log raises it again
+		return nil, errNameTaken // for the other log, this looks like an opener that died
 	}
 	if loss != nil {
 		w.check.consented(l.id, rec.Epoch)
@@ -247,19 +250,19 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 	w.tracef("%s: log %s: token for epoch %d, history %v", c.name, l.name, rec.Epoch, rec.History)
 	w.opening[l.id]++
 	if w.opening[l.id] > 1 {
-		w.c.add(&w.c.OverlappingTakeovers)
+		w.counters.add(&w.counters.OverlappingTakeovers)
 	}
 	stage := protocol.StageFence
 	over := false
 	defer func() {
-		// Also when the process is killed, which unwinds it.
+		// This also runs when the process is killed, because a kill unwinds the stack.
 		w.opening[l.id]--
 		delete(w.targets, c)
 		delete(w.openers, c)
 		if !over {
-			w.c.add(&w.c.OpensKilled)
+			w.counters.add(&w.counters.OpensKilled)
 			if stage == protocol.StageActivate {
-				w.c.add(&w.c.PartialActivations)
+				w.counters.add(&w.counters.PartialActivations)
 			}
 			w.tracef("%s: died in stage %s of opening epoch %d of log %s", c.name, stage, rec.Epoch, l.name)
 		}
@@ -267,40 +270,46 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 	res, err := c.drive(l, rec, o, loss, deadline, &stage)
 	over = true
 	if lostTheRace(err) {
-		c.fenced(l, rec.Owner())
+		c.checkFenced(l, rec.Owner())
 	}
 	if contradicts(err) {
-		w.fail("S3", "log %s: what %s found contradicts the record: %v", l.name, c.name, err)
+		w.fail("S3", "log %s: the replies to %s contradict the metadata: %v", l.name, c.name, err)
 	}
 	if err != nil {
-		w.c.add(&w.c.OpensFailed)
+		w.counters.add(&w.counters.OpensFailed)
 		if stage == protocol.StageActivate {
-			w.c.add(&w.c.PartialActivations)
+			w.counters.add(&w.counters.PartialActivations)
 		}
 		w.tracef("%s: open of log %s at epoch %d failed in stage %s: %v", c.name, l.name, rec.Epoch, stage, err)
 		return nil, err
 	}
-	w.c.add(&w.c.OpensDone)
+	w.counters.add(&w.counters.OpensDone)
 	if rec.Epoch > 1 {
-		w.c.add(&w.c.Takeovers)
+		w.counters.add(&w.counters.Takeovers)
 	}
-	w.c.Repaired += res.Repaired
-	w.c.Copied += res.Copied
+	w.counters.Repaired += res.Repaired
+	w.counters.Copied += res.Copied
 	if loss != nil {
-		w.c.add(&w.c.LossesAccepted)
+		w.counters.add(&w.counters.LossesAccepted)
 	}
-	w.tracef("%s: log %s opened: epoch %d start %d B %d tail %d ensemble %v", c.name, l.name, rec.Epoch, res.Config.Start, res.Config.B, res.Config.Tail, res.Config.Ensemble)
+	w.tracef("%s: log %s opened: epoch %d start %d B %d tail %d ensemble %v",
+		c.name, l.name, rec.Epoch, res.Config.Start, res.Config.B, res.Config.Tail, res.Config.Ensemble)
 	w.check.opened(l.id, rec.Epoch, res.Config.Start, res.Config.Tail, c.name)
 	return &opened{res, rec.Owner()}, nil
 }
 
-// drive prepares the opener and runs it to its end.
-func (c *client) drive(l *simLog, rec meta.LogRecord, o openOptions, loss *protocol.AcceptLoss, deadline protocol.Time, stage *protocol.Stage) (*protocol.OpenResult, error) {
-	w := c.w
+// drive chooses the target ensemble, creates the opener, and runs it until it succeeds or fails.
+// Each turn of the loop sends the opener's messages, performs its object store requests, and feeds
+// it the replies. Faults that the nemesis has planned for a particular stage are injected here.
+func (c *client) drive(
+	l *simLog, rec meta.LogRecord, o openOptions, loss *protocol.AcceptLoss, deadline protocol.Time,
+	stage *protocol.Stage,
+) (*protocol.OpenResult, error) {
+	w := c.world
 	var recorded protocol.Ensemble
 	var err error
 	if rec.Ensemble != "" {
-		if recorded, err = c.cat.LoadEnsemble(c.p.context(deadline), rec.Ensemble); err != nil {
+		if recorded, err = c.catalog.LoadEnsemble(c.proc.context(deadline), rec.Ensemble); err != nil {
 			return nil, err
 		}
 	}
@@ -319,7 +328,7 @@ func (c *client) drive(l *simLog, rec meta.LogRecord, o openOptions, loss *proto
 			}
 		}
 	}
-	id, target, err := c.cat.PutEnsemble(c.p.context(deadline), target)
+	id, target, err := c.catalog.PutEnsemble(c.proc.context(deadline), target)
 	if err != nil {
 		return nil, err
 	}
@@ -329,14 +338,14 @@ func (c *client) drive(l *simLog, rec meta.LogRecord, o openOptions, loss *proto
 	w.targets[c] = target
 	w.openers[c] = slices.Concat(recorded, target)
 	if !recorded.Equal(target) {
-		w.c.add(&w.c.EnsembleChanges)
+		w.counters.add(&w.counters.EnsembleChanges)
 	}
 	op, err := protocol.NewOpener(protocol.OpenerConfig{
 		Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(), Recorded: recorded, Qw: rec.Options.Qw,
 		History: rec.History, Trimmed: rec.TrimBefore - 1, Lost: rec.LostRanges(), Loss: loss,
-		Target: target, TargetQw: rec.Options.Qw, BlockBytes: w.p.blockBytes, FetchBytes: 16 << 10,
+		Target: target, TargetQw: rec.Options.Qw, BlockBytes: w.params.blockBytes, FetchBytes: 16 << 10,
 		CopyBytes: 8 << 10, TailBytes: []int{0, 256, 16 << 10}[rec.Epoch%3],
-		Deadline: deadline, Rules: w.mutant.Rules, HistoryLimit: w.p.entries,
+		Deadline: deadline, Rules: w.mutant.Rules, HistoryLimit: w.params.entries,
 		Settings: rec.Settings(),
 	})
 	if err != nil {
@@ -348,16 +357,16 @@ func (c *client) drive(l *simLog, rec meta.LogRecord, o openOptions, loss *proto
 	var sends []protocol.OpenSend
 	for {
 		if op.Err() == nil {
-			if s := op.Stage(); s != *stage && s == w.armed && c.again != nil && !w.healed {
-				w.armed = protocol.StageFence
-				w.c.add(&w.c.OpenersKilled)
+			if s := op.Stage(); s != *stage && s == w.killAt && c.respawn != nil && !w.healed {
+				w.killAt = protocol.StageFence
+				w.counters.add(&w.counters.OpenersKilled)
 				*stage = s
 				c.die()
 			} else if s != *stage && s == w.wipeAt && !w.healed {
 				w.wipeAt = protocol.StageFence
 				w.wipeMember(w.openers[c])
 			}
-			*stage = op.Stage() // where it was, if it fails
+			*stage = op.Stage() // reported if the open fails
 		}
 		sends = op.Sends(sends[:0])
 		for _, s := range sends {
@@ -372,13 +381,13 @@ func (c *client) drive(l *simLog, rec meta.LogRecord, o openOptions, loss *proto
 			if w.mutant.ForgetLoss {
 				lost = nil
 			}
-			_, err := c.cat.Install(c.p.context(deadline), l.name,
+			_, err := c.catalog.Install(c.proc.context(deadline), l.name,
 				meta.Install{Owner: rec.Owner(), Ensemble: id, Start: in.Start, Floor: in.History.Floor(), Lost: lost})
 			if err == nil && in.History.Floor() > rec.History.Floor() {
-				w.c.add(&w.c.HistoriesShortened)
+				w.counters.add(&w.counters.HistoriesShortened)
 			}
 			if err == nil && loss != nil {
-				c.gaveUp(l, rec.Epoch, loss, recorded, rec.History, in.Lost)
+				c.checkGivenUp(l, rec.Epoch, loss, recorded, rec.History, in.Lost)
 			}
 			if c.raced.takeLost() || w.mutant.InstallUnchecked && lostTheRace(err) {
 				err = nil
@@ -396,9 +405,9 @@ func (c *client) drive(l *simLog, rec meta.LogRecord, o openOptions, loss *proto
 			return nil, op.Err()
 		}
 		c.idle(op.NextTick())
-		for m := c.take(); m != nil; m = c.take() {
-			if c.aside != nil {
-				c.aside(m)
+		for m := c.nextReply(); m != nil; m = c.nextReply() {
+			if c.duringOpen != nil {
+				c.duringOpen(m)
 			}
 			op.Handle(w.now, m)
 		}
@@ -406,58 +415,62 @@ func (c *client) drive(l *simLog, rec meta.LogRecord, o openOptions, loss *proto
 	}
 }
 
-// die ends the process from within, and starts another one a while later.
+// die kills the calling process and starts a replacement a little later.
 func (c *client) die() {
-	w, again := c.w, c.again
+	w, again := c.world, c.respawn
 	w.after(between(c.rng, millisecond, second), func() {
 		if !w.healed {
 			again()
 		}
 	})
-	c.p.kill()
+	c.proc.kill()
 }
 
-// dieRepairing ends an opener in the middle of its repair, when the nemesis has asked for it: some nodes have some of what it sent. The
-// node that the nemesis has named is out of everybody's reach for a while then.
+// dieRepairing kills an opener in the middle of its repair, if the nemesis has planned that. The
+// repair has then reached only some nodes. A node chosen by the nemesis also becomes unreachable
+// for a while.
 func (c *client) dieRepairing(stage protocol.Stage) {
-	w := c.w
-	if w.halfWay == 0 || stage != protocol.StageRepair || c.again == nil || w.healed {
+	w := c.world
+	if w.killAfterRepairs == 0 || stage != protocol.StageRepair || c.respawn == nil || w.healed {
 		return
 	}
-	if w.halfWay--; w.halfWay > 0 {
+	if w.killAfterRepairs--; w.killAfterRepairs > 0 {
 		return
 	}
-	w.c.add(&w.c.RepairsCutShort)
-	w.net.dark[w.source.ep] = w.now + between(w.chance, second, 4*second)
+	w.counters.add(&w.counters.RepairsCutShort)
+	w.net.unreachable[w.repairSource.endpoint] = w.now + between(w.faultRand, second, 4*second)
 	c.die()
 }
 
-// fenced checks what a client was told: that it lost the log. Then the record shows somebody else's token (P1, P10); one who
-// believes the refusal of his own write, or a single refusal, gives up a log that is his.
-func (c *client) fenced(l *simLog, mine meta.Owner) {
-	rec, err := c.w.newBareCatalog().Load(context.Background(), l.name)
+// checkFenced verifies a client's conclusion that it has lost the log. The metadata must then hold
+// another client's token (P1, P10). This catches a client that gives up its own log after a single
+// refusal, or after a conflict with its own write.
+func (c *client) checkFenced(l *simLog, mine meta.Owner) {
+	rec, err := c.world.newBareCatalog().Load(context.Background(), l.name)
 	if err == nil && rec.Record.ID == l.id && rec.Record.OpenNonce == mine.Nonce {
-		c.w.fail("P1", "log %s: %s was told that it lost the log, and its token for epoch %d is on record", l.name, c.name, rec.Record.Epoch)
+		c.world.fail("P1", "log %s: %s believes it lost the log, but the metadata holds its token for epoch %d",
+			l.name, c.name, rec.Record.Epoch)
 	}
 }
 
-// contradicts reports whether an open failed for a reason that is none: neither were nodes or the store out of reach, nor has somebody
-// else the log. Then what it found and what is on record exclude each other.
+// contradicts reports whether an open failed without a legitimate cause, such as an outage or a
+// competing writer. Such a failure means that the nodes' replies contradict the log's metadata.
 func contradicts(err error) bool {
 	if err == nil || lostTheRace(err) {
 		return false
 	}
 	var outside *meta.Error
-	return !errors.Is(err, protocol.ErrUnavailable) && !errors.Is(err, protocol.ErrDeleted) && !errors.As(err, &outside) && !errors.Is(err, errFewNodes) && !errors.Is(err, errNameTaken)
+	return !errors.Is(err, protocol.ErrUnavailable) && !errors.Is(err, protocol.ErrDeleted) &&
+		!errors.As(err, &outside) && !errors.Is(err, errFewNodes) && !errors.Is(err, errNameTaken)
 }
 
-// errFewNodes: fewer nodes are registered, as far as a listing shows, than the log needs.
+// errFewNodes means that a listing shows fewer registered nodes than the log needs.
 var errFewNodes = errors.New("not enough nodes registered")
 
-// errNameTaken: the log was deleted, and another one has its name.
+// errNameTaken means that the log was deleted and another log now has its name.
 var errNameTaken = errors.New("the log was deleted, its name was taken again")
 
-// lostTheRace reports whether an error means that somebody else has the log now.
+// lostTheRace reports whether err means that another client now owns the log.
 func lostTheRace(err error) bool {
 	return errors.Is(err, meta.ErrFenced) || errors.Is(err, protocol.ErrFenced)
 }

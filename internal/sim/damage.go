@@ -13,42 +13,42 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Damaged disks. A node that has lost something still starts, says what it lost, and restores it
-// from the other nodes. The failure model counts record by record: a record that is damaged on at
-// most Qw − 1 disks, including lost disks, is not lost, and its log opens without its owner's
-// consent.
+// This file damages disks. A node that has lost data still starts, reports the loss, and restores
+// the data from other nodes. The failure model applies to each record separately. A record survives
+// if at most Qw − 1 of its disks are damaged or lost, and the log must then open without the owner
+// accepting a loss.
 
-// wound is what a node may lack of a log because its disk was damaged.
-type wound struct {
-	any     bool // anything that it wrote last
+// diskDamage describes the records of a log that a node may have lost to disk damage.
+type diskDamage struct {
+	any     bool // any of the node's latest writes may be lost
 	records []protocol.Range
 }
 
-func (wd wound) bad() bool { return wd.any || len(wd.records) > 0 }
+func (damage diskDamage) bad() bool { return damage.any || len(damage.records) > 0 }
 
-// hits reports whether the node may lack one record.
-func (wd wound) hits(lsn protocol.LSN) bool {
-	return wd.any || slices.ContainsFunc(wd.records, func(r protocol.Range) bool {
+// hits reports whether the damage may affect lsn.
+func (damage diskDamage) hits(lsn protocol.LSN) bool {
+	return damage.any || slices.ContainsFunc(damage.records, func(r protocol.Range) bool {
 		return r.From <= lsn && lsn <= r.To
 	})
 }
 
-// wounded returns what a node may lack of a log. A running node knows this itself; other checks
-// would notice if it were wrong.
-func (n *node) wounded(log protocol.LogID) wound {
+// damageOf returns the damage to a log at this node. It trusts a running node's own report, because
+// other checks would catch a wrong one.
+func (n *node) damageOf(log protocol.LogID) diskDamage {
 	if !n.damaged {
-		return wound{}
+		return diskDamage{}
 	}
 	if n.core == nil {
-		return wound{n.wounds[0].any || n.wounds[log].any, n.wounds[log].records}
+		return diskDamage{n.savedDamage[0].any || n.savedDamage[log].any, n.savedDamage[log].records}
 	}
 	st, ok := n.core.Log(log)
-	return wound{any: !ok && n.core.Forgetful() || st.Unsure || st.Doubt != 0, records: st.Damaged}
+	return diskDamage{any: !ok && n.core.Forgetful() || st.Unsure || st.Doubt != 0, records: st.Damaged}
 }
 
-// judgeDamage checks what a start reports as damaged.
-func (n *node) judgeDamage(report *lst.RecoveryReport) {
-	w := n.w
+// checkDamage verifies that a starting node reports damage only if its disk was really damaged.
+func (n *node) checkDamage(report *lst.RecoveryReport) {
+	w := n.world
 	for _, l := range report.Losses {
 		w.tracef("%s: %s", n.id, l)
 	}
@@ -56,7 +56,7 @@ func (n *node) judgeDamage(report *lst.RecoveryReport) {
 		if len(l.Damaged) == 0 && l.Doubt == 0 && !l.Unsure {
 			continue
 		}
-		w.c.add(&w.c.DamagedSeen)
+		w.counters.add(&w.counters.DamagedSeen)
 		w.tracef("%s: log %s damaged %v, in doubt from %d, unsure %v", n.id, l.Log, l.Damaged, l.Doubt, l.Unsure)
 		if !n.damaged {
 			w.fail("recovery", "%s calls %v of log %s damaged, and everything from %d, but nothing damaged its disk",
@@ -65,47 +65,47 @@ func (n *node) judgeDamage(report *lst.RecoveryReport) {
 	}
 }
 
-// noteWounds saves what a node lacks before it stops.
-func (n *node) noteWounds() {
+// saveDamage remembers a node's damage before the node stops.
+func (n *node) saveDamage() {
 	if !n.damaged || n.core == nil {
 		return
 	}
-	all := map[protocol.LogID]wound{0: {any: n.core.Forgetful()}}
-	for _, l := range n.w.logs {
-		wd := n.wounded(l.id)
-		all[l.id] = wound{wd.any, slices.Clone(wd.records)}
+	all := map[protocol.LogID]diskDamage{0: {any: n.core.Forgetful()}}
+	for _, l := range n.world.logs {
+		damage := n.damageOf(l.id)
+		all[l.id] = diskDamage{damage.any, slices.Clone(damage.records)}
 	}
 	if n.core.Forgetful() {
-		all[0] = wound{} // each log has its own
+		all[0] = diskDamage{} // each log has its own entry
 	}
-	n.wounds = all
+	n.savedDamage = all
 }
 
-// hurt notes new damage at a node that is not running.
-func (n *node) hurt(log protocol.LogID, wd wound) {
+// addDamage notes new damage at a node that is down.
+func (n *node) addDamage(log protocol.LogID, damage diskDamage) {
 	n.damaged = true
-	if n.wounds == nil {
-		n.wounds = map[protocol.LogID]wound{}
+	if n.savedDamage == nil {
+		n.savedDamage = map[protocol.LogID]diskDamage{}
 	}
-	old := n.wounds[log]
-	n.wounds[log] = wound{old.any || wd.any, append(slices.Clone(old.records), wd.records...)}
+	old := n.savedDamage[log]
+	n.savedDamage[log] = diskDamage{old.any || damage.any, append(slices.Clone(old.records), damage.records...)}
 }
 
 // mayLose reports whether the failure model allows the loss of n's disk now. At most Qw − 1 disks
 // may be gone or damaged at once in any ensemble that is recorded or that an open is about to
 // record (S6).
 func (w *world) mayLose(n *node) bool {
-	return w.survives(n, 0, wound.bad)
+	return w.survives(n, 0, diskDamage.bad)
 }
 
 // mayHit is mayLose for one record.
 func (w *world) mayHit(n *node, log protocol.LogID, lsn protocol.LSN) bool {
-	return w.survives(n, log, func(wd wound) bool { return wd.hits(lsn) })
+	return w.survives(n, log, func(damage diskDamage) bool { return damage.hits(lsn) })
 }
 
-// survives reports whether all logs, or only one of them, survive damage at n in addition to the
-// damage that counts at the other nodes.
-func (w *world) survives(n *node, only protocol.LogID, counts func(wound) bool) bool {
+// survives reports whether the logs would survive additional damage at n. A nonzero value of only
+// limits the question to that log. The function counts selects the relevant damage at other nodes.
+func (w *world) survives(n *node, only protocol.LogID, counts func(diskDamage) bool) bool {
 	ok := func(e protocol.Ensemble, logs ...*simLog) bool {
 		gone, hit := 0, false
 		for _, m := range e {
@@ -115,11 +115,11 @@ func (w *world) survives(n *node, only protocol.LogID, counts func(wound) bool) 
 				gone++
 			case o == n: // counted below
 				hit = true
-			case slices.ContainsFunc(logs, func(l *simLog) bool { return counts(o.wounded(l.id)) }):
+			case slices.ContainsFunc(logs, func(l *simLog) bool { return counts(o.damageOf(l.id)) }):
 				gone++
 			}
 		}
-		return !hit || gone+1 <= w.p.qw-1
+		return !hit || gone+1 <= w.params.qw-1
 	}
 	for _, l := range w.logs {
 		if l.deleted || only != 0 && l.id != only {
@@ -148,7 +148,7 @@ type recordPlace struct {
 // recordPlaces lists the records of a node that may be damaged. The last writes are excluded:
 // damage there looks like a write that a power failure cut short.
 func (w *world) recordPlaces(n *node) (places []recordPlace) {
-	if w.chance.IntN(2) == 0 {
+	if w.faultRand.IntN(2) == 0 {
 		// With a snapshot after the record, the next start does not read the record; without one it
 		// does.
 		if err := n.core.Store().Snapshot(); err != nil {
@@ -159,7 +159,7 @@ func (w *world) recordPlaces(n *node) (places []recordPlace) {
 		n.lastWrite = lst.Location{Segment: st.Active, Offset: st.ActiveOffset}
 	}
 	v := n.core.View()
-	young := w.chance.IntN(2) == 0 // only the last records of each stream, which an open asks for
+	young := w.faultRand.IntN(2) == 0 // limit the choice to the tails, which an open reads
 	v.Streams(nil, func(id lst.StreamID) bool {
 		log := protocol.LogID(binary.BigEndian.Uint64(id[:8]))
 		for _, e := range v.Extents(id, nil) {
@@ -186,16 +186,16 @@ func (w *world) damage(n *node) {
 	if len(places) == 0 {
 		return
 	}
-	w.flip(n, places[w.chance.IntN(len(places))])
-	if w.chance.IntN(2) == 0 {
+	w.flip(n, places[w.faultRand.IntN(len(places))])
+	if w.faultRand.IntN(2) == 0 {
 		// Also make another node unreachable: then the damaged copy may be the one that matters.
-		o, length := w.nodes[w.chance.IntN(len(w.nodes))], between(w.chance, second, 4*second)
+		o, length := w.nodes[w.faultRand.IntN(len(w.nodes))], between(w.faultRand, second, 4*second)
 		for _, c := range w.actors {
-			w.net.block(c.ep, o.ep, w.now+length)
-			w.net.block(o.ep, c.ep, w.now+length)
+			w.net.block(c.endpoint, o.endpoint, w.now+length)
+			w.net.block(o.endpoint, c.endpoint, w.now+length)
 		}
 	}
-	n.restartIn(between(w.chance, millisecond, 500*millisecond))
+	n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
 }
 
 func (w *world) flip(n *node, at recordPlace) {
@@ -205,36 +205,36 @@ func (w *world) flip(n *node, at recordPlace) {
 	file := segmentFile(at.Segment)
 	b, err := n.disk.ReadFile(file)
 	if err != nil || int64(len(b)) < at.Offset+int64(at.Length) {
-		return // lost with its file before
+		return // the file was already lost
 	}
-	b[at.Offset+int64(w.chance.IntN(at.Length))] ^= byte(1 + w.chance.IntN(255))
+	b[at.Offset+int64(w.faultRand.IntN(at.Length))] ^= byte(1 + w.faultRand.IntN(255))
 	n.disk.WriteFile(file, b)
-	n.hurt(at.log, wound{records: []protocol.Range{{From: at.lsn, To: at.lsn}}})
-	w.c.add(&w.c.Damages)
+	n.addDamage(at.log, diskDamage{records: []protocol.Range{{From: at.lsn, To: at.lsn}}})
+	w.counters.add(&w.counters.Damages)
 	w.tracef("%s: %s damaged at %d, LSN %d of log %v", n.id, file, at.Offset, at.lsn, at.log)
 }
 
-// flips damages records on several disks at once, but no record on more disks than it survives.
+// flips damages records on several disks at once. Each record stays within the failure model.
 func (w *world) flips() {
 	hit := 0
-	for _, i := range w.chance.Perm(len(w.nodes)) {
+	for _, i := range w.faultRand.Perm(len(w.nodes)) {
 		n := w.nodes[i]
 		if n.state != nodeUp {
 			continue
 		}
 		places := w.recordPlaces(n)
 		for range min(3, len(places)) {
-			if at := places[w.chance.IntN(len(places))]; w.mayHit(n, at.log, at.lsn) {
+			if at := places[w.faultRand.IntN(len(places))]; w.mayHit(n, at.log, at.lsn) {
 				w.flip(n, at)
 				hit++
 			}
 		}
 		if n.state == nodeDown {
-			n.restartIn(between(w.chance, millisecond, 500*millisecond))
+			n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
 		}
 	}
 	if hit > 1 {
-		w.c.add(&w.c.DamagesAtOnce)
+		w.counters.add(&w.counters.DamagesAtOnce)
 	}
 }
 
@@ -243,18 +243,18 @@ func (w *world) loseFile(n *node) {
 	st := n.core.Store().Stats()
 	n.kill()
 	file := segmentFile(st.Active)
-	if w.chance.IntN(2) == 0 {
+	if w.faultRand.IntN(2) == 0 {
 		n.disk.WriteFile(file, nil)
 	} else if err := n.disk.Mem.Remove(file); errors.Is(err, vfs.ErrCrashed) {
-		n.restartIn(millisecond) // its power went with the write under way
+		n.restartIn(millisecond) // power failed during the write in flight
 		return
 	} else if err != nil {
 		panic(err)
 	}
-	n.hurt(0, wound{any: true})
-	w.c.add(&w.c.FilesLost)
+	n.addDamage(0, diskDamage{any: true})
+	w.counters.add(&w.counters.FilesLost)
 	w.tracef("%s: %s is lost", n.id, file)
-	n.restartIn(between(w.chance, millisecond, 500*millisecond))
+	n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
 }
 
 // scar overwrites a synced part of a segment file with garbage.
@@ -264,31 +264,31 @@ func (w *world) scar(n *node) {
 	b, err := n.disk.ReadFile(file)
 	end = min(end, int64(len(b)))
 	if err != nil || end <= 8192 {
-		n.restartIn(between(w.chance, millisecond, 500*millisecond))
+		n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
 		return // the store is too short
 	}
-	size := int64(512 << w.chance.IntN(3))
-	from := 4096 + w.chance.Int64N(end-4096-size+1)
+	size := int64(512 << w.faultRand.IntN(3))
+	from := 4096 + w.faultRand.Int64N(end-4096-size+1)
 	for i := from; i < from+size; i++ {
-		b[i] = byte(w.chance.Uint32())
+		b[i] = byte(w.faultRand.Uint32())
 	}
 	n.disk.WriteFile(file, b)
-	n.hurt(0, wound{any: true})
-	w.c.add(&w.c.Scars)
+	n.addDamage(0, diskDamage{any: true})
+	w.counters.add(&w.counters.Scars)
 	w.tracef("%s: %s has garbage from %d to %d", n.id, file, from, from+size)
-	n.restartIn(between(w.chance, millisecond, 500*millisecond))
+	n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
 }
 
 func segmentFile(number uint32) string {
 	return filepath.Join(shardDir, fmt.Sprintf("%08x.lst", number))
 }
 
-// mend makes the requests for a node's damaged logs, as the workers of a real node do.
-func (n *node) mend(p *proc) {
-	cat := n.w.newCatalog()
+// repair makes the requests that restore a node's damaged logs, as the workers of a real node do.
+func (n *node) repair(p *proc) {
+	cat := n.world.newCatalog()
 	for n.core.Forgetful() {
-		err := cat.EachRecorded(p.context(n.w.now+30*second), func(log protocol.LogID, r protocol.Recorded) {
-			n.post(func() { n.core.Recorded(log, r) })
+		err := cat.EachRecorded(p.context(n.world.now+30*second), func(log protocol.LogID, r protocol.Recorded) {
+			n.enqueue(func() { n.core.Recorded(log, r) })
 		})
 		if err == nil {
 			break
@@ -297,7 +297,7 @@ func (n *node) mend(p *proc) {
 	}
 	for {
 		if len(n.wants) == 0 {
-			p.wait(n.w.now + forever)
+			p.wait(n.world.now + forever)
 			continue
 		}
 		want := n.wants[0]
@@ -306,24 +306,24 @@ func (n *node) mend(p *proc) {
 			n.ask(&want)
 			continue
 		}
-		if r, err := cat.Recorded(p.context(n.w.now+3*second), want.Log); err == nil {
-			n.post(func() { n.core.Recorded(want.Log, r) })
+		if r, err := cat.Recorded(p.context(n.world.now+3*second), want.Log); err == nil {
+			n.enqueue(func() { n.core.Recorded(want.Log, r) })
 		}
 	}
 }
 
-// ask sends a read to another node. The answer arrives like every message; see step.
+// ask sends a read to another node. The reply is handled in step.
 func (n *node) ask(want *protocol.Want) {
-	for _, o := range n.w.nodes {
+	for _, o := range n.world.nodes {
 		if o.inc != want.Peer {
 			continue
 		}
 		var w wire.Writer
 		w.Reset(nil, wire.MaxFrameBytes, cluster, 0)
 		if err := w.Message(&want.Read); err != nil {
-			n.w.fail("wire", "%s cannot encode a read: %v", n.id, err)
+			n.world.fail("wire", "%s cannot encode a read: %v", n.id, err)
 			return
 		}
-		n.w.net.send(n.ep, o.ep, classRead, w.Finish())
+		n.world.net.send(n.endpoint, o.endpoint, classRead, w.Finish())
 	}
 }

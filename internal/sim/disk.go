@@ -6,16 +6,18 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// disk is vfs.Mem with time between a forced write and its completion. The last sync of a commit stays pending until the
-// driver says that it has completed (settle): a power cut in between keeps a random part of it, as of every write that
-// was in flight. Anything the engine does after a sync waits for that sync on a real disk, so it settles it first; only
-// the last one of a commit is ever pending.
+// disk is a vfs.Mem on which a sync takes time. The last sync of a commit stays pending until the
+// driver calls settle. A power cut before then keeps a random part of the unsynced data.
+//
+// On a real disk, the engine would wait for each sync before its next operation. The next operation
+// therefore settles the pending sync first, and at most one sync is ever pending.
 type disk struct {
 	*vfs.Mem
 	pending func() error
-	// lie leaves every sync out (a mutant): it reports success and makes nothing durable.
+	// lie makes every sync report success without doing anything (mutant SyncLeftOut).
 	lie bool
-	// early removes files although what was written before is in flight, and until the next write (a mutant).
+	// early removes files without waiting for the pending sync, which then stays pending until the
+	// next write (mutant UnlinkBeforeSync).
 	early   bool
 	unlinks bool
 	ops     int // modifying operations of the current commit
@@ -33,7 +35,7 @@ func (d *disk) settle() error {
 	return f()
 }
 
-// hold makes f, a sync, the pending one.
+// hold settles the pending sync and makes f the new pending sync.
 func (d *disk) hold(f func() error) error {
 	d.ops++
 	if err := d.settle(); err != nil {
@@ -86,28 +88,28 @@ func (d *disk) Lock(name string) (io.Closer, error) { return d.Mem.Lock(name) }
 
 type diskFile struct {
 	vfs.File
-	d    *disk
+	disk *disk
 	flag vfs.Flag
 }
 
 func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
-	f.d.ops++
-	f.d.unlinks = false
-	if err := f.d.settle(); err != nil {
+	f.disk.ops++
+	f.disk.unlinks = false
+	if err := f.disk.settle(); err != nil {
 		return 0, err
 	}
 	n, err := f.File.WriteAt(p, off)
 	if err == nil && f.flag&vfs.DSync != 0 {
-		// O_DSYNC forces this write; syncing the whole file instead can only make more durable than was promised, and
-		// such a file has no other unsynced writes.
-		err = f.d.hold(f.File.Sync)
+		// O_DSYNC forces only this write. Syncing the whole file is equivalent, because such a file
+		// has no other unsynced writes.
+		err = f.disk.hold(f.File.Sync)
 	}
 	return n, err
 }
 
-func (f *diskFile) Sync() error { return f.d.hold(f.File.Sync) }
+func (f *diskFile) Sync() error { return f.disk.hold(f.File.Sync) }
 
 func (f *diskFile) Allocate(size int64) error {
-	f.d.ops++
+	f.disk.ops++
 	return f.File.Allocate(size)
 }

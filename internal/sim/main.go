@@ -13,12 +13,13 @@ import (
 
 const usage = `usage: btrlog sim run     [--seeds N] [--from S] [-v] [--json]
        btrlog sim mutants [--seeds N] [--from S] [--only NAMES] [--json]
-       btrlog sim explore [--nodes N] [--quorum Q] [--writers W] [--records R] [--crashes C] [--wipes X] [--reopens L] [--rules NAME] [--json]
+       btrlog sim explore [--nodes N] [--quorum Q] [--writers W] [--records R]
+                          [--crashes C] [--wipes X] [--reopens L] [--rules NAME] [--json]
 
-run      runs N seeds from S of the simulator. A violation is printed with its
-         seed and all that the seed drew; -v adds the trace of what happened.
+run      simulates N seeds, starting at S. A violation is printed with its
+         seed and parameters; -v adds a trace of all events.
 mutants  breaks one rule at a time and looks for a seed that notices.
-explore  walks through all states of a small world.
+explore  visits all states of a small world.
 `
 
 const noMutants = `btrlog sim: this build contains no mutants, so it cannot break a rule.
@@ -26,8 +27,8 @@ Run "make build-mutants" in the source tree, then repeat the command with bin/bt
 That program is compiled with the build tag btrlog_mutants and is for tests only.
 `
 
-// Main is btrlog sim: args are what follows "sim". It returns the exit status: 0 when nothing was violated (or every
-// mutant was killed), 1 otherwise, 2 for a wrong call.
+// Main implements "btrlog sim", given the arguments after "sim". It returns the exit status: 0 if
+// no rule was violated or every mutant was killed, 2 for a usage error, and 1 otherwise.
 func Main(args []string, stdout, stderr io.Writer) int {
 	if len(args) == 0 {
 		fmt.Fprint(stderr, usage)
@@ -38,10 +39,10 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	}
 	f := flag.NewFlagSet("btrlog sim "+args[0], flag.ContinueOnError)
 	f.SetOutput(stderr)
-	seeds := f.Int("seeds", 1000, "how many seeds; of mutants: at most how many each")
+	seeds := f.Int("seeds", 1000, "number of seeds; for mutants, the limit per mutant")
 	from := f.Uint64("from", 1, "first seed")
 	verbose := f.Bool("v", false, "print the trace of a seed that fails")
-	only := f.String("only", "", "the mutants to try, by name with commas between; all if empty")
+	only := f.String("only", "", "comma-separated names of the mutants to try; all if empty")
 	asJSON := f.Bool("json", false, "print one JSON document")
 	if err := f.Parse(args[1:]); err != nil {
 		return 2
@@ -50,7 +51,7 @@ func Main(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprint(stderr, usage)
 		return 2
 	}
-	// A world is small and makes much garbage: memory for time.
+	// A world is small but allocates heavily, so trade memory for speed.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	switch args[0] {
 	case "run":
@@ -85,20 +86,20 @@ func mainExplore(args []string, stdout, stderr io.Writer) int {
 	f.SetOutput(stderr)
 	f.IntVar(&o.Nodes, "nodes", 3, "log nodes")
 	f.IntVar(&o.Qw, "quorum", 2, "write quorum")
-	f.IntVar(&o.Writers, "writers", 2, "how many open the log")
+	f.IntVar(&o.Writers, "writers", 2, "how many writers open the log")
 	f.IntVar(&o.Records, "records", 1, "how many records are appended")
 	f.IntVar(&o.Crashes, "crashes", 1, "how often a node dies and starts again")
 	f.IntVar(&o.Wipes, "wipes", 1, "how many disks are replaced by empty ones")
 	f.BoolVar(&o.Tails, "tails", false, "opens ask for the tail together with the promise, as clients do")
 	f.IntVar(&o.Damages, "damages", 0, "how many records on disks are damaged, 0 or 1")
-	f.IntVar(&o.Reopens, "reopens", 0, "how many of the opens may be a live writer's")
-	f.IntVar(&o.Flights, "flights", 0, "sends of a writer that may be under way before it holds a record; 0 is no limit")
+	f.IntVar(&o.Reopens, "reopens", 0, "how many of the opens may be reopens by a live writer")
+	f.IntVar(&o.Flights, "flights", 0, "sends in flight before a writer holds records back; 0 is no limit")
 	f.BoolVar(&o.Opened, "opened", false, "begin with a log that is open")
-	f.IntVar(&o.MaxStates, "states", 0, "give up after so many states; 0 is never")
-	f.BoolVar(&o.NoSymmetry, "no-symmetry", false, "count worlds apart that differ only in the names of nodes")
-	rules := f.String("rules", "", "a mutant's name: break that rule, and find the shortest way to a violation")
+	f.IntVar(&o.MaxStates, "states", 0, "give up after this many states; 0 is never")
+	f.BoolVar(&o.NoSymmetry, "no-symmetry", false, "distinguish states that differ only in the names of nodes")
+	rules := f.String("rules", "", "a mutant's name: break that rule, and find the shortest path to a violation")
 	asJSON := f.Bool("json", false, "print one JSON document")
-	verbose := f.Bool("v", false, "tell how far it is, on standard error")
+	verbose := f.Bool("v", false, "report progress on standard error")
 	if err := f.Parse(args); err != nil {
 		return 2
 	}
@@ -120,7 +121,7 @@ func mainExplore(args []string, stdout, stderr io.Writer) int {
 	}
 	if *verbose {
 		o.Progress = func(states, frontier, depth int) {
-			fmt.Fprintf(stderr, "%d states, depth %d, %d states to go on from\n", states, depth, frontier)
+			fmt.Fprintf(stderr, "%d states, depth %d, %d states queued\n", states, depth, frontier)
 		}
 	}
 	r := explore.Run(o)
@@ -145,9 +146,11 @@ func mainMutants(from uint64, seeds int, only string, asJSON bool, stdout io.Wri
 			return
 		}
 		if v.Killed && v.Explorer {
-			fmt.Fprintf(stdout, "%-28s killed by %s, by the explorer, in %d steps, after %d states (survived %d seeds): %s\n", v.Name, v.By, v.Steps, v.Events, v.Seeds, v.How)
+			fmt.Fprintf(stdout, "%-28s killed by %s, by the explorer, in %d steps, "+
+				"after %d states (survived %d seeds): %s\n", v.Name, v.By, v.Steps, v.Events, v.Seeds, v.How)
 		} else if v.Killed {
-			fmt.Fprintf(stdout, "%-28s killed by %s, seed %d, after %d seeds, %d events: %s\n", v.Name, v.By, v.Seed, v.Seeds, v.Events, v.How)
+			fmt.Fprintf(stdout, "%-28s killed by %s, seed %d, after %d seeds, %d events: %s\n",
+				v.Name, v.By, v.Seed, v.Seeds, v.Events, v.How)
 		} else {
 			fmt.Fprintf(stdout, "%-28s NOT KILLED in %d seeds (%s)\n", v.Name, v.Seeds, v.Breaks)
 		}
@@ -170,6 +173,6 @@ func mainMutants(from uint64, seeds int, only string, asJSON bool, stdout io.Wri
 func writeJSON(w io.Writer, v any) {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
-	// The document is made of numbers and strings; what can fail is the writer, and then nobody is there to be told.
+	// Only the write can fail, and then there is nowhere to report the error.
 	_ = e.Encode(v)
 }

@@ -9,51 +9,53 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Mutant is a product with one rule broken. The zero value is the product.
+// Mutant is a variant of the system that breaks one rule. The zero value breaks none. The Rules
+// fields take effect only with the build tag btrlog_mutants. The boolean fields change the
+// simulator's own drivers.
 type Mutant struct {
 	Name string
-	// Breaks says which rule and what is lost by it.
+	// Breaks names the rule and describes how the mutant breaks it.
 	Breaks string
 	Rules  protocol.Rules
-	// World, if not nil, is for a mutant that the workload of the seeds hardly reaches: the explorer finds it there.
+	// World is set for a mutant that seeds rarely expose. The explorer searches this world instead.
 	World *explore.Options
-	// ReplyBeforeCommit sends a batch's answers while its write is in flight (P14).
+	// ReplyBeforeCommit sends a batch's replies while its write is in flight (P14).
 	ReplyBeforeCommit bool
 	// SyncLeftOut makes every sync report success and do nothing (P14).
 	SyncLeftOut bool
-	// UnlinkBeforeSync removes files while the write before is in flight (T6).
+	// UnlinkBeforeSync removes files while the preceding write is in flight (T6).
 	UnlinkBeforeSync bool
-	// StampLate stamps an object with the watermark of the moment of the PUT (A3, H11).
+	// StampLate stamps an object with the watermark at the time of the PUT (A3, H11).
 	StampLate bool
-	// FlushEarly archives a segment before the watermark covers it, and not again (A2, H13).
+	// FlushEarly archives a segment only once, before the watermark covers it (A2, H13).
 	FlushEarly bool
-	// ReuseAfterCancel gives the LSNs of appends that were given up out again (P10).
+	// ReuseAfterCancel assigns the LSNs of cancelled appends again (P10).
 	ReuseAfterCancel bool
-	// LostRace takes a 412 for a lost race although the write that it met was the client's own (P1, X3).
+	// LostRace treats a 412 as a lost race even if the client's own write caused it (P1, X3).
 	LostRace bool
-	// InstallUnchecked goes on to Activate whatever the compare-and-swap said (P7).
+	// InstallUnchecked sends Activate even if the compare-and-swap failed (P7).
 	InstallUnchecked bool
-	// Archiver breaks rules of who archives what, and when.
+	// Archiver breaks the rules that decide which node archives a segment, and when.
 	Archiver archiver.Rules
-	// Collect breaks rules of what may be deleted.
+	// Collect breaks the rules of retention and garbage collection.
 	Collect collect.Rules
-	// Identity breaks rules of who may found, start and serve.
+	// Identity breaks the rules for creating a cluster and starting a node.
 	Identity identity.Rules
-	// Archive breaks rules of what other copies justify.
+	// Archive breaks the rules for deleting redundant copies.
 	Archive archive.Rules
-	// DeleteUnchecked puts a tombstone over the reign of a later opener.
+	// DeleteUnchecked writes a tombstone even if another client has opened the log since.
 	DeleteUnchecked bool
-	// KeepAddress never looks again where a node is (P4).
+	// KeepAddress never looks up a node's address again (P4).
 	KeepAddress bool
-	// BelieveLists takes for lost what is archived and in no listing yet (P3).
+	// BelieveLists treats archived records as lost if they are not listed yet (P3).
 	BelieveLists bool
-	// RefuseDamage opens no store that has lost something.
+	// RefuseDamage refuses to open a store that has lost data.
 	RefuseDamage bool
-	// ForgetLoss leaves out of an install what the open gave up (P5).
+	// ForgetLoss installs an epoch without recording the ranges that the open gave up (P5).
 	ForgetLoss bool
 }
 
-// mutants are all switches.
+// mutants returns all mutants.
 func mutants() []Mutant {
 	r := func(name, breaks string, set func(*protocol.Rules)) Mutant {
 		m := Mutant{Name: name, Breaks: breaks}
@@ -64,100 +66,166 @@ func mutants() []Mutant {
 		m.World = &o
 		return m
 	}
-	late := Mutant{Name: "stamp-late", Breaks: "A3, H11: an object is stamped with a later watermark than its records", StampLate: true}
+	late := Mutant{
+		Name:      "stamp-late",
+		Breaks:    "A3, H11: an object is stamped with a later watermark than its records",
+		StampLate: true,
+	}
 	late.Rules.FlushUncommitted = true
 	return []Mutant{
-		{Name: "lost-race-412", Breaks: "P1, X3: a 412 after a time-out is taken for a lost race", LostRace: true},
-		r("read-without-fence", "P2: recovery reads without the fence", func(r *protocol.Rules) { r.ReadWithoutFence = true }),
-		r("promise-by-number", "P2: a node promises to an open that its object store does not have on record",
+		{Name: "lost-race-412", Breaks: "P1, X3: a 412 after a time-out is treated as a lost race", LostRace: true},
+		r("read-without-fence", "P2: recovery reads without the fence", func(r *protocol.Rules) {
+			r.ReadWithoutFence = true
+		}),
+		r("promise-by-number", "P2: a node promises an epoch that is not recorded in its object store",
 			func(r *protocol.Rules) { r.PromiseByNumber = true }),
-		r("take-appends-below-promise", "P2: a fenced writer's append is stored", func(r *protocol.Rules) { r.TakeAppendsBelowPromise = true }),
-		r("decide-early", "P2, X2: an open decides with fewer than Qr knowing nodes", func(r *protocol.Rules) { r.DecideEarly = true }),
+		r("take-appends-below-promise", "P2: a fenced writer's append is stored", func(r *protocol.Rules) {
+			r.TakeAppendsBelowPromise = true
+		}),
+		r("decide-early", "P2, X2: an open decides with replies from fewer than Qr recorded nodes",
+			func(r *protocol.Rules) { r.DecideEarly = true }),
 		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Damages: 1},
-			r("damaged-is-absent", "P3: what a node cannot read any more counts as absent", func(r *protocol.Rules) { r.DamagedIsAbsent = true })),
-		r("missing-tail-is-absent", "P3, H16: behind what a damaged disk still has, nothing was ever held",
+			r("damaged-is-absent", "P3: an unreadable record counts as absent", func(r *protocol.Rules) {
+				r.DamagedIsAbsent = true
+			})),
+		r("missing-tail-is-absent", "P3, H16: a damaged node reports all LSNs after its last record as absent",
 			func(r *protocol.Rules) { r.DoubtIsAbsent = true }),
 		r("doubt-ends-at-once", "P3, H17: any activation ends the doubt that a loss has left",
 			func(r *protocol.Rules) { r.DoubtEndsAtOnce = true }),
 		{Name: "refuse-damage", Breaks: "P3: a node with a damaged disk does not start", RefuseDamage: true},
-		r("trust-foreign-archive", "P3, H4: archived-through counts above an object's own cLSN", func(r *protocol.Rules) {
-			r.TrustForeignArchive, r.FlushUncommitted = true, true
+		r("trust-foreign-archive",
+			"P3, H4: archived-through counts above an object's own cLSN", func(r *protocol.Rules) {
+				r.TrustForeignArchive, r.FlushUncommitted = true, true
+			}),
+		r("blank-nodes-vote", "P4: an incarnation that is not on record counts", func(r *protocol.Rules) {
+			r.BlankNodesVote = true
 		}),
-		r("blank-nodes-vote", "P4: an incarnation that is not on record counts", func(r *protocol.Rules) { r.BlankNodesVote = true }),
 		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 3, Records: 1, Wipes: 1, Opened: true},
-			r("answer-for-another", "P4, X9: a node takes what was meant for another incarnation of it, and answers for that", func(r *protocol.Rules) {
-				r.WrongIncarnationAnswers = true
-			})),
+			r("answer-for-another",
+				"P4, X9: a node accepts and answers requests for a former incarnation", func(r *protocol.Rules) {
+					r.WrongIncarnationAnswers = true
+				})),
 		r("refusal-is-gone",
-			"P4: a refusal by the node that is at an address now says that the one that was there is gone",
+			"P4: a node counts as gone when another node refuses at its old address",
 			func(r *protocol.Rules) {
 				r.RefusalIsGone = true
 			}),
-		{Name: "keep-address", Breaks: "P4: a client never looks again where a node is", KeepAddress: true},
+		{Name: "keep-address", Breaks: "P4: a client never looks up a node's address again", KeepAddress: true},
 		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 3, Records: 1, Opened: true},
-			r("ignore-recorded-start", "P5, H2: B ignores the starts of the record", func(r *protocol.Rules) { r.IgnoreRecordedStart = true })),
-		r("lose-unasked", "P5: what nobody was asked for is given up", func(r *protocol.Rules) { r.LoseUnasked = true }),
-		r("lose-unlisted", "P5: what the first listing does not show is given up, though listings may lag",
+			r("ignore-recorded-start", "P5, H2: B ignores the epoch starts in the metadata", func(r *protocol.Rules) {
+				r.IgnoreRecordedStart = true
+			})),
+		r("lose-unasked", "P5: records are given up without asking all nodes and the archive", func(r *protocol.Rules) {
+			r.LoseUnasked = true
+		}),
+		r("lose-unlisted", "P5: records are given up after one listing, although listings may lag",
 			func(r *protocol.Rules) { r.LoseUnlisted = true }),
-		{Name: "believe-lists", Breaks: "P3: what is archived and not listed yet is taken for lost",
+		{Name: "believe-lists", Breaks: "P3: archived records count as lost if they are not listed yet",
 			BelieveLists: true},
-		r("no-loss-skip", "P5: an accepted loss gives LSNs again that may have been given out", func(r *protocol.Rules) { r.NoLossSkip = true }),
-		{Name: "forget-loss", Breaks: "P5: what was given up is not recorded", ForgetLoss: true},
+		r("no-loss-skip", "P5: LSNs may be assigned again after an accepted loss", func(r *protocol.Rules) {
+			r.NoLossSkip = true
+		}),
+		{Name: "forget-loss", Breaks: "P5: an accepted loss is not recorded", ForgetLoss: true},
 		r("no-repair", "P6: the tail is not written again", func(r *protocol.Rules) { r.NoRepair = true }),
-		r("repair-keeps-label", "P6: the tail is written again under the labels it had", func(r *protocol.Rules) { r.RepairKeepsLabel = true }),
-		r("no-copy-to-newcomers", "P6, H3: committed records are not copied to a new ensemble", func(r *protocol.Rules) { r.NoCopyToNewcomers = true }),
+		r("repair-keeps-label", "P6: the tail is rewritten under its old labels", func(r *protocol.Rules) {
+			r.RepairKeepsLabel = true
+		}),
+		r("no-copy-to-newcomers", "P6, H3: committed records are not copied to a new ensemble",
+			func(r *protocol.Rules) { r.NoCopyToNewcomers = true }),
 		r("free-by-any-quorum",
-			"P6: bytes of a copy are freed when any Qw nodes have it, not the Qw that have everything before it",
+			"P6: a copy is freed once any Qw nodes have it, even if they lack earlier records",
 			func(r *protocol.Rules) {
 				r.FreeByAnyQuorum = true
 			}),
-		r("activate-before-record", "P7, H1: Activate goes out before the CAS", func(r *protocol.Rules) { r.ActivateBeforeRecord = true }),
+		r("activate-before-record", "P7, H1: Activate goes out before the CAS", func(r *protocol.Rules) {
+			r.ActivateBeforeRecord = true
+		}),
 		{Name: "install-unchecked", Breaks: "P7: Activate goes out although the CAS failed", InstallUnchecked: true},
 		r("shorten-unarchived", "P7: an open drops entries of the history whose copies may still be needed",
 			func(r *protocol.Rules) { r.ShortenUnarchived = true }),
-		r("keep-below-floor", "P7, H8: a node keeps copies that a shortened history cannot judge",
+		r("keep-below-floor", "P7, H8: a node keeps copies below the floor of a shortened history",
 			func(r *protocol.Rules) { r.KeepBelowFloor = true }),
-		r("judge-below-floor", "P8: a reader serves copies that a shortened history cannot judge",
+		r("judge-below-floor", "P8: a reader serves copies below the floor of a shortened history",
 			func(r *protocol.Rules) { r.JudgeBelowFloor = true }),
-		r("void-from-start-only", "P7, H8: activation voids only from the new start", func(r *protocol.Rules) { r.VoidFromStartOnly = true }),
+		r("void-from-start-only", "P7, H8: activation voids only from the new start", func(r *protocol.Rules) {
+			r.VoidFromStartOnly = true
+		}),
 		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 2, Records: 2, Opened: true},
-			r("watermark-before-activate", "P7, H9: a watermark is taken at a promise", func(r *protocol.Rules) { r.WatermarkBeforeActivate = true })),
-		r("label-is-owner", "P8, H6: copies are void unless their label is the epoch that owns the LSN", func(r *protocol.Rules) { r.LabelIsOwner = true }),
-		r("commit-out-of-order", "P9: the watermark jumps holes", func(r *protocol.Rules) { r.CommitOutOfOrder = true }),
-		r("commit-below-quorum", "P9: one copy fewer than Qw commits", func(r *protocol.Rules) { r.CommitBelowQuorum = true }),
+			r("watermark-before-activate", "P7, H9: a node accepts a watermark before activation",
+				func(r *protocol.Rules) { r.WatermarkBeforeActivate = true })),
+		r("label-is-owner", "P8, H6: copies are void unless their label is the epoch that owns the LSN",
+			func(r *protocol.Rules) { r.LabelIsOwner = true }),
+		r("commit-out-of-order", "P9: the watermark skips gaps", func(r *protocol.Rules) { r.CommitOutOfOrder = true }),
+		r("commit-below-quorum", "P9: a record commits with only Qw − 1 copies", func(r *protocol.Rules) {
+			r.CommitBelowQuorum = true
+		}),
 		{Name: "ack-uncompared",
-			Breaks:           "P9: an LSN that is held is acknowledged for other bytes, which a client with a fault sends",
+			Breaks:           "P9: a node acknowledges different bytes for an LSN that it already stores",
 			ReuseAfterCancel: true,
 			Rules:            protocol.Rules{AckUncompared: true}},
-		r("watermark-falls", "P9: the watermark of a reader may fall", func(r *protocol.Rules) { r.WatermarkFalls = true }),
-		{Name: "reuse-after-cancel", Breaks: "P10: the LSN of an append that was given up is given out again", ReuseAfterCancel: true},
-		r("drop-before-archived", "P13: local data goes before the object is confirmed", func(r *protocol.Rules) { r.DropBeforeArchived = true }),
-		{Name: "reply-before-commit", Breaks: "P14: an answer leaves while its write is in flight", ReplyBeforeCommit: true},
+		r("watermark-falls", "P9: the watermark of a reader may fall", func(r *protocol.Rules) {
+			r.WatermarkFalls = true
+		}),
+		{
+			Name:             "reuse-after-cancel",
+			Breaks:           "P10: the LSN of a cancelled append is assigned again",
+			ReuseAfterCancel: true,
+		},
+		r("drop-before-archived", "P13: local data is dropped before the object is confirmed", func(r *protocol.Rules) {
+			r.DropBeforeArchived = true
+		}),
+		{
+			Name:              "reply-before-commit",
+			Breaks:            "P14: a reply is sent while its write is in flight",
+			ReplyBeforeCommit: true,
+		},
 		{Name: "sync-left-out", Breaks: "P14: nothing is ever forced", SyncLeftOut: true},
-		r("promise-not-durable", "P14: a promise is answered and not written", func(r *protocol.Rules) { r.PromiseNotDurable = true }),
-		r("archived-not-durable", "P14, H5: archived-through is not written", func(r *protocol.Rules) { r.ArchivedNotDurable = true }),
-		{Name: "flush-early", Breaks: "A2, H13: a segment is archived before the watermark covers it, and not again", FlushEarly: true},
-		r("never-seal-cut", "A2, H14: a segment that a takeover cut short waits to be filled", func(r *protocol.Rules) { r.NeverSealCut = true }),
+		r("promise-not-durable", "P14: a promise is sent but not written to disk", func(r *protocol.Rules) {
+			r.PromiseNotDurable = true
+		}),
+		r("archived-not-durable", "P14, H5: archived-through is not written", func(r *protocol.Rules) {
+			r.ArchivedNotDurable = true
+		}),
+		{
+			Name:       "flush-early",
+			Breaks:     "A2, H13: a segment is archived before the watermark covers it, and not again",
+			FlushEarly: true,
+		},
+		r("never-seal-cut", "A2, H14: a segment that a takeover cut short waits to be filled", func(r *protocol.Rules) {
+			r.NeverSealCut = true
+		}),
 		late,
 		{Name: "archive-out-of-turn", Breaks: "A2: every node archives a complete segment at once",
 			Archiver: archiver.Rules{NoRanks: true}},
-		{Name: "delete-unchecked", Breaks: "A5: a log is deleted by one whose token does not stand any more", DeleteUnchecked: true},
-		{Name: "delete-first", Breaks: "A4: objects go before the trim point that the retention asks for is on record", Collect: collect.Rules{DeleteFirst: true}},
-		{Name: "collect-once", Breaks: "A4: what a stalled creator brings back after its deletion is never looked for", Collect: collect.Rules{NeverAgain: true}},
+		{Name: "delete-unchecked", Breaks: "A5: a log is deleted with an outdated token", DeleteUnchecked: true},
+		{
+			Name:    "delete-first",
+			Breaks:  "A4: retention deletes objects before it records the trim point",
+			Collect: collect.Rules{DeleteFirst: true},
+		},
+		{
+			Name:    "collect-once",
+			Breaks:  "A4: an object that a delayed PUT recreates is never deleted again",
+			Collect: collect.Rules{NeverAgain: true},
+		},
 		{Name: "found-again",
 			Breaks:   "ID1: a directory that belongs to a cluster founds another one in an emptied bucket",
 			Identity: identity.Rules{FoundAgain: true}},
 		{Name: "start-beside-twin", Breaks: "ID3: a clone of a data directory starts while the original runs",
 			Identity: identity.Rules{BesideTwin: true}},
-		{Name: "trust-sources", Breaks: "A4, AD2: a pack is deleted because another one names it as merged, unread",
+		{Name: "trust-sources", Breaks: "A4, AD2: a pack is deleted without reading the pack that it was merged into",
 			Archive: archive.Rules{TrustSources: true}},
-		{Name: "trust-listings", Breaks: "A4, AD2: a pack is deleted because others list what it has, unread",
+		{Name: "trust-listings", Breaks: "A4, AD2: a pack is deleted without reading the other copies of its records",
 			Archive: archive.Rules{TrustListings: true}},
-		{Name: "trust-unlisted", Breaks: "A4, AD2: an object is deleted because of another one that no listing need show yet",
+		{Name: "trust-unlisted", Breaks: "A4, AD2: an object is deleted in favour of one that may not be listed yet",
 			Archive: archive.Rules{TrustUnlisted: true}},
 		{Name: "retention-by-wall-clock", Breaks: "A5: retention by age believes the store's clock",
 			Collect: collect.Rules{TrustWallClocks: true}},
-		{Name: "unlink-before-sync", Breaks: "T6: a file goes before the snapshot that replaces it is forced", UnlinkBeforeSync: true},
+		{
+			Name:             "unlink-before-sync",
+			Breaks:           "T6: a file is deleted before the index snapshot that replaces it is durable",
+			UnlinkBeforeSync: true,
+		},
 	}
 }
 
@@ -171,43 +239,45 @@ func mutantNamed(name string) (Mutant, bool) {
 	return Mutant{}, false
 }
 
-// Verdict is what became of one mutant.
+// Verdict is the result of trying to kill one mutant.
 type Verdict struct {
 	Name   string `json:"name"`
 	Breaks string `json:"breaks"`
 	Killed bool   `json:"killed"`
-	Seed   uint64 `json:"seed"`  // the first that killed it
-	Seeds  int    `json:"seeds"` // how many were tried
-	By     string `json:"by"`    // the rule that was found broken
+	Seed   uint64 `json:"seed"`  // the first seed that killed it
+	Seeds  int    `json:"seeds"` // number of seeds tried
+	By     string `json:"by"`    // the violated rule
 	How    string `json:"how"`
-	Events int    `json:"events"` // of the run that killed it
-	// Explorer: it was not a seed but the explorer, in so many steps.
+	Events int    `json:"events"` // length of the run that killed it
+	// Explorer is set if the explorer produced the verdict. Steps and Trace then describe its path.
 	Explorer bool     `json:"explorer"`
 	Steps    int      `json:"steps,omitempty"`
 	Trace    []string `json:"trace,omitempty"`
 	CPU      float64  `json:"-"`
 }
 
-// foundLate are mutants whose first violation lies hundreds of seeds behind the first. They run only if
-// they are named (--only); scripts and tests of their rules run always.
+// foundLate lists the mutants that take hundreds of seeds to kill. They run only when --only names
+// them. The scripts and tests for their rules always run.
 var foundLate = map[string]bool{
 	"keep-below-floor": true, "judge-below-floor": true, "lose-unlisted": true, "collect-once": true,
 	"promise-not-durable": true, "reply-before-commit": true, "stamp-late": true, "trust-unlisted": true,
 }
 
-// seedsBesideWorld is how many seeds a mutant with a world of its own survives before the explorer takes it.
-const seedsBesideWorld = 20
+// seedsBeforeExplorer is how many seeds a mutant with a World gets before the explorer takes over.
+const seedsBeforeExplorer = 20
 
-// hunt runs a mutant over seeds until one kills it: the first that does. What survives them the explorer looks for.
+// hunt runs a mutant on successive seeds until one kills it. If the mutant survives and has a
+// World, hunt runs the explorer.
 func hunt(m Mutant, from uint64, n int) Verdict {
 	v := Verdict{Name: m.Name, Breaks: m.Breaks}
 	if m.World != nil {
-		n = min(n, seedsBesideWorld)
+		n = min(n, seedsBeforeExplorer)
 	}
 	inOrder(0, n, func(i int) outcome { return runSeed(from+uint64(i), m, false) }, func(i int, o outcome) bool {
 		v.Seeds++
 		if o.failure != nil {
-			v.Killed, v.Seed, v.By, v.How, v.Events = true, o.failure.Seed, o.failure.Rule, o.failure.Message, o.counters.Events
+			v.Killed, v.Seed, v.By, v.How, v.Events =
+				true, o.failure.Seed, o.failure.Rule, o.failure.Message, o.counters.Events
 		}
 		return !v.Killed
 	})
@@ -215,7 +285,8 @@ func hunt(m Mutant, from uint64, n int) Verdict {
 		o := *m.World
 		o.Rules = m.Rules
 		f := explore.Run(o)
-		v.Killed, v.Explorer, v.By, v.How, v.Steps, v.Events, v.Trace = f.Rule != "", true, f.Rule, f.Message, len(f.Trace), f.States, f.Trace
+		v.Killed, v.Explorer, v.By, v.How, v.Steps, v.Events, v.Trace =
+			f.Rule != "", true, f.Rule, f.Message, len(f.Trace), f.States, f.Trace
 	}
 	return v
 }

@@ -8,13 +8,29 @@ import (
 	"testing"
 )
 
-// TestMutantsAreKilled proves that the general workload and the content checkers notice a broken rule.
+// TestMutantsAreKilled proves that the general workload and the content checkers notice a broken
+// rule.
 func TestMutantsAreKilled(t *testing.T) {
 	seeds := map[string]int{
-		"lost-race-412": 10, "read-without-fence": 10, "take-appends-below-promise": 10, "decide-early": 10, "trust-foreign-archive": 10, "blank-nodes-vote": 20,
-		"no-repair": 10, "repair-keeps-label": 10, "no-copy-to-newcomers": 30, "activate-before-record": 10, "install-unchecked": 20, "label-is-owner": 60,
-		"commit-out-of-order": 60, "commit-below-quorum": 20, "watermark-falls": 10, "drop-before-archived": 10, "sync-left-out": 10,
-		"forget-loss": 60, "delete-first": 60,
+		"lost-race-412":              10,
+		"read-without-fence":         10,
+		"take-appends-below-promise": 10,
+		"decide-early":               10,
+		"trust-foreign-archive":      10,
+		"blank-nodes-vote":           20,
+		"no-repair":                  10,
+		"repair-keeps-label":         10,
+		"no-copy-to-newcomers":       30,
+		"activate-before-record":     10,
+		"install-unchecked":          20,
+		"label-is-owner":             60,
+		"commit-out-of-order":        60,
+		"commit-below-quorum":        20,
+		"watermark-falls":            10,
+		"drop-before-archived":       10,
+		"sync-left-out":              10,
+		"forget-loss":                60,
+		"delete-first":               60,
 	}
 	if raced {
 		seeds = map[string]int{"no-repair": 10}
@@ -40,7 +56,8 @@ func TestMutantsAreKilled(t *testing.T) {
 	}
 }
 
-// TestMutantFailureIsReported runs a mutant through the command's path: seed and parameters first, the trace behind.
+// TestMutantFailureIsReported runs a mutant through the command's path: seed and parameters first,
+// the trace behind.
 func TestMutantFailureIsReported(t *testing.T) {
 	var m Mutant
 	for _, m = range mutants() {
@@ -54,7 +71,8 @@ func TestMutantFailureIsReported(t *testing.T) {
 	}
 	f := r.Failures[0]
 	text := r.Text()
-	if !strings.HasPrefix(text, fmt.Sprintf("seed %d: %s violated", f.Seed, f.Rule)) || !strings.Contains(text, f.Params) || !strings.Contains(text, "VIOLATION "+f.Rule) {
+	if !strings.HasPrefix(text, fmt.Sprintf("seed %d: %s violated", f.Seed, f.Rule)) ||
+		!strings.Contains(text, f.Params) || !strings.Contains(text, "VIOLATION "+f.Rule) {
 		t.Fatalf("report does not begin with the seed, or lacks parameters or trace:\n%.2000s", text)
 	}
 	if strings.Contains(f.Message, "not deterministic") {

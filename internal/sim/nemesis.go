@@ -7,26 +7,26 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// nemesis draws faults until the world heals.
+// nemesis injects random faults until the world heals.
 func (w *world) nemesis() {
-	if w.p.calm {
-		if w.p.slowStore {
-			w.after(2*second, func() { w.store.slow = w.p.chaos })
+	if w.params.calm {
+		if w.params.slowStore {
+			w.after(2*second, func() { w.store.slow = w.params.chaos })
 		}
 		return
 	}
 	total := 0
-	for _, f := range w.p.faults {
+	for _, f := range w.params.faults {
 		total += f.weight
 	}
 	w.spawn("nemesis", func(p *proc) {
 		for {
-			p.sleep(between(w.chance, w.p.faultEvery/4, 2*w.p.faultEvery))
+			p.sleep(between(w.faultRand, w.params.faultEvery/4, 2*w.params.faultEvery))
 			if w.healed {
 				return
 			}
-			r := w.chance.IntN(total)
-			for _, f := range w.p.faults {
+			r := w.faultRand.IntN(total)
+			for _, f := range w.params.faults {
 				if r -= f.weight; r < 0 {
 					w.fault(f.name)
 					break
@@ -37,16 +37,16 @@ func (w *world) nemesis() {
 }
 
 func (w *world) fault(name string) {
-	n := w.nodes[w.chance.IntN(len(w.nodes))]
+	n := w.nodes[w.faultRand.IntN(len(w.nodes))]
 	for i := 0; i < 3 && n.state != nodeUp; i++ {
-		n = w.nodes[w.chance.IntN(len(w.nodes))]
+		n = w.nodes[w.faultRand.IntN(len(w.nodes))]
 	}
-	length := between(w.chance, 50*millisecond, 3*second)
+	length := between(w.faultRand, 50*millisecond, 3*second)
 	w.tracef("fault: %s (%s)", name, n.id)
 	switch name {
 	case "power":
 		if n.state == nodeUp {
-			n.doomed = true // in the middle of its next write, or now if there is none
+			n.doomed = true // cut the power during the next write, or after 200 ms at the latest
 			life := n.life
 			w.after(200*millisecond, func() {
 				if n.life == life {
@@ -56,41 +56,41 @@ func (w *world) fault(name string) {
 		}
 	case "tear":
 		if n.state == nodeUp {
-			n.disk.CrashAfter(w.chance.Int64N(8))
+			n.disk.CrashAfter(w.faultRand.Int64N(8))
 		}
 	case "kill":
 		if n.state == nodeUp {
 			n.kill()
-			n.restartIn(between(w.chance, millisecond, 2*second))
+			n.restartIn(between(w.faultRand, millisecond, 2*second))
 		}
 	case "partition":
 		for _, c := range w.actors {
-			switch w.chance.IntN(4) {
+			switch w.faultRand.IntN(4) {
 			case 0:
-				w.c.add(&w.c.OneWayPartitions)
-				w.net.block(c.ep, n.ep, w.now+length)
+				w.counters.add(&w.counters.OneWayPartitions)
+				w.net.block(c.endpoint, n.endpoint, w.now+length)
 			case 1:
-				w.c.add(&w.c.OneWayPartitions)
-				w.net.block(n.ep, c.ep, w.now+length)
+				w.counters.add(&w.counters.OneWayPartitions)
+				w.net.block(n.endpoint, c.endpoint, w.now+length)
 			}
 		}
 	case "cutOff":
-		// Every client with as many nodes out of reach as still leave it a read quorum, each with others.
+		// Cut each client off from its own random set of nodes, but leave it a read quorum.
 		for _, c := range w.actors {
-			for range w.p.qw - 1 {
-				o := w.nodes[w.chance.IntN(len(w.nodes))]
-				w.net.block(c.ep, o.ep, w.now+length)
-				if w.chance.IntN(2) == 0 {
-					w.net.block(o.ep, c.ep, w.now+length)
+			for range w.params.qw - 1 {
+				o := w.nodes[w.faultRand.IntN(len(w.nodes))]
+				w.net.block(c.endpoint, o.endpoint, w.now+length)
+				if w.faultRand.IntN(2) == 0 {
+					w.net.block(o.endpoint, c.endpoint, w.now+length)
 				}
 			}
 		}
 	case "starve":
 		w.net.starved = slices.DeleteFunc(w.net.starved, func(s starvation) bool { return s.until <= w.now })
-		s := starvation{0, n.ep, w.now + 2*length, between(w.chance, 20*millisecond, 2*second)}
+		s := starvation{0, n.endpoint, w.now + 2*length, between(w.faultRand, 20*millisecond, 2*second)}
 		names := ""
 		for c := range classes {
-			if w.chance.IntN(3) == 0 {
+			if w.faultRand.IntN(3) == 0 {
 				s.classes |= 1 << c
 				names += " " + c.String()
 			}
@@ -98,11 +98,12 @@ func (w *world) fault(name string) {
 		w.tracef("messages at %s take %s longer for %s:%s", n.id, ms(s.delay), ms(2*length), names)
 		w.net.starved = append(w.net.starved, s)
 	case "wipeOpening":
-		w.wipeAt = pick(w.chance, protocol.StageFetch, protocol.StageRepair, protocol.StageInstall, protocol.StageActivate)
+		w.wipeAt = pick(w.faultRand, protocol.StageFetch, protocol.StageRepair, protocol.StageInstall,
+			protocol.StageActivate)
 	case "isolate":
 		for _, c := range w.actors {
-			w.net.block(c.ep, n.ep, w.now+length)
-			w.net.block(n.ep, c.ep, w.now+length)
+			w.net.block(c.endpoint, n.endpoint, w.now+length)
+			w.net.block(n.endpoint, c.endpoint, w.now+length)
 		}
 	case "powerAll":
 		w.powerCutOfAll()
@@ -131,17 +132,19 @@ func (w *world) fault(name string) {
 	case "storeSlow":
 		w.store.slow = w.now + length
 	case "killOpener":
-		// The next open that gets there dies at the start of that stage, before it has sent anything.
-		w.armed = pick(w.chance, protocol.StageFetch, protocol.StageRepair, protocol.StageInstall, protocol.StageActivate, protocol.StageActivate)
+		// The next opener to reach this stage dies before it sends the stage's first message.
+		w.killAt = pick(w.faultRand, protocol.StageFetch, protocol.StageRepair, protocol.StageInstall,
+			protocol.StageActivate, protocol.StageActivate)
 	case "killRepairing":
-		// What the next opener repairs was on one node alone; it dies when it has sent a part of that, and the node is out of reach then.
-		w.heardAlone(n, length, func() { w.halfWay, w.source = 1+w.chance.IntN(8), n })
+		// Leave records on one node only. The next opener dies while it repairs them, and that node
+		// then becomes unreachable.
+		w.heardAlone(n, length, func() { w.killAfterRepairs, w.repairSource = 1+w.faultRand.IntN(8), n })
 	case "leaveBehind":
 		w.leaveBehind(n, length)
 	case "disaster":
 		w.disaster()
 	case "trade":
-		w.trade(n, w.nodes[w.chance.IntN(len(w.nodes))])
+		w.trade(n, w.nodes[w.faultRand.IntN(len(w.nodes))])
 	case "noStore":
 		n.noStore = w.now + length
 	case "restart":
@@ -150,11 +153,11 @@ func (w *world) fault(name string) {
 		}
 	case "killClient":
 		if c := w.victim(); c != nil {
-			w.c.add(&w.c.ClientCrashes)
+			w.counters.add(&w.counters.ClientCrashes)
 			w.tracef("%s is killed", c.name)
-			again := c.again
-			c.p.kill()
-			w.after(between(w.chance, millisecond, second), func() {
+			again := c.respawn
+			c.proc.kill()
+			w.after(between(w.faultRand, millisecond, second), func() {
 				if !w.healed {
 					again()
 				}
@@ -162,7 +165,7 @@ func (w *world) fault(name string) {
 		}
 	case "pauseClient":
 		if c := w.victim(); c != nil {
-			w.c.add(&w.c.Zombies)
+			w.counters.add(&w.counters.Zombies)
 			w.tracef("%s is stopped for %s", c.name, ms(length))
 			c.paused = w.now + length
 		}
@@ -171,35 +174,35 @@ func (w *world) fault(name string) {
 	}
 }
 
-// heardAlone makes a node the only one that hears a writer, for a moment; then the writer dies, and what it has sent last is on that node's
-// disk alone.
+// heardAlone briefly lets a writer reach only node n, and then kills the writer. The writer's last
+// records thus exist only on n.
 func (w *world) heardAlone(n *node, length protocol.Time, then func()) {
 	var writers []*client
 	for _, c := range w.actors {
-		if c.again != nil && w.targets[c] == nil {
+		if c.respawn != nil && w.targets[c] == nil {
 			writers = append(writers, c)
 		}
 	}
 	if len(writers) == 0 || n.state != nodeUp {
 		return
 	}
-	c, alone := writers[w.chance.IntN(len(writers))], between(w.chance, 2*millisecond, 60*millisecond)
+	c, alone := writers[w.faultRand.IntN(len(writers))], between(w.faultRand, 2*millisecond, 60*millisecond)
 	for _, o := range w.nodes {
 		if o != n {
-			w.net.block(c.ep, o.ep, w.now+length)
+			w.net.block(c.endpoint, o.endpoint, w.now+length)
 		}
 	}
 	w.after(alone, func() {
 		if w.healed {
 			return
 		}
-		if !c.p.dead && slices.Contains(w.actors, c) {
-			w.c.add(&w.c.ClientCrashes)
+		if !c.proc.dead && slices.Contains(w.actors, c) {
+			w.counters.add(&w.counters.ClientCrashes)
 			w.tracef("%s is killed, heard by %s alone since %s", c.name, n.id, ms(alone))
-			c.p.kill()
-			w.after(between(w.chance, millisecond, 200*millisecond), func() {
+			c.proc.kill()
+			w.after(between(w.faultRand, millisecond, 200*millisecond), func() {
 				if !w.healed {
-					c.again()
+					c.respawn()
 				}
 			})
 		}
@@ -207,13 +210,19 @@ func (w *world) heardAlone(n *node, length protocol.Time, then func()) {
 	})
 }
 
-// leaveBehind makes a node that was the only one to hear a writer miss what comes: the next open reaches it when others have decided
-// already, and what that writes reaches it much later. Readers and the archive do not know of that.
+// leaveBehind leaves a writer's last records on node n only, and makes n miss the takeover. The
+// next Open reaches n after the other nodes have decided the tail, and the new epoch's writes
+// arrive much later still. Meanwhile n continues to serve readers and to archive.
 func (w *world) leaveBehind(n *node, length protocol.Time) {
 	w.heardAlone(n, length, func() {
-		w.c.add(&w.c.LeftBehind)
-		w.net.starved = append(w.net.starved, starvation{1 << classOpen, n.ep, w.now + 2*length, between(w.chance, 100*millisecond, 500*millisecond)},
-			starvation{1<<classRepair | 1<<classFetch | 1<<classActivate | 1<<classWatermark | 1<<classAppend, n.ep, w.now + 2*length, 2 * length})
+		w.counters.add(&w.counters.LeftBehind)
+		w.net.starved = append(w.net.starved, starvation{
+			1 << classOpen, n.endpoint, w.now + 2*length, between(w.faultRand, 100*millisecond, 500*millisecond),
+		},
+			starvation{
+				1<<classRepair | 1<<classFetch | 1<<classActivate | 1<<classWatermark | 1<<classAppend, n.endpoint,
+				w.now + 2*length, 2 * length,
+			})
 		for _, l := range w.logs {
 			if !l.deleted {
 				w.nearReader(l, n, w.now+2*length)
@@ -222,11 +231,12 @@ func (w *world) leaveBehind(n *node, length protocol.Time) {
 	})
 }
 
-// victim picks a writer, rather one that is opening: what it leaves half done is what the protocol is about.
+// victim picks a writer to kill or pause. It prefers writers that are opening a log, because
+// half-finished opens are the hardest case for the protocol.
 func (w *world) victim() *client {
 	var all, opening []*client
 	for _, c := range w.actors {
-		if c.again == nil {
+		if c.respawn == nil {
 			continue
 		}
 		all = append(all, c)
@@ -234,17 +244,17 @@ func (w *world) victim() *client {
 			opening = append(opening, c)
 		}
 	}
-	if len(opening) > 0 && w.chance.IntN(2) == 0 {
+	if len(opening) > 0 && w.faultRand.IntN(2) == 0 {
 		all = opening
 	}
 	if len(all) == 0 {
 		return nil
 	}
-	return all[w.chance.IntN(len(all))]
+	return all[w.faultRand.IntN(len(all))]
 }
 
 func (w *world) powerCutOfAll() {
-	w.c.add(&w.c.PowerCutsOfAll)
+	w.counters.add(&w.counters.PowerCutsOfAll)
 	w.tracef("power cut of all nodes")
 	for _, n := range w.nodes {
 		if n.state == nodeUp {
@@ -253,30 +263,31 @@ func (w *world) powerCutOfAll() {
 	}
 }
 
-// wipe replaces a node's disk by an empty one: another incarnation of the same name and address.
+// wipe replaces a node's disk with an empty one. The node keeps its name and address but gets a new
+// incarnation.
 func (w *world) wipe(n *node) {
-	w.c.add(&w.c.Wipes)
+	w.counters.add(&w.counters.Wipes)
 	w.tracef("%s: disk replaced", n.id)
 	n.stop()
 	n.state = nodeDown
 	n.format()
 	n.register()
-	n.restartIn(between(w.chance, millisecond, 500*millisecond))
+	n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
 }
 
 // wipeMember replaces the disk of one of the members, if the failure model allows it.
 func (w *world) wipeMember(e protocol.Ensemble) {
-	for _, i := range w.chance.Perm(len(e)) {
+	for _, i := range w.faultRand.Perm(len(e)) {
 		n := w.byID[e[i].Node]
 		if n.inc == e[i].Incarnation && w.mayLose(n) {
-			w.c.add(&w.c.WipesInTakeover)
+			w.counters.add(&w.counters.WipesInTakeover)
 			w.wipe(n)
 			return
 		}
 	}
 }
 
-// recorded reads a log's ensemble and history past all faults.
+// recorded reads a log's ensemble and history, bypassing all faults.
 func (w *world) recorded(l *simLog) (protocol.Ensemble, protocol.History, error) {
 	cat := w.newBareCatalog()
 	rec, err := cat.Load(context.Background(), l.name)

@@ -9,7 +9,7 @@ import (
 // endpoint is the address of a node or a client on the simulated network.
 type endpoint uint64
 
-// class is a kind of message, which is what the network may hold back.
+// class is a category of messages. The network can delay each class separately.
 type class uint8
 
 const (
@@ -44,7 +44,7 @@ var classOfKind [protocol.KindEnd]class = [...]class{
 	classWatermark,
 	classRead,
 	classReply, // read-reply
-	classReply, // drop: a class of its own would change what every seed does
+	classReply, // drop: a separate class would change the behaviour of every seed
 }
 
 func classOf(m protocol.Message) class {
@@ -54,60 +54,70 @@ func classOf(m protocol.Message) class {
 	return classOfKind[m.MessageKind()]
 }
 
-// starvation holds back some classes of messages at one host: an order of events that chance would hardly find.
+// starvation delays some classes of messages at one host. It produces orders of events that random
+// delays would rarely produce.
 type starvation struct {
-	classes      uint16   // bit by class
-	host         endpoint // to or from it
+	classes      uint16   // one bit per class
+	host         endpoint // the sender or the receiver
 	until, delay protocol.Time
 }
 
-// network carries packets, byte for byte. It loses, doubles, delays and reorders them, and blocks directions.
+// network carries encoded packets. It loses, duplicates, delays and reorders them, and it can block
+// a link in one direction.
 type network struct {
-	s       *scheduler
-	rng     *rand.Rand
-	p       *params
-	c       *counters
-	hosts   map[endpoint]func(from endpoint, packet []byte)
-	blocked map[[2]endpoint]protocol.Time // until when a direction is blocked
-	dark    map[endpoint]protocol.Time    // until when a host is out of everybody's reach, of those that come later too
-	starved []starvation
-	healed  bool
-	loss    float64 // of a healed network, while a log moves
-	trace   func(from, to endpoint, what string, packet []byte)
+	sched       *scheduler
+	rng         *rand.Rand
+	params      *params
+	counters    *counters
+	hosts       map[endpoint]func(from endpoint, packet []byte)
+	blocked     map[[2]endpoint]protocol.Time // when each blocked direction opens again
+	unreachable map[endpoint]protocol.Time    // hosts that no one can reach, and until when
+	starved     []starvation
+	healed      bool
+	loss        float64 // loss rate after healing, while the auditor moves a log
+	trace       func(from, to endpoint, what string, packet []byte)
 }
 
 func newNetwork(s *scheduler, rng *rand.Rand, p *params, c *counters) *network {
-	return &network{s: s, rng: rng, p: p, c: c, hosts: map[endpoint]func(endpoint, []byte){}, blocked: map[[2]endpoint]protocol.Time{}, dark: map[endpoint]protocol.Time{}}
+	return &network{
+		sched:       s,
+		rng:         rng,
+		params:      p,
+		counters:    c,
+		hosts:       map[endpoint]func(endpoint, []byte){},
+		blocked:     map[[2]endpoint]protocol.Time{},
+		unreachable: map[endpoint]protocol.Time{},
+	}
 }
 
-// block stops everything from a to b until the given instant; the other direction goes on.
+// block drops all packets from a to b until the given time. The other direction stays open.
 func (n *network) block(a, b endpoint, until protocol.Time) {
 	k := [2]endpoint{a, b}
 	n.blocked[k] = max(n.blocked[k], until)
 }
 
-// isBlocked reports whether nothing goes from a to b now.
-func (n *network) isBlocked(a, b endpoint) bool { return n.s.now < n.blocked[[2]endpoint{a, b}] }
+// isBlocked reports whether the direction from a to b is blocked now.
+func (n *network) isBlocked(a, b endpoint) bool { return n.sched.now < n.blocked[[2]endpoint{a, b}] }
 
-// heal ends all faults for good.
+// heal ends all network faults permanently.
 func (n *network) heal() {
 	n.healed = true
 	clear(n.blocked)
-	clear(n.dark)
+	clear(n.unreachable)
 	n.starved = nil
 }
 
 func (n *network) latency(from, to endpoint, c class) protocol.Time {
-	d := n.p.netDelay + protocol.Time(n.rng.ExpFloat64()*float64(n.p.netJitter))
-	if !n.healed && n.rng.Float64() < n.p.netStall {
-		// A packet that was stuck somewhere: it comes after its sender has sent it again, after a takeover, after a crash.
-		d += protocol.Time(n.rng.Int64N(int64(n.p.netStallMax) + 1))
-		n.c.add(&n.c.Delayed)
+	d := n.params.netDelay + protocol.Time(n.rng.ExpFloat64()*float64(n.params.netJitter))
+	if !n.healed && n.rng.Float64() < n.params.netStall {
+		// A stalled packet may arrive after its own retransmission, a takeover or a crash.
+		d += protocol.Time(n.rng.Int64N(int64(n.params.netStallMax) + 1))
+		n.counters.add(&n.counters.Delayed)
 	}
 	for i := range n.starved {
-		if s := &n.starved[i]; s.classes>>c&1 != 0 && (s.host == from || s.host == to) && n.s.now < s.until {
+		if s := &n.starved[i]; s.classes>>c&1 != 0 && (s.host == from || s.host == to) && n.sched.now < s.until {
 			d += s.delay
-			n.c.add(&n.c.Starved)
+			n.counters.add(&n.counters.Starved)
 		}
 	}
 	return d
@@ -115,37 +125,37 @@ func (n *network) latency(from, to endpoint, c class) protocol.Time {
 
 // send takes ownership of packet.
 func (n *network) send(from, to endpoint, c class, packet []byte) {
-	n.c.add(&n.c.Packets)
-	if n.s.now < n.dark[from] || n.s.now < n.dark[to] {
-		n.c.add(&n.c.Partitioned)
+	n.counters.add(&n.counters.Packets)
+	if n.sched.now < n.unreachable[from] || n.sched.now < n.unreachable[to] {
+		n.counters.add(&n.counters.Partitioned)
 		return
 	}
 	if until, ok := n.blocked[[2]endpoint{from, to}]; ok {
-		if n.s.now < until {
-			n.c.add(&n.c.Partitioned)
+		if n.sched.now < until {
+			n.counters.add(&n.counters.Partitioned)
 			return
 		}
 		delete(n.blocked, [2]endpoint{from, to})
 	}
 	if !n.healed {
-		if n.rng.Float64() < n.p.netLoss {
-			n.c.add(&n.c.Lost)
+		if n.rng.Float64() < n.params.netLoss {
+			n.counters.add(&n.counters.Lost)
 			return
 		}
-		if n.rng.Float64() < n.p.netDup {
-			n.c.add(&n.c.Duplicated)
+		if n.rng.Float64() < n.params.netDup {
+			n.counters.add(&n.counters.Duplicated)
 			n.deliver(from, to, c, packet)
 		}
 	}
 	if n.loss > 0 && n.rng.Float64() < n.loss {
-		n.c.add(&n.c.Lost)
+		n.counters.add(&n.counters.Lost)
 		return
 	}
 	n.deliver(from, to, c, packet)
 }
 
 func (n *network) deliver(from, to endpoint, c class, packet []byte) {
-	n.s.after(n.latency(from, to, c), func() {
+	n.sched.after(n.latency(from, to, c), func() {
 		if n.trace != nil {
 			n.trace(from, to, "packet", packet)
 		}

@@ -22,41 +22,41 @@ const (
 	nodeUp             // serving
 )
 
-// node is a log node: the real shard core on the real engine on a simulated disk, driven as the node's thread drives it.
+// node is a simulated log node. It runs the real shard core and storage engine on a simulated disk,
+// in the same cycle as the thread of a real node.
 type node struct {
-	w    *world
-	id   protocol.NodeID
-	ep   endpoint
-	at   int // address, see address.go
-	inc  protocol.Incarnation
-	disk *disk
-	rng  *rand.Rand
+	world    *world
+	id       protocol.NodeID
+	endpoint endpoint
+	address  int // see address.go
+	inc      protocol.Incarnation
+	disk     *disk
+	rng      *rand.Rand
 
-	state     nodeState
-	life      int // number of the process; events of an earlier one are void
-	core      *shard.Core
-	inbox     []packet
-	tasks     []func()
-	parked    []parkedRead
-	busy      bool
-	collector *proc
-	archiving               // of this process
-	cat       *meta.Catalog // of this process
-	gate      *protocol.Gate[endpoint]
-	readers   []*proc // of records, for the gate
-	tidying   bool
-	doomed    bool         // power goes in the middle of the next write
-	lastWrite lst.Location // where the last commit began
-	answers   []outgoing   // of the batch whose write is in flight
-	slow      protocol.Time
-	noStore   protocol.Time            // it does not reach the object store until then
-	scrub     string                   // where the next look for dead packs begins
-	formatted bool                     // its store is made
-	damaged   bool                     // its disk was damaged on purpose: unknown answers are right
-	wounds    map[protocol.LogID]wound // of a node that does not run; what log 0 has is of all logs
-	loss      uint32                   // what its directory knows of its store's losses
-	mender    *proc
-	wants     []protocol.Want // for it
+	state       nodeState
+	life        int // numbers the current process; events of earlier processes are ignored
+	core        *shard.Core
+	inbox       []packet
+	tasks       []func()
+	parked      []parkedRead
+	busy        bool
+	collector   *proc
+	archiving                 // reset at each boot
+	catalog     *meta.Catalog // reset at each boot
+	gate        *protocol.Gate[endpoint]
+	lookups     []*proc // metadata lookups for the gate
+	reclaimDue  bool
+	doomed      bool         // power fails in the middle of the next write
+	lastWrite   lst.Location // where the last commit began
+	outbox      []outgoing   // waiting for the batch's write to complete
+	slow        protocol.Time
+	noStore     protocol.Time                 // the object store is unreachable until this time
+	formatted   bool                          // the disk contains a store
+	damaged     bool                          // the disk was damaged on purpose, so "unknown" is a valid reply
+	savedDamage map[protocol.LogID]diskDamage // damage while the node is down; key 0 applies to all logs
+	loss        uint32                        // the store's loss counter, as saved in the data directory
+	repairer    *proc
+	wants       []protocol.Want // the repairer's queue
 }
 
 type packet struct {
@@ -70,7 +70,7 @@ type outgoing struct {
 	bytes []byte
 }
 
-// parkedRead is a long poll: it is answered when the watermark has risen or its time is up.
+// parkedRead is a long poll. The node replies when the watermark rises or the poll times out.
 type parkedRead struct {
 	from  endpoint
 	read  *protocol.Read
@@ -80,38 +80,52 @@ type parkedRead struct {
 const shardDir = "/data/shard-0"
 
 func newNode(w *world, i int) *node {
-	n := &node{w: w, id: protocol.NodeID(fmt.Sprintf("n%d", i)), ep: endpoint(i), at: i,
-		rng: derive(w.p.seed, fmt.Sprintf("node%d", i))}
+	n := &node{world: w, id: protocol.NodeID(fmt.Sprintf("n%d", i)), endpoint: endpoint(i), address: i,
+		rng: derive(w.params.seed, fmt.Sprintf("node%d", i))}
 	n.format()
 	return n
 }
 
 // format gives the node an empty disk, and with it a new incarnation.
 func (n *node) format() {
-	n.inc = protocol.Incarnation(n.w.ids.Uint64() | 1)
-	n.disk = &disk{Mem: vfs.NewMem(vfs.MemOptions{Seed: n.rng.Uint64()}), lie: n.w.mutant.SyncLeftOut, early: n.w.mutant.UnlinkBeforeSync}
-	n.damaged, n.wounds, n.loss, n.formatted, n.lastWrite = false, nil, 0, false, lst.Location{}
+	n.inc = protocol.Incarnation(n.world.ids.Uint64() | 1)
+	n.disk = &disk{
+		Mem:   vfs.NewMem(vfs.MemOptions{Seed: n.rng.Uint64()}),
+		lie:   n.world.mutant.SyncLeftOut,
+		early: n.world.mutant.UnlinkBeforeSync,
+	}
+	n.damaged, n.savedDamage, n.loss, n.formatted, n.lastWrite = false, nil, 0, false, lst.Location{}
 }
 
-// register writes the node's record, at once: what a node does before it serves.
+// register writes the node's metadata record, as a node does before it serves. It takes no time.
 func (n *node) register() {
-	_, err := n.w.newBareCatalog().RegisterNode(context.Background(), meta.Registration{Force: true,
-		Node: meta.NodeRecord{ID: n.id, Incarnation: n.inc, UDP: fmt.Sprintf("127.0.0.1:%d", n.at+1), Shards: 1,
+	_, err := n.world.newBareCatalog().RegisterNode(context.Background(), meta.Registration{Force: true,
+		Node: meta.NodeRecord{ID: n.id, Incarnation: n.inc, UDP: fmt.Sprintf("127.0.0.1:%d", n.address+1), Shards: 1,
 			Start: fmt.Sprintf("start-%d", n.life)}})
 	if err != nil {
 		panic(fmt.Sprintf("register node: %v", err))
 	}
 }
 
-// boot opens the store and serves.
+// boot opens the node's store and starts serving.
 func (n *node) boot() {
-	w := n.w
+	w := n.world
 	n.life++
-	opt := lst.Options{FS: n.disk, Salvage: !w.mutant.RefuseDamage, Mode: w.p.mode(), SegmentBytes: w.p.lstSegment,
-		Inline:          true,
-		SnapshotRecords: w.p.snapshotRecords, SnapshotInterval: 1 << 40, TailCacheBytes: 64 << 10,
-		MaxRecordBytes: 64 << 10, DiskBudgetBytes: w.p.budget, ReserveBytes: w.p.reserve, Now: w.storeClock,
-		Random: w.random}
+	opt := lst.Options{
+		FS:               n.disk,
+		Salvage:          !w.mutant.RefuseDamage,
+		Mode:             w.params.mode(),
+		SegmentBytes:     w.params.lstSegment,
+		Inline:           true,
+		SnapshotRecords:  w.params.snapshotRecords,
+		SnapshotInterval: 1 << 40,
+		TailCacheBytes:   64 << 10,
+		MaxRecordBytes:   64 << 10,
+		DiskBudgetBytes:  w.params.budget,
+		ReserveBytes:     w.params.reserve,
+		Now:              w.storeClock,
+		Random:           w.random,
+	}
 	var core *shard.Core
 	var report lst.RecoveryReport
 	var err error
@@ -123,82 +137,85 @@ func (n *node) boot() {
 	if err == nil {
 		err = n.disk.settle()
 	}
-	w.c.add(&w.c.Boots)
+	w.counters.add(&w.counters.Boots)
 	if err != nil {
-		n.refuse(err)
+		n.bootFailed(err)
 		return
 	}
-	w.c.Replayed += report.ReplayedRecords
+	w.counters.Replayed += report.ReplayedRecords
 	if report.CutBytes > 0 {
-		w.c.add(&w.c.TornWrites)
+		w.counters.add(&w.counters.TornWrites)
 	}
-	w.tracef("%s boots: incarnation %v, replayed %d, cut %d bytes (%s)", n.id, n.inc, report.ReplayedRecords, report.CutBytes, report.CutReason)
+	w.tracef("%s boots: incarnation %v, replayed %d, cut %d bytes (%s)",
+		n.id, n.inc, report.ReplayedRecords, report.CutBytes, report.CutReason)
 	n.core, n.state, n.busy, n.formatted, n.loss = core, nodeUp, false, true, core.Loss()
-	n.judgeDamage(&report)
-	n.cat, n.gate, n.readers = w.newCatalog(), protocol.NewGate[endpoint](w.mutant.Rules), nil
-	w.net.hosts[n.ep] = n.receive
+	n.checkDamage(&report)
+	n.catalog, n.gate, n.lookups = w.newCatalog(), protocol.NewGate[endpoint](w.mutant.Rules), nil
+	w.net.hosts[n.endpoint] = n.receive
 	life := n.life
 	n.startArchiving()
 	n.collector = w.spawn(string(n.id)+" collector", func(p *proc) { n.collect(p, life) })
-	n.collector.stalls = w.p.storeStalls
-	n.mender = w.spawn(string(n.id)+" mender", n.mend)
+	n.collector.stalls = w.params.storeStalls
+	n.repairer = w.spawn(string(n.id)+" repairer", n.repair)
 }
 
-// refuse is a start that failed. Whatever a disk has lost, its node starts.
-func (n *node) refuse(err error) {
-	w := n.w
+// bootFailed handles a failed start. A node must start no matter what its disk has lost, so any
+// cause other than a power cut is a violation.
+func (n *node) bootFailed(err error) {
+	w := n.world
 	w.tracef("%s refuses to start: %v", n.id, err)
-	w.c.add(&w.c.RefusedStarts)
+	w.counters.add(&w.counters.RefusedStarts)
 	if errors.Is(err, vfs.ErrCrashed) {
-		n.state = nodeDown // power went again while it started
-		n.loseDisk()
+		n.state = nodeDown // power failed again during the start
+		n.crashDisk()
 		n.restartIn(between(n.rng, millisecond, second))
 		return
 	}
 	w.fail("recovery", "%s does not start (its disk was damaged on purpose: %v): %v", n.id, n.damaged, err)
 }
 
-// stop ends the process: whatever it had in memory is gone.
+// stop ends the node's process and discards its memory.
 func (n *node) stop() {
 	n.stopArchiving()
-	n.noteWounds()
-	if n.mender != nil {
-		n.mender.kill()
-		n.mender, n.wants = nil, nil
+	n.saveDamage()
+	if n.repairer != nil {
+		n.repairer.kill()
+		n.repairer, n.wants = nil, nil
 	}
 	if n.collector != nil {
 		n.collector.kill()
 		n.collector = nil
 	}
-	for _, p := range n.readers {
+	for _, p := range n.lookups {
 		p.kill()
 	}
-	delete(n.w.net.hosts, n.ep)
+	delete(n.world.net.hosts, n.endpoint)
 	n.life++
-	n.core, n.inbox, n.tasks, n.answers, n.parked, n.busy, n.doomed = nil, nil, nil, nil, nil, false, false
+	n.core, n.inbox, n.tasks, n.outbox, n.parked, n.busy, n.doomed = nil, nil, nil, nil, nil, false, false
 	if n.state == nodeUp {
 		n.state = nodeDown
 	}
 }
 
-// loseDisk is what a power cut does to the disk: everything that was synced stays, of the rest a random part.
-func (n *node) loseDisk() {
+// crashDisk applies a power cut to the disk. All synced data survives, along with a random part of
+// the unsynced data.
+func (n *node) crashDisk() {
 	n.disk = &disk{Mem: n.disk.Mem.Crash(), lie: n.disk.lie, early: n.disk.early}
 }
 
-// powerCut stops the node and takes what was not synced.
+// powerCut stops the node, crashes its disk, and schedules a restart.
 func (n *node) powerCut() {
-	n.w.tracef("%s: power cut", n.id)
-	n.w.c.add(&n.w.c.PowerCuts)
+	n.world.tracef("%s: power cut", n.id)
+	n.world.counters.add(&n.world.counters.PowerCuts)
 	n.stop()
-	n.loseDisk()
+	n.crashDisk()
 	n.restartIn(between(n.rng, millisecond, 2*second))
 }
 
 // kill ends the process and leaves the page cache alone.
 func (n *node) kill() {
-	n.w.tracef("%s: killed", n.id)
-	n.w.c.add(&n.w.c.Kills)
+	n.world.tracef("%s: killed", n.id)
+	n.world.counters.add(&n.world.counters.Kills)
 	if n.state == nodeUp {
 		// A write in flight reaches the disk although its process is gone.
 		if err := n.disk.settle(); err != nil && !errors.Is(err, vfs.ErrCrashed) {
@@ -209,10 +226,10 @@ func (n *node) kill() {
 	n.disk.Kill()
 }
 
-// restart stops the node in order and starts it again.
+// restart shuts the node down cleanly and schedules a restart.
 func (n *node) restart() {
-	n.w.tracef("%s: stopped in order", n.id)
-	n.w.c.add(&n.w.c.Restarts)
+	n.world.tracef("%s: stopped in order", n.id)
+	n.world.counters.add(&n.world.counters.Restarts)
 	core := n.core
 	n.stop()
 	err := core.Close()
@@ -220,16 +237,16 @@ func (n *node) restart() {
 		err = n.disk.settle()
 	}
 	if err != nil && !errors.Is(err, vfs.ErrCrashed) {
-		n.w.fail("commit", "%s: close of a store on a healthy disk: %v", n.id, err)
+		n.world.fail("commit", "%s: close of a store on a healthy disk: %v", n.id, err)
 	}
 	if err != nil {
-		n.loseDisk()
+		n.crashDisk()
 	}
 	n.restartIn(between(n.rng, millisecond, 500*millisecond))
 }
 
 func (n *node) receive(from endpoint, b []byte) {
-	const limit = 2048 // bounded queue: what does not fit is lost, as in a socket's buffer
+	const limit = 2048 // further packets are dropped, as in a full socket buffer
 	if n.state != nodeUp || len(n.inbox) >= limit {
 		return
 	}
@@ -237,8 +254,8 @@ func (n *node) receive(from endpoint, b []byte) {
 	n.schedule()
 }
 
-// post runs f on the shard's thread in the next batch.
-func (n *node) post(f func()) {
+// enqueue runs f on the shard's thread in the next batch.
+func (n *node) enqueue(f func()) {
 	n.tasks = append(n.tasks, f)
 	n.schedule()
 }
@@ -249,23 +266,25 @@ func (n *node) schedule() {
 	}
 	n.busy = true
 	life := n.life
-	n.w.after(protocol.Time(n.rng.Int64N(20_000)), func() {
+	n.world.after(protocol.Time(n.rng.Int64N(20_000)), func() {
 		if n.life == life {
 			n.batch()
 		}
 	})
 }
 
-// batch is the node's cycle: receive everything that has arrived, step, commit, and only then answer.
+// batch runs one cycle of the node. It passes the queued packets and tasks to the shard and commits
+// the result. The commit's last sync then stays in flight for a random time, during which the power
+// may fail. The replies are sent only after that, by completed.
 func (n *node) batch() {
-	w, life := n.w, n.life
-	w.c.add(&w.c.Batches)
+	w, life := n.world, n.life
+	w.counters.add(&w.counters.Batches)
 	inbox, tasks := n.inbox, n.tasks
 	n.inbox, n.tasks = nil, nil
 	var r wire.Reader
 	for i, p := range inbox {
-		if n.core.BatchBytes() >= int(w.p.lstSegment/4) {
-			n.inbox = append(n.inbox, inbox[i:]...) // as a node's thread does: a batch goes into one file
+		if n.core.BatchBytes() >= int(w.params.lstSegment/4) {
+			n.inbox = append(n.inbox, inbox[i:]...) // a batch must fit in one file, as on a real node
 			break
 		}
 		if r.Reset(p.bytes, cluster) != nil {
@@ -274,7 +293,7 @@ func (n *node) batch() {
 		for r.Next() {
 			m, err := r.Message()
 			if err != nil {
-				w.fail("wire", "a node cannot read what a client sent: %v", err)
+				w.fail("wire", "a node cannot decode a client's message: %v", err)
 				return
 			}
 			n.step(p.from, m)
@@ -295,13 +314,13 @@ func (n *node) batch() {
 		n.died(err)
 		return
 	}
-	n.answers = n.encode(answers)
+	n.outbox = n.encode(answers)
 	if w.mutant.ReplyBeforeCommit {
 		n.reply()
 	}
 	took := protocol.Time(5_000)
 	if n.disk.ops > 0 {
-		took += w.p.diskWrite + protocol.Time(n.rng.ExpFloat64()*float64(w.p.diskWrite)/2)
+		took += w.params.diskWrite + protocol.Time(n.rng.ExpFloat64()*float64(w.params.diskWrite)/2)
 		if w.now < n.slow {
 			took *= 20
 		}
@@ -320,40 +339,40 @@ func (n *node) batch() {
 	})
 }
 
-// died is the end of a process whose commit failed: it must not answer again (P14).
+// died ends a process whose commit failed. Such a process must never reply again (P14).
 func (n *node) died(err error) {
 	if errors.Is(err, vfs.ErrCrashed) {
-		n.w.tracef("%s: power cut inside a commit", n.id)
-		n.w.c.add(&n.w.c.PowerCuts)
+		n.world.tracef("%s: power cut inside a commit", n.id)
+		n.world.counters.add(&n.world.counters.PowerCuts)
 		n.stop()
-		n.loseDisk()
+		n.crashDisk()
 	} else {
-		n.w.fail("commit", "%s: commit failed on a disk without faults: %v", n.id, err)
+		n.world.fail("commit", "%s: commit failed on a disk without faults: %v", n.id, err)
 		n.stop()
 	}
 	n.restartIn(between(n.rng, millisecond, 2*second))
 }
 
-// restartIn boots the node again after a while, unless something else did.
+// restartIn boots the node after d, unless it was booted or stopped again in the meantime.
 func (n *node) restartIn(d protocol.Time) {
 	life := n.life
-	n.w.after(d, func() {
+	n.world.after(d, func() {
 		if n.life == life && n.state == nodeDown {
 			n.boot()
 		}
 	})
 }
 
-// completed is the end of the batch's forced write.
+// completed runs when the batch's forced write has finished.
 func (n *node) completed() {
 	if err := n.disk.settle(); err != nil {
 		n.died(err)
 		return
 	}
-	// The answers leave only now: earlier, a power cut takes what they promise.
+	// Reply only now. Before this point, a power cut could lose the data that the replies confirm.
 	n.reply()
 	n.busy = false
-	if n.tidying {
+	if n.reclaimDue {
 		life := n.life
 		if n.reclaim(); n.life != life {
 			return
@@ -365,22 +384,22 @@ func (n *node) completed() {
 }
 
 func (n *node) reply() {
-	for _, a := range n.answers {
-		n.w.net.send(n.ep, a.to, a.class, a.bytes)
+	for _, a := range n.outbox {
+		n.world.net.send(n.endpoint, a.to, a.class, a.bytes)
 	}
-	n.answers = nil
+	n.outbox = nil
 }
 
 func (n *node) step(from endpoint, m protocol.Message) {
-	if r, ok := m.(*protocol.ReadReply); ok { // to its own question
-		n.w.c.Mended += n.core.Mend(n.w.now, r)
+	if r, ok := m.(*protocol.ReadReply); ok { // another node's reply to a repair read
+		n.world.counters.Mended += n.core.Mend(n.world.now, r)
 		return
 	}
 	if r, ok := m.(*protocol.Read); ok && r.WaitAbove != 0 {
 		if st, ok := n.core.Log(r.Log); ok && st.CLSN <= r.WaitAbove && !st.Deleted {
-			n.parked = append(n.parked, parkedRead{from, r, n.w.now + 20*millisecond})
+			n.parked = append(n.parked, parkedRead{from, r, n.world.now + 20*millisecond})
 			life := n.life
-			n.w.after(20*millisecond, func() {
+			n.world.after(20*millisecond, func() {
 				if n.life == life {
 					n.schedule()
 				}
@@ -390,11 +409,11 @@ func (n *node) step(from endpoint, m protocol.Message) {
 	}
 	request, ok := m.(protocol.Request)
 	if !ok {
-		n.w.fail("wire", "%s got %T from a client", n.id, m)
+		n.world.fail("wire", "%s got %T from a client", n.id, m)
 		return
 	}
 	if !n.hold(from, request) {
-		n.core.Step(n.w.now, protocol.Peer(from), request)
+		n.core.Step(n.world.now, protocol.Peer(from), request)
 	}
 }
 
@@ -405,15 +424,15 @@ func (n *node) due() bool {
 
 func (n *node) ready(p parkedRead) bool {
 	st, ok := n.core.Log(p.read.Log)
-	return !ok || st.CLSN > p.read.WaitAbove || n.w.now >= p.until
+	return !ok || st.CLSN > p.read.WaitAbove || n.world.now >= p.until
 }
 
 func (n *node) polls() {
 	kept := n.parked[:0]
 	for _, p := range n.parked {
 		if n.ready(p) {
-			n.w.c.add(&n.w.c.Polls)
-			n.core.Step(n.w.now, protocol.Peer(p.from), p.read)
+			n.world.counters.add(&n.world.counters.Polls)
+			n.core.Step(n.world.now, protocol.Peer(p.from), p.read)
 		} else {
 			kept = append(kept, p)
 		}
@@ -421,7 +440,7 @@ func (n *node) polls() {
 	n.parked = kept
 }
 
-// encode makes the packets of a batch's answers; acknowledgements to one peer share packets.
+// encode turns a batch's replies into packets. Acknowledgements to the same peer share packets.
 func (n *node) encode(a shard.Answers) []outgoing {
 	var out []outgoing
 	var w wire.Writer
@@ -431,18 +450,18 @@ func (n *node) encode(a shard.Answers) []outgoing {
 		for ; i < len(a.Acks) && a.Acks[i].To == to; i++ {
 			switch a.Acks[i].Ack.Status {
 			case protocol.StatusNotActivated:
-				n.w.c.add(&n.w.c.StaleReturners)
+				n.world.counters.add(&n.world.counters.StaleReturners)
 			case protocol.StatusNoSpace:
-				n.w.c.add(&n.w.c.NoSpace)
+				n.world.counters.add(&n.world.counters.NoSpace)
 			case protocol.StatusConflict:
 				n.conflict(&a.Acks[i].Ack)
 			}
 			err := w.Ack(&a.Acks[i].Ack)
 			if !w.Empty() && (errors.Is(err, wire.ErrTooLarge) || errors.Is(err, wire.ErrMixed)) {
-				break // the next packet: full, or a refusal that names an incarnation that is gone
+				break // the packet is full, or this refusal names a former incarnation
 			}
 			if err != nil {
-				n.w.fail("wire", "%s cannot encode an acknowledgement: %v", n.id, err)
+				n.world.fail("wire", "%s cannot encode an acknowledgement: %v", n.id, err)
 				return out
 			}
 		}
@@ -453,7 +472,7 @@ func (n *node) encode(a shard.Answers) []outgoing {
 		shard.FillReply(n.core.View(), r, 64<<10)
 		w.Reset(nil, wire.MaxFrameBytes, cluster, 0)
 		if err := w.Message(r.Msg); err != nil {
-			n.w.fail("wire", "%s cannot encode a reply: %v", n.id, err)
+			n.world.fail("wire", "%s cannot encode a reply: %v", n.id, err)
 			return out
 		}
 		out = append(out, outgoing{endpoint(r.To), classReply, w.Finish()})
@@ -461,8 +480,8 @@ func (n *node) encode(a shard.Answers) []outgoing {
 	return out
 }
 
-// runs reports whether a proc is one of the node's.
+// runs reports whether p belongs to this node.
 func (n *node) runs(p *proc) bool {
-	return slices.Contains(n.readers, p) || p != nil &&
-		(p == n.collector || p == n.mender || p == n.packer || slices.Contains(n.workers, p))
+	return slices.Contains(n.lookups, p) || p != nil &&
+		(p == n.collector || p == n.repairer || p == n.packer || slices.Contains(n.workers, p))
 }

@@ -15,13 +15,14 @@ const (
 	second      = 1000 * protocol.Millisecond
 )
 
-// params is everything that a seed draws before the run begins. It is printed first when a run fails.
+// params holds the values that a seed draws before the run begins. A failure report starts with
+// them.
 type params struct {
 	seed uint64
 
 	nodes, n, qw int
 	logs         int
-	writers      int // per log, competing
+	writers      int // competing writers per log
 	readers      int // per log and kind
 	chaos        protocol.Time
 
@@ -36,45 +37,45 @@ type params struct {
 	storeUnavailable          float64
 	storeConflict             float64
 	storeLost, storeLate      float64
-	storeStale                float64 // of lists
-	storeKill                 float64 // a node dies with its request, be it applied or not
+	storeStale                float64 // probability that a listing lags
+	storeKill                 float64 // probability that a node dies during a request
 	window                    int
 	segment                   int64
 	flushAge                  protocol.Time
 	segmentAge                protocol.Time
 	maxRecord                 int
 	blockBytes                int
-	flights                   int           // of a writer
+	flights                   int           // limit on a writer's sends in flight
 	think                     protocol.Time // a writer's pause between actions
-	life                      protocol.Time // of a writer, on average
+	life                      protocol.Time // typical time for which a writer keeps a log
 	faultEvery                protocol.Time
 	flushEvery                protocol.Time // how often a node looks for something to archive
 	retain, retainBytes       int
 	budget, reserve           int64
 	trims                     bool
-	packs                     float64 // of segments that are short enough for a pack; 0: there are none
+	packs                     float64 // 0: no packs; 1: pack all segments; otherwise only short ones
 	packEvery                 protocol.Time
 	faults                    []weighted
 	powerCutAtEnd             bool
 
-	trimAll      bool // trims go up to what is committed, not only to what is archived
-	deletes      bool // logs are deleted, and made again under their name
+	trimAll      bool // trims may include records that are not yet archived
+	deletes      bool // logs are deleted and created again under the same name
 	keepBytes    int64
 	keepFor      protocol.Time
 	collectEvery protocol.Time
-	releaseIdle  protocol.Time // after how long without appends a node drops the window too
-	calm         bool          // there are no faults (doubles.go)
-	slowStore    bool          // and the store is slow for everybody
-	disasters    int           // how often more disks are lost than a log survives
-	entries      int           // of a history, before it is shortened
+	releaseIdle  protocol.Time // idle time after which a node also drops a log's window
+	calm         bool          // there are no faults (calm.go)
+	slowStore    bool          // the object store of a calm world is slow
+	disasters    int           // how often a log may lose more disks than it tolerates
+	entries      int           // length above which an epoch history is shortened
 	addresses    bool          // nodes move to other addresses, and clients look for them
-	moveLoss     float64       // of messages, while the auditor moves each log to other nodes; 0: it does not
-	listLag      protocol.Time // how long lists may lag behind the writes; 0: they never do
+	moveLoss     float64       // packet loss while the auditor moves each log; 0: no move
+	listLag      protocol.Time // how long listings may lag behind writes; 0: no lag
 
-	clocks      bool    // the wall clocks of store and nodes jump
-	rot         float64 // of packs of which other copies exist
-	operators   int     // who run 'archive gc'
-	storeStalls float64 // of the requests of who deletes from the archive: they take seconds
+	clocks      bool    // the wall clocks of the store and the nodes jump
+	rot         float64 // probability that a redundant copy in a new pack is damaged
+	operators   int     // number of processes that run 'archive gc'
+	storeStalls float64 // probability that a garbage collector's request stalls for seconds
 }
 
 type weighted struct {
@@ -82,8 +83,8 @@ type weighted struct {
 	weight int
 }
 
-// derive returns the random stream named by salt. One root seed, all others derived, so that a draw more in one part of
-// the simulator does not change what the others see.
+// derive returns the random stream that salt names. Each part of the simulator has its own stream,
+// so an extra draw in one part does not affect the others.
 func derive(seed uint64, salt string) *rand.Rand {
 	h := uint64(14695981039346656037)
 	for _, b := range []byte(salt) {
@@ -101,12 +102,15 @@ func between(r *rand.Rand, lo, hi protocol.Time) protocol.Time {
 	return lo + protocol.Time(r.Int64N(int64(hi-lo)))
 }
 
-// faultNames are the kinds of fault that the nemesis knows; draw gives each a weight, often zero, so that seeds differ
-// in character.
-var faultNames = []string{"power", "tear", "kill", "partition", "isolate", "powerAll", "wipe", "damage", "slowDisk", "storeDown", "storeSlow", "killClient", "pauseClient",
-	"killOpener", "noStore", "restart", "starve", "starve", "wipeOpening", "cutOff"}
+// faultNames lists the basic kinds of fault. Each seed gives each kind a weight, often zero, so
+// that different seeds stress different parts of the system.
+var faultNames = []string{
+	"power", "tear", "kill", "partition", "isolate", "powerAll", "wipe", "damage", "slowDisk", "storeDown", "storeSlow",
+	"killClient", "pauseClient",
+	"killOpener", "noStore", "restart", "starve", "starve", "wipeOpening", "cutOff",
+}
 
-// draw makes the parameters of a seed.
+// draw derives the parameters of a seed. Changing the order of the draws changes every seed.
 func draw(seed uint64) *params {
 	r := derive(seed, "params")
 	p := &params{seed: seed}
@@ -169,12 +173,13 @@ func draw(seed uint64) *params {
 		p.faults = []weighted{{"power", 1}}
 	}
 	if r.IntN(4) == 0 {
-		// One disk after another: each is replaced before the next is lost, and nothing but the repair keeps the records.
+		// Lose one disk after another, each after the last was replaced. Only repair keeps the
+		// records alive.
 		p.faults = append(p.faults, weighted{"wipe", 12})
 		p.faultEvery = between(r, 100*millisecond, 400*millisecond)
 	}
 	if r.IntN(4) == 0 {
-		// Takeovers on nodes of which one after another is replaced under them, each client with other nodes out of reach.
+		// Replace disks during takeovers, while each client is cut off from different nodes.
 		p.faults = append(p.faults, weighted{"wipeOpening", 6}, weighted{"cutOff", 6}, weighted{"killOpener", 3})
 		p.writers, p.life = max(p.writers, 2), between(r, 200*millisecond, second)
 	}
@@ -192,8 +197,8 @@ func draw(seed uint64) *params {
 	if r := derive(seed, "moves"); p.nodes >= p.n+2 && p.logs <= 3 && p.budget == 0 && r.IntN(3) == 0 {
 		p.moveLoss = pick(r, 0.01, 0.05, 0.1)
 	}
-	// In an eighth of the seeds, none of which a test names or a mutant needs: those go on finding what they have found. Of a stream of
-	// its own, for the same reason.
+	// About one seed in eight kills nodes during store requests. These seeds exclude the ones that
+	// tests and mutants rely on. The draw has its own stream so that it disturbs no other draw.
 	if r := seed % 31; r == 0 || r == 26 || r == 28 || r == 30 {
 		p.storeKill = derive(seed, "kills at the store, how many").Float64() * 0.05
 		p.packs = max(p.packs, 0.5) // so that rounds of packing are cut short, too
@@ -207,35 +212,36 @@ func draw(seed uint64) *params {
 	return p
 }
 
-// drawArchive makes a world in which much is packed and merged, while the archive's copies are
-// damaged, clocks jump, and who deletes is stopped for long.
+// drawArchive sets up a world with heavy packing and merging. Archived copies get damaged, clocks
+// jump, and garbage collectors stall.
 func (p *params) drawArchive(r *rand.Rand) {
 	p.packs, p.packEvery = 1, pick(r, 40*millisecond, 100*millisecond)
 	p.flushEvery = 40 * millisecond
 	p.flushAge, p.segmentAge = 100*millisecond, 200*millisecond
 	p.collectEvery = pick(r, 100*millisecond, 300*millisecond)
 	p.rot = pick(r, 0, 0.2, 0.4)
-	p.trims = p.trims && r.IntN(3) == 0 // what is trimmed is not merged
+	p.trims = p.trims && r.IntN(3) == 0 // trimmed records would not be merged
 	p.operators = pick(r, 0, 2, 4)
 	if r.IntN(3) > 0 {
-		p.storeStale = 0 // then what was merged goes at once
+		p.storeStale = 0 // lets the sources of a merge be deleted immediately
 	}
 	p.storeStalls = pick(r, 0, 0.05, 0.15)
 	if p.clocks = r.IntN(2) == 0; p.clocks && p.logs <= 3 {
 		p.keepBytes, p.keepFor = 0, pick(r, 2*second, 5*second)
 	} else if p.logs < 8 {
-		// A log that is alone is not packed.
+		// Packing needs several logs.
 		p.logs, p.writers, p.readers, p.keepBytes, p.keepFor = 4+r.IntN(5), 1, 1, 0, 0
 		p.deletes, p.chaos = false, max(p.chaos, 12*second)
 	}
 }
 
-// drawMore draws what came to the simulator later, from a stream of its own, so that a seed kept its other parameters.
+// drawMore draws the parameters for retention, deletion, disasters and further faults. It uses a
+// separate stream, so it does not affect the seed's other parameters.
 func (p *params) drawMore(r *rand.Rand) {
 	p.collectEvery = pick(r, 100*millisecond, 300*millisecond, second)
 	p.trimAll = r.IntN(2) == 0
 	p.releaseIdle = pick(r, 400*millisecond, 400*millisecond, 5*second)
-	if p.logs <= 3 { // retention and deletions are for few logs: a round asks the store about each
+	if p.logs <= 3 { // each round of garbage collection queries the store for every log
 		switch r.IntN(6) {
 		case 0:
 			p.keepBytes = pick(r, int64(1000), int64(20_000))
@@ -257,11 +263,11 @@ func (p *params) drawMore(r *rand.Rand) {
 	}
 	if p.disasters > 0 {
 		if p.listLag > 0 {
-			p.listLag = 3 * second // longer than the owner takes to look
+			p.listLag = 3 * second // still lagging when the owner lists the archive
 		}
 		p.faults = append(p.faults, weighted{"disaster", 2})
 	}
-	// Damaged disks in a third of the seeds, of a stream of their own.
+	// A third of the seeds get more kinds of disk damage, drawn from a separate stream.
 	if r := derive(p.seed, "damage"); p.seed%3 == 2 {
 		for _, f := range []string{"flips", "loseFile", "scar"} {
 			if n := r.IntN(5); n > 0 {
@@ -291,7 +297,9 @@ func (p *params) String() string {
 		"  disk: write=%s direct=%v segment=%d snapshot=%d records\n"+
 		"  store: delay=%s unavailable=%.3f conflict=%.3f lost=%.3f late=%.3f stale lists=%.3f by %s kills=%.3f\n"+
 		"  log: window=%d segment=%d flush age=%s segment age=%s record<=%d block=%d flights=%d\n"+
-		"  writers: think=%s life=%s\n  archive: looks every %s, drops idle windows after %s; retain %d, %d bytes; disk budget %d; packs=%.1f; trims=%v to the tail=%v; keep %d bytes, %s; deletes=%v; collects every %s; disasters=%d; history of %d entries\n  faults: every %s:%s; power cut at end=%v",
+		"  writers: think=%s life=%s\n  archive: looks every %s, drops idle windows after %s; retain %d, %d bytes; "+
+		"disk budget %d; packs=%.1f; trims=%v to the tail=%v; keep %d bytes, %s; deletes=%v; collects every %s; "+
+		"disasters=%d; history of %d entries\n  faults: every %s:%s; power cut at end=%v",
 		p.seed, p.nodes, p.n, p.qw, p.logs, p.writers, p.readers, ms(p.chaos),
 		ms(p.netDelay), ms(p.netJitter), p.netLoss, p.netDup, p.netStall, ms(p.netStallMax),
 		ms(p.diskWrite), p.direct, p.lstSegment, p.snapshotRecords,
@@ -301,21 +309,21 @@ func (p *params) String() string {
 		ms(p.think), ms(p.life), ms(p.flushEvery), ms(p.releaseIdle), p.retain, p.retainBytes, p.budget, p.packs,
 		p.trims, p.trimAll, p.keepBytes, ms(p.keepFor), p.deletes, ms(p.collectEvery), p.disasters, p.entries,
 		ms(p.faultEvery), f, p.powerCutAtEnd) +
-		fmt.Sprintf("\n  who deletes from the archive: clocks jump=%v damaged copies=%.1f operators=%d stalls=%.2f",
+		fmt.Sprintf("\n  archive gc: clocks jump=%v damaged copies=%.1f operators=%d stalls=%.2f",
 			p.clocks, p.rot, p.operators, p.storeStalls)
 }
 
 func ms(t protocol.Time) string { return fmt.Sprintf("%.3fms", float64(t)/1e6) }
 
-// counters count what happened in a run; over many seeds a required one that stays zero fails the run, because then the
-// faults it stands for were never tried.
+// counters count the events of a run. If a required counter stays zero over many seeds, the run
+// fails, because that situation was never tested.
 type counters struct {
 	Packets, Lost, Duplicated, Delayed, Partitioned  int
 	StoreRequests, StoreOutages, StaleLists          int
 	OneWayPartitions, Starved, WipesInTakeover       int
 	AppliedButUnknown, StoreConflicts, HiddenRetries int
 	Batches, Appends, AppendBatches, Commits         int
-	Moves, NodesFoundAgain                           int // of nodes to other addresses
+	Moves, NodesFoundAgain                           int // address changes
 	WindowFull                                       int
 	Opens, OpensDone, OpensFailed, OpensKilled       int
 	Takeovers, OverlappingTakeovers                  int
@@ -323,8 +331,8 @@ type counters struct {
 	PartialActivations, StaleReturners               int
 	Fenced, Zombies, ClientCrashes                   int
 	PowerCuts, TornWrites, Kills, PowerCutsOfAll     int
-	KillsAtStore                                     int // of nodes, with a request under way
-	KillsInPacking                                   int // of nodes, in a round of the packer
+	KillsAtStore                                     int // nodes killed during a store request
+	KillsInPacking                                   int // nodes killed during a round of packing
 	Boots, Replayed, RefusedStarts                   int
 	Wipes, Damages, DamagedSeen                      int
 	DamagesAtOnce, FilesLost, Scars, Mended          int
@@ -332,8 +340,8 @@ type counters struct {
 	Snapshots, UnprovenObjects                       int
 	Packs, PacksMerged, PacksDeleted                 int
 	HoledSegments, Reclaimed                         int
-	CalmPuts, CalmDoubles                            int // PUTs of the archive in calm worlds, and those for nothing
-	Doubles                                          int // copies at the end all of which another copy holds
+	CalmPuts, CalmDoubles                            int // archive PUTs in calm worlds: all, and redundant
+	Doubles                                          int // redundant archived copies at the end
 	HotReads, HotRecords, ColdReads, ColdRecords     int
 	Polls, FinalRecords, Tails, MergedRecords        int
 	LostThenFound                                    int
@@ -344,26 +352,31 @@ type counters struct {
 	Disasters, CalledGone, LossesAccepted            int
 	LostRanges, Skips, LossReads                     int
 	Expired, Collected, TrimmedReads, BroughtBack    int
-	HistoriesShortened, Unlisted                     int // records that were archived, and not listed yet
+	HistoriesShortened, Unlisted                     int // Unlisted: archived records not yet in a listing
 	Rotten, ClockJumps, Stalls, GarbageRemoved       int
 	LogsDeleted, LateForDeleted                      int
 	MovesUnderLoss                                   int
 	RecordLookups, NotOnRecord                       int
 	Strays, StraysRefused                            int
-	Clones, TwinsRefused, TwinsEnded, BucketsEmptied int // of the machines of twins.go
+	Clones, TwinsRefused, TwinsEnded, BucketsEmptied int // see clones.go
 	Events                                           int
 	VirtualMS                                        int
 }
 
 func (c *counters) add(n *int) { *n++ }
 
-// required names the counters that a run over many seeds must not leave at zero. NoSpace is not among them: few seeds have a disk
-// budget that is reached, and internal/shard and internal/node test full disks by themselves.
+// required names the counters that must not stay zero over many seeds. NoSpace is exempt, because
+// few seeds fill a disk. The tests of internal/shard and internal/node cover full disks.
 var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCuts", "TornWrites", "Kills",
 	"KillsAtStore", "KillsInPacking", "CalmPuts", "PowerCutsOfAll", "Wipes", "DamagedSeen",
 	"Moves", "NodesFoundAgain",
-	"AppliedButUnknown", "StaleReturners", "PartialActivations", "HoledSegments", "EnsembleChanges", "Zombies", "Fenced", "Duplicated",
-	"Lost", "Delayed", "Partitioned", "OneWayPartitions", "Starved", "WipesInTakeover", "StoreOutages", "StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired", "Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed", "Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "Polls", "LiveReopens", "ManyLogs",
+	"AppliedButUnknown", "StaleReturners", "PartialActivations", "HoledSegments", "EnsembleChanges", "Zombies",
+	"Fenced", "Duplicated",
+	"Lost", "Delayed", "Partitioned", "OneWayPartitions", "Starved", "WipesInTakeover", "StoreOutages",
+	"StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired",
+	"Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed",
+	"Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "Polls",
+	"LiveReopens", "ManyLogs",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss",
 	"RecordLookups", "StraysRefused", "Clones", "TwinsRefused", "TwinsEnded", "BucketsEmptied",

@@ -88,8 +88,8 @@ func TestDiskPendingSync(t *testing.T) {
 	}
 }
 
-// TestStoreRaces: two procs that read and then replace by the ETag they read race: one wins. And a request whose sender dies
-// on the way is applied all the same.
+// TestStoreRaces: two procs that read and then replace by the ETag they read race: one wins. And a
+// request whose sender dies on the way is applied all the same.
 func TestStoreRaces(t *testing.T) {
 	s := newScheduler()
 	p := &params{storeDelay: millisecond}
@@ -132,7 +132,14 @@ func TestStoreRaces(t *testing.T) {
 // TestNetwork: faults happen, and none after heal.
 func TestNetwork(t *testing.T) {
 	s := newScheduler()
-	p := &params{netDelay: millisecond, netJitter: millisecond, netLoss: 0.2, netDup: 0.2, netStall: 0.1, netStallMax: second}
+	p := &params{
+		netDelay:    millisecond,
+		netJitter:   millisecond,
+		netLoss:     0.2,
+		netDup:      0.2,
+		netStall:    0.1,
+		netStallMax: second,
+	}
 	var c counters
 	n := newNetwork(s, derive(3, "net"), p, &c)
 	var got []byte
@@ -141,7 +148,8 @@ func TestNetwork(t *testing.T) {
 		n.send(1, 2, classRead, []byte{byte(i)})
 	}
 	s.run(10*second, func() bool { return false })
-	if c.Lost == 0 || c.Duplicated == 0 || c.Delayed == 0 || len(got) != 200-c.Lost+c.Duplicated || bytes.Equal(got, sorted(got)) {
+	if c.Lost == 0 || c.Duplicated == 0 || c.Delayed == 0 || len(got) != 200-c.Lost+c.Duplicated ||
+		bytes.Equal(got, sorted(got)) {
 		t.Fatalf("lost %d, duplicated %d, delayed %d, %d of 200 arrived", c.Lost, c.Duplicated, c.Delayed, len(got))
 	}
 	got = nil
@@ -174,12 +182,12 @@ func sorted(b []byte) []byte {
 // TestMayLose: the nemesis stays inside the failure model.
 func TestMayLose(t *testing.T) {
 	w := newWorld(1, Mutant{}, false)
-	w.p.qw = 2
+	w.params.qw = 2
 	e := protocol.Ensemble{}
 	for _, n := range w.nodes[:3] {
 		e = append(e, protocol.Member{Node: n.id, Incarnation: n.inc})
 	}
-	c := w.newClient("opener", func(c *client) { c.p.sleep(second) })
+	c := w.newClient("opener", func(c *client) { c.proc.sleep(second) })
 	w.targets[c] = e
 	if !w.mayLose(w.nodes[0]) {
 		t.Fatal("with three disks of a 3/2 ensemble one may be lost")
@@ -191,7 +199,7 @@ func TestMayLose(t *testing.T) {
 	if !w.mayLose(w.nodes[0]) {
 		t.Fatal("a disk that no ensemble names may be lost at any time")
 	}
-	c.p.kill()
+	c.proc.kill()
 	if !w.mayLose(w.nodes[1]) {
 		t.Fatal("an open that is over names no ensemble")
 	}

@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// payload is what every record says of itself: which append it belongs to and its place in the batch.
+// payload is the header of every simulated record. It identifies the append and the record's
+// position in the batch.
 type payload struct {
 	id         uint64
 	pos, count uint32
@@ -13,7 +14,7 @@ type payload struct {
 
 const payloadHead = 16
 
-// makePayload writes a record of at least payloadHead bytes whose every byte depends on its identity.
+// makePayload returns a record of at least payloadHead bytes. All its bytes derive from the header.
 func makePayload(id uint64, pos, count uint32, size int) []byte {
 	b := make([]byte, max(size, payloadHead))
 	binary.LittleEndian.PutUint64(b, id)
@@ -31,7 +32,9 @@ func parsePayload(b []byte) (payload, bool) {
 	if len(b) < payloadHead {
 		return payload{}, false
 	}
-	return payload{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:]), binary.LittleEndian.Uint32(b[12:])}, true
+	return payload{
+		binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:]), binary.LittleEndian.Uint32(b[12:]),
+	}, true
 }
 
 func describe(b []byte) string {

@@ -2,6 +2,6 @@
 
 package sim
 
-// raced: a seed costs ten times as much under the race detector, and one event of a world runs at a time, so that few seeds show what
-// there is to be seen. All of them run without it (make check-sim).
+// raced reduces the number of seeds. The race detector makes a seed ten times slower and has little
+// to find, since events run one at a time. "make check-sim" runs all seeds without it.
 const raced = true

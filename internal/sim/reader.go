@@ -8,33 +8,34 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// readerActor reads a log from its nodes and from the archive, as a client does that knows no watermark of its own: what
-// one node says is committed is served; what it lacks comes from another node or from the archive.
+// readerActor reads a log like a client that has no watermark of its own. It returns the records
+// that a node reports as committed, and fills gaps from other nodes or from the archive.
 type readerActor struct {
 	*client
-	l    *simLog
-	cold *archive.Reader
-	pos  protocol.LSN // next LSN to return
-	req  uint64
-	e    protocol.Ensemble
-	mark archive.Watermark // under which the archive is read
-	list protocol.Listing
+	log      *simLog
+	cold     *archive.Reader
+	pos      protocol.LSN // next LSN to return
+	req      uint64
+	ensemble protocol.Ensemble
+	mark     archive.Watermark // used for reads from the archive
+	list     protocol.Listing
 }
 
-// hotReader follows a log, with long polls or without, and starts over now and then.
+// hotReader reads a log from its nodes and occasionally starts over. If follow is set, it uses long
+// polls.
 func (w *world) hotReader(l *simLog, follow bool) {
 	w.newClient("reader", func(c *client) {
-		r := &readerActor{client: c, l: l, pos: 1, cold: w.newArchive(false, c.rng).Reader(l.id)}
+		r := &readerActor{client: c, log: l, pos: 1, cold: w.newArchive(false, c.rng).Reader(l.id)}
 		for !l.deleted {
-			c.p.sleep(between(c.rng, millisecond, 60*millisecond))
-			if r.e == nil || c.rng.IntN(20) == 0 {
+			c.proc.sleep(between(c.rng, millisecond, 60*millisecond))
+			if r.ensemble == nil || c.rng.IntN(20) == 0 {
 				_, e, err := c.load(l)
 				if err != nil || len(e) == 0 {
 					continue
 				}
-				r.e = e
+				r.ensemble = e
 			}
-			m := r.e[c.rng.IntN(len(r.e))]
+			m := r.ensemble[c.rng.IntN(len(r.ensemble))]
 			wait := protocol.LSN(0)
 			if follow {
 				wait = r.pos - 1
@@ -57,13 +58,14 @@ func (w *world) hotReader(l *simLog, follow bool) {
 	})
 }
 
-// ask sends one Read and waits for its answer.
+// ask sends one Read and waits for the reply.
 func (r *readerActor) ask(node protocol.NodeID, from, to, waitAbove protocol.LSN) *protocol.ReadReply {
 	r.req++
-	r.send(node, &protocol.Read{Log: r.l.id, Req: r.req, From: from, To: to, MaxBytes: 16 << 10, WaitAbove: waitAbove})
-	for end := r.w.now + 200*millisecond; r.w.now < end; {
+	r.send(node,
+		&protocol.Read{Log: r.log.id, Req: r.req, From: from, To: to, MaxBytes: 16 << 10, WaitAbove: waitAbove})
+	for end := r.world.now + 200*millisecond; r.world.now < end; {
 		r.idle(end)
-		for m := r.take(); m != nil; m = r.take() {
+		for m := r.nextReply(); m != nil; m = r.nextReply() {
 			if reply, ok := m.(*protocol.ReadReply); ok && reply.Req == r.req && reply.Status == protocol.StatusOK {
 				return reply
 			}
@@ -72,81 +74,82 @@ func (r *readerActor) ask(node protocol.NodeID, from, to, waitAbove protocol.LSN
 	return nil
 }
 
-// serve returns to its user what a reply allows, in order, up to the first LSN that the node lacks.
+// serve passes a reply's committed records to the checker, in order, up to the first gap.
 func (r *readerActor) serve(reply *protocol.ReadReply) {
-	r.w.c.add(&r.w.c.HotReads)
+	r.world.counters.add(&r.world.counters.HotReads)
 	r.served(reply)
 	for _, rec := range reply.Records {
 		if rec.LSN != r.pos || rec.LSN > reply.CLSN {
 			continue
 		}
-		r.w.check.read(r.l.id, rec.LSN, rec.Data, r.name)
-		r.w.c.add(&r.w.c.HotRecords)
+		r.world.check.read(r.log.id, rec.LSN, rec.Data, r.name)
+		r.world.counters.add(&r.world.counters.HotRecords)
 		r.pos++
 	}
 }
 
-// served judges what a node serves of what is on record as lost.
+// served checks that a reply contains no record that the metadata lists as lost.
 func (r *readerActor) served(reply *protocol.ReadReply) {
 	for _, rec := range reply.Records {
 		if rec.LSN <= reply.CLSN {
-			r.w.check.resurrected(r.l.id, rec.LSN, reply.Activated, fmt.Sprint(reply.Incarnation))
+			r.world.check.resurrected(r.log.id, rec.LSN, reply.Activated, fmt.Sprint(reply.Incarnation))
 		}
 	}
 }
 
-// explained reads the log's record to learn why the next LSN is nowhere, and goes on behind what is trimmed or lost. It reports
-// false when the record explains nothing.
+// explained reads the log's metadata to learn why the next LSN is missing, and skips a trimmed or
+// lost range. It returns false if the metadata does not explain the gap.
 func (r *readerActor) explained() bool {
-	rec, _, err := r.load(r.l)
+	rec, _, err := r.load(r.log)
 	if err != nil {
-		return true // it cannot be read now, or the log is deleted
+		return true // the metadata is unavailable, or the log is deleted
 	}
 	if r.pos < rec.TrimBefore {
-		r.w.check.trimmedRead(r.l.id, r.pos, r.name)
+		r.world.check.trimmedRead(r.log.id, r.pos, r.name)
 		r.pos = rec.TrimBefore
 		return true
 	}
 	if l, ok := rec.LostRanges().At(r.pos); ok {
-		r.w.check.dataLoss(r.l.id, r.pos, r.name)
+		r.world.check.dataLoss(r.log.id, r.pos, r.name)
 		r.pos = l.To + 1
 		return true
 	}
 	return false
 }
 
-// fromArchive reads archived records up to the LSN to. through is what a node has reported as
-// archived. Records that no listing has to show yet are left for later.
+// fromArchive reads archived records up to LSN to. The argument through is the archived-through
+// that a node reported. Records that may not be listed yet are left for a later call.
 func (r *readerActor) fromArchive(to, through protocol.LSN) {
-	r.w.c.add(&r.w.c.ColdReads)
-	r.list.Lag = r.w.p.listLag
-	if r.w.mutant.BelieveLists {
+	r.world.counters.add(&r.world.counters.ColdReads)
+	r.list.Lag = r.world.params.listLag
+	if r.world.mutant.BelieveLists {
 		r.list.Lag = 0
 	}
 	for r.pos <= to {
-		r.list.Archived(r.w.now, through)
+		r.list.Archived(r.world.now, through)
 		shows := r.list.Shows(r.pos)
 		rec, err := r.cold.Read(r.context(3*second), r.pos, r.mark, nil)
 		if err != nil {
 			var absent *archive.NotFoundError
 			if missing := errors.As(err, &absent); missing && !shows {
-				r.w.c.add(&r.w.c.Unlisted)
+				r.world.counters.add(&r.world.counters.Unlisted)
 			} else if missing && !r.explained() {
-				// The node has this in its archived-through, which only an object can have raised (P3).
-				r.w.fail("P3", "log %s: LSN %d is archived, says a node, and the archive does not have it", r.l.name, r.pos)
+				// The node's archived-through covers this LSN, so an object must contain it (P3).
+				r.world.fail("P3", "log %s: a node reports LSN %d as archived, but the archive does not have it",
+					r.log.name, r.pos)
 			}
 			return
 		}
-		r.w.check.read(r.l.id, r.pos, rec.Data, r.name+" (archive)")
-		r.w.c.add(&r.w.c.ColdRecords)
+		r.world.check.read(r.log.id, r.pos, rec.Data, r.name+" (archive)")
+		r.world.counters.add(&r.world.counters.ColdRecords)
 		r.pos++
 	}
 }
 
-// absent reports whether the archive lacks the next LSN also to one who asks again when no list can lag behind any more.
+// absent reports whether the archive still lacks the next LSN once listings have caught up.
 func (r *readerActor) absent() bool {
-	for r.w.p.storeStale > 0 {
-		r.p.sleep(r.w.p.listLag + millisecond)
+	for r.world.params.storeStale > 0 {
+		r.proc.sleep(r.world.params.listLag + millisecond)
 		_, err := r.cold.Read(r.context(3*second), r.pos, archive.Watermark{}, nil)
 		var absent *archive.NotFoundError
 		switch {
@@ -154,7 +157,7 @@ func (r *readerActor) absent() bool {
 			return false
 		case errors.As(err, &absent):
 			return true
-		} // else the store is out of reach
+		} // otherwise the store is unreachable
 	}
 	return true
 }
@@ -162,19 +165,19 @@ func (r *readerActor) absent() bool {
 // coldReader reads a log from the archive alone, in order, and starts over at its end.
 func (w *world) coldReader(l *simLog) {
 	w.newClient("cold", func(c *client) {
-		r := &readerActor{client: c, l: l, pos: 1, cold: w.newArchive(false, c.rng).Reader(l.id)}
+		r := &readerActor{client: c, log: l, pos: 1, cold: w.newArchive(false, c.rng).Reader(l.id)}
 		for !l.deleted {
-			c.p.sleep(between(c.rng, 5*millisecond, 200*millisecond))
-			r.w.c.add(&r.w.c.ColdReads)
+			c.proc.sleep(between(c.rng, 5*millisecond, 200*millisecond))
+			r.world.counters.add(&r.world.counters.ColdReads)
 			rec, err := r.cold.Read(c.context(3*second), r.pos, archive.Watermark{}, nil)
 			var absent *archive.NotFoundError
 			switch {
 			case err == nil:
 				w.check.read(l.id, r.pos, rec.Data, c.name)
-				w.c.add(&w.c.ColdRecords)
+				w.counters.add(&w.counters.ColdRecords)
 				r.pos++
 			case errors.As(err, &absent) && absent.Next != 0:
-				r.pos = absent.Next // not there yet: something behind it is
+				r.pos = absent.Next // skip a gap that is not archived yet
 			case errors.As(err, &absent) && c.rng.IntN(3) == 0:
 				r.pos = 1
 			}
@@ -182,15 +185,16 @@ func (w *world) coldReader(l *simLog) {
 	})
 }
 
-// mergeReader reads from all nodes of a log at once and joins what they say with protocol.Merge, as a client does whose
-// one-node reads do not suffice: copies of lagging nodes under a watermark from elsewhere, loss, and the linearizable tail.
+// mergeReader reads from all nodes of a log at once and combines the replies with protocol.Merge,
+// as a client does when one node is not enough. This tests loss detection, the linearizable tail,
+// and reading a lagging node's copies under another node's watermark.
 func (w *world) mergeReader(l *simLog) {
 	w.newClient("merge", func(c *client) {
-		r := &readerActor{client: c, l: l, pos: 1, cold: w.newArchive(false, c.rng).Reader(l.id)}
+		r := &readerActor{client: c, log: l, pos: 1, cold: w.newArchive(false, c.rng).Reader(l.id)}
 		m := protocol.Merge{Rules: w.mutant.Rules}
 		fresh := false
 		for !l.deleted {
-			c.p.sleep(between(c.rng, millisecond, 80*millisecond))
+			c.proc.sleep(between(c.rng, millisecond, 80*millisecond))
 			before := w.check.log(l.id).acked
 			tail := c.rng.IntN(4) == 0
 			if !fresh || tail || m.NeedsRecord() || c.rng.IntN(10) == 0 {
@@ -198,7 +202,13 @@ func (w *world) mergeReader(l *simLog) {
 				if err != nil || len(e) == 0 {
 					continue
 				}
-				m.SetView(protocol.ReadView{Ensemble: e, Qw: rec.Options.Qw, History: rec.History, TrimBefore: rec.TrimBefore, Lost: rec.LostRanges()})
+				m.SetView(protocol.ReadView{
+					Ensemble:   e,
+					Qw:         rec.Options.Qw,
+					History:    rec.History,
+					TrimBefore: rec.TrimBefore,
+					Lost:       rec.LostRanges(),
+				})
 				fresh = true
 			}
 			known := m.Known()
@@ -220,7 +230,7 @@ func (w *world) mergeReader(l *simLog) {
 	})
 }
 
-// askAll asks every member and returns what came in time, by member.
+// askAll sends a Read to every member and returns the timely replies, indexed by member.
 func (r *readerActor) askAll(m *protocol.Merge, stateOnly bool) []*protocol.ReadReply {
 	view := m.View()
 	r.req++
@@ -229,13 +239,14 @@ func (r *readerActor) askAll(m *protocol.Merge, stateOnly bool) []*protocol.Read
 		from, to = 0, 0
 	}
 	for _, member := range view.Ensemble {
-		r.send(member.Node, &protocol.Read{Log: r.l.id, Req: r.req, From: from, To: to, MaxBytes: 64 << 10, Raw: true})
+		r.send(member.Node,
+			&protocol.Read{Log: r.log.id, Req: r.req, From: from, To: to, MaxBytes: 64 << 10, Raw: true})
 	}
 	replies := make([]*protocol.ReadReply, len(view.Ensemble))
 	left := len(replies)
-	for end := r.w.now + 60*millisecond; left > 0 && r.w.now < end; {
+	for end := r.world.now + 60*millisecond; left > 0 && r.world.now < end; {
 		r.idle(end)
-		for msg := r.take(); msg != nil; msg = r.take() {
+		for msg := r.nextReply(); msg != nil; msg = r.nextReply() {
 			if reply, ok := msg.(*protocol.ReadReply); ok && reply.Req == r.req {
 				if i := m.Observe(reply); i >= 0 && replies[i] == nil {
 					replies[i] = reply
@@ -262,22 +273,22 @@ func (r *readerActor) tail(m *protocol.Merge, before protocol.LSN, replies []*pr
 		return
 	}
 	m.Counted(tail)
-	r.w.c.add(&r.w.c.Tails)
-	r.w.check.tailRead(r.l.id, m.View().History.Last().Epoch, before, tail, r.name)
+	r.world.counters.add(&r.world.counters.Tails)
+	r.world.check.tailRead(r.log.id, m.View().History.Last().Epoch, before, tail, r.name)
 }
 
-// serveMerged reads what the answers to one question have. known is up to where the log was known to be
-// committed when it was asked.
+// serveMerged checks the records in the replies to one askAll. When the requests were sent, the
+// reader knew the log to be committed up to LSN known.
 func (r *readerActor) serveMerged(m *protocol.Merge, replies []*protocol.ReadReply, known protocol.LSN) {
-	w := r.w
+	w := r.world
 	mark, epoch := m.Watermark()
 	if r.mark = (archive.Watermark{}); epoch != 0 {
 		r.mark = archive.Watermark{LSN: mark, Epoch: epoch, History: m.View().History}
 	}
 	run := m.RawRun(r.pos, min(mark, r.pos+40), replies, nil)
 	for _, rec := range run {
-		w.check.read(r.l.id, rec.LSN, rec.Data, r.name)
-		w.c.add(&w.c.MergedRecords)
+		w.check.read(r.log.id, rec.LSN, rec.Data, r.name)
+		w.counters.add(&w.counters.MergedRecords)
 		r.pos++
 	}
 	if len(run) > 0 || r.pos > m.Known() {
@@ -292,22 +303,22 @@ func (r *readerActor) serveMerged(m *protocol.Merge, replies []*protocol.ReadRep
 		return
 	}
 	if lost, _ := m.Lost(r.pos, replies); lost && r.pos <= known {
-		// Nothing may be lost here: what the nodes do not have any more must be in the archive, where one looks last.
+		// A committed record that no node stores must be in the archive, which is checked last.
 		_, err := r.cold.Read(r.context(3*second), r.pos, archive.Watermark{}, nil)
 		var absent *archive.NotFoundError
-		if errors.As(err, &absent) && r.absent() && !r.explained() && !w.taken(r.l, r.pos) {
-			w.check.lost(r.l.id, r.pos, r.name)
+		if errors.As(err, &absent) && r.absent() && !r.explained() && !w.mayBeLost(r.log, r.pos) {
+			w.check.lost(r.log.id, r.pos, r.name)
 		}
-		w.c.add(&w.c.LostThenFound)
+		w.counters.add(&w.counters.LostThenFound)
 	}
 }
 
-// nearReader reads the end of a log for a while from one node alone, the nearest to it.
+// nearReader reads the end of a log from node n alone, until the given time.
 func (w *world) nearReader(l *simLog, n *node, until protocol.Time) {
 	w.newClient("near", func(c *client) {
-		r := &readerActor{client: c, l: l}
+		r := &readerActor{client: c, log: l}
 		for w.now < until && !w.healed && !l.deleted {
-			c.p.sleep(between(c.rng, 2*millisecond, 30*millisecond))
+			c.proc.sleep(between(c.rng, 2*millisecond, 30*millisecond))
 			acked := w.check.log(l.id).acked
 			reply := r.ask(n.id, acked-min(acked-min(acked, 1), protocol.LSN(c.rng.Int64N(30))), acked+20, 0)
 			if reply != nil && len(reply.Records) > 0 {

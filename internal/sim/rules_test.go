@@ -18,7 +18,8 @@ func TestProductionCodeBreaksNoRule(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && (d.Name() == ".git" || d.Name() == ".cache" || path == filepath.Join("../..", "internal", "sim")) {
+		if d.IsDir() &&
+			(d.Name() == ".git" || d.Name() == ".cache" || path == filepath.Join("../..", "internal", "sim")) {
 			return filepath.SkipDir
 		}
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

@@ -13,7 +13,7 @@ import (
 // Failure is the first violation of a run.
 type Failure struct {
 	Seed    uint64        `json:"seed"`
-	Rule    string        `json:"rule"` // S1–S6, L1–L3, or what else was broken
+	Rule    string        `json:"rule"` // S1–S6, L1–L3, or the name of another check
 	Message string        `json:"message"`
 	At      time.Duration `json:"at"` // virtual time
 	Params  string        `json:"params"`
@@ -24,7 +24,7 @@ func (f *Failure) Error() string {
 	return fmt.Sprintf("%s violated at %v: %s", f.Rule, f.At, f.Message)
 }
 
-// outcome is what one seed did.
+// outcome is the result of one seed.
 type outcome struct {
 	failure  *Failure
 	counters counters
@@ -32,7 +32,7 @@ type outcome struct {
 	sum      uint64
 }
 
-// Limits of a healed world, in virtual time: what takes longer never comes.
+// Time limits in a healed world, in virtual time. Exceeding one is a liveness violation.
 const (
 	openWithin    = 20 * second
 	syncWithin    = 10 * second
@@ -42,19 +42,19 @@ const (
 // maxEvents is far above what any run needs.
 const maxEvents = 2_000_000
 
-// runSeed runs one world from its birth to the verdict.
+// runSeed creates a world, runs it under faults, heals it, and audits it.
 func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 	w := newWorld(seed, m, verbose)
-	if w.p.logs >= 8 {
-		w.c.add(&w.c.ManyLogs)
+	if w.params.logs >= 8 {
+		w.counters.add(&w.counters.ManyLogs)
 	}
 	defer func() {
 		if r := recover(); r != nil {
 			w.fail("panic", "%v", r)
 		}
-		w.c.Events = w.steps
-		w.c.VirtualMS = int(w.now / millisecond)
-		o = outcome{failure: w.failure, counters: w.c, sum: uint64(w.sum)}
+		w.counters.Events = w.steps
+		w.counters.VirtualMS = int(w.now / millisecond)
+		o = outcome{failure: w.failure, counters: w.counters, sum: uint64(w.sum)}
 		if w.trace != nil {
 			w.traceDisks()
 			o.trace = w.trace.Bytes()
@@ -68,31 +68,31 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 		}
 	}()
 	for _, l := range w.logs {
-		w.inhabit(l)
-		if w.p.deletes {
+		w.startClients(l)
+		if w.params.deletes {
 			w.deleter(l)
 		}
 	}
 	w.nemesis()
 	w.strays()
 	w.twins()
-	if w.p.clocks {
+	if w.params.clocks {
 		w.clocks()
 	}
-	for range w.p.operators {
+	for range w.params.operators {
 		w.operator()
 	}
 	failed := func() bool {
 		if w.steps > maxEvents {
-			w.fail("L0", "%d events in %s of virtual time: somebody spins", w.steps, ms(w.now))
+			w.fail("L0", "%d events in %s of virtual time: a process is spinning", w.steps, ms(w.now))
 		}
 		return w.failure != nil
 	}
-	if w.run(w.p.chaos, failed) {
+	if w.run(w.params.chaos, failed) {
 		return
 	}
-	if w.p.calm {
-		w.c.CalmPuts, w.c.CalmDoubles = w.sent.puts, w.sent.useless
+	if w.params.calm {
+		w.counters.CalmPuts, w.counters.CalmDoubles = w.uploads.puts, w.uploads.useless
 	}
 	w.heal()
 	if w.run(w.now+2*second, failed) {
@@ -102,7 +102,8 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 	return
 }
 
-// traceDisks ends a trace with what is on the disks, so that two runs of a seed are compared in that too.
+// traceDisks appends a checksum of every file to the trace, so that comparing two traces also
+// compares the disks.
 func (w *world) traceDisks() {
 	for _, n := range w.nodes {
 		files, err := n.disk.Mem.List(shardDir)
@@ -119,11 +120,11 @@ func (w *world) traceDisks() {
 	}
 }
 
-// heal ends all faults and starts every node: from here on the system must come back by itself.
+// heal ends all faults and starts every node. From then on, the system must recover by itself.
 func (w *world) heal() {
 	w.tracef("heal")
 	w.healed = true
-	if w.p.powerCutAtEnd {
+	if w.params.powerCutAtEnd {
 		w.powerCutOfAll()
 	}
 	w.net.heal()
@@ -140,7 +141,7 @@ func (w *world) heal() {
 	}
 }
 
-// text prints counters, sorted.
+// text formats the counters, sorted by name.
 func (c *counters) text() string {
 	t := c.table()
 	keys := make([]string, 0, len(t))

@@ -1,19 +1,26 @@
-// Package sim is a seeded simulator of the whole system: the production state machines, the real storage engine on a disk
-// that loses what was not synced, the real archive and metadata code on an object store that is slow, fails, and applies
-// what it calls unknown, and the real wire encoding on a network that loses, doubles, delays and reorders. One seed
-// decides everything; the same seed gives the same bytes.
+// Package sim is a deterministic simulator of the whole system. It runs production code in a
+// simulated environment that injects faults:
 //
-// A run draws its parameters (params.go), starts writers, readers and faults for some seconds of
-// virtual time (nemesis.go), ends all faults, checks that everything makes progress again, and
-// reads the logs back (run.go). The checks (check.go) know only what clients were told.
+//   - The storage engine runs on a disk that loses unsynced data.
+//   - The archive and the metadata use an object store that is slow, fails, and sometimes applies a
+//     request without confirming it.
+//   - The state machines exchange encoded packets over a network that loses, duplicates, delays and
+//     reorders them.
 //
-// The nodes run internal/shard, internal/archiver and internal/collect, with everything that those
-// import. Only two parts of a node are written for the simulator: the loop around the core, and the
-// sockets.
+// A run first draws its parameters from a seed (params.go). Writers, readers and faults then run
+// for some seconds of virtual time (nemesis.go). Next the world heals, which means that all faults
+// end. Finally an auditor checks that every log makes progress, and reads it back (audit.go). The
+// safety checks use only the results that clients observed (check.go).
 //
-// Determinism: one event or proc runs at a time (sched.go). Procs are coroutines, so that
-// production code that waits for the object store can run unchanged. Nothing may depend on the
-// iteration order of a map.
+// The nodes run internal/shard, internal/archiver and internal/collect. Only the sockets and the
+// loop around the shard core are written for the simulator.
+//
+// The same seed always produces the same run, byte for byte. To keep it so, only one event or proc
+// runs at a time (scheduler.go), and nothing may depend on the iteration order of a map. Procs are
+// coroutines, so production code that waits for the object store runs unchanged.
+//
+// A mutant breaks one rule on purpose, to prove that the checks would notice (mutants.go). Mutants
+// need the build tag btrlog_mutants.
 package sim
 
 import (
@@ -28,45 +35,46 @@ import (
 	"github.com/btrlog/btrlog/internal/simkit"
 )
 
-// Options of Run.
+// Options configures Run.
 type Options struct {
 	From  uint64 // first seed
-	Seeds int    // how many
-	// Mutant breaks a rule; the zero value is the product.
+	Seeds int    // number of seeds
+	// Mutant selects a rule to break. The zero value breaks none.
 	Mutant Mutant
-	// Trace keeps what happened of a seed that fails.
+	// Trace records the events of each failing seed.
 	Trace bool
 	// Progress, if not nil, is called after each seed.
 	Progress func(seed uint64, f *Failure)
-	// Workers is how many seeds run at a time; 0 is one for each processor. Every world is alone with its seed, so the report is the same
-	// for any number.
+	// Workers is how many seeds run concurrently; 0 means one per CPU. Seeds share no state, so the
+	// report does not depend on this number.
 	Workers int
 
-	required int // stands for requiredSeeds, if not zero
+	required int // overrides requiredSeeds if not zero
 }
 
-// Report is what a run over seeds found.
+// Report is the result of Run.
 type Report struct {
 	From     uint64         `json:"from"`
 	Seeds    int            `json:"seeds"`
 	Failures []*Failure     `json:"failures,omitempty"`
 	Counters map[string]int `json:"counters"`
-	// Missing names required counters that stayed zero: faults that were never tried. It is judged from requiredSeeds
-	// seeds on.
+	// Missing names the required counters that stayed zero. It is set only for runs of at least
+	// requiredSeeds seeds.
 	Missing []string `json:"missing,omitempty"`
-	// Params is all that the seed drew, of a run of one seed.
+	// Params describes the seed's parameters. It is set only for a run of one seed.
 	Params  string        `json:"params,omitempty"`
 	Elapsed time.Duration `json:"elapsed_ns"`
-	CPU     time.Duration `json:"cpu_ns"` // of the whole process, over the run
-	// Sum is over every packet of every seed with its time: the same seeds give the same sum, on any machine.
+	CPU     time.Duration `json:"cpu_ns"` // used by the whole process during the run
+	// Sum is a checksum of every packet and its time. The same seeds give the same sum on any
+	// machine.
 	Sum  uint64 `json:"sum"`
 	text string
 }
 
-// requiredSeeds is how many seeds must do everything at least once.
+// requiredSeeds is the number of seeds within which every required event must occur.
 const requiredSeeds = 100
 
-// missing names what so many seeds should have done and did not; fewer than enough need not do anything.
+// missing names the required counters that are zero. It returns nil if too few seeds were run.
 func missing(counters map[string]int, seeds, enough int) (names []string) {
 	for _, name := range required {
 		if seeds >= enough && counters[name] == 0 {
@@ -76,35 +84,36 @@ func missing(counters map[string]int, seeds, enough int) (names []string) {
 	return names
 }
 
-// OK reports whether nothing was violated and nothing left untried.
+// OK reports whether no rule was violated and every required event occurred.
 func (r *Report) OK() bool { return len(r.Failures) == 0 && len(r.Missing) == 0 }
 
-// Run runs seeds. A failing seed is run a second time with a trace when Options ask for it; if it does
-// not fail again in the same way, that is reported too: determinism is part of the promise.
+// Run runs a range of seeds. If o.Trace is set, it runs each failing seed again with tracing, and
+// also reports if the second run differs from the first.
 func Run(o Options) *Report {
 	start, cpu := time.Now(), simkit.CPUTime()
 	r := &Report{From: o.From, Seeds: o.Seeds}
 	var sum counters
 	var bytes simkit.Digest
-	inOrder(o.Workers, o.Seeds, func(i int) outcome { return runSeed(o.From+uint64(i), o.Mutant, false) }, func(i int, out outcome) bool {
-		seed := o.From + uint64(i)
-		sum.merge(&out.counters)
-		bytes.Word(out.sum)
-		if f := out.failure; f != nil {
-			if o.Trace {
-				again := runSeed(seed, o.Mutant, true)
-				f.Trace = again.trace
-				if again.sum != out.sum || again.failure == nil || again.failure.Message != f.Message {
-					f.Message += " (and a second run of the seed went another way: the simulator is not deterministic)"
+	inOrder(o.Workers, o.Seeds,
+		func(i int) outcome { return runSeed(o.From+uint64(i), o.Mutant, false) }, func(i int, out outcome) bool {
+			seed := o.From + uint64(i)
+			sum.merge(&out.counters)
+			bytes.Word(out.sum)
+			if f := out.failure; f != nil {
+				if o.Trace {
+					again := runSeed(seed, o.Mutant, true)
+					f.Trace = again.trace
+					if again.sum != out.sum || again.failure == nil || again.failure.Message != f.Message {
+						f.Message += " (and a second run of the seed differed: the simulator is not deterministic)"
+					}
 				}
+				r.Failures = append(r.Failures, f)
 			}
-			r.Failures = append(r.Failures, f)
-		}
-		if o.Progress != nil {
-			o.Progress(seed, out.failure)
-		}
-		return true
-	})
+			if o.Progress != nil {
+				o.Progress(seed, out.failure)
+			}
+			return true
+		})
 	r.Sum = uint64(bytes)
 	r.Counters, r.text = sum.table(), sum.text()
 	if o.Seeds == 1 {
@@ -115,8 +124,8 @@ func Run(o Options) *Report {
 	return r
 }
 
-// inOrder runs work(0), work(1) … work(n−1) on several goroutines and hands the results to use in order, on the caller's,
-// until use returns false. At most a few results wait for their turn.
+// inOrder runs work(0) to work(n−1) concurrently. It passes the results to use in order, on the
+// calling goroutine, until use returns false. Only a few results are buffered.
 func inOrder[T any](workers, n int, work func(i int) T, use func(i int, result T) bool) {
 	if workers <= 0 {
 		workers = runtime.GOMAXPROCS(0)
@@ -145,7 +154,8 @@ func inOrder[T any](workers, n int, work func(i int) T, use func(i int, result T
 	}
 }
 
-// Mutants hunts every mutant over at most n seeds each and returns the verdicts in order.
+// Mutants tries to kill each mutant with at most n seeds, and returns the verdicts in order. If
+// only is not empty, it lists the mutants to try, separated by commas.
 func Mutants(from uint64, n int, only string, each func(Verdict)) []Verdict {
 	var out []Verdict
 	for _, m := range mutants() {
@@ -161,24 +171,28 @@ func Mutants(from uint64, n int, only string, each func(Verdict)) []Verdict {
 	return out
 }
 
-// Summary is the last line of a run.
+// Summary returns the last line of the report.
 func (r *Report) Summary() string {
 	s := max(r.CPU.Seconds(), 1e-3)
-	return fmt.Sprintf("seeds=%d failed=%d missing=%d commits=%d takeovers=%d faults=%d; per CPU-second: commits=%.0f takeovers=%.0f faults=%.0f; cpu=%.1fs elapsed=%.1fs sum=%016x",
+	return fmt.Sprintf("seeds=%d failed=%d missing=%d commits=%d takeovers=%d faults=%d; per CPU-second: "+
+		"commits=%.0f takeovers=%.0f faults=%.0f; cpu=%.1fs elapsed=%.1fs sum=%016x",
 		r.Seeds, len(r.Failures), len(r.Missing), r.Counters["Commits"], r.Counters["Takeovers"], r.faults(),
-		float64(r.Counters["Commits"])/s, float64(r.Counters["Takeovers"])/s, float64(r.faults())/s, s, r.Elapsed.Seconds(), r.Sum)
+		float64(r.Counters["Commits"])/s, float64(r.Counters["Takeovers"])/s, float64(r.faults())/s, s,
+		r.Elapsed.Seconds(), r.Sum)
 }
 
-// faults counts what the nemesis did; lost and doubled packets are not among it.
+// faults returns the number of injected faults, not counting lost and duplicated packets.
 func (r *Report) faults() int {
 	n := 0
-	for _, k := range []string{"PowerCuts", "Kills", "Wipes", "Damages", "ClientCrashes", "Zombies", "AppliedButUnknown", "HiddenRetries"} {
+	for _, k := range []string{
+		"PowerCuts", "Kills", "Wipes", "Damages", "ClientCrashes", "Zombies", "AppliedButUnknown", "HiddenRetries",
+	} {
 		n += r.Counters[k]
 	}
 	return n
 }
 
-// Text is a report for people.
+// Text formats the report for a terminal.
 func (r *Report) Text() string {
 	var b strings.Builder
 	for _, f := range r.Failures {

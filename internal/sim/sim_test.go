@@ -36,12 +36,13 @@ func check(t *testing.T, seed uint64, sum *counters) {
 	t.Helper()
 	o := runSeed(seed, Mutant{}, false)
 	if o.failure != nil {
-		t.Errorf("seed %d: %v\n%s\nreplay: btrlog sim run --seeds 1 --from %d -v", seed, o.failure, o.failure.Params, seed)
+		t.Errorf("seed %d: %v\n%s\nreplay: btrlog sim run --seeds 1 --from %d -v",
+			seed, o.failure, o.failure.Params, seed)
 	}
 	sum.merge(&o.counters)
 }
 
-// TestSeeds runs the first seeds. Not every fault happens in so few; the command judges that over more.
+// TestSeeds runs the first seeds. Rare faults need more seeds, so "btrlog sim run" checks those.
 func TestSeeds(t *testing.T) {
 	var sum counters
 	seeds := uint64(30)
@@ -81,7 +82,8 @@ func TestRegressionSeeds(t *testing.T) {
 	}
 }
 
-// TestSameSeedSameBytes runs seeds twice: every packet, every line of the trace, and every byte on every disk.
+// TestSameSeedSameBytes runs seeds twice: every packet, every line of the trace, and every byte on
+// every disk.
 func TestSameSeedSameBytes(t *testing.T) {
 	seeds := uint64(6)
 	if raced {
@@ -94,7 +96,8 @@ func TestSameSeedSameBytes(t *testing.T) {
 			for i < min(len(a.trace), len(b.trace)) && a.trace[i] == b.trace[i] {
 				i++
 			}
-			t.Fatalf("seed %d went two ways, first at byte %d of the trace:\n%s", seed, i, a.trace[max(0, i-300):min(len(a.trace), i+200)])
+			t.Fatalf("seed %d went two ways, first at byte %d of the trace:\n%s",
+				seed, i, a.trace[max(0, i-300):min(len(a.trace), i+200)])
 		}
 		quiet := runSeed(seed, Mutant{}, false)
 		if quiet.sum != a.sum || quiet.counters != a.counters {
@@ -104,7 +107,7 @@ func TestSameSeedSameBytes(t *testing.T) {
 			t.Fatalf("seed %d: the trace does not end with the disks", seed)
 		}
 	}
-	// And beside each other, as the command runs them.
+	// Run seeds concurrently, as the command does.
 	n := 2 * int(seeds)
 	one, two := Run(Options{From: 1, Seeds: n, Workers: 1}), Run(Options{From: 1, Seeds: n, Workers: 4})
 	if one.Sum != two.Sum || one.text != two.text {

@@ -14,32 +14,32 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// store is the object store as a process sees it: a request takes time to get there, is applied at one instant, and its
-// answer takes time to come back. Between the two instants everybody else runs, which is where compare-and-swaps race. A
-// request that has left is applied even if its sender dies.
+// store is the object store as a process sees it. A request travels for some time, is applied
+// atomically, and its reply travels back. Other processes run in the meantime, so compare-and-swaps
+// can race. A request in flight is applied even if its sender dies.
 type store struct {
-	s     *scheduler
-	rng   *rand.Rand
-	p     *params
-	c     *counters
-	inner *memory.Store
-	puts  *countingStore
-	f     *faulty.Store
-	down  protocol.Time // outage until
-	slow  protocol.Time // slow until
-	late  protocol.Time // until then every list lags
-	calm  bool
+	sched    *scheduler
+	rng      *rand.Rand
+	params   *params
+	counters *counters
+	inner    *memory.Store
+	puts     *countingStore
+	faulty   *faulty.Store
+	down     protocol.Time // end of the current outage
+	slow     protocol.Time // end of the current slow phase
+	late     protocol.Time // every listing lags until this time
+	healed   bool
 
-	clock  func() time.Time // by which objects have their time of modification
-	stalls *rand.Rand       // which requests of a proc that may stall take seconds
+	clock  func() time.Time // provides the modification times of objects
+	stalls *rand.Rand       // chooses the requests that stall
 
-	// strike kills the node that a proc is of, if it is one; kills draws when.
-	strike func(*proc)
-	kills  *rand.Rand
-	// cutOff says that a proc does not reach the store now.
+	// killNode kills the node that a proc belongs to, if any. The stream kills decides when.
+	killNode func(*proc)
+	kills    *rand.Rand
+	// cutOff reports whether the store is currently unreachable for a proc.
 	cutOff func(*proc) bool
 
-	created []creation // young objects, oldest first: what a list that lags does not show yet
+	created []creation // recent objects, oldest first; a lagging listing omits them
 }
 
 // creation is an object that was created a short while ago.
@@ -52,9 +52,20 @@ func newStore(s *scheduler, rng *rand.Rand, seed uint64, p *params, c *counters)
 	var st *store
 	inner := memory.New(memory.Options{Name: "sim", Now: func() time.Time { return st.clock() }})
 	puts := &countingStore{Store: inner}
-	st = &store{clock: func() time.Time { return wallAt(s.now) }, stalls: derive(seed, "stalls at the store"),
-		s: s, rng: rng, p: p, c: c, inner: inner, puts: puts, f: faulty.New(puts, faulty.Config{Seed: seed}),
-		strike: func(*proc) {}, cutOff: func(*proc) bool { return false }, kills: derive(seed, "kills at the store")}
+	st = &store{
+		clock:    func() time.Time { return wallAt(s.now) },
+		stalls:   derive(seed, "stalls at the store"),
+		sched:    s,
+		rng:      rng,
+		params:   p,
+		counters: c,
+		inner:    inner,
+		puts:     puts,
+		faulty:   faulty.New(puts, faulty.Config{Seed: seed}),
+		killNode: func(*proc) {},
+		cutOff:   func(*proc) bool { return false },
+		kills:    derive(seed, "kills at the store"),
+	}
 	puts.created = func(key string) { st.created = append(st.created, creation{key, s.now}) }
 	puts.stored, puts.wrote, puts.removed = func(string, bool) {}, func(string, bool) {}, func(string) {}
 	for _, r := range []faulty.Rule{
@@ -67,30 +78,30 @@ func newStore(s *scheduler, rng *rand.Rand, seed uint64, p *params, c *counters)
 		{Ops: faulty.Get, Fault: faulty.CutBody, Probability: p.storeUnavailable},
 	} {
 		if r.Probability > 0 {
-			st.f.Add(r)
+			st.faulty.Add(r)
 		}
 	}
 	return st
 }
 
-// heal ends all faults; what stalled creators still hold is applied now.
+// heal ends all store faults and applies the delayed PUTs.
 func (t *store) heal() {
-	t.calm = true
+	t.healed = true
 	t.down, t.slow = 0, 0
-	t.f.Heal()
-	t.f.Release(context.Background())
+	t.faulty.Heal()
+	t.faulty.Release(context.Background())
 }
 
 func (t *store) latency() protocol.Time {
-	d := t.p.storeDelay + protocol.Time(t.rng.ExpFloat64()*float64(t.p.storeDelay))
-	if t.s.now < t.slow {
+	d := t.params.storeDelay + protocol.Time(t.rng.ExpFloat64()*float64(t.params.storeDelay))
+	if t.sched.now < t.slow {
 		d *= 10
 	}
 	return d
 }
 
-// request runs apply at the store and returns when the answer has come back. Without a proc in ctx (the checkers) it
-// takes no time.
+// request runs apply at the store and returns when the reply arrives. It takes no time if ctx has
+// no proc, as is the case for the checkers.
 func (t *store) request(ctx context.Context, op, key string, apply func(context.Context) error) error {
 	p := procOf(ctx)
 	if p == nil {
@@ -104,66 +115,72 @@ func (t *store) request(ctx context.Context, op, key string, apply func(context.
 	}
 	var err error
 	done := false
-	stall := func() protocol.Time { // before the request is applied, or before its sender goes on
-		if t.calm || p.stalls == 0 || t.stalls.Float64() >= p.stalls {
+	stall := func() protocol.Time { // delays the request or the reply
+		if t.healed || p.stalls == 0 || t.stalls.Float64() >= p.stalls {
 			return 0
 		}
-		t.c.add(&t.c.Stalls)
+		t.counters.add(&t.counters.Stalls)
 		return between(t.stalls, second, 8*second)
 	}
-	t.s.after(t.latency()+stall(), func() {
-		t.c.add(&t.c.StoreRequests)
-		if t.s.now < t.down || t.cutOff(p) {
-			t.c.add(&t.c.StoreOutages)
+	t.sched.after(t.latency()+stall(), func() {
+		t.counters.add(&t.counters.StoreRequests)
+		if t.sched.now < t.down || t.cutOff(p) {
+			t.counters.add(&t.counters.StoreOutages)
 			err = &objstore.Error{Store: t.String(), Op: op, Key: key, Kind: objstore.ErrUnavailable}
 		} else {
-			kill := !t.calm && t.p.storeKill > 0 && t.kills.Float64() < t.p.storeKill
+			kill := !t.healed && t.params.storeKill > 0 && t.kills.Float64() < t.params.storeKill
 			if kill && t.kills.IntN(2) == 0 {
-				t.strike(p) // and what it asked for is lost with it
+				t.killNode(p) // the request is lost with the node
 				return
 			}
 			if err = apply(context.Background()); kill {
-				t.strike(p)
+				t.killNode(p)
 			}
 		}
-		t.s.after(t.latency()+stall(), func() {
+		t.sched.after(t.latency()+stall(), func() {
 			done = true
 			p.wake()
 		})
 	})
 	for !done {
-		p.wait(t.s.now + 3600*1000*protocol.Millisecond)
+		p.wait(t.sched.now + 3600*1000*protocol.Millisecond)
 	}
 	return err
 }
 
-func (t *store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (t *store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	body = append([]byte(nil), body...)
 	var info objstore.Info
 	err := t.request(ctx, "put", key, func(ctx context.Context) (err error) {
 		before := t.puts.applied
-		info, err = t.f.Put(ctx, key, body, meta, cond)
+		info, err = t.faulty.Put(ctx, key, body, meta, cond)
 		switch applied := t.puts.applied > before; {
 		case applied && errors.Is(err, objstore.ErrUnknown):
-			t.c.add(&t.c.AppliedButUnknown)
+			t.counters.add(&t.counters.AppliedButUnknown)
 		case applied && errors.Is(err, objstore.ErrPrecondition):
-			t.c.add(&t.c.HiddenRetries)
+			t.counters.add(&t.counters.HiddenRetries)
 		case errors.Is(err, objstore.ErrConflict):
-			t.c.add(&t.c.StoreConflicts)
+			t.counters.add(&t.counters.StoreConflicts)
 		case errors.Is(err, objstore.ErrPrecondition):
-			t.c.add(&t.c.StoreRefusals)
+			t.counters.add(&t.counters.StoreRefusals)
 		}
-		if t.p.storeLate > 0 && !t.calm {
-			t.s.after(protocol.Time(t.rng.Int64N(int64(2000*protocol.Millisecond))), func() { t.f.Release(context.Background()) })
+		if t.params.storeLate > 0 && !t.healed {
+			t.sched.after(protocol.Time(t.rng.Int64N(int64(2000*protocol.Millisecond))), func() {
+				t.faulty.Release(context.Background())
+			})
 		}
 		return err
 	})
 	return info, err
 }
 
-func (t *store) Get(ctx context.Context, key string, r objstore.Range) (rc io.ReadCloser, info objstore.Info, err error) {
+func (t *store) Get(
+	ctx context.Context, key string, r objstore.Range,
+) (rc io.ReadCloser, info objstore.Info, err error) {
 	err = t.request(ctx, "get", key, func(ctx context.Context) (err error) {
-		rc, info, err = t.f.Get(ctx, key, r)
+		rc, info, err = t.faulty.Get(ctx, key, r)
 		return err
 	})
 	return rc, info, err
@@ -171,7 +188,7 @@ func (t *store) Get(ctx context.Context, key string, r objstore.Range) (rc io.Re
 
 func (t *store) Head(ctx context.Context, key string) (info objstore.Info, err error) {
 	err = t.request(ctx, "head", key, func(ctx context.Context) (err error) {
-		info, err = t.f.Head(ctx, key)
+		info, err = t.faulty.Head(ctx, key)
 		return err
 	})
 	return info, err
@@ -179,8 +196,9 @@ func (t *store) Head(ctx context.Context, key string) (info objstore.Info, err e
 
 func (t *store) List(ctx context.Context, prefix, startAfter string, limit int) (page objstore.Page, err error) {
 	err = t.request(ctx, "list", prefix, func(ctx context.Context) (err error) {
-		page, err = t.f.List(ctx, prefix, startAfter, limit)
-		if err == nil && !t.calm && t.p.storeStale > 0 && (t.rng.Float64() < t.p.storeStale || t.s.now < t.late) {
+		page, err = t.faulty.List(ctx, prefix, startAfter, limit)
+		if err == nil && !t.healed && t.params.storeStale > 0 &&
+			(t.rng.Float64() < t.params.storeStale || t.sched.now < t.late) {
 			t.lag(&page)
 		}
 		return err
@@ -188,36 +206,39 @@ func (t *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	return page, err
 }
 
-// lag takes from a page what was created less than listLag ago.
+// lag removes the objects younger than listLag from a page.
 func (t *store) lag(page *objstore.Page) {
-	for len(t.created) > 0 && t.created[0].at+t.p.listLag < t.s.now {
+	for len(t.created) > 0 && t.created[0].at+t.params.listLag < t.sched.now {
 		t.created = t.created[1:]
 	}
 	old := slices.DeleteFunc(slices.Clone(page.Objects), func(o objstore.Info) bool {
 		return slices.ContainsFunc(t.created, func(c creation) bool { return c.key == o.Key })
 	})
 	if len(old) == len(page.Objects) || len(old) == 0 && page.More {
-		return // a page without objects ends a listing, and what follows may be old
+		return // an empty page would end the listing and hide old objects
 	}
 	page.Objects = old
-	t.c.add(&t.c.StaleLists)
+	t.counters.add(&t.counters.StaleLists)
 }
 
 func (t *store) Delete(ctx context.Context, key string) error {
-	return t.request(ctx, "delete", key, func(ctx context.Context) error { return t.f.Delete(ctx, key) })
+	return t.request(ctx, "delete", key, func(ctx context.Context) error { return t.faulty.Delete(ctx, key) })
 }
 
 func (t *store) String() string { return "mem://sim" }
 func (t *store) Close() error   { return nil }
 
-// raceStore is a mutant's view of the store: it notes when one who did not look would take a refusal for a lost race, be it that he
-// tries again after an unknown outcome and meets his own write.
+// raceStore implements the mutant LostRace. It treats every failed precondition as a lost race.
+// That includes the case in which a retry after an unknown outcome would hit the client's own
+// write.
 type raceStore struct {
 	*store
 	lost bool
 }
 
-func (t *raceStore) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (t *raceStore) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	info, err := t.store.Put(ctx, key, body, meta, cond)
 	if tag, ok := cond.Match(); ok && errors.Is(err, objstore.ErrUnknown) {
 		if now, e := t.inner.Head(context.Background(), key); e == nil && now.ETag != tag {
@@ -229,7 +250,7 @@ func (t *raceStore) Put(ctx context.Context, key string, body []byte, meta map[s
 	return info, err
 }
 
-// takeLost reports whether a race was taken for lost since the last call.
+// takeLost reports whether a race was considered lost since the last call.
 func (t *raceStore) takeLost() bool {
 	if t == nil {
 		return false
@@ -239,17 +260,19 @@ func (t *raceStore) takeLost() bool {
 	return was
 }
 
-// countingStore sees the writes that are applied, whatever their sender is told.
+// countingStore observes every write that is applied, regardless of the reply that its sender gets.
 type countingStore struct {
 	objstore.Store
 	applied int
 	created func(key string)
 	stored  func(key string, created bool)
-	wrote   func(key string, refused bool) // what only a new object may be, and whether there was one
+	wrote   func(key string, refused bool) // a create-only PUT; refused if the object existed
 	removed func(key string)
 }
 
-func (s *countingStore) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *countingStore) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	info, err := s.Store.Put(ctx, key, body, meta, cond)
 	if cond.IsIfAbsent() && (err == nil || errors.Is(err, objstore.ErrPrecondition)) {
 		s.wrote(key, err != nil)

@@ -10,8 +10,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// Clients of a copied bucket that reach the nodes of the original. They appear in a quarter of the
-// worlds, drawn from a random stream of their own.
+// A stray is a client that uses a copy of the bucket but reaches the original cluster's nodes.
+// Strays appear in a quarter of the worlds and have their own random stream.
 
 // copied returns a copy of the store's current metadata.
 func (w *world) copied() objstore.Store {
@@ -35,12 +35,12 @@ func (w *world) copied() objstore.Store {
 
 // strays schedules clients of a copied bucket.
 func (w *world) strays() {
-	r := derive(w.p.seed, "strays")
-	if r.IntN(4) != 0 || w.p.calm {
+	r := derive(w.params.seed, "strays")
+	if r.IntN(4) != 0 || w.params.calm {
 		return
 	}
 	for range 1 + r.IntN(3) {
-		w.at(between(r, w.p.chaos/8, w.p.chaos), func() {
+		w.at(between(r, w.params.chaos/8, w.params.chaos), func() {
 			if l := w.logs[r.IntN(len(w.logs))]; !w.healed && !l.deleted {
 				w.stray(l, 1+r.IntN(3))
 			}
@@ -48,16 +48,16 @@ func (w *world) strays() {
 	}
 }
 
-// stray opens a log according to its record in a copy of the store, and wins `opens` epochs there.
-// The nodes must not let it in: it would write where other writers do.
+// stray tries the given number of times to open a log through a copy of the store. The nodes must
+// refuse it, or it would write to the same LSNs as the real writers.
 func (w *world) stray(l *simLog, opens int) {
 	store := w.copied()
 	w.newClient("stray", func(c *client) {
-		c.cat = w.catalogOn(store)
-		w.c.add(&w.c.Strays)
+		c.catalog = w.catalogOn(store)
+		w.counters.add(&w.counters.Strays)
 		for range opens {
-			raised, err := c.cat.RaiseEpoch(c.context(2*second), l.name,
-				meta.Raise{Nonce: c.cat.Nonce(), Opener: c.name})
+			raised, err := c.catalog.RaiseEpoch(c.context(2*second), l.name,
+				meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.name})
 			if err != nil || raised.Record.ID != l.id {
 				return // in the copy, the log is deleted or does not exist yet
 			}
@@ -66,10 +66,10 @@ func (w *world) stray(l *simLog, opens int) {
 			delete(w.targets, c)
 			delete(w.openers, c)
 			if errors.Is(err, protocol.ErrNotOnRecord) {
-				w.c.add(&w.c.StraysRefused)
+				w.counters.add(&w.counters.StraysRefused)
 			}
 			if err == nil {
-				w.fail("P2", "log %s: %s has opened it at epoch %d, by the record of another store", l.name, c.name,
+				w.fail("P2", "log %s: %s has opened it at epoch %d, using another store's metadata", l.name, c.name,
 					raised.Record.Epoch)
 				return
 			}

@@ -17,9 +17,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// appendJob is a log that is opened, gets one record, and is left alone, over and over, as 'btrlog
-// log append' in a cron job does: three nodes with their stores, the log's record in an object
-// store, and nothing between them that takes time.
+// appendJob repeatedly opens a log and appends one record, like 'btrlog log append' in a cron job.
+// It has three nodes and an object store, with no delays between them.
 type appendJob struct {
 	t     *testing.T
 	store *memory.Store
@@ -28,7 +27,7 @@ type appendJob struct {
 	log   protocol.LogID
 	nodes protocol.Ensemble
 	next  protocol.LSN
-	// objects are what the archive has of the log and the nodes were not told yet.
+	// objects are archived objects that the nodes do not know of yet.
 	objects []protocol.ArchivedObject
 	now     protocol.Time
 	asked   int // messages of the latest open, and their answers
@@ -207,7 +206,7 @@ func TestTakeoversLeaveNothingBehind(t *testing.T) {
 	}
 }
 
-// While the archive takes nothing no entry can go. It is caught up with at once when it does.
+// No history entry can be dropped while archiving is stalled. The history shrinks once it resumes.
 func TestTakeoversWithoutArchive(t *testing.T) {
 	j := newAppendJob(t)
 	const n = 3 * protocol.DefaultHistoryLimit

@@ -13,24 +13,26 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Trims, retention, deletion of logs, and the collection of what they leave in the archive (A4, A5).
+// This file covers trims, retention, log deletion, and garbage collection of the archive (A4, A5).
 
-// The rounds of a simulated node are as far apart as its parameters say; a run has far fewer of them than a day.
+// A run has far fewer rounds of garbage collection than a real node has in a day, so these
+// intervals are short.
 const (
 	thoroughRounds = 5
 	orphanRounds   = 8
-	// collectWithin is how long what is trimmed or deleted may stay in the archive of a healed world.
+	// collectWithin is how long trimmed or deleted records may stay in a healed world's archive.
 	collectWithin = 60 * second
 )
 
-// trimmer moves the trim point of a log. Below what is archived, that changes the record under the openers' feet (X4); below what is
-// committed, it also lets nodes forget what no object will ever hold.
+// trimmer keeps advancing a log's trim point. Each trim changes the metadata, possibly during an
+// open (X4). A trim of unarchived records also lets nodes drop records that no object will ever
+// contain.
 func (w *world) trimmer(l *simLog) {
 	w.newClient("trimmer", func(c *client) {
 		for !l.deleted {
-			c.p.sleep(between(c.rng, 50*millisecond, 500*millisecond))
+			c.proc.sleep(between(c.rng, 50*millisecond, 500*millisecond))
 			before := w.archivedThrough(l) + 1
-			if w.p.trimAll && c.rng.IntN(2) == 0 {
+			if w.params.trimAll && c.rng.IntN(2) == 0 {
 				before = max(before, w.check.log(l.id).acked+1)
 			}
 			if c.rng.IntN(2) == 0 {
@@ -39,50 +41,54 @@ func (w *world) trimmer(l *simLog) {
 				before = protocol.LSN(1 + c.rng.Int64N(int64(before)))
 			}
 			w.check.trimming(l.id, before)
-			rec, err := c.cat.Trim(c.context(3*second), l.name, l.id, before)
+			rec, err := c.catalog.Trim(c.context(3*second), l.name, l.id, before)
 			if err == nil {
-				w.c.add(&w.c.Trims)
+				w.counters.add(&w.counters.Trims)
 				w.tracef("%s: log %s trimmed before %d", c.name, l.name, rec.Record.TrimBefore)
 			}
 		}
 	})
 }
 
-// deleter deletes a log once, as a client does, and makes another of its name.
+// deleter deletes a log once, as a client does, and creates a new log with the same name.
 func (w *world) deleter(l *simLog) {
 	w.newClient("deleter", func(c *client) {
-		c.p.sleep(between(c.rng, w.p.chaos/4, w.p.chaos))
+		c.proc.sleep(between(c.rng, w.params.chaos/4, w.params.chaos))
 		for !w.healed {
 			if c.delete(l) {
 				break
 			}
-			c.p.sleep(between(c.rng, 10*millisecond, 500*millisecond))
+			c.proc.sleep(between(c.rng, 10*millisecond, 500*millisecond))
 		}
-		unknown := false // whether an earlier try may have made the log: each draws an id of its own
+		unknown := false // an earlier attempt may have created the log, under a different ID
 		for !w.healed {
-			rec, err := c.cat.Create(c.context(3*second), l.name, w.logOptions())
+			rec, err := c.catalog.Create(c.context(3*second), l.name, w.logOptions())
 			if errors.Is(err, meta.ErrExists) {
-				if rec, err = c.cat.Load(c.context(3*second), l.name); err == nil && (!unknown || rec.Record.ID == l.id) {
-					w.fail("A5", "log %s (%s) is deleted, and its name is taken by log %s, which nobody made", l.name, l.id, rec.Record.ID)
+				if rec, err = c.catalog.Load(c.context(3*second), l.name); err == nil &&
+					(!unknown || rec.Record.ID == l.id) {
+					w.fail("A5", "log %s (%s) is deleted, and its name is taken by log %s, which nobody made",
+						l.name, l.id, rec.Record.ID)
 				}
 			}
 			unknown = unknown || errors.Is(err, meta.ErrUnknown)
 			if err == nil {
-				w.c.add(&w.c.LogsDeleted)
-				w.inhabit(w.addLog(rec.Record.ID, l.name))
+				w.counters.add(&w.counters.LogsDeleted)
+				w.startClients(w.addLog(rec.Record.ID, l.name))
 				return
 			}
-			c.p.sleep(between(c.rng, 10*millisecond, 500*millisecond))
+			c.proc.sleep(between(c.rng, 10*millisecond, 500*millisecond))
 		}
 	})
 }
 
-// delete takes the token, fences a read quorum, writes the tombstone, and only then lets the nodes drop their copies.
+// delete acquires the token, fences a read quorum, and writes the tombstone. Only then does it let
+// the nodes drop their copies.
 func (c *client) delete(l *simLog) bool {
-	w := c.w
-	raised, err := c.cat.RaiseEpoch(c.context(3*second), l.name, meta.Raise{Nonce: c.cat.Nonce(), Opener: c.name})
+	w := c.world
+	raised, err := c.catalog.RaiseEpoch(c.context(3*second), l.name,
+		meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.name})
 	if errors.Is(err, meta.ErrNotFound) {
-		// Of an earlier try, of whose outcome it was not told.
+		// An earlier attempt with an unknown outcome has deleted the log.
 		l.deleted = true
 		w.check.deleted(l.id)
 		return true
@@ -93,20 +99,20 @@ func (c *client) delete(l *simLog) bool {
 	rec := &raised.Record
 	var e protocol.Ensemble
 	if rec.Ensemble != "" {
-		if e, err = c.cat.LoadEnsemble(c.context(3*second), rec.Ensemble); err != nil || !c.fence(rec, e) {
+		if e, err = c.catalog.LoadEnsemble(c.context(3*second), rec.Ensemble); err != nil || !c.fence(rec, e) {
 			return false
 		}
 	}
 	if c.rng.IntN(2) == 0 {
-		c.p.sleep(between(c.rng, millisecond, 500*millisecond)) // a client may be stopped anywhere
+		c.proc.sleep(between(c.rng, millisecond, 500*millisecond)) // a client may pause at any point
 	}
-	// The fence comes before the tombstone, and that before Drop. Reversed, an append could be acknowledged after the log was deleted, and
-	// a crash in between would leave a log whose copies are gone.
+	// The fence must precede the tombstone, or an append could be acknowledged after the deletion.
+	// The tombstone must precede Drop, or a crash could leave a live log without its copies.
 	owner := rec.Owner()
 	if w.mutant.DeleteUnchecked {
 		owner = meta.Owner{ID: l.id}
 	}
-	if err := c.cat.Delete(c.context(3*second), l.name, owner); err != nil && !errors.Is(err, meta.ErrNotFound) {
+	if err := c.catalog.Delete(c.context(3*second), l.name, owner); err != nil && !errors.Is(err, meta.ErrNotFound) {
 		return false
 	}
 	w.tracef("%s: log %s (%s) is deleted", c.name, l.name, l.id)
@@ -121,16 +127,16 @@ func (c *client) delete(l *simLog) bool {
 // fence waits until a read quorum of the recorded nodes has promised.
 func (c *client) fence(rec *meta.LogRecord, e protocol.Ensemble) bool {
 	promised := map[protocol.Incarnation]bool{}
-	for end := c.w.now + 2*second; c.w.now < end; {
+	for end := c.world.now + 2*second; c.world.now < end; {
 		for _, m := range e {
 			if !promised[m.Incarnation] {
 				c.send(m.Node, &protocol.Open{Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(),
 					Req: uint64(rec.Epoch), Name: rec.Name})
 			}
 		}
-		for round := c.w.now + 50*millisecond; c.w.now < round; {
+		for round := c.world.now + 50*millisecond; c.world.now < round; {
 			c.idle(round)
-			for m := c.take(); m != nil; m = c.take() {
+			for m := c.nextReply(); m != nil; m = c.nextReply() {
 				r, ok := m.(*protocol.OpenReply)
 				if !ok || r.Epoch != rec.Epoch || e.Index(r.Incarnation) < 0 {
 					continue
@@ -150,14 +156,14 @@ func (c *client) fence(rec *meta.LogRecord, e protocol.Ensemble) bool {
 	return false
 }
 
-// collect is the goroutine of a node that collects.
+// collect runs a node's garbage collection until the process ends.
 func (n *node) collect(p *proc, life int) {
-	w := n.w
+	w := n.world
 	booted := w.now
 	elapsed := func() time.Duration { return time.Duration(w.now - booted) }
 	cat := w.newCatalog()
 	arch, err := archive.New(w.store, archive.Options{Root: "sim", Sleep: sleepSeam, Rand: n.rng.Float64, Attempts: 4,
-		Elapsed: elapsed, Settled: w.p.settled(), Rules: w.mutant.Archive})
+		Elapsed: elapsed, Settled: w.params.settled(), Rules: w.mutant.Archive})
 	if err != nil {
 		panic(err)
 	}
@@ -166,45 +172,53 @@ func (n *node) collect(p *proc, life int) {
 		Bound: func(context.Context) (context.Context, context.CancelFunc) {
 			return p.context(w.now + 20*second), func() {}
 		},
-		Forget:   func(l collect.Known) { n.post(func() { n.forget(l) }) },
-		Deleted:  func(l collect.Known) { n.post(func() { n.core.Deleted(l.ID) }) },
-		FlushAge: func(l collect.Known, ms uint32) { n.post(func() { n.core.SetFlushAge(l.ID, ms) }) },
+		Forget:   func(l collect.Known) { n.enqueue(func() { n.forget(l) }) },
+		Deleted:  func(l collect.Known) { n.enqueue(func() { n.core.Deleted(l.ID) }) },
+		FlushAge: func(l collect.Known, ms uint32) { n.enqueue(func() { n.core.SetFlushAge(l.ID, ms) }) },
 		Failed:   func(id protocol.LogID, err error) { w.tracef("%s: log %s is not collected: %v", n.id, id, err) },
-		Settled:  w.p.settled(),
+		Settled:  w.params.settled(),
 		Thorough: thoroughRounds, Orphans: orphanRounds, Rules: w.mutant.Collect,
 	})
 	var was collect.Counts
-	for round := uint64(w.now / w.p.collectEvery); n.life == life; {
-		p.wait(max(protocol.Time(round+1)*w.p.collectEvery, w.now+1))
-		round = max(round+1, uint64(w.now/w.p.collectEvery))
+	for round := uint64(w.now / w.params.collectEvery); n.life == life; {
+		p.wait(max(protocol.Time(round+1)*w.params.collectEvery, w.now+1))
+		round = max(round+1, uint64(w.now/w.params.collectEvery))
 		if w.now < n.noStore || n.life != life {
 			continue
 		}
 		var known []collect.Known
 		for _, l := range n.core.Logs() {
-			known = append(known, collect.Known{ID: l.Log, Name: l.Settings.Name, Peers: l.Settings.Peers, Promised: l.Promised,
-				Archived: l.ArchivedThrough, FlushAgeMS: l.Settings.FlushAgeMS, Deleted: l.Deleted,
-				Blank: l.Activated == 0 && l.Highest == 0 && !l.Deleted})
+			known = append(known, collect.Known{
+				ID:         l.Log,
+				Name:       l.Settings.Name,
+				Peers:      l.Settings.Peers,
+				Promised:   l.Promised,
+				Archived:   l.ArchivedThrough,
+				FlushAgeMS: l.Settings.FlushAgeMS,
+				Deleted:    l.Deleted,
+				Blank:      l.Activated == 0 && l.Highest == 0 && !l.Deleted,
+			})
 		}
 		if err := col.Round(p.context(w.now+60*second), round, known); err != nil {
 			w.tracef("%s: round %d of collection ended early: %v", n.id, round, err)
 		}
-		if w.p.packs > 0 && !w.p.calm { // what is merged is in the store a second time
+		if w.params.packs > 0 && !w.params.calm { // a merge uploads records again, which calm worlds forbid
 			n.merged(col.MergePacks(p.context(w.now + 60*second)))
 		}
 		now := col.Counts()
-		w.c.Expired += int(now.Expired - was.Expired)
-		w.c.Collected += int(now.Deleted - was.Deleted)
+		w.counters.Expired += int(now.Expired - was.Expired)
+		w.counters.Collected += int(now.Deleted - was.Deleted)
 		was = now
 	}
 }
 
-// The judges of A4 and A5 see every write that the store applies, at the instant at which it does: nothing is deleted that is not
-// trimmed or of a deleted log, and nothing is trimmed but what somebody asked for or what the retention says.
+// The checks of A4 and A5 see every write at the moment the store applies it. A record may leave
+// the archive only if it is trimmed or its log is deleted. The trim point may advance only as far
+// as a client or the retention policy requires.
 
 const archPrefix, logPrefix = "sim/arch/", "sim/logs/"
 
-// stored is called behind every write that was applied.
+// stored is called after every write that was applied.
 func (w *world) stored(key string, created bool) {
 	if created && (strings.HasPrefix(key, archPrefix) || strings.HasPrefix(key, packPrefix)) {
 		w.broughtBack(key)
@@ -225,17 +239,19 @@ func (w *world) stored(key string, created bool) {
 		return
 	}
 	if why := w.mayExpire(r, max(h.trimAsked, h.expired, 1)); why != "" {
-		w.fail("A5", "log %s is trimmed before LSN %d by its retention (%d bytes, %v): %s", r.Name, r.TrimBefore, r.Options.Retention.Bytes, r.Options.Retention.Age, why)
+		w.fail("A5", "log %s is trimmed before LSN %d by its retention (%d bytes, %v): %s",
+			r.Name, r.TrimBefore, r.Options.Retention.Bytes, r.Options.Retention.Age, why)
 	}
 	h.expired = r.TrimBefore
 }
 
-// mayExpire says why a retention must not move the trim point from before to where the record has it. Where there are packs, objects are
-// not weighed. Ages are those that have really passed, whatever the store's clock says.
+// mayExpire checks that retention may advance the trim point from before to r.TrimBefore. It
+// returns the objection, or "" if there is none. It skips the size limit in worlds with packs. It
+// measures ages in true time, not by the store's clock.
 func (w *world) mayExpire(r *meta.LogRecord, before protocol.LSN) string {
 	keep := r.Options.Retention
 	if keep == (meta.Retention{}) {
-		return "there is none"
+		return "the log has no retention policy"
 	}
 	kept := int64(0)
 	var proof []protocol.ArchivedObject
@@ -252,7 +268,7 @@ func (w *world) mayExpire(r *meta.LogRecord, before protocol.LSN) string {
 		}
 		proof = append(proof, protocol.ArchivedObject{First: k.First, Last: k.Last, CLSN: k.Last})
 	}
-	if w.p.packs > 0 {
+	if w.params.packs > 0 {
 		all, err := w.newArchive(true, w.ids).Look(context.Background(), r.ID, before-1)
 		if err != nil {
 			return err.Error()
@@ -263,7 +279,7 @@ func (w *world) mayExpire(r *meta.LogRecord, before protocol.LSN) string {
 		proof = w.archivedFor(r.ID, protocol.Time(keep.Age))
 	}
 	if proven := provenThrough(before-1, proof, w.check.log(r.ID).lost); proven < r.TrimBefore-1 {
-		return fmt.Sprintf("only what is up to LSN %d was archived for so long", proven)
+		return fmt.Sprintf("only records up to LSN %d have been archived long enough", proven)
 	}
 	if keep.Bytes > 0 && kept < keep.Bytes {
 		return fmt.Sprintf("%d bytes are kept", kept)
@@ -271,7 +287,7 @@ func (w *world) mayExpire(r *meta.LogRecord, before protocol.LSN) string {
 	return ""
 }
 
-// removed is called behind every delete that was applied.
+// removed is called after every delete that was applied.
 func (w *world) removed(key string) {
 	if strings.HasPrefix(key, packPrefix) {
 		w.packRemoved(key)
@@ -281,10 +297,10 @@ func (w *world) removed(key string) {
 	}
 	k, err := w.newArchive(true, w.ids).ParseKey(key)
 	if err != nil {
-		w.fail("A4", "object %s is deleted, whatever it was: %v", key, err)
+		w.fail("A4", "unrecognized object %s was deleted: %v", key, err)
 		return
 	}
-	w.gone[key] = true
+	w.deletedObjects[key] = true
 	for _, c := range w.copies.of[k.Log] {
 		c.gone = c.gone || c.object == key
 	}
@@ -293,20 +309,22 @@ func (w *world) removed(key string) {
 	case errors.Is(err, meta.ErrDeleted):
 	case err != nil:
 		w.fail("A4", "object %s is deleted, and its log is %v", key, err)
-	case !w.held(k.Log, max(k.First, rec.Record.TrimBefore), k.Last, key):
-		w.fail("A4", "object %s is deleted, its log is trimmed before LSN %d, and nothing else has the rest", key, rec.Record.TrimBefore)
+	case !w.storedElsewhere(k.Log, max(k.First, rec.Record.TrimBefore), k.Last, key):
+		w.fail("A4", "object %s is deleted, its log is trimmed before LSN %d, and nothing else has the rest",
+			key, rec.Record.TrimBefore)
 	}
 }
 
-// broughtBack counts objects that a stalled creator makes again after their deletion.
+// broughtBack counts deleted objects that a delayed PUT creates again.
 func (w *world) broughtBack(key string) {
-	if w.gone[key] {
-		w.c.add(&w.c.BroughtBack)
+	if w.deletedObjects[key] {
+		w.counters.add(&w.counters.BroughtBack)
 		w.tracef("object %s is there again", key)
 	}
 }
 
-// uncollected says what is in the archive and should not be: below a trim point, or of a deleted log.
+// uncollected describes an object that is trimmed or belongs to a deleted log but is still in the
+// archive. It returns "" if there is none.
 func (w *world) uncollected() string {
 	for _, l := range w.logs {
 		below := protocol.MaxLSN + 1
@@ -322,7 +340,8 @@ func (w *world) uncollected() string {
 				return err.Error()
 			}
 			if o.key.Last < below {
-				return fmt.Sprintf("log %s (%s): LSNs [%d,%d] are archived, and below the trim point %d", l.name, l.id, o.key.First, o.key.Last, below)
+				return fmt.Sprintf("log %s (%s): LSNs [%d,%d] are archived, and below the trim point %d",
+					l.name, l.id, o.key.First, o.key.Last, below)
 			}
 		}
 	}

@@ -18,74 +18,89 @@ import (
 
 const cluster wire.ClusterID = 0x51b
 
-// world is one run: everything that exists, and the one seed from which all of it follows.
+// world is the complete state of one run. The seed determines all of it.
 type world struct {
 	*scheduler
-	p      *params
-	mutant Mutant
-	c      counters
+	params   *params
+	mutant   Mutant
+	counters counters
 
-	net   *network
-	store *store
-	cat   *meta.Catalog
-	nodes []*node
-	byID  map[protocol.NodeID]*node
-	// places says which node is at which address; nil: nobody any more.
-	places []*node
-	logs   []*simLog
-	check  *checker
+	net     *network
+	store   *store
+	catalog *meta.Catalog
+	nodes   []*node
+	byID    map[protocol.NodeID]*node
+	// byAddress maps each address to its node. The entry of an abandoned address is nil.
+	byAddress []*node
+	logs      []*simLog
+	check     *checker
 
-	load    *rand.Rand // workload
-	chance  *rand.Rand // faults
-	ids     *rand.Rand // ids, nonces, salts
-	clients endpoint   // last client endpoint given out
-	actors  []*client  // live clients that the nemesis may kill or pause
-	healed  bool
-	opening map[protocol.LogID]int // opens that hold a token and are not finished
-	targets map[*client]protocol.Ensemble
-	openers map[*client]protocol.Ensemble // recorded and wanted members of the opens under way
-	wipeAt  protocol.Stage                // when the next opener gets to that stage, a disk under it is replaced; StageFence: none
-	armed   protocol.Stage                // the stage in which the next opener dies; StageFence: none
+	load      *rand.Rand // workload
+	faultRand *rand.Rand // faults
+	ids       *rand.Rand // ids, nonces, salts
+	clients   endpoint   // the last endpoint assigned to a client
+	actors    []*client  // live clients that the nemesis may kill or pause
+	healed    bool
+	opening   map[protocol.LogID]int // number of unfinished opens that hold a token
+	targets   map[*client]protocol.Ensemble
+	openers   map[*client]protocol.Ensemble // recorded and target members of each open in progress
+	wipeAt    protocol.Stage                // the next open to reach this stage loses a disk; StageFence: none
+	killAt    protocol.Stage                // the next opener to reach this stage dies; StageFence: none
 
-	sent    sent
-	gone    map[string]bool // objects that were deleted
-	copies  copies
-	skew    time.Duration // of the wall clocks of store and nodes
-	rots    *rand.Rand    // which copies are damaged
-	halfWay int           // the next opener that repairs dies when it has sent so many messages of it; 0: none
-	source  *node         // which is out of reach then
+	uploads          uploads
+	deletedObjects   map[string]bool // objects that were deleted
+	copies           copies
+	skew             time.Duration // error of the wall clocks of the store and the nodes
+	damageRand       *rand.Rand    // chooses the archived copies to damage
+	killAfterRepairs int           // the next opener dies after this many repair messages; 0: never
+	repairSource     *node         // becomes unreachable when that opener dies
 
 	failure *Failure
 	trace   *bytes.Buffer // nil unless asked for
-	sum     simkit.Digest // of every packet with its time: two runs of a seed must agree
+	sum     simkit.Digest // covers every packet and its time; two runs of a seed must agree
 }
 
 // simLog is one log of the world.
 type simLog struct {
 	name string
 	id   protocol.LogID
-	// deleted: its tombstone is on record. Another log may have the name.
+	// deleted is set once the log's tombstone is stored. Another log may then reuse the name.
 	deleted bool
 }
 
 func newWorld(seed uint64, m Mutant, verbose bool) *world {
 	p := draw(seed)
-	w := &world{scheduler: newScheduler(), p: p, mutant: m, byID: map[protocol.NodeID]*node{}, clients: 1000,
-		load: derive(seed, "load"), chance: derive(seed, "faults"), ids: derive(seed, "ids"), opening: map[protocol.LogID]int{},
-		targets: map[*client]protocol.Ensemble{}, openers: map[*client]protocol.Ensemble{}, gone: map[string]bool{},
-		copies: copies{of: map[protocol.LogID][]*copyOf{}, seen: map[string]bool{}, born: map[string]time.Time{}},
-		rots:   derive(seed, "rot")}
+	w := &world{
+		scheduler:      newScheduler(),
+		params:         p,
+		mutant:         m,
+		byID:           map[protocol.NodeID]*node{},
+		clients:        1000,
+		load:           derive(seed, "load"),
+		faultRand:      derive(seed, "faults"),
+		ids:            derive(seed, "ids"),
+		opening:        map[protocol.LogID]int{},
+		targets:        map[*client]protocol.Ensemble{},
+		openers:        map[*client]protocol.Ensemble{},
+		deletedObjects: map[string]bool{},
+		copies: copies{
+			of:   map[protocol.LogID][]*archivedCopy{},
+			seen: map[string]bool{},
+			born: map[string]time.Time{},
+		},
+		damageRand: derive(seed, "rot"),
+	}
 	if verbose {
 		w.trace = &bytes.Buffer{}
 	}
 	w.now = 1 // zero means "never" to the protocol
-	w.net = newNetwork(w.scheduler, derive(seed, "net"), p, &w.c)
+	w.net = newNetwork(w.scheduler, derive(seed, "net"), p, &w.counters)
 	w.net.trace = w.tracePacket
-	w.store = newStore(w.scheduler, derive(seed, "store"), seed, p, &w.c)
-	w.store.strike = func(p *proc) {
+	w.store = newStore(w.scheduler, derive(seed, "store"), seed, p, &w.counters)
+	w.store.killNode = func(p *proc) {
 		for _, n := range w.nodes {
 			if n.runs(p) && n.state == nodeUp {
-				w.c.add(&w.c.KillsAtStore)
+				w.counters.add(&w.counters.KillsAtStore)
 				n.kill()
 				n.restartIn(between(w.store.kills, millisecond, 2*second))
 			}
@@ -95,15 +110,15 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 		return slices.ContainsFunc(w.nodes, func(n *node) bool { return w.now < n.noStore && n.runs(p) })
 	}
 	w.store.clock = w.storeClock
-	w.check = newChecker(&w.c, w.fail)
-	w.cat = w.newCatalog()
+	w.check = newChecker(&w.counters, w.fail)
+	w.catalog = w.newCatalog()
 	w.store.puts.stored, w.store.puts.wrote, w.store.puts.removed = w.stored, w.wrote, w.removed
 	w.check.record = w.onRecord
 	for i := range p.nodes {
 		n := newNode(w, i)
 		w.nodes = append(w.nodes, n)
 		w.byID[n.id] = n
-		w.places = append(w.places, n)
+		w.byAddress = append(w.byAddress, n)
 		n.register()
 		n.boot()
 	}
@@ -119,7 +134,7 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 }
 
 func (w *world) logOptions() meta.Options {
-	p, o := w.p, meta.DefaultOptions()
+	p, o := w.params, meta.DefaultOptions()
 	o.N, o.Qw, o.Window, o.SegmentBytes = p.n, p.qw, p.window, p.segment
 	o.FlushAge = time.Duration(p.flushAge / millisecond * millisecond)
 	o.Retention = meta.Retention{Age: time.Duration(p.keepFor), Bytes: p.keepBytes}
@@ -134,15 +149,15 @@ func (w *world) addLog(id protocol.LogID, name string) *simLog {
 	return l
 }
 
-// inhabit lets writers and readers loose on a log.
-func (w *world) inhabit(l *simLog) {
-	for range w.p.writers {
-		w.writerLife(l)
+// startClients starts the writers and readers of a log, and its trimmer if the seed has trims.
+func (w *world) startClients(l *simLog) {
+	for range w.params.writers {
+		w.startWriter(l)
 	}
-	if w.p.trims {
+	if w.params.trims {
 		w.trimmer(l)
 	}
-	for range w.p.readers {
+	for range w.params.readers {
 		w.hotReader(l, false)
 		w.hotReader(l, true)
 		w.coldReader(l)
@@ -150,7 +165,7 @@ func (w *world) inhabit(l *simLog) {
 	}
 }
 
-// onRecord is what the record of a log says past all faults.
+// onRecord returns the trim point and the lost ranges from a log's metadata, bypassing all faults.
 func (w *world) onRecord(id protocol.LogID) (trimBefore protocol.LSN, lost protocol.LostRanges) {
 	rec, err := w.newBareCatalog().LoadByID(context.Background(), id)
 	if err != nil {
@@ -159,7 +174,7 @@ func (w *world) onRecord(id protocol.LogID) (trimBefore protocol.LSN, lost proto
 	return rec.Record.TrimBefore, rec.Record.LostRanges()
 }
 
-// newCatalog returns a catalog as one process has it, on the store with its delays and faults.
+// newCatalog returns a catalog for one process. Its requests are subject to delays and faults.
 func (w *world) newCatalog() *meta.Catalog { return w.catalogOn(w.store) }
 
 func (w *world) catalogOn(s objstore.Store) *meta.Catalog {
@@ -170,7 +185,7 @@ func (w *world) catalogOn(s objstore.Store) *meta.Catalog {
 	return cat
 }
 
-// newBareCatalog looks at the metadata past all delays and faults; checkers and the nemesis use it.
+// newBareCatalog returns a catalog that bypasses delays and faults, for checkers and the nemesis.
 func (w *world) newBareCatalog() *meta.Catalog {
 	cat, err := meta.New(w.store.inner, meta.Config{Root: "sim", Random: w.ids.Uint64, Now: w.wall, Sleep: sleepSeam})
 	if err != nil {
@@ -207,7 +222,13 @@ func (w *world) random(p []byte) {
 // fail records the first violation; the run stops there.
 func (w *world) fail(rule, format string, args ...any) {
 	if w.failure == nil {
-		w.failure = &Failure{Seed: w.p.seed, Rule: rule, Message: fmt.Sprintf(format, args...), At: time.Duration(w.now), Params: w.p.String()}
+		w.failure = &Failure{
+			Seed:    w.params.seed,
+			Rule:    rule,
+			Message: fmt.Sprintf(format, args...),
+			At:      time.Duration(w.now),
+			Params:  w.params.String(),
+		}
 		w.tracef("VIOLATION %s: %s", rule, w.failure.Message)
 	}
 }
@@ -220,7 +241,7 @@ func (w *world) tracef(format string, args ...any) {
 	}
 }
 
-// tracePacket adds every packet to the sum and, when a trace is kept, its messages to the trace.
+// tracePacket adds a packet to the run's checksum. If tracing is on, it also traces the messages.
 func (w *world) tracePacket(from, to endpoint, what string, packet []byte) {
 	w.sum.Word(uint64(w.now))
 	w.sum.Word(uint64(from))

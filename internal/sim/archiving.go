@@ -13,13 +13,12 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Archiving at a simulated node: the planner, workers and packer of a real one, on the simulated
-// clock.
+// A simulated node archives with the real planner, workers and packer, on the simulated clock.
 
 const (
 	// flushEvery is the interval between the ticks of a node's planner in a healthy cluster.
 	flushEvery = 40 * millisecond
-	// flushGrace is the planner's grace. All its other times are shortened in the same proportion.
+	// flushGrace is the planner's grace period. The planner's other durations are scaled to match.
 	flushGrace = 150 * millisecond
 	nodeGrace  = 2 * second
 	// workers is how many jobs a node carries out at the same time, and maxJobs how many may wait.
@@ -27,8 +26,8 @@ const (
 	maxJobs = 16
 	// silent is how long a node may be silent before it counts as down.
 	silent = 700 * millisecond
-	// fullRelease is how long a log is idle before a node that is full drops its window, as in a
-	// node's thread.
+	// fullRelease is how long a log must be idle before a full node drops the log's window, as a
+	// real node does.
 	fullRelease = 2 * second
 	forever     = 3600 * second
 )
@@ -36,7 +35,7 @@ const (
 // archiving is the part of a simulated process that archives its shard.
 type archiving struct {
 	plan     *archiver.Planner
-	jobs     []job // that wait for a worker
+	jobs     []job // waiting for a worker
 	workers  []*proc
 	packer   *proc // nil: nothing is packed
 	rounds   archiver.Rounds
@@ -46,7 +45,7 @@ type archiving struct {
 	turn     int            // number of the planner's next turn
 	early    map[early]bool // segments that the mutant FlushEarly has archived
 	snaps    uint64         // failure snapshots that were counted
-	take     func(archiver.Job) bool
+	accept   func(archiver.Job) bool
 }
 
 type job struct {
@@ -54,32 +53,32 @@ type job struct {
 	view lst.View
 }
 
-// early names a segment.
+// early identifies a segment for the mutant FlushEarly.
 type early struct {
 	log   protocol.LogID
 	label protocol.Epoch
 	start protocol.LSN
 }
 
-// scaled converts a time of a real node's planner to the simulation.
+// scaled converts a duration of a real node's planner to the simulator's shorter time scale.
 func scaled(d protocol.Time) protocol.Time { return d * flushGrace / nodeGrace }
 
-// startArchiving starts the archiving of a process.
+// startArchiving starts the planner, the workers and the packer of a node.
 func (n *node) startArchiving() {
-	w := n.w
+	w := n.world
 	c := archiver.Config{Grace: flushGrace, WatchEvery: scaled(second / 4), Retry: scaled(second / 20),
 		FirstPause: scaled(second), LastPause: scaled(30 * second), Recheck: scaled(60 * second),
 		Rules: w.mutant.Archiver}
-	if w.p.packs > 0 {
-		c.PackEvery = w.p.packEvery
-		c.PackShare = 1 // of all segments
-		if w.p.packs < 1 {
+	if w.params.packs > 0 {
+		c.PackEvery = w.params.packEvery
+		c.PackShare = 1 // pack segments of any size
+		if w.params.packs < 1 {
 			c.PackShare = 16
 		}
 	}
 	a := archiving{plan: archiver.New(c, countedShard{n.core, n}), rounds: archiver.Rounds{Every: c.PackEvery},
 		detector: protocol.NewDetector(silent), early: map[early]bool{}}
-	a.take = func(j archiver.Job) bool {
+	a.accept = func(j archiver.Job) bool {
 		if len(n.jobs) == maxJobs {
 			return false
 		}
@@ -117,36 +116,36 @@ func (n *node) stopArchiving() {
 
 // planLater schedules the planner's next tick.
 func (n *node) planLater() {
-	every := n.w.p.flushEvery
-	if n.w.healed {
+	every := n.world.params.flushEvery
+	if n.world.healed {
 		every = flushEvery
 	}
 	n.turn++
 	life, turn := n.life, n.turn
-	n.w.after(every+protocol.Time(n.rng.Int64N(int64(every))), func() {
+	n.world.after(every+protocol.Time(n.rng.Int64N(int64(every))), func() {
 		if n.life == life && n.turn == turn {
-			n.post(n.tick)
+			n.enqueue(n.tick)
 			n.planLater()
 		}
 	})
 }
 
-// tick does the work that is due by time on the shard's thread, as in a real node.
+// tick does the periodic work of the shard's thread, as in a real node.
 func (n *node) tick() {
-	w := n.w
+	w := n.world
 	world := archiver.World{Answered: n.answered, Living: n.listen()}
 	world.Sought = func(inc protocol.Incarnation, now protocol.Time) { n.detector.Sought(inc, now) }
-	if n.plan.Tick(w.now, world, n.take) && n.packer != nil {
+	if n.plan.Tick(w.now, world, n.accept) && n.packer != nil {
 		n.rounds.Want()
 		n.packer.wake()
 	}
 	if wants := n.core.Wants(w.now, maxJobs-len(n.wants)); len(wants) > 0 {
 		n.wants = append(n.wants, wants...)
-		n.mender.wake()
+		n.repairer.wake()
 	}
-	w.c.Snapshots += int(n.plan.Snapshots() - n.snaps)
+	w.counters.Snapshots += int(n.plan.Snapshots() - n.snaps)
 	n.snaps = n.plan.Snapshots()
-	idle := w.p.releaseIdle
+	idle := w.params.releaseIdle
 	if n.core.Stats().Full {
 		idle = min(idle, fullRelease)
 		if n.packer != nil && !n.plan.Idle() {
@@ -155,16 +154,17 @@ func (n *node) tick() {
 		}
 	}
 	n.core.Release(w.now, idle)
-	n.core.AskForRoom(w.now)
-	n.tidying = true // behind the commit of this batch
+	n.core.RecheckSpace(w.now)
+	n.reclaimDue = true // reclaim space after this batch commits
 }
 
-// listen updates which nodes are heard, from the current state of the world: a node that is down,
-// or behind a link that is blocked in either direction, is silent.
+// listen updates the failure detector from the state of the world. A node is silent if it is down
+// or its link is blocked in either direction.
 func (n *node) listen() *protocol.Living {
-	w := n.w
+	w := n.world
 	for _, o := range w.nodes {
-		if o != n && o.state == nodeUp && !w.net.isBlocked(n.ep, o.ep) && !w.net.isBlocked(o.ep, n.ep) {
+		if o != n && o.state == nodeUp && !w.net.isBlocked(n.endpoint, o.endpoint) &&
+			!w.net.isBlocked(o.endpoint, n.endpoint) {
 			n.detector.Heard(o.inc, w.now)
 		}
 	}
@@ -172,7 +172,7 @@ func (n *node) listen() *protocol.Living {
 }
 
 func (n *node) newWorker(p *proc, arch *archive.Archive) *work.Worker {
-	w := n.w
+	w := n.world
 	return &work.Worker{Archive: arch, Catalog: w.newCatalog(), Now: func() protocol.Time { return w.now },
 		Sleep: sleepSeam,
 		Bound: func(context.Context) (context.Context, context.CancelFunc) {
@@ -185,39 +185,39 @@ func (n *node) newWorker(p *proc, arch *archive.Archive) *work.Worker {
 func (n *node) work(p *proc, wk *work.Worker) {
 	for {
 		if len(n.jobs) == 0 {
-			p.wait(n.w.now + forever)
+			p.wait(n.world.now + forever)
 			continue
 		}
 		j := n.jobs[0]
 		n.jobs = n.jobs[1:]
 		r := n.carryOut(p, wk, &j)
 		n.note(&r)
-		n.post(func() { n.plan.Reported(n.w.now, r.Report) })
+		n.enqueue(func() { n.plan.Reported(n.world.now, r.Report) })
 	}
 }
 
 func (n *node) carryOut(p *proc, wk *work.Worker, j *job) work.Result {
-	w, s := n.w, &j.Segment
+	w, s := n.world, &j.Segment
 	switch {
 	case j.Key.Look():
-		w.c.add(&w.c.Looks)
+		w.counters.add(&w.counters.Looks)
 	default:
-		w.c.add(&w.c.Flushes)
+		w.counters.add(&w.counters.Flushes)
 		if s.Holed {
-			w.c.add(&w.c.HoledSegments)
+			w.counters.add(&w.counters.HoledSegments)
 		}
 		if s.First > s.CLSN {
-			w.c.add(&w.c.UnprovenObjects)
+			w.counters.add(&w.counters.UnprovenObjects)
 		}
 	}
 	if w.mutant.FlushEarly && !j.Key.Look() {
-		// Stamped as if W records were not acknowledged yet, and not written again.
+		// Stamp the object as if the last window of records were unacknowledged. Never rewrite it.
 		k := early{s.Log, s.Label, s.SegStart}
 		if n.early[k] {
 			return work.Result{Report: archiver.Report{Key: j.Key}}
 		}
 		n.early[k] = true
-		s.CLSN = max(s.First, s.Last-min(s.Last, protocol.LSN(w.p.window)))
+		s.CLSN = max(s.First, s.Last-min(s.Last, protocol.LSN(w.params.window)))
 	}
 	if w.mutant.StampLate && !j.Key.Look() {
 		p.sleep(between(n.rng, 0, 2*flushGrace))
@@ -235,16 +235,16 @@ func (n *node) note(r *work.Result) {
 	if r.Outcome == archiver.Done {
 		n.answered++
 	} else if r.Err != nil {
-		n.w.c.add(&n.w.c.FlushErrors)
+		n.world.counters.add(&n.world.counters.FlushErrors)
 	}
 }
 
-// pack makes the packer's rounds until the process ends.
+// pack runs the packer's rounds until the process ends.
 func (n *node) pack(p *proc, wk *work.Worker) {
-	w := n.w
+	w := n.world
 	packer := work.Packer{Worker: wk, Shards: []work.Shard{packedShard{n, p}}, Wall: w.wall,
 		Owner: func(protocol.LogID) int { return 0 },
-		Wrote: func(int) { w.c.add(&w.c.Packs) }}
+		Wrote: func(int) { w.counters.add(&w.counters.Packs) }}
 	for {
 		next := min(n.rounds.Next(), w.now+forever)
 		if next > w.now {
@@ -268,13 +268,13 @@ func (n *node) pack(p *proc, wk *work.Worker) {
 // killInRound kills the node during some rounds of its packer, in worlds in which nodes may die
 // with a request in flight.
 func (n *node) killInRound() {
-	w, life := n.w, n.life
-	if w.healed || w.p.storeKill == 0 || w.store.kills.IntN(6) > 0 {
+	w, life := n.world, n.life
+	if w.healed || w.params.storeKill == 0 || w.store.kills.IntN(6) > 0 {
 		return
 	}
-	w.after(between(w.store.kills, 0, 12*w.p.storeDelay), func() {
+	w.after(between(w.store.kills, 0, 12*w.params.storeDelay), func() {
 		if n.life == life && n.inRound {
-			w.c.add(&w.c.KillsInPacking)
+			w.counters.add(&w.counters.KillsInPacking)
 			n.kill()
 			n.restartIn(between(w.store.kills, millisecond, 2*second))
 		}
@@ -283,31 +283,31 @@ func (n *node) killInRound() {
 
 // packedShard is the packer's view of the node's shard.
 type packedShard struct {
-	n *node
-	p *proc
+	node *node
+	proc *proc
 }
 
 // on runs f in the shard's next batch, and waits for it.
 func (s packedShard) on(f func()) {
 	done := false
-	s.n.post(func() {
+	s.node.enqueue(func() {
 		f()
 		done = true
-		s.p.wake()
+		s.proc.wake()
 	})
 	for !done {
-		s.p.wait(s.n.w.now + forever)
+		s.proc.wait(s.node.world.now + forever)
 	}
 }
 
 func (s packedShard) Gather(context.Context) (g work.Gathered) {
 	s.on(func() {
-		plan := s.n.plan
-		plan.Gather(s.n.core.Stats().Full)
+		plan := s.node.plan
+		plan.Gather(s.node.core.Stats().Full)
 		for plan.Gathering() {
-			offers, more := plan.GatherSome(s.n.w.now)
+			offers, more := plan.GatherSome(s.node.world.now)
 			g.More = g.More || more
-			g.Parts = append(g.Parts, work.Part{View: s.n.core.View(), Offers: offers})
+			g.Parts = append(g.Parts, work.Part{View: s.node.core.View(), Offers: offers})
 		}
 	})
 	return g
@@ -317,33 +317,33 @@ func (s packedShard) Tell(_ context.Context, results []work.Result) {
 	s.on(func() {
 		for i := range results {
 			if r := &results[i]; r.Outcome != archiver.Learned && r.Outcome != archiver.Untried {
-				s.n.note(r)
+				s.node.note(r)
 			}
-			s.n.plan.Reported(s.n.w.now, results[i].Report)
+			s.node.plan.Reported(s.node.world.now, results[i].Report)
 		}
 	})
 }
 
-// countedShard is a shard that counts when archived-through rises.
+// countedShard is a shard that counts how often archived-through advances.
 type countedShard struct {
 	*shard.Core
-	n *node
+	node *node
 }
 
 func (s countedShard) Archived(now protocol.Time, log protocol.LogID, objects []protocol.ArchivedObject) {
 	before, _ := s.Core.Log(log)
 	s.Core.Archived(now, log, objects)
 	if after, _ := s.Core.Log(log); after.ArchivedThrough > before.ArchivedThrough {
-		s.n.w.c.add(&s.n.w.c.ArchivedRaised)
-		s.n.w.tracef("%s: log %s archived through %d, was %d, by %v",
-			s.n.id, log, after.ArchivedThrough, before.ArchivedThrough, objects)
+		s.node.world.counters.add(&s.node.world.counters.ArchivedRaised)
+		s.node.world.tracef("%s: log %s archived through %d, was %d, by %v",
+			s.node.id, log, after.ArchivedThrough, before.ArchivedThrough, objects)
 	}
 }
 
 func (n *node) reclaim() {
-	n.tidying = false
+	n.reclaimDue = false
 	dropped, err := n.core.Store().Reclaim()
-	n.w.c.Reclaimed += dropped
+	n.world.counters.Reclaimed += dropped
 	if err != nil && !errors.Is(err, lst.ErrNoSpace) {
 		n.died(err)
 	}
@@ -351,9 +351,9 @@ func (n *node) reclaim() {
 
 // merged counts the results of merging packs.
 func (n *node) merged(r archive.MergeResult, err error) {
-	w := n.w
-	w.c.PacksMerged += r.Merged
-	w.c.PacksDeleted += r.Deleted
+	w := n.world
+	w.counters.PacksMerged += r.Merged
+	w.counters.PacksDeleted += r.Deleted
 	if err != nil || r != (archive.MergeResult{}) {
 		w.tracef("%s: packs %+v, %v", n.id, r, err)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// lookupTimeout is how long a simulated node tries to read a log's record.
+// lookupTimeout is how long a simulated node tries to read a log's metadata record.
 const lookupTimeout = 2 * second
 
 // hold offers a request to the gate, as a node's thread does. It returns true if the gate keeps or
@@ -24,7 +24,7 @@ func (n *node) hold(from endpoint, m protocol.Request) bool {
 	return false
 }
 
-// forget is what a node's thread does when collection is done with a log.
+// forget removes a log from the shard once garbage collection has finished with it.
 func (n *node) forget(l collect.Known) {
 	if !n.gate.Holds(l.ID) {
 		n.core.Forget(l.ID, l.Promised)
@@ -34,22 +34,22 @@ func (n *node) forget(l collect.Known) {
 // lookUp starts the reads that the gate needs, each in its own proc and with the store's delays and
 // faults.
 func (n *node) lookUp() {
-	w, life := n.w, n.life
-	n.readers = slices.DeleteFunc(n.readers, func(p *proc) bool { return p.dead })
+	w, life := n.world, n.life
+	n.lookups = slices.DeleteFunc(n.lookups, func(p *proc) bool { return p.dead })
 	for _, l := range n.gate.Lookups(nil) {
-		w.c.add(&w.c.RecordLookups)
-		n.readers = append(n.readers, w.spawn(string(n.id)+" reads a record", func(p *proc) {
+		w.counters.add(&w.counters.RecordLookups)
+		n.lookups = append(n.lookups, w.spawn(string(n.id)+" reads a record", func(p *proc) {
 			if w.now < n.noStore {
 				p.sleep(min(n.noStore-w.now, lookupTimeout))
 			}
 			r, err := protocol.OnRecord{}, error(context.DeadlineExceeded)
 			if w.now >= n.noStore {
-				r, err = n.cat.OnRecord(p.context(w.now+lookupTimeout), l)
+				r, err = n.catalog.OnRecord(p.context(w.now+lookupTimeout), l)
 			}
 			if n.life != life {
 				return
 			}
-			n.post(func() {
+			n.enqueue(func() {
 				if err == nil {
 					n.core.Begins(l.Log, r)
 				}
@@ -59,7 +59,7 @@ func (n *node) lookUp() {
 						return
 					}
 					if v.Status == protocol.StatusNotOnRecord {
-						w.c.add(&w.c.NotOnRecord)
+						w.counters.add(&w.counters.NotOnRecord)
 					}
 					n.core.Refuse(protocol.Peer(k.From), k.Msg, v)
 				})
@@ -68,9 +68,9 @@ func (n *node) lookUp() {
 	}
 }
 
-// conflict reports a refusal because of other bytes as a failure: no other process ever has this
-// writer's token.
+// conflict fails the run when a node refuses an append because it stores different bytes. That must
+// never happen, since no two processes share a token.
 func (n *node) conflict(a *protocol.Ack) {
-	n.w.fail("P10", "%s holds other bytes than the ones that come again as LSNs %d to %d of label %d of log %s", n.id,
+	n.world.fail("P10", "%s received conflicting bytes for LSNs %d to %d of label %d of log %s", n.id,
 		a.First, a.Last, a.Label, a.Log)
 }

@@ -16,12 +16,13 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Ground truth for the archive: what it really has, and for how long. The checks of A4 and A5 rely
-// on neither listings nor clocks. This file also has the archive's faults: copies that are damaged
-// when written, clocks that jump, and an operator who runs 'archive gc' while the nodes work.
+// This file tracks which records the archive really has, and since when, so that the checks of A4
+// and A5 depend on neither listings nor clocks. It also injects the archive's faults: damaged
+// copies, clock jumps, and an operator who runs 'archive gc' while the nodes work.
 
-// copyOf is a committed stretch that an object of the store holds or once held.
-type copyOf struct {
+// archivedCopy is a range of committed records in an object. The object may since have been
+// deleted.
+type archivedCopy struct {
 	first, last protocol.LSN
 	object      string
 	at          protocol.Time // when it was created
@@ -30,7 +31,7 @@ type copyOf struct {
 
 // copies holds everything that was ever archived.
 type copies struct {
-	of   map[protocol.LogID][]*copyOf
+	of   map[protocol.LogID][]*archivedCopy
 	seen map[string]bool // packs
 	born map[string]time.Time
 	rot  bool // some copy is damaged
@@ -40,7 +41,7 @@ type copies struct {
 func (w *world) created(key string) {
 	c := &w.copies
 	add := func(log protocol.LogID, first, last protocol.LSN) {
-		c.of[log] = append(c.of[log], &copyOf{first: first, last: last, object: key, at: w.now})
+		c.of[log] = append(c.of[log], &archivedCopy{first: first, last: last, object: key, at: w.now})
 	}
 	c.born[key] = w.wall()
 	arch := w.newArchive(true, w.ids)
@@ -59,14 +60,14 @@ func (w *world) created(key string) {
 		}
 	})
 	if err != nil {
-		w.fail("archive", "what is in the pack %s: %v", key, err)
+		w.fail("archive", "reading pack %s: %v", key, err)
 	}
-	rot := w.p.rot
+	rot := w.params.rot
 	if !strings.HasPrefix(key, packPrefix+"00") {
 		rot *= 2 // merged packs matter more: others are deleted in their favour
 	}
-	if rot > 0 && !w.healed && w.rots.Float64() < rot {
-		w.damageCopy(arch, logs[w.rots.IntN(len(logs))], key)
+	if rot > 0 && !w.healed && w.damageRand.Float64() < rot {
+		w.damageCopy(arch, logs[w.damageRand.IntN(len(logs))], key)
 	}
 	if c.rot {
 		for _, log := range logs {
@@ -75,8 +76,8 @@ func (w *world) created(key string) {
 	}
 }
 
-// settled returns how long a pack must have existed before it is merged, or others are deleted in
-// its favour.
+// settled returns the age that a pack must reach before it may be merged or may justify deleting
+// other packs.
 func (p *params) settled() time.Duration {
 	if p.storeStale == 0 {
 		return 20 * time.Millisecond
@@ -84,11 +85,11 @@ func (p *params) settled() time.Duration {
 	return 2 * time.Duration(p.listLag)
 }
 
-// damageCopy damages the part of a new object that belongs to a log, if other intact copies hold
-// all of it.
+// damageCopy damages a log's records in a new object, provided that they all have intact copies
+// elsewhere.
 func (w *world) damageCopy(arch *archive.Archive, log protocol.LogID, key string) {
 	for _, c := range w.copies.of[log] {
-		if c.object == key && !w.held(log, c.first, c.last, key) {
+		if c.object == key && !w.storedElsewhere(log, c.first, c.last, key) {
 			return
 		}
 	}
@@ -104,19 +105,19 @@ func (w *world) damageCopy(arch *archive.Archive, log protocol.LogID, key string
 	}
 	for _, s := range all.Stored {
 		if s.Name == key {
-			body[s.Offset+w.rots.Int64N(s.Size)] ^= 1 << w.rots.IntN(8)
+			body[s.Offset+w.damageRand.Int64N(s.Size)] ^= 1 << w.damageRand.IntN(8)
 		}
 	}
 	if _, err := w.store.inner.Put(context.Background(), key, body, info.Metadata, objstore.Always()); err != nil {
 		w.fail("archive", "%s: %v", key, err)
 	}
 	w.copies.rot = true
-	w.c.add(&w.c.Rotten)
+	w.counters.add(&w.counters.Rotten)
 	w.tracef("log %s is damaged in %s", log, key)
 }
 
-// findDamage marks which copies of a log in an object are damaged: merging copies damage if it has
-// no better source.
+// findDamage marks the damaged copies of a log in an object. A merged pack inherits damage if the
+// merge had no intact source.
 func (w *world) findDamage(arch *archive.Archive, log protocol.LogID, key string) {
 	all, err := arch.Contents(context.Background(), log)
 	if err != nil {
@@ -138,13 +139,13 @@ func (w *world) findDamage(arch *archive.Archive, log protocol.LogID, key string
 
 // damagedCopy reports whether a copy was damaged on purpose, or merged from one that was.
 func (w *world) damagedCopy(s *archive.Stored) bool {
-	return slices.ContainsFunc(w.copies.of[s.Key.Log], func(c *copyOf) bool {
+	return slices.ContainsFunc(w.copies.of[s.Key.Log], func(c *archivedCopy) bool {
 		return c.bad && c.object == s.Name && c.first == s.Key.First && c.last == s.Key.Last
 	})
 }
 
-// held reports whether intact copies hold a stretch, not counting those in the object `but`.
-func (w *world) held(log protocol.LogID, first, last protocol.LSN, but string) bool {
+// storedElsewhere reports whether intact copies outside the given object cover a range.
+func (w *world) storedElsewhere(log protocol.LogID, first, last protocol.LSN, but string) bool {
 	var have []protocol.ArchivedObject
 	for _, c := range w.copies.of[log] {
 		if !c.gone && !c.bad && c.object != but {
@@ -154,11 +155,11 @@ func (w *world) held(log protocol.LogID, first, last protocol.LSN, but string) b
 	return first > last || provenThrough(first-1, have, nil) >= last
 }
 
-// packRemoved checks the deletion of a pack (A4): everything in it that was intact and is still
-// wanted must be intact elsewhere.
+// packRemoved checks the deletion of a pack (A4). Each of its intact records that is still needed
+// must have an intact copy elsewhere.
 func (w *world) packRemoved(key string) {
 	for _, id := range slices.Sorted(maps.Keys(w.copies.of)) {
-		others := func(c *copyOf) bool { return c.gone || c.object != key }
+		others := func(c *archivedCopy) bool { return c.gone || c.object != key }
 		mine := slices.DeleteFunc(slices.Clone(w.copies.of[id]), others)
 		if len(mine) == 0 {
 			continue
@@ -167,7 +168,7 @@ func (w *world) packRemoved(key string) {
 		for _, c := range mine {
 			c.gone = true
 			from := max(c.first, rec.Record.TrimBefore)
-			if !c.bad && !errors.Is(err, meta.ErrDeleted) && !w.held(id, from, c.last, key) {
+			if !c.bad && !errors.Is(err, meta.ErrDeleted) && !w.storedElsewhere(id, from, c.last, key) {
 				w.fail("A4", "pack %s is deleted, and nothing else has all of LSNs [%d,%d] of log %s",
 					key, from, c.last, id)
 			}
@@ -175,7 +176,7 @@ func (w *world) packRemoved(key string) {
 	}
 }
 
-// archivedFor returns what the archive has had of a log for at least age, measured in true time.
+// archivedFor returns the ranges of a log that were archived at least age ago, in true time.
 func (w *world) archivedFor(log protocol.LogID, age protocol.Time) (old []protocol.ArchivedObject) {
 	for _, c := range w.copies.of[log] {
 		if w.now-c.at >= age {
@@ -185,12 +186,12 @@ func (w *world) archivedFor(log protocol.LogID, age protocol.Time) (old []protoc
 	return old
 }
 
-// storeClock returns the store's time. In some worlds this clock jumps, by up to years.
+// storeClock returns the store's time. In some worlds this clock jumps by as much as ten years.
 func (w *world) storeClock() time.Time { return w.wall().Add(w.skew) }
 
 // clocks makes the store's clock jump until the world heals. Monotonic clocks are not affected.
 func (w *world) clocks() {
-	r := derive(w.p.seed, "clocks")
+	r := derive(w.params.seed, "clocks")
 	w.spawn("clocks", func(p *proc) {
 		for !w.healed {
 			p.sleep(between(r, 50*millisecond, 3*second))
@@ -199,41 +200,41 @@ func (w *world) clocks() {
 				w.skew = pick(r, time.Second, time.Minute, 24*time.Hour, 10*365*24*time.Hour)
 				w.skew *= time.Duration(1 - 2*r.IntN(2))
 			}
-			w.c.add(&w.c.ClockJumps)
+			w.counters.add(&w.counters.ClockJumps)
 			w.tracef("the store's clock is off by %v", w.skew)
 		}
 	})
 }
 
-// operator runs 'archive gc --yes' from time to time. It may be paused anywhere, for long, and then
-// continue.
+// operator runs 'archive gc --yes' from time to time. The command may stall for seconds at any
+// point.
 func (w *world) operator() {
 	w.newClient("operator", func(c *client) {
-		c.p.stalls = w.p.storeStalls
+		c.proc.stalls = w.params.storeStalls
 		for !w.healed {
-			c.p.sleep(between(c.rng, 20*millisecond, 300*millisecond))
+			c.proc.sleep(between(c.rng, 20*millisecond, 300*millisecond))
 			arch, err := archive.New(w.store, archive.Options{Root: "sim", Sleep: sleepSeam, Rand: c.rng.Float64,
 				Attempts: 4, Rules: w.mutant.Archive})
 			if err != nil {
 				panic(err)
 			}
-			// As the real command, it waits longer than listings lag, and uses the machine's clock.
-			old := w.wall().Add(-w.p.settled())
-			if w.p.storeStale == 0 {
+			// Like the real command, use the local clock and wait longer than listings can lag.
+			old := w.wall().Add(-w.params.settled())
+			if w.params.storeStale == 0 {
 				old = w.wall().Add(time.Hour)
 			}
 			left := c.rng.IntN(40) // deletions until it gives up
-			_, err = collect.Garbage(c.context(20*second), c.cat, arch, old, func(g archive.Garbage) error {
+			_, err = collect.Garbage(c.context(20*second), c.catalog, arch, old, func(g archive.Garbage) error {
 				if left--; left < 0 {
 					return errGivenUp
 				}
 				if c.rng.IntN(4) == 0 {
-					c.p.sleep(between(c.rng, 0, 3*second))
+					c.proc.sleep(between(c.rng, 0, 3*second))
 				}
 				w.tracef("%s: gc deletes %s: %s", c.name, g.Key, g.Why)
 				err := arch.Remove(c.context(20*second), g)
 				if err == nil {
-					w.c.add(&w.c.GarbageRemoved)
+					w.counters.add(&w.counters.GarbageRemoved)
 				}
 				return err
 			})

@@ -7,11 +7,11 @@ import "testing"
 func TestMachineRooms(t *testing.T) {
 	var c counters
 	for seed := range uint64(2000) {
-		w := &world{scheduler: newScheduler(), p: &params{seed: seed}}
+		w := &world{scheduler: newScheduler(), params: &params{seed: seed}}
 		if w.twins(); w.failure != nil {
 			t.Fatalf("seed %d: %v", seed, w.failure)
 		}
-		c.TwinsEnded += w.c.TwinsEnded
+		c.TwinsEnded += w.counters.TwinsEnded
 	}
 	if c.TwinsEnded == 0 {
 		t.Error("no clone ever got on record beside its original: this proves nothing")

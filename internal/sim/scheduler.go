@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// event is something that happens at one instant of virtual time. Equal instants are ordered by seq, so that the order
-// of a run depends on nothing but its seed.
+// event is a function that runs at one instant of virtual time. Events at the same instant are
+// ordered by seq, so their order depends only on the seed.
 type event struct {
 	at  protocol.Time
 	seq uint64
@@ -61,8 +61,7 @@ func (h *eventHeap) pop() event {
 	return e
 }
 
-// scheduler is virtual time: events run one after another, and between two events no time passes but what the second
-// one's instant says.
+// scheduler runs events one at a time. Virtual time jumps from each event to the next.
 type scheduler struct {
 	now    protocol.Time
 	seq    uint64
@@ -73,7 +72,7 @@ type scheduler struct {
 
 func newScheduler() *scheduler { return &scheduler{procs: map[*proc]bool{}} }
 
-// at runs fn at instant t, or now when t is past.
+// at runs fn at time t, or at the current time if t has passed.
 func (s *scheduler) at(t protocol.Time, fn func()) {
 	s.seq++
 	s.events.push(event{max(t, s.now), s.seq, fn})
@@ -81,8 +80,8 @@ func (s *scheduler) at(t protocol.Time, fn func()) {
 
 func (s *scheduler) after(d protocol.Time, fn func()) { s.at(s.now+d, fn) }
 
-// run executes events until done reports true, the queue is empty, or the next event lies behind until; it reports
-// whether done did.
+// run executes events until done returns true, the queue is empty, or the time limit is reached. It
+// returns the last result of done.
 func (s *scheduler) run(until protocol.Time, done func() bool) bool {
 	for len(s.events) > 0 {
 		if done() {
@@ -100,29 +99,29 @@ func (s *scheduler) run(until protocol.Time, done func() bool) bool {
 	return done()
 }
 
-// proc is an actor written as straight code: a coroutine that runs until it waits, and goes on when virtual time or
-// another event resumes it. Exactly one of all procs and events runs at a time, and who is next is decided by the event
-// queue alone, so procs are as deterministic as events.
+// proc is a coroutine, which lets an actor be written as sequential code. It runs until it waits,
+// and a timer or another event resumes it. Only one proc or event runs at a time, in the order of
+// the event queue, so procs are deterministic.
 type proc struct {
-	s       *scheduler
+	sched   *scheduler
 	name    string
 	resume  func() (struct{}, bool)
 	cancel  func()
 	yield   func(struct{}) bool
-	gen     uint64 // number of the current wait; a timer of an earlier one is void
+	gen     uint64 // numbers the current wait; timers of earlier waits are ignored
 	waiting bool
 	running bool
 	dead    bool
-	stalls  float64 // how many of its requests to the store take seconds
-	atEnd   func()  // called once when the proc has ended, however it did
+	stalls  float64 // probability that a store request stalls for seconds
+	atEnd   func()  // called once when the proc returns or is killed
 }
 
-// killed unwinds a proc that was killed: none of its code runs after that instant, as after kill -9.
+// killed is the panic value that unwinds a killed proc. Only the proc's deferred calls still run.
 type killed struct{}
 
 // spawn starts fn as a proc at the current instant.
 func (s *scheduler) spawn(name string, fn func(p *proc)) *proc {
-	p := &proc{s: s, name: name}
+	p := &proc{sched: s, name: name}
 	p.resume, p.cancel = iter.Pull(func(yield func(struct{}) bool) {
 		p.yield = yield
 		defer func() {
@@ -136,12 +135,12 @@ func (s *scheduler) spawn(name string, fn func(p *proc)) *proc {
 	})
 	s.procs[p] = true
 	p.waiting = true
-	s.at(s.now, func() { p.goOn(0) })
+	s.at(s.now, func() { p.endWait(0) })
 	return p
 }
 
-// goOn resumes the wait numbered gen, if it is still the current one.
-func (p *proc) goOn(gen uint64) {
+// endWait resumes the proc if it is still in the wait numbered gen.
+func (p *proc) endWait(gen uint64) {
 	if p.dead || !p.waiting || p.gen != gen {
 		return
 	}
@@ -156,11 +155,11 @@ func (p *proc) goOn(gen uint64) {
 }
 
 func (p *proc) end() {
-	if !p.s.procs[p] {
+	if !p.sched.procs[p] {
 		return
 	}
 	p.dead = true
-	delete(p.s.procs, p)
+	delete(p.sched.procs, p)
 	if p.atEnd != nil {
 		p.atEnd()
 	}
@@ -180,7 +179,7 @@ func (p *proc) kill() {
 	p.end()
 }
 
-// wait parks the proc until wake is called or the deadline has come.
+// wait parks the proc until wake is called or the deadline passes.
 func (p *proc) wait(deadline protocol.Time) {
 	if p.dead {
 		panic(killed{})
@@ -188,31 +187,31 @@ func (p *proc) wait(deadline protocol.Time) {
 	p.gen++
 	gen := p.gen
 	p.waiting = true
-	p.s.at(deadline, func() { p.goOn(gen) })
+	p.sched.at(deadline, func() { p.endWait(gen) })
 	if !p.yield(struct{}{}) {
 		panic(killed{})
 	}
 }
 
-// sleep lets d pass, whatever wakes the proc meanwhile.
+// sleep parks the proc for d, ignoring calls to wake.
 func (p *proc) sleep(d protocol.Time) {
-	for end := p.s.now + d; p.s.now < end; {
+	for end := p.sched.now + d; p.sched.now < end; {
 		p.wait(end)
 	}
 }
 
-// wake lets a parked proc go on at the current instant.
+// wake resumes a parked proc at the current instant.
 func (p *proc) wake() {
 	if p.waiting && !p.dead {
 		gen := p.gen
-		p.s.at(p.s.now, func() { p.goOn(gen) })
+		p.sched.at(p.sched.now, func() { p.endWait(gen) })
 	}
 }
 
-// procContext carries the proc through code that takes a context, with a deadline in virtual time. Nothing may wait on
-// its Done channel: code under simulation waits through its seams.
+// procContext is a context that carries a proc and a deadline in virtual time. Its Done channel
+// never fires, so simulated code must wait through hooks such as sleepSeam.
 type procContext struct {
-	p        *proc
+	proc     *proc
 	deadline protocol.Time
 }
 
@@ -223,14 +222,14 @@ func (p *proc) context(deadline protocol.Time) context.Context { return procCont
 func (c procContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 func (c procContext) Done() <-chan struct{}       { return nil }
 func (c procContext) Err() error {
-	if c.p.s.now >= c.deadline {
+	if c.proc.sched.now >= c.deadline {
 		return context.DeadlineExceeded
 	}
 	return nil
 }
 func (c procContext) Value(key any) any {
 	if key == (procKey{}) {
-		return c.p
+		return c.proc
 	}
 	return nil
 }
@@ -240,7 +239,7 @@ func procOf(ctx context.Context) *proc {
 	return p
 }
 
-// sleepSeam is the Sleep of everything that takes one.
+// sleepSeam sleeps in virtual time. Production code receives it as its Sleep option.
 func sleepSeam(ctx context.Context, d time.Duration) error {
 	if p := procOf(ctx); p != nil {
 		p.sleep(protocol.Time(d))

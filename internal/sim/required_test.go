@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestGate: a run fails if over its seeds something that it is there for never happened.
-func TestGate(t *testing.T) {
+// TestRequiredEvents checks that a run fails if a required event occurs in none of its seeds.
+func TestRequiredEvents(t *testing.T) {
 	all := map[string]int{}
 	known := (&counters{}).table()
 	for _, name := range required {
@@ -17,9 +17,13 @@ func TestGate(t *testing.T) {
 		}
 		all[name] = 1
 	}
-	// Overlapping takeovers, a wiped disk, a torn write, a write of the store that was applied and reported as timed out, a node that comes
-	// back with an old epoch, an activation that did not get through, a segment with holes.
-	for _, name := range []string{"OverlappingTakeovers", "Wipes", "TornWrites", "AppliedButUnknown", "StaleReturners", "PartialActivations", "HoledSegments"} {
+	// Overlapping takeovers, a wiped disk, a torn write, a write of the store that was applied and
+	// reported as timed out, a node that comes back with an old epoch, an activation that did not
+	// get through, a segment with holes.
+	for _, name := range []string{
+		"OverlappingTakeovers", "Wipes", "TornWrites", "AppliedButUnknown", "StaleReturners", "PartialActivations",
+		"HoledSegments",
+	} {
 		if !slices.Contains(required, name) {
 			t.Errorf("%s may stay at zero", name)
 		}
@@ -46,7 +50,8 @@ func TestGate(t *testing.T) {
 			t.Errorf("the last line has no rate %q", rate)
 		}
 	}
-	if code != 1 || !strings.Contains(text, "never happened: ") || !strings.Contains(text, " failed=0 missing=") || strings.Contains(text, " missing=0 ") {
+	if code != 1 || !strings.Contains(text, "never happened: ") || !strings.Contains(text, " failed=0 missing=") ||
+		strings.Contains(text, " missing=0 ") {
 		t.Fatalf("exit %d of a run in which things never happened:\n%s", code, text)
 	}
 }

@@ -14,39 +14,40 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// Machines whose data directories are cloned. They are started and stopped in any order, may be cut
-// off from each other, and use a bucket that is emptied and restored. Package identity decides
-// which of them may start, as in a real node. A machine's records are represented by a number: how
-// many of those acknowledged under its incarnation it has.
+// This file simulates machines whose data directories get cloned. The machines start and stop in
+// any order and may be cut off from each other. Their bucket is sometimes emptied and restored.
+// Package identity decides which machines may start, as in a real node. Instead of storing records,
+// each machine counts how many of its incarnation's acknowledged records it has.
 
 type machineRoom struct {
-	w        *world
+	world    *world
 	rng      *rand.Rand
 	store    *memory.Store
-	kept     map[string][]byte // the bucket's content while it is empty; nil: it is not
-	cat      *meta.Catalog
-	machines []*machineOf
+	kept     map[string][]byte // saved contents while the bucket is emptied; otherwise nil
+	catalog  *meta.Catalog
+	machines []*machine
 	acked    map[protocol.Incarnation]int
 	cut      bool // the machines cannot reach each other
 }
 
-// machineOf is one machine of the room.
-type machineOf struct {
-	k    identity.Keeper
-	disk identity.Directory
-	has  int
-	runs bool
-	// original is the machine from which this one was cloned, until the original has renewed its
-	// start. If the original stops before, nothing distinguishes the clone.
-	original *machineOf
+// machine is one machine in a machineRoom.
+type machine struct {
+	keeper identity.Keeper
+	disk   identity.Directory
+	has    int
+	runs   bool
+	// original is the machine that this one was cloned from. It is cleared when the original renews
+	// its start record. If the original stops before that, the clone is indistinguishable from it.
+	original *machine
 }
 
-// twins runs this scenario at one instant of the world.
+// twins runs the whole clone scenario in one instant of virtual time.
 func (w *world) twins() {
-	r := &machineRoom{w: w, rng: derive(w.p.seed, "machines"),
+	r := &machineRoom{world: w, rng: derive(w.params.seed, "machines"),
 		store: memory.New(memory.Options{Name: "machines", Now: w.wall}), acked: map[protocol.Incarnation]int{}}
 	var err error
-	if r.cat, err = meta.New(r.store, meta.Config{Random: r.rng.Uint64, Now: w.wall, Sleep: sleepSeam}); err != nil {
+	if r.catalog, err = meta.New(r.store,
+		meta.Config{Random: r.rng.Uint64, Now: w.wall, Sleep: sleepSeam}); err != nil {
 		panic(err)
 	}
 	for i := range 3 {
@@ -59,8 +60,8 @@ func (w *world) twins() {
 	}
 }
 
-func (r *machineRoom) blank(name string) *machineOf {
-	return &machineOf{disk: identity.Directory{Path: name, Node: protocol.NodeID(name),
+func (r *machineRoom) blank(name string) *machine {
+	return &machine{disk: identity.Directory{Path: name, Node: protocol.NodeID(name),
 		Incarnation: protocol.Incarnation(r.rng.Uint64() | 1)}}
 }
 
@@ -75,15 +76,15 @@ func (r *machineRoom) step() {
 		m.runs = false
 	case 4:
 		if len(r.machines) < 8 && m.disk.Start != "" {
-			r.w.c.add(&r.w.c.Clones)
-			r.machines = append(r.machines, &machineOf{disk: m.disk, has: m.has, original: m})
+			r.world.counters.add(&r.world.counters.Clones)
+			r.machines = append(r.machines, &machine{disk: m.disk, has: m.has, original: m})
 		}
 	case 5:
 		r.cut = !r.cut
 	case 6:
 		r.swapBucket()
 	case 7:
-		r.look(true)
+		r.checkStore(true)
 	default:
 		if m.runs {
 			m.has++
@@ -108,7 +109,7 @@ func (r *machineRoom) swapBucket() {
 		}
 	}
 	if r.kept == nil {
-		r.w.c.add(&r.w.c.BucketsEmptied)
+		r.world.counters.add(&r.world.counters.BucketsEmptied)
 		r.kept = kept
 		return
 	}
@@ -120,21 +121,22 @@ func (r *machineRoom) swapBucket() {
 	r.kept = nil
 }
 
-// look lets every running process check the store. If minute is set, it also renews its start.
-func (r *machineRoom) look(minute bool) {
+// checkStore lets every running machine check the store. If minute is set, each machine also renews
+// its start record.
+func (r *machineRoom) checkStore(minute bool) {
 	for _, m := range r.machines {
 		if !m.runs {
 			continue
 		}
 		err := error(nil)
-		if !r.w.mutant.Identity.BesideTwin {
-			err = m.k.Look(context.Background())
+		if !r.world.mutant.Identity.BesideTwin {
+			err = m.keeper.Look(context.Background())
 		}
 		if errors.Is(err, identity.ErrTwin) {
-			r.w.c.add(&r.w.c.TwinsEnded)
+			r.world.counters.add(&r.world.counters.TwinsEnded)
 			m.runs = false
 		}
-		if err == nil && minute && m.k.Renew(context.Background()) == nil {
+		if err == nil && minute && m.keeper.Renew(context.Background()) == nil {
 			for _, o := range r.machines {
 				if o.original == m {
 					o.original = nil
@@ -144,13 +146,13 @@ func (r *machineRoom) look(minute bool) {
 	}
 }
 
-func (r *machineRoom) start(m *machineOf) {
+func (r *machineRoom) start(m *machine) {
 	ctx := context.Background()
-	_, before := r.cat.LoadCluster(ctx)
-	m.k = identity.Keeper{Catalog: r.cat, Dir: m.disk, Rules: r.w.mutant.Identity,
+	_, before := r.catalog.LoadCluster(ctx)
+	m.keeper = identity.Keeper{Catalog: r.catalog, Dir: m.disk, Rules: r.world.mutant.Identity,
 		Save: func(d identity.Directory) error { m.disk = d; return nil },
 		Sleep: func(context.Context, time.Duration) error {
-			r.look(false)
+			r.checkStore(false)
 			return nil
 		},
 		Ask: func(_ context.Context, n meta.NodeRecord) identity.Sign {
@@ -165,31 +167,31 @@ func (r *machineRoom) start(m *machineOf) {
 			return identity.Gone
 		}}
 	belongs := m.disk.Cluster
-	err := m.k.Join(ctx)
-	if now, e := r.cat.LoadCluster(ctx); belongs != 0 && errors.Is(before, meta.ErrNotFound) && e == nil &&
+	err := m.keeper.Join(ctx)
+	if now, e := r.catalog.LoadCluster(ctx); belongs != 0 && errors.Is(before, meta.ErrNotFound) && e == nil &&
 		now.ID != belongs {
-		r.w.fail("ID1", "%s belongs to cluster %016x, and has founded cluster %016x", m.disk.Path, belongs, now.ID)
+		r.world.fail("ID1", "%s belongs to cluster %016x, and has founded cluster %016x", m.disk.Path, belongs, now.ID)
 		return
 	}
 	if err == nil {
-		err = m.k.Check(ctx)
+		err = m.keeper.Check(ctx)
 	}
 	if err == nil {
-		err = m.k.Register(ctx, meta.NodeRecord{ID: m.disk.Node, Incarnation: m.disk.Incarnation, UDP: "h:1",
+		err = m.keeper.Register(ctx, meta.NodeRecord{ID: m.disk.Node, Incarnation: m.disk.Incarnation, UDP: "h:1",
 			HTTP: "h:1", Shards: 1}, nil)
 	}
 	if errors.Is(err, identity.ErrTwin) {
-		r.w.c.add(&r.w.c.TwinsRefused)
+		r.world.counters.add(&r.world.counters.TwinsRefused)
 	}
 	if err != nil {
 		return
 	}
 	m.runs = true
 	if o := m.original; o != nil && !o.runs {
-		return // the original stopped before it renewed its start: nothing distinguishes the clone
+		return // the clone is indistinguishable from the stopped original
 	}
 	if total := r.acked[m.disk.Incarnation]; m.has < total {
-		r.w.fail("ID3", "a clone of %s serves with %d records, and %d were acknowledged under its incarnation",
+		r.world.fail("ID3", "a clone of %s serves with %d records, and %d were acknowledged under its incarnation",
 			m.disk.Path, m.has, total)
 	}
 }

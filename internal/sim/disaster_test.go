@@ -18,8 +18,9 @@ func damagedEverywhere(t *testing.T) (*world, *simLog) {
 			p.kill()
 		}
 	})
-	w.p.n, w.p.qw, w.p.window, w.p.segment, w.p.segmentAge, w.p.flushAge = 2, 2, 16, 1<<20, 0, 0
-	w.p.netLoss, w.p.netStall, w.p.moveLoss, w.p.budget, w.p.trims = 0, 0, 0, 0, false
+	w.params.n, w.params.qw, w.params.window, w.params.segment, w.params.segmentAge, w.params.flushAge =
+		2, 2, 16, 1<<20, 0, 0
+	w.params.netLoss, w.params.netStall, w.params.moveLoss, w.params.budget, w.params.trims = 0, 0, 0, 0, false
 	rec, err := w.newBareCatalog().Create(t.Context(), "log", w.logOptions())
 	if err != nil {
 		t.Fatal(err)
@@ -28,7 +29,7 @@ func damagedEverywhere(t *testing.T) (*world, *simLog) {
 	l := w.addLog(rec.Record.ID, "log")
 	done := false
 	w.newClient("writer", func(c *client) {
-		a := &writerActor{client: c, l: l}
+		a := &writerActor{client: c, log: l}
 		if err := a.openLog(openOptions{timeout: 10 * second}); err != nil {
 			t.Error(err)
 			return
@@ -37,7 +38,7 @@ func damagedEverywhere(t *testing.T) (*world, *simLog) {
 			a.appendOne()
 			a.sync(second)
 		}
-		done = a.w.Committed() == 10
+		done = a.writer.Committed() == 10
 	})
 	w.run(20*second, func() bool { return done || w.failure != nil })
 	if !done {
@@ -66,22 +67,22 @@ func damagedEverywhere(t *testing.T) (*world, *simLog) {
 func TestReaderFindsWhatADisasterTook(t *testing.T) {
 	for _, disasters := range []int{0, 1} {
 		w, l := damagedEverywhere(t)
-		w.c.Disasters = disasters
+		w.counters.Disasters = disasters
 		for lsn := protocol.LSN(1); lsn <= 3; lsn++ {
-			if got, want := w.taken(l, lsn), disasters > 0 && lsn == 2; got != want {
+			if got, want := w.mayBeLost(l, lsn), disasters > 0 && lsn == 2; got != want {
 				t.Errorf("after %d disasters: LSN %d may be lost: %v, want %v", disasters, lsn, got, want)
 			}
 		}
 		w.mergeReader(l)
-		w.run(w.now+5*second, func() bool { return w.c.LostThenFound > 0 })
+		w.run(w.now+5*second, func() bool { return w.counters.LostThenFound > 0 })
 		switch {
-		case w.c.LostThenFound == 0:
+		case w.counters.LostThenFound == 0:
 			t.Errorf("after %d disasters: no reader came to the lost record: %v", disasters, w.failure)
 		case disasters > 0 && w.failure != nil:
 			t.Errorf("what a disaster took is called a violation: %v", w.failure)
 		case disasters == 0 && (w.failure == nil || w.failure.Rule != "S6" ||
 			!strings.Contains(w.failure.Message, "LSN 2 ")):
-			t.Errorf("a record is lost without a disaster, and the judge says %v", w.failure)
+			t.Errorf("a record is lost without a disaster, and the checker says %v", w.failure)
 		}
 	}
 }
@@ -90,7 +91,7 @@ func TestReaderFindsWhatADisasterTook(t *testing.T) {
 // auditor opens as the owner. Without the consent the open succeeds, and the record stays missing.
 func TestAuditAcceptsWhatADisasterTook(t *testing.T) {
 	w, l := damagedEverywhere(t)
-	w.c.Disasters = 1
+	w.counters.Disasters = 1
 	w.heal()
 	w.audit(func() bool { return w.failure != nil })
 	if w.failure != nil {

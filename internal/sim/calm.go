@@ -9,28 +9,28 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Calm worlds. Some seeds have no faults: each log has one writer, which keeps it, and all nodes
-// stay up. Then every PUT must bring the object store something new (A2). If one does not, a node
-// failed to wait for another. If the store is slow for everybody, the nodes first have to learn how
-// long to wait, and some PUTs are redundant; those are only counted.
+// A calm world has no faults. Each log keeps its one writer, and all nodes stay up. Every PUT must
+// then add new records to the object store (A2). A redundant PUT means that one node failed to wait
+// for another. If the store is slow, the nodes first have to learn how long to wait, so redundant
+// PUTs are counted but tolerated.
 
 const packPrefix = "sim/pack/"
 
-// sent is what was sent to the object store from the logs of a calm world.
-type sent struct {
+// uploads tracks the records that the nodes of a calm world have sent to the object store.
+type uploads struct {
 	has           map[protocol.LogID]map[protocol.LSN]bool
 	packs         map[string]bool
 	puts, useless int
 }
 
-// calmDown removes everything from the parameters that can make a second copy necessary.
+// calmDown turns off every parameter that could make a second copy necessary.
 func (p *params) calmDown() {
 	r := derive(p.seed, "calm")
 	p.calm, p.slowStore = true, r.IntN(2) == 0
 	p.netLoss, p.netDup, p.netStall, p.moveLoss = 0, 0, 0, 0
 	p.storeDelay = between(r, 100*1000, millisecond)
 	if p.slowStore {
-		p.storeDelay = between(r, 5*millisecond, 50*millisecond) // ten times as much while it is slow
+		p.storeDelay = between(r, 5*millisecond, 50*millisecond) // ten times longer during the slow phase
 	}
 	p.storeUnavailable, p.storeConflict, p.storeLost, p.storeLate, p.storeStale, p.storeKill = 0, 0, 0, 0, 0, 0
 	p.flushAge = pick(r, 0, 2*second) // much longer than a planner's grace, as in a real node
@@ -41,13 +41,12 @@ func (p *params) calmDown() {
 	p.trims, p.deletes, p.faults = false, false, nil
 }
 
-// wrote is called for each PUT that may only create an object. refused means that the object
-// existed.
+// wrote is called for each create-only PUT. If refused is set, the object already existed.
 func (w *world) wrote(key string, refused bool) {
-	if !w.p.calm || w.healed || !strings.HasPrefix(key, archPrefix) && !strings.HasPrefix(key, packPrefix) {
+	if !w.params.calm || w.healed || !strings.HasPrefix(key, archPrefix) && !strings.HasPrefix(key, packPrefix) {
 		return
 	}
-	s := &w.sent
+	s := &w.uploads
 	if s.has == nil {
 		s.has, s.packs = map[protocol.LogID]map[protocol.LSN]bool{}, map[string]bool{}
 	}
@@ -81,7 +80,7 @@ func (w *world) wrote(key string, refused bool) {
 	s.useless++
 	w.tracef("PUT for nothing: %s", key)
 	// If a protocol rule is broken, other checks have to notice the consequences.
-	if !w.p.slowStore && w.mutant.Rules == (protocol.Rules{}) {
-		w.fail("A2", "without any fault the object store is sent what it has: %s", key)
+	if !w.params.slowStore && w.mutant.Rules == (protocol.Rules{}) {
+		w.fail("A2", "redundant PUT in a world without faults: %s", key)
 	}
 }
