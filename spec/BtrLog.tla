@@ -1,21 +1,20 @@
 ------------------------------- MODULE BtrLog -------------------------------
 (***************************************************************************)
-(* The replication protocol of BtrLog as it is built: rules P1 to P14 of    *)
-(* docs/PROTOCOL.md for one log, with the contents of records, ensemble     *)
-(* changes, restarts, wiped and damaged disks, an archive and takeovers.    *)
-(* README.md maps each action to its rule and to its Go function, and says  *)
-(* what is left out.                                                        *)
+(* The replication protocol of BtrLog as implemented: rules P1 to P14 of   *)
+(* docs/PROTOCOL.md for one log. The model covers record contents,         *)
+(* ensemble changes, restarts, wiped and damaged disks, the archive and    *)
+(* takeovers. README.md maps each action to its rule and its Go function,  *)
+(* and lists the omissions.                                                *)
 (*                                                                         *)
-(* The network loses, delays, duplicates and reorders. There is no message  *)
-(* bag: a request that was sent once may arrive at any later time, as often *)
-(* as it likes, so its arrival is an action that is enabled from the moment *)
-(* in which it could first be sent; a loss is an action that is not taken.  *)
-(* Answers are kept with the epoch that asked (op[e].rep, .ack, .aack), and *)
-(* every decision is taken on any subset of them: those that arrived.       *)
-(* A client that dies is one that takes no further action.                  *)
+(* The network loses, delays, duplicates and reorders messages, but there  *)
+(* is no message variable. A request's arrival is an action that stays     *)
+(* enabled once the request can be sent. A lost request is an action that  *)
+(* is never taken. Replies are stored with the requesting epoch            *)
+(* (op[e].rep, .ack, .aack), and a decision may use any subset of them. A  *)
+(* dead client simply takes no further action.                             *)
 (*                                                                         *)
-(* The value of a record is the epoch of the writer that gave out its LSN,  *)
-(* which makes all records that could be confused differ. Zero is none.     *)
+(* A record's value is the epoch of the writer that assigned its LSN, so   *)
+(* competing records always differ. Zero means no record.                  *)
 (***************************************************************************)
 EXTENDS Integers, Sequences, FiniteSets
 
@@ -26,16 +25,16 @@ CONSTANTS
   MaxCrash, MaxWipe, MaxDamage, MaxLose,  \* how often each may happen in a behaviour
   Change,     \* may an open install other nodes or incarnations (P11)?
   Live,       \* may a live writer re-open its own log (P10)?
-  Archive,    \* may nodes flush, look at the archive and drop?
-  Snapshot,   \* and write what is above their watermark (P12)?
+  Archive,    \* may nodes flush, list the archive and drop records?
+  Snapshot,   \* may they archive records above their watermark (P12)?
   Split,      \* does time pass between the plan of a flush and its PUT?
-  Shorten,    \* may an open leave out old entries of the record's history?
-  Mutant      \* the rule that is broken, by name; "none"
+  Shorten,    \* may an open drop old entries of the history?
+  Mutant      \* the name of the rule to break, or "none"
 
 VARIABLES
-  tok,   \* the log's record: its epoch (P1). Ensemble and history are op[e].tgt and op[e].B of the installed e
-  op,    \* [Epoch -> what the opener and writer of the epoch have done]
-  nd,    \* [Node -> what the node holds on its disk]
+  tok,   \* the epoch in the log's metadata (P1); op[e].tgt and op[e].B give ensemble and history
+  op,    \* [Epoch -> the state of that epoch's opener and writer]
+  nd,    \* [Node -> the node's durable state]
   obj,   \* the objects of the archive
   com,   \* history variable: the committed records, LSN by LSN
   used   \* crashes, wipes and damages so far
@@ -56,17 +55,18 @@ Min(a, b) == IF a < b THEN a ELSE b
 Nodes(E)  == {i[1] : i \in E}
 
 -----------------------------------------------------------------------------
-(* The log's record. *)
+(* The log's metadata record. *)
 
 Installed(e) == op[e].ph \in {"inst", "open"}
 RecHist      == {e \in Epoch : Installed(e)}
 Last         == Max(RecHist)
-\* The record that the opener of e read when it took its token: no older epoch can be installed after that (P7).
+\* The epochs installed when the opener of e acquired its token. No older epoch can be installed
+\* after that (P7).
 ReadHist(e)  == {h \in 1..(e - 1) : Installed(h)}
 RecEns(e)    == op[Max(ReadHist(e))].tgt
 Start(e)     == op[e].B + 1
-\* The history that Activate(e) carries, and the record with it: what is older than op[e].cut was left out. Everything
-\* below the start of the first entry, the floor, is archived and proven.
+\* The history in Activate(e) and in the metadata. It omits epochs older than op[e].cut. The start
+\* of its first entry is the floor. All records below the floor are archived and proven.
 Hist(e)      == IF e = 0 THEN {} ELSE {h \in ReadHist(e) \cup {e} : h >= op[e].cut}
 HistFloor(e) == IF e = 0 \/ op[e].cut = 0 THEN 0 ELSE op[op[e].cut].B
 \* The history that the opener of e read.
@@ -87,13 +87,14 @@ At(C, x)      == {c \in C : c[1] = x}
 Best(C, x)    == CHOOSE c \in At(C, x) : \A d \in At(C, x) : d[2] <= c[2]
 InTarget(n, e) == IF M("X9") THEN n \in Nodes(op[e].tgt) ELSE Me(n) \in op[e].tgt
 
-\* lost: 0, or the record's epoch when the node lost what it had written last. Until it activates a later one it is in doubt.
+\* The field lost is the metadata's epoch at the time the node lost its latest writes, or 0. The
+\* node is in doubt until it activates a later epoch.
 Blank(k) == [inc |-> k, prom |-> 0, act |-> 0, clsn |-> 0, arch |-> 0, cop |-> {}, dmg |-> {}, plan |-> {}, lost |-> 0]
 
 NoOp == [ph |-> "none", cut |-> 0, tgt |-> {}, lv |-> 0, gv |-> 0, B |-> 0, T |-> 0, fl |-> 0, tail |-> [x \in LSN |-> 0], cp |-> {},
          rep |-> {}, ack |-> [x \in LSN |-> {}], aack |-> {}, wcl |-> 0, short |-> FALSE]
 
-\* The log was created and opened by the writer of epoch 1, which Qw nodes or more have activated.
+\* Initially the writer of epoch 1 has opened the log, and at least Qw nodes have activated it.
 Init ==
   /\ tok = 1
   /\ obj = {}
@@ -107,13 +108,14 @@ Init ==
 -----------------------------------------------------------------------------
 (* Takeover: the client's side. *)
 
-\* P10, and the rule that tokens of a live re-open follow each other: the epoch whose LSNs a live writer brings along.
+\* P10: the epochs whose LSNs a live writer may carry into e. The tokens of a live reopen must be
+\* consecutive.
 LiveBases(e) ==
   IF M("TokenGap") THEN {b \in 1..(e - 1) : op[b].ph = "open"}
   ELSE IF op[e - 1].ph = "open" THEN {e - 1}
   ELSE {op[e - 1].lv} \ {0}
 
-\* P1, P11: the token, by compare-and-swap; the target is chosen with it.
+\* P1, P11: acquire the token by compare-and-swap, and choose the target ensemble.
 TakeToken ==
   /\ tok < MaxEpoch
   /\ LET e == tok + 1 IN
@@ -122,14 +124,15 @@ TakeToken ==
        /\ tok' = e
        /\ op' = [op EXCEPT ![e] = [NoOp EXCEPT !.ph = "fence", !.tgt = t, !.lv = b,
                                      !.gv = IF b = 0 THEN e ELSE IF M("P10") THEN 10 + e ELSE op[b].gv],
-                           \* what an epoch that cannot be installed any more would only count is forgotten
+                           \* Forget the replies to an epoch that can no longer be installed.
                            ![tok].rep = IF op[tok].ph = "rep" THEN {} ELSE @,
                            ![tok].ack = IF op[tok].ph = "rep" THEN NoOp.ack ELSE @]
   /\ UNCHANGED <<nd, obj, com, used>>
 
 Knowing(e) == {r \in op[e].rep : IF M("P4") THEN r.n \in Nodes(RecEns(e)) ELSE <<r.n, r.k>> \in RecEns(e)}
 
-\* P5: what the answers S say. Fetching the bytes is part of it: copies of one LSN and label are equal (LabelUnique).
+\* P5: decide the tail from the replies S. This includes fetching the bytes, since copies with the
+\* same LSN and label are equal (LabelUnique).
 Decision(e, S) ==
   LET H       == Old(e)
       b       == Max({r.b : r \in S} \cup {0} \cup (IF M("H2") THEN {} ELSE {op[h].B : h \in H}))
@@ -142,12 +145,12 @@ Decision(e, S) ==
       ok |-> t >= MaxLSN \/ no(t + 1) >= Min(Qr, Cardinality(S)),
       tail |-> [x \in LSN |-> IF x \in (b + 1)..t THEN Best(held(x), x)[3] ELSE 0]]
 
-\* What the second half of P6 may copy: the best copy that each answer names.
+\* The candidates for the second half of P6: the best copy of each LSN in each reply.
 Copies(e, S, fl, b) ==
   LET good(r) == {c \in r.held : c[1] \in (fl + 1)..b /\ ~Void(Old(e), c[2], c[1])}
   IN UNION {{c \in good(r) : c = Best(good(r), c[1])} : r \in S}
 
-\* What an answer is still needed for, once the tail is decided.
+\* The part of a reply that is still needed once the tail is decided.
 Slim(e, r, copying, fl, b) ==
   [r EXCEPT !.b = 0, !.dmg = {}, !.arch = IF copying THEN Min(r.arch, b) ELSE 0,
             !.held = IF copying THEN {c \in r.held : c[1] \in (fl + 1)..b /\ ~Void(Old(e), c[2], c[1])} ELSE {}]
@@ -166,12 +169,12 @@ Decide(e) ==
                                  ![e].rep = IF tok = e THEN {Slim(e, r, MustCopy(e), d.fl, d.b) : r \in all} ELSE {}]
   /\ UNCHANGED <<tok, nd, obj, com, used>>
 
-\* The answers that came later may know more of the archive than those that decided.
+\* Replies that arrive after the decision may report a higher archived-through.
 Floor(e) ==
   IF M("H7") /\ obj /= {} THEN op[e].B
   ELSE Max({op[e].fl} \cup {Min(r.arch, op[e].B) : r \in Knowing(e)})
 
-\* P6: the node has promised and holds all that was written.
+\* P6: the node has promised and stores all repaired and copied records.
 Full(e, i) ==
   \E r \in op[e].rep :
     /\ <<r.n, r.k>> = i
@@ -180,12 +183,13 @@ Full(e, i) ==
 
 Extend(c, e, upto) == IF op[e].B > Len(c) THEN c ELSE [x \in 1..Max({upto, Len(c)}) |-> IF x <= Len(c) THEN c[x] ELSE op[e].tail[x]]
 
-\* Old entries of the history may go when all that they could void is below the start of the first that stays, and archived.
+\* Old history entries may be dropped if every LSN that they could void is archived and lies below
+\* the start of the first remaining entry.
 Cuts(e) ==
   {op[Max(ReadHist(e))].cut} \cup
     (IF Shorten THEN {c \in Old(e) \cup {e} : op[c].B <= Floor(e)} ELSE {})
 
-\* P7: the compare-and-swap that puts the epoch on record. With it [R, T] is committed.
+\* P7: the compare-and-swap that installs the epoch. It commits [R, T].
 Install(e) ==
   /\ tok = e /\ op[e].ph = "rep"
   /\ Cardinality({i \in op[e].tgt : Full(e, i)}) >= Qw
@@ -194,14 +198,14 @@ Install(e) ==
   /\ com' = Extend(com, e, op[e].T)
   /\ UNCHANGED <<tok, nd, obj, used>>
 
-\* P7: the writer is open when Qw have activated.
+\* P7: the open completes when Qw nodes have activated the epoch.
 OpenDone(e) ==
   /\ op[e].ph = "inst"
   /\ Cardinality(op[e].aack) >= Qw
   /\ op' = [op EXCEPT ![e].ph = "open", ![e].wcl = op[e].T, ![e].aack = {}]
   /\ UNCHANGED <<tok, nd, obj, com, used>>
 
-\* P9: in order, by the acknowledgements of Qw recorded incarnations.
+\* P9: records commit in order, once Qw recorded incarnations have acknowledged them.
 Commit(e) ==
   /\ op[e].ph = "open"
   /\ \E x \in LSN : /\ IF M("P9") THEN x > op[e].wcl ELSE x = op[e].wcl + 1
@@ -210,7 +214,7 @@ Commit(e) ==
   /\ UNCHANGED <<tok, nd, obj, com, used>>
 
 -----------------------------------------------------------------------------
-(* Nodes: requests. Each step is durable before its answer exists (P14). *)
+(* Nodes: requests. Each step is durable before its reply exists (P14). *)
 
 Answer(n) ==
   LET s == nd[n] IN
@@ -219,11 +223,12 @@ Answer(n) ==
    held |-> {c \in s.cop : c[1] > s.arch},
    dmg  |-> {x \in IF s.lost = 0 \/ M("LossAbsent") THEN s.dmg ELSE LSN : x > s.arch}]
 
-\* A node that may have forgotten a promise takes part again from the epoch on that it reads in the log's record, which is no
-\* lower than any that it promised.
+\* A node that may have forgotten a promise reads the epoch from the log's metadata and refuses
+\* older epochs. That epoch is at least as high as any promise that the node made.
 OnRecord(n, e) == e >= nd[n].lost \/ M("LossUnread")
 
-\* P2: promise and answer. A repeated Open is answered anew; the opener takes one answer from each incarnation.
+\* P2: promise and reply. A repeated Open gets a new reply. The opener keeps one reply per
+\* incarnation.
 NodeOpen(n, e) ==
   /\ op[e].ph \in {"fence", "rep"}
   /\ n \in Nodes(RecEns(e) \cup op[e].tgt)
@@ -243,7 +248,7 @@ NodeOpen(n, e) ==
         /\ nd' = [nd EXCEPT ![n].prom = IF M("P2read") THEN @ ELSE e]
   /\ UNCHANGED <<tok, obj, com, used>>
 
-\* A node that answered is asked again what the archive holds when committed LSNs are not found.
+\* If committed LSNs are missing, the opener asks a node for its archived-through again.
 NoteArchived(n, e) ==
   /\ op[e].ph = "rep" /\ tok = e /\ MustCopy(e)
   /\ nd[n].prom = e
@@ -256,7 +261,7 @@ Promised(n, e) == nd[n].prom = e \/ (M("P2read") /\ nd[n].prom < e)
 
 Acked(e, x, n) == IF op[e].ph = "rep" /\ tok = e THEN op[e].ack[x] \cup {Me(n)} ELSE op[e].ack[x]
 
-\* P6, first half: [R, T] again under the new epoch.
+\* P6, first half: rewrite [R, T] under the new epoch.
 NodeRepair(n, e) ==
   /\ op[e].ph \in {"rep", "inst", "open"}
   /\ InTarget(n, e) /\ Promised(n, e)
@@ -268,7 +273,7 @@ NodeRepair(n, e) ==
           /\ op' = [op EXCEPT ![e].ack[x] = ack]
   /\ UNCHANGED <<tok, obj, com, used>>
 
-\* P6, second half: committed records below R under the label they have.
+\* P6, second half: copy committed records below R, keeping their labels.
 NodeCopy(n, e) ==
   /\ op[e].ph \in {"rep", "inst", "open"}
   /\ InTarget(n, e) /\ Promised(n, e)
@@ -280,7 +285,7 @@ NodeCopy(n, e) ==
           /\ op' = [op EXCEPT ![e].ack[c[1]] = ack]
   /\ UNCHANGED <<tok, obj, com, used>>
 
-\* P7: persist, void by P8 every copy, raise the watermark to B, in one step.
+\* P7: in one step, persist the epoch, drop void copies (P8) and raise the watermark to B.
 NodeActivate(n, e) ==
   /\ IF M("H1") THEN op[e].ph \in {"rep", "inst", "open"} ELSE Installed(e)
   /\ InTarget(n, e)
@@ -292,17 +297,19 @@ NodeActivate(n, e) ==
          aack == IF op[e].ph = "inst" THEN op[e].aack \cup {Me(n)} ELSE op[e].aack
      IN /\ nd[n].act < e \/ aack /= op[e].aack \/ keep /= nd[n].cop
         /\ nd' = [nd EXCEPT ![n].prom = e, ![n].act = e, ![n].cop = keep, ![n].clsn = Max({@, op[e].B}),
-                            \* What was acknowledged at e was so after the loss. Below its start all is committed.
+                            \* All acknowledgements in e came after the loss. All LSNs below the
+                            \* start of e are committed.
                             ![n].lost = IF sure THEN 0 ELSE @,
                             ![n].dmg = IF sure THEN @ \cup {x \in 1..op[e].B : At(keep, x) = {}} ELSE @]
         /\ op' = [op EXCEPT ![e].aack = aack]
   /\ UNCHANGED <<tok, obj, com, used>>
 
-\* P2, P7: what a node takes of the writer of e.
+\* P2, P7: whether node n accepts messages from the writer of e.
 Takes(n, e) == /\ InTarget(n, e) /\ nd[n].act = e /\ (nd[n].prom = e \/ M("P2"))
                /\ e >= nd[n].lost \/ M("LossUnread")
 
-\* P9: an append, acknowledged. A late copy of what is archived needs no room. The record is committed when Qw hold it.
+\* P9: store and acknowledge an append. An archived record is not stored again. The record is
+\* committed once Qw nodes store it.
 NodeAppend(n, e) ==
   /\ op[e].ph = "open"
   /\ Takes(n, e)
@@ -313,7 +320,7 @@ NodeAppend(n, e) ==
            full == IF Cardinality(ack) >= Qw THEN Inc ELSE ack
            op1  == [op EXCEPT ![e].ack[x] = full]
            done == {y \in Len(com)..MaxLSN : \A z \in (Len(com) + 1)..y : z > op[e].T /\ op1[e].ack[z] = Inc}
-           held == M("Stranger") /\ \E d \in nd[n].cop : d[1] = x /\ d[2] = e   \* acknowledged without a look at the bytes
+           held == M("Stranger") /\ \E d \in nd[n].cop : d[1] = x /\ d[2] = e   \* bytes are not compared
            cop  == IF x <= nd[n].arch \/ held THEN nd[n].cop ELSE nd[n].cop \cup {c}
        IN /\ M("P10reuse") => ~\E d \in nd[n].cop : d[1] = x /\ d[2] = e
           /\ cop /= nd[n].cop \/ op1 /= op
@@ -322,8 +329,9 @@ NodeAppend(n, e) ==
           /\ com' = IF e = Last THEN [y \in 1..Max(done) |-> IF y <= Len(com) THEN com[y] ELSE op[e].gv] ELSE com
   /\ UNCHANGED <<tok, obj, used>>
 
-\* P2: a promise is for the epoch and the nonce that the node has read in its own store. A writer whose register is a copy of
-\* ours has won the same number there; without that rule our nodes take its records for ours.
+\* P2: a node promises only the epoch and nonce that it has read from its own object store. A writer
+\* on a copy of the bucket can win the same epoch number. Without the rule, the nodes would accept
+\* that writer's records.
 StrangerAppend(n, e) ==
   /\ M("Stranger")
   /\ op[e].ph = "open" /\ Takes(n, e)
@@ -332,7 +340,7 @@ StrangerAppend(n, e) ==
        /\ nd' = [nd EXCEPT ![n].cop = @ \cup {<<x, e, 20>>}]
   /\ UNCHANGED <<tok, op, obj, com, used>>
 
-\* P7, P9: the watermark, by itself or with an append, at the activated epoch only.
+\* P7, P9: a node accepts a watermark, alone or with an append, only in its activated epoch.
 NodeWatermark(n, e) ==
   /\ op[e].ph = "open"
   /\ Takes(n, e) \/ (M("H9") /\ InTarget(n, e) /\ nd[n].prom = e)
@@ -342,7 +350,8 @@ NodeWatermark(n, e) ==
 -----------------------------------------------------------------------------
 (* Nodes: the archive. *)
 
-\* The stretches of one label in from..lim, as objects. All in one is one snapshot (A3).
+\* One object for each range of equal labels in from..lim. An object's records and its cLSN are
+\* captured at the same instant (A3).
 Stretches(n, from, lim) ==
   LET s      == nd[n]
       has(x) == At(s.cop, x) /= {}
@@ -352,8 +361,9 @@ Stretches(n, from, lim) ==
   IN {[l |-> lab(f), f |-> f, t |-> end(f), c |-> Max({f - 1, Min(s.clsn, end(f))}), r |-> [x \in f..end(f) |-> Best(s.cop, x)[3]]]
         : f \in first}
 
-\* A2: the name of an object is all of it but its cLSN when that is below its end; the first of a name stays. An object that
-\* proves all its records makes the one that proves fewer of the same superfluous.
+\* A2: an object's name covers all its fields, except for a cLSN below its last record. The first
+\* object with a given name stays. An object that proves all its records replaces one that proves
+\* only some of them.
 Put(o) ==
   LET same == {p \in obj : p.l = o.l /\ p.f = o.f /\ p.t = o.t /\ p.r = o.r}
   IN IF same = {} THEN obj \cup {o} ELSE IF o.c = o.t THEN (obj \ same) \cup {o} ELSE obj
@@ -367,12 +377,13 @@ Plan(n, from, lim) ==
                   /\ obj' = Put(o)
                   /\ UNCHANGED nd
 
-\* A2: the normal flush carries what is committed.
+\* A2: a normal flush archives committed records.
 NodeFlush(n) ==
   /\ Archive /\ Plan(n, nd[n].arch + 1, nd[n].clsn)
   /\ UNCHANGED <<tok, op, com, used>>
 
-\* P12: the failure snapshot carries what may be committed too, apart from what is known to be.
+\* P12: a failure snapshot archives the records that are not known to be committed, in separate
+\* objects.
 NodeSnapshot(n) ==
   /\ Archive /\ Snapshot /\ Plan(n, Max({nd[n].arch, nd[n].clsn}) + 1, MaxLSN)
   /\ UNCHANGED <<tok, op, com, used>>
@@ -384,8 +395,8 @@ NodePut(n) ==
   /\ nd' = [nd EXCEPT ![n].plan = {}]
   /\ UNCHANGED <<tok, op, com, used>>
 
-\* P3: archived-through, learned from an object, without a hole, and up to that object's own cLSN. The watermark rises with
-\* it only at a node that did not miss the epoch that wrote there.
+\* P3: an object advances archived-through up to its own cLSN, but never across a gap. The watermark
+\* follows only if the node has not missed the object's epoch.
 NodeLearn(n) ==
   /\ \E o \in obj :
        LET end == IF M("H4") THEN o.t ELSE Min(o.t, o.c)
@@ -395,7 +406,7 @@ NodeLearn(n) ==
                               ![n].clsn = IF o.l <= nd[n].act \/ M("ArchClsn") THEN Max({@, end}) ELSE @]
   /\ UNCHANGED <<tok, op, obj, com, used>>
 
-\* P13. (The window only delays this; an idle log drops it all.)
+\* P13: drop archived records. In the code, the window delays this until the log is idle.
 NodeDrop(n) ==
   /\ Archive
   /\ LET unproven(x) == \E o \in obj : x \in o.f..o.t
@@ -407,7 +418,7 @@ NodeDrop(n) ==
 -----------------------------------------------------------------------------
 (* Faults. *)
 
-\* A restart. All that was acknowledged is on the disk; the watermark may fall to start - 1 (P9, P14).
+\* A restart keeps all acknowledged data. The watermark may fall to start - 1 (P9, P14).
 Crash(n) ==
   /\ used.c < MaxCrash
   /\ LET floor == IF nd[n].act = 0 THEN 0 ELSE op[nd[n].act].B
@@ -418,7 +429,8 @@ Crash(n) ==
   /\ used' = [used EXCEPT !.c = @ + 1]
   /\ UNCHANGED <<tok, op, obj, com>>
 
-\* What S6 tolerates: of no ensemble that is on record or about to be, more than Qw - 1 disks at once.
+\* The failure model of S6: an ensemble that is installed, or about to be, has at most Qw - 1 lost
+\* disks at once.
 Ensembles == {op[Last].tgt} \cup (IF Installed(tok) THEN {} ELSE {op[tok].tgt})
 Lost(E, x) == {i \in E : Gone(i) \/ x \in nd[i[1]].dmg \/ (nd[i[1]].lost /= 0 /\ ~\E c \in At(nd[i[1]].cop, x) : ~Void(Hist(Last), c[2], x))}
 
@@ -440,7 +452,8 @@ Damage(n) ==
   /\ used' = [used EXCEPT !.d = @ + 1]
   /\ UNCHANGED <<tok, op, obj, com>>
 
-\* The newest segment file of a node is missing: copies, and with them the last promise or all that it knew of the log.
+\* A node loses its newest segment file. It loses copies, and possibly its last promise or all its
+\* state for the log.
 Lose(n) ==
   /\ used.l < MaxLose
   /\ \A E \in Ensembles, x \in LSN : Cardinality(Lost(E, x) \cup (E \cap {Me(n)})) <= Qw - 1

@@ -1,7 +1,7 @@
 ------------------------------- MODULE Safety -------------------------------
 (***************************************************************************)
-(* What must hold in every reachable state: S1 to S6 of docs/PROTOCOL.md on *)
-(* the contents of records, and three facts that the model itself leans on. *)
+(* The invariants of every reachable state: S1 to S6 of docs/PROTOCOL.md,  *)
+(* stated on record contents, and three facts that the model relies on.    *)
 (***************************************************************************)
 EXTENDS BtrLog, TLC
 
@@ -9,7 +9,7 @@ Symmetry == Permutations(Node)
 
 Committed(x, v) == x <= Len(com) /\ com[x] = v
 Proven(x)       == \E o \in obj : x \in o.f..o.c /\ o.r[x] = com[x]
-\* A member of the recorded ensemble answers with it, and the record's history does not void it.
+\* Incarnation i returns the committed record x, and the installed history does not void its copy.
 Holds(i, x)     == LET C == nd[i[1]].cop
                    IN ~Gone(i) /\ At(C, x) /= {} /\ Best(C, x)[3] = com[x] /\ ~Void(Hist(Last), Best(C, x)[2], x)
 
@@ -20,7 +20,8 @@ S1 == \A x \in 1..Len(com) : Proven(x) \/ \E i \in op[Last].tgt : Holds(i, x)
 S2 == \A e \in RecHist : \A x \in (op[e].T + 1)..MaxLSN :
         (\A y \in (op[e].T + 1)..x : op[e].ack[y] = Inc) /\ x <= Len(com) => com[x] = op[e].gv
 
-\* S3: an open that is on record has found all that was committed, nothing else, and nothing older appears behind it.
+\* S3: an installed open has found exactly the committed records. No record of an older epoch
+\* appears after its tail.
 S3 == \A e \in RecHist :
         /\ ~op[e].short
         /\ op[e].B <= Len(com)
@@ -30,18 +31,20 @@ S3 == \A e \in RecHist :
 \* S4: no reader returns an uncommitted or void record.
 Told(h) == Max({0} \cup {op[e].wcl : e \in RecHist \cap 1..h} \cup {op[e].B : e \in RecHist \cap 1..h}
                    \cup {nd[n].clsn : n \in {m \in Node : nd[m].act <= h}})
-\* One node's answer is served as it is.
+\* A reader returns a single node's reply unchanged.
 S4hot == \A n \in Node : \A x \in 1..nd[n].clsn : At(nd[n].cop, x) /= {} => Committed(x, Best(nd[n].cop, x)[3])
-\* A copy of any node under a watermark from elsewhere, and a history that knows the watermark's epoch. A shortened history
-\* says nothing of copies below its floor: a reader takes from the archive what the archive proves.
+\* A reader may combine any node's copy with a watermark from another source, if its history
+\* includes the watermark's epoch. A shortened history cannot validate copies below its floor, so
+\* those records come from the archive.
 Judged(h, x) == x > HistFloor(h) \/ M("RawBelowFloor")
 S4raw == \A h \in RecHist : \A i \in op[h].tgt : ~Gone(i) =>
            \A c \in nd[i[1]].cop : c[1] <= Told(h) /\ Judged(h, c[1]) /\ ~Void(Hist(h), c[2], c[1]) => Committed(c[1], c[3])
-\* Equal copies that a reader counts itself, at the recorded incarnations (X11).
+\* A reader may prove a commit by counting equal copies at the recorded incarnations (X11).
 S4tail == \A h \in RecHist : \A x \in 1..Min(Len(com) + 1, MaxLSN), l \in 1..h :
             LET have == {i \in op[h].tgt : ~Gone(i) /\ nd[i[1]].act <= h /\ At(nd[i[1]].cop, x) /= {} /\ Best(nd[i[1]].cop, x)[2] = l}
             IN Cardinality(have) >= Qw /\ Judged(h, x) /\ ~Void(Hist(h), l, x) => \A i \in have : Committed(x, Best(nd[i[1]].cop, x)[3])
-\* An object proves its records up to its own cLSN; above that a watermark and the record's history must (A3).
+\* An object proves its records up to its own cLSN. Higher records need a watermark and the log's
+\* history (A3).
 S4cold == \A o \in obj : \A x \in o.f..o.t :
             /\ x <= o.c => Committed(x, o.r[x])
             /\ \A h \in RecHist :
@@ -49,13 +52,14 @@ S4cold == \A o \in obj : \A x \in o.f..o.t :
                  IN o.l <= h /\ x <= Told(h) /\ Judged(h, x) /\ ~Void(known, o.l, x) => Committed(x, o.r[x])
 S4 == S4hot /\ S4raw /\ S4tail /\ S4cold
 
-\* S5: what a writer acknowledges is in the log, also what a live writer gave out under the epoch before.
+\* S5: every acknowledged record is in the log, including records that a live writer appended before
+\* it reopened.
 S5 == \A e \in RecHist : op[e].ph = "open" => \A x \in 1..op[e].wcl :
         /\ x <= Len(com)
         /\ x > op[e].T => com[x] = op[e].gv
         /\ op[e].lv /= 0 /\ x > op[op[e].lv].T => com[x] = op[op[e].lv].gv
 
-\* S6: what is committed and not archived is on as many disks as promised, those counted that are gone.
+\* S6: every committed, unarchived record is on Qw disks, counting lost disks.
 S6 == \A x \in 1..Len(com) : Proven(x) \/ Cardinality({i \in op[Last].tgt : i \in Lost(op[Last].tgt, x) \/ Holds(i, x)}) >= Qw
 
 \* Copies of one LSN under one label are equal, wherever they are.
@@ -64,14 +68,14 @@ LabelUnique ==
   IN \A c, d \in all : c[1] = d[1] /\ c[2] = d[2] => c[3] = d[3]
 \* A node keeps nothing that its own history voids.
 NoVoidKept == \A n \in Node : \A c \in nd[n].cop : ~Void(Hist(nd[n].act), c[2], c[1])
-\* A node never speaks of more than is committed.
+\* A node's watermark and archived-through never exceed the last committed LSN.
 Modest == \A n \in Node : nd[n].clsn <= Len(com) /\ nd[n].arch <= Len(com)
 
 (***************************************************************************)
-(* A later beginning, for worlds of three epochs that would not end: in a    *)
-(* .cfg file, Init <- Archived. Every state here is one that Init reaches.   *)
-(* The record of the writer of epoch 2 is committed and archived; one node   *)
-(* missed that epoch and holds another record under the same LSN.            *)
+(* Later initial states, for worlds with three epochs that would otherwise *)
+(* take too long. A .cfg file selects them with Init <- Archived. All are  *)
+(* reachable from Init. Epoch 2's record is committed and archived. One    *)
+(* node missed that epoch and stores a different record at the same LSN.   *)
 (***************************************************************************)
 Archived ==
   /\ tok = 2
