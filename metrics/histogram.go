@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Histogram counts times in fixed buckets, two for each power of two from 8 µs to 17 s, so that what is read from it is at
-// most half too large. The zero Histogram is empty. All methods may be called concurrently; Observe is two atomic additions.
+// Histogram counts durations in fixed buckets, two per power of two from 8 µs to 17 s. Within that
+// range, a bucket's bound overstates a duration by at most 50%. The zero Histogram is ready to use,
+// and all methods are safe for concurrent use. Observe costs two atomic additions.
 type Histogram struct {
 	counts [Buckets]atomic.Uint64
 	sum    atomic.Int64 // ns
@@ -15,12 +16,12 @@ type Histogram struct {
 
 const (
 	lowestBit  = 13 // the first bucket ends at 2^13 ns
-	highestBit = 34 // the last but one at 2^34 ns
-	// Buckets is how many there are; the last one has no upper bound.
+	highestBit = 34 // the second-to-last bucket ends at 2^34 ns
+	// Buckets is the number of buckets. The last one has no upper bound.
 	Buckets = 2*(highestBit-lowestBit) + 2
 )
 
-// Bound returns the upper bound of bucket i, which belongs to it, for i from 0 to Buckets−2.
+// Bound returns the inclusive upper bound of bucket i, for i from 0 to Buckets−2.
 func Bound(i int) time.Duration {
 	if i == 0 {
 		return 1 << lowestBit
@@ -42,13 +43,14 @@ func bucket(d time.Duration) int {
 	return min((k-lowestBit)*2+int(u>>(k-1)&1)+1, Buckets-1)
 }
 
-// Observe counts n events that took d each. A time that the clock made negative counts as zero.
+// Observe counts n events that each took d. A negative duration counts as zero.
 func (h *Histogram) Observe(d time.Duration, n uint64) {
 	h.counts[bucket(d)].Add(n)
 	h.sum.Add(int64(max(d, 0)) * int64(n))
 }
 
-// Snapshot returns what was counted. Events that are observed meanwhile may be in its sum and not in its counts.
+// Snapshot returns the current counts. During concurrent calls to Observe, the sum and the counts
+// may not match exactly.
 func (h *Histogram) Snapshot() *Snapshot {
 	s := &Snapshot{Sum: time.Duration(h.sum.Load())}
 	for i := range h.counts {
@@ -57,9 +59,9 @@ func (h *Histogram) Snapshot() *Snapshot {
 	return s
 }
 
-// Snapshot is what a Histogram had counted.
+// Snapshot holds the counts of a Histogram at one point in time.
 type Snapshot struct {
-	Counts [Buckets]uint64 // of each bucket alone
+	Counts [Buckets]uint64 // per bucket, not cumulative
 	Sum    time.Duration
 }
 
@@ -71,8 +73,9 @@ func (s *Snapshot) Count() (n uint64) {
 	return n
 }
 
-// Quantile returns the upper bound of the bucket that holds quantile q, from 0 to 1, of the events: the true value is at
-// most that, and more than two thirds of it. It is 0 without events, and the highest bound for what lies above it.
+// Quantile returns the upper bound of the bucket that contains quantile q, for q from 0 to 1.
+// Within the histogram's range, the true value is between two thirds of the result and the result.
+// Larger values are reported as the highest bound. Quantile returns 0 if there are no events.
 func (s *Snapshot) Quantile(q float64) time.Duration {
 	total := s.Count()
 	if total == 0 {
@@ -87,7 +90,7 @@ func (s *Snapshot) Quantile(q float64) time.Duration {
 	return Bound(Buckets - 2)
 }
 
-// Since returns what came after an earlier snapshot of the same Histogram.
+// Since returns the difference between s and an earlier snapshot of the same Histogram.
 func (s *Snapshot) Since(earlier *Snapshot) *Snapshot {
 	out := &Snapshot{Sum: s.Sum - earlier.Sum}
 	for i := range s.Counts {

@@ -1,9 +1,9 @@
-// Package metrics holds measured values and writes them in the text format that Prometheus and its kin read. It needs the
-// standard library alone, so that neither a client nor a node pulls a metrics library into its users' programs; the module
-// integrations/prometheus adapts these values to a prometheus.Registerer for programs that have one.
+// Package metrics holds measurements and writes them in the Prometheus text format. It uses only
+// the standard library, so BtrLog adds no metrics dependency to your program. If you use a
+// prometheus.Registerer, the module integrations/prometheus provides an adapter.
 //
-// A value is counted where it happens, in an atomic or a Histogram; nothing here locks or allocates then. Who is asked for
-// values collects them into a List.
+// Instrumented code counts events in an atomic or a Histogram, without locking or allocating. Each
+// scrape copies the current values into a List.
 package metrics
 
 import (
@@ -15,26 +15,26 @@ import (
 	"strings"
 )
 
-// Kind is what a metric is.
+// Kind is the type of a metric.
 type Kind uint8
 
 const (
-	// Counter only rises, from zero at the start of the process or client.
+	// Counter is a value that only increases. It is zero when the process or client starts.
 	Counter Kind = iota
-	// Gauge goes up and down.
+	// Gauge is a value that can go up and down.
 	Gauge
-	// Distribution is a histogram of times.
+	// Distribution is a histogram of durations.
 	Distribution
 )
 
 func (k Kind) String() string { return [...]string{"counter", "gauge", "histogram"}[k] }
 
-// Desc describes a metric. It is part of what operators build on: a name keeps its meaning.
+// Desc describes a metric. Operators depend on metrics, so a name never changes its meaning.
 type Desc struct {
-	Name   string // in full; units are in it, counters end in _total
+	Name   string // the full name, including the unit; counters end in _total
 	Kind   Kind
-	Unit   string // of its values: seconds, bytes, records, …
-	Help   string // one sentence
+	Unit   string // for example seconds, bytes or records
+	Help   string // a short description
 	Labels []string
 }
 
@@ -51,13 +51,13 @@ type Family struct {
 	Samples []Sample
 }
 
-// List collects values. The zero List is empty. It belongs to one goroutine.
+// List accumulates samples. The zero List is ready to use. It is not safe for concurrent use.
 type List struct {
 	families []Family
 	index    map[*Desc]int
 }
 
-// Add adds a value. Labels that do not fit the description are a bug of the caller and panic.
+// Add adds a counter or gauge value. It panics if the number of labels does not match d.
 func (l *List) Add(d *Desc, value float64, labels ...string) {
 	l.add(d, Sample{Labels: labels, Value: value})
 }
@@ -83,10 +83,11 @@ func (l *List) add(d *Desc, s Sample) {
 	l.families[i].Samples = append(l.families[i].Samples, s)
 }
 
-// Families returns what was added, in the order in which the metrics came first. It shares its memory with the list.
+// Families returns the metrics in the order in which they were first added. The result shares
+// memory with the list.
 func (l *List) Families() []Family { return l.families }
 
-// ContentType is that of what Write writes.
+// ContentType is the media type of Write's output.
 const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 
 // Write writes families in the text exposition format, version 0.0.4.
@@ -142,7 +143,7 @@ func line(b *bufio.Writer, name string, labels, values []string, le string, valu
 	b.WriteByte('\n')
 }
 
-// number writes integers without an exponent, as far as a float64 holds them, so that people can read counters.
+// number formats v. Integers below 2^53 get no exponent, so that counters are easy to read.
 func number(v float64) string {
 	if v == math.Trunc(v) && math.Abs(v) < 1<<53 {
 		return strconv.FormatInt(int64(v), 10)

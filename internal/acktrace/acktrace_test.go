@@ -27,8 +27,9 @@ import (
 
 const records = 400
 
-// checker holds the rule: an LSN may be acknowledged when a write that carried its record has completed on a descriptor
-// that forces each write, or was followed by a completed fdatasync of that descriptor.
+// checker holds the rule: an LSN may be acknowledged when a write that carried its record has
+// completed on a descriptor that forces each write, or was followed by a completed fdatasync of
+// that descriptor.
 type checker struct {
 	t       *tracer
 	dir     string // of the node's data
@@ -59,7 +60,8 @@ func (c *checker) entry(k *call) error {
 	return nil
 }
 
-// sendmmsg walks struct mmsghdr {name, namelen, iov, iovlen, control, controllen, flags; len}, 64 bytes each.
+// sendmmsg walks struct mmsghdr {name, namelen, iov, iovlen, control, controllen, flags; len}, 64
+// bytes each.
 func (c *checker) sendmmsg(addr uint64, n int) error {
 	hdrs, err := c.t.read(addr, 64*n)
 	if err != nil {
@@ -210,15 +212,23 @@ func trace(t *testing.T, bin string, more ...string) *checker {
 	dir := t.TempDir()
 	store := "file://" + filepath.Join(dir, "store")
 	data := filepath.Join(dir, "node")
-	c := &checker{dir: data, forced: map[uint64]bool{}, names: map[uint64]string{}, written: map[uint64]map[uint64]bool{}, durable: map[uint64]bool{}}
+	c := &checker{
+		dir:     data,
+		forced:  map[uint64]bool{},
+		names:   map[uint64]string{},
+		written: map[uint64]map[uint64]bool{},
+		durable: map[uint64]bool{},
+	}
 	c.t = &tracer{entry: c.note(c.entry), exit: c.note(c.exit)}
-	cmd := exec.Command(bin, append([]string{"node", "--id", "traced", "--dir", data, "--listen", "127.0.0.1:0", "--store", store}, more...)...)
+	cmd := exec.Command(bin, append([]string{
+		"node", "--id", "traced", "--dir", data, "--listen", "127.0.0.1:0", "--store", store,
+	}, more...)...)
 	var errout lines
 	cmd.Stderr, cmd.Stdout = &errout, &errout
 	ended := make(chan error, 1)
 	started := make(chan struct{})
-	// The node's identity, and with it the cluster's id, is on disk before the node answers anybody; the tracer's thread
-	// reads it at the first packet that it could not parse otherwise.
+	// The node's identity, and with it the cluster's id, is on disk before the node answers
+	// anybody; the tracer's thread reads it at the first packet that it could not parse otherwise.
 	entry := c.t.entry
 	c.t.entry = func(k *call) error {
 		if c.cluster == 0 && (k.NR == sysSendmmsg || k.NR == syscall.SYS_SENDTO) {
@@ -289,7 +299,8 @@ func (l *lines) String() string {
 	return l.b.String()
 }
 
-// work appends marked records, some alone and synced, some pipelined, so that acknowledgements cover one and many.
+// work appends marked records, some alone and synced, some pipelined, so that acknowledgements
+// cover one and many.
 func work(ctx context.Context, store string) error {
 	var client *btrlog.Client
 	var err error
@@ -345,7 +356,8 @@ func TestEveryAcknowledgementFollowsItsSyncedWrite(t *testing.T) {
 				t.Fatal(c.firstBad)
 			}
 			if c.acked < records || c.promises == 0 {
-				t.Fatalf("%d acknowledged LSNs and %d promises were seen, want %d and 1: the trace is not complete", c.acked, c.promises, records)
+				t.Fatalf("%d acknowledged LSNs and %d promises were seen, want %d and 1: the trace is not complete",
+					c.acked, c.promises, records)
 			}
 			t.Logf("%d acknowledged LSNs and %d promises, each behind its completed synced write", c.acked, c.promises)
 		})
@@ -363,7 +375,8 @@ func TestTheCheckFailsWithoutTheSync(t *testing.T) {
 			}
 			c := trace(t, bin, more...)
 			if c.firstBad == nil {
-				t.Fatalf("a build without the sync passed the check: %d acknowledged LSNs, %d promises", c.acked, c.promises)
+				t.Fatalf("a build without the sync passed the check: %d acknowledged LSNs, %d promises",
+					c.acked, c.promises)
 			}
 			t.Logf("caught: %v", c.firstBad)
 		})

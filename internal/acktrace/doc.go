@@ -1,4 +1,5 @@
-// Package acktrace holds a test only: it runs a real log node under ptrace and checks, system call by system call, that every
-// acknowledgement that leaves the node's socket follows the completed synced write of the records it names. The same check
-// must fail for a build that leaves the sync out (tag btrlog_nosync), or it proves nothing.
+// Package acktrace contains only a test. The test runs a real log node under ptrace and inspects
+// every system call. It checks that the node sends each ack only after a synced write of the
+// acknowledged records has completed. As a control, the check must fail for a build that omits the
+// sync (tag btrlog_nosync).
 package acktrace

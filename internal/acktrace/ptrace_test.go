@@ -12,16 +12,17 @@ import (
 	"unsafe"
 )
 
-// call is one system call of the traced process as PTRACE_GET_SYSCALL_INFO describes it. At entry Ret means nothing; at exit
-// NR and Args are those of the entry.
+// call is one system call of the traced process as PTRACE_GET_SYSCALL_INFO describes it. At entry
+// Ret means nothing; at exit NR and Args are those of the entry.
 type call struct {
 	NR   uint64
 	Args [6]uint64
 	Ret  int64
 }
 
-// tracer follows all threads of one child through all their system calls. Its calls stop the child's thread while the
-// handlers run, so what they read of its memory is what the kernel was given.
+// tracer follows all threads of one child through all their system calls. Its calls stop the
+// child's thread while the handlers run, so what they read of its memory is what the kernel was
+// given.
 type tracer struct {
 	cmd   *exec.Cmd
 	mem   *os.File
@@ -49,8 +50,8 @@ type syscallInfo struct {
 	_    [2]uint64
 }
 
-// run starts the command and follows it to its end. started is called once it runs. All of it happens on this goroutine's
-// thread, because ptrace belongs to a thread.
+// run starts the command and follows it to its end. started is called once it runs. All of it
+// happens on this goroutine's thread, because ptrace belongs to a thread.
 func (t *tracer) run(cmd *exec.Cmd, started func()) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -120,7 +121,8 @@ func (t *tracer) follow(pid int) error {
 
 func (t *tracer) stop(tid int, at map[int]*call) error {
 	var info syscallInfo
-	_, _, e := syscall.Syscall6(syscall.SYS_PTRACE, ptraceGetSyscallInfo, uintptr(tid), unsafe.Sizeof(info), uintptr(unsafe.Pointer(&info)), 0, 0)
+	_, _, e := syscall.Syscall6(syscall.SYS_PTRACE, ptraceGetSyscallInfo, uintptr(tid), unsafe.Sizeof(info),
+		uintptr(unsafe.Pointer(&info)), 0, 0)
 	if e == syscall.ESRCH {
 		return nil // killed meanwhile
 	}

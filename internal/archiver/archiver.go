@@ -1,20 +1,22 @@
-// Package archiver decides what one shard of a node archives, when, and how: a segment as an object
-// of its own, short stretches of many logs in a pack, the tails of endangered logs in a failure
-// snapshot.
+// Package archiver decides which records a shard archives, and when. A segment gets its own object.
+// Short ranges from many logs share a pack. The tail of a log that has lost nodes goes into a
+// failure snapshot.
 //
-// It is a pure machine. Its inputs are the time, what the protocol shard says about its logs, and
-// the reports of finished jobs. Its outputs are jobs. It has no clock, goroutine, channel, object
-// store or random source, and the order of its jobs depends only on its inputs. So a node's thread
-// and the simulator can run the same code. Package work, below this one, carries out the jobs.
+//	shard ── changed logs ──► Planner ──── jobs ───► package work ──► object store
+//	      ◄── Archived ──────         ◄── reports ──
 //
-// Which node archives a segment: the node of rank 0 does so at once. The node of rank k takes over
-// if k graces have passed without a result, and checks the store before it writes. So a healthy
-// cluster makes one PUT per segment (A2).
+// The planner is a deterministic state machine. Its inputs are the time, the state of the shard's
+// logs, and the reports of finished jobs. It has no clock, goroutine, channel, object store or
+// random source. So a node and the simulator can run the same code.
 //
-// The planner visits a log when something has changed in it (protocol.Shard.Touched), when a job
-// has been reported, and when something in it is due; for the latter, logs stand in a queue. So a
-// tick costs as much as is due, and idle logs cost nothing. A log that the planner never visits
-// again is never archived, so every visit ends by scheduling the next one (Planner.lookInto).
+// The nodes of a log are ranked for each segment. The node of rank 0 archives the segment
+// immediately. The node of rank k takes over after k grace periods, and checks the store before it
+// writes. So a healthy cluster makes one PUT per segment (A2).
+//
+// The planner visits a log when the log changes (protocol.Shard.Touched), when one of its jobs
+// ends, or when a scheduled time arrives. So the cost of a tick depends on the work due, and idle
+// logs cost nothing. A log that is never visited is never archived, so every visit must schedule
+// the next one (Planner.visitLog).
 package archiver
 
 import (
@@ -30,30 +32,31 @@ const never = protocol.Time(math.MaxInt64)
 
 // Config sets the times and limits of a planner. A zero field means its default.
 type Config struct {
-	// Grace is how long the node of the next rank waits for the one before it to archive a segment.
+	// Grace is how long a node waits for the node ranked before it to archive a segment.
 	Grace protocol.Time
 	// PackEvery is the interval between the packer's rounds; 0 disables packing.
 	PackEvery protocol.Time
-	// PackShare: a stretch may be packed if it ends in the first 1/PackShare of its segment's full
-	// size, and in the first MiB. Default 16.
+	// PackShare limits packing to ranges that end within the first 1/PackShare of a full segment.
+	// They must also end within its first MiB. Default 16.
 	PackShare uint64
 	// WatchEvery is how often the planner looks for logs that need a failure snapshot. Default 250
 	// ms.
 	WatchEvery protocol.Time
-	// Retry is when the planner returns to a stretch whose records were not in the store yet.
+	// Retry is the delay before revisiting a range whose records were not yet in the shard's store.
 	// Default 50 ms.
 	Retry protocol.Time
 	// FirstPause and LastPause are the shortest and longest pause after a failure. Each pause is
 	// twice the one before. Defaults 1 s and 30 s.
 	FirstPause, LastPause protocol.Time
-	// Recheck is when the planner looks again for a stretch that is in the object store but still
-	// above archived-through. Default 1 min.
+	// Recheck is the delay before rechecking a range that is in the object store but still above
+	// archived-through. Default 1 min.
 	Recheck protocol.Time
-	// Rules break the planner's rules; only the simulator sets them.
+	// Rules enables deliberate bugs. Only the simulator sets it.
 	Rules Rules
 }
 
-// Rules are switches that each break one rule. The zero value is the product; see protocol.Rules.
+// Rules holds switches that each break one rule. Production uses the zero value; see
+// protocol.Rules.
 type Rules struct {
 	// NoRanks breaks A2: a node archives every complete segment at once, without checking whose
 	// turn it is.
@@ -61,10 +64,10 @@ type Rules struct {
 }
 
 const (
-	// patience is how many graces a node waits before it checks the object store for records that
-	// it lacks itself.
+	// patience is the number of grace periods that a node waits before checking the object store
+	// for records that it lacks.
 	patience = 5
-	// packLimit is the offset in its segment, in bytes, up to which a stretch may be packed, however
+	// packLimit is the offset in its segment, in bytes, up to which a range may be packed, however
 	// large the log's segments are.
 	packLimit = 1 << 20
 )
@@ -98,21 +101,21 @@ type Shard interface {
 	Touched(visit func(protocol.LogID))
 	FlushableOf(log protocol.LogID, now protocol.Time, visit func(protocol.Segment))
 	BehindOf(log protocol.LogID, visit func(log protocol.LogID, archived protocol.LSN, blank bool))
-	// RangeBytes returns the size of the records of a stretch, and the offset in its segment at
+	// RangeBytes returns the size of the records of a range, and the offset in its segment at
 	// which they end. An error may be temporary: a record of the current batch is not in the store
 	// yet.
 	RangeBytes(s protocol.Segment) (bytes, end uint64, err error)
 	Endangered(living *protocol.Living, unknown func(protocol.Incarnation),
 		visit func(log protocol.LogID, rank int, limit protocol.LSN, absent uint64))
 	Snapshot(log protocol.LogID, limit protocol.LSN, now protocol.Time, visit func(protocol.Segment))
-	// Archived takes what the object store holds of a log. It makes archived-through durable and
-	// drops the data below it in one commit. If the data were dropped first, a crash could forget
-	// archived-through, and the node would call the dropped records absent (H5).
+	// Archived receives a log's archived objects. In one commit, it makes archived-through durable
+	// and drops the data below it. If the data were dropped first, a crash could lose
+	// archived-through, and the node would report the dropped records as absent (H5).
 	Archived(now protocol.Time, log protocol.LogID, objects []protocol.ArchivedObject)
 }
 
-// Key identifies a stretch. A zero Label stands for a look at everything that the store has of a
-// log.
+// Key identifies a range of records. A key with a zero Label stands for a listing of the log's
+// archived objects.
 type Key struct {
 	Log      protocol.LogID
 	Label    protocol.Epoch
@@ -125,18 +128,18 @@ func keyOf(s *protocol.Segment) Key {
 	return Key{Log: s.Log, Label: s.Label, SegStart: s.SegStart, First: s.First}
 }
 
-// Look reports whether the key stands for a look at the store.
-func (k *Key) Look() bool { return k.Label == 0 }
+// IsListing reports whether the key stands for a listing.
+func (k *Key) IsListing() bool { return k.Label == 0 }
 
-// Job is one task at the object store: to archive Segment or, if Key.Look, to find out what the
-// store has of the log above Key.First. Whoever accepts a job must take a view of the shard's store
-// at the same moment, so that records, labels and watermark are one snapshot (A3). Its outcome must
-// be reported to the planner.
+// Job is one object store task. It archives Segment, or lists the log's objects above Key.First if
+// Key.IsListing is true. The caller must take a view of the shard's store when it accepts the job,
+// so that records, labels and watermark are consistent (A3). It must later report the outcome to
+// the planner.
 type Job struct {
 	Key     Key
 	Segment protocol.Segment
-	// Late is the time from which on another node may be writing the same stretch. For a failure
-	// snapshot it is zero.
+	// Late is the time after which another node may be writing the same range. It is zero for a
+	// failure snapshot.
 	Late protocol.Time
 }
 
@@ -144,35 +147,35 @@ type Job struct {
 type Outcome uint8
 
 const (
-	// Done: the object store has answered, or has accepted the object. Report.Objects lists what it
-	// holds.
+	// Done means that the job succeeded. Report.Objects lists the objects found or written.
 	Done Outcome = iota
-	// Untried: the job was not attempted.
+	// Untried means that the job was not attempted.
 	Untried
-	// Stale: the records have changed since the job was planned. They are planned again at once.
+	// Stale means that the records changed after the job was planned. They are replanned
+	// immediately.
 	Stale
-	// Unreachable: the object store does not answer. The job is repeated after a pause, or as soon
-	// as the store answers.
+	// Unreachable means that the object store did not reply. The job is retried after a pause, or
+	// as soon as the store is back.
 	Unreachable
-	// Failed: the job is repeated after a pause.
+	// Failed means that the job hit another error. It is retried after a pause.
 	Failed
-	// Learned: this is not the outcome of a job. Objects lists what another node's pack holds of
-	// the log.
+	// Learned marks a report that has no job. Objects lists the log's ranges in another node's
+	// pack.
 	Learned
 )
 
-// Report says how a job ended and what the object store is now known to hold. A failure may have
-// Objects, too.
+// Report describes how a job ended and which objects are now known to exist. Even a failed job may
+// report Objects.
 type Report struct {
 	Key     Key
 	Outcome Outcome
 	Objects []protocol.ArchivedObject
 }
 
-// World is what a planner has to know about the rest of its node.
+// World describes the rest of the node to a planner.
 type World struct {
-	// Answered counts the node's jobs that the object store has completed. When it rises, stretches
-	// that wait for the store to answer are due again.
+	// Answered counts the node's jobs that the object store has completed. When it rises, ranges
+	// that wait for the store to reply are due again.
 	Answered uint64
 	// Living says which nodes are alive. Sought is called for incarnations that it does not know.
 	Living *protocol.Living

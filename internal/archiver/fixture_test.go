@@ -63,7 +63,7 @@ func (f *fixture) commit(now protocol.Time) {
 	}
 }
 
-// done is the report of a stretch of one record that the store has.
+// done is the report of a range of one record that the store has.
 func done(k Key) Report {
 	return Report{Key: k, Objects: []protocol.ArchivedObject{{Label: k.Label, First: k.First, Last: k.First,
 		CLSN: k.First}}}

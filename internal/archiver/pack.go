@@ -9,26 +9,24 @@ import (
 // Config.PackEvery. It also includes tails that have reached a quarter of their flush age, so that
 // logs that would become due one after another are archived together.
 //
-// A stretch is packed by the node that would otherwise write it: that of rank 0, or that of rank k
-// once k × (PackEvery + Grace) have passed. Before a node packs anything, it reads the packs that
-// other nodes have made since its last round, for all logs at once. So ten thousand stretches cost
-// one listing instead of ten thousand. If only a few stretches remain that another node should have
-// written by then, the node looks for them one by one: a stretch that was alone is an object of its
-// own.
+// The node of rank 0 packs a range. The node of rank k takes over after k × (PackEvery + Grace).
+// Before packing, a node reads the packs that other nodes have written since its last round. So ten
+// thousand ranges cost one listing instead of ten thousand. If only a few overdue ranges remain,
+// the node looks them up individually, because a lone range gets its own object instead of a pack.
 
 const (
-	// packStretches and packBytes bound what one round takes from one shard. If there is more, the
-	// next round follows at once.
-	packStretches = 1 << 15
-	packBytes     = 32 << 20
+	// packRanges and packBytes bound one shard's contribution to a round. If the shard has more,
+	// the next round follows immediately.
+	packRanges = 1 << 15
+	packBytes  = 32 << 20
 	// PackSlice is how many logs a shard visits without a break, and how many reports it should be
 	// given at once. The shard's other work waits that long.
 	PackSlice = 256
-	// packEarly: a stretch may be included once it has reached 1/packEarly of its flush age.
+	// packEarly lets a range join a pack once it has reached 1/packEarly of its flush age.
 	packEarly = 4
 )
 
-// Turn says why a stretch is offered to the packer.
+// Turn says why a range is offered to the packer.
 type Turn uint8
 
 const (
@@ -37,23 +35,23 @@ const (
 	LookForIt             // another node should have written it, and still has time to pack it
 )
 
-// Offer is a stretch for the packer. The planner leaves it alone until its outcome is reported.
+// Offer is a range for the packer. The planner leaves it alone until its outcome is reported.
 type Offer struct {
 	Key     Key
 	Segment protocol.Segment
 	Turn    Turn
 }
 
-// packing is the state of a Gather that is under way.
+// packing is the state of a Gather that is in progress.
 type packing struct {
 	logs  []protocol.LogID // still to be visited
 	count int
 	bytes uint64
-	full  bool // the shard has no room: also offer stretches that are not due
+	full  bool // the shard has no space: also offer ranges that are not due
 }
 
-// Gather starts to collect the stretches that may be packed; GatherSome returns them. full means
-// that the shard has no room.
+// Gather starts a search for ranges to pack, and GatherSome returns them. full means that the shard
+// is out of disk space.
 func (p *Planner) Gather(full bool) {
 	p.packing = &packing{full: full, logs: make([]protocol.LogID, len(p.order))}
 	for i, l := range p.order {
@@ -64,7 +62,7 @@ func (p *Planner) Gather(full bool) {
 // Gathering reports whether GatherSome has more to return.
 func (p *Planner) Gathering() bool { return p.packing != nil }
 
-// GatherSome visits up to PackSlice logs and returns their stretches for the packer. As with a Job,
+// GatherSome visits up to PackSlice logs and returns their ranges for the packer. As with a Job,
 // the caller must take a view of the store at the same moment. more means that the round's limits
 // were reached before all logs were visited, so another round should follow.
 func (p *Planner) GatherSome(now protocol.Time) (offers []Offer, more bool) {
@@ -73,7 +71,7 @@ func (p *Planner) GatherSome(now protocol.Time) (offers []Offer, more bool) {
 		if len(g.logs) == 0 {
 			break
 		}
-		if g.count >= packStretches || g.bytes >= packBytes {
+		if g.count >= packRanges || g.bytes >= packBytes {
 			g.logs, more = nil, true
 			break
 		}
@@ -89,12 +87,12 @@ func (p *Planner) GatherSome(now protocol.Time) (offers []Offer, more bool) {
 	return offers, more
 }
 
-// offer appends the stretches of one log that may be packed.
+// offer appends the ranges of one log that may be packed.
 func (p *Planner) offer(now protocol.Time, l *logPlan, offers []Offer) []Offer {
 	g := p.packing
 	p.shard.FlushableOf(l.log, now, func(s protocol.Segment) {
 		key := keyOf(&s)
-		e := l.stretches[key]
+		e := l.ranges[key]
 		if e == nil || e.busy || now < e.next || len(e.objects) > 0 {
 			return
 		}
@@ -125,25 +123,24 @@ func (p *Planner) offer(now protocol.Time, l *logPlan, offers []Offer) []Offer {
 	return offers
 }
 
-// packable reports whether a stretch may be packed if it is short: this node has all of it, and all
-// of it is committed.
+// packable reports whether a range has no holes on this node and is fully committed.
 func packable(s *protocol.Segment) bool { return !s.Holed && s.CLSN >= s.Last }
 
-// short reports whether a stretch is short enough to be packed. What counts is the segment up to the
-// stretch's end, and not the stretch alone. This node may have packed the beginning of the segment
-// earlier, and others may not know that yet. To them the segment is long, and they write it a grace
-// after its end. If this node left a short rest to its packer, the store would get the rest twice.
+// short reports whether a range is short enough to pack. It measures from the start of the segment,
+// not the start of the range. Other nodes may not know that this node has already packed the
+// beginning. They see a long segment and write it one grace period after it ends. If this node also
+// packed the short remainder, that remainder would be archived twice.
 func (p *Planner) short(s *protocol.Segment) (bool, error) {
 	_, end, err := p.shard.RangeBytes(*s)
 	return end <= min(s.Limit/p.cfg.PackShare, packLimit), err
 }
 
-// learned handles a report of what another node's pack holds of a log.
+// learned handles a report of a log's ranges in another node's pack.
 func (p *Planner) learned(now protocol.Time, r *Report) {
 	p.union = append(p.union[:0], r.Objects...)
 	if l := p.logs[r.Key.Log]; l != nil {
-		for k, e := range l.stretches {
-			// The object is kept with the stretch that it belongs to, in case records below it are
+		for k, e := range l.ranges {
+			// The object is kept with the range that it belongs to, in case records below it are
 			// not archived yet.
 			for _, o := range r.Objects {
 				if o.Label == k.Label && o.First <= k.First && k.First <= o.Last {
@@ -152,14 +149,14 @@ func (p *Planner) learned(now protocol.Time, r *Report) {
 			}
 			p.union = append(p.union, e.objects...)
 		}
-		p.lookAt(r.Key.Log, now)
+		p.scheduleVisit(r.Key.Log, now)
 	}
 	p.archived(now, r.Key.Log)
 }
 
-// Rounds schedules the packer's rounds. A round begins when there is something to pack, and at
-// least Every after the last one. It begins earlier if the last round was too small for everything
-// or failed, or if a shard has no room.
+// Rounds schedules the packer's rounds. Rounds run only when there is something to pack, and are
+// normally at least Every apart. A round starts sooner if the previous one failed or left work
+// over, or if a shard is out of disk space.
 type Rounds struct {
 	Every   protocol.Time
 	next    protocol.Time // not before
@@ -170,7 +167,7 @@ type Rounds struct {
 // Want requests a round at the next regular time.
 func (r *Rounds) Want() { r.wanted = true }
 
-// Hurry requests a round at once, because a shard has no room: what is archived can be dropped.
+// Hurry requests an immediate round, so that a full shard can drop the archived records.
 func (r *Rounds) Hurry() { r.hurried = true }
 
 // Next returns the time at which the next round begins.
@@ -184,7 +181,7 @@ func (r *Rounds) Next() protocol.Time {
 	return never
 }
 
-// Begin notes that a round begins. What becomes due from now on may need another round.
+// Begin notes the start of a round. Ranges that become due later may need another round.
 func (r *Rounds) Begin() { r.wanted, r.hurried = false, false }
 
 // End notes that the round is over. more means that there was too much for one round. A pause that

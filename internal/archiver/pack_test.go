@@ -35,7 +35,7 @@ func TestRounds(t *testing.T) {
 	round(111*second, false, 30*second)
 	next("a failure", 141*second)
 	r.Begin()
-	r.Want() // too late for the round under way
+	r.Want() // too late for the round in progress
 	r.Hurry()
 	r.End(150*second, false, 0)
 	next("a shard that became full during a round", 0)
@@ -46,7 +46,7 @@ func TestRounds(t *testing.T) {
 
 // The rest of a segment whose beginning was packed is left to the packer only if the whole segment
 // is short. Nodes that do not know of the pack decide by the whole: they take a long segment over
-// after a grace, and the packer's round, which comes later, used to write the rest again.
+// after a grace period, and the packer's round, which comes later, used to write the rest again.
 func TestRestOfALongSegmentIsNotPacked(t *testing.T) {
 	const log, limit = 1, 1 << 20 / 16 // PackShare of the fixture's segments
 	for _, c := range []struct {

@@ -16,19 +16,19 @@ type Planner struct {
 	logs     map[protocol.LogID]*logPlan
 	order    []*logPlan // the values of logs, in an order that depends only on the inputs
 	queue    dueQueue
-	outages  map[protocol.LogID]bool // logs with a stretch that waits for the store to answer
-	pending  int                     // stretches of all logs
-	looks    uint64                  // visits to logs so far
+	outages  map[protocol.LogID]bool // logs with a range that waits for the store to reply
+	pending  int                     // ranges of all logs
+	visits   uint64                  // visits to logs so far
 	answered uint64                  // World.Answered of the last tick
-	others   handover
+	others   backoff
 	union    []protocol.ArchivedObject // buffer for archived
 
-	// State of the call under way.
+	// State of the call in progress.
 	now      protocol.Time
 	world    World
-	take     func(Job) bool
+	dispatch func(Job) bool
 	wantPack bool
-	look     look
+	visit    logVisit
 	// Callbacks for the shard. They are created once, so that a tick in which nothing is due
 	// allocates nothing.
 	onTouched    func(protocol.LogID)
@@ -37,7 +37,7 @@ type Planner struct {
 	onUnknown    func(protocol.Incarnation)
 	onEndangered func(protocol.LogID, int, protocol.LSN, uint64)
 
-	packing *packing // nil unless the packer waits for stretches
+	packing *packing // nil unless the packer waits for ranges
 
 	snaps     map[protocol.LogID]*snapshot
 	watch     protocol.Time // when failure snapshots are planned next
@@ -45,8 +45,8 @@ type Planner struct {
 	snapshots uint64 // that were completed
 }
 
-// stretch is the planner's state of a range of records that is not archived yet.
-type stretch struct {
+// rangeState is the planner's state of a range of records that is not archived yet.
+type rangeState struct {
 	round    uint64        // the last visit that saw it
 	seen     protocol.Time // when it was first seen
 	complete protocol.Time // when it was first seen complete; 0: not yet
@@ -54,33 +54,33 @@ type stretch struct {
 	rank     int           // of this node among those that may archive it
 	packed   bool          // it is left to the packer
 	failures int
-	outage   bool // the last job failed because the store did not answer
-	busy     bool // a job is under way
-	// objects lists what the store holds of the stretch. They are kept until the stretches below
+	outage   bool // the last job failed because the store did not reply
+	busy     bool // a job is in progress
+	// objects lists what the store holds of the range. They are kept until the ranges below
 	// are archived, perhaps by other nodes: archived-through may only rise without holes.
 	objects []protocol.ArchivedObject
 }
 
 // logPlan is a log that was touched or has something to archive.
 type logPlan struct {
-	log       protocol.LogID
-	stretches map[Key]*stretch
-	due       protocol.Time // when to visit it
-	place     int           // index in Planner.queue, or -1
-	index     int           // index in Planner.order
+	log    protocol.LogID
+	ranges map[Key]*rangeState
+	due    protocol.Time // when to visit it
+	place  int           // index in Planner.queue, or -1
+	index  int           // index in Planner.order
 }
 
 // New returns the planner of a shard.
 func New(cfg Config, shard Shard) *Planner {
 	p := &Planner{cfg: cfg.filled(), shard: shard}
 	p.logs, p.outages = make(map[protocol.LogID]*logPlan), make(map[protocol.LogID]bool)
-	p.onTouched = func(log protocol.LogID) { p.lookAt(log, p.now) }
+	p.onTouched = func(log protocol.LogID) { p.scheduleVisit(log, p.now) }
 	p.onSegment, p.onBehind, p.onEndangered = p.segment, p.behind, p.endangered
 	p.onUnknown = func(inc protocol.Incarnation) { p.world.Sought(inc, p.now) }
 	return p
 }
 
-// Pending returns how many stretches are to be archived, now or later.
+// Pending returns how many ranges are to be archived, now or later.
 func (p *Planner) Pending() int { return p.pending }
 
 // Snapshots returns how many failure snapshots were completed.
@@ -116,8 +116,8 @@ func (q *dueQueue) Pop() any {
 	return l
 }
 
-// lookAt schedules a visit to a log no later than due.
-func (p *Planner) lookAt(log protocol.LogID, due protocol.Time) {
+// scheduleVisit schedules a visit to a log no later than due.
+func (p *Planner) scheduleVisit(log protocol.LogID, due protocol.Time) {
 	l := p.logs[log]
 	switch {
 	case l == nil:
@@ -142,11 +142,10 @@ func (p *Planner) forget(l *logPlan) {
 	delete(p.logs, l.log)
 }
 
-// Tick passes the jobs that are due to take, which returns false if the workers have enough to do.
-// Jobs that are not taken are offered again with the next tick. wantPack means that the packer
-// should soon make a round.
-func (p *Planner) Tick(now protocol.Time, w World, take func(Job) bool) (wantPack bool) {
-	p.now, p.world, p.take, p.wantPack = now, w, take, false
+// Tick passes each due job to dispatch, which returns false if the workers are busy. The next tick
+// offers refused jobs again. wantPack means that the packer should run a round soon.
+func (p *Planner) Tick(now protocol.Time, w World, dispatch func(Job) bool) (wantPack bool) {
+	p.now, p.world, p.dispatch, p.wantPack = now, w, dispatch, false
 	if w.Answered != p.answered {
 		p.answered = w.Answered
 		p.endOutages()
@@ -155,10 +154,10 @@ func (p *Planner) Tick(now protocol.Time, w World, take func(Job) bool) (wantPac
 	for len(p.queue) > 0 && p.queue[0].due <= now {
 		l := heap.Pop(&p.queue).(*logPlan)
 		due := l.due
-		if !p.lookInto(l) {
-			// The workers have enough to do. The logs that have waited longest come first in the
+		if !p.visitLog(l) {
+			// The workers are busy. The logs that have waited longest come first in the
 			// next tick.
-			p.lookAt(l.log, due)
+			p.scheduleVisit(l.log, due)
 			break
 		}
 	}
@@ -166,63 +165,65 @@ func (p *Planner) Tick(now protocol.Time, w World, take func(Job) bool) (wantPac
 	return p.wantPack
 }
 
-// endOutages makes the stretches due that wait for the store to answer.
+// endOutages reschedules the ranges that were waiting for the store to come back.
 func (p *Planner) endOutages() {
 	for log := range p.outages {
 		l := p.logs[log]
 		if l == nil {
 			continue
 		}
-		for _, e := range l.stretches {
+		for _, e := range l.ranges {
 			if e.outage {
 				e.outage, e.next = false, min(e.next, p.now)
 			}
 		}
-		p.lookAt(log, p.now)
+		p.scheduleVisit(log, p.now)
 	}
 	clear(p.outages)
 }
 
-// look is a visit to one log.
-type look struct {
+// logVisit holds the state of a visit to one log.
+type logVisit struct {
 	log     *logPlan
 	next    protocol.Time // the next visit
 	perRank protocol.Time // how long each rank leaves a segment to the one before
-	refused bool          // a job was not taken
+	refused bool          // a job was refused
 }
 
-// lookInto visits one log, which must not be in the queue. It gives out the jobs that are due and
-// queues the log for the next visit. It returns false if a job was not taken; then the log is not
-// queued.
-func (p *Planner) lookInto(l *logPlan) (taken bool) {
-	p.looks++
-	p.pending -= len(l.stretches)
+// visitLog visits one log, which must not be in the queue. It dispatches the due jobs and schedules
+// the next visit. If a job is refused, it returns false and does not queue the log.
+func (p *Planner) visitLog(l *logPlan) (taken bool) {
+	p.visits++
+	p.pending -= len(l.ranges)
 	pending := protocol.Time(0)
-	for _, e := range l.stretches {
+	for _, e := range l.ranges {
 		if e.complete != 0 && e.rank == 0 && len(e.objects) == 0 && !e.packed {
 			pending = max(pending, p.now-e.complete)
 		}
 	}
-	p.look = look{log: l, next: never, perRank: p.others.wait(p.cfg.Grace, pending)}
+	p.visit = logVisit{log: l, next: never, perRank: p.others.wait(p.cfg.Grace, pending)}
 	p.shard.FlushableOf(l.log, p.now, p.onSegment)
 	p.shard.BehindOf(l.log, p.onBehind)
-	for k, e := range l.stretches {
-		if e.round != p.looks && !e.busy {
-			delete(l.stretches, k) // it is archived, or void
+	for k, e := range l.ranges {
+		if e.round != p.visits && !e.busy {
+			delete(l.ranges, k) // it is archived, or void
 		}
 	}
-	p.pending += len(l.stretches)
+	p.pending += len(l.ranges)
 	switch {
-	case p.look.refused:
-	case p.look.next < never:
-		p.lookAt(l.log, p.look.next)
-	case len(l.stretches) == 0:
+	case p.visit.refused:
+	case p.visit.next < never:
+		p.scheduleVisit(l.log, p.visit.next)
+	case len(l.ranges) == 0:
 		p.forget(l)
 	}
-	return !p.look.refused
+	return !p.visit.refused
 }
 
-// segment plans one stretch of the log that is being visited.
+// segment plans one range of the log being visited. The range becomes due when its segment is
+// complete or reaches the flush age, plus a delay for this node's rank. A short range then goes to
+// the packer. A range with holes waits longer, because another node may have all of it. Any other
+// range becomes a job, which checks the store first if another node may have written the range.
 func (p *Planner) segment(s protocol.Segment) {
 	now, grace := p.now, p.cfg.Grace
 	if protocol.Mutated(p.cfg.Rules.NoRanks) {
@@ -234,14 +235,14 @@ func (p *Planner) segment(s protocol.Segment) {
 		e.complete = now
 	}
 	e.rank = s.Rank
-	wait := p.look.perRank * protocol.Time(s.Rank)
+	wait := p.visit.perRank * protocol.Time(s.Rank)
 	due := never
 	switch {
 	case s.Complete:
 		due = e.complete + wait
 	case s.FlushAge > 0:
 		// A live writer completes an old segment itself, which makes it due above. The extra grace
-		// gives the writer time to do so. The log's oldest record may be older than this stretch:
+		// gives the writer time to do so. The log's oldest record may be older than this range:
 		// it may lie in another node's pack, of which this node learns later.
 		due = max(now-s.Age, e.seen) + s.FlushAge + grace + wait
 	}
@@ -251,7 +252,7 @@ func (p *Planner) segment(s protocol.Segment) {
 		if short, err = p.short(&s); err != nil && now < due+grace {
 			// Most likely a record of this batch, which the store will have at the next visit. If
 			// the error persists, a worker will report it.
-			p.look.next = min(p.look.next, now+p.cfg.Retry)
+			p.visit.next = min(p.visit.next, now+p.cfg.Retry)
 			return
 		}
 	}
@@ -265,34 +266,33 @@ func (p *Planner) segment(s protocol.Segment) {
 		// wrote its parts around the holes, these objects would be redundant. The other node may
 		// also have left the segment to its packer, whose rounds are far apart; this node learns
 		// from its own rounds what others have packed.
-		due = max(due, e.complete+maxHandover*grace)
+		due = max(due, e.complete+maxBackoff*grace)
 		if short {
 			due = max(due, e.complete+protocol.Time(s.Rank)*(grace+p.cfg.PackEvery))
 			p.leaveToPacker()
 		}
 	}
-	// The end of a segment that is complete when it is first seen: this node has just learned that the
-	// part before it is archived. The others may have known for long, and have written the rest.
+	// If the rest of a segment is already complete when first seen, this node has only just learned
+	// that the beginning is archived. Other nodes may have written the rest long ago.
 	learned := s.First > s.SegStart && e.complete == e.seen
 	if !s.Complete || learned || len(e.objects) > 0 {
 		s.Rank = max(s.Rank, 1) // the store may have the segment already, so check before writing
 	}
-	// The next node takes over a complete segment after a grace, and it may take a while until a
-	// worker starts and has read the records.
+	// The next node takes over a complete segment after a grace period, and it may take a while
+	// until a worker starts and has read the records.
 	p.plan(e, due, Job{Key: key, Segment: s, Late: due + grace/2})
 }
 
 // leaveToPacker requests a round of the packer. The shard then learns what other nodes have packed,
-// and offers its own stretches (Gather).
+// and offers its own ranges (Gather).
 func (p *Planner) leaveToPacker() {
 	p.wantPack = true
-	p.look.next = min(p.look.next, p.now+p.cfg.PackEvery)
+	p.visit.next = min(p.visit.next, p.now+p.cfg.PackEvery)
 }
 
-// behind plans a look at the store for a log whose next record to be archived is not on this node:
-// another node's object may close the gap. A node that holds nothing of a log looks at once. As
-// long as it does not know archived-through, the next open would wait for records that are already
-// archived (P6).
+// behind plans a listing for a log whose next unarchived record is missing on this node. Another
+// node's object may close the gap. A node with no records of the log lists immediately. Until it
+// learns archived-through, an open would wait for records that are already archived (P6).
 func (p *Planner) behind(log protocol.LogID, archived protocol.LSN, blank bool) {
 	key := Key{Log: log, First: archived}
 	e := p.seen(key)
@@ -303,37 +303,37 @@ func (p *Planner) behind(log protocol.LogID, archived protocol.LSN, blank bool) 
 	p.plan(e, due, Job{Key: key})
 }
 
-// seen returns the state of a stretch of the log that is being visited.
-func (p *Planner) seen(k Key) *stretch {
-	l := p.look.log
-	e := l.stretches[k]
+// seen returns the state of a range of the log that is being visited.
+func (p *Planner) seen(k Key) *rangeState {
+	l := p.visit.log
+	e := l.ranges[k]
 	if e == nil {
-		e = &stretch{seen: p.now}
-		if l.stretches == nil {
-			l.stretches = make(map[Key]*stretch)
+		e = &rangeState{seen: p.now}
+		if l.ranges == nil {
+			l.ranges = make(map[Key]*rangeState)
 		}
-		l.stretches[k] = e
+		l.ranges[k] = e
 	}
-	e.round = p.looks
+	e.round = p.visits
 	return e
 }
 
-// plan gives out a job if it is due, and otherwise notes the time.
-func (p *Planner) plan(e *stretch, due protocol.Time, j Job) {
+// plan dispatches a job if it is due, and otherwise notes the time.
+func (p *Planner) plan(e *rangeState, due protocol.Time, j Job) {
 	if e.busy { // the log is visited again when the job is reported
 		return
 	}
 	switch due = max(due, e.next); {
 	case due > p.now:
-		p.look.next = min(p.look.next, due)
-	case p.take(j):
+		p.visit.next = min(p.visit.next, due)
+	case p.dispatch(j):
 		e.busy = true
 	default:
-		p.look.refused = true
+		p.visit.refused = true
 	}
 }
 
-// Reported adds the outcome of a job, or what was learned from a pack, to the shard's batch.
+// Reported adds a job's outcome, or the contents of another node's pack, to the shard's batch.
 func (p *Planner) Reported(now protocol.Time, r Report) {
 	switch {
 	case r.Outcome == Learned:
@@ -343,21 +343,21 @@ func (p *Planner) Reported(now protocol.Time, r Report) {
 		p.snapshotReported(now, &r)
 		return
 	}
-	l, e := p.logs[r.Key.Log], (*stretch)(nil)
+	l, e := p.logs[r.Key.Log], (*rangeState)(nil)
 	if l != nil {
-		e = l.stretches[r.Key]
+		e = l.ranges[r.Key]
 	}
 	if e == nil {
-		e = &stretch{}
+		e = &rangeState{}
 	}
 	p.ended(now, e, &r)
-	p.lookAt(r.Key.Log, now)
+	p.scheduleVisit(r.Key.Log, now)
 	if len(r.Objects) == 0 {
 		return
 	}
 	p.union = append(p.union[:0], r.Objects...)
 	if l != nil {
-		for k, e := range l.stretches {
+		for k, e := range l.ranges {
 			if k != r.Key {
 				p.union = append(p.union, e.objects...)
 			}
@@ -366,8 +366,8 @@ func (p *Planner) Reported(now protocol.Time, r Report) {
 	p.archived(now, r.Key.Log)
 }
 
-// ended notes the outcome of a stretch's job, and when the next job may start.
-func (p *Planner) ended(now protocol.Time, e *stretch, r *Report) {
+// ended notes the outcome of a range's job, and when the next job may start.
+func (p *Planner) ended(now protocol.Time, e *rangeState, r *Report) {
 	e.busy = false
 	first := len(e.objects) == 0
 	if len(r.Objects) > 0 {
@@ -375,20 +375,20 @@ func (p *Planner) ended(now protocol.Time, e *stretch, r *Report) {
 	}
 	switch {
 	case r.Outcome == Untried: // the packer asks again
-	case r.Outcome == Done && r.Key.Look():
+	case r.Outcome == Done && r.Key.IsListing():
 		// If a gap remains, another node may be about to close it: look again, at growing
 		// intervals.
 		e.next = now + min(p.cfg.Recheck, patience*p.cfg.Grace<<min(e.failures, 16))
 		e.failures++
 	case r.Outcome == Done:
-		// A packed stretch has waited for the packer's round, so it says nothing about the store's
+		// A packed range has waited for the packer's round, so it says nothing about the store's
 		// speed.
 		if first && e.complete != 0 && e.rank == 0 && len(r.Objects) > 0 && !e.packed {
-			p.others.took(p.cfg.Grace, now-e.complete)
+			p.others.observe(p.cfg.Grace, now-e.complete)
 		}
 		e.failures, e.next = 0, now+p.cfg.Recheck
 	case r.Outcome == Stale:
-		e.next = now // the plan is old: another is made
+		e.next = now // replan immediately
 	default:
 		e.next = now + p.cfg.pause(e.failures)
 		e.failures++
@@ -398,7 +398,8 @@ func (p *Planner) ended(now protocol.Time, e *stretch, r *Report) {
 	}
 }
 
-// archived passes p.union to the shard, sorted, because it was collected from maps.
+// archived sorts p.union and passes it to the shard. Sorting hides the random order of map
+// iteration.
 func (p *Planner) archived(now protocol.Time, log protocol.LogID) {
 	slices.SortFunc(p.union, func(a, b protocol.ArchivedObject) int {
 		return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Label, b.Label),

@@ -22,14 +22,14 @@ func TestIdleLogsCostNothingUntilTheyAreDue(t *testing.T) {
 	}
 	f.commit(1)
 	f.tick(2)
-	if f.looks != logs || f.Pending() != logs {
-		t.Fatalf("%d looks at %d new logs, %d stretches to come", f.looks, logs, f.Pending())
+	if f.visits != logs || f.Pending() != logs {
+		t.Fatalf("%d looks at %d new logs, %d stretches to come", f.visits, logs, f.Pending())
 	}
 	for now := protocol.Time(3); now < age; now += age / 1000 {
 		f.tick(now)
 	}
-	if f.looks != logs || len(f.jobs) != 0 {
-		t.Fatalf("%d looks at idle logs, %d jobs", f.looks-logs, len(f.jobs))
+	if f.visits != logs || len(f.jobs) != 0 {
+		t.Fatalf("%d looks at idle logs, %d jobs", f.visits-logs, len(f.jobs))
 	}
 	times := make(map[protocol.LogID]int)
 	now := age + 3*second
@@ -48,8 +48,8 @@ func TestIdleLogsCostNothingUntilTheyAreDue(t *testing.T) {
 			t.Fatalf("log %v: %d jobs, archived through %d", id, times[id], l.ArchivedThrough)
 		}
 	}
-	if f.looks > 4*logs {
-		t.Fatalf("%d looks at %d logs", f.looks, logs)
+	if f.visits > 4*logs {
+		t.Fatalf("%d looks at %d logs", f.visits, logs)
 	}
 	if f.Pending() != 0 || !f.Idle() || len(f.queue) != 0 || len(f.order) != 0 {
 		t.Fatalf("with all archived the planner has %d stretches, %d logs, %d queued", f.Pending(), len(f.logs),
@@ -66,16 +66,16 @@ func TestLookingAllocatesNothing(t *testing.T) {
 	w.committed(1, 0)
 	f.commit(1)
 	f.tick(2)
-	now, before := protocol.Time(3), f.looks
+	now, before := protocol.Time(3), f.visits
 	world := World{Sought: func(protocol.Incarnation, protocol.Time) {}}
-	take := func(Job) bool { return true }
+	dispatch := func(Job) bool { return true }
 	allocs := testing.AllocsPerRun(100, func() {
 		now += second
-		f.lookAt(1, now)
-		f.Tick(now, world, take)
+		f.scheduleVisit(1, now)
+		f.Tick(now, world, dispatch)
 	})
-	if allocs > 0 || f.looks-before < 100 {
-		t.Errorf("%v allocations in each of %d looks", allocs, f.looks-before)
+	if allocs > 0 || f.visits-before < 100 {
+		t.Errorf("%v allocations in each of %d looks", allocs, f.visits-before)
 	}
 }
 

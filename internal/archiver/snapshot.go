@@ -6,24 +6,25 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Failure snapshots (P12, paper 4.3). When N − Qw other nodes of a log are down, each remaining
-// node writes its part of the log's tail to the object store, up to the highest LSN that it held
-// when it noticed; later records have their quorum among the nodes that are up. The node that comes
-// first by hash writes at once. Each following node waits for one more grace and writes only what
-// the others' objects lack, because a single node's tail may be incomplete (H7). Nothing waits for
-// a snapshot or relies on one: it only limits what the loss of another disk would cost.
+// Failure snapshots (P12, paper 4.3). When N − Qw nodes of a log are down, each remaining node
+// writes its part of the log's tail to the object store. It stops at the highest LSN that it stored
+// when it noticed the failure. Later records have a full quorum among the running nodes.
+//
+// The first node by hash writes immediately. Its tail may be incomplete (H7), so each following
+// node waits one more grace period and adds any missing records. Nothing waits for a snapshot or
+// relies on one. It only limits the damage if another disk fails.
 
 // snapshot is the state of one log's failure snapshot.
 type snapshot struct {
 	down     uint64        // identifies the set of nodes that are down; another set needs another snapshot
 	rank     int           // of this node among those that are up
-	limit    protocol.LSN  // highest LSN held when the failure was noticed
+	limit    protocol.LSN  // highest LSN stored when the failure was noticed
 	seen     protocol.Time // when it was noticed
 	next     protocol.Time // not before
-	running  int           // jobs under way
+	running  int           // jobs in progress
 	failures int
 	failed   bool // one of the current jobs failed
-	refused  bool // a job was not taken, because the workers have enough to do
+	refused  bool // a job was refused, because the workers are busy
 	stale    bool // the records of one job have changed since it was planned
 	wrote    bool // there was something to write
 	done     bool
@@ -33,7 +34,7 @@ type snapshot struct {
 	listed  bool // still endangered
 }
 
-// planSnapshots gives out the jobs of the failure snapshots that are due.
+// planSnapshots dispatches the jobs of the failure snapshots that are due.
 func (p *Planner) planSnapshots() {
 	now := p.now
 	if now < p.watch {
@@ -74,7 +75,7 @@ func (p *Planner) endangered(log protocol.LogID, rank int, limit protocol.LSN, d
 	}
 }
 
-// snapshotOf gives out the jobs of one log's snapshot.
+// snapshotOf dispatches the jobs of one log's snapshot.
 func (p *Planner) snapshotOf(now protocol.Time, log protocol.LogID) {
 	s := p.snaps[log]
 	s.failed, s.stale, s.refused = false, false, false
@@ -85,7 +86,7 @@ func (p *Planner) snapshotOf(now protocol.Time, log protocol.LogID) {
 		seg.Rank = min(s.rank+s.failures, 1)
 		key := keyOf(&seg)
 		key.Snapshot = true
-		if p.take(Job{Key: key, Segment: seg}) {
+		if p.dispatch(Job{Key: key, Segment: seg}) {
 			s.running++
 			s.wrote = true
 		} else {
@@ -129,7 +130,7 @@ func (p *Planner) snapshotEnded(now protocol.Time, s *snapshot) {
 			p.snapshots++
 		}
 	case s.stale:
-		// The records have been archived or voided in the meantime. What is left is planned again.
+		// Some records were archived or voided in the meantime. The rest are planned again.
 	default:
 		s.next = now + p.cfg.pause(s.failures)
 		s.failures++

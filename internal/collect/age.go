@@ -9,19 +9,20 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Ages. Retention deletes data for good, so its idea of time must not depend on a wall clock,
-// neither the node's nor the store's: others set both, and both have been off by years. What a node
-// can know for certain is for how long it has observed something, by its monotonic clock.
+// Retention deletes data permanently, so it must not trust the wall clock of the node or the store.
+// Both are set externally, and both have been off by years. A node can be sure only of how long it
+// has observed something on its monotonic clock.
 //
-// So for each log with a retention age, a node remembers a few sightings: "at this time the log was
-// archived through this LSN". They are stored as ages: "archived through LSN 500 for at least 90
-// minutes". Such a statement remains true whatever happens to the node, its clock or its disk, and
-// even if a second process continues from the same object. A process that starts continues from the
-// ages that it reads. It misses the time during which it was down, but the log's other nodes have
-// counted that time. If all nodes are down, no time passes for retention.
+// So a node keeps a few sightings for each log with a retention age. A sighting records how far the
+// log was archived at some time. It is stored as an age, such as "archived through LSN 500 for at
+// least 90 minutes". That statement stays true whatever happens to the node, its clock or its disk.
+// It also stays true if a second process continues from the same object.
+//
+// A restarted node continues from the stored ages. It misses its own downtime, but the log's other
+// nodes have counted that time. While all nodes are down, records do not age.
 
-// sightings is how many sightings a retention age is divided into. So records are deleted up to a
-// sixteenth of the age later than necessary.
+// sightings is the number of sightings per retention age. Records are therefore deleted up to a
+// sixteenth of that age late.
 const sightings = 16
 
 // sighting says that a log was archived through an LSN at a point in time.
@@ -56,8 +57,8 @@ func (a ages) saw(log protocol.LogID, through protocol.LSN, age, now time.Durati
 // agesVersion is the version of the stored format.
 const agesVersion = 1
 
-// maxAge is the highest plausible age in milliseconds, more than a century. A higher one is taken
-// for damage.
+// maxAge is the highest plausible age in milliseconds, more than a century. A higher value
+// indicates corruption.
 const maxAge = 1 << 42
 
 type agesJSON struct {
@@ -79,8 +80,7 @@ func (a ages) encode(now time.Duration) ([]byte, error) {
 	return json.Marshal(j)
 }
 
-// decodeAges returns the ages that b held at the time now. Ages that cannot be read start again
-// from zero.
+// decodeAges decodes the ages in b relative to now. Unreadable ages restart from zero.
 func decodeAges(b []byte, now time.Duration) ages {
 	a := make(ages)
 	var j agesJSON

@@ -78,7 +78,8 @@ func TestAgesThatCannotBeRead(t *testing.T) {
 func TestRetentionByAgeAcrossRestarts(t *testing.T) {
 	p := newPlace(t, Rules{})
 	age := meta.Retention{Age: 10 * time.Hour}
-	if _, err := p.cat.SetOptions(t.Context(), "orders", p.log.ID, func(o *meta.Options) { o.Retention = age }); err != nil {
+	if _, err := p.cat.SetOptions(t.Context(), "orders", p.log.ID,
+		func(o *meta.Options) { o.Retention = age }); err != nil {
 		t.Fatal(err)
 	}
 	round := uint64(0)

@@ -1,13 +1,16 @@
-// Package collect removes what the archive need not keep (A5): retention moves a log's trim point in its record, then objects below
-// the trim point, and all objects of deleted logs, are deleted. In that order: reversed, a reader between the two would call
-// trimmed records lost.
+// Package collect garbage-collects the archive (A5). First, retention raises the trim point in a
+// log's metadata. Then the collector deletes the objects below that point. In the opposite order, a
+// reader could report trimmed records as lost. The collector also removes all objects of deleted
+// logs.
 //
-// Any process may collect any log at any time, and two at once do no harm: a trim point only rises, and to delete what is gone is
-// no error. So nobody is elected; the nodes of a log take turns by the clock, and one that is down only makes its turns fall
-// out. A stalled flusher may create an object again after its deletion (A4); it holds nothing that any reader would be shown,
-// and a later round deletes it.
+// Any process may collect any log at any time. Concurrent collection is harmless, because trim
+// points only rise and deletion is idempotent. So there is no leader. The nodes of a log take turns
+// by the clock, and a node that is down simply misses its turns.
 //
-// Nodes drive it by the wall clock, the simulator by its own.
+// A stalled flusher may recreate a deleted object (A4). Readers never see that object's records,
+// and a later round deletes it again.
+//
+// Nodes schedule rounds by the wall clock, and the simulator uses its simulated clock.
 package collect
 
 import (
@@ -26,55 +29,56 @@ const (
 	defaultOrphans  = 128
 )
 
-// all is a trim point above every record: that of a deleted log.
+// all is the trim point of a deleted log. It is above every record.
 const all = protocol.MaxLSN + 1
 
-// Config of a Collector. The functions are required.
+// Config configures a Collector. All function fields are required.
 type Config struct {
-	Incarnation protocol.Incarnation // whose turns these are
+	Incarnation protocol.Incarnation // determines which rounds are this node's turn
 	Catalog     *meta.Catalog
 	Archive     *archive.Archive
 	// Elapsed is the monotonic clock of this process. Retention by age depends on it alone; see
 	// ages.
 	Elapsed func() time.Duration
-	// Settled is how long the store must have had an object before another one is deleted because of it. No listing may lag by as
-	// much.
+	// Settled is how old an object must be before the objects that it replaces are deleted. It must
+	// exceed the lag of the store's listings.
 	Settled time.Duration
 	// Notes stores the ages that this node knows.
 	Notes *meta.Notes
-	// Bound bounds the work on one log in one round; the next round goes on.
+	// Bound limits the time spent on one log in one round. The next round continues the work.
 	Bound func(context.Context) (context.Context, context.CancelFunc)
 	// Forget drops the state of a log that does not exist, or that is deleted and collected.
 	Forget func(Known)
-	// Deleted drops what a shard holds of a log that is deleted. It may not have heard of that, and would archive what it holds, and hold
-	// it, for ever.
+	// Deleted tells a shard to drop a deleted log. A shard that missed the deletion would otherwise
+	// keep archiving and storing the log's records forever.
 	Deleted func(Known)
-	// FlushAge tells a shard the flush age that the log's record has, if the shard knows another.
+	// FlushAge is called when the flush age in a log's metadata differs from the shard's value.
 	FlushAge func(k Known, ms uint32)
-	// Failed is told what could not be finished, and will be tried again.
+	// Failed is called for each error. A later round retries the work.
 	Failed func(protocol.LogID, error)
-	// Thorough is how many rounds apart a log is listed although its trim point has not moved: for what stalled
-	// flushers left, and for records that were archived twice. It should
-	// be a prime, so that it is the turn of each of the log's nodes; zero is 61.
+	// Thorough is the number of rounds between listings of a log whose trim point has not moved.
+	// These listings find duplicates and objects left by stalled flushers. Use a prime, so that the
+	// work rotates among the log's nodes. Default 61.
 	Thorough uint64
-	// Orphans is how many rounds apart a node lists all logs of the archive, for those of deleted logs that no node knows any
-	// more; zero is 128.
+	// Orphans is the number of rounds between listings of all archived logs. These listings find
+	// deleted logs that every node has forgotten. Default 128.
 	Orphans uint64
-	// Rules are broken by the simulator alone.
+	// Rules enables deliberate bugs. Only the simulator sets it.
 	Rules Rules
 }
 
-// Rules are switches that break a rule each; the zero value is the product (see protocol.Rules).
+// Rules holds switches that each break one rule. Production uses the zero value; see
+// protocol.Rules.
 type Rules struct {
-	// DeleteFirst breaks A4: objects go before the trim point that retention asks for is on record.
+	// DeleteFirst breaks A4: objects are deleted before the new trim point is recorded.
 	DeleteFirst bool
 	// TrustWallClocks breaks A5: retention by age trusts the store's clock.
 	TrustWallClocks bool
-	// NeverAgain breaks A4: what a stalled creator brings back after its deletion is never looked for.
+	// NeverAgain breaks A4: objects recreated by a stalled flusher are never collected.
 	NeverAgain bool
 }
 
-// Known is a log as one shard of the node knows it.
+// Known is one shard's view of a log.
 type Known struct {
 	Shard    int
 	ID       protocol.LogID
@@ -86,28 +90,30 @@ type Known struct {
 	// FlushAgeMS is the log's flush age, as the shard knows it.
 	FlushAgeMS uint32
 	Deleted    bool
-	// Blank: promised, and nothing else. It has nothing in the archive, or there is no log at all.
+	// Blank means that the shard has only a promise for the log. The log has nothing archived, or
+	// does not exist.
 	Blank bool
 }
 
-// Collector does the rounds of one process. Round is for one goroutine; Counts may be called at any time.
+// Collector runs the garbage collection rounds of one process. Only Counts is safe for concurrent
+// use.
 type Collector struct {
 	cfg  Config
 	done map[protocol.LogID]protocol.LSN // trim point up to which a log was collected
-	// listed is how far a log was archived when all of it was listed last.
+	// listed holds each log's archived-through at its last full listing.
 	listed map[protocol.LogID]protocol.LSN
-	// blank are the logs that the last round saw promised and without anything, with their promise.
+	// blank holds the promised epoch of each log that was Blank in the last round.
 	blank map[protocol.LogID]protocol.Epoch
-	clock time.Time // of the object store, as of this round; zero: not asked yet
+	clock time.Time // the object store's time in this round; zero until read
 	ages  ages      // nil: not read yet
 	round uint64
-	trims map[protocol.LogID]trimPoint // that merging believes
-	scrub string                       // where the next look for dead packs begins
+	trims map[protocol.LogID]trimPoint // cached for merging
+	scrub string                       // where the next search for dead packs begins
 
 	rounds, deleted, expired, failed, forgotten atomic.Uint64
 }
 
-// Counts are since the start of the process.
+// Counts holds a Collector's totals since the process started.
 type Counts struct {
 	Rounds    uint64
 	Deleted   uint64 // objects
@@ -116,7 +122,7 @@ type Counts struct {
 	Forgotten uint64 // logs that do not exist, or are deleted and collected
 }
 
-// New returns a Collector that has done nothing yet.
+// New returns a Collector with the given configuration.
 func New(cfg Config) *Collector {
 	if cfg.Thorough == 0 {
 		cfg.Thorough = defaultThorough
@@ -124,16 +130,25 @@ func New(cfg Config) *Collector {
 	if cfg.Orphans == 0 {
 		cfg.Orphans = defaultOrphans
 	}
-	return &Collector{cfg: cfg, done: make(map[protocol.LogID]protocol.LSN), listed: make(map[protocol.LogID]protocol.LSN), trims: make(map[protocol.LogID]trimPoint)}
+	return &Collector{
+		cfg:    cfg,
+		done:   make(map[protocol.LogID]protocol.LSN),
+		listed: make(map[protocol.LogID]protocol.LSN),
+		trims:  make(map[protocol.LogID]trimPoint),
+	}
 }
 
-// Counts returns what was done so far.
+// Counts returns the current totals.
 func (c *Collector) Counts() Counts {
 	return Counts{c.rounds.Load(), c.deleted.Load(), c.expired.Load(), c.failed.Load(), c.forgotten.Load()}
 }
 
-// Round does one round over the logs that the node's shards know. It returns an error if it ended early: the node stops, or the store
-// does not answer anyway. What else fails is told to Failed, and the next round tries again.
+// Round runs one round of garbage collection over the given logs. It collects each log for which it
+// is this node's turn, and forgets logs that do not exist. Occasionally it also scans the archive
+// for orphans.
+//
+// Round ends early with an error if ctx ends or the store is unreachable. It reports other errors
+// to Config.Failed, and the next round tries again.
 func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error {
 	c.clock, c.round = time.Time{}, round
 	for log, k := range c.trims {
@@ -145,7 +160,9 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 	before := c.blank
 	c.blank = make(map[protocol.LogID]protocol.Epoch)
 	for _, l := range logs {
-		if l.Blank { // and not seen: of a deleted log it may be all that anybody knows, and what the archive has of that goes as an orphan
+		// Do not mark a blank log as seen. It may be the last trace of a deleted log, whose objects
+		// must be collected as orphans.
+		if l.Blank {
 			c.blank[l.ID] = l.Promised
 			if before[l.ID] == l.Promised {
 				if err := c.Note(ctx, l.ID, c.forget(ctx, l)); err != nil {
@@ -162,7 +179,7 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 			return err
 		}
 		if l.Deleted && c.done[l.ID] == all {
-			// What a stalled flusher still brings back goes as an orphan.
+			// Objects that a stalled flusher recreates later are collected as orphans.
 			delete(seen, l.ID)
 			c.drop(l)
 		}
@@ -196,15 +213,16 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 	return nil
 }
 
-// forget has a shard drop the state of a log that does not exist. An open that somebody makes up, and any that was made for
-// a log whose creation failed, would take its room for ever otherwise. The promise is older than this look by a round.
+// forget makes a shard drop the state of a log that does not exist. Otherwise a bogus open or a
+// failed log creation would occupy space forever. The promise is at least one round old at this
+// point.
 func (c *Collector) forget(ctx context.Context, l Known) error {
 	ctx, cancel := c.cfg.Bound(ctx)
 	defer cancel()
 	_, err := c.cfg.Catalog.LoadByID(ctx, l.ID)
 	switch {
 	case errors.Is(err, meta.ErrDeleted):
-		return nil // it was a log
+		return nil // the log did exist
 	case !errors.Is(err, meta.ErrNotFound):
 		return err
 	}
@@ -217,7 +235,8 @@ func (c *Collector) drop(l Known) {
 	c.cfg.Forget(l)
 }
 
-// turn says whether this node collects the log in this round. A node of which the log's settings do not speak does so in any.
+// turn reports whether this node collects the log in this round. A node outside the log's ensemble
+// collects it in every round.
 func (c *Collector) turn(l Known, round uint64) bool {
 	for i, p := range l.Peers {
 		if p == c.cfg.Incarnation {
@@ -227,8 +246,10 @@ func (c *Collector) turn(l Known, round uint64) bool {
 	return true
 }
 
-// log collects one log. Its name is the one that this node knows; Deleted says that it was told of the log's deletion, which
-// the metadata must confirm: nothing is deleted on hearsay.
+// log collects one log. It loads the metadata, raises the trim point if retention allows, and
+// deletes the objects below that point. A thorough pass also finds duplicates and recreated
+// objects. l.Name and l.Deleted are only hints, so nothing is deleted unless the metadata confirms
+// it.
 func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 	ctx, cancel := c.cfg.Bound(ctx)
 	defer cancel()
@@ -253,7 +274,7 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 		_, err := c.below(ctx, id, all, time.Time{})
 		return err
 	case errors.Is(err, meta.ErrNotFound):
-		return nil // its creator may be on his way
+		return nil // its creation may be in progress
 	case err != nil:
 		return err
 	}
@@ -276,7 +297,8 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 					return err
 				}
 			}
-			// The trim point comes before the deletion. Reversed, a reader between the two would call trimmed records lost.
+			// Record the trim point before deleting. Otherwise a reader could report trimmed
+			// records as lost.
 			moved, err := c.cfg.Catalog.Trim(ctx, rec.Name, id, point)
 			if err != nil {
 				return err
@@ -327,8 +349,10 @@ func (c *Collector) retention(ctx context.Context, rec *meta.LogRecord) (archive
 	return want, nil
 }
 
-// below deletes what a log does not need in the archive; see archive.Trim.
-func (c *Collector) below(ctx context.Context, id protocol.LogID, below protocol.LSN, old time.Time) (later bool, err error) {
+// below deletes the archived objects that a log no longer needs (see archive.Trim).
+func (c *Collector) below(
+	ctx context.Context, id protocol.LogID, below protocol.LSN, old time.Time,
+) (later bool, err error) {
 	deleted, later, err := c.cfg.Archive.Trim(ctx, id, below, old)
 	c.deleted.Add(uint64(deleted))
 	if err == nil {
@@ -337,7 +361,8 @@ func (c *Collector) below(ctx context.Context, id protocol.LogID, below protocol
 	return later, err
 }
 
-// Note counts and tells an error of a log, or with log 0 of what the caller does in a round beside this; what it returns ends the round.
+// Note counts and reports an error for a log. Use id 0 for errors that concern no single log. If
+// Note returns an error, the round must end.
 func (c *Collector) Note(ctx context.Context, id protocol.LogID, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -350,11 +375,18 @@ func (c *Collector) Note(ctx context.Context, id protocol.LogID, err error) erro
 	return nil
 }
 
-// Look finds what the store has of a log above an LSN. What is trimmed needs no object (P3: every *untrimmed* LSN), nor does what the
-// log's record calls lost (P5): each counts as one, under the epoch of the record that says so, which raises no watermark of a node that
-// missed that epoch. Nodes learn of lost ranges with their activation; but where all that were activated have been replaced since, nobody
-// would ever come past a lost range, and no open that loses nothing more could end.
-func Look(ctx context.Context, a *archive.Archive, c *meta.Catalog, log protocol.LogID, after protocol.LSN) ([]protocol.ArchivedObject, error) {
+// Look lists a log's archived objects above an LSN.
+//
+// Trimmed ranges (P3) and ranges declared lost (P5) need no object, so Look returns a placeholder
+// for each. A placeholder carries the metadata's epoch, so it cannot raise the watermark of a node
+// that missed that epoch.
+//
+// Nodes normally learn of lost ranges when they are activated, but all those nodes may have been
+// replaced since. Without placeholders, the new nodes could never get past a lost range, and no
+// open could finish without declaring another loss.
+func Look(
+	ctx context.Context, a *archive.Archive, c *meta.Catalog, log protocol.LogID, after protocol.LSN,
+) ([]protocol.ArchivedObject, error) {
 	objects, err := a.Look(ctx, log, after)
 	if err != nil {
 		return nil, err
@@ -368,7 +400,8 @@ func Look(ctx context.Context, a *archive.Archive, c *meta.Catalog, log protocol
 	}
 	none := func(first, last protocol.LSN) {
 		if last > after {
-			objects = append(objects, protocol.ArchivedObject{Label: l.Record.Epoch, First: first, Last: last, CLSN: last})
+			objects = append(objects,
+				protocol.ArchivedObject{Label: l.Record.Epoch, First: first, Last: last, CLSN: last})
 		}
 	}
 	none(1, l.Record.TrimBefore-1)

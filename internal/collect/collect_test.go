@@ -41,10 +41,16 @@ func newPlace(t *testing.T, rules Rules) *place {
 	r := rand.New(rand.NewPCG(1, 2))
 	sleep := func(context.Context, time.Duration) error { return nil }
 	var err error
-	if p.cat, err = meta.New(p.store, meta.Config{Root: "r", Random: r.Uint64, Now: func() time.Time { return time.Unix(1, 0) }, Sleep: sleep}); err != nil {
+	if p.cat, err = meta.New(p.store, meta.Config{
+		Root:   "r",
+		Random: r.Uint64,
+		Now:    func() time.Time { return time.Unix(1, 0) },
+		Sleep:  sleep,
+	}); err != nil {
 		t.Fatal(err)
 	}
-	if p.arch, err = archive.New(p.store, archive.Options{Root: "r", Sleep: sleep, Rand: r.Float64, Attempts: 1}); err != nil {
+	if p.arch, err = archive.New(p.store,
+		archive.Options{Root: "r", Sleep: sleep, Rand: r.Float64, Attempts: 1}); err != nil {
 		t.Fatal(err)
 	}
 	log, err := p.cat.Create(t.Context(), "orders", meta.DefaultOptions())
@@ -70,7 +76,15 @@ func newPlace(t *testing.T, rules Rules) *place {
 
 // flush archives the i-th ten records.
 func (p *place) flush(i protocol.LSN) error {
-	s := protocol.Segment{Log: p.log.ID, Label: 1, SegStart: i*10 + 1, First: i*10 + 1, Last: i*10 + 10, CLSN: 40, Complete: true}
+	s := protocol.Segment{
+		Log:      p.log.ID,
+		Label:    1,
+		SegStart: i*10 + 1,
+		First:    i*10 + 1,
+		Last:     i*10 + 10,
+		CLSN:     40,
+		Complete: true,
+	}
 	_, err := p.arch.Flush(p.t.Context(), s, func(yield func(archive.Record, error) bool) {
 		for x := s.First; x <= s.Last; x++ {
 			if !yield(archive.Record{LSN: x, Label: 1, Data: []byte{byte(x)}}, nil) {
@@ -107,7 +121,8 @@ func (p *place) rounds(from, to uint64, deleted bool) {
 func TestFlushAge(t *testing.T) {
 	p := newPlace(t, Rules{})
 	p.rounds(1, 2, false)
-	if _, err := p.cat.SetOptions(t.Context(), "orders", 0, func(o *meta.Options) { o.FlushAge = time.Second }); err != nil {
+	if _, err := p.cat.SetOptions(t.Context(), "orders", 0,
+		func(o *meta.Options) { o.FlushAge = time.Second }); err != nil {
 		t.Fatal(err)
 	}
 	p.rounds(3, 3, false)
@@ -116,13 +131,16 @@ func TestFlushAge(t *testing.T) {
 	}
 }
 
-// TestGarbage: what would go is shown, whatever a round of collection has done so far, and nothing changes; a log that the metadata does
-// not know stays, for its creator may be on his way.
+// TestGarbage: what would go is shown, whatever a round of collection has done so far, and nothing
+// changes; a log that the metadata does not know stays, for its creator may be on his way.
 func TestGarbage(t *testing.T) {
 	p := newPlace(t, Rules{})
 	look := func() (g []archive.Garbage, unknown []protocol.LogID) {
 		t.Helper()
-		unknown, err := Garbage(t.Context(), p.cat, p.arch, time.Unix(1<<40, 0), func(x archive.Garbage) error { g = append(g, x); return nil })
+		unknown, err := Garbage(t.Context(), p.cat, p.arch, time.Unix(1<<40, 0), func(x archive.Garbage) error {
+			g = append(g, x)
+			return nil
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -166,13 +184,15 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// TestStalledCreator: a flusher whose PUT is under way for long makes an object again that was deleted meanwhile (A4, R8). It is below the
-// trim point, so nobody is shown what it holds, and it goes again; with the later look left out it stays.
+// TestStalledCreator: a flusher whose PUT is under way for long makes an object again that was
+// deleted meanwhile (A4, R8). It is below the trim point, so nobody is shown what it holds, and it
+// goes again; with the later look left out it stays.
 func TestStalledCreator(t *testing.T) { testStalledCreator(t, false) }
 
 func testStalledCreator(t *testing.T, never bool) {
 	p := newPlace(t, Rules{NeverAgain: never})
-	// Another node's PUT of the first object, which it began before that one was there, arrives late.
+	// Another node's PUT of the first object, which it began before that one was there, arrives
+	// late.
 	key := ""
 	for o, err := range objstore.All(t.Context(), p.inner, "r/arch/") {
 		if err != nil {
@@ -186,7 +206,8 @@ func testStalledCreator(t *testing.T, never bool) {
 		t.Fatal(err)
 	}
 	p.store.Add(faulty.Rule{Ops: faulty.PutIfAbsent, Prefix: "r/arch/", Fault: faulty.Late, Count: 1})
-	if _, err := p.store.Put(t.Context(), key, body, info.Metadata, objstore.IfAbsent()); !errors.Is(err, objstore.ErrUnknown) {
+	if _, err := p.store.Put(t.Context(), key, body, info.Metadata, objstore.IfAbsent()); !errors.Is(err,
+		objstore.ErrUnknown) {
 		t.Fatalf("a put that is under way: %v", err)
 	}
 	if _, err := p.cat.Trim(t.Context(), "orders", p.log.ID, 21); err != nil {
@@ -206,8 +227,8 @@ func testStalledCreator(t *testing.T, never bool) {
 	}
 }
 
-// TestDeletedLog: all objects of a deleted log go, whether its nodes have heard of the deletion, or not, or do not know the log any
-// more; those who have not are told.
+// TestDeletedLog: all objects of a deleted log go, whether its nodes have heard of the deletion, or
+// not, or do not know the log any more; those who have not are told.
 func TestDeletedLog(t *testing.T) {
 	p := newPlace(t, Rules{})
 	p.rounds(1, 10, false)
@@ -250,8 +271,9 @@ func TestDeletedLog(t *testing.T) {
 	}
 }
 
-// TestLookCountsWhatIsLost: a node that has never heard of a lost range, because it was replaced since, comes past it as past what is trimmed:
-// otherwise it would never know the objects behind for archived, and an open would wait for that for ever.
+// TestLookCountsWhatIsLost: a node that has never heard of a lost range, because it was replaced
+// since, comes past it as past what is trimmed: otherwise it would never know the objects behind
+// for archived, and an open would wait for that for ever.
 func TestLookCountsWhatIsLost(t *testing.T) {
 	p := newPlace(t, Rules{})
 	ctx := t.Context()
@@ -265,7 +287,8 @@ func TestLookCountsWhatIsLost(t *testing.T) {
 	}
 	e := raised.Record.Epoch
 	lost := protocol.LostRanges{{From: 41, To: 45, Epoch: e}, {From: 60, To: 62, Epoch: e, Skipped: true}}
-	if _, err := p.cat.Install(ctx, "orders", meta.Install{Owner: raised.Record.Owner(), Ensemble: id, Start: 63, Lost: lost}); err != nil {
+	if _, err := p.cat.Install(ctx,
+		"orders", meta.Install{Owner: raised.Record.Owner(), Ensemble: id, Start: 63, Lost: lost}); err != nil {
 		t.Fatal(err)
 	}
 	if err := p.flush(4); err != nil { // what the archive has behind the hole: 46 to 50 are in it

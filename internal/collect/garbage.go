@@ -11,13 +11,20 @@ import (
 	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
-// Garbage visits every object that rounds of collection would delete as the metadata is now: below a trim point, of deleted logs,
-// and those whose records are not wanted any more or are in other objects, of those that the store has had since before old. It
-// changes nothing, moves no trim point for retention, and merges nothing; the caller may delete what it is shown, because a trim
-// point only rises and a deleted log never comes back (A4). unknown are logs of the archive that the metadata does not know: a creator may be on his way, so they stay.
+// Garbage visits every object that collection would delete under the current metadata. This
+// includes objects below a trim point and objects of deleted logs. It also includes objects created
+// before old whose records are unwanted or duplicated elsewhere.
 //
-// Errors: archive.ErrUnavailable and meta.ErrUnavailable (call again), the store's refusal, or the visitor's own.
-func Garbage(ctx context.Context, c *meta.Catalog, a *archive.Archive, old time.Time, visit func(archive.Garbage) error) (unknown []protocol.LogID, err error) {
+// Garbage is read-only: it does not apply retention or merge packs. The caller may delete the
+// visited objects, because trim points only rise and deleted logs never return (A4). unknown lists
+// the archived logs that have no metadata. Their objects are kept, because their creation may be in
+// progress.
+//
+// Retry after archive.ErrUnavailable or meta.ErrUnavailable. Other errors come from the store or
+// from visit.
+func Garbage(
+	ctx context.Context, c *meta.Catalog, a *archive.Archive, old time.Time, visit func(archive.Garbage) error,
+) (unknown []protocol.LogID, err error) {
 	known := make(map[protocol.LogID]protocol.LSN)
 	keep := func(ctx context.Context, id protocol.LogID) (protocol.LSN, error) {
 		if below, ok := known[id]; ok {

@@ -9,14 +9,15 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// trimMemory is for how many rounds merging believes a trim point that it knows. One that has risen since keeps some bytes in the store for
-// longer; to ask anew for each log of each merge would cost more than they do.
+// trimMemory is the number of rounds for which merging caches a trim point. A stale value only
+// keeps some bytes in the store for longer. That is cheaper than reading every log's metadata for
+// every merge.
 const trimMemory = 36
 
 // mergesPerRound bounds the merges of one round.
 const mergesPerRound = 32
 
-// trimPoint is the LSN below which nothing of a log is wanted, as of a round.
+// trimPoint is a log's cached trim point and the round in which it was read.
 type trimPoint struct {
 	below protocol.LSN
 	round uint64
@@ -26,8 +27,8 @@ func (c *Collector) learned(id protocol.LogID, below protocol.LSN) {
 	c.trims[id] = trimPoint{below, c.round}
 }
 
-// MergePacks merges packs that the store has had for Config.Settled, and looks at one for what is not wanted any more. It belongs
-// into the round that Round has done, on the same goroutine.
+// MergePacks merges packs older than Config.Settled, and checks one pack for unwanted records. Call
+// it after Round, on the same goroutine.
 func (c *Collector) MergePacks(ctx context.Context) (sum archive.MergeResult, err error) {
 	ctx, cancel := c.cfg.Bound(ctx)
 	defer cancel()
@@ -52,7 +53,8 @@ func (c *Collector) MergePacks(ctx context.Context) (sum archive.MergeResult, er
 	return sum, err
 }
 
-// wanted is archive.Keep: nothing is dropped on a guess, or before the record of the log says so (A4).
+// wanted implements archive.Keep. It allows records to be dropped only if the log's metadata says
+// so (A4).
 func (c *Collector) wanted(ctx context.Context, log protocol.LogID) (protocol.LSN, error) {
 	if k, ok := c.trims[log]; ok && c.round-k.round < trimMemory {
 		return k.below, nil
@@ -62,7 +64,7 @@ func (c *Collector) wanted(ctx context.Context, log protocol.LogID) (protocol.LS
 	case errors.Is(err, meta.ErrDeleted):
 		l.Record.TrimBefore = protocol.MaxLSN + 1
 	case errors.Is(err, meta.ErrNotFound):
-		return 0, nil // its creator may be on his way
+		return 0, nil // its creation may be in progress
 	case err != nil:
 		return 0, err
 	}

@@ -69,10 +69,13 @@ func newCounter(t *testing.T) *counter {
 	}
 	c := &counter{url: "http://" + l.Addr().String()}
 	inner := httpstore.Handler(store, "", httpstore.HandlerOptions{})
-	srv := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c.note(r)
-		inner.ServeHTTP(w, r)
-	})}
+	srv := &http.Server{
+		Protocols: new(http.Protocols),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c.note(r)
+			inner.ServeHTTP(w, r)
+		}),
+	}
 	srv.Protocols.SetHTTP1(true)
 	srv.Protocols.SetUnencryptedHTTP2(true)
 	go srv.Serve(l)

@@ -1,3 +1,4 @@
-// Package e2e holds tests only: real node processes, and a proxy in front of the object store that counts every request from
-// outside, so that what the documents say of requests is not taken from the program's own counters.
+// Package e2e contains end-to-end tests with real node processes. A proxy in front of the object
+// store counts every request. This verifies the documented request counts independently of the
+// program's own counters.
 package e2e

@@ -33,10 +33,11 @@ import (
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
 
-var killsFlag = flag.Int("kills", 4, "TestKilledAtStoreRequests: at how many requests nodes are killed; 0: at a hundred and more, some minutes")
+var killsFlag = flag.Int("kills", 4,
+	"TestKilledAtStoreRequests: at how many requests nodes are killed; 0: at a hundred and more, some minutes")
 
-// nodeRole in the environment makes this program a node: the one of the binary, but everything that it does now and then it does
-// several times a second.
+// nodeRole in the environment makes this program a node: the one of the binary, but everything that
+// it does now and then it does several times a second.
 const nodeRole = "BTRLOG_E2E_NODE"
 
 type nodeSpec struct{ ID, Dir, Listen, Store string }
@@ -52,9 +53,21 @@ func nodeMain(text string) {
 	}
 	if err == nil {
 		var n *node.Node
-		n, err = node.Start(ctx, node.Config{Dir: spec.Dir, ID: protocol.NodeID(spec.ID), Listen: spec.Listen, Store: store, Buffered: true, SegmentBytes: 1 << 20,
-			FlushGrace: 300 * time.Millisecond, PackEvery: 200 * time.Millisecond, PackSettled: 500 * time.Millisecond, CollectEvery: 400 * time.Millisecond,
-			PeerInterval: 100 * time.Millisecond, PeerTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
+		n, err = node.Start(ctx, node.Config{
+			Dir:          spec.Dir,
+			ID:           protocol.NodeID(spec.ID),
+			Listen:       spec.Listen,
+			Store:        store,
+			Buffered:     true,
+			SegmentBytes: 1 << 20,
+			FlushGrace:   300 * time.Millisecond,
+			PackEvery:    200 * time.Millisecond,
+			PackSettled:  500 * time.Millisecond,
+			CollectEvery: 400 * time.Millisecond,
+			PeerInterval: 100 * time.Millisecond,
+			PeerTimeout:  time.Second,
+			Logger:       slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		})
 		if err == nil {
 			err = n.Wait(ctx)
 		}
@@ -65,7 +78,8 @@ func nodeMain(text string) {
 	}
 }
 
-// executioner is a store in front of which each node has a port of its own. It kills the node that makes a certain request.
+// executioner is a store in front of which each node has a port of its own. It kills the node that
+// makes a certain request.
 type executioner struct {
 	store objstore.Store
 	inner http.Handler
@@ -85,7 +99,12 @@ func newExecutioner(t *testing.T, nodes int) *executioner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &executioner{store: store, inner: httpstore.Handler(store, "", httpstore.HandlerOptions{}), seen: map[string]int{}, killed: make(chan int, 1)}
+	e := &executioner{
+		store:  store,
+		inner:  httpstore.Handler(store, "", httpstore.HandlerOptions{}),
+		seen:   map[string]int{},
+		killed: make(chan int, 1),
+	}
 	serve := func(h http.HandlerFunc) string {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -128,7 +147,8 @@ func (e *executioner) serve(i int, w http.ResponseWriter, r *http.Request) {
 	panic(http.ErrAbortHandler)
 }
 
-// kill is when a node is to die: with the request of a class that has a number since arm, before or after it is applied.
+// kill is when a node is to die: with the request of a class that has a number since arm, before or
+// after it is applied.
 type kill struct {
 	class  string
 	number int
@@ -150,8 +170,8 @@ func (e *executioner) disarm() map[string]int {
 	return maps.Clone(e.seen) // requests go on being counted
 }
 
-// killClasses are the requests to die at: what changes something in the store, and what leads to it. Numbers beyond the second are
-// of requests that come again and again, whatever a node does.
+// killClasses are the requests to die at: what changes something in the store, and what leads to
+// it. Numbers beyond the second are of requests that come again and again, whatever a node does.
 var killClasses = []string{"PUT arch", "PUT pack", "DELETE arch", "DELETE pack", "PUT logs", "GET pack", "GET listing"}
 
 // killWorld is three such nodes, and what was written.
@@ -202,7 +222,8 @@ func (w *killWorld) write(logs map[string]int) {
 		if n == shortRecords {
 			segment *= 16 // what is short beside its segment is packed
 		}
-		info, err := w.client.Create(w.ctx, log, btrlog.LogOptions{SegmentBytes: segment, FlushAge: 200 * time.Millisecond})
+		info, err := w.client.Create(w.ctx, log,
+			btrlog.LogOptions{SegmentBytes: segment, FlushAge: 200 * time.Millisecond})
 		if err != nil {
 			w.t.Errorf("create %s: %v", log, err)
 			return
@@ -231,8 +252,9 @@ func (w *killWorld) write(logs map[string]int) {
 	}
 }
 
-// round writes logs, long ones and short ones, trims the long one of the round before, deletes a short one, and waits until a
-// quorum of the nodes, one of which may die and is started again, knows everything archived.
+// round writes logs, long ones and short ones, trims the long one of the round before, deletes a
+// short one, and waits until a quorum of the nodes, one of which may die and is started again,
+// knows everything archived.
 func (w *killWorld) round(k int) {
 	w.t.Helper()
 	name := func(kind string, k int) string { return fmt.Sprintf("%s-%d", kind, k) }
@@ -290,7 +312,8 @@ func (w *killWorld) round(k int) {
 	}
 }
 
-// unsound says what 'archive verify --deep' would find, and what it counts as doubles or as not collected yet; "" is nothing.
+// unsound says what 'archive verify --deep' would find, and what it counts as doubles or as not
+// collected yet; "" is nothing.
 func (w *killWorld) unsound() string {
 	a, err := archive.New(w.e.store, archive.Options{})
 	if err != nil {
@@ -318,9 +341,11 @@ func (w *killWorld) unsound() string {
 			case err != nil:
 				return fmt.Sprintf("%s: %v", log, err)
 			case s.Double && !s.Packed && s.Key.Kind == archive.Committed, s.Replaced:
-				// Doubles of other kinds are made without kills too: a failure snapshot is followed by the segment, and two nodes that merge at once
-				// make equal members, of which the next merge of these packs leaves one.
-				return fmt.Sprintf("%s: %s [%d, %d]: double %v, replaced %v", log, s.Name, s.Key.First, s.Key.Last, s.Double, s.Replaced)
+				// Doubles of other kinds are made without kills too: a failure snapshot is followed
+				// by the segment, and two nodes that merge at once make equal members, of which the
+				// next merge of these packs leaves one.
+				return fmt.Sprintf("%s: %s [%d, %d]: double %v, replaced %v",
+					log, s.Name, s.Key.First, s.Key.Last, s.Double, s.Replaced)
 			case !s.Packed && s.Key.Last < protocol.LSN(w.trimmed[log]):
 				return fmt.Sprintf("%s: %s is below the trim point", log, s.Name)
 			}
@@ -329,9 +354,10 @@ func (w *killWorld) unsound() string {
 	return ""
 }
 
-// TestKilledAtStoreRequests kills the node that makes a request of the object store, before or after the store applies it, and
-// starts it again: in archiving, packing, merging, trimming and deleting, whatever the request falls into. At the end nothing is
-// missing in the archive or damaged, no segment is there twice, and what should be gone is.
+// TestKilledAtStoreRequests kills the node that makes a request of the object store, before or
+// after the store applies it, and starts it again: in archiving, packing, merging, trimming and
+// deleting, whatever the request falls into. At the end nothing is missing in the archive or
+// damaged, no segment is there twice, and what should be gone is.
 func TestKilledAtStoreRequests(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -342,14 +368,25 @@ func TestKilledAtStoreRequests(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	w := &killWorld{cluster: &cluster{t: t, ctx: ctx}, e: newExecutioner(t, 3), ids: map[string]protocol.LogID{}, records: map[string]int{}, trimmed: map[string]btrlog.LSN{}}
+	w := &killWorld{
+		cluster: &cluster{t: t, ctx: ctx},
+		e:       newExecutioner(t, 3),
+		ids:     map[string]protocol.LogID{},
+		records: map[string]int{},
+		trimmed: map[string]btrlog.LSN{},
+	}
 	w.e.strike = func(i int) { w.nodes[i].signal(syscall.SIGKILL) }
 	for i := range w.e.urls {
 		out, err := os.Create(filepath.Join(t.TempDir(), "out"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.nodes = append(w.nodes, &nodeProcess{name: fmt.Sprintf("n%d", i), dir: filepath.Join(t.TempDir(), "node"), addr: freeAddr(t), out: out})
+		w.nodes = append(w.nodes, &nodeProcess{
+			name: fmt.Sprintf("n%d", i),
+			dir:  filepath.Join(t.TempDir(), "node"),
+			addr: freeAddr(t),
+			out:  out,
+		})
 		w.launch(i)
 	}
 	defer func() {

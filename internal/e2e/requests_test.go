@@ -11,8 +11,8 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// TestOnePutForEachSegment: N full segments on three healthy nodes are N objects and N PUT attempts, counted in front of the
-// store (A2; paper 4.1, idempotent segment flushes).
+// TestOnePutForEachSegment: N full segments on three healthy nodes are N objects and N PUT
+// attempts, counted in front of the store (A2; paper 4.1, idempotent segment flushes).
 func TestOnePutForEachSegment(t *testing.T) {
 	const segments, perSegment = 24, 16
 	c := newCluster(t, "a", "b", "c")
@@ -22,7 +22,8 @@ func TestOnePutForEachSegment(t *testing.T) {
 	}
 	w := c.writer(client, "full")
 	before := c.store.mark()
-	rec := bytes.Repeat([]byte{'x'}, (64<<10)/perSegment-4) // with its frame of 4 bytes sixteen of them fill a segment exactly
+	// with its frame of 4 bytes sixteen of them fill a segment exactly
+	rec := bytes.Repeat([]byte{'x'}, (64<<10)/perSegment-4)
 	for range segments * perSegment {
 		if _, err := w.Append(c.ctx, rec); err != nil {
 			t.Fatal(err)
@@ -32,7 +33,9 @@ func TestOnePutForEachSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		c.await("node "+n.name+" to know all segments archived", func() bool { return n.archived(c.ctx, "full") == segments*perSegment })
+		c.await("node "+n.name+" to know all segments archived", func() bool {
+			return n.archived(c.ctx, "full") == segments*perSegment
+		})
 	}
 	puts := c.store.since(before, func(q request) bool { return segment(q) && q.Method == "PUT" })
 	objects := map[string]bool{}
@@ -83,7 +86,8 @@ func TestRequestsOfATakeover(t *testing.T) {
 	})
 	reads := c.store.since(mark, func(q request) bool { return q.Method == "GET" && strings.HasPrefix(q.Key, "logs/") })
 	gets := c.store.since(mark, func(q request) bool { return q.Method == "GET" && segment(q) })
-	t.Logf("takeover with two of three nodes: %d compare-and-swaps, %d reads of the log's record, %d reads of segments", len(swaps), len(reads), len(gets))
+	t.Logf("takeover with two of three nodes: %d compare-and-swaps, %d reads of the log's record, %d reads of segments",
+		len(swaps), len(reads), len(gets))
 	if len(swaps) != 2 || len(gets) != 0 || len(reads) > 1+2 {
 		t.Fatalf("takeover: swaps %v, record reads %v, segment reads %v", swaps, reads, gets)
 	}
@@ -106,7 +110,8 @@ func TestRequestsOfATakeover(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Nodes look after each other and after their store by the clock, however many appends there are meanwhile.
+	// Nodes look after each other and after their store by the clock, however many appends there
+	// are meanwhile.
 	byTheClock := func(q request) bool { return q.Key == "cluster.json" || strings.HasPrefix(q.Key, "nodes/") }
 	meta := c.store.since(mark, func(q request) bool { return q.Key != "" && !segment(q) && !byTheClock(q) })
 	if len(meta) != 0 {

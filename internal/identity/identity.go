@@ -1,24 +1,23 @@
-// Package identity decides to whom a log node's data directory and object store belong: whether a
-// directory may found a cluster, whether a process may serve, whether the store is still the one of
-// its cluster, and what happens when two processes run with copies of the same directory. The node
-// and the simulator run the same code.
+// Package identity checks that a log node's data directory, process and object store belong
+// together. It decides whether a directory may create a cluster and whether a process may serve. It
+// also detects a replaced object store and a copied data directory. The node and the simulator run
+// the same code.
 //
-// Rules, and what is lost without them:
+// # Invariants
 //
-//	ID1  A directory that belongs to a cluster never founds one, and nobody founds a cluster in a
-//	    store that has the records of one. Otherwise an emptied bucket would get a second cluster,
-//	    which refuses the directories that hold the data.
-//	ID2  A store that lacks the cluster's record, or has that of another cluster, is not ours. Until
-//	    the right store is back, no promise, archiving or deletion counts there. Otherwise a node
-//	    would drop records that it believes to be archived.
-//	ID3  An incarnation is one living process. A process that starts first asks the one on record
-//	    whether it still runs. Otherwise the next open might ask a copy, which calls absent what the
-//	    original has acknowledged (P4).
-//	ID4  A running node regularly records a new start, in its directory first. So a copy of the
-//	    directory is recognized as soon as the original has done this once after the copy was made.
-//	ID5  If two processes have run with the same incarnation all the same, neither has everything
-//	    that was acknowledged under it. This is put on record, both processes end, and neither
-//	    directory ever serves again.
+//   - Only a new directory creates a cluster, and only in a store without cluster metadata (ID1).
+//     Otherwise an emptied bucket would get a second cluster, which would reject the directories
+//     that hold the data.
+//   - A node does not trust a store whose cluster record is missing or different (ID2). It does not
+//     promise, archive or delete until the right store is back. Otherwise it would drop records
+//     that it wrongly believes to be archived.
+//   - Each incarnation has one running process (ID3). A starting process first checks whether the
+//     registered process is still running. Otherwise a copy could report records as absent that the
+//     original has acknowledged (P4).
+//   - A running node periodically records a new start nonce, writing to its directory first (ID4).
+//     After that, every earlier copy of the directory can be detected.
+//   - If two processes have run with the same incarnation anyway, both exit (ID5). Neither has all
+//     the acknowledged records. The conflict is recorded, and neither directory ever serves again.
 package identity
 
 import (
@@ -36,27 +35,27 @@ type Directory struct {
 	Path        string // for messages
 	Node        protocol.NodeID
 	Incarnation protocol.Incarnation
-	Cluster     uint64 // 0: it belongs to none yet
-	// Start is the nonce of the last start or renewal, and Previous that of the one before. The
-	// node's record names one of them. Revision is the record's revision after this directory's
-	// process last wrote it.
+	Cluster     uint64 // 0 until the directory joins a cluster
+	// Start and Previous are the nonces of the last two starts or renewals. The node's metadata
+	// record contains one of them. Revision is the revision of that record that this directory last
+	// wrote.
 	Start, Previous string
 	Revision        int64
 }
 
-// Sign is the answer of the process at a node's recorded address.
+// Sign is the result of contacting a node's registered address.
 type Sign uint8
 
 const (
-	// Gone: nobody answers there, or another node does.
+	// Gone means that the connection was refused, or that another node replied.
 	Gone Sign = iota
-	// Alive: a process with this incarnation answers.
+	// Alive means that a process with this incarnation replied.
 	Alive
-	// Silent: no answer arrived, so the process may still run.
+	// Silent means that no reply arrived, so the process may still be running.
 	Silent
 )
 
-// Rules are switches for the simulator. Each one breaks a rule.
+// Rules holds switches for the simulator. Each one breaks a rule.
 type Rules struct {
 	// FoundAgain breaks ID1.
 	FoundAgain bool
@@ -71,30 +70,31 @@ type Keeper struct {
 	Dir     Directory
 	// Save makes the directory's new state durable before it returns.
 	Save func(Directory) error
-	// Ask asks the process that a record describes whether it runs. It returns Gone if the answer
-	// comes from this process itself, which may have got that address.
+	// Ask checks whether the process in a node record is running. It returns Gone if the calling
+	// process now has that address and replies to itself.
 	Ask func(context.Context, meta.NodeRecord) Sign
 	// Sleep is as in meta.Config.
 	Sleep func(context.Context, time.Duration) error
-	// Settle is how long a process that replaced a silent one waits before it serves. It must be
-	// longer than the interval at which running nodes call Look.
+	// Settle is how long a process waits before serving after it has replaced a Silent process. It
+	// must be longer than the interval at which running nodes call Verify.
 	Settle time.Duration
 	Rules  Rules
 
 	record meta.NodeRecord // what Register wrote
 }
 
-// Kinds of error.
+// Errors from a Keeper may wrap these values.
 var (
-	// ErrStoreLost: the object store is not, or no longer, that of the directory's cluster. The
-	// error ends when the right store is back.
+	// ErrStoreLost means that the object store does not belong to the directory's cluster. The
+	// error clears when the right store is back.
 	ErrStoreLost = errors.New("the object store does not belong to this node's cluster")
-	// ErrTwin: another process runs, or has run, with a copy of the directory. The process must end.
+	// ErrTwin means that another process has started with a copy of the directory. This process
+	// must exit.
 	ErrTwin = errors.New("the data directory was copied")
 )
 
-// Join finds the cluster's id and stores it in the directory. If there is no cluster yet and the
-// directory is new, it founds one (ID1).
+// Join reads the cluster's ID and stores it in the directory. If there is no cluster yet and the
+// directory is new, Join creates the cluster (ID1).
 func (k *Keeper) Join(ctx context.Context) error {
 	d := &k.Dir
 	c, err := k.Catalog.LoadCluster(ctx)
@@ -186,15 +186,15 @@ func (k *Keeper) check(r *meta.NodeRecord) error {
 	case r.Start == d.Start || r.Start == d.Previous:
 		return nil
 	case r.Revision <= d.Revision:
-		return nil // the store was restored to a state before this process's last start: the record is old
+		return nil // the store was restored from an older backup, so the record is outdated
 	}
 	return fmt.Errorf("%w: data directory %s is an older copy: the node's record names a later start of incarnation "+
 		"%v, at %s. The copy lacks the records acknowledged since. Wipe it, and let the logs adopt the empty node",
 		ErrTwin, d.Path, d.Incarnation, r.UDP)
 }
 
-// Register writes the node's record, by which clients and other nodes find it. First it asks the
-// process that the current record names whether it still runs (ID3).
+// Register writes the metadata record through which clients and other nodes find this node. It
+// first checks that the previously registered process is no longer running (ID3).
 func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 	alive func(context.Context, meta.NodeRecord) bool) error {
 	sign, recorded := Gone, ""
@@ -223,16 +223,16 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 	if sign != Silent {
 		return nil
 	}
-	// The other process may still run, cut off from this one. If so, it finds this start on record,
-	// notes the conflict there, and ends (ID5). If this process served earlier, it would call absent
-	// what the other one has acknowledged since the copy was made.
+	// The other process may still be running behind a network partition. Give it time to see this
+	// start, record the conflict and exit (ID5). If this process served sooner, it could report
+	// records as absent that the other process has acknowledged.
 	if err := k.Sleep(ctx, k.Settle); err != nil {
 		return fmt.Errorf("node %s may still run at %s, which does not answer: %w", k.Dir.Node, old.Record.HTTP, err)
 	}
-	return k.Look(ctx)
+	return k.Verify(ctx)
 }
 
-// write stores a new start in the directory and puts it on record.
+// write stores a new start nonce in the directory and then in the node's metadata record.
 func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, recorded string,
 	alive func(context.Context, meta.NodeRecord) bool) error {
 	before := k.Dir
@@ -256,7 +256,7 @@ func (k *Keeper) write(ctx context.Context, n meta.NodeRecord, recorded string,
 	return k.Save(k.Dir)
 }
 
-// Renew records a new start, so that copies made of the directory before can be recognized (ID4).
+// Renew records a new start nonce, so that earlier copies of the directory can be detected (ID4).
 func (k *Keeper) Renew(ctx context.Context) error {
 	old, err := k.Catalog.LoadNode(ctx, k.Dir.Node)
 	if err != nil || old.Record.Incarnation != k.Dir.Incarnation {
@@ -268,10 +268,10 @@ func (k *Keeper) Renew(ctx context.Context) error {
 	return k.write(ctx, k.record, old.Record.Start, nil)
 }
 
-// Look is called regularly by a running node. It checks whether the store is still its cluster's,
-// and whether its own start is still on record. ErrStoreLost may pass; after ErrTwin the process
-// must end. Any other error means that the store could not be read.
-func (k *Keeper) Look(ctx context.Context) error {
+// Verify checks that the store still belongs to the cluster and that this process is still the
+// registered one. A running node calls it periodically. ErrStoreLost may be temporary. After
+// ErrTwin, the process must exit. Any other error means that the store could not be read.
+func (k *Keeper) Verify(ctx context.Context) error {
 	c, err := k.Catalog.LoadCluster(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		c, err = k.restored(ctx)
@@ -294,7 +294,9 @@ func (k *Keeper) Look(ctx context.Context) error {
 		return err
 	}
 	if err := k.Catalog.SplitNode(ctx, k.Dir.Node, k.Dir.Incarnation); err != nil {
-		return err // the conflict must be on record first, or the other process would go on; the next Look tries again
+		// Do not exit until the conflict is recorded, or the other process would keep running. The
+		// next call tries again.
+		return err
 	}
 	return fmt.Errorf("%w: another process has registered as node %s with a copy of data directory %s, at %s. Neither "+
 		"copy has all records acknowledged since, so both processes end. Wipe both directories, and let the logs "+

@@ -90,7 +90,7 @@ func (p *place) start(h *host) error {
 // look lets every process that runs look once, and ends those that must.
 func (p *place) look() {
 	for _, h := range p.hosts {
-		if h.runs && errors.Is(h.k.Look(p.t.Context()), ErrTwin) {
+		if h.runs && errors.Is(h.k.Verify(p.t.Context()), ErrTwin) {
 			h.runs = false
 		}
 	}
@@ -125,21 +125,21 @@ func TestNobodyFoundsTwice(t *testing.T) {
 	}
 	p.remove("cluster.json")
 	p.refused("a new node beside the records of a cluster", p.start(p.blank("c", 3)), ErrStoreLost)
-	p.must(a.k.Look(t.Context()))
+	p.must(a.k.Verify(t.Context()))
 	if c, err := p.cat.LoadCluster(t.Context()); err != nil || c.ID != cluster {
 		t.Errorf("the cluster's record is back as %x, %v; want %x", c.ID, err, cluster)
 	}
 
 	p.use(memory.New(memory.Options{}))
-	p.refused("a look at an empty store", a.k.Look(t.Context()), ErrStoreLost)
+	p.refused("a look at an empty store", a.k.Verify(t.Context()), ErrStoreLost)
 	p.refused("a start on an empty store", p.start(b), ErrStoreLost)
 	if _, err := p.cat.LoadCluster(t.Context()); !errors.Is(err, meta.ErrNotFound) {
 		t.Errorf("the empty store has a cluster: %v", err)
 	}
 	p.must(p.start(p.blank("d", 4))) // whoever is new may found one there
-	p.refused("a look at another cluster's store", a.k.Look(t.Context()), ErrStoreLost)
+	p.refused("a look at another cluster's store", a.k.Verify(t.Context()), ErrStoreLost)
 	p.use(right)
-	p.must(a.k.Look(t.Context()))
+	p.must(a.k.Verify(t.Context()))
 	p.must(p.start(b))
 }
 
@@ -151,13 +151,13 @@ func TestTwins(t *testing.T) {
 	p.must(p.start(a))
 	twin := p.host(a.disk)
 	p.refused("a copy beside its original", p.start(twin), ErrTwin)
-	p.must(a.k.Look(t.Context()))
+	p.must(a.k.Verify(t.Context()))
 
 	older := p.host(a.disk)
 	p.must(a.k.Renew(t.Context()))
 	p.cut = true
 	p.refused("a copy of before a renewal", p.start(older), ErrTwin)
-	p.must(a.k.Look(t.Context()))
+	p.must(a.k.Verify(t.Context()))
 
 	young := p.host(a.disk)
 	p.refused("a young copy that hears nothing of its original", p.start(young), ErrTwin)
@@ -190,7 +190,7 @@ func TestRestoredStoreIsNoTwin(t *testing.T) {
 	}
 	_, err = p.store.Put(t.Context(), "nodes/a.json", body, nil, objstore.Condition{})
 	p.must(err)
-	p.must(a.k.Look(t.Context()))
+	p.must(a.k.Verify(t.Context()))
 	a.runs = false
 	p.must(p.start(a))
 }

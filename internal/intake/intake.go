@@ -1,11 +1,13 @@
-// Package intake bounds what the bodies of HTTP requests take of a server.
+// Package intake bounds the server resources that HTTP request bodies can consume.
 //
-//	I1 Memory is charged as bytes arrive. What a client announces and does not send costs nothing.
-//	I2 Each 64 KiB of a body must arrive within Limits.Timeout, so no body stays for ever.
-//	I3 A body takes a place only while it arrives, and one address gets at most a quarter of the
-//	   places. So slow bodies do not hold up requests that are there.
-//	I4 Small bodies have memory of their own. The records of the metadata are small, and without
-//	   them no log can be opened.
+// # Invariants
+//
+//   - Memory is charged as bytes arrive (IN1). Announcing a large body costs the server nothing.
+//   - Each 64 KiB of a body must arrive within Limits.Timeout, so no upload lasts forever (IN2).
+//   - A body occupies a slot only while it is arriving, and one address gets at most a quarter of
+//     the slots (IN3). So slow uploads do not hold up complete requests.
+//   - Small bodies have a memory reserve (IN4). Metadata records are small, and no log can be
+//     opened without them.
 package intake
 
 import (
@@ -17,9 +19,9 @@ import (
 	"time"
 )
 
-// Limits of a Gate. All fields are needed.
+// Limits configures a Gate. All fields are required.
 type Limits struct {
-	// Bytes bounds the memory of all bodies together, until they are closed.
+	// Bytes bounds the total memory of all open bodies.
 	Bytes int64
 	// Bodies bounds the bodies that arrive at the same time.
 	Bodies int
@@ -30,17 +32,17 @@ type Limits struct {
 const (
 	// smallBody is the largest body, in bytes, that may use the reserve.
 	smallBody = 64 << 10
-	// reservePart is the part of Limits.Bytes that small bodies have on top of it.
+	// reservePart gives small bodies an extra 1/reservePart of Limits.Bytes.
 	reservePart = 8
-	// addressPart is the part of Limits.Bodies that one address gets.
+	// addressPart limits one address to 1/addressPart of Limits.Bodies.
 	addressPart = 4
 	pace        = 64 << 10
 )
 
-// ErrBusy is returned if a limit does not allow a body now. The client may try again.
+// ErrBusy means that a limit has been reached. The client may try again.
 var ErrBusy = errors.New("overloaded")
 
-// Gate admits bodies within Limits. Use New.
+// Gate admits request bodies within Limits. Create one with New.
 type Gate struct {
 	limits Limits
 
@@ -56,11 +58,11 @@ func New(l Limits) *Gate {
 // Bytes returns the memory that is in use.
 func (g *Gate) Bytes() int64 { return g.bytes.Load() }
 
-// Arriving returns how many bodies have not arrived yet.
+// Arriving returns the number of bodies still being received.
 func (g *Gate) Arriving() int { return g.bodies.Used() }
 
-// Charge takes memory for something other than a body, such as an answer, if there is some left.
-// Give it back with Charge(-n).
+// Charge reserves n bytes for another use, such as a reply, and reports whether they were
+// available. Release them with Charge(-n).
 func (g *Gate) Charge(n int64) bool { return g.charge(n, 0) }
 
 func (g *Gate) charge(n, reserve int64) bool {
@@ -79,12 +81,12 @@ type Body struct {
 	address string
 	reserve int64
 	taken   int64 // bytes charged
-	due     int64 // the next deadline begins behind so many bytes
+	due     int64 // byte count at which the deadline is next renewed
 	arrived bool
 }
 
-// Receive admits the body of r, whose length must be known. Read it to its end, call Arrived, and
-// call Close when its bytes are not needed any more. The error is an ErrBusy.
+// Receive admits the body of r, whose length must be known. Read the body to its end, call Arrived,
+// and call Close once its bytes are no longer needed. Any error wraps ErrBusy.
 func (g *Gate) Receive(w http.ResponseWriter, r *http.Request) (*Body, error) {
 	if err := g.bodies.Enter(r.RemoteAddr); err != nil {
 		return nil, err
@@ -96,7 +98,7 @@ func (g *Gate) Receive(w http.ResponseWriter, r *http.Request) (*Body, error) {
 	return b, nil
 }
 
-// Read reads what has arrived, and charges its memory.
+// Read reads from the body and charges the bytes to the gate.
 func (b *Body) Read(p []byte) (int, error) {
 	if b.taken >= b.due {
 		b.due = b.taken + pace
@@ -111,9 +113,9 @@ func (b *Body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Arrived gives the place to another body, and ends the deadline, which would otherwise strike
-// while the request is served. Of a body that did not arrive whole the deadline stays: the server
-// waits for the rest before it answers.
+// Arrived releases the body's slot and clears the read deadline, which could otherwise expire while
+// the request is being served. Do not call it for an incomplete body. The server waits for the
+// remainder before replying, and that wait needs the deadline.
 func (b *Body) Arrived() {
 	b.leave()
 	_ = b.control.SetReadDeadline(time.Time{})
@@ -127,15 +129,15 @@ func (b *Body) leave() {
 	b.g.bodies.Leave(b.address)
 }
 
-// Close gives back the place and the memory.
+// Close releases the body's slot and memory.
 func (b *Body) Close() {
 	b.leave()
 	b.g.charge(-b.taken, 0)
 	b.taken = 0
 }
 
-// Bounded ends requests whose bodies h does not read: the server waits for them before it answers,
-// without a limit of its own.
+// Bounded sets a read deadline on every request with a body. Without one, the server could wait
+// forever for a body that h does not read.
 func Bounded(h http.Handler, timeout time.Duration) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {

@@ -6,34 +6,35 @@ import (
 	"sync"
 )
 
-// Slots bounds how many things are under way at once, in all and for each client address: whoever
-// takes more than a share cannot keep the others out. Use NewSlots.
+// Slots bounds concurrent operations, both in total and per client address. So one client cannot
+// lock out the others. Create one with NewSlots.
 type Slots struct {
-	what       string
-	most, each int
+	what              string
+	total, perAddress int
 
 	mu   sync.Mutex
 	used int
 	from map[string]int
 }
 
-// NewSlots returns slots for most things, of which one address gets at most each. what names the
-// things in errors: "requests".
-func NewSlots(what string, most, each int) *Slots {
-	return &Slots{what: what, most: most, each: max(1, each), from: make(map[string]int)}
+// NewSlots returns total slots, with a limit of perAddress for each address. Error messages use
+// what as the plural noun, for example "requests".
+func NewSlots(what string, total, perAddress int) *Slots {
+	return &Slots{what: what, total: total, perAddress: max(1, perAddress), from: make(map[string]int)}
 }
 
-// Enter takes a slot for an address, which may have a port. Give it back with Leave. The error is an
-// ErrBusy.
+// Enter acquires a slot for an address, ignoring any port. Release the slot with Leave. Any error
+// wraps ErrBusy.
 func (s *Slots) Enter(address string) error {
 	host := hostOf(address)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.used >= s.most:
+	case s.used >= s.total:
 		return fmt.Errorf("%w: %d %s at once, and no more are allowed", ErrBusy, s.used, s.what)
-	case s.from[host] >= s.each:
-		return fmt.Errorf("%w: %d %s at once from %s, and one address is allowed no more", ErrBusy, s.each, s.what,
+	case s.from[host] >= s.perAddress:
+		return fmt.Errorf("%w: %d %s at once from %s, and one address is allowed no more",
+			ErrBusy, s.perAddress, s.what,
 			host)
 	}
 	s.used++
@@ -41,7 +42,7 @@ func (s *Slots) Enter(address string) error {
 	return nil
 }
 
-// Leave gives back a slot that Enter has taken for the same address.
+// Leave releases a slot that Enter acquired for the same address.
 func (s *Slots) Leave(address string) {
 	host := hostOf(address)
 	s.mu.Lock()

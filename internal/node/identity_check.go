@@ -84,7 +84,7 @@ func (n *Node) recordCheck(err error) error {
 func (n *Node) confirm(ctx context.Context) error {
 	n.guard.turn.Lock()
 	defer n.guard.turn.Unlock()
-	return n.recordCheck(n.guard.keeper.Look(ctx))
+	return n.recordCheck(n.guard.keeper.Verify(ctx))
 }
 
 // freshProblem is like guard.problem, but first repeats a check that is older than maxCheckAge.
@@ -99,7 +99,7 @@ func (n *Node) freshProblem() error {
 	defer g.turn.Unlock()
 	ctx, cancel := context.WithTimeout(n.lookups.ctx, maxCheckAge)
 	defer cancel()
-	return n.recordCheck(g.keeper.Look(ctx))
+	return n.recordCheck(g.keeper.Verify(ctx))
 }
 
 // watchIdentity periodically checks that the store belongs to the cluster and that no other process
@@ -123,7 +123,7 @@ func (n *Node) checkIdentity(ctx context.Context, renew bool) error {
 	defer n.guard.turn.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	err := n.guard.keeper.Look(ctx)
+	err := n.guard.keeper.Verify(ctx)
 	n.recordCheck(err)
 	if err == nil && renew {
 		err = n.guard.keeper.Renew(ctx)

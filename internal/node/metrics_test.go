@@ -108,7 +108,8 @@ func TestNodeMetricsMoveExactly(t *testing.T) {
 	}
 	first := to(c.inc, w.append(3, 100))
 	want := appended(1, 3)
-	want["btrlog_node_uncommitted_records 0"], want["btrlog_node_watermark_lag_records 0"], want["btrlog_node_streams 0"] = 3, 3, 1
+	want["btrlog_node_uncommitted_records 0"], want["btrlog_node_watermark_lag_records 0"] = 3, 3
+	want["btrlog_node_streams 0"] = 1
 
 	step(t, n, "append", func() { c.ack(first, protocol.StatusOK) }, udp(want))
 

@@ -1,5 +1,6 @@
-// Package sparselog keeps a log readable while the same thing goes wrong again and again: it says it once, then at most once in
-// a while with how often it was left out.
+// Package sparselog rate-limits repeated log messages. It logs the first occurrence immediately.
+// After that, it logs the message at most once per interval, with the number of suppressed
+// occurrences.
 package sparselog
 
 import (
@@ -10,9 +11,10 @@ import (
 )
 
 const (
-	// every is how long a message with one key is left out after it was said.
+	// every is how long a message is suppressed after it was logged.
 	every = 30 * time.Second
-	// maxKeys bounds what is remembered; beyond it all is forgotten, and messages come once too often.
+	// maxKeys bounds the messages tracked. At the limit the table is cleared, so each message may
+	// appear one extra time.
 	maxKeys = 1024
 )
 
@@ -21,46 +23,47 @@ type Logger struct {
 	*slog.Logger
 	now func() time.Time
 
-	mu   sync.Mutex
-	said map[string]*saying
+	mu      sync.Mutex
+	entries map[string]*entry
 }
 
-type saying struct {
-	next time.Time
-	left int
+type entry struct {
+	next       time.Time
+	suppressed int
 }
 
 // New returns a Logger on top of l.
 func New(l *slog.Logger) *Logger {
-	return &Logger{Logger: l, now: time.Now, said: make(map[string]*saying)}
+	return &Logger{Logger: l, now: time.Now, entries: make(map[string]*entry)}
 }
 
-// Repeat logs what may come again and again. key tells apart what is not the same: the node or the log that it is about.
+// Repeat logs a message unless it was recently logged with the same key. The key identifies the
+// subject, such as a node or a log.
 func (l *Logger) Repeat(level slog.Level, key, message string, args ...any) {
 	if !l.Enabled(context.Background(), level) {
 		return
 	}
 	key = message + "\x00" + key
 	l.mu.Lock()
-	s := l.said[key]
+	s := l.entries[key]
 	if s == nil {
-		if len(l.said) >= maxKeys {
-			clear(l.said)
+		if len(l.entries) >= maxKeys {
+			clear(l.entries)
 		}
-		s = new(saying)
-		l.said[key] = s
+		s = new(entry)
+		l.entries[key] = s
 	}
 	now := l.now()
 	if now.Before(s.next) {
-		s.left++
+		s.suppressed++
 		l.mu.Unlock()
 		return
 	}
-	left := s.left
-	s.next, s.left = now.Add(every), 0
+	suppressed := s.suppressed
+	s.next, s.suppressed = now.Add(every), 0
 	l.mu.Unlock()
-	if left > 0 {
-		args = append(args, "left_out", left)
+	if suppressed > 0 {
+		args = append(args, "left_out", suppressed)
 	}
 	l.Log(context.Background(), level, message, args...)
 }

@@ -38,7 +38,7 @@ func TestRepeat(t *testing.T) {
 	for i := range 5 * maxKeys {
 		say(fmt.Sprint(i))
 	}
-	if len(l.said) > maxKeys {
-		t.Errorf("%d keys are remembered", len(l.said))
+	if len(l.entries) > maxKeys {
+		t.Errorf("%d keys are remembered", len(l.entries))
 	}
 }

@@ -1,6 +1,6 @@
-// Package stagetrace picks which appends are traced, and keeps the latest traces. A writer and the nodes of its log pick the same
-// LSNs without a word between them, so that what each of them noted of an append can be put together afterwards. No clock of one host is ever
-// compared with another's: every time is a difference on one host.
+// Package stagetrace selects appends for tracing and keeps the latest traces. A writer and its
+// nodes select the same LSNs without coordination, so their traces can be joined later. Every
+// duration is measured on a single host, so clocks need not be synchronized.
 package stagetrace
 
 import (
@@ -10,10 +10,11 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Every is how many LSNs apart the traced ones of a log are by default.
+// Every is the default distance between the traced LSNs of a log.
 const Every = 1024
 
-// Interval returns what Pick takes for a configured distance: 0 is Every, negative is none, others are rounded up to a power of two.
+// Interval converts a configured distance to the argument for Pick by rounding it up to a power of
+// two. Zero selects Every, and a negative value disables tracing.
 func Interval(n int) uint64 {
 	switch {
 	case n == 0:
@@ -24,30 +25,32 @@ func Interval(n int) uint64 {
 	return 1 << bits.Len64(uint64(n)-1)
 }
 
-// Pick returns the lowest LSN in [first, last] that is traced, 0 if none is. every is a power of two; 0 traces none. Logs differ in which
-// LSNs are theirs, or the thousandth append of all logs would be traced at once.
+// Pick returns the lowest traced LSN in [first, last], or 0 if there is none. every must be a power
+// of two, or 0 to disable tracing. Each log has its own offset, so that logs advancing in step are
+// not all traced at once.
 func Pick(log protocol.LogID, first, last protocol.LSN, every uint64) protocol.LSN {
 	if every == 0 {
 		return 0
 	}
 	mask := protocol.LSN(every - 1)
 	rest := protocol.LSN(log) & mask
-	x := (first-rest+mask)&^mask + rest // the lowest from first on that is rest modulo every
+	x := (first-rest+mask)&^mask + rest // the lowest x >= first with x%every == rest
 	if x > last {
 		return 0
 	}
 	return x
 }
 
-// Node is what a node notes of an append, in nanoseconds.
+// Node is a node's trace of one append. Durations are in nanoseconds.
 type Node struct {
 	Log   string       `json:"log"` // id
 	Epoch uint64       `json:"epoch"`
 	LSN   protocol.LSN `json:"lsn"`
 	// Appends is how many append requests the batch had.
 	Appends int `json:"appends"`
-	// Apply is from when the shard's thread came to the append until the batch was whole, Write the batch's commit, and Reply
-	// until the call that sent the answers, or handed them to the ring, returned: an answer may have arrived before that.
+	// Apply is the time from when the shard reaches the append until the batch is complete. Write
+	// is the duration of the commit. Reply is the time to send or queue all replies. A client may
+	// receive its reply before that stage ends.
 	Apply int64 `json:"apply_ns"`
 	Write int64 `json:"write_ns"`
 	Reply int64 `json:"reply_ns"`
@@ -63,7 +66,7 @@ type Ring[T any] struct {
 // Size is how many values a Ring keeps.
 const Size = 512
 
-// Add keeps v in the place of the oldest value.
+// Add stores v, replacing the oldest value if the ring is full.
 func (r *Ring[T]) Add(v *T) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -78,7 +81,7 @@ func (r *Ring[T]) Add(v *T) {
 	r.next = (r.next + 1) % Size
 }
 
-// All returns a copy of what is kept, the oldest first.
+// All returns a copy of the stored values, oldest first.
 func (r *Ring[T]) All() []T {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -41,7 +41,8 @@ func TestInterval(t *testing.T) {
 func TestRingKeepsTheLatest(t *testing.T) {
 	var r Ring[int]
 	for i := range 3*Size + 7 {
-		if all := r.All(); len(all) != min(i, Size) || len(all) > 0 && (all[len(all)-1] != i-1 || all[0] != max(0, i-Size)) {
+		if all := r.All(); len(all) != min(i, Size) ||
+			len(all) > 0 && (all[len(all)-1] != i-1 || all[0] != max(0, i-Size)) {
 			t.Fatalf("after %d values: %d of them, from %v", i, len(all), all)
 		}
 		r.Add(&i)

@@ -1,5 +1,5 @@
-// Package storecount counts what a process asks of an object store, by kind and outcome, and knows for how long the store has
-// not answered.
+// Package storecount counts a process's object store requests by kind and outcome. It also tracks
+// how long the store has been failing.
 package storecount
 
 import (
@@ -14,19 +14,36 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// The metrics, for every program that has an object store. Those who count label themselves as users.
+// Nodes and clients share these metrics. The user label names the component that made the request.
 var (
-	Requests = &metrics.Desc{Name: "btrlog_object_store_requests_total", Kind: metrics.Counter, Unit: "requests", Labels: []string{"user", "request", "outcome"},
-		Help: "Requests to the object store by what they were for, kind and outcome; retries count. Outcome unavailable was not applied, unknown may have been."}
-	Bytes = &metrics.Desc{Name: "btrlog_object_store_bytes_total", Kind: metrics.Counter, Unit: "bytes", Labels: []string{"user", "request"},
-		Help: "Bytes of bodies that were read from (get) or stored in (put) the object store."}
-	Seconds = &metrics.Desc{Name: "btrlog_object_store_request_seconds", Kind: metrics.Distribution, Unit: "seconds", Labels: []string{"user", "request"},
-		Help: "Time until the object store answered; of a get, until its body began."}
+	Requests = &metrics.Desc{
+		Name:   "btrlog_object_store_requests_total",
+		Kind:   metrics.Counter,
+		Unit:   "requests",
+		Labels: []string{"user", "request", "outcome"},
+		Help: "Object store requests, including retries, by purpose, kind and outcome. " +
+			"If the outcome is unavailable, the request was not applied. If it is unknown, " +
+			"the request may have been applied.",
+	}
+	Bytes = &metrics.Desc{
+		Name:   "btrlog_object_store_bytes_total",
+		Kind:   metrics.Counter,
+		Unit:   "bytes",
+		Labels: []string{"user", "request"},
+		Help:   "Object bytes downloaded (get) or uploaded (put).",
+	}
+	Seconds = &metrics.Desc{
+		Name:   "btrlog_object_store_request_seconds",
+		Kind:   metrics.Distribution,
+		Unit:   "seconds",
+		Labels: []string{"user", "request"},
+		Help:   "Latency of object store requests. For a get, this is the time until the body starts to arrive.",
+	}
 	Failing = &metrics.Desc{Name: "btrlog_object_store_failing_seconds", Kind: metrics.Gauge, Unit: "seconds",
-		Help: "Time since the object store gave its last answer, if the latest request got none; 0 while it answers."}
+		Help: "How long all object store requests have been failing; 0 while the store is available."}
 )
 
-// Descs are all of them.
+// Descs lists all metrics of this package.
 var Descs = []*metrics.Desc{Requests, Bytes, Seconds, Failing}
 
 type op int
@@ -42,7 +59,7 @@ const (
 
 var opNames = [ops]string{"put", "get", "head", "list", "delete"}
 
-// outcomes are the kinds of error of package objstore, by what they mean to who watches.
+// outcomes maps the errors of package objstore to label values.
 var outcomes = []struct {
 	name string
 	err  error
@@ -76,12 +93,13 @@ func outcomeOf(err error) int {
 	return outcomeOther
 }
 
-// answered says whether an outcome is an answer of the store. A request that its own caller gave up says nothing.
+// answered reports whether a request's result shows that the store is reachable and usable.
 func answered(err error) bool {
-	return !errors.Is(err, objstore.ErrUnavailable) && !errors.Is(err, objstore.ErrUnknown) && !errors.Is(err, objstore.ErrDenied)
+	return !errors.Is(err, objstore.ErrUnavailable) && !errors.Is(err, objstore.ErrUnknown) &&
+		!errors.Is(err, objstore.ErrDenied)
 }
 
-// Health is what all users of one store together know of it. The zero Health has seen no failure.
+// Health tracks a store's availability across all its users. The zero Health has seen no failure.
 type Health struct {
 	mu     sync.Mutex
 	latest time.Time // last answer
@@ -106,7 +124,8 @@ func (h *Health) note(err error) {
 	}
 }
 
-// Failing returns for how long no request has got an answer, and the latest error; 0 and nil while the store answers.
+// Failing returns how long all requests have been failing, and the latest error. It returns 0 and
+// nil while the store is available.
 func (h *Health) Failing() (time.Duration, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -116,7 +135,7 @@ func (h *Health) Failing() (time.Duration, error) {
 	return time.Since(h.since), h.err
 }
 
-// Quiet returns how long ago the last answer or failure was.
+// Quiet returns the time since the store's last reply, or since the current outage began.
 func (h *Health) Quiet() time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -139,10 +158,10 @@ type Counter struct {
 // New returns a counter for user; health may be shared and must not be nil.
 func New(user string, health *Health) *Counter { return &Counter{user: user, health: health} }
 
-// Wrap returns s with its requests counted. Close is passed on.
+// Wrap returns a store that counts its requests and forwards them to s. Closing it closes s.
 func (c *Counter) Wrap(s objstore.Store) objstore.Store { return &store{s, c} }
 
-// Collect adds the counters to a list. Outcomes that never came are left out, but for ok.
+// Collect adds the counters to l. It omits outcomes with a zero count, except "ok".
 func (c *Counter) Collect(l *metrics.List) {
 	for o := range ops {
 		for i := range maxOutcomes {
@@ -157,7 +176,8 @@ func (c *Counter) Collect(l *metrics.List) {
 	}
 }
 
-// Requests returns how many requests of a kind (put, get, head, list, delete) ended with an outcome as Collect names it.
+// Requests returns the number of requests with the given kind (put, get, head, list, delete) and
+// outcome label.
 func (c *Counter) Requests(kind, outcome string) uint64 {
 	for o := range ops {
 		for i := range maxOutcomes {
@@ -180,7 +200,9 @@ type store struct {
 	c *Counter
 }
 
-func (s *store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	began := time.Now()
 	info, err := s.Store.Put(ctx, key, body, meta, cond)
 	s.c.note(opPut, began, err)
@@ -221,7 +243,8 @@ func (s *store) Delete(ctx context.Context, key string) error {
 	return err
 }
 
-// reader counts a body as it is read. That it breaks is an error of its reader, whose next request says what the store is like.
+// reader counts the bytes of a body as they are read. Read errors do not affect Health, because the
+// caller's next request will show the store's state.
 type reader struct {
 	io.ReadCloser
 	c *Counter

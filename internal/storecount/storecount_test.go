@@ -13,7 +13,9 @@ import (
 
 // The wrapper is a store like the one in it.
 func TestConformance(t *testing.T) {
-	objtest.Run(t, func(*testing.T) objstore.Store { return New("test", new(Health)).Wrap(memory.New(memory.Options{})) })
+	objtest.Run(t, func(*testing.T) objstore.Store {
+		return New("test", new(Health)).Wrap(memory.New(memory.Options{}))
+	})
 }
 
 // failing is a store whose every Put fails with err, while that is set.
@@ -22,7 +24,9 @@ type failing struct {
 	err error
 }
 
-func (s *failing) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *failing) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if s.err != nil {
 		return objstore.Info{}, &objstore.Error{Op: "put", Key: key, Kind: s.err}
 	}
@@ -40,7 +44,9 @@ func TestEveryRequestCountsOnce(t *testing.T) {
 	}
 	put(objstore.IfAbsent())
 	put(objstore.IfAbsent())
-	for _, err := range []error{objstore.ErrConflict, objstore.ErrUnavailable, objstore.ErrUnknown, objstore.ErrDenied, errors.New("else")} {
+	for _, err := range []error{
+		objstore.ErrConflict, objstore.ErrUnavailable, objstore.ErrUnknown, objstore.ErrDenied, errors.New("else"),
+	} {
 		back.err = err
 		put(objstore.Always())
 	}
@@ -53,9 +59,18 @@ func TestEveryRequestCountsOnce(t *testing.T) {
 	_ = s.Delete(ctx, "a")
 
 	want := map[[3]string]float64{
-		{"test", "put", "ok"}: 1, {"test", "put", "precondition"}: 1, {"test", "put", "conflict"}: 1, {"test", "put", "unavailable"}: 1,
-		{"test", "put", "unknown"}: 1, {"test", "put", "denied"}: 1, {"test", "put", "other"}: 1,
-		{"test", "get", "ok"}: 1, {"test", "head", "ok"}: 0, {"test", "head", "not_found"}: 1, {"test", "list", "ok"}: 1, {"test", "delete", "ok"}: 1,
+		{"test", "put", "ok"}:           1,
+		{"test", "put", "precondition"}: 1,
+		{"test", "put", "conflict"}:     1,
+		{"test", "put", "unavailable"}:  1,
+		{"test", "put", "unknown"}:      1,
+		{"test", "put", "denied"}:       1,
+		{"test", "put", "other"}:        1,
+		{"test", "get", "ok"}:           1,
+		{"test", "head", "ok"}:          0,
+		{"test", "head", "not_found"}:   1,
+		{"test", "list", "ok"}:          1,
+		{"test", "delete", "ok"}:        1,
 	}
 	var l metrics.List
 	c.Collect(&l)
@@ -95,7 +110,14 @@ func TestHealth(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want bool
-	}{{nil, false}, {objstore.ErrUnavailable, true}, {objstore.ErrUnknown, true}, {nil, false}, {objstore.ErrDenied, true}, {objstore.ErrConflict, false}} {
+	}{
+		{nil, false},
+		{objstore.ErrUnavailable, true},
+		{objstore.ErrUnknown, true},
+		{nil, false},
+		{objstore.ErrDenied, true},
+		{objstore.ErrConflict, false},
+	} {
 		if put(c.err); failing() != c.want {
 			t.Errorf("after %v: failing %v, want %v", c.err, failing(), c.want)
 		}

@@ -1,10 +1,10 @@
-// Package timelimit ends work that makes no progress. A limit for the work as a whole would also end
-// work that is long and goes on well, such as the listing of a large archive. This limit begins anew
-// whenever something new has come.
+// Package timelimit cancels work that has stopped making progress. An overall deadline would also
+// cancel long but healthy work, such as listing a large archive. Here, the timer restarts whenever
+// the work makes progress.
 //
-// Whoever starts the work sets the limit with [WithoutProgress]. The code below, which gets the
-// context, reports what has come with [Progress] or [Reader]. Without a limit these do nothing. If
-// one limit is set inside another, only the inner one learns of progress.
+// The caller sets a limit with [WithoutProgress]. Code that receives the context reports progress
+// with [Progress] or [Reader]. Both do nothing if the context has no limit. If limits are nested,
+// progress restarts only the innermost one.
 package timelimit
 
 import (
@@ -21,7 +21,7 @@ type watch struct {
 	timer *time.Timer
 
 	mu     sync.Mutex
-	pauses int // that have begun and not ended
+	pauses int // pauses in effect
 }
 
 type watchKey struct{}
@@ -31,28 +31,28 @@ func of(ctx context.Context) *watch {
 	return w
 }
 
-// WithoutProgress returns a context that ends when no progress was made for limit. The error that
-// [Why] then returns begins with what, for example "the listing brought no log", and is a
-// context.DeadlineExceeded. The caller calls stop when the work is over.
+// WithoutProgress returns a context that is canceled after limit passes with no progress. [Why]
+// then returns an error that wraps context.DeadlineExceeded. The parameter what starts the error's
+// text, for example "the listing returned no log". Call stop when the work is done.
 func WithoutProgress(ctx context.Context, limit time.Duration, what string) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	w := &watch{limit: limit}
 	w.timer = time.AfterFunc(limit, func() { cancel(&stalled{what, limit}) })
 	return context.WithValue(ctx, watchKey{}, w), func() {
-		w.pause() // for good: whoever still works does not start the timer again
+		w.pause() // never resumed, so late progress cannot restart the timer
 		cancel(nil)
 	}
 }
 
-// Progress reports that something new has come.
+// Progress restarts the timer of the context's limit.
 func Progress(ctx context.Context) {
 	if w := of(ctx); w != nil {
 		w.begin(0)
 	}
 }
 
-// Pause stops the limit while the work waits for something that has no part in it, such as the
-// reader of its output. The limit begins anew with resume.
+// Pause suspends the limit while the work waits for something external, such as the consumer of its
+// output. Calling resume restarts the timer from zero.
 func Pause(ctx context.Context) (resume func()) {
 	w := of(ctx)
 	if w == nil {
@@ -69,7 +69,7 @@ func (w *watch) pause() {
 	w.timer.Stop()
 }
 
-// begin ends so many pauses, and lets the limit begin anew if no other pause is left.
+// begin ends the given number of pauses, and restarts the timer if none remain.
 func (w *watch) begin(pauses int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,7 +78,7 @@ func (w *watch) begin(pauses int) {
 	}
 }
 
-// Reader returns a reader of r for which all bytes that arrive are progress.
+// Reader wraps r so that every read that returns data counts as progress.
 func Reader(ctx context.Context, r io.Reader) io.Reader {
 	if w := of(ctx); w != nil {
 		return &reader{r, w}
@@ -99,7 +99,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Writer returns a writer to w that pauses the limit while a write takes its time.
+// Writer wraps w so that the limit is paused during each write.
 func Writer(ctx context.Context, w io.Writer) io.Writer { return &writer{w, ctx} }
 
 type writer struct {
@@ -112,8 +112,8 @@ func (w *writer) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// Why returns the reason why ctx has ended, if it has, in place of the error err that followed from
-// it. Otherwise it returns err.
+// Why returns the cause of the context's cancellation if err is not nil and ctx has ended.
+// Otherwise it returns err.
 func Why(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -121,7 +121,7 @@ func Why(ctx context.Context, err error) error {
 	return err
 }
 
-// stalled says that no progress was made.
+// stalled is the error for an expired limit.
 type stalled struct {
 	what  string
 	limit time.Duration

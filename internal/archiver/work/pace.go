@@ -8,16 +8,15 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Pacing. To archive a segment, a node reads, hashes and perhaps compresses it. Done at once, that
-// would be a burst of load on the disk and the processors that appends use. So a worker spreads the
-// reading over a part of the grace after which the node of the next rank would archive the segment.
-// If n jobs wait for a worker, each job has only 1/(n+1)² of that time, so that archiving speeds up
-// as needed: however many jobs wait, all pauses together are less than twice those of one job.
+// To archive a segment, a node reads, hashes and perhaps compresses it. At full speed, that would
+// cause a burst of disk and CPU load that delays appends. So a worker spreads the reading over a
+// fraction of the grace period. If n jobs are waiting, a job gets only 1/(n+1)² of that time. So
+// however long the queue is, its pauses add up to less than twice those of a single job.
 
 const (
-	// PaceShare: Worker.Spread should be 1/PaceShare of the grace.
+	// PaceShare is the recommended ratio of the grace period to Worker.Spread.
 	PaceShare = 4
-	// paceBytes is how many bytes of records are read between two pauses. Shorter stretches are not
+	// paceBytes is how many bytes of records are read between two pauses. Shorter ranges are not
 	// paced.
 	paceBytes = 256 << 10
 )

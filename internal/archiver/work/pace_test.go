@@ -12,7 +12,9 @@ import (
 
 // slowly runs a paced source on a clock of its own, on which only pauses take time, and returns
 // them.
-func slowly(t *testing.T, ctx context.Context, records, size int, spread time.Duration, waiting int) (pauses []time.Duration, took time.Duration, read int, err error) {
+func slowly(
+	t *testing.T, ctx context.Context, records, size int, spread time.Duration, waiting int,
+) (pauses []time.Duration, took time.Duration, read int, err error) {
 	t.Helper()
 	now := protocol.Time(1000)
 	w := Worker{Spread: spread, Waiting: func() int { return waiting }, Now: func() protocol.Time { return now },
@@ -49,7 +51,8 @@ func TestPace(t *testing.T) {
 	} {
 		pauses, took, read, err := slowly(t, t.Context(), c.records, c.size, spread, c.waiting)
 		most := spread / time.Duration((1+c.waiting)*(1+c.waiting))
-		if err != nil || read != c.records || len(pauses) != c.pauses || took > most || c.pauses > 0 && took < most*9/10 {
+		if err != nil || read != c.records || len(pauses) != c.pauses || took > most ||
+			c.pauses > 0 && took < most*9/10 {
 			t.Errorf("%+v: %d records, %d pauses of %v, %v", c, read, len(pauses), took, err)
 		}
 		for _, d := range pauses {
@@ -64,7 +67,8 @@ func TestPace(t *testing.T) {
 func TestPaceEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, _, read, err := slowly(t, ctx, 4096, 4096, time.Second, 0); !errors.Is(err, context.Canceled) || read != paceBytes/4096 {
+	if _, _, read, err := slowly(t, ctx, 4096, 4096, time.Second, 0); !errors.Is(err, context.Canceled) ||
+		read != paceBytes/4096 {
 		t.Fatalf("%d records, then %v", read, err)
 	}
 }

@@ -11,36 +11,34 @@ import (
 )
 
 const (
-	// packLooks is the largest number of other nodes' stretches that are looked for one by one.
-	packLooks = 16
-	// packMemory is the age up to which a starting node still reads packs.
+	// maxLookups bounds how many of the other nodes' ranges are looked up individually.
+	maxLookups = 16
+	// packMemory is the age of the oldest packs that a node reads after startup.
 	packMemory = time.Hour
 )
 
 // Shard is the packer's view of a shard. Both methods wait for the shard's thread. They return
-// early only if ctx has ended, and the whole round with it.
+// early only if ctx ends, which also ends the round.
 type Shard interface {
-	// Gather asks the planner for the stretches that may be packed; see archiver.Planner.Gather.
+	// Gather asks the planner for the ranges that may be packed; see archiver.Planner.Gather.
 	Gather(ctx context.Context) Gathered
 	// Tell passes results to the planner.
 	Tell(ctx context.Context, results []Result)
 }
 
-// Gathered is what a shard offers to the packer. More means that it has more than fits into one
-// round.
+// Gathered holds a shard's offers to the packer. More means that some did not fit in this round.
 type Gathered struct {
 	Parts []Part
 	More  bool
 }
 
-// Part is what a planner has offered at one moment, with the view of the store that belongs to it
-// (A3).
+// Part holds the offers that a planner made at one moment, and the matching view of the store (A3).
 type Part struct {
 	View   lst.View
 	Offers []archiver.Offer
 }
 
-// Packer makes a node's packing rounds. Only one goroutine may use it.
+// Packer runs a node's packing rounds. It is not safe for concurrent use.
 type Packer struct {
 	*Worker
 	Shards []Shard
@@ -48,13 +46,13 @@ type Packer struct {
 	Owner func(protocol.LogID) int
 	// Wall is the time of day, which is compared with the object store's times.
 	Wall func() time.Time
-	// Wrote is called after each pack with the number of stretches in it.
-	Wrote func(stretches int)
+	// Wrote is called after each pack with the number of ranges in it.
+	Wrote func(ranges int)
 
 	seen map[string]bool // packs whose content was passed to the shards
 }
 
-// Round packs the stretches that are due. more means that there were too many for one round.
+// Round packs the ranges that are due. more means that there were too many for one round.
 func (p *Packer) Round(ctx context.Context) (more bool, err error) {
 	if err := p.learn(ctx); err != nil {
 		return false, err
@@ -75,27 +73,27 @@ func (p *Packer) Round(ctx context.Context) (more bool, err error) {
 		}
 	}
 	others := &lists[archiver.LookForIt]
-	p.tell(ctx, others, p.lookForFew(ctx, others.plans), true)
+	p.report(ctx, others, p.lookForFew(ctx, others.plans), true)
 	due, along := &lists[archiver.PackIt], &lists[archiver.TakeAlong]
 	if len(due.plans) == 0 {
-		p.tell(ctx, along, make([]archive.PackResult, len(along.plans)), true)
+		p.report(ctx, along, make([]archive.PackResult, len(along.plans)), true)
 		return more, ctx.Err()
 	}
 	due.plans = append(due.plans, along.plans...)
 	due.of, due.keys = append(due.of, along.of...), append(due.keys, along.keys...)
-	p.tell(ctx, due, p.pack(ctx, due.plans), false)
+	p.report(ctx, due, p.pack(ctx, due.plans), false)
 	return more, ctx.Err()
 }
 
-// list holds stretches and the shards that they belong to.
+// list holds ranges and the shards that they belong to.
 type list struct {
 	plans []archive.PackPlan
 	of    []int
 	keys  []archiver.Key
 }
 
-// tell passes the results to the shards. back means that a stretch without a result was not tried.
-func (p *Packer) tell(ctx context.Context, l *list, results []archive.PackResult, back bool) {
+// report passes the results to the shards. If back is set, an empty result is reported as Untried.
+func (p *Packer) report(ctx context.Context, l *list, results []archive.PackResult, back bool) {
 	each := make([][]Result, len(p.Shards))
 	for i := range results {
 		r := ResultOf(l.keys[i], results[i].Objects, results[i].Err)
@@ -104,10 +102,10 @@ func (p *Packer) tell(ctx context.Context, l *list, results []archive.PackResult
 		}
 		each[l.of[i]] = append(each[l.of[i]], r)
 	}
-	p.tellAll(ctx, each)
+	p.reportAll(ctx, each)
 }
 
-func (p *Packer) tellAll(ctx context.Context, each [][]Result) {
+func (p *Packer) reportAll(ctx context.Context, each [][]Result) {
 	for i, results := range each {
 		if len(results) > 0 && ctx.Err() == nil {
 			p.Shards[i].Tell(ctx, results)
@@ -115,32 +113,32 @@ func (p *Packer) tellAll(ctx context.Context, each [][]Result) {
 	}
 }
 
-// lookForFew looks for stretches that another node should have written, if there are only a few.
+// lookForFew looks for ranges that another node should have written, if there are only a few.
 func (p *Packer) lookForFew(ctx context.Context, plans []archive.PackPlan) []archive.PackResult {
 	ctx, cancel := p.Bound(ctx)
 	defer cancel()
 	results := make([]archive.PackResult, len(plans))
 	for i := range plans {
-		if len(plans) <= packLooks {
+		if len(plans) <= maxLookups {
 			results[i].Objects, results[i].Err = p.Archive.LookFor(ctx, plans[i].Plan)
 		}
 	}
 	return results
 }
 
-// pack writes the stretches.
+// pack writes the ranges.
 func (p *Packer) pack(ctx context.Context, plans []archive.PackPlan) []archive.PackResult {
 	ctx, cancel := p.Bound(ctx)
 	defer cancel()
-	late := 0 // stretches that another node should have written
+	late := 0 // ranges that another node should have written
 	for i := range plans {
 		if plans[i].Plan.Rank > 0 {
 			late++
 		}
 	}
-	if late == len(plans) && late <= packLooks || len(plans) == 1 {
+	if late == len(plans) && late <= maxLookups || len(plans) == 1 {
 		// A separate object costs as much as a pack and is easier to read. Looking for a few
-		// stretches first costs little.
+		// ranges first costs little.
 		results := make([]archive.PackResult, len(plans))
 		for i := range plans {
 			results[i].Objects, results[i].Err = p.Archive.Flush(ctx, plans[i].Plan, plans[i].Source)
@@ -171,6 +169,6 @@ func (p *Packer) learn(ctx context.Context) error {
 		each[i] = append(each[i], Result{Report: r})
 	})
 	cancel()
-	p.tellAll(ctx, each)
+	p.reportAll(ctx, each)
 	return err
 }

@@ -1,7 +1,6 @@
-// Package work carries out the jobs that an archiver.Planner gives out: it reads records from a
-// view of a shard's store, writes them to the archive or checks what the archive has, and reports
-// the result. It touches no protocol state. Clocks and pauses are parameters, so that a node's
-// workers and those of the simulator run the same code.
+// Package work runs the jobs of an archiver.Planner. A job copies records from a shard's store to
+// the archive, or lists a log's archived objects. The package touches no protocol state. The caller
+// supplies the clock and the sleep function, so a node and the simulator run the same code.
 package work
 
 import (
@@ -29,8 +28,8 @@ type Worker struct {
 	// Now is the planners' clock.
 	Now   func() protocol.Time
 	Sleep func(context.Context, time.Duration) error
-	// Spread is the time over which the reading of one segment is spread if no other job waits.
-	// Waiting returns how many jobs wait.
+	// Spread is the target time for reading one segment if no other job is waiting. Waiting returns
+	// the number of waiting jobs.
 	Spread  time.Duration
 	Waiting func() int
 	// Yield, if not nil, is called after every yieldBytes of records.
@@ -42,11 +41,11 @@ type Worker struct {
 func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol.ArchivedObject, error) {
 	ctx, cancel := w.Bound(ctx)
 	defer cancel()
-	if j.Key.Look() {
+	if j.Key.IsListing() {
 		return collect.Look(ctx, w.Archive, w.Catalog, j.Key.Log, j.Key.First)
 	}
 	src := w.records(v, j.Segment)
-	if !j.Key.Snapshot { // a failure snapshot is in a hurry: another disk may die
+	if !j.Key.Snapshot { // failure snapshots are urgent, because another disk may fail
 		src = w.paced(ctx, j.Segment, src)
 	}
 	j.Segment.Late = w.Now() > j.Late
@@ -59,7 +58,7 @@ type Result struct {
 	Err error
 }
 
-// ResultOf converts what Do has returned.
+// ResultOf converts the return values of Do to a Result.
 func ResultOf(key archiver.Key, objects []protocol.ArchivedObject, err error) Result {
 	r := Result{Report: archiver.Report{Key: key, Objects: objects}, Err: err}
 	switch {
@@ -78,7 +77,7 @@ func ResultOf(key archiver.Key, objects []protocol.ArchivedObject, err error) Re
 // of microseconds.
 const yieldBytes = 16 << 10
 
-// records yields the records of a stretch for the archive. The sequence may be iterated more than
+// records yields the records of a range for the archive. The sequence may be iterated more than
 // once.
 func (w *Worker) records(v lst.View, seg protocol.Segment) iter.Seq2[archive.Record, error] {
 	return func(yield func(archive.Record, error) bool) {

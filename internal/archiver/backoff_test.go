@@ -47,7 +47,7 @@ func TestSlowStoreIsNoReasonToTakeOver(t *testing.T) {
 	if _, second := planned(9 * grace); len(second) > 0 {
 		t.Fatalf("%d segments are taken over as soon as a slow store has taken this node's own", len(second))
 	}
-	if _, second := planned((maxHandover+1)*grace + 2); len(second) != segments-len(mine) {
+	if _, second := planned((maxBackoff+1)*grace + 2); len(second) != segments-len(mine) {
 		t.Fatalf("%d of %d segments of a dead node are taken over", len(second), segments-len(mine))
 	}
 }
@@ -55,45 +55,45 @@ func TestSlowStoreIsNoReasonToTakeOver(t *testing.T) {
 // One quick store, and what waits for a dead node waits for a grace as before.
 func TestHandoverFollowsTheStore(t *testing.T) {
 	const grace = protocol.Time(2 * time.Second)
-	var h handover
+	var h backoff
 	if got := h.wait(grace, 0); got != grace {
 		t.Errorf("with nothing known %v", time.Duration(got))
 	}
 	for range 50 {
-		h.took(grace, grace/10)
+		h.observe(grace, grace/10)
 	}
 	if got := h.wait(grace, 0); got != grace {
 		t.Errorf("with a quick store %v", time.Duration(got))
 	}
 	for range 50 {
-		h.took(grace, 3*grace)
+		h.observe(grace, 3*grace)
 	}
 	if got := h.wait(grace, 0); got < 6*grace || got > 7*grace {
 		t.Errorf("where a segment takes %v, %v", time.Duration(3*grace), time.Duration(got))
 	}
 	for range 50 {
-		h.took(grace, grace/10)
+		h.observe(grace, grace/10)
 	}
 	if got := h.wait(grace, 0); got != grace {
 		t.Errorf("with a store that is quick again %v", time.Duration(got))
 	}
 	// One outage is forgotten. A segment that had waited for an hour used to have the next sixty
 	// wait for half a minute.
-	h.took(grace, 3600*grace)
+	h.observe(grace, 3600*grace)
 	for range 40 {
-		h.took(grace, grace/10)
+		h.observe(grace, grace/10)
 	}
 	if got := h.wait(grace, 0); got != grace {
 		t.Errorf("40 segments after an outage %v", time.Duration(got))
 	}
-	if got := h.wait(grace, 1000*grace); got != maxHandover*grace {
+	if got := h.wait(grace, 1000*grace); got != maxBackoff*grace {
 		t.Errorf("without an end %v", time.Duration(got))
 	}
 }
 
 // A record that came in this batch is not in the store yet, so nobody knows how long its segment
 // is. It used to be taken for a long one, and became an object of its own. And what another node
-// has packed is not looked for while the stretch below it is still on its way.
+// has packed is not looked for while the range below it is still on its way.
 func TestYoungAndLearnedStretchesAreNoObjects(t *testing.T) {
 	const grace = second
 	f := newFixture(t, Config{Grace: grace, PackEvery: 40 * second})
@@ -148,13 +148,13 @@ func TestPackingIsNoSlowStore(t *testing.T) {
 		t.Fatalf("%d short segments are not left to the packer", len(f.jobs))
 	}
 	now, here := 40*grace, 0
-	for k, e := range f.logs[log].stretches {
+	for k, e := range f.logs[log].ranges {
 		if e.rank == 0 {
 			f.Reported(now, done(k))
 			here++
 		}
 	}
-	for k, e := range f.logs[log].stretches {
+	for k, e := range f.logs[log].ranges {
 		if e.rank > 0 { // the other node's pack
 			f.Reported(now, packed(log, k.First))
 		}
@@ -178,7 +178,7 @@ func TestPackingIsNoSlowStore(t *testing.T) {
 	}
 }
 
-// A stretch that lacks a record here is left to the nodes that have it all, and to their packers.
+// A range that lacks a record here is left to the nodes that have it all, and to their packers.
 // It used to become an object of its own after a few graces, while a slow store took the whole, or
 // before they had their round.
 func TestHolesAreLeftToOthers(t *testing.T) {
@@ -188,7 +188,7 @@ func TestHolesAreLeftToOthers(t *testing.T) {
 		early, latest protocol.Time // not before, and by when
 	}{
 		{50, every, 6 * (every + grace)},
-		{1 << 20, maxHandover * grace, (maxHandover + 1) * grace},
+		{1 << 20, maxBackoff * grace, (maxBackoff + 1) * grace},
 	} {
 		f := newFixture(t, Config{Grace: grace, PackEvery: every})
 		w := f.write(1, protocol.Settings{Peers: []protocol.Incarnation{self, 10, 11}})
@@ -197,17 +197,17 @@ func TestHolesAreLeftToOthers(t *testing.T) {
 		w.append(1, c.size, false)
 		w.committed(1, 3)
 		f.commit(1)
-		// jobs are the first LSNs of the stretches that go out.
-		jobs := func(from, to protocol.Time) (stretches []protocol.LSN) {
+		// jobs are the first LSNs of the ranges that go out.
+		jobs := func(from, to protocol.Time) (ranges []protocol.LSN) {
 			for now := from; now < to; now += grace / 4 {
 				f.tick(now)
 				for _, j := range f.drain() {
-					if !j.Key.Look() {
-						stretches = append(stretches, j.Key.First)
+					if !j.Key.IsListing() {
+						ranges = append(ranges, j.Key.First)
 					}
 				}
 			}
-			return stretches
+			return ranges
 		}
 		if early := jobs(2, c.early); len(early) > 0 {
 			t.Errorf("records of %d bytes: the stretches at %v go out before other nodes can have archived the whole",
