@@ -72,8 +72,8 @@ func TestStateRoundTrip(t *testing.T) {
 	}
 }
 
-// What programs of before wrote is read: version 1, version 2 of a log with lost ranges, and
-// version 3, which has no nonce.
+// Older state values can be read: version 1, version 2 (with lost ranges) and version 3 (without a
+// nonce).
 func TestStateOfEarlierVersions(t *testing.T) {
 	u32, u64 := binary.LittleEndian.AppendUint32, binary.LittleEndian.AppendUint64
 	l := &nodeLog{
@@ -127,7 +127,7 @@ func TestStateOfEarlierVersions(t *testing.T) {
 	}
 }
 
-// A promise writes the whole history: after a thousand takeovers that must be little.
+// A promise rewrites the whole history, so the history must stay small after a thousand takeovers.
 func TestLongHistoryIsShort(t *testing.T) {
 	l := &nodeLog{id: testLog, promised: 1000, activated: 1000, start: 4000}
 	for e := range Epoch(1000) {

@@ -40,8 +40,8 @@ func TestDetector(t *testing.T) {
 	is("back", 1, false, true)
 }
 
-// Which logs need a snapshot: N − Qw others down, at least one; and who writes first among those
-// that live.
+// A log needs a failure snapshot when N − Qw peers are down, and at least one. The running nodes
+// agree on which of them writes first.
 func TestEndangered(t *testing.T) {
 	for _, c := range []struct {
 		n, qw, down int

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// gated is a shard behind its gate. A sender is a number, and what each was answered is kept.
+// gated is a shard with its gate. Senders are numbered, and the replies to each are kept.
 type gated struct {
 	t     *testing.T
 	shard *Shard
@@ -113,8 +113,8 @@ func TestPromiseNeedsRecord(t *testing.T) {
 	}
 }
 
-// What a read did not find refuses only what had arrived when it began: the record may have changed
-// since.
+// A lookup refuses only requests that arrived before it began, because the metadata may have
+// changed since.
 func TestPromiseReadsRecordAgain(t *testing.T) {
 	g := newGated(t, Rules{})
 	g.send(1, openAt(1, 11))
@@ -153,8 +153,7 @@ func (c storedCopies) Compare(_ LogID, _ Epoch, lsn LSN, data []byte) Status {
 	return StatusOK
 }
 
-// An LSN that is held is acknowledged again only for the same bytes, and a writer that meets others
-// ends.
+// A stored LSN is acknowledged again only if the bytes match. A mismatch stops the writer.
 func TestAppendIsCompared(t *testing.T) { testAppendIsCompared(t, false) }
 
 func testAppendIsCompared(t *testing.T, uncompared bool) {

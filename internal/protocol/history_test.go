@@ -44,8 +44,7 @@ func TestVoidIsItsDefinition(t *testing.T) {
 	}
 }
 
-// Add leaves out an entry of the same start; what is void does not change by that for any label
-// that a node could hold.
+// Add replaces an entry with the same start. This does not change which copies are void.
 func TestAddKeepsWhatIsVoid(t *testing.T) {
 	for seed := uint64(1); seed <= 2000; seed++ {
 		rng := rand.New(rand.NewPCG(seed, 4))
@@ -105,8 +104,8 @@ func TestHistoryRefusesDisorder(t *testing.T) {
 	}
 }
 
-// A shortened history judges from its floor on as the whole one does, keeps every entry below which
-// something is not archived, and is never shorter than it has to be.
+// From its floor upward, a shortened history voids the same copies as the full one. It keeps the
+// entries that unarchived records need, and is no shorter than necessary.
 func TestShortenedJudgesAlike(t *testing.T) {
 	for seed := uint64(1); seed <= 2000; seed++ {
 		rng := rand.New(rand.NewPCG(seed, 5))

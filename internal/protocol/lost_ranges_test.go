@@ -238,8 +238,7 @@ func TestLostIsVoidAfterRestart(t *testing.T) {
 	}
 }
 
-// The record bounds the ranges: beyond that an open gives up what is between the nearest of them
-// too, rather than nothing.
+// If there are too many lost ranges, an open merges the closest ones rather than fail.
 func TestManyHoles(t *testing.T) {
 	recorded := Ensemble{{Node: "a", Incarnation: 1}, {Node: "b", Incarnation: 2}, {Node: "c", Incarnation: 3}}
 	target := Ensemble{{Node: "a", Incarnation: 1}, {Node: "d", Incarnation: 4}}
@@ -319,8 +318,8 @@ func TestManyHoles(t *testing.T) {
 	}
 }
 
-// A list of what a node lacks that is shorter than its bound is whole: what is lost is left out
-// before it is cut.
+// A list of missing LSNs is complete if it is shorter than its limit, because lost ranges are
+// removed before truncation.
 func TestMissingIsBoundedLast(t *testing.T) {
 	l := &nodeLog{id: testLog}
 	held := l.stored.ensure(1)
@@ -336,9 +335,8 @@ func TestMissingIsBoundedLast(t *testing.T) {
 	}
 }
 
-// Lost records in the middle of damaged ones split the list of damage, which must still fit the
-// state value that a restart reads. What was damaged and is not lost stays so, and nothing lost is
-// called damaged.
+// Lost ranges can split the damage list, which must still fit into a state value. Damaged LSNs stay
+// damaged unless they are lost, and no lost LSN is reported as damaged.
 func TestDamageSplitByLossFitsTheStateValue(t *testing.T) {
 	l := nodeLog{start: 1 << 20}
 	for i := LSN(1); i <= MaxExtents; i++ {

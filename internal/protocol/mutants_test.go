@@ -10,23 +10,24 @@ import (
 
 var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for a mutant's violation tries")
 
-// simKills lists the mutants that the simulation must find by search over seeds. The others need a
-// test that aims:
+// simKills lists the mutants that the simulation must find by searching over seeds. The others need
+// targeted tests:
 //
-//	FreeByAnyQuorum          loses nothing: a move of the nodes stands still     TestMoveUnderLoss, internal/sim
-//	RefusalIsGone            nodes do not move here                              TestNodesTradeAddresses, internal/sim
-//	FetchWithoutPromise      an Opener never asks a node that did not promise   TestFetchNeedsPromise
-//	WatermarkBeforeActivate  one seed in some 30,000                            script h09
-//	KeepBelowFloor           a node must miss an epoch of which all is archived script h08_shortened_history
-//	QuorumOfAbsents          drops only what was not committed                  script x01, TestPaperOneCopyIsEnough
-//	CountAnyIncarnation      a Shard never acknowledges for another             TestAckOfForeignIncarnation
-//	DamagedIsAbsent, KeepPartialBatch, LabelIsOwner, ArchivedNotDurable,        internal/sim, whose readers, disks and flushers are
-//	FlushUncommitted, NeverSealCut, WatermarkFalls                              those of the product
-//	PromiseByNumber, AckUncompared, which need a second metadata store          internal/sim, TestPromiseNeedsRecord, TestAppendIsCompared
-//	KeepForgottenPromise     a fenced writer must meet a loss, rarely            script h18
-//	DoubtWithoutWindow       a late append must meet a loss and a repair         script h19
-//	NoLossSkip, KeepLostCopies, LoseUnasked                                     TestLossSimulationKillsMutants
-//	LoseUnlisted             no listing lags here                               script loss_unlisted, internal/sim
+//   - FreeByAnyQuorum loses no data and only stalls a move: TestMoveUnderLoss, internal/sim.
+//   - RefusalIsGone needs nodes that change address: TestNodesTradeAddresses, internal/sim.
+//   - FetchWithoutPromise needs a request that an Opener never sends: TestFetchNeedsPromise.
+//   - WatermarkBeforeActivate shows in about one seed of 30,000: script h09.
+//   - KeepBelowFloor needs a node that misses a fully archived epoch: script h08_shortened_history.
+//   - QuorumOfAbsents drops only uncommitted records: script x01, TestPaperOneCopyIsEnough.
+//   - CountAnyIncarnation needs an ack that a Shard never sends: TestAckOfForeignIncarnation.
+//   - DamagedIsAbsent, KeepPartialBatch, LabelIsOwner, ArchivedNotDurable, FlushUncommitted,
+//     NeverSealCut and WatermarkFalls need the real readers, disks and flushers: internal/sim.
+//   - PromiseByNumber and AckUncompared need a second metadata store: internal/sim,
+//     TestPromiseNeedsRecord, TestAppendIsCompared.
+//   - KeepForgottenPromise needs a fenced writer to coincide with a loss: script h18.
+//   - DoubtWithoutWindow needs a late append to coincide with a loss and a repair: script h19.
+//   - NoLossSkip, KeepLostCopies and LoseUnasked: TestLossSimulationKillsMutants.
+//   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.
 var simKills = map[string]bool{
 	"RefusalIsGone":    false,
 	"ReadWithoutFence": true, "PromiseNotDurable": true, "DecideEarly": true, "DamagedIsAbsent": false,
@@ -46,8 +47,8 @@ var simKills = map[string]bool{
 	"CommitOutOfOrder": true, "CountAnyIncarnation": false, "TrustForeignArchive": true, "DropBeforeArchived": true,
 }
 
-// lateKills are the seeds of violations that lie far behind the first seed. The search begins
-// there, so that it is short as long as the draws stay what they are.
+// lateKills gives a starting seed for mutants that only a high seed detects. This keeps the search
+// short as long as the random draws do not change.
 var lateKills = map[string]int{
 	"PromiseNotDurable": 1866, "DoubtEndsAtOnce": 1508, "TailOfAnyLabel": 1084, "NoCopyToNewcomers": 586,
 	"JudgeBelowFloor":   517,

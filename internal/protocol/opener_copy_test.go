@@ -185,9 +185,9 @@ func (v *move) whole() (names []string) {
 	return names
 }
 
-// A log with 4 MB that are committed and not archived moves to three other nodes, 128 KB at a time.
-// What the network loses costs round trips, not time-outs; what is in memory is bounded; and two
-// nodes hold every record in the end, the same two.
+// A log with 4 MB of committed, unarchived records moves to three other nodes, 128 KB at a time.
+// Packet loss costs round trips rather than timeouts, and memory stays bounded. In the end, two
+// nodes each store every record.
 func TestMoveUnderLoss(t *testing.T) {
 	const records, size = 4000, 1000
 	for name, c := range map[string]struct {

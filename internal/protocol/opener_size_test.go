@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// cpuTime is the processor time that this process has used: a busy machine makes it no longer.
+// cpuTime returns the CPU time used by this process, which does not depend on the machine's load.
 func cpuTime(t testing.TB) time.Duration {
 	var r syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
@@ -15,8 +15,8 @@ func cpuTime(t testing.TB) time.Duration {
 	return time.Duration(r.Utime.Nano())
 }
 
-// openSize drives an open that replaces a node over a tail of n committed, unarchived records, with
-// nodes that answer at once, and returns the processor time that it took.
+// openSize returns the CPU time of an open that replaces a node and copies n committed, unarchived
+// records. The nodes reply at once.
 func openSize(t testing.TB, n LSN, blockBytes int) time.Duration {
 	data := make([]byte, 128)
 	ens := testEnsemble(3)
@@ -122,8 +122,8 @@ func openSize(t testing.TB, n LSN, blockBytes int) time.Duration {
 	return took
 }
 
-// A node is replaced in time that grows with the tail, not with its square: two segments of small
-// records are a quarter of a million. The bound is loose; the square is beyond it by far.
+// The time to replace a node is linear in the length of the tail. Two segments can hold a quarter
+// of a million small records. The bound is loose, but quadratic time would far exceed it.
 func TestReplacingANodeIsLinear(t *testing.T) {
 	small := openSize(t, 5000, 300)
 	large := openSize(t, 40000, 300)

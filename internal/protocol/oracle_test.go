@@ -2,8 +2,8 @@ package protocol
 
 import "fmt"
 
-// oracle knows what was committed, from the outside: what a writer told its user, and what a
-// completed open reported. It judges record contents (S1–S6).
+// oracle tracks the commits that writers and completed opens have reported. It checks the contents
+// of records against them (S1–S6).
 type oracle struct {
 	committed map[LSN]string
 	high      LSN

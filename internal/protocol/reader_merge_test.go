@@ -60,7 +60,7 @@ func TestMergeWatermarkNeverFalls(t *testing.T) {
 	}
 }
 
-// A reign is named only where no other can begin between the history that is known and the LSN.
+// EpochAt returns an epoch only if no unknown epoch can start at or below the LSN.
 func TestMergeReign(t *testing.T) {
 	m := mergeOf(History{{2, 1}, {3, 8}}, 1)
 	m.Observe(&ReadReply{Incarnation: 1, CLSN: 10, Activated: 3})

@@ -316,8 +316,7 @@ func TestOwnReopenIsNotALoss(t *testing.T) {
 	}
 }
 
-// Fill after an acknowledgement has let the ring forget the send must not put other bytes under its
-// LSN.
+// If an ack has evicted the records of a send, Fill must not put other bytes under their LSNs.
 func TestFillOfAForgottenSendIsRefused(t *testing.T) {
 	e := Ensemble{{Node: "a", Incarnation: 1}}
 	w, err := NewWriter(WriterConfig{
@@ -350,7 +349,7 @@ func TestFillOfAForgottenSendIsRefused(t *testing.T) {
 	}
 }
 
-// Of a damaged LSN a node says unknown to readers too, also when they ask for its state alone.
+// A node reports damaged LSNs to readers too, even if they ask only for its state.
 func TestTailDoesNotCountDamageAsAbsent(t *testing.T) {
 	s := newScript(t, "nodes a b", "open w1", "run", "append w1 x", "run", "damage b 1@1", "crash b", "restart b")
 	var out Out

@@ -14,36 +14,54 @@ import (
 	"time"
 )
 
-// Scenario scripts: testdata/*.txt holds blocks of commands, a line "----" and the recorded output
-// up to an empty line. `go test -tags btrlog_mutants -run TestScripts -rewrite` records them again;
-// review the diff.
+// The scenario scripts are in testdata/*.txt. Each block has commands, a line "----" and the
+// recorded output, and ends with an empty line. To record the output again, run `go test -tags
+// btrlog_mutants -run TestScripts -rewrite` and review the diff.
 //
-//	nodes a b c [qw=2]         create nodes and the log's record           node d          one more node, on no record
-//	set window=4 block=64      options of what is opened from here on; tail=64: bytes of the tail that are asked for with Open;
-//	                           flights=8: sends under way before a writer holds a record; history=2: entries before it is shortened
-//	open w [a b d] [qw=2] [hold-cas]   take the token and start an open     cas w           let a held compare-and-swap happen
-//	open … accept-loss [gone=b,c]      and give up what cannot be had once nobody has said anything for 200 ms; lag=2s: and listings were
-//	                                   given the time to show everything
-//	unlisted 2                         listings do not show the two newest objects yet
-//	append w x y ..            append records                              batch w x y ..  append them as one batch
-//	deliver|drop|dup PATTERN   the first message with all words of PATTERN; deliver also takes "all" and "crash" as last word
-//	hold|release PATTERN       messages that run does not deliver          cut|heal x->y   drop all messages of a link
-//	run [100ms]                deliver everything that is not held to quiescence, going on through the timers
-//	net                        what is under way
-//	crash|restart|wipe n       the process dies / comes back / comes back with an empty disk
-//	damage n 1@1               the stored copy turns bad on disk           unread n 1@1    reads of it fail
-//	keep n | lose n [state]    from here on what n writes may be lost / it is, or the log's state value alone; n must be down
-//	mend n                     n gets what it wants for damaged logs: the log's record, or records of another node
-//	full n [wholly] | space n  the node refuses data for want of room, repairs too if it is wholly full, or takes it again
-//	kill w                     the client dies                             seal w          close the writer's segment
-//	snapshot n [all] | put     prepare the objects that n would flush / store them; flush n [all] does both
-//	segments n                 what n would flush by itself
-//	look n                     show the archive to n                       idle n          release what is archived, window included
-//	read n 1-3                 hot read                                    cold n          cold read with n's watermark
-//	drop-log n e2              tell n that the log was deleted at e2
-//	status | nodes-status      state of nodes and clients
-//	check                      every committed record is somewhere
-//	mutant RULE                run all that stands above in a world in which RULE is broken: what does the oracle see?
+//	nodes a b c [qw=2]        create nodes and the log's metadata
+//	node d                    create a node outside the ensemble
+//	set OPTION…               set options for later opens:
+//	  window=4 block=64         window and block size
+//	  tail=64                   bytes of the tail to prefetch with Open
+//	  flights=8                 sends in flight before a writer holds a record back
+//	  history=2                 entries before the history is shortened
+//	open w [a b d] [qw=2]     acquire the token and start an open; further options:
+//	  hold-cas                  delay the compare-and-swap until "cas w"
+//	  accept-loss [gone=b,c]    give up missing records after 200 ms without progress
+//	  lag=2s                    also wait this long for listings to be complete
+//	cas w                     perform a delayed compare-and-swap
+//	unlisted 2                hide the two newest objects from listings
+//	append w x y …            append records
+//	batch w x y …             append records as one batch
+//	deliver|drop|dup PATTERN  act on the first message with all words of PATTERN;
+//	                          deliver also accepts "all" or "crash" as the last word
+//	hold|release PATTERN      stop or resume the delivery of matching messages by run
+//	cut|heal x->y             start or stop dropping all messages on a link
+//	run [100ms]               deliver all messages that are not held, and run timers this long
+//	net                       list the messages in flight
+//	crash|restart|wipe n      stop n / restart it / restart it with an empty disk
+//	damage n 1@1              corrupt a stored copy
+//	unread n 1@1              make reads of a copy fail
+//	keep n                    mark the point after which n's writes may be lost
+//	lose n [state]            lose those writes, or only the state value; n must be down
+//	mend n                    serve n's repair requests, for metadata or for a peer's records
+//	full n [wholly]           make n refuse records for lack of space; wholly: repairs too
+//	space n                   make n accept records again
+//	kill w                    kill the client
+//	seal w                    seal the writer's segment
+//	snapshot n [all]          prepare the objects that n would flush
+//	put                       store the prepared objects
+//	flush n [all]             snapshot, then put
+//	segments n                list the segments that n would flush by itself
+//	look n                    give n a listing of the archive
+//	idle n                    release n's archived records, including the window
+//	read n 1-3                hot read
+//	cold n                    cold read with n's watermark
+//	drop-log n e2             notify n that the log was deleted at epoch 2
+//	status | nodes-status     print the state of nodes and clients
+//	check                     verify that every committed record still exists
+//	mutant RULE               replay the script so far with RULE broken and print the violations
+
 var rewrite = flag.Bool("rewrite", false, "record the output of the scripts anew")
 
 type block struct{ text, cmds, want string }
@@ -449,7 +467,7 @@ func (s *script) nodeCommand(name string, n *wnode, rest []string) string {
 	return ""
 }
 
-// mutant repeats what was done so far with one rule broken and says what shows.
+// mutant replays the script so far with one rule broken and reports the violations.
 func (s *script) mutant(rule string) string {
 	if !Mutations {
 		return ""

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// The other nodes have archived and dropped what is damaged here. This node holds what comes
-// before, so it would wait for its turn to archive that. It has to look at the store instead, or
-// the damage lasts as long.
+// The peers have archived and dropped the records that are damaged here. This node stores the
+// preceding records and would wait for its turn to archive them. It must list the archive instead,
+// or the damage would last until that turn.
 func TestDamageThatOthersHaveArchivedAsksForALook(t *testing.T) {
 	s := NewShard(1, Rules{})
 	l := &nodeLog{id: testLog, promised: 1, activated: 1, start: 1, watermark: 5,

@@ -2,8 +2,8 @@ package protocol
 
 import "testing"
 
-// TestDeletedIsSaidBeforeFenced: whoever deletes a log raises the promise first, so a late append
-// meets both; deletion is the news (R11).
+// A deletion also raises the promise, so a late append meets both. The node reports the deletion
+// (R11).
 func TestDeletedIsSaidBeforeFenced(t *testing.T) {
 	const inc, log = Incarnation(7), LogID(1)
 	s, out := NewShard(inc, Rules{}), &Out{}

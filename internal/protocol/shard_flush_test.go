@@ -69,8 +69,8 @@ func TestFlushableSegmentCutByRepairLabel(t *testing.T) {
 	}
 }
 
-// When no node holds a segment whole, the union of the stretches must get into the archive (A2):
-// each is offered, behind every node that has the whole.
+// If no node has a whole segment, the union of the pieces must be archived (A2). Each piece ranks
+// after every node that has the whole segment.
 func TestFlushableStretchesOfHoledSegment(t *testing.T) {
 	segs := flushables(t, 5, []LSN{1, 2, 4, 5}, nil)
 	if len(segs) != 2 || segs[0].Last != 2 || segs[1].First != 4 || segs[1].Last != 5 {

@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// heldModel is the dumb second implementation of held: a set of (label, LSN) with the place of
-// each.
+// heldModel is a naive model of storedIndex: a set of (label, LSN) pairs with their positions.
 type heldModel map[recKey]place
 
 type place struct {
@@ -52,7 +51,7 @@ func (m heldModel) extents(floor LSN) []Extent {
 	return out
 }
 
-// check compares everything that held answers with the model.
+// check compares all queries of the index with the model.
 func (m heldModel) check(h storedIndex) error {
 	const maxLSN = 40
 	if got, _ := h.extents(0, MaxExtents); !slices.Equal(got, m.extents(0)) {
@@ -105,8 +104,8 @@ func (m heldModel) check(h storedIndex) error {
 	return nil
 }
 
-// checkStatus compares what held tells operators: what is missing, exactly, and the bytes, exactly
-// where no run is cut by the floor or was cut before.
+// checkStatus checks the values reported to operators. The missing LSNs must be exact. The byte
+// count must be exact unless a run is split.
 func (m heldModel) checkStatus(h storedIndex, floor, top LSN) error {
 	var missing []Range
 	for x := floor + 1; x <= top; x++ {
@@ -271,7 +270,7 @@ func TestHeldRefusesWhatDoesNotFit(t *testing.T) {
 	}
 }
 
-// A list that hits its limit says how far it speaks, and tells no lie below.
+// A truncated list reports how far it is complete, and is correct up to there.
 func TestExtentsLimit(t *testing.T) {
 	for seed := uint64(1); seed <= 200; seed++ {
 		rng := rand.New(rand.NewPCG(seed, 2))

@@ -39,14 +39,15 @@ type nodeLog struct {
 	oldest     Time // arrival of the oldest record that is not archived yet; 0 when there is none
 }
 
-// State values are kept under one key per log and rewritten whole.
+// State values are kept under one key per log and rewritten whole. Integers are little-endian.
 //
 //	| version u8 | flags u8 | promised u64 | activated u64 | start u64 |
 //	| cLSN u64 | archived u64 | sealed u64 | dropped u64 | nonce u64 |
-//	| window u32 | segment bytes u64 | flush age ms u32 | qw u8 | name len u8, name | peers u8, incarnation u64 … |
+//	| window u32 | segment bytes u64 | flush age ms u32 | qw u8 |
+//	| name len u8, name | peers u8, incarnation u64 … |
 //	| history u32, (epoch uvarint, start uvarint) … |
 //	| damaged u32, (from u64, to u64) … | lost u32, (from u64, to u64) … |
-//	| doubt u64 | before u64 | end u64 | loss u32 | added options, see AppendAdded |   little-endian
+//	| doubt u64 | loss epoch u64 | end u64 | loss u32 | added options, see AppendAdded |
 //
 // Each history entry is encoded as its difference from the previous entry, or from zero for the
 // first. Most entries then need two or three bytes. This matters because every promise and every

@@ -116,8 +116,8 @@ func TestTotals(t *testing.T) {
 	})
 }
 
-// Opens and deletes of logs that nobody knows take room for good, so there is an end to them. A log
-// that has had a writer does not count, and what is known is served as ever.
+// The number of blank logs is limited, because each uses space permanently. Logs that have had a
+// writer do not count, and known logs are still served.
 func TestUnknownLogsAreBounded(t *testing.T) {
 	const inc = Incarnation(7)
 	s := NewShard(inc, Rules{})

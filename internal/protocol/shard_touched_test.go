@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// What Flushable and Behind tell of a log changes only if Touched names the log: a driver that
-// looks at no other log loses no flush. Random requests, good and bad, with a fixed seed.
+// The results of Flushable and Behind change only for logs that Touched reports, so a driver may
+// ignore all others. The test sends random valid and invalid requests with a fixed seed.
 func TestTouchedNamesWhatChanged(t *testing.T) {
 	rng := rand.New(rand.NewPCG(17, 4))
 	for round := range 40 {
@@ -123,7 +123,7 @@ func TestTouchedNamesWhatChanged(t *testing.T) {
 	}
 }
 
-// A watcher that was stopped hears old answers when it goes on: nobody is down for that.
+// A pause of the watcher itself does not make other nodes count as down.
 func TestDetectorWasDeaf(t *testing.T) {
 	d := NewDetector(10)
 	d.Heard(1, 5)

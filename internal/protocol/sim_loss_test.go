@@ -10,9 +10,9 @@ import (
 
 var lossCount = flag.Int("loss-seeds", 300, "how many seeds the simulation with accepted losses runs")
 
-// disaster takes more nodes from a log than it survives, some for good, some only from the next
-// opener, which calls them gone all the same: their old writer may go on. Then an open that may
-// lose records must complete, whatever is left.
+// disaster removes more nodes than the log can survive. Some are only cut off from the next opener,
+// which declares them gone although their old writer may continue. An open that accepts loss must
+// then complete.
 func (s *sim) disaster() {
 	for _, c := range s.clients {
 		c.dead = c.dead || c.opener != nil
@@ -87,7 +87,7 @@ func (s *sim) disaster() {
 	s.losses++
 }
 
-// needless: what an open has given up was nowhere to be had.
+// needless checks that the records that an open gave up were really unavailable.
 func (s *sim) needless(c *client) {
 	for _, l := range s.reg.lost {
 		if l.Epoch != c.epoch || l.Skipped {
@@ -136,9 +136,8 @@ func runLossSim(seed uint64, rules Rules, trace bool) *sim {
 	return s
 }
 
-// TestLossSimulation: an accepted loss loses what it records and nothing else, forges nothing, and
-// gives no LSN twice, though the nodes that were called gone and their writer go on; and the log is
-// a log again after it.
+// An accepted loss loses only the recorded ranges, forges no record and assigns no LSN twice. This
+// holds even if the abandoned nodes and their writer keep running. The log is usable afterwards.
 func TestLossSimulation(t *testing.T) {
 	if *simSeed != 0 {
 		s := runLossSim(*simSeed, Rules{}, true)

@@ -285,8 +285,8 @@ func (s Status) String() string {
 func (s Status) Explain() string {
 	switch s {
 	case StatusNoSpace:
-		return s.String() + ": its disk budget is used up, or its disk is full; it takes records again when what it " +
-			"holds is archived"
+		return s.String() + ": its disk budget is used up, or its disk is full; " +
+			"it accepts appends again once its records are archived"
 	case StatusNotOnRecord:
 		return s.String() + ": this open is not on record in its object store; client and node use different stores, " +
 			"or one is a copy of the other"

@@ -6,9 +6,8 @@ import (
 	"math/rand/v2"
 )
 
-// Damaged disks of the test world. A node loses what it wrote last: its disk goes back to what it
-// was at keep. Or it loses the log's state value alone. What it wants then is got by mend, as the
-// repairer of a node does it.
+// This file simulates damaged disks. A node loses either its writes since keep or only the log's
+// state value. The mend command then serves its repair requests.
 
 // oldDisk is what a disk held at some moment.
 type oldDisk struct {
@@ -29,14 +28,14 @@ func (w *world) lose(n *wnode) {
 
 func (w *world) loseState(n *wnode) { n.state, n.lostState = nil, true }
 
-// answer is one thing that a damaged node has got and not taken yet.
+// answer is the result of a repair request that is not yet delivered to the node.
 type answer struct {
 	recorded Recorded
 	read     *ReadReply
 	by       string
 }
 
-// wants gets what a damaged node wants.
+// wants performs the repair requests of a damaged node.
 func (w *world) wants(n *wnode) {
 	w.out.Reset()
 	wants := n.shard.Wants(w.now, 8, &w.out)
@@ -65,7 +64,7 @@ func (w *world) recorded() Recorded {
 	return r
 }
 
-// takeAnswers gives a node what it has got. It returns a line for each answer.
+// takeAnswers delivers the pending results to a node and returns one line for each.
 func (w *world) takeAnswers(n *wnode) (lines []string) {
 	for _, a := range n.got {
 		w.out.Reset()
@@ -91,7 +90,7 @@ func (w *world) readFrom(n *wnode, r *Read) *ReadReply {
 	return out.Replies[0].Msg.(*ReadReply)
 }
 
-// runMending is run for a world in which damaged nodes get what they want.
+// runMending is like run, but also serves repair requests.
 func (w *world) runMending(d Time) {
 	for range 10 {
 		w.run(d / 10)

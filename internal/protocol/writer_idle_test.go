@@ -105,8 +105,7 @@ func TestIdleWriterGoesToRest(t *testing.T) {
 	}
 }
 
-// While a member lacks something it is kept for it, for ten minutes; what is not committed is kept
-// for ever.
+// A record that a member lacks is kept for ten minutes. An uncommitted record is kept forever.
 func TestIdleWriterKeepsWhatAMemberLacks(t *testing.T) {
 	for _, c := range []struct {
 		mask int

@@ -30,7 +30,7 @@ func appendN(t *testing.T, w *Writer, now Time, n, size int) {
 	}
 }
 
-// FL1 to FL3, and that an acknowledgement of what is held counts for nobody.
+// This test covers FL1 to FL3. It also checks that an ack for a held record is ignored.
 func TestFlights(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) {
 		c.Flights, c.BlockBytes, c.Settings.Window = 2, 10*EncodedSize(100), 1000
@@ -88,7 +88,7 @@ func TestFlights(t *testing.T) {
 	flightSends(t, w, Range{21, 21})
 }
 
-// FL4: what is held leaves with the first time-out, once, to the members that are there.
+// FL4: the first timeout sends the held records, once, to the reachable members.
 func TestHeldLeavesWithTheTimeOut(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Flights = 1 })
 	appendN(t, w, Millisecond, 4, 100)
@@ -113,8 +113,8 @@ func TestHeldLeavesWithTheTimeOut(t *testing.T) {
 	flightSends(t, w) // the flight is still under way
 }
 
-// What is held across the cut of a segment leaves as two messages, and what a re-open sends again
-// is one flight.
+// Held records that span a segment boundary are sent as two messages. The records that a reopen
+// resends count as one send in flight.
 func TestFlightsAcrossACutAndAReopen(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.Flights, c.BlockBytes, c.Settings.Window = 1, 1<<20, 1000 })
 	per := MinSegmentBytes / EncodedSize(1000)

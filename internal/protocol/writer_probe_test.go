@@ -23,9 +23,8 @@ func probeWorld(t *testing.T) (l *linkWorld, step func() (took Time)) {
 	return l, step
 }
 
-// With one record in flight nothing later is acknowledged that would tell of a loss: the record
-// goes again after some round trips, not after the time-out, and only to who has not acknowledged
-// it.
+// With one record in flight, no later ack reveals a loss. The record is resent after a few round
+// trips, before the timeout, and only to members that have not acknowledged it.
 func TestLostAppendIsProbed(t *testing.T) {
 	l, step := probeWorld(t)
 	lost, begin := l.w.Next(), l.now

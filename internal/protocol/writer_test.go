@@ -34,8 +34,8 @@ func okAck(inc Incarnation, from, to LSN) *Ack {
 	return &Ack{Log: testLog, Epoch: 3, Incarnation: inc, Kind: AckAppend, First: from, Last: to, Label: 3}
 }
 
-// writerModel is the dumb second implementation: every record that was ever given out, and who
-// acknowledged it.
+// writerModel is a naive model of Writer. It keeps every record and the members that acknowledged
+// it.
 type writerModel struct {
 	data    []string // LSN x at x − 1
 	batchTo []LSN    // last LSN of the batch of x
@@ -276,7 +276,7 @@ func TestDeadNodeCostsBoundedMemory(t *testing.T) {
 	}
 }
 
-// The window in bytes, and records too large, are refused without an LSN given out.
+// An append that is too large or exceeds the window's byte limit is refused and gets no LSN.
 func TestWriterRefusals(t *testing.T) {
 	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.WindowBytes = 100 })
 	if _, err := w.Append(0, make([]byte, 90)); err != nil {
