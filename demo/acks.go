@@ -9,14 +9,15 @@ import (
 	"sync"
 )
 
-// acks is the file outside of BtrLog in which a writer notes what was acknowledged to it: one line "LSN hash" for each
-// record, written after the acknowledgement and never before. What stands in it must never be missing from the log.
+// acks records a writer's acknowledged appends in a file outside BtrLog. Each record gets one "LSN
+// hash" line, written only after its acknowledgement. Every record in this file must therefore be
+// in the log.
 type acks struct {
 	mu     sync.Mutex
 	f      *os.File
 	buf    *bufio.Writer
 	base   uint64   // LSN of hashes[0]
-	hashes []string // of what was appended and is not acknowledged yet
+	hashes []string // hashes of the unacknowledged records
 	acked  uint64
 	err    error
 }
@@ -34,7 +35,7 @@ func hash(data []byte) string {
 	return hex.EncodeToString(h[:8])
 }
 
-// expect notes the content of a record that is about to be appended under lsn.
+// expect remembers the hash of the record that is about to be appended at lsn.
 func (a *acks) expect(lsn uint64, data []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -44,8 +45,8 @@ func (a *acks) expect(lsn uint64, data []byte) {
 	a.hashes = append(a.hashes, hash(data))
 }
 
-// acknowledged writes a line for every record at or below lsn that has none yet, and hands them to the kernel, so that a
-// kill of this process loses none of them.
+// acknowledged writes the lines for all pending records up to lsn. It flushes them to the kernel,
+// so that they survive if this process is killed.
 func (a *acks) acknowledged(lsn uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -79,7 +80,7 @@ func (a *acks) close() error {
 	return a.err
 }
 
-// readAcks returns the hash by LSN. A last line that the kill cut short is not an acknowledgement.
+// readAcks returns the hashes by LSN. It ignores a last line that was truncated by a kill.
 func readAcks(path string) (map[uint64]string, error) {
 	f, err := os.Open(path)
 	if err != nil {

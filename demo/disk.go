@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// fileSystem names the file system of dir as the kernel's mount table has it.
+// fileSystem looks up the file system of dir in the kernel's mount table.
 func fileSystem(dir string) string {
 	abs, err := filepath.Abs(dir)
 	if err != nil {

@@ -1,11 +1,12 @@
-// Command demo runs the story that the README tells, with real parts: three log node processes on a real disk, a real
-// PostgreSQL write-ahead log appended record by record by a writer process, a node killed, the writer killed, a second
-// writer that takes over, and a reader process that compares every byte with the input and with what the first writer had
-// noted as acknowledged in a file outside of BtrLog.
+// Command demo shows a failover with real processes on a real disk. A writer appends a PostgreSQL
+// write-ahead log to three log nodes, record by record. The demo kills one node and then the
+// writer, and a second writer takes over. Finally, a reader compares every byte with the input and
+// checks that no acknowledged record is missing.
 //
 //	make demo        or:  go run ./demo -bin bin/btrlog
 //
-// The last line is "demo: ok …" and the exit code 0, or an error and 1.
+// On success, the last line is "demo: ok …". On failure, the demo prints an error and exits with
+// code 1.
 package main
 
 import (
@@ -25,19 +26,20 @@ func main() {
 	}
 }
 
-// run dispatches on the role: the processes that write and read are this same program.
+// run dispatches on the role. The demo starts copies of itself as writer and reader.
 func run(args []string) error {
-	role := "story"
+	role := "scenario"
 	if len(args) > 0 && (args[0] == "writer" || args[0] == "reader") {
 		role, args = args[0], args[1:]
 	}
 	fs := flag.NewFlagSet("demo "+role, flag.ContinueOnError)
 	var o options
 	fs.StringVar(&o.bin, "bin", "bin/btrlog", "the btrlog binary (make build)")
-	fs.StringVar(&o.dir, "dir", "", "directory for nodes, store and results on the disk to be measured; default a new one below .cache, removed at the end")
+	fs.StringVar(&o.dir, "dir", "",
+		"working directory, on the disk to be measured (default: a temporary directory in .cache)")
 	fs.BoolVar(&o.keep, "keep", false, "keep the directory")
-	fs.IntVar(&o.single, "single", 2000, "appends at the end that are synced one by one, for the latency figures")
-	fs.DurationVar(&o.timeout, "timeout", 5*time.Minute, "give up after so long")
+	fs.IntVar(&o.single, "single", 2000, "number of final appends that are synced one by one to measure latency")
+	fs.DurationVar(&o.timeout, "timeout", 5*time.Minute, "time limit for the whole demo")
 	fs.StringVar(&o.store, "store", "", "store URL (roles writer and reader)")
 	fs.StringVar(&o.log, "log", "pgwal", "name of the log")
 	fs.StringVar(&o.acks, "acks", "", "file of acknowledged records (roles writer and reader)")
@@ -54,7 +56,7 @@ func run(args []string) error {
 	case "reader":
 		return reader(ctx, o)
 	}
-	return story(ctx, o)
+	return scenario(ctx, o)
 }
 
 type options struct {

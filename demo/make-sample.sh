@@ -15,8 +15,8 @@
 #
 # The pgbench run is bounded by a number of transactions, not by time, and has a fixed
 # random seed. Two runs still differ in bytes: a write-ahead log holds wall-clock
-# times, the cluster's random identifier and the interleaving of the clients. What a
-# log holds is written next to it, as told by pg_waldump.
+# times, the cluster's random identifier and the interleaving of the clients. The script
+# writes pg_waldump's description of each log next to the log.
 set -euo pipefail
 
 scale=1           # pgbench -i: 100,000 accounts, loaded by COPY (large records)
@@ -58,7 +58,7 @@ major=$(sed -E 's/^[^0-9]*([0-9]+).*/\1/' <<<"$server_version")
 as=()
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/pgwal-sample.XXXXXX")
 cleanup() {
-	# pg_ctl signals the process whose pid stands in our own data directory, and no other.
+	# pg_ctl signals only the server of our own data directory.
 	if [ -f "$tmp/data/postmaster.pid" ]; then
 		"${as[@]}" "$pg_ctl" -D "$tmp/data" -m fast -w -t 60 stop >/dev/null ||
 			"${as[@]}" "$pg_ctl" -D "$tmp/data" -m immediate -w -t 30 stop >/dev/null || true
@@ -88,16 +88,16 @@ start_server() {
 	"${as[@]}" "$pg_ctl" -D "$tmp/data" -w -t 60 -l "$tmp/server.log" -o \
 		"-c listen_addresses='' -c unix_socket_directories='$tmp' -c wal_keep_size=1GB -c max_wal_size=2GB -c checkpoint_timeout=1h" \
 		start >/dev/null || fail "the server did not start: $(tail -n 3 "$tmp/server.log")"
-	# The log to collect begins with a fresh segment: what initdb wrote stays out.
+	# Start a fresh segment, so that the sample excludes initdb's records.
 	before=$(sql -c "SELECT pg_walfile_name(pg_switch_wal())")
 }
 
-# collect stops the server and leaves the log from the segment after $before on in
-# $tmp/stream, pg_waldump's account of it in $tmp/dump, and in $tmp/records one line
-# for each record: lsn prev xid length.
+# collect stops the server and writes three files. $tmp/stream is the log after segment
+# $before. $tmp/dump is pg_waldump's output. $tmp/records has one line per record:
+# lsn prev xid length.
 collect() {
-	# pg_switch_wal answers the end of the switch record that closes the last segment;
-	# what follows it in that segment is filling.
+	# pg_switch_wal returns the end of the switch record that closes the last segment.
+	# The rest of that segment is padding.
 	IFS='|' read -r end_lsn last <<<"$(sql -c "SELECT lsn, pg_walfile_name(lsn) FROM pg_switch_wal() AS lsn")"
 	segment_bytes=$(sql -c "SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'")
 	block_bytes=$(sql -c "SELECT setting FROM pg_settings WHERE name = 'wal_block_size'")

@@ -20,15 +20,15 @@ type process struct {
 	name string
 	cmd  *exec.Cmd
 	done chan struct{} // closed when it has ended
-	err  error         // of Wait; read after done
+	err  error         // result of Wait; valid after done is closed
 	log  *os.File
 
 	mu   sync.Mutex
 	last progress
-	seen chan struct{} // a token for each progress line, dropped when nobody looks
+	seen chan struct{} // signalled after each progress line, without blocking
 }
 
-// progress is what a writer or reader process prints on its standard output, one JSON line each.
+// progress is one line of JSON that a writer or reader process prints on standard output.
 type progress struct {
 	Event     string  `json:"event"` // open, progress, done
 	Epoch     uint64  `json:"epoch,omitempty"`
@@ -49,13 +49,20 @@ type progress struct {
 	Pipelined uint64  `json:"pipelined,omitempty"`
 }
 
-// start runs a child whose standard output is progress lines and whose standard error goes to a file.
+// start runs a child whose standard output is progress lines and whose standard error goes to a
+// file.
 func start(dir, name, path string, args ...string) (*process, error) {
 	log, err := os.Create(filepath.Join(dir, name+".log"))
 	if err != nil {
 		return nil, err
 	}
-	p := &process{name: name, cmd: exec.Command(path, args...), done: make(chan struct{}), log: log, seen: make(chan struct{}, 1)}
+	p := &process{
+		name: name,
+		cmd:  exec.Command(path, args...),
+		done: make(chan struct{}),
+		log:  log,
+		seen: make(chan struct{}, 1),
+	}
 	p.cmd.Stderr = log
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // no child outlives the demo
 	out, err := p.cmd.StdoutPipe()
@@ -110,20 +117,22 @@ func (p *process) until(ctx context.Context, what string, ok func(progress) bool
 			if pr := p.state(); ok(pr) {
 				return pr, nil
 			}
-			return progress{}, fmt.Errorf("%s (pid %d) ended before %s: %v; see %s", p.name, p.pid(), what, p.err, p.log.Name())
+			return progress{}, fmt.Errorf("%s (pid %d) ended before %s: %v; see %s",
+				p.name, p.pid(), what, p.err, p.log.Name())
 		case <-ctx.Done():
-			return progress{}, fmt.Errorf("waiting for %s of %s (pid %d): %w", what, p.name, p.pid(), context.Cause(ctx))
+			return progress{}, fmt.Errorf("waiting for %s of %s (pid %d): %w",
+				what, p.name, p.pid(), context.Cause(ctx))
 		}
 	}
 }
 
-// kill is kill -9; it returns when the process is gone.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill() {
 	_ = p.cmd.Process.Signal(syscall.SIGKILL) // it may have ended by itself
 	<-p.done
 }
 
-// stop asks a child to end and kills it when it does not.
+// stop sends SIGTERM, and kills the process if it has not exited after five seconds.
 func (p *process) stop() {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	select {
@@ -133,7 +142,7 @@ func (p *process) stop() {
 	}
 }
 
-// wait returns when the child has ended by itself, with its error.
+// wait waits for the process to exit and returns its error.
 func (p *process) wait(ctx context.Context) error {
 	select {
 	case <-p.done:
@@ -146,8 +155,8 @@ func (p *process) wait(ctx context.Context) error {
 	}
 }
 
-// freePorts finds n TCP ports that are free for UDP too. Another program could take one before a node does; the node
-// then says so and the demo ends.
+// freePorts finds n ports that are free for both TCP and UDP. If another program grabs a port
+// before the node does, the node reports the error and the demo fails.
 func freePorts(n int) ([]int, error) {
 	var ports []int
 	for tries := 0; len(ports) < n; tries++ {

@@ -10,11 +10,13 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// hotRecords is how much of the tail is read once more, from the nodes: less than the log's window, which they keep.
+// hotRecords is the number of final records that are read again from the nodes. It is smaller than
+// the log's window, so the nodes still store these records.
 const hotRecords = 1000
 
-// reader reads the whole log and compares it with the input and with what was acknowledged. What is archived comes from the
-// object store; the last records, which the nodes keep for the tail's readers, are then read from those too.
+// reader compares the whole log with the input and with the recorded acknowledgements. Archived
+// records come from the object store. The last records are then read again, to exercise reads from
+// the nodes.
 func reader(ctx context.Context, o options) error {
 	acked, err := readAcks(o.acks)
 	if err != nil {
@@ -49,13 +51,14 @@ func reader(ctx context.Context, o options) error {
 	s := r.Stats()
 	res.Hot, res.Cold, res.Seconds = s.HotRecords, s.ColdRecords, time.Since(begin).Seconds()
 	if res.Cold == 0 || s.HotRecords == hot {
-		return fmt.Errorf("%d records came from the object store and %d from nodes: one of the paths was not taken", s.ColdRecords, s.HotRecords)
+		return fmt.Errorf("%d records came from the object store and %d from nodes: one of the paths was not taken",
+			s.ColdRecords, s.HotRecords)
 	}
 	report(res)
 	return nil
 }
 
-// compare scans [from, to] and counts in res.
+// compare checks the records in [from, to] against the input and adds the counts to res.
 func compare(ctx context.Context, r *btrlog.Reader, from, to btrlog.LSN, acked map[uint64]string, res *progress) error {
 	in, err := sample(uint64(from) - 1)
 	if err != nil {
@@ -67,12 +70,12 @@ func compare(ctx context.Context, r *btrlog.Reader, from, to btrlog.LSN, acked m
 			return err
 		}
 		if rec.LSN != next {
-			return fmt.Errorf("LSN %d came where %d was due", rec.LSN, next)
+			return fmt.Errorf("got LSN %d, expected %d", rec.LSN, next)
 		}
 		next++
 		want, err := in.Next()
 		if err != nil {
-			return fmt.Errorf("the log has a record %d that the input has not: %w", rec.LSN, err)
+			return fmt.Errorf("record %d of the log is not in the input: %w", rec.LSN, err)
 		}
 		if string(want.Raw) != string(rec.Data) {
 			return fmt.Errorf("LSN %d differs from that record of the input", rec.LSN)
@@ -90,7 +93,7 @@ func compare(ctx context.Context, r *btrlog.Reader, from, to btrlog.LSN, acked m
 		return fmt.Errorf("the scan ended at %d, not at %d", next-1, to)
 	}
 	if _, err := in.Next(); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("the log ends at %d, the input goes on (%v)", to, err)
+		return fmt.Errorf("the log ends at %d, but the input has more records (%v)", to, err)
 	}
 	return nil
 }

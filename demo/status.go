@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// status is the part of a node's status page that the demo looks at.
+// status is the part of a node's status page that the demo uses.
 type status struct {
 	Ready      string `json:"ready"`
 	Durability string `json:"durability"`
@@ -39,7 +39,7 @@ func getStatus(ctx context.Context, addr string) (status, error) {
 	return st, json.NewDecoder(resp.Body).Decode(&st)
 }
 
-// poll asks a node for its status until ok says so.
+// poll fetches a node's status until ok returns true.
 func poll(ctx context.Context, addr, what string, gone <-chan struct{}, ok func(status) bool) (status, error) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -53,7 +53,8 @@ func poll(ctx context.Context, addr, what string, gone <-chan struct{}, ok func(
 		case <-gone:
 			return st, fmt.Errorf("the node at %s ended while the demo waited for %s", addr, what)
 		case <-ctx.Done():
-			return st, fmt.Errorf("waiting for %s at %s (last answer: %q, %v): %w", what, addr, st.Ready, err, context.Cause(ctx))
+			return st, fmt.Errorf("waiting for %s at %s (last answer: %q, %v): %w",
+				what, addr, st.Ready, err, context.Cause(ctx))
 		}
 	}
 }
@@ -63,18 +64,20 @@ func ready(ctx context.Context, p *process, addr string) (status, error) {
 	return poll(ctx, addr, p.name+" to be ready", p.done, func(st status) bool { return st.Ready == "ready" })
 }
 
-// dropped waits until a node has archived and dropped a log at least up to want, and returns up to where.
+// dropped waits until a node has archived and dropped a log's records through want. It returns the
+// last dropped LSN.
 func dropped(ctx context.Context, name, addr, log string, want uint64) (uint64, error) {
 	through := uint64(0)
-	_, err := poll(ctx, addr, fmt.Sprintf("node %s to archive the log up to LSN %d", name, want), nil, func(st status) bool {
-		for _, s := range st.Shards {
-			for _, l := range s.Logs {
-				if l.Name == log {
-					through = l.DroppedThrough
+	_, err := poll(ctx, addr, fmt.Sprintf("node %s to archive the log up to LSN %d", name, want),
+		nil, func(st status) bool {
+			for _, s := range st.Shards {
+				for _, l := range s.Logs {
+					if l.Name == log {
+						through = l.DroppedThrough
+					}
 				}
 			}
-		}
-		return through >= want
-	})
+			return through >= want
+		})
 	return through, err
 }

@@ -19,8 +19,8 @@ func report(p progress) {
 	fmt.Println(string(b))
 }
 
-// writer opens the log, finds where the writer before it ended, and appends the rest of the sample: PostgreSQL's record
-// number i has LSN i. The last records are synced one by one, for their latency.
+// writer opens the log and appends the rest of the sample after the previous writer's tail. Record
+// i of the sample gets LSN i. The last records are synced one by one to measure latency.
 func writer(ctx context.Context, o options) error {
 	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: o.store})
 	if err != nil {
@@ -58,7 +58,7 @@ func writer(ctx context.Context, o options) error {
 	a := appender{ctx: ctx, w: w, in: in, out: out, next: tail + 1}
 	res := progress{Event: "done", Epoch: uint64(w.Info().Epoch), Tail: tail, OpenMS: ms(opened)}
 	if a.next <= total {
-		// The first record after the open ends the failover; unpacking the sample up to here is not part of it.
+		// Failover time is the open plus the first commit. It excludes decompressing the sample.
 		first := time.Now()
 		if err := a.synced(); err != nil {
 			return err
@@ -91,7 +91,7 @@ func writer(ctx context.Context, o options) error {
 	if err := w.Close(ctx); err != nil {
 		return err
 	}
-	out.acknowledged(a.next - 1) // Sync has returned for it, whether or not the notification has come
+	out.acknowledged(a.next - 1) // Sync has returned, even if OnCommit has not run yet
 	res.Acked, res.Bytes, res.Seconds = out.last(), a.bytes, time.Since(begin).Seconds()
 	if err := out.close(); err != nil {
 		return fmt.Errorf("file of acknowledged records: %w", err)
@@ -100,7 +100,7 @@ func writer(ctx context.Context, o options) error {
 	return nil
 }
 
-// appender appends the sample's records in order and insists on their LSNs.
+// appender appends the sample's records in order and checks their LSNs.
 type appender struct {
 	ctx   context.Context
 	w     *btrlog.Writer
@@ -135,7 +135,7 @@ func (a *appender) synced() error {
 	return a.w.Sync(a.ctx, btrlog.LSN(a.next-1))
 }
 
-// sample opens the input behind its first skip records.
+// sample opens the input and skips the given number of records.
 func sample(skip uint64) (*pgwal.Reader, error) {
 	raw, err := pgwal.Sample()
 	if err != nil {

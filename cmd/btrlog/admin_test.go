@@ -21,7 +21,8 @@ func epoch(t *testing.T, name string) int {
 	return d.Epoch
 }
 
-// An input that has no record, or is broken before its first, takes the log from nobody: the writer that has it goes on.
+// An input that has no record, or is broken before its first, takes the log from nobody: the writer
+// that has it goes on.
 func TestAppendOfNothingFencesNobody(t *testing.T) {
 	name := newLog(t)
 	cmd := command(context.Background(), onShared(t, "append", name)...)
@@ -38,11 +39,13 @@ func TestAppendOfNothingFencesNobody(t *testing.T) {
 	if got := good(t, "", onShared(t, "append", name)...); got != "appended 0 records\n" {
 		t.Errorf("append of nothing says %q", got)
 	}
-	if got := good(t, "", onShared(t, "append", "--json", name)...); strings.Contains(got, "epoch") || !strings.Contains(got, `"records":0`) {
+	if got := good(t, "", onShared(t, "append", "--json", name)...); strings.Contains(got, "epoch") ||
+		!strings.Contains(got, `"records":0`) {
 		t.Errorf("append --json of nothing says %q", got)
 	}
 	for _, broken := range []string{"\x00\x00", "\x00\x00\x00\x09abc", "\xff\xff\xff\xff"} {
-		bad(t, run(t, broken, onShared(t, "append", "--length-prefixed", name)...), 1, "record 1 of the input: ", "; nothing was appended")
+		bad(t, run(t, broken, onShared(t, "append", "--length-prefixed", name)...), 1, "record 1 of the input: ",
+			"; nothing was appended")
 	}
 	if e := epoch(t, name); e != 1 {
 		t.Errorf("the log's epoch is %d after appends of nothing, want the live writer's 1", e)
@@ -70,12 +73,17 @@ func TestCreateOnUnknownNode(t *testing.T) {
 // What a log survives is said when it is made, not learned when it is lost.
 func TestCreateSaysWhatItSurvives(t *testing.T) {
 	for args, want := range map[string]string{
-		"":              "2 of 3: keeps all acknowledged records when 1 disk is lost; takes more while 1 node is down\n",
-		"--qw 1":        "1 of 3: one lost disk may lose acknowledged records; takes more while 2 nodes are down\n",
-		"--qw 3":        "3 of 3: keeps all acknowledged records when 2 disks are lost at once; takes none while a node is down\n",
-		"--n 2":         "2 of 2: keeps all acknowledged records when 1 disk is lost; takes none while a node is down\n",
-		"--n 1":         "1 of 1: one lost disk may lose acknowledged records; takes none while a node is down\n",
-		"--on n1,n2,n3": "2 of 3: keeps all acknowledged records when 1 disk is lost; takes more while 1 node is down\n",
+		"": "2 of 3: keeps all acknowledged records when 1 disk is lost; " +
+			"accepts appends while 1 node is down\n",
+		"--qw 1": "1 of 3: one lost disk may lose acknowledged records; " +
+			"accepts appends while 2 nodes are down\n",
+		"--qw 3": "3 of 3: keeps all acknowledged records when 2 disks are lost at once; " +
+			"rejects appends while a node is down\n",
+		"--n 2": "2 of 2: keeps all acknowledged records when 1 disk is lost; " +
+			"rejects appends while a node is down\n",
+		"--n 1": "1 of 1: one lost disk may lose acknowledged records; rejects appends while a node is down\n",
+		"--on n1,n2,n3": "2 of 3: keeps all acknowledged records when 1 disk is lost; " +
+			"accepts appends while 1 node is down\n",
 	} {
 		name := "survives-" + strings.NewReplacer(" ", "", "--", "", ",", "").Replace(args) + "-x"
 		out := good(t, "", onShared(t, append(append([]string{"create"}, strings.Fields(args)...), name)...)...)
@@ -106,8 +114,15 @@ func TestDelete(t *testing.T) {
 func TestTrim(t *testing.T) {
 	name := newLog(t)
 	good(t, "1\n2\n3\n4\n5\n", onShared(t, "append", name)...)
-	for _, c := range []struct{ before, want string }{{"1", "nothing"}, {"2", "LSN 1"}, {"3", "LSN 1..2"}, {"2", "LSN 1..2"}, {"6", "LSN 1..5"}} {
-		if got := good(t, "", onShared(t, "trim", "--before", c.before, name)...); got != "log "+name+" is trimmed: "+c.want+"\n" {
+	for _, c := range []struct{ before, want string }{
+		{"1", "nothing"},
+		{"2", "LSN 1"},
+		{"3", "LSN 1..2"},
+		{"2", "LSN 1..2"},
+		{"6", "LSN 1..5"},
+	} {
+		if got := good(t, "", onShared(t, "trim", "--before", c.before, name)...); got != "log "+name+
+			" is trimmed: "+c.want+"\n" {
 			t.Errorf("trim --before %s says %q", c.before, got)
 		}
 		if c.before == "3" {
@@ -121,7 +136,8 @@ func TestTrim(t *testing.T) {
 	}
 }
 
-// A log moves to another node; a disk is replaced under its node's name, is seen to be another, and is adopted.
+// A log moves to another node; a disk is replaced under its node's name, is seen to be another, and
+// is adopted.
 func TestReplace(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "dev")
@@ -144,7 +160,8 @@ func TestReplace(t *testing.T) {
 	}
 	text := good(t, "", "nodes", "--nodes", c.nodes())
 	for i, n := range before {
-		if want := c.Nodes[i]; n.Name != want.Node || n.UDP != want.Address || n.State != "active" || n.Incarnation != want.Incarnation {
+		if want := c.Nodes[i]; n.Name != want.Node || n.UDP != want.Address || n.State != "active" ||
+			n.Incarnation != want.Incarnation {
 			t.Errorf("nodes --json says %+v of %+v", n, want)
 		}
 		if !strings.Contains(text, n.UDP) || !strings.Contains(text, n.Incarnation) {
@@ -159,10 +176,12 @@ func TestReplace(t *testing.T) {
 	good(t, "", log("create", "fresh")...)
 	bad(t, run(t, "", log("replace", "--node", "n1=n4", "fresh")...), 1, "never opened")
 	good(t, "1\n2\n", log("append", "orders")...)
-	if got := good(t, "", log("info", "orders")...); !strings.Contains(got, "nodes       n1, n2, n3\n") || !strings.Contains(got, "disks       those that the log knows\n") {
+	if got := good(t, "", log("info", "orders")...); !strings.Contains(got, "nodes       n1, n2, n3\n") ||
+		!strings.Contains(got, "disks       none replaced\n") {
 		t.Errorf("info:\n%s", got)
 	}
-	if got := good(t, "", log("replace", "--node", "n3=n4", "orders")...); !strings.HasPrefix(got, "log orders is on n1, n2, n4 since epoch ") {
+	if got := good(t, "", log("replace", "--node", "n3=n4", "orders")...); !strings.HasPrefix(got,
+		"log orders is on n1, n2, n4 since epoch ") {
 		t.Errorf("replace says %q", got)
 	}
 	bad(t, run(t, "", log("replace", "--node", "n3=n1", "orders")...), 2, `"n3" is not one of the log's`)
@@ -175,10 +194,12 @@ func TestReplace(t *testing.T) {
 	}
 	c = mustCluster(t, dir, "--nodes", "4")
 	after := nodes()
-	if len(after) != 4 || after[3].Incarnation == before[3].Incarnation || after[0].Incarnation != before[0].Incarnation {
+	if len(after) != 4 || after[3].Incarnation == before[3].Incarnation ||
+		after[0].Incarnation != before[0].Incarnation {
 		t.Fatalf("after the loss of a disk: %+v, before %+v", after, before)
 	}
-	want := fmt.Sprintf("disks       n4 is incarnation %s, the log knows %s; 'btrlog log replace orders --node n4=n4' adopts it\n", after[3].Incarnation, before[3].Incarnation)
+	want := fmt.Sprintf("disks       n4 is incarnation %s, the log knows %s; 'btrlog log replace orders --node "+
+		"n4=n4' adopts it\n", after[3].Incarnation, before[3].Incarnation)
 	if got := good(t, "", log("info", "orders")...); !strings.Contains(got, want) {
 		t.Errorf("info of a log with a replaced disk lacks %q:\n%s", want, got)
 	}
@@ -198,7 +219,7 @@ func TestReplace(t *testing.T) {
 		}
 	}
 	good(t, "", log("replace", "orders", "--node", "n4=n4")...)
-	if got := good(t, "", log("info", "orders")...); !strings.Contains(got, "disks       those that the log knows\n") {
+	if got := good(t, "", log("info", "orders")...); !strings.Contains(got, "disks       none replaced\n") {
 		t.Errorf("info after the disk was adopted:\n%s", got)
 	}
 	good(t, "3\n", log("append", "orders")...)
@@ -220,7 +241,8 @@ func TestHelpCommand(t *testing.T) {
 	if !strings.HasPrefix(line, "btrlog ") || strings.Count(line, "\n") != 1 {
 		t.Errorf("--version prints %q", line)
 	}
-	if text := good(t, "", "version"); !strings.Contains(strings.Join(strings.Fields(text), " "), strings.TrimSpace(line)) {
+	if text := good(t, "", "version"); !strings.Contains(strings.Join(strings.Fields(text), " "),
+		strings.TrimSpace(line)) {
 		t.Errorf("--version prints %q, version\n%s", line, text)
 	}
 }

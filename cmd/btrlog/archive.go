@@ -24,10 +24,11 @@ import (
 func archiveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "archive",
-		Short: "Look at what the object store holds of the logs",
-		Long: `Look at what the object store holds of the logs. The commands change nothing, but for gc with --yes.
+		Short: "Inspect the archived logs in the object store",
+		Long: `Inspect the archived logs in the object store. Only 'gc --yes' changes anything.
 
-Without --store and --nodes they speak to the node at ` + defaultListen + `, which is where 'btrlog dev' listens.`,
+Without --store or --nodes, these commands connect to ` + defaultListen + `,
+where 'btrlog dev' listens.`,
 	}
 	group(cmd)
 	var c connection
@@ -36,7 +37,7 @@ Without --store and --nodes they speak to the node at ` + defaultListen + `, whi
 	return cmd
 }
 
-// openArchive opens the archive of the cluster that the client is of. The caller closes the store.
+// openArchive opens the cluster's archive. The caller must close the store.
 func (c *connection) openArchive(ctx context.Context, cmd *cobra.Command) (*archive.Archive, objstore.Store, error) {
 	store, root, err := c.openStore(ctx, cmd)
 	if err != nil {
@@ -73,18 +74,20 @@ func (c *connection) openStore(ctx context.Context, cmd *cobra.Command) (store o
 	return store, cfg.Root, err
 }
 
-// archiveWork returns a context for all of a command's work on the archive. It ends when nothing new has come for --timeout; what is left
-// of the work then fails at once, and whyEnded says why.
+// archiveWork returns a context for a command's work on the archive. The context ends after
+// --timeout without progress. All remaining work then fails at once, and whyEnded gives the reason.
 func (c *connection) archiveWork(ctx context.Context) (_ context.Context, stop func()) {
-	return timelimit.WithoutProgress(ctx, c.timeout, "the archive brought nothing new")
+	return timelimit.WithoutProgress(ctx, c.timeout, "the archive made no progress")
 }
 
-// whyEnded returns the reason why work has ended, if it has, in place of the error err that followed from it.
+// whyEnded replaces err with the reason for the end of the work context, if that context has ended.
 func whyEnded(work context.Context, err error) error {
 	if err == nil || work.Err() == nil {
 		return err
 	}
-	return &hinted{timelimit.Why(work, err), "run the command again when the object store answers; --timeout gives it more time"}
+	return &hinted{
+		timelimit.Why(work, err), "run the command again when the object store answers; --timeout gives it more time",
+	}
 }
 
 // clusterRoot returns the prefix of the cluster's keys.
@@ -100,7 +103,7 @@ func (c *connection) clusterRoot(ctx context.Context, cmd *cobra.Command) (strin
 	return rootOf(ctx, urls, c.timeout)
 }
 
-// rootOf asks all nodes at once for the prefix of the cluster's keys, and takes the first answer.
+// rootOf asks all nodes concurrently for the cluster's key prefix and returns the first reply.
 func rootOf(ctx context.Context, urls []string, limit time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -123,10 +126,10 @@ func rootOf(ctx context.Context, urls []string, limit time.Duration) (string, er
 		}
 		errs = append(errs, a.err)
 	}
-	return "", fmt.Errorf("no node says where in its store the cluster is: %w", errors.Join(errs...))
+	return "", fmt.Errorf("no node reported the cluster's key prefix: %w", errors.Join(errs...))
 }
 
-// identityOf asks one node who it is.
+// identityOf fetches the identity of one node.
 func identityOf(ctx context.Context, url string) (id node.Identity, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+node.IdentityPath, nil)
 	if err != nil {
@@ -141,31 +144,31 @@ func identityOf(ctx context.Context, url string) (id node.Identity, err error) {
 		return id, fmt.Errorf("%s answers %s", url, resp.Status)
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id); err != nil {
-		return id, fmt.Errorf("%s answers with something that is no identity: %w", url, err)
+		return id, fmt.Errorf("%s sent an invalid identity: %w", url, err)
 	}
 	return id, nil
 }
 
-// archivedLog is what 'archive ls' prints of a log.
+// archivedLog is the output of 'archive ls' for one log.
 type archivedLog struct {
-	Log       string     `json:"log"`
-	ID        string     `json:"log_id"`
-	Copies    int        `json:"copies"`
-	Packed    int        `json:"packed"`          // of the copies, those in objects that are shared with other logs
-	Bytes     int64      `json:"bytes"`           // as they are stored
-	First     btrlog.LSN `json:"first,omitempty"` // that is not trimmed
-	Through   btrlog.LSN `json:"through,omitempty"`
-	Stretches []stretch  `json:"stretches,omitempty"` // with NAME
+	Log     string          `json:"log"`
+	ID      string          `json:"log_id"`
+	Copies  int             `json:"copies"`
+	Packed  int             `json:"packed"`          // copies stored in packs
+	Bytes   int64           `json:"bytes"`           // stored size
+	First   btrlog.LSN      `json:"first,omitempty"` // first untrimmed LSN
+	Through btrlog.LSN      `json:"through,omitempty"`
+	Ranges  []archivedRange `json:"stretches,omitempty"` // with NAME
 }
 
-// stretch is one copy of some records.
-type stretch struct {
+// archivedRange is one archived copy of a range of records.
+type archivedRange struct {
 	First    btrlog.LSN   `json:"first"`
 	Last     btrlog.LSN   `json:"last"`
 	Epoch    btrlog.Epoch `json:"epoch"`
 	Proven   btrlog.LSN   `json:"committed_through"`
-	Bytes    int64        `json:"bytes"`                 // as they are stored
-	Plain    int64        `json:"plain_bytes,omitempty"` // of the records, uncompressed; only known of parts of packs that have compressed ones
+	Bytes    int64        `json:"bytes"`                 // stored size
+	Plain    int64        `json:"plain_bytes,omitempty"` // uncompressed size; known only in compressed packs
 	Since    *time.Time   `json:"since,omitempty"`
 	Object   string       `json:"object"`
 	Offset   int64        `json:"offset"`
@@ -178,16 +181,19 @@ func archiveList(c *connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "ls [NAME]",
-		Short: "List what is archived of each log, or each object of one",
-		Long: `List what is archived of each log, or of one log each copy of some records: an object of its own, or a part of a pack, an object that
-holds short stretches of many logs. Bytes are those that the store has. What compressed records are without compression is shown of parts
-of packs; of others, 'archive verify --deep' finds it.`,
+		Short: "Summarize the archive, or list the objects of one log",
+		Long: `Summarize the archive of each log. With NAME, list every archived range of that log. A
+range is either a whole object or part of a pack. A pack is an object that holds short
+ranges of many logs.
+
+Sizes are in stored bytes. For compressed ranges in packs, the uncompressed size is shown
+too. For other ranges, use 'archive verify --deep' to get the uncompressed size.`,
 		Example: `  btrlog archive ls
   btrlog archive ls orders
   btrlog archive ls --json orders | jq '.stretches[].bytes'`,
 		Args: atMostOne("the log's name"), ValidArgsFunction: c.completeName,
 	}
-	jsonFlag(cmd, &asJSON, "one JSON object for each log and line")
+	jsonFlag(cmd, &asJSON, "one line of JSON per log")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		a, store, err := c.openArchive(ctx, cmd)
 		if err != nil {
@@ -216,7 +222,7 @@ of packs; of others, 'archive verify --deep' finds it.`,
 			if ctx.Err() != nil {
 				return errInterrupted
 			}
-			if l.err != nil { // it does not hide the others
+			if l.err != nil { // report it and continue with the other logs
 				failed.add(l.err)
 				if asJSON {
 					if err := printJSON(out, unlisted{l.info.Name, oneLine(message(l.err))}); err != nil {
@@ -234,9 +240,12 @@ of packs; of others, 'archive verify --deep' finds it.`,
 					return err
 				}
 			case len(args) > 0:
-				rows = stretchRows(d)
+				rows = rangeRows(d)
 			default:
-				rows = append(rows, []string{d.Log, fmt.Sprint(d.Copies), fmt.Sprint(d.Packed), humanBytes(d.Bytes), orElse(d.First > 0 && d.First <= d.Through, lsnRange(d.First, d.Through), "-")})
+				rows = append(rows, []string{
+					d.Log, fmt.Sprint(d.Copies), fmt.Sprint(d.Packed), humanBytes(d.Bytes),
+					orElse(d.First > 0 && d.First <= d.Through, lsnRange(d.First, d.Through), "-"),
+				})
 			}
 		}
 		err = failed.of(len(logs), "could not be listed")
@@ -255,19 +264,19 @@ of packs; of others, 'archive verify --deep' finds it.`,
 	return cmd
 }
 
-// unlisted is what 'archive ls --json' prints of a log of which nothing could be found out.
+// unlisted is the output of 'archive ls --json' for a log that could not be listed.
 type unlisted struct {
 	Log   string `json:"log"`
 	Error string `json:"error"`
 }
 
-// namedLog is a log that was asked for; err says why nothing but its name is known.
+// namedLog is a requested log. If err is set, only the log's name is known.
 type namedLog struct {
 	info btrlog.LogInfo
 	err  error
 }
 
-// failures are those of single logs, which do not end a command that looks at several.
+// failures counts per-log errors, so that a command can continue with the remaining logs.
 type failures struct {
 	first error
 	n     int
@@ -280,7 +289,8 @@ func (f *failures) add(err error) {
 	f.n++
 }
 
-// of returns the error of a command that looked at so many logs, nil if none failed. What each failure is was printed before.
+// of returns a summary error for a command that processed the given number of logs, or nil if none
+// failed. The caller has already printed each failure.
 func (f *failures) of(logs int, what string) error {
 	switch {
 	case f.n == 0:
@@ -288,10 +298,12 @@ func (f *failures) of(logs int, what string) error {
 	case logs == 1:
 		return f.first
 	}
-	return fmt.Errorf("%s of %d %s; %s%w", plural(int64(f.n), "log"), logs, what, orElse(f.n > 1, "the first: ", ""), f.first)
+	return fmt.Errorf("%s of %d %s; %s%w",
+		plural(int64(f.n), "log"), logs, what, orElse(f.n > 1, "the first: ", ""), f.first)
 }
 
-// logsNamed returns the logs of the names, or all. A log whose record cannot be read does not hide the others.
+// logsNamed returns the named logs, or all logs if names is empty. A log with unreadable metadata
+// is returned with its error and does not stop the listing.
 func logsNamed(ctx context.Context, client *btrlog.Client, names []string) ([]namedLog, error) {
 	var logs []namedLog
 	for _, name := range names {
@@ -310,7 +322,7 @@ func logsNamed(ctx context.Context, client *btrlog.Client, names []string) ([]na
 		return logs, nil
 	}
 	for info, err := range client.Logs(ctx, "") {
-		if err != nil && !damagedRecord(err) {
+		if err != nil && !damagedMetadata(err) {
 			return nil, err
 		}
 		var e *btrlog.Error
@@ -329,24 +341,36 @@ func describeArchived(info *btrlog.LogInfo, c *archive.Contents, each bool) arch
 		if s.Packed {
 			d.Packed++
 		}
-		if first := max(btrlog.LSN(s.Key.First), info.TrimBefore); first <= btrlog.LSN(s.Key.Last) && (d.First == 0 || first < d.First) {
+		if first := max(btrlog.LSN(s.Key.First), info.TrimBefore); first <= btrlog.LSN(s.Key.Last) &&
+			(d.First == 0 || first < d.First) {
 			d.First = first
 		}
 		if each {
-			x := stretch{First: btrlog.LSN(s.Key.First), Last: btrlog.LSN(s.Key.Last), Epoch: btrlog.Epoch(s.Key.Label), Proven: btrlog.LSN(min(s.CLSN, s.Key.Last)),
-				Bytes: s.Size, Plain: s.Content, Object: s.Name, Offset: s.Offset, Packed: s.Packed, Double: s.Double, Replaced: s.Replaced}
+			x := archivedRange{
+				First:    btrlog.LSN(s.Key.First),
+				Last:     btrlog.LSN(s.Key.Last),
+				Epoch:    btrlog.Epoch(s.Key.Label),
+				Proven:   btrlog.LSN(min(s.CLSN, s.Key.Last)),
+				Bytes:    s.Size,
+				Plain:    s.Content,
+				Object:   s.Name,
+				Offset:   s.Offset,
+				Packed:   s.Packed,
+				Double:   s.Double,
+				Replaced: s.Replaced,
+			}
 			if !s.Since.IsZero() {
 				since := s.Since.UTC()
 				x.Since = &since
 			}
-			d.Stretches = append(d.Stretches, x)
+			d.Ranges = append(d.Ranges, x)
 		}
 	}
 	return d
 }
 
-func stretchRows(d archivedLog) (rows [][]string) {
-	for _, s := range d.Stretches {
+func rangeRows(d archivedLog) (rows [][]string) {
+	for _, s := range d.Ranges {
 		since := "-"
 		if s.Since != nil {
 			since = stamp(*s.Since)
@@ -359,16 +383,19 @@ func stretchRows(d archivedLog) (rows [][]string) {
 			notes = append(notes, "uncompressed "+humanBytes(s.Plain))
 		}
 		if s.Double {
-			notes = append(notes, "double")
+			notes = append(notes, "duplicate")
 		}
 		if s.Replaced {
-			notes = append(notes, "merged, will go")
+			notes = append(notes, "merged, will be deleted")
 		}
 		object := s.Object
 		if s.Packed {
 			object = fmt.Sprintf("%s at %d", s.Object, s.Offset)
 		}
-		rows = append(rows, []string{lsnRange(s.First, s.Last), fmt.Sprint(s.Epoch), humanBytes(s.Bytes), since, orDash(strings.Join(notes, ", ")), object})
+		rows = append(rows, []string{
+			lsnRange(s.First, s.Last), fmt.Sprint(s.Epoch), humanBytes(s.Bytes), since,
+			orDash(strings.Join(notes, ", ")), object,
+		})
 	}
 	return rows
 }

@@ -17,26 +17,28 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// gcSettled is how long the store must have had an object, by the clock of this machine, before the
-// command takes it for one that every listing shows. If the clock is wrong and listings lag, a
-// reader may miss a record until he lists again; nothing is lost by it.
+// gcSettled is the age at which an object is assumed to appear in every listing. The age is
+// measured with this machine's clock. If that clock is wrong and listings lag, a reader may miss a
+// record until it lists the archive again. No data is lost.
 const gcSettled = time.Hour
 
-const archiveGCLong = `Show the archived objects that nobody needs, with the reason for each; with --yes delete them. The nodes do the same in
-the background, every ten minutes for each log, so you rarely need this command.
+const archiveGCLong = `Show the archived objects that are no longer needed, with the reason for each. With --yes,
+delete them. You rarely need this command, because the nodes collect each log's garbage
+every ten minutes.
 
-An object is garbage if its log is deleted, or if all its records are below the log's trim point. A pack, which is an
-object shared by short ranges of many logs, is garbage if none of its records is needed. It is also garbage if other
-packs, at least an hour old, hold all its records that are needed: because it was merged, or because two nodes archived
-the same records. The command reads these records in the other packs first, even without --yes.
+An object is garbage if its log is deleted, or if all its records are below the log's trim
+point. A pack is an object that holds short ranges of many logs. A pack is garbage if none
+of its records is needed. It is also garbage if its needed records all exist in other
+packs that are at least an hour old. This happens after a merge, or when two nodes
+archived the same records. The command first reads those other copies, even without --yes.
 
-Trim points and deletions of logs are on record before an object is deleted. If a node writes such an object afterwards,
-no reader sees its records, and it is deleted again later.
+A trim or a log deletion is recorded in the metadata before any object is deleted. If a
+node later writes the object again, readers ignore it and a later run deletes it.
 
-Objects of a log that the metadata does not know are kept, because somebody may be creating the log. The command moves
-no trim point: only the nodes apply retention.`
+Objects of an unknown log are kept, because that log may be in the middle of being
+created. The command never moves a trim point. Only the nodes apply retention.`
 
-// garbageReport is what 'archive gc' did.
+// garbageReport holds the totals of 'archive gc'.
 type garbageReport struct {
 	Objects int64    `json:"objects"`
 	Bytes   int64    `json:"bytes"`
@@ -48,15 +50,15 @@ func archiveGC(c *connection) *cobra.Command {
 	var asJSON, sure bool
 	cmd := &cobra.Command{
 		Use:   "gc",
-		Short: "Show, or delete, what of the archive nobody needs",
+		Short: "Show or delete archived objects that are no longer needed",
 		Long:  archiveGCLong,
-		Example: `  btrlog archive gc                 # shows what would go
+		Example: `  btrlog archive gc                 # dry run
   btrlog archive gc --yes
   btrlog archive gc --json | jq -r 'select(.key) | .key'`,
 		Args: noArgs,
 	}
-	cmd.Flags().BoolVar(&sure, "yes", false, "delete it; without this nothing is changed")
-	jsonFlag(cmd, &asJSON, "one JSON object for each object and line, and one with the sums")
+	cmd.Flags().BoolVar(&sure, "yes", false, "delete the objects instead of only listing them")
+	jsonFlag(cmd, &asJSON, "one line of JSON per object, then one with the totals")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		a, store, err := c.openArchive(ctx, cmd)
 		if err != nil {
@@ -68,7 +70,9 @@ func archiveGC(c *connection) *cobra.Command {
 	return cmd
 }
 
-func gc(ctx context.Context, cmd *cobra.Command, c *connection, a *archive.Archive, store objstore.Store, asJSON, sure bool) error {
+func gc(
+	ctx context.Context, cmd *cobra.Command, c *connection, a *archive.Archive, store objstore.Store, asJSON, sure bool,
+) error {
 	catalog, err := c.catalog(ctx, cmd, store)
 	if err != nil {
 		return err
@@ -117,7 +121,8 @@ func gc(ctx context.Context, cmd *cobra.Command, c *connection, a *archive.Archi
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("%s, %s, %s: %w", plural(sum.Objects, "object"), humanBytes(sum.Bytes), orElse(sure, "deleted", "found"), err)
+		return fmt.Errorf("%s, %s, %s: %w",
+			plural(sum.Objects, "object"), humanBytes(sum.Bytes), orElse(sure, "deleted", "found"), err)
 	}
 	switch {
 	case sum.Objects == 0:
@@ -125,7 +130,8 @@ func gc(ctx context.Context, cmd *cobra.Command, c *connection, a *archive.Archi
 	case sure:
 		_, err = fmt.Fprintf(out, "deleted %s, %s\n", plural(sum.Objects, "object"), humanBytes(sum.Bytes))
 	default:
-		_, err = fmt.Fprintf(out, "%s, %s, would go; --yes deletes them\n", plural(sum.Objects, "object"), humanBytes(sum.Bytes))
+		_, err = fmt.Fprintf(out, "%s, %s, would be deleted; --yes deletes them\n",
+			plural(sum.Objects, "object"), humanBytes(sum.Bytes))
 	}
 	return err
 }

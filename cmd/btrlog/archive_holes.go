@@ -9,16 +9,16 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// holes are the LSNs of a log that the archive should have, or leads one to expect, and has not.
+// holes classifies the LSN ranges that are absent from a log's archive.
 type holes struct {
-	missing []protocol.Range // a node takes them for archived, or all nodes of the log answer and none has them
-	pending []protocol.Range // a node of the log has them, and none takes them for archived
-	unknown []protocol.Range // none that answers has them; those that do not may
-	silent  []string         // nodes of the log that do not tell, and why
-	young   bool             // some of missing or unknown are above all that the nodes had heard of
+	missing []protocol.Range // a node considers them archived, or all nodes reply and none stores them
+	pending []protocol.Range // a node stores them, and no node considers them archived
+	unknown []protocol.Range // only a node that did not reply could store them
+	silent  []string         // nodes that gave no complete report, each with the reason
+	young   bool             // a missing or unknown range is above every LSN that the nodes reported
 }
 
-// archivedThrough is up to where a node takes a log for archived.
+// archivedThrough returns the highest archived-through LSN that any node reports for a log.
 func (rep *clusterReport) archivedThrough(info *btrlog.LogInfo) (through protocol.LSN) {
 	id := logID(info)
 	for _, n := range rep.Nodes {
@@ -29,20 +29,24 @@ func (rep *clusterReport) archivedThrough(info *btrlog.LogInfo) (through protoco
 	return through
 }
 
-// explain sorts gaps of the archive by what the nodes said before it was listed; info was read after that. A node may drop
-// what any node took for archived, so what is not in the archive up to there is missing though another may still have it. Above, only the
-// nodes of the log count, as for a reader, with copies that are not void.
+// explain classifies the gaps in a log's archive. The caller must first query the nodes, then list
+// the archive, and then read info.
+//
+// A node may drop a record as soon as any node considers it archived. A gap at or below
+// archived-through is therefore missing, even if some node still stores the records. Above that
+// point, explain applies a reader's rules: it counts only the log's ensemble and ignores void
+// copies.
 func (rep *clusterReport) explain(info *btrlog.LogInfo, gaps []protocol.Range) (h holes) {
 	through := rep.archivedThrough(info)
 	var open []protocol.Range // not explained so far
-	h.missing, open = parted(gaps, protocol.Range{From: 1, To: through})
+	h.missing, open = splitRanges(gaps, protocol.Range{From: 1, To: through})
 	nodes := map[string]*nodeReport{}
 	for _, n := range rep.Nodes {
 		nodes[n.Name] = n
 	}
 	id := logID(info)
 	known, answered := through, false
-	var untold []protocol.Range
+	var unreported []protocol.Range
 	for _, m := range info.Nodes {
 		n, why := memberOf(m, nodes)
 		var s *node.LogStatus
@@ -50,33 +54,33 @@ func (rep *clusterReport) explain(info *btrlog.LogInfo, gaps []protocol.Range) (
 			s = n.logs[id]
 		}
 		switch {
-		case n != nil && s == nil && n.Problem != "": // one of its shards may have it, and not have answered
-			why = "has not told all: " + n.Problem
+		case n != nil && s == nil && n.Problem != "": // a shard that did not reply may store the log
+			why = "sent an incomplete report: " + n.Problem
 			fallthrough
 		case n == nil:
 			h.silent = append(h.silent, m.Name+" "+why)
-			untold = append(untold, protocol.Range{From: 1, To: protocol.MaxLSN})
+			unreported = append(unreported, protocol.Range{From: 1, To: protocol.MaxLSN})
 			continue
 		}
 		answered = true
 		if s == nil {
-			continue // it has nothing of the log
+			continue // the node stores nothing for this log
 		}
 		known = max(known, s.Committed, s.Highest)
-		held, more := heldBy(info, s)
+		stored, more := storedBy(info, s)
 		if more.From <= more.To {
 			h.silent = append(h.silent, m.Name+" has more holes than it lists")
-			untold = append(untold, more)
+			unreported = append(unreported, more)
 		}
-		for _, r := range held {
+		for _, r := range stored {
 			var in []protocol.Range
-			in, open = parted(open, r)
+			in, open = splitRanges(open, r)
 			h.pending = append(h.pending, in...)
 		}
 	}
-	for _, r := range untold {
+	for _, r := range unreported {
 		var in []protocol.Range
-		in, open = parted(open, r)
+		in, open = splitRanges(open, r)
 		h.unknown = append(h.unknown, in...)
 	}
 	h.missing = joinedRanges(append(h.missing, open...))
@@ -89,14 +93,15 @@ func (rep *clusterReport) explain(info *btrlog.LogInfo, gaps []protocol.Range) (
 	return h
 }
 
-// heldBy is what a node has of a log above what it takes for archived, and where it may have more: its list of what it lacks is bounded.
-func heldBy(info *btrlog.LogInfo, s *node.LogStatus) (held []protocol.Range, more protocol.Range) {
+// storedBy returns the ranges that a node stores above its archived-through LSN. A node reports
+// only a limited number of holes, so more is the range that its report does not cover.
+func storedBy(info *btrlog.LogInfo, s *node.LogStatus) (stored []protocol.Range, more protocol.Range) {
 	more.From = 1 // none
 	if len(info.History) > 0 && s.Activated < protocol.Epoch(info.History[0].Epoch) {
-		// what it has is older than the reigns that the record lists, so nobody can tell what is void of it
+		// The node's copies predate the epoch history in the metadata, so any of them may be void.
 		return nil, more
 	}
-	top := min(s.Highest, voidFrom(info.History, s.Activated)-1) // above are copies of a reign that was over
+	top := min(s.Highest, voidFrom(info.History, s.Activated)-1) // higher copies are void
 	if n := len(s.Missing); n >= protocol.MaxMissing && s.Missing[n-1].To < top {
 		more = protocol.Range{From: s.Missing[n-1].To + 1, To: top}
 		top = s.Missing[n-1].To
@@ -104,15 +109,15 @@ func heldBy(info *btrlog.LogInfo, s *node.LogStatus) (held []protocol.Range, mor
 	if s.ArchivedThrough >= top {
 		return nil, more
 	}
-	held = []protocol.Range{{From: s.ArchivedThrough + 1, To: top}}
-	for _, r := range slices.Concat(s.Missing, s.Damaged) { // of damage nobody can say that it is still to be archived
-		_, held = parted(held, r)
+	stored = []protocol.Range{{From: s.ArchivedThrough + 1, To: top}}
+	for _, r := range slices.Concat(s.Missing, s.Damaged) { // damaged records do not count as pending
+		_, stored = splitRanges(stored, r)
 	}
-	return held, more
+	return stored, more
 }
 
-// parted cuts ranges at the ends of r into what is in r and what is not, both in their order.
-func parted(ranges []protocol.Range, r protocol.Range) (in, out []protocol.Range) {
+// splitRanges splits ranges into the parts inside r and the parts outside r, preserving order.
+func splitRanges(ranges []protocol.Range, r protocol.Range) (in, out []protocol.Range) {
 	for _, x := range ranges {
 		if before := (protocol.Range{From: x.From, To: min(x.To, r.From-1)}); before.From <= before.To {
 			out = append(out, before)
@@ -120,8 +125,8 @@ func parted(ranges []protocol.Range, r protocol.Range) (in, out []protocol.Range
 		if both := (protocol.Range{From: max(x.From, r.From), To: min(x.To, r.To)}); both.From <= both.To {
 			in = append(in, both)
 		}
-		if behind := (protocol.Range{From: max(x.From, r.To+1), To: x.To}); behind.From <= behind.To {
-			out = append(out, behind)
+		if after := (protocol.Range{From: max(x.From, r.To+1), To: x.To}); after.From <= after.To {
+			out = append(out, after)
 		}
 	}
 	return in, out

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// Segments are archived out of order when the store refuses one: what the nodes still have is not missing, and reads so. Without any node
-// nobody can tell, and that is a fault.
+// Segments are archived out of order when the store refuses one: what the nodes still have is not
+// missing, and reads so. Without any node nobody can tell, and that is a fault.
 func TestArchiveVerifyOutOfOrder(t *testing.T) {
 	t.Parallel()
 	s := newStoreServer(t)
@@ -49,23 +49,27 @@ func TestArchiveVerifyOutOfOrder(t *testing.T) {
 		if want := fmt.Sprintf(`"not_archived_yet":[{"from":1,"to":%d}`, hole); !strings.Contains(res.out, want) {
 			t.Errorf("the JSON lacks %s: %s", want, res.out)
 		}
-		if res := verify(); res.code != 0 || !strings.Contains(res.out, fmt.Sprintf("sound; not archived yet: LSN 1..%d", hole)) {
+		if res := verify(); res.code != 0 ||
+			!strings.Contains(res.out, fmt.Sprintf("sound; not archived yet: LSN 1..%d", hole)) {
 			t.Errorf("with %d nodes down: %+v", down, res)
 		}
 	}
 	procs[0].end(syscall.SIGKILL)
 	v := archivedOf(t, verify("--json", "orders"), 1)
-	if v.Sound || len(v.Missing)+len(v.Pending) != 0 || len(v.Unknown) == 0 || v.Unknown[0] != (lsnPair{1, hole}) || !slices.Equal(v.Silent, []string{"n1 does not answer", "n2 does not answer", "n3 does not answer"}) {
+	if v.Sound || len(v.Missing)+len(v.Pending) != 0 || len(v.Unknown) == 0 || v.Unknown[0] != (lsnPair{1, hole}) ||
+		!slices.Equal(v.Silent, []string{"n1 does not answer", "n2 does not answer", "n3 does not answer"}) {
 		t.Errorf("without nodes: %+v", v)
 	}
 	res := verify()
-	bad(t, res, 1, "1 log of 1 with records that are missing or not archived yet, which cannot be told apart", "run the command again when the nodes answer")
+	bad(t, res, 1, "1 log of 1 with records that are missing or not archived yet, depending on nodes",
+		"run the command again when the nodes answer")
 	if !strings.Contains(res.out, "n1 does not answer") {
 		t.Errorf("without nodes:\n%s", res.out)
 	}
 }
 
-// A log whose objects cannot be listed, or whose record cannot be read, does not hide what is found of the others.
+// A log whose objects cannot be listed, or whose record cannot be read, does not hide what is found
+// of the others.
 func TestArchiveGoesOnBehindAFailure(t *testing.T) {
 	t.Parallel()
 	s := newStoreServer(t)
@@ -74,7 +78,8 @@ func TestArchiveGoesOnBehindAFailure(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} {
 		good(t, "", "log", "create", "--store", s.url, "--n", "1", name)
 		var info struct{ ID string }
-		if err := json.Unmarshal([]byte(good(t, "", "log", "info", "--store", s.url, "--json", name)), &info); err != nil {
+		if err := json.Unmarshal([]byte(good(t, "", "log", "info", "--store", s.url, "--json", name)),
+			&info); err != nil {
 			t.Fatal(err)
 		}
 		ids[name] = info.ID
@@ -87,18 +92,19 @@ func TestArchiveGoesOnBehindAFailure(t *testing.T) {
 			return run(t, "", append([]string{"archive", verb, "--store", s.url, "--timeout", "5s"}, args...)...)
 		}
 		res := cmd()
-		bad(t, res, 1, "1 log of 3 could not be "+done, "log b: ", "the object store refuses it")
+		bad(t, res, 1, "1 log of 3 could not be "+done, "log b: ", "the object store denied the request")
 		for _, want := range []string{"\na ", "\nb ", "\nc ", "not " + done + ": log b: "} {
 			if !strings.Contains(res.out, want) {
 				t.Errorf("archive %s: the output lacks %q:\n%s", verb, want, res.out)
 			}
 		}
 		res = cmd("--json")
-		if lines := strings.Split(res.out, "\n"); res.code != 1 || len(lines) != 4 || !strings.Contains(lines[1], `"error":"log b: `) || !strings.Contains(lines[2], `"log":"c"`) {
+		if lines := strings.Split(res.out, "\n"); res.code != 1 || len(lines) != 4 ||
+			!strings.Contains(lines[1], `"error":"log b: `) || !strings.Contains(lines[2], `"log":"c"`) {
 			t.Errorf("archive %s --json: %+v", verb, res)
 		}
 		res = cmd("b")
-		bad(t, res, 1, "log b: ", "the object store refuses it")
+		bad(t, res, 1, "log b: ", "the object store denied the request")
 		if res.out != "" {
 			t.Errorf("archive %s b: %q", verb, res.out)
 		}
@@ -110,5 +116,6 @@ func TestArchiveGoesOnBehindAFailure(t *testing.T) {
 	if !strings.Contains(res.out, "\nc ") {
 		t.Errorf("%s", res.out)
 	}
-	bad(t, run(t, "", "log", "export", "--store", s.url, "nosuch"), 1, `not found; 'btrlog log list' shows the logs, 'btrlog log create nosuch' makes it`)
+	bad(t, run(t, "", "log", "export", "--store", s.url, "nosuch"), 1,
+		`not found; 'btrlog log list' shows the logs, 'btrlog log create nosuch' creates it`)
 }

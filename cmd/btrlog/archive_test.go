@@ -49,7 +49,8 @@ func archivedOf(t *testing.T, res result, code int) (a archived) {
 	return a
 }
 
-// What is archived is listed and found sound; what is then taken away or changed is found and named.
+// What is archived is listed and found sound; what is then taken away or changed is found and
+// named.
 func TestArchiveCommands(t *testing.T) {
 	t.Parallel()
 	c := mustCluster(t, filepath.Join(t.TempDir(), "cluster"))
@@ -64,12 +65,19 @@ func TestArchiveCommands(t *testing.T) {
 		ls = archivedOf(t, cmd("archive", "ls", "--json", "orders"), 0)
 		return len(ls.Stretches) >= 6
 	})
-	for _, args := range [][]string{{"archive", "ls"}, {"archive", "verify"}, {"archive", "verify", "--deep", "orders", "empty"}, {"archive", "ls", "orders"}} {
-		if out := good(t, "", append(args, nodes...)...); !strings.Contains(out, "RECORDS") || !strings.Contains(out, "LSN 1..") {
+	for _, args := range [][]string{
+		{"archive", "ls"},
+		{"archive", "verify"},
+		{"archive", "verify", "--deep", "orders", "empty"},
+		{"archive", "ls", "orders"},
+	} {
+		if out := good(t, "", append(args, nodes...)...); !strings.Contains(out, "RECORDS") ||
+			!strings.Contains(out, "LSN 1..") {
 			t.Errorf("%v: %q", args, out)
 		}
 	}
-	if v := archivedOf(t, cmd("archive", "verify", "--deep", "--json", "orders"), 0); !v.Sound || v.First != 1 || v.Through < ls.Through || v.Doubles != 0 || len(v.Missing)+len(v.Damaged) != 0 {
+	if v := archivedOf(t, cmd("archive", "verify", "--deep", "--json", "orders"), 0); !v.Sound || v.First != 1 ||
+		v.Through < ls.Through || v.Doubles != 0 || len(v.Missing)+len(v.Damaged) != 0 {
 		t.Errorf("%+v", v)
 	}
 	// Before, what is taken away would be no loss: the nodes would archive it again.
@@ -115,14 +123,16 @@ func TestArchiveCommands(t *testing.T) {
 	if v := archivedOf(t, cmd("archive", "verify", "--json", "orders"), 0); !v.Sound {
 		t.Errorf("a listing does not show a changed byte: %+v", v)
 	}
-	if v := archivedOf(t, cmd("archive", "verify", "--deep", "--json", "orders"), 1); len(v.Damaged) != 1 || !strings.Contains(v.Damaged[0], s.Object) {
+	if v := archivedOf(t, cmd("archive", "verify", "--deep", "--json", "orders"), 1); len(v.Damaged) != 1 ||
+		!strings.Contains(v.Damaged[0], s.Object) {
 		t.Errorf("with a changed byte: %+v", v)
 	}
 	if _, err := store.Put(t.Context(), s.Object, body, info.Metadata, objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
 	// With the store itself, past the nodes.
-	if v := archivedOf(t, run(t, "", "archive", "verify", "--deep", "--json", "--store", c.Store, "orders"), 0); !v.Sound {
+	if v := archivedOf(t, run(t, "", "archive", "verify", "--deep", "--json", "--store", c.Store, "orders"),
+		0); !v.Sound {
 		t.Errorf("%+v", v)
 	}
 	bad(t, cmd("archive", "ls", "nosuch"), 1, `"nosuch"`)
@@ -130,12 +140,14 @@ func TestArchiveCommands(t *testing.T) {
 	bad(t, run(t, "", "archive", "verify", "--nodes", closedPort(t)), 1)
 }
 
-// What a listing showed may be gone when it is read, for it was trimmed, or merged into another object: that is no damage.
+// What a listing showed may be gone when it is read, for it was trimmed, or merged into another
+// object: that is no damage.
 func TestArchiveVerifyBesideATrim(t *testing.T) {
 	c := mustCluster(t, filepath.Join(t.TempDir(), "cluster"))
 	nodes := []string{"--nodes", c.nodes()}
 	good(t, "", append([]string{"log", "create", "--segment", "64KiB", "orders"}, nodes...)...)
-	good(t, strings.Repeat(strings.Repeat("x", 999)+"\n", 300), append([]string{"log", "append", "orders"}, nodes...)...)
+	good(t, strings.Repeat(strings.Repeat("x", 999)+"\n", 300),
+		append([]string{"log", "append", "orders"}, nodes...)...)
 	var ls archived
 	eventually(t, "three segments in the archive", func() bool {
 		ls = archivedOf(t, run(t, "", append([]string{"archive", "ls", "--json", "orders"}, nodes...)...), 0)
@@ -155,7 +167,9 @@ func TestArchiveVerifyBesideATrim(t *testing.T) {
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, path.Base(ls.Stretches[0].Object)) {
 			once.Do(func() { // the first object is being read: now it is trimmed, and the next one too
-				good(t, "", append([]string{"log", "trim", "--before", strconv.FormatUint(ls.Stretches[2].First, 10), "orders"}, nodes...)...)
+				good(t, "", append([]string{
+					"log", "trim", "--before", strconv.FormatUint(ls.Stretches[2].First, 10), "orders",
+				}, nodes...)...)
 				for _, s := range ls.Stretches[:2] {
 					if err := store.Delete(t.Context(), s.Object); err != nil {
 						t.Error(err)
@@ -172,7 +186,8 @@ func TestArchiveVerifyBesideATrim(t *testing.T) {
 	}
 }
 
-// What is below the trim point, and what is of a deleted log, is shown first, and goes when that is asked for; the rest stays.
+// What is below the trim point, and what is of a deleted log, is shown first, and goes when that is
+// asked for; the rest stays.
 func TestArchiveGC(t *testing.T) {
 	c := mustCluster(t, filepath.Join(t.TempDir(), "cluster"))
 	nodes := []string{"--nodes", c.nodes()}
@@ -191,7 +206,8 @@ func TestArchiveGC(t *testing.T) {
 	if res := cmd("archive", "gc"); res.code != 0 || res.out != "nothing to delete\n" {
 		t.Errorf("%+v", res)
 	}
-	good(t, "", append([]string{"log", "trim", "--before", strconv.FormatUint(ls.Stretches[2].First+1, 10), "kept"}, nodes...)...)
+	good(t, "", append([]string{"log", "trim", "--before", strconv.FormatUint(ls.Stretches[2].First+1, 10), "kept"},
+		nodes...)...)
 	good(t, "", append([]string{"log", "delete", "--yes", "gone"}, nodes...)...)
 	keys := func(args ...string) map[string]string {
 		t.Helper()
@@ -221,13 +237,15 @@ func TestArchiveGC(t *testing.T) {
 			deleted++
 		}
 	}
-	if trimmed != 2 || deleted < 4 || len(shown) != trimmed+deleted || shown[ls.Stretches[0].Object] != "trimmed" || shown[ls.Stretches[1].Object] != "trimmed" {
+	if trimmed != 2 || deleted < 4 || len(shown) != trimmed+deleted || shown[ls.Stretches[0].Object] != "trimmed" ||
+		shown[ls.Stretches[1].Object] != "trimmed" {
 		t.Fatalf("%v of %+v", shown, ls.Stretches)
 	}
 	if again := keys(); len(again) != len(shown) {
 		t.Errorf("to look changed something: %v", again)
 	}
-	if res := cmd("archive", "gc"); res.code != 0 || !strings.Contains(res.out, "would go; --yes deletes them") {
+	if res := cmd("archive", "gc"); res.code != 0 ||
+		!strings.Contains(res.out, "would be deleted; --yes deletes them") {
 		t.Errorf("%+v", res)
 	}
 	if went := keys("--yes"); len(went) != len(shown) {

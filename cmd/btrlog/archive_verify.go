@@ -17,53 +17,60 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// verdict is what 'archive verify' found of a log.
+// verdict is the result of 'archive verify' for one log.
 type verdict struct {
-	Log      string     `json:"log"`
-	ID       string     `json:"log_id"`
-	Sound    bool       `json:"sound"`
-	Copies   int        `json:"copies"`
-	Bytes    int64      `json:"bytes"`                 // as they are stored
-	Plain    int64      `json:"plain_bytes,omitempty"` // of the records, uncompressed; with --deep
-	First    btrlog.LSN `json:"first"`                 // that must be there
-	Through  btrlog.LSN `json:"through"`               // that must be there: what nodes take for archived, and what is
-	Missing  []lsns     `json:"missing"`
-	Pending  []lsns     `json:"not_archived_yet"` // not in the archive, and a node of the log has it and has not archived it
-	Unknown  []lsns     `json:"unknown"`          // one of the two, and nodes that could tell do not
-	Silent   []string   `json:"silent"`           // with Unknown: these nodes, and why
-	Damaged  []string   `json:"damaged"`
-	Foreign  []string   `json:"foreign"` // keys among the log's that this program does not write
-	Doubles  int        `json:"doubles"`
-	Doubled  int64      `json:"doubled_bytes"`
-	Replaced int        `json:"replaced"`        // in packs that were merged and will be deleted
-	Read     bool       `json:"read"`            // every byte was
-	Error    string     `json:"error,omitempty"` // why the log could not be checked; it is not sound then, and nothing else is known
+	Log            string     `json:"log"`
+	ID             string     `json:"log_id"`
+	Sound          bool       `json:"sound"`
+	Copies         int        `json:"copies"`
+	Bytes          int64      `json:"bytes"`                 // stored size
+	Plain          int64      `json:"plain_bytes,omitempty"` // uncompressed size; only with --deep
+	First          btrlog.LSN `json:"first"`                 // first LSN that must be archived
+	Through        btrlog.LSN `json:"through"`               // last LSN that must be archived
+	Missing        []lsns     `json:"missing"`
+	Pending        []lsns     `json:"not_archived_yet"` // stored on a node and waiting to be archived
+	Unknown        []lsns     `json:"unknown"`          // missing or pending; the silent nodes would know
+	Silent         []string   `json:"silent"`           // nodes that cause Unknown, each with the reason
+	Damaged        []string   `json:"damaged"`
+	Foreign        []string   `json:"foreign"` // unrecognized keys under the log's prefix
+	Duplicates     int        `json:"doubles"`
+	DuplicateBytes int64      `json:"doubled_bytes"`
+	Replaced       int        `json:"replaced"`        // in packs that were merged and will be deleted
+	Read           bool       `json:"read"`            // every byte was read
+	Error          string     `json:"error,omitempty"` // why the check could not run; Sound is then false
 }
 
-// lsns is a run of LSNs, both inclusive.
+// lsns is an inclusive range of LSNs.
 type lsns struct {
 	From btrlog.LSN `json:"from"`
 	To   btrlog.LSN `json:"to"`
 }
 
-const archiveVerifyLong = `Check that the object store holds what it should of all logs, or of those that are named: every record from the trim point on that a node
-takes for archived or that the archive itself proves, apart from those that their owner gave up. Doubles, records that are there twice
-under the same epoch, are counted and no fault.
+const archiveVerifyLong = `Check that the archive is complete, for all logs or for the named ones. The check starts
+at the trim point. It ends at the last record that is archived according to any node or to
+the archive itself. It skips ranges whose loss the log's owner has accepted. Duplicates
+(records stored twice in the same epoch) are counted but are not an error.
 
-With --deep every byte is read, and every checksum and hash compared; without it the listings, and the directories of packs, must do. The
-nodes are asked what they take for archived; one that does not answer is left out.
+With --deep, the command reads every byte and verifies every checksum and hash. Otherwise
+it reads only the listings and the pack directories. It also asks the nodes how far each
+log is archived, and skips nodes that do not reply.
 
-Segments may be archived out of order. Records between archived ones that no node takes for archived, and that a node of the log has, are not
-archived yet, which is no fault. If all nodes of the log answer and none has them, they are missing; if some do not answer, and none of the
-others has them, the two cannot be told apart, and it counts as a fault until they do.
+Segments may be archived out of order, so a gap is not always an error:
 
-The exit code is 1 if something is missing or damaged, or cannot be told, or if a log could not be checked; the others are checked all the same.`
+  not archived yet   a node of the log stores the records, and no node considers
+                     them archived; this is not an error
+  missing            a node considers the records archived, or all nodes of the
+                     log reply and none stores them
+  unknown            only a node that does not reply could store the records
+
+The exit code is 1 if records are missing, damaged or unknown, or if a log could not be
+checked. A failure in one log does not stop the checks of the others.`
 
 func archiveVerify(c *connection) *cobra.Command {
 	var asJSON, deep bool
 	cmd := &cobra.Command{
 		Use:   "verify [NAME...]",
-		Short: "Check that nothing that is archived is missing or damaged",
+		Short: "Check the archive for missing or damaged records",
 		Long:  archiveVerifyLong,
 		Example: `  btrlog archive verify
   btrlog archive verify --deep orders
@@ -71,7 +78,7 @@ func archiveVerify(c *connection) *cobra.Command {
 		ValidArgsFunction: c.completeName,
 	}
 	cmd.Flags().BoolVar(&deep, "deep", false, "read every byte and compare every checksum")
-	jsonFlag(cmd, &asJSON, "one JSON object for each log and line")
+	jsonFlag(cmd, &asJSON, "one line of JSON per log")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		a, store, err := c.openArchive(ctx, cmd)
 		if err != nil {
@@ -86,14 +93,14 @@ func archiveVerify(c *connection) *cobra.Command {
 			p.show(records, read)
 		}}
 		x.ask = func(ctx context.Context) error {
-			defer timelimit.Pause(ctx)() // these questions have limits of their own
+			defer timelimit.Pause(ctx)() // these requests have their own timeouts
 			registered, err := client.Nodes(ctx)
 			if err == nil {
-				x.cluster.ask(ctx, registered, min(c.timeout, answerLimit))
+				x.cluster.ask(ctx, registered, min(c.timeout, replyTimeout))
 			}
 			return err
 		}
-		// The nodes first: what they take for archived then is archived when the store is listed.
+		// Query the nodes first, so that every record they report as archived predates the listing.
 		if err := x.ask(ctx); err != nil {
 			return err
 		}
@@ -104,7 +111,7 @@ func archiveVerify(c *connection) *cobra.Command {
 		work, stop := c.archiveWork(ctx)
 		defer stop()
 		out := timelimit.Writer(work, cmd.OutOrStdout())
-		rows := [][]string{{"LOG", "RECORDS", "COPIES", "BYTES", "DOUBLES", "FOUND"}}
+		rows := [][]string{{"LOG", "RECORDS", "COPIES", "BYTES", "DUPLICATES", "FOUND"}}
 		sum := verified{lag: client.ListingLag()}
 		for i := range logs {
 			l := &logs[i]
@@ -117,7 +124,7 @@ func archiveVerify(c *connection) *cobra.Command {
 			if ctx.Err() != nil {
 				return errInterrupted
 			}
-			if l.err != nil { // it does not hide the others
+			if l.err != nil { // report it and continue with the other logs
 				v = &verdict{Log: l.info.Name, Error: oneLine(message(l.err))}
 				if l.info.ID != 0 {
 					v.ID = logID(&l.info)
@@ -132,11 +139,14 @@ func archiveVerify(c *connection) *cobra.Command {
 			case l.err != nil:
 				rows = append(rows, []string{v.Log, "-", "-", "-", "-", "not checked: " + v.Error})
 			default:
-				rows = append(rows, []string{v.Log, orElse(v.First <= v.Through, lsnRange(v.First, v.Through), "-"), fmt.Sprint(v.Copies), humanBytes(v.Bytes), fmt.Sprint(v.Doubles), v.found()})
+				rows = append(rows, []string{
+					v.Log, orElse(v.First <= v.Through, lsnRange(v.First, v.Through), "-"), fmt.Sprint(v.Copies),
+					humanBytes(v.Bytes), fmt.Sprint(v.Duplicates), v.found(),
+				})
 			}
 		}
 		p.done()
-		if !asJSON && !(len(logs) == 1 && sum.failed.n == 1) { // then the error says it all
+		if !asJSON && !(len(logs) == 1 && sum.failed.n == 1) { // a single failed log needs no table
 			if err := printRows(out, rows); err != nil {
 				return err
 			}
@@ -146,11 +156,11 @@ func archiveVerify(c *connection) *cobra.Command {
 	return cmd
 }
 
-// verified counts what was found, by logs.
+// verified counts the logs by result.
 type verified struct {
 	logs, bad, unknown int
 	failed             failures
-	lag                time.Duration // by which listings may be behind
+	lag                time.Duration // maximum listing lag
 }
 
 func (s *verified) add(v *verdict, err error) {
@@ -171,17 +181,19 @@ func (s *verified) err() error {
 	failed := s.failed.of(s.logs, "could not be checked")
 	var found, hints []string
 	if s.bad > 0 {
-		found = append(found, fmt.Sprintf("%s of %d with records that are missing or damaged in the archive", plural(int64(s.bad), "log"), s.logs))
+		found = append(found, fmt.Sprintf("%s of %d with records that are missing or damaged in the archive",
+			plural(int64(s.bad), "log"), s.logs))
 		if s.lag > 0 {
 			hints = append(hints, fmt.Sprintf("records archived in the last %v may not be listed yet: run the command "+
 				"again after that time", s.lag))
 		}
-		hints = append(hints, "restore the objects; what a node still has it writes again")
+		hints = append(hints, "restore the objects; nodes will archive again any records that they still store")
 	}
 	if s.unknown > 0 {
-		found = append(found, fmt.Sprintf("%s of %d with records that are missing or not archived yet, which cannot be told apart without the nodes that do not answer",
+		found = append(found, fmt.Sprintf("%s of %d with records that are missing or not archived yet, "+
+			"depending on nodes that do not answer",
 			plural(int64(s.unknown), "log"), s.logs))
-		hints = append(hints, "run the command again when the nodes answer; 'btrlog cluster status' shows how they are")
+		hints = append(hints, "run the command again when the nodes answer; 'btrlog cluster status' shows their state")
 	}
 	if len(found) == 0 {
 		return failed
@@ -195,24 +207,28 @@ func (s *verified) err() error {
 	return &hinted{errors.New(strings.Join(found, "; ")), strings.Join(hints, "; ")}
 }
 
-// verifier checks logs against what the nodes said.
+// verifier checks the archive against the nodes' reports.
 type verifier struct {
 	client   *btrlog.Client
 	archive  *archive.Archive
 	cluster  clusterReport
-	ask      func(context.Context) error // asks the nodes anew
+	ask      func(context.Context) error // queries the nodes again
 	deep     bool
 	progress func(records, bytes int64)
 }
 
-// verifyTries bounds how often a log is listed anew because what a listing showed was gone when it was read.
+// verifyTries limits how often a log is listed again because a listed object has disappeared.
 const verifyTries = 5
 
-// log checks one log. Objects may go meanwhile, being merged, trimmed or replaced by others: what is gone is damage only if a new
-// listing still shows it. And records may have been committed, and archived out of order, since the nodes were asked: what they did not
-// speak of is missing only if they do not have it when they are asked again.
+// log checks one log. It retries to rule out two races with a running cluster.
+//
+// First, an object may be merged, trimmed or replaced after the listing. A vanished object counts
+// as damage only if a new listing still shows it.
+//
+// Second, records may be committed and archived out of order after the nodes were queried. A gap
+// among those records counts as missing only if a second query does not find them either.
 func (x *verifier) log(ctx context.Context, info *btrlog.LogInfo) (*verdict, error) {
-	read := make(map[string]wasRead)
+	read := make(map[string]readResult)
 	through := protocol.LSN(0)
 	for try := 1; ; try++ {
 		v, l, err := x.listed(ctx, info, through, read)
@@ -221,7 +237,7 @@ func (x *verifier) log(ctx context.Context, info *btrlog.LogInfo) (*verdict, err
 		}
 		switch {
 		case l.young && through == 0:
-			// Up to here all was committed before they are asked, so what they say then is of all of it.
+			// All LSNs up to here are committed before the second query, so its replies cover them.
 			through = protocol.LSN(v.Through)
 			if err := x.ask(ctx); err != nil {
 				return nil, err
@@ -232,20 +248,23 @@ func (x *verifier) log(ctx context.Context, info *btrlog.LogInfo) (*verdict, err
 	}
 }
 
-// wasRead is what was read, and how it was.
-type wasRead struct {
+// readResult caches the result of reading one archived range.
+type readResult struct {
 	found error
 	plain int64
 }
 
-// looked says why a verdict may be of the past.
-type looked struct {
-	gone  bool // some of the listing was not there when it was read
-	young bool // some of what is missing the nodes had not heard of when they were asked
+// staleness holds the reasons why a verdict may be out of date.
+type staleness struct {
+	gone  bool // a listed object was gone when it was read
+	young bool // a gap is newer than the nodes' reports
 }
 
-// listed checks what one listing shows, up to through, or if that is 0 as far as anybody takes the log for archived.
-func (x *verifier) listed(ctx context.Context, info *btrlog.LogInfo, through protocol.LSN, read map[string]wasRead) (v *verdict, l looked, err error) {
+// listed checks one listing of the archive up to the LSN through. If through is 0, the check
+// extends to the highest LSN known to be archived.
+func (x *verifier) listed(
+	ctx context.Context, info *btrlog.LogInfo, through protocol.LSN, read map[string]readResult,
+) (v *verdict, l staleness, err error) {
 	c, err := x.archive.Contents(ctx, protocol.LogID(info.ID))
 	if err != nil {
 		return nil, l, err
@@ -255,22 +274,33 @@ func (x *verifier) listed(ctx context.Context, info *btrlog.LogInfo, through pro
 	}
 	var h holes
 	if gaps := missingOf(c, info, through); len(gaps) > 0 {
-		// The log may have been trimmed since its record was read, and its objects be gone for that reason. And who says that a copy is void
-		// must know all reigns up to when the nodes were asked.
+		// Read the metadata again, because a recent trim may explain the gaps. Detecting void
+		// copies also requires every epoch that began before the nodes were queried.
 		now, err := x.client.Info(ctx, info.Name)
 		if err != nil {
 			return nil, l, err
 		}
 		if now.ID != info.ID {
-			return nil, l, errors.New("it was deleted, and made again under the same name, while it was checked; run the command again")
+			return nil, l, errors.New("it was deleted and created again during the check; run the command again")
 		}
 		*info = now
 		h = x.cluster.explain(info, missingOf(c, info, through))
 		l.young = h.young
 	}
-	v = &verdict{Log: info.Name, ID: logID(info), Copies: len(c.Stored), First: max(info.TrimBefore, 1), Through: btrlog.LSN(through),
-		Missing: lsnsOf(h.missing), Pending: lsnsOf(h.pending), Unknown: lsnsOf(h.unknown), Silent: []string{},
-		Damaged: slices.Clone(c.Broken), Foreign: c.Foreign, Read: x.deep}
+	v = &verdict{
+		Log:     info.Name,
+		ID:      logID(info),
+		Copies:  len(c.Stored),
+		First:   max(info.TrimBefore, 1),
+		Through: btrlog.LSN(through),
+		Missing: lsnsOf(h.missing),
+		Pending: lsnsOf(h.pending),
+		Unknown: lsnsOf(h.unknown),
+		Silent:  []string{},
+		Damaged: slices.Clone(c.Broken),
+		Foreign: c.Foreign,
+		Read:    x.deep,
+	}
 	if len(h.unknown) > 0 {
 		v.Silent = h.silent
 	}
@@ -279,8 +309,8 @@ func (x *verifier) listed(ctx context.Context, info *btrlog.LogInfo, through pro
 		s := &c.Stored[i]
 		v.Bytes += s.Size
 		if s.Double {
-			v.Doubles++
-			v.Doubled += s.Size
+			v.Duplicates++
+			v.DuplicateBytes += s.Size
 		}
 		if s.Replaced {
 			v.Replaced++
@@ -322,12 +352,13 @@ func lsnsOf(ranges []protocol.Range) []lsns {
 func missingOf(c *archive.Contents, info *btrlog.LogInfo, through protocol.LSN) []protocol.Range {
 	var lost protocol.LostRanges
 	for _, l := range info.Lost {
-		lost = append(lost, protocol.Lost{From: protocol.LSN(l.From), To: protocol.LSN(l.To), Epoch: protocol.Epoch(l.Epoch)})
+		lost = append(lost,
+			protocol.Lost{From: protocol.LSN(l.From), To: protocol.LSN(l.To), Epoch: protocol.Epoch(l.Epoch)})
 	}
 	return c.Missing(max(protocol.LSN(info.TrimBefore), 1), through, lost)
 }
 
-// found says in a few words what is wrong.
+// found summarizes the verdict in a few words.
 func (v *verdict) found() string {
 	var parts []string
 	ranges := func(what string, rs []lsns, why string) {
@@ -341,7 +372,7 @@ func (v *verdict) found() string {
 		parts = append(parts, text+why)
 	}
 	ranges("missing", v.Missing, "")
-	ranges("missing or not archived yet, cannot be told apart", v.Unknown, " ("+strings.Join(v.Silent, ", ")+")")
+	ranges("unknown whether missing or not archived yet", v.Unknown, " ("+strings.Join(v.Silent, ", ")+")")
 	if len(v.Damaged) > 0 {
 		text := "damaged: " + oneLine(v.Damaged[0])
 		if n := len(v.Damaged) - 1; n > 0 {

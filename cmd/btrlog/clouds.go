@@ -1,24 +1,33 @@
 package main
 
-// cloud is an object store in somebody's cloud, as a user writes it.
+// cloud describes the URL syntax of a cloud object store.
 type cloud struct {
-	bucket string // what the store's parts are called there
-	form   string // of its URL
+	bucket string // the provider's word for a bucket
+	form   string // an example URL
 }
 
-// clouds are the schemes of the clouds. What more is wrong with a URL their backends say.
+// clouds maps URL schemes to cloud stores. The backends validate the rest of the URL.
 var clouds = map[string]cloud{
 	"s3": {"bucket", "s3://bucket/prefix"},
 	"gs": {"bucket", "gs://bucket/prefix"},
 	"az": {"container", "az://container/prefix?account=name"},
 }
 
-// otherNames are schemes that people write because other programs do.
-var otherNames = map[string]string{"gcs": "gs", "azure": "az", "azblob": "az", "abfs": "az", "abfss": "az", "s3a": "s3", "s3n": "s3"}
+// otherNames maps the URL schemes of other tools to ours, for error messages.
+var otherNames = map[string]string{
+	"gcs":    "gs",
+	"azure":  "az",
+	"azblob": "az",
+	"abfs":   "az",
+	"abfss":  "az",
+	"s3a":    "s3",
+	"s3n":    "s3",
+}
 
-// leftOut are the schemes of backends that the program was built without, with the build tag that says so. The SDK of Google brings
-// gRPC, which makes up half of the program.
+// leftOut maps the scheme of each excluded backend to the build tag that excludes it. The tags
+// exist because the SDKs are large: Google's pulls in gRPC, which makes up half of the binary.
 var leftOut = map[string]string{}
 
 // storeForms ends a message about a store's URL.
-const storeForms = "a store is s3://bucket/prefix, gs://bucket/prefix or az://container/prefix, or a directory that all nodes share such as file:///var/lib/btrlog/store"
+const storeForms = "a store is s3://bucket/prefix, gs://bucket/prefix or az://container/prefix, " +
+	"or a directory that all nodes share such as file:///var/lib/btrlog/store"

@@ -2,4 +2,4 @@
 
 package main
 
-import _ "github.com/btrlog/btrlog/objstore/azure" // az:// for nodes and for clients that are given the store
+import _ "github.com/btrlog/btrlog/objstore/azure" // registers az://

@@ -2,4 +2,4 @@
 
 package main
 
-import _ "github.com/btrlog/btrlog/objstore/gcs" // gs:// for nodes and for clients that are given the store
+import _ "github.com/btrlog/btrlog/objstore/gcs" // registers gs://

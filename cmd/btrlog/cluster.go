@@ -21,25 +21,30 @@ import (
 	"github.com/btrlog/btrlog/internal/release"
 )
 
-const clusterStatusLong = `Ask every registered node how it is, all at the same time, and judge from the answers which logs have fewer copies than they should.
+const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
+node that does not reply within the timeout is reported as such.
 
-A node that does not answer within the timeout is named and not waited for. A log is under-protected while one of its nodes does not count: it does
-not answer, has another disk than the log knows, or lacks records that are committed and not archived yet. At risk are the bytes of such records,
-as far as the nodes that answer know; what is archived is not at risk. A log below its quorum takes no appends, and one of which too few
-nodes answer cannot be opened.
+A log is under-protected if one of its nodes does not reply or has a replaced disk. It is
+also under-protected if a node lacks committed records that are not archived yet. "At
+risk" is the size of the log's unarchived records, according to the nodes that reply.
+Archived records are never at risk.
 
-The exit code is 0 also when something is wrong, unless --check is given.`
+A log without a write quorum accepts no appends. A log cannot be opened if too few of its
+nodes reply.
 
-// answerLimit is the longest wait for one node's answer, whatever --timeout allows.
-const answerLimit = 5 * time.Second
+Problems affect the exit code only with --check.`
+
+// replyTimeout caps the wait for one node's reply, even if --timeout is longer.
+const replyTimeout = 5 * time.Second
 
 func clusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "See how a cluster is and what is at risk, retire nodes, end an upgrade",
-		Long: `See how a cluster is and what is at risk, take nodes out of it, and end an upgrade.
+		Short: "Check cluster health, retire nodes, finalize an upgrade",
+		Long: `Check the health of a cluster, retire nodes, and finalize an upgrade.
 
-Without --store and --nodes the commands speak to the node at ` + defaultListen + `, which is where 'btrlog dev' listens.`,
+Without --store or --nodes, these commands connect to ` + defaultListen + `,
+where 'btrlog dev' listens.`,
 	}
 	group(cmd)
 	var c connection
@@ -60,12 +65,13 @@ func clusterStatus(c *connection) *cobra.Command {
 		Args: noArgs,
 	}
 	f := cmd.Flags()
-	f.BoolVar(&check, "check", false, "exit with 1 when a node is not well or a log is under-protected")
-	f.BoolVar(&all, "all", false, fmt.Sprintf("list all logs that are under-protected, not only the first %d", firstLogs))
+	f.BoolVar(&check, "check", false, "exit with code 1 if a node is unhealthy or a log is under-protected")
+	f.BoolVar(&all, "all", false,
+		fmt.Sprintf("list all logs that are under-protected, not only the first %d", firstLogs))
 	jsonFlag(cmd, &asJSON, "one JSON object, with all logs that are under-protected")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		done := slowNotice(cmd.ErrOrStderr(), "asking the nodes")
-		rep, err := survey(ctx, client, min(c.timeout, answerLimit))
+		rep, err := survey(ctx, client, min(c.timeout, replyTimeout))
 		done()
 		if err != nil {
 			return err
@@ -76,26 +82,26 @@ func clusterStatus(c *connection) *cobra.Command {
 			err = rep.print(cmd.OutOrStdout(), all)
 		}
 		if wrong := rep.wrong(); err == nil && check && wrong != "" {
-			err = &hinted{errors.New(wrong), "the table says more"}
+			err = &hinted{errors.New(wrong), "see the table for details"}
 		}
 		return err
 	})
 	return cmd
 }
 
-// report is what 'cluster status' found, and prints as JSON.
+// clusterReport is the result of 'cluster status' and its JSON output.
 type clusterReport struct {
-	Cluster string        `json:"cluster_id,omitempty"`   // absent: no node answered
-	Level   release.Level `json:"format_level,omitempty"` // as far as the nodes that answer have heard
+	Cluster string        `json:"cluster_id,omitempty"`   // omitted if no node replied
+	Level   release.Level `json:"format_level,omitempty"` // highest level that a node reported
 	Nodes   []*nodeReport `json:"nodes"`
 	Logs    int           `json:"logs"`
 	// Under lists the logs with fewer copies than they should have, the worst first.
 	Under []*logReport `json:"under_protected"`
-	// AtRisk is the sum over Under, of those where it is known.
+	// AtRisk is the sum of the known AtRisk values in Under.
 	AtRisk     uint64   `json:"at_risk_bytes"`
-	Unreadable []string `json:"unreadable_logs"` // logs whose record cannot be read, with the reason
-	// Crowded lists logs that no writer will be able to open if archiving does not catch up, with
-	// the reason.
+	Unreadable []string `json:"unreadable_logs"` // logs with unreadable metadata, with the reason
+	// Crowded holds a warning for each log whose epoch history is very long. Unless archiving
+	// catches up, writers will eventually be unable to open these logs.
 	Crowded []string `json:"crowded_logs,omitempty"`
 }
 
@@ -107,27 +113,29 @@ type nodeReport struct {
 	Incarnation string `json:"incarnation"` // as it is registered
 	State       string `json:"state"`
 	Answers     bool   `json:"answers"`
-	// Version is the release that the node runs, NewestLevel the highest format level that it knows.
+	// Version is the node's release. NewestLevel is the highest format level that the node
+	// supports.
 	Version     string        `json:"version,omitempty"`
 	NewestLevel release.Level `json:"newest_format_level,omitempty"`
-	// Problem is why the node does not count, or takes no appends; empty: it is well.
+	// Problem explains why the node is unusable or rejects appends. It is empty for a healthy node.
 	Problem    string `json:"problem,omitempty"`
 	Shards     int    `json:"shards"`
 	Logs       int    `json:"logs"`
 	Disk       int64  `json:"disk_bytes"`
-	Budget     int64  `json:"disk_budget_bytes"` // 0: none but the disk
+	Budget     int64  `json:"disk_budget_bytes"` // 0: limited only by the disk
 	Unarchived uint64 `json:"unarchived_bytes"`
-	// FlushError is the last failure of archiving, and how long ago it was; it may be over.
+	// FlushError is the last archiving error, and FlushAgo is its age. Archiving may have recovered
+	// since.
 	FlushError string `json:"flush_error,omitempty"`
 	FlushAgo   int64  `json:"flush_error_ago_ms,omitempty"`
-	// Damage lists what the node's disk has lost and what has been restored. It needs no action.
+	// Damage lists the damaged and the repaired records on the node. Repair is automatic.
 	Damage []string `json:"damage,omitempty"`
 
 	clusterLevel release.Level              // as the node knows it
-	logs         map[string]*node.LogStatus // by id; nil where the node does not count
+	logs         map[string]*node.LogStatus // by log ID; nil without a valid reply
 }
 
-// survey asks the nodes and reads the records of all logs.
+// survey queries the nodes and reads the metadata of all logs.
 func survey(ctx context.Context, client *btrlog.Client, limit time.Duration) (*clusterReport, error) {
 	registered, err := client.Nodes(ctx)
 	if err != nil {
@@ -135,11 +143,12 @@ func survey(ctx context.Context, client *btrlog.Client, limit time.Duration) (*c
 	}
 	rep := &clusterReport{Under: []*logReport{}, Unreadable: []string{}}
 	rep.ask(ctx, registered, limit)
-	// The logs are read after the nodes were asked: a record that is older than an answer could name nodes that the log has left.
+	// Read the metadata after querying the nodes. Older metadata could name nodes that a log has
+	// left.
 	var logs []btrlog.LogInfo
 	for info, err := range client.Logs(ctx, "") {
 		switch {
-		case err != nil && !damagedRecord(err):
+		case err != nil && !damagedMetadata(err):
 			return nil, err
 		case err != nil:
 			rep.Unreadable = append(rep.Unreadable, oneLine(message(err)))
@@ -151,40 +160,48 @@ func survey(ctx context.Context, client *btrlog.Client, limit time.Duration) (*c
 		}
 	}
 	rep.Logs = len(logs) + len(rep.Unreadable)
-	first := rep.judgeAll(logs, nil)
+	first := rep.assessAll(logs, nil)
 	if lagging(first) {
-		// A log that is written to has moved on between the answers of its nodes, which then look as if they lagged. What a node still lacks
-		// at a second look, of what was committed at the first, it does lack.
+		// An active log advances between the replies of its nodes, so a healthy node can appear to
+		// lag. Query again, and count only the records that were committed at the first query.
 		select {
 		case <-ctx.Done():
-		case <-time.After(secondLook):
+		case <-time.After(recheckDelay):
 		}
 		rep.ask(ctx, registered, limit)
-		first = rep.judgeAll(logs, first)
+		first = rep.assessAll(logs, first)
 	}
 	rep.add(first)
 	return rep, ctx.Err()
 }
 
-// damagedRecord: the record of one log cannot be used, and no waiting helps.
-func damagedRecord(err error) bool {
+// damagedMetadata reports whether err means that one log's metadata is permanently unreadable.
+func damagedMetadata(err error) bool {
 	var e *btrlog.Error
 	return errors.As(err, &e) && e.Log != "" && !e.Retryable && !errors.Is(err, btrlog.ErrClosed)
 }
 
-// secondLook is after how long nodes that seem to lack records are asked again: longer than a client waits before it sends a record again.
-const secondLook = 300 * time.Millisecond
+// recheckDelay is the wait before lagging nodes are queried again. It is longer than the client's
+// retransmission delay.
+const recheckDelay = 300 * time.Millisecond
 
-// ask asks all nodes but those that are retired.
+// ask queries every node that is not retired.
 func (rep *clusterReport) ask(ctx context.Context, registered []btrlog.NodeInfo, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	hc := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // one question each
+	hc := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // one request per node
 	rep.Nodes = make([]*nodeReport, len(registered))
 	clusters := make([]string, len(registered))
 	var wg sync.WaitGroup
 	for i, n := range registered {
-		r := &nodeReport{Name: n.Name, Zone: n.Zone, Address: n.HTTP, Incarnation: incarnation(n.Incarnation), State: n.State, Shards: n.Shards}
+		r := &nodeReport{
+			Name:        n.Name,
+			Zone:        n.Zone,
+			Address:     n.HTTP,
+			Incarnation: incarnation(n.Incarnation),
+			State:       n.State,
+			Shards:      n.Shards,
+		}
 		if r.Address == "" {
 			r.Address = n.UDP // the same port number
 		}
@@ -196,7 +213,7 @@ func (rep *clusterReport) ask(ctx context.Context, registered []btrlog.NodeInfo,
 			s, err := askStatus(ctx, hc, r.Address)
 			if err == nil {
 				clusters[i] = s.Cluster
-				r.take(s)
+				r.setStatus(s)
 				return
 			}
 			r.Problem = oneLine(err.Error())
@@ -214,7 +231,7 @@ func (rep *clusterReport) ask(ctx context.Context, registered []btrlog.NodeInfo,
 	rep.compareLevels()
 }
 
-// maxStatusBytes bounds a node's answer; ten thousand logs take some MiB.
+// maxStatusBytes limits the size of a node's reply. Ten thousand logs need a few MiB.
 const maxStatusBytes = 1 << 30
 
 func askStatus(ctx context.Context, hc *http.Client, address string) (*node.Status, error) {
@@ -225,7 +242,7 @@ func askStatus(ctx context.Context, hc *http.Client, address string) (*node.Stat
 	resp, err := hc.Do(req)
 	var asked *url.Error
 	if errors.As(err, &asked) {
-		err = asked.Err // the address is in it
+		err = asked.Err // the inner error already has the address
 	}
 	if err != nil {
 		return nil, err
@@ -237,19 +254,19 @@ func askStatus(ctx context.Context, hc *http.Client, address string) (*node.Stat
 	}
 	s := new(node.Status)
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxStatusBytes)).Decode(s); err != nil {
-		return nil, fmt.Errorf("%s answers what is no status: %w", address, err)
+		return nil, fmt.Errorf("%s sent an invalid status: %w", address, err)
 	}
 	return s, nil
 }
 
-// take notes what a node said.
-func (r *nodeReport) take(s *node.Status) {
+// setStatus fills in the report from a node's reply.
+func (r *nodeReport) setStatus(s *node.Status) {
 	if string(s.Node) != r.Name || s.Incarnation != r.Incarnation {
 		r.Problem = fmt.Sprintf("node %s with incarnation %s answers at its address", s.Node, s.Incarnation)
 		return
 	}
 	r.Answers, r.Shards, r.Budget, r.FlushError = true, s.Shards, s.DiskBudget, s.Flush.LastError
-	r.takeVersion(&s.Identity)
+	r.setVersion(&s.Identity)
 	if at := s.Flush.LastErrorAt; at != nil {
 		r.FlushAgo = time.Since(*at).Milliseconds()
 	}
@@ -264,7 +281,8 @@ func (r *nodeReport) take(s *node.Status) {
 			problems = append(problems, fmt.Sprintf("shard %d: %s", d.Shard, d.Problem))
 		}
 		if d.Core.Full && s.Ready == "ready" {
-			problems = append(problems, fmt.Sprintf("shard %d: its disk budget is used up, appends are refused", d.Shard))
+			problems = append(problems,
+				fmt.Sprintf("shard %d: its disk budget is used up, appends are refused", d.Shard))
 		}
 		r.Disk += d.Store.SegmentBytes
 		for j := range d.Logs {
@@ -280,10 +298,10 @@ func (r *nodeReport) take(s *node.Status) {
 	r.Damage = damageOf(s)
 }
 
-// maxDamageLines bounds the logs that are named for one node.
+// maxDamageLines limits how many damaged logs are listed per node.
 const maxDamageLines = 5
 
-// damageOf says what a node's disk has lost.
+// damageOf describes the damaged and the recently repaired records on a node.
 func damageOf(s *node.Status) (lines []string) {
 	more := 0
 	for i := range s.Detail {
@@ -316,20 +334,21 @@ func damageOf(s *node.Status) (lines []string) {
 	return lines
 }
 
-// wrong says in one line what --check fails for, or nothing.
+// wrong summarizes the problems that make --check fail. It returns "" if there are none.
 func (rep *clusterReport) wrong() string {
 	var parts []string
-	ill := 0
+	unhealthy := 0
 	for _, n := range rep.Nodes {
 		if n.Problem != "" {
-			ill++
+			unhealthy++
 		}
 	}
-	if ill > 0 {
-		parts = append(parts, fmt.Sprintf("%d of %s not well", ill, plural(int64(len(rep.Nodes)), "node")))
+	if unhealthy > 0 {
+		parts = append(parts, fmt.Sprintf("%d of %s unhealthy", unhealthy, plural(int64(len(rep.Nodes)), "node")))
 	}
 	if n := int64(len(rep.Under)); n > 0 {
-		parts = append(parts, fmt.Sprintf("%s under-protected, %s at risk", plural(n, "log"), humanBytes(int64(rep.AtRisk))))
+		parts = append(parts,
+			fmt.Sprintf("%s under-protected, %s at risk", plural(n, "log"), humanBytes(int64(rep.AtRisk))))
 	}
 	if n := int64(len(rep.Unreadable)); n > 0 {
 		parts = append(parts, plural(n, "log")+" cannot be read")
@@ -340,7 +359,7 @@ func (rep *clusterReport) wrong() string {
 	return strings.Join(parts, "; ")
 }
 
-// firstLogs is how many under-protected logs a table names.
+// firstLogs is the number of under-protected logs shown without --all.
 const firstLogs = 20
 
 func (rep *clusterReport) print(w io.Writer, all bool) error {
@@ -367,7 +386,8 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 			fmt.Fprintf(&b, "%s: %s\n", n.Name, d)
 		}
 		if n.FlushError != "" {
-			fmt.Fprintf(&b, "%s: archiving failed %v ago, and may have succeeded since: %s\n", n.Name, (time.Duration(n.FlushAgo) * time.Millisecond).Round(time.Second), n.FlushError)
+			fmt.Fprintf(&b, "%s: archiving failed %v ago, and may have succeeded since: %s\n",
+				n.Name, (time.Duration(n.FlushAgo) * time.Millisecond).Round(time.Second), n.FlushError)
 		}
 	}
 	for _, u := range slices.Concat(rep.Unreadable, rep.Crowded) {
@@ -404,5 +424,5 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 	return err
 }
 
-// logID is how a node's status names a log.
+// logID formats a log's ID as it appears in a node's status.
 func logID(info *btrlog.LogInfo) string { return protocol.LogID(info.ID).String() }

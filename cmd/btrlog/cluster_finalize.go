@@ -18,28 +18,29 @@ import (
 	"github.com/btrlog/btrlog/internal/release"
 )
 
-const finalizeLong = `End an upgrade: allow the cluster's programs to write the formats of the new release.
+const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write the new release's formats.
 
-Until then they write only what the previous release can read. So nodes and clients can be replaced one by one, and
-can go back. After this command there is no way back: nodes and clients that do not know the new formats refuse to
-start, and say so.
+Until you run this command, they write only formats that the previous release can read.
+You can therefore upgrade or roll back one process at a time. Finalizing cannot be undone.
+Afterwards, nodes and clients that do not support the new formats refuse to start.
 
-The command asks every node that is not retired. If one runs an older release, or does not answer, the command names
-it and changes nothing. It cannot ask clients: upgrade the programs that embed the client first. If the release has no
-new formats, there is nothing to do. Repeating the command does no harm.`
+The command queries every node that is not retired. If a node runs an older release or
+does not reply, the command names that node and changes nothing. The command cannot check
+clients, so first upgrade all programs that embed the client. If the release has no new
+formats, the command does nothing. It is safe to repeat.`
 
 func clusterFinalize(c *connection) *cobra.Command {
 	var skip, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "finalize",
-		Short: "End an upgrade: allow the formats of the new release, for good",
+		Short: "Finalize an upgrade and permanently enable the new formats",
 		Long:  finalizeLong,
 		Example: `  btrlog cluster status      # all nodes run the new release
   btrlog cluster finalize`,
 		Args: noArgs,
 	}
 	cmd.Flags().BoolVar(&skip, "skip-silent", false,
-		"go on although nodes do not answer; they must be upgraded before they start again")
+		"skip nodes that do not reply; upgrade them before you restart them")
 	jsonFlag(cmd, &asJSON, "the format level, before and after, as one JSON object")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		cat, done, err := c.openCatalog(ctx, cmd)
@@ -49,7 +50,7 @@ func clusterFinalize(c *connection) *cobra.Command {
 		defer done()
 		ctx, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
-		res, err := finalize(ctx, client, cat, min(c.timeout, answerLimit), skip)
+		res, err := finalize(ctx, client, cat, min(c.timeout, replyTimeout), skip)
 		if err != nil {
 			return err
 		}
@@ -65,7 +66,7 @@ func clusterFinalize(c *connection) *cobra.Command {
 type finalized struct {
 	Before  release.Level `json:"format_level_before"`
 	Level   release.Level `json:"format_level"`
-	Version string        `json:"version"` // of this program, whose newest level it is
+	Version string        `json:"version"` // release of this program
 }
 
 func (f *finalized) print(w io.Writer) error {
@@ -107,7 +108,7 @@ func finalize(
 	return res, nil
 }
 
-// allKnow returns an error that names the nodes that do not know level l, or do not say.
+// allKnow returns an error that names the nodes that do not support level l or did not reply.
 func (rep *clusterReport) allKnow(l release.Level, skipSilent bool) error {
 	var old, silent []string
 	for _, n := range rep.Nodes {
@@ -125,24 +126,24 @@ func (rep *clusterReport) allKnow(l release.Level, skipSilent bool) error {
 		return &hinted{err, "upgrade them first"}
 	case len(silent) > 0 && !skipSilent:
 		return &hinted{fmt.Errorf("nothing was changed; no answer from %s", strings.Join(silent, ", ")),
-			"start them, or retire them; --skip-silent goes on without them"}
+			"start them, or retire them; --skip-silent continues without them"}
 	}
 	return nil
 }
 
-// beforeVersions is how nodes are shown that do not say their release.
+// beforeVersions is the release shown for nodes that report no version.
 const beforeVersions = "0.1.0"
 
-// takeVersion notes which release a node runs.
-func (r *nodeReport) takeVersion(id *node.Identity) {
+// setVersion records which release a node runs.
+func (r *nodeReport) setVersion(id *node.Identity) {
 	r.Version, r.NewestLevel, r.clusterLevel = id.Version, id.NewestLevel, id.Level
 	if r.Version == "" {
 		r.Version, r.NewestLevel, r.clusterLevel = beforeVersions, release.Level1, release.Level1
 	}
 }
 
-// compareLevels finds the cluster's level, and the nodes that run without knowing it: those
-// were cut off when it was raised.
+// compareLevels determines the cluster's format level and flags nodes that do not support it. Such
+// nodes were unreachable when the level was raised.
 func (rep *clusterReport) compareLevels() {
 	for _, n := range rep.Nodes {
 		rep.Level = max(rep.Level, n.clusterLevel)
@@ -165,7 +166,7 @@ func (c *connection) openCatalog(ctx context.Context, cmd *cobra.Command) (cat *
 	if err != nil {
 		return nil, nil, errors.Join(err, store.Close())
 	}
-	return cat, func() { _ = store.Close() }, nil // what was written has been confirmed
+	return cat, func() { _ = store.Close() }, nil // all writes are already confirmed
 }
 
 func random64() uint64 {

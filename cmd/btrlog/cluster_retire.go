@@ -14,12 +14,13 @@ import (
 func clusterRetire(c *connection) *cobra.Command {
 	return &cobra.Command{
 		Use:   "retire NODE",
-		Short: "Take a node that is stopped and holds no log out of the cluster, for good",
-		Long: `Take a node out of the cluster, for good: no log is placed on it, 'cluster status' does not ask it any more, and it does not start under its
-name again.
+		Short: "Permanently remove a stopped, unused node from the cluster",
+		Long: `Permanently remove a node from the cluster. No logs are placed on a retired node, and
+'cluster status' no longer queries it. No node can start under its name again.
 
-The node must be stopped, or its host gone, and no log may name it: 'btrlog log replace' moves each to another node. If one of that is not so,
-nothing changes. A machine that comes back later needs a new --id and an empty --dir.`,
+The node must not be running, and no log may use it. Otherwise the command changes
+nothing. Use 'btrlog log replace' to move each log to another node first. To reuse the
+machine later, give it a new --id and an empty --dir.`,
 		Example: `  btrlog log replace --node n3=n4 orders    # each log that n3 holds
   btrlog cluster retire n3`,
 		Args: oneArg("the node's name"), ValidArgsFunction: cobra.NoFileCompletions,
@@ -40,7 +41,7 @@ nothing changes. A machine that comes back later needs a new --id and an empty -
 	}
 }
 
-// stoppedNode refuses a node that answers at its address: to retire the wrong one cannot be undone.
+// stoppedNode returns an error if the node still replies. Retiring the wrong node cannot be undone.
 func stoppedNode(ctx context.Context, c *connection, client *btrlog.Client, name string) error {
 	nodes, err := client.Nodes(ctx)
 	if err != nil {
@@ -50,11 +51,14 @@ func stoppedNode(ctx context.Context, c *connection, client *btrlog.Client, name
 		if n.Name != name || n.State == "retired" || n.HTTP == "" {
 			continue
 		}
-		ask, done := context.WithTimeout(ctx, min(c.timeout, answerLimit))
+		ask, done := context.WithTimeout(ctx, min(c.timeout, replyTimeout))
 		s, err := askStatus(ask, &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, n.HTTP)
 		done()
 		if err == nil && string(s.Node) == name {
-			return &hinted{fmt.Errorf("node %s answers at %s; nothing was changed", name, n.HTTP), "stop it first, if it is the one that is meant"}
+			return &hinted{
+				fmt.Errorf("node %s answers at %s; nothing was changed", name, n.HTTP),
+				"stop it first if you really want to retire it",
+			}
 		}
 	}
 	return nil

@@ -61,15 +61,17 @@ func (s *clusterStatus) under() string {
 	return b.String()
 }
 
-// The operator is told which logs are under-protected, and how many bytes are at risk (O5): with a node down, with one that hangs, with one that
-// came back without what it missed, with another disk, and without a quorum. The list names no log that is well.
+// The operator is told which logs are under-protected, and how many bytes are at risk (O5): with a
+// node down, with one that hangs, with one that came back without what it missed, with another
+// disk, and without a quorum. The list names no log that is well.
 func TestClusterStatus(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
 	procs := make([]*process, 3)
 	launch := func(i int) {
 		name := fmt.Sprintf("n%d", i+1)
-		procs[i], _ = nodeProcess(t, name, filepath.Join(dir, name), store, "--disk-budget", "1GiB", "--zone", fmt.Sprintf("z%d", i))
+		procs[i], _ = nodeProcess(t, name, filepath.Join(dir, name), store, "--disk-budget", "1GiB",
+			"--zone", fmt.Sprintf("z%d", i))
 	}
 	launch(0)
 	blockArchive(t, store)
@@ -119,12 +121,14 @@ func TestClusterStatus(t *testing.T) {
 		if i == 0 {
 			logs, unarchived = 2, risk+96+perRecord
 		}
-		if n.Name != fmt.Sprintf("n%d", i+1) || n.Zone != fmt.Sprintf("z%d", i) || !n.Answers || n.Problem != "" || n.State != "active" || n.Shards != 1 || n.Logs != logs ||
+		if n.Name != fmt.Sprintf("n%d", i+1) || n.Zone != fmt.Sprintf("z%d", i) || !n.Answers || n.Problem != "" ||
+			n.State != "active" || n.Shards != 1 || n.Logs != logs ||
 			n.Disk < 32<<20 || n.Budget != 1<<30 || n.Unarchived != unarchived {
 			t.Errorf("node %d: %+v, want %d logs with %d bytes", i, n, logs, unarchived)
 		}
 	}
-	if res := check(); res.code != 0 || res.err != "" || !strings.HasSuffix(res.out, "\n3 logs, none under-protected\n") || !strings.HasPrefix(res.out, "NODE ") {
+	if res := check(); res.code != 0 || res.err != "" ||
+		!strings.HasSuffix(res.out, "\n3 logs, none under-protected\n") || !strings.HasPrefix(res.out, "NODE ") {
 		t.Errorf("--check of a healthy cluster: code %d, stderr %q\n%s", res.code, res.err, res.out)
 	}
 
@@ -133,8 +137,9 @@ func TestClusterStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	res := check("--timeout", "1s")
-	bad(t, res, 1, "1 of 3 nodes not well; 1 log under-protected, 16 B at risk")
-	if !strings.Contains(res.out, "\nn3: no answer from ") || !strings.Contains(res.out, "all  2/3     2       16 B     n3 does not answer\n") {
+	bad(t, res, 1, "1 of 3 nodes unhealthy; 1 log under-protected, 16 B at risk")
+	if !strings.Contains(res.out, "\nn3: no answer from ") ||
+		!strings.Contains(res.out, "all  2/3     2       16 B     n3 does not answer\n") {
 		t.Errorf("with a node that hangs:\n%s", res.out)
 	}
 	if err := procs[2].cmd.Process.Signal(syscall.SIGCONT); err != nil {
@@ -144,7 +149,8 @@ func TestClusterStatus(t *testing.T) {
 
 	// One that is down; without --check that is no failure of the command.
 	procs[2].end(syscall.SIGKILL)
-	if got, want := ptr(statusOf(t, store)).under(), fmt.Sprintf("all 2/3 %d: n3 does not answer;\n", risk); got != want {
+	if got, want := ptr(statusOf(t, store)).under(), fmt.Sprintf("all 2/3 %d: n3 does not answer;\n",
+		risk); got != want {
 		t.Errorf("with a node down: %q, want %q", got, want)
 	}
 	if _, err := io.WriteString(in, "9\n"); err != nil {
@@ -173,27 +179,33 @@ func TestClusterStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	launch(2)
-	if got, want := ptr(statusOf(t, store)).under(), fmt.Sprintf("all 2/3 %d: n3 has another disk than the log knows;\n", risk); got != want {
+	if got, want := ptr(statusOf(t, store)).under(), fmt.Sprintf("all 2/3 %d: n3 has a replaced disk;\n",
+		risk); got != want {
 		t.Errorf("with a replaced disk: %q, want %q", got, want)
 	}
 	// And no quorum: the worst comes first.
 	procs[0].end(syscall.SIGKILL)
 	got := ptr(statusOf(t, store)).under()
-	if want := fmt.Sprintf("one 0/1 ?: n1 does not answer;\nall 1/3 %d: n1 does not answer; n3 has another disk than the log knows;\n", risk); got != want {
+	if want := fmt.Sprintf("one 0/1 ?: n1 does not answer;\nall 1/3 %d: n1 does not answer; n3 has a replaced disk;\n",
+		risk); got != want {
 		t.Errorf("without a quorum: %q, want %q", got, want)
 	}
-	eventually(t, "a failure of the archive is told", func() bool { return strings.Contains(check().out, "n2: archiving failed ") })
+	eventually(t, "a failure of the archive is told", func() bool {
+		return strings.Contains(check().out, "n2: archiving failed ")
+	})
 	res = check()
-	bad(t, res, 1, "1 of 3 nodes not well; 2 logs under-protected, 29 B at risk")
-	if !strings.Contains(res.out, "one  0/1     1       unknown  cannot be opened, 1 node must answer; n1 does not answer\n") ||
+	bad(t, res, 1, "1 of 3 nodes unhealthy; 2 logs under-protected, 29 B at risk")
+	if !strings.Contains(res.out,
+		"one  0/1     1       unknown  cannot be opened, 1 node must answer; n1 does not answer\n") ||
 		!strings.Contains(res.out, "all  1/3     2       29 B     cannot be opened, 2 nodes must answer; n1 ") {
 		t.Errorf("without a quorum:\n%s", res.out)
 	}
-	bad(t, run(t, "", "cluster", "status", "--nodes", closedPort(t), "--timeout", "2s"), 1, "connect: unavailable", "connection refused")
+	bad(t, run(t, "", "cluster", "status", "--nodes", closedPort(t), "--timeout", "2s"), 1, "connect: unavailable",
+		"connection refused")
 }
 
-// blockArchive puts a file in the place of the archive's directory: metadata works and nothing can be archived, so that what is at risk stays the
-// same however slow the test is.
+// blockArchive puts a file in the place of the archive's directory: metadata works and nothing can
+// be archived, so that what is at risk stays the same however slow the test is.
 func blockArchive(t *testing.T, store string) {
 	t.Helper()
 	writeFile(t, filepath.Join(strings.TrimPrefix(store, "file://"), "arch.d"), "")

@@ -1,3 +1,3 @@
 package main
 
-import _ "github.com/btrlog/btrlog/compress/zstd" // for nodes that compress what they archive, and for whoever reads it
+import _ "github.com/btrlog/btrlog/compress/zstd" // registers zstd for writing and reading the archive

@@ -20,8 +20,8 @@ type compressed struct {
 	Damaged []string
 }
 
-// Nodes that compress archive fewer bytes, which are read and verified as if they did not; nodes that do not compress any more go on
-// with what is there.
+// Nodes that compress archive fewer bytes, which are read and verified as if they did not; nodes
+// that do not compress any more go on with what is there.
 func TestCompressedArchive(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
@@ -46,7 +46,8 @@ func TestCompressedArchive(t *testing.T) {
 	good(t, "", with("log", "create", "--segment", "64KiB", "orders")...)
 	var lines strings.Builder
 	for i := range 4000 {
-		fmt.Fprintf(&lines, "order %d of customer %d: one of article %d, two of article %d, to be delivered\n", i, i%97, i%31, i%11)
+		fmt.Fprintf(&lines, "order %d of customer %d: one of article %d, two of article %d, to be delivered\n",
+			i, i%97, i%31, i%11)
 	}
 	verify := func() (v compressed) {
 		t.Helper()

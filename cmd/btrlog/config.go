@@ -12,18 +12,23 @@ import (
 	"github.com/spf13/pflag"
 )
 
-const configLong = `Show the configuration, or print a file to begin with.
+const configLong = `Show the configuration, or print a template for a configuration file.
 
-What says how the program runs, and not what one call does, can be given in three ways. The first one that is there counts:
+Settings are the flags that apply beyond a single invocation, such as addresses and
+timeouts. You can give a setting in three ways, from highest to lowest precedence:
 
   a flag              btrlog node --listen 10.0.0.1:4460
   the environment     BTRLOG_NODE_LISTEN=10.0.0.1:4460
   the file            node.listen = 10.0.0.1:4460
 
-One file is read: that of --config, else that of BTRLOG_CONFIG, else the first of ~/.config/btrlog/btrlog.conf and
-/etc/btrlog/btrlog.conf that is there. It has one key = value in each line; a '#' begins a comment; a list has commas between its parts;
-quotes are only needed around a value with a '#' or with blanks at its ends. A key that does not exist, a key that is given twice and a value
-that its flag would not take are refused, with the line, by every command that reads the file.`
+Only one file is read. Name it with --config or BTRLOG_CONFIG; the flag takes precedence.
+The default is ~/.config/btrlog/btrlog.conf if it exists, and otherwise
+/etc/btrlog/btrlog.conf.
+
+Each line has the form key = value. A '#' starts a comment, and commas separate list
+items. Quote a value if it contains '#' or has leading or trailing spaces. Every command
+that reads the file rejects unknown keys, repeated keys and invalid values, and reports
+the line number.`
 
 func configCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -51,8 +56,9 @@ func configShow() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show",
 		Short: "Show every setting, its value, and where it comes from",
-		Long: `Show every setting with the value that it has without a flag, and where that comes from: a line of the configuration file, a variable of the
-environment, or the default. Variables that begin with BTRLOG_ and mean nothing are named below: they may be mistyped.`,
+		Long: `Show the value of every setting when no flag overrides it. Each value comes from the
+configuration file, an environment variable, or the default. Unknown variables that start
+with BTRLOG_ are listed at the end, because they may be typos.`,
 		Example: `  btrlog config show
   btrlog config show --json | jq -r '.settings[] | select(.from != "default") | .key'`,
 		Args: noArgs,
@@ -76,12 +82,12 @@ environment, or the default. Variables that begin with BTRLOG_ and mean nothing 
 			list = append(list, setting{keyOf(f), redacted(keyOf(f), value), from.place})
 		}
 		assumeNodes(list)
-		return printSettings(cmd.OutOrStdout(), c.path, list, strangers(known), asJSON)
+		return printSettings(cmd.OutOrStdout(), c.path, list, unknownVariables(known), asJSON)
 	}
 	return cmd
 }
 
-// assumeNodes fills in the nodes that are asked when no setting says where the cluster is.
+// assumeNodes fills in the default node address if neither the nodes nor the store are set.
 func assumeNodes(list []setting) {
 	nodes := slices.IndexFunc(list, func(s setting) bool { return s.Key == "nodes" })
 	store := slices.IndexFunc(list, func(s setting) bool { return s.Key == "store" })
@@ -113,7 +119,7 @@ func printSettings(w io.Writer, path string, list []setting, strange []string, a
 	return nil
 }
 
-// plainDefault is the value of a flag that nobody gave, "" where the program finds it at run time.
+// plainDefault returns a flag's default, or "" if the default is determined at run time.
 func plainDefault(f *pflag.Flag) string {
 	switch f.DefValue {
 	case "[]", "0", "0s":
@@ -122,7 +128,7 @@ func plainDefault(f *pflag.Flag) string {
 	return f.DefValue
 }
 
-// redacted hides a password in a store's URL: what is shown may end up in a ticket.
+// redacted hides the password in a store URL, because the output may be pasted into a ticket.
 func redacted(key, value string) string {
 	if key != "store" {
 		return value
@@ -133,9 +139,9 @@ func redacted(key, value string) string {
 	return value
 }
 
-// strangers names the variables of the environment that look like ours and are not. They are no error: whoever starts a container sets
-// variables of his own, and some of them begin with the name of a service.
-func strangers(known []*pflag.Flag) []string {
+// unknownVariables describes the BTRLOG_ environment variables that match no setting. They are not
+// an error, because container platforms set variables that start with the name of a service.
+func unknownVariables(known []*pflag.Flag) []string {
 	var variables []string
 	for _, f := range known {
 		variables = append(variables, variable(keyOf(f)))
@@ -147,7 +153,7 @@ func strangers(known []*pflag.Flag) []string {
 		if !strings.HasPrefix(name, envPrefix) || slices.Contains(variables, name) {
 			continue
 		}
-		note := fmt.Sprintf("%s is in the environment and means nothing", name)
+		note := fmt.Sprintf("%s is set but matches no setting", name)
 		if near := nearest(name, variables); len(near) > 0 {
 			note += "; did you mean " + strings.Join(near, " or ") + "?"
 		}
@@ -161,7 +167,8 @@ func configTemplate() *cobra.Command {
 	return &cobra.Command{
 		Use:   "template",
 		Short: "Print a configuration file with every key, its meaning and its default",
-		Long:  "Print a configuration file with every key, its meaning and its default. All of it is commented out: remove the '#' before what is to be changed.",
+		Long: `Print a configuration file with every key, its meaning and its default. Every line is
+commented out. To change a setting, remove its '#'.`,
 		Example: `  btrlog config template > btrlog.conf
   btrlog node --config btrlog.conf`,
 		Args: noArgs,
@@ -173,14 +180,15 @@ func configTemplate() *cobra.Command {
 
 func writeTemplate(w io.Writer) error {
 	var b strings.Builder
-	b.WriteString("# Configuration of btrlog: key = value. A flag and the environment outrank it.\n")
+	b.WriteString("# btrlog configuration: key = value. Flags and environment variables override this file.\n")
 	for _, f := range settings() {
 		key := keyOf(f)
 		usage := f.Usage
 		if at := strings.Index(usage, " (environment: "); at >= 0 {
-			usage = usage[:at] // the line says it for all of them
+			usage = usage[:at] // the next line of the template names the variable
 		}
-		fmt.Fprintf(&b, "\n# %s\n# Flag --%s, environment %s.\n#%s = %s\n", usage, f.Name, variable(key), key, plainDefault(f))
+		fmt.Fprintf(&b, "\n# %s\n# Flag --%s, environment %s.\n#%s = %s\n",
+			usage, f.Name, variable(key), key, plainDefault(f))
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

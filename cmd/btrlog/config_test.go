@@ -42,11 +42,13 @@ func shown(t *testing.T, env []string, key string, args ...string) (value, from 
 	return "", ""
 }
 
-// A flag outranks the environment, the environment the file, the file the default; 'config show' tells which it was.
+// A flag outranks the environment, the environment the file, the file the default; 'config show'
+// tells which it was.
 func TestConfigPrecedence(t *testing.T) {
 	name := newLog(t)
 	closed, nodes := closedPort(t), shared.server.nodes()
-	file := writeFile(t, filepath.Join(t.TempDir(), "btrlog.conf"), "# where the cluster is\n\nnodes = "+nodes+"\ntimeout = 3s # short\n")
+	file := writeFile(t, filepath.Join(t.TempDir(), "btrlog.conf"),
+		"# where the cluster is\n\nnodes = "+nodes+"\ntimeout = 3s # short\n")
 	for _, c := range []struct {
 		what  string
 		env   []string
@@ -57,7 +59,8 @@ func TestConfigPrecedence(t *testing.T) {
 		{"the file that the environment names", []string{"BTRLOG_CONFIG=" + file}, nil, true},
 		{"the environment before the file", []string{"BTRLOG_NODES=" + closed}, []string{"--config", file}, false},
 		{"a flag before both", []string{"BTRLOG_NODES=" + closed}, []string{"--config", file, "--nodes", nodes}, true},
-		{"the other setting of the environment before the file", []string{"BTRLOG_STORE=" + shared.server.Store}, []string{"--config", file}, true},
+		{"the other setting of the environment before the file", []string{"BTRLOG_STORE=" + shared.server.Store},
+			[]string{"--config", file}, true},
 		{"no file", nil, nil, false},
 	} {
 		res := runEnv(t, c.env, "", append([]string{"log", "info", name}, c.args...)...)
@@ -65,7 +68,8 @@ func TestConfigPrecedence(t *testing.T) {
 			t.Errorf("%s: code %d, stderr %q", c.what, res.code, res.err)
 		}
 	}
-	both := writeFile(t, filepath.Join(t.TempDir(), "both.conf"), "nodes = "+nodes+"\nstore = "+shared.server.Store+"\n")
+	both := writeFile(t, filepath.Join(t.TempDir(), "both.conf"),
+		"nodes = "+nodes+"\nstore = "+shared.server.Store+"\n")
 	bad(t, run(t, "", "log", "list", "--config", both), 2, "store ("+both+":2) and nodes ("+both+":1) are given")
 
 	for _, c := range []struct {
@@ -78,13 +82,15 @@ func TestConfigPrecedence(t *testing.T) {
 		{[]string{"BTRLOG_TIMEOUT=7s"}, []string{"--config", file}, "7s", "BTRLOG_TIMEOUT"},
 	} {
 		if value, from := shown(t, c.env, "timeout", c.args...); value != c.value || from != c.from {
-			t.Errorf("config show %v with %v: timeout %s from %s, want %s from %s", c.args, c.env, value, from, c.value, c.from)
+			t.Errorf("config show %v with %v: timeout %s from %s, want %s from %s",
+				c.args, c.env, value, from, c.value, c.from)
 		}
 	}
 	if value, _ := shown(t, nil, "nodes"); value != "127.0.0.1:4460" {
 		t.Errorf("without any setting the nodes are %q", value)
 	}
-	if value, _ := shown(t, []string{"BTRLOG_STORE=http://user:secret@host:1"}, "store"); strings.Contains(value, "secret") || !strings.Contains(value, "user") {
+	if value, _ := shown(t, []string{"BTRLOG_STORE=http://user:secret@host:1"},
+		"store"); strings.Contains(value, "secret") || !strings.Contains(value, "user") {
 		t.Errorf("config show says store %q", value)
 	}
 }
@@ -108,7 +114,8 @@ func TestConfigSearchPath(t *testing.T) {
 	}
 }
 
-// Every mistake in the file is refused by whatever command reads it, with its line; nothing is tried.
+// Every mistake in the file is refused by whatever command reads it, with its line; nothing is
+// tried.
 func TestConfigMistakes(t *testing.T) {
 	dir := t.TempDir()
 	for i, c := range []struct{ text, want string }{
@@ -121,10 +128,10 @@ func TestConfigMistakes(t *testing.T) {
 		{"timeout = 1s\nroot = a\ntimeout = 2s\n", ":3: timeout is given twice, first in line 1"},
 		{"timeout =\n", ":1: timeout: there is no value"},
 		{"timeout = # 1s\n", ":1: timeout: there is no value"},
-		{"[node]\nlisten = :1\n", ":1: there are no sections; a key is written whole"},
+		{"[node]\nlisten = :1\n", ":1: there are no sections; write the full key"},
 		{`root = "a` + "\n", `:1: root: the quotes of "a do not end`},
 		{`root = "a" b` + "\n", `:1: root: the quotes of "a" b do not end`},
-		{strings.Repeat("#", 1<<20+1), "it is no configuration file"},
+		{strings.Repeat("#", 1<<20+1), "it is not a configuration file"},
 	} {
 		file := writeFile(t, filepath.Join(dir, fmt.Sprintf("%d.conf", i)), c.text)
 		for _, args := range [][]string{{"log", "list"}, {"nodes"}, {"node"}, {"dev"}, {"config", "show"}} {
@@ -135,10 +142,12 @@ func TestConfigMistakes(t *testing.T) {
 			}
 		}
 	}
-	bad(t, run(t, "", "log", "list", "--config", filepath.Join(dir, "none")), 2, "configuration: open "+filepath.Join(dir, "none")+": no such file")
+	bad(t, run(t, "", "log", "list", "--config", filepath.Join(dir, "none")), 2,
+		"configuration: open "+filepath.Join(dir, "none")+": no such file")
 	bad(t, runEnv(t, []string{"BTRLOG_CONFIG=" + dir}, "", "log", "list"), 2, "configuration: read "+dir)
 	bad(t, runEnv(t, []string{"BTRLOG_TIMEOUT=soon"}, "", "log", "list"), 2, `BTRLOG_TIMEOUT: invalid value "soon"`)
-	bad(t, runEnv(t, []string{"BTRLOG_NODE_SHARDS=-x"}, "", "node"), 2, `BTRLOG_NODE_SHARDS: invalid value "-x": a whole number is needed`)
+	bad(t, runEnv(t, []string{"BTRLOG_NODE_SHARDS=-x"}, "", "node"), 2,
+		`BTRLOG_NODE_SHARDS: invalid value "-x": a whole number is needed`)
 	bad(t, runEnv(t, []string{"BTRLOG_NODE_SHARDS=-x"}, "", "config", "show"), 2, "BTRLOG_NODE_SHARDS: invalid value")
 }
 
@@ -146,8 +155,9 @@ func TestConfigMistakes(t *testing.T) {
 func TestConfigOfNode(t *testing.T) {
 	dir := t.TempDir()
 	store := storeURL(t)
-	file := writeFile(t, filepath.Join(dir, "n.conf"), "store = "+store+"\nnode.id = from-file\nnode.dir = \""+filepath.Join(dir, "n # 1")+
-		"\"\nnode.listen = 127.0.0.1:0\nnode.segment-file = 32MiB\nnode.zone = a\n")
+	file := writeFile(t, filepath.Join(dir, "n.conf"),
+		"store = "+store+"\nnode.id = from-file\nnode.dir = \""+filepath.Join(dir, "n # 1")+
+			"\"\nnode.listen = 127.0.0.1:0\nnode.segment-file = 32MiB\nnode.zone = a\n")
 	cmd := command(t.Context(), "node")
 	cmd.Env = append(cmd.Env, "BTRLOG_NODE_ID=from-env", "BTRLOG_CONFIG="+file)
 	p, _ := nodeProcessOf(t, "from-env", cmd)
@@ -161,8 +171,9 @@ func TestConfigOfNode(t *testing.T) {
 // Variables that look like ours are no mistake, but 'config show' tells of them.
 func TestConfigStrangers(t *testing.T) {
 	res := runEnv(t, []string{"BTRLOG_STOER=x", "BTRLOG_SERVICE_HOST=10.0.0.1"}, "", "config", "show")
-	if res.code != 0 || !strings.Contains(res.out, "\nBTRLOG_STOER is in the environment and means nothing; did you mean BTRLOG_STORE?\n") ||
-		!strings.Contains(res.out, "\nBTRLOG_SERVICE_HOST is in the environment and means nothing\n") {
+	if res.code != 0 ||
+		!strings.Contains(res.out, "\nBTRLOG_STOER is set but matches no setting; did you mean BTRLOG_STORE?\n") ||
+		!strings.Contains(res.out, "\nBTRLOG_SERVICE_HOST is set but matches no setting\n") {
 		t.Errorf("config show: code %d, stderr %q\n%s", res.code, res.err, res.out)
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// defaultListen is where a node listens, and where 'btrlog dev' has its first one.
+	// defaultListen is the default address of a node, and of the first node of 'btrlog dev'.
 	defaultListen = "127.0.0.1:4460"
 
 	envStore = "BTRLOG_STORE"
@@ -25,31 +25,34 @@ const (
 	envRoot  = "BTRLOG_ROOT"
 )
 
-// connection holds the flags that say which cluster a command works on.
+// connection holds the flags that select the cluster.
 type connection struct {
 	store   string
 	nodes   []string
 	root    string
 	timeout time.Duration
 	verbose bool
-	// lag is the longest time by which listings of the store may lag behind; 0 means what the store
-	// or the nodes say. Few commands have a flag for it.
+	// lag is the maximum listing lag of the object store. If it is 0, the store or the nodes supply
+	// the value. Only 'log recover' has a flag for it.
 	lag time.Duration
 }
 
 func (c *connection) flags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
-	f.StringVar(&c.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store (environment: "+envStore+")")
-	f.StringSliceVar(&c.nodes, "nodes", nil, "log nodes that give access to the store, as host:port,host:port; one that answers is enough (environment: "+
-		envNodes+"; default "+defaultListen+")")
+	f.StringVar(&c.store, "store",
+		"", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store (environment: "+envStore+")")
+	f.StringSliceVar(&c.nodes, "nodes", nil,
+		"nodes through which to reach the store, as host:port,host:port; one reachable node is enough (environment: "+
+			envNodes+"; default "+defaultListen+")")
 	f.StringVar(&c.root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
-	f.DurationVar(&c.timeout, "timeout", 10*time.Second, "longest wait for an answer, and in longer work for progress")
+	f.DurationVar(&c.timeout, "timeout", 10*time.Second,
+		"maximum wait for a reply, or for progress in a long operation")
 	f.BoolVarP(&c.verbose, "verbose", "v", false, "show the client's log messages on standard error")
 	configurable(f, "")
 }
 
-// config turns the settings into a client's configuration. Of --store and --nodes the one from the higher place counts; both from one place
-// are refused, because it would be a guess which of them is meant.
+// config builds a client configuration from the settings. If both --store and --nodes are set, the
+// source with higher precedence wins. Setting both in the same source is ambiguous and is an error.
 func (c *connection) config(cmd *cobra.Command) (btrlog.Config, error) {
 	cfg := btrlog.Config{StoreURL: c.store, Nodes: c.nodes, Root: c.root, Timeout: c.timeout, ListingLag: c.lag,
 		Logger: logger(cmd, c.verbose)}
@@ -64,9 +67,9 @@ func (c *connection) config(cmd *cobra.Command) (btrlog.Config, error) {
 	case nodes.rank > store.rank:
 		cfg.StoreURL = ""
 	case store.rank == fromEnv:
-		return cfg, usagef("%s and %s are set; one of them, or a flag, says where the cluster is", envStore, envNodes)
+		return cfg, usagef("%s and %s are set; unset one, or select the cluster with a flag", envStore, envNodes)
 	default:
-		return cfg, usagef("%s and %s are given; one of them says where the cluster is", named("store", store), named("nodes", nodes))
+		return cfg, usagef("%s and %s are given; use only one of them", named("store", store), named("nodes", nodes))
 	}
 	if cfg.StoreURL != "" {
 		if err := checkStoreURL(cfg.StoreURL); err != nil {
@@ -84,7 +87,7 @@ func (c *connection) config(cmd *cobra.Command) (btrlog.Config, error) {
 	return cfg, nil
 }
 
-// named is a setting as a message names it.
+// named formats a setting and its source for an error message.
 func named(key string, s source) string {
 	if s.rank == fromFile {
 		return key + " (" + s.place + ")"
@@ -92,29 +95,31 @@ func named(key string, s source) string {
 	return s.place
 }
 
-// checkStoreURL says what is wrong with an object store's URL that a user gave: a usage error. The URL is repeated only where it is a path,
-// since another may carry credentials.
+// checkStoreURL returns a usage error for an invalid object store URL. The error quotes only file
+// paths, because other URLs may contain credentials.
 func checkStoreURL(raw string) error {
 	u, err := url.Parse(raw)
 	switch {
 	case err != nil:
 		return usagef("the store's URL is malformed; write for example file:///var/lib/btrlog/store")
 	case u.Scheme == "":
-		return usagef("the store %q is no URL; write it as file://%s", raw, absolute(raw))
+		return usagef("the store %q is not a URL; write it as file://%s", raw, absolute(raw))
 	case otherNames[u.Scheme] != "":
 		return usagef("the scheme %s:// is written %s:// here; %s", u.Scheme, otherNames[u.Scheme], storeForms)
 	case clouds[u.Scheme].form != "" && u.Host == "":
 		return usagef("the store's URL names no %s; write %s", clouds[u.Scheme].bucket, clouds[u.Scheme].form)
 	case leftOut[u.Scheme] != "":
-		return usagef("this program was built without the backend for %s:// (build tag %s); %s", u.Scheme, leftOut[u.Scheme], storeForms)
+		return usagef("this program was built without the backend for %s:// (build tag %s); %s",
+			u.Scheme, leftOut[u.Scheme], storeForms)
 	case u.Scheme == "http", u.Scheme == "https", clouds[u.Scheme].form != "":
-		return nil // their backends say more
+		return nil // the backends validate the rest
 	case u.Scheme != "file":
 		return usagef("there is no backend for scheme %q; %s", u.Scheme, storeForms)
 	case u.Opaque != "", u.Host != "" && u.Host != "localhost":
-		return usagef("the store %q names the host %q; a directory is written with three slashes, this one as file://%s", raw, u.Host, absolute(u.Host+u.Path+u.Opaque))
+		return usagef("the store %q names the host %q; a directory is written with three slashes, "+
+			"this one as file://%s", raw, u.Host, absolute(u.Host+u.Path+u.Opaque))
 	case u.RawQuery != "" || u.Fragment != "":
-		return usagef("the store %q has something behind the path; write file:///absolute/path alone", raw)
+		return usagef("the store %q has something after the path; write file:///absolute/path alone", raw)
 	case u.Path == "":
 		return usagef("the store %q has no path; write file:///absolute/path", raw)
 	}
@@ -132,17 +137,17 @@ func (c *connection) connect(ctx context.Context, cmd *cobra.Command) (*btrlog.C
 	}
 	client, err := btrlog.Connect(ctx, cfg)
 	if len(cfg.Nodes) > 0 && errors.Is(err, btrlog.ErrUnavailable) {
-		hint := "is the cluster running? 'btrlog dev' starts one; --nodes or --store says where another is"
+		hint := "is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another"
 		if strings.Contains(err.Error(), "http2: ") {
-			hint = "what answers there is no log node; --nodes or --store says where the cluster is"
+			hint = "the server at that address is not a log node; --nodes or --store selects the cluster"
 		}
 		err = &hinted{err, hint}
 	}
 	return client, err
 }
 
-// checkStoreExists refuses the URL of a local directory that holds no store. Opening it would make an empty one: a mistyped path, or one
-// whose file system is not mounted, would look like a cluster without logs.
+// checkStoreExists rejects the URL of a local directory that holds no store. Opening that URL would
+// create an empty store, so a typo or an unmounted file system would look like an empty cluster.
 func checkStoreExists(rawURL string) error {
 	u, err := url.Parse(rawURL)
 	if err != nil || u.Scheme != "file" {
@@ -150,14 +155,17 @@ func checkStoreExists(rawURL string) error {
 	}
 	if there, err := localdir.Exists(u.Path); err == nil && !there {
 		if names, err := os.ReadDir(u.Path); err == nil && len(names) > 0 {
-			return nil // it holds something else, which the store's own error names
+			return nil // the directory holds other files; the store will report that
 		}
-		return &hinted{fmt.Errorf("there is no object store in %s", u.Path), "is the path right, and its file system mounted? The first node of a cluster makes its store"}
+		return &hinted{
+			fmt.Errorf("there is no object store in %s", u.Path),
+			"is the path right, and its file system mounted? The first node of a cluster creates the store",
+		}
 	}
 	return nil
 }
 
-// infoFor is client.Info for a command that needs it: its errors name what the user asked for.
+// infoFor calls client.Info and attributes any error to op, the operation that the user requested.
 func infoFor(ctx context.Context, client *btrlog.Client, op, name string) (btrlog.LogInfo, error) {
 	info, err := client.Info(ctx, name)
 	var e *btrlog.Error
@@ -169,28 +177,32 @@ func infoFor(ctx context.Context, client *btrlog.Client, op, name string) (btrlo
 	return info, err
 }
 
-// with runs f with a client, on the name that is the command's argument.
-func (c *connection) with(f func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error) func(*cobra.Command, []string) error {
+// with returns a cobra run function that connects to the cluster and calls f with the client.
+func (c *connection) with(
+	f func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) (err error) {
 		ctx := cmd.Context()
 		client, err := c.connect(ctx, cmd)
 		if err != nil {
 			return interrupted(ctx, err)
 		}
-		defer client.Close() // reports an error of a store's Close only; nothing of this command depends on it
+		defer client.Close() // only closing the store can fail, which does not affect the result
 		return interrupted(ctx, f(ctx, cmd, client, args))
 	}
 }
 
-// interrupted says that a signal ended the command, where an error of the client would speak of a cancelled context.
+// interrupted replaces err with "interrupted" if a signal ended the command. The client would
+// report a cancelled context, which means little to the user.
 func interrupted(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil && !isSaid(err) {
+	if err != nil && ctx.Err() != nil && !hasOutcome(err) {
 		return &hinted{errInterrupted, ""}
 	}
 	return err
 }
 
-// logger writes warnings and more with verbose. Without it the one line of the error says what there is to say.
+// logger returns the client's logger. Without verbose it discards everything, because the one-line
+// error is enough.
 func logger(cmd *cobra.Command, verbose bool) *slog.Logger {
 	if !verbose {
 		return slog.New(slog.DiscardHandler)

@@ -15,13 +15,14 @@ import (
 	"github.com/btrlog/btrlog/internal/cost"
 )
 
-// costMeasure is --measure and --for of 'btrlog cost'.
+// costMeasure holds the --measure and --for flags of 'btrlog cost'.
 type costMeasure struct {
 	nodes []string
 	time  time.Duration
 }
 
-// run reads the counters of the nodes twice and prints what they asked of the object store beside the prediction.
+// run reads the nodes' counters twice. It prints the measured object store requests next to the
+// prediction.
 func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, asJSON bool) error {
 	ctx := cmd.Context()
 	for _, n := range m.nodes {
@@ -37,7 +38,7 @@ func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, as
 	if err != nil {
 		return err
 	}
-	done := noticeAfter(cmd.ErrOrStderr(), fmt.Sprintf("counting for %v what %s of the object store", m.time, orElse(len(m.nodes) == 1, "the node asks", "the nodes ask")), 0)
+	done := noticeAfter(cmd.ErrOrStderr(), fmt.Sprintf("counting object store requests for %v", m.time), 0)
 	err = sleepFor(ctx, m.time)
 	done()
 	if err != nil {
@@ -47,10 +48,20 @@ func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, as
 	if err != nil {
 		return err
 	}
-	sum := cost.Measured{Took: time.Since(began), Puts: after.Puts - before.Puts, Gets: after.Gets - before.Gets, Lists: after.Lists - before.Lists, Deletes: after.Deletes - before.Deletes,
-		Stored: after.Stored - before.Stored, Read: after.Read - before.Read, Records: after.Records - before.Records, Bytes: after.Bytes - before.Bytes}
-	if after.Puts < before.Puts || after.Gets < before.Gets || after.Lists < before.Lists || after.Records < before.Records {
-		return fmt.Errorf("a node was started again meanwhile: its counters went back; measure again")
+	sum := cost.Measured{
+		Took:    time.Since(began),
+		Puts:    after.Puts - before.Puts,
+		Gets:    after.Gets - before.Gets,
+		Lists:   after.Lists - before.Lists,
+		Deletes: after.Deletes - before.Deletes,
+		Stored:  after.Stored - before.Stored,
+		Read:    after.Read - before.Read,
+		Records: after.Records - before.Records,
+		Bytes:   after.Bytes - before.Bytes,
+	}
+	if after.Puts < before.Puts || after.Gets < before.Gets || after.Lists < before.Lists ||
+		after.Records < before.Records {
+		return fmt.Errorf("a node restarted and reset its counters; measure again")
 	}
 	if !cmd.Flags().Changed("rate") {
 		w.Rate = 0
@@ -69,17 +80,22 @@ func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, as
 	}
 	table := [][]string{{"A MONTH", "MEASURED", "PREDICTED", p.Currency + " MEASURED", p.Currency + " PREDICTED"}}
 	for _, r := range rows {
-		table = append(table, []string{r.What, fmt.Sprintf("%.0f", r.Measured), fmt.Sprintf("%.0f", r.Predicted), fmt.Sprintf("%.2f", r.MeasuredPrice), fmt.Sprintf("%.2f", r.PredictedPrice)})
+		table = append(table, []string{
+			r.What, fmt.Sprintf("%.0f", r.Measured), fmt.Sprintf("%.0f", r.Predicted),
+			fmt.Sprintf("%.2f", r.MeasuredPrice), fmt.Sprintf("%.2f", r.PredictedPrice),
+		})
 	}
 	if err := printRows(cmd.OutOrStdout(), table); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nmeasured for %v: %.0f records on %s, %s of them; stored %s, read %s\npredicted for %.1f appends a second of %.0f bytes, to %d nodes each; prices: %s\n",
-		sum.Took.Round(time.Second), sum.Records, plural(int64(len(m.nodes)), "node"), humanBytes(int64(sum.Bytes)), humanBytes(int64(sum.Stored)), humanBytes(int64(sum.Read)), w.Rate, w.Size, w.N, p.Name)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nmeasured for %v: %.0f records on %s, %s of them; stored %s, read %s\n"+
+		"predicted for %.1f appends a second of %.0f bytes, to %d nodes each; prices: %s\n",
+		sum.Took.Round(time.Second), sum.Records, plural(int64(len(m.nodes)), "node"), humanBytes(int64(sum.Bytes)),
+		humanBytes(int64(sum.Stored)), humanBytes(int64(sum.Read)), w.Rate, w.Size, w.N, p.Name)
 	return err
 }
 
-// counters adds up those of all nodes.
+// counters returns the sum of all nodes' counters.
 func (m *costMeasure) counters(ctx context.Context) (sum cost.Measured, err error) {
 	for _, n := range m.nodes {
 		if err := addCounters(ctx, n, &sum); err != nil {
@@ -90,7 +106,7 @@ func (m *costMeasure) counters(ctx context.Context) (sum cost.Measured, err erro
 }
 
 func addCounters(ctx context.Context, address string, sum *cost.Measured) error {
-	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)
 	if err != nil {
@@ -152,7 +168,7 @@ func addCounters(ctx context.Context, address string, sum *cost.Measured) error 
 		return err
 	}
 	if !found {
-		return fmt.Errorf("what answers there is no log node")
+		return fmt.Errorf("the server at that address is not a log node")
 	}
 	return nil
 }

@@ -30,7 +30,8 @@ func TestCost(t *testing.T) {
 	// The table that is printed is the one that is used, and a change of it changes the result.
 	table := good(t, "", "cost", "prices")
 	same := writeFile(t, filepath.Join(t.TempDir(), "p.json"), table)
-	dear := writeFile(t, filepath.Join(t.TempDir(), "p.json"), strings.Replace(table, `"gb_month": 0.023`, `"gb_month": 23`, 1))
+	dear := writeFile(t, filepath.Join(t.TempDir(), "p.json"),
+		strings.Replace(table, `"gb_month": 0.023`, `"gb_month": 23`, 1))
 	if a, b, c := month(), month("--prices", same), month("--prices", dear); a != b || c <= a {
 		t.Errorf("%v built in, %v from the same table, %v from a dear one", a, b, c)
 	}
@@ -40,7 +41,8 @@ func TestCost(t *testing.T) {
 	bad(t, run(t, "", "cost", "--rate", "0"), 2, "rate")
 	bad(t, run(t, "", "cost", "--zones", "9"), 2, "9 zones")
 	bad(t, run(t, "", "cost", "--instance", "x"), 2, `"x"`, "c6id.large")
-	bad(t, run(t, "", "cost", "--prices", writeFile(t, filepath.Join(t.TempDir(), "p.json"), "{}")), 2, "hours_per_month")
+	bad(t, run(t, "", "cost", "--prices", writeFile(t, filepath.Join(t.TempDir(), "p.json"), "{}")), 2,
+		"hours_per_month")
 	bad(t, run(t, "", "cost", "--prices", filepath.Join(t.TempDir(), "none")), 1, "none")
 }
 
@@ -75,7 +77,8 @@ func TestCostMeasured(t *testing.T) {
 	if err := json.Unmarshal([]byte(done.out), &r); err != nil {
 		t.Fatal(err)
 	}
-	if len(r.Month) != 4 || r.Measured.Puts < 1 || r.Month[0].Measured <= 0 || r.Measured.Records < 1 || r.Workload.Rate <= 0 {
+	if len(r.Month) != 4 || r.Measured.Puts < 1 || r.Month[0].Measured <= 0 || r.Measured.Records < 1 ||
+		r.Workload.Rate <= 0 {
 		t.Errorf("after %d commands that append: %s", appended, done.out)
 	}
 	bad(t, run(t, "", "cost", "--measure", closedPort(t), "--for", "1s"), 1, "connection refused")

@@ -22,8 +22,9 @@ func readFile(t *testing.T, path string) []byte {
 	return b
 }
 
-// A node with a damaged record starts, says so, and reads the record again from the others. One whose identity is damaged or gone names
-// the file and ends, however often it is started; it changes nothing, and the log lives on the other nodes.
+// A node with a damaged record starts, says so, and reads the record again from the others. One
+// whose identity is damaged or gone names the file and ends, however often it is started; it
+// changes nothing, and the log lives on the other nodes.
 func TestDamagedNode(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
@@ -50,9 +51,11 @@ func TestDamagedNode(t *testing.T) {
 	if _, err := io.WriteString(pipe, in.String()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "all is committed", func() bool { return strings.Contains(good(t, "", log("info", "l")...), "tail        1000\n") })
-	// Something must stand behind what is damaged below: damage at the very end is a write that a power cut tore, and is cut off. The first
-	// node may have taken all the others at once, late.
+	eventually(t, "all is committed", func() bool {
+		return strings.Contains(good(t, "", log("info", "l")...), "tail        1000\n")
+	})
+	// Something must stand behind what is damaged below: damage at the very end is a write that a
+	// power cut tore, and is cut off. The first node may have taken all the others at once, late.
 	mine := filepath.Join(dir, "n1")
 	segment := filepath.Join(mine, "shard-0", "00000001.lst")
 	has := func(text string) bool { return bytes.Contains(readFile(t, segment), []byte(text)) }
@@ -71,14 +74,16 @@ func TestDamagedNode(t *testing.T) {
 	if at < 0 {
 		t.Fatalf("%s does not hold the records", segment)
 	}
-	// A node with a damaged store starts, and says what may be lost. It reads that again from the others.
+	// A node with a damaged store starts, and says what may be lost. It reads that again from the
+	// others.
 	flipped := bytes.Clone(whole)
 	flipped[at] ^= 1
 	if err := os.WriteFile(segment, flipped, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	p, _ := nodeProcess(t, "n1", mine, store)
-	if res := p.end(syscall.SIGKILL); !strings.Contains(res.err, "damaged disk") || !strings.Contains(res.err, segment) {
+	if res := p.end(syscall.SIGKILL); !strings.Contains(res.err, "damaged disk") ||
+		!strings.Contains(res.err, segment) {
 		t.Errorf("a bit is flipped: standard error has %q", res.err)
 	}
 	who := readFile(t, identity)
@@ -87,14 +92,17 @@ func TestDamagedNode(t *testing.T) {
 		damage func() error
 		parts  []string
 	}{
-		{"the identity is damaged", func() error { return os.WriteFile(identity, []byte("{"), 0o600) }, []string{identity, "damaged"}},
-		{"the identity is gone", func() error { return os.Remove(identity) }, []string{mine + " holds shard-0 but no node.json", "wipe it"}},
+		{"the identity is damaged", func() error { return os.WriteFile(identity, []byte("{"), 0o600) },
+			[]string{identity, "damaged"}},
+		{"the identity is gone", func() error { return os.Remove(identity) },
+			[]string{mine + " holds shard-0 but no node.json", "wipe it"}},
 	} {
 		if err := c.damage(); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			res := run(t, "", "node", "--id", "n1", "--dir", mine, "--store", store, "--listen", "127.0.0.1:0", "--segment-file", "32MiB")
+			res := run(t, "", "node", "--id", "n1", "--dir", mine, "--store", store, "--listen", "127.0.0.1:0",
+				"--segment-file", "32MiB")
 			t.Log(c.what)
 			bad(t, res, 1, c.parts...)
 			if res.out != "" {
@@ -108,7 +116,8 @@ func TestDamagedNode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// As it was, it serves: the refusals have changed nothing. Without one of the others it is needed.
+	// As it was, it serves: the refusals have changed nothing. Without one of the others it is
+	// needed.
 	procs[0], _ = nodeProcess(t, "n1", mine, store)
 	procs[1].end(syscall.SIGKILL)
 	good(t, "next\n", log("append", "l")...)
@@ -117,7 +126,8 @@ func TestDamagedNode(t *testing.T) {
 	}
 }
 
-// A record of a log that is damaged in the object store costs that log until it is restored, and no other.
+// A record of a log that is damaged in the object store costs that log until it is restored, and no
+// other.
 func TestDamagedMetadata(t *testing.T) {
 	t.Parallel()
 	c := mustCluster(t, filepath.Join(t.TempDir(), "dev"), "--nodes", "1")
@@ -129,14 +139,22 @@ func TestDamagedMetadata(t *testing.T) {
 	file := filepath.Join(c.Dir, "store", "logs.d", "hurt.json")
 	whole := readFile(t, file)
 	for what, text := range map[string][]byte{
-		"flipped": append(bytes.Clone(whole[:len(whole)-9]), append([]byte{whole[len(whole)-9] ^ 1}, whole[len(whole)-8:]...)...),
-		"cut":     whole[:len(whole)/2],
-		"empty":   {},
+		"flipped": append(bytes.Clone(whole[:len(whole)-9]),
+			append([]byte{whole[len(whole)-9] ^ 1}, whole[len(whole)-8:]...)...),
+		"cut":   whole[:len(whole)/2],
+		"empty": {},
 	} {
 		if err := os.WriteFile(file, text, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		for _, args := range [][]string{{"info", "hurt"}, {"cat", "hurt"}, {"append", "hurt"}, {"fence", "hurt"}, {"create", "--n", "1", "hurt"}, {"delete", "--yes", "hurt"}} {
+		for _, args := range [][]string{
+			{"info", "hurt"},
+			{"cat", "hurt"},
+			{"append", "hurt"},
+			{"fence", "hurt"},
+			{"create", "--n", "1", "hurt"},
+			{"delete", "--yes", "hurt"},
+		} {
 			t.Log(what, args)
 			bad(t, run(t, "lost\n", log(args...)...), 1, file, "restore the file from a copy")
 		}
@@ -163,8 +181,8 @@ func TestDamagedMetadata(t *testing.T) {
 	}
 }
 
-// A full disk, be it the budget or the file system: what is not taken is not lost without a word, everything else works, and when there is room
-// the node goes on by itself.
+// A full disk, be it the budget or the file system: what is not taken is not lost without a word,
+// everything else works, and when there is space the node goes on by itself.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	t.Run("budget", func(t *testing.T) {
@@ -185,15 +203,17 @@ func TestFullDisk(t *testing.T) {
 			})
 			fullDisk(t, dir)
 			// A second node finds no room to begin.
-			bad(t, run(t, "", "node", "--id", "late", "--dir", filepath.Join(dir, "late"), "--store", storeURL(t), "--listen", "127.0.0.1:0"), 1,
-				filepath.Join(dir, "late"), "no space left on device", "make room in the file system of --dir")
+			bad(t, run(t, "", "node", "--id", "late", "--dir", filepath.Join(dir, "late"), "--store", storeURL(t),
+				"--listen", "127.0.0.1:0"), 1,
+				filepath.Join(dir, "late"), "no space left on device", "free space in the file system of --dir")
 		})
 	}
 }
 
 func fullDisk(t *testing.T, dir string, args ...string) {
 	store := storeURL(t)
-	p, _ := nodeProcess(t, "n", filepath.Join(dir, "n"), store, append(args, "--segment-file", "20MiB", "--buffered")...)
+	p, _ := nodeProcess(t, "n", filepath.Join(dir, "n"), store,
+		append(args, "--segment-file", "20MiB", "--buffered")...)
 	blockArchive(t, store)
 	log := func(args ...string) []string { return append([]string{"log", "--store", store}, args...) }
 	good(t, "", log("create", "--n", "1", "l")...)
@@ -207,18 +227,20 @@ func fullDisk(t *testing.T, dir string, args ...string) {
 	eventually(t, "the disk is full", func() bool {
 		res := run(t, in.String(), log("--timeout", "2s", "append", "--chunk", "1MiB", "l")...)
 		bad(t, res, 1, `log "l": unavailable`, "; outcome unknown: LSN ", "nothing else was appended")
-		if said := regexp.MustCompile(`; committed: LSN 1\.\.(\d+);`).FindStringSubmatch(res.err); len(said) == 2 && tries == 0 {
+		if said := regexp.MustCompile(`; committed: LSN 1\.\.(\d+);`).FindStringSubmatch(res.err); len(said) == 2 &&
+			tries == 0 {
 			fmt.Sscan(said[1], &committed)
 		}
 		tries++
 		refused = refused || strings.Contains(res.err, "n: no-space: its disk budget is used up, or its disk is full")
-		if strings.Contains(res.err, ": no-space: ") && (strings.Contains(res.err, "start the missing nodes") || !strings.Contains(res.err, "whose disk is full")) {
+		if strings.Contains(res.err, ": no-space: ") &&
+			(strings.Contains(res.err, "start the missing nodes") || !strings.Contains(res.err, "whose disk is full")) {
 			t.Errorf("the advice does not fit a full disk: %q", res.err)
 		}
 		return refused || t.Failed()
 	})
 	status := run(t, "", "cluster", "status", "--store", store, "--check")
-	if bad(t, status, 1, "1 of 1 node not well"); !strings.Contains(status.out, "appends are refused") {
+	if bad(t, status, 1, "1 of 1 node unhealthy"); !strings.Contains(status.out, "appends are refused") {
 		t.Errorf("the status of a node that has refused an append: %s", status.out)
 	}
 	if committed < 20 {
@@ -238,7 +260,8 @@ func fullDisk(t *testing.T, dir string, args ...string) {
 		return run(t, "done\n", log("--timeout", "1s", "append", "l")...).code == 0
 	})
 	after := good(t, "", log("cat", "l")...)
-	if len(after) < len(got) || after[:len(got)] != got || strings.Trim(after[len(got):], "done") != "" || !strings.HasSuffix(after, "done") {
+	if len(after) < len(got) || after[:len(got)] != got || strings.Trim(after[len(got):], "done") != "" ||
+		!strings.HasSuffix(after, "done") {
 		t.Errorf("with room the log has %d bytes, %d of them from before", len(after), len(got))
 	}
 	if res := p.end(syscall.SIGTERM); res.code != 0 {

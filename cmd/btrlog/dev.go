@@ -24,11 +24,12 @@ import (
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
 
-const devLong = `Run a whole cluster in one process, for development: log nodes n1, n2, … and an object store in a local directory. It needs no
-configuration, keeps everything in one directory, and goes on from there at the next start.
+const devLong = `Run a development cluster in one process. The cluster has log nodes n1, n2, … and an
+object store in a local directory. It needs no configuration. All data is kept in one
+directory and is reused at the next start.
 
-The nodes are the same code as 'btrlog node' and write as safely, but they share a process and a disk: for tests, not for data that must
-survive the loss of either.`
+The nodes run the same code as 'btrlog node', with the same durability. They share one
+process and one disk, however, so use this cluster only for development and tests.`
 
 type devFlags struct {
 	nodes    int
@@ -55,19 +56,20 @@ func devCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.nodes, "nodes", 0, "number of log nodes (default 3, or as many as the directory has)")
-	f.StringVar(&o.dir, "dir", "./btrlog-dev", "directory of the cluster; it is made if absent")
-	f.StringVar(&o.listen, "listen", defaultListen, "host:port of the first node; the others take the ports behind it; port 0 takes free ports")
-	f.IntVar(&o.shards, "shards", 1, "shards per node that take new logs")
+	f.StringVar(&o.dir, "dir", "./btrlog-dev", "directory of the cluster; created if missing")
+	f.StringVar(&o.listen, "listen", defaultListen,
+		"host:port of the first node; the other nodes use the following ports; port 0 picks free ports")
+	f.IntVar(&o.shards, "shards", 1, "shards per node that accept new logs")
 	storageFlags(cmd, &o.buffered, &o.segment)
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log what the nodes do, not only warnings, on standard error")
 	configurable(f, "dev")
-	jsonFlag(cmd, &o.json, "what to connect to as one JSON object")
+	jsonFlag(cmd, &o.json, "the connection details as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
 	return cmd
 }
 
 func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
-	signal.Ignore(syscall.SIGPIPE) // who reads our output may go; the cluster stays
+	signal.Ignore(syscall.SIGPIPE) // keep running if the output pipe is closed
 	if err := errors.Join(o.check(cmd), checkSegmentFile(o.segment)); err != nil {
 		return err
 	}
@@ -80,17 +82,24 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if err != nil {
 		return explainStart(err)
 	}
-	defer store.Close() // after the nodes, which have finished their requests
-	base := node.Config{Shards: o.shards, Store: store, Buffered: o.buffered, SegmentBytes: int64(o.segment), Logger: serverLogger(cmd, o.verbose)}
-	prepared := slowNotice(cmd.ErrOrStderr(), fmt.Sprintf("preparing %s in %s", plural(int64(o.nodes), "node"), absolute(o.dir)))
-	roomForThreads(o.nodes*o.shards + sparePlaces)
+	defer store.Close() // runs after the nodes have finished their requests
+	base := node.Config{
+		Shards:       o.shards,
+		Store:        store,
+		Buffered:     o.buffered,
+		SegmentBytes: int64(o.segment),
+		Logger:       serverLogger(cmd, o.verbose),
+	}
+	prepared := slowNotice(cmd.ErrOrStderr(),
+		fmt.Sprintf("preparing %s in %s", plural(int64(o.nodes), "node"), absolute(o.dir)))
+	raiseMaxProcs(o.nodes*o.shards + spareProcs)
 	nodes, ready, err := o.start(ctx, base)
 	prepared()
 	if err != nil {
 		return interrupted(ctx, explainStart(err))
 	}
 	if o.json {
-		_ = printJSON(cmd.OutOrStdout(), o.connection(ready)) // a cluster whose output nobody reads still serves
+		_ = printJSON(cmd.OutOrStdout(), o.connection(ready)) // keep serving even if nobody reads the output
 	} else {
 		o.print(cmd.OutOrStdout(), ready)
 	}
@@ -106,7 +115,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		stopped(cmd.ErrOrStderr())
 		return nil
 	case err := <-failed:
-		_ = closeAll(nodes) // the failure is what counts
+		_ = closeAll(nodes) // report the original failure
 		return err
 	}
 }
@@ -120,10 +129,10 @@ func (o *devFlags) check(cmd *cobra.Command) error {
 	}
 	host, port, _ := net.SplitHostPort(o.listen) // it was just checked
 	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
-		return usagef("--listen %s is every address; name one, since it is also the address that clients are told", o.listen)
+		return usagef("--listen %s is a wildcard address; give a specific one, because clients connect to it", o.listen)
 	}
 	if first, _ := strconv.Atoi(port); first > 0 && first+max(o.nodes, devDefaultNodes)*o.shards > 1<<16 {
-		return usagef("--listen %s leaves no room for the ports of the other nodes behind it", o.listen)
+		return usagef("--listen %s leaves no room for the ports of the other nodes", o.listen)
 	}
 	return nil
 }
@@ -135,7 +144,7 @@ const (
 
 var devNodeDir = regexp.MustCompile(`^n([1-9][0-9]{0,3})$`)
 
-// claim takes the directory for this process, and decides how many nodes there are.
+// claim locks the directory for this process and determines the number of nodes.
 func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return nil, fmt.Errorf("directory %s: %w", o.dir, err)
@@ -152,8 +161,11 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 			n, _ := strconv.Atoi(m[1]) // at most four digits
 			have = max(have, n)
 		case e.Name() != devLock && e.Name() != devStore:
-			return nil, &hinted{fmt.Errorf("directory %s holds %s, which is not of a development cluster", absolute(o.dir), e.Name()),
-				"give the cluster a directory of its own with --dir"}
+			return nil, &hinted{
+				fmt.Errorf("directory %s holds %s, which is not part of a development cluster",
+					absolute(o.dir), e.Name()),
+				"give the cluster a directory of its own with --dir",
+			}
 		}
 	}
 	switch {
@@ -163,14 +175,15 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 			o.nodes = devDefaultNodes
 		}
 	case o.nodes < have:
-		// A log whose nodes are not all there is under-protected at best. That must be asked for node by node, not by a smaller number.
+		// Starting fewer nodes would leave logs under-protected or unavailable. A smaller --nodes
+		// must not do that silently.
 		return nil, &hinted{fmt.Errorf("directory %s holds %d nodes, --nodes is %d", absolute(o.dir), have, o.nodes),
-			"leave --nodes out, or take another directory with --dir"}
+			"leave --nodes out, or choose another directory with --dir"}
 	}
 	lock, err := vfs.OS.Lock(filepath.Join(o.dir, devLock))
 	if errors.Is(err, vfs.ErrLocked) {
 		return nil, &hinted{fmt.Errorf("directory %s is in use by another 'btrlog dev'", absolute(o.dir)),
-			"use that one, stop it, or take another directory with --dir and another port with --listen"}
+			"use that one, stop it, or choose another directory with --dir and another port with --listen"}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock of directory %s: %w", absolute(o.dir), err)
@@ -178,7 +191,7 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 	return lock, nil
 }
 
-// start starts all nodes at the same time. After an error none is left running.
+// start starts all nodes concurrently. If one fails, start stops the others.
 func (o *devFlags) start(ctx context.Context, base node.Config) ([]*node.Node, []readiness, error) {
 	host, port, err := net.SplitHostPort(o.listen)
 	if err != nil {
@@ -209,14 +222,14 @@ func (o *devFlags) start(ctx context.Context, base node.Config) ([]*node.Node, [
 	wg.Wait()
 	for i, err := range errs {
 		if err != nil {
-			_ = closeAll(nodes) // the first failure is what counts
+			_ = closeAll(nodes) // report the original failure
 			return nil, nil, fmt.Errorf("node n%d: %w", i+1, err)
 		}
 	}
 	return nodes, ready, nil
 }
 
-// closeAll closes the nodes that there are.
+// closeAll closes all non-nil nodes.
 func closeAll(nodes []*node.Node) error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -250,7 +263,8 @@ func (o *devFlags) connection(ready []readiness) devConnection {
 
 func (o *devFlags) print(w io.Writer, ready []readiness) {
 	c := o.connection(ready)
-	fmt.Fprintf(w, "btrlog dev: %s ready in %s; durability %s, file system %s\n", plural(int64(len(ready)), "node"), c.Dir, ready[0].Durability, ready[0].FileSystem)
+	fmt.Fprintf(w, "btrlog dev: %s ready in %s; durability %s, file system %s\n",
+		plural(int64(len(ready)), "node"), c.Dir, ready[0].Durability, ready[0].FileSystem)
 	for _, r := range ready {
 		fmt.Fprintf(w, "  %s at %s, incarnation %s\n", r.Node, r.Address, r.Incarnation)
 	}

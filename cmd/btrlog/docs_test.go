@@ -15,9 +15,12 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write docs/CLI.md and docs/btrlog.1 anew")
 
-// docs/CLI.md and the manual page are what the command tree says. 'go test ./cmd/btrlog -run TestDocs -rewrite' writes them.
+// docs/CLI.md and the manual page are what the command tree says. 'go test ./cmd/btrlog -run
+// TestDocs -rewrite' writes them.
 func TestDocs(t *testing.T) {
-	for path, write := range map[string]func(io.Writer, *cobra.Command){"../../docs/CLI.md": writeDocs, "../../docs/btrlog.1": writeManual} {
+	for path, write := range map[string]func(io.Writer, *cobra.Command){
+		"../../docs/CLI.md": writeDocs, "../../docs/btrlog.1": writeManual,
+	} {
 		var b bytes.Buffer
 		write(&b, newRoot())
 		if *rewrite {
@@ -37,7 +40,8 @@ func TestDocs(t *testing.T) {
 
 func writeDocs(w io.Writer, root *cobra.Command) {
 	fmt.Fprintf(w, "# The command line\n\n")
-	fmt.Fprintf(w, "Generated from the command tree: do not edit, run `go test ./cmd/btrlog -run TestDocs -rewrite`.\n\n")
+	fmt.Fprintf(w, "This page is generated from the help texts. To update it, run `go test ./cmd/btrlog -run "+
+		"TestDocs -rewrite`.\n\n")
 	writeCommand(w, root)
 }
 
@@ -79,7 +83,7 @@ func writeCommand(w io.Writer, cmd *cobra.Command) {
 	writeFlags(w, flagTitle(cmd), cmd.NonInheritedFlags())
 	if cmd.HasAvailableInheritedFlags() {
 		path := cmd.Parent().CommandPath()
-		fmt.Fprintf(w, "And the flags of [all commands of `%s`](#%s).\n\n", path, strings.ReplaceAll(path, " ", "-"))
+		fmt.Fprintf(w, "The [flags of `%s`](#%s) also apply.\n\n", path, strings.ReplaceAll(path, " ", "-"))
 	}
 	if cmd.Name() == "config" {
 		writeKeys(w)
@@ -161,7 +165,8 @@ func flagUsage(f *pflag.Flag) (kind, usage string) {
 	return strings.ToUpper(kind), usage
 }
 
-// Every command can be understood from its help alone: it has a text, an example that runs a command of this program, and no flag without a word.
+// Every command can be understood from its help alone: it has a text, an example that runs a
+// command of this program, and no flag without a word.
 func TestHelp(t *testing.T) {
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {
@@ -190,7 +195,8 @@ func TestHelp(t *testing.T) {
 	}
 	visit(newRoot())
 	var out, errs bytes.Buffer
-	if code := run(t.Context(), []string{"log", "append", "--help"}, strings.NewReader(""), &out, &errs); code != exitOK || errs.Len() > 0 || !strings.Contains(out.String(), "--chunk size") {
+	if code := run(t.Context(), []string{"log", "append", "--help"}, strings.NewReader(""), &out,
+		&errs); code != exitOK || errs.Len() > 0 || !strings.Contains(out.String(), "--chunk size") {
 		t.Errorf("help: code %d, stderr %q, stdout %q", code, errs.String(), out.String())
 	}
 }

@@ -22,7 +22,7 @@ const (
 	exitUsage   = 2
 )
 
-// usageError is a wrong command line: nothing was tried.
+// usageError reports an invalid command line. The command has not done anything yet.
 type usageError struct{ err error }
 
 func (e *usageError) Error() string { return e.err.Error() }
@@ -30,21 +30,22 @@ func (e *usageError) Unwrap() error { return e.err }
 
 func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
 
-// valueError is an argument that the log cannot take, such as an LSN beyond its tail. It ends like
-// the errors of the client that say so.
+// valueError reports an argument that is invalid for this log, such as an LSN beyond its tail. It
+// has the same exit code as btrlog.ErrInvalid.
 type valueError struct{ error }
 
 func (valueError) Is(target error) bool { return target == btrlog.ErrInvalid }
 
-// errHelpShown ends a command that printed its help because it was called without its verb.
+// errHelpShown ends a command that printed its help because no subcommand was given.
 var errHelpShown = errors.New("help was shown")
 
-// exitError ends with a code of its own and prints nothing: everything was said.
+// exitError sets the exit code of a command that has already printed its result.
 type exitError struct{ code int }
 
 func (e *exitError) Error() string { return fmt.Sprintf("exit code %d", e.code) }
 
-// hinted is an error with what to do about it, which replaces the general advice of its kind.
+// hinted attaches specific advice to an error. The hint replaces the default advice for the error's
+// kind.
 type hinted struct {
 	err  error
 	hint string
@@ -78,19 +79,20 @@ func report(stderr io.Writer, cmd *cobra.Command, err error) int {
 	}
 	fmt.Fprintf(stderr, "btrlog: %s\n", line)
 	if errors.Is(err, btrlog.ErrInvalid) {
-		return exitUsage // a name or an option that no cluster would take
+		return exitUsage // an invalid name or option
 	}
 	return exitFailure
 }
 
-// oneLine makes a message one line, without the prefix that the package gives its errors: the program's name is before it.
+// oneLine joins a message into one line. It removes the client's "btrlog: " prefix, because report
+// already prints the program's name.
 func oneLine(s string) string {
 	s = strings.TrimPrefix(s, "btrlog: ")
 	s = strings.ReplaceAll(s, ": btrlog: ", ": ")
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
 }
 
-// message is the text of err, without what the layers below the client repeat of it.
+// message returns the text of err, without the parts that lower layers repeat.
 func message(err error) string {
 	var e *btrlog.Error
 	if !errors.As(err, &e) {
@@ -98,11 +100,11 @@ func message(err error) string {
 	}
 	short := *e
 	short.Err = cause(e.Err, e.Kind)
-	// err may say more around the client's error.
+	// Keep any text that wraps the client's error.
 	return strings.Replace(err.Error(), e.Error(), short.Error(), 1)
 }
 
-// cause leaves out the errors on the way down that only repeat kind.
+// cause unwraps err past the errors that only repeat kind.
 func cause(err, kind error) error {
 	for {
 		var e *btrlog.Error
@@ -120,17 +122,17 @@ func cause(err, kind error) error {
 	}
 }
 
-// plainKinds are the kinds of the metadata's errors that the client's own kind says as well.
+// plainKinds are the metadata error kinds that the client's error kind already expresses.
 var plainKinds = []error{meta.ErrNotFound, meta.ErrExists, meta.ErrInvalid, meta.ErrFenced, meta.ErrUnavailable}
 
-// advice says what to do about an error of the client.
+// advice suggests what the user can do about a client error.
 func advice(err error) string {
 	var h *hinted
 	if errors.As(err, &h) {
 		return h.hint
 	}
 	if errors.Is(err, objstore.ErrDenied) {
-		return "the object store refuses it; check who may write there"
+		return "the object store denied the request; check its permissions"
 	}
 	var e *btrlog.Error
 	if !errors.As(err, &e) {
@@ -140,32 +142,37 @@ func advice(err error) string {
 	case btrlog.ErrExists:
 		return "choose another name"
 	case btrlog.ErrFenced:
-		return "another writer owns the log now; run the command again only if it is meant to take the log back"
+		return "another writer owns the log now; run the command again only if you want to take the log back"
 	case btrlog.ErrUnavailable:
-		silent := errors.Is(err, meta.ErrUnavailable) || errors.Is(err, meta.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
+		silent := errors.Is(err, meta.ErrUnavailable) || errors.Is(err, meta.ErrUnknown) ||
+			errors.Is(err, context.DeadlineExceeded)
 		switch {
 		case len(e.Incompatible) == len(e.Missing) && len(e.Missing) > 0:
-			return "" // what is wrong with each is said; to wait does not help
+			return "" // the error already explains each node, and waiting does not help
 		case len(e.Replaced) > 0:
 			return adviceOnReplaced(e)
-		case strings.Contains(e.Error(), ": no-space: "): // as nodes say it; more of them would fill, too
-			return "'btrlog cluster status' shows whose disk is full and why nothing is archived; run the command again when there is room"
+		case strings.Contains(e.Error(), ": no-space: "): // the nodes' status text; more nodes would fill up too
+			return "'btrlog cluster status' shows whose disk is full and why nothing is archived; " +
+				"run the command again when there is space"
 		case len(e.Missing) > 0:
 			return "start the missing nodes, then run the command again"
 		case silent:
-			return "run the command again when the nodes and the object store answer; 'btrlog cluster status' shows how they are"
+			return "run the command again when the nodes and the object store answer; " +
+				"'btrlog cluster status' shows their state"
 		}
 	case btrlog.ErrDataLoss:
-		if e.Epoch != 0 { // on record
-			return fmt.Sprintf("there is no way to get them; --from %d begins behind them", e.To+1)
+		if e.Epoch != 0 { // an accepted loss
+			return fmt.Sprintf("they cannot be recovered; --from %d starts after them", e.To+1)
 		}
-		return fmt.Sprintf("bring back the nodes that held them, or restore the objects: 'btrlog archive verify --deep %s' shows what is missing or damaged in the archive", e.Log)
+		return fmt.Sprintf("bring back the nodes that held them, or restore the objects: "+
+			"'btrlog archive verify --deep %s' shows what is missing or damaged in the archive", e.Log)
 	}
 	return ""
 }
 
-// adviceOnReplaced is about nodes that run with other disks than the log knows. They need no start, and waiting does not help; how many others
-// must answer before they can be adopted decides what does.
+// adviceOnReplaced gives advice for nodes whose disks were replaced. These nodes already run, so
+// waiting does not help. The log can adopt them only when enough of its original disks are
+// reachable.
 func adviceOnReplaced(e *btrlog.Error) string {
 	var silent, pairs []string
 	for _, n := range e.Missing {
@@ -176,15 +183,17 @@ func adviceOnReplaced(e *btrlog.Error) string {
 	for _, n := range e.Replaced {
 		pairs = append(pairs, "--node "+n+"="+n)
 	}
-	adopt := fmt.Sprintf("'btrlog log replace %s %s' adopts what was replaced", e.Log, strings.Join(pairs, " "))
+	adopt := fmt.Sprintf("'btrlog log replace %s %s' adopts the new disks", e.Log, strings.Join(pairs, " "))
 	if len(silent) > 0 {
 		return "start " + strings.Join(silent, ", ") + "; then " + adopt
 	}
-	return "bring back one of the disks that the log knows of " + strings.Join(e.Replaced, ", ") + "; with enough of them " + adopt +
+	return "bring back one of the original disks of " + strings.Join(e.Replaced, ", ") +
+		"; with enough of them " + adopt +
 		"; if they are lost for good, see 'btrlog log recover --help'"
 }
 
-// noSuchLog says what to do about a log that is not there. Only a command that is there to use a log proposes to make it.
+// noSuchLog gives advice for a log that does not exist. Only commands that read or write a log
+// suggest creating it.
 func noSuchLog(cmd *cobra.Command, err error) string {
 	var e *btrlog.Error
 	if !errors.As(err, &e) || e.Kind != btrlog.ErrNotFound || e.Log == "" || e.From != 0 {
@@ -192,8 +201,8 @@ func noSuchLog(cmd *cobra.Command, err error) string {
 	}
 	switch cmd.Name() {
 	case "append", "cat", "export", "follow", "info":
-		return fmt.Sprintf("'btrlog log list' shows the logs, 'btrlog log create %s' makes it", e.Log)
-	case "delete", "fence", "trim", "replace", "recover", "ls", "verify": // the last two of the archive
+		return fmt.Sprintf("'btrlog log list' shows the logs, 'btrlog log create %s' creates it", e.Log)
+	case "delete", "fence", "trim", "replace", "recover", "ls", "verify": // ls and verify are archive commands
 		return "'btrlog log list' shows the logs"
 	}
 	return ""

@@ -30,14 +30,14 @@ func table(w io.Writer, rows func(w io.Writer)) error {
 	return t.Flush()
 }
 
-// listing prints logs as they come. Lines wait for each other at most listPause, so that the columns
-// of most tables fit all of their rows; later rows widen them.
+// listing streams a table of logs. It buffers rows for about listPause, so that most tables are
+// fully aligned. Later rows may widen the columns.
 type listing struct {
 	out    io.Writer
 	json   bool
 	rows   [][]string
 	widths []int
-	since  time.Time // the oldest row that waits
+	since  time.Time // when buffering began
 }
 
 const (
@@ -72,7 +72,7 @@ func (l *listing) row(cells ...string) {
 	l.rows = append(l.rows, cells)
 }
 
-// flush prints the rows that wait.
+// flush prints the buffered rows.
 func (l *listing) flush() error {
 	var b bytes.Buffer
 	for _, cells := range l.rows {
@@ -113,23 +113,26 @@ func printInfo(w io.Writer, d description) error {
 		row("segment", "%s", humanBytes(d.SegmentBytes))
 		row("window", "%d records", d.Window)
 		row("flush age", "%s", orElse(d.FlushAge > 0, millis(d.FlushAge), "never"))
-		row("retain", "%s, %s", orElse(d.RetainAge > 0, millis(d.RetainAge), "any age"), orElse(d.RetainBytes > 0, humanBytes(d.RetainBytes), "any size"))
+		row("retain", "%s, %s", orElse(d.RetainAge > 0, millis(d.RetainAge), "any age"),
+			orElse(d.RetainBytes > 0, humanBytes(d.RetainBytes), "any size"))
 		printHistory(row, d.History)
 		for i, l := range d.Lost {
-			what := orElse(l.Skipped, "skipped, records may have been acknowledged there", "committed, and nowhere")
-			row(orElse(i == 0, "lost", ""), "%s: %s; accepted at epoch %d, %s", lsnRange(l.From, l.To), what, l.Epoch, stamp(l.At))
+			what := orElse(l.Skipped, "skipped, records may have been acknowledged there",
+				"committed, but no copy was found")
+			row(orElse(i == 0, "lost", ""), "%s: %s; accepted at epoch %d, %s",
+				lsnRange(l.From, l.To), what, l.Epoch, stamp(l.At))
 		}
 		row("created", "%s", stamp(d.Created))
 		row("updated", "%s", stamp(d.Updated))
 	})
 }
 
-// shownReigns is how many reigns of a log are printed; --json has all that the record lists.
-const shownReigns = 20
+// shownEpochs is the number of history entries printed. --json prints all of them.
+const shownEpochs = 20
 
-// printHistory prints the newest reigns, and what is wrong if there are very many.
-func printHistory(row func(key, format string, args ...any), history []reign) {
-	key, shown := "history", history[max(0, len(history)-shownReigns):]
+// printHistory prints the newest epochs, and a warning if the history is very long.
+func printHistory(row func(key, format string, args ...any), history []epochStart) {
+	key, shown := "history", history[max(0, len(history)-shownEpochs):]
 	if n := len(history) - len(shown); n > 0 {
 		row(key, "%s before these", plural(int64(n), "takeover"))
 		key = ""
@@ -143,17 +146,17 @@ func printHistory(row func(key, format string, args ...any), history []reign) {
 	}
 }
 
-// crowded warns of a log whose record lists very many takeovers, or returns nothing.
+// crowded returns a warning if a log's metadata lists very many takeovers, and "" otherwise.
 func crowded(takeovers int) string {
 	if takeovers < protocol.LongHistory {
 		return ""
 	}
-	return fmt.Sprintf("its record lists %d takeovers, because later records are not archived; from %d on no writer "+
-		"can open it until they are",
+	return fmt.Sprintf("its metadata lists %d takeovers, because later records are not archived; at %d, no writer "+
+		"can open it until archiving catches up",
 		takeovers, protocol.RefuseHistory)
 }
 
-// printDisks says whether the nodes still have the disks that the log counts on.
+// printDisks reports whether each node still has the disk recorded in the log's metadata.
 func printDisks(row func(key, format string, args ...any), d description) {
 	key := "disks"
 	for _, m := range d.Nodes {
@@ -164,15 +167,17 @@ func printDisks(row func(key, format string, args ...any), d description) {
 		case *m.Current:
 			continue
 		case *m.Registered == "":
-			row(key, "%s has no record in the cluster that can be read; 'btrlog log replace %s --node %s=OTHER' puts another in its place", m.Name, d.Name, m.Name)
+			row(key, "%s has no readable registration; 'btrlog log replace %s --node %s=OTHER' replaces it",
+				m.Name, d.Name, m.Name)
 		default:
-			row(key, "%s is incarnation %s, the log knows %s; 'btrlog log replace %s --node %s=%s' adopts it", m.Name, *m.Registered, m.Incarnation,
+			row(key, "%s is incarnation %s, the log knows %s; 'btrlog log replace %s --node %s=%s' adopts it",
+				m.Name, *m.Registered, m.Incarnation,
 				d.Name, m.Name, m.Name)
 		}
 		key = ""
 	}
 	if key != "" && len(d.Nodes) > 0 {
-		row(key, "those that the log knows")
+		row(key, "none replaced")
 	}
 }
 
@@ -205,7 +210,7 @@ func plural(n int64, one string) string {
 	return fmt.Sprintf("%d %ss", n, one)
 }
 
-// lsnRange names the LSNs from first to last.
+// lsnRange formats the inclusive range from first to last.
 func lsnRange(first, last btrlog.LSN) string {
 	if first == last {
 		return fmt.Sprintf("LSN %d", first)
@@ -215,7 +220,8 @@ func lsnRange(first, last btrlog.LSN) string {
 
 var byteUnits = []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
 
-// humanBytes writes a size with at most one decimal and a binary unit; an exact multiple has no decimal.
+// humanBytes writes a size with at most one decimal and a binary unit; an exact multiple has no
+// decimal.
 func humanBytes(n int64) string {
 	v, u := float64(n), 0
 	for v >= 1024 && u < len(byteUnits)-1 {
@@ -241,7 +247,7 @@ func (b *byteSize) Set(s string) error {
 	digits := strings.TrimRight(s, "BKMGTPEi")
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 0 {
-		return fmt.Errorf("%q is no size; write for example 4096, 64KiB or 16MiB", s)
+		return fmt.Errorf("%q is not a size; write for example 4096, 64KiB or 16MiB", s)
 	}
 	unit := s[len(digits):]
 	if unit == "" {
@@ -256,10 +262,10 @@ func (b *byteSize) Set(s string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%q has no known unit; known are %s", s, strings.Join(byteUnits, ", "))
+	return fmt.Errorf("%q has no known unit; use one of %s", s, strings.Join(byteUnits, ", "))
 }
 
-// checkHostPort says what is wrong with an address that a user gave.
+// checkHostPort validates a host:port address given by the user.
 func checkHostPort(s string) error {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
@@ -268,7 +274,7 @@ func checkHostPort(s string) error {
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fmt.Errorf("address %q has no port number from 0 to 65535", s)
 	}
-	_ = host // an empty one means every address, where one listens
+	_ = host // an empty host means listening on all addresses
 	return nil
 }
 

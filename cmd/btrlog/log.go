@@ -17,14 +17,15 @@ func logCommand() *cobra.Command {
 		Short: "Create, list, read and write logs",
 		Long: `Create, list, read and write the logs of a cluster.
 
-Without --store and --nodes the commands speak to the node at ` + defaultListen + `, which is where 'btrlog dev' listens.`,
+Without --store or --nodes, these commands connect to ` + defaultListen + `,
+where 'btrlog dev' listens.`,
 	}
 	group(cmd)
 	var c connection
 	c.flags(cmd)
 	grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c))
 	grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
-	grouped(cmd, "Who writes a log, and where it is", logFence(&c), logReplace(&c), logRecover(&c))
+	grouped(cmd, "Ownership and placement", logFence(&c), logReplace(&c), logRecover(&c))
 	return cmd
 }
 
@@ -36,25 +37,31 @@ func logCreate(c *connection) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a log",
-		Long: `Create a log. Its name has 1 to 128 letters, digits, '.', '_' and '-', and begins and ends with a letter or digit.
+		Long: `Create a log. A name consists of 1 to 128 letters, digits, '.', '_' and '-'. It must begin
+and end with a letter or digit.
 
-What is not given takes its default: three nodes, of which two must have a record on disk before it is committed.`,
+By default, a log has three nodes, and a record is committed once two have it on disk.`,
 		Example: `  btrlog log create orders
   btrlog log create --n 5 --qw 3 --segment 64MiB --retain-age 168h audit`,
 		Args: oneArg("the log's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f := cmd.Flags()
-	f.IntVar(&o.Replicas, "n", 0, "nodes that hold the log (default 3)")
-	f.IntVar(&o.WriteQuorum, "qw", 0, "nodes that must have a record before it is committed (default 2 of 3; else the majority)")
-	f.IntVar(&o.Zones, "zones", 0, "zones that the nodes must span at least (default: as many as there are, without insisting)")
-	f.StringSliceVar(&o.Nodes, "on", nil, "names of the nodes to take, instead of leaving the choice")
+	f.IntVar(&o.Replicas, "n", 0, "number of nodes that store the log (default 3)")
+	f.IntVar(&o.WriteQuorum, "qw", 0,
+		"write quorum: nodes that must store a record before it is committed (default: a majority)")
+	f.IntVar(&o.Zones, "zones", 0, "minimum number of zones that the nodes must span (default: as many as possible)")
+	f.StringSliceVar(&o.Nodes, "on", nil, "names of the nodes to use (default: automatic placement)")
 	f.Var(&segment, "segment", "size at which a segment is cut and archived, such as 16MiB (default 16MiB)")
-	f.IntVar(&o.Window, "window", 0, "records that may be given out and not committed (default 1024)")
+	f.IntVar(&o.Window, "window", 0, "maximum number of uncommitted records (default 1024)")
 	f.StringVar(&durability, "durability", string(btrlog.Disk),
-		"when a node acknowledges: disk, or memory (a loss of power may then take the last ten seconds)")
-	f.DurationVar(&o.FlushAge, "flush-age", 0, "age at which a segment is archived although it is not full; negative is never (default 5m)")
-	f.DurationVar(&o.RetainAge, "retain-age", 0, "trim what was archived longer ago than this, such as 168h, in whole segments, every ten minutes (default: keep everything)")
-	f.Var(&retain, "retain", "trim the oldest records beyond so many archived bytes, such as 100GiB, in whole segments, every ten minutes (default: keep everything)")
+		"where a record must be before a node acknowledges it: disk, or memory (a power failure may lose the last "+
+			"ten seconds)")
+	f.DurationVar(&o.FlushAge, "flush-age", 0,
+		"age at which a partial segment is archived; negative means never (default 5m)")
+	f.DurationVar(&o.RetainAge, "retain-age", 0, "keep archived records for this long, such as 168h; "+
+		"whole segments are trimmed every ten minutes (default: keep everything)")
+	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; the oldest segments are trimmed every "+
+		"ten minutes (default: keep everything)")
 	jsonFlag(cmd, &asJSON, "the new log as one JSON object, as 'log info' prints it")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		o.SegmentBytes, o.RetainBytes, o.Durability = int64(segment), int64(retain), btrlog.Durability(durability)
@@ -66,11 +73,12 @@ What is not given takes its default: three nodes, of which two must have a recor
 			return printJSON(cmd.OutOrStdout(), describe(info))
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "created log %s, id %v: %s, %d must have a record, durability %s\n%s\n",
-			info.Name, info.ID, plural(int64(info.Options.Replicas), "node"), info.Options.WriteQuorum, info.Options.Durability, survives(info.Options))
+			info.Name, info.ID, plural(int64(info.Options.Replicas), "node"), info.Options.WriteQuorum,
+			info.Options.Durability, survives(info.Options))
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if twice := repeated(o.Nodes); twice != "" { // before anything is tried
+		if twice := repeated(o.Nodes); twice != "" { // validate before connecting
 			return usagef("--on names %s twice; a log has each node once", twice)
 		}
 		return run(cmd, args)
@@ -78,13 +86,14 @@ What is not given takes its default: three nodes, of which two must have a recor
 	return cmd
 }
 
-// survives says what the quorum of a log is worth: up to Qw - 1 disks may be lost at once, and N - Qw nodes may be down.
+// survives describes the failures that a log tolerates. Its data survives the loss of Qw - 1 disks
+// at once, and appends continue with N - Qw nodes down.
 func survives(o btrlog.LogOptions) string {
 	quorum := fmt.Sprintf("%d of %d: ", o.WriteQuorum, o.Replicas)
 	kept := fmt.Sprintf("keeps all acknowledged records when %s is lost", plural(int64(o.WriteQuorum-1), "disk"))
 	switch {
 	case o.Durability == btrlog.Memory:
-		kept = "a node that loses power may take acknowledged records of the last ten seconds with it"
+		kept = "a power failure may lose the last ten seconds of acknowledged records"
 	case o.WriteQuorum == 1:
 		kept = "one lost disk may lose acknowledged records"
 	case o.WriteQuorum > 2:
@@ -92,11 +101,11 @@ func survives(o btrlog.LogOptions) string {
 	}
 	switch down := o.Replicas - o.WriteQuorum; down {
 	case 0:
-		return quorum + kept + "; takes none while a node is down"
+		return quorum + kept + "; rejects appends while a node is down"
 	case 1:
-		return quorum + kept + "; takes more while 1 node is down"
+		return quorum + kept + "; accepts appends while 1 node is down"
 	default:
-		return quorum + kept + fmt.Sprintf("; takes more while %d nodes are down", down)
+		return quorum + kept + fmt.Sprintf("; accepts appends while %d nodes are down", down)
 	}
 }
 
@@ -123,9 +132,9 @@ func logList(c *connection) *cobra.Command {
 		Args: noArgs,
 	}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "only logs whose name begins with this")
-	jsonFlag(cmd, &asJSON, "one JSON object per log and line, as 'log info' prints it")
+	jsonFlag(cmd, &asJSON, "one line of JSON per log, in the format of 'log info'")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-		// One that cannot be read does not hide the others.
+		// A log with unreadable metadata does not stop the listing.
 		list := listing{out: cmd.OutOrStdout(), json: asJSON}
 		var failed error
 		for info, err := range client.Logs(ctx, prefix) {
@@ -147,14 +156,14 @@ func logInfo(c *connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "info NAME",
-		Short: "Show one log: its nodes, its tail, its history and options",
-		Long: `Show one log: its nodes, its tail, its history and options.
+		Short: "Show a log's nodes, tail, history and options",
+		Long: `Show a log's nodes, tail, history and options.
 
-The tail is asked of the log's nodes and does not disturb the writer. When too few nodes answer, the rest is shown all the same, and
-the tail is given as unknown with the reason; the exit code is then 1.
+The command asks the log's nodes for the tail, which does not disturb the writer. If too
+few nodes reply, it shows the tail as unknown, prints the reason, and exits with code 1.
 
-A node whose disk was replaced is another incarnation than the one that the log knows, and does not count for it until the log adopts it
-('btrlog log replace').`,
+A node with a replaced disk has a new incarnation. It does not count toward a quorum until
+the log adopts it with 'btrlog log replace'.`,
 		Example: `  btrlog log info orders
   btrlog log info --json orders | jq .tail`,
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
@@ -192,15 +201,18 @@ func tailOf(ctx context.Context, client *btrlog.Client, name string) (btrlog.LSN
 	return r.Tail(ctx)
 }
 
-// completeName completes the name of an existing log. It must be quick, and where there is no cluster there is no completion.
-func (c *connection) completeName(cmd *cobra.Command, args []string, begin string) ([]string, cobra.ShellCompDirective) {
+// completeName completes the name of an existing log. It gives up quickly if the cluster is
+// unreachable.
+func (c *connection) completeName(
+	cmd *cobra.Command, args []string, begin string,
+) ([]string, cobra.ShellCompDirective) {
 	const none = cobra.ShellCompDirectiveNoFileComp
 	if len(args) > 0 {
 		return nil, none
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
 	defer cancel()
-	if settle(cmd) != nil { // completion runs without what runs before a command
+	if applySettings(cmd) != nil { // cobra skips the pre-run hook during completion
 		return nil, none
 	}
 	client, err := c.connect(ctx, cmd)
@@ -221,31 +233,32 @@ func jsonFlag(cmd *cobra.Command, p *bool, what string) {
 	cmd.Flags().BoolVar(p, "json", false, "print "+what)
 }
 
-// description is a log as --json prints it. Keys with a unit have it last in their names.
+// description is the JSON form of a log. A key ends with its unit, if it has one.
 type description struct {
 	Name       string      `json:"name"`
 	ID         string      `json:"id"`
 	Epoch      uint64      `json:"epoch"`
 	Opener     string      `json:"opener,omitempty"`
-	Tail       *btrlog.LSN `json:"tail,omitempty"` // absent where nobody asked or too few nodes answered
+	Tail       *btrlog.LSN `json:"tail,omitempty"` // omitted if not requested or too few nodes replied
 	TrimBefore btrlog.LSN  `json:"trim_before"`
 	Nodes      []member    `json:"nodes"`
 	optionKeys
-	FlushAge  int64   `json:"flush_age_ms"` // -1: never
-	RetainAge int64   `json:"retain_age_ms"`
-	History   []reign `json:"history"`
-	// Lost is what the owner of the log gave up and what is not trimmed since.
+	FlushAge  int64        `json:"flush_age_ms"` // -1: never
+	RetainAge int64        `json:"retain_age_ms"`
+	History   []epochStart `json:"history"`
+	// Lost lists the untrimmed ranges whose loss the log's owner has accepted.
 	Lost    []lostFields `json:"lost"`
 	Created time.Time    `json:"created"`
 	Updated time.Time    `json:"updated"`
 }
 
-// optionKeys are btrlog.LogOptions with the keys of --json. The compiler asks for each new option.
+// optionKeys is btrlog.LogOptions with JSON keys. The conversion in describe stops compiling if an
+// option is missing here.
 type optionKeys struct {
 	Replicas     int               `json:"n"`
 	WriteQuorum  int               `json:"qw"`
 	Zones        int               `json:"zones"`
-	Nodes        []string          `json:"-"` // the description has them, and the ages in milliseconds
+	Nodes        []string          `json:"-"` // description prints the nodes and the ages itself
 	SegmentBytes int64             `json:"segment_bytes"`
 	Window       int               `json:"window_lsns"`
 	Durability   btrlog.Durability `json:"durability"`
@@ -258,13 +271,14 @@ type member struct {
 	Name        string `json:"name"`
 	Incarnation string `json:"incarnation"`
 	Zone        string `json:"zone,omitempty"`
-	// Registered is the incarnation under which the node is registered now, and Current says whether it is the one that the log knows;
-	// both are absent where nobody asked. Registered is empty for a node without a record that can be read.
+	// Registered is the node's currently registered incarnation, or "" if its registration is
+	// unreadable. Current reports whether that incarnation matches the log's metadata. Both are nil
+	// until compare runs.
 	Registered *string `json:"registered_incarnation,omitempty"`
 	Current    *bool   `json:"current,omitempty"`
 }
 
-// compare notes for each node of the log whether it still is the one that the log knows.
+// compare checks each node's incarnation in the log's metadata against its current registration.
 func (d *description) compare(registered []btrlog.NodeInfo) {
 	for i := range d.Nodes {
 		m := &d.Nodes[i]
@@ -281,7 +295,7 @@ func (d *description) compare(registered []btrlog.NodeInfo) {
 
 func incarnation(i uint64) string { return fmt.Sprintf("%016x", i) }
 
-type reign struct {
+type epochStart struct {
 	Epoch btrlog.Epoch `json:"epoch"`
 	Start btrlog.LSN   `json:"start"`
 }
@@ -296,14 +310,26 @@ func membersOf(nodes []btrlog.NodeInfo) []member {
 
 func describe(i btrlog.LogInfo) description {
 	o := i.Options
-	d := description{Name: i.Name, ID: i.ID.String(), Epoch: uint64(i.Epoch), Opener: i.Opener, TrimBefore: i.TrimBefore,
-		Nodes: membersOf(i.Nodes), optionKeys: optionKeys(o), FlushAge: o.FlushAge.Milliseconds(),
-		RetainAge: o.RetainAge.Milliseconds(), History: []reign{}, Lost: lostOf(i.Lost), Created: i.Created, Updated: i.Updated}
+	d := description{
+		Name:       i.Name,
+		ID:         i.ID.String(),
+		Epoch:      uint64(i.Epoch),
+		Opener:     i.Opener,
+		TrimBefore: i.TrimBefore,
+		Nodes:      membersOf(i.Nodes),
+		optionKeys: optionKeys(o),
+		FlushAge:   o.FlushAge.Milliseconds(),
+		RetainAge:  o.RetainAge.Milliseconds(),
+		History:    []epochStart{},
+		Lost:       lostOf(i.Lost),
+		Created:    i.Created,
+		Updated:    i.Updated,
+	}
 	if o.FlushAge < 0 {
 		d.FlushAge = -1
 	}
 	for _, h := range i.History {
-		d.History = append(d.History, reign{h.Epoch, h.Start})
+		d.History = append(d.History, epochStart{h.Epoch, h.Start})
 	}
 	return d
 }

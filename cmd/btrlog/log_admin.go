@@ -16,15 +16,17 @@ func logDelete(c *connection) *cobra.Command {
 	var sure bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
-		Short: "Delete a log and all its records, for ever",
-		Long: `Delete a log and all its records, for ever. Its writer, if there is one, is fenced first, so that nothing is acknowledged any more. The name
-is free afterwards; a log that is created under it is another log. The nodes delete its archived objects in the background.
+		Short: "Permanently delete a log and all its records",
+		Long: `Permanently delete a log and all its records. The command first fences the log's writer,
+so no further appends are acknowledged. The nodes delete the archived objects in the
+background. You can then reuse the name for a new, unrelated log.
 
-There is no way back, so the command asks for --yes. When it fails, the log is still there, and its writer may be fenced already: repeat it.`,
+Deletion cannot be undone, so the command requires --yes. If it fails, the log still
+exists, but its writer may already be fenced. Run the command again.`,
 		Example: "  btrlog log delete --yes orders",
 		Args:    oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
-	cmd.Flags().BoolVar(&sure, "yes", false, "delete it; without this nothing is done")
+	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		if err := client.Delete(ctx, args[0]); err != nil {
 			return err
@@ -34,7 +36,8 @@ There is no way back, so the command asks for --yes. When it fails, the log is s
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !sure {
-			return usagef("log %q was not deleted: its records would be gone for ever; if that is meant, repeat the command with --yes", args[0])
+			return usagef("log %q was not deleted: this cannot be undone; to confirm, repeat the command with --yes",
+				args[0])
 		}
 		return run(cmd, args)
 	}
@@ -45,13 +48,14 @@ func logTrim(c *connection) *cobra.Command {
 	var before uint64
 	cmd := &cobra.Command{
 		Use:   "trim NAME",
-		Short: "Remove the oldest records of a log, for ever",
-		Long: `Remove the records of a log below an LSN, for ever. The writer is not disturbed. Nothing that is not committed can be trimmed; the records'
-space on the nodes comes back, and archived objects that end below it are deleted in the background.`,
+		Short: "Permanently remove the oldest records of a log",
+		Long: `Permanently remove all records below an LSN. Only committed records can be trimmed.
+Trimming does not disturb the writer. In the background, the nodes free the disk space and
+delete the archived objects that end below that LSN.`,
 		Example: "  btrlog log trim --before 1000 orders    # LSN 1000 is the first one left",
 		Args:    oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
-	cmd.Flags().Uint64Var(&before, "before", 0, "LSN of the first record that stays; required")
+	cmd.Flags().Uint64Var(&before, "before", 0, "LSN of the first record to keep; required")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		if err := client.Trim(ctx, args[0], btrlog.LSN(before)); err != nil {
 			return err
@@ -84,23 +88,26 @@ func logSet(c *connection) *cobra.Command {
 	var retainAge, flushAge time.Duration
 	cmd := &cobra.Command{
 		Use:   "set NAME",
-		Short: "Change what a log retains, and its flush age",
-		Long: `Change what a log retains, and its flush age; what is not given stays. The other options of a log are those of its creation;
-'btrlog log replace' moves it to other nodes.
+		Short: "Change a log's retention and flush age",
+		Long: `Change a log's retention and flush age. Options that you omit keep their values. The other
+options are set when the log is created. To move a log to other nodes, use 'btrlog log
+replace'.
 
-The change takes effect without a restart, and the writer goes on. Every ten minutes one of the log's nodes reads the new options,
-each in its turn: all three nodes of a log have them after half an hour. A writer that still cuts segments at the old flush age
-reads the new one after ten minutes.
+The change needs no restart and does not interrupt the writer. The log's nodes take turns
+reading the options, one node every ten minutes. With three nodes, all have the new
+options after half an hour. A writer that still cuts segments at the old flush age picks
+up the new value after ten minutes.
 
-Retention trims: what it removes is gone for ever. The nodes trim whole segments that are archived.`,
+Retention removes records permanently. The nodes trim only whole, archived segments.`,
 		Example: `  btrlog log set --retain 100GiB orders
-  btrlog log set --retain-age 168h --retain 0 orders    # a week, whatever it takes`,
+  btrlog log set --retain-age 168h --retain 0 orders    # keep a week, regardless of size`,
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
 	f := cmd.Flags()
-	f.Var(&retain, "retain", "trim the oldest records beyond so many archived bytes, such as 100GiB; 0 is any size")
-	f.DurationVar(&retainAge, "retain-age", 0, "trim what was archived longer ago than this, such as 168h; 0 is any age")
-	f.DurationVar(&flushAge, "flush-age", 0, "age at which a segment is archived although it is not full, such as 5m; negative is never")
+	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; 0 means no limit")
+	f.DurationVar(&retainAge, "retain-age", 0, "keep archived records for this long, such as 168h; 0 means no limit")
+	f.DurationVar(&flushAge, "flush-age", 0,
+		"age at which a partial segment is archived, such as 5m; negative means never")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		var u btrlog.LogUpdate
 		if f.Changed("retain") {
@@ -121,17 +128,18 @@ Retention trims: what it removes is gone for ever. The nodes trim whole segments
 			flush = o.FlushAge.String()
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s retains %s, %s; flush age %s\n", info.Name,
-			orElse(o.RetainAge > 0, o.RetainAge.String(), "any age"), orElse(o.RetainBytes > 0, humanBytes(o.RetainBytes), "any size"), flush)
+			orElse(o.RetainAge > 0, o.RetainAge.String(), "any age"),
+			orElse(o.RetainBytes > 0, humanBytes(o.RetainBytes), "any size"), flush)
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case !f.Changed("retain") && !f.Changed("retain-age") && !f.Changed("flush-age"):
-			return usagef("nothing to change is given: --retain, --retain-age or --flush-age")
+			return usagef("nothing to change; give --retain, --retain-age or --flush-age")
 		case f.Changed("flush-age") && flushAge == 0:
-			return usagef("--flush-age is 0; a negative one is never, and the default is 5m")
+			return usagef("--flush-age is 0; use a negative value for never, or 5m for the default")
 		case retainAge < 0:
-			return usagef("--retain-age is %v; 0 is any age", retainAge)
+			return usagef("--retain-age is %v; use 0 for no limit", retainAge)
 		}
 		return run(cmd, args)
 	}
@@ -143,18 +151,21 @@ func logReplace(c *connection) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replace NAME",
 		Short: "Move a log to other nodes, or adopt a replaced disk",
-		Long: `Exchange nodes of a log: what is committed and not archived is copied to the new ones, and the log names them from then on. A node whose disk
-was replaced is given for itself, n3=n3: under its name is another incarnation now, which does not count for the log before it is adopted.
+		Long: `Replace nodes of a log. The command copies the committed, unarchived records to the new
+nodes and updates the log's metadata. To adopt a node whose disk was replaced, name it on
+both sides, as in n3=n3. Until then, that node does not count toward a quorum.
 
-The command opens the log for writing: the writer that had it before, if any, is fenced and loses it. Enough of the old nodes must answer
-(N − Qw + 1 that still have their disks); otherwise nothing changes but that the writer may be fenced, and the command can be repeated.
-A program that must not lose its log moves it itself, with the writer's Reopen.`,
+The command opens the log for writing, which fences the current writer. To move a log
+without losing its writer, call Writer.Reopen in the writing program instead.
+
+At least N − Qw + 1 of the old nodes must reply and still have their disks. Otherwise the
+log stays on its old nodes, but its writer may be fenced. The command is safe to repeat.`,
 		Example: `  btrlog log replace --node n3=n4 orders
   btrlog log replace --node n3=n3 orders    # n3 has a new disk
-  btrlog nodes                              # which nodes there are`,
+  btrlog nodes                              # list the available nodes`,
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
-	cmd.Flags().StringSliceVar(&pairs, "node", nil, "OLD=NEW: the node NEW takes the place of OLD; may be given several times; required")
+	cmd.Flags().StringSliceVar(&pairs, "node", nil, "OLD=NEW: replace node OLD with node NEW; repeatable; required")
 	var swap map[string]string
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		info, err := client.Info(ctx, args[0])
@@ -162,22 +173,27 @@ A program that must not lose its log moves it itself, with the writer's Reopen.`
 			return err
 		}
 		if len(info.Nodes) == 0 {
-			return &hinted{fmt.Errorf("log %q was never opened, so it has no nodes to replace", args[0]), "its first writer takes nodes that are there"}
+			return &hinted{
+				fmt.Errorf("log %q was never opened, so it has no nodes to replace", args[0]),
+				"its first writer will choose from the available nodes",
+			}
 		}
 		w, err := client.OpenWriter(ctx, args[0], btrlog.WriterOptions{Replace: swap})
 		if err != nil {
 			return err
 		}
-		// The nodes are on record since the open. Close hands the log over in order; if it cannot, the next open finds out by itself.
+		// The open has already recorded the new nodes. A failed Close loses nothing, because the
+		// next open recovers the tail.
 		closing, done := context.WithTimeout(context.Background(), c.timeout)
 		_ = w.Close(closing)
 		done()
 		now := w.Info()
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is on %s since epoch %d\n", now.Log, memberNames(membersOf(now.Nodes), ", "), now.Epoch)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is on %s since epoch %d\n",
+			now.Log, memberNames(membersOf(now.Nodes), ", "), now.Epoch)
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if swap, err = swapOf(pairs); err != nil { // before anything is tried
+		if swap, err = swapOf(pairs); err != nil { // validate before connecting
 			return &usageError{err}
 		}
 		return run(cmd, args)
@@ -185,7 +201,7 @@ A program that must not lose its log moves it itself, with the writer's Reopen.`
 	return cmd
 }
 
-// swapOf reads pairs OLD=NEW.
+// swapOf parses OLD=NEW pairs.
 func swapOf(pairs []string) (map[string]string, error) {
 	if len(pairs) == 0 {
 		return nil, errors.New("--node is missing: OLD=NEW, for example n3=n4, or n3=n3 for a replaced disk")
@@ -226,16 +242,18 @@ func nodesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "nodes",
 		Short: "List the nodes of a cluster, by name",
-		Long: `List the log nodes that are registered in a cluster, by name: their zone, address, state and incarnation, which changes when a node's disk is
-replaced. It is what the cluster's store says; whether a node answers is not asked.
+		Long: `List the registered nodes of a cluster, sorted by name. The list shows each node's zone,
+address, state and incarnation. The incarnation changes when a node's disk is replaced.
+The command reads only the metadata and does not check whether the nodes are running.
 
-Without --store and --nodes the command speaks to the node at ` + defaultListen + `, which is where 'btrlog dev' listens.`,
+Without --store or --nodes, the command connects to ` + defaultListen + `,
+where 'btrlog dev' listens.`,
 		Example: `  btrlog nodes
   btrlog nodes --json | jq -r 'select(.state == "active") | .udp'`,
 		Args: noArgs,
 	}
 	c.flags(cmd)
-	jsonFlag(cmd, &asJSON, "one JSON object per node and line")
+	jsonFlag(cmd, &asJSON, "one line of JSON per node")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		nodes, err := client.Nodes(ctx)
 		if err != nil {
@@ -244,7 +262,9 @@ Without --store and --nodes the command speaks to the node at ` + defaultListen 
 		out := cmd.OutOrStdout()
 		if asJSON {
 			for _, n := range nodes {
-				if err := printJSON(out, nodeJSON{n.Name, n.Zone, n.UDP, n.HTTP, n.Shards, n.State, incarnation(n.Incarnation)}); err != nil {
+				if err := printJSON(out, nodeJSON{
+					n.Name, n.Zone, n.UDP, n.HTTP, n.Shards, n.State, incarnation(n.Incarnation),
+				}); err != nil {
 					return err
 				}
 			}
@@ -252,7 +272,8 @@ Without --store and --nodes the command speaks to the node at ` + defaultListen 
 		}
 		rows := [][]string{{"NAME", "ZONE", "ADDRESS", "STATE", "SHARDS", "INCARNATION"}}
 		for _, n := range nodes {
-			rows = append(rows, []string{n.Name, orDash(n.Zone), n.UDP, n.State, fmt.Sprint(n.Shards), incarnation(n.Incarnation)})
+			rows = append(rows,
+				[]string{n.Name, orDash(n.Zone), n.UDP, n.State, fmt.Sprint(n.Shards), incarnation(n.Incarnation)})
 		}
 		return printRows(out, rows)
 	})

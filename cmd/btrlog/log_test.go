@@ -46,7 +46,8 @@ func TestLengthPrefixedRoundTrip(t *testing.T) {
 	if got := good(t, "", onShared(t, "cat", name)...); got != raw.String() {
 		t.Errorf("cat gives %d bytes, not the %d of the records", len(got), raw.Len())
 	}
-	if got := good(t, "", onShared(t, "cat", "--from", "3", "--to", "11", name)...); got != string(bytes.Join(records[2:11], nil)) {
+	if got := good(t,
+		"", onShared(t, "cat", "--from", "3", "--to", "11", name)...); got != string(bytes.Join(records[2:11], nil)) {
 		t.Errorf("cat of LSN 3 to 11 gives %d other bytes", len(got))
 	}
 	dec := json.NewDecoder(strings.NewReader(good(t, "", onShared(t, "cat", "--json", name)...)))
@@ -76,7 +77,8 @@ func TestLinesRoundTrip(t *testing.T) {
 	if got := good(t, "", onShared(t, "cat", name)...); got != "" {
 		t.Errorf("an empty log prints %q", got)
 	}
-	if got := good(t, "one\n\nthree\r\nlast \x00\xff", onShared(t, "append", name)...); got != "appended 4 records, LSN 1..4, committed\n" {
+	if got := good(t, "one\n\nthree\r\nlast \x00\xff", onShared(t, "append", name)...); got != "appended 4 records, "+
+		"LSN 1..4, committed\n" {
 		t.Errorf("append says %q", got)
 	}
 	if got := good(t, "\n", onShared(t, "append", name)...); got != "appended 1 record, LSN 5, committed\n" {
@@ -88,7 +90,8 @@ func TestLinesRoundTrip(t *testing.T) {
 	if got := good(t, "", onShared(t, "cat", name)...); got != "onethree\rlast \x00\xff" {
 		t.Errorf("cat gives %q", got)
 	}
-	if got := good(t, "", onShared(t, "cat", "--lines", "--from", "4", "--to", "4", name)...); got != "last \x00\xff\n" {
+	if got := good(t,
+		"", onShared(t, "cat", "--lines", "--from", "4", "--to", "4", name)...); got != "last \x00\xff\n" {
 		t.Errorf("cat of one record gives %q", got)
 	}
 }
@@ -119,7 +122,8 @@ func TestChunksRoundTrip(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
 		t.Fatalf("%q: %v", out, err)
 	}
-	if got.Log != name || got.Epoch != 1 || got.Records != 17 || got.First != 1 || got.Last != 17 || got.Bytes != len(in) || !got.Committed || got.CommittedTo != 17 {
+	if got.Log != name || got.Epoch != 1 || got.Records != 17 || got.First != 1 || got.Last != 17 ||
+		got.Bytes != len(in) || !got.Committed || got.CommittedTo != 17 {
 		t.Errorf("append --json says %q", out)
 	}
 	if got := good(t, "", onShared(t, "cat", name)...); got != in {
@@ -130,7 +134,8 @@ func TestChunksRoundTrip(t *testing.T) {
 	}
 }
 
-// A record of the largest size goes in; one byte more is refused, and what came before it is committed.
+// A record of the largest size goes in; one byte more is refused, and what came before it is
+// committed.
 func TestLargestRecord(t *testing.T) {
 	name := newLog(t)
 	largest := strings.Repeat("x", btrlog.MaxRecordBytes)
@@ -141,7 +146,8 @@ func TestLargestRecord(t *testing.T) {
 		t.Errorf("a failed append prints %q", clip(res.out))
 	}
 	huge := "\xff\xff\xff\xff"
-	bad(t, run(t, huge, onShared(t, "append", "--length-prefixed", name)...), 1, "record 1 of the input", "4294967295 bytes", "nothing was appended")
+	bad(t, run(t, huge, onShared(t, "append", "--length-prefixed", name)...), 1, "record 1 of the input",
+		"4294967295 bytes", "nothing was appended")
 	if got := good(t, "", onShared(t, "cat", name)...); got != largest+"fits" {
 		t.Errorf("the log holds %d bytes, want %d", len(got), len(largest)+4)
 	}
@@ -151,7 +157,8 @@ func TestCutInput(t *testing.T) {
 	name := newLog(t)
 	whole := "\x00\x00\x00\x02ok"
 	bad(t, run(t, whole+"\x00\x00", onShared(t, "append", "--length-prefixed", name)...), 1,
-		"record 2 of the input: the input ends within the length of a record; committed: LSN 1; nothing else was appended")
+		"record 2 of the input: the input ends within the length of a record; committed: LSN 1; "+
+			"nothing else was appended")
 	bad(t, run(t, whole+"\x00\x00\x00\x09abc", onShared(t, "append", "--length-prefixed", name)...), 1,
 		"record 2 of the input: the input ends after 3 of its 9 bytes; committed: LSN 2; nothing else was appended")
 	res := run(t, whole+"\x00", onShared(t, "append", "--length-prefixed", "--json", name)...)
@@ -163,16 +170,22 @@ func TestCutInput(t *testing.T) {
 
 func TestInfoAndList(t *testing.T) {
 	name := "info-" + newLog(t)
-	good(t, "", onShared(t, "create", "--n", "1", "--segment", "1MiB", "--window", "64", "--flush-age", "-1s", "--retain-age", "48h", "--retain", "1GiB", name)...)
+	good(t, "", onShared(t, "create", "--n", "1", "--segment", "1MiB", "--window", "64",
+		"--flush-age", "-1s", "--retain-age", "48h", "--retain", "1GiB", name)...)
 	deleteAfter(t, name)
-	if got := good(t, "", onShared(t, "info", name)...); !strings.Contains(got, "epoch       0: never opened\n") || !strings.Contains(got, "tail        0\n") {
+	if got := good(t, "", onShared(t, "info", name)...); !strings.Contains(got, "epoch       0: never opened\n") ||
+		!strings.Contains(got, "tail        0\n") {
 		t.Errorf("info of a new log:\n%s", got)
 	}
 	good(t, "a\nb\n", onShared(t, "append", name)...)
 	good(t, "c\n", onShared(t, "append", name)...)
 	text := good(t, "", onShared(t, "info", name)...)
-	for _, want := range []string{"log         " + name + "\n", "epoch       2, opened by ", "tail        3\n", "trimmed     nothing\n", "quorum      1 of 1\n", "durability  disk\n",
-		"segment     1 MiB\n", "window      64 records\n", "flush age   never\n", "retain      48h0m0s, 1 GiB\n", "history     epoch 1 from LSN 1\n            epoch 2 from LSN 3\n"} {
+	for _, want := range []string{
+		"log         " + name + "\n", "epoch       2, opened by ", "tail        3\n", "trimmed     nothing\n",
+		"quorum      1 of 1\n", "durability  disk\n",
+		"segment     1 MiB\n", "window      64 records\n", "flush age   never\n", "retain      48h0m0s, 1 GiB\n",
+		"history     epoch 1 from LSN 1\n            epoch 2 from LSN 3\n",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("info lacks %q:\n%s", want, text)
 		}
@@ -194,8 +207,10 @@ func TestInfoAndList(t *testing.T) {
 	if err := json.Unmarshal([]byte(good(t, "", onShared(t, "info", "--json", name)...)), &d); err != nil {
 		t.Fatal(err)
 	}
-	if d.Name != name || len(d.ID) != 16 || d.Epoch != 2 || d.Tail == nil || *d.Tail != 3 || d.TrimBefore != 1 || d.N != 1 || d.Qw != 1 || len(d.Nodes) != 1 ||
-		d.Segment != 1<<20 || d.Window != 64 || d.FlushAge >= 0 || d.RetainAge != 48*3600*1000 || len(d.History) != 2 || d.History[1].Start != 3 || d.Created.IsZero() {
+	if d.Name != name || len(d.ID) != 16 || d.Epoch != 2 || d.Tail == nil || *d.Tail != 3 || d.TrimBefore != 1 ||
+		d.N != 1 || d.Qw != 1 || len(d.Nodes) != 1 ||
+		d.Segment != 1<<20 || d.Window != 64 || d.FlushAge >= 0 || d.RetainAge != 48*3600*1000 || len(d.History) != 2 ||
+		d.History[1].Start != 3 || d.Created.IsZero() {
 		t.Errorf("info --json: %+v", d)
 	}
 
@@ -252,18 +267,21 @@ func TestSlowProducer(t *testing.T) {
 	}
 }
 
-// What is committed in a log of memory durability is not on disk, and the command does not say less.
+// What is committed in a log of memory durability is not on disk, and the command does not say
+// less.
 func TestMemoryDurability(t *testing.T) {
 	name := "memory-" + t.Name()
 	if got := good(t, "", onShared(t, "create", "--durability", "memory", name)...); !strings.HasSuffix(got,
-		"durability memory\n2 of 3: a node that loses power may take acknowledged records of the last ten seconds with it; takes more while 1 node is down\n") {
+		"durability memory\n2 of 3: a power failure may lose the last ten seconds of acknowledged records; "+
+			"accepts appends while 1 node is down\n") {
 		t.Errorf("create says %q", got)
 	}
 	deleteAfter(t, name)
 	if got := good(t, "a\n", onShared(t, "append", name)...); got != "appended 1 record, LSN 1, committed in memory\n" {
 		t.Errorf("append says %q", got)
 	}
-	if got := good(t, "b\n", onShared(t, "append", "--json", name)...); !strings.Contains(got, `"durability":"memory"`) {
+	if got := good(t, "b\n", onShared(t, "append", "--json", name)...); !strings.Contains(got,
+		`"durability":"memory"`) {
 		t.Errorf("append --json says %q", got)
 	}
 	bad(t, run(t, "\x00", onShared(t, "append", "--length-prefixed", name)...), 1, "nothing was appended")
@@ -294,8 +312,10 @@ func TestTrimmed(t *testing.T) {
 	if err := client.Trim(ctx, name, 3); err != nil {
 		t.Fatal(err)
 	}
-	bad(t, run(t, "", onShared(t, "cat", "--from", "2", name)...), 1, `log "TestTrimmed" is trimmed up to LSN 2; --from 2 was removed; the first one left is LSN 3`)
-	bad(t, run(t, "", onShared(t, "cat", "--to", "1", name)...), 1, `log "TestTrimmed" is trimmed up to LSN 2; --to 1 was removed`)
+	bad(t, run(t, "", onShared(t, "cat", "--from", "2", name)...), 1,
+		`log "TestTrimmed" is trimmed up to LSN 2; --from 2 was removed; the first one left is LSN 3`)
+	bad(t, run(t, "", onShared(t, "cat", "--to", "1", name)...), 1,
+		`log "TestTrimmed" is trimmed up to LSN 2; --to 1 was removed`)
 	if got := good(t, "", onShared(t, "cat", "--lines", name)...); got != "3\n4\n5\n" {
 		t.Errorf("cat of a trimmed log gives %q", got)
 	}

@@ -19,27 +19,29 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-const lstLong = `Look at the files of the storage engine: at a store of a program that embeds it, or at a shard of a log node, which is
-DIR/shard-0 and so on, below the node's directory.
+const lstLong = `Inspect the files of the storage engine. A store belongs either to a program that embeds
+the engine or to one shard of a log node. A node keeps its shards in DIR/shard-0,
+DIR/shard-1, and so on.
 
-The commands that take a directory change nothing in it, not one byte, and take no lock: they work beside the process that writes it, on a plain
-copy of the segment files, and on files that are damaged or cut off. What they print of a directory that is being written belongs to one
-moment.`
+The inspection commands never modify the store and take no lock. They work on a live
+store, on a copy of the segment files, and on damaged or truncated files. For a live
+store, the output reflects a single point in time.`
 
 func lstCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lst",
-		Short: "Inspect the storage engine's files, or measure it",
+		Short: "Inspect or benchmark the storage engine",
 		Long:  lstLong,
 		Example: `  btrlog lst info ./btrlog-node/shard-0
   btrlog lst verify ./btrlog-node/shard-0 && echo sound`,
 	}
 	group(cmd)
-	cmd.AddCommand(lstInfoCommand(), lstVerifyCommand(), lstDumpCommand(), lstLocateCommand(), lstStatCommand(), lstBenchCommand())
+	cmd.AddCommand(lstInfoCommand(), lstVerifyCommand(), lstDumpCommand(), lstLocateCommand(), lstStatCommand(),
+		lstBenchCommand())
 	return cmd
 }
 
-// inspect opens the store in dir for the tools.
+// inspect opens the store in dir read-only.
 func inspect(dir string) (*lst.Inspection, error) {
 	in, err := lst.Inspect(dir, lst.Options{})
 	switch {
@@ -47,7 +49,9 @@ func inspect(dir string) (*lst.Inspection, error) {
 		return in, nil
 	case errors.Is(err, lst.ErrNotFound):
 		if shards := shardsBelow(dir); len(shards) > 0 {
-			return nil, &hinted{err, "this is the directory of a log node; its stores are " + strings.Join(shards, ", ")}
+			return nil, &hinted{
+				err, "this is the directory of a log node; its stores are " + strings.Join(shards, ", "),
+			}
 		}
 		return nil, &hinted{err, "name the directory that holds the files *.lst"}
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
@@ -59,7 +63,7 @@ func inspect(dir string) (*lst.Inspection, error) {
 }
 
 func shardsBelow(dir string) []string {
-	found, _ := filepath.Glob(filepath.Join(dir, "shard-*")) // the pattern is sound
+	found, _ := filepath.Glob(filepath.Join(dir, "shard-*")) // the pattern is valid
 	var out []string
 	for _, d := range found {
 		if st, err := os.Stat(d); err == nil && st.IsDir() {
@@ -69,7 +73,7 @@ func shardsBelow(dir string) []string {
 	return out
 }
 
-// viewOf is for the commands that need an index.
+// viewOf returns a view of the store's index, or an error with advice if the store is damaged.
 func viewOf(in *lst.Inspection, dir string) (lst.View, error) {
 	v, err := in.View()
 	if err != nil {
@@ -78,15 +82,18 @@ func viewOf(in *lst.Inspection, dir string) (lst.View, error) {
 	return v, nil
 }
 
-// damaged adds what to do about damage.
+// damaged adds repair advice to a corruption error.
 func damaged(err error, dir string) error {
-	return &hinted{err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; restore the file from a copy, or replace the node and let its peers fill it", dir)}
+	return &hinted{
+		err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; restore the file from a copy, "+
+			"or replace the node and let its peers fill it", dir),
+	}
 }
 
-// streamNames prints and reads stream ids. In a log node's store an id is a log and a label.
+// streamNames formats stream IDs. In a log node's store, an ID consists of a log ID and a label.
 type streamNames struct{ node bool }
 
-// namesOf looks for the mark that a log node leaves in its stores.
+// namesOf detects a log node's store by the marker key that the node writes.
 func namesOf(v lst.View) streamNames {
 	mark, err := v.GetKV([]byte{'i'}, nil)
 	return streamNames{node: err == nil && len(mark) == 8}
@@ -104,7 +111,7 @@ func split(id lst.StreamID) (protocol.LogID, protocol.Epoch) {
 	return protocol.LogID(binary.BigEndian.Uint64(id[:8])), protocol.Epoch(binary.BigEndian.Uint64(id[8:]))
 }
 
-// streamJSON is a stream in JSON: its id, and in a log node's store what that means.
+// streamJSON is the JSON form of a stream ID. Log and Label are set only for a log node's store.
 type streamJSON struct {
 	Stream string `json:"stream"`
 	Log    string `json:"log,omitempty"`
@@ -120,13 +127,14 @@ func (n streamNames) json(id lst.StreamID) streamJSON {
 	return s
 }
 
-// parseStream reads a stream id: 32 hexadecimal digits, or LOG/LABEL as a log node names them.
+// parseStream parses a stream ID, given as 32 hexadecimal digits or as LOG/LABEL.
 func parseStream(s string) (id lst.StreamID, err error) {
 	if log, label, ok := strings.Cut(s, "/"); ok {
 		l, err1 := strconv.ParseUint(log, 16, 64)
 		e, err2 := strconv.ParseUint(label, 10, 64)
 		if err1 != nil || err2 != nil {
-			return id, usagef("%q is no stream; write LOG/LABEL with the log's id in hexadecimal, such as 00000000000000a1/3", s)
+			return id, usagef("%q is not a stream; write LOG/LABEL with the log's id in hexadecimal, "+
+				"such as 00000000000000a1/3", s)
 		}
 		binary.BigEndian.PutUint64(id[:8], l)
 		binary.BigEndian.PutUint64(id[8:], e)
@@ -134,12 +142,13 @@ func parseStream(s string) (id lst.StreamID, err error) {
 	}
 	raw, err := hex.DecodeString(s)
 	if err != nil || len(raw) != len(id) {
-		return id, usagef("%q is no stream; write its 32 hexadecimal digits, or LOG/LABEL for a store of a log node", s)
+		return id, usagef("%q is not a stream; write its 32 hexadecimal digits, or LOG/LABEL for a store of a log node",
+			s)
 	}
 	return lst.StreamID(raw), nil
 }
 
-// parseSegment reads a segment's number, or its file name.
+// parseSegment parses a segment number or a segment file name.
 func parseSegment(s string) (uint32, error) {
 	base, name := strings.CutSuffix(filepath.Base(s), ".lst")
 	radix := 10
@@ -148,14 +157,14 @@ func parseSegment(s string) (uint32, error) {
 	}
 	n, err := strconv.ParseUint(base, radix, 32)
 	if err != nil || n == 0 {
-		return 0, usagef("%q is no segment; write its number, or its file name such as 0000000a.lst", s)
+		return 0, usagef("%q is not a segment; write its number, or its file name such as 0000000a.lst", s)
 	}
 	return uint32(n), nil
 }
 
 func segmentFile(n uint32) string { return fmt.Sprintf("%08x.lst", n) }
 
-// place prints a position as file:offset.
+// place formats a location as file:offset.
 func place(l lst.Location) string {
 	if l.Segment == 0 {
 		return "-"
@@ -179,10 +188,10 @@ func scanShowing(ctx context.Context, in *lst.Inspection, p *progress) (*lst.Sca
 
 func interruptedScan(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
-		return errors.New("interrupted before the end; nothing is known of what was not read")
+		return errors.New("interrupted before the end; the rest of the store was not checked")
 	}
 	return err
 }
 
-// dirArg is the argument that all commands have.
+// dirArg requires exactly one argument, the store's directory.
 func dirArg(_ *cobra.Command, args []string) error { return oneArg("the store's directory")(nil, args) }

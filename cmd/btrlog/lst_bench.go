@@ -12,7 +12,7 @@ import (
 	"github.com/btrlog/btrlog/lst/lstbench"
 )
 
-// lstBenchCommand is the verb "bench" of "lst".
+// lstBenchCommand returns the 'lst bench' command.
 func lstBenchCommand() *cobra.Command {
 	var dir string
 	var rows []string
@@ -20,30 +20,37 @@ func lstBenchCommand() *cobra.Command {
 	var seed uint64
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure the storage engine against what it promises",
-		Long: `Measure the storage engine against what it promises: one row of the table of its requirements after another, speeds as ratios against
-the floor of the same work in the same run, everything else counted from outside. Each value comes with its spread, how it was counted, the device and
-the mode. Nothing outside of a directory of its own is touched, and that is removed at the end.
+		Short: "Benchmark the storage engine against its requirements",
+		Long: `Benchmark the storage engine against its requirements. Each requirement is called a row.
+Speeds are reported relative to a baseline for the same work, measured in the same run.
+All other values are counted outside the engine. Each result includes its spread, the
+counting method, the device and the mode. The benchmark writes only to its own directory,
+which it removes at the end.
 
-The exit code is 1 if a row that must be reached was missed. On a machine that does other work too, that may say nothing about the engine.
+The exit code is 1 if a mandatory target is missed. On a busy machine, other load may be
+the cause.
 
-The rows are ` + strings.Join(lstbench.Rows(), ", ") + `.`,
+The rows are:
+
+  ` + strings.Join(lstbench.Rows(), "\n  "),
 		Example: `  btrlog lst bench --quick
   btrlog lst bench --rows index-dense,append-raw --dir /mnt/nvme
   btrlog lst bench --json > result.json`,
 		Args: noArgs,
 	}
 	f := cmd.Flags()
-	f.StringVar(&dir, "dir", "", "measure below this directory, on its device (default: the directory for temporary files)")
+	f.StringVar(&dir, "dir", "", "run in a subdirectory of this directory (default: the temporary directory)")
 	f.StringSliceVar(&rows, "rows", nil, "only these rows, separated by commas")
-	f.BoolVar(&quick, "quick", false, "less data: up to "+humanBytes(lstbench.Small.DiskBytes())+" on disk at a time instead of "+humanBytes(lstbench.Normal.DiskBytes()))
-	f.BoolVar(&large, "large", false, "the sizes of the requirements: up to "+humanBytes(lstbench.Large.DiskBytes())+" on disk")
-	f.Uint64Var(&seed, "seed", 1, "of all random choices")
+	f.BoolVar(&quick, "quick", false, "less data: up to "+humanBytes(lstbench.Small.DiskBytes())+
+		" on disk at a time instead of "+humanBytes(lstbench.Normal.DiskBytes()))
+	f.BoolVar(&large, "large", false,
+		"use the full data sizes: up to "+humanBytes(lstbench.Large.DiskBytes())+" on disk")
+	f.Uint64Var(&seed, "seed", 1, "seed for all random choices")
 	jsonFlag(cmd, &asJSON, "the results as one JSON document")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		lstbench.Child() // a writing process that a row has started
+		lstbench.Child() // takes over if a row started this process as its writer
 		if quick && large {
-			return usagef("--quick and --large exclude each other")
+			return usagef("--quick and --large cannot be combined")
 		}
 		scale := lstbench.Normal
 		if quick {
@@ -61,7 +68,12 @@ The rows are ` + strings.Join(lstbench.Rows(), ", ") + `.`,
 			fmt.Fprintf(out, "seed %d, up to %s on disk\n", seed, humanBytes(scale.DiskBytes()))
 		}
 		results, err := lstbench.Run(lstbench.Config{
-			Dir: dir, Rows: rows, Scale: scale, Seed: seed, ChildArgs: []string{"lst", "bench"}, Progress: func(row string, done, total int) error {
+			Dir:       dir,
+			Rows:      rows,
+			Scale:     scale,
+			Seed:      seed,
+			ChildArgs: []string{"lst", "bench"},
+			Progress: func(row string, done, total int) error {
 				line.show(row, done, total)
 				return cmd.Context().Err()
 			},
@@ -93,7 +105,7 @@ The rows are ` + strings.Join(lstbench.Rows(), ", ") + `.`,
 		}
 		if missed > 0 {
 			if !asJSON {
-				fmt.Fprintf(out, "%s missed what they must reach\n", plural(int64(missed), "value"))
+				fmt.Fprintf(out, "%s missed the target\n", plural(int64(missed), "value"))
 			}
 			return &exitError{exitFailure}
 		}
@@ -121,7 +133,7 @@ func resultText(r lstbench.Result) string {
 	return b.String()
 }
 
-// statusLine shows what runs, on a terminal only.
+// statusLine shows the running benchmark, but only on a terminal.
 type statusLine struct {
 	w     io.Writer
 	drawn bool

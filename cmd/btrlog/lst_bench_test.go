@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A row comes as text and as JSON, with what it must reach and how it was counted; nothing is left behind.
+// A row comes as text and as JSON, with what it must reach and how it was counted; nothing is left
+// behind.
 func TestLstBench(t *testing.T) {
 	dir := t.TempDir()
 	text := good(t, "", "lst", "bench", "--quick", "--rows", "range-nodes", "--dir", dir, "--seed", "7")
@@ -40,10 +41,12 @@ func TestLstBench(t *testing.T) {
 	bad(t, run(t, "", "lst", "bench", "--quick", "--large"), 2, "quick", "large")
 }
 
-// The program is the writing process of the rows that kill one, when it is started with their order.
+// The program is the writing process of the rows that kill one, when it is started with their
+// order.
 func TestLstBenchChild(t *testing.T) {
 	cmd := command(context.Background(), "lst", "bench")
-	cmd.Env = append(cmd.Env, `BTRLOG_LSTBENCH_CHILD={"Dir":"`+t.TempDir()+`/store","Streams":3,"Payload":8,"Batch":10,"SnapshotRecords":1000,"SegmentBytes":1048576,"Stop":2000}`)
+	cmd.Env = append(cmd.Env, `BTRLOG_LSTBENCH_CHILD={"Dir":"`+t.TempDir()+
+		`/store","Streams":3,"Payload":8,"Batch":10,"SnapshotRecords":1000,"SegmentBytes":1048576,"Stop":2000}`)
 	out, err := cmd.Output() // its standard input ends at once: it ends as well, with an error
 	if err == nil || len(out) != 16 || binary.LittleEndian.Uint64(out[8:]) != 2000 {
 		t.Errorf("%v, %v", out, err)

@@ -14,12 +14,15 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-const lstDumpLong = `Print the frames of a segment, or the records of a stream, with their places in the files.
+const lstDumpLong = `Print the frames of a segment or the records of a stream, with their file locations.
 
-With --segment, --from and --to are byte offsets; damage is shown as what it is, and the dump goes on behind it. With --stream they are
-sequences, --to the first that is not printed; a record that cannot be read is an error that names file and offset.
+With --segment, --from and --to are byte offsets. The dump reports damaged regions and
+continues after them.
 
-In a store of a log node a record's payload is printed without the bytes that the node adds.`
+With --stream, --from and --to are sequence numbers, and --to is exclusive. An unreadable
+record causes an error that gives the file and offset.
+
+For a log node's store, payloads are printed without the header that the node adds.`
 
 type dumpFlags struct {
 	segment, stream string
@@ -44,9 +47,9 @@ func lstDumpCommand() *cobra.Command {
 	f.StringVar(&o.segment, "segment", "", "a segment, by number or file name")
 	f.StringVar(&o.stream, "stream", "", "a stream: 32 hexadecimal digits, or LOG/LABEL in a store of a log node")
 	f.Uint64Var(&o.from, "from", 0, "first offset or sequence")
-	f.Uint64Var(&o.to, "to", 0, "offset or sequence to stop in front of (default: the end)")
+	f.Uint64Var(&o.to, "to", 0, "stop before this offset or sequence (default: the end)")
 	f.BoolVar(&o.ops, "ops", false, "list the operations of each batch too")
-	f.IntVar(&o.bytes, "bytes", 64, "print so many bytes of each payload, key and value; -1 for all")
+	f.IntVar(&o.bytes, "bytes", 64, "print this many bytes of each payload, key and value; -1 for all")
 	jsonFlag(cmd, &o.json, "one JSON object per frame or record; bytes are in base64")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return o.run(cmd, args[0]) }
 	return cmd
@@ -192,7 +195,7 @@ func (o *dumpFlags) opLine(op *lst.Op, names streamNames) string {
 	return fmt.Sprintf("%s %s %d at %s, %d bytes", op.Kind, names.of(op.Stream), op.Seq, place(op.At), op.At.Length)
 }
 
-// opCounts is for example "3 appends, 1 put".
+// opCounts summarizes ops, for example as "3 appends, 1 put".
 func opCounts(ops []lst.Op) string {
 	var order []string
 	n := map[string]int64{}

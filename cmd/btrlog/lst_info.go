@@ -10,11 +10,14 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-const lstInfoLong = `Print what a store is made of: its segments, the snapshots that an open would load, what recovery would do, the streams and keys, and
-what the bytes of its files are.
+const lstInfoLong = `Print a store's segments, index snapshots, streams, keys and space usage. The output also
+shows what recovery would do at the next open.
 
-The space figures need a pass over all files, which checks them too; --quick leaves them out, and reads headers, the newest snapshot and
-what was written since. A store that does not open is shown as far as it can be read; the exit code is 1 then.`
+Computing space usage reads and verifies all files. With --quick, the command skips that
+step. It then reads only the headers, the newest index snapshot, and the data written
+since that snapshot.
+
+If the store cannot be opened, the command shows the readable parts and exits with code 1.`
 
 func lstInfoCommand() *cobra.Command {
 	var asJSON, quick bool
@@ -60,7 +63,7 @@ func lstInfoCommand() *cobra.Command {
 
 type infoJSON struct {
 	Directory string         `json:"directory"`
-	Kind      string         `json:"kind,omitempty"` // of the owner
+	Kind      string         `json:"kind,omitempty"` // kind of program that owns the store
 	Opens     bool           `json:"opens"`
 	Damage    string         `json:"damage,omitempty"`
 	Format    int            `json:"format_version"`
@@ -144,18 +147,34 @@ type spaceJSON struct {
 
 func spaceOf(rep *lst.ScanReport) *spaceJSON {
 	s := rep.Space
-	return &spaceJSON{s.FileBytes, s.LivePayload, s.DeadPayload, s.KeyValues, s.RecordHeaders, s.Index, s.Padding, s.SegmentHeaders, s.Unused, s.Damaged, s.Cut, rep.Records}
+	return &spaceJSON{
+		s.FileBytes, s.LivePayload, s.DeadPayload, s.KeyValues, s.RecordHeaders, s.Index, s.Padding, s.SegmentHeaders,
+		s.Unused, s.Damaged, s.Cut, rep.Records,
+	}
 }
 
 func snapshotOf(s lst.SnapshotInfo) snapshotJSON {
-	return snapshotJSON{s.Number, s.Base, placeOf(s.Root), placeOf(s.Replay), s.Taken.UTC(), s.Records, s.Pieces, s.Bytes, s.Missing}
+	return snapshotJSON{
+		s.Number, s.Base, placeOf(s.Root), placeOf(s.Replay), s.Taken.UTC(), s.Records, s.Pieces, s.Bytes, s.Missing,
+	}
 }
 
 func (d *infoJSON) fill(in *lst.Inspection) error {
 	d.Segments, d.Snapshots, d.Foreign = []segmentJSON{}, []snapshotJSON{}, in.Foreign
 	for _, s := range in.Segments {
-		j := segmentJSON{Number: s.Number, File: s.File, State: string(s.State), Bytes: s.FileBytes, Used: s.To - s.From, Format: s.Format, Zeroed: s.Zeroed,
-			Block: s.Block, Problem: s.Problem, FramesAt: s.From, FramesTo: s.To}
+		j := segmentJSON{
+			Number:   s.Number,
+			File:     s.File,
+			State:    string(s.State),
+			Bytes:    s.FileBytes,
+			Used:     s.To - s.From,
+			Format:   s.Format,
+			Zeroed:   s.Zeroed,
+			Block:    s.Block,
+			Problem:  s.Problem,
+			FramesAt: s.From,
+			FramesTo: s.To,
+		}
 		if s.Format > 0 {
 			t := s.Created.UTC()
 			j.Created = &t
@@ -167,7 +186,10 @@ func (d *infoJSON) fill(in *lst.Inspection) error {
 		d.Snapshots = append(d.Snapshots, snapshotOf(s))
 	}
 	r := in.Report
-	d.Recovery = recoveryJSON{r.Snapshot, r.ReplayedRecords, r.ReplayedBytes, r.CutFile, r.CutOffset, r.CutBytes, r.CutReason, r.Elapsed.Milliseconds()}
+	d.Recovery = recoveryJSON{
+		r.Snapshot, r.ReplayedRecords, r.ReplayedBytes, r.CutFile, r.CutOffset, r.CutBytes, r.CutReason,
+		r.Elapsed.Milliseconds(),
+	}
 	v, err := in.View()
 	if err != nil {
 		d.Damage = err.Error()
@@ -199,25 +221,29 @@ func (d *infoJSON) print(w io.Writer) error {
 		row("format", "%d", d.Format)
 		row("files", "%s, %s", plural(int64(len(d.Segments)), "segment"), humanBytes(d.Files))
 		for i, f := range d.Foreign {
-			row(orElse(i == 0, "not the store's", ""), "%s", f)
+			row(orElse(i == 0, "foreign files", ""), "%s", f)
 		}
 		if !d.Opens {
 			row("state", "damaged: it does not open")
 		} else {
-			row("streams", "%d with %s, %s of payload", d.Streams, plural(int64(d.Records), "record"), humanBytes(int64(d.Payload)))
+			row("streams", "%d with %s, %s of payload",
+				d.Streams, plural(int64(d.Records), "record"), humanBytes(int64(d.Payload)))
 			row("keys", "%d", d.Keys)
 		}
 		if d.End != nil {
 			row("end", "%s:%d", d.End.File, d.End.Offset)
 		}
 		r := d.Recovery
-		row("recovery", "snapshot %s, %s replayed, %s walked, %v", orElse(r.Snapshot > 0, fmt.Sprint(r.Snapshot), "none"), plural(int64(r.Records), "record"), humanBytes(r.Bytes), millis(r.Millis))
+		row("recovery", "snapshot %s, %s replayed, %s walked, %v", orElse(r.Snapshot > 0, fmt.Sprint(r.Snapshot),
+			"none"), plural(int64(r.Records), "record"), humanBytes(r.Bytes), millis(r.Millis))
 		if r.CutFile != "" {
 			row("torn tail", "%s at offset %d, %d bytes: %s", r.CutFile, r.CutAt, r.CutBytes, r.Reason)
 		}
 		for i, s := range d.Snapshots {
-			row(orElse(i == 0, "snapshots", ""), "%d, %s, %s in %s, %s, root at %s:%d, taken %s", s.Number, orElse(s.Base, "base", "delta"), humanBytes(s.Bytes),
-				plural(int64(s.Pieces), "piece"), plural(int64(s.Records), "record"), s.Root.File, s.Root.Offset, stamp(s.Taken))
+			row(orElse(i == 0, "snapshots", ""), "%d, %s, %s in %s, %s, root at %s:%d, taken %s",
+				s.Number, orElse(s.Base, "base", "delta"), humanBytes(s.Bytes),
+				plural(int64(s.Pieces), "piece"), plural(int64(s.Records), "record"), s.Root.File,
+				s.Root.Offset, stamp(s.Taken))
 		}
 		if d.Damages != nil {
 			row("damages", "%d", *d.Damages)
@@ -238,12 +264,13 @@ func (d *infoJSON) print(w io.Writer) error {
 			if s.Created != nil {
 				created = stamp(*s.Created)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", segmentFile(s.Number), s.State, humanBytes(s.Bytes), humanBytes(s.Used), s.Format, s.Block, created, orDash(s.Problem))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", segmentFile(s.Number), s.State, humanBytes(s.Bytes),
+				humanBytes(s.Used), s.Format, s.Block, created, orDash(s.Problem))
 		}
 	})
 }
 
-// print says what the files' bytes are, each line also as a part of the payload, which is what the rest is the price of.
+// print writes the space usage by category, in bytes and as a percentage of the live payload.
 func (s *spaceJSON) print(w io.Writer) error {
 	return table(w, func(w io.Writer) {
 		fmt.Fprintln(w, "SPACE\tBYTES\t\tOVER PAYLOAD")
@@ -251,8 +278,17 @@ func (s *spaceJSON) print(w io.Writer) error {
 			what string
 			n    int64
 		}{
-			{"payload", s.Live}, {"dead payload", s.Dead}, {"record headers", s.Headers}, {"keys and values", s.KVs}, {"index", s.Index}, {"padding", s.Padding},
-			{"segment headers", s.SegHeads}, {"unused", s.Unused}, {"torn or removable", s.Cut}, {"damaged", s.Damaged}, {"files", s.Files},
+			{"payload", s.Live},
+			{"dead payload", s.Dead},
+			{"record headers", s.Headers},
+			{"keys and values", s.KVs},
+			{"index", s.Index},
+			{"padding", s.Padding},
+			{"segment headers", s.SegHeads},
+			{"unused", s.Unused},
+			{"torn or removable", s.Cut},
+			{"damaged", s.Damaged},
+			{"files", s.Files},
 		} {
 			over := "-"
 			if s.Live > 0 {

@@ -36,7 +36,8 @@ func TestLSTOfANode(t *testing.T) {
 				Sequence uint64
 				Payload  []byte
 			}](t, out)
-			if first.Log != id || first.Label != 1 || first.Sequence != 1 || !bytes.HasPrefix(first.Payload, []byte("one")) {
+			if first.Log != id || first.Label != 1 || first.Sequence != 1 ||
+				!bytes.HasPrefix(first.Payload, []byte("one")) {
 				t.Errorf("dump: %+v of %s", first, clip(out))
 			}
 			if text := good(t, "", "lst", "info", shard); !strings.Contains(text, "a shard of a log node") {

@@ -19,8 +19,8 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A scan shows how far it is and takes the line away; one that is interrupted says that it knows nothing of the rest. The clock is the
-// test's, so that neither depends on how fast the scan is.
+// A scan shows how far it is and takes the line away; one that is interrupted says that it knows
+// nothing of the rest. The clock is the test's, so that neither depends on how fast the scan is.
 func TestLSTProgress(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	s, _, err := lst.Open(dir, lst.Options{})
@@ -55,7 +55,8 @@ func TestLSTProgress(t *testing.T) {
 	if err != nil || rep.Records != 1000 || rep.DamageCount != 0 {
 		t.Errorf("scan: %+v, %v", rep, err)
 	}
-	if got := screen.String(); !strings.HasPrefix(got, "\rverified ") || !strings.Contains(got, " records/s, ") || !strings.Contains(got, "%, ") ||
+	if got := screen.String(); !strings.HasPrefix(got, "\rverified ") || !strings.Contains(got, " records/s, ") ||
+		!strings.Contains(got, "%, ") ||
 		!strings.Contains(got, " left") || !strings.HasSuffix(got, "\r\x1b[K") {
 		t.Errorf("progress: %q", got)
 	}
@@ -63,7 +64,8 @@ func TestLSTProgress(t *testing.T) {
 	screen.Reset()
 	ctx, interrupt := context.WithCancel(t.Context())
 	rep, err = scanShowing(ctx, in, shown(func(p []byte) { screen.Write(p); interrupt() }))
-	if err == nil || !strings.Contains(err.Error(), "interrupted before the end; nothing is known of what was not read") {
+	if err == nil ||
+		!strings.Contains(err.Error(), "interrupted before the end; the rest of the store was not checked") {
 		t.Errorf("interrupted: %+v, %v", rep, err)
 	}
 	if got := screen.String(); strings.Count(got, "verified ") != 1 || !strings.HasSuffix(got, "\r\x1b[K") {

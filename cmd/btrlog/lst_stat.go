@@ -13,10 +13,15 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-const lstStatLong = `Print what the index knows of each stream: records present, their bytes, the first one, the end of the run that begins with it, EOF (the
-highest sequence ever written, plus one) and the trim point. No record is read.
+const lstStatLong = `Print statistics for each stream. The command reads only the index.
 
-In a store of a log node a stream is a log's id and a label, and sequences are LSNs.`
+  COUNT, BYTES   number and total size of the stored records
+  FIRST          sequence number of the first record
+  CONTIGUOUS     end of the gapless run that starts at FIRST
+  EOF            highest sequence number ever written, plus one
+  TRIM           the trim point
+
+In a log node's store, streams are named LOG/LABEL, and sequence numbers are LSNs.`
 
 type statFlags struct {
 	stream string
@@ -29,7 +34,7 @@ func lstStatCommand() *cobra.Command {
 	var o statFlags
 	cmd := &cobra.Command{
 		Use:   "stat DIR",
-		Short: "Show count, bytes and ends of each stream",
+		Short: "Show the record count, size and bounds of each stream",
 		Long:  lstStatLong,
 		Example: `  btrlog lst stat --top 10 ./btrlog-node/shard-0
   btrlog lst stat --stream 00000000000000a1/3 ./btrlog-node/shard-0
@@ -38,8 +43,8 @@ func lstStatCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.stream, "stream", "", "only this stream: 32 hexadecimal digits, or LOG/LABEL")
-	f.StringVar(&o.by, "by", "bytes", "order: bytes, count or eof, largest first, or id")
-	f.IntVar(&o.top, "top", 0, "only so many streams (default: all)")
+	f.StringVar(&o.by, "by", "bytes", "sort by bytes, count or eof (largest first), or by id")
+	f.IntVar(&o.top, "top", 0, "show only this many streams (default: all)")
 	jsonFlag(cmd, &o.json, "one JSON object per stream")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return o.run(cmd, args[0]) }
 	return cmd
@@ -117,7 +122,8 @@ func (o *statFlags) run(cmd *cobra.Command, dir string) error {
 	}
 	if o.json {
 		for _, s := range shown {
-			if err := printJSON(cmd.OutOrStdout(), statJSON{names.json(s.id), s.Count, s.Bytes, s.First, s.Contiguous, s.EOF, s.Trim}); err != nil {
+			if err := printJSON(cmd.OutOrStdout(),
+				statJSON{names.json(s.id), s.Count, s.Bytes, s.First, s.Contiguous, s.EOF, s.Trim}); err != nil {
 				return err
 			}
 		}
@@ -127,14 +133,17 @@ func (o *statFlags) run(cmd *cobra.Command, dir string) error {
 }
 
 func unknownStream(name, dir string) error {
-	return &hinted{fmt.Errorf("stream %s: not found in %s", name, dir), fmt.Sprintf("'btrlog lst stat %s' shows the streams", dir)}
+	return &hinted{
+		fmt.Errorf("stream %s: not found in %s", name, dir), fmt.Sprintf("'btrlog lst stat %s' shows the streams", dir),
+	}
 }
 
 func printStat(w io.Writer, shown, all []streamStat, names streamNames) error {
 	return table(w, func(w io.Writer) {
 		fmt.Fprintf(w, "%s\tCOUNT\tBYTES\tFIRST\tCONTIGUOUS\tEOF\tTRIM\n", orElse(names.node, "LOG/LABEL", "STREAM"))
 		for _, s := range shown {
-			fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\n", names.of(s.id), s.Count, s.Bytes, s.First, s.Contiguous, s.EOF, s.Trim)
+			fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\n",
+				names.of(s.id), s.Count, s.Bytes, s.First, s.Contiguous, s.EOF, s.Trim)
 		}
 		var count, bytes uint64
 		for _, s := range all {
@@ -144,22 +153,24 @@ func printStat(w io.Writer, shown, all []streamStat, names streamNames) error {
 	})
 }
 
-const lstLocateLong = `Print where a record's payload is: file, offset and length in bytes. Only the index is read. Four bytes of checksum stand in front of it.
+const lstLocateLong = `Print the file, offset and length of a record's payload. The command reads only the index.
+A four-byte checksum precedes the payload.
 
-In a store of a log node the payload begins with a few bytes that the node adds.`
+In a log node's store, the payload begins with a short header that the node adds.`
 
 func lstLocateCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "locate DIR STREAM SEQUENCE",
-		Short: "Say where a record is on disk",
+		Short: "Show where a record is on disk",
 		Long:  lstLocateLong,
 		Example: `  btrlog lst locate ./data 000102030405060708090a0b0c0d0e0f 42
   btrlog lst locate --json ./btrlog-node/shard-0 00000000000000a1/3 42`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch len(args) {
 			case 0, 1, 2:
-				return usagef("%s is missing", []string{"the store's directory", "the stream", "the sequence"}[len(args)])
+				return usagef("%s is missing",
+					[]string{"the store's directory", "the stream", "the sequence"}[len(args)])
 			case 3:
 				return nil
 			}
@@ -174,7 +185,7 @@ func lstLocateCommand() *cobra.Command {
 		}
 		seq, err := strconv.ParseUint(args[2], 10, 63)
 		if err != nil {
-			return usagef("%q is no sequence; it is a number from 0 to 2^63-1", args[2])
+			return usagef("%q is not a sequence; it is a number from 0 to 2^63-1", args[2])
 		}
 		in, err := inspect(args[0])
 		if err != nil {
@@ -210,5 +221,6 @@ func absentRecord(v lst.View, err error, id lst.StreamID, seq uint64, args []str
 	if errors.Is(err, lst.ErrTrimmed) {
 		return fmt.Errorf("record %d of stream %s: trimmed; the stream begins at %d", seq, args[1], s.Trim)
 	}
-	return fmt.Errorf("record %d of stream %s: not found; the stream has %s, the first is %d and EOF is %d", seq, args[1], plural(int64(s.Count), "record"), s.First, s.EOF)
+	return fmt.Errorf("record %d of stream %s: not found; the stream has %s, the first is %d and EOF is %d",
+		seq, args[1], plural(int64(s.Count), "record"), s.First, s.EOF)
 }

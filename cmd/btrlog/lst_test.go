@@ -56,7 +56,8 @@ func newStore(t *testing.T, opt lst.Options) string {
 	return dir
 }
 
-// pictureOf is everything that a change of a directory would change: names, sizes, modes, times and bytes.
+// pictureOf is everything that a change of a directory would change: names, sizes, modes, times and
+// bytes.
 func pictureOf(t *testing.T, dir string) string {
 	t.Helper()
 	var b strings.Builder
@@ -81,7 +82,8 @@ func pictureOf(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// unchanged runs the tools and demands that the directory is the same afterwards, to the byte and the time.
+// unchanged runs the tools and demands that the directory is the same afterwards, to the byte and
+// the time.
 func unchanged(t *testing.T, dir string, tools func()) {
 	t.Helper()
 	before := pictureOf(t, dir)
@@ -123,7 +125,9 @@ func TestLSTHealthy(t *testing.T) {
 		unchanged(t, dir, func() {
 			checkInfo(t, dir)
 			text := good(t, "", "lst", "verify", dir)
-			for _, want := range []string{"damages    none", "3 streams and 4 keys agree with a full scan", " batch, "} {
+			for _, want := range []string{
+				"damages    none", "3 streams and 4 keys agree with a full scan", " batch, ",
+			} {
 				if !strings.Contains(text, want) {
 					t.Errorf("verify lacks %q:\n%s", want, text)
 				}
@@ -153,7 +157,8 @@ func checkInfo(t *testing.T, dir string) {
 		Snapshots []struct{ Base bool }
 		Space     map[string]int64
 	}](t, good(t, "", "lst", "info", "--json", dir))
-	if !d.Opens || d.Format != lst.FormatVersion || d.Streams != 3 || d.Keys != 4 || d.Records != 1500-149+1500+1 || len(d.Segments) < 3 || len(d.Snapshots) == 0 {
+	if !d.Opens || d.Format != lst.FormatVersion || d.Streams != 3 || d.Keys != 4 || d.Records != 1500-149+1500+1 ||
+		len(d.Segments) < 3 || len(d.Snapshots) == 0 {
 		t.Errorf("info: %+v", d)
 	}
 	var onDisk, sum int64
@@ -170,16 +175,20 @@ func checkInfo(t *testing.T, dir string) {
 			sum += n
 		}
 	}
-	if d.Files != onDisk || d.Space["file_bytes"] != onDisk || sum != onDisk || d.Space["payload_bytes"] != d.Payload || d.Space["index_bytes"] == 0 || d.Space["dead_payload_bytes"] == 0 {
+	if d.Files != onDisk || d.Space["file_bytes"] != onDisk || sum != onDisk || d.Space["payload_bytes"] != d.Payload ||
+		d.Space["index_bytes"] == 0 || d.Space["dead_payload_bytes"] == 0 {
 		t.Errorf("space of %d bytes on disk, parts of %d: %v", onDisk, sum, d.Space)
 	}
 	text := good(t, "", "lst", "info", dir)
-	for _, want := range []string{"3 with 2852 records", "keys       4", "00000001.lst  used", "active", "dead payload", "OVER PAYLOAD"} {
+	for _, want := range []string{
+		"3 with 2852 records", "keys       4", "00000001.lst  used", "active", "dead payload", "OVER PAYLOAD",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("info lacks %q:\n%s", want, text)
 		}
 	}
-	if quick := good(t, "", "lst", "info", "--quick", dir); strings.Contains(quick, "dead payload") || !strings.Contains(quick, "3 with 2852 records") {
+	if quick := good(t, "", "lst", "info", "--quick", dir); strings.Contains(quick, "dead payload") ||
+		!strings.Contains(quick, "3 with 2852 records") {
 		t.Errorf("info --quick:\n%s", quick)
 	}
 }
@@ -202,7 +211,8 @@ func checkStat(t *testing.T, dir string) {
 		}
 	}
 	top := good(t, "", "lst", "stat", "--top", "1", dir)
-	if !strings.Contains(top, streamOf(1).String()) || strings.Contains(top, streamOf(2).String()) || !strings.Contains(top, "3 streams") {
+	if !strings.Contains(top, streamOf(1).String()) || strings.Contains(top, streamOf(2).String()) ||
+		!strings.Contains(top, "3 streams") {
 		t.Errorf("stat --top 1:\n%s", top)
 	}
 	if one := good(t, "", "lst", "stat", "--stream", streamOf(3).String(), dir); !strings.Contains(one, "1 stream") {
@@ -227,7 +237,8 @@ func checkLocate(t *testing.T, dir string) {
 	if got := string(data[at.Offset:][:at.Length]); got != "replaced" {
 		t.Errorf("locate: at %+v stands %q", at, got)
 	}
-	if text := good(t, "", "lst", "locate", dir, streamOf(1).String(), "1000"); text != fmt.Sprintf("%s:%d:%d\n", at.File, at.Offset, at.Length) {
+	if text := good(t, "", "lst", "locate", dir, streamOf(1).String(),
+		"1000"); text != fmt.Sprintf("%s:%d:%d\n", at.File, at.Offset, at.Length) {
 		t.Errorf("locate: %q", text)
 	}
 	bad(t, run(t, "", "lst", "locate", dir, streamOf(1).String(), "3"), 1, "trimmed; the stream begins at 149")
@@ -245,7 +256,8 @@ func checkDump(t *testing.T, dir string) {
 		At       struct{ Offset int64 }
 	}
 	n := uint64(995)
-	for line := range strings.Lines(good(t, "", "lst", "dump", "--stream", streamOf(1).String(), "--from", "995", "--to", "1005", "--bytes", "-1", "--json", dir)) {
+	for line := range strings.Lines(good(t, "", "lst", "dump", "--stream", streamOf(1).String(), "--from", "995",
+		"--to", "1005", "--bytes", "-1", "--json", dir)) {
 		r := decode[record](t, line)
 		want := fmt.Sprintf("record %d %0100d", n, n)
 		if n == 1000 {
@@ -259,7 +271,8 @@ func checkDump(t *testing.T, dir string) {
 	if n != 1005 {
 		t.Errorf("dump ends at %d", n)
 	}
-	if text := good(t, "", "lst", "dump", "--stream", streamOf(3).String(), dir); !strings.Contains(text, `"alone"`) || strings.Count(text, "\n") != 1 {
+	if text := good(t, "", "lst", "dump", "--stream", streamOf(3).String(), dir); !strings.Contains(text, `"alone"`) ||
+		strings.Count(text, "\n") != 1 {
 		t.Errorf("dump --stream: %q", text)
 	}
 	end := int64(0)
@@ -277,7 +290,10 @@ func checkDump(t *testing.T, dir string) {
 		end = f.Offset + f.Length
 	}
 	text := good(t, "", "lst", "dump", "--segment", "00000001.lst", "--ops", dir)
-	for _, want := range []string{"link ", "batch ", "2 appends, 1 put", "table ", "root ", `put "position" = "0"`, "append " + streamOf(1).String() + " 0 at 00000001.lst:"} {
+	for _, want := range []string{
+		"link ", "batch ", "2 appends, 1 put", "table ", "root ",
+		`put "position" = "0"`, "append " + streamOf(1).String() + " 0 at 00000001.lst:",
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("dump --segment lacks %q: %s", want, clip(text))
 		}
@@ -290,12 +306,18 @@ func checkDump(t *testing.T, dir string) {
 // tools are all commands on a directory, for stores in any state.
 func tools(dir string) [][]string {
 	return [][]string{
-		{"lst", "info", dir}, {"lst", "info", "--quick", "--json", dir}, {"lst", "verify", dir}, {"lst", "stat", dir}, {"lst", "dump", "--segment", "2", "--ops", dir},
-		{"lst", "dump", "--stream", streamOf(1).String(), dir}, {"lst", "locate", dir, streamOf(1).String(), "1400"},
+		{"lst", "info", dir},
+		{"lst", "info", "--quick", "--json", dir},
+		{"lst", "verify", dir},
+		{"lst", "stat", dir},
+		{"lst", "dump", "--segment", "2", "--ops", dir},
+		{"lst", "dump", "--stream", streamOf(1).String(), dir},
+		{"lst", "locate", dir, streamOf(1).String(), "1400"},
 	}
 }
 
-// allTools runs every tool. Each answers, or fails with one line that names a file and says what to do.
+// allTools runs every tool. Each answers, or fails with one line that names a file and says what to
+// do.
 func allTools(t *testing.T, dir, file, what string) {
 	t.Helper()
 	for _, args := range tools(dir) {
@@ -306,7 +328,8 @@ func allTools(t *testing.T, dir, file, what string) {
 		if args[1] == "locate" && res.code == 1 && strings.Contains(res.err, "not found; the stream has ") {
 			continue // it went with a tail that nothing vouches for
 		}
-		if res.code != 1 || strings.Count(res.err, "\n") != 1 || !strings.Contains(res.err, file) || !strings.Contains(res.err, "; ") || strings.Contains(res.err, "panic") {
+		if res.code != 1 || strings.Count(res.err, "\n") != 1 || !strings.Contains(res.err, file) ||
+			!strings.Contains(res.err, "; ") || strings.Contains(res.err, "panic") {
 			t.Errorf("%s, btrlog %s: code %d, %q", what, strings.Join(args, " "), res.code, clip(res.err))
 		}
 	}
@@ -349,7 +372,9 @@ func TestLSTTruncated(t *testing.T) {
 	files, _ := filepath.Glob(filepath.Join(whole, "*.lst"))
 	for i, f := range files {
 		if i > 0 && f != active {
-			continue // what is done to each file and at each place is tested in package lst, by TestInspectEveryTruncation
+			// what is done to each file and at each place is tested in package lst, by
+			// TestInspectEveryTruncation
+			continue
 		}
 		st, err := os.Stat(f)
 		if err != nil {
@@ -419,7 +444,8 @@ func TestLSTFlipped(t *testing.T) {
 			res := run(t, "", "lst", "verify", "--json", dir)
 			bad(t, res, 1, "1 damage; the first: ", path, " at offset ", "restore the file")
 			v := decode[verifyResult](t, res.out)
-			if v.Sound || v.DamageCount != 1 || len(v.Damages) != 1 || v.Damages[0].File != path || v.Damages[0].Offset > c.offset {
+			if v.Sound || v.DamageCount != 1 || len(v.Damages) != 1 || v.Damages[0].File != path ||
+				v.Damages[0].Offset > c.offset {
 				t.Errorf("%s flipped at %d: %+v", name, c.offset, v)
 			}
 		})
@@ -447,8 +473,10 @@ func TestLSTUnreadable(t *testing.T) {
 	if v := decode[verifyResult](t, res.out); v.Lost != 1 {
 		t.Errorf("%d records are unreadable: %+v", v.Lost, v)
 	}
-	bad(t, run(t, "", "lst", "dump", "--stream", streamOf(1).String(), dir), 1, path, fmt.Sprintf("at offset %d", at.Offset), "btrlog lst verify")
-	if text := good(t, "", "lst", "dump", "--segment", at.File, dir); strings.Count(text, " damage ") != 1 || !strings.Contains(text, "fails its checksum") {
+	bad(t, run(t, "", "lst", "dump", "--stream", streamOf(1).String(), dir), 1, path,
+		fmt.Sprintf("at offset %d", at.Offset), "btrlog lst verify")
+	if text := good(t, "", "lst", "dump", "--segment", at.File, dir); strings.Count(text, " damage ") != 1 ||
+		!strings.Contains(text, "fails its checksum") {
 		t.Errorf("dump does not show the damage: %s", clip(text))
 	}
 }
@@ -471,7 +499,8 @@ func TestLSTTornTail(t *testing.T) {
 		if !v.Sound || v.Torn == nil || v.Torn.Offset != size {
 			t.Errorf("torn at %d: %+v", size, v)
 		}
-		if text := good(t, "", "lst", "info", dir); !strings.Contains(text, "torn tail") || !strings.Contains(text, fmt.Sprintf("at offset %d, 12 bytes", size)) {
+		if text := good(t, "", "lst", "info", dir); !strings.Contains(text, "torn tail") ||
+			!strings.Contains(text, fmt.Sprintf("at offset %d, 12 bytes", size)) {
 			t.Errorf("info:\n%s", text)
 		}
 	})
@@ -488,7 +517,8 @@ func TestLSTForeignFiles(t *testing.T) {
 	write("notes.txt", "mine")
 	write("1.lst", "not a segment's name")
 	unchanged(t, dir, func() {
-		if text := good(t, "", "lst", "info", dir); !strings.Contains(text, "notes.txt") || !strings.Contains(text, "1.lst\n") {
+		if text := good(t, "", "lst", "info", dir); !strings.Contains(text, "notes.txt") ||
+			!strings.Contains(text, "1.lst\n") {
 			t.Errorf("info does not name the foreign files:\n%s", text)
 		}
 		good(t, "", "lst", "verify", dir)
@@ -505,8 +535,8 @@ func TestLSTForeignFiles(t *testing.T) {
 	bad(t, run(t, "", "lst", "info"), 2, "directory is missing")
 }
 
-// A writer that appends, rolls, trims and drops as fast as it can, by its own trims or by its budget: each verify sees one
-// moment, and it is sound.
+// A writer that appends, rolls, trims and drops as fast as it can, by its own trims or by its
+// budget: each verify sees one moment, and it is sound.
 func TestLSTBesideWriter(t *testing.T) {
 	t.Parallel()
 	for _, opt := range []lst.Options{
@@ -586,7 +616,8 @@ func TestLSTVersions(t *testing.T) {
 	if v.LST != lst.FormatVersion || v.Archive < 1 {
 		t.Errorf("version --json: %+v", v)
 	}
-	if text := good(t, "", "version"); !strings.Contains(text, "lst format") || !strings.Contains(text, "archive format") {
+	if text := good(t, "", "version"); !strings.Contains(text, "lst format") ||
+		!strings.Contains(text, "archive format") {
 		t.Errorf("version:\n%s", text)
 	}
 	if id := streamOf(1).String(); id != hex.EncodeToString([]byte{1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1}) {

@@ -10,18 +10,23 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-const lstVerifyLong = `Read every byte of a store and check it: the checksum of each frame and record, that each snapshot which may still be needed is whole, and
-the index against the records: the place of every record, and each stream's count, bytes, contiguous end and EOF by descent of the index
-against a full scan.
+const lstVerifyLong = `Read and verify every byte of a store. The command checks that:
 
-A torn tail, as a crash leaves it, is no damage: the next open for writing cuts it off. The exit code is 0 if the store is sound, and 1
-with the first damage and the number of all of them if it is not.`
+  - every frame and record has a valid checksum
+  - every index snapshot that may still be needed is complete
+  - the index has the correct location of every record
+  - each stream's count, bytes, contiguous end and EOF match a full scan
+
+A torn tail after a crash is not damage. The next open for writing truncates it.
+
+The exit code is 0 if the store is intact. Otherwise the exit code is 1, and the error
+gives the number of damaged places and describes the first.`
 
 func lstVerifyCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "verify DIR",
-		Short: "Check every frame, snapshot and figure of a store",
+		Short: "Verify a store's frames, index snapshots and index",
 		Long:  lstVerifyLong,
 		Example: `  btrlog lst verify ./btrlog-node/shard-0
   btrlog lst verify --json ./data | jq .damages`,
@@ -82,13 +87,23 @@ type damageJSON struct {
 type unreadableJSON struct {
 	streamJSON
 	From uint64 `json:"from"`
-	To   uint64 `json:"to"` // the first that is not
+	To   uint64 `json:"to"` // exclusive
 }
 
 func verifyOf(in *lst.Inspection, rep *lst.ScanReport, names streamNames) verifyJSON {
 	v := verifyJSON{
-		Sound: rep.DamageCount == 0, DamageCount: rep.DamageCount, Damages: []damageJSON{}, Lost: rep.UnreadableCount, NotCompared: rep.NotCompared, Streams: rep.Streams,
-		KVs: rep.KVs, Records: rep.Records, Frames: rep.Frames, Snapshots: []snapshotJSON{}, Bytes: rep.BytesRead, Millis: rep.Elapsed.Milliseconds(),
+		Sound:       rep.DamageCount == 0,
+		DamageCount: rep.DamageCount,
+		Damages:     []damageJSON{},
+		Lost:        rep.UnreadableCount,
+		NotCompared: rep.NotCompared,
+		Streams:     rep.Streams,
+		KVs:         rep.KVs,
+		Records:     rep.Records,
+		Frames:      rep.Frames,
+		Snapshots:   []snapshotJSON{},
+		Bytes:       rep.BytesRead,
+		Millis:      rep.Elapsed.Milliseconds(),
 	}
 	for _, d := range rep.Damages {
 		v.Damages = append(v.Damages, damageJSON{d.File, d.Offset, d.Reason})
@@ -108,7 +123,8 @@ func verifyOf(in *lst.Inspection, rep *lst.ScanReport, names streamNames) verify
 func printVerify(w io.Writer, in *lst.Inspection, rep *lst.ScanReport, names streamNames) error {
 	err := table(w, func(w io.Writer) {
 		row := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
-		row("read", "%s, %s, %s", plural(int64(len(in.Segments)), "segment"), humanBytes(rep.BytesRead), plural(rep.Records, "record"))
+		row("read", "%s, %s, %s",
+			plural(int64(len(in.Segments)), "segment"), humanBytes(rep.BytesRead), plural(rep.Records, "record"))
 		row("frames", "%s", frameCounts(rep.Frames))
 		whole := 0
 		for _, s := range rep.Snapshots {
@@ -116,17 +132,19 @@ func printVerify(w io.Writer, in *lst.Inspection, rep *lst.ScanReport, names str
 				whole++
 			}
 		}
-		row("snapshots", "%d whole, %d outlived or broken", whole, len(rep.Snapshots)-whole)
+		row("snapshots", "%d whole, %d obsolete or broken", whole, len(rep.Snapshots)-whole)
 		if rep.NotCompared != "" {
 			row("index", "not compared with the records: %s", rep.NotCompared)
 		} else {
-			row("index", "%s and %s agree with a full scan", plural(int64(rep.Streams), "stream"), plural(int64(rep.KVs), "key"))
+			row("index", "%s and %s agree with a full scan",
+				plural(int64(rep.Streams), "stream"), plural(int64(rep.KVs), "key"))
 			if rep.DamageCount > 0 {
-				row("", "but for the damages below")
+				row("", "except for the damage below")
 			}
 		}
 		if r := in.Report; r.CutFile != "" {
-			row("torn tail", "%s at offset %d, %d bytes; the next open for writing cuts it off", r.CutFile, r.CutOffset, r.CutBytes)
+			row("torn tail", "%s at offset %d, %d bytes; the next open for writing cuts it off",
+				r.CutFile, r.CutOffset, r.CutBytes)
 		}
 		row("damages", "%s", orElse(rep.DamageCount == 0, "none", fmt.Sprint(rep.DamageCount)))
 		for _, d := range rep.Damages {

@@ -1,6 +1,9 @@
-// Command btrlog is the one binary of BtrLog: it runs log nodes, a development cluster, and the tools that read and write logs.
+// Command btrlog is BtrLog's only binary. It runs log nodes and development clusters, and provides
+// the tools to read, write and administer logs.
 //
-// Every command is described in docs/CLI.md, which a test generates from the command tree.
+// Source files are named after their commands: log_append.go implements 'btrlog log append'.
+// Commands return their errors, and report in exit.go turns each error into one line and an exit
+// code. A test generates docs/CLI.md and the manual page from the help texts.
 package main
 
 import (
@@ -13,7 +16,8 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// The first signal asks for a clean end. The second one finds the default behaviour, so that a stuck command can be ended.
+	// The first signal starts a clean shutdown and restores the default handler. A second signal
+	// can then kill a stuck command.
 	context.AfterFunc(ctx, stop)
 	os.Exit(run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }

@@ -22,7 +22,8 @@ var (
 	scratch string
 )
 
-// patience bounds every wait of a test. It is what a stuck program costs, not what a slow machine needs.
+// patience bounds every wait of a test. It is what a stuck program costs, not what a slow machine
+// needs.
 const patience = 60 * time.Second
 
 func TestMain(m *testing.M) { os.Exit(testMain(m)) }
@@ -35,8 +36,8 @@ func testMain(m *testing.M) int {
 	}
 	defer os.RemoveAll(scratch)
 	program = filepath.Join(scratch, "btrlog")
-	// Without the race detector also when the tests have it: what runs in the binary is tested for races by the tests of its packages, and a
-	// cluster under the detector takes most of the time.
+	// Without the race detector also when the tests have it: what runs in the binary is tested for
+	// races by the tests of its packages, and a cluster under the detector takes most of the time.
 	if out, err := exec.Command("go", "build", "-o", program, ".").CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
 		return 1
@@ -58,7 +59,8 @@ type result struct {
 	out, err string
 }
 
-// command prepares a run of the binary in an environment without settings of ours. It does not outlive the test.
+// command prepares a run of the binary in an environment without settings of ours. It does not
+// outlive the test.
 func command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
 	for _, e := range os.Environ() {
@@ -105,7 +107,8 @@ func runEnv(t *testing.T, env []string, stdin string, args ...string) result {
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err := cmd.Run()
 	if ctx.Err() != nil {
-		t.Fatalf("btrlog %s did not end within %v; stdout %q, stderr %q", strings.Join(args, " "), patience, clip(out.String()), errs.String())
+		t.Fatalf("btrlog %s did not end within %v; stdout %q, stderr %q",
+			strings.Join(args, " "), patience, clip(out.String()), errs.String())
 	}
 	return resultOf(cmd, err, out.String(), errs.String())
 }
@@ -126,7 +129,8 @@ func bad(t *testing.T, res result, code int, parts ...string) {
 	if res.code != code {
 		t.Errorf("code %d, want %d; stderr %q", res.code, code, res.err)
 	}
-	if !strings.HasPrefix(res.err, "btrlog: ") || strings.Count(res.err, "\n") != 1 || !strings.HasSuffix(res.err, "\n") {
+	if !strings.HasPrefix(res.err, "btrlog: ") || strings.Count(res.err, "\n") != 1 ||
+		!strings.HasSuffix(res.err, "\n") {
 		t.Errorf("standard error is not one line of btrlog: %q", res.err)
 	}
 	for _, p := range parts {
@@ -177,9 +181,16 @@ type process struct {
 	res       result // valid when ended is closed
 }
 
-// start starts cmd and sees to it that it is gone when the test ends; a nil t leaves that to the caller.
+// start starts cmd and sees to it that it is gone when the test ends; a nil t leaves that to the
+// caller.
 func start(t *testing.T, cmd *exec.Cmd) (*process, error) {
-	p := &process{name: strings.Join(cmd.Args[1:], " "), cmd: cmd, out: newLineBuffer(), errs: newLineBuffer(), ended: make(chan struct{})}
+	p := &process{
+		name:  strings.Join(cmd.Args[1:], " "),
+		cmd:   cmd,
+		out:   newLineBuffer(),
+		errs:  newLineBuffer(),
+		ended: make(chan struct{}),
+	}
 	if cmd.Stdout == nil {
 		cmd.Stdout = p.out
 	}
@@ -188,7 +199,8 @@ func start(t *testing.T, cmd *exec.Cmd) (*process, error) {
 	}
 	started := make(chan error, 1)
 	go func() {
-		// The parent-death signal follows the thread that started the child, which waits here: it lives as long.
+		// The parent-death signal follows the thread that started the child, which waits here: it
+		// lives as long.
 		started <- cmd.Start()
 		err := cmd.Wait()
 		p.res = resultOf(cmd, err, p.out.String(), p.errs.String())
@@ -269,7 +281,8 @@ type cluster struct {
 func (c *cluster) nodes() string { return strings.Join(c.Addresses, ",") }
 
 func startCluster(t *testing.T, dir string, args ...string) (*cluster, error) {
-	args = append([]string{"dev", "--dir", dir, "--listen", "127.0.0.1:0", "--segment-file", "32MiB", "--json"}, args...)
+	args = append([]string{"dev", "--dir", dir, "--listen", "127.0.0.1:0", "--segment-file", "32MiB", "--json"},
+		args...)
 	p, err := start(t, command(context.Background(), args...))
 	if err != nil {
 		return nil, err
@@ -325,7 +338,8 @@ func newLog(t *testing.T) string {
 	return name
 }
 
-// deleteAfter deletes a log of the shared cluster when the test ends, so that the test can be repeated.
+// deleteAfter deletes a log of the shared cluster when the test ends, so that the test can be
+// repeated.
 func deleteAfter(t *testing.T, name string) {
 	t.Cleanup(func() { good(t, "", onShared(t, "delete", "--yes", name)...) })
 }

@@ -114,7 +114,7 @@ func (m *manual) command(cmd *cobra.Command) {
 	})
 	if cmd.HasAvailableInheritedFlags() {
 		m.line(".PP")
-		m.line(roff("And the flags of all commands of " + cmd.Parent().CommandPath() + "."))
+		m.line(roff("The flags of " + cmd.Parent().CommandPath() + " also apply."))
 	}
 	if !cmd.HasSubCommands() {
 		m.line(".PP")
@@ -136,7 +136,8 @@ func (m *manual) examples(s string) {
 	m.line(".fi\n.RE")
 }
 
-// What a formatter would take for a request that it does not know disappears from the page without a word.
+// What a formatter would take for a request that it does not know disappears from the page without
+// a word.
 func TestManualRequests(t *testing.T) {
 	var b strings.Builder
 	writeManual(&b, newRoot())

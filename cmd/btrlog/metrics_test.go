@@ -15,7 +15,8 @@ import (
 
 const metricsPath = "../../docs/METRICS.md"
 
-// docs/METRICS.md is what the tables of metrics say. 'go test ./cmd/btrlog -run TestMetricsDocs -rewrite' writes it.
+// docs/METRICS.md is what the tables of metrics say. 'go test ./cmd/btrlog -run TestMetricsDocs
+// -rewrite' writes it.
 func TestMetricsDocs(t *testing.T) {
 	var b bytes.Buffer
 	writeMetrics(&b)
@@ -34,12 +35,17 @@ func TestMetricsDocs(t *testing.T) {
 }
 
 func writeMetrics(w io.Writer) {
-	fmt.Fprintf(w, "# Metrics\n\nGenerated from the tables of the code: do not edit, run `go test ./cmd/btrlog -run TestMetricsDocs -rewrite`.\n"+
-		"What to watch, and what to do then, is in [OPERATIONS.md](OPERATIONS.md#metrics).\n\n"+
-		"Counters begin at zero with the process or the client. Histograms have two buckets for each power of two from 8 µs to 17 s.\n\n")
-	fmt.Fprintf(w, "## Of a node\n\nAt `/metrics` of its HTTP port, in the text format of Prometheus.\n\n")
+	fmt.Fprint(w, "# Metrics\n\nThis file is generated from the code. Do not edit it.\n"+
+		"To update it, run `go test ./cmd/btrlog -run TestMetricsDocs -rewrite`.\n"+
+		"[OPERATIONS.md](OPERATIONS.md#metrics) explains which metrics to watch and how to respond.\n\n"+
+		"Counters are zero when the process or client starts.\n"+
+		"Histograms have two buckets for each power of two from 8 µs to 17 s.\n\n")
+	fmt.Fprint(w, "## Node metrics\n\n"+
+		"A node serves these metrics at `/metrics` on its HTTP port, in the Prometheus text format.\n\n")
 	metricsTable(w, node.Descs)
-	fmt.Fprintf(w, "\n## Of a client\n\nFrom `Client.Metrics`. `metrics.Write` writes them in the same format; the module `integrations/prometheus` registers them.\n\n")
+	fmt.Fprint(w, "\n## Client metrics\n\n"+
+		"`Client.Metrics` returns these metrics, and `metrics.Write` prints them in the Prometheus text format.\n"+
+		"The module `integrations/prometheus` adds them to a Prometheus registry.\n\n")
 	metricsTable(w, btrlog.MetricDescs())
 }
 

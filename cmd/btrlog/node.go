@@ -27,15 +27,18 @@ import (
 
 const nodeLong = `Run one log node until SIGINT or SIGTERM.
 
-The node keeps its data in one directory, which belongs to it alone, and its metadata and archive in the cluster's object store. All nodes
-of a cluster are given the same store; the first one that comes makes the cluster. The store has no default, because nodes that each take
-a store of their own would be clusters of one without anyone noticing.
+The node keeps its data in a dedicated directory. Metadata and the archive are in the
+cluster's object store. Give all nodes of a cluster the same store. The first node to
+start creates the cluster. --store has no default, because nodes with separate stores
+would silently form separate clusters.
 
-Every flag but --json can be given in the environment or in the configuration file as well: --listen as BTRLOG_NODE_LISTEN or node.listen
-('btrlog config --help').
+You can also set every flag except --json in the environment or in the configuration file.
+For example, --listen becomes BTRLOG_NODE_LISTEN or node.listen. See 'btrlog config
+--help'.
 
-When the node serves it prints one line. It ends with exit code 0 after a signal, and with 1 and one line on standard error when it cannot
-start or a part of it fails; what was acknowledged is on disk in either case.`
+The node prints one line when it is ready. After a signal, it exits with code 0. If it
+cannot start or fails later, it prints one line on standard error and exits with code 1.
+In both cases, acknowledged records are on disk.`
 
 type nodeFlags struct {
 	cfg      node.Config
@@ -57,41 +60,55 @@ func nodeCommand() *cobra.Command {
 		Use:   "node",
 		Short: "Run a log node",
 		Long:  nodeLong,
-		Example: `  btrlog node --id n1 --dir /var/lib/btrlog/n1 --listen 10.0.0.1:4460 --store file:///mnt/shared/btrlog
+		Example: `  btrlog node --id n1 --dir /var/lib/btrlog --listen 10.0.0.1:4460 --store file:///mnt/shared/btrlog
   btrlog node --id n2 --dir ./n2 --listen 127.0.0.1:4470 --store file:///tmp/btrlog/store --shards 2 --zone b`,
 		Args: noArgs,
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.id, "id", "", "name of the node in its cluster; a replaced disk keeps it (default: the host's name)")
-	f.StringVar(&o.cfg.Dir, "dir", "./btrlog-node", "data directory; it is made if absent")
-	f.StringVar(&o.cfg.Listen, "listen", defaultListen, "host:port of UDP and HTTP; shard k listens on UDP port + k; port 0 takes free ports")
-	f.StringVar(&o.cfg.Advertise, "advertise", "", "host or host:port under which clients reach the node (default: as --listen)")
+	f.StringVar(&o.id, "id", "",
+		"name of the node in its cluster; stays the same if the disk is replaced (default: the host name)")
+	f.StringVar(&o.cfg.Dir, "dir", "./btrlog-node", "data directory; created if missing")
+	f.StringVar(&o.cfg.Listen, "listen", defaultListen,
+		"host:port for UDP and HTTP; shard k listens on UDP port + k; port 0 picks free ports")
+	f.StringVar(&o.cfg.Advertise, "advertise", "",
+		"host or host:port at which clients reach the node (default: same as --listen)")
 	f.StringVar(&o.cfg.Zone, "zone", "", "failure domain of the node, for the placement of logs")
-	f.IntVar(&o.cfg.Shards, "shards", 1, "shards that take new logs; each is a thread with its own port and directory")
-	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store (environment: "+envStore+"); required")
+	f.IntVar(&o.cfg.Shards, "shards", 1,
+		"number of shards that accept new logs; each has its own thread, port and directory")
+	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+
+		"(environment: "+envStore+"); required")
 	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
 	storageFlags(cmd, &o.cfg.Buffered, &o.segment)
-	f.Var(&o.budget, "disk-budget", "bound of all segment files together, such as 100GiB; takeovers may go above it by three segments per shard (default: the disk)")
-	f.Var(&o.memory, "memory-budget", "memory for what was written last, of all shards together; older records are read from disk (default 64MiB)")
-	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second, "at most how often the short tails that are due of all logs are archived, in one object together; negative: an object for each")
-	f.StringVar(&o.compress, "compress", "none", "how archived records are stored: none, zstd. Programs of your own that read them must then import github.com/btrlog/btrlog/compress/zstd")
-	f.DurationVar(&o.cfg.Spin, "spin", 0, "for how long an idle shard looks for datagrams before it sleeps, at most 10ms; it keeps a processor per shard busy")
-	f.IntVar(&o.cfg.TraceEvery, "trace-every", 0, "how many LSNs of a log apart the appends are of which the node notes where their time went; 0 is 1024, negative is none")
-	f.StringVar(&o.pin, "pin-cpus", "", "processors of the shards' threads, such as 2,3: the first shard on the first one, and so on (default: not pinned)")
-	f.IntVar(&o.gc, "gc-percent", defaultGCPercent, "garbage that is let grow before it is collected, in percent of what is in use; GOGC, if set, goes before this default, and GOMEMLIMIT bounds both")
-	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "longest wait for the object store at the start")
+	f.Var(&o.budget, "disk-budget", "limit on the total size of segment files, such as 100GiB; "+
+		"takeovers may exceed it by three files per shard (default: the whole disk)")
+	f.Var(&o.memory, "memory-budget",
+		"total memory for caching recent records; older records are read from disk (default 64MiB)")
+	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second, "minimum interval between packs, "+
+		"which archive the short tails of many logs in one object; negative disables packs")
+	f.StringVar(&o.compress, "compress", "none", "compression of archived records: none or zstd. "+
+		"To read zstd archives, your programs must import github.com/btrlog/btrlog/compress/zstd")
+	f.DurationVar(&o.cfg.Spin, "spin", 0,
+		"how long an idle shard polls for datagrams before it sleeps, at most 10ms; keeps one CPU per shard busy")
+	f.IntVar(&o.cfg.TraceEvery, "trace-every", 0,
+		"trace the latency of one in this many appends per log; 0 means 1024, negative disables tracing")
+	f.StringVar(&o.pin, "pin-cpus", "",
+		"CPUs to pin the shard threads to, in shard order, such as 2,3 (default: not pinned)")
+	f.IntVar(&o.gc, "gc-percent", defaultGCPercent, "heap growth, in percent, that triggers garbage collection; "+
+		"GOGC overrides the default, and GOMEMLIMIT still applies")
+	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "maximum wait for the object store at startup")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log what the node does, not only warnings, on standard error")
 	configurable(f, "node", "store", "root")
-	jsonFlag(cmd, &o.json, "the line that says that the node is ready as a JSON object")
+	jsonFlag(cmd, &o.json, "the ready message as a JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
 	return cmd
 }
 
-// defaultGCPercent trades memory for collections. An append leaves no garbage behind, so what there is comes from heartbeats, archiving and
-// questions, and what is in use is small; twice the language's default halves how often a shard is stopped, for some tens of megabytes.
+// defaultGCPercent trades memory for fewer garbage collections. Appends produce no garbage; only
+// heartbeats, archiving and queries do. The live heap is small, so doubling Go's default halves the
+// number of shard pauses for a few tens of megabytes.
 const defaultGCPercent = 200
 
-// setGC sets when garbage is collected: as the flag says, or else as the environment does.
+// setGC applies --gc-percent, unless GOGC is set and the flag is not.
 func (o *nodeFlags) setGC(cmd *cobra.Command) {
 	if _, set := os.LookupEnv("GOGC"); !set || cmd.Flags().Changed("gc-percent") {
 		debug.SetGCPercent(o.gc)
@@ -99,15 +116,17 @@ func (o *nodeFlags) setGC(cmd *cobra.Command) {
 }
 
 func storageFlags(cmd *cobra.Command, buffered *bool, segment *byteSize) {
-	cmd.Flags().BoolVar(buffered, "buffered", false, "write through the page cache with fdatasync, instead of direct writes into preallocated files")
-	cmd.Flags().Var(segment, "segment-file", "size of a segment file of the storage engine, at least 20MiB, so that the largest record fits (default 64MiB)")
+	cmd.Flags().BoolVar(buffered, "buffered", false,
+		"write through the page cache with fdatasync, instead of direct writes into preallocated files")
+	cmd.Flags().Var(segment, "segment-file",
+		"size of a segment file of the storage engine, at least 20MiB, so that the largest record fits (default 64MiB)")
 }
 
-// minSegmentFile is twice the largest append and some room: an engine takes nothing that is larger than half a file, and a node
-// that can never store a record that the client may give out would hold up its log for ever.
+// minSegmentFile is twice the largest append, plus a margin. The engine rejects records larger than
+// half a file. A node that can never store a valid record would block the log forever.
 const minSegmentFile = 20 << 20
 
-// defaultSegmentFile is the storage engine's.
+// defaultSegmentFile is the storage engine's default file size.
 const defaultSegmentFile = 64 << 20
 
 func checkSegmentFile(n byteSize) error {
@@ -118,8 +137,9 @@ func checkSegmentFile(n byteSize) error {
 }
 
 func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
-	signal.Ignore(syscall.SIGPIPE) // who reads our output may go; the node stays
-	o.cfg.SegmentBytes, o.cfg.DiskBudgetBytes, o.cfg.MemoryBudgetBytes = int64(o.segment), int64(o.budget), int64(o.memory)
+	signal.Ignore(syscall.SIGPIPE) // keep running if the output pipe is closed
+	o.cfg.SegmentBytes, o.cfg.DiskBudgetBytes, o.cfg.MemoryBudgetBytes =
+		int64(o.segment), int64(o.budget), int64(o.memory)
 	o.cfg.Logger = serverLogger(cmd, o.verbose)
 	if err := checkSegmentFile(o.segment); err != nil {
 		return err
@@ -128,12 +148,12 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		return err
 	}
 	o.setGC(cmd)
-	roomForThreads(o.cfg.Shards + sparePlaces)
+	raiseMaxProcs(o.cfg.Shards + spareProcs)
 	store, err := objstore.Open(ctx, o.store)
 	if err != nil {
 		return interrupted(ctx, err)
 	}
-	defer store.Close() // after the node, which has finished its requests; there is nothing to lose in a store that is closed
+	defer store.Close() // runs after the node has finished its requests, so nothing can be lost
 	o.cfg.Store = store
 	prepared := slowNotice(cmd.ErrOrStderr(), fmt.Sprintf("preparing node %s in %s", o.id, absolute(o.cfg.Dir)))
 	n, err := node.Start(ctx, o.cfg)
@@ -143,7 +163,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	r := readinessOf(n, &o.cfg)
 	if o.json {
-		_ = printJSON(cmd.OutOrStdout(), r) // a node whose output nobody reads still serves
+		_ = printJSON(cmd.OutOrStdout(), r) // keep serving even if nobody reads the output
 	} else {
 		fmt.Fprintln(cmd.OutOrStdout(), r.line())
 	}
@@ -159,7 +179,8 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 
 func (o *nodeFlags) check() error {
 	if o.store == "" {
-		return usagef("--store is missing: all nodes of a cluster share one object store, for example file:///var/lib/btrlog/store")
+		return usagef("--store is missing: all nodes of a cluster share one object store, " +
+			"for example file:///var/lib/btrlog/store")
 	}
 	if err := checkStoreURL(o.store); err != nil {
 		return err
@@ -170,7 +191,7 @@ func (o *nodeFlags) check() error {
 	if o.id == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return usagef("--id is missing, and the host has no name to take instead: %w", err)
+			return usagef("--id is missing, and the host name is unavailable: %w", err)
 		}
 		o.id = host
 	}
@@ -195,22 +216,24 @@ func (o *nodeFlags) check() error {
 	}
 	if host, _, _ := net.SplitHostPort(o.cfg.Listen); o.cfg.Advertise == "" { // it was just checked
 		if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
-			return usagef("--listen %s is every address; --advertise must say under which host or host:port clients reach the node", o.cfg.Listen)
+			return usagef("--listen %s is a wildcard address; --advertise must give the host or host:port at which "+
+				"clients reach the node", o.cfg.Listen)
 		}
 	}
 	file := o.segment
 	if file == 0 {
 		file = defaultSegmentFile
 	}
-	// A directory with more shards than these needs more, which the start finds out.
+	// An existing directory may have more shards and need a larger budget. node.Start checks that.
 	if least := byteSize(max(o.cfg.Shards, 1)) * 3 * file; o.budget > 0 && o.budget < least {
-		return usagef("--disk-budget is %v; each shard needs three segment files, so at least %v are needed, or a smaller --segment-file", &o.budget, &least)
+		return usagef("--disk-budget is %v; each shard needs three segment files, so at least %v are needed, "+
+			"or a smaller --segment-file", &o.budget, &least)
 	}
 	o.cfg.ID = protocol.NodeID(o.id)
 	return nil
 }
 
-// parseCPUs reads the numbers of processors.
+// parseCPUs parses a comma-separated list of CPU numbers.
 func parseCPUs(text string) (cpus []int, err error) {
 	if text == "" {
 		return nil, nil
@@ -218,14 +241,14 @@ func parseCPUs(text string) (cpus []int, err error) {
 	for f := range strings.SplitSeq(text, ",") {
 		n, err := strconv.Atoi(strings.TrimSpace(f))
 		if err != nil || n < 0 || n > 1023 {
-			return nil, fmt.Errorf("%q is no number of a processor; the form is 2,3", f)
+			return nil, fmt.Errorf("%q is not a CPU number; the form is 2,3", f)
 		}
 		cpus = append(cpus, n)
 	}
 	return cpus, nil
 }
 
-// serverLogger writes warnings, and with verbose everything, to standard error.
+// serverLogger logs warnings and errors to standard error. With verbose, it logs all levels.
 func serverLogger(cmd *cobra.Command, verbose bool) *slog.Logger {
 	level := slog.LevelWarn
 	if verbose {
@@ -234,7 +257,7 @@ func serverLogger(cmd *cobra.Command, verbose bool) *slog.Logger {
 	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
 }
 
-// explainStart adds what to do to the errors of the operating system that a start can meet.
+// explainStart adds advice to common startup errors.
 func explainStart(err error) error {
 	var damage *lst.Corruption
 	switch {
@@ -245,15 +268,19 @@ func explainStart(err error) error {
 	case errors.Is(err, syscall.EACCES), errors.Is(err, syscall.EPERM), errors.Is(err, syscall.EROFS):
 		return &hinted{err, "run it as the user who owns the directory, or choose another with --dir"}
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, lst.ErrNoSpace):
-		return &hinted{err, "make room in the file system of --dir, or choose another"}
+		return &hinted{err, "free space in the file system of --dir, or choose another"}
 	case errors.As(err, &damage):
-		return &hinted{err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; the other nodes have the records: start with an empty --dir, and let each log adopt it "+
-			"('btrlog log replace')", filepath.Dir(damage.File))}
+		return &hinted{
+			err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; the other nodes have the records: "+
+				"start with an empty --dir, and let each log adopt it "+
+				"('btrlog log replace')", filepath.Dir(damage.File)),
+		}
 	}
 	return err
 }
 
-// absolute is for messages: a path that cannot be made absolute stays as it is.
+// absolute returns the absolute path of dir for use in messages. On failure, it returns dir
+// unchanged.
 func absolute(dir string) string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		return abs

@@ -19,10 +19,15 @@ import (
 // nodeProcess starts 'btrlog node' and returns it with its address.
 func nodeProcess(t *testing.T, id, dir, store string, args ...string) (*process, string) {
 	t.Helper()
-	args = append([]string{"node", "--id", id, "--dir", dir, "--store", store, "--listen", "127.0.0.1:0", "--segment-file", "32MiB"}, args...)
+	args = append([]string{
+		"node", "--id", id, "--dir", dir, "--store", store, "--listen", "127.0.0.1:0", "--segment-file", "32MiB",
+	}, args...)
 	p, address := nodeProcessOf(t, id, command(context.Background(), args...))
 	line := p.out.String()
-	for _, want := range []string{"durability ", "file system ", "directory " + dir, "shard", "incarnation ", "store " + strings.Split(store, "?")[0]} {
+	for _, want := range []string{
+		"durability ", "file system ", "directory " + dir, "shard",
+		"incarnation ", "store " + strings.Split(store, "?")[0],
+	} {
 		if !strings.Contains(line, want) {
 			t.Errorf("the ready line lacks %q: %s", want, line)
 		}
@@ -47,7 +52,8 @@ func nodeProcessOf(t *testing.T, id string, cmd *exec.Cmd) (*process, string) {
 
 func storeURL(t *testing.T) string { return "file://" + filepath.Join(t.TempDir(), "store") }
 
-// Three node processes: data, the loss of one, the loss of the quorum with a statement of what is certain, and back.
+// Three node processes: data, the loss of one, the loss of the quorum with a statement of what is
+// certain, and back.
 func TestNodeProcesses(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
@@ -55,7 +61,8 @@ func TestNodeProcesses(t *testing.T) {
 	addresses := make([]string, 3)
 	name := func(i int) string { return fmt.Sprintf("node-%d", i) }
 	launch := func(i int) {
-		procs[i], addresses[i] = nodeProcess(t, name(i), filepath.Join(dir, name(i)), store, "--shards", "2", "--zone", fmt.Sprintf("z%d", i))
+		procs[i], addresses[i] = nodeProcess(t, name(i), filepath.Join(dir, name(i)), store, "--shards", "2",
+			"--zone", fmt.Sprintf("z%d", i))
 	}
 	for i := range procs {
 		launch(i)
@@ -95,10 +102,12 @@ func TestNodeProcesses(t *testing.T) {
 		t.Fatal(err)
 	}
 	in.Close()
-	bad(t, p.wait(), 1, `log "orders": unavailable`, "no answer from node-0, node-1", "committed: LSN 4; outcome unknown: LSN 5..6; nothing else was appended", "start the missing nodes")
+	bad(t, p.wait(), 1, `log "orders": unavailable`, "no answer from node-0, node-1",
+		"committed: LSN 4; outcome unknown: LSN 5..6; nothing else was appended", "start the missing nodes")
 	res := run(t, "", hasty("info", "orders")...)
 	bad(t, res, 1, "unavailable", "node-0", "node-1")
-	if !strings.Contains(res.out, "tail        unknown\n") || !strings.Contains(res.out, "nodes       node-0@z0, node-1@z1, node-2@z2\n") {
+	if !strings.Contains(res.out, "tail        unknown\n") ||
+		!strings.Contains(res.out, "nodes       node-0@z0, node-1@z1, node-2@z2\n") {
 		t.Errorf("info without a quorum:\n%s", res.out)
 	}
 	// Where the log ends nobody can say; up to there the living node serves.
@@ -106,12 +115,14 @@ func TestNodeProcesses(t *testing.T) {
 	if got := good(t, "", hasty("cat", "--lines", "--to", "3", "orders")...); got != "1\n2\n3\n" {
 		t.Errorf("without a quorum the first three records are %q", got)
 	}
-	bad(t, run(t, "lost\n", hasty("append", "orders")...), 1, "unavailable", "node-0", "node-1", "start the missing nodes")
+	bad(t, run(t, "lost\n", hasty("append", "orders")...), 1, "unavailable", "node-0", "node-1",
+		"start the missing nodes")
 
 	launch(0)
 	launch(1)
 	good(t, "next\n", log("append", "orders")...)
-	if got := good(t, "", log("cat", "--lines", "orders")...); !strings.HasPrefix(got, "1\n2\n3\n4\n") || !strings.HasSuffix(got, "next\n") {
+	if got := good(t, "", log("cat", "--lines", "orders")...); !strings.HasPrefix(got, "1\n2\n3\n4\n") ||
+		!strings.HasSuffix(got, "next\n") {
 		t.Errorf("after the nodes came back the log holds %q", got)
 	}
 	for _, p := range procs {
@@ -128,21 +139,27 @@ func TestNodeRefusals(t *testing.T) {
 	p, address := nodeProcess(t, "mine", mine, store)
 	node := func(args ...string) result { return run(t, "", append([]string{"node"}, args...)...) }
 
-	bad(t, node("--id", "mine", "--dir", mine, "--store", store, "--listen", "127.0.0.1:0"), 1, "data directory "+mine+" is in use by another process")
+	bad(t, node("--id", "mine", "--dir", mine, "--store", store, "--listen", "127.0.0.1:0"), 1,
+		"data directory "+mine+" is in use by another process")
 	other := filepath.Join(dir, "other")
-	bad(t, node("--id", "other", "--dir", other, "--store", store, "--listen", address), 1, address, "address already in use", "choose another with --listen")
-	bad(t, node("--id", "mine", "--dir", filepath.Join(dir, "twin"), "--store", store, "--listen", "127.0.0.1:0"), 1, `node "mine"`, "a live process at "+address)
+	bad(t, node("--id", "other", "--dir", other, "--store", store, "--listen", address), 1, address,
+		"address already in use", "choose another with --listen")
+	bad(t, node("--id", "mine", "--dir", filepath.Join(dir, "twin"), "--store", store, "--listen", "127.0.0.1:0"), 1,
+		`node "mine"`, "a live process at "+address)
 	if res := p.end(syscall.SIGINT); res.code != 0 || res.err != "" {
 		t.Fatalf("the node ended with code %d, stderr %q", res.code, res.err)
 	}
-	bad(t, node("--id", "other", "--dir", mine, "--store", store, "--listen", "127.0.0.1:0"), 1, "data directory "+mine+` belongs to node "mine", not to "other"`)
-	bad(t, node("--id", "mine", "--dir", mine, "--store", storeURL(t), "--listen", "127.0.0.1:0"), 1, "data directory "+mine+" belongs to cluster", "the object store has no cluster.json")
+	bad(t, node("--id", "other", "--dir", mine, "--store", store, "--listen", "127.0.0.1:0"), 1,
+		"data directory "+mine+` belongs to node "mine", not to "other"`)
+	bad(t, node("--id", "mine", "--dir", mine, "--store", storeURL(t), "--listen", "127.0.0.1:0"), 1,
+		"data directory "+mine+" belongs to cluster", "the object store has no cluster.json")
 	bad(t, node("--id", "a/b", "--dir", other, "--store", store), 2, "--id: ", `"a/b" contains '/'`)
 	bad(t, node("--id", "other", "--dir", other, "--store", "file:///dev/null/store"), 1, "/dev/null/store")
 	bad(t, node("--id", "other", "--dir", "/dev/null/other", "--store", store), 1, "/dev/null/other")
-	bad(t, node("--id", "other", "--dir", other, "--store", store, "--listen", "0.0.0.0:0"), 2, "--advertise must say")
+	bad(t, node("--id", "other", "--dir", other, "--store", store, "--listen", "0.0.0.0:0"), 2, "--advertise must give")
 	bad(t, node("--id", "other", "--dir", other, "--store", store, "--gc-percent", "0"), 2, "--gc-percent is 0")
-	bad(t, node("--id", "other", "--dir", other, "--store", store, "--shards", "2", "--disk-budget", "64MiB"), 2, "--disk-budget is 64MiB", "at least 384MiB are needed", "--segment-file")
+	bad(t, node("--id", "other", "--dir", other, "--store", store, "--shards", "2", "--disk-budget", "64MiB"), 2,
+		"--disk-budget is 64MiB", "at least 384MiB are needed", "--segment-file")
 
 	// After all the refusals both directories still serve.
 	for _, id := range []string{"mine", "other"} {
@@ -153,7 +170,8 @@ func TestNodeRefusals(t *testing.T) {
 	}
 }
 
-// Garbage on the ports of a node does not disturb it: bytes, packets of other clusters and versions, and damaged ones of its own. It counts them.
+// Garbage on the ports of a node does not disturb it: bytes, packets of other clusters and
+// versions, and damaged ones of its own. It counts them.
 func TestNodeGarbage(t *testing.T) {
 	store := storeURL(t)
 	p, address := nodeProcess(t, "n", filepath.Join(t.TempDir(), "n"), store)
@@ -195,8 +213,11 @@ func TestNodeGarbage(t *testing.T) {
 		packet = binary.LittleEndian.AppendUint64(packet, to)
 		send(append(packet, randomBytes(r, wire.HeaderBytes+n)...))
 	}
-	for _, body := range [][]byte{[]byte(strings.Repeat("\xb7", 4096)), []byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: n\r\nContent-Length: 40\r\n\r\n" + strings.Repeat("\xff", 40)),
-		[]byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: n\r\nContent-Length: 99999999999\r\n\r\n")} {
+	for _, body := range [][]byte{
+		[]byte(strings.Repeat("\xb7", 4096)), []byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: n\r\n" +
+			"Content-Length: 40\r\n\r\n" + strings.Repeat("\xff", 40)),
+		[]byte("POST /btrlog/v1/message HTTP/1.1\r\nHost: n\r\nContent-Length: 99999999999\r\n\r\n"),
+	} {
 		tcp, err := net.Dial("tcp", address)
 		if err != nil {
 			t.Fatal(err)

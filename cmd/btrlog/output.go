@@ -18,13 +18,13 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// recordForm is how records are printed.
+// recordForm selects the output format for records.
 type recordForm struct{ lines, prefixed, json bool }
 
 func (f *recordForm) flags(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.lines, "lines", false, "a line end behind each record")
-	cmd.Flags().BoolVar(&f.prefixed, "length-prefixed", false, "each record's length before it: four bytes, big-endian")
-	jsonFlag(cmd, &f.json, "one JSON object per record and line: its lsn, its epoch if that is known, its size_bytes, and its data in base64")
+	cmd.Flags().BoolVar(&f.lines, "lines", false, "print a newline after each record")
+	cmd.Flags().BoolVar(&f.prefixed, "length-prefixed", false, "print a four-byte big-endian length before each record")
+	jsonFlag(cmd, &f.json, "one line of JSON per record, with lsn, epoch (if known), size_bytes and base64 data")
 }
 
 func (f *recordForm) check() error {
@@ -35,12 +35,12 @@ func (f *recordForm) check() error {
 		}
 	}
 	if forms > 1 {
-		return usagef("--lines, --length-prefixed and --json exclude each other")
+		return usagef("--lines, --length-prefixed and --json cannot be combined")
 	}
 	return nil
 }
 
-// recordJSON is what --json prints of a record.
+// recordJSON is the JSON form of a record.
 type recordJSON struct {
 	LSN   btrlog.LSN   `json:"lsn"`
 	Epoch btrlog.Epoch `json:"epoch,omitempty"` // absent: not known
@@ -48,7 +48,7 @@ type recordJSON struct {
 	Data  []byte       `json:"data"` // in base64
 }
 
-// append appends the record to dst as it is to be printed.
+// append appends the formatted record to dst.
 func (f *recordForm) append(dst []byte, rec btrlog.Record) ([]byte, error) {
 	switch {
 	case f.json:
@@ -70,29 +70,35 @@ func (f *recordForm) append(dst []byte, rec btrlog.Record) ([]byte, error) {
 	return append(dst, rec.Data...), nil
 }
 
-// output prints records. Writing is done on a goroutine of its own, for two reasons: a record is printed as soon as it is there and not when a
-// buffer is full, while many are printed at once when they come fast; and a signal ends the command also while nobody takes its output, which
-// a write cannot be interrupted for.
+// output prints records from a separate goroutine. A single record is printed immediately, and a
+// burst is combined into one write. The goroutine also lets a signal end the command while a write
+// is blocked, since a write cannot be interrupted.
 type output struct {
 	w    io.Writer
 	form *recordForm
 
 	mu      sync.Mutex
-	buf     []byte     // whole records that wait
-	last    btrlog.LSN // the last one in buf, or that was
-	printed btrlog.LSN // everything up to it was taken by w
-	err     error      // of w, or of a record
+	buf     []byte     // complete records waiting to be written
+	last    btrlog.LSN // last LSN added to buf
+	printed btrlog.LSN // last LSN written to w
+	err     error      // write or encoding error
 
 	work  chan struct{} // there is something in buf
-	room  chan struct{} // buf was taken
+	room  chan struct{} // buf was drained
 	ended chan struct{} // the goroutine has ended
 }
 
-// outputBytes is how much may wait before the reader of the log waits too.
+// outputBytes is the buffer size at which put blocks.
 const outputBytes = 1 << 20
 
 func newOutput(w io.Writer, form *recordForm) *output {
-	o := &output{w: w, form: form, work: make(chan struct{}, 1), room: make(chan struct{}, 1), ended: make(chan struct{})}
+	o := &output{
+		w:     w,
+		form:  form,
+		work:  make(chan struct{}, 1),
+		room:  make(chan struct{}, 1),
+		ended: make(chan struct{}),
+	}
 	go o.run()
 	return o
 }
@@ -127,7 +133,8 @@ func poke(c chan struct{}) {
 	}
 }
 
-// put takes a copy of a record. It waits while too much waits to be printed, until ctx ends. The error is that of the output.
+// put buffers a copy of rec. If the buffer is full, put blocks until there is space or ctx ends. It
+// also returns any earlier write error.
 func (o *output) put(ctx context.Context, rec btrlog.Record) error {
 	for {
 		o.mu.Lock()
@@ -153,11 +160,11 @@ func (o *output) put(ctx context.Context, rec btrlog.Record) error {
 	return nil
 }
 
-// lastWrite is how long the output is waited for after a signal.
+// lastWrite is how long finish waits for the output after a signal.
 const lastWrite = time.Second
 
-// finish waits until everything is printed, or, once ctx has ended, a little longer. It returns the last LSN that was printed whole, and the
-// output's error. Nothing is put after it.
+// finish waits until all records are printed, but at most lastWrite after ctx ends. It returns the
+// last completely printed LSN and any output error. Do not call put afterwards.
 func (o *output) finish(ctx context.Context) (btrlog.LSN, error) {
 	close(o.work)
 	select {
@@ -176,14 +183,14 @@ func (o *output) finish(ctx context.Context) (btrlog.LSN, error) {
 	return o.printed, o.err
 }
 
-// errNobodyReads: the output took no more after a signal.
+// errNobodyReads means that the output stayed blocked after a signal.
 var errNobodyReads = errors.New("interrupted while nobody reads the output")
 
-// errReaderGone ends a command whose output is a pipe that nobody will read any more.
+// errReaderGone means that the read end of the output pipe was closed.
 var errReaderGone = errors.New("the reader of the output is gone")
 
-// whileRead returns a context that ends, with the cause errReaderGone, when w is a pipe and its reader goes away. A write would find out, but
-// who follows a log may have nothing to write for a long time.
+// whileRead returns a context that ends with errReaderGone when the read end of the pipe w is
+// closed. The next write would detect that too, but 'log follow' may not write for a long time.
 func whileRead(ctx context.Context, w io.Writer) (context.Context, context.CancelFunc) {
 	f, ok := w.(*os.File)
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -208,10 +215,11 @@ func isPipe(f *os.File) bool {
 
 const (
 	pollErr = 0x8  // POLLERR: the reader of a pipe is gone
-	pollHup = 0x10 // POLLHUP: that of a socket
+	pollHup = 0x10 // POLLHUP: the peer of a socket is gone
 )
 
-// readerGone waits on ppoll(2), at most so long, until the other end of fd is closed. No event is asked for: these two are told always.
+// readerGone waits up to limit for the other end of fd to close. It requests no events, because
+// ppoll(2) always reports POLLERR and POLLHUP.
 func readerGone(fd uintptr, limit time.Duration) bool {
 	p := struct {
 		fd      int32
@@ -219,6 +227,7 @@ func readerGone(fd uintptr, limit time.Duration) bool {
 		revents int16
 	}{fd: int32(fd)}
 	ts := syscall.NsecToTimespec(int64(limit))
-	n, _, errno := syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&ts)), 0, 0, 0)
+	n, _, errno := syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1,
+		uintptr(unsafe.Pointer(&ts)), 0, 0, 0)
 	return errno == 0 && n == 1 && p.revents&(pollErr|pollHup) != 0
 }

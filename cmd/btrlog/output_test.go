@@ -25,13 +25,14 @@ func (g *gate) Write(p []byte) (int, error) {
 	return g.buf.Write(p)
 }
 
-// Records come out whole and in order while they are put in as fast as it goes, and a reader that is slow holds them back.
+// Records come out whole and in order while they are put in as fast as it goes, and a reader that
+// is slow holds them back.
 func TestOutput(t *testing.T) {
 	g := &gate{open: make(chan struct{})}
 	out := newOutput(g, &recordForm{lines: true})
 	var want bytes.Buffer
 	record := bytes.Repeat([]byte("r"), outputBytes/3)
-	held := make(chan error, 1)
+	stored := make(chan error, 1)
 	const n = 10
 	for x := btrlog.LSN(1); x <= n; x++ {
 		want.Write(record)
@@ -40,20 +41,20 @@ func TestOutput(t *testing.T) {
 	go func() {
 		for x := btrlog.LSN(1); x <= n; x++ {
 			if err := out.put(t.Context(), btrlog.Record{LSN: x, Data: record}); err != nil {
-				held <- err
+				stored <- err
 				return
 			}
 		}
-		held <- nil
+		stored <- nil
 	}()
 	g.open <- struct{}{} // one write is let through; not all of the records fit behind it
 	select {
-	case err := <-held:
+	case err := <-stored:
 		t.Fatalf("all records were taken while the output takes none: %v", err)
 	case g.open <- struct{}{}:
 	}
 	close(g.open)
-	if err := <-held; err != nil {
+	if err := <-stored; err != nil {
 		t.Fatal(err)
 	}
 	if last, err := out.finish(t.Context()); last != n || err != nil || !bytes.Equal(g.buf.Bytes(), want.Bytes()) {
@@ -61,7 +62,8 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-// What the output does not take ends the command with what is certain; after a signal nobody waits for it long.
+// What the output does not take ends the command with what is certain; after a signal nobody waits
+// for it long.
 func TestOutputFails(t *testing.T) {
 	full := errors.New("full")
 	g := &gate{open: make(chan struct{}), err: full}
@@ -70,7 +72,8 @@ func TestOutputFails(t *testing.T) {
 	if err := out.put(t.Context(), btrlog.Record{LSN: 7, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
-	if err := printed(t.Context(), out, nil, 7); !errors.Is(err, full) || err.Error() != "full; nothing was printed for certain" {
+	if err := printed(t.Context(), out, nil, 7); !errors.Is(err, full) ||
+		err.Error() != "full; nothing was printed for certain" {
 		t.Errorf("an output that fails: %v", err)
 	}
 
@@ -93,7 +96,8 @@ func TestOutputFails(t *testing.T) {
 	if !errors.Is(err, errInterrupted) {
 		t.Errorf("put after a signal: %v", err)
 	}
-	if err := printed(ctx, out, nil, 1); !errors.Is(err, errNobodyReads) || err.Error() != fmt.Sprint(errNobodyReads, "; nothing was printed for certain") {
+	if err := printed(ctx, out, nil, 1); !errors.Is(err, errNobodyReads) ||
+		err.Error() != fmt.Sprint(errNobodyReads, "; nothing was printed for certain") {
 		t.Errorf("an output that nobody reads: %v", err)
 	}
 }

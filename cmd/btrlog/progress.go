@@ -11,8 +11,8 @@ import (
 	"unsafe"
 )
 
-// progress shows a count, a rate and, if the end is known, the time to it, on a terminal; nowhere else. The zero of its
-// receiver, nil, shows nothing.
+// progress shows a count and a rate on a terminal. If the total is known, it also shows the
+// remaining time. A nil *progress shows nothing.
 type progress struct {
 	w      io.Writer
 	total  int64 // bytes; 0: not known
@@ -35,14 +35,14 @@ func newProgress(w io.Writer, prefix string, totalBytes int64) *progress {
 	return &progress{w: w, prefix: prefix, total: totalBytes, begin: now, next: now.Add(progressEvery), clock: time.Now}
 }
 
-// expect says how many records there are to come, where the bytes are not known.
+// expect sets the total number of records, for callers that do not know the total size.
 func (p *progress) expect(records int64) {
 	if p != nil {
 		p.count = records
 	}
 }
 
-// share is the part that is done, from 0 to 1, or 0 where the end is not known.
+// share returns the completed fraction, from 0 to 1. It returns 0 if the total is unknown.
 func (p *progress) share(records, bytes int64) float64 {
 	switch {
 	case p.total > 0 && bytes <= p.total:
@@ -79,7 +79,8 @@ func progressLine(prefix string, records, bytes int64, share float64, spent time
 	if s <= 0 {
 		s = 1e-9
 	}
-	line := fmt.Sprintf("%s %s, %s, %.0f records/s, %s/s", prefix, plural(records, "record"), humanBytes(bytes), float64(records)/s,
+	line := fmt.Sprintf("%s %s, %s, %.0f records/s, %s/s",
+		prefix, plural(records, "record"), humanBytes(bytes), float64(records)/s,
 		humanBytes(int64(float64(bytes)/s)))
 	if share > 0 {
 		left := time.Duration(float64(spent) * (1 - share) / share).Round(time.Second)
@@ -88,7 +89,8 @@ func progressLine(prefix string, records, bytes int64, share float64, spent time
 	return line
 }
 
-// slowNotice tells a terminal what is being done if that takes longer than a second. The function it returns is called when it is done.
+// slowNotice prints a notice on a terminal if an operation takes longer than a second. Call done
+// when the operation finishes.
 func slowNotice(w io.Writer, what string) (done func()) {
 	if !isTerminal(w) {
 		return func() {}
@@ -98,17 +100,17 @@ func slowNotice(w io.Writer, what string) (done func()) {
 
 func noticeAfter(w io.Writer, what string, limit time.Duration) (done func()) {
 	t := time.AfterFunc(limit, func() { fmt.Fprintf(w, "%s …\n", what) })
-	return func() { t.Stop() } // one that is just being written does no harm
+	return func() { t.Stop() } // a notice that is already being printed is harmless
 }
 
-// stopped tells a terminal that a server has ended as it was asked to: without it a person cannot tell an orderly end from a crash.
+// stopped prints "stopped" on a terminal, so that the user can tell a clean shutdown from a crash.
 func stopped(w io.Writer) {
 	if isTerminal(w) {
 		fmt.Fprintln(w, "stopped")
 	}
 }
 
-// sizeOf is how many bytes are to come from an input, if that is known: from a regular file. Otherwise 0.
+// sizeOf returns the number of unread bytes if r is a regular file, and 0 otherwise.
 func sizeOf(r io.Reader) int64 {
 	f, ok := r.(*os.File)
 	if !ok {
@@ -125,7 +127,7 @@ func sizeOf(r io.Reader) int64 {
 	return max(st.Size()-at, 0)
 }
 
-// isTerminal says whether w is one. The kernel knows: only a terminal has line settings.
+// isTerminal reports whether w is a terminal. Only terminals support the TCGETS ioctl.
 func isTerminal(w any) bool {
 	f, ok := w.(*os.File)
 	if !ok {

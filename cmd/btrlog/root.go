@@ -9,15 +9,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-const rootLong = `btrlog is a write-ahead log for databases that run in a cloud. This one binary runs log nodes, a cluster for development,
-and the tools that read and write logs.
+const rootLong = `btrlog is a write-ahead log for cloud databases. This binary runs log nodes and
+development clusters, and provides the tools to read and write logs.
 
 Exit codes of all commands:
-  0  done; of a command that runs until it is stopped: stopped, by Ctrl-C or SIGTERM
-  1  failed, or interrupted before the end; one line on standard error says what, where and what to do
-  2  the command line or the configuration is wrong; nothing was tried`
+  0  success, or a long-running command was stopped by Ctrl-C or SIGTERM
+  1  the command failed or was interrupted; one line on standard error explains why
+  2  the command line or the configuration is invalid; nothing was done`
 
-const rootExample = `  btrlog dev &                            # a cluster of three nodes in ./btrlog-dev; it says when it is ready
+const rootExample = `  btrlog dev &    # three nodes in ./btrlog-dev; wait for the ready message
   btrlog log create orders
   printf 'one\ntwo\n' | btrlog log append orders
   btrlog log cat --lines orders`
@@ -32,22 +32,24 @@ func newRoot() *cobra.Command {
 		SilenceUsage:  true,
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef("%s", plainFlagError(err.Error())) })
-	root.CompletionOptions.DisableDefaultCmd = true // completionCommand is its documented form
+	root.CompletionOptions.DisableDefaultCmd = true // completionCommand replaces it
 	root.SetHelpCommand(helpCommand())
 	root.Version = readVersions().Version
 	root.SetVersionTemplate("btrlog {{.Version}}\n")
-	root.Flags().Bool("version", false, "print the version; 'btrlog version' says more") // here, so that it does not take -v
+	// Define the flag here, so that cobra does not claim -v for it.
+	root.Flags().Bool("version", false, "print the version; see 'btrlog version' for details")
 	group(root)
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return settle(cmd) }
-	grouped(root, "To begin", devCommand(), logCommand())
-	grouped(root, "Run a cluster, and look at it", nodeCommand(), clusterCommand(), nodesCommand(), archiveCommand(), configCommand())
-	grouped(root, "Look inside, reckon and test", lstCommand(), costCommand(), simCommand())
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return applySettings(cmd) }
+	grouped(root, "Getting started", devCommand(), logCommand())
+	grouped(root, "Run and monitor a cluster", nodeCommand(), clusterCommand(), nodesCommand(), archiveCommand(),
+		configCommand())
+	grouped(root, "Inspect, estimate and test", lstCommand(), costCommand(), simCommand())
 	grouped(root, "About this program", versionCommand(), completionCommand())
 	root.SetHelpCommandGroupID("About this program")
 	return root
 }
 
-// grouped adds commands under a title of their own.
+// grouped adds subcommands under their own heading in the help.
 func grouped(cmd *cobra.Command, title string, subs ...*cobra.Command) {
 	cmd.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 	for _, sub := range subs {
@@ -56,14 +58,14 @@ func grouped(cmd *cobra.Command, title string, subs ...*cobra.Command) {
 	cmd.AddCommand(subs...)
 }
 
-// group makes a command that only has subcommands refuse to do nothing silently.
+// group makes a parent command fail if its subcommand is missing or unknown.
 func group(cmd *cobra.Command) {
 	cmd.Args = cobra.ArbitraryArgs
 	cmd.DisableFlagsInUseLine = true
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			cmd.SetOut(cmd.ErrOrStderr())
-			_ = cmd.Help() // where standard error is closed there is nobody to tell
+			_ = cmd.Help() // if standard error is closed, the failure cannot be reported
 			return errHelpShown
 		}
 		return unknownCommand(cmd, args[0])
@@ -78,7 +80,7 @@ func unknownCommand(cmd *cobra.Command, typed string) error {
 	return &usageError{errors.New(msg)}
 }
 
-// helpCommand is for those who write 'btrlog help log append' instead of 'btrlog log append --help'.
+// helpCommand makes 'btrlog help log append' equivalent to 'btrlog log append --help'.
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:               "help [COMMAND ...]",
@@ -101,12 +103,12 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// numberError is what the standard library says of a number, inside the message about a flag.
+// numberError matches a strconv error inside a flag error.
 var numberError = regexp.MustCompile(`strconv\.Parse(\w+): parsing "(?:[^"\\]|\\.)*": (.*)$`)
 
-// plainFlagError says what is wanted instead of naming the function that did not get it.
+// plainFlagError rewrites a parse error to describe the expected value.
 func plainFlagError(msg string) string {
-	if strings.Contains(msg, "time: ") { // all of the package's messages, about a unit that is missing or unknown
+	if strings.Contains(msg, "time: ") { // package time reports a missing or unknown unit
 		return msg + "; write for example 500ms, 10s or 168h"
 	}
 	m := numberError.FindStringSubmatchIndex(msg)
@@ -125,8 +127,8 @@ func plainFlagError(msg string) string {
 	return msg[:m[0]] + want
 }
 
-// suggestions are the commands that typed may have meant: those that it begins, or else those that are the fewest slips away. More than
-// two slips are no slip.
+// suggestions returns the subcommands that start with typed. If there are none, it returns those
+// with the most similar names.
 func suggestions(cmd *cobra.Command, typed string) []string {
 	var begun, names []string
 	for _, sub := range cmd.Commands() {
@@ -144,12 +146,12 @@ func suggestions(cmd *cobra.Command, typed string) []string {
 	return nearest(typed, names)
 }
 
-// nearest are the names that are the fewest slips away from what was typed, at most two.
+// nearest returns the names with the smallest edit distance to typed, up to a distance of two.
 func nearest(typed string, names []string) []string {
 	var near []string
 	best := 2
 	for _, name := range names {
-		d := slips(typed, name)
+		d := editDistance(typed, name)
 		if d < best {
 			best, near = d, nil
 		}
@@ -160,8 +162,9 @@ func nearest(typed string, names []string) []string {
 	return near
 }
 
-// slips counts the typing errors between two words: a byte too many, too few or wrong, or two neighbours exchanged.
-func slips(a, b string) int {
+// editDistance counts the insertions, deletions, substitutions and adjacent swaps that turn a into
+// b.
+func editDistance(a, b string) int {
 	d := make([][]int, len(a)+1)
 	for i := range d {
 		d[i] = make([]int, len(b)+1)
@@ -185,7 +188,7 @@ func slips(a, b string) int {
 	return d[len(a)][len(b)]
 }
 
-// noArgs and oneArg check the number of arguments and name what is missing.
+// noArgs rejects all positional arguments.
 func noArgs(_ *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return usagef("unexpected argument %q", args[0])
@@ -219,7 +222,7 @@ func completionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion bash|zsh|fish|powershell",
 		Short: "Print a completion script for a shell",
-		Long:  "Print a completion script for a shell. Where it goes depends on the shell; the examples load it into the running one.",
+		Long:  `Print a completion script for a shell. The examples show how to load or install it.`,
 		Example: `  source <(btrlog completion bash)
   btrlog completion zsh > "${fpath[1]}/_btrlog"
   btrlog completion fish | source`,
@@ -237,7 +240,7 @@ func completionCommand() *cobra.Command {
 			case "powershell":
 				return root.GenPowerShellCompletionWithDesc(out)
 			}
-			return usagef("unknown shell %q; known are %s", args[0], strings.Join(shells, ", "))
+			return usagef("unknown shell %q; use one of %s", args[0], strings.Join(shells, ", "))
 		},
 	}
 }

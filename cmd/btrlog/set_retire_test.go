@@ -21,7 +21,8 @@ func TestLogSet(t *testing.T) {
 	}
 	good(t, "", onShared(t, "set", "--flush-age", "-1s", name)...)
 	shown("flush age   never", "retain      any age, any size")
-	if got, want := good(t, "", onShared(t, "set", "--retain", "1GiB", name)...), "log "+name+" retains any age, 1 GiB; flush age never\n"; got != want {
+	if got, want := good(t, "", onShared(t, "set", "--retain", "1GiB", name)...), "log "+name+
+		" retains any age, 1 GiB; flush age never\n"; got != want {
 		t.Errorf("set says %q, want %q", got, want)
 	}
 	good(t, "", onShared(t, "set", "--retain-age", "48h", "--flush-age", "2m", name)...)
@@ -31,7 +32,8 @@ func TestLogSet(t *testing.T) {
 	bad(t, run(t, "", onShared(t, "set", "--retain", "1GiB", "nothing-here")...), 1, "not found")
 }
 
-// A dead node that was replaced stays an alarm until it is retired, which is refused while it runs or holds a log.
+// A dead node that was replaced stays an alarm until it is retired, which is refused while it runs
+// or holds a log.
 func TestClusterRetire(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
@@ -50,7 +52,7 @@ func TestClusterRetire(t *testing.T) {
 	}
 	nodeProcess(t, "n3", filepath.Join(dir, "n3"), store)
 	good(t, "", args("log", "replace", "--node", "n1=n3", "orders")...)
-	bad(t, run(t, "", args("cluster", "status", "--check")...), 1, "1 of 3 nodes not well")
+	bad(t, run(t, "", args("cluster", "status", "--check")...), 1, "1 of 3 nodes unhealthy")
 	for range 2 { // a repetition is harmless
 		if got := good(t, "", args("cluster", "retire", "n1")...); got != "node n1 is retired\n" {
 			t.Errorf("retire says %q", got)
@@ -59,6 +61,7 @@ func TestClusterRetire(t *testing.T) {
 	if got := good(t, "", args("cluster", "status", "--check")...); !strings.Contains(got, "retired") {
 		t.Errorf("status does not show the retired node:\n%s", got)
 	}
-	bad(t, run(t, "", args("node", "--id", "n1", "--dir", filepath.Join(dir, "n1"), "--listen", "127.0.0.1:0")...), 1, "retired", "new node id")
+	bad(t, run(t, "", args("node", "--id", "n1", "--dir", filepath.Join(dir, "n1"), "--listen", "127.0.0.1:0")...), 1,
+		"retired", "new node id")
 	bad(t, run(t, "", args("log", "create", "--on", "n1", "--n", "1", "other")...), 2, `node "n1" is retired`)
 }

@@ -15,25 +15,25 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Settings. A flag that says how a program runs, and not what one call does, is a setting: besides on the command line it can be given in the
-// environment and in one file. Its key in the file is the flag's name, behind that of its command where the command has a flag of its own
-// (timeout, node.listen), and its variable is the key in capitals (BTRLOG_TIMEOUT, BTRLOG_NODE_LISTEN). The flag outranks the variable, the
-// variable the file, the file the default.
+// A setting is a flag that can also be given in the environment or in the configuration file. Its
+// key in the file is the flag's name (timeout). Command-specific flags have the command's name as a
+// prefix (node.listen). The environment variable is the key in capitals (BTRLOG_TIMEOUT,
+// BTRLOG_NODE_LISTEN). The order of precedence is flag, environment, file, default.
 
 const (
 	envPrefix  = "BTRLOG_"
 	envConfig  = "BTRLOG_CONFIG"
 	configName = "config"
 
-	// keyMark and sourceMark are annotations of a flag: its key, and where its value comes from.
+	// keyMark and sourceMark name the flag annotations that hold a setting's key and source.
 	keyMark    = "btrlog_key"
 	sourceMark = "btrlog_source"
 
-	// maxConfigBytes bounds what is read of a file that somebody named by mistake.
+	// maxConfigBytes limits how much is read, in case the user names the wrong file.
 	maxConfigBytes = 1 << 20
 )
 
-// rank orders the places where a value comes from: the higher one counts.
+// rank is the precedence of a source. The higher rank wins.
 type rank int
 
 const (
@@ -46,11 +46,11 @@ const (
 // source is where the value of a setting comes from.
 type source struct {
 	rank  rank
-	place string // as messages name it: --store, BTRLOG_STORE, or file:line
+	place string // for messages: --store, BTRLOG_STORE, or file:line
 }
 
-// configurable makes settings of the flags that are in the set now, and adds --config. Those in shared mean the same for every command that
-// has them, so their keys stand alone; the others stand behind the section, if there is one.
+// configurable turns all flags defined so far into settings, and adds --config. Keys get section as
+// a prefix. The flags in shared get no prefix, because they mean the same for every command.
 func configurable(flags *pflag.FlagSet, section string, shared ...string) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		key := f.Name
@@ -59,7 +59,8 @@ func configurable(flags *pflag.FlagSet, section string, shared ...string) {
 		}
 		mark(f, keyMark, key)
 	})
-	flags.String(configName, "", "configuration `file` (environment: "+envConfig+"; default: the first of "+strings.Join(configPlaces(), " and ")+" that is there)")
+	flags.String(configName, "", "configuration `file` (environment: "+envConfig+"; default: the first of "+
+		strings.Join(configPlaces(), " and ")+" that is there)")
 }
 
 func mark(f *pflag.Flag, name string, values ...string) {
@@ -76,17 +77,17 @@ func keyOf(f *pflag.Flag) string {
 	return ""
 }
 
-// variable is the environment's name of a key.
+// variable returns the name of the environment variable for a key.
 func variable(key string) string {
 	return envPrefix + strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(key))
 }
 
-// configPlaces are the files that are looked for when none is named, for people.
+// configPlaces returns the default configuration paths as the help shows them.
 func configPlaces() []string {
 	return []string{"~/.config/btrlog/btrlog.conf", "/etc/btrlog/btrlog.conf"}
 }
 
-// configPath is the file to read, or "" for none. One that is named must be there.
+// configPath returns the file to read, or "" for none. An explicitly named file must exist.
 func configPath(named string) (path string, must bool) {
 	if named != "" {
 		return named, true
@@ -95,12 +96,12 @@ func configPath(named string) (path string, must bool) {
 		return e, true
 	}
 	var places []string
-	if dir, err := os.UserConfigDir(); err == nil { // without a home there is no file in it
+	if dir, err := os.UserConfigDir(); err == nil { // fails if there is no home directory
 		places = append(places, filepath.Join(dir, "btrlog", "btrlog.conf"))
 	}
 	for _, p := range append(places, configPlaces()[1]) {
 		if _, err := os.Stat(p); !errors.Is(err, fs.ErrNotExist) {
-			return p, false // one that cannot be read is reported, not passed over
+			return p, false // report an unreadable file instead of skipping it
 		}
 	}
 	return "", false
@@ -112,8 +113,9 @@ type entry struct {
 	line       int
 }
 
-// parseConfig reads lines of the form key = value. Empty lines, and what stands behind a '#' that begins a word, are skipped; a value that
-// needs such a '#' or blanks at its ends is written in double quotes. Every error names its line.
+// parseConfig parses lines of the form key = value and skips empty lines. A '#' at the start of a
+// word begins a comment. A value needs double quotes if it contains such a '#' or has leading or
+// trailing spaces. Every error includes the line number.
 func parseConfig(text string) ([]entry, error) {
 	var out []entry
 	first := map[string]int{}
@@ -127,7 +129,8 @@ func parseConfig(text string) ([]entry, error) {
 		key, value = strings.TrimSpace(key), strings.TrimSpace(value)
 		switch {
 		case !ok && line[0] == '[':
-			return nil, fmt.Errorf("%d: there are no sections; a key is written whole, for example node.listen = 10.0.0.1:4460", n)
+			return nil,
+				fmt.Errorf("%d: there are no sections; write the full key, for example node.listen = 10.0.0.1:4460", n)
 		case !ok || key == "":
 			return nil, fmt.Errorf("%d: %q is not key = value", n, line)
 		case first[key] != 0:
@@ -150,7 +153,7 @@ func unquoted(value string) (string, error) {
 	if strings.HasPrefix(value, `"`) {
 		quoted, err := strconv.QuotedPrefix(value)
 		if rest := strings.TrimSpace(value[len(quoted):]); err != nil || (rest != "" && rest[0] != '#') {
-			return "", fmt.Errorf("the quotes of %s do not end where the value does", value)
+			return "", fmt.Errorf("the quotes of %s do not enclose the whole value", value)
 		}
 		return strconv.Unquote(quoted)
 	}
@@ -166,7 +169,8 @@ func unquoted(value string) (string, error) {
 	return strings.TrimSpace(value), nil
 }
 
-// settings are all keys that there are, in the order of their names. Each has a flag of its own that belongs to no command, to try values on.
+// settings returns a flag for every setting, sorted by key. The flags come from a fresh command
+// tree, so callers can set them to validate values.
 func settings() []*pflag.Flag {
 	found := map[string]*pflag.Flag{}
 	var visit func(cmd *cobra.Command)
@@ -186,7 +190,7 @@ func settings() []*pflag.Flag {
 		out = append(out, f)
 	}
 	slices.SortFunc(out, func(a, b *pflag.Flag) int {
-		// Keys without a section first: they are what most files begin with.
+		// Sort keys without a section first, as most files do.
 		if as, bs := strings.Contains(keyOf(a), "."), strings.Contains(keyOf(b), "."); as != bs {
 			if as {
 				return 1
@@ -206,8 +210,8 @@ type config struct {
 
 func (c *config) place(e entry) string { return fmt.Sprintf("%s:%d", c.path, e.line) }
 
-// readConfig reads the file. Every key in it must be one that there is, with a value that its flag takes, whichever command is running: a
-// mistake must not wait for the day on which the command that it is for is started.
+// readConfig reads the configuration file and validates every key and value. It also checks the
+// settings of other commands, so that mistakes show up early.
 func readConfig(named string) (*config, error) {
 	path, must := configPath(named)
 	c := &config{path: path, entries: map[string]entry{}}
@@ -216,7 +220,7 @@ func readConfig(named string) (*config, error) {
 	}
 	text, err := readBounded(path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && !must: // gone meanwhile
+	case errors.Is(err, fs.ErrNotExist) && !must: // removed since configPath saw it
 		return &config{}, nil
 	case err != nil:
 		return nil, usagef("configuration: %w", err)
@@ -247,17 +251,17 @@ func readBounded(path string) (string, error) {
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, maxConfigBytes+1))
 	if err == nil && len(text) > maxConfigBytes {
-		err = fmt.Errorf("%s is longer than %s: it is no configuration file", path, humanBytes(maxConfigBytes))
+		err = fmt.Errorf("%s is longer than %s: it is not a configuration file", path, humanBytes(maxConfigBytes))
 	}
 	return string(text), err
 }
 
-// badValue says of a flag's error what the command line would say of it.
+// badValue formats an invalid value in the same way as a command-line error.
 func badValue(value string, err error) string {
 	return fmt.Sprintf("invalid value %q: %s", value, plainFlagError(err.Error()))
 }
 
-// meant proposes the keys that a mistyped one may be.
+// meant suggests corrections for a mistyped key.
 func meant(typed string, known []*pflag.Flag) string {
 	keys := make([]string, len(known))
 	for i, f := range known {
@@ -266,11 +270,12 @@ func meant(typed string, known []*pflag.Flag) string {
 	if near := nearest(typed, keys); len(near) > 0 {
 		return "; did you mean " + strings.Join(near, " or ") + "?"
 	}
-	return "; 'btrlog config template' prints those that there are"
+	return "; 'btrlog config template' prints all keys"
 }
 
-// settle gives the settings of a command that are not on its command line the values of the environment and the file.
-func settle(cmd *cobra.Command) error {
+// applySettings fills in flags from the environment and the file, unless the command line sets
+// them.
+func applySettings(cmd *cobra.Command) error {
 	flags := cmd.Flags()
 	named := flags.Lookup(configName)
 	if named == nil {
@@ -297,13 +302,13 @@ func settle(cmd *cobra.Command) error {
 			err = usagef("%s: %s", from.place, badValue(value, serr))
 			return
 		}
-		f.Changed = true // it is given, and what is given is not guessed
+		f.Changed = true // treat the value as explicit, so that no computed default replaces it
 		remember(f, from)
 	})
 	return err
 }
 
-// lookup finds what environment and file say of a key.
+// lookup returns a key's value from the environment, or else from the file.
 func (c *config) lookup(key string) (string, source) {
 	if v := os.Getenv(variable(key)); v != "" {
 		return v, source{fromEnv, variable(key)}
@@ -318,7 +323,7 @@ func remember(f *pflag.Flag, s source) {
 	mark(f, sourceMark, strconv.Itoa(int(s.rank)), s.place)
 }
 
-// sourceOf says where the value of a command's flag comes from, once settle has run.
+// sourceOf returns the source of a flag's value. Call applySettings first.
 func sourceOf(cmd *cobra.Command, flag string) source {
 	f := cmd.Flags().Lookup(flag)
 	if f == nil || len(f.Annotations[sourceMark]) != 2 {

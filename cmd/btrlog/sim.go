@@ -14,62 +14,82 @@ func simCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sim",
 		Short: "Run the seeded simulator of the protocol",
-		Long: `Run the seeded simulator of the protocol. It drives the production code of nodes, writers and readers through a simulated network, disk,
-object store and clock, injects faults, and checks that nothing committed is lost or forged. The same seed is the same run, byte for byte.
+		Long: `Run the seeded protocol simulator. It runs the production code of nodes, writers and
+readers with a simulated network, disk, object store and clock. It injects faults and
+checks that no committed record is lost or forged. The same seed always produces exactly
+the same run.
 
-The exit code is 0 if nothing was violated, and 1 otherwise.`,
+The exit code is 1 if an invariant was violated, and 0 otherwise.`,
 	}
 	group(cmd)
 	cmd.AddCommand(
 		simExplore(),
 		simVerb("run", 200, "Run seeds and check them", simRunLong, `  btrlog sim run --seeds 1000
   btrlog sim run --from 4711 --seeds 1 -v     # one seed again, with its trace`),
-		simVerb("mutants", 1000, "Break one rule at a time and demand that it is noticed", `Break one rule of the protocol at a time, and look for a seed that notices: the same workload and the same judges as those of run. A
-few rules that this workload hardly gets at are left to the explorer. It fails if one goes unnoticed: a check that cannot fail is no check.
-
-The last line is mutants=N killed=N.`, "  btrlog sim mutants\n  btrlog sim mutants --only no-repair,reply-before-commit"))
+		simVerb("mutants", 1000, "Break each protocol rule and check that the simulator notices", simMutantsLong,
+			"  btrlog sim mutants\n  btrlog sim mutants --only no-repair,reply-before-commit"))
 	return cmd
 }
 
-const simRunLong = `Run seeds and check them. A violation is printed with its seed and all that the seed drew.
+const simMutantsLong = `Break one protocol rule at a time, and search for a seed that detects the violation. This
+shows that the checkers can fail. The workload and the checkers are the same as in
+'sim run'. The explorer covers a few rules that this workload rarely exercises. The
+command fails if any mutant goes undetected.
 
-The table counts what happened in all seeds together: what was asked (Appends, Opens, Tails, Trims), what went wrong on purpose (Kills,
-PowerCuts, Wipes, Partitioned, Duplicated), and what the protocol made of it (Commits, Takeovers, Repaired, Copied, Archived…). The last
-line is the verdict: failed seeds, and missing, the events that so many seeds should have met and did not; then counts per second.`
+The last line is mutants=N killed=N.`
+
+const simRunLong = `Run seeds and check the results. Each violation is printed with its seed and the
+parameters generated from that seed.
+
+The table sums the events of all seeds:
+
+  requests          Appends, Opens, Tails, Trims
+  injected faults   Kills, PowerCuts, Wipes, Partitioned, Duplicated
+  protocol actions  Commits, Takeovers, Repaired, Copied, Archived, …
+
+The last line reports the failed seeds, the missing events, and rates per second. An event
+is missing if it was expected in a run of this size but never occurred.`
 
 func simExplore() *cobra.Command {
-	cmd := &cobra.Command{Use: "explore", Short: "Walk through every state of a small world", Args: noArgs,
-		Long: `Walk through every state that a small world can get into, nearest first: the real state machines of nodes, openers and writers, and a
-network that loses, doubles and reorders without bound. Each state is judged by the contents of records; a violation comes with a shortest way
-there. Worlds that differ only in the names of nodes are one.
+	cmd := &cobra.Command{Use: "explore", Short: "Explore every state of a small cluster", Args: noArgs,
+		Long: `Explore every reachable state of a small cluster, breadth first. The explorer runs the
+real state machines of nodes, openers and writers. Its network can lose, duplicate and
+reorder any number of messages. The explorer checks the record contents in each state and
+prints a shortest path to any violation. States that differ only in node names count as
+one.
 
-"exhausted" means that no state is left to go on from; there is no bound on the depth. The exit code is 0 if the world is exhausted and no rule
-was broken.`,
+"exhausted" means that every reachable state was visited. There is no depth limit. The
+exit code is 0 if the search is exhausted and found no violation.`,
 		Example: `  btrlog sim explore
   btrlog sim explore --records 2 --crashes 1 --wipes 1 -v       # minutes
   btrlog sim explore --opened --records 2 --rules watermark-before-activate`}
 	f := cmd.Flags()
-	numbers := []string{"nodes", "quorum", "writers", "records", "crashes", "wipes", "damages", "reopens", "flights", "states"}
+	numbers := []string{
+		"nodes", "quorum", "writers", "records", "crashes", "wipes", "damages", "reopens", "flights", "states",
+	}
 	f.Int("nodes", 3, "log nodes")
 	f.Int("quorum", 2, "write quorum")
-	f.Int("writers", 2, "how often the log is opened, each time by another writer")
+	f.Int("writers", 2, "number of times the log is opened, each time by a different writer")
 	f.Int("records", 1, "how many records are appended")
-	f.Int("crashes", 1, "how often a node dies and starts again")
+	f.Int("crashes", 1, "number of node crashes, each followed by a restart")
 	f.Int("wipes", 1, "how many disks are replaced by empty ones")
-	f.Int("damages", 0, "how many records on disks become unreadable, 0 or 1; each counts as a disk that is lost")
-	f.Int("reopens", 0, "how many of the opens may be a live writer's own")
-	f.Int("flights", 0, "how many sends of a writer may be under way before it holds a record; 0 is no limit")
-	f.Int("states", 0, "give up after so many states; 0 is never")
+	f.Int("damages", 0, "number of stored records that become unreadable, 0 or 1; each counts as a lost disk")
+	f.Int("reopens", 0, "how many of the opens may be reopens by a live writer")
+	f.Int("flights", 0, "maximum sends in flight before a writer holds records back; 0 means no limit")
+	f.Int("states", 0, "give up after this many states; 0 means no limit")
 	opened := f.Bool("opened", false, "begin with a log that is open and active on every node")
-	tails := f.Bool("tails", false, "opens ask for the tail together with the promise, as clients do: more states")
-	symmetry := f.Bool("no-symmetry", false, "count worlds apart that differ only in the names of nodes")
-	rules := f.String("rules", "", "break the rule of this mutant, and find the shortest way to a violation")
-	verbose := f.BoolP("verbose", "v", false, "tell how far it is, on standard error")
+	tails := f.Bool("tails", false, "request the tail together with the promise, as real clients do; adds states")
+	symmetry := f.Bool("no-symmetry", false, "distinguish states that differ only in node names")
+	rules := f.String("rules", "", "enable this mutant and find the shortest path to a violation")
+	verbose := f.BoolP("verbose", "v", false, "show progress on standard error")
 	var asJSON bool
 	jsonFlag(cmd, &asJSON, "the result as one JSON document")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		args := []string{"explore", fmt.Sprintf("-opened=%t", *opened), fmt.Sprintf("-tails=%t", *tails), fmt.Sprintf("-no-symmetry=%t", *symmetry), "-rules=" + *rules, fmt.Sprintf("-v=%t", *verbose),
-			fmt.Sprintf("-json=%t", asJSON)}
+		args := []string{
+			"explore", fmt.Sprintf("-opened=%t", *opened), fmt.Sprintf("-tails=%t", *tails),
+			fmt.Sprintf("-no-symmetry=%t", *symmetry), "-rules=" + *rules, fmt.Sprintf("-v=%t", *verbose),
+			fmt.Sprintf("-json=%t", asJSON),
+		}
 		for _, n := range numbers {
 			args = append(args, fmt.Sprintf("-%s=%s", n, f.Lookup(n).Value))
 		}
@@ -87,10 +107,10 @@ func simVerb(verb string, seeds int, short, long, example string) *cobra.Command
 	var verbose, asJSON bool
 	cmd := &cobra.Command{Use: verb, Short: short, Long: long, Example: example, Args: noArgs}
 	f := cmd.Flags()
-	f.IntVar(&seeds, "seeds", seeds, "how many seeds; of mutants: at most how many each")
+	f.IntVar(&seeds, "seeds", seeds, "number of seeds; for 'mutants', the maximum per mutant")
 	f.Uint64Var(&from, "from", 1, "first seed")
 	if verb == "mutants" {
-		f.StringVar(&only, "only", "", "the mutants to try, by name with commas between; all if empty")
+		f.StringVar(&only, "only", "", "comma-separated names of the mutants to try (default: all)")
 	}
 	f.BoolVarP(&verbose, "verbose", "v", false, "print the trace of a seed that fails")
 	jsonFlag(cmd, &asJSON, "the result as one JSON document")
@@ -101,12 +121,15 @@ func simVerb(verb string, seeds int, short, long, example string) *cobra.Command
 		if verb == "run" && !asJSON {
 			fmt.Fprintln(cmd.OutOrStdout(), "counts of all seeds together; 'btrlog sim run --help' explains them")
 		}
-		// The simulator looks at no clock and no signal, so it is ended from outside: it has nothing to leave in order.
+		// The simulator ignores clocks and signals and needs no cleanup, so just exit the process.
 		stop := context.AfterFunc(cmd.Context(), func() {
 			os.Exit(report(cmd.ErrOrStderr(), cmd, errInterrupted))
 		})
 		defer stop()
-		args := []string{verb, fmt.Sprintf("-seeds=%d", seeds), fmt.Sprintf("-from=%d", from), fmt.Sprintf("-v=%t", verbose), fmt.Sprintf("-json=%t", asJSON), "-only=" + only}
+		args := []string{
+			verb, fmt.Sprintf("-seeds=%d", seeds), fmt.Sprintf("-from=%d", from), fmt.Sprintf("-v=%t", verbose),
+			fmt.Sprintf("-json=%t", asJSON), "-only=" + only,
+		}
 		if code := sim.Main(args, cmd.OutOrStdout(), cmd.ErrOrStderr()); code != exitOK {
 			return &exitError{code}
 		}

@@ -22,7 +22,8 @@ import (
 type storeServer struct {
 	url  string
 	mode atomic.Int32
-	// forbidden, if not nil: objects whose key has this text are not written, and what begins with it is not listed.
+	// forbidden, if not nil: objects whose key has this text are not written, and what begins with
+	// it is not listed.
 	forbidden atomic.Pointer[string]
 	endless   atomic.Pointer[string] // the prefix of the listings that never end
 	pages     atomic.Int64           // of such listings
@@ -48,12 +49,15 @@ func newStoreServer(t *testing.T) *storeServer {
 	}
 	s := &storeServer{url: "http://" + l.Addr().String()}
 	inner := httpstore.Handler(&guarded{store, s}, "", httpstore.HandlerOptions{})
-	srv := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if s.mode.Load() == storeDown {
-			panic(http.ErrAbortHandler)
-		}
-		inner.ServeHTTP(w, r)
-	})}
+	srv := &http.Server{
+		Protocols: new(http.Protocols),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if s.mode.Load() == storeDown {
+				panic(http.ErrAbortHandler)
+			}
+			inner.ServeHTTP(w, r)
+		}),
+	}
 	srv.Protocols.SetHTTP1(true)
 	srv.Protocols.SetUnencryptedHTTP2(true)
 	go srv.Serve(l)
@@ -74,15 +78,29 @@ type guarded struct {
 
 func (g *guarded) denied(op, key string) error {
 	if part := g.s.forbidden.Load(); part != nil && strings.Contains(key, *part) {
-		return &objstore.Error{Store: g.String(), Op: op, Key: key, Kind: objstore.ErrDenied, Err: errors.New("forbidden")}
+		return &objstore.Error{
+			Store: g.String(),
+			Op:    op,
+			Key:   key,
+			Kind:  objstore.ErrDenied,
+			Err:   errors.New("forbidden"),
+		}
 	}
 	if g.s.mode.Load() == storeReadOnly && op != "list" {
-		return &objstore.Error{Store: g.String(), Op: op, Key: key, Kind: objstore.ErrDenied, Err: errors.New("the bucket is read-only")}
+		return &objstore.Error{
+			Store: g.String(),
+			Op:    op,
+			Key:   key,
+			Kind:  objstore.ErrDenied,
+			Err:   errors.New("the bucket is read-only"),
+		}
 	}
 	return nil
 }
 
-func (g *guarded) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (g *guarded) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := g.denied("put", key); err != nil {
 		return objstore.Info{}, err
 	}
@@ -115,19 +133,20 @@ func (g *guarded) List(ctx context.Context, prefix, startAfter string, limit int
 	return g.Store.List(ctx, prefix, startAfter, limit)
 }
 
-// The object store is away, and then read-only: a node does not start, what needs metadata fails and says why, what needs none goes on, and when
-// the store is well again nothing is missing.
+// The object store is away, and then read-only: a node does not start, what needs metadata fails
+// and says why, what needs none goes on, and when the store is well again nothing is missing.
 func TestStoreTrouble(t *testing.T) {
 	t.Parallel()
 	s := newStoreServer(t)
 	dir := filepath.Join(t.TempDir(), "n")
 	start := func() result {
-		return run(t, "", "node", "--id", "n", "--dir", dir, "--store", s.url, "--listen", "127.0.0.1:0", "--start-timeout", "1s")
+		return run(t, "", "node", "--id", "n", "--dir", dir, "--store", s.url, "--listen", "127.0.0.1:0",
+			"--start-timeout", "1s")
 	}
 	s.mode.Store(storeDown)
 	bad(t, start(), 1, "object store "+s.url, "did not answer within 1s")
 	s.mode.Store(storeReadOnly)
-	bad(t, start(), 1, s.url, "access denied", "the object store refuses it; check who may write there")
+	bad(t, start(), 1, s.url, "access denied", "the object store denied the request; check its permissions")
 	s.mode.Store(storeWell)
 	p, _ := nodeProcess(t, "n", dir, s.url)
 	log := func(args ...string) []string { return append([]string{"log", "--store", s.url}, args...) }
@@ -147,18 +166,28 @@ func TestStoreTrouble(t *testing.T) {
 		}
 	}
 	write("3\n")
-	eventually(t, "LSN 3 is committed", func() bool { return strings.Contains(good(t, "", log("info", "l")...), "tail        3\n") })
+	eventually(t, "LSN 3 is committed", func() bool {
+		return strings.Contains(good(t, "", log("info", "l")...), "tail        3\n")
+	})
 
 	s.mode.Store(storeDown)
 	for _, args := range [][]string{{"list"}, {"append", "l"}} {
-		bad(t, hasty(args...), 1, "connect: unavailable", "cluster.json", "run the command again when the nodes and the object store answer")
+		bad(t, hasty(args...), 1, "connect: unavailable", "cluster.json",
+			"run the command again when the nodes and the object store answer")
 	}
 	write("4\n") // a writer that has its log needs no metadata
 
 	s.mode.Store(storeReadOnly)
-	for _, args := range [][]string{{"create", "--n", "1", "x"}, {"append", "l"}, {"fence", "l"}, {"trim", "--before", "2", "l"}, {"delete", "--yes", "l"}} {
+	for _, args := range [][]string{
+		{"create", "--n", "1", "x"},
+		{"append", "l"},
+		{"fence", "l"},
+		{"trim", "--before", "2", "l"},
+		{"delete", "--yes", "l"},
+	} {
 		res := hasty(args...)
-		bad(t, res, 1, "access denied", "the bucket is read-only", "the object store refuses it; check who may write there")
+		bad(t, res, 1, "access denied", "the bucket is read-only",
+			"the object store denied the request; check its permissions")
 		if res.out != "" {
 			t.Errorf("%v prints %q", args, res.out)
 		}
@@ -186,8 +215,8 @@ func TestStoreTrouble(t *testing.T) {
 	}
 }
 
-// A listing that brings nothing new for --timeout ends each command that needs it, whether it has ever
-// more pages or none.
+// A listing that brings nothing new for --timeout ends each command that needs it, whether it has
+// ever more pages or none.
 func TestListingsThatNeverEnd(t *testing.T) {
 	t.Parallel()
 	s := newStoreServer(t)
@@ -211,13 +240,23 @@ func TestListingsThatNeverEnd(t *testing.T) {
 		listing, want string
 		commands      [][]string
 	}{
-		{"arch/", "the archive brought nothing new for 500ms", [][]string{
+		{"arch/", "the archive made no progress for 500ms", [][]string{
 			{"archive", "ls"}, {"archive", "ls", "l"}, {"archive", "ls", "--json"}, {"archive", "verify"},
 			{"archive", "gc"}, {"archive", "gc", "--yes"}, cat}},
 		{"logs/", "the listing brought no log for 500ms", [][]string{
-			{"log", "list"}, {"archive", "ls"}, {"archive", "verify"}, {"cluster", "status"}, {"cluster", "retire", "n"}}},
+			{"log", "list"},
+			{"archive", "ls"},
+			{"archive", "verify"},
+			{"cluster", "status"},
+			{"cluster", "retire", "n"},
+		}},
 		{"nodes/", "deadline exceeded", [][]string{
-			{"nodes"}, {"archive", "verify"}, {"cluster", "status"}, {"cluster", "retire", "n"}, {"log", "create", "x"}}},
+			{"nodes"},
+			{"archive", "verify"},
+			{"cluster", "status"},
+			{"cluster", "retire", "n"},
+			{"log", "create", "x"},
+		}},
 	} {
 		s.endless.Store(&c.listing)
 		for _, mode := range []int32{storeEndless, storeSilent} {

@@ -28,7 +28,8 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 		request uintptr
 		arg     *int32
 	}{{syscall.TIOCSPTLCK, &unlock}, {syscall.TIOCGPTN, &number}} {
-		if _, _, errno := syscall.Syscall(syscall.SYS_IOCTL, master.Fd(), c.request, uintptr(unsafe.Pointer(c.arg))); errno != 0 {
+		if _, _, errno := syscall.Syscall(syscall.SYS_IOCTL, master.Fd(), c.request,
+			uintptr(unsafe.Pointer(c.arg))); errno != 0 {
 			t.Fatal(errno)
 		}
 	}
@@ -40,7 +41,8 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 	return master, slave
 }
 
-// Progress is shown on a terminal, with a rate, and taken away at the end; what the command prints stays clean.
+// Progress is shown on a terminal, with a rate, and taken away at the end; what the command prints
+// stays clean.
 func TestProgressOnTerminal(t *testing.T) {
 	name := newLog(t)
 	master, slave := openTerminal(t)
@@ -61,7 +63,8 @@ func TestProgressOnTerminal(t *testing.T) {
 	})
 	in.Close()
 	res := p.wait()
-	if res.code != 0 || !strings.HasPrefix(res.out, "appended ") || !strings.HasSuffix(res.out, ", committed\n") || strings.ContainsAny(res.out, "\r\x1b") {
+	if res.code != 0 || !strings.HasPrefix(res.out, "appended ") || !strings.HasSuffix(res.out, ", committed\n") ||
+		strings.ContainsAny(res.out, "\r\x1b") {
 		t.Errorf("code %d, stdout %q", res.code, res.out)
 	}
 	<-shown
@@ -93,7 +96,10 @@ func TestAppendFromTerminal(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		want string
-	}{{nil, "reading lines from the terminal, end with Ctrl-D\n"}, {[]string{"--chunk", "4B"}, "reading records from the terminal, end with Ctrl-D\n"}} {
+	}{
+		{nil, "reading lines from the terminal, end with Ctrl-D\n"},
+		{[]string{"--chunk", "4B"}, "reading records from the terminal, end with Ctrl-D\n"},
+	} {
 		master, slave := openTerminal(t)
 		cmd := command(context.Background(), append(onShared(t, append([]string{"append"}, c.args...)...), name)...)
 		cmd.Stdin = slave
@@ -127,13 +133,15 @@ func TestStoppedOnTerminal(t *testing.T) {
 		}
 		res := p.end(syscall.SIGTERM)
 		<-over
-		if got := screen.String(); res.code != 0 || !strings.HasSuffix(got, "stopped\r\n") || strings.Count(got, "stopped") != 1 {
+		if got := screen.String(); res.code != 0 || !strings.HasSuffix(got, "stopped\r\n") ||
+			strings.Count(got, "stopped") != 1 {
 			t.Errorf("%s: code %d, terminal %q", args[0], res.code, got)
 		}
 	}
 }
 
-// What cannot be written is an error that names it, and does not hide that the records are committed.
+// What cannot be written is an error that names it, and does not hide that the records are
+// committed.
 func TestFullOutput(t *testing.T) {
 	name := newLog(t)
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
@@ -143,7 +151,12 @@ func TestFullOutput(t *testing.T) {
 	defer full.Close()
 	for _, c := range []struct {
 		verb, want string
-	}{{"append", "appended 1 record, LSN 1, committed; this could not be printed: "}, {"cat", ""}, {"info", ""}, {"list", ""}} {
+	}{
+		{"append", "appended 1 record, LSN 1, committed; this could not be printed: "},
+		{"cat", ""},
+		{"info", ""},
+		{"list", ""},
+	} {
 		args := []string{c.verb, name}
 		if c.verb == "list" {
 			args = args[:1]
@@ -171,7 +184,8 @@ func TestVersion(t *testing.T) {
 	if err := json.Unmarshal([]byte(good(t, "", "version", "--json")), &v); err != nil {
 		t.Fatal(err)
 	}
-	if v.Version == "" || v.Go != runtime.Version() || v.Platform != runtime.GOOS+"/"+runtime.GOARCH || v.Wire < 1 || v.Oldest < 1 || v.Oldest > v.Wire || v.Metadata < 1 {
+	if v.Version == "" || v.Go != runtime.Version() || v.Platform != runtime.GOOS+"/"+runtime.GOARCH || v.Wire < 1 ||
+		v.Oldest < 1 || v.Oldest > v.Wire || v.Metadata < 1 {
 		t.Errorf("version --json: %+v", v)
 	}
 }
@@ -197,7 +211,8 @@ func TestCompletion(t *testing.T) {
 	} {
 		args := append([]string{"__complete"}, strings.Fields(c.args)...)
 		res := runEnv(t, []string{"BTRLOG_NODES=" + sharedNodes(t)}, "", args...)
-		if first, _, _ := strings.Cut(res.out, ":"); res.code != 0 || !strings.HasPrefix(first, c.want) || (c.want == "" && first != "") {
+		if first, _, _ := strings.Cut(res.out, ":"); res.code != 0 || !strings.HasPrefix(first, c.want) ||
+			(c.want == "" && first != "") {
 			t.Errorf("completion of %q: code %d, %q", c.args, res.code, res.out)
 		}
 	}

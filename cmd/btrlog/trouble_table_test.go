@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// troubles are the kinds of bad input and trouble that the command line is tested for. Each test looks at the message, at the exit code, and
-// at what must not be lost: that what was committed is there, and that what was refused is not.
+// troubles are the kinds of bad input and trouble that the command line is tested for. Each test
+// looks at the message, at the exit code, and at what must not be lost: that what was committed is
+// there, and that what was refused is not.
 var troubles = []struct {
 	kind  string
 	tests []string
@@ -29,8 +30,10 @@ var troubles = []struct {
 	{"disks lost for good", []string{"TestRecover"}},
 	{"writer fenced", []string{"TestFencedAppend", "TestFence"}},
 	{"port in use", []string{"TestNodeRefusals", "TestDevRefusals"}},
-	{"directory of another node, or open already", []string{"TestNodeRefusals", "TestRestartKeepsData", "TestDevRefusals"}},
-	{"start-up failure (O2)", []string{"TestNodeRefusals", "TestDevRefusals", "TestDamagedNode", "TestFullDisk", "TestStoreTrouble"}},
+	{"directory of another node, or open already",
+		[]string{"TestNodeRefusals", "TestRestartKeepsData", "TestDevRefusals"}},
+	{"start-up failure (O2)",
+		[]string{"TestNodeRefusals", "TestDevRefusals", "TestDamagedNode", "TestFullDisk", "TestStoreTrouble"}},
 	{"corrupt or truncated store of a node", []string{"TestDamagedNode"}},
 	{"corrupt or truncated metadata", []string{"TestDamagedMetadata"}},
 	{"replaced disk", []string{"TestReplace", "TestClusterStatus"}},
@@ -44,7 +47,10 @@ var troubles = []struct {
 	{"--from beyond the tail", []string{"TestLogErrors", "TestFollowRefusals"}},
 	{"--from below the trim point", []string{"TestTrimmed", "TestFollowRefusals"}},
 	{"broken pipe", []string{"TestBrokenPipe", "TestFollowReaderGone"}},
-	{"Ctrl-C", []string{"TestInterruptedAppend", "TestInterruptedCat", "TestFollow", "TestFollowNobodyReads", "TestStoppedOnTerminal", "TestInterruptedSim"}},
+	{"Ctrl-C", []string{
+		"TestInterruptedAppend", "TestInterruptedCat", "TestFollow", "TestFollowNobodyReads", "TestStoppedOnTerminal",
+		"TestInterruptedSim",
+	}},
 }
 
 // The table tells the truth: every test that it names is there.

@@ -33,16 +33,18 @@ func TestWrongCommandLines(t *testing.T) {
 		{"log info a b", []string{`unexpected argument "b" after the log's name "a"`}},
 		{"log create", []string{"the log's name is missing"}},
 		{"log create --n many x", []string{`invalid argument "many" for "--n" flag`}},
-		{"log create --segment 5x x", []string{`invalid argument "5x" for "--segment" flag: "5x" is no size`}},
+		{"log create --segment 5x x", []string{`invalid argument "5x" for "--segment" flag: "5x" is not a size`}},
 		{"log create --segment 5PB x", []string{`"5PB" has no known unit`}},
 		{"log create --segment 99999999999GiB x", []string{`"99999999999GiB" is too large`}},
 		{"log append --chunk 9MiB x", []string{"--chunk is 9 MiB; a record has at most 8 MiB"}},
-		{"log append --chunk 4KiB --length-prefixed x", []string{"--chunk and --length-prefixed exclude each other"}},
-		{"log cat --lines --json x", []string{"--lines, --length-prefixed and --json exclude each other"}},
+		{"log append --chunk 4KiB --length-prefixed x", []string{"--chunk and --length-prefixed cannot be combined"}},
+		{"log cat --lines --json x", []string{"--lines, --length-prefixed and --json cannot be combined"}},
 		{"log cat --from 0 x", []string{"LSN 0 is before the first record"}},
-		{"log cat --from 5 --to 4 x", []string{"--from 5 is behind --to 4"}},
-		{"log cat --from -1 x", []string{`invalid argument "-1" for "--from" flag: a whole number, 0 or more, is needed; see`}},
-		{"log cat --from abc x", []string{`invalid argument "abc" for "--from" flag: a whole number, 0 or more, is needed; see`}},
+		{"log cat --from 5 --to 4 x", []string{"--from 5 is after --to 4"}},
+		{"log cat --from -1 x",
+			[]string{`invalid argument "-1" for "--from" flag: a whole number, 0 or more, is needed; see`}},
+		{"log cat --from abc x",
+			[]string{`invalid argument "abc" for "--from" flag: a whole number, 0 or more, is needed; see`}},
 		{"log cat --from 99999999999999999999 x", []string{`for "--from" flag: the number is too large; see`}},
 		{"log cat --lines=perhaps x", []string{`for "--lines" flag: true or false is needed; see`}},
 		{"log append --chunk 0 x", []string{"--chunk is 0; "}},
@@ -60,11 +62,11 @@ func TestWrongCommandLines(t *testing.T) {
 		{"help frob", []string{`unknown command "frob"`}},
 		{"help log apend", []string{`unknown command "apend"; did you mean append?`}},
 		{"help log append x", []string{`btrlog log append has no command "x"`}},
-		{"log list --store ./store", []string{`the store "./store" is no URL; write it as file:///`, "/store; see"}},
+		{"log list --store ./store", []string{`the store "./store" is not a URL; write it as file:///`, "/store; see"}},
 		{"log list --store file://./x", []string{`names the host "."`, "this one as file:///", "/x; see"}},
 		{"log list --store file:x", []string{"this one as file:///", "/x; see"}},
 		{"log list --store file://", []string{"has no path"}},
-		{"log list --store file:///x?y=1", []string{"has something behind the path"}},
+		{"log list --store file:///x?y=1", []string{"has something after the path"}},
 		{"log list --store gcs://bucket/key", []string{"the scheme gcs:// is written gs:// here", "s3://"}},
 		{"log list --store gs:///key", []string{"names no bucket", "gs://bucket/prefix"}},
 		{"log list --store s9://bucket", []string{`no backend for scheme "s9"`, "file:///"}},
@@ -73,7 +75,7 @@ func TestWrongCommandLines(t *testing.T) {
 		{"node --store abfss://container", []string{"the scheme abfss:// is written az:// here"}},
 		{"node --store s3:///prefix", []string{"names no bucket", "s3://bucket/prefix"}},
 		{"node --store s9://bucket", []string{`no backend for scheme "s9"`}},
-		{"node --store store", []string{`the store "store" is no URL; write it as file:///`}},
+		{"node --store store", []string{`the store "store" is not a URL; write it as file:///`}},
 		{"log list --store file:///tmp/x --nodes 127.0.0.1:1", []string{"--store and --nodes are given"}},
 		{"log list --nodes here", []string{`address "here" is not host:port`}},
 		{"log list --nodes here:99999", []string{`address "here:99999" has no port number`}},
@@ -82,14 +84,14 @@ func TestWrongCommandLines(t *testing.T) {
 		{"node --store file:///tmp/x --listen 4460", []string{`--listen: address "4460" is not host:port`}},
 		{"node --store file:///tmp/x --start-timeout 0s", []string{"--start-timeout is 0s; it must be positive"}},
 		{"log create --retain-age 7d x", []string{"--retain-age", "7d", "write for example 500ms, 10s or 168h"}},
-		{"log set x", []string{"nothing to change is given"}},
+		{"log set x", []string{"nothing to change"}},
 		{"log set --flush-age 0 x", []string{"--flush-age is 0"}},
 		{"log set --retain-age -1h x", []string{"--retain-age is -1h0m0s"}},
 		{"cluster retire", []string{"the node's name is missing"}},
 		{"node x", []string{`unexpected argument "x"`}},
 		{"dev --nodes 0", []string{"--nodes is 0"}},
 		{"dev --nodes 1000000", []string{"--nodes is 1000000"}},
-		{"dev --listen :4460", []string{"--listen :4460 is every address"}},
+		{"dev --listen :4460", []string{"--listen :4460 is a wildcard address"}},
 		{"dev --listen 127.0.0.1:65535", []string{"leaves no room for the ports"}},
 		{"completion", []string{"the shell's name is missing"}},
 		{"completion tcsh", []string{`unknown shell "tcsh"`}},
@@ -103,7 +105,11 @@ func TestWrongCommandLines(t *testing.T) {
 			}
 		})
 	}
-	for first, args := range map[string][]string{"\nTo begin:\n  dev ": nil, "\nRecords:\n  append ": {"log"}, "\nAvailable Commands:\n  bench ": {"lst"}} {
+	for first, args := range map[string][]string{
+		"\nTo begin:\n  dev ":             nil,
+		"\nRecords:\n  append ":           {"log"},
+		"\nAvailable Commands:\n  bench ": {"lst"},
+	} {
 		res := run(t, "", args...)
 		if res.code != 2 || res.out != "" || !strings.Contains(res.err, first) {
 			t.Errorf("btrlog %v without a verb: code %d, stdout %q, stderr %q", args, res.code, res.out, clip(res.err))
@@ -119,13 +125,18 @@ func TestLogErrors(t *testing.T) {
 		args  []string
 		parts []string
 	}{
-		{1, []string{"info", "nope"}, []string{`log "nope": not found; 'btrlog log list' shows the logs, 'btrlog log create nope' makes it`}},
+		{1, []string{"info", "nope"},
+			[]string{`log "nope": not found; 'btrlog log list' shows the logs, 'btrlog log create nope' creates it`}},
 		{1, []string{"fence", "nope"}, []string{`fence of log "nope": not found`}},
-		{1, []string{"append", "nope"}, []string{`append of log "nope": not found; `, "'btrlog log create nope' makes it"}},
-		{1, []string{"cat", "nope"}, []string{`log "nope": not found; `, "'btrlog log create nope' makes it"}},
-		{1, []string{"delete", "--yes", "nope"}, []string{`log "nope": not found; 'btrlog log list' shows the logs` + "\n"}},
-		{1, []string{"trim", "--before", "2", "nope"}, []string{`log "nope": not found; 'btrlog log list' shows the logs` + "\n"}},
-		{1, []string{"replace", "--node", "n1=n1", "nope"}, []string{`log "nope": not found; 'btrlog log list' shows the logs` + "\n"}},
+		{1, []string{"append", "nope"},
+			[]string{`append of log "nope": not found; `, "'btrlog log create nope' creates it"}},
+		{1, []string{"cat", "nope"}, []string{`log "nope": not found; `, "'btrlog log create nope' creates it"}},
+		{1, []string{"delete", "--yes", "nope"},
+			[]string{`log "nope": not found; 'btrlog log list' shows the logs` + "\n"}},
+		{1, []string{"trim", "--before", "2", "nope"},
+			[]string{`log "nope": not found; 'btrlog log list' shows the logs` + "\n"}},
+		{1, []string{"replace", "--node", "n1=n1", "nope"},
+			[]string{`log "nope": not found; 'btrlog log list' shows the logs` + "\n"}},
 		{2, []string{"replace", "--node", "n9=n1", name}, []string{`"n9" is not one of the log's`}},
 		{2, []string{"trim", "--before", "4", name}, []string{"cannot trim below LSN 4: the log is committed up to 2"}},
 		{1, []string{"create", name}, []string{`log "` + name + `": exists already; choose another name`}},
@@ -136,7 +147,8 @@ func TestLogErrors(t *testing.T) {
 		{2, []string{"create", strings.Repeat("a", 129)}, []string{"has 129 bytes; 1 to 128 are allowed"}},
 		{2, []string{"create", "--qw", "4", "x"}, []string{"write quorum is 4 of 3 nodes"}},
 		{2, []string{"create", "--durability", "hope", "x"}, []string{`durability is "hope"`}},
-		{1, []string{"create", "--n", "5", "x"}, []string{"5 nodes are needed, 3 are registered and active", "start more nodes"}},
+		{1, []string{"create", "--n", "5", "x"},
+			[]string{"5 nodes are needed, 3 are registered and active", "start more nodes"}},
 		{2, []string{"cat", "--from", "3", name}, []string{`log "` + name + `" ends at LSN 2; --from 3 is beyond it`}},
 		{2, []string{"cat", "--from", "18446744073709551615", name}, []string{"ends at LSN 2"}},
 		{2, []string{"cat", "--to", "3", name}, []string{`log "` + name + `" ends at LSN 2; --to 3 is beyond it`}},
@@ -164,7 +176,8 @@ func TestWhereTheClusterIs(t *testing.T) {
 			t.Errorf("with %s: code %d, stderr %q", env, res.code, res.err)
 		}
 	}
-	if res := runEnv(t, []string{"BTRLOG_NODES=" + closed}, "", "log", "--store", shared.server.Store, "info", name); res.code != 0 {
+	if res := runEnv(t, []string{"BTRLOG_NODES=" + closed}, "", "log", "--store", shared.server.Store,
+		"info", name); res.code != 0 {
 		t.Errorf("a flag does not outrank the environment: code %d, stderr %q", res.code, res.err)
 	}
 	// One node that answers is enough.
@@ -173,20 +186,31 @@ func TestWhereTheClusterIs(t *testing.T) {
 	}
 	bad(t, runEnv(t, []string{nodes, store}, "", "log", "list"), 2, "BTRLOG_STORE and BTRLOG_NODES are set")
 	bad(t, runEnv(t, []string{"BTRLOG_NODES=here"}, "", "log", "list"), 2, `address "here"`)
-	bad(t, run(t, "", "log", "--nodes", closed, "--timeout", "2s", "list"), 1, "connect: unavailable", closed, "connection refused", "is the cluster running? 'btrlog dev' starts one")
+	bad(t, run(t, "", "log", "--nodes", closed, "--timeout", "2s", "list"), 1, "connect: unavailable", closed,
+		"connection refused", "is the cluster running? 'btrlog dev' starts one")
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
-	bad(t, run(t, "", "log", "--nodes", strings.TrimPrefix(web.URL, "http://"), "--timeout", "5s", "list"), 1, "connect: unavailable", "what answers there is no log node")
+	bad(t, run(t, "", "log", "--nodes", strings.TrimPrefix(web.URL, "http://"), "--timeout", "5s", "list"), 1,
+		"connect: unavailable", "the server at that address is not a log node")
 	bad(t, runEnv(t, []string{"BTRLOG_STORE=s9://bucket"}, "", "log", "list"), 2, `no backend for scheme "s9"`)
 	empty := t.TempDir()
-	for _, args := range [][]string{{"log", "list"}, {"log", "cat", "x"}, {"log", "append", "x"}, {"log", "info", "x"}, {"log", "delete", "--yes", "x"}, {"nodes"}} {
-		bad(t, run(t, "lost\n", append(args, "--store", "file://"+empty)...), 1, "there is no object store in "+empty, "mounted", "The first node of a cluster makes its store")
+	for _, args := range [][]string{
+		{"log", "list"},
+		{"log", "cat", "x"},
+		{"log", "append", "x"},
+		{"log", "info", "x"},
+		{"log", "delete", "--yes", "x"},
+		{"nodes"},
+	} {
+		bad(t, run(t, "lost\n", append(args, "--store", "file://"+empty)...), 1, "there is no object store in "+empty,
+			"mounted", "The first node of a cluster creates the store")
 	}
 	// A mount point without its file system stays empty.
 	if names, err := os.ReadDir(empty); err != nil || len(names) > 0 {
 		t.Errorf("commands that only use a store left %v in an empty directory: %v", names, err)
 	}
-	bad(t, run(t, "", "log", "--store", shared.server.Store, "--root", "elsewhere", "list"), 1, `there is no cluster at root "elsewhere" of `)
+	bad(t, run(t, "", "log", "--store", shared.server.Store, "--root", "elsewhere", "list"), 1,
+		`there is no cluster at root "elsewhere" of `)
 	typo := filepath.Join(t.TempDir(), "typo")
 	bad(t, run(t, "", "log", "--store", "file://"+typo, "list"), 1, "there is no object store in "+typo)
 	if _, err := os.Stat(typo); !os.IsNotExist(err) {
@@ -211,16 +235,19 @@ func TestRestartKeepsData(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dev")
 	c := mustCluster(t, dir, "--nodes", "1")
 	nodes := c.nodes()
-	if len(c.Nodes) != 1 || c.Nodes[0].Node != "n1" || len(c.Nodes[0].Incarnation) != 16 || c.Nodes[0].Durability == "" || c.Nodes[0].FileSystem == "" {
+	if len(c.Nodes) != 1 || c.Nodes[0].Node != "n1" || len(c.Nodes[0].Incarnation) != 16 ||
+		c.Nodes[0].Durability == "" || c.Nodes[0].FileSystem == "" {
 		t.Errorf("dev says %+v", c.Nodes)
 	}
 	good(t, "", "log", "--nodes", nodes, "create", "--n", "1", "kept")
 	good(t, "before\n", "log", "--nodes", nodes, "append", "kept")
 
 	// A second one on the directory is refused, and harms nothing.
-	bad(t, run(t, "", "dev", "--dir", dir, "--listen", "127.0.0.1:0"), 1, dir+" is in use by another 'btrlog dev'", "--dir")
+	bad(t, run(t, "", "dev", "--dir", dir, "--listen", "127.0.0.1:0"), 1,
+		dir+" is in use by another 'btrlog dev'", "--dir")
 	// So is a node on the directory of one.
-	bad(t, run(t, "", "node", "--id", "n1", "--dir", filepath.Join(dir, "n1"), "--store", c.Store, "--listen", "127.0.0.1:0"), 1, "is in use by another process")
+	bad(t, run(t, "", "node", "--id", "n1", "--dir", filepath.Join(dir, "n1"), "--store", c.Store,
+		"--listen", "127.0.0.1:0"), 1, "is in use by another process")
 	if res := c.end(syscall.SIGINT); res.code != 0 || res.err != "" {
 		t.Fatalf("dev ended with code %d after SIGINT, stderr %q", res.code, res.err)
 	}
@@ -246,7 +273,8 @@ func TestRestartKeepsData(t *testing.T) {
 	if res := c3.end(syscall.SIGTERM); res.code != 0 {
 		t.Fatalf("dev ended with code %d after SIGTERM, stderr %q", res.code, res.err)
 	}
-	bad(t, run(t, "", "dev", "--dir", dir, "--nodes", "2", "--listen", "127.0.0.1:0"), 1, "holds 3 nodes, --nodes is 2", "leave --nodes out")
+	bad(t, run(t, "", "dev", "--dir", dir, "--nodes", "2", "--listen", "127.0.0.1:0"), 1, "holds 3 nodes, --nodes is 2",
+		"leave --nodes out")
 }
 
 func TestDevRefusals(t *testing.T) {
@@ -255,7 +283,8 @@ func TestDevRefusals(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(foreign, "thesis.txt"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	bad(t, run(t, "", "dev", "--dir", foreign), 1, "holds thesis.txt, which is not of a development cluster", "--dir")
+	bad(t, run(t, "", "dev", "--dir", foreign), 1,
+		"holds thesis.txt, which is not part of a development cluster", "--dir")
 	if entries, _ := os.ReadDir(foreign); len(entries) != 1 {
 		t.Errorf("dev left something in a directory that it refused: %v", entries)
 	}
@@ -266,18 +295,21 @@ func TestDevRefusals(t *testing.T) {
 	defer l.Close()
 	dir := filepath.Join(t.TempDir(), "dev")
 	for range 2 { // a refusal leaves the directory usable for the next try
-		bad(t, run(t, "", "dev", "--dir", dir, "--nodes", "1", "--listen", l.Addr().String()), 1, "node n1: ", l.Addr().String(), "address already in use", "choose another with --listen")
+		bad(t, run(t, "", "dev", "--dir", dir, "--nodes", "1", "--listen", l.Addr().String()), 1,
+			"node n1: ", l.Addr().String(), "address already in use", "choose another with --listen")
 	}
 	c := mustCluster(t, dir)
 	if res := c.end(syscall.SIGTERM); res.code != 0 {
 		t.Errorf("dev ended with code %d, stderr %q", res.code, res.err)
 	}
-	bad(t, run(t, "", "dev", "--dir", dir, "--listen", "192.0.2.1:4460"), 1, "--listen must name an address of this host")
+	bad(t, run(t, "", "dev", "--dir", dir, "--listen", "192.0.2.1:4460"), 1,
+		"--listen must name an address of this host")
 }
 
 // What a person reads: how to connect.
 func TestDevSaysHowToConnect(t *testing.T) {
-	p := mustStart(t, command(context.Background(), "dev", "--dir", filepath.Join(t.TempDir(), "dev"), "--nodes", "1", "--listen", "127.0.0.1:0"))
+	p := mustStart(t, command(context.Background(), "dev", "--dir", filepath.Join(t.TempDir(), "dev"), "--nodes", "1",
+		"--listen", "127.0.0.1:0"))
 	eventually(t, "dev is ready", func() bool { return strings.Contains(p.out.String(), "Ctrl-C") || ended(p) })
 	text := p.out.String()
 	var address string
@@ -285,8 +317,11 @@ func TestDevSaysHowToConnect(t *testing.T) {
 		t.Fatalf("%v in %q", err, text)
 	}
 	address = strings.TrimSuffix(address, ",")
-	for _, want := range []string{"btrlog dev: 1 node ready in ", "durability ", "file system ", "incarnation ", "btrlog log --nodes " + address + " create",
-		`btrlog.Connect(ctx, btrlog.Config{Nodes: []string{"` + address + `"}})`} {
+	for _, want := range []string{
+		"btrlog dev: 1 node ready in ", "durability ", "file system ",
+		"incarnation ", "btrlog log --nodes " + address + " create",
+		`btrlog.Connect(ctx, btrlog.Config{Nodes: []string{"` + address + `"}})`,
+	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("dev lacks %q:\n%s", want, text)
 		}
@@ -370,7 +405,8 @@ func TestInterruptedAppend(t *testing.T) {
 	}
 }
 
-// Another writer takes the log: the older append says what is certain, and nothing of it is missing.
+// Another writer takes the log: the older append says what is certain, and nothing of it is
+// missing.
 func TestFencedAppend(t *testing.T) {
 	name := newLog(t)
 	cmd := command(context.Background(), onShared(t, "append", name)...)

@@ -17,12 +17,28 @@ import (
 )
 
 func TestSizes(t *testing.T) {
-	for n, want := range map[int64]string{0: "0 B", 1: "1 B", 1023: "1023 B", 1024: "1 KiB", 1536: "1.5 KiB", 16 << 20: "16 MiB", 16<<20 + 1<<19: "16.5 MiB", 1<<63 - 1: "8 EiB"} {
+	for n, want := range map[int64]string{
+		0:              "0 B",
+		1:              "1 B",
+		1023:           "1023 B",
+		1024:           "1 KiB",
+		1536:           "1.5 KiB",
+		16 << 20:       "16 MiB",
+		16<<20 + 1<<19: "16.5 MiB",
+		1<<63 - 1:      "8 EiB",
+	} {
 		if got := humanBytes(n); got != want {
 			t.Errorf("humanBytes(%d) is %q, want %q", n, got, want)
 		}
 	}
-	for s, want := range map[string]int64{"0": 0, "17": 17, "17B": 17, "4KiB": 4096, "16MiB": 16 << 20, "7EiB": 7 << 60} {
+	for s, want := range map[string]int64{
+		"0":     0,
+		"17":    17,
+		"17B":   17,
+		"4KiB":  4096,
+		"16MiB": 16 << 20,
+		"7EiB":  7 << 60,
+	} {
 		var b byteSize
 		if err := b.Set(s); err != nil || int64(b) != want {
 			t.Errorf("size %q is %d, %v; want %d", s, b, err, want)
@@ -54,7 +70,8 @@ func TestProgressLine(t *testing.T) {
 		{12, 0, 0, 12, "appended 12 records, 0 B, 6 records/s, 0 B/s, 100%, 0s left"},
 	} {
 		p := progress{total: c.total, count: c.count}
-		if got := progressLine("appended", c.records, c.bytes, p.share(c.records, c.bytes), 2*time.Second); got != c.want {
+		if got := progressLine("appended", c.records, c.bytes, p.share(c.records, c.bytes),
+			2*time.Second); got != c.want {
 			t.Errorf("%+v gives %q", c, got)
 		}
 	}
@@ -84,7 +101,8 @@ func cut(t *testing.T, in io.Reader, s splitter) ([]string, error) {
 	return nil, nil
 }
 
-// Records come out as they went in, however the input is delivered, and across the sizes of buffers and batches.
+// Records come out as they went in, however the input is delivered, and across the sizes of buffers
+// and batches.
 func TestSplit(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	var records []string
@@ -171,11 +189,11 @@ func FuzzWhole(f *testing.F) {
 
 // What takes long is announced; what does not take long is not.
 func TestNotice(t *testing.T) {
-	said := make(chan string, 1)
-	w := writerFunc(func(p []byte) { said <- string(p) })
+	outcomeError := make(chan string, 1)
+	w := writerFunc(func(p []byte) { outcomeError <- string(p) })
 	done := noticeAfter(w, "preparing node n1 in /d", time.Nanosecond)
 	select {
-	case got := <-said:
+	case got := <-outcomeError:
 		if got != "preparing node n1 in /d …\n" {
 			t.Errorf("the notice is %q", got)
 		}
@@ -184,8 +202,8 @@ func TestNotice(t *testing.T) {
 	}
 	done()
 	noticeAfter(w, "quick", time.Hour)()
-	if len(said) > 0 {
-		t.Errorf("a notice of what was done in time: %q", <-said)
+	if len(outcomeError) > 0 {
+		t.Errorf("a notice of what was done in time: %q", <-outcomeError)
 	}
 	var notTerminal bytes.Buffer
 	slowNotice(&notTerminal, "x")()
@@ -195,18 +213,35 @@ func TestNotice(t *testing.T) {
 	}
 }
 
-// A node that runs with another disk needs no start: the advice names what must come first, and the command that adopts it.
+// A node that runs with another disk needs no start: the advice names what must come first, and the
+// command that adopts it.
 func TestAdviceOnReplaced(t *testing.T) {
 	for _, c := range []struct {
 		missing, replaced []string
 		want              string
 	}{
 		{[]string{"n1", "n2"}, nil, "start the missing nodes, then run the command again"},
-		{[]string{"n1", "n2"}, []string{"n2"}, "start n1; then 'btrlog log replace orders --node n2=n2' adopts what was replaced"},
-		{[]string{"n1", "n2"}, []string{"n1", "n2"}, "bring back one of the disks that the log knows of n1, n2; with enough of them " +
-			"'btrlog log replace orders --node n1=n1 --node n2=n2' adopts what was replaced; if they are lost for good, see 'btrlog log recover --help'"},
+		{
+			[]string{"n1", "n2"},
+			[]string{"n2"},
+			"start n1; then 'btrlog log replace orders --node n2=n2' adopts the new disks",
+		},
+		{
+			[]string{"n1", "n2"},
+			[]string{"n1", "n2"},
+			"bring back one of the original disks of n1, n2; with enough of them " +
+				"'btrlog log replace orders --node n1=n1 --node n2=n2' adopts the new disks; " +
+				"if they are lost for good, " +
+				"see 'btrlog log recover --help'",
+		},
 	} {
-		err := &btrlog.Error{Kind: btrlog.ErrUnavailable, Op: "open writer", Log: "orders", Missing: c.missing, Replaced: c.replaced}
+		err := &btrlog.Error{
+			Kind:     btrlog.ErrUnavailable,
+			Op:       "open writer",
+			Log:      "orders",
+			Missing:  c.missing,
+			Replaced: c.replaced,
+		}
 		if got := advice(fmt.Errorf("around it: %w", err)); got != c.want {
 			t.Errorf("missing %v, replaced %v: %q, want %q", c.missing, c.replaced, got, c.want)
 		}
@@ -219,7 +254,8 @@ func TestLeftOut(t *testing.T) {
 	leftOut = map[string]string{"gs": "nogcs"}
 	t.Cleanup(func() { leftOut = was })
 	var usage *usageError
-	if err := checkStoreURL("gs://bucket"); !errors.As(err, &usage) || !strings.Contains(err.Error(), "built without the backend for gs:// (build tag nogcs)") {
+	if err := checkStoreURL("gs://bucket"); !errors.As(err, &usage) ||
+		!strings.Contains(err.Error(), "built without the backend for gs:// (build tag nogcs)") {
 		t.Error(err)
 	}
 	if err := checkStoreURL("az://container"); err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// versions is what 'btrlog version' prints. Two programs work together if their ranges of the wire overlap; a program reads data
-// of its own format and older ones.
+// versions is the output of 'btrlog version'. Two programs can communicate if their ranges of wire
+// versions overlap. A program reads its own data formats and all older ones.
 type versions struct {
 	Version    string `json:"version"` // the release
 	Revision   string `json:"revision,omitempty"`
@@ -24,7 +24,7 @@ type versions struct {
 	Platform   string `json:"platform"`
 	Wire       int    `json:"wire_version"`
 	WireOldest int    `json:"wire_oldest"`
-	// Level and LevelOldest are the newest and the oldest format level that the program can work at.
+	// Level and LevelOldest are the newest and oldest format levels that the program supports.
 	Level       release.Level `json:"format_level"`
 	LevelOldest release.Level `json:"format_level_oldest"`
 

@@ -21,11 +21,12 @@ import (
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
-// versionAt is where a packet has its version, in all versions (W2).
+// versionAt is where a packet has its version, in all versions (WI2).
 const versionAt = 4
 
-// aged is a way to a real node on which every packet, in both directions, gets another version: the node looks like one of an older or newer
-// release, and so does its client to it. It has one address for UDP and for HTTP, as a node does.
+// aged is a way to a real node on which every packet, in both directions, gets another version: the
+// node looks like one of an older or newer release, and so does its client to it. It has one
+// address for UDP and for HTTP, as a node does.
 type aged struct {
 	address string
 	node    string       // host:port of the node
@@ -128,8 +129,8 @@ func (a *aged) back(c net.Conn, client *net.UDPAddr) {
 	}
 }
 
-// A node that speaks an older or a newer version of the protocol is not called silent: the message says which side is to be upgraded, nothing
-// is written, and what was there is there.
+// A node that speaks an older or a newer version of the protocol is not called silent: the message
+// says which side is to be upgraded, nothing is written, and what was there is there.
 func TestOtherVersions(t *testing.T) {
 	t.Parallel()
 	way, store, dir := newAged(t), storeURL(t), t.TempDir()
@@ -144,7 +145,8 @@ func TestOtherVersions(t *testing.T) {
 			verbs = append(verbs, "info", "follow")
 		}
 		way.version.Store(int32(version))
-		said := "n: speaks version " + strconv.Itoa(version) + " of the protocol, this program " + strconv.Itoa(wire.Version) + "; upgrade " + who + "\n"
+		said := "n: speaks version " + strconv.Itoa(version) + " of the protocol, this program " +
+			strconv.Itoa(wire.Version) + "; upgrade " + who + "\n"
 		for _, verb := range verbs {
 			res := run(t, "lost\n", hasty(verb, "l")...)
 			bad(t, res, 1, `log "l": unavailable`, strings.TrimSuffix(said, "\n"))
@@ -184,7 +186,8 @@ func nodeStatus(t *testing.T, address string, into any) {
 	}
 }
 
-// At the address of a node a node of another cluster answers: it is told, and neither cluster is touched.
+// At the address of a node a node of another cluster answers: it is told, and neither cluster is
+// touched.
 func TestWrongCluster(t *testing.T) {
 	t.Parallel()
 	dir, mine, other := t.TempDir(), storeURL(t), storeURL(t)
@@ -201,10 +204,11 @@ func TestWrongCluster(t *testing.T) {
 	p.end(syscall.SIGTERM)
 	p = serve("other", other)
 	for _, verb := range []string{"append", "cat", "fence"} {
-		bad(t, run(t, "lost\n", hasty(verb, "l")...), 1, `log "l": unavailable`, "mine: a node of another cluster answers at its address")
+		bad(t, run(t, "lost\n", hasty(verb, "l")...), 1, `log "l": unavailable`,
+			"mine: a node of another cluster answers at its address")
 	}
 	res := run(t, "", "cluster", "status", "--store", mine, "--check")
-	bad(t, res, 1, "1 of 1 node not well; 1 log under-protected")
+	bad(t, res, 1, "1 of 1 node unhealthy; 1 log under-protected")
 	if !strings.Contains(res.out, "mine: node other with incarnation ") {
 		t.Errorf("cluster status:\n%s", res.out)
 	}

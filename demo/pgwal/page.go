@@ -41,23 +41,22 @@ type pageReader struct {
 	src    io.Reader
 	passed int64 // bytes of the source before the current page, for messages
 
-	// Of the first page, the same in all others:
+	// Taken from the first page. All other pages must match.
 	magic       uint16
 	clusterID   uint64
 	pageSize    int
 	segmentSize uint64
 
-	// Of the current page:
-	buf       []byte // whole page if the log has it, else what there is
+	// The current page.
+	buf       []byte // the page, which is partial if the input ends early
 	at        LSN    // position of buf[0]
 	header    int    // bytes of its header
 	flags     uint16
 	timeline  uint32
-	remaining int // bytes of a record begun before that are still to come, from here on
+	remaining int // remaining bytes of a record that began on an earlier page
 }
 
-// errZeroPage says that the page just read holds zeros only: the log was not
-// written up to here.
+// errZeroPage means that a page contains only zeros, so the server never wrote it.
 var errZeroPage = errors.New("zero page")
 
 // open reads the first page, which must begin a segment. It allocates one page, of
@@ -75,7 +74,8 @@ func (p *pageReader) open(src io.Reader) error {
 	p.magic = binary.LittleEndian.Uint16(head)
 	p.at = LSN(binary.LittleEndian.Uint64(head[8:]))
 	if p.magic>>8 != magicFamily {
-		return p.errorAt(0, ErrCorrupt, "page magic %04X is not that of PostgreSQL 12 or later on a little-endian machine", p.magic)
+		return p.errorAt(0, ErrCorrupt,
+			"page magic %04X is not that of PostgreSQL 12 or later on a little-endian machine", p.magic)
 	}
 	if binary.LittleEndian.Uint16(head[2:])&flagLong == 0 {
 		return p.errorAt(0, ErrCorrupt, "the log does not begin with the first page of a segment")
@@ -83,10 +83,12 @@ func (p *pageReader) open(src io.Reader) error {
 	p.clusterID = binary.LittleEndian.Uint64(head[24:])
 	segmentSize, pageSize := binary.LittleEndian.Uint32(head[32:]), binary.LittleEndian.Uint32(head[36:])
 	if pageSize < minPageSize || pageSize > maxPageSize || bits.OnesCount32(pageSize) != 1 {
-		return p.errorAt(0, ErrCorrupt, "page size %d is not a power of two from %d to %d", pageSize, minPageSize, maxPageSize)
+		return p.errorAt(0, ErrCorrupt, "page size %d is not a power of two from %d to %d",
+			pageSize, minPageSize, maxPageSize)
 	}
 	if segmentSize < minSegmentSize || segmentSize > maxSegmentSize || bits.OnesCount32(segmentSize) != 1 {
-		return p.errorAt(0, ErrCorrupt, "segment size %d is not a power of two from %d to %d", segmentSize, minSegmentSize, maxSegmentSize)
+		return p.errorAt(0, ErrCorrupt, "segment size %d is not a power of two from %d to %d",
+			segmentSize, minSegmentSize, maxSegmentSize)
 	}
 	p.pageSize, p.segmentSize = int(pageSize), uint64(segmentSize)
 	p.buf = make([]byte, pageSize)
@@ -97,8 +99,8 @@ func (p *pageReader) open(src io.Reader) error {
 	return p.checkHeader()
 }
 
-// next moves to the following page. It returns io.EOF if the log ends before it, and
-// errZeroPage if it holds nothing.
+// next moves to the next page. It returns io.EOF at the end of the input, and errZeroPage for an
+// unwritten page.
 func (p *pageReader) next() error {
 	p.passed += int64(len(p.buf))
 	p.at += LSN(len(p.buf))
@@ -118,7 +120,7 @@ func (p *pageReader) next() error {
 	return p.checkHeader()
 }
 
-// fill reads the page from offset have on and leaves in buf what the source had.
+// fill reads the rest of the page, starting at offset have. It shortens buf if the input ends.
 func (p *pageReader) fill(have int) error {
 	p.buf = p.buf[:p.pageSize]
 	n, err := io.ReadFull(p.src, p.buf[have:])
@@ -129,8 +131,8 @@ func (p *pageReader) fill(have int) error {
 	return nil
 }
 
-// checkHeader decodes the header of the page in buf and checks it against the first
-// page's and against the position that the page must have.
+// checkHeader decodes the page header in buf. It checks the header against the first page and the
+// expected position.
 func (p *pageReader) checkHeader() error {
 	if len(p.buf) < shortHeaderSize {
 		return p.errorAt(len(p.buf), ErrTruncated, "the log ends inside a page header")
@@ -144,14 +146,17 @@ func (p *pageReader) checkHeader() error {
 	case flags&^flagsKnown != 0:
 		return p.errorAt(0, ErrCorrupt, "unknown page flags %04X", flags)
 	case position != p.at:
-		// Also what the unwritten end of a recycled segment file looks like.
-		return p.errorAt(0, ErrCorrupt, "the page belongs to position %v: a segment is missing, or this is the unwritten part of a recycled one", position)
+		// The unwritten end of a recycled segment file also looks like this.
+		return p.errorAt(0, ErrCorrupt, "the page belongs to position %v: a segment is missing, "+
+			"or this is the unwritten part of a recycled one", position)
 	case uint64(position)%uint64(p.pageSize) != 0:
 		return p.errorAt(0, ErrCorrupt, "page position is not a multiple of the page size %d", p.pageSize)
 	case timeline < p.timeline:
-		return p.errorAt(0, ErrCorrupt, "the page is of timeline %d, one before it of timeline %d", timeline, p.timeline)
+		return p.errorAt(0, ErrCorrupt, "the page has timeline %d, but an earlier page has timeline %d",
+			timeline, p.timeline)
 	case (flags&flagContinues != 0) != (remaining != 0):
-		return p.errorAt(0, ErrCorrupt, "page flags %04X contradict the %d bytes of a record that are to continue", flags, remaining)
+		return p.errorAt(0, ErrCorrupt, "page flags %04X contradict the %d bytes of a record that are to continue",
+			flags, remaining)
 	case remaining > MaxRecordSize:
 		return p.errorAt(0, ErrCorrupt, "the page continues a record by %d bytes, more than any record has", remaining)
 	}
@@ -174,12 +179,11 @@ func (p *pageReader) checkHeader() error {
 	return nil
 }
 
-// offsetInSegment is where in its segment the current page begins.
+// offsetInSegment returns the current page's offset in its segment.
 func (p *pageReader) offsetInSegment() uint64 { return uint64(p.at) & (p.segmentSize - 1) }
 
-// skipSegment passes over the rest of the current segment, so that next reads the
-// first page of the following one. Like PostgreSQL it does not look at what it
-// skips. A log that ends before is not an error here: next reports io.EOF.
+// skipSegment skips to the end of the current segment. Like PostgreSQL, it does not check the
+// skipped bytes. If the input ends early, the following call to next returns io.EOF.
 func (p *pageReader) skipSegment() error {
 	if len(p.buf) < p.pageSize {
 		return nil
@@ -194,9 +198,8 @@ func (p *pageReader) skipSegment() error {
 	return nil
 }
 
-// drain reads to the end of the log, which must hold nothing but zeros from here on:
-// from offset off of the current page, then in all later pages. It returns io.EOF if
-// so.
+// drain checks that the input contains only zeros from offset off of the current page onward. It
+// returns io.EOF on success.
 func (p *pageReader) drain(off int) error {
 	for {
 		for i, b := range p.buf[off:] {
@@ -217,11 +220,17 @@ func (p *pageReader) drain(off int) error {
 
 // errorAt makes a FormatError about offset off of the current page.
 func (p *pageReader) errorAt(off int, kind error, format string, args ...any) error {
-	return &FormatError{At: p.at + LSN(off), Offset: p.passed + int64(off), Kind: kind, Detail: fmt.Sprintf(format, args...)}
+	return &FormatError{
+		At:     p.at + LSN(off),
+		Offset: p.passed + int64(off),
+		Kind:   kind,
+		Detail: fmt.Sprintf(format, args...),
+	}
 }
 
 func (p *pageReader) readError(off int, err error) error {
-	return fmt.Errorf("pgwal: reading the log at %v (byte %d of the input): %w", p.at+LSN(off), p.passed+int64(off), err)
+	return fmt.Errorf("pgwal: reading the log at %v (byte %d of the input): %w",
+		p.at+LSN(off), p.passed+int64(off), err)
 }
 
 func allZero(b []byte) bool {

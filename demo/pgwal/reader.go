@@ -1,10 +1,8 @@
 // Package pgwal splits a PostgreSQL write-ahead log into its records.
 //
-// The input is what the server writes: whole segment files, joined in order, of
-// PostgreSQL 12 or later from a little-endian machine. The last one may be cut off
-// behind its last record. Every page header and every record's CRC-32C and place in
-// the chain of records are checked, so a log that reads to its end is the log that
-// was written, up to there.
+// The input is a concatenation of whole segment files, written by PostgreSQL 12 or later on a
+// little-endian machine. The last segment may be truncated after its last record. The reader checks
+// every page header, every record's CRC-32C, and every link to the previous record.
 //
 //	r, err := pgwal.Open(f)
 //	for {
@@ -18,10 +16,9 @@
 // Invariants of the reader:
 //
 //  1. A record is returned only after its checksum matched.
-//  2. A record's Prev is the LSN of the one returned before it, so none is missing
-//     between the two.
-//  3. No length read from the log decides an allocation alone: memory grows by at
-//     most a small multiple of the bytes that the log has really delivered.
+//  2. A record's Prev is the LSN of the previously returned record, so no record is skipped.
+//  3. A length field alone never determines an allocation. Memory use is at most a small multiple
+//     of the bytes actually read.
 package pgwal
 
 import (
@@ -32,17 +29,16 @@ import (
 	"strings"
 )
 
-// The two kinds of FormatError, to be told apart with errors.Is.
+// These are the two kinds of FormatError. Test for them with errors.Is.
 var (
-	// ErrTruncated: the log ends inside a record or a page header. Supply the rest,
-	// or live with what came before it.
+	// ErrTruncated means that the log ends inside a record or a page header. Earlier records are
+	// valid.
 	ErrTruncated = errors.New("log is cut off")
-	// ErrCorrupt: the log is damaged, has a gap, or is not a PostgreSQL log.
+	// ErrCorrupt means that the log is damaged, has a gap, or is not a PostgreSQL log.
 	ErrCorrupt = errors.New("log is damaged")
 )
 
-// FormatError says where and why a log could not be read on. It wraps ErrTruncated
-// or ErrCorrupt.
+// FormatError reports where and why reading stopped. It wraps ErrTruncated or ErrCorrupt.
 type FormatError struct {
 	At     LSN   // position in the log
 	Offset int64 // the same place in the input, in bytes from its beginning
@@ -59,15 +55,15 @@ func (e *FormatError) Unwrap() error { return e.Kind }
 // Record is one record of the log.
 type Record struct {
 	Header
-	LSN LSN // where the record begins, as PostgreSQL tells it
-	End LSN // just behind it, aligned; after a switch record, the next segment
+	LSN LSN // start of the record, as PostgreSQL reports it
+	End LSN // aligned end of the record; for a switch record, the start of the next segment
 
-	// Raw is the whole record, header included, as if no page header had interrupted
-	// it. It belongs to the reader and is overwritten by the next call to Next.
+	// Raw is the whole record, with its own header but without page headers. The next call to Next
+	// overwrites it.
 	Raw []byte
 
-	// Abandoned, if not 0, is where another record began just before this one that
-	// was never completed because the server crashed while writing it.
+	// Abandoned is the start of an incomplete record just before this one, or 0 if there is none. A
+	// server leaves such a record when it crashes while writing.
 	Abandoned LSN
 }
 
@@ -75,7 +71,7 @@ type Record struct {
 type Reader struct {
 	pages pageReader
 	off   int   // where in the current page the next record begins
-	err   error // of an earlier call
+	err   error // first error; every later call returns it
 
 	started  bool
 	inSwitch bool   // the rest of the segment is to be skipped
@@ -104,10 +100,9 @@ func (r *Reader) Timeline() uint32 { return r.pages.timeline }
 // SegmentSize is the size of the log's segments in bytes.
 func (r *Reader) SegmentSize() uint64 { return r.pages.segmentSize }
 
-// Next returns the next record. At the end of the log it returns io.EOF: the input
-// ends behind a record, or from there on holds zeros only. Any other error is a
-// *FormatError or comes from the input. Errors are final: later calls return the
-// same one.
+// Next returns the next record. It returns io.EOF if the input ends after a record, or if only
+// zeros follow. Any other error is a *FormatError or a read error. After an error, every later call
+// returns the same error.
 func (r *Reader) Next() (Record, error) {
 	if r.err != nil {
 		return Record{}, r.err
@@ -165,8 +160,8 @@ func (r *Reader) skipPartial() error {
 	return nil
 }
 
-// seek makes off the place of the next record's first bytes, on the next page if the
-// current one is used up. It returns io.EOF if the log ends here.
+// seek moves off to the start of the next record, reading the next page if necessary. It returns
+// io.EOF at the end of the log.
 func (r *Reader) seek() error {
 	p := &r.pages
 	if r.inSwitch {
@@ -185,12 +180,12 @@ func (r *Reader) seek() error {
 			return err
 		}
 		if p.flags&flagContinues != 0 {
-			return p.errorAt(0, ErrCorrupt, "the page continues a record by %d bytes, but the one before it is complete", p.remaining)
+			return p.errorAt(0, ErrCorrupt,
+				"the page continues a record by %d bytes, but the one before it is complete", p.remaining)
 		}
 		r.off = p.header
 	}
-	// Records are aligned to 8 and so is the page, so a whole page has room for the
-	// length; only a log that is cut off has not.
+	// Records and pages are 8-byte aligned, so the length field fits unless the log is truncated.
 	rest := p.buf[r.off:]
 	if len(rest) < 4 {
 		if allZero(rest) {
@@ -204,26 +199,27 @@ func (r *Reader) seek() error {
 	return nil
 }
 
-// assemble returns the bytes of the record that begins at off of the current page,
-// and moves off behind it. It returns nil if the server abandoned the record; off is
-// then where the next one begins.
+// assemble returns the record that starts at off, and moves off to the next record. It returns nil
+// if the server abandoned the record.
 func (r *Reader) assemble(start LSN) ([]byte, error) {
 	p := &r.pages
 	begin := r.off
 	length := binary.LittleEndian.Uint32(p.buf[begin:])
 	if length < RecordHeaderSize || length > MaxRecordSize {
-		return nil, p.errorAt(begin, ErrCorrupt, "a record of %d bytes, outside of %d to %d", length, RecordHeaderSize, MaxRecordSize)
+		return nil, p.errorAt(begin, ErrCorrupt, "a record of %d bytes, outside of %d to %d",
+			length, RecordHeaderSize, MaxRecordSize)
 	}
 	end := begin + int(length)
 	if end > len(p.buf) && len(p.buf) < p.pageSize {
-		return nil, p.errorAt(len(p.buf), ErrTruncated, "the log ends inside the record of %d bytes that begins at %v", length, start)
+		return nil, p.errorAt(len(p.buf), ErrTruncated, "the log ends inside the record of %d bytes that begins at %v",
+			length, start)
 	}
 	if end <= p.pageSize {
 		r.off = align(end)
 		return p.buf[begin:end], nil
 	}
-	// The length is not to be trusted yet, so nothing is allocated by it: each page
-	// must confirm what is still to come before its bytes are taken.
+	// The length is not verified yet, so do not allocate based on it. Each page header must confirm
+	// the remaining length before that page is copied.
 	r.joined = append(r.joined[:0], p.buf[begin:]...)
 	for rest := end - p.pageSize; rest > 0; {
 		overwritten, err := r.continuePage(start, rest)
@@ -236,7 +232,8 @@ func (r *Reader) assemble(start LSN) ([]byte, error) {
 		}
 		end = min(p.header+rest, p.pageSize)
 		if end > len(p.buf) {
-			return nil, p.errorAt(len(p.buf), ErrTruncated, "the log ends inside the record of %d bytes that begins at %v", length, start)
+			return nil, p.errorAt(len(p.buf), ErrTruncated,
+				"the log ends inside the record of %d bytes that begins at %v", length, start)
 		}
 		r.joined = append(r.joined, p.buf[p.header:end]...)
 		rest -= end - p.header
@@ -245,14 +242,14 @@ func (r *Reader) assemble(start LSN) ([]byte, error) {
 	return r.joined, nil
 }
 
-// continuePage moves to the next page, on which rest more bytes of the record begun
-// at start must be announced. It reports whether the server declared that record void
-// instead.
+// continuePage moves to the next page, whose header must announce the remaining rest bytes of the
+// record at start. It returns true if the server abandoned that record instead.
 func (r *Reader) continuePage(start LSN, rest int) (overwritten bool, err error) {
 	p := &r.pages
 	switch err := p.next(); {
 	case err == io.EOF, err == errZeroPage:
-		return false, p.errorAt(0, ErrTruncated, "the log ends inside a record: %d bytes of the one at %v are missing", rest, start)
+		return false, p.errorAt(0, ErrTruncated, "the log ends inside a record: %d bytes of the one at %v are missing",
+			rest, start)
 	case err != nil:
 		return false, err
 	}
@@ -263,7 +260,8 @@ func (r *Reader) continuePage(start LSN, rest int) (overwritten bool, err error)
 		return true, nil
 	}
 	if p.remaining != rest {
-		return false, p.errorAt(0, ErrCorrupt, "the page continues a record by %d bytes, but %d bytes of the one at %v are missing", p.remaining, rest, start)
+		return false, p.errorAt(0, ErrCorrupt, "the page continues a record by %d bytes, "+
+			"but %d bytes of the one at %v are missing", p.remaining, rest, start)
 	}
 	return false, nil
 }
@@ -271,7 +269,7 @@ func (r *Reader) continuePage(start LSN, rest int) (overwritten bool, err error)
 // finish checks the record that begins at start and makes it the last one returned.
 func (r *Reader) finish(start LSN, raw []byte) (Record, error) {
 	p := &r.pages
-	// Errors name the record's beginning, which may be on a page that has gone.
+	// Errors point to the start of the record, which may be on an earlier page.
 	corrupt := func(format string, args ...any) error {
 		err := p.errorAt(0, ErrCorrupt, format, args...).(*FormatError)
 		err.Offset -= int64(err.At) - int64(start)
@@ -297,5 +295,5 @@ func (r *Reader) finish(start LSN, raw []byte) (Record, error) {
 	return rec, nil
 }
 
-// align rounds up to the 8 bytes on which records begin.
+// align rounds n up to the record alignment of 8 bytes.
 func align(n int) int { return (n + 7) &^ 7 }

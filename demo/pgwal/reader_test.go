@@ -41,8 +41,10 @@ func sameRecords(got []Record, want []wanted) error {
 	}
 	for i, g := range got {
 		w := want[i]
-		if g.LSN != w.lsn || g.End != w.end || g.Prev != w.prev || g.Abandoned != w.abandoned || !bytes.Equal(g.Raw, w.raw) {
-			return fmt.Errorf("record %d: read %v–%v prev %v abandoned %v, %d bytes; written %v–%v prev %v abandoned %v, %d bytes",
+		if g.LSN != w.lsn || g.End != w.end || g.Prev != w.prev || g.Abandoned != w.abandoned ||
+			!bytes.Equal(g.Raw, w.raw) {
+			return fmt.Errorf("record %d: read %v–%v prev %v abandoned %v, %d bytes; written %v–%v prev %v abandoned "+
+				"%v, %d bytes",
 				i, g.LSN, g.End, g.Prev, g.Abandoned, len(g.Raw), w.lsn, w.end, w.prev, w.abandoned, len(w.raw))
 		}
 	}
@@ -303,10 +305,12 @@ func TestDamage(t *testing.T) {
 		{"page missing", func(l []byte) []byte { return append(l[:8192:8192], l[2*8192:]...) }, ErrCorrupt, 8192},
 		{"segment missing", func(l []byte) []byte { return append(l[:seg:seg], l[2*seg:]...) }, ErrCorrupt, int64(seg)},
 		{"other cluster", func(l []byte) []byte { l[seg+24]++; return l }, ErrCorrupt, int64(seg)},
-		{"other segment size", func(l []byte) []byte { le.PutUint32(l[seg+32:], 2<<20); return l }, ErrCorrupt, int64(seg)},
+		{"other segment size", func(l []byte) []byte { le.PutUint32(l[seg+32:], 2<<20); return l },
+			ErrCorrupt, int64(seg)},
 		{"older timeline", func(l []byte) []byte { l[seg+4] = 0; return l }, ErrCorrupt, int64(seg)},
 		{"unknown flag", func(l []byte) []byte { l[8192+3] = 1; return l }, ErrCorrupt, 8192},
-		{"continuation denied", func(l []byte) []byte { l[8192+2] = 0; le.PutUint32(l[8192+16:], 0); return l }, ErrCorrupt, 8192},
+		{"continuation denied", func(l []byte) []byte { l[8192+2] = 0; le.PutUint32(l[8192+16:], 0); return l },
+			ErrCorrupt, 8192},
 		{"record too short", func(l []byte) []byte { le.PutUint32(l[40:], 23); return l }, ErrCorrupt, 40},
 		{"record too long", func(l []byte) []byte { le.PutUint32(l[40:], MaxRecordSize+1); return l }, ErrCorrupt, 40},
 		{"page of zeros", func(l []byte) []byte { clear(l[8192 : 2*8192]); return l }, ErrTruncated, 8192},
@@ -392,7 +396,8 @@ func TestDecodeRefuses(t *testing.T) {
 	b.record(7, 0x20, 10, []byte("some bytes"))
 	raw := b.want[0].raw
 	h, err := Decode(raw)
-	if err != nil || h.XID != 7 || h.Info != 0x20 || h.RmgrName() != "Heap" || h.Prev != b.want[0].prev || int(h.Length) != len(raw) {
+	if err != nil || h.XID != 7 || h.Info != 0x20 || h.RmgrName() != "Heap" || h.Prev != b.want[0].prev ||
+		int(h.Length) != len(raw) {
 		t.Fatalf("intact record: %+v, %v", h, err)
 	}
 	if _, err := Decode(append(raw, 0)); err == nil {

@@ -33,11 +33,10 @@ func ParseLSN(s string) (LSN, error) {
 }
 
 const (
-	// RecordHeaderSize is the size in bytes of the header that begins each record,
-	// and so the least length of a record.
+	// RecordHeaderSize is the size of a record header in bytes. It is also the minimum record
+	// length.
 	RecordHeaderSize = 24
-	// MaxRecordSize is the greatest length in bytes of a record, its header
-	// included: PostgreSQL's own limit.
+	// MaxRecordSize is PostgreSQL's limit on the length of a record in bytes, including the header.
 	MaxRecordSize = 1020 << 20
 )
 
@@ -58,23 +57,24 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type Header struct {
 	Length uint32 // bytes of the whole record, this header included
 	XID    uint32 // transaction that wrote it; 0 outside of transactions
-	Prev   LSN    // where the record before it begins; 0 in the first of a cluster
+	Prev   LSN    // start of the previous record; 0 for a cluster's first record
 	Info   uint8  // operation; its high four bits belong to the resource manager
 	Rmgr   uint8  // resource manager that wrote it, see RmgrName
 }
 
-// Decode checks that raw is exactly one intact record, by its length and its
-// CRC-32C, and returns its header. It needs nothing but the record's own bytes, so
-// it also checks a record that went through another store: two records of one log
-// follow each other if the second's Prev is where the first began. It keeps no
-// reference to raw.
+// Decode verifies the length and CRC-32C of one record and returns its header. It needs only the
+// record's own bytes, so it can also check a record read back from another store. To check the
+// order of records, compare Prev with the previous record's start. Decode keeps no reference to
+// raw.
 func Decode(raw []byte) (Header, error) {
 	if len(raw) < RecordHeaderSize {
-		return Header{}, fmt.Errorf("pgwal: %d bytes are too few for a record, whose header has %d", len(raw), RecordHeaderSize)
+		return Header{}, fmt.Errorf("pgwal: %d bytes are too few for a record, whose header has %d",
+			len(raw), RecordHeaderSize)
 	}
 	h := decodeHeader(raw)
 	if uint64(h.Length) != uint64(len(raw)) {
-		return Header{}, fmt.Errorf("pgwal: the record gives its length as %d bytes, but there are %d", h.Length, len(raw))
+		return Header{}, fmt.Errorf("pgwal: the record gives its length as %d bytes, but there are %d",
+			h.Length, len(raw))
 	}
 	if stored, computed := binary.LittleEndian.Uint32(raw[offCRC:]), recordCRC(raw); stored != computed {
 		return Header{}, fmt.Errorf("pgwal: the record's checksum is %08x, its bytes have %08x", stored, computed)
@@ -101,8 +101,7 @@ func recordCRC(raw []byte) uint32 {
 	return crc32.Update(crc, castagnoli, raw[:offCRC])
 }
 
-// IsSwitch tells whether the record is a segment switch: the rest of its segment
-// holds nothing.
+// IsSwitch reports whether the record is a segment switch. The rest of that segment is unused.
 func (h Header) IsSwitch() bool {
 	const rmgrXLOG, infoSwitch = 0, 0x40
 	return h.Rmgr == rmgrXLOG && h.Info&0xF0 == infoSwitch
@@ -116,8 +115,8 @@ var rmgrNames = [...]string{
 	"SPGist", "BRIN", "CommitTs", "ReplicationOrigin", "Generic", "LogicalMessage",
 }
 
-// RmgrName is the name pg_waldump prints for the record's resource manager, such as
-// Heap; of an extension's manager, custom and its number.
+// RmgrName returns the name of the record's resource manager as pg_waldump prints it, such as
+// "Heap". For an extension, the name is "custom" followed by a number.
 func (h Header) RmgrName() string {
 	if int(h.Rmgr) < len(rmgrNames) {
 		return rmgrNames[h.Rmgr]

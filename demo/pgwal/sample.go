@@ -10,8 +10,7 @@ import (
 	"github.com/btrlog/btrlog/demo/testdata"
 )
 
-// Manifest is what PostgreSQL's pg_waldump told of the sample; see
-// demo/testdata/README.md.
+// Manifest holds pg_waldump's statistics for the sample; see demo/testdata/README.md.
 type Manifest struct {
 	Server            string `json:"server"`
 	Workload          string `json:"workload"`
@@ -33,9 +32,8 @@ type Manifest struct {
 	RecordsListSHA256 string `json:"records_sha256"`
 }
 
-// Sample opens the sample log that is part of the program: about 32 MiB written by a
-// PostgreSQL server under pgbench. Each call starts a new, independent stream of the
-// uncompressed log. It needs no closing.
+// Sample opens the embedded sample log, about 32 MiB written by PostgreSQL under pgbench. Each call
+// returns an independent, uncompressed stream that does not need to be closed.
 func Sample() (io.Reader, error) {
 	z, err := gzip.NewReader(bytes.NewReader(testdata.PgbenchWAL))
 	if err != nil {

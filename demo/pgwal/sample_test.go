@@ -112,7 +112,10 @@ func TestSampleCutAndDamaged(t *testing.T) {
 	}
 	const seed = 20
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	for name, part := range map[string][]byte{"first segment": stream[:prefix], "second segment": stream[m.SegmentSizeBytes:]} {
+	for name, part := range map[string][]byte{
+		"first segment":  stream[:prefix],
+		"second segment": stream[m.SegmentSizeBytes:],
+	} {
 		want := lsns(t, part, nil)
 		if len(want) < 50 {
 			t.Fatalf("%s: %d records in its first %d bytes", name, len(want), prefix)
@@ -129,7 +132,8 @@ func TestSampleCutAndDamaged(t *testing.T) {
 			got := lsns(t, part, pgwal.ErrCorrupt)
 			part[i] ^= 0x40
 			if at := slices.Index(want, victim); !slices.Equal(got, want[:at]) {
-				t.Errorf("%s, seed %d, record at %v damaged: %d records read, %d are before it", name, seed, victim, len(got), at)
+				t.Errorf("%s, seed %d, record at %v damaged: %d records read, %d are before it",
+					name, seed, victim, len(got), at)
 			}
 		}
 	}

@@ -1,6 +1,6 @@
-// Package testdata carries the demo's sample input in the program itself: a
-// write-ahead log of a real PostgreSQL server, and what pg_waldump said of it.
-// README.md tells how it was made. Package pgwal reads it.
+// Package testdata embeds the demo's sample input: the write-ahead log of a real PostgreSQL server,
+// and statistics from pg_waldump. README.md explains how the sample was made. Package pgwal parses
+// it.
 package testdata
 
 import _ "embed"

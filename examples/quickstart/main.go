@@ -1,4 +1,5 @@
-// Command quickstart is the program of the README: it appends to a log and reads it back. Start "btrlog dev" first.
+// Command quickstart is the README's example. It appends a record to a log and reads the log back.
+// Start "btrlog dev" first.
 package main
 
 import (
@@ -16,14 +17,14 @@ func main() {
 	check(err)
 	defer client.Close()
 	_, err = client.Create(ctx, "orders", btrlog.LogOptions{}) // three nodes, write quorum two
-	if !errors.Is(err, btrlog.ErrExists) {                     // it is there from the second run on
+	if !errors.Is(err, btrlog.ErrExists) {                     // an earlier run may have created it
 		check(err)
 	}
-	w, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{}) // fences whoever wrote before
+	w, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{}) // fences the previous writer
 	check(err)
 	lsn, err := w.Append(ctx, []byte("hello")) // returns at once
 	check(err)
-	check(w.Sync(ctx, lsn)) // on the disks of two nodes from here on
+	check(w.Sync(ctx, lsn)) // now durable on two nodes
 	check(w.Close(ctx))
 	r, err := client.OpenReader(ctx, "orders")
 	check(err)

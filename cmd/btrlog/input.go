@@ -14,17 +14,17 @@ import (
 
 // splitter cuts an input into records.
 type splitter interface {
-	// next appends the next record to dst and returns it. io.EOF: the input ended where a record ends. Any other error comes with
-	// dst unchanged in length.
+	// next appends the next record to dst and returns the result. It returns io.EOF if the input
+	// ends at a record boundary. On any error, the length of dst is unchanged.
 	next(r *bufio.Reader, dst []byte) ([]byte, error)
-	// whole says whether buf begins with a whole record, so that next would not wait for more input.
+	// whole reports whether buf starts with a complete record, so that next would not block.
 	whole(buf []byte) bool
 }
 
 var errRecordTooLong = fmt.Errorf("the record is longer than %s, the limit of a log", humanBytes(btrlog.MaxRecordBytes))
 
-// lines makes a record of each line, without its '\n'; a '\r' before it is kept. An empty line is an empty record. The last line
-// needs no '\n'.
+// lines treats each line as a record. It removes the '\n' but keeps a preceding '\r'. An empty line
+// is an empty record. The last line needs no '\n'.
 type lines struct{}
 
 func (lines) next(r *bufio.Reader, dst []byte) ([]byte, error) {
@@ -49,7 +49,7 @@ func (lines) next(r *bufio.Reader, dst []byte) ([]byte, error) {
 
 func (lines) whole(buf []byte) bool { return bytes.IndexByte(buf, '\n') >= 0 }
 
-// chunks makes a record of every size bytes, and one of what remains.
+// chunks splits the input into records of a fixed size. The last record may be shorter.
 type chunks struct{ size int }
 
 func (c chunks) next(r *bufio.Reader, dst []byte) ([]byte, error) {
@@ -67,7 +67,7 @@ func (c chunks) next(r *bufio.Reader, dst []byte) ([]byte, error) {
 
 func (c chunks) whole(buf []byte) bool { return len(buf) >= c.size }
 
-// prefixed reads records that each have their length before them: four bytes, big-endian.
+// prefixed reads records that are each preceded by a four-byte big-endian length.
 type prefixed struct{}
 
 func (prefixed) next(r *bufio.Reader, dst []byte) ([]byte, error) {
@@ -97,20 +97,21 @@ func (prefixed) whole(buf []byte) bool {
 	return len(buf) >= 4 && uint64(len(buf)) >= 4+uint64(binary.BigEndian.Uint32(buf))
 }
 
-// batch is a number of records, one behind the other in data.
+// batch holds consecutive records in data.
 type batch struct {
 	data []byte
 	ends []int
-	err  error // behind the records: why there are no more; nil in all but the last batch
+	err  error // why the input ended; set only in the last batch
 }
 
-// batchBytes is the size at which a batch is handed on. A batch is also handed on when the next record would have to be waited for: a slow
-// producer's records are committed as they come.
+// batchBytes is the size at which a batch is sent. A batch is also sent when the next read would
+// block, so that a slow producer's records are committed promptly.
 const batchBytes = 256 << 10
 
-// readBatches cuts in into records on a goroutine of its own, because a read from a terminal or a pipe cannot be interrupted. The channel
-// is closed behind the last batch. Batches go back through the second channel when they are done with. When ctx ends the goroutine
-// ends with its current read at the latest.
+// readBatches splits the input into records on a separate goroutine, because a read from a terminal
+// or pipe cannot be interrupted. The first channel delivers the batches and is closed after the
+// last one. The caller returns used batches on the second channel. After ctx ends, the goroutine
+// exits once its current read returns.
 func readBatches(ctx context.Context, in io.Reader, s splitter) (<-chan *batch, chan<- *batch) {
 	const ahead = 3 // one is filled, one is waiting, one is being appended
 	full, empty := make(chan *batch, ahead), make(chan *batch, ahead)
@@ -128,8 +129,8 @@ func readBatches(ctx context.Context, in io.Reader, s splitter) (<-chan *batch, 
 				return
 			}
 			b.fill(r, s)
-			over := b.err != nil // looked at before the batch belongs to the other side
-			full <- b            // never blocks: there are as many places as batches
+			over := b.err != nil // read before the receiver owns the batch
+			full <- b            // never blocks: the channel can hold all batches
 			if over {
 				return
 			}
@@ -155,7 +156,7 @@ func (b *batch) fill(r *bufio.Reader, s splitter) {
 	}
 }
 
-// each calls f with each record until it fails.
+// each calls f for each record and stops at the first error.
 func (b *batch) each(f func(rec []byte) error) error {
 	from := 0
 	for _, end := range b.ends {

@@ -11,13 +11,17 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-const catLong = `Print the committed records of a log. The writer is not disturbed.
+const catLong = `Print the committed records of a log. Reading does not disturb the writer.
 
-Without --lines, --length-prefixed and --json the bytes of the records come one record behind the other, as they were appended, with nothing
-between them. The range is checked first: --from and --to must be LSNs that the log has and has not trimmed. Without them it is
-all that there is when the command starts; an empty log prints nothing. 'btrlog log follow' goes on behind the tail.
+By default, records are printed back to back, without a separator. Use --lines,
+--length-prefixed or --json to separate them.
 
-When it fails, or is interrupted, what was printed ends with a whole record, and the message says with which one.`
+The LSNs given to --from and --to must exist and must not be trimmed. The command checks
+this before it prints anything. Without these flags, it prints all records that exist when
+it starts. An empty log prints nothing. To wait for new records, use 'btrlog log follow'.
+
+If the command fails or is interrupted, its output ends with a complete record. The error
+message gives the LSN of that record.`
 
 type catFlags struct {
 	from, to uint64
@@ -43,7 +47,7 @@ func logCat(c *connection) *cobra.Command {
 		return o.run(ctx, client, args[0], cmd.OutOrStdout(), newProgress(cmd.ErrOrStderr(), "read", 0))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := o.check(cmd); err != nil { // before anything is tried
+		if err := o.check(cmd); err != nil { // validate before connecting
 			return err
 		}
 		return run(cmd, args)
@@ -60,7 +64,7 @@ func (o *catFlags) check(cmd *cobra.Command) error {
 	case from && o.from == 0, to && o.to == 0:
 		return usagef("LSN 0 is before the first record; the first LSN is 1")
 	case from && to && o.from > o.to:
-		return usagef("--from %d is behind --to %d", o.from, o.to)
+		return usagef("--from %d is after --to %d", o.from, o.to)
 	}
 	return nil
 }
@@ -75,7 +79,7 @@ func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, 
 		return err
 	}
 	if isTerminal(w) {
-		p = nil // it would write into the records
+		p = nil // the progress line would mix with the records
 	}
 	p.expect(int64(to - from + 1))
 	defer p.done()
@@ -95,18 +99,20 @@ func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, 
 		p.show(records, bytes)
 	}
 	if err == nil && next != to+1 {
-		err = fmt.Errorf("log %q: the records ended with LSN %d, %d was wanted", name, next-1, to)
+		err = fmt.Errorf("log %q: the records ended with LSN %d, but %d was requested", name, next-1, to)
 	}
 	return printed(ctx, out, err, from)
 }
 
-// printed waits for the output, and says of a failure how far the output goes: what came before it is good.
+// printed waits for the output to drain. After a failure, it adds the range of correctly printed
+// records to the error.
 func printed(ctx context.Context, out *output, err error, from btrlog.LSN) error {
 	last, werr := out.finish(ctx)
 	certain := ""
 	switch {
 	case werr != nil:
-		// The reader of the log may only have ended because of it. How much of the last write was taken is not known.
+		// The write error takes precedence, because it may have stopped the scan. An unknown part
+		// of the last write reached the output.
 		err, certain = werr, " for certain"
 	case err != nil && ctx.Err() != nil:
 		err = errInterrupted
@@ -118,11 +124,13 @@ func printed(ctx context.Context, out *output, err error, from btrlog.LSN) error
 	if last >= from {
 		what = "printed" + certain + ": " + lsnRange(from, last)
 	}
-	return said{&hinted{fmt.Errorf("%w; %s", err, what), advice(err)}}
+	return outcomeError{&hinted{fmt.Errorf("%w; %s", err, what), advice(err)}}
 }
 
-// bounds checks the wanted range against the log as it is now. to < from: the log holds nothing.
-func (o *catFlags) bounds(ctx context.Context, client *btrlog.Client, r *btrlog.Reader) (from, to btrlog.LSN, err error) {
+// bounds checks the requested range against the current log. It returns to < from for an empty log.
+func (o *catFlags) bounds(
+	ctx context.Context, client *btrlog.Client, r *btrlog.Reader,
+) (from, to btrlog.LSN, err error) {
 	name := r.Name()
 	info, err := client.Info(ctx, name)
 	if err != nil {
@@ -133,7 +141,8 @@ func (o *catFlags) bounds(ctx context.Context, client *btrlog.Client, r *btrlog.
 		return 0, 0, err
 	}
 	if err != nil {
-		// Too few nodes to say where the log ends. A range with an end can still be read, as far as the living nodes vouch for it.
+		// Too few nodes replied to determine the tail. A range with an explicit end is still
+		// readable if the remaining nodes know that it is committed.
 		tail = max(btrlog.LSN(o.from), btrlog.LSN(o.to))
 	}
 	from, to = btrlog.LSN(o.from), btrlog.LSN(o.to)

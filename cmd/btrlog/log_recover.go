@@ -14,33 +14,38 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-const recoverLong = `Open a log that ordinary commands cannot open any more, because nodes or their disks are gone, and move it to nodes
-that run. Nodes that run with a new disk are adopted; --node replaces other nodes.
+const recoverLong = `Recover a log that cannot be opened because nodes or disks are gone, and move it to
+running nodes. Nodes with a new disk are adopted automatically. Use --node to replace
+other nodes.
 
-Without --accept-loss nothing is lost. The command does what 'btrlog log replace' does, and fails if too few of the
-log's disks are left, or if no node and no object has a committed record. First try everything to bring one of the disks
-back: one node that answers with its disk is enough.
+Without --accept-loss, the command works like 'btrlog log replace' and never loses data.
+It fails if too few of the log's disks remain, or if a committed record cannot be found.
+First try everything to bring a disk back. One more node with its original disk can be
+enough.
 
-With --accept-loss the log continues without the records that are lost. --gone names the nodes that the command does not
-wait for, because they or their disks are lost for good; a node with a new disk is one of them. All other nodes must
-answer. If the log can be opened without a loss, nothing is lost. Otherwise the command waits until no node has reported
-anything new for some time. Then it restores the log from the nodes that answer and from the archive. It prints the LSNs
-that are lost, and the log's record keeps them.
+With --accept-loss, the log continues without the lost records. Use --gone to name the
+nodes that are permanently lost, including nodes that now have a new disk. All other nodes
+must reply. The command first tries to open the log without loss. If that fails, it waits
+until the nodes stop reporting progress (--wait). It then rebuilds the log from the
+remaining nodes and the archive.
 
-The object store may not list yet what a lost node archived last. So the command looks at the archive repeatedly until
-every listing must be complete, before it gives up a record (--listing-lag: five minutes, or no wait if the store is a
-directory). It prints the reason for the wait. The result:
+The last objects that a lost node archived may not appear in listings yet. The command
+therefore keeps listing the archive for --listing-lag before it gives up any record. The
+default is five minutes, or no wait if the store is a directory. The command prints why it
+is waiting.
 
-  lost       committed records that no node and no object has
-  skipped    LSNs behind the last record that was found; records may have been acknowledged there. So many LSNs (10^12)
-             are skipped that none is assigned to a second record
+The affected ranges are printed and recorded in the log's metadata:
 
-Readers get an error for these LSNs, and all other records. This cannot be undone: lost records stay lost,
-	even if one of
-the nodes named in --gone returns. Stop the previous writer of the log first: if it can still reach these nodes, it
-continues, and the records that it writes there are lost.`
+  lost       committed records that are neither on a node nor in the archive
+  skipped    10^12 LSNs after the last record found; some may have been
+             acknowledged, so they are never assigned again
 
-// recoverFlags are those of log recover.
+Readers get an error for these ranges and can still read all other records. Accepting a
+loss cannot be undone, even if a node named in --gone returns. Stop the log's previous
+writer first. If that writer can still reach the --gone nodes, it keeps appending there,
+and those records are lost.`
+
+// recoverFlags holds the flags of 'log recover'.
 type recoverFlags struct {
 	accept bool
 	gone   []string
@@ -53,7 +58,7 @@ func logRecover(c *connection) *cobra.Command {
 	var o recoverFlags
 	cmd := &cobra.Command{
 		Use:   "recover NAME",
-		Short: "Open a log that has lost nodes; with --accept-loss, without what they alone had",
+		Short: "Recover a log that has lost nodes, optionally accepting data loss",
 		Long:  recoverLong,
 		Example: `  btrlog log recover orders                                       # adopts new disks, loses nothing
   btrlog log recover --accept-loss --gone n2,n3 orders            # n2 and n3 have new disks
@@ -62,19 +67,19 @@ func logRecover(c *connection) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.accept, "accept-loss", false, "continue without the records that are lost")
-	f.StringSliceVar(&o.gone, "gone", nil, "names of the nodes that the command does not wait for; with --accept-loss")
-	f.StringSliceVar(&o.pairs, "node", nil, "OLD=NEW: the node NEW takes the place of OLD; may be given several times")
-	f.DurationVar(&o.wait, "wait", 0, "give up records when no node has reported anything new for this long; with "+
+	f.StringSliceVar(&o.gone, "gone", nil, "names of the permanently lost nodes; requires --accept-loss")
+	f.StringSliceVar(&o.pairs, "node", nil, "OLD=NEW: replace node OLD with node NEW; repeatable")
+	f.DurationVar(&o.wait, "wait", 0, "give up records after this long without progress from any node; requires "+
 		"--accept-loss (default: a third of --timeout)")
-	f.DurationVar(&c.lag, "listing-lag", 0, "longest time by which listings of the object store lag behind its "+
-		"writes; no record is given up earlier; with --accept-loss (default: 5m, or none if the store is a directory)")
+	f.DurationVar(&c.lag, "listing-lag", 0, "maximum delay before a new object appears in listings; no record is "+
+		"given up sooner; requires --accept-loss (default: 5m, or none if the store is a directory)")
 	jsonFlag(cmd, &o.json, "the result as one JSON object")
 	var swap map[string]string
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, cmd, c, client, args[0], swap)
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		switch { // before anything is tried
+		switch { // validate before connecting
 		case !o.accept && (len(o.gone) > 0 || cmd.Flags().Changed("wait") || cmd.Flags().Changed("listing-lag")):
 			return usagef("--gone, --wait and --listing-lag need --accept-loss: without it no record is given up")
 		case cmd.Flags().Changed("listing-lag") && c.lag <= 0:
@@ -95,13 +100,18 @@ func logRecover(c *connection) *cobra.Command {
 	return cmd
 }
 
-func (o *recoverFlags) run(ctx context.Context, cmd *cobra.Command, c *connection, client *btrlog.Client, name string, swap map[string]string) error {
+func (o *recoverFlags) run(
+	ctx context.Context, cmd *cobra.Command, c *connection, client *btrlog.Client, name string, swap map[string]string,
+) error {
 	info, err := client.Info(ctx, name)
 	if err != nil {
 		return err
 	}
 	if len(info.Nodes) == 0 {
-		return &hinted{fmt.Errorf("log %q was never opened, so there is nothing to recover", name), "its first writer takes nodes that are there"}
+		return &hinted{
+			fmt.Errorf("log %q was never opened, so there is nothing to recover", name),
+			"its first writer will choose from the available nodes",
+		}
 	}
 	options := btrlog.WriterOptions{Replace: map[string]string{}}
 	for _, n := range info.Nodes {
@@ -114,14 +124,18 @@ func (o *recoverFlags) run(ctx context.Context, cmd *cobra.Command, c *connectio
 	}
 	if o.accept {
 		for _, gone := range o.gone {
-			if options.Replace[gone] == "" && slices.ContainsFunc(info.Nodes, func(n btrlog.NodeInfo) bool { return n.Name == gone }) {
-				return usagef("node %s is called gone, and nothing takes its place: start it with an empty directory, or give another with --node %s=OTHER", gone, gone)
+			if options.Replace[gone] == "" && slices.ContainsFunc(info.Nodes, func(n btrlog.NodeInfo) bool {
+				return n.Name == gone
+			}) {
+				return usagef("node %s is listed in --gone but has no replacement: start it with an empty directory, "+
+					"or give another with --node %s=OTHER", gone, gone)
 			}
 		}
-		// What is accepted is the loss of the log as it is now: if another opens it meanwhile, the consent is for nothing.
+		// The consent applies only to the current epoch. It expires if another writer opens the
+		// log.
 		options.AcceptLoss = &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Gone: o.gone, Wait: o.wait,
 			Waiting: waitNotice(cmd.ErrOrStderr(), time.Now)}
-		// --timeout is for the nodes; the time until listings must be complete comes in addition.
+		// --timeout covers the wait for the nodes. The listing lag is added to it.
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, c.timeout+client.ListingLag())
 		defer done()
@@ -130,14 +144,15 @@ func (o *recoverFlags) run(ctx context.Context, cmd *cobra.Command, c *connectio
 	if err != nil {
 		return o.explain(name, err)
 	}
-	// All is on record since the open. Close hands the log over in order; if it cannot, the next open finds out by itself.
+	// The open has already recorded the result. A failed Close loses nothing, because the next open
+	// recovers the tail.
 	closing, done := context.WithTimeout(context.Background(), c.timeout)
 	_ = w.Close(closing)
 	done()
 	return o.print(cmd.OutOrStdout(), w.Info())
 }
 
-// noticeEvery is the least time between two lines about what a recovery waits for.
+// noticeEvery is the minimum interval between two "waiting" lines.
 const noticeEvery = 15 * time.Second
 
 // waitNotice prints what a recovery is waiting for, if that takes more than a few seconds.
@@ -151,22 +166,24 @@ func waitNotice(w io.Writer, now func() time.Time) func(what string) {
 	}
 }
 
-// explain says what to do next.
+// explain adds advice to a failed recovery.
 func (o *recoverFlags) explain(name string, err error) error {
 	var e *btrlog.Error
-	if !errors.As(err, &e) || !errors.Is(err, btrlog.ErrUnavailable) || len(e.Missing) == 0 && !strings.Contains(err.Error(), "neither found nor archived") {
+	if !errors.As(err, &e) || !errors.Is(err, btrlog.ErrUnavailable) ||
+		len(e.Missing) == 0 && !strings.Contains(err.Error(), "neither found nor archived") {
 		return err
 	}
 	hint := "start the nodes that do not answer"
 	if len(e.Replaced) > 0 {
-		hint = "bring back the disks that the log knows of " + strings.Join(e.Replaced, ", ")
+		hint = "bring back the original disks of " + strings.Join(e.Replaced, ", ")
 	}
 	if !o.accept {
 		gone := ""
 		if len(e.Missing) > 0 {
 			gone = " --gone " + strings.Join(e.Missing, ",")
 		}
-		hint += fmt.Sprintf("; only if that can never be done: 'btrlog log recover --accept-loss%s %s' goes on without what is lost, see its --help", gone, name)
+		hint += fmt.Sprintf("; as a last resort, 'btrlog log recover --accept-loss%s %s' continues without the lost "+
+			"records, see its --help", gone, name)
 	} else {
 		hint += "; nodes that will never answer must be named with --gone"
 	}
@@ -178,7 +195,7 @@ type recovered struct {
 	Log   string       `json:"log"`
 	Epoch btrlog.Epoch `json:"epoch"`
 	Nodes []member     `json:"nodes"`
-	// Tail is the last LSN: that of a record, or the last that was skipped. Next is the first that will be given out.
+	// Tail is the last used LSN, which may be a skipped one. Next is the next LSN to be assigned.
 	Tail btrlog.LSN   `json:"tail"`
 	Next btrlog.LSN   `json:"next"`
 	Lost []lostFields `json:"lost"`
@@ -204,11 +221,20 @@ func lostOf(lost []btrlog.LostRange) []lostFields {
 }
 
 func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
-	res := recovered{Log: now.Log, Epoch: now.Epoch, Nodes: membersOf(now.Nodes), Tail: now.Recovered, Next: now.Next, Lost: lostOf(now.Lost), Copied: now.Copied}
+	res := recovered{
+		Log:    now.Log,
+		Epoch:  now.Epoch,
+		Nodes:  membersOf(now.Nodes),
+		Tail:   now.Recovered,
+		Next:   now.Next,
+		Lost:   lostOf(now.Lost),
+		Copied: now.Copied,
+	}
 	if o.json {
 		return printJSON(out, res)
 	}
-	if _, err := fmt.Fprintf(out, "log %s is on %s since epoch %d; %s copied, the next LSN is %d\n", res.Log, memberNames(res.Nodes, ", "), res.Epoch,
+	if _, err := fmt.Fprintf(out, "log %s is on %s since epoch %d; %s copied, the next LSN is %d\n",
+		res.Log, memberNames(res.Nodes, ", "), res.Epoch,
 		plural(int64(res.Copied), "record"), res.Next); err != nil {
 		return err
 	}
@@ -224,10 +250,11 @@ func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
 	return nil
 }
 
-// lostLine tells of one lost range.
+// lostLine describes one lost range.
 func lostLine(l lostFields) string {
 	if l.Skipped {
-		return fmt.Sprintf("skipped: %s; records may have been acknowledged there, none was found", lsnRange(l.From, l.To))
+		return fmt.Sprintf("skipped: %s; records may have been acknowledged there, none was found",
+			lsnRange(l.From, l.To))
 	}
-	return fmt.Sprintf("lost: %s; committed, and nowhere", lsnRange(l.From, l.To))
+	return fmt.Sprintf("lost: %s; committed, but no copy was found", lsnRange(l.From, l.To))
 }

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// An export is what the log is; one that was cut is gone on with, to the same bytes; what is no such export is left alone.
+// An export is what the log is; one that was cut is gone on with, to the same bytes; what is no
+// such export is left alone.
 func TestExport(t *testing.T) {
 	name := newLog(t)
 	other := name + "-other"
@@ -19,14 +20,16 @@ func TestExport(t *testing.T) {
 	good(t, lines.String(), onShared(t, "append", name)...)
 	good(t, "one\n", onShared(t, "append", other)...)
 	file := filepath.Join(t.TempDir(), "export")
-	if out := good(t, "", onShared(t, "export", "--output", file, name)...); !strings.Contains(out, "holds 400 records") {
+	if out := good(t, "", onShared(t, "export", "--output", file, name)...); !strings.Contains(out,
+		"holds 400 records") {
 		t.Errorf("%q", out)
 	}
 	want := strings.ReplaceAll(lines.String(), "\n", "")
 	if got := good(t, "", "log", "export", "--read", file); got != want {
 		t.Errorf("the export holds %d bytes of records, want %d", len(got), len(want))
 	}
-	if got := good(t, "", "log", "export", "--read", file, "--json"); !strings.Contains(got, `"records":400`) || !strings.Contains(got, `"whole":true`) {
+	if got := good(t, "", "log", "export", "--read", file, "--json"); !strings.Contains(got, `"records":400`) ||
+		!strings.Contains(got, `"whole":true`) {
 		t.Errorf("%q", got)
 	}
 	whole, err := os.ReadFile(file)
@@ -54,11 +57,11 @@ func TestExport(t *testing.T) {
 	if err := os.WriteFile(text, []byte("precious"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	bad(t, run(t, "", onShared(t, "export", "--resume", "--output", text, name)...), 1, "no export of a log")
+	bad(t, run(t, "", onShared(t, "export", "--resume", "--output", text, name)...), 1, "not a log export")
 	if got, err := os.ReadFile(text); err != nil || string(got) != "precious" {
 		t.Errorf("%q, %v", got, err)
 	}
-	bad(t, run(t, "", "log", "export", "--read", text), 1, "no export of a log")
+	bad(t, run(t, "", "log", "export", "--read", text), 1, "not a log export")
 	bad(t, run(t, "", onShared(t, "export", "--resume", name)...), 2, "--resume needs --output")
 	bad(t, run(t, "", onShared(t, "export", "--from", "401", name)...), 2, "ends at LSN 400")
 	if got := good(t, "", onShared(t, "export", "--from", "399", "--to", "399", name)...); len(got) != 24+24+398+24 {

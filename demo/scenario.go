@@ -13,11 +13,11 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// segmentBytes is small, so that the sample of 14 MB of records fills several segments and the cold path has something
-// to read.
+// segmentBytes is small, so that the 14 MB sample fills several segments and some reads come from
+// the archive.
 const segmentBytes = 2 << 20
 
-func story(ctx context.Context, o options) error {
+func scenario(ctx context.Context, o options) error {
 	if o.dir == "" {
 		if err := os.MkdirAll(".cache", 0o755); err != nil {
 			return err
@@ -62,22 +62,22 @@ func story(ctx context.Context, o options) error {
 	}
 	res, err := write(ctx, o, m, nodes)
 	if err != nil {
-		return keepLogs(o, err)
+		return printLogs(o, err)
 	}
 	if nodes[0], err = restart(ctx, o, ports[0]); err != nil {
-		return keepLogs(o, err)
+		return printLogs(o, err)
 	}
 	read, err := readBack(ctx, o, m, ports)
 	if err != nil {
-		return keepLogs(o, err)
+		return printLogs(o, err)
 	}
 	fmt.Printf("demo: ok appended=%d acknowledged=%d lost=0 p50_us=%.0f p99_us=%.0f failover_ms=%.1f\n",
 		read.Records, read.Checked, res.P50US, res.P99US, res.FailMS)
 	return nil
 }
 
-// keepLogs prints the ends of the children's logs before the directory goes.
-func keepLogs(o options, err error) error {
+// printLogs prints the end of each child's log before the directory is removed. It returns err.
+func printLogs(o options, err error) error {
 	logs, _ := filepath.Glob(filepath.Join(o.dir, "*.log"))
 	for _, name := range logs {
 		b, rerr := os.ReadFile(name)
@@ -103,9 +103,9 @@ func startNodes(ctx context.Context, o options, ports []int) ([]*process, error)
 	for i, p := range nodes {
 		st, err := ready(ctx, p, address(ports[i]))
 		if err != nil {
-			return nodes, keepLogs(o, err)
+			return nodes, printLogs(o, err)
 		}
-		fmt.Printf("node %s: pid %d, %s, to disk by %s\n", nodeNames[i], p.pid(), address(ports[i]), st.Durability)
+		fmt.Printf("node %s: pid %d, %s, durability %s\n", nodeNames[i], p.pid(), address(ports[i]), st.Durability)
 	}
 	return nodes, nil
 }
@@ -141,13 +141,14 @@ func create(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("log %s: %d nodes, write quorum %d, durability %q (forced to the device by a quorum before it is acknowledged)\n",
+	fmt.Printf("log %s: %d nodes, write quorum %d, durability %q (forced to the device by a quorum before it is "+
+		"acknowledged)\n",
 		info.Name, info.Options.Replicas, info.Options.WriteQuorum, info.Options.Durability)
 	return nil
 }
 
-// write is the part with the deaths: the first writer loses a node, then its life; the second one takes over with two of
-// three nodes and finishes.
+// write runs the failover. It kills a node after a third of the records, and the first writer after
+// two thirds. The second writer takes over with two of the three nodes and appends the rest.
 func write(ctx context.Context, o options, m pgwal.Manifest, nodes []*process) (progress, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -162,12 +163,14 @@ func write(ctx context.Context, o options, m pgwal.Manifest, nodes []*process) (
 	}
 	defer first.kill()
 	fmt.Printf("writer 1: pid %d\n", first.pid())
-	if _, err := first.until(ctx, "a third of the records", func(p progress) bool { return p.Acked >= total/3 }); err != nil {
+	if _, err := first.until(ctx,
+		"a third of the records", func(p progress) bool { return p.Acked >= total/3 }); err != nil {
 		return progress{}, err
 	}
 	nodes[0].kill()
 	fmt.Printf("node %s: kill -9 after %d acknowledged records\n", nodeNames[0], first.state().Acked)
-	if _, err := first.until(ctx, "two thirds of the records", func(p progress) bool { return p.Acked >= total*2/3 }); err != nil {
+	if _, err := first.until(ctx,
+		"two thirds of the records", func(p progress) bool { return p.Acked >= total*2/3 }); err != nil {
 		return progress{}, err
 	}
 	first.kill()
@@ -176,7 +179,8 @@ func write(ctx context.Context, o options, m pgwal.Manifest, nodes []*process) (
 	if err != nil {
 		return progress{}, err
 	}
-	fmt.Printf("writer 1: kill -9; %d records acknowledged in %.1f s, the last third of the way without node %s\n", len(acked), took.Seconds(), nodeNames[0])
+	fmt.Printf("writer 1: kill -9; %d records acknowledged in %.1f s, about half of them without node %s\n",
+		len(acked), took.Seconds(), nodeNames[0])
 
 	second, err := start(o.dir, "writer-2", self, args...)
 	if err != nil {
@@ -187,7 +191,8 @@ func write(ctx context.Context, o options, m pgwal.Manifest, nodes []*process) (
 	if err != nil {
 		return progress{}, err
 	}
-	fmt.Printf("writer 2: pid %d, epoch %d, two of three nodes up, open took %.1f ms, found tail %d\n", second.pid(), open.Epoch, open.OpenMS, open.Tail)
+	fmt.Printf("writer 2: pid %d, epoch %d, two of three nodes up, open took %.1f ms, found tail %d\n",
+		second.pid(), open.Epoch, open.OpenMS, open.Tail)
 	if open.Tail < uint64(len(acked)) {
 		return progress{}, fmt.Errorf("writer 2 found tail %d, but %d records were acknowledged", open.Tail, len(acked))
 	}
@@ -198,14 +203,16 @@ func write(ctx context.Context, o options, m pgwal.Manifest, nodes []*process) (
 	if res.Event != "done" || res.Acked != total {
 		return progress{}, fmt.Errorf("writer 2 ended with %d of %d records acknowledged", res.Acked, total)
 	}
-	fmt.Printf("writer 2: %d records pipelined in %.2f s (%.0f/s), then %d synced one by one: p50 %.0f us, p99 %.0f us\n",
-		res.Pipelined, res.PipelineS, float64(res.Pipelined)/max(res.PipelineS, 1e-9), res.Singles, res.P50US, res.P99US)
+	fmt.Printf("writer 2: %d records pipelined in %.2f s (%.0f/s), then %d synced one by one: p50 %.0f us, "+
+		"p99 %.0f us\n",
+		res.Pipelined, res.PipelineS, float64(res.Pipelined)/max(res.PipelineS, 1e-9), res.Singles,
+		res.P50US, res.P99US)
 	fmt.Printf("failover: %.1f ms for the second writer's open and its first acknowledged record\n", res.FailMS)
 	return res, nil
 }
 
-// readBack waits until every node has moved a good part of the log to the object store and dropped it, so that both paths
-// have something to read, and lets a reader process compare everything.
+// readBack runs the reader process. It first waits until every node has archived and dropped a
+// quarter of the log, so that the reader uses both the archive and the nodes.
 func readBack(ctx context.Context, o options, m pgwal.Manifest, ports []int) (progress, error) {
 	for i, port := range ports {
 		through, err := dropped(ctx, nodeNames[i], address(port), o.log, uint64(m.Records)/4)
@@ -214,7 +221,7 @@ func readBack(ctx context.Context, o options, m pgwal.Manifest, ports []int) (pr
 		}
 		fmt.Printf("node %s: everything up to LSN %d is archived and dropped here\n", nodeNames[i], through)
 	}
-	fmt.Printf("(node %s was away for the rest: the others hold and archive it)\n", nodeNames[0])
+	fmt.Printf("(node %s missed the rest, so the other nodes store and archive it)\n", nodeNames[0])
 	objects, err := objects(ctx, o)
 	if err != nil {
 		return progress{}, err
@@ -233,7 +240,9 @@ func readBack(ctx context.Context, o options, m pgwal.Manifest, ports []int) (pr
 		return progress{}, err
 	}
 	res := p.state()
-	fmt.Printf("reader: pid %d, %d records (%d bytes) in %.2f s, then the last %d once more; %d reads came from the object store, %d from log nodes; all equal the input, %d records checked against the acknowledgements\n",
+	fmt.Printf("reader: pid %d, %d records (%d bytes) in %.2f s, then the last %d once more; "+
+		"%d reads came from the object store, %d from log nodes; all equal the input, %d records checked against the "+
+		"acknowledgements\n",
 		p.pid(), res.Records, res.Bytes, res.Seconds, hotRecords, res.Cold, res.Hot, res.Checked)
 	if res.Records != uint64(m.Records) {
 		return res, errors.New("the log and the input differ in length")

@@ -11,12 +11,18 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-const followLong = `Print the committed records of a log as they come: those from --from on, or else those that are committed from now on. The writer is not
-disturbed. The command goes on when another writer takes the log over, when the log moves to other nodes, and, however long it takes, when nodes do
-not answer; --verbose tells of that. Each record is printed at once, in the forms of 'btrlog log cat'.
+const followLong = `Print the records of a log as they are committed. The command starts at --from, or by
+default at the next new record. It has the same output formats as 'btrlog log cat' and
+does not disturb the writer.
 
-Ctrl-C ends it with exit code 0, behind a whole record; so does --count, and a reader of the output that goes away. When the log is deleted, is
-trimmed beyond what was printed, or has lost records, it ends with 1 and says how far it came.`
+The command keeps following when another writer takes over or the log moves to other
+nodes. It waits indefinitely for nodes that do not reply. Use --verbose to see these
+events.
+
+The command exits with code 0 on Ctrl-C, after --count records, or when its output pipe is
+closed. It stops at a record boundary. It exits with code 1 if the log is deleted, or if
+the next record is trimmed or lost. The error message then says which records were
+printed.`
 
 type followFlags struct {
 	from, count uint64
@@ -35,14 +41,14 @@ func logFollow(c *connection) *cobra.Command {
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
 	f := cmd.Flags()
-	f.Uint64Var(&o.from, "from", 0, "LSN of the first record; it may be the one behind the tail (default: the one behind the tail)")
-	f.Uint64Var(&o.count, "count", 0, "end after so many records (default: go on)")
+	f.Uint64Var(&o.from, "from", 0, "LSN of the first record, at most tail + 1 (default: tail + 1)")
+	f.Uint64Var(&o.count, "count", 0, "stop after this many records (default: no limit)")
 	o.form.flags(cmd)
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, client, args[0], cmd.OutOrStdout(), cmd.ErrOrStderr())
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := o.check(cmd); err != nil { // before anything is tried
+		if err := o.check(cmd); err != nil { // validate before connecting
 			return err
 		}
 		return run(cmd, args)
@@ -73,7 +79,7 @@ func (o *followFlags) run(ctx context.Context, client *btrlog.Client, name strin
 	}
 	p := newProgress(stderr, "followed", 0)
 	if isTerminal(w) {
-		p = nil // it would write into the records
+		p = nil // the progress line would mix with the records
 		if isTerminal(stderr) {
 			fmt.Fprintf(stderr, "following log %s from LSN %d, end with Ctrl-C\n", name, from)
 		}
@@ -99,12 +105,12 @@ func (o *followFlags) run(ctx context.Context, client *btrlog.Client, name strin
 		return nil
 	}
 	if ctx.Err() != nil {
-		err = nil // a signal is how it ends; what is wrong with the output still counts
+		err = nil // a signal is the normal way to stop; output errors are still reported
 	}
 	return printed(ctx, out, err, from)
 }
 
-// start is the first LSN to be printed.
+// start returns the first LSN to print.
 func (o *followFlags) start(ctx context.Context, client *btrlog.Client, r *btrlog.Reader) (btrlog.LSN, error) {
 	tail, err := r.Tail(ctx)
 	if o.from == 0 {
@@ -119,7 +125,7 @@ func (o *followFlags) start(ctx context.Context, client *btrlog.Client, r *btrlo
 	case from < first:
 		return 0, belowTrim(r.Name(), "--from", from, first)
 	case errors.Is(err, btrlog.ErrUnavailable):
-		return from, nil // too few nodes to say where the log ends: it is waited for
+		return from, nil // the tail is unknown; Follow will wait for the nodes
 	case err != nil:
 		return 0, err
 	case from > tail+1:
@@ -129,7 +135,8 @@ func (o *followFlags) start(ctx context.Context, client *btrlog.Client, r *btrlo
 	return from, nil
 }
 
-// belowTrim says that an LSN was trimmed.
+// belowTrim returns the error for a flag that names a trimmed LSN.
 func belowTrim(name, flag string, lsn, first btrlog.LSN) error {
-	return fmt.Errorf("log %q is trimmed up to LSN %d; %s %d was removed; the first one left is LSN %d", name, first-1, flag, lsn, first)
+	return fmt.Errorf("log %q is trimmed up to LSN %d; %s %d was removed; the first one left is LSN %d",
+		name, first-1, flag, lsn, first)
 }

@@ -17,14 +17,14 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// An export is a header and then records; docs/FORMAT-EXPORT.md draws it. It is read without a cluster, and one that was cut is
-// continued behind its last whole record.
+// An export file is a header followed by records; see docs/FORMAT-EXPORT.md. It can be read without
+// a cluster. A truncated export can be resumed after its last complete record.
 const (
 	exportMagic      = "BTRLGEXP"
 	exportVersion    = 1
 	exportHeadBytes  = 24
 	exportFrameBytes = 24
-	exportEnd        = uint32(0xffffffff) // length of the frame behind the last record
+	exportEnd        = uint32(0xffffffff) // length field of the end marker
 )
 
 var exportCRC = crc32.MakeTable(crc32.Castagnoli)
@@ -37,7 +37,8 @@ func exportHead(id btrlog.LogID) []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, exportCRC))
 }
 
-// appendExport appends the frame of a record, or with length exportEnd the end behind LSN lsn.
+// appendExport appends a record frame to b. If length is exportEnd, the frame is the end marker and
+// lsn is the last exported LSN.
 func appendExport(b []byte, lsn btrlog.LSN, epoch btrlog.Epoch, length uint32, data []byte) []byte {
 	from := len(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(lsn))
@@ -47,25 +48,27 @@ func appendExport(b []byte, lsn btrlog.LSN, epoch btrlog.Epoch, length uint32, d
 	return append(binary.LittleEndian.AppendUint32(b, sum), data...)
 }
 
-// exportScan is what an export holds.
+// exportScan summarizes the contents of an export file.
 type exportScan struct {
 	ID       btrlog.LogID
 	Records  int64
-	Bytes    int64 // of records
+	Bytes    int64 // total size of the records
 	Last     btrlog.LSN
-	Whole    bool  // it ends with its end
-	Good     int64 // bytes of the file up to the last whole record
-	LastGood error // why what follows is none; nil: the file ends there
+	Whole    bool  // the file ends with the end marker
+	Good     int64 // file offset after the last complete record
+	LastGood error // why the bytes after Good are invalid; nil if there are none
 }
 
-var errNoExport = errors.New("no export of a log")
+var errNoExport = errors.New("not a log export")
 
-// readExport reads an export and calls visit for each record, whose data is valid during the call. What is behind the last whole record
-// is told in the result, not as an error: a file that is still written, or was cut, ends like that.
+// readExport reads an export and calls visit for each record. The record's data is valid only
+// during the call. An incomplete ending is reported in the result and is not an error, because it
+// is normal for an interrupted or running export.
 func readExport(r io.Reader, visit func(btrlog.Record) error) (s exportScan, err error) {
 	in := bufio.NewReaderSize(r, 1<<20)
 	var head [exportHeadBytes]byte
-	if _, err := io.ReadFull(in, head[:]); err != nil || string(head[:8]) != exportMagic || crc32.Checksum(head[:20], exportCRC) != binary.LittleEndian.Uint32(head[20:]) {
+	if _, err := io.ReadFull(in, head[:]); err != nil || string(head[:8]) != exportMagic ||
+		crc32.Checksum(head[:20], exportCRC) != binary.LittleEndian.Uint32(head[20:]) {
 		return s, errNoExport
 	}
 	if v := binary.LittleEndian.Uint16(head[8:]); v != exportVersion {
@@ -87,7 +90,7 @@ func readExport(r io.Reader, visit func(btrlog.Record) error) (s exportScan, err
 			n = 0
 		}
 		if n > btrlog.MaxRecordBytes {
-			s.LastGood = fmt.Errorf("damaged behind LSN %d", s.Last)
+			s.LastGood = fmt.Errorf("damaged after LSN %d", s.Last)
 			return s, nil
 		}
 		if cap(data) < int(n) {
@@ -100,20 +103,25 @@ func readExport(r io.Reader, visit func(btrlog.Record) error) (s exportScan, err
 		}
 		sum := crc32.Update(crc32.Checksum(frame[:20], exportCRC), exportCRC, data)
 		if sum != binary.LittleEndian.Uint32(frame[20:]) || s.Records > 0 && !end && lsn <= s.Last {
-			s.LastGood = fmt.Errorf("damaged behind LSN %d", s.Last)
+			s.LastGood = fmt.Errorf("damaged after LSN %d", s.Last)
 			return s, nil
 		}
 		if end {
-			// Another export behind this one, say: who takes only the first must not think that he has all.
+			// The file may hold two concatenated exports. Do not report the first as the whole
+			// file.
 			if _, err := in.ReadByte(); err != io.EOF {
-				s.LastGood = errors.New("something follows its end, which is no part of it")
+				s.LastGood = errors.New("extra data follows the end marker")
 				return s, nil
 			}
 			s.Whole = true
 			return s, nil
 		}
 		if visit != nil {
-			if err := visit(btrlog.Record{LSN: lsn, Epoch: btrlog.Epoch(binary.LittleEndian.Uint64(frame[8:])), Data: data}); err != nil {
+			if err := visit(btrlog.Record{
+				LSN:   lsn,
+				Epoch: btrlog.Epoch(binary.LittleEndian.Uint64(frame[8:])),
+				Data:  data,
+			}); err != nil {
 				return s, err
 			}
 		}
@@ -124,11 +132,14 @@ func readExport(r io.Reader, visit func(btrlog.Record) error) (s exportScan, err
 	}
 }
 
-const logExportLong = `Copy the committed records of a log, with their LSNs and epochs, into a file that can be read without the cluster: by 'btrlog log
-export --read', or by any program, see docs/FORMAT-EXPORT.md. Every record has a checksum, and the end is marked, so a cut is seen.
+const logExportLong = `Copy the committed records of a log, with their LSNs and epochs, into a file. You can read
+the file without the cluster, using --read or your own program (see
+docs/FORMAT-EXPORT.md). Each record has a checksum, and an end marker reveals truncation.
 
-The range is checked first, as by 'btrlog log cat'. Without --output the export goes to standard output. With --resume an export to --output that was cut is
-checked, and goes on behind its last whole record; what is behind that is cut off. A file that is there is not replaced otherwise.`
+The range is checked first, as in 'btrlog log cat'. Without --output, the export goes to
+standard output. With --resume, the command verifies an interrupted export, truncates it
+after the last complete record, and continues from there. Without --resume, it never
+overwrites an existing file.`
 
 type exportFlags struct {
 	cat            catFlags
@@ -152,10 +163,11 @@ func logExport(c *connection) *cobra.Command {
 	f := cmd.Flags()
 	f.Uint64Var(&o.cat.from, "from", 0, "LSN of the first record (default: the first one that is not trimmed)")
 	f.Uint64Var(&o.cat.to, "to", 0, "LSN of the last record (default: the tail)")
-	f.StringVar(&o.output, "output", "", "file to write; it must not be there, unless --resume is given")
-	f.BoolVar(&o.resume, "resume", false, "go on with the export in --output")
-	f.StringVar(&o.read, "read", "", "check this export and print its records as 'btrlog log cat' does; with --json what it holds. No log is named")
-	jsonFlag(cmd, &o.asJSON, "what was exported as one JSON object; it needs --output, or --read")
+	f.StringVar(&o.output, "output", "", "file to write; must not exist unless --resume is given")
+	f.BoolVar(&o.resume, "resume", false, "continue an interrupted export to --output")
+	f.StringVar(&o.read, "read", "",
+		"verify this export file and print its records, or a summary with --json; takes no log name")
+	jsonFlag(cmd, &o.asJSON, "a summary as one JSON object; requires --output or --read")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, cmd, client, args[0])
 	})
@@ -202,7 +214,7 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 			return err
 		}
 		defer func() {
-			// What was written is on the device before anybody is told that it is there.
+			// Make the file durable before the command exits successfully.
 			if serr := errors.Join(file.Sync(), file.Close()); err == nil {
 				err = serr
 			}
@@ -216,8 +228,11 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	if have.Records > 0 {
 		o.cat.from = max(o.cat.from, uint64(have.Last)+1)
 		if first := uint64(info.TrimBefore); o.cat.from < first && from < first {
-			return &hinted{fmt.Errorf("the export in %s ends with LSN %d, and log %q is trimmed up to LSN %d meanwhile", o.output, have.Last, name, first-1),
-				fmt.Sprintf("with --from %d it goes on behind what was trimmed", first)}
+			return &hinted{
+				fmt.Errorf("the export in %s ends with LSN %d, and log %q has since been trimmed up to LSN %d",
+					o.output, have.Last, name, first-1),
+				fmt.Sprintf("use --from %d to continue after the trimmed records", first),
+			}
 		}
 	}
 	r, err := client.OpenReader(ctx, name)
@@ -228,7 +243,7 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	if err != nil && have.Records > 0 && o.cat.from > max(from, 1) {
 		tail, terr := r.Tail(ctx)
 		if terr == nil && tail == have.Last && (o.cat.to == 0 || o.cat.to == uint64(tail)) {
-			first, last, err = have.Last+1, have.Last, nil // all but its end was there
+			first, last, err = have.Last+1, have.Last, nil // only the end marker was missing
 		}
 	}
 	if err != nil {
@@ -251,7 +266,8 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	if last >= first {
 		for rec, rerr := range r.Scan(ctx, first, last) {
 			if err = rerr; err == nil {
-				frame = appendExport(frame[:0], rec.LSN, rec.Epoch, uint32(len(rec.Data)), rec.Data) // a record has at most 8 MiB
+				// a record has at most 8 MiB
+				frame = appendExport(frame[:0], rec.LSN, rec.Epoch, uint32(len(rec.Data)), rec.Data)
 				_, err = out.Write(frame)
 			}
 			if err != nil {
@@ -285,54 +301,58 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 	return o.report(cmd, name, have)
 }
 
-// wholeLossLimit is the longest search for the end of a loss.
+// wholeLossLimit limits the time spent searching for the end of a lost range.
 const wholeLossLimit = 10 * time.Second
 
-// lossOf returns lost with all that is lost behind it, up to last: a scan tells of some thousand LSNs at a time. It searches no longer than
-// limit; more then says that this need not be all.
-func lossOf(ctx context.Context, r *btrlog.Reader, lost *btrlog.Error, last btrlog.LSN, limit time.Duration) (whole *btrlog.Error, more string) {
+// lossOf extends lost over the adjacent lost LSNs, up to last. This takes several scans, because
+// each reports only a few thousand LSNs. If the search fails or exceeds limit, more is a note that
+// the range may be longer.
+func lossOf(
+	ctx context.Context, r *btrlog.Reader, lost *btrlog.Error, last btrlog.LSN, limit time.Duration,
+) (whole *btrlog.Error, more string) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	all := *lost
 	for all.To < last {
 		var err error
 		for _, err = range r.Scan(ctx, all.To+1, last) {
-			break // the first record, or why there is none
+			break // only the first record or error matters
 		}
 		var next *btrlog.Error
 		switch {
-		case errors.Is(err, btrlog.ErrDataLoss) && errors.As(err, &next) && next.From == all.To+1 && next.Epoch == all.Epoch:
+		case errors.Is(err, btrlog.ErrDataLoss) && errors.As(err, &next) && next.From == all.To+1 &&
+			next.Epoch == all.Epoch:
 			all.To = next.To
 			continue
 		case err != nil && !errors.Is(err, btrlog.ErrDataLoss):
-			more = "; there may be more behind them"
+			more = "; later records may be lost too"
 		}
 		break
 	}
 	return &all, more
 }
 
-// advise says what to do about an export of LSNs up to last that failed.
+// advise suggests what to do after a failed export. last is the last requested LSN.
 func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 	var e *btrlog.Error
 	gone := errors.As(err, &e) && (e.Kind == btrlog.ErrDataLoss || e.Kind == btrlog.ErrTrimmed)
 	switch {
-	case gone: // to repeat the command as it was meets the same
+	case gone: // repeating the same command would fail again
 		var parts []string
-		behind := fmt.Sprintf("--from %d", e.To+1)
+		after := fmt.Sprintf("--from %d", e.To+1)
 		if o.output != "" {
-			behind = "--resume " + behind
+			after = "--resume " + after
 		}
 		switch {
 		case e.Kind == btrlog.ErrTrimmed:
 			parts = append(parts, "they were removed on purpose")
-		case e.Epoch != 0: // on record
-			parts = append(parts, "there is no way to get them")
+		case e.Epoch != 0: // an accepted loss
+			parts = append(parts, "they cannot be recovered")
 		default:
 			parts = append(parts, advice(e))
 		}
 		if e.To < last {
-			parts = append(parts, "repeated with "+behind+" the command goes on behind them")
+			parts = append(parts, "repeat the command with "+after+" to skip them")
 		}
 		return strings.Join(parts, "; ")
 	case e != nil && e.Kind == btrlog.ErrNotFound && e.From == 0: // the log is deleted
@@ -343,12 +363,16 @@ func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 	return advice(err)
 }
 
-// open makes the file, or finds out how far an export in it goes.
+// open creates the output file. With --resume, it scans the existing file and seeks to the end of
+// the last complete record.
 func (o *exportFlags) open(id btrlog.LogID) (*os.File, exportScan, error) {
 	if !o.resume {
 		file, err := os.OpenFile(o.output, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 		if errors.Is(err, os.ErrExist) {
-			return nil, exportScan{}, &hinted{fmt.Errorf("file %s exists, and is not replaced", o.output), "go on with the export in it by --resume, or give --output another file name"}
+			return nil, exportScan{}, &hinted{
+				fmt.Errorf("file %s exists, and is not replaced", o.output),
+				"use --resume to continue that export, or give --output another file name",
+			}
 		}
 		return file, exportScan{}, err
 	}
@@ -363,9 +387,9 @@ func (o *exportFlags) open(id btrlog.LogID) (*os.File, exportScan, error) {
 	if err != nil {
 		return fail(err)
 	}
-	if st.Size() < exportHeadBytes { // cut before there was anything, or new
+	if st.Size() < exportHeadBytes { // new, or truncated within the header
 		var start [8]byte
-		n, _ := file.ReadAt(start[:], 0) // fewer bytes are compared then
+		n, _ := file.ReadAt(start[:], 0) // after a short read, compare fewer bytes
 		if string(start[:n]) != exportMagic[:n] {
 			return fail(errNoExport)
 		}
@@ -397,9 +421,11 @@ func (o *exportFlags) report(cmd *cobra.Command, name string, s exportScan) erro
 		return nil
 	}
 	if o.asJSON {
-		return printJSON(cmd.OutOrStdout(), exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
+		return printJSON(cmd.OutOrStdout(),
+			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
 	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s holds %s of log %s, %s\n", o.output, plural(s.Records, "record"), name, humanBytes(s.Bytes))
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s holds %s of log %s, %s\n",
+		o.output, plural(s.Records, "record"), name, humanBytes(s.Bytes))
 	return err
 }
 
@@ -420,10 +446,11 @@ func (o *exportFlags) show(cmd *cobra.Command) error {
 		err = ferr
 	}
 	if err == nil && o.asJSON {
-		err = printJSON(cmd.OutOrStdout(), exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
+		err = printJSON(cmd.OutOrStdout(),
+			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
 	}
 	if err == nil && !s.Whole {
-		err = fmt.Errorf("the export is not whole: it ends with LSN %d", s.Last)
+		err = fmt.Errorf("the export is incomplete: it ends with LSN %d", s.Last)
 		if s.LastGood != nil {
 			err = fmt.Errorf("%w; %w", err, s.LastGood)
 		}

@@ -15,22 +15,22 @@ type logReport struct {
 	ID     string `json:"id"`
 	N      int    `json:"n"`
 	Qw     int    `json:"qw"`
-	Copies int    `json:"copies"` // nodes of the log that have all that is committed and not archived
-	// Answering counts the nodes of the log that count at all, though they may lack records.
+	Copies int    `json:"copies"` // nodes that store all committed, unarchived records
+	// Answering counts the log's nodes that reply with the expected incarnation, even if they lag.
 	Answering int `json:"answering"`
-	// AtRisk is how many bytes of records have fewer than n copies and are not archived; absent where no node knows.
+	// AtRisk is the size of the unarchived records with fewer than N copies. It is nil if unknown.
 	AtRisk *uint64       `json:"at_risk_bytes,omitempty"`
 	Nodes  []nodeProblem `json:"nodes"`
 
-	// What was committed, and of that archived, when the nodes were asked first.
+	// The committed and archived LSNs at the time of the first query.
 	committed, archived protocol.LSN
 }
 
-// nodeProblem says why a node of a log is no full copy.
+// nodeProblem explains why a node does not count as a full copy of a log.
 type nodeProblem struct {
 	Node string `json:"node"`
 	Why  string `json:"why"`
-	// Lags: the node answers and lacks records, which may have been under way.
+	// Lags is true if the node replies but lacks records. The records may still be in flight.
 	Lags bool `json:"lags,omitempty"`
 }
 
@@ -40,7 +40,7 @@ func (l *logReport) why() string {
 	case l.Answering < qr:
 		parts = append(parts, "cannot be opened, "+plural(int64(qr), "node")+" must answer")
 	case l.Answering < l.Qw:
-		parts = append(parts, "takes no appends")
+		parts = append(parts, "accepts no appends")
 	}
 	for _, n := range l.Nodes {
 		parts = append(parts, n.Node+" "+n.Why)
@@ -48,34 +48,42 @@ func (l *logReport) why() string {
 	return strings.Join(parts, "; ")
 }
 
-// judgeAll judges every log. before is the judgement of a first look, which says what was committed then.
-func (rep *clusterReport) judgeAll(logs []btrlog.LogInfo, before []*logReport) []*logReport {
+// assessAll counts the copies of every log. On a second pass, before holds the first pass's results
+// and supplies the committed and archived LSNs.
+func (rep *clusterReport) assessAll(logs []btrlog.LogInfo, before []*logReport) []*logReport {
 	nodes := map[string]*nodeReport{}
 	for _, n := range rep.Nodes {
 		nodes[n.Name] = n
 	}
 	out := make([]*logReport, len(logs))
 	for i := range logs {
-		l := &logReport{Log: logs[i].Name, ID: logID(&logs[i]), N: len(logs[i].Nodes), Qw: logs[i].Options.WriteQuorum, Nodes: []nodeProblem{}}
+		l := &logReport{
+			Log:   logs[i].Name,
+			ID:    logID(&logs[i]),
+			N:     len(logs[i].Nodes),
+			Qw:    logs[i].Options.WriteQuorum,
+			Nodes: []nodeProblem{},
+		}
 		if before != nil {
 			l.committed, l.archived = before[i].committed, before[i].archived
 		} else {
 			l.extent(&logs[i], nodes)
 		}
-		l.judge(&logs[i], nodes)
+		l.assess(&logs[i], nodes)
 		out[i] = l
 	}
 	return out
 }
 
-// memberOf is what the node of a log said, or nil with the reason why it does not count for the log.
+// memberOf returns the report of ensemble member m. If the node does not count for the log,
+// memberOf returns nil and the reason.
 func memberOf(m btrlog.NodeInfo, nodes map[string]*nodeReport) (*nodeReport, string) {
 	n := nodes[m.Name]
 	switch {
 	case n == nil:
 		return nil, "is not registered"
 	case n.Incarnation != incarnation(m.Incarnation):
-		return nil, "has another disk than the log knows"
+		return nil, "has a replaced disk"
 	case n.State == "retired":
 		return nil, "is retired"
 	case !n.Answers:
@@ -93,13 +101,13 @@ func (l *logReport) extent(info *btrlog.LogInfo, nodes map[string]*nodeReport) {
 			l.committed, l.archived = max(l.committed, s.Committed), max(l.archived, s.ArchivedThrough)
 		}
 	}
-	if k := len(info.History); k > 0 { // what a reign starts at is committed up to there
+	if k := len(info.History); k > 0 { // all LSNs before the start of an epoch are committed
 		l.committed = max(l.committed, protocol.LSN(info.History[k-1].Start)-1)
 	}
 }
 
-// judge counts the copies.
-func (l *logReport) judge(info *btrlog.LogInfo, nodes map[string]*nodeReport) {
+// assess counts the log's full copies and its bytes at risk.
+func (l *logReport) assess(info *btrlog.LogInfo, nodes map[string]*nodeReport) {
 	var risk uint64
 	known, newest := false, protocol.LSN(0)
 	for _, m := range info.Nodes {
@@ -111,8 +119,10 @@ func (l *logReport) judge(info *btrlog.LogInfo, nodes map[string]*nodeReport) {
 		l.Answering++
 		s := n.logs[l.ID]
 		if s == nil {
-			if r, ok := lowest(keeps(info, protocol.Range{From: l.archived + 1, To: l.committed}), l.archived, l.committed); ok {
-				l.Nodes = append(l.Nodes, nodeProblem{m.Name, "has none of " + lsnRange(btrlog.LSN(r.From), btrlog.LSN(l.committed)), true})
+			if r, ok := lowest(withoutLost(info, protocol.Range{From: l.archived + 1, To: l.committed}), l.archived,
+				l.committed); ok {
+				l.Nodes = append(l.Nodes,
+					nodeProblem{m.Name, "has none of " + lsnRange(btrlog.LSN(r.From), btrlog.LSN(l.committed)), true})
 				continue
 			}
 			l.Copies++
@@ -120,7 +130,7 @@ func (l *logReport) judge(info *btrlog.LogInfo, nodes map[string]*nodeReport) {
 			continue
 		}
 		known = true
-		if s.ArchivedThrough > newest { // what an older word calls not archived may be by now
+		if s.ArchivedThrough > newest { // use the node with the newest view of the archive
 			risk, newest = 0, s.ArchivedThrough
 		}
 		if s.ArchivedThrough == newest {
@@ -131,11 +141,14 @@ func (l *logReport) judge(info *btrlog.LogInfo, nodes map[string]*nodeReport) {
 			lacks = append(lacks, protocol.Range{From: top + 1, To: l.committed})
 		}
 		if from := voidFrom(info.History, s.Activated); from <= l.committed {
-			lacks = append(lacks, protocol.Range{From: from, To: l.committed}) // copies of a reign that was over
+			lacks = append(lacks, protocol.Range{From: from, To: l.committed}) // void copies
 		}
-		lacks = keeps(info, lacks...)
+		lacks = withoutLost(info, lacks...)
 		if r, ok := lowest(lacks, l.archived, l.committed); ok {
-			l.Nodes = append(l.Nodes, nodeProblem{m.Name, "lacks " + lsnRange(btrlog.LSN(r.From), btrlog.LSN(r.To)) + orElse(len(lacks) > 1, " and others", ""), true})
+			l.Nodes = append(l.Nodes, nodeProblem{
+				m.Name, "lacks " + lsnRange(btrlog.LSN(r.From), btrlog.LSN(r.To)) +
+					orElse(len(lacks) > 1, " and others", ""), true,
+			})
 			continue
 		}
 		l.Copies++
@@ -148,15 +161,16 @@ func (l *logReport) judge(info *btrlog.LogInfo, nodes map[string]*nodeReport) {
 	}
 }
 
-// keeps leaves out of ranges what the log has lost: no node lacks that.
-func keeps(info *btrlog.LogInfo, ranges ...protocol.Range) []protocol.Range {
+// withoutLost removes the log's accepted losses from ranges. No node is expected to store them.
+func withoutLost(info *btrlog.LogInfo, ranges ...protocol.Range) []protocol.Range {
 	for _, l := range info.Lost {
-		_, ranges = parted(ranges, protocol.Range{From: protocol.LSN(l.From), To: protocol.LSN(l.To)})
+		_, ranges = splitRanges(ranges, protocol.Range{From: protocol.LSN(l.From), To: protocol.LSN(l.To)})
 	}
 	return ranges
 }
 
-// voidFrom is the first LSN at which the copies of a node that last heard of the epoch activated are void: a later reign began there.
+// voidFrom returns the first LSN of the first epoch after activated. A node that has not activated
+// a later epoch has only void copies from that LSN on.
 func voidFrom(history []btrlog.Reign, activated protocol.Epoch) protocol.LSN {
 	for _, h := range history {
 		if protocol.Epoch(h.Epoch) > activated {
@@ -166,7 +180,7 @@ func voidFrom(history []btrlog.Reign, activated protocol.Epoch) protocol.LSN {
 	return protocol.MaxLSN + 1
 }
 
-// lowest is the lowest part of the ranges that is above floor and not above top.
+// lowest clips ranges to (floor, top] and returns the lowest one that remains.
 func lowest(ranges []protocol.Range, floor, top protocol.LSN) (low protocol.Range, ok bool) {
 	for _, r := range ranges {
 		r.From, r.To = max(r.From, floor+1), min(r.To, top)
@@ -177,14 +191,15 @@ func lowest(ranges []protocol.Range, floor, top protocol.LSN) (low protocol.Rang
 	return low, ok
 }
 
-// lagging reports that a node which answers lacks records.
+// lagging reports whether any node that replied lacks records.
 func lagging(logs []*logReport) bool {
 	return slices.ContainsFunc(logs, func(l *logReport) bool {
 		return slices.ContainsFunc(l.Nodes, func(n nodeProblem) bool { return n.Lags })
 	})
 }
 
-// add notes the logs that are under-protected, the worst first: fewest copies, then most bytes at risk.
+// add records the under-protected logs. It sorts them by fewest spare copies, then by most bytes at
+// risk.
 func (rep *clusterReport) add(logs []*logReport) {
 	for _, l := range logs {
 		if l.Copies < l.N {
@@ -195,7 +210,7 @@ func (rep *clusterReport) add(logs []*logReport) {
 		}
 	}
 	slices.SortStableFunc(rep.Under, func(a, b *logReport) int {
-		// Few copies beyond the quorum come before few copies of a smaller log.
+		// Compare relative to the quorum, because ensembles differ in size.
 		if c := cmp.Compare(a.Copies-a.Qw, b.Copies-b.Qw); c != 0 {
 			return c
 		}
@@ -203,7 +218,7 @@ func (rep *clusterReport) add(logs []*logReport) {
 	})
 }
 
-// riskOf orders what is unknown before everything that is known.
+// riskOf returns the sort key for bytes at risk. An unknown risk counts as the highest.
 func riskOf(l *logReport) uint64 {
 	if l.AtRisk == nil {
 		return ^uint64(0)

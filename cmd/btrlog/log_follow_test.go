@@ -26,7 +26,8 @@ func (p *process) prints(t *testing.T, want string) {
 	}
 }
 
-// A follower prints what is there and what comes, each record at once, across takeovers; Ctrl-C is its end, and no failure.
+// A follower prints what is there and what comes, each record at once, across takeovers; Ctrl-C is
+// its end, and no failure.
 func TestFollow(t *testing.T) {
 	name := newLog(t)
 	good(t, "1\n2\n3\n", onShared(t, "append", name)...)
@@ -57,7 +58,8 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// Without --from a follower begins behind the tail; --count ends it; --json tells the LSN and, once it is known, the epoch.
+// Without --from a follower begins behind the tail; --count ends it; --json tells the LSN and, once
+// it is known, the epoch.
 func TestFollowFromTail(t *testing.T) {
 	name := newLog(t)
 	good(t, "old\n", onShared(t, "append", name)...)
@@ -88,7 +90,8 @@ func TestFollowFromTail(t *testing.T) {
 		if err := dec.Decode(&got); err != nil {
 			t.Fatalf("%v in %q", err, res.out)
 		}
-		if got.LSN <= last || (i > 0 && got.LSN != last+1) || string(got.Data) != "new" || got.Size != 3 || (got.Epoch != 0 && got.Epoch != got.LSN) {
+		if got.LSN <= last || (i > 0 && got.LSN != last+1) || string(got.Data) != "new" || got.Size != 3 ||
+			(got.Epoch != 0 && got.Epoch != got.LSN) {
 			t.Errorf("follow --json says %+v after LSN %d; each record has a writer of its own", got, last)
 		}
 		last = got.LSN
@@ -97,7 +100,8 @@ func TestFollowFromTail(t *testing.T) {
 		t.Errorf("--count 2 prints %q", res.out)
 	}
 	var got record
-	if err := json.Unmarshal([]byte(good(t, "", onShared(t, "cat", "--json", "--from", "2", "--to", "2", name)...)), &got); err != nil || got.Epoch != 2 {
+	if err := json.Unmarshal([]byte(good(t, "", onShared(t, "cat", "--json", "--from", "2", "--to", "2", name)...)),
+		&got); err != nil || got.Epoch != 2 {
 		t.Errorf("cat --json of LSN 2 says %+v, %v; its writer had epoch 2", got, err)
 	}
 }
@@ -112,9 +116,10 @@ func TestFollowRefusals(t *testing.T) {
 		args  []string
 		parts []string
 	}{
-		{1, []string{"nope"}, []string{`log "nope": not found; `, "'btrlog log create nope' makes it"}},
+		{1, []string{"nope"}, []string{`log "nope": not found; `, "'btrlog log create nope' creates it"}},
 		{2, []string{"--from", "5", name}, []string{`ends at LSN 3; --from 5 is beyond the next one, LSN 4`}},
-		{1, []string{"--from", "1", name}, []string{`is trimmed up to LSN 1; --from 1 was removed; the first one left is LSN 2`}},
+		{1, []string{"--from", "1", name},
+			[]string{`is trimmed up to LSN 1; --from 1 was removed; the first one left is LSN 2`}},
 	} {
 		res := run(t, "", onShared(t, append([]string{"follow"}, c.args...)...)...)
 		bad(t, res, c.code, c.parts...)
@@ -192,7 +197,8 @@ func TestFollowOutage(t *testing.T) {
 	}
 	// From the tail nobody can begin now; from an LSN one can, and waits.
 	bad(t, run(t, "", log("--timeout", "1s", "follow", "l")...), 1, "unavailable", "n1", "start the missing nodes")
-	late := mustStart(t, command(context.Background(), log("--timeout", "1s", "follow", "--lines", "--from", "1", "--count", "2", "l")...))
+	late := mustStart(t, command(context.Background(),
+		log("--timeout", "1s", "follow", "--lines", "--from", "1", "--count", "2", "l")...))
 	eventually(t, "the cluster is back", func() bool { // until the port is free again
 		again, err := startCluster(t, dir, "--listen", listen)
 		return err == nil && len(again.Nodes) == 1
@@ -210,7 +216,8 @@ func TestFollowOutage(t *testing.T) {
 // Fencing takes the log from its writer, tells where it ends, and leaves it to the next one.
 func TestFence(t *testing.T) {
 	name := newLog(t)
-	if got := good(t, "", onShared(t, "fence", name)...); got != "log "+name+" is fenced since epoch 1, its tail is LSN 0; nobody had opened it before\n" {
+	if got := good(t, "", onShared(t, "fence", name)...); got != "log "+name+
+		" is fenced since epoch 1, its tail is LSN 0; nobody had opened it before\n" {
 		t.Errorf("fence of a new log says %q", got)
 	}
 	cmd := command(context.Background(), onShared(t, "append", name)...)
@@ -250,5 +257,6 @@ func TestFence(t *testing.T) {
 	if got := good(t, "", onShared(t, "cat", "--lines", name)...); got != "1\n2\n3\n" {
 		t.Errorf("the log holds %q", got)
 	}
-	bad(t, run(t, "", onShared(t, "fence", "nope")...), 1, `log "nope": not found; 'btrlog log list' shows the logs`+"\n")
+	bad(t, run(t, "", onShared(t, "fence", "nope")...), 1,
+		`log "nope": not found; 'btrlog log list' shows the logs`+"\n")
 }

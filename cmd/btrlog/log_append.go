@@ -12,15 +12,18 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-const appendLong = `Append records from standard input. The log must exist. With its first record the command opens the log for writing: the writer that
-had it before, if any, is fenced and loses it. An input without a record disturbs nobody.
+const appendLong = `Append records from standard input to an existing log. The command opens the log for
+writing when it has read the first record. This fences the previous writer, if there is
+one. An empty input fences nobody.
 
-A record is one line without its line end, unless --chunk or --length-prefixed says otherwise. Records are sent as they are read, many
-at a time; a slow producer's records are committed as they come.
+By default, each line is one record, without the newline. Use --chunk or --length-prefixed
+for other formats. Records are sent as soon as they are read, so records from a slow
+producer are committed without delay.
 
-At the end everything has been committed, and the command prints how much and where. When something fails it says which records are
-committed for certain, which ones are not in the log for certain, and whose outcome is unknown: those may be in the log or not, and the
-next one that opens the log decides. Ctrl-C ends the reading, and what was read is committed.`
+On success, all records are committed, and the command prints their count and LSNs. On
+failure, it reports which records are committed, which are not in the log, and which have
+an unknown outcome. The next writer to open the log resolves the unknown ones. On Ctrl-C,
+the command stops reading and commits the records it has read.`
 
 type appendFlags struct {
 	chunk    byteSize
@@ -40,15 +43,15 @@ func logAppend(c *connection) *cobra.Command {
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
 	f := cmd.Flags()
-	f.Var(&o.chunk, "chunk", "make a record of every so many bytes, such as 64KiB, instead of every line")
-	f.BoolVar(&o.prefixed, "length-prefixed", false, "each record comes with its length before it: four bytes, big-endian")
+	f.Var(&o.chunk, "chunk", "split the input into records of this size, such as 64KiB, instead of lines")
+	f.BoolVar(&o.prefixed, "length-prefixed", false, "expect a four-byte big-endian length before each record")
 	jsonFlag(cmd, &o.json, "the result as one JSON object")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		s, err := o.splitter(cmd)
 		if err != nil {
 			return err
 		}
-		// A name that is mistyped is found before anything is read, and without taking a log from anyone.
+		// Catch a mistyped name before reading any input or fencing any writer.
 		info, err := infoFor(ctx, client, "append", args[0])
 		if err != nil {
 			return err
@@ -66,7 +69,7 @@ func logAppend(c *connection) *cobra.Command {
 		return a.finish(cmd.OutOrStdout(), o.json, cause)
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if _, err := o.splitter(cmd); err != nil { // before anything is tried
+		if _, err := o.splitter(cmd); err != nil { // validate before connecting
 			return err
 		}
 		return run(cmd, args)
@@ -74,7 +77,7 @@ func logAppend(c *connection) *cobra.Command {
 	return cmd
 }
 
-// unit is what the input is made of.
+// unit returns the word for the input's items: "lines" or "records".
 func (o *appendFlags) unit() string {
 	if o.chunk != 0 || o.prefixed {
 		return "records"
@@ -85,11 +88,12 @@ func (o *appendFlags) unit() string {
 func (o *appendFlags) splitter(cmd *cobra.Command) (splitter, error) {
 	switch {
 	case o.chunk == 0 && cmd.Flags().Changed("chunk"):
-		return nil, usagef("--chunk is 0; a record of a chunk has at least one byte")
+		return nil, usagef("--chunk is 0; it must be at least one byte")
 	case o.chunk != 0 && o.prefixed:
-		return nil, usagef("--chunk and --length-prefixed exclude each other")
+		return nil, usagef("--chunk and --length-prefixed cannot be combined")
 	case o.chunk > btrlog.MaxRecordBytes:
-		return nil, usagef("--chunk is %s; a record has at most %s", humanBytes(int64(o.chunk)), humanBytes(btrlog.MaxRecordBytes))
+		return nil, usagef("--chunk is %s; a record has at most %s",
+			humanBytes(int64(o.chunk)), humanBytes(btrlog.MaxRecordBytes))
 	case o.chunk != 0:
 		return chunks{int(o.chunk)}, nil
 	case o.prefixed:
@@ -100,24 +104,25 @@ func (o *appendFlags) splitter(cmd *cobra.Command) (splitter, error) {
 
 // appender copies an input into a log.
 type appender struct {
-	// open takes the log from its writer, so it waits for the first record: an input that has none, or is broken from its beginning,
-	// fences nobody for nothing.
+	// open fences the log's current writer, so it is called only when the first record arrives. An
+	// empty input, or one that is malformed from the start, then fences nobody.
 	open       func(ctx context.Context) (*btrlog.Writer, error)
-	w          *btrlog.Writer // nil before the first record
+	writer     *btrlog.Writer // nil before the first record
 	log        string
 	durability btrlog.Durability
 	timeout    time.Duration
 	progress   *progress
 
-	first, last btrlog.LSN // given out; zero: none
+	first, last btrlog.LSN // assigned LSNs; zero if none
 	records     int64
 	bytes       int64
 }
 
-// errInterrupted: a signal came before the end of the input.
+// errInterrupted means that a signal arrived before the command finished.
 var errInterrupted = errors.New("interrupted")
 
-// copy appends until the input ends (nil), the log refuses, or ctx ends. What was appended is not committed yet.
+// copy appends records until the input ends, an append fails, or ctx ends. It returns nil at the
+// end of the input. It does not wait for the records to commit.
 func (a *appender) copy(ctx context.Context, in io.Reader, s splitter) error {
 	defer a.progress.done()
 	full, empty := readBatches(ctx, in, s)
@@ -141,19 +146,19 @@ func (a *appender) copy(ctx context.Context, in io.Reader, s splitter) error {
 		case b.err != nil:
 			return fmt.Errorf("record %d of the input: %w", a.records+1, b.err)
 		}
-		empty <- b // never blocks: there are as many places as batches
+		empty <- b // never blocks: the channel can hold all batches
 	}
 }
 
 func (a *appender) append(ctx context.Context, rec []byte) error {
-	if a.w == nil {
+	if a.writer == nil {
 		w, err := a.open(ctx)
 		if err != nil {
 			return err
 		}
-		a.w = w
+		a.writer = w
 	}
-	lsn, err := a.w.Append(ctx, rec)
+	lsn, err := a.writer.Append(ctx, rec)
 	if err != nil {
 		return err
 	}
@@ -170,27 +175,37 @@ func (a *appender) append(ctx context.Context, rec []byte) error {
 // appendResult is what --json prints.
 type appendResult struct {
 	Log   string       `json:"log"`
-	Epoch btrlog.Epoch `json:"epoch,omitempty"` // absent: there was no record to open the log for
-	// Durability is what committed means for this log.
+	Epoch btrlog.Epoch `json:"epoch,omitempty"` // omitted if the input had no record
+	// Durability is the log's durability mode, which defines what "committed" guarantees.
 	Durability btrlog.Durability `json:"durability"`
 	Records    int64             `json:"records"`
 	Bytes      int64             `json:"bytes"`
-	First      btrlog.LSN        `json:"first,omitempty"` // LSNs given out
+	First      btrlog.LSN        `json:"first,omitempty"` // First and Last bound the assigned LSNs
 	Last       btrlog.LSN        `json:"last,omitempty"`
-	// Committed is true when all of them are. If not, CommittedTo is the last one that certainly is, and those behind it are unknown.
+	// Committed is true if all records are committed. Otherwise CommittedTo is the last LSN known
+	// to be committed, and later records have an unknown outcome.
 	Committed   bool       `json:"committed"`
 	CommittedTo btrlog.LSN `json:"committed_to,omitempty"`
 	Error       string     `json:"error,omitempty"`
 }
 
-// finish waits for the commit of what was appended, closes the writer, and says what became of the records. cause is why the copying
-// ended. The waits have contexts of their own: after Ctrl-C the records that were sent still get their answer.
+// finish waits for the appended records to commit, closes the writer, and reports the outcome.
+// cause is the error that stopped the copy, if any. The waits use fresh contexts, so that records
+// in flight can still commit after Ctrl-C.
 func (a *appender) finish(out io.Writer, asJSON bool, cause error) error {
 	committed := a.settle(&cause)
 	all := committed == a.last
-	res := appendResult{Log: a.log, Durability: a.durability, Records: a.records, Bytes: a.bytes, First: a.first, Last: a.last, Committed: all}
-	if a.w != nil {
-		res.Epoch = a.w.Info().Epoch
+	res := appendResult{
+		Log:        a.log,
+		Durability: a.durability,
+		Records:    a.records,
+		Bytes:      a.bytes,
+		First:      a.first,
+		Last:       a.last,
+		Committed:  all,
+	}
+	if a.writer != nil {
+		res.Epoch = a.writer.Info().Epoch
 	}
 	if committed >= a.first {
 		res.CommittedTo = committed
@@ -203,7 +218,7 @@ func (a *appender) finish(out io.Writer, asJSON bool, cause error) error {
 			_, err = fmt.Fprintf(out, "appended %s\n", a.outcome(committed))
 		}
 		if err != nil {
-			return said{fmt.Errorf("appended %s; this could not be printed: %w", a.outcome(committed), err)}
+			return outcomeError{fmt.Errorf("appended %s; this could not be printed: %w", a.outcome(committed), err)}
 		}
 		return nil
 	}
@@ -212,37 +227,37 @@ func (a *appender) finish(out io.Writer, asJSON bool, cause error) error {
 	if asJSON {
 		err = errors.Join(err, printJSON(out, res))
 	}
-	return said{err}
+	return outcomeError{err}
 }
 
-// settle waits until nothing more becomes known of the records, closes the writer, and returns the last LSN that is committed. cause is
-// set if it was nil and the wait failed.
+// settle waits for outstanding records, closes the writer, and returns the last committed LSN. If
+// the wait fails and *cause is nil, settle stores the error there.
 func (a *appender) settle(cause *error) btrlog.LSN {
-	if a.w == nil {
+	if a.writer == nil {
 		return 0
 	}
 	var refused *btrlog.Error
-	// A writer that refuses records for lack of answers, or has been fenced, has done its waiting.
+	// If an append failed, the writer has already timed out or been fenced. Do not wait again.
 	if a.last != 0 && !errors.As(*cause, &refused) {
 		ctx, done := context.WithTimeout(context.Background(), a.timeout)
-		err := a.w.Sync(ctx, a.last)
+		err := a.writer.Sync(ctx, a.last)
 		done()
 		if *cause == nil {
 			*cause = err
 		}
 	}
-	// Close hands the log over in order. If it cannot, nothing is lost: the next open finds out by itself.
+	// A failed Close loses nothing, because the next open recovers the tail.
 	limit := a.timeout
-	if a.w.Committed() < a.last {
-		limit = min(limit, time.Second) // Sync, or the append that was refused, has waited long enough
+	if a.writer.Committed() < a.last {
+		limit = min(limit, time.Second) // Sync or the failed append has already waited
 	}
 	ctx, done := context.WithTimeout(context.Background(), limit)
-	_ = a.w.Close(ctx)
+	_ = a.writer.Close(ctx)
 	done()
-	return min(a.w.Committed(), a.last) // asked last: what is committed meanwhile is no longer unknown
+	return min(a.writer.Committed(), a.last) // read last: more records may commit during Close
 }
 
-// outcome counts what is committed, for a result without an error.
+// outcome summarizes the committed records after a successful run.
 func (a *appender) outcome(committed btrlog.LSN) string {
 	if a.records == 0 {
 		return "0 records"
@@ -250,7 +265,8 @@ func (a *appender) outcome(committed btrlog.LSN) string {
 	return fmt.Sprintf("%s, %s, %s", plural(a.records, "record"), lsnRange(a.first, committed), a.committed())
 }
 
-// committed is the word for it, which must not promise more than the log's mode holds (P14).
+// committed returns the phrase that reports a commit. The phrase must not promise more than the
+// log's durability mode guarantees (P14).
 func (a *appender) committed() string {
 	if a.durability == btrlog.Memory {
 		return "committed in memory"
@@ -258,7 +274,8 @@ func (a *appender) committed() string {
 	return "committed"
 }
 
-// statement says which records are in the log for certain, which are unknown, and that no others were written.
+// statement reports, after a failure, which records are committed and which have an unknown
+// outcome.
 func (a *appender) statement(committed btrlog.LSN) string {
 	switch {
 	case a.records == 0:
@@ -268,15 +285,17 @@ func (a *appender) statement(committed btrlog.LSN) string {
 	case committed < a.first:
 		return "outcome unknown: " + lsnRange(a.first, a.last) + "; nothing else was appended"
 	}
-	return a.committed() + ": " + lsnRange(a.first, committed) + "; outcome unknown: " + lsnRange(committed+1, a.last) + "; nothing else was appended"
+	return a.committed() + ": " + lsnRange(a.first, committed) + "; outcome unknown: " + lsnRange(committed+1, a.last) +
+		"; nothing else was appended"
 }
 
-// said marks an error that tells the whole outcome, so that an interruption does not hide it.
-type said struct{ error }
+// outcomeError marks an error that describes the command's full outcome. Such an error is not
+// replaced by a plain "interrupted" after a signal.
+type outcomeError struct{ error }
 
-func (s said) Unwrap() error { return s.error }
+func (s outcomeError) Unwrap() error { return s.error }
 
-func isSaid(err error) bool {
-	var s said
+func hasOutcome(err error) bool {
+	var s outcomeError
 	return errors.As(err, &s)
 }

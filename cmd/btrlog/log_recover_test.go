@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// Two of three disks are lost. A log cannot be opened, and says so with what to do; it is recovered only when the command says that a loss is
-// accepted and names what is gone; and what is lost is printed, shown, and told to those who read.
+// Two of three disks are lost. A log cannot be opened, and says so with what to do; it is recovered
+// only when the command says that a loss is accepted and names what is gone; and what is lost is
+// printed, shown, and told to those who read.
 func TestRecover(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "dev")
@@ -22,7 +23,8 @@ func TestRecover(t *testing.T) {
 	bad(t, run(t, "", log("recover", "fresh")...), 1, "never opened")
 	bad(t, run(t, "", log("recover", "none")...), 1, "not found", "btrlog log list")
 	good(t, "1\n2\n3\n", log("append", "orders")...)
-	if got := good(t, "", log("recover", "orders")...); !strings.HasPrefix(got, "log orders is on n1, n2, n3 since epoch 2; 0 records copied, the next LSN is 4\n") ||
+	if got := good(t, "", log("recover", "orders")...); !strings.HasPrefix(got,
+		"log orders is on n1, n2, n3 since epoch 2; 0 records copied, the next LSN is 4\n") ||
 		!strings.HasSuffix(got, "\nnothing is lost\n") {
 		t.Errorf("recover of a sound log says %q", got)
 	}
@@ -37,24 +39,30 @@ func TestRecover(t *testing.T) {
 	c = mustCluster(t, dir, "--nodes", "3")
 
 	bad(t, run(t, "4\n", brief("append", "orders")...), 1, "unavailable", "n2", "n3", "btrlog log recover")
-	bad(t, run(t, "", brief("recover", "orders")...), 1, "unavailable", "bring back the disks", "n2, n3", "log recover --accept-loss --gone n2,n3 orders")
+	bad(t, run(t, "", brief("recover", "orders")...), 1, "unavailable", "bring back the original disks", "n2, n3",
+		"log recover --accept-loss --gone n2,n3 orders")
 	bad(t, run(t, "", log("recover", "--gone", "n2", "orders")...), 2, "--accept-loss")
 	bad(t, run(t, "", log("recover", "--wait", "1s", "orders")...), 2, "--accept-loss")
 	bad(t, run(t, "", log("recover", "--accept-loss", "--wait", "0s", "orders")...), 2, "--wait")
 	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n2,n2", "orders")...), 2, "twice")
 	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n7", "orders")...), 2, `"n7"`, "not one of the log's")
-	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n1", "orders")...), 2, "nothing takes its place", "--node n1=OTHER")
-	bad(t, run(t, "", brief("recover", "--accept-loss", "--gone", "n2", "orders")...), 1, "nothing is given up while n3 may answer", "--gone")
-	if res := run(t, "", brief("info", "orders")...); res.code != 1 || strings.Contains(res.out, "\nlost ") { // the tail is unknown
+	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n1", "orders")...), 2, "has no replacement",
+		"--node n1=OTHER")
+	bad(t, run(t, "", brief("recover", "--accept-loss", "--gone", "n2", "orders")...), 1,
+		"nothing is given up while n3 may answer", "--gone")
+	// the tail is unknown
+	if res := run(t, "", brief("info", "orders")...); res.code != 1 || strings.Contains(res.out, "\nlost ") {
 		t.Errorf("something is lost already: code %d\n%s", res.code, res.out)
 	}
 
 	got := good(t, "", log("recover", "--accept-loss", "--gone", "n2,n3", "--wait", "300ms", "orders")...)
-	if lines := strings.Split(got, "\n"); len(lines) != 3 || !strings.HasSuffix(lines[0], " copied, the next LSN is 1000000000004") ||
+	if lines := strings.Split(got, "\n"); len(lines) != 3 ||
+		!strings.HasSuffix(lines[0], " copied, the next LSN is 1000000000004") ||
 		lines[1] != "skipped: LSN 4..1000000000003; records may have been acknowledged there, none was found" {
 		t.Errorf("recover says %q", got)
 	}
-	if got := good(t, "", log("info", "orders")...); !strings.Contains(got, "\nlost        LSN 4..1000000000003: skipped, records may have been acknowledged there; accepted at epoch ") {
+	if got := good(t, "", log("info", "orders")...); !strings.Contains(got,
+		"\nlost        LSN 4..1000000000003: skipped, records may have been acknowledged there; accepted at epoch ") {
 		t.Errorf("info:\n%s", got)
 	}
 	var d struct {
@@ -68,14 +76,16 @@ func TestRecover(t *testing.T) {
 	if err := json.Unmarshal([]byte(good(t, "", log("info", "--json", "orders")...)), &d); err != nil {
 		t.Fatal(err)
 	}
-	if len(d.Lost) != 1 || d.Lost[0].From != 4 || d.Lost[0].To != 1000000000003 || !d.Lost[0].Skipped || d.Lost[0].Epoch == 0 || d.Lost[0].At == "" || d.Tail != 1000000000003 {
+	if len(d.Lost) != 1 || d.Lost[0].From != 4 || d.Lost[0].To != 1000000000003 || !d.Lost[0].Skipped ||
+		d.Lost[0].Epoch == 0 || d.Lost[0].At == "" || d.Tail != 1000000000003 {
 		t.Errorf("info --json: %+v", d)
 	}
 	if got := good(t, "4\n", log("append", "orders")...); got != "appended 1 record, LSN 1000000000004, committed\n" {
 		t.Errorf("append says %q", got)
 	}
 	res := run(t, "", log("cat", "--lines", "orders")...)
-	bad(t, result{code: res.code, err: res.err}, 1, "committed records are lost", "4 to 1000000000003", "printed: LSN 1..3", "--from 1000000000004")
+	bad(t, result{code: res.code, err: res.err}, 1, "committed records are lost", "4 to 1000000000003",
+		"printed: LSN 1..3", "--from 1000000000004")
 	if res.out != "1\n2\n3\n" {
 		t.Errorf("cat prints %q in front of what is lost", res.out)
 	}
@@ -83,10 +93,12 @@ func TestRecover(t *testing.T) {
 		t.Errorf("cat prints %q behind what is lost", got)
 	}
 	// It is a log like others again: nothing is lost twice.
-	if err := json.Unmarshal([]byte(good(t, "", log("recover", "--json", "--accept-loss", "orders")...)), &d); err != nil || len(d.Lost) != 0 || d.Tail != 1000000000004 {
+	if err := json.Unmarshal([]byte(good(t, "", log("recover", "--json", "--accept-loss", "orders")...)),
+		&d); err != nil || len(d.Lost) != 0 || d.Tail != 1000000000004 {
 		t.Errorf("recover of a recovered log: %+v, %v", d, err)
 	}
-	if got := good(t, "", log("trim", "--before", "1000000000004", "orders")...); !strings.Contains(got, "LSN 1..1000000000003") {
+	if got := good(t, "", log("trim", "--before", "1000000000004", "orders")...); !strings.Contains(got,
+		"LSN 1..1000000000003") {
 		t.Errorf("trim says %q", got)
 	}
 	if got := good(t, "", log("info", "orders")...); strings.Contains(got, "\nlost ") {

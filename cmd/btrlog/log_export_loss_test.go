@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// What is lost is named whole, is not said to be nowhere where an object is damaged, and can be left out; a repetition that would meet the same
-// is not proposed.
+// What is lost is named whole, is not said to be nowhere where an object is damaged, and can be
+// left out; a repetition that would meet the same is not proposed.
 func TestExportOfALoss(t *testing.T) {
 	t.Parallel()
 	c := mustCluster(t, filepath.Join(t.TempDir(), "cluster"))
@@ -38,7 +38,8 @@ func TestExportOfALoss(t *testing.T) {
 	}
 	key := ls.Stretches[0].Object
 	i := strings.LastIndexByte(key, '/')
-	object := filepath.Join(strings.TrimPrefix(c.Store, "file://"), strings.ReplaceAll(key[:i], "/", ".d/")+".d", key[i+1:])
+	object := filepath.Join(strings.TrimPrefix(c.Store, "file://"),
+		strings.ReplaceAll(key[:i], "/", ".d/")+".d", key[i+1:])
 	whole := readFile(t, object)
 	flipped := bytes.Clone(whole)
 	flipped[len(whole)/2] ^= 1
@@ -49,8 +50,9 @@ func TestExportOfALoss(t *testing.T) {
 		}
 		res := cmd("log", "export", "--output", file, "orders")
 		t.Log(what)
-		bad(t, res, 1, fmt.Sprintf("committed records are lost (LSNs 1 to %d)", last), "exported 0 records", "'btrlog archive verify --deep orders' shows what is missing or damaged",
-			fmt.Sprintf("repeated with --resume --from %d the command goes on behind them", last+1))
+		bad(t, res, 1, fmt.Sprintf("committed records are lost (LSNs 1 to %d)", last), "exported 0 records",
+			"'btrlog archive verify --deep orders' shows what is missing or damaged",
+			fmt.Sprintf("repeat the command with --resume --from %d to skip them", last+1))
 		for _, wrong := range []string{"repeat the command with --resume", "no archived object does"} {
 			if strings.Contains(res.err, wrong) {
 				t.Errorf("%s: it says %q: %s", what, wrong, res.err)
@@ -59,10 +61,13 @@ func TestExportOfALoss(t *testing.T) {
 		bad(t, cmd("log", "export", "--to", fmt.Sprint(last), "orders"), 1, fmt.Sprintf("(LSNs 1 to %d)", last))
 		bad(t, cmd("log", "cat", "orders"), 1, "archive verify --deep orders")
 		// The advice is good.
-		if got := good(t, "", append([]string{"log", "export", "--output", file, "--resume", "--from", fmt.Sprint(last + 1), "orders"}, nodes...)...); !strings.Contains(got, fmt.Sprintf("holds %d records", records-last)) {
+		if got := good(t, "", append([]string{
+			"log", "export", "--output", file, "--resume", "--from", fmt.Sprint(last + 1), "orders",
+		}, nodes...)...); !strings.Contains(got, fmt.Sprintf("holds %d records", records-last)) {
 			t.Errorf("%s: %q", what, got)
 		}
-		if got := good(t, "", "log", "export", "--read", file); !strings.HasPrefix(got, fmt.Sprintf("%06d", last+1)) || len(got) != int(6*(records-last)) {
+		if got := good(t, "", "log", "export", "--read", file); !strings.HasPrefix(got, fmt.Sprintf("%06d", last+1)) ||
+			len(got) != int(6*(records-last)) {
 			t.Errorf("%s: the export has %d bytes of records: %.12q", what, len(got), got)
 		}
 		if err := os.Remove(file); err != nil {
@@ -83,8 +88,10 @@ func TestExportOfALoss(t *testing.T) {
 	}
 	good(t, "", append([]string{"log", "trim", "--before", "1000", "orders"}, nodes...)...)
 	res := cmd(append(export, "--resume")...)
-	bad(t, res, 1, "the export in "+file+" ends with LSN 32", `log "orders" is trimmed up to LSN 999`, "with --from 1000 it goes on behind what was trimmed")
-	if got := good(t, "", append(append(export, "--resume", "--from", "1000"), nodes...)...); !strings.Contains(got, fmt.Sprintf("holds %d records", 32+records-999)) {
+	bad(t, res, 1, "the export in "+file+" ends with LSN 32", `log "orders" has since been trimmed up to LSN 999`,
+		"use --from 1000 to continue after the trimmed records")
+	if got := good(t, "", append(append(export, "--resume", "--from", "1000"), nodes...)...); !strings.Contains(got,
+		fmt.Sprintf("holds %d records", 32+records-999)) {
 		t.Errorf("%q", got)
 	}
 }

@@ -13,11 +13,11 @@ import (
 type fenceJSON struct {
 	Log   string       `json:"log"`
 	Epoch btrlog.Epoch `json:"epoch"`
-	// Tail is the last record: all at or below are committed, and nothing else comes before the next open.
+	// Tail is the last committed LSN. It cannot change until the log is opened again.
 	Tail btrlog.LSN `json:"tail"`
-	// Repaired counts the LSNs that the writer had sent, that were not committed everywhere, and that are now.
+	// Repaired is the number of in-doubt LSNs that the takeover rewrote and committed.
 	Repaired int `json:"repaired_lsns"`
-	// Before is who had the log, and Old its epoch; 0: nobody.
+	// Before is the previous writer, and Old is its epoch. Old is 0 if the log was never opened.
 	Before string       `json:"opener_before,omitempty"`
 	Old    btrlog.Epoch `json:"epoch_before"`
 }
@@ -26,17 +26,21 @@ func logFence(c *connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "fence NAME",
-		Short: "Stop the writer of a log, and settle where the log ends",
-		Long: `Take a log from its writer: nothing that the writer sends is acknowledged any more, wherever it runs and whether or not it notices. What it had sent
-and nobody had acknowledged is decided, so that the tail that is printed stays as it is until somebody opens the log. The command opens the log
-and closes it at once; it appends nothing, and the next writer opens the log as always.
+		Short: "Fence the writer of a log and determine the log's tail",
+		Long: `Fence the current writer of a log. None of its further appends is acknowledged, wherever
+it runs and even if it has not noticed yet. Appends that were in flight are either
+committed or discarded. The printed tail then stays the same until the log is opened
+again.
 
-When it fails, the writer may be fenced already: repeat it.`,
+The command opens the log and closes it immediately, without appending. The next writer
+opens the log as usual.
+
+If the command fails, the writer may already be fenced. Run the command again.`,
 		Example: `  btrlog log fence orders
   btrlog log fence --json orders | jq .tail`,
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
-	jsonFlag(cmd, &asJSON, "the epoch, the tail and who had the log before as one JSON object")
+	jsonFlag(cmd, &asJSON, "the epoch, the tail and the previous writer as one JSON object")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		before, err := infoFor(ctx, client, "fence", args[0])
 		if err != nil {
@@ -46,8 +50,8 @@ When it fails, the writer may be fenced already: repeat it.`,
 		if err != nil {
 			return err
 		}
-		// The writer is fenced and the tail decided since the open. Close hands the log over in order; if it cannot, the next open finds out by
-		// itself.
+		// The open has already fenced the writer and determined the tail. A failed Close loses
+		// nothing, because the next open recovers the tail.
 		closing, done := context.WithTimeout(context.Background(), c.timeout)
 		_ = w.Close(closing)
 		done()
@@ -58,9 +62,10 @@ When it fails, the writer may be fenced already: repeat it.`,
 		}
 		whose := "nobody had opened it before"
 		if res.Old != 0 {
-			whose = fmt.Sprintf("epoch %d, opened by %s, appends no more", res.Old, orDash(res.Before))
+			whose = fmt.Sprintf("epoch %d, opened by %s, can no longer append", res.Old, orDash(res.Before))
 		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is fenced since epoch %d, its tail is LSN %d; %s\n", res.Log, res.Epoch, res.Tail, whose)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is fenced since epoch %d, its tail is LSN %d; %s\n",
+			res.Log, res.Epoch, res.Tail, whose)
 		return err
 	})
 	return cmd

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// programMemory is what the program itself takes of the resident memory, beside the memory that the
-// runtime counts.
+// programMemory is the resident memory of the binary itself, which the Go runtime does not count.
 const programMemory = 56 << 20
 
-// limitMemory keeps the process within the bytes that expected returns, until ctx ends. Without it,
-// --gc-percent would allow garbage of twice the memory budget. A GOMEMLIMIT goes before it.
+// limitMemory keeps the Go memory limit in line with expected until ctx ends. Without a limit,
+// --gc-percent would let garbage grow to twice the memory budget. GOMEMLIMIT overrides this
+// function.
 func limitMemory(ctx context.Context, expected func() int64) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return
@@ -24,7 +24,7 @@ func limitMemory(ctx context.Context, expected func() int64) {
 	defer tick.Stop()
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for {
-		// A limit below what is in use would only make the runtime collect garbage all the time.
+		// A limit below the live heap would make the garbage collector run constantly.
 		metrics.Read(live)
 		used := int64(live[0].Value.Uint64())
 		debug.SetMemoryLimit(max(expected()-programMemory, used+used/2))

@@ -11,12 +11,12 @@ import (
 // A cluster may be finalized when all its nodes know the level. Nodes that do not, or do not say,
 // are named.
 func TestFinalizeNamesNodes(t *testing.T) {
-	said := func(name, version string, newest, level release.Level) *nodeReport {
+	outcomeError := func(name, version string, newest, level release.Level) *nodeReport {
 		r := &nodeReport{Name: name, State: "active", Answers: true}
-		r.takeVersion(&node.Identity{Version: version, NewestLevel: newest, Level: level})
+		r.setVersion(&node.Identity{Version: version, NewestLevel: newest, Level: level})
 		return r
 	}
-	fresh, first := said("n1", "0.9.0", 4, 3), said("n2", "", 0, 0)
+	fresh, first := outcomeError("n1", "0.9.0", 4, 3), outcomeError("n2", "", 0, 0)
 	silent, retired := &nodeReport{Name: "n3", State: "active"}, &nodeReport{Name: "n4", State: "retired"}
 	for _, c := range []struct {
 		nodes []*nodeReport
@@ -42,7 +42,7 @@ func TestFinalizeNamesNodes(t *testing.T) {
 		}
 	}
 
-	// A node that was cut off when the level was raised is not well.
+	// A node that was cut off when the level was raised is unhealthy.
 	rep := &clusterReport{Nodes: []*nodeReport{fresh, first, silent}}
 	rep.compareLevels()
 	if rep.Level != 3 || fresh.Problem != "" || silent.Problem != "" ||

@@ -24,7 +24,8 @@ func someExport(end bool) []byte {
 	return b
 }
 
-// The bytes of an export are those of its format's page. -rewrite writes the file, whose difference is then reviewed.
+// The bytes of an export are those of its format's page. -rewrite writes the file, whose difference
+// is then reviewed.
 func TestExportGolden(t *testing.T) {
 	const file = "testdata/export.golden"
 	got := hex.Dump(someExport(true))
@@ -50,7 +51,8 @@ func TestExportFollowedBySomething(t *testing.T) {
 	whole := someExport(true)
 	for _, more := range [][]byte{{0}, whole} {
 		s, err := readExport(bytes.NewReader(append(bytes.Clone(whole), more...)), nil)
-		if err != nil || s.Whole || s.LastGood == nil || s.Records != 5 || s.Good != int64(len(whole)-exportFrameBytes) {
+		if err != nil || s.Whole || s.LastGood == nil || s.Records != 5 ||
+			s.Good != int64(len(whole)-exportFrameBytes) {
 			t.Errorf("followed by %d bytes: %+v, %v", len(more), s, err)
 		}
 	}
@@ -59,7 +61,8 @@ func TestExportFollowedBySomething(t *testing.T) {
 // Of every cut the whole records are found; nothing that follows damage is given out.
 func TestExportCutAndDamaged(t *testing.T) {
 	whole := someExport(true)
-	if s, err := readExport(bytes.NewReader(whole), nil); err != nil || !s.Whole || s.Records != 5 || s.Last != 7 || s.ID != 77 || s.Bytes != 100 {
+	if s, err := readExport(bytes.NewReader(whole), nil); err != nil || !s.Whole || s.Records != 5 || s.Last != 7 ||
+		s.ID != 77 || s.Bytes != 100 {
 		t.Fatalf("%+v, %v", s, err)
 	}
 	for n := exportHeadBytes; n < len(whole); n++ {
@@ -67,7 +70,8 @@ func TestExportCutAndDamaged(t *testing.T) {
 		if err != nil || s.Whole || s.Good > int64(n) {
 			t.Fatalf("cut at %d: %+v, %v", n, s, err)
 		}
-		if again, err := readExport(bytes.NewReader(whole[:s.Good]), nil); err != nil || again.Records != s.Records || again.LastGood != nil {
+		if again, err := readExport(bytes.NewReader(whole[:s.Good]), nil); err != nil || again.Records != s.Records ||
+			again.LastGood != nil {
 			t.Fatalf("cut at %d, then at %d: %+v, %v", n, s.Good, again, err)
 		}
 	}
@@ -110,10 +114,13 @@ func TestExportAdvice(t *testing.T) {
 		err  error
 		want string
 	}{
-		{file, failed(btrlog.ErrTrimmed, 9, 0), "they were removed on purpose; repeated with --resume --from 10 the command goes on behind them"},
-		{out, failed(btrlog.ErrTrimmed, 9, 0), "they were removed on purpose; repeated with --from 10 the command goes on behind them"},
+		{file, failed(btrlog.ErrTrimmed, 9, 0),
+			"they were removed on purpose; repeat the command with --resume --from 10 to skip them"},
+		{out, failed(btrlog.ErrTrimmed, 9, 0),
+			"they were removed on purpose; repeat the command with --from 10 to skip them"},
 		{file, failed(btrlog.ErrTrimmed, 20, 0), "they were removed on purpose"},
-		{file, failed(btrlog.ErrDataLoss, 9, 3), "there is no way to get them; repeated with --resume --from 10 the command goes on behind them"},
+		{file, failed(btrlog.ErrDataLoss, 9, 3),
+			"they cannot be recovered; repeat the command with --resume --from 10 to skip them"},
 		{file, failed(btrlog.ErrUnavailable, 5, 0), "repeat the command with --resume"},
 		{file, errInterrupted, "repeat the command with --resume"},
 		{file, &btrlog.Error{Kind: btrlog.ErrNotFound, Op: "scan", Log: "l"}, ""},

@@ -8,7 +8,7 @@ import (
 	"github.com/btrlog/btrlog/internal/node"
 )
 
-// readiness is what a node says when it serves.
+// readiness is the message that a node prints when it starts serving.
 type readiness struct {
 	Node        string `json:"node"`
 	Address     string `json:"address"`
@@ -25,8 +25,19 @@ type readiness struct {
 
 func readinessOf(n *node.Node, cfg *node.Config) readiness {
 	s := n.Status()
-	r := readiness{Node: string(s.Node), Address: s.Address, Incarnation: s.Incarnation, Cluster: s.Cluster, Zone: s.Zone, Shards: s.Shards,
-		Durability: s.Durability, FileSystem: fileSystemOf(cfg.Dir), Dir: absolute(cfg.Dir), Store: s.Flush.Store, PID: os.Getpid()}
+	r := readiness{
+		Node:        string(s.Node),
+		Address:     s.Address,
+		Incarnation: s.Incarnation,
+		Cluster:     s.Cluster,
+		Zone:        s.Zone,
+		Shards:      s.Shards,
+		Durability:  s.Durability,
+		FileSystem:  fileSystemOf(cfg.Dir),
+		Dir:         absolute(cfg.Dir),
+		Store:       s.Flush.Store,
+		PID:         os.Getpid(),
+	}
 	for _, shard := range s.Detail {
 		if shard.Problem == "" && !shard.Store.Direct && !cfg.Buffered {
 			r.Durability = "O_DSYNC without direct I/O (" + shard.Store.DirectReason + ")"
@@ -40,14 +51,22 @@ func (r *readiness) line() string {
 	if r.Zone != "" {
 		zone = ", zone " + r.Zone
 	}
-	return fmt.Sprintf("node %s ready at %s: durability %s, file system %s, directory %s, %s%s, incarnation %s, store %s", r.Node, r.Address, r.Durability,
+	return fmt.Sprintf("node %s ready at %s: durability %s, file system %s, directory %s, %s%s, incarnation %s, "+
+		"store %s", r.Node, r.Address, r.Durability,
 		r.FileSystem, r.Dir, plural(int64(r.Shards), "shard"), zone, r.Incarnation, r.Store)
 }
 
-// fileSystems are the magic numbers of statfs(2) that a log node is likely to meet.
+// fileSystems maps the statfs(2) magic numbers of common file systems to their names.
 var fileSystems = map[int64]string{
-	0xef53: "ext4", 0x58465342: "xfs", 0x9123683e: "btrfs", 0x2fc12fc1: "zfs", 0x01021994: "tmpfs", 0x794c7630: "overlay", 0x6969: "nfs",
-	0xf2f52010: "f2fs", 0xca451a4e: "bcachefs",
+	0xef53:     "ext4",
+	0x58465342: "xfs",
+	0x9123683e: "btrfs",
+	0x2fc12fc1: "zfs",
+	0x01021994: "tmpfs",
+	0x794c7630: "overlay",
+	0x6969:     "nfs",
+	0xf2f52010: "f2fs",
+	0xca451a4e: "bcachefs",
 }
 
 func fileSystemOf(dir string) string {
