@@ -1,10 +1,10 @@
-// Package prometheus registers the metrics of a btrlog.Client with a prometheus.Registerer. It is a module of its own, so that
-// only programs that have such a registry get its library.
+// Package prometheus exports the metrics of a btrlog.Client to a Prometheus registry. It is a
+// separate module, so that other users of BtrLog do not depend on the Prometheus library.
 //
 //	client, err := btrlog.Connect(ctx, config)
 //	err = registry.Register(prometheus.Collector(client))
 //
-// A program without a registry writes client.Metrics() with metrics.Write behind a path of its own.
+// A program without a registry can pass client.Metrics() to metrics.Write in its own HTTP handler.
 package prometheus
 
 import (
@@ -13,9 +13,11 @@ import (
 	prom "github.com/prometheus/client_golang/prometheus"
 )
 
-// Collector returns a collector of the client's metrics, which docs/METRICS.md lists. Each scrape looks at every open writer
-// for a moment. A program with several clients wraps the registerer of each with a label of its own
-// (prometheus.WrapRegistererWith). After Client.Close the counters stay as they were.
+// Collector returns a collector for the client's metrics, which are listed in docs/METRICS.md. Each
+// scrape briefly inspects every open writer. After Client.Close, the counters keep their last
+// values.
+//
+// To register several clients, give each a distinct label with prometheus.WrapRegistererWith.
 func Collector(client *btrlog.Client) prom.Collector {
 	c := &collector{client: client, descs: make(map[*metrics.Desc]*prom.Desc)}
 	for _, d := range btrlog.MetricDescs() {

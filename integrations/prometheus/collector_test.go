@@ -21,11 +21,18 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// One node, one client, three records.
+// start sets up one node and one client, and appends three records.
 func start(t *testing.T) (*node.Node, *btrlog.Client) {
 	t.Helper()
 	store := memory.New(memory.Options{})
-	n, err := node.Start(t.Context(), node.Config{Dir: t.TempDir(), ID: "n1", Listen: "127.0.0.1:0", Store: store, Buffered: true, SegmentBytes: 32 << 20})
+	n, err := node.Start(t.Context(), node.Config{
+		Dir:          t.TempDir(),
+		ID:           "n1",
+		Listen:       "127.0.0.1:0",
+		Store:        store,
+		Buffered:     true,
+		SegmentBytes: 32 << 20,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +59,7 @@ func start(t *testing.T) (*node.Node, *btrlog.Client) {
 	return n, client
 }
 
-// The registry takes the collector, and what it gathers is what the client says.
+// The registry accepts the collector and gathers the values that the client reports.
 func TestCollector(t *testing.T) {
 	_, client := start(t)
 	registry := prom.NewPedanticRegistry()
@@ -82,13 +89,15 @@ func TestCollector(t *testing.T) {
 			want = 3
 		}
 		h := m.Histogram
-		if h.GetSampleCount() != want || h.Bucket[len(h.Bucket)-1].GetCumulativeCount() != want || len(h.Bucket) != metrics.Buckets-1 {
+		if h.GetSampleCount() != want || h.Bucket[len(h.Bucket)-1].GetCumulativeCount() != want ||
+			len(h.Bucket) != metrics.Buckets-1 {
 			t.Errorf("%v: %d samples, want %d", labels, h.GetSampleCount(), want)
 		}
 	}
 }
 
-// The text that a node and metrics.Write make is what the readers of that format read, and its names are as its users expect.
+// Prometheus can parse the output of a node and of metrics.Write, and the metric names follow its
+// conventions.
 func TestTextFormat(t *testing.T) {
 	n, client := start(t)
 	resp, err := http.Get("http://" + n.Address() + node.MetricsPath)
@@ -115,7 +124,8 @@ func TestTextFormat(t *testing.T) {
 			want = btrlog.MetricDescs()
 		}
 		if len(families) != len(want) {
-			t.Errorf("%s: %d families were read, want %d: %v", what, len(families), len(want), slices.Sorted(maps.Keys(families)))
+			t.Errorf("%s: %d families were read, want %d: %v",
+				what, len(families), len(want), slices.Sorted(maps.Keys(families)))
 		}
 		problems, err := promlint.New(bytes.NewReader(text)).Lint()
 		if err != nil {

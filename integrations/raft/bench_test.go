@@ -7,7 +7,8 @@ import (
 	raftbench "github.com/hashicorp/raft/bench"
 )
 
-// The suite that hashicorp/raft exports for its stores. It tells how long a call takes, and fails if one does.
+// The suite that hashicorp/raft exports for its stores. It tells how long a call takes, and fails
+// if one does.
 func BenchmarkRaftSuite(b *testing.B) {
 	logs := func(f func(*testing.B, raft.LogStore)) func(*testing.B, *Store) {
 		return func(b *testing.B, s *Store) { f(b, dense{s}) }
@@ -45,7 +46,7 @@ func BenchmarkRaftSuite(b *testing.B) {
 	}
 }
 
-// dense makes the suite's logs such as Raft writes to a raft.MonotonicLogStore: it fills their gaps, and begins at 1.
+// dense adapts the suite's logs to a raft.MonotonicLogStore: it fills their gaps and begins at 1.
 type dense struct{ *Store }
 
 func (d dense) GetLog(index uint64, l *raft.Log) error { return d.Store.GetLog(index+1, l) }

@@ -18,8 +18,8 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// machine is a state machine that tells whether two servers have applied the same entries in the same order. Commands
-// are numbers; one that comes again, because its first answer was lost, does not count.
+// machine is a state machine that shows whether two servers applied the same entries in the same
+// order. Commands are numbers. A command that is repeated after a lost reply is ignored.
 type machine struct {
 	mu    sync.Mutex
 	state machineState
@@ -64,7 +64,8 @@ func (s machineState) Persist(sink raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot.
 func (s machineState) Release() {}
 
-// cluster is three servers on TCP. Each keeps its directory when it stops, and gets another port when it starts again.
+// cluster is three servers on TCP. Each keeps its directory when it stops, and gets another port
+// when it starts again.
 type cluster struct {
 	t       *testing.T
 	dir     string
@@ -93,7 +94,7 @@ func (c *cluster) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return c.addresses[id], nil
 }
 
-// Write takes the lines that the servers log, which are printed if the test fails.
+// Write buffers the servers' log output, which is printed if the test fails.
 func (c *cluster) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -202,7 +203,7 @@ func (c *cluster) leader() (at int) {
 
 func command(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-// apply has n more commands carried out, whoever leads.
+// apply runs n more commands on the current leader.
 func (c *cluster) apply(n int) {
 	c.t.Helper()
 	for end := c.next + uint64(n); c.next < end; {
@@ -216,7 +217,7 @@ func (c *cluster) apply(n int) {
 	}
 }
 
-// agree waits until all servers that run have applied the same, and compares their logs entry by entry.
+// agree waits until all running servers have applied the same commands, and compares their logs.
 func (c *cluster) agree() {
 	c.t.Helper()
 	lead := c.servers[c.leader()]
@@ -261,13 +262,15 @@ func (c *cluster) snapshot(i int) {
 	}
 }
 
-// Three servers lose their leader, compact their logs, restart, and bring one up to date that has missed too much.
+// Three servers lose their leader, compact their logs, restart, and bring one up to date that has
+// missed too much.
 func TestCluster(t *testing.T) {
 	c := newCluster(t)
 	c.apply(200)
 	c.agree()
 
-	// A follower misses what the others have compacted meanwhile: it installs a snapshot, and its log begins behind it.
+	// A follower misses entries that the others compact. It installs a snapshot, and its log begins
+	// after that snapshot.
 	away := (c.leader() + 1) % 3
 	last, err := c.servers[away].store.LastIndex()
 	if err != nil {
@@ -287,14 +290,14 @@ func TestCluster(t *testing.T) {
 		t.Errorf("the log of the follower begins at %d, %v; it ended at %d when its server stopped", first, err, last)
 	}
 
-	// The leader goes.
+	// The leader stops.
 	old := c.leader()
 	c.stop(old)
 	c.apply(100)
 	c.start(old)
 	c.agree()
 
-	// All go.
+	// All servers stop.
 	for i := range c.servers {
 		c.stop(i)
 	}
@@ -305,7 +308,8 @@ func TestCluster(t *testing.T) {
 	c.agree()
 }
 
-// A leader stores entries that reach nobody else. The others go on without it; when it comes back, its end is replaced.
+// A leader stores entries that reach nobody else. The others go on without it; when it comes back,
+// its end is replaced.
 func TestConflictingEndIsReplaced(t *testing.T) {
 	c := newCluster(t)
 	c.apply(20)
@@ -347,7 +351,8 @@ func TestConflictingEndIsReplaced(t *testing.T) {
 	}
 }
 
-// The disk of a follower is full for a while. The others go on, and it catches up without a restart.
+// The disk of a follower is full for a while. The others go on, and it catches up without a
+// restart.
 func TestFollowerOnFullDisk(t *testing.T) {
 	disks := make([]*vfs.Mem, 3)
 	for i := range disks {

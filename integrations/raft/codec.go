@@ -8,18 +8,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An entry is a record of the log's stream. Its index is the record's sequence, and its checksum the record's, so
-// neither is stored again:
+// Each entry is one record in the log's stream. The record's sequence and checksum serve as the
+// entry's index and checksum, so the encoding omits both:
 //
-//	head u8 │ type u8, if large │ term uvarint │ time │ commit uvarint │ n uvarint │ extensions n │ data
+//	head u8 │ type u8 │ term uvarint │ time │ commit uvarint │ n uvarint │ extensions n │ data
 //
-// The bits of head say which of the parts are there:
+// The bits of head say which parts are present:
 //
-//	0-2  type; typeFollows: it has a byte of its own
+//	0-2  the type, or typeFollows if the type has its own byte
 //	3    extensions
-//	4-5  time: none, nanoseconds since 1970 (8 bytes) and zone, or what time.Time.AppendBinary gives (behind its length)
+//	4-5  time: none; Unix nanoseconds (8 bytes) and zone; or length and time.Time.AppendBinary
 //	6    commit index, as the distance from this entry's index
-//	7    0: an entry with this bit is of a later version
+//	7    always 0; reserved for later versions of the encoding
 const (
 	typeMask      = 7
 	typeFollows   = 7
@@ -30,15 +30,15 @@ const (
 	hasCommit     = 1 << 6
 	laterVersion  = 1 << 7
 
-	// headMost is the most that appendHead writes: head, type, term, the longest time, commit, length of the
-	// extensions.
-	headMost = 2 + 10 + 1 + 16 + 10 + 10
+	// maxHeadBytes is the maximum that appendHead writes: head, type, term, the longest time,
+	// commit, and the length of the extensions.
+	maxHeadBytes = 2 + 10 + 1 + 16 + 10 + 10
 )
 
-var errEntry = errors.New("the entry does not decode")
+var errEntry = errors.New("cannot decode the entry")
 
-// appendHead appends everything of an entry but extensions and data to dst. commit is the highest index known to be
-// committed, at most the entry's own; 0 if that is not tracked.
+// appendHead appends the entry's header to dst: all fields except extensions and data. commit is
+// the highest index known to be committed, or 0 if it is not tracked. It must not exceed l.Index.
 func appendHead(dst []byte, l *raft.Log, commit uint64) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
@@ -61,11 +61,12 @@ func appendHead(dst []byte, l *raft.Log, commit uint64) []byte {
 	return dst
 }
 
-// Nanoseconds since 1970 fit into 64 bits between these two, in seconds: the years 1678 to 2262.
+// firstSecond and lastSecond bound the Unix times that are stored as 64-bit nanoseconds. They lie
+// just inside the representable years, 1678 to 2262.
 const firstSecond, lastSecond = -9e9, 9e9
 
-// appendTime appends t and says in which form. The zone is kept, as raft-boltdb and raft-wal keep it: 0 is UTC, and
-// others are their offset in minutes.
+// appendTime appends t and returns the head bits for the encoding that it chose. Like raft-boltdb
+// and raft-wal, it preserves the zone. UTC is 0, and other zones encode their offset in minutes.
 func appendTime(dst []byte, t time.Time) ([]byte, byte) {
 	if t.IsZero() {
 		return dst, 0
@@ -89,7 +90,7 @@ func appendBinary(dst []byte, t time.Time) ([]byte, byte) {
 	at := len(dst)
 	out, err := t.AppendBinary(append(dst, 0))
 	if err != nil {
-		return appendTime(dst, t.UTC()) // a zone weeks away from UTC: the moment counts
+		return appendTime(dst, t.UTC()) // the zone offset is out of range; keep the instant
 	}
 	out[at] = byte(len(out) - at - 1)
 	return out, timeBinary
@@ -98,12 +99,12 @@ func appendBinary(dst []byte, t time.Time) ([]byte, byte) {
 func zigzag(v int64) uint64   { return uint64(v<<1) ^ uint64(v>>63) }
 func unzigzag(u uint64) int64 { return int64(u>>1) ^ -int64(u&1) }
 
-// decode fills l with the entry p, which l keeps from then on, and returns the commit index that the entry tells.
+// decode parses p into l and returns the commit index stored in the entry. l keeps references to p.
 func decode(p []byte, index uint64, l *raft.Log) (commit uint64, err error) {
 	r := reader{p: p}
 	head := r.byte()
 	if head&laterVersion != 0 {
-		return 0, errors.New("the entry was written by a later version of this module; update it")
+		return 0, errors.New("the entry was written by a newer version of raftlst; upgrade the module")
 	}
 	kind := head & typeMask
 	if kind == typeFollows {
@@ -128,13 +129,14 @@ func decode(p []byte, index uint64, l *raft.Log) (commit uint64, err error) {
 	return commit, nil
 }
 
-// reader takes an entry apart. What is not there is zero, and sets bad.
+// reader parses an entry. A read past the end returns zero and sets bad.
 type reader struct {
 	p   []byte
 	bad bool
 }
 
-// bytes returns the next n bytes, nil for none. Their capacity is their length: an append to them copies.
+// bytes returns the next n bytes, or nil if n is 0. The slice has no spare capacity, so appending
+// to it cannot overwrite the following bytes.
 func (r *reader) bytes(n uint64) []byte {
 	if n > uint64(len(r.p)) {
 		r.bad, r.p = true, nil

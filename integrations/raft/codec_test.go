@@ -42,7 +42,7 @@ func TestEntriesComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// A zone that no encoding has room for: the moment is kept.
+// If the zone cannot be encoded, the instant is still preserved.
 func TestImpossibleZone(t *testing.T) {
 	l := raft.Log{Index: 1, AppendedAt: someTime.In(time.FixedZone("", 40000*60+1))}
 	var got raft.Log
@@ -51,7 +51,8 @@ func TestImpossibleZone(t *testing.T) {
 	}
 }
 
-// A later version of hashicorp/raft may add a field. Then this test asks for a place in the encoding.
+// A later version of hashicorp/raft may add a field. Then this test asks for a place in the
+// encoding.
 func TestEveryFieldIsEncoded(t *testing.T) {
 	var l raft.Log
 	v := reflect.ValueOf(&l).Elem()

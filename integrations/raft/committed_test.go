@@ -10,9 +10,9 @@ import (
 
 var _ raft.CommitTrackingLogStore = (*Store)(nil)
 
-// With raft.Config.RestoreCommittedLogs a server has applied what it knew to be committed before there is a leader.
-// But hashicorp/raft 1.8.0 then overlooks the members that these entries name, and only knows those of its snapshot.
-// If this test finds that it has learned it, take the warning out of README.md.
+// With raft.Config.RestoreCommittedLogs, a server applies its committed entries before a leader is
+// elected. hashicorp/raft 1.8.0 then ignores membership changes in those entries. If this test
+// finds that bug fixed, remove the warning from README.md.
 func TestRestoreCommittedLogs(t *testing.T) {
 	c := newCluster(t)
 	c.apply(50)

@@ -16,7 +16,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// step returns a random step that Raft could take on a log, and the log behind it.
+// step returns a random operation that Raft could apply to a log, and the resulting log.
 func step(r *rand.Rand, log []*raft.Log, term uint64) (do func(*Store) error, after []*raft.Log) {
 	if len(log) == 0 {
 		first := r.Uint64N(1000) + 1
@@ -34,11 +34,11 @@ func step(r *rand.Rand, log []*raft.Log, term uint64) (do func(*Store) error, af
 	return func(s *Store) error { return s.StoreLogs(logs) }, append(log[:len(log):len(log)], logs...)
 }
 
-// done is what a life was told to be on the device: so many steps, and the term that is stored after every fourth.
-// Between the others nothing else is written that would make them durable, too.
+// done is the acknowledged progress of a run: the number of steps, and the term. The term is stored
+// only after every fourth step, so that its write does not sync the other steps by accident.
 type done struct{ steps, term uint64 }
 
-// life takes steps, tells of each call that is acknowledged, and ends with the first that fails.
+// life runs steps until one fails, and reports each acknowledged call.
 func life(s *Store, r *rand.Rand, steps uint64, tell func(done)) error {
 	var log []*raft.Log
 	var d done
@@ -62,7 +62,7 @@ func life(s *Store, r *rand.Rand, steps uint64, tell func(done)) error {
 	return nil
 }
 
-// compareLife demands of a store that it has all that was acknowledged, and of the next call all or nothing.
+// compareLife checks that the store has every acknowledged call, and all or none of the next call.
 func compareLife(s *Store, r *rand.Rand, d done) error {
 	term, err := s.GetUint64([]byte("CurrentTerm"))
 	if err != nil && (d.term > 0 || err != ErrKeyNotFound) {
@@ -83,7 +83,7 @@ func compareLife(s *Store, r *rand.Rand, d done) error {
 	return nil
 }
 
-// A loss of power in any write leaves each step whole or none of it, nothing acknowledged is lost, and nothing removed
+// Each step is atomic across a power loss. No acknowledged entry is lost, and no removed entry
 // comes back.
 func TestPowerLoss(t *testing.T) {
 	crashed := 0
@@ -121,8 +121,7 @@ func TestPowerLoss(t *testing.T) {
 // killEnv and seedEnv tell a child of TestKill9 its directory and its seed.
 const killEnv, seedEnv = "RAFTLST_KILL_DIR", "RAFTLST_KILL_SEED"
 
-// TestKillChild is the process that TestKill9 kills; by itself it checks that a life without a crash is as it should
-// be.
+// TestKillChild is the process that TestKill9 kills. On its own, it checks a run without a crash.
 func TestKillChild(t *testing.T) {
 	dir, steps := os.Getenv(killEnv), uint64(1<<40)
 	if dir == "" {
@@ -145,7 +144,7 @@ func TestKillChild(t *testing.T) {
 	}
 }
 
-// A process that is killed in the middle of StoreLogs or DeleteRange leaves everything that it has acknowledged.
+// Killing a process during StoreLogs or DeleteRange loses nothing that was acknowledged.
 func TestKill9(t *testing.T) {
 	for seed := range uint64(6) {
 		dir := t.TempDir()

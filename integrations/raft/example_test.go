@@ -12,7 +12,7 @@ import (
 	raftlst "github.com/btrlog/btrlog/integrations/raft"
 )
 
-// A server gets the same store twice: for its log and for its votes.
+// Pass the same Store to Raft as both the log store and the stable store.
 func Example() {
 	dir, err := os.MkdirTemp("", "server")
 	if err != nil {

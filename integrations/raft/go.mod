@@ -4,8 +4,8 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ../..
 
-// An older version of hashicorp/raft than there is: from 1.8.0 on it cannot be built together with raft-boltdb, which those
-// who migrate still have. newest.mod is for tests with the newest one.
+// Not the newest hashicorp/raft: 1.8.0 and later cannot be built with raft-boltdb, which migrating
+// users still need. Tests against the newest version use newest.mod.
 require (
 	github.com/btrlog/btrlog v0.0.0-00010101000000-000000000000
 	github.com/hashicorp/raft v1.7.3

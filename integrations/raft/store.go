@@ -1,11 +1,14 @@
-// Package raftlst keeps the log and the votes of a hashicorp/raft server in one directory, on the storage engine lst.
-// A Store is a raft.LogStore and a raft.StableStore.
+// Package raftlst stores the log and the votes of a hashicorp/raft server in one directory, using
+// the lst storage engine. A Store is both a raft.LogStore and a raft.StableStore.
 //
 //	store, err := raftlst.Open("data/raft", raftlst.Options{Snapshots: snapshots})
 //	server, err := raft.NewRaft(config, fsm, store, store, snapshots, transport)
 //
-// It is a module of its own, so that only programs that use hashicorp/raft get that library. Package migrate, again a
-// module of its own, copies the file of raft-boltdb.
+// The log is one lst stream, and each entry's index is its sequence number. The stable store uses
+// lst's key-values. The log never has gaps, and every write is durable when the call returns.
+//
+// This package is a separate module, so that other users of BtrLog do not depend on hashicorp/raft.
+// The migrate module converts existing raft-boltdb files.
 package raftlst
 
 import (
@@ -19,46 +22,51 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Options configures a Store. The zero value is usable, but a server that takes snapshots should pass them.
+// Options configures a Store. The zero value is usable, but a server that takes snapshots should
+// set Snapshots.
 type Options struct {
-	// Snapshots are those of the same server. Raft restores a snapshot first and removes the entries that it
-	// supersedes then. A crash between the two leaves a log that ends before the snapshot, or contradicts it. Raft
-	// does not notice, and the next entry does not follow the last one. With Snapshots, Open removes such a log.
-	// Without, StoreLogs refuses the next entry until the store is opened with Snapshots; its error says so. Open also
-	// refuses a log whose snapshot is missing, at which Raft would panic.
+	// Snapshots is the server's snapshot store. Open uses it to finish an interrupted restore.
+	//
+	// Raft first restores a snapshot and then removes the superseded entries. A crash in between
+	// leaves a log that ends before the snapshot or contradicts it, and Raft does not notice. If
+	// Snapshots is set, Open removes such a log. Otherwise StoreLogs refuses the next entry with an
+	// error that asks for this option.
+	//
+	// If Snapshots is set, Open also refuses a log whose snapshot is missing. Raft would panic on
+	// such a log.
 	Snapshots raft.SnapshotStore
-	// Existing says that the server has run before. If its directory turns out to be empty, Open returns an
-	// *lst.Corruption instead of making a new store: a server that has forgotten its vote can vote again in the same
-	// term, and its cluster can lose committed entries.
+	// Existing declares that the server has run before. If the directory is empty, Open then
+	// returns an *lst.Corruption instead of creating a store. A server that has forgotten its vote
+	// could vote twice in one term, and the cluster could lose committed entries.
 	Existing bool
-	// Buffered writes through the page cache and syncs, instead of one write with O_DIRECT and O_DSYNC into a file
-	// that was filled with zeros beforehand. That is slower, but spares the zeros. Where there is no direct I/O it
-	// makes no difference.
+	// Buffered makes the store write through the page cache and then sync. By default, it writes to
+	// zero-filled files with O_DIRECT and O_DSYNC. Buffered is slower but avoids writing the zeros.
+	// It makes no difference on systems without direct I/O.
 	Buffered bool
-	// SegmentBytes is the largest size of the files, 0 means 64 MiB. They begin small and grow with the log. Space
-	// comes back in whole files.
+	// SegmentBytes is the maximum size of a file; 0 means 64 MiB. Files start small and grow with
+	// the log. Space is freed in whole files.
 	SegmentBytes int64
-	// FS is the file system; nil means the system's. Tests take vfs.Mem.
+	// FS is the file system; nil means the operating system's. Tests can use vfs.Mem.
 	FS vfs.FS
 }
 
-// Store is the log and the stable store of one Raft server. All methods may be called from any goroutine. What is
-// written is on the device when the call returns.
+// Store is the log store and the stable store of one Raft server. It is safe for concurrent use.
+// Every write is durable when the call returns.
 //
-// After an I/O error every write fails until the store is opened again, because nobody knows what the failed write
-// has left: see Err. A full disk does not stop the store: entries are refused with lst.ErrNoSpace until there is
-// space again, and votes are still accepted.
+// After an I/O error, the state of the file is unknown, so every write fails until the store is
+// reopened (see Err). A full disk does not stop the store. It refuses entries with lst.ErrNoSpace
+// until space is freed, and it still accepts votes.
 type Store struct {
 	db  *lst.Store
 	dir string
 
-	// mu is held through a change of the log, so that nobody else changes it between the look at its bounds and the
-	// commit. Readers do not take it.
-	mu     sync.Mutex
-	batch  lst.Batch
-	head   []byte // memory for the head of an entry
-	commit uint64 // staged by StageCommitIndex, and not above what the log held at the last change
-	atOnce int    // bytes of a batch, see StoreLogs
+	// mu serializes changes to the log, so that the bounds stay valid between the check and the
+	// commit. Readers do not need it.
+	mu            sync.Mutex
+	batch         lst.Batch
+	head          []byte // reusable buffer for an entry's header
+	commit        uint64 // set by StageCommitIndex; capped at the last index after each change
+	maxBatchBytes int    // StoreLogs splits larger calls
 }
 
 var (
@@ -67,17 +75,17 @@ var (
 	_ raft.StableStore       = (*Store)(nil)
 )
 
-// entries is the stream of the log.
+// entries is the stream that holds the log.
 var entries = lst.StreamID{'r', 'a', 'f', 't'}
 
 const (
 	defaultSegmentBytes = 64 << 20
-	mostKept            = 1 << 20 // bytes of a batch whose memory is used again
-	mostEntryBytes      = 16<<20 - 1
+	maxReusedBytes      = 1 << 20 // the memory of larger batches is not reused
+	maxEntryBytes       = 16<<20 - 1
 )
 
-// Open opens the store in dir, or makes one there. One process can have it open at a time: others get lst.ErrLocked.
-// Damage is an *lst.Corruption, which names the file.
+// Open opens or creates the store in dir. It returns lst.ErrLocked if another process has the store
+// open. If the store is damaged, it returns an *lst.Corruption that names the file.
 func Open(dir string, opt Options) (*Store, error) {
 	if opt.SegmentBytes == 0 {
 		opt.SegmentBytes = defaultSegmentBytes
@@ -86,11 +94,11 @@ func Open(dir string, opt Options) (*Store, error) {
 	if opt.Buffered {
 		mode = lst.Buffered
 	}
-	s := &Store{dir: dir, atOnce: int(opt.SegmentBytes / 4)}
+	s := &Store{dir: dir, maxBatchBytes: int(opt.SegmentBytes / 4)}
 	var err error
 	s.db, _, err = lst.Open(dir, lst.Options{
 		FS: opt.FS, Mode: mode, Existing: opt.Existing, SegmentBytes: opt.SegmentBytes,
-		MaxRecordBytes: int(min(mostEntryBytes, opt.SegmentBytes/4)),
+		MaxRecordBytes: int(min(maxEntryBytes, opt.SegmentBytes/4)),
 	})
 	if err != nil {
 		return nil, s.failed("open", err)
@@ -104,8 +112,8 @@ func Open(dir string, opt Options) (*Store, error) {
 	return s, nil
 }
 
-// matchSnapshots does what Raft would have done after it restored a snapshot, and refuses a log that Raft would panic
-// at: see Options.Snapshots.
+// matchSnapshots removes a log that the newest snapshot supersedes, and refuses a log whose
+// snapshot is missing. See Options.Snapshots.
 func (s *Store) matchSnapshots(snapshots raft.SnapshotStore) error {
 	list, err := snapshots.List()
 	if err != nil {
@@ -116,11 +124,11 @@ func (s *Store) matchSnapshots(snapshots raft.SnapshotStore) error {
 		return err
 	}
 	if end == 0 {
-		// A server stores its term before it takes part in anything.
+		// A server that has ever run has stored its term.
 		if term, terr := s.GetUint64([]byte("CurrentTerm")); len(list) > 0 && (terr != nil || term == 0) {
-			return fmt.Errorf("raftlst: %s: there are snapshots, so this server has run before, but it has neither a log nor "+
-				"votes here. Put its directory back, or remove the server from its cluster, empty its directories, and let it "+
-				"join again with a new ID", s.dir)
+			return fmt.Errorf("raftlst: %s: snapshots show that this server has run before, but its log and votes "+
+				"are missing. Put its directory back, or remove the server from its cluster, empty its directories, "+
+				"and let it join again with a new ID", s.dir)
 		}
 		return nil
 	}
@@ -130,7 +138,7 @@ func (s *Store) matchSnapshots(snapshots raft.SnapshotStore) error {
 	}
 	switch {
 	case first > newest.Index+1:
-		return fmt.Errorf("raftlst: %s: the log begins with entry %d, the newest snapshot ends with %d: a snapshot "+
+		return fmt.Errorf("raftlst: %s: the log begins at entry %d, but the newest snapshot ends at %d: a snapshot "+
 			"is missing. Put it back, or remove this server from its cluster, empty its directories, and let it join "+
 			"again with a new ID", s.dir, first, newest.Index)
 	case first > newest.Index:
@@ -147,8 +155,8 @@ func (s *Store) matchSnapshots(snapshots raft.SnapshotStore) error {
 // Close releases the directory. Later calls return lst.ErrClosed.
 func (s *Store) Close() error { return s.db.Close() }
 
-// Err returns the I/O error that stopped the store, nil while it works. Raft reports such errors only to its log, and
-// the server stays a member that cannot vote: end the process, and check the disk.
+// Err returns the I/O error that stopped the store, or nil. Raft only logs such errors, and the
+// server remains a member that cannot vote. If Err is not nil, exit the process and check the disk.
 func (s *Store) Err() error {
 	if err := s.db.Err(); err != nil {
 		return s.failed("stopped", err)
@@ -156,7 +164,7 @@ func (s *Store) Err() error {
 	return nil
 }
 
-// failed says where an error comes from and what to do about it.
+// failed wraps err with the directory, the operation and advice for the operator.
 func (s *Store) failed(what string, err error) error {
 	advice := ""
 	var damage *lst.Corruption
@@ -164,10 +172,10 @@ func (s *Store) failed(what string, err error) error {
 	case errors.Is(err, lst.ErrNoSpace):
 		advice = ". Free space on this disk; the server need not be restarted"
 	case errors.Is(err, lst.ErrLocked):
-		advice = ". Each server needs a directory of its own"
+		advice = ". Each server needs its own directory"
 	case errors.Is(err, lst.ErrTooLarge):
-		most := min(mostEntryBytes, s.atOnce)
-		advice = fmt.Sprintf(". An entry has at most %d bytes, a key 1,023, and a value 32 KiB", most)
+		limit := min(maxEntryBytes, s.maxBatchBytes)
+		advice = fmt.Sprintf(". The limits are %d bytes per entry, 1,023 bytes per key and 32 KiB per value", limit)
 	case errors.As(err, &damage):
 		advice = ". Do not restore an older copy, whose votes are out of date. Remove this server from its cluster, " +
 			"empty the directory, and let it join again with a new ID"
@@ -178,7 +186,7 @@ func (s *Store) failed(what string, err error) error {
 // IsMonotonic implements raft.MonotonicLogStore: the log has no gaps.
 func (s *Store) IsMonotonic() bool { return true }
 
-// bounds returns the first index of the log and the one behind the last; both are 0 if it is empty.
+// bounds returns the log's first index and its last index plus one. Both are 0 for an empty log.
 func (s *Store) bounds() (first, end uint64, err error) {
 	v := s.db.View()
 	st, ok := v.Stat(entries)
@@ -191,19 +199,20 @@ func (s *Store) bounds() (first, end uint64, err error) {
 	return 0, 0, nil
 }
 
-// FirstIndex returns the first index of the log, 0 if it is empty.
+// FirstIndex returns the first index of the log, or 0 if the log is empty.
 func (s *Store) FirstIndex() (uint64, error) {
 	first, _, err := s.bounds()
 	return first, err
 }
 
-// LastIndex returns the last index of the log, 0 if it is empty.
+// LastIndex returns the last index of the log, or 0 if the log is empty.
 func (s *Store) LastIndex() (uint64, error) {
 	_, end, err := s.bounds()
 	return max(end, 1) - 1, err
 }
 
-// GetLog fills log with the entry at index, or returns raft.ErrLogNotFound. The slices in log are the caller's.
+// GetLog fills log with the entry at index, or returns raft.ErrLogNotFound. The caller owns the
+// slices in log.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	_, err := s.get(index, log)
 	return err
@@ -218,7 +227,7 @@ func (s *Store) get(index uint64, log *raft.Log) (commit uint64, err error) {
 		return commit, err
 	}
 	if errors.Is(err, lst.ErrNotFound) || errors.Is(err, lst.ErrTrimmed) {
-		return 0, raft.ErrLogNotFound // itself: Raft compares with ==
+		return 0, raft.ErrLogNotFound // unwrapped, because Raft compares with ==
 	}
 	return 0, s.failed(fmt.Sprintf("entry %d", index), err)
 }
@@ -226,10 +235,13 @@ func (s *Store) get(index uint64, log *raft.Log) (commit uint64, err error) {
 // StoreLog is StoreLogs for one entry.
 func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs appends entries. They must follow each other and the last entry; an empty log begins at any index above 0.
-// After a crash all of them are there or none, unless they are together larger than a quarter of Options.SegmentBytes
-// (16 MiB): those are stored in several parts, in order. A larger single entry is refused with lst.ErrTooLarge. If
-// StoreLogs fails, nothing was stored, or the store has stopped.
+// StoreLogs appends entries. Their indexes must be consecutive and continue the log. An empty log
+// may begin at any index above 0. If StoreLogs fails, either nothing was stored or the store has
+// stopped.
+//
+// A call is atomic up to a quarter of Options.SegmentBytes, which is 16 MiB by default. A larger
+// call is stored in parts, in order, so a crash can leave only the first parts. A single entry
+// above that limit is refused with lst.ErrTooLarge.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -252,7 +264,7 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 		n := s.encode(rest)
 		if err := s.apply(); err != nil {
 			if len(rest) < len(logs) {
-				// Raft sends them all again. What the parts before have stored would then be in the way.
+				// Raft will resend all entries, so remove the parts that are already stored.
 				s.removeFrom(logs[0].Index, first)
 				err = errors.Join(err, s.apply())
 			}
@@ -270,15 +282,15 @@ func (s *Store) outOfOrder(index, want uint64) error {
 			"server stopped before the older entries were removed, open the store with Options.Snapshots",
 			s.dir, index, want-1)
 	}
-	return fmt.Errorf("raftlst: %s: entry %d is not the next one, %d. Remove what it replaces with DeleteRange first",
+	return fmt.Errorf("raftlst: %s: got entry %d, but the next index is %d. To replace entries, call DeleteRange first",
 		s.dir, index, want)
 }
 
-// encode fills the batch with the first of logs, and returns how many.
+// encode fills the batch with as many entries as fit, and returns their number.
 func (s *Store) encode(logs []*raft.Log) int {
 	s.batch.Reset()
 	for i, l := range logs {
-		if i > 0 && s.batch.Bytes()+len(l.Data)+len(l.Extensions) > s.atOnce {
+		if i > 0 && s.batch.Bytes()+len(l.Data)+len(l.Extensions) > s.maxBatchBytes {
 			return i
 		}
 		s.head = appendHead(s.head[:0], l, min(s.commit, l.Index))
@@ -290,16 +302,17 @@ func (s *Store) encode(logs []*raft.Log) int {
 // apply commits the batch.
 func (s *Store) apply() error {
 	_, err := s.db.Commit(&s.batch, lst.Forced)
-	if s.batch.Bytes() > mostKept {
+	if s.batch.Bytes() > maxReusedBytes {
 		s.batch = lst.Batch{}
 	}
 	return err
 }
 
-// DeleteRange removes the entries from min to max, both included, which must be the beginning of the log, its end, or
-// all of it. After a crash all of them are there or none. Nothing is rewritten. What is not there is removed already.
+// DeleteRange atomically removes the entries from min to max, inclusive. The range must include the
+// first or the last entry of the log. Indexes outside the log are ignored. No entry is rewritten.
 //
-// On a full disk a part of the log's end is not removed: lst.ErrNoSpace.
+// On a full disk, DeleteRange refuses to truncate the end of the log and returns lst.ErrNoSpace. It
+// can still remove the beginning or the whole log.
 func (s *Store) DeleteRange(min, max uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -309,10 +322,10 @@ func (s *Store) DeleteRange(min, max uint64) error {
 	}
 	switch {
 	case max >= end-1:
-		// Raft removes a conflicting end and stores what takes its place. If only the first succeeds, it goes on
-		// looking for the removed entries, and takes no others before it is restarted. So there must be room for
-		// both.
-		if min > first && !s.db.HasRoom(int64(s.atOnce)) {
+		// Raft removes a conflicting suffix and then stores its replacement. If only the removal
+		// succeeds, Raft keeps looking for the removed entries and accepts no others until it
+		// restarts. There must therefore be space for both steps.
+		if min > first && !s.db.HasRoom(int64(s.maxBatchBytes)) {
 			return s.failed("replacement of the log's end", lst.ErrNoSpace)
 		}
 		s.removeFrom(min, first)
@@ -329,8 +342,8 @@ func (s *Store) DeleteRange(min, max uint64) error {
 	return nil
 }
 
-// removeFrom fills the batch with the removal of the entries from index on, of a log that begins at first. An emptied
-// log may begin anew anywhere, so its stream goes with all that it knows.
+// removeFrom prepares a batch that removes the entries from index onward. The log begins at first.
+// An emptied log may restart at any index, so in that case the batch deletes the whole stream.
 func (s *Store) removeFrom(index, first uint64) {
 	s.batch.Reset()
 	if index <= first {
@@ -342,9 +355,9 @@ func (s *Store) removeFrom(index, first uint64) {
 	s.commit = min(s.commit, index-1)
 }
 
-// StageCommitIndex implements raft.CommitTrackingLogStore, which hashicorp/raft has from 1.8.0 on, for
-// raft.Config.RestoreCommittedLogs. The next StoreLogs writes index into its entries, so that it is never on the device
-// without them.
+// StageCommitIndex implements raft.CommitTrackingLogStore (hashicorp/raft 1.8.0 and later), which
+// raft.Config.RestoreCommittedLogs needs. The next StoreLogs writes index into its entries, so the
+// index and the entries become durable together.
 func (s *Store) StageCommitIndex(index uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -352,8 +365,8 @@ func (s *Store) StageCommitIndex(index uint64) error {
 	return nil
 }
 
-// GetCommitIndex returns the commit index that was staged before the last entry was stored, at most the last index,
-// and 0 if there was none.
+// GetCommitIndex returns the commit index that was stored with the last entry, or 0 if there is
+// none. The result never exceeds the last index.
 func (s *Store) GetCommitIndex() (uint64, error) {
 	for {
 		last, err := s.LastIndex()
@@ -365,6 +378,6 @@ func (s *Store) GetCommitIndex() (uint64, error) {
 		if err != raft.ErrLogNotFound {
 			return commit, err
 		}
-		// The entry was removed since: there is another last one.
+		// The entry was removed concurrently. Retry with the new last entry.
 	}
 }

@@ -68,7 +68,7 @@ func TestStoreKeepsItsPromises(t *testing.T) {
 	}
 }
 
-// A log with a hole would give Raft no error, but other entries: what does not follow is refused, and changes nothing.
+// Raft would not notice a hole in the log, so the store refuses entries that are out of order.
 func TestRefusesWhatDoesNotFollow(t *testing.T) {
 	s := mustOpen(t, t.TempDir(), Options{})
 	if err := s.StoreLog(&raft.Log{Index: 0}); err == nil {
@@ -88,8 +88,8 @@ func TestRefusesWhatDoesNotFollow(t *testing.T) {
 	mustHave(t, s, storetest.Entries(10, 20, 1))
 }
 
-// A batch that is stored in parts is removed again if one of them is refused. Raft sends all of it again, and would
-// meet the first part.
+// If one part of a split call is refused, the earlier parts are removed. They would conflict with
+// Raft's retry.
 func TestRefusedBatchLeavesNothing(t *testing.T) {
 	s := mustOpen(t, t.TempDir(), Options{})
 	mustStore(t, s, 5, 9, 1)
@@ -109,7 +109,7 @@ func TestRefusedBatchLeavesNothing(t *testing.T) {
 	mustHave(t, s, storetest.Entries(5, 9, 1), logs)
 }
 
-// The commit index is on the device with the entries only, and never above them.
+// The commit index becomes durable only with entries, and never exceeds the last index.
 func TestCommitIndex(t *testing.T) {
 	dir := t.TempDir()
 	s := mustOpen(t, dir, Options{})
@@ -164,8 +164,8 @@ type snapshots struct {
 
 func (s snapshots) List() ([]*raft.SnapshotMeta, error) { return []*raft.SnapshotMeta{&s.meta}, nil }
 
-// Raft restores a snapshot and then removes the entries that it supersedes. After a crash between the two, Open does
-// it.
+// Raft restores a snapshot and then removes the entries that it supersedes. After a crash between
+// the two, Open does it.
 func TestSnapshotSupersedesTheLog(t *testing.T) {
 	for name, c := range map[string]struct {
 		snapshot raft.SnapshotMeta
@@ -302,8 +302,8 @@ func TestOneServerForEachDirectory(t *testing.T) {
 	}
 }
 
-// After a failed write nothing is acknowledged any more, even if the disk works again: what the write has left is
-// not known, and a later success would hide a hole.
+// After a failed write, nothing is acknowledged, even if the disk recovers. A later success could
+// hide a hole.
 func TestFailedWriteStopsTheStore(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 1})
 	s := mustOpen(t, "/raft", Options{FS: disk})
@@ -331,8 +331,9 @@ func TestFailedWriteStopsTheStore(t *testing.T) {
 	}
 }
 
-// A full disk refuses entries and nothing else. Above all it does not remove a conflicting end whose replacement it
-// cannot store: Raft would go on looking for the removed entries until it is restarted.
+// A full disk refuses entries and nothing else. Above all it does not remove a conflicting end
+// whose replacement it cannot store: Raft would go on looking for the removed entries until it is
+// restarted.
 func TestFullDisk(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 1, CapacityBytes: 4 << 20})
 	s := mustOpen(t, "/raft", Options{FS: disk, SegmentBytes: 1 << 20})

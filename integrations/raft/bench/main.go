@@ -1,10 +1,13 @@
-// Command bench measures the calls that hashicorp/raft makes, on raftlst, raft-wal and raft-boltdb in one run. Every
-// store is as durable as the others: what a call has written is on the device when it returns.
+// Command bench times the calls that hashicorp/raft makes, comparing raftlst, raft-wal and
+// raft-boltdb in one run. All three stores make each write durable before the call returns.
 //
-// The stores take turns. In each round each of them runs a block of calls, and the block's median counts. The table
-// has the median of the blocks, and of the ratio to raftlst in the same round, with the lowest and the highest
-// quarter of the ratios: on a busy machine the times wander, and the ratios less. "floor" is one 4 KiB write with
-// O_DIRECT and O_DSYNC into a file that was filled before: what the device takes for the smallest durable write.
+// The stores take turns. In each round, each store runs a block of calls, and the block's median
+// time is recorded. The table shows the median over all rounds. It also shows the median and the
+// quartiles of the ratio to raftlst within a round. On a busy machine, these ratios vary less than
+// the times.
+//
+// The "floor" column is the device's smallest durable write: 4 KiB with O_DIRECT and O_DSYNC, into
+// a zero-filled file.
 package main
 
 import (
@@ -30,8 +33,8 @@ import (
 )
 
 func main() {
-	dir := flag.String("dir", "", "directory on the device to measure (default: the one for temporary files)")
-	rounds := flag.Int("rounds", 15, "blocks of each store for each row")
+	dir := flag.String("dir", "", "directory on the device to measure (default: the temporary directory)")
+	rounds := flag.Int("rounds", 15, "number of measurement rounds for each row")
 	flag.Parse()
 	if err := run(*dir, *rounds); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -44,7 +47,7 @@ type peer struct {
 	name  string
 	open  storetest.Open
 	store storetest.Store
-	next  uint64 // index
+	next  uint64 // index of the next entry
 }
 
 func run(parent string, rounds int) error {
@@ -74,7 +77,7 @@ func run(parent string, rounds int) error {
 		}
 		defer func() { _ = p.store.Close() }()
 		p.next = 1
-		for range 20 { // for the reads
+		for range 20 { // entries for the read benchmark
 			if err := p.append(1000, 128); err != nil {
 				return err
 			}
@@ -108,7 +111,7 @@ func (p *peer) append(n, size int) error {
 type call struct {
 	name   string
 	block  int               // calls in a block
-	before func(*peer) error // each call, not measured; may be nil
+	before func(*peer) error // runs before each call and is not measured; may be nil
 	do     func(*peer) error // measured
 }
 
@@ -150,7 +153,7 @@ func (c *call) measure(out *tabwriter.Writer, peers []*peer, floor *floor, round
 			floors = append(floors, t)
 		}
 		for i := range peers {
-			at := (i + round) % len(peers) // nobody is always behind the same one
+			at := (i + round) % len(peers) // rotate which store goes first
 			p := peers[at]
 			var before func() error
 			if c.before != nil {
@@ -213,7 +216,7 @@ func short(d time.Duration) time.Duration {
 	return d.Round(10 * time.Nanosecond)
 }
 
-// floor writes to a file as the device's smallest durable write.
+// floor performs the device's smallest durable write, as a baseline.
 type floor struct {
 	file vfs.File
 	page []byte
@@ -238,7 +241,7 @@ func newFloor(name string) (*floor, error) {
 		return nil, err
 	}
 	page := make([]byte, 2*4096)
-	skip := -int(uintptr(unsafe.Pointer(&page[0]))) & 4095 // direct I/O wants it aligned
+	skip := -int(uintptr(unsafe.Pointer(&page[0]))) & 4095 // direct I/O needs an aligned buffer
 	return &floor{file: f, page: page[skip : skip+4096]}, nil
 }
 

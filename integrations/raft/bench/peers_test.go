@@ -30,7 +30,7 @@ func mustOpen(t *testing.T) *raftlst.Store {
 	return s
 }
 
-// The verifier of raft-wal, which Consul puts around its stores, finds on leader and follower what was written there.
+// Consul wraps its stores in raft-wal's verifier. The verifier passes on both leader and follower.
 func TestVerifier(t *testing.T) {
 	isCheckpoint := func(l *raft.Log) (bool, error) { return bytes.Equal(l.Data, []byte("checkpoint")), nil }
 	reports := make(chan verifier.VerificationReport, 2)
@@ -63,7 +63,7 @@ func TestVerifier(t *testing.T) {
 	}
 }
 
-// Nobody is locked in: what raft-wal has for moving to it moves a server from here to there, and from there to here.
+// raft-wal's migration package can move a server from raftlst to raft-wal and back.
 func TestToRaftWALAndBack(t *testing.T) {
 	from, there, back := mustOpen(t), t.TempDir(), mustOpen(t)
 	logs := storetest.Entries(1000, 3000, 7)

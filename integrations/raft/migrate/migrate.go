@@ -1,5 +1,6 @@
-// Package migrate copies the log and the votes of a hashicorp/raft server from raft-boltdb into a raftlst.Store. It
-// is a module of its own, so that only programs that migrate get raft-boltdb. The command cmd/bolt2lst does the same.
+// Package migrate copies the log and the votes of a hashicorp/raft server from raft-boltdb into a
+// raftlst.Store. It is a separate module, so that raftlst does not depend on raft-boltdb. The
+// bolt2lst command runs a migration from the command line.
 package migrate
 
 import (
@@ -23,25 +24,27 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Report says what was copied, or what is copied so far.
+// Report describes the progress or the result of a migration.
 type Report struct {
-	First, Last uint64 // indexes that are copied; both are 0 if the log is empty
+	First, Last uint64 // range of indexes to copy; both are 0 if the log is empty
 	Copied      uint64 // entries written to the new store
-	Verified    uint64 // entries that were read from the new store and are the same
+	Verified    uint64 // entries read back from the new store that match the source
 	Keys        int    // keys of the stable store, such as the current term and the last vote
-	// Superseded is how many older entries were left out. After a snapshot was restored, raft-boltdb keeps the
-	// entries from before it, with a gap behind them. Raft has no use for them.
+	// Superseded is the number of older entries that were skipped. After a snapshot is restored,
+	// raft-boltdb keeps the earlier entries, followed by a gap. Raft no longer needs them.
 	Superseded uint64
 }
 
-// incomplete is the end of the name of the directory in which the new store is made.
+// incomplete is the suffix of the temporary directory in which the new store is built.
 const incomplete = ".incomplete"
 
-// FromBolt copies the store in file, which raft-boltdb has written, into a new store in dir, and compares what it has
-// written with file. The server must have been stopped. file is only read. dir must be absent or empty; it appears when
-// all of it is copied and verified. If FromBolt fails or is interrupted, call it again: it starts anew.
+// FromBolt copies the raft-boltdb store in file into a new store in dir, and verifies the copy.
+// Stop the server first. FromBolt does not change file. dir must be empty or not exist, and the
+// store appears there only after it is verified. If FromBolt fails or is interrupted, call it again
+// to start over.
 //
-// progress is called after each part, and may be nil. opt must be what the store is opened with later.
+// If progress is not nil, it is called after each chunk of entries. opt must match the options that
+// the server will use to open the store.
 func FromBolt(ctx context.Context, file, dir string, opt raftlst.Options, progress func(Report)) (Report, error) {
 	m := migration{ctx: ctx, dir: filepath.Clean(dir), opt: opt, progress: progress}
 	if progress == nil {
@@ -67,10 +70,10 @@ type migration struct {
 
 func (m *migration) run(file string) error {
 	if m.opt.FS != nil || m.opt.Existing {
-		return errors.New("the options must have neither FS nor Existing")
+		return errors.New("the options must not set FS or Existing")
 	}
 	if names, err := os.ReadDir(m.dir); err == nil && len(names) > 0 {
-		return fmt.Errorf("the target has files, such as %s; choose another, or empty it if it is not in use",
+		return fmt.Errorf("the target has files, such as %s; choose another directory, or empty it if it is not in use",
 			names[0].Name())
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -80,7 +83,7 @@ func (m *migration) run(file string) error {
 	}
 	defer func() { _ = m.logs.Close() }()
 	if err := removeStore(m.dir + incomplete); err != nil {
-		return fmt.Errorf("remains of an earlier migration: %w", err)
+		return fmt.Errorf("clean up after an earlier migration: %w", err)
 	}
 	if err := m.write(); err != nil {
 		return err
@@ -88,8 +91,8 @@ func (m *migration) run(file string) error {
 	if err := m.verify(); err != nil {
 		return err
 	}
-	// Everything in the directory is on the device by now. In the other order a crash could leave a store that looks
-	// complete, and a server that has forgotten its vote.
+	// Rename only now that the whole copy is durable. Otherwise a crash could leave a store that
+	// looks complete but lacks the server's vote.
 	if err := os.Remove(m.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -99,7 +102,7 @@ func (m *migration) run(file string) error {
 	return vfs.OS.SyncDir(filepath.Dir(m.dir))
 }
 
-// open opens the source and looks for its keys and for the entries that are worth copying.
+// open opens the source, reads its keys, and finds the range of entries to copy.
 func (m *migration) open(file string) error {
 	if _, err := os.Stat(file); err != nil {
 		return err // bbolt would create it
@@ -150,7 +153,7 @@ func (m *migration) scan(tx *bbolt.Tx) error {
 	return nil
 }
 
-// partBytes is what is copied at once, and made durable.
+// partBytes is the amount of data that is copied and made durable in one step.
 const partBytes = 4 << 20
 
 func (m *migration) write() error {
@@ -181,8 +184,8 @@ func (m *migration) copy(s *raftlst.Store) error {
 		}
 		if err := s.StoreLogs(part); err != nil {
 			if errors.Is(err, lst.ErrTooLarge) {
-				err = fmt.Errorf("%w. Start the server with its old store once more, and let it take a snapshot: that "+
-					"removes old entries", err)
+				err = fmt.Errorf("%w. To remove old entries, start the server with its old store and let it take "+
+					"a snapshot", err)
 			}
 			return err
 		}
@@ -200,7 +203,7 @@ func (m *migration) copy(s *raftlst.Store) error {
 func (m *migration) verify() error {
 	opt := m.opt
 	opt.Existing = m.report.Copied > 0 || m.report.Keys > 0
-	opt.Snapshots = nil // which would remove what they supersede
+	opt.Snapshots = nil // otherwise Open would remove superseded entries
 	s, err := raftlst.Open(m.dir+incomplete, opt)
 	if err != nil {
 		return err
@@ -223,7 +226,7 @@ func (m *migration) compare(s *raftlst.Store) error {
 		return err
 	}
 	if first != m.report.First || last != m.report.Last {
-		return fmt.Errorf("verify: the new log has the entries %d to %d, the old one %d to %d",
+		return fmt.Errorf("verify: the new log has entries %d to %d, but the old log has %d to %d",
 			first, last, m.report.First, m.report.Last)
 	}
 	for i := first; i <= last && i > 0; i++ {
@@ -234,7 +237,7 @@ func (m *migration) compare(s *raftlst.Store) error {
 		if got.Index != want.Index || got.Term != want.Term || got.Type != want.Type ||
 			!got.AppendedAt.Equal(want.AppendedAt) ||
 			!bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
-			return fmt.Errorf("verify: entry %d of the new log is not that of the old one", i)
+			return fmt.Errorf("verify: entry %d differs between the old and the new log", i)
 		}
 		if m.report.Verified++; m.report.Verified%10_000 == 0 || i == last {
 			m.progress(m.report)
@@ -246,7 +249,7 @@ func (m *migration) compare(s *raftlst.Store) error {
 	return nil
 }
 
-// removeStore removes a directory with the files of a store. If there is anything else in it, it stays.
+// removeStore removes a store's directory. It refuses if the directory contains other files.
 func removeStore(dir string) error {
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -257,7 +260,7 @@ func removeStore(dir string) error {
 	}
 	for _, f := range files {
 		if f.Name() != "LOCK" && !strings.HasSuffix(f.Name(), ".lst") {
-			return fmt.Errorf("%s is no file of a store; remove it from there", filepath.Join(dir, f.Name()))
+			return fmt.Errorf("%s does not belong to a store; move or delete it", filepath.Join(dir, f.Name()))
 		}
 	}
 	return os.RemoveAll(dir)

@@ -148,7 +148,8 @@ func TestRefuses(t *testing.T) {
 
 const childEnv = "MIGRATE_CHILD"
 
-// TestInterrupted kills a migration and runs it again: first in a process that is killed, then by its context.
+// TestInterrupted kills a migration and runs it again: first in a process that is killed, then by
+// its context.
 func TestInterrupted(t *testing.T) {
 	if paths := os.Getenv(childEnv); paths != "" {
 		file, dir, _ := strings.Cut(paths, "\n")
@@ -196,7 +197,7 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// What lies in the place of the incomplete store and is none is not removed.
+// Foreign files in the temporary directory are not removed.
 func TestKeepsForeignFiles(t *testing.T) {
 	file, _ := source(t, 1, 10)
 	dir := filepath.Join(t.TempDir(), "log")
@@ -212,7 +213,7 @@ func TestKeepsForeignFiles(t *testing.T) {
 	}
 }
 
-// The store that most servers use passes the cases for stores, so these ask for nothing that Raft does not get today.
+// raft-boltdb passes the conformance suite, so the suite demands no more than Raft gets today.
 func TestBoltPassesTheCases(t *testing.T) {
 	for _, c := range storetest.Cases() {
 		t.Run(c.Name, func(t *testing.T) {

@@ -14,7 +14,8 @@ import (
 	"github.com/btrlog/btrlog/integrations/raft/storetest"
 )
 
-// serve runs a server alone until it has applied what is in its log and n more commands, and returns all of them.
+// serve runs a server alone until it has applied what is in its log and n more commands, and
+// returns all of them.
 func serve(t *testing.T, store storetest.Store, snapshots raft.SnapshotStore, n int) []string {
 	t.Helper()
 	config := raft.DefaultConfig()

@@ -1,5 +1,5 @@
-// Package storetest tries any log and stable store of hashicorp/raft on what Raft needs from it. Each case has the
-// fault of a real store behind it; the comments name the consequence.
+// Package storetest is a conformance suite for hashicorp/raft log stores and stable stores. Each
+// case is based on a bug in a real store.
 //
 //	for _, c := range storetest.Cases() {
 //		t.Run(c.Name, func(t *testing.T) {
@@ -9,7 +9,8 @@
 //		})
 //	}
 //
-// The cases keep to what raft.MonotonicLogStore allows, so that they hold for stores with and without gaps.
+// The cases use only operations that raft.MonotonicLogStore allows, so they apply whether or not a
+// store supports gaps.
 package storetest
 
 import (
@@ -24,29 +25,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Store is what a Raft server keeps its log and its votes in.
+// Store holds the log and the votes of a Raft server.
 type Store interface {
 	raft.LogStore
 	raft.StableStore
 	Close() error
 }
 
-// Open opens the store in dir, which exists. It is called again after Close, and must then find what was stored.
+// Open opens the store in the existing directory dir. The suite calls it again after Close and
+// expects to find the stored data.
 type Open func(dir string) (Store, error)
 
-// Case is one demand on a store. Run returns what is wrong with the store that open makes in the empty directory dir.
+// Case tests one requirement. Run calls open to create a store in the empty directory dir, and
+// returns an error if the store violates the requirement.
 type Case struct {
 	Name string
 	Run  func(dir string, open Open) error
 }
 
-// Cases returns all demands.
+// Cases returns all test cases.
 func Cases() []Case {
 	cases := []Case{
 		{"entries are kept as they are", entriesAreKept},
 		{"a missing key is an error that Raft knows", missingKey},
 		{"keys and numbers are kept", keysAreKept},
-		{"readers beside a writer", readersBesideWriter},
+		{"readers beside a writer", concurrentReaders},
 	}
 	for _, s := range scripts {
 		cases = append(cases, Case{s.name, func(dir string, open Open) error {
@@ -61,24 +64,24 @@ func Cases() []Case {
 	return cases
 }
 
-// scripts are lives of a log. "store A B" appends the entries from A to B, each time in a new term; "delete A B" is
-// DeleteRange. After every step the whole log is compared with what it must be, then closed, opened, and compared
-// again.
+// scripts are sequences of operations on a log. "store A B" appends entries A to B in a new term,
+// and "delete A B" calls DeleteRange. After every step, run checks the whole log, reopens the
+// store, and checks again.
 var scripts = []struct{ name, steps string }{
 	{"an empty log", ""},
 	{"appends", "store 1 1, store 2 2, store 3 70"},
-	// After a snapshot was installed the log begins behind it.
+	// Once a snapshot is installed, the log begins after the snapshot's index.
 	{"a log that begins late", "store 1000 1003, store 1004 1004"},
 	{"compaction", "store 1 100, delete 1 40, delete 41 41, store 101 102, delete 42 101"},
-	// Raft names the first index it knows, which may be gone already.
+	// Raft passes the first index that it knows, which may already be deleted.
 	{"compaction of what is gone", "store 1 100, delete 1 40, delete 1 50, delete 1 10"},
-	// A follower replaces what its leader does not have. An old entry that comes back, at once or after a restart, is
-	// applied on this server only.
+	// A follower replaces entries that its leader does not have. If an old entry came back, only
+	// this server would apply it.
 	{"a replaced end", "store 1 100, delete 51 100, store 51 52, delete 52 52, store 52 200"},
 	{"a removed end, and a shorter one", "store 1 100, delete 21 100, store 21 30"},
 	{"the last entry", "store 1 3, delete 3 3, store 3 3"},
 	{"the only entry", "store 7 7, delete 7 7, store 7 7"},
-	// After the installation of a snapshot: everything goes, and the next entry is somewhere else.
+	// Installing a snapshot removes all entries, and the log continues at another index.
 	{"everything, then a gap", "store 1 100, delete 1 100, store 500 510, delete 500 510, store 511 511"},
 	{"everything, then earlier entries", "store 100 200, delete 100 200, store 50 60"},
 	{"more than there is", "store 10 20, delete 1 1000, store 5 6"},
@@ -124,7 +127,7 @@ func randomSteps(seed uint64, n int) []string {
 	return steps
 }
 
-// run takes the steps on a store and on a plain slice.
+// run applies the steps to both a store and a plain slice, and compares the two.
 func run(dir string, open Open, steps []string) error {
 	s, err := open(dir)
 	if err != nil {
@@ -180,8 +183,8 @@ func run(dir string, open Open, steps []string) error {
 	return nil
 }
 
-// Entries returns the entries from index from to index to in a term. Their data is of many lengths, and tells both
-// numbers.
+// Entries returns test entries with the given term and indexes in [from, to]. Their data varies in
+// length and includes the index and the term.
 func Entries(from, to, term uint64) []*raft.Log {
 	var logs []*raft.Log
 	for i := from; i <= to; i++ {
@@ -191,8 +194,8 @@ func Entries(from, to, term uint64) []*raft.Log {
 	return logs
 }
 
-// Compare returns how a log differs from want, which has no gaps. It also looks for entries beside those that belong
-// there.
+// Compare returns an error if the log in s differs from want, which must have no gaps. It also
+// checks that a sample of indexes outside want is not found.
 func Compare(s raft.LogStore, want []*raft.Log) error {
 	first, err := s.FirstIndex()
 	if err != nil {
@@ -218,12 +221,12 @@ func Compare(s raft.LogStore, want []*raft.Log) error {
 			return err
 		}
 	}
-	for _, beside := range []uint64{0, from - 1, from / 2, to + 1, to + 2, to + 60, 2*to + 1, 1<<64 - 1} {
-		if beside >= from && beside <= to && to > 0 {
+	for _, outside := range []uint64{0, from - 1, from / 2, to + 1, to + 2, to + 60, 2*to + 1, 1<<64 - 1} {
+		if outside >= from && outside <= to && to > 0 {
 			continue
 		}
-		if err := s.GetLog(beside, &l); err != raft.ErrLogNotFound { // Raft compares with ==
-			return fmt.Errorf("entry %d is not in the log: got %v, want raft.ErrLogNotFound itself", beside, err)
+		if err := s.GetLog(outside, &l); err != raft.ErrLogNotFound { // Raft compares with ==
+			return fmt.Errorf("entry %d is not in the log: got %v, want an unwrapped raft.ErrLogNotFound", outside, err)
 		}
 	}
 	return nil
@@ -238,7 +241,7 @@ func same(got, want *raft.Log) error {
 	return nil
 }
 
-// entriesAreKept stores entries with every field, changes the memory of both sides, and reads again.
+// entriesAreKept checks that the store preserves every field and shares no memory with its caller.
 func entriesAreKept(dir string, open Open) error {
 	s, err := open(dir)
 	if err != nil {
@@ -269,13 +272,14 @@ func entriesAreKept(dir string, open Open) error {
 			if err := same(&got, want); err != nil {
 				return err
 			}
-			clear(got.Data) // and this is the caller's
+			clear(got.Data) // the caller owns this slice
 		}
 	}
 	return nil
 }
 
-// missingKey: a new server has no term and no vote. Raft compares the text of the error, and starts with no other.
+// missingKey checks the error for a key without a value. A new server has no term and no vote, and
+// Raft refuses to start on any error text other than "not found".
 func missingKey(dir string, open Open) error {
 	s, err := open(dir)
 	if err != nil {
@@ -291,7 +295,8 @@ func missingKey(dir string, open Open) error {
 	return nil
 }
 
-// keysAreKept: a server that forgets its vote can vote twice, and a term then has two leaders.
+// keysAreKept checks that keys survive a restart. A server that forgets its vote can vote twice,
+// which allows two leaders in one term.
 func keysAreKept(dir string, open Open) error {
 	for round := range uint64(4) {
 		s, err := open(dir)
@@ -312,7 +317,7 @@ func keysAreKept(dir string, open Open) error {
 		}
 		err = errors.Join(s.SetUint64([]byte("CurrentTerm"), round),
 			s.Set([]byte("LastVoteCand"), fmt.Append(nil, "server ", round)))
-		if err == nil && round%2 == 0 { // the log shares nothing with the keys
+		if err == nil && round%2 == 0 { // emptying the log must not affect the keys
 			err = errors.Join(s.StoreLogs(Entries(1, 10, 1)), s.DeleteRange(1, 10))
 		}
 		if err := errors.Join(err, s.Close()); err != nil {
@@ -322,9 +327,9 @@ func keysAreKept(dir string, open Open) error {
 	return nil
 }
 
-// readersBesideWriter: Raft reads for its followers and its state machine while it appends, compacts, and replaces
-// the end.
-func readersBesideWriter(dir string, open Open) error {
+// concurrentReaders checks reads during writes. Raft reads entries for its followers and its
+// state machine while it appends, compacts and truncates.
+func concurrentReaders(dir string, open Open) error {
 	s, err := open(dir)
 	if err != nil {
 		return err
@@ -352,7 +357,7 @@ func readersBesideWriter(dir string, open Open) error {
 		})
 	}
 	for round := range uint64(60) {
-		at := 51 + 20*round // the end is cut there, and goes on by 30
+		at := 51 + 20*round // each round appends 30 entries and removes the last 10
 		if err = s.StoreLogs(Entries(at, at+29, 1)); err != nil {
 			break
 		}
@@ -369,8 +374,7 @@ func readersBesideWriter(dir string, open Open) error {
 	return errors.Join(err, <-problems)
 }
 
-// readAll reads from the first entry to the last. Some of them can be gone before they are read, but the entries from
-// the middle on are there all the time.
+// readAll reads and checks every entry. It tolerates entries that are removed concurrently.
 func readAll(s raft.LogStore) error {
 	first, err := s.FirstIndex()
 	if err != nil {
@@ -381,7 +385,7 @@ func readAll(s raft.LogStore) error {
 		return err
 	}
 	if first == 0 || last < first {
-		return fmt.Errorf("the log has the entries %d to %d, and was never empty", first, last)
+		return fmt.Errorf("the log reports entries %d to %d, although it was never empty", first, last)
 	}
 	for i := first; i <= last; i++ {
 		var l raft.Log

@@ -1,5 +1,5 @@
-// Command bolt2lst copies the log and the votes of a stopped hashicorp/raft server from the file of raft-boltdb into a
-// new raftlst store.
+// Command bolt2lst copies the log and the votes of a stopped hashicorp/raft server from a
+// raft-boltdb file into a new raftlst store.
 package main
 
 import (
@@ -15,12 +15,12 @@ import (
 )
 
 func main() {
-	segment := flag.Int64("segment-bytes", 0, "Options.SegmentBytes of the new store; 0 is its default")
+	segment := flag.Int64("segment-bytes", 0, "Options.SegmentBytes of the new store; 0 uses the default")
 	flag.Usage = func() {
 		fmt.Fprintln(flag.CommandLine.Output(), `usage: bolt2lst [flags] FILE DIR
 
-Copies the store in FILE, which raft-boltdb has written, into a new store in DIR, which must be absent or empty.
-Stop the server first. FILE is only read: keep it until the server has run with the new store.
+Copies the raft-boltdb store in FILE into a new raftlst store in DIR. DIR must be empty or not exist.
+Stop the server first. FILE is not changed. Keep it until the server has run with the new store.
 If this command is interrupted, run it again.`)
 		flag.PrintDefaults()
 	}
@@ -43,9 +43,9 @@ If this command is interrupted, run it again.`)
 		fmt.Fprintln(os.Stderr, "bolt2lst:", err)
 		os.Exit(1)
 	}
-	fmt.Printf("%s has the entries %d to %d and %d keys of %s; all were compared\n",
+	fmt.Printf("%s: copied and verified entries %d to %d and %d keys from %s\n",
 		flag.Arg(1), report.First, report.Last, report.Keys, flag.Arg(0))
 	if report.Superseded > 0 {
-		fmt.Printf("%d older entries, from before a restored snapshot, were left out\n", report.Superseded)
+		fmt.Printf("skipped %d older entries that a restored snapshot supersedes\n", report.Superseded)
 	}
 }
