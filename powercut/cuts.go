@@ -6,46 +6,48 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/powercut/checker"
 	"github.com/btrlog/btrlog/powercut/disk"
 	"github.com/btrlog/btrlog/powercut/guest"
-	"github.com/btrlog/btrlog/powercut/judge"
 )
 
-// kind is one way to take the power.
+// kind is a type of power cut.
 type kind string
 
 const (
-	// allCache: the three nodes' devices at one instant; what was not flushed is lost in part.
+	// allCache cuts the devices of all three nodes at once. Some unflushed writes are lost.
 	allCache kind = "all-cache"
-	// allFlakey: the same with dm-flakey: what the kernel had not written is lost, what it had written stays.
+	// allFlakey cuts them with dm-flakey. Only data that the kernel has not written yet is lost.
 	allFlakey kind = "all-flakey"
-	// allStore: as allCache, with the object store's device.
+	// allStore is like allCache, but also cuts the object store's device.
 	allStore kind = "all-store"
-	// oneCache and oneFlakey: one node; the others go on for a while. Then a second one is killed, and the log must be whole on the one
-	// that was cut and the third.
+	// oneCache and oneFlakey cut one node and later kill a second. The log must then be complete on
+	// the first and third nodes.
 	oneCache  kind = "one-cache"
 	oneFlakey kind = "one-flakey"
-	// plug: the virtual machine is killed with all its devices: kernel, page cache and everything in memory.
+	// plug kills the whole virtual machine and cuts all its devices.
 	plug kind = "plug"
-	// plugTwice pulls it again while the nodes recover from the first time.
+	// plugTwice kills the machine again while the nodes are recovering.
 	plugTwice kind = "plug-twice"
-	// memoryCache and memoryFlakey are controls: only a log of memory durability is written, to nodes that go through the page
-	// cache. Its acknowledged records may be lost, and if none is, the cuts cut nothing.
+	// memoryCache and memoryFlakey are controls. They write only a log with memory durability, to
+	// buffered nodes. If no acknowledged record is lost, the cuts are ineffective.
 	memoryCache  kind = "control-memory-cache"
 	memoryFlakey kind = "control-memory-flakey"
-	// lyingNodes is a control on devices that answer flushes without doing them. What it leaves behind is not used again.
+	// lyingNodes is a control whose devices ignore flushes. Their data is not reused afterwards.
 	lyingNodes kind = "control-lying"
 )
 
-// nodeKinds is the order in which cuts of nodes come, again and again.
-var nodeKinds = []kind{allCache, oneCache, plug, allStore, oneFlakey, allFlakey, plugTwice, allCache, oneCache, allStore}
+// nodeKinds is the repeating sequence of node cuts.
+var nodeKinds = []kind{
+	allCache, oneCache, plug, allStore, oneFlakey, allFlakey, plugTwice, allCache, oneCache, allStore,
+}
 
-// control says that the cut must lose something of the logs that are judged.
+// control reports whether the cut is expected to lose data from the checked logs.
 func (k kind) control() bool { return k == lyingNodes }
 
 func (k kind) memory() bool { return k == memoryCache || k == memoryFlakey }
 
-// nodeCut does one cut of nodes and brings everything up again. Its verdicts come with the next connect.
+// nodeCut performs one cut and restarts the nodes. The next connect checks the result.
 func (w *world) nodeCut(k kind, rec *record) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
@@ -61,7 +63,7 @@ func (w *world) nodeCut(k kind, rec *record) error {
 	}
 	before := w.load.committed()
 	w.load.run(w.rng.Uint64())
-	// Cut when the load is under way: after a time, and at a request.
+	// Wait until the load is running. Then cut after a delay, at a device request.
 	if err := within(2*time.Minute, func() bool { return w.load.committed() > before+50 }); err != nil {
 		return fmt.Errorf("the load does not get under way: %w", err)
 	}
@@ -83,8 +85,8 @@ func (w *world) nodeCut(k kind, rec *record) error {
 	return err
 }
 
-// onlyControl puts a new log of memory durability in the place of the others, on nodes that all go through the page cache: nothing
-// that is forced writes back what stands in front of it.
+// onlyControl replaces the logs with one that has memory durability, on buffered nodes. Forced
+// commits of other logs would make its records durable too.
 func (w *world) onlyControl(ctx context.Context, name string) error {
 	if err := w.load.end(); err != nil {
 		return err
@@ -112,12 +114,12 @@ func (w *world) onlyControl(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("open log %s: %w", name, err)
 	}
-	w.control = judge.NewLog(name, 1<<32+w.rng.Uint64N(1<<31))
-	w.load.logs = []*loadedLog{{judge: w.control, w: writer}}
+	w.control = checker.NewLog(name, 1<<32+w.rng.Uint64N(1<<31))
+	w.load.logs = []*loadedLog{{checker: w.control, w: writer}}
 	return nil
 }
 
-// freeze stops devices at one instant: one of the first three at a request, if it comes soon, the others with it.
+// freeze stops all devices at once. If possible, it does so at a request to one of the first three.
 func (w *world) freeze(rec *record, devices []string) {
 	first := w.disks[devices[w.rng.IntN(min(len(devices), len(nodeDevices)))]]
 	rec.AtRequest = 1 + w.rng.IntN(24)
@@ -135,7 +137,7 @@ func (w *world) freeze(rec *record, devices []string) {
 	rec.Devices = append(rec.Devices, disk.CutAll(w.rng, cut...)...)
 }
 
-// cutDevices cuts devices of the host, with the nodes on them, and mounts what is left.
+// cutDevices cuts host devices, kills their nodes and mounts the devices again.
 func (w *world) cutDevices(rec *record, devices []string, nodes []int) error {
 	w.freeze(rec, devices)
 	w.load.quiesce()
@@ -146,7 +148,8 @@ func (w *world) cutDevices(rec *record, devices []string, nodes []int) error {
 	if err := w.load.end(); err != nil {
 		return err
 	}
-	// A killed program that waits for the device ends as soon as that answers, and learns nothing from it.
+	// A killed process that is blocked on the device exits when the request completes. It never
+	// sees the result.
 	for _, d := range devices {
 		w.disks[d].Release()
 	}
@@ -204,7 +207,7 @@ func (w *world) remountDropped(devices []string, nodes []int) error {
 	return w.mount(devices...)
 }
 
-// pullPlug ends the machine, and starts it again; twice: it is ended a second time while it starts.
+// pullPlug kills and restarts the machine. If twice is set, it kills it again during startup.
 func (w *world) pullPlug(rec *record, twice bool) error {
 	devices := append(append([]string{}, nodeDevices...), storeDevice, lstDevice)
 	w.freeze(rec, devices)
@@ -232,7 +235,7 @@ func (w *world) pullPlug(rec *record, twice bool) error {
 	return w.boot()
 }
 
-// off kills the machine, whose devices are silent, and makes them what the cut left.
+// off kills the machine and resets its frozen devices to the data that survived the cut.
 func (w *world) off(devices []string) error {
 	w.m.Kill()
 	for _, d := range devices {
@@ -265,7 +268,8 @@ func (w *world) cutOne(rec *record, k kind) error {
 	if err := within(2*time.Minute, func() bool { return w.load.committed() > at+100 }); err != nil {
 		return fmt.Errorf("with %s cut the other two acknowledge nothing: %w", nodeName(x), err)
 	}
-	// The second one dies before the first comes back, so that what the first had acknowledged must be on its own disk.
+	// Kill the second node before the first returns. The first must then find its acknowledged
+	// records on its own disk.
 	if err := w.do(guest.Order{Do: guest.DoKill, Names: nodeNames(x, y)}); err != nil {
 		return err
 	}

@@ -9,16 +9,16 @@ import (
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/powercut/checker"
 	"github.com/btrlog/btrlog/powercut/guest"
-	"github.com/btrlog/btrlog/powercut/judge"
 )
 
-// engineCut is one way to cut the storage engine alone.
+// engineCut describes a power cut of the storage engine without a node.
 type engineCut struct {
 	mode, style string // of the worker
 	device      string // "cache" or "flakey"
-	roll        bool   // cut at the first requests behind a roll
-	lying       bool   // a device that answers flushes without doing them: a control
+	roll        bool   // cut just after a switch to a new segment
+	lying       bool   // a control: the device ignores flushes
 }
 
 func (e *engineCut) name() string {
@@ -32,7 +32,7 @@ func (e *engineCut) name() string {
 	return n
 }
 
-// control says that the cut must lose something.
+// control reports whether the cut is expected to lose data.
 func (e *engineCut) control() bool { return e.lying || e.style == guest.StyleClaim }
 
 var engineKinds = []engineCut{
@@ -47,7 +47,7 @@ var engineKinds = []engineCut{
 	{mode: "direct", style: guest.StylePipeline, device: "flakey"},
 }
 
-// engineControls must lose something, or the cuts cut nothing.
+// engineControls must lose data. Otherwise the cuts are ineffective.
 var engineControls = []engineCut{
 	{mode: "buffered", style: guest.StyleClaim, device: "cache"},
 	{mode: "buffered", style: guest.StyleClaim, device: "flakey"},
@@ -69,8 +69,8 @@ type session struct {
 	rolls  int
 }
 
-// start starts a worker on the store of a judge and feeds it what the worker says.
-func (w *world) startWorker(e *engineCut, style string, j *judge.Store, v *judge.Verdict) (*session, error) {
+// startWorker starts a worker and passes its events to the store's checker.
+func (w *world) startWorker(e *engineCut, style string, j *checker.Store, v *checker.Verdict) (*session, error) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -80,8 +80,11 @@ func (w *world) startWorker(e *engineCut, style string, j *judge.Store, v *judge
 		run = j.Run()
 	}
 	s := &session{lis: lis, stop: make(chan struct{})}
-	args := []string{guest.AgentPath, "-host", fmt.Sprintf("10.0.2.2:%d", lis.Addr().(*net.TCPAddr).Port), "-dir", mountPoint(lstDevice) + "/" + j.Name,
-		"-mode", e.mode, "-style", style, "-run", fmt.Sprint(run)}
+	args := []string{
+		guest.AgentPath, "-host", fmt.Sprintf("10.0.2.2:%d", lis.Addr().(*net.TCPAddr).Port),
+		"-dir", mountPoint(lstDevice) + "/" + j.Name,
+		"-mode", e.mode, "-style", style, "-run", fmt.Sprint(run),
+	}
 	go s.read(j, v)
 	if err := w.do(guest.Order{Do: guest.DoStart, Name: "worker", Args: args}); err != nil {
 		lis.Close()
@@ -117,8 +120,8 @@ func (s *session) progress() (acks, rolls int, last guest.Event) {
 	return s.acks, s.rolls, s.last
 }
 
-// read owns the judge until the connection ends.
-func (s *session) read(j *judge.Store, v *judge.Verdict) {
+// read processes the worker's events. It owns the checker until the connection closes.
+func (s *session) read(j *checker.Store, v *checker.Verdict) {
 	defer close(s.stop)
 	c, err := s.lis.Accept()
 	if err != nil {
@@ -156,7 +159,7 @@ func (s *session) read(j *judge.Store, v *judge.Verdict) {
 	}
 }
 
-// end waits for the connection's end, which the end of the worker brings.
+// end waits until the worker's exit closes the connection.
 func (s *session) end() error {
 	defer s.lis.Close()
 	err := within(30*time.Second, s.over)
@@ -171,21 +174,21 @@ func (s *session) end() error {
 	return nil
 }
 
-// engineCut lets a worker write, cuts its device, and judges what a second worker reads.
+// engineCut cuts the device under a writing worker, and checks the store with a second worker.
 func (w *world) engineCut(e *engineCut, rec *record) error {
 	name := e.mode
 	if e.control() {
-		name = e.name() // what a control has broken is not used again
+		name = e.name() // do not reuse a store that a control has damaged
 	}
 	j := w.stores[name]
 	if j == nil {
-		j = judge.NewStore(name)
+		j = checker.NewStore(name)
 		w.stores[name] = j
 	}
 	d := w.disks[lstDevice]
 	d.SetLying(e.lying)
 	defer d.SetLying(false)
-	ignored := new(judge.Verdict)
+	ignored := new(checker.Verdict)
 	s, err := w.startWorker(e, e.style, j, ignored)
 	if err != nil {
 		return err
@@ -204,7 +207,7 @@ func (w *world) engineCut(e *engineCut, rec *record) error {
 			return err
 		}
 	}
-	time.Sleep(100 * time.Millisecond) // what was acknowledged at the cut arrives; later is as good, for the device is silent
+	time.Sleep(100 * time.Millisecond) // let pending acks arrive; late ones are valid too, because the device is frozen
 	if err := w.do(guest.Order{Do: guest.DoKill, Names: worker}); err != nil {
 		return err
 	}
@@ -236,8 +239,8 @@ func (w *world) engineCut(e *engineCut, rec *record) error {
 	return w.judgeEngine(e, j, rec)
 }
 
-func (w *world) judgeEngine(e *engineCut, j *judge.Store, rec *record) error {
-	v := new(judge.Verdict)
+func (w *world) judgeEngine(e *engineCut, j *checker.Store, rec *record) error {
+	v := new(checker.Verdict)
 	s, err := w.startWorker(e, "", j, v)
 	if s != nil {
 		err = errors.Join(err, s.end())

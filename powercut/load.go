@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/powercut/judge"
+	"github.com/btrlog/btrlog/powercut/checker"
 )
 
-// load is one client outside of the machine, with a writer for each log. It ends with a cut; after it comes another one, which takes
-// the logs over.
+// load is a client on the host with one writer per log. After each cut, a new load takes the logs
+// over.
 type load struct {
 	client *btrlog.Client
 	stop   context.CancelFunc
@@ -23,14 +23,14 @@ type load struct {
 	logs   []*loadedLog
 }
 
-// loadedLog is one log under load. Its judge belongs to its goroutine while that runs.
+// loadedLog is one log under load. Its goroutine owns the checker while it runs.
 type loadedLog struct {
-	judge *judge.Log
-	w     *btrlog.Writer
-	err   error // why the load ended before it was told to
+	checker *checker.Log
+	w       *btrlog.Writer
+	err     error // set if the load stopped early
 }
 
-// logOptions are what the logs differ in.
+// logOptions returns the options of the named log.
 func logOptions(name string) btrlog.LogOptions {
 	switch name {
 	case "small": // segments are archived, and dropped from the nodes, all the time
@@ -41,10 +41,16 @@ func logOptions(name string) btrlog.LogOptions {
 	return btrlog.LogOptions{}
 }
 
-// dial makes a client of the nodes that run.
+// dial connects a client to the running nodes.
 func (w *world) dial(ctx context.Context) error {
 	quiet := slog.New(slog.NewTextHandler(io.Discard, nil))
-	c, err := btrlog.Connect(ctx, btrlog.Config{Nodes: w.addresses(), Opener: "powercut", MaxDatagramBytes: 1400, Timeout: 2 * time.Minute, Logger: quiet})
+	c, err := btrlog.Connect(ctx, btrlog.Config{
+		Nodes:            w.addresses(),
+		Opener:           "powercut",
+		MaxDatagramBytes: 1400,
+		Timeout:          2 * time.Minute,
+		Logger:           quiet,
+	})
 	if err != nil {
 		return fmt.Errorf("connect to the nodes: %w", err)
 	}
@@ -52,8 +58,10 @@ func (w *world) dial(ctx context.Context) error {
 	return nil
 }
 
-// connect opens all logs anew and judges each. The verdicts of the logs come first; that of the control, if there was one, is apart.
-func (w *world) connect(ctx context.Context, everything bool) (verdicts []judge.Verdict, control *judge.Verdict, err error) {
+// connect reopens and checks all logs. It returns the control log's verdict separately.
+func (w *world) connect(
+	ctx context.Context, everything bool,
+) (verdicts []checker.Verdict, control *checker.Verdict, err error) {
 	if err := w.dial(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -65,7 +73,7 @@ func (w *world) connect(ctx context.Context, everything bool) (verdicts []judge.
 		writer, v := open(ctx, c, j, everything)
 		verdicts = append(verdicts, v)
 		if writer != nil {
-			l.logs = append(l.logs, &loadedLog{judge: j, w: writer})
+			l.logs = append(l.logs, &loadedLog{checker: j, w: writer})
 		}
 	}
 	if w.control != nil {
@@ -75,12 +83,12 @@ func (w *world) connect(ctx context.Context, everything bool) (verdicts []judge.
 	return verdicts, control, nil
 }
 
-// recent is how much of a log is read back after each cut; all of it is at the end.
+// recent is the number of records verified after each cut. The final check reads all records.
 const recent = 3000
 
-func open(ctx context.Context, c *btrlog.Client, j *judge.Log, everything bool) (*btrlog.Writer, judge.Verdict) {
-	failed := func(err error) judge.Verdict {
-		return judge.Verdict{Name: j.Name, Acknowledged: j.Acked(), Lost: j.Acked(), Problems: []string{err.Error()}}
+func open(ctx context.Context, c *btrlog.Client, j *checker.Log, everything bool) (*btrlog.Writer, checker.Verdict) {
+	failed := func(err error) checker.Verdict {
+		return checker.Verdict{Name: j.Name, Acknowledged: j.Acked(), Lost: j.Acked(), Problems: []string{err.Error()}}
 	}
 	writer, err := c.OpenWriter(ctx, j.Name, btrlog.WriterOptions{})
 	if err != nil {
@@ -118,7 +126,7 @@ func (l *load) run(seed uint64) {
 		go func() {
 			defer l.wg.Done()
 			g.err = g.append(ctx, rand.New(rand.NewPCG(seed, uint64(i))))
-			g.judge.Acknowledged(uint64(g.w.Committed()))
+			g.checker.Acknowledged(uint64(g.w.Committed()))
 		}()
 	}
 }
@@ -131,11 +139,11 @@ func (g *loadedLog) append(ctx context.Context, rng *rand.Rand) error {
 			if rng.IntN(10) == 0 {
 				n = 2 + rng.IntN(7)
 			}
-			first, end, err := g.w.AppendBatch(ctx, g.judge.Next(n))
+			first, end, err := g.w.AppendBatch(ctx, g.checker.Next(n))
 			if err != nil {
 				return ended(ctx, err)
 			}
-			if err := g.judge.Appended(uint64(first), uint64(end)); err != nil {
+			if err := g.checker.Appended(uint64(first), uint64(end)); err != nil {
 				return err
 			}
 			last = end
@@ -143,12 +151,12 @@ func (g *loadedLog) append(ctx context.Context, rng *rand.Rand) error {
 		if err := g.w.Sync(ctx, last); err != nil {
 			return ended(ctx, err)
 		}
-		g.judge.Acknowledged(uint64(last))
+		g.checker.Acknowledged(uint64(last))
 	}
 	return nil
 }
 
-// ended is nil if the load was told to end.
+// ended returns err, or nil if the load was cancelled.
 func ended(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -165,7 +173,7 @@ func (l *load) committed() uint64 {
 	return sum
 }
 
-// quiesce waits until no acknowledgement has come for a while: those that were on their way at the cut have arrived.
+// quiesce waits until acks stop arriving, so that those in flight at the cut are counted.
 func (l *load) quiesce() {
 	last, since := l.committed(), time.Now()
 	for time.Since(since) < 150*time.Millisecond {
@@ -176,7 +184,7 @@ func (l *load) quiesce() {
 	}
 }
 
-// end stops the writers, as if their host had died, and returns what went wrong with them before.
+// end stops the writers as if their host had crashed, and returns their earlier errors.
 func (l *load) end() error {
 	l.stop()
 	l.client.Close()
@@ -184,7 +192,7 @@ func (l *load) end() error {
 	var errs []error
 	for _, g := range l.logs {
 		if g.err != nil {
-			errs = append(errs, fmt.Errorf("log %s: %w", g.judge.Name, g.err))
+			errs = append(errs, fmt.Errorf("log %s: %w", g.checker.Name, g.err))
 		}
 	}
 	l.logs = nil

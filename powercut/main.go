@@ -1,4 +1,5 @@
-// Command powercut takes the power from log nodes under load and compares what is there afterwards with what was acknowledged.
+// Command powercut cuts the power of log nodes under load and verifies that all acknowledged
+// records survive. See docs/POWERCUT.md for details.
 package main
 
 import (
@@ -17,12 +18,12 @@ func main() {
 	flag.StringVar(&set.kernel, "kernel", "", "directory with an unpacked linux-image package (required)")
 	flag.StringVar(&set.agent, "agent", "", "the agent's binary (required)")
 	flag.StringVar(&set.btrlog, "btrlog", "", "the node's binary (required)")
-	flag.StringVar(&set.out, "out", "powercut.jsonl", "file for one JSON line for each cut")
+	flag.StringVar(&set.out, "out", "powercut.jsonl", "output file, with one JSON line per cut")
 	flag.StringVar(&set.fs, "fs", "ext4", "file system of all devices: ext4 or xfs")
-	flag.Uint64Var(&set.seed, "seed", 1, "of everything that is drawn")
-	flag.IntVar(&nodes, "nodes", 40, "cuts of nodes")
-	flag.IntVar(&engine, "engine", 24, "cuts of the storage engine alone")
-	flag.IntVar(&set.memory, "memory", 1024, "MiB of memory of the virtual machine")
+	flag.Uint64Var(&set.seed, "seed", 1, "seed for all random choices")
+	flag.IntVar(&nodes, "nodes", 40, "number of power cuts of nodes")
+	flag.IntVar(&engine, "engine", 24, "number of power cuts of the storage engine alone")
+	flag.IntVar(&set.memory, "memory", 1024, "memory of the virtual machine in MiB")
 	flag.Parse()
 	ok, err := run(set, nodes, engine)
 	if err != nil {
@@ -45,12 +46,13 @@ func run(set settings, nodes, engine int) (ok bool, err error) {
 	if w.out, err = newRecords(set.out); err != nil {
 		return false, err
 	}
-	fmt.Printf("powercut: seed %d, %s, %d cuts of nodes, %d of the storage engine; console %s, records %s\n", set.seed, set.fs, nodes, engine, w.m.Console(), set.out)
+	fmt.Printf("powercut: seed %d, %s, %d cuts of nodes, %d of the storage engine; console %s, records %s\n",
+		set.seed, set.fs, nodes, engine, w.m.Console(), set.out)
 	if err := w.boot(); err != nil {
 		return false, err
 	}
 	n := 0
-	// The control that breaks the nodes comes last, behind what must hold.
+	// The control that damages the nodes must run after the real tests.
 	err = w.nodeCuts(nodeCutPlan(nodes), &n)
 	if err == nil {
 		err = w.engineCuts(engine, &n)
@@ -65,7 +67,7 @@ func run(set settings, nodes, engine int) (ok bool, err error) {
 	return ok, err
 }
 
-// nodeCutPlan is count cuts and the controls that break nothing.
+// nodeCutPlan returns count cuts, plus the controls that leave the nodes intact.
 func nodeCutPlan(count int) []kind {
 	var plan []kind
 	for i := range count {
@@ -77,7 +79,7 @@ func nodeCutPlan(count int) []kind {
 	return plan
 }
 
-// nodeCuts cuts, and judges each cut with the takeover that follows it.
+// nodeCuts performs the cuts, and checks each one with a takeover.
 func (w *world) nodeCuts(plan []kind, n *int) error {
 	if len(plan) == 0 {
 		return nil
@@ -124,7 +126,7 @@ func (w *world) engineCuts(count int, n *int) error {
 	return nil
 }
 
-// finish notes a cut and says so. An error is one of the whole run.
+// finish records and prints the result of a cut. An error aborts the run.
 func (w *world) finish(rec *record, err error) error {
 	rec.TookMS = time.Since(rec.Time).Milliseconds()
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/btrlog/btrlog/powercut/checker"
 	"github.com/btrlog/btrlog/powercut/disk"
-	"github.com/btrlog/btrlog/powercut/judge"
 )
 
 // record is one line of the output: one cut.
@@ -22,17 +22,17 @@ type record struct {
 	Time    time.Time `json:"time"`
 	TookMS  int64     `json:"took_ms"`
 
-	Node        string          `json:"node,omitempty"`   // that was cut, if it was one
-	Killed      string          `json:"killed,omitempty"` // that was killed after it
-	AtRequest   int             `json:"at_request,omitempty"`
-	LoadRecords uint64          `json:"load_records"` // acknowledged since the last cut
-	Devices     []disk.Loss     `json:"devices,omitempty"`
-	LastAck     string          `json:"last_ack,omitempty"` // of the storage engine: segment and offset
-	Recovery    string          `json:"recovery,omitempty"`
-	Verdicts    []judge.Verdict `json:"verdicts"`
-	Memory      *judge.Verdict  `json:"memory,omitempty"`  // of a log with memory durability, which may lose
-	Refused     bool            `json:"refused,omitempty"` // of a control: what is left of a device is not mounted, or no node starts on it
-	Error       string          `json:"error,omitempty"`
+	Node        string            `json:"node,omitempty"`   // the node, if only one was cut
+	Killed      string            `json:"killed,omitempty"` // the node killed afterwards
+	AtRequest   int               `json:"at_request,omitempty"`
+	LoadRecords uint64            `json:"load_records"` // acknowledged since the last cut
+	Devices     []disk.Loss       `json:"devices,omitempty"`
+	LastAck     string            `json:"last_ack,omitempty"` // of the storage engine: segment and offset
+	Recovery    string            `json:"recovery,omitempty"`
+	Verdicts    []checker.Verdict `json:"verdicts"`
+	Memory      *checker.Verdict  `json:"memory,omitempty"`  // of a log with memory durability, which may lose
+	Refused     bool              `json:"refused,omitempty"` // a control left a device unusable
+	Error       string            `json:"error,omitempty"`
 
 	cutAt time.Time
 }
@@ -131,10 +131,11 @@ func (rs *records) of(kind string) *sum {
 	return s
 }
 
-// table prints what all cuts have in sum.
+// table prints the totals of all cuts.
 func (rs *records) table(out io.Writer) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "kind\tcuts\tfailed\trecords of the load\tcompared\tlost\tunknown kept\twrites in the caches\tof them lost or torn\tcontrols\tthat lost\t")
+	fmt.Fprintln(w, "kind\tcuts\tfailed\trecords of the load\tcompared\tlost\tunknown kept\twrites in the caches\tof "+
+		"them lost or torn\tcontrols\tthat lost\t")
 	var names []string
 	for k := range rs.kinds {
 		names = append(names, k)
@@ -142,13 +143,14 @@ func (rs *records) table(out io.Writer) {
 	slices.Sort(names)
 	for _, k := range names {
 		s := rs.kinds[k]
-		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d of %d\t%d\t%d\t%d\t%d\t\n", k, s.cuts, s.failed, s.load, s.compared, s.lost, s.kept, s.unknown, s.pending, s.gone, s.controls, s.controlsLost)
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d of %d\t%d\t%d\t%d\t%d\t\n", k, s.cuts, s.failed, s.load, s.compared,
+			s.lost, s.kept, s.unknown, s.pending, s.gone, s.controls, s.controlsLost)
 	}
 	w.Flush()
 }
 
-// ok says whether nothing was lost that must not be, and every control lost something: one that loses nothing says that the cuts
-// cut nothing.
+// ok reports whether the real cuts lost nothing and every control lost something. A control without
+// losses means that the cuts are ineffective.
 func (rs *records) ok() bool {
 	t := &rs.total
 	return t.cuts > 0 && t.failed == 0 && t.lost == 0 && t.controls > 0 && t.controlsLost == t.controls
@@ -159,6 +161,8 @@ func (rs *records) summary(ok bool) string {
 	if ok {
 		word = "ok"
 	}
-	return fmt.Sprintf("powercut: %s cuts=%d failed=%d lost=%d compared=%d unknown_kept=%d controls=%d controls_that_lost=%d seconds=%.0f",
-		word, t.cuts, t.failed, t.lost, t.compared, t.kept, t.controls, t.controlsLost, time.Since(rs.started).Seconds())
+	return fmt.Sprintf("powercut: %s cuts=%d failed=%d lost=%d compared=%d unknown_kept=%d controls=%d "+
+		"controls_that_lost=%d seconds=%.0f",
+		word, t.cuts, t.failed, t.lost, t.compared, t.kept, t.controls, t.controlsLost,
+		time.Since(rs.started).Seconds())
 }

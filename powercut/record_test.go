@@ -7,20 +7,20 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/powercut/judge"
+	"github.com/btrlog/btrlog/powercut/checker"
 )
 
 // A run is good only if no cut failed and every control lost something.
 func TestRecords(t *testing.T) {
-	sound := record{Kind: "a", Verdicts: []judge.Verdict{{Acknowledged: 5, Compared: 5}}}
-	losing := record{Kind: "a", Verdicts: []judge.Verdict{{Acknowledged: 5, Lost: 1}}}
-	wrong := record{Kind: "a", Verdicts: []judge.Verdict{{Problems: []string{"a hole"}}}}
+	sound := record{Kind: "a", Verdicts: []checker.Verdict{{Acknowledged: 5, Compared: 5}}}
+	losing := record{Kind: "a", Verdicts: []checker.Verdict{{Acknowledged: 5, Lost: 1}}}
+	wrong := record{Kind: "a", Verdicts: []checker.Verdict{{Problems: []string{"a hole"}}}}
 	broken := record{Kind: "a", Error: "does not start"}
 	control := func(r record) record { r.Control = true; return r }
 	refused := control(broken)
 	refused.Refused = true
 	memory := func(lost uint64) record {
-		return record{Kind: "m", Memory: &judge.Verdict{Lost: lost}, Verdicts: []judge.Verdict{{Acknowledged: 1}}}
+		return record{Kind: "m", Memory: &checker.Verdict{Lost: lost}, Verdicts: []checker.Verdict{{Acknowledged: 1}}}
 	}
 	for _, c := range []struct {
 		what string
@@ -81,7 +81,9 @@ func TestPlan(t *testing.T) {
 	for _, k := range plan {
 		seen[k]++
 	}
-	for _, k := range []kind{allCache, allFlakey, allStore, oneCache, oneFlakey, plug, plugTwice, memoryCache, memoryFlakey} {
+	for _, k := range []kind{
+		allCache, allFlakey, allStore, oneCache, oneFlakey, plug, plugTwice, memoryCache, memoryFlakey,
+	} {
 		if seen[k] == 0 {
 			t.Errorf("no cut of kind %s", k)
 		}

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/powercut/checker"
 	"github.com/btrlog/btrlog/powercut/disk"
 	"github.com/btrlog/btrlog/powercut/guest"
-	"github.com/btrlog/btrlog/powercut/judge"
 	"github.com/btrlog/btrlog/powercut/vm"
 )
 
@@ -25,7 +25,7 @@ const (
 
 var nodeDevices = []string{"vda", "vdb", "vdc"}
 
-// settings are what the flags say.
+// settings contains the flag values.
 type settings struct {
 	dir    string // scratch; absolute
 	kernel string // directory of the unpacked kernel package
@@ -38,7 +38,7 @@ type settings struct {
 	memory int // MiB of the guest
 }
 
-// world is the machine, its disks, and what the host knows of what was written. It belongs to one goroutine.
+// world contains the machine, its disks and the checkers. It is not safe for concurrent use.
 type world struct {
 	set   settings
 	rng   *rand.Rand
@@ -47,17 +47,22 @@ type world struct {
 	m     *vm.Machine
 	ports []int // of the nodes
 
-	logs     []*judge.Log
-	control  *judge.Log // of memory durability, until it was judged
-	stores   map[string]*judge.Store
+	logs     []*checker.Log
+	control  *checker.Log // log with memory durability; set until it is checked
+	stores   map[string]*checker.Store
 	load     *load
-	late     []int // nodes that start after the next judgement
+	late     []int // nodes that start after the next check
 	buffered bool  // nodes that start now all go through the page cache
 	out      *records
 }
 
 func newWorld(set settings) (*world, error) {
-	w := &world{set: set, rng: rand.New(rand.NewPCG(set.seed, 1)), disks: make(map[string]*disk.Disk), stores: make(map[string]*judge.Store)}
+	w := &world{
+		set:    set,
+		rng:    rand.New(rand.NewPCG(set.seed, 1)),
+		disks:  make(map[string]*disk.Disk),
+		stores: make(map[string]*checker.Store),
+	}
 	kernel, err := vm.FindKernel(set.kernel)
 	if err != nil {
 		return nil, err
@@ -81,12 +86,22 @@ func newWorld(set settings) (*world, error) {
 	if w.ports, err = freePorts(len(nodeDevices)); err != nil {
 		return nil, err
 	}
-	w.m, err = vm.New(vm.Config{Dir: set.dir, Kernel: kernel, Agent: set.agent, Btrlog: set.btrlog, Disks: names, NBD: socket, Forward: w.ports, Memory: set.memory, CPUs: 2})
+	w.m, err = vm.New(vm.Config{
+		Dir:     set.dir,
+		Kernel:  kernel,
+		Agent:   set.agent,
+		Btrlog:  set.btrlog,
+		Disks:   names,
+		NBD:     socket,
+		Forward: w.ports,
+		Memory:  set.memory,
+		CPUs:    2,
+	})
 	if err != nil {
 		return nil, err
 	}
 	for i, name := range []string{"small", "large", "quiet"} {
-		w.logs = append(w.logs, judge.NewLog(name, uint64(i+1)))
+		w.logs = append(w.logs, checker.NewLog(name, uint64(i+1)))
 	}
 	return w, nil
 }
@@ -191,7 +206,7 @@ func (w *world) startNodes(nodes ...int) error {
 	return nil
 }
 
-// launch starts a node, which goes through the page cache or writes directly, as is drawn.
+// launch starts a node, randomly in buffered or direct mode.
 func (w *world) launch(i int) error {
 	args := []string{guest.BtrlogPath, "node", "--id", nodeName(i), "--dir", mountPoint(nodeDevices[i]) + "/node",
 		"--listen", fmt.Sprintf("0.0.0.0:%d", w.ports[i]), "--advertise", fmt.Sprintf("127.0.0.1:%d", w.ports[i]),
@@ -225,18 +240,20 @@ func (w *world) ready(node int) error {
 	case ended != nil:
 		return fmt.Errorf("node %s does not start: %w", nodeName(node), ended)
 	case err != nil:
-		return fmt.Errorf("node %s is not ready: %w: %w; what it said is in %s", nodeName(node), err, last, w.m.Console())
+		return fmt.Errorf("node %s is not ready: %w: %w; what it said is in %s",
+			nodeName(node), err, last, w.m.Console())
 	}
 	return nil
 }
 
 var (
 	errTime = errors.New("out of time")
-	// errRefused says that what a cut left of a device is damaged: in a control as good as a loss, else a failure.
+	// errRefused means that a cut left a device unusable. For a control this counts as the expected
+	// loss. Otherwise it is a failure.
 	errRefused = errors.New("refused")
 )
 
-// within asks cond until it holds.
+// within polls cond until it is true or the limit expires.
 func within(limit time.Duration, cond func() bool) error {
 	for end := time.Now().Add(limit); !cond(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
@@ -254,7 +271,7 @@ func (w *world) addresses() []string {
 	return out
 }
 
-// pause is a part of the load's time, drawn.
+// pause lets the load run for a random time.
 func (w *world) pause(ctx context.Context, least, most time.Duration) {
 	d := least + time.Duration(w.rng.Int64N(int64(most-least)))
 	select {

@@ -13,15 +13,17 @@ import (
 	"time"
 )
 
-// The wall clock of one process is moved in its own copy of the vDSO, the code that the kernel maps into every process to
-// read clocks: __vdso_clock_gettime is replaced, before the program's first instruction, by a system call and an addition for
-// CLOCK_REALTIME. Setting the machine's clock would disturb everybody else, time namespaces only have the monotonic clock,
-// and a static binary has no library to preload.
+// This file shifts the wall clock of one process by patching its copy of the vDSO, the clock code
+// that the kernel maps into every process. Before the program starts, __vdso_clock_gettime is
+// replaced by a system call that is followed by adding an offset to CLOCK_REALTIME.
+//
+// The alternatives do not work. Setting the machine's clock would disturb other processes. Time
+// namespaces do not cover the wall clock, and a static binary cannot preload a library.
 
-// clockMoves says that takeClock works here.
+// clockMoves reports whether patchClock works on this architecture.
 const clockMoves = true
 
-// clockCode reads a clock with the system call, and adds the word behind it to the seconds if the clock is number 0.
+// clockCode calls clock_gettime. For clock 0, it adds the offset stored after the code.
 var clockCode = []byte{
 	0xb8, 0xe4, 0, 0, 0, // mov eax, clock_gettime
 	0x0f, 0x05, // syscall
@@ -44,9 +46,9 @@ type wallClock struct {
 	word int64  // address of the seconds
 }
 
-// takeClock waits until a child that was started with Ptrace has its program, exchanges the code, and lets it run. Only the
-// thread that started the child can do it.
-func takeClock(pid int) (*wallClock, error) {
+// patchClock waits for a traced child to exec, patches its vDSO and resumes it. It must run on the
+// thread that started the child.
+func patchClock(pid int) (*wallClock, error) {
 	var status syscall.WaitStatus
 	if _, err := syscall.Wait4(pid, &status, 0, nil); err != nil {
 		return nil, fmt.Errorf("wait for the program of pid %d: %w", pid, err)
@@ -99,9 +101,10 @@ func exchange(pid int) (*wallClock, error) {
 		if s.Name != "__vdso_clock_gettime" {
 			continue
 		}
-		// The word must lie within eight bytes' boundaries, so that the process never sees half of a change.
+		// The offset must be 8-byte aligned, so that the process never sees a partial update.
 		if s.Size < uint64(len(clockCode)) || s.Value%8 != 0 {
-			return nil, fmt.Errorf("__vdso_clock_gettime has %d bytes at %#x; there is no room for other code", s.Size, s.Value)
+			return nil, fmt.Errorf("__vdso_clock_gettime has %d bytes at %#x; there is no room for other code",
+				s.Size, s.Value)
 		}
 		if _, err := mem.WriteAt(clockCode, from+int64(s.Value)); err != nil {
 			return nil, fmt.Errorf("write the vDSO of pid %d: %w", pid, err)
@@ -112,7 +115,7 @@ func exchange(pid int) (*wallClock, error) {
 	return nil, fmt.Errorf("the vDSO has no __vdso_clock_gettime")
 }
 
-// set moves the clock by so much from the machine's, in whole seconds.
+// set sets the offset from the machine's clock, in whole seconds.
 func (c *wallClock) set(offset time.Duration) error {
 	mem, err := os.OpenFile(c.mem, os.O_RDWR, 0)
 	if err != nil {

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// clockMoves: the code that moves a process's wall clock exists for amd64 only. Schedules have no clock jumps elsewhere.
+// clockMoves is false because the vDSO patch exists only for amd64. Schedules omit clock jumps.
 const clockMoves = false
 
 type wallClock struct{}
 
-func takeClock(int) (*wallClock, error) { return nil, errors.ErrUnsupported }
+func patchClock(int) (*wallClock, error) { return nil, errors.ErrUnsupported }
 
 func (*wallClock) set(time.Duration) error { return errors.ErrUnsupported }

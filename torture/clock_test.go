@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// TestMain is the child of TestClockMoves, too: it answers each line with its wall clock and its monotonic clock.
+// TestMain is the child of TestClockMoves, too: it answers each line with its wall clock and its
+// monotonic clock.
 func TestMain(m *testing.M) {
 	if os.Getenv("TORTURE_TEST_CLOCK") == "" {
 		os.Exit(m.Run())
@@ -40,7 +41,7 @@ func TestClockMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { in.Close(); _ = cmd.Process.Kill(); _ = cmd.Wait() }()
-	clock, err := takeClock(cmd.Process.Pid)
+	clock, err := patchClock(cmd.Process.Pid)
 	if err != nil {
 		t.Fatal(err)
 	}

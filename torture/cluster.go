@@ -25,12 +25,12 @@ import (
 )
 
 const (
-	smallFSBytes = 1 << 30 // of a node on tmpfs: a run's idle logs keep their windows, and only the fault is to fill it
-	storeBytes   = 4 << 30 // at most, of the store's objects
+	smallFSBytes = 1 << 30 // size of a node's tmpfs; large enough that idle logs do not fill it
+	storeBytes   = 4 << 30 // size limit of the object store
 	startLimit   = 60 * time.Second
 )
 
-// runStore is the process of the object store: a directory behind HTTP.
+// runStore runs the object store process, which serves a directory over HTTP.
 func runStore(args []string) error {
 	fs := flag.NewFlagSet("torture store", flag.ContinueOnError)
 	dir := fs.String("dir", "", "directory of the objects")
@@ -46,7 +46,10 @@ func runStore(args []string) error {
 	if err != nil {
 		return err
 	}
-	srv := &http.Server{Protocols: new(http.Protocols), Handler: httpstore.Handler(store, "", httpstore.HandlerOptions{})}
+	srv := &http.Server{
+		Protocols: new(http.Protocols),
+		Handler:   httpstore.Handler(store, "", httpstore.HandlerOptions{}),
+	}
 	srv.Protocols.SetHTTP1(true)
 	srv.Protocols.SetUnencryptedHTTP2(true)
 	fmt.Println("ready")
@@ -60,13 +63,13 @@ type node struct {
 	ballast string // a file that fills its file system; empty on a large one
 	mu      sync.Mutex
 	proc    *process
-	down    bool // on purpose
+	down    bool // stopped on purpose
 }
 
 // clientHost is a client host and the worker that runs on it now.
 type clientHost struct {
 	host *host
-	args []string // how a worker is told where the cluster is
+	args []string // flags that point a worker to the cluster
 
 	mu       sync.Mutex
 	proc     *process
@@ -75,7 +78,7 @@ type clientHost struct {
 	stopping bool
 }
 
-// cluster is all processes of a run.
+// cluster contains all processes of a run.
 type cluster struct {
 	dir, binary, self string
 	net               *network
@@ -83,7 +86,7 @@ type cluster struct {
 	nodes             map[string]*node
 	clients           map[string]*clientHost
 	histories         []string
-	fatal             context.CancelCauseFunc // ends the run: a part ended by itself
+	fatal             context.CancelCauseFunc // aborts the run when a process exits unexpectedly
 	mu                sync.Mutex
 }
 
@@ -92,7 +95,7 @@ func (c *cluster) start(ctx context.Context) error {
 	if err := os.MkdirAll(storeDir, 0o755); err != nil {
 		return err
 	}
-	// In memory: a real one has disks of its own, and its forced writes would delay those of the nodes on this disk.
+	// Keep the store in memory. On the shared disk, its syncs would delay those of the nodes.
 	if err := syscall.Mount("tmpfs", storeDir, "tmpfs", 0, "size="+strconv.Itoa(storeBytes)); err != nil {
 		return fmt.Errorf("mount tmpfs for the store: %w", err)
 	}
@@ -112,7 +115,8 @@ func (c *cluster) start(ctx context.Context) error {
 			return err
 		}
 		if slices.Contains(smallFS, name) {
-			if err := syscall.Mount("tmpfs", filepath.Dir(n.dir), "tmpfs", 0, "size="+strconv.Itoa(smallFSBytes)); err != nil {
+			if err := syscall.Mount("tmpfs", filepath.Dir(n.dir), "tmpfs", 0,
+				"size="+strconv.Itoa(smallFSBytes)); err != nil {
 				return fmt.Errorf("mount tmpfs for %s: %w", name, err)
 			}
 			n.ballast = filepath.Join(c.dir, name, "ballast")
@@ -127,7 +131,7 @@ func (c *cluster) start(ctx context.Context) error {
 		return err
 	}
 	for i, name := range clients {
-		// One knows the store, the other only nodes, which serve the store's content.
+		// One client accesses the store directly. The other reaches it through the nodes.
 		args := []string{"--store", "http://" + c.net.byName["store"].addr()}
 		if i == 0 {
 			args = []string{"--nodes", addresses}
@@ -152,7 +156,8 @@ func (c *cluster) each(names []string, f func(name string) error) error {
 func (c *cluster) startNode(ctx context.Context, name string) error {
 	n := c.nodes[name]
 	p, err := n.host.spawn(c.dir, name, c.binary, "node", "--id", name, "--dir", n.dir, "--listen", n.host.addr(),
-		"--store", "http://"+c.net.byName["store"].addr(), "--segment-file", "20MiB", "--json", "--start-timeout", startLimit.String())
+		"--store", "http://"+c.net.byName["store"].addr(), "--segment-file", "20MiB",
+		"--json", "--start-timeout", startLimit.String())
 	if err != nil {
 		return err
 	}
@@ -194,7 +199,7 @@ func (n *node) kill() {
 	<-p.done
 }
 
-// fill takes all space of the node's file system, free gives it back.
+// fill uses up all free space in the node's file system. free releases the space.
 func (n *node) fill() error {
 	f, err := os.Create(n.ballast)
 	if err != nil {
@@ -266,13 +271,14 @@ func (c *cluster) startClient(ctx context.Context, name string) error {
 			delete(waiting, id)
 		}
 		if !ch.stopping {
-			c.fatal(fmt.Errorf("the worker of %s ended by itself: %v; see %s.log", name, p.err, filepath.Join(c.dir, name)))
+			c.fatal(fmt.Errorf("the worker of %s ended by itself: %v; see %s.log",
+				name, p.err, filepath.Join(c.dir, name)))
 		}
 	}()
 	return nil
 }
 
-// kill is kill -9 of the worker.
+// kill sends SIGKILL to the worker.
 func (ch *clientHost) kill() {
 	ch.mu.Lock()
 	ch.stopping = true
@@ -288,12 +294,12 @@ func (ch *clientHost) process() *process {
 	return ch.proc
 }
 
-// tell gives the worker a command and waits for its answer, which comes soon after limit at the latest.
-func (ch *clientHost) tell(ctx context.Context, limit time.Duration, cmd command) error {
+// call sends a command to the worker and waits for the reply, at most slightly longer than limit.
+func (ch *clientHost) call(ctx context.Context, limit time.Duration, cmd command) error {
 	return ch.send(limit, cmd)(ctx)
 }
 
-// send gives the worker a command; what it returns waits for the answer.
+// send sends a command to the worker and returns a function that waits for the reply.
 func (ch *clientHost) send(limit time.Duration, cmd command) func(ctx context.Context) error {
 	answered := make(chan error, 1)
 	ch.mu.Lock()
@@ -304,7 +310,8 @@ func (ch *clientHost) send(limit time.Duration, cmd command) func(ctx context.Co
 	_, err := ch.proc.stdin.Write(append(line, '\n'))
 	ch.mu.Unlock()
 	return func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, limit+10*time.Second, fmt.Errorf("no answer within %v", limit+10*time.Second))
+		ctx, cancel := context.WithTimeoutCause(ctx, limit+10*time.Second,
+			fmt.Errorf("no answer within %v", limit+10*time.Second))
 		defer cancel()
 		if err == nil {
 			select {
@@ -330,7 +337,7 @@ func (c *cluster) stop() {
 				ch.stopping = true
 				ch.mu.Unlock()
 				p.signal(syscall.SIGCONT)
-				p.signal(syscall.SIGKILL) // its history is written as it goes
+				p.signal(syscall.SIGKILL) // safe, because the history is not buffered
 				<-p.done
 			}
 		})

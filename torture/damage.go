@@ -29,8 +29,8 @@ func segmentFiles(dir string) ([]string, error) {
 	return files, err
 }
 
-// findRecords finds the workload's records in a file. It recognizes them because their bytes follow
-// from the number at their beginning.
+// findRecords finds the workload's records in a file. A record is recognisable because its leading
+// number determines its other bytes.
 func findRecords(b []byte) (out []place) {
 	for i := 0; i+recordHeader+8 <= len(b); i++ {
 		size := int(binary.LittleEndian.Uint32(b[i+8:]))

@@ -12,14 +12,14 @@ import (
 	"github.com/btrlog/btrlog/torture/fabric"
 )
 
-// takeoverAfter is how long after a client has failed the other host opens its logs: somebody has to notice.
+// takeoverAfter is the simulated time that it takes to detect a failed client.
 const takeoverAfter = 300 * time.Millisecond
 
 // replaceLimit is how long all logs together may take to adopt or replace a node.
 const replaceLimit = 60 * time.Second
 
-// hit brings a fault about. heal takes it back, and returns when the parts run again.
-func (t *trial) hit(ctx context.Context, f fault) (heal func() error, err error) {
+// inject injects a fault. The returned function removes it and waits until all processes run again.
+func (t *trial) inject(ctx context.Context, f fault) (heal func() error, err error) {
 	c, net := t.cluster, t.cluster.net
 	var hosts []*host
 	for _, n := range f.Nodes {
@@ -28,7 +28,7 @@ func (t *trial) hit(ctx context.Context, f fault) (heal func() error, err error)
 	cut := fabric.Conditions{Cut: true}
 	switch f.Kind {
 	case nodeKill, nodeKillTakeover, allKill:
-		// All get the signal before anybody is waited for.
+		// Signal all nodes before waiting for any of them.
 		if err := c.each(f.Nodes, func(n string) error { c.nodes[n].kill(); return nil }); err != nil {
 			return nil, err
 		}
@@ -129,7 +129,7 @@ func (t *trial) hit(ctx context.Context, f fault) (heal func() error, err error)
 	return nil, fmt.Errorf("no such fault: %s", f.Kind)
 }
 
-// harm does to stopped nodes what they find when they start again.
+// harm damages the data of stopped nodes.
 func (t *trial) harm(f fault) error {
 	var dirs []string
 	for _, n := range f.Nodes {
@@ -148,7 +148,7 @@ func (t *trial) harm(f fault) error {
 	return removeNewest(dirs[0])
 }
 
-// steps goes through the steps of a fault.
+// steps executes the steps of a fault.
 func (t *trial) steps(ctx context.Context, f fault) error {
 	began := time.Now()
 	for _, s := range f.Steps {
@@ -175,7 +175,7 @@ func (t *trial) steps(ctx context.Context, f fault) error {
 
 func nothing() error { return nil }
 
-// afterClient has the other host take over what a client that failed wrote.
+// afterClient makes the other host take over the logs of a failed client.
 func (t *trial) afterClient(ctx context.Context, client string) error {
 	if err := t.wait(ctx, takeoverAfter); err != nil {
 		return err
@@ -184,7 +184,8 @@ func (t *trial) afterClient(ctx context.Context, client string) error {
 	return nil
 }
 
-// takeAll moves the logs of one client, or all, to the other client. It does not wait for the opens.
+// takeAll moves the logs of one client, or all, to the other client. It does not wait for the
+// opens.
 func (t *trial) takeAll(from string) {
 	for _, l := range t.active {
 		if from != "" && l.owner != from {
@@ -192,7 +193,7 @@ func (t *trial) takeAll(from string) {
 		}
 		old := l.owner
 		l.owner = other(old)
-		// Told without waiting: the one that loses the log may be paused or dead.
+		// Do not wait for a reply, because the previous owner may be paused or dead.
 		t.later(l.owner, command{Do: "write", Log: l.Name})
 		t.later(old, command{Do: "yield", Log: l.Name})
 	}
@@ -205,7 +206,7 @@ func other(client string) string {
 	return clients[0]
 }
 
-// later gives a command whose answer says nothing.
+// later sends a command and ignores the reply.
 func (t *trial) later(client string, cmd command) {
 	ch := t.cluster.clients[client]
 	if !ch.process().alive() {
@@ -214,8 +215,9 @@ func (t *trial) later(client string, cmd command) {
 	ch.send(time.Minute, cmd)
 }
 
-// wipe removes a node's directory, as a disk that is gone, and restores what the logs have lost of their redundancy by the
-// product's own means before it returns: at most one disk is gone at a time, less than the write quorum.
+// wipe simulates a lost disk by removing a node's directory. Before returning, it has BtrLog
+// restore the logs' redundancy. So at most one disk is lost at a time, which is less than the write
+// quorum.
 func (t *trial) wipe(ctx context.Context, f fault) error {
 	name := f.Nodes[0]
 	n := t.cluster.nodes[name]
@@ -224,7 +226,8 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 		return err
 	}
 	if f.Kind == wipePause {
-		// Of three nodes one knows nothing and one is silent: a takeover must wait, whatever the empty node says.
+		// One of three nodes is empty and one is silent. A takeover must wait and must not trust
+		// the empty node.
 		paused := t.cluster.nodes[f.Nodes[1]].process()
 		paused.pause()
 		defer paused.resume()
@@ -242,7 +245,7 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 		}
 		t.cluster.nodes[f.Nodes[1]].process().resume()
 	}
-	// Each active log by its writer, where it is open; the others by a writer for the purpose.
+	// Active logs use their current writer. The other logs get a temporary one.
 	byClient := map[string][]string{}
 	for _, l := range t.logs {
 		byClient[l.owner] = append(byClient[l.owner], l.Name)
@@ -251,7 +254,8 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 		if len(byClient[client]) == 0 {
 			return nil
 		}
-		return t.cluster.clients[client].tell(ctx, replaceLimit, command{Do: "replace", Logs: byClient[client], From: name, To: to})
+		return t.cluster.clients[client].call(ctx, replaceLimit,
+			command{Do: "replace", Logs: byClient[client], From: name, To: to})
 	})
 	if err != nil {
 		return fmt.Errorf("replace %s by %s: %w", name, to, err)
@@ -269,6 +273,6 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 
 func (t *trial) bulk(ctx context.Context, on bool) error {
 	return t.cluster.each(clients, func(client string) error {
-		return t.cluster.clients[client].tell(ctx, 10*time.Second, command{Do: "bulk", On: on})
+		return t.cluster.clients[client].call(ctx, 10*time.Second, command{Do: "bulk", On: on})
 	})
 }

@@ -52,7 +52,8 @@ func run(ctx context.Context, stdin string, name string, args ...string) error {
 	return nil
 }
 
-// newNetwork makes the namespaces and starts the switch. What an earlier run of the same prefix left is removed first.
+// newNetwork creates the namespaces and starts the switch. It first removes the leftovers of an
+// earlier run with the same prefix.
 func newNetwork(ctx context.Context, prefix string, names []string, seed uint64) (*network, error) {
 	if err := removeNamespaces(ctx, prefix); err != nil {
 		return nil, err
@@ -79,7 +80,8 @@ func newNetwork(ctx context.Context, prefix string, names []string, seed uint64)
 	}
 	for _, h := range n.hosts {
 		var b strings.Builder
-		fmt.Fprintf(&b, "link set lo up\nlink set eth0 address %s addrgenmode none\nlink set eth0 txqueuelen 10000 up\naddress add %s/24 dev eth0\n", mac(h.mac), h.ip)
+		fmt.Fprintf(&b, "link set lo up\nlink set eth0 address %s addrgenmode none\n"+
+			"link set eth0 txqueuelen 10000 up\naddress add %s/24 dev eth0\n", mac(h.mac), h.ip)
 		for _, other := range n.hosts { // no ARP: its loss would be a fault of another kind
 			if other != h {
 				fmt.Fprintf(&b, "neighbour add %s lladdr %s dev eth0 nud permanent\n", other.ip, mac(other.mac))
@@ -88,8 +90,9 @@ func newNetwork(ctx context.Context, prefix string, names []string, seed uint64)
 		if err := run(ctx, b.String(), "ip", "-n", h.ns, "-batch", "-"); err != nil {
 			return n, err
 		}
-		// Two directions that faults can close; accepted until then.
-		table := "table ip torture {\n chain in { type filter hook input priority 0; policy accept; }\n chain out { type filter hook output priority 0; policy accept; }\n}\n"
+		// One chain per direction. Both accept everything until a fault adds rules.
+		table := "table ip torture {\n chain in { type filter hook input priority 0; policy accept; }\n" +
+			" chain out { type filter hook output priority 0; policy accept; }\n}\n"
 		if err := n.nft(ctx, h, table); err != nil {
 			return n, err
 		}
@@ -103,8 +106,8 @@ func mac(b [6]byte) string {
 	return fmt.Sprintf("%02x:%02x:%02x:%02x:%02x:%02x", b[0], b[1], b[2], b[3], b[4], b[5])
 }
 
-// enter starts the host's thread, which lives as long as this process: a child is killed when the thread that made it ends
-// (Pdeathsig).
+// enter starts the host's thread. The thread never exits, because Pdeathsig would then kill its
+// children.
 func (h *host) enter() error {
 	ready := make(chan error)
 	go func() {
@@ -142,7 +145,7 @@ func (n *network) nft(ctx context.Context, h *host, script string) error {
 	return run(ctx, script, "ip", "netns", "exec", h.ns, "nft", "-f", "-")
 }
 
-// cut makes the host's own rules drop what comes in, what goes out, or both.
+// cut makes the host's firewall drop incoming packets, outgoing packets, or both.
 func (n *network) cut(ctx context.Context, h *host, in, out bool) error {
 	var b strings.Builder
 	b.WriteString("flush chain ip torture in\nflush chain ip torture out\n")
@@ -173,8 +176,8 @@ func (n *network) close(ctx context.Context) error {
 	return removeNamespaces(ctx, n.prefix)
 }
 
-// removeNamespaces ends the processes in all namespaces whose name begins with prefix and removes those. No process of
-// another namespace is touched.
+// removeNamespaces ends the processes in all namespaces whose name begins with prefix and removes
+// those. No process of another namespace is touched.
 func removeNamespaces(ctx context.Context, prefix string) error {
 	entries, err := os.ReadDir("/run/netns")
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -187,7 +190,7 @@ func removeNamespaces(ctx context.Context, prefix string) error {
 		for deadline := time.Now().Add(10 * time.Second); ; {
 			out, err := exec.CommandContext(ctx, "ip", "netns", "pids", e.Name()).Output()
 			if err != nil {
-				break // it is no namespace any more: a name that a crash left behind
+				break // a stale name left by a crash
 			}
 			pids := strings.Fields(string(out))
 			alive := 0
@@ -205,7 +208,8 @@ func removeNamespaces(ctx context.Context, prefix string) error {
 				break
 			}
 			if time.Now().After(deadline) {
-				return fmt.Errorf("%d processes of network namespace %s do not end after SIGKILL: %s", alive, e.Name(), strings.Join(pids, " "))
+				return fmt.Errorf("%d processes of network namespace %s do not end after SIGKILL: %s",
+					alive, e.Name(), strings.Join(pids, " "))
 			}
 		}
 		if err := run(ctx, "", "ip", "netns", "delete", e.Name()); err != nil {
@@ -215,8 +219,8 @@ func removeNamespaces(ctx context.Context, prefix string) error {
 	return nil
 }
 
-// endProcess kills a process, which may have ended already, and waits for its end until the deadline. The descriptor names this very
-// process: a number that was given to another one meanwhile is not hit.
+// endProcess kills a process and waits for it until the deadline. The process may have exited
+// already. A pidfd protects against reuse of the process ID.
 func endProcess(pid int, deadline time.Time) error {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {

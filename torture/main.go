@@ -1,13 +1,16 @@
 //go:build linux
 
-// Command torture runs a cluster of real processes and hurts it: four log nodes, an object store and two clients, each in a
-// network namespace of its own, behind a switch in user space. Faults are drawn from a seed, one after another with times
-// without a fault between them. What the clients did and saw is judged in the end. docs/TORTURE.md says how.
+// Command torture injects faults into a cluster of real processes. The cluster has four log nodes,
+// an object store and two clients. Each runs in its own network namespace, connected by a
+// user-space switch.
+//
+// A seed determines the faults, which alternate with fault-free periods. At the end, the command
+// checks the clients' histories. See docs/TORTURE.md for details.
 //
 //	make torture DURATION=10m
 //
-// It needs Linux and root, and ends by itself. Exit code 0 if nothing was violated, 1 if something was or the run could not be
-// finished, 2 for a wrong command line.
+// The command needs Linux and root. It exits with 0 on success, 1 after a violation or an
+// incomplete run, and 2 for a usage error.
 package main
 
 import (
@@ -52,7 +55,7 @@ func main() {
 	}
 }
 
-// dispatch: clients and store are this same program.
+// dispatch selects this process's role. The clients and the store run the same binary.
 func dispatch(args []string) error {
 	if len(args) > 0 {
 		switch args[0] {
@@ -64,15 +67,18 @@ func dispatch(args []string) error {
 	}
 	fs := flag.NewFlagSet("torture", flag.ContinueOnError)
 	var o options
-	fs.DurationVar(&o.duration, "duration", time.Minute, "time of the schedule; starting, reading everything in the end and judging come on top")
-	fs.Uint64Var(&o.seed, "seed", 0, "of schedule and switch; 0 draws one, which is printed")
+	fs.DurationVar(&o.duration, "duration", time.Minute,
+		"length of the fault schedule, excluding startup and the final checks")
+	fs.Uint64Var(&o.seed, "seed", 0, "seed for the schedule and the switch; 0 picks one and prints it")
 	fs.StringVar(&o.binary, "btrlog", "bin/btrlog", "the btrlog binary (make build)")
-	fs.StringVar(&o.dir, "dir", ".cache/torture", "directory for the data of the run, on the disk to be used")
-	fs.StringVar(&o.name, "name", "bt", "name of the run, part of the names of its namespaces: two at a time need two names")
-	fs.BoolVar(&o.json, "json", false, "print the result as one JSON object on standard output, and the rest on standard error")
-	fs.BoolVar(&o.keep, "keep", false, "keep data, histories and messages of the processes; a run that fails keeps them always")
-	only := fs.String("only", "", "kinds of faults to draw from, with commas between them; all unless set")
-	fs.BoolVar(&o.dry, "plan", false, "print the schedule and end; needs neither root nor nodes")
+	fs.StringVar(&o.dir, "dir", ".cache/torture", "data directory, on the disk to test")
+	fs.StringVar(&o.name, "name", "bt",
+		"name of the run, used in namespace names; concurrent runs need different names")
+	fs.BoolVar(&o.json, "json", false,
+		"print the result as one JSON object on standard output, and the rest on standard error")
+	fs.BoolVar(&o.keep, "keep", false, "keep data, histories and process logs even if the run passes")
+	only := fs.String("only", "", "comma-separated kinds of faults to inject (default: all)")
+	fs.BoolVar(&o.dry, "plan", false, "print the schedule and exit; needs neither root nor nodes")
 	if err := fs.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err
@@ -107,7 +113,7 @@ func dispatch(args []string) error {
 	return torture(&o, p)
 }
 
-// slack is how long a run may take beside its schedule.
+// slack returns how long a run may take in addition to its schedule.
 func slack(duration time.Duration) time.Duration { return 3*time.Minute + duration/2 }
 
 func torture(o *options, p plan) (err error) {
@@ -119,13 +125,15 @@ func torture(o *options, p plan) (err error) {
 		return err
 	}
 	limit := o.duration + slack(o.duration)
-	ctx, cancel := context.WithTimeoutCause(context.Background(), limit, fmt.Errorf("the run took longer than %v", limit))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), limit,
+		fmt.Errorf("the run took longer than %v", limit))
 	defer cancel()
 	ctx, interrupted := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer interrupted()
 	ctx, fatal := context.WithCancelCause(ctx)
 	defer fatal(nil)
-	// The last resort, should a clean-up hang: the children die with this process, and the next run of the name removes the rest.
+	// Exit if the cleanup hangs. The children die with this process, and the next run with this
+	// name removes the leftovers.
 	time.AfterFunc(limit+time.Minute, func() {
 		fmt.Fprintln(os.Stderr, "torture: failed: clean-up hangs")
 		os.Exit(1)
@@ -185,7 +193,7 @@ func torture(o *options, p plan) (err error) {
 		}
 		events = append(events, e)
 	}
-	r := judge(p, t.windows, t.logs, events, t.stalls)
+	r := evaluate(p, t.windows, t.logs, events, t.stalls)
 	r.Frames = net.sw.Counts()
 	if runErr != nil {
 		r.violate("the run did not go through: %v", runErr)
@@ -202,7 +210,7 @@ func torture(o *options, p plan) (err error) {
 	return nil
 }
 
-// prepare says what is missing.
+// prepare checks the prerequisites of a run.
 func prepare(o *options) error {
 	if os.Geteuid() != 0 {
 		return errors.New("network namespaces, tmpfs and SIGSTOP of nodes need root; run it as root")
@@ -226,7 +234,7 @@ func prepare(o *options) error {
 	return err
 }
 
-// lockDir makes the directory of a run, and holds it for this process.
+// lockDir creates and locks the directory of a run.
 func lockDir(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -242,7 +250,7 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// clearDir removes what an earlier run left.
+// clearDir removes the files of an earlier run.
 func clearDir(dir string) error {
 	if err := unmountBelow(dir); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog/torture/fabric"
 )
 
-// kind of fault.
+// kind is a type of fault.
 type kind string
 
 const (
@@ -45,7 +45,7 @@ const (
 	fileMissing      kind = "file-missing"
 )
 
-// kinds are all faults, with what they do.
+// kinds lists and describes all faults.
 var kinds = []struct {
 	kind kind
 	does string
@@ -64,7 +64,8 @@ var kinds = []struct {
 	{storeCut, "the object store behind cut links, both ways (switch)"},
 	{wipeAdopt, "kill -9 of one node, its directory removed; it starts empty, every log adopts it"},
 	{wipeReplace, "the same, and every log takes the spare node instead"},
-	{wipePause, "one disk wiped and another node paused, and takeovers meanwhile: nobody may decide before that node is back"},
+	{wipePause,
+		"one disk wiped and another node paused, and takeovers meanwhile: nobody may decide before that node is back"},
 	{diskFull, "the file system of one node (tmpfs) is filled, and large records are appended"},
 	{clockJump, "the wall clock of one node jumps, and jumps back"},
 	{quorumPause, "SIGSTOP of two nodes of three"},
@@ -77,30 +78,30 @@ var kinds = []struct {
 	{fileMissing, "kill -9 of one node; its newest segment file is gone when it starts again"},
 }
 
-// takesDisk reports whether a node loses data by the fault.
-func (k kind) takesDisk() bool {
+// losesData reports whether the fault makes a node lose data.
+func (k kind) losesData() bool {
 	return slices.Contains([]kind{wipeAdopt, wipeReplace, wipePause, bitFlip, fileMissing}, k)
 }
 
 // fault is one window of the schedule.
 type fault struct {
 	Kind kind `json:"kind"`
-	// At is when it begins if nothing before it took longer than its time; For is how long it holds.
+	// At is the planned start time, and For is the duration.
 	At  time.Duration `json:"at_ns"`
 	For time.Duration `json:"for_ns"`
-	// Nodes that are hit. To is the node that replaces one. Client is the host that is hit.
+	// Nodes and Client are the targets of the fault. To is the replacement node.
 	Nodes  []string          `json:"nodes,omitempty"`
 	To     string            `json:"to,omitempty"`
 	Client string            `json:"client,omitempty"`
 	Rough  fabric.Conditions `json:"rough,omitzero"`
 	Jump   time.Duration     `json:"jump_ns,omitempty"`
 	Steps  []step            `json:"steps,omitempty"`
-	// Rotate: new logs are begun behind it, and the old ones end.
+	// Rotate makes the workload switch to new logs after this fault.
 	Rotate bool `json:"rotate,omitempty"`
 }
 
-// step is a part of a fault that consists of many: after so long the link from one host to another is cut or joined, or each log
-// is taken over, by the client that does not have it or, if both are set, by both at once.
+// step is one timed action of a compound fault. It either cuts or restores a link, or starts a
+// takeover of every log. The takeover comes from the other client, or from both clients at once.
 type step struct {
 	After time.Duration `json:"after_ns"`
 	From  string        `json:"from,omitempty"`
@@ -130,7 +131,8 @@ type plan struct {
 	Faults   []fault       `json:"faults"`
 }
 
-// kindsOf returns the kinds that a run can have: all, or those named, without clock jumps where clocks cannot be moved.
+// kindsOf returns the named kinds of faults, or all if none are named. It omits clock jumps if they
+// are unsupported.
 func kindsOf(only []string, moveClocks bool) ([]kind, error) {
 	var out []kind
 	known := 0
@@ -149,7 +151,8 @@ func kindsOf(only []string, moveClocks bool) ([]kind, error) {
 	return out, nil
 }
 
-// makePlan draws the schedule. Every kind comes once before any comes twice, a node kill first if there are any.
+// makePlan generates the schedule. Every kind occurs once before any repeats. If node kills are
+// enabled, one comes first.
 func makePlan(seed uint64, duration time.Duration, from []kind) plan {
 	p := plan{Seed: seed, Duration: duration}
 	r := rand.New(rand.NewPCG(seed, 1))
@@ -164,7 +167,11 @@ func makePlan(seed uint64, duration time.Duration, from []kind) plan {
 				deck[0], deck[i] = deck[i], deck[0]
 			}
 		}
-		f := fault{Kind: deck[0], At: at, For: (leastWindow + time.Duration(r.Int64N(int64(mostWindow-leastWindow)))).Round(time.Millisecond)}
+		f := fault{
+			Kind: deck[0],
+			At:   at,
+			For:  (leastWindow + time.Duration(r.Int64N(int64(mostWindow-leastWindow)))).Round(time.Millisecond),
+		}
 		deck = deck[1:]
 		i := r.IntN(3)
 		switch f.Kind {
@@ -213,11 +220,17 @@ func makePlan(seed uint64, duration time.Duration, from []kind) plan {
 
 func drawRough(r *rand.Rand) fabric.Conditions {
 	part := func(most float64) float64 { return float64(1+r.IntN(100)) / 100 * most }
-	return fabric.Conditions{Loss: part(0.08), Duplicate: part(0.1), Reorder: part(0.1), Delay: time.Duration(r.IntN(2000)) * time.Microsecond,
-		Jitter: time.Duration(r.IntN(2000)) * time.Microsecond, Late: time.Duration(1+r.IntN(20)) * time.Millisecond}
+	return fabric.Conditions{
+		Loss:      part(0.08),
+		Duplicate: part(0.1),
+		Reorder:   part(0.1),
+		Delay:     time.Duration(r.IntN(2000)) * time.Microsecond,
+		Jitter:    time.Duration(r.IntN(2000)) * time.Microsecond,
+		Late:      time.Duration(1+r.IntN(20)) * time.Millisecond,
+	}
 }
 
-// drawSteps draws what happens within a window. All of it is over before the window's last tenth.
+// drawSteps generates the steps of a fault. They all finish before the last tenth of its window.
 func drawSteps(r *rand.Rand, k kind, holds time.Duration, members []string) []step {
 	var steps []step
 	end := holds * 9 / 10
@@ -239,7 +252,7 @@ func drawSteps(r *rand.Rand, k kind, holds time.Duration, members []string) []st
 		for at := time.Duration(0); at < end; at += time.Duration(5+r.IntN(pause)) * time.Millisecond {
 			steps = append(steps, step{After: at, Take: true, Both: r.IntN(3) == 0})
 		}
-		steps = append(steps, step{After: end, Take: true}) // one of them has it in the end
+		steps = append(steps, step{After: end, Take: true}) // leaves one client as the owner
 	}
 	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.After, b.After) })
 	return steps
@@ -263,7 +276,8 @@ func (f fault) String() string {
 		s += fmt.Sprintf(" in %d steps", n)
 	}
 	if f.Kind == roughNetwork || f.Kind == storm {
-		s += fmt.Sprintf(" loss %.1f%%, duplicates %.1f%%, reordered %.1f%%, delay %v to %v, late %v", f.Rough.Loss*100, f.Rough.Duplicate*100,
+		s += fmt.Sprintf(" loss %.1f%%, duplicates %.1f%%, reordered %.1f%%, delay %v to %v, late %v",
+			f.Rough.Loss*100, f.Rough.Duplicate*100,
 			f.Rough.Reorder*100, f.Rough.Delay, f.Rough.Delay+f.Rough.Jitter, f.Rough.Late)
 	}
 	return s

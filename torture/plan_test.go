@@ -77,7 +77,8 @@ func TestPlanIsWithinTheFailureModel(t *testing.T) {
 		last := time.Duration(0)
 		for i, f := range p.Faults {
 			where := fmt.Sprintf("seed %d, fault %d, %v", seed, i+1, f)
-			if f.At < last+controlTime || f.For < leastWindow || f.For > mostWindow || f.At+f.For+settleTime > p.Duration {
+			if f.At < last+controlTime || f.For < leastWindow || f.For > mostWindow ||
+				f.At+f.For+settleTime > p.Duration {
 				t.Fatalf("%s: at %v for %v, the one before ended at %v", where, f.At, f.For, last)
 			}
 			last = f.At + f.For + settleTime
@@ -165,7 +166,8 @@ func story() (plan, []window, []*activeLog, []history.Event) {
 	l := &activeLog{Name: "l", Stopped: 6000 * ms}
 	var windows []window
 	for i, k := range []kind{control, nodeKill, control} {
-		windows = append(windows, window{Kind: k, Start: int64(i) * 2000 * ms, End: int64(i+1) * 2000 * ms, Logs: []*activeLog{l}})
+		windows = append(windows,
+			window{Kind: k, Start: int64(i) * 2000 * ms, End: int64(i+1) * 2000 * ms, Logs: []*activeLog{l}})
 	}
 	var events []history.Event
 	id := uint64(0)
@@ -175,13 +177,23 @@ func story() (plan, []window, []*activeLog, []history.Event) {
 			history.Event{T: at * ms, ID: id, Op: history.Append, Log: "l", Val: id},
 			history.Event{T: (at + 1) * ms, ID: id, Op: history.Append, Log: "l", LSN: id, Out: history.OK},
 			history.Event{T: (at + 2) * ms, ID: 1e6 + id, Op: history.Read, Log: "l", LSN: id},
-			history.Event{T: (at + 3) * ms, ID: 1e6 + id, Op: history.Read, Log: "l", LSN: id, Val: id, Out: history.OK})
+			history.Event{
+				T:   (at + 3) * ms,
+				ID:  1e6 + id,
+				Op:  history.Read,
+				Log: "l",
+				LSN: id,
+				Val: id,
+				Out: history.OK,
+			})
 	}
 	for v := uint64(1); v <= id; v++ {
 		events = append(events, history.Event{T: 7000 * ms, Op: history.Final, Log: "l", LSN: v, Val: v, Reader: "c1"})
 	}
-	events = append(events, history.Event{T: 6990 * ms, ID: 2e6, Op: history.Tail, Log: "l"}, history.Event{T: 6991 * ms, ID: 2e6, Op: history.Tail, Log: "l", LSN: id, Out: history.OK})
-	events = append(events, history.Event{T: 7000 * ms, Op: history.Final, Log: "l", LSN: id, Out: history.OK, Reader: "c1"})
+	events = append(events, history.Event{T: 6990 * ms, ID: 2e6, Op: history.Tail, Log: "l"},
+		history.Event{T: 6991 * ms, ID: 2e6, Op: history.Tail, Log: "l", LSN: id, Out: history.OK})
+	events = append(events,
+		history.Event{T: 7000 * ms, Op: history.Final, Log: "l", LSN: id, Out: history.OK, Reader: "c1"})
 	return plan{Seed: 1, Faults: []fault{{Kind: nodeKill}}}, windows, []*activeLog{l}, events
 }
 
@@ -198,7 +210,8 @@ func TestDemandsCanFail(t *testing.T) {
 			})
 		}, "a gap of"},
 		"an append fails after a node kill": {func(e []history.Event) []history.Event {
-			return append(e, history.Event{T: 3000 * ms, ID: 9e6, Op: history.Append, Log: "l", Val: 9e6}, history.Event{T: 3001 * ms, ID: 9e6, Op: history.Append, Log: "l", Out: history.Failed})
+			return append(e, history.Event{T: 3000 * ms, ID: 9e6, Op: history.Append, Log: "l", Val: 9e6},
+				history.Event{T: 3001 * ms, ID: 9e6, Op: history.Append, Log: "l", Out: history.Failed})
 		}, "1 appends failed"},
 		"unknown outcomes without a fault": {func(e []history.Event) []history.Event {
 			for i := range uint64(40) {
@@ -207,10 +220,13 @@ func TestDemandsCanFail(t *testing.T) {
 			return e
 		}, "unknown outcome; at most"},
 		"a read that is lost": {func(e []history.Event) []history.Event {
-			return append(e, history.Event{T: 5900 * ms, ID: 9e6, Op: history.Tail, Log: "l"}, history.Event{T: 5901 * ms, ID: 9e6, Op: history.Tail, Log: "l", LSN: 3, Out: history.OK})
+			return append(e, history.Event{T: 5900 * ms, ID: 9e6, Op: history.Tail, Log: "l"},
+				history.Event{T: 5901 * ms, ID: 9e6, Op: history.Tail, Log: "l", LSN: 3, Out: history.OK})
 		}, "not linearizable"},
 		"what is healed does not serve": {func(e []history.Event) []history.Event {
-			return slices.DeleteFunc(e, func(e history.Event) bool { return e.Op == history.Append && e.Out == history.OK && e.T > 3900*ms })
+			return slices.DeleteFunc(e, func(e history.Event) bool {
+				return e.Op == history.Append && e.Out == history.OK && e.T > 3900*ms
+			})
 		}, "what is healed must serve"},
 		"a history in which nothing can be planted": {func(e []history.Event) []history.Event {
 			return slices.DeleteFunc(e, func(e history.Event) bool { return e.Op == history.Tail })
@@ -221,7 +237,7 @@ func TestDemandsCanFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, windows, logs, events := story()
-			r := judge(p, windows, logs, [][]history.Event{c.change(events)}, nil)
+			r := evaluate(p, windows, logs, [][]history.Event{c.change(events)}, nil)
 			got := strings.Join(r.Violations, "\n")
 			if c.want == "" && got != "" || !strings.Contains(got, c.want) {
 				t.Errorf("violations: %q", got)
@@ -235,7 +251,9 @@ func TestDemandsCanFail(t *testing.T) {
 	}
 }
 
-// late marks the returns of appends within a time, in ms: without them nothing was acknowledged then.
+// late marks the returns of appends within a time, in ms: without them nothing was acknowledged
+// then.
 func late(e history.Event, from, to int64) bool {
-	return e.Op == history.Append && e.Out == history.OK && e.T > from*int64(time.Millisecond) && e.T < to*int64(time.Millisecond)
+	return e.Op == history.Append && e.Out == history.OK && e.T > from*int64(time.Millisecond) &&
+		e.T < to*int64(time.Millisecond)
 }

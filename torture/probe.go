@@ -15,8 +15,8 @@ import (
 	"github.com/btrlog/btrlog/torture/history"
 )
 
-// probe measures what the machine itself withholds during a run: how late a thread wakes up, and how long a forced write of
-// 4 KiB takes on the disk that the nodes use. A gap that is no longer than these says nothing about the product.
+// probe measures the machine's own stalls during a run: late thread wake-ups, and slow 4 KiB synced
+// writes on the nodes' disk. A gap of similar length cannot be blamed on BtrLog.
 type probe struct {
 	mu     sync.Mutex
 	stalls []stall
@@ -62,7 +62,7 @@ func startProbe(path string) (*probe, error) {
 	return p, nil
 }
 
-// sleep is nanosleep: Go's timers are a millisecond coarse.
+// sleep uses nanosleep, because Go's timers have only millisecond resolution.
 func sleep(d time.Duration) {
 	t := syscall.NsecToTimespec(int64(d))
 	_ = syscall.Nanosleep(&t, nil)
@@ -89,7 +89,7 @@ func (p *probe) loop(disk bool, pause time.Duration, act func(), expected time.D
 	}
 }
 
-// close ends the probe and returns what it saw.
+// close stops the probe and returns the stalls.
 func (p *probe) close() []stall {
 	close(p.stop)
 	p.ended.Wait()

@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// process is a child in a host's namespace. Its lines of standard output arrive at lines, its standard error is in a file.
+// process is a child in a host's namespace. Its lines of standard output arrive at lines, its
+// standard error is in a file.
 type process struct {
 	name  string
 	cmd   *exec.Cmd
@@ -27,13 +28,18 @@ type process struct {
 
 }
 
-// spawn starts a program on a host. It is killed when this process ends, however that is.
+// spawn starts a program on a host. The program is killed when this process exits for any reason.
 func (h *host) spawn(dir, name, path string, args ...string) (*process, error) {
 	log, err := os.OpenFile(filepath.Join(dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
 	}
-	p := &process{name: name, cmd: exec.Command(path, args...), lines: make(chan []byte, 1024), done: make(chan struct{})}
+	p := &process{
+		name:  name,
+		cmd:   exec.Command(path, args...),
+		lines: make(chan []byte, 1024),
+		done:  make(chan struct{}),
+	}
 	p.cmd.Stderr = log
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Ptrace: clockMoves}
 	out, err1 := p.cmd.StdoutPipe()
@@ -44,7 +50,7 @@ func (h *host) spawn(dir, name, path string, args ...string) (*process, error) {
 	p.stdin = in
 	h.in(func() {
 		if err = p.cmd.Start(); err == nil && clockMoves {
-			p.clock, err = takeClock(p.cmd.Process.Pid) // by the thread that started it, which traces it
+			p.clock, err = patchClock(p.cmd.Process.Pid) // by the thread that started it, which traces it
 		}
 	})
 	if err != nil {
@@ -78,12 +84,12 @@ func (p *process) resume() { p.signal(syscall.SIGCONT) }
 // kill is kill -9; it returns when the process is gone.
 func (p *process) kill() {
 	p.signal(syscall.SIGKILL)
-	for range p.lines { // somebody must take the rest
+	for range p.lines { // drain the output
 	}
 	<-p.done
 }
 
-// stop asks it to end, and kills it when it does not.
+// stop asks the process to exit, and kills it if it does not.
 func (p *process) stop() {
 	p.signal(syscall.SIGCONT)
 	p.signal(syscall.SIGTERM)

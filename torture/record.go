@@ -8,8 +8,8 @@ import (
 	"math/rand/v2"
 )
 
-// A record's bytes follow from its number, so that whoever reads it can say whether each byte is right: the number, the length,
-// and bytes drawn from the number.
+// A record consists of its number, its length and pseudo-random bytes derived from the number. Any
+// reader can therefore verify every byte.
 
 const (
 	recordHeader = 12
@@ -35,7 +35,7 @@ func fill(b []byte, number uint64) {
 	}
 }
 
-// checkRecord returns a record's number, and what is wrong with its bytes.
+// checkRecord returns a record's number and a description of any corruption.
 func checkRecord(b []byte) (number uint64, bad string) {
 	if len(b) < recordHeader {
 		return 0, fmt.Sprintf("a record of %d bytes, none is that short", len(b))
@@ -48,7 +48,8 @@ func checkRecord(b []byte) (number uint64, bad string) {
 	fill(want, number)
 	for i, c := range want {
 		if b[recordHeader+i] != c {
-			return number, fmt.Sprintf("record %x, byte %d of %d is not what was appended", number, recordHeader+i, len(b))
+			return number, fmt.Sprintf("record %x, byte %d of %d is not what was appended",
+				number, recordHeader+i, len(b))
 		}
 	}
 	return number, ""

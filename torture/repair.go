@@ -16,17 +16,17 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// repairLimit is how long nodes may take to get back what their disks have lost.
+// repairLimit is the time that nodes have to restore lost data.
 const repairLimit = 60 * time.Second
 
-// damage is what a node's disk has lost of one log, and what is neither repaired nor archived.
+// damage describes a node's lost data of one log that is neither repaired nor archived yet.
 type damage struct {
 	log  string
-	open bool // only above what is committed: the next writer that opens the log decides what was there
+	open bool // only uncommitted LSNs are affected; the next open resolves them
 	text string
 }
 
-// damageOf lists the logs that are damaged by a node's status.
+// damageOf lists the damaged logs in a node's status.
 func damageOf(s *btrnode.Status) (out []damage, err error) {
 	for i := range s.Detail {
 		if s.Detail[i].Problem != "" {
@@ -121,17 +121,17 @@ func (t *trial) repaired(ctx context.Context) error {
 	return nil
 }
 
-// damages notes whose disks are damaged.
+// damages records that these nodes have damaged disks.
 func (t *trial) damages(nodes []string) {
 	t.damaged = slices.Compact(slices.Sorted(slices.Values(append(t.damaged, nodes...))))
 }
 
-// settle opens logs that nobody writes any more, so that what is undecided is decided.
+// settle opens idle logs to resolve their undecided appends.
 func (t *trial) settle(ctx context.Context, logs []string) error {
 	slots := make(chan struct{}, 4)
 	return t.cluster.each(logs, func(log string) error {
 		slots <- struct{}{}
 		defer func() { <-slots }()
-		return t.cluster.clients[clients[0]].tell(ctx, settleLimit, command{Do: "settle", Log: log})
+		return t.cluster.clients[clients[0]].call(ctx, settleLimit, command{Do: "settle", Log: log})
 	})
 }

@@ -16,14 +16,16 @@ import (
 	"github.com/btrlog/btrlog/torture/history"
 )
 
-// What a run demands.
+// Pass criteria of a run.
 const (
-	maxUnknownShare = 0.05                  // of the appends outside of fault windows
-	minAppends      = 100                   // acknowledged ones of each log
-	minReads        = 100                   // answered ones of each log
-	killGapFloor    = 50 * time.Millisecond // of a node kill, or twice the control's longest gap if that is more
-	checkLimit      = 2 * time.Minute       // of porcupine, for one log
-	plantLimit      = 5 * time.Second       // of porcupine, for one log with a lie: to refute takes longer than to confirm
+	maxUnknownShare = 0.05 // of the appends outside of fault windows
+	minAppends      = 100  // acknowledged appends per log
+	minReads        = 100  // completed reads per log
+	// allowed gap after a node kill, or twice the longest control gap if that is larger
+	killGapFloor = 50 * time.Millisecond
+	checkLimit   = 2 * time.Minute // porcupine's time per log
+	// porcupine's time per log with a planted error; refuting is slower than confirming
+	plantLimit = 5 * time.Second
 )
 
 // row is one kind of fault in the table.
@@ -36,7 +38,7 @@ type row struct {
 	Reads   int     `json:"reads"` // answered point reads and tails
 	NoReply int     `json:"reads_without_answer"`
 	GapMs   float64 `json:"longest_gap_ms"`
-	// WakeMs and DiskMs are the machine's own longest delays in these windows: of a thread that wakes up, and of a forced write.
+	// WakeMs and DiskMs are the probe's longest wake-up delay and synced write in these windows.
 	WakeMs float64 `json:"longest_wake_up_ms"`
 	DiskMs float64 `json:"longest_forced_write_ms"`
 	P50Us  int64   `json:"append_p50_us"`
@@ -67,8 +69,8 @@ type result struct {
 	Faults         []fault       `json:"faults"`
 }
 
-// judge checks the histories and makes the figures of the windows.
-func judge(p plan, windows []window, logs []*activeLog, clients [][]history.Event, stalls []stall) *result {
+// evaluate checks the histories and computes the statistics of the windows.
+func evaluate(p plan, windows []window, logs []*activeLog, clients [][]history.Event, stalls []stall) *result {
 	r := &result{Seed: p.Seed, Duration: p.Duration, Logs: len(logs), Faults: p.Faults}
 	merged := history.Merge(clients)
 	byName := make(map[string]*history.Log)
@@ -100,7 +102,7 @@ func judge(p plan, windows []window, logs []*activeLog, clients [][]history.Even
 	return r
 }
 
-// plant makes sure that the checker rejects this run's own histories with a lie in each.
+// plant verifies that the checker rejects this run's histories once an error is planted in them.
 func (r *result) plant(logs []*history.Log) {
 	for _, l := range logs {
 		lie, ok := l.Plant()
@@ -150,7 +152,8 @@ func (r *result) count(l *history.Log) {
 		r.Scanned += max(0, len(f)-1)
 	}
 	if acked < minAppends || reads < minReads {
-		r.violate("%s: only %d acknowledged appends and %d answered reads; %d and %d are demanded", l.Name, acked, reads, minAppends, minReads)
+		r.violate("%s: only %d acknowledged appends and %d answered reads; %d and %d are demanded",
+			l.Name, acked, reads, minAppends, minReads)
 	}
 }
 
@@ -189,7 +192,8 @@ func (r *result) rows(windows []window, logs map[string]*history.Log, stalls []s
 			gap, n := longestGap(w, acks[a.Name], a.Stopped)
 			k.GapMs = max(k.GapMs, ms(gap))
 			if w.Kind == control && n == 0 {
-				r.violate("%s: no append was acknowledged in the control window before fault %d: what is healed must serve", a.Name, i/2+1)
+				r.violate("%s: no append was acknowledged in the control window before fault %d: "+
+					"what is healed must serve", a.Name, i/2+1)
 			}
 		}
 	}
@@ -203,7 +207,9 @@ func (r *result) rows(windows []window, logs map[string]*history.Log, stalls []s
 }
 
 func (k *row) add(w *window, l *history.Log) {
-	first, _ := slices.BinarySearchFunc(l.Ops, w.Start, func(o history.Operation, t int64) int { return cmp.Compare(o.Call, t) })
+	first, _ := slices.BinarySearchFunc(l.Ops, w.Start, func(o history.Operation, t int64) int {
+		return cmp.Compare(o.Call, t)
+	})
 	for _, o := range l.Ops[first:] {
 		if o.Call >= w.End {
 			return
@@ -229,9 +235,9 @@ func (k *row) add(w *window, l *history.Log) {
 	}
 }
 
-// longestGap between acknowledgements of one log that touches a window: the whole gap, wherever it begins and ends. A control window's
-// are those that begin in it, and end with it: what comes before and behind is the faults'. n is how many acknowledgements fell into
-// the window. stopped ends the last gap.
+// longestGap returns the longest gap between acks that overlaps w, and the number of acks in w. For
+// a fault window the whole gap counts. For a control window only the part inside it counts, because
+// the rest belongs to the adjacent faults. The last gap ends at stopped.
 func longestGap(w *window, acks []int64, stopped int64) (gap time.Duration, n int) {
 	from := w.Start
 	if w.Kind == control {
@@ -248,7 +254,7 @@ func longestGap(w *window, acks []int64, stopped int64) (gap time.Duration, n in
 			break
 		}
 		if i == 0 || from == 0 {
-			from = t // nothing was written before the first; nothing counts before a control's
+			from = t // ignore the time before the first ack, or before a control window
 		}
 		gap = max(gap, time.Duration(t-from))
 		from = t
@@ -281,7 +287,9 @@ func (r *result) outside(windows []window, logs []*history.Log) {
 	total, unknown := 0, 0
 	for _, l := range logs {
 		for _, o := range l.Ops {
-			if o.Op != history.Append || slices.ContainsFunc(windows, func(w window) bool { return w.Kind != control && o.Call >= w.Start && o.Call < w.End }) {
+			if o.Op != history.Append || slices.ContainsFunc(windows, func(w window) bool {
+				return w.Kind != control && o.Call >= w.Start && o.Call < w.End
+			}) {
 				continue
 			}
 			total++
@@ -297,7 +305,8 @@ func (r *result) outside(windows []window, logs []*history.Log) {
 
 func (r *result) demands() {
 	if r.UnknownOutside > maxUnknownShare {
-		r.violate("%.1f %% of the appends outside of fault windows have an unknown outcome; at most %.0f %% may", 100*r.UnknownOutside, 100*maxUnknownShare)
+		r.violate("%.1f %% of the appends outside of fault windows have an unknown outcome; at most %.0f %% may",
+			100*r.UnknownOutside, 100*maxUnknownShare)
 	}
 	var base, kill *row
 	for _, k := range r.Rows {
@@ -309,27 +318,34 @@ func (r *result) demands() {
 		}
 	}
 	if base == nil || kill == nil {
-		return // too short a run: its plan says so
+		return // the run was too short to include this fault
 	}
 	if kill.Failed+kill.Unknown > 0 {
-		r.violate("node-kill: %d appends failed and %d have an unknown outcome, with two of three nodes left", kill.Failed, kill.Unknown)
+		r.violate("node-kill: %d appends failed and %d have an unknown outcome, with two of three nodes left",
+			kill.Failed, kill.Unknown)
 	}
 	if limit := max(float64(killGapFloor.Milliseconds()), 2*base.GapMs); kill.GapMs > limit {
-		r.violate("node-kill: a gap of %.1f ms between acknowledgements; at most %.1f ms are allowed, the control's longest is %.1f ms", kill.GapMs, limit, base.GapMs)
+		r.violate("node-kill: a gap of %.1f ms between acknowledgements; at most %.1f ms are allowed, "+
+			"the control's longest is %.1f ms", kill.GapMs, limit, base.GapMs)
 	}
 }
 
 func (r *result) print(w io.Writer) {
-	fmt.Fprintf(w, "\n%-19s %7s %8s %7s %6s %8s %8s %11s %9s %9s   %s\n", "kind", "windows", "appends", "unknown", "failed", "reads", "no reply",
+	fmt.Fprintf(w, "\n%-19s %7s %8s %7s %6s %8s %8s %11s %9s %9s   %s\n",
+		"kind", "windows", "appends", "unknown", "failed", "reads", "no reply",
 		"longest gap", "p50", "p99", "machine: wake-up, forced write")
 	for _, k := range r.Rows {
-		fmt.Fprintf(w, "%-19s %7d %8d %7d %6d %8d %8d %8.1f ms %6.2f ms %6.2f ms   %.1f ms, %.1f ms\n", k.Kind, k.Windows, k.Appends, k.Unknown, k.Failed, k.Reads,
+		fmt.Fprintf(w, "%-19s %7d %8d %7d %6d %8d %8d %8.1f ms %6.2f ms %6.2f ms   %.1f ms, %.1f ms\n",
+			k.Kind, k.Windows, k.Appends, k.Unknown, k.Failed, k.Reads,
 			k.NoReply, k.GapMs, float64(k.P50Us)/1000, float64(k.P99Us)/1000, k.WakeMs, k.DiskMs)
 	}
-	fmt.Fprintf(w, "\n%d logs, %d operations, %d of them checked by porcupine, %d histories with a planted lie rejected\n", r.Logs, r.Operations, r.Checked, r.Planted)
+	fmt.Fprintf(w, "\n%d logs, %d operations, %d of them checked by porcupine, %d histories with a planted lie "+
+		"rejected\n", r.Logs, r.Operations, r.Checked, r.Planted)
 	fmt.Fprintf(w, "%d appends: %d acknowledged, %d unknown, %d failed\n", r.Appends, r.Acked, r.Unknown, r.Failed)
-	fmt.Fprintf(w, "%d records followed, %d read in the end; unknown outside of fault windows: %.2f %%\n", r.Followed, r.Scanned, 100*r.UnknownOutside)
-	fmt.Fprintf(w, "frames: %d, lost %d, cut %d, duplicated %d, reordered %d, overflow %d\n", r.Frames.Sent, r.Frames.Lost, r.Frames.Cut, r.Frames.Duplicated,
+	fmt.Fprintf(w, "%d records followed, %d read in the end; unknown outside of fault windows: %.2f %%\n",
+		r.Followed, r.Scanned, 100*r.UnknownOutside)
+	fmt.Fprintf(w, "frames: %d, lost %d, cut %d, duplicated %d, reordered %d, overflow %d\n",
+		r.Frames.Sent, r.Frames.Lost, r.Frames.Cut, r.Frames.Duplicated,
 		r.Frames.Reordered, r.Frames.Overflow)
 	for _, v := range r.Violations {
 		fmt.Fprintln(w, "VIOLATION:", v)

@@ -13,12 +13,12 @@ import (
 	"github.com/btrlog/btrlog/torture/history"
 )
 
-// window is a part of the run in which one thing was so: no fault, or one.
+// window is a period with one fault, or a control period with none.
 type window struct {
 	Kind  kind
 	Start int64 // ns of the histories' clock
-	End   int64 // the settling included
-	Fault int   // number in the plan, from 1; 0 of controls
+	End   int64 // includes the settling time
+	Fault int   // number in the plan, from 1; 0 for a control window
 	Logs  []*activeLog
 }
 
@@ -63,7 +63,7 @@ func (t *trial) wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// run goes through the plan, ends the workload, and has every log read whole by both clients.
+// run executes the plan, stops the workload, and has both clients read every log in full.
 func (t *trial) run(ctx context.Context) error {
 	t.began = history.Now()
 	t.members = slices.Clone(allNodes[:3])
@@ -75,11 +75,11 @@ func (t *trial) run(ctx context.Context) error {
 	if err := t.rotate(ctx); err != nil {
 		return err
 	}
-	if err := t.wait(ctx, time.Second); err != nil { // the first window is no start
+	if err := t.wait(ctx, time.Second); err != nil { // keep startup out of the first window
 		return err
 	}
 	for i, f := range t.plan.Faults {
-		if f.Kind.takesDisk() {
+		if f.Kind.losesData() {
 			if err := t.repaired(ctx); err != nil {
 				return fmt.Errorf("before fault %d, %s: %w", i+1, f.Kind, err)
 			}
@@ -91,7 +91,7 @@ func (t *trial) run(ctx context.Context) error {
 		err := t.window(f.Kind, i+1, func() error {
 			over := time.Now().Add(f.For)
 			began := time.Now()
-			heal, err := t.hit(ctx, f)
+			heal, err := t.inject(ctx, f)
 			if err != nil {
 				return err
 			}
@@ -103,8 +103,10 @@ func (t *trial) run(ctx context.Context) error {
 			if err := heal(); err != nil {
 				return err
 			}
-			// Of all-kill and of wiped disks the first is the time until everything runs again, of the others the second.
-			t.say("fault %d: took %v to bring about, %v to take back", i+1, hit.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+			// For all-kill and wiped disks, the first duration is the recovery time. For other
+			// faults, the second is.
+			t.say("fault %d: took %v to inject, %v to heal",
+				i+1, hit.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
 			return t.wait(ctx, settleTime)
 		})
 		if err != nil {
@@ -134,17 +136,17 @@ func (t *trial) window(k kind, number int, body func() error) error {
 	return err
 }
 
-// rotate begins two logs, one written by each client and both read by both, and ends those before.
+// rotate replaces the active logs with two new ones. Each client writes one and reads both.
 func (t *trial) rotate(ctx context.Context) error {
 	old := t.active
 	t.active = nil
 	for i, client := range clients {
 		l := &activeLog{Name: fmt.Sprintf("log-%03d", len(t.logs)+1), owner: client}
 		create := command{Do: "create", Log: l.Name, Nodes: slices.Clone(t.members)}
-		if err := t.cluster.clients[clients[i]].tell(ctx, createLimit, create); err != nil {
+		if err := t.cluster.clients[clients[i]].call(ctx, createLimit, create); err != nil {
 			return err
 		}
-		if err := t.cluster.clients[client].tell(ctx, createLimit, command{Do: "write", Log: l.Name}); err != nil {
+		if err := t.cluster.clients[client].call(ctx, createLimit, command{Do: "write", Log: l.Name}); err != nil {
 			return err
 		}
 		t.logs = append(t.logs, l)
@@ -158,7 +160,7 @@ func (t *trial) rotate(ctx context.Context) error {
 
 func (t *trial) readAll(ctx context.Context, client string) error {
 	for _, l := range t.active {
-		if err := t.cluster.clients[client].tell(ctx, createLimit, command{Do: "read", Log: l.Name}); err != nil {
+		if err := t.cluster.clients[client].call(ctx, createLimit, command{Do: "read", Log: l.Name}); err != nil {
 			return err
 		}
 	}
@@ -171,7 +173,7 @@ func (t *trial) end(ctx context.Context, logs []*activeLog) error {
 	}
 	return t.cluster.each(clients, func(client string) error {
 		for _, l := range logs {
-			if err := t.cluster.clients[client].tell(ctx, endLimit, command{Do: "end", Log: l.Name}); err != nil {
+			if err := t.cluster.clients[client].call(ctx, endLimit, command{Do: "end", Log: l.Name}); err != nil {
 				return err
 			}
 		}
@@ -192,11 +194,11 @@ func (t *trial) finish(ctx context.Context) error {
 	err := t.cluster.each(names, func(log string) error {
 		slots <- struct{}{}
 		defer func() { <-slots }()
-		if err := t.cluster.clients[clients[0]].tell(ctx, settleLimit, command{Do: "settle", Log: log}); err != nil {
+		if err := t.cluster.clients[clients[0]].call(ctx, settleLimit, command{Do: "settle", Log: log}); err != nil {
 			return err
 		}
 		for _, client := range clients {
-			if err := t.cluster.clients[client].tell(ctx, verifyLimit, command{Do: "verify", Log: log}); err != nil {
+			if err := t.cluster.clients[client].call(ctx, verifyLimit, command{Do: "verify", Log: log}); err != nil {
 				return err
 			}
 		}
@@ -206,6 +208,6 @@ func (t *trial) finish(ctx context.Context) error {
 		return err
 	}
 	return t.cluster.each(clients, func(client string) error {
-		return t.cluster.clients[client].tell(ctx, 10*time.Second, command{Do: "check"})
+		return t.cluster.clients[client].call(ctx, 10*time.Second, command{Do: "check"})
 	})
 }

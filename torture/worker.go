@@ -20,7 +20,7 @@ import (
 	"github.com/btrlog/btrlog/torture/history"
 )
 
-// command is a line that a worker reads, answer the one that it prints when it is done.
+// command is one line of a worker's input. The worker prints a reply when it is done.
 type command struct {
 	ID   uint64   `json:"id"`
 	Do   string   `json:"do"`
@@ -39,8 +39,8 @@ type answer struct {
 	Err string `json:"err,omitempty"`
 }
 
-// worker is the process of a client host: it writes and reads logs with the public package as it is told, and notes what
-// it does and sees in a history file.
+// worker is the process on a client host. It executes commands through the public API and records
+// its operations in a history file.
 type worker struct {
 	name   string
 	number uint64 // of this process, among all workers of the run
@@ -61,7 +61,7 @@ func runWorker(args []string) error {
 	var cfg btrlog.Config
 	fs.StringVar(&w.name, "name", "", "name of the client host")
 	fs.Uint64Var(&w.number, "number", 0, "number of this process among all workers")
-	path := fs.String("history", "", "history file to make")
+	path := fs.String("history", "", "history file to create")
 	nodes := fs.String("nodes", "", "addresses of nodes")
 	fs.StringVar(&cfg.StoreURL, "store", "", "URL of the store, instead of nodes")
 	if err := fs.Parse(args); err != nil {
@@ -119,7 +119,7 @@ func (w *worker) reply(id uint64, err error) {
 	line, _ := json.Marshal(a) // a number and a text
 	w.out.Lock()
 	defer w.out.Unlock()
-	_, _ = os.Stdout.Write(append(line, '\n')) // the parent is gone, and so will this process be
+	_, _ = os.Stdout.Write(append(line, '\n')) // fails only if the parent is gone, which kills this process too
 }
 
 func (w *worker) do(c command) error {
@@ -127,10 +127,11 @@ func (w *worker) do(c command) error {
 	defer cancel()
 	switch c.Do {
 	case "create":
-		return insist(ctx, func() error {
-			_, err := w.client.Create(ctx, c.Log, btrlog.LogOptions{Nodes: c.Nodes, SegmentBytes: 1 << 20, FlushAge: 10 * time.Second})
+		return retry(ctx, func() error {
+			_, err := w.client.Create(ctx, c.Log,
+				btrlog.LogOptions{Nodes: c.Nodes, SegmentBytes: 1 << 20, FlushAge: 10 * time.Second})
 			if errors.Is(err, btrlog.ErrExists) {
-				return nil // by an earlier try
+				return nil // an earlier attempt created it
 			}
 			return err
 		})
@@ -158,12 +159,13 @@ func (w *worker) do(c command) error {
 	return nil
 }
 
-// insist repeats what may be repeated until ctx ends.
-func insist(ctx context.Context, f func() error) error {
+// retry retries f after retryable errors until ctx ends.
+func retry(ctx context.Context, f func() error) error {
 	for {
 		err := f()
 		var e *btrlog.Error
-		if err == nil || ctx.Err() != nil || !errors.As(err, &e) || errors.Is(err, btrlog.ErrInvalid) || errors.Is(err, btrlog.ErrNotFound) {
+		if err == nil || ctx.Err() != nil || !errors.As(err, &e) || errors.Is(err, btrlog.ErrInvalid) ||
+			errors.Is(err, btrlog.ErrNotFound) {
 			return err
 		}
 		fmt.Fprintln(os.Stderr, "again:", err)
@@ -193,8 +195,8 @@ func (w *worker) end(ctx context.Context, log string) error {
 	return nil
 }
 
-// replace exchanges a node of logs, or adopts its new disk if both names are the same: by the writer that is open here, or
-// by a writer for this purpose.
+// replace replaces a node in the given logs, or adopts its new disk if from equals to. It uses this
+// host's open writer if there is one, and a temporary writer otherwise.
 func (w *worker) replace(ctx context.Context, logs []string, from, to string) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(logs))
@@ -203,7 +205,7 @@ func (w *worker) replace(ctx context.Context, logs []string, from, to string) er
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			errs[i] = insist(ctx, func() error { return w.replaceOne(ctx, log, from, to) })
+			errs[i] = retry(ctx, func() error { return w.replaceOne(ctx, log, from, to) })
 		})
 	}
 	wg.Wait()
@@ -223,7 +225,8 @@ func (w *worker) replaceOne(ctx context.Context, log, from, to string) error {
 		return nil
 	}
 	swap := map[string]string{from: to}
-	// Where the workload's writer is about to open the log, it is waited for: another open would take the log from it, for good.
+	// If the workload is about to open the log, wait for its writer. A second open would fence that
+	// writer permanently.
 	open := w.writing(log).wait(ctx)
 	try, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -237,23 +240,29 @@ func (w *worker) replaceOne(ctx context.Context, log, from, to string) error {
 	return writer.Close(try)
 }
 
-// settle opens the log once more, so that what is undecided is decided.
+// settle opens the log again to resolve its undecided appends.
 func (w *worker) settle(ctx context.Context, log string) error {
-	return insist(ctx, func() error {
+	return retry(ctx, func() error {
 		id := w.rec.Call(history.Event{Op: history.Open, Log: log})
 		writer, err := w.client.OpenWriter(ctx, log, btrlog.WriterOptions{})
 		if err != nil {
 			w.rec.Return(history.Event{ID: id, Op: history.Open, Log: log, Out: history.Failed, Err: err.Error()})
 			return err
 		}
-		w.rec.Return(history.Event{ID: id, Op: history.Open, Log: log, Out: history.OK, LSN: uint64(writer.Info().Recovered)})
+		w.rec.Return(history.Event{
+			ID:  id,
+			Op:  history.Open,
+			Log: log,
+			Out: history.OK,
+			LSN: uint64(writer.Info().Recovered),
+		})
 		return writer.Close(ctx)
 	})
 }
 
-// verify reads the log whole, with a new reader. Events of a scan that failed are followed by a whole one under another name.
+// verify scans the whole log with a new reader. A failed scan is repeated under another name.
 func (w *worker) verify(ctx context.Context, log string) error {
-	return insist(ctx, func() error {
+	return retry(ctx, func() error {
 		name := fmt.Sprintf("%s.%d", w.name, w.number)
 		r, err := w.client.OpenReader(ctx, log)
 		if err != nil {
@@ -267,13 +276,28 @@ func (w *worker) verify(ctx context.Context, log string) error {
 		if tail > 0 {
 			for rec, err := range r.Scan(ctx, 1, tail) {
 				if err != nil {
-					if !errors.Is(err, btrlog.ErrUnavailable) && !errors.Is(err, btrlog.ErrOverloaded) || ctx.Err() != nil {
-						w.rec.Return(history.Event{Op: history.Final, Log: log, LSN: uint64(tail), Out: history.Failed, Err: err.Error(), Reader: name})
+					if !errors.Is(err, btrlog.ErrUnavailable) && !errors.Is(err, btrlog.ErrOverloaded) ||
+						ctx.Err() != nil {
+						w.rec.Return(history.Event{
+							Op:     history.Final,
+							Log:    log,
+							LSN:    uint64(tail),
+							Out:    history.Failed,
+							Err:    err.Error(),
+							Reader: name,
+						})
 					}
 					return err
 				}
 				number, bad := checkRecord(rec.Data)
-				events = append(events, history.Event{Op: history.Final, Log: log, LSN: uint64(rec.LSN), Val: number, Bad: bad, Reader: name})
+				events = append(events, history.Event{
+					Op:     history.Final,
+					Log:    log,
+					LSN:    uint64(rec.LSN),
+					Val:    number,
+					Bad:    bad,
+					Reader: name,
+				})
 			}
 		}
 		for _, e := range events {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	appendSlots = 3                     // appends of one writer that are on their way at once
-	appendPause = 8 * time.Millisecond  // of each slot, between two
+	appendSlots = 3                     // concurrent appends per writer
+	appendPause = 8 * time.Millisecond  // between two appends of a slot
 	readPause   = 15 * time.Millisecond // between two point reads of one reader
 	tailPause   = 50 * time.Millisecond
 	appendLimit = 5 * time.Second // then the outcome is unknown
@@ -26,12 +26,12 @@ const (
 	bulkBytes   = 64 << 10
 )
 
-// writing is the writer's side of one log on this host. It opens the log, and again when it loses it for want of nodes, until
-// another host has fenced it, or it is told to end.
+// writing is the write workload of one log on this host. It reopens the log whenever the writer
+// fails for lack of nodes. It stops on command or when another host fences it.
 type writing struct {
 	w      *worker
 	log    string
-	ctx    context.Context // of opens and pauses, not of what is on its way
+	ctx    context.Context // cancels opens and pauses, but not appends in flight
 	cancel context.CancelFunc
 	done   chan struct{}
 
@@ -79,7 +79,8 @@ func (wr *writing) open() *btrlog.Writer {
 	return wr.writer
 }
 
-// wait returns the open writer, or nil when this host does not write the log any more, or there never was one.
+// wait returns the open writer, or nil when this host does not write the log any more, or there
+// never was one.
 func (wr *writing) wait(ctx context.Context) *btrlog.Writer {
 	if wr == nil {
 		return nil
@@ -139,7 +140,8 @@ func (wr *writing) run() {
 		}
 		err := writer.Err()
 		fmt.Fprintf(os.Stderr, "writer of %s ended: %v\n", wr.log, err)
-		if yielded || errors.Is(err, btrlog.ErrFenced) || errors.Is(err, btrlog.ErrClosed) || errors.Is(err, btrlog.ErrNotFound) {
+		if yielded || errors.Is(err, btrlog.ErrFenced) || errors.Is(err, btrlog.ErrClosed) ||
+			errors.Is(err, btrlog.ErrNotFound) {
 			return
 		}
 	}
@@ -155,7 +157,13 @@ func (wr *writing) take() *btrlog.Writer {
 		wr.w.rec.Return(history.Event{ID: id, Op: history.Open, Log: wr.log, Out: history.Failed, Err: err.Error()})
 		return nil
 	}
-	wr.w.rec.Return(history.Event{ID: id, Op: history.Open, Log: wr.log, Out: history.OK, LSN: uint64(writer.Info().Recovered)})
+	wr.w.rec.Return(history.Event{
+		ID:  id,
+		Op:  history.Open,
+		Log: wr.log,
+		Out: history.OK,
+		LSN: uint64(writer.Info().Recovered),
+	})
 	wr.mu.Lock()
 	defer wr.mu.Unlock()
 	wr.writer = writer
@@ -207,7 +215,8 @@ func (wr *writing) slot(writer *btrlog.Writer) {
 	}
 }
 
-// reading is the reader's side of one log on this host: point reads, tails, and a follower from the first record on.
+// reading is the reader's side of one log on this host: point reads, tails, and a follower from the
+// first record on.
 type reading struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -264,7 +273,7 @@ func (w *worker) pointReads(ctx context.Context, log string, r *btrlog.Reader) {
 			e.Out = history.Absent
 		case errors.Is(err, btrlog.ErrUnavailable), errors.Is(err, btrlog.ErrOverloaded):
 			e.Out, e.Err = history.Failed, err.Error()
-		default: // data loss, trimmed, no such log: none of it may be
+		default: // data loss, a trim or a missing log; all are violations
 			e.Out, e.Err, e.Bad = history.Failed, err.Error(), err.Error()
 		}
 		w.rec.Return(e)
@@ -297,14 +306,29 @@ func (w *worker) follow(ctx context.Context, log string, r *btrlog.Reader) {
 				if ctx.Err() == nil {
 					fmt.Fprintln(os.Stderr, "follow:", err)
 					if !errors.Is(err, btrlog.ErrUnavailable) {
-						w.rec.Return(history.Event{Op: history.Follow, Log: log, LSN: uint64(next), Out: history.Failed, Bad: err.Error(), Reader: "follower"})
+						w.rec.Return(history.Event{
+							Op:     history.Follow,
+							Log:    log,
+							LSN:    uint64(next),
+							Out:    history.Failed,
+							Bad:    err.Error(),
+							Reader: "follower",
+						})
 						return
 					}
 				}
 				break
 			}
 			number, bad := checkRecord(rec.Data)
-			w.rec.Return(history.Event{Op: history.Follow, Log: log, LSN: uint64(rec.LSN), Val: number, Bad: bad, Out: history.OK, Reader: "follower"})
+			w.rec.Return(history.Event{
+				Op:     history.Follow,
+				Log:    log,
+				LSN:    uint64(rec.LSN),
+				Val:    number,
+				Bad:    bad,
+				Out:    history.OK,
+				Reader: "follower",
+			})
 			next = rec.LSN + 1
 		}
 	}

@@ -1,5 +1,6 @@
-// Package cluster runs log nodes as processes for the benchmarks: the built program as it is, or, where a delay is injected into the
-// device, a node of this module with the same settings, whose file system is late (Jitter).
+// Package cluster runs log nodes as processes for the benchmarks. It normally runs the btrlog
+// binary. To inject disk latency, it runs an equivalent node whose file system delays writes (see
+// Jitter).
 package cluster
 
 import (
@@ -25,22 +26,22 @@ import (
 	_ "github.com/btrlog/btrlog/objstore/localdir" // file://
 )
 
-// Config of a cluster.
+// Config describes a cluster.
 type Config struct {
-	// Binary is the built program. It is not used for nodes with Jitter.
+	// Binary is the path of the btrlog binary. Nodes with Jitter do not use it.
 	Binary string
-	// Dir is where the cluster makes its directory, on the device that is measured.
+	// Dir is the parent of the cluster's directory, on the device to measure.
 	Dir   string
 	Nodes int
-	// Jitter is of all nodes; node i draws with seed Seed + i.
+	// Jitter applies to all nodes. Node i uses the seed Seed + i.
 	Jitter Jitter
 	// RTT, if not empty, is the injected round-trip time between the client and each node.
 	RTT []time.Duration
-	// Flags are further ones of the built program.
+	// Flags are extra arguments for the btrlog binary.
 	Flags []string
 }
 
-// Cluster is running nodes.
+// Cluster is a set of running nodes.
 type Cluster struct {
 	cfg    Config
 	dir    string
@@ -52,7 +53,7 @@ type member struct {
 	id      string
 	args    []string
 	process *load.Process // nil: killed
-	spent   time.Duration // processor time of processes that are gone
+	spent   time.Duration // CPU time of processes that are gone
 }
 
 // Start starts the nodes.
@@ -71,7 +72,9 @@ func Start(cfg Config) (*Cluster, error) {
 		listen := net.JoinHostPort("127.0.0.1", port)
 		j := cfg.Jitter
 		j.Seed += uint64(i)
-		m.args = []string{"node", "--id", m.id, "--dir", filepath.Join(dir, m.id), "--store", c.store(), "--json", "--listen", listen}
+		m.args = []string{
+			"node", "--id", m.id, "--dir", filepath.Join(dir, m.id), "--store", c.store(), "--json", "--listen", listen,
+		}
 		if cfg.Jitter.Mean > 0 {
 			text, err := json.Marshal(j)
 			if err != nil {
@@ -99,17 +102,21 @@ func Start(cfg Config) (*Cluster, error) {
 
 func (c *Cluster) store() string { return "file://" + filepath.Join(c.dir, "store") }
 
-// Client starts a client whose logs' names begin with prefix.
+// Client starts a client process. The names of its logs begin with prefix.
 func (c *Cluster) Client(cpus, prefix string, quorum int, durability string) (*load.Client, error) {
 	return c.BatchClient(cpus, prefix, quorum, durability, 0, 1)
 }
 
-// BatchClient is Client for logs with this append window (0: the default), each of whose appends is a batch of so many records.
-func (c *Cluster) BatchClient(cpus, prefix string, quorum int, durability string, window, batch int) (*load.Client, error) {
-	return load.StartClient(Kind, cpus, c.store(), prefix, strconv.Itoa(c.cfg.Nodes), strconv.Itoa(quorum), durability, strconv.Itoa(window), strconv.Itoa(batch))
+// BatchClient is like Client, but also sets the append window and the records per batch. A window
+// of 0 selects the default.
+func (c *Cluster) BatchClient(
+	cpus, prefix string, quorum int, durability string, window, batch int,
+) (*load.Client, error) {
+	return load.StartClient(Kind, cpus, c.store(), prefix, strconv.Itoa(c.cfg.Nodes), strconv.Itoa(quorum), durability,
+		strconv.Itoa(window), strconv.Itoa(batch))
 }
 
-// StartNode starts a node that does not run.
+// StartNode starts node i, which must not be running.
 func (c *Cluster) StartNode(i int) error {
 	m, program := c.nodes[i], c.cfg.Binary
 	if m.args[0] == NodeRole {
@@ -130,26 +137,26 @@ func (c *Cluster) StartNode(i int) error {
 	return nil
 }
 
-// KillNode ends a node by SIGKILL.
+// KillNode sends SIGKILL to node i.
 func (c *Cluster) KillNode(i int) {
 	m := c.nodes[i]
-	m.spent += m.process.Processor()
+	m.spent += m.process.CPUTime()
 	m.process.Kill()
 	m.process = nil
 }
 
-// Processor is how long all nodes have run on a processor.
-func (c *Cluster) Processor() (sum time.Duration) {
+// CPUTime returns the total CPU time of all nodes.
+func (c *Cluster) CPUTime() (sum time.Duration) {
 	for _, m := range c.nodes {
 		sum += m.spent
 		if m.process != nil {
-			sum += m.process.Processor()
+			sum += m.process.CPUTime()
 		}
 	}
 	return sum
 }
 
-// Pids are the process ids of the nodes that run.
+// Pids returns the process IDs of the running nodes.
 func (c *Cluster) Pids() (pids []int) {
 	for _, m := range c.nodes {
 		if m.process != nil {
@@ -172,10 +179,10 @@ func (c *Cluster) Stop() error {
 	return os.RemoveAll(c.dir)
 }
 
-// NodeRole is the first argument of a process that is a node with jitter.
+// NodeRole is the command-line argument that makes a process run as a node with jitter.
 const NodeRole = "jitter-node"
 
-// ServeNode is the process of a node with jitter, if args say so.
+// ServeNode runs a node with jitter if args begins with NodeRole.
 func ServeNode(args []string) (mine bool, err error) {
 	if len(args) < 6 || args[0] != NodeRole {
 		return false, nil
@@ -190,8 +197,14 @@ func ServeNode(args []string) (mine bool, err error) {
 	if err != nil {
 		return true, err
 	}
-	cfg := node.Config{ID: protocol.NodeID(args[1]), Dir: args[2], Store: store, Listen: args[4], FS: newJitterFS(vfs.OS, j),
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))}
+	cfg := node.Config{
+		ID:     protocol.NodeID(args[1]),
+		Dir:    args[2],
+		Store:  store,
+		Listen: args[4],
+		FS:     newJitterFS(vfs.OS, j),
+		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
+	}
 	if len(args) == 8 {
 		cfg.Advertise = args[7]
 	}
@@ -200,7 +213,7 @@ func ServeNode(args []string) (mine bool, err error) {
 		return true, errors.Join(err, store.Close())
 	}
 	fmt.Println(n.Address())
-	go func() { // who started us is gone
+	go func() { // stop when the parent exits
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		stop()
 	}()

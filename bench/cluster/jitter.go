@@ -10,8 +10,9 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Jitter is a delay that a device adds to every synced write: exponential with the given mean, and with some chance a stall that is uniform
-// between two bounds. Each node draws its own from its own seed. The zero value adds nothing.
+// Jitter describes a random delay for every synced write. The delay is exponentially distributed,
+// with occasional stalls of uniformly distributed length. Each node has its own seed. The zero
+// value adds no delay.
 type Jitter struct {
 	Mean                 time.Duration
 	StallChance          float64
@@ -24,10 +25,11 @@ func (j Jitter) String() string {
 	if j == (Jitter{Seed: j.Seed}) {
 		return "none"
 	}
-	return fmt.Sprintf("exponential with a mean of %v, and a stall of %v to %v, uniform, with a chance of %g %%", j.Mean, j.StallLeast, j.StallMax, j.StallChance*100)
+	return fmt.Sprintf("exponential with a mean of %v, and a stall of %v to %v, uniform, with a chance of %g %%",
+		j.Mean, j.StallLeast, j.StallMax, j.StallChance*100)
 }
 
-// jitterFS is a file system on a device that is late.
+// jitterFS is a file system that delays synced writes.
 type jitterFS struct {
 	vfs.FS
 	j Jitter
@@ -46,7 +48,7 @@ func (f *jitterFS) draw() time.Duration {
 	return f.j.Draw(f.rng)
 }
 
-// Draw is one delay.
+// Draw returns one random delay.
 func (j Jitter) Draw(rng *rand.Rand) time.Duration {
 	d := time.Duration(rng.ExpFloat64() * float64(j.Mean))
 	if rng.Float64() < j.StallChance {
@@ -57,7 +59,7 @@ func (j Jitter) Draw(rng *rand.Rand) time.Duration {
 
 const prSetTimerslack = 29
 
-// wait is the delay. The shard's thread waits in the kernel, as it does for a device.
+// wait blocks the shard's thread in the kernel, as a slow device would.
 func (f *jitterFS) wait() {
 	d := f.draw()
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0) // without it some 50 µs late
@@ -88,7 +90,7 @@ type jitterFile struct {
 	dsync bool
 }
 
-// Fd is none, so that every write comes through here.
+// Fd returns an invalid descriptor, so that no write can bypass the delay.
 func (f *jitterFile) Fd() uintptr { return ^uintptr(0) }
 
 func (f *jitterFile) WriteAt(p []byte, off int64) (int, error) {

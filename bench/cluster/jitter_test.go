@@ -8,7 +8,13 @@ import (
 )
 
 func TestJitterIsOfItsSeed(t *testing.T) {
-	j := Jitter{Mean: 200 * time.Microsecond, StallChance: 0.01, StallLeast: time.Millisecond, StallMax: 5 * time.Millisecond, Seed: 1}
+	j := Jitter{
+		Mean:        200 * time.Microsecond,
+		StallChance: 0.01,
+		StallLeast:  time.Millisecond,
+		StallMax:    5 * time.Millisecond,
+		Seed:        1,
+	}
 	a, b := newJitterFS(vfs.OS, j), newJitterFS(vfs.OS, j)
 	j.Seed = 2
 	other := newJitterFS(vfs.OS, j)
@@ -27,7 +33,8 @@ func TestJitterIsOfItsSeed(t *testing.T) {
 			stalls++
 		}
 	}
-	if mean := sum / time.Duration(n); mean < 220*time.Microsecond || mean > 240*time.Microsecond { // 200 and a hundredth of 3,000
+	// 200 and a hundredth of 3,000
+	if mean := sum / time.Duration(n); mean < 220*time.Microsecond || mean > 240*time.Microsecond {
 		t.Errorf("mean %v", mean)
 	}
 	if stalls < n*45/10000 || stalls > n*65/10000 { // somewhat more than half of them

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// relay is a network path to a node: it delays each datagram by a constant time in each direction, and lets connections through at once. It
-// has an address of its own with the port of the node behind it, because a node tells its clients a port and no address. It gives
-// each client socket one of its own towards the node, as a NAT does.
+// relay adds a constant delay to a node's datagrams in each direction. TCP is not delayed. The
+// relay uses its own IP address but the node's port, because a node advertises only a port. Like a
+// NAT, it opens one upstream socket per client socket.
 type relay struct {
 	delay time.Duration
 	front *net.UDPConn
@@ -51,7 +51,7 @@ func newRelay(listen, node string, delay time.Duration) (*relay, error) {
 	return r, nil
 }
 
-// back is the socket towards the node of one client.
+// back returns the upstream socket for a client.
 func (r *relay) back(client netip.AddrPort) *net.UDPConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,7 +69,7 @@ func (r *relay) back(client netip.AddrPort) *net.UDPConn {
 	return b
 }
 
-// receive puts what a socket receives on a line.
+// receive queues a socket's incoming datagrams on a delay line.
 func (r *relay) receive(from *net.UDPConn, l *line, to func(netip.AddrPort) func([]byte)) {
 	defer l.close()
 	buf := make([]byte, 1<<16)
@@ -78,7 +78,7 @@ func (r *relay) receive(from *net.UDPConn, l *line, to func(netip.AddrPort) func
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // the node is down: its port answers so
+		if err != nil { // port unreachable: the node is down
 			continue
 		}
 		if send := to(at); send != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 )
 
-// Target is the public client of the product. Kind and Connect make it a client process of package load.
+// Target adapts the BtrLog client to load.Target.
 type Target struct {
 	c      *btrlog.Client
 	o      btrlog.LogOptions
@@ -25,23 +25,24 @@ type Target struct {
 	logs []*openLog
 }
 
-// Kind is the name of Connect for load.ServeClient.
+// Kind is the name under which Connect is registered with load.ServeClient.
 const Kind = "btrlog"
 
-// openLog is a writer, and the appends under way. Those are in a ring by LSN, as many as the window has.
+// openLog is a writer and its appends in flight. They are kept in a ring that is indexed by LSN and
+// as large as the window.
 type openLog struct {
 	w       *btrlog.Writer
 	mu      sync.Mutex
 	waiting []load.Completion
-	next    btrlog.LSN // the lowest that nobody was told of
+	next    btrlog.LSN // lowest LSN not yet reported as complete
 	last    btrlog.LSN
 	err     error
 }
 
-// window is that of a log unless it is told otherwise: LogOptions' default.
+// window is the default append window of LogOptions.
 const window = 1024
 
-// Connect is the client of the cluster whose words (Client) these are.
+// Connect creates a Target from the arguments that Cluster.Client passes to the client process.
 func Connect(ctx context.Context, words []string) (load.Target, error) {
 	if len(words) != 7 {
 		return nil, fmt.Errorf("%d words; they are store, prefix, nodes, quorum, durability, window, batch", len(words))
@@ -61,7 +62,12 @@ func Connect(ctx context.Context, words []string) (load.Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Target{c: c, prefix: words[1], batch: max(1, b), o: btrlog.LogOptions{Replicas: n, WriteQuorum: q, Durability: btrlog.Durability(words[4]), Window: w}}, nil
+	return &Target{
+		c:      c,
+		prefix: words[1],
+		batch:  max(1, b),
+		o:      btrlog.LogOptions{Replicas: n, WriteQuorum: q, Durability: btrlog.Durability(words[4]), Window: w},
+	}, nil
 }
 
 // openers is how many logs are opened at a time.
@@ -122,7 +128,7 @@ func (t *Target) Append(log int, record []byte, c load.Completion) error {
 		return l.err
 	}
 	n := btrlog.LSN(len(l.waiting))
-	if l.last+btrlog.LSN(t.batch) > l.next+n-1 && l.last != 0 { // the client has space, but we have not been told yet
+	if l.last+btrlog.LSN(t.batch) > l.next+n-1 && l.last != 0 { // the ring is full until the commit callback runs
 		return load.ErrRefused
 	}
 	first, lsn, err := t.appendTo(l.w, record)
@@ -140,7 +146,7 @@ func (t *Target) Append(log int, record []byte, c load.Completion) error {
 	return nil
 }
 
-// appendTo appends one record, or a batch of records like it for which there is space.
+// appendTo appends one record, or a batch of copies. The window must have space for the batch.
 func (t *Target) appendTo(w *btrlog.Writer, record []byte) (first, last btrlog.LSN, err error) {
 	if t.batch == 1 {
 		last, err = w.TryAppend(record)
@@ -153,7 +159,7 @@ func (t *Target) appendTo(w *btrlog.Writer, record []byte) (first, last btrlog.L
 	return w.AppendBatch(context.Background(), batch)
 }
 
-// done tells those up to lsn.
+// done completes the appends up to lsn.
 func (l *openLog) done(lsn btrlog.LSN, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -161,7 +167,7 @@ func (l *openLog) done(lsn btrlog.LSN, err error) {
 	for ; l.next <= min(lsn, l.last); l.next++ {
 		c := l.waiting[l.next%n]
 		l.waiting[l.next%n] = nil
-		if c != nil { // Closed appends have nobody to be told
+		if c != nil { // closed-loop appends have no completion
 			c.Done(err)
 		}
 	}

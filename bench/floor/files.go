@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// Files are preallocated, zeroed files that are written at once, each by one synced write after
-// another: what a device takes of several writers.
+// Files measures a device's throughput with several concurrent writers. Each writer makes synced
+// writes to its own preallocated, zeroed file.
 type Files struct{ fds []int }
 
-// OpenFiles makes so many in dir.
+// OpenFiles creates count files in dir.
 func OpenFiles(dir string, count int) (*Files, error) {
 	f := &Files{}
 	for i := range count {
@@ -26,8 +26,8 @@ func OpenFiles(dir string, count int) (*Files, error) {
 	return f, nil
 }
 
-// Write writes records of a size to all files for so long, and returns how many bytes a second went
-// into each.
+// Write writes records of the given size to all files for the given time. It returns the bytes per
+// second per file.
 func (f *Files) Write(record int, length time.Duration) (perSecond float64, err error) {
 	size := blocks(record)
 	wrote, errs := make([]int, len(f.fds)), make([]error, len(f.fds))
@@ -53,7 +53,7 @@ func (f *Files) Write(record int, length time.Duration) (perSecond float64, err 
 	return float64(sum) / float64(len(f.fds)) / time.Since(began).Seconds(), nil
 }
 
-// Close closes the files; their directory is the caller's.
+// Close closes the files but does not remove them.
 func (f *Files) Close() {
 	for _, fd := range f.fds {
 		_ = syscall.Close(fd) // nothing is in the page cache

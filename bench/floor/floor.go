@@ -1,8 +1,10 @@
-// Package floor is what the kernel and the device take for a quorum append, without any protocol:
-// locked threads and plain system calls. A record goes to each node process, is written there by
-// one direct synced write into a preallocated, zeroed file, and is answered by a datagram; a quorum
-// of answers is waited for. floor.c does the same for small records, so that the language is no
-// excuse.
+// Package floor measures the minimum time that the kernel and the device need for a quorum append.
+// The benchmarks call this time the floor.
+//
+// The implementation uses locked threads and plain system calls, with no protocol. The client sends
+// a record to each node process. Each node makes one direct, synced write to a preallocated file
+// and replies with a datagram. The client waits for a quorum of replies. A C version in floor.c
+// checks that Go does not inflate the result.
 package floor
 
 import (
@@ -25,18 +27,18 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 )
 
-// Way is how records go to the nodes.
-type Way string
+// Transport selects how records are sent to the nodes.
+type Transport string
 
 const (
-	// Datagrams are as many as the MTU asks for, sent by one call for each node.
-	Datagrams Way = "datagrams"
-	// Stream is one write into a connection to each node.
-	Stream Way = "stream"
+	// Datagrams splits a record into MTU-sized datagrams, sent with one system call per node.
+	Datagrams Transport = "datagrams"
+	// Stream sends a record with one write to each node's TCP connection.
+	Stream Transport = "stream"
 )
 
-// Takes says whether records of this size can go that way, in this network.
-func (w Way) Takes(record int) bool {
+// Carries reports whether the transport can carry a record of this size on the current network.
+func (w Transport) Carries(record int) bool {
 	if w == Stream {
 		return record <= recordMost
 	}
@@ -44,7 +46,7 @@ func (w Way) Takes(record int) bool {
 	return count > 0
 }
 
-// payload is what a datagram takes here.
+// payload returns the largest datagram payload on the current network.
 func payload() int { return min(network.MTU()-udpHeads, datagramMost) }
 
 // The first arguments of processes that are a part of a floor.
@@ -53,19 +55,19 @@ const (
 	clientRole = "floor-client" // way, quorum, ports
 )
 
-// Serve is the process of a part of a floor, if args say so. Its program calls it before it does
-// anything else.
+// Serve runs a floor client or server if args names one of those roles. Call it at the start of
+// main.
 func Serve(args []string) (mine bool, err error) {
 	switch {
 	case len(args) == 3 && args[0] == serverRole:
-		return true, serve(Way(args[1]), args[2])
+		return true, serve(Transport(args[1]), args[2])
 	case len(args) > 3 && args[0] == clientRole:
-		return true, ask(Way(args[1]), args[2], args[3:])
+		return true, ask(Transport(args[1]), args[2], args[3:])
 	}
 	return false, nil
 }
 
-// Floor is running processes.
+// Floor is a running client and its node processes.
 type Floor struct {
 	Client  *load.Process
 	Servers []int // their process ids
@@ -73,13 +75,13 @@ type Floor struct {
 }
 
 // Start starts the nodes, with their files in dir, and a client.
-func Start(dir string, way Way, nodes, quorum int) (*Floor, error) {
+func Start(dir string, way Transport, nodes, quorum int) (*Floor, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	// One goroutine blocks in system calls that the scheduler does not know of: it would send
-	// signals to get it off.
+	// The goroutine blocks in raw system calls, so the scheduler would keep sending it preemption
+	// signals.
 	env := append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 	f := &Floor{}
 	args := []string{clientRole, string(way), strconv.Itoa(quorum)}
@@ -111,8 +113,8 @@ func (f *Floor) client(env []string, program string, args ...string) (err error)
 	return err
 }
 
-// Compile compiles the floor in C into a directory. Without a compiler, or outside the directories
-// of the benchmarks, the name is empty.
+// Compile builds floor.c into dir and returns the program's path. The path is empty if there is no
+// compiler or the source cannot be found.
 func Compile(dir string) (program string, err error) {
 	compiler, err := exec.LookPath("cc")
 	if err != nil {
@@ -132,7 +134,7 @@ func Compile(dir string) (program string, err error) {
 	return "", nil
 }
 
-// StartC starts the floor in C, whose records have 128 bytes only.
+// StartC starts the C version, which supports only 128-byte records.
 func StartC(program, dir string, nodes, quorum int) (*Floor, error) {
 	f := &Floor{}
 	if err := f.client(nil, program, strconv.Itoa(nodes), strconv.Itoa(quorum), dir); err != nil {
@@ -148,7 +150,7 @@ func StartC(program, dir string, nodes, quorum int) (*Floor, error) {
 	return f, err
 }
 
-// Stop ends the processes.
+// Stop terminates the processes.
 func (f *Floor) Stop() {
 	if f.Client != nil {
 		f.Client.Stop()
@@ -158,20 +160,21 @@ func (f *Floor) Stop() {
 	}
 }
 
-// Processor is how long the nodes have run on a processor.
-func (f *Floor) Processor() (sum time.Duration) {
+// CPUTime returns the total CPU time of the nodes.
+func (f *Floor) CPUTime() (sum time.Duration) {
 	for _, pid := range f.Servers {
-		sum += load.ProcessorTime(pid)
+		sum += load.CPUTime(pid)
 	}
 	return sum
 }
 
-// Block makes rounds with records of a size, at most count, until the time is over.
+// Block times up to count appends of the given size. It stops early at the time limit.
 func (f *Floor) Block(count, record int, most time.Duration) ([]time.Duration, error) {
 	return Block(f.Client.In(), f.Client.Out(), count, record, int(most))
 }
 
-// Block has a client process make some Rounds. The numbers are those that it takes.
+// Block sends one request to a process that is running Rounds, and returns the measured times. See
+// Rounds for the meaning of the numbers.
 func Block(in io.Writer, out *bufio.Reader, numbers ...any) ([]time.Duration, error) {
 	if _, err := fmt.Fprintln(in, numbers...); err != nil {
 		return nil, err
@@ -197,7 +200,7 @@ func Block(in io.Writer, out *bufio.Reader, numbers ...any) ([]time.Duration, er
 
 // asker is the client.
 type asker struct {
-	way    Way
+	way    Transport
 	quorum int
 	socket int
 	port   int
@@ -209,8 +212,8 @@ type asker struct {
 	size   int // of a datagram that is not the last
 }
 
-// ask makes rounds against the nodes at ports, a quorum of which it waits for.
-func ask(way Way, quorum string, ports []string) error {
+// ask runs the client. Each round waits for a quorum of the nodes at ports.
+func ask(way Transport, quorum string, ports []string) error {
 	own()
 	a := &asker{way: way, out: make([]byte, 2*recordMost), in: make([]byte, 2048)}
 	var err error
@@ -246,7 +249,7 @@ func ask(way Way, quorum string, ports []string) error {
 	return Rounds(a.prepare, a.round)
 }
 
-// prepare makes what is sent for a record of so many bytes.
+// prepare builds the message for a record of the given size.
 func (a *asker) prepare(record int) error {
 	a.h.record, a.h.total, a.h.port = record, record+headBytes, a.port
 	if a.way == Stream {
@@ -310,7 +313,7 @@ func (a *asker) round() error {
 		if n > 0 {
 			continue
 		}
-		// The answers of a server that was behind have filled the socket, and those that count were dropped.
+		// Late replies from a slow server filled the socket, so the current replies were dropped.
 		if tries++; tries > 10 {
 			return errors.New("the floor's servers do not answer")
 		}
@@ -327,11 +330,12 @@ const (
 	smallRecord = 128             // unless another size is asked for
 )
 
-// Rounds is the loop of a client process that makes one round after another. For every line of its
-// input with a number it makes as many rounds, or fewer when two seconds are over, and writes their
-// times in nanoseconds as one line, until its input ends. A second number is the size of the
-// records, for which prepare, if not nil, is called before; a third one the longest time of all
-// rounds together, in nanoseconds.
+// Rounds is the main loop of a client process. For each input line, it runs a series of rounds and
+// prints their times in nanoseconds on one line. It returns at the end of the input.
+//
+// An input line has up to three numbers: the round count, the record size and a time limit in
+// nanoseconds. The default limit is two seconds. If prepare is not nil, it is called with the
+// record size before the rounds.
 func Rounds(prepare func(record int) error, one func() error) error {
 	fmt.Println("ready")
 	in := bufio.NewScanner(os.Stdin)

@@ -16,7 +16,8 @@ func TestDatagrams(t *testing.T) {
 		{1 << 20, 65507, 0, 0},
 	} {
 		if count, total := datagrams(x.record, x.payload); count != x.count || total != x.total {
-			t.Errorf("%d bytes at %d: %d datagrams of %d bytes, must be %d of %d", x.record, x.payload, count, total, x.count, x.total)
+			t.Errorf("%d bytes at %d: %d datagrams of %d bytes, must be %d of %d",
+				x.record, x.payload, count, total, x.count, x.total)
 		}
 	}
 }

@@ -27,7 +27,7 @@ const (
 type head struct {
 	round         uint64
 	record, total int // bytes without and with the heads
-	port          int // where the answer to a record goes that came by a stream
+	port          int // reply port for a record that arrived over TCP
 }
 
 func (h head) put(b []byte) {
@@ -42,8 +42,8 @@ func headOf(b []byte) head {
 		int(binary.LittleEndian.Uint32(b[12:])), int(binary.LittleEndian.Uint16(b[16:]))}
 }
 
-// datagrams says how a record travels where a datagram takes so many bytes of payload: into how
-// many it is cut, and how many bytes they have together. Zero: they are more than one call sends.
+// datagrams returns the number and total size of the datagrams for a record. It returns zero if one
+// system call cannot send them all.
 func datagrams(record, payload int) (count, total int) {
 	count = max(1, (record+payload-headBytes-1)/(payload-headBytes))
 	total = record + count*headBytes
@@ -53,14 +53,15 @@ func datagrams(record, payload int) (count, total int) {
 	return count, total
 }
 
-// own makes the process one thread's: no collection holds it up, and nothing else runs in it, so
-// that its system calls need not tell the scheduler that they block.
+// own dedicates the process to one thread and disables garbage collection. The thread can then
+// block in raw system calls.
 func own() {
 	runtime.LockOSThread()
 	debug.SetGCPercent(-1)
 }
 
-// prepare returns a descriptor for direct synced writes to a file that needs no allocation any more.
+// prepare returns a descriptor for direct synced writes to a file that needs no allocation any
+// more.
 func prepare(path string) (int, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_TRUNC, 0o644)
 	if err != nil {
@@ -92,7 +93,7 @@ func aligned(size int) []byte {
 // blocks is how many bytes a direct write of a record has.
 func blocks(record int) int { return (record + blockBytes - 1) / blockBytes * blockBytes }
 
-// socket returns one of the loopback, and its port.
+// socket returns a loopback socket and its port.
 func socket(kind int) (fd, port int, err error) {
 	if fd, err = syscall.Socket(syscall.AF_INET, kind|syscall.SOCK_CLOEXEC, 0); err != nil {
 		return 0, 0, err
@@ -166,7 +167,7 @@ func (s *server) store(to *syscall.RawSockaddrInet4) error {
 }
 
 // serve runs until the process is killed.
-func serve(way Way, path string) error {
+func serve(way Transport, path string) error {
 	own()
 	s := &server{block: aligned(2 * recordMost)}
 	var err error
@@ -228,7 +229,8 @@ func (s *server) stream() error {
 	if err != nil {
 		return err
 	}
-	// What is read ends with the record, if it is as large as the last one: else the rest is moved.
+	// Assume that the record is as large as the previous one. Any excess bytes are moved
+	// afterwards.
 	for got, last := 0, headBytes; ; {
 		for got < headBytes || got < headOf(s.block).total {
 			most := last

@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 )
 
-// Document replaces what stands between the marks <!-- name: begin --> and <!-- name: end --> of a file.
+// Document replaces the text between <!-- name: begin --> and <!-- name: end --> in a file.
 func Document(path, name, content string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -27,10 +27,11 @@ func Document(path, name, content string) error {
 	if !ok1 || !ok2 {
 		return fmt.Errorf("%s lacks the lines %s and %s", path, begin, end)
 	}
-	return os.WriteFile(path, fmt.Appendf(nil, "%s%s\n\n%s\n\n%s%s", head, begin, strings.TrimSpace(content), end, tail), 0o644)
+	return os.WriteFile(path,
+		fmt.Appendf(nil, "%s%s\n\n%s\n\n%s%s", head, begin, strings.TrimSpace(content), end, tail), 0o644)
 }
 
-// Machine is where and when something was measured.
+// Machine records where and when a benchmark ran.
 type Machine struct {
 	Date       string  `json:"date"`
 	Commit     string  `json:"commit"`
@@ -42,9 +43,16 @@ type Machine struct {
 	LoadBefore float64 `json:"load_before"`
 }
 
-// Here looks at this machine; dir is on the device that is measured.
+// Here describes this machine and the device that contains dir.
 func Here(dir string) Machine {
-	m := Machine{Date: time.Now().UTC().Format("2006-01-02 15:04 UTC"), Processors: runtime.NumCPU(), Go: runtime.Version(), Device: Device(dir), MTU: network.MTU(), LoadBefore: LoadAverage()}
+	m := Machine{
+		Date:       time.Now().UTC().Format("2006-01-02 15:04 UTC"),
+		Processors: runtime.NumCPU(),
+		Go:         runtime.Version(),
+		Device:     Device(dir),
+		MTU:        network.MTU(),
+		LoadBefore: LoadAverage(),
+	}
 	if out, err := exec.Command("git", "rev-parse", "--short", "HEAD").Output(); err == nil {
 		m.Commit = strings.TrimSpace(string(out))
 	}
@@ -54,12 +62,13 @@ func Here(dir string) Machine {
 	return m
 }
 
-// String is one line for a report.
+// String returns a one-line description for a report.
 func (m Machine) String() string {
-	return fmt.Sprintf("%s, commit %s, %d processors, linux %s, %s, %s, MTU %d, %.1f runnable before the run", m.Date, m.Commit, m.Processors, m.Kernel, m.Go, m.Device, m.MTU, m.LoadBefore)
+	return fmt.Sprintf("%s, commit %s, %d processors, linux %s, %s, %s, MTU %d, %.1f runnable before the run",
+		m.Date, m.Commit, m.Processors, m.Kernel, m.Go, m.Device, m.MTU, m.LoadBefore)
 }
 
-// LoadAverage is that of the last minute.
+// LoadAverage returns the one-minute load average.
 func LoadAverage() (l float64) {
 	if text, err := os.ReadFile("/proc/loadavg"); err == nil {
 		_, _ = fmt.Sscan(string(text), &l)
@@ -67,7 +76,7 @@ func LoadAverage() (l float64) {
 	return l
 }
 
-// Device names the file system of a directory by the longest mount point above it.
+// Device describes the file system that contains dir.
 func Device(dir string) string {
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -91,10 +100,10 @@ func Device(dir string) string {
 	return name
 }
 
-// Median of values; NaN-free callers only: it is 0 for none.
+// Median returns the median of v, or 0 if v is empty. The values must not be NaN.
 func Median(v []float64) float64 { return At(v, 0.5) }
 
-// At is the quantile q of values.
+// At returns the q-quantile of v.
 func At(v []float64, q float64) float64 {
 	if len(v) == 0 {
 		return 0
@@ -104,7 +113,8 @@ func At(v []float64, q float64) float64 {
 	return s[min(len(s)-1, int(q*float64(len(s))))]
 }
 
-// Ratio is a comparison of blocks that took turns: of the medians, with the quartiles of the ratios of neighbours.
+// Ratio compares the medians of two interleaved series of measurements. Its quartiles come from the
+// ratios of adjacent pairs.
 type Ratio struct {
 	A      float64 `json:"a"`
 	B      float64 `json:"b"`
@@ -114,7 +124,7 @@ type Ratio struct {
 	Blocks int     `json:"blocks"`
 }
 
-// Compare is A over B.
+// Compare returns the ratio of a to b.
 func Compare(a, b []float64) Ratio {
 	r := Ratio{A: Median(a), B: Median(b), Blocks: min(len(a), len(b))}
 	var each []float64
@@ -130,7 +140,8 @@ func Compare(a, b []float64) Ratio {
 	return r
 }
 
-// BuildProduct builds the program from the module cmd/btrlog, from the directory bench or one below it.
+// BuildProduct builds the btrlog binary. The current directory must be bench or a subdirectory of
+// it.
 func BuildProduct(work string) (string, error) {
 	for _, up := range []string{"..", filepath.Join("..", "..")} {
 		src := filepath.Join(up, "cmd", "btrlog")
@@ -150,5 +161,6 @@ func BuildProduct(work string) (string, error) {
 			return nil
 		})
 	}
-	return "", fmt.Errorf("no module cmd/btrlog above this directory: run it in the directory bench, or name the program with -btrlog")
+	return "", fmt.Errorf("no module cmd/btrlog above this directory: run it in the directory bench, " +
+		"or name the program with -btrlog")
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// fileWAL is a local log: one file that is written in advance, write and fdatasync. What is appended while a sync is under way is
-// written together by the next. All logs are in the one file; at its end it begins anew.
+// fileWAL is a local log in one preallocated file, written with write and fdatasync. Appends that
+// arrive during a sync share the next one. All logs share the file, which wraps around when full.
 type fileWAL struct {
 	f    *os.File
 	at   int64
@@ -23,7 +23,7 @@ type fileWAL struct {
 	done chan struct{}
 }
 
-// FileKind is the name of ConnectFile; its word is a directory.
+// FileKind is the name under which ConnectFile is registered.
 const FileKind = "file"
 
 const (
@@ -32,7 +32,8 @@ const (
 	fileHeader = 16      // what a real log would add to a record
 )
 
-// ConnectFile is a local file as a target.
+// ConnectFile returns a Target that appends to a local file. The first word names the file's
+// directory.
 func ConnectFile(_ context.Context, words []string) (Target, error) {
 	if len(words) != 1 {
 		return nil, fmt.Errorf("%d words; it is one, a directory", len(words))
@@ -70,7 +71,7 @@ func (w *fileWAL) Append(_ int, record []byte, c Completion) error {
 	return nil
 }
 
-// write makes bytes durable. Whoever calls it is the only one.
+// write writes and syncs b. It must not be called concurrently.
 func (w *fileWAL) write(b []byte) error {
 	if w.at+int64(len(b)) > fileBytes {
 		w.at = 0

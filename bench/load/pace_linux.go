@@ -11,14 +11,16 @@ import (
 
 const prSetTimerslack = 29
 
-// pace readies the calling goroutine for until, up to the call of what it returns.
+// pace prepares the calling goroutine for precise sleeps. The returned function releases its
+// thread.
 func pace() func() {
 	runtime.LockOSThread()
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0) // wakes in time; without it some 50 µs late
 	return runtime.UnlockOSThread
 }
 
-// until waits in the kernel for a moment after began: the runtime's timers are up to a millisecond late.
+// until waits in the kernel for a moment after began: the runtime's timers are up to a millisecond
+// late.
 func until(began time.Time, due time.Duration) {
 	if wait := due - time.Since(began); wait > 0 {
 		ts := syscall.NsecToTimespec(int64(wait))
@@ -49,7 +51,8 @@ func bind(cpus []int) error {
 		if err != nil {
 			return err
 		}
-		if _, _, e := syscall.RawSyscall(syscall.SYS_SCHED_SETAFFINITY, uintptr(tid), unsafe.Sizeof(mask), uintptr(unsafe.Pointer(&mask[0]))); e != 0 && e != syscall.ESRCH {
+		if _, _, e := syscall.RawSyscall(syscall.SYS_SCHED_SETAFFINITY, uintptr(tid), unsafe.Sizeof(mask),
+			uintptr(unsafe.Pointer(&mask[0]))); e != 0 && e != syscall.ESRCH {
 			return e
 		}
 	}

@@ -17,18 +17,19 @@ import (
 	"time"
 )
 
-// Process is a program that was started here. It ends with this process.
+// Process is a child process. It is killed when its parent exits.
 type Process struct {
 	Cmd *exec.Cmd
 	in  io.WriteCloser
 	out *bufio.Reader
 }
 
-// Start starts a program; a nil env is this process's. What it writes to standard error goes to stderr, a file.
+// Start starts a program and sends its standard error to stderr. If env is nil, the program
+// inherits the environment.
 func Start(stderr *os.File, dir string, env []string, name string, args ...string) (*Process, error) {
 	cmd := exec.Command(name, args...)
 	cmd.Stderr, cmd.Dir, cmd.Env = stderr, dir, env
-	// The threads that start processes are never ended, so the death signal is the process's.
+	// Pdeathsig fires when the parent thread exits. Our threads live as long as the process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	in, err1 := cmd.StdinPipe()
 	out, err2 := cmd.StdoutPipe()
@@ -54,10 +55,10 @@ func (p *Process) Line() (string, error) {
 func (p *Process) In() io.Writer      { return p.in }
 func (p *Process) Out() *bufio.Reader { return p.out }
 
-// stopTime is what a program has to end after SIGTERM.
+// stopTime is the grace period after SIGTERM.
 const stopTime = 10 * time.Second
 
-// Stop ends the program by SIGTERM, and by SIGKILL if it takes longer than ten seconds.
+// Stop sends SIGTERM, followed by SIGKILL if the program is still running after ten seconds.
 func (p *Process) Stop() {
 	_ = p.in.Close()
 	_ = p.Cmd.Process.Signal(syscall.SIGTERM)
@@ -66,17 +67,17 @@ func (p *Process) Stop() {
 	kill.Stop()
 }
 
-// Kill ends the program by SIGKILL.
+// Kill stops the program with SIGKILL.
 func (p *Process) Kill() {
 	_ = p.Cmd.Process.Kill()
 	_ = p.Cmd.Wait()
 }
 
-// Processor is ProcessorTime of the program.
-func (p *Process) Processor() time.Duration { return ProcessorTime(p.Cmd.Process.Pid) }
+// CPUTime returns the program's CPU time.
+func (p *Process) CPUTime() time.Duration { return CPUTime(p.Cmd.Process.Pid) }
 
-// ProcessorTime is how long the threads of a process have run on a processor, without those that have ended.
-func ProcessorTime(pid int) (sum time.Duration) {
+// CPUTime returns the total CPU time of a process's live threads.
+func CPUTime(pid int) (sum time.Duration) {
 	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 	if err != nil {
 		return 0
@@ -91,10 +92,11 @@ func ProcessorTime(pid int) (sum time.Duration) {
 	return sum
 }
 
-// ClientRole is the first argument of a process that is a client: ClientRole KIND PROCESSORS ADDRESS…
+// ClientRole is the command-line argument that makes a process run as a client. It is followed by
+// the target's kind, the CPU list and the target's arguments.
 const ClientRole = "load-client"
 
-// Connect makes a Target from the words that its system gives to clients.
+// Connect creates a Target from target-specific arguments.
 type Connect func(ctx context.Context, words []string) (Target, error)
 
 type order struct {
@@ -110,7 +112,8 @@ type answer struct {
 	Took  []time.Duration
 }
 
-// ServeClient is the process of a client, if args say so. It carries out the orders of a Client.
+// ServeClient runs a client process if args begins with ClientRole. The parent controls that
+// process through a Client.
 func ServeClient(ctx context.Context, args []string, kinds map[string]Connect) (mine bool, err error) {
 	if len(args) < 3 || args[0] != ClientRole {
 		return false, nil
@@ -201,7 +204,7 @@ func (c *Client) do(o order) (*answer, error) {
 	return a, nil
 }
 
-// Run is Run in the client's process.
+// Run executes the plan in the client process.
 func (c *Client) Run(p Plan) (*Point, error) {
 	a, err := c.do(order{Run: &p})
 	if err != nil {
@@ -210,7 +213,7 @@ func (c *Client) Run(p Plan) (*Point, error) {
 	return a.Point, nil
 }
 
-// Closed is Target.Closed in the client's process.
+// Closed calls Target.Closed in the client process.
 func (c *Client) Closed(count, bytes int) ([]time.Duration, error) {
 	a, err := c.do(order{Closed: count, Bytes: bytes})
 	if err != nil {
@@ -219,13 +222,13 @@ func (c *Client) Closed(count, bytes int) ([]time.Duration, error) {
 	return a.Took, nil
 }
 
-// Open is Target.Open in the client's process.
+// Open calls Target.Open in the client process.
 func (c *Client) Open(logs int) error {
 	_, err := c.do(order{Logs: logs})
 	return err
 }
 
-// ParseCPUs reads numbers of processors such as 0,1; all, or nothing, are no binding.
+// ParseCPUs parses a CPU list such as "0,1". An empty string or "all" means no pinning.
 func ParseCPUs(text string) (cpus []int, err error) {
 	if text == "" || text == "all" {
 		return nil, nil
@@ -240,7 +243,8 @@ func ParseCPUs(text string) (cpus []int, err error) {
 	return cpus, nil
 }
 
-// LastCPU is the processor to which a client is bound unless told otherwise; where there is one only, it is not bound.
+// LastCPU returns the CPU to which clients are pinned by default. On a single-CPU machine, clients
+// are not pinned.
 func LastCPU() string {
 	if n := runtime.NumCPU(); n > 1 {
 		return strconv.Itoa(n - 1)

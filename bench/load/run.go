@@ -12,24 +12,25 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Plan is one run of the open loop.
+// Plan describes one open-loop run.
 type Plan struct {
-	// Rate is the appends per second of all logs together at the end of the run.
+	// Rate is the total number of appends per second once all logs are active.
 	Rate float64 `json:"rate_per_s"`
-	// Logs is how many logs there are at the end, FirstLogs how many at the beginning; 0 is Logs. Each log's rate is Rate/Logs, and logs
-	// are added at equal distances.
+	// Logs is the final number of logs. The run starts with FirstLogs and adds the rest at regular
+	// intervals. If FirstLogs is 0, all logs are active from the start. Each log's rate is
+	// Rate/Logs.
 	Logs        int `json:"logs"`
 	FirstLogs   int `json:"first_logs"`
 	RecordBytes int `json:"record_bytes"`
-	// Warmup comes before what is measured, with the rate and the logs of the beginning.
+	// Warmup is the time spent at the initial load before measuring starts.
 	Warmup time.Duration `json:"warmup_ns"`
 	Length time.Duration `json:"length_ns"`
-	// Interval is the length of the parts of which each has its own figures; 0 is 500 ms.
+	// Interval is the length of each reporting interval. The default is 500 ms.
 	Interval time.Duration `json:"interval_ns"`
 	Seed     uint64        `json:"seed"`
 }
 
-// Quantiles are of latencies in microseconds.
+// Quantiles contains latency quantiles in microseconds.
 type Quantiles struct {
 	P50  float64 `json:"p50_us"`
 	P95  float64 `json:"p95_us"`
@@ -38,7 +39,8 @@ type Quantiles struct {
 	Max  float64 `json:"max_us"`
 }
 
-// Counts says what became of the appends that were due in some time. Offered is Sent + Refused; Sent is Completed + Failed + Unanswered.
+// Counts contains the outcomes of the appends scheduled in a period. Offered equals Sent + Refused.
+// Sent equals Completed + Failed + Unanswered.
 type Counts struct {
 	Offered    int `json:"offered"`
 	Sent       int `json:"sent"`
@@ -46,17 +48,17 @@ type Counts struct {
 	Completed  int `json:"completed"`
 	Failed     int `json:"failed"`
 	Unanswered int `json:"unanswered"`
-	// InTime are those of Completed that were answered no later than inTime after the end of the run.
+	// InTime counts the appends that completed no later than 100 ms after the run ended.
 	InTime int `json:"completed_in_time"`
 }
 
-// inTime is what the last appends of a run may take and still count as achieved.
+// inTime is the grace period for the last appends of a run.
 const inTime = 100 * time.Millisecond
 
-// Interval is a part of a run.
+// Interval contains the results of one reporting interval.
 type Interval struct {
-	At   float64 `json:"at_s"` // its begin
-	Logs int     `json:"logs"` // at its begin
+	At   float64 `json:"at_s"` // start time
+	Logs int     `json:"logs"` // active logs at the start
 	Rate float64 `json:"completed_per_s"`
 	Counts
 	Quantiles
@@ -68,13 +70,16 @@ type Point struct {
 	Seconds float64 `json:"seconds"`
 	Counts
 	Quantiles
-	// Achieved is InTime over Offered.
+	// Achieved is InTime divided by Offered.
 	Achieved float64 `json:"achieved"`
-	// Verdict is judged among the other points: ok; saturated; void, when this rate was not achieved but a higher one was.
+	// Verdict is "ok", "saturated" or "void". A point is void if its rate was missed but a higher
+	// rate was achieved.
 	Verdict string `json:"verdict,omitempty"`
-	// LateP99 is how late the generator sent, in microseconds; the latencies contain it.
+	// LateP99 is the 99th percentile of the generator's own delay, in microseconds. The latencies
+	// include this delay.
 	LateP99 float64 `json:"generator_late_p99_us"`
-	// Processor times of the client's process, and of the nodes if the caller adds them, in microseconds per completed append.
+	// ClientCPU is the client's CPU time per completed append, in microseconds. The caller may fill
+	// in the same figure for the nodes.
 	ClientCPU float64    `json:"client_cpu_us"`
 	NodeCPU   float64    `json:"node_cpu_us,omitempty"`
 	FirstErr  string     `json:"first_error,omitempty"`
@@ -86,11 +91,11 @@ const drainTime = 15 * time.Second
 
 type run struct {
 	plan  Plan
-	began time.Time // of what is measured; the warm-up is before it
+	began time.Time // end of the warm-up
 
 	mu          sync.Mutex
 	outstanding int
-	idle        chan struct{} // closed when the loop has ended and nothing is under way
+	idle        chan struct{} // closed when the loop has ended and nothing is in flight
 	ended       bool
 	all         *hdrhistogram.Histogram
 	parts       []*hdrhistogram.Histogram
@@ -149,11 +154,11 @@ func (r *run) interval(due time.Duration) int {
 	return min(int(due/r.plan.Interval), len(r.counts)-1)
 }
 
-// The bounds of the histograms in nanoseconds: what is outside counts as the bound.
+// lowest and highest bound the histograms, in nanoseconds. Values outside are clamped.
 const lowest, highest = int64(time.Microsecond), int64(time.Minute)
 
-// Run offers what the plan says, and waits for the answers. Arrivals are Poisson for each log: as those of many logs with one rate together
-// are Poisson with the sum of the rates, and each of them belongs to any of the logs with the same chance, they are drawn so.
+// Run generates the planned load and waits for the replies. Each log receives Poisson arrivals. Run
+// produces them by drawing arrivals at the total rate and assigning each to a random log.
 func Run(ctx context.Context, t Target, p Plan) (*Point, error) {
 	if p.Interval <= 0 {
 		p.Interval = 500 * time.Millisecond
@@ -162,7 +167,8 @@ func Run(ctx context.Context, t Target, p Plan) (*Point, error) {
 		p.FirstLogs = p.Logs
 	}
 	if p.Rate <= 0 || p.Logs <= 0 || p.Length < p.Interval {
-		return nil, fmt.Errorf("a plan of %g appends/s, %d logs and %v: all must be positive, and the length one interval of %v at least", p.Rate, p.Logs, p.Length, p.Interval)
+		return nil, fmt.Errorf("a plan of %g appends/s, %d logs and %v: all must be positive, "+
+			"and the length one interval of %v at least", p.Rate, p.Logs, p.Length, p.Interval)
 	}
 	if err := t.Open(ctx, p.Logs); err != nil {
 		return nil, err
@@ -188,7 +194,7 @@ func Run(ctx context.Context, t Target, p Plan) (*Point, error) {
 		defer limit.Stop()
 		select {
 		case <-r.idle:
-		case <-limit.C: // what is still under way counts as unanswered
+		case <-limit.C: // appends still in flight count as unanswered
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -196,14 +202,15 @@ func Run(ctx context.Context, t Target, p Plan) (*Point, error) {
 	return r.point(late, ownProcessor()-cpu), nil
 }
 
-// A wake-up for each of many appends costs the client's process more than they do, and takes the processor from those that hear the answers. From
-// manyRate per second on, which is that of all logs, those that are due within manyWake share one. They are late by that, which the latencies contain.
+// At high rates, one wake-up per append would cost more than the append and starve the receivers.
+// From a total rate of manyRate, appends due within manyWake share a wake-up. The latencies include
+// the resulting delay.
 const (
 	manyRate = 10_000
 	manyWake = 200 * time.Microsecond
 )
 
-// offer sends what is due, whatever becomes of it.
+// offer sends each append when it is due, regardless of replies.
 func (r *run) offer(ctx context.Context, t Target) (*hdrhistogram.Histogram, error) {
 	p := &r.plan
 	rng := rand.New(rand.NewPCG(p.Seed, 1))
@@ -215,7 +222,8 @@ func (r *run) offer(ctx context.Context, t Target) (*hdrhistogram.Histogram, err
 	for n := 0; ; n++ {
 		rate := p.Rate * float64(logs) / float64(p.Logs)
 		gap := time.Duration(rng.ExpFloat64() / rate * 1e9)
-		if change := r.change(logs); due+gap > change && logs < p.Logs { // nothing arrived before the next log: draw again from there
+		// nothing arrived before the next log: draw again from there
+		if change := r.change(logs); due+gap > change && logs < p.Logs {
 			due = change
 			logs++
 			continue
@@ -267,7 +275,7 @@ func (r *run) offer(ctx context.Context, t Target) (*hdrhistogram.Histogram, err
 	}
 }
 
-// change is when the log after so many is added.
+// change returns the time at which the next log is added.
 func (r *run) change(logs int) time.Duration {
 	p := &r.plan
 	return p.Length * time.Duration(logs-p.FirstLogs+1) / time.Duration(p.Logs-p.FirstLogs+1)
@@ -276,7 +284,12 @@ func (r *run) change(logs int) time.Duration {
 func (r *run) point(late *hdrhistogram.Histogram, cpu time.Duration) *Point {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	pt := &Point{Plan: r.plan, Seconds: r.plan.Length.Seconds(), Quantiles: quantiles(r.all), LateP99: micro(late.ValueAtQuantile(99))}
+	pt := &Point{
+		Plan:      r.plan,
+		Seconds:   r.plan.Length.Seconds(),
+		Quantiles: quantiles(r.all),
+		LateP99:   micro(late.ValueAtQuantile(99)),
+	}
 	logs := r.plan.FirstLogs
 	for k, c := range r.counts {
 		c.Unanswered = c.Sent - c.Completed - c.Failed
@@ -285,7 +298,13 @@ func (r *run) point(late *hdrhistogram.Histogram, cpu time.Duration) *Point {
 			logs++
 		}
 		length := min(r.plan.Interval, r.plan.Length-at).Seconds()
-		pt.Intervals = append(pt.Intervals, Interval{At: at.Seconds(), Logs: logs, Rate: float64(c.Completed) / length, Counts: c, Quantiles: quantiles(r.parts[k])})
+		pt.Intervals = append(pt.Intervals, Interval{
+			At:        at.Seconds(),
+			Logs:      logs,
+			Rate:      float64(c.Completed) / length,
+			Counts:    c,
+			Quantiles: quantiles(r.parts[k]),
+		})
 		pt.Offered += c.Offered
 		pt.Sent += c.Sent
 		pt.Refused += c.Refused
@@ -307,15 +326,18 @@ func (r *run) point(late *hdrhistogram.Histogram, cpu time.Duration) *Point {
 }
 
 func quantiles(h *hdrhistogram.Histogram) Quantiles {
-	return Quantiles{micro(h.ValueAtQuantile(50)), micro(h.ValueAtQuantile(95)), micro(h.ValueAtQuantile(99)), micro(h.ValueAtQuantile(99.9)), micro(h.Max())}
+	return Quantiles{
+		micro(h.ValueAtQuantile(50)), micro(h.ValueAtQuantile(95)), micro(h.ValueAtQuantile(99)),
+		micro(h.ValueAtQuantile(99.9)), micro(h.Max()),
+	}
 }
 
 func micro(ns int64) float64 { return float64(ns) / 1e3 }
 
-// achievedLeast is the part of what is offered that must be achieved.
+// achievedLeast is the fraction of offered appends that must complete in time.
 const achievedLeast = 0.99
 
-// Judge sets the verdicts of points of one target in the order of their rates.
+// Judge sets the verdict of each point. The points must belong to one target and be sorted by rate.
 func Judge(points []*Point) {
 	higher := false // a point with a higher rate was achieved
 	for i := len(points) - 1; i >= 0; i-- {

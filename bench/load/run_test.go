@@ -35,7 +35,14 @@ func (p *prompt) Closed(context.Context, int, []byte) ([]time.Duration, error) {
 func (p *prompt) Close() error                                                 { return nil }
 
 func TestRunAccountsForEveryAppend(t *testing.T) {
-	plan := Plan{Rate: 50000, Logs: 4, Warmup: 20 * time.Millisecond, Length: 200 * time.Millisecond, Interval: 50 * time.Millisecond, Seed: 7}
+	plan := Plan{
+		Rate:     50000,
+		Logs:     4,
+		Warmup:   20 * time.Millisecond,
+		Length:   200 * time.Millisecond,
+		Interval: 50 * time.Millisecond,
+		Seed:     7,
+	}
 	var offered []int
 	for range 2 {
 		p := &prompt{refuse: 10, fail: 7, perLog: map[int]int{}}
@@ -57,7 +64,8 @@ func TestRunAccountsForEveryAppend(t *testing.T) {
 		if len(pt.Intervals) != 4 || sum.Offered != pt.Offered || sum.Completed != pt.Completed {
 			t.Errorf("%d intervals with %+v of %+v", len(pt.Intervals), sum, pt.Counts)
 		}
-		if want := 10000.0; float64(pt.Offered) < want*0.93 || float64(pt.Offered) > want*1.07 { // seven standard deviations
+		// seven standard deviations
+		if want := 10000.0; float64(pt.Offered) < want*0.93 || float64(pt.Offered) > want*1.07 {
 			t.Errorf("offered %d, expected about %g", pt.Offered, want)
 		}
 		for log := range 4 {
@@ -74,7 +82,14 @@ func TestRunAccountsForEveryAppend(t *testing.T) {
 
 func TestRunAddsLogs(t *testing.T) {
 	p := &prompt{perLog: map[int]int{}}
-	pt, err := Run(t.Context(), p, Plan{Rate: 40000, FirstLogs: 1, Logs: 4, Length: 400 * time.Millisecond, Interval: 100 * time.Millisecond, Seed: 3})
+	pt, err := Run(t.Context(), p, Plan{
+		Rate:      40000,
+		FirstLogs: 1,
+		Logs:      4,
+		Length:    400 * time.Millisecond,
+		Interval:  100 * time.Millisecond,
+		Seed:      3,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +101,8 @@ func TestRunAddsLogs(t *testing.T) {
 }
 
 func TestRunEndsByAnyOtherError(t *testing.T) {
-	if _, err := Run(t.Context(), broken{&prompt{}}, Plan{Rate: 1000, Logs: 1, Length: time.Second, Interval: time.Second}); !errors.Is(err, errFail) {
+	if _, err := Run(t.Context(), broken{&prompt{}},
+		Plan{Rate: 1000, Logs: 1, Length: time.Second, Interval: time.Second}); !errors.Is(err, errFail) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,6 +1,8 @@
-// Package load offers appends to a log service at a rate that does not depend on the answers, and measures each from the moment at which it
-// was due: an open loop. What it measures is behind Target; the client that appends is a process of its own (ServeClient, Client), bound to
-// processors of its own choosing, so that it cannot take from the nodes more than these.
+// Package load is an open-loop load generator for log services. It sends appends on a schedule that
+// does not depend on the replies. Latency is measured from each append's scheduled time.
+//
+// The service under test implements Target. The client runs in a separate process (see Client and
+// ServeClient). That process can be pinned to some CPUs, so that it cannot starve the nodes.
 package load
 
 import (
@@ -9,27 +11,30 @@ import (
 	"time"
 )
 
-// Completion is told the result of an append, once, by any goroutine. It returns soon.
+// Completion receives the result of an append. Done is called once, from any goroutine, and must
+// return quickly.
 type Completion interface{ Done(err error) }
 
-// Target is a client of what is measured.
+// Target is a client of the service under test.
 type Target interface {
-	// Open sees to it that there are so many logs, numbered from 0. It is called again with larger numbers.
+	// Open ensures that the given number of logs exist, numbered from 0. It may be called again
+	// with a larger number.
 	Open(ctx context.Context, logs int) error
-	// Append begins to append a copy of record to a log and does not wait. An error says that nothing was begun, and c is not called.
-	// ErrRefused is the service's own bound; any other error ends the run.
+	// Append starts appending a copy of record and does not wait. If it returns an error, the
+	// append was not started and c is not called. Any error other than ErrRefused aborts the run.
 	Append(log int, record []byte, c Completion) error
-	// Closed makes so many appends to log 0, each after the answer to the one before, in the way that is quickest for one caller,
-	// and returns how long each took.
+	// Closed runs a closed loop of count appends to log 0 and returns their latencies. Each append
+	// waits for the previous one. It uses the service's fastest API for a single caller.
 	Closed(ctx context.Context, count int, record []byte) ([]time.Duration, error)
-	// Close ends the client.
+	// Close shuts down the client.
 	Close() error
 }
 
-// ErrRefused is the answer to an append that the client would have to wait for: a window or a bounded queue is full.
-var ErrRefused = errors.New("refused: too many appends are under way")
+// ErrRefused means that an append would block because a window or queue is full.
+var ErrRefused = errors.New("refused: too many appends are in flight")
 
-// ClosedLoop is Target.Closed for a client whose call returns when the record is durable.
+// ClosedLoop implements Target.Closed for a client whose append call blocks until the record is
+// durable.
 func ClosedLoop(count int, appendOne func() error) ([]time.Duration, error) {
 	took := make([]time.Duration, 0, count)
 	for range count {

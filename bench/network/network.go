@@ -1,9 +1,8 @@
-// Package network gives a benchmark a network like that between machines: a network namespace of
-// its own, whose loopback has the MTU of an Ethernet and, if told so, loses packets. The loopback
-// of a machine takes datagrams of 64 KiB, which hides what a record costs that fits no datagram
-// elsewhere.
+// Package network runs a benchmark in a network namespace that resembles a real network. The
+// namespace's loopback device has an Ethernet MTU and can drop packets. A normal loopback accepts
+// 64 KiB datagrams, which hides the cost of large records.
 //
-// The namespace has no name and needs no cleaning up: it ends with the last process in it.
+// The namespace needs no cleanup, because it disappears with its last process.
 package network
 
 import (
@@ -20,22 +19,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// variable is the environment variable in which Enter tells the program that it starts the
-// descriptor of the namespace that it left.
+// variable names the environment variable that passes the original namespace's descriptor across
+// exec.
 const variable = "BENCH_OUTSIDE"
 
-// outside is the descriptor of the namespace from which Enter came; 0: it was not called, or did nothing.
+// outside is the descriptor of the original namespace, or 0 if the process has not left it.
 var outside int
 
-// Flag adds the flag -mtu to a command. Its value is for Enter.
+// Flag defines the -mtu flag. Pass its value to Enter.
 func Flag(f *flag.FlagSet) *int {
 	return f.Int("mtu", 1500, "run in a network namespace whose loopback has this MTU, such as 1500, 9001 or 65536; "+
 		"needs root; 0: the loopback of this machine as it is")
 }
 
-// Enter begins this program anew, with the same arguments, in a network namespace of its own whose
-// loopback has the given MTU, and returns there. All processes that it starts are in the namespace
-// too. So nothing but flags is to be looked at before. With 0 it does nothing.
+// Enter re-executes this program in a new network namespace with the given loopback MTU. In the
+// re-executed program, Enter returns normally. Child processes inherit the namespace. Call Enter
+// right after parsing flags, because all earlier code runs twice. An MTU of 0 makes Enter do
+// nothing.
 func Enter(mtu int) error {
 	if mtu == 0 {
 		return nil
@@ -53,7 +53,7 @@ func Enter(mtu int) error {
 	if err != nil {
 		return err
 	}
-	runtime.LockOSThread() // the namespace is this thread's until the program begins anew
+	runtime.LockOSThread() // only this thread is in the namespace until the exec
 	fd, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -67,8 +67,8 @@ func Enter(mtu int) error {
 	return unix.Exec(self, os.Args, append(os.Environ(), fmt.Sprintf("%s=%d", variable, fd)))
 }
 
-// Outside runs f in the network from which Enter came: what is built or fetched may need more than
-// a loopback. Processes that f starts by itself, and not by another goroutine, are there too.
+// Outside runs f in the original network namespace, for example to download modules. Processes that
+// f starts from its own goroutine also run in that namespace.
 func Outside(f func() error) error {
 	if outside == 0 {
 		return f()
@@ -90,7 +90,7 @@ func Outside(f func() error) error {
 	return err
 }
 
-// MTU is that of the loopback here; 0: it is not known.
+// MTU returns the MTU of the loopback device, or 0 if it is unknown.
 func MTU() int {
 	lo, err := net.InterfaceByName("lo")
 	if err != nil {
@@ -99,17 +99,16 @@ func MTU() int {
 	return lo.MTU
 }
 
-// Conditions of the loopback. The zero value is how Enter leaves it.
+// Conditions describes the behaviour of the loopback device. The zero value is the state after
+// Enter.
 type Conditions struct {
-	// Wire has the loopback carry packets one by one, none above the MTU, as a wire does. Without
-	// it the kernel hands over up to 64 KiB of a connection at once, as it does to a network card
-	// that cuts them itself. The other conditions are of packets, so they imply it.
+	// Wire disables segmentation offload, so no packet exceeds the MTU. Otherwise the kernel passes
+	// up to 64 KiB of TCP data at once. The other conditions imply Wire.
 	Wire bool
-	// Loss is the chance of a packet to be lost, of whatever protocol.
+	// Loss is the probability of dropping a packet of any protocol.
 	Loss float64
-	// MostUDP, if not 0, is the largest payload in bytes of a datagram that arrives. Larger ones
-	// are lost, and nobody is told: so it is on a path whose MTU is smaller somewhere than at its
-	// ends, if ICMP is filtered.
+	// MostUDP is the largest UDP payload that is delivered, or 0 for no limit. Larger datagrams are
+	// silently dropped. This simulates a path with a small MTU and filtered ICMP.
 	MostUDP int
 }
 
@@ -124,7 +123,8 @@ func Set(c Conditions) error {
 	return tool(c.rules(), "nft", "-f", "-")
 }
 
-// segments is how many packets the kernel hands over at once at most; its default is the largest number.
+// segments is how many packets the kernel hands over at once at most; its default is the largest
+// number.
 func (c Conditions) segments() int {
 	if c.Wire || c.Loss > 0 || c.MostUDP > 0 {
 		return 1
@@ -132,7 +132,7 @@ func (c Conditions) segments() int {
 	return 65535
 }
 
-// parts is how fine a chance can be.
+// parts is the resolution of the loss probability.
 const parts = 1_000_000
 
 // udpHeader is counted in a datagram's length.
@@ -146,8 +146,7 @@ table ip bench {
   type filter hook input priority 0; policy accept;
 `
 
-// rules are those of nft. The loopback delivers each packet once, so a rule for what comes in sees
-// both directions.
+// rules returns the nft rules. On a loopback device, an input rule sees both directions.
 func (c Conditions) rules() string {
 	var b strings.Builder
 	b.WriteString(chain)
@@ -161,7 +160,7 @@ func (c Conditions) rules() string {
 	return b.String()
 }
 
-// tool runs a program of the system and makes what it says part of the error.
+// tool runs a system program and includes its output in any error.
 func tool(stdin, name string, args ...string) error {
 	cmd := exec.Command(name, args...)
 	cmd.Stdin = strings.NewReader(stdin)

@@ -1,9 +1,10 @@
-// Package peerlogs holds the configuration of what BtrLog is compared with. It is a module of its own, so that its peers weigh on nobody.
+// Package peerlogs contains the configuration of the systems that BtrLog is compared with. It is a
+// separate module, so that no other module depends on those systems.
 package peerlogs
 
 import "embed"
 
-// BookKeeper is its configuration and the source of its client.
+// BookKeeper contains the BookKeeper configuration and the source of its Java client.
 //
 //go:embed bookkeeper
 var BookKeeper embed.FS

@@ -1,5 +1,5 @@
-// Package peers runs other Go storage engines as append-only logs beside lst, each in the durability class that it is shown
-// to have.
+// Package peers compares lst with other Go storage engines used as append-only logs. It tests each
+// engine's durability first, so that the comparisons are fair.
 package peers
 
 import (
@@ -22,10 +22,11 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Log is an engine used as one log of records 1, 2, 3 …
+// Log is an engine used as a single log, with records numbered from 1.
 type Log interface {
-	// Append adds records behind the last one, all or none of them, and returns when the engine acknowledges. It may be
-	// called from any goroutine; the order among concurrent calls is open. The engine does not keep the slices.
+	// Append atomically adds records to the end of the log and waits for the engine's ack.
+	// Concurrent calls are allowed and may be applied in any order. The engine does not retain the
+	// slices.
 	Append(recs [][]byte) error
 	// Read returns record i, counted from 1. The slice is valid until the next call.
 	Read(i uint64) ([]byte, error)
@@ -33,33 +34,49 @@ type Log interface {
 	Close() error
 }
 
-// Engine is a way to open a Log.
+// Engine describes a storage engine and how to open it as a Log.
 type Engine struct {
 	Name string
-	// Open opens or creates a log in dir. forced asks for acknowledgements that survive the loss of power; the others
-	// are as weak as the engine offers.
+	// Open opens or creates a log in dir. If forced is set, acknowledged records must survive a
+	// power cut. Otherwise the engine uses its weakest durability.
 	Open func(dir string, forced bool) (Log, error)
-	// OnlyForced engines have no weaker way.
+	// OnlyForced is set if the engine always syncs.
 	OnlyForced bool
-	// How says in a few words how the engine is configured, for the report.
+	// Unforced and Forced describe the engine's two configurations for the report.
 	Unforced, Forced string
 }
 
 // LST is the engine that the others are compared with.
 var LST = Engine{Name: "lst", Open: openLST, Unforced: "buffered, Acknowledged", Forced: "direct mode, Forced"}
 
-// Others are the peers.
+// Others lists the engines that are compared with lst.
 var Others = []Engine{
 	{Name: "pebble", Open: openPebble, Unforced: "NoSync", Forced: "Sync"},
-	{Name: "bbolt", Open: openBolt, Unforced: "NoSync, NoFreelistSync, FillPercent 1", Forced: "Batch, NoFreelistSync, FillPercent 1"},
+	{
+		Name:     "bbolt",
+		Open:     openBolt,
+		Unforced: "NoSync, NoFreelistSync, FillPercent 1",
+		Forced:   "Batch, NoFreelistSync, FillPercent 1",
+	},
 	{Name: "badger", Open: openBadger, Unforced: "SyncWrites off", Forced: "SyncWrites on"},
-	{Name: "tidwall/wal", Open: openTidwall, Unforced: "NoSync", Forced: "sync, callers combined into batches in front of it"},
-	{Name: "raft-wal", Open: openRaftWAL, OnlyForced: true, Forced: "StoreLogs, callers combined into batches in front of it"},
+	{
+		Name:     "tidwall/wal",
+		Open:     openTidwall,
+		Unforced: "NoSync",
+		Forced:   "sync, callers combined into batches in front of it",
+	},
+	{
+		Name:       "raft-wal",
+		Open:       openRaftWAL,
+		OnlyForced: true,
+		Forced:     "StoreLogs, callers combined into batches in front of it",
+	},
 }
 
 func key(i uint64) []byte { return binary.BigEndian.AppendUint64(nil, i) }
 
-// lstLog gives each concurrent caller a stream of its own, as a log node does; a single caller has the first one.
+// lstLog gives each concurrent caller a stream of its own, as a log node does; a single caller has
+// the first one.
 type lstLog struct {
 	s       *lst.Store
 	d       lst.Durability
@@ -191,7 +208,8 @@ func openBolt(dir string, forced bool) (Log, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	db, err := bbolt.Open(filepath.Join(dir, "bolt"), 0o644, &bbolt.Options{NoSync: !forced, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType})
+	db, err := bbolt.Open(filepath.Join(dir, "bolt"), 0o644,
+		&bbolt.Options{NoSync: !forced, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType})
 	if err != nil {
 		return nil, err
 	}
@@ -300,7 +318,8 @@ type tidwallLog struct {
 
 func openTidwall(dir string, forced bool) (Log, error) { return openTidwallCopy(dir, forced, true) }
 
-// openTidwallCopy says whether a read copies the record, as it does unless told otherwise, or hands out its memory.
+// openTidwallCopy opens a tidwall/wal log. If copies is false, reads return the engine's own
+// memory.
 func openTidwallCopy(dir string, forced, copies bool) (Log, error) {
 	opt := *tidwal.DefaultOptions
 	opt.NoSync, opt.NoCopy = !forced, !copies

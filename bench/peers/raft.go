@@ -25,8 +25,9 @@ type raftStore interface {
 	Close() error
 }
 
-// lstRaft is the least that makes lst a Raft log: one stream whose sequences are the indexes. Entries have the coding
-// of raft-wal, so that this part costs both the same. One goroutine uses it at a time.
+// lstRaft is a minimal Raft log on lst, with one stream whose sequences are the indexes. It uses
+// raft-wal's entry encoding, so that encoding costs both stores the same. It is not safe for
+// concurrent use.
 type lstRaft struct {
 	s     *lst.Store
 	v     lst.View
@@ -119,7 +120,7 @@ func (l *raftSide) add(n int) error {
 	return err
 }
 
-// deletion adds n entries and then deletes as many, of the first or of the last; only the deletion counts.
+// deletion appends n entries and then times the deletion of the first or last n.
 func (l *raftSide) deletion(n int, ofLast bool) (time.Duration, error) {
 	if err := l.add(n); err != nil {
 		return 0, err
@@ -179,10 +180,12 @@ func (b *Bench) raftRows() []raftRow {
 			return sum, nil
 		}
 	}
-	// Few reads, so that most of them find a page that nobody has read since it was written. If every page were read in
-	// the first blocks, a store that leaves nothing in the page cache would seem as quick as one that does.
+	// Few reads, so that most of them find a page that nobody has read since it was written. If
+	// every page were read in the first blocks, a store that leaves nothing in the page cache would
+	// seem as quick as one that does.
 	const reads = 500
-	// Few appends, so that both sides meet the same other work of the device: a synced append waits for all of it.
+	// Few appends, so that both sides meet the same other work of the device: a synced append waits
+	// for all of it.
 	const appends = 10
 	const deletion = "DeleteRange; as many are appended before each, outside of the clock"
 	return []raftRow{{
@@ -213,8 +216,8 @@ func (b *Bench) raftRows() []raftRow {
 
 const raftDeletions = 5
 
-// Raft compares lst as the log of a Raft server with raft-wal, both through the methods that hashicorp/raft calls, over
-// a log of so many entries of 128 bytes.
+// Raft compares lst with raft-wal through the methods that hashicorp/raft calls. The log has the
+// given number of 128-byte entries.
 func (b *Bench) Raft(entries int) ([]lstbench.Result, error) {
 	var all []lstbench.Result
 	for _, mode := range []lst.Mode{lst.Buffered, lst.Direct} {

@@ -30,7 +30,7 @@ type reopenJob struct {
 	Next   uint64 // the record to append
 }
 
-// reopened is what it took. The start of the process is no part of it: it is the same for both.
+// reopened contains the timings of a reopenJob. Process startup is excluded.
 type reopened struct {
 	Open, Read, Append time.Duration // each from the end of the one before
 	Bytes              int64         // lst: replayed
@@ -226,8 +226,9 @@ func warm(dir string) error {
 	})
 }
 
-// Reopen compares what it takes a new process to open a store of a million records that was closed, to read a
-// record and to append one durably, with bbolt. args makes this program call Child.
+// Reopen compares the restart times of lst and bbolt. A new process opens a cleanly closed store of
+// a million records, reads one record and durably appends another. The args must make this program
+// call Child.
 func (b *Bench) Reopen(args ...string) ([]lstbench.Result, error) {
 	const records = 1_000_000
 	b.runs++

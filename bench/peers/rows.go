@@ -13,11 +13,11 @@ import (
 
 // Bench is one run of the comparisons.
 type Bench struct {
-	Dir    string // on the device to measure; what is made there is removed
+	Dir    string // on the device to measure; the benchmark removes its files
 	Blocks int
 	Seed   uint64
 	Device string
-	// Progress, if not nil, is told what runs. An error of it ends the run.
+	// Progress, if not nil, receives progress reports. If it returns an error, the run stops.
 	Progress func(row string, done, total int) error
 	runs     int
 }
@@ -58,7 +58,8 @@ func records(n int) [][]byte {
 	return recs
 }
 
-// fastest marks the result that the requirement is about, the one with the smallest advantage of ours, and puts it first.
+// fastest applies the target to the result in which lst has the smallest lead, and moves that
+// result to the front.
 func fastest(all []lstbench.Result, must float64) []lstbench.Result {
 	best := -1
 	for i, r := range all {
@@ -76,8 +77,9 @@ func fastest(all []lstbench.Result, must float64) []lstbench.Result {
 	return all
 }
 
-// Unforced compares appends of 16 records of 128 bytes with every peer that the proofs show to be of the class "survives
-// kill -9". Others are measured too, and named as what they are.
+// Unforced compares unsynced appends in batches of sixteen 128-byte records. Only peers that passed
+// the kill -9 test count towards the target. The other peers are measured too, and marked in the
+// results.
 func (b *Bench) Unforced(proofs []Proof) ([]lstbench.Result, error) {
 	survives := map[string]bool{}
 	for _, p := range proofs {
@@ -85,16 +87,20 @@ func (b *Bench) Unforced(proofs []Proof) ([]lstbench.Result, error) {
 	}
 	var all []lstbench.Result
 	for _, e := range Others {
-		// A block is 20 MB of records, as much as one whole segment of tidwall/wal, whose copies in memory come in phases: a shorter
-		// block falls into one of them, and the median of such blocks says which phase comes more often, not how fast the peer is.
+		// A block is 20 MB, the size of one tidwall/wal segment. That engine's speed varies within
+		// a segment, so the median of shorter blocks would reflect only its most common phase.
 		ops := 10_000
 		if e.OnlyForced {
 			ops = 500 // a synced write each
 		}
 		recs := records(batchRecords)
-		res := lstbench.Result{Row: "peers-unforced", What: "unforced append of 128 bytes, batch 16, records per second over those of " + e.Name, Device: b.Device,
+		res := lstbench.Result{
+			Row:     "peers-unforced",
+			What:    "unforced append of 128 bytes, batch 16, records per second over those of " + e.Name,
+			Device:  b.Device,
 			Mode:    "lst: " + LST.Unforced + "; " + e.Name + ": " + e.Unforced,
-			Counted: "interleaved blocks of appends by one caller; ratio of medians, quartiles of the pairs"}
+			Counted: "interleaved blocks of appends by one caller; ratio of medians, quartiles of the pairs",
+		}
 		err := b.pair(e, false, func(ours, theirs Log) error {
 			side := func(l Log) lstbench.Side {
 				return func(int) (time.Duration, error) {
@@ -130,15 +136,21 @@ func (b *Bench) Unforced(proofs []Proof) ([]lstbench.Result, error) {
 	return fastest(all, 2), nil
 }
 
-// Forced compares appends of one record of 128 bytes by 64 callers at a time, each acknowledged as durable.
+// Forced compares durable appends of single 128-byte records from 64 concurrent callers.
 func (b *Bench) Forced() ([]lstbench.Result, error) {
 	const callers, each = 64, 20
 	var all []lstbench.Result
 	for _, e := range Others {
 		recs := records(callers)
-		res := lstbench.Result{Row: "peers-forced", What: "forced append of 128 bytes, 64 callers, records per second over those of " + e.Name, Device: b.Device,
-			Mode:    "lst: " + LST.Forced + "; " + e.Name + ": " + e.Forced,
-			Counted: "interleaved blocks, each of 64 goroutines that append 20 records one after another; ratio of medians, quartiles of the pairs. That a peer's synced appends survive the loss of power is taken from its documentation, a kill proves nothing about it"}
+		res := lstbench.Result{
+			Row:    "peers-forced",
+			What:   "forced append of 128 bytes, 64 callers, records per second over those of " + e.Name,
+			Device: b.Device,
+			Mode:   "lst: " + LST.Forced + "; " + e.Name + ": " + e.Forced,
+			Counted: "interleaved blocks, each of 64 goroutines that append 20 records one after another; " +
+				"ratio of medians, quartiles of the pairs. That a peer's synced appends survive the loss of power is " +
+				"taken from its documentation, a kill proves nothing about it",
+		}
 		err := b.pair(e, true, func(ours, theirs Log) error {
 			side := func(l Log) lstbench.Side {
 				return func(int) (time.Duration, error) {
@@ -176,8 +188,8 @@ func (b *Bench) Forced() ([]lstbench.Result, error) {
 	return fastest(all, 1), nil
 }
 
-// Tail compares reads of records written last, from memory, with those of tidwall/wal: with its own settings, in which a
-// read is a copy that the caller keeps, as in lst, and with NoCopy, in which it is the engine's memory.
+// Tail compares lst with tidwall/wal on reads of recent records from memory. By default, both
+// engines return a copy of the record. Tail also measures tidwall/wal with its NoCopy option.
 func (b *Bench) Tail() ([]lstbench.Result, error) {
 	var all []lstbench.Result
 	for _, copies := range []bool{true, false} {
@@ -192,10 +204,18 @@ func (b *Bench) Tail() ([]lstbench.Result, error) {
 
 func (b *Bench) tail(copies bool) (lstbench.Result, error) {
 	const written, ops = 50_000, 20_000
-	e := Engine{Name: "tidwall/wal", Open: func(dir string, forced bool) (Log, error) { return openTidwallCopy(dir, forced, copies) }}
-	res := lstbench.Result{Row: "peers-tail", What: "point read of 128 bytes from the tail in memory over tidwall/wal's hot read", Must: &lstbench.Limit{Value: 2}, Device: b.Device,
-		Mode:    "lst: tail cache; tidwall/wal: newest segment in memory, default options",
-		Counted: "interleaved blocks of reads at random of 50,000 records written just before; ratio of medians, quartiles of the pairs. Both give the caller a copy; lst also checks its CRC32C"}
+	e := Engine{Name: "tidwall/wal", Open: func(dir string, forced bool) (Log, error) {
+		return openTidwallCopy(dir, forced, copies)
+	}}
+	res := lstbench.Result{
+		Row:    "peers-tail",
+		What:   "point read of 128 bytes from the tail in memory over tidwall/wal's hot read",
+		Must:   &lstbench.Limit{Value: 2},
+		Device: b.Device,
+		Mode:   "lst: tail cache; tidwall/wal: newest segment in memory, default options",
+		Counted: "interleaved blocks of reads at random of 50,000 records written just before; ratio of medians, " +
+			"quartiles of the pairs. Both give the caller a copy; lst also checks its CRC32C",
+	}
 	if !copies {
 		res.What += " with NoCopy"
 		res.Mode = "lst: tail cache; tidwall/wal: newest segment in memory, NoCopy"

@@ -1,19 +1,18 @@
-// Package disk is a block device with a volatile write cache whose power can be cut, served to a virtual machine over the NBD
-// protocol.
+// Package disk simulates a block device that loses its write cache in a power cut. A virtual
+// machine accesses the device over NBD.
 //
-// What holds:
+// The device has these invariants:
+//   - A write is durable only if a later flush has completed, or if it completed with the FUA
+//     (force unit access) flag (PD1).
+//   - A cut hits all its devices at the same instant. They then complete no requests until Release,
+//     so no program sees a write succeed after the cut (PD2).
+//   - A cut keeps all durable writes and a seeded random subset of the others. Writes in that
+//     subset may be torn at a sector boundary (PD3).
+//   - Between Release and PowerOn, requests complete but have no effect. This lets the guest
+//     unmount the file system (PD4).
 //
-//	D1 A write that was answered before a flush arrived is durable once that flush was answered; so is a write with FUA once
-//	   it was answered itself. Nothing else is durable.
-//	D2 A cut happens at one instant for all devices that are cut together. After it no request is answered until Release: no
-//	   program on the machine can learn of a write that did not survive, so that whatever was acknowledged, also later, was
-//	   acknowledged rightly.
-//	D3 A cut keeps what is durable and a seeded choice of the writes that are not, answered or not: none, all, some, a prefix,
-//	   and some of them torn at a sector.
-//	D4 Between Release and PowerOn requests are answered and have no effect: the machine may unmount what is no longer there.
-//
-// Writes and flushes take a short time, each its own, so that a flush covers less than what is under way, and a cut finds the
-// cache in use. Writes that overlap take effect in the order in which they arrive.
+// Each write and flush takes a short random time, so a cut usually finds data in the cache.
+// Overlapping writes take effect in arrival order.
 package disk
 
 import (
@@ -23,18 +22,18 @@ import (
 	"time"
 )
 
-// SectorBytes is the unit that a cut never tears.
+// SectorBytes is the sector size. A power cut never leaves a sector partly written.
 const SectorBytes = 512
 
 type state uint8
 
 const (
 	running  state = iota
-	frozen         // cut: no request is answered
-	released       // cut: requests are answered and lead nowhere
+	frozen         // after a cut: requests block
+	released       // after a cut: requests complete without effect
 )
 
-// write is one that a cut may take.
+// write is a cached write, which a cut may lose.
 type write struct {
 	off      int64
 	data     []byte
@@ -42,7 +41,8 @@ type write struct {
 	answered bool
 }
 
-// certain says that a cut must not take the write, although it is in the cache: it stands there for its place in the order.
+// certain reports whether the write must survive a cut. Such a write stays in the cache only to
+// preserve the order.
 func (w *write) certain() bool { return w.fua && w.answered }
 
 // Disk is one device. All methods may be called concurrently.
@@ -57,22 +57,23 @@ type Disk struct {
 	current image // what a read sees
 	durable image
 	pending []*write           // not durable, in the order of their arrival
-	cuts    int                // so far: an answer that waited for one is void
-	rng     *rand.Rand         // of the times that requests take
+	cuts    int                // number of cuts; a cut invalidates waiting requests
+	rng     *rand.Rand         // draws request latencies
 	dirty   map[int64]struct{} // chunks in which current may differ from durable
 	stats   Stats
-	// countdown is the number of writes and flushes to the one that FreezeAfter waits for; 0: no order.
+	// countdown is the number of writes and flushes until FreezeAfter triggers, or 0 if it is not
+	// armed.
 	countdown int
 	atFlush   bool
 	reached   chan struct{}
 }
 
-// Stats counts the requests of a device since it was made.
+// Stats counts the requests that a device has received.
 type Stats struct {
 	Reads, Writes, Flushes, FUA uint64
 }
 
-// Loss says what a cut took from one device.
+// Loss describes the effect of a power cut on one device.
 type Loss struct {
 	Disk    string `json:"disk"`
 	Pending int    `json:"pending"` // writes in the cache
@@ -81,7 +82,7 @@ type Loss struct {
 	Dropped int    `json:"dropped"`
 }
 
-// New returns a device of size bytes, a multiple of the sector, full of zeros.
+// New returns a zero-filled device. The size must be a multiple of SectorBytes.
 func New(name string, size int64) *Disk {
 	d := &Disk{name: name, size: size, current: make(image), durable: make(image), dirty: make(map[int64]struct{}),
 		rng: rand.New(rand.NewPCG(uint64(size), uint64(len(name))))}
@@ -89,10 +90,10 @@ func New(name string, size int64) *Disk {
 	return d
 }
 
-// Name is the device's name, which is that of its export too.
+// Name returns the device's name, which is also its NBD export name.
 func (d *Disk) Name() string { return d.name }
 
-// Size is in bytes.
+// Size returns the device's size in bytes.
 func (d *Disk) Size() int64 { return d.size }
 
 // Stats returns the counts so far.
@@ -102,14 +103,15 @@ func (d *Disk) Stats() Stats {
 	return d.stats
 }
 
-// SetLying makes the device answer flushes and FUA without doing them: a device that lies, for a control which must lose something.
+// SetLying makes the device acknowledge flushes and FUA writes without making them durable. Control
+// runs use this to prove that data loss is detected.
 func (d *Disk) SetLying(on bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lying = on
 }
 
-// Fill writes durable content from outside, before the device is used.
+// Fill stores initial, durable content. Call it before the device is used.
 func (d *Disk) Fill(p []byte, off int64) error {
 	if err := d.check(int64(len(p)), off); err != nil {
 		return err
@@ -121,9 +123,10 @@ func (d *Disk) Fill(p []byte, off int64) error {
 	return nil
 }
 
-// FreezeAfter stops the device in front of the nth write or flush from now on, or, if atFlush is set, of the first flush that is not
-// before it, as the first moment of a cut that CutAll completes: the channel is closed when it has happened. A later call, or CutAll,
-// takes an order back.
+// FreezeAfter freezes the device just before the nth write or flush from now. If atFlush is set, it
+// freezes at the first flush from that point on. The returned channel is closed when the device
+// freezes. The caller then completes the power cut with CutAll. CutAll or another FreezeAfter
+// cancels a pending freeze.
 func (d *Disk) FreezeAfter(n int, atFlush bool) <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -133,12 +136,13 @@ func (d *Disk) FreezeAfter(n int, atFlush bool) <-chan struct{} {
 
 func (d *Disk) check(n, off int64) error {
 	if off < 0 || n < 0 || off%SectorBytes != 0 || n%SectorBytes != 0 || off > d.size-n {
-		return fmt.Errorf("disk %s: %d bytes at offset %d do not fit into %d bytes, or are no sectors", d.name, n, off, d.size)
+		return fmt.Errorf("disk %s: %d bytes at offset %d do not fit into %d bytes, or are no sectors",
+			d.name, n, off, d.size)
 	}
 	return nil
 }
 
-// await returns with the lock held, when requests are answered.
+// await waits until the device is not frozen, and returns with the lock held.
 func (d *Disk) await() {
 	d.mu.Lock()
 	for d.state == frozen {
@@ -174,7 +178,7 @@ func (d *Disk) fire(flush bool) {
 	}
 }
 
-// took draws how long a request takes: mostly little, sometimes long. The lock is held.
+// took draws a request's latency, which is usually short. The caller holds the lock.
 func (d *Disk) took(typical time.Duration) time.Duration {
 	t := time.Duration(d.rng.Int64N(int64(typical)))
 	if d.rng.IntN(16) == 0 {
@@ -188,7 +192,7 @@ const (
 	flushTakes = 2 * time.Millisecond
 )
 
-// writeAt takes a write into the cache; p is kept. The function that it returns waits until it is answered.
+// writeAt adds a write to the cache and retains p. The returned function waits for completion.
 func (d *Disk) writeAt(p []byte, off int64, fua bool) (answer func(), err error) {
 	if err := d.check(int64(len(p)), off); err != nil {
 		return nil, err
@@ -212,12 +216,12 @@ func (d *Disk) writeAt(p []byte, off int64, fua bool) (answer func(), err error)
 	return func() {
 		time.Sleep(takes)
 		d.await()
-		w.answered = true // also behind a cut: then it is in no list any more
+		w.answered = true // harmless after a cut, which has removed w from the cache
 		d.mu.Unlock()
 	}, nil
 }
 
-// flush begins a flush. The function that it returns waits until it is answered.
+// flush starts a flush. The returned function waits for completion.
 func (d *Disk) flush() (answer func()) {
 	d.await()
 	defer d.mu.Unlock()
@@ -243,8 +247,8 @@ func (d *Disk) flush() (answer func()) {
 	}
 }
 
-// coverOlder adds the writes that are overwritten, in part at least, by ones that are covered: left in the cache they would later
-// take their place. The lock is held.
+// coverOlder adds to covered all older writes that overlap a covered write. If they stayed in the
+// cache, they could later overwrite newer data. The caller holds the lock.
 func (d *Disk) coverOlder(covered map[*write]bool) {
 	for i, w := range d.pending {
 		for _, v := range d.pending[i+1:] {
@@ -271,8 +275,8 @@ func (d *Disk) persist(covered map[*write]bool) {
 	}
 }
 
-// CutAll takes the power from all disks at one instant; what each loses is drawn from rng. They stay silent until they are
-// released.
+// CutAll cuts the power of all disks at the same instant. It uses rng to choose the lost writes.
+// Requests then block until Release is called.
 func CutAll(rng *rand.Rand, disks ...*Disk) []Loss {
 	for _, d := range disks {
 		d.mu.Lock() // always in the caller's order, and nobody else holds two
@@ -312,8 +316,8 @@ func (d *Disk) cut(rng *rand.Rand) Loss {
 	return loss
 }
 
-// chooser draws how a cut treats the n writes in the cache; the function that it returns says for a write which of its sectors
-// stay.
+// chooser picks a loss pattern for n cached writes. The returned function gives the surviving
+// sectors of each write.
 func chooser(rng *rand.Rand, n int) func(i, sectors int) (from, to int) {
 	torn := func(sectors int) (from, to int) {
 		if sectors < 2 {
@@ -367,12 +371,13 @@ func chooser(rng *rand.Rand, n int) func(i, sectors int) (from, to int) {
 	}
 }
 
-// Release lets the device answer again, without effect. Call it when no program is left that would draw conclusions.
+// Release lets requests complete again, but without effect. Kill all programs that use the device
+// first.
 func (d *Disk) Release() {
 	d.set(released)
 }
 
-// PowerOn makes the device what the cut left of it. No request may be in flight.
+// PowerOn restarts the device with the data that survived the cut. No request may be in flight.
 func (d *Disk) PowerOn() {
 	d.mu.Lock()
 	for k := range d.dirty {

@@ -35,7 +35,8 @@ func sectorOf(t *testing.T, d *Disk, sector int) byte {
 	return p[0]
 }
 
-// What was flushed stays, what was not is lost in every way that there is, and a sector holds one write or another.
+// What was flushed stays, what was not is lost in every way that there is, and a sector holds one
+// write or another.
 func TestCutKeepsWhatWasFlushed(t *testing.T) {
 	var none, all, some, torn int
 	for seed := range uint64(100) {
@@ -78,11 +79,13 @@ func TestCutKeepsWhatWasFlushed(t *testing.T) {
 		}
 	}
 	if none == 0 || all == 0 || some == 0 || torn == 0 {
-		t.Fatalf("of 100 cuts %d kept nothing, %d everything, %d whole writes, %d parts: each must come", none, all, some, torn)
+		t.Fatalf("of 100 cuts %d kept nothing, %d everything, %d whole writes, %d parts: each must come",
+			none, all, some, torn)
 	}
 }
 
-// A flush covers what was answered before it came, and an older write does not come back over a newer one.
+// A flush covers what was answered before it came, and an older write does not come back over a
+// newer one.
 func TestFlushCoversWhatWasAnswered(t *testing.T) {
 	d := New("d", testBytes)
 	older, err := d.writeAt(bytes.Repeat([]byte{1}, SectorBytes), 0, false)
@@ -205,7 +208,13 @@ func TestFreezeAfter(t *testing.T) {
 
 func TestRequestsOutsideTheDevice(t *testing.T) {
 	d := New("d", testBytes)
-	for _, r := range []struct{ n, off int64 }{{512, testBytes}, {512, -512}, {100, 0}, {512, 7}, {testBytes + 512, 0}} {
+	for _, r := range []struct{ n, off int64 }{
+		{512, testBytes},
+		{512, -512},
+		{100, 0},
+		{512, 7},
+		{testBytes + 512, 0},
+	} {
 		if _, err := d.writeAt(make([]byte, r.n), r.off, false); err == nil {
 			t.Errorf("a write of %d bytes at %d was taken", r.n, r.off)
 		}

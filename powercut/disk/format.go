@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 )
 
-// Format makes a file system on a device that was not used yet: kind is ext4 or xfs, and its mkfs must be installed. dir is for a
-// temporary file.
+// Format creates an ext4 or xfs file system on an unused device. The matching mkfs program must be
+// installed. Format writes a temporary file in dir.
 func (d *Disk) Format(kind, dir string) error {
 	path := filepath.Join(dir, d.name+".mkfs")
 	f, err := os.Create(path)

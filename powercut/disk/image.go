@@ -1,6 +1,6 @@
 package disk
 
-// chunkBytes is the unit in which an image is stored: what was never written takes no memory.
+// chunkBytes is the allocation unit of an image. Unwritten chunks use no memory.
 const chunkBytes = 64 << 10
 
 // image is the content of a device: sparse, zeros where nothing was written.
@@ -33,7 +33,7 @@ func (m image) write(p []byte, off int64) {
 	}
 }
 
-// copyChunk makes chunk k of m what it is in from.
+// copyChunk copies chunk k from another image.
 func (m image) copyChunk(k int64, from image) {
 	src := from[k]
 	if src == nil {

@@ -10,7 +10,8 @@ import (
 	"sync"
 )
 
-// The numbers of the NBD protocol (https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md), as far as they are used.
+// The numbers of the NBD protocol
+// (https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md), as far as they are used.
 const (
 	nbdMagic       = 0x4e42444d41474943
 	nbdOptMagic    = 0x49484156454f5054
@@ -41,7 +42,7 @@ const (
 	nbdMaxOptBytes = 4096
 )
 
-// Server exports disks on one listener, by their names.
+// Server exports disks by name over NBD.
 type Server struct {
 	disks map[string]*Disk
 	lis   net.Listener
@@ -51,7 +52,7 @@ type Server struct {
 	wg    sync.WaitGroup
 }
 
-// Serve answers on lis until Close.
+// Serve serves the disks on lis until Close is called.
 func Serve(lis net.Listener, disks ...*Disk) *Server {
 	s := &Server{disks: make(map[string]*Disk), lis: lis, conns: make(map[net.Conn]struct{})}
 	for _, d := range disks {
@@ -75,8 +76,7 @@ func Serve(lis net.Listener, disks ...*Disk) *Server {
 	return s
 }
 
-// Drop closes all connections, as when the machine at their other end is gone, and waits for their last requests. Disks must not be
-// frozen.
+// Drop closes all connections and waits for their remaining requests. The disks must not be frozen.
 func (s *Server) Drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,7 +94,7 @@ func (s *Server) Idle(wait func(cond func() bool) error) error {
 	})
 }
 
-// Close ends the server. Disks must not be frozen.
+// Close stops the server. The disks must not be frozen.
 func (s *Server) Close() {
 	s.lis.Close()
 	s.Drop()
@@ -121,7 +121,7 @@ func (s *Server) session(c net.Conn) {
 	out.wg.Wait()
 }
 
-// answers are sent in the order in which they come about.
+// answers sends replies in completion order.
 type answers struct {
 	wg sync.WaitGroup
 	mu sync.Mutex
@@ -140,7 +140,7 @@ func (a *answers) send(handle uint64, data []byte, err error) {
 	defer a.mu.Unlock()
 	_, _ = a.w.Write(head[:])
 	_, _ = a.w.Write(data)
-	_ = a.w.Flush() // who is gone is missed by the reader of requests
+	_ = a.w.Flush() // the request reader detects a closed connection
 }
 
 // later sends an answer when it is due.
@@ -245,7 +245,7 @@ func (s *Server) handshake(r *bufio.Reader, w *bufio.Writer) (*Disk, error) {
 
 const transmissionFlags = uint16(nbdHasFlags | nbdSendsFlush | nbdSendsFUA)
 
-// request takes one request.
+// request reads and handles one request.
 func (d *Disk) request(r *bufio.Reader, out *answers) error {
 	var h struct {
 		Magic       uint32

@@ -35,7 +35,8 @@ func (n *nbdClient) get(v any) {
 	}
 }
 
-// choose sends the option that begins the transmission and returns the size, 0 if the export was refused.
+// choose sends the option that begins the transmission and returns the size, 0 if the export was
+// refused.
 func (n *nbdClient) choose(name string) (size uint64, flags uint16) {
 	body := binary.BigEndian.AppendUint32(nil, uint32(len(name)))
 	body = append(append(body, name...), 0, 0)

@@ -16,8 +16,9 @@ import (
 	"time"
 )
 
-// Agent is the first process of the virtual machine: it prepares the machine, connects to the host at the address in the kernel's
-// command line (cut.host), and obeys. It does not return; when something fails, it says so on the console and powers off.
+// Agent runs as the virtual machine's init process and never returns. It sets up the machine,
+// connects to the host and executes the host's orders. The kernel parameter cut.host gives the
+// host's address. On failure, Agent prints the error to the console and powers off.
 func Agent() {
 	err := boot()
 	if err == nil {
@@ -30,7 +31,12 @@ func Agent() {
 }
 
 func boot() error {
-	for _, m := range []struct{ source, dir, fs string }{{"proc", "/proc", "proc"}, {"sys", "/sys", "sysfs"}, {"dev", "/dev", "devtmpfs"}, {"tmp", "/tmp", "tmpfs"}} {
+	for _, m := range []struct{ source, dir, fs string }{
+		{"proc", "/proc", "proc"},
+		{"sys", "/sys", "sysfs"},
+		{"dev", "/dev", "devtmpfs"},
+		{"tmp", "/tmp", "tmpfs"},
+	} {
 		if err := os.MkdirAll(m.dir, 0o755); err != nil {
 			return err
 		}
@@ -38,7 +44,7 @@ func boot() error {
 			return fmt.Errorf("mount %s: %w", m.dir, err)
 		}
 	}
-	// What is written through the page cache goes to the device soon, and without a flush: a cut must find it in the device's cache.
+	// Write dirty pages back quickly, so that a cut finds unflushed data in the device's cache.
 	for name, value := range map[string]string{"dirty_expire_centisecs": "5", "dirty_writeback_centisecs": "2"} {
 		if err := os.WriteFile("/proc/sys/vm/"+name, []byte(value), 0o644); err != nil {
 			return err
@@ -56,7 +62,8 @@ func boot() error {
 	if err := configure("lo", [4]byte{127, 0, 0, 1}, [4]byte{255, 0, 0, 0}); err != nil {
 		return err
 	}
-	if err := within(10*time.Second, func() bool { _, err := os.Stat("/sys/class/net/eth0"); return err == nil }); err != nil {
+	if err := within(10*time.Second,
+		func() bool { _, err := os.Stat("/sys/class/net/eth0"); return err == nil }); err != nil {
 		return fmt.Errorf("no network device: %w", err)
 	}
 	if err := configure("eth0", [4]byte{10, 0, 2, 15}, [4]byte{255, 255, 255, 0}); err != nil {
@@ -106,7 +113,7 @@ type program struct {
 	cmd   *exec.Cmd
 	ended chan struct{}
 	err   error  // valid once ended is closed
-	last  string // line that it said; likewise
+	last  string // last line of output; valid once ended is closed
 }
 
 func (p *program) over() bool {
@@ -136,7 +143,8 @@ func obey(host string) error {
 		if err := r.Decode(&o); err != nil {
 			return fmt.Errorf("orders from the host: %w", err)
 		}
-		// Orders run beside each other: one that waits for a device that is silent must not hold up the one that wakes it.
+		// Orders run concurrently. An order blocked on a frozen device must not delay the order
+		// that resumes the device.
 		go func() {
 			text, err := a.do(&o)
 			reply := Reply{ID: o.ID, Text: text}
@@ -157,7 +165,7 @@ func (a *agent) do(o *Order) (string, error) {
 	case DoMount:
 		return "", a.mount(o.Device, o.FS, o.Dir)
 	case DoUnmount:
-		// What still runs there was killed and may be on its way out.
+		// Killed processes may still be using the mount for a moment.
 		var err error
 		if within(30*time.Second, func() bool { err = syscall.Unmount(o.Dir, 0); return err == nil }) != nil {
 			return "", fmt.Errorf("unmount %s: %w", o.Dir, err)
@@ -277,7 +285,7 @@ func (a *agent) start(name string, args []string) error {
 	return nil
 }
 
-// say passes on what a program says, and returns the last line of it.
+// say forwards a program's output and returns its last line.
 func say(name string, r io.Reader) (last string) {
 	for s := bufio.NewScanner(r); s.Scan(); {
 		last = s.Text()

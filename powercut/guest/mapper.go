@@ -19,7 +19,7 @@ const (
 	dmTableLoad   = 9
 
 	dmSuspendFlag = 1 << 1
-	dmSkipLockFS  = 1 << 10 // a suspend that does not sync the file system first: it is to lose what it has not written
+	dmSkipLockFS  = 1 << 10 // suspend without syncing, so that unwritten data is lost
 )
 
 type dmHeader struct {
@@ -80,7 +80,7 @@ func (m mapped) header() *dmHeader {
 
 func (m mapped) path() string { return "/dev/cut-" + m.name }
 
-// create makes the device, passing everything.
+// create creates the device in pass-through mode.
 func (m mapped) create() error {
 	h := m.header()
 	if err := dmCall(dmCreate, h, nil); err != nil {
@@ -114,14 +114,14 @@ func (m mapped) load(kind, params string) error {
 
 func (m mapped) resume() error { return dmCall(dmSuspend, m.header(), nil) }
 
-// suspend lets requests that are on their way end and makes all others wait.
+// suspend finishes the requests in flight and blocks new ones.
 func (m mapped) suspend() error {
 	h := m.header()
 	h.Flags = dmSuspendFlag | dmSkipLockFS
 	return dmCall(dmSuspend, h, nil)
 }
 
-// drop ends a suspend with a device that answers writes and flushes and forgets them.
+// drop resumes the device in a mode that silently discards writes and flushes.
 func (m mapped) drop() error {
 	if err := m.load("flakey", fmt.Sprintf("/dev/%s 0 0 86400 1 drop_writes", m.name)); err != nil {
 		return err
@@ -129,7 +129,7 @@ func (m mapped) drop() error {
 	return m.resume()
 }
 
-// pass puts the device below back, after a drop.
+// pass restores pass-through mode after drop.
 func (m mapped) pass() error {
 	if err := m.load("linear", fmt.Sprintf("/dev/%s 0", m.name)); err != nil {
 		return err

@@ -80,7 +80,8 @@ func defaultRoute(gw [4]byte) error {
 // finit is the system call finit_module.
 func finit(fd uintptr, params *byte) error {
 	const finitModule = 313
-	if _, _, errno := syscall.Syscall(finitModule, fd, uintptr(unsafe.Pointer(params)), 0); errno != 0 && errno != syscall.EEXIST {
+	if _, _, errno := syscall.Syscall(finitModule, fd, uintptr(unsafe.Pointer(params)), 0); errno != 0 &&
+		errno != syscall.EEXIST {
 		return errno
 	}
 	return nil

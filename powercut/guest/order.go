@@ -1,8 +1,10 @@
-// Package guest is what runs inside the virtual machine: the first process, which mounts, switches devices and starts programs
-// as the host orders, and the worker that writes to the storage engine alone.
+// Package guest contains the code that runs inside the virtual machine. The agent mounts file
+// systems, controls devices and starts programs for the host. The worker writes directly to the
+// storage engine.
 package guest
 
-// Order is what the host asks the agent for, one JSON object a line. ID comes back with the reply.
+// Order is a request from the host to the agent, sent as one line of JSON. The reply has the same
+// ID.
 type Order struct {
 	ID int    `json:"id"`
 	Do string `json:"do"` // one of the Do constants
@@ -15,14 +17,14 @@ type Order struct {
 	Names  []string `json:"names,omitempty"` // of devices or programs
 }
 
-// Reply answers an Order; Error is empty if it was done.
+// Reply is the result of an Order. Error is empty on success.
 type Reply struct {
 	ID    int    `json:"id"`
 	Error string `json:"error,omitempty"`
 	Text  string `json:"text,omitempty"`
 }
 
-// What an Order can ask for.
+// These are the actions that an Order can request.
 const (
 	DoMount   = "mount"   // Device, FS, Dir: through a mapped device of the same name
 	DoUnmount = "unmount" // Dir
@@ -35,7 +37,7 @@ const (
 	DoPass    = "pass"    // Names of devices: writes pass again
 )
 
-// Paths in the guest's first file system.
+// These paths are in the guest's initial file system.
 const (
 	AgentPath  = "/init"
 	BtrlogPath = "/bin/btrlog"

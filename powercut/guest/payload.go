@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 )
 
-// Payload returns the bytes of a record that tag and number alone determine: two records that differ in either differ in content.
-// The number is in front in the clear. At most 4 KiB, at least 16 bytes.
+// Payload returns a record of 16 bytes to 4 KiB. Each combination of tag and number gives
+// different, reproducible contents. The number is readable at the start of the record.
 func Payload(tag, number uint64) []byte {
 	r := rand.New(rand.NewPCG(tag, number))
 	n := 16 + r.IntN(500)
@@ -23,7 +23,7 @@ func Payload(tag, number uint64) []byte {
 	return p[:n]
 }
 
-// Describe says for an error what a payload claims to be.
+// Describe formats a payload's header for an error message.
 func Describe(p []byte) string {
 	if len(p) < 16 {
 		return fmt.Sprintf("%d bytes: %x", len(p), p)

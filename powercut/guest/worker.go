@@ -14,12 +14,17 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Event is what the worker tells the host, one JSON object a line: at first everything that the store holds, then every commit that
-// has returned.
+// Event is a report from the worker to the host, sent as one line of JSON. The worker first reports
+// the store's contents, and then each completed commit.
 type Event struct {
-	// Kind is "record" (Stream, From, Data: the store holds it), "stream" (Stream, From, To: trim point and EOF), "opened" (Text: the
-	// recovery report), "failed" (Text: why it ends), "trim" (Stream, From: about to trim below it), "ack" (Stream, From, To: these
-	// records were acknowledged together, with Forced as said, at Segment and Offset).
+	// Kind determines which other fields are set:
+	//   - "record": Stream contains Data at sequence From.
+	//   - "stream": Stream has the trim point From and the EOF To.
+	//   - "opened": Text is the recovery report.
+	//   - "failed": Text is the error that stopped the worker.
+	//   - "trim": the worker is about to trim Stream below From.
+	//   - "ack": the batch between From and To in Stream was acknowledged. Forced gives its
+	//     durability, and Segment and Offset give its position.
 	Kind    string `json:"k"`
 	Stream  int    `json:"s,omitempty"`
 	From    uint64 `json:"f,omitempty"`
@@ -31,23 +36,25 @@ type Event struct {
 	Text    string `json:"x,omitempty"`
 }
 
-// Styles of the worker.
+// A style selects the worker's write pattern.
 const (
-	// StyleCommit: several goroutines that each commit forced batches to a stream of their own, and one that does not force.
+	// StyleCommit runs several goroutines, each with its own stream. All but one force their
+	// commits.
 	StyleCommit = "commit"
-	// StylePipeline: one owner with several prepared writes in flight.
+	// StylePipeline keeps several prepared writes in flight from a single owner.
 	StylePipeline = "pipeline"
-	// StyleSoft: as StyleCommit, nobody forces.
+	// StyleSoft is like StyleCommit, but no commit is forced.
 	StyleSoft = "soft"
-	// StyleClaim: as StyleSoft, but every commit is told as forced: a program that is wrong, for a control.
+	// StyleClaim is like StyleSoft, but falsely reports every commit as forced. Control runs use it
+	// to prove that data loss is detected.
 	StyleClaim = "claim"
 )
 
-// Numbers of the worker that the host's judgement needs.
+// The host needs these worker settings to check the results.
 const (
 	WorkerStreams      = 3
 	WorkerSegmentBytes = 256 << 10
-	WorkerInterval     = time.Second // of snapshots: what a power cut may take of what was not forced
+	WorkerInterval     = time.Second // snapshot interval; bounds the loss of unforced commits
 	keepRecords        = 1500        // of a stream, before it is trimmed
 	inFlight           = 6
 )
@@ -68,7 +75,7 @@ func Worker(args []string) error {
 	host := f.String("host", "", "address of the host")
 	dir := f.String("dir", "", "directory of the store")
 	mode := f.String("mode", "direct", "direct or buffered")
-	style := f.String("style", StyleCommit, "how to write; empty: only tell what is there")
+	style := f.String("style", StyleCommit, "write pattern; if empty, only report the store's contents")
 	run := f.Uint64("run", 0, "number of this run")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -84,7 +91,7 @@ func Worker(args []string) error {
 	}
 	s, report, err := lst.Open(*dir, opt)
 	if err != nil {
-		_ = w.tell(Event{Kind: "failed", Text: err.Error()}) // the host also sees the end of the connection
+		_ = w.report(Event{Kind: "failed", Text: err.Error()}) // the host also sees the end of the connection
 		return err
 	}
 	w.store = s
@@ -104,7 +111,7 @@ func Worker(args []string) error {
 	return <-failed
 }
 
-func (w *worker) tell(e Event) error {
+func (w *worker) report(e Event) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := json.NewEncoder(w.out).Encode(e); err != nil {
@@ -127,19 +134,23 @@ func (w *worker) dump(report lst.RecoveryReport) error {
 		}
 		it := v.Range(streamID(n), st.Trim, st.EOF)
 		for it.Next() {
-			if err := w.tell(Event{Kind: "record", Stream: n, From: it.Seq(), Data: it.Value()}); err != nil {
+			if err := w.report(Event{Kind: "record", Stream: n, From: it.Seq(), Data: it.Value()}); err != nil {
 				return err
 			}
 		}
 		if err := it.Err(); err != nil {
-			return errors.Join(err, w.tell(Event{Kind: "failed", Text: err.Error()}))
+			return errors.Join(err, w.report(Event{Kind: "failed", Text: err.Error()}))
 		}
-		if err := w.tell(Event{Kind: "stream", Stream: n, From: st.Trim, To: st.EOF}); err != nil {
+		if err := w.report(Event{Kind: "stream", Stream: n, From: st.Trim, To: st.EOF}); err != nil {
 			return err
 		}
 	}
-	return w.tell(Event{Kind: "opened", Text: fmt.Sprintf("%d records behind snapshot %d, cut %d bytes at %s:%d (%s), direct %v", report.ReplayedRecords, report.Snapshot,
-		report.CutBytes, report.CutFile, report.CutOffset, report.CutReason, report.Direct)})
+	return w.report(Event{
+		Kind: "opened",
+		Text: fmt.Sprintf("%d records behind snapshot %d, cut %d bytes at %s:%d (%s), direct %v",
+			report.ReplayedRecords, report.Snapshot,
+			report.CutBytes, report.CutFile, report.CutOffset, report.CutReason, report.Direct),
+	})
 }
 
 // fill puts the next batch of a stream together: 1 to 4 records.
@@ -152,17 +163,18 @@ func (w *worker) fill(b *lst.Batch, stream int, next uint64) (end uint64) {
 	return end
 }
 
-// Tag is that of the payloads of a batch of the worker, so that a record says which run wrote it, and with which others.
+// Tag returns the payload tag for a batch. The tag identifies the run and the batch that wrote a
+// record.
 func Tag(run uint64, stream int, first, end uint64) uint64 {
 	return run<<40 | uint64(stream)<<32 | (end-first)<<24 | first&0xffffff
 }
 
-// TagRun and the others take a Tag apart.
+// TagRun decodes a value returned by Tag.
 func TagRun(tag uint64) (run uint64, batch uint64, first uint64) {
 	return tag >> 40, tag >> 24 & 0xff, tag & 0xffffff
 }
 
-// next is where a stream goes on.
+// next returns the stream's next sequence.
 func (w *worker) next(stream int) uint64 {
 	if st, ok := w.store.View().Stat(streamID(stream)); ok {
 		return st.EOF
@@ -190,7 +202,15 @@ func (w *worker) commits(stream int) error {
 		if err != nil {
 			return err
 		}
-		if err := w.tell(Event{Kind: "ack", Stream: stream, From: next, To: end, Forced: claim, Segment: at.Segment, Offset: at.Offset}); err != nil {
+		if err := w.report(Event{
+			Kind:    "ack",
+			Stream:  stream,
+			From:    next,
+			To:      end,
+			Forced:  claim,
+			Segment: at.Segment,
+			Offset:  at.Offset,
+		}); err != nil {
 			return err
 		}
 		if next = end; next > trimmed+2*keepRecords {
@@ -208,9 +228,9 @@ func (w *worker) commits(stream int) error {
 	}
 }
 
-// trim tells before it trims: afterwards the records may be gone.
+// trim notifies the host before trimming, because the records may be gone afterwards.
 func (w *worker) trim(b *lst.Batch, stream int, before uint64, d lst.Durability) error {
-	if err := w.tell(Event{Kind: "trim", Stream: stream, From: before}); err != nil {
+	if err := w.report(Event{Kind: "trim", Stream: stream, From: before}); err != nil {
 		return err
 	}
 	b.Reset()
@@ -219,7 +239,7 @@ func (w *worker) trim(b *lst.Batch, stream int, before uint64, d lst.Durability)
 	return err
 }
 
-// prepared is a write on its way.
+// prepared is a write in flight.
 type prepared struct {
 	batch *lst.Batch
 	write lst.Write
@@ -227,8 +247,8 @@ type prepared struct {
 	err   error
 }
 
-// pipeline keeps several writes in flight, as a log node does, and acknowledges in order. In direct mode a write is durable with
-// its completion; through the page cache a Sync at every tenth batch makes it so.
+// pipeline keeps several writes in flight and acknowledges them in order, like a log node. In
+// direct mode a completed write is durable. In buffered mode it calls Sync after every tenth batch.
 func (w *worker) pipeline() error {
 	var next [WorkerStreams + 1]uint64
 	for n := 1; n <= WorkerStreams; n++ {
@@ -258,7 +278,7 @@ func (w *worker) pipeline() error {
 			delete(waiting, acked)
 			if w.soft {
 				unsynced = append(unsynced, p.event)
-			} else if err := w.tell(p.event); err != nil {
+			} else if err := w.report(p.event); err != nil {
 				return err
 			}
 		}
@@ -283,7 +303,15 @@ func (w *worker) pipeline() error {
 			return err
 		}
 		free = free[:len(free)-1]
-		p.event = Event{Kind: "ack", Stream: stream, From: next[stream], To: end, Forced: true, Segment: p.write.Location.Segment, Offset: p.write.Location.Offset}
+		p.event = Event{
+			Kind:    "ack",
+			Stream:  stream,
+			From:    next[stream],
+			To:      end,
+			Forced:  true,
+			Segment: p.write.Location.Segment,
+			Offset:  p.write.Location.Offset,
+		}
 		next[stream] = end
 		flying++
 		go func() {
@@ -300,7 +328,7 @@ func (w *worker) pipeline() error {
 				return err
 			}
 			for _, e := range unsynced {
-				if err := w.tell(e); err != nil {
+				if err := w.report(e); err != nil {
 					return err
 				}
 			}

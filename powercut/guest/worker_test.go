@@ -25,7 +25,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// tell runs a worker against a host that listens here, and kills it when enough acknowledgements have come.
+// tell runs a worker against a host that listens here, and kills it when enough acknowledgements
+// have come.
 func tell(t *testing.T, dir, mode, style string, run, acks int) (seen []Event) {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -36,7 +37,8 @@ func tell(t *testing.T, dir, mode, style string, run, acks int) (seen []Event) {
 	if err := lis.(*net.TCPListener).SetDeadline(time.Now().Add(30 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(os.Args[0], "-host", lis.Addr().String(), "-dir", dir, "-mode", mode, "-style", style, "-run", strconv.Itoa(run))
+	cmd := exec.Command(os.Args[0], "-host", lis.Addr().String(), "-dir", dir, "-mode", mode, "-style", style,
+		"-run", strconv.Itoa(run))
 	cmd.Env = append(os.Environ(), workerProcess+"=1")
 	cmd.Stderr = os.Stderr
 	if err := cmd.Start(); err != nil {
@@ -63,7 +65,8 @@ func tell(t *testing.T, dir, mode, style string, run, acks int) (seen []Event) {
 	return seen
 }
 
-// What a worker acknowledged, the next one tells, in every mode and style; and each goes on where the last one ended.
+// What a worker acknowledged, the next one tells, in every mode and style; and each goes on where
+// the last one ended.
 func TestWorkerTellsWhatIsThere(t *testing.T) {
 	for _, mode := range []string{"direct", "buffered"} {
 		dir := t.TempDir()
@@ -93,7 +96,8 @@ func TestWorkerTellsWhatIsThere(t *testing.T) {
 			}
 			for stream, end := range acked {
 				if there[stream]+1 < end {
-					t.Fatalf("%s, after %s: stream %d ends at %d, acknowledged is up to %d", mode, style, stream, there[stream], end-1)
+					t.Fatalf("%s, after %s: stream %d ends at %d, acknowledged is up to %d",
+						mode, style, stream, there[stream], end-1)
 				}
 			}
 		}

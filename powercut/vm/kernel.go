@@ -10,14 +10,14 @@ import (
 	"strings"
 )
 
-// Kernel is an unpacked kernel package of Debian.
+// Kernel is an unpacked Debian kernel package.
 type Kernel struct {
 	Image   string            // path of the kernel
 	Release string            // such as 6.1.0-57-cloud-amd64
 	modules map[string]string // path by name
 }
 
-// FindKernel looks into a directory that a kernel package was unpacked into.
+// FindKernel locates the kernel and its modules in an unpacked package.
 func FindKernel(dir string) (*Kernel, error) {
 	images, err := filepath.Glob(filepath.Join(dir, "boot", "vmlinuz-*"))
 	if err != nil || len(images) == 0 {
@@ -39,11 +39,11 @@ func FindKernel(dir string) (*Kernel, error) {
 	return k, nil
 }
 
-// moduleName is the one spelling of a name that is written with dashes in files and with underscores elsewhere.
+// moduleName normalises a module name by replacing dashes with underscores.
 func moduleName(name string) string { return strings.ReplaceAll(name, "-", "_") }
 
-// Modules returns the files of the wanted modules and of what they depend on, in the order in which to insert them. A name without
-// a file is taken for built in.
+// Modules returns the files of the wanted modules and their dependencies, in load order. A module
+// without a file is assumed to be built in.
 func (k *Kernel) Modules(wanted ...string) ([]string, error) {
 	var out []string
 	seen := make(map[string]bool)
@@ -75,7 +75,7 @@ func (k *Kernel) Modules(wanted ...string) ([]string, error) {
 	return out, nil
 }
 
-// dependencies reads what a module says about itself; the package has no modules.dep before it is installed.
+// dependencies reads a module's dependencies from its file. An unpacked package has no modules.dep.
 func dependencies(path string) ([]string, error) {
 	f, err := elf.Open(path)
 	if err != nil {

@@ -18,18 +18,20 @@ import (
 	"github.com/btrlog/btrlog/powercut/guest"
 )
 
-// Program is qemu's.
+// Program is the name of the QEMU binary.
 const Program = "qemu-system-x86_64"
 
-// wantedModules are what the guest needs, where they are not built into the kernel.
-var wantedModules = []string{"virtio_pci", "virtio_blk", "virtio_net", "dm_mod", "dm_flakey", "ext4", "xfs", "crc32c_generic", "crc32c_intel"}
+// wantedModules lists the kernel modules that the guest needs.
+var wantedModules = []string{
+	"virtio_pci", "virtio_blk", "virtio_net", "dm_mod", "dm_flakey", "ext4", "xfs", "crc32c_generic", "crc32c_intel",
+}
 
-// Config says what a machine is made of.
+// Config describes a virtual machine.
 type Config struct {
 	Dir     string // for its files; it belongs to the machine
 	Kernel  *Kernel
 	Agent   string   // path of the agent's binary
-	Btrlog  string   // path of the node's
+	Btrlog  string   // path of the btrlog binary
 	Disks   []string // names of exports; the first one is vda
 	NBD     string   // path of the socket of their server
 	Forward []int    // ports of 127.0.0.1 that lead to the same port of the guest, UDP and TCP
@@ -37,7 +39,7 @@ type Config struct {
 	CPUs    int
 }
 
-// Machine is a virtual machine. It is used by one goroutine, except where a method says otherwise.
+// Machine is a virtual machine. Its methods are not safe for concurrent use unless they say so.
 type Machine struct {
 	cfg    Config
 	initrd string
@@ -53,7 +55,7 @@ type Machine struct {
 	down    error // why no reply will come
 }
 
-// New prepares a machine that is switched off.
+// New prepares a machine but does not boot it.
 func New(cfg Config) (*Machine, error) {
 	m := &Machine{cfg: cfg}
 	modules, err := cfg.Kernel.Modules(wantedModules...)
@@ -86,10 +88,10 @@ func New(cfg Config) (*Machine, error) {
 	return m, err
 }
 
-// Console is the path of the file that everything which the guest says is appended to.
+// Console returns the path of the guest's console log.
 func (m *Machine) Console() string { return filepath.Join(m.cfg.Dir, "console") }
 
-// Boot switches the machine on and returns when its agent listens.
+// Boot starts the machine and waits until its agent is ready.
 func (m *Machine) Boot(limit time.Duration) error {
 	console, err := os.OpenFile(m.Console(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
@@ -105,14 +107,18 @@ func (m *Machine) Boot(limit time.Duration) error {
 		}
 	}
 	_, port, _ := net.SplitHostPort(m.lis.Addr().String()) // an address of ours
-	args := []string{"-accel", "tcg,thread=multi", "-cpu", "max", "-m", strconv.Itoa(m.cfg.Memory), "-smp", strconv.Itoa(m.cfg.CPUs),
+	args := []string{
+		"-accel", "tcg,thread=multi", "-cpu", "max", "-m", strconv.Itoa(m.cfg.Memory), "-smp", strconv.Itoa(m.cfg.CPUs),
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio",
 		"-kernel", m.cfg.Kernel.Image, "-initrd", m.initrd,
 		"-append", "console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off cut.host=10.0.2.2:" + port,
-		"-netdev", network, "-device", "virtio-net-pci,netdev=net0,romfile="}
+		"-netdev", network, "-device", "virtio-net-pci,netdev=net0,romfile=",
+	}
 	for _, d := range m.cfg.Disks {
-		// The cache that is lost is the server's: qemu has none of its own, and says that the device has one.
-		args = append(args, "-drive", fmt.Sprintf("driver=nbd,server.type=unix,server.path=%s,export=%s,id=%s,if=none,cache.direct=on", m.cfg.NBD, d, d),
+		// Only the NBD server caches writes. QEMU bypasses its own cache and advertises the
+		// device's.
+		args = append(args, "-drive", fmt.Sprintf(
+			"driver=nbd,server.type=unix,server.path=%s,export=%s,id=%s,if=none,cache.direct=on", m.cfg.NBD, d, d),
 			"-device", "virtio-blk-pci,write-cache=on,drive="+d)
 	}
 	m.cmd = exec.Command(Program, args...)
@@ -185,7 +191,8 @@ func (m *Machine) replies(c net.Conn) {
 	}
 }
 
-// Do gives the agent an order and waits for its reply, at most a minute and a half. It may be called concurrently.
+// Do sends an order to the agent and waits up to 90 seconds for the reply. It may be called
+// concurrently.
 func (m *Machine) Do(o guest.Order) (string, error) {
 	m.mu.Lock()
 	if m.down != nil || m.waiting == nil {
@@ -215,12 +222,12 @@ func (m *Machine) Do(o guest.Order) (string, error) {
 	}
 }
 
-// Kill takes the machine's power: the process ends at once, with everything that the guest had in its memory.
+// Kill stops the machine immediately. The contents of the guest's memory are lost.
 func (m *Machine) Kill() {
 	if m.cmd == nil {
 		return
 	}
-	_ = m.cmd.Process.Kill() // one that has ended is as good
+	_ = m.cmd.Process.Kill() // it may have exited already
 	<-m.ended
 	if m.conn != nil {
 		m.conn.Close()
@@ -228,7 +235,7 @@ func (m *Machine) Kill() {
 	m.cmd, m.conn = nil, nil
 }
 
-// Close kills the machine and gives up its listener.
+// Close kills the machine and closes its listener.
 func (m *Machine) Close() {
 	m.Kill()
 	m.lis.Close()

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// parse reads an archive back, by the rules of the format: every header and every file begin at a multiple of four.
+// parse reads an archive back, by the rules of the format: every header and every file begin at a
+// multiple of four.
 func parse(t *testing.T, b []byte) (names []string, files map[string]string, modes map[string]uint64) {
 	t.Helper()
 	files, modes = make(map[string]string), make(map[string]uint64)
@@ -56,7 +57,9 @@ func TestFindKernel(t *testing.T) {
 	if _, err := FindKernel(dir); err == nil || !strings.Contains(err.Error(), "linux-image") {
 		t.Fatalf("in an empty directory: %v", err)
 	}
-	for _, p := range []string{"boot/vmlinuz-6.1.0-1-amd64", "boot/vmlinuz-6.1.0-2-amd64", "lib/modules/6.1.0-2-amd64/kernel/md/dm-flakey.ko"} {
+	for _, p := range []string{
+		"boot/vmlinuz-6.1.0-1-amd64", "boot/vmlinuz-6.1.0-2-amd64", "lib/modules/6.1.0-2-amd64/kernel/md/dm-flakey.ko",
+	} {
 		if err := os.MkdirAll(filepath.Join(dir, filepath.Dir(p)), 0o755); err != nil {
 			t.Fatal(err)
 		}

@@ -1,8 +1,11 @@
-// Package fabric is a network switch in user space that loses, delays, duplicates and reorders frames as a seed says.
+// Package fabric is a user-space network switch that drops, delays, duplicates and reorders frames.
+// A seed determines the faults.
 //
-// Fabric is the pure part: it holds frames by the time at which they are due and reads no clock. What happens to the n-th
-// frame of a link (an ordered pair of ports) depends on the seed, the link, n, and the link's conditions at that moment, and
-// on nothing else: not on frames of other links, nor on when a frame came. Switch drives a Fabric with TAP devices.
+// Fabric is the deterministic core. It queues frames by delivery time and reads no clock. Switch
+// connects a Fabric to TAP devices.
+//
+// A link is an ordered pair of ports. The fate of a link's nth frame depends only on the seed, the
+// link, n and the link's current conditions. Timing and traffic on other links do not affect it.
 package fabric
 
 import (
@@ -11,22 +14,25 @@ import (
 	"time"
 )
 
-// Conditions are those of a link. The zero value delivers every frame once, in order and at once.
+// Conditions describes the faults of a link. The zero value delivers every frame once, in order and
+// without delay.
 type Conditions struct {
-	// Delay is added to every frame, and up to Jitter on top. Frames stay in order unless Reorder holds one back.
+	// Delay applies to every frame, plus a random time of up to Jitter. Neither reorders frames.
 	Delay, Jitter time.Duration
-	// Loss, Duplicate and Reorder are probabilities, 0 to 1, drawn for each frame one by one. The second copy of a frame comes
-	// up to Late after the first; a frame that is held back comes up to Late later, and those behind it overtake it.
+	// Loss, Duplicate and Reorder are per-frame probabilities from 0 to 1. A duplicated or
+	// reordered frame is delayed by up to Late, so later frames may overtake it.
 	Loss, Duplicate, Reorder float64
 	Late                     time.Duration
-	// Cut loses everything.
+	// Cut drops all frames.
 	Cut bool
 }
 
-// MaxHeld is how many frames a Fabric holds; more are lost, and counted as overflow.
+// MaxHeld is the maximum number of queued frames. Further frames are dropped and counted as
+// overflow.
 const MaxHeld = 1 << 16
 
-// Counts of frames, since New. Sent counts those that were given to Send, Delivered those that Due gave out.
+// Counts contains the frame counters of a Fabric. Sent counts the frames passed to Send, and
+// Delivered counts the frames returned by Due.
 type Counts struct {
 	Sent       uint64 `json:"sent"`
 	Delivered  uint64 `json:"delivered"`
@@ -37,7 +43,7 @@ type Counts struct {
 	Overflow   uint64 `json:"overflow"`
 }
 
-// Fabric is the pure part of the switch. It is not safe for concurrent use.
+// Fabric is the deterministic core of the switch. It is not safe for concurrent use.
 type Fabric struct {
 	links  [][]link // by source, then destination
 	held   frames
@@ -48,7 +54,7 @@ type Fabric struct {
 type link struct {
 	c    Conditions
 	rand *rand.Rand
-	last time.Duration // when the newest frame that keeps the order is due
+	last time.Duration // delivery time of the newest in-order frame
 }
 
 type frame struct {
@@ -58,7 +64,7 @@ type frame struct {
 	data  []byte
 }
 
-// New makes a fabric of so many ports, all links in the same condition.
+// New returns a fabric with the given number of ports. All links start with conditions c.
 func New(seed uint64, ports int, c Conditions) *Fabric {
 	f := &Fabric{links: make([][]link, ports)}
 	for from := range f.links {
@@ -70,17 +76,18 @@ func New(seed uint64, ports int, c Conditions) *Fabric {
 	return f
 }
 
-// Set changes the conditions of one link from here on; frames that are held keep what was drawn for them.
+// Set changes the conditions of one link. Frames that are already queued are not affected.
 func (f *Fabric) Set(from, to int, c Conditions) { f.links[from][to].c = c }
 
-// Counts returns what became of the frames.
+// Counts returns the frame counters.
 func (f *Fabric) Counts() Counts { return f.counts }
 
-// Send takes a frame at time now, which starts anywhere and does not fall. data is kept, and must not change.
+// Send accepts a frame at time now, which must never decrease. The caller must not modify data
+// afterwards.
 func (f *Fabric) Send(now time.Duration, from, to int, data []byte) {
 	l := &f.links[from][to]
 	c := l.c
-	// Five draws for every frame, whatever the conditions: the n-th frame's fate does not depend on those before it.
+	// Always draw five numbers, so that a frame's fate does not depend on earlier conditions.
 	lost, twice, held := l.rand.Float64(), l.rand.Float64(), l.rand.Float64()
 	jitter, late := l.rand.Float64(), l.rand.Float64()
 	f.counts.Sent++
@@ -116,7 +123,7 @@ func (f *Fabric) hold(due time.Duration, to int, data []byte) {
 	heap.Push(&f.held, frame{due, f.order, to, data})
 }
 
-// Due takes out the next frame that is due at now, if there is one.
+// Due removes and returns the next frame that is due, if there is one.
 func (f *Fabric) Due(now time.Duration) (to int, data []byte, ok bool) {
 	if len(f.held) == 0 || f.held[0].due > now {
 		return 0, nil, false
@@ -126,7 +133,7 @@ func (f *Fabric) Due(now time.Duration) (to int, data []byte, ok bool) {
 	return next.to, next.data, true
 }
 
-// Next says when a frame will be due.
+// Next returns the delivery time of the next frame.
 func (f *Fabric) Next() (due time.Duration, ok bool) {
 	if len(f.held) == 0 {
 		return 0, false

@@ -7,7 +7,14 @@ import (
 	"time"
 )
 
-var rough = Conditions{Delay: time.Millisecond, Jitter: time.Millisecond, Loss: 0.1, Duplicate: 0.1, Reorder: 0.1, Late: 5 * time.Millisecond}
+var rough = Conditions{
+	Delay:     time.Millisecond,
+	Jitter:    time.Millisecond,
+	Loss:      0.1,
+	Duplicate: 0.1,
+	Reorder:   0.1,
+	Late:      5 * time.Millisecond,
+}
 
 // transcript sends frames over all links of three ports and writes down what comes out when.
 func transcript(seed uint64, c Conditions, frames int) (string, Counts) {
@@ -45,7 +52,11 @@ func TestSameSeedSameFrames(t *testing.T) {
 	if counts.Delivered != counts.Sent-counts.Lost+counts.Duplicated {
 		t.Errorf("frames are missing: %+v", counts)
 	}
-	for what, n := range map[string]uint64{"lost": counts.Lost, "duplicated": counts.Duplicated, "reordered": counts.Reordered} {
+	for what, n := range map[string]uint64{
+		"lost":       counts.Lost,
+		"duplicated": counts.Duplicated,
+		"reordered":  counts.Reordered,
+	} {
 		if n < 350 || n > 650 {
 			t.Errorf("%d of 5000 frames %s at a probability of 0.1", n, what)
 		}

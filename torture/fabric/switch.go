@@ -13,18 +13,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxFrameBytes is an Ethernet frame of the TAP devices, whose MTU stays 1500.
+// maxFrameBytes is enough for an Ethernet frame at the TAP devices' MTU of 1500.
 const maxFrameBytes = 1600
 
-// Tap is one port: the descriptor of a TAP device, and the address of the interface behind it.
+// Tap is one port of the switch. It consists of a TAP device and its interface's address.
 type Tap struct {
 	File *os.File
 	MAC  [6]byte
 }
 
-// OpenTap makes a TAP device in the network namespace of the calling thread. Reads and writes of the file are frames; it
-// works from any namespace, and the device is gone when it is closed. The file is not for Go's poller, whose timers are a
-// millisecond coarse: reads block.
+// OpenTap creates a TAP device in the calling thread's network namespace. Each read or write of the
+// returned file transfers one frame. The file works from any namespace, and closing it removes the
+// device. Reads block instead of using Go's poller, whose timers have only millisecond resolution.
 func OpenTap(name string) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -46,8 +46,8 @@ func OpenTap(name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "tap:"+name), nil
 }
 
-// Switch moves frames between TAP devices, by the destination's address. Broadcasts are lost: the interfaces know their
-// neighbours. All methods are safe for concurrent use.
+// Switch forwards frames between TAP devices by destination address. It drops broadcasts, so the
+// interfaces need static neighbour entries. All methods are safe for concurrent use.
 type Switch struct {
 	taps  []Tap
 	base  time.Time
@@ -63,7 +63,7 @@ type Switch struct {
 	ended sync.WaitGroup
 }
 
-// Start runs a switch over the devices. It owns their files from here on.
+// Start starts a switch that connects the devices. The switch takes ownership of their files.
 func Start(f *Fabric, taps []Tap) (*Switch, error) {
 	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
@@ -88,14 +88,15 @@ func (s *Switch) Set(from, to int, c Conditions) {
 	s.fabric.Set(from, to, c)
 }
 
-// Counts returns what became of the frames.
+// Counts returns the frame counters.
 func (s *Switch) Counts() Counts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.fabric.Counts()
 }
 
-// Close ends the switch. The readers of devices on which nothing comes end with the process.
+// Close stops the switch. Goroutines that are blocked reading an idle device remain until the
+// process exits.
 func (s *Switch) Close() {
 	s.mu.Lock()
 	s.closed = true
@@ -131,8 +132,8 @@ func (s *Switch) receive(port int) {
 		}
 		now := time.Since(s.base)
 		s.fabric.Send(now, port, to, append([]byte(nil), buf[:n]...))
-		// What is due now goes out from this thread: a switch without delay costs no hand-over. Under the lock, so
-		// that frames of a link leave in their order.
+		// Deliver due frames from this thread to avoid a thread switch. Holding the lock keeps each
+		// link's frames in order.
 		s.flush(now)
 		due, held := s.fabric.Next()
 		poke := held && s.sleeps && due < s.until
@@ -143,14 +144,15 @@ func (s *Switch) receive(port int) {
 	}
 }
 
-// flush writes what is due. Called with mu held.
+// flush writes the frames that are due. The caller holds mu.
 func (s *Switch) flush(now time.Duration) {
 	for {
 		to, data, ok := s.fabric.Due(now)
 		if !ok {
 			return
 		}
-		_, _ = unix.Write(int(s.taps[to].File.Fd()), data) // a full queue or a device that is down loses frames, as networks do
+		// a full queue or a device that is down loses frames, as networks do
+		_, _ = unix.Write(int(s.taps[to].File.Fd()), data)
 	}
 }
 
@@ -179,7 +181,8 @@ func (s *Switch) send() {
 			t := unix.NsecToTimespec(max(0, int64(due-time.Since(s.base))))
 			limit = &t
 		}
-		_, _ = unix.Ppoll([]unix.PollFd{{Fd: int32(s.wake), Events: unix.POLLIN}}, limit, nil) // whatever ended it, look again
+		// recheck after any wake-up
+		_, _ = unix.Ppoll([]unix.PollFd{{Fd: int32(s.wake), Events: unix.POLLIN}}, limit, nil)
 		s.mu.Lock()
 		s.sleeps = false
 		s.mu.Unlock()
@@ -190,5 +193,5 @@ func (s *Switch) send() {
 func (s *Switch) poke() {
 	var one [8]byte
 	binary.NativeEndian.PutUint64(one[:], 1)
-	_, _ = unix.Write(s.wake, one[:]) // fails only when it is full of pokes
+	_, _ = unix.Write(s.wake, one[:]) // fails only if wake-ups are already pending
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// maxProblems of one log are reported; one mistake makes thousands.
+// maxProblems limits the report for one log, because one bug can cause thousands of problems.
 const maxProblems = 10
 
 type found struct {
@@ -24,9 +24,12 @@ func (f *found) add(format string, args ...any) {
 	f.list = append(f.list, fmt.Sprintf(format, args...))
 }
 
-// Check compares everything that clients saw of a log with the log as it is in the end, for all operations one by one:
-// an acknowledged record is at its LSN with its bytes, in every final scan; LSNs have no holes; nothing is there that was not
-// appended, nothing twice, nothing that failed; reads, tails and followers saw a prefix.
+// Check compares every recorded operation with the final contents of the log. It verifies these
+// properties:
+//   - Every final scan has each acknowledged record at the right LSN.
+//   - The LSNs have no holes.
+//   - The log contains no invented, duplicated or failed appends.
+//   - Every reader saw a prefix of the final log.
 func (l *Log) Check() []string {
 	f := &found{list: slices.Clone(l.Problems)}
 	truth := l.finals(f)

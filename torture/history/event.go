@@ -1,11 +1,11 @@
 //go:build linux
 
-// Package history records what clients of logs did and saw, and judges it: by porcupine for linearizability, one log at a
-// time, and by direct comparison with the log as it is in the end.
+// Package history records the operations of log clients and checks them. It uses porcupine to check
+// each log for linearizability. It also compares the operations with the log's final contents.
 //
-// An operation is a call and a return, two events with times of one clock (CLOCK_MONOTONIC, which all processes of a machine
-// share). A call whose return is missing, because its process was killed, or whose return says "unknown", is open to the end:
-// it may have taken effect at any time after the call, or never.
+// An operation consists of a call event and a return event. Timestamps come from CLOCK_MONOTONIC,
+// which all processes on a machine share. If the return is missing or its outcome is unknown, the
+// operation stays open. An open operation may take effect at any time after its call, or never.
 package history
 
 import (
@@ -23,8 +23,9 @@ import (
 // Op is a kind of operation.
 type Op string
 
-// The operations. Open is an OpenWriter, which finds out where the log ends; Final is the scan at the end, one event for
-// each record and a last one for the whole; Follow is one record of a follower, a return without a call.
+// These are the recorded operations. Open is a call to OpenWriter, which finds the end of the log.
+// Final is the closing scan, with one event per record and one summary event. Follow is the
+// delivery of one record to a follower, and has no call event.
 const (
 	Append Op = "append"
 	Read   Op = "read"
@@ -34,11 +35,12 @@ const (
 	Final  Op = "final"
 )
 
-// Outcome of an operation.
+// Outcome is the result of an operation.
 type Outcome string
 
-// The outcomes. A failed append is not in the log for certain; of other operations it means that there was no answer.
-// Absent is the answer of a read that there is no such record yet.
+// These are the possible outcomes. A failed append is definitely not in the log. For other
+// operations, Failed means that no reply arrived. Absent means that a read found no such record
+// yet.
 const (
 	OK      Outcome = "ok"
 	Failed  Outcome = "failed"
@@ -52,17 +54,17 @@ type Event struct {
 	ID  uint64  `json:"id,omitempty"`
 	Op  Op      `json:"op"`
 	Log string  `json:"log"`
-	LSN uint64  `json:"lsn,omitempty"` // of append, read, follow, final; of tail and open the highest committed one
+	LSN uint64  `json:"lsn,omitempty"` // for Tail and Open, the highest committed LSN
 	Val uint64  `json:"v,omitempty"`   // which record it is
 	Out Outcome `json:"out,omitempty"`
-	// Bad says that the bytes were not those of any record that was appended.
+	// Bad is set if the bytes read match no appended record.
 	Bad string `json:"bad,omitempty"`
 	Err string `json:"err,omitempty"`
-	// Reader tells followers and final scans apart.
+	// Reader identifies the follower or final scan.
 	Reader string `json:"reader,omitempty"`
 }
 
-// Now reads the clock of the events: CLOCK_MONOTONIC, in ns.
+// Now returns the current CLOCK_MONOTONIC time in nanoseconds.
 func Now() int64 {
 	var t syscall.Timespec
 	// The system call cannot fail for this clock.
@@ -70,7 +72,8 @@ func Now() int64 {
 	return t.Nano()
 }
 
-// Recorder writes events to a file, one write each: what was written before kill -9 stays. It is safe for concurrent use.
+// Recorder writes events to a file without buffering, so they survive kill -9. It is safe for
+// concurrent use.
 type Recorder struct {
 	mu   sync.Mutex
 	file *os.File
@@ -78,7 +81,7 @@ type Recorder struct {
 	err  error
 }
 
-// Create makes a history file, which must not exist.
+// Create creates a history file, which must not exist yet.
 func Create(path string) (*Recorder, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
@@ -87,8 +90,8 @@ func Create(path string) (*Recorder, error) {
 	return &Recorder{file: f}, nil
 }
 
-// Call writes a call, gives it the time of now, and returns the number for its return. It must be written before the
-// operation begins, or an operation of a process that was killed has no trace in the history.
+// Call records the start of an operation and returns its ID. Call it before starting the operation.
+// Otherwise a killed process could leave an operation out of the history.
 func (r *Recorder) Call(e Event) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,9 +101,9 @@ func (r *Recorder) Call(e Event) uint64 {
 	return e.ID
 }
 
-// Return writes a return, with the time of now.
+// Return records the end of an operation at the current time.
 func (r *Recorder) Return(e Event) {
-	e.T = Now() // before the lock: a wait for it is no part of the operation
+	e.T = Now() // before locking, so that lock waits do not lengthen the operation
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.write(e)
@@ -116,14 +119,14 @@ func (r *Recorder) write(e Event) {
 	}
 }
 
-// Err returns the first error of writing.
+// Err returns the first write error.
 func (r *Recorder) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.err
 }
 
-// Load reads a history file. A last line that is not whole, of a process that was killed, is left out.
+// Load reads a history file. It ignores an incomplete last line, which a killed process may leave.
 func Load(path string) ([]Event, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -26,7 +26,8 @@ func (s *script) call(op Op, lsn, v uint64) uint64 {
 }
 
 func (s *script) ret(id uint64, op Op, out Outcome, lsn, v uint64) {
-	s.events = append(s.events, Event{T: int64(len(s.events)+1) * 10, ID: id, Op: op, Log: "l", LSN: lsn, Val: v, Out: out})
+	s.events = append(s.events,
+		Event{T: int64(len(s.events)+1) * 10, ID: id, Op: op, Log: "l", LSN: lsn, Val: v, Out: out})
 }
 
 func (s *script) do(op Op, out Outcome, lsn, v uint64) { s.ret(s.call(op, lsn, v), op, out, lsn, v) }
@@ -36,7 +37,8 @@ func (s *script) final(values ...uint64) {
 		for i, v := range values {
 			s.events = append(s.events, Event{Op: Final, Log: "l", LSN: uint64(i + 1), Val: v, Reader: reader})
 		}
-		s.events = append(s.events, Event{T: 5000, Op: Final, Log: "l", LSN: uint64(len(values)), Out: OK, Reader: reader})
+		s.events = append(s.events,
+			Event{T: 5000, Op: Final, Log: "l", LSN: uint64(len(values)), Out: OK, Reader: reader})
 	}
 }
 
@@ -67,7 +69,8 @@ func TestGoodHistory(t *testing.T) {
 	s.do(Append, Failed, 0, 16)
 	s.do(Read, OK, 2, 12)
 	s.do(Tail, OK, 4, 0)
-	s.events = append(s.events, Event{T: 1000, Op: Follow, Log: "l", LSN: 1, Val: 11, Reader: "f"}, Event{T: 1001, Op: Follow, Log: "l", LSN: 2, Val: 12, Reader: "f"})
+	s.events = append(s.events, Event{T: 1000, Op: Follow, Log: "l", LSN: 1, Val: 11, Reader: "f"},
+		Event{T: 1001, Op: Follow, Log: "l", LSN: 2, Val: 12, Reader: "f"})
 	s.final(11, 12, 14, 15)
 	if result, problems := judge(t, s); result != porcupine.Ok || problems != nil {
 		t.Fatalf("%v %q", result, problems)
@@ -84,8 +87,9 @@ func TestPlantedBadHistories(t *testing.T) {
 		"an acknowledged record is lost": {func(s *script) { s.final(11, 12) }, false, "LOST"},
 		"a record that nobody appended":  {func(s *script) { s.final(11, 12, 13, 99) }, false, "FORGED"},
 		"a record twice":                 {func(s *script) { s.final(11, 12, 13, 12) }, false, "is at LSN"},
-		"a failed append is in the log":  {func(s *script) { s.do(Append, Failed, 0, 14); s.final(11, 12, 13, 14) }, false, "failed for certain"},
-		"a stale tail":                   {func(s *script) { s.do(Tail, OK, 2, 0); s.final(11, 12, 13) }, false, ""},
+		"a failed append is in the log": {func(s *script) { s.do(Append, Failed, 0, 14); s.final(11, 12, 13, 14) },
+			false, "failed for certain"},
+		"a stale tail": {func(s *script) { s.do(Tail, OK, 2, 0); s.final(11, 12, 13) }, false, ""},
 		"a tail that goes back": {func(s *script) {
 			id := s.call(Append, 0, 14)
 			s.do(Tail, OK, 4, 0)
@@ -93,8 +97,10 @@ func TestPlantedBadHistories(t *testing.T) {
 			s.ret(id, Append, OK, 4, 14)
 			s.final(11, 12, 13, 14)
 		}, false, ""},
-		"an acknowledged record is not found": {func(s *script) { s.do(Read, Absent, 3, 0); s.final(11, 12, 13) }, false, ""},
-		"another value is read":               {func(s *script) { s.do(Read, OK, 3, 12); s.final(11, 12, 13) }, false, "not there in the end"},
+		"an acknowledged record is not found": {func(s *script) { s.do(Read, Absent, 3, 0); s.final(11, 12, 13) },
+			false, ""},
+		"another value is read": {func(s *script) { s.do(Read, OK, 3, 12); s.final(11, 12, 13) }, false,
+			"not there in the end"},
 		"a record is read that vanishes": {func(s *script) {
 			id := s.call(Append, 0, 14)
 			s.do(Read, OK, 4, 14)
@@ -117,8 +123,9 @@ func TestPlantedBadHistories(t *testing.T) {
 			s.events[len(s.events)-1].Bad = "other bytes"
 			s.final(11, 12, 13)
 		}, true, "other bytes"},
-		"final scans differ": {func(s *script) { s.final(11, 12, 13); s.events[len(s.events)-2].Val = 14 }, true, "final scans differ"},
-		"no final scan":      {func(*script) {}, true, "no final scan"},
+		"final scans differ": {func(s *script) { s.final(11, 12, 13); s.events[len(s.events)-2].Val = 14 }, true,
+			"final scans differ"},
+		"no final scan": {func(*script) {}, true, "no final scan"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := new(script)

@@ -9,14 +9,14 @@ import (
 	"slices"
 )
 
-// Forever is the time of a return that never came.
+// Forever is the return time of an operation that never returned.
 const Forever = math.MaxInt64
 
 // Operation is a call with its return.
 type Operation struct {
 	Client     int // which history file
 	Op         Op
-	Call, Ret  int64 // ns; Ret is Forever for what is open to the end
+	Call, Ret  int64 // ns; Ret is Forever for an open operation
 	LSN, Val   uint64
 	Out        Outcome
 	Err        string
@@ -28,15 +28,15 @@ type Operation struct {
 // Log is everything that happened to one log.
 type Log struct {
 	Name string
-	Ops  []Operation // by call
-	// Follows are what followers saw, each in the order in which it did. Finals are the scans in the end.
+	Ops  []Operation // sorted by call time
+	// Follows lists the records that each follower saw, in order. Finals lists the final scans.
 	Follows map[string][]Event
 	Finals  map[string][]Event
 	// Problems are contradictions within the history files.
 	Problems []string
 }
 
-// Merge puts the events of all clients together, by log.
+// Merge combines the events of all clients and groups them by log.
 func Merge(clients [][]Event) []*Log {
 	logs := make(map[string]*Log)
 	for client, events := range clients {
@@ -51,7 +51,8 @@ func Merge(clients [][]Event) []*Log {
 			}
 			switch {
 			case e.Op == Follow:
-				l.Follows[fmt.Sprintf("%s of client %d", e.Reader, client)] = append(l.Follows[fmt.Sprintf("%s of client %d", e.Reader, client)], e)
+				l.Follows[fmt.Sprintf("%s of client %d", e.Reader, client)] = append(
+					l.Follows[fmt.Sprintf("%s of client %d", e.Reader, client)], e)
 			case e.Op == Final:
 				l.Finals[e.Reader] = append(l.Finals[e.Reader], e)
 			case e.Out == "":
@@ -62,7 +63,8 @@ func Merge(clients [][]Event) []*Log {
 			default:
 				o := open[e.ID]
 				if o == nil || o.hasReturn {
-					l.Problems = append(l.Problems, fmt.Sprintf("client %d: a return of %s, number %d, without its call", client, e.Op, e.ID))
+					l.Problems = append(l.Problems,
+						fmt.Sprintf("client %d: a return of %s, number %d, without its call", client, e.Op, e.ID))
 					continue
 				}
 				o.hasReturn = true

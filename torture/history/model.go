@@ -8,7 +8,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// register is the state of a log: how many records it has, and the newest with a way to those before. It is immutable.
+// register is the immutable state of a log: its length and a linked list of its records.
 type register struct {
 	length uint64
 	hash   uint64 // of all values, in order
@@ -58,8 +58,9 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// model is a log as one object: append gives the next LSN, a read sees what is there, the tail is the length. An append of
-// unknown outcome may do nothing at any time, and what it may do it does at its LSN, if it got one.
+// model is the sequential specification of a log. An append gets the next LSN, a read returns the
+// stored record, and the tail is the length. An append with an unknown outcome either has no effect
+// or takes effect at its assigned LSN.
 var model = porcupine.Model{
 	Init: func() any { return register{} },
 	Step: func(state, input, _ any) (bool, any) {
@@ -87,7 +88,7 @@ var model = porcupine.Model{
 	Hash: func(s any) uint64 { return mix(s.(register).hash ^ s.(register).length) },
 }
 
-// resolution says what the scan in the end knows about an append of unknown outcome.
+// resolution is the final scan's finding about an append with an unknown outcome.
 type resolution int
 
 const (
@@ -96,9 +97,9 @@ const (
 	notInLog
 )
 
-// Linearizable asks porcupine about one log. What cannot have had an effect is left out: failed appends, reads without an
-// answer, and appends of unknown outcome that the log does not hold in the end, for nothing leaves a log. Those that it does
-// hold have a known LSN but an open end.
+// Linearizable checks the log's history with porcupine. It omits failed appends and unanswered
+// reads, because they had no effect. An append with an unknown outcome is included only if the
+// final log contains its record. Such an append has a known LSN but no return time.
 func (l *Log) Linearizable(limit time.Duration) (porcupine.CheckResult, int) {
 	where := make(map[uint64]uint64)
 	for _, scan := range l.Finals {
@@ -126,7 +127,8 @@ func (l *Log) Linearizable(limit time.Duration) (porcupine.CheckResult, int) {
 	for _, scan := range l.Finals { // the tail that each found
 		for _, e := range scan {
 			if e.Val == 0 && e.Bad == "" && e.Out == OK {
-				ops = append(ops, porcupine.Operation{Input: &Operation{Op: Tail, Out: OK, LSN: e.LSN}, Call: e.T, Return: e.T + 1})
+				ops = append(ops,
+					porcupine.Operation{Input: &Operation{Op: Tail, Out: OK, LSN: e.LSN}, Call: e.T, Return: e.T + 1})
 			}
 		}
 	}

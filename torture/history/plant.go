@@ -4,9 +4,9 @@ package history
 
 import "slices"
 
-// Plant returns a copy of the log's history with one lie in it, at the last place where it is one for certain: a tail that says that
-// the log is empty, called when an append had been acknowledged. false: there is no such place. A check that passes the
-// copy checks nothing.
+// Plant returns a copy of the history with one deliberate error, which the checker must detect. The
+// error is a tail query that reports an empty log after an acknowledged append. Plant puts it as
+// late as possible, and returns false if there is no suitable position.
 func (l *Log) Plant() (*Log, bool) {
 	acked := int64(Forever)
 	for _, o := range l.Ops {

@@ -20,7 +20,8 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// clientRole makes this program the client's process: it does what each line of its input says, and answers with one line.
+// clientRole runs this program as a client. It executes one order per input line and prints one
+// reply line.
 const clientRole = "client-process"
 
 const recordBytes = 128
@@ -28,25 +29,26 @@ const recordBytes = 128
 // order is one line of input.
 type order struct {
 	Do string // open, pipeline, callers, open-loop, wait
-	// open: so many logs Log0, Log1 … of all nodes.
+	// open: the logs to create on all nodes, named Log0, Log1 and so on.
 	Log        string
 	Count      int
 	Durability btrlog.Durability
 	Window     int
 	Segment    int64
-	// pipeline: one goroutine has Depth appends in flight; callers: Depth goroutines append and sync one record at a time.
+	// pipeline: one goroutine has Depth appends in flight; callers: Depth goroutines append and
+	// sync one record at a time.
 	Depth int
 	// pipeline, callers, wait: the size of a record; 0 is recordBytes.
 	Bytes int
-	// pipeline: no more is appended after so many bytes; 0: no bound.
+	// pipeline: stop after this many bytes; 0 means no limit.
 	MostBytes int
-	// wait: one record at a time, until one is not committed within so long.
+	// wait: stop when a record takes longer than this to commit.
 	Patience time.Duration
-	// open-loop: Rate appends per second at exponential distances, each to one of the logs at random.
+	// open-loop: Poisson arrivals per second, each to a random log.
 	Rate float64
 	Seed uint64
 	For  time.Duration
-	// open: every so many-th append of these logs is traced, as btrlog.Config.TraceEvery has it; pipeline: Traces are wanted.
+	// open: the value of btrlog.Config.TraceEvery. pipeline: whether to return Traces.
 	TraceEvery int
 	Traces     bool
 }
@@ -60,7 +62,7 @@ type answer struct {
 	Seconds   float64
 	P50, P99  float64 // µs, from the call, or the scheduled time of an open loop, to the commit
 	P999, Max float64
-	Processor float64           // µs of the client's processor time per commit
+	Processor float64           // µs of the client's CPU time per commit
 	Mallocs   float64           // per commit
 	Pauses    int               // of garbage collections
 	PauseMax  float64           // µs
@@ -71,13 +73,13 @@ type answer struct {
 	Stuck     bool              // wait: a record was not committed in time
 }
 
-// queue says what the latencies of an open loop are made of. An append is admitted when at most window-1 others are not committed, and
-// commits are in order: so it waits, whatever lies between, for as long as the nodes need for a window of appends, and the queue is no deeper
-// than the window. Times are µs at the 99th percentile.
+// queue breaks down the latency of an open loop. An append is admitted only if the window has
+// space, and commits are in order. So an admitted append waits at most as long as the nodes need
+// for one full window. Times are 99th percentiles in µs.
 type queue struct {
 	Late     float64 // from the scheduled time until the generator came to it
 	Admitted float64 // from then to the commit
-	Served   float64 // in which a window of appends was committed, each one of the block as the last of it
+	Served   float64 // time to commit one window of appends, as a sliding measure
 }
 
 type client struct {
@@ -86,16 +88,17 @@ type client struct {
 	trace map[int]*btrlog.Client // of others, by TraceEvery
 	of    map[string]*btrlog.Client
 	logs  map[string][]*btrlog.Writer
-	all   []arrival // of an open loop, used again: making it anew would have garbage collected, at the cost of what is measured
+	all   []arrival // reused between open loops, so that garbage collection does not disturb them
 }
 
-// connect connects a client that traces every so many-th append.
+// connect connects a client with the given trace sampling interval.
 func (k *client) connect(ctx context.Context, every int) (*btrlog.Client, error) {
 	if c := k.trace[every]; c != nil {
 		return c, nil
 	}
-	c, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: k.store, Opener: "appendpath", Timeout: time.Minute, TraceEvery: every,
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))})
+	c, err := btrlog.Connect(ctx,
+		btrlog.Config{StoreURL: k.store, Opener: "appendpath", Timeout: time.Minute, TraceEvery: every,
+			Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))})
 	if err == nil {
 		k.trace[every] = c
 	}
@@ -104,7 +107,12 @@ func (k *client) connect(ctx context.Context, every int) (*btrlog.Client, error)
 
 // runClient is the client's process.
 func runClient(ctx context.Context, store string) error {
-	k := &client{store: store, trace: map[int]*btrlog.Client{}, of: map[string]*btrlog.Client{}, logs: map[string][]*btrlog.Writer{}}
+	k := &client{
+		store: store,
+		trace: map[int]*btrlog.Client{},
+		of:    map[string]*btrlog.Client{},
+		logs:  map[string][]*btrlog.Writer{},
+	}
 	defer func() {
 		for _, c := range k.trace {
 			_ = c.Close() // the process ends
@@ -167,7 +175,7 @@ func (k *client) do(ctx context.Context, o *order) (*answer, error) {
 	}
 	m.end(&a, took)
 	if len(all) > 0 && len(ws) == 1 {
-		a.Queue = queueOf(all, ws[0].Info().Window) // its time is none of the block's
+		a.Queue = queueOf(all, ws[0].Info().Window) // not part of the block's time
 	}
 	if o.Traces {
 		a.Traces, err = traced(ctx, c, ws[0], ws[0].Info().WriteQuorum, from)
@@ -193,7 +201,13 @@ func (k *client) open(ctx context.Context, o *order) error {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < int64(o.Count); i = next.Add(1) - 1 {
 				name := fmt.Sprintf("%s%d", o.Log, i)
-				if _, errs[i] = c.Create(ctx, name, btrlog.LogOptions{Replicas: n, WriteQuorum: n/2 + 1, Durability: o.Durability, Window: o.Window, SegmentBytes: o.Segment}); errs[i] == nil {
+				if _, errs[i] = c.Create(ctx, name, btrlog.LogOptions{
+					Replicas:     n,
+					WriteQuorum:  n/2 + 1,
+					Durability:   o.Durability,
+					Window:       o.Window,
+					SegmentBytes: o.Segment,
+				}); errs[i] == nil {
 					ws[i], errs[i] = c.OpenWriter(ctx, name, btrlog.WriterOptions{})
 				}
 			}
@@ -204,7 +218,8 @@ func (k *client) open(ctx context.Context, o *order) error {
 	return errors.Join(errs...)
 }
 
-// wait appends and syncs one record at a time. It ends early, stuck, when one takes longer than the order's patience.
+// wait appends and syncs one record at a time. It ends early, stuck, when one takes longer than the
+// order's patience.
 func wait(ctx context.Context, w *btrlog.Writer, o *order) (took []time.Duration, stuck bool, err error) {
 	record := make([]byte, o.Bytes)
 	for began := time.Now(); time.Since(began) < o.For && !stuck; {
@@ -224,7 +239,8 @@ func wait(ctx context.Context, w *btrlog.Writer, o *order) (took []time.Duration
 	return took, stuck, nil
 }
 
-// pipeline has the order's Depth of appends in flight. The time of a record is up to the moment at which this goroutine sees it committed.
+// pipeline keeps Depth appends in flight. A record's latency ends when this goroutine sees the
+// commit.
 func pipeline(ctx context.Context, w *btrlog.Writer, o *order) ([]time.Duration, error) {
 	depth, most := o.Depth, o.MostBytes
 	if most == 0 {
@@ -264,7 +280,7 @@ func pipeline(ctx context.Context, w *btrlog.Writer, o *order) ([]time.Duration,
 	return took, err
 }
 
-// callers are the order's Depth of goroutines that append and sync one record at a time.
+// callers runs Depth goroutines that each append and sync one record at a time.
 func callers(ctx context.Context, w *btrlog.Writer, o *order) ([]time.Duration, error) {
 	n := o.Depth
 	took, errs := make([][]time.Duration, n), make([]error, n)
@@ -292,7 +308,7 @@ func callers(ctx context.Context, w *btrlog.Writer, o *order) ([]time.Duration, 
 
 // arrival is a record that an open loop has given to a log and waits for.
 type arrival struct {
-	log                   int // not the writer itself: without pointers the collector need not look at these
+	log                   int // an index, so that the garbage collector need not scan arrivals
 	lsn                   btrlog.LSN
 	due, given, committed time.Duration // scheduled; when the generator had woken for it; seen to be committed
 }
@@ -329,16 +345,19 @@ func queueOf(all []arrival, window int) *queue {
 	return &q
 }
 
-// openLoop appends at exponential distances, whatever becomes of it, and waits for no space: what the window refuses counts as refused.
-// One goroutine sends what is due and sleeps in the kernel until the next is, another waits for the commits in the order of sending.
-func (k *client) openLoop(ctx context.Context, ws []*btrlog.Writer, o *order) (all []arrival, offered, refused int, err error) {
+// openLoop appends with Poisson arrivals, regardless of replies. An append that finds the window
+// full counts as refused. One goroutine sends and sleeps in the kernel between arrivals. Another
+// waits for the commits in order.
+func (k *client) openLoop(
+	ctx context.Context, ws []*btrlog.Writer, o *order,
+) (all []arrival, offered, refused int, err error) {
 	rng := rand.New(rand.NewPCG(o.Seed, 1))
 	if most := 1024 + int(2*o.Rate*o.For.Seconds()); cap(k.all) < most {
 		k.all = make([]arrival, 0, most)
 	}
 	all = k.all[:0]
 	room := all[:cap(all)]
-	sent := make(chan int, cap(all)) // so many of all are given to a log
+	sent := make(chan int, cap(all)) // indexes into all of the submitted appends
 	failed := make(chan error, 1)
 	began := time.Now()
 	go func() {
@@ -356,12 +375,13 @@ func (k *client) openLoop(ctx context.Context, ws []*btrlog.Writer, o *order) (a
 			a.committed = time.Since(began)
 		}
 	}()
-	least := 50 * time.Microsecond // so many at once, rather than a wake-up for each
+	least := 50 * time.Microsecond // arrivals within this time share one wake-up
 	if o.Rate < 10_000 {
 		least = 0
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0) // wakes in time; without it some 50 µs late
+		// wakes in time; without it some 50 µs late
+		_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0)
 	}
 	record := make([]byte, recordBytes)
 	due, now := time.Duration(0), time.Duration(0)
@@ -383,14 +403,15 @@ func (k *client) openLoop(ctx context.Context, ws []*btrlog.Writer, o *order) (a
 			log = rng.IntN(len(ws))
 		}
 		lsn, err := ws[log].TryAppend(record)
-		e, _ := err.(*btrlog.Error) // that is what all errors are; errors.Is allocates
+		e, _ := err.(*btrlog.Error) // all errors have this type; errors.Is would allocate
 		switch {
 		case err == nil:
 			if len(all) == cap(all) {
 				close(sent)
 				return nil, 0, 0, errors.Join(fmt.Errorf("more than %d arrivals", cap(all)), <-failed)
 			}
-			all = append(all, arrival{log: log, lsn: lsn, due: due, given: max(now, due)}) // in place: the other sees it
+			// never reallocates, so the waiting goroutine sees the entry
+			all = append(all, arrival{log: log, lsn: lsn, due: due, given: max(now, due)})
 			sent <- len(all) - 1
 		case e != nil && e.Kind == btrlog.ErrWindowFull:
 			refused++
@@ -400,13 +421,13 @@ func (k *client) openLoop(ctx context.Context, ws []*btrlog.Writer, o *order) (a
 		}
 	}
 	close(sent)
-	err = <-failed // and so the other has ended
+	err = <-failed // also waits for the other goroutine
 	return all, offered, refused, err
 }
 
 const prSetTimerslack = 29
 
-// meter is what was counted when a block began.
+// meter contains the counters at the start of a block.
 type meter struct {
 	c      *btrlog.Client
 	at     time.Time

@@ -40,7 +40,10 @@ func startCluster(ctx context.Context, parent, binary string, nodes int, flags .
 	c.stops = append(c.stops, func() { _ = os.RemoveAll(dir) })
 	for i := range nodes {
 		id := fmt.Sprintf("n%d", i+1)
-		args := []string{"node", "--id", id, "--dir", filepath.Join(dir, id), "--store", c.store, "--json", "--listen", "127.0.0.1:0"}
+		args := []string{
+			"node", "--id", id, "--dir", filepath.Join(dir, id), "--store", c.store,
+			"--json", "--listen", "127.0.0.1:0",
+		}
 		p, err := startProcess(ctx, binary, append(args, flags...)...)
 		if err != nil {
 			return nil, errors.Join(err, c.stop())
@@ -73,15 +76,15 @@ func (c *cluster) stop() error {
 	return nil
 }
 
-// processor is how long the nodes have run on a processor.
+// processor returns the total CPU time of the nodes.
 func (c *cluster) processor() (sum time.Duration) {
 	for _, pid := range c.nodes {
-		sum += load.ProcessorTime(pid)
+		sum += load.CPUTime(pid)
 	}
 	return sum
 }
 
-// collections are the garbage collections of all nodes since they started, and the longest pause of one of their latest.
+// collections returns the nodes' total garbage collection cycles and their longest recent pause.
 func (c *cluster) collections() (cycles float64, longest time.Duration, err error) {
 	for _, a := range c.addresses {
 		resp, err := http.Get("http://" + a + "/metrics")
@@ -107,7 +110,7 @@ func (c *cluster) collections() (cycles float64, longest time.Duration, err erro
 	return cycles, longest, nil
 }
 
-// pin lets all threads of a process, and those that it will make, run on one processor only.
+// pin binds all current and future threads of a process to one CPU.
 func pin(pid, cpu int) error {
 	var mask [16]uint64
 	mask[cpu/64] = 1 << (cpu % 64)
@@ -121,7 +124,8 @@ func pin(pid, cpu int) error {
 			if err != nil {
 				return err
 			}
-			_, _, e := syscall.RawSyscall(syscall.SYS_SCHED_SETAFFINITY, uintptr(id), unsafe.Sizeof(mask), uintptr(unsafe.Pointer(&mask)))
+			_, _, e := syscall.RawSyscall(syscall.SYS_SCHED_SETAFFINITY, uintptr(id), unsafe.Sizeof(mask),
+				uintptr(unsafe.Pointer(&mask)))
 			if e != 0 && e != syscall.ESRCH {
 				return os.NewSyscallError("sched_setaffinity", e)
 			}
@@ -130,7 +134,8 @@ func pin(pid, cpu int) error {
 	return nil
 }
 
-// apart gives the client one processor and the nodes another, so that a client that offers too much cannot take theirs.
+// apart pins the client and the nodes to different CPUs, so that the client cannot starve the
+// nodes.
 func (c *cluster) apart() error {
 	if runtime.NumCPU() < 2 {
 		return errors.New("two processors are needed")
@@ -147,11 +152,11 @@ func (c *cluster) apart() error {
 
 const (
 	restFor  = 100 * time.Millisecond
-	restBusy = 5 * time.Millisecond // of processor time, of all nodes
+	restBusy = 5 * time.Millisecond // of CPU time, of all nodes
 	restMost = 30 * time.Second
 )
 
-// rest waits until the nodes have next to nothing to do: what was appended is archived.
+// rest waits until the nodes have finished archiving and are almost idle.
 func (c *cluster) rest() error {
 	tick := time.NewTicker(restFor)
 	defer tick.Stop()
@@ -164,10 +169,11 @@ func (c *cluster) rest() error {
 		}
 		before = now
 	}
-	return fmt.Errorf("the nodes are not at rest after %v: they took %v of processor time in %v", restMost, busy, restFor)
+	return fmt.Errorf("the nodes are not at rest after %v: they took %v of processor time in %v",
+		restMost, busy, restFor)
 }
 
-// process is a program of which the first line says that it is ready.
+// process is a child process that signals readiness with its first line of output.
 type process struct {
 	cmd *exec.Cmd
 	in  io.WriteCloser
@@ -200,7 +206,7 @@ func (p *process) stop() {
 	_ = p.cmd.Wait()
 }
 
-// order has a client process do something.
+// order sends an order to a client process and returns the reply.
 func (p *process) order(o order) (*answer, error) {
 	line, err := json.Marshal(o)
 	if err != nil {

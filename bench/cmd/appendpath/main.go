@@ -1,17 +1,17 @@
-// Command appendpath measures the path of an append under load, as ratios of blocks that take turns in one run. Run it in the directory
-// bench:
+// Command appendpath measures the append path under load. Run it in the bench directory:
 //
-//	go run ./cmd/appendpath pipeline     appends in flight, callers at once: rate, latency, processor time, system calls, allocations
-//	go run ./cmd/appendpath loss         rate with packets lost in both directions over that with none
-//	go run ./cmd/appendpath overload     an open loop at a multiple of what can be sustained
-//	go run ./cmd/appendpath memory       memory durability over disk durability
-//	go run ./cmd/appendpath logs         many logs over one, the same rate in all
-//	go run ./cmd/appendpath stages       where the time goes, by traces of writer and nodes, and what tracing costs
-//	go run ./cmd/appendpath sizes        what a record costs by its size, beside the floor of the same bytes, and what must be reached of it
+//	go run ./cmd/appendpath pipeline  rate, latency and cost by number of appends in flight
+//	go run ./cmd/appendpath loss      rate with and without packet loss
+//	go run ./cmd/appendpath overload  an open loop at a multiple of the sustainable rate
+//	go run ./cmd/appendpath memory    memory durability compared with disk durability
+//	go run ./cmd/appendpath logs      many logs compared with one, at the same total rate
+//	go run ./cmd/appendpath stages    latency by stage, and the cost of tracing
+//	go run ./cmd/appendpath sizes     cost by record size, compared with the floor and targets
 //
-// Three nodes, a quorum of two and the client are processes of their own on one machine. The client does a block at a time; a block is
-// some tenths of a second of one kind of load. Figures are medians over the blocks, ratios those of the medians, with the quartiles of
-// the ratios of blocks that stood side by side. An absolute time or rate says something of this machine only.
+// The client and three nodes run as separate processes on one machine, with a write quorum of two.
+// The compared workloads alternate in blocks of a few tenths of a second. Each result is the median
+// over its blocks. Each ratio compares two medians, and its quartiles come from pairs of adjacent
+// blocks. Absolute times and rates apply only to the measured machine.
 package main
 
 import (
@@ -34,7 +34,7 @@ import (
 )
 
 func main() {
-	mine, err := floor.Serve(os.Args[1:]) // it ends by its signals, so nobody else may hear them
+	mine, err := floor.Serve(os.Args[1:]) // before installing signal handlers, so that signals can stop it
 	if !mine {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		err = run(ctx, os.Args[1:])
@@ -64,13 +64,13 @@ type options struct {
 	rest         bool
 	notes        io.Writer
 
-	// Of sizes.
+	// Options of the sizes command.
 	disk, only, json string
 	runs             int
 	quick            bool
 }
 
-// variants are other builds of this program, by name, that are run as clients beside this one.
+// variants lists other builds of this program to compare as clients.
 type variants [][2]string
 
 func (v *variants) String() string { return "" }
@@ -92,31 +92,36 @@ func run(ctx context.Context, args []string) error {
 	}
 	o := options{notes: os.Stdout}
 	blocks := 20
-	if args[0] == "sizes" { // of each of many
+	if args[0] == "sizes" { // fewer blocks, because there are many sizes
 		blocks = 5
 	}
 	var nodeFlags string
 	f := flag.NewFlagSet("appendpath "+args[0], flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "the binary of the nodes (default: it is built)")
-	f.StringVar(&o.dir, "dir", "/dev/shm", "directory for the nodes' data; a tmpfs is not durable, and shows what software takes")
-	f.StringVar(&nodeFlags, "node-flags", "", "more flags of the nodes, such as \"--spin 50us\"")
-	f.IntVar(&o.blocks, "blocks", blocks, "blocks of each")
+	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	f.StringVar(&o.dir, "dir", "/dev/shm",
+		"directory for the nodes' data; tmpfs is not durable, but exposes the software overhead")
+	f.StringVar(&nodeFlags, "node-flags", "", "extra flags for the nodes, such as \"--spin 50us\"")
+	f.IntVar(&o.blocks, "blocks", blocks, "number of blocks per workload")
 	f.DurationVar(&o.length, "length", 300*time.Millisecond, "length of a block")
-	f.StringVar(&o.depths, "depths", "1,2,4,16,64,512", "pipeline: appends in flight; c8 is 8 callers that append and sync each")
-	f.Var(&o.clients, "client", "pipeline: NAME=FILE, another build of this program, to be compared with this one; may be repeated")
-	f.Float64Var(&o.loss, "loss", 0.01, "loss, sizes: chance of a packet to be lost, each way")
-	f.Float64Var(&o.load, "load", 1.5, "overload: offered load over what can be sustained")
+	f.StringVar(&o.depths, "depths", "1,2,4,16,64,512",
+		"pipeline: appends in flight; c8 is 8 callers that append and sync each")
+	f.Var(&o.clients, "client",
+		"pipeline: NAME=FILE, another build of this program, to be compared with this one; may be repeated")
+	f.Float64Var(&o.loss, "loss", 0.01, "loss, sizes: probability of packet loss in each direction")
+	f.Float64Var(&o.load, "load", 1.5, "overload: offered load as a multiple of the sustainable rate")
 	f.Float64Var(&o.rate, "rate", 1000, "logs: appends per second of all logs together")
-	f.BoolVar(&o.rest, "rest", args[0] == "overload" || args[0] == "sizes", "wait before each block until the nodes have nothing to do")
-	f.IntVar(&o.logs, "logs", 10_000, "logs: how many")
-	f.IntVar(&o.nodes, "nodes", 3, "nodes of the cluster, and of each log; a majority is its quorum")
+	f.BoolVar(&o.rest, "rest", args[0] == "overload" || args[0] == "sizes",
+		"wait before each block until the nodes have nothing to do")
+	f.IntVar(&o.logs, "logs", 10_000, "logs: number of logs")
+	f.IntVar(&o.nodes, "nodes", 3, "number of nodes and of replicas; the write quorum is a majority")
 	f.IntVar(&o.bytes, "bytes", recordBytes, "pipeline, loss, memory, stages: size of a record")
 	f.IntVar(&o.window, "window", 0, "append window of the logs (default: the product's)")
-	f.Int64Var(&o.segment, "segment", 0, "overload: segment size of the log in bytes (default: the product's); with 256 MiB a short block is archived behind its end")
-	f.StringVar(&o.disk, "disk", os.TempDir(), "sizes: directory on a disk, beside -dir")
-	f.StringVar(&o.only, "only", strings.Join(partNames(), ","), "sizes: which parts")
-	f.IntVar(&o.runs, "runs", 5, "sizes: runs of the part alone, each with processes of its own")
-	f.BoolVar(&o.quick, "quick", false, "sizes: few and short, to see that everything runs; its figures are worth nothing")
+	f.Int64Var(&o.segment, "segment", 0,
+		"overload: segment size in bytes (default: BtrLog's); 256 MiB defers archiving until after a short block")
+	f.StringVar(&o.disk, "disk", os.TempDir(), "sizes: directory on a disk, used in addition to -dir")
+	f.StringVar(&o.only, "only", strings.Join(partNames(), ","), "sizes: comma-separated parts to run")
+	f.IntVar(&o.runs, "runs", 5, "sizes: repetitions of the part 'alone', each with fresh processes")
+	f.BoolVar(&o.quick, "quick", false, "sizes: run a short smoke test; the results are not meaningful")
 	f.StringVar(&o.json, "json", "", "sizes: file for the result as JSON; - is standard output, instead of the tables")
 	mtu := network.Flag(f)
 	if err := f.Parse(args[1:]); err != nil {
@@ -126,10 +131,18 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	o.flags = strings.Fields(nodeFlags)
-	measure, ok := map[string]func(context.Context, *options) error{"pipeline": measurePipeline, "loss": measureLoss, "overload": measureOverload, "memory": measureMemory,
-		"logs": measureLogs, "stages": measureStages, "sizes": measureSizes}[args[0]]
+	measure, ok := map[string]func(context.Context, *options) error{
+		"pipeline": measurePipeline,
+		"loss":     measureLoss,
+		"overload": measureOverload,
+		"memory":   measureMemory,
+		"logs":     measureLogs,
+		"stages":   measureStages,
+		"sizes":    measureSizes,
+	}[args[0]]
 	if !ok || f.NArg() > 0 {
-		return fmt.Errorf("%q is not pipeline, loss, overload, memory, logs, stages or sizes, or there are arguments that are no flags", args[0])
+		return fmt.Errorf("%q is not pipeline, loss, overload, memory, logs, stages or sizes, "+
+			"or there are arguments that are no flags", args[0])
 	}
 	if o.blocks < 1 || o.length <= 0 || o.nodes < 1 {
 		return fmt.Errorf("%d blocks of %v, %d nodes", o.blocks, o.length, o.nodes)
@@ -173,7 +186,7 @@ func (o *options) begin(ctx context.Context) (*cluster, *process, error) {
 	return c, p, nil
 }
 
-// measurePipeline compares builds of the client at depths.
+// measurePipeline compares client builds at several pipeline depths.
 func measurePipeline(ctx context.Context, o *options) error {
 	c, p, err := o.begin(ctx)
 	if err != nil {
@@ -224,8 +237,10 @@ func measurePipeline(ctx context.Context, o *options) error {
 		}
 	}
 	processor := func(a *answer) float64 { return a.Processor }
-	fmt.Printf("processor time per append, µs, must fall as the rate rises: client %.1f at %.0f per s, %.1f at %.0f: %s; nodes together %.1f, %.1f: %s\n",
-		least.median(processor), least.median(rate), most.median(processor), most.median(rate), verdict(most.median(processor) < least.median(processor)),
+	fmt.Printf("processor time per append, µs, must fall as the rate rises: client %.1f at %.0f per s, %.1f at %.0f: "+
+		"%s; nodes together %.1f, %.1f: %s\n",
+		least.median(processor), least.median(rate), most.median(processor), most.median(rate),
+		verdict(most.median(processor) < least.median(processor)),
 		least.nodesMedian(), most.nodesMedian(), verdict(most.nodesMedian() < least.nodesMedian()))
 	return nil
 }
@@ -242,9 +257,9 @@ func measureLoss(ctx context.Context, o *options) error {
 	return nil
 }
 
-// lossy measures a pipeline without loss and with some, by turns.
+// lossy measures a pipeline alternately with and without packet loss.
 func (o *options) lossy(ctx context.Context, ord order) (ss []*series, err error) {
-	// Without loss too the packets travel as on a wire: it is the loss that is compared.
+	// Use wire-sized packets in both cases, so that only the loss differs.
 	if err := network.Set(network.Conditions{Wire: true}); err != nil {
 		return nil, err
 	}
@@ -269,16 +284,23 @@ func (o *options) lossy(ctx context.Context, ord order) (ss []*series, err error
 	return ss, o.turns(c, ss)
 }
 
-// measureOverload finds what a log can sustain and offers a multiple of it, block by block.
+// measureOverload finds a log's sustainable rate and then offers a multiple of it.
 func measureOverload(ctx context.Context, o *options) error {
-	const every = 1024 // the default, so that it costs what it costs anybody
+	const every = 1024 // the default, so that the tracing cost is typical
 	o.flags = append(o.flags, "--trace-every", fmt.Sprint(every))
 	c, p, err := o.begin(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.stop()
-	if _, err := p.order(order{Do: "open", Log: "wal", Count: 1, Window: o.window, TraceEvery: every, Segment: o.segment}); err != nil {
+	if _, err := p.order(order{
+		Do:         "open",
+		Log:        "wal",
+		Count:      1,
+		Window:     o.window,
+		TraceEvery: every,
+		Segment:    o.segment,
+	}); err != nil {
 		return err
 	}
 	if err := c.apart(); err != nil {
@@ -305,15 +327,20 @@ func measureOverload(ctx context.Context, o *options) error {
 	}
 	table(fmt.Sprintf("window of %d; the client on one processor, the nodes on another", window), []*series{full, over})
 	worth := over.median(func(a *answer) float64 { return float64(window) / (float64(a.Committed) / a.Seconds) * 1e6 })
-	fmt.Printf("goodput over the full window's rate must be 0.8: %s\n", verdict(over.median(rate) >= 0.8*full.median(rate)))
-	fmt.Printf("refused at once: %.0f %% of what was offered\n", 100*over.median(func(a *answer) float64 { return float64(a.Refused) / float64(max(1, a.Offered)) }))
-	fmt.Printf("p99 must be what a full window is worth at the rate of the overload, %.0f µs, at most; it is %.2f times that: %s\n", worth, over.median(p99)/worth,
+	fmt.Printf("goodput over the full window's rate must be 0.8: %s\n",
+		verdict(over.median(rate) >= 0.8*full.median(rate)))
+	fmt.Printf("refused at once: %.0f %% of what was offered\n",
+		100*over.median(func(a *answer) float64 { return float64(a.Refused) / float64(max(1, a.Offered)) }))
+	fmt.Printf("p99 must be what a full window is worth at the rate of the overload, %.0f µs, at most; "+
+		"it is %.2f times that: %s\n", worth, over.median(p99)/worth,
 		verdict(over.median(p99) <= worth))
 	part := func(of func(*queue) float64) float64 {
 		return over.median(func(a *answer) float64 { return of(a.Queue) })
 	}
-	fmt.Printf("of it, each the median of the blocks' p99: generator late %.0f µs, admitted to committed %.0f µs, and a window of appends was served in %.0f µs\n\n",
-		part(func(q *queue) float64 { return q.Late }), part(func(q *queue) float64 { return q.Admitted }), part(func(q *queue) float64 { return q.Served }))
+	fmt.Printf("of it, each the median of the blocks' p99: generator late %.0f µs, admitted to committed %.0f µs, "+
+		"and a window of appends was served in %.0f µs\n\n",
+		part(func(q *queue) float64 { return q.Late }), part(func(q *queue) float64 { return q.Admitted }),
+		part(func(q *queue) float64 { return q.Served }))
 	for _, s := range []*series{full, over} {
 		var all []stages
 		for _, a := range s.blocks {

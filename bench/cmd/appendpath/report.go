@@ -9,16 +9,16 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 )
 
-// series is one of those that take turns.
+// series is one of the alternating workloads in a comparison.
 type series struct {
 	name   string
 	run    func() (*answer, error)
 	blocks []*answer
-	nodes  []float64            // µs of the nodes' processor time per commit, by block
-	spent  func() time.Duration // processor time of its nodes; nil: those of the cluster
+	nodes  []float64            // µs of the nodes' CPU time per commit, by block
+	spent  func() time.Duration // CPU time of its nodes; nil: those of the cluster
 }
 
-// turns runs the blocks, one of each series after another; the first of each warms up.
+// turns runs the series in alternating blocks. The first block of each is a warm-up.
 func (o *options) turns(c *cluster, ss []*series) error {
 	cycles, _, err := c.collections()
 	if err != nil {
@@ -26,13 +26,14 @@ func (o *options) turns(c *cluster, ss []*series) error {
 	}
 	defer func() {
 		if now, longest, err := c.collections(); err == nil {
-			fmt.Fprintf(o.notes, "nodes: %.0f garbage collections in these blocks, longest pause so far %v\n", now-cycles, longest.Round(time.Microsecond))
+			fmt.Fprintf(o.notes, "nodes: %.0f garbage collections in these blocks, longest pause so far %v\n",
+				now-cycles, longest.Round(time.Microsecond))
 		}
 	}()
 	for turn := range o.blocks + 1 {
 		for _, s := range ss {
 			if o.rest {
-				// What a block leaves to be archived would else be work of the next one, which is of the other kind.
+				// Finish archiving now, or the work would be charged to the next series.
 				if err := c.rest(); err != nil {
 					return err
 				}
@@ -62,7 +63,7 @@ func rate(a *answer) float64 { return float64(a.Committed) / a.Seconds }
 func p50(a *answer) float64  { return a.P50 }
 func p99(a *answer) float64  { return a.P99 }
 
-// values are those of the blocks.
+// values returns one value per block.
 func (s *series) values(value func(*answer) float64) []float64 {
 	v := make([]float64, len(s.blocks))
 	for i, a := range s.blocks {
@@ -73,7 +74,7 @@ func (s *series) values(value func(*answer) float64) []float64 {
 
 func (s *series) median(value func(*answer) float64) float64 { return load.Median(s.values(value)) }
 
-// nodesMedian is of the nodes' processor time per commit, all nodes together, in µs.
+// nodesMedian returns the median CPU time per commit in µs, summed over the nodes.
 func (s *series) nodesMedian() float64 { return load.Median(s.nodes) }
 
 func (s *series) sum(value func(*answer) float64) (sum float64) {
@@ -90,7 +91,8 @@ func (s *series) most(value func(*answer) float64) (most float64) {
 	return most
 }
 
-// compare is the ratio of the medians of s over those of base, with the quartiles of the ratios of neighbours.
+// compare is the ratio of the medians of s over those of base, with the quartiles of the ratios of
+// neighbours.
 func (s *series) compare(base *series, value func(*answer) float64) load.Ratio {
 	return load.Compare(s.values(value), base.values(value))
 }
@@ -100,20 +102,25 @@ func (s *series) over(base *series, value func(*answer) float64) string {
 	return fmt.Sprintf("%.2f (%.2f-%.2f)", r.Ratio, r.Low, r.High)
 }
 
-// table prints what was measured; ratios are over the first row.
+// table prints the results, with ratios relative to the first row.
 func table(what string, ss []*series) {
 	fmt.Printf("%s; %d blocks each\n", what, len(ss[0].blocks))
 	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "\tper s\tp50 µs\tp99\tp99.9\tCPU client\tnodes\tcalls: send\treceive\tpoll\tdatagrams\tmallocs\tGCs\tlongest pause\trate over first\tp50\tp99\t")
+	fmt.Fprintln(w, "\tper s\tp50 µs\tp99\tp99.9\tCPU client\tnodes\tcalls: "+
+		"send\treceive\tpoll\tdatagrams\tmallocs\tGCs\tlongest pause\trate over first\tp50\tp99\t")
 	for i, s := range ss {
 		n := s.sum(func(a *answer) float64 { return float64(a.Committed) })
 		calls := func(kind string) float64 {
 			return s.sum(func(a *answer) float64 { return float64(a.Calls[kind]) }) / n
 		}
-		fmt.Fprintf(w, "%s\t%.0f\t%.0f\t%.0f\t%.0f\t%.1f\t%.1f\t%.3f\t%.3f\t%.3f\t%.3f\t%.4f\t%.0f\t%.0f\t", s.name, s.median(rate), s.median(p50), s.median(p99),
-			s.median(func(a *answer) float64 { return a.P999 }), s.median(func(a *answer) float64 { return a.Processor }), s.nodesMedian(),
+		fmt.Fprintf(w, "%s\t%.0f\t%.0f\t%.0f\t%.0f\t%.1f\t%.1f\t%.3f\t%.3f\t%.3f\t%.3f\t%.4f\t%.0f\t%.0f\t",
+			s.name, s.median(rate), s.median(p50), s.median(p99),
+			s.median(func(a *answer) float64 { return a.P999 }),
+			s.median(func(a *answer) float64 { return a.Processor }), s.nodesMedian(),
 			calls("send"), calls("receive"), calls("poll"), s.sum(func(a *answer) float64 { return float64(a.Sent) })/n,
-			s.median(func(a *answer) float64 { return a.Mallocs }), s.sum(func(a *answer) float64 { return float64(a.Pauses) }),
+			s.median(func(a *answer) float64 { return a.Mallocs }), s.sum(func(a *answer) float64 {
+				return float64(a.Pauses)
+			}),
 			s.most(func(a *answer) float64 { return a.PauseMax }))
 		if i == 0 {
 			fmt.Fprintln(w, "\t\t\t")
@@ -121,6 +128,6 @@ func table(what string, ss []*series) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t\n", s.over(ss[0], rate), s.over(ss[0], p50), s.over(ss[0], p99))
 	}
-	w.Flush() // to standard output; nobody is there to be told
+	w.Flush() // a failed write to standard output cannot be reported
 	fmt.Println()
 }

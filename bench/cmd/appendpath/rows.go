@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 )
 
-// row is one line of what must be reached.
+// row is one target and its result.
 type row struct {
 	What    string      `json:"what"`
 	Value   float64     `json:"value"`
@@ -43,13 +43,12 @@ func (x *row) spread() string {
 	return fmt.Sprintf("%.3g-%.3g", x.Blocks.Low, x.Blocks.High)
 }
 
-// atMost adds a row whose value must not be above must, and is better not above aim; 0: there is no
-// such bound.
+// atMost adds a row with a required upper bound (must) and a desired one (aim). 0 means no bound.
 func (r *sizesReport) atMost(what string, v load.Ratio, must, aim float64) {
 	r.add(what, v, "≤", must, aim, func(bound float64) bool { return v.Ratio <= bound })
 }
 
-// atLeast is atMost the other way round.
+// atLeast is like atMost, but with lower bounds.
 func (r *sizesReport) atLeast(what string, v load.Ratio, must, aim float64) {
 	r.add(what, v, "≥", must, aim, func(bound float64) bool { return v.Ratio >= bound })
 }
@@ -82,8 +81,7 @@ func (r *sizesReport) add(what string, v load.Ratio, sign string, must, aim floa
 // a large row, a page.
 var aloneBytes = []int{recordBytes, 2000, 8 << 10}
 
-// alone compares one append with the floor of the same bytes, some times over, each time with
-// processes of their own.
+// alone compares a single append with the floor for the same size. Each run uses fresh processes.
 func (o *options) alone(ctx context.Context, r *sizesReport) error {
 	program, err := floor.Compile(o.work)
 	if err != nil {
@@ -93,7 +91,7 @@ func (o *options) alone(ctx context.Context, r *sizesReport) error {
 		device := load.Device(dir)
 		latency, processor := map[int][]float64{}, map[int][]float64{}
 		voids := 0
-		for runs := 0; runs < o.runs && voids <= o.runs; { // one that is void is made again
+		for runs := 0; runs < o.runs && voids <= o.runs; { // repeat void runs
 			on := *o
 			on.dir = dir
 			samples, language, err := on.aloneRun(ctx, program)
@@ -132,7 +130,7 @@ func (o *options) alone(ctx context.Context, r *sizesReport) error {
 // mostLanguage is how much slower than the floor in C the one in Go may be, or the run is void.
 const mostLanguage = 1.3
 
-// middle is the median of runs, worst the highest; both say from where to where they went.
+// middle returns the median of the runs, and worst the maximum. Both include the range.
 func middle(runs []float64) load.Ratio {
 	return load.Ratio{Ratio: load.Median(runs), Low: load.At(runs, 0), High: load.At(runs, 1), Blocks: len(runs)}
 }
@@ -185,18 +183,18 @@ func (o *options) aloneRun(ctx context.Context, program string) (samples []*samp
 const (
 	// bulkBytes is a record of a batch import.
 	bulkBytes = 128 << 10
-	// bulkTime is so many blocks' time: long enough that most of what is appended is archived within it.
+	// bulkTime is a multiple of the block time. It is long enough to include most of the archiving.
 	bulkTime = 10
-	// copies of what is appended: the nodes' and the archive's.
+	// copies counts the three nodes and the archive.
 	copies = 4
-	// countedBytes are appended while the nodes' writes are counted, or fewer when countedTime is
-	// over. The nodes write whole files of zeros ahead: with few bytes it would matter where in a
-	// file they stand.
+	// countedBytes is the amount appended while counting the nodes' writes, unless countedTime
+	// expires first. It must be large, because nodes zero whole files in advance.
 	countedBytes = 512 << 20
 	countedTime  = time.Minute
 )
 
-// bulk fills one log on the disk, and writes the same into as many files as there are copies, by turns.
+// bulk alternates between filling a log on disk and writing the same data to one plain file per
+// copy.
 func (o *options) bulk(ctx context.Context, r *sizesReport) error {
 	on := *o
 	on.dir = o.disk
@@ -252,7 +250,7 @@ func (o *options) bulk(ctx context.Context, r *sizesReport) error {
 	return nil
 }
 
-// written is how many bytes the nodes have sent to devices. They archive themselves.
+// written returns the bytes that the nodes have written to devices, including the archive.
 func (c *cluster) written() (sum int64) {
 	for _, pid := range c.nodes {
 		text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "io"))
@@ -287,20 +285,21 @@ func (o *options) lossRow(ctx context.Context, r *sizesReport) error {
 	return nil
 }
 
-// lossTime is so many blocks' time: a connection that has lost a packet may wait for 200 ms.
+// lossTime is a multiple of the block time. TCP may stall for 200 ms after a lost packet.
 const lossTime = 5
 
 const (
-	// holeBytes is the payload of the largest datagram that gets through, where the path has a hole.
+	// holeBytes is the payload of the largest datagram that gets through, where the path has a
+	// hole.
 	holeBytes = 1200
-	// holeMost is what an append may wait, in seconds, and patience how long the program waits for it.
+	// holeMost is the allowed latency of an append in seconds. patience is the timeout.
 	holeMost = 1
 	patience = 5 * time.Second
 	// holeAfter is when the hole opens in the middle, and holeFor how long appends are made in all.
 	holeAfter, holeFor = time.Second, 3 * time.Second
 )
 
-// holes lets no large datagrams through, and looks how long appends wait.
+// holes drops all large datagrams and measures how long appends stall.
 func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 	open := network.Conditions{Wire: true}
 	hole := network.Conditions{MostUDP: holeBytes}
@@ -325,7 +324,7 @@ func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 			if err := network.Set(x.before); err != nil {
 				return err
 			}
-			p, err := c.client(ctx, self) // what a client has learnt of the path is not for the next one
+			p, err := c.client(ctx, self) // a fresh client knows nothing about the path
 			if err != nil {
 				return err
 			}
@@ -339,7 +338,8 @@ func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 			if err := errors.Join(err, <-opened); err != nil {
 				return err
 			}
-			what := fmt.Sprintf("a path that loses datagrams above %d bytes %s: longest wait of an append of %d bytes, s",
+			what := fmt.Sprintf("a path that loses datagrams above %d bytes %s: longest wait of an append of %d "+
+				"bytes, s",
 				holeBytes, x.what, bytes)
 			if a.Stuck {
 				what += ", given up then"

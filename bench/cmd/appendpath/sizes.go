@@ -17,7 +17,7 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 )
 
-// part is one of what sizes measures.
+// part is one measurement of the sizes command.
 type part struct {
 	name string
 	run  func(*options, context.Context, *sizesReport) error
@@ -43,22 +43,22 @@ type sizesReport struct {
 }
 
 // sizePoint is what records of one size cost. Times are in microseconds, medians of the blocks;
-// processor times are per append, of all nodes together.
+// CPU times are per append, of all nodes together.
 type sizePoint struct {
-	Bytes          int        `json:"bytes"`
-	P50            load.Ratio `json:"alone_p50_over_floor"` // one append alone, and the floor's
-	Way            floor.Way  `json:"floor_way"`            // the quicker one
-	AloneClient    float64    `json:"alone_client_cpu_us"`
-	AloneNodes     float64    `json:"alone_nodes_cpu_us"`
-	FloorClient    float64    `json:"floor_client_cpu_us"`
-	FloorNodes     float64    `json:"floor_nodes_cpu_us"`
-	Records        float64    `json:"pipelined_records_per_s"`
-	BytesPerSecond float64    `json:"pipelined_bytes_per_s"`
-	Client         float64    `json:"pipelined_client_cpu_us"`
-	Nodes          float64    `json:"pipelined_nodes_cpu_us"`
+	Bytes          int             `json:"bytes"`
+	P50            load.Ratio      `json:"alone_p50_over_floor"` // one append alone, and the floor's
+	Way            floor.Transport `json:"floor_way"`            // the faster transport
+	AloneClient    float64         `json:"alone_client_cpu_us"`
+	AloneNodes     float64         `json:"alone_nodes_cpu_us"`
+	FloorClient    float64         `json:"floor_client_cpu_us"`
+	FloorNodes     float64         `json:"floor_nodes_cpu_us"`
+	Records        float64         `json:"pipelined_records_per_s"`
+	BytesPerSecond float64         `json:"pipelined_bytes_per_s"`
+	Client         float64         `json:"pipelined_client_cpu_us"`
+	Nodes          float64         `json:"pipelined_nodes_cpu_us"`
 }
 
-// The sizes of the curve, from one to the next by the square root of two.
+// leastBytes and mostBytes bound the curve. Each size is √2 times the previous one.
 const leastBytes, mostBytes = 64, 1 << 20
 
 func curveSizes() (sizes []int) {
@@ -71,8 +71,8 @@ func curveSizes() (sizes []int) {
 	}
 }
 
-// steepest is the largest step of cost between neighbours, over the step of their sizes, and the
-// size to which it leads. Where cost grows with the bytes at most, it is 1 at most.
+// steepest returns the largest ratio of cost growth to size growth between adjacent sizes, and the
+// size at which it occurs. The ratio is at most 1 if cost grows no faster than size.
 func steepest(sizes []int, cost []float64) (step float64, at int) {
 	for i := 1; i < len(sizes); i++ {
 		if s := cost[i] / cost[i-1] * float64(sizes[i-1]) / float64(sizes[i]); s > step {
@@ -83,17 +83,17 @@ func steepest(sizes []int, cost []float64) (step float64, at int) {
 }
 
 const (
-	// underWayBytes is how many bytes of records a pipeline has under way, and underWayMost how many records.
-	underWayBytes = 4 << 20
-	underWayMost  = 512
-	// blockBytes ends a block of large records, all of which stay in the store until the end: on a
-	// tmpfs that is memory.
+	// inFlightBytes and inFlightMost limit a pipeline's bytes and records in flight.
+	inFlightBytes = 4 << 20
+	inFlightMost  = 512
+	// blockBytes limits a block of large records, because they stay in memory when the store is on
+	// tmpfs.
 	blockBytes = 16 << 20
 )
 
 // pipelined is the order for records of a size.
 func pipelined(bytes int) order {
-	depth := min(underWayMost, max(4, underWayBytes/bytes))
+	depth := min(inFlightMost, max(4, inFlightBytes/bytes))
 	return order{Do: "pipeline", Log: "wal", Bytes: bytes, Depth: depth, MostBytes: blockBytes}
 }
 
@@ -103,12 +103,12 @@ func orders(p *process, name string, length time.Duration, ord order) *series {
 	return &series{name: name, run: func() (*answer, error) { return p.order(ord) }}
 }
 
-// ways are the floors that run, each with processes of its own.
-type ways map[floor.Way]*floor.Floor
+// ways contains one running floor per transport.
+type ways map[floor.Transport]*floor.Floor
 
 func (o *options) startFloors(dir string) (ways, error) {
 	w := ways{}
-	for _, way := range []floor.Way{floor.Datagrams, floor.Stream} {
+	for _, way := range []floor.Transport{floor.Datagrams, floor.Stream} {
 		f, err := floor.Start(dir, way, o.nodes, o.nodes/2+1)
 		if err != nil {
 			w.stop()
@@ -125,22 +125,22 @@ func (w ways) stop() {
 	}
 }
 
-// sample is one append alone of a size, and the floor of the same bytes by each way that takes them.
+// sample compares a single append of one size with the floor of each suitable transport.
 type sample struct {
 	bytes  int
 	alone  *series
-	floors map[floor.Way]*series
+	floors map[floor.Transport]*series
 }
 
-// sample makes the series for a size; all are those that take turns.
+// sample creates the series for one size, and also returns them as a list.
 func (o *options) sample(p *process, w ways, bytes int) (s *sample, all []*series) {
-	s = &sample{bytes: bytes, floors: map[floor.Way]*series{}}
+	s = &sample{bytes: bytes, floors: map[floor.Transport]*series{}}
 	ord := pipelined(bytes)
 	ord.Depth = 1
 	s.alone = orders(p, fmt.Sprintf("%d bytes", bytes), o.length, ord)
 	all = append(all, s.alone)
-	for _, way := range []floor.Way{floor.Datagrams, floor.Stream} {
-		if way.Takes(bytes) {
+	for _, way := range []floor.Transport{floor.Datagrams, floor.Stream} {
+		if way.Carries(bytes) {
 			s.floors[way] = floorSeries(w[way], bytes, o.length)
 			all = append(all, s.floors[way])
 		}
@@ -148,8 +148,8 @@ func (o *options) sample(p *process, w ways, bytes int) (s *sample, all []*serie
 	return s, all
 }
 
-// floor is the quicker way.
-func (s *sample) floor() (way floor.Way, f *series) {
+// floor returns the faster transport and its series.
+func (s *sample) floor() (way floor.Transport, f *series) {
 	for w, x := range s.floors {
 		if f == nil || x.median(p50) < f.median(p50) {
 			way, f = w, x
@@ -162,20 +162,20 @@ func (s *sample) floor() (way floor.Way, f *series) {
 const floorRounds = 100_000
 
 func floorSeries(f *floor.Floor, bytes int, length time.Duration) *series {
-	return &series{name: "floor", spent: f.Processor, run: func() (*answer, error) {
-		before, began := f.Client.Processor(), time.Now()
+	return &series{name: "floor", spent: f.CPUTime, run: func() (*answer, error) {
+		before, began := f.Client.CPUTime(), time.Now()
 		took, err := f.Block(floorRounds, bytes, length)
 		if err != nil {
 			return nil, err
 		}
 		a := &answer{Committed: len(took), Seconds: time.Since(began).Seconds()}
-		a.Processor = micro(f.Client.Processor()-before) / float64(len(took))
+		a.Processor = micro(f.Client.CPUTime()-before) / float64(len(took))
 		a.latencies(took)
 		return a, nil
 	}}
 }
 
-// measureSizes runs the chosen parts, and fails with the rows that are not reached.
+// measureSizes runs the chosen parts. It returns an error that lists the missed targets.
 func measureSizes(ctx context.Context, o *options) error {
 	began := time.Now()
 	if o.quick {
@@ -187,7 +187,8 @@ func measureSizes(ctx context.Context, o *options) error {
 			return fmt.Errorf("-only %s: there are %s", c, strings.Join(partNames(), ", "))
 		}
 	}
-	if slices.Contains(chosen, "loss") || slices.Contains(chosen, "hole") { // not after a quarter of an hour
+	// fail early if the network cannot be shaped
+	if slices.Contains(chosen, "loss") || slices.Contains(chosen, "hole") {
 		if err := network.Set(network.Conditions{}); err != nil {
 			return fmt.Errorf("the parts loss and hole: %w", err)
 		}
@@ -203,7 +204,7 @@ func measureSizes(ctx context.Context, o *options) error {
 		}
 	}
 	r.Minutes = time.Since(began).Minutes()
-	return errors.Join(err, r.write(o), r.missed()) // what was measured before an error is worth its time
+	return errors.Join(err, r.write(o), r.missed()) // keep partial results after an error
 }
 
 // write writes the result as tables and as JSON.
@@ -225,7 +226,7 @@ func (r *sizesReport) write(o *options) error {
 	return os.WriteFile(o.json, append(text, '\n'), 0o644)
 }
 
-// curve measures every size, alone and pipelined, and the floor of the same bytes, by turns.
+// curve measures every size, alone and pipelined, and the floor of the same bytes, alternately.
 func (o *options) curve(ctx context.Context, r *sizesReport) error {
 	c, p, err := o.begin(ctx)
 	if err != nil {
@@ -299,7 +300,7 @@ func (r *sizesReport) table(o *options) {
 				p.Way, p.AloneClient, p.AloneNodes, p.FloorClient, p.FloorNodes)
 			fmt.Fprintf(w, "%.0f\t%.1f\t%.1f\t%.1f\t\n", p.Records, p.BytesPerSecond/1e6, p.Client, p.Nodes)
 		}
-		w.Flush() // to standard output; nobody is there to be told
+		w.Flush() // a failed write to standard output cannot be reported
 		fmt.Println()
 	}
 	w = tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', 0)
@@ -311,7 +312,7 @@ func (r *sizesReport) table(o *options) {
 	fmt.Println()
 }
 
-// missed is an error that lists the rows that are not reached, or nil.
+// missed returns an error that lists the missed targets, or nil.
 func (r *sizesReport) missed() error {
 	var errs []error
 	for _, x := range r.Rows {

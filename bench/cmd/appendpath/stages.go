@@ -15,15 +15,15 @@ import (
 	"github.com/btrlog/btrlog/internal/stagetrace"
 )
 
-// stages is where the time of one append went, in µs, on the way that committed it: through the node whose acknowledgement made the
-// quorum whole.
+// stages breaks down one append's latency in µs. It follows the node whose ack completed the
+// quorum.
 type stages struct {
-	Commit  float64 // from the LSN to the commit: the sum of the others but First
+	Commit  float64 // from LSN assignment to commit; the sum of Hold through Rest
 	Hold    float64 // until it was put into a datagram
 	Network float64 // there and back, with both kernels and the calls that send
 	Apply   float64 // at the node, until the batch was whole
 	Write   float64 // the batch's commit
-	Rest    float64 // from that acknowledgement to the commit: records before it, and those of which the answer came in the same datagram
+	Rest    float64 // from the ack to the commit: earlier records and other acks in the datagram
 	First   float64 // how much earlier the first of the quorum's acknowledgements was there
 	Batch   float64 // append requests in the node's batch
 }
@@ -42,7 +42,7 @@ var stageColumns = []struct {
 	{"batch", func(s *stages) float64 { return s.Batch }},
 }
 
-// traced puts together what a writer and the nodes of its log noted.
+// traced combines the traces of a writer and its nodes.
 func traced(ctx context.Context, c *btrlog.Client, w *btrlog.Writer, qw int, after btrlog.LSN) ([]stages, error) {
 	type key struct {
 		node  string
@@ -76,8 +76,15 @@ func traced(ctx context.Context, c *btrlog.Client, w *btrlog.Writer, qw int, aft
 		if x == nil {
 			continue // it came in a batch with another one that is traced
 		}
-		s := stages{Commit: micro(t.Commit), Hold: micro(t.Hold), Apply: float64(x.Apply) / 1e3, Write: float64(x.Write) / 1e3, Batch: float64(x.Appends),
-			Rest: micro(t.Commit - t.Hold - last.After), First: micro(last.After - t.Acks[0].After)}
+		s := stages{
+			Commit: micro(t.Commit),
+			Hold:   micro(t.Hold),
+			Apply:  float64(x.Apply) / 1e3,
+			Write:  float64(x.Write) / 1e3,
+			Batch:  float64(x.Appends),
+			Rest:   micro(t.Commit - t.Hold - last.After),
+			First:  micro(last.After - t.Acks[0].After),
+		}
 		s.Network = micro(last.After) - s.Apply - s.Write
 		all = append(all, s)
 	}
@@ -101,7 +108,7 @@ func nodeTraces(ctx context.Context, address string) (traces []stagetrace.Node, 
 	return traces, err
 }
 
-// measureStages says where the time goes at some depths, and what it costs to know.
+// measureStages measures latency by stage at several depths, and the cost of tracing.
 func measureStages(ctx context.Context, o *options) error {
 	const every = 16
 	o.flags = append(o.flags, "--trace-every", fmt.Sprint(every))
@@ -116,7 +123,14 @@ func measureStages(ctx context.Context, o *options) error {
 	for _, depth := range []int{1, 16, 256} {
 		var all []stages
 		for range o.blocks {
-			a, err := p.order(order{Do: "pipeline", Log: "wal", Bytes: o.bytes, Depth: depth, For: o.length, Traces: true})
+			a, err := p.order(order{
+				Do:     "pipeline",
+				Log:    "wal",
+				Bytes:  o.bytes,
+				Depth:  depth,
+				For:    o.length,
+				Traces: true,
+			})
 			if err != nil {
 				return err
 			}
@@ -127,7 +141,7 @@ func measureStages(ctx context.Context, o *options) error {
 		}
 		stageTable(fmt.Sprintf("%d in flight, %d traces, µs", depth, len(all)), all)
 	}
-	// The cost, at the default distance: two writers of one client, one of which traces nothing.
+	// Measure the cost at the default sampling interval, against a writer without tracing.
 	for name, every := range map[string]int{"none": -1, "traced": 0} {
 		if _, err := p.order(order{Do: "open", Log: name, Count: 1, Window: o.window, TraceEvery: every}); err != nil {
 			return err
@@ -151,7 +165,8 @@ func measureStages(ctx context.Context, o *options) error {
 		if v == "missed" && low <= most {
 			v = "void, the blocks differ by more than that: more or longer ones"
 		}
-		fmt.Printf("processor time of the client per append, traced over none, must be %.2f at most: %s: %s\n\n", most, ss[1].over(ss[0], processor), v)
+		fmt.Printf("processor time of the client per append, traced over none, must be %.2f at most: %s: %s\n\n",
+			most, ss[1].over(ss[0], processor), v)
 	}
 	return nil
 }
@@ -169,7 +184,10 @@ func stageTable(what string, all []stages) {
 	for _, part := range []struct {
 		name string
 		of   []stages
-	}{{"the middle half", all[len(all)/4 : 3*len(all)/4]}, {"the slowest hundredth", all[len(all)-max(1, len(all)/100):]}} {
+	}{
+		{"the middle half", all[len(all)/4 : 3*len(all)/4]},
+		{"the slowest hundredth", all[len(all)-max(1, len(all)/100):]},
+	} {
 		fmt.Fprintf(w, "%s\t", part.name)
 		for _, col := range stageColumns {
 			sum := 0.0
@@ -180,6 +198,6 @@ func stageTable(what string, all []stages) {
 		}
 		fmt.Fprintln(w)
 	}
-	w.Flush() // to standard output; nobody is there to be told
+	w.Flush() // a failed write to standard output cannot be reported
 	fmt.Println()
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// processes are what one measurement started, to be stopped in the opposite order.
+// processes tracks the children of one measurement, which are stopped in reverse order.
 type processes struct{ stops []func() }
 
 func (p *processes) stop() {
@@ -29,8 +29,8 @@ func (p *processes) stop() {
 	p.stops = nil
 }
 
-// start starts a program and returns the first line that it prints. It ends with this process, by a closed standard input or by a
-// signal.
+// start starts a program and returns the first line that it prints. It ends with this process, by a
+// closed standard input or by a signal.
 func (p *processes) start(ctx context.Context, out any, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Stderr = os.Stderr
@@ -54,7 +54,7 @@ func (p *processes) start(ctx context.Context, out any, name string, args ...str
 	return json.Unmarshal(line, out)
 }
 
-// backend is a store that the table is made for.
+// backend is an object store under test.
 type backend struct {
 	name string
 	front
@@ -73,12 +73,13 @@ const (
 	versitygw = "versitygw"
 )
 
-// elsewhere makes the command of a process that would be on another machine: it gets a processor when nobody else wants it.
+// elsewhere returns a command that runs at low priority, to imitate a process on another machine.
 func elsewhere(name string, args ...string) []string {
 	return append([]string{"nice", "-n", "10", name}, args...)
 }
 
-// backend starts a store with its files in dir, and the proxy in front, both elsewhere if apart is set.
+// backend starts a store with its files in dir, and the proxy in front, both elsewhere if apart is
+// set.
 func (o *options) backend(ctx context.Context, p *processes, name, dir string, apart bool) (*backend, error) {
 	command := func(name string, args ...string) []string { return append([]string{name}, args...) }
 	if apart {
@@ -140,7 +141,8 @@ func (o *options) nodes(ctx context.Context, p *processes, store, dir string) (a
 	for i := range 3 {
 		var ready struct{ Address string }
 		id := fmt.Sprintf("n%d", i+1)
-		if err := p.start(ctx, &ready, o.binary, "node", "--id", id, "--dir", filepath.Join(dir, id), "--listen", "127.0.0.1:0", "--store", store, "--json"); err != nil {
+		if err := p.start(ctx, &ready, o.binary, "node", "--id", id, "--dir", filepath.Join(dir, id),
+			"--listen", "127.0.0.1:0", "--store", store, "--json"); err != nil {
 			return nil, err
 		}
 		addresses = append(addresses, ready.Address)
@@ -169,7 +171,7 @@ func (b *backend) counts(ctx context.Context) (counts, error) {
 	return c, getJSON(ctx, b.Node+countsPath, &c)
 }
 
-// awaitArchived waits until every node takes the log for archived up to lsn.
+// awaitArchived waits until every node reports the log as archived up to lsn.
 func awaitArchived(ctx context.Context, nodes []string, log string, lsn btrlog.LSN) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -202,14 +204,15 @@ func awaitArchived(ctx context.Context, nodes []string, log string, lsn btrlog.L
 			select {
 			case <-tick.C:
 			case <-ctx.Done():
-				return fmt.Errorf("waiting for node %s to know log %s archived up to %d, it is at %d: %w", n, log, lsn, through, ctx.Err())
+				return fmt.Errorf("waiting for node %s to know log %s archived up to %d, it is at %d: %w",
+					n, log, lsn, through, ctx.Err())
 			}
 		}
 	}
 	return nil
 }
 
-// role runs this program in another role to its end and returns what it prints.
+// role runs this program in another role and decodes its output.
 func (o *options) role(ctx context.Context, out any, args ...string) error {
 	cmd := exec.CommandContext(ctx, o.self, args...)
 	cmd.Stderr = os.Stderr

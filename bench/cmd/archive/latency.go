@@ -12,10 +12,12 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// latencyRow compares appends beside the archiving of their log with appends of a log whose segments are so large that none is
-// archived meanwhile, in blocks by turns. The load is open: each append has its time, and its latency counts from then until it is
-// known to be committed. shapedTmpfs: nodes and store are on tmpfs, and the store behind the shaped link, as if it were on another machine: it and
-// the link take what processor time the appends leave; otherwise both are on the same disk and one machine, and the link is not shaped.
+// latencyRow compares append latency with and without concurrent archiving, in alternating blocks.
+// The control log has segments too large to fill. The load is an open loop, so latency runs from
+// the scheduled time to the commit.
+//
+// With shapedTmpfs, the nodes and the store use tmpfs, and the store runs at low priority behind
+// the shaped link. Otherwise they share one disk and the link is not shaped.
 func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs bool) (rows []row, err error) {
 	dir = filepath.Join(dir, "latency-"+name)
 	defer os.RemoveAll(dir) // when nobody uses it any more
@@ -39,10 +41,13 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 	}
 	defer c.Close()
 	const flushing, still = 0, 1
-	// Segments of a quarter of the default size: some are archived in every block, and the link is in use most of the time.
+	// Segments of a quarter of the default size: some are archived in every block, and the link is
+	// in use most of the time.
 	const flushed, perFlushed = segmentBytes / 4, segmentBytes / 4 / (recordBytes + protocol.RecordOverhead)
 	if n := int(o.rate * o.block.Seconds()); n < 3*perFlushed || n*(recordBytes+protocol.RecordOverhead) > 250<<20 {
-		return nil, fmt.Errorf("-rate times -block is %d appends; between %d and %d are needed, so that segments are archived in the one kind of block and none in the other", n, 3*perFlushed, 250<<20/(recordBytes+protocol.RecordOverhead))
+		return nil, fmt.Errorf("-rate times -block is %d appends; between %d and %d are needed, "+
+			"so that segments are archived in the one kind of block and none in the other", n, 3*perFlushed,
+			250<<20/(recordBytes+protocol.RecordOverhead))
 	}
 	var p99, p50 [2][]float64
 	var worst float64
@@ -84,7 +89,8 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 			continue // the first of each are for warming up
 		}
 		slices.Sort(lat)
-		p99[kind], p50[kind] = append(p99[kind], lat[len(lat)*99/100].Seconds()*1e6), append(p50[kind], lat[len(lat)/2].Seconds()*1e6)
+		p99[kind], p50[kind] = append(p99[kind], lat[len(lat)*99/100].Seconds()*1e6),
+			append(p50[kind], lat[len(lat)/2].Seconds()*1e6)
 		worst = max(worst, lat[len(lat)-1].Seconds()*1e3)
 	}
 	after, err := b.counts(ctx)
@@ -92,13 +98,28 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 		return nil, err
 	}
 	ratio := median(p99[flushing]) / median(p99[still])
-	detail := map[string]any{"p99_us_flushing": median(p99[flushing]), "p99_us_still": median(p99[still]), "p50_us_flushing": median(p50[flushing]), "p50_us_still": median(p50[still]),
-		"p99_us_flushing_quartiles": quartiles(p99[flushing]), "p99_us_still_quartiles": quartiles(p99[still]), "worst_ms": worst,
-		"segments_archived": after.since(before).sum("node PUT arch"), "appends_per_second": o.rate, "blocks": o.blocks}
-	if shapedTmpfs {
-		return []row{atMost("append p99 while segments are archived over without, tmpfs, store shaped", b.name, ratio, 1.25, "%.2f", detail)}, nil
+	detail := map[string]any{
+		"p99_us_flushing":           median(p99[flushing]),
+		"p99_us_still":              median(p99[still]),
+		"p50_us_flushing":           median(p50[flushing]),
+		"p50_us_still":              median(p50[still]),
+		"p99_us_flushing_quartiles": quartiles(p99[flushing]),
+		"p99_us_still_quartiles":    quartiles(p99[still]),
+		"worst_ms":                  worst,
+		"segments_archived":         after.since(before).sum("node PUT arch"),
+		"appends_per_second":        o.rate,
+		"blocks":                    o.blocks,
 	}
-	return []row{printed("append p99 while segments are archived over without, nodes and store on one disk", b.name, fmt.Sprintf("%.2f", ratio), detail)}, nil
+	if shapedTmpfs {
+		return []row{
+			atMost("append p99 while segments are archived over without, tmpfs, store shaped", b.name, ratio, 1.25,
+				"%.2f", detail),
+		}, nil
+	}
+	return []row{
+		printed("append p99 while segments are archived over without, nodes and store on one disk", b.name,
+			fmt.Sprintf("%.2f", ratio), detail),
+	}, nil
 }
 
 func quartiles(v []float64) [2]float64 {

@@ -9,26 +9,28 @@ import (
 	"time"
 )
 
-// link is the path between a store and its clients: each way takes half of the round trip, and what goes one way shares one bandwidth, whatever
-// the number of connections. It stands in user space, because the kernel of the machine may lack netem. Nothing is lost or
-// reordered; a connection has windowBytes on its way at most, as a TCP connection of Linux has unless told otherwise.
+// link simulates the network between a store and its clients. Each direction adds half the
+// round-trip time, and all connections share its bandwidth. It runs in user space because the
+// kernel may lack netem. Nothing is lost or reordered. Each connection has at most windowBytes in
+// flight, like Linux TCP by default.
 type link struct{ down, up *wire }
 
-// newLink returns a link of a round trip, and a bandwidth each way in bytes a second; 0 is unbounded.
+// newLink returns a link with the given round-trip time and bytes per second. A rate of 0 is
+// unlimited.
 func newLink(rtt time.Duration, rate float64) *link {
 	return &link{newWire(rtt/2, rate), newWire(rtt/2, rate)}
 }
 
 const (
 	windowBytes = 4 << 20
-	// pieceBytes is what takes its turn on a wire as a whole.
+	// pieceBytes is the unit in which connections share a wire.
 	pieceBytes = 32 << 10
-	// aheadOf is how far the wire hands out in advance; what arrives later than that has not lost its turn.
+	// aheadOf is how far in advance the wire schedules pieces. Later pieces still get their turn.
 	aheadOf = 5 * time.Millisecond
 )
 
-// wire is one direction. Connections take turns on it, piece by piece. When a piece has left is reckoned from when it was written and
-// when the one before had left, not from when this process got a processor: on a loaded machine the link is no slower for that.
+// wire is one direction of a link. Connections take turns sending pieces. A piece's departure time
+// is computed from its write time and the previous departure, so CPU load does not slow the link.
 type wire struct {
 	delay time.Duration
 	rate  float64
@@ -45,10 +47,10 @@ func newWire(delay time.Duration, rate float64) *wire {
 	return w
 }
 
-// piece is some bytes on their way.
+// piece is some bytes in flight.
 type piece struct {
 	b    []byte
-	when time.Time // it was written; then: it arrives
+	when time.Time // write time while waiting, then arrival time
 }
 
 // flow is one connection's share of a wire.
@@ -58,7 +60,7 @@ type flow struct {
 	going   []piece // sent, not arrived
 	bytes   int     // of both
 	closed  bool    // nothing more will be written
-	broken  bool    // nobody takes what arrives
+	broken  bool    // the receiver is gone
 }
 
 // push writes to the flow and waits while its window is full; false: the flow is closed.
@@ -98,7 +100,7 @@ func (f *flow) close() {
 	f.w.moved.Broadcast()
 }
 
-// run sends what is written, connections by turns.
+// run sends the queued pieces in round-robin order.
 func (w *wire) run() {
 	for {
 		w.mu.Lock()
@@ -126,7 +128,8 @@ func (w *wire) run() {
 	}
 }
 
-// deliver hands out what arrives, in order and each at its time, until the flow is closed and empty, or take says no.
+// deliver passes each piece to take at its arrival time. It stops when the flow is closed and
+// empty, or take returns false.
 func (f *flow) deliver(take func([]byte) bool) {
 	w := f.w
 	for {
@@ -160,7 +163,7 @@ func wait(d time.Duration) {
 	}
 }
 
-// shaped is a listener whose connections go through the link; without one they are as they are.
+// shaped is a listener whose connections go through the link, if there is one.
 type shaped struct {
 	net.Listener
 	link *link
@@ -186,7 +189,7 @@ func (s shaped) Accept() (net.Conn, error) {
 	return x, nil
 }
 
-// linked is one connection. Reads are what came over the link from the client; writes go over it to the client.
+// linked is a connection whose reads and writes go through the link.
 type linked struct {
 	net.Conn
 	out, from *flow
@@ -210,7 +213,7 @@ func (x *linked) listen() {
 	x.from.close()
 }
 
-// arrived takes what has come over the link.
+// arrived buffers data that has crossed the link.
 func (x *linked) arrived(b []byte) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -256,14 +259,15 @@ func (x *linked) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Close ends both directions; what is on its way to the client arrives first.
+// Close closes both directions after delivering the data in flight to the client.
 func (x *linked) Close() error {
 	x.out.close()
 	x.end(net.ErrClosed)
 	return nil
 }
 
-// SetReadDeadline knows two: none, and one that is over, by which net/http ends a read.
+// SetReadDeadline supports only no deadline and an expired one, which net/http uses to abort a
+// read.
 func (x *linked) SetReadDeadline(t time.Time) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -275,5 +279,5 @@ func (x *linked) SetReadDeadline(t time.Time) error {
 // SetDeadline is SetReadDeadline.
 func (x *linked) SetDeadline(t time.Time) error { return x.SetReadDeadline(t) }
 
-// SetWriteDeadline does nothing: whoever waits for the link waits on.
+// SetWriteDeadline does nothing.
 func (x *linked) SetWriteDeadline(time.Time) error { return nil }

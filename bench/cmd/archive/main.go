@@ -1,14 +1,20 @@
-// Command archive measures what archiving costs and how fast the archive is read: three nodes as processes of the built binary, readers
-// as processes of their own, and two stores behind a proxy that counts and shapes: the store that a program of this project
-// serves (embedded), and versitygw, a server that speaks S3 and was written by others. It prints the table that
-// "make bench-archive" must show, with what each row must reach, and one JSON object. Run it in the directory bench:
+// Command archive measures the cost of archiving and the speed of reading the archive. Three nodes
+// and the readers run as separate processes. A proxy in front of the object store counts requests
+// and simulates a network link.
 //
-//	go run ./cmd/archive                    everything, about forty minutes
-//	go run ./cmd/archive -only puts,cold    some rows
-//	go run ./cmd/archive -log 256MiB -cold 128MiB -memory 1GiB -blocks 4   a look whether it works
+// The command tests two stores: BtrLog's embedded store and versitygw, a third-party S3 server. It
+// prints a table of results and targets, and one JSON object. Run it in the bench directory:
 //
-// Rows: puts, cold, client, record, memory, steady, p99, disk. What the figures mean is said beside each in rows.go, steady.go and latency.go. The PUTs of
-// ten thousand idle logs are measured by cmd/manylogs trickle.
+//	# everything, about forty minutes
+//	go run ./cmd/archive
+//	# selected rows
+//	go run ./cmd/archive -only puts,cold
+//	# a smoke test
+//	go run ./cmd/archive -log 256MiB -cold 128MiB -memory 1GiB -blocks 4
+//
+// The rows are puts, cold, client, record, memory, steady, p99 and disk. Comments in rows.go,
+// steady.go and latency.go explain them. To count the PUTs of many idle logs, use "manylogs
+// trickle".
 package main
 
 import (
@@ -32,7 +38,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// The roles of processes that this program starts of itself.
+// The roles in which this program starts copies of itself.
 const (
 	storeRole   = "store-process"
 	scanRoleArg = "scan-process"
@@ -67,7 +73,7 @@ func main() {
 	}
 }
 
-// asRole runs one of the roles; false: there is none.
+// asRole runs the role named on the command line, and reports whether there was one.
 func asRole(ctx context.Context) (bool, error) {
 	if len(os.Args) < 3 {
 		return false, nil
@@ -128,25 +134,27 @@ func run() error {
 	}
 	var o options
 	var backends, only string
-	flag.StringVar(&o.binary, "btrlog", "", "the binary of the nodes (default: it is built)")
-	flag.StringVar(&o.versitygw, "versitygw", "", "the binary of versitygw (default: the one that 'make test-s3' has built)")
-	flag.StringVar(&o.dir, "dir", "/dev/shm", "directory, on tmpfs, for nodes and stores; it takes about 3 times -log")
-	flag.StringVar(&o.disk, "disk", os.TempDir(), "directory on a disk, for the row disk")
-	flag.StringVar(&backends, "stores", embedded+","+versitygw, "the stores")
+	flag.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	flag.StringVar(&o.versitygw, "versitygw", "",
+		"the binary of versitygw (default: the one that 'make test-s3' has built)")
+	flag.StringVar(&o.dir, "dir", "/dev/shm",
+		"tmpfs directory for nodes and stores; needs about 3 times the size of -log")
+	flag.StringVar(&o.disk, "disk", os.TempDir(), "directory on a disk, for the disk row")
+	flag.StringVar(&backends, "stores", embedded+","+versitygw, "comma-separated stores to measure")
 	flag.StringVar(&only, "only", "", "the rows to measure (default: all)")
-	size(&o.log, "log", "2GiB", "bytes of records of the log that is read")
-	size(&o.cold, "cold", "1GiB", "of which so much by each cold scan and each set of plain streams")
-	size(&o.memory, "memory", "10GiB", "bytes of the scan whose memory is looked at")
+	size(&o.log, "log", "2GiB", "total size of the records in the test log")
+	size(&o.cold, "cold", "1GiB", "bytes read by each cold scan and each set of plain downloads")
+	size(&o.memory, "memory", "10GiB", "bytes scanned when measuring the reader's memory")
 	flag.DurationVar(&o.rtt, "rtt", 20*time.Millisecond, "round trip of the shaped link")
 	flag.Float64Var(&o.megabits, "mbit", 1000, "bandwidth of the shaped link each way, in Mbit/s")
-	flag.IntVar(&o.repeat, "repeat", 3, "how often each kind of read is done, interleaved")
+	flag.IntVar(&o.repeat, "repeat", 3, "number of interleaved repetitions of each read")
 	flag.IntVar(&o.blocks, "blocks", 20, "p99: blocks with flushing and as many without, interleaved")
 	flag.DurationVar(&o.block, "block", 2*time.Second, "p99: length of a block")
 	flag.Float64Var(&o.rate, "rate", 3000, "p99: appends of 4 KiB a second")
 	mtu := network.Flag(flag.CommandLine)
 	flag.DurationVar(&o.steady, "steady", 10*time.Minute, "steady: how long the log is written")
 	flag.Float64Var(&o.steadyRate, "steady-rate", 4, "steady: MB of records a second")
-	flag.IntVar(&o.busy, "busy", 2, "steady: processes that keep a processor busy each")
+	flag.IntVar(&o.busy, "busy", 2, "steady: number of competing CPU-bound processes")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
@@ -179,13 +187,19 @@ func run() error {
 	if o.versitygw == "" {
 		found, _ := filepath.Glob(filepath.Join("..", ".cache", "s3", "versitygw-v*"))
 		if len(found) == 0 && slices.Contains(o.backends, versitygw) {
-			return errors.New("there is no versitygw: 'make test-s3' builds it; name another with -versitygw, or leave it out with -stores embedded")
+			return errors.New("there is no versitygw: 'make test-s3' builds it; name another with -versitygw, " +
+				"or leave it out with -stores embedded")
 		}
 		if len(found) > 0 {
 			o.versitygw = found[len(found)-1]
 		}
 	}
-	for k, v := range map[string]string{"AWS_ACCESS_KEY_ID": s3Key, "AWS_SECRET_ACCESS_KEY": s3Key, "AWS_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true"} {
+	for k, v := range map[string]string{
+		"AWS_ACCESS_KEY_ID":         s3Key,
+		"AWS_SECRET_ACCESS_KEY":     s3Key,
+		"AWS_REGION":                "us-east-1",
+		"AWS_EC2_METADATA_DISABLED": "true",
+	} {
 		if err := os.Setenv(k, v); err != nil {
 			return err
 		}

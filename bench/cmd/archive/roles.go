@@ -27,7 +27,7 @@ import (
 	_ "github.com/btrlog/btrlog/objstore/s3"
 )
 
-// readResult is what a process that reads prints. Seconds begin before it connects.
+// readResult is the output of a reader process. Seconds includes connecting.
 type readResult struct {
 	Records int64   `json:"records,omitempty"`
 	Bytes   int64   `json:"bytes"` // of records; of streams: of objects
@@ -41,12 +41,13 @@ func (r *readResult) finish(began time.Time) error {
 	r.Seconds = time.Since(began).Seconds()
 	_, peak, err := memoryOf(os.Getpid())
 	r.Peak = peak
-	cpu, cerr := processorTime(os.Getpid())
+	cpu, cerr := cpuTime(os.Getpid())
 	r.CPU = cpu.Seconds()
 	return errors.Join(err, cerr, json.NewEncoder(os.Stdout).Encode(r))
 }
 
-// scanRole reads LSNs of a log from the object store alone, through the archive's reader, which the client has in it.
+// scanRole reads a log directly from the object store, with the archive reader that the client
+// uses.
 func scanRole(ctx context.Context, store string, log protocol.LogID, to uint64) error {
 	began := time.Now()
 	s, err := objstore.Open(ctx, store)
@@ -93,7 +94,7 @@ func clientRole(ctx context.Context, store, name string) error {
 	return r.finish(began)
 }
 
-// streamsRole downloads whole objects by plain HTTP/1.1 requests, width of them at a time, and looks at no byte.
+// streamsRole downloads and discards whole objects over HTTP/1.1, with width requests in flight.
 func streamsRole(ctx context.Context, store, keys string, width int) error {
 	began := time.Now()
 	transport := &http.Transport{MaxIdleConnsPerHost: width, DisableCompression: true, ReadBufferSize: 256 << 10}
@@ -158,10 +159,11 @@ func objectRequest(ctx context.Context, store, key string) (*http.Request, error
 	none := sha256.Sum256(nil)
 	hash := hex.EncodeToString(none[:])
 	req.Header.Set("X-Amz-Content-Sha256", hash)
-	return req, v4.NewSigner().SignHTTP(ctx, aws.Credentials{AccessKeyID: s3Key, SecretAccessKey: s3Key}, req, hash, "s3", "us-east-1", time.Now())
+	return req, v4.NewSigner().SignHTTP(ctx, aws.Credentials{AccessKeyID: s3Key, SecretAccessKey: s3Key}, req, hash,
+		"s3", "us-east-1", time.Now())
 }
 
-// The credentials of the S3 server that is started here, and of nothing else.
+// s3Key is the credential of the local test server.
 const s3Key = "btrlogbench"
 
 // s3URL is the store's URL of an endpoint.
@@ -188,8 +190,8 @@ func memoryOf(pid int) (resident, peak int64, err error) {
 	return resident, peak, err
 }
 
-// processorTime reads how long a process has run on a processor. The kernel counts in hundredths of a second.
-func processorTime(pid int) (time.Duration, error) {
+// cpuTime returns a process's CPU time, with a resolution of 10 ms.
+func cpuTime(pid int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err

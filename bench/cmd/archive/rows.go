@@ -24,7 +24,7 @@ const (
 	readLog    = "log"
 )
 
-// filled is a cluster with a log that is archived but for its last half segment.
+// filled is a cluster with a log that is archived except for its last half segment.
 type filled struct {
 	b        *backend
 	nodes    []string
@@ -33,7 +33,7 @@ type filled struct {
 	keys     []string // of the objects, in order
 	last     uint64   // LSN that they reach to
 	client   *btrlog.Client
-	writer   *btrlog.Writer // stays open: one that is closed archives its tail, and nothing of the log would be hot
+	writer   *btrlog.Writer // kept open, because closing would archive the tail and leave no hot records
 }
 
 // reading fills a log and measures how it got into the store and how it is read.
@@ -126,7 +126,7 @@ func (o *options) fill(ctx context.Context, f *filled) (row, error) {
 	if err != nil {
 		return row{}, err
 	}
-	parts := 0 // of segments of which a node lacked records: that node wrote what it had, beside the whole one
+	parts := 0 // partial segments, written by nodes that lacked some records
 	for o, err := range objstore.All(ctx, store, "arch/") {
 		if err != nil {
 			return row{}, err
@@ -142,11 +142,18 @@ func (o *options) fill(ctx context.Context, f *filled) (row, error) {
 		f.keys = append(f.keys, o.Key)
 	}
 	if len(f.keys) != f.segments {
-		return row{}, fmt.Errorf("of %d segments %d are archived whole, beside %d other objects", f.segments, len(f.keys), parts)
+		return row{}, fmt.Errorf("of %d segments %d are archived whole, beside %d other objects",
+			f.segments, len(f.keys), parts)
 	}
 	attempts := after.since(before).sum("node PUT arch")
-	return atMost("PUT attempts per full segment, 3 nodes", f.b.name, float64(attempts)/float64(f.segments), 1.02, "%.3f",
-		map[string]any{"segments": f.segments, "puts": attempts, "objects_of_parts": parts, "append_mb_per_second": float64(f.segments) * segmentBytes / 1e6 / took.Seconds()}), nil
+	return atMost("PUT attempts per full segment, 3 nodes", f.b.name,
+		float64(attempts)/float64(f.segments), 1.02, "%.3f",
+		map[string]any{
+			"segments":             f.segments,
+			"puts":                 attempts,
+			"objects_of_parts":     parts,
+			"append_mb_per_second": float64(f.segments) * segmentBytes / 1e6 / took.Seconds(),
+		}), nil
 }
 
 func median(v []float64) float64 {
@@ -157,8 +164,8 @@ func median(v []float64) float64 {
 	return (s[len(s)/2-1] + s[len(s)/2]) / 2
 }
 
-// coldRows compares the archive's reader, which lists, finds, verifies and orders, with plain downloads of the same objects, by
-// the time that each takes for all of them.
+// coldRows compares the archive reader's total time with plain downloads of the same objects. The
+// reader also lists, verifies and orders them.
 func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err error) {
 	n := min(len(f.keys), max(2, int(o.cold/segmentBytes)))
 	keys, last := f.keys[:n], n*perSegment
@@ -169,7 +176,8 @@ func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err erro
 		var peak int64
 		for range o.repeat {
 			var r readResult
-			if err := o.role(ctx, &r, scanRoleArg, f.b.url(way.port), fmt.Sprintf("%016x", uint64(f.id)), fmt.Sprint(last)); err != nil {
+			if err := o.role(ctx, &r, scanRoleArg, f.b.url(way.port), fmt.Sprintf("%016x", uint64(f.id)),
+				fmt.Sprint(last)); err != nil {
 				return rows, err
 			}
 			if r.Records != int64(last) {
@@ -177,7 +185,8 @@ func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err erro
 			}
 			scans, cpu, peak = append(scans, r.Seconds), append(cpu, r.CPU), max(peak, r.Peak)
 			for i, width := range widths {
-				if err := o.role(ctx, &r, streamsArg, f.b.url(way.port), strings.Join(keys, " "), fmt.Sprint(width)); err != nil {
+				if err := o.role(ctx, &r, streamsArg, f.b.url(way.port), strings.Join(keys, " "),
+					fmt.Sprint(width)); err != nil {
 					return rows, err
 				}
 				streams[i] = append(streams[i], r.Seconds)
@@ -194,23 +203,32 @@ func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err erro
 		}
 		bytes := float64(n) * segmentBytes
 		if got := bytes / best / o.linkBytes(); way.name == "shaped" && (got > 1.02 || got < 0.9) {
-			return rows, fmt.Errorf("void: the best of the plain streams takes %.2f of the link's bandwidth; it should fill the link and cannot exceed it", got)
+			return rows, fmt.Errorf("void: the best of the plain streams takes %.2f of the link's bandwidth; "+
+				"it should fill the link and cannot exceed it", got)
 		}
 		ratio := best / median(scans)
-		detail := map[string]any{"scan_seconds": median(scans), "scan_mb_per_second": bytes / 1e6 / median(scans), "best_streams": at, "best_mb_per_second": bytes / 1e6 / best,
-			"streams_seconds": each, "scan_peak_mib": peak >> 20, "scan_processor_seconds": median(cpu)}
+		detail := map[string]any{
+			"scan_seconds":           median(scans),
+			"scan_mb_per_second":     bytes / 1e6 / median(scans),
+			"best_streams":           at,
+			"best_mb_per_second":     bytes / 1e6 / best,
+			"streams_seconds":        each,
+			"scan_peak_mib":          peak >> 20,
+			"scan_processor_seconds": median(cpu),
+		}
 		what := fmt.Sprintf("cold scan over the best of 1-64 plain streams, %s", way.name)
 		if way.name == "shaped" {
 			rows = append(rows, atLeast(what, f.b.name, ratio, 0.95, detail))
 		} else {
-			rows = append(rows, printed(what, f.b.name, fmt.Sprintf("%.3f (%.0f of %.0f MB/s)", ratio, bytes/1e6/median(scans), bytes/1e6/best), detail))
+			rows = append(rows, printed(what, f.b.name,
+				fmt.Sprintf("%.3f (%.0f of %.0f MB/s)", ratio, bytes/1e6/median(scans), bytes/1e6/best), detail))
 		}
 	}
 	return rows, nil
 }
 
-// clientRows compares a fresh client that reads the whole log, from the store and from the nodes, with the archive's reader on the
-// part that is archived, by bytes of records a second.
+// clientRows compares the throughput of a fresh client on the whole log with that of the archive
+// reader on the archived part.
 func (o *options) clientRows(ctx context.Context, f *filled) (rows []row, err error) {
 	for _, way := range []struct{ name, port string }{{"unshaped", f.b.Client}, {"shaped", f.b.ShapedClient}} {
 		var scans, clients, cpu []float64
@@ -222,7 +240,8 @@ func (o *options) clientRows(ctx context.Context, f *filled) (rows []row, err er
 		}
 		for range repeat {
 			var s, c readResult
-			if err := o.role(ctx, &s, scanRoleArg, f.b.url(way.port), fmt.Sprintf("%016x", uint64(f.id)), fmt.Sprint(f.last)); err != nil {
+			if err := o.role(ctx, &s, scanRoleArg, f.b.url(way.port), fmt.Sprintf("%016x", uint64(f.id)),
+				fmt.Sprint(f.last)); err != nil {
 				return rows, err
 			}
 			if err := o.role(ctx, &c, clientArg, f.b.url(way.port), readLog); err != nil {
@@ -231,17 +250,25 @@ func (o *options) clientRows(ctx context.Context, f *filled) (rows []row, err er
 			if want := int64(f.segments*perSegment + perSegment/2); c.Records != want {
 				return rows, fmt.Errorf("the client read %d records of %d", c.Records, want)
 			}
-			scans, clients = append(scans, float64(s.Bytes)/s.Seconds/1e6), append(clients, float64(c.Bytes)/c.Seconds/1e6)
+			scans, clients = append(scans, float64(s.Bytes)/s.Seconds/1e6),
+				append(clients, float64(c.Bytes)/c.Seconds/1e6)
 			peak, cold, cpu = max(peak, c.Peak), c.Cold, append(cpu, c.CPU/s.CPU)
 		}
-		rows = append(rows, atLeast("a fresh client reads all, cold and hot, over the cold scan, "+way.name, f.b.name, median(clients)/median(scans), 0.8,
-			map[string]any{"client_mb_per_second": median(clients), "scan_mb_per_second": median(scans), "peak_mib": peak >> 20, "cold_records": cold,
-				"records": f.segments*perSegment + perSegment/2, "processor_time_over_the_scans": median(cpu)}))
+		rows = append(rows, atLeast("a fresh client reads all, cold and hot, over the cold scan, "+way.name, f.b.name,
+			median(clients)/median(scans), 0.8,
+			map[string]any{
+				"client_mb_per_second":          median(clients),
+				"scan_mb_per_second":            median(scans),
+				"peak_mib":                      peak >> 20,
+				"cold_records":                  cold,
+				"records":                       f.segments*perSegment + perSegment/2,
+				"processor_time_over_the_scans": median(cpu),
+			}))
 	}
 	return rows, nil
 }
 
-// recordRows counts the GETs of single records, and of a scan of stretches that lie side by side in a pack.
+// recordRows counts the GETs for single records, and for a scan of adjacent ranges in a pack.
 func (o *options) recordRows(ctx context.Context, f *filled) (rows []row, err error) {
 	store, err := objstore.Open(ctx, f.b.url(f.b.Client))
 	if err != nil {
@@ -279,20 +306,23 @@ func (o *options) recordRows(ctx context.Context, f *filled) (rows []row, err er
 	if err1 != nil || err2 != nil {
 		return nil, fmt.Errorf("%v %v", err1, err2)
 	}
-	rows = append(rows, atMost("GETs of a single record, index warm", f.b.name, float64(warm), 1, "%.0f", map[string]any{"first_record_of_an_object": other}))
+	rows = append(rows, atMost("GETs of a single record, index warm", f.b.name, float64(warm), 1, "%.0f",
+		map[string]any{"first_record_of_an_object": other}))
 
-	// A pack of 200 logs with two records each, and of one log with 64 stretches.
+	// A pack with 200 logs of two records each, and one log of 64 ranges.
 	const many, firstLog = 64, 0x1000
 	var plans []archive.PackPlan
 	add := func(log protocol.LogID, first protocol.LSN) {
-		plans = append(plans, archive.PackPlan{Plan: protocol.Segment{Log: log, Label: 1, SegStart: first, First: first, Last: first + 1, CLSN: first + 1},
+		plans = append(plans, archive.PackPlan{
+			Plan: protocol.Segment{Log: log, Label: 1, SegStart: first, First: first, Last: first + 1, CLSN: first + 1},
 			Source: func(yield func(archive.Record, error) bool) {
 				for i := range 2 {
 					if !yield(archive.Record{LSN: first + protocol.LSN(i), Label: 1, Data: make([]byte, 500)}, nil) {
 						return
 					}
 				}
-			}})
+			},
+		})
 	}
 	for i := range 200 {
 		add(firstLog+protocol.LogID(i), 1)
@@ -311,7 +341,8 @@ func (o *options) recordRows(ctx context.Context, f *filled) (rows []row, err er
 	if err1 != nil || err2 != nil {
 		return rows, fmt.Errorf("%v %v", err1, err2)
 	}
-	rows = append(rows, atMost("GETs of a single record in a pack, index warm", f.b.name, float64(warm), 1, "%.0f", map[string]any{"index_cold": cold}))
+	rows = append(rows, atMost("GETs of a single record in a pack, index warm", f.b.name, float64(warm), 1, "%.0f",
+		map[string]any{"index_cold": cold}))
 	r = a.Reader(firstLog + 200)
 	if err := read(r, 1)(); err != nil {
 		return rows, err
@@ -327,26 +358,32 @@ func (o *options) recordRows(ctx context.Context, f *filled) (rows []row, err er
 	if err != nil {
 		return rows, err
 	}
-	return append(rows, atMost(fmt.Sprintf("GETs of a scan of %d stretches in a pack, index warm", many), f.b.name, float64(all), 2, "%.0f", nil)), nil
+	return append(rows, atMost(fmt.Sprintf("GETs of a scan of %d stretches in a pack, index warm", many), f.b.name,
+		float64(all), 2, "%.0f", nil)), nil
 }
 
-// memoryRow reads a large log, through a store that makes it up, and looks at the most memory that the reader had.
+// memoryRow measures the reader's peak memory on a large synthetic log.
 func (o *options) memoryRow(ctx context.Context) ([]row, error) {
 	var p processes
 	defer p.stop()
 	b := &backend{name: embedded}
 	fmt.Fprintf(os.Stderr, "making up a log of %d MiB\n", o.memory>>20)
-	if err := p.start(ctx, &b.front, o.self, storeRole, fmt.Sprintf("made:%d", o.memory), o.rtt.String(), "0"); err != nil {
+	if err := p.start(ctx, &b.front, o.self, storeRole, fmt.Sprintf("made:%d", o.memory), o.rtt.String(),
+		"0"); err != nil {
 		return nil, err
 	}
 	segments := (o.memory + perSegment*recordBytes - 1) / (perSegment * recordBytes)
 	var r readResult
-	if err := o.role(ctx, &r, scanRoleArg, b.Client, fmt.Sprintf("%016x", uint64(madeLog)), fmt.Sprint(segments*perSegment)); err != nil {
+	if err := o.role(ctx, &r, scanRoleArg, b.Client, fmt.Sprintf("%016x", uint64(madeLog)),
+		fmt.Sprint(segments*perSegment)); err != nil {
 		return nil, err
 	}
 	if r.Records != segments*perSegment {
 		return nil, fmt.Errorf("the scan gave %d records of %d", r.Records, segments*perSegment)
 	}
-	return []row{atMost(fmt.Sprintf("memory (VmHWM) of a cold scan of %d MiB, in MiB", o.memory>>20), b.name, float64(r.Peak)/(1<<20), 256, "%.0f",
-		map[string]any{"seconds": r.Seconds, "mb_per_second": float64(r.Bytes) / 1e6 / r.Seconds})}, nil
+	return []row{
+		atMost(fmt.Sprintf("memory (VmHWM) of a cold scan of %d MiB, in MiB", o.memory>>20), b.name,
+			float64(r.Peak)/(1<<20), 256, "%.0f",
+			map[string]any{"seconds": r.Seconds, "mb_per_second": float64(r.Bytes) / 1e6 / r.Seconds}),
+	}, nil
 }

@@ -37,9 +37,8 @@ func busyRole() {
 	}
 }
 
-// steadyRows writes a log at a steady rate, beside processes that keep the processors busy, and
-// counts what its archiving costs: PUT requests for each full segment, refused ones included, and
-// bytes of objects for each byte of records. It also reads the nodes' memory at the end.
+// steadyRows writes a log at a steady rate while other processes load the CPUs. It measures PUT
+// attempts per full segment, archived bytes per record byte, and the nodes' final memory use.
 func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err error) {
 	dir := filepath.Join(o.disk, "steady-"+name)
 	defer os.RemoveAll(dir)
@@ -71,7 +70,8 @@ func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err 
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(os.Stderr, "%s: appending %.0f MB/s for %v beside %d busy processes\n", name, o.steadyRate, o.steady, o.busy)
+	fmt.Fprintf(os.Stderr, "%s: appending %.0f MB/s for %v beside %d busy processes\n",
+		name, o.steadyRate, o.steady, o.busy)
 	data := make([]byte, steadyRecord)
 	rng := rand.NewChaCha8([32]byte{3})
 	last := btrlog.LSN(0)
@@ -119,19 +119,22 @@ func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err 
 	detail := map[string]any{"records": last, "segments": segments, "objects": objects, "puts": puts,
 		"object_bytes": bytes, "busy_processes": o.busy, "seconds": o.steady.Seconds()}
 	rows = append(rows,
-		atMost("PUT attempts per segment, steady rate, busy processors", name, float64(puts)/float64(segments), 1.05, "%.3f", detail),
-		atMost("bytes of objects per byte of records, the same", name, float64(bytes)/float64(int64(last)*steadyRecord), 1.02, "%.3f", nil))
+		atMost("PUT attempts per segment, steady rate, busy processors", name, float64(puts)/float64(segments), 1.05,
+			"%.3f", detail),
+		atMost("bytes of objects per byte of records, the same", name, float64(bytes)/float64(int64(last)*steadyRecord),
+			1.02, "%.3f", nil))
 	for i, n := range nodes {
 		resident, sum, err := nodeMemory(ctx, n)
 		if err != nil {
 			return rows, err
 		}
-		rows = append(rows, atMost(fmt.Sprintf("resident memory of node %d after that, in MiB", i+1), name, resident/(1<<20), sum/(1<<20), "%.0f", nil))
+		rows = append(rows, atMost(fmt.Sprintf("resident memory of node %d after that, in MiB", i+1), name,
+			resident/(1<<20), sum/(1<<20), "%.0f", nil))
 	}
 	return rows, nil
 }
 
-// nodeMemory returns a node's resident memory, and what docs/OPERATIONS.md says that it may be.
+// nodeMemory returns a node's resident memory and the limit documented in docs/OPERATIONS.md.
 func nodeMemory(ctx context.Context, node string) (resident, sum float64, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+node+"/metrics", nil)
 	if err != nil {

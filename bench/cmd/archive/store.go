@@ -25,7 +25,7 @@ const countsPath = "/bench/counts"
 // bucket is where a cluster is on an S3 server.
 const bucket = "bench"
 
-// counts are requests that arrived in front of the store, whatever became of them: "node PUT arch", "client GET pack", …
+// counts contains the number of attempted requests by kind, such as "node PUT arch".
 type counts map[string]int
 
 func (c counts) since(old counts) counts {
@@ -48,14 +48,14 @@ func (c counts) sum(prefix string) (n int) {
 	return n
 }
 
-// front is what a store process prints: where it is, for nodes and for clients, and for both behind the shaped link.
+// front lists the store's addresses for nodes and clients, with and without the shaped link.
 type front struct {
 	Node, Client, ShapedNode, ShapedClient string
 }
 
-// storeProcess serves a store until its standard input ends: "dir:<path>", a directory on this machine, "http://…", another program's
-// server, or "made:<bytes>", a log that is made up while it is read. It is a process of its own, so that its memory and its time are
-// in nobody's figures, and it counts in front of the store.
+// storeProcess serves a store and counts its requests until standard input closes. The store is a
+// directory ("dir:<path>"), another server ("http://…") or a synthetic log ("made:<bytes>"). A
+// separate process keeps its memory and CPU time out of the results.
 func storeProcess(what string, rtt time.Duration, rate float64) error {
 	var inner http.Handler
 	kind, rest, _ := strings.Cut(what, ":")
@@ -77,9 +77,14 @@ func storeProcess(what string, rtt time.Duration, rate float64) error {
 		if err != nil {
 			return err
 		}
-		// The name that the client asked for is what it signed.
+		// Keep the Host header, because the client's signature covers it.
 		inner = &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(u); r.Out.Host = r.In.Host },
-			Transport:  &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true, WriteBufferSize: 64 << 10, ReadBufferSize: 64 << 10},
+			Transport: &http.Transport{
+				MaxIdleConnsPerHost: 256,
+				DisableCompression:  true,
+				WriteBufferSize:     64 << 10,
+				ReadBufferSize:      64 << 10,
+			},
 			BufferPool: copyBuffers{}}
 	}
 	var mu sync.Mutex
@@ -89,18 +94,21 @@ func storeProcess(what string, rtt time.Duration, rate float64) error {
 		if err != nil {
 			return "", err
 		}
-		srv := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			mu.Lock()
-			if r.URL.Path == countsPath {
-				body, _ := json.Marshal(c) // a map of strings and numbers
+		srv := &http.Server{
+			Protocols: new(http.Protocols),
+			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				mu.Lock()
+				if r.URL.Path == countsPath {
+					body, _ := json.Marshal(c) // a map of strings and numbers
+					mu.Unlock()
+					_, _ = w.Write(body)
+					return
+				}
+				c[who+" "+describe(r)]++
 				mu.Unlock()
-				_, _ = w.Write(body)
-				return
-			}
-			c[who+" "+describe(r)]++
-			mu.Unlock()
-			inner.ServeHTTP(w, r)
-		})}
+				inner.ServeHTTP(w, r)
+			}),
+		}
 		srv.Protocols.SetHTTP1(true)
 		srv.Protocols.SetUnencryptedHTTP2(true)
 		go srv.Serve(shaped{listener, l})

@@ -14,8 +14,9 @@ import (
 	"unsafe"
 )
 
-// The floor of a quorum write: one datagram to each of three processes on locked threads with plain system calls, one 4 KiB
-// direct synced write into a preallocated, zeroed file in each, one datagram back, two of them waited for. No protocol.
+// The floor of a quorum write: one datagram to each of three processes on locked threads with plain
+// system calls, one 4 KiB direct synced write into a preallocated, zeroed file in each, one
+// datagram back, two of them waited for. No protocol.
 
 const (
 	floorRole  = "floor-server"
@@ -96,7 +97,8 @@ func newFloor(ctx context.Context, dir string) (*floor, error) {
 	}
 	f := &floor{buf: make([]byte, 2048)}
 	for i := range nodes {
-		line, stop, err := process(ctx, self, "floor ready at", floorRole, filepath.Join(dir, fmt.Sprintf("floor%d", i)))
+		line, stop, err := process(ctx, self, "floor ready at", floorRole,
+			filepath.Join(dir, fmt.Sprintf("floor%d", i)))
 		if err != nil {
 			f.stop()
 			return nil, err

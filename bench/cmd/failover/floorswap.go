@@ -9,10 +9,9 @@ import (
 	"time"
 )
 
-// floorSwap is the floor of a durable compare-and-swap between processes on a local file system, with nothing around it: under a lock,
-// read the file and compare, write another one, sync it, rename it over the first, sync the directory. No name that a power cut could leave is
-// without its bytes, and none that was reported goes: less than this is not what a metadata store promises. It has no checksum, no
-// metadata, no checks of arguments.
+// floorSwap is the minimal durable compare-and-swap on a local file system. Under a lock, it
+// compares the file, writes and syncs a new one, renames it and syncs the directory. Each step is
+// needed to survive a power cut. It has no checksums, metadata or argument checks.
 type floorSwap struct {
 	file, temp string
 	lock, dir  int
@@ -23,12 +22,18 @@ func newFloorSwap(dir string) (*floorSwap, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, err
 	}
-	s := &floorSwap{file: filepath.Join(dir, "record"), temp: filepath.Join(dir, "temp"), last: []byte("first"), buf: make([]byte, 1<<20)}
+	s := &floorSwap{
+		file: filepath.Join(dir, "record"),
+		temp: filepath.Join(dir, "temp"),
+		last: []byte("first"),
+		buf:  make([]byte, 1<<20),
+	}
 	if err := os.WriteFile(s.file, s.last, 0o644); err != nil {
 		return nil, err
 	}
 	var err error
-	if s.lock, err = syscall.Open(filepath.Join(dir, "lock"), syscall.O_RDWR|syscall.O_CREAT|syscall.O_CLOEXEC, 0o644); err != nil {
+	if s.lock, err = syscall.Open(filepath.Join(dir, "lock"), syscall.O_RDWR|syscall.O_CREAT|syscall.O_CLOEXEC,
+		0o644); err != nil {
 		return nil, err
 	}
 	s.dir, err = syscall.Open(dir, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
@@ -64,7 +69,8 @@ func (s *floorSwap) replace(body []byte) error {
 	if err != nil || !bytes.Equal(s.buf[:n], s.last) {
 		return fmt.Errorf("another record than the last one, %w", err)
 	}
-	if fd, err = syscall.Open(s.temp, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_EXCL|syscall.O_CLOEXEC, 0o644); err != nil {
+	if fd, err = syscall.Open(s.temp, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_EXCL|syscall.O_CLOEXEC,
+		0o644); err != nil {
 		return err
 	}
 	n, err = syscall.Write(fd, body)

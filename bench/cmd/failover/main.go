@@ -1,19 +1,20 @@
-// Command failover measures takeovers of a log beside the floor of the same machine in the same run, and prints one JSON object.
-// Run it in the directory bench:
+// Command failover compares the duration of log takeovers with their floor, the minimum that the
+// machine allows. It prints one JSON object. Run it in the bench directory:
 //
 //	go run ./cmd/failover -takeovers 1000
 //
-// Three nodes are processes of the built binary; two clients of this process take one log from each other, each time with
-// records under way, so that there is a tail to be read and repaired. After every takeover its five floors are taken: twice a
-// durable compare-and-swap of a file with as many bytes as the log's record has at that time, by plain system calls on the same
-// file system, and three times a quorum write: three processes that receive a datagram, write 4 KiB direct and synced, and answer, of which two are
-// waited for.
+// Three nodes run as separate processes. Two clients repeatedly take over one log from each other.
+// Records are in flight each time, so there is usually a tail to repair. Takeovers that find no
+// tail are counted too.
 //
-// The floor of a takeover is two compare-and-swaps and three quorum writes: promise, repair, activate. What a takeover does beyond
-// that: it reads the log's record, and the tail, and its compare-and-swaps go through the store, whose own sample (store_swap) is no part
-// of the floor. An open that finds no tail, because all was known committed, has nothing to repair and is counted all the same.
+// The floor consists of two compare-and-swaps and three quorum writes (promise, repair and
+// activate). It is measured with plain system calls after every takeover. Each compare-and-swap
+// durably replaces a file as large as the log's metadata record. Each quorum write asks three
+// processes to sync 4 KiB and waits for two of them.
 //
-// Further rows are takeovers of logs with other tails. Their floor is the same sum, which knows nothing of the size of a tail.
+// A real takeover also reads the metadata and the tail, and goes through the object store. The
+// store's own compare-and-swap is reported separately as store_swap. Further rows vary the size of
+// the tail but use the same floor.
 package main
 
 import (
@@ -42,7 +43,7 @@ import (
 
 const nodes, quorum = 3, 2
 
-// summary is of samples in microseconds.
+// summary summarises samples in microseconds.
 type summary struct {
 	P50 float64 `json:"p50_us"`
 	P99 float64 `json:"p99_us"`
@@ -56,7 +57,7 @@ type result struct {
 	Rows []*row `json:"other_tails"`
 }
 
-// row is what was measured of one log.
+// row contains the results for one log.
 type row struct {
 	Takeovers  int                `json:"takeovers"`
 	Records    int                `json:"records_under_way"`
@@ -67,13 +68,14 @@ type row struct {
 	Stages     map[string]summary `json:"stages"`
 	Total      summary            `json:"total"`
 	Floors     map[string]summary `json:"floors"`
-	// FloorP50 is the sum of the floors' medians, two compare-and-swaps and three quorum writes; FloorP99 that of their p99s.
+	// FloorP50 is the sum of the floors' medians, two compare-and-swaps and three quorum writes;
+	// FloorP99 that of their p99s.
 	FloorP50 float64 `json:"floor_p50_us"`
 	FloorP99 float64 `json:"floor_p99_us"`
 	RatioP50 float64 `json:"ratio_p50"` // of the first log: must be at most 1.5
 	RatioP99 float64 `json:"ratio_p99"` // must be at most 3
-	// RatioOfSums is the total's median by the median of what the five floors took together after the same takeover. On a busy machine
-	// the median of a sum is well above the sum of the medians, of a takeover and of its floor alike.
+	// RatioOfSums divides the median takeover time by the median of the summed floors. On a busy
+	// machine, the median of a sum is well above the sum of the medians.
 	RatioOfSums float64 `json:"ratio_of_sums_p50"`
 }
 
@@ -86,10 +88,11 @@ func main() {
 		return
 	}
 	var o options
-	flag.StringVar(&o.binary, "btrlog", "", "the binary of the nodes (default: it is built)")
-	flag.StringVar(&o.dir, "dir", "", "directory for the nodes; its device is what is measured (default: the directory for temporary files)")
-	flag.IntVar(&o.takeovers, "takeovers", 1000, "takeovers")
-	flag.IntVar(&o.records, "records", 3, "records of 128 bytes that are under way when the log is taken over")
+	flag.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	flag.StringVar(&o.dir, "dir", "",
+		"directory for the nodes, on the device to measure (default: the temporary directory)")
+	flag.IntVar(&o.takeovers, "takeovers", 1000, "number of takeovers")
+	flag.IntVar(&o.records, "records", 3, "number of 128-byte records in flight at each takeover")
 	flag.IntVar(&o.others, "others", 100, "takeovers for each of the other tails")
 	mtu := network.Flag(flag.CommandLine)
 	flag.Parse()
@@ -130,7 +133,8 @@ func (o *options) run(ctx context.Context) (*result, error) {
 	store := filepath.Join(dir, "store")
 	for i := range nodes {
 		id := fmt.Sprintf("n%d", i+1)
-		_, stop, err := process(ctx, o.binary, "ready at", "node", "--id", id, "--dir", filepath.Join(dir, id), "--listen", "127.0.0.1:0", "--store", "file://"+store)
+		_, stop, err := process(ctx, o.binary, "ready at", "node", "--id", id, "--dir", filepath.Join(dir, id),
+			"--listen", "127.0.0.1:0", "--store", "file://"+store)
 		if err != nil {
 			return nil, err
 		}
@@ -147,7 +151,11 @@ func (o *options) run(ctx context.Context) (*result, error) {
 func (o *options) measure(ctx context.Context, dir, store string, floor *floor) (*result, error) {
 	m := &meter{floor: floor}
 	for i := range m.clients {
-		c, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: "file://" + store, Opener: fmt.Sprintf("client %d", i), Logger: slog.New(slog.DiscardHandler)})
+		c, err := btrlog.Connect(ctx, btrlog.Config{
+			StoreURL: "file://" + store,
+			Opener:   fmt.Sprintf("client %d", i),
+			Logger:   slog.New(slog.DiscardHandler),
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -163,7 +171,11 @@ func (o *options) measure(ctx context.Context, dir, store string, floor *floor) 
 	}
 	defer m.swap.close()
 	r := &result{FileSystem: dir, MTU: network.MTU(), row: row{Takeovers: o.takeovers, Records: o.records, Bytes: 128}}
-	r.Rows = []*row{{Takeovers: o.others}, {Takeovers: o.others, Records: 64, Bytes: 128}, {Takeovers: o.others, Records: 64, Bytes: 16 << 10}}
+	r.Rows = []*row{
+		{Takeovers: o.others},
+		{Takeovers: o.others, Records: 64, Bytes: 128},
+		{Takeovers: o.others, Records: 64, Bytes: 16 << 10},
+	}
 	for i, w := range append([]*row{&r.row}, r.Rows...) {
 		if w.Takeovers > 0 {
 			err = m.measure(ctx, fmt.Sprintf("wal-%d", i), w)
@@ -261,8 +273,15 @@ func (m *meter) measure(ctx context.Context, name string, r *row) error {
 		}
 		info := w.Info()
 		t := info.Opened
-		for what, d := range map[string]time.Duration{"token": t.Token, "fence": t.Fence, "tail": t.Tail, "repair": t.Repair, "record": t.Record,
-			"activate": t.Activate, "total": t.Total()} {
+		for what, d := range map[string]time.Duration{
+			"token":    t.Token,
+			"fence":    t.Fence,
+			"tail":     t.Tail,
+			"repair":   t.Repair,
+			"record":   t.Record,
+			"activate": t.Activate,
+			"total":    t.Total(),
+		} {
 			add(stages, what, d)
 		}
 		var sum time.Duration

@@ -1,18 +1,18 @@
-// Command latency measures append and sync of one record at a time beside the floor of the hardware in the same run. It prints
-// tables, and with -json one JSON object. Run it in the directory bench:
+// Command latency compares the latency of a single durable append with the hardware floor (see
+// package floor). It prints tables, or one JSON object with -json. Run it in the bench directory:
 //
 //	go run ./cmd/latency
 //
-// Every scenario has a floor and the product, each with node processes of its own and one client process, and all of them run at
-// the same time; they take turns block by block, so that what else the machine does hits all alike. A block is some hundred
-// rounds, one at a time. For each block p50, p99 and p99.9 are exact, of all its samples. A ratio is the median over the blocks of
-// the product's value, over the median of the floor's; its spread is the first and third quartile of the ratios of the blocks that
-// stood side by side.
+// BtrLog and the floor each have their own node and client processes. They alternate in blocks of a
+// few hundred appends, so background load affects both equally. Each block yields an exact p50, p99
+// and p99.9. A ratio divides BtrLog's median over the blocks by the floor's median. Its quartiles
+// come from pairs of adjacent blocks.
 //
-// The floor in Go (../../floor) must come within 1.3 times of the floor in C, or the run is void. Without a C compiler
-// that is not checked, and the report says so.
+// A run is invalid if the Go floor takes more than 1.3 times as long as the C floor. Without a C
+// compiler, the report notes that this check was skipped.
 //
-// tmpfs is not durable. It shows what software takes, because its writes cost next to nothing; so tail ratios are taken there.
+// Writes to tmpfs are not durable and cost almost nothing, which exposes the software overhead.
+// Tail latency is therefore compared on tmpfs.
 package main
 
 import (
@@ -37,7 +37,7 @@ func main() {
 	}
 }
 
-// role runs what this process is for: it starts itself as floor and as client.
+// role selects this process's role. The floor and the client run the same binary.
 func role(args []string) error {
 	if mine, err := floor.Serve(args); mine { // it ends by its signals
 		return err
@@ -93,17 +93,21 @@ type options struct {
 func measure(ctx context.Context, args []string) error {
 	var o options
 	f := flag.NewFlagSet("latency", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "the binary of the nodes (default: it is built)")
+	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
 	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs")
-	f.StringVar(&o.disk, "disk", "", "directory on the disk that is measured (default: the directory for temporary files)")
-	f.StringVar(&o.scenarios, "scenarios", "tmpfs3,disk3,disk1", "of tmpfs3, tmpfs1, disk3, disk1: the device and the number of nodes")
-	f.IntVar(&o.blocks, "blocks", 24, "blocks of each, at least 20 for tails that mean something")
-	f.IntVar(&o.rounds, "rounds", 1000, "rounds in a block on tmpfs; a third of it on the disk")
-	f.IntVar(&o.depth, "depth", 1, "appends in flight; with more than one the times are those between two commits, which the floor's are not, and only the variants "+
+	f.StringVar(&o.disk, "disk", "",
+		"directory on the disk that is measured (default: the directory for temporary files)")
+	f.StringVar(&o.scenarios, "scenarios", "tmpfs3,disk3,disk1",
+		"comma-separated scenarios (device and node count): tmpfs3, tmpfs1, disk3, disk1")
+	f.IntVar(&o.blocks, "blocks", 24, "number of blocks per system; tail latencies need at least 20")
+	f.IntVar(&o.rounds, "rounds", 1000, "appends per block on tmpfs; a disk gets a third as many")
+	f.IntVar(&o.depth, "depth", 1, "appends in flight; with more than one the times are those between two commits, "+
+		"which the floor's are not, and only the variants "+
 		"can be compared")
-	f.BoolVar(&o.check, "check", false, "fail if a ratio is worse than what is promised: p50 1.5, on tmpfs with three nodes p99 2.0")
+	f.BoolVar(&o.check, "check", false, "fail if a p50 ratio exceeds 1.5, or the p99 ratio of tmpfs3 exceeds 2.0")
 	f.StringVar(&o.out, "json", "", "file for the result as JSON; - is standard output, instead of the tables")
-	f.Var(&o.variants, "variant", "name and node flags of one way to run the product, such as \"spinning --spin 50us\"; the words binary=FILE and client=FILE "+
+	f.Var(&o.variants, "variant", "name and node flags of one way to run the product, "+
+		"such as \"spinning --spin 50us\"; the words binary=FILE and client=FILE "+
 		"name other builds of btrlog and of this program; may be repeated (default: one without flags)")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {

@@ -29,16 +29,21 @@ type scenario struct {
 	nodes, quorum int
 }
 
-var scenarios = []scenario{{"tmpfs3", true, 3, 2}, {"tmpfs1", true, 1, 1}, {"disk3", false, 3, 2}, {"disk1", false, 1, 1}}
+var scenarios = []scenario{
+	{"tmpfs3", true, 3, 2},
+	{"tmpfs1", true, 1, 1},
+	{"disk3", false, 3, 2},
+	{"disk1", false, 1, 1},
+}
 
-// block is what one subject did in one turn; the processor times are per round.
+// block is what one subject did in one turn; the CPU times are per round.
 type block struct {
 	took            []time.Duration
 	servers, client time.Duration
 }
 
 type result struct {
-	Void      []string         `json:"void,omitempty"` // why the run says nothing
+	Void      []string         `json:"void,omitempty"` // reasons why the run is invalid
 	Note      string           `json:"note,omitempty"`
 	MTU       int              `json:"mtu"` // of the loopback, over which everything goes
 	Blocks    int              `json:"blocks"`
@@ -55,8 +60,8 @@ type scenarioResult struct {
 	Rows     []row  `json:"rows"`
 }
 
-// row is one subject. Times are medians over the blocks, in microseconds; processor times are of all nodes together, and of the
-// client.
+// row is one subject. Times are medians over the blocks, in microseconds; CPU times are of all
+// nodes together, and of the client.
 type row struct {
 	Name       string  `json:"name"`
 	P50        float64 `json:"p50_us"`
@@ -150,14 +155,22 @@ func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenar
 			}
 		}
 	}
-	out := &scenarioResult{Scenario: sc.name, Device: device, Nodes: sc.nodes, Quorum: sc.quorum, Rounds: rounds, Samples: samples}
+	out := &scenarioResult{
+		Scenario: sc.name,
+		Device:   device,
+		Nodes:    sc.nodes,
+		Quorum:   sc.quorum,
+		Rounds:   rounds,
+		Samples:  samples,
+	}
 	base := slices.IndexFunc(subjects, func(s *subject) bool { return s.name == floorGoName })
 	for i, s := range subjects {
 		out.Rows = append(out.Rows, summarise(s.name, blocks[i], blocks[base], i > base))
 	}
 	if base > 0 {
 		if q := out.Rows[base].P50 / out.Rows[0].P50; q > 1.3 {
-			r.Void = append(r.Void, fmt.Sprintf("%s: the floor in Go is %.2f times the floor in C, at most 1.3 is allowed", sc.name, q))
+			r.Void = append(r.Void,
+				fmt.Sprintf("%s: the floor in Go is %.2f times the floor in C, at most 1.3 is allowed", sc.name, q))
 		}
 	}
 	return out, nil
@@ -171,13 +184,20 @@ func summarise(name string, own, floor []*block, product bool) row {
 		}
 	}
 	p50, p99, p999 := quantile(0.5), quantile(0.99), quantile(0.999)
-	r := row{Name: name, P50: median(own, p50), P99: median(own, p99), P999: median(own, p999),
-		ServersCPU: median(own, func(b *block) float64 { return micro(b.servers) }), ClientCPU: median(own, func(b *block) float64 { return micro(b.client) })}
+	r := row{
+		Name:       name,
+		P50:        median(own, p50),
+		P99:        median(own, p99),
+		P999:       median(own, p999),
+		ServersCPU: median(own, func(b *block) float64 { return micro(b.servers) }),
+		ClientCPU:  median(own, func(b *block) float64 { return micro(b.client) }),
+	}
 	for _, b := range own {
 		r.Max = max(r.Max, micro(slices.Max(b.took)))
 	}
 	if product {
-		r.P50Ratio, r.P99Ratio, r.P999Ratio = compare(own, floor, p50), compare(own, floor, p99), compare(own, floor, p999)
+		r.P50Ratio, r.P99Ratio, r.P999Ratio =
+			compare(own, floor, p50), compare(own, floor, p99), compare(own, floor, p999)
 	}
 	return r
 }
@@ -188,7 +208,9 @@ func compare(own, floor []*block, value func(*block) float64) *ratio {
 		each[i] = value(own[i]) / value(floor[i])
 	}
 	slices.Sort(each)
-	return &ratio{round(median(own, value) / median(floor, value)), round(each[len(each)/4]), round(each[3*len(each)/4])}
+	return &ratio{
+		round(median(own, value) / median(floor, value)), round(each[len(each)/4]), round(each[3*len(each)/4]),
+	}
 }
 
 func median(blocks []*block, value func(*block) float64) float64 {
@@ -207,12 +229,14 @@ func round(x float64) float64 { return math.Round(x*100) / 100 }
 // table writes the result for people.
 func (r *result) table(out io.Writer) {
 	for _, s := range r.Scenarios {
-		fmt.Fprintf(out, "%s: %d of %d nodes, %s, %d bytes, one in flight, MTU %d; %d blocks of at most %d, %d samples\n", s.Scenario, s.Quorum, s.Nodes,
+		fmt.Fprintf(out, "%s: %d of %d nodes, %s, %d bytes, one in flight, MTU %d; %d blocks of at most %d, "+
+			"%d samples\n", s.Scenario, s.Quorum, s.Nodes,
 			s.Device, recordBytes, r.MTU, r.Blocks, s.Rounds, s.Samples)
 		w := tabwriter.NewWriter(out, 0, 8, 2, ' ', tabwriter.AlignRight)
 		fmt.Fprint(w, "\tp50 µs\tp99\tp99.9\tmax\tnodes' CPU\tclient's CPU\tp50/floor\tp99/floor\tp99.9/floor\t\n")
 		for _, row := range s.Rows {
-			fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%.1f\t%.0f\t%.1f\t%.1f\t%v\t%v\t%v\t\n", row.Name, row.P50, row.P99, row.P999, row.Max, row.ServersCPU, row.ClientCPU,
+			fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%.1f\t%.0f\t%.1f\t%.1f\t%v\t%v\t%v\t\n",
+				row.Name, row.P50, row.P99, row.P999, row.Max, row.ServersCPU, row.ClientCPU,
 				row.P50Ratio, row.P99Ratio, row.P999Ratio)
 		}
 		w.Flush() // to memory or a terminal
@@ -230,13 +254,13 @@ func (r *ratio) String() string {
 	return fmt.Sprintf("%.2f (%.2f-%.2f)", r.Value, r.Q1, r.Q3)
 }
 
-// What is promised of the ratios.
+// Upper limits for the ratios.
 const (
 	mostP50 = 1.5
 	mostP99 = 2.0 // on tmpfs with three nodes: a disk's own tail varies more than that
 )
 
-// verdict returns why the run is void, and with check what is worse than promised.
+// verdict returns an error if the run is invalid or, with check, if a ratio exceeds its limit.
 func (r *result) verdict(check bool) error {
 	var errs []error
 	for _, v := range r.Void {
@@ -246,10 +270,12 @@ func (r *result) verdict(check bool) error {
 		for _, s := range r.Scenarios {
 			for _, row := range s.Rows {
 				if row.P50Ratio != nil && row.P50Ratio.Value > mostP50 {
-					errs = append(errs, fmt.Errorf("%s: p50 of %s is %v times the floor's, at most %.1f is allowed", s.Scenario, row.Name, row.P50Ratio, mostP50))
+					errs = append(errs, fmt.Errorf("%s: p50 of %s is %v times the floor's, at most %.1f is allowed",
+						s.Scenario, row.Name, row.P50Ratio, mostP50))
 				}
 				if s.Scenario == "tmpfs3" && row.P99Ratio != nil && row.P99Ratio.Value > mostP99 {
-					errs = append(errs, fmt.Errorf("%s: p99 of %s is %v times the floor's, at most %.1f is allowed", s.Scenario, row.Name, row.P99Ratio, mostP99))
+					errs = append(errs, fmt.Errorf("%s: p99 of %s is %v times the floor's, at most %.1f is allowed",
+						s.Scenario, row.Name, row.P99Ratio, mostP99))
 				}
 			}
 		}

@@ -24,8 +24,8 @@ const clientRole = "client"
 
 const recordBytes = 128
 
-// productClient appends and syncs records of 128 bytes through the public client, depth of them in flight: the time of a round is
-// then that from one commit to the next.
+// productClient appends 128-byte records through the public client, with depth of them in flight. A
+// round lasts from one commit to the next.
 func productClient(ctx context.Context, store, nodes, quorum, depth string) error {
 	n, err1 := strconv.Atoi(nodes)
 	q, err2 := strconv.Atoi(quorum)
@@ -33,7 +33,11 @@ func productClient(ctx context.Context, store, nodes, quorum, depth string) erro
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
-	c, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: store, Opener: "latency", Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))})
+	c, err := btrlog.Connect(ctx, btrlog.Config{
+		StoreURL: store,
+		Opener:   "latency",
+		Logger:   slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+	})
 	if err != nil {
 		return err
 	}
@@ -56,7 +60,7 @@ func productClient(ctx context.Context, store, nodes, quorum, depth string) erro
 	return errors.Join(floor.Rounds(nil, one), w.Close(context.WithoutCancel(ctx)))
 }
 
-// subject is one of those that take turns.
+// subject is one of the systems being compared.
 type subject struct {
 	name    string
 	servers []int // process ids
@@ -95,12 +99,19 @@ func (s *subject) stop() {
 	}
 }
 
-// floorSubject has a floor take its turns.
+// floorSubject wraps a floor as a subject.
 func floorSubject(name string, f *floor.Floor, err error) (*subject, error) {
 	if err != nil {
 		return &subject{name: name}, err
 	}
-	return &subject{name: name, servers: f.Servers, client: f.Client.Cmd, in: f.Client.In(), out: f.Client.Out(), stops: []func(){f.Stop}}, nil
+	return &subject{
+		name:    name,
+		servers: f.Servers,
+		client:  f.Client.Cmd,
+		in:      f.Client.In(),
+		out:     f.Client.Out(),
+		stops:   []func(){f.Stop},
+	}, nil
 }
 
 func (o *options) product(ctx context.Context, sc scenario, v variant, dir string) (*subject, error) {
@@ -120,13 +131,16 @@ func (o *options) product(ctx context.Context, sc scenario, v variant, dir strin
 	store := "file://" + filepath.Join(dir, "store")
 	for i := range sc.nodes {
 		id := fmt.Sprintf("n%d", i+1)
-		cmd, _, err := s.process(ctx, binary, append([]string{"node", "--id", id, "--dir", filepath.Join(dir, id), "--listen", "127.0.0.1:0", "--store", store}, v.flags...)...)
+		cmd, _, err := s.process(ctx, binary, append([]string{
+			"node", "--id", id, "--dir", filepath.Join(dir, id), "--listen", "127.0.0.1:0", "--store", store,
+		}, v.flags...)...)
 		if err != nil {
 			return s, err
 		}
 		s.servers = append(s.servers, cmd.Process.Pid)
 	}
-	s.client, _, err = s.process(ctx, client, clientRole, store, strconv.Itoa(sc.nodes), strconv.Itoa(sc.quorum), strconv.Itoa(o.depth))
+	s.client, _, err = s.process(ctx, client, clientRole, store, strconv.Itoa(sc.nodes), strconv.Itoa(sc.quorum),
+		strconv.Itoa(o.depth))
 	return s, err
 }
 
@@ -143,10 +157,10 @@ func (s *subject) block(count int) (*block, error) {
 	return b, nil
 }
 
-// processor is how long the servers and the client have run on a processor.
+// processor returns the CPU time of the servers and of the client.
 func (s *subject) processor() (servers, client time.Duration) {
 	for _, pid := range s.servers {
-		servers += load.ProcessorTime(pid)
+		servers += load.CPUTime(pid)
 	}
-	return servers, load.ProcessorTime(s.client.Process.Pid)
+	return servers, load.CPUTime(s.client.Process.Pid)
 }

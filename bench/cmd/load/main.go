@@ -1,12 +1,14 @@
-// Command load offers appends at given rates to three nodes, an open loop, and prints what became of them. Run it in the directory bench:
+// Command load sends appends to three nodes at fixed rates and prints throughput and latency. Run
+// it in the bench directory:
 //
 //	go run ./cmd/load -rates 1000,5000,20000 -logs 8
 //	go run ./cmd/load -target file -dir /tmp
 //
-// The nodes are processes of the built program and may use all processors. The client, with the generator in it, is a process that is bound
-// to the last processor: that is all that it can take from the nodes. Latency is from the moment at which an append was due to the moment
-// at which its commit was told to the program. A point is void if less than 99 % of what was offered was committed although a higher rate was
-// achieved; it is saturated if none was. Peers: ../peerlogs/cmd/peers; the paper's figures: ../cmd/paper.
+// The nodes may use all CPUs. The client is pinned to the last CPU, so it cannot starve them.
+// Latency runs from an append's scheduled time to its commit notification.
+//
+// A rate is achieved if at least 99 % of its appends commit. A missed rate is marked "void" if a
+// higher rate was achieved, and "saturated" otherwise. See also the commands peers and paper.
 package main
 
 import (
@@ -36,7 +38,8 @@ func main() {
 func run(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if mine, err := load.ServeClient(ctx, args, map[string]load.Connect{cluster.Kind: cluster.Connect, load.FileKind: load.ConnectFile}); mine {
+	if mine, err := load.ServeClient(ctx, args,
+		map[string]load.Connect{cluster.Kind: cluster.Connect, load.FileKind: load.ConnectFile}); mine {
 		return err
 	}
 	var plan load.Plan
@@ -46,7 +49,7 @@ func run(args []string) error {
 	var asJSON bool
 	f := flag.NewFlagSet("load", flag.ExitOnError)
 	f.StringVar(&target, "target", cluster.Kind, "btrlog, or file: a local file with fdatasync")
-	f.StringVar(&cfg.Binary, "btrlog", "", "the built program (default: it is built)")
+	f.StringVar(&cfg.Binary, "btrlog", "", "path of the btrlog binary (default: build it)")
 	f.StringVar(&cfg.Dir, "dir", os.TempDir(), "directory on the device that is measured")
 	f.IntVar(&cfg.Nodes, "nodes", 3, "log nodes")
 	f.IntVar(&quorum, "quorum", 2, "write quorum")
@@ -55,11 +58,13 @@ func run(args []string) error {
 	f.IntVar(&plan.Logs, "logs", 8, "logs at the end of a run")
 	f.IntVar(&plan.FirstLogs, "first-logs", 0, "logs at the beginning of a run; more are added evenly (default: all)")
 	f.IntVar(&plan.RecordBytes, "bytes", 128, "size of a record")
-	f.DurationVar(&plan.Warmup, "warmup", time.Second, "before what is measured")
+	f.DurationVar(&plan.Warmup, "warmup", time.Second, "warm-up time before measuring")
 	f.DurationVar(&plan.Length, "length", 5*time.Second, "length of a run")
-	f.DurationVar(&plan.Interval, "interval", 500*time.Millisecond, "length of the parts that have figures of their own, in the JSON")
+	f.DurationVar(&plan.Interval, "interval", 500*time.Millisecond,
+		"length of each reporting interval in the JSON output")
 	f.Uint64Var(&plan.Seed, "seed", 1, "seed of the arrivals")
-	f.StringVar(&cpus, "client-cpus", load.LastCPU(), "processors to which the client is bound, such as 1; all: not bound")
+	f.StringVar(&cpus, "client-cpus", load.LastCPU(),
+		"CPUs to pin open-loop clients to, such as 1; all disables pinning")
 	f.BoolVar(&asJSON, "json", false, "print JSON instead of a table")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
@@ -97,13 +102,16 @@ func run(args []string) error {
 		e.SetIndent("", "  ")
 		return e.Encode(out)
 	}
-	fmt.Printf("%s\ntarget %s, %s, %d logs, %d bytes, seed %d; the client is bound to processor %s, the nodes are not bound\n", out.Machine, target, durability, plan.Logs, plan.RecordBytes, plan.Seed, cpus)
+	fmt.Printf("%s\ntarget %s, %s, %d logs, %d bytes, seed %d; the client is bound to processor %s, "+
+		"the nodes are not bound\n", out.Machine, target, durability, plan.Logs, plan.RecordBytes, plan.Seed, cpus)
 	fmt.Print(load.Table(out.Points))
 	return nil
 }
 
-// begin starts the client, and the nodes if it needs some; nodes is their processor time.
-func begin(target, cpus, durability string, quorum int, cfg cluster.Config) (client *load.Client, nodes func() time.Duration, end func(), err error) {
+// begin starts the client, and the nodes if it needs some; nodes is their CPU time.
+func begin(
+	target, cpus, durability string, quorum int, cfg cluster.Config,
+) (client *load.Client, nodes func() time.Duration, end func(), err error) {
 	work, err := os.MkdirTemp(cfg.Dir, "load-")
 	if err != nil {
 		return nil, nil, nil, err
@@ -141,5 +149,5 @@ func begin(target, cpus, durability string, quorum int, cfg cluster.Config) (cli
 		stop()
 		return nil, nil, nil, err
 	}
-	return client, c.Processor, func() { client.Stop(); stop() }, nil
+	return client, c.CPUTime, func() { client.Stop(); stop() }, nil
 }

@@ -1,5 +1,5 @@
-// Command lstpeers measures the storage engine lst: alone, row by row, and beside other Go engines. It writes the report
-// between the markers of docs/BENCHMARKS.md. Run it in the directory bench:
+// Command lstpeers benchmarks the lst storage engine and compares it with other Go engines. It
+// updates its section of docs/BENCHMARKS.md. Run it in the bench directory:
 //
 //	go run ./cmd/lstpeers
 package main
@@ -28,14 +28,15 @@ func main() {
 
 func run() error {
 	out := flag.String("out", "../docs/BENCHMARKS.md", "write the report between the markers of this file; - prints it")
-	dir := flag.String("dir", "", "measure below this directory, on its device (default: the directory for temporary files)")
-	quick := flag.Bool("quick", false, "less data")
-	large := flag.Bool("large", false, "the sizes of the requirements: 14 GB of disk")
-	rows := flag.String("rows", "", "only these rows of lst alone, separated by commas; none: peers only")
-	with := flag.String("peers", "unforced,forced,tail,reopen,raft", "which comparisons with peers; none: lst alone")
+	dir := flag.String("dir", "", "directory on the device to measure (default: the temporary directory)")
+	quick := flag.Bool("quick", false, "use less data")
+	large := flag.Bool("large", false, "use the full data sizes; needs 14 GB of disk")
+	rows := flag.String("rows", "", "comma-separated lst benchmarks to run; 'none' skips them")
+	with := flag.String("peers", "unforced,forced,tail,reopen,raft",
+		"comma-separated comparisons with other engines; 'none' skips them")
 	rounds := flag.Int("rounds", 6, "how many writers of each engine are killed")
 	blocks := flag.Int("blocks", 30, "interleaved blocks of each comparison with a peer")
-	seed := flag.Uint64("seed", 1, "of all random choices")
+	seed := flag.Uint64("seed", 1, "seed for all random choices")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
@@ -59,7 +60,8 @@ func run() error {
 	line := statusLine()
 	each := func(r lstbench.Result) {
 		line("")
-		fmt.Printf("%-8s %s: %s %s (%s to %s)\n", r.Verdict, r.What, lstbench.Number(r.Value), r.Unit, lstbench.Number(r.Low), lstbench.Number(r.High))
+		fmt.Printf("%-8s %s: %s %s (%s to %s)\n",
+			r.Verdict, r.What, lstbench.Number(r.Value), r.Unit, lstbench.Number(r.Low), lstbench.Number(r.High))
 		rep.results = append(rep.results, r)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -80,7 +82,8 @@ func run() error {
 			return err
 		}
 		line("")
-		fmt.Printf("class    %s (%s): %d acknowledged, %d lost in %d kills\n", p.Engine, p.Config, p.Acked, p.Lost, p.Rounds)
+		fmt.Printf("class    %s (%s): %d acknowledged, %d lost in %d kills\n",
+			p.Engine, p.Config, p.Acked, p.Lost, p.Rounds)
 		rep.proofs = append(rep.proofs, p)
 	}
 	comparisons := map[string]func() ([]lstbench.Result, error){

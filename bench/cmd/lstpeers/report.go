@@ -26,7 +26,7 @@ type report struct {
 	scale   lstbench.Scale
 	begin   time.Time
 	load    string // before the run
-	commit  string // others may go on committing while it runs
+	commit  string // recorded at the start, because HEAD may move during the run
 	proofs  []peers.Proof
 	results []lstbench.Result
 }
@@ -44,7 +44,7 @@ func loadAverage() string {
 	return f[0]
 }
 
-// machine is what the figures depend on.
+// machine describes the machine for the report.
 func machine() string {
 	cpu := "unknown processor"
 	if text, err := os.ReadFile("/proc/cpuinfo"); err == nil {
@@ -64,10 +64,11 @@ func machine() string {
 	if syscall.Sysinfo(&info) == nil {
 		memory = fmt.Sprintf(", %d GiB of memory", (uint64(info.Totalram)*uint64(info.Unit)+1<<29)>>30)
 	}
-	return fmt.Sprintf("%s, %d cores%s, %s %s, %s", cpu, runtime.NumCPU(), memory, runtime.GOOS, kernel, runtime.Version())
+	return fmt.Sprintf("%s, %d cores%s, %s %s, %s",
+		cpu, runtime.NumCPU(), memory, runtime.GOOS, kernel, runtime.Version())
 }
 
-// commit is the revision of the working tree, and whether it has changes in what is measured.
+// commit returns the current revision and notes uncommitted changes to the measured code.
 func commit() string {
 	rev, err := exec.Command("git", "rev-parse", "--short", "HEAD").Output()
 	if err != nil {
@@ -80,7 +81,7 @@ func commit() string {
 	return s
 }
 
-// versions of the peers, as they are linked.
+// versions returns the linked versions of the other engines.
 func versions() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -89,7 +90,8 @@ func versions() string {
 	var list []string
 	for _, m := range info.Deps {
 		switch m.Path {
-		case "github.com/cockroachdb/pebble/v2", "go.etcd.io/bbolt", "github.com/dgraph-io/badger/v4", "github.com/tidwall/wal", "github.com/hashicorp/raft-wal":
+		case "github.com/cockroachdb/pebble/v2", "go.etcd.io/bbolt", "github.com/dgraph-io/badger/v4",
+			"github.com/tidwall/wal", "github.com/hashicorp/raft-wal":
 			list = append(list, strings.TrimPrefix(m.Path, "github.com/")+" "+m.Version)
 		}
 	}
@@ -97,7 +99,11 @@ func versions() string {
 }
 
 var words = map[string]string{
-	lstbench.AimReached: "reached", lstbench.Reached: "reached, aim not", lstbench.Missed: "**missed**", lstbench.Printed: "printed", lstbench.Void: "void",
+	lstbench.AimReached: "reached",
+	lstbench.Reached:    "reached, aim not",
+	lstbench.Missed:     "**missed**",
+	lstbench.Printed:    "printed",
+	lstbench.Void:       "void",
 }
 
 func (r *report) markdown() string {
@@ -142,9 +148,11 @@ func (r *report) markdown() string {
 		if x.Blocks > 1 {
 			spread = fmt.Sprintf("%s – %s, %d blocks", lstbench.Number(x.Low), lstbench.Number(x.High), x.Blocks)
 		}
-		p("| %s | %s | %s %s | %s | %s | %s | %s |\n", x.Row, x.What, lstbench.Number(x.Value), x.Unit, spread, must, aim, words[x.Verdict])
+		p("| %s | %s | %s %s | %s | %s | %s | %s |\n",
+			x.Row, x.What, lstbench.Number(x.Value), x.Unit, spread, must, aim, words[x.Verdict])
 	}
-	p("\n### Classes\n\nEach engine's writing process was ended by SIGKILL in the middle of its appends; every record that it had acknowledged was then read back.\n\n")
+	p("\n### Classes\n\nEach engine's writing process was ended by SIGKILL in the middle of its appends; " +
+		"every record that it had acknowledged was then read back.\n\n")
 	p("| engine | configuration | kills | acknowledged | lost | survives kill -9 |\n|---|---|---|---|---|---|\n")
 	for _, c := range r.proofs {
 		verdict := "yes"

@@ -17,10 +17,11 @@ import (
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
-// attackRole makes this program the process that troubles the nodes. The name of the attack and the nodes' addresses follow.
+// attackRole runs this program as the attacker. Its arguments are the attack's name and the nodes'
+// addresses.
 const attackRole = "attack-process"
 
-// attack is what somebody does to each node who can reach its port.
+// attack is a denial-of-service attack that needs only access to a node's port.
 type attack struct {
 	name string
 	// request is sent once on each connection. Its body never comes.
@@ -41,14 +42,15 @@ var attacks = []attack{
 
 const (
 	askEvery = time.Second / 10
-	// attackHost is not the address of the clients: a node gives one address at most half of its connections.
+	// attackHost is not the address of the clients: a node gives one address at most half of its
+	// connections.
 	attackHost = "127.0.0.2"
 )
 
-// attackReport is what an attack came to, at all nodes together.
+// attackReport is the outcome of an attack, summed over all nodes.
 type attackReport struct {
 	Sent int64 `json:"requests"`
-	// Held are the requests that the nodes had not ended at the end of the attack.
+	// Held counts the requests that were still open when the attack ended.
 	Held int64 `json:"held"`
 	// Answered are requests that got the whole answer.
 	Answered int64 `json:"answered"`
@@ -71,7 +73,7 @@ func attackProcess(name string, nodes []string) {
 			wg.Go(func() { a.ask(ctx, dialer, n, &report) })
 		}
 	}
-	fmt.Println("{}") // it is under way
+	fmt.Println("{}") // it is in flight
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	cancel()
 	wg.Wait()
@@ -100,7 +102,7 @@ func (a *attack) hold(ctx context.Context, dialer *net.Dialer, node string, repo
 	})
 }
 
-// ask asks for each path by the clock, whether or not earlier answers have come.
+// ask requests each path at a fixed rate, without waiting for replies.
 func (a *attack) ask(ctx context.Context, dialer *net.Dialer, node string, report *attackReport) {
 	if len(a.paths) == 0 {
 		return
@@ -135,7 +137,8 @@ func (a *attack) ask(ctx context.Context, dialer *net.Dialer, node string, repor
 	}
 }
 
-// start begins the attack in a process of its own, and returns when all connections were tried. end ends it.
+// start begins the attack in a process of its own, and returns when all connections were tried. end
+// ends it.
 func (a *attack) start(ctx context.Context, nodes []*nodeProcess) (end func() (attackReport, error), err error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// attackedResult compares the appends of one writer while somebody troubles the nodes with the same appends without that.
-// Blocks of both kinds alternate. In all of them a visitor opens a log and reads it, again and again, each time with a new
-// client that knows only the nodes.
+// attackedResult compares one writer's appends with and without an attack, in alternating blocks.
+// Throughout, a visitor repeatedly opens and reads a log. Each visit uses a new client that knows
+// only the nodes.
 type attackedResult struct {
 	Logs        int            `json:"logs"` // that each node knows
 	PerSecond   float64        `json:"appends_per_second"`
@@ -25,10 +25,11 @@ type attackedResult struct {
 	Passed      bool           `json:"passed"` // all attacks
 }
 
-// besideAttack are the blocks of one attack, and those without between them.
+// besideAttack contains the results of one attack and of its control blocks.
 type besideAttack struct {
 	Attack string `json:"attack"`
-	// Latencies are from the scheduled time of an append to the end of its Sync, medians over the blocks.
+	// Latencies are from the scheduled time of an append to the end of its Sync, medians over the
+	// blocks.
 	P50ms      float64    `json:"p50_ms"`
 	P99ms      float64    `json:"p99_ms"`
 	QuietP50ms float64    `json:"p50_without_ms"`
@@ -61,7 +62,7 @@ const (
 	openedLog   = "opened"
 	readLog     = "read"
 	readRecords = 1000
-	warmUps     = 5 // blocks; the nodes are still writing down what they have learned of so many logs
+	warmUps     = 5 // blocks to skip while the nodes are still persisting their new logs
 )
 
 func (o *options) attacked(ctx context.Context) (any, error) {
@@ -136,7 +137,8 @@ func (o *options) attackedPair(ctx context.Context, c *cluster, w *btrlog.Writer
 		}
 	}
 	b.ratios = append(b.ratios, b.with.p99[i]/b.without.p99[i])
-	fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms beside %s, %.2f ms without\n", i+1, b.with.p99[i], b.Attack, b.without.p99[i])
+	fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms beside %s, %.2f ms without\n",
+		i+1, b.with.p99[i], b.Attack, b.without.p99[i])
 	return nil
 }
 

@@ -24,20 +24,23 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// storeRole makes this program the object store's process. How long it keeps each request of a client waiting follows.
+// storeRole runs this program as the object store. Its argument is the delay for each client
+// request.
 const storeRole = "store-process"
 
-// countsPath answers with the number of requests by method, condition and kind of key, and of each log's record.
+// countsPath answers with the number of requests by method, condition and kind of key, and of each
+// log's record.
 const countsPath = "/manylogs/counts"
 
-// counts are requests that arrived in front of the store, whatever became of them. Clients have a port of their own.
+// counts contains the number of attempted store requests. Clients and nodes use separate ports.
 type counts struct {
-	Total  map[string]int            `json:"total"`   // "client PUT if-match logs", "node PUT if-absent arch", …
-	PerLog map[string]map[string]int `json:"per_log"` // of clients: name of the log, then "swaps" (PUT with If-Match) and "reads"
+	Total map[string]int `json:"total"` // "client PUT if-match logs", "node PUT if-absent arch", …
+	// of clients: name of the log, then "swaps" (PUT with If-Match) and "reads"
+	PerLog map[string]map[string]int `json:"per_log"`
 }
 
-// storeProcess serves a store in memory until its standard input ends. It is a process of its own, so that its memory is in
-// nobody's figures, and it counts in front of the store.
+// storeProcess serves an in-memory store and counts its requests until standard input closes. A
+// separate process keeps its memory out of the results.
 func storeProcess(delay string) {
 	wait, err := time.ParseDuration(delay)
 	nodes, err1 := net.Listen("tcp", "127.0.0.1:0")
@@ -70,7 +73,10 @@ func storeProcess(delay string) {
 		inner.ServeHTTP(w, r)
 	}
 	for who, l := range map[string]net.Listener{"node": nodes, "client": clients} {
-		srv := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(who, w, r) })}
+		srv := &http.Server{
+			Protocols: new(http.Protocols),
+			Handler:   http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(who, w, r) }),
+		}
 		srv.Protocols.SetHTTP1(true)
 		srv.Protocols.SetUnencryptedHTTP2(true)
 		go srv.Serve(l)
@@ -112,7 +118,7 @@ func (c *counts) note(who string, r *http.Request) {
 	}
 }
 
-// since returns what came after an earlier look.
+// since returns the increase since an earlier reading.
 func (c *counts) since(old *counts) *counts {
 	out := &counts{Total: map[string]int{}, PerLog: map[string]map[string]int{}}
 	for k, n := range c.Total {
@@ -165,7 +171,8 @@ func (o *options) start(ctx context.Context, nodes, shards int) (*cluster, error
 	for i := range nodes {
 		n := &nodeProcess{id: fmt.Sprintf("n%d", i+1)}
 		n.dir = filepath.Join(o.dir, n.id)
-		n.cmd = apart(exec.CommandContext(ctx, o.binary, "node", "--id", n.id, "--dir", n.dir, "--listen", "127.0.0.1:0", "--store", c.storeURL,
+		n.cmd = apart(exec.CommandContext(ctx, o.binary, "node", "--id", n.id, "--dir", n.dir,
+			"--listen", "127.0.0.1:0", "--store", c.storeURL,
 			"--shards", strconv.Itoa(shards), "--json"))
 		n.cmd.Stderr = os.Stderr
 		out, err := n.cmd.StdoutPipe()
@@ -189,14 +196,15 @@ func (o *options) start(ctx context.Context, nodes, shards int) (*cluster, error
 	return c, nil
 }
 
-// apart gives a process a session of its own, as a service has. The kernel shares the processors among
-// sessions first: in one session, what one process uses the others lack.
+// apart runs a process in its own session, like a service. The kernel divides CPU time among
+// sessions first, so processes in one session would compete for a single share.
 func apart(c *exec.Cmd) *exec.Cmd {
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return c
 }
 
-// begin starts three nodes and connects a client to them. The caller closes the client, then stops the cluster.
+// begin starts three nodes and connects a client to them. The caller closes the client, then stops
+// the cluster.
 func (o *options) begin(ctx context.Context) (*cluster, *btrlog.Client, error) {
 	c, err := o.start(ctx, 3, o.shards)
 	if err != nil {
@@ -233,7 +241,7 @@ func get(address, path string) ([]byte, error) {
 	return body, err
 }
 
-// requests looks at the counts in front of the store.
+// requests fetches the store's request counts.
 func (c *cluster) requests() (*counts, error) {
 	body, err := get(strings.TrimPrefix(c.storeURL, "http://"), countsPath)
 	if err != nil {
@@ -308,8 +316,8 @@ func memoryOf(pid int) (resident, peak int64, err error) {
 	return resident, peak, nil
 }
 
-// processorTime reads how long a process has run on a processor. The kernel counts in hundredths of a second.
-func processorTime(pid int) (time.Duration, error) {
+// cpuTime returns a process's CPU time, with a resolution of 10 ms.
+func cpuTime(pid int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err

@@ -10,13 +10,13 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// deletedResult is what nodes still hold of logs that were created, written and deleted.
+// deletedResult describes the data that nodes still store for deleted logs.
 type deletedResult struct {
 	Logs int `json:"logs"`
 	// DeleteSeconds is for all logs, 64 at a time.
 	DeleteSeconds float64 `json:"delete_seconds"`
-	// Nodes is what each node holds at the end, and GoneSeconds how long after the last deletion it
-	// first held nothing; -1: it still holds something.
+	// Nodes lists each node's remaining data. GoneSeconds is the time from the last deletion until
+	// nothing remained, or -1 if data remains.
 	Nodes       []remains `json:"nodes"`
 	GoneSeconds []float64 `json:"gone_seconds"`
 	Passed      bool      `json:"passed"` // nobody holds anything
@@ -99,7 +99,8 @@ func (o *options) deleted(ctx context.Context) (any, error) {
 				res.GoneSeconds[i] = time.Since(began).Seconds()
 			}
 		}
-		fmt.Fprintf(os.Stderr, "%4.0f s after the deletions the nodes hold %+v\n", time.Since(began).Seconds(), res.Nodes)
+		fmt.Fprintf(os.Stderr, "%4.0f s after the deletions the nodes hold %+v\n",
+			time.Since(began).Seconds(), res.Nodes)
 	}
 	return res, nil
 }

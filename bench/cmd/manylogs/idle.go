@@ -10,17 +10,19 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// idleResult is what many idle logs cost. Bytes.
+// idleResult is the cost of many idle logs. Sizes are in bytes.
 type idleResult struct {
 	Logs int `json:"logs"`
-	// CreateSeconds and OpenSeconds are for all logs, 64 at a time: Create; OpenWriter, one append and its Sync.
+	// CreateSeconds and OpenSeconds are for all logs, 64 at a time: Create; OpenWriter, one append
+	// and its Sync.
 	CreateSeconds float64 `json:"create_seconds"`
 	OpenSeconds   float64 `json:"open_and_append_seconds"`
 	Client        usage   `json:"client"`
 	Nodes         []usage `json:"nodes"`
 	// FilesPerShard are the engine's files: the active one, and the next one, preallocated.
 	FilesPerShard []map[string]int `json:"segment_files_per_shard"`
-	Passed        bool             `json:"passed"` // at most 64 KiB per idle log on the client and on each node, memory fell, files did not grow
+	// at most 64 KiB per idle log on the client and on each node, memory fell, files did not grow
+	Passed bool `json:"passed"`
 }
 
 // usage is the memory of one process.
@@ -30,13 +32,15 @@ type usage struct {
 	ResidentIdle   int64 `json:"resident_idle"` // the lowest while idle
 	HeapBefore     int64 `json:"heap_before"`
 	HeapIdle       int64 `json:"heap_idle"` // the lowest while idle; of a node it includes garbage
-	// PerLog is the growth of the resident memory, and HeapPerLog that of the heap, from before to idle, for each log.
+	// PerLog is the growth of the resident memory, and HeapPerLog that of the heap, from before to
+	// idle, for each log.
 	PerLog     int64 `json:"resident_per_log"`
 	HeapPerLog int64 `json:"heap_per_log"`
-	// SettledSeconds is how long after the last append the resident memory first was within a tenth of its lowest.
+	// SettledSeconds is how long after the last append the resident memory first was within a tenth
+	// of its lowest.
 	SettledSeconds float64 `json:"settled_seconds"`
-	// IdlePercent is the processor time of the idle process, in percent of one core; on the client with the garbage collections of
-	// the measurement.
+	// IdlePercent is the CPU time of the idle process, in percent of one core; on the client with
+	// the garbage collections of the measurement.
 	IdlePercent float64 `json:"idle_cpu_percent"`
 }
 
@@ -146,11 +150,12 @@ func (o *options) idle(ctx context.Context) (any, error) {
 	}
 	res.OpenSeconds = time.Since(began).Seconds()
 	const every = 5 * time.Second
-	fmt.Fprintf(os.Stderr, "%d logs are open after %.0f s; idle for %v\n", o.logs, res.CreateSeconds+res.OpenSeconds, o.settle)
+	fmt.Fprintf(os.Stderr, "%d logs are open after %.0f s; idle for %v\n",
+		o.logs, res.CreateSeconds+res.OpenSeconds, o.settle)
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for _, p := range probes {
-		if p.cpu, err = processorTime(p.pid); err != nil {
+		if p.cpu, err = cpuTime(p.pid); err != nil {
 			return nil, err
 		}
 	}
@@ -171,7 +176,7 @@ func (o *options) idle(ctx context.Context) (any, error) {
 		}
 	}
 	for _, p := range probes {
-		cpu, err := processorTime(p.pid)
+		cpu, err := cpuTime(p.pid)
 		if err != nil {
 			return nil, err
 		}

@@ -1,16 +1,17 @@
-// Command manylogs measures what many logs cost: three nodes as processes of the built binary, one client process (this one), and
-// an object store in a process of its own that counts requests. It prints one JSON object. Run it in the directory bench:
+// Command manylogs measures the cost of running many logs. It starts three nodes and an object
+// store that counts requests, and acts as the client itself. It prints one JSON object. Run it in
+// the bench directory:
 //
-//	go run ./cmd/manylogs idle       10,000 logs, one append each, then idle: memory per log, files, and what returns
-//	go run ./cmd/manylogs neighbour  one firehose beside 100 quiet logs: on their shard, and on another shard of the same nodes
-//	go run ./cmd/manylogs trickle    10,000 logs with a record each a minute: what archiving them asks of the store, and how late it is
-//	go run ./cmd/manylogs deleted    10,000 logs created, written and deleted: when the nodes hold nothing of them any more
-//	go run ./cmd/manylogs takeover   1,000 logs taken over by a new client: time, and requests counted in front of the store
-//	go run ./cmd/manylogs list       'btrlog log list' of 100,000 logs, with a store that takes 20 ms for each request
-//	go run ./cmd/manylogs attacked   appends, opens and reads while somebody troubles nodes that know 66,000 logs
+//	go run ./cmd/manylogs idle       memory and files for 10,000 idle logs
+//	go run ./cmd/manylogs neighbour  effect of one busy log on 100 quiet logs in its shard
+//	go run ./cmd/manylogs trickle    archiving 10,000 logs that each get one record a minute
+//	go run ./cmd/manylogs deleted    time until the nodes have freed 10,000 deleted logs
+//	go run ./cmd/manylogs takeover   time and store requests to take over 1,000 logs
+//	go run ./cmd/manylogs list       listing 100,000 logs with 20 ms of store latency
+//	go run ./cmd/manylogs attacked   service during attacks on nodes with 66,000 logs
 //
-// What the figures mean is said beside each field of the results, in the file of each measurement. Times are of the
-// machine and its load; ratios and counts are what counts (MEASURE: ratios in one run, interleaved).
+// Comments on the result types explain each field. Absolute times depend on the machine and its
+// load, so rely on the ratios and counts.
 package main
 
 import (
@@ -60,25 +61,31 @@ func main() {
 
 func run() error {
 	if len(os.Args) < 2 || strings.HasPrefix(os.Args[1], "-") {
-		return fmt.Errorf("say what to measure: idle, neighbour, trickle, deleted, takeover, list or attacked; -h after it lists its flags")
+		return fmt.Errorf("say what to measure: idle, neighbour, trickle, deleted, takeover, list or attacked; " +
+			"-h after it lists its flags")
 	}
 	var o options
 	f := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "the binary of the nodes (default: it is built)")
-	f.StringVar(&o.dir, "dir", "", "directory for the nodes; its device is what is measured (default: the directory for temporary files)")
-	f.IntVar(&o.logs, "logs", 0, "logs (default 10000 for idle, trickle and deleted, 1000 for takeover, 100000 for list, 66000 for attacked)")
+	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	f.StringVar(&o.dir, "dir", "",
+		"directory for the nodes, on the device to measure (default: the directory for temporary files)")
+	f.IntVar(&o.logs, "logs", 0,
+		"logs (default 10000 for idle, trickle and deleted, 1000 for takeover, 100000 for list, 66000 for attacked)")
 	f.IntVar(&o.shards, "shards", 0, "shards of each node (default 1; 2 for neighbour)")
-	f.DurationVar(&o.settle, "settle", 0, "idle: how long memory may take to return; trickle: how long requests are counted "+
-		"(default 4m for both); deleted: how long the nodes may take (default 1h)")
+	f.DurationVar(&o.settle, "settle",
+		0, "idle: how long memory may take to return; trickle: how long requests are counted "+
+			"(default 4m for both); deleted: how long the nodes may take (default 1h)")
 	f.DurationVar(&o.every, "every", time.Minute, "trickle: how often each log gets a record")
 	f.DurationVar(&o.flushAge, "flush-age", time.Minute, "trickle: flush age of the logs")
 	f.DurationVar(&o.block, "block", 0, "length of a block (default 1s for neighbour, 2s for attacked); "+
 		"those of neighbour together write some GB below -dir and into the memory of the store")
 	f.IntVar(&o.blocks, "blocks", 20, "neighbour, attacked: blocks of each kind, interleaved")
-	f.IntVar(&o.recordBytes, "record", 0, "bytes of a record (default 4096 of the firehose of neighbour, 128 for attacked)")
+	f.IntVar(&o.recordBytes, "record", 0,
+		"bytes of a record (default 4096 of the firehose of neighbour, 128 for attacked)")
 	f.IntVar(&o.quiet, "quiet", 100, "neighbour: quiet logs")
 	mtu := network.Flag(f)
-	f.Float64Var(&o.perSecond, "rate", 0, "appends per second (default 5 of each quiet log of neighbour, 250 for attacked)")
+	f.Float64Var(&o.perSecond, "rate", 0,
+		"appends per second (default 5 of each quiet log of neighbour, 250 for attacked)")
 	f.StringVar(&o.only, "only", "", "attacked: only the attacks whose name contains this")
 	if err := f.Parse(os.Args[2:]); err != nil {
 		return err

@@ -11,9 +11,9 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// neighbourResult compares quiet logs beside a firehose on their own shard (same) with the same quiet logs beside the same
-// firehose on another shard of the same nodes (other): the same load of disk, processors and client, but another thread, store
-// and socket. Blocks of both kinds alternate.
+// neighbourResult compares quiet logs with a firehose on the same shard and on another shard, in
+// alternating blocks. The load on disk, CPUs and client is equal in both cases. Only the sharing of
+// thread, store and socket differs.
 type neighbourResult struct {
 	Quiet       int     `json:"quiet_logs"`
 	PerSecond   float64 `json:"appends_per_second_of_each"`
@@ -22,14 +22,16 @@ type neighbourResult struct {
 	Same        side    `json:"same_shard"`
 	Other       side    `json:"other_shard"`
 	Alone       side    `json:"no_firehose"` // for orientation: the disk is idle then
-	// RatioP99 is the median, over the pairs of blocks, of the quiet logs' p99 beside the firehose to that in the control.
+	// RatioP99 is the median, over the pairs of blocks, of the quiet logs' p99 beside the firehose
+	// to that in the control.
 	RatioP99 float64 `json:"ratio_p99"`
 	// Spread are the lower and upper quartile of these ratios.
 	Spread [2]float64 `json:"ratio_p99_quartiles"`
 	Passed bool       `json:"passed"` // ratio at most 2
 }
 
-// side is one kind of block. Latencies are from the scheduled time of an append to its commit, medians over the blocks.
+// side is one kind of block. Latencies are from the scheduled time of an append to its commit,
+// medians over the blocks.
 type side struct {
 	P50ms        float64 `json:"p50_ms"`
 	P99ms        float64 `json:"p99_ms"`
@@ -101,7 +103,8 @@ func (o *options) neighbour(ctx context.Context) (any, error) {
 			}
 		}
 		ratios = append(ratios, res.Same.p99[i]/res.Other.p99[i])
-		fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms beside the firehose, %.2f ms in the control\n", i+1, res.Same.p99[i], res.Other.p99[i])
+		fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms beside the firehose, %.2f ms in the control\n",
+			i+1, res.Same.p99[i], res.Other.p99[i])
 	}
 	for _, s := range []*side{&res.Same, &res.Other, &res.Alone} {
 		s.P50ms, s.P99ms, s.FirehoseMBps = quantile(s.p50, 0.5), quantile(s.p99, 0.5), quantile(s.mb, 0.5)
@@ -111,7 +114,7 @@ func (o *options) neighbour(ctx context.Context) (any, error) {
 	return res, nil
 }
 
-// runBlock lets the quiet logs append by the clock, beside a firehose that appends whenever its window has room.
+// runBlock appends to the quiet logs at a fixed rate while the firehose keeps its window full.
 func (o *options) runBlock(ctx context.Context, quiet []*btrlog.Writer, hose *btrlog.Writer, s *side) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -145,7 +148,8 @@ func (o *options) runBlock(ctx context.Context, quiet []*btrlog.Writer, hose *bt
 		quietDone.Go(func() {
 			rec := make([]byte, 100)
 			// Spread over the interval, so that they do not come all at once.
-			for at := began.Add(every * time.Duration(i) / time.Duration(len(quiet))); at.Before(began.Add(o.block)); at = at.Add(every) {
+			for at := began.Add(every * time.Duration(i) / time.Duration(len(quiet))); at.Before(
+				began.Add(o.block)); at = at.Add(every) {
 				time.Sleep(time.Until(at))
 				lsn, err := w.Append(ctx, rec)
 				if err == nil {

@@ -18,14 +18,14 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// populatePath makes the store's process create logs. Clients would need some requests to the store for each of them; here
-// there are none.
+// populatePath makes the store process create logs directly, which saves several requests per log.
 const populatePath = "/manylogs/populate"
 
 // logName names the logs that populate creates.
 func logName(i int) string { return fmt.Sprintf("log-%06d", i) }
 
-// populate creates logs that were opened once, each by a writer that wrote nothing. Only if told do the nodes know of them.
+// populate creates empty logs that have been opened once. If told is set, it also activates them on
+// the nodes.
 func (c *cluster) populate(ctx context.Context, logs int, told bool) error {
 	url := fmt.Sprintf("%s%s?logs=%d&told=%v", c.storeURL, populatePath, logs, told)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -71,7 +71,8 @@ func fillStore(ctx context.Context, store objstore.Store, logs int, told bool) e
 			return err
 		}
 		nodes = append(nodes, n.Record)
-		members = append(members, protocol.Member{Node: n.Record.ID, Incarnation: n.Record.Incarnation, Zone: n.Record.Zone})
+		members = append(members,
+			protocol.Member{Node: n.Record.ID, Incarnation: n.Record.Incarnation, Zone: n.Record.Zone})
 	}
 	ensemble, members, err := catalog.PutEnsemble(ctx, members)
 	if err != nil {
@@ -83,10 +84,12 @@ func fillStore(ctx context.Context, store objstore.Store, logs int, told bool) e
 		if err != nil {
 			return err
 		}
-		if log, err = catalog.RaiseEpoch(ctx, logName(i), meta.Raise{Nonce: catalog.Nonce(), Opener: "manylogs", Known: &log}); err != nil {
+		if log, err = catalog.RaiseEpoch(ctx, logName(i),
+			meta.Raise{Nonce: catalog.Nonce(), Opener: "manylogs", Known: &log}); err != nil {
 			return err
 		}
-		log, err = catalog.Install(ctx, logName(i), meta.Install{Owner: log.Record.Owner(), Ensemble: ensemble, Start: 1, Known: &log})
+		log, err = catalog.Install(ctx, logName(i),
+			meta.Install{Owner: log.Record.Owner(), Ensemble: ensemble, Start: 1, Known: &log})
 		records[i] = log.Record
 		return err
 	}); err != nil || !told {
@@ -97,8 +100,11 @@ func fillStore(ctx context.Context, store objstore.Store, logs int, told bool) e
 	})
 }
 
-// tell activates logs at a node, as their writers would. It repeats what the node does not acknowledge.
-func tell(ctx context.Context, cluster wire.ClusterID, node *meta.NodeRecord, members protocol.Ensemble, records []meta.LogRecord) error {
+// tell activates logs on a node, as their writers would. It retries unacknowledged requests.
+func tell(
+	ctx context.Context, cluster wire.ClusterID, node *meta.NodeRecord, members protocol.Ensemble,
+	records []meta.LogRecord,
+) error {
 	const atOnce, tries, silence = 512, 100, time.Second
 	conn, err := net.Dial("udp", node.UDP)
 	if err != nil {
@@ -167,7 +173,7 @@ func sendAll(conn net.Conn, cluster wire.ClusterID, left map[protocol.LogID]*pro
 	return err
 }
 
-// strike takes the logs from left that a datagram acknowledges.
+// strike removes the logs that a datagram acknowledges from left.
 func strike(datagram []byte, cluster wire.ClusterID, left map[protocol.LogID]*protocol.Activate) error {
 	var r wire.Reader
 	if err := r.Reset(datagram, cluster); err != nil {

@@ -14,9 +14,10 @@ type takeoverResult struct {
 	Width   int     `json:"at_a_time"`
 	Seconds float64 `json:"seconds"` // from the first OpenWriter to the last one's return
 	PerLog  float64 `json:"milliseconds_per_log"`
-	// Requests are those that arrived at the object store meanwhile, by sender, method, condition and kind of key.
+	// Requests are those that arrived at the object store meanwhile, by sender, method, condition
+	// and kind of key.
 	Requests map[string]int `json:"requests"`
-	// SwapsPerLog and ReadsPerLog: how many logs had so many compare-and-swaps and reads of their record by the client.
+	// SwapsPerLog and ReadsPerLog are histograms of the client's metadata requests per log.
 	SwapsPerLog map[int]int `json:"logs_by_swaps"`
 	ReadsPerLog map[int]int `json:"logs_by_reads"`
 	Passed      bool        `json:"passed"` // every tail was found; two swaps and one read at most of each log
@@ -66,7 +67,13 @@ func (o *options) takeover(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	res := takeoverResult{Logs: o.logs, Width: width, SwapsPerLog: map[int]int{}, ReadsPerLog: map[int]int{}, Passed: true}
+	res := takeoverResult{
+		Logs:        o.logs,
+		Width:       width,
+		SwapsPerLog: map[int]int{},
+		ReadsPerLog: map[int]int{},
+		Passed:      true,
+	}
 	began := time.Now()
 	err = each(ctx, o.logs, width, func(i int) error {
 		w, err := second.OpenWriter(ctx, name(i), btrlog.WriterOptions{})

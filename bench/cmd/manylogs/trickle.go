@@ -11,21 +11,24 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// trickleResult is what archiving many logs costs that get a record now and then.
+// trickleResult is the cost of archiving many logs that are rarely written.
 type trickleResult struct {
 	Logs         int     `json:"logs"`
 	EverySeconds float64 `json:"a_record_every_seconds"` // of each log, at a time of its own
 	FlushAge     float64 `json:"flush_age_seconds"`
-	Minutes      float64 `json:"minutes"` // that were counted, behind as many flush ages as the warm-up takes
+	Minutes      float64 `json:"minutes"` // measured time, after the warm-up
 	Appended     int     `json:"appended"`
-	// Puts are attempts of all nodes that arrived at the store, by what they wrote. PerMinute is their sum.
+	// Puts are attempts of all nodes that arrived at the store, by what they wrote. PerMinute is
+	// their sum.
 	Puts      map[string]int `json:"puts"`
 	PerMinute float64        `json:"puts_per_minute"`
 	// Others are the nodes' other requests per minute, by kind.
 	Others map[string]float64 `json:"other_requests_per_minute"`
-	// WorstLag is the age of the oldest record that a node did not know to be archived, the worst of samples each second.
+	// WorstLag is the age of the oldest record that a node did not know to be archived, the worst
+	// of samples each second.
 	WorstLag float64 `json:"worst_lag_seconds"`
-	// Bound: flush age, the time between two packs until it is in one, and once more until the other nodes have read that; and grace.
+	// Bound is the flush age plus two pack intervals and some slack. One interval is for writing
+	// the pack, and one for the other nodes to read it.
 	Bound  float64 `json:"lag_bound_seconds"`
 	Passed bool    `json:"passed"` // at most six PUTs a minute, and no lag above the bound
 }
@@ -35,7 +38,8 @@ const (
 	packSlack = 10 * time.Second // grace, ticks, and the store
 )
 
-// trickle appends a record a minute to each of many logs, and counts what the nodes ask of the store.
+// trickle appends a record a minute to each of many logs, and counts what the nodes ask of the
+// store.
 func (o *options) trickle(ctx context.Context) (any, error) {
 	set(&o.logs, 10_000)
 	set(&o.shards, 1)
@@ -45,7 +49,13 @@ func (o *options) trickle(ctx context.Context) (any, error) {
 	}
 	defer c.stop()
 	defer client.Close()
-	res := trickleResult{Logs: o.logs, EverySeconds: o.every.Seconds(), FlushAge: o.flushAge.Seconds(), Puts: map[string]int{}, Others: map[string]float64{}}
+	res := trickleResult{
+		Logs:         o.logs,
+		EverySeconds: o.every.Seconds(),
+		FlushAge:     o.flushAge.Seconds(),
+		Puts:         map[string]int{},
+		Others:       map[string]float64{},
+	}
 	res.Bound = (o.flushAge + 2*packEvery + packSlack).Seconds()
 	writers := make([]*btrlog.Writer, o.logs)
 	began := time.Now()
@@ -61,7 +71,8 @@ func (o *options) trickle(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(os.Stderr, "%d logs are open after %.0f s; a record to each every %v for %v, then as long again, counted\n", o.logs, time.Since(began).Seconds(), o.every, o.warmUp())
+	fmt.Fprintf(os.Stderr, "%d logs are open after %.0f s; a record to each every %v for %v, then as long again, "+
+		"counted\n", o.logs, time.Since(began).Seconds(), o.every, o.warmUp())
 	appended := make(chan int, 1)
 	running, stop := context.WithCancel(ctx)
 	defer stop()

@@ -14,8 +14,9 @@ type costPoint struct {
 	Point *load.Point `json:"point"`
 }
 
-// costFigure measures processor time and latency per append against one thing at a time. All else is the default: 3 nodes, 8 logs, 128 bytes,
-// 2,000 appends a second. Large records are offered at fewer a second, so that the disk is not what is measured.
+// costFigure measures CPU time and latency per append while varying one parameter at a time. The
+// defaults are 3 nodes, 8 logs, 128 bytes and 2,000 appends per second. Large records use lower
+// rates, so that the disk is not the bottleneck.
 func (o *options) costFigure(r *report) error {
 	logs, sizes := []int{1, 10, 100, 1000, 10000}, []int{0, 128, 1 << 10, 8 << 10, 64 << 10, 512 << 10, 1 << 20}
 	batches, windows := []int{1, 2, 4, 16, 64, 256}, []int{1, 4, 16, 64, 256, 1024}
@@ -23,12 +24,12 @@ func (o *options) costFigure(r *report) error {
 		logs, sizes, batches, windows = []int{1, 100}, []int{0, 8 << 10}, []int{1, 16}, []int{4, 1024}
 	}
 	one := func(what string, x float64, c *cluster.Cluster, client *load.Client, p load.Plan) error {
-		before := c.Processor()
+		before := c.CPUTime()
 		pt, err := client.Run(p)
 		if err != nil {
 			return fmt.Errorf("%s %g: %w", what, x, err)
 		}
-		pt.NodeCPU = float64(c.Processor()-before) / 1e3 / float64(max(1, pt.Completed))
+		pt.NodeCPU = float64(c.CPUTime()-before) / 1e3 / float64(max(1, pt.Completed))
 		r.Cost = append(r.Cost, &costPoint{what, x, pt})
 		return nil
 	}
@@ -66,16 +67,18 @@ func (o *options) costFigure(r *report) error {
 			for _, n := range batches {
 				p := base
 				p.Rate = 500
-				if err := o.other(c, 0, n, func(client *load.Client) error { return one("batch", float64(n), c, client, p) }); err != nil {
+				if err := o.other(c, 0, n,
+					func(client *load.Client) error { return one("batch", float64(n), c, client, p) }); err != nil {
 					return err
 				}
 				perRecord(r.Cost[len(r.Cost)-1].Point, n)
 			}
-			// As many at a time as the window lets. The client's time has the offers in it that were refused.
+			// Keep the window full. The client's CPU time includes refused appends.
 			for _, n := range windows {
 				p := base
 				p.Logs, p.Rate = 1, 20_000
-				if err := o.other(c, n, 1, func(client *load.Client) error { return one("window", float64(n), c, client, p) }); err != nil {
+				if err := o.other(c, n, 1,
+					func(client *load.Client) error { return one("window", float64(n), c, client, p) }); err != nil {
 					return err
 				}
 			}
@@ -86,7 +89,8 @@ func (o *options) costFigure(r *report) error {
 		}
 	}
 	for _, what := range []string{"logs", "bytes", "batch", "window", "nodes"} {
-		node, client, p50 := line{name: "nodes, µs of processor"}, line{name: "client, µs of processor"}, line{name: "p50, µs"}
+		node, client, p50 := line{name: "nodes, µs of processor"}, line{name: "client, µs of processor"},
+			line{name: "p50, µs"}
 		for _, c := range r.Cost {
 			if c.What == what {
 				node.add(max(1, c.X), c.Point.NodeCPU)
@@ -94,14 +98,15 @@ func (o *options) costFigure(r *report) error {
 				p50.add(max(1, c.X), c.Point.P50)
 			}
 		}
-		if err := o.drawLog("cost-"+what, "Cost of an append against "+what, what, "µs", node, client, p50); err != nil {
+		if err := o.drawLog("cost-"+what, "Cost of an append against "+what, what, "µs", node, client,
+			p50); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// other runs f with a client whose logs have this append window, and whose appends are batches of so many records.
+// other runs f with a new client that has the given append window and batch size.
 func (o *options) other(c *cluster.Cluster, window, batch int, f func(*load.Client) error) error {
 	client, err := c.BatchClient(o.cpus, fmt.Sprintf("cost-w%d-b%d-", window, batch), 2, "disk", window, batch)
 	if err != nil {
@@ -111,7 +116,7 @@ func (o *options) other(c *cluster.Cluster, window, batch int, f func(*load.Clie
 	return f(client)
 }
 
-// perRecord turns processor times per batch into such per record.
+// perRecord converts CPU time per batch to CPU time per record.
 func perRecord(p *load.Point, batch int) {
 	p.ClientCPU /= float64(batch)
 	p.NodeCPU /= float64(batch)

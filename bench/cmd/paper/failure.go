@@ -10,7 +10,7 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 )
 
-// parts of the run of failureFigure, each of as many intervals.
+// The run of failureFigure has three phases of equal length.
 const (
 	whole = iota
 	killed
@@ -34,8 +34,8 @@ var quantiles = []struct {
 	{"p99", 0.15, func(i load.Interval) float64 { return i.P99 }},
 }
 
-// failureFigure kills a node after a third of the run and starts it after the second. A control with the same arrivals and delays, whose nodes
-// all live, follows.
+// failureFigure kills a node after a third of the run and starts it after the second. A control
+// with the same arrivals and delays, whose nodes all live, follows.
 func (o *options) failureFigure(r *report) error {
 	p := o.plan(o.seed)
 	third := 2 * o.length
@@ -48,16 +48,19 @@ func (o *options) failureFigure(r *report) error {
 		return err
 	}
 	bad := r.Failure.Failed + r.Failure.Unanswered + r.Failure.Refused
-	r.row("failure", "appends that failed, were refused or had no answer, one node killed and returned", float64(bad), "= 0", bad == 0)
+	r.row("failure", "appends that failed, were refused or had no answer, one node killed and returned", float64(bad),
+		"= 0", bad == 0)
 	var lines []line
 	for k, q := range quantiles {
 		run, control := thirdsOf(r.Failure, q.of), thirdsOf(r.FailureControl, q.of)
 		if run[whole] == 0 || control[whole] == 0 {
 			return fmt.Errorf("nothing was committed before the node was killed")
 		}
-		r.printed("failure", fmt.Sprintf("%s with a node killed over before, %%; the paper's rises by %.0f %%", q.name, 100*q.paper), 100*(run[killed]/run[whole]-1))
+		r.printed("failure", fmt.Sprintf("%s with a node killed over before, %%; the paper's rises by %.0f %%",
+			q.name, 100*q.paper), 100*(run[killed]/run[whole]-1))
 		r.printed("failure", "the same, of the injected delays alone, %", 100*(o.drawn(2)[k]/o.drawn(3)[k]-1))
-		r.printed("failure", "the same, of the control, whose nodes all live, %", 100*(control[killed]/control[whole]-1))
+		r.printed("failure", "the same, of the control, whose nodes all live, %",
+			100*(control[killed]/control[whole]-1))
 		r.printed("failure", fmt.Sprintf("%s with the node back over before, %%", q.name), 100*(run[back]/run[whole]-1))
 		l, c := line{name: q.name}, line{name: q.name + ", control", rule: true}
 		for i, x := range r.Failure.Intervals {
@@ -75,7 +78,8 @@ func (o *options) failureFigure(r *report) error {
 		}
 		lines = append(lines, l, c, paper)
 	}
-	return o.draw("failure", fmt.Sprintf("One node killed at %v, started at %v", third, 2*third), "s", "ms", true, lines...)
+	return o.draw("failure", fmt.Sprintf("One node killed at %v, started at %v", third, 2*third), "s",
+		"ms", true, lines...)
 }
 
 // failureRun is one run; a node is killed after third and started after another, if third is not 0.
@@ -91,7 +95,7 @@ func (o *options) failureRun(p load.Plan, third time.Duration) (pt *load.Point, 
 			err error
 		}
 		done := make(chan result, 1)
-		if err := client.Open(p.Logs); err != nil { // so that the times below are those of the run, but for the time of an order
+		if err := client.Open(p.Logs); err != nil { // open first, so that the timers below align with the run
 			return err
 		}
 		go func() {
@@ -122,7 +126,8 @@ func (o *options) failureRun(p load.Plan, third time.Duration) (pt *load.Point, 
 	return pt, err
 }
 
-// thirdsOf are the medians of an interval's quantile in each third, without the intervals in which the node goes or comes.
+// thirdsOf returns a quantile's median in each phase. It skips the intervals in which the node
+// stops or starts.
 func thirdsOf(pt *load.Point, of func(load.Interval) float64) (m [thirds]float64) {
 	var all [thirds][]float64
 	for i, x := range pt.Intervals {
@@ -136,7 +141,8 @@ func thirdsOf(pt *load.Point, of func(load.Interval) float64) (m [thirds]float64
 	return m
 }
 
-// drawn are the quantiles of the second smallest of so many injected delays: what two of so many nodes make of them, if nothing else took time.
+// drawn returns the quantiles of the second smallest injected delay among the nodes. This is the
+// ideal latency of a quorum of two.
 func (o *options) drawn(nodes int) []float64 {
 	rng := rand.New(rand.NewPCG(o.seed, 7))
 	us := make([]float64, 100_000)

@@ -15,14 +15,22 @@ func (o *options) loadFigure(r *report) error {
 			if err != nil {
 				return err
 			}
-			p := load.Plan{Rate: o.peak, FirstLogs: 1, Logs: 60, RecordBytes: 128, Warmup: o.length / 5, Length: 6 * o.length, Seed: o.seed}
-			before := c.Processor()
+			p := load.Plan{
+				Rate:        o.peak,
+				FirstLogs:   1,
+				Logs:        60,
+				RecordBytes: 128,
+				Warmup:      o.length / 5,
+				Length:      6 * o.length,
+				Seed:        o.seed,
+			}
+			before := c.CPUTime()
 			pt, err := client.Run(p)
 			client.Stop()
 			if err != nil {
 				return err
 			}
-			pt.NodeCPU = float64(c.Processor()-before) / 1e3 / float64(max(1, pt.Completed))
+			pt.NodeCPU = float64(c.CPUTime()-before) / 1e3 / float64(max(1, pt.Completed))
 			if d == "disk" {
 				r.Load = pt
 			} else {
@@ -52,8 +60,8 @@ func (o *options) loadFigure(r *report) error {
 	return o.draw("load", "Latency against load, 3 nodes, 2 of 3", "appends/s, thousands", "ms", true, lines...)
 }
 
-// nodesFor are nodes on which a durability is quickest: directly written ones have a record on the device before memory could answer, so those
-// of memory write through the page cache.
+// nodesFor returns the fastest node configuration for a durability. Memory durability needs
+// buffered nodes, because a direct write always waits for the device.
 func nodesFor(durability, dir string) cluster.Config {
 	cfg := cluster.Config{Dir: dir, Nodes: 3}
 	if durability == "memory" {
@@ -143,9 +151,11 @@ func (o *options) zonesFigure(r *report) error {
 					p50[i], p99[i] = append(p50[i], pt.P50), append(p99[i], pt.P99)
 				}
 			}
-			r.ratio("zones", fmt.Sprintf("p50 with round trips of %v over the same relays without delay", zoneRTT), load.Compare(p50[0], p50[1]), 0)
+			r.ratio("zones", fmt.Sprintf("p50 with round trips of %v over the same relays without delay", zoneRTT),
+				load.Compare(p50[0], p50[1]), 0)
 			r.ratio("zones", "p99, the same", load.Compare(p99[0], p99[1]), 0)
-			r.printed("zones", "p50 above that of the control, in round trips to the second nearest zone", (load.Median(p50[0])-load.Median(p50[1]))/float64(zoneRTT[1].Microseconds()))
+			r.printed("zones", "p50 above that of the control, in round trips to the second nearest zone",
+				(load.Median(p50[0])-load.Median(p50[1]))/float64(zoneRTT[1].Microseconds()))
 			x, y := line{name: "three zones p50"}, line{name: "no delay p50"}
 			for k := range p50[0] {
 				x.add(float64(k+1), p50[0][k]/1e3)
@@ -193,7 +203,8 @@ func (o *options) ssdBlocks(r *report, memory, disk *load.Client) error {
 			p50[i], p99[i] = append(p50[i], load.Median(us)), append(p99[i], load.At(us, 0.99))
 		}
 	}
-	r.ratio("ssd", "p50 of memory on buffered nodes over disk on direct ones, one in flight", load.Compare(p50[0], p50[1]), 0.5)
+	r.ratio("ssd", "p50 of memory on buffered nodes over disk on direct ones, one in flight",
+		load.Compare(p50[0], p50[1]), 0.5)
 	r.ratio("ssd", "p99, the same", load.Compare(p99[0], p99[1]), 0)
 	x, y := line{name: "memory p50"}, line{name: "disk p50"}
 	for k := range p50[0] {

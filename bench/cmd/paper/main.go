@@ -1,18 +1,21 @@
-// Command paper measures what the figures of the paper's evaluation show, on this machine, and draws them. Run it in the directory bench:
+// Command paper reproduces the figures of the BtrLog paper on this machine. It writes
+// docs/BENCHMARKS.md, docs/figures and paper.json. Run it in the bench directory:
 //
-//		go run ./cmd/paper              writes docs/BENCHMARKS.md, docs/figures/*.svg, *.png and paper.json
-//		go run ./cmd/paper -quick -only failure
+//	go run ./cmd/paper
+//	go run ./cmd/paper -quick -only failure
 //
-//	  - load (figure 6): latency against load. Logs are added over time, each with Poisson arrivals; every half second is a point.
-//	  - failure (figure 7): one node is killed under load and started again.
-//	  - quorum (figure 8): 2 of 3 against 3 of 3 by turns, with a jitter injected into each node's device, and without it as control.
-//	  - zones: a delay injected into the network between the client and each node, and the same path without delay as control.
-//	  - ssd: records durable in memory against on disk, one in flight, by turns.
-//	  - cost: per append against the number of logs, the size of a record, the records of a batch, the append window and the number of nodes.
+// The experiments are:
+//   - load (figure 6) measures latency every half second while logs with Poisson arrivals are
+//     added.
+//   - failure (figure 7) kills and restarts one node under load.
+//   - quorum (figure 8) compares write quorums of 2 and 3, with and without disk jitter.
+//   - zones compares latency with and without an injected network delay.
+//   - ssd compares memory durability with disk durability, with one append in flight.
+//   - cost varies the number of logs, record size, batch size, append window and number of nodes.
 //
-// Nodes and client are processes of their own on one machine; in an open loop the client is bound to the last processor and the nodes are not
-// bound. On one disk all nodes wait for the same device, so figures 7 and 8 are taken on tmpfs with a delay that is injected: the
-// distribution is named beside them and drawn from a seed.
+// The nodes and the client are separate processes on one machine. In open-loop runs, the client is
+// pinned to the last CPU. Figures 7 and 8 need independent disks, so they use tmpfs with seeded
+// random delays. The report states the distribution of those delays.
 package main
 
 import (
@@ -50,8 +53,14 @@ type part struct {
 	run  func(*options, *report) error
 }
 
-var parts = []part{{"load", (*options).loadFigure}, {"failure", (*options).failureFigure}, {"quorum", (*options).quorumFigure}, {"zones", (*options).zonesFigure},
-	{"ssd", (*options).ssdFigure}, {"cost", (*options).costFigure}}
+var parts = []part{
+	{"load", (*options).loadFigure},
+	{"failure", (*options).failureFigure},
+	{"quorum", (*options).quorumFigure},
+	{"zones", (*options).zonesFigure},
+	{"ssd", (*options).ssdFigure},
+	{"cost", (*options).costFigure},
+}
 
 func main() {
 	if err := role(os.Args[1:]); err != nil {
@@ -75,25 +84,29 @@ func role(args []string) error {
 		names = append(names, p.name)
 	}
 	f := flag.NewFlagSet("paper", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "the built program (default: it is built)")
+	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
 	f.StringVar(&o.disk, "disk", os.TempDir(), "directory on the disk that is measured")
 	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs")
-	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(), "processors to which clients of an open loop are bound, such as 1; all: not bound")
-	f.StringVar(&o.only, "only", strings.Join(names, ","), "which parts")
-	f.Float64Var(&o.rate, "rate", 400, "appends per second in failure, quorum and zones: below what the injected delays allow")
-	f.Float64Var(&o.peak, "peak", 60000, "appends per second at the end of load")
-	f.IntVar(&o.blocks, "blocks", 20, "blocks of each that take turns")
-	f.DurationVar(&o.length, "length", 5*time.Second, "length of a block; load takes six of them, each third of failure two")
+	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(),
+		"CPUs to pin open-loop clients to, such as 1; all disables pinning")
+	f.StringVar(&o.only, "only", strings.Join(names, ","), "comma-separated experiments to run")
+	f.Float64Var(&o.rate, "rate", 400,
+		"appends per second for failure, quorum and zones; must be sustainable with the injected delays")
+	f.Float64Var(&o.peak, "peak", 60000, "final appends per second of the load experiment")
+	f.IntVar(&o.blocks, "blocks", 20, "number of blocks per workload")
+	f.DurationVar(&o.length, "length", 5*time.Second,
+		"length of a block; the load and failure experiments each last six blocks")
 	f.Uint64Var(&o.seed, "seed", 1, "seed of arrivals and delays")
 	f.DurationVar(&o.jitter.Mean, "jitter", 300*time.Microsecond, "mean of the injected delay of a device, exponential")
 	f.Float64Var(&o.jitter.StallChance, "stall-chance", 0.01, "chance of an injected stall")
 	f.DurationVar(&o.jitter.StallLeast, "stall-least", 2*time.Millisecond, "shortest injected stall")
 	f.DurationVar(&o.jitter.StallMax, "stall-most", 8*time.Millisecond, "longest injected stall")
-	f.BoolVar(&o.quick, "quick", false, "few and short, no document: to see that everything runs; its figures are worth nothing")
-	f.BoolVar(&o.check, "check", false, "fail if a row is missed")
-	f.StringVar(&o.out, "json", "paper.json", "file for everything as JSON")
+	f.BoolVar(&o.quick, "quick", false, "run a short smoke test and write no document; the results are not meaningful")
+	f.BoolVar(&o.check, "check", false, "fail if a target is missed")
+	f.StringVar(&o.out, "json", "paper.json", "output file for the JSON results")
 	f.StringVar(&o.figures, "figures", filepath.Join("..", "docs", "figures"), "directory for the figures")
-	f.StringVar(&o.document, "doc", filepath.Join("..", "docs", "BENCHMARKS.md"), "document whose part between the marks is rewritten, if all parts ran; empty: none")
+	f.StringVar(&o.document, "doc", filepath.Join("..", "docs", "BENCHMARKS.md"),
+		"document to update if all experiments ran; empty for none")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -168,7 +181,7 @@ func (o *options) measure(ctx context.Context, chosen []string, all bool) error 
 	return nil
 }
 
-// cluster starts nodes; the error of stopping them goes to err.
+// cluster starts the nodes, runs f and stops them again.
 func (o *options) cluster(cfg cluster.Config, f func(*cluster.Cluster) error) (err error) {
 	cfg.Binary = o.binary
 	c, err := cluster.Start(cfg)

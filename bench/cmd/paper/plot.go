@@ -85,7 +85,8 @@ func (o *options) save(name, title, x, y string, logX, logY bool, lines []line) 
 	return nil
 }
 
-// logTicks are marks at whole multiples of powers of ten; those without a number are for the eye. Where the range is short, 2 and 5 have one too.
+// logTicks places ticks at multiples of powers of ten. On a short axis, it also labels the
+// multiples 2 and 5.
 type logTicks struct{}
 
 func (logTicks) Ticks(least, most float64) []plot.Tick {

@@ -1,4 +1,5 @@
-// Command agent is the only program of the virtual machine beside the node: its first process, and the worker of the storage engine.
+// Command agent is the init process of the virtual machine. It also runs the workload for the
+// storage engine tests.
 package main
 
 import (

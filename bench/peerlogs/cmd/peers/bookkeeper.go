@@ -21,8 +21,9 @@ import (
 	"github.com/btrlog/btrlog/bench/peerlogs"
 )
 
-// Apache BookKeeper: ZooKeeper and three bookies, each a process of its own; ledgers with ensemble 3, write quorum 3, acknowledgement
-// quorum 2. The set-ups are the files of ../../bookkeeper. The client is a program in Java, which appends asynchronously.
+// Apache BookKeeper: ZooKeeper and three bookies, each a process of its own; ledgers with ensemble
+// 3, write quorum 3, acknowledgement quorum 2. The set-ups are the files of ../../bookkeeper. The
+// client is a program in Java, which appends asynchronously.
 
 // fetchBookKeeper brings the jars and compiles the client, unless that was done before.
 func fetchBookKeeper(ctx context.Context, o *options) error {
@@ -53,7 +54,8 @@ func fetchBookKeeper(ctx context.Context, o *options) error {
 		}
 	}
 	for _, words := range [][]string{
-		{"mvn", "-q", "-B", "dependency:copy-dependencies", "-DincludeScope=runtime", "-DoutputDirectory=" + filepath.Join(dir, "lib")},
+		{"mvn", "-q", "-B", "dependency:copy-dependencies",
+			"-DincludeScope=runtime", "-DoutputDirectory=" + filepath.Join(dir, "lib")},
 		{"javac", "-cp", filepath.Join(dir, "lib", "*"), "-d", filepath.Join(dir, "classes"), "Peer.java"},
 	} {
 		cmd := exec.CommandContext(ctx, words[0], words[1:]...)
@@ -76,7 +78,7 @@ func (o *options) javaArgs(heap string, words ...string) []string {
 		filepath.Join(o.java, "classes") + ":" + filepath.Join(o.java, "lib", "*")}, words...)
 }
 
-// bookieTime is what ZooKeeper and the bookies have to start.
+// bookieTime is the startup timeout for ZooKeeper and the bookies.
 const bookieTime = 2 * time.Minute
 
 func startBookKeeper(ctx context.Context, o *options, dir, setup string) (*running, error) {
@@ -94,7 +96,8 @@ func startBookKeeper(ctx context.Context, o *options, dir, setup string) (*runni
 	if err != nil {
 		return nil, err
 	}
-	if err := r.helper(dir, "java", o.javaArgs("256m", "org.apache.zookeeper.server.ZooKeeperServerMain", zookeeper)...); err != nil {
+	if err := r.helper(dir,
+		"java", o.javaArgs("256m", "org.apache.zookeeper.server.ZooKeeperServerMain", zookeeper)...); err != nil {
 		return nil, errors.Join(err, r.stop())
 	}
 	if err := listens(ctx, r.helpers[0], ports[3]); err != nil {
@@ -112,12 +115,14 @@ func startBookKeeper(ctx context.Context, o *options, dir, setup string) (*runni
 			return nil, errors.Join(err, r.stop())
 		}
 		if i == 0 {
-			init := exec.CommandContext(ctx, "java", o.javaArgs("256m", "org.apache.bookkeeper.bookie.BookieShell", "-conf", conf, "initnewcluster")...)
+			init := exec.CommandContext(ctx, "java",
+				o.javaArgs("256m", "org.apache.bookkeeper.bookie.BookieShell", "-conf", conf, "initnewcluster")...)
 			if out, err := init.CombinedOutput(); err != nil {
 				return nil, errors.Join(fmt.Errorf("initnewcluster: %w\n%s", err, out), r.stop())
 			}
 		}
-		if err := r.node(dir, "java", nil, o.javaArgs("1g", "org.apache.bookkeeper.server.Main", "--conf", conf)...); err != nil {
+		if err := r.node(dir, "java", nil,
+			o.javaArgs("1g", "org.apache.bookkeeper.server.Main", "--conf", conf)...); err != nil {
 			return nil, errors.Join(err, r.stop())
 		}
 	}
@@ -127,18 +132,21 @@ func startBookKeeper(ctx context.Context, o *options, dir, setup string) (*runni
 		}
 	}
 	r.kind = "bookkeeper"
-	r.words = append([]string{"java"}, o.javaArgs("512m", "Peer", fmt.Sprintf("zk+hierarchical://127.0.0.1:%d/ledgers", ports[3]), strconv.FormatBool(setup == "busy"))...)
+	r.words = append([]string{"java"}, o.javaArgs("512m", "Peer",
+		fmt.Sprintf("zk+hierarchical://127.0.0.1:%d/ledgers", ports[3]), strconv.FormatBool(setup == "busy"))...)
 	return r, nil
 }
 
-// fill writes a configuration file of the tree with what is known here only.
+// fill writes a configuration file from a template, filling in the directory and ports.
 func (o *options) fill(name, into, dir string, port, zookeeper int) (string, error) {
 	text, err := peerlogs.BookKeeper.ReadFile("bookkeeper/" + name)
 	if err != nil {
 		return "", err
 	}
 	path := filepath.Join(into, name)
-	return path, os.WriteFile(path, []byte(strings.NewReplacer("@DIR@", dir, "@PORT@", strconv.Itoa(port), "@ZOOKEEPER@", strconv.Itoa(zookeeper)).Replace(string(text))), 0o644)
+	return path, os.WriteFile(path,
+		[]byte(strings.NewReplacer("@DIR@", dir, "@PORT@", strconv.Itoa(port),
+			"@ZOOKEEPER@", strconv.Itoa(zookeeper)).Replace(string(text))), 0o644)
 }
 
 // listens waits until a process listens on a port.
@@ -150,7 +158,8 @@ func listens(ctx context.Context, p *load.Process, port int) error {
 		if err == nil {
 			return c.Close()
 		}
-		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Cmd.Process.Pid)); err != nil || strings.Contains(string(stat), ") Z ") {
+		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Cmd.Process.Pid)); err != nil ||
+			strings.Contains(string(stat), ") Z ") {
 			return fmt.Errorf("process %d, which was to listen on port %d, has ended", p.Cmd.Process.Pid, port)
 		}
 		select {
@@ -180,14 +189,21 @@ func connectBookKeeper(_ context.Context, words []string) (load.Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &bookkeeperTarget{p: p, to: bufio.NewWriterSize(p.In(), 1<<16), pending: map[uint64]load.Completion{}, kick: make(chan struct{}, 1),
-		opened: make(chan struct{}), took: make(chan []time.Duration), gone: make(chan struct{})}
+	t := &bookkeeperTarget{
+		p:       p,
+		to:      bufio.NewWriterSize(p.In(), 1<<16),
+		pending: map[uint64]load.Completion{},
+		kick:    make(chan struct{}, 1),
+		opened:  make(chan struct{}),
+		took:    make(chan []time.Duration),
+		gone:    make(chan struct{}),
+	}
 	go t.receive()
 	go t.flush()
 	return t, nil
 }
 
-// flush sends what has gathered: while one write is under way, the next gathers.
+// flush sends the buffered requests. New requests accumulate during each write.
 func (t *bookkeeperTarget) flush() {
 	for {
 		select {
@@ -199,7 +215,7 @@ func (t *bookkeeperTarget) flush() {
 		err := t.to.Flush()
 		t.mu.Unlock()
 		if err != nil {
-			return // receive says so
+			return // receive reports the error
 		}
 	}
 }
@@ -277,7 +293,7 @@ func (t *bookkeeperTarget) Open(ctx context.Context, logs int) error {
 func (t *bookkeeperTarget) Append(log int, record []byte, c load.Completion) error {
 	var head [17]byte
 	t.mu.Lock()
-	if len(t.pending) >= underWay {
+	if len(t.pending) >= inFlight {
 		t.mu.Unlock()
 		return load.ErrRefused
 	}

@@ -13,11 +13,12 @@ import (
 	"time"
 )
 
-// class is what was seen of the syncs of a system while appends were made one at a time. An append is durable on a node only if the node
-// has made it so before it answers: with appends one at a time that is one sync for each at least.
+// class records a system's syncs during sequential appends. A durable node must sync before it
+// replies, so it needs at least one sync per append.
 type class struct {
 	Appends int `json:"appends"`
-	// PerNode is, for each process that holds data, its calls of fsync and fdatasync, and its writes through descriptors with O_DSYNC or O_SYNC, per append.
+	// PerNode is, for each process that holds data, its calls of fsync and fdatasync, and its
+	// writes through descriptors with O_DSYNC or O_SYNC, per append.
 	PerNode []float64 `json:"syncs_per_append"`
 	Proven  bool      `json:"proven"`
 	Note    string    `json:"note,omitempty"`
@@ -25,7 +26,7 @@ type class struct {
 
 const tracedCalls = "trace=fsync,fdatasync,pwrite64,pwritev,pwritev2,write,writev"
 
-// prove counts system calls by strace. Of the processes two must sync for each append, not always the same two, or the only one.
+// prove counts syncs with strace. Each append needs a sync on any two nodes, or on the only node.
 func prove(r *running, appends, bytes int, dir string) (*class, error) {
 	strace, err := exec.LookPath("strace")
 	if err != nil {
@@ -75,7 +76,7 @@ func prove(r *running, appends, bytes int, dir string) (*class, error) {
 	sum := 0
 	for _, n := range counts {
 		c.PerNode = append(c.PerNode, float64(n)/float64(appends))
-		sum += min(n, appends) // a process that syncs more often, for other reasons, must not stand for another one
+		sum += min(n, appends) // extra syncs on one node must not make up for another node
 	}
 	c.Proven = len(pids) > 0 && sum >= min(2, len(pids))*appends
 	return c, nil
@@ -111,7 +112,7 @@ func threadsOf(pid, node int, to map[int]int) {
 	}
 }
 
-// attachTime is what strace has to attach.
+// attachTime is the timeout for strace to attach.
 const attachTime = 20 * time.Second
 
 // attached waits until every thread is traced.
@@ -140,7 +141,8 @@ func attached(pids []int) error {
 	}
 }
 
-// count reads strace's lines: "1234 pwrite64(7</path>, ...". Each call has one line in which its name is followed by a bracket.
+// count reads strace's lines: "1234 pwrite64(7</path>, ...". Each call has one line in which its
+// name is followed by a bracket.
 func count(file string, nodes int, threads map[int]int, sync map[string]bool) ([]int, error) {
 	f, err := os.Open(file)
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// What is counted: every sync, and every write through a synced descriptor; each call once, also when strace splits its line.
+// What is counted: every sync, and every write through a synced descriptor; each call once, also
+// when strace splits its line.
 func TestCountOfSyncs(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "strace")
 	text := `11 pwrite64(7</d/a.lst>, ""..., 4096, 8192) = 4096

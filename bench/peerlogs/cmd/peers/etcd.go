@@ -17,8 +17,9 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 )
 
-// etcd: three members, each a process of its own. Every put is in the synced write-ahead logs of two before it is answered, which is so unless
-// unsafe-no-fsync is set. A log is a prefix of keys. The client talks to the leader, so that no put is forwarded.
+// startEtcd starts three etcd members as separate processes. By default, etcd syncs a put on two
+// members before replying. A log is a key prefix. The client talks to the leader to avoid
+// forwarding.
 func startEtcd(o *options, dir string) (*running, error) {
 	r := &running{}
 	var members []string
@@ -34,7 +35,9 @@ func startEtcd(o *options, dir string) (*running, error) {
 	}
 	var endpoints []string
 	for i, p := range ports {
-		m := etcdMember{fmt.Sprintf("m%d", i), filepath.Join(dir, fmt.Sprintf("m%d", i)), p[0], p[1], strings.Join(members, ",")}
+		m := etcdMember{
+			fmt.Sprintf("m%d", i), filepath.Join(dir, fmt.Sprintf("m%d", i)), p[0], p[1], strings.Join(members, ","),
+		}
 		text, err := json.Marshal(m)
 		if err != nil {
 			return nil, err
@@ -70,7 +73,8 @@ func serveEtcd(ctx context.Context, text string) error {
 	cfg := embed.NewConfig()
 	cfg.Name, cfg.Dir, cfg.LogLevel, cfg.Logger = m.Name, m.Dir, "error", "zap"
 	cfg.LogOutputs = []string{"stderr"}
-	client, peer := url.URL{Scheme: "http", Host: fmt.Sprintf("127.0.0.1:%d", m.Client)}, url.URL{Scheme: "http", Host: fmt.Sprintf("127.0.0.1:%d", m.Peer)}
+	client, peer := url.URL{Scheme: "http", Host: fmt.Sprintf("127.0.0.1:%d", m.Client)},
+		url.URL{Scheme: "http", Host: fmt.Sprintf("127.0.0.1:%d", m.Peer)}
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
 	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
 	cfg.InitialCluster = m.Cluster
@@ -94,8 +98,8 @@ func serveEtcd(ctx context.Context, text string) error {
 	}
 }
 
-// underWay is how many appends of a peer are under way at most; what is above is refused.
-const underWay = 8192
+// inFlight limits a peer's appends in flight. Further appends are refused.
+const inFlight = 8192
 
 type etcdTarget struct {
 	c       *clientv3.Client
@@ -115,7 +119,7 @@ func connectEtcd(ctx context.Context, words []string) (load.Target, error) {
 		}
 		if s.Leader == s.Header.MemberId {
 			c.SetEndpoints(endpoint)
-			return &etcdTarget{c: c, pending: make(chan struct{}, underWay)}, nil
+			return &etcdTarget{c: c, pending: make(chan struct{}, inFlight)}, nil
 		}
 	}
 	return nil, errors.Join(errors.New("etcd has no leader"), c.Close())

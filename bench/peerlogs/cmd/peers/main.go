@@ -1,17 +1,22 @@
-// Command peers compares the product with what people use today, on one machine, each node a process of its own on one disk. Run it in the
-// directory bench/peerlogs:
+// Command peers compares BtrLog with etcd, NATS and BookKeeper. All nodes run as separate processes
+// on one machine and share one disk. Run it in the bench/peerlogs directory:
 //
-//	go run ./cmd/peers            writes docs/BENCHMARKS.md and peers.json
-//	go run ./cmd/peers -quick     a few seconds for each, to see that all of them run
-//	go run ./cmd/peers -bytes 8192 -json pages.json    records of another size, with goals of their own; writes no document
+//	# writes docs/BENCHMARKS.md and peers.json
+//	go run ./cmd/peers
+//	# a smoke test of a few seconds per system
+//	go run ./cmd/peers -quick
+//	# another record size, with its own targets; writes no document
+//	go run ./cmd/peers -bytes 8192 -json pages.json
 //
-// It fetches what it needs through the Go module proxy and Maven, runs what this machine can run, and says what it could not and why.
-//
-//   - Class: before anything is compared, the syncs of every process that holds data are counted by strace while appends are made one at a time.
-//   - One in flight: product and peer run at the same time and take turns block by block; nothing is bound to processors. Each client appends in
-//     the way that is quickest for one caller: BookKeeper's in Java itself.
-//   - Sustained: each system alone, an open loop whose rate is raised until the p99 reaches the limit or less than 99 % of what was offered is
-//     answered; every bad point is tried again once. The client is bound to the last processor, the nodes are not bound. Rounds by turns.
+// The command downloads the other systems through the Go module proxy and Maven. If it cannot run a
+// system, it reports why. There are three measurements:
+//   - The durability check uses strace to count each node's syncs during sequential appends.
+//   - The latency test alternates between BtrLog and one peer, with one append in flight. No
+//     process is pinned to a CPU. Each client uses its fastest API, which for BookKeeper means a
+//     loop in Java.
+//   - The throughput test runs one system at a time, in alternating rounds. It raises the rate
+//     until the p99 reaches the limit or fewer than 99 % of appends complete. A failed rate is
+//     retried once. Only the client is pinned, to the last CPU.
 package main
 
 import (
@@ -50,11 +55,17 @@ func main() {
 	}
 }
 
-// role runs what this process is for: it starts itself as client and as node of some peers.
+// role selects this process's role. The clients and some peers' nodes run the same binary.
 func role(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	kinds := map[string]load.Connect{cluster.Kind: cluster.Connect, load.FileKind: load.ConnectFile, "etcd": connectEtcd, "nats": connectNATS, "bookkeeper": connectBookKeeper}
+	kinds := map[string]load.Connect{
+		cluster.Kind:  cluster.Connect,
+		load.FileKind: load.ConnectFile,
+		"etcd":        connectEtcd,
+		"nats":        connectNATS,
+		"bookkeeper":  connectBookKeeper,
+	}
 	if mine, err := load.ServeClient(ctx, args, kinds); mine {
 		return err
 	}
@@ -74,28 +85,30 @@ func compare(ctx context.Context, args []string) error {
 		names[i] = s.name
 	}
 	f := flag.NewFlagSet("peers", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "the built program (default: it is built)")
+	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
 	f.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is measured")
-	f.StringVar(&o.cache, "cache", filepath.Join("..", "..", ".cache", "peers"), "where what is fetched stays")
-	f.StringVar(&o.only, "systems", strings.Join(names, ","), "which set-ups")
-	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(), "processors to which clients of an open loop are bound, such as 1; all: not bound")
-	f.IntVar(&o.blocks, "blocks", 24, "blocks of each with one append in flight; 0: leave that out")
-	f.IntVar(&o.appends, "appends", 300, "appends of a block")
-	f.IntVar(&o.warm, "warm", 3000, "appends, one at a time, before anything of a system is timed: a virtual machine compiles what runs often")
+	f.StringVar(&o.cache, "cache", filepath.Join("..", "..", ".cache", "peers"), "directory for downloads")
+	f.StringVar(&o.only, "systems", strings.Join(names, ","), "comma-separated configurations to run")
+	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(),
+		"CPUs to pin open-loop clients to, such as 1; all disables pinning")
+	f.IntVar(&o.blocks, "blocks", 24, "blocks per system in the latency test; 0 skips the test")
+	f.IntVar(&o.appends, "appends", 300, "appends per block")
+	f.IntVar(&o.warm, "warm", 3000, "sequential warm-up appends per system, for the JVM's compiler")
 	f.IntVar(&o.traced, "traced", 200, "appends under strace")
 	f.IntVar(&o.bytes, "bytes", smallBytes, "size of a record")
-	f.IntVar(&o.rounds, "rounds", 2, "sweeps of each; 0: leave that out")
-	f.IntVar(&o.logs, "logs", 8, "logs of a sweep")
+	f.IntVar(&o.rounds, "rounds", 2, "rate sweeps per system; 0 skips them")
+	f.IntVar(&o.logs, "logs", 8, "number of logs in a sweep")
 	f.IntVar(&o.refine, "refine", 2, "rates that are tried between the last good and the first bad one")
 	f.Float64Var(&o.first, "first", 500, "first rate of a sweep, appends per second")
-	f.Float64Var(&o.factor, "factor", 1.6, "from one rate to the next")
-	f.DurationVar(&o.length, "length", 3*time.Second, "length of a point")
-	f.DurationVar(&o.limit, "limit", 10*time.Millisecond, "bound of the p99 of a sustained rate")
+	f.Float64Var(&o.factor, "factor", 1.6, "factor between successive rates")
+	f.DurationVar(&o.length, "length", 3*time.Second, "time spent at each rate")
+	f.DurationVar(&o.limit, "limit", 10*time.Millisecond, "highest p99 at which a rate counts as sustained")
 	f.Uint64Var(&o.seed, "seed", 1, "seed of the arrivals")
-	f.BoolVar(&o.quick, "quick", false, "few and short: to see that everything runs; its figures are worth nothing")
-	f.BoolVar(&o.keep, "keep", false, "leave the directories of the systems, with what they wrote to standard error")
-	f.StringVar(&o.out, "json", "peers.json", "file for everything as JSON")
-	f.StringVar(&o.document, "doc", filepath.Join("..", "..", "docs", "BENCHMARKS.md"), "document whose part between the marks is rewritten; empty: none; with -quick or another size of records none")
+	f.BoolVar(&o.quick, "quick", false, "run a short smoke test; the results are not meaningful")
+	f.BoolVar(&o.keep, "keep", false, "keep each system's directory and error output")
+	f.StringVar(&o.out, "json", "peers.json", "output file for the JSON results")
+	f.StringVar(&o.document, "doc", filepath.Join("..", "..", "docs", "BENCHMARKS.md"),
+		"document to update; empty for none; ignored with -quick or a non-default record size")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -104,13 +117,15 @@ func compare(ctx context.Context, args []string) error {
 		return err
 	}
 	if o.quick {
-		o.blocks, o.appends, o.traced, o.rounds, o.length, o.factor, o.refine, o.limit, o.warm, o.document = 3, 50, 50, 1, time.Second, 4, 0, time.Second, 50, ""
+		o.blocks, o.appends, o.traced, o.rounds, o.length, o.factor, o.refine, o.limit, o.warm, o.document =
+			3, 50, 50, 1, time.Second, 4, 0, time.Second, 50, ""
 	}
 	if o.bytes != smallBytes {
 		o.document = ""
 	}
 	if o.factor <= 1 || o.first <= 0 {
-		return fmt.Errorf("-first %g and -factor %g: the first must be positive, and the other above 1", o.first, o.factor)
+		return fmt.Errorf("-first %g and -factor %g: the first must be positive, and the other above 1",
+			o.first, o.factor)
 	}
 	var err error
 	if o.self, err = os.Executable(); err != nil {

@@ -18,8 +18,9 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 )
 
-// NATS JetStream: three servers, each a process of its own, streams with three replicas on files, sync_interval always. With "nats" every log
-// is a stream; with "nats-one" all are subjects of one stream. The client talks to the server that leads the first stream.
+// startNATS starts three JetStream servers as separate processes. Streams have three file replicas
+// and use "sync_interval: always". Each log is a stream or, with oneStream, a subject of a shared
+// stream. The client talks to the leader of the first stream.
 func startNATS(o *options, dir string, oneStream bool) (*running, error) {
 	r := &running{}
 	var routes, urls []string
@@ -35,7 +36,9 @@ func startNATS(o *options, dir string, oneStream bool) (*running, error) {
 		urls = append(urls, fmt.Sprintf("nats://127.0.0.1:%d", ports[i][0]))
 	}
 	for i, p := range ports {
-		text, err := json.Marshal(natsServer{fmt.Sprintf("s%d", i), filepath.Join(dir, fmt.Sprintf("s%d", i)), p[0], p[1], routes})
+		text, err := json.Marshal(natsServer{
+			fmt.Sprintf("s%d", i), filepath.Join(dir, fmt.Sprintf("s%d", i)), p[0], p[1], routes,
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -65,9 +68,18 @@ func serveNATS(ctx context.Context, text string) error {
 	if err := json.Unmarshal([]byte(text), &n); err != nil {
 		return err
 	}
-	opts := &server.Options{ServerName: n.Name, Host: "127.0.0.1", Port: n.Client, JetStream: true, StoreDir: n.Dir, SyncAlways: true, NoSigs: true,
-		JetStreamMaxStore: 64 << 30, JetStreamMaxMemory: 1 << 30,
-		Cluster: server.ClusterOpts{Name: "peers", Host: "127.0.0.1", Port: n.Cluster}}
+	opts := &server.Options{
+		ServerName:         n.Name,
+		Host:               "127.0.0.1",
+		Port:               n.Client,
+		JetStream:          true,
+		StoreDir:           n.Dir,
+		SyncAlways:         true,
+		NoSigs:             true,
+		JetStreamMaxStore:  64 << 30,
+		JetStreamMaxMemory: 1 << 30,
+		Cluster:            server.ClusterOpts{Name: "peers", Host: "127.0.0.1", Port: n.Cluster},
+	}
 	for _, r := range n.Routes {
 		u, err := url.Parse(r)
 		if err != nil {
@@ -116,8 +128,10 @@ func (t *natsTarget) connect(address string) (err error) {
 	if t.conn, err = nats.Connect(address, nats.NoReconnect()); err != nil {
 		return err
 	}
-	t.js, err = jetstream.New(t.conn, jetstream.WithPublishAsyncMaxPending(2*underWay),
-		jetstream.WithPublishAsyncAckHandler(func(_ jetstream.JetStream, m *nats.Msg, _ *jetstream.PubAck) { t.done(m, nil) }),
+	t.js, err = jetstream.New(t.conn, jetstream.WithPublishAsyncMaxPending(2*inFlight),
+		jetstream.WithPublishAsyncAckHandler(func(_ jetstream.JetStream, m *nats.Msg, _ *jetstream.PubAck) {
+			t.done(m, nil)
+		}),
 		jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, m *nats.Msg, err error) { t.done(m, err) }))
 	return err
 }
@@ -135,7 +149,7 @@ func (t *natsTarget) done(m *nats.Msg, err error) {
 // askTime is how long one request waits: without a leader nobody answers it.
 const askTime = 2 * time.Second
 
-// leaderTime is what a cluster has to elect those who lead.
+// leaderTime is the timeout for leader election.
 const leaderTime = 60 * time.Second
 
 func (t *natsTarget) Open(ctx context.Context, logs int) error {
@@ -146,7 +160,12 @@ func (t *natsTarget) Open(ctx context.Context, logs int) error {
 		if t.oneStream && t.logs > 0 {
 			continue
 		}
-		cfg := jetstream.StreamConfig{Name: fmt.Sprintf("log%d", t.logs), Subjects: []string{fmt.Sprintf("log.%d", t.logs)}, Replicas: 3, Storage: jetstream.FileStorage}
+		cfg := jetstream.StreamConfig{
+			Name:     fmt.Sprintf("log%d", t.logs),
+			Subjects: []string{fmt.Sprintf("log.%d", t.logs)},
+			Replicas: 3,
+			Storage:  jetstream.FileStorage,
+		}
 		if t.oneStream {
 			cfg.Subjects = []string{"log.*"}
 		}
@@ -195,7 +214,7 @@ func (t *natsTarget) create(ctx context.Context, cfg jetstream.StreamConfig) err
 func (t *natsTarget) Append(log int, record []byte, c load.Completion) error {
 	m := &nats.Msg{Subject: fmt.Sprintf("log.%d", log), Data: append([]byte(nil), record...)}
 	t.mu.Lock()
-	if len(t.pending) >= underWay {
+	if len(t.pending) >= inFlight {
 		t.mu.Unlock()
 		return load.ErrRefused
 	}

@@ -16,10 +16,12 @@ type report struct {
 	Results    []*result `json:"results"`
 }
 
-// goals are what must be reached, and is aimed at: of the p50 over a peer's, and of the highest rate over that of the best peer.
+// goals contains the required and desired ratios to the peers, for median latency and for peak
+// rate.
 type goals struct{ p50Most, p50Aim, rateLeast, rateAim float64 }
 
-// smallBytes is a record whose bytes cost next to nothing. Of larger ones a peer and the product have the same bytes to carry.
+// smallBytes is a record size at which the payload costs almost nothing. With larger records, all
+// systems pay the same for moving the bytes.
 const smallBytes = 128
 
 func goalsOf(bytes int) goals {
@@ -36,7 +38,9 @@ func (r *report) markdown(o *options) string {
 	p := func(format string, a ...any) { fmt.Fprintf(&b, format, a...) }
 	g := goalsOf(o.bytes)
 	p("%s; %.0f minutes; seed %d; %d-byte records.\n\n", r.Machine, r.Minutes, r.Seed, o.bytes)
-	p("**Class**: syncs of each process that holds data, per append, one append at a time; *proven* if there are two syncs for each in different processes, or one where there is one process. A node that lags syncs several at a time.\n\n")
+	p("**Class**: syncs of each process that holds data, per append, one append at a time; " +
+		"*proven* if there are two syncs for each in different processes, or one where there is one process. " +
+		"A node that lags syncs several at a time.\n\n")
 	p("| system | set-up | syncs per append | class |\n|---|---|---|---|\n")
 	for _, s := range r.Results {
 		syncs, class := "", "not proven"
@@ -55,13 +59,16 @@ func (r *report) markdown(o *options) string {
 		}
 		p("| %s | %s | %s | %s |\n", s.Name, s.What, syncs, class)
 	}
-	p("\n**One append in flight**, %d blocks of %d by turns: the product over the peer, ratio of the medians of the blocks, quartiles of the pairs. Must be ≤ %g, aim %g.\n\n", o.blocks, o.appends, g.p50Most, g.p50Aim)
+	p("\n**One append in flight**, %d blocks of %d by turns: the product over the peer, "+
+		"ratio of the medians of the blocks, quartiles of the pairs. Must be ≤ %g, aim %g.\n\n", o.blocks, o.appends,
+		g.p50Most, g.p50Aim)
 	p("| peer | p50 | | p50 µs, product and peer | p99 | |\n|---|---|---|---|---|---|\n")
 	for _, s := range r.Results {
 		if s.P50 == nil {
 			continue
 		}
-		p("| %s | %.2f (%.2f – %.2f) | %s | %.0f, %.0f | %.2f (%.2f – %.2f) | |\n", s.Name, s.P50.Ratio, s.P50.Low, s.P50.High, g.low(s, s.P50.Ratio), s.P50.A, s.P50.B, s.P99.Ratio, s.P99.Low, s.P99.High)
+		p("| %s | %.2f (%.2f – %.2f) | %s | %.0f, %.0f | %.2f (%.2f – %.2f) | |\n", s.Name, s.P50.Ratio, s.P50.Low,
+			s.P50.High, g.low(s, s.P50.Ratio), s.P50.A, s.P50.B, s.P99.Ratio, s.P99.Low, s.P99.High)
 	}
 	own := 0.0
 	if len(r.Results) > 0 {
@@ -73,8 +80,12 @@ func (r *report) markdown(o *options) string {
 			best, bestName, bestBusy = m, s.Name, s.clientBusy()
 		}
 	}
-	p("\n**Highest sustained rate** (%s), %d logs, %d rounds by turns, points of %v; the client is bound to processor %s, the nodes are not bound.\n\n", o.limitOf(), r.Logs, o.rounds, o.length, r.ClientCPUs)
-	p("*Client* is the processor time that its process took of the one it has, at the highest good rate. From %.0f %% on it may be what limits the rate: a peer's is then not a limit of the peer, and its ratio is void.\n\n", 100*clientMost)
+	p("\n**Highest sustained rate** (%s), %d logs, %d rounds by turns, points of %v; "+
+		"the client is bound to processor %s, the nodes are not bound.\n\n", o.limitOf(), r.Logs, o.rounds,
+		o.length, r.ClientCPUs)
+	p("*Client* is the processor time that its process took of the one it has, at the highest good rate. "+
+		"From %.0f %% on it may be what limits the rate: a peer's is then not a limit of the peer, "+
+		"and its ratio is void.\n\n", 100*clientMost)
 	p("| system | appends/s, median | rounds | client | product over it |\n|---|---|---|---|---|\n")
 	for _, s := range r.Results {
 		if len(s.Sustained) == 0 {
@@ -99,7 +110,8 @@ func (r *report) markdown(o *options) string {
 		if bestBusy >= clientMost {
 			verdict = "void: limited by its client"
 		}
-		p("\nThe best replicated peer is %s: %.1f ×, must be ≥ %g, aim %g: **%s**.\n", bestName, own/best, g.rateLeast, g.rateAim, verdict)
+		p("\nThe best replicated peer is %s: %.1f ×, must be ≥ %g, aim %g: **%s**.\n",
+			bestName, own/best, g.rateLeast, g.rateAim, verdict)
 	}
 	p("\n**Not run**\n\n")
 	for _, s := range r.Results {
@@ -114,7 +126,7 @@ func (r *report) markdown(o *options) string {
 	return b.String()
 }
 
-// clientBusy is the part of a processor that the client took at the highest rate that was sustained. The client of a sweep has one.
+// clientBusy returns the utilisation of the client's single CPU at the highest sustained rate.
 func (s *result) clientBusy() (busy float64) {
 	best := 0.0
 	for _, points := range s.Sweeps {
@@ -127,7 +139,7 @@ func (s *result) clientBusy() (busy float64) {
 	return busy
 }
 
-// replicated says that a system is one with which the product's rate is compared.
+// replicated reports whether s is included in the throughput comparison.
 func replicated(s *result) bool {
 	return s.Name != product && s.Name != "file" && s.Class != nil && s.Class.Proven
 }

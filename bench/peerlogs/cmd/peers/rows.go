@@ -18,7 +18,7 @@ type result struct {
 	Peer  string `json:"peer"`
 	Error string `json:"error,omitempty"` // it could not be run, or not to the end
 	Class *class `json:"durability,omitempty"`
-	// P50 and P99 of one append in flight: the product's over its own, in blocks that took turns.
+	// P50 and P99 divide BtrLog's latency by this system's, with one append in flight.
 	P50 *load.Ratio `json:"p50_product_over_peer,omitempty"`
 	P99 *load.Ratio `json:"p99_product_over_peer,omitempty"`
 	// Sustained is the highest rate with a p99 below the limit, of each round.
@@ -45,7 +45,7 @@ func (o *options) begin(ctx context.Context, s *system) (*running, string, error
 	return r, abs, nil
 }
 
-// lastWords are the first complaint in each file of standard error below a directory.
+// lastWords returns the first error from each stderr file under dir.
 func lastWords(dir string) (words string) {
 	files, _ := filepath.Glob(filepath.Join(dir, "stderr*"))
 	for _, f := range files {
@@ -70,7 +70,8 @@ func (o *options) remove(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// pair measures one append in flight, the product and a peer by turns, and proves the peer's class first.
+// pair checks a peer's durability and then compares its latency with BtrLog's in alternating
+// blocks.
 func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err error) {
 	peer, peerDir, err := o.begin(ctx, s)
 	if err != nil {
@@ -120,7 +121,8 @@ func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err e
 	return nil
 }
 
-// sweep raises the rate until the p99 reaches the limit or less than 99 % is achieved, then looks between the last two.
+// sweep raises the rate until the p99 reaches the limit or less than 99 % is achieved, then looks
+// between the last two.
 func (o *options) sweep(ctx context.Context, s *system, seed uint64) (points []*load.Point, best float64, err error) {
 	r, dir, err := o.begin(ctx, s)
 	if err != nil {
@@ -135,9 +137,16 @@ func (o *options) sweep(ctx context.Context, s *system, seed uint64) (points []*
 		return nil, 0, err
 	}
 	try := func(rate float64) (bool, error) {
-		for range 2 { // on a machine with other work one bad second is no limit
+		for range 2 { // retry once, in case background load caused the failure
 			before := r.processor()
-			pt, err := c.Run(load.Plan{Rate: rate, Logs: o.logs, RecordBytes: o.bytes, Warmup: o.length / 4, Length: o.length, Seed: seed})
+			pt, err := c.Run(load.Plan{
+				Rate:        rate,
+				Logs:        o.logs,
+				RecordBytes: o.bytes,
+				Warmup:      o.length / 4,
+				Length:      o.length,
+				Seed:        seed,
+			})
 			if err != nil {
 				return false, err
 			}
@@ -186,5 +195,5 @@ func (o *options) sweep(ctx context.Context, s *system, seed uint64) (points []*
 	return points, best, nil
 }
 
-// limitOf says the bound of a sweep.
+// limitOf describes the pass criterion of a sweep.
 func (o *options) limitOf() string { return fmt.Sprintf("p99 < %v, 99 %% achieved", o.limit) }

@@ -16,7 +16,7 @@ import (
 // system is one set-up of a peer, or the product.
 type system struct {
 	name, what string
-	peer       string // systems with the same peer are set-ups of one, of which the best counts
+	peer       string // groups the configurations of one peer; the best one counts
 	prepare    func(ctx context.Context, o *options) error
 	start      func(ctx context.Context, o *options, dir string) (*running, error)
 }
@@ -24,7 +24,13 @@ type system struct {
 const product = "btrlog"
 
 var systems = []*system{
-	{name: product, what: "3 nodes, quorum 2, direct synced writes", peer: product, prepare: buildProduct, start: startProduct},
+	{
+		name:    product,
+		what:    "3 nodes, quorum 2, direct synced writes",
+		peer:    product,
+		prepare: buildProduct,
+		start:   startProduct,
+	},
 	{name: "file", what: "local file written in advance, write and fdatasync, not replicated", peer: "local file",
 		start: func(_ context.Context, o *options, dir string) (*running, error) {
 			return &running{kind: load.FileKind, words: []string{dir}, own: true}, nil
@@ -35,9 +41,27 @@ var systems = []*system{
 		start: func(_ context.Context, o *options, dir string) (*running, error) { return startNATS(o, dir, false) }},
 	{name: "nats-one", what: "JetStream R3, sync always, one stream for all logs", peer: "NATS R3",
 		start: func(_ context.Context, o *options, dir string) (*running, error) { return startNATS(o, dir, true) }},
-	{name: "bookkeeper", what: "3 bookies, acknowledgement quorum 2, default", peer: "BookKeeper default", prepare: fetchBookKeeper, start: bookkeeper("default")},
-	{name: "bookkeeper-tuned", what: "no group wait, flush when the queue is empty, two journals", peer: "BookKeeper tuned", prepare: fetchBookKeeper, start: bookkeeper("tuned")},
-	{name: "bookkeeper-busy", what: "the same with threads that wait busily", peer: "BookKeeper tuned", prepare: fetchBookKeeper, start: bookkeeper("busy")},
+	{
+		name:    "bookkeeper",
+		what:    "3 bookies, acknowledgement quorum 2, default",
+		peer:    "BookKeeper default",
+		prepare: fetchBookKeeper,
+		start:   bookkeeper("default"),
+	},
+	{
+		name:    "bookkeeper-tuned",
+		what:    "no group wait, flush when the queue is empty, two journals",
+		peer:    "BookKeeper tuned",
+		prepare: fetchBookKeeper,
+		start:   bookkeeper("tuned"),
+	},
+	{
+		name:    "bookkeeper-busy",
+		what:    "the same with threads that wait busily",
+		peer:    "BookKeeper tuned",
+		prepare: fetchBookKeeper,
+		start:   bookkeeper("busy"),
+	},
 }
 
 func bookkeeper(setup string) func(context.Context, *options, string) (*running, error) {
@@ -46,8 +70,10 @@ func bookkeeper(setup string) func(context.Context, *options, string) (*running,
 	}
 }
 
-// notRun are what MEASURE names and this program cannot run.
-var notRun = [][2]string{{"a replicated network block device", "DRBD and the like need kernel modules, which this program does not load"}}
+// notRun lists relevant systems that this program cannot run, with the reason.
+var notRun = [][2]string{
+	{"a replicated network block device", "DRBD and the like need kernel modules, which this program does not load"},
+}
 
 func buildProduct(_ context.Context, o *options) (err error) {
 	if o.binary == "" {
@@ -133,10 +159,10 @@ func (r *running) pids() (pids []int) {
 
 func (r *running) processor() (sum time.Duration) {
 	if r.product != nil {
-		return r.product.Processor()
+		return r.product.CPUTime()
 	}
 	for _, p := range append(r.nodes, r.helpers...) {
-		sum += p.Processor()
+		sum += p.CPUTime()
 	}
 	return sum
 }

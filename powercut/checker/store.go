@@ -1,4 +1,4 @@
-package judge
+package checker
 
 import (
 	"bytes"
@@ -8,11 +8,12 @@ import (
 	"github.com/btrlog/btrlog/powercut/guest"
 )
 
-// SoftSlack is how much longer than an interval an unforced commit may be lost: a snapshot takes its time to become durable,
-// under emulation much.
+// SoftSlack is the extra time, beyond the snapshot interval, in which an unforced commit may be
+// lost. Snapshots are slow under emulation.
 const SoftSlack = 5 * time.Second
 
-// Store is what the host knows of a store that the worker of package guest writes to. It belongs to one goroutine.
+// Store tracks the expected contents of the store that a guest worker writes. It is not safe for
+// concurrent use.
 type Store struct {
 	Name    string
 	run     uint64
@@ -22,7 +23,7 @@ type Store struct {
 type stream struct {
 	trimmed uint64 // the worker was about to trim below it
 	acks    map[uint64]ack
-	found   map[uint64]uint64 // run by sequence, of the recovery under way
+	found   map[uint64]uint64 // run by sequence, of the recovery in flight
 	tails   map[uint64]uint64 // last sequence of the batch of each found one
 	eof     uint64
 }
@@ -35,22 +36,27 @@ type ack struct {
 	offset  int64
 }
 
-// NewStore returns the judge of an empty store.
+// NewStore returns a checker for an empty store.
 func NewStore(name string) *Store {
 	s := &Store{Name: name}
 	for i := range s.streams {
-		s.streams[i] = stream{acks: make(map[uint64]ack), found: make(map[uint64]uint64), tails: make(map[uint64]uint64)}
+		s.streams[i] = stream{
+			acks:  make(map[uint64]ack),
+			found: make(map[uint64]uint64),
+			tails: make(map[uint64]uint64),
+		}
 	}
 	return s
 }
 
-// Run begins a run of the worker and returns its number. Only records of the last run may turn up without having been acknowledged.
+// Run starts a new worker run and returns its number. Unacknowledged records may appear only if the
+// latest run wrote them.
 func (s *Store) Run() uint64 {
 	s.run++
 	return s.run
 }
 
-// Event takes what the worker says while it writes.
+// Event records an event from a writing worker.
 func (s *Store) Event(e *guest.Event, now time.Time) {
 	st := &s.streams[e.Stream]
 	switch e.Kind {
@@ -65,7 +71,7 @@ func (s *Store) Event(e *guest.Event, now time.Time) {
 	}
 }
 
-// Found takes what the worker says that the store holds after a cut: events of the kinds record and stream.
+// Found records a "record" or "stream" event, which describes the store's contents after a cut.
 func (s *Store) Found(e *guest.Event, v *Verdict) {
 	st := &s.streams[e.Stream]
 	if e.Kind == "stream" {
@@ -85,7 +91,8 @@ func (s *Store) Found(e *guest.Event, v *Verdict) {
 	}
 	tag := binary.LittleEndian.Uint64(e.Data[8:])
 	run, batch, first := guest.TagRun(tag)
-	if !bytes.Equal(e.Data, guest.Payload(tag, e.From)) || tag != guest.Tag(run, e.Stream, first, first+batch) || e.From < first || e.From >= first+batch {
+	if !bytes.Equal(e.Data, guest.Payload(tag, e.From)) || tag != guest.Tag(run, e.Stream, first, first+batch) ||
+		e.From < first || e.From >= first+batch {
 		v.problem("stream %d, sequence %d is %s", e.Stream, e.From, guest.Describe(e.Data))
 		return
 	}
@@ -93,7 +100,8 @@ func (s *Store) Found(e *guest.Event, v *Verdict) {
 	st.tails[e.From] = first + batch - 1
 }
 
-// Finish judges a recovery whose records were all told. cut is when the power went.
+// Finish checks the recovered store once all its records have been passed to Found. The cut
+// argument is the time of the power cut.
 func (s *Store) Finish(cut time.Time, v *Verdict) {
 	v.Name = s.Name
 	var survived, lost *ack // the last survivor of this run, and the first lost one, by place
@@ -118,9 +126,10 @@ func (s *Store) Finish(cut time.Time, v *Verdict) {
 		}
 		s.shape(v, n)
 	}
-	// I2 of lst: what a crash takes is a suffix of the places in the files.
+	// A crash may lose only the newest batches in file order (LS2).
 	if lost != nil && survived != nil && survived.after(lost) {
-		v.problem("the batch at %d:%d is lost, the later one at %d:%d is there", lost.segment, lost.offset, survived.segment, survived.offset)
+		v.problem("the batch at %d:%d is lost, the later one at %d:%d is there",
+			lost.segment, lost.offset, survived.segment, survived.offset)
 	}
 }
 
@@ -133,7 +142,8 @@ func (s *Store) count(v *Verdict, a *ack, there bool, cut time.Time, n int, seq 
 		v.Acknowledged++
 		if !there {
 			v.Lost++
-			v.problem("stream %d, sequence %d is lost; it was acknowledged %v before the cut, at %d:%d", n, seq, cut.Sub(a.when).Round(time.Millisecond), a.segment, a.offset)
+			v.problem("stream %d, sequence %d is lost; it was acknowledged %v before the cut, at %d:%d",
+				n, seq, cut.Sub(a.when).Round(time.Millisecond), a.segment, a.offset)
 		}
 		return
 	}
@@ -145,12 +155,13 @@ func (s *Store) count(v *Verdict, a *ack, there bool, cut time.Time, n int, seq 
 	age := cut.Sub(a.when)
 	v.SoftOldestMS = max(v.SoftOldestMS, float64(age.Microseconds())/1000)
 	if age > guest.WorkerInterval+SoftSlack {
-		v.problem("stream %d, sequence %d is lost; it was acknowledged, unforced, %v before the cut, the interval is %v", n, seq, age.Round(time.Millisecond), guest.WorkerInterval)
+		v.problem("stream %d, sequence %d is lost; it was acknowledged, unforced, %v before the cut, "+
+			"the interval is %v", n, seq, age.Round(time.Millisecond), guest.WorkerInterval)
 	}
 }
 
-// shape looks at a stream's records without the acknowledgements: no hole, no part of a batch, nothing from a run that is over. What
-// is there stays from now on.
+// shape checks that a stream has no hole, no partial batch and no new record from an earlier run.
+// The records found must survive from now on.
 func (s *Store) shape(v *Verdict, n int) {
 	st := &s.streams[n]
 	for seq := max(st.trimmed, 1); seq < st.eof; seq++ {
@@ -185,7 +196,7 @@ func (s *Store) shape(v *Verdict, n int) {
 	st.eof = 0
 }
 
-// Forget drops what Found has noted, of a recovery that is not judged.
+// Forget discards the events passed to Found without checking them.
 func (s *Store) Forget() {
 	for i := range s.streams {
 		clear(s.streams[i].found)

@@ -1,6 +1,6 @@
-// Package judge compares what is there after a power cut with what was acknowledged before it. It knows nothing of machines: it is
-// told what was written, what was acknowledged and what was read back.
-package judge
+// Package checker verifies that acknowledged data survives a power cut. It does no I/O. The caller
+// reports the writes, the acknowledgements and the data read back.
+package checker
 
 import (
 	"bytes"
@@ -9,26 +9,27 @@ import (
 	"github.com/btrlog/btrlog/powercut/guest"
 )
 
-// Verdict on one log or store after one cut.
+// Verdict is the result of checking one log or store after a power cut.
 type Verdict struct {
 	Name         string   `json:"name"`
 	Acknowledged uint64   `json:"acknowledged"` // records, not trimmed, that must be there
-	Lost         uint64   `json:"lost"`         // of them
+	Lost         uint64   `json:"lost"`         // acknowledged but missing
 	Unknown      uint64   `json:"unknown"`      // appended and never acknowledged
-	Kept         uint64   `json:"kept"`         // of those
+	Kept         uint64   `json:"kept"`         // unacknowledged but present
 	Compared     uint64   `json:"compared"`     // records read back and compared byte for byte
 	Problems     []string `json:"problems,omitempty"`
 
-	// Of records that were acknowledged without being forced, which a cut may take.
-	Soft         uint64  `json:"soft,omitempty"`
-	SoftLost     uint64  `json:"soft_lost,omitempty"`
-	SoftOldestMS float64 `json:"soft_oldest_ms,omitempty"` // how long before the cut the oldest lost one was acknowledged
+	// The Soft fields describe unforced records, which a power cut is allowed to lose.
+	Soft     uint64 `json:"soft,omitempty"`
+	SoftLost uint64 `json:"soft_lost,omitempty"`
+	// how long before the cut the oldest lost one was acknowledged
+	SoftOldestMS float64 `json:"soft_oldest_ms,omitempty"`
 }
 
-// OK says whether nothing is wrong.
+// OK reports whether the check passed.
 func (v *Verdict) OK() bool { return v.Lost == 0 && len(v.Problems) == 0 }
 
-// maxProblems bounds what a verdict says in words; the counts go on.
+// maxProblems limits the messages in a verdict. It does not limit the counts.
 const maxProblems = 8
 
 func (v *Verdict) problem(format string, args ...any) {
@@ -37,11 +38,11 @@ func (v *Verdict) problem(format string, args ...any) {
 	}
 }
 
-// Log is what the host knows of one log. It belongs to one goroutine.
+// Log tracks the expected contents of one log. It is not safe for concurrent use.
 type Log struct {
 	Name string
 	tag  uint64
-	id   uint64 // last one that was given out
+	id   uint64 // last assigned payload number
 
 	entries []entry // of LSN 1 and up
 	acked   uint64  // all LSNs up to it were acknowledged, or read after a takeover
@@ -52,10 +53,11 @@ type entry struct {
 	first, last uint64 // LSNs of its batch
 }
 
-// NewLog returns the judge of a log that is empty. tag makes its payloads its own.
+// NewLog returns a checker for an empty log. The tag distinguishes its payloads from those of other
+// logs.
 func NewLog(name string, tag uint64) *Log { return &Log{Name: name, tag: tag} }
 
-// Next returns n payloads for records that are going to be appended together.
+// Next returns the n payloads of the next batch.
 func (l *Log) Next(n int) [][]byte {
 	out := make([][]byte, n)
 	for i := range out {
@@ -64,10 +66,11 @@ func (l *Log) Next(n int) [][]byte {
 	return out
 }
 
-// Appended takes the LSNs that the payloads of the last Next got.
+// Appended records the LSNs assigned to the latest batch from Next.
 func (l *Log) Appended(first, last uint64) error {
 	if first != uint64(len(l.entries))+1 || last < first {
-		return fmt.Errorf("log %s: an append got LSN %d to %d, the next one is %d", l.Name, first, last, len(l.entries)+1)
+		return fmt.Errorf("log %s: an append got LSN %d to %d, the next one is %d",
+			l.Name, first, last, len(l.entries)+1)
 	}
 	for range last - first + 1 {
 		l.id++
@@ -79,11 +82,12 @@ func (l *Log) Appended(first, last uint64) error {
 // Acknowledged notes that everything up to lsn was acknowledged.
 func (l *Log) Acknowledged(lsn uint64) { l.acked = max(l.acked, lsn) }
 
-// Acked is the highest LSN that was acknowledged.
+// Acked returns the highest acknowledged LSN.
 func (l *Log) Acked() uint64 { return l.acked }
 
-// Recovered judges a log that was opened with the given tail. read calls its argument for the records from LSN from to the tail, in
-// order. Afterwards everything up to the tail counts as acknowledged, for a reader has seen it, and what is above it is forgotten.
+// Recovered checks a log that was reopened with the given tail. The read function must deliver the
+// records in the range [from, tail] in order. Afterwards, all records up to the tail count as
+// acknowledged, because a reader has seen them. The checker forgets any later records.
 func (l *Log) Recovered(tail, from uint64, read func(func(lsn uint64, data []byte)) error) Verdict {
 	v := Verdict{Name: l.Name, Acknowledged: l.acked, Unknown: uint64(len(l.entries)) - l.acked}
 	if tail < l.acked {
@@ -112,7 +116,8 @@ func (l *Log) Recovered(tail, from uint64, read func(func(lsn uint64, data []byt
 			return
 		}
 		if want := guest.Payload(l.tag, l.entries[lsn-1].id); !bytes.Equal(want, data) {
-			v.problem("LSN %d is %s; appended was number %d of %d", lsn, guest.Describe(data), l.entries[lsn-1].id, l.tag)
+			v.problem("LSN %d is %s; appended was number %d of %d",
+				lsn, guest.Describe(data), l.entries[lsn-1].id, l.tag)
 			if lsn <= l.acked {
 				v.Lost++
 			}

@@ -16,13 +16,13 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// madeLog is the log that a made store holds.
+// madeLog is the ID of the synthetic log.
 const madeLog = protocol.LogID(0x6d616465)
 
 const madeSegment = 16 << 20
 
-// made is a store of one log, as large as one likes, that takes no room: all segments hold the same records, which is allowed,
-// and differ in what stands before and behind them. Every checksum and hash is right.
+// made is a store that generates an arbitrarily large log on demand. All segments have the same
+// records and differ only in header and trailer. All checksums and hashes are valid.
 type made struct {
 	objstore.Store // for the keys; nothing else is in it
 	block          []byte
@@ -52,11 +52,19 @@ func newMade(size string) (*made, error) {
 	_, _ = rng.Read(data) // never fails
 	var body []byte
 	for first, left := int64(1), n; left > 0; first, left = first+per, left-per*record {
-		p := protocol.Segment{Log: madeLog, Label: 1, SegStart: protocol.LSN(first), First: protocol.LSN(first), Last: protocol.LSN(first + per - 1), CLSN: protocol.LSN(first + per - 1)}
+		p := protocol.Segment{
+			Log:      madeLog,
+			Label:    1,
+			SegStart: protocol.LSN(first),
+			First:    protocol.LSN(first),
+			Last:     protocol.LSN(first + per - 1),
+			CLSN:     protocol.LSN(first + per - 1),
+		}
 		var key archive.Key
 		body, key, err = archive.Build(body, p, func(yield func(archive.Record, error) bool) {
 			for i := range per {
-				if !yield(archive.Record{LSN: protocol.LSN(first + i), Label: 1, Data: data[i*record : (i+1)*record]}, nil) {
+				if !yield(archive.Record{LSN: protocol.LSN(first + i), Label: 1, Data: data[i*record : (i+1)*record]},
+					nil) {
 					return
 				}
 			}
@@ -69,7 +77,8 @@ func newMade(size string) (*made, error) {
 		if s.block == nil {
 			s.block = bytes.Clone(body[head : head+block])
 		}
-		s.objects = append(s.objects, madeObject{a.KeyString(key), bytes.Clone(body[:head]), bytes.Clone(body[head+block:])})
+		s.objects = append(s.objects,
+			madeObject{a.KeyString(key), bytes.Clone(body[:head]), bytes.Clone(body[head+block:])})
 	}
 	for i := range s.objects {
 		s.byKey[s.objects[i].key] = &s.objects[i]
@@ -88,7 +97,8 @@ func (s *made) List(ctx context.Context, prefix, after string, limit int) (objst
 		limit = objstore.MaxListLimit
 	}
 	var page objstore.Page
-	for i := sort.Search(len(s.objects), func(i int) bool { return s.objects[i].key > after }); i < len(s.objects); i++ {
+	for i := sort.Search(len(s.objects),
+		func(i int) bool { return s.objects[i].key > after }); i < len(s.objects); i++ {
 		if !strings.HasPrefix(s.objects[i].key, prefix) {
 			continue
 		}
@@ -104,11 +114,17 @@ func (s *made) List(ctx context.Context, prefix, after string, limit int) (objst
 func (s *made) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
 	o := s.byKey[key]
 	if o == nil {
-		return s.Store.Get(ctx, key, r) // says that it is not there
+		return s.Store.Get(ctx, key, r) // returns "not found"
 	}
 	from, to, ok := r.Resolve(s.size(o))
 	if !ok {
-		return nil, objstore.Info{}, &objstore.Error{Store: "made", Op: "get", Key: key, Kind: objstore.ErrInvalid, Err: fmt.Errorf("range %+v", r)}
+		return nil, objstore.Info{}, &objstore.Error{
+			Store: "made",
+			Op:    "get",
+			Key:   key,
+			Kind:  objstore.ErrInvalid,
+			Err:   fmt.Errorf("range %+v", r),
+		}
 	}
 	var parts []io.Reader
 	at := int64(0)

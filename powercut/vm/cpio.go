@@ -11,14 +11,15 @@ type Archive struct {
 	inode int
 }
 
-// Add adds a file, or a directory if mode says so. Directories come before what is in them.
+// Add adds a file or a directory, depending on mode. Add a directory before its contents.
 func (a *Archive) Add(name string, mode uint32, data []byte) {
 	a.inode++
 	links := 1
 	if mode&0o170000 == ModeDir {
 		links = 2
 	}
-	fmt.Fprintf(&a.buf, "070701%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x", a.inode, mode, 0, 0, links, 0, len(data), 0, 0, 0, 0, len(name)+1, 0)
+	fmt.Fprintf(&a.buf, "070701%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x",
+		a.inode, mode, 0, 0, links, 0, len(data), 0, 0, 0, 0, len(name)+1, 0)
 	a.buf.WriteString(name)
 	a.buf.WriteByte(0)
 	a.pad()
@@ -26,7 +27,7 @@ func (a *Archive) Add(name string, mode uint32, data []byte) {
 	a.pad()
 }
 
-// The kinds of what an archive holds, to be or'ed with permissions.
+// Combine these file types with permission bits to form a mode.
 const (
 	ModeDir  = 0o040000
 	ModeFile = 0o100000
@@ -38,7 +39,7 @@ func (a *Archive) pad() {
 	}
 }
 
-// Bytes ends the archive and returns it.
+// Bytes finishes the archive and returns its contents.
 func (a *Archive) Bytes() []byte {
 	a.inode = -1
 	a.Add("TRAILER!!!", 0, nil)

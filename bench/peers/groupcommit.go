@@ -2,8 +2,8 @@ package peers
 
 import "sync"
 
-// combined is a leader in front of a log that takes one caller at a time: what arrives while it writes goes into its next
-// write together. Without it such an engine would be measured with one record per sync, which nobody would use.
+// combined adds group commit to a log that allows only one caller at a time. Without it, such an
+// engine would be measured at an unrealistic one record per sync.
 type combined struct {
 	write func(recs [][]byte) error
 	read  func(i uint64) ([]byte, error)

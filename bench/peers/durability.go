@@ -26,7 +26,8 @@ func Record(p []byte, i uint64) {
 
 const childVariable = "BTRLOG_PEERS_CHILD"
 
-// Child runs what Class asked this process for, and does not return then. Programs and tests that call Class call it first.
+// Child runs the child's job and exits if this process was started by Class. Otherwise it returns
+// immediately. Programs and tests that use Class must call Child first.
 func Child() {
 	reopenChild()
 	job := os.Getenv(childVariable)
@@ -38,8 +39,8 @@ func Child() {
 	os.Exit(1)
 }
 
-// child appends for ever, and reports each acknowledgement on standard output, unbuffered: what the parent has read was
-// acknowledged before the kill.
+// child appends until it is killed, and prints each ack without buffering. Every ack that the
+// parent reads therefore happened before the kill.
 func child(job string) error {
 	name, dir, ok := strings.Cut(job, ",")
 	if !ok {
@@ -91,8 +92,9 @@ type Proof struct {
 	Why      string `json:"why,omitempty"` // the first loss
 }
 
-// Class kills a writing process with SIGKILL rounds times, in the middle of its work, opens what it left, and reads every
-// record that was acknowledged. args makes this program call Child. The seed decides how long each round lives.
+// Class tests whether an engine's acknowledged records survive SIGKILL. Each round kills a writing
+// process, reopens its store and reads every acknowledged record. The args must make this program
+// call Child. The seed determines the length of each round.
 func Class(e Engine, dir string, rounds int, seed uint64, args ...string) (Proof, error) {
 	p := Proof{Engine: e.Name, Config: e.Unforced, Rounds: rounds, Survives: true}
 	if e.OnlyForced {
@@ -162,7 +164,8 @@ func killOne(e Engine, dir string, batches int, args []string) (uint64, error) {
 	}
 	_ = cmd.Wait() // killed: its status says nothing
 	if !killed {
-		return 0, fmt.Errorf("the writer ended by itself after record %d: %s", acked, strings.TrimSpace(stderr.String()))
+		return 0, fmt.Errorf("the writer ended by itself after record %d: %s",
+			acked, strings.TrimSpace(stderr.String()))
 	}
 	return acked, nil
 }
