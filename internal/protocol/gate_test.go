@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// gated is a shard behind its gate. A sender is a number, and what each was answered is kept.
+// gated is a shard with its gate. Senders are numbered, and the replies to each are kept.
 type gated struct {
 	t     *testing.T
 	shard *Shard
@@ -76,7 +76,8 @@ func activateAt(e Epoch, n Nonce) *Activate {
 		Settings: Settings{Name: "log", Window: 8, SegmentBytes: MinSegmentBytes}}
 }
 
-// A node promises only to an open that it has seen on record, and reads the record once for an open.
+// A node promises only to an open that it has seen on record, and reads the record once for an
+// open.
 func TestPromiseNeedsRecord(t *testing.T) {
 	g := newGated(t, Rules{})
 	fetch := &Fetch{Log: testLog, Epoch: 1, Incarnation: 5, To: MaxLSN, MaxBytes: 100}
@@ -112,7 +113,8 @@ func TestPromiseNeedsRecord(t *testing.T) {
 	}
 }
 
-// What a read did not find refuses only what had arrived when it began: the record may have changed since.
+// A lookup refuses only requests that arrived before it began, because the metadata may have
+// changed since.
 func TestPromiseReadsRecordAgain(t *testing.T) {
 	g := newGated(t, Rules{})
 	g.send(1, openAt(1, 11))
@@ -151,53 +153,53 @@ func (c storedCopies) Compare(_ LogID, _ Epoch, lsn LSN, data []byte) Status {
 	return StatusOK
 }
 
-// An LSN that is held is acknowledged again only for the same bytes, and a writer that meets others ends.
-func TestAppendIsCompared(t *testing.T) {
-	for _, uncompared := range []bool{false, true} {
-		s := NewShard(5, Rules{AckUncompared: uncompared})
-		stored := storedCopies{}
-		s.SetCopies(stored)
-		var out Out
-		send := func(m Request) Ack {
-			out.Reset()
-			s.Step(0, 0, m, &out)
-			for _, r := range out.Records {
-				stored[r.LSN] = bytes.Clone(r.Data)
-			}
-			return out.Acks[0].Ack
+// A stored LSN is acknowledged again only if the bytes match. A mismatch stops the writer.
+func TestAppendIsCompared(t *testing.T) { testAppendIsCompared(t, false) }
+
+func testAppendIsCompared(t *testing.T, uncompared bool) {
+	s := NewShard(5, Rules{AckUncompared: uncompared})
+	stored := storedCopies{}
+	s.SetCopies(stored)
+	var out Out
+	send := func(m Request) Ack {
+		out.Reset()
+		s.Step(0, 0, m, &out)
+		for _, r := range out.Records {
+			stored[r.LSN] = bytes.Clone(r.Data)
 		}
-		record := func(data string) *Append {
-			return &Append{Log: testLog, Epoch: 1, Label: 1, Incarnation: 5, First: 1, Count: 1, SegStart: 1,
-				Block: AppendRecord(nil, []byte(data), false)}
+		return out.Acks[0].Ack
+	}
+	record := func(data string) *Append {
+		return &Append{Log: testLog, Epoch: 1, Label: 1, Incarnation: 5, First: 1, Count: 1, SegStart: 1,
+			Block: AppendRecord(nil, []byte(data), false)}
+	}
+	send(activateAt(1, 11))
+	if a := send(record("mine")); a.Status != StatusOK {
+		t.Fatalf("an append: %v", a.Status)
+	}
+	if a := send(record("mine")); a.Status != StatusOK || len(out.Records) != 0 {
+		t.Errorf("the same again: %v", a.Status)
+	}
+	other := send(record("yours"))
+	if uncompared {
+		if other.Status != StatusOK {
+			t.Errorf("the rule is off, and the answer %v", other.Status)
 		}
-		send(activateAt(1, 11))
-		if a := send(record("mine")); a.Status != StatusOK {
-			t.Fatalf("an append: %v", a.Status)
-		}
-		if a := send(record("mine")); a.Status != StatusOK || len(out.Records) != 0 {
-			t.Errorf("the same again: %v", a.Status)
-		}
-		other := send(record("yours"))
-		if uncompared {
-			if other.Status != StatusOK {
-				t.Errorf("the rule is off, and the answer %v", other.Status)
-			}
-			continue
-		}
-		if other.Status != StatusConflict {
-			t.Errorf("other bytes: %v", other.Status)
-		}
-		w, err := NewWriter(WriterConfig{Log: testLog, Epoch: 1, Start: 1,
-			Ensemble: Ensemble{{Node: "a", Incarnation: 5}, {Node: "b", Incarnation: 6}}, Qw: 1,
-			Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}}, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := w.Append(0, []byte("yours")); err != nil {
-			t.Fatal(err)
-		}
-		if w.HandleAck(1, &other); w.Err() == nil || w.Committed() != 0 {
-			t.Errorf("a writer whose record is another's: %v", w.Err())
-		}
+		return
+	}
+	if other.Status != StatusConflict {
+		t.Errorf("other bytes: %v", other.Status)
+	}
+	w, err := NewWriter(WriterConfig{Log: testLog, Epoch: 1, Start: 1,
+		Ensemble: Ensemble{{Node: "a", Incarnation: 5}, {Node: "b", Incarnation: 6}}, Qw: 1,
+		Settings: Settings{Window: 8, SegmentBytes: MinSegmentBytes}}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.Append(0, []byte("yours")); err != nil {
+		t.Fatal(err)
+	}
+	if w.HandleAck(1, &other); w.Err() == nil || w.Committed() != 0 {
+		t.Errorf("a writer whose record is another's: %v", w.Err())
 	}
 }

@@ -14,38 +14,71 @@ import (
 	"time"
 )
 
-// Scenario scripts: testdata/*.txt holds blocks of commands, a line "----" and the recorded output up to an empty line.
-// `go test -run TestScripts -rewrite` records anew; review the difference like code.
+// The scenario scripts are in testdata/*.txt. Each block has commands, a line "----" and the
+// recorded output, and ends with an empty line. To record the output again, run `go test -tags
+// btrlog_mutants -run TestScripts -rewrite` and review the diff.
 //
-//	nodes a b c [qw=2]         create nodes and the log's record           node d          one more node, on no record
-//	set window=4 block=64      options of what is opened from here on; tail=64: bytes of the tail that are asked for with Open;
-//	                           flights=8: sends under way before a writer holds a record; history=2: entries before it is shortened
-//	open w [a b d] [qw=2] [hold-cas]   take the token and start an open     cas w           let a held compare-and-swap happen
-//	open … accept-loss [gone=b,c]      and give up what cannot be had once nobody has said anything for 200 ms; lag=2s: and listings were
-//	                                   given the time to show everything
-//	unlisted 2                         listings do not show the two newest objects yet
-//	append w x y ..            append records                              batch w x y ..  append them as one batch
-//	deliver|drop|dup PATTERN   the first message with all words of PATTERN; deliver also takes "all" and "crash" as last word
-//	hold|release PATTERN       messages that run does not deliver          cut|heal x->y   drop all messages of a link
-//	run [100ms]                deliver everything that is not held to quiescence, going on through the timers
-//	net                        what is under way
-//	crash|restart|wipe n       the process dies / comes back / comes back with an empty disk
-//	damage n 1@1               the stored copy turns bad on disk           unread n 1@1    reads of it fail
-//	keep n | lose n [state]    from here on what n writes may be lost / it is, or the log's state value alone; n must be down
-//	mend n                     n gets what it wants for damaged logs: the log's record, or records of another node
-//	full n [wholly] | space n  the node refuses data for want of room, repairs too if it is wholly full, or takes it again
-//	kill w                     the client dies                             seal w          close the writer's segment
-//	snapshot n [all] | put     prepare the objects that n would flush / store them; flush n [all] does both
-//	segments n                 what n would flush by itself
-//	look n                     show the archive to n                       idle n          release what is archived, window included
-//	read n 1-3                 hot read                                    cold n          cold read with n's watermark
-//	drop-log n e2              tell n that the log was deleted at e2
-//	status | nodes-status      state of nodes and clients
-//	check                      every committed record is somewhere
-//	mutant RULE                run all that stands above in a world in which RULE is broken: what does the oracle see?
+//	nodes a b c [qw=2]        create nodes and the log's metadata
+//	node d                    create a node outside the ensemble
+//	set OPTION…               set options for later opens:
+//	  window=4 block=64         window and block size
+//	  tail=64                   bytes of the tail to prefetch with Open
+//	  flights=8                 sends in flight before a writer holds a record back
+//	  history=2                 entries before the history is shortened
+//	open w [a b d] [qw=2]     acquire the token and start an open; further options:
+//	  hold-cas                  delay the compare-and-swap until "cas w"
+//	  accept-loss [gone=b,c]    give up missing records after 200 ms without progress
+//	  lag=2s                    also wait this long for listings to be complete
+//	cas w                     perform a delayed compare-and-swap
+//	unlisted 2                hide the two newest objects from listings
+//	append w x y …            append records
+//	batch w x y …             append records as one batch
+//	deliver|drop|dup PATTERN  act on the first message with all words of PATTERN;
+//	                          deliver also accepts "all" or "crash" as the last word
+//	hold|release PATTERN      stop or resume the delivery of matching messages by run
+//	cut|heal x->y             start or stop dropping all messages on a link
+//	run [100ms]               deliver all messages that are not held, and run timers this long
+//	net                       list the messages in flight
+//	crash|restart|wipe n      stop n / restart it / restart it with an empty disk
+//	damage n 1@1              corrupt a stored copy
+//	unread n 1@1              make reads of a copy fail
+//	keep n                    mark the point after which n's writes may be lost
+//	lose n [state]            lose those writes, or only the state value; n must be down
+//	mend n                    serve n's repair requests, for metadata or for a peer's records
+//	full n [wholly]           make n refuse records for lack of space; wholly: repairs too
+//	space n                   make n accept records again
+//	kill w                    kill the client
+//	seal w                    seal the writer's segment
+//	snapshot n [all]          prepare the objects that n would flush
+//	put                       store the prepared objects
+//	flush n [all]             snapshot, then put
+//	segments n                list the segments that n would flush by itself
+//	look n                    give n a listing of the archive
+//	idle n                    release n's archived records, including the window
+//	read n 1-3                hot read
+//	cold n                    cold read with n's watermark
+//	drop-log n e2             notify n that the log was deleted at epoch 2
+//	status | nodes-status     print the state of nodes and clients
+//	check                     verify that every committed record still exists
+//	mutant RULE               replay the script so far with RULE broken and print the violations
+
 var rewrite = flag.Bool("rewrite", false, "record the output of the scripts anew")
 
 type block struct{ text, cmds, want string }
+
+// expected returns the output that this build must produce. Mutant commands come last in their
+// block, and print nothing in a build without mutations.
+func (b block) expected() string {
+	_, rule, found := strings.Cut("\n"+b.cmds, "\nmutant ")
+	if Mutations || !found {
+		return b.want
+	}
+	end := strings.Index("\n"+b.want, "\n"+strings.Fields(rule)[0]+": ")
+	if end <= 0 {
+		return "ok\n"
+	}
+	return b.want[:end]
+}
 
 func readScript(t *testing.T, path string) []block {
 	raw, err := os.ReadFile(path)
@@ -85,6 +118,9 @@ type script struct {
 }
 
 func TestScripts(t *testing.T) {
+	if *rewrite && !Mutations {
+		t.Fatal("-rewrite needs -tags btrlog_mutants, or it would drop the output of the mutants")
+	}
 	files, _ := filepath.Glob("testdata/*.txt")
 	if len(files) == 0 {
 		t.Fatal("no scripts in testdata")
@@ -96,11 +132,12 @@ func TestScripts(t *testing.T) {
 			for _, b := range readScript(t, path) {
 				got := s.block(b.cmds)
 				out.WriteString(b.text + "----\n" + got + "\n")
-				if !*rewrite && got != b.want {
-					t.Errorf("%s\ngot:\n%s\nwant:\n%s", b.cmds, got, b.want)
+				if !*rewrite && got != b.expected() {
+					t.Errorf("%s\ngot:\n%s\nwant:\n%s", b.cmds, got, b.expected())
 				}
 			}
-			// Whatever was recorded: the real rules lose and forge nothing, and a mutant is always seen.
+			// Whatever was recorded: the real rules lose and forge nothing, and a mutant is always
+			// seen.
 			if len(s.w.oracle.bad) > 0 {
 				t.Errorf("violations under the real rules:\n%s", strings.Join(s.w.oracle.bad, "\n"))
 			}
@@ -397,7 +434,8 @@ func (s *script) nodeCommand(name string, n *wnode, rest []string) string {
 	case "segments":
 		var out []string
 		n.shard.Flushable(w.now, func(g Segment) {
-			out = append(out, fmt.Sprintf("segment %d: %d-%d@%d cLSN %d complete=%v", g.SegStart, g.First, g.Last, g.Label, g.CLSN, g.Complete))
+			out = append(out, fmt.Sprintf("segment %d: %d-%d@%d cLSN %d complete=%v",
+				g.SegStart, g.First, g.Last, g.Label, g.CLSN, g.Complete))
 		})
 		return strings.Join(out, "\n")
 	case "look":
@@ -429,8 +467,11 @@ func (s *script) nodeCommand(name string, n *wnode, rest []string) string {
 	return ""
 }
 
-// mutant repeats what was done so far with one rule broken and says what shows.
+// mutant replays the script so far with one rule broken and reports the violations.
 func (s *script) mutant(rule string) string {
+	if !Mutations {
+		return ""
+	}
 	m := &script{w: newWorld()}
 	v := reflect.ValueOf(&m.w.rules).Elem().FieldByName(rule)
 	if !v.IsValid() {
@@ -519,7 +560,8 @@ func describe(m Message) string {
 		if m.Status != StatusOK {
 			return fmt.Sprintf("open-reply e%d %s promised=%d", m.Epoch, m.Status, m.Promised)
 		}
-		return fmt.Sprintf("open-reply e%d ok activated=%d start=%d clsn=%d archived=%d held=%s", m.Epoch, m.Activated, m.Start, m.CLSN,
+		return fmt.Sprintf("open-reply e%d ok activated=%d start=%d clsn=%d archived=%d held=%s",
+			m.Epoch, m.Activated, m.Start, m.CLSN,
 			m.ArchivedThrough, extents(m.Held)) + ranges(" damaged=", m.Damaged)
 	case *Append:
 		kind := m.Kind.String()
@@ -540,7 +582,8 @@ func describe(m Message) string {
 	case *Fetch:
 		return fmt.Sprintf("fetch %s e%d @%d", span(m.From, m.To), m.Epoch, m.Label)
 	case *FetchReply:
-		return fmt.Sprintf("fetched %s e%d %s records=%d", span(m.From, m.Through), m.Epoch, m.Status, len(m.Records)) + ranges(" damaged=", m.Damaged)
+		return fmt.Sprintf("fetched %s e%d %s records=%d", span(m.From, m.Through), m.Epoch, m.Status, len(m.Records)) +
+			ranges(" damaged=", m.Damaged)
 	case *Activate:
 		return fmt.Sprintf("activate e%d R=%d history=%s", m.Epoch, m.Start, historyString(m.History))
 	case *Watermark:
@@ -561,9 +604,10 @@ func (w *world) status() string {
 			out = append(out, n.name+" blank")
 			continue
 		}
-		held, _ := l.held.extents(0, MaxExtents)
-		out = append(out, fmt.Sprintf("%s promised=%d activated=%d start=%d clsn=%d archived=%d held=%s", n.name, l.promised, l.activated, l.start,
-			l.clsn, l.archived, extents(held))+ranges(" damaged=",
+		held, _ := l.stored.extents(0, MaxExtents)
+		out = append(out, fmt.Sprintf("%s promised=%d activated=%d start=%d clsn=%d archived=%d held=%s",
+			n.name, l.promised, l.activated, l.start,
+			l.watermark, l.archived, extents(held))+ranges(" damaged=",
 			l.damagedAbove(0, w.rules))+map[bool]string{true: " unsure"}[l.unsure])
 	}
 	var ens []string
@@ -574,17 +618,20 @@ func (w *world) status() string {
 		}
 		ens = append(ens, name)
 	}
-	out = append(out, fmt.Sprintf("record epoch=%d ensemble=%s qw=%d history=%s%s", w.reg.epoch, strings.Join(ens, ","), w.reg.qw, historyString(w.reg.history), lostString(w.reg.lost)))
+	out = append(out, fmt.Sprintf("record epoch=%d ensemble=%s qw=%d history=%s%s",
+		w.reg.epoch, strings.Join(ens, ","), w.reg.qw, historyString(w.reg.history), lostString(w.reg.lost)))
 	for _, c := range w.clients {
 		switch {
 		case c.dead:
 			out = append(out, c.name+" dead")
 		case c.opener != nil:
-			out = append(out, fmt.Sprintf("%s opening at epoch %d: %s; %s", c.name, c.epoch, c.opener.Stage(), c.opener.lacks()))
+			out = append(out,
+				fmt.Sprintf("%s opening at epoch %d: %s; %s", c.name, c.epoch, c.opener.Stage(), c.opener.lacks()))
 		case c.writer != nil && c.writer.Err() != nil:
 			out = append(out, fmt.Sprintf("%s stopped: %v", c.name, c.writer.Err()))
 		case c.writer != nil:
-			out = append(out, fmt.Sprintf("%s writes at epoch %d: committed %d, next %d", c.name, c.writer.Epoch(), c.writer.Committed(), c.writer.Next()))
+			out = append(out, fmt.Sprintf("%s writes at epoch %d: committed %d, next %d",
+				c.name, c.writer.Epoch(), c.writer.Committed(), c.writer.Next()))
 		}
 	}
 	xs := make([]int, 0, len(w.oracle.committed))

@@ -10,14 +10,16 @@ import (
 	"testing"
 )
 
-// TestProductionCodeBreaksNoRule: protocol.Rules is zero wherever it is not set, and nothing but this package and tests sets it.
+// TestProductionCodeBreaksNoRule checks that production code sets no switch of a Rules struct, and
+// reads switches only through protocol.Mutated.
 func TestProductionCodeBreaksNoRule(t *testing.T) {
 	files, literals := 0, 0
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && (d.Name() == ".git" || d.Name() == ".cache" || path == filepath.Join("../..", "internal", "sim")) {
+		if d.IsDir() &&
+			(d.Name() == ".git" || d.Name() == ".cache" || path == filepath.Join("../..", "internal", "sim")) {
 			return filepath.SkipDir
 		}
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
@@ -46,11 +48,11 @@ func TestProductionCodeBreaksNoRule(t *testing.T) {
 						t.Errorf("%s sets a field of protocol.Rules", path)
 					}
 				}
-			case *ast.AssignStmt:
-				for _, l := range n.Lhs {
-					if s, ok := l.(*ast.SelectorExpr); ok && strings.EqualFold(name(s.X), "rules") {
-						t.Errorf("%s assigns to %s.%s", path, name(s.X), s.Sel.Name)
-					}
+			case *ast.CallExpr:
+				return name(n.Fun) != "Mutated"
+			case *ast.SelectorExpr:
+				if strings.EqualFold(name(n.X), "rules") {
+					t.Errorf("%s uses %s.%s outside protocol.Mutated", path, name(n.X), n.Sel.Name)
 				}
 			}
 			return true

@@ -222,7 +222,8 @@ func (t *Transport) roundTrip(
 			n.noteOutcome(errOtherCluster)
 		}
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
-		return wire.Header{}, nil, fmt.Errorf("node %s at %s: %s: %s", n.ID, at.http, resp.Status, bytes.TrimSpace(text))
+		return wire.Header{}, nil, fmt.Errorf("node %s at %s: %s: %s",
+			n.ID, at.http, resp.Status, bytes.TrimSpace(text))
 	}
 	h, reply, err := wire.ReadMessage(timelimit.Reader(ctx, resp.Body), t.cluster, wire.MaxFrameBytes)
 	n.noteOutcome(err)

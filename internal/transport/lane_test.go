@@ -20,8 +20,8 @@ const (
 	testNow = protocol.Time(1000 * time.Hour)
 )
 
-// rig is a Transport without a background goroutine, and six UDP sockets to send to. The test is the
-// receiver. Shard i has the incarnation i+1.
+// rig is a Transport without a background goroutine, and six UDP sockets to send to. The test is
+// the receiver. Shard i has the incarnation i+1.
 type rig struct {
 	*Transport
 	t      *testing.T
@@ -103,7 +103,12 @@ func (r *rig) occupy() {
 func (r *rig) reply(shard int) {
 	var w wire.Writer
 	w.Reset(nil, wire.SafeDatagramBytes, testCluster, r.addr(shard).Port())
-	ack := protocol.Ack{Log: 1000, Epoch: 1, Status: protocol.StatusFenced, Incarnation: protocol.Incarnation(shard + 1)}
+	ack := protocol.Ack{
+		Log:         1000,
+		Epoch:       1,
+		Status:      protocol.StatusFenced,
+		Incarnation: protocol.Incarnation(shard + 1),
+	}
 	if err := w.Ack(&ack); err != nil {
 		r.t.Fatal(err)
 	}

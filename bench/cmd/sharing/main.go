@@ -1,4 +1,5 @@
-// Command sharing compares many logs of one client with a single log. Run it in the directory bench:
+// Command sharing compares many logs of one client with a single log. Run it in the directory
+// bench:
 //
 //	go run ./cmd/sharing
 //
@@ -122,10 +123,17 @@ func run(args []string) (err error) {
 
 func (b *bench) point(c client, rate float64, length time.Duration) (*load.Point, error) {
 	b.seed++
-	before := b.cluster.Processor()
-	p, err := c.Run(load.Plan{Rate: rate, Logs: c.logs, RecordBytes: 128, Length: length, Interval: length, Seed: b.seed})
+	before := b.cluster.CPUTime()
+	p, err := c.Run(load.Plan{
+		Rate:        rate,
+		Logs:        c.logs,
+		RecordBytes: 128,
+		Length:      length,
+		Interval:    length,
+		Seed:        b.seed,
+	})
 	if err == nil {
-		p.NodeCPU = float64((b.cluster.Processor() - before).Microseconds()) / float64(max(1, p.Completed))
+		p.NodeCPU = float64((b.cluster.CPUTime() - before).Microseconds()) / float64(max(1, p.Completed))
 	}
 	return p, err
 }

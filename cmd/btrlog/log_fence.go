@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+)
+
+// fenceJSON is what --json prints.
+type fenceJSON struct {
+	Log   string       `json:"log"`
+	Epoch btrlog.Epoch `json:"epoch"`
+	// Tail is the last committed LSN. It cannot change until the log is opened again.
+	Tail btrlog.LSN `json:"tail"`
+	// Repaired is the number of in-doubt LSNs that the takeover rewrote and committed.
+	Repaired int `json:"repaired_lsns"`
+	// Before is the previous writer, and Old is its epoch. Old is 0 if the log was never opened.
+	Before string       `json:"opener_before,omitempty"`
+	Old    btrlog.Epoch `json:"epoch_before"`
+}
+
+func logFence(c *connection) *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "fence NAME",
+		Short: "Fence the writer of a log and determine the log's tail",
+		Long: `Fence the current writer of a log. None of its further appends is acknowledged, wherever
+it runs and even if it has not noticed yet. Appends that were in flight are either
+committed or discarded. The printed tail then stays the same until the log is opened
+again.
+
+The command opens the log and closes it immediately, without appending. The next writer
+opens the log as usual.
+
+If the command fails, the writer may already be fenced. Run the command again.`,
+		Example: `  btrlog log fence orders
+  btrlog log fence --json orders | jq .tail`,
+		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+	}
+	jsonFlag(cmd, &asJSON, "the epoch, the tail and the previous writer as one JSON object")
+	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		before, err := infoFor(ctx, client, "fence", args[0])
+		if err != nil {
+			return err
+		}
+		w, err := client.OpenWriter(ctx, args[0], btrlog.WriterOptions{})
+		if err != nil {
+			return err
+		}
+		// The open has already fenced the writer and determined the tail. A failed Close loses
+		// nothing, because the next open recovers the tail.
+		closing, done := context.WithTimeout(context.Background(), c.timeout)
+		_ = w.Close(closing)
+		done()
+		now := w.Info()
+		res := fenceJSON{now.Log, now.Epoch, now.Recovered, now.Repaired, before.Opener, before.Epoch}
+		if asJSON {
+			return printJSON(cmd.OutOrStdout(), res)
+		}
+		whose := "nobody had opened it before"
+		if res.Old != 0 {
+			whose = fmt.Sprintf("epoch %d, opened by %s, can no longer append", res.Old, orDash(res.Before))
+		}
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is fenced since epoch %d, its tail is LSN %d; %s\n",
+			res.Log, res.Epoch, res.Tail, whose)
+		return err
+	})
+	return cmd
+}

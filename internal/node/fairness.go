@@ -1,0 +1,287 @@
+package node
+
+import (
+	"time"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/ring"
+)
+
+// The logs of a shard share one batch, one commit and one socket. A very busy log would delay the
+// others twice: it would enlarge every commit, and it would fill the socket and the inbox. So each
+// log gets a share of a batch, and its excess messages wait in a per-log queue. Traffic is called
+// mixed while more than one log is sending.
+//
+//   - A message is processed immediately if its log has an empty queue and some share left (FA1).
+//     So a quiet log waits only for the batch that is being written.
+//   - While traffic is mixed, the queues take turns and add fairBytes in total to a batch (FA2). A
+//     lone log may fill the batch, because it delays no other log and larger writes are cheaper.
+//   - The queues are bounded (FA3, P15). Queued datagrams use at most deferredBytes, and no log may
+//     use more than remains free. The inbox has its own limits, which a log with nothing queued
+//     there may exceed.
+const (
+	fairBytes     = 256 << 10
+	minQuantum    = 32 << 10
+	deferredBytes = 16 << 20
+	// mixedFor is how long traffic counts as mixed after a message from a different log.
+	mixedFor = 100 * time.Millisecond
+	// readCost is the cost of a read over UDP, whose records are loaded on the shard's thread.
+	readCost = maxDatagramReply
+	// slots is the size of the table of shares.
+	slots = 1024
+)
+
+// shares tracks how much of the current batch each log has used.
+type shares struct {
+	turn     uint32
+	quantum  int // bytes that a log may use in this turn
+	fair     int // the quantum while traffic is mixed
+	last     protocol.LogID
+	mixed    protocol.Time // when two consecutive messages last belonged to different logs
+	remember protocol.Time // lets tests extend mixedFor
+	table    [slots]share
+}
+
+type share struct {
+	log  protocol.LogID
+	turn uint32
+	used int
+}
+
+// begin starts a turn. waiting is the number of logs with a queue, and most is the batch's capacity
+// in bytes.
+func (s *shares) begin(now protocol.Time, waiting, most int) {
+	s.turn++
+	s.fair = min(most, max(minQuantum, fairBytes/max(1, waiting)))
+	s.quantum = most
+	if s.isMixed(now) {
+		s.quantum = s.fair
+	}
+}
+
+func (s *shares) isMixed(now protocol.Time) bool {
+	return s.mixed != 0 && now-s.mixed < max(s.remember, protocol.Time(mixedFor))
+}
+
+// saw notes that a message of a log has arrived.
+func (s *shares) saw(now protocol.Time, log protocol.LogID) {
+	if s.last != log {
+		if s.last != 0 {
+			s.mixed, s.quantum = now, s.fair
+		}
+		s.last = log
+	}
+}
+
+// charge deducts cost bytes from a log's share and reports whether they fit. The first message
+// always fits. Two logs that hash to the same slot reset each other's usage, which at worst gives a
+// log two shares.
+func (s *shares) charge(log protocol.LogID, cost int) bool {
+	e := &s.table[uint64(log)*0x9e3779b97f4a7c15>>(64-10)]
+	if e.turn != s.turn || e.log != log {
+		*e = share{log: log, turn: s.turn}
+	}
+	if e.used > 0 && e.used+cost > s.quantum {
+		return false
+	}
+	e.used += max(1, cost)
+	return true
+}
+
+// costOf returns the bytes to charge for a message. A read costs extra only over UDP in mixed
+// traffic. HTTP reads load their records on another goroutine, and a lone log delays no other.
+func (s *shares) costOf(m protocol.Request, http bool, now protocol.Time) int {
+	bytes, reads := m.Cost()
+	if reads && !http && s.isMixed(now) {
+		return readCost
+	}
+	return bytes
+}
+
+// backlog holds the requests that wait for a later turn. Only the shard's thread uses it.
+type backlog struct {
+	queues map[protocol.LogID]*queue
+	order  []*queue // the non-empty queues, in serving order
+	idle   []*queue
+	spare  []*protocol.Append
+	items  int
+	bytes  int // of copied datagrams
+}
+
+type queue struct {
+	log   protocol.LogID
+	items []item
+	first int
+	bytes int // of copied datagrams
+}
+
+const (
+	keepQueues  = 64
+	keepAppends = 256
+	keepBlock   = 64 << 10 // a larger block is not kept
+)
+
+func (b *backlog) empty() bool { return b.items == 0 }
+
+func (b *backlog) waits(log protocol.LogID) bool { return b.items > 0 && b.queues[log] != nil }
+
+func (b *backlog) push(log protocol.LogID, it item) {
+	q := b.queues[log]
+	if q == nil {
+		if n := len(b.idle); n > 0 {
+			q, b.idle = b.idle[n-1], b.idle[:n-1]
+		} else {
+			q = new(queue)
+		}
+		q.log = log
+		if b.queues == nil {
+			b.queues = make(map[protocol.LogID]*queue)
+		}
+		b.queues[log] = q
+		b.order = append(b.order, q)
+	}
+	q.items = append(q.items, it)
+	b.items++
+	if it.copied {
+		q.bytes += it.size
+		b.bytes += it.size
+	}
+}
+
+// hasSpace reports whether a datagram may be queued (FA3).
+func (b *backlog) hasSpace(log protocol.LogID, size int) bool {
+	used := 0
+	if q := b.queues[log]; q != nil {
+		used = q.bytes
+	}
+	return used+size <= deferredBytes-b.bytes
+}
+
+func (b *backlog) pop(q *queue) item {
+	it := q.items[q.first]
+	q.items[q.first] = item{}
+	q.first++
+	b.items--
+	if it.copied {
+		q.bytes -= it.size
+		b.bytes -= it.size
+	}
+	return it
+}
+
+// copyOf copies an append so that it can outlive its datagram.
+func (b *backlog) copyOf(a *protocol.Append) *protocol.Append {
+	var c *protocol.Append
+	if n := len(b.spare); n > 0 {
+		c, b.spare = b.spare[n-1], b.spare[:n-1]
+	} else {
+		c = new(protocol.Append)
+	}
+	block := append(c.Block[:0], a.Block...)
+	*c = *a
+	c.Block = block
+	return c
+}
+
+func (b *backlog) recycle(it *item) {
+	if a, ok := it.msg.(*protocol.Append); ok && it.copied && len(b.spare) < keepAppends && cap(a.Block) <= keepBlock {
+		b.spare = append(b.spare, a)
+	}
+}
+
+// drop removes empty queues and rotates the first remaining queue to the end.
+func (b *backlog) drop() {
+	rest := b.order[:0]
+	for _, q := range b.order {
+		if q.first < len(q.items) {
+			rest = append(rest, q)
+			continue
+		}
+		delete(b.queues, q.log)
+		if q.items, q.first = q.items[:0], 0; len(b.idle) < keepQueues && cap(q.items) <= 4096 {
+			b.idle = append(b.idle, q)
+		}
+	}
+	clear(b.order[len(rest):])
+	b.order = rest
+	if len(rest) > 1 {
+		q := rest[0]
+		copy(rest, rest[1:])
+		rest[len(rest)-1] = q
+	}
+}
+
+// all removes and returns every queued request.
+func (b *backlog) all() (out []item) {
+	for _, q := range b.order {
+		out = append(out, q.items[q.first:]...)
+	}
+	*b = backlog{}
+	return out
+}
+
+// shrink releases the memory left over from a burst.
+func (b *backlog) shrink() {
+	if b.empty() {
+		*b = backlog{}
+	}
+}
+
+// admit processes a datagram's request if it fits its log's share of this batch. Otherwise admit
+// queues the request, or refuses it if the backlog is full.
+func (t *thread) admit(now protocol.Time, m protocol.Request, to ring.Addr) {
+	log := m.LogID()
+	t.shares.saw(now, log)
+	cost := t.shares.costOf(m, false, now)
+	if !t.backlog.waits(log) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages &&
+		t.shares.charge(log, cost) {
+		t.step(now, m, origin{to: to})
+		return
+	}
+	size := m.MemoryBytes()
+	if !t.backlog.hasSpace(log, size) {
+		t.counters.overloaded.Add(1)
+		t.metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
+		switch r := m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation()).(type) {
+		case *protocol.Ack:
+			t.outbox.ack(to, r)
+		default:
+			t.outbox.message(to, r)
+		}
+		return
+	}
+	switch a := m.(type) { // the next datagram overwrites the memory of these two
+	case *protocol.Append:
+		m = t.backlog.copyOf(a)
+	case *protocol.Watermark:
+		c := *a
+		m = &c
+	}
+	t.backlog.push(log, item{msg: m, size: size, from: to, copied: true})
+}
+
+// serve processes queued requests, taking the logs in turn.
+func (t *thread) serve(now protocol.Time) {
+	b := &t.backlog
+	if b.empty() {
+		return
+	}
+	for _, q := range b.order {
+		for q.first < len(q.items) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages {
+			it := &q.items[q.first]
+			if !t.shares.charge(q.log, t.shares.costOf(it.msg, it.call != nil, now)) {
+				break
+			}
+			next := b.pop(q)
+			t.step(now, next.msg, origin{to: next.from, call: next.call})
+			if r, ok := next.msg.(*protocol.Read); ok && next.call != nil {
+				next.call.read = r
+			}
+			if next.inbox {
+				t.in.done = append(t.in.done, done{q.log, next.size})
+			}
+			b.recycle(&next)
+		}
+	}
+	b.drop()
+}

@@ -1,0 +1,139 @@
+package node
+
+import (
+	"context"
+	"hash/fnv"
+	"log/slog"
+	"math/bits"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/collect"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// collectTimeout bounds the work on one log in one round. The next round continues it.
+const collectTimeout = 10 * time.Minute
+
+// collector is the node's garbage collection goroutine (internal/collect). It runs outside the
+// shards' threads (A7) and makes one request at a time.
+type collector struct {
+	*collect.Collector
+	wg sync.WaitGroup
+
+	mu       sync.Mutex
+	lastErr  string
+	lastTime time.Time
+}
+
+// CollectStatus reports on garbage collection. The counts begin when the node starts.
+type CollectStatus struct {
+	Rounds      uint64     `json:"rounds"`
+	Deleted     uint64     `json:"deleted"` // objects
+	Expired     uint64     `json:"expired"` // trim points that retention moved
+	Failed      uint64     `json:"failed"`  // logs that a round could not finish
+	LastError   string     `json:"last_error,omitempty"`
+	LastErrorAt *time.Time `json:"last_error_at,omitempty"`
+}
+
+func (c *collector) status() CollectStatus {
+	n := c.Counts()
+	s := CollectStatus{Rounds: n.Rounds, Deleted: n.Deleted, Expired: n.Expired, Failed: n.Failed}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.lastErr != "" {
+		at := c.lastTime
+		s.LastError, s.LastErrorAt = c.lastErr, &at
+	}
+	return s
+}
+
+// newCollector returns the node's collector. The node must already have its incarnation, its
+// catalog and its archive.
+func (n *Node) newCollector() *collect.Collector {
+	return collect.New(collect.Config{
+		Incarnation: n.dir.inc,
+		Catalog:     n.catalog,
+		Archive:     n.archive,
+		Elapsed:     n.elapsed,
+		Settled:     n.cfg.PackSettled,
+		Notes:       meta.NewNotes(n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root, n.cfg.ID),
+		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
+			return context.WithTimeout(ctx, collectTimeout)
+		},
+		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{forget: l.Promised})) },
+		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{deleted: true})) },
+		FlushAge: func(l collect.Known, ms uint32) {
+			n.threads[l.Shard].notify(about(l.ID, report{flushAge: &ms}))
+		},
+		Failed: func(id protocol.LogID, err error) {
+			c := &n.collector
+			c.mu.Lock()
+			c.lastErr, c.lastTime = err.Error(), time.Now()
+			c.mu.Unlock()
+			if id == 0 {
+				n.log.Repeat(slog.LevelWarn, "", "packs not merged, will be tried again", "error", err)
+				return
+			}
+			n.log.Repeat(slog.LevelWarn, "", "archived objects not collected, will be tried again",
+				"log", id.String(), "error", err)
+		},
+	})
+}
+
+// about addresses a report to a log.
+func about(log protocol.LogID, r report) report {
+	r.Key.Log = log
+	return r
+}
+
+// collectLoop collects garbage until ctx ends. Each node starts its rounds at a different offset
+// within the interval.
+func (n *Node) collectLoop(ctx context.Context) {
+	lowerPriority()
+	every := n.cfg.CollectEvery
+	if every < 0 {
+		return
+	}
+	h := fnv.New64a()
+	h.Write([]byte(n.cfg.ID))
+	offset, _ := bits.Mul64(h.Sum64(), uint64(every)) // in [0, every)
+	for {
+		now := time.Now().UnixNano()
+		round := (now - int64(offset)) / int64(every)
+		timer := time.NewTimer(time.Duration((round+1)*int64(every) + int64(offset) - now))
+		select {
+		case <-ctx.Done():
+			timer.Stop()
+			return
+		case <-timer.C:
+		}
+		n.collect(ctx, uint64(round+1))
+	}
+}
+
+// collect runs one round of garbage collection.
+func (n *Node) collect(ctx context.Context, round uint64) {
+	var known []collect.Known
+	for _, s := range n.Status().Detail {
+		for i := range s.Logs {
+			l := &s.Logs[i]
+			known = append(known, collect.Known{
+				Shard:      s.Shard,
+				ID:         l.id,
+				Name:       l.Name,
+				Peers:      l.peers,
+				Promised:   l.Promised,
+				Archived:   l.ArchivedThrough,
+				FlushAgeMS: l.flushAge,
+				Deleted:    l.Deleted,
+				Blank:      l.Activated == 0 && l.Highest == 0 && !l.Deleted,
+			})
+		}
+	}
+	// The collector has already counted and logged any error. The next round tries again.
+	if n.collector.Round(ctx, round, known) == nil && n.packing() {
+		_ = n.collector.Note(ctx, 0, n.mergePacks(ctx))
+	}
+}

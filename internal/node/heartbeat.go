@@ -1,0 +1,234 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Heartbeats (P12, paper 4.3). Once per interval, every node requests the identity of every other
+// node over HTTP, even if no client is writing. A reply counts only for the incarnation that it
+// names. So a node that returns with an empty disk does not keep its predecessor alive. A node
+// fails the heartbeat if a shard hangs or a store has failed. The reply's address does not matter,
+// because a node may move to another node's old address.
+
+// HeartbeatPath serves the node's Identity while all shards are healthy, and status 503 otherwise.
+const HeartbeatPath = "/v1/heartbeat"
+
+// registryEvery is the number of heartbeat intervals between reloads of the node list.
+const registryEvery = 60
+
+// PeerStatus is one node's view of another node.
+type PeerStatus struct {
+	Node        string `json:"node"`
+	Incarnation string `json:"incarnation"`
+	Down        bool   `json:"down"`
+	Problem     string `json:"problem,omitempty"` // why the last heartbeat failed
+}
+
+// watcher sends heartbeats and tracks which nodes are down.
+type watcher struct {
+	wg     sync.WaitGroup
+	living atomic.Pointer[protocol.Living]
+	client *http.Client
+
+	mu       sync.Mutex
+	detector *protocol.Detector
+	nodes    []meta.NodeRecord
+	stale    bool                     // the list lacks a needed node, or has an outdated address
+	finder   protocol.Finder          // decides when an unexpected reply makes the list stale
+	asked    map[protocol.NodeID]bool // a heartbeat is in flight
+	problem  map[protocol.NodeID]string
+}
+
+func (n *Node) startWatcher(ctx context.Context) {
+	w := &n.watcher
+	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
+	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
+	w.asked, w.problem = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]string)
+	// Use no proxy, because a proxy could reply for a node that is gone.
+	transport := &http.Transport{MaxIdleConnsPerHost: 1, IdleConnTimeout: 2 * time.Minute}
+	w.client = &http.Client{Transport: transport}
+	w.wg.Go(func() {
+		defer transport.CloseIdleConnections()
+		n.watch(ctx)
+	})
+}
+
+func (n *Node) watch(ctx context.Context) {
+	w := &n.watcher
+	ticker := time.NewTicker(n.cfg.PeerInterval)
+	defer ticker.Stop()
+	var all sync.WaitGroup
+	defer all.Wait()
+	reading := make(chan struct{}, 1)
+	last := n.now()
+	for i := 0; ; i++ {
+		w.mu.Lock()
+		stale := w.stale || i%registryEvery == 0
+		w.stale = false
+		w.mu.Unlock()
+		if stale {
+			select {
+			case reading <- struct{}{}: // the store may be slow, the heartbeats go on
+				all.Go(func() {
+					n.readRegistry(ctx)
+					<-reading
+				})
+			default:
+			}
+		}
+		w.mu.Lock()
+		for _, r := range w.nodes {
+			if w.asked[r.ID] || r.HTTP == "" {
+				continue
+			}
+			w.asked[r.ID] = true
+			all.Go(func() { n.askPeer(ctx, r) })
+		}
+		// After this process was suspended or starved of CPU, all replies look old. Without this
+		// correction, it would consider every node down and write a failure snapshot of every log.
+		now := n.now()
+		if late := now - last - protocol.Time(n.cfg.PeerInterval); late > protocol.Time(n.cfg.PeerTimeout)/4 {
+			w.detector.Deaf(late, now)
+		}
+		last = now
+		before, living := w.living.Load(), w.detector.Living(now)
+		w.living.Store(living)
+		for _, r := range w.nodes {
+			was, _ := before.Down(r.Incarnation)
+			is, _ := living.Down(r.Incarnation)
+			switch {
+			case is && !was:
+				n.cfg.Logger.Warn("node is down: it does not reply to heartbeats", "node", string(r.ID),
+					"incarnation", r.Incarnation.String(), "for", n.cfg.PeerTimeout, "problem", w.problem[r.ID])
+			case was && !is:
+				n.cfg.Logger.Warn("node is back", "node", string(r.ID), "incarnation", r.Incarnation.String())
+			}
+		}
+		w.mu.Unlock()
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+// seek starts monitoring a node that a log depends on. That node may have joined the cluster after
+// the list was read.
+func (w *watcher) seek(inc protocol.Incarnation, now protocol.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.detector.Sought(inc, now) && !slices.ContainsFunc(w.nodes, func(r meta.NodeRecord) bool {
+		return r.Incarnation == inc
+	}) {
+		w.stale = true
+	}
+}
+
+// readRegistry lists the other nodes of the cluster. On failure it keeps the old list.
+func (n *Node) readRegistry(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, registryEvery*n.cfg.PeerInterval+n.cfg.PeerTimeout)
+	defer cancel()
+	var nodes []meta.NodeRecord
+	for r, err := range n.catalog.Nodes(ctx) {
+		if err != nil {
+			n.watcher.mu.Lock()
+			n.watcher.finder.Looked(n.now(), false)
+			n.watcher.mu.Unlock()
+			return
+		}
+		if r.Record.ID != n.cfg.ID {
+			nodes = append(nodes, r.Record)
+		}
+	}
+	n.watcher.mu.Lock()
+	defer n.watcher.mu.Unlock()
+	n.watcher.finder.Looked(n.now(), !slices.Equal(n.watcher.nodes, nodes))
+	n.watcher.nodes = nodes
+	for _, r := range nodes {
+		n.watcher.detector.Sought(r.Incarnation, n.now())
+	}
+}
+
+func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
+	inc, problem := n.heartbeat(ctx, &r)
+	w := &n.watcher
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.asked[r.ID], w.problem[r.ID] = false, problem
+	if inc != 0 {
+		w.detector.Heard(inc, n.now())
+	}
+	if problem != "" && w.finder.Unexpected(n.now()) {
+		w.stale = true // it may have moved
+	}
+}
+
+// heartbeat contacts the address in r. It returns the incarnation of the node that replies, or 0 if
+// no node of this cluster does. The string describes any problem.
+func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Incarnation, string) {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.PeerTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.HTTP+HeartbeatPath, nil)
+	if err != nil {
+		return 0, err.Error()
+	}
+	resp, err := n.watcher.client.Do(req)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
+	switch {
+	case err != nil:
+		return 0, err.Error()
+	case resp.StatusCode != http.StatusOK:
+		return 0, resp.Status + ": " + string(body)
+	}
+	var who Identity
+	if err := json.Unmarshal(body, &who); err != nil {
+		return 0, "the reply is not from a log node: " + err.Error()
+	}
+	inc, err := strconv.ParseUint(who.Incarnation, 16, 64)
+	switch {
+	case err != nil:
+		return 0, err.Error()
+	case who.Cluster != n.cluster.String():
+		return 0, "node " + string(who.Node) + " of cluster " + who.Cluster + " answers there"
+	case who.Node != r.ID:
+		return protocol.Incarnation(inc), "node " + string(who.Node) + " answers there"
+	}
+	return protocol.Incarnation(inc), ""
+}
+
+func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
+	if err := n.checkHealth(); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	n.serveIdentity(w, r)
+}
+
+func (w *watcher) status() []PeerStatus {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	living := w.living.Load()
+	out := make([]PeerStatus, 0, len(w.nodes))
+	for _, r := range w.nodes {
+		down, _ := living.Down(r.Incarnation)
+		out = append(out,
+			PeerStatus{Node: string(r.ID), Incarnation: r.Incarnation.String(), Down: down, Problem: w.problem[r.ID]})
+	}
+	return out
+}

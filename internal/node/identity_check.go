@@ -1,0 +1,212 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/identity"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// Package identity decides whether this node may serve. It checks the object store at startup and
+// then every Config.LookEvery.
+//
+// While the store does not belong to the cluster (ID2), the node is not ready. It does not promise,
+// archive or delete anything. It still acknowledges appends from open writers. Their records remain
+// safe on the nodes' disks, because no node drops them. Refusing them would turn a bucket mistake
+// into an outage of every database, without saving a single record.
+
+const (
+	// renewEvery is how often a node records a new start (ID4).
+	renewEvery = time.Minute
+	// settleChecks is the number of check intervals that a process waits after replacing an
+	// unresponsive process.
+	settleChecks = 3
+	// maxCheckAge is the maximum age of a check when a client asks whether the node is ready.
+	maxCheckAge = time.Second
+	// checkTimeout bounds one check.
+	checkTimeout = 5 * time.Second
+)
+
+// guard holds the node's identity.Keeper and the result of its last check.
+type guard struct {
+	keeper identity.Keeper
+
+	turn sync.Mutex // held during a check
+	mu   sync.Mutex
+	lost error // why the store is not the cluster's; nil if it is, as far as is known
+	at   time.Time
+}
+
+func (n *Node) makeKeeper() {
+	d := n.dir
+	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.state(), Save: d.save, Ask: n.whoIs, Sleep: sleep,
+		Settle: settleChecks * n.cfg.LookEvery}
+}
+
+// problem returns why the object store is not the cluster's, or nil.
+func (g *guard) problem() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.lost
+}
+
+// recordCheck stores the result of a check, and logs a change.
+func (n *Node) recordCheck(err error) error {
+	g := &n.guard
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch was := g.lost; {
+	case errors.Is(err, identity.ErrStoreLost):
+		g.lost, g.at = err, time.Now()
+		if was == nil {
+			n.cfg.Logger.Error("the object store does not belong to this cluster: no log can be opened, nothing is "+
+				"archived or deleted; open writers continue", "store", n.cfg.Store.String(), "error", err)
+		}
+	case err == nil:
+		g.lost, g.at = nil, time.Now()
+		if was != nil {
+			n.cfg.Logger.Warn("the object store belongs to this cluster again", "store", n.cfg.Store.String())
+		}
+	}
+	return g.lost
+}
+
+// confirm checks that the store still belongs to the cluster. It also returns nil if the store is
+// unreachable, because other requests will detect that.
+func (n *Node) confirm(ctx context.Context) error {
+	n.guard.turn.Lock()
+	defer n.guard.turn.Unlock()
+	return n.recordCheck(n.guard.keeper.Verify(ctx))
+}
+
+// freshProblem is like guard.problem, but first repeats a check that is older than maxCheckAge.
+func (n *Node) freshProblem() error {
+	g := &n.guard
+	g.mu.Lock()
+	lost, old := g.lost, time.Since(g.at) > maxCheckAge
+	g.mu.Unlock()
+	if !old || !n.serving() || !g.turn.TryLock() {
+		return lost
+	}
+	defer g.turn.Unlock()
+	ctx, cancel := context.WithTimeout(n.lookups.ctx, maxCheckAge)
+	defer cancel()
+	return n.recordCheck(g.keeper.Verify(ctx))
+}
+
+// watchIdentity periodically checks that the store belongs to the cluster and that no other process
+// has replaced this node.
+func (n *Node) watchIdentity(ctx context.Context) {
+	renewed := time.Now()
+	for sleep(ctx, n.cfg.LookEvery) == nil {
+		err := n.checkIdentity(ctx, time.Since(renewed) >= renewEvery)
+		if errors.Is(err, identity.ErrTwin) {
+			n.fail(fmt.Errorf("node: %w", err))
+			return
+		}
+		if err == nil && time.Since(renewed) >= renewEvery {
+			renewed = time.Now()
+		}
+	}
+}
+
+func (n *Node) checkIdentity(ctx context.Context, renew bool) error {
+	n.guard.turn.Lock()
+	defer n.guard.turn.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	err := n.guard.keeper.Verify(ctx)
+	n.recordCheck(err)
+	if err == nil && renew {
+		err = n.guard.keeper.Renew(ctx)
+	}
+	if err != nil && !errors.Is(err, identity.ErrStoreLost) && ctx.Err() == nil {
+		n.log.Repeat(slog.LevelWarn, "", "cannot check the node's record in the object store", "error", err)
+	}
+	return err
+}
+
+// ownStore prevents writes to an object store that does not belong to the cluster. It checks again
+// after each write, because the node drops its local copy of archived records.
+type ownStore struct {
+	objstore.Store
+	n *Node
+}
+
+func (s ownStore) refuse(op, key string, kind, err error) error {
+	return &objstore.Error{Store: s.String(), Op: op, Key: key, Kind: kind, Err: err}
+}
+
+func (s ownStore) Put(
+	ctx context.Context, key string, body []byte, m map[string]string, c objstore.Condition,
+) (objstore.Info, error) {
+	if err := s.n.guard.problem(); err != nil {
+		return objstore.Info{}, s.refuse("put", key, objstore.ErrUnavailable, err)
+	}
+	info, err := s.Store.Put(ctx, key, body, m, c)
+	if err == nil {
+		if lost := s.n.confirm(ctx); lost != nil {
+			return objstore.Info{}, s.refuse("put", key, objstore.ErrUnknown, lost)
+		}
+	}
+	return info, err
+}
+
+func (s ownStore) Delete(ctx context.Context, key string) error {
+	if err := s.n.guard.problem(); err != nil {
+		return s.refuse("delete", key, objstore.ErrUnavailable, err)
+	}
+	return s.Store.Delete(ctx, key)
+}
+
+// processHeader names the header that identifies a node in every identity reply, even during
+// startup. It holds the node ID, the incarnation and a random process number. The number lets a
+// process recognize its own reply.
+const processHeader = "Btrlog-Process"
+
+func (n *Node) sign(w http.ResponseWriter) {
+	w.Header().Set(processHeader, fmt.Sprintf("%s %v %016x", n.cfg.ID, n.dir.inc, n.process))
+}
+
+// whoIs contacts the address in a node's metadata record to find out whether the registered process
+// is still running.
+func (n *Node) whoIs(ctx context.Context, old meta.NodeRecord) identity.Sign {
+	if old.HTTP == "" {
+		return identity.Silent
+	}
+	ctx, cancel := context.WithTimeout(ctx, aliveTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+old.HTTP+identityPath, nil)
+	if err != nil {
+		return identity.Gone
+	}
+	transport := &http.Transport{DisableKeepAlives: true} // and no proxy: it could answer for a node that is gone
+	resp, err := (&http.Client{Transport: transport}).Do(req)
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return identity.Gone
+	case err != nil:
+		return identity.Silent
+	}
+	resp.Body.Close()
+	var id, inc, process string
+	_, err = fmt.Sscan(resp.Header.Get(processHeader), &id, &inc, &process)
+	if err != nil || id != string(old.ID) || inc != old.Incarnation.String() ||
+		process == fmt.Sprintf("%016x", n.process) {
+		return identity.Gone
+	}
+	return identity.Alive
+}
+
+// alive reports whether the process registered in old still replies.
+func (n *Node) alive(ctx context.Context, old meta.NodeRecord) bool {
+	return n.whoIs(ctx, old) == identity.Alive
+}

@@ -1,0 +1,106 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/archiver"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// A node promises an epoch only if the log's metadata in its own object store lists the open
+// (protocol.Gate). The shard's thread holds the request while one goroutine per log reads the
+// metadata. The result returns through the thread's inbox.
+
+const (
+	// lookupTimeout bounds the read of a log's metadata. On a timeout, the node refuses the open
+	// for now, and the client retries.
+	lookupTimeout = 5 * time.Second
+	// maxLookups bounds a node's concurrent metadata reads.
+	maxLookups = 64
+)
+
+// found is the result of reading a log's metadata.
+type found struct {
+	record protocol.OnRecord
+	err    error
+}
+
+// lookups reads log metadata for the shards' gates.
+type lookups struct {
+	ctx   context.Context
+	turns chan struct{}
+}
+
+func (l *lookups) init(ctx context.Context) { l.ctx, l.turns = ctx, make(chan struct{}, maxLookups) }
+
+// lookUp starts the reads that the gate needs.
+func (t *thread) lookUp() {
+	t.looking = t.gate.Lookups(t.looking[:0])
+	for _, l := range t.looking {
+		t.node.background.Go(func() {
+			f := t.node.onRecord(l)
+			t.notify(report{Report: archiver.Report{Key: archiver.Key{Log: l.Log}}, found: &f})
+		})
+	}
+}
+
+func (n *Node) onRecord(l protocol.Lookup) (f found) {
+	ctx, cancel := context.WithTimeout(n.lookups.ctx, lookupTimeout)
+	defer cancel()
+	select {
+	case n.lookups.turns <- struct{}{}:
+		defer func() { <-n.lookups.turns }()
+	case <-ctx.Done():
+		return found{err: ctx.Err()}
+	}
+	if f.err = n.guard.problem(); f.err == nil {
+		f.record, f.err = n.catalog.OnRecord(ctx, l)
+	}
+	if f.err == nil && f.record.State == protocol.RecordAbsent {
+		f.err = n.confirm(ctx) // the log may be missing only because the store was emptied
+	}
+	if f.err != nil && n.lookups.ctx.Err() == nil {
+		n.log.Repeat(slog.LevelWarn, "", "cannot read the log's record; opens of the log wait for it", "log",
+			l.Log.String(), "name", l.Name, "error", f.err)
+	}
+	return f
+}
+
+// found processes or refuses the requests that were waiting for a log's metadata.
+func (t *thread) found(now protocol.Time, log protocol.LogID, f *found) {
+	if f.err == nil {
+		t.core.Begins(log, f.record)
+	}
+	t.gate.Found(log, f.record, f.err != nil, func(k protocol.Kept[origin], v protocol.Verdict) {
+		if v.Status == protocol.StatusOK {
+			t.apply(now, k.Msg, k.From)
+			return
+		}
+		if v.Status == protocol.StatusNotOnRecord {
+			t.node.log.Repeat(slog.LevelWarn,
+				log.String(), "refused an open or a deletion that is not on record in this "+
+					"node's object store: the client uses another store, or a copy of this one", "log", log.String(),
+				"recorded_epoch", uint64(f.record.Epoch))
+		}
+		t.refuse(k.Msg, k.From, v)
+	})
+}
+
+func (t *thread) refuse(m protocol.Request, from origin, v protocol.Verdict) {
+	t.origins = append(t.origins, from)
+	t.core.Refuse(protocol.Peer(len(t.origins)), m, v)
+}
+
+// conflict logs that an append was refused because it differs from a stored record.
+func (t *thread) conflict(a *protocol.Ack) {
+	name := ""
+	if l, ok := t.core.Log(a.Log); ok {
+		name = l.Settings.Name
+	}
+	t.node.log.Repeat(slog.LevelError, a.Log.String(), "refused an append: this node holds other bytes under the same "+
+		"LSN and epoch, so two processes write with one token",
+		"log", a.Log.String(), "name", name, "first", uint64(a.First), "last", uint64(a.Last), "epoch",
+		uint64(a.Epoch), "label", uint64(a.Label), "activated", uint64(a.Activated))
+}

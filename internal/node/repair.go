@@ -1,0 +1,250 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+// A node starts even if its disk has lost data. protocol.Shard decides what each damaged log needs.
+// A log that lost its state value needs its metadata record. A log that lost committed records
+// reads them from its other nodes. A few workers make these requests outside the shards' threads,
+// and the shard stores the results.
+
+const (
+	// repairWorkers is the number of concurrent repair requests per node.
+	repairWorkers = 2
+	// repairTimeout bounds one request.
+	repairTimeout = 10 * time.Second
+	// repairPause is how long a worker pauses after an answer with records, to leave the disk and
+	// the other nodes to their clients.
+	repairPause = 20 * time.Millisecond
+	// maxLossLines bounds the losses logged per shard at startup.
+	maxLossLines = 10
+)
+
+// repairer holds the workers that make the requests for damaged logs.
+type repairer struct {
+	wg    sync.WaitGroup
+	wants chan repairJob
+
+	mu   sync.Mutex
+	done []Repair // oldest first
+}
+
+// Repair describes the records that another node supplied to repair a damaged log.
+type Repair struct {
+	Log     string          `json:"log"` // its name
+	Records int             `json:"records"`
+	From    protocol.NodeID `json:"from"`
+	At      time.Time       `json:"at"` // of the last record
+}
+
+// maxRepairs is how many repairs the status shows.
+const maxRepairs = 20
+
+func (m *repairer) note(r Repair) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if i := slices.IndexFunc(m.done, func(o Repair) bool { return o.Log == r.Log && o.From == r.From }); i >= 0 {
+		r.Records += m.done[i].Records
+		m.done = slices.Delete(m.done, i, i+1)
+	}
+	if m.done = append(m.done, r); len(m.done) > maxRepairs {
+		m.done = m.done[1:]
+	}
+}
+
+func (m *repairer) status() []Repair {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.done)
+}
+
+type repairJob struct {
+	thread *thread
+	want   protocol.Want
+}
+
+// repairResult is the reply that a repair worker received.
+type repairResult struct {
+	log      protocol.LogID
+	recorded *protocol.Recorded
+	reply    *protocol.ReadReply
+	peer     protocol.NodeID
+}
+
+func (m *repairer) start(ctx context.Context, n *Node) {
+	if slices.ContainsFunc(n.threads, func(t *thread) bool { return t.core.Forgetful() }) {
+		m.wg.Go(func() { n.recall(ctx) })
+	}
+	for range repairWorkers {
+		m.wg.Go(func() {
+			lowerPriority()
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case j := <-m.wants:
+					n.repair(ctx, &j)
+				}
+			}
+		})
+	}
+}
+
+// recall restores the logs that this node has forgotten (D5). It does not wait for a client to use
+// them, which could take months. Until then they would be one copy short, and the next disk failure
+// would cost them another.
+func (n *Node) recall(ctx context.Context) {
+	lowerPriority()
+	for pause := time.Second; ; pause = min(2*pause, time.Hour) {
+		err := n.catalog.EachRecorded(ctx, func(log protocol.LogID, r protocol.Recorded) {
+			if r.Installed != nil && slices.Contains(r.Installed.Settings.Peers, n.dir.inc) {
+				n.threads[n.owner(log)].notify(about(log, report{repairResult: &repairResult{log: log, recorded: &r}}))
+			}
+		})
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		n.log.Repeat(slog.LevelWarn, "", "damaged disk: not all logs' records read, will be tried again", "error", err)
+		if sleep(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+// logLosses logs what the disks have lost. The operator does not have to do anything about it.
+func (n *Node) logLosses() {
+	for i := range n.reports {
+		losses := n.reports[i].Losses
+		if len(losses) == 0 && n.threads[i].core.Loss() != n.dir.loss(i) {
+			n.cfg.Logger.Warn("damaged disk: the shard's store is gone, or is an older copy; its records are repaired "+
+				"from the other nodes", "shard", i)
+		}
+		for _, l := range losses[:min(len(losses), maxLossLines)] {
+			n.cfg.Logger.Warn("damaged disk: lost data is repaired from the other nodes", "shard", i,
+				"loss", l.String())
+		}
+		if more := len(losses) - maxLossLines; more > 0 {
+			n.cfg.Logger.Warn("damaged disk: more losses", "shard", i, "number", more)
+		}
+	}
+}
+
+// repair passes the pending repair requests to the workers. If the workers are busy, the shard
+// repeats the requests later.
+func (t *thread) repair(now protocol.Time) {
+	m := &t.node.repairer
+	for _, w := range t.core.Wants(now, cap(m.wants)-len(m.wants)) {
+		select {
+		case m.wants <- repairJob{t, w}:
+		default:
+			return
+		}
+	}
+}
+
+// repair makes one repair request. It does not report a failure to the shard, which retries anyway.
+func (n *Node) repair(ctx context.Context, j *repairJob) {
+	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
+	defer cancel()
+	got := &repairResult{log: j.want.Log}
+	var err error
+	if j.want.Record {
+		var r protocol.Recorded
+		r, err = n.catalog.Recorded(ctx, j.want.Log)
+		got.recorded = &r
+	} else {
+		got.reply, got.peer, err = n.readPeer(ctx, j.want.Peer, &j.want.Read)
+	}
+	if err != nil {
+		n.log.Repeat(slog.LevelWarn, "", "damaged log not repaired, will be tried again", "log", j.want.Log.String(),
+			"error", err)
+		return
+	}
+	j.thread.notify(report{repairResult: got})
+	if got.reply != nil && len(got.reply.Records) > 0 {
+		_ = sleep(ctx, repairPause) // ends early if the node stops or the request took too long
+	}
+}
+
+// readPeer requests committed records from another node, as a reader does.
+func (n *Node) readPeer(
+	ctx context.Context, inc protocol.Incarnation, read *protocol.Read,
+) (*protocol.ReadReply, protocol.NodeID, error) {
+	id, address := n.watcher.address(inc)
+	if address == "" {
+		n.watcher.seek(inc, n.now())
+		return nil, id, fmt.Errorf("no node is registered with incarnation %v", inc)
+	}
+	frame, err := wire.AppendFrame(nil, n.cluster, 0, read)
+	if err != nil {
+		return nil, id, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+address+MessagePath, bytes.NewReader(frame))
+	if err != nil {
+		return nil, id, err
+	}
+	req.Header.Set("Content-Type", wire.FrameMediaType)
+	resp, err := n.watcher.client.Do(req)
+	if err != nil {
+		return nil, id, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
+		return nil, id, fmt.Errorf("node %s: %s: %s", id, resp.Status, bytes.TrimSpace(text))
+	}
+	_, m, err := wire.ReadMessage(resp.Body, n.cluster, wire.MaxFrameBytes)
+	if err != nil {
+		return nil, id, fmt.Errorf("node %s: %w", id, err)
+	}
+	reply, ok := m.(*protocol.ReadReply)
+	if !ok || reply.Log != read.Log || reply.Incarnation != inc {
+		return nil, id, fmt.Errorf("node %s sent an unexpected answer", id)
+	}
+	return reply, id, nil
+}
+
+// address returns the id and HTTP address of the node with an incarnation; both are empty if it is
+// unknown.
+func (w *watcher) address(inc protocol.Incarnation) (protocol.NodeID, string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i := range w.nodes {
+		if w.nodes[i].Incarnation == inc {
+			return w.nodes[i].ID, w.nodes[i].HTTP
+		}
+	}
+	return "", ""
+}
+
+// applyRepair adds the result of a repair request to the shard's batch.
+func (t *thread) applyRepair(now protocol.Time, m *repairResult) {
+	if m.recorded != nil {
+		t.core.Recorded(m.log, *m.recorded)
+		return
+	}
+	stored := t.core.Mend(now, m.reply)
+	if stored == 0 {
+		return
+	}
+	name := m.log.String()
+	if l, ok := t.core.Log(m.log); ok && l.Settings.Name != "" {
+		name = l.Settings.Name
+	}
+	t.node.repairer.note(Repair{Log: name, Records: stored, From: m.peer, At: time.Now()})
+	t.node.log.Repeat(slog.LevelInfo, m.log.String(), "damaged records repaired", "log", name,
+		"records", stored, "from",
+		string(m.peer))
+}

@@ -1,0 +1,28 @@
+package protocol
+
+// Listing decides whether an archived object is really gone when a listing of the object store
+// omits it. Listings may lag behind writes. An object counts as gone only if it is so old that the
+// listing would have to include it.
+//
+// The zero value trusts every listing.
+type Listing struct {
+	// Lag is the longest time by which a listing may lag behind writes.
+	Lag Time
+
+	shown LSN // everything up to here has been in the store for at least Lag
+	known LSN // everything up to here has been in the store since `since`, or longer
+	since Time
+}
+
+// Archived notes that a node reports everything up to through as archived. Call it before each
+// listing, because it also advances the time.
+func (l *Listing) Archived(now Time, through LSN) {
+	if l.known == 0 || now-l.since >= l.Lag {
+		l.shown, l.known, l.since = l.known, max(l.known, through), now
+	}
+}
+
+// Shows reports whether a listing that begins now must include the object that contains x. A node
+// must have reported x as archived. The result becomes true between Lag and twice Lag after that
+// report, because Listing remembers only two points in time.
+func (l *Listing) Shows(x LSN) bool { return l.Lag <= 0 || x <= l.shown }

@@ -1,0 +1,147 @@
+package protocol
+
+// Detector considers a node down when its heartbeats stop (P12, paper 4.3). Nodes exchange
+// heartbeats whether or not there are clients. The driver reports each heartbeat with Heard and
+// gets the result from Living. A false alarm costs only a PUT.
+//
+// A Detector is not safe for concurrent use, but a Living is.
+type Detector struct {
+	after Time // a node that is silent for longer is down
+	heard map[Incarnation]Time
+	last  *Living
+}
+
+// NewDetector returns a Detector that knows no nodes yet. It considers a node down once the node
+// has been silent for longer than the given time.
+func NewDetector(after Time) *Detector {
+	return &Detector{after: after, heard: make(map[Incarnation]Time), last: &Living{}}
+}
+
+// Heard notes a heartbeat.
+func (d *Detector) Heard(inc Incarnation, now Time) { d.heard[inc] = now }
+
+// Sought starts monitoring a node that a log depends on, and reports whether the node was unknown.
+// A new node is treated as if it had just sent a heartbeat.
+func (d *Detector) Sought(inc Incarnation, now Time) bool {
+	if _, known := d.heard[inc]; known {
+		return false
+	}
+	d.heard[inc] = now
+	return true
+}
+
+// Deaf records that this node was not listening for the duration gap, ending now. That time does
+// not count as silence of the other nodes.
+func (d *Detector) Deaf(gap, now Time) {
+	for inc, at := range d.heard {
+		d.heard[inc] = max(at, min(at+gap, now))
+	}
+}
+
+// Living returns the current state of all known nodes. It returns the same pointer until a state
+// changes.
+func (d *Detector) Living(now Time) *Living {
+	changed := len(d.heard) != len(d.last.down)
+	for inc, at := range d.heard {
+		if was, known := d.last.down[inc]; !known || was != (now-at > d.after) {
+			changed = true
+		}
+	}
+	if changed {
+		down := make(map[Incarnation]bool, len(d.heard))
+		for inc, at := range d.heard {
+			down[inc] = now-at > d.after
+		}
+		d.last = &Living{down: down}
+	}
+	return d.last
+}
+
+// Living is an immutable view of which nodes are up. A nil or zero Living knows no nodes.
+type Living struct{ down map[Incarnation]bool }
+
+// Down reports whether a node is considered down. known is false if the Detector does not monitor
+// the node.
+func (l *Living) Down(inc Incarnation) (down, known bool) {
+	if l == nil {
+		return false, false
+	}
+	down, known = l.down[inc]
+	return down, known
+}
+
+// Endangered visits each log that one more node failure could stall or damage. These are the logs
+// with N − Qw or more peers down, and at least one (paper 4.3). While all nodes are up, Endangered
+// examines no log. The arguments of visit are:
+//
+//   - rank: this node's position among the log's running nodes
+//   - limit: the highest LSN stored here, whether or not it is committed or archived
+//   - absent: a fingerprint of the set of nodes that are down
+//
+// Endangered calls unknown for each peer that the caller must pass to Detector.Sought.
+func (s *Shard) Endangered(
+	living *Living, unknown func(Incarnation), visit func(log LogID, rank int, limit LSN, absent uint64),
+) {
+	some := false
+	for p := range s.peers {
+		down, known := living.Down(p)
+		if !known {
+			unknown(p)
+		}
+		some = some || down
+	}
+	if !some {
+		return
+	}
+	clear(s.peers)
+	for _, l := range s.logs {
+		if l.deleted || l.settings.Qw == 0 {
+			continue
+		}
+		s.addPeers(l)
+		n, absent, rank := 0, uint64(0), 0
+		mine := weight(s.incarnation, l.id, 0)
+		for _, p := range l.settings.Peers {
+			if p == s.incarnation {
+				continue
+			}
+			down, _ := living.Down(p)
+			switch w := weight(p, l.id, 0); {
+			case down:
+				n++
+				absent ^= w
+			case w > mine || w == mine && p > s.incarnation:
+				rank++
+			}
+		}
+		if n < max(1, len(l.settings.Peers)-int(l.settings.Qw)) {
+			continue
+		}
+		limit, _ := l.stored.highest()
+		visit(l.id, rank, limit, absent)
+	}
+}
+
+// addPeers records the other nodes that a log depends on.
+func (s *Shard) addPeers(l *nodeLog) {
+	for _, p := range l.settings.Peers {
+		if p != s.incarnation {
+			s.peers[p] = true
+		}
+	}
+}
+
+// Snapshot visits the segments of a log's failure snapshot, which cover all stored LSNs in
+// (archived-through, limit]. Records known to be committed get separate segments, so that their
+// objects prove the commit (A2).
+//
+// A failure snapshot is complete only when every running node has written its part. One node may
+// lack a record that another knows to be committed (H7).
+func (s *Shard) Snapshot(log LogID, limit LSN, now Time, visit func(Segment)) {
+	l := s.logs[log]
+	if l == nil || l.deleted {
+		return
+	}
+	l.flushable(s.incarnation, now, l.archived+1, min(limit, l.watermark), s.rules, visit)
+	l.flushable(s.incarnation, now, max(l.archived, l.watermark)+1, limit, s.rules, visit)
+}

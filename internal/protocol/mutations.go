@@ -1,0 +1,148 @@
+package protocol
+
+// Rules has one switch for each way of deliberately breaking the protocol. The simulator and the
+// test scripts use these mutants to prove that they would detect such a bug. The zero value is the
+// correct protocol, and production code uses nothing else. The switches take effect only in builds
+// with the tag btrlog_mutants; see Mutated.
+type Rules struct {
+	// ReadWithoutFence breaks P2: a node replies to Open without making the promise.
+	ReadWithoutFence bool
+	// PromiseByNumber breaks P2: a node promises any higher epoch without reading the log's
+	// metadata.
+	PromiseByNumber bool
+	// AckUncompared breaks P9: a node acknowledges a stored LSN even if the bytes differ.
+	AckUncompared bool
+	// PromiseNotDurable breaks P14: a node sends a promise without writing it.
+	PromiseNotDurable bool
+	// DecideEarly breaks P2 (X2): an open decides with only Qr − 1 replies.
+	DecideEarly bool
+	// DamagedIsAbsent breaks P3: unreadable records count as absent.
+	DamagedIsAbsent bool
+	// DoubtIsAbsent breaks P3 (D1): a node with a damaged disk reports all LSNs above its last
+	// surviving record as absent.
+	DoubtIsAbsent bool
+	// DoubtEndsAtOnce breaks P3 (D3): any activation ends the doubt after a loss.
+	DoubtEndsAtOnce bool
+	// DoubtWithoutWindow breaks P3 (D3): a node bounds its doubt by its peers' highest LSN without
+	// adding the window.
+	DoubtWithoutWindow bool
+	// KeepForgottenPromise breaks P2 (D2): a node with a damaged disk assumes that its last
+	// surviving promise is its newest.
+	KeepForgottenPromise bool
+	// RepairKeepsLabel breaks P6: the tail is rewritten under its old labels.
+	RepairKeepsLabel bool
+	// KeepPartialBatch breaks P5: a tail may end inside a batch.
+	KeepPartialBatch bool
+	// LabelIsOwner breaks P8 as in H6: a copy is void unless its label is the epoch that contains
+	// its LSN.
+	LabelIsOwner bool
+	// CommitBelowQuorum breaks P9: a record commits with only Qw − 1 copies.
+	CommitBelowQuorum bool
+	// WrongIncarnationAnswers breaks P4 (X9, R3): a node accepts requests for another incarnation
+	// and replies in that incarnation's name.
+	WrongIncarnationAnswers bool
+	// RefusalIsGone breaks P4: a writer treats StatusWrongIncarnation as proof that the member is
+	// gone.
+	RefusalIsGone bool
+	// ArchivedNotDurable breaks P14 as in H5: neither archived-through nor the watermark is
+	// written. Losing only the watermark would be allowed (P9).
+	ArchivedNotDurable bool
+	// ArchivedIsWatermark breaks P3: a node that missed an epoch treats its copies up to
+	// archived-through as committed.
+	ArchivedIsWatermark bool
+	// FlushUncommitted lets a node archive records above its watermark. That is correct only if the
+	// object carries the watermark from the time of planning (A3, H11).
+	FlushUncommitted bool
+	// NeverSealCut breaks A2 as in H14: a segment that a takeover cut short waits to be filled.
+	NeverSealCut bool
+	// WatermarkFalls breaks P9: a reader uses the latest watermark instead of the highest.
+	WatermarkFalls bool
+	// TakeAppendsBelowPromise breaks P2: a fenced writer's append is still stored.
+	TakeAppendsBelowPromise bool
+	// FetchWithoutPromise breaks P2: a node serves recovery reads without having promised.
+	FetchWithoutPromise bool
+	// VoidFromStartOnly breaks P7 as in H8: activation voids only from the new start upward.
+	VoidFromStartOnly bool
+	// WatermarkBeforeActivate breaks P7 as in H9: a node accepts a watermark from an epoch that it
+	// has only promised.
+	WatermarkBeforeActivate bool
+	// BlankNodesVote breaks P4: "absent" counts even from an incarnation that is not on record.
+	BlankNodesVote bool
+	// IgnoreRecordedStart breaks P5 as in H2: B ignores the starts in the recorded history.
+	IgnoreRecordedStart bool
+	// ActivateBeforeRecord breaks P7 as in H1: Activate is sent before the compare-and-swap.
+	ActivateBeforeRecord bool
+	// NoCopyToNewcomers breaks P6 as in H3: committed records are not copied when the ensemble
+	// changes.
+	NoCopyToNewcomers bool
+	// FreeByAnyQuorum breaks P6: an opener frees a copy once any Qw nodes store it, even if they
+	// lack earlier records.
+	FreeByAnyQuorum bool
+	// NoRepair breaks P6: the tail is not written again before the writer opens.
+	NoRepair bool
+	// TailOfAnyLabel breaks P5: a prefetched copy is used even if its label is not the chosen one.
+	TailOfAnyLabel bool
+	// QuorumOfAbsents breaks P5 (X1): Qr "absent" replies outvote a copy.
+	QuorumOfAbsents bool
+	// CommitOutOfOrder breaks P9: the watermark skips holes.
+	CommitOutOfOrder bool
+	// CountAnyIncarnation breaks PR4: a writer counts acks from incarnations outside its ensemble.
+	CountAnyIncarnation bool
+	// TrustForeignArchive breaks P3 as in H4: archived-through includes records above their
+	// object's own cLSN.
+	TrustForeignArchive bool
+	// ShortenUnarchived breaks P7: an open drops history entries although copies that they void may
+	// still be needed.
+	ShortenUnarchived bool
+	// KeepBelowFloor breaks P7: a node keeps copies below the history's floor, where void copies
+	// cannot be recognized.
+	KeepBelowFloor bool
+	// JudgeBelowFloor breaks P8: a reader serves copies below the history's floor under another
+	// node's watermark.
+	JudgeBelowFloor bool
+	// NoLossSkip breaks accepted loss (P5): the LSNs after the last record found are assigned
+	// again.
+	NoLossSkip bool
+	// KeepLostCopies breaks accepted loss (P5): nodes keep and serve copies of lost LSNs.
+	KeepLostCopies bool
+	// LoseUnasked breaks accepted loss (P5): an open gives up records without waiting for silent
+	// nodes or the archive.
+	LoseUnasked bool
+	// LoseUnlisted breaks accepted loss (P5): an open trusts the first listing, although listings
+	// may lag.
+	LoseUnlisted bool
+	// DropBeforeArchived breaks P13: a node drops local copies before their archive object is
+	// confirmed.
+	DropBeforeArchived bool
+}
+
+// owner returns the newest epoch that starts at or below lsn. Only the mutant LabelIsOwner uses it
+// (H6).
+func (h History) owner(lsn LSN) Epoch {
+	for i := len(h) - 1; i >= 0; i-- {
+		if h[i].Start <= lsn {
+			return h[i].Epoch
+		}
+	}
+	return 0
+}
+
+// keepOwned implements the mutant LabelIsOwner (H6). It removes each copy whose label is not the
+// owner of its LSN, except for the repairs of the activated epoch.
+func (h *storedIndex) keepOwned(hist History, activated Epoch) {
+	for i := range *h {
+		lr := &(*h)[i]
+		if lr.label == activated {
+			continue
+		}
+		var kept []run
+		for _, r := range lr.runs {
+			for x := r.From; x <= r.To; x++ {
+				if hist.owner(x) == lr.label {
+					kept = append(kept, run{x, x, r.SegStart, unknownOff, unknownOff})
+				}
+			}
+		}
+		lr.runs = kept
+	}
+}

@@ -1,0 +1,72 @@
+package protocol
+
+import "slices"
+
+// Finder decides when a client rereads a log node's record to learn the node's address. Nodes move:
+// a container restarts at a new address, and another node may get the old one. So neither a reply
+// from an address nor silence proves anything about the node that used to be there.
+//
+//   - Any unexpected event triggers a lookup. Such events are a reply from another node or
+//     incarnation, StatusWrongIncarnation, a refused connection, and silence.
+//   - An incarnation is gone only if the node's own record names a different one; see
+//     Writer.NodeSeen.
+//   - The pause between lookups doubles for as long as they find no change.
+//
+// The zero value is ready for use.
+type Finder struct {
+	// Slowest is the longest pause between lookups; 0 means 2 s.
+	Slowest Time
+
+	next    Time // the earliest time of the next lookup
+	pause   Time
+	looking bool
+}
+
+const (
+	minLookupPause = 100 * Millisecond
+	maxLookupPause = 2000 * Millisecond
+)
+
+// Unexpected notes an unexpected event. If it returns true, the caller must read the node's record
+// now and then call Looked.
+func (f *Finder) Unexpected(now Time) bool {
+	if f.looking || now < f.next {
+		return false
+	}
+	f.looking = true
+	return true
+}
+
+// Looked ends a lookup. news means that the node's address or incarnation has changed.
+func (f *Finder) Looked(now Time, news bool) {
+	f.looking = false
+	slowest := f.Slowest
+	if slowest == 0 {
+		slowest = maxLookupPause
+	}
+	if f.pause = min(slowest, max(minLookupPause, 2*f.pause)); news {
+		f.pause = minLookupPause
+	}
+	f.next = now + f.pause
+}
+
+// AddressOf picks one of the addresses that a node's name resolves to. It keeps the address used
+// last, unless that address behaved unexpectedly. In that case it returns the next one in the list.
+// The list must not be empty.
+func AddressOf[A comparable](all []A, last A, unexpected bool) A {
+	i := slices.Index(all, last)
+	if i >= 0 && unexpected {
+		i++
+	}
+	return all[max(i, 0)%len(all)]
+}
+
+// NodeSeen gives the writer the incarnation found in a member's node record. The caller reads that
+// record after a StatusWrongIncarnation reply from the member's address. The member is permanently
+// gone only if the record names a different incarnation.
+func (w *Writer) NodeSeen(member, recorded Incarnation) {
+	if i := w.cfg.Ensemble.Index(member); w.err == nil && i >= 0 && recorded != member {
+		w.nodes[i].refusal = StatusWrongIncarnation
+		w.checkQuorum()
+	}
+}

@@ -1,0 +1,304 @@
+package protocol
+
+import (
+	"fmt"
+	"sort"
+)
+
+// ReadView is the part of a log's metadata that a reader needs.
+type ReadView struct {
+	Ensemble   Ensemble
+	Qw         int
+	History    History
+	TrimBefore LSN
+	Lost       LostRanges
+}
+
+// Qr returns the read quorum.
+func (v *ReadView) Qr() int { return len(v.Ensemble) - v.Qw + 1 }
+
+// Merge combines the nodes' replies to a reader. It determines how far the log is committed, which
+// copies may be served, and whether a missing record is lost. It only observes: it never fences a
+// writer or changes the outcome of an append.
+//
+// A record that a node sends as committed is served directly. That node has removed its void copies
+// and accepts watermarks only in its activated epoch (H8, H9). A lagging node's copy needs a
+// watermark from another source and the history up to that watermark's epoch (P8). A reader that
+// lacks this history must first reread the metadata.
+type Merge struct {
+	view      ReadView
+	watermark LSN   // never decreases (P9)
+	epoch     Epoch // the epoch of the watermark
+	archived  LSN   // committed and archived; does not vouch for the nodes' copies
+	Rules     Rules
+}
+
+// SetView installs newly read metadata. All LSNs below the start of its last epoch are committed.
+func (m *Merge) SetView(v ReadView) {
+	m.view = v
+	if last := v.History.Last(); last.Start > 0 && last.Start-1 > m.watermark {
+		m.watermark, m.epoch = last.Start-1, last.Epoch
+	}
+	m.archived = max(m.archived, v.History.Floor()-1)
+}
+
+// View returns the current view. Its slices must not be modified.
+func (m *Merge) View() *ReadView { return &m.view }
+
+// Observe updates the watermark from a reply and returns the index of the member that sent it. It
+// returns −1 for a refusal or for an incarnation outside the recorded ensemble (P4). Such a reply
+// must not be used.
+func (m *Merge) Observe(r *ReadReply) int {
+	i := m.view.Ensemble.Index(r.Incarnation)
+	if i < 0 || r.Status != StatusOK {
+		return -1
+	}
+	if r.CLSN > m.watermark || Mutated(m.Rules.WatermarkFalls) {
+		m.watermark, m.epoch = r.CLSN, r.Activated
+	}
+	m.archived = max(m.archived, r.ArchivedThrough)
+	return i
+}
+
+// Counted raises the watermark to a tail that Tail has decided. Tail counts only labels that the
+// view knows, so the view's history is also sufficient for all lower LSNs.
+func (m *Merge) Counted(tail LSN) {
+	if tail > m.Known() {
+		m.watermark, m.epoch = tail, max(m.epoch, m.view.History.Last().Epoch)
+	}
+}
+
+// Known returns the highest LSN known to be committed, even if only the archive has it. It never
+// decreases.
+func (m *Merge) Known() LSN { return max(m.watermark, m.archived) }
+
+// Watermark returns the watermark that applies to the nodes' copies, and the epoch that it comes
+// from.
+func (m *Merge) Watermark() (LSN, Epoch) { return m.watermark, m.epoch }
+
+// Archived returns the highest known archived-through.
+func (m *Merge) Archived() LSN { return m.archived }
+
+// NeedsRecord reports whether the watermark comes from an epoch that the view does not know. If so,
+// the reader must reread the metadata before it serves a copy under that watermark (P8).
+func (m *Merge) NeedsRecord() bool { return m.epoch > m.view.History.Last().Epoch }
+
+// EpochAt returns the epoch that contains the committed LSN x, or 0 if the view may be too old to
+// tell. An epoch missing from the view cannot start below the view's last start. Nor can it start
+// at or below a watermark whose epoch the view knows.
+func (m *Merge) EpochAt(x LSN) Epoch {
+	if x >= m.view.History.Last().Start && (x > m.watermark || m.NeedsRecord()) {
+		return 0
+	}
+	return m.view.History.At(x).Epoch
+}
+
+// Prefix finds the records of r that may be served directly, starting at LSN from and without a
+// hole. It returns the index of the first record and their number.
+func (m *Merge) Prefix(r *ReadReply, from LSN) (first, n int) {
+	for first < len(r.Records) && r.Records[first].LSN < from {
+		first++
+	}
+	limit := min(r.CLSN, m.view.Lost.Next(from)-1)
+	for i := first; i < len(r.Records); i++ {
+		if x := r.Records[i].LSN; x != from+LSN(n) || x > limit {
+			break
+		}
+		n++
+	}
+	return first, n
+}
+
+// Raw picks the copy of x to serve from the replies to raw reads. replies has one entry per member,
+// nil for a silent one. Raw returns the non-void copy with the highest label, provided that x is
+// covered by a watermark whose epoch the view knows.
+//
+// Below the history's floor Raw returns nil, and the reader must use the archive. A dropped history
+// entry may void the copy of a node that missed an epoch.
+func (m *Merge) Raw(x LSN, replies []*ReadReply) *Record {
+	if _, lost := m.view.Lost.At(x); lost || x > m.watermark || m.NeedsRecord() {
+		return nil
+	}
+	if x < m.view.History.Floor() && !Mutated(m.Rules.JudgeBelowFloor) {
+		return nil
+	}
+	var best *Record
+	for _, r := range replies {
+		if r == nil {
+			continue
+		}
+		// A node sends records in ascending order, each under its highest non-void label.
+		i := sort.Search(len(r.Records), func(i int) bool { return r.Records[i].LSN >= x })
+		if i < len(r.Records) {
+			c := &r.Records[i]
+			if c.LSN == x && !m.view.History.Void(c.Label, x) && (best == nil || c.Label > best.Label) {
+				best = c
+			}
+		}
+	}
+	return best
+}
+
+// RawRun appends the copies that Raw picks for [from, to] to dst. It stops at the first hole.
+func (m *Merge) RawRun(from, to LSN, replies []*ReadReply, dst []Record) []Record {
+	for x := from; x <= to; x++ {
+		c := m.Raw(x, replies)
+		if c == nil {
+			break
+		}
+		dst = append(dst, *c)
+	}
+	return dst
+}
+
+// Lost reports whether the committed LSN x is lost. It is lost if Qr members report it as absent,
+// or if all members have replied and none can read it (R18). silent lists the members to wait for
+// otherwise.
+//
+// The caller must have found no usable copy in the replies or in the archive. It must have sent the
+// reads after learning that x is committed, because an earlier reply may predate the record.
+func (m *Merge) Lost(x LSN, replies []*ReadReply) (lost bool, silent []NodeID) {
+	if x > m.watermark || m.NeedsRecord() {
+		return false, silent // too early to decide
+	}
+	absent, answered, last := 0, 0, m.view.History.Last().Epoch
+	for i, member := range m.view.Ensemble {
+		r := replies[i]
+		// A node that has not activated the last epoch cannot tell whether a record is lost. It may
+		// still have a copy with an old label, which this view does not accept, and may have lost
+		// the copy with the new one.
+		if r == nil || r.From > x || r.Through < x || r.Activated < last {
+			silent = append(silent, member.Node)
+			continue
+		}
+		answered++
+		if !r.damagedAt(x) {
+			absent++
+		}
+	}
+	return absent >= m.view.Qr() || answered == len(m.view.Ensemble), silent
+}
+
+func (r *ReadReply) damagedAt(x LSN) bool {
+	for _, d := range r.Damaged {
+		if d.From <= x && x <= d.To {
+			return true
+		}
+	}
+	return false
+}
+
+// NextHeld returns the lowest LSN above x for which a reply has a record, or 0.
+func NextHeld(x LSN, replies []*ReadReply) LSN {
+	next := LSN(0)
+	for _, r := range replies {
+		if r == nil {
+			continue
+		}
+		for i := range r.Records {
+			if l := r.Records[i].LSN; l > x && (next == 0 || l < next) {
+				next = l
+			}
+		}
+	}
+	return next
+}
+
+// Highest returns the highest LSN that any reply mentions. A committed LSN is on Qw members, so at
+// least one of Qr replies lists it, covers it with a watermark, or reports it as damaged. If a node
+// is in doubt, the result is one higher, because that node may have stored a further record.
+func (m *Merge) Highest(replies []*ReadReply) LSN {
+	top, more := m.Known(), LSN(0)
+	for _, r := range replies {
+		if r != nil {
+			top = max(top, r.Highest, r.CLSN, r.ArchivedThrough)
+			for _, d := range r.Damaged {
+				if d.To == MaxLSN {
+					top, more = max(top, d.From-1), 1
+				} else {
+					top = max(top, d.To)
+				}
+			}
+		}
+	}
+	return top + more
+}
+
+// Tail determines a linearizable tail by counting copies of the LSNs between the watermark and
+// highest (X11). An LSN is included if Qw recorded members store it under the same non-void label.
+// It is excluded if it could not reach Qw even with all silent members. If some LSN is neither,
+// decided is false and why gives the reason. The reader then waits for the watermark or for more
+// replies.
+//
+// replies has one entry per member, nil for a silent one. The caller must read the view after the
+// tail was requested, and obtain the replies after reading the view.
+func (m *Merge) Tail(highest LSN, replies []*ReadReply) (tail LSN, decided bool, why string) {
+	known := m.Known()
+	for i, r := range replies {
+		if r != nil && r.Activated > m.view.History.Last().Epoch {
+			// The node applied a newer history, so it may have dropped copies that were committed
+			// under this view.
+			return known, false, fmt.Sprintf("node %s is at epoch %d, but the metadata showed epoch %d",
+				m.view.Ensemble[i].Node, r.Activated,
+				m.view.History.Last().Epoch)
+		}
+	}
+	for x := known + 1; x <= highest; x++ {
+		most, silent := m.copies(x, replies)
+		switch {
+		case most >= m.view.Qw:
+		case most+silent < m.view.Qw:
+			return x - 1, true, ""
+		default:
+			return x - 1, false, fmt.Sprintf("LSN %d: %d equal copies, %d nodes silent, need %d copies",
+				x, most, silent, m.view.Qw)
+		}
+	}
+	return max(highest, known), true, ""
+}
+
+// copies returns the size of the largest set of equal copies of x, and the number of members that
+// may have another copy.
+func (m *Merge) copies(x LSN, replies []*ReadReply) (most, silent int) {
+	var labels [MaxEnsemble]Epoch
+	var counts [MaxEnsemble]int
+	kinds := 0
+	for i := range m.view.Ensemble {
+		r := replies[i]
+		if r == nil {
+			silent++
+			continue
+		}
+		if n := len(r.Uncommitted); n == MaxExtents && x > r.Uncommitted[n-1].To {
+			silent++ // the list was truncated, so the node may store more
+			continue
+		}
+		var best Epoch
+		for _, e := range r.Uncommitted {
+			if e.From <= x && x <= e.To && e.Label > best && !m.view.History.Void(e.Label, x) {
+				best = e.Label
+			}
+		}
+		switch {
+		case best == 0 && r.damagedAt(x):
+			silent++ // unknown is not absent (P3)
+			continue
+		case best == 0:
+			continue
+		case best > m.view.History.Last().Epoch:
+			silent++ // either a repair by an unrecorded epoch, or our view is out of date
+			continue
+		}
+		k := 0
+		for k < kinds && labels[k] != best {
+			k++
+		}
+		if k == kinds {
+			labels[k], counts[k] = best, 0
+			kinds++
+		}
+		counts[k]++
+		most = max(most, counts[k])
+	}
+	return most, silent
+}

@@ -1,0 +1,194 @@
+package protocol
+
+import (
+	"cmp"
+	"slices"
+)
+
+// This file restores the damaged records of a log from the log's other nodes (D4). See
+// shard_damage.go for the rules.
+
+// repairState tracks the repair of one damaged log. It is not persistent.
+type repairState struct {
+	last, next  Time                // when a request was last sent, and when the next one is due
+	pause       Time                // between requests
+	turn        int                 // selects the peer that is asked next
+	peerHighest map[Incarnation]LSN // the highest LSN that each peer has reported since the loss
+}
+
+// Want is a request that the driver should make to repair a damaged log.
+type Want struct {
+	Log LogID
+	// Record asks the driver to read the log's metadata and pass it to Shard.Recorded. Opens of the
+	// log wait for this.
+	Record bool
+	// Read is used if Record is false. The driver sends it to Peer and passes the reply to
+	// Shard.Mend.
+	Read Read
+	Peer Incarnation
+}
+
+const (
+	// repairPause is the initial pause before a request is retried. It doubles with each attempt,
+	// up to maxRepairPause. The limit is idleRepairPause if no record known to be committed is
+	// missing.
+	repairPause     = 200 * Millisecond
+	maxRepairPause  = 30_000 * Millisecond
+	idleRepairPause = 600_000 * Millisecond
+	// repairBytes bounds the size of one reply, so that repairs leave disk bandwidth for appends.
+	repairBytes = 256 << 10
+)
+
+// Wants returns the repair requests that are due. Lookups that a client is waiting for come first,
+// and other requests fill the list up to limit. The driver performs them outside the shard's thread
+// and need not report failures.
+func (s *Shard) Wants(now Time, limit int, out *Out) (wants []Want) {
+	for _, log := range s.awaited {
+		l, m := s.logs[log], s.repairs[log]
+		if l != nil && m != nil && l.unsure && (now >= m.next || now-m.last >= repairPause) {
+			m.wait(now)
+			wants = append(wants, Want{Log: log, Record: true})
+		}
+	}
+	s.awaited = s.awaited[:0]
+	if len(s.repairs) == 0 {
+		return wants
+	}
+	var due []*nodeLog
+	for log, m := range s.repairs {
+		switch l := s.logs[log]; {
+		case l == nil || l.deleted || !l.isDamaged():
+			delete(s.repairs, log)
+		case now >= m.next:
+			due = append(due, l)
+		}
+	}
+	slices.SortFunc(due, func(a, b *nodeLog) int { return cmp.Compare(a.id, b.id) })
+	for _, l := range due {
+		if len(wants) >= limit {
+			break
+		}
+		if w, ok := s.want(now, l, out); ok {
+			wants = append(wants, w)
+		}
+	}
+	return wants
+}
+
+func (m *repairState) wait(now Time) {
+	m.last = now
+	m.pause = max(repairPause, 2*m.pause)
+	m.next = now + min(m.pause, maxRepairPause)
+}
+
+// idle prolongs the pause that wait has set.
+func (m *repairState) idle(now Time) {
+	m.pause = min(m.pause, idleRepairPause)
+	m.next = now + m.pause
+}
+
+func (s *Shard) want(now Time, l *nodeLog, out *Out) (Want, bool) {
+	m := s.repairs[l.id]
+	m.wait(now)
+	if l.unsure {
+		return Want{Log: l.id, Record: true}, true
+	}
+	// Records stored in this batch count only from the next batch on: the state value may become
+	// durable before the records (D4).
+	if !slices.Contains(s.repaired, l) && l.pruneDamage() {
+		s.markDirtyLazily(l, out)
+		if !l.isDamaged() {
+			return Want{}, false
+		}
+	}
+	read := Read{Log: l.id, From: max(l.watermark, l.archived) + 1, To: MaxLSN, MaxBytes: repairBytes}
+	if missing := l.missingDamage(); len(missing) > 0 {
+		read.From = missing[0].From
+		if l.doubt == 0 {
+			read.To = missing[0].To
+		}
+	} else {
+		m.idle(now)
+	}
+	peers := slices.DeleteFunc(slices.Clone(l.settings.Peers), func(p Incarnation) bool { return p == s.incarnation })
+	if len(peers) == 0 {
+		return Want{}, false
+	}
+	m.turn++
+	return Want{Log: l.id, Read: read, Peer: peers[m.turn%len(peers)]}, true
+}
+
+// Mend repairs damaged records from a peer's reply to an ordinary read (D4). It uses only committed
+// records and returns the number that it stored.
+func (s *Shard) Mend(now Time, r *ReadReply, out *Out) (stored int) {
+	l := s.logs[r.Log]
+	if l == nil || l.deleted || l.unsure || r.Status != StatusOK || r.CLSN > MaxLSN ||
+		!slices.Contains(l.settings.Peers, r.Incarnation) {
+		return 0
+	}
+	if r.Activated != 0 && r.Activated <= l.activated && l.raiseWatermark(r.CLSN) {
+		s.markDirtyLazily(l, out) // the peer's watermark is usable because our history covers its epoch (P8)
+	}
+	s.boundDoubt(l, r)
+	if r.ArchivedThrough > max(l.archived, l.peerArchived) {
+		// The peers may have dropped the records that are damaged here. In that case only a listing
+		// of the archive can clear the damage; see Behind.
+		l.peerArchived = r.ArchivedThrough
+		s.touch(l)
+	}
+	if s.space != SpaceFree {
+		return 0
+	}
+	for i := range r.Records {
+		rec := &r.Records[i]
+		if rec.LSN <= r.CLSN && l.lacks(rec) {
+			s.put(now, l, rec, out)
+			stored++
+		}
+	}
+	if m := s.repairs[l.id]; m != nil && stored > 0 {
+		m.next, m.pause = now, 0
+	}
+	return stored
+}
+
+// lacks reports whether a committed record is damaged or in doubt here and has no good copy.
+func (l *nodeLog) lacks(rec *Record) bool {
+	x := rec.LSN
+	if _, damaged := rangeAt(l.damaged, x); !damaged && (l.doubt == 0 || x < l.doubt) {
+		return false
+	}
+	if _, lost := rangeAt(l.lost, x); lost || x <= l.archived || x > MaxLSN || rec.Label == 0 ||
+		l.history.Void(rec.Label, x) || rec.SegStart == 0 || rec.SegStart > x || len(rec.Data) > MaxRecordBytes {
+		return false
+	}
+	if _, held := l.stored.best(x); held && x <= l.watermark {
+		return false
+	}
+	runs := l.stored.label(rec.Label)
+	return runs == nil || !runs.has(x) && runs.fits(x, rec.SegStart, rec.SegOff, EncodedSize(len(rec.Data)))
+}
+
+// put stores one record that was received from another node.
+func (s *Shard) put(now Time, l *nodeLog, rec *Record, out *Out) {
+	l.stored.ensure(rec.Label).add(rec.LSN, rec.SegStart, rec.SegOff, EncodedSize(len(rec.Data)))
+	from := len(out.heads)
+	out.heads = appendStoredHead(out.heads, rec.LSN, rec.SegStart, rec.SegOff, 0, rec.More)
+	head := out.heads[from:len(out.heads):len(out.heads)]
+	out.Records = append(out.Records, RecordWrite{l.id, rec.Label, rec.LSN, head, rec.Data})
+	s.touch(l)
+	s.noteRepaired(l)
+	if l.oldest == 0 {
+		l.oldest = now
+	}
+	if !l.settings.Memory {
+		out.NeedForce = true
+	}
+}
+
+// noteRepaired records that this batch stores records for l, if l is damaged.
+func (s *Shard) noteRepaired(l *nodeLog) {
+	if l.isDamaged() && !slices.Contains(s.repaired, l) {
+		s.repaired = append(s.repaired, l)
+	}
+}

@@ -1,0 +1,176 @@
+package protocol
+
+// inFlight tracks the sends that are not committed yet, to decide when the next record is sent.
+//
+// A send costs the writer one system call and each node one message, whatever its size. Records
+// therefore share a send when they arrive faster than the acks. But a record never waits for
+// further records, which may never come. The rules are:
+//
+//   - While fewer than WriterConfig.Flights sends are in flight (not committed), a record is sent
+//     at once. A caller that appends one record at a time is never delayed (FL1).
+//   - Otherwise the record is held back. All held records are sent when the oldest send commits, so
+//     acks set the pace and no timer is needed. The record would have waited for that commit at the
+//     nodes anyway (FL2).
+//   - A full datagram is sent at once and does not count as in flight. It already spreads its cost
+//     over as many records as possible (FL3).
+//   - When a send times out, the held records are sent too. They do not wait for a message that the
+//     network has lost, and a sole surviving node receives every assigned LSN (FL4).
+//   - After Widen, FL3 uses a larger size while more than widenAbove full datagrams are
+//     uncommitted. A busy writer then makes a few large sends. With less data in flight, records
+//     would wait too long for such a send to fill (FL5).
+//
+// This is Minshall's variant of Nagle's algorithm (RFC 896), with K small sends in flight instead
+// of one. A record waits for at most about 1/K of a round trip, and each round trip has at most K
+// small sends. With K = 1 a record waits for a whole round trip while the nodes may be idle.
+// docs/BENCHMARKS.md, "The append path", has measurements for K = 1, 2 and 4.
+//
+// A held record already has its LSN and its position in a segment, so nothing else depends on when
+// it is sent. It commits in order (P9), its LSN is spent (P10), and it counts against the window.
+// The writer expects no acks above lastSent.
+type inFlight struct {
+	lastSent  LSN             // highest LSN sent; higher ones are held back
+	heldBytes int             // encoded size of the held records
+	count     int             // number of sends in flight that did not fill a datagram
+	ends      [maxFlights]LSN // last LSN of each such send, oldest first
+}
+
+const (
+	defaultFlights = 4
+	maxFlights     = 8
+	widenAbove     = 12
+)
+
+// begin tracks a send whose last LSN is end, unless that LSN is already committed.
+func (f *inFlight) begin(end, committed LSN) {
+	if end > committed {
+		f.ends[f.count] = end
+		f.count++
+	}
+}
+
+// dropCommitted stops tracking the sends that are committed.
+func (f *inFlight) dropCommitted(committed LSN) {
+	done := 0
+	for done < f.count && f.ends[done] <= committed {
+		done++
+	}
+	if done > 0 {
+		f.count = copy(f.ends[:], f.ends[done:f.count])
+		clear(f.ends[f.count:]) // the explorer needs equivalent states to compare equal
+	}
+}
+
+// Held returns the number of records that have an LSN but have not been sent yet.
+func (w *Writer) Held() int { return int(w.next - 1 - w.inFlight.lastSent) }
+
+// fits reports whether count more records, of size bytes in total, fit into one datagram with the
+// held records.
+func (w *Writer) fits(count, size int) bool {
+	limit := w.cfg.BlockBytes
+	if w.wideBlockBytes > limit && w.uncommittedBytes > widenAbove*limit {
+		limit = w.wideBlockBytes
+	}
+	return w.inFlight.heldBytes+size <= limit && w.Held()+count <= MaxBatchRecords
+}
+
+// sendHeldIfFull sends the held records if the next record or batch does not fit into their
+// datagram.
+func (w *Writer) sendHeldIfFull(now Time, count, size int) {
+	if w.inFlight.heldBytes > 0 && !w.fits(count, size) {
+		w.sendHeld(now)
+	}
+}
+
+// sendOrHold sends the newest record or batch, or holds it back (FL1 to FL3).
+func (w *Writer) sendOrHold(now Time, count, size int) {
+	w.inFlight.heldBytes += size
+	switch {
+	case w.inFlight.count < w.cfg.Flights:
+		w.sendHeld(now)
+		w.inFlight.begin(w.inFlight.lastSent, w.committed)
+	case !w.fits(count, size): // another one of this size would not fit
+		w.sendHeld(now)
+	}
+}
+
+// sendAfterCommit sends the held records if a send in flight has committed (FL2).
+func (w *Writer) sendAfterCommit(now Time) {
+	w.inFlight.dropCommitted(w.committed)
+	if w.inFlight.heldBytes > 0 && w.inFlight.count < w.cfg.Flights {
+		w.sendHeld(now)
+		w.inFlight.begin(w.inFlight.lastSent, w.committed)
+	}
+}
+
+// sendHeld sends the held records in as few messages as the segment boundaries allow.
+func (w *Writer) sendHeld(now Time) {
+	for x := w.inFlight.lastSent + 1; x < w.next; {
+		first := w.slot(x)
+		last := x
+		for last+1 < w.next && w.slot(last+1).segStart == first.segStart {
+			last++
+		}
+		w.sendNew(now, x, last)
+		x = last + 1
+	}
+	w.inFlight.lastSent, w.inFlight.heldBytes = w.next-1, 0
+}
+
+// sendNew queues [from, to] for every member that accepts appends.
+func (w *Writer) sendNew(now Time, from, to LSN) {
+	for x := from; x <= to; x++ {
+		w.slot(x).sentAt = now
+	}
+	for i := range w.nodes {
+		n := &w.nodes[i]
+		if n.refusal != StatusOK || !n.activated || now-n.lastHeard > downAfter && n.firstUnacked < from {
+			continue // resends let the node catch up once it replies
+		}
+		w.outbox = append(w.outbox, Send{Node: i, Kind: SendAppend, From: from, To: to})
+		n.sent = max(n.sent, to)
+		n.watermarkSent = w.committed
+		if n.firstUnacked == from {
+			n.resendAt = now + n.rto
+			n.lastHeard = now // silence counts from the first unacknowledged append
+		}
+	}
+}
+
+// TakeSends moves the queued sends to dst and returns the extended slice. It joins adjacent appends
+// to the same node, up to BlockBytes.
+func (w *Writer) TakeSends(dst []Send) []Send {
+	var last [MaxEnsemble]int // per member: 1 + the index of its last send in dst
+	for _, s := range w.outbox {
+		if s.Kind == SendAppend {
+			if s.From < w.low {
+				continue // committed and evicted in the meantime; the resend timer handles the rest
+			}
+			if i := last[s.Node]; i > 0 && w.joins(dst[i-1], s) {
+				dst[i-1].To = s.To
+				continue
+			}
+		}
+		dst = append(dst, s)
+		last[s.Node] = len(dst)
+	}
+	w.outbox = w.outbox[:0]
+	return dst
+}
+
+func (w *Writer) joins(p, s Send) bool {
+	return p.Kind == SendAppend && p.To+1 == s.From && p.Again == s.Again &&
+		w.slot(p.From).segStart == w.slot(s.To).segStart &&
+		s.To-p.From < MaxBatchRecords &&
+		int(w.slot(s.To).segOff-w.slot(p.From).segOff)+EncodedSize(len(w.slot(s.To).data)) <= w.cfg.BlockBytes
+}
+
+// HasSends reports whether messages are queued for TakeSends.
+func (w *Writer) HasSends() bool { return len(w.outbox) > 0 }
+
+// Flush queues the records that are waiting for a send in flight. A driver calls it when it sends a
+// packet anyway, so that the records travel at no extra cost.
+func (w *Writer) Flush(now Time) {
+	if w.err == nil {
+		w.sendHeld(now)
+	}
+}

@@ -1,0 +1,347 @@
+package protocol
+
+import (
+	"errors"
+	"fmt"
+)
+
+// never is a time that no clock reaches.
+const never Time = 1<<63 - 1
+
+// Tick runs the timers that are due. It cuts an old segment, resends unacknowledged appends and
+// activations, and pushes the watermark if no append has carried it.
+func (w *Writer) Tick(now Time) {
+	if w.err != nil {
+		return
+	}
+	w.cutAged(now)
+	for i := range w.nodes {
+		w.tickNode(now, i)
+	}
+	w.shrinkIfIdle(now)
+}
+
+// NextTick returns the deadline for the next call of Tick, or the maximum Time if no timer is set.
+func (w *Writer) NextTick() Time {
+	if w.err != nil {
+		return never
+	}
+	at := never
+	for i := range w.nodes {
+		n := &w.nodes[i]
+		if n.refusal != StatusOK {
+			continue
+		}
+		if n.firstUnacked <= w.inFlight.lastSent || !n.activated {
+			at = min(at, n.resendAt, w.probeAt(i))
+		}
+		if w.pushDue(n) {
+			at = min(at, max(n.pushAt, w.lastAppend+pushDelay))
+		}
+	}
+	if w.cfg.SegmentAge > 0 && w.segOff > 0 && w.committed == w.next-1 {
+		// The cut needs all records committed. A deadline at which Tick does nothing would make the
+		// driver spin.
+		at = min(at, w.segSince+w.cfg.SegmentAge)
+	}
+	at = min(at, w.idleAt())
+	return at
+}
+
+func (w *Writer) pushDue(n *follower) bool {
+	return n.activated && n.refusal == StatusOK && (n.watermark < w.committed || n.sealed < w.sealed || n.end < w.end)
+}
+
+// cutAged seals a fully committed segment that has reached SegmentAge. An idle tail is then
+// archived and does not pin a file in a node's store.
+func (w *Writer) cutAged(now Time) {
+	if w.cfg.SegmentAge > 0 && w.segOff > 0 && w.committed == w.next-1 && now-w.segSince >= w.cfg.SegmentAge {
+		w.cutByAge = w.Seal() || w.cutByAge
+	}
+}
+
+// CutByAge reports whether a segment was cut because of its age since the last call.
+func (w *Writer) CutByAge() bool {
+	cut := w.cutByAge
+	w.cutByAge = false
+	return cut
+}
+
+// SetFlushAge sets the age at which segments are cut. ms is the value in the log's metadata. Nodes
+// that activate later also receive the new value.
+func (w *Writer) SetFlushAge(ms uint32) {
+	w.cfg.Settings.FlushAgeMS, w.cfg.SegmentAge = ms, Time(ms)*Millisecond
+}
+
+// Seal ends the current segment if it is non-empty and fully committed, and reports whether it did.
+// The next watermark push notifies the nodes.
+func (w *Writer) Seal() bool {
+	if w.segOff == 0 || w.committed != w.next-1 {
+		return false
+	}
+	w.sealed = w.next - 1
+	w.segStart, w.segOff, w.segSince = w.next, 0, 0
+	for i := range w.nodes {
+		w.nodes[i].pushAt = 0
+	}
+	return true
+}
+
+// Finish seals the segment and notifies the nodes that this writer will assign no more LSNs. If a
+// node's disk later loses its newest records, the node knows how many there were (see
+// shard_damage.go). All records must be committed before the call, and none may be appended after
+// it.
+func (w *Writer) Finish() {
+	w.Seal()
+	w.end = w.next
+	for i := range w.nodes {
+		w.nodes[i].pushAt = 0
+	}
+}
+
+// Settled reports whether every LSN is committed and at least Qw members have made the watermark
+// durable. These members must also have the seal and, after Finish, the end LSN. The next writer
+// then finds no record with an unknown outcome.
+func (w *Writer) Settled() bool {
+	if w.committed != w.next-1 {
+		return false
+	}
+	confirmed := 0
+	for i := range w.nodes {
+		if n := &w.nodes[i]; n.watermark >= w.committed && n.sealed >= w.sealed && n.end >= w.end {
+			confirmed++
+		}
+	}
+	return confirmed >= w.cfg.Qw
+}
+
+func (w *Writer) tickNode(now Time, i int) {
+	n := &w.nodes[i]
+	switch {
+	case n.refusal != StatusOK:
+		return // permanent in this epoch: a promise never decreases and an incarnation never returns
+	case !n.activated:
+		if now >= n.resendAt {
+			w.outbox = append(w.outbox, Send{Node: i, Kind: SendActivate})
+			w.backoff(n, now)
+		}
+		return
+	case n.firstUnacked <= w.inFlight.lastSent && now >= n.resendAt:
+		w.resend(now, i)
+	case now >= w.probeAt(i):
+		w.probe(i)
+	}
+	if w.pushDue(n) && now >= n.pushAt && now-w.lastAppend >= pushDelay {
+		w.outbox = append(w.outbox, Send{Node: i, Kind: SendWatermark})
+		n.watermarkSent = w.committed
+		n.pushAt = now + max(n.rto, minRTO)
+		if now-n.lastHeard > downAfter {
+			n.pushAt = now + maxRTO
+		}
+	}
+}
+
+func (w *Writer) backoff(n *follower, now Time) {
+	n.rto = min(maxRTO, n.rto+n.rto/2)
+	n.resendAt = now + n.rto
+}
+
+// resend handles a timeout of node i by resending its overdue records. A node that has long been
+// silent gets only one append, as a probe.
+func (w *Writer) resend(now Time, i int) {
+	n := &w.nodes[i]
+	w.sendHeld(now) // FL4
+	burst := resendBurst
+	if now-n.lastHeard > downAfter {
+		burst = 1
+	}
+	n.resent = 0
+	w.sendAgain(now, i, n.firstUnacked, burst)
+	w.backoff(n, now)
+}
+
+// probeAt returns when to resend the oldest uncommitted record to node i, ahead of the timeout.
+// With only one record in flight, no later ack reveals a loss, and minRTO is a hundred round trips
+// on a fast network. The probe is due after the mean round trip plus four mean deviations (RFC
+// 6298), but not before minProbe.
+//
+// The result is never if the node has the record or was already probed with it. It is also never if
+// probes have backed off so far that the timeout comes first.
+func (w *Writer) probeAt(i int) Time {
+	n, x := &w.nodes[i], w.committed+1
+	if x > w.inFlight.lastSent || x > n.sent || x < n.firstUnacked || n.refusal != StatusOK || !n.activated {
+		return never
+	}
+	s, wait := w.slot(x), max(minProbe, w.smoothedRTT+4*w.rttDeviation)<<n.probes
+	if (s.acks|s.again)>>i&1 != 0 || w.smoothedRTT == 0 || wait >= n.rto {
+		return never
+	}
+	return s.sentAt + wait
+}
+
+// probe resends the oldest uncommitted record to node i. If the node is merely slow, the probe is a
+// duplicate. Each probe therefore doubles the wait for the next one, until the node acknowledges a
+// record that was sent only once (Karn's rule).
+func (w *Writer) probe(i int) {
+	w.sendUnit(i, w.committed+1)
+	w.nodes[i].probes++
+}
+
+// sendAgain resends at most burst overdue appends to node i, starting at LSN x. Between two
+// timeouts x only increases, so no record is resent twice.
+func (w *Writer) sendAgain(now Time, i int, x LSN, burst int) {
+	n, bit := &w.nodes[i], uint16(1)<<i
+	for ; x <= w.inFlight.lastSent && burst > 0; x++ {
+		s := w.slot(x)
+		if s.acks&bit != 0 {
+			continue
+		}
+		if x <= n.sent && now-s.sentAt < n.rto/2 {
+			break // in flight for the first time
+		}
+		last, sent := w.sendUnit(i, x)
+		if sent {
+			n.resent = last
+			burst--
+		}
+		x = last
+	}
+}
+
+// sendUnit resends record x to node i, together with the rest of its batch, and returns the batch's
+// last LSN. A batch is sent whole or not at all.
+func (w *Writer) sendUnit(i int, x LSN) (last LSN, sent bool) {
+	n, bit := &w.nodes[i], uint16(1)<<i
+	first := x
+	for w.slot(first).inBatch && first > w.low {
+		first--
+	}
+	for last = x; w.slot(last).more && last < w.inFlight.lastSent; {
+		last++
+	}
+	if w.slot(first).inBatch {
+		n.firstUnacked = last + 1 // the start of the batch was evicted, and the rest must not be sent alone
+		return last, false
+	}
+	for y := first; y <= last; y++ {
+		w.slot(y).again |= bit
+	}
+	w.outbox = append(w.outbox, Send{Node: i, Kind: SendAppend, From: first, To: last, Again: true})
+	n.sent = max(n.sent, last)
+	n.watermarkSent = w.committed
+	return last, true
+}
+
+// fastRetransmit resends records that were overtaken, without waiting for the timeout. Node i has
+// just acknowledged LSN from, which was sent at sentAt. An unacknowledged record counts as lost if
+// it was sent more than half a round trip earlier. A smaller difference is treated as reordering.
+// Each record is examined once, so a second loss waits for the timeout.
+func (w *Writer) fastRetransmit(now Time, i int, from LSN, sentAt Time) {
+	n, bit := &w.nodes[i], uint16(1)<<i
+	if n.refusal != StatusOK || !n.activated {
+		return
+	}
+	burst := resendBurst
+	for x := max(n.firstUnacked, n.lossChecked+1); x < from && burst > 0; x++ {
+		s := w.slot(x)
+		if x > n.sent || s.sentAt+w.smoothedRTT/2 >= sentAt {
+			break
+		}
+		n.lossChecked = x
+		if (s.acks|s.again)&bit != 0 {
+			continue
+		}
+		last, sent := w.sendUnit(i, x)
+		if sent {
+			n.resendAt = now + n.rto
+			burst--
+		}
+		n.lossChecked, x = last, last
+	}
+}
+
+// TokenTaken notifies a live writer that its own client has acquired epoch e for a reopen. The
+// writer stops with ErrFenced unless e directly follows the client's previous epoch.
+//
+// An epoch in between belonged to another client, which may have written under LSNs that this
+// writer assigned. Continuing would report that client's records as ours (P10). Neither the tail
+// nor the history reveals this case, because history entries with the same start are merged.
+func (w *Writer) TokenTaken(e Epoch) error {
+	if w.err == nil && e != w.token+1 {
+		w.err = fmt.Errorf("%w: the log's metadata went from epoch %d, which this writer held, to %d",
+			ErrFenced, w.token, e)
+	}
+	if w.err == nil {
+		w.token = e
+	}
+	return w.err
+}
+
+// Reopened moves a live writer to a new epoch acquired by its own client (P11). Records above the
+// recovered tail are resent before any new record, with the same LSNs and bytes (P10, X7).
+//
+// The caller must first call TokenTaken for each epoch that it acquired, including those of failed
+// reopens. The call for the last epoch may be omitted.
+func (w *Writer) Reopened(now Time, cfg WriterConfig) error {
+	if err := checkWriterConfig(&cfg); err != nil {
+		return err
+	}
+	if w.err != nil && !errors.Is(w.err, ErrQuorumLost) {
+		return w.err // a writer that has lost the log stays stopped
+	}
+	if cfg.Epoch != w.token || cfg.Epoch == w.cfg.Epoch {
+		if err := w.TokenTaken(cfg.Epoch); err != nil {
+			return err
+		}
+	}
+	if cfg.Log != w.cfg.Log || cfg.Tail >= w.next || cfg.Tail < w.committed {
+		w.err = fmt.Errorf("%w: the open at epoch %d found tail %d, this writer has assigned LSNs %d to %d",
+			ErrFenced, cfg.Epoch, cfg.Tail, w.committed+1, w.next-1)
+		return w.err
+	}
+	if cfg.Tail+1 < w.low {
+		w.err = ErrQuorumLost
+		return w.err
+	}
+	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes, cfg.BlockBytes =
+		w.cfg.WindowBytes, w.cfg.Retain, w.cfg.RetainBytes, w.cfg.BlockBytes
+	cfg.Flights, cfg.SegmentAge = w.cfg.Flights, w.cfg.SegmentAge
+	w.cfg = cfg
+	w.err, w.checkMetadata, w.sealed, w.end, w.smoothedRTT, w.rttDeviation = nil, false, 0, 0, 0, 0
+	w.outbox = w.outbox[:0]
+	for w.committed < cfg.Tail {
+		w.committed++
+		w.uncommittedBytes -= len(w.slot(w.committed).data)
+		w.retainedBytes += len(w.slot(w.committed).data)
+	}
+	// The open determined the labels of the copies up to the tail. A slow node gets these copies
+	// from its peers or the archive.
+	for w.low <= w.committed {
+		w.evictOldest()
+	}
+	w.segStart, w.segOff, w.segSince = cfg.SegStart, cfg.SegOff, now
+	w.resetNodes(now)
+	end := w.next
+	for x := cfg.Tail + 1; x < end; {
+		last := x
+		size := EncodedSize(len(w.slot(x).data))
+		for w.slot(last).more && last+1 < end {
+			last++
+			size += EncodedSize(len(w.slot(last).data))
+		}
+		w.next = x
+		w.cutFor(size)
+		for y := x; y <= last; y++ {
+			s := w.slot(y)
+			s.segStart, s.segOff, s.acks, s.again = w.segStart, w.segOff, 0, 0
+			w.segOff += uint64(EncodedSize(len(s.data)))
+		}
+		w.next = last + 1
+		w.sendNew(now, x, last)
+		x = last + 1
+	}
+	w.next = end
+	w.inFlight = inFlight{lastSent: end - 1}
+	w.inFlight.begin(end-1, w.committed) // the resent records count as one send in flight
+	return nil
+}

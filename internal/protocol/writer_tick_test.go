@@ -1,0 +1,70 @@
+package protocol
+
+import "testing"
+
+// A segment that is old enough to be cut but not committed yet must not make NextTick name a time
+// that is past: the driver would spin until the acknowledgements come. Found by the simulator (seed
+// 2).
+func TestNextTickDoesNotSpinOnAgedSegment(t *testing.T) {
+	const now = 100 * Millisecond
+	w, err := NewWriter(WriterConfig{Log: 1, Epoch: 1, Start: 1, Qw: 1, Ensemble: Ensemble{{Node: "a", Incarnation: 7}},
+		Settings: Settings{Window: 4, SegmentBytes: MinSegmentBytes}, SegmentAge: 10 * Millisecond}, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.Append(now, []byte("x")); err != nil {
+		t.Fatal(err)
+	}
+	late := now + 1000*Millisecond
+	w.Tick(late)
+	if at := w.NextTick(); at <= late {
+		t.Fatalf("NextTick is %d after a Tick at %d: a driver would spin", at, late)
+	}
+	w.HandleAck(late, &Ack{Log: 1, Epoch: 1, Incarnation: 7, Kind: AckAppend, First: 1, Last: 1, Label: 1})
+	if at := w.NextTick(); at > late {
+		t.Fatalf("NextTick is %d: the aged segment is committed and due at %d", at, late)
+	}
+	w.Tick(late)
+	if w.sealed != 1 {
+		t.Fatalf("sealed is %d, want 1", w.sealed)
+	}
+}
+
+// A new flush age holds for the segment that is open, and for nodes that activate later.
+func TestWriterTakesAFlushAge(t *testing.T) {
+	w := testWriter(t, 3, 2, func(c *WriterConfig) { c.SegmentAge = 10 * Millisecond })
+	cut := func(now Time) bool {
+		w.Tick(now)
+		return w.CutByAge()
+	}
+	write := func(now Time) {
+		t.Helper()
+		x, err := w.Append(now, []byte("x"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range w.nodes {
+			w.HandleAck(now, &Ack{
+				Log:         w.cfg.Log,
+				Epoch:       w.cfg.Epoch,
+				Incarnation: w.cfg.Ensemble[i].Incarnation,
+				First:       x,
+				Last:        x,
+				Label:       w.cfg.Epoch,
+			})
+		}
+	}
+	write(0)
+	w.SetFlushAge(1000)
+	if cut(10*Millisecond) || !cut(1000*Millisecond) || w.CutByAge() {
+		t.Error("the segment is not cut at its new age, once")
+	}
+	if m := w.activation(0).(*Activate); m.Settings.FlushAgeMS != 1000 {
+		t.Errorf("nodes are told %d ms", m.Settings.FlushAgeMS)
+	}
+	write(1000 * Millisecond)
+	w.SetFlushAge(0)
+	if cut(never) {
+		t.Error("a segment is cut by age although the log has none")
+	}
+}

@@ -1,0 +1,172 @@
+package shard
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/lst"
+)
+
+// FillReply loads the records of a Fetch or Read reply from the store, and ignores other replies.
+// It reads r.Refs in order until the encoded size reaches maxBytes or the request's own limit. It
+// always reads at least one record. If it stops early, it lowers Through. It lists any unreadable
+// record in Damaged, so that the record counts as unknown rather than absent (P3).
+//
+// Any goroutine may call FillReply. The view must have been taken after the Commit that returned r.
+// The loaded records own their memory.
+func FillReply(v lst.View, r *protocol.ReplyOut, maxBytes int) { fill(v, r, limit(r, maxBytes), false) }
+
+// FillDatagram is like FillReply, but never adds more than maxBytes, so that the reply fits in a
+// datagram. If even the first record is too large, Through shows that the reply covers no records.
+// The client then repeats the request over TCP.
+func FillDatagram(v lst.View, r *protocol.ReplyOut, maxBytes int) {
+	fill(v, r, limit(r, maxBytes), true)
+}
+
+// RunBytes is the overhead that FillDatagram adds to each record's protocol.EncodedSize. In the
+// worst case, every record starts a new run.
+const RunBytes = 36
+
+func limit(r *protocol.ReplyOut, maxBytes int) int {
+	if r.MaxBytes > 0 {
+		return min(maxBytes, r.MaxBytes)
+	}
+	return maxBytes
+}
+
+func fill(v lst.View, r *protocol.ReplyOut, maxBytes int, strict bool) {
+	records, damaged, through := r.Msg.Lists()
+	if records == nil {
+		return
+	}
+	used := 0
+	for i, ref := range r.Refs {
+		id := streamID(r.Log, ref.Label)
+		if strict {
+			// The index knows the size: a record that does not fit is not read.
+			if at, err := v.Locate(id, uint64(ref.LSN)); err == nil &&
+				used+at.Length+RunBytes+protocol.RecordOverhead > maxBytes {
+				*through = ref.LSN - 1
+				r.Refs = r.Refs[:i]
+				return
+			}
+		} else if i > 0 && used >= maxBytes {
+			*through = ref.LSN - 1
+			r.Refs = r.Refs[:i]
+			return
+		}
+		value, err := v.Get(id, uint64(ref.LSN), nil)
+		if err != nil {
+			addDamage(damaged, ref.LSN)
+			used += 16
+			continue
+		}
+		s, err := protocol.DecodeStored(ref.LSN, ref.Label, value)
+		if err != nil {
+			addDamage(damaged, ref.LSN)
+			used += 16
+			continue
+		}
+		*records = append(*records, s.Record)
+		used += protocol.EncodedSize(len(s.Data))
+		if strict {
+			used += RunBytes
+		}
+	}
+}
+
+// addDamage adds one LSN to ascending ranges.
+func addDamage(rs *[]protocol.Range, lsn protocol.LSN) {
+	if n := len(*rs); n > 0 && (*rs)[n-1].To+1 == lsn {
+		(*rs)[n-1].To = lsn
+		return
+	}
+	*rs = append(*rs, protocol.Range{From: lsn, To: lsn})
+}
+
+// RangeBytes returns the size of a range of records, and the segment offset at which the range
+// ends. It reads only the first and last record. v must match the range, as for NewSource.
+func RangeBytes(v lst.View, seg protocol.Segment) (bytes, end uint64, err error) {
+	record := func(lsn protocol.LSN) (protocol.Record, error) {
+		value, err := v.Get(streamID(seg.Log, seg.Label), uint64(lsn), nil)
+		if err != nil {
+			return protocol.Record{}, fmt.Errorf("log %v: record %d of label %d: %w", seg.Log, lsn, seg.Label, err)
+		}
+		s, err := protocol.DecodeStored(lsn, seg.Label, value)
+		return s.Record, err
+	}
+	first, err := record(seg.First)
+	if err != nil {
+		return 0, 0, err
+	}
+	last, err := record(seg.Last)
+	if err != nil {
+		return 0, 0, err
+	}
+	if last.SegOff < first.SegOff {
+		return 0, 0, fmt.Errorf("log %v: record %d of label %d precedes record %d in its segment", seg.Log,
+			seg.Last, seg.Label, seg.First)
+	}
+	end = last.SegOff + uint64(protocol.EncodedSize(len(last.Data)))
+	return end - first.SegOff, end, nil
+}
+
+// Source reads the records of one segment in order, for archiving. It is not safe for concurrent
+// use.
+type Source struct {
+	it    *lst.Iterator
+	seg   protocol.Segment
+	next  protocol.LSN
+	rec   protocol.Record
+	err   error
+	ended bool
+}
+
+// NewSource returns a Source for the records [seg.First, seg.Last] with label seg.Label. v must
+// have been taken on the shard's thread, together with the Flushable call that produced seg. This
+// keeps the records, labels and watermark consistent (A3).
+func NewSource(v lst.View, seg protocol.Segment) *Source {
+	return &Source{
+		it:   v.Range(streamID(seg.Log, seg.Label), uint64(seg.First), uint64(seg.Last)+1),
+		seg:  seg,
+		next: seg.First,
+	}
+}
+
+// ErrGone means that a record disappeared after its segment was scheduled for archiving. The record
+// was voided, or was dropped after another node archived it. The caller should plan again.
+var ErrGone = errors.New("record was dropped after archiving was planned")
+
+// Next advances to the next record. It returns false at the end or after an error.
+func (s *Source) Next() bool {
+	if s.err != nil || s.ended {
+		return false
+	}
+	if s.next > s.seg.Last {
+		s.ended = true
+		return false
+	}
+	if !s.it.Next() || protocol.LSN(s.it.Seq()) != s.next {
+		if err := s.it.Err(); err != nil {
+			s.err = fmt.Errorf("log %v: record %d of label %d: %w", s.seg.Log, s.next, s.seg.Label, err)
+		} else {
+			s.err = fmt.Errorf("log %v: record %d of label %d: %w", s.seg.Log, s.next, s.seg.Label, ErrGone)
+		}
+		return false
+	}
+	st, err := protocol.DecodeStored(s.next, s.seg.Label, s.it.Value())
+	if err != nil {
+		s.err = fmt.Errorf("log %v: %w", s.seg.Log, err)
+		return false
+	}
+	s.rec = st.Record
+	s.next++
+	return true
+}
+
+// Record returns the current record. Its Data is valid until the next call of Next.
+func (s *Source) Record() protocol.Record { return s.rec }
+
+// Err returns the error that stopped Next, if any.
+func (s *Source) Err() error { return s.err }
