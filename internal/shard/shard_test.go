@@ -199,7 +199,7 @@ func TestAppendReadRestart(t *testing.T) {
 	}
 }
 
-// promiseOf is what a shard has acknowledged of one log.
+// acked is the state that a shard has acknowledged for one log.
 type acked struct {
 	promised, activated protocol.Epoch
 	records             map[protocol.LSN]protocol.Epoch
