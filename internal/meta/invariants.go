@@ -7,8 +7,9 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// The predicates of a log's record: what every version must be, and what may follow what. They run before each write, in
-// swap, and validate also after each read. A violation before a write is a bug of this program; one after a read is damage.
+// This file defines the valid states (validate) and transitions (follows) of a log's metadata
+// record. Both are checked before each write, where a violation indicates a bug. The state is also
+// checked after each read, where a violation indicates corruption.
 
 func (r *LogRecord) validate() error {
 	if err := CheckName(r.Name); err != nil {
@@ -32,15 +33,17 @@ func (r *LogRecord) validate() error {
 	case (r.Epoch == 0) != (r.OpenNonce == ""):
 		return fmt.Errorf("epoch %d with open nonce %q", r.Epoch, r.OpenNonce)
 	case len(r.OpenNonce) > 128 || len(r.Opener) > 256:
-		return fmt.Errorf("open nonce of %d or opener of %d bytes; 128 and 256 are allowed", len(r.OpenNonce), len(r.Opener))
+		return fmt.Errorf("open nonce of %d or opener of %d bytes; 128 and 256 are allowed",
+			len(r.OpenNonce), len(r.Opener))
 	case last.Epoch > r.Epoch:
 		return fmt.Errorf("history ends with epoch %d, above the record's epoch %d", last.Epoch, r.Epoch)
 	case (len(r.History) == 0) != (r.Ensemble == ""):
-		return fmt.Errorf("ensemble %q with a history of %d entries: they are written together", r.Ensemble, len(r.History))
+		return fmt.Errorf("ensemble %q with a history of %d entries: they are written together",
+			r.Ensemble, len(r.History))
 	case len(r.History) > protocol.MaxHistory:
 		return fmt.Errorf("history has %d entries, the limit is %d: trim the log", len(r.History), protocol.MaxHistory)
 	case len(r.Lost) > 0 && r.Lost[len(r.Lost)-1].To >= last.Start:
-		return fmt.Errorf("LSN %d is lost, and the epoch that was opened last began at %d", r.Lost[len(r.Lost)-1].To, last.Start)
+		return fmt.Errorf("LSN %d is lost, but the latest epoch starts at %d", r.Lost[len(r.Lost)-1].To, last.Start)
 	case slices.ContainsFunc(r.Lost, func(l LostRange) bool { return l.Epoch > last.Epoch }):
 		return fmt.Errorf("a loss was accepted at an epoch above %d, which was opened last", last.Epoch)
 	case r.TrimBefore < 1 || r.TrimBefore > protocol.MaxLSN:
@@ -62,7 +65,8 @@ func (r *LogRecord) follows(old *LogRecord) error {
 		return fmt.Errorf("name changes from %q to %q", old.Name, r.Name)
 	}
 	if r.Revision != old.Revision+1 || r.Write == old.Write {
-		return fmt.Errorf("revision %d with write nonce %q after revision %d with %q", r.Revision, r.Write, old.Revision, old.Write)
+		return fmt.Errorf("revision %d with write nonce %q after revision %d with %q",
+			r.Revision, r.Write, old.Revision, old.Write)
 	}
 	if old.State == Deleted {
 		if r.ID == old.ID {
@@ -92,7 +96,8 @@ func (r *LogRecord) follows(old *LogRecord) error {
 }
 
 func (r *LogRecord) isNew() error {
-	if r.State != Live || r.Epoch != 0 || r.Ensemble != "" || len(r.History) != 0 || r.TrimBefore != 1 || len(r.Lost) != 0 {
+	if r.State != Live || r.Epoch != 0 || r.Ensemble != "" || len(r.History) != 0 || r.TrimBefore != 1 ||
+		len(r.Lost) != 0 {
 		return fmt.Errorf("a new log has a state %q, epoch %d, ensemble %q, history of %d entries, trim point %d",
 			r.State, r.Epoch, r.Ensemble, len(r.History), r.TrimBefore)
 	}
@@ -100,14 +105,15 @@ func (r *LogRecord) isNew() error {
 }
 
 func (r *LogRecord) onlyStateChanges(old *LogRecord) error {
-	if r.Epoch != old.Epoch || r.OpenNonce != old.OpenNonce || r.Ensemble != old.Ensemble || !slices.Equal(r.History, old.History) ||
+	if r.Epoch != old.Epoch || r.OpenNonce != old.OpenNonce || r.Ensemble != old.Ensemble ||
+		!slices.Equal(r.History, old.History) ||
 		r.TrimBefore != old.TrimBefore || !sameLost(r.Lost, old.Lost) || r.Options != old.Options {
 		return fmt.Errorf("a deletion changes more than the state")
 	}
 	return nil
 }
 
-// followsEpoch checks epoch, history, ensemble and options together, since P7 ties them.
+// followsEpoch checks the epoch, history, ensemble and options together, because P7 links them.
 func (r *LogRecord) followsEpoch(old *LogRecord) error {
 	switch {
 	case r.Epoch < old.Epoch:
@@ -124,14 +130,16 @@ func (r *LogRecord) followsEpoch(old *LogRecord) error {
 		switch {
 		case err != nil:
 			return err
-		case !isEnd(r.History, want): // the owner may drop the oldest entries
+		case !isSuffix(r.History, want): // the owner may drop the oldest entries
 			return fmt.Errorf("history is rewritten")
 		case r.Epoch != old.Epoch || last.Epoch != r.Epoch:
-			// The install must be by the owner of the epoch that stands; together with a raise nobody could
-			// have promised that epoch, let alone repaired under it.
-			return fmt.Errorf("history gains epoch %d while the epoch goes from %d to %d", last.Epoch, old.Epoch, r.Epoch)
+			// Only the owner of the current epoch may install. One write cannot both raise and
+			// install an epoch, because no node could have promised that epoch yet.
+			return fmt.Errorf("history gains epoch %d while the epoch goes from %d to %d",
+				last.Epoch, old.Epoch, r.Epoch)
 		}
-	} else if !slices.Equal(r.History, old.History) && !slices.Equal(r.History, prunedHistory(old.History, r.TrimBefore)) {
+	} else if !slices.Equal(r.History, old.History) &&
+		!slices.Equal(r.History, prunedHistory(old.History, r.TrimBefore)) {
 		return fmt.Errorf("history is rewritten")
 	}
 	o, p := r.Options, old.Options
@@ -150,13 +158,14 @@ func (r *LogRecord) followsEpoch(old *LogRecord) error {
 	return nil
 }
 
-// isEnd reports whether h is the end of a history that is not shorter.
-func isEnd(h, of protocol.History) bool {
+// isSuffix reports whether h is a suffix of the second history.
+func isSuffix(h, of protocol.History) bool {
 	return len(h) <= len(of) && slices.Equal(h, of[len(of)-len(h):])
 }
 
-// prunedHistory drops the entries that no record at or above trim needs: of the entries that start at or below trim the youngest
-// voids, from trim upward, whatever the older ones void.
+// prunedHistory drops the entries that do not affect LSNs at or above trim. Of the entries that
+// start at or below trim, only the newest is needed. From trim upward, it voids everything that the
+// older entries void.
 func prunedHistory(h protocol.History, trim protocol.LSN) protocol.History {
 	keep := 0
 	for i := range h {
@@ -167,15 +176,18 @@ func prunedHistory(h protocol.History, trim protocol.LSN) protocol.History {
 	return h[keep:]
 }
 
-// followsLost: what was lost stays lost until it is trimmed, and only an install accepts a loss, in its own epoch.
+// followsLost checks that lost ranges remain until they are trimmed. Only an install may add a
+// range, and the range must carry the installed epoch.
 func (r *LogRecord) followsLost(old *LogRecord) error {
 	installed := protocol.Epoch(0)
 	if last := r.History.Last(); last != old.History.Last() {
 		installed = last.Epoch
 	}
-	rest := slices.DeleteFunc(slices.Clone(r.Lost), func(l LostRange) bool { return installed != 0 && l.Epoch == installed })
+	rest := slices.DeleteFunc(slices.Clone(r.Lost), func(l LostRange) bool {
+		return installed != 0 && l.Epoch == installed
+	})
 	if !sameLost(rest, old.Lost) && (installed != 0 || !sameLost(rest, prunedLost(old.Lost, r.TrimBefore))) {
-		return fmt.Errorf("lost ranges change otherwise than by an open's own or by a trim")
+		return fmt.Errorf("lost ranges changed, but not through an install or a trim")
 	}
 	return nil
 }
@@ -184,7 +196,7 @@ func sameLost(a, b []LostRange) bool {
 	return slices.EqualFunc(a, b, func(x, y LostRange) bool { return x.Lost == y.Lost && x.At.Equal(y.At) })
 }
 
-// prunedLost drops the ranges below a trim point: what is trimmed needs no other reason to be gone.
+// prunedLost drops the lost ranges below the trim point, which already explains their absence.
 func prunedLost(l []LostRange, trim protocol.LSN) []LostRange {
 	return slices.DeleteFunc(slices.Clone(l), func(l LostRange) bool { return l.To < trim })
 }

@@ -14,7 +14,12 @@ import (
 // has a version that 0.1.0 refuses.
 func TestGoldenCluster(t *testing.T) {
 	for file, level := range map[string]release.Level{"testdata/cluster.json": 1, "testdata/cluster-level.json": 3} {
-		r := ClusterRecord{ID: 0xfedcba9876543210, Level: level, Created: time.Unix(1_800_000_000, 0).UTC(), Write: "w1"}
+		r := ClusterRecord{
+			ID:      0xfedcba9876543210,
+			Level:   level,
+			Created: time.Unix(1_800_000_000, 0).UTC(),
+			Write:   "w1",
+		}
 		body, err := r.encode()
 		if err != nil {
 			t.Fatal(err)

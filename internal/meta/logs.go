@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Log is a log's record with its version.
+// Log is a log's metadata record with its version.
 type Log = Versioned[LogRecord]
 
 const (
@@ -25,16 +25,19 @@ const (
 
 func (c *Catalog) logKey(name string) string { return c.cfg.Root + logDir + name + jsonSuffix }
 
-func logWhat(op, name string) what { return what{op: op, object: fmt.Sprintf("log %q", name)} }
+func logOperation(op, name string) operation {
+	return operation{op: op, object: fmt.Sprintf("log %q", name)}
+}
 
-// Create makes a log and returns its record. Errors: ErrExists if a live log has the name; ErrInvalid; ErrUnavailable;
-// ErrUnknown: the log may have been made, Load says so.
+// Create creates a log and returns its metadata record. It returns ErrExists if a live log has the
+// name. After ErrUnknown, call Load to find out whether the log was created. Other errors:
+// ErrInvalid, ErrUnavailable.
 func (c *Catalog) Create(ctx context.Context, name string, o Options) (Log, error) {
-	w := logWhat("create", name)
+	w := logOperation("create", name)
 	if err := errors.Join(CheckName(name), o.Check(), checkLevel(o.AddedOptions, c.Level())); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
-	// A name that is taken is told without spending an id.
+	// Check the name first, so that no id is wasted if the name is in use.
 	cur, ok, err := load[LogRecord](ctx, c, w, c.logKey(name))
 	if err != nil {
 		return Log{}, err
@@ -42,27 +45,28 @@ func (c *Catalog) Create(ctx context.Context, name string, o Options) (Log, erro
 	if ok && cur.Record.State == Live {
 		return Log{}, w.err(ErrExists, nil)
 	}
-	// The id is claimed before a record names it; reversed, two creators could draw one id, and records of the one log
-	// would be taken for the other's.
+	// Claim the id before a record refers to it. Otherwise two creators could draw the same id, and
+	// the data of their logs would be mixed up.
 	id, err := c.claimID(ctx, w, name)
 	if err != nil {
 		return Log{}, err
 	}
 	first := &cur
 	if !ok {
-		first = nil // swap would take a given version for an existing one
+		first = nil // swap assumes that a version passed to it exists
 	}
 	now := c.cfg.Now().UTC()
 	return swap(ctx, c, w, c.logKey(name), first, func(old *LogRecord) (*LogRecord, error) {
 		switch {
 		case old == nil:
 		case old.ID == id:
-			return nil, nil // an earlier try of mine; only this call knows the id
+			return nil, nil // an earlier attempt succeeded; only this call knows the id
 		case old.State == Live:
 			return nil, w.err(ErrExists, nil)
 		default:
-			// The tombstone is the only trace that its id is deleted. The trace is copied before it is overwritten; reversed, a
-			// crash leaves data in the archive of which nobody can tell whether it may be removed.
+			// The tombstone is the only evidence that the old id is deleted, so copy it before
+			// overwriting it. Otherwise a crash could leave archived data that can never be proved
+			// safe to remove.
 			if err := c.markDeleted(ctx, w, old); err != nil {
 				return nil, err
 			}
@@ -71,9 +75,9 @@ func (c *Catalog) Create(ctx context.Context, name string, o Options) (Log, erro
 	})
 }
 
-// createOnce creates an immutable object. It returns nil also if the object exists already: the caller has a name that
-// only equal contents can have, or reads what is there.
-func (c *Catalog) createOnce(ctx context.Context, w what, key string, v any) (created bool, err error) {
+// createOnce creates an immutable object. It is not an error if the object already exists. The
+// caller must either use a key that determines the content, or check created.
+func (c *Catalog) createOnce(ctx context.Context, w operation, key string, v any) (created bool, err error) {
 	body, err := json.Marshal(v)
 	if err != nil {
 		return false, w.err(ErrInvalid, err)
@@ -95,7 +99,8 @@ func (c *Catalog) createOnce(ctx context.Context, w what, key string, v any) (cr
 	}
 }
 
-// claimJSON is the body of an id's claim and of a deletion mark. The nonce makes claims of one name distinct.
+// claimJSON is the body of an id claim or a deletion marker. The nonce distinguishes claims for the
+// same name.
 type claimJSON struct {
 	Format int       `json:"format"`
 	ID     hex64     `json:"id"`
@@ -106,7 +111,7 @@ type claimJSON struct {
 
 func (*claimJSON) limit() int64 { return maxSmallBytes }
 func (j *claimJSON) decode(body []byte) error {
-	if err := strict(body, j, &j.Format, firstVersion); err != nil {
+	if err := decodeStrict(body, j, &j.Format, firstVersion); err != nil {
 		return err
 	}
 	return CheckName(j.Name)
@@ -122,15 +127,16 @@ func (c *Catalog) deletedKey(id protocol.LogID) string {
 	return c.cfg.Root + deletedDir + id.String() + jsonSuffix
 }
 
-// claimID draws an id that no log ever had. A claim whose outcome is unclear is left behind and another id is drawn:
-// a claim without a log is a small object and does no harm; a claim taken for mine on a guess would.
-func (c *Catalog) claimID(ctx context.Context, w what, name string) (protocol.LogID, error) {
+// claimID claims an id that no log has ever had. If it cannot prove that a claim is its own, it
+// abandons the claim and draws another id. An unused claim is harmless, but a shared id is not.
+func (c *Catalog) claimID(ctx context.Context, w operation, name string) (protocol.LogID, error) {
 	for range maxAttempts {
 		id := protocol.LogID(c.random())
 		if id == 0 {
 			continue
 		}
-		created, err := c.createOnce(ctx, w, c.idKey(id), claimJSON{firstVersion, hex64(id), name, c.Nonce(), c.cfg.Now().UTC()})
+		created, err := c.createOnce(ctx, w, c.idKey(id),
+			claimJSON{firstVersion, hex64(id), name, c.Nonce(), c.cfg.Now().UTC()})
 		if err != nil {
 			return 0, err
 		}
@@ -141,14 +147,16 @@ func (c *Catalog) claimID(ctx context.Context, w what, name string) (protocol.Lo
 	return 0, w.err(ErrUnavailable, fmt.Errorf("no free log id found: is the random source broken?"))
 }
 
-func (c *Catalog) markDeleted(ctx context.Context, w what, old *LogRecord) error {
-	_, err := c.createOnce(ctx, w, c.deletedKey(old.ID), claimJSON{firstVersion, hex64(old.ID), old.Name, c.Nonce(), c.cfg.Now().UTC()})
+func (c *Catalog) markDeleted(ctx context.Context, w operation, old *LogRecord) error {
+	_, err := c.createOnce(ctx, w, c.deletedKey(old.ID),
+		claimJSON{firstVersion, hex64(old.ID), old.Name, c.Nonce(), c.cfg.Now().UTC()})
 	return err
 }
 
-// Load reads the record of a live log. Errors: ErrNotFound (also for a deleted log), ErrCorrupt, ErrNewer, ErrUnavailable.
+// Load reads the metadata record of a live log. Errors: ErrNotFound (also for a deleted log),
+// ErrCorrupt, ErrNewer, ErrUnavailable.
 func (c *Catalog) Load(ctx context.Context, name string) (Log, error) {
-	w := logWhat("load", name)
+	w := logOperation("load", name)
 	if err := CheckName(name); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
@@ -160,16 +168,17 @@ func (c *Catalog) Load(ctx context.Context, name string) (Log, error) {
 		return Log{}, w.err(ErrNotFound, nil)
 	}
 	if v.Record.Name != name {
-		return Log{}, w.err(ErrCorrupt, fmt.Errorf("object %s holds the record of log %q", c.logKey(name), v.Record.Name))
+		return Log{}, w.err(ErrCorrupt,
+			fmt.Errorf("object %s holds the record of log %q", c.logKey(name), v.Record.Name))
 	}
 	return v, nil
 }
 
-// LoadByID reads the record of the log with an id, from two objects. Errors: ErrDeleted if that log was deleted: then nobody
-// writes to it again and its data may be removed. ErrNotFound if no log has the id now, which says nothing about later: its creator may be on
-// his way. Others as Load.
+// LoadByID reads the claim of an id and then the log's metadata record. ErrDeleted means that the
+// log will never be written again and that its data may be removed. ErrNotFound is not final,
+// because the log's creation may still be in progress. Other errors are the same as for Load.
 func (c *Catalog) LoadByID(ctx context.Context, id protocol.LogID) (Log, error) {
-	w := what{op: "load", object: "log id " + id.String()}
+	w := operation{op: "load", object: "log id " + id.String()}
 	claim, ok, err := load[claimJSON](ctx, c, w, c.idKey(id))
 	if err != nil {
 		return Log{}, err
@@ -197,17 +206,16 @@ func (c *Catalog) LoadByID(ctx context.Context, id protocol.LogID) (Log, error) 
 	return Log{}, w.err(ErrNotFound, nil)
 }
 
-// OnRecord returns which open acquired a log last, for a node that is asked to promise (P2). It
-// looks under l.Name first; that costs one request if the log has that name and the record confirms
-// l.Want. If there is no such log, it returns no error but RecordAbsent. Errors: ErrCorrupt,
-// ErrNewer, ErrUnavailable.
+// OnRecord returns the open that most recently acquired a log. A node calls it before making a
+// promise (P2). OnRecord tries l.Name first, which takes one request if the name is right and the
+// record matches l.Want. If the log does not exist, the result is RecordAbsent and no error.
+// Errors: ErrCorrupt, ErrNewer, ErrUnavailable.
 func (c *Catalog) OnRecord(ctx context.Context, l protocol.Lookup) (protocol.OnRecord, error) {
 	id, name := l.Log, l.Name
 	if CheckName(name) == nil && l.Want.State != protocol.RecordAbsent {
-		// The client that claims this state was told that its write is durable, so a fast read is
-		// enough. Any other result of this read may not be durable, so the record is read again
-		// below.
-		v, ok, err := load[LogRecord](objstore.Replacing(ctx), c, logWhat("load", name), c.logKey(name))
+		// The store has already confirmed to the client that l.Want is durable, so a fast read is
+		// enough if it matches. Any other result may not be durable and is read again below.
+		v, ok, err := load[LogRecord](objstore.Replacing(ctx), c, logOperation("load", name), c.logKey(name))
 		if err == nil && ok && v.Record.ID == id {
 			if r := v.Record.onRecord(); r.State == l.Want.State && r.Epoch == l.Want.Epoch && r.Nonce == l.Want.Nonce {
 				return r, nil
@@ -215,7 +223,7 @@ func (c *Catalog) OnRecord(ctx context.Context, l protocol.Lookup) (protocol.OnR
 		}
 	}
 	if CheckName(name) == nil {
-		v, ok, err := load[LogRecord](ctx, c, logWhat("load", name), c.logKey(name))
+		v, ok, err := load[LogRecord](ctx, c, logOperation("load", name), c.logKey(name))
 		if err != nil {
 			return protocol.OnRecord{}, err
 		}
@@ -243,12 +251,12 @@ func (r *LogRecord) onRecord() protocol.OnRecord {
 		New: r.History.Last().Epoch == 0}
 }
 
-// Logs iterates over the live logs whose name starts with prefix, in the order of their objects' keys. It reads each record. A record
-// that cannot be read (ErrCorrupt, ErrNewer) is yielded as an error, with only Record.Name set, and the iteration
-// goes on; it ends after ErrUnavailable.
+// Logs iterates, in key order, over the live logs whose names start with prefix. It reads each
+// log's metadata record. For an unreadable record, it yields ErrCorrupt or ErrNewer with only
+// Record.Name set, and continues. The iteration stops after ErrUnavailable.
 func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error] {
 	return func(yield func(Log, error) bool) {
-		w := what{op: "list", object: "logs"}
+		w := operation{op: "list", object: "logs"}
 		names := c.names(ctx, w, logDir, prefix)
 		for f := range readAll(ctx, w, c.cfg.Ahead, names, c.Load) {
 			switch {
@@ -266,11 +274,11 @@ func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error]
 	}
 }
 
-// maxNames ends a listing that never ends: no cluster has so many logs.
+// maxNames guards against an endless listing. No cluster has this many logs.
 const maxNames = 20_000_000
 
 // names iterates over the names of the records in a directory.
-func (c *Catalog) names(ctx context.Context, w what, dir, prefix string) iter.Seq2[string, error] {
+func (c *Catalog) names(ctx context.Context, w operation, dir, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		base := c.cfg.Root + dir
 		after, seen := "", 0
@@ -295,7 +303,7 @@ func (c *Catalog) names(ctx context.Context, w what, dir, prefix string) iter.Se
 				after = o.Key
 				name, isRecord := strings.CutSuffix(strings.TrimPrefix(o.Key, base), jsonSuffix)
 				if !isRecord || CheckName(name) != nil || !strings.HasPrefix(name, prefix) {
-					continue // not ours, or the prefix ran into the suffix
+					continue // not a record, or the prefix matched part of ".json"
 				}
 				if !yield(name, nil) {
 					return
@@ -308,12 +316,15 @@ func (c *Catalog) names(ctx context.Context, w what, dir, prefix string) iter.Se
 	}
 }
 
-// Delete turns the log's record into a tombstone. The owner's ID guards against deleting a log that was made under the name meanwhile; zero
-// means whatever log has it now. If its epoch is not zero, the owner must still stand: one who has fenced the log's nodes and then writes a
-// tombstone over the reign of a later opener would leave a writer whose appends go on being acknowledged. Errors: ErrNotFound if there
-// is no such log, also because it is deleted already; ErrFenced; ErrUnavailable; ErrUnknown.
+// Delete replaces the log's metadata record with a tombstone.
+//
+// A non-zero o.ID protects a newer log of the same name from being deleted by mistake. If o.Epoch
+// is non-zero, o must still own the log. Otherwise a later opener, which the caller has not fenced,
+// could keep receiving acks for a deleted log.
+//
+// Errors: ErrNotFound (also if the log is already deleted), ErrFenced, ErrUnavailable, ErrUnknown.
 func (c *Catalog) Delete(ctx context.Context, name string, o Owner) error {
-	w := logWhat("delete", name)
+	w := logOperation("delete", name)
 	if err := CheckName(name); err != nil {
 		return w.err(ErrInvalid, err)
 	}
@@ -337,28 +348,32 @@ func (c *Catalog) Delete(ctx context.Context, name string, o Owner) error {
 
 // Raise is the argument of RaiseEpoch.
 type Raise struct {
-	// Nonce of this open, from Catalog.Nonce. A call that is repeated after ErrUnknown uses the same.
+	// Nonce identifies this open and comes from Catalog.Nonce. A retry after ErrUnknown must use
+	// the same nonce.
 	Nonce string
-	// Opener says who opens, for people: host, process. At most 256 bytes.
+	// Opener is a human-readable description of the caller, such as its host and process. The limit
+	// is 256 bytes.
 	Opener string
-	// From, if not zero, is the owner that must still stand: a writer that re-opens its own log (P10, P11) uses it, and gets
-	// ErrFenced if somebody else has opened since.
+	// From, if non-zero, is the expected current owner. A writer sets it when reopening its own log
+	// (P10, P11), and gets ErrFenced if another client has opened the log since.
 	From Owner
-	// Longest, if not zero, makes RaiseEpoch fail with ErrLongHistory if the history has that many
-	// entries, before the current owner loses the log. The caller then makes sure that the open can
-	// shorten the history, and calls again without Longest.
+	// Longest, if non-zero, makes RaiseEpoch fail with ErrLongHistory if the history has at least
+	// that many entries. The current owner then keeps the log. The caller should verify that the
+	// open can shorten the history, and retry without Longest.
 	Longest int
-	// Known, if not nil, is a version of the record that was read before; it saves a request if it is still current.
+	// Known is an optional cached version of the record. It saves a request if it is still current.
 	Known *Log
 }
 
-// RaiseEpoch makes the caller the owner of the log's next epoch (P1). One compare-and-swap if
-// nobody interferes. The record that it returns holds the recorded ensemble and history that
-// recovery starts from; its Owner is the caller. Whoever loses a race for an epoch takes a later
-// one. Errors: ErrNotFound, ErrFenced (only with From), ErrLongHistory (only with Longest),
-// ErrInvalid, ErrCorrupt, ErrNewer, ErrUnavailable, ErrUnknown.
+// RaiseEpoch makes the caller the owner of the log's next epoch (P1). Without contention, this
+// takes one compare-and-swap. A caller that loses the race for an epoch acquires a later one. The
+// returned record names the caller as its Owner, and contains the ensemble and history from which
+// recovery starts.
+//
+// Errors: ErrNotFound, ErrFenced (only with From), ErrLongHistory (only with Longest), ErrInvalid,
+// ErrCorrupt, ErrNewer, ErrUnavailable, ErrUnknown.
 func (c *Catalog) RaiseEpoch(ctx context.Context, name string, r Raise) (Log, error) {
-	w := logWhat("raise epoch of", name)
+	w := logOperation("raise epoch of", name)
 	if err := CheckName(name); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
@@ -371,7 +386,7 @@ func (c *Catalog) RaiseEpoch(ctx context.Context, name string, r Raise) (Log, er
 		case old == nil || old.State == Deleted:
 			return nil, w.err(ErrNotFound, nil)
 		case old.OpenNonce == r.Nonce:
-			return nil, nil // an earlier try of mine was applied (R13, X3)
+			return nil, nil // an earlier attempt succeeded (R13, X3)
 		case r.From != Owner{} && old.Owner() != r.From:
 			return nil, fenced(w, old)
 		case r.Longest != 0 && len(old.History) >= r.Longest:
@@ -386,7 +401,7 @@ func (c *Catalog) RaiseEpoch(ctx context.Context, name string, r Raise) (Log, er
 	})
 }
 
-func fenced(w what, r *LogRecord) error {
+func fenced(w operation, r *LogRecord) error {
 	e := w.err(ErrFenced, nil)
 	e.Epoch = r.Epoch
 	if r.Opener != "" {
@@ -403,20 +418,24 @@ type Install struct {
 	// Floor is the floor of the history that the open has built (protocol.History.Floor). Older
 	// entries are dropped in the same write. Zero keeps all.
 	Floor protocol.LSN
-	// Lost is what the open gave up (P5): of the owner's epoch, below Start. It joins the record's lost ranges.
+	// Lost lists the ranges whose loss the open accepted (P5). They must carry the owner's epoch
+	// and lie below Start. Install adds them to the record's lost ranges.
 	Lost protocol.LostRanges
-	// N, Qw and Zones of the new ensemble; zero N leaves all three as they are (P11).
+	// N, Qw and Zones describe the new ensemble (P11). If N is zero, all three stay unchanged.
 	N, Qw, Zones int
-	// Known, if not nil, is a version of the record that was read or written before.
+	// Known is an optional cached version of the record.
 	Known *Log
 }
 
-// Install records that the owner's repair is complete: ensemble, history entry and what was lost in one compare-and-swap (P7). Only when it has returned nil may
-// Activate go out; earlier, a crash leaves nodes that void records by a history that nobody can look up (trace H1).
-// Errors: ErrFenced if the owner does not stand any more; ErrNotFound if the log is deleted; ErrInvalid; ErrCorrupt; ErrUnavailable;
-// ErrUnknown.
+// Install records that the owner's repair is complete. It writes the ensemble, the history entry
+// and the lost ranges in one compare-and-swap (P7). The caller must not send Activate until Install
+// has succeeded. Otherwise a crash could leave nodes voiding data according to a history that was
+// never recorded.
+//
+// Errors: ErrFenced if the log has a new owner, ErrNotFound if the log is deleted, ErrInvalid,
+// ErrCorrupt, ErrUnavailable, ErrUnknown.
 func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, error) {
-	w := logWhat("install ensemble of", name)
+	w := logOperation("install ensemble of", name)
 	if err := CheckName(name); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}
@@ -432,10 +451,11 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 		}
 		if last := old.History.Last(); last.Epoch == in.Owner.Epoch {
 			if last.Start == in.Start && old.Ensemble == in.Ensemble {
-				return nil, nil // an earlier try of mine
+				return nil, nil // an earlier attempt succeeded
 			}
-			return nil, w.err(ErrInvalid, fmt.Errorf("epoch %d was installed with start %d and ensemble %s already, not start %d and %s",
-				last.Epoch, last.Start, old.Ensemble, in.Start, in.Ensemble))
+			return nil, w.err(ErrInvalid,
+				fmt.Errorf("epoch %d was installed with start %d and ensemble %s already, not start %d and %s",
+					last.Epoch, last.Start, old.Ensemble, in.Start, in.Ensemble))
 		}
 		next := old.clone()
 		var err error
@@ -454,11 +474,16 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 	})
 }
 
-// Trim moves the trim point up to before: LSNs below it are trimmed. It never moves it down; a lower argument changes nothing. The caller sees
-// to it that before is at most one above the committed tail. id as in Delete. Trim first, then delete objects (A4): reversed, a reader meets
-// a hole that nobody explains, ErrDataLoss. Errors: ErrNotFound, ErrInvalid, ErrCorrupt, ErrUnavailable, ErrUnknown.
+// Trim advances the trim point, so that all LSNs less than before are trimmed. The trim point never
+// moves back. The caller must not pass an LSN more than one above the committed tail. A non-zero id
+// must match the log's id.
+//
+// Call Trim before deleting archive objects (A4). Otherwise a reader could find an unexplained gap
+// and report ErrDataLoss.
+//
+// Errors: ErrNotFound, ErrInvalid, ErrCorrupt, ErrUnavailable, ErrUnknown.
 func (c *Catalog) Trim(ctx context.Context, name string, id protocol.LogID, before protocol.LSN) (Log, error) {
-	return c.change(ctx, logWhat("trim", name), name, id, func(next *LogRecord) bool {
+	return c.change(ctx, logOperation("trim", name), name, id, func(next *LogRecord) bool {
 		if before <= next.TrimBefore {
 			return false
 		}
@@ -471,10 +496,11 @@ func (c *Catalog) Trim(ctx context.Context, name string, id protocol.LogID, befo
 	})
 }
 
-// SetOptions changes the log's retention and flush age, the only options that may change alone. id
-// as in Delete. update may be called several times. Errors as Trim.
+// SetOptions changes the log's retention and flush age, the only options that can change without a
+// new ensemble. It may call update several times. A non-zero id must match the log's id. Errors are
+// the same as for Trim.
 func (c *Catalog) SetOptions(ctx context.Context, name string, id protocol.LogID, update func(*Options)) (Log, error) {
-	return c.change(ctx, logWhat("set options of", name), name, id, func(next *LogRecord) bool {
+	return c.change(ctx, logOperation("set options of", name), name, id, func(next *LogRecord) bool {
 		old := next.Options
 		update(&next.Options)
 		return next.Options != old
@@ -482,7 +508,9 @@ func (c *Catalog) SetOptions(ctx context.Context, name string, id protocol.LogID
 }
 
 // change makes an idempotent change that needs no ownership.
-func (c *Catalog) change(ctx context.Context, w what, name string, id protocol.LogID, apply func(next *LogRecord) bool) (Log, error) {
+func (c *Catalog) change(
+	ctx context.Context, w operation, name string, id protocol.LogID, apply func(next *LogRecord) bool,
+) (Log, error) {
 	if err := CheckName(name); err != nil {
 		return Log{}, w.err(ErrInvalid, err)
 	}

@@ -42,15 +42,23 @@ func TestTakeoverMakesTwoSwaps(t *testing.T) {
 		t.Fatalf("the store saw %d swaps, the Catalog counts %d", n, after.Swaps)
 	}
 	got := mustLoad(t, c, "orders")
-	if got.ETag != l.ETag || got.Record.Epoch != 1 || got.Record.Ensemble != ens || fmt.Sprint(got.Record.History) != "[{1 1}]" {
+	if got.ETag != l.ETag || got.Record.Epoch != 1 || got.Record.Ensemble != ens ||
+		fmt.Sprint(got.Record.History) != "[{1 1}]" {
 		t.Fatalf("record %+v", got.Record)
 	}
 }
 
-// R13, R14, R21, X3: whatever happens to the write of each step, the step succeeds once, and once only.
+// R13, R14, R21, X3: whatever happens to the write of each step, the step succeeds once, and once
+// only.
 func TestEveryFaultOnEveryStep(t *testing.T) {
-	faults := map[string]faulty.Fault{"lost reply": faulty.LostReply, "lost request": faulty.LostRequest, "hidden retry": faulty.HiddenRetry,
-		"409": faulty.Conflict, "503": faulty.Unavailable, "late": faulty.Late}
+	faults := map[string]faulty.Fault{
+		"lost reply":   faulty.LostReply,
+		"lost request": faulty.LostRequest,
+		"hidden retry": faulty.HiddenRetry,
+		"409":          faulty.Conflict,
+		"503":          faulty.Unavailable,
+		"late":         faulty.Late,
+	}
 	for name, fault := range faults {
 		for _, times := range []int{1, 3} {
 			t.Run(fmt.Sprintf("%s x%d", name, times), func(t *testing.T) {
@@ -73,7 +81,8 @@ func TestEveryFaultOnEveryStep(t *testing.T) {
 					}
 					strike("logs/")
 					var err error
-					if l, err = c.Install(t.Context(), "orders", Install{Owner: l.Record.Owner(), Ensemble: ens, Start: protocol.LSN(epoch) * 10}); err != nil {
+					if l, err = c.Install(t.Context(), "orders",
+						Install{Owner: l.Record.Owner(), Ensemble: ens, Start: protocol.LSN(epoch) * 10}); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -81,10 +90,11 @@ func TestEveryFaultOnEveryStep(t *testing.T) {
 				if _, err := c.Trim(t.Context(), "orders", id, 25); err != nil {
 					t.Fatal(err)
 				}
-				// A stalled write that arrives at last changes nothing: no ETag comes back (M2).
+				// A stalled write that arrives at last changes nothing: no ETag comes back (ME2).
 				w.store.Release(t.Context())
 				got := mustLoad(t, c, "orders").Record
-				if fmt.Sprint(got.History) != "[{1 10} {2 20} {3 30}]" || got.TrimBefore != 25 || got.ID != id || got.Revision != 8 {
+				if fmt.Sprint(got.History) != "[{1 10} {2 20} {3 30}]" || got.TrimBefore != 25 || got.ID != id ||
+					got.Revision != 8 {
 					t.Fatalf("record %+v", got)
 				}
 				strike("logs/")
@@ -128,7 +138,8 @@ func TestLookBeforeActing(t *testing.T) {
 		if err != nil || l.Record.Epoch != 1 {
 			t.Fatalf("fault %d: epoch %d, %v", f, l.Record.Epoch, err)
 		}
-		if got, want := c.Requests(), (Requests{before.Reads + 1, before.Lists, before.Creates, before.Swaps + 1}); got != want {
+		if got, want := c.Requests(),
+			(Requests{before.Reads + 1, before.Lists, before.Creates, before.Swaps + 1}); got != want {
 			t.Fatalf("fault %d: requests %+v, want %+v: one write and one look", f, got, want)
 		}
 	}
@@ -205,7 +216,8 @@ func TestFencedOwner(t *testing.T) {
 	wantKind(t, "install with another's nonce", err, ErrFenced)
 	_, err = a.RaiseEpoch(t.Context(), "l", Raise{Nonce: a.Nonce(), From: la.Record.Owner()})
 	wantKind(t, "live re-open by the old owner", err, ErrFenced)
-	lb2, err := b.RaiseEpoch(t.Context(), "l", Raise{Nonce: b.Nonce(), From: lb.Record.Owner(), Known: &la}) // Known is out of date
+	// Known is out of date
+	lb2, err := b.RaiseEpoch(t.Context(), "l", Raise{Nonce: b.Nonce(), From: lb.Record.Owner(), Known: &la})
 	if err != nil || lb2.Record.Epoch != 3 {
 		t.Fatalf("live re-open by the owner: %+v, %v", lb2.Record, err)
 	}
@@ -233,7 +245,8 @@ func TestFencedOwner(t *testing.T) {
 	wantKind(t, "install into the next log of the name", err, ErrNotFound)
 }
 
-// R13: the caller's own repetition after a time-out, with the same nonce, finds the epoch that is his.
+// R13: the caller's own repetition after a time-out, with the same nonce, finds the epoch that is
+// his.
 func TestRaiseRepeatedByCaller(t *testing.T) {
 	w := newWorld(t, 1)
 	c := w.catalog(1)
@@ -250,7 +263,8 @@ func TestRaiseRepeatedByCaller(t *testing.T) {
 	if err != nil || l.Record.Epoch != 1 {
 		t.Fatalf("repeated raise: epoch %d, %v; want the epoch 1 that was applied", l.Record.Epoch, err)
 	}
-	// A store that never answers ends in an error that says so, without a deadline too, and definite when nothing was sent.
+	// A store that never answers ends in an error that says so, without a deadline too, and
+	// definite when nothing was sent.
 	w.onWait = nil
 	w.store.Add(faulty.Rule{Fault: faulty.Unavailable})
 	_, err = c.RaiseEpoch(t.Context(), "l", Raise{Nonce: c.Nonce()})
@@ -262,7 +276,8 @@ func TestRaiseRepeatedByCaller(t *testing.T) {
 	}
 }
 
-// P1: many openers under every fault, a trimmer between them: each epoch has one owner, nothing falls, nothing is lost.
+// P1: many openers under every fault, a trimmer between them: each epoch has one owner, nothing
+// falls, nothing is lost.
 func TestRaceOfOpeners(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -292,7 +307,9 @@ func raceOfOpeners(t *testing.T, seed uint64, inner objstore.Store) {
 	}
 	mustCreate(t, setup, "l")
 	ens := mustEnsemble(t, setup, members(1, 2, 3))
-	for _, f := range []faulty.Fault{faulty.LostReply, faulty.LostRequest, faulty.HiddenRetry, faulty.Conflict, faulty.Unavailable, faulty.Late} {
+	for _, f := range []faulty.Fault{
+		faulty.LostReply, faulty.LostRequest, faulty.HiddenRetry, faulty.Conflict, faulty.Unavailable, faulty.Late,
+	} {
 		store.Add(faulty.Rule{Ops: faulty.Puts, Fault: f, Probability: 0.08})
 	}
 	store.Add(faulty.Rule{Ops: faulty.Get, Fault: faulty.Unavailable, Probability: 0.1})
@@ -469,8 +486,8 @@ func TestLogs(t *testing.T) {
 	}
 }
 
-// TestDeleteWhileTheOwnerStands: who took the token to delete a log, and was overtaken by an open, deletes nothing: the opener's writer
-// would go on, and its appends with it (R11).
+// TestDeleteWhileTheOwnerStands: who took the token to delete a log, and was overtaken by an open,
+// deletes nothing: the opener's writer would go on, and its appends with it (R11).
 func TestDeleteWhileTheOwnerStands(t *testing.T) {
 	c := newWorld(t, 1).catalog(7)
 	l := mustCreate(t, c, "l")
@@ -505,8 +522,9 @@ func (s *readingStore) Get(ctx context.Context, key string, r objstore.Range) (i
 	return s.Store.Get(ctx, key, r)
 }
 
-// TestRaiseDecidesNothingByAPeek: the version that an open reads to replace it may go with a power cut. Replacing it is all that it is good
-// for; that the token is taken already, or the log another's or deleted, is said after a read that lasts.
+// TestRaiseDecidesNothingByAPeek: the version that an open reads to replace it may go with a power
+// cut. Replacing it is all that it is good for; that the token is taken already, or the log
+// another's or deleted, is said after a read that lasts.
 func TestRaiseDecidesNothingByAPeek(t *testing.T) {
 	s := &readingStore{Store: memory.New(memory.Options{})}
 	c, err := New(s, testConfig(1, func(ctx context.Context, _ time.Duration) error { return ctx.Err() }))

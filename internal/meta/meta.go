@@ -1,26 +1,30 @@
-// Package meta keeps BtrLog's cluster, node, ensemble and log records in an object store, by conditional writes
-// alone. There is no other metadata service.
+// Package meta stores BtrLog's cluster, node, ensemble and log metadata in an object store. It
+// coordinates through conditional writes, so BtrLog needs no other metadata service. In this
+// package, "record" means one of these metadata objects:
 //
-//	<root>/cluster.json           the cluster's id, and the level of its formats
-//	<root>/nodes/<node>.json      where a node is and which incarnation its disk has
+//	<root>/cluster.json           the cluster's id and format level
+//	<root>/nodes/<node>.json      a node's addresses and the incarnation of its disk
 //	<root>/ensembles/<hash>.json  an immutable list of nodes with their incarnations
-//	<root>/logs/<name>.json       a log's record: the register that decides who owns the log
-//	<root>/ids/<id>.json          the claim of a log id; never deleted, so that no id is ever given twice
-//	<root>/deleted/<id>.json      a deleted log whose name was taken again
+//	<root>/logs/<name>.json       a log's metadata record, which decides who owns the log
+//	<root>/ids/<id>.json          the claim of a log id; never deleted, so no id is reused
+//	<root>/deleted/<id>.json      a deleted log whose name has been reused
 //
-// Invariants, cited by number in the code:
+// The package maintains these invariants:
 //
-//	M1  A record changes only by create-if-absent or replace-if-match, from a version that was read, through
-//	    one function (swap), after its predicates passed (invariants.go).
-//	M2  Every body carries a fresh nonce, so that no ETag ever comes back: on real servers the ETag is a hash of the body,
-//	    and a stalled write against an old ETag would be applied if an equal body returned.
-//	M3  No outcome is guessed. After an unknown outcome, and after every 412, the record is read again, and what it
-//	    says decides (P1): a library that retries by itself turns a lost reply into a 412. 409 and 503 are retried.
-//	M4  A change is a function of the record that was read last. It is computed anew on what is found, so a concurrent change of
-//	    another field (trim, retention) is merged, never overwritten.
-//	M5  An epoch has one owner: who wrote it with his nonce. Every later write of an owner demands that epoch and nonce still stand.
+//   - Only swap changes a record (ME1). It validates the change (invariants.go), then uses
+//     create-if-absent, or replace-if-match against a version that was read.
+//   - Every body carries a fresh nonce, so an ETag never repeats (ME2). Real servers derive the
+//     ETag from the body. If a body repeated, a delayed write against its old ETag could succeed.
+//   - The outcome of a write is never guessed (ME3). After an unknown outcome or a 412, swap
+//     rereads the record (P1), because an SDK that retries can turn a lost reply into a 412. After
+//     a 409 or 503, swap retries.
+//   - A change is recomputed from the most recently read record (ME4). A concurrent change to
+//     another field, such as the trim point, is therefore merged and never overwritten.
+//   - An epoch has one owner, identified by the nonce written with it (ME5). Every later write by
+//     that owner requires the epoch and the nonce to be unchanged.
 //
-// A Catalog starts no goroutine. Time, sleep and random numbers come from its Config, so a simulator can own them.
+// A Catalog starts no goroutines unless Config.Ahead is above 1. It gets time, sleep and random
+// numbers from its Config, so a simulator can control them.
 package meta
 
 import (
@@ -35,12 +39,13 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// FormatVersion is the newest version of a record that this program writes and reads. A record is written with the lowest
-// version that can say what it says, so that an older program goes on with all records but those it must not touch.
+// FormatVersion is the newest record version that this program reads and writes. Each record is
+// written in the lowest version that can represent it. An older program therefore rejects only the
+// records that it must not modify.
 //
-//	1  all kinds
-//	2  the record of a log with lost ranges, that of a node whose incarnation two processes have run
-//	   with, that of a cluster whose level is not 1 (package release)
+//	1  all kinds of record
+//	2  a log with lost ranges; a node whose incarnation was used by two processes; a cluster
+//	   above format level 1 (see package release)
 const FormatVersion = 2
 
 const (
@@ -52,52 +57,60 @@ const (
 
 // Limits.
 const (
-	// maxLogBytes bounds a log's record: MaxHistory entries of about 60 bytes each, MaxLost ranges, and the rest.
+	// maxLogBytes limits a log's metadata record. It allows for MaxHistory entries of about 60
+	// bytes each, MaxLost ranges, and the other fields.
 	maxLogBytes = 5 << 20
 	// maxSmallBytes bounds all other records.
 	maxSmallBytes = 64 << 10
-	// maxAttempts bounds the tries of one call whose context has no deadline; with the pauses between them it is
-	// about two minutes.
+	// maxAttempts limits the attempts of one call, in case its context has no deadline. With
+	// backoff, the attempts take about two minutes.
 	maxAttempts = 150
 	minPause    = 10 * time.Millisecond
 	maxPause    = time.Second
-	// pruneHistoryAbove is the number of history entries above which Trim drops those that no untrimmed record needs.
+	// pruneHistoryAbove is the history length above which Trim also prunes the history.
 	pruneHistoryAbove = 1024
 )
 
-// Kinds of error, each defined by what the caller does.
+// Error kinds. Each kind calls for a different reaction from the caller.
 var (
-	// ErrNotFound: no such log, node or ensemble.
+	// ErrNotFound means that the log, node or ensemble does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrExists: the name is taken, or the node is alive elsewhere. Choose another.
+	// ErrExists means that the name is in use, or that the node is running elsewhere. Choose
+	// another name.
 	ErrExists = errors.New("exists already")
-	// ErrDeleted: the log was deleted; a log of the same name is another log.
+	// ErrDeleted means that the log was deleted. A new log with the same name is a different log.
 	ErrDeleted = errors.New("log was deleted")
-	// ErrFenced: another writer owns the log; Error.Epoch says its epoch. Stop.
+	// ErrFenced means that another writer owns the log, so the caller must stop. Error.Epoch is the
+	// owner's epoch.
 	ErrFenced = errors.New("another writer owns the log")
-	// ErrLongHistory: the log's history has at least Raise.Longest entries. Nothing was changed.
+	// ErrLongHistory means that the log's history has at least Raise.Longest entries. Nothing was
+	// changed.
 	ErrLongHistory = errors.New("the log's record lists too many takeovers")
-	// ErrInvalid: the argument or the change is not allowed. Fix the program or the command.
+	// ErrInvalid means that the argument or the change is not allowed. Fix the program or the
+	// command.
 	ErrInvalid = errors.New("invalid")
-	// ErrUnavailable: the store cannot be reached or refuses, and nothing of this call was applied. Retry later.
+	// ErrUnavailable means that the store is unreachable or rejects requests. The call had no
+	// effect. Retry later.
 	ErrUnavailable = errors.New("metadata store unavailable, nothing was applied")
-	// ErrUnknown: time ran out before it was known whether the change was applied. Call again with the same arguments (nonce).
+	// ErrUnknown means that the call timed out and the change may have been applied. Retry with the
+	// same arguments, including the nonce.
 	ErrUnknown = errors.New("outcome unknown")
-	// ErrCorrupt: the record is not one that this program writes. Never overwritten; the operator must look.
+	// ErrCorrupt means that the record is malformed. Such a record is never overwritten; an
+	// operator must inspect it.
 	ErrCorrupt = errors.New("record damaged")
-	// ErrNewer: the record was written by a newer version. Upgrade this program.
+	// ErrNewer means that a newer release wrote the record. Upgrade this program.
 	ErrNewer = errors.New("record has a newer format")
-	// ErrLevel: this program does not know the formats that the cluster's programs may write. The
-	// error says which release is needed.
-	ErrLevel = errors.New("this release does not fit the cluster")
+	// ErrLevel means that this program does not support the cluster's format level. The error
+	// message says which release is needed.
+	ErrLevel = errors.New("this release does not support the cluster's format level")
 )
 
-// Error is the error of every method of Catalog.
+// Error is the error type that all Catalog methods return.
 type Error struct {
 	Op     string         // for example "raise epoch"
 	Object string         // log "orders", node "n1", …
 	Kind   error          // one of the Err variables
-	Epoch  protocol.Epoch // with ErrFenced: the owner's
+	Epoch  protocol.Epoch // the owner's epoch, set with ErrFenced
 	Err    error          // the cause; may be nil
 }
 
@@ -112,7 +125,7 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives errors.Is both the kind and the cause.
+// Unwrap returns the kind and the cause, so that errors.Is matches both.
 func (e *Error) Unwrap() []error {
 	if e.Err == nil {
 		return []error{e.Kind}
@@ -120,22 +133,25 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Kind, e.Err}
 }
 
-// Config of a Catalog. All fields but Root and Ahead are required: a test must be able to own them all.
+// Config configures a Catalog. Random, Now and Sleep have no defaults, so that tests always control
+// them.
 type Config struct {
 	// Root is the key prefix of all records, without a trailing slash; may be empty.
 	Root string
-	// Random returns 64 random bits. Ids and nonces are made of it, so in production it must read a cryptographic source. Calls are serialised.
+	// Random returns 64 random bits for ids and nonces. In production it must use a cryptographic
+	// source. Calls are serialised.
 	Random func() uint64
-	// Now is the wall clock, for the times that people read in records. Nothing depends on it.
+	// Now returns the wall-clock time for the timestamps in records. The timestamps are
+	// informational only.
 	Now func() time.Time
 	// Sleep waits for d or until ctx ends, and then returns ctx's error.
 	Sleep func(ctx context.Context, d time.Duration) error
-	// Ahead is how many records Logs and Nodes read at the same time; 0 or 1: one after the other,
-	// on the caller's goroutine.
+	// Ahead is the number of records that Logs and Nodes read concurrently. With 0 or 1, they read
+	// sequentially on the caller's goroutine.
 	Ahead int
 }
 
-// Catalog reads and writes the records of one cluster. Safe for concurrent use.
+// Catalog reads and writes the metadata of one cluster. It is safe for concurrent use.
 type Catalog struct {
 	store objstore.Store
 	cfg   Config
@@ -147,7 +163,7 @@ type Catalog struct {
 	level atomic.Int64 // see Level
 
 	mu        sync.Mutex
-	ensembles map[string]protocol.Ensemble // immutable, so cached for ever; an ensemble has a few hundred bytes
+	ensembles map[string]protocol.Ensemble // never evicted: ensembles are immutable and small
 }
 
 // New returns a Catalog on store. It makes no request.
@@ -160,7 +176,8 @@ func New(store objstore.Store, cfg Config) (*Catalog, error) {
 			return nil, fmt.Errorf("metadata: root %q: %w", cfg.Root, err)
 		}
 		if len(cfg.Root) > objstore.MaxKeyBytes/2 {
-			return nil, fmt.Errorf("metadata: root has %d bytes, the limit is %d", len(cfg.Root), objstore.MaxKeyBytes/2)
+			return nil, fmt.Errorf("metadata: root has %d bytes, the limit is %d",
+				len(cfg.Root), objstore.MaxKeyBytes/2)
 		}
 		cfg.Root += "/"
 	}
@@ -180,7 +197,7 @@ func (c *Catalog) Requests() Requests {
 	return Requests{c.reads.Load(), c.lists.Load(), c.creates.Load(), c.swaps.Load()}
 }
 
-// Nonce makes a nonce for RaiseEpoch: 128 random bits in hex.
+// Nonce returns a new nonce for RaiseEpoch: 128 random bits in hex.
 func (c *Catalog) Nonce() string { return fmt.Sprintf("%016x%016x", c.random(), c.random()) }
 
 func (c *Catalog) random() uint64 {
@@ -189,16 +206,16 @@ func (c *Catalog) random() uint64 {
 	return c.cfg.Random()
 }
 
-// pause sleeps before try number n+1 (n ≥ 1): exponential with full jitter above one half, so that contenders
-// do not meet again.
+// pause sleeps before attempt n+1 (n ≥ 1). The backoff is exponential, and its upper half is
+// randomised so that competing writers do not collide again.
 func (c *Catalog) pause(ctx context.Context, n int) error {
 	d := min(minPause<<min(n-1, 20), maxPause)
 	d = d/2 + time.Duration(c.random()%uint64(d/2+1))
 	return c.cfg.Sleep(ctx, d)
 }
 
-// CheckName says what is wrong with a log's name or a node's id: 1 to 128 bytes of [A-Za-z0-9._-], the first and the last
-// a letter or digit.
+// CheckName validates a log name or a node id. A valid name has 1 to 128 bytes from [A-Za-z0-9._-],
+// and begins and ends with a letter or digit.
 func CheckName(name string) error {
 	if name == "" || len(name) > protocol.MaxNameBytes {
 		return fmt.Errorf("name %.40q has %d bytes; 1 to %d are allowed", name, len(name), protocol.MaxNameBytes)

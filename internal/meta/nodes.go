@@ -25,10 +25,10 @@ const (
 	clusterName = "cluster.json"
 )
 
-// ClusterRecord names the cluster, and says which formats its programs may write.
+// ClusterRecord identifies the cluster and determines which formats its programs may write.
 type ClusterRecord struct {
 	ID uint64 // random, not zero; every packet carries it
-	// Level changes by RaiseLevel alone.
+	// Level is the cluster's format level. Only RaiseLevel changes it.
 	Level   release.Level
 	Created time.Time
 	Write   string
@@ -50,7 +50,8 @@ func (r *ClusterRecord) stamp(nonce string, c *Catalog, old *ClusterRecord) {
 	}
 }
 
-// encode writes level 1 as 0.1.0 does, which knows no levels. It refuses the version of all others.
+// encode writes a level 1 record exactly as release 0.1.0 does. Higher levels use a newer record
+// version, which 0.1.0 rejects.
 func (r *ClusterRecord) encode() ([]byte, error) {
 	j := clusterJSON{firstVersion, hex64(r.ID), 0, r.Created, r.Write}
 	if r.Level > release.Level1 {
@@ -61,7 +62,7 @@ func (r *ClusterRecord) encode() ([]byte, error) {
 
 func (r *ClusterRecord) decode(body []byte) error {
 	var j clusterJSON
-	if err := strict(body, &j, &j.Format, levelVersion); err != nil {
+	if err := decodeStrict(body, &j, &j.Format, levelVersion); err != nil {
 		return err
 	}
 	if (j.Format >= levelVersion) != (j.Level > release.Level1) {
@@ -76,30 +77,32 @@ func (r *ClusterRecord) follows(old *ClusterRecord) error {
 	case r.ID == 0:
 		return fmt.Errorf("cluster id is zero")
 	case old != nil && (r.ID != old.ID || r.Level <= old.Level):
-		return fmt.Errorf("in the cluster's record nothing changes but the level, and that only rises: "+
+		return fmt.Errorf("the cluster id must stay the same and the level must increase: "+
 			"cluster %016x, level %d after cluster %016x, level %d", r.ID, r.Level, old.ID, old.Level)
 	}
 	return nil
 }
 
-// Cluster returns the cluster's record and creates it if there is none: the first starter decides, all others read what he wrote.
-// It refuses to create one inside another cluster, or around one: each would take the other's objects for its own.
+// Cluster returns the cluster's record, creating it if necessary. If several processes race to
+// create it, all of them get the winner's record. Cluster refuses to nest one cluster's root inside
+// another's, because each would treat the other's objects as its own.
 func (c *Catalog) Cluster(ctx context.Context) (ClusterRecord, error) {
 	if r, err := c.LoadCluster(ctx); !errors.Is(err, ErrNotFound) {
 		return r, err
 	}
-	if err := c.checkAlone(ctx); err != nil {
+	if err := c.checkNotNested(ctx); err != nil {
 		return ClusterRecord{}, err
 	}
 	return c.cluster(ctx, c.random()|1) // not zero
 }
 
-// manyDirs is how many directories below a new root are searched for clusters.
-const manyDirs = 100
+// maxSearchDirs limits how many directories below a new root are searched for clusters.
+const maxSearchDirs = 100
 
-// checkAlone looks for clusters whose root lies above this one or directly below it.
-func (c *Catalog) checkAlone(ctx context.Context) error {
-	w := what{op: "create", object: "cluster"}
+// checkNotNested returns an error if another cluster's root is above this root or directly below
+// it.
+func (c *Catalog) checkNotNested(ctx context.Context) error {
+	w := operation{op: "create", object: "cluster"}
 	has := func(root string) (bool, error) {
 		_, err := c.store.Head(ctx, root+clusterName)
 		switch {
@@ -119,12 +122,13 @@ func (c *Catalog) checkAlone(ctx context.Context) error {
 		if found, err := has(above); err != nil {
 			return err
 		} else if found {
-			return w.err(ErrInvalid, fmt.Errorf("root %q lies inside the cluster at root %q; choose a root beside it",
-				strings.TrimSuffix(root, "/"), strings.TrimSuffix(above, "/")))
+			return w.err(ErrInvalid,
+				fmt.Errorf("root %q lies inside the cluster at root %q; choose a root that does not overlap",
+					strings.TrimSuffix(root, "/"), strings.TrimSuffix(above, "/")))
 		}
 	}
 	after := ""
-	for range manyDirs {
+	for range maxSearchDirs {
 		page, err := c.store.List(ctx, root, after, 1)
 		if err != nil {
 			return w.err(ErrUnavailable, err)
@@ -140,16 +144,17 @@ func (c *Catalog) checkAlone(ctx context.Context) error {
 		if found, err := has(root + dir + "/"); err != nil {
 			return err
 		} else if found {
-			return w.err(ErrInvalid, fmt.Errorf("the cluster at root %q lies inside root %q; choose a root beside it",
-				root+dir, strings.TrimSuffix(root, "/")))
+			return w.err(ErrInvalid,
+				fmt.Errorf("the cluster at root %q lies inside root %q; choose a root that does not overlap",
+					root+dir, strings.TrimSuffix(root, "/")))
 		}
-		after = root + dir + "/\U0010ffff" // behind everything in it
+		after = root + dir + "/\U0010ffff" // skip the rest of the directory
 	}
 	return nil
 }
 
 func (c *Catalog) cluster(ctx context.Context, id uint64) (ClusterRecord, error) {
-	w := what{op: "open", object: "cluster"}
+	w := operation{op: "open", object: "cluster"}
 	v, err := swap(ctx, c, w, c.cfg.Root+clusterName, nil, func(old *ClusterRecord) (*ClusterRecord, error) {
 		if old != nil {
 			return nil, nil
@@ -162,18 +167,19 @@ func (c *Catalog) cluster(ctx context.Context, id uint64) (ClusterRecord, error)
 	return v.Record, c.admit(w, v.Record.Level)
 }
 
-// RestoreCluster writes the lost record of a cluster again, and returns the record that is in the
-// store then. The caller must have checked that the store belongs to this cluster. The level is the
-// last one that this Catalog has seen. If it has seen none, the cluster must be finalized again;
-// until then its programs write older formats, which all of them can read.
+// RestoreCluster recreates a cluster's lost record and returns the stored result. The caller must
+// have checked that the store belongs to this cluster. The record gets the last format level that
+// this Catalog saw. If the Catalog never saw a level, the cluster must be finalized again. Until
+// then, its programs write older formats, which they can all read.
 func (c *Catalog) RestoreCluster(ctx context.Context, id uint64) (ClusterRecord, error) {
 	return c.cluster(ctx, id)
 }
 
-// LoadCluster returns the cluster's record and writes nothing; ErrNotFound when no node has made it yet. It is for clients: one
-// with a mistyped root must not found a cluster. ErrLevel: this program does not fit the cluster.
+// LoadCluster returns the cluster's record without creating it. Clients use LoadCluster so that a
+// mistyped root does not create a cluster. It returns ErrNotFound if no node has created the record
+// yet, and ErrLevel if this program does not support the cluster's format level.
 func (c *Catalog) LoadCluster(ctx context.Context) (ClusterRecord, error) {
-	w := what{op: "load", object: "cluster"}
+	w := operation{op: "load", object: "cluster"}
 	v, ok, err := load[ClusterRecord](ctx, c, w, c.cfg.Root+clusterName)
 	switch {
 	case err != nil:
@@ -184,10 +190,10 @@ func (c *Catalog) LoadCluster(ctx context.Context) (ClusterRecord, error) {
 	return v.Record, c.admit(w, v.Record.Level)
 }
 
-// RaiseLevel raises the level of the cluster's formats, unless it is as high already, and returns
-// the record. The caller must have checked that all nodes know the level: there is no way back.
+// RaiseLevel raises the cluster's format level to at least the given level and returns the record.
+// This cannot be undone, so the caller must first check that all nodes support the level.
 func (c *Catalog) RaiseLevel(ctx context.Context, to release.Level) (ClusterRecord, error) {
-	w := what{op: "raise the format level of", object: "cluster"}
+	w := operation{op: "raise the format level of", object: "cluster"}
 	v, err := swap(ctx, c, w, c.cfg.Root+clusterName, nil, func(old *ClusterRecord) (*ClusterRecord, error) {
 		switch {
 		case old == nil:
@@ -205,8 +211,8 @@ func (c *Catalog) RaiseLevel(ctx context.Context, to release.Level) (ClusterReco
 	return v.Record, c.admit(w, v.Record.Level)
 }
 
-// admit refuses a cluster at a level that this program does not know, and notes one that it knows.
-func (c *Catalog) admit(w what, l release.Level) error {
+// admit remembers the cluster's format level, or returns ErrLevel if the level is unsupported.
+func (c *Catalog) admit(w operation, l release.Level) error {
 	if err := release.Check(l); err != nil {
 		return w.err(ErrLevel, err)
 	}
@@ -218,23 +224,24 @@ func (c *Catalog) admit(w what, l release.Level) error {
 	}
 }
 
-// Level is the highest level of the cluster's formats that this Catalog has seen. Before its first
-// look at the cluster's record, and in a new cluster, it is the oldest one that this program knows.
+// Level returns the highest format level that this Catalog has seen. In a new cluster, or before
+// the cluster's record has been read, it returns release.Oldest.
 func (c *Catalog) Level() release.Level { return max(release.Level(c.level.Load()), release.Oldest) }
 
-// NodeState is what the operator wants with a node.
+// NodeState is the administrative state of a node, set by the operator.
 type NodeState string
 
 const (
-	// Active: new ensembles may use it.
+	// Active means that new ensembles may include the node.
 	Active NodeState = "active"
-	// Draining: no new ensemble uses it.
+	// Draining means that new ensembles do not include the node.
 	Draining NodeState = "draining"
-	// Retired: no log's record names it any more (P11); it must not start.
+	// Retired means that no log's metadata refers to the node any more (P11). The node must not
+	// start.
 	Retired NodeState = "retired"
 )
 
-// NodeRecord says where a node is. Several logs' ensembles name its id and incarnation.
+// NodeRecord holds a node's addresses and state. Ensembles refer to the node by id and incarnation.
 type NodeRecord struct {
 	ID          protocol.NodeID
 	Incarnation protocol.Incarnation // of its data directory, not zero
@@ -292,7 +299,7 @@ func (r *NodeRecord) encode() ([]byte, error) {
 
 func (r *NodeRecord) decode(body []byte) error {
 	var j nodeJSON
-	if err := strict(body, &j, &j.Format, splitVersion); err != nil {
+	if err := decodeStrict(body, &j, &j.Format, splitVersion); err != nil {
 		return err
 	}
 	*r = NodeRecord{j.ID, protocol.Incarnation(j.Incarnation), j.UDP, j.HTTP, j.Zone, j.Shards, j.State, j.Start,
@@ -352,39 +359,42 @@ func (c *Catalog) nodeKey(id protocol.NodeID) string {
 	return c.cfg.Root + nodeDir + string(id) + jsonSuffix
 }
 
-func nodeWhat(op string, id protocol.NodeID) what {
-	return what{op: op, object: fmt.Sprintf("node %q", id)}
+func nodeOperation(op string, id protocol.NodeID) operation {
+	return operation{op: op, object: fmt.Sprintf("node %q", id)}
 }
 
 // Registration is the argument of RegisterNode.
 type Registration struct {
-	// Node is what the node says about itself. Start is its nonce of this process start. State, Updated, Revision and Write are ignored: the
-	// operator's state stays, a new node is Active.
+	// Node describes the registering node. Its Start field is a nonce for this process start.
+	// State, Updated, Revision and Write are ignored. An existing node keeps its state, and a new
+	// node is Active.
 	Node NodeRecord
-	// Alive, if not nil, says whether the process that a record describes answers, with that incarnation.
+	// Alive, if not nil, reports whether the process described by old still replies with that
+	// incarnation.
 	Alive func(ctx context.Context, old NodeRecord) bool
 	// Check, if not nil, returns an error if this registration must not replace the record old. It
 	// is called for the exact version that would be replaced.
 	Check func(old NodeRecord) error
-	// Force takes the id without asking Alive: the operator vouches that the other is gone.
+	// Force skips the Alive check. The operator guarantees that the other process is gone.
 	Force bool
 }
 
-// RegisterNode writes a node's record at its start.
+// RegisterNode writes a node's record when the node starts.
 //
-// Two live processes must not have the same id. If the incarnation is the same, it is the same data
-// directory or a copy; package identity distinguishes the two (Check). Another incarnation is
-// either a disk that was wiped or replaced, which is allowed and has a new incarnation (P4), or a
-// second machine that was given the same id by mistake, which must be refused. The record cannot
-// distinguish these two, but Alive can, if the other process answers. If that process runs but does
-// not answer (a partition), the new one replaces the record. The old one does no harm: answers
-// count by incarnation, not by name.
+// Two live processes must not share an id. If the existing record has the same incarnation, the
+// data directory is either the same one or a copy. Package identity distinguishes these cases
+// through reg.Check.
 //
-// Errors: ErrExists if the other process answers, or if the node is retired; ErrInvalid;
-// ErrCorrupt; ErrNewer; ErrUnavailable; ErrUnknown.
+// A different incarnation also has two possible causes. The disk may have been wiped or replaced,
+// which is allowed (P4). Or a second machine may have been given the same id by mistake, which
+// reg.Alive detects if the other process replies. If a partition hides the other process, the new
+// one replaces the record. This is safe because replies are counted by incarnation, not by name.
+//
+// Errors: ErrExists if the other process replies or the node is retired, ErrInvalid, ErrCorrupt,
+// ErrNewer, ErrUnavailable, ErrUnknown.
 func (c *Catalog) RegisterNode(ctx context.Context, reg Registration) (Node, error) {
 	n := reg.Node
-	w := nodeWhat("register", n.ID)
+	w := nodeOperation("register", n.ID)
 	n.State, n.Updated, n.Revision, n.Write = Active, time.Time{}, 0, ""
 	if err := n.validate(); err != nil {
 		return Node{}, w.err(ErrInvalid, err)
@@ -395,13 +405,14 @@ func (c *Catalog) RegisterNode(ctx context.Context, reg Registration) (Node, err
 			return &next, nil
 		}
 		if old.Start == n.Start && old.Incarnation == n.Incarnation {
-			return nil, nil // an earlier try of mine
+			return nil, nil // an earlier attempt succeeded
 		}
 		if old.State == Retired {
 			return nil, w.err(ErrExists, fmt.Errorf("the node was retired; give the machine a new node id"))
 		}
 		if old.Incarnation != n.Incarnation && !reg.Force && reg.Alive != nil && reg.Alive(ctx, *old) {
-			return nil, w.err(ErrExists, fmt.Errorf("a live process at %s has this node id with incarnation %v, this directory has %v: give one of them another id",
+			return nil, w.err(ErrExists, fmt.Errorf("a live process at %s has this node id with incarnation %v, "+
+				"this directory has %v: give one of them another id",
 				old.UDP, old.Incarnation, n.Incarnation))
 		}
 		if reg.Check != nil {
@@ -414,10 +425,10 @@ func (c *Catalog) RegisterNode(ctx context.Context, reg Registration) (Node, err
 	})
 }
 
-// SplitNode records that two processes have run with an incarnation of a node. It does nothing if
-// the record names another incarnation by now.
+// SplitNode records that two processes have used the same incarnation of a node. It does nothing if
+// the node has since registered another incarnation.
 func (c *Catalog) SplitNode(ctx context.Context, id protocol.NodeID, inc protocol.Incarnation) error {
-	_, err := swap(ctx, c, nodeWhat("mark twins of", id), c.nodeKey(id), nil,
+	_, err := swap(ctx, c, nodeOperation("mark twins of", id), c.nodeKey(id), nil,
 		func(old *NodeRecord) (*NodeRecord, error) {
 			if old == nil || old.Incarnation != inc || old.Split {
 				return nil, nil
@@ -432,16 +443,17 @@ func (c *Catalog) SplitNode(ctx context.Context, id protocol.NodeID, inc protoco
 // HasRecords reports whether the store has a record of a node or a log.
 func (c *Catalog) HasRecords(ctx context.Context) (bool, error) {
 	for _, dir := range []string{nodeDir, logDir} {
-		for _, err := range c.names(ctx, what{op: "look for", object: "records"}, dir, "") {
+		for _, err := range c.names(ctx, operation{op: "look for", object: "records"}, dir, "") {
 			return err == nil, err
 		}
 	}
 	return false, nil
 }
 
-// LoadNode reads a node's record. Errors: ErrNotFound, ErrInvalid, ErrCorrupt, ErrNewer, ErrUnavailable.
+// LoadNode reads a node's record. Errors: ErrNotFound, ErrInvalid, ErrCorrupt, ErrNewer,
+// ErrUnavailable.
 func (c *Catalog) LoadNode(ctx context.Context, id protocol.NodeID) (Node, error) {
-	w := nodeWhat("load", id)
+	w := nodeOperation("load", id)
 	if err := CheckName(string(id)); err != nil {
 		return Node{}, w.err(ErrInvalid, err)
 	}
@@ -452,15 +464,16 @@ func (c *Catalog) LoadNode(ctx context.Context, id protocol.NodeID) (Node, error
 	case !ok:
 		return Node{}, w.err(ErrNotFound, nil)
 	case v.Record.ID != id:
-		return Node{}, w.err(ErrCorrupt, fmt.Errorf("object %s holds the record of node %q", c.nodeKey(id), v.Record.ID))
+		return Node{}, w.err(ErrCorrupt,
+			fmt.Errorf("object %s holds the record of node %q", c.nodeKey(id), v.Record.ID))
 	}
 	return v, nil
 }
 
-// Nodes iterates over all nodes, in the order of their objects' keys, with errors as Logs.
+// Nodes iterates over all nodes in key order. It handles errors as Logs does.
 func (c *Catalog) Nodes(ctx context.Context) iter.Seq2[Node, error] {
 	return func(yield func(Node, error) bool) {
-		w := what{op: "list", object: "nodes"}
+		w := operation{op: "list", object: "nodes"}
 		names := c.names(ctx, w, nodeDir, "")
 		load := func(ctx context.Context, name string) (Node, error) { return c.LoadNode(ctx, protocol.NodeID(name)) }
 		for f := range readAll(ctx, w, c.cfg.Ahead, names, load) {
@@ -479,9 +492,10 @@ func (c *Catalog) Nodes(ctx context.Context) iter.Seq2[Node, error] {
 	}
 }
 
-// SetNodeState changes what the operator wants with a node. The caller sees to it that a node is Retired only when no log's record names it.
+// SetNodeState changes a node's administrative state. Before setting Retired, the caller must
+// ensure that no log's metadata refers to the node.
 func (c *Catalog) SetNodeState(ctx context.Context, id protocol.NodeID, s NodeState) (Node, error) {
-	w := nodeWhat("set state of", id)
+	w := nodeOperation("set state of", id)
 	if err := CheckName(string(id)); err != nil {
 		return Node{}, w.err(ErrInvalid, err)
 	}
@@ -515,7 +529,9 @@ func (*ensembleJSON) encode() ([]byte, error) {
 	return nil, fmt.Errorf("an ensemble is never replaced")
 }
 func (*ensembleJSON) follows(*ensembleJSON) error { return fmt.Errorf("an ensemble is never replaced") }
-func (j *ensembleJSON) decode(body []byte) error  { return strict(body, j, &j.Format, firstVersion) }
+func (j *ensembleJSON) decode(body []byte) error {
+	return decodeStrict(body, j, &j.Format, firstVersion)
+}
 
 // isEnsembleID checks the form of an ensemble's id: 32 hex digits.
 func isEnsembleID(id string) bool {
@@ -523,8 +539,9 @@ func isEnsembleID(id string) bool {
 	return err == nil && len(b) == 16 && strings.ToLower(id) == id
 }
 
-// EnsembleID returns the id of an ensemble, a hash of its members whatever their order, and the members in the order in which they
-// are stored. It is an error if a member is malformed or a node or incarnation appears twice.
+// EnsembleID returns an ensemble's id and its members in stored order. The id is a hash of the
+// sorted members. EnsembleID fails if a member is malformed, or if a node or incarnation appears
+// twice.
 func EnsembleID(e protocol.Ensemble) (string, protocol.Ensemble, error) {
 	if len(e) == 0 || len(e) > protocol.MaxEnsemble {
 		return "", nil, fmt.Errorf("ensemble of %d nodes; 1 to %d are allowed", len(e), protocol.MaxEnsemble)
@@ -540,17 +557,18 @@ func EnsembleID(e protocol.Ensemble) (string, protocol.Ensemble, error) {
 			return "", nil, fmt.Errorf("ensemble: zone: %w", CheckName(m.Zone))
 		}
 		if m.Incarnation == 0 || (i > 0 && e[i-1].Node == m.Node) || e[:i].Index(m.Incarnation) >= 0 {
-			return "", nil, fmt.Errorf("ensemble: node %q with incarnation %v is malformed or appears twice", m.Node, m.Incarnation)
+			return "", nil, fmt.Errorf("ensemble: node %q with incarnation %v is malformed or appears twice",
+				m.Node, m.Incarnation)
 		}
 		fmt.Fprintf(h, "%s %v %s\n", m.Node, m.Incarnation, m.Zone)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16]), e, nil
 }
 
-// PutEnsemble stores an ensemble, if it is not there, and returns its id and its members in stored order. The caller owns the slice.
-// Errors: ErrInvalid, ErrUnavailable.
+// PutEnsemble stores an ensemble unless it already exists. It returns the id and the members in
+// stored order. The caller owns the slice. Errors: ErrInvalid, ErrUnavailable.
 func (c *Catalog) PutEnsemble(ctx context.Context, e protocol.Ensemble) (string, protocol.Ensemble, error) {
-	w := what{op: "put", object: "ensemble"}
+	w := operation{op: "put", object: "ensemble"}
 	id, e, err := EnsembleID(e)
 	if err != nil {
 		return "", nil, w.err(ErrInvalid, err)
@@ -565,7 +583,8 @@ func (c *Catalog) PutEnsemble(ctx context.Context, e protocol.Ensemble) (string,
 	for _, m := range e {
 		j.Members = append(j.Members, memberJSON{m.Node, hex64(m.Incarnation), m.Zone})
 	}
-	// Whoever created it wrote the same members: the key is their hash, and LoadEnsemble checks it.
+	// An existing object has the same members, because the key is their hash. LoadEnsemble verifies
+	// the hash.
 	if _, err := c.createOnce(ctx, w, c.ensembleKey(id), j); err != nil {
 		return "", nil, err
 	}
@@ -581,10 +600,10 @@ func (c *Catalog) remember(id string, e protocol.Ensemble) {
 	c.ensembles[id] = slices.Clone(e)
 }
 
-// LoadEnsemble returns the members of an ensemble, without a request if it was seen before. The caller owns the slice.
-// Errors: ErrNotFound, ErrInvalid, ErrCorrupt, ErrNewer, ErrUnavailable.
+// LoadEnsemble returns the members of an ensemble, from the cache if possible. The caller owns the
+// slice. Errors: ErrNotFound, ErrInvalid, ErrCorrupt, ErrNewer, ErrUnavailable.
 func (c *Catalog) LoadEnsemble(ctx context.Context, id string) (protocol.Ensemble, error) {
-	w := what{op: "load", object: "ensemble " + id}
+	w := operation{op: "load", object: "ensemble " + id}
 	if !isEnsembleID(id) {
 		return nil, w.err(ErrInvalid, fmt.Errorf("not an ensemble id"))
 	}

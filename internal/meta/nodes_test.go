@@ -16,7 +16,15 @@ import (
 )
 
 func testNode(id protocol.NodeID, inc protocol.Incarnation) NodeRecord {
-	return NodeRecord{ID: id, Incarnation: inc, UDP: "10.0.0.1:7000", HTTP: "10.0.0.1:7001", Zone: "z1", Shards: 2, Start: fmt.Sprint("start-", inc)}
+	return NodeRecord{
+		ID:          id,
+		Incarnation: inc,
+		UDP:         "10.0.0.1:7000",
+		HTTP:        "10.0.0.1:7001",
+		Zone:        "z1",
+		Shards:      2,
+		Start:       fmt.Sprint("start-", inc),
+	}
 }
 
 func TestClusterIsDecidedOnce(t *testing.T) {
@@ -86,12 +94,13 @@ func TestRegisterNode(t *testing.T) {
 	reg := func(inc protocol.Incarnation, start string, alive, force bool) (Node, error) {
 		n := testNode("n1", inc)
 		n.Start = start
-		return c.RegisterNode(t.Context(), Registration{Node: n, Force: force, Alive: func(_ context.Context, old NodeRecord) bool {
-			if old.ID != "n1" || old.UDP != n.UDP {
-				t.Errorf("asked whether %+v is alive", old)
-			}
-			return alive
-		}})
+		return c.RegisterNode(t.Context(),
+			Registration{Node: n, Force: force, Alive: func(_ context.Context, old NodeRecord) bool {
+				if old.ID != "n1" || old.UDP != n.UDP {
+					t.Errorf("asked whether %+v is alive", old)
+				}
+				return alive
+			}})
 	}
 	if n, err := reg(1, "s1", true, false); err != nil || n.Record.State != Active {
 		t.Fatal(n, err)
@@ -125,10 +134,15 @@ func TestRegisterNode(t *testing.T) {
 	_, err = c.LoadNode(t.Context(), "n9")
 	wantKind(t, "no node", err, ErrNotFound)
 	for what, change := range map[string]func(*NodeRecord){
-		"id": func(n *NodeRecord) { n.ID = "-" }, "incarnation": func(n *NodeRecord) { n.Incarnation = 0 },
-		"udp": func(n *NodeRecord) { n.UDP = "10.0.0.1" }, "port": func(n *NodeRecord) { n.UDP = "h:0" }, "host": func(n *NodeRecord) { n.UDP = ":7000" },
-		"http": func(n *NodeRecord) { n.HTTP = "x" }, "zone": func(n *NodeRecord) { n.Zone = "a b" },
-		"shards": func(n *NodeRecord) { n.Shards = 0 }, "start": func(n *NodeRecord) { n.Start = "" },
+		"id":          func(n *NodeRecord) { n.ID = "-" },
+		"incarnation": func(n *NodeRecord) { n.Incarnation = 0 },
+		"udp":         func(n *NodeRecord) { n.UDP = "10.0.0.1" },
+		"port":        func(n *NodeRecord) { n.UDP = "h:0" },
+		"host":        func(n *NodeRecord) { n.UDP = ":7000" },
+		"http":        func(n *NodeRecord) { n.HTTP = "x" },
+		"zone":        func(n *NodeRecord) { n.Zone = "a b" },
+		"shards":      func(n *NodeRecord) { n.Shards = 0 },
+		"start":       func(n *NodeRecord) { n.Start = "" },
 	} {
 		n := testNode("n2", 1)
 		change(&n)
@@ -167,7 +181,9 @@ func TestEnsembles(t *testing.T) {
 		t.Fatalf("%d requests for one ensemble stored twice, want 1", n)
 	}
 	stored[0].Node = "mine" // the caller owns what it got
-	for _, other := range []protocol.Ensemble{members(1, 2, 4), members(1, 2), {{Node: "n1", Incarnation: 1, Zone: "y"}}} {
+	for _, other := range []protocol.Ensemble{
+		members(1, 2, 4), members(1, 2), {{Node: "n1", Incarnation: 1, Zone: "y"}},
+	} {
 		if mustEnsemble(t, c, other) == id {
 			t.Fatalf("%v has the id of another ensemble", other)
 		}
@@ -183,8 +199,11 @@ func TestEnsembles(t *testing.T) {
 	if d.Requests() != (Requests{Reads: 1}) {
 		t.Fatalf("two loads cost %+v", d.Requests())
 	}
-	for _, bad := range []protocol.Ensemble{nil, members(1, 1), members(0), {{Node: "a", Incarnation: 1}, {Node: "a", Incarnation: 2}}, {{Node: "a b", Incarnation: 1}},
-		{{Node: "a", Incarnation: 1, Zone: "z\n"}}, make(protocol.Ensemble, protocol.MaxEnsemble+1)} {
+	for _, bad := range []protocol.Ensemble{
+		nil, members(1, 1), members(0), {{Node: "a", Incarnation: 1}, {Node: "a", Incarnation: 2}},
+		{{Node: "a b", Incarnation: 1}},
+		{{Node: "a", Incarnation: 1, Zone: "z\n"}}, make(protocol.Ensemble, protocol.MaxEnsemble+1),
+	} {
 		_, _, err := c.PutEnsemble(t.Context(), bad)
 		wantKind(t, fmt.Sprint(bad), err, ErrInvalid)
 	}
@@ -202,7 +221,11 @@ func TestLoadClusterWritesNothing(t *testing.T) {
 	ctx := context.Background()
 	store := memory.New(memory.Options{})
 	seen := uint64(0)
-	cat, err := New(store, Config{Random: func() uint64 { seen++; return seen }, Now: time.Now, Sleep: func(context.Context, time.Duration) error { return nil }})
+	cat, err := New(store, Config{
+		Random: func() uint64 { seen++; return seen },
+		Now:    time.Now,
+		Sleep:  func(context.Context, time.Duration) error { return nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,9 +13,9 @@ import (
 // maxNotesBytes bounds the size of a node's notes.
 const maxNotesBytes = 256 << 20
 
-// Notes is an object that belongs to one node; nobody else reads it. It is written unconditionally,
-// so its content must remain true whichever process wrote it last. Its modification time is a
-// reading of the store's clock.
+// Notes is an object that is private to one node. Writes are unconditional, so the content must be
+// valid no matter which process wrote last. The node also uses the object's modification time to
+// read the store's clock.
 type Notes struct {
 	store objstore.Store
 	key   string
@@ -30,8 +30,7 @@ func NewNotes(store objstore.Store, root string, node protocol.NodeID) *Notes {
 	return &Notes{store, key}
 }
 
-// Read returns the content that was last written, which the caller owns. It returns nil if there is
-// none or if it is damaged.
+// Read returns the stored notes, or nil if they are missing or damaged. The caller owns the slice.
 func (n *Notes) Read(ctx context.Context) ([]byte, error) {
 	b, _, err := objstore.ReadAll(ctx, n.store, n.key, maxNotesBytes)
 	if errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrDamaged) {
@@ -44,7 +43,7 @@ func (n *Notes) Read(ctx context.Context) ([]byte, error) {
 }
 
 // Write replaces the notes and returns the store's current time, or zero if the store has no clock.
-// If the write fails, the old notes may remain, and the returned time may be theirs.
+// If the write fails, the old notes may remain, and Write may return their modification time.
 func (n *Notes) Write(ctx context.Context, body []byte) (time.Time, error) {
 	_, putErr := n.store.Put(ctx, n.key, body, nil, objstore.Always())
 	info, err := n.store.Head(ctx, n.key)

@@ -16,84 +16,88 @@ import (
 	"github.com/btrlog/btrlog/internal/release"
 )
 
-// State of a log.
+// State says whether a log is live or deleted.
 type State string
 
 const (
-	// Live: the log can be opened.
+	// Live means that the log can be opened.
 	Live State = "live"
-	// Deleted: a tombstone; the name may be taken again, by a log with another id.
+	// Deleted marks a tombstone. A new log with a different id may reuse the name.
 	Deleted State = "deleted"
 )
 
-// Durability says when a node may acknowledge.
+// Durability determines when a node may acknowledge an append.
 type Durability string
 
 const (
-	// Disk: forced to the device first.
+	// Disk makes a node acknowledge once the data is durable on its disk.
 	Disk Durability = "disk"
-	// Memory: when it is in the memory of the node.
+	// Memory makes a node acknowledge once the data is in its memory.
 	Memory Durability = "memory"
 )
 
-// Options of a log. Only Retention, FlushAge and, with a new ensemble, N and Qw can change after Create.
+// Options are the settings of a log. Retention and FlushAge can change at any time. N, Qw and Zones
+// can change together with the ensemble. The other options are fixed by Create.
 type Options struct {
 	N            int        `json:"n"`             // nodes of the ensemble
 	Qw           int        `json:"qw"`            // write quorum
-	Zones        int        `json:"zones"`         // the ensemble must span at least so many; 0: no matter
+	Zones        int        `json:"zones"`         // minimum zones that the ensemble spans; 0 means any
 	SegmentBytes int64      `json:"segment_bytes"` // size at which a segment is cut
 	Window       int        `json:"window"`        // W, in LSNs
 	Durability   Durability `json:"durability"`
-	// FlushAge is the age at which a segment is cut and archived although it is not full; 0 is
-	// never. Whole milliseconds.
+	// FlushAge is the age at which a segment is cut and archived even if it is not full. It must be
+	// a whole number of milliseconds. Zero means never.
 	FlushAge  time.Duration `json:"-"` // see optionsJSON
 	Retention Retention     `json:"-"`
 	protocol.AddedOptions
 }
 
-// Retention says what is trimmed without being asked. The zero value keeps everything.
+// Retention determines which data is trimmed automatically. The zero value keeps everything.
 type Retention struct {
 	Age   time.Duration // records archived longer ago than this; whole milliseconds
 	Bytes int64         // the oldest records beyond this many archived bytes
 }
 
-// DefaultOptions are those of a log that asks for nothing else.
+// DefaultOptions returns the default options for a new log.
 func DefaultOptions() Options {
 	return Options{N: 3, Qw: 2, SegmentBytes: protocol.DefaultSegmentBytes, Window: protocol.DefaultWindow,
 		Durability: Disk, FlushAge: 5 * time.Minute}
 }
 
-// LogRecord is the record of a log. A Catalog keeps no reference to one that it returned or was given.
+// LogRecord is the metadata record of a log. A Catalog keeps no reference to the LogRecords that it
+// receives or returns.
 type LogRecord struct {
 	Name string
 	ID   protocol.LogID // never reused; never zero
 	State
-	// Epoch is the highest that was given out, to the open with OpenNonce; zero before the first open.
+	// Epoch is the highest epoch assigned so far, or zero before the first open. OpenNonce
+	// identifies the open that owns it.
 	Epoch     protocol.Epoch
 	OpenNonce string
-	// Opener is what the opener said about himself, for people.
+	// Opener is a human-readable description of the client that opened the log.
 	Opener string
-	// Ensemble names the recorded ensemble: the nodes that could know (P4). Empty before the first Install.
+	// Ensemble is the id of the recorded ensemble, whose nodes a takeover must consult (P4). It is
+	// empty before the first Install.
 	Ensemble string
 	History  protocol.History
 	Options  Options
 	// TrimBefore is the trim point: LSNs below it are trimmed. It is at least 1.
 	TrimBefore protocol.LSN
-	// Lost are the ranges that opens gave up with their owner's consent (P5), ascending and disjoint; those below the trim point
-	// are forgotten.
+	// Lost lists the ranges whose loss the application accepted during an open (P5). They are
+	// ascending and disjoint. Ranges below the trim point are dropped.
 	Lost             []LostRange
 	Created, Updated time.Time
 	Revision         int64  // number of writes of this object
-	Write            string // nonce of the last write (M2)
+	Write            string // nonce of the last write (ME2)
 }
 
-// LostRange is one lost range of a log's record.
+// LostRange is an entry of LogRecord.Lost.
 type LostRange struct {
 	protocol.Lost
 	At time.Time // when the loss was accepted
 }
 
-// LostRanges are the lost ranges as the protocol has them.
+// LostRanges returns the lost ranges as the type that package protocol uses.
 func (r *LogRecord) LostRanges() protocol.LostRanges {
 	var out protocol.LostRanges
 	for _, l := range r.Lost {
@@ -102,7 +106,7 @@ func (r *LogRecord) LostRanges() protocol.LostRanges {
 	return out
 }
 
-// withLost returns the lost ranges with more of them.
+// withLost returns r.Lost merged with more. New ranges get the timestamp at.
 func (r *LogRecord) withLost(more protocol.LostRanges, at time.Time) ([]LostRange, error) {
 	all, err := r.LostRanges().With(more)
 	if err != nil || len(more) == 0 {
@@ -122,14 +126,15 @@ func (r *LogRecord) withLost(more protocol.LostRanges, at time.Time) ([]LostRang
 	return out, nil
 }
 
-// Owner is an open's claim to a log: what RaiseEpoch won, and what Install and later writes demand.
+// Owner identifies the open that owns a log. RaiseEpoch establishes the owner, and Install and
+// later writes verify it.
 type Owner struct {
 	ID    protocol.LogID
 	Epoch protocol.Epoch
 	Nonce string
 }
 
-// Short is the nonce as messages to nodes carry it.
+// Short returns the 64-bit form of the nonce, which is used in messages to nodes.
 func (o Owner) Short() protocol.Nonce {
 	if o.Nonce == "" {
 		return 0
@@ -144,7 +149,7 @@ func (r *LogRecord) Owner() Owner { return Owner{r.ID, r.Epoch, r.OpenNonce} }
 // Qr is the read quorum, N − Qw + 1.
 func (o Options) Qr() int { return o.N - o.Qw + 1 }
 
-// Check says what is wrong with the options.
+// Check validates the options.
 func (o Options) Check() error {
 	switch {
 	case o.N < 1 || o.N > protocol.MaxEnsemble:
@@ -154,7 +159,8 @@ func (o Options) Check() error {
 	case o.Zones < 0 || o.Zones > o.N:
 		return fmt.Errorf("%d nodes cannot span %d zones", o.N, o.Zones)
 	case o.SegmentBytes < protocol.MinSegmentBytes || o.SegmentBytes > protocol.MaxSegmentBytes:
-		return fmt.Errorf("segment size is %d bytes; %d to %d are allowed", o.SegmentBytes, protocol.MinSegmentBytes, protocol.MaxSegmentBytes)
+		return fmt.Errorf("segment size is %d bytes; %d to %d are allowed",
+			o.SegmentBytes, protocol.MinSegmentBytes, protocol.MaxSegmentBytes)
 	case o.Window < 1 || o.Window > protocol.MaxWindow:
 		return fmt.Errorf("window is %d; 1 to %d are allowed", o.Window, protocol.MaxWindow)
 	case o.Durability != Disk && o.Durability != Memory:
@@ -165,8 +171,8 @@ func (o Options) Check() error {
 	return o.Retention.Check()
 }
 
-// checkLevel refuses added options that programs may not write yet at the cluster's format level.
-// The level of each is in its tag.
+// checkLevel rejects added options that need a higher format level than the cluster has. Each
+// option declares its level in a struct tag.
 func checkLevel(added any, level release.Level) error {
 	v := reflect.ValueOf(added)
 	for i := range v.NumField() {
@@ -180,15 +186,17 @@ func checkLevel(added any, level release.Level) error {
 	return nil
 }
 
-// Check says what is wrong with a retention.
+// Check validates the retention settings.
 func (r Retention) Check() error {
 	if r.Age < 0 || r.Age%time.Millisecond != 0 || r.Bytes < 0 {
-		return fmt.Errorf("retention is %v and %d bytes; whole milliseconds and bytes, not negative, are allowed", r.Age, r.Bytes)
+		return fmt.Errorf("retention is %v and %d bytes; whole milliseconds and bytes, not negative, are allowed",
+			r.Age, r.Bytes)
 	}
 	return nil
 }
 
-// The JSON forms. Numbers of 64 random bits are written in hex: many JSON tools lose the low bits of large numbers.
+// hex64 is a 64-bit number that is written to JSON as a hex string, because many JSON tools lose
+// the low bits of large numbers.
 type hex64 uint64
 
 func (h hex64) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%016x", uint64(h)), nil }
@@ -239,8 +247,8 @@ type optionsJSON struct {
 
 type plainOptions Options
 
-// UnmarshalJSON tells an option that this program does not know from damage: options are added
-// without a new version of the record.
+// UnmarshalJSON reports an unknown option as ErrNewer rather than as corruption, because options
+// are added without a new record version.
 func (o *optionsJSON) UnmarshalJSON(body []byte) error {
 	type plain optionsJSON
 	d := json.NewDecoder(bytes.NewReader(body))
@@ -260,17 +268,35 @@ func (r *LogRecord) encode() ([]byte, error) {
 		format = lostVersion
 		lost = append(lost, lostJSON{l.From, l.To, l.Epoch, l.Skipped, l.At})
 	}
-	return marshalHistory(logJSON{
-		Format: format, Lost: lost, Name: r.Name, ID: hex64(r.ID), State: r.State, Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener,
+	body, err := json.MarshalIndent(logJSON{
+		Format: format, Lost: lost, Name: r.Name, ID: hex64(r.ID), State: r.State,
+		Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener,
 		Ensemble: r.Ensemble, History: r.History, TrimBefore: r.TrimBefore, Created: r.Created, Updated: r.Updated,
 		Revision: r.Revision, Write: r.Write,
-		Options: optionsJSON{plainOptions(o), o.FlushAge.Milliseconds(), o.Retention.Age.Milliseconds(), o.Retention.Bytes},
-	})
+		Options: optionsJSON{
+			plainOptions(o), o.FlushAge.Milliseconds(), o.Retention.Age.Milliseconds(), o.Retention.Bytes,
+		},
+	}, "", " ")
+	return foldHistory(body), err
+}
+
+// foldHistory puts each history entry of an indented record on one line, to keep records small.
+// It changes only white space: every pattern contains a newline, which a JSON string cannot.
+func foldHistory(body []byte) []byte {
+	start := bytes.Index(body, []byte("\n \"history\": [\n"))
+	if start < 0 {
+		return body
+	}
+	end := start + bytes.Index(body[start:], []byte("\n ]"))
+	entries := bytes.ReplaceAll(body[start:end], []byte("{\n   "), []byte("{"))
+	entries = bytes.ReplaceAll(entries, []byte(",\n   "), []byte(", "))
+	entries = bytes.ReplaceAll(entries, []byte("\n  }"), []byte("}"))
+	return slices.Concat(body[:start], entries, body[end:])
 }
 
 func (r *LogRecord) decode(body []byte) error {
 	var j logJSON
-	if err := strictHistory(body, &j); err != nil {
+	if err := decodeStrict(body, &j, &j.Format, FormatVersion); err != nil {
 		return err
 	}
 	if (j.Format >= lostVersion) != (len(j.Lost) > 0) {
@@ -282,13 +308,25 @@ func (r *LogRecord) decode(body []byte) error {
 		return fmt.Errorf("options hold an age out of range")
 	}
 	*r = LogRecord{
-		Name: j.Name, ID: protocol.LogID(j.ID), State: j.State, Epoch: j.Epoch, OpenNonce: j.OpenNonce, Opener: j.Opener, Ensemble: j.Ensemble,
-		History: j.History, TrimBefore: j.TrimBefore, Created: j.Created, Updated: j.Updated, Revision: j.Revision, Write: j.Write,
-		Options: Options(j.Options.plainOptions),
+		Name:       j.Name,
+		ID:         protocol.LogID(j.ID),
+		State:      j.State,
+		Epoch:      j.Epoch,
+		OpenNonce:  j.OpenNonce,
+		Opener:     j.Opener,
+		Ensemble:   j.Ensemble,
+		History:    j.History,
+		TrimBefore: j.TrimBefore,
+		Created:    j.Created,
+		Updated:    j.Updated,
+		Revision:   j.Revision,
+		Write:      j.Write,
+		Options:    Options(j.Options.plainOptions),
 	}
 	r.Options.FlushAge, r.Options.Retention = flushAge, Retention{retentionAge, j.Options.RetentionBytes}
 	for _, l := range j.Lost {
-		r.Lost = append(r.Lost, LostRange{protocol.Lost{From: l.From, To: l.To, Epoch: l.Epoch, Skipped: l.Skipped}, l.At})
+		r.Lost = append(r.Lost,
+			LostRange{protocol.Lost{From: l.From, To: l.To, Epoch: l.Epoch, Skipped: l.Skipped}, l.At})
 	}
 	return r.validate()
 }
@@ -310,21 +348,22 @@ func (r *LogRecord) stamp(nonce string, c *Catalog, old *LogRecord) {
 	}
 }
 
-// clone returns a copy that shares nothing that a change would write to.
+// clone returns a copy that can be modified without affecting r.
 func (r *LogRecord) clone() *LogRecord {
 	n := *r
 	n.History, n.Lost = slices.Clone(r.History), slices.Clone(r.Lost)
 	return &n
 }
 
-// strict decodes a record into one that has the field format. A newer one may have any fields; this one has exactly those it has,
-// since a field that is read and not understood would be lost at the next write. newest is the newest version of the kind.
-func strict(body []byte, into any, format *int, newest int) error {
+// decodeStrict decodes body into a struct. format points to the struct's version field. A version
+// above newest yields ErrNewer, whatever fields the record has. In a supported version, unknown
+// fields are errors, because the next write would silently drop them.
+func decodeStrict(body []byte, into any, format *int, newest int) error {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	err := d.Decode(into)
 	if _, end := d.Token(); err == nil && end != io.EOF {
-		err = fmt.Errorf("record has something behind its end")
+		err = fmt.Errorf("record has trailing data")
 	}
 	v := *format
 	if err != nil {

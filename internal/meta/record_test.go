@@ -16,23 +16,42 @@ import (
 )
 
 func sampleRecord() LogRecord {
-	return LogRecord{Name: "orders", ID: 0xfedcba9876543210, State: Live, Epoch: 7, OpenNonce: "n7", Opener: "host-1",
-		Ensemble: "0123456789abcdef0123456789abcdef", History: protocol.History{{Epoch: 3, Start: 1}, {Epoch: 5, Start: 20}},
-		Options: DefaultOptions(), TrimBefore: 4, Created: time.Unix(1_800_000_000, 0).UTC(), Updated: time.Unix(1_800_000_001, 0).UTC(),
-		Revision: 9, Write: "w9"}
+	return LogRecord{
+		Name:       "orders",
+		ID:         0xfedcba9876543210,
+		State:      Live,
+		Epoch:      7,
+		OpenNonce:  "n7",
+		Opener:     "host-1",
+		Ensemble:   "0123456789abcdef0123456789abcdef",
+		History:    protocol.History{{Epoch: 3, Start: 1}, {Epoch: 5, Start: 20}},
+		Options:    DefaultOptions(),
+		TrimBefore: 4,
+		Created:    time.Unix(1_800_000_000, 0).UTC(),
+		Updated:    time.Unix(1_800_000_001, 0).UTC(),
+		Revision:   9,
+		Write:      "w9",
+	}
 }
 
 func sampleLost() LogRecord {
 	r := sampleRecord()
 	r.TrimBefore = 1
 	at := time.Unix(1_800_000_002, 0).UTC()
-	r.Lost = []LostRange{{protocol.Lost{From: 2, To: 3, Epoch: 3}, at}, {protocol.Lost{From: 9, To: 18, Epoch: 5, Skipped: true}, at.Add(time.Second)}}
+	r.Lost = []LostRange{
+		{protocol.Lost{From: 2, To: 3, Epoch: 3}, at},
+		{protocol.Lost{From: 9, To: 18, Epoch: 5, Skipped: true}, at.Add(time.Second)},
+	}
 	return r
 }
 
-// The bytes of a record are a format: they change only with its version. A record without lost ranges is of version 1.
+// The bytes of a record are a format: they change only with its version. A record without lost
+// ranges is of version 1.
 func TestGoldenRecord(t *testing.T) {
-	for file, r := range map[string]LogRecord{"testdata/log.json": sampleRecord(), "testdata/log-lost.json": sampleLost()} {
+	for file, r := range map[string]LogRecord{
+		"testdata/log.json":      sampleRecord(),
+		"testdata/log-lost.json": sampleLost(),
+	} {
 		body, err := r.encode()
 		if err != nil {
 			t.Fatal(err)
@@ -62,9 +81,15 @@ func TestDecodeLostRefuses(t *testing.T) {
 	r := sampleLost()
 	good, _ := r.encode()
 	for from, to := range map[string]string{
-		`"format": 2`: `"format": 1`, `"skipped": true`: `"skipped": 1`, `"from": 9`: `"from": 3`, `"to": 3`: `"to": 1`, `"to": 18`: `"to": 20`, `"epoch": 3,
+		`"format": 2`:     `"format": 1`,
+		`"skipped": true`: `"skipped": 1`,
+		`"from": 9`:       `"from": 3`,
+		`"to": 3`:         `"to": 1`,
+		`"to": 18`:        `"to": 20`,
+		`"epoch": 3,
    "at"`: `"epoch": 6,
-   "at"`, `"epoch": 5,
+   "at"`,
+		`"epoch": 5,
    "skipped"`: `"epoch": 0,
    "skipped"`,
 	} {
@@ -131,7 +156,13 @@ func TestAddedOptionsWaitForTheirLevel(t *testing.T) {
 		added added
 		level release.Level
 		ok    bool
-	}{{added{}, 1, true}, {added{Second: 1}, 1, false}, {added{Second: 1}, 2, true}, {added{1, true}, 2, false}, {added{1, true}, 10, true}} {
+	}{
+		{added{}, 1, true},
+		{added{Second: 1}, 1, false},
+		{added{Second: 1}, 2, true},
+		{added{1, true}, 2, false},
+		{added{1, true}, 10, true},
+	} {
 		if err := checkLevel(c.added, c.level); (err == nil) != c.ok {
 			t.Errorf("%+v at level %d: %v", c.added, c.level, err)
 		}
@@ -196,8 +227,12 @@ func TestPredicates(t *testing.T) {
 		"history forgotten":      func(r *LogRecord) { r.History = r.History[1:] },
 		"history empty":          func(r *LogRecord) { r.History, r.Ensemble = nil, "" },
 		"history rewritten":      func(r *LogRecord) { r.History[0].Start = 2 },
-		"start falls":            func(r *LogRecord) { r.History = append(r.History, protocol.HistoryEntry{Epoch: 7, Start: 19}) },
-		"installs another epoch": func(r *LogRecord) { r.History = append(r.History, protocol.HistoryEntry{Epoch: 6, Start: 30}) },
+		"start falls": func(r *LogRecord) {
+			r.History = append(r.History, protocol.HistoryEntry{Epoch: 7, Start: 19})
+		},
+		"installs another epoch": func(r *LogRecord) {
+			r.History = append(r.History, protocol.HistoryEntry{Epoch: 6, Start: 30})
+		},
 		"installs while raising": func(r *LogRecord) {
 			r.Epoch, r.OpenNonce = 8, "n8"
 			r.History = append(r.History, protocol.HistoryEntry{Epoch: 8, Start: 30})
@@ -314,7 +349,13 @@ func TestLostPredicates(t *testing.T) {
 
 // Pruning changes nothing for records that are not trimmed.
 func TestPrunedHistory(t *testing.T) {
-	h := protocol.History{{Epoch: 1, Start: 1}, {Epoch: 3, Start: 5}, {Epoch: 4, Start: 9}, {Epoch: 7, Start: 9}, {Epoch: 8, Start: 12}}
+	h := protocol.History{
+		{Epoch: 1, Start: 1},
+		{Epoch: 3, Start: 5},
+		{Epoch: 4, Start: 9},
+		{Epoch: 7, Start: 9},
+		{Epoch: 8, Start: 12},
+	}
 	shrunk := false
 	for trim := protocol.LSN(1); trim < 20; trim++ {
 		p := prunedHistory(h, trim)
@@ -322,7 +363,8 @@ func TestPrunedHistory(t *testing.T) {
 		for lsn := trim; lsn < 25; lsn++ {
 			for label := protocol.Epoch(1); label < 10; label++ {
 				if h.Void(label, lsn) != p.Void(label, lsn) {
-					t.Fatalf("trim %d: record %d labelled %d is judged differently by %v and %v", trim, lsn, label, h, p)
+					t.Fatalf("trim %d: record %d labelled %d is judged differently by %v and %v",
+						trim, lsn, label, h, p)
 				}
 			}
 		}
@@ -340,15 +382,20 @@ func TestLongHistory(t *testing.T) {
 	r := sampleRecord()
 	r.History = nil
 	for i := range protocol.MaxHistory {
-		r.History = append(r.History, protocol.HistoryEntry{Epoch: protocol.Epoch(1<<40 + i), Start: protocol.LSN(1<<40 + i)})
+		r.History = append(r.History,
+			protocol.HistoryEntry{Epoch: protocol.Epoch(1<<40 + i), Start: protocol.LSN(1<<40 + i)})
 	}
 	r.Epoch = 1 << 50
 	most := r
 	for i := range protocol.LSN(protocol.MaxLost) {
-		most.Lost = append(most.Lost, LostRange{protocol.Lost{From: 1<<39 + 2*i, To: 1<<39 + 2*i, Epoch: 1 << 40, Skipped: true}, time.Unix(0, 1).UTC()})
+		most.Lost = append(most.Lost, LostRange{
+			protocol.Lost{From: 1<<39 + 2*i, To: 1<<39 + 2*i, Epoch: 1 << 40, Skipped: true},
+			time.Unix(0, 1).UTC(),
+		})
 	}
 	if body, err := most.encode(); err != nil || int64(len(body)) > maxLogBytes || most.validate() != nil {
-		t.Fatalf("longest record with most lost ranges: %d bytes, %v, %v; the limit is %d", len(body), err, most.validate(), maxLogBytes)
+		t.Fatalf("longest record with most lost ranges: %d bytes, %v, %v; the limit is %d",
+			len(body), err, most.validate(), maxLogBytes)
 	}
 	body, err := r.encode()
 	if err != nil || int64(len(body)) > maxLogBytes {
@@ -363,15 +410,17 @@ func TestLongHistory(t *testing.T) {
 	if !strings.Contains(err.Error(), "trim") {
 		t.Fatalf("error %v does not say what to do", err)
 	}
-	if l, err = c.Trim(t.Context(), "orders", 0, 1<<40+protocol.MaxHistory-10); err != nil || len(l.Record.History) != 10 {
+	if l, err = c.Trim(t.Context(), "orders", 0, 1<<40+protocol.MaxHistory-10); err != nil ||
+		len(l.Record.History) != 10 {
 		t.Fatalf("trimmed to %d entries, %v", len(l.Record.History), err)
 	}
-	if _, err = c.Install(t.Context(), "orders", Install{Owner: l.Record.Owner(), Ensemble: r.Ensemble, Start: 1 << 60}); err != nil {
+	if _, err = c.Install(t.Context(),
+		"orders", Install{Owner: l.Record.Owner(), Ensemble: r.Ensemble, Start: 1 << 60}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// M2: the same logical content written twice has two ETags.
+// ME2: the same logical content written twice has two ETags.
 func TestETagsNeverRepeat(t *testing.T) {
 	w := newWorld(t, 1)
 	c := w.catalog(1)
@@ -398,7 +447,9 @@ func TestNames(t *testing.T) {
 	}
 	w := newWorld(t, 1)
 	c := w.catalog(1)
-	for _, bad := range []string{"", ".", "-a", "a-", "_", "a/b", "ü", "a b", "a\x00", strings.Repeat("x", 129), "..", "a."} {
+	for _, bad := range []string{
+		"", ".", "-a", "a-", "_", "a/b", "ü", "a b", "a\x00", strings.Repeat("x", 129), "..", "a.",
+	} {
 		if CheckName(bad) == nil {
 			t.Errorf("%q is allowed", bad)
 		}
@@ -413,7 +464,11 @@ func TestNames(t *testing.T) {
 	if c.Requests() != (Requests{}) {
 		t.Fatalf("bad names cost requests: %+v", c.Requests())
 	}
-	for what, o := range map[string]Options{"zero": {}, "Qw 0": {N: 3}, "segment": func() Options { o := DefaultOptions(); o.SegmentBytes = 1; return o }()} {
+	for what, o := range map[string]Options{"zero": {}, "Qw 0": {N: 3}, "segment": func() Options {
+		o := DefaultOptions()
+		o.SegmentBytes = 1
+		return o
+	}()} {
 		_, err := c.Create(t.Context(), "l", o)
 		wantKind(t, what, err, ErrInvalid)
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Settings returns the log's options that nodes have to know.
+// Settings returns the log options that nodes need.
 func (r *LogRecord) Settings() protocol.Settings {
 	return protocol.Settings{Name: r.Name, Window: uint32(r.Options.Window),
 		SegmentBytes: uint64(r.Options.SegmentBytes),
@@ -15,8 +15,8 @@ func (r *LogRecord) Settings() protocol.Settings {
 		Memory:       r.Options.Durability == Memory, AddedOptions: r.Options.AddedOptions}
 }
 
-// Recorded reads what a node needs to restore a lost state value of a log: the highest epoch, and
-// the last activation that was installed.
+// Recorded returns a log's highest epoch and its last installed activation. A node uses them to
+// restore its state for the log after losing that state.
 func (c *Catalog) Recorded(ctx context.Context, id protocol.LogID) (protocol.Recorded, error) {
 	l, err := c.LoadByID(ctx, id)
 	switch {
@@ -30,9 +30,9 @@ func (c *Catalog) Recorded(ctx context.Context, id protocol.LogID) (protocol.Rec
 	return c.recorded(ctx, &l.Record)
 }
 
-// EachRecorded reads the record of every live log, in some order, for a node that cannot tell which
-// logs it has forgotten. It goes on behind a record that cannot be read, and returns the last
-// error.
+// EachRecorded calls visit for every live log, in no particular order. A node uses it when the node
+// cannot determine which logs it has lost. EachRecorded skips unreadable records and returns the
+// last error.
 func (c *Catalog) EachRecorded(ctx context.Context, visit func(protocol.LogID, protocol.Recorded)) error {
 	var failed error
 	for l, err := range c.Logs(ctx, "") {

@@ -13,34 +13,37 @@ type Versioned[T any] struct {
 	ETag   string
 }
 
-// recordOf is what swap needs to know of a kind of record.
+// recordOf is the interface that swap requires of each record type.
 type recordOf[T any] interface {
 	*T
-	// stamp sets what changes with every write.
+	// stamp sets the fields that change with every write.
 	stamp(nonce string, c *Catalog, old *T)
-	// follows says why the record may not be written over old (nil: over nothing).
+	// follows returns an error if the record must not replace old. For a new record, old is nil.
 	follows(old *T) error
 	encode() ([]byte, error)
 	decode(body []byte) error
 	limit() int64
 }
 
-// what names a call for its errors.
-type what struct {
+// operation describes a Catalog call for error messages.
+type operation struct {
 	op, object string
-	// replaces says that the call all but always replaces what it reads first.
+	// replaces is set if the call almost always replaces the version that it reads first.
 	replaces bool
 }
 
-func (w what) err(kind, cause error) *Error {
+func (w operation) err(kind, cause error) *Error {
 	return &Error{Op: w.op, Object: w.object, Kind: kind, Err: cause}
 }
 
 // errGivenUp is the cause when a call without a deadline reaches maxAttempts.
 var errGivenUp = errors.New("gave up after too many tries")
 
-// load reads a record, and tries again while the store is unavailable. ok is false if there is none.
-func load[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key string) (v Versioned[T], ok bool, err error) {
+// load reads a record, retrying while the store is unavailable. ok is false if the record does not
+// exist.
+func load[T any, P recordOf[T]](
+	ctx context.Context, c *Catalog, w operation, key string,
+) (v Versioned[T], ok bool, err error) {
 	for try := 1; ; try++ {
 		c.reads.Add(1)
 		body, info, err := objstore.ReadAll(ctx, c.store, key, P(&v.Record).limit())
@@ -69,14 +72,18 @@ func load[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key str
 	}
 }
 
-// swap is the one way in which a record changes (M1). change computes the next record from the current one (nil: absent); it
-// returns nil if nothing is to be done, either because the goal is reached, or because an earlier try of this call reached it:
-// so change must recognise its own work. It may be called many times. cur, if not nil, saves the first read.
-func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key string, cur *Versioned[T],
+// swap is the only function that changes a record (ME1). It reads the record, calls change, and
+// writes the result conditionally. After a conflict or an unknown outcome, it starts over. A
+// non-nil cur saves the first read.
+//
+// The change function receives the current record, or nil if there is none, and may be called many
+// times. It returns nil if no write is needed. An earlier attempt may have succeeded unnoticed, so
+// change must recognise its own result.
+func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w operation, key string, cur *Versioned[T],
 	change func(old *T) (*T, error)) (Versioned[T], error) {
 
-	unknown := false // an earlier try may have been applied, or may still be
-	refused := false // the last try met a 412 that nobody has looked into
+	unknown := false // an earlier attempt may have been applied, or may still be
+	refused := false // the last attempt got a 412, and the record has not been reread yet
 	fail := func(cause error) (Versioned[T], error) {
 		kind := ErrUnavailable
 		if unknown || refused {
@@ -111,8 +118,8 @@ func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key str
 		}
 		next, err := change(base)
 		if err != nil && given || peek && exists && (err != nil || next == nil) {
-			// The version that the caller remembered may be out of date, and one that was read to be replaced may not last. No verdict
-			// without a look.
+			// The caller's cached version may be stale, and a version read with objstore.Replacing
+			// may not be durable. Reread the record before returning a result based on either.
 			have, given, peek = false, false, false
 			continue
 		}
@@ -123,17 +130,18 @@ func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key str
 		if next == nil {
 			return old, nil
 		}
-		refused = false // the look did not find it done
+		refused = false // the reread showed that the change is still needed
 		put, err := writeOnce[T, P](ctx, c, w, key, base, old.ETag, next)
 		switch {
 		case err == nil:
 			return put, nil
 		case errors.Is(err, objstore.ErrPrecondition):
-			have, refused = false, true // look (M3): either an earlier try of mine, or somebody else's change
+			have, refused = false, true // reread (ME3): the conflict may be with our own earlier attempt
 		case errors.Is(err, objstore.ErrUnknown):
 			have, unknown = false, true
 		case objstore.Retryable(err):
-			// Not applied, and it says nothing about the record (R14). The same version serves again.
+			// The write was not applied, and the error implies nothing about the record (R14).
+			// Retry against the same version.
 		case errors.Is(err, objstore.ErrDamaged):
 			return Versioned[T]{}, w.err(ErrCorrupt, err)
 		default:
@@ -149,7 +157,8 @@ func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key str
 		if try == maxAttempts {
 			return fail(errors.Join(errGivenUp, err))
 		}
-		// The first refusal is looked at without delay: mostly it is a lone trim, or a lost reply.
+		// Do not back off after the first conflict. Its usual cause is a single trim or a lost
+		// reply.
 		if try > 1 || objstore.Retryable(err) {
 			if c.pause(ctx, try) != nil {
 				return fail(err)
@@ -158,10 +167,13 @@ func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key str
 	}
 }
 
-// writeOnce makes one conditional write. Its errors are the store's, or an *Error if the record must not be written.
-func writeOnce[T any, P recordOf[T]](ctx context.Context, c *Catalog, w what, key string, base *T, etag string, next *T) (Versioned[T], error) {
+// writeOnce makes one conditional write. It returns an *Error if the record is invalid, and passes
+// the store's errors through.
+func writeOnce[T any, P recordOf[T]](
+	ctx context.Context, c *Catalog, w operation, key string, base *T, etag string, next *T,
+) (Versioned[T], error) {
 	p := P(next)
-	p.stamp(c.Nonce(), c, base) // M2
+	p.stamp(c.Nonce(), c, base) // ME2
 	if err := p.follows(base); err != nil {
 		return Versioned[T]{}, w.err(ErrInvalid, err)
 	}

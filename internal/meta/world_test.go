@@ -29,7 +29,12 @@ func newWorld(t *testing.T, seed uint64) *world {
 
 func testConfig(seed uint64, sleep func(context.Context, time.Duration) error) Config {
 	rng := rand.New(rand.NewPCG(seed, 1))
-	return Config{Root: "c1", Random: rng.Uint64, Now: func() time.Time { return time.Unix(1_800_000_000, 0) }, Sleep: sleep}
+	return Config{
+		Root:   "c1",
+		Random: rng.Uint64,
+		Now:    func() time.Time { return time.Unix(1_800_000_000, 0) },
+		Sleep:  sleep,
+	}
 }
 
 // catalog returns a Catalog whose sleeps take no time. It is for one goroutine.
@@ -110,7 +115,8 @@ func (w *world) rewrite(key, from, to string) {
 	if !strings.Contains(string(body), from) {
 		w.t.Fatalf("object %s lacks %q:\n%s", key, from, body)
 	}
-	if _, err := w.store.Put(w.t.Context(), key, []byte(strings.Replace(string(body), from, to, 1)), nil, objstore.Always()); err != nil {
+	if _, err := w.store.Put(w.t.Context(), key, []byte(strings.Replace(string(body), from, to, 1)), nil,
+		objstore.Always()); err != nil {
 		w.t.Fatal(err)
 	}
 }

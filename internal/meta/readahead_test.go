@@ -14,7 +14,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// crowd answers a read only when so many are under way, so that a reader that asks for fewer waits for ever.
+// crowd answers a read only when so many are under way, so that a reader that asks for fewer waits
+// for ever.
 type crowd struct {
 	objstore.Store
 	want    int64
