@@ -1,10 +1,11 @@
-// Package zstd lets a program read and write archived records that are compressed with zstd (RFC 8878). Importing it is all that a
-// program does with it:
+// Package zstd adds support for archived records that are compressed with zstd (RFC 8878). Import
+// it for its side effect:
 //
 //	import _ "github.com/btrlog/btrlog/compress/zstd"
 //
-// A client needs it if nodes of its cluster run with --compress zstd; without it, reads of such records fail with an error that
-// names this import. It is a module of its own, so that who does not compress does not get the compressor.
+// A client needs this package if any node of its cluster runs with --compress zstd. Without it,
+// reading compressed records fails with an error that names the import. The package is a separate
+// module, so programs that do not use compression avoid the dependency.
 package zstd
 
 import (
@@ -19,28 +20,30 @@ import (
 
 func init() { archive.RegisterCodec(archive.Zstd, codec{}) }
 
-// codec compresses each group into one frame that stands alone. What it writes may change with the version of the encoder;
-// names and checksums of archived objects do not depend on it.
+// codec compresses each group into an independent frame. The output may change between encoder
+// versions, but segment keys and group checksums do not depend on it.
 type codec struct{}
 
-// window bounds what an encoder keeps. A group is 64 KiB, or one larger record.
+// window limits the encoder's memory. A group has about 64 KiB unless it contains a larger record.
 const window = 1 << 20
 
-// encoder and decoder are made when they are needed first, for they keep memory; both may be used by several goroutines at once.
-// The frames have no checksum: the index of an object has that of the uncompressed bytes.
+// encoder and decoder are created on first use, because they retain memory. Both are safe for
+// concurrent use. Frames need no checksum, because the object's index has one for each group.
 var (
 	encoder = sync.OnceValue(func() *zstd.Encoder {
-		e, err := zstd.NewWriter(nil, zstd.WithEncoderCRC(false), zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true), zstd.WithSingleSegment(true))
+		e, err := zstd.NewWriter(nil, zstd.WithEncoderCRC(false), zstd.WithWindowSize(window),
+			zstd.WithLowerEncoderMem(true), zstd.WithSingleSegment(true))
 		if err != nil {
-			panic(err) // an option that the library does not take
+			panic(err) // only an invalid option can cause this
 		}
 		return e
 	})
-	// No frame gets more room than its caller has made, whatever it says of itself.
+	// The decoder never exceeds the caller's buffer, whatever size a frame claims to have.
 	decoder = sync.OnceValue(func() *zstd.Decoder {
-		d, err := zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(archive.MaxContentBytes), zstd.WithDecoderConcurrency(0))
+		d, err := zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true),
+			zstd.WithDecoderMaxMemory(archive.MaxContentBytes), zstd.WithDecoderConcurrency(0))
 		if err != nil {
-			panic(err) // an option that the library does not take
+			panic(err) // only an invalid option can cause this
 		}
 		return d
 	})
@@ -49,7 +52,7 @@ var (
 // Compress appends src, compressed, to dst.
 func (codec) Compress(dst, src []byte) []byte { return encoder().EncodeAll(src, dst) }
 
-// Decompress appends to dst exactly the n bytes that src was made of.
+// Decompress appends the decompressed form of src, which must have exactly n bytes, to dst.
 func (codec) Decompress(dst, src []byte, n int) ([]byte, error) {
 	at := len(dst)
 	dst = slices.Grow(dst, n)
@@ -61,7 +64,7 @@ func (codec) Decompress(dst, src []byte, n int) ([]byte, error) {
 		return dst, fmt.Errorf("zstd: %d bytes, not %d", len(out), n)
 	}
 	if n > 0 && &out[0] == &dst[at : at+1][0] {
-		return dst[:at+n], nil // as it should be: in place
+		return dst[:at+n], nil // the normal case: decoded in place
 	}
 	return append(dst, out...), nil
 }

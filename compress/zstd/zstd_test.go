@@ -73,7 +73,8 @@ func only(t testing.TB, s objstore.Store) (key string, body []byte) {
 	return key, body
 }
 
-// readBack reads [1, last] of a log, and returns how many records came before the error; each is compared.
+// readBack reads [1, last] of a log, and returns how many records came before the error; each is
+// compared.
 func readBack(t testing.TB, a *archive.Archive, log protocol.LogID, last protocol.LSN) (protocol.LSN, error) {
 	t.Helper()
 	n := protocol.LSN(0)
@@ -99,7 +100,8 @@ func segment(t testing.TB, s objstore.Store) {
 func pack(t testing.TB, s objstore.Store) {
 	t.Helper()
 	var plans []archive.PackPlan
-	for _, p := range []protocol.Segment{plan(testLog, 1, 80), plan(testLog+1, 1, 1), plan(testLog+2, 1, 80)} { // the second does not shrink
+	// the second does not shrink
+	for _, p := range []protocol.Segment{plan(testLog, 1, 80), plan(testLog+1, 1, 1), plan(testLog+2, 1, 80)} {
 		plans = append(plans, archive.PackPlan{Plan: p, Source: source(p)})
 	}
 	for _, r := range open(t, s, archive.Zstd).FlushPack(t.Context(), plans) {
@@ -124,7 +126,8 @@ func TestGolden(t *testing.T) {
 			s := memory.New(memory.Options{})
 			g.make(t, s)
 			key, body := only(t, s)
-			if err := os.WriteFile(file, append([]byte(strings.TrimPrefix(key, "arch/")+"\n"), body...), 0o644); err != nil {
+			if err := os.WriteFile(file, append([]byte(strings.TrimPrefix(key, "arch/")+"\n"), body...),
+				0o644); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -150,14 +153,16 @@ func TestGolden(t *testing.T) {
 			if err != nil || len(c.Stored) != 1 {
 				t.Fatal(c, err)
 			}
-			if err := a.Verify(t.Context(), &c.Stored[0]); err != nil || (c.Stored[0].Compression == archive.Zstd) != (last > 1) {
+			if err := a.Verify(t.Context(), &c.Stored[0]); err != nil ||
+				(c.Stored[0].Compression == archive.Zstd) != (last > 1) {
 				t.Fatalf("%s: %+v, %v", g.file, c.Stored[0], err)
 			}
 		}
 	}
 }
 
-// Every flip and every cut of a compressed object or pack gives the records that were written or an error that names the object.
+// Every flip and every cut of a compressed object or pack gives the records that were written or an
+// error that names the object.
 func TestDamage(t *testing.T) {
 	for _, of := range []struct {
 		make func(testing.TB, objstore.Store)
@@ -190,7 +195,8 @@ func TestDamage(t *testing.T) {
 				case err == nil:
 				case errors.As(err, &missing):
 					failed++
-				case !errors.Is(err, archive.ErrDamaged) && !errors.Is(err, archive.ErrTooNew), !strings.Contains(err.Error(), key):
+				case !errors.Is(err, archive.ErrDamaged) && !errors.Is(err, archive.ErrTooNew),
+					!strings.Contains(err.Error(), key):
 					t.Fatalf("%s, byte %d: %v", key, i, err)
 				default:
 					failed++
@@ -203,7 +209,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// Merging what nodes with and without compression packed gives stretches that are whole and compressed.
+// Merging what nodes with and without compression packed gives ranges that are whole and
+// compressed.
 func TestMerge(t *testing.T) {
 	s := memory.New(memory.Options{})
 	const each, packs = 50, 8
@@ -226,7 +233,8 @@ func TestMerge(t *testing.T) {
 		t.Fatal(n, err)
 	}
 	c, err := a.Contents(t.Context(), testLog)
-	if err != nil || len(c.Stored) != 1 || c.Stored[0].Compression != archive.Zstd || c.Stored[0].Content <= c.Stored[0].Size {
+	if err != nil || len(c.Stored) != 1 || c.Stored[0].Compression != archive.Zstd ||
+		c.Stored[0].Content <= c.Stored[0].Size {
 		t.Fatalf("%+v, %v", c, err)
 	}
 }
@@ -267,7 +275,8 @@ func TestCodec(t *testing.T) {
 	}
 }
 
-// FuzzDecompress: whatever the input, the output has the length that was asked for, or there is an error.
+// FuzzDecompress: whatever the input, the output has the length that was asked for, or there is an
+// error.
 func FuzzDecompress(f *testing.F) {
 	var c codec
 	f.Add(c.Compress(nil, bytes.Repeat([]byte("record "), 100)), uint16(700))

@@ -1,20 +1,30 @@
-// Package archive keeps segments of logs as objects of an object store: their names and format, the idempotent flush by
-// several nodes, what the store holds of a log, and reading it back in order.
+// Package archive stores log segments in an object store and reads them back in order. It defines
+// the keys and formats of the objects, and deletes objects that are no longer needed. Flushing is
+// idempotent, so several nodes may flush the same records.
 //
-// Invariants that the code cites by number:
+//	one range of a log ---- Flush -----> segment object --+
+//	                                                      +--> Reader
+//	many short ranges ----- FlushPack -> pack ------------+
 //
-//	AR1  A key determines the records: the hash in it covers log, label, segment, first and last LSN and every record,
-//	     so a short or holed stretch never takes the name of the whole one, and "exists" means "holds exactly this".
-//	AR2  The body without compression is a function of the records alone: every node that holds the stretch makes the same
-//	     bytes. With compression the bytes may differ between nodes and versions, the records and so the name do not.
-//	     What differs between nodes (cLSN) lives in the object's metadata.
-//	AR3  An object proves its records up to its own cLSN and no further. Kind "c" in the key says that its cLSN was at or
-//	     above its last LSN when it was written, so a listing is proof enough; for kind "p" the metadata is asked.
-//	AR4  An object is never replaced: it is created if absent, or found. No outcome is guessed: after an unknown one the
-//	     store is looked at before anything else.
-//	AR5  An object holds every LSN of [first, last], of one label, and lies inside one segment.
+// An object's cLSN is the commit watermark of the node that wrote the object. An object "proves" a
+// record if the object alone shows that the record is committed.
 //
-// docs/FORMAT-ARCHIVE.md draws the key, the body and the metadata.
+// The package maintains these invariants:
+//
+//   - A key determines the records (AR1). Its hash covers the log, label, segment, LSN range and
+//     every record. An incomplete range therefore never gets the key of the complete range.
+//   - The uncompressed body depends only on the records, so every node builds the same bytes (AR2).
+//     Compressed bytes may differ between nodes and versions, but the key does not. The cLSN
+//     differs between nodes, so it is stored in the object's metadata.
+//   - An object proves its records only up to its own cLSN (AR3). Kind "c" in the key means that
+//     the cLSN covers the whole object, so a listing is sufficient proof. For kind "p", the cLSN
+//     must be read from the metadata.
+//   - An object is created if absent and never replaced (AR4). If the outcome of a write is
+//     unknown, the archive checks the store before doing anything else.
+//   - An object contains every LSN in [first, last], has one label, and lies within one segment
+//     (AR5).
+//
+// See docs/FORMAT-ARCHIVE.md for the layout of keys, bodies and metadata.
 package archive
 
 import (
@@ -32,14 +42,15 @@ import (
 
 // Limits of the archive.
 const (
-	// MaxContentBytes bounds the record block of one object: a segment, and one largest run behind its size limit.
+	// MaxContentBytes limits the record block of one object. A segment can exceed its size limit by
+	// one maximum-size block.
 	MaxContentBytes = protocol.MaxSegmentBytes + protocol.MaxBlockBytes
 	// MaxRootBytes bounds Options.Root.
 	MaxRootBytes = 512
-	// DefaultAttempts is how often one request to the store is tried.
+	// DefaultAttempts is the default number of attempts per store request.
 	DefaultAttempts = 6
-	// DefaultParallel is how many ranged reads a Scan keeps in flight or ready. With reads of DefaultReadBytes it is enough for
-	// 64 MiB on the way: 25 Gbit/s at 20 ms.
+	// DefaultParallel is the default number of ranged reads that a Scan keeps in flight or
+	// buffered. With DefaultReadBytes this makes 64 MiB, enough for 25 Gbit/s at 20 ms latency.
 	DefaultParallel = 16
 	// DefaultReadBytes is the size of one ranged read of a Scan.
 	DefaultReadBytes = 4 << 20
@@ -51,87 +62,97 @@ const (
 )
 
 var (
-	// ErrUnavailable: the object store did not give a definite answer within the attempts. Nothing is lost; call again later.
+	// ErrUnavailable means that no attempt got a definite reply from the object store. No data is
+	// lost. Retry later.
 	ErrUnavailable = errors.New("archive: the object store does not answer")
-	// ErrDamaged: an object's bytes are not what was written, or an object that was listed is gone. The error names its
-	// key. Restore the object, or read the records elsewhere.
+	// ErrDamaged means that an object is corrupt, or that a listed object is missing. The error
+	// names the key. Restore the object, or read the records elsewhere.
 	ErrDamaged = errors.New("archive: object damaged or missing")
-	// ErrTooNew: an object was written by a newer version of this program. Upgrade the reader.
+	// ErrTooNew means that a newer version of this program wrote the object. Upgrade the reader.
 	ErrTooNew = errors.New("archive: object format is newer than this program")
-	// ErrSource: the records to flush are not the ones that the plan names. Nothing was written; plan again.
+	// ErrSource means that the records to flush do not match the plan. Nothing was written. Make a
+	// new plan.
 	ErrSource = errors.New("archive: records do not match the plan")
-	// ErrStaleHistory: the history given with a watermark ends below the watermark's epoch. Read the log's record again.
+	// ErrStaleHistory means that a watermark's history ends before the watermark's epoch. Reload
+	// the log's metadata.
 	ErrStaleHistory = errors.New("archive: history ends below the watermark's epoch")
 )
 
-// Options of New. The zero value of each field means its default.
+// Options configures an Archive. A zero field selects the default.
 type Options struct {
-	// Root is put before every key, without a slash at its ends; empty: keys start with "arch/".
+	// Root is the prefix of every key, without leading or trailing slashes. It may be empty.
 	Root string
-	// Attempts bounds the tries of one request, the first included.
+	// Attempts is the maximum number of attempts per request, including the first.
 	Attempts int
 	// Sleep waits for d or until ctx ends, and then returns ctx's error. Default: a timer.
 	Sleep func(ctx context.Context, d time.Duration) error
-	// Rand returns a number in [0, 1) that spreads the retries of several nodes. It may be called concurrently.
+	// Rand returns a number in [0, 1) that is used as retry jitter. It may be called concurrently.
 	Rand func() float64
-	// Parallel bounds the ranged reads that one Scan keeps in flight or ready.
+	// Parallel limits the ranged reads that one Scan keeps in flight or buffered.
 	Parallel int
-	// ReadBytes is the size of one such read; a single larger record makes one of its own size. One Scan holds at most
-	// Parallel × max(ReadBytes, one record and 64 KiB) bytes of records, as much again of compressed ones while they are
-	// being read, and the footers of a few objects.
+	// ReadBytes is the size of one ranged read. A larger record is read whole. One Scan buffers at
+	// most Parallel × max(ReadBytes, one record + 64 KiB) bytes of records. It may need the same
+	// amount again for compressed data, plus a few object footers.
 	ReadBytes int
-	// MaxObjects bounds the index of one Reader, about 100 bytes each. A log with more objects is indexed window by window.
+	// MaxObjects limits the objects in a Reader's index, at about 100 bytes each. A log with more
+	// objects is indexed one window at a time.
 	MaxObjects int
-	// Compression of what is written; its codec must be registered. What is read is what it is, and needs the codec too.
+	// Compression applies to new objects, and its codec must be registered. Reading an object
+	// requires the codec that the object was written with.
 	Compression Compression
-	// Elapsed is the monotonic clock of this process. If it is set, a pack is merged, or an object
-	// deleted in favour of another one, only after this process has seen the other for Settled. The
-	// times that the store reports may be wrong, and a listing that lags might then show neither.
+	// Elapsed is this process's monotonic clock. If it is set, the process must have known an
+	// object for the duration Settled before merging it or deleting its duplicates. The store's
+	// timestamps alone are not enough. If they were wrong, a lagging listing could show neither
+	// copy.
 	Elapsed func() time.Duration
 	Settled time.Duration
-	// Rules break the archive's rules; only the simulator sets them.
+	// Rules disables safety rules. Only the simulator sets it.
 	Rules Rules
 
-	packBytes int // tests: where a pack is cut, in place of MaxPackBytes
+	packBytes int // overrides MaxPackBytes in tests
 }
 
-// Rules are switches that each break one rule. The zero value is the product; see protocol.Rules.
+// Rules holds switches that each break one safety rule. Production code uses the zero value. See
+// protocol.Rules.
 type Rules struct {
-	// TrustListings breaks AD2: a pack is deleted because the directories of other packs list its
-	// records, without reading them.
+	// TrustListings breaks AD2 by trusting the directories of other packs instead of reading their
+	// copies of the records.
 	TrustListings bool
 	// TrustSources breaks AD2: a pack is deleted because another one names it as a source.
 	TrustSources bool
-	// TrustUnlisted breaks AD2: an object is deleted because of another one that readers may not
-	// find in a listing yet.
+	// TrustUnlisted breaks AD2 by deleting an object whose replacement may not appear in listings
+	// yet.
 	TrustUnlisted bool
-	// SpareLater breaks AD2: GarbagePacks deletes packs in favour of those whose names sort before
-	// their own, while merging deletes them in favour of those that sort after.
+	// SpareLater breaks AD2 by making GarbagePacks and merging use opposite orders. GarbagePacks
+	// then keeps the copy whose name sorts first, while merging keeps the one that sorts last.
 	SpareLater bool
 }
 
-// Archive writes and reads the segment objects of one store under one root. All methods may be called concurrently.
+// Archive writes and reads the segment objects of one store under one root. All methods may be
+// called concurrently.
 type Archive struct {
-	store  objstore.Store
-	prefix string // "<root>/arch/"
-	o      Options
-	counts counts
-	bodies sync.Pool // *[]byte: bodies being built
-	dirs   directories
-	notes  packNotes
-	covers coverNotes
+	store   objstore.Store
+	prefix  string // "<root>/arch/"
+	options Options
+	counts  counts
+	bodies  sync.Pool // *[]byte: bodies being built
+	dirs    directories
+	notes   packNotes
+	covers  coverNotes
 }
 
-// New returns an Archive over store, which stays the caller's to close.
+// New returns an Archive that uses store. The caller remains responsible for closing the store.
 func New(store objstore.Store, o Options) (*Archive, error) {
 	if o.Root != "" {
 		if err := objstore.CheckKey(o.Root); err != nil || len(o.Root) > MaxRootBytes {
-			return nil, fmt.Errorf("archive: root %q: at most %d bytes of a valid key are allowed: %v", o.Root, MaxRootBytes, err)
+			return nil, fmt.Errorf("archive: root %q: at most %d bytes of a valid key are allowed: %v",
+				o.Root, MaxRootBytes, err)
 		}
 	}
 	for _, n := range []int{o.Attempts, o.Parallel, o.ReadBytes, o.MaxObjects} {
 		if n < 0 {
-			return nil, fmt.Errorf("archive: options must not be negative: attempts %d, parallel %d, read bytes %d, max objects %d",
+			return nil, fmt.Errorf("archive: options must not be negative: attempts %d, parallel %d, read bytes %d, "+
+				"max objects %d",
 				o.Attempts, o.Parallel, o.ReadBytes, o.MaxObjects)
 		}
 	}
@@ -151,7 +172,7 @@ func New(store objstore.Store, o Options) (*Archive, error) {
 	if o.Rand == nil {
 		o.Rand = rand.Float64
 	}
-	a := &Archive{store: store, prefix: "arch/", o: o}
+	a := &Archive{store: store, prefix: "arch/", options: o}
 	if o.Root != "" {
 		a.prefix = strings.TrimSuffix(o.Root, "/") + "/arch/"
 	}
@@ -175,10 +196,10 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Record is one record of a log as the archive takes and gives it.
+// Record is a log record that is passed to or returned by the archive.
 type Record struct {
 	LSN   protocol.LSN
 	Label protocol.Epoch // of this copy
-	More  bool           // its batch goes on with the next LSN
-	Data  []byte         // who owns it is said where a Record is passed
+	More  bool           // the batch continues at the next LSN
+	Data  []byte         // each function that passes a Record documents who owns Data
 }

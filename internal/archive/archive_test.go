@@ -20,7 +20,8 @@ import (
 
 const testLog protocol.LogID = 0xabc
 
-// payload is the record that the writer of epoch label gave LSN lsn: its bytes name both, its length varies.
+// payload is the record that the writer of epoch label gave LSN lsn: its bytes name both, its
+// length varies.
 func payload(label protocol.Epoch, lsn protocol.LSN) []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(label))
 	b = binary.BigEndian.AppendUint64(b, uint64(lsn))
@@ -32,7 +33,7 @@ func payload(label protocol.Epoch, lsn protocol.LSN) []byte {
 
 func more(lsn protocol.LSN) bool { return lsn%5 == 2 }
 
-// record is what the stretch of a plan holds at lsn.
+// record is what the range of a plan holds at lsn.
 func record(label protocol.Epoch, lsn protocol.LSN) Record {
 	return Record{LSN: lsn, Label: label, More: more(lsn), Data: payload(label, lsn)}
 }
@@ -53,7 +54,16 @@ func sourceOf(p protocol.Segment) RecordSource {
 }
 
 func plan(label protocol.Epoch, segStart, first, last, clsn protocol.LSN, rank int) protocol.Segment {
-	return protocol.Segment{Log: testLog, Label: label, SegStart: segStart, First: first, Last: last, CLSN: clsn, Complete: true, Rank: rank}
+	return protocol.Segment{
+		Log:      testLog,
+		Label:    label,
+		SegStart: segStart,
+		First:    first,
+		Last:     last,
+		CLSN:     clsn,
+		Complete: true,
+		Rank:     rank,
+	}
 }
 
 // seed returns the root seed of a test and prints it; BTRLOG_SEED repeats a run.
@@ -171,12 +181,14 @@ func TestRoundTrip(t *testing.T) {
 	if _, err := r.Read(t.Context(), 5001, Watermark{}, nil); !errors.As(err, &nf) || nf.LSN != 5001 || nf.Next != 0 {
 		t.Fatal(err)
 	}
-	if labels, err := scanAll(t, r, 4990, 5003, Watermark{}); len(labels) != 11 || !errors.As(err, &nf) || nf.LSN != 5001 {
+	if labels, err := scanAll(t, r, 4990, 5003, Watermark{}); len(labels) != 11 || !errors.As(err, &nf) ||
+		nf.LSN != 5001 {
 		t.Fatal(len(labels), err)
 	}
 }
 
-// The names of the shapes of one stretch all differ (A1), and the same stretch has one name and one body on every node (A2).
+// The names of the shapes of one range all differ (A1), and the same range has one name and one
+// body on every node (A2).
 func TestNamesBindContents(t *testing.T) {
 	base := plan(3, 10, 12, 300, 400, 0)
 	seen := map[string]string{}
@@ -274,7 +286,13 @@ func TestBadSources(t *testing.T) {
 	if _, err := a.Flush(t.Context(), p, sourceOf(long)); !errors.Is(err, ErrSource) {
 		t.Fatal(err)
 	}
-	for _, bad := range []protocol.Segment{{}, plan(0, 1, 1, 2, 2, 0), plan(1, 2, 1, 2, 2, 0), plan(1, 1, 3, 2, 2, 0), plan(1, 1, 1, 1<<63, 2, 0)} {
+	for _, bad := range []protocol.Segment{
+		{},
+		plan(0, 1, 1, 2, 2, 0),
+		plan(1, 2, 1, 2, 2, 0),
+		plan(1, 1, 3, 2, 2, 0),
+		plan(1, 1, 1, 1<<63, 2, 0),
+	} {
 		if _, err := a.Flush(t.Context(), bad, sourceOf(p)); !errors.Is(err, ErrSource) {
 			t.Fatalf("%+v: %v", bad, err)
 		}

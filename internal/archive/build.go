@@ -11,15 +11,18 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// RecordSource yields the records of a plan, First to Last, in order, each with the plan's label; or an error, which ends
-// it. Record.Data stays the source's and need only be valid until its next step. It may be run more than once.
+// RecordSource yields a plan's records from First to Last, each with the plan's label. An error
+// ends the sequence. The source owns Record.Data, which must remain valid until the next iteration.
+// The sequence may be iterated more than once.
 type RecordSource = iter.Seq2[Record, error]
 
-// checkPlan says what is wrong with a plan.
+// checkPlan validates a plan.
 func checkPlan(p protocol.Segment) error {
-	if p.Log == 0 || p.Label == 0 || p.SegStart == 0 || p.SegStart > p.First || p.First > p.Last || p.Last > protocol.MaxLSN ||
+	if p.Log == 0 || p.Label == 0 || p.SegStart == 0 || p.SegStart > p.First || p.First > p.Last ||
+		p.Last > protocol.MaxLSN ||
 		uint64(p.Last-p.First) >= MaxContentBytes/protocol.RecordOverhead {
-		return fmt.Errorf("%w: log %v label %d: plan of LSNs %d to %d in the segment from %d", ErrSource, p.Log, p.Label, p.First, p.Last, p.SegStart)
+		return fmt.Errorf("%w: log %v label %d: plan of LSNs %d to %d in the segment from %d",
+			ErrSource, p.Log, p.Label, p.First, p.Last, p.SegStart)
 	}
 	return nil
 }
@@ -34,23 +37,30 @@ func newHash(h head) hash.Hash {
 	return s
 }
 
-// Build makes the object of a plan from its records, in the capacity of buf if that suffices. Only the plan's identity
-// (log, label, segment, first, last) and the records go into the body (AR2); its CLSN decides the kind in the key.
-// The caller owns the body, and buf is used up. Errors: ErrSource, or the source's own.
+// Build encodes a plan's records as an object. It overwrites and reuses buf if buf is large enough.
+// The caller owns the returned body.
+//
+// The body depends only on the records and on the plan's log, label, segment and LSN range (AR2).
+// The plan's CLSN determines the kind in the key. Errors: ErrSource, or an error from source.
 func Build(buf []byte, plan protocol.Segment, source RecordSource) (body []byte, key Key, err error) {
 	body, key, _, err = build(buf[:0], plan, source, NoCompression)
 	return body, key, err
 }
 
-// shape is what of an object the records do not determine, and how long it would be without compression.
+// shape describes an object's compression and its uncompressed size.
 type shape struct {
 	compression Compression
 	content     int64 // bytes of the uncompressed record block
 	plainSize   int64 // of the whole object in version 1
 }
 
-// build appends the object to b, compressed if a group gets smaller. After an error what was appended is of no use.
-func build(b []byte, plan protocol.Segment, source RecordSource, compression Compression) (body []byte, key Key, s shape, err error) {
+// build appends an object to b. It reserves space for the header and then appends the records group
+// by group. Each finished group is checksummed and hashed, and is compressed if that makes it
+// smaller. The header, index and trailer are written last. After an error, the caller must discard
+// the appended bytes.
+func build(
+	b []byte, plan protocol.Segment, source RecordSource, compression Compression,
+) (body []byte, key Key, s shape, err error) {
 	if err := checkPlan(plan); err != nil {
 		return b, Key{}, shape{}, err
 	}
@@ -65,7 +75,8 @@ func build(b []byte, plan protocol.Segment, source RecordSource, compression Com
 	}
 	h := head{log: plan.Log, label: plan.Label, segStart: plan.SegStart, first: plan.First, last: plan.Last}
 	bad := func(lsn protocol.LSN, what string) error {
-		return fmt.Errorf("%w: log %v label %d LSNs %d to %d: at LSN %d: %s", ErrSource, plan.Log, plan.Label, plan.First, plan.Last, lsn, what)
+		return fmt.Errorf("%w: log %v label %d LSNs %d to %d: at LSN %d: %s",
+			ErrSource, plan.Log, plan.Label, plan.First, plan.Last, lsn, what)
 	}
 	sum := newHash(h)
 	var space [headBytes]byte // filled in at the end, when the length of the block is known
@@ -74,7 +85,7 @@ func build(b []byte, plan protocol.Segment, source RecordSource, compression Com
 	blockAt := start + headBytes
 	var t tail
 	next, inGroup, groupAt := plan.First, 0, blockAt
-	saved := 0 // bytes, by compression, of the groups that are closed
+	saved := 0 // bytes that compression saved in the finished groups
 	closeGroup := func() {
 		n := len(t.groups)
 		if n == 0 {
@@ -93,7 +104,8 @@ func build(b []byte, plan protocol.Segment, source RecordSource, compression Com
 	}
 	for r, err := range source {
 		if err != nil {
-			return body, Key{}, shape{}, fmt.Errorf("archive: log %v label %d: reading LSN %d to flush it: %w", plan.Log, plan.Label, next, err)
+			return body, Key{}, shape{}, fmt.Errorf("archive: log %v label %d: reading LSN %d to flush it: %w",
+				plan.Log, plan.Label, next, err)
 		}
 		switch {
 		case r.LSN != next || r.LSN > plan.Last:
@@ -108,11 +120,16 @@ func build(b []byte, plan protocol.Segment, source RecordSource, compression Com
 		if len(t.groups) == 0 || inGroup == groupRecords || len(body)-groupAt >= groupBytes {
 			closeGroup()
 			groupAt, inGroup = len(body), 0
-			t.groups = append(t.groups, group{delta: uint32(r.LSN - plan.First), offset: uint32(len(body) + saved - blockAt), stored: uint32(len(body) - blockAt)})
+			t.groups = append(t.groups, group{
+				delta:  uint32(r.LSN - plan.First),
+				offset: uint32(len(body) + saved - blockAt),
+				stored: uint32(len(body) - blockAt),
+			})
 		}
 		if need := protocol.EncodedSize(len(r.Data)); cap(body)-len(body) < need && r.LSN > plan.First {
-			// append would grow it by a quarter each time, and leave several times the object as garbage.
-			// It is doubled, or gets what it needs if the other records are like those so far.
+			// append would grow the buffer by a quarter each time, producing garbage several times
+			// the object's size. Grow to the estimated final size instead, but at most double the
+			// buffer.
 			rest := uint64(len(body)-start) * uint64(plan.Last-r.LSN+1) / uint64(r.LSN-plan.First)
 			body = slices.Grow(body, max(need, min(int(rest+rest/16), len(body))))
 		}
@@ -126,7 +143,7 @@ func build(b []byte, plan protocol.Segment, source RecordSource, compression Com
 	closeGroup()
 	h.stored = uint64(len(body) - blockAt)
 	h.content = h.stored + uint64(saved)
-	if saved > 0 { // otherwise it is an object of version 1, byte for byte
+	if saved > 0 { // otherwise the object uses format version 1
 		h.compression = compression
 	}
 	t.content, t.stored, t.compression = h.content, h.stored, h.compression
@@ -137,12 +154,16 @@ func build(b []byte, plan protocol.Segment, source RecordSource, compression Com
 	if plan.CLSN >= plan.Last {
 		key.Kind = Committed
 	}
-	return body, key, shape{h.compression, int64(h.content), headBytes + int64(h.content) + int64(len(t.groups))*entryBytes + tailBytes}, nil
+	return body, key, shape{
+		h.compression, int64(h.content), headBytes + int64(h.content) + int64(len(t.groups))*entryBytes + tailBytes,
+	}, nil
 }
 
-// Decode verifies a whole body against its key, every checksum and the hash, and calls visit for each record in order;
-// Record.Data aliases body or, of a compressed one, memory that nobody else has. visit may be nil, or return false to end early
-// (after everything was verified). Errors: ErrDamaged, ErrTooNew, which a *CodecError is too; they do not name the key, which the caller knows.
+// Decode verifies a complete body against its key, including all checksums and the hash. It then
+// calls visit, if not nil, for each record in order until visit returns false. Record.Data aliases
+// body, or newly allocated memory if the body is compressed.
+//
+// Errors: ErrDamaged, ErrTooNew (including *CodecError). The errors do not include the key.
 func Decode(key Key, body []byte, visit func(Record) bool) error {
 	h, err := parseHead(body)
 	if err != nil {
@@ -167,7 +188,8 @@ func Decode(key Key, body []byte, visit func(Record) bool) error {
 	}
 	block := body[headBytes : headBytes+h.stored]
 	if t.compression != NoCompression {
-		// It grows with what is really there, so that nobody allocates on a number's word alone.
+		// Grow the buffer during decompression, so that a corrupt length cannot cause a huge
+		// allocation.
 		if block, err = t.plain(nil, 0, len(t.groups)-1, block); err != nil {
 			return err
 		}
@@ -177,7 +199,7 @@ func Decode(key Key, body []byte, visit func(Record) bool) error {
 	if [HashBytes]byte(sum.Sum(nil)[:HashBytes]) != key.Hash {
 		return damage("records", "hash")
 	}
-	// Two passes, so that no record is handed out before all are known to be whole.
+	// Make two passes, so that visit sees no record until all records are verified.
 	for _, v := range []func(Record) bool{nil, visit} {
 		for i := range t.groups {
 			end, _ := t.groupEnd(i, h.count())

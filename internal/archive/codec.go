@@ -5,27 +5,30 @@ import (
 	"sync"
 )
 
-// Compression numbers how the groups of a record block are stored. The number stands in header and trailer, and never gets
-// another meaning.
+// Compression identifies the algorithm that compresses the groups of a record block. The value is
+// stored in the header and trailer, so its meaning must never change.
 type Compression uint8
 
-// The compressions that have a number. A program knows those whose codecs it links.
+// The defined compression algorithms. A program supports an algorithm only if it links the codec.
 const (
 	NoCompression Compression = 0
 	Zstd          Compression = 1 // RFC 8878, one frame for each group
 )
 
-// compressions says of each number what it is called and which package brings its codec.
+// compressions maps each algorithm to its name and the package that provides its codec.
 var compressions = map[Compression]struct{ name, pkg string }{
 	Zstd: {"zstd", "github.com/btrlog/btrlog/compress/zstd"},
 }
 
-// Codec compresses single groups: runs of whole records, of at most maxGroupBytes bytes. It is used by several goroutines at once.
+// Codec compresses individual groups. A group is a run of whole records of at most maxGroupBytes
+// bytes. A Codec must be safe for concurrent use and must not retain its arguments.
 type Codec interface {
-	// Compress appends src, compressed, to dst. It may make more of it; then the group is stored as it is. It keeps neither.
+	// Compress appends the compressed form of src to dst. If the result is not smaller than src,
+	// the archive stores the group uncompressed.
 	Compress(dst, src []byte) []byte
-	// Decompress appends to dst exactly n bytes that src was made of, or fails. src may be anything: it must not allocate more
-	// than a small multiple of n, whatever src says, and must not panic. It keeps neither.
+	// Decompress appends the decompressed form of src to dst, and fails unless that form has
+	// exactly n bytes. Even for corrupt input, it must not panic or allocate more than a small
+	// multiple of n.
 	Decompress(dst, src []byte, n int) ([]byte, error)
 }
 
@@ -34,7 +37,8 @@ var codecs struct {
 	of map[Compression]Codec
 }
 
-// RegisterCodec makes a codec known; packages that bring one call it from init. It panics if the number has one.
+// RegisterCodec makes a codec available. Codec packages call it from init. It panics if id is
+// already registered.
 func RegisterCodec(id Compression, c Codec) {
 	codecs.Lock()
 	defer codecs.Unlock()
@@ -57,7 +61,7 @@ func (c Compression) codec() (Codec, error) {
 	return nil, &CodecError{c}
 }
 
-// String returns the name, as ParseCompression takes it.
+// String returns the name that ParseCompression accepts.
 func (c Compression) String() string {
 	if c == NoCompression {
 		return "none"
@@ -68,7 +72,8 @@ func (c Compression) String() string {
 	return fmt.Sprintf("compression %d", uint8(c))
 }
 
-// ParseCompression returns what a setting names: none, or one whose codec this program has; the empty name is none.
+// ParseCompression returns the named algorithm. It fails if this program lacks the codec. An empty
+// name means "none".
 func ParseCompression(name string) (Compression, error) {
 	if name == "" || name == "none" {
 		return NoCompression, nil
@@ -79,19 +84,21 @@ func ParseCompression(name string) (Compression, error) {
 			return c, err
 		}
 	}
-	return 0, fmt.Errorf("archive: compression %q is not known; there are none and zstd", name)
+	return 0, fmt.Errorf("archive: compression %q is not known; use none or zstd", name)
 }
 
-// CodecError says that an object is compressed in a way that this program has not linked, or does not know. It is an ErrTooNew:
-// the object may be whole, and a program that has the codec reads it.
+// CodecError reports that this program lacks the codec for an object. It matches ErrTooNew rather
+// than ErrDamaged, because a program with the codec may be able to read the object.
 type CodecError struct{ Compression Compression }
 
 func (e *CodecError) Error() string {
 	if what, ok := compressions[e.Compression]; ok {
-		return fmt.Sprintf("archive: compressed with %s, which this program cannot read or write; link it: import _ %q", what.name, what.pkg)
+		return fmt.Sprintf("archive: compressed with %s, which this program cannot read or write; link it: import _ %q",
+			what.name, what.pkg)
 	}
-	return fmt.Sprintf("archive: compressed in a way of number %d, which this version does not know; upgrade this program", e.Compression)
+	return fmt.Sprintf("archive: compressed with algorithm %d, which this version does not know; upgrade this program",
+		e.Compression)
 }
 
-// Is makes it an ErrTooNew.
+// Is reports whether target is ErrTooNew.
 func (e *CodecError) Is(target error) bool { return target == ErrTooNew }

@@ -16,8 +16,9 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// deflate is a codec of the standard library under a number that no program writes, so that the format can be tested without the
-// module that brings the real one; compress/zstd has the same tests of that.
+// deflate is a codec of the standard library under a number that no program writes, so that the
+// format can be tested without the module that brings the real one; compress/zstd has the same
+// tests of that.
 const deflate Compression = 0xfd
 
 type deflateCodec struct{}
@@ -83,7 +84,8 @@ func TestCompressedObjectHasTheSameName(t *testing.T) {
 	}
 }
 
-// noise yields records of which some shrink and some do not: a group of each, and both in one object.
+// noise yields records of which some shrink and some do not: a group of each, and both in one
+// object.
 func noise(p protocol.Segment) RecordSource {
 	return func(yield func(Record, error) bool) {
 		for lsn := p.First; lsn <= p.Last; lsn++ {
@@ -104,7 +106,8 @@ func noise(p protocol.Segment) RecordSource {
 	}
 }
 
-// Groups that do not shrink are stored as they are; if none shrinks, the object is the one of version 1, byte for byte.
+// Groups that do not shrink are stored as they are; if none shrinks, the object is the one of
+// version 1, byte for byte.
 func TestWhatDoesNotShrink(t *testing.T) {
 	p := plan(1, 1, 1, 63, 63, 0) // one group, all noise
 	plain, k, err := Build(nil, p, noise(p))
@@ -165,7 +168,8 @@ func TestNodesWithAndWithoutCompression(t *testing.T) {
 			s := newFaulty()
 			for _, c := range []Compression{first, deflate - first} {
 				p := plan(2, 1, 1, 300, clsn, 0)
-				if objs := flush(t, newArchive(t, s, Options{Compression: c}), p); len(objs) != 1 || objs[0].CLSN != clsn {
+				if objs := flush(t, newArchive(t, s, Options{Compression: c}), p); len(objs) != 1 ||
+					objs[0].CLSN != clsn {
 					t.Fatalf("%v first, then %v: %v", first, c, objs)
 				}
 			}
@@ -207,8 +211,8 @@ func TestCompressedPointRead(t *testing.T) {
 	}
 }
 
-// Of a compressed object every cut and every flip is found by the whole check; a ranged reader serves the right record or fails
-// with an error that names the object.
+// Of a compressed object every cut and every flip is found by the whole check; a ranged reader
+// serves the right record or fails with an error that names the object.
 func TestDamageOfACompressedObject(t *testing.T) {
 	k, body := smallCompressed(t)
 	p := plan(3, 40, 41, 190, 200, 0)
@@ -286,8 +290,16 @@ func TestWithoutTheCodec(t *testing.T) {
 	if err != nil || len(c.Stored) != 1 {
 		t.Fatal(c, err)
 	}
-	for what, err := range map[string]error{"decode": Decode(k, golden[nameBytes+1:], nil), "scan": scan, "read": read, "setting": setting, "parse": parse, "verify": a.Verify(t.Context(), &c.Stored[0])} {
-		if !errors.Is(err, ErrTooNew) || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), `import _ "github.com/btrlog/btrlog/compress/zstd"`) {
+	for what, err := range map[string]error{
+		"decode":  Decode(k, golden[nameBytes+1:], nil),
+		"scan":    scan,
+		"read":    read,
+		"setting": setting,
+		"parse":   parse,
+		"verify":  a.Verify(t.Context(), &c.Stored[0]),
+	} {
+		if !errors.Is(err, ErrTooNew) || errors.Is(err, ErrDamaged) ||
+			!strings.Contains(err.Error(), `import _ "github.com/btrlog/btrlog/compress/zstd"`) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -299,7 +311,8 @@ func TestWithoutTheCodec(t *testing.T) {
 	}
 }
 
-// Packs with compressed members, without, and with both are merged into stretches that are whole, and stay compressed.
+// Packs with compressed members, without, and with both are merged into ranges that are whole, and
+// stay compressed.
 func TestMergeOfMixedPacks(t *testing.T) {
 	s := newFaulty()
 	plain, squeezed := newArchive(t, s, Options{}), newArchive(t, s, Options{Compression: deflate})
@@ -310,10 +323,10 @@ func TestMergeOfMixedPacks(t *testing.T) {
 			a = squeezed
 		}
 		first := i*each + 1
-		flushPack(t, a, stretch(testLog, 1, first, first+each-1), stretch(testLog+1, 1, first, first+each-1))
+		flushPack(t, a, packPlan(testLog, 1, first, first+each-1), packPlan(testLog+1, 1, first, first+each-1))
 	}
 	// One record is too short to shrink: version 1, whoever wrote it.
-	flushPack(t, squeezed, stretch(testLog, 1, mergeFan*each+1, mergeFan*each+1))
+	flushPack(t, squeezed, packPlan(testLog, 1, mergeFan*each+1, mergeFan*each+1))
 	versions := make(map[uint16]int)
 	packs, err := plain.allPacks(t.Context())
 	if err != nil {
@@ -356,7 +369,8 @@ func TestMergeOfMixedPacks(t *testing.T) {
 	for range 2 { // what was merged, and then without the sources
 		for log := range protocol.LogID(2) {
 			n := protocol.LSN(0)
-			for rec, err := range newArchive(t, s, Options{}).Reader(testLog+log).Scan(t.Context(), 1, mergeFan*each, Watermark{}) {
+			for rec, err := range newArchive(t, s, Options{}).Reader(testLog+log).Scan(t.Context(), 1,
+				mergeFan*each, Watermark{}) {
 				if n++; err != nil || rec.LSN != n || !bytes.Equal(rec.Data, payload(1, n)) {
 					t.Fatal(log, n, rec.LSN, err)
 				}
@@ -375,7 +389,7 @@ func TestMergeOfMixedPacks(t *testing.T) {
 func TestDamageOfACompressedPack(t *testing.T) {
 	s := memory.New(memory.Options{})
 	a := newArchive(t, s, Options{Compression: deflate})
-	flushPack(t, a, stretch(testLog, 1, 1, 40), stretch(testLog+1, 1, 1, 40))
+	flushPack(t, a, packPlan(testLog, 1, 1, 40), packPlan(testLog+1, 1, 1, 40))
 	name := packNames(t, a)[0]
 	body := readAll(t, s, name)
 	for i := range body {
@@ -386,7 +400,8 @@ func TestDamageOfACompressedPack(t *testing.T) {
 		}
 		for log := range protocol.LogID(2) {
 			n := protocol.LSN(0)
-			for rec, err := range newArchive(t, s, Options{Attempts: 1}).Reader(testLog+log).Scan(t.Context(), 1, 40, Watermark{}) {
+			for rec, err := range newArchive(t, s, Options{Attempts: 1}).Reader(testLog+log).Scan(t.Context(), 1,
+				40, Watermark{}) {
 				if err != nil {
 					var nf *NotFoundError
 					if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrTooNew) && !errors.As(err, &nf) {
@@ -409,7 +424,9 @@ func TestRunsAreCutByPlainBytes(t *testing.T) {
 	big := make([]byte, 600<<10)
 	for i := range protocol.LSN(mergeFan) {
 		p := plan(1, 1, i+1, i+1, i+1, 0)
-		r := a.FlushPack(t.Context(), []PackPlan{{p, func(yield func(Record, error) bool) { yield(Record{LSN: p.First, Label: 1, Data: big}, nil) }}})
+		r := a.FlushPack(t.Context(), []PackPlan{{p, func(yield func(Record, error) bool) {
+			yield(Record{LSN: p.First, Label: 1, Data: big}, nil)
+		}}})
 		if r[0].Err != nil {
 			t.Fatal(r[0].Err)
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// OpCounters counts the requests of one kind by outcome; every try counts.
+// OpCounters counts the requests of one type by outcome, including retries.
 type OpCounters struct {
 	OK          uint64
 	NotFound    uint64
@@ -17,7 +17,7 @@ type OpCounters struct {
 	Unknown     uint64 // may have been applied
 	Damaged     uint64
 	Other       uint64
-	Bytes       uint64 // of bodies that went through
+	Bytes       uint64 // body bytes of successful requests
 }
 
 // Attempts is the number of requests, whatever their outcome.
@@ -25,12 +25,14 @@ func (c OpCounters) Attempts() uint64 {
 	return c.OK + c.NotFound + c.Exists + c.Conflict + c.Unavailable + c.Unknown + c.Damaged + c.Other
 }
 
-// Counters is a snapshot of what an Archive asked of its store.
+// Counters counts the requests that an Archive has sent to its store.
 type Counters struct {
 	Put, Get, Head, List, Delete OpCounters
-	// Flushed counts Flush calls that created their object, Found those that the store already covered.
+	// Flushed counts the flushes that created an object. Found counts the flushes whose records
+	// were already in the store.
 	Flushed, Found uint64
-	// Fallbacks counts reads that another object served because the first was damaged or gone.
+	// Fallbacks counts the reads that used another object because the first choice was damaged or
+	// missing.
 	Fallbacks uint64
 }
 
@@ -47,7 +49,7 @@ const (
 
 const outcomes = 8
 
-// counts holds the live counters. Each is exact; a snapshot may fall between two of one call.
+// counts holds the live counters. Each counter is atomic, but the set is not read atomically.
 type counts struct {
 	byOp                      [ops][outcomes]atomic.Uint64
 	bytes                     [ops]atomic.Uint64
@@ -85,8 +87,17 @@ func (c *counts) add(o op, err error, bytes int) {
 func (a *Archive) Counters() Counters {
 	one := func(o op) OpCounters {
 		n := func(i int) uint64 { return a.counts.byOp[o][i].Load() }
-		return OpCounters{OK: n(0), NotFound: n(1), Exists: n(2), Conflict: n(3), Unavailable: n(4), Unknown: n(5), Damaged: n(6), Other: n(7),
-			Bytes: a.counts.bytes[o].Load()}
+		return OpCounters{
+			OK:          n(0),
+			NotFound:    n(1),
+			Exists:      n(2),
+			Conflict:    n(3),
+			Unavailable: n(4),
+			Unknown:     n(5),
+			Damaged:     n(6),
+			Other:       n(7),
+			Bytes:       a.counts.bytes[o].Load(),
+		}
 	}
 	return Counters{Put: one(opPut), Get: one(opGet), Head: one(opHead), List: one(opList), Delete: one(opDelete),
 		Flushed: a.counts.flushed.Load(), Found: a.counts.found.Load(), Fallbacks: a.counts.fallbacks.Load()}

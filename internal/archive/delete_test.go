@@ -123,11 +123,11 @@ func disorder(t *testing.T, store objstore.Store, rng *rand.Rand) map[protocol.L
 	a := newArchive(t, store, Options{})
 	logs := make(map[protocol.LogID]protocol.LSN)
 	for i := range mergeFan + rng.IntN(mergeFan) {
-		plans := []PackPlan{stretch(9, 1, protocol.LSN(i+1), protocol.LSN(i+1))}
+		plans := []PackPlan{packPlan(9, 1, protocol.LSN(i+1), protocol.LSN(i+1))}
 		logs[9]++
 		for log := protocol.LogID(1); log <= 6; log++ {
 			if n := protocol.LSN(rng.IntN(20)); n > 0 {
-				plans = append(plans, stretch(log, 1, logs[log]+1, logs[log]+n))
+				plans = append(plans, packPlan(log, 1, logs[log]+1, logs[log]+n))
 				logs[log] += n
 			}
 		}
@@ -140,7 +140,7 @@ func disorder(t *testing.T, store objstore.Store, rng *rand.Rand) map[protocol.L
 		first := packNames(t, a)
 		if more := protocol.LogID(100 + i); rng.IntN(2) == 0 {
 			logs[more] = 2
-			plans = append(plans, stretch(more, 1, 1, 2))
+			plans = append(plans, packPlan(more, 1, 1, 2))
 		} else {
 			plans = plans[:1]
 		}
@@ -155,14 +155,14 @@ func disorder(t *testing.T, store objstore.Store, rng *rand.Rand) map[protocol.L
 }
 
 // TestGarbageBesideAMergeInTwoPacks stops a collector between the two packs that one merge makes.
-// The first of them looks like a double of its sources then, and the sources will be deleted for
+// The first of them looks like a duplicate of its sources then, and the sources will be deleted for
 // it.
 func TestGarbageBesideAMergeInTwoPacks(t *testing.T) {
 	for _, again := range []bool{false, true} { // the collector goes on, or another one begins anew
 		store := memory.New(memory.Options{})
 		a := newArchive(t, store, Options{packBytes: 3000})
 		for i := range protocol.LogID(mergeFan) {
-			flushPack(t, a, stretch(1+i, 1, 1, 20), stretch(100+i, 1, 1, 2))
+			flushPack(t, a, packPlan(1+i, 1, 1, 20), packPlan(100+i, 1, 1, 2))
 		}
 		collector := newActor(t, store, Rules{}, merges)
 		written := func(level string) (n int) {
@@ -209,7 +209,7 @@ func TestDamagedMergeIsDoneAgain(t *testing.T) {
 	store := memory.New(memory.Options{})
 	a := newArchive(t, store, Options{})
 	for i := range protocol.LSN(mergeFan) {
-		flushPack(t, a, stretch(1, 1, i+1, i+1), stretch(2, 1, i+1, i+1))
+		flushPack(t, a, packPlan(1, 1, i+1, i+1), packPlan(2, 1, i+1, i+1))
 	}
 	if r, err := a.MergePacks(t.Context(), inFuture, keepAll); err != nil || r.Created != 1 {
 		t.Fatalf("%+v, %v", r, err)
@@ -239,7 +239,7 @@ func TestDamagedMergeIsDoneAgain(t *testing.T) {
 // TestRemoveWantsAGround: nobody deletes from the archive by the name of an object alone.
 func TestRemoveWantsAGround(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
-	flushPack(t, a, stretch(1, 1, 1, 9))
+	flushPack(t, a, packPlan(1, 1, 1, 9))
 	if err := a.Remove(t.Context(), Garbage{Key: packNames(t, a)[0], Why: Merged}); err == nil {
 		t.Error("a pack is deleted, and nobody has looked whether it is needed")
 	}
@@ -253,7 +253,7 @@ func TestPacksSettleByTheTimeThatHasPassed(t *testing.T) {
 	a := newArchive(t, memory.New(memory.Options{Now: func() time.Time { return time.Unix(60, 0) }}),
 		Options{Elapsed: func() time.Duration { return up }, Settled: time.Minute})
 	for i := range protocol.LSN(mergeFan) {
-		flushPack(t, a, stretch(1, 1, i+1, i+1))
+		flushPack(t, a, packPlan(1, 1, i+1, i+1))
 	}
 	for i, want := range []MergeResult{{}, {Merged: mergeFan, Created: 1, Members: 1}, {}, {Deleted: mergeFan}} {
 		if r, err := a.MergePacks(t.Context(), inFuture, keepAll); r != want || err != nil {

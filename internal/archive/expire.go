@@ -12,40 +12,45 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Retention says which archived records of a log are no longer wanted. A zero field keeps everything.
+// Retention determines which archived records of a log have expired. The zero value keeps
+// everything.
 type Retention struct {
-	// Before selects objects that have been in the store since before this time, by the store's
-	// clock. That clock may be wrong, or may have been, so no object expires by age unless Aged
-	// confirms it.
+	// Before is the cutoff for expiry by age, on the store's clock. That clock is not trusted, so
+	// an older object expires only if Aged confirms it.
 	Before time.Time
-	// Aged receives the LSN up to which the log is archived now without a hole. It returns the LSN
-	// up to which this has been so for the whole retention age, independent of wall clocks. If Aged
-	// is nil, nothing is confirmed.
+	// Aged receives the LSN through which the log is now archived without gaps. It returns the LSN
+	// through which the log has been archived for the full retention age, measured without wall
+	// clocks. If Aged is nil, nothing expires by age.
 	Aged func(archived protocol.LSN) protocol.LSN
-	// Now is the current time on the clock that Before refers to. An object with a later time was
-	// created under a wrong clock; then Aged alone decides. Zero means unknown.
+	// Now is the current time on the store's clock, or zero if unknown. A timestamp after Now must
+	// be wrong, so Aged alone decides for such an object.
 	Now   time.Time
-	Bytes int64 // the oldest beyond this many bytes of objects
-	// Lost are the log's lost ranges: no object will ever hold them, and what lies behind them is not kept because of them.
+	Bytes int64 // the oldest objects beyond this total size expire
+	// Lost lists the log's lost ranges. They will never be archived, so they do not block the
+	// expiry of later records.
 	Lost protocol.LostRanges
 }
 
-// Expired returns the trim point that a retention asks for: the LSN at which what is to be kept begins. It is never above
-// what the archive proves committed without a hole from trimBefore on, so that nothing goes that is not archived, and never
-// below trimBefore. An object goes whole or stays whole: Bytes keeps at least as many as it says.
-// What a store without a clock has is never too old.
+// Expired returns the trim point that r calls for, which is the first LSN to keep. The result is at
+// least trimBefore. It never passes a gap in the committed, archived records, so unarchived records
+// are never trimmed.
 //
-// Errors: ErrUnavailable (call again), or the store's refusal.
-func (a *Archive) Expired(ctx context.Context, log protocol.LogID, trimBefore protocol.LSN, r Retention) (protocol.LSN, error) {
-	type held struct {
+// Objects expire as a whole, so at least r.Bytes bytes are kept. If the store has no clock, nothing
+// expires by age.
+//
+// Errors: ErrUnavailable (retry later), or a permanent store error.
+func (a *Archive) Expired(
+	ctx context.Context, log protocol.LogID, trimBefore protocol.LSN, r Retention,
+) (protocol.LSN, error) {
+	type entry struct {
 		first, last protocol.LSN
 		size        int64
 		young       bool
 		proves      bool
 	}
-	var objects []held
+	var objects []entry
 	err := a.walk(ctx, log, trimBefore-1, func(k Key, info objstore.Info) {
-		objects = append(objects, held{k.First, k.Last, info.Size, r.young(info.Modified), k.Kind == Committed})
+		objects = append(objects, entry{k.First, k.Last, info.Size, r.young(info.Modified), k.Kind == Committed})
 	})
 	if err == nil {
 		err = a.packed(ctx, log, trimBefore-1, func(m *member, p *pack) {
@@ -53,16 +58,19 @@ func (a *Archive) Expired(ctx context.Context, log protocol.LogID, trimBefore pr
 			if m.since != 0 {
 				since = time.Unix(m.since, 0)
 			}
-			objects = append(objects, held{m.key.First, m.key.Last, m.size, r.young(since), true})
+			objects = append(objects, entry{m.key.First, m.key.Last, m.size, r.young(since), true})
 		})
 	}
 	if err != nil {
 		return 0, fmt.Errorf("archive: retention of log %v: %w", log, err)
 	}
-	slices.SortFunc(objects, func(a, b held) int { return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(b.last, a.last)) })
+	slices.SortFunc(objects, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(b.last, a.last))
+	})
 
-	// What is proven without a hole, and each byte of it once: an object inside another one adds nothing.
-	proven := r.settled(trimBefore - 1)
+	// Find the proven prefix without gaps. Skip objects that lie within others, so that their bytes
+	// are not counted twice.
+	proven := r.skipLost(trimBefore - 1)
 	var bytes int64
 	once := objects[:0:0]
 	for _, o := range objects {
@@ -72,7 +80,7 @@ func (a *Archive) Expired(ctx context.Context, log protocol.LogID, trimBefore pr
 		if o.first > proven+1 {
 			break
 		}
-		proven = r.settled(o.last)
+		proven = r.skipLost(o.last)
 		bytes += o.size
 		once = append(once, o)
 	}
@@ -97,7 +105,7 @@ func (a *Archive) Expired(ctx context.Context, log protocol.LogID, trimBefore pr
 			}
 			aged = o.last + 1
 		}
-		for _, o := range objects { // what is young keeps all of itself, whatever older copy there is of a part of it
+		for _, o := range objects { // keep a recent object whole, even if an older one overlaps it
 			if o.young {
 				aged = min(aged, o.first)
 			}
@@ -107,13 +115,13 @@ func (a *Archive) Expired(ctx context.Context, log protocol.LogID, trimBefore pr
 	return min(point, proven+1), nil
 }
 
-// young reports whether something is, or may be, too young to expire by the store's clock.
+// young reports whether an object may be too recent to expire, according to the store's clock.
 func (r *Retention) young(since time.Time) bool {
 	return since.IsZero() || !since.Before(r.Before) && (r.Now.IsZero() || !since.After(r.Now))
 }
 
-// settled returns the LSN up to which there is nothing to prove behind a proven one.
-func (r *Retention) settled(proven protocol.LSN) protocol.LSN {
+// skipLost advances proven past any lost ranges that directly follow it.
+func (r *Retention) skipLost(proven protocol.LSN) protocol.LSN {
 	for {
 		l, ok := r.Lost.At(proven + 1)
 		if !ok {
@@ -123,7 +131,8 @@ func (r *Retention) settled(proven protocol.LSN) protocol.LSN {
 	}
 }
 
-// LogIDs iterates over the logs that have anything in the archive, at one request for each. It ends after an error.
+// LogIDs iterates over the logs that have segment objects, using one request per log. It stops
+// after an error.
 func (a *Archive) LogIDs(ctx context.Context) iter.Seq2[protocol.LogID, error] {
 	return func(yield func(protocol.LogID, error) bool) {
 		cursor := ""
@@ -144,7 +153,7 @@ func (a *Archive) LogIDs(ctx context.Context) iter.Seq2[protocol.LogID, error] {
 			if !yield(k.Log, nil) {
 				return
 			}
-			cursor = a.prefix + k.Log.String() + "0" // '0' follows '/': behind all objects of this log, before the next log's
+			cursor = a.prefix + k.Log.String() + "0" // '0' follows '/', so this skips to the next log
 		}
 	}
 }

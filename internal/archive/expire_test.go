@@ -40,9 +40,14 @@ func TestExpired(t *testing.T) {
 		{"the trim point is inside the second object", 15, Retention{Before: at(2)}, 21},
 		{"the trim point is above", 33, Retention{Before: at(2)}, 33},
 		{"all are, but behind the hole nothing may go", 1, Retention{Before: at(99)}, 41},
-		{"the hole is lost on record", 1, Retention{Before: at(99), Lost: protocol.LostRanges{{From: 41, To: 45, Epoch: 2}, {From: 46, To: 50, Epoch: 3}}}, 61},
-		{"a part of the hole is", 1, Retention{Before: at(99), Lost: protocol.LostRanges{{From: 41, To: 49, Epoch: 2}}}, 41},
-		{"the trim point is in it", 44, Retention{Before: at(99), Lost: protocol.LostRanges{{From: 41, To: 50, Epoch: 2}}}, 61},
+		{"the hole is lost on record", 1, Retention{
+			Before: at(99),
+			Lost:   protocol.LostRanges{{From: 41, To: 45, Epoch: 2}, {From: 46, To: 50, Epoch: 3}},
+		}, 61},
+		{"a part of the hole is", 1,
+			Retention{Before: at(99), Lost: protocol.LostRanges{{From: 41, To: 49, Epoch: 2}}}, 41},
+		{"the trim point is in it", 44,
+			Retention{Before: at(99), Lost: protocol.LostRanges{{From: 41, To: 50, Epoch: 2}}}, 61},
 		{"bytes behind it", 1, Retention{Bytes: 1, Lost: protocol.LostRanges{{From: 41, To: 50, Epoch: 2}}}, 41},
 		{"more bytes than there are", 1, Retention{Bytes: 99 * size}, 1},
 		{"as many bytes as the last object has", 1, Retention{Bytes: 1}, 31},
@@ -55,7 +60,8 @@ func TestExpired(t *testing.T) {
 			t.Errorf("%s: %d, %v; want %d", c.what, got, err, c.want)
 		}
 	}
-	// A young copy of old records keeps them: nobody can say which of the two a reader is about to use.
+	// A young copy of old records keeps them: nobody can say which of the two a reader is about to
+	// use.
 	now = at(50)
 	flush(t, a, plan(2, 5, 5, 8, 8, 0)) // a repair of a later epoch
 	if got, err := a.Expired(t.Context(), testLog, 1, Retention{Before: at(49), Aged: allAged}); got > 5 || err != nil {

@@ -56,7 +56,8 @@ func TestRacingFlushersMakeOneObjectPerSegment(t *testing.T) {
 				}
 			}
 			c := a.Counters()
-			if n := len(keys(t, a)); n != segments || c.Put.OK != segments || c.Put.Exists != segments*(nodes-1) || c.Flushed != segments || c.Found != segments*(nodes-1) {
+			if n := len(keys(t, a)); n != segments || c.Put.OK != segments || c.Put.Exists != segments*(nodes-1) ||
+				c.Flushed != segments || c.Found != segments*(nodes-1) {
 				t.Fatalf("%d objects of %d segments, counters %+v", n, segments, c)
 			}
 			if _, err := scanAll(t, a.Reader(testLog), 1, segments*100, Watermark{}); err != nil {
@@ -79,13 +80,14 @@ func TestHealthyClusterMakesOnePutAttemptPerSegment(t *testing.T) {
 			}
 		}
 	}
-	if s.Requests(faulty.Puts) != segments || s.Requests(faulty.List) != 2*segments || s.Requests(faulty.Head|faulty.Get) != 0 {
+	if s.Requests(faulty.Puts) != segments || s.Requests(faulty.List) != 2*segments ||
+		s.Requests(faulty.Head|faulty.Get) != 0 {
 		t.Fatalf("requests for %d segments on three nodes: %v", segments, s.Counts())
 	}
 }
 
-// A node that has archived less or more than another cuts its stretch elsewhere; looking from the segment's start finds
-// what covers it whatever the first LSN.
+// A node that has archived less or more than another cuts its range elsewhere; looking from the
+// segment's start finds what covers it whatever the first LSN.
 func TestLookFindsCoverWithOtherFirstLSN(t *testing.T) {
 	s := newFaulty()
 	a := newArchive(t, s, Options{})
@@ -104,7 +106,9 @@ func TestLookFindsCoverWithOtherFirstLSN(t *testing.T) {
 	}
 	// A neighbour's segment, another label or an uncommitted end do not.
 	flush(t, a, plan(1, 401, 401, 410, 405, 0))
-	for _, p := range []protocol.Segment{plan(1, 301, 301, 310, 310, 1), plan(2, 201, 201, 300, 300, 1), plan(1, 401, 401, 410, 410, 1)} {
+	for _, p := range []protocol.Segment{
+		plan(1, 301, 301, 310, 310, 1), plan(2, 201, 201, 300, 300, 1), plan(1, 401, 401, 410, 410, 1),
+	} {
 		s.ResetCounts()
 		if flush(t, a, p); s.Requests(faulty.Puts) != 1 {
 			t.Fatalf("%+v: %v", p, s.Counts())
@@ -112,46 +116,49 @@ func TestLookFindsCoverWithOtherFirstLSN(t *testing.T) {
 	}
 }
 
-// Every fault at every request of a flush: it ends with the object there exactly once and learnt, or with an error that
-// can be retried, and the retry succeeds.
+// Every fault at every request of a flush: it ends with the object there exactly once and learnt,
+// or with an error that can be retried, and the retry succeeds.
 func TestFlushUnderEveryFault(t *testing.T) {
-	faults := []faulty.Fault{faulty.Unavailable, faulty.Conflict, faulty.LostRequest, faulty.LostReply, faulty.HiddenRetry, faulty.Late}
+	faults := []faulty.Fault{
+		faulty.Unavailable, faulty.Conflict, faulty.LostRequest, faulty.LostReply, faulty.HiddenRetry, faulty.Late,
+	}
 	for _, f := range faults {
 		for _, rank := range []int{0, 1} {
 			for _, clsn := range []protocol.LSN{120, 60} {
 				for skip := range 4 {
 					for _, count := range []int{1, 2, 0} {
-						t.Run(fmt.Sprintf("fault%d/rank%d/clsn%d/skip%d/count%d", f, rank, clsn, skip, count), func(t *testing.T) {
-							s := newFaulty()
-							a := newArchive(t, s, Options{Attempts: 4})
-							p := plan(1, 1, 1, 100, clsn, rank)
-							s.Add(faulty.Rule{Fault: f, Skip: skip, Count: count})
-							objs, err := a.Flush(t.Context(), p, sourceOf(p))
-							if err != nil {
-								if !errors.Is(err, ErrUnavailable) {
-									t.Fatalf("not retryable: %v", err)
-								}
-								if count == 1 {
-									t.Fatalf("one fault is not survived: %v", err)
+						t.Run(fmt.Sprintf("fault%d/rank%d/clsn%d/skip%d/count%d", f, rank, clsn, skip, count),
+							func(t *testing.T) {
+								s := newFaulty()
+								a := newArchive(t, s, Options{Attempts: 4})
+								p := plan(1, 1, 1, 100, clsn, rank)
+								s.Add(faulty.Rule{Fault: f, Skip: skip, Count: count})
+								objs, err := a.Flush(t.Context(), p, sourceOf(p))
+								if err != nil {
+									if !errors.Is(err, ErrUnavailable) {
+										t.Fatalf("not retryable: %v", err)
+									}
+									if count == 1 {
+										t.Fatalf("one fault is not survived: %v", err)
+									}
+									s.Heal()
+									if objs, err = a.Flush(t.Context(), p, sourceOf(p)); err != nil {
+										t.Fatal(err)
+									}
 								}
 								s.Heal()
-								if objs, err = a.Flush(t.Context(), p, sourceOf(p)); err != nil {
+								s.Release(t.Context())
+								if !Covers(objs, p) {
+									t.Fatalf("learnt %v of %+v", objs, p)
+								}
+								if k := keys(t, a); len(k) != 1 {
+									t.Fatalf("store holds %v", k)
+								}
+								// What was learnt is there: LSNs up to min(cLSN, last) can be read.
+								if _, err := scanAll(t, a.Reader(testLog), 1, min(clsn, 100), Watermark{}); err != nil {
 									t.Fatal(err)
 								}
-							}
-							s.Heal()
-							s.Release(t.Context())
-							if !Covers(objs, p) {
-								t.Fatalf("learnt %v of %+v", objs, p)
-							}
-							if k := keys(t, a); len(k) != 1 {
-								t.Fatalf("store holds %v", k)
-							}
-							// What was learnt is there: LSNs up to min(cLSN, last) can be read.
-							if _, err := scanAll(t, a.Reader(testLog), 1, min(clsn, 100), Watermark{}); err != nil {
-								t.Fatal(err)
-							}
-						})
+							})
 					}
 				}
 			}
@@ -169,17 +176,20 @@ func TestUnknownOutcomeIsLookedAt(t *testing.T) {
 	if s.Requests(faulty.Puts) != 1 || s.Requests(faulty.Head) != 1 {
 		t.Fatalf("applied but timed out: want one PUT and one look: %v", s.Counts())
 	}
-	// Stalled creator: the write arrives only after the second try made the object; it is refused, nothing doubles.
+	// Stalled creator: the write arrives only after the second try made the object; it is refused,
+	// nothing duplicates.
 	s.ResetCounts()
 	s.Add(faulty.Rule{Ops: faulty.Puts, Fault: faulty.Late, Count: 1})
 	flush(t, a, plan(1, 101, 101, 200, 200, 0))
-	if out := s.Release(t.Context()); len(out) != 1 || !errors.Is(out[0], objstore.ErrPrecondition) || len(keys(t, a)) != 2 {
+	if out := s.Release(t.Context()); len(out) != 1 || !errors.Is(out[0], objstore.ErrPrecondition) ||
+		len(keys(t, a)) != 2 {
 		t.Fatalf("%v, %v", out, keys(t, a))
 	}
 	// A 412 after an unknown outcome that the store does not confirm: the object is not claimed.
 	liar := &lyingStore{Store: memory.New(memory.Options{})}
 	b := newArchive(t, liar, Options{Attempts: 3})
-	if objs, err := b.Flush(t.Context(), p, sourceOf(p)); err == nil || len(objs) != 0 || !errors.Is(err, ErrUnavailable) {
+	if objs, err := b.Flush(t.Context(), p, sourceOf(p)); err == nil || len(objs) != 0 ||
+		!errors.Is(err, ErrUnavailable) {
 		t.Fatalf("claimed %v of an object that is not there, %v", objs, err)
 	}
 }
@@ -190,7 +200,9 @@ type lyingStore struct {
 	puts int
 }
 
-func (s *lyingStore) Put(_ context.Context, key string, _ []byte, _ map[string]string, _ objstore.Condition) (objstore.Info, error) {
+func (s *lyingStore) Put(
+	_ context.Context, key string, _ []byte, _ map[string]string, _ objstore.Condition,
+) (objstore.Info, error) {
 	s.puts++
 	kind := objstore.ErrPrecondition
 	if s.puts == 1 {
@@ -209,7 +221,8 @@ func TestBackoffAndBounds(t *testing.T) {
 	s.Add(faulty.Rule{Ops: faulty.Puts, Fault: faulty.Unavailable})
 	p := plan(1, 1, 1, 100, 100, 0)
 	_, err := a.Flush(t.Context(), p, sourceOf(p))
-	if !errors.Is(err, ErrUnavailable) || !errors.Is(err, objstore.ErrUnavailable) || s.Requests(faulty.Puts) != 5 || len(waits) != 4 {
+	if !errors.Is(err, ErrUnavailable) || !errors.Is(err, objstore.ErrUnavailable) || s.Requests(faulty.Puts) != 5 ||
+		len(waits) != 4 {
 		t.Fatalf("%v, %v, waits %v", err, s.Counts(), waits)
 	}
 	for i := 1; i < len(waits); i++ {
@@ -219,22 +232,24 @@ func TestBackoffAndBounds(t *testing.T) {
 	}
 	// A cancelled context ends it between tries, and no request follows.
 	ctx, cancel := context.WithCancel(t.Context())
-	a.o.Sleep = func(ctx context.Context, _ time.Duration) error { cancel(); return ctx.Err() }
+	a.options.Sleep = func(ctx context.Context, _ time.Duration) error { cancel(); return ctx.Err() }
 	s.ResetCounts()
-	if _, err := a.Flush(ctx, p, sourceOf(p)); !errors.Is(err, context.Canceled) || !errors.Is(err, ErrUnavailable) || s.Requests(faulty.AllOps) != 1 {
+	if _, err := a.Flush(ctx, p, sourceOf(p)); !errors.Is(err, context.Canceled) || !errors.Is(err, ErrUnavailable) ||
+		s.Requests(faulty.AllOps) != 1 {
 		t.Fatalf("%v, %v", err, s.Counts())
 	}
 	// A refusal that only an operator can end is not retried.
 	s.Heal()
 	s.ResetCounts()
 	s.Add(faulty.Rule{Ops: faulty.Puts, Fault: faulty.Denied})
-	if _, err := a.Flush(t.Context(), p, sourceOf(p)); !errors.Is(err, objstore.ErrDenied) || errors.Is(err, ErrUnavailable) || s.Requests(faulty.AllOps) != 1 {
+	if _, err := a.Flush(t.Context(), p, sourceOf(p)); !errors.Is(err, objstore.ErrDenied) ||
+		errors.Is(err, ErrUnavailable) || s.Requests(faulty.AllOps) != 1 {
 		t.Fatalf("%v, %v", err, s.Counts())
 	}
 }
 
-// Another node writes the segment while this one reads its records, which takes long: this one asks before it puts. Only rank 0 in good time
-// does not ask: nobody else writes then.
+// Another node writes the segment while this one reads its records, which takes long: this one asks
+// before it puts. Only rank 0 in good time does not ask: nobody else writes then.
 func TestNoPutOfWhatWasWrittenMeanwhile(t *testing.T) {
 	for _, late := range []struct {
 		rank       int
@@ -249,7 +264,8 @@ func TestNoPutOfWhatWasWrittenMeanwhile(t *testing.T) {
 			flush(t, other, plan(1, 1, 1, 10, 10, 0))
 			sourceOf(p)(yield)
 		})
-		if err != nil || !Covers(objs, p) || s.Requests(faulty.Puts) != late.puts || s.Requests(faulty.Head) != late.asks {
+		if err != nil || !Covers(objs, p) || s.Requests(faulty.Puts) != late.puts ||
+			s.Requests(faulty.Head) != late.asks {
 			t.Errorf("rank %d, late %v: %v, %v, %v", late.rank, late.late, objs, err, s.Counts())
 		}
 		// And it writes what nobody wrote.
@@ -273,7 +289,8 @@ func TestHoledNodesCloseByUnion(t *testing.T) {
 	}
 	r := a.Reader(testLog)
 	var nf *NotFoundError
-	if labels, err := scanAll(t, r, 1, 10, Watermark{}); len(labels) != 3 || !errors.As(err, &nf) || nf.LSN != 4 || nf.Next != 7 {
+	if labels, err := scanAll(t, r, 1, 10, Watermark{}); len(labels) != 3 || !errors.As(err, &nf) ||
+		nf.LSN != 4 || nf.Next != 7 {
 		t.Fatal(len(labels), err)
 	}
 	flush(t, a, plan(1, 1, 3, 8, 10, 1))
@@ -289,7 +306,8 @@ func TestHoledNodesCloseByUnion(t *testing.T) {
 	}
 }
 
-// A failure snapshot must put what lies above the watermark into the store, even if all below is there (P12).
+// A failure snapshot must put what lies above the watermark into the store, even if all below is
+// there (P12).
 func TestSnapshotWritesWhatIsNotThere(t *testing.T) {
 	s := newFaulty()
 	a := newArchive(t, s, Options{})
@@ -305,8 +323,8 @@ func TestSnapshotWritesWhatIsNotThere(t *testing.T) {
 	}
 }
 
-// TRACES H13: a stretch is in the store with a cLSN below its end, and the log goes idle. The proof of commitment that
-// comes later has a name of its own and gets there.
+// H13: a range is in the store with a cLSN below its end, and the log goes idle. The proof of
+// commitment that comes later has a name of its own and gets there.
 func TestProofOfCommitmentReachesTheArchive(t *testing.T) {
 	s := newFaulty()
 	a := newArchive(t, s, Options{})
@@ -332,8 +350,8 @@ func TestProofOfCommitmentReachesTheArchive(t *testing.T) {
 	}
 }
 
-// TRACES H14: the end of a segment cut short by a takeover is flushed late, under the old label, behind objects of the
-// new one. A reader that has been following sees it.
+// H14: the end of a segment cut short by a takeover is flushed late, under the old label, behind
+// objects of the new one. A reader that has been following sees it.
 func TestSealedEndUnderOldLabel(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	flush(t, a, plan(1, 1, 1, 50, 50, 0))
@@ -363,7 +381,8 @@ func TestFlushOntoADamagedObject(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Put(t.Context(), a.KeyString(k), body[:len(body)-1], metadata(p, NoCompression), objstore.Always()); err != nil {
+	if _, err := s.Put(t.Context(), a.KeyString(k), body[:len(body)-1], metadata(p, NoCompression),
+		objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
 	if objs, err := a.Flush(t.Context(), p, sourceOf(p)); !errors.Is(err, ErrDamaged) || len(objs) != 0 {
@@ -388,7 +407,8 @@ func TestTrim(t *testing.T) {
 	if _, err := r.Read(t.Context(), 21, Watermark{}, nil); err != nil {
 		t.Fatal("the object that holds the trim point is gone", err)
 	}
-	// An index from before still names the deleted object: an error that names it, and once that is learnt, not found.
+	// An index from before still names the deleted object: an error that names it, and once that is
+	// learnt, not found.
 	if _, err := r.Read(t.Context(), 5, Watermark{}, nil); !errors.Is(err, ErrDamaged) {
 		t.Fatal(err)
 	}
@@ -396,9 +416,11 @@ func TestTrim(t *testing.T) {
 	if _, err := r.Read(t.Context(), 5, Watermark{}, nil); !errors.As(err, &nf) || nf.Next != 21 {
 		t.Fatal(err)
 	}
-	// A stalled flusher that never heard of the trim makes the object again; the next trim removes it (A4).
+	// A stalled flusher that never heard of the trim makes the object again; the next trim removes
+	// it (A4).
 	flush(t, a, plan(1, 1, 1, 10, 40, 0))
-	if n, _, err := a.Trim(t.Context(), testLog, protocol.MaxLSN+1, inFuture); n != 3 || err != nil || len(keys(t, a)) != 0 {
+	if n, _, err := a.Trim(t.Context(), testLog, protocol.MaxLSN+1, inFuture); n != 3 || err != nil ||
+		len(keys(t, a)) != 0 {
 		t.Fatal(n, err, keys(t, a))
 	}
 }

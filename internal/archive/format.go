@@ -8,36 +8,39 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// The format ladder. A reader accepts every version up to the newest it knows and refuses higher ones with ErrTooNew;
-// a writer writes the lowest that can say what it has to. Keys do not change with the version (the hash covers the
-// uncompressed content), so nodes of two versions still make one object per stretch.
+// Format versions. A reader rejects versions newer than its own with ErrTooNew. A writer uses the
+// lowest version that can represent the object. The hash in a key covers the uncompressed content,
+// so nodes that write different versions still create only one object per range.
 const (
 	formatV1     = 1 // header, record block, group index, trailer; no compression
-	formatV2     = 2 // each group compressed by itself, or stored as it is if it does not shrink; one at least did
+	formatV2     = 2 // at least one group is compressed
 	newestFormat = formatV2
 )
+
+// FormatVersion is the newest version of segment objects that this program reads and writes.
+const FormatVersion = newestFormat
 
 const (
 	headMagic  = "BTRLGSEG"
 	tailMagic  = "BTRLGEND"
 	headBytes  = 72
 	entryBytes = 12
-	// entryBytes2 has the offset of the group as it is stored besides.
+	// entryBytes2 is the size of a version 2 index entry, which adds the group's stored offset.
 	entryBytes2 = 16
 	tailBytes   = 48
 
 	// minObjectBytes is the size of an object of one empty record.
 	minObjectBytes = headBytes + protocol.RecordOverhead + entryBytes + tailBytes
 
-	// A group is what one index entry points to and one checksum covers: a run of whole records, cut before the record
-	// that finds it with groupRecords records or groupBytes bytes.
+	// A group is a run of whole records with one index entry and one checksum. It ends once it
+	// reaches groupRecords records or groupBytes bytes.
 	groupRecords = 64
 	groupBytes   = 64 << 10
-	// maxGroupBytes is the largest group: all but full, and then the largest record.
+	// maxGroupBytes is the size of an almost full group plus the largest record.
 	maxGroupBytes = groupBytes + protocol.RecordOverhead + protocol.MaxRecordBytes
 )
 
-// relation of the limits: offsets in the index are 32 bits wide, and the object fits the store.
+// Index offsets have 32 bits, so MaxContentBytes must fit in a uint32.
 const _ = uint32(MaxContentBytes)
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -51,11 +54,11 @@ type head struct {
 	segStart    protocol.LSN
 	first, last protocol.LSN
 	content     uint64 // bytes of the uncompressed record block
-	stored      uint64 // of the block as it is stored; less, if compression is not none
+	stored      uint64 // bytes of the stored block; less than content if compressed
 	compression Compression
 }
 
-// version is the lowest that can say what h says.
+// version returns the lowest format version that can represent h.
 func (h *head) version() uint16 {
 	if h.compression == NoCompression {
 		return formatV1
@@ -96,8 +99,15 @@ func parseHead(b []byte) (head, error) {
 	if le.Uint32(b[68:]) != crc(b[:68]) {
 		return head{}, damage("header", "checksum")
 	}
-	h := head{log: protocol.LogID(le.Uint64(b[16:])), label: protocol.Epoch(le.Uint64(b[24:])), segStart: protocol.LSN(le.Uint64(b[32:])),
-		first: protocol.LSN(le.Uint64(b[40:])), last: protocol.LSN(le.Uint64(b[48:])), content: le.Uint64(b[56:]), compression: Compression(b[10])}
+	h := head{
+		log:         protocol.LogID(le.Uint64(b[16:])),
+		label:       protocol.Epoch(le.Uint64(b[24:])),
+		segStart:    protocol.LSN(le.Uint64(b[32:])),
+		first:       protocol.LSN(le.Uint64(b[40:])),
+		last:        protocol.LSN(le.Uint64(b[48:])),
+		content:     le.Uint64(b[56:]),
+		compression: Compression(b[10]),
+	}
 	stored := le.Uint32(b[64:])
 	if v != h.version() || b[11] != 0 || v == formatV1 && stored != 0 {
 		return head{}, damage("header", "reserved fields are set")
@@ -108,8 +118,10 @@ func parseHead(b []byte) (head, error) {
 			return head{}, damage("header", "compressed, and not smaller")
 		}
 	}
-	if h.log == 0 || h.label == 0 || h.segStart == 0 || h.segStart > h.first || h.first > h.last || h.last > protocol.MaxLSN ||
-		h.content > MaxContentBytes || h.count() > h.content/protocol.RecordOverhead || h.count() != uint64(le.Uint32(b[12:])) {
+	if h.log == 0 || h.label == 0 || h.segStart == 0 || h.segStart > h.first || h.first > h.last ||
+		h.last > protocol.MaxLSN ||
+		h.content > MaxContentBytes || h.count() > h.content/protocol.RecordOverhead ||
+		h.count() != uint64(le.Uint32(b[12:])) {
 		return head{}, damage("header", "fields out of range")
 	}
 	return h, nil
@@ -122,7 +134,7 @@ type tail struct {
 	stored  uint64 // bytes of the record block as it is stored
 	groups  []group
 	fileCRC uint32
-	// compression is none, and codec nil, if all groups are stored as they are.
+	// compression is NoCompression and codec is nil if no group is compressed.
 	compression Compression
 	codec       Codec
 }
@@ -131,11 +143,11 @@ type tail struct {
 type group struct {
 	delta  uint32 // its first LSN − the object's first LSN
 	offset uint32 // of its first byte in the record block
-	stored uint32 // the same in the block as it is stored
+	stored uint32 // offset in the stored (compressed) block
 	crc    uint32 // CRC32C of its uncompressed bytes
 }
 
-// entrySize is the size of an index entry under a compression.
+// entrySize returns the size of an index entry for the given compression.
 func entrySize(c Compression) int64 {
 	if c == NoCompression {
 		return entryBytes
@@ -143,7 +155,8 @@ func entrySize(c Compression) int64 {
 	return entryBytes2
 }
 
-// appendTail appends the index and the trailer to a body, from start on, whose header and block are complete.
+// appendTail appends the index and trailer to the object at body[start:]. The header and record
+// block must be complete.
 func appendTail(body []byte, start int, t tail) []byte {
 	le := binary.LittleEndian
 	from := len(body)
@@ -171,8 +184,8 @@ func appendTail(body []byte, start int, t tail) []byte {
 	return append(body, tailMagic...)
 }
 
-// tailSize returns how many bytes at the end of a body of size bytes are index and trailer, from its last tailBytes
-// bytes. It bounds what a reader allocates by the object's own size.
+// tailSize returns the combined size of the index and trailer. b must end with the trailer. The
+// lengths are checked against the object's size, which limits how much a reader allocates.
 func tailSize(b []byte, size int64) (int64, error) {
 	le := binary.LittleEndian
 	if len(b) < tailBytes {
@@ -191,13 +204,15 @@ func tailSize(b []byte, size int64) (int64, error) {
 		return 0, damage("trailer", "reserved fields are set")
 	}
 	content, stored, n := storedIn(b)
-	if content > MaxContentBytes || headBytes+int64(stored)+int64(n)*entrySize(h.compression)+tailBytes != size || (v != formatV1 && stored >= content) {
+	if content > MaxContentBytes || headBytes+int64(stored)+int64(n)*entrySize(h.compression)+tailBytes != size ||
+		(v != formatV1 && stored >= content) {
 		return 0, damage("trailer", "lengths do not add up to the size of the object")
 	}
 	return int64(n)*entrySize(h.compression) + tailBytes, nil
 }
 
-// storedIn reads the lengths of a trailer whose version and compression fit each other.
+// storedIn returns the lengths in a trailer. The caller must have validated the version and
+// compression.
 func storedIn(end []byte) (content, stored uint64, groups uint32) {
 	le := binary.LittleEndian
 	groups = le.Uint32(end[24:])
@@ -208,7 +223,8 @@ func storedIn(end []byte) (content, stored uint64, groups uint32) {
 	return uint64(le.Uint32(end[16:])), uint64(le.Uint32(end[20:])), groups
 }
 
-// parseTail parses the index and trailer of an object that holds count records. b is exactly tailSize bytes.
+// parseTail parses the index and trailer of an object that holds count records. b is exactly
+// tailSize bytes.
 func parseTail(b []byte, count uint64) (tail, error) {
 	le := binary.LittleEndian
 	end := b[len(b)-tailBytes:]
@@ -236,7 +252,8 @@ func parseTail(b []byte, count uint64) (tail, error) {
 			if g.delta != 0 || g.offset != 0 || g.stored != 0 {
 				return tail{}, damage("index", "does not begin at the first record")
 			}
-		} else if p := t.groups[n-1]; g.delta <= p.delta || g.offset <= p.offset || g.offset-p.offset > maxGroupBytes || g.stored <= p.stored || g.stored-p.stored > g.offset-p.offset {
+		} else if p := t.groups[n-1]; g.delta <= p.delta || g.offset <= p.offset || g.offset-p.offset > maxGroupBytes ||
+			g.stored <= p.stored || g.stored-p.stored > g.offset-p.offset {
 			return tail{}, damage("index", "entries out of order")
 		}
 		t.groups = append(t.groups, g)
@@ -253,7 +270,7 @@ func parseTail(b []byte, count uint64) (tail, error) {
 	return t, nil
 }
 
-// storedEnd returns the offset behind the last byte of group i in the block as it is stored.
+// storedEnd returns the end offset of group i in the stored block.
 func (t *tail) storedEnd(i int) uint64 {
 	if i+1 < len(t.groups) {
 		return uint64(t.groups[i+1].stored)
@@ -261,8 +278,8 @@ func (t *tail) storedEnd(i int) uint64 {
 	return t.stored
 }
 
-// plain appends to dst the groups [first, last] uncompressed. b is their bytes as they are stored. What it appends is not
-// checked, and never longer than the index says.
+// plain decompresses groups [first, last] from their stored bytes b and appends them to dst. It
+// enforces the lengths in the index but does not verify checksums.
 func (t *tail) plain(dst []byte, first, last int, b []byte) ([]byte, error) {
 	from := uint64(t.groups[first].stored)
 	for i := first; i <= last; i++ {
@@ -271,20 +288,21 @@ func (t *tail) plain(dst []byte, first, last int, b []byte) ([]byte, error) {
 		n := int(end - uint64(g.offset))
 		s := b[uint64(g.stored)-from : t.storedEnd(i)-from]
 		if len(s) == n {
-			dst = append(dst, s...) // it did not shrink
+			dst = append(dst, s...) // stored uncompressed
 			continue
 		}
 		at := len(dst)
 		var err error
 		dst, err = t.codec.Decompress(dst, s, n)
 		if err != nil || len(dst) != at+n {
-			return dst, damage("records", fmt.Sprintf("group at offset %d, compressed with %v: %v", g.offset, t.compression, err))
+			return dst, damage("records",
+				fmt.Sprintf("group at offset %d, compressed with %v: %v", g.offset, t.compression, err))
 		}
 	}
 	return dst, nil
 }
 
-// groupEnd returns the end of group i: the offset behind its last byte, and the count of records up to there.
+// groupEnd returns the end offset of group i and the number of records before that offset.
 func (t *tail) groupEnd(i int, count uint64) (offset uint64, records uint64) {
 	if i+1 < len(t.groups) {
 		return uint64(t.groups[i+1].offset), uint64(t.groups[i+1].delta)

@@ -25,8 +25,8 @@ func small(t testing.TB) (Key, []byte) {
 	return k, body
 }
 
-// The bytes of format version 1 never change: what was archived must be readable for ever, and nodes of all builds must
-// agree on names. A new version adds a file.
+// The bytes of format version 1 never change: what was archived must be readable for ever, and
+// nodes of all builds must agree on names. A new version adds a file.
 func TestGolden(t *testing.T) {
 	const file = "testdata/segment-v1.golden"
 	k, body := small(t)
@@ -54,8 +54,9 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// Every truncation and every flipped bit of an object is detected by the whole check, and by a ranged reader unless the
-// damage lies in bytes that it does not read: then what it serves is right.
+// Every truncation and every flipped bit of an object is detected by the whole check, and by a
+// ranged reader unless the damage lies in bytes that it does not read: then what it serves is
+// right.
 func TestEveryTruncationAndBitFlip(t *testing.T) {
 	k, body := small(t)
 	if err := Decode(k, body, nil); err != nil {
@@ -89,7 +90,8 @@ func TestEveryTruncationAndBitFlip(t *testing.T) {
 		} else {
 			b = b[:i-len(body)]
 		}
-		if _, err := store.Put(t.Context(), a.KeyString(k), b, metadata(p, NoCompression), objstore.Always()); err != nil {
+		if _, err := store.Put(t.Context(), a.KeyString(k), b, metadata(p, NoCompression),
+			objstore.Always()); err != nil {
 			t.Fatal(err)
 		}
 		r := a.Reader(testLog)
@@ -124,7 +126,8 @@ func TestNewerVersionIsToldFromDamage(t *testing.T) {
 func TestBodyUnderAnotherName(t *testing.T) {
 	k, body := small(t)
 	for _, edit := range []func(*Key){
-		func(k *Key) { k.Log++ }, func(k *Key) { k.Label++ }, func(k *Key) { k.First-- }, func(k *Key) { k.Last++ }, func(k *Key) { k.Hash[3] ^= 1 },
+		func(k *Key) { k.Log++ }, func(k *Key) { k.Label++ }, func(k *Key) { k.First-- }, func(k *Key) { k.Last++ },
+		func(k *Key) { k.Hash[3] ^= 1 },
 	} {
 		other := k
 		edit(&other)
@@ -136,7 +139,14 @@ func TestBodyUnderAnotherName(t *testing.T) {
 
 func TestGroupLimits(t *testing.T) {
 	// Records of every kind of size: empty, larger than a group, the largest.
-	sizes := map[protocol.LSN]int{1: 0, 2: groupBytes, 3: groupBytes - 1, 4: protocol.MaxRecordBytes, 5: 1, 200: groupBytes - 4}
+	sizes := map[protocol.LSN]int{
+		1:   0,
+		2:   groupBytes,
+		3:   groupBytes - 1,
+		4:   protocol.MaxRecordBytes,
+		5:   1,
+		200: groupBytes - 4,
+	}
 	p := plan(1, 1, 1, 300, 300, 0)
 	src := func(yield func(Record, error) bool) {
 		for lsn := p.First; lsn <= p.Last; lsn++ {
@@ -181,7 +191,8 @@ func TestKeysParseStrictly(t *testing.T) {
 	a := newArchive(t, memory.New(memory.Options{}), Options{})
 	k := Key{Log: 0xabc, Label: 7, First: 1, Last: 0x1ff, Kind: Committed, Hash: [16]byte{1, 2, 255}}
 	s := a.KeyString(k)
-	const want = "cluster/one/arch/0000000000000abc/0000000000000007/0000000000000001-00000000000001ff-c-0102ff00000000000000000000000000"
+	const want = "cluster/one/arch/0000000000000abc/0000000000000007/" +
+		"0000000000000001-00000000000001ff-c-0102ff00000000000000000000000000"
 	if s != want {
 		t.Fatal(s)
 	}
@@ -212,7 +223,9 @@ func TestKeysParseStrictly(t *testing.T) {
 			t.Fatalf("%q was parsed", bad)
 		}
 	}
-	for _, edit := range []func(*Key){func(k *Key) { k.Log = 0 }, func(k *Key) { k.Label = 0 }, func(k *Key) { k.First = 0 },
+	for _, edit := range []func(*Key){func(k *Key) { k.Log = 0 }, func(k *Key) { k.Label = 0 }, func(k *Key) {
+		k.First = 0
+	},
 		func(k *Key) { k.First = 0x200 }, func(k *Key) { k.Last = 1 << 63 }, func(k *Key) { k.Kind = 'x' }} {
 		other := k
 		edit(&other)
@@ -243,7 +256,14 @@ func FuzzDecode(f *testing.F) {
 			var recs []Record
 			Decode(key, b, func(r Record) bool { recs = append(recs, r); return true })
 			h, _ := parseHead(b)
-			p := protocol.Segment{Log: h.log, Label: h.label, SegStart: h.segStart, First: h.first, Last: h.last, CLSN: h.last}
+			p := protocol.Segment{
+				Log:      h.log,
+				Label:    h.label,
+				SegStart: h.segStart,
+				First:    h.first,
+				Last:     h.last,
+				CLSN:     h.last,
+			}
 			_, again, err := Build(nil, p, func(yield func(Record, error) bool) {
 				for _, r := range recs {
 					if !yield(r, nil) {

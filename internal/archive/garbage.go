@@ -11,31 +11,30 @@ import (
 	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
-// Every object that leaves the archive is deleted by Remove, for one of two reasons:
+// Only Remove deletes objects from the archive, and only for one of two reasons:
 //
-//	AD1  Nobody wants it. The whole object is below its log's trim point, or its log is deleted, and
-//	     the metadata recorded that first. A trim point only rises and a deleted log never comes
-//	     back, so the reason still holds if the request arrives late.
-//	AD2  Others have it. Every record of a pack that is still wanted was read, undamaged, in packs
-//	     whose names sort after its own. Every record of a segment was read in another segment of
-//	     the same label that holds more, or as much and proves all of it. The store has had the copy
-//	     for longer than a listing may lag: otherwise a reader could find neither.
+//   - The object is not needed (AD1). The metadata already records that the whole object is below
+//     the trim point, or that its log is deleted. Neither can be undone, so a delayed delete
+//     request is still safe.
+//   - The object is redundant (AD2). For a pack, every needed record was read intact from packs
+//     whose names sort later. For a segment object, every record was read from a committed object
+//     of the same label that contains more or proves more. In both cases the other copy must be
+//     older than the maximum listing lag, or a reader might find neither.
 //
-// Both orders are strict, which prevents two deletions from justifying each other. Suppose the copy
-// that was read is deleted too. Then its records had been read before in a third object, still
-// further in the order. Such a chain is finite, and ends at a copy that nobody has deleted. So it
-// does not matter who deletes, how many do so at once, or how long one of them pauses between
-// reading and deleting. A merged pack has a higher level, so its name sorts after those of its
-// sources.
+// Both orders are strict, so two deletions cannot justify each other. Suppose that the other copy
+// is also deleted. Then its records were first read from a third object, later in the order. This
+// chain is finite and ends at a copy that still exists. Any number of processes can therefore
+// delete concurrently, and may pause for any time between reading and deleting. A merged pack has a
+// higher level than its sources, so its name sorts after theirs.
 //
-// It follows that anyone who has seen a pack in the store may rely on its records (P13), although
-// the pack itself may be deleted.
+// A node that has seen a pack may thus rely on its records staying archived (P13), even if the pack
+// itself is deleted.
 
-// Garbage is an object that nobody needs. Remove accepts only values that this package has made.
+// Garbage is an object that can be deleted. Remove accepts only values created by this package.
 type Garbage struct {
 	Key  string
 	Size int64 // bytes
-	// Log whose segment it is; 0 of a pack.
+	// Log is the log of a segment object, or 0 for a pack.
 	Log protocol.LogID
 	Why Reason
 
@@ -45,23 +44,24 @@ type Garbage struct {
 // Reason says why an object is garbage.
 type Reason string
 
-// The reasons.
+// Reasons for deleting an object.
 const (
-	// Trimmed: all of it is below the trim point.
+	// Trimmed means that the whole object is below the trim point.
 	Trimmed Reason = "trimmed"
-	// OfDeletedLog: its log is deleted.
+	// OfDeletedLog means that the object's log is deleted.
 	OfDeletedLog Reason = "log deleted"
-	// Merged: all that is wanted of the pack is in later ones.
+	// Merged means that all needed records of the pack were merged into later packs.
 	Merged Reason = "merged"
-	// Unwanted: every record in the pack is trimmed or belongs to a deleted log.
+	// Unwanted means that every record in the pack is trimmed or belongs to a deleted log.
 	Unwanted Reason = "all trimmed or deleted"
-	// Doubled: all that is wanted of the object is in others that AD2 allows.
-	Doubled Reason = "doubled"
+	// Duplicated means that all needed records of the object are also in other objects (AD2).
+	Duplicated Reason = "doubled"
 )
 
-// Garbage visits the objects of a log that Trim would delete; see there for what must be on record
-// before they go. It reads every object on which a deletion would rely (AD2), and relies only on those
-// that the store has had since before old. later reports that it left some for that reason.
+// Garbage visits the objects of a log that Trim would delete. Deleting them has the same
+// precondition as Trim. Before reporting a duplicate, Garbage reads the other copy, which must have
+// been stored before the time old (AD2). The result later is true if a duplicate was skipped
+// because the other copy is too recent.
 func (a *Archive) Garbage(ctx context.Context, log protocol.LogID, below protocol.LSN, old time.Time,
 	visit func(Garbage) error) (later bool, err error) {
 	why := Trimmed
@@ -69,7 +69,7 @@ func (a *Archive) Garbage(ctx context.Context, log protocol.LogID, below protoco
 		why = OfDeletedLog
 	}
 	prefix, cursor := a.logPrefix(log), ""
-	d := doubles{a: a, ctx: ctx, old: old, visit: visit}
+	d := duplicateFinder{a: a, ctx: ctx, old: old, visit: visit}
 	for {
 		page, err := a.list(ctx, prefix, cursor, 0)
 		if err != nil {
@@ -77,7 +77,7 @@ func (a *Archive) Garbage(ctx context.Context, log protocol.LogID, below protoco
 		}
 		for _, o := range page.Objects {
 			cursor = o.Key
-			// Damaged objects too: their names say all that is needed.
+			// Include damaged objects, because the key alone shows that they are trimmed.
 			if k, err := a.ParseKey(o.Key); err == nil && k.Last < below {
 				if err := visit(Garbage{o.Key, o.Size, log, why, true}); err != nil {
 					return false, err
@@ -95,10 +95,12 @@ func (a *Archive) Garbage(ctx context.Context, log protocol.LogID, below protoco
 	}
 }
 
-// GarbagePacks visits the packs that may be deleted: those of which nothing is wanted, and those
-// whose wanted records are all in other packs, because they were merged or because two nodes wrote
-// the same. It considers only packs that have been in the store since before old. It changes
-// nothing, but reads every copy that it relies on (AD2). It skips packs that it cannot read.
+// GarbagePacks visits the packs that can be deleted. A pack qualifies if each of its records is
+// either no longer needed or also stored in another pack. Such copies result from merging, or from
+// two nodes archiving the same records.
+//
+// GarbagePacks changes nothing, but reads every copy that it relies on (AD2). It considers only
+// readable packs that were stored before the time old.
 func (a *Archive) GarbagePacks(ctx context.Context, old time.Time, keep Keep, visit func(Garbage) error) error {
 	packs, err := a.allPacks(ctx)
 	if err != nil {
@@ -108,21 +110,21 @@ func (a *Archive) GarbagePacks(ctx context.Context, old time.Time, keep Keep, vi
 	if err != nil {
 		return err
 	}
-	order := behind
-	if protocol.Mutated(a.o.Rules.SpareLater) {
+	order := sortsAfter
+	if protocol.Mutated(a.options.Rules.SpareLater) {
 		order = func(holder, p *pack) bool { return holder.name < p.name }
 	}
-	s := spares{a: a, old: old, keep: keep, packs: packs, replaced: replaced, order: order}
+	s := redundancyCheck{a: a, old: old, keep: keep, packs: packs, replaced: replaced, order: order}
 	settled := slices.DeleteFunc(slices.Clone(packs), func(p *pack) bool { return !p.settled(old) })
 	for len(settled) > 0 {
 		some := portion(settled)
 		settled = settled[len(some):]
-		fates, err := s.decide(ctx, some)
+		verdicts, err := s.decide(ctx, some)
 		if err != nil {
 			return err
 		}
-		for _, f := range fates {
-			if by, ok := replaced[f.p.hash]; ok && by.level > f.p.level && f.why == Doubled {
+		for _, f := range verdicts {
+			if by, ok := replaced[f.p.hash]; ok && by.level > f.p.level && f.why == Duplicated {
 				f.why = Merged
 			}
 			if f.why == "" {
@@ -136,8 +138,8 @@ func (a *Archive) GarbagePacks(ctx context.Context, old time.Time, keep Keep, vi
 	return nil
 }
 
-// portion returns as many of the first packs as have directories that fit into the memory of one
-// merge, but at least one.
+// portion returns the longest prefix of packs whose directories fit within mergeDirectory entries.
+// It returns at least one pack.
 func portion(packs []*pack) []*pack {
 	entries := 0
 	for i, p := range packs {
@@ -148,10 +150,10 @@ func portion(packs []*pack) []*pack {
 	return packs
 }
 
-func (f *fate) garbage() Garbage { return Garbage{f.p.name, f.p.size, 0, f.why, true} }
+func (f *verdict) garbage() Garbage { return Garbage{f.p.name, f.p.size, 0, f.why, true} }
 
-// Remove deletes an object. Nothing else deletes from the archive. After an unknown outcome it
-// tries again: deleting an object that is gone is no error.
+// Remove deletes an object. It is the only function that deletes from the archive. Deletion is
+// idempotent, so Remove retries after an unknown outcome.
 func (a *Archive) Remove(ctx context.Context, g Garbage) error {
 	if !g.proven {
 		return fmt.Errorf("archive: %q is not deleted, because nothing shows that it is garbage; pass only objects "+
@@ -169,16 +171,16 @@ func (a *Archive) Remove(ctx context.Context, g Garbage) error {
 	return nil
 }
 
-// replacement says by what a pack was replaced.
+// replacement describes the packs into which a pack was merged.
 type replacement struct {
 	level   uint8
-	settled bool // the store has had it since before the time asked for
+	settled bool // one of them is old enough to appear in every listing
 }
 
-// replacements has, by hash, the packs that others name as merged into them.
+// replacements maps the hash of a source pack to its replacement.
 type replacements map[[HashBytes]byte]replacement
 
-// replacements returns, by hash, the packs that others name as merged into them.
+// replacements finds the packs that other packs name as their merge sources.
 func (a *Archive) replacements(ctx context.Context, packs []*pack, old time.Time) (replacements, error) {
 	replaced := make(replacements)
 	for _, p := range packs {
@@ -188,7 +190,7 @@ func (a *Archive) replacements(ctx context.Context, packs []*pack, old time.Time
 		t, err := a.packTail(ctx, p)
 		switch {
 		case errors.Is(err, errPackGone), errors.Is(err, ErrDamaged), errors.Is(err, ErrTooNew):
-			continue // merge names it
+			continue // merge reports unreadable packs
 		case err != nil:
 			return nil, err
 		}

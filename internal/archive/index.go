@@ -15,33 +15,33 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// object is what the index knows of one object. Only the atomic fields change.
+// object is an entry of the index. Only its atomic fields change.
 type object struct {
 	key  Key
 	size int64
-	// pack, if not nil, is what holds the object, at offset base.
+	// pack, if not nil, contains the object at offset base.
 	pack *pack
 	base int64
-	// clsn+1 of a "p" object once its metadata was read; 0 before.
+	// clsn is the cLSN of a "p" object plus one, or 0 until its metadata has been read.
 	clsn atomic.Uint64
-	// gone: the store had it no more when it was read.
+	// gone is set when a read finds that the object no longer exists.
 	gone atomic.Bool
 }
 
-// placed names one copy of an object: by itself, or in a pack.
-type placed struct {
+// location identifies one copy of an object, either standalone or in a pack.
+type location struct {
 	key  Key
 	pack string
 }
 
-func (o *object) placed() placed {
+func (o *object) location() location {
 	if o.pack == nil {
-		return placed{key: o.key}
+		return location{key: o.key}
 	}
-	return placed{o.key, o.pack.name}
+	return location{o.key, o.pack.name}
 }
 
-// name says in an error which object of the store holds o.
+// nameOf describes the location of o for error messages.
 func (a *Archive) nameOf(o *object) string {
 	if o.pack == nil {
 		return a.KeyString(o.key)
@@ -57,35 +57,39 @@ func (a *Archive) rangeOf(ctx context.Context, o *object, offset, n int64, buf [
 	return a.getRange(ctx, o.pack.name, o.pack.size, o.base+offset, n, buf)
 }
 
-// compareObjects sorts as a window does. Copies of one object in several places are several: one may be damaged.
+// compareObjects defines the order within a window. Copies in different locations are distinct,
+// because one of them may be damaged.
 func compareObjects(a, b *object) int {
-	return cmp.Or(cmp.Compare(a.key.First, b.key.First), cmp.Compare(a.key.Label, b.key.Label), cmp.Compare(a.key.Last, b.key.Last),
-		cmp.Compare(a.key.Kind, b.key.Kind), slices.Compare(a.key.Hash[:], b.key.Hash[:]), strings.Compare(a.placed().pack, b.placed().pack))
+	return cmp.Or(cmp.Compare(a.key.First, b.key.First), cmp.Compare(a.key.Label, b.key.Label),
+		cmp.Compare(a.key.Last, b.key.Last),
+		cmp.Compare(a.key.Kind, b.key.Kind), slices.Compare(a.key.Hash[:], b.key.Hash[:]),
+		strings.Compare(a.location().pack, b.location().pack))
 }
 
-// window is an immutable picture of a log's objects: every object that the listing showed and that ends at or above from
-// and begins at or below upper. The objects are sorted by first LSN, then label.
+// window is an immutable view of the listed objects of a log that overlap [from, upper]. The
+// objects are sorted by first LSN, then by label.
 type window struct {
 	objects []*object
-	// lastMax[i] is the highest last LSN of objects[:i+1]: where to stop when looking backwards.
+	// lastMax[i] is the highest last LSN in objects[:i+1]. It lets a backward search stop early.
 	lastMax     []protocol.LSN
 	from, upper protocol.LSN
-	// settled: every LSN in [from, settled] is proven by an object of the window. New objects matter only above it.
+	// settled is the end of the proven prefix [from, settled]. New objects matter only above it.
 	settled protocol.LSN
-	// broken says which packs could not be read that may hold something of the log; nil: none.
+	// broken reports unreadable packs that may contain records of the log, or is nil.
 	broken error
 }
 
-// index keeps the window of one log. Readers use the current window without a lock; refresh replaces it.
+// index keeps the window of one log. Readers use the current window without a lock; refresh
+// replaces it.
 type index struct {
 	a   *Archive
 	log protocol.LogID
 
-	mu      sync.Mutex // held across a refresh, so that readers that miss at once share one listing
+	mu      sync.Mutex // held during a refresh, so that concurrent misses share one listing
 	current atomic.Pointer[window]
 }
 
-// newWindow sorts objects, drops doubles, cuts to the limit and computes the rest. It owns objects.
+// newWindow builds a window of at most limit objects. It takes ownership of the slice.
 func newWindow(objects []*object, from protocol.LSN, limit int) *window {
 	w := &window{from: from, upper: protocol.MaxLSN}
 	w.objects, w.upper = cutObjects(objects, w.upper, limit)
@@ -102,8 +106,9 @@ func newWindow(objects []*object, from protocol.LSN, limit int) *window {
 	return w
 }
 
-// cutObjects sorts and drops doubles (of which the first, the older one, stays, because it may know its cLSN), and keeps
-// the limit lowest. It returns the highest LSN up to which nothing was cut.
+// cutObjects sorts the objects, removes duplicates, and truncates the slice to limit. Of two
+// duplicates it keeps the older entry, whose cLSN may be cached. It also returns the highest LSN
+// for which the result is complete.
 func cutObjects(objects []*object, upper protocol.LSN, limit int) ([]*object, protocol.LSN) {
 	slices.SortStableFunc(objects, compareObjects)
 	objects = slices.CompactFunc(objects, func(a, b *object) bool { return compareObjects(a, b) == 0 })
@@ -115,14 +120,15 @@ func cutObjects(objects []*object, upper protocol.LSN, limit int) ([]*object, pr
 	return objects, upper
 }
 
-// load lists what ends at or above from; keep are objects known already. The caller holds mu.
+// load builds a window that starts at from. The window combines keep with a listing of the objects
+// that end above after. The caller must hold mu.
 func (x *index) load(ctx context.Context, from, after protocol.LSN, keep []*object) (*window, error) {
 	objects := slices.Clone(keep)
 	upper := protocol.MaxLSN
-	limit := x.a.o.MaxObjects
+	limit := x.a.options.MaxObjects
 	add := func(o *object) {
 		objects = append(objects, o)
-		// What a listing collects beyond the limit is cut as it goes: memory stays within twice the limit.
+		// Truncate while listing, to keep memory within twice the limit.
 		if len(objects) >= 2*limit+len(keep) {
 			objects, upper = cutObjects(objects, upper, limit)
 		}
@@ -131,8 +137,11 @@ func (x *index) load(ctx context.Context, from, after protocol.LSN, keep []*obje
 	if err != nil {
 		return nil, fmt.Errorf("archive: listing the objects of log %v: %w", x.log, err)
 	}
-	// Of packs everything is taken again, the settled part too: merging may have moved it, and directories are cached.
-	broken, err := x.a.packedOf(ctx, x.log, from-1, func(m *member, p *pack) { add(&object{key: m.key, size: m.size, pack: p, base: m.offset}) })
+	// Reload all pack members, even in the settled range, because a merge may have moved them. The
+	// directories are cached.
+	broken, err := x.a.packedOf(ctx, x.log, from-1, func(m *member, p *pack) {
+		add(&object{key: m.key, size: m.size, pack: p, base: m.offset})
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +152,8 @@ func (x *index) load(ctx context.Context, from, after protocol.LSN, keep []*obje
 	return w, nil
 }
 
-// lock waits for the listing of another reader, whose progress is not reported to ctx.
+// lock acquires mu. It pauses the time limit of ctx, because the reader that holds mu does not
+// report progress to ctx.
 func (x *index) lock(ctx context.Context) {
 	defer timelimit.Pause(ctx)()
 	x.mu.Lock()
@@ -161,22 +171,25 @@ func (x *index) at(ctx context.Context, lsn protocol.LSN) (*window, error) {
 		return w, nil
 	}
 	if w != nil && lsn < w.from {
-		// A reader that goes back once will again: take all, if it fits.
+		// A reader that seeks backwards will probably do so again, so index the whole log if it
+		// fits.
 		if w, err := x.load(ctx, 1, 0, nil); err != nil || w.covers(lsn) {
 			return w, err
 		}
 	}
 	w, err := x.load(ctx, lsn, lsn-1, nil)
 	if err == nil && !w.covers(lsn) {
-		return nil, fmt.Errorf("archive: log %v: more than %d objects hold LSN %d; raise the limit of the index", x.log, x.a.o.MaxObjects, lsn)
+		return nil, fmt.Errorf("archive: log %v: more than %d objects hold LSN %d; raise the limit of the index",
+			x.log, x.a.options.MaxObjects, lsn)
 	}
 	return w, err
 }
 
 func (w *window) covers(lsn protocol.LSN) bool { return w != nil && w.from <= lsn && lsn <= w.upper }
 
-// refresh lists what is new since seen, for lsn. If another reader did so meanwhile, its result is returned. all lists the
-// settled part too: objects there are of use once one that settled it has failed.
+// refresh returns a window for lsn that is newer than seen. It reuses the result of a concurrent
+// refresh if possible. If all is true, it also relists the settled range, to find alternatives to
+// an unreadable object.
 func (x *index) refresh(ctx context.Context, seen *window, lsn protocol.LSN, all bool) (*window, error) {
 	x.lock(ctx)
 	defer x.mu.Unlock()
@@ -201,7 +214,7 @@ func (x *index) refresh(ctx context.Context, seen *window, lsn protocol.LSN, all
 	if !all {
 		return x.load(ctx, w.from, after, keep)
 	}
-	// Everything is listed again, so what the listing lacks is gone; only the cLSNs learnt are kept.
+	// Rebuild the window from a full listing, keeping only the cached cLSNs.
 	fresh, err := x.load(ctx, w.from, w.from-1, nil)
 	if err != nil {
 		return nil, err
@@ -214,7 +227,8 @@ func (x *index) refresh(ctx context.Context, seen *window, lsn protocol.LSN, all
 	return fresh, nil
 }
 
-// provenEnd returns the highest LSN that the object proves; not known for a "p" object whose metadata was not read.
+// provenEnd returns the highest LSN that the object proves. It returns false for a "p" object whose
+// metadata has not been read.
 func (o *object) provenEnd() (protocol.LSN, bool) {
 	if o.key.Kind == Committed {
 		return o.key.Last, true
@@ -226,7 +240,7 @@ func (o *object) provenEnd() (protocol.LSN, bool) {
 	return min(o.key.Last, protocol.LSN(c-1)), true
 }
 
-// holding calls visit for the objects that hold lsn, until it returns false.
+// holding calls visit for each object that contains lsn, until visit returns false.
 func (w *window) holding(lsn protocol.LSN, visit func(*object) bool) {
 	for i := w.above(lsn) - 1; i >= 0 && w.lastMax[i] >= lsn; i-- {
 		if o := w.objects[i]; o.key.Last >= lsn && !o.gone.Load() && !visit(o) {
@@ -235,7 +249,7 @@ func (w *window) holding(lsn protocol.LSN, visit func(*object) bool) {
 	}
 }
 
-// above returns the place of the first object that begins above lsn.
+// above returns the index of the first object that begins above lsn.
 func (w *window) above(lsn protocol.LSN) int {
 	return sort.Search(len(w.objects), func(i int) bool { return w.objects[i].key.First > lsn })
 }

@@ -11,18 +11,27 @@ import (
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
-// empty puts an object without a real body: listings do not look inside.
+// emptyObject stores an object with a dummy body, which is enough for listings.
 func emptyObject(t testing.TB, a *Archive, label protocol.Epoch, segStart, first, last protocol.LSN) Key {
-	k := Key{Log: testLog, Label: label, First: first, Last: last, Kind: Committed, Hash: [16]byte{byte(first), byte(last)}}
+	k := Key{
+		Log:   testLog,
+		Label: label,
+		First: first,
+		Last:  last,
+		Kind:  Committed,
+		Hash:  [16]byte{byte(first), byte(last)},
+	}
 	p := plan(label, segStart, first, last, last, 0)
-	if _, err := a.store.Put(t.Context(), a.KeyString(k), make([]byte, 200), metadata(p, NoCompression), objstore.IfAbsent()); err != nil && !errors.Is(err, objstore.ErrPrecondition) {
+	if _, err := a.store.Put(t.Context(), a.KeyString(k), make([]byte, 200), metadata(p, NoCompression),
+		objstore.IfAbsent()); err != nil && !errors.Is(err, objstore.ErrPrecondition) {
 		t.Fatal(err)
 	}
 	return k
 }
 
-// The jump of walk skips objects that end at or below after, and no other: against a filter over the whole listing, for
-// logs of many objects, several labels, long and short segments, and pieces within segments.
+// The jump of walk skips objects that end at or below after, and no other: against a filter over
+// the whole listing, for logs of many objects, several labels, long and short segments, and pieces
+// within segments.
 func TestWalkSkipsNothingThatMatters(t *testing.T) {
 	root := seed(t)
 	for round := range 4 {
@@ -43,7 +52,8 @@ func TestWalkSkipsNothingThatMatters(t *testing.T) {
 				case 0: // pieces, some inside others
 					for range 3 {
 						f := start + protocol.LSN(rng.IntN(int(size)))
-						all = append(all, emptyObject(t, a, label+1, start, f, f+protocol.LSN(rng.IntN(int(start+size-f)))))
+						all = append(all,
+							emptyObject(t, a, label+1, start, f, f+protocol.LSN(rng.IntN(int(start+size-f)))))
 					}
 				case 1: // not flushed
 				default:
@@ -68,7 +78,8 @@ func TestWalkSkipsNothingThatMatters(t *testing.T) {
 			}
 			var got, want []string
 			s.ResetCounts()
-			if err := a.walk(t.Context(), testLog, after, func(k Key, _ objstore.Info) { got = append(got, k.name()) }); err != nil {
+			if err := a.walk(t.Context(), testLog, after,
+				func(k Key, _ objstore.Info) { got = append(got, k.name()) }); err != nil {
 				t.Fatal(err)
 			}
 			requests := s.Requests(faulty.AllOps)
@@ -82,18 +93,21 @@ func TestWalkSkipsNothingThatMatters(t *testing.T) {
 			slices.Sort(got)
 			got = slices.Compact(got)
 			if !slices.Equal(got, want) {
-				t.Fatalf("round %d: after %d of %d: walk saw %d objects, there are %d", round, after, next, len(got), len(want))
+				t.Fatalf("round %d: after %d of %d: walk saw %d objects, there are %d",
+					round, after, next, len(got), len(want))
 			}
 			// Never much dearer than the plain listing, whatever the shape: a few probes per label.
 			if limit := 1 + len(all)/objstore.MaxListLimit + 9*labels; requests > limit {
-				t.Fatalf("round %d: after %d of %d: %d requests for %d objects", round, after, next, requests, len(want))
+				t.Fatalf("round %d: after %d of %d: %d requests for %d objects",
+					round, after, next, requests, len(want))
 			}
 		}
 	}
 }
 
-// An object that begins far below after and ends above it, among pieces of the same segment that begin in between: the
-// jump must go back to the start of the segment, not only to where it found a piece.
+// An object that begins far below after and ends above it, among pieces of the same segment that
+// begin in between: the jump must go back to the start of the segment, not only to where it found a
+// piece.
 func TestWalkFindsTheLongObjectBehindItsPieces(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	for i := range protocol.LSN(1500) {
@@ -171,7 +185,8 @@ func TestForeignObjects(t *testing.T) {
 	other.Log++
 	flush(t, a, other)
 	for i, key := range []string{"note.txt", "0000000000000001/x", fmt.Sprintf("%016x/%016x-%016x-c-short", 1, 1, 50)} {
-		if _, err := s.Put(t.Context(), a.logPrefix(testLog)+key, make([]byte, 1000+i), nil, objstore.Always()); err != nil {
+		if _, err := s.Put(t.Context(), a.logPrefix(testLog)+key, make([]byte, 1000+i), nil,
+			objstore.Always()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -12,40 +12,43 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Stored is one copy of a stretch in the store.
+// Stored describes one archived copy of a range.
 type Stored struct {
 	Key  Key
-	CLSN protocol.LSN // it proves its records up to here
-	Size int64        // bytes, as it is stored
-	// Content is the bytes of its records uncompressed, with 4 for each: at once of a member of a pack that has compressed ones, of
-	// others when Verify has read them; 0: not known.
+	CLSN protocol.LSN // the copy proves its records up to this LSN
+	Size int64        // stored size in bytes
+	// Content is the uncompressed size of the records, including 4 bytes of framing each. It is 0
+	// until Verify has run, unless the directory of a version 2 pack provides it.
 	Content     int64
-	Compression Compression // known where Content is
-	// Name is the object's key; of a member of a pack the pack's, and the member begins at Offset.
+	Compression Compression // valid if Content is set
+	// Name is the object's key. If Packed is true, Name is the pack's key and the copy begins at
+	// Offset.
 	Name   string
 	Packed bool
 	Offset int64
-	// Since is when the store first had it; zero: not known.
+	// Since is the time when the records were first stored, or zero if unknown.
 	Since time.Time
-	// Double: all of it is in another copy of the same label. Of two equal ones, the one whose name sorts behind is.
+	// Double is true if another copy with the same label contains the whole range. Of two equal
+	// copies, the one whose name sorts later is marked.
 	Double bool
-	// Replaced: it is in a pack that was merged, and will be deleted.
+	// Replaced is true if the copy's pack has been merged and will be deleted.
 	Replaced bool
 
 	at *object
 }
 
-// Contents is what the store holds of one log.
+// Contents lists the archived objects of one log.
 type Contents struct {
 	Stored []Stored // by first LSN, label, last LSN
-	// Broken are objects that can hold nothing of the log that could be used: cut short, unreadable, with a description that is damaged.
+	// Broken describes objects that are truncated, unreadable, or have damaged metadata.
 	Broken []string
-	// Foreign are keys below the log's that no version of this program writes.
+	// Foreign lists keys under the log's prefix that BtrLog did not write.
 	Foreign []string
 }
 
-// Contents lists what the store holds of a log: a listing, a look at each object of kind Partly, and a look into each pack that may
-// have something of it. Errors: ErrUnavailable, or the store's refusal.
+// Contents lists the archived objects of a log. It reads the metadata of each object of kind
+// Partly, and the directory of each pack that may contain the log. Errors: ErrUnavailable, or a
+// permanent store error.
 func (a *Archive) Contents(ctx context.Context, log protocol.LogID) (*Contents, error) {
 	c := &Contents{}
 	for cursor := ""; ; {
@@ -61,12 +64,20 @@ func (a *Archive) Contents(ctx context.Context, log protocol.LogID) (*Contents, 
 				continue
 			}
 			if _, ok := a.usable(o); !ok {
-				c.Broken = append(c.Broken, fmt.Sprintf("%s: %d bytes, or a description, that no segment has", o.Key, o.Size))
+				c.Broken = append(c.Broken,
+					fmt.Sprintf("%s: invalid size (%d bytes) or description for a segment", o.Key, o.Size))
 				continue
 			}
-			s := Stored{Key: k, CLSN: k.Last, Size: o.Size, Name: o.Key, Since: o.Modified, at: &object{key: k, size: o.Size}}
+			s := Stored{
+				Key:   k,
+				CLSN:  k.Last,
+				Size:  o.Size,
+				Name:  o.Key,
+				Since: o.Modified,
+				at:    &object{key: k, size: o.Size},
+			}
 			if k.Kind != Committed {
-				proof, err := a.lookAt(ctx, k, -1)
+				proof, err := a.stat(ctx, k, -1)
 				switch {
 				case errors.Is(err, objstore.ErrNotFound):
 					continue
@@ -90,8 +101,18 @@ func (a *Archive) Contents(ctx context.Context, log protocol.LogID) (*Contents, 
 		if m.since != 0 {
 			since = time.Unix(m.since, 0)
 		}
-		c.Stored = append(c.Stored, Stored{Key: m.key, CLSN: m.key.Last, Size: m.size, Name: p.name, Packed: true, Offset: m.offset, Since: since, Content: m.content, Compression: m.compression,
-			at: &object{key: m.key, size: m.size, pack: p, base: m.offset}})
+		c.Stored = append(c.Stored, Stored{
+			Key:         m.key,
+			CLSN:        m.key.Last,
+			Size:        m.size,
+			Name:        p.name,
+			Packed:      true,
+			Offset:      m.offset,
+			Since:       since,
+			Content:     m.content,
+			Compression: m.compression,
+			at:          &object{key: m.key, size: m.size, pack: p, base: m.offset},
+		})
 	})
 	if err != nil {
 		return nil, err
@@ -118,13 +139,14 @@ func (a *Archive) Contents(ctx context.Context, log protocol.LogID) (*Contents, 
 		}
 	}
 	slices.SortFunc(c.Stored, func(x, y Stored) int {
-		return cmp.Or(cmp.Compare(x.Key.First, y.Key.First), cmp.Compare(x.Key.Label, y.Key.Label), cmp.Compare(x.Key.Last, y.Key.Last), cmp.Compare(x.Name, y.Name))
+		return cmp.Or(cmp.Compare(x.Key.First, y.Key.First), cmp.Compare(x.Key.Label, y.Key.Label),
+			cmp.Compare(x.Key.Last, y.Key.Last), cmp.Compare(x.Name, y.Name))
 	})
-	c.markDoubles()
+	c.markDuplicates()
 	return c, nil
 }
 
-// ignoreBroken passes over a pack that is gone or cannot be read.
+// ignoreBroken returns nil if err reports a missing or unreadable object, and err otherwise.
 func ignoreBroken(err error) error {
 	if errors.Is(err, errPackGone) || errors.Is(err, ErrDamaged) || errors.Is(err, ErrTooNew) {
 		return nil
@@ -132,12 +154,13 @@ func ignoreBroken(err error) error {
 	return err
 }
 
-func (c *Contents) markDoubles() {
+func (c *Contents) markDuplicates() {
 	type reach struct {
 		last protocol.LSN
 		at   int
 	}
-	// In this order what covers a stretch begins at or before it: one pass with the farthest reach of each label finds all.
+	// The copies are sorted by first LSN. One pass that tracks the highest end per label therefore
+	// finds all duplicates.
 	far := make(map[protocol.Epoch]reach)
 	for i := range c.Stored {
 		s := &c.Stored[i]
@@ -150,7 +173,7 @@ func (c *Contents) markDoubles() {
 		case ok && s.Key.Last <= r.last:
 			s.Double = true
 		case ok && c.Stored[r.at].Key.First == s.Key.First:
-			// The shorter one came first: it is the double.
+			// The shorter copy sorts first, so the earlier entry is the duplicate.
 			if c.Stored[r.at].Key.Last <= end {
 				c.Stored[r.at].Double = true
 			}
@@ -161,7 +184,7 @@ func (c *Contents) markDoubles() {
 	}
 }
 
-// Through returns the highest LSN that is proven archived, 0 if none is.
+// Through returns the highest LSN that any copy proves, or 0 if there is none.
 func (c *Contents) Through() (t protocol.LSN) {
 	for _, s := range c.Stored {
 		if end := min(s.Key.Last, s.CLSN); end >= s.Key.First {
@@ -171,10 +194,10 @@ func (c *Contents) Through() (t protocol.LSN) {
 	return t
 }
 
-// Missing returns the LSNs in [from, through] that no copy proves, without those that are lost on record.
+// Missing returns the LSNs in [from, through] that no copy proves, excluding the lost ranges.
 func (c *Contents) Missing(from, through protocol.LSN, lost protocol.LostRanges) (missing []protocol.Range) {
 	r := Retention{Lost: lost}
-	at := r.settled(from - 1) // up to here all is accounted for
+	at := r.skipLost(from - 1) // up to here all is accounted for
 	for _, s := range c.Stored {
 		end := min(s.Key.Last, s.CLSN)
 		if end <= at || end < s.Key.First {
@@ -183,7 +206,7 @@ func (c *Contents) Missing(from, through protocol.LSN, lost protocol.LostRanges)
 		if s.Key.First > at+1 {
 			missing = r.appendHole(missing, at+1, min(s.Key.First-1, through))
 		}
-		at = r.settled(end)
+		at = r.skipLost(end)
 		if at >= through {
 			return missing
 		}
@@ -191,10 +214,10 @@ func (c *Contents) Missing(from, through protocol.LSN, lost protocol.LostRanges)
 	return r.appendHole(missing, at+1, through)
 }
 
-// appendHole adds what of [from, to] is not lost on record.
+// appendHole appends the parts of [from, to] that are outside the lost ranges.
 func (r *Retention) appendHole(missing []protocol.Range, from, to protocol.LSN) []protocol.Range {
 	for from <= to {
-		if after := r.settled(from - 1); after >= from {
+		if after := r.skipLost(from - 1); after >= from {
 			from = after + 1
 			continue
 		}
@@ -210,9 +233,11 @@ func (r *Retention) appendHole(missing []protocol.Range, from, to protocol.LSN) 
 	return missing
 }
 
-// Verify reads a copy, in ranged reads of bounded size, and checks every checksum and the hash of its records. It fills in
-// what only the object itself says. Errors: ErrDamaged, ErrTooNew (a *CodecError too: what cannot be uncompressed cannot be
-// verified), ErrUnavailable, or the store's refusal; ErrDamaged too if it is gone.
+// Verify reads a copy and checks all its checksums and its hash. It also sets s.Content and
+// s.Compression.
+//
+// Errors: ErrDamaged (also for a missing object), ErrTooNew (also for a missing codec),
+// ErrUnavailable, or a permanent store error.
 func (a *Archive) Verify(ctx context.Context, s *Stored) error {
 	b, err := a.rangeOf(ctx, s.at, 0, s.Size, nil)
 	if err == nil {
@@ -221,7 +246,7 @@ func (a *Archive) Verify(ctx context.Context, s *Stored) error {
 	if h, bad := parseHead(b); err == nil && bad == nil {
 		s.Content, s.Compression = int64(h.content), h.compression
 	}
-	if elsewhere(err) {
+	if unreadable(err) {
 		return fmt.Errorf("%s: %w", a.nameOf(s.at), err)
 	}
 	return err

@@ -21,7 +21,7 @@ func TestContents(t *testing.T) {
 	a := newArchive(t, s, Options{})
 	flush(t, a, plan(1, 1, 1, 10, 10, 0))
 	flush(t, a, plan(1, 11, 11, 30, 25, 0)) // proves up to 25
-	flushPack(t, a, stretch(testLog, 1, 31, 35), stretch(5, 1, 1, 9), stretch(testLog, 2, 40, 45))
+	flushPack(t, a, packPlan(testLog, 1, 31, 35), packPlan(5, 1, 1, 9), packPlan(testLog, 2, 40, 45))
 	flush(t, a, plan(1, 1, 3, 7, 7, 0)) // a double
 	flush(t, a, plan(2, 3, 3, 7, 7, 0)) // another label: none
 	c, err := a.Contents(t.Context(), testLog)
@@ -44,7 +44,11 @@ func TestContents(t *testing.T) {
 		{1, 25, nil, nil},
 		{1, 45, nil, []protocol.Range{{From: 26, To: 30}, {From: 36, To: 39}}},
 		{28, 50, nil, []protocol.Range{{From: 28, To: 30}, {From: 36, To: 39}, {From: 46, To: 50}}},
-		{1, 50, protocol.LostRanges{{From: 26, To: 30, Epoch: 2}, {From: 37, To: 38, Epoch: 2}, {From: 47, To: 99, Epoch: 3}},
+		{1, 50, protocol.LostRanges{
+			{From: 26, To: 30, Epoch: 2},
+			{From: 37, To: 38, Epoch: 2},
+			{From: 47, To: 99, Epoch: 3},
+		},
 			[]protocol.Range{{From: 36, To: 36}, {From: 39, To: 39}, {From: 46, To: 46}}},
 		{60, 50, nil, nil},
 	} {
@@ -61,7 +65,7 @@ func TestContentsOfABrokenStore(t *testing.T) {
 	flush(t, a, plan(1, 1, 1, 10, 10, 0))
 	whole := keys(t, a)[0]
 	for i := range protocol.LSN(mergeFan) {
-		flushPack(t, a, stretch(testLog, 1, 11+i, 11+i))
+		flushPack(t, a, packPlan(testLog, 1, 11+i, 11+i))
 	}
 	if r, err := a.MergePacks(t.Context(), inFuture, keepAll); r.Merged != mergeFan || err != nil {
 		t.Fatal(r, err)
@@ -93,7 +97,8 @@ func TestContentsOfABrokenStore(t *testing.T) {
 		if s.Replaced {
 			replaced++
 		}
-		if err := a.Verify(t.Context(), &s); errors.Is(err, ErrDamaged) != (s.Key == damaged) || err != nil && !strings.Contains(err.Error(), a.KeyString(damaged)) {
+		if err := a.Verify(t.Context(), &s); errors.Is(err, ErrDamaged) != (s.Key == damaged) ||
+			err != nil && !strings.Contains(err.Error(), a.KeyString(damaged)) {
 			t.Errorf("%+v: %v", s.Key, err)
 		}
 	}
@@ -102,7 +107,8 @@ func TestContentsOfABrokenStore(t *testing.T) {
 	}
 	name := packNames(t, a)[0]
 	put(name, make([]byte, 500))
-	if c, err = newArchive(t, s, Options{}).Contents(t.Context(), testLog); err != nil || len(c.Broken) != 2 || !strings.Contains(c.Broken[1], name) {
+	if c, err = newArchive(t, s, Options{}).Contents(t.Context(), testLog); err != nil || len(c.Broken) != 2 ||
+		!strings.Contains(c.Broken[1], name) {
 		t.Errorf("%q, %v", c.Broken, err)
 	}
 }
@@ -133,8 +139,8 @@ func (s *slowStore) Get(ctx context.Context, key string, r objstore.Range) (io.R
 	return s.Store.Get(ctx, key, r)
 }
 
-// A limit without progress does not end a long listing as long as it has new keys of the archive, and
-// ends one that never has any.
+// A limit without progress does not end a long listing as long as it has new keys of the archive,
+// and ends one that never has any.
 func TestListingWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &slowStore{Store: newFaulty()}
@@ -143,7 +149,7 @@ func TestListingWithoutProgress(t *testing.T) {
 		for i := range protocol.LSN(objects) {
 			flush(t, a, plan(1, 10*i+1, 10*i+1, 10*i+10, 10*i+10, 0))
 		}
-		flushPack(t, a, stretch(testLog, 1, 1000, 1005))
+		flushPack(t, a, packPlan(testLog, 1, 1000, 1005))
 		s.delay = 9 * time.Second
 		contents := func() (c *Contents, took time.Duration, err error) {
 			ctx, stop := timelimit.WithoutProgress(t.Context(), 10*time.Second, "nothing came")

@@ -9,18 +9,20 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Kind says in the key what an object proves (AR3).
+// Kind is the part of a key that shows whether all of the object's records are proven committed
+// (AR3).
 type Kind byte
 
 const (
-	// Committed: the writer's cLSN was at or above the object's last LSN when it was written.
+	// Committed means that the archiving node's cLSN was at or above the object's last LSN.
 	Committed Kind = 'c'
-	// Partly: the object may hold records above its cLSN, which stands in its metadata. It has a name of its own so that it
-	// never keeps the proof of commitment, which comes later, out of the archive (TRACES H13).
+	// Partly means that the object may contain records above the cLSN in its metadata. Such an
+	// object has a distinct key, so it cannot block a later Committed object with the same records
+	// (H13).
 	Partly Kind = 'p'
 )
 
-// HashBytes is the length of the hash in a key: SHA-256 cut to 128 bits.
+// HashBytes is the length of the hash in a key, which is SHA-256 truncated to 128 bits.
 const HashBytes = 16
 
 // Key names one segment object:
@@ -34,20 +36,21 @@ type Key struct {
 	Hash        [HashBytes]byte
 }
 
-// nameBytes is the length of a key behind the root's prefix.
+// nameBytes is the length of a key without the prefix "<root>/arch/".
 const nameBytes = 16 + 1 + 16 + 1 + 16 + 1 + 16 + 1 + 1 + 1 + 2*HashBytes
 
-// name returns the key behind "<root>/arch/".
+// name returns the key without the prefix "<root>/arch/".
 func (k Key) name() string {
-	return fmt.Sprintf("%016x/%016x/%016x-%016x-%c-%x", uint64(k.Log), uint64(k.Label), uint64(k.First), uint64(k.Last), k.Kind, k.Hash)
+	return fmt.Sprintf("%016x/%016x/%016x-%016x-%c-%x",
+		uint64(k.Log), uint64(k.Label), uint64(k.First), uint64(k.Last), k.Kind, k.Hash)
 }
 
-// parseName is the strict inverse of name: exactly one spelling of every key is accepted, and only keys whose fields a
-// log can have.
+// parseName is the strict inverse of name. It accepts only the canonical spelling and valid field
+// values.
 func parseName(s string) (Key, error) {
 	var k Key
 	bad := func(what string) (Key, error) {
-		return Key{}, fmt.Errorf("archive: %q is no segment name: %s", s, what)
+		return Key{}, fmt.Errorf("archive: %q is not a segment name: %s", s, what)
 	}
 	if len(s) != nameBytes {
 		return bad(fmt.Sprintf("%d bytes, not %d", len(s), nameBytes))
@@ -63,7 +66,13 @@ func parseName(s string) (Key, error) {
 		}
 		f[i] = v
 	}
-	k = Key{Log: protocol.LogID(f[0]), Label: protocol.Epoch(f[1]), First: protocol.LSN(f[2]), Last: protocol.LSN(f[3]), Kind: Kind(s[68])}
+	k = Key{
+		Log:   protocol.LogID(f[0]),
+		Label: protocol.Epoch(f[1]),
+		First: protocol.LSN(f[2]),
+		Last:  protocol.LSN(f[3]),
+		Kind:  Kind(s[68]),
+	}
 	if k.Kind != Committed && k.Kind != Partly {
 		return bad("kind")
 	}
@@ -99,7 +108,7 @@ func parseHex16(s string) (uint64, bool) {
 // KeyString returns the full key of k in this archive.
 func (a *Archive) KeyString(k Key) string { return a.prefix + k.name() }
 
-// ParseKey parses a full key of this archive; everything else is an error.
+// ParseKey parses the full key of a segment object in this archive. It rejects any other key.
 func (a *Archive) ParseKey(s string) (Key, error) {
 	name, ok := strings.CutPrefix(s, a.prefix)
 	if !ok {
@@ -108,13 +117,13 @@ func (a *Archive) ParseKey(s string) (Key, error) {
 	return parseName(name)
 }
 
-// logPrefix is what all keys of a log begin with.
+// logPrefix returns the common prefix of a log's keys.
 func (a *Archive) logPrefix(log protocol.LogID) string {
 	return a.prefix + log.String() + "/"
 }
 
-// before returns a string that sorts behind every key of label with a smaller first LSN and before every key with this
-// one or a higher one. It is no key itself; it serves as the startAfter of a listing.
+// before returns a startAfter value for a listing. The listing then begins with the label's objects
+// that start at or above first. The value is not itself a key.
 func (a *Archive) before(log protocol.LogID, label protocol.Epoch, first protocol.LSN) string {
 	return fmt.Sprintf("%s%016x/%016x", a.logPrefix(log), uint64(label), uint64(first))
 }

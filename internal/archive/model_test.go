@@ -10,7 +10,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// world is a log as a god sees it: which epoch's copy of each LSN is right, and the history. Segments are fixed per label.
+// world is a log as a god sees it: which epoch's copy of each LSN is right, and the history.
+// Segments are fixed per label.
 type world struct {
 	history protocol.History
 	owner   []protocol.Epoch // owner[lsn]: the label of the committed copy
@@ -30,8 +31,9 @@ func (r reign) segStart(lsn protocol.LSN) protocol.LSN {
 	return r.from + (lsn-r.from)/r.segmentSize*r.segmentSize
 }
 
-// TestMergeAgainstModel flushes random stretches of a random log with random snapshots of cLSN, and compares every answer
-// of a reader that lives through it with a dumb model that looks at the list of flushes alone.
+// TestMergeAgainstModel flushes random ranges of a random log with random snapshots of cLSN, and
+// compares every answer of a reader that lives through it with a dumb model that looks at the list
+// of flushes alone.
 func TestMergeAgainstModel(t *testing.T) {
 	root := seed(t)
 	for round := range 60 {
@@ -45,7 +47,8 @@ func TestMergeAgainstModel(t *testing.T) {
 func modelRound(t *testing.T, s uint64) {
 	rng := newRand(s)
 	n := func(k int) protocol.LSN { return protocol.LSN(rng.IntN(k)) }
-	// Reigns: each starts behind what the one before committed, and re-writes its uncommitted tail as other records.
+	// Reigns: each starts behind what the one before committed, and re-writes its uncommitted tail
+	// as other records.
 	var w world
 	next := protocol.LSN(1)
 	for e := range protocol.Epoch(1 + n(4)) {
@@ -69,7 +72,8 @@ func modelRound(t *testing.T, s uint64) {
 		store.Add(faulty.Rule{Fault: faulty.Unavailable, Probability: 0.1})
 		store.Add(faulty.Rule{Ops: faulty.Puts, Fault: faulty.LostReply, Probability: 0.2})
 	}
-	a := newArchive(t, store, Options{Attempts: 30, ReadBytes: 1 + rng.IntN(3000), Parallel: 1 + rng.IntN(4), MaxObjects: 40 + rng.IntN(60)})
+	a := newArchive(t, store,
+		Options{Attempts: 30, ReadBytes: 1 + rng.IntN(3000), Parallel: 1 + rng.IntN(4), MaxObjects: 40 + rng.IntN(60)})
 	r := a.Reader(testLog)
 	// The model: all flushes that made an object.
 	var flushed []protocol.Segment
@@ -88,7 +92,8 @@ func modelRound(t *testing.T, s uint64) {
 		if made {
 			flushed = append(flushed, p)
 		}
-		// Without a new object the store had covered the plan, or a "p" object had the name already.
+		// Without a new object the store had covered the plan, or a "p" object had the name
+		// already.
 		if !Covers(objs, p) && (made || p.CLSN >= p.Last) {
 			t.Fatalf("flush of %+v learnt %v", p, objs)
 		}
@@ -128,7 +133,9 @@ func served(w *world, flushed []protocol.Segment, lsn protocol.LSN, wm Watermark
 	return best
 }
 
-func compare(t *testing.T, w *world, flushed []protocol.Segment, a *Archive, r *Reader, withMark bool, n func(int) protocol.LSN) {
+func compare(
+	t *testing.T, w *world, flushed []protocol.Segment, a *Archive, r *Reader, withMark bool, n func(int) protocol.LSN,
+) {
 	t.Helper()
 	var wm Watermark
 	if withMark {

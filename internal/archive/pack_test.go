@@ -19,8 +19,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// stretch is a plan of a log of one label whose records are all committed.
-func stretch(log protocol.LogID, label protocol.Epoch, first, last protocol.LSN) PackPlan {
+// packPlan is a plan of a log of one label whose records are all committed.
+func packPlan(log protocol.LogID, label protocol.Epoch, first, last protocol.LSN) PackPlan {
 	p := protocol.Segment{Log: log, Label: label, SegStart: first, First: first, Last: last, CLSN: last}
 	return PackPlan{p, sourceOf(p)}
 }
@@ -76,26 +76,28 @@ func checkLog(t testing.TB, a *Archive, log protocol.LogID, from, to protocol.LS
 		checkRecord(t, rec, label, lsn)
 	}
 	found, err := a.Look(context.Background(), log, from-1)
-	if err != nil || reach(from-1, found, func(o protocol.ArchivedObject) protocol.LSN { return min(o.Last, o.CLSN) }) < to {
+	if err != nil ||
+		reach(from-1, found, func(o protocol.ArchivedObject) protocol.LSN { return min(o.Last, o.CLSN) }) < to {
 		t.Fatalf("log %v: a look finds %v, %v", log, found, err)
 	}
 }
 
-// One object serves many logs, whatever the order of the plans, and a log's records are found whether packed or not.
+// One object serves many logs, whatever the order of the plans, and a log's records are found
+// whether packed or not.
 func TestPackServesManyLogs(t *testing.T) {
 	s := newFaulty()
 	a := newArchive(t, s, Options{})
 	const logs = 1000
 	var plans []PackPlan
 	for i := range protocol.LogID(logs) {
-		plans = append(plans, stretch(logs-i, 3, 11, 11+protocol.LSN(i%3)))
+		plans = append(plans, packPlan(logs-i, 3, 11, 11+protocol.LSN(i%3)))
 	}
 	flushPack(t, a, plans...)
 	if n := s.Requests(faulty.PutIfAbsent); n != 1 {
 		t.Fatalf("%d PUTs", n)
 	}
 	for log := protocol.LogID(1); log <= logs; log++ {
-		p := stretch(log, 3, 1, 10).Plan
+		p := packPlan(log, 3, 1, 10).Plan
 		if log%100 == 7 { // the record before it is an object of its own
 			if _, err := a.Flush(t.Context(), p, sourceOf(p)); err != nil {
 				t.Fatal(err)
@@ -119,17 +121,19 @@ func TestPackServesManyLogs(t *testing.T) {
 	// The next rank finds what is there.
 	rank := protocol.Segment{Log: 500, Label: 3, SegStart: 11, First: 11, Last: 11, CLSN: 11, Rank: 1}
 	puts := s.Requests(faulty.PutIfAbsent)
-	if found, err := b.Flush(t.Context(), rank, sourceOf(rank)); err != nil || len(found) == 0 || s.Requests(faulty.PutIfAbsent) != puts {
+	if found, err := b.Flush(t.Context(), rank, sourceOf(rank)); err != nil || len(found) == 0 ||
+		s.Requests(faulty.PutIfAbsent) != puts {
 		t.Errorf("%v, %v, %d PUTs", found, err, s.Requests(faulty.PutIfAbsent)-puts)
 	}
 }
 
-// A plan whose records cannot be read does not keep the others out; a plan that is not committed never goes in.
+// A plan whose records cannot be read does not keep the others out; a plan that is not committed
+// never goes in.
 func TestPackWithBadMembers(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	boom := errors.New("boom")
-	good, short, open := stretch(1, 1, 1, 5), stretch(2, 1, 1, 5), stretch(3, 1, 1, 5)
-	bad := stretch(4, 1, 1, 500)
+	good, short, open := packPlan(1, 1, 1, 5), packPlan(2, 1, 1, 5), packPlan(3, 1, 1, 5)
+	bad := packPlan(4, 1, 1, 500)
 	bad.Source = func(yield func(Record, error) bool) {
 		for lsn := range protocol.LSN(400) {
 			if !yield(record(1, lsn+1), nil) {
@@ -140,9 +144,10 @@ func TestPackWithBadMembers(t *testing.T) {
 	}
 	short.Source = sourceOf(protocol.Segment{Label: 1, First: 1, Last: 4})
 	open.Plan.CLSN = 4
-	last := stretch(9, 1, 1, 5)
+	last := packPlan(9, 1, 1, 5)
 	got := a.FlushPack(t.Context(), []PackPlan{last, bad, good, short, open})
-	if got[0].Err != nil || got[2].Err != nil || !errors.Is(got[1].Err, boom) || !errors.Is(got[3].Err, ErrSource) || !errors.Is(got[4].Err, ErrSource) {
+	if got[0].Err != nil || got[2].Err != nil || !errors.Is(got[1].Err, boom) || !errors.Is(got[3].Err, ErrSource) ||
+		!errors.Is(got[4].Err, ErrSource) {
 		t.Fatalf("%+v", got)
 	}
 	checkLog(t, a, 1, 1, 5, 1)
@@ -152,7 +157,8 @@ func TestPackWithBadMembers(t *testing.T) {
 			t.Errorf("log %v: %v, %v", log, found, err)
 		}
 	}
-	if got := a.FlushPack(t.Context(), []PackPlan{short, open}); got[0].Err == nil || got[1].Err == nil || len(packNames(t, a)) != 1 {
+	if got := a.FlushPack(t.Context(), []PackPlan{short, open}); got[0].Err == nil || got[1].Err == nil ||
+		len(packNames(t, a)) != 1 {
 		t.Errorf("an empty pack: %+v", got)
 	}
 }
@@ -178,7 +184,8 @@ func TestPackIsCut(t *testing.T) {
 	for log := range protocol.LogID(9) {
 		n := 0
 		for rec, err := range a.Reader(log+1).Scan(t.Context(), 1, 4, Watermark{}) {
-			if err != nil || rec.LSN != protocol.LSN(n+1) || !bytes.Equal(rec.Data, bytes.Repeat([]byte{byte(log + 1)}, 1<<20)) {
+			if err != nil || rec.LSN != protocol.LSN(n+1) ||
+				!bytes.Equal(rec.Data, bytes.Repeat([]byte{byte(log + 1)}, 1<<20)) {
 				t.Fatal(rec.LSN, err)
 			}
 			n++
@@ -189,15 +196,17 @@ func TestPackIsCut(t *testing.T) {
 	}
 }
 
-// Many nodes pack, merge, trim, look and read at once. Whatever the interleaving, a record that was archived and is not trimmed
-// reads back, and in the end a few packs hold everything once.
+// Many nodes pack, merge, trim, look and read at once. Whatever the interleaving, a record that was
+// archived and is not trimmed reads back, and in the end a few packs hold everything once.
 func TestMergingAgainstModel(t *testing.T) {
 	root := seed(t)
 	for round := range uint64(5) {
 		rng := newRand(root + round)
 		now := time.Unix(1e9, 0)
 		var clock sync.Mutex
-		s := faulty.New(memory.New(memory.Options{Now: func() time.Time { clock.Lock(); defer clock.Unlock(); return now }}), faulty.Config{Seed: root + round})
+		s := faulty.New(memory.New(memory.Options{
+			Now: func() time.Time { clock.Lock(); defer clock.Unlock(); return now },
+		}), faulty.Config{Seed: root + round})
 		logs := 1 + rng.IntN(40)
 		tails := make([]protocol.LSN, logs+1)
 		trims := make([]protocol.LSN, logs+1)
@@ -208,7 +217,10 @@ func TestMergingAgainstModel(t *testing.T) {
 			}
 			return trims[log], nil
 		}
-		nodes := []*Archive{newArchive(t, s, Options{}), newArchive(t, s, Options{}), newArchive(t, s, Options{Parallel: 1, ReadBytes: 100})}
+		nodes := []*Archive{
+			newArchive(t, s, Options{}), newArchive(t, s, Options{}),
+			newArchive(t, s, Options{Parallel: 1, ReadBytes: 100}),
+		}
 		for range 60 {
 			var plans []PackPlan
 			for log := 1; log <= logs; log++ {
@@ -216,7 +228,7 @@ func TestMergingAgainstModel(t *testing.T) {
 					continue
 				}
 				n := protocol.LSN(1 + rng.IntN(4))
-				p := stretch(protocol.LogID(log), 1, tails[log]+1, tails[log]+n)
+				p := packPlan(protocol.LogID(log), 1, tails[log]+1, tails[log]+n)
 				tails[log] += n
 				if rng.IntN(8) == 0 {
 					flush := p.Plan
@@ -227,7 +239,8 @@ func TestMergingAgainstModel(t *testing.T) {
 				}
 				plans = append(plans, p)
 				if rng.IntN(8) == 0 { // another node's cut of it
-					plans = append(plans, stretch(protocol.LogID(log), 1, p.Plan.First, p.Plan.Last-protocol.LSN(rng.IntN(int(n)))))
+					plans = append(plans,
+						packPlan(protocol.LogID(log), 1, p.Plan.First, p.Plan.Last-protocol.LSN(rng.IntN(int(n)))))
 				}
 			}
 			flushPack(t, nodes[rng.IntN(3)], plans...)
@@ -289,12 +302,13 @@ func TestMergingAgainstModel(t *testing.T) {
 	}
 }
 
-// Packs stay until what replaced them has been there for as long as a listing may lag (AP3); young ones are not merged at all.
+// Packs stay until what replaced them has been there for as long as a listing may lag (AP3); young
+// ones are not merged at all.
 func TestMergedPacksStayForAWhile(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	a := newArchive(t, memory.New(memory.Options{Now: func() time.Time { return now }}), Options{})
 	for i := range protocol.LSN(mergeFan) {
-		flushPack(t, a, stretch(1, 1, i+1, i+1), stretch(2, 1, i+1, i+1))
+		flushPack(t, a, packPlan(1, 1, i+1, i+1), packPlan(2, 1, i+1, i+1))
 	}
 	merge := func(ago time.Duration, want MergeResult) {
 		t.Helper()
@@ -323,10 +337,11 @@ func TestScrub(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	var plans []PackPlan
 	for log := range protocol.LogID(100) {
-		plans = append(plans, stretch(log+1, 1, 1, 50))
+		plans = append(plans, packPlan(log+1, 1, 1, 50))
 	}
 	flushPack(t, a, plans...)
-	if next, r, err := a.ScrubPack(t.Context(), packNames(t, a)[0], inFuture, keepAll); next != "" || r != (MergeResult{}) || err != nil {
+	if next, r, err := a.ScrubPack(t.Context(), packNames(t, a)[0], inFuture, keepAll); next != "" ||
+		r != (MergeResult{}) || err != nil {
 		t.Fatal(next, r, err)
 	}
 	low := map[protocol.LogID]protocol.LSN{}
@@ -352,7 +367,8 @@ func TestScrub(t *testing.T) {
 		t.Fatalf("60 of 100 are gone: %+v", r)
 	}
 	checkLog(t, a, 61, 1, 50, 1)
-	if r, err := a.MergePacks(t.Context(), inFuture, keep); r != (MergeResult{Deleted: 1}) || err != nil || len(packNames(t, a)) != 1 {
+	if r, err := a.MergePacks(t.Context(), inFuture, keep); r != (MergeResult{Deleted: 1}) || err != nil ||
+		len(packNames(t, a)) != 1 {
 		t.Fatalf("the pack that was written anew: %+v, %v", r, err)
 	}
 	checkLog(t, a, 61, 1, 50, 1)
@@ -364,12 +380,13 @@ func TestScrub(t *testing.T) {
 	}
 }
 
-// With any byte of a pack changed, or cut short, or of another version: a read gives the record or an error that names the pack,
-// never another record, and a look claims nothing more than what is there.
+// With any byte of a pack changed, or cut short, or of another version: a read gives the record or
+// an error that names the pack, never another record, and a look claims nothing more than what is
+// there.
 func TestPackDamage(t *testing.T) {
 	s := memory.New(memory.Options{})
 	a := newArchive(t, s, Options{})
-	flushPack(t, a, stretch(1, 1, 1, 2), stretch(2, 1, 1, 2), stretch(2, 2, 3, 3))
+	flushPack(t, a, packPlan(1, 1, 1, 2), packPlan(2, 1, 1, 2), packPlan(2, 2, 3, 3))
 	name := packNames(t, a)[0]
 	rc, _, err := s.Get(t.Context(), name, objstore.Range{})
 	if err != nil {
@@ -441,7 +458,8 @@ func mustPack(t *testing.T, a *Archive, name string) *pack {
 	return found
 }
 
-// Every outcome of every request of a flush and a merge: nothing is lost, an error is retryable, and trying again ends well.
+// Every outcome of every request of a flush and a merge: nothing is lost, an error is retryable,
+// and trying again ends well.
 func TestPackUnderFaults(t *testing.T) {
 	for _, f := range []faulty.Fault{faulty.Unavailable, faulty.LostRequest, faulty.LostReply, faulty.Conflict} {
 		for skip := range 40 {
@@ -449,10 +467,10 @@ func TestPackUnderFaults(t *testing.T) {
 			a := newArchive(t, s, Options{Attempts: 2})
 			ctx := t.Context()
 			for i := range protocol.LSN(mergeFan) {
-				flushPack(t, a, stretch(1, 1, 3*i+1, 3*i+3), stretch(2, 1, 3*i+1, 3*i+3))
+				flushPack(t, a, packPlan(1, 1, 3*i+1, 3*i+3), packPlan(2, 1, 3*i+1, 3*i+3))
 			}
 			s.Add(faulty.Rule{Ops: faulty.AllOps, Fault: f, Skip: skip, Count: 2})
-			more := []PackPlan{stretch(1, 1, 3*mergeFan+1, 3*mergeFan+2), stretch(3, 1, 1, 9)}
+			more := []PackPlan{packPlan(1, 1, 3*mergeFan+1, 3*mergeFan+2), packPlan(3, 1, 1, 9)}
 			for i, r := range a.FlushPack(ctx, more) {
 				if r.Err != nil && !errors.Is(r.Err, ErrUnavailable) {
 					t.Fatalf("fault %v after %d: %v", f, skip, r.Err)
@@ -486,7 +504,7 @@ func TestExpiredInPacks(t *testing.T) {
 	for i := range protocol.LSN(mergeFan) {
 		now = start.Add(time.Duration(i) * time.Hour)
 		// Each under a label of its own, so that they stay apart.
-		flushPack(t, a, stretch(testLog, protocol.Epoch(i+1), i*10+1, i*10+10))
+		flushPack(t, a, packPlan(testLog, protocol.Epoch(i+1), i*10+1, i*10+10))
 	}
 	for range 2 {
 		for _, c := range []struct {
@@ -516,7 +534,7 @@ func TestPackGolden(t *testing.T) {
 	const file = "testdata/pack-v1.golden"
 	s := memory.New(memory.Options{})
 	a := newArchive(t, s, Options{})
-	flushPack(t, a, stretch(7, 2, 5, 5), stretch(3, 1, 1, 2), stretch(7, 1, 4, 4))
+	flushPack(t, a, packPlan(7, 2, 5, 5), packPlan(3, 1, 1, 2), packPlan(7, 1, 4, 4))
 	name := packNames(t, a)[0]
 	r, _, err := s.Get(t.Context(), name, objstore.Range{})
 	if err != nil {
@@ -559,15 +577,15 @@ func TestPackNames(t *testing.T) {
 	}
 }
 
-// Stretches that lie side by side in a pack are scanned with one request, and one of them that is damaged takes nothing from the
-// others.
+// Stretches that lie side by side in a pack are scanned with one request, and one of them that is
+// damaged takes nothing from the others.
 func TestScanReadsAPackAtOnce(t *testing.T) {
 	s := newFaulty()
 	a := newArchive(t, s, Options{})
 	const log, stretches = 77, 64
-	plans := []PackPlan{stretch(log-1, 1, 1, 3), stretch(log+1, 1, 1, 3)}
+	plans := []PackPlan{packPlan(log-1, 1, 1, 3), packPlan(log+1, 1, 1, 3)}
 	for i := range protocol.LSN(stretches) {
-		plans = append(plans, stretch(log, 1, 1+2*i, 2+2*i))
+		plans = append(plans, packPlan(log, 1, 1+2*i, 2+2*i))
 	}
 	flushPack(t, a, plans...)
 	r := a.Reader(log)
@@ -577,11 +595,12 @@ func TestScanReadsAPackAtOnce(t *testing.T) {
 		t.Fatalf("%d records, %v", len(labels), err)
 	}
 	after := a.Counters()
-	if gets, lists := after.Get.Attempts()-before.Get.Attempts(), after.List.Attempts()-before.List.Attempts(); gets != 1 || lists != 0 {
+	if gets, lists := after.Get.Attempts()-before.Get.Attempts(),
+		after.List.Attempts()-before.List.Attempts(); gets != 1 || lists != 0 {
 		t.Fatalf("%d GETs and %d listings for %d stretches in one pack", gets, lists, stretches)
 	}
 
-	// A byte of the 30th stretch changes.
+	// A byte of the 30th range changes.
 	name := packNames(t, a)[0]
 	var at int64
 	if err := a.packed(context.Background(), log, 0, func(m *member, _ *pack) {
@@ -609,7 +628,8 @@ func TestScanReadsAPackAtOnce(t *testing.T) {
 	}
 }
 
-// The first reads of a scan grow, so that they do not all end together; all of the range is read, whatever the sizes.
+// The first reads of a scan grow, so that they do not all end together; all of the range is read,
+// whatever the sizes.
 func TestScanBeginsWithSmallReads(t *testing.T) {
 	s := newFaulty()
 	a := newArchive(t, s, Options{Parallel: 4, ReadBytes: 64 << 10})
@@ -633,13 +653,13 @@ func TestScanBeginsWithSmallReads(t *testing.T) {
 func TestGarbagePacksThatAreDoubled(t *testing.T) {
 	s := newFaulty()
 	a := newArchive(t, s, Options{})
-	flushPack(t, a, stretch(5, 1, 1, 3), stretch(6, 1, 1, 3))
-	flushPack(t, a, stretch(6, 1, 1, 3))                      // all of it is in the next
-	flushPack(t, a, stretch(6, 1, 1, 3), stretch(7, 1, 1, 3)) // half of it is
+	flushPack(t, a, packPlan(5, 1, 1, 3), packPlan(6, 1, 1, 3))
+	flushPack(t, a, packPlan(6, 1, 1, 3))                       // all of it is in the next
+	flushPack(t, a, packPlan(6, 1, 1, 3), packPlan(7, 1, 1, 3)) // half of it is
 	doubled := func() (names []string) {
 		t.Helper()
 		err := a.GarbagePacks(context.Background(), inFuture, keepAll, func(g Garbage) error {
-			if g.Why != Doubled {
+			if g.Why != Duplicated {
 				t.Errorf("%+v", g)
 			}
 			names = append(names, g.Key)
@@ -650,7 +670,8 @@ func TestGarbagePacksThatAreDoubled(t *testing.T) {
 		}
 		return names
 	}
-	if names := doubled(); len(names) != 1 || !strings.Contains(names[0], "0000000000000006-0000000000000006-00000001-") {
+	if names := doubled(); len(names) != 1 ||
+		!strings.Contains(names[0], "0000000000000006-0000000000000006-00000001-") {
 		t.Fatalf("doubled: %v", names)
 	}
 	if names := doubled(); len(names) != 0 {

@@ -10,15 +10,17 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Watermark is proof of commitment from elsewhere: a node or writer at Epoch knew that everything
-// up to LSN was committed. History, the log's record read no earlier than that and up to at least
-// Epoch, decides which copies the watermark applies to (P8); a reader that sees a newer epoch must
-// read the record again first. Below the history's floor a watermark proves nothing, because the
-// entry that voids a copy may have been dropped. The zero Watermark proves nothing at all.
+// Watermark is proof of commitment from outside the archive. It states that a node or writer at
+// Epoch knew all records through LSN to be committed. The zero Watermark proves nothing.
+//
+// History determines which copies the watermark applies to (P8). It comes from the log's metadata
+// and must extend at least to Epoch. A reader that sees a newer epoch must therefore reload the
+// metadata first. A watermark proves nothing below the history's floor, because the entry that
+// voids a copy may have been dropped.
 type Watermark struct {
 	LSN     protocol.LSN
 	Epoch   protocol.Epoch
-	History protocol.History // not changed and not kept by the archive
+	History protocol.History // the archive neither modifies nor retains it
 }
 
 func (w Watermark) check() error {
@@ -29,19 +31,20 @@ func (w Watermark) check() error {
 		return fmt.Errorf("archive: %w", err)
 	}
 	if last := w.History.Last().Epoch; last < w.Epoch || w.Epoch == 0 {
-		return fmt.Errorf("%w: the history ends at epoch %d, the watermark %d is of epoch %d", ErrStaleHistory, last, w.LSN, w.Epoch)
+		return fmt.Errorf("%w: the history ends at epoch %d, the watermark %d is of epoch %d",
+			ErrStaleHistory, last, w.LSN, w.Epoch)
 	}
 	return nil
 }
 
-// NotFoundError says that the archive has no copy of an LSN that it may serve. That is no proof of loss: the record may
-// be hot, trimmed, uncommitted, or lost, which the caller decides.
+// NotFoundError reports that the archive cannot serve an LSN. This does not prove data loss. The
+// caller must determine whether the record is still on the nodes, trimmed, uncommitted, or lost.
 type NotFoundError struct {
 	Log protocol.LogID
 	LSN protocol.LSN
-	// Next is the lowest LSN above that the archive could serve now; 0: none.
+	// Next is the next higher LSN that the archive can serve, or 0 if there is none.
 	Next protocol.LSN
-	// Cause, if not nil, says that objects should have it and cannot be read.
+	// Cause, if not nil, describes unreadable objects that may contain the LSN.
 	Cause error
 }
 
@@ -51,11 +54,11 @@ func (e *NotFoundError) Error() string {
 	if e.Cause != nil {
 		return fmt.Sprintf("archive: log %v: LSN %d cannot be read: %v", e.Log, e.LSN, e.Cause)
 	}
-	return fmt.Sprintf("archive: log %v: LSN %d is not in the archive (the next one that is: %d)", e.Log, e.LSN, e.Next)
+	return fmt.Sprintf("archive: log %v: LSN %d is not in the archive (next archived LSN: %d)", e.Log, e.LSN, e.Next)
 }
 
-// Reader reads one log from the archive. All methods may be called concurrently. Its memory is bounded: an index window
-// of Options.MaxObjects objects, and a few footers; each running Scan has its own bound.
+// Reader reads one log from the archive. It is safe for concurrent use. It caches an index of at
+// most Options.MaxObjects objects and a few footers. Each running Scan has its own memory limit.
 type Reader struct {
 	a       *Archive
 	log     protocol.LogID
@@ -63,13 +66,13 @@ type Reader struct {
 	footers footers
 }
 
-// Reader returns a reader of a log. It asks the store nothing before the first read.
+// Reader returns a Reader for a log. The Reader makes no requests until the first read.
 func (a *Archive) Reader(log protocol.LogID) *Reader {
 	return &Reader{a: a, log: log, index: index{a: a, log: log}, footers: footers{tails: make(map[string]*tail)}}
 }
 
-// Refresh learns which objects were added. Reads do so themselves when they miss; a follower that knows of progress may
-// call it ahead.
+// Refresh adds newly archived objects to the index. Reads refresh automatically after a miss, but a
+// caller that expects new objects can refresh in advance.
 func (r *Reader) Refresh(ctx context.Context) error {
 	w := r.index.current.Load()
 	if w == nil {
@@ -79,12 +82,16 @@ func (r *Reader) Refresh(ctx context.Context) error {
 	return err
 }
 
-// Read returns record lsn. Its Data is appended to dst, whose earlier bytes are not part of Data; the caller owns both. An
-// object is believed up to its own cLSN; above that only under wm and if its copy is not void (A3, P8), highest label
-// first. When an object is damaged or gone, others that hold the LSN are tried.
+// Read returns the record at lsn. It appends the payload to dst, and Record.Data refers to the
+// appended part. The caller owns both slices.
 //
-// Errors: *NotFoundError, ErrDamaged (naming the keys; no other object holds it), ErrTooNew, ErrStaleHistory,
-// ErrUnavailable, or the store's refusal. A miss costs one refresh of the index.
+// Read trusts an object up to the object's own cLSN. Above that, wm must cover the record and the
+// copy must not be void (A3, P8). Among such copies, the highest label wins. If an object is
+// damaged or missing, Read tries other objects that contain the LSN. A miss triggers one refresh of
+// the index.
+//
+// Errors: *NotFoundError, ErrDamaged (no copy is readable; the error lists the keys), ErrTooNew,
+// ErrStaleHistory, ErrUnavailable, or a permanent store error.
 func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, wm Watermark, dst []byte) (Record, error) {
 	if err := wm.check(); err != nil {
 		return Record{}, err
@@ -107,17 +114,17 @@ type piece struct {
 	from, to protocol.LSN
 }
 
-// attempt collects the objects that failed during one read, so that others are tried and the error names all of them. By
-// place, because a refresh in between makes new objects of the same listing.
+// attempt tracks the objects that failed during one read, so that the read can skip and report
+// them. It is keyed by location, because a refresh may replace the *object values.
 type attempt struct {
-	failed map[placed]error
+	failed map[location]error
 }
 
 func (t *attempt) fail(o *object, err error) {
 	if t.failed == nil {
-		t.failed = make(map[placed]error)
+		t.failed = make(map[location]error)
 	}
-	t.failed[o.placed()] = err
+	t.failed[o.location()] = err
 	if errors.Is(err, objstore.ErrNotFound) {
 		o.gone.Store(true)
 	}
@@ -139,25 +146,27 @@ func (t *attempt) err() error {
 	return u
 }
 
-// UnreadableError says that objects hold an LSN and none of them can be read. It wraps ErrDamaged or ErrTooNew, with the keys.
+// UnreadableError reports that every object containing an LSN is unreadable. It wraps ErrDamaged or
+// ErrTooNew and lists the keys.
 type UnreadableError struct {
-	// Next is the first LSN behind one of these objects: there the archive may go on.
+	// Next is the LSN after the unreadable object that ends first. Reading may be able to resume
+	// there.
 	Next protocol.LSN
 	Err  error
 }
 
 func (e *UnreadableError) Error() string { return e.Err.Error() }
 
-// Unwrap returns what is wrong with each object.
+// Unwrap returns the joined errors of all the objects.
 func (e *UnreadableError) Unwrap() error { return e.Err }
 
-// elsewhere says that another object may serve what this one did not.
-func elsewhere(err error) bool { return errors.Is(err, ErrDamaged) || errors.Is(err, ErrTooNew) }
+// unreadable reports whether err affects only one object, so that another copy is worth trying.
+func unreadable(err error) bool { return errors.Is(err, ErrDamaged) || errors.Is(err, ErrTooNew) }
 
-// locate finds the object that serves lsn, and how far, at most to.
+// locate returns a piece that starts at lsn and ends no later than to.
 func (r *Reader) locate(ctx context.Context, lsn, to protocol.LSN, wm Watermark, t *attempt) (piece, error) {
 	if lsn == 0 || lsn > protocol.MaxLSN {
-		return piece{}, fmt.Errorf("archive: log %v: LSN %d cannot be", r.log, lsn)
+		return piece{}, fmt.Errorf("archive: log %v: LSN %d is out of range", r.log, lsn)
 	}
 	w, err := r.index.at(ctx, lsn)
 	if err != nil {
@@ -175,7 +184,8 @@ func (r *Reader) locate(ctx context.Context, lsn, to protocol.LSN, wm Watermark,
 			return piece{}, err
 		}
 		if !w.covers(lsn) {
-			return piece{}, fmt.Errorf("archive: log %v: the index was moved away from LSN %d: too many objects", r.log, lsn)
+			return piece{}, fmt.Errorf("archive: log %v: the index was moved away from LSN %d: too many objects",
+				r.log, lsn)
 		}
 	}
 	if err := t.err(); err != nil {
@@ -188,11 +198,14 @@ func (r *Reader) locate(ctx context.Context, lsn, to protocol.LSN, wm Watermark,
 	return piece{}, &NotFoundError{Log: r.log, LSN: lsn, Next: next, Cause: w.broken}
 }
 
-// choose picks the object of the window that serves lsn; none is a zero piece. A proof inside an object is preferred to
-// the watermark, and of several proven copies, which have the same bytes, the one that reaches farthest.
+// choose selects the object in w that serves lsn, or returns a zero piece.
+//
+// It first tries objects already known to prove lsn. Next it fetches the unknown cLSNs of "p"
+// objects. All proven copies have the same bytes, so it takes the one that extends furthest. As a
+// last resort, it uses the watermark and takes the non-void copy with the highest label.
 func (r *Reader) choose(ctx context.Context, w *window, lsn, to protocol.LSN, wm Watermark, t *attempt) (piece, error) {
 	var best piece
-	var unsure []*object // "p" objects whose cLSN was not asked for yet
+	var unsure []*object // "p" objects whose cLSN has not been read yet
 	var copies []*object // hold lsn but do not prove it
 	take := func(o *object, end protocol.LSN) {
 		end = min(end, to)
@@ -201,7 +214,7 @@ func (r *Reader) choose(ctx context.Context, w *window, lsn, to protocol.LSN, wm
 		}
 	}
 	w.holding(lsn, func(o *object) bool {
-		if t.failed[o.placed()] != nil {
+		if t.failed[o.location()] != nil {
 			return true
 		}
 		switch end, known := o.provenEnd(); {
@@ -218,9 +231,9 @@ func (r *Reader) choose(ctx context.Context, w *window, lsn, to protocol.LSN, wm
 		return best, nil
 	}
 	for _, o := range unsure {
-		end, err := r.learn(ctx, o)
+		end, err := r.loadCLSN(ctx, o)
 		switch {
-		case elsewhere(err):
+		case unreadable(err):
 			t.fail(o, err)
 		case err != nil:
 			return piece{}, err
@@ -234,17 +247,18 @@ func (r *Reader) choose(ctx context.Context, w *window, lsn, to protocol.LSN, wm
 		return best, nil
 	}
 	for _, o := range copies {
-		// A label above the history belongs to a reign that the history cannot judge.
+		// wm.end rejects labels newer than the history, which cannot show whether they are void.
 		if end := wm.end(o); end >= lsn && (best.o == nil || o.key.Label > best.o.key.Label) {
 			best = piece{o, lsn, min(end, to)}
 		}
 	}
 	if best.o != nil {
-		// Where another object begins the choice is made anew: its copy may be proven, or have a higher label.
+		// Choose again where the next object begins, because that copy may be proven or have a
+		// higher label.
 		if i := w.above(lsn); i < len(w.objects) {
 			best.to = min(best.to, w.objects[i].key.First-1)
 		}
-		best.to = min(best.to, w.upper) // above it the window does not know all objects
+		best.to = min(best.to, w.upper) // the window is incomplete above upper
 	}
 	return best, nil
 }
@@ -257,12 +271,12 @@ func (wm Watermark) end(o *object) protocol.LSN {
 	return min(o.key.Last, wm.LSN, wm.History.VoidFrom(o.key.Label)-1)
 }
 
-// learn reads the cLSN of a "p" object and returns the highest LSN that it proves.
-func (r *Reader) learn(ctx context.Context, o *object) (protocol.LSN, error) {
+// loadCLSN reads the cLSN of a "p" object and returns the highest LSN that the object proves.
+func (r *Reader) loadCLSN(ctx context.Context, o *object) (protocol.LSN, error) {
 	if end, known := o.provenEnd(); known {
 		return end, nil
 	}
-	a, err := r.a.lookAt(ctx, o.key, -1)
+	a, err := r.a.stat(ctx, o.key, -1)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return 0, fmt.Errorf("%w: %q: %w", ErrDamaged, r.a.KeyString(o.key), err)
 	}
@@ -275,8 +289,8 @@ func (r *Reader) learn(ctx context.Context, o *object) (protocol.LSN, error) {
 
 // next returns the lowest LSN above lsn that an object of the window may serve, or 0.
 func (r *Reader) next(ctx context.Context, w *window, lsn protocol.LSN, wm Watermark) (protocol.LSN, error) {
-	// Records that their object does not prove are served only from the history's floor on, even if
-	// the object begins below it.
+	// Unproven records are served only at or above the history's floor, even if their object begins
+	// below it.
 	floor, best := wm.History.Floor(), protocol.LSN(0)
 	if lsn < floor {
 		w.holding(floor, func(o *object) bool {
@@ -293,9 +307,9 @@ func (r *Reader) next(ctx context.Context, w *window, lsn protocol.LSN, wm Water
 		if o.gone.Load() {
 			continue
 		}
-		end, err := r.learn(ctx, o)
+		end, err := r.loadCLSN(ctx, o)
 		if err != nil {
-			if elsewhere(err) {
+			if unreadable(err) {
 				continue
 			}
 			return 0, err
@@ -307,9 +321,12 @@ func (r *Reader) next(ctx context.Context, w *window, lsn protocol.LSN, wm Water
 	return best, nil
 }
 
-// group reads the records of [lsn, to] that stand in one group with lsn, and returns the next LSN to read. visit gets
-// each record in order; its Data is valid during the call. Objects that fail are passed over.
-func (r *Reader) group(ctx context.Context, lsn, to protocol.LSN, wm Watermark, buf *[]byte, visit func(Record) bool) (protocol.LSN, error) {
+// group reads from lsn to the end of its group, but not past to, and returns the next LSN to read.
+// It calls visit for each record in order. Record.Data is valid only during that call. If an object
+// is unreadable, group tries another.
+func (r *Reader) group(
+	ctx context.Context, lsn, to protocol.LSN, wm Watermark, buf *[]byte, visit func(Record) bool,
+) (protocol.LSN, error) {
 	var t attempt
 	for {
 		p, err := r.locate(ctx, lsn, to, wm, &t)
@@ -323,7 +340,7 @@ func (r *Reader) group(ctx context.Context, lsn, to protocol.LSN, wm Watermark, 
 			}
 			return next, nil
 		}
-		if !elsewhere(err) {
+		if !unreadable(err) {
 			return 0, err
 		}
 		t.fail(p.o, err)
@@ -348,7 +365,7 @@ func (r *Reader) readGroup(ctx context.Context, p piece, buf *[]byte, visit func
 	return next, err
 }
 
-// footers caches parsed footers, oldest out first.
+// footers is a FIFO cache of parsed footers. A footer is an object's index and trailer.
 type footers struct {
 	mu      sync.Mutex
 	tails   map[string]*tail
@@ -356,7 +373,8 @@ type footers struct {
 	entries int
 }
 
-// maxFooterEntries bounds the index entries that a Reader caches, 16 bytes each. One footer is kept whatever its size.
+// maxFooterEntries bounds the index entries that a Reader caches, 16 bytes each. One footer is kept
+// whatever its size.
 const maxFooterEntries = 1 << 18
 
 func (f *footers) get(key string) *tail {
@@ -381,12 +399,12 @@ func (f *footers) put(key string, t *tail) {
 	}
 }
 
-// footerGuess is how much of an object's end is read in the hope that it holds the whole index: enough for 16 MiB of
-// records of 64 bytes and more.
+// footerGuess is the size of the first read from the end of an object. It covers the index of a 16
+// MiB object whose records have at least 64 bytes.
 const footerGuess = 64 << 10
 
-// footer returns the verified index of an object, from the cache or with one or two ranged reads. whole is the object, if that was
-// read on the way.
+// footer returns an object's verified index, from the cache or with one or two ranged reads. If a
+// read happened to cover the entire object, whole contains its bytes.
 func (r *Reader) footer(ctx context.Context, o *object) (t *tail, whole []byte, err error) {
 	key := r.a.KeyString(o.key)
 	if t := r.footers.get(key); t != nil {
@@ -418,7 +436,7 @@ func (r *Reader) footer(ctx context.Context, o *object) (t *tail, whole []byte, 
 	return t, whole, nil
 }
 
-// parseFooter verifies the index of an object, from bytes at its end, and caches it.
+// parseFooter verifies and caches an object's index. b contains the end of the object.
 func (r *Reader) parseFooter(o *object, b []byte) (*tail, error) {
 	size, err := tailSize(b, o.size)
 	if err == nil && size > int64(len(b)) {
@@ -428,7 +446,7 @@ func (r *Reader) parseFooter(o *object, b []byte) (*tail, error) {
 	if err == nil {
 		parsed, err = parseTail(b[int64(len(b))-size:], uint64(o.key.Last-o.key.First)+1)
 	}
-	// The hash binds the footer to the key: it is the footer of these records and no others.
+	// The hash ties the footer to the key, and thus to these records.
 	if err == nil && parsed.hash != o.key.Hash {
 		err = damage("trailer", "belongs to another object")
 	}

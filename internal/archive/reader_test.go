@@ -34,8 +34,8 @@ func want(t *testing.T, r *Reader, lsn protocol.LSN, wm Watermark, label protoco
 	}
 }
 
-// TRACES H10, and H11: y@e1 is archived uncommitted; e2 starts at 1, commits z and archives nothing. A reader that
-// learnt watermark 1 must not serve y, whatever the object's neighbours say.
+// H10, and H11: y@e1 is archived uncommitted; e2 starts at 1, commits z and archives nothing. A
+// reader that learnt watermark 1 must not serve y, whatever the object's neighbours say.
 func TestWatermarkOfAnEpochThatArchivedNothing(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	flush(t, a, plan(1, 1, 1, 1, 0, 0)) // {y}, cLSN 0 from the plan's snapshot
@@ -45,7 +45,8 @@ func TestWatermarkOfAnEpochThatArchivedNothing(t *testing.T) {
 	want(t, r, 1, Watermark{}, 0)
 	want(t, r, 1, Watermark{LSN: 1, Epoch: 2, History: h2}, 0)
 	// A history from before e2 cannot judge e2's watermark: read the record again.
-	if _, err := r.Read(t.Context(), 1, Watermark{LSN: 1, Epoch: 2, History: h1}, nil); !errors.Is(err, ErrStaleHistory) {
+	if _, err := r.Read(t.Context(), 1, Watermark{LSN: 1, Epoch: 2, History: h1}, nil); !errors.Is(err,
+		ErrStaleHistory) {
 		t.Fatal(err)
 	}
 	for _, err := range r.Scan(t.Context(), 1, 1, Watermark{LSN: 1, Epoch: 2, History: h1}) {
@@ -62,8 +63,8 @@ func TestWatermarkOfAnEpochThatArchivedNothing(t *testing.T) {
 	want(t, r, 1, Watermark{LSN: 1, Epoch: 2, History: h2}, 2)
 }
 
-// TRACES H8: c missed e2 and holds y@e1. What it may archive is decided at the node; but an object with y above its own
-// cLSN is void for a reader who knows the history, also when e3 starts above.
+// H8: c missed e2 and holds y@e1. What it may archive is decided at the node; but an object with y
+// above its own cLSN is void for a reader who knows the history, also when e3 starts above.
 func TestVoidByAnEarlierStart(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	flush(t, a, plan(1, 1, 1, 2, 0, 0))
@@ -81,7 +82,7 @@ func TestVoidByAnEarlierStart(t *testing.T) {
 	// A repair whose epoch was never recorded is not void until a later epoch voids it (H6).
 	h = protocol.History{{Epoch: 1, Start: 1}, {Epoch: 3, Start: 2}}
 	want(t, r, 1, Watermark{LSN: 2, Epoch: 3, History: h}, 2)
-	// A label above the history belongs to a reign it cannot judge.
+	// A label above the history belongs to a epoch it cannot judge.
 	flush(t, a, plan(9, 1, 1, 2, 0, 0))
 	want(t, r, 1, Watermark{LSN: 2, Epoch: 3, History: h}, 2)
 	want(t, r, 2, Watermark{LSN: 2, Epoch: 3, History: h}, 0)
@@ -105,7 +106,8 @@ func TestBelowTheFloorOnlyProof(t *testing.T) {
 	}
 }
 
-// Under a watermark the highest label that is not void is served, also when it begins or ends inside another's object.
+// Under a watermark the highest label that is not void is served, also when it begins or ends
+// inside another's object.
 func TestHighestLabelFirst(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	flush(t, a, plan(1, 1, 1, 6, 0, 0))
@@ -121,8 +123,8 @@ func TestHighestLabelFirst(t *testing.T) {
 	}
 }
 
-// Paper 4.4, figure 4: C1's LSNs 1–3 and a pending 4 filled a segment that L1 flushed; C2 took over and appended another
-// LSN 4. Both copies of 4 are in the archive; readers get C2's.
+// Paper 4.4, figure 4: C1's LSNs 1–3 and a pending 4 filled a segment that L1 flushed; C2 took over
+// and appended another LSN 4. Both copies of 4 are in the archive; readers get C2's.
 func TestDuplicateLSNOfTwoEpochs(t *testing.T) {
 	a := newArchive(t, newFaulty(), Options{})
 	flush(t, a, plan(1, 1, 1, 4, 3, 0))
@@ -173,7 +175,8 @@ func TestDamageIsReadAround(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// A reader that knew the object names it; only its cached footer may save it from noticing a damaged one.
+			// A reader that knew the object names it; only its cached footer may save it from
+			// noticing a damaged one.
 			if _, err := scanAll(t, r, 1, 500, Watermark{}); what == "footer" {
 				if err != nil {
 					t.Fatal(err)
@@ -207,7 +210,8 @@ func TestDamageIsReadAround(t *testing.T) {
 	}
 }
 
-// Transient read faults are retried within bounds; past them the error is retryable and nothing hangs.
+// Transient read faults are retried within bounds; past them the error is retryable and nothing
+// hangs.
 func TestReadsUnderFaults(t *testing.T) {
 	for _, f := range []faulty.Fault{faulty.Unavailable, faulty.CutBody} {
 		s := newFaulty()
@@ -234,15 +238,16 @@ func TestScanStops(t *testing.T) {
 	block := make(chan struct{})
 	var s *faulty.Store
 	hang := false
-	s = faulty.New(memory.New(memory.Options{}), faulty.Config{Delay: func(ctx context.Context, op faulty.Op, _ string) error {
-		if op == faulty.Get && hang {
-			select {
-			case <-block:
-			case <-ctx.Done():
+	s = faulty.New(memory.New(memory.Options{}),
+		faulty.Config{Delay: func(ctx context.Context, op faulty.Op, _ string) error {
+			if op == faulty.Get && hang {
+				select {
+				case <-block:
+				case <-ctx.Done():
+				}
 			}
-		}
-		return ctx.Err()
-	}})
+			return ctx.Err()
+		}})
 	a := newArchive(t, s, Options{ReadBytes: 500, Parallel: 3, Attempts: 2})
 	flush(t, a, plan(1, 1, 1, 2000, 2000, 0))
 	r := a.Reader(testLog)
@@ -313,16 +318,17 @@ func TestScanReadsInParallel(t *testing.T) {
 	arrived := make(chan struct{}, 100)
 	release := make(chan struct{})
 	blocking := false
-	s := faulty.New(memory.New(memory.Options{}), faulty.Config{Delay: func(ctx context.Context, op faulty.Op, key string) error {
-		if op == faulty.Get && blocking {
-			arrived <- struct{}{}
-			select {
-			case <-release:
-			case <-ctx.Done():
+	s := faulty.New(memory.New(memory.Options{}),
+		faulty.Config{Delay: func(ctx context.Context, op faulty.Op, key string) error {
+			if op == faulty.Get && blocking {
+				arrived <- struct{}{}
+				select {
+				case <-release:
+				case <-ctx.Done():
+				}
 			}
-		}
-		return ctx.Err()
-	}})
+			return ctx.Err()
+		}})
 	a := newArchive(t, s, Options{ReadBytes: 2000, Parallel: parallel})
 	flush(t, a, plan(1, 1, 1, 3000, 3000, 0))
 	r := a.Reader(testLog)

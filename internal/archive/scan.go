@@ -10,15 +10,16 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// unit is one ranged read: the groups [first, last] of an object, of which the records of the piece are wanted.
+// unit is one ranged read. It covers the groups [first, last] of an object and yields the records
+// within its piece.
 type unit struct {
 	piece
 	tail        *tail
-	whole       []byte // the object, if reading its footer brought all of it
+	whole       []byte // the entire object, if the footer read covered it
 	first, last int
 }
 
-// groupOf returns the group that holds the record delta behind the object's first.
+// groupOf returns the group that contains the object's first LSN plus delta.
 func (t *tail) groupOf(delta protocol.LSN) int {
 	return sort.Search(len(t.groups), func(i int) bool { return protocol.LSN(t.groups[i].delta) > delta }) - 1
 }
@@ -56,7 +57,7 @@ func (r *Reader) fetch(ctx context.Context, u *unit, buf *[]byte) error {
 	return nil
 }
 
-// bytes returns group i of the unit's bytes, which are not compressed any more.
+// bytes returns group i from b, the unit's uncompressed bytes.
 func (u *unit) bytes(b []byte, i int) []byte {
 	from := uint64(u.tail.groups[u.first].offset)
 	end, _ := u.tail.groupEnd(i, uint64(u.o.key.Last-u.o.key.First)+1)
@@ -83,16 +84,20 @@ func (u *unit) records(b []byte, visit func(Record) bool) error {
 	return nil
 }
 
-// buffers of single reads.
+// buffers pools the buffers for single reads.
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 func getBuffer() *[]byte { return buffers.Get().(*[]byte) }
 
-// Scan yields the records [from, to] in order, each LSN once. It reads ahead with Options.Parallel ranged reads; stretches that
-// lie side by side in a pack share one. Data is valid until the next step. The rules and errors are those of Read; the first error ends the scan, and everything
-// before it was yielded: at a hole a *NotFoundError with the LSN, from which the caller may go on elsewhere. Records that
-// are archived while the scan runs are found. When the caller stops early, or ctx ends, the reads in flight are
-// cancelled and waited for.
+// Scan yields the records in [from, to] in order, each LSN once. Record.Data is valid until the
+// next iteration. Scan also finds records that are archived while it runs.
+//
+// Scan reads ahead with up to Options.Parallel ranged reads. Adjacent members of a pack share one
+// read. If the caller stops early or ctx ends, Scan cancels the reads in flight and waits for them.
+//
+// The rules and errors are the same as for Read. Scan yields all records before the first error,
+// and then stops. At a gap, the error is a *NotFoundError with the missing LSN, so the caller can
+// continue from another source.
 func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, wm Watermark) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		if from > to {
@@ -110,7 +115,8 @@ func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, wm Watermark) 
 			j, ok := <-s.jobs
 			if !ok {
 				// Only a cancelled scan ends before its last LSN; it must not look complete.
-				yield(Record{}, fmt.Errorf("archive: log %v: scan ended before LSN %d: %w", r.log, next, context.Cause(s.ctx)))
+				yield(Record{}, fmt.Errorf("archive: log %v: scan ended before LSN %d: %w",
+					r.log, next, context.Cause(s.ctx)))
 				return
 			}
 			<-j.done
@@ -125,9 +131,10 @@ func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, wm Watermark) 
 			if j.buf != nil {
 				s.free <- j.buf
 			}
-			if err != nil && elsewhere(err) && j.from != 0 {
-				// Another object may hold what this one lost. Group by group is slow, and rare.
-				next, stopped, err = s.around(j.from, j.to, yield)
+			if err != nil && unreadable(err) && j.from != 0 {
+				// Another object may have an intact copy. Reading group by group is slow, but
+				// rarely needed.
+				next, stopped, err = s.fallback(j.from, j.to, yield)
 			}
 			if stopped {
 				return
@@ -140,8 +147,8 @@ func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN, wm Watermark) 
 	}
 }
 
-// scan is the machinery of one Scan. plan runs ahead of the consumer by at most the buffers in free, and by the objects whose
-// footers are being read; the order of jobs is the order of LSNs.
+// scan is the state of one Scan. The plan goroutine produces jobs in LSN order. Its lead over the
+// consumer is limited by the free buffers and by footersAhead.
 type scan struct {
 	r      *Reader
 	wm     Watermark
@@ -151,15 +158,16 @@ type scan struct {
 	free   chan *[]byte // the buffers that are not in use: their number bounds memory
 	wait   sync.WaitGroup
 
-	// These are plan's.
+	// Only the plan goroutine uses these fields.
 	to      protocol.LSN
-	next    protocol.LSN // to be located
-	ended   bool         // nothing is to be located
-	located *ahead       // what was located and found no place in a span
-	begun   int          // jobs
+	next    protocol.LSN // the next LSN to locate
+	ended   bool         // nothing is left to locate
+	located *ahead       // a located piece that did not fit into the previous span
+	begun   int          // number of jobs started
 }
 
-// job is one unit in flight. err, unit and the bytes are valid when done is closed. A job without a buffer is an error.
+// job is one unit in flight. Its fields are valid once done is closed. A job without a buffer only
+// carries an error.
 type job struct {
 	unit
 	buf  *[]byte
@@ -175,25 +183,33 @@ type ahead struct {
 	err   error
 }
 
-// span is pieces whose footers are being read together.
+// span is a list of pieces whose footers are read together.
 type span struct {
 	pieces []*ahead
 	done   chan struct{}
 }
 
 const (
-	// footersAhead bounds the spans whose footers are being read; with small objects, which come whole with their footers, it is
-	// what fills the way to the store. With large ones the bytes that the buffers hold bound it earlier: a consumer who leaves
-	// soon should not have paid for the indices of half a log.
+	// footersAhead limits the spans whose footers are read ahead. A footer read fetches a small
+	// object whole, so this limit sets the parallelism for small objects. For large objects, the
+	// total buffer size limits the read-ahead first. A consumer that stops early then pays for few
+	// unused indexes.
 	footersAhead = 32
-	// spanBytes bounds what is read at once because it lies side by side in a pack.
+	// spanBytes limits a combined read of adjacent pack members.
 	spanBytes = 512 << 10
 )
 
 func newScan(ctx context.Context, r *Reader, from, to protocol.LSN, wm Watermark) *scan {
-	s := &scan{r: r, wm: wm, next: from, to: to, jobs: make(chan *job, r.a.o.Parallel), free: make(chan *[]byte, r.a.o.Parallel)}
+	s := &scan{
+		r:    r,
+		wm:   wm,
+		next: from,
+		to:   to,
+		jobs: make(chan *job, r.a.options.Parallel),
+		free: make(chan *[]byte, r.a.options.Parallel),
+	}
 	s.ctx, s.cancel = context.WithCancel(ctx)
-	for range r.a.o.Parallel {
+	for range r.a.options.Parallel {
 		s.free <- new([]byte)
 	}
 	s.wait.Add(1)
@@ -205,13 +221,14 @@ func (s *scan) stop() {
 	s.wait.Wait()
 }
 
-// plan cuts the range into pieces, starts reading their footers, and makes jobs of them in order.
+// plan splits the range into pieces, prefetches their footers, and turns the pieces into jobs in
+// order.
 func (s *scan) plan() {
 	defer s.wait.Done()
 	defer close(s.jobs)
 	var queue []*span
 	var bytes int64 // of the objects in the queue
-	most := int64(s.r.a.o.Parallel) * int64(s.r.a.o.ReadBytes)
+	most := int64(s.r.a.options.Parallel) * int64(s.r.a.options.ReadBytes)
 	for {
 		for len(queue) == 0 || len(queue) < footersAhead && bytes < most {
 			x := s.span()
@@ -251,7 +268,7 @@ func (x *span) bytes() (n int64) {
 	return n
 }
 
-// locate finds the next piece; nil: there is none.
+// locate returns the next piece, or nil at the end.
 func (s *scan) locate() *ahead {
 	if h := s.located; h != nil {
 		s.located = nil
@@ -268,7 +285,7 @@ func (s *scan) locate() *ahead {
 	return &ahead{piece: p, err: err}
 }
 
-// span returns the next piece, with those that lie behind it in the same pack.
+// span returns the next piece and the pieces that directly follow it in the same pack.
 func (s *scan) span() *span {
 	h := s.locate()
 	if h == nil {
@@ -283,7 +300,8 @@ func (s *scan) span() *span {
 			return x
 		}
 		n := s.located
-		if n.err != nil || n.o.pack == nil || n.o.pack.name != last.pack.name || n.o.base != last.base+last.size || n.o.base+n.o.size-from > spanBytes {
+		if n.err != nil || n.o.pack == nil || n.o.pack.name != last.pack.name || n.o.base != last.base+last.size ||
+			n.o.base+n.o.size-from > spanBytes {
 			return x
 		}
 		x.pieces, last = append(x.pieces, n), n.o
@@ -291,7 +309,7 @@ func (s *scan) span() *span {
 	}
 }
 
-// footers reads the footers of a span: in one request, if it has several pieces.
+// footers reads the footers of a span. It fetches multiple pieces with one request.
 func (s *scan) footers(x *span) {
 	if n := len(x.pieces); n > 1 {
 		first, last := x.pieces[0].o, x.pieces[n-1].o
@@ -302,7 +320,7 @@ func (s *scan) footers(x *span) {
 				h.whole = b[at : at+h.o.size : at+h.o.size]
 				h.tail, h.err = s.r.parseFooter(h.o, h.whole)
 			}
-			if err != nil || h.err != nil { // one by one, it is known which of them it is that cannot be read
+			if err != nil || h.err != nil { // retry individually to identify the unreadable piece
 				h.tail, h.whole, h.err = s.r.footer(s.ctx, h.o)
 			}
 		}
@@ -313,7 +331,7 @@ func (s *scan) footers(x *span) {
 	}
 }
 
-// cut makes jobs of a piece. It reports whether the scan goes on.
+// cut splits a piece into jobs. It reports whether the scan should continue.
 func (s *scan) cut(h *ahead) bool {
 	if h.err != nil {
 		j := &job{unit: unit{piece: h.piece}, err: h.err, done: make(chan struct{})}
@@ -323,7 +341,10 @@ func (s *scan) cut(h *ahead) bool {
 	count := uint64(h.o.key.Last-h.o.key.First) + 1
 	last := h.tail.groupOf(h.to - h.o.key.First)
 	for i := h.tail.groupOf(h.from - h.o.key.First); i <= last; {
-		j := &job{unit: unit{piece: h.piece, tail: h.tail, whole: h.whole, first: i, last: i}, done: make(chan struct{})}
+		j := &job{
+			unit: unit{piece: h.piece, tail: h.tail, whole: h.whole, first: i, last: i},
+			done: make(chan struct{}),
+		}
 		start, size := uint64(h.tail.groups[i].offset), s.readBytes()
 		for j.last < last {
 			if end, _ := h.tail.groupEnd(j.last+1, count); end-start > size {
@@ -353,11 +374,13 @@ func (s *scan) cut(h *ahead) bool {
 	return true
 }
 
-// readBytes is the size of the next read. The first ones grow: reads that begin together and are as large end together, because they
-// share the way, and until the next ones are under way nothing would be on it.
+// readBytes returns the size of the next read. The first reads grow in size so that they finish at
+// different times. Equal reads would finish together and leave the network idle until the next
+// reads start.
 func (s *scan) readBytes() uint64 {
 	s.begun++
-	return uint64(s.r.a.o.ReadBytes) * uint64(min(s.begun, s.r.a.o.Parallel)) / uint64(s.r.a.o.Parallel)
+	return uint64(s.r.a.options.ReadBytes) * uint64(min(s.begun,
+		s.r.a.options.Parallel)) / uint64(s.r.a.options.Parallel)
 }
 
 func (s *scan) send(j *job) bool {
@@ -369,8 +392,10 @@ func (s *scan) send(j *job) bool {
 	}
 }
 
-// around reads [from, to] group by group, passing over objects that fail.
-func (s *scan) around(from, to protocol.LSN, yield func(Record, error) bool) (next protocol.LSN, stopped bool, err error) {
+// fallback reads [from, to] group by group, using other copies in place of unreadable objects.
+func (s *scan) fallback(
+	from, to protocol.LSN, yield func(Record, error) bool,
+) (next protocol.LSN, stopped bool, err error) {
 	buf := getBuffer()
 	defer buffers.Put(buf)
 	for next = from; next <= to; {

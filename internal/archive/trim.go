@@ -8,17 +8,22 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Trim deletes the objects of a log that end below LSN below, and those whose records another object of the log has had
-// since before old, and returns how many. An object that reaches to below or further stays whole. MaxLSN+1 deletes all
-// objects, for a deleted log. later reports that other objects can be deleted when more time has passed.
+// Trim deletes a log's segment objects that end before the LSN below, and returns the number
+// deleted. An object that extends to that LSN is kept whole. For a deleted log, pass MaxLSN+1.
 //
-// The caller has moved the trim point in the log's metadata (or recorded that the log is deleted) before. Reversed, a
-// reader between the two would call trimmed records lost. It is also why the names may be freed (A4): a stalled flusher
-// can create a deleted object again, but only with the same records, and every reader checks the trim point; the next Trim
-// removes it.
+// Trim also deletes duplicates whose other copy was stored before the time old. The result later is
+// true if more duplicates can be deleted after some time.
 //
-// Errors: ErrUnavailable (call again), or the store's refusal. What was deleted before an error stays deleted.
-func (a *Archive) Trim(ctx context.Context, log protocol.LogID, below protocol.LSN, old time.Time) (deleted int, later bool, err error) {
+// The caller must first record the new trim point, or the deletion, in the log's metadata.
+// Otherwise a reader could report trimmed records as lost. This order also makes it safe to free
+// the keys (A4). A delayed flush may recreate an object with the same records, but readers check
+// the trim point, and the next Trim deletes the object again.
+//
+// Errors: ErrUnavailable (retry later), or a permanent store error. Some objects may have been
+// deleted before the error.
+func (a *Archive) Trim(
+	ctx context.Context, log protocol.LogID, below protocol.LSN, old time.Time,
+) (deleted int, later bool, err error) {
 	later, err = a.Garbage(ctx, log, below, old, func(g Garbage) error {
 		if err := a.Remove(ctx, g); err != nil {
 			return err

@@ -12,11 +12,12 @@ import (
 // Scan reads records as Reader.Scan does.
 type Scan func(ctx context.Context, from, to protocol.LSN, wm Watermark) iter.Seq2[Record, error]
 
-// Answer fills the reply to an open that may give up records and asks the archive for copies as it
-// asks nodes (P5). The records are read as for a reader, and returned as a segment of their own.
-// Unreadable records count as damaged. If the store did not answer, or a listing lacks an object
-// that an earlier one has shown, or ctx ended, the status of reply remains unchanged and the open
-// asks again.
+// Answer fills in the reply to an open that may accept data loss. Such an open queries the archive
+// for copies, just as it queries nodes (P5). Answer applies the normal read rules and returns the
+// records as a separate segment. Unreadable records count as damaged.
+//
+// If the store is unavailable, a previously listed object is missing, or ctx ends, Answer leaves
+// reply.Status unchanged. The open then retries.
 func Answer(ctx context.Context, scan Scan, ask *protocol.ArchiveRead, reply *protocol.FetchReply) {
 	f := &ask.Fetch
 	reply.From, reply.Through = f.From, f.To
@@ -32,7 +33,14 @@ func Answer(ctx context.Context, scan Scan, ask *protocol.ArchiveRead, reply *pr
 			reply.Damaged = []protocol.Range{{From: next, To: next}}
 			break
 		}
-		reply.Records = append(reply.Records, protocol.Record{LSN: rec.LSN, Label: rec.Label, More: rec.More, SegStart: f.From, SegOff: off, Data: slices.Clone(rec.Data)})
+		reply.Records = append(reply.Records, protocol.Record{
+			LSN:      rec.LSN,
+			Label:    rec.Label,
+			More:     rec.More,
+			SegStart: f.From,
+			SegOff:   off,
+			Data:     slices.Clone(rec.Data),
+		})
 		off += uint64(protocol.EncodedSize(len(rec.Data)))
 		next = rec.LSN + 1
 		if off >= uint64(f.MaxBytes) {

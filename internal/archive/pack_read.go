@@ -12,18 +12,18 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// pack is a pack that a listing showed.
+// pack describes a pack found in a listing.
 type pack struct {
 	packKey
 	name     string
 	size     int64
-	modified time.Time // zero: the store does not say
-	young    bool      // this process has not seen it for long enough
-	replaced uint8     // the level of what it was merged into, if that lacks something; 0: none
+	modified time.Time // zero if the store has no clock
+	young    bool      // this process has known the pack for less than Options.Settled
+	replaced uint8     // the level of an incomplete replacement, or 0
 }
 
-// directories caches what was read of packs: trailers, and blocks of the directory. Packs never change, so it is never wrong.
-// Oldest out first.
+// directories is a FIFO cache of pack trailers and directory blocks. Packs are immutable, so
+// entries never go stale.
 type directories struct {
 	mu     sync.Mutex
 	tails  map[string]*packTail
@@ -37,7 +37,7 @@ type blockName struct {
 	block int
 }
 
-// maxDirectoryMembers bounds the cache, at about 100 bytes each.
+// maxDirectoryMembers limits the cached entries, at about 100 bytes each.
 const maxDirectoryMembers = 1 << 16
 
 func (d *directories) put(n blockName, t *packTail, b []member) {
@@ -87,8 +87,8 @@ func (d *directories) get(n blockName) (*packTail, []member) {
 	return nil, d.blocks[n]
 }
 
-// listPacks visits the packs that may hold something of the logs in [lowest, highest], of level from on, the levels upwards
-// (AP3).
+// listPacks visits the packs that may contain logs in [lowest, highest], from the lowest level to
+// the highest (AP3).
 func (a *Archive) listPacks(ctx context.Context, lowest, highest protocol.LogID, visit func(*pack) error) error {
 	cursor := ""
 	for {
@@ -112,20 +112,25 @@ func (a *Archive) listPacks(ctx context.Context, lowest, highest protocol.LogID,
 	}
 }
 
-// errPackGone: a pack that was listed is gone: merging has replaced it. List again.
+// errPackGone means that a listed pack has since been merged and deleted. The caller should list
+// again.
 var errPackGone = errors.New("archive: a pack was merged away")
 
-// packTries bounds how often a listing is begun anew because packs were merged meanwhile.
+// packTries limits the listing attempts when concurrent merges keep deleting packs.
 const packTries = 4
 
-// packed visits every member of a log whose last LSN is above after. A pack that cannot be read proves nothing and is left out.
-func (a *Archive) packed(ctx context.Context, log protocol.LogID, after protocol.LSN, visit func(*member, *pack)) error {
+// packed visits a log's pack members that end above the given LSN. It skips unreadable packs.
+func (a *Archive) packed(
+	ctx context.Context, log protocol.LogID, after protocol.LSN, visit func(*member, *pack),
+) error {
 	_, err := a.packedOf(ctx, log, after, visit)
 	return err
 }
 
-// packedOf is packed; broken says which packs could not be read that may hold something of the log.
-func (a *Archive) packedOf(ctx context.Context, log protocol.LogID, after protocol.LSN, visit func(*member, *pack)) (broken, err error) {
+// packedOf is like packed, but also reports the unreadable packs that may contain the log.
+func (a *Archive) packedOf(
+	ctx context.Context, log protocol.LogID, after protocol.LSN, visit func(*member, *pack),
+) (broken, err error) {
 	type found struct {
 		m *member
 		p *pack
@@ -160,14 +165,16 @@ func (a *Archive) packedOf(ctx context.Context, log protocol.LogID, after protoc
 	}
 }
 
-// membersOf visits a pack's members of one log, at one or two requests if nothing of it is cached.
+// membersOf visits the members of p that belong to log. With a cold cache, this usually takes one
+// or two requests.
 func (a *Archive) membersOf(ctx context.Context, p *pack, log protocol.LogID, visit func(*member)) error {
 	t, err := a.packTail(ctx, p)
 	if err != nil {
 		return err
 	}
-	// The first block that may hold the log is the one before the first whose fence is the log or above.
-	for i := max(0, sort.Search(len(t.fences), func(i int) bool { return t.fences[i] >= log })-1); i < len(t.fences) && t.fences[i] <= log; i++ {
+	// The log's entries may begin in the block before the first fence that is ≥ log.
+	for i := max(0, sort.Search(len(t.fences), func(i int) bool { return t.fences[i] >= log })-1); i < len(t.fences) &&
+		t.fences[i] <= log; i++ {
 		block, err := a.packBlock(ctx, p, t, i)
 		if err != nil {
 			return err
@@ -181,10 +188,12 @@ func (a *Archive) membersOf(ctx context.Context, p *pack, log protocol.LogID, vi
 	return nil
 }
 
-// packGuess is how much of a pack's end is read in the hope that it holds the whole directory, or at least the fences.
+// packGuess is the size of the first read from the end of a pack. It usually covers the fences, and
+// often the whole directory.
 const packGuess = 16 << 10
 
-// packTail returns the verified trailer of a pack; the blocks that came with it are cached too.
+// packTail returns the verified trailer of a pack. It also caches any directory blocks that the
+// read included.
 func (a *Archive) packTail(ctx context.Context, p *pack) (*packTail, error) {
 	if t, _ := a.dirs.get(blockName{p.name, -1}); t != nil {
 		return t, nil
@@ -240,7 +249,7 @@ func (a *Archive) packBlock(ctx context.Context, p *pack, t *packTail, i int) ([
 	return block, nil
 }
 
-// packDirectory returns all members of a pack, past the cache.
+// packDirectory returns all members of a pack, bypassing the block cache.
 func (a *Archive) packDirectory(ctx context.Context, p *pack) ([]member, error) {
 	t, err := a.packTail(ctx, p)
 	if err != nil {
@@ -263,7 +272,7 @@ func (a *Archive) packDirectory(ctx context.Context, p *pack) ([]member, error) 
 	return members, nil
 }
 
-// packRange is getRange for a pack: one that is gone is errPackGone.
+// packRange is like getRange, but returns errPackGone if the pack is missing.
 func (a *Archive) packRange(ctx context.Context, p *pack, offset, n int64, buf []byte) ([]byte, error) {
 	b, err := a.getRange(ctx, p.name, p.size, offset, n, buf)
 	if errors.Is(err, objstore.ErrNotFound) {
@@ -272,17 +281,18 @@ func (a *Archive) packRange(ctx context.Context, p *pack, offset, n int64, buf [
 	return b, err
 }
 
-// Packed is what a pack holds of one log.
+// Packed lists the members of a pack that belong to one log.
 type Packed struct {
 	Log     protocol.LogID
 	Objects []protocol.ArchivedObject
 }
 
-// NewPacks visits, log by log, what the packs hold that it has not seen before. seen is the names of those that it has, and is brought up
-// to date; nobody else uses it meanwhile. Packs that the store has had since before old count as seen: who needs to know
-// what they hold of a log looks for that log. One that cannot be read proves nothing and is passed over.
+// NewPacks visits the contents of each pack that is not in seen, one log at a time. It updates
+// seen, which must not be used concurrently. It skips unreadable packs and packs stored before the
+// time old. Use Look to find a log's records in older packs.
 //
-// Errors: ErrUnavailable (call again), or the store's refusal; then some of what was visited may be visited again.
+// Errors: ErrUnavailable (retry later), or a permanent store error. A retry may visit some packs
+// again.
 func (a *Archive) NewPacks(ctx context.Context, seen map[string]bool, old time.Time, visit func(Packed)) error {
 	listed := make(map[string]bool)
 	err := a.listPacks(ctx, 0, ^protocol.LogID(0), func(p *pack) error {

@@ -11,68 +11,68 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// fate says whether a pack may be deleted, and why.
-type fate struct {
+// verdict records whether a pack may be deleted, and why.
+type verdict struct {
 	p *pack
-	// why it may go; "": it stays.
+	// why is the reason for deletion, or "" to keep the pack.
 	why Reason
-	// later means that the pack stays for now: the packs that hold its records are too young, or
-	// packs changed while they were read.
+	// later postpones the decision, because the other copies are too recent or because packs
+	// changed during the check.
 	later bool
 
-	needs []need // what is wanted of it; what is needed no more is cut off from the front
+	needs []need // the pack's ranges that are still needed
 }
 
-// need is a stretch of a pack that must be in other packs before this one may be deleted.
+// need is a range that must exist in other packs before its own pack may be deleted.
 type need struct {
 	member
 	from protocol.LSN // the first LSN that is wanted
-	of   *fate
+	of   *verdict
 }
 
-// holder is a copy of a stretch that is needed.
+// holder is a copy of a needed range.
 type holder struct {
 	member
 	from *packReader
-	read bool // damaged is known
+	read bool // the copy has been verified, so bad is valid
 	bad  bool // damaged, or gone
 }
 
 // order reports whether a copy in the pack holder may justify the deletion of p.
 type order func(holder, p *pack) bool
 
-// behind is the order that AD2 requires.
-func behind(holder, p *pack) bool { return holder.name > p.name }
+// sortsAfter is the order that AD2 requires.
+func sortsAfter(holder, p *pack) bool { return holder.name > p.name }
 
-// spares finds the packs that may be deleted because other packs have their records (AD2).
-type spares struct {
+// redundancyCheck finds the packs that may be deleted because other packs contain their records
+// (AD2).
+type redundancyCheck struct {
 	a        *Archive
 	old      time.Time
 	keep     Keep
-	packs    []*pack // all of the store, by name
+	packs    []*pack // all packs, sorted by name
 	replaced replacements
 	order    order
 
-	ctx     context.Context // of the call under way
+	ctx     context.Context // context of the current call
 	readers map[*pack]*packReader
-	moved   bool // a pack was gone, or could not be read by this program: what is missing may be there
+	moved   bool // a pack was deleted or too new to read, so it may have had the missing records
 }
 
-// decide returns the fates of the given packs. It reads every record on which a deletion would
-// rely.
-func (s *spares) decide(ctx context.Context, packs []*pack) ([]*fate, error) {
+// decide returns a verdict for each pack. It reads every record that a deletion would rely on.
+func (s *redundancyCheck) decide(ctx context.Context, packs []*pack) ([]*verdict, error) {
 	s.ctx = ctx
-	wanted := wants{ctx: ctx, keep: s.keep}
-	fates := make([]*fate, 0, len(packs))
+	wanted := keepCache{ctx: ctx, keep: s.keep}
+	verdicts := make([]*verdict, 0, len(packs))
 	for _, p := range packs {
-		f := &fate{p: p}
-		fates = append(fates, f)
+		f := &verdict{p: p}
+		verdicts = append(verdicts, f)
 		members, err := s.a.packDirectory(ctx, p)
 		if err != nil {
 			if err = ignoreBroken(err); err != nil {
 				return nil, err
 			}
-			f.later = true // gone, or nobody can say what is in it
+			f.later = true // the pack is missing or its directory is unreadable
 			continue
 		}
 		f.why = Unwanted
@@ -81,27 +81,26 @@ func (s *spares) decide(ctx context.Context, packs []*pack) ([]*fate, error) {
 			case err != nil:
 				return nil, err
 			case ok:
-				f.why = Doubled
+				f.why = Duplicated
 				f.needs = append(f.needs, need{members[i], max(members[i].key.First, wanted.low), f})
 			}
 		}
 	}
-	// First compare only the directories. They show that most packs have records that no other has,
-	// so that nothing else of those packs has to be read.
-	for _, read := range []bool{false, !protocol.Mutated(s.a.o.Rules.TrustListings)} {
-		if err := s.look(fates, read); err != nil {
+	// Compare only the directories first. That rules out most packs without reading their records.
+	for _, read := range []bool{false, !protocol.Mutated(s.a.options.Rules.TrustListings)} {
+		if err := s.checkNeeds(verdicts, read); err != nil {
 			return nil, err
 		}
 	}
-	return fates, nil
+	return verdicts, nil
 }
 
-// look checks the stretches that are needed, log by log, so that each pack is read once from front
-// to back.
-func (s *spares) look(fates []*fate, read bool) error {
+// checkNeeds searches for other copies of the needed ranges. It proceeds log by log, so that each
+// pack is read once, sequentially.
+func (s *redundancyCheck) checkNeeds(verdicts []*verdict, read bool) error {
 	var needs []need
-	for _, f := range fates {
-		if f.why == Doubled {
+	for _, f := range verdicts {
+		if f.why == Duplicated {
 			needs = append(needs, f.needs...)
 		}
 	}
@@ -116,7 +115,7 @@ func (s *spares) look(fates []*fate, read bool) error {
 		var holders []*holder // of this log; nil until they are needed
 		for i := range needs[:n] {
 			f := needs[i].of
-			if f.why != Doubled {
+			if f.why != Duplicated {
 				continue
 			}
 			if holders == nil {
@@ -125,7 +124,7 @@ func (s *spares) look(fates []*fate, read bool) error {
 					return err
 				}
 			}
-			ok, err := s.held(&needs[i], holders, read)
+			ok, err := s.covered(&needs[i], holders, read)
 			if err != nil {
 				return err
 			}
@@ -135,7 +134,7 @@ func (s *spares) look(fates []*fate, read bool) error {
 		}
 		needs = needs[n:]
 	}
-	for _, f := range fates {
+	for _, f := range verdicts {
 		if f.later {
 			f.why = ""
 		}
@@ -143,9 +142,9 @@ func (s *spares) look(fates []*fate, read bool) error {
 	return nil
 }
 
-// holders returns the copies of all stretches of a log. It also drops the readers of packs that
-// hold nothing of this log or a later one.
-func (s *spares) holders(log protocol.LogID) ([]*holder, error) {
+// holders returns all packed copies of a log's ranges. It also drops the readers of packs that
+// contain only lower log ids.
+func (s *redundancyCheck) holders(log protocol.LogID) ([]*holder, error) {
 	for p := range s.readers {
 		if p.highest < log {
 			delete(s.readers, p)
@@ -164,7 +163,7 @@ func (s *spares) holders(log protocol.LogID) ([]*holder, error) {
 			return nil, err
 		}
 	}
-	// Packs that every listing shows come first, then copies that end at a higher LSN.
+	// Prefer settled packs, and then copies that end at a higher LSN.
 	young := func(h *holder) int {
 		if h.from.p.settled(s.old) {
 			return 0
@@ -177,7 +176,7 @@ func (s *spares) holders(log protocol.LogID) ([]*holder, error) {
 	return holders, nil
 }
 
-func (s *spares) reader(p *pack) *packReader {
+func (s *redundancyCheck) reader(p *pack) *packReader {
 	r := s.readers[p]
 	if r == nil {
 		r = &packReader{a: s.a, p: p, end: p.size}
@@ -186,9 +185,9 @@ func (s *spares) reader(p *pack) *packReader {
 	return r
 }
 
-// held reports whether packs that may justify the deletion hold all of n. If read is false, it
-// trusts their directories.
-func (s *spares) held(n *need, holders []*holder, read bool) (bool, error) {
+// covered reports whether packs later in the order contain all of n. If read is false, it trusts
+// their directories.
+func (s *redundancyCheck) covered(n *need, holders []*holder, read bool) (bool, error) {
 	counts := func(h *holder) bool { return h.key.Label == n.key.Label && s.order(h.from.p, n.of.p) }
 	at := n.from
 	for i := 0; i < len(holders) && at <= n.key.Last; i++ {
@@ -210,8 +209,8 @@ func (s *spares) held(n *need, holders []*holder, read bool) (bool, error) {
 	if at > n.key.Last || !read {
 		return at > n.key.Last, nil
 	}
-	// A copy that is damaged in the same way in the other pack, because merging copied it, is
-	// enough: deleting this one loses nothing.
+	// A merge copies damaged members unchanged. If another pack has exactly the same damaged bytes,
+	// deleting this copy loses nothing.
 	for _, h := range holders {
 		if !counts(h) || h.key != n.key || h.size != n.size {
 			continue
@@ -225,7 +224,7 @@ func (s *spares) held(n *need, holders []*holder, read bool) (bool, error) {
 }
 
 // verify reads a copy and checks all checksums, including the hash of its records.
-func (s *spares) verify(h *holder) error {
+func (s *redundancyCheck) verify(h *holder) error {
 	if h.read {
 		return nil
 	}
@@ -243,8 +242,8 @@ func (s *spares) verify(h *holder) error {
 	return nil
 }
 
-// same reports whether a copy has exactly the bytes of the stretch that is needed.
-func (s *spares) same(h *holder, n *need) (bool, error) {
+// same reports whether h and n have identical bytes.
+func (s *redundancyCheck) same(h *holder, n *need) (bool, error) {
 	x, err := h.from.read(s.ctx, h.offset, h.size)
 	if err != nil {
 		return false, ignoreBroken(err)

@@ -12,49 +12,53 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// A pack holds stretches of many logs in one object, so that ten thousand idle logs do not cost ten thousand PUTs a minute.
-// Each member is a whole object of its stretch, as Flush writes one; a directory behind the members, sorted by log,
-// says where each stands. docs/FORMAT-ARCHIVE.md draws it.
+// A pack stores ranges of many logs in one object, so that ten thousand idle logs do not cost ten
+// thousand PUTs a minute. Each member is a complete segment object. The members are followed by a
+// directory, sorted by log. See docs/FORMAT-ARCHIVE.md for the layout.
 //
-//	AP1  A pack's name contains a hash over its directory, and the directory contains each member's hash: like a segment's
-//	     name it determines every record and its place (AR1), so "exists" means "holds exactly this".
-//	AP2  All members are of kind Committed: the listing and the directory are proof enough (AR3).
-//	AP3  A pack is never replaced. Merging writes new packs of a higher level, the last of which
-//	     names its sources; they are deleted when that one has been there for a while, so that a
-//	     listing that lags shows the one or the other, and when their records were read in later
-//	     packs (AD2). A listing goes through the levels upwards, so that whoever misses a source
-//	     finds what replaced it.
-//	AP4  A member holds LSNs of one label without a hole, like a segment (AR5), but one that merging made may lie in
-//	     several segments.
+//   - A pack's name determines every record and its position (AP1). The name contains a hash of the
+//     directory, which contains each member's hash (AR1).
+//   - All members are of kind Committed (AP2). The listing and the directory are therefore
+//     sufficient proof (AR3).
+//   - A pack is never replaced (AP3). A merge writes new packs of a higher level, and the last one
+//     names the sources. The sources are deleted once that pack appears in every listing and their
+//     records have been read from later packs (AD2). Listings go from low to high levels, so a
+//     reader that misses a source finds its replacement.
+//   - A member contains consecutive LSNs of one label (AP4). Unlike a standalone object (AR5), a
+//     merged member may span several segments.
 
 const (
 	packFormatV1  = 1 // no member is compressed
-	packFormatV2  = 2 // the directory says of each member its compression and the length of its uncompressed block
+	packFormatV2  = 2 // directory entries add the compression and the uncompressed size
 	packHeadMagic = "BTRLGPCK"
 	packTailMagic = "BTRLGPKE"
 	packHeadBytes = 16
 	memberBytes   = 72
 	packTailBytes = 56
-	// blockMembers is how many directory entries one checksum covers, and what a lookup of one log reads at least.
+	// blockMembers is the number of directory entries per checksummed block. A lookup reads at
+	// least one block.
 	blockMembers = 64
-	// MaxPackBytes is where a pack is cut. The member that reaches it still goes in.
+	// MaxPackBytes is the size at which a pack is closed. The last member may extend past this
+	// size.
 	MaxPackBytes = 16 << 20
 	// maxPackMembers bounds the directory of one pack to 18 MiB.
 	maxPackMembers = 1 << 18
-	// maxPackSources bounds the packs that one names as replaced.
+	// maxPackSources limits the number of sources that a pack can name.
 	maxPackSources = 2 * mergeFan
-	// maxPackObject bounds what any pack can be in bytes: nobody allocates more on a name's or a trailer's word.
+	// maxPackObject is the largest possible pack in bytes. It limits allocations that are based on
+	// untrusted sizes.
 	maxPackObject = MaxPackBytes + MaxContentBytes + maxPackMembers*(memberBytes+1) + 1<<20
 )
 
-// An entry of version 2 has offsets in 32 bits.
+// Version 2 entries have 32-bit offsets.
 const _ = uint32(maxPackObject)
 
 // packKey names a pack:
 //
-//	<root>/pack/<level 2 hex>/<lowest log 16 hex>-<highest log 16 hex>-<members 8 hex>-<hash 32 hex>
+//	<root>/pack/<level 2 hex>/<min log 16 hex>-<max log 16 hex>-<members 8 hex>-<hash 32 hex>
 //
-// The level is how often what it holds was merged. The logs in the name spare a reader of one log most packs.
+// The level counts how often the contents have been merged. The range of log ids lets a reader skip
+// most packs.
 type packKey struct {
 	level   uint8
 	lowest  protocol.LogID
@@ -69,7 +73,7 @@ func (k packKey) name() string {
 	return fmt.Sprintf("%02x/%016x-%016x-%08x-%x", k.level, uint64(k.lowest), uint64(k.highest), k.members, k.hash)
 }
 
-// packPrefix is what the keys of all packs begin with.
+// packPrefix returns the common prefix of all pack keys.
 func (a *Archive) packPrefix() string { return strings.TrimSuffix(a.prefix, "arch/") + "pack/" }
 
 func (a *Archive) packName(k packKey) string { return a.packPrefix() + k.name() }
@@ -77,7 +81,7 @@ func (a *Archive) packName(k packKey) string { return a.packPrefix() + k.name() 
 // parsePackName is the strict inverse of packName.
 func (a *Archive) parsePackName(s string) (packKey, error) {
 	bad := func(what string) (packKey, error) {
-		return packKey{}, fmt.Errorf("archive: %q is no pack's name: %s", s, what)
+		return packKey{}, fmt.Errorf("archive: %q is not a pack name: %s", s, what)
 	}
 	n, ok := strings.CutPrefix(s, a.packPrefix())
 	switch {
@@ -94,7 +98,12 @@ func (a *Archive) parsePackName(s string) (packKey, error) {
 	lowest, ok1 := parseHex16(n[3:19])
 	highest, ok2 := parseHex16(n[20:36])
 	members, _ := strconv.ParseUint(n[37:45], 16, 32)
-	k := packKey{level: uint8(level), lowest: protocol.LogID(lowest), highest: protocol.LogID(highest), members: uint32(members)}
+	k := packKey{
+		level:   uint8(level),
+		lowest:  protocol.LogID(lowest),
+		highest: protocol.LogID(highest),
+		members: uint32(members),
+	}
 	if _, err := hex.Decode(k.hash[:], []byte(n[46:])); err != nil || !ok1 || !ok2 {
 		return bad("numbers are lower-case hexadecimal digits")
 	}
@@ -104,20 +113,22 @@ func (a *Archive) parsePackName(s string) (packKey, error) {
 	return k, nil
 }
 
-// member is one entry of a pack's directory: the segment object that the pack holds at [offset, offset+size).
+// member is one entry of a pack's directory: the segment object that the pack holds at [offset,
+// offset+size).
 type member struct {
 	key    Key
 	offset int64
 	size   int64
-	// since is when the store first had it, in Unix seconds, for retention by age; 0 in a pack that was not made by merging,
-	// where the pack's own time says it.
+	// since is the time when the records were first stored, in Unix seconds, for retention by age.
+	// It is 0 in an unmerged pack, where the pack's own timestamp applies.
 	since int64
-	// compression of it, and content, the bytes of its uncompressed record block: 0 in a pack of version 1, which does not say.
+	// compression and content give the member's algorithm and the uncompressed size of its record
+	// block. Both are 0 in a version 1 pack.
 	compression Compression
 	content     int64
 }
 
-// plainBytes is about what the member takes uncompressed.
+// plainBytes estimates the member's uncompressed size.
 func (m *member) plainBytes() int64 { return max(m.size, m.content) }
 
 func (m *member) append(b []byte, version uint16) []byte {
@@ -139,15 +150,27 @@ func (m *member) append(b []byte, version uint16) []byte {
 
 func parseMember(b []byte, end int64, version uint16) (member, error) {
 	le := binary.LittleEndian
-	m := member{key: Key{Log: protocol.LogID(le.Uint64(b)), Label: protocol.Epoch(le.Uint64(b[8:])), First: protocol.LSN(le.Uint64(b[16:])),
-		Last: protocol.LSN(le.Uint64(b[24:])), Kind: Kind(b[44])}, offset: int64(le.Uint64(b[32:])), size: int64(le.Uint32(b[40:])), since: int64(le.Uint64(b[48:])), compression: Compression(b[45])}
+	m := member{
+		key: Key{
+			Log:   protocol.LogID(le.Uint64(b)),
+			Label: protocol.Epoch(le.Uint64(b[8:])),
+			First: protocol.LSN(le.Uint64(b[16:])),
+			Last:  protocol.LSN(le.Uint64(b[24:])),
+			Kind:  Kind(b[44]),
+		},
+		offset:      int64(le.Uint64(b[32:])),
+		size:        int64(le.Uint32(b[40:])),
+		since:       int64(le.Uint64(b[48:])),
+		compression: Compression(b[45]),
+	}
 	if version != packFormatV1 {
 		m.offset, m.content = int64(le.Uint32(b[32:])), int64(le.Uint32(b[36:]))
 	}
 	copy(m.key.Hash[:], b[56:])
 	k := &m.key
 	switch {
-	case k.Log == 0 || k.Label == 0 || k.First == 0 || k.First > k.Last || k.Last > protocol.MaxLSN || k.Kind != Committed || b[46]|b[47] != 0 ||
+	case k.Log == 0 || k.Label == 0 || k.First == 0 || k.First > k.Last || k.Last > protocol.MaxLSN ||
+		k.Kind != Committed || b[46]|b[47] != 0 ||
 		version == packFormatV1 && m.compression != NoCompression || m.content > MaxContentBytes:
 		return m, damage("directory", "entry out of range")
 	case m.size < minObjectBytes || m.offset < packHeadBytes || m.offset > end-m.size || m.since < 0:
@@ -159,7 +182,7 @@ func parseMember(b []byte, end int64, version uint16) (member, error) {
 // compareMembers is the order of a directory.
 func compareMembers(a, b *member) int { return compareKeys(a.key, b.key) }
 
-// packBuilder makes one pack. Members are added in the order of a directory.
+// packBuilder builds one pack. Members must be added in directory order.
 type packBuilder struct {
 	limit   int // where a pack is cut, in bytes
 	level   uint8
@@ -174,7 +197,7 @@ func (p *packBuilder) begin(buf []byte, level uint8) {
 	p.body = append(p.body, make([]byte, packHeadBytes-len(p.body))...) // the version is filled in at the end
 }
 
-// version is the lowest that can say what the members are.
+// version returns the lowest format version that can represent the members.
 func (p *packBuilder) version() uint16 {
 	for i := range p.members {
 		if p.members[i].compression != NoCompression {
@@ -184,21 +207,33 @@ func (p *packBuilder) version() uint16 {
 	return packFormatV1
 }
 
-// added says that a body of the key was appended at offset.
+// added records that the object k has been appended at offset.
 func (p *packBuilder) added(k Key, offset int, since int64, c Compression, content int64) {
-	p.members = append(p.members, member{key: k, offset: int64(offset), size: int64(len(p.body) - offset), since: since, compression: c, content: content})
+	p.members = append(p.members, member{
+		key:         k,
+		offset:      int64(offset),
+		size:        int64(len(p.body) - offset),
+		since:       since,
+		compression: c,
+		content:     content,
+	})
 }
 
 func (p *packBuilder) full() bool {
 	return len(p.body) >= p.limit || len(p.members) == maxPackMembers
 }
 
-// finish appends directory and trailer and returns the whole and its name.
+// finish appends the directory and trailer, and returns the pack's body and key.
 func (p *packBuilder) finish() ([]byte, packKey) {
 	le := binary.LittleEndian
 	at, version := len(p.body), p.version()
 	le.PutUint16(p.body[len(packHeadMagic):], version)
-	k := packKey{level: p.level, lowest: p.members[0].key.Log, highest: p.members[len(p.members)-1].key.Log, members: uint32(len(p.members))}
+	k := packKey{
+		level:   p.level,
+		lowest:  p.members[0].key.Log,
+		highest: p.members[len(p.members)-1].key.Log,
+		members: uint32(len(p.members)),
+	}
 	sum := sha256.New()
 	var fences []byte
 	for block := range slices.Chunk(p.members, blockMembers) {
@@ -234,11 +269,11 @@ type packTail struct {
 	version   uint16
 	directory int64 // offset of the first block
 	members   int
-	fences    []protocol.LogID // of each block, the log of its first entry
+	fences    []protocol.LogID // the first log id in each block
 	sources   [][HashBytes]byte
 }
 
-// packTailSize returns how many bytes at the end of a pack are sources, fences and trailer.
+// packTailSize returns the combined size of a pack's sources, fences and trailer.
 func packTailSize(b []byte, k packKey, size int64) (int64, error) {
 	le := binary.LittleEndian
 	if len(b) < packTailBytes {
@@ -246,7 +281,7 @@ func packTailSize(b []byte, k packKey, size int64) (int64, error) {
 	}
 	b = b[len(b)-packTailBytes:]
 	if string(b[48:]) != packTailMagic {
-		return 0, damage("trailer", "no trailer of a pack")
+		return 0, damage("trailer", "no pack trailer")
 	}
 	if v := le.Uint16(b[44:]); v != packFormatV1 && v != packFormatV2 {
 		return 0, versionError(v)
@@ -255,7 +290,8 @@ func packTailSize(b []byte, k packKey, size int64) (int64, error) {
 	switch {
 	case [HashBytes]byte(b[:HashBytes]) != k.hash || members != k.members:
 		return 0, damage("trailer", "belongs to another pack")
-	case blocks != (members+blockMembers-1)/blockMembers || sources > maxPackSources || at < packHeadBytes || at > size || b[28]|b[29]|b[30]|b[31]|b[46]|b[47] != 0 ||
+	case blocks != (members+blockMembers-1)/blockMembers || sources > maxPackSources || at < packHeadBytes ||
+		at > size || b[28]|b[29]|b[30]|b[31]|b[46]|b[47] != 0 ||
 		at+int64(members)*memberBytes+int64(blocks)*(4+8)+int64(sources)*HashBytes+packTailBytes != size:
 		return 0, damage("trailer", "lengths do not add up to the size of the pack")
 	}
@@ -269,7 +305,11 @@ func parsePackTail(b []byte) (*packTail, error) {
 	if crc(b[:len(b)-packTailBytes+40]) != le.Uint32(end[40:]) {
 		return nil, damage("trailer", "checksum")
 	}
-	t := &packTail{version: le.Uint16(end[44:]), directory: int64(le.Uint64(end[32:])), members: int(le.Uint32(end[16:]))}
+	t := &packTail{
+		version:   le.Uint16(end[44:]),
+		directory: int64(le.Uint64(end[32:])),
+		members:   int(le.Uint32(end[16:])),
+	}
 	f := b[:len(b)-packTailBytes]
 	for range le.Uint32(end[24:]) {
 		t.sources = append(t.sources, [HashBytes]byte(f))
@@ -284,7 +324,7 @@ func parsePackTail(b []byte) (*packTail, error) {
 	return t, nil
 }
 
-// block returns where block i stands.
+// block returns the position of directory block i.
 func (t *packTail) block(i int) (offset, size int64) {
 	n := min(blockMembers, t.members-i*blockMembers)
 	return t.directory + int64(i)*(blockMembers*memberBytes+4), int64(n)*memberBytes + 4
@@ -308,7 +348,7 @@ func (t *packTail) parseBlock(i int, b []byte) ([]member, error) {
 		members = append(members, m)
 	}
 	if members[0].key.Log != t.fences[i] {
-		return nil, damage("directory", "block is not the one of its fence")
+		return nil, damage("directory", "block does not match its fence")
 	}
 	return members, nil
 }

@@ -12,19 +12,22 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// A stretch that is in several packs, whole or in part, is lost only when all copies are: a reader tries each of them, and merging does not
-// leave out the good one for being a double.
+// A range that is in several packs, whole or in part, is lost only when all copies are: a reader
+// tries each of them, and merging does not leave out the good one for being a duplicate.
 func TestOneGoodCopyIsEnough(t *testing.T) {
 	const last = 9
-	// Each pack holds LSNs 1 to last of log 1 in the same members, or in one where whole is its number, and a log of its own.
+	// Each pack holds LSNs 1 to last of log 1 in the same members, or in one where whole is its
+	// number, and a log of its own.
 	for _, whole := range []int{-1, 0, mergeFan - 1} {
 		for good := range mergeFan {
 			s := memory.New(memory.Options{})
 			a := newArchive(t, s, Options{})
 			for i := range mergeFan {
-				plans := []PackPlan{stretch(1, 1, 1, 4), stretch(1, 1, 5, last), stretch(protocol.LogID(i+2), 1, 1, 3)}
+				plans := []PackPlan{
+					packPlan(1, 1, 1, 4), packPlan(1, 1, 5, last), packPlan(protocol.LogID(i+2), 1, 1, 3),
+				}
 				if i == whole {
-					plans = []PackPlan{stretch(1, 1, 1, last), stretch(protocol.LogID(i+2), 1, 1, 3)}
+					plans = []PackPlan{packPlan(1, 1, 1, last), packPlan(protocol.LogID(i+2), 1, 1, 3)}
 				}
 				before := packNames(t, a)
 				flushPack(t, a, plans...)
@@ -89,8 +92,8 @@ func damageMembers(t *testing.T, a *Archive, name string, log protocol.LogID) {
 	}
 }
 
-// TestDoubledSegmentsAreCollected: of segments that others hold whole, only the largest stays, once it
-// was read. What has another label, or is held in part, stays too.
+// TestDoubledSegmentsAreCollected: of segments that others hold whole, only the largest stays, once
+// it was read. What has another label, or is held in part, stays too.
 func TestDoubledSegmentsAreCollected(t *testing.T) {
 	for _, damaged := range []bool{false, true} {
 		s := memory.New(memory.Options{Now: time.Now})
@@ -98,13 +101,13 @@ func TestDoubledSegmentsAreCollected(t *testing.T) {
 		whole, next, other := plan(1, 1, 1, 40, 40, 0), plan(1, 41, 41, 50, 50, 0), plan(2, 1, 1, 10, 10, 0)
 		overlaps := plan(1, 1, 36, 45, 45, 0)
 		stay := []protocol.Segment{whole, next, other, overlaps}
-		doubles := []protocol.Segment{plan(1, 1, 1, 10, 10, 0), plan(1, 1, 1, 20, 5, 0), plan(1, 1, 1, 40, 39, 0),
+		duplicates := []protocol.Segment{plan(1, 1, 1, 10, 10, 0), plan(1, 1, 1, 20, 5, 0), plan(1, 1, 1, 40, 39, 0),
 			plan(1, 1, 11, 20, 20, 0), plan(1, 1, 30, 40, 40, 0)}
-		for _, p := range slices.Concat(stay, doubles) {
+		for _, p := range slices.Concat(stay, duplicates) {
 			flush(t, a, p)
 		}
 		all := keys(t, a)
-		if len(all) != len(stay)+len(doubles) {
+		if len(all) != len(stay)+len(duplicates) {
 			t.Fatalf("%d objects", len(all))
 		}
 		for _, k := range all {
@@ -128,12 +131,13 @@ func TestDoubledSegmentsAreCollected(t *testing.T) {
 		if later {
 			t.Error("something is left for later")
 		}
-		want := len(doubles)
+		want := len(duplicates)
 		if damaged {
 			want = 0
 		}
 		if err != nil || deleted != want || len(keys(t, a)) != len(all)-want {
-			t.Errorf("damaged %v: %d deleted, %d left, want %d deleted: %v", damaged, deleted, len(keys(t, a)), want, err)
+			t.Errorf("damaged %v: %d deleted, %d left, want %d deleted: %v",
+				damaged, deleted, len(keys(t, a)), want, err)
 		}
 		r := newArchive(t, s, Options{}).Reader(testLog)
 		if labels, err := scanAll(t, r, 1, 50, Watermark{}); err != nil || len(labels) != 50 {

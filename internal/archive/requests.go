@@ -14,7 +14,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Names in an object's metadata. Values are numbers of 16 hexadecimal digits, the format decimal.
+// Keys of an object's metadata. The format version is decimal. The other values have 16 hexadecimal
+// digits.
 const (
 	metaCLSN     = "btrlog-clsn"
 	metaSegStart = "btrlog-seg-start"
@@ -30,7 +31,7 @@ func metadata(plan protocol.Segment, c Compression) map[string]string {
 	}
 }
 
-// clsnOf returns the cLSN that an object proves its records up to. Metadata that is missing or malformed proves nothing.
+// clsnOf returns an object's cLSN. Missing or malformed metadata proves nothing.
 func clsnOf(k Key, meta map[string]string) protocol.LSN {
 	v, ok := parseHex16(meta[metaCLSN])
 	if !ok || v > uint64(protocol.MaxLSN) {
@@ -42,19 +43,19 @@ func clsnOf(k Key, meta map[string]string) protocol.LSN {
 	return protocol.LSN(v)
 }
 
-// pause waits before try number i, which is at least 1.
+// pause backs off before retry i, counting from 1.
 func (a *Archive) pause(ctx context.Context, i int) error {
 	d := min(backoffMin<<min(i-1, 16), backoffMax)
-	return a.o.Sleep(ctx, d/2+time.Duration(a.o.Rand()*float64(d/2)))
+	return a.options.Sleep(ctx, d/2+time.Duration(a.options.Rand()*float64(d/2)))
 }
 
-// transient says that a read may be sent again as it is.
+// transient reports whether a failed read can be retried.
 func transient(err error) bool { return objstore.Retryable(err) || errors.Is(err, objstore.ErrUnknown) }
 
-// retry runs a read until it gets a definite answer, at most Attempts times.
+// retry calls try until it gets a definite reply, at most Options.Attempts times.
 func (a *Archive) retry(ctx context.Context, try func() error) error {
 	var err error
-	for i := range a.o.Attempts {
+	for i := range a.options.Attempts {
 		if i > 0 {
 			if e := a.pause(ctx, i); e != nil {
 				return unavailable(i, errors.Join(e, err))
@@ -67,7 +68,7 @@ func (a *Archive) retry(ctx context.Context, try func() error) error {
 			return unavailable(i+1, err)
 		}
 	}
-	return unavailable(a.o.Attempts, err)
+	return unavailable(a.options.Attempts, err)
 }
 
 func unavailable(tries int, err error) error {
@@ -92,8 +93,8 @@ func (a *Archive) head(ctx context.Context, key string) (info objstore.Info, err
 	return info, err
 }
 
-// list reports progress if the page has a key of the archive, or is the last one. So a listing that
-// never ends, and has only other keys, makes none.
+// list fetches one page. It reports progress only for the last page or a page with an archive key,
+// so that an endless listing of unrelated keys times out.
 func (a *Archive) list(ctx context.Context, prefix, startAfter string, limit int) (page objstore.Page, err error) {
 	err = a.retry(ctx, func() error {
 		page, err = a.store.List(ctx, prefix, startAfter, limit)
@@ -106,7 +107,7 @@ func (a *Archive) list(ctx context.Context, prefix, startAfter string, limit int
 	return page, err
 }
 
-// known reports whether the archive writes keys such as that of o.
+// known reports whether o has the key of a segment object or a pack.
 func (a *Archive) known(o objstore.Info) bool {
 	if _, err := a.ParseKey(o.Key); err == nil {
 		return true
@@ -115,12 +116,15 @@ func (a *Archive) known(o objstore.Info) bool {
 	return err == nil
 }
 
-// getRange reads n bytes at offset of an object that the listing showed with size bytes, into the capacity of buf if
-// that suffices. An object of another size is damaged: objects are never replaced (AR4). n is bounded by the caller.
+// getRange reads n bytes at offset, reusing buf if it is large enough. The caller must limit n.
+// size is the object's size from the listing. Objects are never replaced (AR4), so any other size
+// indicates damage.
 func (a *Archive) getRange(ctx context.Context, key string, size, offset, n int64, buf []byte) ([]byte, error) {
 	if offset+n > size {
-		// A footer that was read earlier says so: the object has been cut since.
-		return nil, fmt.Errorf("%w: %q: the listing says %d bytes, its records need %d", ErrDamaged, key, size, offset+n)
+		// The range comes from a footer that was read earlier, so the object has since been
+		// truncated.
+		return nil, fmt.Errorf("%w: %q: the listing says %d bytes, its records need %d",
+			ErrDamaged, key, size, offset+n)
 	}
 	if int64(cap(buf)) < n {
 		buf = make([]byte, n)
@@ -133,7 +137,7 @@ func (a *Archive) getRange(ctx context.Context, key string, size, offset, n int6
 	})
 	switch {
 	case errors.Is(err, objstore.ErrNotFound), errors.Is(err, objstore.ErrDamaged), errors.Is(err, objstore.ErrInvalid):
-		// Invalid is a range that starts behind the end: the object is shorter than it was.
+		// ErrInvalid means that the range starts past the end, so the object was truncated.
 		return nil, fmt.Errorf("%w: %q: %w", ErrDamaged, key, err)
 	case err != nil:
 		return nil, fmt.Errorf("archive: reading %q: %w", key, err)
@@ -148,7 +152,13 @@ func (a *Archive) getOnce(ctx context.Context, key string, size, offset int64, b
 	}
 	defer r.Close()
 	fail := func(kind error, format string, args ...any) error {
-		return &objstore.Error{Store: a.store.String(), Op: "get", Key: key, Kind: kind, Err: fmt.Errorf(format, args...)}
+		return &objstore.Error{
+			Store: a.store.String(),
+			Op:    "get",
+			Key:   key,
+			Kind:  kind,
+			Err:   fmt.Errorf(format, args...),
+		}
 	}
 	if info.Size != size {
 		return fail(objstore.ErrDamaged, "object has %d bytes, the listing said %d", info.Size, size)
@@ -159,7 +169,7 @@ func (a *Archive) getOnce(ctx context.Context, key string, size, offset int64, b
 		}
 		return fail(objstore.ErrUnavailable, "body ended after %d of %d bytes: %w", n, len(buf), err)
 	}
-	// The end is where a backend reports damage or a cut.
+	// Read to EOF, because that is where a backend reports damage or truncation.
 	var one [1]byte
 	n, err := r.Read(one[:])
 	for n == 0 && err == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Look lists what the store holds of a log above LSN after: every object, and member of a pack, whose last LSN is above it, with
-// what it proves. Objects that cannot be read prove nothing and are left out. Errors: ErrUnavailable, or the store's refusal.
+// Look lists a log's objects and pack members that end above the given LSN, with their cLSNs. It
+// omits unreadable objects. Errors: ErrUnavailable, or a permanent store error.
 func (a *Archive) Look(ctx context.Context, log protocol.LogID, after protocol.LSN) ([]protocol.ArchivedObject, error) {
 	var found []protocol.ArchivedObject
 	var partly []Key
@@ -23,23 +23,28 @@ func (a *Archive) Look(ctx context.Context, log protocol.LogID, after protocol.L
 	if err != nil {
 		return nil, err
 	}
-	if found, err = a.lookAtAll(ctx, partly, found); err != nil {
+	if found, err = a.statAll(ctx, partly, found); err != nil {
 		return nil, err
 	}
 	err = a.packed(ctx, log, after, func(m *member, _ *pack) { found = append(found, archived(m.key, m.key.Last)) })
 	return found, err
 }
 
-// walk visits every usable object of a log whose last LSN is above after.
+// walk visits every usable segment object of a log that ends above the LSN after.
 //
-// Keys sort by label, then by first LSN, so "what is new since the last key" is not "what sorts behind it": a hole of an
-// old segment is closed late, the end of an old epoch is sealed late, a repair has a label between two others. What a
-// caller who holds everything up to after can leave out is what ends at or below after. The trouble is that an object
-// which begins below it may end above. But such an object lies in one segment (AR5): if any object of the same label
-// begins between the two, it is of that same segment, and its metadata says where the segment starts. So when a page
-// ends below after, the walk jumps ahead to just below after, takes any object there, and goes on from the start of its
-// segment. A log of any size costs a few requests per label; without the jump it would be a request per thousand objects.
-func (a *Archive) walk(ctx context.Context, log protocol.LogID, after protocol.LSN, visit func(Key, objstore.Info)) error {
+// Keys sort by label and then by first LSN, so new objects do not always sort last. For example, a
+// gap may be filled late, an old epoch may be sealed late, or a repair may use an intermediate
+// label. A listing therefore cannot simply resume at the last known key.
+//
+// Nor can it start exactly at the target LSN, because an earlier object may extend past the target.
+// However, that object lies within one segment (AR5). Any object of the same label that starts
+// between it and the target is in the same segment. So when a page ends below the target, walk
+// jumps to an object just below the target. It reads the segment start from that object's metadata
+// and continues from there. This takes a few requests per label instead of one request per thousand
+// objects.
+func (a *Archive) walk(
+	ctx context.Context, log protocol.LogID, after protocol.LSN, visit func(Key, objstore.Info),
+) error {
 	prefix, cursor := a.logPrefix(log), ""
 	var j jumper
 	for {
@@ -78,15 +83,15 @@ func (a *Archive) walk(ctx context.Context, log protocol.LogID, after protocol.L
 	}
 }
 
-// jumper remembers, over the pages of one walk, where a label has ended.
+// jumper remembers where a label's objects end, across the pages of one walk.
 type jumper struct {
 	label protocol.Epoch
-	// end: no object of label begins in [end, after+1).
+	// end marks a range [end, after] in which no object of the label begins.
 	end protocol.LSN
 }
 
-// jump returns a place in the listing from which on everything of at's label that ends above after follows, or "" when it
-// knows none. span is about how many LSNs one object holds.
+// jump returns a listing position that precedes every object of at.Label that ends above after. It
+// returns "" if it finds no such position. span estimates the number of LSNs per object.
 func (j *jumper) jump(ctx context.Context, a *Archive, at Key, after, span protocol.LSN) (string, error) {
 	if j.label != at.Label {
 		*j = jumper{at.Label, after + 1}
@@ -95,7 +100,7 @@ func (j *jumper) jump(ctx context.Context, a *Archive, at Key, after, span proto
 		back *= 8
 		from := j.end - back
 		place := a.before(at.Log, at.Label, from)
-		page, err := a.list(ctx, a.logPrefix(at.Log), place, lookPage)
+		page, err := a.list(ctx, a.logPrefix(at.Log), place, smallPage)
 		if err != nil {
 			return "", err
 		}

@@ -13,36 +13,39 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Merging keeps packs few, and puts what belongs to one log together: packs of one level whose logs overlap become packs of the
-// next level, cut by log, in which neighbouring stretches of a log are one. After a few levels a pack holds few logs and much
-// of each. What is trimmed, and what is of deleted logs, is left out on the way.
+// Merging reduces the number of packs and brings each log's records together. Packs of one level
+// with overlapping logs are rewritten as packs of the next level, partitioned by log. Adjacent
+// ranges of a log are joined, and trimmed or deleted records are dropped. After a few levels, each
+// pack contains long ranges of only a few logs.
 
 const (
-	// mergeFan is how many overlapping packs of a level are merged, and twice that the most at once.
+	// mergeFan is the number of overlapping packs that triggers a merge. One merge takes at most
+	// twice as many.
 	mergeFan = 8
-	// mergeDirectory bounds the entries that one merge holds in memory, 120 bytes each; there are at least two sources.
+	// mergeDirectory limits the directory entries that a merge keeps in memory, at 120 bytes each.
+	// Two sources are always allowed.
 	mergeDirectory = 1 << 19
-	// mergeRun is where a stretch of neighbours is cut, in bytes without compression.
+	// mergeRun limits the uncompressed size of a joined range, in bytes.
 	mergeRun = 4 << 20
 	// mergeRead is the size of one ranged read of a source.
 	mergeRead = 1 << 20
 	maxLevel  = 0xff
 )
 
-// Keep returns the LSN below which nothing of a log is wanted any more: its trim point, or MaxLSN+1 if the log is deleted. It is
-// asked once for each log of a merge.
+// Keep returns the first LSN of a log that is still needed. This is the trim point, or MaxLSN+1 for
+// a deleted log. A merge calls Keep once per log.
 type Keep func(ctx context.Context, log protocol.LogID) (protocol.LSN, error)
 
-// MergeResult says what a merge did. All zero: there was nothing to do.
+// MergeResult summarises a merge. The zero value means that there was nothing to do.
 type MergeResult struct {
-	Merged  int // packs whose content was written anew
-	Created int
-	Members int // stretches in the new packs
-	Dropped int // stretches that were not wanted any more
-	Deleted int // packs, of this merge or of earlier ones
+	Merged  int // packs that were rewritten
+	Created int // new packs
+	Members int // ranges in the new packs
+	Dropped int // ranges that were no longer needed
+	Deleted int // deleted source packs, from this merge or earlier ones
 }
 
-// Add adds what another merge did.
+// Add adds the counts of o to r.
 func (r *MergeResult) Add(o MergeResult) {
 	r.Merged += o.Merged
 	r.Created += o.Created
@@ -51,12 +54,15 @@ func (r *MergeResult) Add(o MergeResult) {
 	r.Deleted += o.Deleted
 }
 
-// MergePacks deletes packs that were merged, and merges one group of others, if there is one, of those that the store has had since before
-// old; a store without a clock has had all of them for long. Any node may merge at any time: two that merge the same make the same
-// packs, or doubles, which a later merge removes. A listing must not lag by as much as old lies in the past.
+// MergePacks deletes the sources of earlier merges, and then merges at most one group of packs. It
+// considers only packs stored before the time old, which must be further back than the maximum
+// listing lag. If the store has no clock, all packs count as old enough.
 //
-// Errors: ErrUnavailable (call again), ErrDamaged naming a pack that only an operator can mend, keep's own, or the store's refusal.
-// Nothing is lost by any of them.
+// Any node may merge at any time. Concurrent merges produce identical packs, or duplicates that a
+// later merge removes.
+//
+// Errors: ErrUnavailable (retry later), ErrDamaged (an operator must repair the named pack), an
+// error from keep, or a permanent store error. No error loses data.
 func (a *Archive) MergePacks(ctx context.Context, old time.Time, keep Keep) (r MergeResult, err error) {
 	packs, err := a.allPacks(ctx)
 	if err != nil {
@@ -75,8 +81,8 @@ func (a *Archive) MergePacks(ctx context.Context, old time.Time, keep Keep) (r M
 				left = append(left, p)
 			}
 		case by.settled && a.notes.keeps(p, by.level):
-			// The merged packs lack some of its records. To restore them, it is merged again, into
-			// packs of a higher level, which therefore have other names.
+			// The merged packs lack some of p's records. Merge p again at a higher level, so that
+			// the new packs get different names.
 			if p.replaced = by.level; by.level < maxLevel {
 				left = append(left, p)
 			}
@@ -84,7 +90,7 @@ func (a *Archive) MergePacks(ctx context.Context, old time.Time, keep Keep) (r M
 			merged = append(merged, p)
 		}
 	}
-	s := spares{a: a, old: old, keep: keep, packs: packs, replaced: replaced, order: behind}
+	s := redundancyCheck{a: a, old: old, keep: keep, packs: packs, replaced: replaced, order: sortsAfter}
 	for len(merged) > 0 {
 		some := portion(merged)
 		merged = merged[len(some):]
@@ -103,18 +109,17 @@ func (a *Archive) MergePacks(ctx context.Context, old time.Time, keep Keep) (r M
 	return m, err
 }
 
-// removeMerged deletes packs that other packs name as their sources. The name is only a hint:
-// whoever wrote the merged packs may have paused for an hour between two of them, and the first may
-// be gone or damaged by now. So the records that are still wanted are read in the other packs first
-// (AD2).
-func (a *Archive) removeMerged(ctx context.Context, merged []*pack, s *spares) (deleted int, err error) {
-	fates, err := s.decide(ctx, merged)
+// removeMerged deletes packs that other packs name as their sources. Being named is only a hint.
+// The merging node may have paused between two output packs, and the first may now be missing or
+// damaged. removeMerged therefore first reads all needed records from the other packs (AD2).
+func (a *Archive) removeMerged(ctx context.Context, merged []*pack, s *redundancyCheck) (deleted int, err error) {
+	verdicts, err := s.decide(ctx, merged)
 	if err != nil {
 		return 0, fmt.Errorf("archive: comparing merged packs with their copies: %w", err)
 	}
-	for _, f := range fates {
+	for _, f := range verdicts {
 		switch {
-		case f.why == Doubled, protocol.Mutated(a.o.Rules.TrustSources):
+		case f.why == Duplicated, protocol.Mutated(a.options.Rules.TrustSources):
 			f.why = Merged
 		case f.why == "" && !f.later:
 			a.notes.keep(f.p, s.replaced[f.p.hash].level)
@@ -130,15 +135,20 @@ func (a *Archive) removeMerged(ctx context.Context, merged []*pack, s *spares) (
 	return deleted, nil
 }
 
-// ScrubPack looks at one pack, the next one behind the key cursor, and writes it anew if half of it or more is not wanted any more, or
-// deletes it if all of it is. It returns the cursor for the next call, "" behind the last.
-func (a *Archive) ScrubPack(ctx context.Context, cursor string, old time.Time, keep Keep) (next string, r MergeResult, err error) {
+// ScrubPack examines the first pack after the key cursor. It rewrites the pack if at least half of
+// the data is no longer needed, and deletes the pack if none is needed. It returns the cursor for
+// the next call, or "" after the last pack.
+func (a *Archive) ScrubPack(
+	ctx context.Context, cursor string, old time.Time, keep Keep,
+) (next string, r MergeResult, err error) {
 	packs, err := a.allPacks(ctx)
 	if err != nil {
 		return cursor, r, err
 	}
 	packs = slices.DeleteFunc(packs, func(p *pack) bool { return !p.settled(old) })
-	i, _ := slices.BinarySearchFunc(packs, cursor+"\x00", func(p *pack, c string) int { return strings.Compare(p.name, c) })
+	i, _ := slices.BinarySearchFunc(packs, cursor+"\x00", func(p *pack, c string) int {
+		return strings.Compare(p.name, c)
+	})
 	if i == len(packs) {
 		return "", r, nil
 	}
@@ -150,7 +160,7 @@ func (a *Archive) ScrubPack(ctx context.Context, cursor string, old time.Time, k
 	if err != nil {
 		return p.name, r, err
 	}
-	wanted := wants{ctx: ctx, keep: keep}
+	wanted := keepCache{ctx: ctx, keep: keep}
 	var dead, all int64
 	for j := range members {
 		m := &members[j]
@@ -170,36 +180,37 @@ func (a *Archive) ScrubPack(ctx context.Context, cursor string, old time.Time, k
 	return p.name, r, err
 }
 
-// allPacks lists the packs, by name.
+// allPacks lists all packs, sorted by name.
 func (a *Archive) allPacks(ctx context.Context) (packs []*pack, err error) {
 	err = a.listPacks(ctx, 0, ^protocol.LogID(0), func(p *pack) error {
 		packs = append(packs, p)
 		return nil
 	})
 	if err == nil {
-		a.notes.listed(packs, &a.o)
+		a.notes.listed(packs, &a.options)
 	}
 	return packs, err
 }
 
-// settled reports whether the pack has been in the store since before old, if the store has a
-// clock, and whether this process has seen it for at least Options.Settled, if that is set.
+// settled reports whether the pack is old enough to appear in every listing. Its timestamp, if any,
+// must be before old. If Options.Elapsed is set, this process must also have known the pack for
+// Options.Settled.
 func (p *pack) settled(old time.Time) bool {
 	return !p.young && (p.modified.IsZero() || p.modified.Before(old))
 }
 
-// packNotes holds what a process remembers about packs between two merges.
+// packNotes holds the state that this process keeps about packs between merges.
 type packNotes struct {
 	mu sync.Mutex
 	// seen holds the time, by Options.Elapsed, at which each pack was first listed.
 	seen map[string]time.Duration
-	// kept holds packs that were merged but have a record that no later pack has, with the highest
-	// level of the packs that name them as sources.
+	// kept lists merged packs that still contain the only good copy of a record. The value is the
+	// highest level into which the pack was merged.
 	kept map[string]uint8
 }
 
-// listed marks the packs that this process has not seen for long enough, and removes its notes
-// about packs that are gone.
+// listed updates the notes from a listing. It marks recently discovered packs as young and forgets
+// deleted packs.
 func (n *packNotes) listed(packs []*pack, o *Options) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -235,7 +246,8 @@ func (n *packNotes) keeps(p *pack, level uint8) bool {
 	return ok && at == level
 }
 
-// mergeGroup chooses what to merge: mergeFan or more packs of one level that overlap with one of them, the oldest first.
+// mergeGroup selects the packs to merge. It searches each level for at least mergeFan packs that
+// overlap the same pack, and prefers the oldest of them.
 func mergeGroup(packs []*pack) []*pack {
 	for len(packs) > 0 {
 		n := 1
@@ -255,7 +267,7 @@ func mergeGroup(packs []*pack) []*pack {
 				}
 				group = append(group, q)
 			}
-			if len(group) < mergeFan || settledGroup(group) {
+			if len(group) < mergeFan || fullyMerged(group) {
 				continue
 			}
 			slices.SortStableFunc(group, func(a, b *pack) int { return a.modified.Compare(b.modified) })
@@ -273,8 +285,9 @@ func mergeGroup(packs []*pack) []*pack {
 	return nil
 }
 
-// settledGroup says that merging would gain nothing: full packs of one log.
-func settledGroup(group []*pack) bool {
+// fullyMerged reports whether merging would gain nothing, because all packs are at least half full
+// and contain the same single log.
+func fullyMerged(group []*pack) bool {
 	for _, p := range group {
 		if p.lowest != p.highest || p.lowest != group[0].lowest || p.size < MaxPackBytes/2 {
 			return false
@@ -283,15 +296,15 @@ func settledGroup(group []*pack) bool {
 	return true
 }
 
-// wants remembers what Keep said.
-type wants struct {
+// keepCache caches the result of Keep for the most recent log.
+type keepCache struct {
 	ctx  context.Context
 	keep Keep
 	log  protocol.LogID
 	low  protocol.LSN
 }
 
-func (w *wants) wanted(k Key) (bool, error) {
+func (w *keepCache) wanted(k Key) (bool, error) {
 	if w.log != k.Log {
 		low, err := w.keep(w.ctx, k.Log)
 		if err != nil {
@@ -302,13 +315,14 @@ func (w *wants) wanted(k Key) (bool, error) {
 	return k.Last >= w.low, nil
 }
 
-// sourced is a member of a source.
+// sourced is a member of a source pack.
 type sourced struct {
 	member
 	from *packReader
 }
 
-// merge writes what is wanted of a group's members into packs of the next level. If that is nothing it deletes the group.
+// merge writes the needed members of a group into packs of the next level. If no member is needed,
+// it deletes the group. Otherwise it leaves the sources for a later call of MergePacks to delete.
 func (a *Archive) merge(ctx context.Context, group []*pack, keep Keep) (r MergeResult, err error) {
 	level := uint8(0)
 	var all []sourced
@@ -319,7 +333,7 @@ func (a *Archive) merge(ctx context.Context, group []*pack, keep Keep) (r MergeR
 		case errors.Is(e, errPackGone):
 			continue // another node merges
 		case errors.Is(e, ErrDamaged), errors.Is(e, ErrTooNew):
-			err = errors.Join(err, e) // it stays; the others need not wait for who mends it
+			err = errors.Join(err, e) // leave this pack for repair and merge the others
 			continue
 		case e != nil:
 			return r, e
@@ -345,15 +359,15 @@ func (a *Archive) merge(ctx context.Context, group []*pack, keep Keep) (r MergeR
 		buf = new([]byte)
 	}
 	defer a.bodies.Put(buf)
-	m := merger{a: a, ctx: ctx, wants: wants{ctx: ctx, keep: keep}, buf: buf, level: min(level, maxLevel-1) + 1}
-	m.out.limit = a.o.packBytes
+	m := merger{a: a, ctx: ctx, keepCache: keepCache{ctx: ctx, keep: keep}, buf: buf, level: min(level, maxLevel-1) + 1}
+	m.out.limit = a.options.packBytes
 	m.out.begin(*buf, m.level)
 	for _, p := range sources {
 		m.sources = append(m.sources, p.hash)
 	}
 	e := m.run(all)
 	if errors.Is(e, errPackGone) {
-		return MergeResult{}, err // what was created is a double of what another node makes
+		return MergeResult{}, err // another node has merged these packs, so our output is a duplicate
 	}
 	if e != nil {
 		return MergeResult{}, errors.Join(err, e)
@@ -374,23 +388,23 @@ func (a *Archive) merge(ctx context.Context, group []*pack, keep Keep) (r MergeR
 
 // merger writes the packs of one merge.
 type merger struct {
-	a       *Archive
-	ctx     context.Context
-	wants   wants
-	level   uint8
-	buf     *[]byte
-	out     packBuilder
-	sources [][HashBytes]byte
-	result  MergeResult
+	a         *Archive
+	ctx       context.Context
+	keepCache keepCache
+	level     uint8
+	buf       *[]byte
+	out       packBuilder
+	sources   [][HashBytes]byte
+	result    MergeResult
 }
 
-// run takes the members in order, and makes one of those that follow each other.
+// run processes the sorted members and joins adjacent ones.
 func (m *merger) run(all []sourced) error {
-	var run, doubles []sourced // doubles: what the run holds already
+	var run, duplicates []sourced // duplicates are members that the run already covers
 	var bytes int64
 	for i := range all {
 		s := all[i]
-		ok, err := m.wants.wanted(s.key)
+		ok, err := m.keepCache.wanted(s.key)
 		if err != nil {
 			return err
 		}
@@ -399,42 +413,44 @@ func (m *merger) run(all []sourced) error {
 			continue
 		}
 		if n := len(run); n > 0 {
-			through := run[n-1].key.Last // the highest: what does not reach further is not taken
+			through := run[n-1].key.Last // each member of a run ends above the previous one
 			same := run[0].key.Log == s.key.Log && run[0].key.Label == s.key.Label
 			if same && s.key.Last <= through {
-				doubles = append(doubles, s)
+				duplicates = append(duplicates, s)
 				continue
 			}
 			if !same || s.key.First > through+1 || bytes+s.plainBytes() > mergeRun {
-				if err := m.add(run, doubles); err != nil {
+				if err := m.add(run, duplicates); err != nil {
 					return err
 				}
-				run, doubles, bytes = run[:0], doubles[:0], 0
+				run, duplicates, bytes = run[:0], duplicates[:0], 0
 			}
 		}
 		run, bytes = append(run, s), bytes+s.plainBytes()
 	}
-	if err := m.add(run, doubles); err != nil {
+	if err := m.add(run, duplicates); err != nil {
 		return err
 	}
-	// The last one names the sources: it is there only when all others are.
+	// Only the last pack names the sources, because its existence implies that the others were
+	// written.
 	m.out.sources = m.sources
 	return m.put()
 }
 
-// add adds a run of members of one log and label, each beginning no later than behind the one before. The doubles hold nothing that the
-// run does not, and are left out if all of the run can be read.
-func (m *merger) add(run, doubles []sourced) error {
-	if len(run) > 1 || len(doubles) > 0 {
-		if err := m.room(); err != nil {
+// add writes a run of members that have the same log and label and no gaps between them. The run
+// covers the duplicates, so they are dropped if the whole run is readable.
+func (m *merger) add(run, duplicates []sourced) error {
+	if len(run) > 1 || len(duplicates) > 0 {
+		if err := m.ensureSpace(); err != nil {
 			return err
 		}
 		ok, err := m.join(run)
 		if ok || err != nil {
 			return err
 		}
-		// One of them is damaged: each stays what it is, so that what can be read of them can be read. A double may be the only good copy.
-		run = append(run, doubles...)
+		// A member is damaged. Copy the members unchanged to preserve their readable parts. Include
+		// the duplicates, because one may be the only good copy.
+		run = append(run, duplicates...)
 		slices.SortStableFunc(run, func(x, y sourced) int { return compareMembers(&x.member, &y.member) })
 	}
 	for len(run) > 0 {
@@ -447,7 +463,7 @@ func (m *merger) add(run, doubles []sourced) error {
 			return err
 		}
 		run = run[n:]
-		if err := m.room(); err != nil {
+		if err := m.ensureSpace(); err != nil {
 			return err
 		}
 		b, err := s.from.read(m.ctx, s.offset, s.size)
@@ -461,7 +477,7 @@ func (m *merger) add(run, doubles []sourced) error {
 	return nil
 }
 
-// pick returns the first that can be read of copies that should have the same bytes, or the first.
+// pick returns the first intact copy, or the first copy if all are damaged.
 func (m *merger) pick(copies []sourced) (*sourced, error) {
 	for i := range copies {
 		if len(copies) == 1 {
@@ -479,7 +495,7 @@ func (m *merger) pick(copies []sourced) (*sourced, error) {
 	return &copies[0], nil
 }
 
-// join makes one member of a run; false if one of them is damaged.
+// join combines a run into one member. It returns false if a member of the run is damaged.
 func (m *merger) join(run []sourced) (bool, error) {
 	first, last := &run[0], &run[len(run)-1]
 	b, err := first.from.read(m.ctx, first.offset, first.size)
@@ -490,10 +506,18 @@ func (m *merger) join(run []sourced) (bool, error) {
 	if err != nil {
 		return false, nil
 	}
-	plan := protocol.Segment{Log: first.key.Log, Label: first.key.Label, SegStart: h.segStart, First: first.key.First, Last: last.key.Last, CLSN: last.key.Last}
+	plan := protocol.Segment{
+		Log:      first.key.Log,
+		Label:    first.key.Label,
+		SegStart: h.segStart,
+		First:    first.key.First,
+		Last:     last.key.Last,
+		CLSN:     last.key.Last,
+	}
 	at := len(m.out.body)
-	// What is compressed stays so, whoever merges it, if it can.
-	compression := m.a.o.Compression
+	// Keep compressed data compressed if the codec is available, even if this node does not
+	// compress.
+	compression := m.a.options.Compression
 	for i := range run {
 		if _, err := run[i].compression.codec(); err == nil && compression == NoCompression {
 			compression = run[i].compression
@@ -543,8 +567,8 @@ func (m *merger) added(k Key, at int, since int64, c Compression, content int64)
 	m.result.Members++
 }
 
-// room makes room for one more member.
-func (m *merger) room() error {
+// ensureSpace writes out the current pack if it is full.
+func (m *merger) ensureSpace() error {
 	if m.out.full() {
 		return m.put()
 	}
