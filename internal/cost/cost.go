@@ -1,5 +1,6 @@
-// Package cost reckons what a workload costs in a cloud: with BtrLog, with block storage, and with each append an object. It is a
-// calculation from a table of prices, not a measurement; what it counts is said beside each figure.
+// Package cost estimates the cloud cost of a workload on BtrLog, on block storage, and with one
+// object per append. The figures are calculated from a price table, not measured. Each figure comes
+// with a note on what it includes.
 package cost
 
 import (
@@ -13,14 +14,14 @@ import (
 	"time"
 )
 
-// Prices is the table that a calculation uses. Its JSON form is what a user edits.
+// Prices is the price table for an estimate. Users can edit its JSON form.
 type Prices struct {
 	Name      string              `json:"name"`
 	Currency  string              `json:"currency"`
 	Hours     float64             `json:"hours_per_month"`
 	Instances map[string]Instance `json:"instances"`
 	Objects   ObjectPrices        `json:"object_store"`
-	Fast      ObjectPrices        `json:"fast_object_store"` // in one zone, with an answer in milliseconds
+	Fast      ObjectPrices        `json:"fast_object_store"` // single zone, millisecond latency
 	Transfer  struct {
 		Out float64 `json:"between_zones_out"` // per GB
 		In  float64 `json:"between_zones_in"`
@@ -33,10 +34,10 @@ type Prices struct {
 type Instance struct {
 	Hour      float64 `json:"hour"`
 	WriteIOPS float64 `json:"write_iops"` // 4 KiB writes per second that its SSDs sustain
-	Gbit      float64 `json:"gbit"`       // network that it sustains
+	Gbit      float64 `json:"gbit"`       // sustained network bandwidth
 }
 
-// ObjectPrices of an object store.
+// ObjectPrices holds the prices of an object store.
 type ObjectPrices struct {
 	Put     float64 `json:"put_per_1000"`
 	Get     float64 `json:"get_per_1000"`
@@ -45,15 +46,15 @@ type ObjectPrices struct {
 	PutGB   float64 `json:"put_gb,omitempty"` // per GB written
 }
 
-// BlockPrices of a kind of volume.
+// BlockPrices holds the prices of a volume type.
 type BlockPrices struct {
 	GBMonth float64 `json:"gb_month"`
 	Free    float64 `json:"free_iops,omitempty"`
 	Steps   []Step  `json:"iops_month"`
-	MaxIOPS float64 `json:"max_iops"` // of one volume; more takes more volumes
+	MaxIOPS float64 `json:"max_iops"` // per volume
 }
 
-// Step is the price of the IOPS up to a number, above the step before.
+// Step is a price tier. It covers the IOPS between the previous tier's limit and UpTo.
 type Step struct {
 	UpTo float64 `json:"up_to"`
 	Each float64 `json:"each"`
@@ -62,60 +63,66 @@ type Step struct {
 //go:embed prices.json
 var defaults []byte
 
-// Default returns the built-in table, and its text as it is to be edited.
+// Default returns the built-in price table and its JSON text.
 func Default() (Prices, []byte) {
 	p, err := Parse(defaults)
 	if err != nil {
-		panic(err) // a test reads it
+		panic(err) // a test checks that the table parses
 	}
 	return p, slices.Clone(defaults)
 }
 
-// Parse reads a table. Unknown fields are errors, so that a misspelt one is not a price of zero.
+// Parse parses a price table. It rejects unknown fields, so that a misspelling does not result in a
+// price of zero.
 func Parse(text []byte) (Prices, error) {
 	var p Prices
 	d := json.NewDecoder(strings.NewReader(string(text)))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&p); err != nil {
-		return p, fmt.Errorf("cost: the table of prices: %w", err)
+		return p, fmt.Errorf("cost: the price table: %w", err)
 	}
 	if p.Hours <= 0 || p.Hours > 744 {
-		return p, fmt.Errorf("cost: the table of prices: hours_per_month is %v; a month has 672 to 744", p.Hours)
+		return p, fmt.Errorf("cost: the price table: hours_per_month is %v; a month has 672 to 744", p.Hours)
 	}
 	if len(p.Instances) == 0 {
-		return p, errors.New("cost: the table of prices has no instances")
+		return p, errors.New("cost: the price table has no instances")
 	}
 	for name, i := range p.Instances {
 		if i.Hour < 0 || i.WriteIOPS <= 0 || i.Gbit <= 0 {
-			return p, fmt.Errorf("cost: the table of prices: instance %s needs a price, write_iops and gbit above zero", name)
+			return p, fmt.Errorf("cost: the price table: instance %s needs a price, write_iops and gbit above zero",
+				name)
 		}
 	}
 	for name, b := range map[string]BlockPrices{"block_io2": p.IO2, "block_gp3": p.GP3} {
 		if b.MaxIOPS <= 0 || !slices.IsSortedFunc(b.Steps, func(x, y Step) int { return int(x.UpTo - y.UpTo) }) {
-			return p, fmt.Errorf("cost: the table of prices: %s needs max_iops above zero and steps in ascending order", name)
+			return p, fmt.Errorf("cost: the price table: %s needs max_iops above zero and steps in ascending order",
+				name)
 		}
 	}
 	return p, nil
 }
 
-// Workload is what is to be paid for.
+// Workload describes the load and the deployment to be priced.
 type Workload struct {
 	Rate      float64       `json:"appends_per_second"` // of all logs together
 	Size      float64       `json:"record_bytes"`
 	Logs      float64       `json:"logs"`
 	N         int           `json:"nodes_per_log"`
 	Zones     int           `json:"zones"`
-	PerIO     float64       `json:"appends_per_io"`    // that one forced write of a node takes in; also of a volume
-	Retain    time.Duration `json:"retain_ns"`         // how long archived records are kept
-	Segment   float64       `json:"segment_bytes"`     //
-	FlushAge  time.Duration `json:"flush_age_ns"`      // 0: never
-	PackEvery time.Duration `json:"pack_every_ns"`     // 0: an object for each short stretch
-	Instance  string        `json:"instance"`          // of the log nodes
-	Use       float64       `json:"utilisation"`       // share of an instance's IOPS and network that is planned for
-	Forward   bool          `json:"forward"`           // one node of a zone passes appends on to the others there
-	ReadShare float64       `json:"cold_read_share"`   // of the archived bytes, read once
-	Batch     time.Duration `json:"object_batch_ns"`   // for logging to objects directly: appends of a log that come so close go into one object; 0: each is one
-	Exclusive bool          `json:"exclusive_machine"` // whole instances; else the share of them that the workload takes
+	PerIO     float64       `json:"appends_per_io"` // appends per durable write of a node or volume
+	Retain    time.Duration `json:"retain_ns"`      // how long archived records are kept
+	Segment   float64       `json:"segment_bytes"`
+	FlushAge  time.Duration `json:"flush_age_ns"`    // 0 means never
+	PackEvery time.Duration `json:"pack_every_ns"`   // 0 means one object per short range
+	Instance  string        `json:"instance"`        // instance type of the log nodes
+	Use       float64       `json:"utilisation"`     // planned fraction of an instance's IOPS and bandwidth
+	Forward   bool          `json:"forward"`         // one node per zone forwards appends within that zone
+	ReadShare float64       `json:"cold_read_share"` // fraction of the archived bytes that is read once
+	// Batch applies when logging directly to objects. A log's appends within this interval share
+	// one object. Zero means one object per append.
+	Batch time.Duration `json:"object_batch_ns"`
+	// Exclusive charges for whole instances instead of the fraction that the workload uses.
+	Exclusive bool `json:"exclusive_machine"`
 }
 
 // Line is one part of a bill.
@@ -125,14 +132,14 @@ type Line struct {
 	Month float64 `json:"month"`
 }
 
-// Bill is what one way to log costs in a month.
+// Bill is the monthly cost of one approach to logging.
 type Bill struct {
 	Name       string  `json:"name"`
 	Lines      []Line  `json:"lines"`
 	Month      float64 `json:"month"`
 	PerMillion float64 `json:"per_million_appends"`
 	Note       string  `json:"note,omitempty"`
-	// Requests to the object store in a month.
+	// Puts, Gets and Lists count the object store requests per month.
 	Puts  float64 `json:"puts"`
 	Gets  float64 `json:"gets"`
 	Lists float64 `json:"lists"`
@@ -151,45 +158,54 @@ func (b *Bill) finish(appends float64) {
 
 const gb = 1e9
 
-// recordOverhead is what framing and index add to a record, on the disk of a node and in the archive.
+// recordOverhead is the number of framing and index bytes per record, on disk and in the archive.
 const recordOverhead = 8
 
-// maxWorkload bounds each number of a workload: far above every workload, and the bills can still be read.
+// maxWorkload limits each workload parameter. It is far above any real value, but keeps bills
+// readable.
 const maxWorkload = 1e15
 
-// Check says what of a workload cannot be.
+// Check validates the workload against a price table.
 func (w *Workload) Check(p Prices) error {
 	for _, v := range [...]float64{w.Rate, w.Size, w.Logs, w.PerIO, w.Use, w.ReadShare} {
 		if math.IsNaN(v) || v > maxWorkload {
-			return fmt.Errorf("%v is no number that a workload has; up to %.0e are allowed", v, maxWorkload)
+			return fmt.Errorf("%v is out of range for a workload; the limit is %.0e", v, maxWorkload)
 		}
 	}
 	switch _, ok := p.Instances[w.Instance]; {
 	case w.Rate <= 0 || w.Size < 0 || w.Logs < 1 || w.PerIO < 1 || w.Segment < 1:
-		return errors.New("rate, logs, appends for each write and segment must be above zero, and sizes not below")
+		return errors.New("rate, logs, appends per write and segment size must be above zero, " +
+			"and the record size must not be negative")
 	case w.N < 1 || w.Zones < 1 || w.Zones > w.N:
 		return fmt.Errorf("%d nodes in %d zones: each zone needs a node", w.N, w.Zones)
 	case w.Use <= 0 || w.Use > 1 || w.ReadShare < 0:
-		return errors.New("the planned utilisation is above 0 and at most 1")
+		return errors.New("the planned utilisation must be above 0 and at most 1")
 	case w.Retain < 0 || w.FlushAge < 0 || w.PackEvery < 0 || w.Batch < 0:
-		return errors.New("times must not be below zero")
+		return errors.New("durations must not be negative")
 	case !ok:
 		names := make([]string, 0, len(p.Instances))
 		for n := range p.Instances {
 			names = append(names, n)
 		}
-		slices.SortFunc(names, func(a, b string) int { return int(math.Copysign(1, p.Instances[a].Hour-p.Instances[b].Hour)) })
-		return fmt.Errorf("no price of instance %q; the table has %s", w.Instance, strings.Join(names, ", "))
+		slices.SortFunc(names, func(a, b string) int {
+			return int(math.Copysign(1, p.Instances[a].Hour-p.Instances[b].Hour))
+		})
+		return fmt.Errorf("no price for instance %q; the table has %s", w.Instance, strings.Join(names, ", "))
 	}
 	return nil
 }
 
-// Reckon returns the bills of a workload that Check accepts: BtrLog first.
-func Reckon(p Prices, w Workload) []Bill {
+// Estimate returns one bill per approach, starting with BtrLog. The workload must have passed
+// Check.
+func Estimate(p Prices, w Workload) []Bill {
 	month := p.Hours * 3600
 	appends := w.Rate * month
-	return []Bill{btrlog(p, w, month, appends), block(p, p.IO2, w, "block storage, io2", month, appends), block(p, p.GP3, w, "block storage, gp3", month, appends),
-		direct(p.Objects, w, "an object for each append", month, appends), direct(p.Fast, w, "the same, fast store in one zone", month, appends)}
+	return []Bill{
+		btrlog(p, w, month, appends), block(p, p.IO2, w, "block storage, io2", month, appends),
+		block(p, p.GP3, w, "block storage, gp3", month, appends),
+		direct(p.Objects, w, "an object for each append", month, appends),
+		direct(p.Fast, w, "the same, fast store in one zone", month, appends),
+	}
 }
 
 func btrlog(p Prices, w Workload, month, appends float64) Bill {
@@ -199,10 +215,10 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 	gbit := w.Rate * float64(w.N) * (w.Size + 100) * 8 / 1e9 // headers of the packet
 	need := max(iops/inst.WriteIOPS, gbit/inst.Gbit) / w.Use
 	count := max(need, float64(w.N))
-	why := "as many as a log has nodes"
+	why := "one per replica"
 	switch {
 	case !w.Exclusive:
-		count, why = need, "the share that this workload takes"
+		count, why = need, "the share that this workload uses"
 	case count > float64(w.N):
 		count = math.Ceil(count)
 		why = "for the writes"
@@ -210,22 +226,24 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 			why = "for the network"
 		}
 	}
-	b.add(count*inst.Hour*p.Hours, "log nodes", "%s %s, %s: %s writes and %.2f Gbit a second of all", amount(count), w.Instance, why, amount(iops), gbit)
+	b.add(count*inst.Hour*p.Hours, "log nodes", "%s %s, %s: %s writes and %.2f Gbit per second in total",
+		amount(count), w.Instance, why, amount(iops), gbit)
 
 	bytes := w.Rate * (w.Size + recordOverhead) // archived per second
 	fullEvery := w.Segment / (bytes / w.Logs)   // seconds, of one log
 	full := bytes / w.Segment
 	var puts, gets, lists float64
 	if age := w.FlushAge.Seconds(); age > 0 && fullEvery > age {
-		// Logs that do not fill a segment within their age.
+		// The logs do not fill a segment within the flush age.
 		full = 0
 		tails := w.Logs / age
 		if w.Rate/w.Logs*age < 1 {
-			tails = w.Rate // not even a record within the age: each record is a stretch
+			tails = w.Rate // less than one record per flush age, so each is archived alone
 		}
 		puts, lists = tails, 2*tails
 		if pack := w.PackEvery.Seconds(); pack > 0 {
-			// Three nodes take turns by log; each packs what is due at most so often, and reads the others' packs.
+			// The nodes divide the logs among themselves. Each node writes at most one pack per
+			// interval and reads the other nodes' packs.
 			every := max(pack, age*3/4)
 			packs := min(tails, float64(w.N)/every)
 			puts, lists, gets = packs, float64(w.N)/every, 2*packs*float64(w.N-1)
@@ -236,8 +254,8 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 	puts += full
 	lists += full * float64(w.N-1)
 	b.Puts, b.Gets, b.Lists = puts*month, gets*month, lists*month
-	b.add(b.Puts*p.Objects.Put/1000, "PUT", "%s: a full segment is one, whichever node writes it", amount(b.Puts))
-	b.add(b.Lists*p.Objects.List/1000, "LIST", "%s: the other nodes look whether it is there", amount(b.Lists))
+	b.add(b.Puts*p.Objects.Put/1000, "PUT", "%s: one per full segment, whichever node writes it", amount(b.Puts))
+	b.add(b.Lists*p.Objects.List/1000, "LIST", "%s: the other nodes check that the segment exists", amount(b.Lists))
 	if w.ReadShare > 0 {
 		b.Gets += bytes * month * w.ReadShare / (4 << 20)
 	}
@@ -250,16 +268,17 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 			remote = float64(w.Zones - 1)
 		}
 		out := w.Rate * w.Size * remote * month / gb
-		b.add(out*(p.Transfer.Out+p.Transfer.In), "transfer", "%s GB between zones, to %s nodes of another zone%s", amount(out), amount(remote), map[bool]string{true: ", which pass them on"}[w.Forward])
+		b.add(out*(p.Transfer.Out+p.Transfer.In), "transfer", "%s GB between zones, to %s nodes of another zone%s",
+			amount(out), amount(remote), map[bool]string{true: ", which forward the data"}[w.Forward])
 	}
 	b.finish(appends)
 	return b
 }
 
-// storage adds the line for what is kept.
+// storage adds the line for retained data.
 func (b *Bill) storage(price, bytes float64, retain time.Duration) {
 	kept := bytes * retain.Seconds() / gb
-	b.add(kept*price, "storage", "%s GB, what %v of writing makes", amount(kept), retain)
+	b.add(kept*price, "storage", "%s GB, written over %v", amount(kept), retain)
 }
 
 func block(p Prices, k BlockPrices, w Workload, name string, month, appends float64) Bill {
@@ -276,13 +295,13 @@ func block(p Prices, k BlockPrices, w Workload, name string, month, appends floa
 	}
 	b.add(price*volumes, "IOPS", "%s on %s", amount(iops), plural(volumes, "volume"))
 	kept := w.Rate * w.Size * w.Retain.Seconds() / gb
-	b.add(kept*k.GBMonth, "storage", "%s GB, what %v of writing makes", amount(kept), w.Retain)
+	b.add(kept*k.GBMonth, "storage", "%s GB, written over %v", amount(kept), w.Retain)
 	b.finish(appends)
 	return b
 }
 
 func direct(k ObjectPrices, w Workload, name string, month, appends float64) Bill {
-	b := Bill{Name: name, Note: "the appends of a log wait for each other's request"}
+	b := Bill{Name: name, Note: "each append waits for the log's previous request"}
 	puts := w.Rate
 	if batch := w.Batch.Seconds(); batch > 0 {
 		puts = min(w.Rate, w.Logs/batch)
@@ -304,7 +323,7 @@ func plural(n float64, one string) string {
 	return amount(n) + " " + one + "s"
 }
 
-// amount prints a number for people.
+// amount formats a number for display.
 func amount(v float64) string {
 	switch a := math.Abs(v); {
 	case a == 0:

@@ -2,11 +2,11 @@ package cost
 
 import "time"
 
-// Measured is what the nodes of a cluster asked of their object store in a time, and what they wrote for their clients.
+// Measured counts a cluster's object store requests and appended data over an interval.
 type Measured struct {
 	Took    time.Duration `json:"took_ns"`
-	Puts    float64       `json:"puts"` // attempts, refused ones included: they are paid for
-	Gets    float64       `json:"gets"` // with the requests for descriptions alone, which cost as much
+	Puts    float64       `json:"puts"` // includes rejected attempts, which are also billed
+	Gets    float64       `json:"gets"` // includes HEAD requests, which cost the same
 	Lists   float64       `json:"lists"`
 	Deletes float64       `json:"deletes"` // free
 	Stored  float64       `json:"stored_bytes"`
@@ -15,7 +15,7 @@ type Measured struct {
 	Bytes   float64       `json:"record_bytes"`
 }
 
-// Compared is a kind of request as it was measured and as Reckon predicts it, in a month.
+// Compared holds the measured and the predicted monthly figures for one request type.
 type Compared struct {
 	What           string  `json:"what"`
 	Measured       float64 `json:"measured"`
@@ -24,9 +24,9 @@ type Compared struct {
 	PredictedPrice float64 `json:"predicted_price"`
 }
 
-// Compare puts what was measured, as if it went on for a month, beside the prediction for a workload. The workload's rate and size
-// are those that were measured, unless it has its own (above zero). The requests of clients are not in it: the nodes do not see
-// those that go past them.
+// Compare extrapolates a measurement to a month and compares it with the estimate for w. If w has
+// no rate or size, Compare uses the measured values. Requests that clients send directly to the
+// store are not included, because nodes cannot see them.
 func Compare(p Prices, w Workload, m Measured) (Workload, []Compared) {
 	months := p.Hours * 3600 / m.Took.Seconds()
 	if w.Rate <= 0 {
@@ -37,11 +37,14 @@ func Compare(p Prices, w Workload, m Measured) (Workload, []Compared) {
 	}
 	var b Bill
 	if w.Rate > 0 {
-		b = Reckon(p, w)[0]
+		b = Estimate(p, w)[0]
 	}
 	one := func(what string, n, predicted, price float64) Compared {
 		return Compared{what, n * months, predicted, n * months * price / 1000, predicted * price / 1000}
 	}
-	return w, []Compared{one("PUT", m.Puts, b.Puts, p.Objects.Put), one("LIST", m.Lists, b.Lists, p.Objects.List), one("GET", m.Gets, b.Gets, p.Objects.Get),
-		one("DELETE", m.Deletes, 0, 0)}
+	return w, []Compared{
+		one("PUT", m.Puts, b.Puts, p.Objects.Put), one("LIST", m.Lists, b.Lists, p.Objects.List),
+		one("GET", m.Gets, b.Gets, p.Objects.Get),
+		one("DELETE", m.Deletes, 0, 0),
+	}
 }

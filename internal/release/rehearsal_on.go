@@ -2,6 +2,6 @@
 
 package release
 
-// rehearsal adds a level that brings nothing. With it, .ci/upgrade has a program of the next
-// release, and can finalize an upgrade before there is a format to upgrade to.
+// rehearsal adds a level with no format changes. It lets .ci/upgrade simulate the next release and
+// test finalization before a new format exists.
 const rehearsal = 1

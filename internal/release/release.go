@@ -1,48 +1,48 @@
-// Package release says which release this program belongs to, and which levels of the cluster's
-// formats it knows.
+// Package release defines this program's version and the format levels that it supports.
 //
-// A cluster has one level, in its record in the object store. All its programs may write what that
-// level brings, and nothing newer. So an upgrade has two steps:
+// A cluster has one format level, stored in its metadata. No program may write a format newer than
+// that level. An upgrade therefore has two steps:
 //
-//  1. Nodes and clients are replaced one by one. The level stays, the new programs write what the
-//     old ones can read, and going back is possible.
-//  2. 'btrlog cluster finalize' raises the level, when all nodes know the new one. From then on,
-//     programs that do not know it refuse to start.
+//  1. Replace nodes and clients one by one. The level is unchanged, so old programs can read
+//     everything that new programs write. A rollback is still possible.
+//  2. Once all nodes support the new level, run 'btrlog cluster finalize' to raise it. From then
+//     on, programs that do not support the level refuse to start.
 //
-// How a format changes:
+// To change a format:
 //
-//   - The change gets a level at the end of the ladder below.
-//   - Readers learn the new format, and keep the old one.
-//   - Writers ask for the cluster's level first (meta.Catalog.Level). Below the new level they
-//     write the old format. A level never falls, so one that was read earlier is safe to act on.
+//   - Add a level to the list below.
+//   - Make readers accept both the old and the new format.
+//   - Make writers check the cluster's level (meta.Catalog.Level) and use the old format below the
+//     new level. The level never decreases, so a cached value is safe to use.
 //
-// Each format keeps a version of its own as well. It protects data from a program that was running
-// when the level rose, and does not know it.
+// Each format also has its own version number. That number protects data from an old program that
+// was already running when the level was raised.
 package release
 
 import "fmt"
 
-// Version is the release of this program. Between releases it is the next one, with the suffix
-// "-dev". The commits of the releases are in .ci/releases.
+// Version is the release of this program. Between releases, it is the next version with the suffix
+// "-dev". The file .ci/releases lists the commit of each release.
 const Version = "0.2.0-dev"
 
-// Level is a step of the ladder. The zero Level is none: what a program of 0.1.0 says.
+// Level is a format level. Zero means that a program reported no level, as is the case for 0.1.0.
 type Level int
 
-// The ladder: each level, the release that brought it, and what may be written from it on.
+// The format levels. Each comment names the release that introduced the level and the formats that
+// the level allows.
 const (
-	// Level1 (0.1.0): everything that 0.1.0 writes. Its programs know no levels; the first record
-	// of a cluster with a higher one makes them refuse the cluster.
+	// Level1 (0.1.0) allows everything that 0.1.0 writes. That release predates levels, but it
+	// rejects the record of any cluster at a higher level.
 	Level1 Level = 1
 
-	// Oldest is the lowest level that this program can work at. If it rises, a cluster must be
-	// finalized with an earlier release first.
+	// Oldest is the lowest level that this program supports. A cluster below this level must first
+	// be finalized with an earlier release.
 	Oldest = Level1
-	// Newest is the highest level that this program knows.
+	// Newest is the highest level that this program supports.
 	Newest = Level1 + rehearsal
 )
 
-// Check returns an error that says what to do if this program cannot work in a cluster at level l.
+// Check returns an error if this program does not support level l. The message explains what to do.
 func Check(l Level) error {
 	switch {
 	case l > Newest:
