@@ -7,9 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// CheckKey says what is wrong with a key. A key is 1 to MaxKeyBytes bytes of UTF-8 without control
-// characters and backslashes, made of elements separated by single slashes; an element is not
-// empty, "." or "..". A key may be a prefix of another: "a" and "a/b" can both exist.
+// CheckKey validates a key. A key has 1 to MaxKeyBytes bytes of UTF-8, without control characters
+// or backslashes. It consists of elements separated by slashes. An element must not be empty, "."
+// or "..". One key may be a prefix of another, so "a" and "a/b" can both exist.
 func CheckKey(key string) error {
 	switch {
 	case key == "":
@@ -32,9 +32,9 @@ func CheckKey(key string) error {
 	return nil
 }
 
-// CheckMetadata says what is wrong with an object's metadata. Names are 1 to 64 bytes of lower-case ASCII
-// letters, digits and hyphens; values are printable ASCII without leading or trailing blanks (they
-// travel as HTTP headers); all together at most MaxMetadataBytes.
+// CheckMetadata validates an object's metadata, which must be safe to send as HTTP headers. A name
+// has 1 to 64 lower-case ASCII letters, digits or hyphens. A value is printable ASCII without
+// leading or trailing spaces. The total size must not exceed MaxMetadataBytes.
 func CheckMetadata(meta map[string]string) error {
 	total := 0
 	for k, v := range meta {
@@ -62,7 +62,7 @@ func CheckMetadata(meta map[string]string) error {
 	return nil
 }
 
-// CheckPut is for backends: everything that makes a Put ErrInvalid or ErrTooLarge.
+// CheckPut validates the arguments of Put for a backend. Its errors are ErrInvalid and ErrTooLarge.
 func CheckPut(store, key string, body []byte, meta map[string]string) error {
 	if err := CheckKey(key); err != nil {
 		return &Error{Store: store, Op: "put", Key: key, Kind: ErrInvalid, Err: err}
@@ -77,7 +77,7 @@ func CheckPut(store, key string, body []byte, meta map[string]string) error {
 	return nil
 }
 
-// CheckList is for backends: it validates the limit of a List and replaces 0 by MaxListLimit.
+// CheckList validates the limit of List for a backend. It replaces 0 with MaxListLimit.
 func CheckList(store, prefix string, limit int) (int, error) {
 	if limit < 0 || limit > MaxListLimit {
 		return 0, &Error{Store: store, Op: "list", Key: prefix, Kind: ErrInvalid,

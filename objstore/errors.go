@@ -6,33 +6,38 @@ import (
 	"fmt"
 )
 
-// The kinds of error, each defined by what the caller does. Test with errors.Is.
+// Error kinds. Each kind calls for a different reaction from the caller. Test for them with
+// errors.Is.
 var (
-	// ErrNotFound: there is no such object (404).
+	// ErrNotFound means that the object does not exist (404).
 	ErrNotFound = errors.New("object not found")
-	// ErrPrecondition: the condition does not hold (412). Not applied by this request; but if an
-	// earlier try of the same write had an unknown outcome, that one may be why: look.
+	// ErrPrecondition means that the condition failed and the request was not applied (412). The
+	// cause may be an earlier attempt with an unknown outcome. In that case, read the object to
+	// find out.
 	ErrPrecondition = errors.New("condition does not hold")
-	// ErrConflict: another write of the key is in flight (409). Not applied, and it says nothing
-	// about whether the object exists: retry.
+	// ErrConflict means that another write to the key is in flight (409). The request was not
+	// applied, and the object may or may not exist. Retry.
 	ErrConflict = errors.New("conflicting write in flight")
-	// ErrUnavailable: the store cannot serve now (503, no connection, no space). Definitely not
-	// applied: retry with back-off.
+	// ErrUnavailable means that the store cannot serve the request now (503, no connection, no
+	// space). The request was definitely not applied. Retry with backoff.
 	ErrUnavailable = errors.New("store unavailable, not applied")
-	// ErrUnknown: the request may or may not have been applied, or may still be: look before acting.
+	// ErrUnknown means that the request may have been applied, or may be applied later. Read the
+	// object before acting on the result.
 	ErrUnknown = errors.New("outcome unknown")
-	// ErrDamaged: the object is there but its bytes are not what was written. Not absent, not
-	// retryable: restore it or read elsewhere.
+	// ErrDamaged means that the object exists but is corrupt. Retrying does not help. Restore the
+	// object or read another copy.
 	ErrDamaged = errors.New("object damaged")
-	// ErrInvalid: the key, metadata, range or limit is malformed: fix the program.
+	// ErrInvalid means that the key, metadata, range or limit is malformed. Fix the calling
+	// program.
 	ErrInvalid = errors.New("invalid argument")
-	// ErrTooLarge: the body or object exceeds a limit: fix the program.
+	// ErrTooLarge means that the body or object exceeds a limit. Fix the calling program.
 	ErrTooLarge = errors.New("too large")
-	// ErrDenied: credentials or permissions (401, 403), or a missing bucket: tell the operator.
+	// ErrDenied means that access was refused (401, 403) or the bucket is missing. Notify the
+	// operator.
 	ErrDenied = errors.New("access denied")
 )
 
-// Error is the error of every Store method.
+// Error is the error type that all Store methods return.
 type Error struct {
 	Store string // the store's String
 	Op    string // put, get, head, list, delete
@@ -49,7 +54,7 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives errors.Is both the kind and the cause.
+// Unwrap returns the kind and the cause, so that errors.Is matches both.
 func (e *Error) Unwrap() []error {
 	if e.Err == nil {
 		return []error{e.Kind}
@@ -57,13 +62,13 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Kind, e.Err}
 }
 
-// Retryable says that the same request may simply be sent again after a pause.
+// Retryable reports whether the same request can safely be sent again after a pause.
 func Retryable(err error) bool {
 	return errors.Is(err, ErrConflict) || errors.Is(err, ErrUnavailable)
 }
 
-// CheckContext is for backends: the error of a request that was given up before it was sent.
-// It is ErrUnavailable with the context's error as cause.
+// CheckContext returns ErrUnavailable, wrapping the context's error, if ctx has ended. Backends
+// call it before sending a request.
 func CheckContext(ctx context.Context, store, op, key string) error {
 	if err := ctx.Err(); err != nil {
 		return &Error{Store: store, Op: op, Key: key, Kind: ErrUnavailable, Err: err}

@@ -12,7 +12,9 @@ import (
 
 // R14, R21: the start-up self-test must not take 409 or 503 or a lost reply for a broken condition.
 func TestProbeToleratesFaults(t *testing.T) {
-	for _, f := range []faulty.Fault{faulty.Conflict, faulty.Unavailable, faulty.LostReply, faulty.LostRequest, faulty.HiddenRetry} {
+	for _, f := range []faulty.Fault{
+		faulty.Conflict, faulty.Unavailable, faulty.LostReply, faulty.LostRequest, faulty.HiddenRetry,
+	} {
 		for seed := range uint64(4) {
 			s := faulty.New(memory.New(memory.Options{}), faulty.Config{Seed: seed})
 			s.Add(faulty.Rule{Ops: faulty.Puts, Fault: f, Probability: 0.2})
@@ -36,7 +38,13 @@ func TestProbeReportsUnreachableStore(t *testing.T) {
 }
 
 func TestErrorText(t *testing.T) {
-	err := &objstore.Error{Store: "mem://x", Op: "put", Key: "a/b", Kind: objstore.ErrUnknown, Err: errors.New("reply lost")}
+	err := &objstore.Error{
+		Store: "mem://x",
+		Op:    "put",
+		Key:   "a/b",
+		Kind:  objstore.ErrUnknown,
+		Err:   errors.New("reply lost"),
+	}
 	if got, want := err.Error(), `objstore mem://x: put "a/b": outcome unknown: reply lost`; got != want {
 		t.Fatalf("%s\nwant %s", got, want)
 	}

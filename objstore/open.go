@@ -17,8 +17,8 @@ var registry struct {
 	schemes map[string]OpenFunc
 }
 
-// Register makes a URL scheme known to Open; backends call it from init. It panics if the scheme
-// is taken.
+// Register makes a URL scheme available to Open. Backends call it from init. It panics if the
+// scheme is already registered.
 func Register(scheme string, open OpenFunc) {
 	registry.Lock()
 	defer registry.Unlock()
@@ -36,7 +36,7 @@ func Register(scheme string, open OpenFunc) {
 func Open(ctx context.Context, rawURL string) (Store, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
-		// The URL may carry credentials, so it is not repeated.
+		// Omit the URL from the error, because it may contain credentials.
 		return nil, fmt.Errorf("objstore: the store's URL is malformed; write for example file:///path")
 	}
 	registry.Lock()

@@ -17,11 +17,13 @@ const (
 	probeRetries = 20
 )
 
-// Probe tries, on scratch keys under prefix, whether the store keeps its conditions: one at a time and then
-// with 8 concurrent writers on each of 4 keys, several times. It returns nil, or an error that says which condition is
-// broken; BtrLog must not run on such a store, since two writers would each believe to own a log. It is a trial, not a
-// proof: a store whose conditions break only rarely can pass. It takes about 60 requests and
-// deletes what it wrote. Several processes may probe one store at once.
+// Probe tests whether the store enforces write conditions. If not, the error names the broken
+// condition. BtrLog must not run on such a store, because two writers could both believe that they
+// own a log.
+//
+// Probe uses scratch keys under prefix and deletes them afterwards. It tests each condition
+// sequentially, and then races 8 writers on each of 4 keys. This takes about 130 requests. A store
+// that fails only rarely can still pass. Several processes may probe a store concurrently.
 func Probe(ctx context.Context, s Store, prefix string) error {
 	var id [12]byte
 	rand.Read(id[:])
@@ -31,7 +33,7 @@ func Probe(ctx context.Context, s Store, prefix string) error {
 	}
 	err := p.run()
 	for _, k := range p.keys {
-		// Left-overs of a failing store do no harm: their names are never used again.
+		// Leftover objects are harmless, because their names are never reused.
 		_ = s.Delete(ctx, k)
 	}
 	if err != nil {
@@ -65,7 +67,8 @@ func (p *prober) run() error {
 	if err := p.replace(); err != nil {
 		return err
 	}
-	// The rounds run at once, each on a key of its own: a store that lets one object be written once in a second would make them long.
+	// Run the rounds concurrently on separate keys, because some stores allow only one write per
+	// object per second.
 	var wg sync.WaitGroup
 	var failed [probeRounds]error
 	for round := range probeRounds {
@@ -81,14 +84,14 @@ func (p *prober) run() error {
 	return nil
 }
 
-// round is a race to create an object, and two to replace it.
+// round runs one race to create an object and two races to replace it.
 func (p *prober) round(key string) error {
 	body, err := p.race(key, "create", IfAbsent(), createBroken)
 	if err != nil {
 		return err
 	}
 	for swap := range 2 {
-		info, err := p.look(key, body)
+		info, err := p.readBack(key, body)
 		if err != nil {
 			return err
 		}
@@ -99,7 +102,7 @@ func (p *prober) round(key string) error {
 	return nil
 }
 
-// broken names a condition as the cause of err, if err is about conditions at all.
+// broken attributes err to a broken condition, unless err is an access or availability error.
 func broken(condition, what string, err error) error {
 	if errors.Is(err, ErrDenied) || Retryable(err) {
 		return fmt.Errorf("%s: %w", what, err)
@@ -115,7 +118,7 @@ func (p *prober) create() error {
 	if err := p.mustFail(key, "second", IfAbsent()); err != nil {
 		return broken(createBroken, "creating a key that exists", err)
 	}
-	if _, err := p.look(key, "first"); err != nil {
+	if _, err := p.readBack(key, "first"); err != nil {
 		return fmt.Errorf("%s: %w", createBroken, err)
 	}
 	return nil
@@ -129,7 +132,7 @@ func (p *prober) replace() error {
 	if err := p.mustPut(key, "first", Always()); err != nil {
 		return err
 	}
-	first, err := p.look(key, "first")
+	first, err := p.readBack(key, "first")
 	if err != nil {
 		return err
 	}
@@ -139,13 +142,13 @@ func (p *prober) replace() error {
 	if err := p.mustFail(key, "third", IfMatch(first.ETag)); err != nil {
 		return broken(replaceBroken, "replacing an old version", err)
 	}
-	if _, err := p.look(key, "second"); err != nil {
+	if _, err := p.readBack(key, "second"); err != nil {
 		return fmt.Errorf("%s: %w", replaceBroken, err)
 	}
 	return nil
 }
 
-// put retries what may be retried. An unknown outcome is returned as it is.
+// put writes an object and retries after retryable errors. It does not retry an unknown outcome.
 func (p *prober) put(key, body string, c Condition) error {
 	pause := 5 * time.Millisecond
 	for try := 1; ; try++ {
@@ -153,7 +156,7 @@ func (p *prober) put(key, body string, c Condition) error {
 		if err == nil || !Retryable(err) || try == probeRetries {
 			return err
 		}
-		// With jitter, so that racers who were all refused do not meet again.
+		// Add jitter so that the rejected writers do not collide again.
 		t := time.NewTimer(pause/2 + mathrand.N(pause))
 		select {
 		case <-t.C:
@@ -171,8 +174,8 @@ func (p *prober) mustPut(key, body string, c Condition) error {
 		if !errors.Is(err, ErrPrecondition) && !errors.Is(err, ErrUnknown) {
 			return err
 		}
-		// It may be an earlier try of mine whose reply was lost.
-		if _, lookErr := p.look(key, body); lookErr == nil {
+		// An earlier attempt may have succeeded although its reply was lost.
+		if _, readErr := p.readBack(key, body); readErr == nil {
 			return nil
 		}
 		if errors.Is(err, ErrPrecondition) || try == probeRetries || p.ctx.Err() != nil {
@@ -185,14 +188,14 @@ func (p *prober) mustFail(key, body string, c Condition) error {
 	err := p.put(key, body, c)
 	switch {
 	case errors.Is(err, ErrPrecondition), errors.Is(err, ErrUnknown):
-		return nil // after an unknown outcome the look that follows decides
+		return nil // the following read resolves an unknown outcome
 	case err == nil:
 		return fmt.Errorf("the store accepted it; it ignores the condition")
 	}
 	return err
 }
 
-func (p *prober) look(key, want string) (Info, error) {
+func (p *prober) readBack(key, want string) (Info, error) {
 	var err error
 	for range 3 {
 		var body []byte
@@ -210,7 +213,7 @@ func (p *prober) look(key, want string) (Info, error) {
 	return Info{}, err
 }
 
-// race lets all racers write under one condition, and returns the winner's body.
+// race runs concurrent writes with the same condition and returns the winner's body.
 func (p *prober) race(key, name string, c Condition, condition string) (string, error) {
 	var (
 		wg      sync.WaitGroup
@@ -247,11 +250,12 @@ func (p *prober) race(key, name string, c Condition, condition string) (string, 
 		return "", fmt.Errorf("reading %q after a race: %w", key, err)
 	}
 	if len(winners) == 1 && string(got) != body(winners[0]) {
-		return "", fmt.Errorf("%s under concurrency: writer %d succeeded but the key holds %q", condition, winners[0], got)
+		return "", fmt.Errorf("%s under concurrency: writer %d succeeded but the key holds %q",
+			condition, winners[0], got)
 	}
 	if len(winners) == 0 && !open {
 		for i := range probeRacers {
-			// A client library that retries by itself turns a lost reply into a refusal.
+			// An SDK that retries can turn a lost reply into a failed precondition.
 			if string(got) == body(i) {
 				return string(got), nil
 			}

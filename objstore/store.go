@@ -1,31 +1,28 @@
-// Package objstore is the conditional-write object store that BtrLog keeps its
-// archive and its metadata in. It is small on purpose: what S3, Google Cloud
-// Storage, Azure Blob and a local directory all do, and nothing else.
+// Package objstore defines the object store interface that BtrLog uses for its archive and
+// metadata. The interface is deliberately small. It includes only features that S3, Google Cloud
+// Storage, Azure Blob Storage and a local directory all support.
 //
-// What every backend promises:
+// Every backend guarantees the following:
 //
-//  1. A Put is atomic. A reader sees the old object or the new one, body and
-//     metadata together, never a mixture and never a prefix.
-//  2. A Put that returned nil is durable, and every later Get, Head and List, by
-//     any process, sees it or something newer. The same for Delete.
-//  3. Conditions are decided by the store at the moment of the write. Of any
-//     number of concurrent creators of one key, or replacers of one ETag, at
-//     most one succeeds. [Probe] tries this at start-up.
-//  4. An error says which of three things is true: not applied, refused because
-//     the condition does not hold, or unknown. See the Err variables.
+//  1. Put is atomic. A reader sees either the complete old object or the complete new one,
+//     including its metadata.
+//  2. A successful Put or Delete is durable. Every later Get, Head and List, from any process, sees
+//     that change or a newer one.
+//  3. The store checks conditions atomically with the write. If several writers create the same key
+//     or replace the same ETag concurrently, at most one succeeds. [Probe] tests this at start-up.
+//  4. Errors distinguish three outcomes: the request was not applied, its condition failed, or the
+//     outcome is unknown. See the Err variables.
 //
-// What no backend promises: that an ETag is unique in time. On most servers it is
-// a hash of the body, so writing an earlier body again brings the earlier ETag
-// back, and a compare-and-swap against it succeeds although the object changed
-// twice in between (the ABA problem). The backends of this module behave that badly on purpose.
-// Whoever uses [IfMatch] as a register must put a fresh nonce into every body. Metadata does not
-// count towards the ETag.
+// An ETag can repeat. Most servers compute it from the body alone, so rewriting an earlier body
+// restores the earlier ETag. A compare-and-swap against that ETag then succeeds although the object
+// has changed twice (the ABA problem). The memory backend deliberately behaves this way. To use
+// [IfMatch] safely, include a fresh nonce in every body. A nonce in the metadata is not enough.
 //
-// Nor is a conditional Delete offered: several servers accept the condition and ignore it.
+// There is no conditional Delete, because several servers accept the condition but ignore it.
 //
-// Backends register a URL scheme; importing objstore/localdir gives "file" and
-// objstore/memory gives "mem". Backends with heavy dependencies live in modules
-// of their own and register in the same way.
+// Each backend registers a URL scheme when it is imported. For example, objstore/localdir registers
+// "file" and objstore/memory registers "mem". Backends with large dependencies are separate
+// modules.
 package objstore
 
 import (
@@ -36,47 +33,48 @@ import (
 	"time"
 )
 
-// Limits that hold for every backend, so that a program that works on one works on all.
+// These limits apply to every backend, so that programs are portable between backends.
 const (
-	// MaxKeyBytes bounds a key.
+	// MaxKeyBytes is the maximum length of a key.
 	MaxKeyBytes = 1024
 	// MaxMetadataBytes bounds the sum of the lengths of all metadata names and values (S3's limit).
 	MaxMetadataBytes = 2048
 	// MaxBodyBytes bounds the body of one Put.
 	MaxBodyBytes = 1 << 30
-	// MaxListLimit is the largest page that List returns, and what a limit of 0 means.
+	// MaxListLimit is the maximum and default page size of List.
 	MaxListLimit = 1000
 )
 
 // Store is a conditional-write object store. All methods may be called
 // concurrently. All errors are *[Error].
 type Store interface {
-	// Put writes one object under a condition and returns its Info. The store does not
-	// keep body or meta after it returns, and does not change them. meta may be nil; see [CheckMetadata].
+	// Put writes an object if cond holds, and returns the object's Info. The store neither modifies
+	// nor retains body and meta. meta may be nil; see [CheckMetadata].
 	//
 	// Errors: ErrPrecondition (also for IfMatch on an absent key), ErrConflict, ErrUnavailable,
 	// ErrUnknown, ErrInvalid, ErrTooLarge, ErrDenied.
 	Put(ctx context.Context, key string, body []byte, meta map[string]string, cond Condition) (Info, error)
 
-	// Get opens an object, or a part of it, for reading. The caller closes the
-	// reader. Bytes come from one version of the object even if it is replaced meanwhile.
-	// Info.Size is the size of the whole object, whatever the range; Info carries the metadata.
-	// A read that is cut short or finds damage ends in an error, never in io.EOF.
+	// Get opens an object, or a range of it, for reading. The caller must close the reader. All
+	// bytes come from one version, even if the object is replaced during the read. The Info
+	// includes the metadata and the size of the whole object. A truncated or damaged body ends in
+	// an error, never in io.EOF.
 	//
-	// Errors, here and from the reader: ErrNotFound, ErrUnavailable, ErrDamaged, ErrInvalid (also for a
-	// range that starts behind the end), ErrDenied.
+	// Errors from Get or the reader: ErrNotFound, ErrUnavailable, ErrDamaged, ErrInvalid (also for
+	// a range that starts past the end), ErrDenied.
 	Get(ctx context.Context, key string, r Range) (io.ReadCloser, Info, error)
 
-	// Head returns an object's Info with its metadata. Errors as Get.
+	// Head returns an object's Info, including its metadata. Errors are the same as for Get.
 	Head(ctx context.Context, key string) (Info, error)
 
-	// List returns objects whose key starts with prefix and is greater than
-	// startAfter, in the order of the keys' bytes, at most limit of them (0: MaxListLimit;
-	// more than MaxListLimit is ErrInvalid). prefix is any string, not only whole path elements.
-	// The Infos carry no metadata. Errors: ErrUnavailable, ErrInvalid, ErrDenied.
+	// List returns up to limit objects whose keys start with prefix and sort after startAfter. The
+	// objects are in byte order of their keys and have no metadata. The prefix need not end at a
+	// slash. A limit of 0 means MaxListLimit, and a limit above MaxListLimit is invalid.
+	//
+	// Errors: ErrUnavailable, ErrInvalid, ErrDenied.
 	List(ctx context.Context, prefix, startAfter string, limit int) (Page, error)
 
-	// Delete removes an object. To delete an absent key is no error.
+	// Delete removes an object. Deleting a missing key is not an error.
 	// Errors: ErrConflict, ErrUnavailable, ErrUnknown, ErrInvalid, ErrDenied.
 	Delete(ctx context.Context, key string) error
 
@@ -91,7 +89,7 @@ type Store interface {
 // began. A Store that does not implement it, such as a wrapper, may have listings that lag.
 type PromptLister interface {
 	Store
-	// ListsPromptly does nothing. Implementing it is the promise.
+	// ListsPromptly is a marker method and does nothing.
 	ListsPromptly()
 }
 
@@ -99,27 +97,27 @@ type PromptLister interface {
 type Info struct {
 	Key  string
 	Size int64 // bytes of the body
-	// ETag is opaque. It is what IfMatch compares. It is not unique in time, see the package
-	// comment. In a listing it is empty for an object whose description cannot be read (it is
-	// there, and Get says what is wrong with it).
+	// ETag is the opaque value that IfMatch compares. It can repeat; see the package comment. In a
+	// listing, an empty ETag marks an object whose description is unreadable. Get reports the
+	// cause.
 	ETag string
-	// Modified is for people and for retention by age; nothing may depend on its order. Zero
-	// if the store has no clock.
+	// Modified is the time of the write, or zero if the store has no clock. Use it for display and
+	// retention, never to order writes.
 	Modified time.Time
 	// Metadata is nil in listings. The caller owns it.
 	Metadata map[string]string
 }
 
-// Page is one answer of List.
+// Page is the result of one List call.
 type Page struct {
 	Objects []Info
-	// More says that the page was cut, or at least is full: nothing may follow. The next one starts after the key of the last
-	// object. An empty page has no More.
+	// More is true if further objects may follow. To fetch them, pass the last key as startAfter.
+	// The next page may turn out to be empty. More is always false for an empty page.
 	More bool
 }
 
-// Range selects bytes of an object. The zero Range is the whole object. A range that ends
-// behind the object ends at its end.
+// Range selects bytes of an object. The zero Range is the whole object. A range that extends past
+// the object's end is shortened to fit.
 type Range struct {
 	Offset int64
 	Length int64 // bytes; 0 means up to the end
@@ -128,9 +126,9 @@ type Range struct {
 // Whole is the range of the whole object.
 var Whole = Range{}
 
-// Resolve returns the offsets [from, to) that the range selects in an object of size bytes. ok is
-// false if the range is malformed or starts behind the end (the byte just behind the last counts as behind,
-// except that the zero Range fits the empty object).
+// Resolve returns the offsets [from, to) that the range selects in an object of the given size. ok
+// is false if the range is malformed or starts at or past the end. The zero Range is always valid,
+// even for an empty object.
 func (r Range) Resolve(size int64) (from, to int64, ok bool) {
 	if r.Offset < 0 || r.Length < 0 || r.Offset > size {
 		return 0, 0, false
@@ -147,7 +145,7 @@ func (r Range) Resolve(size int64) (from, to int64, ok bool) {
 	return r.Offset, r.Offset + r.Length, true
 }
 
-// Condition is what must hold at the moment of a Put. The zero Condition is [Always].
+// Condition is a precondition for Put. The zero Condition is [Always].
 type Condition struct {
 	kind condKind
 	etag string
@@ -161,7 +159,7 @@ const (
 	condMatch
 )
 
-// Always writes whatever is there.
+// Always makes a write unconditional.
 func Always() Condition { return Condition{} }
 
 // IfAbsent writes only if the key does not exist (If-None-Match: *).
@@ -176,7 +174,7 @@ func (c Condition) IsIfAbsent() bool { return c.kind == condAbsent }
 // Match returns the ETag of an IfMatch condition.
 func (c Condition) Match() (etag string, ok bool) { return c.etag, c.kind == condMatch }
 
-// Holds says whether the condition holds for an object that exists with etag, or does not exist.
+// Holds reports whether the condition is met, given the object's existence and current ETag.
 func (c Condition) Holds(exists bool, etag string) bool {
 	switch c.kind {
 	case condAbsent:
@@ -197,8 +195,8 @@ func (c Condition) String() string {
 	return "always"
 }
 
-// ReadAll reads a whole object of at most maxBytes. A larger one is ErrTooLarge, and nothing is
-// allocated for it. The caller owns the slice.
+// ReadAll reads a whole object. If the object is larger than maxBytes, ReadAll returns ErrTooLarge
+// without allocating a buffer. The caller owns the slice.
 func ReadAll(ctx context.Context, s Store, key string, maxBytes int64) ([]byte, Info, error) {
 	r, info, err := s.Get(ctx, key, Whole)
 	if err != nil {
@@ -213,7 +211,7 @@ func ReadAll(ctx context.Context, s Store, key string, maxBytes int64) ([]byte, 
 	if _, err := io.ReadFull(r, body); err != nil {
 		return nil, info, readError(s, key, err)
 	}
-	// The end must be read too: that is where a backend reports damage or a cut.
+	// Read to EOF, because that is where a backend reports damage or truncation.
 	var one [1]byte
 	if n, err := r.Read(one[:]); n != 0 || (err != nil && err != io.EOF) {
 		if n != 0 {
@@ -226,9 +224,10 @@ func ReadAll(ctx context.Context, s Store, key string, maxBytes int64) ([]byte, 
 
 type replacing struct{}
 
-// Replacing marks a Get whose caller goes on to replace what it read, with IfMatch, and does nothing else on the strength of it: reports
-// nothing, decides nothing. A backend may then return a version whose Put has not returned and never may, without first making
-// sure that it survives a power cut: either the caller's Put, whose success covers both, or nobody, has acted on it.
+// Replacing returns a context for a Get whose result is used only to replace the object with
+// IfMatch. The backend may then skip a sync and return a version that is not yet durable. The
+// caller must not report that version or act on it in any other way. This is safe because a
+// successful Put durably supersedes the version that was read.
 func Replacing(ctx context.Context) context.Context {
 	return context.WithValue(ctx, replacing{}, true)
 }

@@ -1,22 +1,31 @@
-// Package azure keeps objects in Azure Blob Storage or a server that speaks its protocol. Importing it registers the URL scheme "az":
+// Package azure stores objects in Azure Blob Storage or a compatible server. Importing it registers
+// the URL scheme "az":
 //
-//	az://container?account=name                                       credentials as the SDK's default chain finds them
+//	az://container?account=name
 //	az://container/prefix?endpoint=https://name.blob.core.windows.net
-//	az://container?endpoint=http://127.0.0.1:10000/devstoreaccount1   the emulator Azurite, with its well-known key
+//	az://container?endpoint=http://127.0.0.1:10000/devstoreaccount1
 //
-// The account is the one of the URL or of AZURE_STORAGE_ACCOUNT. Credentials are the first of these that is there:
-// AZURE_STORAGE_CONNECTION_STRING (only without account and endpoint in the URL), AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN, and then
-// what azidentity.NewDefaultAzureCredential finds: environment, workload identity, managed identity, the tools of a developer. It is a
-// module of its own, so that nobody who embeds the client or the engine gets the SDK with it.
+// The last form connects to the Azurite emulator with its well-known key. The account name comes
+// from the URL or from AZURE_STORAGE_ACCOUNT. The store uses the first available credentials:
 //
-// Objects are block blobs, each written by one Put Blob with If-None-Match: * or If-Match. Azure refuses the first with 409
-// BlobAlreadyExists where S3 says 412. A blob's ETag is made by the service and changes with every write. Three rules of Azure show
-// through:
+//  1. AZURE_STORAGE_CONNECTION_STRING, if the URL has neither an account nor an endpoint
+//  2. AZURE_STORAGE_KEY
+//  3. AZURE_STORAGE_SAS_TOKEN
+//  4. azidentity.NewDefaultAzureCredential (environment, workload identity, managed identity,
+//     developer tools)
 //
-//   - A name has at most 254 elements, and none ends in a dot, which Azure drops: such keys are refused as invalid.
-//   - Names of metadata are identifiers, so a hyphen is stored as "_h", and a digit in front gets "_d" before it. A value that is
-//     empty or begins with "=" gets a "=" before it.
-//   - An account with a hierarchical namespace lists in another order than that of the bytes. It cannot be used.
+// Each object is a block blob, written by one Put Blob request. Conditions use If-None-Match: * or
+// If-Match. If the blob exists, Azure rejects If-None-Match with 409 BlobAlreadyExists, whereas S3
+// returns 412. The service assigns a new ETag on every write. Azure imposes three restrictions:
+//
+//   - A key may have at most 254 elements. No element may end in a dot, because Azure would drop
+//     the dot. Other keys are rejected as invalid.
+//   - Metadata names must be identifiers. A hyphen is therefore stored as "_h", and a leading digit
+//     gets the prefix "_d". A value that is empty or begins with "=" gets the prefix "=".
+//   - Accounts with a hierarchical namespace are not supported, because they do not list keys in
+//     byte order.
+//
+// The package is a separate module, so only programs that use it depend on the Azure SDK.
 package azure
 
 import (
@@ -45,33 +54,34 @@ import (
 
 func init() { objstore.Register("az", open) }
 
-// Options of a store beyond what the environment says.
+// Options configures a store. Unset fields fall back to the environment.
 type Options struct {
 	Container string
-	// Prefix is put before every key, without slashes at its ends; may be empty.
+	// Prefix is an optional prefix for all keys, without leading or trailing slashes.
 	Prefix string
-	// Account is the storage account's name; empty is what the environment or the endpoint says.
+	// Account is the storage account's name. By default it comes from the endpoint or the
+	// environment.
 	Account string
-	// Endpoint is the URL of the account's blob service; empty is https://ACCOUNT.blob.core.windows.net. Emulators have the account
-	// in its path.
+	// Endpoint is the URL of the blob service. The default is
+	// https://ACCOUNT.blob.core.windows.net. An emulator's URL has the account name as its path.
 	Endpoint string
-	// Key, SAS or Credential, the first that is given, replace what the environment says; for tests, and for programs that have
-	// their own.
+	// Key, SAS and Credential override the credentials from the environment. The first one that is
+	// set is used.
 	Key        string
 	SAS        string
 	Credential azcore.TokenCredential
-	// Transport replaces the HTTP client's; nil is one with bounded connections and time limits.
+	// Transport overrides the default HTTP transport, which has connection limits and timeouts.
 	Transport http.RoundTripper
 }
 
-// readRetries is how often the SDK repeats a read, with jitter; writes are tried once, whoever asked decides.
+// The SDK retries reads with jitter. It sends writes only once and leaves retries to the caller.
 const (
 	readRetries   = 2
 	retryDelay    = 200 * time.Millisecond
 	maxRetryDelay = 2 * time.Second
 )
 
-// The account of Azurite and of the emulators before it, and its key: the same everywhere, and no secret.
+// The publicly documented account and key of Azurite and earlier emulators. They are not secret.
 const (
 	emulatorAccount = "devstoreaccount1"
 	emulatorKey     = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=="
@@ -94,7 +104,8 @@ func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
 	return New(ctx, o)
 }
 
-// New opens a store. It looks for credentials, and makes no request of the store: objstore.Probe does. Errors name what is missing.
+// New opens a store, or returns an error that names the missing setting. It loads credentials but
+// does not contact the store. Use objstore.Probe to test access.
 func New(_ context.Context, o Options) (objstore.Store, error) {
 	switch {
 	case o.Container == "":
@@ -138,7 +149,8 @@ func (s *store) connect(o Options) error {
 	if text := os.Getenv("AZURE_STORAGE_CONNECTION_STRING"); text != "" && o.Account == "" && o.Endpoint == "" && !own {
 		s.client, err = container.NewClientFromConnectionString(text, o.Container, opts)
 		if err != nil {
-			return fmt.Errorf("objstore: %s: AZURE_STORAGE_CONNECTION_STRING is malformed", s.name) // it is not repeated, it is a secret
+			// The SDK's error is omitted because it could contain the secret.
+			return fmt.Errorf("objstore: %s: AZURE_STORAGE_CONNECTION_STRING is malformed", s.name)
 		}
 		return nil
 	}
@@ -156,11 +168,12 @@ func (s *store) connect(o Options) error {
 	}
 	switch {
 	case key != "" && account == "":
-		return fmt.Errorf("objstore: %s: a key needs the account's name; add ?account=… to the URL, or set AZURE_STORAGE_ACCOUNT", s.name)
+		return fmt.Errorf("objstore: %s: a key needs the account's name; add ?account=… to the URL, "+
+			"or set AZURE_STORAGE_ACCOUNT", s.name)
 	case key != "":
 		cred, e := container.NewSharedKeyCredential(account, key)
 		if e != nil {
-			return fmt.Errorf("objstore: %s: the account's key is malformed: it is base64", s.name)
+			return fmt.Errorf("objstore: %s: the account's key is malformed: it must be base64", s.name)
 		}
 		s.client, err = container.NewClientWithSharedKeyCredential(where, cred, opts)
 	case sas != "":
@@ -180,32 +193,37 @@ func (s *store) connect(o Options) error {
 	return nil
 }
 
-// service returns the account and the URL of its blob service, without a slash at its end.
+// service returns the account name and the URL of its blob service, without a trailing slash.
 func (s *store) service(o Options) (account, service string, err error) {
 	if account = o.Account; account == "" {
 		account = os.Getenv("AZURE_STORAGE_ACCOUNT")
 	}
 	if o.Endpoint == "" {
 		if account == "" {
-			return "", "", fmt.Errorf("objstore: %s: no account; add ?account=… or ?endpoint=… to the URL, or set AZURE_STORAGE_ACCOUNT", s.name)
+			return "", "", fmt.Errorf("objstore: %s: no account; add ?account=… or ?endpoint=… to the URL, "+
+				"or set AZURE_STORAGE_ACCOUNT", s.name)
 		}
 		for _, c := range account {
-			// It becomes a part of a host's name.
+			// The account name becomes part of a host name.
 			if !(c >= 'a' && c <= 'z' || c >= '0' && c <= '9') {
-				return "", "", fmt.Errorf("objstore: %s: the account %q is no name of a storage account: lower-case letters and digits", s.name, account)
+				return "", "", fmt.Errorf("objstore: %s: the account %q is not a valid storage account name; "+
+					"use lower-case letters and digits", s.name, account)
 			}
 		}
 		return account, "https://" + account + ".blob.core.windows.net", nil
 	}
 	e, err := url.Parse(o.Endpoint)
-	if err != nil || e.Host == "" || e.Scheme != "http" && e.Scheme != "https" || e.User != nil || e.RawQuery != "" || e.ForceQuery || e.Fragment != "" {
-		return "", "", fmt.Errorf("objstore: azure: the endpoint must be https://account.blob.core.windows.net, or http://host:port/account of an emulator, without credentials")
+	if err != nil || e.Host == "" || e.Scheme != "http" && e.Scheme != "https" || e.User != nil || e.RawQuery != "" ||
+		e.ForceQuery || e.Fragment != "" {
+		return "", "", fmt.Errorf("objstore: azure: the endpoint must be https://account.blob.core.windows.net, " +
+			"or http://host:port/account of an emulator, without credentials")
 	}
 	path := strings.Trim(e.Path, "/")
 	if strings.Contains(path, "/") {
-		return "", "", fmt.Errorf("objstore: azure: the endpoint's path is the account of an emulator and nothing else; the container stands before it, as az://container")
+		return "", "", fmt.Errorf("objstore: azure: the endpoint's path may only be an emulator's account; " +
+			"give the container as az://container")
 	}
-	if o.Account == "" { // the endpoint names it; the environment may mean another
+	if o.Account == "" { // the endpoint takes precedence over the environment
 		if path != "" {
 			account = path
 		} else if first, rest, _ := strings.Cut(e.Hostname(), "."); strings.HasPrefix(rest, "blob.") {
@@ -215,8 +233,8 @@ func (s *store) service(o Options) (account, service string, err error) {
 	return account, strings.TrimRight(e.String(), "/"), nil
 }
 
-// once is for writes: after a lost reply a second try of a conditional write meets the first one, and its refusal would be taken for
-// a lost race. The caller knows that the outcome is unknown, and looks.
+// once disables SDK retries for a write. After a lost reply, a retry would conflict with the first
+// attempt and look like a lost race. The caller gets ErrUnknown instead and checks the object.
 func once(ctx context.Context) context.Context {
 	return policy.WithRetryOptions(ctx, policy.RetryOptions{MaxRetries: -1})
 }
@@ -233,7 +251,7 @@ func (s *store) blob(key string) *blockblob.Client {
 	return s.client.NewBlockBlobClient(s.prefix + key)
 }
 
-// ETags are quoted in headers and, by the service, not in listings.
+// bare strips the quotes from an ETag. Azure quotes ETags in headers but not in listings.
 func bare(etag *azcore.ETag) string {
 	if etag == nil {
 		return ""
@@ -241,7 +259,9 @@ func bare(etag *azcore.ETag) string {
 	return strings.Trim(string(*etag), `"`)
 }
 
-func (s *store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := objstore.CheckPut(s.name, key, body, meta); err != nil {
 		return objstore.Info{}, err
 	}
@@ -253,10 +273,14 @@ func (s *store) Put(ctx context.Context, key string, body []byte, meta map[strin
 	switch {
 	case cond.IsIfAbsent():
 		every := azcore.ETagAny
-		opts.AccessConditions = &blob.AccessConditions{ModifiedAccessConditions: &blob.ModifiedAccessConditions{IfNoneMatch: &every}}
+		opts.AccessConditions = &blob.AccessConditions{
+			ModifiedAccessConditions: &blob.ModifiedAccessConditions{IfNoneMatch: &every},
+		}
 	case match:
 		quoted := azcore.ETag(`"` + etag + `"`) // never the bare *, which every blob matches
-		opts.AccessConditions = &blob.AccessConditions{ModifiedAccessConditions: &blob.ModifiedAccessConditions{IfMatch: &quoted}}
+		opts.AccessConditions = &blob.AccessConditions{
+			ModifiedAccessConditions: &blob.ModifiedAccessConditions{IfMatch: &quoted},
+		}
 	}
 	ctx, fate := remote.Track(ctx)
 	out, err := s.blob(key).Upload(once(ctx), streaming.NopCloser(bytes.NewReader(body)), opts)
@@ -276,11 +300,18 @@ func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	if err := s.check(ctx, "get", key); err != nil {
 		return nil, objstore.Info{}, err
 	}
-	out, err := s.blob(key).DownloadStream(ctx, &blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: r.Offset, Count: r.Length}})
+	out, err := s.blob(key).DownloadStream(ctx,
+		&blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: r.Offset, Count: r.Length}})
 	if err != nil {
 		return nil, objstore.Info{}, s.err("get", key, err, false, true)
 	}
-	info := objstore.Info{Key: key, Size: value(out.ContentLength), ETag: bare(out.ETag), Modified: value(out.LastModified), Metadata: decodeMetadata(out.Metadata)}
+	info := objstore.Info{
+		Key:      key,
+		Size:     value(out.ContentLength),
+		ETag:     bare(out.ETag),
+		Modified: value(out.LastModified),
+		Metadata: decodeMetadata(out.Metadata),
+	}
 	want := info.Size
 	if r != objstore.Whole {
 		from, to, size, err := remote.ContentRange(value(out.ContentRange))
@@ -308,11 +339,18 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	if err != nil {
 		return objstore.Info{}, s.err("head", key, err, false, true)
 	}
-	return objstore.Info{Key: key, Size: value(out.ContentLength), ETag: bare(out.ETag), Modified: value(out.LastModified), Metadata: decodeMetadata(out.Metadata)}, nil
+	return objstore.Info{
+		Key:      key,
+		Size:     value(out.ContentLength),
+		ETag:     bare(out.ETag),
+		Modified: value(out.LastModified),
+		Metadata: decodeMetadata(out.Metadata),
+	}, nil
 }
 
-// List asks with startFrom, which includes the key itself, and follows markers until it has what was asked for: a page of the service may
-// be short, or empty, before the end. A server that ignores startFrom is read from the beginning of the prefix.
+// List implements objstore.Store. It follows continuation markers until the page is full, because
+// Azure may return short or empty pages. Azure's startFrom parameter is inclusive. If a server
+// ignores the parameter, List skips the earlier keys itself.
 func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	limit, err := objstore.CheckList(s.name, prefix, limit)
 	if err != nil {
@@ -326,9 +364,9 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	if full != "" {
 		in.Prefix = &full
 	}
-	if startAfter > prefix { // otherwise all that has the prefix comes after it, or is it
+	if startAfter > prefix { // otherwise the listing starts at the prefix anyway
 		if !strings.HasPrefix(startAfter, prefix) {
-			return objstore.Page{}, nil // behind all that has the prefix
+			return objstore.Page{}, nil // startAfter is past all keys with the prefix
 		}
 		from := s.prefix + startAfter
 		most++
@@ -346,9 +384,15 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 		for _, o := range out.Segment.BlobItems {
 			key := strings.TrimPrefix(value(o.Name), s.prefix)
 			if key <= last {
-				// Everything that pages through a listing relies on the order.
-				return objstore.Page{}, &objstore.Error{Store: s.name, Op: "list", Key: prefix, Kind: objstore.ErrDenied,
-					Err: fmt.Errorf("the container lists %q after %q: it cannot be used; does its account have a hierarchical namespace?", key, last)}
+				// Pagination depends on sorted keys.
+				return objstore.Page{}, &objstore.Error{
+					Store: s.name,
+					Op:    "list",
+					Key:   prefix,
+					Kind:  objstore.ErrDenied,
+					Err: fmt.Errorf("the container lists %q after %q: it cannot be used; "+
+						"does its account have a hierarchical namespace?", key, last),
+				}
 			}
 			last = key
 			if key <= startAfter {
@@ -372,7 +416,8 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	return page, nil
 }
 
-// Delete deletes the blob, with snapshots that somebody may have made of it: Azure refuses to delete it without them.
+// Delete deletes a blob and its snapshots. Azure refuses to delete a blob whose snapshots would
+// remain.
 func (s *store) Delete(ctx context.Context, key string) error {
 	if err := objstore.CheckKey(key); err != nil {
 		return s.invalid("delete", key, err)
@@ -390,7 +435,7 @@ func (s *store) Delete(ctx context.Context, key string) error {
 	return nil
 }
 
-// check refuses a key that Azure would change, and a request that was given up already.
+// check fails if Azure would alter the key or if ctx has already ended.
 func (s *store) check(ctx context.Context, op, key string) error {
 	if err := checkName(s.prefix + key); err != nil {
 		return s.invalid(op, key, err)

@@ -27,8 +27,8 @@ import (
 
 var containers atomic.Int64
 
-// server returns options for a container on the server that BTRLOG_AZURE_URL names, one of its own for each call: the URL's with a
-// number. `make test-azure` starts a server and sets the variable.
+// server returns options for a container on the server that BTRLOG_AZURE_URL names, one of its own
+// for each call: the URL's with a number. `make test-azure` starts a server and sets the variable.
 func server(t *testing.T) (Options, bool) {
 	t.Helper()
 	raw := os.Getenv("BTRLOG_AZURE_URL")
@@ -41,7 +41,11 @@ func server(t *testing.T) (Options, bool) {
 		t.Fatal(err)
 	}
 	q := u.Query()
-	return Options{Container: fmt.Sprintf("%s-%d-%d", u.Host, time.Now().UnixNano(), containers.Add(1)), Account: q.Get("account"), Endpoint: q.Get("endpoint")}, true
+	return Options{
+		Container: fmt.Sprintf("%s-%d-%d", u.Host, time.Now().UnixNano(), containers.Add(1)),
+		Account:   q.Get("account"),
+		Endpoint:  q.Get("endpoint"),
+	}, true
 }
 
 func mustNew(t *testing.T, o Options) *store {
@@ -58,7 +62,8 @@ func mustNew(t *testing.T, o Options) *store {
 func create(t *testing.T, o Options) {
 	t.Helper()
 	o.Transport = nil
-	if _, err := mustNew(t, o).client.Create(t.Context(), nil); err != nil && !bloberror.HasCode(err, bloberror.ContainerAlreadyExists) {
+	if _, err := mustNew(t, o).client.Create(t.Context(), nil); err != nil &&
+		!bloberror.HasCode(err, bloberror.ContainerAlreadyExists) {
 		t.Fatal(err)
 	}
 }
@@ -90,8 +95,10 @@ func TestRealServer(t *testing.T) {
 		Open: func(t *testing.T, around func(http.RoundTripper) http.RoundTripper) objstore.Store {
 			o, _ := server(t)
 			create(t, o)
-			// A signature in the URL, because one of a request would cover the conditions that are removed here.
-			o.SAS = signature(t, o, sas.ContainerPermissions{Read: true, Add: true, Create: true, Write: true, Delete: true, List: true})
+			// A signature in the URL, because one of a request would cover the conditions that are
+			// removed here.
+			o.SAS = signature(t, o,
+				sas.ContainerPermissions{Read: true, Add: true, Create: true, Write: true, Delete: true, List: true})
 			o.Transport = around(remote.NewTransport())
 			return mustNew(t, o)
 		},
@@ -120,7 +127,8 @@ func deaf(req *http.Request, absent, match bool) {
 	}
 }
 
-// TestContainerForNodes makes the container that BTRLOG_AZURE_NODES_URL names, for the test of the program that runs after this one.
+// TestContainerForNodes makes the container that BTRLOG_AZURE_NODES_URL names, for the test of the
+// program that runs after this one.
 func TestContainerForNodes(t *testing.T) {
 	raw := os.Getenv("BTRLOG_AZURE_NODES_URL")
 	if raw == "" {
@@ -157,8 +165,13 @@ func TestReadOnly(t *testing.T) {
 		t.Errorf("List: %+v, %v", page, err)
 	}
 	_, err := s.Put(t.Context(), "k2", []byte("v"), nil, objstore.IfAbsent())
-	for what, err := range map[string]error{"put": err, "delete": s.Delete(t.Context(), "k"), "probe": objstore.Probe(t.Context(), s, "probe")} {
-		if !errors.Is(err, objstore.ErrDenied) || objstore.Retryable(err) || strings.Contains(err.Error(), "sig=") || strings.Contains(err.Error(), "broken") {
+	for what, err := range map[string]error{
+		"put":    err,
+		"delete": s.Delete(t.Context(), "k"),
+		"probe":  objstore.Probe(t.Context(), s, "probe"),
+	} {
+		if !errors.Is(err, objstore.ErrDenied) || objstore.Retryable(err) || strings.Contains(err.Error(), "sig=") ||
+			strings.Contains(err.Error(), "broken") {
 			t.Errorf("%s: %v, want %v and no signature in it", what, err, objstore.ErrDenied)
 		} else {
 			t.Logf("%s: %v", what, err)
@@ -236,7 +249,8 @@ func TestOutcomes(t *testing.T) {
 		{"get, reply lost", 0, "", get, objstore.ErrUnavailable},
 		{"head, absent", 404, "BlobNotFound", head, objstore.ErrNotFound},
 		{"head, no container", 404, "ContainerNotFound", head, objstore.ErrDenied},
-		{"list, throttled", 503, "ServerBusy", func() error { _, err := s.List(t.Context(), "", "", 0); return err }, objstore.ErrUnavailable},
+		{"list, throttled", 503, "ServerBusy", func() error { _, err := s.List(t.Context(), "", "", 0); return err },
+			objstore.ErrUnavailable},
 	} {
 		set(c.status, c.code)
 		before := requests.Load()
@@ -268,31 +282,39 @@ func (failing) GetToken(context.Context, policy.TokenRequestOptions) (azcore.Acc
 
 func TestNoCredentials(t *testing.T) {
 	s := mustNew(t, Options{Container: "logs", Account: "nobody", Credential: failing{}})
-	if _, err := s.Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); !errors.Is(err, objstore.ErrUnavailable) || !strings.Contains(err.Error(), "no credentials") {
+	if _, err := s.Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); !errors.Is(err,
+		objstore.ErrUnavailable) || !strings.Contains(err.Error(), "no credentials") {
 		t.Error(err)
 	}
 }
 
 // TestIgnoredRange: a server that sends the whole object when a part is asked for.
 func TestIgnoredRange(t *testing.T) {
-	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "0123456789") }))
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "0123456789")
+	}))
 	defer srv.Close()
 	s := mustNew(t, Options{Container: "logs", Endpoint: srv.URL + "/" + emulatorAccount, Key: emulatorKey})
-	if _, _, err := s.Get(t.Context(), "k", objstore.Range{Offset: 3, Length: 2}); !errors.Is(err, objstore.ErrUnavailable) || !strings.Contains(err.Error(), "Content-Range") {
+	if _, _, err := s.Get(t.Context(), "k", objstore.Range{Offset: 3, Length: 2}); !errors.Is(err,
+		objstore.ErrUnavailable) || !strings.Contains(err.Error(), "Content-Range") {
 		t.Error(err)
 	}
 }
 
-// TestListWithoutOrder: what an account with a hierarchical namespace does, and a server that ignores startFrom.
+// TestListWithoutOrder: what an account with a hierarchical namespace does, and a server that
+// ignores startFrom.
 func TestList(t *testing.T) {
 	names := []string{"a", "b", "c", "d"}
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Pages of two, whatever was asked for, and an empty one before the end; startFrom is ignored.
+		// Pages of two, whatever was asked for, and an empty one before the end; startFrom is
+		// ignored.
 		var from int
 		_, _ = fmt.Sscan(r.URL.Query().Get("marker"), &from)
 		fmt.Fprint(w, `<?xml version="1.0" encoding="utf-8"?><EnumerationResults><Blobs>`)
 		for _, n := range names[from:min(from+2, len(names))] {
-			fmt.Fprintf(w, `<Blob><Name>%s</Name><Properties><Etag>0x8D</Etag><Content-Length>1</Content-Length></Properties></Blob>`, n)
+			fmt.Fprintf(w,
+				`<Blob><Name>%s</Name><Properties><Etag>0x8D</Etag>`+
+					`<Content-Length>1</Content-Length></Properties></Blob>`, n)
 		}
 		next := ""
 		if from < len(names) {
@@ -307,24 +329,35 @@ func TestList(t *testing.T) {
 		limit int
 		want  string
 		more  bool
-	}{{"", 0, "abcd", false}, {"", 3, "abc", true}, {"b", 0, "cd", false}, {"bb", 1, "c", true}, {"c", 2, "d", false}, {"d", 0, "", false}} {
+	}{
+		{"", 0, "abcd", false},
+		{"", 3, "abc", true},
+		{"b", 0, "cd", false},
+		{"bb", 1, "c", true},
+		{"c", 2, "d", false},
+		{"d", 0, "", false},
+	} {
 		page, err := s.List(t.Context(), "", c.after, c.limit)
 		got := ""
 		for _, o := range page.Objects {
 			got += o.Key
 		}
 		if got != c.want || page.More != c.more || err != nil {
-			t.Errorf("after %q at most %d: %q, more %v, %v; want %q, %v", c.after, c.limit, got, page.More, err, c.want, c.more)
+			t.Errorf("after %q at most %d: %q, more %v, %v; want %q, %v",
+				c.after, c.limit, got, page.More, err, c.want, c.more)
 		}
 	}
 	names = []string{"a/b", "a-b"}
-	if _, err := s.List(t.Context(), "", "", 0); !errors.Is(err, objstore.ErrDenied) || !strings.Contains(err.Error(), "hierarchical") {
+	if _, err := s.List(t.Context(), "", "", 0); !errors.Is(err, objstore.ErrDenied) ||
+		!strings.Contains(err.Error(), "hierarchical") {
 		t.Error(err)
 	}
 }
 
 func TestMetadataNames(t *testing.T) {
-	all := map[string]string{"clsn": "42", "a-b": "x", "-d5": "y", "5": "5", "-5": "=", "d5": "==", "h-h": "", "hh": "a=b", "--": " "}
+	all := map[string]string{
+		"clsn": "42", "a-b": "x", "-d5": "y", "5": "5", "-5": "=", "d5": "==", "h-h": "", "hh": "a=b", "--": " ",
+	}
 	seen := map[string]bool{}
 	carried := map[string]*string{}
 	for k, v := range encodeMetadata(all) {
@@ -342,7 +375,9 @@ func TestMetadataNames(t *testing.T) {
 }
 
 func TestURL(t *testing.T) {
-	for _, k := range []string{"AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_CONNECTION_STRING"} {
+	for _, k := range []string{
+		"AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_CONNECTION_STRING",
+	} {
 		t.Setenv(k, "")
 	}
 	try := func(raw, want string) {
@@ -364,11 +399,11 @@ func TestURL(t *testing.T) {
 		"az://?account=acc":                                    "no container",
 		"az://c":                                               "no account",
 		"az://c?acount=acc":                                    `"acount" is not known`,
-		"az://k:secret@c?account=acc":                          "credentials do not belong",
+		"az://k:secret@c?account=acc":                          "must not contain credentials",
 		"az://c?account=acc&account=b":                         "one value",
-		"az://c?account=evil.example/":                         "no name of a storage account",
+		"az://c?account=evil.example/":                         "not a valid storage account name",
 		"az://c?endpoint=127.0.0.1:1":                          "the endpoint must be",
-		"az://c?endpoint=http://127.0.0.1:1/acc/c":             "nothing else",
+		"az://c?endpoint=http://127.0.0.1:1/acc/c":             "may only be",
 		"az://c/a//b?account=acc":                              "prefix",
 		"az://c/a./b?account=acc":                              "ends in a dot",
 		"az://c?endpoint=https://acc.blob.core.windows.net%3F": "the endpoint must be",
@@ -377,7 +412,8 @@ func TestURL(t *testing.T) {
 	}
 	t.Setenv("AZURE_STORAGE_CONNECTION_STRING", "secret")
 	try("az://c", "AZURE_STORAGE_CONNECTION_STRING is malformed")
-	t.Setenv("AZURE_STORAGE_CONNECTION_STRING", "DefaultEndpointsProtocol=https;AccountName=acc;AccountKey="+emulatorKey)
+	t.Setenv("AZURE_STORAGE_CONNECTION_STRING",
+		"DefaultEndpointsProtocol=https;AccountName=acc;AccountKey="+emulatorKey)
 	try("az://c", "az://c at acc.blob.core.windows.net")
 	try("az://c?account=other", "az://c at other.blob.core.windows.net")
 	t.Setenv("AZURE_STORAGE_ACCOUNT", "env")

@@ -12,14 +12,16 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// err says what became of a request. match: it was a Put with IfMatch; sent: it may have reached the server.
+// err converts an SDK error into an *objstore.Error. match is true for a Put with IfMatch. sent is
+// true if the request may have reached the server.
 func (s *store) err(op, key string, err error, match, sent bool) error {
 	kind, cause := kindOf(op, err, match, sent)
 	return &objstore.Error{Store: s.name, Op: op, Key: key, Kind: kind, Err: cause}
 }
 
-// kindOf sorts errors by what is known about the request. Of a write that may have reached the server and has no definite
-// answer the outcome is unknown; only what certainly was not applied may be called unavailable, for that is simply sent again.
+// kindOf classifies an error. If a write may have reached the server and got no definite reply, the
+// kind is ErrUnknown. ErrUnavailable is reserved for requests that were certainly not applied,
+// because callers simply resend those.
 func kindOf(op string, err error, match, sent bool) (kind, cause error) {
 	write := op == "put" || op == "delete"
 	code, status := bloberror.Code(""), 0
@@ -38,14 +40,18 @@ func kindOf(op string, err error, match, sent bool) (kind, cause error) {
 	switch code {
 	case bloberror.BlobAlreadyExists, bloberror.ConditionNotMet, bloberror.TargetConditionNotMet:
 		return objstore.ErrPrecondition, cause // Azure's answer to If-None-Match: * has status 409
-	case bloberror.ContainerNotFound, bloberror.ContainerBeingDeleted, bloberror.ContainerDisabled, bloberror.AccountIsDisabled, bloberror.ResourceNotFound:
+	case bloberror.ContainerNotFound, bloberror.ContainerBeingDeleted, bloberror.ContainerDisabled,
+		bloberror.AccountIsDisabled, bloberror.ResourceNotFound:
 		return objstore.ErrDenied, cause
 	case bloberror.LeaseIDMissing, bloberror.LeaseIDMismatchWithBlobOperation, bloberror.LeaseLost:
-		return objstore.ErrDenied, fmt.Errorf("%w: somebody has a lease on the blob; break it", cause) // status 412, and no condition of ours
-	case bloberror.BlobImmutableDueToPolicy, "BlobImmutableDueToLegalHold", bloberror.BlobArchived, bloberror.BlobBeingRehydrated:
-		return objstore.ErrDenied, cause // status 409 that no repetition ends
-	case bloberror.InvalidBlobType, bloberror.ResourceTypeMismatch, "PathConflict", "PathAlreadyExists", "DirectoryIsNotEmpty":
-		return objstore.ErrInvalid, cause // so are these
+		// The status is 412, but our condition is not the cause.
+		return objstore.ErrDenied, fmt.Errorf("%w: the blob has a lease; break the lease", cause)
+	case bloberror.BlobImmutableDueToPolicy, "BlobImmutableDueToLegalHold", bloberror.BlobArchived,
+		bloberror.BlobBeingRehydrated:
+		return objstore.ErrDenied, cause // status 409, but retrying does not help
+	case bloberror.InvalidBlobType, bloberror.ResourceTypeMismatch, "PathConflict", "PathAlreadyExists",
+		"DirectoryIsNotEmpty":
+		return objstore.ErrInvalid, cause // also a permanent 409
 	case bloberror.RequestBodyTooLarge:
 		return objstore.ErrTooLarge, cause
 	case bloberror.ServerBusy:
@@ -71,19 +77,19 @@ func kindOf(op string, err error, match, sent bool) (kind, cause error) {
 	case status == http.StatusTooManyRequests:
 		return objstore.ErrUnavailable, cause
 	case status == http.StatusRequestTimeout:
-		// The answer may be a proxy's, which does not know what became of it.
+		// The reply may come from a proxy, which does not know the outcome.
 	case status == http.StatusNotImplemented, status >= 400 && status < 500:
 		return objstore.ErrInvalid, cause
 	}
-	// A 503 that is no throttling is here too: a proxy that loses its server in the middle of a request says the same. So is 500
-	// OperationTimedOut, after which Azure may have applied it.
+	// This includes a 503 without a throttling code, which a proxy may send after forwarding the
+	// request. It also includes 500 OperationTimedOut, where Azure may have applied the write.
 	if write && sent {
 		return objstore.ErrUnknown, cause
 	}
 	return objstore.ErrUnavailable, cause
 }
 
-// withoutQuery drops the URL from an error of the HTTP client: it may carry a signature that gives access.
+// withoutQuery removes the URL from an HTTP client error, because the URL may contain a SAS token.
 func withoutQuery(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {

@@ -12,7 +12,7 @@ const (
 	maxNameElements = 254
 )
 
-// checkName says what Azure does not keep of a name that objstore.CheckKey finds good.
+// checkName applies Azure's additional restrictions to a key that passed objstore.CheckKey.
 func checkName(name string) error {
 	if n := utf8.RuneCountInString(name); n > maxNameRunes {
 		return fmt.Errorf("with its prefix it has %d characters, Azure allows %d", n, maxNameRunes)
@@ -29,7 +29,8 @@ func checkName(name string) error {
 	return nil
 }
 
-// encodeMetadata makes identifiers of names, see the package comment. An underscore is in none of them, so it is free.
+// encodeMetadata converts metadata names to identifiers, as the package comment describes. Valid
+// names contain no underscore, so it can serve as the escape character.
 func encodeMetadata(meta map[string]string) map[string]*string {
 	if len(meta) == 0 {
 		return nil
@@ -48,7 +49,8 @@ func encodeMetadata(meta map[string]string) map[string]*string {
 	return out
 }
 
-// decodeMetadata undoes encodeMetadata. HTTP has changed the case of names on the way. What others wrote comes back as well as it can.
+// decodeMetadata reverses encodeMetadata and restores lower case, which HTTP does not preserve.
+// Metadata from other programs is decoded on a best-effort basis.
 func decodeMetadata(meta map[string]*string) map[string]string {
 	out := make(map[string]string, len(meta))
 	for k, v := range meta {

@@ -1,7 +1,9 @@
-// Package faulty wraps an object store and makes it fail as real ones do: requests
-// lost before or after they were applied, applied late, 409, 503, delays. It is
-// deterministic for one seed and one order of requests, starts no goroutine and reads no clock. It
-// also counts every request by kind and outcome, without any fault configured too.
+// Package faulty wraps an object store and injects realistic failures: lost requests, lost replies,
+// late writes, 409, 503 and delays. It also counts all requests by type and outcome, even if no
+// faults are configured.
+//
+// The wrapper starts no goroutines and reads no clock. It is deterministic for a given seed and
+// order of requests.
 package faulty
 
 import (
@@ -18,7 +20,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Op is a kind of request; a set of them is their sum.
+// Op is a request type. Combine values with | to form a set.
 type Op uint8
 
 const (
@@ -56,57 +58,60 @@ func (o Op) String() string {
 	return fmt.Sprintf("ops(%#x)", uint8(o))
 }
 
-// Fault is what happens to a request.
+// Fault is a failure to inject into a request.
 type Fault uint8
 
 const (
-	// Unavailable: ErrUnavailable, not applied (503).
+	// Unavailable rejects the request with ErrUnavailable (503).
 	Unavailable Fault = iota + 1
-	// Conflict: ErrConflict, not applied (409). A read fails with ErrUnavailable instead.
+	// Conflict rejects a write with ErrConflict (409). A read fails with ErrUnavailable instead.
 	Conflict
-	// LostRequest: ErrUnknown, not applied and never will be. A read fails with ErrUnavailable instead.
+	// LostRequest drops a write and returns ErrUnknown. A read fails with ErrUnavailable instead.
 	LostRequest
-	// LostReply: applied, then ErrUnknown. A read fails with ErrUnavailable instead.
+	// LostReply applies a write and returns ErrUnknown. A read fails with ErrUnavailable instead.
 	LostReply
-	// HiddenRetry: applied, then ErrPrecondition, if the request carried a condition: what a client
-	// library that retries by itself reports after a lost reply. Otherwise applied and reported.
+	// HiddenRetry applies a conditional write and returns ErrPrecondition, like an SDK that retries
+	// after a lost reply. Other requests are unaffected.
 	HiddenRetry
-	// Late: ErrUnknown now, and applied when the test calls Release: a stalled creator. Writes only; a read fails with ErrUnavailable.
+	// Late returns ErrUnknown and delays the write until the test calls Release. A read fails with
+	// ErrUnavailable instead.
 	Late
-	// Denied: ErrDenied, not applied.
+	// Denied rejects the request with ErrDenied.
 	Denied
-	// CutBody: a Get succeeds and its reader fails with ErrUnavailable half way. Other requests are not touched.
+	// CutBody makes the reader of a Get fail with ErrUnavailable halfway through. Other requests
+	// are unaffected.
 	CutBody
 )
 
-// Rule says which requests suffer which fault. The first rule that applies decides.
+// Rule injects a fault into matching requests. The first applicable rule wins.
 type Rule struct {
 	Ops    Op     // 0 means AllOps
 	Prefix string // of the key, or of a List's prefix
 	Fault  Fault
-	// Probability per matching request; 0 means always.
+	// Probability is the chance that a matching request fails. Zero means always.
 	Probability float64
-	// Skip lets that many matching requests pass first.
+	// Skip is the number of matching requests to let through first.
 	Skip int
-	// Count is how many requests suffer before the rule is spent; 0 means without end.
+	// Count is the number of faults to inject before the rule expires. Zero means no limit.
 	Count int
 }
 
-// Config of New.
+// Config configures a Store.
 type Config struct {
-	Seed uint64 // of the draws against Rule.Probability
-	// Delay, if not nil, is called before each request, without a lock held; it may wait or block, and
-	// should end with ctx. An error from it fails the request as ErrUnavailable.
+	Seed uint64 // seeds the random draws for Rule.Probability
+	// Delay, if not nil, is called before each request with no lock held. It may block, but should
+	// return when ctx ends. If it returns an error, the request fails with ErrUnavailable.
 	Delay func(ctx context.Context, op Op, key string) error
 }
 
-// Count is a kind of request with its outcome. Outcome is "ok" or the text of the error's kind.
+// Count identifies a counter by request type and outcome. Outcome is "ok" or the text of the error
+// kind.
 type Count struct {
 	Op      Op
 	Outcome string
 }
 
-// Store implements objstore.Store around another one.
+// Store implements objstore.Store by wrapping another store.
 type Store struct {
 	inner objstore.Store
 	delay func(context.Context, Op, string) error
@@ -118,9 +123,14 @@ type Store struct {
 	late   []func(context.Context) error
 }
 
-// New wraps inner, which the Store closes when it is closed.
+// New wraps inner. Closing the returned Store also closes inner.
 func New(inner objstore.Store, c Config) *Store {
-	return &Store{inner: inner, delay: c.Delay, rng: rand.New(rand.NewPCG(c.Seed, 0xfa017)), counts: make(map[Count]int)}
+	return &Store{
+		inner:  inner,
+		delay:  c.Delay,
+		rng:    rand.New(rand.NewPCG(c.Seed, 0xfa017)),
+		counts: make(map[Count]int),
+	}
 }
 
 // Add appends a rule.
@@ -133,14 +143,14 @@ func (s *Store) Add(r Rule) {
 	s.rules = append(s.rules, &r)
 }
 
-// Heal removes all rules. Requests held by Late stay held.
+// Heal removes all rules. Writes delayed by Late remain pending.
 func (s *Store) Heal() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rules = nil
 }
 
-// Release applies the requests that Late holds, oldest first, and returns their outcomes.
+// Release applies the writes delayed by Late, oldest first, and returns their outcomes.
 func (s *Store) Release(ctx context.Context) []error {
 	s.mu.Lock()
 	late := s.late
@@ -183,7 +193,7 @@ func (s *Store) String() string { return s.inner.String() }
 // Close closes the inner store.
 func (s *Store) Close() error { return s.inner.Close() }
 
-// draw finds the fault of a request; 0 is none.
+// draw selects the fault for a request, or returns 0 for none.
 func (s *Store) draw(op Op, key string) Fault {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -243,7 +253,7 @@ func (s *Store) wait(ctx context.Context, op Op, name, key string) error {
 	return nil
 }
 
-// write runs a write under its fault. apply may be called after the method that made it returned.
+// write runs a write with fault injection. With Late, apply is called after write has returned.
 func (s *Store) write(ctx context.Context, op Op, name, key string, apply func(context.Context) error) (err error) {
 	defer func() { s.count(op, err) }()
 	if err := s.wait(ctx, op, name, key); err != nil {
@@ -278,14 +288,16 @@ func (s *Store) write(ctx context.Context, op Op, name, key string, apply func(c
 }
 
 // Put implements objstore.Store.
-func (s *Store) Put(ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition) (objstore.Info, error) {
+func (s *Store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition,
+) (objstore.Info, error) {
 	op := PutAlways
 	if _, match := c.Match(); match {
 		op = PutIfMatch
 	} else if c.IsIfAbsent() {
 		op = PutIfAbsent
 	}
-	body, meta = slices.Clone(body), maps.Clone(meta) // Late may outlive the caller's
+	body, meta = slices.Clone(body), maps.Clone(meta) // a Late write uses them after Put returns
 	var info objstore.Info
 	err := s.write(ctx, op, "put", key, func(ctx context.Context) (err error) {
 		i, err := s.inner.Put(ctx, key, body, meta, c)
@@ -303,7 +315,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	return s.write(ctx, Delete, "delete", key, func(ctx context.Context) error { return s.inner.Delete(ctx, key) })
 }
 
-// read runs a read under its fault.
+// read runs a read with fault injection.
 func (s *Store) read(ctx context.Context, op Op, key string, apply func() error) (f Fault, err error) {
 	defer func() { s.count(op, err) }()
 	if err := s.wait(ctx, op, op.String(), key); err != nil {
@@ -319,7 +331,9 @@ func (s *Store) read(ctx context.Context, op Op, key string, apply func() error)
 }
 
 // Get implements objstore.Store.
-func (s *Store) Get(ctx context.Context, key string, r objstore.Range) (rc io.ReadCloser, info objstore.Info, err error) {
+func (s *Store) Get(
+	ctx context.Context, key string, r objstore.Range,
+) (rc io.ReadCloser, info objstore.Info, err error) {
 	f, err := s.read(ctx, Get, key, func() (err error) {
 		rc, info, err = s.inner.Get(ctx, key, r)
 		return err

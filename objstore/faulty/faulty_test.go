@@ -54,7 +54,8 @@ func TestFaults(t *testing.T) {
 		if _, err := s.Put(ctx, "a/third", nil, nil, objstore.IfAbsent()); err != nil {
 			t.Fatalf("fault %d outlived its count: %v", c.fault, err)
 		}
-		if n := s.Counts()[faulty.Count{Op: faulty.PutIfAbsent, Outcome: c.kind.Error()}]; n != 1 || s.Requests(faulty.PutIfAbsent) != 4 {
+		if n := s.Counts()[faulty.Count{Op: faulty.PutIfAbsent, Outcome: c.kind.Error()}]; n != 1 ||
+			s.Requests(faulty.PutIfAbsent) != 4 {
 			t.Fatalf("fault %d: counts %v", c.fault, s.Counts())
 		}
 	}

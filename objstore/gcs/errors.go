@@ -18,16 +18,16 @@ import (
 	"github.com/btrlog/btrlog/objstore/remote"
 )
 
-// err says what became of a request.
+// err converts an SDK error into an *objstore.Error.
 func (s *store) err(ctx context.Context, op, key string, err error, fate *remote.Fate) error {
 	kind, cause := kindOf(op, err, fate.Sent())
 	if kind == objstore.ErrNotFound {
-		// An object that seems absent because its bucket is gone would be taken for lost, or for never written. Google says which of
-		// them is missing; a server that does not is asked for the bucket.
+		// A missing bucket must not be mistaken for a missing object. Google's reply distinguishes
+		// the two. If the reply does not, check the bucket separately.
 		if body := fate.NotFound(); noBucket(body) {
 			kind, cause = objstore.ErrDenied, errNoBucket
 		} else if !noObject(body) {
-			if e := s.lookForBucket(ctx); e != nil {
+			if e := s.checkBucket(ctx); e != nil {
 				kind, cause = kindOf("list", e, true)
 			}
 		}
@@ -35,10 +35,11 @@ func (s *store) err(ctx context.Context, op, key string, err error, fate *remote
 	return &objstore.Error{Store: s.name, Op: op, Key: key, Kind: kind, Err: cause}
 }
 
-var errNoBucket = errors.New("404: the bucket does not exist, or it is another project's")
+var errNoBucket = errors.New("404: the bucket does not exist, or belongs to another project")
 
-// lookForBucket lists at most one object: that needs no permission that BtrLog does not need anyway.
-func (s *store) lookForBucket(ctx context.Context) error {
+// checkBucket checks that the bucket exists by listing one object, which needs no additional
+// permission.
+func (s *store) checkBucket(ctx context.Context) error {
 	it := s.bucket.Objects(ctx, &storage.Query{Prefix: s.prefix, Projection: storage.ProjectionNoACL})
 	it.PageInfo().MaxSize = 1
 	if _, err := it.Next(); !errors.Is(err, iterator.Done) {
@@ -47,9 +48,9 @@ func (s *store) lookForBucket(ctx context.Context) error {
 	return nil
 }
 
-// kindOf sorts errors by what is known about the request. sent: it may have reached the server. Of a write that may have reached the
-// server and has no definite answer the outcome is unknown; only what certainly was not applied may be called unavailable, for that is
-// simply sent again.
+// kindOf classifies an error. If a write may have reached the server (sent) and got no definite
+// reply, the kind is ErrUnknown. ErrUnavailable is reserved for requests that were certainly not
+// applied, because callers simply resend those.
 func kindOf(op string, err error, sent bool) (kind, cause error) {
 	write := op == "put" || op == "delete"
 	status := 0
@@ -57,13 +58,13 @@ func kindOf(op string, err error, sent bool) (kind, cause error) {
 	var api *googleapi.Error
 	switch {
 	case errors.As(err, &api):
-		status, cause = api.Code, fmt.Errorf("%d %s", api.Code, said(api))
+		status, cause = api.Code, fmt.Errorf("%d %s", api.Code, serverMessage(api))
 	case errors.Is(err, storage.ErrObjectNotExist), errors.Is(err, storage.ErrBucketNotExist):
-		status = http.StatusNotFound // all that the SDK passes on of a read
+		status = http.StatusNotFound // the SDK gives no further detail for reads
 	}
 	switch {
 	case status == http.StatusNotFound && (op == "put" || op == "list"):
-		return objstore.ErrDenied, errNoBucket // only a bucket can be missing: a replacement of an absent object is answered with 412
+		return objstore.ErrDenied, errNoBucket // a missing object would give 412, not 404
 	case status == http.StatusNotFound:
 		return objstore.ErrNotFound, nil
 	case status == http.StatusPreconditionFailed:
@@ -79,21 +80,22 @@ func kindOf(op string, err error, sent bool) (kind, cause error) {
 	case status == http.StatusRequestEntityTooLarge:
 		return objstore.ErrTooLarge, cause
 	case status == http.StatusTooManyRequests:
-		return objstore.ErrUnavailable, cause // one object is written too often, or too many requests in all; refused before it was looked at
+		return objstore.ErrUnavailable, cause // rate limit, per object or overall; not applied
 	case status == http.StatusRequestTimeout:
-		// The answer may be a proxy's, which does not know what became of it.
+		// The reply may come from a proxy, which does not know the outcome.
 	case status == http.StatusNotImplemented, status >= 400 && status < 500:
 		return objstore.ErrInvalid, cause
 	}
-	// A 503 is here too: a proxy that loses its server in the middle of a request says the same.
+	// This includes 503, which a proxy may send after forwarding the request.
 	if write && sent {
 		return objstore.ErrUnknown, cause
 	}
 	return objstore.ErrUnavailable, cause
 }
 
-// said is what the server said beside the status, in one line. The SDK's reader leaves it unparsed.
-func said(e *googleapi.Error) string {
+// serverMessage returns the server's error message as one line. For reads, the SDK leaves the
+// message unparsed.
+func serverMessage(e *googleapi.Error) string {
 	text := e.Message
 	if len(e.Errors) > 0 && e.Errors[0].Reason != "" {
 		text = e.Errors[0].Reason + ": " + text
@@ -108,7 +110,8 @@ func said(e *googleapi.Error) string {
 	return text
 }
 
-// noBucket and noObject tell what is missing by the body of a 404, which is XML for reads and JSON for the rest.
+// noBucket reports whether the body of a 404 says that the bucket is missing. The body is XML for
+// reads and JSON otherwise.
 func noBucket(body string) bool {
 	code, message := parse(body)
 	return code == "NoSuchBucket" || strings.Contains(message, "bucket does not exist")
@@ -119,7 +122,7 @@ func noObject(body string) bool {
 	return code == "NoSuchKey" || strings.HasPrefix(message, "No such object")
 }
 
-// parse returns code and message of an error's body; empty is what it does not have.
+// parse returns the code and message from an error body. Missing parts are empty.
 func parse(body string) (code, message string) {
 	var x struct {
 		Code, Message string
@@ -136,7 +139,8 @@ func parse(body string) (code, message string) {
 	return "", ""
 }
 
-// withoutURL drops the URL from an error of the HTTP client: its query is long and says nothing, the store and the key stand before it.
+// withoutURL removes the long URL from an HTTP client error. The enclosing error already names the
+// store and the key.
 func withoutURL(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {

@@ -1,15 +1,22 @@
-// Package gcs keeps objects in Google Cloud Storage or a server that speaks its protocol. Importing it registers the URL scheme "gs":
+// Package gcs stores objects in Google Cloud Storage or a compatible server. Importing it registers
+// the URL scheme "gs":
 //
-//	gs://bucket                                  credentials as every Google Cloud tool finds them
+//	gs://bucket
 //	gs://bucket/prefix
-//	gs://bucket?endpoint=http://127.0.0.1:4443   an emulator; so does STORAGE_EMULATOR_HOST
+//	gs://bucket?endpoint=http://127.0.0.1:4443   an emulator (or set STORAGE_EMULATOR_HOST)
 //
-// Credentials are the Application Default Credentials: GOOGLE_APPLICATION_CREDENTIALS, the file of gcloud, the metadata server. To an
-// endpoint without TLS none are sent. It is a module of its own, so that nobody who embeds the client or the engine gets the SDK with it.
+// The store uses Application Default Credentials, which come from GOOGLE_APPLICATION_CREDENTIALS,
+// gcloud's credentials file, or the metadata server. It never sends credentials to an endpoint
+// without TLS.
 //
-// The ETag of an object is its generation, a number that the service makes and that never comes back. A Put is one upload with
-// ifGenerationMatch, which is 0 for "not there". Google allows about one write of one object in a second and answers more with 429:
-// the records of BtrLog that are replaced are replaced rarely, so this shows at a start, where objstore.Probe takes some seconds.
+// An object's ETag is its generation, a number that the service never reuses. A conditional Put is
+// one upload with ifGenerationMatch, where 0 means that the object must not exist.
+//
+// Google allows about one write per object per second and rejects further writes with 429. BtrLog
+// rarely replaces objects, so the limit mainly affects start-up, where objstore.Probe takes a few
+// seconds.
+//
+// The package is a separate module, so only programs that use it depend on the Google Cloud SDK.
 package gcs
 
 import (
@@ -38,25 +45,28 @@ import (
 
 func init() { objstore.Register("gs", open) }
 
-// Options of a store beyond what the environment says.
+// Options configures a store. Unset fields fall back to the environment.
 type Options struct {
 	Bucket string
-	// Prefix is put before every key, without slashes at its ends; may be empty. Google bounds both together to
-	// objstore.MaxKeyBytes.
+	// Prefix is an optional prefix for all keys, without leading or trailing slashes. Prefix and
+	// key together must fit in objstore.MaxKeyBytes.
 	Prefix string
-	// Endpoint is the server's URL, without a path; empty is what STORAGE_EMULATOR_HOST says, and without that Google's.
+	// Endpoint is the server's URL, without a path. The default is STORAGE_EMULATOR_HOST if that is
+	// set, and Google's service otherwise.
 	Endpoint string
-	// Credentials are the SDK's options for credentials; without any the environment is asked. They do not reach a server without TLS.
+	// Credentials overrides the credentials from the environment. Credentials are sent only over
+	// TLS.
 	Credentials []option.ClientOption
-	// Transport replaces the HTTP client's; nil is one with bounded connections and time limits.
+	// Transport overrides the default HTTP transport, which has connection limits and timeouts.
 	Transport http.RoundTripper
 }
 
-// A read is tried so often by the SDK, with jitter; writes are tried once, whoever asked decides.
+// The SDK retries reads with jitter. It sends writes only once and leaves retries to the caller.
 const (
 	readAttempts = 3
-	// The SDK takes up a body that was cut short where it ended, of the same generation, as often as there is an answer.
-	mostRequests  = 10
+	// maxRequests limits the requests for one Get. Otherwise the SDK would keep resuming a
+	// truncated body for as long as the server replies.
+	maxRequests   = 10
 	retryDelay    = 200 * time.Millisecond
 	maxRetryDelay = 2 * time.Second
 )
@@ -71,14 +81,16 @@ type store struct {
 
 func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
 	var o Options
-	o.Bucket, o.Prefix, err = remote.ReadURL(u, "gs://bucket/prefix", map[string]remote.Param{"endpoint": remote.Text(&o.Endpoint)})
+	o.Bucket, o.Prefix, err = remote.ReadURL(u,
+		"gs://bucket/prefix", map[string]remote.Param{"endpoint": remote.Text(&o.Endpoint)})
 	if err != nil {
 		return nil, err
 	}
 	return New(ctx, o)
 }
 
-// New opens a store. It looks for credentials, and makes no request of the store: objstore.Probe does. Errors name what is missing.
+// New opens a store, or returns an error that names the missing setting. It loads credentials but
+// does not contact the store. Use objstore.Probe to test access.
 func New(ctx context.Context, o Options) (objstore.Store, error) {
 	switch {
 	case o.Bucket == "":
@@ -110,7 +122,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 		}
 	}
 	s.http = &http.Client{Transport: base, CheckRedirect: remote.NoRedirect}
-	// The client has the credentials already, or is to have none; the SDK need not look for them again.
+	// The HTTP client already has any required credentials, so the SDK need not load them.
 	opts := []option.ClientOption{option.WithHTTPClient(s.http), option.WithoutAuthentication()}
 	if endpoint != nil {
 		opts = append(opts, option.WithEndpoint(endpoint.JoinPath("storage/v1/").String()))
@@ -123,7 +135,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	return s, nil
 }
 
-// endpointOf returns the server that is not Google's, if one is meant.
+// endpointOf returns the custom endpoint, or nil for Google's service.
 func endpointOf(o Options) (*url.URL, error) {
 	raw, from := o.Endpoint, "the endpoint"
 	if raw == "" {
@@ -135,8 +147,10 @@ func endpointOf(o Options) (*url.URL, error) {
 		}
 	}
 	u, err := url.Parse(raw)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-		return nil, fmt.Errorf("objstore: gcs: %s must be http://host:port or https://host:port, without credentials and path", from)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil ||
+		strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+		return nil, fmt.Errorf("objstore: gcs: %s must be http://host:port or https://host:port, "+
+			"without credentials and path", from)
 	}
 	return u, nil
 }
@@ -152,16 +166,19 @@ func (s *store) Close() error {
 // object returns a handle for reads.
 func (s *store) object(key string) *storage.ObjectHandle { return s.bucket.Object(s.prefix + key) }
 
-// once returns a handle for a write: after a lost reply a second try of a conditional write meets the first one, and its refusal would
-// be taken for a lost race. The caller knows that the outcome is unknown, and looks.
+// once returns a handle for a write, with SDK retries disabled. After a lost reply, a retry would
+// conflict with the first attempt and look like a lost race. The caller gets ErrUnknown instead and
+// checks the object.
 func (s *store) once(key string) *storage.ObjectHandle {
 	return s.object(key).Retryer(storage.WithPolicy(storage.RetryNever))
 }
 
-// never is a generation that no object has. The service compares, also with an ETag that is none of its own.
+// never is a generation that no object has. It stands in for a malformed ETag, so that the service
+// rejects the condition.
 const never = math.MaxInt64
 
-// generation returns what ifGenerationMatch says for an ETag. 0 would mean that there is no object.
+// generation converts an ETag to a value for ifGenerationMatch. It never returns 0, which would
+// mean "if absent".
 func generation(etag string) int64 {
 	if g, err := strconv.ParseInt(etag, 10, 64); err == nil && g > 0 {
 		return g
@@ -173,7 +190,9 @@ func etagOf(generation int64) string { return strconv.FormatInt(generation, 10) 
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func (s *store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := objstore.CheckPut(s.name, key, body, meta); err != nil {
 		return objstore.Info{}, err
 	}
@@ -193,15 +212,21 @@ func (s *store) Put(ctx context.Context, key string, body []byte, meta map[strin
 	w.ChunkSize = 0 // one request, and no copy of the body
 	w.ContentType = "application/octet-stream"
 	w.Metadata = meta
-	w.CRC32C, w.SendCRC32C = crc32.Checksum(body, castagnoli), true // the service compares before the object is there
-	// What Write meets, Close says: it waits for the answer.
+	w.CRC32C, w.SendCRC32C = crc32.Checksum(body, castagnoli), true // verified before the object is stored
+	// Close waits for the reply and also reports any error from Write.
 	_, _ = w.Write(body)
 	if err := w.Close(); err != nil {
 		return objstore.Info{}, s.err(ctx, "put", key, err, fate)
 	}
 	a := w.Attrs()
 	if a == nil || a.Generation <= 0 || a.Size != int64(len(body)) {
-		return objstore.Info{}, &objstore.Error{Store: s.name, Op: "put", Key: key, Kind: objstore.ErrUnknown, Err: fmt.Errorf("the answer does not describe the object: %+v", a)}
+		return objstore.Info{}, &objstore.Error{
+			Store: s.name,
+			Op:    "put",
+			Key:   key,
+			Kind:  objstore.ErrUnknown,
+			Err:   fmt.Errorf("the answer does not describe the object: %+v", a),
+		}
 	}
 	return objstore.Info{Key: key, Size: a.Size, ETag: etagOf(a.Generation), Modified: a.Updated}, nil
 }
@@ -220,13 +245,19 @@ func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	if length == 0 {
 		length = -1 // up to the end
 	}
-	ctx, fate := remote.TrackAtMost(ctx, mostRequests)
+	ctx, fate := remote.TrackAtMost(ctx, maxRequests)
 	in, err := s.object(key).NewRangeReader(ctx, r.Offset, length)
 	if err != nil {
 		return nil, objstore.Info{}, s.err(ctx, "get", key, err, fate)
 	}
 	a := in.Attrs
-	info := objstore.Info{Key: key, Size: a.Size, ETag: etagOf(a.Generation), Modified: a.LastModified, Metadata: lower(in.Metadata())}
+	info := objstore.Info{
+		Key:      key,
+		Size:     a.Size,
+		ETag:     etagOf(a.Generation),
+		Modified: a.LastModified,
+		Metadata: lower(in.Metadata()),
+	}
 	kind := objstore.ErrUnavailable
 	if a.Generation <= 0 || a.Size < 0 {
 		err = fmt.Errorf("the answer names generation %d and size %d", a.Generation, a.Size)
@@ -240,7 +271,7 @@ func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	return remote.NewBody(s.name, key, in, in.Remain()), info, nil
 }
 
-// lower returns names in lower case, as they were written: HTTP has changed them on the way.
+// lower restores the lower-case metadata names, because HTTP does not preserve case.
 func lower(m map[string]string) map[string]string {
 	out := make(map[string]string, len(m))
 	for k, v := range m {
@@ -261,13 +292,20 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	if err != nil {
 		return objstore.Info{}, s.err(ctx, "head", key, err, fate)
 	}
-	return objstore.Info{Key: key, Size: a.Size, ETag: etagOf(a.Generation), Modified: a.Updated, Metadata: lower(a.Metadata)}, nil
+	return objstore.Info{
+		Key:      key,
+		Size:     a.Size,
+		ETag:     etagOf(a.Generation),
+		Modified: a.Updated,
+		Metadata: lower(a.Metadata),
+	}, nil
 }
 
 // listed are the attributes that a listing asks for.
 var listed = []string{"Name", "Size", "Generation", "Updated"}
 
-// List asks with startOffset, which includes the key itself, and follows page tokens until it has what was asked for.
+// List implements objstore.Store. It follows page tokens until the page is full. Google's
+// startOffset parameter is inclusive, so List skips that key.
 func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	limit, err := objstore.CheckList(s.name, prefix, limit)
 	if err != nil {
@@ -290,7 +328,7 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	it.PageInfo().MaxSize = most
 	page, last := objstore.Page{}, ""
 	for {
-		// The end of what has arrived and a token for more: there is no need to fetch it, for More may be wrong about a full page.
+		// The page is full, so do not fetch another. More may be true even if no objects follow.
 		if len(page.Objects) == limit && it.PageInfo().Remaining() == 0 {
 			page.More = it.PageInfo().Token != ""
 			return page, nil
@@ -304,7 +342,7 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 		}
 		key := strings.TrimPrefix(a.Name, s.prefix)
 		if key <= last {
-			// Everything that pages through a listing relies on the order.
+			// Pagination depends on sorted keys.
 			return objstore.Page{}, &objstore.Error{Store: s.name, Op: "list", Key: prefix, Kind: objstore.ErrDenied,
 				Err: fmt.Errorf("the bucket lists %q after %q: buckets without order cannot be used", key, last)}
 		}
@@ -316,7 +354,8 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 			page.More = true
 			return page, nil
 		}
-		page.Objects = append(page.Objects, objstore.Info{Key: key, Size: a.Size, ETag: etagOf(a.Generation), Modified: a.Updated})
+		page.Objects = append(page.Objects,
+			objstore.Info{Key: key, Size: a.Size, ETag: etagOf(a.Generation), Modified: a.Updated})
 	}
 }
 
@@ -336,10 +375,11 @@ func (s *store) Delete(ctx context.Context, key string) error {
 	return nil
 }
 
-// check refuses a key that is too long with its prefix, and a request that was given up already.
+// check fails if the prefixed key is too long or if ctx has already ended.
 func (s *store) check(ctx context.Context, op, key string) error {
 	if n := len(s.prefix) + len(key); n > objstore.MaxKeyBytes {
-		return s.invalid(op, key, fmt.Errorf("with its prefix it has %d bytes, Google allows %d", n, objstore.MaxKeyBytes))
+		return s.invalid(op, key,
+			fmt.Errorf("with its prefix it has %d bytes, Google allows %d", n, objstore.MaxKeyBytes))
 	}
 	return objstore.CheckContext(ctx, s.name, op, key)
 }

@@ -24,8 +24,8 @@ import (
 
 var buckets atomic.Int64
 
-// server returns options for a bucket on the server that BTRLOG_GCS_URL names, one of its own for each call: the URL's with a number.
-// `make test-gcs` starts a server and sets the variable.
+// server returns options for a bucket on the server that BTRLOG_GCS_URL names, one of its own for
+// each call: the URL's with a number. `make test-gcs` starts a server and sets the variable.
 func server(t *testing.T) (Options, bool) {
 	t.Helper()
 	raw := os.Getenv("BTRLOG_GCS_URL")
@@ -37,7 +37,10 @@ func server(t *testing.T) (Options, bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Options{Bucket: fmt.Sprintf("%s-%d-%d", u.Host, time.Now().UnixNano(), buckets.Add(1)), Endpoint: u.Query().Get("endpoint")}, true
+	return Options{
+		Bucket:   fmt.Sprintf("%s-%d-%d", u.Host, time.Now().UnixNano(), buckets.Add(1)),
+		Endpoint: u.Query().Get("endpoint"),
+	}, true
 }
 
 func mustNew(t *testing.T, o Options) *store {
@@ -65,7 +68,9 @@ func TestRealServer(t *testing.T) {
 		return
 	}
 	for _, prefix := range []string{"", "some/prefix"} {
-		l := objtest.Limits{Refuses: func(k string) bool { return len(prefix)+1+len(k) > objstore.MaxKeyBytes && prefix != "" }}
+		l := objtest.Limits{Refuses: func(k string) bool {
+			return len(prefix)+1+len(k) > objstore.MaxKeyBytes && prefix != ""
+		}}
 		t.Run("prefix="+prefix, func(t *testing.T) {
 			objtest.RunLimited(t, l, func(t *testing.T) objstore.Store {
 				o, _ := server(t)
@@ -97,7 +102,8 @@ func TestRealServer(t *testing.T) {
 	})
 }
 
-// TestBucketForNodes makes the bucket that BTRLOG_GCS_NODES_URL names, for the test of the program that runs after this one.
+// TestBucketForNodes makes the bucket that BTRLOG_GCS_NODES_URL names, for the test of the program
+// that runs after this one.
 func TestBucketForNodes(t *testing.T) {
 	raw := os.Getenv("BTRLOG_GCS_NODES_URL")
 	if raw == "" {
@@ -116,15 +122,22 @@ func TestBucketForNodes(t *testing.T) {
 
 // Bodies of errors as Google sends them.
 const (
-	noObjectXML  = `<?xml version='1.0' encoding='UTF-8'?><Error><Code>NoSuchKey</Code><Message>The specified key does not exist.</Message><Details>No such object: logs/k</Details></Error>`
-	noBucketXML  = `<?xml version='1.0' encoding='UTF-8'?><Error><Code>NoSuchBucket</Code><Message>The specified bucket does not exist.</Message></Error>`
-	badRangeXML  = `<?xml version='1.0' encoding='UTF-8'?><Error><Code>InvalidRange</Code><Message>The requested range cannot be satisfied.</Message></Error>`
-	noObjectJSON = `{"error":{"code":404,"message":"No such object: logs/k","errors":[{"message":"No such object: logs/k","domain":"global","reason":"notFound"}]}}`
-	noBucketJSON = `{"error":{"code":404,"message":"The specified bucket does not exist.","errors":[{"message":"The specified bucket does not exist.","domain":"global","reason":"notFound"}]}}`
+	noObjectXML = `<?xml version='1.0' encoding='UTF-8'?><Error><Code>NoSuchKey</Code>` +
+		`<Message>The specified key does not exist.</Message><Details>No such object: logs/k</Details></Error>`
+	noBucketXML = `<?xml version='1.0' encoding='UTF-8'?><Error><Code>NoSuchBucket</Code>` +
+		`<Message>The specified bucket does not exist.</Message></Error>`
+	badRangeXML = `<?xml version='1.0' encoding='UTF-8'?><Error><Code>InvalidRange</Code>` +
+		`<Message>The requested range cannot be satisfied.</Message></Error>`
+	noObjectJSON = `{"error":{"code":404,"message":"No such object: logs/k",` +
+		`"errors":[{"message":"No such object: logs/k","domain":"global","reason":"notFound"}]}}`
+	noBucketJSON = `{"error":{"code":404,"message":"The specified bucket does not exist.",` +
+		`"errors":[{"message":"The specified bucket does not exist.","domain":"global","reason":"notFound"}]}}`
 )
 
 func jsonError(code int, reason string) string {
-	return fmt.Sprintf(`{"error":{"code":%d,"message":"test","errors":[{"message":"test","domain":"global","reason":"%s"}]}}`, code, reason)
+	return fmt.Sprintf(
+		`{"error":{"code":%d,"message":"test","errors":[{"message":"test","domain":"global","reason":"%s"}]}}`,
+		code, reason)
 }
 
 func TestOutcomes(t *testing.T) {
@@ -163,9 +176,11 @@ func TestOutcomes(t *testing.T) {
 		says   string
 	}{
 		{"create, taken", 412, jsonError(412, "conditionNotMet"), create, objstore.ErrPrecondition, "conditionNotMet"},
-		{"replace, replaced meanwhile", 412, jsonError(412, "conditionNotMet"), replace, objstore.ErrPrecondition, "conditionNotMet"},
+		{"replace, replaced meanwhile", 412, jsonError(412, "conditionNotMet"), replace, objstore.ErrPrecondition,
+			"conditionNotMet"},
 		{"create, conflict in flight", 409, jsonError(409, "conflict"), create, objstore.ErrConflict, "conflict"},
-		{"replace, written too often", 429, jsonError(429, "rateLimitExceeded"), replace, objstore.ErrUnavailable, "rateLimitExceeded"},
+		{"replace, written too often", 429, jsonError(429, "rateLimitExceeded"), replace, objstore.ErrUnavailable,
+			"rateLimitExceeded"},
 		{"create, no bucket", 404, noBucketJSON, create, objstore.ErrDenied, "bucket"},
 		{"replace, no bucket", 404, noBucketJSON, replace, objstore.ErrDenied, "bucket"},
 		{"create, backend error", 503, jsonError(503, "backendError"), create, objstore.ErrUnknown, "backendError"},
@@ -175,7 +190,8 @@ func TestOutcomes(t *testing.T) {
 		{"create, reply lost", 0, "", create, objstore.ErrUnknown, ""},
 		{"create, an answer that says nothing", 200, "{}", create, objstore.ErrUnknown, "does not describe"},
 		{"create, denied", 403, jsonError(403, "forbidden"), create, objstore.ErrDenied, "forbidden"},
-		{"create, kept by a retention policy", 403, jsonError(403, "retentionPolicyNotMet"), replace, objstore.ErrDenied, "retentionPolicyNotMet"},
+		{"create, kept by a retention policy", 403, jsonError(403, "retentionPolicyNotMet"), replace,
+			objstore.ErrDenied, "retentionPolicyNotMet"},
 		{"create, too large", 413, jsonError(413, "uploadTooLarge"), create, objstore.ErrTooLarge, "uploadTooLarge"},
 		{"create, invalid", 400, jsonError(400, "invalid"), create, objstore.ErrInvalid, "invalid"},
 		{"delete, reply lost", 0, "", del, objstore.ErrUnknown, ""},
@@ -184,7 +200,8 @@ func TestOutcomes(t *testing.T) {
 		{"get, absent", 404, noObjectXML, get, objstore.ErrNotFound, ""},
 		{"get, no bucket", 404, noBucketXML, get, objstore.ErrDenied, "bucket"},
 		{"get, denied", 403, "", get, objstore.ErrDenied, "403"},
-		{"get, absent, in other words", 404, "nothing here", get, objstore.ErrDenied, "bucket"}, // the bucket is asked for, and it is absent too
+		// the bucket is asked for, and it is absent too
+		{"get, absent, in other words", 404, "nothing here", get, objstore.ErrDenied, "bucket"},
 		{"get, behind the end", 416, badRangeXML, get, objstore.ErrInvalid, "InvalidRange"},
 		{"get, other endpoint", 301, "", get, objstore.ErrDenied, "endpoint"},
 		{"get, internal error", 500, "", get, objstore.ErrUnavailable, "500"},
@@ -192,7 +209,8 @@ func TestOutcomes(t *testing.T) {
 		{"head, absent", 404, noObjectJSON, head, objstore.ErrNotFound, ""},
 		{"head, no bucket", 404, noBucketJSON, head, objstore.ErrDenied, "bucket"},
 		{"list, no bucket", 404, noBucketJSON, list, objstore.ErrDenied, "bucket"},
-		{"list, throttled", 429, jsonError(429, "rateLimitExceeded"), list, objstore.ErrUnavailable, "rateLimitExceeded"},
+		{"list, throttled", 429, jsonError(429, "rateLimitExceeded"), list, objstore.ErrUnavailable,
+			"rateLimitExceeded"},
 	} {
 		next.Store(answer{c.status, c.body})
 		before := requests.Load()
@@ -210,10 +228,19 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// TestGenerations: an ETag is a generation and nothing else. 0 is Google's word for "there is no object".
+// TestGenerations: an ETag is a generation and nothing else. 0 is Google's word for "there is no
+// object".
 func TestGenerations(t *testing.T) {
-	for etag, want := range map[string]int64{"1": 1, "1700000000000000": 1700000000000000, "0": math.MaxInt64, "-1": math.MaxInt64, "": math.MaxInt64,
-		"*": math.MaxInt64, "d41d8cd98f00b204e9800998ecf8427e": math.MaxInt64, "99999999999999999999": math.MaxInt64} {
+	for etag, want := range map[string]int64{
+		"1":                                1,
+		"1700000000000000":                 1700000000000000,
+		"0":                                math.MaxInt64,
+		"-1":                               math.MaxInt64,
+		"":                                 math.MaxInt64,
+		"*":                                math.MaxInt64,
+		"d41d8cd98f00b204e9800998ecf8427e": math.MaxInt64,
+		"99999999999999999999":             math.MaxInt64,
+	} {
 		if got := generation(etag); got != want {
 			t.Errorf("%q: %d, want %d", etag, got, want)
 		}
@@ -239,7 +266,8 @@ func TestIgnoredRange(t *testing.T) {
 func TestList(t *testing.T) {
 	names := []string{"a", "b", "c", "d"}
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Pages of two, whatever was asked for, and an empty one before the end; startOffset is ignored.
+		// Pages of two, whatever was asked for, and an empty one before the end; startOffset is
+		// ignored.
 		var from int
 		_, _ = fmt.Sscan(r.URL.Query().Get("pageToken"), &from)
 		var items []string
@@ -259,18 +287,27 @@ func TestList(t *testing.T) {
 		limit int
 		want  string
 		more  bool
-	}{{"", 0, "abcd", false}, {"", 3, "abc", true}, {"b", 0, "cd", false}, {"bb", 1, "c", true}, {"c", 2, "d", false}, {"d", 0, "", false}} {
+	}{
+		{"", 0, "abcd", false},
+		{"", 3, "abc", true},
+		{"b", 0, "cd", false},
+		{"bb", 1, "c", true},
+		{"c", 2, "d", false},
+		{"d", 0, "", false},
+	} {
 		page, err := s.List(t.Context(), "", c.after, c.limit)
 		got := ""
 		for _, o := range page.Objects {
 			got += o.Key
 		}
 		if got != c.want || page.More != c.more || err != nil {
-			t.Errorf("after %q at most %d: %q, more %v, %v; want %q, %v", c.after, c.limit, got, page.More, err, c.want, c.more)
+			t.Errorf("after %q at most %d: %q, more %v, %v; want %q, %v",
+				c.after, c.limit, got, page.More, err, c.want, c.more)
 		}
 	}
 	names = []string{"b", "a"}
-	if _, err := s.List(t.Context(), "", "", 0); !errors.Is(err, objstore.ErrDenied) || !strings.Contains(err.Error(), "order") {
+	if _, err := s.List(t.Context(), "", "", 0); !errors.Is(err, objstore.ErrDenied) ||
+		!strings.Contains(err.Error(), "order") {
 		t.Error(err)
 	}
 }
@@ -297,7 +334,7 @@ func TestURL(t *testing.T) {
 		"gs://b":                                 "looking for credentials",
 		"gs://?endpoint=http://127.0.0.1:1":      "no bucket",
 		"gs://b?endpont=x":                       `"endpont" is not known`,
-		"gs://k:secret@b":                        "credentials do not belong",
+		"gs://k:secret@b":                        "must not contain credentials",
 		"gs://b?endpoint=127.0.0.1:1":            "must be http://host:port",
 		"gs://b?endpoint=http://127.0.0.1:1/x":   "without credentials and path",
 		"gs://b?endpoint=x&endpoint=y":           "one value",
@@ -323,12 +360,15 @@ func TestCredentials(t *testing.T) {
 	secure, plain := httptest.NewTLSServer(h), httptest.NewServer(h)
 	defer secure.Close()
 	defer plain.Close()
-	token := []option.ClientOption{option.WithTokenSource(oauth2.StaticTokenSource(&oauth2.Token{AccessToken: "token"}))}
+	token := []option.ClientOption{
+		option.WithTokenSource(oauth2.StaticTokenSource(&oauth2.Token{AccessToken: "token"})),
+	}
 	for _, c := range []struct {
 		server *httptest.Server
 		want   string
 	}{{secure, "Bearer token"}, {plain, ""}} {
-		s := mustNew(t, Options{Bucket: "b", Endpoint: c.server.URL, Transport: c.server.Client().Transport, Credentials: token})
+		s := mustNew(t,
+			Options{Bucket: "b", Endpoint: c.server.URL, Transport: c.server.Client().Transport, Credentials: token})
 		if _, err := s.List(t.Context(), "", "", 0); err != nil {
 			t.Fatal(err)
 		}

@@ -17,33 +17,35 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Options of [New]. The zero value is ready to use.
+// Options configures the client returned by [New]. The zero value is ready to use.
 type Options struct {
-	// DialTimeout bounds a connection's establishment and the first exchange on it; default 2 s.
+	// DialTimeout limits the time to connect and complete the first exchange. The default is 2 s.
 	DialTimeout time.Duration
-	// RequestTimeout bounds one try at one node, from its begin to the head of the answer; default 10 s,
-	// to which one second is added for each MiB of a PUT's body. A request to n nodes that all hang takes n times as long.
+	// RequestTimeout limits one attempt at one node, until the response headers arrive. The default
+	// is 10 s. A PUT gets one extra second per MiB of body. If all n nodes hang, a request takes n
+	// times as long.
 	RequestTimeout time.Duration
-	// IdleTimeout bounds the wait for the next bytes of an answer's body; default 10 s.
+	// IdleTimeout limits the wait for the next bytes of a response body. The default is 10 s.
 	IdleTimeout time.Duration
-	// TLS is used for https URLs; nil means the system's roots.
+	// TLS configures https connections. If it is nil, the system's root certificates are used.
 	TLS *tls.Config
 }
 
-// maxResumes bounds how often the reader of one Get continues a body that was cut.
+// maxResumes limits how often one Get resumes a truncated body.
 const maxResumes = 3
 
-// New returns a Store that uses the handlers of the nodes at baseURLs, such as http://10.0.0.1:7070. All of them
-// must serve the same store. It connects to nothing yet.
+// New returns a Store that sends requests to the nodes at baseURLs, such as http://10.0.0.1:7070.
+// All nodes must serve the same store. New does not connect to them.
 //
-// Requests go to one node until it fails, then to another: the first in the list that answers soon. Give clients
-// different orders to spread their load. A read is tried once at every node. So is a write as long
-// as it is certain that no earlier node has applied it; otherwise it is ErrUnknown.
-// Over http it speaks HTTP/2 without TLS to nodes that can, HTTP/1.1 to others. It does not use proxies
-// and does not follow redirects.
+// The Store uses one node until that node fails, and then moves to the next node that replies
+// promptly. To spread the load, give each client the URLs in a different order. A read is tried
+// once at each node. A write moves to the next node only if it was certainly not applied. Otherwise
+// it fails with ErrUnknown.
 //
-// The limits of the nodes' handlers apply ([HandlerOptions]). All methods may be called concurrently. Readers must
-// be closed before the Store is.
+// For http URLs, the Store uses unencrypted HTTP/2 if the node supports it, and HTTP/1.1 otherwise.
+// It does not use proxies or follow redirects. The nodes enforce the limits in [HandlerOptions].
+//
+// The Store is safe for concurrent use. Close all readers before closing the Store.
 func New(baseURLs []string, o Options) (objstore.Store, error) {
 	if len(baseURLs) == 0 {
 		return nil, errors.New("httpstore: no node given; name at least one, for example http://10.0.0.1:7070")
@@ -57,7 +59,7 @@ func New(baseURLs []string, o Options) (objstore.Store, error) {
 	if o.IdleTimeout == 0 {
 		o.IdleTimeout = 10 * time.Second
 	}
-	s := &Store{o: o}
+	s := &Store{options: o}
 	s.dialer.Dialer = net.Dialer{Timeout: o.DialTimeout, KeepAlive: 15 * time.Second}
 	for i, b := range baseURLs {
 		base, err := checkBase(b)
@@ -76,7 +78,7 @@ func New(baseURLs []string, o Options) (objstore.Store, error) {
 	return s, nil
 }
 
-// checkBase does not repeat the URL in its errors: it may carry credentials.
+// checkBase validates a base URL. Its errors omit the URL, which may contain credentials.
 func checkBase(raw string) (string, error) {
 	u, err := url.Parse(raw)
 	switch {
@@ -90,10 +92,10 @@ func checkBase(raw string) (string, error) {
 
 // Store is the client; see [New].
 type Store struct {
-	name  string
-	o     Options
-	nodes []*node
-	// preferred is the index of the node that the next request begins with.
+	name    string
+	options Options
+	nodes   []*node
+	// preferred is the index of the node that the next request tries first.
 	preferred         atomic.Int64
 	http1, http2, tls *http.Transport
 	dialer            Dialer
@@ -104,8 +106,8 @@ type node struct {
 	index  int
 	base   string // no slash at its end
 	secure bool
-	// protocol is found by the first request and forgotten at each failure: the program at the address
-	// may be another one when it returns.
+	// protocol is detected by the first request and reset after each failure, because the node may
+	// restart with a different version.
 	protocol atomic.Int32
 }
 
@@ -113,7 +115,7 @@ const (
 	protocolUnknown = iota
 	protocolHTTP1
 	protocolHTTP2
-	protocolTLS // either of them, as the two sides agree
+	protocolTLS // HTTP/1.1 or HTTP/2, as negotiated
 )
 
 func (s *Store) transport(set func(*http.Protocols)) *http.Transport {
@@ -121,16 +123,20 @@ func (s *Store) transport(set func(*http.Protocols)) *http.Transport {
 	set(p)
 	return &http.Transport{
 		DialContext:            s.dialer.DialContext,
-		TLSHandshakeTimeout:    s.o.DialTimeout,
-		TLSClientConfig:        s.o.TLS,
+		TLSHandshakeTimeout:    s.options.DialTimeout,
+		TLSClientConfig:        s.options.TLS,
 		Protocols:              p,
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    16,
 		IdleConnTimeout:        time.Minute,
 		ExpectContinueTimeout:  time.Second,
 		MaxResponseHeaderBytes: 2 * maxMetadataBytes,
-		// Many requests share a connection; a dead one must not take all of them into their timeouts.
-		HTTP2: &http.HTTP2Config{SendPingTimeout: 5 * time.Second, PingTimeout: 5 * time.Second, WriteByteTimeout: 10 * time.Second},
+		// Many requests share a connection, so detect a dead one before they all time out.
+		HTTP2: &http.HTTP2Config{
+			SendPingTimeout:  5 * time.Second,
+			PingTimeout:      5 * time.Second,
+			WriteByteTimeout: 10 * time.Second,
+		},
 	}
 }
 
@@ -166,7 +172,9 @@ func (s *Store) check(ctx context.Context, op, key string) error {
 }
 
 // Put implements objstore.Store.
-func (s *Store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *Store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := objstore.CheckPut(s.name, key, body, meta); err != nil {
 		return objstore.Info{}, err
 	}
@@ -183,9 +191,10 @@ func (s *Store) Put(ctx context.Context, key string, body []byte, meta map[strin
 		h.Set("If-None-Match", "*")
 	}
 	b := &sharedBody{bytes: body}
-	// The transport may still read the body after it gave up; the caller may overwrite it by then.
+	// The transport may read the body even after Put has returned and the caller has reused it.
 	defer b.detach()
-	a, err := s.send(ctx, request{op: "put", key: key, method: http.MethodPut, path: escapeKey(key), header: h, body: b, write: true})
+	a, err := s.send(ctx,
+		request{op: "put", key: key, method: http.MethodPut, path: escapeKey(key), header: h, body: b, write: true})
 	if err != nil {
 		return objstore.Info{}, err
 	}
@@ -241,14 +250,20 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	if len(prefix) > objstore.MaxKeyBytes {
 		return objstore.Page{}, nil // no key is that long
 	}
-	// Bytes behind the longest possible key decide no comparison with one.
+	// Bytes beyond the maximum key length cannot affect a comparison with a key.
 	startAfter = startAfter[:min(len(startAfter), objstore.MaxKeyBytes+1)]
 	query := "?prefix=" + escape(prefix, "") + "&after=" + escape(startAfter, "") + "&limit=" + strconv.Itoa(limit)
 	var page objstore.Page
-	a, err := s.send(ctx, request{op: "list", key: prefix, method: http.MethodGet, path: query, accept: func(a *answer) (err error) {
-		page, err = readPage(a, prefix, startAfter, limit)
-		return err
-	}})
+	a, err := s.send(ctx, request{
+		op:     "list",
+		key:    prefix,
+		method: http.MethodGet,
+		path:   query,
+		accept: func(a *response) (err error) {
+			page, err = readPage(a, prefix, startAfter, limit)
+			return err
+		},
+	})
 	if err != nil {
 		return objstore.Page{}, err
 	}
@@ -256,9 +271,9 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	return page, nil
 }
 
-// readPage checks the page against the request: a listing that skips or repeats keys without a
-// sign of it would make a log look shorter than it is.
-func readPage(a *answer, prefix, after string, limit int) (objstore.Page, error) {
+// readPage decodes a page and checks it against the request. A listing that silently skips or
+// repeats keys could make a log appear shorter than it is.
+func readPage(a *response, prefix, after string, limit int) (objstore.Page, error) {
 	text, err := a.readAll(maxPageBytes)
 	if err != nil {
 		return objstore.Page{}, err
@@ -268,7 +283,8 @@ func readPage(a *answer, prefix, after string, limit int) (objstore.Page, error)
 		return objstore.Page{}, err
 	}
 	if len(r.Objects) > limit || r.More && len(r.Objects) == 0 {
-		return objstore.Page{}, fmt.Errorf("a page of %d objects for a limit of %d, more: %v", len(r.Objects), limit, r.More)
+		return objstore.Page{}, fmt.Errorf("a page of %d objects for a limit of %d, more: %v",
+			len(r.Objects), limit, r.More)
 	}
 	page := objstore.Page{More: r.More}
 	for _, o := range r.Objects {
@@ -276,10 +292,12 @@ func readPage(a *answer, prefix, after string, limit int) (objstore.Page, error)
 			return objstore.Page{}, err
 		}
 		if !strings.HasPrefix(o.Key, prefix) || o.Key <= after || o.Size < 0 {
-			return objstore.Page{}, fmt.Errorf("%q of %d bytes does not belong behind %q in a listing of %q", o.Key, o.Size, after, prefix)
+			return objstore.Page{}, fmt.Errorf("%q of %d bytes cannot follow %q in a listing of %q",
+				o.Key, o.Size, after, prefix)
 		}
 		after = o.Key
-		page.Objects = append(page.Objects, objstore.Info{Key: o.Key, Size: o.Size, ETag: string(o.ETag), Modified: o.Modified})
+		page.Objects = append(page.Objects,
+			objstore.Info{Key: o.Key, Size: o.Size, ETag: string(o.ETag), Modified: o.Modified})
 	}
 	return page, nil
 }

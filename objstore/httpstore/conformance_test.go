@@ -17,7 +17,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/objtest"
 )
 
-// serve runs h as a node does, below Path of a ServeMux. http2 lets it accept HTTP/2 without TLS too.
+// serve runs h as a node does, below Path of a ServeMux. http2 lets it accept HTTP/2 without TLS
+// too.
 func serve(t *testing.T, h http.Handler, http2 bool) *httptest.Server {
 	t.Helper()
 	mux := http.NewServeMux()
@@ -93,7 +94,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// HTTP/2 where the node can, HTTP/1.1 elsewhere, and the choice is made anew after the node was replaced.
+// HTTP/2 where the node can, HTTP/1.1 elsewhere, and the choice is made anew after the node was
+// replaced.
 func TestProtocolIsFound(t *testing.T) {
 	h := Handler(memory.New(memory.Options{}), "", HandlerOptions{})
 	seen := make(chan int, 10)
@@ -187,7 +189,9 @@ func TestNoGoroutineLeft(t *testing.T) {
 			}
 		}
 		s.Close()
-		eventually(t, fmt.Sprintf("http2=%v: goroutines to end", http2), func() bool { return runtime.NumGoroutine() <= before })
+		eventually(t, fmt.Sprintf("http2=%v: goroutines to end", http2), func() bool {
+			return runtime.NumGoroutine() <= before
+		})
 	}
 }
 

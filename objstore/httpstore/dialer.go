@@ -8,10 +8,11 @@ import (
 	"syscall"
 )
 
-// Dialer is a net.Dialer that remembers the connections it made until they are closed, so that their owner can close them
-// all at his own end. http.Transport.CloseIdleConnections does not: an HTTP/2 connection that has only just ended its last
-// request, or that is being established, does not count as idle, and would stay until its idle time-out. Set the embedded
-// Dialer before the first use. All methods may be called concurrently.
+// Dialer is a net.Dialer that tracks its open connections, so that its owner can close them all at
+// shutdown. http.Transport.CloseIdleConnections is not enough. It misses HTTP/2 connections that
+// are being established or have only just finished a request.
+//
+// Configure the embedded net.Dialer before first use. All methods are safe for concurrent use.
 type Dialer struct {
 	net.Dialer
 
@@ -26,7 +27,8 @@ type dialed struct {
 	from *Dialer
 }
 
-// DialContext is for http.Transport. After CloseAll it returns net.ErrClosed.
+// DialContext opens a tracked connection for an http.Transport. After CloseAll, it returns
+// net.ErrClosed.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := d.Dialer.DialContext(ctx, network, address)
 	if err != nil {
@@ -57,7 +59,7 @@ func (c *dialed) Close() error {
 	return c.Conn.Close()
 }
 
-// SyscallConn is for whoever needs the descriptor.
+// SyscallConn gives access to the underlying file descriptor.
 func (c *dialed) SyscallConn() (syscall.RawConn, error) {
 	s, ok := c.Conn.(syscall.Conn)
 	if !ok {
@@ -73,7 +75,8 @@ func (d *Dialer) Open() int {
 	return len(d.open)
 }
 
-// CloseAll closes every connection, also those that are in use, and those that are made later as soon as they are.
+// CloseAll closes every connection, including those in use. Connections dialled later are closed
+// immediately.
 func (d *Dialer) CloseAll() {
 	d.mu.Lock()
 	d.closed = true
@@ -81,6 +84,6 @@ func (d *Dialer) CloseAll() {
 	d.open = nil
 	d.mu.Unlock()
 	for c := range open {
-		c.Conn.Close() // their users learn it at their next read or write
+		c.Conn.Close() // the next read or write on it fails
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// A connection that a request still uses does not count as idle. Close must end it all the same, or it stays for the
-// transport's idle time-out.
+// A connection that a request still uses does not count as idle. Close must end it all the same, or
+// it stays for the transport's idle time-out.
 func TestCloseEndsConnectionsInUse(t *testing.T) {
 	back := memory.New(memory.Options{})
 	if _, err := back.Put(t.Context(), "a", make([]byte, 8<<20), nil, objstore.Always()); err != nil {

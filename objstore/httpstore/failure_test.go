@@ -90,8 +90,8 @@ func (f failing) Delete(context.Context, string) error { return f.err() }
 func (f failing) String() string                       { return "failing" }
 func (f failing) Close() error                         { return nil }
 
-// A connection that cannot be made has applied nothing: reads and writes go to the next node, and the dead one is not
-// asked again first.
+// A connection that cannot be made has applied nothing: reads and writes go to the next node, and
+// the dead one is not asked again first.
 func TestFailoverOnDial(t *testing.T) {
 	both(t, func(t *testing.T, http2 bool) {
 		m := memory.New(memory.Options{})
@@ -126,7 +126,8 @@ func TestFailoverOnUnavailable(t *testing.T) {
 	m := memory.New(memory.Options{})
 	sick := faulty.New(m, faulty.Config{})
 	sick.Add(faulty.Rule{Fault: faulty.Unavailable})
-	s := client(t, Options{}, serve(t, Handler(sick, "", HandlerOptions{}), true).URL, serve(t, Handler(m, "", HandlerOptions{}), true).URL)
+	s := client(t, Options{}, serve(t, Handler(sick, "", HandlerOptions{}), true).URL,
+		serve(t, Handler(m, "", HandlerOptions{}), true).URL)
 	if _, err := s.Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); err != nil {
 		t.Fatal(err)
 	}
@@ -179,8 +180,8 @@ func (s *swallow) Header() http.Header         { return s.header }
 func (s *swallow) Write(p []byte) (int, error) { return len(p), nil }
 func (s *swallow) WriteHeader(int)             {}
 
-// A write that may have been sent is ErrUnknown, whatever its condition, on a new connection and on one that was used before,
-// and neither node gets it a second time.
+// A write that may have been sent is ErrUnknown, whatever its condition, on a new connection and on
+// one that was used before, and neither node gets it a second time.
 func TestUnknownOutcome(t *testing.T) {
 	both(t, func(t *testing.T, http2 bool) {
 		for _, mode := range []int32{dieBefore, dieAfter, hangAfter, proxyError} {
@@ -196,7 +197,9 @@ func TestUnknownOutcome(t *testing.T) {
 					s := client(t, o, serve(t, first, http2).URL, serve(t, second, http2).URL)
 					t.Cleanup(func() { close(first.hold) })
 					body := []byte("mine")
-					for i, c := range []objstore.Condition{objstore.IfAbsent(), objstore.Always(), objstore.IfMatch("0")} {
+					for i, c := range []objstore.Condition{
+						objstore.IfAbsent(), objstore.Always(), objstore.IfMatch("0"),
+					} {
 						s.preferred.Store(0)
 						key := fmt.Sprint("k", i)
 						if used {
@@ -223,7 +226,8 @@ func TestUnknownOutcome(t *testing.T) {
 					first.asked.Store(0)
 					isErr(t, "Delete", s.Delete(t.Context(), "k0"), objstore.ErrUnknown)
 					if n := first.asked.Load(); n != 1 || second.asked.Load() != 0 {
-						t.Fatalf("the delete arrived %d times, writes at the second node %d times", n, second.asked.Load())
+						t.Fatalf("the delete arrived %d times, writes at the second node %d times",
+							n, second.asked.Load())
 					}
 				})
 			}
@@ -235,11 +239,12 @@ func TestUnknownOutcome(t *testing.T) {
 func TestCancelDuringWrite(t *testing.T) {
 	both(t, func(t *testing.T, http2 bool) {
 		reached := make(chan struct{})
-		inner := faulty.New(memory.New(memory.Options{}), faulty.Config{Delay: func(ctx context.Context, _ faulty.Op, _ string) error {
-			close(reached)
-			<-ctx.Done() // that the node gives up with its client is part of the test
-			return ctx.Err()
-		}})
+		inner := faulty.New(memory.New(memory.Options{}),
+			faulty.Config{Delay: func(ctx context.Context, _ faulty.Op, _ string) error {
+				close(reached)
+				<-ctx.Done() // that the node gives up with its client is part of the test
+				return ctx.Err()
+			}})
 		s := client(t, Options{}, serve(t, Handler(inner, "", HandlerOptions{}), http2).URL)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { <-reached; cancel() }()
@@ -251,7 +256,8 @@ func TestCancelDuringWrite(t *testing.T) {
 	})
 }
 
-// After Put returned, the caller's bytes are not looked at: a timed-out write is applied as it was given or not at all.
+// After Put returned, the caller's bytes are not looked at: a timed-out write is applied as it was
+// given or not at all.
 func TestBodyIsNotSharedAfterReturn(t *testing.T) {
 	both(t, func(t *testing.T, http2 bool) {
 		inner := memory.New(memory.Options{})
@@ -279,7 +285,8 @@ func TestBodyIsNotSharedAfterReturn(t *testing.T) {
 		close(resume)
 		<-done
 		if got, _, err := objstore.ReadAll(t.Context(), inner, "k", 64<<20); err == nil {
-			t.Fatalf("an abandoned body of %d bytes was applied, %d of them overwritten later", len(got), bytes.Count(got, []byte("b")))
+			t.Fatalf("an abandoned body of %d bytes was applied, %d of them overwritten later",
+				len(got), bytes.Count(got, []byte("b")))
 		}
 	})
 }
@@ -339,7 +346,8 @@ func testBody() []byte {
 	return body
 }
 
-// A node that dies in the middle of a body: the rest comes from the next one, of whole objects and of ranges.
+// A node that dies in the middle of a body: the rest comes from the next one, of whole objects and
+// of ranges.
 func TestServerDiesMidBody(t *testing.T) {
 	both(t, func(t *testing.T, http2 bool) {
 		m := memory.New(memory.Options{})
@@ -541,12 +549,14 @@ func (h *hangWriter) Write(p []byte) (int, error) {
 func TestDeadlineIsSaidOnce(t *testing.T) {
 	both(t, func(t *testing.T, http2 bool) {
 		release := make(chan struct{})
-		s := client(t, Options{}, serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }), http2).URL)
+		s := client(t, Options{},
+			serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }), http2).URL)
 		t.Cleanup(func() { close(release) })
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, err := s.Head(ctx, "k")
-		if !errors.Is(err, context.DeadlineExceeded) || strings.Count(err.Error(), context.DeadlineExceeded.Error()) != 1 {
+		if !errors.Is(err, context.DeadlineExceeded) ||
+			strings.Count(err.Error(), context.DeadlineExceeded.Error()) != 1 {
 			t.Errorf("head of a silent node: %v", err)
 		}
 	})

@@ -15,32 +15,39 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// HandlerOptions of [Handler]. The zero value is ready to use.
+// HandlerOptions configures a [Handler]. The zero value is ready to use.
 type HandlerOptions struct {
-	// MaxPutBytes bounds the body of one PUT, which is held in memory; default 64 MiB. A larger one is ErrTooLarge.
+	// MaxPutBytes limits the body of one PUT, which is buffered in memory. A larger PUT fails with
+	// ErrTooLarge. The default is 64 MiB.
 	MaxPutBytes int64
-	// MaxBufferedBytes bounds all bodies of PUTs in memory together; default 4 × MaxPutBytes. A PUT that
-	// does not fit is ErrUnavailable. Bodies of at most 64 KiB may use an eighth more.
+	// MaxBufferedBytes limits the total size of buffered PUT bodies. A PUT that does not fit fails
+	// with ErrUnavailable. An additional eighth is reserved for bodies of at most 64 KiB. The
+	// default is 4 × MaxPutBytes.
 	MaxBufferedBytes int64
-	// MaxRequests bounds the requests that are served at once; default 768. One client address gets at
-	// most half of them. More are ErrUnavailable at once. A PUT whose body is still arriving does not count.
+	// MaxRequests limits concurrent requests, not counting PUTs whose body is still arriving. One
+	// client address may use half of the limit. Excess requests fail immediately with
+	// ErrUnavailable. The default is 768.
 	MaxRequests int64
-	// MaxArriving bounds the bodies that arrive at the same time; default 1024. One client address gets
-	// at most a quarter of them. More are ErrUnavailable at once.
+	// MaxArriving limits how many bodies are received concurrently. One client address may use a
+	// quarter of the limit. Excess requests fail immediately with ErrUnavailable. The default is
+	// 1024.
 	MaxArriving int64
-	// BodyTimeout bounds the wait for the peer to send, or to take, the next 64 KiB of a body; default 30 s.
+	// BodyTimeout limits the wait for the peer to send or receive the next 64 KiB of a body. The
+	// default is 30 s.
 	BodyTimeout time.Duration
 }
 
 const chunkBytes = 64 << 10
 
-// Handler serves the objects of store whose keys lie below prefix ("cluster" admits "cluster/x", not
-// "cluster" itself and not "clusters/x"; "" admits all). Requests for others, and
-// listings that could show others, are ErrDenied. Mount it at [Path], and not behind anything that
-// strips the path. It checks no credentials: whoever reaches it can read and write below prefix.
+// Handler serves the objects of store whose keys are under prefix. For example, the prefix
+// "cluster" allows "cluster/x", but not "cluster" or "clusters/x". An empty prefix allows all keys.
+// Requests and listings outside the prefix fail with ErrDenied.
 //
-// A PUT is applied only after its whole body has arrived. Requests are given up when their client
-// goes away. The handler does not close the store.
+// Mount the handler at [Path] without stripping the path. The handler checks no credentials, so
+// anyone who can reach it can read and write under prefix.
+//
+// A PUT is applied only after its whole body has arrived. A request is cancelled when its client
+// disconnects. The handler does not close the store.
 func Handler(store objstore.Store, prefix string, o HandlerOptions) http.Handler {
 	if o.MaxPutBytes == 0 {
 		o.MaxPutBytes = 64 << 20
@@ -61,7 +68,7 @@ func Handler(store objstore.Store, prefix string, o HandlerOptions) http.Handler
 	if prefix = strings.TrimSuffix(prefix, "/"); prefix != "" {
 		prefix += "/"
 	}
-	return &handler{store: store, prefix: prefix, o: o,
+	return &handler{store: store, prefix: prefix, options: o,
 		requests: intake.NewSlots("requests", int(o.MaxRequests), int(o.MaxRequests+1)/2),
 		bodies: intake.New(intake.Limits{Bytes: o.MaxBufferedBytes, Bodies: int(o.MaxArriving),
 			Timeout: o.BodyTimeout}),
@@ -71,7 +78,7 @@ func Handler(store objstore.Store, prefix string, o HandlerOptions) http.Handler
 type handler struct {
 	store    objstore.Store
 	prefix   string // empty, or ends in a slash
-	o        HandlerOptions
+	options  HandlerOptions
 	requests *intake.Slots
 	bodies   *intake.Gate
 	chunks   sync.Pool
@@ -81,8 +88,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(headerStore, storeVersion)
 	w.Header().Set("Cache-Control", "no-store") // a cached object would be a stale read
 	if r.ContentLength != 0 {
-		// Also of a request that is refused: the server reads some of its body first.
-		http.NewResponseController(w).SetReadDeadline(time.Now().Add(h.o.BodyTimeout))
+		// Rejected requests need a deadline too, because the server drains part of their body.
+		http.NewResponseController(w).SetReadDeadline(time.Now().Add(h.options.BodyTimeout))
 	}
 	key, ok := strings.CutPrefix(r.URL.Path, Path)
 	if !ok {
@@ -97,7 +104,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.serve(w, r, "", func() { h.list(w, r) })
 		return
 	}
-	// The key's form is checked before its prefix: "prefix/../x" has the prefix too.
+	// Validate the key first, because "prefix/../x" would pass the prefix check.
 	if err := objstore.CheckKey(key); err != nil {
 		h.refuse(w, key, objstore.ErrInvalid, err)
 		return
@@ -120,7 +127,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve calls fn, which asks the store, unless too many requests are served already.
+// serve calls fn unless the limit on concurrent requests has been reached.
 func (h *handler) serve(w http.ResponseWriter, r *http.Request, key string, fn func()) {
 	if err := h.requests.Enter(r.RemoteAddr); err != nil {
 		h.refuse(w, key, objstore.ErrUnavailable, err)
@@ -147,7 +154,7 @@ func (h *handler) delete(w http.ResponseWriter, r *http.Request, key string) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// refuse answers what was decided here, before the store was asked: definite, not applied.
+// refuse rejects a request that was certainly not applied to the store.
 func (h *handler) refuse(w http.ResponseWriter, key string, kind, err error) {
 	h.fail(w, &objstore.Error{Store: h.store.String(), Op: "serve", Key: key, Kind: kind, Err: err}, false)
 }
@@ -160,7 +167,7 @@ func (h *handler) fail(w http.ResponseWriter, err error, write bool) {
 	json.NewEncoder(w).Encode(errorReply{Error: name, Message: shorten(err.Error())})
 }
 
-// shorten keeps a message within maxErrorBytes, however its bytes are quoted.
+// shorten truncates a message so that it fits in maxErrorBytes even after escaping.
 func shorten(s string) string {
 	const limit = maxErrorBytes / 8
 	if len(s) > limit {
@@ -185,8 +192,9 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, key string) {
 	case n < 0:
 		h.refuse(w, key, objstore.ErrInvalid, errors.New("a PUT must announce its Content-Length"))
 		return
-	case n > h.o.MaxPutBytes:
-		h.refuse(w, key, objstore.ErrTooLarge, fmt.Errorf("body has %d bytes, this node accepts %d", n, h.o.MaxPutBytes))
+	case n > h.options.MaxPutBytes:
+		h.refuse(w, key, objstore.ErrTooLarge,
+			fmt.Errorf("body has %d bytes, this node accepts %d", n, h.options.MaxPutBytes))
 		return
 	}
 	from, err := h.bodies.Receive(w, r)
@@ -197,7 +205,7 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, key string) {
 	defer from.Close()
 	body, err := readBody(from, int(n))
 	if err != nil {
-		// A part of a body is never handed to the store.
+		// Never pass a partial body to the store.
 		h.refuse(w, key, objstore.ErrUnavailable, fmt.Errorf("the body did not arrive: %w", err))
 		return
 	}
@@ -212,8 +220,8 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, key string) {
 	})
 }
 
-// readBody reads exactly n bytes. Its memory grows with what has arrived, and never beyond four
-// times of it: many clients that announce much and send little must not exhaust the node's memory.
+// readBody reads exactly n bytes. Its buffer grows to at most four times the bytes received.
+// Clients therefore cannot exhaust the node's memory just by announcing large bodies.
 func readBody(from io.Reader, n int) ([]byte, error) {
 	var body []byte
 	for at := 0; at < n; {
@@ -240,7 +248,7 @@ func readCondition(h http.Header) (objstore.Condition, error) {
 		etag, err := unquoteETag(match[0])
 		return objstore.IfMatch(etag), err
 	}
-	// A condition that is not understood must not be ignored: the writer believes to be protected.
+	// Reject unknown conditions, because the writer relies on them being enforced.
 	return objstore.Condition{}, errors.New(`the condition is neither If-None-Match: * nor If-Match: "etag"`)
 }
 
@@ -265,8 +273,8 @@ func (h *handler) get(w http.ResponseWriter, r *http.Request, key string) {
 	setInfo(head, info)
 	head.Set(headerLength, strconv.FormatInt(to-from, 10))
 	head.Set("Content-Type", "application/octet-stream")
-	// No Content-Length: a body that fails in the middle ends with a trailer that says why, and
-	// HTTP allows none behind a body that is shorter than announced.
+	// Omit Content-Length. A failure in mid-body is reported in a trailer, and HTTP allows no
+	// trailer after a body that is shorter than announced.
 	head.Set("Trailer", headerError+", "+headerMessage)
 	status := http.StatusOK
 	if rng != objstore.Whole {
@@ -281,8 +289,8 @@ func (h *handler) get(w http.ResponseWriter, r *http.Request, key string) {
 	}
 }
 
-// copyBody sends n bytes and the end of rc, where a store reports damage. The error is the store's;
-// when the peer cannot be reached it aborts the answer.
+// copyBody sends n bytes from rc and reads on to EOF, where a store reports damage. It returns only
+// errors from the store. If the peer is unreachable, it aborts the response.
 func (h *handler) copyBody(w http.ResponseWriter, rc io.Reader, n int64) error {
 	control := http.NewResponseController(w)
 	chunk := h.chunks.Get().(*[chunkBytes]byte)
@@ -294,15 +302,15 @@ func (h *handler) copyBody(w http.ResponseWriter, rc io.Reader, n int64) error {
 			return fmt.Errorf("the store sent more than the %d bytes it announced", n)
 		}
 		if m > 0 {
-			control.SetWriteDeadline(time.Now().Add(h.o.BodyTimeout))
+			control.SetWriteDeadline(time.Now().Add(h.options.BodyTimeout))
 			if _, err := w.Write(chunk[:m]); err != nil {
-				panic(http.ErrAbortHandler) // the peer is gone, there is nobody to tell
+				panic(http.ErrAbortHandler) // the peer has disconnected
 			}
 		}
 		if err == nil {
 			continue
 		}
-		control.SetWriteDeadline(time.Now().Add(h.o.BodyTimeout))
+		control.SetWriteDeadline(time.Now().Add(h.options.BodyTimeout))
 		if err := control.Flush(); err != nil {
 			panic(http.ErrAbortHandler)
 		}

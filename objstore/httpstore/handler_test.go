@@ -50,7 +50,9 @@ func TestETagQuoting(t *testing.T) {
 }
 
 func TestRangeHeader(t *testing.T) {
-	for _, r := range []objstore.Range{objstore.Whole, {Offset: 0, Length: 1}, {Offset: 5}, {Offset: 5, Length: 1}, {Offset: 1 << 40, Length: 1 << 40}} {
+	for _, r := range []objstore.Range{
+		objstore.Whole, {Offset: 0, Length: 1}, {Offset: 5}, {Offset: 5, Length: 1}, {Offset: 1 << 40, Length: 1 << 40},
+	} {
 		if got, err := parseRange(formatRange(r)); err != nil || got != r {
 			t.Errorf("range %+v came back as %+v, %v", r, got, err)
 		}
@@ -59,8 +61,10 @@ func TestRangeHeader(t *testing.T) {
 	if got, err := parseRange(formatRange(huge)); err != nil || got != (objstore.Range{Offset: 10}) {
 		t.Errorf("range %+v became %+v, %v; want up to the end", huge, got, err)
 	}
-	for _, bad := range []string{"bytes=-5", "bytes=5-4", "bytes=1-2,4-5", "bytes=", "bytes=a-b", "bytes=-1-5", "items=0-1", "0-1",
-		"bytes=0-9223372036854775807", "bytes=99999999999999999999-"} {
+	for _, bad := range []string{
+		"bytes=-5", "bytes=5-4", "bytes=1-2,4-5", "bytes=", "bytes=a-b", "bytes=-1-5", "items=0-1", "0-1",
+		"bytes=0-9223372036854775807", "bytes=99999999999999999999-",
+	} {
 		if got, err := parseRange(bad); err == nil {
 			t.Errorf("range %q was read as %+v", bad, got)
 		}
@@ -103,14 +107,20 @@ func TestPrefixCannotBeEscaped(t *testing.T) {
 		h := Handler(counts, prefix, HandlerOptions{})
 		viaMux, direct := serve(t, h, false), httptest.NewServer(h)
 		defer direct.Close()
-		if status, _, body := do(t, viaMux.URL, http.MethodGet, Path+"mine/x", nil, nil); status != 200 || body != "secret of mine/x" {
+		if status, _, body := do(t, viaMux.URL, http.MethodGet, Path+"mine/x", nil, nil); status != 200 ||
+			body != "secret of mine/x" {
 			t.Fatalf("the key inside: %d %q", status, body)
 		}
 		counts.ResetCounts()
 		for _, srv := range []*httptest.Server{viaMux, direct} {
-			for _, key := range []string{"other/x", "mine", "mines/x", "x", "/other/x", "mine/../other/x", "mine/%2e%2e/other/x", "mine%2f..%2fother/x",
-				"mine%2F%2e%2E%2Fother%2Fx", "mine/..%2fother/x", "./other/x", "mine//../../other/x", "mine/./../other/x", "mine/..", "%6dine",
-				"mine%00/../other/x", "mine/x/../../other/x", "mine\\..\\other/x", "../store/other/x", "MINE/x", "mine%252f..%252fother"} {
+			for _, key := range []string{
+				"other/x", "mine", "mines/x", "x", "/other/x", "mine/../other/x", "mine/%2e%2e/other/x",
+				"mine%2f..%2fother/x",
+				"mine%2F%2e%2E%2Fother%2Fx", "mine/..%2fother/x",
+				"./other/x", "mine//../../other/x", "mine/./../other/x", "mine/..", "%6dine",
+				"mine%00/../other/x", "mine/x/../../other/x", "mine\\..\\other/x", "../store/other/x", "MINE/x",
+				"mine%252f..%252fother",
+			} {
 				for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPut, http.MethodDelete} {
 					status, kind, body := do(t, srv.URL, method, Path+key, nil, nil)
 					if status < 300 || strings.Contains(body, "secret") {
@@ -118,8 +128,11 @@ func TestPrefixCannotBeEscaped(t *testing.T) {
 					}
 				}
 			}
-			for _, q := range []string{"", "?", "?limit=5", "?prefix=&limit=5", "?prefix=mine&limit=5", "?prefix=mines/&limit=5", "?prefix=other/&limit=5",
-				"?prefix=other/&prefix=mine/&limit=5"} {
+			for _, q := range []string{
+				"", "?", "?limit=5", "?prefix=&limit=5", "?prefix=mine&limit=5", "?prefix=mines/&limit=5",
+				"?prefix=other/&limit=5",
+				"?prefix=other/&prefix=mine/&limit=5",
+			} {
 				status, _, body := do(t, srv.URL, http.MethodGet, Path+q, nil, nil)
 				if status != http.StatusForbidden || strings.Contains(body, "other/x") {
 					t.Errorf("prefix %q: list %s: %d %q", prefix, q, status, body)
@@ -141,7 +154,8 @@ func TestPrefixCannotBeEscaped(t *testing.T) {
 	}
 }
 
-// A condition or header that is not understood refuses the write; ignored, it would apply it without protection.
+// A condition or header that is not understood refuses the write; ignored, it would apply it
+// without protection.
 func TestMalformedRequests(t *testing.T) {
 	m := memory.New(memory.Options{})
 	if _, err := m.Put(t.Context(), "k", []byte("0123456789"), nil, objstore.Always()); err != nil {
@@ -149,20 +163,30 @@ func TestMalformedRequests(t *testing.T) {
 	}
 	srv := serve(t, Handler(m, "", HandlerOptions{}), false)
 	for _, h := range []map[string]string{
-		{"If-None-Match": `"abc"`}, {"If-None-Match": ""}, {"If-Match": "*"}, {"If-Match": `"a", "b"x`}, {"If-Match": `W/"a"`},
-		{"If-Match": `"a"`, "If-None-Match": "*"}, {headerMetadata: "{"}, {headerMetadata: `{"a":1}`}, {headerMetadata: `{"A":"b"}`},
+		{"If-None-Match": `"abc"`},
+		{"If-None-Match": ""},
+		{"If-Match": "*"},
+		{"If-Match": `"a", "b"x`},
+		{"If-Match": `W/"a"`},
+		{"If-Match": `"a"`, "If-None-Match": "*"},
+		{headerMetadata: "{"},
+		{headerMetadata: `{"a":1}`},
+		{headerMetadata: `{"A":"b"}`},
 		{headerMetadata: `{"k":"` + strings.Repeat("v", objstore.MaxMetadataBytes) + `"}`},
 	} {
-		if status, kind, _ := do(t, srv.URL, http.MethodPut, Path+"k", h, strings.NewReader("new")); status != 400 || kind != "invalid" {
+		if status, kind, _ := do(t, srv.URL, http.MethodPut, Path+"k", h, strings.NewReader("new")); status != 400 ||
+			kind != "invalid" {
 			t.Errorf("PUT with %.60v: %d %s, want 400 invalid", h, status, kind)
 		}
 	}
 	// Without a length there is no bound to reserve.
-	if status, kind, _ := do(t, srv.URL, http.MethodPut, Path+"k", nil, io.MultiReader(strings.NewReader("new"))); status != 400 || kind != "invalid" {
+	if status, kind, _ := do(t, srv.URL, http.MethodPut, Path+"k", nil,
+		io.MultiReader(strings.NewReader("new"))); status != 400 || kind != "invalid" {
 		t.Errorf("PUT without Content-Length: %d %s", status, kind)
 	}
 	for _, rng := range []string{"bytes=-5", "bytes=1-2,4-5", "bytes=10-", "bytes=10-12", "rubbish"} {
-		if status, kind, _ := do(t, srv.URL, http.MethodGet, Path+"k", map[string]string{"Range": rng}, nil); status != 400 || kind != "invalid" {
+		if status, kind, _ := do(t, srv.URL, http.MethodGet, Path+"k", map[string]string{"Range": rng},
+			nil); status != 400 || kind != "invalid" {
 			t.Errorf("GET with range %q: %d %s, want 400 invalid", rng, status, kind)
 		}
 	}
@@ -229,8 +253,8 @@ func TestHandlerLimits(t *testing.T) {
 	})
 }
 
-// A peer that announces a body and does not send it is dropped, and nothing is applied. The server itself would wait
-// for the rest of such a body without end, refused or not.
+// A peer that announces a body and does not send it is dropped, and nothing is applied. The server
+// itself would wait for the rest of such a body without end, refused or not.
 func TestStalledUpload(t *testing.T) {
 	m := memory.New(memory.Options{})
 	h := Handler(m, "in", HandlerOptions{BodyTimeout: 50 * time.Millisecond})
@@ -283,8 +307,10 @@ func TestForeignAnswers(t *testing.T) {
 			_, err = s.Head(t.Context(), "k")
 			isErr(t, fmt.Sprintf("Head answered by a foreign %d", c.status), err, c.get)
 			isErr(t, "Delete", s.Delete(t.Context(), "k"), c.put)
-			s = client(t, Options{}, url, serve(t, Handler(memory.New(memory.Options{}), "", HandlerOptions{}), http2).URL)
-			if _, err = s.Put(t.Context(), "k", []byte("x"), nil, objstore.IfAbsent()); (err == nil) != c.otherNodeIsWanted {
+			s = client(t, Options{}, url,
+				serve(t, Handler(memory.New(memory.Options{}), "", HandlerOptions{}), http2).URL)
+			if _, err = s.Put(t.Context(), "k", []byte("x"), nil,
+				objstore.IfAbsent()); (err == nil) != c.otherNodeIsWanted {
 				t.Errorf("Put at a foreign %d and a store: %v", c.status, err)
 			}
 		}
@@ -319,8 +345,10 @@ func TestMalformedAnswers(t *testing.T) {
 		isErr(t, "Get with a malformed answer", err, objstore.ErrUnavailable)
 	}
 	for _, text := range []string{
-		``, `{`, `[]`, `{"more":true}`, `{"objects":[{"key":"other"}]}`, `{"objects":[{"key":"p/a"}]}`, `{"objects":[{"key":"p/c"},{"key":"p/c"}]}`,
-		`{"objects":[{"key":"p/c"},{"key":"p/d"},{"key":"p/e"}]}`, `{"objects":[{"key":"p/c","size":-1}]}`, `{"objects":[{"key":"p/../c"}]}`,
+		``, `{`, `[]`, `{"more":true}`, `{"objects":[{"key":"other"}]}`, `{"objects":[{"key":"p/a"}]}`,
+		`{"objects":[{"key":"p/c"},{"key":"p/c"}]}`,
+		`{"objects":[{"key":"p/c"},{"key":"p/d"},{"key":"p/e"}]}`, `{"objects":[{"key":"p/c","size":-1}]}`,
+		`{"objects":[{"key":"p/../c"}]}`,
 	} {
 		reply = func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, text) }
 		page, err := s.List(t.Context(), "p/", "p/b", 2)
@@ -335,7 +363,10 @@ func TestNewRefusesBadURLs(t *testing.T) {
 	if _, err := New(nil, Options{}); err == nil {
 		t.Error("New without nodes succeeded")
 	}
-	for _, u := range []string{"", "127.0.0.1:70", "ftp://h", "http://", "http:opaque", "http://user:secret@h", "http://h?q=1", "http://h#f", "http://h:port"} {
+	for _, u := range []string{
+		"", "127.0.0.1:70", "ftp://h", "http://", "http:opaque", "http://user:secret@h", "http://h?q=1", "http://h#f",
+		"http://h:port",
+	} {
 		_, err := New([]string{"http://good:1", u}, Options{})
 		if err == nil || !strings.Contains(err.Error(), "node 2 of 2") || strings.Contains(err.Error(), "secret") {
 			t.Errorf("New(%q): %v", u, err)
@@ -376,7 +407,13 @@ func TestListWithLongArguments(t *testing.T) {
 	}
 	s := client(t, Options{}, serve(t, Handler(m, "", HandlerOptions{}), true).URL)
 	for _, c := range []struct{ prefix, after string }{
-		{"", long}, {"", long + "k"}, {"", strings.Repeat("k", 10<<20)}, {"", long[:1023]}, {strings.Repeat("k", 10<<20), ""}, {"\xff", ""}, {"", "k\xff"},
+		{"", long},
+		{"", long + "k"},
+		{"", strings.Repeat("k", 10<<20)},
+		{"", long[:1023]},
+		{strings.Repeat("k", 10<<20), ""},
+		{"\xff", ""},
+		{"", "k\xff"},
 	} {
 		want, err := m.List(t.Context(), c.prefix, c.after, 0)
 		if err != nil {
@@ -384,7 +421,8 @@ func TestListWithLongArguments(t *testing.T) {
 		}
 		got, err := s.List(t.Context(), c.prefix, c.after, 0)
 		if err != nil || len(got.Objects) != len(want.Objects) {
-			t.Errorf("List(%.10q…, %.10q…): %d objects, %v; want %d", c.prefix, c.after, len(got.Objects), err, len(want.Objects))
+			t.Errorf("List(%.10q…, %.10q…): %d objects, %v; want %d",
+				c.prefix, c.after, len(got.Objects), err, len(want.Objects))
 		}
 	}
 }
@@ -429,7 +467,9 @@ type slow struct {
 	entered, release chan struct{}
 }
 
-func (s *slow) Put(ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition) (objstore.Info, error) {
+func (s *slow) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition,
+) (objstore.Info, error) {
 	if strings.HasPrefix(key, "slow/") {
 		s.entered <- struct{}{}
 		<-s.release

@@ -7,7 +7,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// The schemes http and https of objstore.Open: any server that mounts [Handler], a log node or a program of its own.
+// init registers the schemes http and https with objstore.Open. They work with a log node or any
+// other server that mounts [Handler].
 func init() {
 	open := func(_ context.Context, u *url.URL) (objstore.Store, error) {
 		return New([]string{u.String()}, Options{})

@@ -11,7 +11,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Get implements objstore.Store. The reader continues a body that was cut at the next node.
+// Get implements objstore.Store. If the body is truncated, the reader resumes it from the next
+// node.
 func (s *Store) Get(ctx context.Context, key string, rng objstore.Range) (io.ReadCloser, objstore.Info, error) {
 	if err := s.check(ctx, "get", key); err != nil {
 		return nil, objstore.Info{}, err
@@ -32,30 +33,38 @@ func (s *Store) Get(ctx context.Context, key string, rng objstore.Range) (io.Rea
 	return r, info, nil
 }
 
-// open gets the head of an answer to a Get, checked against the range.
-func (s *Store) open(ctx context.Context, key string, rng objstore.Range) (*answer, objstore.Info, error) {
+// open sends a GET and checks the response headers against the range.
+func (s *Store) open(ctx context.Context, key string, rng objstore.Range) (*response, objstore.Info, error) {
 	h := make(http.Header)
 	if text := formatRange(rng); text != "" {
 		h.Set("Range", text)
 	}
 	var info objstore.Info
-	a, err := s.send(ctx, request{op: "get", key: key, method: http.MethodGet, path: escapeKey(key), header: h, accept: func(a *answer) (err error) {
-		if info, err = readInfo(a.resp.Header, key); err != nil {
-			return err
-		}
-		length, err := readCount(a.resp.Header, headerLength)
-		if err != nil {
-			return err
-		}
-		from, to, ok := rng.Resolve(info.Size)
-		if !ok || to-from != length {
-			return fmt.Errorf("a body of %d bytes for range %+v of an object of %d bytes", length, rng, info.Size)
-		}
-		if want := fmt.Sprintf("bytes %d-%d/%d", from, to-1, info.Size); rng != objstore.Whole && a.resp.Header.Get("Content-Range") != want {
-			return fmt.Errorf("content range %.60q, want %q", a.resp.Header.Get("Content-Range"), want)
-		}
-		return nil
-	}})
+	a, err := s.send(ctx, request{
+		op:     "get",
+		key:    key,
+		method: http.MethodGet,
+		path:   escapeKey(key),
+		header: h,
+		accept: func(a *response) (err error) {
+			if info, err = readInfo(a.resp.Header, key); err != nil {
+				return err
+			}
+			length, err := readCount(a.resp.Header, headerLength)
+			if err != nil {
+				return err
+			}
+			from, to, ok := rng.Resolve(info.Size)
+			if !ok || to-from != length {
+				return fmt.Errorf("a body of %d bytes for range %+v of an object of %d bytes", length, rng, info.Size)
+			}
+			if want := fmt.Sprintf("bytes %d-%d/%d", from, to-1, info.Size); rng != objstore.Whole &&
+				a.resp.Header.Get("Content-Range") != want {
+				return fmt.Errorf("content range %.60q, want %q", a.resp.Header.Get("Content-Range"), want)
+			}
+			return nil
+		},
+	})
 	return a, info, err
 }
 
@@ -66,9 +75,9 @@ type reader struct {
 	key     string
 	info    objstore.Info
 	at, end int64
-	a       *answer // nil between a cut and its continuation, and behind the end
+	a       *response // nil while waiting to resume, and after the end
 	resumes int
-	err     error // of all further Reads
+	err     error // returned by all further reads
 }
 
 func (r *reader) Read(p []byte) (int, error) {
@@ -84,8 +93,8 @@ func (r *reader) Read(p []byte) (int, error) {
 		r.at += int64(n)
 		switch {
 		case r.at == r.end:
-			// The end is looked at now and not in the next call, which many readers never make: it
-			// may name damage, and the connection is free only behind it.
+			// Read the trailer now, because many callers never call Read again. The trailer may
+			// report damage, and reading it frees the connection.
 			r.finish()
 		case err != nil:
 			r.cut(err)
@@ -109,7 +118,7 @@ func (r *reader) drop() {
 	}
 }
 
-// finish reads the end of the answer behind its last byte.
+// finish reads the trailer after the last byte of the body.
 func (r *reader) finish() {
 	var one [1]byte
 	n, err := r.a.Read(one[:])
@@ -133,7 +142,7 @@ func (r *reader) finish() {
 	}
 }
 
-// trailerError is what the node's store reported in the middle of a body.
+// trailerError is an error that the node's store reported while the body was being sent.
 type trailerError struct {
 	kind error
 	text string
@@ -154,8 +163,8 @@ func (r *reader) trailer() error {
 	return &trailerError{kind: kindNamed(name), text: text}
 }
 
-// cut ends the current answer. Damage and the like is final, another node reads the same
-// object; a lost connection or an unavailable store is not.
+// cut handles a truncated response. After a lost connection or an unavailable store, the read can
+// resume. Other errors, such as damage, are final because every node reads the same object.
 func (r *reader) cut(err error) {
 	if err == io.EOF {
 		if err = r.trailer(); err == nil {
@@ -178,7 +187,7 @@ func (r *reader) cut(err error) {
 	n.protocol.Store(protocolUnknown)
 }
 
-// resume asks for the rest of the same version.
+// resume requests the rest of the same object version.
 func (r *reader) resume() {
 	r.resumes++
 	a, info, err := r.s.open(r.ctx, r.key, objstore.Range{Offset: r.at, Length: r.end - r.at})

@@ -21,20 +21,21 @@ import (
 type request struct {
 	op, key string // for errors
 	method  string
-	path    string // behind Path, escaped, with the query
+	path    string // relative to Path, escaped, with the query
 	header  http.Header
 	body    *sharedBody // nil for none
 	write   bool
-	// accept, if not nil, reads the answer; its error makes the next node be tried. Reads only.
-	accept func(*answer) error
+	// accept, if not nil, validates the reply to a read. If it fails, the next node is tried.
+	accept func(*response) error
 }
 
-// failure is why one node gave no answer.
+// failure describes a failed attempt at one node.
 type failure struct {
 	node *node
 	kind error // of objstore
 	err  error
-	// next says that another node may be tried: the request is a read, or certainly not applied.
+	// next is true if another node may be tried, because the request is a read or was certainly not
+	// applied.
 	next bool
 }
 
@@ -43,8 +44,9 @@ var (
 	errStalled = errors.New("the body stalled")
 )
 
-// send tries the nodes in turn. The answer is a success and carries the store's header.
-func (s *Store) send(ctx context.Context, r request) (*answer, error) {
+// send tries the nodes in turn. It returns only successful replies that carry the Btrlog-Store
+// header.
+func (s *Store) send(ctx context.Context, r request) (*response, error) {
 	s.choose(ctx)
 	first := int(s.preferred.Load())
 	var failures []*failure
@@ -59,7 +61,7 @@ func (s *Store) send(ctx context.Context, r request) (*answer, error) {
 			s.avoid(n)
 		}
 		if ctx.Err() != nil {
-			if !errors.Is(f.err, ctx.Err()) { // it may say so already
+			if !errors.Is(f.err, ctx.Err()) { // avoid wrapping it twice
 				f.err = fmt.Errorf("%w (%w)", f.err, ctx.Err())
 			}
 			break
@@ -68,7 +70,8 @@ func (s *Store) send(ctx context.Context, r request) (*answer, error) {
 			break
 		}
 	}
-	// The last one decides: all before it were certain not to have applied anything.
+	// The last failure determines the kind, because all earlier attempts were certainly not
+	// applied.
 	last := failures[len(failures)-1]
 	cause := fmt.Errorf("node %s: %w", last.node.base, last.err)
 	for _, f := range failures[:len(failures)-1] {
@@ -77,11 +80,11 @@ func (s *Store) send(ctx context.Context, r request) (*answer, error) {
 	return nil, s.err(r.op, r.key, last.kind, cause)
 }
 
-// hedge is how long a node may be silent before the next one is asked as well.
+// hedge is how long choose waits for a node before also trying the next one.
 const hedge = 100 * time.Millisecond
 
-// choose looks for a node that answers, unless the one whose turn it is has answered before. A node
-// that accepts connections and then hangs would otherwise cost each new client a whole timeout.
+// choose selects a responsive node, unless the preferred node has already replied. Otherwise, a
+// node that accepts connections and then hangs would cost each new client a full timeout.
 func (s *Store) choose(ctx context.Context) {
 	first := s.preferred.Load()
 	if len(s.nodes) == 1 || s.nodes[first].protocol.Load() != protocolUnknown {
@@ -89,7 +92,7 @@ func (s *Store) choose(ctx context.Context) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan *node, len(s.nodes)) // nil: none
+	replies := make(chan *node, len(s.nodes)) // nil: none
 	pause := time.NewTicker(hedge)
 	defer pause.Stop()
 	for asked, silent := 0, 0; silent < len(s.nodes); {
@@ -100,11 +103,11 @@ func (s *Store) choose(ctx context.Context) {
 				if !s.alive(ctx, n) {
 					n = nil
 				}
-				answers <- n
+				replies <- n
 			}()
 		}
 		select {
-		case n := <-answers:
+		case n := <-replies:
 			if n != nil {
 				s.preferred.CompareAndSwap(first, int64(n.index))
 				return
@@ -117,13 +120,13 @@ func (s *Store) choose(ctx context.Context) {
 	}
 }
 
-// alive reports whether n answers a request that touches no object.
+// alive reports whether n replies to a request that accesses no object.
 func (s *Store) alive(ctx context.Context, n *node) bool {
 	if !n.secure {
 		_, f := s.protocol(ctx, n)
 		return f == nil
 	}
-	a, _, err := s.roundTrip(ctx, s.tls, n, request{method: http.MethodHead}, s.o.DialTimeout)
+	a, _, err := s.roundTrip(ctx, s.tls, n, request{method: http.MethodHead}, s.options.DialTimeout)
 	if err != nil {
 		return false
 	}
@@ -132,17 +135,17 @@ func (s *Store) alive(ctx context.Context, n *node) bool {
 	return true
 }
 
-// avoid lets the next request begin behind n, unless another request has moved on already.
+// avoid makes the node after n the preferred one, unless another request has already moved on.
 func (s *Store) avoid(n *node) {
 	s.preferred.CompareAndSwap(int64(n.index), int64((n.index+1)%len(s.nodes)))
 }
 
-func (s *Store) try(ctx context.Context, n *node, r request) (*answer, *failure) {
+func (s *Store) try(ctx context.Context, n *node, r request) (*response, *failure) {
 	t, f := s.protocol(ctx, n)
 	if f != nil {
 		return nil, f
 	}
-	timeout := s.o.RequestTimeout
+	timeout := s.options.RequestTimeout
 	if r.body != nil {
 		timeout += time.Duration(len(r.body.bytes)>>20) * time.Second
 	}
@@ -151,7 +154,8 @@ func (s *Store) try(ctx context.Context, n *node, r request) (*answer, *failure)
 		f := &failure{node: n, kind: objstore.ErrUnavailable, err: err, next: true}
 		n.protocol.Store(protocolUnknown)
 		if sent && r.write {
-			// Not another try, whatever its condition: this one may be applied, or be about to be.
+			// Never resend the write, even if it is conditional. This attempt may have been
+			// applied, or may still be.
 			s.avoid(n)
 			f.kind, f.next = objstore.ErrUnknown, false
 		}
@@ -171,8 +175,9 @@ func (s *Store) try(ctx context.Context, n *node, r request) (*answer, *failure)
 	return a, nil
 }
 
-// protocol returns the transport for n. A node that is new or has failed is asked by a HEAD that touches
-// no object: whether a failed HTTP/2 preface was all that went wrong could not be told of a write.
+// protocol returns the transport for n. For a new or failed node, it detects the protocol with a
+// harmless HEAD. Detecting it with a write would leave the outcome unknown if the HTTP/2 preface
+// failed.
 func (s *Store) protocol(ctx context.Context, n *node) (*http.Transport, *failure) {
 	if n.secure {
 		return s.tls, nil
@@ -188,14 +193,14 @@ func (s *Store) protocol(ctx context.Context, n *node) (*http.Transport, *failur
 		is int32
 		t  *http.Transport
 	}{{protocolHTTP2, s.http2}, {protocolHTTP1, s.http1}} {
-		var a *answer
-		a, _, err = s.roundTrip(ctx, p.t, n, request{method: http.MethodHead}, s.o.DialTimeout)
+		var a *response
+		a, _, err = s.roundTrip(ctx, p.t, n, request{method: http.MethodHead}, s.options.DialTimeout)
 		if err == nil {
 			a.Close()
 			n.protocol.Store(p.is)
 			return p.t, nil
 		}
-		// Where nobody listens, or somebody does and is silent, the older protocol helps no more.
+		// HTTP/1.1 will not help if the node is unreachable or unresponsive.
 		var op *net.OpError
 		if errors.As(err, &op) && op.Op == "dial" || errors.Is(err, errNoReply) || ctx.Err() != nil {
 			break
@@ -204,13 +209,18 @@ func (s *Store) protocol(ctx context.Context, n *node) (*http.Transport, *failur
 	return nil, &failure{node: n, kind: objstore.ErrUnavailable, err: err, next: true}
 }
 
-// roundTrip sends r to n and waits for the answer's head. On an error, sent says whether a part of the request may have left.
-func (s *Store) roundTrip(ctx context.Context, t *http.Transport, n *node, r request, timeout time.Duration) (a *answer, sent bool, err error) {
+// roundTrip sends r to n and waits for the response headers. On error, sent reports whether any
+// part of the request may have been transmitted.
+func (s *Store) roundTrip(
+	ctx context.Context, t *http.Transport, n *node, r request, timeout time.Duration,
+) (a *response, sent bool, err error) {
 	tryCtx, cancel := context.WithCancelCause(ctx)
-	// A connection in hand counts as sent. Later signs of the trace come from other goroutines
-	// and can still be on their way when the transport has given up.
+	// A request counts as sent once it has a connection. Later trace events come from other
+	// goroutines and may arrive after RoundTrip has returned.
 	var gotConn atomic.Bool
-	traced := httptrace.WithClientTrace(tryCtx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { gotConn.Store(true) }})
+	traced := httptrace.WithClientTrace(tryCtx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
+		gotConn.Store(true)
+	}})
 	req, err := http.NewRequestWithContext(traced, r.method, n.base+Path+r.path, nil)
 	if err != nil {
 		cancel(nil)
@@ -220,7 +230,7 @@ func (s *Store) roundTrip(ctx context.Context, t *http.Transport, n *node, r req
 		req.Header = r.header.Clone()
 	}
 	if r.body != nil && len(r.body.bytes) > 0 {
-		// No GetBody: with it the transport would send again a request that an HTTP/2 peer has reset.
+		// Leave GetBody nil. Otherwise the transport would resend a request after an HTTP/2 reset.
 		req.Body = r.body.reader()
 		req.ContentLength = int64(len(r.body.bytes))
 		if req.ContentLength > expectBytes {
@@ -237,18 +247,18 @@ func (s *Store) roundTrip(ctx context.Context, t *http.Transport, n *node, r req
 		cancel(nil)
 		return nil, gotConn.Load(), err
 	}
-	a = &answer{s: s, n: n, resp: resp, ctx: tryCtx, cancel: cancel}
-	a.timer = time.AfterFunc(time.Hour, func() { cancel(fmt.Errorf("%w for %v", errStalled, s.o.IdleTimeout)) })
+	a = &response{s: s, n: n, resp: resp, ctx: tryCtx, cancel: cancel}
+	a.timer = time.AfterFunc(time.Hour, func() { cancel(fmt.Errorf("%w for %v", errStalled, s.options.IdleTimeout)) })
 	a.timer.Stop()
 	return a, true, nil
 }
 
-// expectBytes: a longer body waits until the node has accepted its head, so that a refusal is not lost in
-// the reset of a connection whose bytes nobody reads.
+// expectBytes is the body size above which a PUT uses "Expect: 100-continue". Without that header,
+// an unread body could cause a connection reset that hides the node's rejection.
 const expectBytes = 256 << 10
 
-// answer is a response whose head has arrived. Its reader is an io.Reader with a deadline on progress.
-type answer struct {
+// response is an HTTP response whose headers have arrived. Reads of its body have an idle timeout.
+type response struct {
 	s      *Store
 	n      *node
 	resp   *http.Response
@@ -258,8 +268,8 @@ type answer struct {
 }
 
 // Read waits at most IdleTimeout. The time between two calls does not count.
-func (a *answer) Read(p []byte) (int, error) {
-	a.timer.Reset(a.s.o.IdleTimeout)
+func (a *response) Read(p []byte) (int, error) {
+	a.timer.Reset(a.s.options.IdleTimeout)
 	n, err := a.resp.Body.Read(p)
 	a.timer.Stop()
 	if err != nil && err != io.EOF {
@@ -270,7 +280,7 @@ func (a *answer) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (a *answer) readAll(limit int) ([]byte, error) {
+func (a *response) readAll(limit int) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(a, int64(limit)+1))
 	if err == nil && len(text) > limit {
 		err = fmt.Errorf("the answer is longer than %d bytes", limit)
@@ -278,8 +288,8 @@ func (a *answer) readAll(limit int) ([]byte, error) {
 	return text, err
 }
 
-// Close gives the connection back if the body was read to its end, and drops it otherwise.
-func (a *answer) Close() {
+// Close releases the connection for reuse if the body was fully read, and drops it otherwise.
+func (a *response) Close() {
 	a.timer.Stop()
 	a.resp.Body.Close()
 	a.cancel(nil)
@@ -288,21 +298,22 @@ func (a *answer) Close() {
 	}
 }
 
-func (a *answer) malformed(err error) error {
+func (a *response) malformed(err error) error {
 	return fmt.Errorf("node %s: malformed answer with status %d: %w", a.n.base, a.resp.StatusCode, err)
 }
 
-// verdict returns nil for a success of the store itself.
-func (a *answer) verdict(write bool) *failure {
+// verdict classifies the response. It returns nil only if the store itself reported success.
+func (a *response) verdict(write bool) *failure {
 	status := a.resp.StatusCode
 	if a.resp.Header.Get(headerStore) != storeVersion {
 		f := &failure{kind: objstore.ErrUnavailable, next: true, err: fmt.Errorf(
-			"HTTP status %d from something that is no object store of version %s at %s; check the address and the node's version", status, storeVersion, Path)}
+			"HTTP status %d from something that is not an object store of version %s at %s; "+
+				"check the address and the node's version", status, storeVersion, Path)}
 		switch {
 		case status == http.StatusUnauthorized, status == http.StatusForbidden:
 			f.kind, f.next = objstore.ErrDenied, false
 		case write && (status < 400 || status >= 500 || status == http.StatusRequestTimeout):
-			// A proxy that lost its server after it passed the request on answers like this.
+			// A proxy may send these statuses after it has forwarded the request.
 			f.kind, f.next = objstore.ErrUnknown, false
 		}
 		return f
@@ -323,8 +334,8 @@ func (a *answer) verdict(write bool) *failure {
 	return &failure{kind: kind, err: errors.New(message), next: kind == objstore.ErrUnavailable}
 }
 
-// message reads what the node says about its error; it is for people only.
-func (a *answer) message() string {
+// message returns the node's human-readable error message.
+func (a *response) message() string {
 	text, err := a.readAll(maxErrorBytes)
 	var r errorReply
 	if err != nil || json.Unmarshal(text, &r) != nil || r.Message == "" {
@@ -333,8 +344,8 @@ func (a *answer) message() string {
 	return strings.ToValidUTF8(r.Message, "?")
 }
 
-// sharedBody lends the caller's bytes to the transport and takes them back. A body that is detached before it was sent
-// whole ends in an error; the announced length is then not reached, and the node applies nothing.
+// sharedBody lets the transport read the caller's bytes until detach is called. After that, reads
+// fail. The node then receives an incomplete body and applies nothing.
 type sharedBody struct {
 	mu       sync.Mutex
 	bytes    []byte
@@ -354,7 +365,7 @@ type bodyReader struct {
 	at int
 }
 
-var errDetached = errors.New("the request was given up")
+var errDetached = errors.New("the request was cancelled")
 
 func (r *bodyReader) Read(p []byte) (int, error) {
 	r.b.mu.Lock()

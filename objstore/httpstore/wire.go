@@ -1,28 +1,30 @@
-// Package httpstore carries an object store over HTTP: [Handler] serves any objstore.Store, and [New]
-// returns a Store that speaks to one or several such handlers. BtrLog's nodes serve their store this
-// way to clients that know node addresses and no bucket; the conditions pass through, so everything
-// above is the same code.
+// Package httpstore provides access to an object store over HTTP. [Handler] serves any
+// objstore.Store, and [New] returns a client for one or more such handlers. BtrLog nodes use it to
+// serve clients that have no direct access to the bucket. Write conditions are passed through, so
+// the client behaves like any other backend.
 //
-// The exchange, below [Path]:
+// These requests are served under [Path]:
 //
-//	PUT    <key>   body; If-None-Match: * | If-Match: "etag"; Btrlog-Metadata     → 200, description
-//	GET    <key>   Range: bytes=a-b                                               → 200 or 206, description, body, trailer
-//	HEAD   <key>                                                                  → 200, description
-//	DELETE <key>                                                                  → 204
-//	GET    (none)  ?prefix= &after= &limit=                                       → 200, JSON page
-//	HEAD   (none)                                                                 → 204: does a store answer here?
+//	PUT    <key>   body, Btrlog-Metadata,                → 200, object info
+//	               If-None-Match: * or If-Match: "etag"
+//	GET    <key>   Range: bytes=a-b                      → 200 or 206, object info, body, trailer
+//	HEAD   <key>                                         → 200, object info
+//	DELETE <key>                                         → 204
+//	GET    (none)  ?prefix= &after= &limit=              → 200, JSON page
+//	HEAD   (none)                                        → 204 (liveness check)
 //
-// Invariants, each of which a test holds:
+// Tests cover each of these invariants:
 //
-//  1. Every answer carries the header Btrlog-Store. An answer without it comes from something else (a
-//     proxy, another program at the address, a node that is starting) and is never taken for a
-//     verdict: above all, its 404 is not "no such object".
-//  2. The kind of an error is the header Btrlog-Error, not the status; the status is for people and proxies.
-//  3. The client reports ErrUnknown for every write that may have left this host and got no verdict.
-//     It never sends such a write again: the second try would meet its own first one, or overwrite
-//     what others wrote in between.
-//  4. A body is complete only if its announced length arrived and the trailer names no error.
-//  5. A body that is cut short is continued at another node only under the same ETag.
+//  1. Every reply carries the Btrlog-Store header. A reply without it comes from a proxy, another
+//     program, or a node that is still starting. The client never treats such a reply as the
+//     store's result. In particular, its 404 does not mean that the object is missing.
+//  2. The Btrlog-Error header determines the error kind. The status code is only for people and
+//     proxies.
+//  3. The client returns ErrUnknown for a write that may have been sent but got no definite reply.
+//     It never resends such a write. A second attempt could conflict with the first, or overwrite a
+//     newer write.
+//  4. A body is complete only if it has the announced length and the trailer reports no error.
+//  5. A truncated body is resumed from another node only if the ETag is unchanged.
 package httpstore
 
 import (
@@ -42,7 +44,7 @@ import (
 const Path = "/btrlog/v1/store/"
 
 const (
-	headerStore    = "Btrlog-Store" // version of this exchange
+	headerStore    = "Btrlog-Store" // protocol version
 	headerError    = "Btrlog-Error" // kind of error, as header or trailer
 	headerMessage  = "Btrlog-Error-Message"
 	headerMetadata = "Btrlog-Metadata" // JSON object of strings
@@ -53,12 +55,13 @@ const (
 	storeVersion = "1"
 
 	maxErrorBytes    = 8 << 10
-	maxMetadataBytes = 64 << 10 // of the encoded header: the limit of 2048 bytes with its worst JSON quoting
-	// maxPageBytes bounds a page: 1000 keys of 1024 bytes, each byte quoted as \u00XX, and their descriptions.
+	maxMetadataBytes = 64 << 10 // encoded header: 2048 bytes with worst-case JSON escaping
+	// maxPageBytes bounds a page: 1000 keys of 1024 bytes, each byte quoted as \u00XX, and their
+	// descriptions.
 	maxPageBytes = objstore.MaxListLimit * (6*objstore.MaxKeyBytes + 1024)
 )
 
-// kinds maps the errors of objstore to the exchange. The names are part of the protocol.
+// kinds maps objstore's error kinds to names and status codes. The names are part of the protocol.
 var kinds = []struct {
 	name   string
 	status int
@@ -75,15 +78,15 @@ var kinds = []struct {
 	{"denied", http.StatusForbidden, objstore.ErrDenied},
 }
 
-// errorReply is the JSON body of an answer that is an error.
+// errorReply is the JSON body of an error response.
 type errorReply struct {
 	Error   string `json:"error"`
 	Message string `json:"message"`
 }
 
-// kindOf returns the name and status of a store's error. The outermost kind decides: the cause of an
-// unknown outcome can itself be of a definite kind. An error without a kind means an
-// unknown outcome of a write, and no more than that a read failed.
+// kindOf returns the name and status for a store error. It uses the outermost kind, because
+// ErrUnknown may wrap an error of another kind. An error without a kind becomes ErrUnknown for a
+// write and ErrUnavailable for a read.
 func kindOf(err error, write bool) (name string, status int) {
 	kind := objstore.ErrUnavailable
 	if write {
@@ -101,7 +104,7 @@ func kindOf(err error, write bool) (name string, status int) {
 	return kindOf(nil, write)
 }
 
-// kindNamed is the inverse; nil for a name that this version does not know.
+// kindNamed returns the error kind with the given name, or nil if the name is unknown.
 func kindNamed(name string) error {
 	for _, k := range kinds {
 		if k.name == name {
@@ -132,7 +135,7 @@ func escape(s, keep string) string {
 	return b.String()
 }
 
-// quoteETag makes an HTTP entity tag of an opaque ETag, which may hold any byte.
+// quoteETag encodes an opaque ETag, which may contain any byte, as an HTTP entity tag.
 func quoteETag(etag string) string { return `"` + escape(etag, "") + `"` }
 
 func unquoteETag(s string) (string, error) {
@@ -142,7 +145,7 @@ func unquoteETag(s string) (string, error) {
 	return url.PathUnescape(s[1 : len(s)-1])
 }
 
-// setInfo writes an object's description; encoded as headers it fits HEAD as well as GET.
+// setInfo encodes an object's Info as headers, which works for both HEAD and GET.
 func setInfo(h http.Header, i objstore.Info) {
 	h.Set("Etag", quoteETag(i.ETag))
 	h.Set(headerSize, strconv.FormatInt(i.Size, 10))
@@ -200,7 +203,7 @@ func readCount(h http.Header, name string) (int64, error) {
 	return n, nil
 }
 
-// formatRange writes a Range header; the whole object has none.
+// formatRange returns the value of the Range header, or "" for the whole object.
 func formatRange(r objstore.Range) string {
 	switch {
 	case r == objstore.Whole:
@@ -211,8 +214,8 @@ func formatRange(r objstore.Range) string {
 	return fmt.Sprintf("bytes=%d-%d", r.Offset, r.Offset+r.Length-1)
 }
 
-// parseRange reads the forms that formatRange writes. Suffix ranges and lists of ranges are refused:
-// no client of ours sends them, and a wrong part of an object is worse than an error.
+// parseRange parses the output of formatRange. It rejects suffix ranges and range lists, which the
+// client never sends. An error is safer than returning the wrong bytes.
 func parseRange(s string) (objstore.Range, error) {
 	if s == "" {
 		return objstore.Whole, nil

@@ -15,12 +15,13 @@ import (
 	"github.com/btrlog/btrlog/objstore/objtest"
 )
 
-// Every flipped byte and every truncation of an object's file is an error that names the file, never
-// other content and never "not found".
+// Every flipped byte and every truncation of an object's file is an error that names the file,
+// never other content and never "not found".
 func TestEveryDamageIsNoticed(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
-	if _, err := s.Put(t.Context(), "a/obj", []byte("some body"), map[string]string{"clsn": "7"}, objstore.Always()); err != nil {
+	if _, err := s.Put(t.Context(), "a/obj", []byte("some body"), map[string]string{"clsn": "7"},
+		objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
 	path := s.path("a/obj")
@@ -51,7 +52,8 @@ func TestEveryDamageIsNoticed(t *testing.T) {
 		check(fmt.Sprintf("cut to %d", i), good[:i])
 	}
 	check("one byte more", append(bytes.Clone(good), 0))
-	// A damaged object still counts as present for create-if-absent, and an unconditional Put mends it.
+	// A damaged object still counts as present for create-if-absent, and an unconditional Put mends
+	// it.
 	if _, err := s.Put(t.Context(), "a/obj", nil, nil, objstore.IfAbsent()); !errors.Is(err, objstore.ErrPrecondition) {
 		t.Fatalf("IfAbsent over a damaged object: %v", err)
 	}
@@ -100,7 +102,8 @@ func TestMisplacedFile(t *testing.T) {
 	if err := os.Rename(s.path("a"), s.path("b")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Head(t.Context(), "b"); !errors.Is(err, objstore.ErrDamaged) || !strings.Contains(err.Error(), `"a"`) {
+	if _, err := s.Head(t.Context(), "b"); !errors.Is(err, objstore.ErrDamaged) ||
+		!strings.Contains(err.Error(), `"a"`) {
 		t.Fatalf("object a in the place of b: %v", err)
 	}
 }
@@ -214,7 +217,8 @@ func TestReaderSettles(t *testing.T) {
 	}
 }
 
-// Who reads to replace settles nothing: his Put does, of his version, and a refusal does, of the one that is there.
+// Who reads to replace settles nothing: his Put does, of his version, and a refusal does, of the
+// one that is there.
 func TestReplacingSettlesLater(t *testing.T) {
 	dir := t.TempDir()
 	a, b := open(t, dir), open(t, dir)
@@ -247,7 +251,8 @@ func TestReplacingSettlesLater(t *testing.T) {
 	if _, err := a.Put(t.Context(), "x/k", []byte("3"), nil, objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.Put(t.Context(), "x/k", []byte("4"), nil, objstore.IfMatch(first.ETag)); !errors.Is(err, objstore.ErrPrecondition) {
+	if _, err := b.Put(t.Context(), "x/k", []byte("4"), nil, objstore.IfMatch(first.ETag)); !errors.Is(err,
+		objstore.ErrPrecondition) {
 		t.Fatalf("put over another version: %v", err)
 	}
 	if !settled() {

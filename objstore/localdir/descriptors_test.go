@@ -10,8 +10,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// A process without a free descriptor for a moment cannot sync a directory. That is no failed sync, after which the store would
-// refuse everything until the process is restarted.
+// A process without a free descriptor for a moment cannot sync a directory. That is no failed sync,
+// after which the store would refuse everything until the process is restarted.
 func TestNoDescriptorForASync(t *testing.T) {
 	s, err := Open(t.TempDir(), Options{})
 	if err != nil {

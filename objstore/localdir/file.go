@@ -19,7 +19,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// An object's file, little-endian:
+// Each object is one file with this layout. Integers are little-endian.
 //
 //	offset  bytes  header
 //	     0      8  magic "BTRLOBJ1"
@@ -31,11 +31,13 @@ import (
 //	    52      4  CRC32C of the description
 //	    56      4  zero
 //	    60      4  CRC32C of bytes 0..59
-//	    64      D  description: key (2-byte length, bytes); number of metadata pairs (2 bytes); per pair
-//	               name and value, each with a 2-byte length; CRC32C (4 bytes) of each 64 KiB block of the body
+//	    64      D  description: key (2-byte length, bytes); number of metadata pairs (2 bytes);
+//	               name and value of each pair, each with a 2-byte length;
+//	               CRC32C (4 bytes) of each 64 KiB block of the body
 //	  64+D         body, to the end of the file
 //
-// The key is in the description so that a file that was renamed or copied over another by hand is noticed.
+// The description includes the key, so that the store detects a file that was manually renamed or
+// copied.
 const (
 	magic       = "BTRLOBJ1"
 	fixedBytes  = 64
@@ -119,7 +121,8 @@ func decodeFixed(b []byte, fileSize int64) (*header, error) {
 	}
 	copy(h.tag[:], b[32:48])
 	if h.size < 0 || h.size > objstore.MaxBodyBytes || int64(h.descLen) > maxNonBlock+4*h.blockCount() {
-		return nil, fmt.Errorf("header announces a body of %d and a description of %d bytes, beyond the limits", h.size, h.descLen)
+		return nil, fmt.Errorf("header announces a body of %d and a description of %d bytes, beyond the limits",
+			h.size, h.descLen)
 	}
 	if want := fixedBytes + int64(h.descLen) + h.size; fileSize != want {
 		return nil, fmt.Errorf("file has %d bytes, its header says %d", fileSize, want)
@@ -180,7 +183,8 @@ func (s *Store) damaged(op, key, path string, err error) error {
 		fmt.Errorf("file %s: %w (restore the file from a copy, or delete the object)", path, err))
 }
 
-// openObject opens an object's file and reads its header; full also reads the description.
+// openObject opens an object's file and reads its header. If full is true, it also reads the
+// description.
 func (s *Store) openObject(op, key, path string, full bool) (*os.File, *header, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -226,20 +230,20 @@ func (s *Store) readOpened(f *os.File, op, key, path string, full bool) (*header
 	return h, nil
 }
 
-// settle makes an object's name durable before anybody is told that it exists; see invariant 4.
-func (s *Store) settle(op, key, path string, h *header) error {
+// syncName makes an object's directory entry durable before the object is reported (invariant 4).
+func (s *Store) syncName(op, key, path string, h *header) error {
 	if s.isDurable(path, h.writeID) {
 		return nil
 	}
-	if err := s.settleDir(op, key, s.dirOf(path)); err != nil {
+	if err := s.syncNames(op, key, s.dirOf(path)); err != nil {
 		return err
 	}
 	s.noteDurable(path, h.writeID)
 	return nil
 }
 
-// settleDir makes the names in dir, of dir, and of all directories above it durable.
-func (s *Store) settleDir(op, key, dir string) error {
+// syncNames makes the entries of dir durable, as well as the path that leads to dir.
+func (s *Store) syncNames(op, key, dir string) error {
 	err := s.makeDir(dir)
 	if err == nil {
 		err = s.sync(dir)
@@ -250,14 +254,14 @@ func (s *Store) settleDir(op, key, dir string) error {
 	return nil
 }
 
-// readHeader returns a settled object's header with its description.
+// readHeader returns an object's header and description, after making its directory entry durable.
 func (s *Store) readHeader(op, key, path string) (*header, error) {
 	f, h, err := s.openObject(op, key, path, true)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	return h, s.settle(op, key, path, h)
+	return h, s.syncName(op, key, path, h)
 }
 
 // Head implements objstore.Store.
@@ -275,7 +279,8 @@ func (s *Store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	return h.info(), nil
 }
 
-// Get implements objstore.Store. Every block that is read is checked, also for a range.
+// Get implements objstore.Store. It verifies the checksum of every block that it reads, even for a
+// ranged read.
 func (s *Store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
 	if err := objstore.CheckKey(key); err != nil {
 		return nil, objstore.Info{}, s.err("get", key, objstore.ErrInvalid, err)
@@ -289,7 +294,7 @@ func (s *Store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 		return nil, objstore.Info{}, err
 	}
 	if !objstore.IsReplacing(ctx) {
-		if err := s.settle("get", key, path, h); err != nil {
+		if err := s.syncName("get", key, path, h); err != nil {
 			f.Close()
 			return nil, objstore.Info{}, err
 		}
@@ -303,7 +308,7 @@ func (s *Store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	return &bodyReader{s: s, ctx: ctx, f: f, h: h, path: path, at: from, end: to}, h.info(), nil
 }
 
-// bodyReader reads whole blocks, checks them, and hands out the part that was asked for.
+// bodyReader reads and verifies whole blocks, and returns the requested part.
 type bodyReader struct {
 	s       *Store
 	ctx     context.Context
@@ -348,7 +353,8 @@ func (r *bodyReader) fill() error {
 		return r.s.damaged("get", r.h.key, r.path, fmt.Errorf("read of %d bytes at offset %d: %w", len(b), offset, err))
 	}
 	if crc32.Checksum(b, castagnoli) != r.h.blocks[block] {
-		return r.s.damaged("get", r.h.key, r.path, fmt.Errorf("checksum of the %d bytes at offset %d does not match", len(b), offset))
+		return r.s.damaged("get", r.h.key, r.path,
+			fmt.Errorf("checksum of the %d bytes at offset %d does not match", len(b), offset))
 	}
 	r.rest = b[r.at-start : min(stop, r.end)-start]
 	r.at += int64(len(r.rest))

@@ -11,9 +11,11 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// The bytes of a file are a format: a directory written today must be readable by every later version.
+// The bytes of a file are a format: a directory written today must be readable by every later
+// version.
 func TestGoldenFile(t *testing.T) {
-	h := newHeader("logs/orders.json", []byte("the body"), map[string]string{"clsn": "42", "a": ""}, time.Unix(1_800_000_000, 7))
+	h := newHeader("logs/orders.json", []byte("the body"), map[string]string{"clsn": "42", "a": ""},
+		time.Unix(1_800_000_000, 7))
 	h.writeID = 0x1122334455667788
 	tag, err := hex.DecodeString("3066176185fcca35d26c1b1612a91e78")
 	if copy(h.tag[:], tag); err != nil {
@@ -36,7 +38,8 @@ func TestGoldenFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	body, info, err := objstore.ReadAll(t.Context(), s, h.key, 100)
-	if err != nil || string(body) != "the body" || info.Metadata["clsn"] != "42" || len(info.Metadata) != 2 || info.Modified.UnixNano() != 1_800_000_000_000_000_007 {
+	if err != nil || string(body) != "the body" || info.Metadata["clsn"] != "42" || len(info.Metadata) != 2 ||
+		info.Modified.UnixNano() != 1_800_000_000_000_000_007 {
 		t.Fatalf("golden file read as %q, %+v, %v", body, info, err)
 	}
 }

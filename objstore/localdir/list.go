@@ -13,8 +13,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// List implements objstore.Store. It reads the directories that the prefix selects and the header of
-// every object of the page.
+// List implements objstore.Store. It reads the directories that the prefix selects and the header
+// of every object of the page.
 func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	limit, err := objstore.CheckList(s.String(), prefix, limit)
 	if err != nil {
@@ -40,7 +40,7 @@ func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	if err := s.describe(prefix, w.found[:min(limit, len(w.found))], &page); err != nil {
 		return objstore.Page{}, err
 	}
-	if page.More && len(page.Objects) == 0 { // all were deleted meanwhile, and an empty page is the last one
+	if page.More && len(page.Objects) == 0 { // all deleted concurrently; an empty page would end the listing
 		return s.List(ctx, prefix, w.found[limit-1].key, limit)
 	}
 	return page, nil
@@ -58,7 +58,7 @@ type walker struct {
 
 func (w *walker) full() bool { return len(w.found) > w.limit }
 
-// walk adds the keys of a directory, all of which begin with base. early allows it to stop when
+// walk adds the keys in a directory. They all begin with base. If early is true, walk may stop once
 // the page is full.
 func (w *walker) walk(dir, base string, early bool) error {
 	if err := w.ctx.Err(); err != nil {
@@ -82,9 +82,8 @@ func (w *walker) walk(dir, base string, early bool) error {
 	}
 	slices.SortFunc(nodes, func(a, b node) int { return cmp.Compare(a.key, b.key) })
 	for i := 0; i < len(nodes) && !(early && w.full()); {
-		// A continuation directory of element "p…" and the directory of element "p" hold keys
-		// that interleave ("p!x", "p/x", "p0x"): nodes whose keys begin with it form a group
-		// that is walked whole and sorted.
+		// The keys in a continuation directory can interleave with those of its siblings ("p!x",
+		// "p/x", "p0x"). Walk all entries that share its prefix as one group, then sort the result.
 		j := i + 1
 		for nodes[i].cont && j < len(nodes) && strings.HasPrefix(nodes[j].key, nodes[i].key) {
 			j++
@@ -114,7 +113,7 @@ func (w *walker) visit(dir string, n node, early bool) error {
 	return nil
 }
 
-// wants says whether the node can contribute to the page.
+// wants reports whether n can contribute to the page.
 func (w *walker) wants(n node) bool {
 	if !n.dir {
 		return strings.HasPrefix(n.key, w.prefix) && n.key > w.startAfter
@@ -124,22 +123,22 @@ func (w *walker) wants(n node) bool {
 	return overlaps && !passed
 }
 
-// describe fills the page. It reads all headers first and then makes the names durable, one sync
-// per directory that has a name not yet known to be: a version that was read before the sync began is on disk after it.
+// describe fills the page. It reads all headers first, then syncs each directory that has an entry
+// not yet known to be durable. This order ensures that the sync covers every version that was read.
 func (s *Store) describe(prefix string, found []entry, page *objstore.Page) error {
-	type unsettled struct {
+	type unsynced struct {
 		path    string
 		writeID uint64
 	}
-	fresh := make(map[string][]unsettled) // by directory
+	fresh := make(map[string][]unsynced) // by directory
 	for _, e := range found {
 		f, h, err := s.openObject("list", e.key, e.path, false)
 		switch {
 		case errors.Is(err, objstore.ErrNotFound):
 			continue // deleted meanwhile
 		case errors.Is(err, objstore.ErrDamaged):
-			// It is there; Get says what is wrong with it. To leave it out would be to call it absent, and
-			// to fail would hide all the others.
+			// List the damaged object without details, and let Get report the damage. Omitting the
+			// object would imply that it is absent, and failing would hide all other objects.
 			page.Objects = append(page.Objects, objstore.Info{Key: e.key})
 			continue
 		case err != nil:
@@ -148,14 +147,14 @@ func (s *Store) describe(prefix string, found []entry, page *objstore.Page) erro
 		f.Close()
 		if !s.isDurable(e.path, h.writeID) {
 			dir := s.dirOf(e.path)
-			fresh[dir] = append(fresh[dir], unsettled{e.path, h.writeID})
+			fresh[dir] = append(fresh[dir], unsynced{e.path, h.writeID})
 		}
 		info := h.info()
 		info.Key, info.Metadata = e.key, nil
 		page.Objects = append(page.Objects, info)
 	}
 	for dir, list := range fresh {
-		if err := s.settleDir("list", prefix, dir); err != nil {
+		if err := s.syncNames("list", prefix, dir); err != nil {
 			return err
 		}
 		for _, u := range list {

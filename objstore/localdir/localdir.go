@@ -1,27 +1,27 @@
-// Package localdir is an object store in a directory of a local file system: the
-// embedded default, with the semantics of the real ones.
+// Package localdir implements an object store in a local directory. It is BtrLog's built-in default
+// and has the same semantics as the cloud stores.
 //
-// It is safe for any number of processes of one host, and across crashes of
-// processes and of the host:
+// Any number of processes on one host can share a store. The store survives process crashes and
+// power failures because of these invariants:
 //
-//  1. One object is one file: header, description (key, metadata, block
-//     checksums), body; see file.go. It is never changed in place.
-//  2. Every Put and Delete of a key holds flock(2) on one of 256 lock files, chosen by
-//     the key's hash, from the check of the condition to the end of the write.
-//     That is what makes conditions exact between processes. The kernel drops the
-//     lock when a process dies, however it dies.
-//  3. A Put writes and syncs a temporary file, renames it over the object's name
-//     and syncs the directory. A crash at any step leaves the old object or the new one.
-//  4. What a reader was told survives a power cut: before an object is reported for the first
-//     time, the directory that names it is synced. Otherwise a reader could act on an object
-//     whose writer died between the rename and the sync, and a power cut would take it back. Who replaces it and does nothing else
-//     needs no sync of its own: his Put's covers both names, or takes both with it.
-//  5. A temporary file is locked by its writer. Open removes those that nobody holds.
+//  1. Each object is one file, which is never modified in place. The file contains a header, the
+//     key, metadata, block checksums and the body (see file.go).
+//  2. Put and Delete hold a flock(2) lock from the condition check to the end of the write. This
+//     makes conditions atomic across processes. The key's hash selects one of 256 lock files. The
+//     kernel releases the lock if the process dies.
+//  3. Put writes and syncs a temporary file, renames it into place, and syncs the directory. A
+//     crash at any step leaves either the old object or the new one.
+//  4. A reader syncs an object's directory before reporting the object for the first time. The
+//     writer may have died before its own sync, and a power failure could then undo the write.
+//     Reads marked with objstore.Replacing skip this sync, because the following Put syncs the same
+//     directory.
+//  5. A writer locks its temporary file. Open removes temporary files that are not locked.
 //
-// The directory must be on a file system with working flock, fsync and atomic rename (ext4, xfs,
-// btrfs, zfs, tmpfs), seen by one host only, and case-sensitive. Directories are not removed when
-// they become empty. Objects may be copied or backed up with ordinary tools
-// when no process uses the store; names starting with a dot need not be copied except the marker file.
+// The file system must be case-sensitive and used by only one host. It must support flock, fsync
+// and atomic rename, as ext4, xfs, btrfs, zfs and tmpfs do. Empty directories are not removed.
+//
+// You can back up the store with ordinary tools while no process is using it. Names that start with
+// a dot can be skipped, except for the marker file .btrlog-objstore.
 //
 // Importing the package registers the scheme "file": file:///absolute/path.
 package localdir
@@ -62,23 +62,22 @@ type Store struct {
 	locks       lockTable
 	replaced    sync.WaitGroup // files of replaced objects that are being closed
 
-	// failed holds the first failed sync of a directory. After it the kernel may
-	// have dropped what it could not write and report success on the next try, so nothing that this
-	// process believes about durability holds any more.
+	// failed holds the error of the first failed directory sync. The kernel may drop the unwritten
+	// data and let the next sync succeed, so no later sync can be trusted.
 	failed atomic.Pointer[error]
 
 	mu      sync.Mutex
 	durable map[string]uint64 // object file → write id whose name is known to be on disk
 	madeDir map[string]bool   // directories whose own name is known to be on disk
 
-	// step is called with the name of each step of a Put before the next one; tests crash there.
+	// step is called after each step of a Put, so that tests can crash the process there.
 	step func(string)
 }
 
-// Options of Open. The zero value is ready to use.
+// Options configures a Store. The zero value is ready to use.
 type Options struct {
-	// LockTimeout bounds the wait for another process's lock; default 30 s. A lock is held for
-	// a few milliseconds; one that is held longer belongs to a stopped process or a stuck disk.
+	// LockTimeout limits the wait for another process's lock. The default is 30 s. A lock is
+	// normally held for milliseconds, so a timeout indicates a stopped process or a stuck disk.
 	LockTimeout time.Duration
 }
 
@@ -91,8 +90,8 @@ func init() {
 	})
 }
 
-// Exists reports whether dir holds a store: for programs that read one, and must not make one where a path is mistyped or a file
-// system is not mounted.
+// Exists reports whether dir contains a store. Call it before Open to avoid creating a store at a
+// mistyped path or an empty mount point.
 func Exists(dir string) (bool, error) {
 	_, err := os.Stat(filepath.Join(dir, markerName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -101,8 +100,8 @@ func Exists(dir string) (bool, error) {
 	return err == nil, err
 }
 
-// Open opens the store in dir and creates it if dir is absent or empty. It refuses
-// a directory that holds something else.
+// Open opens the store in dir. It creates the store if dir is missing or empty, and fails if dir
+// contains unrelated files.
 func Open(dir string, o Options) (*Store, error) {
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -148,13 +147,14 @@ func (s *Store) prepare() error {
 	return err
 }
 
-// here makes sure that the directory is the one that was opened. When its file system is not mounted any more another one is
-// in its place, perhaps with a store that was made there by mistake: what went there would be gone when the right one is back, and
-// what it does not hold is not absent.
-func (s *Store) here() error {
+// checkSameDir verifies that the path still refers to the directory that was opened. After an
+// unmount, the path refers to a different directory, which may even contain another store. Reads
+// there would wrongly report objects as missing, and writes would vanish on remount.
+func (s *Store) checkSameDir() error {
 	at, err := os.Stat(s.dir)
 	if err == nil && !os.SameFile(at, s.self) {
-		return fmt.Errorf("another directory is in the place of %s: mount or move the store back, or restart the process", s.dir)
+		return fmt.Errorf("another directory is in the place of %s: mount or move the store back, "+
+			"or restart the process", s.dir)
 	}
 	if err == nil {
 		_, err = os.Stat(filepath.Join(s.dir, markerName))
@@ -168,9 +168,10 @@ func (s *Store) initialise(marker string) error {
 		return err
 	}
 	for _, e := range entries {
-		// Names with a dot can be those of another process that initialises at this moment.
+		// Dot files may belong to another process that is initialising the store concurrently.
 		if !strings.HasPrefix(e.Name(), ".") && e.Name() != "lost+found" {
-			return fmt.Errorf("it holds %q but no %s: not an object store, choose an empty directory", e.Name(), markerName)
+			return fmt.Errorf("it holds %q but no %s: not an object store, choose an empty directory",
+				e.Name(), markerName)
 		}
 	}
 	temp := marker + "." + randomName()
@@ -188,9 +189,9 @@ func (s *Store) initialise(marker string) error {
 	return syncDir(filepath.Dir(s.dir))
 }
 
-// removeLeftovers unlinks temporary files whose writers died. A file that is locked is being written.
-// A file that was created but not locked yet may be taken from its writer here; its rename then
-// fails before anything was applied, and the Put is retried by Put itself.
+// removeLeftovers deletes the temporary files of dead writers, which are the unlocked ones. It may
+// also delete a file that a live writer has not locked yet. That writer's rename then fails
+// harmlessly, and Put retries.
 func (s *Store) removeLeftovers() {
 	dir := filepath.Join(s.dir, tempDir)
 	entries, err := os.ReadDir(dir)
@@ -208,7 +209,7 @@ func (s *Store) removeLeftovers() {
 		}
 		f.Close()
 	}
-	// The marker's temporary names are tried too: a crash between write and rename leaves them.
+	// A crash during initialisation can also leave a temporary marker file.
 	stale, _ := filepath.Glob(filepath.Join(s.dir, markerName+".*"))
 	for _, name := range stale {
 		if fi, err := os.Stat(name); err == nil && time.Since(fi.ModTime()) > time.Hour {
@@ -219,7 +220,7 @@ func (s *Store) removeLeftovers() {
 
 func (s *Store) String() string { return "file://" + s.dir }
 
-// ListsPromptly makes it an objstore.PromptLister: a listing reads the directory.
+// ListsPromptly implements objstore.PromptLister. Listings read the directory, so they never lag.
 func (*Store) ListsPromptly() {}
 
 // Close closes the lock files.
@@ -232,7 +233,7 @@ func (s *Store) err(op, key string, kind, cause error) error {
 	return &objstore.Error{Store: s.String(), Op: op, Key: key, Kind: kind, Err: cause}
 }
 
-// start is the common beginning of every method.
+// start performs the checks that precede every operation.
 func (s *Store) start(ctx context.Context, op, key string) error {
 	if err := s.failed.Load(); err != nil {
 		return s.err(op, key, objstore.ErrUnavailable,
@@ -241,15 +242,17 @@ func (s *Store) start(ctx context.Context, op, key string) error {
 	if err := objstore.CheckContext(ctx, s.String(), op, key); err != nil {
 		return err
 	}
-	if err := s.here(); err != nil {
+	if err := s.checkSameDir(); err != nil {
 		return s.err(op, key, objstore.ErrUnavailable, err)
 	}
 	return nil
 }
 
-// Put implements objstore.Store. The ETag is a random number: unlike a hash of the body it never comes back, and it costs no pass over a
-// body whose blocks have their checksums.
-func (s *Store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+// Put implements objstore.Store. The ETag is random, so it never repeats and needs no extra pass
+// over the body.
+func (s *Store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := objstore.CheckPut(s.String(), key, body, meta); err != nil {
 		return objstore.Info{}, err
 	}
@@ -258,18 +261,19 @@ func (s *Store) Put(ctx context.Context, key string, body []byte, meta map[strin
 	}
 	path := s.path(key)
 	if len(body) > smallBytes {
-		// A condition that already fails need not cost a temporary file. It is decided again under the lock.
+		// Check the condition early to avoid writing a large file for nothing. It is checked again
+		// under the lock.
 		replaced, err := s.checkCondition(key, path, cond)
 		if err != nil {
 			return objstore.Info{}, err
 		}
-		s.letGo(replaced)
+		s.closeAsync(replaced)
 	}
 	h := newHeader(key, body, meta, time.Now())
 	for try := 1; ; try++ {
 		err := s.put(ctx, key, path, h, body, cond)
-		// ENOENT at the rename: the temporary file was swept away by another process's Open, or
-		// a directory was removed by hand. Nothing was applied.
+		// The rename failed with ENOENT, so nothing was applied. Either another process's Open
+		// deleted the temporary file, or a directory was removed manually.
 		if errors.Is(err, errTempGone) && try < 10 {
 			continue
 		}
@@ -282,8 +286,9 @@ func (s *Store) Put(ctx context.Context, key string, body []byte, meta map[strin
 
 var errTempGone = errors.New("temporary file or directory vanished before the rename")
 
-// smallBytes is up to where a body is written under the key's lock: a record of metadata is checked once then, and a write that is
-// refused costs no temporary file. What takes long to be written, a segment, is written before.
+// smallBytes is the largest body that is written while the key's lock is held. Such a write checks
+// its condition only once, and creates no file if the check fails. Larger bodies are written before
+// the lock is acquired.
 const smallBytes = 128 << 10
 
 func (s *Store) put(ctx context.Context, key, path string, h *header, body []byte, cond objstore.Condition) error {
@@ -302,7 +307,7 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 		if unlock != nil {
 			unlock()
 		}
-		s.letGo(replaced)
+		s.closeAsync(replaced)
 	}()
 	if small {
 		if err := check(); err != nil {
@@ -331,8 +336,8 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 		return s.err("put", key, objstore.ErrUnavailable, err)
 	}
 	s.step("dirs-made")
-	// The file's bytes are synced before its name changes; reversed, a power cut could leave the
-	// object's name on a file without content, and the old object would be gone.
+	// The file was synced before this rename. Otherwise a power failure could replace the old
+	// object with an empty file.
 	if err := os.Rename(temp, path); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			s.forgetDirs()
@@ -342,8 +347,8 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 	}
 	renamed = true
 	s.step("renamed")
-	// The name is synced before the caller hears of success; reversed, a power cut takes back
-	// an object that the caller relies on.
+	// Sync the directory before reporting success. Otherwise a power failure could undo a write
+	// that the caller relies on.
 	if err := s.sync(dir); err != nil {
 		return s.err("put", key, objstore.ErrUnknown, err)
 	}
@@ -352,7 +357,8 @@ func (s *Store) put(ctx context.Context, key, path string, h *header, body []byt
 	return nil
 }
 
-// writeTemp leaves a complete and synced file, open and locked against removeLeftovers.
+// writeTemp writes and syncs a temporary file. It returns the file open and locked, so that
+// removeLeftovers skips it.
 func (s *Store) writeTemp(temp string, h *header, body []byte, small bool) (*os.File, error) {
 	f, err := os.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -391,14 +397,15 @@ func (s *Store) writeTemp(temp string, h *header, body []byte, small bool) (*os.
 	return f, nil
 }
 
-// checkCondition compares cond with the object that is there. Of an IfMatch that holds it returns the file that is about to be replaced, open:
-// while it is, the rename over its name need not free its blocks, which is a fifth of the time of a small replacement.
+// checkCondition checks cond against the current object. If an IfMatch holds, it returns the old
+// file, still open. The rename then does not have to free that file's blocks, which saves a fifth
+// of the time for a small object.
 func (s *Store) checkCondition(key, path string, cond objstore.Condition) (replaced *os.File, err error) {
 	if cond == objstore.Always() {
 		return nil, nil
 	}
 	if etag, ok := cond.Match(); ok {
-		// The version that is about to be replaced need not be settled, only one of which a refusal tells.
+		// The current version must be synced only if a failed condition reveals it to the caller.
 		if f, h, err := s.openObject("put", key, path, true); err == nil {
 			if h.etag() == etag {
 				return f, nil
@@ -416,16 +423,17 @@ func (s *Store) checkCondition(key, path string, cond objstore.Condition) (repla
 	return nil, err
 }
 
-// letGo closes the file of an object that may have been replaced; that frees its blocks, and nobody waits for it but Close.
-func (s *Store) letGo(replaced *os.File) {
+// closeAsync closes a replaced object's file in the background, which frees its blocks. Only Close
+// waits for this.
+func (s *Store) closeAsync(replaced *os.File) {
 	if replaced != nil {
 		s.replaced.Go(func() { replaced.Close() })
 	}
 }
 
-// makeDir makes dir and its parents, down from the store's directory, and sees to it that their
-// names are on disk. A directory that exists is not enough: the process that made it may have died
-// before its sync, and a power cut would then take the whole subtree.
+// makeDir creates dir and its parents within the store, and makes their directory entries durable.
+// It also syncs existing directories, because their creator may have died before syncing. A power
+// failure could otherwise lose the whole subtree.
 func (s *Store) makeDir(dir string) error {
 	if dir == s.dir {
 		return nil
@@ -475,8 +483,8 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return s.err("delete", key, objstore.ErrUnavailable, err)
 	}
-	// Also when there was nothing to remove: another process may have unlinked it and died before
-	// its sync.
+	// Sync even if the file was already gone. Another process may have removed it and died before
+	// syncing.
 	if err := s.sync(filepath.Dir(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return s.err("delete", key, objstore.ErrUnknown, err)
 	}
@@ -486,8 +494,8 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	return nil
 }
 
-// sync makes the names in dir durable. A failed sync stops the store; a directory that cannot be opened, for want of a
-// descriptor, was not synced, and the next try says how it is.
+// sync makes the entries of dir durable. A failed fsync stops the store. A failure to open dir, for
+// example for lack of file descriptors, can be retried.
 func (s *Store) sync(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -500,8 +508,8 @@ func (s *Store) sync(dir string) error {
 	return err
 }
 
-// maxDurable bounds the memory that remembers durable names; past it all are forgotten, which
-// costs one sync of the directory at their next use.
+// maxDurable limits the cache of durable names. At the limit the cache is cleared, which only
+// causes extra directory syncs.
 const maxDurable = 1 << 16
 
 func (s *Store) noteDurable(path string, writeID uint64) {

@@ -21,7 +21,8 @@ func TestConformance(t *testing.T) {
 	objtest.Run(t, func(t *testing.T) objstore.Store { return open(t, t.TempDir()) })
 }
 
-// An object that is deleted while a page with nothing else is put together does not end the listing.
+// An object that is deleted while a page with nothing else is put together does not end the
+// listing.
 func TestListBesideDeletions(t *testing.T) {
 	s := open(t, t.TempDir())
 	if _, err := s.Put(t.Context(), "b", nil, nil, objstore.Always()); err != nil {

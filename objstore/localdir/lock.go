@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// lockTable is the 256 lock files of a store. Within the process a one-place channel
-// stands before each file, so that waiting goroutines queue and can be cancelled; between processes the
-// file is tried again and again with growing pauses, because a blocking flock could not be cancelled.
+// lockTable manages the 256 lock files of a store. Within a process, goroutines queue on a channel
+// for each file. Between processes, the lock is polled with backoff, because a blocking flock
+// cannot be cancelled.
 type lockTable struct {
 	dir     string
 	buckets [256]lockBucket
@@ -20,7 +20,7 @@ type lockTable struct {
 
 type lockBucket struct {
 	turn chan struct{} // holds one token while the bucket is free
-	file *os.File      // owned by who holds the token; nil until first used
+	file *os.File      // owned by the holder of the token; nil until first used
 }
 
 func (t *lockTable) init(dir string) {
@@ -37,7 +37,7 @@ func bucketOf(key string) byte {
 	return byte(h.Sum32() ^ h.Sum32()>>16)
 }
 
-// lock takes the key's lock or gives up after timeout or when ctx ends.
+// lock acquires the key's lock. It fails after timeout or when ctx ends.
 func (t *lockTable) lock(ctx context.Context, key string, timeout time.Duration) (unlock func(), err error) {
 	n := bucketOf(key)
 	b := &t.buckets[n]
@@ -46,7 +46,8 @@ func (t *lockTable) lock(ctx context.Context, key string, timeout time.Duration)
 	deadline := time.NewTimer(timeout)
 	defer deadline.Stop()
 	busy := func() error {
-		return fmt.Errorf("lock file %s was held by others for %v: is a process that uses the store stopped, or its disk stuck?", path, timeout)
+		return fmt.Errorf("lock file %s was held by others for %v: is a process that uses the store stopped, "+
+			"or its disk stuck?", path, timeout)
 	}
 	select {
 	case <-b.turn:
@@ -100,7 +101,8 @@ func (b *lockBucket) try(path string) (bool, error) {
 	}
 	ok, err := tryLock(b.file)
 	if err == nil && ok && unlinked(b.file) {
-		// The lock directory was cleared by hand. A lock on a nameless file excludes nobody who comes later.
+		// The lock file was deleted manually. Locking it would not exclude processes that open the
+		// path later.
 		err = b.file.Close()
 		b.file = nil
 		return false, err

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// tryLock takes an exclusive flock on f without waiting. It lasts until f is closed, unlockFile, or
-// the end of the process.
+// tryLock acquires an exclusive flock on f without waiting. The lock is released by unlockFile, by
+// closing f, or when the process exits.
 func tryLock(f *os.File) (bool, error) {
 	for {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
@@ -27,7 +27,7 @@ func tryLock(f *os.File) (bool, error) {
 
 func unlockFile(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
 
-// unlinked says that an open file has no name any more.
+// unlinked reports whether an open file has been deleted.
 func unlinked(f *os.File) bool {
 	var st syscall.Stat_t
 	return syscall.Fstat(int(f.Fd()), &st) != nil || st.Nlink == 0

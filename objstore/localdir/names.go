@@ -9,21 +9,21 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// How a key becomes a path. The last element of the key is the file's name; every other one
-// becomes a directory with the suffix ".d", so that "a" and "a/b" can both exist. In an element
+// A key maps to a path as follows. The last element is the file name. Every other element becomes a
+// directory with the suffix ".d", so that "a" and "a/b" can both exist.
 //
-//   - "%", a leading ".", and the "." of a final ".d" are written %25 and %2E;
-//   - what exceeds nameBytes is cut into directories with the suffix "%+", because file
-//     systems take 255 bytes per name and a key's element may have 1024.
+//   - "%" is escaped as %25. A leading "." and the "." of a final ".d" are escaped as %2E.
+//   - An element longer than nameBytes is split into continuation directories with the suffix "%+".
+//     File systems allow only 255 bytes per name, but an element may have 1024.
 //
-// Names with a leading dot in the store's directory are the store's own.
+// Names with a leading dot in the top directory are reserved for the store.
 const (
 	nameBytes  = 200
 	dirSuffix  = ".d"
 	contSuffix = "%+"
 )
 
-// path returns the file of a valid key.
+// path returns the file path for a valid key.
 func (s *Store) path(key string) string {
 	elems := strings.Split(key, "/")
 	parts := []string{s.dir}
@@ -50,8 +50,8 @@ func encodeElement(e string) (cont []string, last string) {
 		e = e[:len(e)-len(dirSuffix)] + "%2Ed"
 	}
 	for len(e) > nameBytes {
-		// Neither an escape nor a character is cut in two. Where to cut depends only on the bytes
-		// before the cut, so elements with a common beginning share their directories.
+		// Do not split an escape sequence or a character. The split point depends only on the
+		// preceding bytes, so elements with a common prefix share directories.
 		n := nameBytes
 		for e[n-1] == '%' || e[n-2] == '%' || !utf8.RuneStart(e[n]) {
 			n--
@@ -62,15 +62,16 @@ func encodeElement(e string) (cont []string, last string) {
 	return cont, e
 }
 
-// node is an entry of a directory, translated back.
+// node is a decoded directory entry.
 type node struct {
-	key  string // the object's key, or what all keys in the directory begin with
+	key  string // the object's key, or the common prefix of a directory's keys
 	name string // in the directory
 	dir  bool
 	cont bool // a continuation directory
 }
 
-// decodeEntry translates an entry of a directory whose keys begin with base. ok is false for what cannot be the store's.
+// decodeEntry decodes an entry of a directory whose keys begin with base. ok is false if the store
+// could not have created the entry.
 func decodeEntry(base, name string, isDir bool) (n node, ok bool) {
 	n = node{name: name, dir: isDir}
 	piece := name
@@ -95,8 +96,7 @@ func decodeEntry(base, name string, isDir bool) (n node, ok bool) {
 	return n, true
 }
 
-// owns says whether path is where the store itself would put key; a file that somebody dropped into the
-// directory under a name that the store never uses is not an object.
+// owns reports whether path is the canonical path for key. Files under other names are not objects.
 func (s *Store) owns(key, path string) bool {
 	return objstore.CheckKey(key) == nil && s.path(key) == path
 }

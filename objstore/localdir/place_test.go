@@ -9,8 +9,9 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// The store's file system is not mounted any more, and another directory is in its place, empty or with another store: a program
-// that goes on writes nothing there, calls nothing absent, and goes on when the store is back.
+// The store's file system is not mounted any more, and another directory is in its place, empty or
+// with another store: a program that goes on writes nothing there, calls nothing absent, and goes
+// on when the store is back.
 func TestAnotherDirectoryInItsPlace(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	s, err := Open(dir, Options{})
@@ -33,7 +34,13 @@ func TestAnotherDirectoryInItsPlace(t *testing.T) {
 		_, headErr := s.Head(t.Context(), "a")
 		_, _, getErr := s.Get(t.Context(), "a", objstore.Whole)
 		_, listErr := s.List(t.Context(), "", "", 0)
-		for op, err := range map[string]error{"put": put("b"), "head": headErr, "get": getErr, "list": listErr, "delete": s.Delete(t.Context(), "a")} {
+		for op, err := range map[string]error{
+			"put":    put("b"),
+			"head":   headErr,
+			"get":    getErr,
+			"list":   listErr,
+			"delete": s.Delete(t.Context(), "a"),
+		} {
 			if !errors.Is(err, objstore.ErrUnavailable) {
 				t.Errorf("%s %s: %v, want unavailable", op, when, err)
 			}

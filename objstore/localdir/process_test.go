@@ -21,7 +21,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// The tests of this file run the test binary again as other processes. A child finds its task here.
+// taskVar passes a task to a child process. These tests rerun the test binary as their children.
 const taskVar = "BTRLOG_LOCALDIR_TASK"
 
 func TestMain(m *testing.M) {
@@ -170,7 +170,9 @@ func TestManyProcesses(t *testing.T) {
 	}
 }
 
-var steps = []string{"temp-created", "temp-header", "temp-written", "temp-synced", "locked", "dirs-made", "renamed", "dir-synced"}
+var steps = []string{
+	"temp-created", "temp-header", "temp-written", "temp-synced", "locked", "dirs-made", "renamed", "dir-synced",
+}
 
 func crash(s *Store, at string, size int) error {
 	s.step = func(step string) {
@@ -183,8 +185,8 @@ func crash(s *Store, at string, size int) error {
 	return fmt.Errorf("survived step %s: %v", at, err)
 }
 
-// A process killed at any step of a Put leaves the old object or the new one, no lock, and no leftovers
-// after the next Open. Small bodies take the steps in another order.
+// A process killed at any step of a Put leaves the old object or the new one, no lock, and no
+// leftovers after the next Open. Small bodies take the steps in another order.
 func TestKilledAtEveryStep(t *testing.T) {
 	for k := range 2 * 2 * len(steps) {
 		i, old, size := k/4, []string{"", "old body"}[k%2], []int{2_000, smallBytes + 20_000}[k/2%2]
@@ -212,7 +214,8 @@ func TestKilledAtEveryStep(t *testing.T) {
 			t.Errorf("step %s: %d bytes, %v; want the old body", step, len(body), err)
 		}
 		page, err := s.List(t.Context(), "", "", 0)
-		if want := min(1, len(old)) == 1 || applied; err != nil || (len(page.Objects) == 1) != want || len(page.Objects) > 1 {
+		if want := min(1, len(old)) == 1 || applied; err != nil || (len(page.Objects) == 1) != want ||
+			len(page.Objects) > 1 {
 			t.Errorf("step %s: listing %+v, %v", step, page.Objects, err)
 		}
 		open(t, dir) // another process starts
@@ -229,7 +232,8 @@ func writeUntilKilled(s *Store) error {
 	fmt.Println("ready")
 	for n := 1; ; n++ {
 		body := strings.Repeat(fmt.Sprintf("%08d", n), 30_000)
-		if _, err := s.Put(bg, "k", []byte(body), map[string]string{"n": fmt.Sprint(n)}, objstore.Always()); err != nil {
+		if _, err := s.Put(bg, "k", []byte(body), map[string]string{"n": fmt.Sprint(n)},
+			objstore.Always()); err != nil {
 			return err
 		}
 		fmt.Println(n)
@@ -266,7 +270,8 @@ func TestKillLoop(t *testing.T) {
 	}
 }
 
-// A stopped process that holds a lock delays others to their deadline, with an error that names the lock, and no longer.
+// A stopped process that holds a lock delays others to their deadline, with an error that names the
+// lock, and no longer.
 func TestStoppedLockHolder(t *testing.T) {
 	dir := t.TempDir()
 	a := open(t, dir)
@@ -347,7 +352,8 @@ func TestLockFilesRemoved(t *testing.T) {
 			t.Errorf("two stores hold one lock: %v, %v", ok, err)
 		}
 	}
-	// b's descriptor is of the removed file; it must notice rather than lock a file that nobody else sees.
+	// b's descriptor is of the removed file; it must notice rather than lock a file that nobody
+	// else sees.
 	if ok, err := b.locks.buckets[bucketOf("k")].try(names[0]); ok || err != nil {
 		t.Fatalf("locked a removed file: %v, %v", ok, err)
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// The file of a replaced object is open until its blocks are freed, which nobody waits for: but Close does, or a process that opens and closes
-// stores would collect descriptors and space.
+// The file of a replaced object is open until its blocks are freed, which nobody waits for: but
+// Close does, or a process that opens and closes stores would collect descriptors and space.
 func TestReplacedFilesAreLetGo(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(dir, Options{})

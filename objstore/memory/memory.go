@@ -1,8 +1,9 @@
-// Package memory is an object store in the memory of one process, with the
-// semantics of the real ones. It starts no goroutine and reads no clock unless
-// it is given one, so a simulator stays deterministic on it. Nothing survives the process.
+// Package memory implements an in-memory object store with the same semantics as the cloud stores.
+// Its contents are lost when the process exits. It starts no goroutines and uses only the clock
+// that it is given, so simulations stay deterministic.
 //
-// Importing it registers the scheme "mem": mem://name is one store per name and process.
+// Importing the package registers the scheme "mem". Within a process, mem://name always opens the
+// same store.
 package memory
 
 import (
@@ -29,7 +30,7 @@ type Store struct {
 
 	mu      sync.Mutex
 	objects map[string]object
-	sorted  []string // keys of objects in byte order; nil after a key came or went
+	sorted  []string // keys in byte order; nil after a key is added or removed
 }
 
 // object is immutable; a Put replaces it whole, so readers keep the version they opened.
@@ -38,7 +39,7 @@ type object struct {
 	info objstore.Info
 }
 
-// Options of New. The zero value is ready to use.
+// Options configures a Store. The zero value is ready to use.
 type Options struct {
 	Name string           // for error messages
 	Now  func() time.Time // source of Info.Modified; nil leaves it zero
@@ -75,7 +76,7 @@ func init() {
 
 func (s *Store) String() string { return s.name }
 
-// ListsPromptly makes it an objstore.PromptLister.
+// ListsPromptly implements objstore.PromptLister.
 func (*Store) ListsPromptly() {}
 
 // Close does nothing: a named store lives as long as the process.
@@ -86,7 +87,9 @@ func (s *Store) err(op, key string, kind, cause error) error {
 }
 
 // Put implements objstore.Store. The ETag is the MD5 of the body, as on S3.
-func (s *Store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *Store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := objstore.CheckPut(s.name, key, body, meta); err != nil {
 		return objstore.Info{}, err
 	}

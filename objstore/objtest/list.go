@@ -9,7 +9,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// listModel is a dumb second implementation of List.
+// listModel is a simple reference implementation of List.
 func listModel(keys []string, prefix, after string, limit int) (page []string, more bool) {
 	for _, k := range keys {
 		if strings.HasPrefix(k, prefix) && k > after {
@@ -41,7 +41,7 @@ func checkList(t *testing.T, s objstore.Store, keys []string, prefix, after stri
 	}
 	what := fmt.Sprintf("List(%.20q, %.20q, %d)", prefix, after, limit)
 	wantKeys(t, what, got, want)
-	// Real servers call a full page cut although nothing follows.
+	// Real servers may set More on a full page even if nothing follows.
 	if page.More != more && (more || len(got) < limit) {
 		t.Fatalf("%s: More is %v, want %v", what, page.More, more)
 	}
@@ -60,8 +60,12 @@ func testList(t *testing.T, s objstore.Store, l Limits) {
 	for _, k := range keys {
 		put(t, s, k, k, objstore.Always())
 	}
-	prefixes := []string{"", "d", "d/", "d/e", "d/e/", "d/e/0", "d-", "d.d/", "none", "none/", "z", "z/y/x/w", "z/y/x/w/", "/", "d//", "0"}
-	afters := append([]string{"", "0", "d", "d/", "d/e/", "d/e/03", "d/e/zzz", "d/f", "d0", "zz", "c"}, keys[len(keys)/2])
+	prefixes := []string{
+		"", "d", "d/", "d/e", "d/e/", "d/e/0", "d-", "d.d/", "none", "none/", "z", "z/y/x/w", "z/y/x/w/",
+		"/", "d//", "0",
+	}
+	afters := append([]string{"", "0", "d", "d/", "d/e/", "d/e/03", "d/e/zzz", "d/f", "d0", "zz", "c"},
+		keys[len(keys)/2])
 	for _, p := range prefixes {
 		for _, a := range afters {
 			for _, n := range []int{0, 1, 2, 7, len(keys)} {
@@ -88,7 +92,9 @@ func testListLong(t *testing.T, s objstore.Store, l Limits) {
 	for _, k := range keys {
 		put(t, s, k, k, objstore.Always())
 	}
-	for _, prefix := range []string{"", "p", p, p + "/", p + "!", p[:199], p[:199] + "/", "dir/", "dir/" + p, "dir/" + p + p + "/"} {
+	for _, prefix := range []string{
+		"", "p", p, p + "/", p + "!", p[:199], p[:199] + "/", "dir/", "dir/" + p, "dir/" + p + p + "/",
+	} {
 		for _, after := range append([]string{""}, keys...) {
 			checkList(t, s, keys, prefix, after, 3)
 		}

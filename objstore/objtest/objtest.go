@@ -1,5 +1,4 @@
-// Package objtest is the conformance suite of objstore.Store. A backend passes
-// it, or it is no backend:
+// Package objtest is the conformance suite for objstore.Store. Every backend must pass it:
 //
 //	func TestConformance(t *testing.T) {
 //		objtest.Run(t, func(t *testing.T) objstore.Store { return open(t) })
@@ -22,13 +21,14 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Limits are what a server cannot do, and BtrLog does not need. The zero value is a store without limits of its own.
+// Limits describes server restrictions that do not affect BtrLog. The zero value means no
+// restrictions.
 type Limits struct {
-	// Tree: the server keeps objects as files of a directory. It cannot hold both "a" and "a/b", nor an element of more than
-	// 255 bytes.
+	// Tree is true if the server stores objects as files in a directory tree. Such a server cannot
+	// store both "a" and "a/b", or a key element longer than 255 bytes.
 	Tree bool
-	// Refuses, if not nil, reports keys that the server would not keep apart from others, and that the backend therefore refuses
-	// with ErrInvalid. It is tested that it does.
+	// Refuses, if not nil, reports whether the server would confuse a key with another. The suite
+	// checks that the backend rejects such keys with ErrInvalid.
 	Refuses func(key string) bool
 }
 
@@ -167,7 +167,8 @@ func testConditions(t *testing.T, s objstore.Store) {
 		_, err := s.Put(ctx, "k", []byte(body), nil, c)
 		return err
 	}
-	wantErr(t, "IfMatch on an absent key", try("x", objstore.IfMatch("0123456789abcdef0123456789abcdef")), objstore.ErrPrecondition)
+	wantErr(t, "IfMatch on an absent key", try("x", objstore.IfMatch("0123456789abcdef0123456789abcdef")),
+		objstore.ErrPrecondition)
 	first := put(t, s, "k", "first", objstore.IfAbsent())
 	wantErr(t, "IfAbsent on a present key", try("x", objstore.IfAbsent()), objstore.ErrPrecondition)
 	wantErr(t, "IfAbsent with equal body", try("first", objstore.IfAbsent()), objstore.ErrPrecondition)
@@ -177,8 +178,9 @@ func testConditions(t *testing.T, s objstore.Store) {
 	wantErr(t, "IfMatch with an old ETag", try("x", objstore.IfMatch(first.ETag)), objstore.ErrPrecondition)
 	wantBody(t, s, "k", "second")
 	third := put(t, s, "k", "third", objstore.Always())
-	wantErr(t, "IfMatch after an unconditional write", try("x", objstore.IfMatch(second.ETag)), objstore.ErrPrecondition)
-	// The ETag of a read and of a listing serve as well as that of the write.
+	wantErr(t, "IfMatch after an unconditional write", try("x", objstore.IfMatch(second.ETag)),
+		objstore.ErrPrecondition)
+	// Get and List must return the same ETag as Put.
 	if got := wantBody(t, s, "k", "third").ETag; got != third.ETag {
 		t.Fatalf("ETag read %q, written %q", got, third.ETag)
 	}
@@ -193,8 +195,8 @@ func testConditions(t *testing.T, s objstore.Store) {
 	put(t, s, "k", "fourth", objstore.IfAbsent())
 }
 
-// Different bodies have different ETags, whatever the metadata; equal bodies may have equal ones, and a program
-// that relies on either answer would be wrong on some server. What must hold: an IfMatch with the current ETag succeeds.
+// testEqualBodies checks that different bodies have different ETags, and that IfMatch succeeds with
+// the current ETag. Whether equal bodies have equal ETags depends on the server.
 func testEqualBodies(t *testing.T, s objstore.Store) {
 	a := put(t, s, "k", "A", objstore.Always())
 	b := put(t, s, "k", "B", objstore.IfMatch(a.ETag))
@@ -251,9 +253,18 @@ func testRanges(t *testing.T, s objstore.Store) {
 	put(t, s, "empty", "", objstore.Always())
 	n := int64(len(body))
 	for _, r := range []objstore.Range{
-		{Offset: 0, Length: 0}, {Offset: 0, Length: 1}, {Offset: 0, Length: n}, {Offset: 0, Length: n + 1}, {Offset: 1, Length: 0},
-		{Offset: 65535, Length: 2}, {Offset: 65536, Length: 65536}, {Offset: 65537, Length: 70000}, {Offset: n - 1, Length: 1},
-		{Offset: n - 1, Length: 0}, {Offset: n - 5, Length: 100}, {Offset: 131072, Length: 1},
+		{Offset: 0, Length: 0},
+		{Offset: 0, Length: 1},
+		{Offset: 0, Length: n},
+		{Offset: 0, Length: n + 1},
+		{Offset: 1, Length: 0},
+		{Offset: 65535, Length: 2},
+		{Offset: 65536, Length: 65536},
+		{Offset: 65537, Length: 70000},
+		{Offset: n - 1, Length: 1},
+		{Offset: n - 1, Length: 0},
+		{Offset: n - 5, Length: 100},
+		{Offset: 131072, Length: 1},
 	} {
 		rc, info, err := s.Get(ctx, "r", r)
 		if err != nil {
@@ -272,7 +283,13 @@ func testRanges(t *testing.T, s objstore.Store) {
 			t.Fatalf("Get %+v: Info.Size %d, want the whole object's %d", r, info.Size, n)
 		}
 	}
-	for _, r := range []objstore.Range{{Offset: n, Length: 0}, {Offset: n, Length: 1}, {Offset: n + 1, Length: 0}, {Offset: -1, Length: 1}, {Offset: 0, Length: -1}} {
+	for _, r := range []objstore.Range{
+		{Offset: n, Length: 0},
+		{Offset: n, Length: 1},
+		{Offset: n + 1, Length: 0},
+		{Offset: -1, Length: 1},
+		{Offset: 0, Length: -1},
+	} {
 		_, _, err := s.Get(ctx, "r", r)
 		wantErr(t, fmt.Sprintf("Get %+v of %d bytes", r, n), err, objstore.ErrInvalid)
 	}
@@ -295,7 +312,7 @@ func testSnapshotRead(t *testing.T, s objstore.Store) {
 	}
 	put(t, s, "v", strings.Repeat("new!", 100_000), objstore.IfMatch(info.ETag))
 	rest, err := io.ReadAll(rc)
-	// A server may also break the read off; it may not mix versions.
+	// A server may abort the read, but it must not mix versions.
 	if err == nil && string(first)+string(rest) != old {
 		t.Fatalf("a read that began before a replacement returned a mixture")
 	}
@@ -331,15 +348,17 @@ func testBig(t *testing.T, s objstore.Store) {
 	}
 }
 
-// EdgeKeys are valid keys that have broken stores.
+// EdgeKeys returns valid keys that have exposed bugs in stores.
 func EdgeKeys() []string {
 	long := strings.Repeat("k", objstore.MaxKeyBytes)
 	keys := []string{
 		"a", "a/b", "a/b/c", "a.d", "a.d/b", "a.d/b.d", ".hidden", ".tmp", ".tmp/x", ".locks", "..a", "a..", "...", "~",
 		"%", "%25", "%2E", "%+", "a%+", "a%+/b", "a%", "blank in it", " lead", "trail ", "plus+and&amp=?#[]*:;|<>\"'`",
 		"ümlaut/ключ/鍵", "\U0001F511", "A", "CON", "x.", "x./y", "-", "_", "a-b", "a0", "a!b",
-		long, long[:1023] + "/"[:0], strings.Repeat("a/", 511) + "b", strings.Repeat("%/", 511) + "%", strings.Repeat("é", 512),
-		strings.Repeat("p", 200), strings.Repeat("p", 199) + "%", strings.Repeat("p", 198) + "%%%", strings.Repeat("p", 199) + "é",
+		long, long[:1023] + "/"[:0], strings.Repeat("a/", 511) + "b", strings.Repeat("%/", 511) + "%",
+		strings.Repeat("é", 512),
+		strings.Repeat("p", 200), strings.Repeat("p", 199) + "%", strings.Repeat("p", 198) + "%%%",
+		strings.Repeat("p", 199) + "é",
 		strings.Repeat("p", 300), strings.Repeat("p", 300) + "/" + strings.Repeat("q", 300),
 		strings.Repeat("p", 203) + "." + "d",
 	}
@@ -375,7 +394,7 @@ func testKeys(t *testing.T, s objstore.Store, l Limits) {
 	if l.Tree {
 		return
 	}
-	// Deleting one of a key and its extension leaves the other.
+	// Deleting "a" must not delete "a/b".
 	if err := s.Delete(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}
@@ -407,8 +426,10 @@ func wantKeys(t *testing.T, what string, got, want []string) {
 
 func testInvalid(t *testing.T, s objstore.Store) {
 	ctx := t.Context()
-	for _, k := range []string{"", "/", "/a", "a/", "a//b", ".", "..", "a/../b", "./a", "a/.", "nul\x00", "line\n", "bad\xff",
-		`back\slash`, strings.Repeat("k", objstore.MaxKeyBytes+1), "a\ufffd"} {
+	for _, k := range []string{
+		"", "/", "/a", "a/", "a//b", ".", "..", "a/../b", "./a", "a/.", "nul\x00", "line\n", "bad\xff",
+		`back\slash`, strings.Repeat("k", objstore.MaxKeyBytes+1), "a\ufffd",
+	} {
 		_, err := s.Put(ctx, k, nil, nil, objstore.Always())
 		wantErr(t, fmt.Sprintf("Put %.20q", k), err, objstore.ErrInvalid)
 		_, _, err = s.Get(ctx, k, objstore.Whole)
@@ -417,8 +438,16 @@ func testInvalid(t *testing.T, s objstore.Store) {
 		wantErr(t, fmt.Sprintf("Head %.20q", k), err, objstore.ErrInvalid)
 		wantErr(t, fmt.Sprintf("Delete %.20q", k), s.Delete(ctx, k), objstore.ErrInvalid)
 	}
-	for _, m := range []map[string]string{{"": "v"}, {"Upper": "v"}, {"under_score": "v"}, {"k": "line\n"}, {"k": "ü"}, {"k": " lead"},
-		{strings.Repeat("k", 65): "v"}, {"k": strings.Repeat("v", objstore.MaxMetadataBytes)}} {
+	for _, m := range []map[string]string{
+		{"": "v"},
+		{"Upper": "v"},
+		{"under_score": "v"},
+		{"k": "line\n"},
+		{"k": "ü"},
+		{"k": " lead"},
+		{strings.Repeat("k", 65): "v"},
+		{"k": strings.Repeat("v", objstore.MaxMetadataBytes)},
+	} {
 		_, err := s.Put(ctx, "k", nil, m, objstore.Always())
 		wantErr(t, fmt.Sprintf("Put with metadata %.40v", m), err, objstore.ErrInvalid)
 	}
@@ -436,7 +465,8 @@ func testCancelled(t *testing.T, s objstore.Store) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := s.Put(ctx, "k", nil, nil, objstore.Always())
-	if !errors.Is(err, context.Canceled) || !(errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrUnknown)) {
+	if !errors.Is(err, context.Canceled) ||
+		!(errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrUnknown)) {
 		t.Fatalf("Put with a cancelled context: %v", err)
 	}
 	if _, err := s.Head(ctx, "k"); !errors.Is(err, context.Canceled) || errors.Is(err, objstore.ErrNotFound) {

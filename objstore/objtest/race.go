@@ -21,8 +21,10 @@ const (
 	rounds = 20
 )
 
-// tryPut retries what a store may answer under contention (409, 503) until there is a verdict.
-func tryPut(ctx context.Context, s objstore.Store, key string, body []byte, c objstore.Condition) (objstore.Info, error) {
+// tryPut retries a Put after contention errors (409, 503) until it gets a definite result.
+func tryPut(
+	ctx context.Context, s objstore.Store, key string, body []byte, c objstore.Condition,
+) (objstore.Info, error) {
 	for {
 		info, err := s.Put(ctx, key, body, nil, c)
 		if err == nil || !objstore.Retryable(err) || ctx.Err() != nil {
@@ -31,7 +33,8 @@ func tryPut(ctx context.Context, s objstore.Store, key string, body []byte, c ob
 	}
 }
 
-// race lets all racers write under one condition and demands exactly one winner, whose body is there afterwards.
+// race runs concurrent writes with the same condition. Exactly one must succeed, and its body must
+// be stored.
 func race(t *testing.T, s objstore.Store, key string, round int, c objstore.Condition) objstore.Info {
 	t.Helper()
 	var mu sync.Mutex
@@ -69,7 +72,7 @@ func testRaceIfMatch(t *testing.T, s objstore.Store) {
 	}
 }
 
-// testRaceCounter counts by compare-and-swap: no increment is lost.
+// testRaceCounter increments a counter by compare-and-swap and checks that no increment is lost.
 func testRaceCounter(t *testing.T, s objstore.Store) {
 	put(t, s, "n", "0", objstore.IfAbsent())
 	const perRacer = 5
@@ -94,7 +97,8 @@ func testRaceCounter(t *testing.T, s objstore.Store) {
 	wantBody(t, s, "n", fmt.Sprint(racers*perRacer))
 }
 
-// testRaceReaders reads while writers replace: every read is one whole version, and versions never go back.
+// testRaceReaders reads an object while it is being replaced. Each read must return a complete
+// version that is not stale.
 func testRaceReaders(t *testing.T, s objstore.Store) {
 	version := func(n int) []byte {
 		return bytes.Repeat(fmt.Appendf(nil, "%08d", n), 20_000)
@@ -108,7 +112,8 @@ func testRaceReaders(t *testing.T, s objstore.Store) {
 	each(5, func(i int) {
 		if i == 0 {
 			for n := 1; n <= last; n++ {
-				if _, err := s.Put(t.Context(), "v", version(n), map[string]string{"n": fmt.Sprint(n)}, objstore.Always()); err != nil {
+				if _, err := s.Put(t.Context(), "v", version(n), map[string]string{"n": fmt.Sprint(n)},
+					objstore.Always()); err != nil {
 					t.Errorf("write %d: %v", n, err)
 				}
 				written.Store(int64(n))
@@ -142,7 +147,7 @@ func testRaceReaders(t *testing.T, s objstore.Store) {
 	}
 }
 
-// testLostReply: a write that was applied and whose reply was lost is found by looking.
+// testLostReply checks that a read reveals a write whose reply was lost.
 func testLostReply(t *testing.T, s objstore.Store) {
 	f := faulty.New(s, faulty.Config{Seed: 1})
 	f.Add(faulty.Rule{Ops: faulty.Puts, Fault: faulty.LostReply, Count: 1})
@@ -163,20 +168,24 @@ type deaf struct {
 	absent, match bool
 }
 
-func (d deaf) Put(ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition) (objstore.Info, error) {
+func (d deaf) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition,
+) (objstore.Info, error) {
 	if _, m := c.Match(); m && d.match || c.IsIfAbsent() && d.absent {
 		c = objstore.Always()
 	}
 	return d.Store.Put(ctx, key, body, meta, c)
 }
 
-// racy decides conditions by a look before the write, as a naive gateway does.
+// racy checks conditions with a separate read before the write, as a naive gateway does.
 type racy struct{ objstore.Store }
 
-func (r racy) Put(ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition) (objstore.Info, error) {
+func (r racy) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, c objstore.Condition,
+) (objstore.Info, error) {
 	h, err := r.Store.Head(ctx, key)
 	for range 200 {
-		runtime.Gosched() // let the others look too
+		runtime.Gosched() // let the other writers read too
 	}
 	if !c.Holds(err == nil, h.ETag) {
 		return objstore.Info{}, &objstore.Error{Store: r.String(), Op: "put", Key: key, Kind: objstore.ErrPrecondition}

@@ -15,20 +15,22 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Remote is a backend that reaches a server over HTTP by somebody else's SDK.
+// Remote describes a backend that reaches its server over HTTP through a third-party SDK.
 type Remote struct {
-	// Open opens an empty store whose requests go through around(a transport).
+	// Open opens an empty store and wraps its HTTP transport with the function around.
 	Open func(t *testing.T, around func(http.RoundTripper) http.RoundTripper) objstore.Store
-	// Deaf removes the conditions from a request, as a server that ignores them sees it. Only parts that match absent or match.
+	// Deaf strips conditions from a request, to simulate a server that ignores them. The flags
+	// absent and match select the conditions to strip.
 	Deaf func(req *http.Request, absent, match bool)
-	// Gone opens a store whose bucket does not exist; nil if none can be had.
+	// Gone opens a store whose bucket does not exist. If Gone is nil, that test is skipped.
 	Gone func(t *testing.T) objstore.Store
-	// HeadIsMute: the server answers HEAD without a body, so that a missing bucket looks like a missing object.
+	// HeadIsMute is true if a HEAD reply does not distinguish a missing bucket from a missing
+	// object.
 	HeadIsMute bool
 }
 
-// RunRemote tests what becomes of requests between the SDK and the server: what is repeated, what is unknown, what is refused. It runs
-// beside Run.
+// RunRemote injects faults between the SDK and the server, and checks the resulting retries and
+// error kinds. Use it in addition to Run.
 func RunRemote(t *testing.T, r Remote) {
 	t.Run("LostReply", r.lostReply)
 	t.Run("NotSent", r.notSent)
@@ -47,7 +49,9 @@ type tripper func(*http.Request) (*http.Response, error)
 func (f tripper) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }
 
 // open opens a store whose requests go through hook, which may call next.
-func (r Remote) open(t *testing.T, hook func(req *http.Request, next http.RoundTripper) (*http.Response, error)) objstore.Store {
+func (r Remote) open(
+	t *testing.T, hook func(req *http.Request, next http.RoundTripper) (*http.Response, error),
+) objstore.Store {
 	t.Helper()
 	s := r.Open(t, func(next http.RoundTripper) http.RoundTripper {
 		return tripper(func(req *http.Request) (*http.Response, error) { return hook(req, next) })
@@ -60,17 +64,25 @@ func writes(req *http.Request) bool {
 	return req.Method != http.MethodGet && req.Method != http.MethodHead
 }
 
-// status is an answer without a body that says more.
+// status returns a response with the given code and no body.
 func status(req *http.Request, code int) *http.Response {
 	if req.Body != nil {
 		req.Body.Close()
 	}
-	return &http.Response{StatusCode: code, Status: fmt.Sprintf("%d %s", code, http.StatusText(code)), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: http.Header{}, Body: http.NoBody, Request: req}
+	return &http.Response{
+		StatusCode: code,
+		Status:     fmt.Sprintf("%d %s", code, http.StatusText(code)),
+		Proto:      "HTTP/1.1",
+		ProtoMajor: 1,
+		ProtoMinor: 1,
+		Header:     http.Header{},
+		Body:       http.NoBody,
+		Request:    req,
+	}
 }
 
-// lostReply: a write that was applied and not answered is unknown, and is not sent a second time by the SDK, whose refusal would look
-// like a lost race.
+// lostReply checks that a write whose reply is lost returns ErrUnknown. The SDK must not resend the
+// write, because the rejection would look like a lost race.
 func (r Remote) lostReply(t *testing.T) {
 	var lose atomic.Bool
 	var requests atomic.Int64
@@ -109,7 +121,7 @@ func (r Remote) lostReply(t *testing.T) {
 	wantErr(t, "Head after the delete", err, objstore.ErrNotFound)
 }
 
-// notSent: what did not get a connection was not applied.
+// notSent checks that a request without a connection is reported as not applied.
 func (r Remote) notSent(t *testing.T) {
 	s := r.open(t, func(req *http.Request, _ http.RoundTripper) (*http.Response, error) {
 		return nil, errors.New("test: no route to host")
@@ -122,14 +134,15 @@ func (r Remote) notSent(t *testing.T) {
 	wantErr(t, "Delete", s.Delete(t.Context(), "k"), objstore.ErrUnavailable)
 }
 
-// throttled: 429 says that the request was not looked at; 500, 502 and a bare 503 say nothing.
+// throttled checks how status codes map to errors. A 429 means not applied, while 500, 502 and a
+// bare 503 leave the outcome unknown.
 func (r Remote) throttled(t *testing.T) {
 	var code atomic.Int64
 	var requests atomic.Int64
 	s := r.open(t, func(req *http.Request, next http.RoundTripper) (*http.Response, error) {
 		if c := int(code.Load()); c != 0 && writes(req) {
 			requests.Add(1)
-			resp, err := next.RoundTrip(req) // the server gets it: a connection, and here it is even applied
+			resp, err := next.RoundTrip(req) // forward the request so that it counts as sent
 			if err != nil {
 				return nil, err
 			}
@@ -138,8 +151,17 @@ func (r Remote) throttled(t *testing.T) {
 		}
 		return next.RoundTrip(req)
 	})
-	for c, want := range map[int]error{429: objstore.ErrUnavailable, 500: objstore.ErrUnknown, 502: objstore.ErrUnknown, 503: objstore.ErrUnknown,
-		504: objstore.ErrUnknown, 401: objstore.ErrDenied, 403: objstore.ErrDenied, 409: objstore.ErrConflict, 412: objstore.ErrPrecondition} {
+	for c, want := range map[int]error{
+		429: objstore.ErrUnavailable,
+		500: objstore.ErrUnknown,
+		502: objstore.ErrUnknown,
+		503: objstore.ErrUnknown,
+		504: objstore.ErrUnknown,
+		401: objstore.ErrDenied,
+		403: objstore.ErrDenied,
+		409: objstore.ErrConflict,
+		412: objstore.ErrPrecondition,
+	} {
 		requests.Store(0)
 		code.Store(int64(c))
 		_, err := s.Put(t.Context(), "k", []byte("v"), nil, objstore.Always())
@@ -151,8 +173,8 @@ func (r Remote) throttled(t *testing.T) {
 	}
 }
 
-// rate: a service that lets one object be written once in an interval, and answers 429 meanwhile, passes the self-test. The interval is
-// shorter than a real one's second.
+// rate checks that Probe passes on a service that limits the write rate per object with 429. The
+// test uses a shorter interval than the one second of real services.
 func (r Remote) rate(t *testing.T) {
 	const interval = 30 * time.Millisecond
 	var mu sync.Mutex
@@ -182,7 +204,7 @@ func (r Remote) rate(t *testing.T) {
 	mu.Unlock()
 }
 
-// repeated: a read is repeated by the SDK, after a pause of its own, so that one bad answer is not seen above.
+// repeated checks that the SDK retries reads, so that callers do not see a single failure.
 func (r Remote) repeated(t *testing.T) {
 	var bad atomic.Int64
 	s := r.open(t, func(req *http.Request, next http.RoundTripper) (*http.Response, error) {
@@ -213,12 +235,14 @@ type cutBody struct {
 	io.Closer
 }
 
-// cut: a body that ends early is an error or is fetched anew from there, but never the end of the object.
+// cut checks that a truncated body is either resumed or reported as an error, and never treated as
+// complete.
 func (r Remote) cut(t *testing.T) {
 	var cuts atomic.Int64
 	s := r.open(t, func(req *http.Request, next http.RoundTripper) (*http.Response, error) {
 		resp, err := next.RoundTrip(req)
-		if err == nil && req.Method == http.MethodGet && resp.StatusCode < 300 && resp.ContentLength > 100_000 && cuts.Add(-1) >= 0 {
+		if err == nil && req.Method == http.MethodGet && resp.StatusCode < 300 && resp.ContentLength > 100_000 &&
+			cuts.Add(-1) >= 0 {
 			resp.Body = cutBody{io.MultiReader(io.LimitReader(resp.Body, resp.ContentLength/2), broken{}), resp.Body}
 		}
 		return resp, err
@@ -240,7 +264,7 @@ func (r Remote) cut(t *testing.T) {
 	}
 	wantBody(t, s, "k", body)
 
-	// A server that never sends a byte of a body is not asked for ever.
+	// Retries must stop if the server never sends any of the body.
 	var asked atomic.Int64
 	mute := r.open(t, func(req *http.Request, next http.RoundTripper) (*http.Response, error) {
 		resp, err := next.RoundTrip(req)
@@ -264,7 +288,7 @@ type broken struct{}
 
 func (broken) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// deaf: a server that ignores a condition is refused at the start, and the error says which.
+// deaf checks that Probe rejects a server that ignores a condition, and names the condition.
 func (r Remote) deaf(t *testing.T) {
 	for _, c := range []struct {
 		absent, match bool
@@ -276,7 +300,8 @@ func (r Remote) deaf(t *testing.T) {
 			return next.RoundTrip(own)
 		})
 		err := objstore.Probe(t.Context(), s, "probe")
-		if err == nil || objstore.Retryable(err) || errors.Is(err, objstore.ErrUnknown) || errors.Is(err, objstore.ErrDenied) || !strings.Contains(err.Error(), c.want) {
+		if err == nil || objstore.Retryable(err) || errors.Is(err, objstore.ErrUnknown) ||
+			errors.Is(err, objstore.ErrDenied) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("a server that ignores %s: %v", c.want, err)
 			continue
 		}
@@ -284,7 +309,8 @@ func (r Remote) deaf(t *testing.T) {
 	}
 }
 
-// gone: a missing bucket is the operator's matter. Taken for a missing object it would be a lost segment, or one never written.
+// gone checks that a missing bucket gives ErrDenied. ErrNotFound would make segments appear lost or
+// never written.
 func (r Remote) gone(t *testing.T) {
 	s := r.Gone(t)
 	t.Cleanup(func() { s.Close() })

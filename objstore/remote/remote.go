@@ -1,5 +1,5 @@
-// Package remote is what backends have in common that reach their store over HTTP through somebody else's SDK: whether a request
-// was sent, and a body that is not taken for complete before its end.
+// Package remote contains helpers for backends that use a third-party SDK over HTTP. The helpers
+// parse store URLs, track whether a request was sent, and detect truncated bodies.
 package remote
 
 import (
@@ -25,21 +25,31 @@ const (
 	Connections   = 256 // per host
 )
 
-// NewTransport returns a transport with these limits. It takes proxies from the environment. It speaks HTTP/1.1: over HTTP/2 all
-// requests to a host would share one connection, and many connections carry more.
+// NewTransport returns a transport with this package's limits and the environment's proxy settings.
+// It uses HTTP/1.1, because many connections give more throughput than one shared HTTP/2
+// connection.
 func NewTransport() *http.Transport {
 	d := &net.Dialer{Timeout: DialTimeout, KeepAlive: 30 * time.Second}
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext,
-		MaxIdleConns: Connections, MaxIdleConnsPerHost: Connections, MaxConnsPerHost: Connections, IdleConnTimeout: IdleTimeout,
-		TLSHandshakeTimeout: DialTimeout, ResponseHeaderTimeout: HeaderTimeout, ExpectContinueTimeout: time.Second, DisableCompression: true,
+		Proxy:                 http.ProxyFromEnvironment,
+		DialContext:           d.DialContext,
+		MaxIdleConns:          Connections,
+		MaxIdleConnsPerHost:   Connections,
+		MaxConnsPerHost:       Connections,
+		IdleConnTimeout:       IdleTimeout,
+		TLSHandshakeTimeout:   DialTimeout,
+		ResponseHeaderTimeout: HeaderTimeout,
+		ExpectContinueTimeout: time.Second,
+		DisableCompression:    true,
 	}
 }
 
-// NoRedirect is an http.Client's CheckRedirect: credentials are not taken to another place.
+// NoRedirect is a CheckRedirect function for http.Client. It disables redirects, so that
+// credentials are not sent to another host.
 func NoRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// Fate is what is known about the requests under one context of Track. Its methods may be called concurrently.
+// Fate records what happened to the requests made with a context from Track. It is safe for
+// concurrent use.
 type Fate struct {
 	sent     atomic.Bool
 	requests atomic.Int64
@@ -48,11 +58,12 @@ type Fate struct {
 	last     string
 }
 
-// Sent reports whether a request got a connection. If none did, it certainly was not applied: no route, no name, no credentials.
+// Sent reports whether any request got a connection. If not, the operation was certainly not
+// applied.
 func (f *Fate) Sent() bool { return f.sent.Load() }
 
-// NotFound returns the beginning of the body of the last answer with status 404, which says whether it is the object or the bucket that
-// is missing. SDKs do not all pass it on.
+// NotFound returns the start of the last 404 response body, which some SDKs discard. The body shows
+// whether the object or the bucket is missing.
 func (f *Fate) NotFound() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -61,21 +72,22 @@ func (f *Fate) NotFound() string {
 
 type fateKey struct{}
 
-// Track returns a context whose requests are watched, if they go through a Tracker.
+// Track returns a context and a Fate. A Tracker updates the Fate for each request made with that
+// context.
 func Track(ctx context.Context) (context.Context, *Fate) { return TrackAtMost(ctx, 0) }
 
-// TrackAtMost is Track for an SDK that repeats by itself without a bound: from the most+1st on, requests fail with an error that is not sent
-// again.
+// TrackAtMost is like Track, but limits the number of requests. Further requests fail with a
+// non-retryable error. Use it with an SDK that would retry forever.
 func TrackAtMost(ctx context.Context, most int) (context.Context, *Fate) {
 	f := &Fate{most: int64(most)}
 	return context.WithValue(ctx, fateKey{}, f), f
 }
 
-// Tracker is the transport below everything that an SDK adds, so that it sees the store's requests and no others: a token that is
-// fetched first has another client.
+// Tracker is an HTTP transport that updates the Fate of each request. Install it beneath the SDK's
+// layers, so that it sees store requests but not token requests.
 type Tracker struct{ Base http.RoundTripper }
 
-// notFoundBytes bounds what Fate.NotFound keeps.
+// notFoundBytes limits the text that Fate.NotFound returns.
 const notFoundBytes = 1024
 
 // RoundTrip implements http.RoundTripper.
@@ -85,12 +97,12 @@ func (t Tracker) RoundTrip(req *http.Request) (*http.Response, error) {
 		return t.Base.RoundTrip(req)
 	}
 	if n := f.requests.Add(1); f.most > 0 && n > f.most {
-		return nil, fmt.Errorf("%d requests for one read were cut short, no more are made", f.most)
+		return nil, fmt.Errorf("%d requests for one read were cut short; giving up", f.most)
 	}
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { f.sent.Store(true) }}
 	resp, err := t.Base.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
 	if err == nil && resp.StatusCode == http.StatusNotFound {
-		head, _ := io.ReadAll(io.LimitReader(resp.Body, notFoundBytes)) // a cut answer says less, and is still a 404
+		head, _ := io.ReadAll(io.LimitReader(resp.Body, notFoundBytes)) // a truncated 404 is still a 404
 		f.mu.Lock()
 		f.last = string(head)
 		f.mu.Unlock()
@@ -102,21 +114,22 @@ func (t Tracker) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// CloseIdleConnections is called by http.Client's.
+// CloseIdleConnections forwards the call from http.Client to the base transport.
 func (t Tracker) CloseIdleConnections() {
 	if c, ok := t.Base.(interface{ CloseIdleConnections() }); ok {
 		c.CloseIdleConnections()
 	}
 }
 
-// Body makes sure that a cut reply is no end: its errors are *objstore.Error of kind ErrUnavailable.
+// Body is a response body that reports truncation as an error instead of io.EOF. Its errors are
+// *objstore.Error values of kind ErrUnavailable.
 type Body struct {
 	store, key string
 	r          io.ReadCloser
 	left       int64
 }
 
-// NewBody returns a reader of exactly want bytes of r, which it closes.
+// NewBody returns a Body that expects exactly want bytes from r. Closing the Body closes r.
 func NewBody(store, key string, r io.ReadCloser, want int64) *Body {
 	return &Body{store: store, key: key, r: r, left: want}
 }
@@ -139,25 +152,29 @@ func (b *Body) Read(p []byte) (int, error) {
 // Close implements io.Closer.
 func (b *Body) Close() error { return b.r.Close() }
 
-// Arrived checks the part of an object of size bytes that a server sent, [from, to), against the range that was asked for. A server
-// that ignores ranges sends all, and that would be read as other bytes. kind is the error's kind for an objstore.Error.
+// Arrived checks that the received bytes [from, to) match the requested range r, given the object's
+// size. This detects servers that ignore ranges. On failure, kind is the Kind to use in an
+// objstore.Error.
 func Arrived(r objstore.Range, from, to, size int64) (kind, err error) {
 	lo, hi, ok := r.Resolve(size)
 	switch {
 	case !ok:
-		return objstore.ErrInvalid, fmt.Errorf("the range begins at %d, behind the end of an object of %d bytes", r.Offset, size)
+		return objstore.ErrInvalid, fmt.Errorf("the range begins at %d, past the end of an object of %d bytes",
+			r.Offset, size)
 	case from != lo || to != hi:
-		return objstore.ErrUnavailable, fmt.Errorf("the server did not answer with the range that was asked for: bytes %d to %d of %d, but %d to %d", lo, hi, size, from, to)
+		return objstore.ErrUnavailable, fmt.Errorf("the server returned the wrong range: "+
+			"requested bytes %d to %d of %d, got %d to %d", lo, hi, size, from, to)
 	}
 	return nil, nil
 }
 
-// ContentRange parses the header "bytes 0-9/100" as [from, to) of size. There are servers that call the part behind the end
-// "bytes 100-99/100" instead of refusing it.
+// ContentRange parses a header such as "bytes 0-9/100" into a range [from, to) and the object's
+// size. It also accepts "bytes 100-99/100", which some servers send for a range past the end.
 func ContentRange(h string) (from, to, size int64, err error) {
 	var last int64
-	if n, e := fmt.Sscanf(h, "bytes %d-%d/%d", &from, &last, &size); n != 3 || e != nil || from < 0 || last < from-1 || size <= last {
-		return 0, 0, 0, fmt.Errorf("the server did not answer with the range that was asked for: Content-Range is %q", h)
+	if n, e := fmt.Sscanf(h, "bytes %d-%d/%d", &from, &last, &size); n != 3 || e != nil || from < 0 ||
+		last < from-1 || size <= last {
+		return 0, 0, 0, fmt.Errorf("the server returned the wrong range: Content-Range is %q", h)
 	}
 	return from, last + 1, size, nil
 }

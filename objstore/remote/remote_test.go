@@ -13,8 +13,17 @@ import (
 )
 
 func TestContentRange(t *testing.T) {
-	for h, want := range map[string]string{"bytes 0-9/100": "0 10 100", "bytes 99-99/100": "99 100 100", "bytes 100-99/100": "100 100 100",
-		"": "bad", "bytes */100": "bad", "bytes 5-3/100": "bad", "bytes 0-100/100": "bad", "bytes -1-3/100": "bad", "items 0-9/100": "bad"} {
+	for h, want := range map[string]string{
+		"bytes 0-9/100":    "0 10 100",
+		"bytes 99-99/100":  "99 100 100",
+		"bytes 100-99/100": "100 100 100",
+		"":                 "bad",
+		"bytes */100":      "bad",
+		"bytes 5-3/100":    "bad",
+		"bytes 0-100/100":  "bad",
+		"bytes -1-3/100":   "bad",
+		"items 0-9/100":    "bad",
+	} {
 		from, to, size, err := ContentRange(h)
 		got := fmt.Sprint(from, to, size)
 		if err != nil {
@@ -91,13 +100,15 @@ func TestTracker(t *testing.T) {
 		}
 	}
 	f, body, err := do("/absent", 0)
-	if err != nil || body != "no such thing "+long || !strings.HasPrefix(f.NotFound(), "no such thing") || len(f.NotFound()) != notFoundBytes || !f.Sent() {
+	if err != nil || body != "no such thing "+long || !strings.HasPrefix(f.NotFound(), "no such thing") ||
+		len(f.NotFound()) != notFoundBytes || !f.Sent() {
 		t.Errorf("%d bytes, %v; noted %d bytes, sent %v", len(body), err, len(f.NotFound()), f.Sent())
 	}
 	if f, _, err = do("/there", 0); err != nil || f.NotFound() != "" {
 		t.Errorf("%q, %v", f.NotFound(), err)
 	}
-	if f, _, err = do("/there", 3); err == nil || f.requests.Load() != 4 || !strings.Contains(err.Error(), "3 requests") {
+	if f, _, err = do("/there", 3); err == nil || f.requests.Load() != 4 ||
+		!strings.Contains(err.Error(), "3 requests") {
 		t.Errorf("%d requests, %v", f.requests.Load(), err)
 	}
 	srv.Close()

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// Param takes the value of a parameter of a URL's query.
+// Param receives the value of a URL query parameter.
 type Param func(value string) error
 
-// Text is a Param that keeps the value.
+// Text returns a Param that stores the value in a string.
 func Text(into *string) Param {
 	return func(value string) error {
 		*into = value
@@ -19,15 +19,17 @@ func Text(into *string) Param {
 	}
 }
 
-// ReadURL reads the URL of a store: the host is the name of its bucket or container, the path the prefix of its keys without slashes at its ends,
-// and each parameter of the query, which stands once and has a value, goes to its Param. Errors show the example. A name that is missing is the
-// caller's to refuse.
+// ReadURL parses a store URL. The host is the name of the bucket or container, and the path is the
+// key prefix. Leading and trailing slashes are removed from the prefix. Each query parameter must
+// appear once with a value, and is passed to its Param. Error messages include example. The caller
+// must reject an empty name.
 func ReadURL(u *url.URL, example string, params map[string]Param) (name, prefix string, err error) {
 	bad := func(format string, args ...any) (string, string, error) {
-		return "", "", fmt.Errorf("objstore: %s URL: %s; write for example %s", u.Scheme, fmt.Sprintf(format, args...), example)
+		return "", "", fmt.Errorf("objstore: %s URL: %s; write for example %s",
+			u.Scheme, fmt.Sprintf(format, args...), example)
 	}
 	if u.User != nil {
-		return bad("credentials do not belong into it; use the environment, or what else the SDK reads them from")
+		return bad("it must not contain credentials; use the environment or another source that the SDK supports")
 	}
 	q, err := url.ParseQuery(u.RawQuery)
 	if err != nil {

@@ -23,15 +23,17 @@ func TestReadURL(t *testing.T) {
 			t.Fatal(err)
 		}
 		var region string
-		name, prefix, err := ReadURL(u, "x://example", map[string]Param{"region": Text(&region), "flag": func(v string) error {
-			if v != "true" {
-				return errors.New("true or false")
-			}
-			return nil
-		}})
+		name, prefix, err := ReadURL(u,
+			"x://example", map[string]Param{"region": Text(&region), "flag": func(v string) error {
+				if v != "true" {
+					return errors.New("true or false")
+				}
+				return nil
+			}})
 		switch {
 		case c.bad != "":
-			if err == nil || !strings.Contains(err.Error(), c.bad) || !strings.Contains(err.Error(), "x://example") || strings.Contains(err.Error(), "secret") {
+			if err == nil || !strings.Contains(err.Error(), c.bad) || !strings.Contains(err.Error(), "x://example") ||
+				strings.Contains(err.Error(), "secret") {
 				t.Errorf("%s: %v, want %q", c.url, err, c.bad)
 			}
 		case err != nil || name != c.name || prefix != c.prefix || region != c.region:

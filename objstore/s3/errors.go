@@ -14,14 +14,16 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// err says what became of a request. match: it was a Put with IfMatch; sent: it may have reached the server.
+// err converts an SDK error into an *objstore.Error. match is true for a Put with IfMatch. sent is
+// true if the request may have reached the server.
 func (s *store) err(op, key string, err error, match, sent bool) error {
 	kind, cause := kindOf(op, err, match, sent)
 	return &objstore.Error{Store: s.name, Op: op, Key: key, Kind: kind, Err: cause}
 }
 
-// kindOf sorts errors by what is known about the request. Of a write that may have reached the server and has no definite
-// answer the outcome is unknown; only what certainly was not applied may be called unavailable, for that is simply sent again.
+// kindOf classifies an error. If a write may have reached the server and got no definite reply, the
+// kind is ErrUnknown. ErrUnavailable is reserved for requests that were certainly not applied,
+// because callers simply resend those.
 func kindOf(op string, err error, match, sent bool) (kind, cause error) {
 	write := op == "put" || op == "delete"
 	var api smithy.APIError
@@ -48,14 +50,14 @@ func kindOf(op string, err error, match, sent bool) (kind, cause error) {
 		return objstore.ErrTooLarge, cause
 	case "NoSuchKey":
 		if op == "delete" {
-			return objstore.ErrNotFound, cause // some servers say so; see Delete
+			return objstore.ErrNotFound, cause // some servers report this; Delete ignores it
 		}
 	case "SlowDown", "Throttling", "ThrottlingException", "RequestThrottled", "TooManyRequests", "RequestLimitExceeded":
-		return objstore.ErrUnavailable, cause // refused before it was looked at
+		return objstore.ErrUnavailable, cause // throttled, so not applied
 	case "RequestTimeout":
 		return objstore.ErrUnavailable, cause // the server did not get the whole body
 	case "ObjectParentIsFile", "ExistingObjectIsDirectory":
-		return objstore.ErrInvalid, cause // a server over a directory tree; a 409 that no repetition ends
+		return objstore.ErrInvalid, cause // a permanent 409 from a server backed by a directory tree
 	case "RequestTimeTooSkewed":
 		return objstore.ErrDenied, fmt.Errorf("%w: set this machine's clock", cause)
 	}
@@ -72,23 +74,26 @@ func kindOf(op string, err error, match, sent bool) (kind, cause error) {
 		return objstore.ErrInvalid, cause
 	case status == http.StatusUnauthorized, status == http.StatusForbidden, status == http.StatusNotFound:
 		return objstore.ErrDenied, cause
-	case status == http.StatusMovedPermanently, status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect:
+	case status == http.StatusMovedPermanently, status == http.StatusTemporaryRedirect,
+		status == http.StatusPermanentRedirect:
 		return objstore.ErrDenied, fmt.Errorf("%w: the bucket is in another region or at another endpoint", cause)
 	case status == http.StatusTooManyRequests:
 		return objstore.ErrUnavailable, cause
 	case status == http.StatusNotImplemented, status >= 400 && status < 500:
 		return objstore.ErrInvalid, cause
 	}
-	// A 503 that is no throttling is here too: a proxy that loses its server in the middle of a request says the same.
+	// This includes a 503 without a throttling code, which a proxy may send after forwarding the
+	// request.
 	if write && sent {
 		return objstore.ErrUnknown, cause
 	}
 	return objstore.ErrUnavailable, cause
 }
 
-// tracked returns a context under which a request notes whether it got a connection. Without one it certainly was not applied:
-// no route, no name, no credentials.
+// tracked returns a context that records whether a request got a connection. A request without a
+// connection was certainly not applied.
 func tracked(ctx context.Context) (context.Context, *atomic.Bool) {
 	sent := new(atomic.Bool)
-	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }}), sent
+	return httptrace.WithClientTrace(ctx,
+		&httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }}), sent
 }

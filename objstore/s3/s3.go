@@ -1,13 +1,14 @@
-// Package s3 keeps objects in Amazon S3 or a server that speaks its protocol. Importing it registers the URL scheme "s3":
+// Package s3 stores objects in Amazon S3 or a compatible server. Importing it registers the URL
+// scheme "s3":
 //
-//	s3://bucket                            credentials and region as every AWS tool finds them
+//	s3://bucket                            uses the standard AWS credentials and region
 //	s3://bucket/prefix?region=eu-west-1
 //	s3://bucket?endpoint=http://127.0.0.1:7070&path-style=true
 //
-// It is a module of its own, so that nobody who embeds the client or the engine gets the SDK with it.
+// BtrLog requires PutObject to enforce If-None-Match: * and If-Match. Some servers accept these
+// headers but ignore them. Every log node runs objstore.Probe at start-up to reject such servers.
 //
-// What BtrLog relies on is that PutObject honours If-None-Match: * and If-Match. Servers exist that accept both and ignore them;
-// objstore.Probe, which every log node runs at its start, refuses those.
+// The package is a separate module, so only programs that use it depend on the AWS SDK.
 package s3
 
 import (
@@ -35,27 +36,32 @@ import (
 
 func init() { objstore.Register("s3", open) }
 
-// Options of a store beyond what the environment says. The zero value is Amazon S3 as the environment describes it.
+// Options configures a store. Bucket is required. Other unset fields fall back to the standard AWS
+// configuration.
 type Options struct {
 	Bucket string
-	// Prefix is put before every key, without slashes at its ends; may be empty. S3 bounds both together to
-	// objstore.MaxKeyBytes.
+	// Prefix is an optional prefix for all keys, without leading or trailing slashes. Prefix and
+	// key together must fit in objstore.MaxKeyBytes.
 	Prefix string
-	// Region; empty is what the environment says, and us-east-1 with an Endpoint of one's own.
+	// Region overrides the region from the environment. If neither is set, a custom Endpoint uses
+	// us-east-1.
 	Region string
-	// Endpoint is the server's URL; empty is Amazon's of the region.
+	// Endpoint is the server's URL. The default is Amazon's endpoint for the region.
 	Endpoint string
-	// PathStyle puts the bucket into the path and not into the host's name; most servers other than Amazon's need it.
+	// PathStyle puts the bucket name in the URL path instead of the host name. Most servers other
+	// than Amazon's need it.
 	PathStyle bool
-	// Profile is the one of the shared configuration files; empty is the default.
+	// Profile selects a profile from the shared AWS configuration files. If it is empty, the
+	// default profile is used.
 	Profile string
-	// Credentials replace those that the environment names; for tests, and for programs that have their own.
+	// Credentials overrides the credentials from the environment.
 	Credentials aws.CredentialsProvider
-	// Transport replaces the HTTP client's; nil is one with bounded connections and time limits.
+	// Transport overrides the default HTTP transport, which has connection limits and timeouts.
 	Transport http.RoundTripper
 }
 
-// readAttempts is how often the SDK tries a read, with jitter; writes are tried once, whoever asked decides.
+// readAttempts is how often the SDK tries a read, with jitter. It sends writes only once and leaves
+// retries to the caller.
 const readAttempts = 3
 
 type store struct {
@@ -81,8 +87,8 @@ func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
 	return New(ctx, o)
 }
 
-// New opens a store. It looks for credentials and region, and makes no request of the store: objstore.Probe does. Errors name
-// what is missing.
+// New opens a store, or returns an error that names the missing setting. It loads the credentials
+// and region but does not contact the store. Use objstore.Probe to test access.
 func New(ctx context.Context, o Options) (objstore.Store, error) {
 	switch {
 	case o.Bucket == "":
@@ -98,20 +104,24 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	if o.Endpoint != "" {
 		e, err := url.Parse(o.Endpoint)
 		if err != nil || e.Host == "" || e.Scheme != "http" && e.Scheme != "https" || e.User != nil {
-			return nil, fmt.Errorf("objstore: s3: the endpoint must be http://host:port or https://host:port, without credentials")
+			return nil, fmt.Errorf("objstore: s3: the endpoint must be http://host:port or https://host:port, " +
+				"without credentials")
 		}
 		s.name += " at " + e.Host
 	}
-	// The SDK's own kind of client, because it knows AWS_CA_BUNDLE.
+	// Use the SDK's own client type, because it supports AWS_CA_BUNDLE.
 	client := awshttp.NewBuildableClient().WithTimeout(0).WithDialerOptions(func(d *net.Dialer) {
 		d.Timeout, d.KeepAlive = remote.DialTimeout, 30*time.Second
 	}).WithTransportOptions(func(t *http.Transport) {
-		t.MaxIdleConnsPerHost, t.MaxConnsPerHost, t.MaxIdleConns, t.IdleConnTimeout = remote.Connections, remote.Connections, remote.Connections, remote.IdleTimeout
-		t.TLSHandshakeTimeout, t.ResponseHeaderTimeout, t.DisableCompression = remote.DialTimeout, remote.HeaderTimeout, true
+		t.MaxIdleConnsPerHost, t.MaxConnsPerHost, t.MaxIdleConns, t.IdleConnTimeout =
+			remote.Connections, remote.Connections, remote.Connections, remote.IdleTimeout
+		t.TLSHandshakeTimeout, t.ResponseHeaderTimeout, t.DisableCompression =
+			remote.DialTimeout, remote.HeaderTimeout, true
 	})
 	load := []func(*config.LoadOptions) error{
 		config.WithHTTPClient(client),
-		// Checksums that only some servers know are left out: every body of BtrLog has its own, and the signature covers it.
+		// Omit optional checksums, which not all servers support. BtrLog has its own checksums, and
+		// the signature covers the body.
 		config.WithRequestChecksumCalculation(aws.RequestChecksumCalculationWhenRequired),
 		config.WithResponseChecksumValidation(aws.ResponseChecksumValidationWhenRequired),
 		config.WithRetryer(func() aws.Retryer {
@@ -140,7 +150,8 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	s.client = s3.NewFromConfig(cfg, func(so *s3.Options) {
 		so.UsePathStyle = o.PathStyle
 		if o.Transport != nil {
-			// Not above, where AWS_CA_BUNDLE asks for the SDK's own kind of client.
+			// Set this after LoadDefaultConfig, which needs the SDK's client type for
+			// AWS_CA_BUNDLE.
 			so.HTTPClient = &http.Client{Transport: o.Transport, CheckRedirect: remote.NoRedirect}
 		}
 		if o.Endpoint != "" {
@@ -150,25 +161,33 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	return s, nil
 }
 
-// once is for writes: after a lost reply a second try of a conditional write meets the first one, and its 412 would be taken for
-// a lost race. The caller knows that the outcome is unknown, and looks.
+// once disables SDK retries for a write. After a lost reply, a retry would conflict with the first
+// attempt and look like a lost race. The caller gets ErrUnknown instead and checks the object.
 func once(o *s3.Options) { o.Retryer = aws.NopRetryer{} }
 
 func (s *store) String() string { return s.name }
 
-// Close leaves idle connections to their time limit: the SDK's client cannot close them.
+// Close does nothing. The SDK's client cannot close idle connections, so they are left to time out.
 func (s *store) Close() error { return nil }
 
 func (s *store) key(key string) *string { return aws.String(s.prefix + key) }
 
-func (s *store) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *store) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if err := objstore.CheckPut(s.name, key, body, meta); err != nil {
 		return objstore.Info{}, err
 	}
 	if err := objstore.CheckContext(ctx, s.name, "put", key); err != nil {
 		return objstore.Info{}, err
 	}
-	in := &s3.PutObjectInput{Bucket: &s.bucket, Key: s.key(key), Body: bytes.NewReader(body), ContentLength: aws.Int64(int64(len(body))), Metadata: meta}
+	in := &s3.PutObjectInput{
+		Bucket:        &s.bucket,
+		Key:           s.key(key),
+		Body:          bytes.NewReader(body),
+		ContentLength: aws.Int64(int64(len(body))),
+		Metadata:      meta,
+	}
 	etag, match := cond.Match()
 	switch {
 	case cond.IsIfAbsent():
@@ -202,7 +221,13 @@ func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	if err != nil {
 		return nil, objstore.Info{}, s.err("get", key, err, false, true)
 	}
-	info := objstore.Info{Key: key, Size: aws.ToInt64(out.ContentLength), ETag: aws.ToString(out.ETag), Modified: aws.ToTime(out.LastModified), Metadata: metadata(out.Metadata)}
+	info := objstore.Info{
+		Key:      key,
+		Size:     aws.ToInt64(out.ContentLength),
+		ETag:     aws.ToString(out.ETag),
+		Modified: aws.ToTime(out.LastModified),
+		Metadata: metadata(out.Metadata),
+	}
 	want := info.Size
 	if r != objstore.Whole {
 		from, to, size, err := remote.ContentRange(aws.ToString(out.ContentRange))
@@ -237,10 +262,16 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	if err != nil {
 		return objstore.Info{}, s.err("head", key, err, false, true)
 	}
-	return objstore.Info{Key: key, Size: aws.ToInt64(out.ContentLength), ETag: aws.ToString(out.ETag), Modified: aws.ToTime(out.LastModified), Metadata: metadata(out.Metadata)}, nil
+	return objstore.Info{
+		Key:      key,
+		Size:     aws.ToInt64(out.ContentLength),
+		ETag:     aws.ToString(out.ETag),
+		Modified: aws.ToTime(out.LastModified),
+		Metadata: metadata(out.Metadata),
+	}, nil
 }
 
-// metadata returns names in lower case, as they were written: HTTP has changed them on the way.
+// metadata restores the lower-case metadata names, because HTTP does not preserve case.
 func metadata(m map[string]string) map[string]string {
 	out := make(map[string]string, len(m))
 	for k, v := range m {
@@ -249,8 +280,9 @@ func metadata(m map[string]string) map[string]string {
 	return out
 }
 
-// List follows continuation tokens while pages are empty: a page may be empty before the end, and to take it for the end would hide
-// objects. An empty page without a token is the end, whatever it says.
+// List implements objstore.Store. S3 may return empty pages before the end, so List follows
+// continuation tokens past them. An empty page without a token ends the listing, even if it is
+// marked as truncated.
 func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	limit, err := objstore.CheckList(s.name, prefix, limit)
 	if err != nil {
@@ -264,11 +296,18 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 		in.StartAfter = s.key(startAfter)
 	}
 	out, err := s.client.ListObjectsV2(ctx, in)
-	for err == nil && aws.ToBool(out.IsTruncated) && len(out.Contents) == 0 && aws.ToString(out.NextContinuationToken) != "" {
+	for err == nil && aws.ToBool(out.IsTruncated) && len(out.Contents) == 0 &&
+		aws.ToString(out.NextContinuationToken) != "" {
 		next := out.NextContinuationToken
 		if *next == aws.ToString(in.ContinuationToken) {
-			return objstore.Page{}, &objstore.Error{Store: s.name, Op: "list", Key: prefix, Kind: objstore.ErrUnavailable,
-				Err: errors.New("the listing never ends: an empty page has the same continuation token as the one before it")}
+			return objstore.Page{}, &objstore.Error{
+				Store: s.name,
+				Op:    "list",
+				Key:   prefix,
+				Kind:  objstore.ErrUnavailable,
+				Err: errors.New("the listing never ends: an empty page has the same continuation token as the one " +
+					"before it"),
+			}
 		}
 		in.StartAfter, in.ContinuationToken = nil, next
 		out, err = s.client.ListObjectsV2(ctx, in)
@@ -281,12 +320,17 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	for _, o := range out.Contents {
 		key := strings.TrimPrefix(aws.ToString(o.Key), s.prefix)
 		if key <= last {
-			// Everything that pages through a listing relies on the order; a directory bucket has none.
+			// Pagination depends on sorted keys, which a directory bucket does not provide.
 			return objstore.Page{}, &objstore.Error{Store: s.name, Op: "list", Key: prefix, Kind: objstore.ErrDenied,
 				Err: fmt.Errorf("the bucket lists %q after %q: buckets without order cannot be used", key, last)}
 		}
 		last = key
-		page.Objects = append(page.Objects, objstore.Info{Key: key, Size: aws.ToInt64(o.Size), ETag: aws.ToString(o.ETag), Modified: aws.ToTime(o.LastModified)})
+		page.Objects = append(page.Objects, objstore.Info{
+			Key:      key,
+			Size:     aws.ToInt64(o.Size),
+			ETag:     aws.ToString(o.ETag),
+			Modified: aws.ToTime(o.LastModified),
+		})
 	}
 	return page, nil
 }

@@ -56,8 +56,9 @@ func mustNew(t *testing.T, o Options) objstore.Store {
 	return s
 }
 
-// TestProbe tries the conditions, also concurrently, on a server in this process. That server deviates from S3 in what a cut
-// listing says and in metadata, so the whole suite runs on real servers only: TestRealServer.
+// TestProbe tries the conditions, also concurrently, on a server in this process. That server
+// deviates from S3 in what a cut listing says and in metadata, so the whole suite runs on real
+// servers only: TestRealServer.
 func TestProbe(t *testing.T) {
 	for _, prefix := range []string{"", "some/prefix"} {
 		o := fake(t, nil)
@@ -73,7 +74,8 @@ func TestProbe(t *testing.T) {
 			}
 		}
 		info, err := s.Head(t.Context(), "a/2")
-		if err != nil || info.Key != "a/2" || info.Size != 10 || !maps.Equal(info.Metadata, want) || info.Modified.IsZero() {
+		if err != nil || info.Key != "a/2" || info.Size != 10 || !maps.Equal(info.Metadata, want) ||
+			info.Modified.IsZero() {
 			t.Errorf("%+v, %v", info, err)
 		}
 		r, info, err := s.Get(t.Context(), "a/2", objstore.Range{Offset: 3, Length: 4})
@@ -91,9 +93,10 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// TestRealServer runs the suite on the server that BTRLOG_S3_URL names, in the way of an operator: URL and environment. Each
-// subtest has a bucket of its own, the URL's with a number, and leaves its objects there. BTRLOG_S3_TREE says that it keeps
-// objects in a directory tree. `make test-s3` starts a server and sets the variables.
+// TestRealServer runs the suite on the server that BTRLOG_S3_URL names, in the way of an operator:
+// URL and environment. Each subtest has a bucket of its own, the URL's with a number, and leaves
+// its objects there. BTRLOG_S3_TREE says that it keeps objects in a directory tree. `make test-s3`
+// starts a server and sets the variables.
 func TestRealServer(t *testing.T) {
 	raw := os.Getenv("BTRLOG_S3_URL")
 	if raw == "" {
@@ -113,7 +116,8 @@ func TestRealServer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.(*store).client.CreateBucket(t.Context(), &awss3.CreateBucketInput{Bucket: &own.Host}); err != nil {
+		if _, err := s.(*store).client.CreateBucket(t.Context(),
+			&awss3.CreateBucketInput{Bucket: &own.Host}); err != nil {
 			t.Fatal(err)
 		}
 		return s
@@ -121,13 +125,14 @@ func TestRealServer(t *testing.T) {
 	objtest.RunLimited(t, objtest.Limits{Tree: os.Getenv("BTRLOG_S3_TREE") != ""}, fresh)
 }
 
-// TestRemote runs what happens between SDK and server on a server in this process. AWS_CA_BUNDLE wants the SDK's own kind of client,
-// and must not disturb a transport of one's own.
+// TestRemote runs what happens between SDK and server on a server in this process. AWS_CA_BUNDLE
+// wants the SDK's own kind of client, and must not disturb a transport of one's own.
 func TestRemote(t *testing.T) {
 	tls := httptest.NewTLSServer(nil)
 	defer tls.Close()
 	bundle := filepath.Join(t.TempDir(), "ca.pem")
-	if err := os.WriteFile(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tls.Certificate().Raw}), 0o600); err != nil {
+	if err := os.WriteFile(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tls.Certificate().Raw}),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("AWS_CA_BUNDLE", bundle)
@@ -154,7 +159,8 @@ func TestRemote(t *testing.T) {
 	})
 }
 
-// TestBrokenConditionsAreRefused: a server that ignores conditions, as some do, loses logs. The probe must say so.
+// TestBrokenConditionsAreRefused: a server that ignores conditions, as some do, loses logs. The
+// probe must say so.
 func TestBrokenConditionsAreRefused(t *testing.T) {
 	for _, header := range []string{"If-None-Match", "If-Match"} {
 		s := mustNew(t, fake(t, func(h http.Handler) http.Handler {
@@ -209,10 +215,12 @@ func TestOutcomes(t *testing.T) {
 		want   error
 	}{
 		{"create, taken", 412, "PreconditionFailed", put(objstore.IfAbsent()), objstore.ErrPrecondition},
-		{"create, conflict in flight", 409, "ConditionalRequestConflict", put(objstore.IfAbsent()), objstore.ErrConflict},
+		{"create, conflict in flight", 409, "ConditionalRequestConflict", put(objstore.IfAbsent()),
+			objstore.ErrConflict},
 		{"replace, absent", 404, "NoSuchKey", put(objstore.IfMatch(`"x"`)), objstore.ErrPrecondition},
 		{"create, slow down", 503, "SlowDown", put(objstore.IfAbsent()), objstore.ErrUnavailable},
-		{"create, a proxy that lost its server", 503, "ServiceUnavailable", put(objstore.IfAbsent()), objstore.ErrUnknown},
+		{"create, a proxy that lost its server", 503, "ServiceUnavailable", put(objstore.IfAbsent()),
+			objstore.ErrUnknown},
 		{"create, internal error", 500, "InternalError", put(objstore.IfAbsent()), objstore.ErrUnknown},
 		{"create, bad gateway", 502, "BadGateway", put(objstore.IfAbsent()), objstore.ErrUnknown},
 		{"create, reply lost", 0, "", put(objstore.IfAbsent()), objstore.ErrUnknown},
@@ -228,8 +236,10 @@ func TestOutcomes(t *testing.T) {
 		{"get, other region", 301, "PermanentRedirect", get, objstore.ErrDenied},
 		{"get, internal error", 500, "InternalError", get, objstore.ErrUnavailable},
 		{"get, reply lost", 0, "", get, objstore.ErrUnavailable},
-		{"head, absent", 404, "", func() error { _, err := s.Head(t.Context(), "k"); return err }, objstore.ErrNotFound},
-		{"list, slow down", 503, "SlowDown", func() error { _, err := s.List(t.Context(), "", "", 0); return err }, objstore.ErrUnavailable},
+		{"head, absent", 404, "", func() error { _, err := s.Head(t.Context(), "k"); return err },
+			objstore.ErrNotFound},
+		{"list, slow down", 503, "SlowDown", func() error { _, err := s.List(t.Context(), "", "", 0); return err },
+			objstore.ErrUnavailable},
 	} {
 		next.Store(answer{c.status, c.code})
 		before := requests.Load()
@@ -269,8 +279,10 @@ func TestEmptyPages(t *testing.T) {
 			}
 			return page("3", one("b"+token))
 		}, "b2"},
-		{"the same token again and again", func(int64, string) string { return page("x", "") }, "the same continuation token"},
-		{"the same page again and again", func(int64, string) string { return page("x", one("a")) }, `lists "a" after "a"`},
+		{"the same token again and again", func(int64, string) string { return page("x", "") },
+			"the same continuation token"},
+		{"the same page again and again", func(int64, string) string { return page("x", one("a")) },
+			`lists "a" after "a"`},
 		{"ever more empty pages", func(n int64, _ string) string {
 			if n == 100 {
 				cancel()
@@ -315,13 +327,15 @@ func TestNotSent(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	server.Close() // nobody listens there now
 	o := Options{Bucket: "logs", Endpoint: server.URL, PathStyle: true, Credentials: keys}
-	if _, err := mustNew(t, o).Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); !errors.Is(err, objstore.ErrUnavailable) {
+	if _, err := mustNew(t, o).Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); !errors.Is(err,
+		objstore.ErrUnavailable) {
 		t.Errorf("no server: %v", err)
 	}
 	o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 		return aws.Credentials{}, errors.New("test: no credentials")
 	})
-	if _, err := mustNew(t, o).Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); !errors.Is(err, objstore.ErrUnavailable) || !strings.Contains(err.Error(), "no credentials") {
+	if _, err := mustNew(t, o).Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); !errors.Is(err,
+		objstore.ErrUnavailable) || !strings.Contains(err.Error(), "no credentials") {
 		t.Errorf("no credentials: %v", err)
 	}
 }
@@ -358,7 +372,8 @@ func TestIgnoredRange(t *testing.T) {
 	if _, err := s.Put(t.Context(), "k", []byte("0123456789"), nil, objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := s.Get(t.Context(), "k", objstore.Range{Offset: 3, Length: 2}); !errors.Is(err, objstore.ErrUnavailable) || !strings.Contains(err.Error(), "Content-Range") {
+	if _, _, err := s.Get(t.Context(), "k", objstore.Range{Offset: 3, Length: 2}); !errors.Is(err,
+		objstore.ErrUnavailable) || !strings.Contains(err.Error(), "Content-Range") {
 		t.Error(err)
 	}
 }
@@ -371,7 +386,7 @@ func TestURL(t *testing.T) {
 		"s3://b?endpoint=http://127.0.0.1:7070&path-style=true": "s3://b at 127.0.0.1:7070",
 		"s3://?region=x":                                        "no bucket",
 		"s3://b?regoin=x":                                       `"regoin" is not known`,
-		"s3://k:secret@b?region=x":                              "credentials do not belong",
+		"s3://k:secret@b?region=x":                              "must not contain credentials",
 		"s3://b?path-style=perhaps&region=x":                    "true or false",
 		"s3://b?endpoint=127.0.0.1:7070":                        "http://host:port",
 		"s3://b?region=x&region=y":                              "one value",
@@ -391,12 +406,13 @@ func TestURL(t *testing.T) {
 	}
 }
 
-// TestBrokenServer tries the server that BTRLOG_S3_BROKEN_URL names: one that ignores conditions and must be refused, in the
-// words that an operator needs.
+// TestBrokenServer tries the server that BTRLOG_S3_BROKEN_URL names: one that ignores conditions
+// and must be refused, in the words that an operator needs.
 func TestBrokenServer(t *testing.T) {
 	raw := os.Getenv("BTRLOG_S3_BROKEN_URL")
 	if raw == "" {
-		t.Log("BTRLOG_S3_BROKEN_URL is not set: only servers that a handler in this process breaks are refused; see TestBrokenConditionsAreRefused")
+		t.Log("BTRLOG_S3_BROKEN_URL is not set: only servers that a handler in this process breaks are refused; " +
+			"see TestBrokenConditionsAreRefused")
 		return
 	}
 	t.Setenv("AWS_ACCESS_KEY_ID", "S3RVER")
