@@ -208,37 +208,36 @@ func (k *courier) queued() (messages int, bytes int64) {
 // The metrics of a client.
 var (
 	clientAppend = &metrics.Desc{Name: "btrlog_client_append_seconds", Kind: metrics.Distribution, Unit: "seconds", Labels: []string{"stage", "durability"},
-		Help: "Times of committed records: queue is the wait for space in the window, quorum from the LSN to the commit, total both. " +
-			"Durability names the mode of their logs: records of memory logs are acknowledged before they are on disk."}
+		Help: "Latency of committed records by stage: waiting for window space (queue), from LSN assignment to commit (quorum), and both together (total). Logs with memory durability acknowledge records before they are on disk."}
 	clientAppended = &metrics.Desc{Name: "btrlog_client_appended_records_total", Kind: metrics.Counter, Unit: "records", Labels: []string{"durability"},
-		Help: "Records that were given an LSN."}
+		Help: "Records that were assigned an LSN."}
 	clientWriters = &metrics.Desc{Name: "btrlog_client_writers", Kind: metrics.Gauge, Unit: "writers", Help: "Open writers."}
 	clientEnded   = &metrics.Desc{Name: "btrlog_client_writers_ended_total", Kind: metrics.Counter, Unit: "writers", Labels: []string{"reason"},
-		Help: "Writers that ended: closed, fenced by another open, deleted log, lost (no quorum at its epoch), client_closed."}
+		Help: "Writers that ended, by reason: closed, fenced by another open, log deleted, quorum lost, or client closed."}
 	clientOpens = &metrics.Desc{Name: "btrlog_client_opens_total", Kind: metrics.Counter, Unit: "opens", Labels: []string{"outcome"},
-		Help: "OpenWriter calls and Reopens that took over a log (ok) or did not (failed)."}
+		Help: "Calls to OpenWriter and Reopen, by outcome: ok or failed."}
 	clientOpenSeconds = &metrics.Desc{Name: "btrlog_client_open_seconds", Kind: metrics.Distribution, Unit: "seconds",
-		Help: "Times of the opens that succeeded."}
+		Help: "Latency of successful opens."}
 	clientWindow = &metrics.Desc{Name: "btrlog_client_window_records", Kind: metrics.Gauge, Unit: "records",
-		Help: "Sum of the windows of the open writers."}
+		Help: "Total window size of all open writers."}
 	clientInUse = &metrics.Desc{Name: "btrlog_client_window_in_use_records", Kind: metrics.Gauge, Unit: "records",
-		Help: "Records given out and not committed, of all open writers."}
+		Help: "Records that have an LSN but are not yet committed, summed over all open writers."}
 	clientWaiting = &metrics.Desc{Name: "btrlog_client_waiting", Kind: metrics.Gauge, Unit: "goroutines", Labels: []string{"for"},
 		Help: "Goroutines that wait in Append for space, or in Sync for a commit."}
 	clientQueued = &metrics.Desc{Name: "btrlog_client_queued_messages", Kind: metrics.Gauge, Unit: "messages",
-		Help: "Messages that do not fit a datagram and wait for a node over HTTP, or are on their way."}
-	clientQueuedBytes = &metrics.Desc{Name: "btrlog_client_queued_bytes", Kind: metrics.Gauge, Unit: "bytes", Help: "Bytes of these messages."}
+		Help: "Messages too large for a datagram that are queued or in flight over HTTP."}
+	clientQueuedBytes = &metrics.Desc{Name: "btrlog_client_queued_bytes", Kind: metrics.Gauge, Unit: "bytes", Help: "Total size of the messages queued or in flight over HTTP."}
 	clientLag         = &metrics.Desc{Name: "btrlog_client_watermark_lag_records", Kind: metrics.Gauge, Unit: "records",
-		Help: "Sum over writers and nodes of committed records of which the node is not known to have heard that they are."}
+		Help: "Committed records whose commit a node has not confirmed yet, summed over writers and nodes."}
 	clientRetained = &metrics.Desc{Name: "btrlog_client_retained_records", Kind: metrics.Gauge, Unit: "records",
 		Help: "Records that writers keep in memory, for slow nodes and for their own reads."}
-	clientRetainedBytes = &metrics.Desc{Name: "btrlog_client_retained_bytes", Kind: metrics.Gauge, Unit: "bytes", Help: "Bytes of these records."}
+	clientRetainedBytes = &metrics.Desc{Name: "btrlog_client_retained_bytes", Kind: metrics.Gauge, Unit: "bytes", Help: "Total size of the records that writers keep in memory."}
 	clientRefusals      = &metrics.Desc{Name: "btrlog_client_refusals_total", Kind: metrics.Counter, Unit: "answers", Labels: []string{"reason"},
-		Help: "Answers of nodes that refused a message of a writer or of an open, by reason. Not-activated ones are answered by an activation."}
+		Help: "Requests from writers and opens that a node refused, by reason. If the node was not activated, the client responds by activating it."}
 	clientDatagrams = &metrics.Desc{Name: "btrlog_client_datagrams_total", Kind: metrics.Counter, Unit: "datagrams", Labels: []string{"event"},
-		Help: "UDP datagrams sent and received, send_dropped for want of buffer, send_failed, and unreadable ones."}
+		Help: "UDP datagrams by event: sent, received, send_dropped (buffer full), send_failed or unreadable."}
 	clientCalls = &metrics.Desc{Name: "btrlog_client_system_calls_total", Kind: metrics.Counter, Unit: "calls", Labels: []string{"call"},
-		Help: "System calls on the UDP socket: poll and receive of whoever receives, send of appends and of what is sent again."}
+		Help: "System calls on the UDP socket: poll, receive and send. Sends include retransmissions."}
 	clientConnections = &metrics.Desc{Name: "btrlog_client_connections", Kind: metrics.Gauge, Unit: "connections", Help: "Open TCP connections to nodes."}
 )
 

@@ -243,7 +243,7 @@ func (p *Planner) segment(s protocol.Segment) {
 	case s.FlushAge > 0:
 		// A live writer completes an old segment itself, which makes it due above. The extra grace
 		// gives the writer time to do so. The log's oldest record may be older than this range:
-		// it may lie in another node's pack, of which this node learns later.
+		// it may lie in another node's pack that this node has not read yet.
 		due = max(now-s.Age, e.seen) + s.FlushAge + grace + wait
 	}
 	short := false

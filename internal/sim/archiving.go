@@ -199,7 +199,7 @@ func (n *node) work(p *proc, wk *work.Worker) {
 func (n *node) carryOut(p *proc, wk *work.Worker, j *job) work.Result {
 	w, s := n.world, &j.Segment
 	switch {
-	case j.Key.Look():
+	case j.Key.IsListing():
 		w.counters.add(&w.counters.Looks)
 	default:
 		w.counters.add(&w.counters.Flushes)
@@ -210,7 +210,7 @@ func (n *node) carryOut(p *proc, wk *work.Worker, j *job) work.Result {
 			w.counters.add(&w.counters.UnprovenObjects)
 		}
 	}
-	if w.mutant.FlushEarly && !j.Key.Look() {
+	if w.mutant.FlushEarly && !j.Key.IsListing() {
 		// Stamp the object as if the last window of records were unacknowledged. Never rewrite it.
 		k := early{s.Log, s.Label, s.SegStart}
 		if n.early[k] {
@@ -219,7 +219,7 @@ func (n *node) carryOut(p *proc, wk *work.Worker, j *job) work.Result {
 		n.early[k] = true
 		s.CLSN = max(s.First, s.Last-min(s.Last, protocol.LSN(w.params.window)))
 	}
-	if w.mutant.StampLate && !j.Key.Look() {
+	if w.mutant.StampLate && !j.Key.IsListing() {
 		p.sleep(between(n.rng, 0, 2*flushGrace))
 		if st, ok := n.core.Log(s.Log); ok {
 			s.CLSN = max(s.CLSN, st.CLSN)

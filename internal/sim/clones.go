@@ -130,7 +130,7 @@ func (r *machineRoom) checkStore(minute bool) {
 		}
 		err := error(nil)
 		if !r.world.mutant.Identity.BesideTwin {
-			err = m.keeper.Look(context.Background())
+			err = m.keeper.Verify(context.Background())
 		}
 		if errors.Is(err, identity.ErrTwin) {
 			r.world.counters.add(&r.world.counters.TwinsEnded)
