@@ -275,7 +275,7 @@ func threadAllocations(t *testing.T) map[string]int64 {
 			var f runtime.Frame
 			f, more = frames.Next()
 			ours = ours || strings.Contains(f.Function, "internal/node.(*thread).turn")
-			other = other || strings.Contains(f.Function, "lst.(*Store).rideAlong") ||
+			other = other || strings.Contains(f.Function, "lst.(*Store).addIndexFrames") ||
 				strings.Contains(f.Function, "internal/node.(*tracer)")
 			stack.WriteString(" < " + f.Function)
 		}
