@@ -142,8 +142,9 @@ check-sim: build build-mutants
 	@go test -vet=off -p 2 -timeout 600s ./internal/sim ./internal/explore
 	@bin/btrlog sim run --seeds $(SEEDS) --from $(FROM)
 	@bin/btrlog sim explore --nodes 2
-	@go test -vet=off -p 2 -timeout 600s -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go))
-	@bin/btrlog-mutants sim mutants
+	@mkdir -p .cache && bin/btrlog-mutants sim mutants | tee .cache/mutants.txt
+	@BTRLOG_MUTANTS_REPORT="$(CURDIR)/.cache/mutants.txt" \
+		go test -vet=off -p 2 -timeout 600s -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go))
 
 .PHONY: demo
 demo: ## The story of the README on this machine

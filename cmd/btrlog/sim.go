@@ -36,6 +36,9 @@ shows that the checkers can fail. The workload and the checkers are the same as 
 'sim run'. The explorer covers a few rules that this workload rarely exercises. The
 command fails if any mutant goes undetected.
 
+Only a test build contains the mutants. Run 'make build-mutants' in the source tree, and use
+bin/btrlog-mutants in place of btrlog.
+
 The last line is mutants=N killed=N.`
 
 const simRunLong = `Run seeds and check the results. Each violation is printed with its seed and the
@@ -80,7 +83,7 @@ exit code is 0 if the search is exhausted and found no violation.`,
 	opened := f.Bool("opened", false, "begin with a log that is open and active on every node")
 	tails := f.Bool("tails", false, "request the tail together with the promise, as real clients do; adds states")
 	symmetry := f.Bool("no-symmetry", false, "distinguish states that differ only in node names")
-	rules := f.String("rules", "", "enable this mutant and find the shortest path to a violation")
+	rules := f.String("rules", "", "find the shortest path to a violation by this mutant (needs btrlog-mutants)")
 	verbose := f.BoolP("verbose", "v", false, "show progress on standard error")
 	var asJSON bool
 	jsonFlag(cmd, &asJSON, "the result as one JSON document")

@@ -4,6 +4,9 @@ package sim
 
 import (
 	"fmt"
+	"os"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -41,7 +44,7 @@ func TestMutantsAreKilled(t *testing.T) {
 			continue
 		}
 		delete(seeds, m.Name)
-		v := hunt(m, 1, n)
+		v := verdictOf(t, m, n)
 		if !v.Killed {
 			t.Errorf("%s survived %d seeds: %s", m.Name, n, m.Breaks)
 			continue
@@ -78,4 +81,24 @@ func TestMutantFailureIsReported(t *testing.T) {
 	if strings.Contains(f.Message, "not deterministic") {
 		t.Fatal(f.Message)
 	}
+}
+
+// verdictOf tries to kill m with the seeds 1 to n. "make check-sim" has already run those seeds
+// through "sim mutants". It names that command's output in BTRLOG_MUTANTS_REPORT to save the time.
+func verdictOf(t *testing.T, m Mutant, n int) Verdict {
+	path := os.Getenv("BTRLOG_MUTANTS_REPORT")
+	if path == "" {
+		return hunt(m, 1, n)
+	}
+	report, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pattern := regexp.MustCompile(`(?m)^` + m.Name + ` +killed by (\w+), seed (\d+), (.*)`)
+	line := pattern.FindStringSubmatch(string(report))
+	if line == nil {
+		return Verdict{}
+	}
+	seed, err := strconv.ParseUint(line[2], 10, 64)
+	return Verdict{Killed: err == nil && seed <= uint64(n), By: line[1], Seed: seed, How: line[3]}
 }
