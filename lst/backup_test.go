@@ -40,7 +40,7 @@ func shown(t *testing.T, v View) string {
 	return b.String()
 }
 
-// differs says where what a view shows begins to differ from what it should.
+// differs describes the first difference between a view and its expected contents.
 func differs(got, want string) string {
 	g, w := strings.Split(got, "\n"), strings.Split(want, "\n")
 	for i := 0; ; i++ {
@@ -51,7 +51,7 @@ func differs(got, want string) string {
 	}
 }
 
-// churn commits rounds with everything that a batch can do, from round from on.
+// churn commits rounds of batches that use every kind of operation.
 func churn(t *testing.T, s *Store, from, rounds int) {
 	t.Helper()
 	var b Batch
@@ -81,8 +81,7 @@ func churn(t *testing.T, s *Store, from, rounds int) {
 	}
 }
 
-// The copy holds what the view shows, whatever is committed and dropped in between, and is a store
-// to go on with.
+// The copy matches the view despite later commits and drops, and accepts new commits.
 func TestBackupHoldsTheView(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		_, opt := memStore(3, mode)
@@ -141,7 +140,7 @@ func TestBackupHoldsTheView(t *testing.T) {
 	}
 }
 
-// A store that has lost the end of a segment with the power is copied like any other.
+// A store whose segment was torn by a power failure can be backed up.
 func TestBackupBehindATear(t *testing.T) {
 	torn := 0
 	for seed := range uint64(30) {
@@ -171,8 +170,8 @@ func TestBackupBehindATear(t *testing.T) {
 	}
 }
 
-// The power fails at each write of a backup, of its removal after an error, and of the first use of
-// the copy. The copy is whole or does not open, and what it was said to hold stays there.
+// The power fails at each write of a backup, of its cleanup after an error, and of the first use of
+// the copy. The copy is complete or does not open, and acknowledged data survives.
 func TestCrashAtEveryWriteOfABackup(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		for _, fails := range []bool{false, true} {
@@ -181,7 +180,7 @@ func TestCrashAtEveryWriteOfABackup(t *testing.T) {
 				d, opt := memStore(uint64(at)+1, mode)
 				s := mustOpen(t, "/db", opt)
 				churn(t, s, 0, 40)
-				for k := 40; !s.named; k++ { // the copy's last frame names a file that is not copied
+				for k := 40; !s.successorNamed; k++ { // the copy's last frame names a file that is not copied
 					churn(t, s, k, 1)
 				}
 				want := shown(t, s.View())
@@ -231,7 +230,7 @@ func useCopy(opt Options) bool {
 	return err == nil
 }
 
-// A backup that fails, or whose context ends, leaves nothing behind, and the store goes on.
+// A backup that fails, or whose context ends, leaves nothing behind, and the store continues.
 func TestBackupFails(t *testing.T) {
 	d, opt := memStore(5, Buffered)
 	held := &heldFS{FS: d}
@@ -328,7 +327,7 @@ func (b *besideRun) backUp(r *rand.Rand) {
 	}
 }
 
-// A backup ends with the store.
+// Closing the store ends a backup.
 func TestBackupEndsWithClose(t *testing.T) {
 	held := &heldFS{FS: vfs.NewMem(vfs.MemOptions{Seed: 7})}
 	s, _, err := Open("/db", Options{FS: held, SegmentBytes: minSegmentBytes})

@@ -26,22 +26,22 @@ type batchOp struct {
 	off    int     // of payload or key in the body
 	n      int     // payload or key length in bytes
 	vn     int     // value length in bytes
-	crc    uint32  // of the payload, not bound yet
-	st     *stream // of a record, found by check; before that it may be an older batch's
+	crc    uint32  // payload checksum, not yet bound to a position
+	st     *stream // set by check for records; stale until then
 }
 
-// recordHeadMost is the most that stands in front of a payload.
-const recordHeadMost = 1 + len(StreamID{}) + 2*binary.MaxVarintLen64 + recordCRCBytes
+// maxRecordHead is the maximum size of the header before a payload.
+const maxRecordHead = 1 + len(StreamID{}) + 2*binary.MaxVarintLen64 + recordCRCBytes
 
 func (o *batchOp) isRecord() bool { return o.code <= opAppendNext || o.code == opReplace }
 
-// Batch collects operations that take effect together: after any crash all of
-// them are there or none is. The zero value is ready for use; Reset keeps its
-// memory. Operations count in their order: each sees what those in front of it in the
-// batch have done. A Batch must not be touched from Commit or Prepare until Commit or
-// Complete has returned, and is not safe for concurrent use.
+// Batch is a list of operations that take effect atomically. After a crash, either all of them are
+// present or none is. Operations apply in order, so each one sees the effects of the earlier ones.
+//
+// The zero value is ready for use, and Reset allows reuse. A Batch is not safe for concurrent use.
+// After passing it to Commit or Prepare, do not touch it until Commit or Complete has returned.
 type Batch struct {
-	frame []byte // room for the frame's head, and its body, whose checksums are bound when it is written
+	frame []byte // frame head and body; bind fills in the head and the checksums
 	ops   []batchOp
 	adds  int
 	err   error
@@ -49,12 +49,12 @@ type Batch struct {
 	force bool
 	loc   Location
 
-	summed   int // the checksums of the operations before it are known
-	unsummed int // bytes of the payloads behind that
+	summed   int // number of operations whose checksums are computed
+	unsummed int // payload bytes of the remaining operations
 
-	reserve bool           // see UseReserve
-	own     bool           // retention's: all its trims together free segments
-	left    *atomic.Uint32 // see detachedCommit; nil for callers that wait for the end
+	reserve       bool           // see UseReserve
+	internal      bool           // created by retention, whose trims free segments
+	detachedState *atomic.Uint32 // see detachedCommit; nil if the caller waits for the result
 }
 
 type commitResult struct {
@@ -68,21 +68,21 @@ func (b *Batch) Reset() {
 	b.summed, b.unsummed = 0, 0
 }
 
-// UseReserve lets the batch's records into the store's reserve when there is no
-// other space (Options.ReserveBytes), until the next Reset.
+// UseReserve allows the batch's records to use the store's reserve (Options.ReserveBytes) when no
+// other space is left. Reset clears this setting.
 func (b *Batch) UseReserve() { b.reserve = true }
 
-// Len is the number of operations in the batch.
+// Len returns the number of operations in the batch.
 func (b *Batch) Len() int { return len(b.ops) }
 
-// Bytes is the size in bytes that the batch takes in the store.
+// Bytes returns the size of the batch on disk.
 func (b *Batch) Bytes() int { return max(len(b.frame), frameHeadBytes) }
 
-// body is the frame body.
+// body returns the frame body.
 func (b *Batch) body() []byte { return b.frame[frameHeadBytes:] }
 
-// detach lets go of the batches of a write that is complete and waits for an earlier one: their owner may use them again, and
-// what becomes visible later is what was written.
+// detach replaces the batches of p with copies. It is called for a completed write that waits for
+// an earlier one, because the caller may reuse the batches before they are applied.
 func (p *pending) detach() {
 	for i := range p.batches {
 		b := p.batches[i].b
@@ -90,7 +90,7 @@ func (p *pending) detach() {
 	}
 }
 
-// open returns the frame so far with room for n more bytes, to be appended to.
+// open returns the frame with capacity for n more bytes.
 func (b *Batch) open(n int) []byte {
 	f := b.frame
 	if len(f) == 0 {
@@ -105,17 +105,18 @@ func (b *Batch) open(n int) []byte {
 	return f
 }
 
-// Append adds the record seq of stream. Its payload is the concatenation of parts, which
-// are copied before Append returns. If the record is already present when the batch is
-// committed, or was appended before in the same batch, the whole batch is refused with
-// ErrExists; if it is below the trim point, with ErrTrimmed. Sequences may start anywhere,
-// come in any order and leave holes. The largest sequence is 2^63-1.
+// Append adds a record with sequence seq to stream. The payload is the concatenation of parts,
+// which Append copies. Sequences may start anywhere, come in any order and leave holes. The largest
+// sequence is 2^63-1.
+//
+// The whole batch fails with ErrExists if the record is already in the store or earlier in the
+// batch. It fails with ErrTrimmed if seq is below the trim point.
 func (b *Batch) Append(stream StreamID, seq uint64, parts ...[]byte) {
 	b.record(opAppend, stream, seq, parts)
 }
 
-// Replace is Append that takes the place of a record that is present, for
-// example one whose bytes are damaged on disk.
+// Replace is like Append, but replaces the record if it is already present. One use is to repair a
+// record that is damaged on disk.
 func (b *Batch) Replace(stream StreamID, seq uint64, parts ...[]byte) {
 	b.record(opReplace, stream, seq, parts)
 }
@@ -133,10 +134,11 @@ func (b *Batch) record(code uint8, stream StreamID, seq uint64, parts [][]byte) 
 		b.fail(fmt.Errorf("%w: record %d of stream %v has %d bytes", ErrTooLarge, seq, stream, n))
 		return
 	}
-	f := b.open(recordHeadMost + n)
-	head := f[len(f) : len(f)+recordHeadMost]
+	f := b.open(maxRecordHead + n)
+	head := f[len(f) : len(f)+maxRecordHead]
 	k, h := len(b.ops), 0
-	if code == opAppend && k > 0 && b.ops[k-1].code <= opAppendNext && b.ops[k-1].seq+1 == seq && b.ops[k-1].stream == stream {
+	if code == opAppend && k > 0 && b.ops[k-1].code <= opAppendNext && b.ops[k-1].seq+1 == seq &&
+		b.ops[k-1].stream == stream {
 		code = opAppendNext
 		head[0], h = code, 1
 	} else {
@@ -152,7 +154,7 @@ func (b *Batch) record(code uint8, stream StreamID, seq uint64, parts [][]byte) 
 		f = append(f, p...)
 	}
 	b.frame = f
-	// In place: what a commit sets in an operation need not be cleared here.
+	// Reuse the operation in place. The fields that a commit sets need no clearing.
 	if k == cap(b.ops) {
 		b.ops = append(b.ops, batchOp{})
 	}
@@ -165,20 +167,21 @@ func (b *Batch) record(code uint8, stream StreamID, seq uint64, parts [][]byte) 
 	}
 }
 
-// sumAtOnce is how many bytes of payloads are left to be summed together: the
-// processor's cache still has them.
+// sumAtOnce is how many payload bytes accumulate before their checksums are computed. This much
+// still fits into the CPU cache.
 const sumAtOnce = 64 << 10
 
-// sum computes the checksums of the payloads added since the last call. Those of
-// records of one length are computed three at a time: one waits for itself, three
-// take hardly longer.
+// sum computes the checksums of the payloads added since the last call. It processes records of
+// equal length three at a time, which the CPU does almost as fast as one.
 func (b *Batch) sum() {
 	body, ops := b.frame[min(frameHeadBytes, len(b.frame)):], b.ops[b.summed:]
 	b.summed, b.unsummed = len(b.ops), 0
 	for len(ops) > 0 {
-		if len(ops) >= 3 && ops[0].isRecord() && ops[1].isRecord() && ops[2].isRecord() && ops[0].n == ops[1].n && ops[0].n == ops[2].n {
+		if len(ops) >= 3 && ops[0].isRecord() && ops[1].isRecord() && ops[2].isRecord() && ops[0].n == ops[1].n &&
+			ops[0].n == ops[2].n {
 			n := ops[0].n
-			ops[0].crc, ops[1].crc, ops[2].crc = checksum3(body[ops[0].off:][:n], body[ops[1].off:][:n], body[ops[2].off:][:n])
+			ops[0].crc, ops[1].crc, ops[2].crc = checksum3(body[ops[0].off:][:n], body[ops[1].off:][:n],
+				body[ops[2].off:][:n])
 			ops = ops[3:]
 			continue
 		}
@@ -189,11 +192,12 @@ func (b *Batch) sum() {
 	}
 }
 
-// Put sets key to value, both copied. Keys are 1 to 1024 bytes, values at most
-// 32 KiB: they live in the index, in memory and in every base snapshot.
+// Put sets key to value and copies both. A key has 1 to 1024 bytes, and a value at most 32 KiB. The
+// limits are low because all pairs are kept in memory and in every base snapshot.
 func (b *Batch) Put(key, value []byte) {
 	if len(key) == 0 || len(key) > maxKeyBytes || len(value) > maxValueBytes {
-		b.fail(fmt.Errorf("%w: key of %d bytes with a value of %d bytes; keys have 1 to %d bytes, values at most %d, larger ones belong into a stream",
+		b.fail(fmt.Errorf("%w: key of %d bytes with a value of %d bytes; keys have 1 to %d bytes, values at most %d; "+
+			"store larger values in a stream",
 			ErrTooLarge, len(key), len(value), maxKeyBytes, maxValueBytes))
 		return
 	}
@@ -205,7 +209,7 @@ func (b *Batch) Put(key, value []byte) {
 	b.ops = append(b.ops, batchOp{code: opPut, off: off - frameHeadBytes, n: len(key), vn: len(value)})
 }
 
-// Delete removes key; a key that is absent stays absent.
+// Delete removes key. Deleting an absent key has no effect.
 func (b *Batch) Delete(key []byte) {
 	if len(key) == 0 || len(key) > maxKeyBytes {
 		b.fail(fmt.Errorf("%w: key of %d bytes", ErrTooLarge, len(key)))
@@ -218,8 +222,8 @@ func (b *Batch) Delete(key []byte) {
 	b.ops = append(b.ops, batchOp{code: opDelete, off: off - frameHeadBytes, n: len(key)})
 }
 
-// Trim drops the records of stream below the sequence before. The trim point
-// never goes back. An emptied stream keeps its EOF; trimming above EOF raises it.
+// Trim removes the records of stream whose sequence is less than the given trim point. The trim
+// point never decreases. A stream that becomes empty keeps its EOF. Trimming above EOF raises EOF.
 func (b *Batch) Trim(stream StreamID, before uint64) {
 	if before > 1<<63 {
 		b.fail(fmt.Errorf("%w: trim point %d is above 2^63", ErrInvalid, before))
@@ -230,10 +234,9 @@ func (b *Batch) Trim(stream StreamID, before uint64) {
 	b.ops = append(b.ops, batchOp{code: opTrim, stream: stream, seq: before})
 }
 
-// Truncate removes the records of stream from the sequence from on. from becomes the
-// stream's EOF, so later appends may reuse the sequences. Nothing is rewritten, and after a
-// crash either all of these records are gone or none. Truncate has no effect if the stream
-// ends at or before from. It never removes records below the trim point.
+// Truncate removes the records of stream at or above the given sequence. That sequence becomes the
+// stream's EOF, so later appends may reuse the removed sequences. Truncation is atomic and rewrites
+// no data. It never raises EOF, and never lowers EOF below the trim point.
 func (b *Batch) Truncate(stream StreamID, from uint64) {
 	if from > 1<<63 {
 		b.fail(fmt.Errorf("%w: truncation at %d is above 2^63", ErrInvalid, from))
@@ -257,8 +260,8 @@ func (b *Batch) fail(err error) {
 	}
 }
 
-// decodeOps parses a batch frame's body, as recovery finds it, and calls fn for
-// each operation. It never reads beyond body, whatever body holds.
+// decodeOps parses the body of a batch frame and calls fn for each operation. It never reads beyond
+// body, even if body is damaged.
 func decodeOps(body []byte, fn func(op *batchOp) error) error {
 	r := reader{b: body}
 	var op batchOp
@@ -308,7 +311,7 @@ func decodeOps(body []byte, fn func(op *batchOp) error) error {
 	return nil
 }
 
-// reader parses bounded bytes; after the first violation bad stays set and all
+// reader parses a byte slice with bounds checks. After the first error, bad stays set and all
 // results are zero.
 type reader struct {
 	b   []byte
@@ -345,8 +348,8 @@ func (r *reader) varint() int64 {
 	return int64(u>>1) ^ -int64(u&1)
 }
 
-// length reads a count that is followed by at least as many bytes as it says,
-// and is at most limit: a damaged length never leads to an allocation.
+// length reads a count that must not exceed limit or the remaining input. A damaged length
+// therefore cannot cause a large allocation.
 func (r *reader) length(limit int) int {
 	v := r.uvarint()
 	if v > uint64(limit) || v > uint64(r.left()) {

@@ -67,7 +67,7 @@ func BenchmarkRawDirectWrite(b *testing.B) {
 				b.Fatal(err)
 			}
 			const size = 64 << 20
-			if err := (&Store{opt: Options{Inline: true}}).zeroFill(f, 0, size, nil); err != nil {
+			if err := (&Store{options: Options{Inline: true}}).zeroFill(f, 0, size, nil); err != nil {
 				b.Fatal(err)
 			}
 			if err := f.Sync(); err != nil {

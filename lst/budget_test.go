@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// T6: a store at its disk budget can always write what frees its space. Key-values that are rewritten, as a log node's
-// states are, must not eat the last room of trims and snapshots: they get one segment above the budget, records do not.
+// A store at its disk budget can always write the trims and snapshots that free space (T6).
+// Frequently rewritten keys, such as a log node's state, must not use up that space. These writes
+// may exceed the budget by one segment, but records may not.
 func TestFullBudgetIsNotForEver(t *testing.T) {
 	const segment, files = 128 << 10, 3
 	_, opt := memStore(9, Direct)
@@ -43,7 +44,7 @@ func TestFullBudgetIsNotForEver(t *testing.T) {
 	}
 	for round := range 6 {
 		fill()
-		for i := range 400 { // states go on changing while the store is full
+		for i := range 400 { // states continue changing while the store is full
 			if err := put(100*round + i); err != nil {
 				if !errors.Is(err, ErrNoSpace) {
 					t.Fatal(err)
@@ -70,15 +71,17 @@ func TestFullBudgetIsNotForEver(t *testing.T) {
 	}
 }
 
-// The reserve is for the records of an owner who must write although the store is full: it takes them when others are refused,
-// no more than it is large, and what frees the space still fits behind it. With the keeper and without.
+// The reserve accepts marked records, up to its size, when other records are rejected. Trims and
+// snapshots still fit afterwards. The test runs with and without Inline.
 func TestReserve(t *testing.T) {
 	const segment, files, reserve = 128 << 10, 3, 2
 	for _, inline := range []bool{true, false} {
 		d, opt := memStore(10, Direct)
-		opt.SegmentBytes, opt.DiskBudgetBytes, opt.ReserveBytes, opt.Inline = segment, files*segment, reserve*segment+100, inline
+		opt.SegmentBytes, opt.DiskBudgetBytes, opt.ReserveBytes, opt.Inline =
+			segment, files*segment, reserve*segment+100, inline
 		s := mustOpen(t, "/db", opt)
-		// fill appends to a stream until the store has no room for it, and returns how much went in.
+		// fill appends to a stream until the store has no space for it, and returns how much went
+		// in.
 		fill := func(id StreamID, seq *uint64, urgent bool) int {
 			t.Helper()
 			n := 0
@@ -99,7 +102,8 @@ func TestReserve(t *testing.T) {
 				case !errors.Is(err, ErrNoSpace):
 					t.Fatal(err)
 				case room:
-					t.Fatalf("inline %v, urgent %v: refused after it was told that there is room: %v", inline, urgent, err)
+					t.Fatalf("inline %v, urgent %v: refused after it was told that there is room: %v",
+						inline, urgent, err)
 				default:
 					return n
 				}

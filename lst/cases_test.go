@@ -13,35 +13,44 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// The cases of users of similar systems, and the test of each:
+// The failures reported by users of similar systems, and the tests that cover them:
 //
-//	L1  TestEveryTruncation, TestEveryByteFlipped (what is committed behind a cut is there at the next start)
-//	L2  TestDamageInDurableDataIsReported, TestDamageBehindTheWindowIsFound
-//	L3  TestPayloadHoldsSegmentFile (stale frames), TestDamageBehindTheWindowIsFound (preallocated files)
-//	L4  TestPayloadHoldsSegmentFile
-//	L5  TestEveryTruncation (the newest file empty), TestCrashAtEveryOperation
-//	L6  TestCrashAtEveryOperation
-//	L7  TestMissingSegmentIsNamed
-//	L8  TestIdleStateIsCarried, TestModel
-//	L9  TestIdleStateIsCarried, TestDropOldestKeepsTheBudget
-//	L10 TestFullDiskFreesItself
-//	L11 TestFullDiskFreesItself
-//	L12 TestFailedSyncLatches
-//	L13 TestTenThousandStreamsFewDescriptors
-//	L14 TestReadersWhileDropping
-//	L15 TestModel (read-only opens compare the directory byte for byte), TestReaderBesideLiveWriter
-//	L16 TestEveryTruncation (read-only opens too)
-//	L17 TestRestartFlatInStreams
-//	L18 TestRestartFlatInStreams, TestRestartIsBounded
-//	L19 TestAgeRetentionAndClockJumps
-//	L20 TestReadersWhileDropping (descriptors), TestRetentionStates (pinned bytes)
-//	L21 FuzzSegment, FuzzBodies, TestEveryByteFlipped
-//	L22 TestCrashAtEveryOperation (power loss in every operation around a roll)
-//	L23 TestCrashLoopLeaksNothing
+//	LC1  TestEveryTruncation, TestEveryByteFlipped (commits after a cut survive)
+//	LC2  TestDamageInDurableDataIsReported, TestDamageBehindTheWindowIsFound
+//	LC3  TestPayloadHoldsSegmentFile (stale frames),
+//	     TestDamageBehindTheWindowIsFound (preallocated files)
+//	LC4  TestPayloadHoldsSegmentFile
+//	LC5  TestEveryTruncation (the newest file empty), TestCrashAtEveryOperation
+//	LC6  TestCrashAtEveryOperation
+//	LC7  TestMissingSegmentIsNamed
+//	LC8  TestIdleStateIsCarried, TestModel
+//	LC9  TestIdleStateIsCarried, TestDropOldestKeepsTheBudget
+//	LC10 TestFullDiskFreesItself
+//	LC11 TestFullDiskFreesItself
+//	LC12 TestFailedSyncLatches
+//	LC13 TestTenThousandStreamsFewDescriptors
+//	LC14 TestReadersWhileDropping
+//	LC15 TestModel (read-only opens compare the directory byte for byte),
+//	     TestReaderBesideLiveWriter
+//	LC16 TestEveryTruncation (read-only opens too)
+//	LC17 TestRestartFlatInStreams
+//	LC18 TestRestartFlatInStreams, TestRestartIsBounded
+//	LC19 TestAgeRetentionAndClockJumps
+//	LC20 TestReadersWhileDropping (descriptors), TestRetentionStates (pinned bytes)
+//	LC21 FuzzSegment, FuzzBodies, TestEveryByteFlipped
+//	LC22 TestCrashAtEveryOperation (power loss in every operation around a roll)
+//	LC23 TestCrashLoopLeaksNothing
 
 func memStore(seed uint64, mode Mode) (*vfs.Mem, Options) {
 	d := vfs.NewMem(vfs.MemOptions{Seed: seed})
-	return d, Options{FS: d, Mode: mode, SegmentBytes: 32 << 10, SnapshotRecords: 100, Inline: true, Random: counter(byte(seed))}
+	return d, Options{
+		FS:              d,
+		Mode:            mode,
+		SegmentBytes:    32 << 10,
+		SnapshotRecords: 100,
+		Inline:          true,
+		Random:          counter(byte(seed)),
+	}
 }
 
 func appendOne(t testing.TB, s *Store, id StreamID, seq uint64, val []byte, d Durability) Location {
@@ -99,7 +108,7 @@ func TestForcedSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// L3, L4: a payload that is a whole segment file, and stale frames at other
+// LC3, LC4: a payload that is a whole segment file, and stale frames at other
 // places, are never taken for frames.
 func TestPayloadHoldsSegmentFile(t *testing.T) {
 	d, opt := memStore(4, Buffered)
@@ -114,7 +123,7 @@ func TestPayloadHoldsSegmentFile(t *testing.T) {
 	}
 	appendOne(t, s, sid(2), 0, file, Forced)
 	appendOne(t, s, sid(2), 1, []byte("behind"), Acknowledged)
-	// A torn end right behind the payload makes recovery look at every byte.
+	// A torn end right after the payload makes recovery look at every byte.
 	torn, _ := d.ReadFile("/db/" + segmentName(1))
 	d = d.Clone()
 	d.WriteFile("/db/"+segmentName(1), append(torn[:len(torn)-3], file...))
@@ -134,7 +143,7 @@ func TestPayloadHoldsSegmentFile(t *testing.T) {
 	}
 }
 
-// L5, L6, L22, L23: power loss in every single operation of a life that rolls,
+// LC5, LC6, LC22, LC23: power loss in every single operation of a life that rolls,
 // snapshots, trims and drops; nothing forced is lost and no file is leaked.
 func TestCrashAtEveryOperation(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
@@ -155,10 +164,12 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			}
 			st, _ := s.View().Stat(sid(1))
 			if st.EOF < forced || st.Trim < trimmed {
-				t.Fatalf("mode %d, crash in operation %d: EOF %d trim %d, forced %d and %d; %+v", mode, at, st.EOF, st.Trim, forced, trimmed, rep)
+				t.Fatalf("mode %d, crash in operation %d: EOF %d trim %d, forced %d and %d; %+v",
+					mode, at, st.EOF, st.Trim, forced, trimmed, rep)
 			}
 			for seq := st.Trim; seq < st.EOF; seq++ {
-				if got, err := s.View().Get(sid(1), seq, nil); err != nil || !bytes.Equal(got, payload(1, int(seq), 700)) {
+				if got, err := s.View().Get(sid(1), seq, nil); err != nil ||
+					!bytes.Equal(got, payload(1, int(seq), 700)) {
 					t.Fatalf("mode %d, crash in operation %d: record %d: %v", mode, at, seq, err)
 				}
 			}
@@ -201,7 +212,7 @@ func crashLife(opt Options) (eof, trim uint64) {
 	return eof, trim
 }
 
-// L23: a crash loop does not leak files.
+// LC23: a crash loop does not leak files.
 func TestCrashLoopLeaksNothing(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		d, opt := memStore(9, mode)
@@ -222,7 +233,7 @@ func TestCrashLoopLeaksNothing(t *testing.T) {
 	}
 }
 
-// L7: a missing segment in the middle is an error that names it.
+// LC7: a missing segment in the middle is an error that names it.
 func TestMissingSegmentIsNamed(t *testing.T) {
 	s := buildSmall(t, Buffered)
 	_ = s.disk.Remove("/db/" + segmentName(3))
@@ -236,7 +247,7 @@ func TestMissingSegmentIsNamed(t *testing.T) {
 	}
 }
 
-// L8, L9 and T3: deletes, EOFs of emptied streams and key-values survive drops
+// LC8, LC9 and T3: deletes, EOFs of emptied streams and key-value pairs survive drops
 // and crashes of all segments that ever held them.
 func TestIdleStateIsCarried(t *testing.T) {
 	d, opt := memStore(5, Direct)
@@ -294,8 +305,8 @@ func TestIdleStateIsCarried(t *testing.T) {
 	}
 }
 
-// L10, L11: a full disk refuses, keeps everything, frees itself by trim and
-// reclaim without more space, and goes on.
+// LC10, LC11: a full disk refuses, keeps everything, frees itself by trim and
+// reclaim without more space, and continues.
 func TestFullDiskFreesItself(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		d, opt := memStore(6, mode)
@@ -347,7 +358,7 @@ func TestFullDiskFreesItself(t *testing.T) {
 	}
 }
 
-// L12: after a failed sync nothing is acknowledged any more.
+// LC12: after a failed sync nothing is acknowledged any more.
 func TestFailedSyncLatches(t *testing.T) {
 	d, opt := memStore(7, Buffered)
 	s := mustOpen(t, "/db", opt)
@@ -369,7 +380,7 @@ func TestFailedSyncLatches(t *testing.T) {
 	}
 }
 
-// L14, L20: readers scan while segments are dropped; no fault, no wrong bytes,
+// LC14, LC20: readers scan while segments are dropped; no fault, no wrong bytes,
 // and descriptors stay bounded.
 func TestReadersWhileDropping(t *testing.T) {
 	for _, cache := range []int{-1, 512 << 10} {
@@ -502,7 +513,7 @@ func TestConcurrentCommits(t *testing.T) {
 	}
 }
 
-// T5, L17, L18: restart work is that of one interval, whatever went before.
+// T5, LC17, LC18: restart work is that of one interval, whatever went before.
 func TestRestartIsBounded(t *testing.T) {
 	var work []int64
 	for _, n := range []int{2_000, 20_000} {

@@ -5,65 +5,67 @@ import (
 	"time"
 )
 
-// A clean close.
+// Clean shutdown.
 //
-// Close writes a snapshot behind the last batch, so that the next Open has nothing to replay.
-// Nothing else says that the store was closed: no file, no flag, nothing that could be wrong
-// after a crash in the middle. It is the root frame itself that tells it.
+// Close writes a snapshot after the last batch, so that the next Open has nothing to replay. Only
+// the root frame of that snapshot shows that the store was closed. There is no separate file or
+// flag that a crash could leave inconsistent.
 //
-//	E1 The root is the first frame of its write, and everything in front of it is durable by
-//	   then: its claim is its own position. So a restart has no frame in front of it to verify.
-//	E2 No batch lies between the snapshot's beginning and the root, in flight or complete: the
-//	   replay position is the root's, too. Were there one, its records would be on disk, and
-//	   the index would not know them.
-//	E3 What a later process writes stands behind the root. It is found by the walk, which
-//	   begins there.
+//   - The root is the first frame of its write, and all earlier data is durable by then (CL1). Its
+//     claim is therefore its own position, and a restart has no earlier frame to verify.
+//   - No batch, in flight or complete, lies between the start of the snapshot and the root (CL2).
+//     The replay position is therefore also the root's position. The records of such a batch would
+//     be on disk but missing from the index.
+//   - A later process writes after the root (CL3). Recovery starts its scan there and finds that
+//     data.
 //
-// A crash before the root is written leaves the snapshot before it, and the batches since then.
+// After a crash before the root is written, recovery uses the previous snapshot and replays the
+// batches since then.
 
 const (
-	// smallBase is the size of a base snapshot that Close may write. A larger one is left to
-	// the next process: it grows with the store, and a close must not.
+	// smallBase is the size of the largest base snapshot that Close writes. A larger base is left
+	// to the next process, because the duration of Close must not grow with the store.
 	smallBase = 1 << 20
-	// fewDeltas in front of a small base are enough: the first read looks into all of them.
+	// fewDeltas is the number of deltas after which Close writes a small base. The first read after
+	// a restart has to search every delta.
 	fewDeltas = 8
 )
 
-// closeLimit is how long Close works on its snapshot. A variable for tests.
+// closeLimit limits the time that Close spends on its snapshot. Tests change it.
 var closeLimit = time.Second
 
-// baseCanWait reports whether a base that is due is left to the next process. Under mu.
+// baseCanWait reports whether a base that is due is left to the next process. Caller holds mu.
 func (n *snapState) baseCanWait() bool {
 	return n.closing && n.last.at != 0 && !n.wantBase && n.baseBytes > smallBase && n.deltas < baseAtMostEvery
 }
 
-// baseNow reports whether a base is worth it although none is due. Under mu.
+// baseNow reports whether a base is worth it although none is due. Caller holds mu.
 func (n *snapState) baseNow() bool {
 	return n.closing && n.deltas >= fewDeltas && n.baseBytes <= smallBase
 }
 
-// replayFrom is where a restart replays from if the root becomes the next frame of p. ok is
-// false if the root has to wait for the next write (E1). Under mu.
+// replayFrom returns the replay position for a root that becomes the next frame of p. ok is false
+// if the root has to wait for the next write (CL1). Caller holds mu.
 func (s *Store) replayFrom(p *pending) (at pos, ok bool) {
-	n := &s.snap
+	n := &s.snapshot
 	if !n.alone || s.sinceBytes > 0 {
 		return n.replay, true
 	}
 	return p.pos(), len(p.buf) == 0 && s.durable == p.pos()
 }
 
-// settleLog writes the snapshot that makes the next Open short. All batches are durable already,
-// so that it is no error if there is no time or no space for it.
-func (s *Store) settleLog() error {
-	begin := time.Now() // the real clock: nothing in a simulation is late
+// writeCloseSnapshot writes the snapshot that makes the next Open fast. All batches are already
+// durable, so running out of time or space is not an error.
+func (s *Store) writeCloseSnapshot() error {
+	begin := time.Now() // the real clock; simulations ignore the limit
 	s.mu.Lock()
-	needless := s.settled()
+	needless := s.skipCloseSnapshot()
 	s.mu.Unlock()
 	if needless {
 		return nil
 	}
-	if c := s.ix.cold.Load(); c != nil {
-		defer time.AfterFunc(closeLimit, func() { c.late.Store(true) }).Stop()
+	if c := s.index.cold.Load(); c != nil {
+		defer time.AfterFunc(closeLimit, func() { c.canceled.Store(true) }).Stop()
 	}
 	s.reclaimMu.Lock()
 	defer s.reclaimMu.Unlock()
@@ -71,30 +73,30 @@ func (s *Store) settleLog() error {
 		return s.Err()
 	}
 	s.mu.Lock()
-	s.snap.closing = true
-	s.snap.drivers++
-	last := s.snap.taken + 2 // the first may have begun before the last batch
+	s.snapshot.closing = true
+	s.snapshot.drivers++
+	last := s.snapshot.taken + 2 // the first may have begun before the last batch
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
-		s.snap.closing = false
-		s.snap.drivers--
+		s.snapshot.closing = false
+		s.snapshot.drivers--
 		s.mu.Unlock()
 	}()
-	for s.opt.Inline || time.Since(begin) < closeLimit {
+	for s.options.Inline || time.Since(begin) < closeLimit {
 		s.mu.Lock()
-		if s.settled() || s.snap.taken >= last || s.err != nil {
+		if s.skipCloseSnapshot() || s.snapshot.taken >= last || s.err != nil {
 			s.mu.Unlock()
 			break
 		}
-		if !s.snap.running && !s.snap.rootFlies() {
+		if !s.snapshot.running && !s.snapshot.rootInFlight() {
 			s.snapBegin()
-			s.snap.alone = true // settled has looked, under this lock
+			s.snapshot.alone = true // skipCloseSnapshot saw no write in flight under this lock
 		}
-		due := s.snap.rootDue > 0
+		due := s.snapshot.rootDue > 0
 		s.mu.Unlock()
 		if due {
-			if err := s.Sync(); err != nil { // before the root: E1
+			if err := s.Sync(); err != nil { // before the root: CL1
 				return err
 			}
 		}
@@ -108,19 +110,20 @@ func (s *Store) settleLog() error {
 	return s.Sync()
 }
 
-// rootIsOpen reports whether the snapshot that a restart has found may not be on the device yet:
-// the process that closed the store may have been killed before its last sync. The first sync
-// of this process makes it durable. Before that no segment may name it, and none may be dropped:
-// after a power loss the snapshot before it is needed again. Under mu.
-func (s *Store) rootIsOpen() bool {
-	return s.snap.synced.at != 0 && s.durable <= s.snap.synced.at
+// rootUnsynced reports whether the snapshot found by the restart may not be durable yet. The
+// previous process may have been killed during Close, before its last sync. The first sync of this
+// process makes the snapshot durable. Until then, no segment may name it and no segment may be
+// dropped, because a power failure would make the previous snapshot necessary again.
+// Caller holds mu.
+func (s *Store) rootUnsynced() bool {
+	return s.snapshot.synced.at != 0 && s.durable <= s.snapshot.synced.at
 }
 
-// settled reports whether the next Open has nothing to replay, or must find the store as this
-// one did: with the losses or the torn end that it has reported. With a write in flight, which
-// must not be, nothing can be said. Under mu.
-func (s *Store) settled() bool {
+// skipCloseSnapshot reports whether Close should write no further snapshot. This is the case if the
+// next Open has nothing to replay, or must report the same losses or torn tail as the last Open. It
+// is also the case if the caller has wrongly left a write in flight. Caller holds mu.
+func (s *Store) skipCloseSnapshot() bool {
 	unused := s.ticket == 0 && s.resumedAt == 0
-	return s.applied == s.snap.covered || unused || len(s.inflight) > 0 ||
-		s.salvaged != 0 || s.cutEnd != 0 || s.unsealed.Load()
+	return s.applied == s.snapshot.covered || unused || len(s.inflight) > 0 ||
+		s.salvaged != 0 || s.cutEnd != 0 || s.salvagePending.Load()
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// heldFS notes descriptors that are closed under a call, and lets a test hold calls.
+// heldFS detects descriptors that are closed during a call, and lets a test block calls.
 type heldFS struct {
 	vfs.FS
 	mu     sync.Mutex
@@ -126,7 +126,8 @@ func heldStore(t *testing.T) (*heldFS, *Store) {
 // A commit that begins while Close syncs keeps its descriptor.
 func TestCloseUnderCommit(t *testing.T) {
 	h, s := heldStore(t)
-	syncing, goOn, writing, written := make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})
+	syncing, goOn, writing, written :=
+		make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})
 	var once, wonce sync.Once
 	h.hold(func() error { wonce.Do(func() { close(writing) }); <-written; return nil },
 		func() { once.Do(func() { close(syncing) }); <-goOn })
@@ -150,13 +151,16 @@ func TestCloseUnderCommit(t *testing.T) {
 	h.check(t)
 }
 
-// A Sync that is under way keeps its descriptors when a store that has stopped is
+// A Sync that is in progress keeps its descriptors when a store that has stopped is
 // closed.
 func TestCloseUnderSync(t *testing.T) {
 	h, s := heldStore(t)
 	syncing, goOn := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	h.hold(func() error { return errors.New("the device is gone") }, func() { once.Do(func() { close(syncing) }); <-goOn })
+	h.hold(func() error { return errors.New("the device is gone") }, func() {
+		once.Do(func() { close(syncing) })
+		<-goOn
+	})
 	synced := make(chan error, 1)
 	go func() { synced <- s.Sync() }()
 	<-syncing
@@ -248,7 +252,7 @@ func TestLeavesReadBack(t *testing.T) {
 		}
 	}
 	kept := 0
-	for _, l := range s.ix.byID.get(ptr(sid(1))).list() {
+	for _, l := range s.index.byID.get(ptr(sid(1))).list() {
 		if s := l.sealed.Load(); s != nil {
 			if d := s.data.Load(); d != nil {
 				kept += d.memory()
@@ -263,7 +267,8 @@ func TestLeavesReadBack(t *testing.T) {
 	}
 }
 
-// After Close every call that can say so says ErrClosed; the others show nothing, and Err says why.
+// After Close, methods return ErrClosed. Those without an error result return nothing, and Err
+// reports why.
 func TestNothingAnswersAfterClose(t *testing.T) {
 	for _, cache := range []int{0, -1} {
 		s := mustOpen(t, "/db", Options{FS: vfs.NewMem(vfs.MemOptions{Seed: 1}), SegmentBytes: 64 << 10,

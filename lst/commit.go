@@ -8,41 +8,39 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Order of a commit, and what is lost otherwise:
+// A commit has four steps:
 //
-//	1 reserve the place, encode            (mu)
-//	2 write, and in Direct mode it is down (no lock)
-//	3 only then index the records          (mu): a reader must never be shown
-//	  bytes that the file refused
-//	4 only then answer: an answer before 2 could be for a lost record
+//  1. Reserve a position and encode the batch (mu held).
+//  2. Write it (no lock held). A direct write is durable when the call returns.
+//  3. Index the records (mu held). Doing this earlier could show readers bytes whose write fails.
+//  4. Return to the caller. Doing this before step 2 could acknowledge a lost record.
 //
-// Several writes may be in flight. Step 3 happens in their order even if they
-// end out of order, because recovery stops at the first gap: a write behind a
-// gap is not durable yet, whatever the device said.
+// Several writes may be in flight. Step 3 runs in file order even if the writes finish out of
+// order. Recovery stops at the first gap, so a write after a gap is not durable yet, even if the
+// device has confirmed it.
 
 const (
-	indexRoomBytes = 64 << 10 // buffer space for index frames that ride along
-	longestWait    = 30 * time.Second
+	indexRoomBytes = 64 << 10 // buffer space for index frames that are added to a write
+	maxWait        = 30 * time.Second
 )
 
-// Write is a prepared write of the split-phase commit. Whoever prepared it
-// writes Buffer at Offset of the file, whole, and then calls Complete. The
-// fields are read-only and valid until Complete.
+// Write is a write that Prepare has encoded. The caller writes all of Buffer to File at Offset and
+// then calls Complete. The fields are read-only and valid until Complete.
 type Write struct {
-	// Ticket numbers prepared writes in order, from 1.
+	// Ticket is the sequence number of the write, starting at 1.
 	Ticket uint64
-	// File is where to write; File.Fd() is the descriptor for raw system calls.
+	// File is the file to write to. File.Fd returns its descriptor for raw system calls.
 	File vfs.File
-	// Offset is the file offset in bytes, a multiple of the block in Direct mode.
+	// Offset is the file offset in bytes. In Direct mode it is a multiple of the block size.
 	Offset int64
-	// Buffer is what to write, aligned for direct I/O.
+	// Buffer contains the bytes to write. It is aligned for direct I/O.
 	Buffer []byte
-	// Location is where the batch is.
+	// Location is the position of the batch in the store.
 	Location Location
 	p        *pending
 }
 
-// Execute does the write with a plain positional write.
+// Execute performs the write with File.WriteAt.
 func (w Write) Execute() error {
 	n, err := w.File.WriteAt(w.Buffer, w.Offset)
 	if err == nil && n != len(w.Buffer) {
@@ -62,30 +60,30 @@ type pendingSeal struct {
 	it    sealItem
 	at    pos
 	bytes int // body length
-	// What the leaf is kept as, unless it has changed by the time it is written.
+	// The contents of the sealed leaf. They are ignored if the leaf changes during the write.
 	data    *openSlots
 	present bitmap
 }
 
 // pending is a write between Prepare and Complete.
 type pending struct {
-	seg     *writeSegment
-	off     int64
-	buf     []byte
-	ticket  uint64
-	batches []pendingBatch
-	seals   []pendingSeal
-	root    *rootInfo
-	stamp   frameStamp
-	through bool // written so that it is down when the write returns
-	owned   bool // by the caller of Prepare, who also completes it
-	done    bool
+	seg          *writeSegment
+	off          int64
+	buf          []byte
+	ticket       uint64
+	batches      []pendingBatch
+	seals        []pendingSeal
+	root         *rootInfo
+	stamp        frameStamp
+	writeThrough bool // the data is durable when the write returns
+	owned        bool // the caller of Prepare performs and completes the write
+	done         bool
 }
 
 func (p *pending) pos() pos { return mkpos(p.seg.head.number, p.off+int64(len(p.buf))) }
 
-// appendFrame encodes a frame whose body fill appends; the buffer never grows
-// beyond its capacity (callers check), so its alignment is kept.
+// appendFrame encodes a frame and calls fill to append its body. Callers ensure that the frame fits
+// into the buffer's capacity, so the buffer stays aligned.
 func (p *pending) appendFrame(kind frameKind, claim pos, fill func(b []byte) []byte) pos {
 	at := p.pos()
 	start := len(p.buf)
@@ -96,7 +94,7 @@ func (p *pending) appendFrame(kind frameKind, claim pos, fill func(b []byte) []b
 	return at
 }
 
-// appendBatch copies a batch's frame and binds its checksums to the place.
+// appendBatch copies a batch's frame and binds its checksums to its position.
 func (p *pending) appendBatch(b *Batch, claim pos) pos {
 	at := p.pos()
 	start := len(p.buf)
@@ -105,7 +103,7 @@ func (p *pending) appendBatch(b *Batch, claim pos) pos {
 	return at
 }
 
-// bind completes the frame that holds the batch, for the position at.
+// bind fills in the head and the checksums of the batch's frame for the given position.
 func (b *Batch) bind(frame []byte, stamp frameStamp, claim, at pos, salt uint32) {
 	body := frame[frameHeadBytes:]
 	var stream uint64
@@ -122,16 +120,17 @@ func (b *Batch) bind(frame []byte, stamp frameStamp, claim, at pos, salt uint32)
 	putFrameHead(frame, kindBatch, stamp, claim, at, salt)
 }
 
-// Prepare reserves the place of a batch and encodes it. The caller writes it
-// (Write.Execute, or its own I/O) and calls Complete; the batch belongs to the
-// store until then. One goroutine owns the cycle; several writes may be in
-// flight, from the lowest offset up. Records of writes in flight are not seen
-// by the check for ErrExists: of two, the first stays.
+// Prepare encodes a batch and reserves its position. The caller then performs the write, with
+// Write.Execute or its own I/O, and calls Complete. The batch belongs to the store until then.
 //
-// Errors are definite: nothing was written. ErrNoSpace ends by itself.
+// Only one goroutine may call Prepare and Complete. It may have several writes in flight, and must
+// start them in offset order. The check for ErrExists does not see writes in flight. If two of them
+// append the same record, the first one wins.
+//
+// If Prepare returns an error, nothing was written. ErrNoSpace is temporary.
 func (s *Store) Prepare(b *Batch) (Write, error) {
 	b.sum()
-	if err := s.seal(); err != nil {
+	if err := s.snapshotSalvaged(); err != nil {
 		return Write{}, err
 	}
 	if err := s.preload(b); err != nil {
@@ -154,8 +153,8 @@ func (s *Store) Prepare(b *Batch) (Write, error) {
 	}, nil
 }
 
-// prepare encodes checked batches into one write, which is to be down when it
-// returns if through is set. Under mu.
+// prepare encodes checked batches into one write. If through is set, the data should be durable
+// when the write returns. Caller holds mu.
 func (s *Store) prepare(batches []*Batch, through bool) (*pending, error) {
 	if s.closed {
 		return nil, ErrClosed
@@ -176,52 +175,52 @@ func (s *Store) prepare(batches []*Batch, through bool) (*pending, error) {
 		if err := s.makeRoom(need, class); err != nil {
 			return nil, err
 		}
-		if !s.readying {
+		if !s.prezeroing {
 			break
 		}
-		if err := s.waitReady(); err != nil {
+		if err := s.waitPrezero(); err != nil {
 			return nil, err
 		}
 		if s.err != nil || s.closed {
-			return s.prepare(batches, through) // says so
+			return s.prepare(batches, through) // returns the error
 		}
 	}
-	p := s.takePending(int(need) + s.indexRoom(ops) + s.snap.rootDue)
+	p := s.newPending(int(need) + s.indexRoom(ops) + s.snapshot.rootDue)
 	claim := s.durable
-	if s.fresh {
+	if s.needsLink {
 		p.appendFrame(kindLink, claim, s.appendLink)
-		s.fresh = false
+		s.needsLink = false
 	}
 	for _, b := range batches {
 		p.batches = append(p.batches, pendingBatch{b, p.appendBatch(b, claim)})
-		s.note(b, p.pos())
+		s.countBatch(b, p.pos())
 	}
-	s.rideAlong(p, int(need), ops)
+	s.addIndexFrames(p, int(need), ops)
 	s.pad(p)
-	p.through = through && s.dsync
+	p.writeThrough = through && s.dsync
 	s.launch(p)
 	return p, nil
 }
 
-// note counts a batch that ends at position end and is about to be written.
-func (s *Store) note(b *Batch, end pos) {
-	s.about.add(b, end)
-	s.salvaged = 0 // the caller has drawn his conclusions
+// countBatch counts a batch that ends at position end and is about to be written.
+func (s *Store) countBatch(b *Batch, end pos) {
+	s.contents.add(b, end)
+	s.salvaged = 0 // the caller has handled the reported losses
 	s.sinceRecords += b.adds
 	s.sinceBytes += int64(b.Bytes())
-	if b.adds > 0 && s.opt.RetainAge > 0 {
+	if b.adds > 0 && s.options.RetainAge > 0 {
 		s.lastAppendMS = s.nowMS()
 	}
 }
 
-// launch gives an encoded write its number.
+// launch assigns a ticket to an encoded write and marks it as in flight.
 func (s *Store) launch(p *pending) {
-	s.nextOff = p.off + int64(len(p.buf))
-	s.weigh(len(p.buf))
+	s.nextOffset = p.off + int64(len(p.buf))
+	s.recordWriteSize(len(p.buf))
 	s.ticket++
 	p.ticket = s.ticket
 	if len(p.buf) > 0 {
-		s.named = p.stamp&stampNext != 0
+		s.successorNamed = p.stamp&stampNext != 0
 	}
 	s.inflight = append(s.inflight, p)
 }
@@ -236,7 +235,7 @@ func (s *Store) pad(p *pending) {
 
 const linkRoom = frameHeadBytes + 64
 
-func (s *Store) takePending(room int) *pending {
+func (s *Store) newPending(room int) *pending {
 	var p *pending
 	if k := len(s.pool); k > 0 {
 		p, s.pool = s.pool[k-1], s.pool[:k-1]
@@ -252,45 +251,49 @@ func (s *Store) takePending(room int) *pending {
 		buf = alignedBuffer(size)
 	}
 	*p = pending{
-		seg: s.active, off: s.nextOff, stamp: s.stamp(),
+		seg: s.active, off: s.nextOffset, stamp: s.stamp(),
 		buf: buf[:0], batches: p.batches[:0], seals: p.seals[:0],
 	}
 	return p
 }
 
-// tooLarge reports whether a write of so many bytes fits into no segment.
+// tooLarge reports whether a write of this size exceeds the largest possible segment.
 func (s *Store) tooLarge(bytes int64) bool {
-	return bytes+linkRoom > s.opt.SegmentBytes-2*int64(max(s.active.head.block, headerBytes))
+	return bytes+linkRoom > s.options.SegmentBytes-2*int64(max(s.active.head.block, headerBytes))
 }
 
-// room is what is left in the active segment, for frames that must be padded.
-func (s *Store) room() int64 { return s.active.size - s.nextOff }
+// room returns the free space in the active segment. Frames and their padding must fit into it.
+func (s *Store) room() int64 { return s.active.size - s.nextOffset }
 
-// makeRoom rolls to the next segment if the active one cannot take need bytes.
-// While there is no spare, batches leave room free by what they are for: trims,
-// deletes and snapshots must still fit, or a full disk could never free itself
-// (T6).
+// makeRoom ensures that the active segment has space for need bytes, and rolls to the next segment
+// if necessary.
+//
+// While no spare segment exists, a batch must leave some space free, depending on its class. Trims,
+// deletes and snapshots must still fit, or a store on a full disk could never free space (T6). A
+// batch that does not fit waits for the spare. Waiting releases mu, so makeRoom checks the space
+// again afterwards.
 func (s *Store) makeRoom(need int64, class roomClass) error {
 	if s.tooLarge(need) {
-		return fmt.Errorf("%w: batch of %d bytes does not fit into a segment of %d", ErrTooLarge, need, s.opt.SegmentBytes)
+		return fmt.Errorf("%w: batch of %d bytes does not fit into a segment of %d",
+			ErrTooLarge, need, s.options.SegmentBytes)
 	}
 	if class >= roomReserve {
 		if err := s.overBudget(0, class); err != nil {
-			return err // the active segment is one above what these may use
+			return err // the active segment is beyond the budget for this class
 		}
 	}
-	s.asking[class]++
-	defer func() { s.asking[class]-- }()
+	s.roomRequests[class]++
+	defer func() { s.roomRequests[class]-- }()
 	want := need + linkRoom + int64(s.active.head.block)
 	if want > s.room() {
 		s.needRoom = max(s.needRoom, want+4*int64(max(s.active.head.block, headerBytes)))
 	}
 	if want <= s.room() {
-		if s.spare != nil || s.adopting || want+s.keepFree(class) <= s.roomSoon() {
+		if s.spare != nil || s.adoptingSpare || want+s.keepFree(class) <= s.roomSoon() {
 			return nil
 		}
-	} else if s.active.looking {
-		if err := s.waitLook(want); err != nil {
+	} else if s.active.sizeLimited {
+		if err := s.waitTailScan(want); err != nil {
 			return err
 		}
 		return s.makeRoom(need, class)
@@ -305,7 +308,7 @@ func (s *Store) makeRoom(need int64, class roomClass) error {
 	}
 	if class >= roomReserve {
 		if err := s.overBudget(int64(s.spare.head.size), class); err != nil {
-			return err // the spare is one above what these may use
+			return err // the spare is beyond the budget for this class
 		}
 	}
 	if again, err := s.beforeRoll(); err != nil {
@@ -322,39 +325,40 @@ func (s *Store) makeRoom(need int64, class roomClass) error {
 	return nil
 }
 
-// beforeRoll does one thing that must be done before the next segment begins: the snapshot that it will
-// name must be durable, and the last frame of the active one must name it. again means that mu was
-// released for it. Others may have rolled meanwhile, so the caller looks at everything anew.
+// beforeRoll establishes one missing precondition for a roll. The snapshot that the next segment
+// will name must be durable, and the last frame of the active segment must name the next file. If
+// again is true, mu was released and another goroutine may have rolled, so the caller must start
+// over.
 func (s *Store) beforeRoll() (again bool, err error) {
 	switch {
-	case s.rootIsOpen():
+	case s.rootUnsynced():
 		s.mu.Unlock()
 		err = s.Sync()
 		s.mu.Lock()
 		return true, err
-	case !s.named && s.cutEnd == 0 && s.active.head.version > 1:
+	case !s.successorNamed && s.cutEnd == 0 && s.active.head.version > 1:
 		return true, s.nameNext()
 	}
 	return false, nil
 }
 
-// waitSpare waits for the next segment if it is being made, and makes it if
-// nobody does: no caller, the keeper included, waits for the keeper to come round.
+// waitSpare waits for the next segment if it is being created, and otherwise creates it. No caller
+// depends on the background goroutine to start that work.
 func (s *Store) waitSpare(class roomClass) error {
 	s.urgent++
 	defer func() { s.urgent-- }()
-	if s.adopting {
-		s.kick() // the keeper may not have begun to look at it
+	if s.adoptingSpare {
+		s.wakeBackground() // the scan of the spare may not have started
 	}
-	// What frees space must not wait for itself.
-	if class >= roomPut && s.reclaiming && !s.opt.Inline &&
-		!s.waitUntil(func() bool { return !s.reclaiming && !s.making || s.spare != nil }) {
-		return fmt.Errorf("%w: waited %v for the oldest segments to be dropped in %s", ErrNoSpace, longestWait, s.dir)
+	// Writes that free space must not wait for the reclaim that issued them.
+	if class >= roomPut && s.reclaiming && !s.options.Inline &&
+		!s.waitUntil(func() bool { return !s.reclaiming && !s.creatingSpare || s.spare != nil }) {
+		return fmt.Errorf("%w: waited %v for the oldest segments to be dropped in %s", ErrNoSpace, maxWait, s.dir)
 	}
 	for tried := false; ; tried = true {
-		if s.making && !s.waitUntil(func() bool { return !s.making }) {
+		if s.creatingSpare && !s.waitUntil(func() bool { return !s.creatingSpare }) {
 			return fmt.Errorf("lst: waited %v for segment %s to be preallocated in %s",
-				longestWait, segmentName(s.active.head.number+1), s.dir)
+				maxWait, segmentName(s.active.head.number+1), s.dir)
 		}
 		switch {
 		case s.err != nil:
@@ -364,29 +368,28 @@ func (s *Store) waitSpare(class roomClass) error {
 		case s.spare != nil:
 			return nil
 		case tried && s.spareErr != nil:
-			if class <= roomIndex || !s.dropForCommit() { // these may be of the Reclaim that is under way
+			if class <= roomIndex || !s.dropForCommit() { // these classes may come from a running Reclaim
 				return s.spareErr
 			}
 		}
-		// Try even if another call has just failed: space may have been freed. If there is
-		// neither a segment nor an error afterwards, the disk is not full: another call was
-		// faster and is making the segment now, or has already used it.
+		// Try even if another call has just failed, because space may have been freed. Getting
+		// neither a segment nor an error does not mean that the disk is full. It means that another
+		// call is creating the segment or has already used it.
 		s.mu.Unlock()
 		s.ensureSpare()
 		s.mu.Lock()
 	}
 }
 
-// waitUntil waits for a condition under mu, false if it took too long. It ends
-// early when the store stops. The deadline is one of the real world: nothing in a
-// simulation waits.
+// waitUntil waits until ok returns true or the store stops. It returns false on timeout. It uses
+// the real clock, because simulations never wait. Caller holds mu.
 func (s *Store) waitUntil(ok func() bool) bool {
-	deadline := time.AfterFunc(longestWait, s.cond.Broadcast)
+	deadline := time.AfterFunc(maxWait, s.cond.Broadcast)
 	defer deadline.Stop()
 	s.waiting++
 	defer func() { s.waiting-- }()
 	for start := time.Now(); !ok() && s.err == nil && !s.closed; {
-		if time.Since(start) >= longestWait {
+		if time.Since(start) >= maxWait {
 			return false
 		}
 		s.cond.Wait()
@@ -394,12 +397,12 @@ func (s *Store) waitUntil(ok func() bool) bool {
 	return true
 }
 
-// waitCompleted waits until the write ticket and all before it are complete. If
-// an owner leaves a prepared write open, the outcome of the later ones is
-// unknown, and the store stops. Under mu.
+// waitCompleted waits until all writes up to ticket are complete. If the caller of Prepare never
+// completes a write, the outcome of later writes is unknown, and the store stops. Caller holds mu.
 func (s *Store) waitCompleted(ticket uint64) error {
 	if s.err == nil && s.completed < ticket && !s.waitUntil(func() bool { return s.completed >= ticket }) {
-		s.latch(fmt.Errorf("lst: write %d waited %v for prepared write %d to be completed", ticket, longestWait, s.completed+1))
+		s.latch(fmt.Errorf("lst: write %d waited %v for prepared write %d to be completed",
+			ticket, maxWait, s.completed+1))
 	}
 	if s.err == nil && s.completed < ticket {
 		return ErrClosed
@@ -407,37 +410,38 @@ func (s *Store) waitCompleted(ticket uint64) error {
 	return s.err
 }
 
-// roll makes the spare segment the active one. Writes to the old one may still
-// be in flight: the claim in the link frame says up to where it was durable, so
-// recovery can tell a torn end from damage (L22).
+// roll makes the spare segment the active one. Writes to the old segment may still be in flight.
+// The claim in the link frame records how much was durable, so recovery can distinguish a torn tail
+// from damage (LC22).
 func (s *Store) roll() error {
 	if s.spare.file != nil {
-		// The keeper was here before.
+		// The background goroutine has already opened it.
 	} else if err := s.openSegment(s.spare); err != nil {
-		if isScarce(err) {
+		if isResourceShortage(err) {
 			return fmt.Errorf("%w: open %s for appending: %w", ErrNoSpace, s.spare.path, err)
 		}
 		s.latch(fmt.Errorf("open %s for appending: %w", s.spare.path, err))
 		return s.err
 	}
 	old := s.active
-	s.linkPrev = mkpos(old.head.number, s.nextOff)
-	s.ix.cache.roll(old.head.number, s.spare.head.number, s.nextOff)
+	s.linkPrev = mkpos(old.head.number, s.nextOffset)
+	s.index.cache.roll(old.head.number, s.spare.head.number, s.nextOffset)
 	if s.cutEnd != 0 {
 		s.linkPrev, s.cutEnd = s.cutEnd, 0
 	}
 	s.active, s.spare = s.spare, nil
-	s.nextOff = int64(s.active.head.dataStart)
-	s.fresh, s.named = true, false
-	s.ix.files.next(s.active)
+	s.nextOffset = int64(s.active.head.dataStart)
+	s.needsLink, s.successorNamed = true, false
+	s.index.files.next(s.active)
 	s.retired = append(s.retired, old)
-	if s.opt.Inline {
+	if s.options.Inline {
 		s.wantSpare = true
 	} else {
-		// The keeper is woken behind the commit's last lock, unless others may wait for it.
-		s.reclaiming = s.opt.DropOldest && s.overBudget(s.nextSize(), roomRecords) != nil
+		// Defer the wake-up until the commit has released the lock, unless other commits may be
+		// waiting for a reclaim.
+		s.reclaiming = s.options.DropOldest && s.overBudget(s.nextSize(), roomRecords) != nil
 		if s.wantSpare = !s.reclaiming; s.reclaiming {
-			s.kick()
+			s.wakeBackground()
 		}
 	}
 	return nil
@@ -445,18 +449,18 @@ func (s *Store) roll() error {
 
 func (s *Store) appendLink(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(s.linkPrev))
-	return binary.LittleEndian.AppendUint64(b, uint64(s.snap.synced.at))
+	return binary.LittleEndian.AppendUint64(b, uint64(s.snapshot.synced.at))
 }
 
-// Complete reports the end of a prepared write. Records become visible, and may
-// be acknowledged, once their write and all before it are complete: Complete
-// returns nil as soon as the report is taken, so an owner with several writes in
-// flight acknowledges up to the ticket that Completed returns. In Buffered mode, and
-// in Direct mode behind a commit that was not forced, the records are then
-// Acknowledged; call Sync to force them.
+// Complete reports the result of a prepared write. Records become visible once their write and all
+// earlier writes are complete. Complete does not wait for earlier writes. A caller with several
+// writes in flight may therefore acknowledge records only up to the ticket that Completed returns.
 //
-// A failed write latches the store: this and every later call fails with the
-// first error, and what the write held is unknown until the store is reopened.
+// In Direct mode, those records are durable unless they follow an unforced commit that has not been
+// synced. In that case, and in Buffered mode, call Sync to make them durable.
+//
+// A failed write stops the store. This call and all later ones return the first error. Whether the
+// batch was stored is unknown until the store is reopened.
 func (s *Store) Complete(w Write, err error) error {
 	s.mu.Lock()
 	if w.p == nil || w.p.ticket != w.Ticket || w.p.done {
@@ -468,21 +472,21 @@ func (s *Store) Complete(w Write, err error) error {
 	s.cond.Broadcast()
 	due := s.upkeepDue()
 	s.mu.Unlock()
-	s.ix.ring()
+	s.index.notifyWaiters()
 	if err == nil && due {
-		s.keep()
+		s.requestUpkeep()
 	}
 	return err
 }
 
-// Completed is the highest ticket up to which all writes are complete.
+// Completed returns the highest ticket up to which all writes are complete.
 func (s *Store) Completed() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.completed
 }
 
-// finish takes the end of a write and applies what is complete in order. Under mu.
+// finish records the result of a write and applies the completed writes in order. Caller holds mu.
 func (s *Store) finish(p *pending, err error) {
 	p.done = true
 	if err != nil {
@@ -501,27 +505,27 @@ func (s *Store) finish(p *pending, err error) {
 }
 
 func (s *Store) applyWrite(p *pending) {
-	// The cache before the slots: a reader that finds a slot must find its bytes. Only
-	// the batches, behind each other: nobody reads padding or index frames from it.
+	// Fill the cache before the slots, because a reader that finds a slot must find its bytes. Only
+	// the batches are cached. Padding and index frames are never read from the cache.
 	if n := len(p.batches); n > 0 {
 		at, last := p.batches[0].at, p.batches[n-1]
-		s.ix.cache.write(p.buf[at.off()-p.off:last.at.off()-p.off+int64(len(last.b.frame))], at)
+		s.index.cache.write(p.buf[at.off()-p.off:last.at.off()-p.off+int64(len(last.b.frame))], at)
 	}
 	for _, pb := range p.batches {
-		s.ix.applyBatch(pb.b.ops, pb.b.body(), pb.at+frameHeadBytes)
+		s.index.applyBatch(pb.b.ops, pb.b.body(), pb.at+frameHeadBytes)
 	}
-	if s.ix.broken != nil {
-		// The batch is on disk but cannot be shown: better no answer than "absent".
-		s.latch(s.ix.broken)
+	if s.index.broken != nil {
+		// The batch is on disk but not in the index. Stop rather than report it as absent.
+		s.latch(s.index.broken)
 		return
 	}
 	for i := range p.seals {
-		s.ix.sealDone(&p.seals[i])
+		s.index.sealDone(&p.seals[i])
 	}
-	// A synced write says nothing of those before it that were not synced: if one of
-	// them is lost, recovery ends there and never comes to this one. So durable moves
-	// with it only if nothing in front is open, and else with the next Sync.
-	whole := p.through && s.durable == s.applied
+	// A synced write does not make earlier unsynced writes durable. If one of them is lost,
+	// recovery stops there and never reaches this write. So durable advances only if all earlier
+	// data is durable. Otherwise the next Sync advances it.
+	whole := p.writeThrough && s.durable == s.applied
 	s.applied = p.pos()
 	if whole {
 		s.durable = s.applied
@@ -539,7 +543,8 @@ func (s *Store) applyWrite(p *pending) {
 	}
 }
 
-// latch stops the store for good (P14). Under mu.
+// latch records the first fatal error, which stops the store until it is reopened (P14).
+// Caller holds mu.
 func (s *Store) latch(err error) {
 	if s.err == nil {
 		s.err = &failedStore{err}

@@ -6,59 +6,59 @@ import (
 	"sync/atomic"
 )
 
-// CommitContext is Commit for callers that must not wait longer than ctx allows: for their turn,
-// for space, or for a disk that does not answer.
+// CommitContext is like Commit, but stops waiting when ctx ends. This covers waits for other
+// commits, for free space, and for an unresponsive disk.
 //
-// When ctx ends first, CommitContext returns ctx.Err() at once. The batch may then be in the store
-// or not, and may still become durable, because its write may be under way. What is certain: if it
-// was still waiting for its turn, it is never written; otherwise it takes effect before all later
-// commits. To find out whether its records are there, commit the batch again: ErrExists says so. If
-// ctx had ended before the call, nothing is written.
+// If ctx ends first, CommitContext returns ctx.Err() immediately, and the outcome is unknown. A
+// batch that was still queued is never written. A batch whose write had begun may still become
+// durable, and then takes effect before all later commits. To find out, commit the batch again:
+// ErrExists means that its records were stored. If ctx had ended before the call, nothing is
+// written.
 //
-// The batch is copied, so it belongs to the caller again when CommitContext returns, whatever the
-// result. A ctx that can end costs a goroutine for each commit, a few microseconds, and no
-// allocation. With Options.Inline there is no goroutine, and ctx counts only before the call.
+// CommitContext copies the batch, so the caller may reuse it after any result. A cancelable ctx
+// costs one goroutine and a few microseconds per commit, but no allocation. With Options.Inline, no
+// goroutine is started, and ctx is checked only at the start of the call.
 func (s *Store) CommitContext(ctx context.Context, b *Batch, d Durability) (Location, error) {
 	if err := ctx.Err(); err != nil {
 		return Location{}, err
 	}
-	if ctx.Done() == nil || s.opt.Inline {
+	if ctx.Done() == nil || s.options.Inline {
 		return s.Commit(b, d)
 	}
 	c, _ := detachedCommits.Get().(*detachedCommit)
 	if c == nil {
 		c = newDetachedCommit()
 	}
-	c.take(s, b, d)
+	c.init(s, b, d)
 	go c.run()
 	select {
 	case <-c.done:
 	case <-ctx.Done():
-		if c.state.CompareAndSwap(commitAwaited, commitLeft) {
-			return Location{}, ctx.Err() // c.run gives c back
+		if c.state.CompareAndSwap(commitAwaited, commitAbandoned) {
+			return Location{}, ctx.Err() // c.run returns c to the pool
 		}
 		<-c.done
 	}
 	loc, err := c.loc, c.err
-	c.giveBack()
+	c.release()
 	return loc, err
 }
 
-// detachedCommit is a commit that its caller may leave before it ends.
+// detachedCommit is a commit that its caller may abandon before it finishes.
 type detachedCommit struct {
-	s     *Store
-	batch Batch // a copy of the caller's
-	d     Durability
-	loc   Location
-	err   error
-	state atomic.Uint32
-	done  chan struct{}
-	run   func() // commit; made once, so that a go statement allocates nothing
+	store      *Store
+	batch      Batch // a copy of the caller's
+	durability Durability
+	loc        Location
+	err        error
+	state      atomic.Uint32
+	done       chan struct{}
+	run        func() // c.commit, stored so that the go statement does not allocate
 }
 
 const (
-	commitAwaited = iota
-	commitLeft    // the caller has returned; if the batch was not checked yet, it never will be written
+	commitAwaited   = iota
+	commitAbandoned // the caller has returned; a batch that is not checked yet is never written
 	commitDone
 )
 
@@ -66,32 +66,32 @@ var detachedCommits sync.Pool
 
 func newDetachedCommit() *detachedCommit {
 	c := &detachedCommit{done: make(chan struct{}, 1)}
-	c.batch.left = &c.state
+	c.batch.detachedState = &c.state
 	c.run = c.commit
 	return c
 }
 
-func (c *detachedCommit) take(s *Store, b *Batch, d Durability) {
+func (c *detachedCommit) init(s *Store, b *Batch, d Durability) {
 	b.sum()
 	own := &c.batch
 	own.frame, own.ops = append(own.frame[:0], b.frame...), append(own.ops[:0], b.ops...)
 	own.adds, own.err, own.reserve, own.summed, own.unsummed = b.adds, b.err, b.reserve, b.summed, b.unsummed
-	c.s, c.d = s, d
+	c.store, c.durability = s, d
 	c.state.Store(commitAwaited)
 }
 
 func (c *detachedCommit) commit() {
-	c.loc, c.err = c.s.Commit(&c.batch, c.d)
+	c.loc, c.err = c.store.Commit(&c.batch, c.durability)
 	if c.state.CompareAndSwap(commitAwaited, commitDone) {
 		c.done <- struct{}{}
 	} else {
-		c.giveBack()
+		c.release()
 	}
 }
 
-// giveBack keeps the memory for other commits, unless it is much.
-func (c *detachedCommit) giveBack() {
-	if c.s = nil; cap(c.batch.frame) <= 1<<20 {
+// release returns c to the pool unless its buffer is large.
+func (c *detachedCommit) release() {
+	if c.store = nil; cap(c.batch.frame) <= 1<<20 {
 		detachedCommits.Put(c)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A commit that waits for the disk ends with its context. What it was about can be found out by
-// committing it again.
+// A commit that waits for the disk ends with its context. Committing the batch again reveals the
+// outcome.
 func TestCommitEndsWhileTheDiskHangs(t *testing.T) {
 	held, s := heldStore(t)
 	defer s.Close()
@@ -53,9 +53,9 @@ func TestCommitGivenUpIsNotWritten(t *testing.T) {
 	}
 	queued := func(n int) {
 		for deadline := time.Now().Add(2 * time.Minute); ; runtime.Gosched() {
-			s.qmu.Lock()
+			s.queueMu.Lock()
 			now := len(s.queue)
-			s.qmu.Unlock()
+			s.queueMu.Unlock()
 			if now == n {
 				return
 			}

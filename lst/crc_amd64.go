@@ -2,8 +2,7 @@ package lst
 
 import "hash/crc32"
 
-// hasCRC32C reports whether the processor has the instruction crc32 (SSE 4.2), as all
-// of the last fifteen years have.
+// hasCRC32C reports whether the CPU has the CRC32 instruction (SSE 4.2). All recent CPUs do.
 func hasCRC32C() bool
 
 // crc32c1 computes the checksum of n bytes.
@@ -18,8 +17,8 @@ func crc32c3(a, b, c *byte, n int) (x, y, z uint32)
 
 var withCRC32C = hasCRC32C()
 
-// checksum is the CRC32C of p. What hash/crc32 does before its first step, among it up to
-// seven steps of a byte each to an even address, takes as long as a short record.
+// checksum returns the CRC32C of p. Short inputs bypass hash/crc32, whose setup and alignment steps
+// take as long as the checksum of a short record.
 func checksum(p []byte) uint32 {
 	if n := len(p); withCRC32C && n > 0 && n <= 512 {
 		return crc32c1(&p[0], n)
@@ -27,8 +26,8 @@ func checksum(p []byte) uint32 {
 	return crc32.Checksum(p, castagnoli)
 }
 
-// checksum3 is the checksum of each of three slices of one length. A step of the
-// instruction waits for the step before it: three chains keep the unit busy.
+// checksum3 returns the checksums of three slices of equal length. Each CRC32 instruction depends
+// on the previous result, so it takes three independent chains to keep the CPU busy.
 func checksum3(a, b, c []byte) (x, y, z uint32) {
 	if n := len(a); withCRC32C && n > 0 && n <= 1024 && len(b) == n && len(c) == n {
 		return crc32c3(&a[0], &b[0], &c[0], n) // hash/crc32 is as fast above that

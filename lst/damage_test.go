@@ -43,7 +43,15 @@ func counter(seed byte) func([]byte) {
 
 func buildSmall(t testing.TB, mode Mode) *smallStore {
 	s := &smallStore{disk: vfs.NewMem(vfs.MemOptions{Seed: 3})}
-	s.opt = Options{FS: s.disk, Mode: mode, SegmentBytes: 32 << 10, SnapshotRecords: 150, Inline: true, Random: counter(1), TailCacheBytes: -1}
+	s.opt = Options{
+		FS:              s.disk,
+		Mode:            mode,
+		SegmentBytes:    32 << 10,
+		SnapshotRecords: 150,
+		Inline:          true,
+		Random:          counter(1),
+		TailCacheBytes:  -1,
+	}
 	if mode == Direct {
 		s.opt.SnapshotRecords = 70
 	}
@@ -52,7 +60,7 @@ func buildSmall(t testing.TB, mode Mode) *smallStore {
 	s.locs, s.after = []Location{{}}, []*model{m.clone()}
 	var b Batch
 	for k, more := 1, 6; more > 0; k++ {
-		if len(*st.ix.files.list.Load()) == 4 {
+		if len(*st.index.files.list.Load()) == 4 {
 			more-- // a few batches in the last segment
 		}
 		id, seq := sid(1+k%2), uint64(k/2)
@@ -65,7 +73,8 @@ func buildSmall(t testing.TB, mode Mode) *smallStore {
 		case k%17 == 0:
 			ops = append(ops, mop{code: opTrim, id: id, before: seq / 3})
 		case k%19 == 0:
-			ops = append(ops, mop{code: opPut, key: fmt.Sprint("gone", k), val: "x"}, mop{code: opDelete, key: fmt.Sprint("gone", k-19)})
+			ops = append(ops, mop{code: opPut, key: fmt.Sprint("gone", k), val: "x"},
+				mop{code: opDelete, key: fmt.Sprint("gone", k-19)})
 		case k%29 == 0:
 			ops = append(ops, mop{code: opReplace, id: id, seq: seq - 1, val: "replaced"})
 		case k == 45:
@@ -84,12 +93,13 @@ func buildSmall(t testing.TB, mode Mode) *smallStore {
 	}
 	kinds := map[frameKind]int{}
 	for n := uint32(1); n <= st.active.head.number; n++ {
-		r := &recovery{fs: s.disk, dir: "/db", rep: &RecoveryReport{}, segs: map[uint32]*recSegment{}}
+		r := &recovery{fs: s.disk, dir: "/db", report: &RecoveryReport{}, segs: map[uint32]*recSegment{}}
 		seg, err := r.segment(n)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.walk(seg, int64(seg.head.dataStart), seg.size, func(h frameHead, _ []byte, _ pos) error { kinds[h.kind]++; return nil }); err != nil {
+		if _, err := r.walk(seg, int64(seg.head.dataStart), seg.size,
+			func(h frameHead, _ []byte, _ pos) error { kinds[h.kind]++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -130,7 +140,7 @@ func (s *smallStore) check(disk *vfs.Mem, file string, off int64) error {
 		}
 		return nil
 	}
-	// L15, L16: a read-only opener beside it neither fails otherwise nor writes.
+	// LC15, LC16: a read-only opener beside it neither fails otherwise nor writes.
 	before, _ := disk.ReadFile("/db/" + file)
 	if r, rerr := OpenReadOnly("/db", opt); rerr == nil {
 		readAll(r.View())
@@ -155,7 +165,8 @@ func (s *smallStore) check(disk *vfs.Mem, file string, off int64) error {
 	n, _ := parseSegmentName(file)
 	for i, l := range s.locs {
 		if i > k && mkpos(l.Segment, l.Offset+int64(l.Length)) <= mkpos(n, off) {
-			return fmt.Errorf("batch %d at %+v is before the damage and lost; state is that of batch %d; %+v", i, l, k, rep)
+			return fmt.Errorf("batch %d at %+v is before the damage and lost; state is that of batch %d; %+v",
+				i, l, k, rep)
 		}
 	}
 	m := s.after[k]
@@ -169,7 +180,8 @@ func (s *smallStore) check(disk *vfs.Mem, file string, off int64) error {
 			return named(err)
 		}
 		if int(stat.Count) != len(ms.recs) || stat.EOF != ms.eof {
-			return fmt.Errorf("state after batch %d: stream %v has %+v, want %d records and EOF %d", k, id, stat, len(ms.recs), ms.eof)
+			return fmt.Errorf("state after batch %d: stream %v has %+v, want %d records and EOF %d",
+				k, id, stat, len(ms.recs), ms.eof)
 		}
 		for seq, val := range ms.recs {
 			buf, err = v.Get(id, seq, buf[:0])
@@ -185,7 +197,7 @@ func (s *smallStore) check(disk *vfs.Mem, file string, off int64) error {
 	if rep.CutFile == "" {
 		return nil
 	}
-	// L1: what is committed behind a cut must be there after the next start.
+	// LC1: what is committed after a cut must be there after the next start.
 	var b Batch
 	b.Put([]byte("behind"), []byte("the cut"))
 	if _, err := st.Commit(&b, Forced); err != nil {
@@ -203,7 +215,8 @@ func (s *smallStore) check(disk *vfs.Mem, file string, off int64) error {
 		return fmt.Errorf("open after a commit behind the cut: %w", err)
 	}
 	defer again.Close()
-	if got, err := again.View().GetKV([]byte("behind"), nil); err != nil || string(got) != "the cut" || rep2.CutFile != "" {
+	if got, err := again.View().GetKV([]byte("behind"), nil); err != nil || string(got) != "the cut" ||
+		rep2.CutFile != "" {
 		return fmt.Errorf("commit behind the cut is lost: %q %v %+v", got, err, rep2)
 	}
 	return nil
@@ -251,7 +264,7 @@ func TestEveryTruncation(t *testing.T) {
 	}
 }
 
-// L2: damage in front of durable data ends nothing silently: the open fails and
+// LC2: damage before durable data ends nothing silently: the open fails and
 // names the frame. Only the very last frame has no later one to vouch for it.
 func TestDamageInDurableDataIsReported(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
@@ -291,9 +304,8 @@ func TestDamageInDurableDataIsReported(t *testing.T) {
 	}
 }
 
-// FuzzSegment opens stores whose second segment holds arbitrary bytes: whatever
-// they are, there is an answer, without panic and without allocations that a
-// damaged length asks for.
+// FuzzSegment opens stores whose second segment contains arbitrary bytes. Open must return without
+// a panic, and a damaged length must not cause a large allocation.
 func FuzzSegment(f *testing.F) {
 	s := buildSmall(f, Buffered)
 	names, _ := s.disk.List("/db")
@@ -328,7 +340,7 @@ func FuzzSegment(f *testing.F) {
 	})
 }
 
-// FuzzBodies feeds the parsers behind the checksums directly: bytes that are
+// FuzzBodies feeds the parsers after the checksums directly: bytes that are
 // damaged in memory, or written by a faulty program, must not crash a reader.
 func FuzzBodies(f *testing.F) {
 	var b Batch

@@ -1,60 +1,72 @@
-// Package lst is a log-structured trie: a storage engine for thousands of
-// append-only streams and a small key-value state, in one directory of segment
-// files that hold data and index together. There is no write-ahead log, no
-// manifest, no compaction, and no byte is written twice in place.
+// Package lst is a storage engine for thousands of append-only streams and a small set of key-value
+// pairs. The name stands for log-structured trie. A store is one directory of segment files, which
+// contain both the data and the index. There is no write-ahead log, no manifest and no compaction,
+// and data is never overwritten in place.
 //
-// What holds, numbered so that other files can cite it:
+//	oldest segment                       active segment        spare segment
+//	+-----------------------------+      +-----------------+   +--------------+
+//	| batch batch snapshot batch  | ...  | batch batch ->  |   | preallocated |
+//	+-----------------------------+      +-----------------+   +--------------+
+//	dropped once it has no live record   commits append here
 //
-//	I1 A Batch is atomic: after any crash all of it is there or none of it.
-//	I2 Batches become visible, and survive, in the order of their places in the
-//	   files: what a crash takes is a suffix. A Forced commit, and all before it,
-//	   is never taken; an Acknowledged one not by the end of the process.
-//	I3 Every byte that is returned was checked against a checksum bound to its
-//	   file, offset, stream and sequence. Damage in durable data is a *Corruption
-//	   error with file and offset; it is never "not found". A missing segment file is
-//	   damage, too. With Options.Salvage a damaged store opens and names what is lost.
-//	I4 The first I/O error stops the store until it is reopened. A full disk does
-//	   not: it is met when a segment is preallocated, refuses with ErrNoSpace, and
-//	   ends when space returns, also by Trim and Reclaim on the full disk. The last room
-//	   is for trims that help to free a segment; others are refused before it is used up.
-//	I5 Readers take no lock and never hold up the writer. A read-only opener in
-//	   another process changes not one byte.
-//	I6 Space comes back by unlinking the oldest segments, when they hold no live
-//	   record; what else they held is carried forward first. The store does it by
-//	   itself, but in Inline mode. Segments begin small and grow with the store, and
-//	   dead key-values are bounded by what lives.
-//	I7 A restart reads what was committed since the last snapshot: nothing that
-//	   grows with the number of messages, streams or keys. A stream or key is read
-//	   when it is first asked for, and the rest in the background. Behind a Close it
-//	   replays nothing.
-//	I8 A Reader shows one moment: the newest at its Refresh, or a snapshot that is
-//	   still on disk (Reader.At), exactly. So does a frozen view, which holds what it
-//	   needs until it is closed, and so does a backup.
-//	I9 Retention (DropOldest, RetainAge, Trim) takes data from the front of streams
-//	   and unlinks files; what is still needed holds the space, and Retention says so.
-//	I10 The writer stores a record's bytes, then leaf and slot, then the stream's EOF. A
-//	   trim moves the trim point, then takes leaves away, then files. A reader goes against
-//	   that order: EOF first, then leaves and slots, and the trim point once more behind
-//	   them. With EOF read last, records that were committed between the two reads look like
-//	   a hole: who follows the stream loses them. With the trim point read first only, what
-//	   a trim has just taken looks like damage, and, in a Reader, whose trim point does not
-//	   move, a segment that the writer dropped looks like a hole. What comes into a hole,
-//	   below EOF, has no order to go against: stream.inner counts it before it is stored,
-//	   and who has passed over something looks whether the count has moved.
+// To write, add operations to a [Batch] and call [Store.Commit]. Concurrent commits share one
+// write. To read, use [Store.View]. An event loop that must not block can split a commit into three
+// phases: [Store.Prepare] encodes the batch and reserves its position, the caller performs the I/O,
+// and [Store.Complete] makes the batch visible.
 //
-// The node's event loop uses the split-phase form: Prepare reserves and encodes,
-// the owner does the I/O, Complete makes visible. Commit is the same thing for
-// callers that may block, with group commit among them.
+// A snapshot is a checkpoint of the index that is written between the batches. A base snapshot
+// contains the whole index, and a delta contains the changes since the previous snapshot.
 //
-// When not to use it: one record that is never trimmed pins its segment and all later
-// ones. Key-values and the state of every stream are kept in memory and in base snapshots,
-// so a segment should be several times as large as they are together.
+// # Invariants
 //
-// Linux has both modes. macOS and Windows have Buffered mode, where a Forced commit returns
-// after F_FULLFSYNC or FlushFileBuffers; Direct falls back there to a sync after every
-// write. They reserve no space for a segment in advance, so a full disk stops the store until
-// it is reopened. The tests run on Linux and, compiled for Windows, under Wine; for macOS
-// they are only compiled.
+// Other files cite these invariants by their tags.
+//   - A Batch is atomic (LS1). After a crash, either all of its operations are present or none is.
+//   - Batches become visible and durable in file order, so a crash can only lose a suffix (LS2). A
+//     Forced commit and all earlier commits survive any crash. An Acknowledged commit survives a
+//     process crash.
+//   - Every byte that is returned has passed a checksum that also covers its file, offset, stream
+//     and sequence (LS3). Damage to durable data is reported as a *Corruption with file and offset,
+//     never as "not found". A missing segment file also counts as damage. With Options.Salvage, a
+//     damaged store opens and reports its losses.
+//   - The first I/O error stops the store until it is reopened (LS4). A full disk does not stop it.
+//     The store detects a full disk when it preallocates a segment, and returns ErrNoSpace until
+//     space is available again. Trim and Reclaim still work on a full disk, because the last free
+//     space is reserved for trims that help to free a segment.
+//   - Readers take no lock and never block the writer (LS5). A Reader in another process does not
+//     modify the directory.
+//   - The store frees space by unlinking the oldest segments once they have no live record (LS6).
+//     It first carries their remaining state forward in a snapshot. This is automatic, except in
+//     Inline mode. Segments start small and grow with the store. The space used by overwritten
+//     key-value pairs is bounded by the size of the live data.
+//   - A restart reads only the commits since the last snapshot, regardless of the total number of
+//     records, streams and keys (LS7). Streams and keys are loaded on first use or in the
+//     background. After a Close, a restart replays nothing.
+//   - A Reader shows exactly one point in time: either the state at its last Refresh, or a snapshot
+//     on disk, opened with Reader.At (LS8). Frozen views and backups also show one point in
+//     time. A frozen view retains the data it needs until it is closed.
+//   - Retention (DropOldest, RetainAge, Trim) removes data from the start of streams and unlinks
+//     files (LS9). A file that is still needed stays, and Store.Retention reports why.
+//   - Readers load a stream's state in the opposite order to the writer's stores (LS10). An append
+//     stores the record's bytes, then its leaf and slot, then the stream's EOF. A trim moves the
+//     trim point, then removes leaves, then files. A reader therefore loads EOF first, then leaves
+//     and slots, and finally rechecks the trim point. If it loaded EOF last, concurrent appends
+//     would look like a hole, and a follower would skip them. Without the recheck, a concurrent
+//     trim would look like damage. In a Reader, whose trim point does not move, a dropped segment
+//     would look like a hole. A record that fills a hole does not move EOF, so the writer
+//     increments stream.inner before storing it. A reader that skipped a hole rechecks that
+//     counter.
 //
-// The files are drawn in docs/FORMAT-LST.md.
+// # Limitations
+//
+// A single record that is never trimmed pins its segment and all later ones. The key-value pairs
+// and the state of every stream are kept in memory and in each base snapshot. A segment should be
+// several times their combined size.
+//
+// Linux supports both Buffered and Direct mode. On macOS and Windows, a Forced commit in Buffered
+// mode returns after F_FULLFSYNC or FlushFileBuffers, and Direct mode falls back to a sync after
+// every write. These two systems do not reserve space for a segment in advance, so a full disk
+// stops the store until it is reopened. The tests run on Linux, and their Windows build runs under
+// Wine. For macOS they are only compiled.
+//
+// The file format is described in docs/FORMAT-LST.md.
 package lst

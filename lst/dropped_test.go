@@ -7,8 +7,8 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// A reader whose segments the writer drops is told so: a range over them ends with an error, at the
-// record that it cannot have, and does not go on behind the hole.
+// If the writer drops a Reader's segments, a range over them fails at the first missing record
+// instead of skipping it.
 func TestRangeOverDroppedSegmentsFails(t *testing.T) {
 	const records, read, kept = 2000, 10, 1900
 	for _, at := range []bool{false, true} {
@@ -54,8 +54,8 @@ func TestRangeOverDroppedSegmentsFails(t *testing.T) {
 	}
 }
 
-// Two holes of a stream fill, the lower one first. A range that finds the upper record has not
-// passed over the lower one: who follows the stream would never come back for it.
+// Two holes are filled, the lower one first. A range that finds the upper record must not have
+// skipped the lower one, because a follower would never return to it.
 func TestHoleIsNotPassedWhileItFills(t *testing.T) {
 	s := mustOpen(t, "/db", Options{FS: vfs.NewMem(vfs.MemOptions{Seed: 5}), SegmentBytes: 1 << 20, Inline: true})
 	const low, high, last = 1, 200, 250

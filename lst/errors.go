@@ -6,37 +6,36 @@ import (
 )
 
 var (
-	// ErrNotFound says that the store has never held this record, or that the
-	// key has no value.
+	// ErrNotFound means that the store has never had this record, or that the key has no value.
 	ErrNotFound = errors.New("lst: not found")
-	// ErrTrimmed says that the sequence is below the stream's trim point.
+	// ErrTrimmed means that the sequence is below the stream's trim point.
 	ErrTrimmed = errors.New("lst: record is below the trim point of its stream")
-	// ErrExists refuses a whole batch because it appends a (stream, sequence)
-	// that is present already; nothing of the batch was written. Definite. The
-	// error is an *Exists, which says which record, and where its stream ends: what
-	// a publisher that sends again after a crash needs to go on.
+	// ErrExists means that a batch was rejected because it appends a record that is already
+	// present. No part of the batch was written. The concrete error is an *Exists, which identifies
+	// the record and the end of its stream. A publisher that resends after a crash can resume from
+	// there.
 	ErrExists = errors.New("lst: record exists")
-	// ErrNoSpace refuses a batch because the next segment file could not be
-	// preallocated or the disk budget is used up. Nothing was written; the same
-	// batch succeeds once space returns. Batches without records (trims,
-	// deletes, key-values) are still accepted from the reserve.
+	// ErrNoSpace means that a batch was rejected because the next segment file could not be
+	// preallocated or the disk budget is used up. Nothing was written, and the same batch succeeds
+	// once space is available. Batches without records (trims, deletes and puts) can still use the
+	// reserve.
 	ErrNoSpace = errors.New("lst: no space for another segment")
-	// ErrTooLarge refuses a record, key, value or batch above its limit. Definite.
+	// ErrTooLarge means that a record, key, value or batch exceeds its limit. Nothing was written.
 	ErrTooLarge = errors.New("lst: too large")
-	// ErrLocked says that another writer holds the directory.
+	// ErrLocked means that another writer has the directory open.
 	ErrLocked = errors.New("lst: directory is open for writing elsewhere")
-	// ErrClosed says that the store was closed.
+	// ErrClosed means that the store was closed.
 	ErrClosed = errors.New("lst: closed")
-	// ErrInvalid refuses a call that breaks the rules of the interface.
+	// ErrInvalid means that a call has an invalid argument or is not allowed in the current state.
 	ErrInvalid = errors.New("lst: invalid argument")
 )
 
-// Exists is the error of a batch that appends a record which is present: the first
-// such record of the batch. It matches ErrExists.
+// Exists is the error for a batch that appends a record that is already present. It identifies the
+// first such record in the batch. It matches ErrExists.
 type Exists struct {
 	Stream StreamID
 	Seq    uint64
-	EOF    uint64 // of the stream: highest sequence ever appended, plus one
+	EOF    uint64 // highest sequence ever appended to the stream, plus one
 }
 
 // Error implements error.
@@ -47,14 +46,14 @@ func (e *Exists) Error() string {
 // Is makes errors.Is(err, ErrExists) true.
 func (e *Exists) Is(target error) bool { return target == ErrExists }
 
-// Corruption reports damage in data that was durable. It is never a torn tail:
-// those are cut silently. The store refuses to guess; restore the file, or let
-// the replicating layer above provide the data.
+// Corruption reports damage to data that was durable. An incomplete write at the end of the store
+// (a torn tail) is not corruption, and recovery cuts it off without an error. To recover from
+// corruption, restore the file or fetch the data from a replica.
 type Corruption struct {
 	File   string // path of the segment file
 	Offset int64  // byte offset of the damage, or of the frame that holds it
-	Reason string // what does not fit
-	// Missing: the whole file is missing, or empty.
+	Reason string // which check failed
+	// Missing is true if the whole file is missing or empty.
 	Missing bool
 }
 
@@ -66,7 +65,7 @@ func (c *Corruption) Error() string {
 	return fmt.Sprintf("lst: damaged data in %s at offset %d: %s", c.File, c.Offset, c.Reason)
 }
 
-// failedStore is what every commit after the first I/O error returns (P14).
+// failedStore is the error that every commit returns after the first I/O error (P14).
 type failedStore struct{ first error }
 
 func (f *failedStore) Error() string {

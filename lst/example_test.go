@@ -65,8 +65,8 @@ func Example() {
 	// second <nil>, EOF 2, 2 records of 11 bytes
 }
 
-// Acknowledged survives the end of the process, Forced the loss of power. A forced commit covers everything committed
-// before it.
+// An Acknowledged commit survives a process crash, and a Forced commit also survives a power
+// failure. A Forced commit makes all earlier commits durable too.
 func ExampleStore_Commit() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -80,12 +80,13 @@ func ExampleStore_Commit() {
 		commit(s, &b, lst.Acknowledged)
 	}
 	b.Append(stream, 3, []byte("payment"))
-	at, err := s.Commit(&b, lst.Forced) // all four are on the device now
+	at, err := s.Commit(&b, lst.Forced) // all four records are durable now
 	fmt.Println(at.Segment, at.Length > 0, err)
 	// Output: 1 true <nil>
 }
 
-// A publisher that does not know whether its last batch arrived sends it again and is told.
+// A publisher that does not know whether its last batch was stored can send it again. ErrExists
+// means that it was.
 func ExampleBatch_Append() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -132,7 +133,7 @@ func ExampleView_Range() {
 	// [{10 12} {13 14}]
 }
 
-// Key-values are in the same index, and in the same batch if they belong together.
+// Key-value pairs share the index with the streams, so one batch can change both atomically.
 func ExampleBatch_Put() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -160,8 +161,8 @@ func ExampleBatch_Put() {
 	// true
 }
 
-// Another process reads the directory while the writer goes on. It changes nothing in it and takes no lock; a plain copy of
-// the segment files opens in the same way.
+// Another process can read the directory while the writer is running. The reader takes no lock and
+// modifies nothing. A plain copy of the segment files opens in the same way.
 func ExampleOpenReadOnly() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -189,7 +190,7 @@ func ExampleOpenReadOnly() {
 	// Output: 1 2
 }
 
-// A snapshot that is still on disk can be read as the store was then.
+// A snapshot that is still on disk shows the store as it was at that time.
 func ExampleReader_At() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -225,7 +226,7 @@ func ExampleReader_At() {
 	// Output: 2 1
 }
 
-// The split-phase form: the owner of an event loop does the write, in whatever way it does I/O.
+// With Prepare and Complete, an event loop can perform the write with its own I/O.
 func ExampleStore_Prepare() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -241,17 +242,18 @@ func ExampleStore_Prepare() {
 	if err != nil {
 		panic(err)
 	}
-	// A ring would submit pwrite(w.File.Fd(), w.Buffer, w.Offset) here; Execute does the same and waits.
+	// An event loop could submit pwrite(w.File.Fd(), w.Buffer, w.Offset) here. Execute does the
+	// same write and waits for it.
 	if err := s.Complete(w, w.Execute()); err != nil {
 		panic(err)
 	}
-	// In Direct mode a completed write is durable. Several may be in flight: one is done when all before it are.
+	// In Direct mode, a write is durable once it and all earlier writes are complete.
 	fmt.Println(s.Completed() >= w.Ticket, s.View().Has(lst.StreamID{7}, 1))
 	// Output: true true
 }
 
-// Space comes back in whole files, from the front: trim what is not needed any more, then reclaim. Options.DropOldest and
-// Options.RetainAge do both by themselves.
+// Space is freed in whole files, oldest first. Trim the records that you no longer need, and then
+// call Reclaim. Options.DropOldest and Options.RetainAge do both automatically.
 func ExampleStore_Reclaim() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -269,7 +271,7 @@ func ExampleStore_Reclaim() {
 		commit(s, &b, lst.Acknowledged)
 	}
 	b.Trim(stream, 990)
-	b.Trim(idle, 1) // one record would hold its segment, and all behind it
+	b.Trim(idle, 1) // one remaining record would pin its segment and all later ones
 	commit(s, &b, lst.Acknowledged)
 	dropped, err := s.Reclaim()
 	st, _ := s.View().Stat(idle)
@@ -277,7 +279,7 @@ func ExampleStore_Reclaim() {
 	// Output: true <nil> ok EOF of the emptied stream: 1
 }
 
-// A view of one moment: what is read from it belongs together, however long that takes.
+// All reads from a frozen view see the same state, however long they take.
 func ExampleStore_Frozen() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -294,7 +296,7 @@ func ExampleStore_Frozen() {
 	if err != nil {
 		panic(err)
 	}
-	defer v.Close() // an open view holds its space
+	defer v.Close() // an open view keeps its segments on disk
 
 	b.Append(account, 1, []byte("+2"))
 	b.Put(total, []byte("7"))
@@ -306,7 +308,7 @@ func ExampleStore_Frozen() {
 	// Output: 1 record, total 5, <nil>
 }
 
-// A commit that must be answered within a second, whatever the disk does.
+// This commit returns within a second, even if the disk hangs.
 func ExampleStore_CommitContext() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -319,7 +321,7 @@ func ExampleStore_CommitContext() {
 	b.Append(lst.StreamID{1}, 0, []byte("payload"))
 	_, err := s.CommitContext(ctx, &b, lst.Forced)
 	if errors.Is(err, context.DeadlineExceeded) {
-		// It is not known whether the record is there. Ask by committing it again.
+		// The outcome is unknown. Commit the batch again to find out.
 		if _, err = s.Commit(&b, lst.Forced); errors.Is(err, lst.ErrExists) {
 			err = nil
 		}
@@ -328,7 +330,7 @@ func ExampleStore_CommitContext() {
 	// Output: <nil> true
 }
 
-// A copy of a store that goes on. It is a store itself; Inspect checks every byte of it.
+// Backup copies a running store. The copy is a store too, and a scan verifies every byte of it.
 func ExampleStore_Backup() {
 	dir := scratch()
 	defer os.RemoveAll(dir)
@@ -355,7 +357,7 @@ func ExampleStore_Backup() {
 	// Output: <nil> 0 1
 }
 
-// What the tools are made of: every byte checked, nothing changed.
+// Inspect and Scan verify every byte of a store without modifying it.
 func ExampleInspect() {
 	dir := scratch()
 	defer os.RemoveAll(dir)

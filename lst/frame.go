@@ -10,19 +10,20 @@ import (
 	"strings"
 )
 
-// On-disk format (drawn in docs/FORMAT-LST.md). All integers little-endian.
+// The on-disk format is described in docs/FORMAT-LST.md. All integers are little-endian.
 //
-// F1 Every checksum covers the segment number, the offset and the file's random
-//    salt, so neither bytes of another file, of another place, nor a caller's
-//    payload that happens to hold a whole segment can pass for a frame (T2).
-// F2 Frames follow each other without gaps, except that in a direct-mode
-//    segment a zero run may fill the rest of a block.
-// F3 The first frame of a segment in use is a link to where its predecessor
-//    ends. A segment without one has never been used.
-// F4 Every frame says up to where the store was durable when it was written:
-//    damage below such a claim is damage, damage above it is a torn tail.
-// F5 The last frame of a segment says that the next segment file was made
-//    (stampNext): without that file, or without a header in it, data is lost.
+//   - Every checksum covers the segment number, the offset and the file's random salt (FR1). Bytes
+//     from another file or offset therefore cannot pass for a frame. Neither can a payload that
+//     happens to contain a whole segment (T2).
+//   - Frames follow each other without gaps, except that zeros may pad a block in Direct mode
+//     (FR2).
+//   - The first frame of a used segment is a link to the end of the previous segment (FR3). A
+//     segment without a link has never been used.
+//   - Every frame has a claim: the position up to which the store was durable when the frame was
+//     written (FR4). Invalid bytes below a claim are damage. Invalid bytes above all claims are a
+//     torn tail.
+//   - The last frame of a segment records that the next segment file exists (stampNext) (FR5). If
+//     that file or its header is missing, data has been lost.
 
 const (
 	formatVersion   = 2
@@ -48,13 +49,13 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type frameKind uint8
 
 const (
-	kindLink  frameKind = 1 // first frame of a segment: where the one before ends
-	kindBatch frameKind = 2 // one atomic batch
-	kindLeaf  frameKind = 3 // index: one finished leaf of a stream
-	kindTable frameKind = 4 // index: one piece of a snapshot
-	kindRoot  frameKind = 5 // index: a snapshot is complete
-	kindAbout frameKind = 6 // what the batches between two positions are about
-	kindLast            = kindAbout
+	kindLink     frameKind = 1 // first frame of a segment: the end of the previous one
+	kindBatch    frameKind = 2 // one atomic batch
+	kindLeaf     frameKind = 3 // index: one finished leaf of a stream
+	kindTable    frameKind = 4 // index: one piece of a snapshot
+	kindRoot     frameKind = 5 // index: a snapshot is complete
+	kindContents frameKind = 6 // summary of the batches between two positions
+	kindLast               = kindContents
 )
 
 // pos is a byte position in the store: segment number and offset.
@@ -81,8 +82,8 @@ func parseSegmentName(name string) (uint32, bool) {
 	return uint32(n), true
 }
 
-// segHeader is the first 64 bytes of a segment file. It is synced before any
-// frame is written behind it, so it is whole whenever the segment is in use.
+// segHeader is the first 64 bytes of a segment file. It is synced before any frame is written, so a
+// used segment always has a complete header.
 type segHeader struct {
 	storeID   [16]byte
 	number    uint32
@@ -93,8 +94,8 @@ type segHeader struct {
 	createdMS int64
 	flags     uint8
 	version   uint8
-	mended    bool   // a flipped bit was turned back in memory
-	salvaged  uint32 // not 0: made when losses were being reported, see salvage.go
+	repaired  bool   // a flipped bit was corrected in memory
+	salvaged  uint32 // if not 0, created while losses were being reported; see salvage.go
 }
 
 // room returns the offset at which ordinary frames must end. The space after it is reserved
@@ -108,7 +109,7 @@ func (h *segHeader) room() int64 {
 
 const (
 	flagZeroed = 1 // the segment was zero-filled when it was made (Direct mode)
-	flagLost   = 2 // with salvaged: it takes the place of a missing file
+	flagLost   = 2 // salvage created the segment to replace a missing file
 )
 
 func (h *segHeader) encode() []byte {
@@ -127,19 +128,19 @@ func (h *segHeader) encode() []byte {
 	return b
 }
 
-// decodeHeader parses a segment header; the reason is empty if it is sound.
+// decodeHeader parses a segment header. The reason is empty if the header is valid.
 func decodeHeader(b []byte, number uint32) (h segHeader, reason string) {
 	if len(b) < headerBytes || bytes.Equal(b[:headerBytes], make([]byte, headerBytes)) {
 		return h, "segment header is missing"
 	}
 	if crc32.Checksum(b[:60], castagnoli) != binary.LittleEndian.Uint32(b[60:]) {
 		foreign := [8]byte(b[:8]) != segmentMagic
-		if b = mendHeader(b); b == nil && foreign {
+		if b = repairHeader(b); b == nil && foreign {
 			return h, "segment header is missing"
 		} else if b == nil {
 			return h, "segment header fails its checksum"
 		}
-		h.mended = true
+		h.repaired = true
 	}
 	if b[8] < firstVersion || b[8] > formatVersion {
 		return h, fmt.Sprintf("segment has format version %d, this program reads %d to %d", b[8], firstVersion,
@@ -160,7 +161,8 @@ func decodeHeader(b []byte, number uint32) (h segHeader, reason string) {
 	if h.number != number {
 		return h, fmt.Sprintf("file is named segment %d but is segment %d", number, h.number)
 	}
-	if h.block == 0 || h.block > 65536 || h.block&(h.block-1) != 0 || h.dataStart < headerBytes || h.dataStart%h.block != 0 {
+	if h.block == 0 || h.block > 65536 || h.block&(h.block-1) != 0 || h.dataStart < headerBytes ||
+		h.dataStart%h.block != 0 {
 		return h, "segment header has impossible sizes"
 	}
 	return h, ""
@@ -178,11 +180,10 @@ type frameHead struct {
 	crc    uint32
 }
 
-// frameStamp is the version of a frame, which is that of its segment, and its flags. The
-// flag stampNext says that the next segment file exists and is durable.
+// frameStamp contains a frame's flags and its format version, which equals that of its segment.
 type frameStamp uint16
 
-// stampNext says that the next segment file was made, and is durable.
+// stampNext means that the next segment file exists and is durable.
 const stampNext frameStamp = 1 << 8
 
 func putFrameHead(b []byte, kind frameKind, stamp frameStamp, claim pos, at pos, salt uint32) {
@@ -195,8 +196,7 @@ func putFrameHead(b []byte, kind frameKind, stamp frameStamp, claim pos, at pos,
 	binary.LittleEndian.PutUint32(b[20:], checksum(b[:20])^bound)
 }
 
-// readFrameHead parses a frame head found at position at; ok is false for
-// anything that was not written there.
+// readFrameHead parses a frame head. ok is false unless the head was written at the given position.
 func readFrameHead(b []byte, at pos, salt uint32) (h frameHead, ok bool) {
 	_ = b[frameHeadBytes-1]
 	if b[0] < byte(kindLink) || b[0] > byte(kindLast) || b[1] < firstVersion || b[1] > formatVersion ||
@@ -216,8 +216,8 @@ func (h frameHead) bodyOK(body []byte, at pos, salt uint32) bool {
 	return crc32.Checksum(body, castagnoli)^bind(at, salt) == h.crc
 }
 
-// bind mixes a position and a file's salt into 32 bits (finalizer of
-// splitmix64). XORed into a CRC it makes the CRC wrong everywhere else.
+// bind hashes a position and a file's salt into 32 bits, using the splitmix64 finalizer. A CRC that
+// is XORed with the result is valid only at that position.
 func bind(at pos, salt uint32) uint32 {
 	x := uint64(at)*0x9e3779b97f4a7c15 + uint64(salt)<<16 + uint64(salt)
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
@@ -225,13 +225,13 @@ func bind(at pos, salt uint32) uint32 {
 	return uint32(x ^ x>>31)
 }
 
-// recordBind binds a record's checksum to its place and its name as well, so
-// that an index entry that points at another record is found out.
+// recordBind binds a record's checksum to its position, stream and sequence. This detects an index
+// entry that points to the wrong record.
 func recordBind(at pos, salt uint32, stream StreamID, seq uint64) uint32 {
 	return recordBindIn(at, salt, bindStream(&stream), seq)
 }
 
-// bindStream is the part of recordBind that all records of a stream share.
+// bindStream returns the part of recordBind that all records of a stream share.
 func bindStream(stream *StreamID) uint64 {
 	x := binary.LittleEndian.Uint64(stream[:8])*0xff51afd7ed558ccd ^ binary.LittleEndian.Uint64(stream[8:])
 	return (x ^ x>>33) * 0xc4ceb9fe1a85ec53

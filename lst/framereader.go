@@ -13,7 +13,7 @@ type frameReader struct {
 	size int64
 	win  []byte
 	at   int64
-	// ahead is what was read at a time: more and more, because many walks end at once.
+	// ahead is the read-ahead size. It starts small and grows, because many scans end immediately.
 	ahead int
 }
 
@@ -56,7 +56,7 @@ func (w *frameReader) frame(off, limit int64, seg uint32, salt uint32) (h frameH
 	}
 	total := frameHeadBytes + int64(h.length)
 	if off+total > limit {
-		return h, nil, false, nil // the bound comes before the allocation (L21)
+		return h, nil, false, nil // check the bound before allocating (LC21)
 	}
 	if b, err = w.bytes(off, int(total)); err != nil || int64(len(b)) < total {
 		return h, nil, false, err

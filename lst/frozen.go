@@ -5,31 +5,31 @@ import (
 	"sync/atomic"
 )
 
-// Frozen is a View of one moment. Close it when it is not needed any more.
+// Frozen is a View of the store at a fixed point in time. It must be closed after use.
 type Frozen struct {
 	View
-	s *Store
+	store *Store
 }
 
-// Frozen returns a view of the whole store at this moment: everything whose Commit or Complete has
-// returned, each batch whole or not at all. The view stays exactly so until Close, whatever is
-// committed, trimmed, truncated, deleted or reclaimed in the meantime. It may be used from any
-// goroutine.
+// Frozen returns a view of the store's current state. The view contains every batch whose Commit or
+// Complete has returned, and no partial batch. Later commits, trims, truncations, deletions and
+// reclaims do not affect it. It may be used from any goroutine.
 //
-// To take a view costs the same however much the store holds, and commits do not wait for it. After
-// a restart, it first waits until the index has been read.
+// Creating a view takes constant time and does not block commits. After a restart, Frozen first
+// waits until the index is loaded.
 //
-// Always close a view. While it is open, the store drops no segment that the view may read, so its
-// files grow with all that is written, and it keeps in memory what it changes, once for each stream
-// and key. Stats shows this as FrozenViews and HeldSegments. When the disk budget is used up, records
-// are refused with ErrNoSpace until the view is closed, and Retention gives the reason.
+// Always close the view. While it is open, the store drops no segment that the view may read, so
+// disk usage grows with every write. The store also keeps one old version of each changed stream
+// and key in memory. Stats reports the open views as FrozenViews and their segments as
+// HeldSegments. If the disk budget runs out, appends fail with ErrNoSpace until the view is closed,
+// and Retention reports the reason.
 //
-// After Close, and after that of the store, the view's methods return ErrClosed or nothing.
+// Once the view or the store is closed, the view's methods return ErrClosed or an empty result.
 func (s *Store) Frozen() (*Frozen, error) {
-	if s.ix.shut.Load() {
+	if s.index.closed.Load() {
 		return nil, ErrClosed
 	}
-	if s.ix.cold.Load() != nil {
+	if s.index.cold.Load() != nil {
 		if err := s.loadRest(); err != nil {
 			return nil, err
 		}
@@ -39,73 +39,75 @@ func (s *Store) Frozen() (*Frozen, error) {
 	if s.closed {
 		return nil, ErrClosed
 	}
-	f := &frozen{ix: s.ix, hold: s.takeHold(false), end: s.applied}
-	s.ix.begin(f)
-	return &Frozen{View{s.ix, f}, s}, nil
+	f := &frozen{index: s.index, hold: s.acquireHold(false), end: s.applied}
+	s.index.addView(f)
+	return &Frozen{View{s.index, f}, s}, nil
 }
 
-// Close lets go of what the view held. It may be called beside other calls, and more than once.
+// Close releases the view's segments and memory. It may be called more than once, and concurrently
+// with other methods.
 func (v *Frozen) Close() error {
-	s, f := v.s, v.at
-	// First: who reads on after what was kept is gone looks at this, and throws it away.
-	if f.shut.Swap(true) {
+	s, f := v.store, v.frozen
+	// Set the flag before releasing old versions. A concurrent reader checks it after reading and
+	// discards its result.
+	if f.closed.Swap(true) {
 		return nil
 	}
 	s.mu.Lock()
-	s.ix.end(f)
-	s.letGo(f.hold)
-	// In pieces: commits need the lock, too.
-	for s.ix.release(f) {
+	s.index.removeView(f)
+	s.removeHold(f.hold)
+	// Release in steps, because commits need the lock too.
+	for s.index.release(f) {
 		s.mu.Unlock()
 		s.mu.Lock()
 	}
-	// Where there are other views, the next batches do this.
-	for n := len(s.ix.moments.aged); n > 0 && s.ix.newest == 0; n -= forgetAtOnce {
-		s.ix.moments.look()
-		s.ix.forgetKVs(forgetAtOnce)
+	// If other views are open, later batches do this cleanup.
+	for n := len(s.index.moments.aged); n > 0 && s.index.newestView == 0; n -= forgetAtOnce {
+		s.index.moments.scanReaders()
+		s.index.forgetKVs(forgetAtOnce)
 		s.mu.Unlock()
 		s.mu.Lock()
 	}
 	s.mu.Unlock()
-	if !s.opt.Inline {
-		s.kick() // there may be segments to drop
+	if !s.options.Inline {
+		s.wakeBackground() // there may be segments to drop
 	}
 	return nil
 }
 
 // frozen is the state of a frozen view.
 type frozen struct {
-	ix     *index
+	index  *index
 	number uint64
-	moment uint64 // of the key-values
+	moment uint64 // the version of the key-value pairs
 	hold   *hold
-	end    pos // of the batches that it shows
-	shut   atomic.Bool
-	seen   [seenStreams]atomic.Pointer[stream] // those looked at last: to copy one takes memory
+	end    pos // end of the last batch in the view
+	closed atomic.Bool
+	seen   [seenStreams]atomic.Pointer[stream] // recently used streams, to avoid copying them again
 
-	// Of the writer: what was kept while this was the newest view.
+	// The streams and leaves that were saved while this was the newest view. Writer only.
 	streams []*stream
 	leaves  []*leaf
 }
 
 const seenStreams = 64
 
-func (f *frozen) ended() bool { return f != nil && f.shut.Load() }
+func (f *frozen) ended() bool { return f != nil && f.closed.Load() }
 
 // streamOf returns a stream as it was when the view began, nil if there was none.
 func (f *frozen) streamOf(id StreamID) (*stream, error) {
-	if f.shut.Load() || f.ix.shut.Load() {
+	if f.closed.Load() || f.index.closed.Load() {
 		return nil, ErrClosed
 	}
 	place := &f.seen[0]
-	if m := f.ix.byID.mem.Load(); m != nil {
+	if m := f.index.byID.mem.Load(); m != nil {
 		place = &f.seen[m.hash(&id)%seenStreams]
 	}
 	if st := place.Load(); st != nil && st.id == id {
 		return st, nil
 	}
 	st := f.find(id)
-	if f.shut.Load() {
+	if f.closed.Load() {
 		return nil, ErrClosed
 	}
 	if st != nil {
@@ -115,17 +117,18 @@ func (f *frozen) streamOf(id StreamID) (*stream, error) {
 }
 
 func (f *frozen) find(id StreamID) *stream {
-	// The stream before those that were deleted: whoever deletes it buries it first (F4).
-	if st := f.ix.byID.get(&id); st != nil {
-		now := st.asItIs(f.number)
-		switch o := st.asOf(f.number); { // behind the look at the stream itself (F2)
+	// Check the live stream before the deleted ones. The writer adds a stream to the deleted ones
+	// before removing it from the table (VW4).
+	if st := f.index.byID.get(&id); st != nil {
+		now := st.frozenCopy(f.number)
+		switch o := st.asOf(f.number); { // after reading the live stream (VW2)
 		case o == nil:
 			return &now.st
 		case !o.none:
 			return &o.st
 		}
 	}
-	for g := f.ix.past.buried.get(id[:]); g != nil; g = g.next {
+	for g := f.index.past.deleted.get(id[:]); g != nil; g = g.next {
 		if o := g.st.asOf(f.number); o != nil && !o.none {
 			return &o.st
 		}
@@ -144,8 +147,8 @@ func (f *frozen) eachStream(prefix []byte, fn func(StreamID) bool) {
 			}
 			return false
 		}
-		f.ix.streams.ascend(from, first) // before the deleted ones, as in find
-		f.ix.past.buried.ascend(from, func(g *grave) bool { return first(g.st) })
+		f.index.streams.ascend(from, first) // before the deleted ones, as in find
+		f.index.past.deleted.ascend(from, func(g *deletedStream) bool { return first(g.st) })
 		if next == nil || !bytes.HasPrefix(next[:], prefix) {
 			return
 		}
@@ -165,20 +168,21 @@ func (f *frozen) get(id StreamID, seq uint64, dst []byte) ([]byte, error) {
 	if err != nil {
 		return dst, err
 	}
-	out, err := f.ix.record(st, seq, dst)
-	if f.shut.Load() {
+	out, err := f.index.record(st, seq, dst)
+	if f.closed.Load() {
 		return dst, ErrClosed
 	}
 	return out, err
 }
 
-// view is the number of the view that st, which is still, was kept for.
+// view returns the number of the view for which the frozen copy st was saved.
 func (st *stream) view() uint64 { return st.old.Load().view }
 
-// stillNext, hasIn, presentIn and stillSlot look into a leaf of a stream that is still. They look
-// into what was kept of the leaf, and do so again if it was kept while they looked (F2).
+// hasIn reports whether slot i of l has a record. For a frozen copy of a stream, it reads the
+// view's version of the leaf, and retries if the writer saves a version concurrently (VW2).
+// frozenNext, presentIn and frozenSlot work the same way.
 func (st *stream) hasIn(l *leaf, i int) bool {
-	if !st.still {
+	if !st.frozen {
 		return l.has(i)
 	}
 	for {
@@ -189,7 +193,7 @@ func (st *stream) hasIn(l *leaf, i int) bool {
 	}
 }
 
-func (st *stream) stillNext(l *leaf, i int) int {
+func (st *stream) frozenNext(l *leaf, i int) int {
 	for {
 		was := l.asOf(st.view())
 		if next := was.next(i); l.asOf(st.view()) == was {
@@ -199,7 +203,7 @@ func (st *stream) stillNext(l *leaf, i int) int {
 }
 
 func (st *stream) presentIn(l *leaf) bitmap {
-	if !st.still {
+	if !st.frozen {
 		return l.presentMap()
 	}
 	for {
@@ -210,8 +214,8 @@ func (st *stream) presentIn(l *leaf) bitmap {
 	}
 }
 
-func (x *index) stillSlot(st *stream, l *leaf, i int) (slot, error) {
-	moving := stream{id: st.id} // leafSlot needs no more of it
+func (x *index) frozenSlot(st *stream, l *leaf, i int) (slot, error) {
+	moving := stream{id: st.id} // leafSlot needs only the id
 	for {
 		was := l.asOf(st.view())
 		if s, err := x.leafSlot(&moving, was, i); l.asOf(st.view()) == was {

@@ -46,7 +46,7 @@ func (b *besideRun) freeze(r *rand.Rand, batches int) {
 	}
 }
 
-// stillAt says in what a view differs from the state behind a batch, all its methods.
+// stillAt describes how a view differs from the state after a batch, using all its methods.
 func (b *besideRun) stillAt(v View, batch int, r *rand.Rand) string {
 	step := b.ends[batch]
 	kvs, ids := map[string]string{}, map[StreamID]bool{}
@@ -129,7 +129,7 @@ func TestKeySetAgainUnderAView(t *testing.T) {
 	}
 	again := func(key string) {
 		step(func(b *Batch) { b.Delete([]byte(key)) }, false)
-		s.snap.wantBase = true
+		s.snapshot.wantBase = true
 		step(func(b *Batch) { b.Put([]byte("other"), nil) }, true)
 		step(func(b *Batch) { b.Put([]byte(key), []byte("new")) }, true)
 		opt.FS = d.Clone()
@@ -150,7 +150,7 @@ func TestKeySetAgainUnderAView(t *testing.T) {
 }
 
 // A view that stays open keeps its space. A store with a budget then refuses records instead of
-// dropping what the view shows, says why, and goes on when the view is closed.
+// dropping what the view shows, says why, and continues when the view is closed.
 func TestOpenViewHoldsSpace(t *testing.T) {
 	const segment = 64 << 10
 	opt := Options{FS: vfs.NewMem(vfs.MemOptions{Seed: 4}), SegmentBytes: segment, DiskBudgetBytes: 6 * segment,
@@ -246,10 +246,10 @@ func TestFrozenViewsInAnyOrder(t *testing.T) {
 			}
 			churn(t, s, k, 1)
 		}
-		x := s.ix
-		x.moments.look()
+		x := s.index
+		x.moments.scanReaders()
 		x.forgetKVs(len(x.moments.aged))
-		if n := x.past.buried.len() + len(x.past.open) + len(x.moments.aged) + len(s.holds); n > 0 {
+		if n := x.past.deleted.len() + len(x.past.open) + len(x.moments.aged) + len(s.holds); n > 0 {
 			t.Errorf("seed %d: %d things are still kept", seed, n)
 		}
 		x.streams.ascend(nil, func(st *stream) bool {

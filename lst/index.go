@@ -17,22 +17,22 @@ type index struct {
 	streams  trie[stream]
 	byID     streamTable // the same streams
 	kvs      trie[kvEntry]
-	moments  moments // of kvs
+	moments  moments // versions of kvs
 	files    *fileSet
 	cache    *tailCache
-	attached bool                          // of a Reader: the files are another process's
+	attached bool                          // belongs to a Reader, so a writer may drop the files
 	lock     sync.Locker                   // excludes the writer; readers take it for cold state only
-	cold     atomic.Pointer[coldState]     // what the restart has not read yet
-	shut     *atomic.Bool                  // closed; all states of a Reader share it
+	cold     atomic.Pointer[coldState]     // the part that is not loaded yet after a restart
+	closed   *atomic.Bool                  // shared by all indexes of a Reader
 	waiting  atomic.Int32                  // calls of Wait
-	bell     atomic.Pointer[chan struct{}] // closed when there is something new for them
+	wakeup   atomic.Pointer[chan struct{}] // closed to wake the calls of Wait
 
-	past past // what frozen views need
+	past past // old versions for frozen views
 
-	newest       uint64              // number of the newest frozen view that is open, 0 for none
-	begun        uint32              // snapshots that this process has begun; after the first never 0
+	newestView   uint64              // number of the newest frozen view that is open, 0 for none
+	begun        uint32              // snapshots started by this process; skips 0 on overflow
 	live         map[uint32]*segLive // records that are not trimmed, per segment
-	liveSeg      uint32              // the one counted last
+	liveSeg      uint32              // the segment that liveLast caches
 	liveLast     *segLive
 	records      int64
 	bytes        int64
@@ -40,7 +40,7 @@ type index struct {
 	dirtyStreams []dirtyStream
 	dirtyKVs     []*kvEntry
 	seal         []sealItem
-	sealMem      []sealItem // the memory of seal
+	sealMem      []sealItem // backing array of seal
 	slab         []leaf
 	slots        slotArena
 	sealedSlab   []sealedLeaf
@@ -48,7 +48,7 @@ type index struct {
 	cachedBytes  int
 	loaded       loadedLeaves
 	broken       error // a record could not be indexed, because its leaf is damaged
-	damage       error // first index damage met by a trim; the segment stays pinned
+	damage       error // first index damage found by a trim; the segment stays pinned
 }
 
 type sealItem struct {
@@ -57,9 +57,9 @@ type sealItem struct {
 }
 
 func newIndex(files *fileSet, cache *tailCache) *index {
-	x := &index{files: files, cache: cache, live: map[uint32]*segLive{}, lock: &sync.Mutex{}, shut: new(atomic.Bool)}
+	x := &index{files: files, cache: cache, live: map[uint32]*segLive{}, lock: &sync.Mutex{}, closed: new(atomic.Bool)}
 	bell := make(chan struct{})
-	x.bell.Store(&bell)
+	x.wakeup.Store(&bell)
 	return x
 }
 
@@ -90,13 +90,13 @@ func (x *index) stream(id StreamID) *stream {
 	st := x.byID.get(&id)
 	if st == nil {
 		st = &stream{id: id}
-		x.keep(st)
+		x.publish(st)
 	}
 	return st
 }
 
-// keep makes a stream visible.
-func (x *index) keep(st *stream) {
+// publish makes a stream visible.
+func (x *index) publish(st *stream) {
 	x.byID.put(st)
 	x.streams.put(st.id[:], st)
 }
@@ -106,7 +106,7 @@ func (x *index) forget(id StreamID) {
 	x.streams.del(id[:])
 }
 
-// touch notes that the leaf at base, or the stream itself, has changed.
+// touch records that the leaf at base, or the stream itself, has changed.
 func (x *index) touch(st *stream, base uint64) {
 	if !st.dirty || base < st.dirtyFrom {
 		st.dirtyFrom = base
@@ -124,8 +124,8 @@ func (x *index) touchKV(e *kvEntry) {
 	}
 }
 
-// newLeaf makes a leaf for records in segment seg and those behind it. prev is the
-// one in front of it. With seg 0 it has no slots yet.
+// newLeaf creates a leaf for records in segment seg or later. prev is the preceding leaf. If seg is
+// 0, the leaf has no slots yet.
 func (x *index) newLeaf(base uint64, seg uint32, prev *leaf) *leaf {
 	if len(x.slab) == 0 {
 		n := 16
@@ -143,15 +143,14 @@ func (x *index) newLeaf(base uint64, seg uint32, prev *leaf) *leaf {
 	n := 0
 	if prev != nil {
 		if o := prev.open.Load(); o == nil || len(o.cells) > leafSlots/2 {
-			n = leafSlots // it will fill, too
+			n = leafSlots // this leaf will probably fill up too
 		}
 	}
 	l.open.Store(x.slots.make(n, seg))
 	return l
 }
 
-// leafFor finds or makes the leaf for seq, whose record is in segment seg, 0 if
-// that is not known yet.
+// leafFor finds or creates the leaf for seq. seg is the record's segment, or 0 if unknown.
 func (x *index) leafFor(st *stream, seq uint64, seg uint32) *leaf {
 	ls := st.list()
 	l, i := findLeaf(ls, seq)
@@ -182,8 +181,8 @@ func (x *index) add(st *stream, seq uint64, s slot, replace bool) {
 		x.grew(st, seq, 1, s.at.seg(), uint64(s.n))
 		return
 	}
-	if x.newest != 0 {
-		x.keepStream(st)
+	if x.newestView != 0 {
+		x.saveStream(st)
 	}
 	if seq < st.trim.Load() {
 		return
@@ -201,17 +200,17 @@ func (x *index) add(st *stream, seq uint64, s slot, replace bool) {
 	if l.open.Load() == nil && x.reopen(st, l) == nil {
 		return
 	}
-	if x.newest != 0 && seq < st.eof.Load() {
-		x.keepLeaf(st, l)
+	if x.newestView != 0 && seq < st.eof.Load() {
+		x.saveLeaf(st, l)
 	}
 	o := l.open.Load()
 	if l.ref != 0 {
-		// Its frame is being written with what the leaf held before.
+		// The frame in flight has the leaf's old contents.
 		l.ref, l.refDirty, l.queued, l.whole = 0, false, false, true
 	}
 	count, contig := st.count(), st.contig()
 	if seq < st.eof.Load() {
-		st.inner.Add(1) // before the slot: see after
+		st.inner.Add(1) // before storing the slot; see stream.after
 	}
 	st.ver.Add(1)
 	if was {
@@ -239,11 +238,11 @@ func (x *index) add(st *stream, seq uint64, s slot, replace bool) {
 	st.findRun()
 }
 
-// grew notes n records of bytes bytes in segment seg whose cells were stored in
-// st.run, from the sequence seq on, which is the stream's EOF.
+// grew accounts for n records in segment seg whose cells were just stored in st.run. seq is their
+// first sequence, which equals the stream's EOF, and bytes is their total payload.
 func (x *index) grew(st *stream, seq uint64, n int, seg uint32, bytes uint64) {
-	if x.newest != 0 {
-		x.keepStream(st)
+	if x.newestView != 0 {
+		x.saveStream(st)
 	}
 	ver := st.ver.Load()
 	st.ver.Store(ver + 1)
@@ -253,7 +252,7 @@ func (x *index) grew(st *stream, seq uint64, n int, seg uint32, bytes uint64) {
 	x.liveAdd(seg, int64(n), int64(bytes))
 	x.touch(st, seq&^(leafSlots-1))
 	if (seq+uint64(n))&(leafSlots-1) == 0 {
-		// The last slot: settle the leaf if there is no hole in it.
+		// The last slot is filled. Seal the leaf if it has no holes.
 		ls := st.list()
 		l := ls[len(ls)-1]
 		o := l.open.Load()
@@ -264,17 +263,17 @@ func (x *index) grew(st *stream, seq uint64, n int, seg uint32, bytes uint64) {
 	}
 }
 
-// applyBatch makes the operations of a batch visible; body is the frame body at
-// position at. Records that follow each other at the end of a stream are taken
-// together.
+// applyBatch makes the operations of a batch visible. It takes the frame body and its position.
+// Consecutive appends at the end of a stream are applied together.
 func (x *index) applyBatch(ops []batchOp, body []byte, at pos) {
 	for i := 0; i < len(ops); {
 		op := &ops[i]
 		if op.code == opAppendNext && op.st == nil {
-			op.st = ops[i-1].st // made by that one
+			op.st = ops[i-1].st // created by the previous operation
 		}
 		st := op.st
-		if op.code > opAppendNext || st == nil || st.run == nil || op.seq != st.eof.Load() || at.seg()-st.runSeg > cellReach {
+		if op.code > opAppendNext || st == nil || st.run == nil || op.seq != st.eof.Load() ||
+			at.seg()-st.runSeg > cellReach {
 			x.apply(op, body, at)
 			i++
 			continue
@@ -301,7 +300,7 @@ func (x *index) queueSeal(st *stream, l *leaf) {
 	l.queued = true
 	st.run = nil
 	if len(x.seal) == 0 {
-		x.seal = x.sealMem[:0] // nothing waits: begin at the front again
+		x.seal = x.sealMem[:0] // the queue is empty, so reuse its array from the start
 	}
 	x.seal = append(x.seal, sealItem{st, l})
 	if cap(x.seal) > cap(x.sealMem) {
@@ -311,8 +310,8 @@ func (x *index) queueSeal(st *stream, l *leaf) {
 
 // reopen brings a sealed leaf back into memory to change it.
 func (x *index) reopen(st *stream, l *leaf) *openSlots {
-	if x.newest != 0 {
-		x.keepLeaf(st, l)
+	if x.newestView != 0 {
+		x.saveLeaf(st, l)
 	}
 	d, err := x.changeable(st, l)
 	if err != nil {
@@ -331,14 +330,14 @@ func (x *index) noteDamage(err error) {
 	}
 }
 
-// trimTo drops the records of st below before.
+// trimTo moves the trim point of st and removes the records below it.
 func (x *index) trimTo(st *stream, before uint64) {
 	old := st.trim.Load()
 	if before <= old && old != 0 {
 		return
 	}
-	if x.newest != 0 {
-		x.keepStream(st)
+	if x.newestView != 0 {
+		x.saveStream(st)
 	}
 	st.ver.Add(1)
 	defer st.ver.Add(1)
@@ -377,8 +376,8 @@ func (x *index) forgetLeaf(st *stream, l *leaf) (n uint64) {
 	return n
 }
 
-// trimLeaf does the same for the slots [from, to). If its frame cannot be read the
-// leaf keeps pinning its segments: safe, and reported.
+// trimLeaf is like forgetLeaf for the sequences [from, to). If the leaf's frame is unreadable, it
+// records the damage, and the leaf keeps pinning its segments, which is safe.
 func (x *index) trimLeaf(st *stream, l *leaf, from, to uint64) (n uint64) {
 	one := func(i int, s slot) {
 		if seq := l.base + uint64(i); seq < from || seq >= to {
@@ -409,7 +408,7 @@ func (x *index) trimLeaf(st *stream, l *leaf, from, to uint64) (n uint64) {
 	return n
 }
 
-// upTo is the bitmap of the slots below i.
+// upTo returns the bitmap of the slots below i.
 func (bitmap) upTo(i int) bitmap {
 	all := bitmap{}
 	for w := range all {
@@ -423,8 +422,8 @@ func (x *index) dropStream(st *stream) {
 	// it never was. Do this only if the table has this stream, not one that a restart is
 	// still building.
 	if x.byID.get(&st.id) == st {
-		if x.newest != 0 {
-			x.bury(st)
+		if x.newestView != 0 {
+			x.saveDeleted(st)
 		}
 		x.forget(st.id)
 	}
@@ -434,7 +433,7 @@ func (x *index) dropStream(st *stream) {
 	}
 	st.gone, st.run = true, nil
 	eof := st.eof.Load()
-	st.trim.Store(eof) // for those who still read it
+	st.trim.Store(eof) // for readers that still use the stream
 	st.setEnds(eof, eof, eof, 0)
 	st.ver.Add(1)
 	x.touch(st, 0)
@@ -456,7 +455,7 @@ func (x *index) apply(op *batchOp, body []byte, at pos) {
 		op.st = st
 		x.add(st, op.seq, slot{at + pos(op.off), uint32(op.n)}, op.code == opReplace)
 		if fresh {
-			x.keep(st) // with its record: an empty one was never committed
+			x.publish(st) // only now, so that readers never see the stream empty
 		}
 	case opPut:
 		x.beginKVs()
@@ -472,7 +471,7 @@ func (x *index) apply(op *batchOp, body []byte, at pos) {
 		}
 		x.trimTo(st, op.seq)
 		if fresh {
-			x.keep(st)
+			x.publish(st)
 		}
 	case opTruncate:
 		if st := x.byID.get(&op.stream); st != nil {
@@ -497,13 +496,13 @@ func (x *index) sealDone(p *pendingSeal) {
 	l.segs = p.data.segs(l.below(p.it.st.trim.Load()), l.oneSeg[:0])
 	s.at, s.size = p.at, uint32(p.bytes)
 	x.keepData(s, p.data)
-	// Readers look at open first, and then find the others in place.
+	// Clear open last. A reader that finds it nil must find the other fields set.
 	l.setSealedMap(p.present)
 	l.sealed.Store(s)
 	l.open.Store(nil)
 }
 
-// newSealed makes a sealed leaf, and memory for n of them if there is none.
+// newSealed returns a new sealed leaf. It allocates n of them at a time.
 func (x *index) newSealed(n int) *sealedLeaf {
 	if len(x.sealedSlab) == 0 {
 		x.sealedSlab = make([]sealedLeaf, n)
@@ -525,8 +524,7 @@ func countSeg(segs []segCount, s slot, n uint32) []segCount {
 	return append(segs, segCount{s.at.seg(), n, uint64(n) * uint64(s.n)})
 }
 
-// keepData keeps the slots of a leaf that was just sealed in memory, and lets go of
-// the oldest.
+// keepData caches the slots of a newly sealed leaf and evicts the oldest entries.
 func (x *index) keepData(s *sealedLeaf, o *openSlots) {
 	s.data.Store(o)
 	x.cached = append(x.cached, s)
@@ -539,6 +537,6 @@ func (x *index) keepData(s *sealedLeaf, o *openSlots) {
 	}
 }
 
-// cachedBytes bounds the memory for slots of sealed leaves: half of it for those
-// sealed last by this process, half for those read back. A variable for tests.
+// cachedBytes limits the memory for the slots of sealed leaves. Half is for recently sealed leaves,
+// and half for leaves loaded from disk. Tests change it.
 var cachedBytes = 64 << 20

@@ -8,35 +8,35 @@ import (
 	"time"
 )
 
-// FormatVersion is the newest version of the files that this program reads, and the one it writes.
+// FormatVersion is the file format version that this package writes, and the newest one it reads.
 const FormatVersion = formatVersion
 
-// Inspection looks at a store's directory for tools: offline, beside a live writer, on a plain copy, and on a damaged store
-// that does not open. It changes nothing in the directory, not one byte, and takes no lock. It belongs to one goroutine;
-// its View to any number.
+// Inspection gives tools access to the files of a store. It works on a closed store, a live store,
+// a plain copy, or a damaged store that does not open. It takes no lock and never modifies the
+// directory. An Inspection is not safe for concurrent use, but its View is.
 type Inspection struct {
 	Segments  []SegmentInfo  // every segment file, ascending
-	Foreign   []string       // names in the directory that are not the store's; they do no harm
-	Report    RecoveryReport // what an open would find
-	Snapshots []SnapshotInfo // what an open would load, newest first, down to a base
-	Damage    error          // why the store does not open, nil if it does; most often a *Corruption
+	Foreign   []string       // unrelated files in the directory, which the store ignores
+	Report    RecoveryReport // the report that Open would return
+	Snapshots []SnapshotInfo // the snapshots that Open would load, from the newest back to a base
+	Damage    error          // why the store does not open, or nil; usually a *Corruption
 
-	dir   string
-	opt   Options
-	ix    *index
-	segs  map[uint32]*recSegment
-	floor uint32 // no segment below it is part of the store
-	end   pos    // 0 with Damage
+	dir     string
+	options Options
+	index   *index
+	segs    map[uint32]*recSegment
+	floor   uint32 // no segment below it is part of the store
+	end     pos    // 0 if Damage is set
 }
 
-// SegmentInfo is one segment file.
+// SegmentInfo describes one segment file.
 type SegmentInfo struct {
 	Number    uint32
 	File      string       // path
 	FileBytes int64        // length of the file
-	State     SegmentState // its part in the store
+	State     SegmentState // the file's role in the store
 	Format    int          // version in its header, 0 if that cannot be read
-	Zeroed    bool         // made with its full length, and reading as zeros: Direct mode
+	Zeroed    bool         // created at full length and reads as zeros (Direct mode)
 	Block     int          // bytes that writes are padded to
 	Created   time.Time
 	From, To  int64  // frames are in [From, To)
@@ -45,52 +45,53 @@ type SegmentInfo struct {
 	blank     bool // no header, and only zeros
 }
 
-// SegmentState is the part that a file has in the store.
+// SegmentState is the role of a segment file in the store.
 type SegmentState string
 
 const (
 	SegmentUsed    SegmentState = "used"    // part of the store, and not known to be the last
 	SegmentActive  SegmentState = "active"  // the last one in use
-	SegmentSpare   SegmentState = "spare"   // made beforehand, never used
-	SegmentStale   SegmentState = "stale"   // not needed any more; the next open for writing removes it
+	SegmentSpare   SegmentState = "spare"   // preallocated and not used yet
+	SegmentStale   SegmentState = "stale"   // no longer needed; the next Open removes it
 	SegmentDamaged SegmentState = "damaged" // see Problem
 )
 
-// SnapshotInfo is one snapshot on disk.
+// SnapshotInfo describes one snapshot on disk.
 type SnapshotInfo struct {
 	Number  uint64
-	Base    bool     // holds everything; otherwise what changed since the one before
-	Root    Location // of its root frame
+	Base    bool     // true for a full snapshot, false for a delta
+	Root    Location // position of the root frame
 	Replay  Location // a restart replays from here
 	Taken   time.Time
-	Records uint64 // in the store when it was taken
+	Records uint64 // records in the store at that time
 	Pieces  int
-	Bytes   int64  // of the pieces
-	Missing string // why it can no longer be loaded, empty if it is whole; filled by Scan
+	Bytes   int64  // total size of the pieces
+	Missing string // why the snapshot cannot be loaded, or empty; set by Scan
 }
 
-// Inspect looks at the store in dir. Only Options.FS and MaxOpenFiles matter. A store that does not open is no error:
-// Damage says why, and Frames and Scan still work. A directory without segment files is one.
+// Inspect opens the store in dir for inspection. Only the options FS and MaxOpenFiles matter.
+// Inspect succeeds even if the store is too damaged to open. Damage then gives the reason, and
+// Frames and Scan still work. Inspect fails if the directory has no segment files.
 func Inspect(dir string, opt Options) (*Inspection, error) {
 	opt, err := opt.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	in := &Inspection{dir: dir, opt: opt}
+	in := &Inspection{dir: dir, options: opt}
 	if err := in.load(); err != nil {
 		return nil, err
 	}
 	return in, nil
 }
 
-// load reads the state anew.
+// load reads the current state of the directory.
 func (in *Inspection) load() error {
 	var err error
 	before := ""
 	for try := 0; try < readerTries; try++ {
 		in.Close()
 		if err = in.loadOnce(); err == nil {
-			// A writer beside us may look like damage once, not twice in the same place.
+			// A concurrent write can look like damage once, but not twice at the same position.
 			if in.Damage == nil || in.Damage.Error() == before || try == readerTries-1 {
 				return nil
 			}
@@ -108,8 +109,8 @@ func (in *Inspection) load() error {
 }
 
 func (in *Inspection) loadOnce() error {
-	*in = Inspection{dir: in.dir, opt: in.opt, floor: 1}
-	names, err := in.opt.FS.List(in.dir)
+	*in = Inspection{dir: in.dir, options: in.options, floor: 1}
+	names, err := in.options.FS.List(in.dir)
 	if err != nil {
 		return err
 	}
@@ -124,13 +125,13 @@ func (in *Inspection) loadOnce() error {
 	if len(numbers) == 0 {
 		return fmt.Errorf("%w: the directory holds no segment file such as %s", ErrNotFound, segmentName(1))
 	}
-	in.ix = newIndex(newFileSet(in.opt.FS, in.dir, in.opt.MaxOpenFiles), nil)
-	start := in.opt.Now()
-	r := &recovery{fs: in.opt.FS, dir: in.dir, ix: in.ix, readOnly: true, rep: &in.Report}
+	in.index = newIndex(newFileSet(in.options.FS, in.dir, in.options.MaxOpenFiles), nil)
+	start := in.options.Now()
+	r := &recovery{fs: in.options.FS, dir: in.dir, index: in.index, readOnly: true, report: &in.Report}
 	err = r.run()
-	in.Report.Elapsed = in.opt.Now().Sub(start)
+	in.Report.Elapsed = in.options.Now().Sub(start)
 	if len(r.numbers) > 0 {
-		numbers = r.numbers // a writer beside us may have rolled since the listing above: the index holds what stands in these
+		numbers = r.numbers // matches the index, even if a writer has rolled since the listing above
 	}
 	var c *Corruption
 	switch {
@@ -161,8 +162,14 @@ func (in *Inspection) noteSnapshots(r *recovery) {
 
 func snapshotInfo(r *rootInfo) SnapshotInfo {
 	return SnapshotInfo{
-		Number: r.number, Base: r.base, Root: location(r.at, 0), Replay: location(r.replay, 0), Taken: time.UnixMilli(r.unixMS),
-		Records: r.records, Pieces: len(r.pieces), Bytes: r.bytes,
+		Number:  r.number,
+		Base:    r.base,
+		Root:    location(r.at, 0),
+		Replay:  location(r.replay, 0),
+		Taken:   time.UnixMilli(r.unixMS),
+		Records: r.records,
+		Pieces:  len(r.pieces),
+		Bytes:   r.bytes,
 	}
 }
 
@@ -187,7 +194,7 @@ func (in *Inspection) noteSegments(r *recovery, numbers []uint32) error {
 		}
 		if s != nil && s.reason == "" {
 			h := &s.head
-			if h.mended {
+			if h.repaired {
 				i.Problem = "one bit of the segment header is flipped; readers correct it"
 			}
 			i.Format, i.Zeroed, i.Block = int(h.version), h.flags&flagZeroed != 0, int(h.block)
@@ -195,25 +202,26 @@ func (in *Inspection) noteSegments(r *recovery, numbers []uint32) error {
 		}
 		in.Segments = append(in.Segments, i)
 	}
-	used := 0 // files up to the last one that was in use for certain
+	used := 0 // number of files up to the last one that was certainly used
 	for k := range in.Segments {
 		if s := in.segs[in.Segments[k].Number]; s != nil && s.link {
 			used = k + 1
 		}
 	}
 	for k := range in.Segments {
-		in.place(k, k < used)
+		in.classify(k, k < used)
 	}
 	return nil
 }
 
-// place says what part a segment has, and where its frames end. used says that it, or a later one, was in use.
-func (in *Inspection) place(k int, used bool) {
+// classify determines the state of segment k and the end of its frames. used is true if this
+// segment or a later one was in use.
+func (in *Inspection) classify(k int, used bool) {
 	i := &in.Segments[k]
 	s := in.segs[i.Number]
 	sound := s != nil && s.reason == "" && i.Problem == ""
 	if k+1 < len(in.Segments) {
-		// What stands behind the end that the next segment names was cut after a crash.
+		// The next segment's link gives the end. Any later bytes were cut off after a crash.
 		if next := in.segs[i.Number+1]; next != nil && next.link && next.prev.seg() == i.Number {
 			i.To = min(i.To, next.prev.off())
 		}
@@ -222,7 +230,7 @@ func (in *Inspection) place(k int, used bool) {
 	case i.Number < in.floor:
 		i.State = SegmentStale
 	case in.end != 0 && i.Number > in.end.seg(), in.end == 0 && in.Damage == nil:
-		// The end is known, and it is in front of this one.
+		// The store ends before this segment.
 		i.State, i.To = SegmentSpare, i.From
 		if in.Report.CutFile != "" && !s.blankOrUnusable() {
 			i.State = SegmentStale
@@ -230,7 +238,7 @@ func (in *Inspection) place(k int, used bool) {
 	case !used && (sound || i.blank):
 		i.State, i.To = SegmentSpare, i.From
 		if !i.blank {
-			i.To = i.FileBytes // nothing vouches for it: whatever it holds is shown
+			i.To = i.FileBytes // not known to be empty, so show all of its contents
 		}
 	case !sound:
 		i.State = SegmentDamaged
@@ -241,38 +249,38 @@ func (in *Inspection) place(k int, used bool) {
 	}
 }
 
-// blankOrUnusable reports that nothing of a segment behind the end is worth a word.
+// blankOrUnusable reports whether a segment after the end has no contents worth reporting.
 func (s *recSegment) blankOrUnusable() bool { return s == nil || s.reason != "" || s.blank }
 
-// View reads the state that an open would find; the error is Damage.
-func (in *Inspection) View() (View, error) { return View{ix: in.ix}, in.Damage }
+// View returns a view of the state that Open would find. The error is the value of Damage.
+func (in *Inspection) View() (View, error) { return View{index: in.index}, in.Damage }
 
-// End is where the store ends: the next write of a store that goes on in the same segment comes here.
+// End returns the end of the store. The next write goes there unless it starts a new segment.
 func (in *Inspection) End() Location { return location(in.end, 0) }
 
 // Close releases the descriptors.
 func (in *Inspection) Close() {
-	if in.ix != nil {
-		in.ix.files.closeAll()
+	if in.index != nil {
+		in.index.files.closeAll()
 	}
 }
 
-// Frame is one frame of a segment, or what stands where none is.
+// Frame describes one frame of a segment, or a range that contains no valid frame.
 type Frame struct {
 	Location        // of the whole frame
 	Kind     string // link, batch, leaf, table, root, contents; padding, damage, unused
 	Claim    Location
-	Detail   string // what an index frame says, or what is wrong
+	Detail   string // summary of an index frame, or description of the damage
 	Ops      []Op   // of a batch
 }
 
-// Op is one operation of a batch. Slices are valid during the call that hands it out.
+// Op is one operation of a batch. Its slices are valid only until the callback returns.
 type Op struct {
 	Kind       string // append, replace, put, delete, trim, truncate, delete stream
 	Stream     StreamID
 	Seq        uint64   // or trim point
-	Key, Value []byte   // of key-values
-	At         Location // of the payload or the key, zero for the others
+	Key, Value []byte   // set for put and delete
+	At         Location // position of the payload or key; zero if there is neither
 }
 
 var opNames = [...]string{
@@ -282,11 +290,12 @@ var opNames = [...]string{
 
 var kindNames = [...]string{
 	kindLink: "link", kindBatch: "batch", kindLeaf: "leaf", kindTable: "table", kindRoot: "root",
-	kindAbout: "contents",
+	kindContents: "contents",
 }
 
-// Frames calls fn for everything in a segment from offset from to before offset to, whole frames only; to 0 means the end.
-// An error of fn ends it. The Frame and what it points to are valid during the call.
+// Frames calls fn for each frame of a segment that overlaps the offsets [from, to). An upper bound
+// of 0 means the end of the segment. Frames stops when fn returns an error. The Frame and its
+// slices are valid only until fn returns.
 func (in *Inspection) Frames(segment uint32, from, to int64, fn func(*Frame) error) error {
 	for k := range in.Segments {
 		if i := &in.Segments[k]; i.Number == segment {
@@ -327,7 +336,7 @@ func (p *piece) frame() *Frame {
 	case kindTable:
 		r := reader{b: body}
 		f.Detail = fmt.Sprintf("piece of snapshot %d", r.uvarint())
-	case kindAbout:
+	case kindContents:
 		s, _ := parseContents(body)
 		f.Detail = fmt.Sprintf("%d streams and keys written from %s to %s", len(s.list), s.from, s.to)
 	case kindRoot:
@@ -340,12 +349,13 @@ func (p *piece) frame() *Frame {
 		if root.base {
 			f.Detail = fmt.Sprintf("snapshot %d, base", root.number)
 		}
-		f.Detail += fmt.Sprintf(", %d pieces, replay from %s, no segment below %s needed", len(root.pieces), root.replay, segmentName(root.floor))
+		f.Detail += fmt.Sprintf(", %d pieces, replay from %s, no segment below %s needed",
+			len(root.pieces), root.replay, segmentName(root.floor))
 	}
 	return f
 }
 
-// linkPrev is where the segment before ends, by the body of a link frame; 0 for none.
+// linkPrev returns the end of the previous segment from the body of a link frame, or 0.
 func linkPrev(body []byte) pos {
 	if len(body) < 8 {
 		return 0
@@ -373,7 +383,7 @@ func exportOp(op *batchOp, body []byte, at pos) Op {
 	return o
 }
 
-// leafDetail says what a leaf frame covers, after parsing all of it.
+// leafDetail parses a whole leaf frame and describes the records that it covers.
 func leafDetail(body []byte) string {
 	id, number := leafName(body)
 	d, err := parseLeaf(body, id, number<<leafShift)

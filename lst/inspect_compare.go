@@ -7,17 +7,18 @@ import (
 	"sort"
 )
 
-// streamScan is what the records and operations of the files say of a stream since it was last deleted.
+// streamScan is the state of a stream according to its operations in the files since its last
+// deletion.
 type streamScan struct {
-	last       pos    // of an operation
-	live       uint64 // records where the index says they are
+	last       pos    // position of the last operation
+	live       uint64 // records whose position matches the index
 	bytes      uint64
 	trim       uint64 // highest trim point
 	eof        uint64
 	topTrimmed uint64       // highest sequence that the index calls trimmed, plus one
-	lost       []lostRecord // the index does not know them
+	lost       []lostRecord // records missing from the index
 	unsure     bool         // a leaf could not be read
-	whole      bool         // the files hold all that ever happened to it
+	whole      bool         // the files contain the stream's entire history
 }
 
 type lostRecord struct {
@@ -25,10 +26,10 @@ type lostRecord struct {
 	at  pos
 }
 
-// The argument for comparing a store whose oldest segments are gone: a record that a segment still holds was trimmed,
-// replaced or deleted by a later operation, which stands in the same or a later segment. So the files that are left decide
-// which of their own records are present. Only what outlives records, trim points, EOF and key-values, can come from a
-// dropped segment: there the index may know more than the files.
+// The comparison is valid even if the oldest segments are gone. Only a later operation can trim,
+// replace or delete a record, and that operation is in the same or a later segment. The remaining
+// files therefore determine which of their records are present. Trim points, EOF and key-value
+// pairs can come from a dropped segment, so for those the index may know more than the files.
 
 func (c *scan) stream(id StreamID, at pos) *streamScan {
 	st := c.streams[id]
@@ -50,7 +51,9 @@ func (c *scan) batch(p *piece) {
 		case opPut, opDelete:
 			kvs += op.n + op.vn
 			if compare {
-				c.kvs[string(body[op.off:op.off+op.n])] = kvScan{maphash.Bytes(c.seed, body[op.off+op.n:op.off+op.n+op.vn]), op.code == opDelete}
+				c.kvs[string(body[op.off:op.off+op.n])] = kvScan{
+					maphash.Bytes(c.seed, body[op.off+op.n:op.off+op.n+op.vn]), op.code == opDelete,
+				}
 			}
 		case opTrim:
 			if compare {
@@ -82,12 +85,13 @@ func (c *scan) batch(p *piece) {
 	sp.RecordHeaders += p.n - int64(held) - int64(kvs)
 }
 
-// record asks the index for a record that stands at position at.
+// record compares the record at the given position with the index.
 func (c *scan) record(op *batchOp, body []byte, at pos) {
 	st := c.stream(op.stream, at)
 	st.eof = max(st.eof, op.seq+1)
-	if s := c.in.segs[at.seg()]; !recordOK(body[op.off-recordCRCBytes:op.off+op.n], at, s.head.salt, op.stream, op.seq) {
-		c.damageAt(at, "record %d of stream %v fails its checksum in a sound frame", op.seq, op.stream)
+	if s := c.in.segs[at.seg()]; !recordOK(body[op.off-recordCRCBytes:op.off+op.n], at, s.head.salt,
+		op.stream, op.seq) {
+		c.damageAt(at, "record %d of stream %v fails its checksum in a valid frame", op.seq, op.stream)
 	}
 	loc, err := c.view.Locate(op.stream, op.seq)
 	var bad *Corruption
@@ -99,7 +103,8 @@ func (c *scan) record(op *batchOp, body []byte, at pos) {
 	case err == nil && there > at:
 		// Replaced, or deleted with its stream and written again.
 	case err == nil:
-		c.damageAt(at, "the index says that record %d of stream %v is at %v with %d bytes", op.seq, op.stream, there, loc.Length)
+		c.damageAt(at, "the index says that record %d of stream %v is at %v with %d bytes",
+			op.seq, op.stream, there, loc.Length)
 	case errors.Is(err, ErrTrimmed):
 		st.topTrimmed = max(st.topTrimmed, op.seq+1)
 	case errors.As(err, &bad):
@@ -111,7 +116,7 @@ func (c *scan) record(op *batchOp, body []byte, at pos) {
 	}
 }
 
-// truncate notes that the records from sequence from on were removed.
+// truncate applies a truncation at the given sequence.
 func (st *streamScan) truncate(from uint64) {
 	from = max(from, st.trim)
 	st.eof = min(st.eof, from)
@@ -143,7 +148,8 @@ func (c *scan) compareStream(id StreamID, st *streamScan) {
 			n, id, st.lost[0].seq)
 	}
 	if st.topTrimmed > st.trim {
-		c.damageAt(st.last, "the index calls record %d of stream %v trimmed, its files say trimmed below %d", st.topTrimmed-1, id, st.trim)
+		c.damageAt(st.last, "the index calls record %d of stream %v trimmed, its files say trimmed below %d",
+			st.topTrimmed-1, id, st.trim)
 	}
 	s, ok := c.view.Stat(id)
 	if !ok {
@@ -161,13 +167,16 @@ func (c *scan) compareStream(id StreamID, st *streamScan) {
 		n += e.To - e.From
 	}
 	if s.Count != st.live || s.Bytes != st.bytes || n != s.Count {
-		c.damageAt(st.last, "stream %v has %d records of %d bytes, %d in its runs; a full scan finds %d of %d bytes", id, s.Count, s.Bytes, n, st.live, st.bytes)
+		c.damageAt(st.last, "stream %v has %d records of %d bytes, %d in its runs; a full scan finds %d of %d bytes",
+			id, s.Count, s.Bytes, n, st.live, st.bytes)
 	}
 	if s.First != first || s.Contiguous != contiguous {
-		c.damageAt(st.last, "stream %v is contiguous from %d to %d; its runs say from %d to %d", id, s.First, s.Contiguous, first, contiguous)
+		c.damageAt(st.last, "stream %v is contiguous from %d to %d; its runs say from %d to %d",
+			id, s.First, s.Contiguous, first, contiguous)
 	}
 	if s.EOF < st.eof || s.Trim < st.trim || st.whole && (s.EOF != st.eof || s.Trim != st.trim) {
-		c.damageAt(st.last, "stream %v has EOF %d and trim point %d; a full scan finds %d and %d", id, s.EOF, s.Trim, st.eof, st.trim)
+		c.damageAt(st.last, "stream %v has EOF %d and trim point %d; a full scan finds %d and %d",
+			id, s.EOF, s.Trim, st.eof, st.trim)
 	}
 }
 
@@ -183,7 +192,7 @@ func (c *scan) compareKVs() {
 			c.damageAt(c.in.end, "the index has the key %q, which was deleted", key)
 		default:
 			if maphash.Bytes(c.seed, value) != have.sum {
-				c.damageAt(c.in.end, "the index has another value of the key %q than the files", key)
+				c.damageAt(c.in.end, "the index and the files have different values for key %q", key)
 			}
 		}
 		return true
@@ -197,7 +206,7 @@ func (c *scan) compareKVs() {
 	}
 }
 
-// findUnreadable names the present records whose bytes are in a damaged place.
+// findUnreadable lists the present records whose bytes are damaged.
 func (c *scan) findUnreadable() {
 	var buf []byte
 	c.view.Streams(nil, func(id StreamID) bool {

@@ -8,7 +8,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// watchFS notes every call that changes something, or could.
+// watchFS records every call that changes something, or could.
 type watchFS struct {
 	vfs.FS
 	changes []string
@@ -48,8 +48,8 @@ func (w *watchFS) Lock(name string) (io.Closer, error) {
 	return w.FS.Lock(name)
 }
 
-// L15, L16: read-only openers and the tools never ask for a change, on healthy, torn, cut and damaged stores; each answers
-// or fails with an error.
+// LC15, LC16: read-only openers and the tools never ask for a change, on healthy, torn, cut and
+// damaged stores; each answers or fails with an error.
 func TestReadOnlyChangesNothing(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		s := buildSmall(t, mode)

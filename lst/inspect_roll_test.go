@@ -6,7 +6,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// afterList runs something once, behind the first listing of a directory.
+// afterList runs something once, after the first listing of a directory.
 type afterList struct {
 	vfs.FS
 	then func()
@@ -21,7 +21,8 @@ func (f *afterList) List(dir string) ([]string, error) {
 	return names, err
 }
 
-// A writer rolls to a new segment while an inspection begins: its records are in the index, so its file must be in the scan.
+// A writer rolls to a new segment while an inspection begins: its records are in the index, so its
+// file must be in the scan.
 func TestInspectWhileTheWriterRolls(t *testing.T) {
 	d, opt := memStore(11, Buffered)
 	s := mustOpen(t, "/db", opt)
@@ -53,7 +54,7 @@ func TestInspectWhileTheWriterRolls(t *testing.T) {
 	if rep.DamageCount != 0 || rep.NotCompared != "" {
 		t.Errorf("a sound store is called damaged: %+v, not compared: %q", rep.Damages, rep.NotCompared)
 	}
-	if st, _ := (View{ix: in.ix}).Stat(sid(1)); st.EOF != seq {
+	if st, _ := (View{index: in.index}).Stat(sid(1)); st.EOF != seq {
 		t.Errorf("the inspection saw %d records of %d, so this test proves nothing", st.EOF, seq)
 	}
 }

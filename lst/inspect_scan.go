@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Space says what the bytes of a store's files are. The parts add up to FileBytes exactly.
+// Space breaks down the size of a store's files by use. The other fields add up to FileBytes
+// exactly.
 type Space struct {
 	FileBytes      int64
 	LivePayload    int64 // of records that are present; all payload if NotCompared is not empty
@@ -24,25 +25,26 @@ type Space struct {
 	Cut            int64 // a torn tail, and files that the next open for writing removes
 }
 
-// ScanReport is what Scan found.
+// ScanReport is the result of Scan.
 type ScanReport struct {
 	Space       Space
 	Frames      map[string]int64 // by kind
-	Records     int64            // in sound batch frames, dead ones too
-	Snapshots   []SnapshotInfo   // every one on disk, oldest first
-	Damages     []*Corruption    // the first ones, in the order of the files
-	DamageCount int              // all of them
+	Records     int64            // records in valid batch frames, including dead ones
+	Snapshots   []SnapshotInfo   // all snapshots on disk, oldest first
+	Damages     []*Corruption    // the first 100 findings, in file order
+	DamageCount int              // total number of findings
 	NotCompared string           // why the index was not compared with the records; empty if it was
-	Streams     int              // compared
-	KVs         int              // compared
+	Streams     int              // streams compared
+	KVs         int              // keys compared
 	BytesRead   int64
 	Elapsed     time.Duration
 
-	Unreadable      []Unreadable // present records that a damage took, the first ones
+	Unreadable      []Unreadable // the first 100 runs of records lost to damage
 	UnreadableCount int
 }
 
-// Unreadable is a run of records [From, To) that the index has and the files have no more.
+// Unreadable is a run of records [From, To) that are in the index but cannot be read from the
+// files.
 type Unreadable struct {
 	Stream   StreamID
 	From, To uint64
@@ -50,10 +52,10 @@ type Unreadable struct {
 
 const maxDamages = 100
 
-// errMoved says that the writer beside dropped segments while they were scanned.
+// errMoved means that a concurrent writer dropped segments during the scan.
 var errMoved = errors.New("the writer dropped segments while they were read; try again, or scan a copy")
 
-// TotalBytes is how much Scan will read, about.
+// TotalBytes estimates how many bytes Scan will read.
 func (in *Inspection) TotalBytes() int64 {
 	n := int64(0)
 	for k := range in.Segments {
@@ -64,20 +66,24 @@ func (in *Inspection) TotalBytes() int64 {
 	return n
 }
 
-// Scan reads every frame of the store: checksums, the wholeness of every snapshot that is still needed, and, if the store
-// opens, the index by descent against all records and key-values of the files: places, counts, bytes, the contiguous end and
-// EOF. What it holds in memory grows with the streams and keys, not with the records. progress, if not nil, is called after
-// each frame with the records and bytes so far; its error ends the scan. Damage is in the report, not an error.
+// Scan reads and verifies every frame of the store. It checks all checksums, and that every
+// snapshot still needed is complete. If the store opens, Scan also compares the index with the
+// records and key-value pairs in the files. The comparison covers positions, counts, sizes, the
+// contiguous end and EOF. Damage is listed in the report and is not returned as an error.
+//
+// Memory use grows with the number of streams and keys, not with the number of records. If progress
+// is not nil, Scan calls it after each frame with the records and bytes read so far. An error from
+// progress ends the scan.
 func (in *Inspection) Scan(progress func(records, bytes int64) error) (*ScanReport, error) {
 	for try := 0; ; try++ {
 		c := &scan{in: in, rep: &ScanReport{Frames: map[string]int64{}}, progress: progress}
-		start := in.opt.Now()
+		start := in.options.Now()
 		err := c.run()
 		if err == nil && len(c.gaps)+c.rep.DamageCount > 0 && in.moved() {
 			err = errMoved
 		}
 		if err == nil {
-			c.rep.Elapsed = in.opt.Now().Sub(start)
+			c.rep.Elapsed = in.options.Now().Sub(start)
 			return c.rep, nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errMoved) {
@@ -92,9 +98,9 @@ func (in *Inspection) Scan(progress func(records, bytes int64) error) (*ScanRepo
 	}
 }
 
-// moved reports whether a file of the store has gone since it was looked at.
+// moved reports whether a file of the store has disappeared since the directory was listed.
 func (in *Inspection) moved() bool {
-	names, err := in.opt.FS.List(in.dir)
+	names, err := in.options.FS.List(in.dir)
 	if err != nil {
 		return false
 	}
@@ -142,7 +148,7 @@ func (c *scan) run() error {
 	if in.Damage != nil {
 		c.rep.NotCompared = "the store does not open"
 	}
-	c.view = View{ix: in.ix}
+	c.view = View{index: in.index}
 	for k := range in.Segments {
 		if err := c.segment(&in.Segments[k]); err != nil {
 			return err
@@ -166,7 +172,7 @@ func (c *scan) run() error {
 	}
 	var d *Corruption
 	if errors.As(in.Damage, &d) && !c.named(d.File) {
-		c.damage(d.File, d.Offset, d.Reason) // a file is missing, or sound frames do not fit together
+		c.damage(d.File, d.Offset, d.Reason) // a file is missing, or valid frames do not fit together
 	}
 	sort.SliceStable(c.rep.Damages, func(a, b int) bool {
 		x, y := c.rep.Damages[a], c.rep.Damages[b]
@@ -178,7 +184,7 @@ func (c *scan) run() error {
 func (c *scan) damage(file string, off int64, reason string) {
 	for _, d := range c.rep.Damages {
 		if d.File == file && d.Offset == off {
-			return // one leaf is asked for by many records
+			return // many records share one damaged leaf
 		}
 	}
 	c.rep.DamageCount++
@@ -232,7 +238,7 @@ func (c *scan) segment(i *SegmentInfo) error {
 func (c *scan) piece(i *SegmentInfo, p *piece) error {
 	sp := &c.rep.Space
 	c.rep.BytesRead += p.n
-	there := max(0, min(p.n, i.FileBytes-p.at.off())) // of a file that was cut off
+	there := max(0, min(p.n, i.FileBytes-p.at.off())) // less than p.n if the file was truncated
 	switch p.what {
 	case piecePadding:
 		sp.Padding += there
@@ -272,7 +278,7 @@ func (c *scan) frame(p *piece) {
 	case kindTable:
 		c.tables[p.at] = tableSeen{p.head.length, p.head.crc}
 		r := reader{b: p.body}
-		if err := newIndex(c.in.ix.files, nil).loadTable(p.body, r.uvarint()); err != nil {
+		if err := newIndex(c.in.index.files, nil).loadTable(p.body, r.uvarint()); err != nil {
 			c.damageAt(p.at, "%v", err)
 		}
 	case kindRoot:
@@ -285,7 +291,7 @@ func (c *scan) frame(p *piece) {
 	}
 }
 
-// addRoot checks a snapshot. Its pieces and predecessors are in front of it.
+// addRoot checks a snapshot. Its pieces and predecessors are before it.
 func (c *scan) addRoot(root *rootInfo) {
 	info := snapshotInfo(root)
 	for k := range root.pieces {
@@ -302,16 +308,16 @@ func (c *scan) addRoot(root *rootInfo) {
 		case prev.number+1 != root.number:
 			info.Missing = fmt.Sprintf("it follows snapshot %d", prev.number)
 		case c.rep.Snapshots[prev.bytes].Missing != "":
-			info.Missing = "the snapshot before it is not whole"
+			info.Missing = "the previous snapshot is incomplete"
 		}
 	}
-	// From here on bytes is the place in the report: nothing else of it is needed.
+	// This copy reuses the field bytes for the snapshot's index in the report.
 	keep := &rootInfo{at: root.at, number: root.number, floor: root.floor, bytes: int64(len(c.rep.Snapshots))}
 	c.roots[root.at] = keep
 	c.rep.Snapshots = append(c.rep.Snapshots, info)
 }
 
-// missing says why something that a snapshot needs is not there.
+// missing explains why a part of a snapshot is absent.
 func (c *scan) missing(at pos, what string) string {
 	if at.seg() < c.in.Segments[0].Number || at.seg() < c.in.floor {
 		return fmt.Sprintf("%s was in %s, which was dropped", what, segmentName(at.seg()))
@@ -319,7 +325,8 @@ func (c *scan) missing(at pos, what string) string {
 	return fmt.Sprintf("%s at %v is damaged or absent", what, at)
 }
 
-// checkRoots reports the snapshots that should be whole and are not. Older ones lose their pieces with dropped segments.
+// checkRoots reports the snapshots that should be complete but are not. Older snapshots are
+// expected to lose pieces when segments are dropped.
 func (c *scan) checkRoots() {
 	for _, info := range c.rep.Snapshots {
 		at := mkpos(info.Root.Segment, info.Root.Offset)
@@ -328,8 +335,8 @@ func (c *scan) checkRoots() {
 			continue
 		}
 		if len(c.gaps) == 0 && c.in.Damage == nil {
-			// Otherwise the damage itself is in the list, and this only follows from it.
-			c.damageAt(at, "snapshot %d is not whole: %s", info.Number, info.Missing)
+			// Otherwise this is only a consequence of damage that is already listed.
+			c.damageAt(at, "snapshot %d is incomplete: %s", info.Number, info.Missing)
 		}
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// inspectAll scans a store, and demands that the parts of the space add up to the files to the byte.
+// inspectAll scans a store, and demands that the parts of the space add up to the files to the
+// byte.
 func inspectAll(opt Options) (*Inspection, *ScanReport, error) {
 	in, err := Inspect("/db", opt)
 	if err != nil {
@@ -24,7 +25,8 @@ func inspectAll(opt Options) (*Inspection, *ScanReport, error) {
 		files += s.FileBytes
 	}
 	sp := rep.Space
-	sum := sp.LivePayload + sp.DeadPayload + sp.KeyValues + sp.RecordHeaders + sp.Index + sp.Padding + sp.SegmentHeaders + sp.Unused + sp.Damaged + sp.Cut
+	sum := sp.LivePayload + sp.DeadPayload + sp.KeyValues + sp.RecordHeaders + sp.Index + sp.Padding +
+		sp.SegmentHeaders + sp.Unused + sp.Damaged + sp.Cut
 	if sp.FileBytes != files || sum != files {
 		return in, rep, fmt.Errorf("the parts add up to %d bytes, the files have %d: %+v", sum, files, sp)
 	}
@@ -45,10 +47,12 @@ func TestInspectHealthy(t *testing.T) {
 				live += int64(len(v))
 			}
 		}
-		if in.Damage != nil || rep.DamageCount != 0 || rep.NotCompared != "" || rep.Streams != len(m.streams) || rep.KVs != len(m.kvs) || rep.Space.LivePayload != live {
+		if in.Damage != nil || rep.DamageCount != 0 || rep.NotCompared != "" || rep.Streams != len(m.streams) ||
+			rep.KVs != len(m.kvs) || rep.Space.LivePayload != live {
 			t.Errorf("mode %d: %v %+v", mode, in.Damage, rep)
 		}
-		if len(rep.Snapshots) < 2 || len(in.Snapshots) == 0 || in.Snapshots[0].Number != rep.Snapshots[len(rep.Snapshots)-1].Number {
+		if len(rep.Snapshots) < 2 || len(in.Snapshots) == 0 ||
+			in.Snapshots[0].Number != rep.Snapshots[len(rep.Snapshots)-1].Number {
 			t.Errorf("mode %d: snapshots %+v, loaded %+v", mode, rep.Snapshots, in.Snapshots)
 		}
 		for k := kindLink; k <= kindRoot; k++ {
@@ -62,12 +66,14 @@ func TestInspectHealthy(t *testing.T) {
 	}
 }
 
-// framesAreWhole lists every segment's frames: they stand behind each other without gaps, and say something.
+// framesAreWhole lists every segment's frames: they stand after each other without gaps, and say
+// something.
 func framesAreWhole(in *Inspection) error {
 	for _, s := range in.Segments {
 		at := s.From
 		err := in.Frames(s.Number, 0, 0, func(f *Frame) error {
-			if f.Offset != at || f.Segment != s.Number || f.Length == 0 || f.Kind == "" || f.Detail == "" && len(f.Ops) == 0 && f.Kind != piecePadding && f.Kind != pieceUnused {
+			if f.Offset != at || f.Segment != s.Number || f.Length == 0 || f.Kind == "" ||
+				f.Detail == "" && len(f.Ops) == 0 && f.Kind != piecePadding && f.Kind != pieceUnused {
 				return fmt.Errorf("at %s:%d: %+v", s.File, at, f)
 			}
 			at += int64(f.Length)
@@ -129,7 +135,8 @@ func judgeFlip(in *Inspection, rep *ScanReport, seg *SegmentInfo, off int64) err
 		return nil // a torn tail, as an open sees it
 	}
 	for _, d := range rep.Damages {
-		if filepath.Base(d.File) == filepath.Base(seg.File) && d.Offset <= off || strings.Contains(d.Reason, filepath.Base(seg.File)) {
+		if filepath.Base(d.File) == filepath.Base(seg.File) && d.Offset <= off ||
+			strings.Contains(d.Reason, filepath.Base(seg.File)) {
 			return nil
 		}
 	}
@@ -181,7 +188,7 @@ func TestInspectComparesTheIndex(t *testing.T) {
 		{"trim point", "a full scan finds", func(x *index) { x.streams.get(idOf(3)).trim.Add(1) }},
 		{"contiguous end", "its runs say", func(x *index) { x.streams.get(idOf(1)).gap.Store(1) }},
 		{"stream", "the index does not know", func(x *index) { x.forget(StreamID(idOf(2))) }},
-		{"value", "another value", func(x *index) { x.kvs.get([]byte("step")).set([]byte("no"), 0) }},
+		{"value", "different values", func(x *index) { x.kvs.get([]byte("step")).set([]byte("no"), 0) }},
 		{"key", "lacks the key", func(x *index) { x.kvs.del([]byte("step")) }},
 		{"deleted key", "was deleted", func(x *index) { x.put([]byte("gone19"), []byte("x")) }},
 		{"foreign key", "the files do not", func(x *index) { x.put([]byte("foreign"), []byte("x")) }},
@@ -190,7 +197,7 @@ func TestInspectComparesTheIndex(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.spoil(in.ix)
+		c.spoil(in.index)
 		rep, err := in.Scan(nil)
 		in.Close()
 		if err != nil || rep.DamageCount == 0 || !strings.Contains(rep.Damages[0].Reason, c.want) {
@@ -204,7 +211,8 @@ func idOf(n int) []byte {
 	return id[:]
 }
 
-// The oldest segments are gone, a tear was cut, streams were deleted and written again: nothing of it is damage.
+// The oldest segments are gone, a tear was cut, streams were deleted and written again: nothing of
+// it is damage.
 func TestInspectAfterDropsAndTears(t *testing.T) {
 	s := buildSmall(t, Buffered)
 	st := mustOpen(t, "/db", s.opt)

@@ -15,7 +15,7 @@ const (
 	pieceUnused  = "unused" // zeros to the end of a segment whose end is not known
 )
 
-// piece is a part of a segment. body is valid until the next one.
+// piece is a part of a segment. body is valid until the next piece is read.
 type piece struct {
 	what string
 	at   pos
@@ -25,13 +25,14 @@ type piece struct {
 	why  string
 }
 
-// walk visits everything in [From, To) of a segment in order and without gaps. Unlike recovery it goes on behind damage.
+// walk visits [From, To) of a segment in order and without gaps. Unlike recovery, it continues
+// after damage.
 func (in *Inspection) walk(i *SegmentInfo, fn func(*piece) error) error {
 	s := in.segs[i.Number]
 	if s == nil || s.reason != "" || i.To <= i.From {
 		return nil
 	}
-	f, err := in.opt.FS.Open(s.path, vfs.ReadOnly)
+	f, err := in.options.FS.Open(s.path, vfs.ReadOnly)
 	if err != nil {
 		return err
 	}
@@ -79,9 +80,10 @@ func (in *Inspection) pieceAt(w *frameReader, s *recSegment, i *SegmentInfo, off
 	}
 	if len(head) == frameHeadBytes {
 		if h, ok := readFrameHead(head, at, s.head.salt); ok {
-			// The head is sound, so its length is: the damage is in the body.
+			// The head and its length are valid, so the damage is in the body.
 			if end := off + frameHeadBytes + int64(h.length); end <= i.To {
-				p.head, p.n, p.why = h, end-off, fmt.Sprintf("body of a %s frame of %d bytes fails its checksum", kindNames[h.kind], h.length)
+				p.head, p.n, p.why = h, end-off, fmt.Sprintf("body of a %s frame of %d bytes fails its checksum",
+					kindNames[h.kind], h.length)
 				return p, nil
 			}
 		}
@@ -106,7 +108,8 @@ func allZero(b []byte) bool {
 	return true
 }
 
-// resync looks at every byte from off on for the next frame; to if there is none. zero says that only zeros are in between.
+// resync searches [off, to) byte by byte for the next frame, and returns the upper bound if there
+// is none. zero reports whether all skipped bytes are zero.
 func (in *Inspection) resync(f vfs.File, s *recSegment, off, to int64) (next int64, zero bool, err error) {
 	zero = true
 	win := make([]byte, 256<<10)
@@ -119,7 +122,7 @@ func (in *Inspection) resync(f vfs.File, s *recSegment, off, to int64) (next int
 		if n < frameHeadBytes {
 			return to, zero && allZero(win[:n]), nil
 		}
-		last := n - frameHeadBytes // the highest place in the window that has room for a head
+		last := n - frameHeadBytes // the last offset in the window at which a head fits
 		for k := 0; k <= last; k++ {
 			c := win[k]
 			if c == 0 {

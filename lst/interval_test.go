@@ -8,8 +8,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// What is committed without being forced is on the device after an interval although nothing is
-// committed behind it.
+// An unforced commit is durable after one interval, even if no commit follows.
 func TestQuietWriterLosesNothingAfterAnInterval(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		d := vfs.NewMem(vfs.MemOptions{Seed: 3})

@@ -6,16 +6,16 @@ import (
 	"sync/atomic"
 )
 
-// kvEntry is one key-value. Its value is rewritten in place: ver is odd
-// meanwhile, readers copy the words and try again if it changed. Words are
-// atomic so that a torn copy is discarded rather than a data race.
+// kvEntry is one key-value pair. Its value is rewritten in place under a sequence lock: ver is odd
+// during a change, and readers retry if ver changes while they copy. The words are atomic so that a
+// torn copy is not a data race.
 type kvEntry struct {
 	key   string
 	ver   atomic.Uint32
-	size  atomic.Uint32 // kvAbsent: deleted, and there only for who reads an earlier moment
-	since atomic.Uint64 // the moment from which on this is the value
+	size  atomic.Uint32 // kvAbsent if deleted but kept for readers of an earlier moment
+	since atomic.Uint64 // the moment at which this value was set
 	word  atomic.Pointer[[]atomic.Uint64]
-	old   atomic.Pointer[kvOld] // what it was before, newest first, while somebody reads that
+	old   atomic.Pointer[kvOld] // earlier values that readers still need, newest first
 
 	born  uint32 // as in stream
 	dirty bool
@@ -23,7 +23,7 @@ type kvEntry struct {
 	aged  bool // in moments.aged
 }
 
-// kvOld is an earlier state of a key-value, valid from the moment since on.
+// kvOld is an earlier value of a key. since is the moment at which it was set.
 type kvOld struct {
 	since uint64
 	value []byte
@@ -50,7 +50,7 @@ func (e *kvEntry) set(v []byte, since uint64) {
 	e.ver.Add(1)
 }
 
-// bytes is what the entry takes in a snapshot, about.
+// bytes returns the approximate size of the entry in a snapshot.
 func (e *kvEntry) bytes() int64 {
 	if size := e.size.Load(); size != kvAbsent {
 		return int64(len(e.key)) + int64(size)
@@ -121,7 +121,7 @@ func (e *kvEntry) at(moment uint64, dst []byte) (out []byte, ok bool) {
 
 func (x *index) put(key, value []byte) {
 	if c := x.cold.Load(); c != nil {
-		c.takeKV(key)
+		c.adoptKV(key)
 	}
 	now := x.moments.now.Load()
 	e := x.kvs.get(key)
@@ -135,7 +135,7 @@ func (x *index) put(key, value []byte) {
 		if e.gone {
 			e.gone = false
 			x.moments.deleted--
-			e.dirty = false // a base clears the list without visiting what is deleted
+			e.dirty = false // a base clears the dirty list without visiting deleted entries
 		}
 		e.set(value, now)
 	}
@@ -150,16 +150,16 @@ func (x *index) delete(key []byte) {
 			x.remove(e)
 			x.touchKV(e)
 		}
-	} else if c != nil && !c.isTaken(kvKey(key)) {
-		// The snapshot may hold it: the next one has to say that it is gone.
+	} else if c != nil && !c.isAdopted(kvKey(key)) {
+		// The snapshot may contain the key, so the next one must record the deletion.
 		x.touchKV(&kvEntry{key: string(key), gone: true})
 	}
 	if c != nil {
-		c.takeKV(key)
+		c.adoptKV(key)
 	}
 }
 
-// nextKV returns the first key-value at or after key, or nil.
+// nextKV returns the first key-value pair at or after key, or nil.
 func (x *index) nextKV(key []byte) (next *kvEntry) {
 	x.kvs.ascend(key, func(e *kvEntry) bool {
 		if !e.gone {
@@ -170,7 +170,7 @@ func (x *index) nextKV(key []byte) (next *kvEntry) {
 	return next
 }
 
-// remove removes a key-value, at once if nobody reads an earlier moment.
+// remove deletes a key. The entry stays in the trie while a reader may need an earlier value.
 func (x *index) remove(e *kvEntry) {
 	m := &x.moments
 	x.kvBytes -= e.bytes()

@@ -13,7 +13,7 @@ const (
 	leafWords = leafSlots / 64
 )
 
-// slot says where a record's payload is. at is 0 for no record.
+// slot is the position and length of a record's payload. Position 0 means no record.
 type slot struct {
 	at pos
 	n  uint32
@@ -32,7 +32,7 @@ func (m *bitmap) count() int {
 	return n
 }
 
-// below clears the bits from i up and returns what is left.
+// below returns the bits of m below i.
 func (m bitmap) below(i int) bitmap {
 	for w := range m {
 		switch {
@@ -52,7 +52,7 @@ func (m bitmap) minus(o bitmap) bitmap {
 	return m
 }
 
-// next is the first set bit at or after i, or leafSlots.
+// next returns the first set bit at or after i, or leafSlots.
 func (m *bitmap) next(i int) int {
 	for w := i >> 6; w < leafWords; w++ {
 		v := m[w]
@@ -66,7 +66,7 @@ func (m *bitmap) next(i int) int {
 	return leafSlots
 }
 
-// nextClear is the first clear bit at or after i, or leafSlots.
+// nextClear returns the first clear bit at or after i, or leafSlots.
 func (m bitmap) nextClear(i int) int {
 	for w := range m {
 		m[w] = ^m[w]
@@ -74,20 +74,19 @@ func (m bitmap) nextClear(i int) int {
 	return m.next(i)
 }
 
-// leaf covers leafSlots consecutive sequences of a stream. It is open (slots in
-// memory), and once full or left behind it is sealed: written to the store once
-// as a leaf frame and read back from there when its slots are not in memory.
+// leaf covers leafSlots consecutive sequences of a stream. A leaf starts open, with its slots in
+// memory. It is sealed once it is full or the stream has moved past it. Sealing writes a leaf
+// frame, from which the slots can be reloaded later.
 //
-// Readers use base, present, open and sealed only. They look at open first: a
-// leaf that is changed after sealing is opened again, and sealed and present are
-// then stale. What an open leaf holds its slots say.
+// Readers use only base, present, open and sealed, and they check open first. A leaf that changes
+// after sealing is reopened, which makes sealed and present stale.
 type leaf struct {
 	base    uint64
 	open    atomic.Pointer[openSlots]
 	sealed  atomic.Pointer[sealedLeaf]
-	present [leafWords]atomic.Uint64 // of a sealed leaf: slots that hold a record, trimmed ones too
+	present [leafWords]atomic.Uint64 // if sealed: slots with a record, including trimmed ones
 	hdr     []*leaf                  // storage for the leaves slice published when this leaf was added
-	old     atomic.Pointer[leafOld]  // what the leaf was, newest first, while frozen views need it
+	old     atomic.Pointer[leafOld]  // old versions for frozen views, newest first
 
 	// Writer only.
 	clean    int        // slots from here on that are present are dirty, too
@@ -95,7 +94,7 @@ type leaf struct {
 	ref      pos        // position of the leaf frame, also while it is being written
 	refBytes uint32     // its body length
 	refDirty bool       // no snapshot names ref yet, or its live counts have changed
-	whole    bool       // the next snapshot must replace what older ones say
+	whole    bool       // the next snapshot must replace this leaf's older entries
 	queued   bool       // waits to be sealed
 	segs     []segCount // live records per segment, once sealed
 	oneSeg   [1]segCount
@@ -134,7 +133,7 @@ func (l *leaf) has(i int) bool {
 	return l.present[i>>6].Load()>>(i&63)&1 != 0
 }
 
-// next is the first slot at or after i with a record, or leafSlots.
+// next returns the first slot at or after i with a record, or leafSlots.
 func (l *leaf) next(i int) int {
 	if o := l.open.Load(); o != nil {
 		return o.next(i)
@@ -143,7 +142,7 @@ func (l *leaf) next(i int) int {
 	return m.next(i)
 }
 
-// nextClear is the first slot at or after i without a record, or leafSlots.
+// nextClear returns the first slot at or after i without a record, or leafSlots.
 func (l *leaf) nextClear(i int) int {
 	if o := l.open.Load(); o != nil {
 		return o.nextClear(i)
@@ -151,8 +150,8 @@ func (l *leaf) nextClear(i int) int {
 	return l.sealedMap().nextClear(i)
 }
 
-// dirtyMap is what neither a snapshot nor a leaf frame has of the slots [from, to), of
-// an open leaf.
+// dirtyMap returns the slots in [from, to) of an open leaf that are in neither a snapshot nor a
+// leaf frame.
 func (l *leaf) dirtyMap(from, to int) bitmap {
 	m := l.open.Load().presentIn(max(from, l.clean), to)
 	for w := range m {
@@ -161,11 +160,11 @@ func (l *leaf) dirtyMap(from, to int) bitmap {
 	return m.minus(bitmap{}.upTo(from))
 }
 
-// setClean notes that a snapshot or a leaf frame has all slots. No record is present
-// at or behind the sequence eof.
+// setClean records that a snapshot or a leaf frame has all slots. No record is present
+// at or after the sequence eof.
 func (l *leaf) setClean(eof uint64) { l.dirty, l.clean = bitmap{}, l.below(eof) }
 
-// live counts the records of an open leaf from the sequence trim on.
+// live counts the records of an open leaf at or above the trim point.
 func (l *leaf) live(trim uint64) (n int) {
 	o := l.open.Load()
 	for i := o.next(l.below(trim)); i < leafSlots; i = o.next(i + 1) {
@@ -174,7 +173,7 @@ func (l *leaf) live(trim uint64) (n int) {
 	return n
 }
 
-// below is the number of the leaf's slots in front of the sequence seq.
+// below returns the number of the leaf's slots before the sequence seq.
 func (l *leaf) below(seq uint64) int {
 	if seq <= l.base {
 		return 0
@@ -182,15 +181,15 @@ func (l *leaf) below(seq uint64) int {
 	return int(min(seq-l.base, leafSlots))
 }
 
-// sealedLeaf is a leaf frame. data are its slots, nil while not in memory.
+// sealedLeaf refers to a leaf frame. data caches its slots and may be nil.
 type sealedLeaf struct {
 	at   pos
 	size uint32
 	data atomic.Pointer[openSlots]
 }
 
-// slotCoder is the state of the slot coding: each slot is coded by its
-// difference from the one before, so a dense run costs two bytes a record.
+// slotCoder encodes each slot as its difference from the previous slot. A dense run costs two bytes
+// per record.
 type slotCoder struct {
 	prev slot
 	gap  int64
@@ -216,8 +215,8 @@ func (c *slotCoder) append(b []byte, s slot) []byte {
 	return b
 }
 
-// follows reports whether s lies behind the slot before as that one did behind its
-// own, as most do: append would code it by two zeros.
+// follows reports whether s has the same length and gap as the previous slot. This is the common
+// case, and append would encode it as two zeros.
 func (c *slotCoder) follows(s *slot) bool {
 	return s.n == c.prev.n && s.at-c.prev.at == pos(c.prev.n)+pos(c.gap) && s.at>>32 == c.prev.at>>32 && c.prev.at != 0
 }
@@ -255,8 +254,8 @@ func appendBitmap(b []byte, m bitmap) []byte {
 	return b
 }
 
-// appendPresence codes which slots of a leaf are there: most often a run.
-// kind 0: a run [from, to]; kind 1: a bitmap.
+// appendPresence encodes which slots of a leaf are present. Kind 0 is a run [from, to], the common
+// case. Kind 1 is a bitmap.
 func appendPresence(b []byte, m bitmap) []byte {
 	from := m.next(0)
 	n := m.count()
@@ -274,7 +273,7 @@ func readPresence(r *reader) (m bitmap) {
 			r.bad = true
 			return m
 		}
-		if from == 0 && to == leafSlots-1 { // as nearly always
+		if from == 0 && to == leafSlots-1 { // the common case
 			return bitmap{^uint64(0), ^uint64(0), ^uint64(0), ^uint64(0)}
 		}
 		m = m.upTo(to + 1).minus(m.upTo(from))
@@ -291,7 +290,7 @@ func readPresence(r *reader) (m bitmap) {
 	return m
 }
 
-// appendLeaf codes the body of a leaf frame: stream[16] number presence slots.
+// appendLeaf encodes the body of a leaf frame: stream[16] number presence slots.
 func appendLeaf(b []byte, id StreamID, l *leaf, m bitmap, all *[leafSlots]slot) []byte {
 	b = append(b, id[:]...)
 	b = binary.AppendUvarint(b, l.base>>leafShift)
@@ -323,7 +322,8 @@ func parseLeaf(body []byte, id StreamID, base uint64) (*openSlots, error) {
 	var got StreamID
 	r.copy(got[:])
 	if n := r.uvarint(); got != id || n != base>>leafShift {
-		return nil, fmt.Errorf("leaf frame belongs to sequences from %d of stream %v, not %d of %v", n<<leafShift, got, base, id)
+		return nil, fmt.Errorf("leaf frame belongs to sequences from %d of stream %v, not %d of %v",
+			n<<leafShift, got, base, id)
 	}
 	var all [leafSlots]slot
 	m := readPresence(r)

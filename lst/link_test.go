@@ -42,7 +42,8 @@ func (f syncingFile) Sync() error {
 }
 
 // A segment begins while a snapshot is synced, and its link names the snapshot before. When the new
-// one is durable, the segments of the old one are dropped. A crash behind that must find the new one.
+// one is durable, the segments of the old one are dropped. A crash after that must find the new
+// one.
 func TestSegmentThatNamesADroppedSnapshot(t *testing.T) {
 	d := &syncing{Mem: vfs.NewMem(vfs.MemOptions{Seed: 1})}
 	s := mustOpen(t, "/q", Options{FS: d, SegmentBytes: 64 << 10})
@@ -64,7 +65,8 @@ func TestSegmentThatNamesADroppedSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := seq
-	// The snapshot goes into the active segment. Other files are synced beside it, for segments to come.
+	// The snapshot goes into the active segment. Other files are synced beside it, for segments to
+	// come.
 	active := segmentPath("/q", s.Stats().Active)
 	d.during = roll
 	d.path.Store(&active)

@@ -153,7 +153,8 @@ func attached(dir string, stop <-chan struct{}, result chan<- error) {
 		last = st.EOF
 		if st.Count > 0 {
 			got, err := r.View().Get(sid(1), st.EOF-1, nil)
-			if err != nil && !errors.Is(err, ErrTrimmed) || err == nil && !bytes.Equal(got, payload(1, int(st.EOF-1), 200)) {
+			if err != nil && !errors.Is(err, ErrTrimmed) ||
+				err == nil && !bytes.Equal(got, payload(1, int(st.EOF-1), 200)) {
 				result <- fmt.Errorf("the reader: record %d: %d bytes, %v", st.EOF-1, len(got), err)
 				return
 			}
@@ -283,7 +284,7 @@ func TestDiskBudget(t *testing.T) {
 	}
 }
 
-// L13: ten thousand streams are one write descriptor.
+// LC13: ten thousand streams are one write descriptor.
 func TestTenThousandStreamsFewDescriptors(t *testing.T) {
 	files := &openFiles{FS: vfs.OS}
 	s := mustOpen(t, t.TempDir(), Options{FS: files, SegmentBytes: 1 << 20, MaxOpenFiles: 3, TailCacheBytes: -1})
@@ -300,7 +301,8 @@ func TestTenThousandStreamsFewDescriptors(t *testing.T) {
 		}
 	}
 	for k := 0; k < 10_000; k += 7 {
-		if got, err := s.View().Get(StreamID{1: byte(k >> 8), 2: byte(k)}, 0, nil); err != nil || !bytes.Equal(got, payload(k, 0, 100)) {
+		if got, err := s.View().Get(StreamID{1: byte(k >> 8), 2: byte(k)}, 0, nil); err != nil ||
+			!bytes.Equal(got, payload(k, 0, 100)) {
 			t.Fatalf("stream %d: %v", k, err)
 		}
 	}

@@ -8,25 +8,25 @@ import (
 	"strings"
 )
 
-// Loss is something that the store once had and can no longer read. With Options.Salvage,
-// every Open reports it until the first commit after it. The caller must include its
-// conclusions from the loss in that commit: the store does not report the loss again.
+// Loss describes data that the store once had and can no longer read. With Options.Salvage, every
+// Open reports the loss until the next commit. After that commit, the store never reports it again.
+// A caller that needs to remember the loss must therefore record it in that commit.
 type Loss struct {
 	File   string // path of the segment file
-	Offset int64  // where in it the damage is
-	Reason string // what was found there
+	Offset int64  // offset of the damage in the file
+	Reason string // description of the damage
 
-	// If From < To: records [From, To) of Stream. Some of them may still be readable. If To
-	// is 1<<63, trims and deletions of the stream may be lost, too.
+	// Stream, From and To identify the lost records [From, To), if From < To. Some of them may
+	// still be readable. If To is 1<<63, trims and deletions of the stream may also be lost.
 	Stream   StreamID
 	From, To uint64
-	Key      []byte // if not nil: the newest value, or the deletion, of this key
+	Key      []byte // if not nil, the latest put or delete of this key may be lost
 	All      bool   // the latest writes to any stream and any key may be lost
 }
 
-// String says what is lost and why.
+// String describes the loss and its cause.
 func (l Loss) String() string {
-	what := "anything written last"
+	what := "any of the latest writes"
 	switch {
 	case l.All:
 	case l.Key != nil:
@@ -37,8 +37,8 @@ func (l Loss) String() string {
 	return fmt.Sprintf("%s may be lost: %s at offset %d: %s", what, l.File, l.Offset, l.Reason)
 }
 
-// joinLosses sorts losses and joins those that belong together. A run of records is one
-// loss, at the first place that destroyed some of them.
+// joinLosses sorts losses and merges related ones. A run of records becomes one loss, with the
+// position of the first damage that affects it.
 func joinLosses(all []Loss) []Loss {
 	slices.SortStableFunc(all, func(a, b Loss) int {
 		switch {

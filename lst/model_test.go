@@ -69,7 +69,7 @@ func (m *modelRun) open() {
 	m.s, m.past = s, nil
 	v := s.View()
 	if m.opt.lazyInline && m.r.IntN(3) > 0 {
-		// Another eye finds out what survived: this store stays as it was opened.
+		// A separate opener determines what survived, so that this store stays untouched.
 		r, err := OpenReadOnly("/db/store", m.opt)
 		if err != nil {
 			m.fatal("read-only open beside the new writer: %v", err)
@@ -80,7 +80,7 @@ func (m *modelRun) open() {
 	if err := m.h.recovered(v); err != nil {
 		m.fatal("%v", err)
 	}
-	if s.ix.cold.Load() != nil {
+	if s.index.cold.Load() != nil {
 		m.cold++
 	}
 }
@@ -175,7 +175,7 @@ type pastState struct {
 	m  *model
 }
 
-// totals of all seeds, so that a test that does too little fails.
+// modelTotals sums the work of all seeds, so that a test that does too little fails.
 type modelTotals struct{ ops, crashes, cold, pasts, dropped, refused int }
 
 func (m *modelRun) remember(loc Location) {
@@ -220,7 +220,7 @@ func (m *modelRun) pointInTime() {
 	}
 }
 
-// outcome files a commit's result.
+// outcome records a commit's result.
 func (m *modelRun) outcome(ops []mop, loc Location, err error, durable bool) {
 	m.ops += len(ops)
 	if want := m.h.latest.refuses(ops); want != nil &&
@@ -275,7 +275,14 @@ func (m *modelRun) commitSplit() {
 	}
 	var fl []flight
 	for n := 1 + m.r.IntN(4); n > 0; n-- {
-		ops := []mop{{code: opAppend, id: sid(20 + n), seq: m.h.latest.eof(sid(20 + n)), val: string(payload(n, m.step, m.r.IntN(100)))}}
+		ops := []mop{
+			{
+				code: opAppend,
+				id:   sid(20 + n),
+				seq:  m.h.latest.eof(sid(20 + n)),
+				val:  string(payload(n, m.step, m.r.IntN(100))),
+			},
+		}
 		b := &Batch{}
 		fill(b, ops)
 		w, err := m.s.Prepare(b)
@@ -316,7 +323,7 @@ func (m *modelRun) commitSplit() {
 		if m.s.Completed() < f.w.Ticket {
 			m.fatal("write %d is not complete", f.w.Ticket)
 		}
-		m.h.commit(f.ops, m.s.durable == m.s.applied) // not behind a commit that was not forced
+		m.h.commit(f.ops, m.s.durable == m.s.applied) // not after a commit that was not forced
 		m.ops++
 		m.remember(f.w.Location)
 	}
@@ -425,7 +432,13 @@ func (m *modelRun) one() {
 	case k < 972:
 		m.disk.CrashAfter(int64(r.IntN(12)))
 	case k < 980:
-		m.disk.Inject(vfs.Fault{Ops: vfs.OpWrite | vfs.OpSync, After: r.IntN(6), Times: 1, Err: syscall.EIO, ShortBytes: r.IntN(900)})
+		m.disk.Inject(vfs.Fault{
+			Ops:        vfs.OpWrite | vfs.OpSync,
+			After:      r.IntN(6),
+			Times:      1,
+			Err:        syscall.EIO,
+			ShortBytes: r.IntN(900),
+		})
 	case k < 985:
 		m.disk.SetCapacity(m.disk.UsedBytes() + int64(r.IntN(2))*m.opt.SegmentBytes)
 	case k < 990:
@@ -442,9 +455,15 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 	m := &modelRun{t: t, r: r, clock: time.Unix(1_700_000_000, 0)}
 	rnd := rand.New(rand.NewPCG(seed, 78))
 	m.opt = Options{
-		Mode: Mode(r.IntN(2)), SegmentBytes: 32<<10 + int64(r.IntN(4))<<14, SnapshotRecords: 10 + r.IntN(300),
-		SnapshotBytes: 4<<10 + int64(r.IntN(64<<10)), TailCacheBytes: r.IntN(3) - 1, MaxOpenFiles: 2, Inline: true, lazyInline: r.IntN(3) > 0,
-		Now: func() time.Time { return m.clock },
+		Mode:            Mode(r.IntN(2)),
+		SegmentBytes:    32<<10 + int64(r.IntN(4))<<14,
+		SnapshotRecords: 10 + r.IntN(300),
+		SnapshotBytes:   4<<10 + int64(r.IntN(64<<10)),
+		TailCacheBytes:  r.IntN(3) - 1,
+		MaxOpenFiles:    2,
+		Inline:          true,
+		lazyInline:      r.IntN(3) > 0,
+		Now:             func() time.Time { return m.clock },
 		Random: func(p []byte) {
 			for i := range p {
 				p[i] = byte(rnd.Uint32())
@@ -454,8 +473,14 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 	if seed%2 == 0 {
 		m.opt.MinSegmentBytes = minSegmentBytes
 	}
-	mo := vfs.MemOptions{Seed: seed, NoDirect: r.IntN(5) == 0, BlockBytes: 512 << r.IntN(4), ReadyBytes: [...]int{0, 512, 4096}[seed%3]}
-	t.Logf("seed %d: mode %d segment %d records %d bytes %d block %d nodirect %v", seed, m.opt.Mode, m.opt.SegmentBytes, m.opt.SnapshotRecords, m.opt.SnapshotBytes, mo.BlockBytes, mo.NoDirect)
+	mo := vfs.MemOptions{
+		Seed:       seed,
+		NoDirect:   r.IntN(5) == 0,
+		BlockBytes: 512 << r.IntN(4),
+		ReadyBytes: [...]int{0, 512, 4096}[seed%3],
+	}
+	t.Logf("seed %d: mode %d segment %d records %d bytes %d block %d nodirect %v",
+		seed, m.opt.Mode, m.opt.SegmentBytes, m.opt.SnapshotRecords, m.opt.SnapshotBytes, mo.BlockBytes, mo.NoDirect)
 	m.disk = vfs.NewMem(mo)
 	m.h = history{sure: newModel(), latest: newModel()}
 	m.open()
@@ -468,7 +493,7 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 			m.open()
 		}
 		if m.step%16 == 0 {
-			if m.s.ix.cold.Load() != nil && r.IntN(2) == 0 {
+			if m.s.index.cold.Load() != nil && r.IntN(2) == 0 {
 				if d := m.h.latest.differsNamed(m.s.View()); d != "" {
 					m.fatal("named: %s", d)
 				}
@@ -486,7 +511,8 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 	m.disk.SetCapacity(0)
 	sum.ops, sum.crashes, sum.cold = sum.ops+m.ops, sum.crashes+m.crashes, sum.cold+m.cold
 	sum.pasts, sum.dropped, sum.refused = sum.pasts+m.pasts, sum.dropped+m.dropped, sum.refused+m.refused
-	t.Logf("crashes %d reopens %d dropped %d refused for space %d opened cold %d points in time %d", m.crashes, m.reopens, m.dropped, m.noRoom, m.cold, m.pasts)
+	t.Logf("crashes %d reopens %d dropped %d refused for space %d opened cold %d points in time %d",
+		m.crashes, m.reopens, m.dropped, m.noRoom, m.cold, m.pasts)
 	return m
 }
 
@@ -499,7 +525,7 @@ func checkLive(s *Store) error {
 	defer s.mu.Unlock()
 	got := map[uint32]segLive{}
 	var err error
-	s.ix.streams.ascend(nil, func(st *stream) bool {
+	s.index.streams.ascend(nil, func(st *stream) bool {
 		for _, l := range st.list() {
 			m := l.presentMap()
 			for i := m.next(0); i < leafSlots; i = m.next(i + 1) {
@@ -507,7 +533,7 @@ func checkLive(s *Store) error {
 					continue
 				}
 				var sl slot
-				if sl, err = s.ix.leafSlot(st, l, i); err != nil {
+				if sl, err = s.index.leafSlot(st, l, i); err != nil {
 					return false
 				}
 				v := got[sl.at.seg()]
@@ -521,7 +547,7 @@ func checkLive(s *Store) error {
 	if err != nil {
 		return err
 	}
-	for seg, v := range s.ix.live {
+	for seg, v := range s.index.live {
 		if got[seg] != *v {
 			return fmt.Errorf("segment %d counts as %+v live, the index has %+v", seg, *v, got[seg])
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Whoever needs the next segment while somebody else begins to make it, or has just taken it, waits
-// for the one after. It does not report a full disk: the disk has room.
+// A commit that needs the next segment waits if another goroutine is creating it or has just used
+// it. It must not report a full disk.
 func TestNextSegmentIsMadeByAnother(t *testing.T) {
 	s := mustOpen(t, "/db", Options{FS: vfs.NewMem(vfs.MemOptions{Seed: 1}), SegmentBytes: 32 << 10})
 	stop := make(chan struct{})

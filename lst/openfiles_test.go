@@ -7,7 +7,8 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// openFiles is the file system of the system, and counts what is open: each file and lock is one descriptor.
+// openFiles is the file system of the system, and counts what is open: each file and lock is one
+// descriptor.
 type openFiles struct {
 	vfs.FS
 	open atomic.Int64
@@ -52,7 +53,8 @@ type countedFile struct {
 
 func (f countedFile) Close() error { return closeCounted(f.File, f.open) }
 
-// ReadyBytes and Ready are those of the file below, so that the store does with this one what it does with that.
+// ReadyBytes and Ready are those of the file below, so that the store does with this one what it
+// does with that.
 func (f countedFile) ReadyBytes(synced bool) int {
 	if r, ok := f.File.(vfs.Readier); ok {
 		return r.ReadyBytes(synced)
@@ -62,7 +64,7 @@ func (f countedFile) ReadyBytes(synced bool) int {
 
 func (f countedFile) Ready(off int64, n int) error { return f.File.(vfs.Readier).Ready(off, n) }
 
-// A second Close fails and closes nothing.
+// closeCounted counts only the first Close. A second one fails and closes nothing.
 func closeCounted(c io.Closer, open *atomic.Int64) error {
 	err := c.Close()
 	if err == nil {

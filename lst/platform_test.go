@@ -10,7 +10,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// On Windows a program that copies a segment can keep others from removing it. The store goes on,
+// On Windows a program that copies a segment can keep others from removing it. The store continues,
 // also when it is opened meanwhile, and drops the segment when it is free.
 func TestSegmentInUseIsDroppedLater(t *testing.T) {
 	d, opt := memStore(7, Buffered)
@@ -76,7 +76,7 @@ func TestSegmentInUseIsDroppedLater(t *testing.T) {
 
 // Where no space can be reserved, as on Windows and macOS, a commit can meet the full disk in the
 // middle of a segment. It stops the store. What was acknowledged can be read on the full disk, and
-// the store goes on when there is space again.
+// the store continues when there is space again.
 func TestFullDiskWithoutReservation(t *testing.T) {
 	d := vfs.NewMem(vfs.MemOptions{Seed: 8, CapacityBytes: 200 << 10})
 	d.Inject(vfs.Fault{Ops: vfs.OpAllocate, Err: vfs.ErrNotSupported})

@@ -4,13 +4,12 @@ package lst
 
 import "unsafe"
 
-// prefetch asks the processor for the cache line at p and does not wait for it. With
-// ten thousand streams each line of their state is a miss of a tenth of a microsecond;
-// asked for before the system call it is there after it.
+// prefetch starts loading the cache line at p without waiting for it. With ten thousand streams,
+// each access to a stream's state is a cache miss of about 100 ns. A prefetch before a system call
+// hides that delay.
 //
 //go:noescape
 func prefetch(p unsafe.Pointer)
 
-// pause lets some tens of nanoseconds pass, as a loop that waits for another processor
-// should.
+// pause waits for a few tens of nanoseconds, for use in spin loops.
 func pause()

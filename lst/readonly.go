@@ -8,27 +8,26 @@ import (
 	"sync/atomic"
 )
 
-// Reader is a read-only opener of a store, in this or another process, beside a
-// live writer or without one. It changes nothing in the directory, not one byte,
-// and takes no lock.
+// Reader provides read-only access to a store. A writer may have the store open at the same time,
+// in this or another process. A Reader takes no lock and never modifies the directory.
 type Reader struct {
-	dir   string
-	opt   Options
-	fixed bool       // at one snapshot
-	mu    sync.Mutex // one Refresh at a time
-	shut  atomic.Bool
-	ix    atomic.Pointer[index]
-	rep   atomic.Pointer[RecoveryReport]
+	dir     string
+	options Options
+	fixed   bool       // stays at one snapshot
+	mu      sync.Mutex // one Refresh at a time
+	closed  atomic.Bool
+	index   atomic.Pointer[index]
+	report  atomic.Pointer[RecoveryReport]
 }
 
-// OpenReadOnly attaches to the newest state of the store in dir. A plain copy of
-// the segment files opens as well.
+// OpenReadOnly opens the store in dir for reading, at its newest state. It also works on a plain
+// copy of the segment files.
 func OpenReadOnly(dir string, opt Options) (*Reader, error) {
 	opt, err := opt.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{dir: dir, opt: opt}
+	r := &Reader{dir: dir, options: opt}
 	if err := r.Refresh(); err != nil {
 		return nil, err
 	}
@@ -37,34 +36,34 @@ func OpenReadOnly(dir string, opt Options) (*Reader, error) {
 
 const readerTries = 8
 
-// Refresh moves on to the newest state. Views taken before keep the old one.
+// Refresh advances the Reader to the newest state of the store. Existing views keep the old state.
 func (r *Reader) Refresh() error {
 	if r.fixed {
-		return fmt.Errorf("%w: this reader stays at snapshot %d", ErrInvalid, r.rep.Load().Snapshot)
+		return fmt.Errorf("%w: this reader stays at snapshot %d", ErrInvalid, r.report.Load().Snapshot)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.shut.Load() {
+	if r.closed.Load() {
 		return ErrClosed
 	}
 	var err error
 	for try := 0; try < readerTries; try++ {
-		ix := newIndex(newFileSet(r.opt.FS, r.dir, r.opt.MaxOpenFiles), nil)
-		ix.attached, ix.shut = true, &r.shut
+		ix := newIndex(newFileSet(r.options.FS, r.dir, r.options.MaxOpenFiles), nil)
+		ix.attached, ix.closed = true, &r.closed
 		rep := &RecoveryReport{}
-		start := r.opt.Now()
-		rec := &recovery{fs: r.opt.FS, dir: r.dir, ix: ix, readOnly: true, rep: rep, deferZeros: true}
+		start := r.options.Now()
+		rec := &recovery{fs: r.options.FS, dir: r.dir, index: ix, readOnly: true, report: rep, deferZeros: true}
 		if err = rec.run(); err == nil {
-			rep.Elapsed = r.opt.Now().Sub(start)
-			if old := r.ix.Swap(ix); old != nil {
+			rep.Elapsed = r.options.Now().Sub(start)
+			if old := r.index.Swap(ix); old != nil {
 				old.files.closeAll()
 			}
-			r.rep.Store(rep)
+			r.report.Store(rep)
 			return nil
 		}
 		ix.files.closeAll()
-		// A writer beside us appends, rolls and drops while we look: what reads as
-		// damage or absence then is gone at the next look. Real damage stays.
+		// Concurrent appends, rolls and drops can look like damage or missing files. Such errors
+		// disappear on retry, while real damage persists.
 		var c *Corruption
 		if !errors.As(err, &c) && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errDropped) {
 			break
@@ -73,16 +72,16 @@ func (r *Reader) Refresh() error {
 	return fmt.Errorf("lst: read-only open of %s: %w", r.dir, err)
 }
 
-// View reads the state of the last Refresh.
-func (r *Reader) View() View { return View{ix: r.ix.Load()} }
+// View returns a view of the state at the last Refresh.
+func (r *Reader) View() View { return View{index: r.index.Load()} }
 
-// Report is what the last Refresh found. It removed nothing.
-func (r *Reader) Report() RecoveryReport { return *r.rep.Load() }
+// Report returns the recovery report of the last Refresh. A Reader never removes files.
+func (r *Reader) Report() RecoveryReport { return *r.report.Load() }
 
-// Close releases the descriptors. Its views fail with ErrClosed from then on, also those from
+// Close closes the Reader's files. All of its views then fail with ErrClosed, including views from
 // before a Refresh.
 func (r *Reader) Close() error {
-	r.shut.Store(true)
-	r.ix.Load().files.close()
+	r.closed.Store(true)
+	r.index.Load().files.close()
 	return nil
 }

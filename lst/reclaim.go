@@ -9,86 +9,84 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Order of a drop (T6), and what is lost otherwise:
+// Dropping a segment has three steps (T6):
 //
-//	1 a snapshot that needs nothing of the segment: without it the only whole
-//	  index could be in the file that goes
-//	2 synced: otherwise a power loss leaves the older snapshot, whose segments
-//	  are gone
-//	3 unlink, oldest first: a hole in the middle would be taken for damage
+//  1. Write a snapshot that does not depend on the segment. Otherwise the only complete index could
+//     be in the dropped file.
+//  2. Sync that snapshot. Otherwise a power failure could leave only the older snapshot, whose
+//     segments are gone.
+//  3. Unlink the files, oldest first. A gap in the middle would look like damage.
 //
-// Carrying forward is done by 1: a base snapshot holds every key-value and the
-// state of every stream, so nothing of them is left behind (T3). Its size goes
-// with the number of streams and keys, not of messages.
+// Step 1 also carries the segment's remaining state forward, because a base snapshot contains every
+// key-value pair and the state of every stream (T3). Its size depends on the number of streams and
+// keys, not on the number of dropped records.
 
-// reclaimable reports whether the oldest segment holds no live record. Under mu.
+// reclaimable reports whether the oldest segment holds no live record. Caller holds mu.
 func (s *Store) reclaimable() bool {
-	list := *s.ix.files.list.Load()
+	list := *s.index.files.list.Load()
 	return len(list) > 0 && list[0].number < s.lowestNeeded()
 }
 
 const (
-	deadSegments = 2 // at the front, before the store drops them by itself
-	deadForBase  = 2 // times the size of the base snapshot that it may take
+	deadSegments = 2 // an automatic reclaim must free at least this many segments
+	deadForBase  = 2 // and at least this multiple of the size of a base snapshot
 )
 
-// worthReclaiming reports whether so much of the oldest segments is dead that the store
-// drops them without being asked. The snapshot that this needs is at most half as large as
-// the space that it frees.
+// worthReclaiming reports whether enough of the oldest segments are dead for an automatic reclaim.
+// The required snapshot must be at most half as large as the freed space.
 func (s *Store) worthReclaiming() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.mayReclaim() {
 		return false
 	}
-	n, bytes := s.ix.files.below(s.lowestNeeded())
+	n, bytes := s.index.files.below(s.lowestNeeded())
 	return n >= deadSegments && bytes >= deadForBase*s.stateBytes()
 }
 
-// mayReclaim reports whether the store may drop segments without being asked. Under mu.
+// mayReclaim reports whether the store may drop segments without being asked. Caller holds mu.
 func (s *Store) mayReclaim() bool {
-	return !s.opt.Inline && s.err == nil && !s.closed && s.ix.cold.Load() == nil && s.salvaged == 0
+	return !s.options.Inline && s.err == nil && !s.closed && s.index.cold.Load() == nil && s.salvaged == 0
 }
 
-// settleDown gives back what a store takes that nobody writes to. Key-values that were
-// overwritten are dead, but the active segment and those behind the last snapshot keep them. So
-// the store begins a new segment, writes a snapshot there, and drops the others. It does so only
-// for more space than the snapshot takes; then there is nothing left to gain until somebody
-// writes. Called at regular times.
-func (s *Store) settleDown() {
+// shrinkIdle frees space in an idle store. It is called periodically. Overwritten values are dead,
+// but they remain in the active segment and in the segments since the last snapshot. The store
+// therefore starts a new segment, writes a snapshot there, and drops the others. It does so only if
+// this frees more space than the snapshot takes, so it does not repeat until the next write.
+func (s *Store) shrinkIdle() {
 	s.mu.Lock()
 	quiet := s.quietAt == s.ticket && len(s.inflight) == 0
 	s.quietAt = s.ticket
-	if !quiet || !s.opt.grows() || !s.mayReclaim() || s.spare == nil {
+	if !quiet || !s.options.grows() || !s.mayReclaim() || s.spare == nil {
 		s.mu.Unlock()
 		return
 	}
 	low, active := s.lowestNeeded(), s.active.head.number
-	_, gain := s.ix.files.below(low)
-	live := s.ix.live[active]
+	_, gain := s.index.files.below(low)
+	live := s.index.live[active]
 	roll := low == active && (live == nil || live.records == 0)
 	if roll {
-		gain = s.ix.files.held.Load() + int64(s.spare.head.size) - 2*s.nextSize()
+		gain = s.index.files.totalBytes.Load() + int64(s.spare.head.size) - 2*s.nextSize()
 	}
-	if gain < max(s.stateBytes(), s.opt.MinSegmentBytes) {
+	if gain < max(s.stateBytes(), s.options.MinSegmentBytes) {
 		s.mu.Unlock()
 		return
 	}
 	if roll {
 		if s.beginNext() != nil {
 			s.mu.Unlock()
-			return // latched, and met by the next commit
+			return // the error is latched, and the next commit returns it
 		}
 	}
 	s.mu.Unlock()
-	_, _ = s.Reclaim() // likewise
+	_, _ = s.Reclaim() // the next commit reports any error
 	s.mu.Lock()
-	s.quietAt = s.ticket // what was written here wakes nobody
+	s.quietAt = s.ticket // these writes do not count as activity
 	s.mu.Unlock()
 }
 
-// beginNext makes the spare segment the active one and writes its first frame. Under mu, which
-// is released meanwhile.
+// beginNext makes the spare segment the active one and writes its first frame. Caller holds mu,
+// which is released meanwhile.
 func (s *Store) beginNext() error {
 	active := s.active
 	for again := true; again; {
@@ -106,20 +104,20 @@ func (s *Store) beginNext() error {
 	return s.emptyFrame(s.stamp())
 }
 
-// Reclaim drops the oldest segments that hold no live record and returns how many. First it
-// trims what Options.DropOldest and RetainAge allow to go. Commits continue in the
-// meantime. Reclaim writes a snapshot if it needs one.
+// Reclaim drops the oldest segments that have no live record, and returns their number. It first
+// trims the records that have expired under Options.DropOldest or Options.RetainAge. It writes a
+// snapshot if necessary. Commits can continue during the call.
 //
-// Except in Inline mode, the store reclaims by itself when a few segments can go, and when it was
-// not written for a while; call Reclaim to free the space at once. Segments are dropped oldest
-// first, so one live record keeps its segment and all later ones.
+// Except in Inline mode, the store reclaims automatically when a few segments can be dropped or
+// when it has been idle for a while. Call Reclaim to free the space immediately. Segments are
+// dropped oldest first, so one live record pins its segment and all later ones.
 func (s *Store) Reclaim() (int, error) {
 	s.reclaimMu.Lock()
 	defer s.reclaimMu.Unlock()
 	return s.reclaim()
 }
 
-// reclaim is Reclaim, under reclaimMu.
+// reclaim implements Reclaim. Caller holds reclaimMu.
 func (s *Store) reclaim() (int, error) {
 	if err := s.usable(); err != nil {
 		return 0, err
@@ -136,11 +134,11 @@ func (s *Store) reclaim() (int, error) {
 		return 0, nil
 	}
 	floor := s.lowestNeeded()
-	if s.snap.synced.floor < floor {
-		s.snap.abandon(floor)
-		// A base is needed only if pieces of older snapshots are in the way.
-		if s.snap.running || s.snap.last.oldest < floor {
-			s.snap.wantBase = true
+	if s.snapshot.synced.floor < floor {
+		s.snapshot.abandon(floor)
+		// A base is needed only if the segments to drop contain pieces of older snapshots.
+		if s.snapshot.running || s.snapshot.last.oldest < floor {
+			s.snapshot.wantBase = true
 		}
 		s.mu.Unlock()
 		if err := s.snapshotNow(floor, roomFree); err != nil {
@@ -148,7 +146,7 @@ func (s *Store) reclaim() (int, error) {
 		}
 		s.mu.Lock()
 	}
-	keep, open := s.snap.synced.floor, s.rootIsOpen()
+	keep, open := s.snapshot.synced.floor, s.rootUnsynced()
 	s.mu.Unlock()
 	if open {
 		if err := s.Sync(); err != nil {
@@ -158,8 +156,8 @@ func (s *Store) reclaim() (int, error) {
 	return s.dropBelow(keep)
 }
 
-// Snapshot completes a snapshot now and makes it durable. On a full disk it returns ErrNoSpace rather than
-// use the room that Reclaim needs.
+// Snapshot writes a snapshot now and makes it durable. On a full disk, it returns ErrNoSpace
+// instead of using the space that Reclaim needs.
 func (s *Store) Snapshot() error {
 	s.reclaimMu.Lock()
 	defer s.reclaimMu.Unlock()
@@ -172,46 +170,46 @@ func (s *Store) Snapshot() error {
 	return s.snapshotNow(0, roomIndex)
 }
 
-// carriedBy is how many commits in one pause of snapshotNow carry a snapshot to its end
-// by themselves. To encode it beside them would only make them wait for the lock.
+// carriedBy is the number of commits per pause at which snapshotNow leaves the encoding to the
+// commits. Encoding concurrently would only make them wait for the lock.
 const carriedBy = 16
 
-// snapshotNow runs snapshots to their end until a durable one has a floor of at
-// least floor, or cannot have: the one under way may have begun too early, so
-// it can take two. class is roomFree if the store needs it to go on.
+// snapshotNow drives snapshots to completion until a durable one needs no segment below floor. This
+// can take two snapshots, because the running one may have started too early. It gives up after
+// three. class is roomFree if the store cannot continue without the snapshot.
 func (s *Store) snapshotNow(floor uint32, class roomClass) error {
 	frees := 0
 	if class == roomFree {
 		frees = 1
 	}
 	s.mu.Lock()
-	s.snap.drivers++
-	s.snap.frees += frees
+	s.snapshot.drivers++
+	s.snapshot.frees += frees
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
-		s.snap.drivers--
-		s.snap.frees -= frees
+		s.snapshot.drivers--
+		s.snapshot.frees -= frees
 		s.mu.Unlock()
 	}()
 	for round := 0; round < 3; round++ {
 		s.mu.Lock()
-		before := s.snap.taken
+		before := s.snapshot.taken
 		s.mu.Unlock()
 		for {
 			s.mu.Lock()
-			if s.snap.taken > before {
+			if s.snapshot.taken > before {
 				s.mu.Unlock()
 				break
 			}
-			if !s.snap.running && !s.snap.rootFlies() {
+			if !s.snapshot.running && !s.snapshot.rootInFlight() {
 				s.snapBegin()
 			}
 			ticket := s.ticket
 			s.mu.Unlock()
 			s.pace()
 			s.mu.Lock()
-			carried := s.ticket-ticket >= carriedBy && s.snapLag(s.snap.part()) <= 0 || s.snap.taken > before
+			carried := s.ticket-ticket >= carriedBy && s.snapLag(s.snapshot.part()) <= 0 || s.snapshot.taken > before
 			s.mu.Unlock()
 			if !carried {
 				if err := s.indexWrite(); err != nil {
@@ -223,9 +221,9 @@ func (s *Store) snapshotNow(floor uint32, class roomClass) error {
 			return err
 		}
 		s.mu.Lock()
-		enough := s.snap.synced.floor >= floor && s.snap.synced.number >= s.snap.last.number
-		if !enough && s.snap.last.oldest < floor {
-			s.snap.wantBase = true
+		enough := s.snapshot.synced.floor >= floor && s.snapshot.synced.number >= s.snapshot.last.number
+		if !enough && s.snapshot.last.oldest < floor {
+			s.snapshot.wantBase = true
 		}
 		s.mu.Unlock()
 		if enough {
@@ -235,37 +233,37 @@ func (s *Store) snapshotNow(floor uint32, class roomClass) error {
 	return nil
 }
 
-// indexWrite writes what index frames are due, without a batch.
+// indexWrite writes the pending index frames without a batch.
 func (s *Store) indexWrite() error {
 	s.mu.Lock()
 	for !s.encodeStep() {
 		s.mu.Unlock()
-		if !s.opt.Inline {
+		if !s.options.Inline {
 			runtime.Gosched() // commits wait for a few entries, not for a piece
 		}
 		s.mu.Lock()
 	}
-	if s.opt.Inline && len(s.inflight) > 0 {
+	if s.options.Inline && len(s.inflight) > 0 {
 		s.mu.Unlock()
 		return fmt.Errorf("%w: snapshot or reclaim while prepared writes are in flight in Inline mode", ErrInvalid)
 	}
-	// With less room than this the piece, or the root, would not be written.
+	// With less space than this the piece, or the root, would not be written.
 	least, class := s.leastIndexRoom(), roomIndex
-	if s.snap.frees > 0 {
+	if s.snapshot.frees > 0 {
 		class = roomFree
 	}
-	if s.rideRoom(class == roomFree)+int64(s.active.head.block) < least {
+	if s.indexFrameLimit(class == roomFree)+int64(s.active.head.block) < least {
 		if s.tooLarge(least) {
 			s.mu.Unlock()
 			return fmt.Errorf("%w: the snapshot's root needs %d bytes, segments have %d: use larger segments",
-				ErrTooLarge, s.snap.rootDue, s.opt.SegmentBytes)
+				ErrTooLarge, s.snapshot.rootDue, s.options.SegmentBytes)
 		}
 		if err := s.makeRoom(least, class); err != nil {
 			s.mu.Unlock()
 			return err
 		}
 	}
-	p, err := s.prepare(nil, s.through(true))
+	p, err := s.prepare(nil, s.writeThrough(true))
 	if err != nil {
 		s.mu.Unlock()
 		return err
@@ -285,32 +283,32 @@ func (s *Store) housekeepSpare() {
 	s.wantSpare = false
 	s.mu.Unlock()
 	switch {
-	case want && s.opt.Inline:
+	case want && s.options.Inline:
 		s.ensureSpare()
 	case want:
-		s.kick()
+		s.wakeBackground()
 	}
 }
 
 // dropBelow unlinks the segments below keep, up to the first one that is held.
 func (s *Store) dropBelow(keep uint32) (int, error) {
 	s.mu.Lock()
-	keep = min(keep, s.held()) // what is held from now on lies behind keep
+	keep = min(keep, s.lowestHeld()) // any new hold starts at or above keep
 	s.mu.Unlock()
 	n := 0
 	for {
-		list := *s.ix.files.list.Load()
+		list := *s.index.files.list.Load()
 		if len(list) == 0 || list[0].number >= keep {
 			break
 		}
 		f := list[0]
-		// Out of the list first: a reader that comes later must not open a file
-		// that is about to go; one that has it open keeps it.
-		s.ix.files.drop(f.number)
-		err := s.opt.FS.Remove(f.path)
+		// Remove the file from the list first, so that no new reader opens it. Readers that have it
+		// open can finish.
+		s.index.files.drop(f.number)
+		err := s.options.FS.Remove(f.path)
 		if errors.Is(err, vfs.ErrInUse) {
-			// Another program copies it: a later call drops it, and those behind it.
-			s.ix.files.add(f.number, f.header.Load())
+			// Another program is copying the file. A later call drops it and the following ones.
+			s.index.files.add(f.number, f.header.Load())
 			break
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -322,18 +320,18 @@ func (s *Store) dropBelow(keep uint32) (int, error) {
 		n++
 		s.mu.Lock()
 		s.dropped++
-		s.ix.liveDrop(f.number)
+		s.index.liveDrop(f.number)
 		s.mu.Unlock()
 	}
 	if n > 0 {
-		if err := s.opt.FS.SyncDir(s.dir); err != nil {
+		if err := s.options.FS.SyncDir(s.dir); err != nil {
 			s.mu.Lock()
 			s.latch(err)
 			s.mu.Unlock()
 			return n, err
 		}
-		if !s.opt.Inline {
-			s.kick()
+		if !s.options.Inline {
+			s.wakeBackground()
 		} else {
 			s.ensureSpare()
 		}

@@ -10,38 +10,37 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Recovery.
+// recovery finds the end of the log and rebuilds the index. A frame's claim is the position up to
+// which the store was durable when the frame was written. The steps are:
 //
-//	1 The newest segment with a link frame is the last one in use. Its link says
-//	  up to where the store was durable when it began (claim) and names a durable
-//	  snapshot. The newest root frame in the segment, looked for from its end
-//	  backwards, has a claim too, and is at most one interval away.
-//	2 Walk all frames from that claim, or from where the snapshot's replay begins,
-//	  to the first place that holds none: the end. The batches are kept.
-//	  If only zeros follow, the end is clean. Otherwise it is a tear, and every
-//	  frame found behind it is asked for its claim: one above the tear proves that
-//	  durable data is damaged, which is an error. Else the tail is cut. If the
-//	  root found backwards lies behind the tear, it is not part of the store: walk
-//	  again from the claim of the one in front of the tear, or else the link's. The
-//	  link's alone would not do: with the newer one durable, the segments of the
-//	  snapshot that the link names may have been dropped.
-//	3 The newest root frame on the walk, or the one the link names, is the
-//	  snapshot. Everything in front of the claim is durable, everything behind it
-//	  was just checked: the snapshot is whole (T4).
-//	4 Take the batches from where the snapshot began to the end; its own pieces
-//	  are read at once, or when they are asked for (coldState).
-//	5 Sync what was walked; only then remove files below the snapshot's floor,
-//	  segments behind a tear, and files that were never in use. The other order
-//	  could leave, after a power loss, neither the old index nor the new.
-//	6 Behind a tear nothing is ever appended: the next segment takes over and its
-//	  link says where the torn one ends (L1).
+//  1. Find the last used segment, which is the newest one with a link frame. The link has a claim
+//     and names a durable snapshot. Search the segment backwards for the newest root frame. That
+//     root also has a claim, and is at most one snapshot interval from the end.
+//  2. Scan the frames from that claim or from the snapshot's replay position, whichever is lower,
+//     and remember the batches. The log ends at the first position without a valid frame. If only
+//     zeros follow, the end is clean. Otherwise it is a tear. A later frame with a claim above the
+//     tear proves that durable data is damaged, which is an error. Without such a frame, the tail
+//     is cut off. If the root from step 1 lies after the tear, it is not part of the store. Scan
+//     again from the last root before the tear, or from the link's claim if there is no such root.
+//     The link alone is not enough, because its snapshot may have been dropped once a newer one was
+//     durable.
+//  3. Choose the newest root found by the scan, or else the root that the link names. This snapshot
+//     is complete, because the data before the claim is durable and the data after it was just
+//     verified (T4).
+//  4. Replay the batches from the start of the snapshot to the end of the log. Load the snapshot's
+//     pieces either now or on demand (coldState).
+//  5. Sync the scanned data. Only then remove the files below the snapshot's floor, the segments
+//     after a tear, and unused files. In the reverse order, a power failure could destroy both the
+//     old and the new index.
+//  6. Never append after a tear. Continue in the next segment, whose link records where the torn
+//     segment ends (LC1).
 type recovery struct {
 	fs       vfs.FS
 	dir      string
-	ix       *index
-	files    *fileSet // of the store's readers, once it is open; nil before
+	index    *index
+	files    *fileSet // shared with the store's readers; nil until the store is open
 	readOnly bool
-	rep      *RecoveryReport
+	report   *RecoveryReport
 
 	numbers  []uint32
 	segs     map[uint32]*recSegment
@@ -49,43 +48,43 @@ type recovery struct {
 	end      pos         // end of the store
 	torn     bool
 	root     *rootInfo // the snapshot
-	rootAt   pos       // newest root seen on the walk
-	from     pos       // the walk began here
-	ops      recOps    // of the batches on the walk
+	rootAt   pos       // newest root found by the scan
+	from     pos       // start of the scan
+	ops      replayOps // operations found by the scan
 	chain    []*rootInfo
 	buf      []byte
 	scan     []byte // see scanBuffer
-	top      uint32 // of a salvaged store: the next segment comes behind this one
-	existing bool   // there was a store
-	check    bool   // the last process has met damage in what a restart does not read at once
-	partial  bool   // a backup looks at its copy before that is complete
-	lazy     bool   // leave the snapshot to be read when it is asked for
-	// deferZeros leaves the rest of a preallocated file, behind zeroWindow, to be
-	// checked later; unchecked says where it begins, by segment.
-	deferZeros bool
-	unchecked  map[uint32]int64
-	copied     bool   // see isCopy
-	behind     pos    // the newest root is that of a Close, and ends here
-	clean      bool   // nothing was written behind it
-	nextIn     uint32 // the newest segment on the walk that says that the next file was made
+	top      uint32 // after a salvage, the next segment follows this one
+	existing bool   // Options.Existing
+	check    bool   // the previous process found damage after Open had returned
+	partial  bool   // a backup is verifying its incomplete copy
+	lazy     bool   // load the snapshot on demand
+	// deferZeros postpones the check of a preallocated file beyond zeroWindow. unchecked maps each
+	// such segment to the start of its unchecked part.
+	deferZeros   bool
+	unchecked    map[uint32]int64
+	copied       bool   // see isCopy
+	closeRootEnd pos    // end of the newest root, if Close wrote it
+	clean        bool   // nothing was written after that root
+	nextIn       uint32 // the newest scanned segment that names its successor
 }
 
 type recSegment struct {
 	number uint32
 	path   string
 	head   segHeader
-	reason string // why the header is no good
+	reason string // why the header is invalid
 	link   bool
 	prev   pos
 	root   pos
 	claim  pos
 	size   int64
-	blank  bool // sound header, and only zeros behind it
-	aside  bool // made by a salvaging open and not committed into: no part of the store
+	blank  bool // valid header, followed only by zeros
+	aside  bool // created by salvage and has no commit, so it is ignored
 }
 
-// open reads the directory and each segment's header and link, from the newest
-// down to the first in use. Older ones are not touched.
+// open lists the directory and reads headers and links from the newest segment backwards. It stops
+// at the first used segment.
 func (r *recovery) open() error {
 	if err := r.list(); err != nil {
 		return err
@@ -112,7 +111,7 @@ func (r *recovery) list() error {
 		if n, ok := parseSegmentName(name); ok {
 			r.numbers = append(r.numbers, n)
 		}
-		if name == partName && !r.partial {
+		if name == incompleteName && !r.partial {
 			return fmt.Errorf("%w: %s holds a backup that was interrupted; delete it", ErrInvalid, r.dir)
 		}
 		r.check = r.check || name == checkName
@@ -156,7 +155,11 @@ func (r *recovery) segment(n uint32) (*recSegment, error) {
 	}
 	if s.link && s.head.flags&flagZeroed != 0 && s.size < int64(s.head.size) {
 		// The length was durable before the file was used.
-		return nil, &Corruption{File: s.path, Offset: s.size, Reason: fmt.Sprintf("file is cut off, it was made with %d bytes", s.head.size)}
+		return nil, &Corruption{
+			File:   s.path,
+			Offset: s.size,
+			Reason: fmt.Sprintf("file is cut off: it was created with %d bytes", s.head.size),
+		}
 	}
 	return s, nil
 }
@@ -180,20 +183,25 @@ func (r *recovery) readLink(s *recSegment, f vfs.File) error {
 	return nil
 }
 
-// neverUsed accepts a segment without a sound header only if nothing but zeros
-// follows: the header is durable before any frame is written (L5, L6).
+// neverUsed accepts a segment without a valid header only if the rest of the file is zero. The
+// header is durable before any frame is written (LC5, LC6).
 func (r *recovery) neverUsed(s *recSegment, f vfs.File) error {
 	off, zero, err := r.zeros(f, headerBytes, s.size)
 	if err != nil {
 		return err
 	}
 	if !zero {
-		return &Corruption{File: s.path, Offset: 0, Reason: fmt.Sprintf("%s, but there is data at offset %d", s.reason, off)}
+		return &Corruption{
+			File:   s.path,
+			Offset: 0,
+			Reason: fmt.Sprintf("%s, but there is data at offset %d", s.reason, off),
+		}
 	}
 	return nil
 }
 
-// zeros reports whether the file holds only zeros in [from, to), and where not.
+// zeros reports whether [from, to) of the file is all zero. If not, it returns the offset of the
+// first nonzero byte.
 func (r *recovery) zeros(f vfs.File, from, to int64) (int64, bool, error) {
 	b := r.scanBuffer(int(min(256<<10, max(0, to-from))))
 	for from < to {
@@ -212,9 +220,11 @@ func (r *recovery) zeros(f vfs.File, from, to int64) (int64, bool, error) {
 	return from, true, nil
 }
 
-// walk visits the frames of s from off to the first place below limit that holds
-// none, and returns that place. Zeros up to the next block are skipped.
-func (r *recovery) walk(s *recSegment, off, limit int64, fn func(h frameHead, body []byte, at pos) error) (int64, error) {
+// walk visits the frames of s in [off, limit) and skips block padding. It stops at the first offset
+// without a valid frame and returns that offset.
+func (r *recovery) walk(
+	s *recSegment, off, limit int64, fn func(h frameHead, body []byte, at pos) error,
+) (int64, error) {
 	f, err := r.fs.Open(s.path, vfs.ReadOnly)
 	if err != nil {
 		return off, err
@@ -230,7 +240,7 @@ func (r *recovery) walk(s *recSegment, off, limit int64, fn func(h frameHead, bo
 			return off, err
 		}
 		if ok {
-			r.rep.ReplayedBytes += frameHeadBytes + int64(len(body))
+			r.report.ReplayedBytes += frameHeadBytes + int64(len(body))
 			if err := fn(h, body, mkpos(s.number, off)); err != nil {
 				return off, err
 			}
@@ -255,11 +265,16 @@ func (r *recovery) walk(s *recSegment, off, limit int64, fn func(h frameHead, bo
 	return off, nil
 }
 
-// findEnd does steps 2 and 3, from root on if it is not nil.
+// findEnd performs steps 2 and 3. It starts from root, or from the last segment's link if root is
+// nil.
+//
+// It scans one segment at a time. The link of the following segment gives the offset at which the
+// frames must end. If the scan reaches that offset, it continues in the following segment.
+// Otherwise the log ends here, and classifyEnd decides whether that end is acceptable.
 func (r *recovery) findEnd(root *rootInfo) error {
 	start := r.last.claim
 	first := r.numbers[0]
-	r.behind = 0
+	r.closeRootEnd = 0
 	r.rootAt = r.last.root
 	if root == nil && r.rootAt != 0 {
 		var err error
@@ -271,7 +286,7 @@ func (r *recovery) findEnd(root *rootInfo) error {
 		start, r.rootAt = min(root.claim, root.replay), root.at
 		if start == root.at { // Close wrote it: see close.go
 			start += pos(root.length)
-			r.behind = start
+			r.closeRootEnd = start
 		}
 	} else {
 		start = mkpos(first, 0)
@@ -282,7 +297,7 @@ func (r *recovery) findEnd(root *rootInfo) error {
 	r.from = start
 	r.ops.reset()
 	r.nextIn = 0
-	if r.behind != 0 && root.next {
+	if r.closeRootEnd != 0 && root.next {
 		r.nextIn = root.at.seg()
 	}
 	note := func(h frameHead, body []byte, at pos) error {
@@ -301,7 +316,7 @@ func (r *recovery) findEnd(root *rootInfo) error {
 	}
 	for n := start.seg(); ; n++ {
 		if !r.exists(n) {
-			return r.missing(n, "newer segments are there")
+			return r.missing(n, "newer segments exist")
 		}
 		s, err := r.segment(n)
 		if err != nil {
@@ -323,7 +338,11 @@ func (r *recovery) findEnd(root *rootInfo) error {
 			}
 			if next.link {
 				if next.prev.seg() != n {
-					return &Corruption{File: next.path, Offset: int64(next.head.dataStart), Reason: fmt.Sprintf("segment follows %s, not segment %d", next.prev, n)}
+					return &Corruption{
+						File:   next.path,
+						Offset: int64(next.head.dataStart),
+						Reason: fmt.Sprintf("segment follows %s, not segment %d", next.prev, n),
+					}
 				}
 				limit = next.prev.off()
 			}
@@ -334,19 +353,19 @@ func (r *recovery) findEnd(root *rootInfo) error {
 		}
 		if next == nil && n < r.last.number {
 			// Its directory entry was durable before the first byte was written.
-			return r.missing(n+1, "newer segments are there")
+			return r.missing(n+1, "newer segments exist")
 		}
 		if next != nil && next.link && end == limit {
 			continue
 		}
-		return r.judgeEnd(s, end, next)
+		return r.classifyEnd(s, end, next)
 	}
 }
 
-// judgeEnd decides whether the walk ended at the end, at a tear, or at damage.
-func (r *recovery) judgeEnd(s *recSegment, end int64, next *recSegment) error {
+// classifyEnd decides whether the scan stopped at a clean end, at a tear, or at damage.
+func (r *recovery) classifyEnd(s *recSegment, end int64, next *recSegment) error {
 	r.end = mkpos(s.number, end)
-	r.clean = r.behind != 0 && r.end == pos(alignUp(int64(r.behind), int64(s.head.block)))
+	r.clean = r.closeRootEnd != 0 && r.end == pos(alignUp(int64(r.closeRootEnd), int64(s.head.block)))
 	f, err := r.fs.Open(s.path, vfs.ReadOnly)
 	if err != nil {
 		return err
@@ -397,15 +416,16 @@ func (r *recovery) judgeEnd(s *recSegment, end int64, next *recSegment) error {
 	}
 	if claim > r.end {
 		return &Corruption{File: s.path, Offset: end,
-			Reason: fmt.Sprintf("no valid frame here, but the frame at %v was written when everything below %v was durable", claimAt, claim)}
+			Reason: fmt.Sprintf("no valid frame here, but the frame at %v was written when everything below %v "+
+				"was durable", claimAt, claim)}
 	}
 	r.torn = true
-	r.rep.CutFile, r.rep.CutOffset, r.rep.CutBytes = s.path, end, cut
-	r.rep.CutReason = "the last writes before a crash did not reach the disk whole"
+	r.report.CutFile, r.report.CutOffset, r.report.CutBytes = s.path, end, cut
+	r.report.CutReason = "the last writes before a crash reached the disk only in part"
 	return nil
 }
 
-// claims looks at every byte from off on for frames and reports what they claim.
+// claims searches byte by byte for frames, starting at off, and calls see with each frame's claim.
 func (r *recovery) claims(s *recSegment, f vfs.File, off int64, see func(claim, at pos)) error {
 	w := &frameReader{f: f, size: s.size}
 	for off+frameHeadBytes <= s.size {
@@ -432,7 +452,7 @@ func (r *recovery) claims(s *recSegment, f vfs.File, off int64, see func(claim, 
 				off = at.off() + frameHeadBytes + int64(len(body))
 				break
 			}
-			// The window may have moved: look at the rest anew.
+			// The window may have moved, so read the rest again.
 			off = at.off() + 1
 			break
 		}
@@ -440,15 +460,15 @@ func (r *recovery) claims(s *recSegment, f vfs.File, off int64, see func(claim, 
 	return nil
 }
 
-// take does step 4.
-func (r *recovery) take() error {
+// loadIndex performs step 4.
+func (r *recovery) loadIndex() error {
 	from, floor := mkpos(r.numbers[0], 0), uint32(1)
 	if r.rootAt != 0 {
 		root, err := r.readRoot(r.rootAt)
 		if err != nil {
 			return err
 		}
-		r.root, r.rep.Snapshot = root, root.number
+		r.root, r.report.Snapshot = root, root.number
 		from, floor = root.replay, root.floor
 	}
 	for n := floor; n <= r.end.seg(); n++ {
@@ -456,14 +476,14 @@ func (r *recovery) take() error {
 			return r.missing(n, "the index needs it")
 		}
 	}
-	r.ix.files.addRange(floor, r.end.seg())
-	r.rep.ReplayedRecords = r.ops.since(from)
+	r.index.files.addRange(floor, r.end.seg())
+	r.report.ReplayedRecords = r.ops.since(from)
 	if r.root != nil && r.lazy && !r.check {
-		c := newColdState(r.ix, r)
-		r.ix.cold.Store(c)
+		c := newColdState(r.index, r)
+		r.index.cold.Store(c)
 		for i := range r.ops.ops {
 			if op := &r.ops.ops[i]; op.isKV() {
-				r.ops.applyKV(r.ix, op)
+				r.ops.applyKV(r.index, op)
 			}
 		}
 		return nil
@@ -473,15 +493,15 @@ func (r *recovery) take() error {
 			return err
 		}
 	}
-	r.ops.apply(r.ix)
+	r.ops.apply(r.index)
 	r.ops.reset()
-	if r.ix.broken != nil {
-		return r.ix.broken
+	if r.index.broken != nil {
+		return r.index.broken
 	}
-	return r.ix.damage
+	return r.index.damage
 }
 
-// findLog finds the end of the log and the newest snapshot in front of it.
+// findLog finds the end of the log and the newest snapshot before it.
 func (r *recovery) findLog() error {
 	root, err := r.newestRoot(r.last.size)
 	if err == nil && root == nil {
@@ -494,7 +514,7 @@ func (r *recovery) findLog() error {
 		return err
 	}
 	for root != nil && r.end <= root.at {
-		// The one in front of the tear first: what the link names may be dropped since.
+		// Prefer the last root before the tear. The link's root may have been dropped.
 		before := int64(0)
 		if r.end.seg() == r.last.number {
 			before = r.end.off()
@@ -507,7 +527,7 @@ func (r *recovery) findLog() error {
 			return err
 		}
 		r.torn, r.unchecked = false, nil
-		r.rep.CutFile, r.rep.CutOffset, r.rep.CutBytes, r.rep.CutReason = "", 0, 0, ""
+		r.report.CutFile, r.report.CutOffset, r.report.CutBytes, r.report.CutReason = "", 0, 0, ""
 		if err := r.findEnd(root); err != nil {
 			return err
 		}
@@ -515,7 +535,7 @@ func (r *recovery) findLog() error {
 	return nil
 }
 
-// run does everything that changes nothing on disk.
+// run performs the steps that do not modify the disk.
 func (r *recovery) run() error {
 	if err := r.open(); err != nil {
 		return err
@@ -540,9 +560,9 @@ func (r *recovery) run() error {
 	if err := r.checkNext(); err != nil {
 		return err
 	}
-	if err := r.take(); err != nil {
+	if err := r.loadIndex(); err != nil {
 		return err
 	}
-	r.rep.Segments = len(*r.ix.files.list.Load())
+	r.report.Segments = len(*r.index.files.list.Load())
 	return nil
 }

@@ -61,7 +61,7 @@ func restartStore(t *testing.T, mode Mode, streams, records int) (RecoveryReport
 	return rep, again
 }
 
-// T5, L17, L18: what a restart reads, and how often it asks, does not depend on
+// T5, LC17, LC18: what a restart reads, and how often it asks, does not depend on
 // the number of streams or the size of the store.
 func TestRestartFlatInStreams(t *testing.T) {
 	records := 40_000
@@ -72,8 +72,10 @@ func TestRestartFlatInStreams(t *testing.T) {
 		few, _ := restartStore(t, mode, 100, records)
 		many, s := restartStore(t, mode, *restartStreams, max(records, *restartStreams))
 		big, _ := restartStore(t, mode, 100, 3*records)
-		t.Logf("mode %d: 100 streams: %d bytes in %d calls; %d streams: %d in %d; three times the records: %d in %d; bound %d", mode,
-			few.BytesRead, few.Reads, *restartStreams, many.BytesRead, many.Reads, big.BytesRead, big.Reads, few.BoundBytes)
+		t.Logf("mode %d: 100 streams: %d bytes in %d calls; %d streams: %d in %d; three times the records: %d in %d; "+
+			"bound %d", mode,
+			few.BytesRead, few.Reads, *restartStreams, many.BytesRead, many.Reads, big.BytesRead,
+			big.Reads, few.BoundBytes)
 		if n := few.ReplayedRecords; n < 5000 || n > 10_000 || many.ReplayedRecords != n || big.ReplayedRecords != n {
 			t.Fatalf("replayed %d, %d, %d", few.ReplayedRecords, many.ReplayedRecords, big.ReplayedRecords)
 		}
@@ -82,11 +84,12 @@ func TestRestartFlatInStreams(t *testing.T) {
 			// Where in its segment the interval ends moves both by one window of reading
 			// and the calls for one more file.
 			if float64(o.BytesRead) > 1.2*float64(few.BytesRead)+1<<20 || float64(o.Reads) > 1.2*float64(few.Reads)+8 {
-				t.Fatalf("mode %d: %d bytes in %d calls, with 100 streams %d in %d", mode, o.BytesRead, o.Reads, few.BytesRead, few.Reads)
+				t.Fatalf("mode %d: %d bytes in %d calls, with 100 streams %d in %d",
+					mode, o.BytesRead, o.Reads, few.BytesRead, few.Reads)
 			}
 		}
 		// And what was not read is there when it is asked for.
-		if s.ix.cold.Load() == nil {
+		if s.index.cold.Load() == nil {
 			t.Fatal("everything was read")
 		}
 		st, ok := s.View().Stat(sid(7))
@@ -96,8 +99,8 @@ func TestRestartFlatInStreams(t *testing.T) {
 		if got, err := s.View().Get(sid(7), st.EOF-1, nil); err != nil || len(got) != 150 {
 			t.Fatalf("%d bytes, %v", len(got), err)
 		}
-		if s.ix.streams.len() != 1 {
-			t.Fatalf("%d streams were read for one", s.ix.streams.len())
+		if s.index.streams.len() != 1 {
+			t.Fatalf("%d streams were read for one", s.index.streams.len())
 		}
 		n := 0
 		s.View().Streams(nil, func(StreamID) bool { n++; return true })
@@ -155,7 +158,7 @@ func TestRecoveryRate(t *testing.T) {
 }
 
 // Readers ask for streams and keys while the restart's rest comes in, and the
-// writer goes on: each sees the whole state of a stream or none of it.
+// writer continues: each sees the whole state of a stream or none of it.
 func TestColdReadersBesideWriter(t *testing.T) {
 	dir := t.TempDir()
 	opt := Options{SegmentBytes: 4 << 20, SnapshotRecords: 3000, SnapshotInterval: time.Hour}
@@ -192,7 +195,8 @@ func TestColdReadersBesideWriter(t *testing.T) {
 					n := r.IntN(streams)
 					st, ok := s.View().Stat(sid(n))
 					switch {
-					case n == 5 && ok, n == 6 && (st.Trim != 3 || st.First != 3), n != 5 && (!ok || st.EOF < each || st.Count != st.EOF-st.First):
+					case n == 5 && ok, n == 6 && (st.Trim != 3 || st.First != 3),
+						n != 5 && (!ok || st.EOF < each || st.Count != st.EOF-st.First):
 						errs <- fmt.Errorf("round %d: stream %d is %+v %v", round, n, st, ok)
 						return
 					}
@@ -231,8 +235,8 @@ func TestColdReadersBesideWriter(t *testing.T) {
 	}
 }
 
-// A restart looks only a window far behind the end it has found; the keeper looks at
-// the rest, and a hole in durable data that is wider than the window stops the store.
+// Recovery checks only a window after the end, and the tail scan checks the rest. A hole in durable
+// data that is wider than the window stops the store.
 func TestDamageBehindTheWindowIsFound(t *testing.T) {
 	for _, hole := range []bool{false, true} {
 		d := vfs.NewMem(vfs.MemOptions{Seed: 31})
@@ -279,7 +283,7 @@ func TestDamageBehindTheWindowIsFound(t *testing.T) {
 		if hole {
 			seq = uint64(rep.ReplayedRecords)
 		}
-		// The segment has room for some of these in front of the window's end only.
+		// The segment has space for some of these before the window's end only.
 		for deadline := time.Now().Add(time.Minute); ; seq++ {
 			b.Reset()
 			b.Append(sid(1), seq, payload(1, int(seq), 120<<10))

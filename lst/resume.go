@@ -11,16 +11,20 @@ import (
 )
 
 // recover opens the store's directory for writing.
+//
+// It first runs the read-only steps of recovery, and falls back to salvage if that is enabled. It
+// then syncs the recovered data and removes obsolete files (step 5). Finally it initializes the
+// writer's positions and snapshot state, and opens the active segment.
 func (s *Store) recover(rep *RecoveryReport, copied bool) error {
-	s.dsync = s.opt.Mode == Direct
-	count := &countFS{FS: s.opt.FS}
+	s.dsync = s.options.Mode == Direct
+	count := &countFS{FS: s.options.FS}
 	r := &recovery{
-		fs: count, dir: s.dir, ix: s.ix, rep: rep, existing: s.opt.Existing, copied: copied,
-		lazy: !s.opt.Inline || s.opt.lazyInline, deferZeros: !s.opt.Inline,
+		fs: count, dir: s.dir, index: s.index, report: rep, existing: s.options.Existing, copied: copied,
+		lazy: !s.options.Inline || s.options.lazyInline, deferZeros: !s.options.Inline,
 	}
 	err := r.run()
 	var damage *Corruption
-	if s.opt.Salvage && errors.As(err, &damage) {
+	if s.options.Salvage && errors.As(err, &damage) {
 		r, err = s.salvage(count, rep)
 	}
 	rep.Reads, rep.BytesRead = int(count.calls.Load()), count.bytes.Load()
@@ -32,79 +36,79 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 		return s.startNew(r, rep)
 	}
 	if r.check && s.salvaged == 0 {
-		if err := s.opt.FS.Remove(filepath.Join(s.dir, checkName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := s.options.FS.Remove(filepath.Join(s.dir, checkName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	s.storeID = r.last.head.storeID
 	for _, n := range r.numbers {
-		// The next one stays, whatever is in it (N3).
+		// The next segment stays, regardless of its contents (SU3).
 		if sg := r.segs[n]; s.salvaged != 0 {
-			break // what tells of the losses stays until they are settled
+			break // keep the evidence of the losses until the next commit
 		} else if n > r.end.seg() && (sg == nil || sg.reason != "" || n > r.end.seg()+1) ||
 			r.root != nil && n < r.root.floor {
 			rep.Removed = append(rep.Removed, segmentPath(s.dir, n))
 		}
 	}
-	// Behind a clean close only its root may be in the page cache: the first sync takes it along.
+	// After a clean Close, only the root may be unsynced. The first sync will cover it.
 	later := r.clean && !r.copied && len(rep.Removed) == 0
 	if !later {
-		if err := s.settle(r); err != nil {
+		if err := s.syncRecovered(r); err != nil {
 			return err
 		}
 	}
-	// From the highest down: a crash in between leaves no hole in the numbers.
+	// Remove the highest number first, so that a crash leaves no gap in the numbers.
 	for i := len(rep.Removed) - 1; i >= 0; i-- {
-		err := s.opt.FS.Remove(rep.Removed[i])
+		err := s.options.FS.Remove(rep.Removed[i])
 		n, _ := parseSegmentName(filepath.Base(rep.Removed[i]))
 		if errors.Is(err, vfs.ErrInUse) && r.root != nil && n < r.root.floor {
-			rep.Removed = slices.Delete(rep.Removed, i, i+1) // nothing needs it any more, and the next Open removes it
+			rep.Removed = slices.Delete(rep.Removed, i, i+1) // obsolete; the next Open removes it
 		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	if len(rep.Removed) > 0 {
-		if err := s.opt.FS.SyncDir(s.dir); err != nil {
+		if err := s.options.FS.SyncDir(s.dir); err != nil {
 			return err
 		}
 	}
 	s.applied, s.durable, s.resumedAt = r.end, r.end, r.end
 	if r.clean {
-		s.snap.covered = r.end
+		s.snapshot.covered = r.end
 	}
 	if later {
-		s.durable = r.root.at // which is its claim
+		s.durable = r.root.at // equals the root's claim
 	}
 	if r.root != nil {
-		s.snap.last, s.snap.number = *r.root, r.root.number
-		s.snap.last.pieces = nil
-		s.snap.synced = s.snap.last
-		if c := s.ix.cold.Load(); c != nil {
+		s.snapshot.last, s.snapshot.number = *r.root, r.root.number
+		s.snapshot.last.pieces = nil
+		s.snapshot.synced = s.snapshot.last
+		if c := s.index.cold.Load(); c != nil {
 			c.failed = s.coldFailed
-			c.loaded = s.snap.follows
+			c.loaded = s.snapshot.initFromChain
 		} else {
-			s.snap.follows(r.chain)
+			s.snapshot.initFromChain(r.chain)
 		}
 	}
 	s.sinceRecords = rep.ReplayedRecords
-	s.about.begin(r.end)
+	s.contents.begin(r.end)
 	return s.resume(r)
 }
 
-// restartBound is what a restart may read: the walk, the search for the newest
-// root over the same bytes, and a constant for headers, probes, the root and the
-// look behind the end of this file and the next.
+// restartBound returns the maximum number of bytes that a restart may read. It covers the forward
+// scan and the backward search for the root. A constant covers headers, probes, the root, and the
+// tails of the last two files.
 func restartBound(rep *RecoveryReport) int64 { return 3*rep.ReplayedBytes + 2*zeroWindow + 4<<20 }
 
-// coldFailed stops the store: a stream that cannot be read must not be taken for absent,
-// and nothing may be built on it. With Options.Salvage it also creates an empty file, which
-// tells the next Open to read the whole snapshot at once, and to do without it if it is
-// damaged. Nothing else depends on that file.
+// coldFailed stops the store, so that an unreadable stream is not mistaken for an absent one. With
+// Options.Salvage it also creates an empty marker file. The marker makes the next Open load the
+// whole snapshot immediately, and discard the snapshot if it is damaged. Nothing else depends on
+// the marker.
 func (s *Store) coldFailed(err error) {
-	if s.opt.Salvage {
-		if f, ferr := s.opt.FS.Create(filepath.Join(s.dir, checkName), 0); ferr == nil {
+	if s.options.Salvage {
+		if f, ferr := s.options.FS.Create(filepath.Join(s.dir, checkName), 0); ferr == nil {
 			f.Close()
-			_ = s.opt.FS.SyncDir(s.dir)
+			_ = s.options.FS.SyncDir(s.dir)
 		}
 	}
 	s.mu.Lock()
@@ -112,8 +116,8 @@ func (s *Store) coldFailed(err error) {
 	s.mu.Unlock()
 }
 
-// follows takes the sizes of the chain of snapshots that a restart found.
-func (n *snapState) follows(chain []*rootInfo) {
+// initFromChain initializes the size counters from the chain of snapshots that recovery found.
+func (n *snapState) initFromChain(chain []*rootInfo) {
 	n.deltas = len(chain) - 1
 	for _, root := range chain {
 		if root.base {
@@ -124,12 +128,12 @@ func (n *snapState) follows(chain []*rootInfo) {
 	}
 }
 
-// settle makes what was walked durable: it may still be in the page cache of a
-// process that was killed, and the store builds on it from now on.
-func (s *Store) settle(r *recovery) error {
+// syncRecovered makes the recovered data durable before the store builds on it. If the previous
+// process was killed, the data may be only in the page cache.
+func (s *Store) syncRecovered(r *recovery) error {
 	from := min(r.from.seg(), r.end.seg())
 	for n := max(from, r.numbers[0]); n <= r.end.seg(); n++ {
-		f, err := s.opt.FS.Open(segmentPath(s.dir, n), 0)
+		f, err := s.options.FS.Open(segmentPath(s.dir, n), 0)
 		if s.salvaged != 0 && errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -142,12 +146,12 @@ func (s *Store) settle(r *recovery) error {
 			return err
 		}
 	}
-	return s.opt.FS.SyncDir(s.dir)
+	return s.options.FS.SyncDir(s.dir)
 }
 
-// resume continues in the last segment, or behind a tear in the next one. That
-// one is made when the first write needs it, so that a store on a full disk
-// still opens: to be read, and to be written once there is space.
+// resume continues in the last segment, or in the next one after a tear. The next segment is
+// created only when a write needs it. A store on a full disk therefore still opens for reading, and
+// accepts writes once there is space.
 func (s *Store) resume(r *recovery) error {
 	last, err := r.segment(r.end.seg())
 	if err != nil {
@@ -155,43 +159,43 @@ func (s *Store) resume(r *recovery) error {
 	}
 	block := int64(last.head.block)
 	run := vfs.Flag(0)
-	if s.opt.Mode == Direct {
+	if s.options.Mode == Direct {
 		run = vfs.DSync
 		if block > 1 {
 			run |= vfs.Direct
 		}
 	}
-	w := &writeSegment{head: last.head, path: last.path, run: run, size: last.head.room()}
+	w := &writeSegment{head: last.head, path: last.path, openFlags: run, size: last.head.room()}
 	w.head.number = max(w.head.number, r.top)
 	if err := s.openSegment(w); err != nil {
 		return err
 	}
-	s.active, s.nextOff, s.named = w, alignUp(r.end.off(), block), r.nextIn == last.number
-	if f := s.ix.files.get(last.number); f != nil {
-		s.ix.files.mu.Lock()
-		s.ix.files.learn(f, &last.head)
-		s.ix.files.mu.Unlock()
+	s.active, s.nextOffset, s.successorNamed = w, alignUp(r.end.off(), block), r.nextIn == last.number
+	if f := s.index.files.get(last.number); f != nil {
+		s.index.files.mu.Lock()
+		s.index.files.setHeader(f, &last.head)
+		s.index.files.mu.Unlock()
 	}
 	switch {
-	case s.opt.Mode != Direct || s.direct.is(directNo):
+	case s.options.Mode != Direct || s.direct.is(directNo):
 	case block > 1:
 		s.direct.set(directYes, "")
 	default: // the next segment tries it again
 		s.direct.set(directUnknown, fmt.Sprintf("%s was made without direct I/O", last.path))
 	}
 	aligned := int64(w.file.BlockSize()) <= block
-	if r.torn || (s.opt.Mode == Direct) != (last.head.flags&flagZeroed != 0) || !aligned || s.nextOff > w.size {
-		s.cutEnd, s.nextOff = r.end, w.size
+	if r.torn || (s.options.Mode == Direct) != (last.head.flags&flagZeroed != 0) || !aligned || s.nextOffset > w.size {
+		s.cutEnd, s.nextOffset = r.end, w.size
 	} else if from, ok := r.unchecked[last.number]; ok {
-		// Until the keeper has seen that only zeros follow, no further.
-		w.size, w.looking = from&^(block-1), true
+		// Limit commits to the checked part until the tail scan finds the rest empty.
+		w.size, w.sizeLimited = from&^(block-1), true
 		s.checks = append(s.checks, zeroCheck{w, from})
 	}
 	return s.adoptSpare(r)
 }
 
 // adoptSpare takes over a preallocated segment that was not used yet, so that a
-// crash loop does not leak files (L23).
+// crash loop does not leak files (LC23).
 func (s *Store) adoptSpare(r *recovery) error {
 	n := s.active.head.number + 1
 	if s.salvaged != 0 || !r.exists(n) || r.segs[n] == nil || !r.segs[n].blank {
@@ -202,26 +206,26 @@ func (s *Store) adoptSpare(r *recovery) error {
 		return err
 	}
 	run := vfs.Flag(0)
-	if s.opt.Mode == Direct {
+	if s.options.Mode == Direct {
 		run = vfs.DSync
 		if !s.direct.is(directNo) {
 			run |= vfs.Direct
 		}
 	}
-	fits := sp.head.version == formatVersion && sp.head.flags&flagZeroed == 0 == (s.opt.Mode == Buffered) &&
+	fits := sp.head.version == formatVersion && sp.head.flags&flagZeroed == 0 == (s.options.Mode == Buffered) &&
 		s.direct.is(directYes) == (sp.head.block > 1)
 	size, block := int64(sp.head.size), int64(sp.head.block)
-	fits = fits && size >= s.opt.MinSegmentBytes&^(block-1) && size <= s.opt.SegmentBytes
+	fits = fits && size >= s.options.MinSegmentBytes&^(block-1) && size <= s.options.SegmentBytes
 	if sp.blank && fits && sp.head.storeID == s.storeID {
-		w := &writeSegment{head: sp.head, path: sp.path, run: run, size: sp.head.room()}
+		w := &writeSegment{head: sp.head, path: sp.path, openFlags: run, size: sp.head.room()}
 		if from, ok := r.unchecked[n]; ok {
-			s.making, s.adopting = true, true // whoever needs it waits for the keeper's look
+			s.creatingSpare, s.adoptingSpare = true, true // a write that needs the spare waits for the tail scan
 			s.checks = append(s.checks, zeroCheck{w, from})
 			return nil
 		}
 		s.spare = w
 	}
-	return nil // otherwise it is made anew, in place
+	return nil // otherwise the file is rebuilt in place
 }
 
 // startNew begins a store in a directory without any segment in use.
@@ -229,18 +233,18 @@ func (s *Store) startNew(r *recovery, rep *RecoveryReport) error {
 	rep.Created = true
 	for i := len(r.numbers) - 1; i >= 0 && r.numbers[i] > 1; i-- {
 		path := segmentPath(s.dir, r.numbers[i])
-		if err := s.opt.FS.Remove(path); err != nil {
+		if err := s.options.FS.Remove(path); err != nil {
 			return err
 		}
 		rep.Removed = append(rep.Removed, path)
 	}
 	if len(rep.Removed) > 0 {
-		// Before the first one may be missing: a later one alone looks like a loss.
-		if err := s.opt.FS.SyncDir(s.dir); err != nil {
+		// Sync before segment 1 is recreated. A later segment without it would look like a loss.
+		if err := s.options.FS.SyncDir(s.dir); err != nil {
 			return err
 		}
 	}
-	s.opt.Random(s.storeID[:])
+	s.options.Random(s.storeID[:])
 	w, err := s.createSegment(1, s.nextSize())
 	if err != nil {
 		if isNoSpace(err) {
@@ -251,10 +255,10 @@ func (s *Store) startNew(r *recovery, rep *RecoveryReport) error {
 	if err := s.openSegment(w); err != nil {
 		return err
 	}
-	s.active, s.nextOff, s.fresh = w, int64(w.head.dataStart), true
-	s.applied = mkpos(1, s.nextOff)
+	s.active, s.nextOffset, s.needsLink = w, int64(w.head.dataStart), true
+	s.applied = mkpos(1, s.nextOffset)
 	s.durable = s.applied
-	s.about.begin(s.applied)
-	s.ix.files.add(1, &w.head)
+	s.contents.begin(s.applied)
+	s.index.files.add(1, &w.head)
 	return nil
 }

@@ -6,59 +6,59 @@ import (
 	"time"
 )
 
-// Retention: what goes, in which order, and what holds it.
+// Retention follows these rules:
 //
-//	R1 Data leaves from the front of a stream: expiring a segment trims each stream
-//	   with records in it to behind the last of them. Nothing is read but index.
-//	R2 The segment is dropped when a synced snapshot no longer needs it (reclaim.go).
-//	   That snapshot carries the state of idle streams and the key-values forward.
-//	R3 What is still needed is never dropped: the store stays above its budget and
-//	   says so (Held).
-//	R4 Time runs by the monotonic clock of the process where there is one. A time in
-//	   the future counts as now: it neither stops retention nor drops anything early.
+//   - Data is removed from the start of a stream (RT1). Expiring a segment trims each stream past
+//     its last record in that segment. This reads only the index.
+//   - The segment is dropped once a synced snapshot no longer needs it (reclaim.go) (RT2). That
+//     snapshot carries the state of idle streams and the key-value pairs forward.
+//   - A segment that is still needed is never dropped (RT3). The store stays above its budget and
+//     reports RetentionHeld.
+//   - Ages use the monotonic clock where it is available (RT4). A timestamp in the future counts as
+//     now, so it neither stops retention nor drops data early.
 
-// RetentionState says what limits the store's space.
+// RetentionState indicates whether the store is short of space.
 type RetentionState uint8
 
 const (
-	// RetentionOK: the next segment is there, being made, or not needed yet.
+	// RetentionOK means that the next segment exists, is being created, or is not needed yet.
 	RetentionOK RetentionState = iota
-	// RetentionReclaiming: segments are being dropped.
+	// RetentionReclaiming means that segments are being dropped.
 	RetentionReclaiming
-	// RetentionHeld: over the budget, or the disk is full, and the oldest segment
-	// holds what is still needed. Commits still fit into the active segment.
+	// RetentionHeld means that the budget or the disk is full and the oldest segment is still
+	// needed. Commits still fit into the active segment.
 	RetentionHeld
-	// RetentionReserveOnly: batches with records are refused with ErrNoSpace; trims,
-	// deletes and key-values are accepted from the reserve.
+	// RetentionReserveOnly means that batches with records fail with ErrNoSpace. Trims, deletes and
+	// puts can still use the reserve.
 	RetentionReserveOnly
 )
 
-// String names the state.
+// String returns the name of the state.
 func (r RetentionState) String() string {
 	return [...]string{"ok", "reclaiming", "held", "reserve only"}[r]
 }
 
-// RetentionStatus is an answer of Store.Retention.
+// RetentionStatus is the result of Store.Retention.
 type RetentionStatus struct {
 	State       RetentionState
-	Reason      string // what holds the oldest segment, or why there is no other; empty if ok
-	UsedBytes   int64  // segment files together
-	BudgetBytes int64  // 0: none
+	Reason      string // why no space can be freed or added; empty for RetentionOK
+	UsedBytes   int64  // total size of the segment files
+	BudgetBytes int64  // 0 means no budget
 	Oldest      uint32 // number of the oldest segment
-	OldestLive  int64  // records in it that are not trimmed
-	PinnedBytes int64  // in segments that are unlinked while readers still have them open
+	OldestLive  int64  // untrimmed records in the oldest segment
+	PinnedBytes int64  // size of unlinked segments that readers still have open
 	Expired     uint64 // segments whose records retention has trimmed
 	Dropped     uint64 // segments unlinked
 }
 
-// Retention says whether the store stays within its budget, and what holds it if not.
+// Retention reports whether the store is within its budget and, if not, why it cannot free space.
 func (s *Store) Retention() RetentionStatus {
-	pinned := s.ix.files.pinned()
+	pinned := s.index.files.pinned()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	list := *s.ix.files.list.Load()
+	list := *s.index.files.list.Load()
 	st := RetentionStatus{
-		UsedBytes: s.ix.files.held.Load(), BudgetBytes: s.opt.DiskBudgetBytes, PinnedBytes: pinned,
+		UsedBytes: s.index.files.totalBytes.Load(), BudgetBytes: s.options.DiskBudgetBytes, PinnedBytes: pinned,
 		Expired: s.expired, Dropped: s.dropped,
 	}
 	if s.spare != nil {
@@ -68,7 +68,7 @@ func (s *Store) Retention() RetentionStatus {
 		return st
 	}
 	st.Oldest = list[0].number
-	if v := s.ix.live[st.Oldest]; v != nil {
+	if v := s.index.live[st.Oldest]; v != nil {
 		st.OldestLive = v.records
 	}
 	switch {
@@ -81,63 +81,62 @@ func (s *Store) Retention() RetentionStatus {
 		st.State = RetentionHeld
 	}
 	if st.State == RetentionHeld || st.State == RetentionReserveOnly {
-		st.Reason = fmt.Sprintf("%v; %s", s.spareErr, s.holder(st))
+		st.Reason = fmt.Sprintf("%v; %s", s.spareErr, s.holdReason(st))
 	}
 	return st
 }
 
-// holder says what keeps the oldest segment. Under mu.
-func (s *Store) holder(st RetentionStatus) string {
+// holdReason explains why the oldest segment has not been dropped. Caller holds mu.
+func (s *Store) holdReason(st RetentionStatus) string {
 	name := segmentName(st.Oldest)
 	switch {
-	case s.ix.cold.Load() != nil:
+	case s.index.cold.Load() != nil:
 		return "the index is still being read after the restart"
 	case st.OldestLive > 0:
 		return fmt.Sprintf("%s holds %d records that are not trimmed", name, st.OldestLive)
 	case st.Oldest >= s.lowestLive():
 		return fmt.Sprintf("%s is being written", name)
-	case st.Oldest >= s.held():
+	case st.Oldest >= s.lowestHeld():
 		var n Stats
-		s.heldFor(&n)
+		s.addHoldStats(&n)
 		return fmt.Sprintf("%s is held by %d open frozen views, which must be closed, and %d backups",
 			name, n.FrozenViews, n.Backups)
-	case s.snap.synced.floor <= st.Oldest:
-		return fmt.Sprintf("%s holds index that the next durable snapshot carries forward", name)
+	case s.snapshot.synced.floor <= st.Oldest:
+		return fmt.Sprintf("%s holds index data that the next durable snapshot carries forward", name)
 	}
 	return fmt.Sprintf("%s can be dropped: call Reclaim", name)
 }
 
-// nowMS is the time for ages. time.Time keeps the monotonic clock, so that setting
-// the wall clock while the process runs changes nothing (R4).
+// nowMS returns the current time for computing ages. It uses the monotonic clock, so setting the
+// wall clock while the process runs has no effect (RT4).
 func (s *Store) nowMS() int64 {
-	return s.startWall.UnixMilli() + s.opt.Now().Sub(s.startWall).Milliseconds()
+	return s.startWall.UnixMilli() + s.options.Now().Sub(s.startWall).Milliseconds()
 }
 
-// dueSegment is the newest segment that retention wants expired, 0 for none, and
-// why. Segments below the oldest are long gone.
+// dueSegment returns the newest segment that should expire, or 0 if there is none.
 func (s *Store) dueSegment() uint32 {
 	due := uint32(0)
 	s.mu.Lock()
-	list := *s.ix.files.list.Load()
+	list := *s.index.files.list.Load()
 	active, last := s.active.head.number, s.lastAppendMS
-	if s.opt.DropOldest && s.spare == nil {
+	if s.options.DropOldest && s.spare == nil {
 		// The next segment may need the space of several: the oldest ones are the smallest.
-		over := s.ix.files.held.Load() + s.nextSize() - s.opt.DiskBudgetBytes
+		over := s.index.files.totalBytes.Load() + s.nextSize() - s.options.DiskBudgetBytes
 		for i := 0; i < len(list)-1 && over > 0; i++ {
-			due, over = list[i].number, over-s.ix.files.sizeOf(list[i])
+			due, over = list[i].number, over-s.index.files.sizeOf(list[i])
 		}
 	}
 	s.mu.Unlock()
-	if s.opt.RetainAge <= 0 {
+	if s.options.RetainAge <= 0 {
 		return due
 	}
 	now, end, young := s.nowMS(), int64(0), false
 	for i, f := range list {
 		e := last
 		if i+1 < len(list) {
-			h, err := s.ix.files.head(list[i+1])
+			h, err := s.index.files.head(list[i+1])
 			if err != nil {
-				break // dropped meanwhile, or damaged: reading it will say so
+				break // dropped concurrently, or damaged, which a read will report
 			}
 			e = h.createdMS
 		} else if f.number != active || last == 0 {
@@ -146,16 +145,16 @@ func (s *Store) dueSegment() uint32 {
 		if seen, ok := s.ends[f.number]; ok {
 			e = seen
 		}
-		// A clock that went back must not make younger data look older than what
-		// lies in front of it; one that is ahead counts from now.
+		// A clock that was set back must not make a segment look older than its predecessors. A
+		// timestamp in the future counts as now.
 		e = min(max(e, end), now)
 		if f.number != active {
 			s.ends[f.number] = e
 		}
-		// All are looked at, young ones too: a time in the future is made now when it
-		// is first seen, not when everything in front is gone.
+		// Visit young segments too, so that a future timestamp is clamped when it is first seen,
+		// not when all earlier segments are gone.
 		end = e
-		if young = young || now-e < s.opt.RetainAge.Milliseconds(); !young {
+		if young = young || now-e < s.options.RetainAge.Milliseconds(); !young {
 			due = max(due, f.number)
 		}
 	}
@@ -164,36 +163,36 @@ func (s *Store) dueSegment() uint32 {
 
 const trimsAtOnce = 256
 
-// expire trims every stream to behind its last record in segments up to upTo.
+// expire trims every stream past its last record in the segments up to upTo.
 func (s *Store) expire(upTo uint32) error {
-	// Most streams arrive in order: their records in old segments are in front. If
-	// that leaves records behind, look at all of every stream.
+	// Most streams are written in order, so the first pass checks only their first leaves. If
+	// records remain, the second pass checks all leaves.
 	for _, all := range [2]bool{false, true} {
 		var b Batch
 		var err error
-		s.ix.streams.ascend(nil, func(st *stream) bool {
+		s.index.streams.ascend(nil, func(st *stream) bool {
 			var before uint64
-			if before, err = s.ix.expiredTo(st, upTo, all); err != nil {
+			if before, err = s.index.expiredTo(st, upTo, all); err != nil {
 				return false
 			}
 			if before > 0 {
 				b.Trim(st.id, before)
 			}
 			if b.Len() >= trimsAtOnce {
-				err = s.commitOwn(&b)
+				err = s.commitInternal(&b)
 				b.Reset()
 			}
 			return err == nil
 		})
 		if err == nil && b.Len() > 0 {
-			err = s.commitOwn(&b)
+			err = s.commitInternal(&b)
 		}
 		if err != nil {
 			return err
 		}
 		left := int64(0)
 		s.mu.Lock()
-		for seg, v := range s.ix.live {
+		for seg, v := range s.index.live {
 			if seg <= upTo {
 				left += v.records
 			}
@@ -206,8 +205,8 @@ func (s *Store) expire(upTo uint32) error {
 	return nil
 }
 
-// expiredTo is the sequence behind the last record of st in a segment up to upTo,
-// 0 if it has none. It reads like a reader, without a lock.
+// expiredTo returns the sequence after the last record of st in the segments up to upTo, or 0 if
+// there is no such record. It takes no lock.
 func (x *index) expiredTo(st *stream, upTo uint32, all bool) (before uint64, err error) {
 	trim := st.trim.Load()
 	for _, l := range st.list() {
@@ -236,16 +235,16 @@ func (x *index) expiredTo(st *stream, upTo uint32, all bool) (before uint64, err
 	return before, nil
 }
 
-// commitOwn commits a batch of the store's own, past the queue of its callers.
-func (s *Store) commitOwn(b *Batch) error {
+// commitInternal commits an internal batch, bypassing the commit queue.
+func (s *Store) commitInternal(b *Batch) error {
 	b.sum()
-	b.own = true
+	b.internal = true
 	s.mu.Lock()
 	if err := s.check(b); err != nil {
 		s.mu.Unlock()
 		return err
 	}
-	p, err := s.prepare([]*Batch{b}, s.through(true))
+	p, err := s.prepare([]*Batch{b}, s.writeThrough(true))
 	if err != nil {
 		s.mu.Unlock()
 		return err
@@ -254,7 +253,7 @@ func (s *Store) commitOwn(b *Batch) error {
 	return s.writeOut(p)
 }
 
-// writeOut does a prepared write of the store's own and waits until it is complete.
+// writeOut performs an internal prepared write and waits until it is complete.
 func (s *Store) writeOut(p *pending) error {
 	s.mu.Lock()
 	w := Write{Ticket: p.ticket, File: s.writeTo(p), Offset: p.off, Buffer: p.buf, p: p}
@@ -271,29 +270,31 @@ func (s *Store) writeOut(p *pending) error {
 	return err
 }
 
-// canDrop reports whether the disk budget has no room for the next segment, but would have it without
-// the oldest ones, which may go. Under mu.
+// canDrop reports whether the next segment exceeds the disk budget and the oldest segments may be
+// dropped to make space. Caller holds mu.
 func (s *Store) canDrop() bool {
-	return s.spare == nil && s.overBudget(s.nextSize(), roomRecords) != nil && (s.reclaimable() || s.opt.DropOldest)
+	return s.spare == nil && s.overBudget(s.nextSize(), roomRecords) != nil && (s.reclaimable() || s.options.DropOldest)
 }
 
-// dropForCommit reclaims for a commit that found no room, and reports whether segments were dropped. What
-// the keeper, or the last commit, has dropped may not be enough: the next segment has grown since. In Inline
-// mode the store does it only for its disk budget. Under mu, which is released meanwhile.
+// dropForCommit reclaims space for a commit that found none, and reports whether segments were
+// dropped. An earlier reclaim may have freed too little, because the size of the next segment has
+// grown since. In Inline mode, it acts only to meet the disk budget. Caller holds mu, which is
+// released during the reclaim.
 func (s *Store) dropForCommit() bool {
-	if !s.canDrop() && (s.opt.Inline || s.spare != nil || !s.reclaimable()) {
+	if !s.canDrop() && (s.options.Inline || s.spare != nil || !s.reclaimable()) {
 		return false
 	}
 	for _, p := range s.inflight {
 		if p.owned {
-			// Reclaim would wait for this write, and its owner waits for us. Complete has it done.
+			// Reclaim would wait for this write, whose owner waits for us. Leave the work to
+			// Complete.
 			s.wantSpare = true
 			return false
 		}
 	}
 	before := s.dropped
 	s.mu.Unlock()
-	_, _ = s.Reclaim() // an error is latched, or no space, which the caller reports
+	_, _ = s.Reclaim() // errors are latched; the caller reports a lack of space
 	s.mu.Lock()
 	return s.dropped != before
 }
@@ -303,7 +304,7 @@ func (s *Store) retain() error {
 	s.mu.Lock()
 	salvaged := s.salvaged
 	s.mu.Unlock()
-	if salvaged != 0 || !s.opt.DropOldest && s.opt.RetainAge <= 0 {
+	if salvaged != 0 || !s.options.DropOldest && s.options.RetainAge <= 0 {
 		return nil
 	}
 	due := s.dueSegment()
@@ -316,7 +317,7 @@ func (s *Store) retain() error {
 	s.mu.Lock()
 	s.expired += uint64(due - max(s.expiredUpTo, s.firstSegment()-1))
 	s.expiredUpTo = due
-	// An idle active segment whose records are gone would stay for ever.
+	// The active segment can receive more records, so it must be able to expire again.
 	if due == s.active.head.number {
 		s.expiredUpTo--
 		s.lastAppendMS = 0
@@ -326,17 +327,17 @@ func (s *Store) retain() error {
 }
 
 func (s *Store) firstSegment() uint32 {
-	if list := *s.ix.files.list.Load(); len(list) > 0 {
+	if list := *s.index.files.list.Load(); len(list) > 0 {
 		return list[0].number
 	}
 	return 1
 }
 
-// ageTick is how often an idle store looks at ages.
+// ageTick returns the ticker on which an idle store checks ages, and a function that stops it.
 func (s *Store) ageTick() (<-chan time.Time, func()) {
-	if s.opt.RetainAge <= 0 {
+	if s.options.RetainAge <= 0 {
 		return nil, func() {}
 	}
-	t := time.NewTicker(max(s.opt.RetainAge/16, time.Second))
+	t := time.NewTicker(max(s.options.RetainAge/16, time.Second))
 	return t.C, t.Stop
 }

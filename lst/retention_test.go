@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// With DropOldest the store stays within its budget for ever: data leaves from the
+// With DropOldest the store stays within its budget forever: data leaves from the
 // front of each stream, idle state stays.
 func TestDropOldestKeepsTheBudget(t *testing.T) {
 	for _, inline := range []bool{true, false} {
@@ -43,7 +43,8 @@ func TestDropOldestKeepsTheBudget(t *testing.T) {
 			if v.Count == 0 || v.First == 0 || v.Count != v.EOF-v.First {
 				t.Fatalf("inline %v: stream %d is %+v", inline, n, v)
 			}
-			if got, err := s.View().Get(sid(n), v.First, nil); err != nil || !bytes.Equal(got, payload(n, int(v.First), 400)) {
+			if got, err := s.View().Get(sid(n), v.First, nil); err != nil ||
+				!bytes.Equal(got, payload(n, int(v.First), 400)) {
 				t.Fatalf("inline %v: record %d of %d: %v", inline, v.First, n, err)
 			}
 		}
@@ -66,8 +67,8 @@ func TestDropOldestKeepsTheBudget(t *testing.T) {
 	}
 }
 
-// Segments grow, so the next one needs the space of several old ones. No record is refused for that, and the
-// store keeps at least what the largest segments leave of its budget.
+// Segments grow, so the next one needs the space of several old ones. No record is refused for
+// that, and the store keeps at least what the largest segments leave of its budget.
 func TestDropOldestMakesRoomForLargerSegments(t *testing.T) {
 	const budget, largest = 12 << 20, 4 << 20
 	for _, inline := range []bool{true, false} {
@@ -96,8 +97,8 @@ func TestDropOldestMakesRoomForLargerSegments(t *testing.T) {
 	}
 }
 
-// An owner with several writes in flight is refused while they are, because nothing can be dropped then. Once
-// they are complete there is room, for HasRoom and for Prepare.
+// An owner with several writes in flight is refused while they are, because nothing can be dropped
+// then. Once they are complete there is space, for HasRoom and for Prepare.
 func TestDropOldestBesidePreparedWrites(t *testing.T) {
 	s := mustOpen(t, "/db", Options{FS: vfs.NewMem(vfs.MemOptions{Seed: 1}), SegmentBytes: 1 << 20,
 		MinSegmentBytes: 64 << 10,
@@ -137,7 +138,7 @@ func TestDropOldestBesidePreparedWrites(t *testing.T) {
 	}
 }
 
-// Records that arrive out of order do not hold a segment for ever.
+// Records that arrive out of order do not hold a segment forever.
 func TestDropOldestOutOfOrder(t *testing.T) {
 	d := vfs.NewMem(vfs.MemOptions{Seed: 22})
 	opt := Options{FS: d, SegmentBytes: 64 << 10, DiskBudgetBytes: 5 * 64 << 10, DropOldest: true, Inline: true}
@@ -206,7 +207,7 @@ func TestRetentionStates(t *testing.T) {
 	}
 }
 
-// L19: age retention goes on whatever the clock does, and drops nothing young.
+// LC19: age retention continues whatever the clock does, and drops nothing young.
 func TestAgeRetentionAndClockJumps(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -214,7 +215,9 @@ func TestAgeRetentionAndClockJumps(t *testing.T) {
 	}{{"steady", 0}, {"ahead and back", 10 * 365 * 24 * time.Hour}, {"behind and back", -10 * 365 * 24 * time.Hour}} {
 		d := vfs.NewMem(vfs.MemOptions{Seed: 24})
 		now := time.Unix(1_700_000_000, 0)
-		opt := Options{FS: d, SegmentBytes: 64 << 10, RetainAge: time.Hour, Inline: true, Now: func() time.Time { return now }}
+		opt := Options{FS: d, SegmentBytes: 64 << 10, RetainAge: time.Hour, Inline: true, Now: func() time.Time {
+			return now
+		}}
 		s := mustOpen(t, "/db", opt)
 		seq := uint64(0)
 		// Half a segment a minute.
@@ -289,8 +292,20 @@ func TestCarryIsIndependentOfMessages(t *testing.T) {
 	for _, messages := range []int{40_000, 160_000} {
 		d := vfs.NewMem(vfs.MemOptions{Seed: 25})
 		c := &countFS{FS: d}
-		opt := Options{FS: c, SegmentBytes: 256 << 10, DiskBudgetBytes: 8 * 256 << 10, DropOldest: true, Inline: true, TailCacheBytes: -1,
-			SnapshotRecords: 1 << 30, SnapshotBytes: 64 << 10, SnapshotInterval: time.Hour, Now: func() time.Time { return time.Unix(1, 0) }}
+		opt := Options{
+			FS:               c,
+			SegmentBytes:     256 << 10,
+			DiskBudgetBytes:  8 * 256 << 10,
+			DropOldest:       true,
+			Inline:           true,
+			TailCacheBytes:   -1,
+			SnapshotRecords:  1 << 30,
+			SnapshotBytes:    64 << 10,
+			SnapshotInterval: time.Hour,
+			Now: func() time.Time {
+				return time.Unix(1, 0)
+			},
+		}
 		s := mustOpen(t, "/db", opt)
 		var b Batch
 		for k := 0; k < 300; k++ {
@@ -319,10 +334,12 @@ func TestCarryIsIndependentOfMessages(t *testing.T) {
 			t.Fatalf("%d bytes were read to drop %d segments", n, st.Dropped)
 		}
 		carried = append(carried, float64(s.Stats().WrittenBytes-user)/float64(st.Dropped))
-		t.Logf("%d messages: %d segments dropped, %d bytes read, %.0f index bytes for each", messages, st.Dropped, c.bytes.Load()-reads, carried[len(carried)-1])
+		t.Logf("%d messages: %d segments dropped, %d bytes read, %.0f index bytes for each",
+			messages, st.Dropped, c.bytes.Load()-reads, carried[len(carried)-1])
 	}
 	if carried[1] > 1.1*carried[0] {
-		t.Fatalf("index bytes for each dropped segment: %.0f, with four times the messages %.0f", carried[0], carried[1])
+		t.Fatalf("index bytes for each dropped segment: %.0f, with four times the messages %.0f",
+			carried[0], carried[1])
 	}
 }
 
@@ -432,7 +449,8 @@ func TestDeduplicatingPublisher(t *testing.T) {
 	}
 	b.Reset()
 	b.Put([]byte("k"), make([]byte, maxValueBytes+1))
-	if _, err := s.Commit(&b, Forced); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), fmt.Sprint(maxValueBytes)) {
+	if _, err := s.Commit(&b, Forced); !errors.Is(err, ErrTooLarge) ||
+		!strings.Contains(err.Error(), fmt.Sprint(maxValueBytes)) {
 		t.Fatalf("a value over the limit: %v", err)
 	}
 	b.Reset()

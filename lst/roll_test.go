@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// The keeper opens the next segment when the active one is nearly full: the commit that
-// rolls opens nothing, and what was committed before and behind it is there.
+// The background goroutine opens the next segment when the active one is nearly full: the commit
+// that rolls opens nothing, and what was committed before and after it is there.
 func TestRollOpensAhead(t *testing.T) {
 	m := vfs.NewMem(vfs.MemOptions{Seed: 1})
 	s, _, err := Open("d", Options{FS: m, SegmentBytes: minSegmentBytes})
@@ -89,7 +89,7 @@ func (g gatedFS) Create(name string, flag vfs.Flag) (vfs.File, error) {
 }
 
 // Where the active segment fills by more than an eighth while the next one is made, the
-// keeper opens that one at once, and no commit has to wake it for that. Where nobody
+// background goroutine opens that one at once, and no commit has to wake it for that. Where nobody
 // commits meanwhile it stays closed.
 func TestFastFillOpensAtOnce(t *testing.T) {
 	fs := gatedFS{vfs.NewMem(vfs.MemOptions{Seed: 2}), make(chan struct{}, 2)}
@@ -100,7 +100,7 @@ func TestFastFillOpensAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	defer close(fs.gate) // the keeper may wait there
+	defer close(fs.gate) // the background goroutine may wait there
 	wait := func(what string, ok func() bool) {
 		t.Helper()
 		for deadline := time.Now().Add(2 * time.Minute); ; runtime.Gosched() {
@@ -128,14 +128,14 @@ func TestFastFillOpensAtOnce(t *testing.T) {
 		seq++
 	}
 	soon := false
-	wait("the next segment is made", func() bool { soon = s.spare != nil && s.spare.soon; return s.spare != nil })
+	wait("the next segment is made", func() bool { soon = s.spare != nil && s.spare.openSoon; return s.spare != nil })
 	if soon {
 		t.Fatal("the next segment is to be opened although nobody commits")
 	}
 	for first := s.Stats().Active; s.Stats().Active == first; {
 		commit()
 	}
-	wait("the keeper makes the next segment", func() bool { return s.making })
+	wait("the keeper makes the next segment", func() bool { return s.creatingSpare })
 	for from := s.Stats().ActiveOffset; s.Stats().ActiveOffset-from <= minSegmentBytes/8; {
 		commit()
 	}

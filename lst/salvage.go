@@ -9,36 +9,34 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Opening a damaged store (Options.Salvage).
+// salvage opens a damaged store (Options.Salvage).
 //
-//	SV1  Only what the damage has hit is lost, and every loss is reported: recovery continues
-//	     at the next valid frame. Index frames contain nothing that is not elsewhere. A
-//	     damaged snapshot is replaced by an older one and a longer replay.
-//	SV2  A place counts as damaged only if a later frame says that it was durable. Otherwise
-//	     it is the torn end of a crash, and is cut off as in any recovery.
-//	SV3  Nothing is written after the damage or over it. The store continues in a new
-//	     segment. The first frames of that segment are a snapshot of everything that was
-//	     found, which is synced before the first commit. Every later restart begins there and
-//	     never reads the damage again.
-//	SV4  The new segment becomes part of the store only with its first batch. Until then,
-//	     each Open sets it aside and finds and reports the same losses. If they were reported
-//	     only once, a crash between the report and the caller's reaction would turn "lost"
-//	     into "never there".
+//   - Only damaged data is lost, and every loss is reported (SV1). Recovery continues at the next
+//     valid frame. Index frames are redundant, so a damaged snapshot is replaced by an older one
+//     and a longer replay.
+//   - A range counts as damaged only if a later frame claims that it was durable (SV2). Otherwise
+//     it is a torn tail, and is cut off as in any recovery.
+//   - Nothing is written after the damage or over it (SV3). The store continues in a new segment.
+//     The first frames of that segment are a snapshot of everything that was found, which is synced
+//     before the first commit. Every later restart begins there and never reads the damage again.
+//   - The new segment becomes part of the store only with its first batch (SV4). Until then, each
+//     Open sets it aside and finds and reports the same losses. If they were reported only once, a
+//     crash between the report and the caller's reaction would turn "lost" into "never there".
 type salvage struct {
 	*recovery
-	parts    []part // of the surveyed segments, in order
-	claim    pos    // everything before it was durable
-	bad      map[uint32]*Corruption
-	holes    []uint32 // segments without a file
-	losses   []Loss
-	met      bool   // damage was found
-	dark     []part // damaged places that do not show which batches they held
-	said     []stretch
-	lostNext bool   // the file after the end is missing
-	low      uint32 // the lowest surveyed segment
+	parts      []part // of the surveyed segments, in order
+	claim      pos    // everything before it was durable
+	bad        map[uint32]*Corruption
+	holes      []uint32 // segments without a file
+	losses     []Loss
+	damaged    bool   // damage was found
+	unreadable []part // damaged parts whose batches are unknown
+	summaries  []contentsRange
+	lostNext   bool   // the file after the end is missing
+	low        uint32 // the lowest surveyed segment
 }
 
-// part is a frame, or a place without a valid frame (kind 0).
+// part is a frame, or a range without a valid frame (kind 0).
 type part struct {
 	at    pos
 	n     int64
@@ -110,9 +108,9 @@ func (r *recovery) hasBatch(s *recSegment) (bool, error) {
 	return false, err
 }
 
-// sweep calls fn for each frame of s below limit, and for each place without a valid frame
-// that is followed by one or contains anything but zeros. If full is set, frames are known
-// to have extended up to limit.
+// sweep calls fn for each frame of s below limit, and for each range without a valid frame. It
+// skips trailing zeros unless full is set, which means that frames are known to have extended up to
+// limit.
 func (r *recovery) sweep(s *recSegment, limit int64, full bool, fn func(p part, body []byte) error) error {
 	f, err := r.fs.Open(s.path, vfs.ReadOnly)
 	if err != nil {
@@ -187,7 +185,7 @@ func (r *recovery) nextFrame(w *frameReader, s *recSegment, off, limit int64) (n
 	return limit, zero, nil
 }
 
-// survey adds the parts of segment n in front of the known ones.
+// survey adds the parts of segment n before the known ones.
 func (v *salvage) survey(n uint32) error {
 	var parts []part
 	v.low = n
@@ -234,7 +232,7 @@ func (v *salvage) headers() error {
 		s, err := v.segment(n)
 		var c *Corruption
 		if errors.As(err, &c) {
-			v.bad[n], v.met = c, true
+			v.bad[n], v.damaged = c, true
 			// The file was in use: only damage can shorten it, or leave data without a
 			// header.
 			v.claim = max(v.claim, mkpos(n, c.Offset+1))
@@ -248,8 +246,8 @@ func (v *salvage) headers() error {
 	return v.setAside()
 }
 
-// cut returns the end of the store: the end of the last frame before the first place that
-// has no valid frame and is not known to have been durable.
+// cut returns the end of the store. The store ends before the first invalid range that is not known
+// to have been durable.
 func (v *salvage) cut() pos {
 	end := pos(0)
 	for i := range v.parts {
@@ -264,7 +262,11 @@ func (v *salvage) cut() pos {
 	return end
 }
 
-// run recovers what is left, into an index made by fresh.
+// run recovers the remaining data into an index created by fresh.
+//
+// It surveys the segments from newest to oldest until it finds an intact snapshot. It then replays
+// the batches from there, or from the first segment if no snapshot is intact. Finally it reports
+// the losses caused by missing files.
 func (v *salvage) run(fresh func() *index) error {
 	if err := v.headers(); err != nil {
 		return err
@@ -288,7 +290,7 @@ func (v *salvage) run(fresh func() *index) error {
 	}
 	if v.end = v.cut(); v.end == 0 {
 		v.lose(Loss{All: true}, mkpos(1, 0), "no segment file holds anything that can be read")
-		v.ix, v.last = fresh(), nil
+		v.index, v.last = fresh(), nil
 		return nil
 	}
 	if v.root != nil {
@@ -300,8 +302,8 @@ func (v *salvage) run(fresh func() *index) error {
 			}
 		}
 	} else {
-		v.ix = fresh()
-		v.ix.files.addRange(v.numbers[0], v.end.seg())
+		v.index = fresh()
+		v.index.files.addRange(v.numbers[0], v.end.seg())
 		v.findHoles(v.numbers[0])
 		if v.numbers[0] != 1 {
 			v.lose(Loss{All: true}, mkpos(v.numbers[0]-1, 0), "no snapshot can be read, and older segments are gone")
@@ -311,7 +313,8 @@ func (v *salvage) run(fresh func() *index) error {
 	if err := v.replay(from); err != nil {
 		return err
 	}
-	// The holes first: an earlier open has reported them, and loseNext asks whether anything was met.
+	// Report the holes first. An earlier Open has reported them, and loseNext checks whether any
+	// damage was found.
 	if err := v.loseHoles(); err != nil {
 		return err
 	}
@@ -328,7 +331,7 @@ func (v *salvage) loseNext() error {
 	if s := v.segs[v.top+1]; s != nil && s.reason == "" && s.head.salvaged == v.top {
 		// An earlier open has created it.
 		v.lostNext = s.head.flags&flagLost != 0
-		if v.lostNext || !v.met {
+		if v.lostNext || !v.damaged {
 			v.lose(Loss{All: true}, mkpos(s.number, 0),
 				"an earlier open has reported losses, and nothing was committed since")
 		}
@@ -344,7 +347,7 @@ func (v *salvage) loseNext() error {
 	return err
 }
 
-// findHoles lists the segments from floor on whose file is missing or unreadable.
+// findHoles lists the segments at or above floor whose file is missing or unreadable.
 func (v *salvage) findHoles(floor uint32) {
 	for n := floor; n <= v.end.seg(); n++ {
 		if s := v.segs[n]; s == nil || s.reason != "" {
@@ -355,7 +358,7 @@ func (v *salvage) findHoles(floor uint32) {
 
 // lose reports a loss at a position.
 func (v *salvage) lose(l Loss, at pos, why string) {
-	v.met = true
+	v.damaged = true
 	l.File, l.Offset, l.Reason = segmentPath(v.dir, at.seg()), at.off(), why
 	v.losses = append(v.losses, l)
 }
@@ -369,23 +372,23 @@ func (v *salvage) findRoot(n uint32, fresh func() *index) error {
 			continue
 		}
 		r := *v.recovery
-		r.ix, r.rep = fresh(), &RecoveryReport{}
+		r.index, r.report = fresh(), &RecoveryReport{}
 		root, err := r.readRoot(p.at)
 		if err == nil {
 			r.root = root
-			r.ix.files.addRange(root.floor, end.seg())
+			r.index.files.addRange(root.floor, end.seg())
 			err = r.loadSnapshot()
 		}
 		var c *Corruption
 		if errors.As(err, &c) {
-			v.met = true
+			v.damaged = true
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		v.ix, v.root, v.chain, v.rootAt = r.ix, root, r.chain, root.at
-		v.rep.Snapshot, v.rep.SnapshotBytes = root.number, r.rep.SnapshotBytes
+		v.index, v.root, v.chain, v.rootAt = r.index, root, r.chain, root.at
+		v.report.Snapshot, v.report.SnapshotBytes = root.number, r.report.SnapshotBytes
 		return nil
 	}
 	return nil
@@ -399,7 +402,7 @@ func (v *salvage) replay(from pos) error {
 	defer r.close()
 	for i := range v.parts {
 		p := &v.parts[i]
-		v.met = v.met || p.at < v.claim && (p.kind == 0 || p.body)
+		v.damaged = v.damaged || p.at < v.claim && (p.kind == 0 || p.body)
 		whole := p.kind != 0 && !p.body
 		if p.at >= max(v.end, v.claim) || p.to() <= from && (!whole || p.at.seg() != from.seg()) {
 			continue
@@ -407,7 +410,7 @@ func (v *salvage) replay(from pos) error {
 		if p.at < from && !whole {
 			p.n, p.at, p.kind = int64(p.to()-from), from, 0 // a frame is known to begin at from
 		}
-		if whole && p.kind != kindBatch && p.kind != kindAbout {
+		if whole && p.kind != kindBatch && p.kind != kindContents {
 			continue
 		}
 		body, err := r.bytes(p)
@@ -418,14 +421,14 @@ func (v *salvage) replay(from pos) error {
 			if p.kind != 0 && p.kind != kindBatch {
 				continue // an index frame
 			}
-			if !v.mend(p, body) {
-				v.dark = append(v.dark, *p)
+			if !v.repair(p, body) {
+				v.unreadable = append(v.unreadable, *p)
 			}
 			continue
 		}
-		if p.kind == kindAbout {
+		if p.kind == kindContents {
 			if s, ok := parseContents(body[frameHeadBytes:]); ok {
-				v.said = append(v.said, s)
+				v.summaries = append(v.summaries, s)
 			}
 			continue
 		}
@@ -434,13 +437,13 @@ func (v *salvage) replay(from pos) error {
 		}
 	}
 	all := v.ops
-	v.rep.ReplayedRecords = v.ops.since(from)
-	v.ops.apply(v.ix)
+	v.report.ReplayedRecords = v.ops.since(from)
+	v.ops.apply(v.index)
 	v.ops.reset()
-	if v.ix.broken == nil {
-		v.light(&all)
+	if v.index.broken == nil {
+		v.attributeLosses(&all)
 	}
-	return v.ix.broken
+	return v.index.broken
 }
 
 // partReader reads parts of segments in ascending order.
@@ -476,13 +479,13 @@ func (b *partReader) bytes(p *part) ([]byte, error) {
 
 // loseHoles reports the records that the index locates in missing files as lost.
 func (v *salvage) loseHoles() error {
-	v.ix.files.holes = v.holes
+	v.index.files.holes = v.holes
 	if len(v.holes) == 0 {
 		return nil
 	}
 	missing := func(at pos) bool { return slices.Contains(v.holes, at.seg()) }
 	var err error
-	v.ix.streams.ascend(nil, func(st *stream) bool {
+	v.index.streams.ascend(nil, func(st *stream) bool {
 		trim := st.trim.Load()
 		for _, l := range st.list() {
 			hit := false
@@ -495,7 +498,7 @@ func (v *salvage) loseHoles() error {
 			m := l.presentMap()
 			for i := m.next(l.below(trim)); i < leafSlots; i = m.next(i + 1) {
 				at := l.ref
-				s, lerr := v.ix.leafSlot(st, l, i)
+				s, lerr := v.index.leafSlot(st, l, i)
 				if lerr == nil {
 					at = s.at
 				}

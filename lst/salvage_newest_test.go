@@ -6,7 +6,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// The newest segment file is gone and no other one was made behind it: only the frames in front of
+// The newest segment file is gone and no other one was made after it: only the frames before
 // it say that it was there. A store that opens in spite of damage must not take that for its end.
 func TestSalvageMissesTheNewestFileAlone(t *testing.T) {
 	disk := vfs.NewMem(vfs.MemOptions{Seed: 31})

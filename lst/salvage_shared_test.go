@@ -10,7 +10,7 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Many callers commit at once behind a loss, beside the store's own goroutine: the snapshot
+// Many callers commit at once after a loss, beside the store's own goroutine: the snapshot
 // that seals the loss is written once, and comes before all of them.
 func TestSalvagedStoreIsShared(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
@@ -70,8 +70,8 @@ func TestSalvagedStoreIsShared(t *testing.T) {
 	}
 }
 
-// damage flips a bit, or fills a sector with random bytes or zeros, of the store in front of
-// position end, and says what it did; nothing if it came behind that.
+// damage flips a bit, or fills a sector with random bytes or zeros, of the store before
+// position end, and says what it did; nothing if it came after that.
 func damage(r *rand.Rand, disk *vfs.Mem, dir string, end pos) (what string, flipped bool) {
 	n := 1 + uint32(r.IntN(int(end.seg())))
 	path := filepath.Join(dir, segmentName(n))
@@ -100,8 +100,7 @@ func damage(r *rand.Rand, disk *vfs.Mem, dir string, end pos) (what string, flip
 	return fmt.Sprintf("%d bytes at %v (zeros: %v) ", size, mkpos(n, int64(off)), zeros), size == 1
 }
 
-// lossesCover compares what a store serves with what it had: all that is not served as it
-// was is named, and nothing else is served.
+// lossesCover checks that every record or key is either unchanged or reported as lost.
 func lossesCover(want *model, v View, losses []Loss) error {
 	all := false
 	for _, l := range losses {

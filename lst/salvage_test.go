@@ -42,7 +42,7 @@ func salvaged(dir string, opt Options, disk *vfs.Mem, want *model) ([]Loss, erro
 		}
 		if round == 0 {
 			if len(first) > 0 {
-				if err := st.loadRest(); err != nil { // as the keeper does in the background
+				if err := st.loadRest(); err != nil { // as the background goroutine does in the background
 					return nil, err
 				}
 			}
@@ -88,8 +88,8 @@ func putBatch(key, val string) *Batch {
 	return b
 }
 
-// Whatever damaged sectors and flipped bits hit, the store opens, and what it serves and
-// what it names as lost are together all that was committed.
+// A store with damaged sectors or flipped bits always opens. All committed data is either readable
+// or reported as lost.
 func TestSalvageNamesWhatIsLost(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		s := buildSmall(t, mode)
@@ -130,8 +130,8 @@ func TestSalvageNamesWhatIsLost(t *testing.T) {
 	}
 }
 
-// The same of a store that was closed: a restart meets only damage in its index, and readers
-// meet the rest.
+// The same holds for a closed store. The restart finds only index damage, and readers find the
+// rest.
 func TestSalvageOfAClosedStore(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		s := buildSmall(t, mode).closed(t)
@@ -154,7 +154,7 @@ func TestSalvageOfAClosedStore(t *testing.T) {
 	}
 }
 
-// The same behind lives with crashes, drops and full disks.
+// The same holds after crashes, drops and full disks.
 func TestSalvageAfterAnyLife(t *testing.T) {
 	seeds := uint64(*salvageSeeds / 10)
 	tried, lost := 0, 0
@@ -250,7 +250,7 @@ func TestDamagedLeafIsRebuilt(t *testing.T) {
 			t.Fatal(err)
 		}
 		leaves := 0
-		r := &recovery{fs: d, dir: "/db", rep: &RecoveryReport{}, segs: map[uint32]*recSegment{}}
+		r := &recovery{fs: d, dir: "/db", report: &RecoveryReport{}, segs: map[uint32]*recSegment{}}
 		for k := uint32(1); k <= s.active.head.number; k++ {
 			seg, err := r.segment(k)
 			if err != nil {
@@ -303,7 +303,7 @@ func TestDamagedLeafIsRebuilt(t *testing.T) {
 func TestDamageMetLater(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		s := buildSmall(t, mode)
-		r := &recovery{fs: s.disk, dir: "/db", rep: &RecoveryReport{}, segs: map[uint32]*recSegment{}}
+		r := &recovery{fs: s.disk, dir: "/db", report: &RecoveryReport{}, segs: map[uint32]*recSegment{}}
 		seg, err := r.segment(1)
 		if err != nil {
 			t.Fatal(err)
@@ -350,7 +350,7 @@ func TestDamageMetLater(t *testing.T) {
 	}
 }
 
-// Whoever knows that there was a store is not given a new one.
+// With Options.Existing, Open does not silently create a new store.
 func TestExistingStoreIsGone(t *testing.T) {
 	for _, left := range []string{"nothing", "an empty file"} {
 		d, opt := memStore(1, Buffered)
@@ -381,8 +381,8 @@ func TestExistingStoreIsGone(t *testing.T) {
 	}
 }
 
-// How often a damaged sector leaves it open what was lost: only in the last stretch of the
-// log, which no contents frame speaks of yet.
+// A damaged sector causes an unknown loss only at the end of the log, which no contents frame
+// covers yet.
 func TestLossOfUnknownExtentIsRare(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		d, opt := memStore(7, mode)
@@ -424,8 +424,8 @@ func TestLossOfUnknownExtentIsRare(t *testing.T) {
 					bad[i] = byte(r.Uint32())
 				}
 				d.WriteFile(path, bad)
-				v := &salvage{recovery: &recovery{fs: d, dir: "/db", rep: &RecoveryReport{}}}
-				if err := v.run((&Store{dir: "/db", opt: s.opt}).newIndex); err != nil {
+				v := &salvage{recovery: &recovery{fs: d, dir: "/db", report: &RecoveryReport{}}}
+				if err := v.run((&Store{dir: "/db", options: s.options}).newIndex); err != nil {
 					t.Fatalf("mode %d seed %d: %v", mode, seed, err)
 				}
 				losses := joinLosses(v.losses)
@@ -440,7 +440,8 @@ func TestLossOfUnknownExtentIsRare(t *testing.T) {
 				}
 				d.WriteFile(path, data)
 			}
-			t.Logf("mode %d, sectors of %d bytes: %d met by nothing that a restart reads, %d with %d runs of records and keys, %d of unknown extent",
+			t.Logf("mode %d, sectors of %d bytes: %d met by nothing that a restart reads, "+
+				"%d with %d runs of records and keys, %d of unknown extent",
 				mode, size, none, named, streams, unknown)
 			if unknown > tries/20 || none == 0 || named == 0 {
 				t.Fatalf("mode %d, sectors of %d bytes: %d of %d losses are of unknown extent, %d named, %d none",
@@ -450,8 +451,8 @@ func TestLossOfUnknownExtentIsRare(t *testing.T) {
 	}
 }
 
-// The segment behind a loss is small, so that it is soon there. What does not fit goes into
-// the next one.
+// The segment after a loss is small, so that it is ready quickly. Batches that do not fit use the
+// next one.
 func TestLargeBatchBehindALoss(t *testing.T) {
 	d, opt := memStore(3, Direct)
 	opt.SegmentBytes, opt.SnapshotRecords = 8<<20, 1<<20

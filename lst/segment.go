@@ -13,25 +13,27 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// writeSegment is a segment file as the writer has it.
+// writeSegment is the writer's state for a segment file.
 type writeSegment struct {
 	head segHeader
-	file vfs.File // nil until it is, or soon will be, the active one: one write descriptor is enough
-	// cached is the way through the page cache, for what is not forced in Direct mode; nil until there is such a write.
-	cached vfs.File
-	path   string
-	run    vfs.Flag // how it is opened for appending
-	size   int64    // frames must end at or before it
-	soon   bool     // the keeper was told to open it
-	// looking: size grows while the keeper sees that the rest is empty, see look.go.
-	looking bool
-	// reserved: the file is not filled with zeros, or only up to filled; see fill.go.
+	file vfs.File // nil until the segment is about to become active, to save a descriptor
+	// cached is a buffered descriptor for unforced writes in Direct mode. It is opened on first
+	// use.
+	cached    vfs.File
+	path      string
+	openFlags vfs.Flag // how it is opened for appending
+	size      int64    // frames must end at or before it
+	openSoon  bool     // the background goroutine should open the file
+	// sizeLimited is set while size is limited by a tail scan (tailscan.go) or a fill
+	// (zerofill.go).
+	sizeLimited bool
+	// reserved is set if the file is zero-filled at most up to filled; see zerofill.go.
 	reserved bool
 	filled   int64
 
-	// Of a file in use, see readyFor. Under the store's mu but for units, which never change.
+	// Pre-zeroing state; see prezeroRange. units never changes, and the store's mu guards ready.
 	units readyUnits
-	ready int64 // the bytes before it were written, are about to be, or were made ready
+	ready int64 // the bytes before it are written, assigned to a write, or pre-zeroed
 }
 
 const bufferAlign = 4096
@@ -49,7 +51,7 @@ func alignedBuffer(n int) []byte {
 
 func alignUp(n, block int64) int64 { return (n + block - 1) &^ (block - 1) }
 
-// directSupport is what the file system turned out to offer.
+// directSupport indicates whether the file system supports direct I/O.
 type directSupport uint8
 
 const (
@@ -58,7 +60,7 @@ const (
 	directNo
 )
 
-// directState is learned by whoever opens a file first, maybe in the background.
+// directState records the support for direct I/O. The first goroutine that opens a file sets it.
 type directState struct {
 	mu      sync.Mutex
 	support directSupport
@@ -82,10 +84,10 @@ func (d *directState) set(support directSupport, why string) {
 	d.mu.Unlock()
 }
 
-// createSegment makes segment number ready for use: space reserved (mostly zeroed in Direct mode),
-// header written, file and directory entry synced. An existing file of that name is not
-// part of the store. It is removed if it has no valid header, and otherwise overwritten in
-// place (N3). If the disk is full, nothing is left behind.
+// createSegment prepares a segment for use. It reserves the space, usually zeroes it in Direct
+// mode, writes the header, and syncs the file and the directory. An existing file with the same
+// name is not part of the store. Such a file is overwritten in place if it has a valid header
+// (SU3), and otherwise removed. If the disk is full, no new file is left behind.
 func (s *Store) createSegment(number uint32, size int64) (*writeSegment, error) {
 	path := segmentPath(s.dir, number)
 	head, used, err := s.headerOf(path, number)
@@ -95,13 +97,13 @@ func (s *Store) createSegment(number uint32, size int64) (*writeSegment, error) 
 	if head != nil {
 		return s.buildSegment(path, number, size, head, used)
 	}
-	if err := s.opt.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.options.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	w, err := s.buildSegment(path, number, size, nil, 0)
 	if err != nil {
-		// Half a file would look like a segment lost in a crash (and L23: leak).
-		if rerr := s.opt.FS.Remove(path); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+		// A partial file would look like a segment lost in a crash, and would leak space (LC23).
+		if rerr := s.options.FS.Remove(path); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
 		return nil, err
@@ -109,15 +111,18 @@ func (s *Store) createSegment(number uint32, size int64) (*writeSegment, error) 
 	return w, nil
 }
 
-// buildSegment creates the file, or rebuilds an existing one that has the header old and
-// `used` bytes.
+// buildSegment creates a segment file, or rebuilds an existing one. For an existing file, old is
+// its header and used is its length.
+//
+// The order matters after a crash. First the space is allocated, and any zeros are written and
+// synced. Then the new header is written and synced. The directory is synced last.
 func (s *Store) buildSegment(path string, number uint32, size int64, old []byte, used int64) (*writeSegment, error) {
-	open := s.opt.FS.Create
+	open := s.options.FS.Create
 	if old != nil {
-		open = s.opt.FS.Open
+		open = s.options.FS.Open
 	}
 	var fill, run vfs.Flag
-	if s.opt.Mode == Direct {
+	if s.options.Mode == Direct {
 		run = vfs.DSync
 		if !s.direct.is(directNo) {
 			fill, run = vfs.Direct, vfs.DSync|vfs.Direct
@@ -134,34 +139,34 @@ func (s *Store) buildSegment(path string, number uint32, size int64, old []byte,
 	}
 	defer f.Close()
 	block := int64(1)
-	if s.opt.Mode == Direct && !s.direct.is(directNo) {
+	if s.options.Mode == Direct && !s.direct.is(directNo) {
 		s.direct.set(directYes, "")
-		block = int64(max(f.BlockSize(), s.opt.BlockBytes))
+		block = int64(max(f.BlockSize(), s.options.BlockBytes))
 	}
 	size = size &^ (block - 1)
 	err = f.Allocate(size)
 	if err != nil && !errors.Is(err, vfs.ErrNotSupported) {
 		return nil, err
 	}
-	reserve := s.opt.Mode == Direct && err == nil && s.writesLarge()
+	reserve := s.options.Mode == Direct && err == nil && s.writesLarge()
 	h := segHeader{
 		storeID: s.storeID, number: number, salt: s.random32(), block: uint32(block),
 		dataStart: uint32(alignUp(headerBytes, block)), size: uint32(size),
-		createdMS: s.opt.Now().UnixMilli(), version: formatVersion,
+		createdMS: s.options.Now().UnixMilli(), version: formatVersion,
 	}
 	head := alignedBuffer(int(h.dataStart))[:h.dataStart]
 	if copy(head, old) > 0 {
-		// The old header stays until everything behind it is zero.
+		// The old header stays until everything after it is zero.
 		if _, err := f.WriteAt(head, 0); err != nil {
 			return nil, err
 		}
 	}
-	if s.opt.Mode == Direct {
+	if s.options.Mode == Direct {
 		h.flags = flagZeroed
 	}
 	s.markSalvaged(&h)
-	if to := max(size, alignUp(used, block)); s.opt.Mode == Direct || used > headerBytes {
-		if s.opt.Mode == Buffered || reserve {
+	if to := max(size, alignUp(used, block)); s.options.Mode == Direct || used > headerBytes {
+		if s.options.Mode == Buffered || reserve {
 			to = alignUp(used, block)
 		}
 		ahead := func(off, more int64) bool { return s.ahead(off, to, more) }
@@ -169,13 +174,13 @@ func (s *Store) buildSegment(path string, number uint32, size int64, old []byte,
 			return nil, err
 		}
 		if reserve && to < size {
-			// The file gets its length. The blocks in front are reserved, and read as zeros.
+			// Write the last block to set the length. The reserved blocks before it read as zeros.
 			if err := s.zeroFill(f, size-block, size, ahead); err != nil {
 				return nil, err
 			}
 		}
-		// The header goes in after the zeros are down: a header on disk means
-		// that everything behind it is zero, not some deleted file's bytes.
+		// The zeros must be durable before the header is written. A header on disk guarantees that
+		// the rest of the file is zero, not the remains of a deleted file.
 		if err := f.Sync(); err != nil {
 			return nil, err
 		}
@@ -185,22 +190,22 @@ func (s *Store) buildSegment(path string, number uint32, size int64, old []byte,
 		return nil, err
 	}
 	// The header and the directory entry are durable before any frame is written:
-	// a file that is missing or has no header therefore never held anything (L6).
+	// a file that is missing or has no header therefore never held anything (LC6).
 	if err := f.Sync(); err != nil {
 		return nil, err
 	}
-	if err := s.opt.FS.SyncDir(s.dir); err != nil {
+	if err := s.options.FS.SyncDir(s.dir); err != nil {
 		return nil, err
 	}
-	return &writeSegment{head: h, path: path, run: run, size: h.room(), reserved: reserve}, nil
+	return &writeSegment{head: h, path: path, openFlags: run, size: h.room(), reserved: reserve}, nil
 }
 
 // openSegment opens a segment for appending.
 func (s *Store) openSegment(w *writeSegment) error {
-	f, err := s.opt.FS.Open(w.path, w.run)
+	f, err := s.options.FS.Open(w.path, w.openFlags)
 	if errors.Is(err, vfs.ErrNoDirect) {
 		s.direct.set(directNo, err.Error())
-		f, err = s.opt.FS.Open(w.path, w.run&^vfs.Direct)
+		f, err = s.options.FS.Open(w.path, w.openFlags&^vfs.Direct)
 	}
 	w.file = f
 	if r, ok := f.(vfs.Readier); ok && err == nil {
@@ -209,7 +214,7 @@ func (s *Store) openSegment(w *writeSegment) error {
 	return err
 }
 
-// close closes what is open.
+// close closes the segment's descriptors.
 func (w *writeSegment) close() error {
 	err := w.file.Close()
 	if w.cached != nil {
@@ -218,14 +223,14 @@ func (w *writeSegment) close() error {
 	return err
 }
 
-// spareSoon reports, once for each segment, that the active one is so full that the
-// keeper may open the next: to open a file takes longer than all else that a roll does
-// in a commit. Under mu.
+// spareSoon reports, once per segment, that the active segment is nearly full. The background
+// goroutine then opens the spare, because opening a file is the slowest part of a roll.
+// Caller holds mu.
 func (s *Store) spareSoon() bool {
-	if s.spare == nil || s.spare.soon || s.opt.Inline || s.room() > s.active.size/8 {
+	if s.spare == nil || s.spare.openSoon || s.options.Inline || s.room() > s.active.size/8 {
 		return false
 	}
-	s.spare.soon = true
+	s.spare.openSoon = true
 	return true
 }
 
@@ -234,7 +239,7 @@ func (s *Store) spareSoon() bool {
 func (s *Store) openSpare() {
 	s.mu.Lock()
 	sp := s.spare
-	if sp == nil || !sp.soon || sp.file != nil || s.err != nil || s.closed {
+	if sp == nil || !sp.openSoon || sp.file != nil || s.err != nil || s.closed {
 		s.mu.Unlock()
 		return
 	}
@@ -256,14 +261,14 @@ func (s *Store) openSpare() {
 
 const (
 	maxPause  = 5 * time.Millisecond
-	lateTimer = time.Millisecond // by which a rest can be longer than it should
+	lateTimer = time.Millisecond // how much longer than requested a pause can last
 )
 
-// rest pauses background work, unless somebody waits for space or for Close. The
-// clock is the real one: nothing in a simulation rests.
-func (s *Store) rest(d time.Duration) {
+// throttle pauses background work, unless a caller is waiting for space or for Close. It uses the
+// real clock, because simulations never pause.
+func (s *Store) throttle(d time.Duration) {
 	s.mu.Lock()
-	hurry := s.urgent > 0 || s.active == nil || s.closed || s.opt.Inline
+	hurry := s.urgent > 0 || s.active == nil || s.closed || s.options.Inline
 	s.mu.Unlock()
 	if hurry {
 		return
@@ -276,12 +281,12 @@ func (s *Store) rest(d time.Duration) {
 	}
 }
 
-// pace rests between the writes of a snapshot that the store writes for itself.
-func (s *Store) pace() { s.rest(200 * time.Microsecond) }
+// pace pauses between the writes of snapshotNow.
+func (s *Store) pace() { s.throttle(200 * time.Microsecond) }
 
 func (s *Store) random32() uint32 {
 	var b [4]byte
-	s.opt.Random(b[:])
+	s.options.Random(b[:])
 	return binary.LittleEndian.Uint32(b[:])
 }
 
@@ -289,34 +294,38 @@ func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// isScarce reports that the process or the host had no descriptor or memory left
-// to make a file, or that another program keeps the file for itself. Nothing was
-// written, and it ends by itself: it is no more final than a full disk.
-func isScarce(err error) bool {
+// isResourceShortage reports whether err is a shortage of descriptors or memory, or a file locked
+// by another program. Like a full disk, these errors are temporary, and nothing was written.
+func isResourceShortage(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM) ||
 		errors.Is(err, vfs.ErrInUse)
 }
 
-// fewCommits fill a segment: each of them that waits is more than 1 in 1000.
+// fewCommits is the number of commits per segment below which one slow commit affects the 99.9th
+// percentile.
 const fewCommits = 1024
 
-// ensureSpare makes the next segment if there is none. It is called without the
-// lock by the keeper, or by the call that needs it in Inline mode.
+// ensureSpare creates the next segment if there is none. The background goroutine calls it, and so
+// does a write that needs the segment. The caller must not hold mu.
+//
+// It chooses the size and checks the budget under mu, and then creates the file without the lock. A
+// store that is short of space falls back to a smaller segment. A temporary failure is recorded in
+// spareErr, and any other failure stops the store.
 func (s *Store) ensureSpare() {
 	s.mu.Lock()
-	if s.spare != nil || s.making || s.err != nil || s.closed {
+	if s.spare != nil || s.creatingSpare || s.err != nil || s.closed {
 		s.mu.Unlock()
 		return
 	}
-	number, from, ticket := s.active.head.number+1, s.nextOff, s.ticket
+	number, from, ticket := s.active.head.number+1, s.nextOffset, s.ticket
 	cut := s.cutEnd != 0
 	class := s.mostUrgent()
 	s.reserveAsked = false
 	size := s.nextSize()
 	least := size
 	if s.room() < s.keepFree(roomTrims) {
-		// The room for what frees the store is being used up. The segments that it has freed may be
-		// smaller than the next one: if there were none now, the store could not free any more.
+		// The reserve for freeing space is running out, and the freed segments may be smaller than
+		// the next one. Accept a smaller segment, or the store could free no more space.
 		if least = s.leastSize(); s.overBudget(size, class) != nil {
 			size = least
 		}
@@ -327,9 +336,9 @@ func (s *Store) ensureSpare() {
 		s.mu.Unlock()
 		return
 	}
-	s.making = true
-	if cut && s.salvaged != 0 && s.opt.Mode == Direct {
-		// The first commit behind a loss waits for this one to be filled with zeros.
+	s.creatingSpare = true
+	if cut && s.salvaged != 0 && s.options.Mode == Direct {
+		// Keep it small, because the first commit after a loss waits until it is zero-filled.
 		size = min(size, max(size/8, 4<<20))
 	}
 	s.mu.Unlock()
@@ -339,23 +348,22 @@ func (s *Store) ensureSpare() {
 		w, err = s.createSegment(number, least)
 	}
 	for err != nil && isNoSpace(err) && cut && size > minSegmentBytes {
-		// Behind a tear there is no reserve: a small segment, too small for much
-		// data, lets a full store record its trims and free itself.
+		// After a tear there is no reserve. Even a small segment lets a full store record its trims
+		// and free space.
 		size /= 2
 		w, err = s.createSegment(number, size)
 	}
 
 	s.mu.Lock()
-	s.making = false
+	s.creatingSpare = false
 	switch {
 	case err == nil:
-		// Where the active one fills so fast, and by so few commits, the keeper opens this
-		// one while it is awake: a commit that woke it once more would wait for that longer
-		// than for its write. Where a segment takes more commits, few of them wait, and one
-		// write descriptor is enough.
-		w.soon = !s.opt.Inline && s.nextOff-from > s.active.size/8 && s.ticket-ticket < fewCommits/8
+		// If a few commits fill the active segment quickly, open the spare right away. Waking the
+		// background goroutine again would cost a commit more than its write. With many commits per
+		// segment that cost is rare, and saving a descriptor matters more.
+		w.openSoon = !s.options.Inline && s.nextOffset-from > s.active.size/8 && s.ticket-ticket < fewCommits/8
 		s.spare, s.spareErr, s.needRoom = w, nil, 0
-	case isNoSpace(err) || isScarce(err):
+	case isNoSpace(err) || isResourceShortage(err):
 		s.spareErr = fmt.Errorf("%w: %w", ErrNoSpace, err)
 	default:
 		s.latch(err)
@@ -364,11 +372,11 @@ func (s *Store) ensureSpare() {
 	s.mu.Unlock()
 }
 
-// mostUrgent is what the next segment is for: the most urgent of the calls that wait
-// for room, or records. Under mu.
+// mostUrgent returns the most urgent class that is waiting for space, or roomRecords.
+// Caller holds mu.
 func (s *Store) mostUrgent() roomClass {
 	for class := roomFree; class < roomRecords; class++ {
-		if s.asking[class] > 0 {
+		if s.roomRequests[class] > 0 {
 			return class
 		}
 	}
@@ -378,24 +386,23 @@ func (s *Store) mostUrgent() roomClass {
 	return roomRecords
 }
 
-// overBudget says why more bytes of a class do not fit into the disk budget. Under
-// mu. What may use the reserve goes above the budget by that, and trims, snapshots
-// and key-values by one more segment: a store that could not even write what frees
-// its space would be full for ever (T6).
+// overBudget returns an error if the additional bytes would exceed the disk budget for class.
+// Batches that may use the reserve can exceed the budget by ReserveBytes. Trims, snapshots and puts
+// can use one further segment, or a full store could never free space (T6). Caller holds mu.
 func (s *Store) overBudget(more int64, class roomClass) error {
-	if s.opt.DiskBudgetBytes == 0 || s.cutEnd != 0 {
+	if s.options.DiskBudgetBytes == 0 || s.cutEnd != 0 {
 		return nil
 	}
-	limit := s.opt.DiskBudgetBytes
+	limit := s.options.DiskBudgetBytes
 	if class <= roomReserve {
-		limit += s.opt.ReserveBytes
+		limit += s.options.ReserveBytes
 	}
-	if class < roomReserve && !s.opt.DropOldest {
-		limit += s.opt.SegmentBytes
+	if class < roomReserve && !s.options.DropOldest {
+		limit += s.options.SegmentBytes
 	}
-	if used := s.ix.files.held.Load(); used+more > limit {
+	if used := s.index.files.totalBytes.Load(); used+more > limit {
 		return fmt.Errorf("%w: %d segment files of %d bytes use the disk budget of %d bytes; trim streams and reclaim",
-			ErrNoSpace, len(*s.ix.files.list.Load()), used, s.opt.DiskBudgetBytes)
+			ErrNoSpace, len(*s.index.files.list.Load()), used, s.options.DiskBudgetBytes)
 	}
 	return nil
 }

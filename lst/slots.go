@@ -5,24 +5,22 @@ import (
 	"unsafe"
 )
 
-// openSlots are the slots of a leaf in memory.
+// openSlots contains the slots of a leaf in memory.
 //
-// While records are added a slot is one word, a cell, so that it changes in one step
-// and eight of them share a line of the processor's cache: with ten thousand streams
-// each line is a miss. A cell is 0 for no record, else offset<<32 |
-// (segment - base)<<24 | length.
+// While records are added, each slot is one word, called a cell. A cell changes atomically, and
+// eight cells share a cache line, which matters with ten thousand streams. A cell is 0 for no
+// record, and otherwise offset<<32 | (segment - base)<<24 | length.
 //
-// Once a leaf is sealed its slots never change. Where records of one length follow
-// each other at one distance, as they mostly do, they are kept as runs: that is a
-// tenth of the memory, and a reader's look into it hits the cache.
+// The slots of a sealed leaf never change. Evenly spaced records of equal length, the common case,
+// are stored as runs. Runs need a tenth of the memory, so lookups usually hit the CPU cache.
 type openSlots struct {
 	runs  []slotRun // if not nil there are no cells
 	base  uint32
 	cells []atomic.Uint64
-	far   []atomic.Uint64 // positions, if a segment is out of a cell's reach; nil nearly always
+	far   []atomic.Uint64 // full positions if a segment is too far from base; usually nil
 }
 
-// slotRun are slots whose records lie step bytes apart and have n bytes each.
+// slotRun is a run of slots whose records are step bytes apart and n bytes long.
 type slotRun struct {
 	off         uint32 // of the first one
 	step        uint32
@@ -34,23 +32,22 @@ type slotRun struct {
 const (
 	cellReach  = 1<<8 - 1
 	cellLength = 1<<24 - 1
-	maxRuns    = 32 // more take more memory than they save
+	maxRuns    = 32 // more runs would cost more memory than they save
 )
 
 func cellOf(s slot, delta uint32) uint64 {
 	return uint64(s.at.off())<<32 | uint64(delta)<<24 | uint64(s.n)
 }
 
-// slotArena makes open slots out of larger pieces of memory: an append allocates
-// nothing most of the time. Readers may hold slots for as long as they like, so
-// nothing is ever used twice.
+// slotArena allocates slots in bulk, so that most appends allocate nothing. It never reuses memory,
+// because readers may keep slots indefinitely.
 type slotArena struct {
 	heads  []openSlots
 	cells  []atomic.Uint64
 	sealed []packedRuns
 }
 
-// packedRuns are slots in few runs, both beside each other.
+// packedRuns stores an openSlots and a few runs next to each other in memory.
 type packedRuns struct {
 	o    openSlots
 	runs [4]slotRun
@@ -58,7 +55,7 @@ type packedRuns struct {
 
 const arenaSlots = 8 * leafSlots
 
-// make makes n empty slots for records of segment seg and those behind it.
+// make returns n empty slots for records in segment seg or later.
 func (a *slotArena) make(n int, seg uint32) *openSlots {
 	if len(a.heads) == 0 {
 		a.heads = make([]openSlots, 32)
@@ -87,7 +84,7 @@ func (o *openSlots) get(i int) slot {
 	return slot{pos(o.base+uint32(c>>24&cellReach))<<32 | pos(c>>32), uint32(c & cellLength)}
 }
 
-// inFar and inRuns are apart so that get is short enough to stand in its callers.
+// inFar is a slow path of get, as is inRuns. They are separate so that get can be inlined.
 //
 //go:noinline
 func (o *openSlots) inFar(i int, c uint64) slot {
@@ -118,7 +115,7 @@ func (o *openSlots) has(i int) bool {
 	return o.runs != nil && o.inRuns(i).at != 0
 }
 
-// next is the first slot at or after i with a record, or leafSlots.
+// next returns the first slot at or after i with a record, or leafSlots.
 func (o *openSlots) next(i int) int {
 	for i < leafSlots && !o.has(i) {
 		i++
@@ -126,7 +123,7 @@ func (o *openSlots) next(i int) int {
 	return i
 }
 
-// nextClear is the first slot at or after i without a record, or leafSlots.
+// nextClear returns the first slot at or after i without a record, or leafSlots.
 func (o *openSlots) nextClear(i int) int {
 	for i < leafSlots && o.has(i) {
 		i++
@@ -134,10 +131,10 @@ func (o *openSlots) nextClear(i int) int {
 	return i
 }
 
-// present says which of the slots below to hold a record.
+// present returns the slots in [0, to) that have a record.
 func (o *openSlots) present(to int) bitmap { return o.presentIn(0, to) }
 
-// presentIn says which of the slots [from, to) hold a record.
+// presentIn returns the slots in [from, to) that have a record.
 func (o *openSlots) presentIn(from, to int) (m bitmap) {
 	if o.runs != nil {
 		for i := from; i < to; i++ {
@@ -162,7 +159,7 @@ func (o *openSlots) all(fn func(i int, s slot)) {
 	}
 }
 
-// segs appends the records of the slots from from on to segs, counted by segment.
+// segs counts the records in the slots [from, leafSlots) by segment and adds the counts to segs.
 func (o *openSlots) segs(from int, segs []segCount) []segCount {
 	for k := range o.runs {
 		r := &o.runs[k]
@@ -183,8 +180,8 @@ func (o *openSlots) fits(i int, s slot) bool {
 	return i < len(o.cells) && (o.far != nil || s.at.seg()-o.base <= cellReach)
 }
 
-// set stores a slot that fits: its position first, because a cell that is not 0 is
-// the sign that it is there.
+// set stores a slot that fits. It stores the position first, because a nonzero cell tells readers
+// that the slot is present.
 func (o *openSlots) set(i int, s slot) {
 	if o.far != nil {
 		o.far[i].Store(uint64(s.at))
@@ -194,8 +191,7 @@ func (o *openSlots) set(i int, s slot) {
 	o.cells[i].Store(cellOf(s, s.at.seg()-o.base))
 }
 
-// put stores slot i, which is empty, and returns o, or a larger copy of it that
-// is to be published in its place.
+// put fills the empty slot i. It returns o, or a larger copy that the caller must publish instead.
 func (a *slotArena) put(o *openSlots, i int, s slot) *openSlots {
 	if !o.fits(i, s) {
 		o = a.grown(o, i+1, s.at.seg())
@@ -204,8 +200,7 @@ func (a *slotArena) put(o *openSlots, i int, s slot) *openSlots {
 	return o
 }
 
-// grown is a copy of o, in cells, with room for n slots and for records in segment
-// seg.
+// grown returns a copy of o as cells. The copy fits n slots and records in segment seg.
 func (a *slotArena) grown(o *openSlots, n int, seg uint32) *openSlots {
 	size := 8
 	for size < max(n, len(o.cells)) {
@@ -223,7 +218,7 @@ func (a *slotArena) grown(o *openSlots, n int, seg uint32) *openSlots {
 	return c
 }
 
-// slotsOf are the slots of a whole leaf, at is 0 for those without a record.
+// slotsOf builds the slots of a whole leaf. Entries with position 0 have no record.
 func slotsOf(all *[leafSlots]slot) *openSlots {
 	low, high, n := ^uint32(0), uint32(0), 0
 	for i := range all {
@@ -251,7 +246,7 @@ func slotsOf(all *[leafSlots]slot) *openSlots {
 	return o
 }
 
-// compact is o, whose slots are all, in as little memory as they take, for reading.
+// compact returns the smallest read-only representation of o. all is a copy of the slots of o.
 func (a *slotArena) compact(o *openSlots, all *[leafSlots]slot) *openSlots {
 	if o.far == nil && o.runs == nil {
 		if c := a.runsOf(o.base, all); c != nil {
@@ -261,7 +256,7 @@ func (a *slotArena) compact(o *openSlots, all *[leafSlots]slot) *openSlots {
 	return o
 }
 
-// copyTo copies the slots to all, which is zero, and says which hold a record.
+// copyTo copies the slots into the zeroed array and returns the slots that have a record.
 func (o *openSlots) copyTo(all *[leafSlots]slot) (m bitmap) {
 	if o.runs != nil || o.far != nil {
 		o.all(func(i int, s slot) { all[i] = s; m.set(i) })
@@ -276,8 +271,8 @@ func (o *openSlots) copyTo(all *[leafSlots]slot) (m bitmap) {
 	return m
 }
 
-// runsOf makes slots as runs, nil if that would be too many. No segment is out of
-// reach from base.
+// runsOf encodes slots as runs, or returns nil if that needs too many runs. All segments must be
+// within cellReach of base.
 func (a *slotArena) runsOf(base uint32, all *[leafSlots]slot) *openSlots {
 	var runs [maxRuns]slotRun
 	n := 0
@@ -300,7 +295,13 @@ func (a *slotArena) runsOf(base uint32, all *[leafSlots]slot) *openSlots {
 		if n == maxRuns {
 			return nil
 		}
-		runs[n] = slotRun{off: uint32(s.at.off()), n: s.n, first: uint8(i), last: uint8(i), delta: uint8(s.at.seg() - base)}
+		runs[n] = slotRun{
+			off:   uint32(s.at.off()),
+			n:     s.n,
+			first: uint8(i),
+			last:  uint8(i),
+			delta: uint8(s.at.seg() - base),
+		}
 		n, last = n+1, s
 	}
 	if n <= len(packedRuns{}.runs) {
@@ -312,8 +313,8 @@ func (a *slotArena) runsOf(base uint32, all *[leafSlots]slot) *openSlots {
 	return &openSlots{base: base, runs: append([]slotRun(nil), runs[:n]...)}
 }
 
-// packed is memory for few runs. A reader has no arena: what it reads back goes by
-// itself, while leaves sealed together are let go of together.
+// packed allocates a packedRuns. Readers pass a nil arena, because the leaves that they load are
+// evicted individually. Leaves that are sealed together are also evicted together.
 func (a *slotArena) packed() *packedRuns {
 	if a == nil {
 		return new(packedRuns)
@@ -326,7 +327,7 @@ func (a *slotArena) packed() *packedRuns {
 	return c
 }
 
-// memory is how many bytes the slots take.
+// memory returns how many bytes the slots take.
 func (o *openSlots) memory() int {
 	return int(unsafe.Sizeof(*o)) + len(o.runs)*int(unsafe.Sizeof(slotRun{})) + 8*(len(o.cells)+len(o.far))
 }

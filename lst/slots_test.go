@@ -53,7 +53,8 @@ func sameSlots(o *openSlots, want *[leafSlots]slot) error {
 			return fmt.Errorf("present below %d: %x, want %x", i, got, all)
 		}
 		if o.next(i) != m.next(i) || o.nextClear(i) != m.nextClear(i) {
-			return fmt.Errorf("next of %d: %d and %d, want %d and %d", i, o.next(i), o.nextClear(i), m.next(i), m.nextClear(i))
+			return fmt.Errorf("next of %d: %d and %d, want %d and %d",
+				i, o.next(i), o.nextClear(i), m.next(i), m.nextClear(i))
 		}
 	}
 	seen := 0
@@ -105,7 +106,7 @@ func TestSlotsModel(t *testing.T) {
 			}
 			kept = append(kept, made{o, all, fmt.Sprintf("seed %d, %s", seed, what)})
 		}
-		// In order of the sequences, or not: a segment may be in front of the first one.
+		// In order of the sequences, or not: a segment may be before the first one.
 		id := sid(1)
 		order := make([]int, leafSlots)
 		for i := range order {
@@ -127,7 +128,8 @@ func TestSlotsModel(t *testing.T) {
 		}
 		m := o.present(leafSlots)
 		body := appendLeaf(nil, id, &leaf{base: leafSlots}, m, &copied)
-		if long := appendSlots(appendPresence(binary.AppendUvarint(append([]byte(nil), id[:]...), 1), m), m, o); !bytes.Equal(body, long) {
+		if long := appendSlots(appendPresence(binary.AppendUvarint(append([]byte(nil), id[:]...), 1), m), m,
+			o); !bytes.Equal(body, long) {
 			t.Fatalf("seed %d: leaf %x, slot by slot %x", seed, body, long)
 		}
 		if back, err := parseLeaf(body, id, leafSlots); err != nil {
@@ -268,7 +270,7 @@ func TestLeafOverManySegments(t *testing.T) {
 			t.Fatalf("%s: iterator ends at %d, %v; %+v", what, k, it.Err(), st)
 		}
 	}
-	st := s.ix.byID.get(ptr(sid(1)))
+	st := s.index.byID.get(ptr(sid(1)))
 	lo, _ := s.View().Locate(sid(1), 0)
 	hi, _ := s.View().Locate(sid(1), 255)
 	if hi.Segment-lo.Segment <= cellReach {

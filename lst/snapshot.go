@@ -7,19 +7,18 @@ import (
 
 // Snapshots (T3, T4, T5).
 //
-// A snapshot is a set of table frames and one root frame that names them all. A
-// delta holds what has changed since the snapshot before it, a base holds
-// everything; a root names its predecessor, down to a base.
+// A snapshot is a set of table frames, called pieces, and one root frame that lists them. A base
+// contains the whole index. A delta contains the changes since the previous snapshot, and its root
+// refers to that snapshot's root.
 //
-// A snapshot is taken while commits go on: it notes where it begins and then
-// writes entries piece by piece, riding along with commits. An entry may
-// therefore already hold the effect of a commit after the beginning. Recovery
-// replays from the beginning, and every operation gives the same end state when
-// it is applied again in order: appends name their place, trims never go back,
-// and of puts, deletes and stream deletes the last one decides.
+// Commits continue during a snapshot. The snapshot records its start position, and its pieces are
+// then added to the writes of commits. An entry may therefore already reflect a commit after the
+// start. Recovery replays from the start position, which is safe because reapplying operations in
+// order gives the same state. Appends carry their sequence, trim points never decrease, and the
+// last put or deletion wins.
 //
-// Order: leaf frames, then the table frames that name them, then the root. If a
-// root could come first, a restart might trust an index with holes in it.
+// Leaf frames are written before the pieces that refer to them, and the root comes last. Otherwise
+// a restart might trust an incomplete index.
 
 // Table entries.
 const (
@@ -31,12 +30,12 @@ const (
 	leafEnd  = 0 // end of an entry's leaves
 	leafRef  = 1 // number presence seg off size segs(n, {seg n bytes}...)
 	leafOpen = 2 // number presence slots: more slots
-	leafAll  = 3 // the same, replaces what older snapshots say of this leaf
+	leafAll  = 3 // like leafOpen, but replaces the leaf's entries in older snapshots
 )
 
 const (
-	pieceLeast      = 4 << 10  // bytes of a piece, unless it is the last
-	pieceMost       = 32 << 10 // the same, behind a large write
+	minPieceBytes   = 4 << 10  // minimum size of a piece, except the last
+	maxPieceBytes   = 32 << 10 // target size of a piece in a large write
 	entryRoom       = leafMaxBytes + 128
 	maxPieceSegs    = leafSlots
 	snapshotDelta   = 1
@@ -70,29 +69,29 @@ type rootInfo struct {
 	next    bool // the frame says that the next segment file was made
 }
 
-// snapState is the writer's side of snapshots. Under mu.
+// snapState is the writer's state for snapshots. The store's mu guards it.
 type snapState struct {
 	running   bool
 	base      bool
 	replay    pos
 	streams   []dirtyStream
-	ahead     []*stream // the next of them, in order, taken out to be fetched from memory together
-	aheadMem  [passAtOnce]*stream
+	ahead     []*stream // the next streams in order, prefetched together
+	aheadMem  [skipAtOnce]*stream
 	kvs       []*kvEntry
 	curStream *stream // being written, from leaf curBase on
 	curBase   uint64
 	key       []byte // base: next key to visit
-	inStreams bool   // base: key-values are done
-	body      []byte // of the piece that is being made
+	inStreams bool   // base: key-value pairs are done
+	body      []byte // body of the current piece
 	bodyKey   []byte // its first key
-	full      bool   // it ends here, whatever its size
+	full      bool   // the piece ends here, regardless of its size
 	sift      int    // streams before it are not in heap order yet
-	siftKVs   int    // likewise of kvs
+	siftKVs   int    // like sift, for kvs
 	ended     bool   // nothing is left to be encoded
-	entries   int    // there are about so many, what orders them counted in
-	encoded   int    // of them
+	entries   int    // estimated number of entries, including heap steps
+	encoded   int    // entries encoded so far
 	drivers   int    // calls of snapshotNow
-	frees     int    // calls of snapshotNow that may use the last room: segments are dropped behind them
+	frees     int    // calls of snapshotNow that free space, and so may use the last of it
 	late      bool   // the next snapshot is due
 	pieces    []pieceRef
 	bytes     int64
@@ -109,30 +108,30 @@ type snapState struct {
 	needSync   bool
 	rootDue    int // bytes that the root needs in the next write
 
-	closing bool // it is Close that writes snapshots, see close.go
-	alone   bool // Close began this one, and no batch was under way
+	closing bool // Close is writing the snapshots; see close.go
+	alone   bool // Close started this snapshot with no batch in flight
 	covered pos  // a restart that ends here has nothing to replay
 }
 
-// snapDue decides whether a snapshot begins. Under mu.
+// snapDue decides whether a snapshot begins. Caller holds mu.
 func (s *Store) snapDue() bool {
-	if s.sinceRecords >= s.opt.SnapshotRecords || s.sinceBytes >= s.opt.SnapshotBytes {
+	if s.sinceRecords >= s.options.SnapshotRecords || s.sinceBytes >= s.options.SnapshotBytes {
 		return true
 	}
-	// A look at the clock costs as much as the rest of an append: every 16th write.
-	if !s.opt.Inline && s.ticket%16 != 0 {
+	// Reading the clock costs as much as the rest of an append, so do it only on every 16th write.
+	if !s.options.Inline && s.ticket%16 != 0 {
 		return false
 	}
-	now := s.opt.Now().UnixMilli()
-	if now < s.snap.lastMS {
-		s.snap.lastMS = now // the clock was set back: count from here (L19)
+	now := s.options.Now().UnixMilli()
+	if now < s.snapshot.lastMS {
+		s.snapshot.lastMS = now // the clock was set back: count from here (LC19)
 	}
-	return now-s.snap.lastMS >= s.opt.SnapshotInterval.Milliseconds()
+	return now-s.snapshot.lastMS >= s.options.SnapshotInterval.Milliseconds()
 }
 
-// abandon ends a snapshot under way that would need a segment below floor. To complete it first
-// would take space that a full disk may not have. Its entries count as written already, so the
-// next snapshot must be a base.
+// abandon cancels the running snapshot if it would need a segment below floor. Completing it would
+// take space that a full disk may not have. Its entries are already marked clean, so the next
+// snapshot must be a base.
 func (n *snapState) abandon(floor uint32) {
 	low := n.replay.seg()
 	if len(n.pieces) > 0 {
@@ -146,40 +145,40 @@ func (n *snapState) abandon(floor uint32) {
 	}
 }
 
-// rootFlies reports whether the last root is in a write that is not complete. The
-// next snapshot must not begin before: it would name the root in front of that one
-// as its predecessor, and what that one holds would be lost.
-func (n *snapState) rootFlies() bool { return n.number != n.last.number }
+// rootInFlight reports whether the write of the last root is still in flight. The next snapshot
+// must wait for that write. Otherwise it would name an older root as its predecessor, and the last
+// snapshot's changes would be lost.
+func (n *snapState) rootInFlight() bool { return n.number != n.last.number }
 
 func (s *Store) snapBegin() {
-	n := &s.snap
+	n := &s.snapshot
 	n.running, n.pieces, n.bytes = true, nil, 0
-	s.ix.begun = max(s.ix.begun+1, 1)
+	s.index.begun = max(s.index.begun+1, 1)
 	n.replay = s.applied
-	n.lastMS = s.opt.Now().UnixMilli()
+	n.lastMS = s.options.Now().UnixMilli()
 	s.sinceRecords, s.sinceBytes = 0, 0
 	n.base = n.last.at == 0 || n.wantBase || n.deltas >= baseAtMostEvery || n.deltaBytes >= 4*n.baseBytes+(64<<10) ||
 		n.deltas >= baseEvery && n.deltaBytes >= n.baseBytes/2
 	n.base, n.alone = n.base && !n.baseCanWait() || n.baseNow(), false
-	n.streams, s.ix.dirtyStreams, n.ahead = s.ix.dirtyStreams, n.streams[:0], n.ahead[:0]
-	n.kvs, s.ix.dirtyKVs = s.ix.dirtyKVs, n.kvs[:0]
+	n.streams, s.index.dirtyStreams, n.ahead = s.index.dirtyStreams, n.streams[:0], n.ahead[:0]
+	n.kvs, s.index.dirtyKVs = s.index.dirtyKVs, n.kvs[:0]
 	n.curStream, n.key, n.inStreams = nil, nil, false
 	n.body, n.full, n.ended, n.late = n.body[:0], false, false, false
 	n.entries, n.encoded = len(n.streams)+len(n.kvs), 0
 	if n.base {
-		// A base visits everything; the lists only have to be marked clean, which
-		// visiting does. What is deleted is not visited and needs no entry.
+		// A base visits every entry and marks it clean, so it does not need the dirty lists.
+		// Deleted streams and keys need no entry.
 		n.wantBase = false
 		clear(n.streams)
 		n.streams, n.kvs = n.streams[:0], n.kvs[:0]
-		n.entries = s.ix.streams.len() + s.ix.kvs.len()
+		n.entries = s.index.streams.len() + s.index.kvs.len()
 	}
 	n.sift, n.siftKVs = len(n.streams)/2, len(n.kvs)/2
-	n.entries += (n.sift + n.siftKVs) / siftsAnEntry
+	n.entries += (n.sift + n.siftKVs) / siftsPerEntry
 }
 
-// nextKey is the key that the next entry has or comes after: tag 0 for
-// key-values, 1 for streams.
+// nextKey returns a lower bound for the key of the next entry. Its tag is 0 for key-value pairs and
+// 1 for streams.
 func (n *snapState) nextKey() []byte {
 	if n.inStreams {
 		return append([]byte{1}, n.key...)
@@ -187,9 +186,9 @@ func (n *snapState) nextKey() []byte {
 	return append([]byte{0}, n.key...)
 }
 
-// writeEntry appends the next entry; true if there was none left.
+// writeEntry appends the next entry. It returns true if no entry was left.
 func (s *Store) writeEntry(b []byte) ([]byte, bool) {
-	n := &s.snap
+	n := &s.snapshot
 	if n.curStream != nil {
 		return s.writeStream(b, n.curStream), false
 	}
@@ -203,7 +202,7 @@ func (s *Store) writeEntry(b []byte) ([]byte, bool) {
 		}
 		e.dirty = false
 		n.key = append(append(n.key[:0], e.key...), 0)
-		if now := s.ix.kvs.get([]byte(e.key)); e.gone && now != nil {
+		if now := s.index.kvs.get([]byte(e.key)); e.gone && now != nil {
 			e = now // a base may have written the newer value already: it must not be undone
 		}
 		if e.gone {
@@ -227,7 +226,7 @@ func (s *Store) writeEntry(b []byte) ([]byte, bool) {
 		st.dirty = false
 		n.key = append(append(n.key[:0], st.id[:]...), 0)
 		if st.gone || st.cut {
-			n.again(s.ix.streams.get(st.id[:]))
+			n.rewriteStream(s.index.streams.get(st.id[:]))
 			return append(append(b, entryStreamGone), st.id[:]...), false
 		}
 		n.curBase = st.dirtyFrom
@@ -235,11 +234,10 @@ func (s *Store) writeEntry(b []byte) ([]byte, bool) {
 	}
 }
 
-// again makes this snapshot write the whole of a stream that was created under
-// the id of a deleted one: an older snapshot may hold a part of the new one
-// already, which the entry for the deletion wipes out. Likewise of a truncated one, where
-// older snapshots, or what this one has already written, hold records that are gone.
-func (n *snapState) again(st *stream) {
+// rewriteStream makes the snapshot write all of st after a deletion entry for its id. For a
+// recreated stream, that entry also erases any part of the new stream in older snapshots. For a
+// truncated stream, the entry is needed because earlier entries contain the removed records.
+func (n *snapState) rewriteStream(st *stream) {
 	if st == nil {
 		return
 	}
@@ -254,24 +252,24 @@ func (n *snapState) again(st *stream) {
 	n.curStream, n.curBase = st, 0 // the next entry
 }
 
-// passAtOnce is how many new streams or key-values a base passes over in one step: a commit
-// waits for them.
-const passAtOnce = 8
+// skipAtOnce limits how many new streams or keys a base skips in one step, because a commit waits
+// for that step.
+const skipAtOnce = 8
 
-// writeBaseEntry appends the next entry of a base, or none if it has only passed over what was
-// created since the base began. That is replayed, and in the next delta. If the base held it,
-// too, it would never end while commits create more in front of it than they carry entries.
+// writeBaseEntry appends at most one entry of a base. It skips streams and keys created since the
+// base began, which replay and the next delta cover. If the base included them, it might never
+// finish while commits create entries faster than they encode them.
 func (s *Store) writeBaseEntry(b []byte) ([]byte, bool) {
-	n := &s.snap
+	n := &s.snapshot
 	if !n.inStreams {
-		for range passAtOnce {
-			e := s.ix.nextKV(n.key)
+		for range skipAtOnce {
+			e := s.index.nextKV(n.key)
 			if e == nil {
 				n.inStreams, n.key = true, n.key[:0]
 				break
 			}
 			n.key = append(append(n.key[:0], e.key...), 0)
-			if e.born != s.ix.begun {
+			if e.born != s.index.begun {
 				e.dirty, e.born = false, 0
 				return appendKV(b, e), false
 			}
@@ -281,16 +279,16 @@ func (s *Store) writeBaseEntry(b []byte) ([]byte, bool) {
 		}
 	}
 	for {
-		st := s.nextOfAll()
+		st := s.nextBaseStream()
 		if st == nil {
 			return b, true
 		}
 		n.key = append(append(n.key[:0], st.id[:]...), 0)
-		if st.gone || st.born == s.ix.begun {
+		if st.gone || st.born == s.index.begun {
 			if len(n.ahead) == 0 {
 				return b, false
 			}
-			continue // deleted since it was taken ahead, which is replayed, or new
+			continue // new, or deleted since the prefetch; replay covers both
 		}
 		n.curBase = 0
 		st.dirty, st.cut, st.born = false, false, 0
@@ -306,17 +304,17 @@ func appendKV(b []byte, e *kvEntry) []byte {
 	return e.get(b)
 }
 
-// writeStream appends an entry with leaves of st from n.curBase on: one entry
-// holds at most one page of them, the rest follows in further entries.
+// writeStream appends an entry with the leaves of st, starting at n.curBase. The size of an entry
+// is limited, so the remaining leaves follow in further entries.
 func (s *Store) writeStream(b []byte, st *stream) []byte {
-	n := &s.snap
+	n := &s.snapshot
 	n.curStream = nil
 	if st.gone {
 		// Deleted while it was being written: the deletion is replayed.
 		return append(append(b, entryStreamGone), st.id[:]...)
 	}
-	if st.cut { // between two of its entries
-		n.again(st)
+	if st.cut { // truncated between two of its entries
+		n.rewriteStream(st)
 		return append(append(b, entryStreamGone), st.id[:]...)
 	}
 	b = append(append(b, entryStream), st.id[:]...)
@@ -339,7 +337,7 @@ func (s *Store) writeStream(b []byte, st *stream) []byte {
 
 func (s *Store) writeLeafEntry(b []byte, st *stream, l *leaf, trim, eof uint64, last bool) []byte {
 	if l.ref != 0 {
-		if !s.snap.base && !l.refDirty {
+		if !s.snapshot.base && !l.refDirty {
 			return b
 		}
 		l.refDirty = false
@@ -352,7 +350,7 @@ func (s *Store) writeLeafEntry(b []byte, st *stream, l *leaf, trim, eof uint64, 
 		return appendSegs(b, l.liveSegs(trim))
 	}
 	m, kind := bitmap{}, byte(leafOpen)
-	if s.snap.base || l.whole {
+	if s.snapshot.base || l.whole {
 		m, kind = l.open.Load().presentIn(l.below(trim), l.below(eof)), leafAll
 	} else {
 		m = l.dirtyMap(l.below(trim), l.below(eof))
@@ -360,10 +358,10 @@ func (s *Store) writeLeafEntry(b []byte, st *stream, l *leaf, trim, eof uint64, 
 	l.setClean(eof)
 	l.whole = false
 	if !last && !l.queued && l.live(trim) > 0 {
-		s.ix.queueSeal(st, l) // left behind by the stream: settle it
+		s.index.queueSeal(st, l) // the stream has moved past this leaf
 	}
-	if m == (bitmap{}) && (kind == leafOpen || s.snap.base) {
-		return b // of an emptied stream a base keeps the ends, there is nothing to replace
+	if m == (bitmap{}) && (kind == leafOpen || s.snapshot.base) {
+		return b // a base needs only the bounds of an empty stream
 	}
 	b = append(b, kind)
 	b = binary.AppendUvarint(b, l.base>>leafShift)
@@ -371,7 +369,7 @@ func (s *Store) writeLeafEntry(b []byte, st *stream, l *leaf, trim, eof uint64, 
 	return appendSlots(b, m, l.open.Load())
 }
 
-// liveSegs is the live records of a leaf per segment.
+// liveSegs returns the number of live records of a leaf per segment.
 func (l *leaf) liveSegs(trim uint64) []segCount {
 	o := l.open.Load()
 	if o == nil {
@@ -398,15 +396,15 @@ func appendSegs(b []byte, segs []segCount) []byte {
 	return b
 }
 
-// writeRoot ends the snapshot. If the write has no room, the next one does it.
+// writeRoot ends the snapshot. If the write has no space, the next one does it.
 func (s *Store) writeRoot(p *pending, limit int) {
-	n := &s.snap
+	n := &s.snapshot
 	need := frameHeadBytes + 128
 	for i := range n.pieces {
 		need += 32 + len(n.pieces[i].key)
 	}
 	if len(p.buf)+need > limit {
-		// Too many pieces for what rides along: give the root a write of its own.
+		// The root does not fit, so reserve space for it in the next write.
 		n.rootDue = need
 		return
 	}
@@ -418,7 +416,7 @@ func (s *Store) writeRoot(p *pending, limit int) {
 	n.rootDue = 0
 	r := &rootInfo{
 		number: n.number + 1, base: n.base, replay: replay, pieces: n.pieces, bytes: n.bytes,
-		records: uint64(max(s.ix.records, 0)), unixMS: n.lastMS, oldest: n.pieces[0].at.seg(),
+		records: uint64(max(s.index.records, 0)), unixMS: n.lastMS, oldest: n.pieces[0].at.seg(),
 	}
 	if !n.base {
 		r.prev = n.last.at
@@ -498,9 +496,9 @@ func decodeRoot(body []byte, at pos) (*rootInfo, error) {
 	return o, nil
 }
 
-// snapDone notes a snapshot whose root is written. Under mu.
+// snapDone records a snapshot whose root is written. Caller holds mu.
 func (s *Store) snapDone(r *rootInfo) {
-	n := &s.snap
+	n := &s.snapshot
 	n.last = *r
 	n.last.pieces = nil
 	n.taken++
@@ -520,32 +518,32 @@ func (s *Store) snapDone(r *rootInfo) {
 	}
 }
 
-// snapSynced notes that the device holds everything up to root r. Under mu.
+// snapSynced records that everything up to root r is durable. Caller holds mu.
 func (s *Store) snapSynced(r rootInfo) {
-	if r.at > s.snap.synced.at {
-		s.snap.synced = r
+	if r.at > s.snapshot.synced.at {
+		s.snapshot.synced = r
 	}
-	if s.snap.last.at == r.at {
-		s.snap.needSync = false
+	if s.snapshot.last.at == r.at {
+		s.snapshot.needSync = false
 	}
 }
 
-// lowestLive is the lowest segment that holds a live record, or the active one.
+// lowestLive returns the lowest segment that holds a live record, or the active one.
 // A segment of a write in flight counts: its records are not in the index yet.
 func (s *Store) lowestLive() uint32 {
-	if list := *s.ix.files.list.Load(); s.ix.cold.Load() != nil && len(list) > 0 {
-		return list[0].number // C3: not everything was counted yet
+	if list := *s.index.files.list.Load(); s.index.cold.Load() != nil && len(list) > 0 {
+		return list[0].number // LZ3: not everything was counted yet
 	}
 	low := s.active.head.number
 	if len(s.inflight) > 0 {
 		low = min(low, s.inflight[0].seg.head.number)
 	}
 	low = min(low, s.applied.seg())
-	for seg, v := range s.ix.live {
+	for seg, v := range s.index.live {
 		if v.records > 0 {
 			low = min(low, seg)
 		} else if v.records == 0 && seg < low {
-			s.ix.liveDrop(seg)
+			s.index.liveDrop(seg)
 		}
 	}
 	return low

@@ -13,8 +13,15 @@ import (
 // a commit: it still completes, by small commits alone.
 func TestLargeRootCompletes(t *testing.T) {
 	d := vfs.NewMem(vfs.MemOptions{Seed: 2})
-	opt := Options{FS: d, SegmentBytes: 16 << 20, SnapshotRecords: 1 << 30, SnapshotBytes: 1 << 40, SnapshotInterval: time.Hour, Inline: true,
-		Now: func() time.Time { return time.Unix(1, 0) }}
+	opt := Options{
+		FS:               d,
+		SegmentBytes:     16 << 20,
+		SnapshotRecords:  1 << 30,
+		SnapshotBytes:    1 << 40,
+		SnapshotInterval: time.Hour,
+		Inline:           true,
+		Now:              func() time.Time { return time.Unix(1, 0) },
+	}
 	s := mustOpen(t, "/db", opt)
 	var b Batch
 	key := func(i int) []byte {
@@ -40,7 +47,7 @@ func TestLargeRootCompletes(t *testing.T) {
 		}
 		appendOne(t, s, sid(1), seq, []byte("small"), Acknowledged)
 		s.mu.Lock()
-		due = due || s.snap.rootDue > indexRoomBytes
+		due = due || s.snapshot.rootDue > indexRoomBytes
 		s.mu.Unlock()
 	}
 	if !due {
@@ -88,9 +95,9 @@ func TestStreamMadeAgainDuringBase(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.mu.Lock()
-	s.snap.wantBase = true
+	s.snapshot.wantBase = true
 	s.snapBegin()
-	if !s.snap.base {
+	if !s.snapshot.base {
 		t.Fatal("not a base")
 	}
 	s.mu.Unlock()
@@ -116,7 +123,7 @@ func TestStreamMadeAgainDuringBase(t *testing.T) {
 	}
 	s.lock.Close()
 	again := mustOpen(t, "/db", opt)
-	if again.snap.last.base {
+	if again.snapshot.last.base {
 		t.Fatal("not a delta")
 	}
 	n := 0
@@ -176,9 +183,8 @@ func TestSnapshotsInFlightTogether(t *testing.T) {
 	}
 }
 
-// Two snapshots stand in the last segment, and a write between them did not reach the
-// disk: the first of them holds, not the one that the link names, whose segment it let
-// go.
+// The last segment has two snapshots, and a write between them was lost. Recovery must use the
+// first one. The snapshot that the link names has been dropped.
 func TestTearBetweenSnapshots(t *testing.T) {
 	d, opt := memStore(33, Buffered)
 	opt.SnapshotRecords = 1 << 20
@@ -234,8 +240,7 @@ func TestTearBetweenSnapshots(t *testing.T) {
 	}
 }
 
-// A commit, and a caller that writes snapshots, encodes a few entries at a time: what
-// one encodes under the lock, every commit beside it waits for.
+// Snapshot entries are encoded a few at a time, because concurrent commits wait for the lock.
 func TestSnapshotIsEncodedInSteps(t *testing.T) {
 	_, opt := memStore(4, Direct)
 	opt.SegmentBytes, opt.SnapshotRecords, opt.SnapshotBytes, opt.SnapshotInterval = 1<<20, 1<<30, 1<<40, time.Hour
@@ -252,12 +257,12 @@ func TestSnapshotIsEncodedInSteps(t *testing.T) {
 	}
 	dirty := func() (n int) {
 		s.View().Streams(nil, func(id StreamID) bool {
-			if s.ix.byID.get(&id).dirty {
+			if s.index.byID.get(&id).dirty {
 				n++
 			}
 			return true
 		})
-		s.ix.kvs.ascend(nil, func(e *kvEntry) bool {
+		s.index.kvs.ascend(nil, func(e *kvEntry) bool {
 			if e.dirty {
 				n++
 			}
@@ -275,7 +280,7 @@ func TestSnapshotIsEncodedInSteps(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.mu.Lock()
-		s.snap.wantBase = base
+		s.snapshot.wantBase = base
 		s.snapBegin()
 		s.mu.Unlock()
 		taken := s.Stats().Snapshots
@@ -305,8 +310,8 @@ func TestSnapshotIsEncodedInSteps(t *testing.T) {
 	s.View().Streams(nil, func(id StreamID) bool { want[id], _ = s.View().Stat(id); return true })
 	s.lock.Close()
 	again := mustOpen(t, "/db", opt)
-	if again.snap.last.number != 2 || len(want) != streams+1 || again.Stats().KVs != streams {
-		t.Fatalf("snapshot %d, %d streams, %d keys", again.snap.last.number, len(want), again.Stats().KVs)
+	if again.snapshot.last.number != 2 || len(want) != streams+1 || again.Stats().KVs != streams {
+		t.Fatalf("snapshot %d, %d streams, %d keys", again.snapshot.last.number, len(want), again.Stats().KVs)
 	}
 	for id, st := range want {
 		if got, _ := again.View().Stat(id); got != st {

@@ -12,123 +12,123 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// Store is an open store. One process writes a directory at a time. Commit,
-// Sync, Stats, View and Reclaim may be called from any goroutine.
+// Store is a store that is open for writing. Only one process at a time can write to a directory.
+// Commit, Sync, Stats, View and Reclaim may be called from any goroutine.
 type Store struct {
 	dir     string
-	opt     Options
+	options Options
 	lock    io.Closer
 	storeID [16]byte
-	dsync   bool // a write can be down when it returns (Direct mode)
+	dsync   bool // a write can be durable when it returns (Direct mode)
 	direct  directState
-	ix      *index
+	index   *index
 
 	// Commit queue.
-	lead  atomic.Int32 // changes from idle by compare and swap, to queued and from it under qmu
-	qmu   sync.Mutex
-	queue []*Batch
-	spins int      // see lockSoon
-	group []*Batch // leader's
-	good  []*Batch // leader's
+	lead     atomic.Int32 // leaves leadNobody by CAS; enters and leaves leadQueued under queueMu
+	queueMu  sync.Mutex
+	queue    []*Batch
+	spins    int      // see spinLock
+	group    []*Batch // used only by the leader
+	accepted []*Batch // used only by the leader
 
-	unsealed  atomic.Bool // what a salvaging open has found is not in a snapshot yet
-	sealMu    sync.Mutex
-	syncMu    sync.Mutex // one Sync at a time
-	reclaimMu sync.Mutex // one Reclaim at a time
+	salvagePending atomic.Bool // the salvaged state is not in a snapshot yet
+	salvageMu      sync.Mutex
+	syncMu         sync.Mutex // one Sync at a time
+	reclaimMu      sync.Mutex // one Reclaim at a time
 
-	// Everything below is under mu.
-	mu        sync.Mutex
-	cond      *sync.Cond
-	err       error // latched
-	closed    bool
-	active    *writeSegment
-	nextOff   int64 // where the next write goes
-	fresh     bool  // the next write begins with the link frame
-	linkPrev  pos
-	cutEnd    pos  // not 0: the active segment is torn there, nothing may follow in it
-	named     bool // the last frame of the active segment says that the next file is there
-	spare     *writeSegment
-	spareErr  error
-	needRoom  int64 // the size that the next segment needs for a batch that waits
-	making    bool
-	adopting  bool // with making: the file is there, and the keeper looks whether it is empty
-	wantSpare bool
-	retired   []*writeSegment // rolled from, open until synced
-	inflight  []*pending
-	pool      []*pending
-	alone     pending // of commitAlone
-	about     contents
-	readying  bool // zeros are being written behind the end, see readyFor
-	ticket    uint64
-	completed uint64
-	applied   pos // the index holds everything before it
-	durable   pos // the device holds everything before it
+	// mu guards the fields below.
+	mu             sync.Mutex
+	cond           *sync.Cond
+	err            error // the first fatal error; never cleared
+	closed         bool
+	active         *writeSegment
+	nextOffset     int64 // where the next write goes
+	needsLink      bool  // the next write begins with the link frame
+	linkPrev       pos
+	cutEnd         pos  // if not 0, the active segment is torn here and accepts no more frames
+	successorNamed bool // the last frame of the active segment names the next file
+	spare          *writeSegment
+	spareErr       error
+	needRoom       int64 // size that the next segment needs for a waiting batch
+	creatingSpare  bool
+	adoptingSpare  bool // the spare file exists and is being scanned for leftover data
+	wantSpare      bool
+	retired        []*writeSegment // previous segments, open until they are synced
+	inflight       []*pending
+	pool           []*pending
+	alone          pending // reused by commitAlone
+	contents       contents
+	prezeroing     bool // zeros are being written after the end; see prezeroRange
+	ticket         uint64
+	completed      uint64
+	applied        pos // everything before it is in the index
+	durable        pos // everything before it is durable
 
-	look uint32       // number of the last call of check
-	own  batchStreams // memory of check
+	checkNumber  uint32       // number of the last call of check
+	checkScratch batchStreams // reused by check
 
-	seen    pos    // what was applied at the last look of syncOld
-	quietAt uint64 // the newest write at the last look of settleDown
+	lastApplied pos    // the value of applied at the last call of syncOld
+	quietAt     uint64 // the value of ticket at the last call of shrinkIdle
 
-	warms bool // direct writes are read back, see warm.go
-	warm  pos  // up to here that was done
+	warms bool // direct writes are read back, see pagecache.go
+	warm  pos  // the data before it has been read back
 
 	waiting      int              // calls in waitUntil
 	urgent       int              // calls that wait for the next segment
-	asking       [roomClasses]int // calls in makeRoom, by what they are for
-	reserveAsked bool             // the next segment is for what may use the reserve
+	roomRequests [roomClasses]int // calls in makeRoom, by class
+	reserveAsked bool             // the next segment is for a batch that may use the reserve
 	reclaiming   bool             // segments are being dropped for space
 	expired      uint64
 	expiredUpTo  uint32
 	lastAppendMS int64
 	startWall    time.Time
-	ends         map[uint32]int64 // under reclaimMu: when segments ended, for ages
+	ends         map[uint32]int64 // end time of each segment; guarded by reclaimMu
 
-	holds     []*hold // segments that are not dropped, see hold.go
+	holds     []*hold // segments that are not dropped, see segment_hold.go
 	checks    []zeroCheck
 	resumedAt pos // where the restart found the end
 
-	sinceRecords int
-	sinceBytes   int64
-	salvaged     uint32 // not 0: losses are reported until the next commit, see salvage.go
-	lostNext     bool   // with salvaged: a file behind the end was missing
-	holes        []uint32
-	snap         snapState
-	written      int64
-	perWrite     int64 // bytes of the last writes on average, see fill.go
-	syncs        uint64
-	dropped      uint64
+	sinceRecords  int
+	sinceBytes    int64
+	salvaged      uint32 // not 0: losses are reported until the next commit, see salvage.go
+	lostNext      bool   // salvage found that the file after the end was missing
+	holes         []uint32
+	snapshot      snapState
+	written       int64
+	avgWriteBytes int64 // moving average of the write size; see zerofill.go
+	syncs         uint64
+	dropped       uint64
 
 	wake     chan struct{}
 	stop     chan struct{}
 	finished chan struct{}
 }
 
-// RecoveryReport says what Open found and did.
+// RecoveryReport describes what Open found and did.
 type RecoveryReport struct {
-	Created         bool          // the directory was empty: a new store
+	Created         bool          // the directory was empty, so Open created a store
 	Segments        int           // segment files in use
 	Snapshot        uint64        // number of the snapshot that was used, 0 for none
-	SnapshotBytes   int64         // index bytes read for it; what is left to be read when asked for does not count
-	ReplayedRecords int           // records replayed behind it
-	ReplayedBytes   int64         // walked: from where the snapshot began, or the store was durable then; 0 after Close
+	SnapshotBytes   int64         // snapshot bytes that Open read, excluding lazy loading
+	ReplayedRecords int           // records replayed after the snapshot
+	ReplayedBytes   int64         // bytes of frames that recovery scanned; 0 after a Close
 	BytesRead       int64         // all bytes read
-	BoundBytes      int64         // BytesRead is below it: a multiple of ReplayedBytes, not of the store
+	BoundBytes      int64         // upper bound on BytesRead; grows with ReplayedBytes, not with the store
 	Reads           int           // file system calls: open, read, size, list, close
 	CutFile         string        // file with a torn tail, empty if there was none
 	CutOffset       int64         // where the tail was cut
-	CutBytes        int64         // bytes behind it that are not part of the store
-	CutReason       string        // what was found there
-	Removed         []string      // files removed: below the floor, or never in use
-	Losses          []Loss        // with Options.Salvage: what the store had and cannot read any more
+	CutBytes        int64         // bytes discarded after CutOffset
+	CutReason       string        // why the tail was cut
+	Removed         []string      // files removed because they were obsolete or never used
+	Losses          []Loss        // data that is no longer readable; only with Options.Salvage
 	Direct          bool          // direct I/O is in use
-	DirectReason    string        // why not, if Mode was Direct
-	Elapsed         time.Duration // by the clock of Options
+	DirectReason    string        // why direct I/O is not in use although Mode is Direct
+	Elapsed         time.Duration // measured with Options.Now
 }
 
-// Open opens the store in dir for writing, creating it if dir is empty or
-// absent. Damage in durable data is a *Corruption error; another writer is
-// ErrLocked.
+// Open opens the store in dir for writing. It creates the store if dir is empty or absent. It
+// returns a *Corruption if durable data is damaged, and ErrLocked if another writer has the store
+// open.
 func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 	var rep RecoveryReport
 	opt, err := opt.withDefaults()
@@ -151,90 +151,90 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 		return nil, rep, fmt.Errorf("lst: open %s: %w", dir, err)
 	}
 	s := &Store{
-		dir: dir, opt: opt, lock: lock, spins: lockSpins(),
+		dir: dir, options: opt, lock: lock, spins: lockSpins(),
 		startWall: start, ends: map[uint32]int64{},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), finished: make(chan struct{}),
 	}
 	s.cond = sync.NewCond(&s.mu)
-	s.ix = s.newIndex()
+	s.index = s.newIndex()
 	if err := s.recover(&rep, isCopy(names)); err != nil {
 		s.releaseFiles(false)
 		return nil, rep, err
 	}
 	support, why := s.direct.get()
 	rep.Direct, rep.DirectReason = support == directYes, why
-	if opt.grows() && opt.Inline || opt.DiskBudgetBytes > 0 && (opt.grows() || s.ix.files.mixed()) {
-		// Before the first decision about the budget: an estimate could drop data too early.
-		s.ix.files.measure()
+	if opt.grows() && opt.Inline || opt.DiskBudgetBytes > 0 && (opt.grows() || s.index.files.mixed()) {
+		// The budget needs exact file sizes. An estimate could drop data too early.
+		s.index.files.measure()
 	}
 	rep.Elapsed = opt.Now().Sub(start)
-	s.snap.lastMS = opt.Now().UnixMilli()
+	s.snapshot.lastMS = opt.Now().UnixMilli()
 	if isCopy(names) && !rep.Created {
-		s.ensureSpare() // which a copy may lack: the next open does not take it for one any more
+		s.ensureSpare() // a copy may lack the spare, and the next Open will not treat it as a copy
 	}
 	s.beginWarm()
 	if opt.Inline {
 		close(s.finished)
 		s.ensureSpare()
 	} else {
-		go s.keeper()
+		go s.runBackground()
 	}
 	return s, rep, nil
 }
 
 func (s *Store) newIndex() *index {
-	files := newFileSet(s.opt.FS, s.dir, s.opt.MaxOpenFiles)
-	files.assume = s.opt.SegmentBytes
-	x := newIndex(files, newTailCache(s.opt.TailCacheBytes, s.opt.SegmentBytes))
-	if s.opt.grows() {
+	files := newFileSet(s.options.FS, s.dir, s.options.MaxOpenFiles)
+	files.assumedSize = s.options.SegmentBytes
+	x := newIndex(files, newTailCache(s.options.TailCacheBytes, s.options.SegmentBytes))
+	if s.options.grows() {
 		x.cache.begins = new([cacheBegins]atomic.Uint32)
 	}
 	x.lock = &s.mu
 	return x
 }
 
-// releaseFiles closes everything. A descriptor that an unfinished write still uses
-// is left to the garbage collector: closed under it, its number could be another
-// file's by the time of the write.
-func (s *Store) releaseFiles(flying bool) {
-	s.ix.files.close()
+// releaseFiles closes all files. If writes are in flight, it leaves the write descriptors to the
+// garbage collector. Otherwise a late write could reach another file that reuses the descriptor
+// number.
+func (s *Store) releaseFiles(inFlight bool) {
+	s.index.files.close()
 	for _, w := range append(s.retired, s.active, s.spare) {
-		if w != nil && w.file != nil && !flying {
+		if w != nil && w.file != nil && !inFlight {
 			_ = w.close()
 		}
 	}
 	s.lock.Close()
 }
 
-// kick wakes the keeper.
-func (s *Store) kick() {
+// wakeBackground wakes the background goroutine.
+func (s *Store) wakeBackground() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
 	}
 }
 
-// keeper is the store's only goroutine: it preallocates the next segment, syncs
-// snapshots and reclaims when the budget is used up, so that commits do not.
-func (s *Store) keeper() {
+// runBackground is the store's only goroutine. It keeps slow work out of commits: it preallocates
+// the next segment, syncs snapshots, and reclaims space when the budget is used up.
+func (s *Store) runBackground() {
 	defer close(s.finished)
-	s.letOwnerBegin()
+	s.delayBackground()
 	s.checkZeros()
 	_ = s.loadRest() // damage is latched
-	s.ix.files.measure()
-	s.kick()
+	s.index.files.measure()
+	s.wakeBackground()
 	tick, stop := s.ageTick()
 	defer stop()
-	interval := time.NewTicker(max(s.opt.SnapshotInterval/2, time.Millisecond))
+	interval := time.NewTicker(max(s.options.SnapshotInterval/2, time.Millisecond))
 	defer interval.Stop()
-	var warm <-chan time.Time // while something is to be read back
+	var warm <-chan time.Time // not nil while data remains to be read back
 	for {
 		select {
 		case <-s.stop:
 			return
 		case <-interval.C:
 			s.syncOld()
-			s.settleDown()
+			s.shrinkIdle()
 			continue
 		case <-warm:
 			if warm = nil; s.warmNext() {
@@ -251,36 +251,36 @@ func (s *Store) keeper() {
 	}
 }
 
-// syncOld makes durable what has waited for it since the last call, half an interval ago: no
-// later commit may come that would do it.
+// syncOld syncs if data committed before its previous call, half an interval ago, is still not
+// durable. An idle store has no later commit that would sync that data.
 func (s *Store) syncOld() {
 	s.mu.Lock()
-	old := s.seen > s.durable
-	s.seen = s.applied
+	old := s.lastApplied > s.durable
+	s.lastApplied = s.applied
 	s.mu.Unlock()
 	if old {
-		_ = s.Sync() // an error is latched and met by the next commit
+		_ = s.Sync() // an error is latched, and the next commit returns it
 	}
 }
 
 func (s *Store) upkeep() {
-	s.openSpare() // before anything that takes long: the roll is near
+	s.openSpare() // before any slow work, because the roll is near
 	s.mu.Lock()
-	needSync := s.snap.needSync || len(s.retired) > 4
-	busy := s.opt.Inline && len(s.inflight) > 0 // the owner's writes come first
+	needSync := s.snapshot.needSync || len(s.retired) > 4
+	busy := s.options.Inline && len(s.inflight) > 0 // the owner's writes come first
 	over := s.spare == nil && s.overBudget(s.nextSize(), roomRecords) != nil
 	fill := s.salvaged == 0 && len(s.holes) > 0
-	tight := !busy && (s.canDrop() || s.opt.RetainAge > 0)
+	tight := !busy && (s.canDrop() || s.options.RetainAge > 0)
 	s.reclaiming = tight && over // also set by roll, until this has run once
 	s.mu.Unlock()
 	if needSync {
-		_ = s.Sync() // an error is latched and met by the next commit
+		_ = s.Sync() // an error is latched, and the next commit returns it
 	}
 	if fill {
 		s.fillHoles()
 	}
 	if tight {
-		_, _ = s.Reclaim() // likewise; no space is reported by ensureSpare
+		_, _ = s.Reclaim() // errors are latched; ensureSpare reports a lack of space
 	}
 	s.mu.Lock()
 	s.reclaiming = false
@@ -289,39 +289,40 @@ func (s *Store) upkeep() {
 	s.ensureSpare()
 	s.openSpare()
 	if s.worthReclaiming() {
-		_, _ = s.Reclaim() // an error is latched, or a full disk, which the next commit meets
+		_, _ = s.Reclaim() // the next commit reports a latched error or a full disk
 	}
-	s.syncMu.Lock() // a Sync under way may use them
+	s.syncMu.Lock() // a concurrent Sync may be using the retired files
 	s.mu.Lock()
 	s.closeRetired()
 	s.mu.Unlock()
 	s.syncMu.Unlock()
 	if s.fillReserved() {
-		s.kick()
+		s.wakeBackground()
 	}
 }
 
-// upkeepDue reports whether there is work for the keeper. Under mu.
+// upkeepDue reports whether there is work for the background goroutine. Caller holds mu.
 func (s *Store) upkeepDue() bool {
-	due := s.snap.needSync || s.wantSpare || len(s.retired) > 4 || s.salvaged == 0 && len(s.holes) > 0
+	due := s.snapshot.needSync || s.wantSpare || len(s.retired) > 4 || s.salvaged == 0 && len(s.holes) > 0
 	due = s.spareSoon() || due || s.warmDue() || s.fillDue()
 	s.wantSpare = false
 	return due
 }
 
-// keep does the work that upkeepDue found, or has it done. Without locks.
-func (s *Store) keep() {
-	if s.opt.Inline {
+// requestUpkeep wakes the background goroutine, or does its work directly in Inline mode. The
+// caller must hold no lock.
+func (s *Store) requestUpkeep() {
+	if s.options.Inline {
 		s.upkeep()
 	} else {
-		s.kick()
+		s.wakeBackground()
 	}
 }
 
-// View returns a reader of the store. It stays usable until Close.
-func (s *Store) View() View { return View{ix: s.ix} }
+// View returns a view for reading the store. The view is valid until the store is closed.
+func (s *Store) View() View { return View{index: s.index} }
 
-// Err is the error that stopped the store, nil while it works.
+// Err returns the error that stopped the store, or nil if the store is working.
 func (s *Store) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -331,27 +332,26 @@ func (s *Store) Err() error {
 // Close makes everything committed durable and releases the directory. Writes
 // in flight must have been completed.
 //
-// It also writes a snapshot of what was committed since the last one, so that the next Open
-// has nothing to replay. It works on that for a second at most, whatever the size of the
-// store; only if the last segment is full just then, it waits for the next one to be made. If
-// the time or the space is not enough, the next Open replays what was committed since the last
-// snapshot, as it does after a crash.
+// Close also writes a snapshot, so that the next Open has nothing to replay. It spends at most one
+// second on the snapshot, regardless of the size of the store. If the active segment happens to be
+// full, Close also waits for the next one to be created. If time or space runs out, the next Open
+// replays the commits since the last snapshot, as it does after a crash.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
 		return nil
 	}
-	flying, latched := s.flying(), s.err
+	inFlight, latched := s.writesInFlight(), s.err
 	s.mu.Unlock()
 	var err error
-	if latched == nil && flying == 0 {
+	if latched == nil && inFlight == 0 {
 		if err = s.Sync(); err == nil {
-			err = s.settleLog()
+			err = s.writeCloseSnapshot()
 		}
 	}
-	if c := s.ix.cold.Load(); c != nil {
-		c.late.Store(true) // the keeper may still be reading
+	if c := s.index.cold.Load(); c != nil {
+		c.canceled.Store(true) // the background goroutine may still be reading
 	}
 	s.mu.Lock()
 	if s.closed {
@@ -363,28 +363,29 @@ func (s *Store) Close() error {
 	s.mu.Unlock()
 	close(s.stop)
 	<-s.finished
-	s.ix.shut.Store(true)
-	s.ix.ringAll()
-	// A Reclaim that is under way unlinks files: the next owner of the directory must not see that.
+	s.index.closed.Store(true)
+	s.index.notifyAll()
+	// Wait for a running Reclaim. It must not unlink files after another writer opens the
+	// directory.
 	s.reclaimMu.Lock()
 	defer s.reclaimMu.Unlock()
-	// A Sync that is under way uses the descriptors; none begins any more.
+	// Wait for a running Sync, which uses the descriptors. No new Sync can start.
 	s.syncMu.Lock()
 	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.making {
+	for s.creatingSpare {
 		s.cond.Wait()
 	}
-	flying = s.flying() // also what began during the Sync above
-	s.releaseFiles(flying > 0)
-	if flying > 0 && err == nil {
-		err = fmt.Errorf("%w: %d writes were in flight at Close", ErrInvalid, flying)
+	inFlight = s.writesInFlight() // includes writes that began during the Sync above
+	s.releaseFiles(inFlight > 0)
+	if inFlight > 0 && err == nil {
+		err = fmt.Errorf("%w: %d writes were in flight at Close", ErrInvalid, inFlight)
 	}
 	return err
 }
 
-// usable is the error that ends all use of the store, nil while it works.
+// usable returns an error if the store is stopped or closed.
 func (s *Store) usable() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -394,8 +395,8 @@ func (s *Store) usable() error {
 	return s.err
 }
 
-// flying counts the writes that are under way. Under mu.
-func (s *Store) flying() (n int) {
+// writesInFlight returns the number of writes in flight. Caller holds mu.
+func (s *Store) writesInFlight() (n int) {
 	for _, p := range s.inflight {
 		if !p.done {
 			n++
@@ -404,21 +405,21 @@ func (s *Store) flying() (n int) {
 	return n
 }
 
-// Stats is a picture of the store.
+// Stats describes the state of a store at one point in time.
 type Stats struct {
 	Segments        int    // files in use
-	SegmentBytes    int64  // their preallocated size together
+	SegmentBytes    int64  // total preallocated size of those files
 	Active          uint32 // number of the active segment
 	ActiveOffset    int64  // where the next write goes
 	Streams         int
 	KVs             int
-	Records         int64 // present
-	PayloadBytes    int64 // of the records present
-	WrittenBytes    int64 // by this process, with padding and index
+	Records         int64 // records currently stored
+	PayloadBytes    int64 // total payload of those records
+	WrittenBytes    int64 // bytes written since Open, including padding and index
 	Snapshots       uint64
 	SnapshotSynced  uint64 // number of the newest durable snapshot
 	Syncs           uint64
-	Dropped         uint64 // segments
+	Dropped         uint64 // segments dropped since Open
 	InFlight        int
 	SpareReady      bool
 	NoSpace         error // why there is no spare segment
@@ -426,30 +427,44 @@ type Stats struct {
 	BlockBytes      int
 	DirectReason    string
 	ReclaimableFrom uint32 // segments below it hold no live record
-	IndexDamage     error  // an index leaf that could not be read for a trim
-	FrozenViews     int    // open (Store.Frozen)
-	Backups         int    // under way
-	BackupBytesLeft int64  // that they have to copy
+	IndexDamage     error  // set if a trim could not read an index leaf
+	FrozenViews     int    // open frozen views
+	Backups         int    // backups in progress
+	BackupBytesLeft int64  // bytes that those backups still have to copy
 	HeldSegments    int    // kept only because of those views and backups
-	Loading         bool   // the restart has not read all yet: Streams, KVs, Records and PayloadBytes are of what it has
+	Loading         bool   // the index is still loading: Streams, KVs, Records and PayloadBytes are partial
 }
 
-// Stats returns a picture of the store.
+// Stats returns the store's current statistics.
 func (s *Store) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := len(*s.ix.files.list.Load())
+	n := len(*s.index.files.list.Load())
 	support, why := s.direct.get()
 	st := Stats{
-		Segments: n, SegmentBytes: s.ix.files.held.Load(), Active: s.active.head.number, ActiveOffset: s.nextOff,
-		Streams: s.ix.streams.len(), KVs: s.ix.kvs.len() - s.ix.moments.deleted,
-		Records: s.ix.records, PayloadBytes: s.ix.bytes,
-		WrittenBytes: s.written, Snapshots: s.snap.taken, SnapshotSynced: s.snap.synced.number, Syncs: s.syncs,
-		Dropped: s.dropped, InFlight: len(s.inflight), SpareReady: s.spare != nil, Direct: support == directYes,
-		BlockBytes: int(s.active.head.block), DirectReason: why, ReclaimableFrom: s.lowestLive(), IndexDamage: s.ix.damage,
-		Loading: s.ix.cold.Load() != nil,
+		Segments:        n,
+		SegmentBytes:    s.index.files.totalBytes.Load(),
+		Active:          s.active.head.number,
+		ActiveOffset:    s.nextOffset,
+		Streams:         s.index.streams.len(),
+		KVs:             s.index.kvs.len() - s.index.moments.deleted,
+		Records:         s.index.records,
+		PayloadBytes:    s.index.bytes,
+		WrittenBytes:    s.written,
+		Snapshots:       s.snapshot.taken,
+		SnapshotSynced:  s.snapshot.synced.number,
+		Syncs:           s.syncs,
+		Dropped:         s.dropped,
+		InFlight:        len(s.inflight),
+		SpareReady:      s.spare != nil,
+		Direct:          support == directYes,
+		BlockBytes:      int(s.active.head.block),
+		DirectReason:    why,
+		ReclaimableFrom: s.lowestLive(),
+		IndexDamage:     s.index.damage,
+		Loading:         s.index.cold.Load() != nil,
 	}
-	s.heldFor(&st)
+	s.addHoldStats(&st)
 	if s.spare == nil {
 		st.NoSpace = s.spareErr
 	}

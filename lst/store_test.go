@@ -35,7 +35,13 @@ func TestCommitReopenRead(t *testing.T) {
 		os   bool
 		mode Mode
 		in   bool
-	}{{"os-buffered", true, Buffered, false}, {"os-direct", true, Direct, false}, {"mem-buffered", false, Buffered, true}, {"mem-direct", false, Direct, true}, {"mem-direct-background", false, Direct, false}} {
+	}{
+		{"os-buffered", true, Buffered, false},
+		{"os-direct", true, Direct, false},
+		{"mem-buffered", false, Buffered, true},
+		{"mem-direct", false, Direct, true},
+		{"mem-direct-background", false, Direct, false},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := "/store"
 			opt := Options{Mode: c.mode, SegmentBytes: 64 << 10, SnapshotRecords: 200, Inline: c.in}
@@ -117,8 +123,8 @@ func TestCommitReopenRead(t *testing.T) {
 	}
 }
 
-// Writes may be completed in any order, and a batch is its owner's again when Complete has returned, also if what was written
-// becomes visible later, behind an earlier write.
+// Writes may be completed in any order, and a batch is its owner's again when Complete has
+// returned, also if what was written becomes visible later, after an earlier write.
 func TestBatchIsFreeAfterItsComplete(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		opt := Options{FS: vfs.NewMem(vfs.MemOptions{Seed: 1}), Mode: mode, Inline: true}

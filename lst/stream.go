@@ -6,27 +6,26 @@ import (
 	"sync/atomic"
 )
 
-// stream is the index of one stream. The writer changes it under the store's
-// lock; readers use the atomics. Stat needs several of them together: ver is
-// odd while they change, and a reader that saw it odd or changed tries again.
+// stream is the index of one stream. The writer changes it under the store's lock, and readers use
+// the atomic fields. A sequence lock lets Stat read several fields consistently: ver is odd during
+// a change, and a reader retries if ver was odd or has changed.
 //
-// What an append at the end needs lies in the first 64 bytes, a line of the
-// processor's cache: with ten thousand streams, each line touched is a miss. What
-// such an append would only count up is derived instead: of a stream without
-// holes neither the count nor the contiguous end is stored.
+// The fields for an append at the end share the first 64-byte cache line. With ten thousand
+// streams, every further line would be a cache miss. The record count and the contiguous end are
+// derived, so such an append does not have to update them.
 type stream struct {
 	id        StreamID
 	ver       atomic.Uint32
 	runSeg    uint32                    // writer: the base of run's cells
 	eof       atomic.Uint64             // highest sequence ever + 1
 	bytes     atomic.Uint64             // payload present
-	run       *[leafSlots]atomic.Uint64 // writer: the cells that the sequence eof goes to, nil: take the long way
+	run       *[leafSlots]atomic.Uint64 // writer: the cells for the next append; nil for the slow path
 	dirtyFrom uint64                    // writer: no leaf below this base has changed since dirty was set
 	dirty     bool                      // writer: in index.dirtyStreams
 	gone      bool                      // writer: deleted
-	cut       bool                      // writer: truncated since a snapshot has last held it
-	still     bool                      // not a stream, but what one was when a frozen view began
-	checked   uint32                    // writer: the last check of a batch that has met it
+	cut       bool                      // writer: truncated since its last snapshot entry
+	frozen    bool                      // an immutable copy for a frozen view
+	checked   uint32                    // writer: number of the last batch check that saw it
 
 	trim   atomic.Uint64           // sequences below are gone
 	low    atomic.Uint64           // lowest present, eof if none
@@ -34,17 +33,17 @@ type stream struct {
 	holes  atomic.Uint64           // sequences in [low, eof) that are not present
 	leaves atomic.Pointer[[]*leaf] // ascending by base
 	tail   *leaf                   // writer: the leaf added to last, nil or in leaves
-	inner  atomic.Uint32           // grows before anything below eof changes that is no trim
-	born   uint32                  // writer: index.begun when it was created, 0 once a base has held it
-	// old is what the stream was, newest first, while frozen views need it. It also fills the
-	// second line: objects of 112 bytes begin anywhere in one.
+	inner  atomic.Uint32           // incremented before any change below eof, except trims
+	born   uint32                  // writer: index.begun at creation; 0 once it is in a base
+	// old lists the versions that frozen views need, newest first. It also pads the struct to two
+	// cache lines. A 112-byte struct would not be aligned to them.
 	old atomic.Pointer[streamOld]
 }
 
-// count is the number of records present.
+// count returns the number of records present.
 func (st *stream) count() uint64 { return st.eof.Load() - st.low.Load() - st.holes.Load() }
 
-// contig is the end of the run that starts at low.
+// contig returns the end of the run that starts at low.
 func (st *stream) contig() uint64 {
 	if g := st.gap.Load(); g != 0 {
 		return g
@@ -69,14 +68,15 @@ func (st *stream) list() []*leaf {
 	return nil
 }
 
-// findLeaf returns the leaf that covers seq, or nil and where it would stand.
+// findLeaf returns the leaf that covers seq and its index, or nil and the index at which to insert
+// it.
 func findLeaf(ls []*leaf, seq uint64) (*leaf, int) {
 	base := seq &^ (leafSlots - 1)
 	n := len(ls)
 	if n == 0 || ls[n-1].base < base {
 		return nil, n
 	}
-	// Dense streams: the place follows from the first leaf.
+	// In a dense stream, the index follows from the first leaf.
 	if d := (base - ls[0].base) >> leafShift; base >= ls[0].base && d < uint64(n) && ls[d].base == base {
 		return ls[d], int(d)
 	}
@@ -87,8 +87,8 @@ func findLeaf(ls []*leaf, seq uint64) (*leaf, int) {
 	return nil, i
 }
 
-// findRun finds the cells for appends at the end. Called by the writer when it has
-// changed anything but by such an append.
+// findRun updates st.run, the cells for appends at the end. The writer calls it after any other
+// kind of change.
 func (st *stream) findRun() {
 	st.run = nil
 	ls := st.list()
@@ -97,7 +97,8 @@ func (st *stream) findRun() {
 	}
 	l := ls[len(ls)-1]
 	o := l.open.Load()
-	if o == nil || len(o.cells) != leafSlots || o.far != nil || l.queued || l.ref != 0 || l.base != st.eof.Load()&^(leafSlots-1) {
+	if o == nil || len(o.cells) != leafSlots || o.far != nil || l.queued || l.ref != 0 ||
+		l.base != st.eof.Load()&^(leafSlots-1) {
 		return
 	}
 	st.run, st.runSeg = (*[leafSlots]atomic.Uint64)(o.cells), o.base
@@ -135,7 +136,7 @@ func (st *stream) resetEnds(count, contig uint64) {
 	st.setEnds(low, contig, eof, count)
 }
 
-// runEnd is the end of the run of present records that holds seq.
+// runEnd returns the end of the run of present records that holds seq.
 func (st *stream) runEnd(seq uint64) uint64 {
 	ls := st.list()
 	for {
@@ -156,8 +157,8 @@ func (st *stream) nextPresent(seq, end uint64) uint64 {
 	_, i := findLeaf(ls, seq)
 	for ; i < len(ls) && ls[i].base < end; i++ {
 		k := ls[i].below(seq)
-		if st.still {
-			k = st.stillNext(ls[i], k)
+		if st.frozen {
+			k = st.frozenNext(ls[i], k)
 		} else {
 			k = ls[i].next(k)
 		}
@@ -169,11 +170,11 @@ func (st *stream) nextPresent(seq, end uint64) uint64 {
 }
 
 // after returns the lowest record in [from, to) that was present at some moment during the
-// call; ok is false if there was none. See I10.
+// call; ok is false if there was none. See LS10.
 func (st *stream) after(from, to uint64) (seq uint64, ok bool) {
 	for {
 		inner, low := st.inner.Load(), max(from, st.trim.Load())
-		end := min(to, st.eof.Load()) // before the leaves: what is appended from now on does not count
+		end := min(to, st.eof.Load()) // before the leaves, so that later appends are ignored
 		seq = end
 		if low < end {
 			seq = st.nextPresent(low, end)

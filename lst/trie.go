@@ -60,7 +60,11 @@ func (t *trie[T]) put(key []byte, val *T) {
 		if p < len(n.prefix) {
 			// Split: a new parent takes the common part.
 			low := n.with(n.prefix[p:], n.val)
-			up := &tnode[T]{prefix: n.prefix[:p:p], keys: []byte{n.prefix[p]}, kids: make([]atomic.Pointer[tnode[T]], 1)}
+			up := &tnode[T]{
+				prefix: n.prefix[:p:p],
+				keys:   []byte{n.prefix[p]},
+				kids:   make([]atomic.Pointer[tnode[T]], 1),
+			}
 			up.kids[0].Store(low)
 			if p == len(key) {
 				up.val = val
@@ -137,7 +141,12 @@ func (n *tnode[T]) withChild(b byte, child *tnode[T]) *tnode[T] {
 	for i < len(n.keys) && n.keys[i] < b {
 		i++
 	}
-	c := &tnode[T]{prefix: n.prefix, val: n.val, keys: make([]byte, len(n.keys)+1), kids: make([]atomic.Pointer[tnode[T]], len(n.kids)+1)}
+	c := &tnode[T]{
+		prefix: n.prefix,
+		val:    n.val,
+		keys:   make([]byte, len(n.keys)+1),
+		kids:   make([]atomic.Pointer[tnode[T]], len(n.kids)+1),
+	}
 	copy(c.keys, n.keys[:i])
 	c.keys[i] = b
 	copy(c.keys[i+1:], n.keys[i:])

@@ -1,15 +1,15 @@
 package lst
 
-// truncate removes the records of st from sequence from on. The data on disk does not
-// change: the batch contains the operation, a restart applies it in order, and the next
-// snapshot writes the stream anew.
+// truncate removes the records of st at or above the given sequence. The data on disk does not
+// change. A restart replays the operation from its batch, and the next snapshot rewrites the
+// stream's entry.
 func (x *index) truncate(st *stream, from uint64) {
 	from = max(from, st.trim.Load())
 	if from >= st.eof.Load() {
 		return
 	}
-	if x.newest != 0 {
-		x.keepStream(st)
+	if x.newestView != 0 {
+		x.saveStream(st)
 	}
 	ls := st.list()
 	keep := len(ls)
@@ -30,8 +30,8 @@ func (x *index) truncate(st *stream, from uint64) {
 	st.ver.Add(1)
 	st.eof.Store(from) // first, so that new readers stop there
 	for _, l := range ls[keep:] {
-		if x.newest != 0 {
-			x.keepLeaf(st, l)
+		if x.newestView != 0 {
+			x.saveLeaf(st, l)
 		}
 		count -= x.forgetLeaf(st, l)
 		l.ref = 0
@@ -52,8 +52,8 @@ func (x *index) truncate(st *stream, from uint64) {
 // cutLeaf removes the slots of an open leaf from slot i on, and returns how many records
 // they held.
 func (x *index) cutLeaf(st *stream, l *leaf, i int) (n uint64) {
-	if x.newest != 0 {
-		x.keepLeaf(st, l)
+	if x.newestView != 0 {
+		x.saveLeaf(st, l)
 	}
 	o := l.open.Load()
 	c := x.slots.grown(o, leafSlots, o.base) // readers of the old slots keep them

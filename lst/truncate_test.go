@@ -38,9 +38,8 @@ func truncateLife(opt Options) int {
 	return 12
 }
 
-// A crash in any operation of the disk leaves a truncation whole or none of it: no record of a
-// later end beside one of an earlier, and nothing that was truncated comes back, from the files or
-// from an older snapshot.
+// A truncation is atomic under a crash in any disk operation. Old and new records never mix, and
+// truncated records never come back from the files or an older snapshot.
 func TestCrashAtEveryWriteOfATruncation(t *testing.T) {
 	for _, mode := range []Mode{Buffered, Direct} {
 		for at := int64(0); ; at++ {

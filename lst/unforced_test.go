@@ -10,8 +10,9 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// A forced commit behind commits that were not forced makes all of them durable: recovery ends at the first gap, so
-// that a synced write behind a lost one would be lost with it. The disk keeps a random part of what was not synced.
+// A forced commit after commits that were not forced makes all of them durable: recovery ends at
+// the first gap, so that a synced write after a lost one would be lost with it. The disk keeps a
+// random part of what was not synced.
 func TestForcedCommitForcesWhatIsBefore(t *testing.T) {
 	for _, block := range []int{512, 4096} {
 		for seed := uint64(1); seed <= 60; seed++ {
@@ -44,15 +45,17 @@ func TestForcedCommitForcesWhatIsBefore(t *testing.T) {
 			s = mustOpen(t, "/db", opt)
 			st, _ := s.View().Stat(sid(1))
 			if st.EOF < sure || st.EOF > n || st.Count != st.EOF {
-				t.Fatalf("block %d seed %d: %d records to %d after the power was lost, %d were forced, %d written", block, seed, st.Count, st.EOF, sure, n)
+				t.Fatalf("block %d seed %d: %d records to %d after the power was lost, %d were forced, %d written",
+					block, seed, st.Count, st.EOF, sure, n)
 			}
 			for seq := range st.EOF {
-				if got, err := s.View().Get(sid(1), seq, nil); err != nil || string(got) != string(payload(1, int(seq), 300)) {
+				if got, err := s.View().Get(sid(1), seq, nil); err != nil ||
+					string(got) != string(payload(1, int(seq), 300)) {
 					t.Fatalf("block %d seed %d: record %d: %v", block, seed, seq, err)
 				}
 			}
 			n = st.EOF
-			add(Forced, 1) // the store goes on
+			add(Forced, 1) // the store continues
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -60,8 +63,8 @@ func TestForcedCommitForcesWhatIsBefore(t *testing.T) {
 	}
 }
 
-// What is not forced survives the end of the process, costs no sync, and may be lost with the power: the disk must at
-// least once have lost some of it, or nothing was saved.
+// Unforced commits survive a process crash and need no sync. A power failure must lose some of them
+// at least once, which proves that they were not synced.
 func TestUnforcedCommitsAreNotSynced(t *testing.T) {
 	lost := 0
 	for seed := uint64(1); seed <= 20; seed++ {
@@ -121,7 +124,7 @@ func TestSyncEndsTheGap(t *testing.T) {
 	}
 }
 
-// A sync that fails behind a forced commit stops the store: the commit is not answered.
+// A sync that fails after a forced commit stops the store: the commit is not answered.
 func TestFailedSyncOfAForcedCommitIsFinal(t *testing.T) {
 	d, opt := memStore(32, Direct)
 	s := mustOpen(t, "/db", opt)
@@ -129,7 +132,8 @@ func TestFailedSyncOfAForcedCommitIsFinal(t *testing.T) {
 	d.Inject(vfs.Fault{Ops: vfs.OpSync, Times: 1, Err: syscall.EIO})
 	var b Batch
 	b.Append(sid(1), 1, []byte("b"))
-	if _, err := s.Commit(&b, Forced); !errors.Is(err, syscall.EIO) || !strings.Contains(fmt.Sprint(err), segmentName(1)) {
+	if _, err := s.Commit(&b, Forced); !errors.Is(err, syscall.EIO) ||
+		!strings.Contains(fmt.Sprint(err), segmentName(1)) {
 		t.Fatalf("forced commit with a failing sync: %v", err)
 	}
 	b.Reset()

@@ -8,33 +8,33 @@ import (
 	"runtime"
 )
 
-// View reads a store. All methods may be called from any goroutine, take no lock and never
-// hold up the writer. Each call sees everything whose Complete or Commit returned before
-// the call began. Two calls may see different states.
+// View reads a store. Its methods may be called from any goroutine. They take no lock and never
+// block the writer. Each call sees every batch whose Commit or Complete returned before the call
+// began. Two calls may see different states.
 //
-// A record that fails its checksum is a *Corruption error, never ErrNotFound.
+// Reading a record that fails its checksum returns a *Corruption, never ErrNotFound.
 //
-// After a restart, a stream or key is read from the snapshot with the first call that needs
-// it; Streams and KVs read everything that is left. If such a read meets damage, the store
-// stops and Err returns the damage. Methods without an error result then return what they
-// can. After Close, all methods return ErrClosed or nothing.
+// After a restart, each stream or key is loaded from the snapshot on first use. Streams and KVs
+// load all remaining ones. If loading finds damage, the store stops and Err returns the error.
+// Methods without an error result may then return incomplete results. After Close, all methods
+// return ErrClosed or an empty result.
 //
 // Store.Frozen returns a View whose calls all see the same state.
 type View struct {
-	ix *index
-	at *frozen // nil: each call sees the newest state
+	index  *index
+	frozen *frozen // nil: each call sees the newest state
 }
 
-// Err returns the damage that a method without an error result has met in the index,
-// ErrClosed after Close, and otherwise nil. Whatever Stat, Has, Extents, Streams and KVs do
-// not return is absent only if Err is nil.
+// Err returns an error if loading the index has failed, and ErrClosed after Close. Stat, Has,
+// Extents, Streams and KVs have no error result, so check Err before you conclude from them that
+// something is absent.
 func (v View) Err() error {
-	if c := v.ix.cold.Load(); c != nil {
+	if c := v.index.cold.Load(); c != nil {
 		if p := c.err.Load(); p != nil {
 			return *p
 		}
 	}
-	if v.ix.shut.Load() || v.at.ended() {
+	if v.index.closed.Load() || v.frozen.ended() {
 		return ErrClosed
 	}
 	return nil
@@ -42,28 +42,28 @@ func (v View) Err() error {
 
 // streamOf finds a stream, as the view sees it.
 func (v View) streamOf(id StreamID) (*stream, error) {
-	if v.at != nil {
-		return v.at.streamOf(id)
+	if v.frozen != nil {
+		return v.frozen.streamOf(id)
 	}
-	return v.ix.streamOf(id)
+	return v.index.streamOf(id)
 }
 
 // Extent is a run of present sequences [From, To).
 type Extent struct{ From, To uint64 }
 
-// Stat is what the index knows of a stream.
+// Stat describes a stream.
 type Stat struct {
-	Trim       uint64 // sequences below it are gone
+	Trim       uint64 // sequences below it are trimmed
 	First      uint64 // lowest present sequence; EOF if there is none
 	Contiguous uint64 // end of the run of present sequences that begins at First
 	EOF        uint64 // highest sequence ever appended, plus one
-	Count      uint64 // records present
-	Bytes      uint64 // their payload
+	Count      uint64 // number of records present
+	Bytes      uint64 // total payload of those records
 }
 
 // has reports whether seq is present, by the index alone.
 func (st *stream) has(seq uint64) bool {
-	if seq < st.trim.Load() || st.still && seq >= st.eof.Load() {
+	if seq < st.trim.Load() || st.frozen && seq >= st.eof.Load() {
 		return false
 	}
 	l, _ := findLeaf(st.list(), seq)
@@ -73,14 +73,14 @@ func (st *stream) has(seq uint64) bool {
 // slotOf returns the position of a record.
 func (x *index) slotOf(st *stream, seq uint64) (slot, error) {
 	s, err := slot{}, error(ErrNotFound)
-	if seq >= st.trim.Load() && (!st.still || seq < st.eof.Load()) {
+	if seq >= st.trim.Load() && (!st.frozen || seq < st.eof.Load()) {
 		if l, _ := findLeaf(st.list(), seq); l != nil {
 			if s, err = x.leafSlot(st, l, int(seq&(leafSlots-1))); err == nil && s.at == 0 {
 				err = ErrNotFound
 			}
 		}
 	}
-	// Last: a trim moves the trim point before leaves and files go.
+	// Check the trim point last, because a trim moves it before removing leaves and files.
 	if err != nil && seq < st.trim.Load() {
 		err = ErrTrimmed
 	}
@@ -88,8 +88,8 @@ func (x *index) slotOf(st *stream, seq uint64) (slot, error) {
 }
 
 func (x *index) leafSlot(st *stream, l *leaf, i int) (slot, error) {
-	if st.still {
-		return x.stillSlot(st, l, i)
+	if st.frozen {
+		return x.frozenSlot(st, l, i)
 	}
 	for {
 		if o := l.open.Load(); o != nil {
@@ -100,7 +100,7 @@ func (x *index) leafSlot(st *stream, l *leaf, i int) (slot, error) {
 		if err == nil {
 			return d.get(i), nil
 		}
-		// The frame may have gone because the leaf was changed and has another one.
+		// The frame may have been dropped because the leaf changed and has a new frame.
 		if !errors.Is(err, errDropped) || l.open.Load() == nil && l.sealed.Load() == sealed {
 			return slot{}, x.dropped(err, sealed.at)
 		}
@@ -119,26 +119,27 @@ func (x *index) dropped(err error, at pos) error {
 	return fmt.Errorf("lst: segment %s is gone although the index needs it", segmentName(at.seg()))
 }
 
-// Get appends the payload of record seq to dst. ErrNotFound, ErrTrimmed, or a
-// *Corruption; dst is returned unchanged then.
+// Get appends the payload of record seq to dst. It returns ErrNotFound if the record is absent,
+// ErrTrimmed if it was trimmed, and a *Corruption if it is damaged. On error, dst is returned
+// unchanged.
 func (v View) Get(id StreamID, seq uint64, dst []byte) ([]byte, error) {
-	if v.at != nil {
-		return v.at.get(id, seq, dst)
+	if v.frozen != nil {
+		return v.frozen.get(id, seq, dst)
 	}
 	for {
-		st, err := v.ix.streamOf(id)
+		st, err := v.index.streamOf(id)
 		if err != nil {
 			return dst, err
 		}
 		if st == nil {
 			return dst, ErrNotFound
 		}
-		out, err := v.ix.record(st, seq, dst)
+		out, err := v.index.record(st, seq, dst)
 		if err == nil {
 			return out, nil
 		}
-		// The stream may have been deleted meanwhile, and begun anew.
-		if now, _ := v.ix.streamOf(id); now == st {
+		// The stream may have been deleted and recreated in the meantime.
+		if now, _ := v.index.streamOf(id); now == st {
 			return dst, err
 		}
 	}
@@ -155,15 +156,15 @@ func (x *index) record(st *stream, seq uint64, dst []byte) ([]byte, error) {
 		if err == nil {
 			return out, nil
 		}
-		// The segment went between looking and reading: the index knows by now
-		// that the record was trimmed, or replaced elsewhere.
+		// Retry if the segment was dropped between the lookup and the read. The index now shows the
+		// record as trimmed or replaced.
 		if !errors.Is(err, errDropped) || x.attached || try == 3 {
 			return dst, x.dropped(err, s.at)
 		}
 	}
 }
 
-// Locate says where a record's payload is. Only the index is read.
+// Locate returns the location of a record's payload. It reads only the index.
 func (v View) Locate(id StreamID, seq uint64) (Location, error) {
 	st, err := v.streamOf(id)
 	if err != nil {
@@ -172,28 +173,28 @@ func (v View) Locate(id StreamID, seq uint64) (Location, error) {
 	if st == nil {
 		return Location{}, ErrNotFound
 	}
-	s, err := v.ix.slotOf(st, seq)
+	s, err := v.index.slotOf(st, seq)
 	if err != nil {
 		return Location{}, err
 	}
 	return Location{Segment: s.at.seg(), Offset: s.at.off(), Length: int(s.n)}, nil
 }
 
-// Has reports whether record seq is present, from the index alone.
+// Has reports whether record seq is present. It reads only the index.
 func (v View) Has(id StreamID, seq uint64) bool {
 	for {
 		st, _ := v.streamOf(id)
 		if st == nil || st.has(seq) {
-			return st != nil && !v.at.ended()
+			return st != nil && !v.frozen.ended()
 		}
-		if st.still || v.ix.byID.get(&id) == st {
+		if st.frozen || v.index.byID.get(&id) == st {
 			return false
 		}
 	}
 }
 
-// Stat returns what the index knows of a stream; ok is false if there is no such
-// stream. Its values belong to one moment.
+// Stat returns the bounds and size of a stream. All values are from the same point in time. If the
+// stream does not exist, ok is false.
 func (v View) Stat(id StreamID) (s Stat, ok bool) {
 	for {
 		st, _ := v.streamOf(id)
@@ -209,8 +210,8 @@ func (v View) Stat(id StreamID) (s Stat, ok bool) {
 			Trim: st.trim.Load(), First: st.low.Load(), Contiguous: st.contig(),
 			EOF: st.eof.Load(), Count: st.count(), Bytes: st.bytes.Load(),
 		}
-		// What is empty may have been deleted since it was found, and begun anew.
-		if st.ver.Load() == ver && (s.Count > 0 || st.still || v.ix.byID.get(&id) == st) {
+		// An empty stream may have been deleted and recreated since the lookup.
+		if st.ver.Load() == ver && (s.Count > 0 || st.frozen || v.index.byID.get(&id) == st) {
 			return s, true
 		}
 	}
@@ -219,10 +220,10 @@ func (v View) Stat(id StreamID) (s Stat, ok bool) {
 // extentTries is how often Extents starts over because records were added to holes.
 const extentTries = 8
 
-// Extents appends the runs of present sequences to dst, in ascending order, using only the
-// index. They are the runs at one moment, unless the stream's holes are being filled so
-// fast that several attempts fail. In that case, records that are added during the call may
-// or may not be included.
+// Extents appends the runs of present sequences to dst, in ascending order. It reads only the
+// index. The result normally reflects a single point in time. If concurrent commits keep filling
+// holes in the stream, Extents stops retrying, and the result may include only some of the new
+// records.
 func (v View) Extents(id StreamID, dst []Extent) []Extent {
 	start := len(dst)
 	for try := 1; ; try++ {
@@ -236,18 +237,18 @@ func (v View) Extents(id StreamID, dst []Extent) []Extent {
 		for _, l := range ls {
 			dst = l.extents(st.presentIn(l), trim, eof, dst, start)
 		}
-		if v.at.ended() {
+		if v.frozen.ended() {
 			return dst[:start]
 		}
-		same := st.inner.Load() == inner && (len(dst) > start || st.still || v.ix.byID.get(&id) == st)
+		same := st.inner.Load() == inner && (len(dst) > start || st.frozen || v.index.byID.get(&id) == st)
 		if same || try == extentTries {
 			return dst
 		}
 	}
 }
 
-// extents appends the runs of present sequences in [from, to), of which m is the map. dst[start:]
-// are those of the leaves before.
+// extents appends the runs of present sequences in [from, to), given the leaf's presence bitmap m.
+// dst[start:] contains the runs of the preceding leaves.
 func (l *leaf) extents(m bitmap, from, to uint64, dst []Extent, start int) []Extent {
 	m = m.below(l.below(to))
 	for i := m.next(l.below(from)); i < leafSlots; {
@@ -263,24 +264,24 @@ func (l *leaf) extents(m bitmap, from, to uint64, dst []Extent, start int) []Ext
 	return dst
 }
 
-// Streams calls fn for every stream whose id begins with prefix, in order of
-// ids, until fn returns false. Streams that come or go meanwhile may or may not be listed.
+// Streams calls fn for every stream whose id begins with prefix, in id order, until fn returns
+// false. Streams that are created or deleted during the call may or may not be listed.
 func (v View) Streams(prefix []byte, fn func(StreamID) bool) {
-	if v.ix.all() != nil {
+	if v.index.loadAll() != nil {
 		return
 	}
-	if v.at != nil {
-		v.at.eachStream(prefix, fn)
+	if v.frozen != nil {
+		v.frozen.eachStream(prefix, fn)
 		return
 	}
-	v.ix.streams.ascend(prefix, func(st *stream) bool {
+	v.index.streams.ascend(prefix, func(st *stream) bool {
 		return bytes.HasPrefix(st.id[:], prefix) && fn(st.id)
 	})
 }
 
-// GetKV appends the value of key to dst; ErrNotFound if there is none.
+// GetKV appends the value of key to dst. It returns ErrNotFound if the key has no value.
 func (v View) GetKV(key, dst []byte) ([]byte, error) {
-	e, err := v.ix.kvOf(key)
+	e, err := v.index.kvOf(key)
 	if err != nil {
 		return dst, err
 	}
@@ -288,11 +289,11 @@ func (v View) GetKV(key, dst []byte) ([]byte, error) {
 		return dst, ErrNotFound
 	}
 	moment := uint64(math.MaxUint64)
-	if v.at != nil {
-		moment = v.at.moment
+	if v.frozen != nil {
+		moment = v.frozen.moment
 	}
 	out, ok := e.at(moment, dst)
-	if v.at.ended() {
+	if v.frozen.ended() {
 		return dst, ErrClosed
 	}
 	if !ok {
@@ -301,90 +302,89 @@ func (v View) GetKV(key, dst []byte) ([]byte, error) {
 	return out, nil
 }
 
-// KVRange is KVs for the keys from from on and in front of to; nil for to is no end.
+// KVRange is like KVs, but visits the keys in [from, to). A nil upper bound means no limit.
 func (v View) KVRange(from, to []byte, fn func(key, value []byte) bool) {
 	v.keyValues(from, func(key []byte) bool { return to == nil || bytes.Compare(key, to) < 0 }, fn)
 }
 
-// KVs calls fn for every key-value whose key begins with prefix, in order of
-// keys, until fn returns false. Both slices are valid only during the call. All are
-// of one moment: of each batch the call sees either everything or nothing, and fn may
-// take its time.
+// KVs calls fn for every key that begins with prefix, in key order, until fn returns false. The key
+// and value slices are valid only until fn returns. All pairs are from the same point in time,
+// however long fn takes, so KVs never sees part of a batch.
 func (v View) KVs(prefix []byte, fn func(key, value []byte) bool) {
 	v.keyValues(prefix, func(key []byte) bool { return bytes.HasPrefix(key, prefix) }, fn)
 }
 
 func (v View) keyValues(from []byte, within func(key []byte) bool, fn func(key, value []byte) bool) {
-	if v.ix.all() != nil {
+	if v.index.loadAll() != nil {
 		return
 	}
 	var moment uint64
-	if v.at != nil {
-		moment = v.at.moment
+	if v.frozen != nil {
+		moment = v.frozen.moment
 	} else {
 		var place int
-		moment, place = v.ix.moments.enter()
-		defer v.ix.moments.leave(place)
+		moment, place = v.index.moments.enter()
+		defer v.index.moments.leave(place)
 	}
 	var key, buf []byte
-	v.ix.kvs.ascend(from, func(e *kvEntry) bool {
+	v.index.kvs.ascend(from, func(e *kvEntry) bool {
 		if key = append(key[:0], e.key...); !within(key) {
 			return false
 		}
 		var ok bool
 		buf, ok = e.at(moment, buf[:0])
-		if v.at.ended() {
+		if v.frozen.ended() {
 			return false
 		}
 		return !ok || fn(key, buf)
 	})
 }
 
-// Iterator walks over a range of a stream. It belongs to one goroutine, and stays
-// with the stream that it began with if that is deleted and made again.
+// Iterator iterates over a range of a stream. It is not safe for concurrent use. If the stream is
+// deleted and recreated, the iterator does not switch to the new stream.
 type Iterator struct {
-	v        View
+	view     View
 	id       StreamID
-	st       *stream
+	stream   *stream
 	next, to uint64
 	seq      uint64
-	val      []byte
+	value    []byte
 	buf      []byte
-	win      []byte // bytes of the file from winAt on, read ahead
-	winAt    pos
-	last     pos // end of the record before
+	window   []byte // bytes of the file from windowAt on, read ahead
+	windowAt pos
+	last     pos // end of the previous record
 	back     bool
 	leaf     *leaf
 	nodes    int
 	err      error
 }
 
-// Range returns an iterator over the present records of stream in [from, to).
-// Holes are skipped: compare Seq to find them. Of a live stream it gives, with each Next, the
-// lowest record from its place on, whatever is committed or trimmed meanwhile: no record is
-// passed over that was there. What it cannot read ends it with an error.
+// Range returns an iterator over the stream's records in [from, to). The iterator skips holes;
+// compare successive values of Seq to detect them. Each Next returns the lowest remaining record
+// that is present at that time, even during concurrent commits and trims. An unreadable record is
+// never skipped: it ends the iteration with an error.
 func (v View) Range(id StreamID, from, to uint64) *Iterator {
 	st, err := v.streamOf(id)
-	return &Iterator{v: v, id: id, st: st, next: from, to: to, err: err}
+	return &Iterator{view: v, id: id, stream: st, next: from, to: to, err: err}
 }
 
-// Next moves to the next record; false at the end or after an error.
+// Next advances to the next record. It returns false at the end of the range or after an error.
 func (it *Iterator) Next() bool {
-	if it.st == nil && it.err == nil {
-		it.st, it.err = it.v.streamOf(it.id) // begun since
+	if it.stream == nil && it.err == nil {
+		it.stream, it.err = it.view.streamOf(it.id) // the stream may have been created since
 	}
-	if it.err != nil || it.st == nil {
+	if it.err != nil || it.stream == nil {
 		return false
 	}
 	for it.next < it.to {
-		ver := it.st.ver.Load()
+		ver := it.stream.ver.Load()
 		seq, ok := it.find()
 		if !ok {
 			return false
 		}
 		if it.read(seq, ver) {
-			if it.v.at.ended() {
-				it.err = ErrClosed // what was read may be newer than the view
+			if it.view.frozen.ended() {
+				it.err = ErrClosed // the record may be newer than the view
 				return false
 			}
 			if it.seq = seq; it.back {
@@ -403,33 +403,33 @@ func (it *Iterator) Next() bool {
 
 const readAhead = 64 << 10
 
-// slot finds a record's place: one leaf serves up to 256 records in a row.
+// slot returns a record's position. It caches the leaf, which covers up to 256 consecutive records.
 func (it *Iterator) slot(seq uint64) (slot, error) {
 	base := seq &^ (leafSlots - 1)
 	if it.leaf == nil || it.leaf.base != base {
-		it.leaf, _ = findLeaf(it.st.list(), seq)
+		it.leaf, _ = findLeaf(it.stream.list(), seq)
 		it.nodes++
 	}
 	if it.leaf == nil {
 		return slot{}, ErrNotFound
 	}
-	s, err := it.v.ix.leafSlot(it.st, it.leaf, int(seq&(leafSlots-1)))
+	s, err := it.view.index.leafSlot(it.stream, it.leaf, int(seq&(leafSlots-1)))
 	if err == nil && s.at == 0 {
 		err = ErrNotFound
 	}
 	return s, err
 }
 
-// IndexNodes is how many index nodes the iterator has read so far: a range of 64
-// records touches two at most.
+// IndexNodes returns the number of index nodes that the iterator has read so far. A range of 64
+// records touches at most two.
 func (it *Iterator) IndexNodes() int { return it.nodes }
 
-// read loads record seq, which was present a moment ago; ver was read before that. If it
-// returns false without an error, the record has been trimmed or truncated since, and the
-// caller should look for the next one.
+// read loads record seq. ver is the stream's version from before the record was found. If read
+// returns false without an error, the record has since been trimmed or truncated, and the caller
+// should try the next one.
 func (it *Iterator) read(seq uint64, ver uint32) bool {
-	x := it.v.ix
-	if x.shut.Load() {
+	x := it.view.index
+	if x.closed.Load() {
 		it.err = ErrClosed
 		return false
 	}
@@ -440,53 +440,54 @@ func (it *Iterator) read(seq uint64, ver uint32) bool {
 		sequential := it.last != 0 && s.at > it.last && s.at-it.last < readAhead/4
 		it.last = s.at + pos(s.n)
 		if f != nil && it.windowed(from, n, sequential) {
-			raw := it.win[from-it.winAt:][:n]
+			raw := it.window[from-it.windowAt:][:n]
 			if recordOK(raw, s.at, f.salt(), it.id, seq) {
-				it.val = raw[recordCRCBytes:]
+				it.value = raw[recordCRCBytes:]
 				return true
 			}
 		}
 	}
-	it.buf, err = x.record(it.st, seq, it.buf[:0])
-	it.val = it.buf
-	// Only the index can say that a record was trimmed or truncated; a missing file cannot.
-	// If a missing file were taken for a trim, the reader would skip records without an
-	// error. A record that the index did not have, and has now, was truncated and appended
-	// again, which changes ver.
-	again := errors.Is(err, ErrNotFound) && it.st.ver.Load() != ver
-	if err != nil && !again && it.st.has(seq) {
+	it.buf, err = x.record(it.stream, seq, it.buf[:0])
+	it.value = it.buf
+	// Only the index can show that a record was trimmed or truncated. Treating a missing file as a
+	// trim would silently skip records. A record that was absent and is now present was truncated
+	// and appended again, which changes ver.
+	again := errors.Is(err, ErrNotFound) && it.stream.ver.Load() != ver
+	if err != nil && !again && it.stream.has(seq) {
 		it.err = err
 	}
 	return err == nil
 }
 
-// windowed reports whether [at, at+n) is in the window, after reading ahead if
-// the records so far lay one behind the other.
+// windowed reports whether [at, at+n) is in the read-ahead window. It first refills the window if
+// the records so far were adjacent on disk.
 func (it *Iterator) windowed(at pos, n int, sequential bool) bool {
-	inside := func() bool { return len(it.win) > 0 && at >= it.winAt && at+pos(n) <= it.winAt+pos(len(it.win)) }
+	inside := func() bool {
+		return len(it.window) > 0 && at >= it.windowAt && at+pos(n) <= it.windowAt+pos(len(it.window))
+	}
 	if inside() {
 		return true
 	}
 	if !sequential || n > readAhead/2 {
 		return false
 	}
-	if it.v.ix.cache.has(at) {
+	if it.view.index.cache.has(at) {
 		return false
 	}
-	if cap(it.win) < readAhead {
-		it.win = make([]byte, readAhead)
+	if cap(it.window) < readAhead {
+		it.window = make([]byte, readAhead)
 	}
-	it.win = it.win[:readAhead]
-	got := it.v.ix.files.readSome(it.win, at)
-	it.win, it.winAt = it.win[:got], at
+	it.window = it.window[:readAhead]
+	got := it.view.index.files.readSome(it.window, at)
+	it.window, it.windowAt = it.window[:got], at
 	return inside()
 }
 
-// Seq is the sequence of the current record.
+// Seq returns the sequence of the current record.
 func (it *Iterator) Seq() uint64 { return it.seq }
 
-// Value is the payload of the current record, valid until the next Next.
-func (it *Iterator) Value() []byte { return it.val }
+// Value returns the payload of the current record. The slice is valid until the next call to Next.
+func (it *Iterator) Value() []byte { return it.value }
 
-// Err is the error that ended the iteration, nil at the end of the range.
+// Err returns the error that ended the iteration, or nil if the iterator reached the end.
 func (it *Iterator) Err() error { return it.err }

@@ -6,24 +6,24 @@ import (
 	"math"
 )
 
-// Wait blocks until the stream has a record at or after sequence seq, then returns nil. A
-// follower calls it when its range has ended. Wait returns ctx.Err() if ctx ends first,
-// ErrClosed after Close, and ErrInvalid for a frozen view or that of a Reader, whose content does
-// not change, or only with Refresh.
+// Wait blocks until the stream has a record at or after sequence seq. To follow a stream, call Wait
+// whenever an iterator reaches the end. Wait returns ctx.Err() if ctx ends first, and ErrClosed
+// after Close. It returns ErrInvalid for a frozen view or the view of a Reader, because those views
+// never receive new records.
 func (v View) Wait(ctx context.Context, stream StreamID, seq uint64) error {
-	x := v.ix
+	x := v.index
 	if x.attached {
 		return fmt.Errorf("%w: Wait on a Reader, whose state changes only with Refresh", ErrInvalid)
 	}
-	if v.at != nil {
+	if v.frozen != nil {
 		return fmt.Errorf("%w: Wait on a frozen view, which never changes", ErrInvalid)
 	}
 	x.waiting.Add(1)
 	defer x.waiting.Add(-1)
 	for {
-		// Load the bell before looking for the record: a record that arrives after the look
-		// rings this bell.
-		bell := x.bell.Load()
+		// Load the channel before checking for the record. A record that arrives after the check
+		// then closes this channel.
+		bell := x.wakeup.Load()
 		st, err := x.streamOf(stream)
 		if err != nil {
 			return err
@@ -41,16 +41,16 @@ func (v View) Wait(ctx context.Context, stream StreamID, seq uint64) error {
 	}
 }
 
-// ring wakes the calls of Wait. The caller must have made new records visible and must have
-// released mu since: only then is a waiter that is not counted yet sure to see them. There
-// are nearly always no waiters, and ring costs one load.
-func (x *index) ring() {
+// notifyWaiters wakes the goroutines in Wait. The caller must first make the new records visible
+// and release mu. This order guarantees that a waiter that is not counted yet sees the records.
+// Without waiters, the call costs one atomic load.
+func (x *index) notifyWaiters() {
 	if x.waiting.Load() != 0 {
-		x.ringAll()
+		x.notifyAll()
 	}
 }
 
-func (x *index) ringAll() {
+func (x *index) notifyAll() {
 	next := make(chan struct{})
-	close(*x.bell.Swap(&next))
+	close(*x.wakeup.Swap(&next))
 }

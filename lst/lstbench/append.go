@@ -14,7 +14,7 @@ import (
 
 const smallRecord = 128
 
-// rawFile is the floor: a file that is written with one system call each, reserved beforehand as segments are.
+// rawFile is the baseline: a preallocated file that is written with one system call per record.
 type rawFile struct {
 	f    *os.File
 	size int64
@@ -29,7 +29,7 @@ func newRaw(path string, size int64) (*rawFile, error) {
 	return &rawFile{f: f, size: size}, syscall.Fallocate(int(f.Fd()), 1, 0, size)
 }
 
-// room begins the file anew if the next n bytes do not fit.
+// room empties the file if the next n bytes do not fit.
 func (w *rawFile) room(n int64) error {
 	if w.at+n <= w.size {
 		return nil
@@ -44,7 +44,7 @@ func (w *rawFile) room(n int64) error {
 	return syscall.Fallocate(int(w.f.Fd()), 1, 0, w.size)
 }
 
-// block writes ops times p with write(2).
+// block writes p with write(2), ops times, and returns the elapsed time.
 func (w *rawFile) block(ops int, p []byte) (time.Duration, error) {
 	if err := w.room(int64(ops * len(p))); err != nil {
 		return 0, err
@@ -60,8 +60,8 @@ func (w *rawFile) block(ops int, p []byte) (time.Duration, error) {
 	return time.Since(begin), nil
 }
 
-// block commits ops batches of n records each. What the streams hold beyond the newest records is trimmed and dropped
-// afterwards, outside of the clock: the disk use stays bounded.
+// block commits ops batches of n records each and returns the elapsed time. Callers bound the disk
+// usage by calling shrink between blocks.
 func (l *loader) block(ops, n int, pick func() int) (time.Duration, error) {
 	begin := time.Now()
 	for range ops {
@@ -72,7 +72,8 @@ func (l *loader) block(ops, n int, pick func() int) (time.Duration, error) {
 	return time.Since(begin), nil
 }
 
-// shrink trims all but keep records of each stream and drops what is free, if the store has grown above limit.
+// shrink frees space if the store is larger than limit. It trims each stream to its newest keep
+// records and reclaims.
 func (l *loader) shrink(dir string, limit int64, keep uint64) error {
 	size, _, err := fileBytes(dir)
 	if err != nil || size < limit {
@@ -109,8 +110,14 @@ func appendRaw(r *run) ([]Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	res := Result{What: "unforced append of 128 bytes, one stream, batch 1, over one raw write(2)", Must: most(1.4), Aim: most(1.2), Mode: "buffered, Acknowledged",
-		Counted: "interleaved blocks of lst.Store.Commit and of write(2) of the same 128 bytes to a reserved file; ratio of medians, quartiles of the pairs. Rolls, snapshots and their syncs happen within the blocks"}
+	res := Result{
+		What: "unforced append of 128 bytes, one stream, batch 1, over one raw write(2)",
+		Must: most(1.4),
+		Aim:  most(1.2),
+		Mode: "buffered, Acknowledged",
+		Counted: "interleaved blocks of lst.Store.Commit and of write(2) of the same 128 bytes to a reserved file; " +
+			"ratio of medians, quartiles of the pairs. Rolls, snapshots and their syncs happen within the blocks",
+	}
 	res.SetRatio(x, "Commit", "write(2)", ops)
 	return []Result{res}, nil
 }
@@ -134,7 +141,8 @@ func appendStreams(r *run) ([]Result, error) {
 			if n > 1 {
 				pick = l.uniform
 			}
-			// The steady state is measured: every stream is known and has filled a leaf of 256 records.
+			// The steady state is measured: every stream is known and has filled a leaf of 256
+			// records.
 			if err := l.fill(r, r.Scale.of(20, 300, 300)*n, 100, pick); err != nil {
 				return nil, err
 			}
@@ -152,12 +160,19 @@ func appendStreams(r *run) ([]Result, error) {
 		if err != nil {
 			return nil, err
 		}
-		res := Result{What: fmt.Sprintf("append over 10,000 streams against one, batch %d", batch), Must: least(.8), Aim: least(.95), Mode: "buffered, Acknowledged",
-			Counted: "records per second over 10,000 streams, uniform at random, over those of one stream; two stores in interleaved blocks, 128-byte records; ratio of medians, quartiles of the pairs"}
+		res := Result{
+			What: fmt.Sprintf("append over 10,000 streams against one, batch %d", batch),
+			Must: least(.8),
+			Aim:  least(.95),
+			Mode: "buffered, Acknowledged",
+			Counted: "records per second over 10,000 streams, uniform at random, over those of one stream; " +
+				"two stores in interleaved blocks, 128-byte records; ratio of medians, quartiles of the pairs",
+		}
 		res.SetRatio(x, "one stream", "10,000 streams", ops)
 		if batch > 1 {
 			res.Must, res.Aim = nil, nil
-			res.Note("printed beside the row: each of the 16 records of a batch goes to another stream and carries its id")
+			res.Note("for information only: each of the 16 records of a batch goes to another stream and " +
+				"carries its id")
 		}
 		res.Note("seed %d", r.Seed)
 		all = append(all, res)
@@ -165,14 +180,14 @@ func appendStreams(r *run) ([]Result, error) {
 	return all, nil
 }
 
-// aligned is a buffer for direct I/O.
+// aligned returns a buffer that is aligned for direct I/O.
 func aligned(n int) []byte {
 	b := make([]byte, n+4096)
 	at := int(-uintptr(unsafe.Pointer(&b[0])) & 4095)
 	return b[at : at+n : at+n]
 }
 
-// directFile is a file filled with zeros, for direct synced writes: the floor of a forced commit.
+// directFile returns a zero-filled file for synced direct writes, the baseline for a forced commit.
 func directFile(path string, size int64) (vfs.File, error) {
 	f, err := vfs.OS.Create(path, 0)
 	if err != nil {
@@ -203,7 +218,7 @@ func forcedDirect(r *run) ([]Result, error) {
 	const size = 16 << 20
 	raw, err := directFile(filepath.Join(r.Dir, "raw"), size)
 	if err != nil {
-		return nil, fmt.Errorf("the floor needs direct I/O: %w", err)
+		return nil, fmt.Errorf("the baseline needs direct I/O: %w", err)
 	}
 	defer raw.Close()
 	page := aligned(4096)
@@ -212,22 +227,28 @@ func forcedDirect(r *run) ([]Result, error) {
 	l.d = lst.Forced
 	ops := r.Scale.of(100, 200, 400)
 	blocks := r.Scale.of(20, 40, 60)
-	x, err := Interleave(blocks, func(int) (time.Duration, error) { return l.block(ops, 1, first) }, func(int) (time.Duration, error) {
-		begin := time.Now()
-		for range ops {
-			page[0]++
-			if _, err := raw.WriteAt(page, at); err != nil {
-				return 0, err
+	x, err := Interleave(blocks,
+		func(int) (time.Duration, error) { return l.block(ops, 1, first) }, func(int) (time.Duration, error) {
+			begin := time.Now()
+			for range ops {
+				page[0]++
+				if _, err := raw.WriteAt(page, at); err != nil {
+					return 0, err
+				}
+				at = (at + int64(len(page))) % size
 			}
-			at = (at + int64(len(page))) % size
-		}
-		return time.Since(begin), nil
-	}, r.progress)
+			return time.Since(begin), nil
+		}, r.progress)
 	if err != nil {
 		return nil, err
 	}
-	res := Result{What: "forced append of 128 bytes, direct mode, one caller, over one raw 4 KiB direct synced write", Must: most(1.15), Mode: "direct, Forced (O_DIRECT and O_DSYNC)",
-		Counted: "interleaved blocks of lst.Store.Commit and of pwrite of 4 KiB with O_DIRECT|O_DSYNC into a file filled with zeros; ratio of medians, quartiles of the pairs"}
+	res := Result{
+		What: "forced append of 128 bytes, direct mode, one caller, over one raw 4 KiB direct synced write",
+		Must: most(1.15),
+		Mode: "direct, Forced (O_DIRECT and O_DSYNC)",
+		Counted: "interleaved blocks of lst.Store.Commit and of pwrite of 4 KiB with O_DIRECT|O_DSYNC into a file " +
+			"filled with zeros; ratio of medians, quartiles of the pairs",
+	}
 	res.SetRatio(x, "Commit", "raw write", ops)
 	res.Note("the store writes blocks of %d bytes", s.Stats().BlockBytes)
 	if !report.Direct {
@@ -252,8 +273,8 @@ func allocations(r *run) ([]Result, error) {
 		if streams > 1 {
 			pick = l.uniform
 		}
-		// Streams, batches and buffers are made before: the steady state is what counts.
-		// A leaf holds 256 records of a stream: with fewer, its slots still grow.
+		// Warm up first, so that only the steady state is measured. A stream's slots keep growing
+		// until it has filled a leaf of 256 records.
 		if err := l.fill(r, max(n/4, r.Scale.of(20, 300, 600)*streams), r.Scale.of(1, 100, 100), pick); err != nil {
 			return nil, err
 		}
@@ -272,8 +293,15 @@ func allocations(r *run) ([]Result, error) {
 		if streams > 1 {
 			name = "10,000 streams"
 		}
-		res := Result{What: "allocations per append, batch 1, background included, " + name, Unit: "allocations", Must: most(.01), Aim: most(0), Mode: "buffered, Acknowledged, batch 1",
-			Counted: "difference of runtime.MemStats.Mallocs of the whole process over the steady state, over the number of commits: snapshots, rolls and syncs are in it"}
+		res := Result{
+			What: "allocations per append, batch 1, background included, " + name,
+			Unit: "allocations",
+			Must: most(.01),
+			Aim:  most(0),
+			Mode: "buffered, Acknowledged, batch 1",
+			Counted: "increase of runtime.MemStats.Mallocs per commit in the steady state, including snapshots, " +
+				"rolls and syncs",
+		}
 		res.exact(float64(count) / float64(n))
 		res.Note("%d allocations in %d commits, %d records before them", count, n, l.records-int64(n))
 		all = append(all, res)
@@ -296,8 +324,14 @@ func allocations(r *run) ([]Result, error) {
 		if count, err = mallocs(read); err != nil {
 			return nil, err
 		}
-		res = Result{What: "allocations per point read, " + name, Unit: "allocations", Must: most(.01), Aim: most(0), Mode: "buffered, tail cache and page cache",
-			Counted: "difference of runtime.MemStats.Mallocs over lst.View.Get of records at random into a slice that is used again, over their number"}
+		res = Result{
+			What:    "allocations per point read, " + name,
+			Unit:    "allocations",
+			Must:    most(.01),
+			Aim:     most(0),
+			Mode:    "buffered, tail cache and page cache",
+			Counted: "increase of runtime.MemStats.Mallocs per lst.View.Get of a random record into a reused slice",
+		}
 		res.exact(float64(count) / float64(n))
 		res.Note("%d allocations in %d reads", count, n)
 		all = append(all, res)

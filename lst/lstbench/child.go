@@ -18,7 +18,7 @@ import (
 
 const childVariable = "BTRLOG_LSTBENCH_CHILD"
 
-// job is what a writing process does until it is killed.
+// job is the workload that a child process writes until it is killed.
 type job struct {
 	Dir             string
 	Streams         int
@@ -26,12 +26,14 @@ type job struct {
 	SnapshotRecords int
 	SegmentBytes    int64
 	Seed            uint64
-	// Stop is the number of records after which it only waits for its end; 0: it writes until it is killed.
+	// Stop is the number of records after which the child stops and waits to be killed. 0 means no
+	// limit.
 	Stop int
 }
 
-// Child does what a row asked this process for, and does not return then. It returns at once in a process that no row
-// has started. Programs and tests that call Run call it first, with Config.ChildArgs leading to it.
+// Child is the entry point for the child processes that some benchmarks start. In such a process,
+// it runs the workload and never returns. In any other process, it returns immediately. A program
+// that uses Run must call Child when it is started with Config.ChildArgs.
 func Child() {
 	text := os.Getenv(childVariable)
 	if text == "" {
@@ -48,7 +50,7 @@ func Child() {
 
 const reportEvery = 1000 // records
 
-// write appends, and reports what is acknowledged on out: a record number in eight bytes, written without a buffer.
+// write appends records. It reports the acknowledged count on out, as unbuffered 8-byte integers.
 func (j job) write(out io.Writer, in io.Reader) error {
 	opt := byRecords(j.SnapshotRecords)
 	opt.SegmentBytes = j.SegmentBytes
@@ -63,7 +65,7 @@ func (j job) write(out io.Writer, in io.Reader) error {
 		pick = l.uniform
 	}
 	if j.Streams > 1 && l.records == 0 {
-		// Every stream exists, so that their number is what it says.
+		// Create every stream, so that the store has exactly j.Streams of them.
 		for k := 0; k < j.Streams; k += j.Batch {
 			next := k - 1
 			if err := l.commit(min(j.Batch, j.Streams-k), func() int { next++; return next }); err != nil {
@@ -73,8 +75,8 @@ func (j job) write(out io.Writer, in io.Reader) error {
 	}
 	var ack [8]byte
 	reported := int64(0)
-	// Before the interval in front of the last snapshot everything is made durable: how far the device lags behind
-	// the appends of a process that does nothing else is no part of the comparison.
+	// Sync one interval before the last snapshot, so that a lagging device does not affect the
+	// comparison.
 	syncAt := int64(j.Stop - j.SnapshotRecords - j.SnapshotRecords/2)
 	for j.Stop == 0 || l.records < int64(j.Stop) {
 		n := j.Batch
@@ -101,8 +103,8 @@ func (j job) write(out io.Writer, in io.Reader) error {
 	return fmt.Errorf("the parent is gone: %w", err)
 }
 
-// writeAndKill runs a writing process and ends it with SIGKILL when it has reported records. It returns the last record
-// that was acknowledged.
+// writeAndKill starts a child process and sends it SIGKILL once it has acknowledged the given
+// number of records. It returns the last acknowledged count.
 func (r *run) writeAndKill(j job, records int) (int64, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -135,7 +137,7 @@ func (r *run) writeAndKill(j job, records int) (int64, error) {
 	var stopped error
 	for n := 0; ; n++ {
 		if _, err := io.ReadFull(buf, ack[:]); err != nil {
-			break // the end of the child
+			break // the child has exited
 		}
 		acked = int64(binary.LittleEndian.Uint64(ack[:]))
 		if n%64 == 0 {
@@ -148,12 +150,13 @@ func (r *run) writeAndKill(j job, records int) (int64, error) {
 			}
 		}
 	}
-	_ = cmd.Wait() // killed: its status says nothing
+	_ = cmd.Wait() // the status of a killed process is irrelevant
 	if stopped != nil {
 		return 0, stopped
 	}
 	if !killed {
-		return 0, fmt.Errorf("the writing process ended by itself after record %d of %d: %s", acked, records, strings.TrimSpace(stderr.String()))
+		return 0, fmt.Errorf("the writing process ended by itself after record %d of %d: %s",
+			acked, records, strings.TrimSpace(stderr.String()))
 	}
 	return acked, nil
 }

@@ -15,12 +15,13 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// dropReads trims everything but the newest records and drops the segments that are free then.
+// dropReads measures the bytes read while trimming all but the newest records and dropping the
+// freed segments.
 func dropReads(r *run) ([]Result, error) {
 	segment := r.Scale.pick(1<<20, 4<<20, 64<<20)
 	dir := r.dir()
 	probe := newProbe()
-	// Inline: otherwise the store may drop the segments by itself, before it is told to.
+	// Inline keeps the store from dropping the segments before the measurement.
 	s, _, err := lst.Open(dir, lst.Options{SegmentBytes: segment, TailCacheBytes: -1, FS: probe, Inline: true})
 	if err != nil {
 		return nil, err
@@ -45,17 +46,20 @@ func dropReads(r *run) ([]Result, error) {
 	}
 	c := probe.counts()
 	res := Result{What: "drop of segments: data bytes read", Unit: "bytes", Must: most(0), Mode: "buffered",
-		Counted: "bytes that the trims and lst.Store.Reclaim read from segment files, as the file system sees them, less those of reads that begin with a leaf, table or root frame; exact"}
+		Counted: "bytes that the trims and lst.Store.Reclaim read from segment files, " +
+			"excluding reads that start at a leaf, table or root frame; exact"}
 	index := c.kinds[frameLeaf] + c.kinds[frameTable] + c.kinds[frameRoot]
 	res.exact(float64(c.bytes - index))
-	res.Note("%d segments of %d MiB dropped; index bytes read: %d; /proc/self/io: %d bytes in %d reads; seed %d", dropped, segment>>20, index, io.rchar, io.syscr, r.Seed)
+	res.Note("%d segments of %d MiB dropped; index bytes read: %d; /proc/self/io: %d bytes in %d reads; seed %d",
+		dropped, segment>>20, index, io.rchar, io.syscr, r.Seed)
 	if dropped == 0 {
 		return nil, fmt.Errorf("nothing was dropped of a store of %d segments", s.Stats().Segments)
 	}
 	return []Result{res}, nil
 }
 
-// dropCarry counts what a drop writes: the state of idle streams and the key-values, whatever the number of messages was.
+// dropCarry measures the bytes that a drop writes to carry idle streams and keys forward. The
+// result should not depend on the number of records.
 func dropCarry(r *run) ([]Result, error) {
 	const idle, keys, busy = 5000, 1000, 20
 	small := r.Scale.of(100_000, 1_000_000, 1_000_000)
@@ -74,7 +78,8 @@ func dropCarry(r *run) ([]Result, error) {
 			return nil, err
 		}
 		l := newLoader(s, busy+idle, 32, r.Seed)
-		// Idle streams come once, and are emptied; their state and the keys stay in the oldest segment.
+		// Each idle stream gets one record, which is trimmed later. Its state and the keys stay in
+		// the oldest segment.
 		for k := busy; k < busy+idle; k++ {
 			if err := l.commit(1, func() int { return k }); err != nil {
 				return nil, err
@@ -92,8 +97,8 @@ func dropCarry(r *run) ([]Result, error) {
 		if err := l.fill(r, idle+messages, 100, func() int { return int(l.records/100) % busy }); err != nil {
 			return nil, err
 		}
-		// A snapshot now, and less than an interval behind it, but more than two segments: none is under way when the drop
-		// begins, and the newest one is in its way.
+		// Take a snapshot, then write more than two segments but less than one interval. When the
+		// drop begins, no snapshot is running, and the newest one lies in a segment to be dropped.
 		if err := s.Snapshot(); err != nil {
 			return nil, err
 		}
@@ -103,8 +108,8 @@ func dropCarry(r *run) ([]Result, error) {
 		if err := l.trimAll(0); err != nil {
 			return nil, err
 		}
-		// The store repeats what the trims were about 4 KiB behind them. Depending on where they ended, that would be
-		// written during the drop or not. So write it now.
+		// The contents frame for the trims follows 4 KiB after them. Force it out now, or it might
+		// be counted as part of the drop.
 		for range 2 {
 			l.b.Reset()
 			l.b.Put(key[:], make([]byte, 5<<10))
@@ -119,7 +124,8 @@ func dropCarry(r *run) ([]Result, error) {
 		}
 		st := s.Stats()
 		carried[i] = st.WrittenBytes - before
-		notes = append(notes, fmt.Sprintf("%d messages: %d segments dropped, %d bytes written, %d streams and %d keys stay", messages, dropped, carried[i], st.Streams, st.KVs))
+		notes = append(notes, fmt.Sprintf("%d messages: %d segments dropped, %d bytes written, "+
+			"%d streams and %d keys stay", messages, dropped, carried[i], st.Streams, st.KVs))
 		if st.Streams != busy+idle || st.KVs != keys || dropped == 0 {
 			return nil, fmt.Errorf("after the drop: %s", notes[i])
 		}
@@ -130,8 +136,15 @@ func dropCarry(r *run) ([]Result, error) {
 			return nil, err
 		}
 	}
-	res := Result{What: fmt.Sprintf("drop of segments: carry bytes at %d messages over those at %d, same streams and keys", 10*small, small), Unit: "×", Must: most(1.02), Mode: "buffered",
-		Counted: "Stats.WrittenBytes over lst.Store.Reclaim after everything was trimmed; equal means within 2 %, the numbers of larger sequences take a byte more; exact"}
+	res := Result{
+		What: fmt.Sprintf("drop of segments: carry bytes at %d messages over those at %d, same streams and keys",
+			10*small, small),
+		Unit: "×",
+		Must: most(1.02),
+		Mode: "buffered",
+		Counted: "increase of Stats.WrittenBytes during lst.Store.Reclaim, after all records were trimmed. " +
+			"The limit allows 2 % because larger sequences take one more byte; exact",
+	}
 	res.exact(float64(carried[1]) / float64(max(carried[0], 1)))
 	res.Notes = append(res.Notes, notes...)
 	return []Result{res}, nil
@@ -161,7 +174,7 @@ func (r *run) newTailSide(every int) (*tailSide, error) {
 	return t, nil
 }
 
-// commits times ops forced commits, and calls after behind each.
+// commits times ops forced commits. It runs the callback, if any, after each one.
 func (t *tailSide) commits(ops int, after func(i int)) (p50, p99 float64, err error) {
 	times := make([]float64, 0, ops)
 	for i := range ops {
@@ -177,8 +190,8 @@ func (t *tailSide) commits(ops int, after func(i int)) (p50, p99 float64, err er
 	return Quantile(times, .5), Quantile(times, .99), nil
 }
 
-// commitTail compares the slowest commits while a store takes snapshots, carries and drops with those of a store that does
-// not, beside which a plain file gets as many bytes, written and synced.
+// commitTail measures how snapshots and drops affect the tail latency of commits. The control is a
+// store without them, while a plain file receives the same amount of synced writes.
 func commitTail(r *run) ([]Result, error) {
 	var all []Result
 	dirs := []string{r.Dir}
@@ -232,7 +245,7 @@ func (r *run) commitTailIn() (Result, error) {
 				return Result{}, err
 			}
 		}
-		if _, err := calm.l.s.Reclaim(); err != nil { // outside of its block: it must not grow without end
+		if _, err := calm.l.s.Reclaim(); err != nil { // not timed; keeps the control from growing
 			return Result{}, err
 		}
 		before := busy.probe.written()
@@ -242,7 +255,8 @@ func (r *run) commitTailIn() (Result, error) {
 		}
 		more := busy.probe.written() - before
 		before = calm.probe.written()
-		// What a segment made in one block is too much for its control is made up for in the next.
+		// A new segment can add more bytes than the control matches in one block. Carry the
+		// difference over to the next block.
 		balance += more
 		y50, y99, wrote, err := besideWriter(calm, raw, size, ops, max(balance, 0))
 		if err != nil {
@@ -253,26 +267,39 @@ func (r *run) commitTailIn() (Result, error) {
 			continue // the first blocks warm up
 		}
 		busyTotal, calmTotal, besideTotal = busyTotal+more, calmTotal+calm.probe.written()-before, besideTotal+wrote
-		a50, a99, b50, b99, pairs = append(a50, x50), append(a99, x99), append(b50, y50), append(b99, y99), append(pairs, x99/y99)
+		a50, a99, b50, b99, pairs =
+			append(a50, x50), append(a99, x99), append(b50, y50), append(b99, y99), append(pairs, x99/y99)
 	}
-	res := Result{What: "p99 of a forced commit while snapshot, carry and drop run, over a control that writes and syncs the same bytes beside it", Must: most(1.5), Unit: "×", Mode: "direct, Forced",
-		Counted: "interleaved blocks of forced commits of 128 bytes by one caller; A: a snapshot every 500 records, and one goroutine that calls Snapshot and Reclaim without pause; B: the same store with neither, and one goroutine that writes to a file of its own with O_DIRECT|O_DSYNC what is due by the commits so far, looking every 200 µs, so that both together write as many bytes as A did; ratio of the medians of the blocks' p99, quartiles of the pairs"}
-	res.Value, res.Low, res.High, res.Blocks = Quantile(a99, .5)/Quantile(b99, .5), Quantile(pairs, .25), Quantile(pairs, .75), blocks
+	res := Result{
+		What: "p99 of a forced commit while snapshot, carry and drop run, over a control that writes and syncs the " +
+			"same bytes beside it",
+		Must: most(1.5),
+		Unit: "×",
+		Mode: "direct, Forced",
+		Counted: "interleaved blocks of forced 128-byte commits by one caller. Side A takes a snapshot every 500 " +
+			"records, and one goroutine calls Snapshot and Reclaim continuously. Side B does neither. Instead, " +
+			"one goroutine writes to a separate file with O_DIRECT|O_DSYNC every 200 µs, " +
+			"so that B writes as many bytes as A. Ratio of the medians of the blocks' p99, quartiles of the pairs",
+	}
+	res.Value, res.Low, res.High, res.Blocks =
+		Quantile(a99, .5)/Quantile(b99, .5), Quantile(pairs, .25), Quantile(pairs, .75), blocks
 	st := busy.l.s.Stats()
 	perBlock := func(n int64) float64 { return float64(n) / 1e6 / float64(blocks) }
 	if st.Dropped == 0 {
 		return res, fmt.Errorf("nothing was dropped in %d blocks", blocks)
 	}
 	if n := busy.l.refused + calm.l.refused; n > 0 {
-		res.Note("%d commits were refused for want of the next segment, and repeated: that is within their time", n)
+		res.Note("%d commits were retried because the next segment was missing; their times include the retries", n)
 	}
-	res.Note("a block is %d commits; p99 %.0f µs against %.0f µs, p50 %.0f µs against %.0f µs", ops, Quantile(a99, .5)*1e6, Quantile(b99, .5)*1e6, Quantile(a50, .5)*1e6, Quantile(b50, .5)*1e6)
-	res.Note("A: %d snapshots, %d segments dropped in all, %.2f MB a block; B %.2f MB a block and %.2f MB beside it; seed %d", st.Snapshots, st.Dropped,
+	res.Note("a block is %d commits; p99 %.0f µs against %.0f µs, p50 %.0f µs against %.0f µs",
+		ops, Quantile(a99, .5)*1e6, Quantile(b99, .5)*1e6, Quantile(a50, .5)*1e6, Quantile(b50, .5)*1e6)
+	res.Note("A: %d snapshots, %d segments dropped in all, %.2f MB a block; B %.2f MB a block and %.2f MB beside "+
+		"it; seed %d", st.Snapshots, st.Dropped,
 		perBlock(busyTotal), perBlock(calmTotal), perBlock(besideTotal), r.Seed)
 	return res, nil
 }
 
-// withBackground commits while a goroutine takes snapshots and drops what is free, without pause.
+// withBackground commits while another goroutine continuously takes snapshots and reclaims.
 func withBackground(t *tailSide, ops int) (p50, p99 float64, err error) {
 	stop, done := make(chan struct{}), make(chan error, 1)
 	go func() {
@@ -301,19 +328,23 @@ func withBackground(t *tailSide, ops int) (p50, p99 float64, err error) {
 	return p50, p99, err
 }
 
-// besideEvery is how often the control's writer looks for what is due: as often as a store's Snapshot does beside commits.
+// besideEvery is the polling interval of the control's writer. It matches the pace of
+// Store.Snapshot.
 const besideEvery = 200 * time.Microsecond
 
-// besideWriter commits while a goroutine writes to raw: after each commit both together have written their part of total, or will
-// have when the goroutine looks next. It looks by itself: were it woken by each commit, outside of the time that is taken, the
-// second processor would be awake whenever a commit of the control wakes the store's own goroutine, and only then.
-func besideWriter(t *tailSide, raw vfs.File, size int64, ops int, total int64) (p50, p99 float64, wrote int64, err error) {
+// besideWriter commits while another goroutine writes to raw. Together they write total bytes,
+// spread evenly over the commits. The goroutine polls instead of being woken by each commit. Waking
+// it would keep the second CPU awake just when the store needs it, which would favor the control.
+func besideWriter(
+	t *tailSide, raw vfs.File, size int64, ops int, total int64,
+) (p50, p99 float64, wrote int64, err error) {
 	start := t.probe.written()
 	var due atomic.Int64
 	stop, done := make(chan struct{}), make(chan error, 1)
 	page := aligned(32 << 10)
 	writeDue := func() error {
-		for n := due.Load() - wrote - (t.probe.written() - start); n >= 4096; n = due.Load() - wrote - (t.probe.written() - start) {
+		for n := due.Load() - wrote - (t.probe.written() - start); n >= 4096; n = due.Load() - wrote -
+			(t.probe.written() - start) {
 			p := page[:min(n, int64(len(page)))/4096*4096]
 			if _, err := raw.WriteAt(p, wrote%(size-int64(len(page)))/4096*4096); err != nil {
 				return err
@@ -346,7 +377,7 @@ func besideWriter(t *tailSide, raw vfs.File, size int64, ops int, total int64) (
 	return p50, p99, wrote, err
 }
 
-// descriptors looks at what is open for writing, and where bytes go, while 100,000 streams are written.
+// descriptors counts write descriptors and non-sequential writes while 100,000 streams are written.
 func descriptors(r *run) ([]Result, error) {
 	const streams = 100_000
 	dir, err := filepath.EvalSymlinks(r.Dir)
@@ -380,14 +411,21 @@ func descriptors(r *run) ([]Result, error) {
 			samples = append(samples, float64(n))
 		}
 	}
-	res := Result{What: "write descriptors with 100,000 streams, directory and lock not counted", Unit: "descriptors", Must: most(1), Mode: "buffered",
-		Counted: "entries of /proc/self/fd that are segment files opened for writing, looked at while records are written; median and quartiles"}
+	res := Result{
+		What: "write descriptors with 100,000 streams, directory and lock not counted",
+		Unit: "descriptors",
+		Must: most(1),
+		Mode: "buffered",
+		Counted: "segment files that are open for writing in /proc/self/fd, sampled during appends; " +
+			"median and quartiles",
+	}
 	res.spread(samples)
 	worst := Quantile(samples, 1)
 	probe.mu.Lock()
 	writes, mostOpen, readied := probe.writes, probe.c.mostOpen, probe.c.readied
 	probe.mu.Unlock()
-	res.Note("at most %.0f in %d moments; %d at a time as the file system saw it: the next segment while it is made, and the last one until it is synced, have one too", worst, len(samples), mostOpen)
+	res.Note("at most %.0f in %d moments; %d at a time as the file system saw it: the next segment while it is made, "+
+		"and the last one until it is synced, have one too", worst, len(samples), mostOpen)
 	back, headers, heads := 0, 0, map[uint32]bool{}
 	var last place
 	for _, w := range writes {
@@ -400,14 +438,16 @@ func descriptors(r *run) ([]Result, error) {
 		}
 		last = w
 	}
-	off := Result{What: "writes that do not lie behind the one before, with 100,000 streams", Unit: "writes", Must: most(0), Mode: "buffered",
-		Counted: "segment number and offset of every write as the file system sees it; the header of each segment, written once before its first use, is apart, and so are the zeros that make a place ready for the writes that follow; exact"}
+	off := Result{What: "non-sequential writes, with 100,000 streams", Unit: "writes", Must: most(0), Mode: "buffered",
+		Counted: "segment number and offset of every write, excluding segment headers and pre-zeroing; exact"}
 	off.exact(float64(back))
-	off.Note("%d writes, besides %d segment headers and %d times zeros; seed %d", len(writes)-headers, headers, readied, r.Seed)
+	off.Note("%d writes, besides %d segment headers and %d times zeros; seed %d",
+		len(writes)-headers, headers, readied, r.Seed)
 	return []Result{res, off}, nil
 }
 
-// writeDescriptors counts this process's descriptors of files in dir that are open for writing, except the lock.
+// writeDescriptors counts this process's descriptors of files in dir that are open for writing,
+// except the lock.
 func writeDescriptors(dir string) (int, error) {
 	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

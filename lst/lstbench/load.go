@@ -20,7 +20,7 @@ func streamID(k int) lst.StreamID {
 	return id
 }
 
-// loader appends generated records and counts what it asked for.
+// loader appends generated records and counts them.
 type loader struct {
 	s       *lst.Store
 	b       lst.Batch
@@ -29,19 +29,24 @@ type loader struct {
 	payload []byte
 	seq     []uint64 // next sequence of each stream
 	records int64
-	refused int   // commits, see whenRoom
+	refused int   // rejected commits; see whenRoom
 	batches int64 // bytes of the batches: payload, record headers and frame headers
 }
 
 func newLoader(s *lst.Store, streams, payload int, seed uint64) *loader {
-	l := &loader{s: s, random: rand.New(rand.NewPCG(seed, uint64(streams))), payload: make([]byte, payload), seq: make([]uint64, streams)}
+	l := &loader{
+		s:       s,
+		random:  rand.New(rand.NewPCG(seed, uint64(streams))),
+		payload: make([]byte, payload),
+		seq:     make([]uint64, streams),
+	}
 	for i := range l.payload {
 		l.payload[i] = byte(l.random.Uint32())
 	}
 	return l
 }
 
-// resume goes on where the store's streams end.
+// resume continues each stream at its end.
 func (l *loader) resume() {
 	for k := range l.seq {
 		st, _ := l.s.View().Stat(streamID(k))
@@ -50,7 +55,7 @@ func (l *loader) resume() {
 	}
 }
 
-// commit adds a batch of n records, each to the stream that pick names.
+// commit commits a batch of n records. pick chooses the stream for each record.
 func (l *loader) commit(n int, pick func() int) error {
 	l.b.Reset()
 	for range n {
@@ -64,7 +69,8 @@ func (l *loader) commit(n int, pick func() int) error {
 	return err
 }
 
-// whenRoom repeats the commit that err refused for want of space, after a Reclaim each time, and counts.
+// whenRoom retries the last commit while it fails with ErrNoSpace. It reclaims before each retry
+// and counts the retries.
 func (l *loader) whenRoom(err error) error {
 	for try := 0; errors.Is(err, lst.ErrNoSpace) && try < 100; try++ {
 		l.refused++
@@ -82,7 +88,7 @@ func (l *loader) uniform() int { return l.random.IntN(len(l.seq)) }
 
 func first() int { return 0 }
 
-// fill appends records in batches until there are total, and shows progress.
+// fill appends batches until the loader has written total records, and reports progress.
 func (l *loader) fill(r *run, total, batch int, pick func() int) error {
 	for i := 0; l.records < int64(total); i++ {
 		if i%1024 == 0 {
@@ -99,7 +105,7 @@ func (l *loader) fill(r *run, total, batch int, pick func() int) error {
 
 func (l *loader) payloadBytes() int64 { return l.records * int64(len(l.payload)) }
 
-// trimAll trims each stream so that keep of its records remain, in batches.
+// trimAll trims each stream to its newest keep records.
 func (l *loader) trimAll(keep uint64) error {
 	l.b.Reset()
 	for k, n := range l.seq {
@@ -116,7 +122,8 @@ func (l *loader) trimAll(keep uint64) error {
 	return nil
 }
 
-// fileBytes is the size of the segment files of a store together, without space that is reserved and not part of a file.
+// fileBytes returns the total length of a store's segment files. Space reserved beyond the end of a
+// file does not count.
 func fileBytes(dir string) (bytes int64, files int, err error) {
 	names, err := filepath.Glob(filepath.Join(dir, "*.lst"))
 	if err != nil {
@@ -136,7 +143,7 @@ func fileBytes(dir string) (bytes int64, files int, err error) {
 	return bytes, files, nil
 }
 
-// byRecords are options under which only the number of records starts a snapshot.
+// byRecords returns options under which only the number of records triggers a snapshot.
 func byRecords(n int) lst.Options {
 	return lst.Options{SnapshotRecords: n, SnapshotBytes: 1 << 40, SnapshotInterval: 1000 * time.Hour}
 }

@@ -1,13 +1,15 @@
-// Package lstbench measures what the storage engine lst promises about speed and size, one row of a table after another.
+// Package lstbench checks the lst storage engine against its targets for speed and size. Each
+// benchmark is called a row, because it fills one row of the table of requirements.
 //
-//	M1 A time is never a result. Speeds are ratios against the floor of the same work in the same run (a raw system
-//	   call, the same engine with another load), in interleaved blocks A B A B; the ratio of the medians is the value and
-//	   the quartiles of the ratios of neighbouring blocks are its spread.
-//	M2 What can be counted is counted from outside the engine: file sizes, a file system that is looked through,
-//	   /proc/self/io, /proc/self/fd, the runtime's counter of allocations.
-//	M3 Every result says how it was counted, on which device and in which mode, and whether what must be reached was.
-//	   A result that does not prove anything (a cold read on tmpfs) says void, never met.
-//	M4 Disk use is bounded and stated; what was written is removed before the next row.
+//   - Speeds are reported as ratios to a baseline from the same run, not as absolute times (LB1).
+//     The baseline is a raw system call or the same engine under another load. The two sides run in
+//     interleaved blocks (A B A B). The value is the ratio of their medians. The spread is given by
+//     the quartiles of the ratios of adjacent blocks.
+//   - Counts come from outside the engine where possible: file sizes, an instrumented file system,
+//     /proc/self/io, /proc/self/fd and the runtime's allocation counter (LB2).
+//   - Every result states its method, device and mode, and whether it met the requirement (LB3). A
+//     meaningless result, such as a cold read on tmpfs, is marked void and never passes.
+//   - Disk usage has a stated bound (LB4). Each row's files are removed before the next row starts.
 package lstbench
 
 import (
@@ -21,10 +23,10 @@ import (
 	"time"
 )
 
-// Limit is what a value has to reach.
+// Limit is an upper or lower bound for a measured value.
 type Limit struct {
 	AtLeast bool // otherwise the value must be at most Value
-	Below   bool // with AtLeast false: strictly below
+	Below   bool // the value must be strictly below Value; ignored with AtLeast
 	Value   float64
 }
 
@@ -43,7 +45,7 @@ func (l Limit) Reached(v float64) bool {
 	return v <= l.Value
 }
 
-// String is the limit as the table of requirements writes it.
+// String formats the limit as in the table of requirements, for example "≤ 1.2".
 func (l Limit) String() string {
 	sign := "≤ "
 	if l.AtLeast {
@@ -59,11 +61,11 @@ func (l Limit) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
 // Verdicts of a result.
 const (
-	AimReached = "aim"     // what is aimed at, or what must be reached if there is no aim
-	Reached    = "reached" // what must be reached, not the aim
+	AimReached = "aim"     // meets the requirement and the aim, if there is one
+	Reached    = "reached" // meets the requirement but not the aim
 	Missed     = "missed"
-	Printed    = "printed" // nothing is demanded
-	Void       = "void"    // proves nothing here; the notes say why
+	Printed    = "printed" // has no requirement
+	Void       = "void"    // is meaningless on this system; the notes explain why
 )
 
 // Result is one measured value.
@@ -74,10 +76,11 @@ type Result struct {
 	Unit  string  `json:"unit"`
 	Must  *Limit  `json:"must,omitempty"`
 	Aim   *Limit  `json:"aim,omitempty"`
-	// Low and High are the quartiles over the blocks or rounds, equal to Value for what is counted once and exactly.
+	// Low and High are the lower and upper quartiles of the measurements. For an exact count, both
+	// equal Value.
 	Low     float64  `json:"low"`
 	High    float64  `json:"high"`
-	Blocks  int      `json:"blocks"` // how many measurements the value is the median of
+	Blocks  int      `json:"blocks"` // number of measurements; Value is their median
 	Counted string   `json:"counted"`
 	Device  string   `json:"device"`
 	Mode    string   `json:"mode"`
@@ -85,12 +88,12 @@ type Result struct {
 	Verdict string   `json:"verdict"`
 }
 
-// Note adds a line to what is said beside the value.
+// Note appends a formatted line to Notes.
 func (r *Result) Note(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 }
 
-// Judge sets Verdict from Value, Must and Aim, unless it is Void.
+// Judge sets Verdict by comparing Value with Must and Aim. It does not change a Void verdict.
 func (r *Result) Judge() {
 	switch {
 	case r.Verdict == Void:
@@ -105,18 +108,19 @@ func (r *Result) Judge() {
 	}
 }
 
-// Scale is how much data the rows use. The results name what they used.
+// Scale selects how much data the benchmarks use. Each result states the actual sizes.
 type Scale int
 
-// Small takes about a minute and 400 MB, Normal some minutes and 2.5 GB, Large (the sizes of the requirements) the
-// better part of an hour, 14 GB of disk and 8 GB of memory.
+// Small takes about a minute and 400 MB of disk space. Normal takes a few minutes and 2.5 GB. Large
+// uses the sizes from the requirements, and takes up to an hour, 14 GB of disk space and 8 GB of
+// memory.
 const (
 	Small Scale = iota
 	Normal
 	Large
 )
 
-// DiskBytes is about the most that a run holds on disk at a time.
+// DiskBytes returns the approximate peak disk usage of a run.
 func (s Scale) DiskBytes() int64 { return s.pick(400<<20, 2500<<20, 14<<30) }
 
 func (s Scale) pick(small, normal, large int64) int64 {
@@ -127,18 +131,19 @@ func (s Scale) of(small, normal, large int) int {
 	return int(s.pick(int64(small), int64(normal), int64(large)))
 }
 
-// Config says what to measure and where.
+// Config configures a benchmark run.
 type Config struct {
-	// Dir is where a directory for the run is made, and removed again. Empty means os.TempDir.
+	// Dir is the parent of the run's temporary directory. Empty means os.TempDir.
 	Dir string
-	// Rows are names from Rows; empty means all.
+	// Rows lists the benchmarks to run; the function Rows returns the valid names. Empty means all.
 	Rows  []string
 	Scale Scale
-	// Seed drives every random choice. 0 is a seed too.
+	// Seed determines every random choice. 0 is a valid seed.
 	Seed uint64
-	// ChildArgs are the arguments with which this program, started again, calls Child.
+	// ChildArgs are the command-line arguments that make this program call Child.
 	ChildArgs []string
-	// Progress, if not nil, is told of the beginning of each row and of each block in it. An error of it ends the run.
+	// Progress, if not nil, is called at the start of each row and each block. If it returns an
+	// error, the run stops.
 	Progress func(row string, done, total int) error
 }
 
@@ -173,7 +178,7 @@ var table = []rowEntry{
 	{"allocations", allocations},
 }
 
-// Rows are the names that Config takes, in the order of a run.
+// Rows returns the names of all benchmarks, in the order in which they run.
 func Rows() []string {
 	names := make([]string, len(table))
 	for i, e := range table {
@@ -182,7 +187,7 @@ func Rows() []string {
 	return names
 }
 
-// ErrRow refuses a name that is not in Rows.
+// ErrRow means that Config.Rows contains an unknown name.
 var ErrRow = errors.New("lstbench: no such row")
 
 // run is one run of the benchmark.
@@ -200,14 +205,14 @@ func (r *run) progress(done, total int) error {
 	return r.Progress(r.row, done, total)
 }
 
-// dir is a fresh name below the run's directory.
+// dir returns a new path in the run's directory.
 func (r *run) dir() string {
 	r.dirs++
 	return filepath.Join(r.Dir, fmt.Sprintf("%s-%d", r.row, r.dirs))
 }
 
-// Run measures the rows and calls each for every result as soon as there is one; each may be nil. An error ends the run;
-// the results up to there are returned with it.
+// Run runs the selected benchmarks. If the callback is not nil, it receives every result as soon as
+// it is available. On error, Run stops and returns the results so far together with the error.
 func Run(c Config, each func(Result)) ([]Result, error) {
 	for _, name := range c.Rows {
 		if !slices.Contains(Rows(), name) {
@@ -215,7 +220,7 @@ func Run(c Config, each func(Result)) ([]Result, error) {
 		}
 	}
 	if c.Scale < Small || c.Scale > Large {
-		return nil, fmt.Errorf("lstbench: scale %d is none", c.Scale)
+		return nil, fmt.Errorf("lstbench: unknown scale %d", c.Scale)
 	}
 	dir, err := os.MkdirTemp(c.Dir, "lstbench-")
 	if err != nil {
@@ -270,5 +275,5 @@ func removeContents(dir string) error {
 	return nil
 }
 
-// since is a duration in seconds, never 0.
+// since returns the elapsed time in seconds, never 0.
 func since(begin time.Time) float64 { return max(time.Since(begin).Seconds(), 1e-9) }

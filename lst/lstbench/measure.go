@@ -11,21 +11,22 @@ import (
 	"time"
 )
 
-// Side is one of two things that are compared: it does one block of work and returns what the block took. What it does
-// outside of its own clock does not count.
+// Side is one side of a comparison. It runs one block of work and returns the time to count, which
+// may exclude setup.
 type Side func(block int) (time.Duration, error)
 
-// Ratio is the outcome of a comparison. The times are of one block.
+// Ratio is the result of a comparison. All durations are per block.
 type Ratio struct {
-	Value, Low, High float64 // of the medians; quartiles of the ratios of neighbouring blocks
+	Value, Low, High float64 // ratio of the medians; quartiles of the ratios of adjacent blocks
 	A, B             time.Duration
-	FastA, FastB     time.Duration // the fastest blocks: what other work on the machine disturbed least
-	AllA, AllB       time.Duration // the mean of all blocks: a side whose blocks are of two kinds has its median in one of them
+	FastA, FastB     time.Duration // the fastest blocks, which other load disturbed least
+	AllA, AllB       time.Duration // the means, which reveal slow blocks that the medians hide
 	Blocks           int
 }
 
-// Interleave runs blocks A B A B … after one of each that does not count, and returns A over B. Each block begins with a
-// collected heap, so that one side does not pay for the garbage of the other.
+// Interleave runs blocks of a and b alternately and returns the ratio of their times, a/b. The
+// first block of each side is a warm-up. A garbage collection precedes every block, so that neither
+// side pays for the other's garbage.
 func Interleave(blocks int, a, b Side, progress func(done, total int) error) (Ratio, error) {
 	as, bs := make([]float64, 0, blocks), make([]float64, 0, blocks)
 	pairs := make([]float64, 0, blocks)
@@ -66,7 +67,7 @@ func mean(seconds []float64) time.Duration {
 	return time.Duration(sum / float64(max(len(seconds), 1)) * 1e9)
 }
 
-// Quantile is the value at a part q of the way through the sorted values, which it leaves sorted.
+// Quantile returns the q-quantile of v, for q between 0 and 1. It sorts v in place.
 func Quantile(v []float64, q float64) float64 {
 	if len(v) == 0 {
 		return 0
@@ -80,27 +81,31 @@ func Quantile(v []float64, q float64) float64 {
 	return v[i] + (at-float64(i))*(v[i+1]-v[i])
 }
 
-// spread makes a result of several measurements of the same thing.
+// spread sets the result to the median and quartiles of values.
 func (r *Result) spread(values []float64) {
 	r.Value, r.Low, r.High, r.Blocks = Quantile(values, .5), Quantile(values, .25), Quantile(values, .75), len(values)
 }
 
-// SetRatio fills the value from a comparison; names are those of A and B, ops how many operations a block has.
+// SetRatio sets the result from a comparison. The strings a and b name the two sides, and ops is
+// the number of operations per block.
 func (r *Result) SetRatio(x Ratio, a, b string, ops int) {
 	r.Value, r.Low, r.High, r.Blocks, r.Unit = x.Value, x.Low, x.High, x.Blocks, "×"
 	r.Note("median of a block of %d: %s %s each, %s %s each", ops, a, each(x.A, ops), b, each(x.B, ops))
-	r.Note("fastest block of each: %s and %s, %s ×", each(x.FastA, ops), each(x.FastB, ops), Number(x.FastA.Seconds()/max(x.FastB.Seconds(), 1e-9)))
-	r.Note("mean of all blocks: %s and %s, %s ×", each(x.AllA, ops), each(x.AllB, ops), Number(x.AllA.Seconds()/max(x.AllB.Seconds(), 1e-9)))
+	r.Note("fastest block of each: %s and %s, %s ×",
+		each(x.FastA, ops), each(x.FastB, ops), Number(x.FastA.Seconds()/max(x.FastB.Seconds(), 1e-9)))
+	r.Note("mean of all blocks: %s and %s, %s ×",
+		each(x.AllA, ops), each(x.AllB, ops), Number(x.AllA.Seconds()/max(x.AllB.Seconds(), 1e-9)))
 }
 
 func each(d time.Duration, ops int) string {
 	return fmt.Sprintf("%.3g µs", float64(d.Nanoseconds())/1e3/float64(ops))
 }
 
-// exact fills the value of what is counted once.
+// exact sets the result to a single exact count.
 func (r *Result) exact(v float64) { r.Value, r.Low, r.High, r.Blocks = v, v, v, 1 }
 
-// mallocs counts the allocations of all goroutines during fn, without those of the collector's own start.
+// mallocs counts the allocations of all goroutines during fn, excluding the garbage collector's
+// startup.
 func mallocs(fn func() error) (uint64, error) {
 	runtime.GC()
 	// A collection in the middle would allocate for itself, and empty the pools.
@@ -142,7 +147,7 @@ func (c ioCounts) minus(d ioCounts) ioCounts {
 	return ioCounts{c.rchar - d.rchar, c.syscr - d.syscr, c.wchar - d.wchar, c.readBytes - d.readBytes}
 }
 
-// ioBetween counts what fn reads and writes. Reading the counters costs the second reading one call, which is taken off.
+// ioBetween counts the I/O of fn. It subtracts the cost of reading the counters.
 func ioBetween(fn func() error) (ioCounts, error) {
 	before, err := selfIO()
 	if err != nil {
@@ -160,7 +165,7 @@ func ioBetween(fn func() error) (ioCounts, error) {
 	return after.minus(idle).minus(own), err
 }
 
-// DeviceOf names the file system and the device below dir.
+// DeviceOf returns the file system type and the device on which dir is stored.
 func DeviceOf(dir string) string {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -184,7 +189,7 @@ func DeviceOf(dir string) string {
 	return name
 }
 
-// Number is a value with three digits, or all of a whole number.
+// Number formats v with three significant digits, or in full if v is an integer.
 func Number(v float64) string {
 	if v == float64(int64(v)) {
 		return strconv.FormatInt(int64(v), 10)

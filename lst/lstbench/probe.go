@@ -10,23 +10,23 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// probeFS looks at everything that an engine asks of the file system.
+// probeFS counts the engine's file system calls.
 type probeFS struct {
 	vfs.FS
 	mu sync.Mutex
 	c  probeCounts
-	// writes are the places that bytes were written to, in order, if keepWrites.
+	// keepWrites enables recording the position of every write in writes.
 	keepWrites bool
 	writes     []place
 	writable   int // segment files open for writing now
 }
 
-// probeCounts is what was asked.
+// probeCounts contains the counters of a probeFS.
 type probeCounts struct {
-	calls    int // system calls: each method is one or, for List and Open of a directory, three
+	calls    int // system calls; List and SyncDir count as three, Lock as two
 	reads    int
 	bytes    int64          // read
-	kinds    map[byte]int64 // bytes read from places that begin with a frame of this kind; 0: from elsewhere
+	kinds    map[byte]int64 // bytes read, by the kind of frame at which the read starts; 0 for none
 	frames   map[byte]int   // reads of that kind
 	written  int64
 	readied  int // runs of zeros written ahead, not in written
@@ -53,7 +53,7 @@ func newProbe() *probeFS {
 	return p
 }
 
-// reset forgets the counts, not what is open.
+// reset clears the counters, except for the number of open files.
 func (p *probeFS) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

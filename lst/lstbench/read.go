@@ -12,7 +12,8 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// readStore is a store of one stream on disk, opened again without a tail cache, and the places of its records for the floor.
+// readStore is a store with one stream, reopened without a tail cache. It also has the records'
+// positions for the baseline reads.
 type readStore struct {
 	s      *lst.Store
 	v      lst.View
@@ -39,7 +40,13 @@ func newReadStore(r *run, records int) (*readStore, error) {
 	if s, _, err = lst.Open(dir, lst.Options{TailCacheBytes: -1}); err != nil {
 		return nil, err
 	}
-	rs := &readStore{s: s, v: s.View(), n: records, files: map[uint32]*os.File{}, random: rand.New(rand.NewPCG(r.Seed, 7))}
+	rs := &readStore{
+		s:      s,
+		v:      s.View(),
+		n:      records,
+		files:  map[uint32]*os.File{},
+		random: rand.New(rand.NewPCG(r.Seed, 7)),
+	}
 	for i := range records {
 		at, err := rs.v.Locate(streamID(0), uint64(i))
 		if err != nil {
@@ -134,14 +141,22 @@ func readCached(r *run) ([]Result, error) {
 		return nil, err
 	}
 	ops, blocks := r.Scale.of(10_000, 20_000, 40_000), r.Scale.of(20, 40, 60)
-	x, err := Interleave(blocks, func(int) (time.Duration, error) { return rs.gets(ops, dst) }, func(int) (time.Duration, error) { return rs.preads(ops, dst) }, r.progress)
+	x, err := Interleave(blocks, func(int) (time.Duration, error) { return rs.gets(ops, dst) },
+		func(int) (time.Duration, error) { return rs.preads(ops, dst) }, r.progress)
 	if err != nil {
 		return nil, err
 	}
-	res := Result{What: "point read of 128 bytes from a cached file over one pread", Must: most(1.3), Mode: "buffered, no tail cache, page cache warm, index in memory",
-		Counted: "interleaved blocks of lst.View.Get and of pread(2) of the same payloads, both at random over the whole store; ratio of medians, quartiles of the pairs. A Get also looks the record up and checks its CRC32C"}
+	res := Result{
+		What: "point read of 128 bytes from a cached file over one pread",
+		Must: most(1.3),
+		Mode: "buffered, no tail cache, page cache warm, index in memory",
+		Counted: "interleaved blocks of lst.View.Get and of pread(2) of the same payloads, " +
+			"both at random over the whole store; ratio of medians, quartiles of the pairs. " +
+			"A Get also looks the record up and checks its CRC32C",
+	}
 	res.SetRatio(x, "Get", "pread", ops)
-	res.Note("%d records in %d segments, seed %d; the store was opened again after writing", rs.n, len(rs.files), r.Seed)
+	res.Note("%d records in %d segments, seed %d; the store was opened again after writing",
+		rs.n, len(rs.files), r.Seed)
 	return []Result{res}, nil
 }
 
@@ -176,11 +191,16 @@ func readCold(r *run) ([]Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	res := Result{What: "point read of 128 bytes from a cold file over one pread after fadvise", Must: most(1.2), Mode: "buffered, no tail cache, files out of the page cache, index in memory",
-		Counted: "as read-cached, but before each block posix_fadvise(DONTNEED) on all segment files"}
+	res := Result{
+		What:    "point read of 128 bytes from a cold file over one pread after fadvise",
+		Must:    most(1.2),
+		Mode:    "buffered, no tail cache, files out of the page cache, index in memory",
+		Counted: "as read-cached, but before each block posix_fadvise(DONTNEED) on all segment files",
+	}
 	res.SetRatio(x, "Get", "pread", ops)
 	perRead := float64(device) / float64(2*ops*(blocks+1))
-	res.Note("%.0f bytes a read came from the device (read_bytes of /proc/self/io); %d records, seed %d", perRead, rs.n, r.Seed)
+	res.Note("%.0f bytes a read came from the device (read_bytes of /proc/self/io); %d records, seed %d",
+		perRead, rs.n, r.Seed)
 	if perRead < 2048 { // some reads share a page
 		res.Verdict = Void
 		res.Note("the reads did not reach a device: nothing was cold")
@@ -188,7 +208,8 @@ func readCold(r *run) ([]Result, error) {
 	return []Result{res}, nil
 }
 
-// rangeNodes counts the leaf frames that ranges of 64 records read. Each range lies where no other has loaded a leaf.
+// rangeNodes counts the leaf frames that a range read of 64 records loads. No two ranges share a
+// leaf.
 func rangeNodes(r *run) ([]Result, error) {
 	const length, apart = 64, 1024
 	ranges := r.Scale.of(200, 1000, 4000)
@@ -235,10 +256,17 @@ func rangeNodes(r *run) ([]Result, error) {
 		nodes := c.frames[frameLeaf] + c.frames[frameTable] + c.frames[frameRoot]
 		most2, sum, data = max(most2, nodes), sum+nodes, data+c.reads-nodes
 	}
-	res := Result{What: "index nodes touched by a range read of 64, the most of all ranges", Unit: "nodes", Must: most(2), Mode: "buffered, read-only opener, no leaf in memory",
-		Counted: "reads of leaf, table and root frames as the file system sees them, by the frame that the bytes begin with; exact"}
+	res := Result{
+		What: "index nodes touched by a range read of 64, the most of all ranges",
+		Unit: "nodes",
+		Must: most(2),
+		Mode: "buffered, read-only opener, no leaf in memory",
+		Counted: "reads of leaf, table and root frames as the file system sees them, " +
+			"by the frame that the bytes begin with; exact",
+	}
 	res.exact(float64(most2))
-	res.Note("%d ranges at random starts, none where a leaf was loaded before; %.2f nodes and %.1f data reads each on average, seed %d", ranges, float64(sum)/float64(ranges), float64(data)/float64(ranges), r.Seed)
+	res.Note("%d ranges at random starts, none where a leaf was loaded before; %.2f nodes and %.1f data reads each "+
+		"on average, seed %d", ranges, float64(sum)/float64(ranges), float64(data)/float64(ranges), r.Seed)
 	res.Note("the state of the stream was read once before: %d table pieces", state)
 	return []Result{res}, nil
 }
@@ -247,7 +275,7 @@ func statTime(r *run) ([]Result, error) {
 	const few = 1000
 	many := r.Scale.of(1_000_000, 10_000_000, 100_000_000)
 	dir := r.dir()
-	// Leaves are small against 10^8 records only if the payload is small too: 8 bytes.
+	// Use 8-byte payloads to keep 10^8 records small.
 	s, _, err := lst.Open(dir, lst.Options{TailCacheBytes: -1, SegmentBytes: 256 << 20, SnapshotRecords: 1_000_000})
 	if err != nil {
 		return nil, err
@@ -279,17 +307,22 @@ func statTime(r *run) ([]Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	res := Result{What: fmt.Sprintf("count, bytes, EOF query: time at %d messages over that at %d", many, few), Must: most(1.5), Mode: "buffered",
-		Counted: "interleaved blocks of lst.View.Stat on two streams of one store, each answer compared; ratio of medians, quartiles of the pairs"}
+	res := Result{
+		What: fmt.Sprintf("count, bytes, EOF query: time at %d messages over that at %d", many, few),
+		Must: most(1.5),
+		Mode: "buffered",
+		Counted: "interleaved blocks of lst.View.Stat on two streams of one store, each answer compared; " +
+			"ratio of medians, quartiles of the pairs",
+	}
 	res.SetRatio(x, "large", "small", ops)
 	side := query(1, uint64(many))
 	count, err := mallocs(func() error { _, err := side(0); return err })
 	if err != nil {
 		return nil, err
 	}
-	// The counter itself is not free of other goroutines of the process; whole calls are.
+	// The counter includes other goroutines, so round down to whole allocations per call.
 	a := Result{What: "count, bytes, EOF query: allocations", Unit: "allocations", Must: most(0), Mode: "buffered",
-		Counted: "difference of runtime.MemStats.Mallocs of the whole process over a block of queries, over their number, in whole allocations"}
+		Counted: "increase of runtime.MemStats.Mallocs per query, rounded down"}
 	a.exact(float64(int(count) / ops))
 	a.Note("%d allocations of the process in %d queries", count, ops)
 	return []Result{res, a}, nil

@@ -8,14 +8,17 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-const countedIndex = "sizes of the segment files − payload − record and batch headers (lst.Batch.Bytes of each batch less its payload), over the number of records; everything else in the files is index"
+const countedIndex = "sizes of the segment files − payload − record and batch headers (lst.Batch.Bytes of each batch " +
+	"less its payload), over the number of records; everything else in the files is index"
 
 func indexDense(r *run) ([]Result, error) {
-	return indexBytes(r, "index bytes per message, one dense stream", 1, r.Scale.of(250_000, 2_000_000, 5_000_000), most(8), most(4))
+	return indexBytes(r, "index bytes per message, one dense stream", 1, r.Scale.of(250_000, 2_000_000, 5_000_000),
+		most(8), most(4))
 }
 
 func indexStreams(r *run) ([]Result, error) {
-	return indexBytes(r, "index bytes per message, 10,000 streams uniform at random", 10_000, r.Scale.of(1_000_000, 4_000_000, 10_000_000), most(25), most(12))
+	return indexBytes(r, "index bytes per message, 10,000 streams uniform at random", 10_000,
+		r.Scale.of(1_000_000, 4_000_000, 10_000_000), most(25), most(12))
 }
 
 func indexBytes(r *run, what string, streams, records int, must, aim *Limit) ([]Result, error) {
@@ -42,12 +45,15 @@ func indexBytes(r *run, what string, streams, records int, must, aim *Limit) ([]
 	}
 	res := Result{What: what, Unit: "bytes", Must: must, Aim: aim, Counted: countedIndex, Mode: "buffered"}
 	res.exact(float64(size-l.batches) / float64(l.records))
-	res.Note("%d records of %d bytes in batches of %d, a snapshot every %d records, seed %d", records, payload, batch, every, r.Seed)
-	res.Note("headers, not counted as index: %.1f bytes a record; files: %d bytes", float64(l.batches-l.payloadBytes())/float64(l.records), size)
+	res.Note("%d records of %d bytes in batches of %d, a snapshot every %d records, seed %d",
+		records, payload, batch, every, r.Seed)
+	res.Note("headers, not counted as index: %.1f bytes a record; files: %d bytes",
+		float64(l.batches-l.payloadBytes())/float64(l.records), size)
 	return []Result{res}, nil
 }
 
-// spaceSteady keeps a store within a budget, once by the store's own retention, once by an owner who trims.
+// spaceSteady measures the space overhead under a budget, once with DropOldest and once with
+// explicit trims.
 func spaceSteady(r *run) ([]Result, error) {
 	var all []Result
 	for _, own := range []bool{true, false} {
@@ -67,14 +73,16 @@ func (r *run) spaceSteady(own bool) (Result, error) {
 	const payload, batch, streams, segments = 150, 20, 100, 64
 	segment := r.Scale.pick(2<<20, 8<<20, 64<<20)
 	const samplesWanted = 200
-	// Of an owner who trims, six segments of the budget are for dead bytes, index and the next segment.
+	// With explicit trims, six segments of the budget are left for dead bytes, the index and the
+	// spare.
 	window := (segments - 6) * segment / (payload + 10) / batch // batches
 	type arrival struct {
 		stream int
-		to     uint64 // sequence behind the batch
+		to     uint64 // sequence after the batch
 	}
-	var alive []arrival // of an owner who trims, oldest first
-	s, _, err := lst.Open(r.dir(), lst.Options{SegmentBytes: segment, DiskBudgetBytes: segments * segment, DropOldest: own, TailCacheBytes: -1})
+	var alive []arrival // only with explicit trims; oldest first
+	s, _, err := lst.Open(r.dir(),
+		lst.Options{SegmentBytes: segment, DiskBudgetBytes: segments * segment, DropOldest: own, TailCacheBytes: -1})
 	if err != nil {
 		return Result{}, err
 	}
@@ -115,7 +123,7 @@ func (r *run) spaceSteady(own bool) (Result, error) {
 		}
 		n := int64(len(samples))
 		if l.batches < 2*segments*segment || l.batches-2*segments*segment < n*segments*segment/samplesWanted {
-			continue // not steady yet, or no moment to look
+			continue // not in the steady state yet, or no sample is due
 		}
 		if err := r.progress(int(n), samplesWanted); err != nil {
 			return Result{}, err
@@ -133,16 +141,28 @@ func (r *run) spaceSteady(own bool) (Result, error) {
 		peak = max(peak, size)
 		samples = append(samples, 100*(float64(size)-float64(sum.Bytes)-headers*float64(sum.Count))/float64(sum.Bytes))
 	}
-	res := Result{What: "dead + index bytes over payload, 150-byte messages, steady state under a budget that the store keeps itself", Unit: "%", Must: below(6), Aim: below(4), Mode: "buffered, DropOldest",
-		Counted: "sizes of the segment files − payload of the records present (Stat of each stream) − their headers (the mean of all batches), over that payload; in 200 moments of a turn-over of the whole store, median and quartiles. Trimmed records, trims, snapshots and leaves count; space reserved behind a file's end does not"}
+	res := Result{
+		What: "dead + index bytes over payload, 150-byte messages, steady state under a budget that the store " +
+			"keeps itself",
+		Unit: "%",
+		Must: below(6),
+		Aim:  below(4),
+		Mode: "buffered, DropOldest",
+		Counted: "sizes of the segment files − payload of the records present (Stat of each stream) − their headers " +
+			"(the mean of all batches), over that payload; in 200 moments of a turn-over of the whole store, " +
+			"median and quartiles. Trimmed records, trims, snapshots and leaves count; " +
+			"space reserved behind a file's end does not",
+	}
 	if !own {
 		res.What, res.Mode = "the same, under a budget that an owner keeps by trimming", "buffered"
 		res.Note("four times a segment all but the newest %d batches are trimmed, and Reclaim is called", window)
 	}
 	res.spread(samples)
-	res.Note("%d segments of %d MiB as budget, %d streams, batches of %d of one stream, seed %d; the files held at most %d MiB", segments, segment>>20, streams, batch, r.Seed, peak>>20)
-	res.Note("%d commits refused for want of space and repeated after Reclaim", l.refused)
-	res.Note("largest of the samples %.2f %%; headers, not counted: %.2f %% of the payload", Quantile(samples, 1), 100*headers/payload)
+	res.Note("%d segments of %d MiB as budget, %d streams, batches of %d of one stream, seed %d; "+
+		"the files held at most %d MiB", segments, segment>>20, streams, batch, r.Seed, peak>>20)
+	res.Note("%d commits rejected for lack of space and retried after Reclaim", l.refused)
+	res.Note("largest of the samples %.2f %%; headers, not counted: %.2f %% of the payload",
+		Quantile(samples, 1), 100*headers/payload)
 	return res, nil
 }
 
@@ -191,15 +211,28 @@ func spaceKeyValue(r *run) ([]Result, error) {
 		}
 	}
 	st := s.Stats()
-	res := Result{What: "dead + index bytes over payload, overwrite-heavy key-values under a budget", Unit: "%", Mode: "buffered",
-		Counted: "sizes of the segment files − keys and values present, over keys and values present; median and quartiles over the second half of the run. Dead values stay until whole segments go, so this is the budget over what lives"}
+	res := Result{
+		What: "dead + index bytes over payload, overwrite-heavy key-values under a budget",
+		Unit: "%",
+		Mode: "buffered",
+		Counted: "sizes of the segment files − keys and values present, over keys and values present; " +
+			"median and quartiles over the second half of the run. Dead values stay until whole segments go, " +
+			"so this is the budget over what lives",
+	}
 	res.spread(samples)
-	res.Note("%d keys of 8 bytes, values of %d, %d rewrites uniform in batches of 20, budget %d MiB in segments of %d MiB, seed %d", keys, value, rewrites, budget>>20, segment>>20, r.Seed)
+	res.Note("%d keys of 8 bytes, values of %d, %d rewrites uniform in batches of 20, "+
+		"budget %d MiB in segments of %d MiB, seed %d", keys, value, rewrites, budget>>20, segment>>20, r.Seed)
 	res.Note("%d segments dropped, %d commits refused and repeated after Reclaim", st.Dropped, l.refused)
-	amplification := Result{Row: "space-keyvalue", What: "bytes written over key-value bytes put, the same load", Unit: "×", Mode: "buffered",
-		Counted: "Stats.WrittenBytes over keys and values put"}
+	amplification := Result{
+		Row:     "space-keyvalue",
+		What:    "bytes written over key-value bytes put, the same load",
+		Unit:    "×",
+		Mode:    "buffered",
+		Counted: "Stats.WrittenBytes over keys and values put",
+	}
 	amplification.exact(float64(st.WrittenBytes) / (float64(rewrites) * (8 + value)))
-	amplification.Note("of it %.2f × are batches with their headers, the rest snapshots", float64(written)/(float64(rewrites)*(8+value)))
+	amplification.Note("of it %.2f × are batches with their headers, the rest snapshots",
+		float64(written)/(float64(rewrites)*(8+value)))
 	if st.KVs != keys {
 		return nil, fmt.Errorf("%d keys are present, %d were put", st.KVs, keys)
 	}

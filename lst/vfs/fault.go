@@ -5,7 +5,7 @@ import (
 	"io/fs"
 )
 
-// Op is a kind of operation that a Fault can hit.
+// Op is a kind of operation that a Fault can affect.
 type Op uint16
 
 // The kinds of operations; combine them with |.
@@ -27,19 +27,20 @@ const (
 type Fault struct {
 	// Ops selects the kinds of operations.
 	Ops Op
-	// Path selects names that contain it; empty selects all.
+	// Path restricts the fault to file names that contain this string. Empty matches all names.
 	Path string
-	// After lets this many matching operations pass first.
+	// After is the number of matching operations that succeed before the first failure.
 	After int
-	// Times is how many then fail; 0 means all of them.
+	// Times is the number of operations that fail. 0 means no limit.
 	Times int
-	// Err is what they fail with, for example syscall.EIO or syscall.ENOSPC.
+	// Err is the error to return, for example syscall.EIO or syscall.ENOSPC.
 	Err error
-	// ShortBytes of a failing write reach the file all the same.
+	// ShortBytes is the number of bytes that a failing write still writes.
 	ShortBytes int
 }
 
-// Inject adds a fault; it stays until its Times are used up or ClearFaults.
+// Inject adds a fault. The fault stays active until it has failed f.Times operations or ClearFaults
+// is called.
 func (m *Mem) Inject(f Fault) {
 	m.mu.Lock()
 	m.faults = append(m.faults, &f)
@@ -53,17 +54,17 @@ func (m *Mem) ClearFaults() {
 	m.mu.Unlock()
 }
 
-// CrashAfter lets n more modifying operations (writes, syncs, creates, removes,
-// reservations) happen; the next one is cut short (a write reaches the cache
-// but is not synced, even with DSync) and it and all later operations fail with
-// ErrCrashed. Call Crash for the disk after the restart.
+// CrashAfter schedules a crash after n more modifying operations (writes, syncs, creates, removes
+// and allocations). All later operations fail with ErrCrashed. If the first of them is a write, its
+// data reaches the cache but is not synced, even with DSync. Call Crash to get the disk as it is
+// after the restart.
 func (m *Mem) CrashAfter(n int64) {
 	m.mu.Lock()
 	m.crashAt = m.ops + n + 1
 	m.mu.Unlock()
 }
 
-// Operations counts the modifying operations so far.
+// Operations returns the number of modifying operations so far.
 func (m *Mem) Operations() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -106,7 +107,7 @@ func (m *Mem) begin(op Op, name string) (*Fault, error) {
 	return nil, nil
 }
 
-// String names the operation as error messages do.
+// String returns the name of the operation as it appears in error messages.
 func (o Op) String() string {
 	names := map[Op]string{
 		OpRead: "read", OpWrite: "write", OpSync: "sync", OpSyncDir: "sync directory", OpCreate: "create",

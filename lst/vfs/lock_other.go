@@ -4,5 +4,5 @@ package vfs
 
 import "os"
 
-// Without a lock two writers could share a directory, so there is none here.
+// lockUnix always fails on this platform. Without a real lock, two writers could share a directory.
 func lockUnix(*os.File) error { return ErrNotSupported }

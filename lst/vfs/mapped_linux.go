@@ -8,46 +8,46 @@ import (
 	"unsafe"
 )
 
-// Small reads and appends that only concern the page cache go through a mapping of the file: a
-// system call would take several times as long as the copy. To the system, and to a process that is
-// killed, both ways are the same. Two things are worse with a mapping, and are dealt with here.
+// Small buffered reads and appends use a memory mapping, because a system call takes several times
+// as long as the copy. Both paths use the page cache, so they behave the same if the process is
+// killed. A mapping has two drawbacks.
 //
-// A page that is not in memory, or that the system has written back since the last store to it, stops
-// the thread. Go's scheduler does not know of that: no other goroutine gets the processor, and a
-// garbage collection waits as well. So a page is read through the mapping only if pread(2) has
-// returned something of it in the last mappedAge. Then it is still in memory, unless the machine is
-// very short of that. A page is written through the mapping only if Ready, which has the system
-// prepare it, was called in the last placeAge, and no Sync since.
+// First, a page fault blocks the thread without the Go scheduler knowing. No other goroutine can
+// use the CPU, and garbage collection waits too. Faults occur on pages that are not in memory, and
+// on stores to pages that were written back. A page is therefore read through the mapping only if
+// pread(2) has read it within mappedAge. Such a page is still in memory unless memory is very
+// tight. A page is written through the mapping only if Ready has prepared it within windowAge and
+// no Sync has followed.
 //
-// A page that the disk cannot return, has no room for, or that is no more part of the file, is a
-// signal. It is caught, and the system call then says what is wrong.
+// Second, an I/O error, a full disk or a truncated file raises a signal. The code catches the
+// signal and falls back to the system call, which returns the proper error.
 
 const (
 	mappedPage = 4096
-	// mappedMost is the size up to which reads and writes go through the mapping, in bytes.
-	mappedMost = 16 << 10
-	// mappedAfter is after how many small reads a file is mapped.
+	// maxMappedBytes is the size up to which reads and writes go through the mapping, in bytes.
+	maxMappedBytes = 16 << 10
+	// mappedAfter is the number of small reads after which a file is mapped.
 	mappedAfter = 64
 	mappedAge   = 10 * time.Second
-	placeAge    = time.Second
+	windowAge   = time.Second
 )
 
-// mappedFile is the mapping of a file that is only read. The zero value makes none.
+// mappedFile is the mapping of a read-only file. The zero value never maps the file.
 type mappedFile struct {
 	may   bool
-	reads atomic.Uint32 // small ones, while there is no mapping
+	reads atomic.Uint32 // small reads before the file is mapped
 	m     atomic.Pointer[mapping]
 }
 
-// read fills p from off, or returns false. Then pread(2) must do it.
+// read fills p from off. If it returns false, the caller must use pread(2).
 func (f *mappedFile) read(p []byte, off int64) bool {
 	m := f.m.Load()
-	return m != nil && len(p) <= mappedMost && m.read(p, off)
+	return m != nil && len(p) <= maxMappedBytes && m.read(p, off)
 }
 
-// saw notes that pread(2) has returned n bytes from off.
+// saw records that pread(2) has returned n bytes from off.
 func (f *mappedFile) saw(fd int, off int64, n int) {
-	if !f.may || n > mappedMost {
+	if !f.may || n > maxMappedBytes {
 		return
 	}
 	if m := f.m.Load(); m != nil {
@@ -57,14 +57,14 @@ func (f *mappedFile) saw(fd int, off int64, n int) {
 	}
 }
 
-// close is for when nobody reads any more.
+// close unmaps the file. No read may be in progress.
 func (f *mappedFile) close() {
 	if m := f.m.Swap(nil); m != nil {
 		_ = syscall.Munmap(m.data) // there is nothing to do about an error
 	}
 }
 
-// mapping is a file in the memory of the process.
+// mapping is a memory-mapped file.
 type mapping struct {
 	data  []byte
 	end   atomic.Int64    // the file is at least this long
@@ -80,7 +80,7 @@ func newMapping(fd int) *mapping {
 	if data == nil {
 		return nil
 	}
-	// What was evicted all the same is read alone, not with its neighbours: the next read will not be of them.
+	// Disable read-ahead for evicted pages, because the next read is unlikely to be nearby.
 	_ = syscall.Madvise(data, syscall.MADV_RANDOM) // a hint
 	m := &mapping{data: data, seen: make([]atomic.Uint32, (len(data)/mappedPage+31)/32)}
 	m.end.Store(size)
@@ -88,7 +88,7 @@ func newMapping(fd int) *mapping {
 	return m
 }
 
-// saw notes that pread(2) has returned the bytes from off to end.
+// saw records that pread(2) has returned the bytes from off to end.
 func (m *mapping) saw(off, end int64) {
 	if end > int64(len(m.data)) {
 		return
@@ -102,7 +102,7 @@ func (m *mapping) saw(off, end int64) {
 	}
 }
 
-// read fills p from off, or returns false. Then pread(2) must do it.
+// read fills p from off. If it returns false, the caller must use pread(2).
 func (m *mapping) read(p []byte, off int64) (ok bool) {
 	end := off + int64(len(p))
 	if off < 0 || end > m.end.Load() {
@@ -122,7 +122,7 @@ func (m *mapping) read(p []byte, off int64) (ok bool) {
 	return m.copy(p, off)
 }
 
-// copy returns false if the memory cannot be read. Then the mapping is not used any more.
+// copy fills p from off. On a fault, it disables the mapping and returns false.
 func (m *mapping) copy(p []byte, off int64) bool {
 	if !copyMapped(p, m.data[off:]) {
 		m.end.Store(0)
@@ -131,7 +131,7 @@ func (m *mapping) copy(p []byte, off int64) bool {
 	return true
 }
 
-// copyMapped copies to or from a mapping. It returns false if the system refuses a page.
+// copyMapped copies to or from a mapping. It returns false on a memory fault.
 func copyMapped(to, from []byte) (ok bool) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -143,19 +143,19 @@ func copyMapped(to, from []byte) (ok bool) {
 	return true
 }
 
-// place is the part of a file that Ready has prepared for appends.
-type place struct {
-	data  []byte // the file; nil: it is not mapped
-	tried bool   // to map it
+// appendWindow is the part of a file that Ready has prepared for appends.
+type appendWindow struct {
+	data  []byte // the mapped file, or nil
+	tried bool   // mapping was attempted
 	from  atomic.Int64
 	to    atomic.Int64 // 0: nothing is prepared; the other fields are set before it
 	since atomic.Int64 // nanoseconds since mappedEpoch
 }
 
-// prepare has the system bring n bytes from off into memory for writing. They must exist, and lie
-// behind all that was prepared before. Only one goroutine at a time may call it; writes to what was
-// prepared before may be under way.
-func (a *place) prepare(fd int, off int64, n int) {
+// prepare asks the kernel to make n bytes at off resident and writable. The bytes must exist and
+// lie after all previously prepared ranges. Only one goroutine at a time may call prepare, but
+// writes to earlier ranges may be in progress.
+func (a *appendWindow) prepare(fd int, off int64, n int) {
 	if !a.tried {
 		a.tried = true
 		a.data, _ = mapFile(fd, syscall.PROT_READ|syscall.PROT_WRITE)
@@ -174,28 +174,28 @@ func (a *place) prepare(fd int, off int64, n int) {
 }
 
 // forget is called before the file is written back.
-func (a *place) forget() { a.to.Store(0) }
+func (a *appendWindow) forget() { a.to.Store(0) }
 
-// write stores p at off, or returns false. Then pwrite(2) must do it.
-func (a *place) write(p []byte, off int64) bool {
+// write stores p at off. If it returns false, the caller must use pwrite(2).
+func (a *appendWindow) write(p []byte, off int64) bool {
 	if to := a.to.Load(); to == 0 || off < a.from.Load() || off+int64(len(p)) > to {
 		return false
 	}
-	if int64(time.Since(mappedEpoch))-a.since.Load() > int64(placeAge) || !copyMapped(a.data[off:], p) {
+	if int64(time.Since(mappedEpoch))-a.since.Load() > int64(windowAge) || !copyMapped(a.data[off:], p) {
 		a.forget()
 		return false
 	}
 	return true
 }
 
-func (a *place) close() {
+func (a *appendWindow) close() {
 	if a.data != nil {
 		_ = syscall.Munmap(a.data) // there is nothing to do about an error
 		a.data = nil
 	}
 }
 
-// mapFile maps a file with the space that is reserved behind its end, into which it may grow. It
+// mapFile maps a file with the space that is reserved after its end, into which it may grow. It
 // returns nil if that is not possible. size is the length of the file.
 func mapFile(fd, protection int) (data []byte, size int64) {
 	var st syscall.Stat_t

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// mapped returns a file of random bytes, which has been read so often that it is mapped, and a way to
-// write to it.
+// mapped returns a file of random bytes, which has been read so often that it is mapped, and a way
+// to write to it.
 func mapped(t *testing.T, size int) (*osFile, *os.File, []byte) {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "f")
@@ -102,7 +102,8 @@ func TestMappedReadsKnowWhatIsInMemory(t *testing.T) {
 	}
 }
 
-// The system ends a program that reads a mapped page behind the end of the file. Here it is an error.
+// The system ends a program that reads a mapped page after the end of the file. Here it is an
+// error.
 func TestMappedReadOfATruncatedFile(t *testing.T) {
 	o, w, _ := mapped(t, 4*mappedPage)
 	p := make([]byte, 10)
@@ -149,7 +150,7 @@ func TestMappedWrites(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if o.place.to.Load() != 0 {
+		if o.window.to.Load() != 0 {
 			through++
 		}
 		if _, err := o.WriteAt(want[at:at+n], int64(at)); err != nil {
@@ -161,7 +162,7 @@ func TestMappedWrites(t *testing.T) {
 				t.Fatal(err)
 			}
 		case 1:
-			o.place.since.Add(-int64(placeAge) - 1)
+			o.window.since.Add(-int64(windowAge) - 1)
 		}
 		at += n
 	}

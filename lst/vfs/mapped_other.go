@@ -2,12 +2,12 @@
 
 package vfs
 
-// mappedFile and place are for Linux alone.
+// mappedFile and appendWindow do nothing outside Linux.
 type (
-	mappedFile struct{}
-	place      struct{}
+	mappedFile   struct{}
+	appendWindow struct{}
 )
 
-func (*mappedFile) close() {}
-func (*place) forget()     {}
-func (*place) close()      {}
+func (*mappedFile) close()    {}
+func (*appendWindow) forget() {}
+func (*appendWindow) close()  {}

@@ -14,8 +14,8 @@ import (
 	"syscall"
 )
 
-// SectorBytes is the unit in which Mem tears writes: a sector is old or new
-// after a crash, never mixed.
+// SectorBytes is the unit in which Mem tears writes. After a crash, each sector has either its old
+// or its new contents, never a mixture.
 const SectorBytes = 512
 
 // ErrCrashed is returned by every operation on a Mem that has crashed.
@@ -25,7 +25,7 @@ var ErrCrashed = errors.New("vfs: the disk has crashed")
 type MemOptions struct {
 	// Seed drives every random choice of the disk.
 	Seed uint64
-	// CapacityBytes limits the space of all files together; 0 means no limit.
+	// CapacityBytes limits the total size of all files. 0 means no limit.
 	CapacityBytes int64
 	// BlockBytes is the direct-I/O alignment; 0 means 512.
 	BlockBytes int
@@ -34,13 +34,14 @@ type MemOptions struct {
 	// LieAboutSync makes Sync, SyncDir and DSync writes report success without
 	// making anything durable. It exists to prove that crash tests can fail.
 	LieAboutSync bool
-	// ReadyBytes makes files opened for buffered writing say so (Readier).
+	// ReadyBytes is the value that Readier.ReadyBytes returns for files opened for buffered
+	// writing.
 	ReadyBytes int
 }
 
-// Mem is a crashable disk in memory. It starts no goroutine and reads no clock:
-// the same calls with the same seed give the same bytes. Methods are safe for
-// concurrent use, but only calls from one goroutine are deterministic.
+// Mem is an in-memory disk that can simulate crashes. It starts no goroutine and reads no clock, so
+// the same calls with the same seed give the same result. Its methods are safe for concurrent use,
+// but are deterministic only when called from a single goroutine.
 type Mem struct {
 	mu      sync.Mutex
 	opt     MemOptions
@@ -73,10 +74,9 @@ func NewMem(opt MemOptions) *Mem {
 	}
 }
 
-// Crash stops this disk (every later operation fails with ErrCrashed) and
-// returns the disk that the machine finds at its next start: everything synced,
-// and of the rest a random part, sector by sector, in no order; directory
-// entries that were not synced likewise. Faults are not carried over.
+// Crash simulates a power failure and returns the disk as it is after the restart. All later
+// operations on m fail with ErrCrashed. The new disk has all synced data, plus a random subset of
+// the unsynced sectors and directory entries. Faults are not carried over.
 func (m *Mem) Crash() *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -87,7 +87,7 @@ func (m *Mem) Crash() *Mem {
 	for d := range m.dirs {
 		n.dirs[d] = true
 	}
-	// Three moods, so that all-lost and all-kept are as likely as any mixture.
+	// Losing everything, keeping everything and keeping a mixture are equally likely.
 	keep := [3]float64{0, 0.5, 1}[m.rnd.IntN(3)]
 	names := map[string]bool{}
 	for k := range m.now {
@@ -146,8 +146,8 @@ func (i *inode) survivor(r *rand.Rand, keep float64) *inode {
 	return &inode{data: append([]byte(nil), out...), dur: out, dirty: map[int64]struct{}{}}
 }
 
-// Clone returns an independent copy of what running programs see, all of it
-// durable: a plain copy of the files, or a kill of the process without loss.
+// Clone returns an independent copy of the disk's current contents, with all data durable. It
+// simulates a plain file copy, or a process crash that loses nothing.
 func (m *Mem) Clone() *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -158,14 +158,18 @@ func (m *Mem) Clone() *Mem {
 		n.dirs[d] = true
 	}
 	for name, i := range m.now {
-		c := &inode{data: append([]byte(nil), i.data...), dur: append([]byte(nil), i.data...), dirty: map[int64]struct{}{}, reserve: i.reserve}
+		c := &inode{
+			data:    append([]byte(nil), i.data...),
+			dur:     append([]byte(nil), i.data...),
+			dirty:   map[int64]struct{}{},
+			reserve: i.reserve,
+		}
 		n.now[name], n.durable[name] = c, c
 	}
 	return n
 }
 
-// Kill forgets the locks, as the end of the process that held them does, and
-// leaves files as they are: a kill -9 loses nothing that the system accepted.
+// Kill simulates kill -9. It releases all locks and leaves the files unchanged.
 func (m *Mem) Kill() {
 	m.mu.Lock()
 	m.locks = map[string]bool{}
@@ -183,7 +187,7 @@ func (m *Mem) ReadFile(name string) ([]byte, error) {
 	return append([]byte(nil), i.data...), nil
 }
 
-// WriteFile replaces a file's bytes durably: the way tests damage a disk.
+// WriteFile durably replaces the contents of a file. Tests use it to damage a disk.
 func (m *Mem) WriteFile(name string, data []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -200,7 +204,7 @@ func (m *Mem) SetCapacity(bytes int64) {
 	m.mu.Unlock()
 }
 
-// UsedBytes is the space taken by files and reservations.
+// UsedBytes returns the space used by files and reservations.
 func (m *Mem) UsedBytes() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -470,7 +474,7 @@ func (f *memFile) ReadyBytes(bool) int {
 	return f.m.opt.ReadyBytes
 }
 
-// Ready implements Readier. Whatever was written there is lost, as on a real disk.
+// Ready implements Readier. It overwrites any existing data, as a real disk would.
 func (f *memFile) Ready(off int64, n int) error {
 	_, err := f.WriteAt(make([]byte, n), off)
 	return err
@@ -541,5 +545,5 @@ func matches(pattern, name string) bool {
 	return strings.Contains(name, filepath.ToSlash(pattern))
 }
 
-// clean gives each file one name, with slashes on every system: callers join paths as theirs does.
+// clean normalizes a name to forward slashes, because callers use their platform's separator.
 func clean(name string) string { return path.Clean(filepath.ToSlash(name)) }

@@ -30,8 +30,7 @@ func (osFS) MkdirAll(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return classify(err)
 	}
-	// Without this a power cut can take the whole new directory with everything
-	// that was synced inside it.
+	// Without this sync, a power failure can lose the new directory and all synced files in it.
 	return (osFS{}).SyncDir(filepath.Dir(dir))
 }
 
@@ -77,32 +76,32 @@ func (osFS) Lock(name string) (io.Closer, error) {
 }
 
 type osFile struct {
-	f     *os.File
-	fd    int
-	block int
-	ready readyUnits
-	dsync bool // elsewhere than on Linux: sync after each write
-	small mappedFile
-	place place
+	f      *os.File
+	fd     int
+	block  int
+	ready  readyUnits
+	dsync  bool // sync after each write; unused on Linux
+	small  mappedFile
+	window appendWindow
 }
 
-// readyUnits are the answers of ReadyBytes.
+// readyUnits contains the results of ReadyBytes.
 type readyUnits struct{ written, synced int }
 
 func (o *osFile) BlockSize() int { return o.block }
 func (o *osFile) Fd() uintptr    { return o.f.Fd() }
 
 func (o *osFile) Sync() error {
-	o.place.forget()
+	o.window.forget()
 	return dataSync(o.f)
 }
 
-// Close forgets the descriptor: a call that comes too late must not reach the file
-// that has the number by then, and one at the same time is seen by the race detector.
+// Close also invalidates the raw descriptor. A late call then cannot reach another file that reuses
+// the number, and the race detector can report a concurrent call.
 func (o *osFile) Close() error {
 	o.fd = -1
 	o.small.close()
-	o.place.close()
+	o.window.close()
 	return o.f.Close()
 }
 

@@ -4,13 +4,14 @@ package vfs
 
 import "os"
 
-// What the systems other than Linux have in common: files are read and written through the page
-// cache, by the calls of os.
+// On systems other than Linux, all I/O goes through package os and the page cache.
 
-// dataSync is FlushFileBuffers on Windows and F_FULLFSYNC on macOS, where fsync leaves the data in the device's cache.
+// dataSync uses FlushFileBuffers on Windows and F_FULLFSYNC on macOS. A plain fsync on macOS leaves
+// the data in the device's cache.
 func dataSync(f *os.File) error { return classify(f.Sync()) }
 
-// allocate reserves nothing: what Windows and macOS reserve behind the end of a file is gone when the file is closed.
+// allocate reserves nothing. Windows and macOS release space beyond the end of a file when the file
+// is closed.
 func allocate(*os.File, int64) error { return ErrNotSupported }
 
 func (o *osFile) ReadAt(p []byte, off int64) (int, error) {
@@ -18,9 +19,9 @@ func (o *osFile) ReadAt(p []byte, off int64) (int, error) {
 	return n, classify(err)
 }
 
-// WriteAt does what O_DSYNC does on Linux by a sync after the write. O_SYNC of macOS and
-// FILE_FLAG_WRITE_THROUGH of Windows would be quicker, but both may leave the data in the device's
-// cache, and a loss of power takes it.
+// WriteAt emulates O_DSYNC with a sync after the write. O_SYNC on macOS and FILE_FLAG_WRITE_THROUGH
+// on Windows would be faster. However, both may leave the data in the device's cache, where a power
+// failure loses it.
 func (o *osFile) WriteAt(p []byte, off int64) (int, error) {
 	n, err := o.f.WriteAt(p, off)
 	if err == nil && o.dsync {

@@ -41,8 +41,8 @@ func openOS(name string, mode int, flag Flag) (File, error) {
 	return o, nil
 }
 
-// zeros is what Ready writes: as much as one large folio holds. Measured by a program of
-// writes of 2,240 bytes on ext4: 16 KiB gain less, 64 and 256 no more.
+// zeros is the buffer that Ready writes, the size of one large folio. In a benchmark of 2,240-byte
+// writes on ext4, 16 KiB was slower, and 64 or 256 KiB was no faster.
 var zeros [32 << 10]byte
 
 // ReadyBytes implements Readier.
@@ -55,22 +55,22 @@ func (o *osFile) ReadyBytes(synced bool) int {
 
 // Ready implements Readier.
 func (o *osFile) Ready(off int64, n int) error {
-	o.place.forget()
+	o.window.forget()
 	_, err := o.WriteAt(zeros[:n], off)
 	if err == nil {
-		o.place.prepare(o.fd, off, n)
+		o.window.prepare(o.fd, off, n)
 	}
 	return err
 }
 
-// readiness says what is gained by zeros in front of the appends to a file.
+// readiness returns the units in which pre-zeroing speeds up appends to a file.
 //
-// If each append is synced: the length of the file changes once in a unit. After each change
-// a sync has to commit the file system's journal as well, which takes longer than the data.
-// That is so on ext4 and xfs; tmpfs has no journal.
+// Synced appends benefit because the file's length changes only once per unit. After each such
+// change, a sync must also commit the journal, which takes longer than writing the data. This
+// applies to ext4 and xfs, but tmpfs has no journal.
 //
-// If not: appends to what is there need no system call (place). File systems that give a page a
-// new place on the disk whenever it is written back are left out.
+// Unsynced appends benefit because they can use a mapping instead of a system call (appendWindow).
+// Copy-on-write file systems are excluded.
 func readiness(fd int) (r readyUnits) {
 	const ext4Magic, xfsMagic, tmpfsMagic = 0xef53, 0x58465342, 0x01021994
 	var fs syscall.Statfs_t
@@ -88,8 +88,8 @@ func readiness(fd int) (r readyUnits) {
 
 // Warm implements Warmer.
 func (o *osFile) Warm(off, n int64) {
-	// The system reads at most as much at once as it reads ahead, which is at least this
-	// nearly everywhere.
+	// The kernel limits each request to its read-ahead size, which is almost always at least 128
+	// KiB.
 	const willNeed, atOnce = 3, 128 << 10
 	for end := off + n; off < end; off += atOnce {
 		size := uintptr(min(atOnce, end-off))
@@ -101,7 +101,7 @@ func (o *osFile) Warm(off, n int64) {
 	runtime.KeepAlive(o)
 }
 
-// kernel is the version of the running kernel, zeros if it does not parse.
+// kernel returns the version of the running kernel, or zeros if it cannot be parsed.
 var kernel = sync.OnceValue(func() (v [2]int) {
 	var u syscall.Utsname
 	if syscall.Uname(&u) != nil {
@@ -126,9 +126,9 @@ func atLeast(major, minor int) bool {
 	return v[0] > major || v[0] == major && v[1] >= minor
 }
 
-// The system calls are made without os.File's own counting of users, which costs as
-// much as a small read takes in memory. File says that Close comes after the last
-// use; KeepAlive keeps the collector from closing a file that nobody has closed.
+// ReadAt and WriteAt bypass the reference counting of os.File, which costs as much as a small
+// cached read. This is safe because File requires that Close follows the last use. KeepAlive stops
+// the garbage collector from closing the file during a call.
 
 func (o *osFile) ReadAt(p []byte, off int64) (int, error) {
 	if o.small.read(p, off) {
@@ -155,7 +155,7 @@ func (o *osFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (o *osFile) WriteAt(p []byte, off int64) (int, error) {
-	if o.place.write(p, off) {
+	if o.window.write(p, off) {
 		return len(p), nil
 	}
 	put := 0
@@ -177,8 +177,8 @@ func (o *osFile) WriteAt(p []byte, off int64) (int, error) {
 	}
 }
 
-// directAlign asks the kernel for the direct-I/O alignment (statx with
-// STATX_DIOALIGN, Linux 6.1) and answers 4096 where it does not say.
+// directAlign returns the alignment for direct I/O (statx with STATX_DIOALIGN, Linux 6.1). It
+// returns 4096 if the kernel does not report one.
 func directAlign(f *os.File) int {
 	const (
 		atEmptyPath   = 0x1000

@@ -16,5 +16,5 @@ func syncDir(dir string) error {
 	return err
 }
 
-// classify has nothing to do here: the errors are those that FS names.
+// classify returns err unchanged, because POSIX errors already match those that FS documents.
 func classify(err error) error { return err }

@@ -75,7 +75,8 @@ func TestPositionalCallsAreThoseOfOS(t *testing.T) {
 			p, q := make([]byte, n), make([]byte, n)
 			gn, gerr := f.ReadAt(p, off)
 			wn, werr := ref.ReadAt(q, off)
-			if gn != wn || (gerr == nil) != (werr == nil) || errors.Is(gerr, io.EOF) != errors.Is(werr, io.EOF) || !bytes.Equal(p, q) {
+			if gn != wn || (gerr == nil) != (werr == nil) || errors.Is(gerr, io.EOF) != errors.Is(werr, io.EOF) ||
+				!bytes.Equal(p, q) {
 				if off < 0 && n == 0 {
 					continue // nothing was asked of the kernel
 				}

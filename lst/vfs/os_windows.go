@@ -9,8 +9,8 @@ import (
 	"unsafe"
 )
 
-// openOS opens a file so that it can be removed while it is open, which os.OpenFile does not: the
-// engine drops segments that readers still use.
+// openOS opens a file so that it can be removed while it is open. os.OpenFile does not allow that,
+// but the engine drops segments that readers still use.
 func openOS(name string, mode int, flag Flag) (File, error) {
 	if flag&Direct != 0 {
 		return nil, ErrNoDirect
@@ -34,15 +34,14 @@ func openOS(name string, mode int, flag Flag) (File, error) {
 	return &osFile{f: os.NewFile(uintptr(h), name), fd: -1, block: 1, dsync: flag&DSync != 0}, nil
 }
 
-// syncDir does nothing: Windows has no such call. NTFS and ReFS write the changes of names to their
-// journal in order, and the sync of a file, which follows when it was created, makes its name
-// durable too. FAT has no journal.
+// syncDir does nothing, because Windows has no such call. NTFS and ReFS journal directory changes
+// in order, so syncing a new file also makes its name durable. FAT has no journal.
 func syncDir(string) error { return nil }
 
 var lockFileEx = syscall.NewLazyDLL("kernel32.dll").NewProc("LockFileEx")
 
-// lockFile locks one byte far behind the end. Nobody else can read a locked byte, and programs that
-// copy the directory read the lock file from its beginning.
+// lockFile locks one byte far beyond the end of the file. Other processes cannot read a locked
+// byte, and programs that copy the directory must be able to read the lock file.
 func lockFile(f *os.File) error {
 	const exclusive, failAtOnce = 2, 1
 	at := syscall.Overlapped{OffsetHigh: 1 << 30}
@@ -58,7 +57,7 @@ func lockFile(f *os.File) error {
 
 const errLockViolation = syscall.Errno(33)
 
-// kinds are the codes of Windows that callers tell apart, by the errors that FS names for them.
+// kinds maps Windows error codes to the portable errors that callers check for.
 var kinds = map[syscall.Errno]error{
 	4:                syscall.EMFILE, // ERROR_TOO_MANY_OPEN_FILES
 	8:                syscall.ENOMEM, // ERROR_NOT_ENOUGH_MEMORY
@@ -70,11 +69,12 @@ var kinds = map[syscall.Errno]error{
 	1295:             syscall.EDQUOT, // ERROR_DISK_QUOTA_EXCEEDED
 	32:               ErrInUse,       // ERROR_SHARING_VIOLATION
 	errLockViolation: ErrInUse,
-	303:              ErrInUse, // ERROR_DELETE_PENDING: removed, and somebody still reads it; not on NTFS
+	303:              ErrInUse, // ERROR_DELETE_PENDING: removed but still open; not on NTFS
 	1224:             ErrInUse, // ERROR_USER_MAPPED_FILE
 }
 
-// classify makes errors.Is find what FS names, and leaves the path and the text of Windows in the message.
+// classify wraps err so that errors.Is matches the errors that FS documents. The message keeps the
+// path and the Windows error text.
 func classify(err error) error {
 	if err == nil || err == io.EOF {
 		return err

@@ -67,8 +67,14 @@ func TestLockFileIsReadable(t *testing.T) {
 // Callers tell a full disk and scarce handles from other errors by the names of package syscall.
 func TestErrorsHaveTheirNames(t *testing.T) {
 	for code, want := range map[syscall.Errno]error{
-		112: syscall.ENOSPC, 39: syscall.ENOSPC, 1295: syscall.EDQUOT, 4: syscall.EMFILE, 1455: syscall.ENOMEM, 32: ErrInUse,
-		2: fs.ErrNotExist, 80: fs.ErrExist,
+		112:  syscall.ENOSPC,
+		39:   syscall.ENOSPC,
+		1295: syscall.EDQUOT,
+		4:    syscall.EMFILE,
+		1455: syscall.ENOMEM,
+		32:   ErrInUse,
+		2:    fs.ErrNotExist,
+		80:   fs.ErrExist,
 	} {
 		err := classify(&os.PathError{Op: "write", Path: `C:\f`, Err: code})
 		if !errors.Is(err, want) || !errors.Is(err, code) || !strings.Contains(err.Error(), `C:\f`) {

@@ -2,6 +2,7 @@
 
 package vfs
 
-// syncing is false: this build leaves O_DSYNC and fdatasync out, so that internal/acktrace can show that its check fails
-// without them. It loses acknowledged data with the power; never run it for anything else.
+// syncing is false in this build, which omits O_DSYNC and fdatasync. internal/acktrace uses the
+// build to show that its check fails without them. Never use it for anything else: a power failure
+// loses acknowledged data.
 const syncing = false

@@ -1,9 +1,9 @@
-// Package vfs is the file-system seam of the lst storage engine: everything the
-// engine does to a disk goes through FS and File, so that a test owns the disk.
+// Package vfs is the file system interface of the lst storage engine. The engine does all disk I/O
+// through FS and File, so tests can replace the disk.
 //
-// OS is the real file system. Mem is a disk in memory that can crash: it keeps
-// what was synced and a random part of what was not, and it can fail, fill up,
-// or lie about syncs on request.
+// OS is the real file system. Mem is an in-memory disk for tests. When Mem simulates a crash, it
+// keeps all synced data and a random part of the rest. It can also return errors, fill up, or
+// ignore syncs.
 package vfs
 
 import (
@@ -11,42 +11,41 @@ import (
 	"io"
 )
 
-// Flag says how a file is opened. The zero value is a buffered read-write file.
+// Flag controls how a file is opened. The zero value opens it for buffered reading and writing.
 type Flag uint8
 
 const (
 	// ReadOnly opens without write permission.
 	ReadOnly Flag = 1 << iota
-	// Direct bypasses the page cache (O_DIRECT). Buffers, offsets and lengths of
-	// writes must be multiples of File.BlockSize. If the file system cannot do
-	// it, opening fails with ErrNoDirect and the caller falls back.
+	// Direct bypasses the page cache (O_DIRECT). Buffer addresses, offsets and lengths of writes
+	// must be multiples of File.BlockSize. If the file system has no direct I/O, opening fails with
+	// ErrNoDirect, and the caller can retry without this flag.
 	Direct
 	// DSync makes every WriteAt durable before it returns (O_DSYNC).
 	DSync
 )
 
 var (
-	// ErrNoDirect says that this file system has no direct I/O.
+	// ErrNoDirect means that the file system has no direct I/O.
 	ErrNoDirect = errors.New("vfs: direct I/O is not supported by this file system")
-	// ErrLocked says that another process or store holds the lock file.
+	// ErrLocked means that another process or store holds the lock file.
 	ErrLocked = errors.New("vfs: lock is held by another writer")
-	// ErrInUse says that another program has the file open and has asked Windows to keep
-	// others from opening or removing it, as backup programs do. It ends when that program
-	// closes the file. Other systems have no such thing.
+	// ErrInUse means that another program, such as a backup tool, has opened the file exclusively.
+	// The file cannot be opened or removed until that program closes it. This error occurs only on
+	// Windows.
 	ErrInUse = errors.New("vfs: file is in use by another program")
-	// ErrNotSupported says that Allocate cannot reserve space here.
+	// ErrNotSupported means that Allocate cannot reserve space on this file system.
 	ErrNotSupported = errors.New("vfs: not supported by this file system")
 )
 
-// FS is a file system. Methods may be called from several goroutines. Names are
-// complete paths. Errors for absent files satisfy errors.Is(err, fs.ErrNotExist);
-// errors for a full disk satisfy errors.Is(err, syscall.ENOSPC), those for a file that
-// another program keeps for itself errors.Is(err, ErrInUse).
+// FS is a file system. Its methods are safe for concurrent use, and names are full paths. Use
+// errors.Is to test for an absent file (fs.ErrNotExist), a full disk (syscall.ENOSPC), or a file
+// that another program has opened exclusively (ErrInUse).
 type FS interface {
-	// MkdirAll makes dir and its parents, durable in their parents at return.
+	// MkdirAll creates dir and any missing parents. They are durable when the call returns.
 	MkdirAll(dir string) error
-	// Create makes a new file, which must not exist, open for reading and writing.
-	// Its directory entry is durable only after SyncDir.
+	// Create creates a file and opens it for reading and writing. It fails if the file exists. The
+	// directory entry is durable only after SyncDir.
 	Create(name string, flag Flag) (File, error)
 	// Open opens an existing file.
 	Open(name string, flag Flag) (File, error)
@@ -56,8 +55,9 @@ type FS interface {
 	List(dir string) ([]string, error)
 	// SyncDir makes created and removed entries of dir durable.
 	SyncDir(dir string) error
-	// Lock takes the exclusive lock file name, creating it if absent, without
-	// waiting; ErrLocked if someone else holds it. Close releases it.
+	// Lock acquires an exclusive lock on the named file, and creates the file if necessary. If the
+	// lock is already held, Lock returns ErrLocked without waiting. Close the result to release the
+	// lock.
 	Lock(name string) (io.Closer, error)
 }
 
@@ -70,35 +70,35 @@ type File interface {
 	Sync() error
 	// Size returns the file's length in bytes.
 	Size() (int64, error)
-	// Allocate reserves disk space for bytes [0, size) without changing the
-	// length, so that writes there cannot meet a full disk. ErrNotSupported if
-	// the file system cannot promise that.
+	// Allocate reserves disk space for the bytes [0, size) without changing the file's length.
+	// Writes in that range then cannot run out of space. Allocate returns ErrNotSupported if the
+	// file system cannot guarantee this.
 	Allocate(size int64) error
-	// BlockSize is the alignment in bytes that writes need: 1 unless Direct.
+	// BlockSize returns the alignment that writes need, in bytes. It is 1 unless the file was
+	// opened with Direct.
 	BlockSize() int
-	// Fd is the descriptor for raw system calls, or ^uintptr(0) if there is none.
+	// Fd returns the descriptor for raw system calls, or ^uintptr(0) if there is none.
 	Fd() uintptr
-	// Close releases the descriptor; it makes nothing durable. No other call may be
-	// under way then, or begin afterwards.
+	// Close releases the descriptor without syncing. No other method may be called during or after
+	// Close.
 	Close() error
 }
 
-// Readier is a File that takes small appends faster at a place that was made ready: the
-// page cache gets memory for many pages at a time for less than for one after another, and a
-// sync behind an append that makes the file longer also waits for the file system's journal.
+// Readier is a File on which small appends are faster if the space is zeroed first. There are two
+// reasons. The page cache allocates pages more cheaply in bulk. Also, a sync need not wait for the
+// file system's journal if the file has not grown.
 type Readier interface {
-	// ReadyBytes is the unit, a power of two, in which that is worth it here; 0 if it is
-	// not. Where it is not, Ready need not be called. synced asks about appends that are
-	// followed by a Sync each.
+	// ReadyBytes returns how many bytes to zero at a time, a power of two. It returns 0 if calling
+	// Ready has no benefit. Set synced if every append is followed by a Sync.
 	ReadyBytes(synced bool) int
-	// Ready writes n zeros at off, which lies within one unit. The caller makes sure that
-	// nothing was written there, and that nothing is before Ready has returned. They are
-	// ordinary bytes: a crash can keep any part of them. n is at most ReadyBytes.
+	// Ready writes n zeros at off. The range must lie within one unit of ReadyBytes. It must
+	// contain no data, and must not be written until Ready returns. As with any write, a crash may
+	// keep only some of the zeros.
 	Ready(off int64, n int) error
 }
 
-// Warmer is a File that can read bytes into the system's page cache without waiting for them.
+// Warmer is a File that can load data into the page cache asynchronously.
 type Warmer interface {
-	// Warm asks for the n bytes at off. It is a hint: whether they come is not reported.
+	// Warm starts loading n bytes at off. It is only a hint and reports no result.
 	Warm(off, n int64)
 }

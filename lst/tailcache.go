@@ -1,0 +1,172 @@
+package lst
+
+import (
+	"sync/atomic"
+	"unsafe"
+)
+
+const (
+	cacheShift = 18
+	cacheChunk = 1 << cacheShift
+)
+
+// tailCache caches the most recently written bytes. Readers need no lock: a chunk is published
+// before any slot that points into it, and its bytes do not change while they may be read. An
+// evicted chunk is reused unless it is being read, so appends create no garbage.
+//
+// A reader increments the chunk's reader count and then checks that the chunk is still in its slot.
+// The writer removes the chunk from its slot and then checks the count. One of them always sees the
+// other.
+type tailCache struct {
+	perSeg uint64
+	mask   uint64 // len(slots)-1 if that length is a power of two, otherwise 0
+	slots  []atomic.Pointer[cacheSlot]
+	cur    *cacheSlot // the chunk written last
+
+	// begins is the slot of each segment's first chunk, which follows the last used chunk of the
+	// previous segment. It is nil if all segments have the same size.
+	begins *[cacheBegins]atomic.Uint32
+}
+
+const cacheBegins = 256
+
+// roll records a switch of segments. used is the number of bytes written to the old segment.
+func (c *tailCache) roll(from, to uint32, used int64) {
+	if c != nil && c.begins != nil {
+		begin := c.begins[from%cacheBegins].Load() + uint32((used+cacheChunk-1)>>cacheShift)
+		c.begins[to%cacheBegins].Store(begin)
+	}
+}
+
+type cacheSlot struct {
+	key     uint64
+	from    int // earlier bytes were written by a previous process and are not cached
+	buf     []byte
+	readers [8]cacheReaders
+}
+
+// cacheReaders is one shard of a chunk's reader count. Sharding keeps the readers from contending
+// for one cache line.
+type cacheReaders struct {
+	n atomic.Int32
+	_ [60]byte
+}
+
+func (e *cacheSlot) unread() bool {
+	for i := range e.readers {
+		if e.readers[i].n.Load() != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+func newTailCache(bytes int, segmentBytes int64) *tailCache {
+	c := &tailCache{perSeg: uint64((segmentBytes + cacheChunk - 1) / cacheChunk)}
+	if bytes > 0 {
+		n := max(2, bytes/cacheChunk)
+		c.slots = make([]atomic.Pointer[cacheSlot], n)
+		if n&(n-1) == 0 {
+			c.mask = uint64(n - 1)
+		}
+	}
+	return c
+}
+
+// place returns the chunk that contains a position, and the offset within that chunk.
+func (c *tailCache) place(at pos) (key uint64, off int) {
+	return uint64(at >> cacheShift), int(at & (cacheChunk - 1))
+}
+
+// slot returns the slot for a chunk. Consecutive segments use consecutive slots. A segment created
+// with a different size can overlap the next one, so only the key identifies a chunk.
+func (c *tailCache) slot(key uint64) *atomic.Pointer[cacheSlot] {
+	seg, i := key>>(32-cacheShift), key&(1<<(32-cacheShift)-1)
+	if c.begins != nil {
+		i += uint64(c.begins[seg%cacheBegins].Load())
+	} else {
+		i += seg * c.perSeg
+	}
+	if c.mask != 0 {
+		return &c.slots[i&c.mask]
+	}
+	return &c.slots[i%uint64(len(c.slots))]
+}
+
+func (c *tailCache) write(p []byte, at pos) {
+	if len(c.slots) == 0 {
+		return
+	}
+	for len(p) > 0 {
+		key, off := c.place(at)
+		e := c.cur
+		if e == nil || e.key != key {
+			s := c.slot(key)
+			if e = s.Load(); e == nil || e.key != key {
+				s.Store(nil)
+				if e == nil || !e.unread() {
+					e = &cacheSlot{buf: make([]byte, cacheChunk)}
+				}
+				e.key, e.from = key, off
+				s.Store(e)
+			}
+			c.cur = e
+		}
+		n := copy(e.buf[off:], p)
+		p, at = p[n:], at+pos(n)
+	}
+}
+
+// prefetch prefetches the memory that a write of n bytes at the given position will fill.
+func (c *tailCache) prefetch(n int, at pos) {
+	e := c.cur
+	if key, off := c.place(at); e != nil && e.key == key {
+		for end := min(off+n, len(e.buf), off+maxPrefetch); off < end; off += cacheLine {
+			prefetch(unsafe.Pointer(&e.buf[off]))
+		}
+	}
+}
+
+const (
+	cacheLine   = 64
+	maxPrefetch = 4096
+)
+
+// copy copies cached bytes at the given position into p and returns their number. It returns 0 on a
+// miss or if p is empty.
+func (c *tailCache) copy(p []byte, at pos) (n int) {
+	key, off := c.place(at)
+	s := c.slot(key)
+	e := s.Load()
+	if e == nil || len(p) == 0 {
+		return 0
+	}
+	// Concurrent readers have different buffers, so the buffer's address selects the shard.
+	r := &e.readers[uintptr(unsafe.Pointer(&p[0]))>>7%uintptr(len(e.readers))]
+	r.n.Add(1)
+	if s.Load() == e && e.key == key && off >= e.from {
+		n = copy(p, e.buf[off:])
+	}
+	r.n.Add(-1)
+	return n
+}
+
+func (c *tailCache) read(p []byte, at pos) bool {
+	if c == nil || len(c.slots) == 0 {
+		return false
+	}
+	for len(p) > 0 {
+		n := c.copy(p, at)
+		if n == 0 {
+			return false
+		}
+		p, at = p[n:], at+pos(n)
+	}
+	return true
+}
+
+// has reports whether the byte at the given position is cached.
+func (c *tailCache) has(at pos) bool {
+	var p [1]byte
+	return c.read(p[:], at)
+}

@@ -1,0 +1,147 @@
+package lst
+
+import (
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/lst/vfs"
+)
+
+// Zero-filling segments in Direct mode.
+//
+// A synced write is slowest when the file system must also update its metadata about allocated and
+// written blocks. The next segment is therefore filled with zeros when it is created, so that a
+// commit only overwrites blocks. The price is that the device writes every byte twice.
+//
+// For large commits, the zeros cost more than they save. The space is then only reserved. It still
+// reads as zeros, but each commit adds a block to the file system's journal. If commits become
+// small again, the background goroutine fills the rest of the active segment. Commits must stay out
+// of the range that is being filled:
+//
+//   - Under mu, the background goroutine lowers the segment's size to the start of the range (PZ4).
+//     It restores the size once the zeros are written. Otherwise the zeros could overwrite an
+//     acknowledged record.
+
+const (
+	largeWrite = 64 << 10 // at this average write size or more, the next segment is only reserved
+	smallWrite = 16 << 10 // below this average, the rest of a reserved segment is filled
+
+	fillAhead = 1 << 20 // space left for commits before the range that is being filled
+	fillStep  = 4 << 20 // bytes filled before other background work gets a turn
+)
+
+// recordWriteSize updates the moving average of the write size. Caller holds mu.
+func (s *Store) recordWriteSize(bytes int) {
+	const writes = 32
+	s.avgWriteBytes += (int64(bytes) - s.avgWriteBytes) / writes
+}
+
+// writesLarge reports whether the next segment need not be filled.
+func (s *Store) writesLarge() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.avgWriteBytes >= largeWrite
+}
+
+// fillDue reports whether commits would benefit from filling the active segment. Caller holds mu.
+func (s *Store) fillDue() bool {
+	return s.active.reserved && s.avgWriteBytes < smallWrite && !s.options.Inline
+}
+
+// fillReserved fills the next part of the active segment, if that is due, and reports whether
+// there is more to fill.
+func (s *Store) fillReserved() (more bool) {
+	s.mu.Lock()
+	w := s.active
+	from := max(w.filled, alignUp(s.nextOffset+fillAhead, int64(len(fillZeros()))))
+	if !s.fillDue() || w.sizeLimited || s.err != nil || s.closed {
+		s.mu.Unlock()
+		return false
+	}
+	if from >= w.head.room() {
+		w.reserved = false
+		s.mu.Unlock()
+		return false
+	}
+	to := min(from+fillStep, int64(w.head.size))
+	w.size, w.sizeLimited = from, true
+	s.mu.Unlock()
+
+	err := s.fillPart(w, from, to)
+
+	s.mu.Lock()
+	w.size, w.sizeLimited, w.filled = w.head.room(), false, to
+	// An error can be ignored. The space reads as zeros anyway, and commits will report a bad disk.
+	w.reserved = err == nil && to < int64(w.head.size)
+	s.cond.Broadcast()
+	more = w.reserved
+	s.mu.Unlock()
+	return more
+}
+
+// fillPart writes zeros to [from, to) of a segment. It also syncs them, so that the next commit
+// does not have to.
+func (s *Store) fillPart(w *writeSegment, from, to int64) error {
+	f, err := s.options.FS.Open(w.path, w.openFlags&^vfs.DSync)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// Commits have space until they reach the range that is being filled.
+	roomy := func(_, more int64) bool { return s.nextOffset+more < w.size-fillAhead/4 }
+	if err := s.zeroFill(f, from, to, roomy); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+// zeroFill writes zeros to [from, to) of a file. It pauses half of the time to leave the device to
+// commits, unless a commit needs the space now or soon. It calls ahead under mu to ask whether the
+// progress up to off still suffices after commits have added the given number of bytes.
+func (s *Store) zeroFill(f vfs.File, from, to int64, ahead func(off, more int64) bool) error {
+	zeros := fillZeros()
+	begin, before := time.Now(), s.writtenBytes()
+	for off := from; off < to; {
+		// Write whole file system blocks. A direct write that starts inside one is five times
+		// slower.
+		n := min(to-off, int64(len(zeros))-off%int64(len(zeros)))
+		start := time.Now()
+		if _, err := f.WriteAt(zeros[:n], off); err != nil {
+			return err
+		}
+		off += n
+		if s.options.Inline {
+			continue
+		}
+		now := time.Now()
+		pause := min(now.Sub(start), maxPause)
+		// Estimate how much commits will add during the pause. A small segment can fill up by then.
+		more := float64(s.writtenBytes()-before) / float64(max(now.Sub(begin), 1)) * float64(pause+lateTimer)
+		s.mu.Lock()
+		may := ahead(off, int64(more))
+		s.mu.Unlock()
+		if may {
+			s.throttle(pause)
+		}
+	}
+	return nil
+}
+
+// ahead reports whether filling the next segment is far enough ahead to pause. The filled fraction
+// must be at least twice the used fraction of the active segment, including the expected additional
+// bytes. Caller holds mu.
+func (s *Store) ahead(done, size, more int64) bool {
+	return s.active == nil || float64(done)*float64(s.active.size) >= 2*float64(s.nextOffset+more)*float64(size)
+}
+
+func (s *Store) writtenBytes() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.written
+}
+
+// fillZeros returns the shared buffer for zeroFill. Allocating it takes as long as writing it.
+var fillZeros = sync.OnceValue(func() []byte {
+	const n = 256 << 10
+	return alignedBuffer(n)[:n]
+})

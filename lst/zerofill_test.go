@@ -1,0 +1,189 @@
+package lst
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog/lst/vfs"
+)
+
+// sizedFS counts the bytes that are written through it.
+type sizedFS struct {
+	vfs.FS
+	bytes  atomic.Int64
+	before func(p []byte, off int64) // each write
+}
+
+type sizedFile struct {
+	vfs.File
+	fs *sizedFS
+}
+
+func (c *sizedFS) Create(name string, flag vfs.Flag) (vfs.File, error) {
+	f, err := c.FS.Create(name, flag)
+	return &sizedFile{f, c}, err
+}
+
+func (c *sizedFS) Open(name string, flag vfs.Flag) (vfs.File, error) {
+	f, err := c.FS.Open(name, flag)
+	return &sizedFile{f, c}, err
+}
+
+func (f *sizedFile) WriteAt(p []byte, off int64) (int, error) {
+	f.fs.bytes.Add(int64(len(p)))
+	if f.fs.before != nil {
+		f.fs.before(p, off)
+	}
+	return f.File.WriteAt(p, off)
+}
+
+// Large commits write each byte once, small ones find zeros before them.
+func TestLargeCommitsNeedNoZeros(t *testing.T) {
+	disk := &sizedFS{FS: vfs.NewMem(vfs.MemOptions{Seed: 1})}
+	const segment, large, small = 8 << 20, 128 << 10, 100
+	s, _, err := Open("/db", Options{FS: disk, Mode: Direct, SegmentBytes: segment, MinSegmentBytes: segment})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	seq := uint64(0)
+	write := func(n, size int) {
+		t.Helper()
+		for range n {
+			appendOne(t, s, sid(1), seq, payload(1, int(seq), size), Forced)
+			seq++
+		}
+	}
+	write(3*segment/large, large) // the first segments were filled before anybody knew
+	before := disk.bytes.Load()
+	write(8*segment/large, large)
+	if wrote := disk.bytes.Load() - before; wrote > 8*segment*11/10 {
+		t.Errorf("%d bytes were written for %d", wrote, 8*segment)
+	}
+	// The background goroutine fills the rest of the segment in which commits become small.
+	filled := func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return !s.active.reserved && !s.active.sizeLimited && s.room() > fillAhead
+	}
+	for begin := time.Now(); !filled(); write(1, small) {
+		if time.Since(begin) > time.Minute {
+			t.Fatal("commits are small, but the active segment is not filled")
+		}
+	}
+	for i := range seq {
+		got, err := s.View().Get(sid(1), i, nil)
+		if err != nil || !bytes.Equal(got, payload(1, int(i), large)) && !bytes.Equal(got, payload(1, int(i), small)) {
+			t.Fatalf("record %d: %d bytes, %v", i, len(got), err)
+		}
+	}
+}
+
+// A commit that comes to the place where the background goroutine writes zeros waits for them
+// (PZ4).
+func TestCommitsWaitForZeros(t *testing.T) {
+	disk := &sizedFS{FS: vfs.NewMem(vfs.MemOptions{Seed: 1})}
+	const segment = 8 << 20
+	var store atomic.Pointer[Store]
+	var held atomic.Bool
+	disk.before = func(p []byte, off int64) {
+		s := store.Load()
+		if s == nil || held.Load() || len(p) < 64<<10 || firstByte(p) < len(p) {
+			return
+		}
+		for {
+			s.mu.Lock()
+			inUse := s.active.sizeLimited // otherwise it is the next segment that is made
+			met := s.waiting > 0 || s.nextOffset > off+int64(len(p))
+			s.mu.Unlock()
+			if !inUse || met {
+				held.Store(inUse)
+				return
+			}
+			runtime.Gosched()
+		}
+	}
+	s, _, err := Open("/db",
+		Options{FS: disk, Mode: Direct, SegmentBytes: segment, MinSegmentBytes: segment, TailCacheBytes: -1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	store.Store(s)
+	seq := uint64(0)
+	for begin := time.Now(); !held.Load(); seq++ {
+		size := 3000
+		if seq%2000 < 200 {
+			size = 128 << 10
+		}
+		appendOne(t, s, sid(1), seq, payload(1, int(seq), size), Forced)
+		if time.Since(begin) > time.Minute {
+			t.Fatal("nothing was filled in the segment in use")
+		}
+	}
+	for seq := range seq {
+		if _, err := s.View().Get(sid(1), seq, nil); err != nil {
+			t.Fatalf("record %d: %v", seq, err)
+		}
+	}
+}
+
+// Whatever the background goroutine is doing when the power fails, no zeros come over a record.
+func TestPowerLossWhileTheKeeperFills(t *testing.T) {
+	const segment, large, small, bulk = 4 << 20, 128 << 10, 3000, 70
+	lives := 100
+	if underRace {
+		lives = 10
+	}
+	for seed := range lives {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			d := vfs.NewMem(vfs.MemOptions{Seed: uint64(seed)})
+			opt := Options{FS: d, Mode: Direct, SegmentBytes: segment, MinSegmentBytes: segment}
+			s, _, err := Open("/db", opt)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			acked := 0
+			write := func(size int) bool {
+				var b Batch
+				b.Append(sid(1), uint64(acked), payload(1, acked, size))
+				_, err := s.Commit(&b, Forced)
+				if err != nil && !errors.Is(err, vfs.ErrCrashed) {
+					t.Fatal(err)
+				}
+				if err == nil {
+					acked++
+				}
+				return err == nil
+			}
+			for range bulk {
+				write(large)
+			}
+			d.CrashAfter(int64(40 + 13*seed%200))
+			for write(small) {
+			}
+			opt.FS = d.Crash()
+			again, _, err := Open("/db", opt)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer again.Close()
+			for i := range acked {
+				size := small
+				if i < bulk {
+					size = large
+				}
+				if got, err := again.View().Get(sid(1), uint64(i), nil); err != nil ||
+					!bytes.Equal(got, payload(1, i, size)) {
+					t.Fatalf("of %d records, %d: %v", acked, i, err)
+				}
+			}
+		})
+	}
+}
