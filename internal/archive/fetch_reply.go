@@ -1,0 +1,52 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Scan reads records as Reader.Scan does.
+type Scan func(ctx context.Context, from, to protocol.LSN, wm Watermark) iter.Seq2[Record, error]
+
+// Answer fills in the reply to an open that may accept data loss. Such an open queries the archive
+// for copies, just as it queries nodes (P5). Answer applies the normal read rules and returns the
+// records as a separate segment. Unreadable records count as damaged.
+//
+// If the store is unavailable, a previously listed object is missing, or ctx ends, Answer leaves
+// reply.Status unchanged. The open then retries.
+func Answer(ctx context.Context, scan Scan, ask *protocol.ArchiveRead, reply *protocol.FetchReply) {
+	f := &ask.Fetch
+	reply.From, reply.Through = f.From, f.To
+	wm := Watermark{LSN: ask.B, Epoch: f.Epoch, History: ask.History}
+	off, next := uint64(0), f.From
+	for rec, err := range scan(ctx, f.From, f.To, wm) {
+		var miss *NotFoundError
+		if errors.Is(err, ErrUnavailable) || ctx.Err() != nil ||
+			errors.As(err, &miss) && miss.Cause == nil && len(reply.Records) == 0 {
+			return
+		}
+		if err != nil || rec.Label != f.Label {
+			reply.Damaged = []protocol.Range{{From: next, To: next}}
+			break
+		}
+		reply.Records = append(reply.Records, protocol.Record{
+			LSN:      rec.LSN,
+			Label:    rec.Label,
+			More:     rec.More,
+			SegStart: f.From,
+			SegOff:   off,
+			Data:     slices.Clone(rec.Data),
+		})
+		off += uint64(protocol.EncodedSize(len(rec.Data)))
+		next = rec.LSN + 1
+		if off >= uint64(f.MaxBytes) {
+			reply.Through = rec.LSN
+			break
+		}
+	}
+	reply.Status = protocol.StatusOK
+}
