@@ -63,9 +63,9 @@ func (o *outbox) next(to ring.Addr) *packet {
 	return k
 }
 
-func (o *outbox) start(to ring.Addr) *packet {
+func (o *outbox) start(to ring.Addr, limit int) *packet {
 	k := o.next(to)
-	k.w.Reset(k.buf, o.limit(to), o.cluster, o.port)
+	k.w.Reset(k.buf, limit, o.cluster, o.port)
 	return k
 }
 
@@ -76,7 +76,12 @@ func (o *outbox) ack(to ring.Addr, a *protocol.Ack) {
 			return
 		}
 	}
-	k := o.start(to)
+	limit := o.limit(to)
+	if !to.IsStream() {
+		// A path that drops large datagrams would drop the acks of every retransmission too.
+		limit = min(limit, wire.SafeDatagramBytes)
+	}
+	k := o.start(to, limit)
 	o.open[to] = o.used - 1
 	if k.w.Ack(a) != nil {
 		o.unsent++
@@ -85,7 +90,7 @@ func (o *outbox) ack(to ring.Addr, a *protocol.Ack) {
 
 // message adds a datagram with one message, which must fit (fillDatagram).
 func (o *outbox) message(to ring.Addr, m protocol.Reply) {
-	if o.start(to).w.Message(m) != nil {
+	if o.start(to, o.limit(to)).w.Message(m) != nil {
 		o.used--
 		o.unsent++
 	}

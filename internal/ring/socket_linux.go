@@ -215,6 +215,7 @@ func (s *Socket) Wait(timeout time.Duration) (Event, error) {
 		return 0, os.NewSyscallError("ppoll", e)
 	}
 	var ev Event
+	s.streams.polled = e == 0
 	if e == 0 && s.poll[2].revents != 0 {
 		s.streams.ready = true
 		ev |= Readable
@@ -303,7 +304,7 @@ func (s *Socket) recv(wait bool) ([]Packet, error) {
 	if err != nil {
 		return nil, err
 	}
-	if packets = s.recvStreams(packets); cap(packets) > cap(s.packets) {
+	if packets = s.recvStreams(packets, wait); cap(packets) > cap(s.packets) {
 		s.packets = packets[:cap(packets)]
 	}
 	return packets, nil

@@ -26,8 +26,7 @@ const (
 	streamTurn = 512 << 10
 	// streamReplyWait is how long RecvWait keeps watching streams after a packet was sent on one.
 	streamReplyWait = 100 * time.Millisecond
-	// streamPoll is the number of Recv calls after which streams are polled even if Wait has not
-	// reported them readable.
+	// streamPoll is the number of RecvWait calls after which idle streams are polled.
 	streamPoll = 16
 
 	epollin, epollout, epollrdhup = 0x1, 0x4, 0x2000
@@ -54,10 +53,11 @@ type stream struct {
 
 // streams holds the streams of a socket.
 type streams struct {
-	epfd  int
-	count atomic.Int32
-	ready bool // Wait has seen a ready stream
-	quiet int  // Recv calls since the streams were last polled
+	epfd   int
+	count  atomic.Int32
+	ready  bool // Wait has seen a ready stream
+	quiet  int  // Recv calls since the streams were last polled
+	polled bool // Wait has polled the streams since the last Recv
 
 	mu   sync.RWMutex
 	byID map[uint64]*stream
@@ -303,7 +303,7 @@ func (t *streams) busy() bool {
 }
 
 // recvStreams appends the packets received on streams to packets.
-func (s *Socket) recvStreams(packets []Packet) []Packet {
+func (s *Socket) recvStreams(packets []Packet, wait bool) []Packet {
 	t := &s.streams
 	for _, st := range t.partial {
 		t.compact(st)
@@ -312,7 +312,10 @@ func (s *Socket) recvStreams(packets []Packet) []Packet {
 	if t.count.Load() == 0 {
 		return packets
 	}
-	if t.quiet++; !t.ready && t.quiet < streamPoll {
+	// An owner that is busy with datagrams never calls Wait, so Recv must poll the streams itself.
+	unknown := !t.polled && !wait
+	t.polled = false
+	if t.quiet++; !t.ready && !unknown && t.quiet < streamPoll {
 		return packets
 	}
 	t.ready, t.quiet = false, 0
