@@ -64,7 +64,7 @@ func TestCreateOnUnknownNode(t *testing.T) {
 	sharedNodes(t)
 	res := run(t, "", onShared(t, "create", "--on", "n1,n2,n9", "on-n9")...)
 	bad(t, res, 2, `node "n9" is not registered`, "n1 n2 n3")
-	if strings.Contains(res.err, "btrlog log ") && strings.Contains(res.err, "makes it") {
+	if strings.Contains(res.err, "btrlog log ") && strings.Contains(res.err, "creates it") {
 		t.Errorf("the message proposes to create a log: %q", res.err)
 	}
 	bad(t, run(t, "", onShared(t, "info", "on-n9")...), 1, "not found")

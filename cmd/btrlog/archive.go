@@ -77,7 +77,7 @@ func (c *connection) openStore(ctx context.Context, cmd *cobra.Command) (store o
 // archiveWork returns a context for a command's work on the archive. The context ends after
 // --timeout without progress. All remaining work then fails at once, and whyEnded gives the reason.
 func (c *connection) archiveWork(ctx context.Context) (_ context.Context, stop func()) {
-	return timelimit.WithoutProgress(ctx, c.timeout, "the archive made no progress")
+	return timelimit.WithoutProgress(ctx, c.timeout, "the archive brought nothing new")
 }
 
 // whyEnded replaces err with the reason for the end of the work context, if that context has ended.

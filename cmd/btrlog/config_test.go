@@ -121,7 +121,7 @@ func TestConfigMistakes(t *testing.T) {
 	for i, c := range []struct{ text, want string }{
 		{"nodse = 127.0.0.1:1\n", `:1: unknown key "nodse"; did you mean nodes?`},
 		{"\n# x\nnode.listn = :1\n", `:3: unknown key "node.listn"; did you mean node.listen?`},
-		{"colour = red\n", `:1: unknown key "colour"; 'btrlog config template' prints those that there are`},
+		{"colour = red\n", `:1: unknown key "colour"; 'btrlog config template' prints all keys`},
 		{"timeout = soon\n", `:1: timeout: invalid value "soon": `},
 		{"node.shards = two\n", `:1: node.shards: invalid value "two": a whole number is needed`},
 		{"node.segment-file = 5PB\n", `:1: node.segment-file: invalid value "5PB": "5PB" has no known unit`},
@@ -129,8 +129,8 @@ func TestConfigMistakes(t *testing.T) {
 		{"timeout =\n", ":1: timeout: there is no value"},
 		{"timeout = # 1s\n", ":1: timeout: there is no value"},
 		{"[node]\nlisten = :1\n", ":1: there are no sections; write the full key"},
-		{`root = "a` + "\n", `:1: root: the quotes of "a do not end`},
-		{`root = "a" b` + "\n", `:1: root: the quotes of "a" b do not end`},
+		{`root = "a` + "\n", `:1: root: the quotes of "a do not enclose`},
+		{`root = "a" b` + "\n", `:1: root: the quotes of "a" b do not enclose`},
 		{strings.Repeat("#", 1<<20+1), "it is not a configuration file"},
 	} {
 		file := writeFile(t, filepath.Join(dir, fmt.Sprintf("%d.conf", i)), c.text)

@@ -352,7 +352,7 @@ func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 			parts = append(parts, advice(e))
 		}
 		if e.To < last {
-			parts = append(parts, "repeat the command with "+after+" to skip them")
+			parts = append(parts, "rerun with "+after+" to skip them")
 		}
 		return strings.Join(parts, "; ")
 	case e != nil && e.Kind == btrlog.ErrNotFound && e.From == 0: // the log is deleted

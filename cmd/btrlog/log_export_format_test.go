@@ -115,12 +115,12 @@ func TestExportAdvice(t *testing.T) {
 		want string
 	}{
 		{file, failed(btrlog.ErrTrimmed, 9, 0),
-			"they were removed on purpose; repeat the command with --resume --from 10 to skip them"},
+			"they were removed on purpose; rerun with --resume --from 10 to skip them"},
 		{out, failed(btrlog.ErrTrimmed, 9, 0),
-			"they were removed on purpose; repeat the command with --from 10 to skip them"},
+			"they were removed on purpose; rerun with --from 10 to skip them"},
 		{file, failed(btrlog.ErrTrimmed, 20, 0), "they were removed on purpose"},
 		{file, failed(btrlog.ErrDataLoss, 9, 3),
-			"they cannot be recovered; repeat the command with --resume --from 10 to skip them"},
+			"they cannot be recovered; rerun with --resume --from 10 to skip them"},
 		{file, failed(btrlog.ErrUnavailable, 5, 0), "repeat the command with --resume"},
 		{file, errInterrupted, "repeat the command with --resume"},
 		{file, &btrlog.Error{Kind: btrlog.ErrNotFound, Op: "scan", Log: "l"}, ""},

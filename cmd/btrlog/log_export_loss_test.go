@@ -52,7 +52,7 @@ func TestExportOfALoss(t *testing.T) {
 		t.Log(what)
 		bad(t, res, 1, fmt.Sprintf("committed records are lost (LSNs 1 to %d)", last), "exported 0 records",
 			"'btrlog archive verify --deep orders' shows what is missing or damaged",
-			fmt.Sprintf("repeat the command with --resume --from %d to skip them", last+1))
+			fmt.Sprintf("rerun with --resume --from %d to skip them", last+1))
 		for _, wrong := range []string{"repeat the command with --resume", "no archived object does"} {
 			if strings.Contains(res.err, wrong) {
 				t.Errorf("%s: it says %q: %s", what, wrong, res.err)
@@ -80,7 +80,7 @@ func TestExportOfALoss(t *testing.T) {
 	// A file that is there is named, and what can be done.
 	export := []string{"log", "export", "--output", file, "orders"}
 	good(t, "", append(export, nodes...)...)
-	bad(t, cmd(export...), 1, file+" exists, and is not replaced", "by --resume", "another file name")
+	bad(t, cmd(export...), 1, file+" exists, and is not replaced", "use --resume", "another file name")
 	// An export that was cut, of a log that was trimmed behind that.
 	full := readFile(t, file)
 	if err := os.WriteFile(file, full[:1000], 0o600); err != nil {

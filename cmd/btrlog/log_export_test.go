@@ -44,7 +44,7 @@ func TestExport(t *testing.T) {
 			t.Fatal(err)
 		}
 		if at < len(whole) && at > 24 {
-			bad(t, run(t, "", "log", "export", "--read", file, "--json"), 1, "not whole")
+			bad(t, run(t, "", "log", "export", "--read", file, "--json"), 1, "incomplete")
 		}
 		good(t, "", onShared(t, "export", "--resume", "--output", file, name)...)
 		if got, err := os.ReadFile(file); err != nil || string(got) != string(whole) {

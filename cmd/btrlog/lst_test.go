@@ -245,7 +245,7 @@ func checkLocate(t *testing.T, dir string) {
 	bad(t, run(t, "", "lst", "locate", dir, streamOf(2).String(), "3"), 1, "not found; the stream has 1500 records")
 	bad(t, run(t, "", "lst", "locate", dir, streamOf(8).String(), "3"), 1, "btrlog lst stat")
 	bad(t, run(t, "", "lst", "locate", dir, streamOf(8).String()), 2, "sequence is missing")
-	bad(t, run(t, "", "lst", "locate", dir, streamOf(8).String(), "-"), 2, "no sequence")
+	bad(t, run(t, "", "lst", "locate", dir, streamOf(8).String(), "-"), 2, "not a sequence")
 }
 
 func checkDump(t *testing.T, dir string) {
@@ -300,7 +300,7 @@ func checkDump(t *testing.T, dir string) {
 	}
 	bad(t, run(t, "", "lst", "dump", "--segment", "77", dir), 1, "0000004d.lst", "btrlog lst info")
 	bad(t, run(t, "", "lst", "dump", dir), 2, "one of --segment and --stream")
-	bad(t, run(t, "", "lst", "dump", "--segment", "x", dir), 2, "no segment")
+	bad(t, run(t, "", "lst", "dump", "--segment", "x", dir), 2, "not a segment")
 }
 
 // tools are all commands on a directory, for stores in any state.

@@ -240,7 +240,7 @@ func TestListingsThatNeverEnd(t *testing.T) {
 		listing, want string
 		commands      [][]string
 	}{
-		{"arch/", "the archive made no progress for 500ms", [][]string{
+		{"arch/", "the archive brought nothing new for 500ms", [][]string{
 			{"archive", "ls"}, {"archive", "ls", "l"}, {"archive", "ls", "--json"}, {"archive", "verify"},
 			{"archive", "gc"}, {"archive", "gc", "--yes"}, cat}},
 		{"logs/", "the listing brought no log for 500ms", [][]string{

@@ -106,7 +106,7 @@ func TestWrongCommandLines(t *testing.T) {
 		})
 	}
 	for first, args := range map[string][]string{
-		"\nTo begin:\n  dev ":             nil,
+		"\nGetting started:\n  dev ":      nil,
 		"\nRecords:\n  append ":           {"log"},
 		"\nAvailable Commands:\n  bench ": {"lst"},
 	} {
