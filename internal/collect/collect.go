@@ -102,6 +102,10 @@ type Collector struct {
 	done map[protocol.LogID]protocol.LSN // trim point up to which a log was collected
 	// listed holds each log's archived-through at its last full listing.
 	listed map[protocol.LogID]protocol.LSN
+	// due holds the logs that need a thorough pass at this node's next turn. A log stays due until
+	// a pass succeeds and leaves no duplicate for later. A duplicate needs two passes by the same
+	// process (AD2), and one node's scheduled passes can be more than a day apart.
+	due map[protocol.LogID]bool
 	// blank holds the promised epoch of each log that was Blank in the last round.
 	blank map[protocol.LogID]protocol.Epoch
 	clock time.Time // the object store's time in this round; zero until read
@@ -134,6 +138,7 @@ func New(cfg Config) *Collector {
 		cfg:    cfg,
 		done:   make(map[protocol.LogID]protocol.LSN),
 		listed: make(map[protocol.LogID]protocol.LSN),
+		due:    make(map[protocol.LogID]bool),
 		trims:  make(map[protocol.LogID]trimPoint),
 	}
 }
@@ -150,6 +155,7 @@ func (c *Collector) Counts() Counts {
 // Round ends early with an error if ctx ends or the store is unreachable. It reports other errors
 // to Config.Failed, and the next round tries again.
 func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error {
+	c.schedule(round, logs)
 	c.clock, c.round = time.Time{}, round
 	for log, k := range c.trims {
 		if round-k.round >= trimMemory {
@@ -175,7 +181,7 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 		if !c.turn(l, round) {
 			continue
 		}
-		if err := c.Note(ctx, l.ID, c.log(ctx, l, (round+uint64(l.ID))%c.cfg.Thorough == 0)); err != nil {
+		if err := c.Note(ctx, l.ID, c.log(ctx, l, c.due[l.ID])); err != nil {
 			return err
 		}
 		if l.Deleted && c.done[l.ID] == all {
@@ -192,6 +198,11 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 	for id := range c.listed {
 		if !seen[id] {
 			delete(c.listed, id)
+		}
+	}
+	for id := range c.due {
+		if !seen[id] {
+			delete(c.due, id)
 		}
 	}
 	for id := range c.ages {
@@ -211,6 +222,20 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 	}
 	c.rounds.Add(1)
 	return nil
+}
+
+// schedule marks the logs whose thorough pass falls to this node in this round, or in a round that
+// it has just skipped. A node skips rounds when a round takes longer than the interval.
+func (c *Collector) schedule(round uint64, logs []Known) {
+	skipped := uint64(0)
+	if c.round != 0 && round > c.round {
+		skipped = round - c.round - 1
+	}
+	for _, l := range logs {
+		if ago := (round + uint64(l.ID)) % c.cfg.Thorough; ago <= skipped && c.turn(l, round-ago) {
+			c.due[l.ID] = true
+		}
+	}
 }
 
 // forget makes a shard drop the state of a log that does not exist. Otherwise a bogus open or a
@@ -311,6 +336,7 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 	switch {
 	case thorough && (rec.TrimBefore > 1 || c.listed[id] != l.Archived):
 	case c.done[id] >= rec.TrimBefore || rec.TrimBefore <= 1:
+		delete(c.due, id)
 		return nil
 	}
 	old := time.Time{}
@@ -322,8 +348,12 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 		old = now.Add(-c.cfg.Settled)
 	}
 	later, err := c.below(ctx, id, rec.TrimBefore, old)
-	if err == nil && thorough && !later {
+	switch {
+	case later:
+		c.due[id] = true
+	case err == nil && thorough:
 		c.listed[id] = l.Archived
+		delete(c.due, id)
 	}
 	return err
 }
