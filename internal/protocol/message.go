@@ -552,7 +552,7 @@ type ReadReply struct {
 	// the node knows that this writer has closed the log.
 	End LSN
 	// Uncommitted lists the node's copies above CLSN, so that a reader can count copies itself
-	// (X11).
+	// (X11). The list was truncated if it does not reach a Highest that is above CLSN.
 	Uncommitted   []Extent
 	From, Through LSN
 	Records       []Record
@@ -573,15 +573,19 @@ func (*ReadReply) toWriter(*Writer, Time)      {}
 // Lists returns pointers to Records, Damaged and Through.
 func (m *ReadReply) Lists() (*[]Record, *[]Range, *LSN) { return &m.Records, &m.Damaged, &m.Through }
 
-// Fit shortens Damaged and Uncommitted. A reader may then count too few copies, which delays it but
-// cannot make its result wrong.
+// Fit shortens Damaged and Uncommitted. An omitted copy must not look absent to a reader (P3). Fit
+// therefore joins damaged ranges instead of dropping them, and Highest reveals omitted extents.
 func (m *ReadReply) Fit(limit int) (room int) {
 	room = max(0, limit-fixedBytes)
-	cutDamage(&m.Damaged, &m.Through, room/4)
-	if n := room / 4 / extentBytes; len(m.Uncommitted) > n {
-		m.Uncommitted = m.Uncommitted[:n]
+	if d, n := m.Damaged, max(2, room/4/rangeBytes); len(d) > n {
+		// The last range stays separate, because it may show where the node's doubt begins.
+		sortRanges(d)
+		m.Through = min(m.Through, d[n-2].To)
+		d[n-2].To, d[n-1] = d[len(d)-2].To, d[len(d)-1]
+		m.Damaged = d[:n]
 	}
-	return room - rangeBytes*len(m.Damaged) - extentBytes*len(m.Uncommitted)
+	m.Uncommitted, _ = cutExtents(m.Uncommitted, room/4/extentBytes)
+	return max(0, room-rangeBytes*len(m.Damaged)-extentBytes*len(m.Uncommitted))
 }
 
 // Drop notifies a node that the log was deleted at Epoch and that the tombstone is on record. The

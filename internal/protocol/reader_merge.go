@@ -269,17 +269,18 @@ func (m *Merge) copies(x LSN, replies []*ReadReply) (most, silent int) {
 			silent++
 			continue
 		}
-		if n := len(r.Uncommitted); n == MaxExtents && x > r.Uncommitted[n-1].To {
-			silent++ // the list was truncated, so the node may store more
-			continue
-		}
 		var best Epoch
+		listed := r.CLSN
 		for _, e := range r.Uncommitted {
+			listed = max(listed, e.To)
 			if e.From <= x && x <= e.To && e.Label > best && !m.view.History.Void(e.Label, x) {
 				best = e.Label
 			}
 		}
 		switch {
+		case listed < x && x <= r.Highest:
+			silent++ // the list was truncated, so the node may store x
+			continue
 		case best == 0 && r.damagedAt(x):
 			silent++ // unknown is not absent (P3)
 			continue

@@ -256,6 +256,12 @@ func (h storedIndex) extents(floor LSN, limit int) (list []Extent, through LSN) 
 		}
 		return list[i].Label < list[j].Label
 	})
+	return cutExtents(list, limit)
+}
+
+// cutExtents shortens a sorted list in place to at most limit extents. It also returns the LSN up
+// to which the result is complete. No extent of the result ends above that LSN.
+func cutExtents(list []Extent, limit int) ([]Extent, LSN) {
 	if len(list) > limit {
 		// All LSNs from the first omitted extent upward must count as unknown, not absent.
 		cut := list[limit].From
