@@ -77,13 +77,12 @@ func (s *Shard) Wants(now Time, limit int, out *Out) (wants []Want) {
 
 func (m *repairState) wait(now Time) {
 	m.last = now
-	m.pause = max(repairPause, 2*m.pause)
+	m.pause = min(max(repairPause, 2*m.pause), idleRepairPause)
 	m.next = now + min(m.pause, maxRepairPause)
 }
 
 // idle prolongs the pause that wait has set.
 func (m *repairState) idle(now Time) {
-	m.pause = min(m.pause, idleRepairPause)
 	m.next = now + m.pause
 }
 
