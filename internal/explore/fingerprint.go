@@ -120,7 +120,7 @@ var unordered = map[string]bool{"contact": true, "Member": true, "NodeID": true,
 // ignoredFields lists the fields that only serve diagnostics or time an opener's retransmissions.
 // The explorer needs no retransmissions, because every message stays in flight.
 var ignoredFields = map[string]bool{"missing": true, "failedIn": true, "outbox": true, "refused": true,
-	"pace": true, "copyNo": true, "inFlight": true}
+	"pace": true, "copyNo": true}
 
 func (d *dumper) word(v uint64) { d.buf = binary.AppendUvarint(d.buf, v) }
 
