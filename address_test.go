@@ -8,8 +8,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// trade restarts two nodes, with their disks, at each other's address: a rolling restart where
-// addresses are given out again.
+// trade restarts two nodes with their addresses swapped, as can happen in a rolling restart.
 func (c *cluster) trade(a, b string) {
 	c.stop(a)
 	c.stop(b)
@@ -18,9 +17,9 @@ func (c *cluster) trade(a, b string) {
 	c.start(b)
 }
 
-// Two of three nodes trade addresses twice, under a live writer and a reader of other clients. Both
-// find them again; the writer does not take the refusals of the wrong nodes for the end of its
-// quorum. A third client opens the log.
+// Two of three nodes swap addresses twice. An open writer and a reader find them again, and the
+// writer does not mistake the wrong nodes' refusals for a lost quorum. A third client can open the
+// log.
 func TestNodesTradeAddresses(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -54,8 +53,8 @@ func TestNodesTradeAddresses(t *testing.T) {
 	check(t, r, 1, 21)
 }
 
-// A node that comes back at its address with an empty disk is gone for a writer, and only then:
-// with two of them it ends.
+// A writer considers a node lost only when the node returns with an empty disk. Two such nodes end
+// the writer.
 func TestReplacedNodesEndAWriter(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

@@ -9,14 +9,11 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// TestSteadyStateAllocates counts the allocations of append and sync in steady state, in two ways.
-//
-// Those of the client's code, by the profile of all allocations: it leaves out the nodes of this process, whose timers and
-// pools allocate by the time that passes, so that it holds on a loaded machine and under the race detector.
-//
-// And all of them, the three nodes included, less what they allocate in the same time without
-// appends. With the race detector this sum says nothing: it makes an append take so long that it
-// counts what the nodes do by the clock, and empties pools at random.
+// TestSteadyStateAllocates counts the allocations of Append and Sync in two ways. The first count
+// uses the allocation profile and covers only the client's code, so it is reliable under load and
+// with the race detector. The second count covers the whole process, including three nodes, minus
+// its idle allocations. The race detector makes the second count meaningless, because it slows
+// appends and empties pools at random.
 func TestSteadyStateAllocates(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	client := c.client()

@@ -10,7 +10,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// After Client.Close every call says ErrClosed and what was called, whatever it would have found.
+// After Client.Close, every call returns ErrClosed with the name of the operation.
 func TestEverythingIsClosedAfterClose(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -44,7 +44,10 @@ func TestEverythingIsClosedAfterClose(t *testing.T) {
 		{"update log", func() error { _, err := client.UpdateLog(ctx, "orders", btrlog.LogUpdate{}); return err }},
 		{"retire node", func() error { return client.RetireNode(ctx, "n1") }},
 		{"delete", func() error { return client.Delete(ctx, "orders") }},
-		{"open writer", func() error { _, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{}); return err }},
+		{"open writer", func() error {
+			_, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{})
+			return err
+		}},
 		{"open reader", func() error { _, err := client.OpenReader(ctx, "orders"); return err }},
 		{"append", func() error { _, err := w.Append(ctx, nil); return err }},
 		{"append", func() error { _, err := w.TryAppend(nil); return err }},
@@ -73,12 +76,13 @@ func TestEverythingIsClosedAfterClose(t *testing.T) {
 func TestTrimSaysTrim(t *testing.T) {
 	client := newCluster(t, "n1").client()
 	var e *btrlog.Error
-	if err := client.Trim(t.Context(), "nowhere", 2); !errors.As(err, &e) || e.Kind != btrlog.ErrNotFound || e.Op != "trim" || e.Log != "nowhere" {
+	if err := client.Trim(t.Context(), "nowhere", 2); !errors.As(err, &e) || e.Kind != btrlog.ErrNotFound ||
+		e.Op != "trim" || e.Log != "nowhere" {
 		t.Errorf("trim of no log: %v", err)
 	}
 }
 
-// A name that no node has is a typing error, not an outage and not a missing log; nothing is made, and no writer is fenced.
+// An unknown node name is an invalid argument. The call creates nothing and fences no writer.
 func TestUnknownNodeNames(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -87,7 +91,8 @@ func TestUnknownNodeNames(t *testing.T) {
 	invalid := func(what, op string, err error) {
 		t.Helper()
 		var e *btrlog.Error
-		if !errors.As(err, &e) || e.Kind != btrlog.ErrInvalid || e.Op != op || e.Log != "orders" || e.Retryable || !strings.HasSuffix(err.Error(), ": invalid: "+want) {
+		if !errors.As(err, &e) || e.Kind != btrlog.ErrInvalid || e.Op != op || e.Log != "orders" || e.Retryable ||
+			!strings.HasSuffix(err.Error(), ": invalid: "+want) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -101,8 +106,12 @@ func TestUnknownNodeNames(t *testing.T) {
 	_, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n9"}})
 	invalid("open", "open writer", err)
 	invalid("reopen", "reopen", w.Reopen(t.Context(), btrlog.ReopenOptions{Nodes: []string{"n1", "n9"}}))
-	for swap, want := range map[[2]string]string{{"n9", "n1"}: `node "n9" is not one of the log's; n1 n2 n3 are`, {"n1", "n2"}: `node "n2" holds the log already; a log has each node once`} {
-		_, err := client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{swap[0]: swap[1]}})
+	for swap, want := range map[[2]string]string{
+		{"n9", "n1"}: `node "n9" is not one of the log's; n1 n2 n3 are`,
+		{"n1", "n2"}: `node "n2" holds the log already; a log has each node once`,
+	} {
+		_, err := client.OpenWriter(t.Context(),
+			"orders", btrlog.WriterOptions{Replace: map[string]string{swap[0]: swap[1]}})
 		if !errors.Is(err, btrlog.ErrInvalid) || !strings.HasSuffix(err.Error(), ": invalid: "+want) {
 			t.Errorf("replace of %v: %v, want %s", swap, err, want)
 		}
@@ -112,7 +121,10 @@ func TestUnknownNodeNames(t *testing.T) {
 
 func TestConnectChecksNodeAddresses(t *testing.T) {
 	c := newCluster(t, "n1")
-	for _, bad := range []string{"127.0.0.1", "localhost", ":4460", "10.0.0.1:", "10.0.0.1:70000", "10.0.0.1:0", "fd00::1", "https://10.0.0.1:4460", "http://10.0.0.1", ""} {
+	for _, bad := range []string{
+		"127.0.0.1", "localhost", ":4460", "10.0.0.1:", "10.0.0.1:70000", "10.0.0.1:0", "fd00::1",
+		"https://10.0.0.1:4460", "http://10.0.0.1", "",
+	} {
 		_, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: []string{bad}, Logger: testLog(t)})
 		if !errors.Is(err, btrlog.ErrInvalid) || !strings.Contains(err.Error(), "the form is host:port") {
 			t.Errorf("Nodes %q: %v", bad, err)
@@ -130,8 +142,8 @@ func TestConnectChecksNodeAddresses(t *testing.T) {
 	}
 }
 
-// R19: a client that has not heard of the log's tail trims all the same, or says that it did not: when the call returns nil the trim point has
-// moved, also right behind an append that no node was told is committed.
+// R19: if Trim returns nil, the trim point has moved. This also holds for a new client, just after
+// a commit that no node knows about yet.
 func TestTrimByANewClient(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -149,7 +161,8 @@ func TestTrimByANewClient(t *testing.T) {
 	if err := c.client().Trim(t.Context(), "orders", last+1); err != nil || trimBefore() != last+1 {
 		t.Fatalf("trim of all that is committed: %v, trimmed before %d", err, trimBefore())
 	}
-	if err := c.client().Trim(t.Context(), "orders", last+2); !errors.Is(err, btrlog.ErrInvalid) || trimBefore() != last+1 {
+	if err := c.client().Trim(t.Context(), "orders", last+2); !errors.Is(err, btrlog.ErrInvalid) ||
+		trimBefore() != last+1 {
 		t.Fatalf("trim of what is not: %v, trimmed before %d", err, trimBefore())
 	}
 	last = fill(t, w, 5)

@@ -35,7 +35,8 @@ func TestWindow(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	var e *btrlog.Error
-	if lsn, err := w.Append(short, nil); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || e.Unknown || lsn != 0 {
+	if lsn, err := w.Append(short, nil); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable ||
+		e.Unknown || lsn != 0 {
 		t.Fatalf("append that waits in vain: LSN %d, %v", lsn, err)
 	}
 	if n := w.Info().Next; n != window+1 {
@@ -85,7 +86,7 @@ func TestSyncOfAnotherLSN(t *testing.T) {
 	c.create(client, "orders", btrlog.LogOptions{})
 	w := c.writer(client, "orders")
 	if err := w.Sync(t.Context(), 1); !errors.Is(err, btrlog.ErrInvalid) {
-		t.Fatalf("sync of an LSN that was not given out: %v", err)
+		t.Fatalf("sync of an LSN that has not been assigned: %v", err)
 	}
 	fill(t, w, 3)
 	c.stop("n1")
@@ -207,7 +208,8 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	c.create(c.client(), "orders", btrlog.LogOptions{})
 	use := func() {
-		client, err := btrlog.Connect(t.Context(), btrlog.Config{Store: c.store, Logger: testLog(t), MaxDatagramBytes: 1400})
+		client, err := btrlog.Connect(t.Context(),
+			btrlog.Config{Store: c.store, Logger: testLog(t), MaxDatagramBytes: 1400})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -240,8 +242,8 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 		return strings.Count(string(buf[:runtime.Stack(buf, true)]), "btrlog.(*")
 	}
 	goroutines, files := mine(), descriptors(t)
-	// The nodes of this process connect to each other when they need to, and keep that. A client that
-	// leaves something behind does so in every round.
+	// The nodes of this process connect to each other when they need to, and keep that. A client
+	// that leaves something behind does so in every round.
 	for round := 1; ; round++ {
 		for range 5 {
 			use()

@@ -1,26 +1,3 @@
-// Package btrlog is the client of BtrLog, a write-ahead log for databases that run in a cloud.
-//
-// A log is a single-writer sequence of records with the LSNs 1, 2, 3 … without holes. The writer sends every record to all log
-// nodes of the log; when a quorum has it on disk the record is committed, one network round trip later. Full segments
-// move to an object store in the background. When the writer's host dies, another host opens the log, fences the old
-// writer, gets exactly the committed log, and goes on.
-//
-//	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: "file:///var/lib/btrlog/store"})
-//	w, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{})
-//	lsn, err := w.Append(ctx, record)   // returns at once
-//	err = w.Sync(ctx, lsn)              // everything up to lsn is on the disks of a quorum
-//
-// Offsets of a log, all LSNs, each the highest of its kind:
-//
-//	  trimmed   archived        committed      given out
-//	─────┴─────────┴────────────────┴──────────────┴────────►
-//	 ErrTrimmed │ object store │ log nodes │ only the writer knows
-//
-// Every error is an *Error. It says whether its outcome is definite or unknown, whether a retry may help, and which nodes are
-// missing. A cancelled context ends a wait, never what was waited for: an LSN that was given out is spent.
-//
-// One Client has one UDP socket, one receiver of acknowledgements and one HTTP/2 connection per node for all logs of the
-// process. All methods of Client, Writer and Reader may be called concurrently.
 package btrlog
 
 import (
@@ -32,105 +9,117 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// LSN numbers the records of a log: 1, 2, 3 … without holes. Zero is "before the first".
+// LSN is a log sequence number. The records of a log are numbered consecutively from 1. Zero is the
+// position before the first record.
 type LSN uint64
 
-// Epoch numbers the reigns of the writers of a log; each OpenWriter takes a higher one.
+// Epoch numbers the successive writers of a log. Each OpenWriter or Reopen acquires a higher epoch.
 type Epoch uint64
 
-// LogID identifies a log for ever. A log that is deleted and created again has another one.
+// LogID identifies a log permanently. A log that is deleted and created again gets a new ID.
 type LogID uint64
 
+// String returns the ID as 16 hexadecimal digits.
 func (id LogID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 
-// Limits.
+// Size limits.
 const (
-	// MaxRecordBytes is the largest record, and the largest sum of the records of one batch.
+	// MaxRecordBytes (8 MiB) limits the size of a record, and the total size of a batch.
 	MaxRecordBytes = protocol.MaxRecordBytes
-	// MaxBatchRecords is the most records of one AppendBatch. The log's window bounds a batch too: LogOptions.Window, 1024
-	// unless set.
+	// MaxBatchRecords (4096) limits the number of records in a batch. A batch must also fit in
+	// LogOptions.Window, which defaults to 1024.
 	MaxBatchRecords = protocol.MaxBatchRecords
-	// MaxNameBytes is the longest name of a log.
+	// MaxNameBytes limits the length of a log's name.
 	MaxNameBytes = protocol.MaxNameBytes
 )
 
-// Config of a Client. Exactly one of Store, StoreURL and Nodes is set.
+// Config configures a [Client]. Set exactly one of StoreURL, Store and Nodes.
 type Config struct {
-	// StoreURL is the cluster's object store, for example file:///var/lib/btrlog/store. The backend of its scheme must be linked
-	// into the program; file is.
+	// StoreURL is the URL of the cluster's object store, for example file:///var/lib/btrlog/store.
+	// The file scheme is built in. For other schemes, import the package of the backend.
 	StoreURL string
-	// Store is the same, opened by the caller, who closes it after the Client.
+	// Store is an object store that the caller has already opened. The caller still owns the store,
+	// and must keep it open until the Client is closed.
 	Store objstore.Store
-	// Nodes are addresses (host:port) of any log nodes of the cluster; they serve the store's content by proxy. One that
-	// answers is enough.
+	// Nodes lists addresses (host:port) of any log nodes in the cluster. The client uses them as
+	// proxies for the object store. One reachable node is enough.
 	Nodes []string
-	// Root is the prefix of the cluster's keys in the store, as the nodes have it; empty is the top, or, with Nodes, what
-	// they say.
+	// Root is the cluster's key prefix in the object store. It must match the nodes' setting. Empty
+	// means no prefix, unless Nodes is set: then the client asks the nodes for the prefix.
 	Root string
-	// Opener says who opens logs, for operators (LogInfo.Opener). Empty is the host's name and the
-	// process id. At most 256 bytes.
+	// Opener identifies this client to operators, in LogInfo.Opener. It is limited to 256 bytes.
+	// The default is the host name and the process ID.
 	Opener string
-	// Timeout bounds every wait whose context has no deadline; zero is 10 s.
+	// Timeout limits each wait whose context has no deadline. Zero means 10 seconds.
 	Timeout time.Duration
-	// MaxDatagramBytes bounds the UDP packets that this client sends; zero takes what each path's MTU allows. Larger
-	// records travel over HTTP/2.
+	// MaxDatagramBytes limits the size of the UDP packets that the client sends. Larger messages
+	// travel over TCP. Zero means the size that the MTU of each path allows. Any other value must
+	// be at least 512.
 	MaxDatagramBytes int
-	// TraceEvery samples one append in TraceEvery for Writer.Traces, which shows where its time
-	// went. The value is rounded up to a power of two. Zero means 1024, as in the nodes; negative
-	// disables tracing.
+	// TraceEvery is the sampling interval of Writer.Traces, in records. It is rounded up to a power
+	// of two. Zero means 1024, which is also the nodes' default. A negative value disables tracing.
 	TraceEvery int
-	// ListingLag is the longest time by which listings of the object store may lag behind its
-	// writes. Zero means what the store or the nodes say: no lag for a directory, otherwise 5
-	// minutes. Negative means no lag, which is right for a store with strongly consistent listings.
+	// ListingLag is the longest time that a new object may take to appear in listings of the object
+	// store. Zero uses the value that the store or the nodes report: by default no lag for a
+	// directory, and 5 minutes for other stores. A negative value means no lag, which suits stores
+	// with strongly consistent listings.
 	//
-	// If the nodes have archived a record and no listing shows it, reads return ErrUnavailable
-	// until a listing must show it, and ErrDataLoss only after that. An open with AcceptLoss gives
-	// nothing up before this time has passed.
+	// If an archived record is missing from the listings, reads return ErrUnavailable during this
+	// time and ErrDataLoss afterwards. An open with AcceptLoss waits at least this long before it
+	// declares records lost.
 	ListingLag time.Duration
-	// Logger gets what an operator should know; nil is slog.Default.
+	// Logger receives messages for operators. Nil means slog.Default().
 	Logger *slog.Logger
 }
 
-// Durability says when a node may acknowledge a record.
+// Durability determines when a node may acknowledge a record.
 type Durability string
 
 const (
-	// Disk: when it is on the device.
+	// Disk means that a node acknowledges a record once it is durable on the node's disk.
 	Disk Durability = "disk"
-	// Memory: when it is in the memory of the node's machine; it is on the device within ten
-	// seconds. If a node loses power, its records of the last ten seconds exist only on other
-	// nodes, and are lost if the log is opened without those. It is faster on nodes that write
-	// through the page cache (btrlog node --buffered). Those that write directly, the default, have
-	// each record on the device anyway when they acknowledge it.
+	// Memory means that a node may acknowledge a record that is only in its machine's memory. The
+	// record reaches the disk within ten seconds. If a node loses power, its last ten seconds of
+	// records may exist only on other nodes. Opening the log without those nodes loses the records.
+	//
+	// Memory is faster only on nodes that write through the page cache (btrlog node --buffered). By
+	// default, nodes use direct I/O and write each record to disk before they acknowledge it.
 	Memory Durability = "memory"
 )
 
-// LogOptions of Create. Zero fields take the default.
+// LogOptions configures a new log for [Client.Create]. A zero field selects the default.
 type LogOptions struct {
-	// Replicas is how many nodes hold the log. Default 3.
+	// Replicas is the number of nodes that store the log. The default is 3, or the length of Nodes
+	// if that is set.
 	Replicas int
-	// WriteQuorum is how many of them must have a record before it is committed. The default is the
-	// majority: 2 of 3.
+	// WriteQuorum is the number of nodes that must acknowledge a record to commit it. The default
+	// is a majority, for example 2 of 3.
 	WriteQuorum int
-	// Zones is how many zones the nodes must span at least; zero: as many as there are, without insisting.
+	// Zones is the minimum number of zones that the nodes must span. Zero means no minimum. When
+	// the client chooses the nodes, it always uses as many zones as it can.
 	Zones int
-	// Nodes names the nodes instead of leaving the choice to the client. Create then opens the log once, so they must run.
+	// Nodes names the log's nodes. If it is empty, the client chooses them. Named nodes must be
+	// running, because Create opens the log once to record them.
 	Nodes []string
-	// SegmentBytes is the size at which a segment is cut and archived. Default 16 MiB.
+	// SegmentBytes is the size at which a segment is closed and archived. The default is 16 MiB.
 	SegmentBytes int64
-	// Window is W: at most so many LSNs are given out and not committed. Default 1024.
+	// Window limits the number of records that have an LSN but are not yet committed. Append waits
+	// while the window is full. The default is 1024.
 	Window int
-	// Durability is Disk unless set.
+	// Durability determines when nodes acknowledge records. The default is Disk.
 	Durability Durability
-	// FlushAge is the age at which a segment is archived although it is not full. Default 5 minutes; negative is never.
+	// FlushAge is the age at which a segment is archived even if it is not full. The default is 5
+	// minutes. A negative value disables archiving by age.
 	FlushAge time.Duration
-	// RetainAge and RetainBytes say what is to be kept: what was archived longer ago, and the oldest beyond so many bytes, may
-	// be trimmed; zero keeps everything. The nodes look every ten minutes unless told otherwise, and trim whole segments.
+	// RetainAge and RetainBytes enable automatic trimming. The nodes may trim records that were
+	// archived more than RetainAge ago. They may also trim the oldest records in excess of
+	// RetainBytes. Zero means no limit. The nodes trim whole segments, and by default check every
+	// ten minutes.
 	RetainAge   time.Duration
 	RetainBytes int64
 }
 
-// Reign is one entry of a log's history: the writer of Epoch began at Start.
+// Reign is one entry in a log's history. It records that Epoch began at LSN Start.
 type Reign struct {
 	Epoch Epoch
 	Start LSN
@@ -139,29 +128,30 @@ type Reign struct {
 // NodeInfo describes a log node.
 type NodeInfo struct {
 	Name        string
-	Incarnation uint64 // of its data directory
+	Incarnation uint64 // identifies the node's data directory
 	Zone        string
-	UDP, HTTP   string // host:port; empty in a log's ensemble
-	Shards      int
-	State       string // active, draining or retired; empty in a log's ensemble
-	// Replaced, in what Client.Info returns: the node is registered with another data directory than the log knows, so that it
-	// holds nothing of the log and takes no part. WriterOptions.Replace adopts it.
+	UDP, HTTP   string // host:port; set only by Client.Nodes
+	Shards      int    // set only by Client.Nodes
+	State       string // active, draining or retired; set only by Client.Nodes
+	// Replaced reports that the node's data directory has changed since the node joined the log.
+	// Such a node stores none of the log and does not count towards a quorum until
+	// WriterOptions.Replace adopts it. Only Client.Info sets this field.
 	Replaced bool
 }
 
-// LogInfo is what a log's record says. It tells nothing about the tail; see Reader.Tail.
+// LogInfo is a log's metadata. To find the end of the log, use [Reader.Tail].
 type LogInfo struct {
 	Name   string
 	ID     LogID
-	Epoch  Epoch  // highest that was given out; zero before the first open
-	Opener string // who took it
+	Epoch  Epoch  // the highest epoch acquired; zero before the first open
+	Opener string // Config.Opener of the client that acquired Epoch
 	Nodes  []NodeInfo
-	// History lists the epochs under which the log was written, as far as the record keeps them. If
-	// there are many, those whose records are all archived are dropped.
+	// History lists the epochs in which the log was written. When the list grows long, epochs whose
+	// records are all archived are dropped.
 	History    []Reign
 	Options    LogOptions
 	TrimBefore LSN // LSNs below it are trimmed; at least 1
-	// Lost is what was given up with AcceptLoss and is not trimmed, ascending.
+	// Lost lists the untrimmed ranges that were declared lost with AcceptLoss, in ascending order.
 	Lost    []LostRange
 	Created time.Time
 	Updated time.Time
@@ -170,13 +160,13 @@ type LogInfo struct {
 // Record is one record of a log.
 type Record struct {
 	LSN LSN
-	// Epoch is the epoch to which the LSN belongs (LogInfo.History). It is zero if the reader does
-	// not know it: for a moment after a takeover, or if the log's record no longer lists it,
-	// hundreds of takeovers later.
+	// Epoch is the epoch to which the LSN belongs (see LogInfo.History), or zero if unknown. The
+	// epoch may be unknown just after a takeover. It also becomes unknown when the history drops
+	// it, hundreds of takeovers later.
 	//
 	// After a takeover, the same record, with the same bytes, may report a higher Epoch: the
 	// takeover rewrites every record that it cannot prove committed.
 	Epoch Epoch
-	// Data is valid until the iterator's next step.
+	// Data is the record's payload. It is valid only until the next iteration. Copy it to keep it.
 	Data []byte
 }

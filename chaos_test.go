@@ -14,9 +14,9 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// TestTakeoversUnderNodeFailures lets several clients take one log from each other while nodes stop, start and are replaced,
-// one at a time, and then compares: every acknowledged record is in the log at its LSN, for ever, and a follower sees the log as
-// it is. BTRLOG_SEED repeats a run's choices; goroutines and the network have their own.
+// Several clients take over one log while nodes stop, start and are replaced, one at a time. Every
+// acknowledged record must stay at its LSN, and a follower must see the same log. BTRLOG_SEED
+// repeats the random choices, but not the scheduling or the network's timing.
 func TestTakeoversUnderNodeFailures(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
@@ -44,7 +44,8 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 		wg.Go(func() {
 			pace := rand.New(rand.NewPCG(seed, uint64(id)+2))
 			for n := 0; ctx.Err() == nil; n++ {
-				// Two that open again at once fence each other for ever; a person or a failure detector takes its time.
+				// Two that open again at once fence each other for ever; a person or a failure
+				// detector takes its time.
 				select {
 				case <-time.After(time.Duration(10+pace.IntN(60)) * time.Millisecond):
 				case <-ctx.Done():
@@ -112,7 +113,8 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 		}
 	}()
 
-	// Tails are linearizable: at or above what was acknowledged before they were asked, never falling, and readable.
+	// Tails are linearizable: at or above what was acknowledged before they were asked, never
+	// falling, and readable.
 	tails := map[btrlog.LSN]string{}
 	asked := make(chan struct{})
 	go func() {
@@ -153,7 +155,8 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 			c.progress(t, &mu, &appends, 20)
 			c.start(members[i])
 		case 2:
-			w, err := admin.OpenWriter(ctx, "orders", btrlog.WriterOptions{Replace: map[string]string{members[i]: spare}})
+			w, err := admin.OpenWriter(ctx,
+				"orders", btrlog.WriterOptions{Replace: map[string]string{members[i]: spare}})
 			if err != nil {
 				// Another opener was faster; whether this one's ensemble stands, the record says.
 				t.Logf("replacement: %v", err)
@@ -207,7 +210,8 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 			t.Errorf("LSN %d: as the tail it was %.60q, the log has %.60q", lsn, rec, final[lsn])
 		}
 	}
-	t.Logf("%d tails, %d reigns, %d acknowledged records, %d in the log, %d followed", len(tails), reigns, len(acked), len(final), len(seen))
+	t.Logf("%d tails, %d reigns, %d acknowledged records, %d in the log, %d followed",
+		len(tails), reigns, len(acked), len(final), len(seen))
 }
 
 func without(all []string, n string) (out []string) {

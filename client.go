@@ -36,27 +36,27 @@ const minDatagram = 512
 
 const identityPath = "/btrlog/v1/identity"
 
-// readAhead is how many records of logs are read at the same time in a listing: enough for 100,000
-// in 10 s from a store that takes 20 ms for each. Nodes serve one client more than that.
+// readAhead is the number of metadata records that a listing reads concurrently. It is enough to
+// list 100,000 logs in 10 s at 20 ms per read, and stays below the nodes' limit for one client.
 const readAhead = 250
 
 // defaultListingLag is the lag for stores that do not specify one. Nodes keep the sources of merged
 // packs for the same time.
 const defaultListingLag = 5 * time.Minute
 
-// Client is a process's connection to a cluster: one UDP socket, one receiver and one HTTP/2 connection per
-// node, shared by all its logs. All methods may be called concurrently.
+// Client is a connection to a cluster. All its logs share one UDP socket and a few TCP connections
+// to each node, so a process normally needs only one Client. It is safe for concurrent use.
 type Client struct {
-	cfg     Config
-	log     *sparselog.Logger
-	store   objstore.Store
-	owned   bool // the store is closed with the client
-	cat     *meta.Catalog
-	cluster wire.ClusterID
+	config    Config
+	log       *sparselog.Logger
+	store     objstore.Store
+	ownsStore bool // the store is closed with the client
+	catalog   *meta.Catalog
+	cluster   wire.ClusterID
 
 	transport *transport.Transport
 
-	ctx    context.Context // ends with Close; parent of everything in the background
+	ctx    context.Context // cancelled by Close; parent of all background work
 	cancel context.CancelCauseFunc
 
 	trims trims
@@ -65,14 +65,16 @@ type Client struct {
 	requests requests
 	history  historyLimits
 
-	// optionsFor is how long a writer relies on the options that it has read.
-	optionsFor time.Duration
+	// optionsTTL is how long a writer caches its log's options.
+	optionsTTL time.Duration
 
 	closeOnce sync.Once
 }
 
-// Connect opens the store, reads the cluster's record and starts to receive. The Client outlives ctx; ctx
-// bounds only this call, with Config.Timeout when it has no deadline. Errors: ErrInvalid, ErrUnavailable; nothing is left running.
+// Connect opens the object store, reads the cluster's metadata and returns a Client. The caller
+// must close the Client. ctx limits only this call, not the lifetime of the Client.
+//
+// Connect can fail with [ErrInvalid] or [ErrUnavailable]. A failed call leaves nothing running.
 func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	const op = "connect"
 	if err := cfg.check(); err != nil {
@@ -80,8 +82,8 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	ctx, done := bounded(ctx, cfg.Timeout)
 	defer done()
-	c := &Client{cfg: cfg, log: sparselog.New(cfg.Logger),
-		history: historyLimits{protocol.DefaultHistoryLimit, protocol.RefuseHistory}, optionsFor: 10 * time.Minute}
+	c := &Client{config: cfg, log: sparselog.New(cfg.Logger),
+		history: historyLimits{protocol.DefaultHistoryLimit, protocol.RefuseHistory}, optionsTTL: 10 * time.Minute}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.requests.metadata = storecount.New("metadata", &c.requests.health)
 	c.requests.archive = storecount.New("archive", &c.requests.health)
@@ -90,8 +92,8 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	fail := func(kind error, err error) (*Client, error) {
 		c.cancel(ErrClosed)
 		c.transport.Close()
-		if c.owned && c.store != nil {
-			_ = c.store.Close() // it is the first error that counts
+		if c.ownsStore && c.store != nil {
+			_ = c.store.Close() // report the original error instead
 		}
 		_, _, retryable := kindOf(err)
 		return nil, &Error{Kind: kind, Op: op, Retryable: retryable && kind == ErrUnavailable, Err: err}
@@ -99,21 +101,22 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	if err := c.openStore(ctx); err != nil {
 		return fail(ErrUnavailable, err)
 	}
-	cat, err := meta.New(c.requests.metadata.Wrap(c.store),
-		meta.Config{Root: c.cfg.Root, Random: random64, Now: time.Now, Sleep: sleep, Ahead: readAhead})
+	catalog, err := meta.New(c.requests.metadata.Wrap(c.store),
+		meta.Config{Root: c.config.Root, Random: random64, Now: time.Now, Sleep: sleep, Ahead: readAhead})
 	if err != nil {
 		return fail(ErrInvalid, err)
 	}
-	c.cat = cat
-	cluster, err := cat.LoadCluster(ctx)
+	c.catalog = catalog
+	cluster, err := catalog.LoadCluster(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
-		err = fmt.Errorf("there is no cluster at root %q of %s: no log node has started with this store yet, or store or root are others", cfg.Root, c.store)
+		err = fmt.Errorf("there is no cluster at root %q of %s: check the store and the root, "+
+			"or start a log node first", cfg.Root, c.store)
 	}
 	if err != nil {
 		return fail(ErrUnavailable, err)
 	}
 	c.cluster = wire.ClusterID(cluster.ID)
-	if err := c.transport.Start(c.cluster, cat); err != nil {
+	if err := c.transport.Start(c.cluster, catalog); err != nil {
 		return fail(ErrUnavailable, err)
 	}
 	return c, nil
@@ -135,7 +138,8 @@ func (cfg *Config) check() error {
 		return fmt.Errorf("%d of Config.StoreURL, Config.Store and Config.Nodes are set; set exactly one", set)
 	}
 	if cfg.Timeout < 0 || cfg.MaxDatagramBytes < 0 || (cfg.MaxDatagramBytes > 0 && cfg.MaxDatagramBytes < minDatagram) {
-		return fmt.Errorf("timeout %v, largest datagram %d bytes (at least %d)", cfg.Timeout, cfg.MaxDatagramBytes, minDatagram)
+		return fmt.Errorf("timeout %v, largest datagram %d bytes (at least %d)",
+			cfg.Timeout, cfg.MaxDatagramBytes, minDatagram)
 	}
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultTimeout
@@ -156,8 +160,8 @@ func (cfg *Config) check() error {
 	return nil
 }
 
-// checkNodeAddress looks at an entry of Config.Nodes: host:port, or the same as a URL. A missing port would not be noticed
-// before a node is asked, and then as a connection refused at HTTP's own.
+// checkNodeAddress validates an entry of Config.Nodes, which is host:port or an HTTP URL. Without
+// this check, a missing port would cause a confusing "connection refused" on port 80.
 func checkNodeAddress(n string) error {
 	hostport := n
 	if scheme, rest, ok := strings.Cut(n, "://"); ok {
@@ -175,17 +179,17 @@ func checkNodeAddress(n string) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("Config.Nodes has %q: the form is host:port with the port of a log node, for example 10.0.0.1:4460 or [fd00::1]:4460", n)
+		return fmt.Errorf("Config.Nodes has %q: the form is host:port with the port of a log node, "+
+			"for example 10.0.0.1:4460 or [fd00::1]:4460", n)
 	}
 	return nil
 }
 
-// ListingLag returns the longest time by which the client expects listings of the object store to
-// lag behind its writes: Config.ListingLag or, if that is zero, its default.
+// ListingLag returns the effective value of [Config.ListingLag]. A result of zero means no lag.
 func (c *Client) ListingLag() time.Duration {
 	switch _, prompt := c.store.(objstore.PromptLister); {
-	case c.cfg.ListingLag != 0:
-		return max(c.cfg.ListingLag, 0)
+	case c.config.ListingLag != 0:
+		return max(c.config.ListingLag, 0)
 	case prompt:
 		return 0
 	}
@@ -194,16 +198,16 @@ func (c *Client) ListingLag() time.Duration {
 
 func (c *Client) openStore(ctx context.Context) error {
 	switch {
-	case c.cfg.Store != nil:
-		c.store = c.cfg.Store
+	case c.config.Store != nil:
+		c.store = c.config.Store
 		return nil
-	case c.cfg.StoreURL != "":
-		s, err := objstore.Open(ctx, c.cfg.StoreURL)
-		c.store, c.owned = s, err == nil
+	case c.config.StoreURL != "":
+		s, err := objstore.Open(ctx, c.config.StoreURL)
+		c.store, c.ownsStore = s, err == nil
 		return err
 	}
-	urls := make([]string, len(c.cfg.Nodes))
-	for i, n := range c.cfg.Nodes {
+	urls := make([]string, len(c.config.Nodes))
+	for i, n := range c.config.Nodes {
 		if urls[i] = n; !strings.Contains(n, "://") {
 			urls[i] = "http://" + n
 		}
@@ -212,24 +216,24 @@ func (c *Client) openStore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.store, c.owned = s, true
-	if c.cfg.Root == "" {
-		c.cfg.Root, err = c.rootOf(ctx, urls)
+	c.store, c.ownsStore = s, true
+	if c.config.Root == "" {
+		c.config.Root, err = c.rootOf(ctx, urls)
 	}
 	return err
 }
 
-// startingPause is between two questions to nodes that all are starting, as far as they answer.
+// startingPause is the delay between requests to nodes that are still starting.
 const startingPause = 50 * time.Millisecond
 
-// rootOf asks the nodes for the prefix of the cluster's keys until one answers. A node that says that it is starting is
-// waited for: a program that begins together with its cluster is as common as one that begins later.
+// rootOf asks the nodes for the cluster's key prefix. It waits for nodes that are still starting,
+// because programs often start together with their cluster.
 func (c *Client) rootOf(ctx context.Context, urls []string) (string, error) {
 	var waiting error
 	for {
 		root, starting, err := c.askRoot(ctx, urls)
 		if ctx.Err() != nil && waiting != nil {
-			return "", waiting // why it took so long, not that the time is over
+			return "", waiting // more informative than the timeout
 		}
 		if err == nil || !starting {
 			return root, err
@@ -240,37 +244,37 @@ func (c *Client) rootOf(ctx context.Context, urls []string) (string, error) {
 	}
 }
 
-// identity is what a node says of itself, as far as a client needs it.
+// identity is the part of a node's self-description that the client needs.
 type identity struct {
 	Root string
-	Lag  *int64 `json:"listing_lag_ms"` // older nodes do not say it
+	Lag  *int64 `json:"listing_lag_ms"` // older nodes omit it
 
-	starting bool // the node cannot answer yet
+	starting bool // the node is not ready yet
 }
 
-// askRoot asks all nodes at once, and takes the first answer: one that hangs holds up nobody.
-// starting: one of them says that it cannot answer yet.
+// askRoot queries all nodes concurrently and uses the first successful reply, so a hung node causes
+// no delay. If all fail, starting reports whether any node is still starting.
 func (c *Client) askRoot(ctx context.Context, urls []string) (root string, starting bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	type answer struct {
+	type nodeReply struct {
 		id  identity
 		err error
 	}
-	answers := make(chan answer, len(urls))
+	replies := make(chan nodeReply, len(urls))
 	for _, u := range urls {
 		go func() {
 			id, err := c.askIdentity(ctx, u)
-			answers <- answer{id, err}
+			replies <- nodeReply{id, err}
 		}()
 	}
 	var errs []error
 	for range urls {
-		a := <-answers
+		a := <-replies
 		if a.err == nil {
-			if a.id.Lag != nil && c.cfg.ListingLag == 0 {
-				if c.cfg.ListingLag = time.Duration(*a.id.Lag) * time.Millisecond; *a.id.Lag == 0 {
-					c.cfg.ListingLag = -1 // never
+			if a.id.Lag != nil && c.config.ListingLag == 0 {
+				if c.config.ListingLag = time.Duration(*a.id.Lag) * time.Millisecond; *a.id.Lag == 0 {
+					c.config.ListingLag = -1 // no lag
 				}
 			}
 			return a.id.Root, false, nil
@@ -278,7 +282,7 @@ func (c *Client) askRoot(ctx context.Context, urls []string) (root string, start
 		starting = starting || a.id.starting
 		errs = append(errs, a.err)
 	}
-	return "", starting, fmt.Errorf("no node says who it is: %w", errors.Join(errs...))
+	return "", starting, fmt.Errorf("no node reported its identity: %w", errors.Join(errs...))
 }
 
 func (c *Client) askIdentity(ctx context.Context, url string) (id identity, err error) {
@@ -299,14 +303,17 @@ func (c *Client) askIdentity(ctx context.Context, url string) (id identity, err 
 	return id, json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id)
 }
 
-// Close ends every Writer (as lost, without draining: Close those first), every wait and every background goroutine, and
-// closes the sockets. Later calls of anything return ErrClosed. It is idempotent and returns an error only of the store's Close.
+// Close ends all writers, waiting calls and background work, and closes the client's connections.
+// It does not wait for uncommitted records, so call [Writer.Close] on each writer first. Later
+// operations return [ErrClosed].
+//
+// Close is idempotent. It returns an error only if closing the object store fails.
 func (c *Client) Close() error {
 	var err error
 	c.closeOnce.Do(func() {
 		c.cancel(ErrClosed)
 		c.transport.Close()
-		if c.owned {
+		if c.ownsStore {
 			err = wrap("close", "", c.store.Close())
 		}
 	})
@@ -317,12 +324,13 @@ func (c *Client) closed() bool { return c.ctx.Err() != nil }
 
 func closedError(op, log string) error { return &Error{Kind: ErrClosed, Op: op, Log: log} }
 
-// now is the clock of the protocol machines.
+// now returns the current time on the clock of the protocol's state machines.
 func (c *Client) now() protocol.Time { return c.transport.Now() }
 
-// call bounds ctx by Config.Timeout if it has no deadline, and by the life of the client.
-func (c *Client) call(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, done := bounded(ctx, c.cfg.Timeout)
+// callContext returns the context for one call. It ends when the client closes, or after
+// Config.Timeout if ctx has no deadline.
+func (c *Client) callContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, done := bounded(ctx, c.config.Timeout)
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
 	return ctx, func() { stop(); cancel(nil); done() }
@@ -335,7 +343,7 @@ func bounded(ctx context.Context, d time.Duration) (context.Context, context.Can
 	return context.WithTimeout(ctx, d)
 }
 
-// random64 draws from the system's source: log ids and nonces must not repeat over processes.
+// random64 uses crypto/rand, because log IDs and nonces must be unique across processes.
 func random64() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails: the program ends instead
@@ -353,17 +361,18 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// finish turns the error of a call into one of this package, and says so when it was Close that ended it.
+// finish converts the error of a call to an *Error. The kind is ErrClosed if the client has been
+// closed.
 func (c *Client) finish(op, log string, err error) error {
 	if err != nil && c.closed() && !errors.Is(err, ErrClosed) {
 		return &Error{Kind: ErrClosed, Op: op, Log: log, Err: err}
 	}
 	out := wrap(op, log, err)
 	if e, ok := out.(*Error); ok && len(e.Missing) > 0 {
-		if odd := c.transport.Incompatible(e.Missing); odd != nil {
-			told := *e // e may be kept by a writer
-			told.Incompatible = odd
-			return &told
+		if reasons := c.transport.Incompatible(e.Missing); reasons != nil {
+			clone := *e // a writer may still refer to e
+			clone.Incompatible = reasons
+			return &clone
 		}
 	}
 	return out

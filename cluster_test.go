@@ -19,7 +19,8 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// cluster is a set of real nodes in this process, over a store in memory and directories that end with the test.
+// cluster is a set of real nodes in this process, over a store in memory and directories that end
+// with the test.
 type cluster struct {
 	t     *testing.T
 	store *countingStore // of the clients
@@ -42,10 +43,12 @@ type countingStore struct {
 	archiveDown                                     atomic.Bool // archive writes fail
 }
 
-// ListsPromptly: what counts does not delay.
+// ListsPromptly declares that this store has no listing lag.
 func (*countingStore) ListsPromptly() {}
 
-func (s *countingStore) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *countingStore) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	s.requests.Add(1)
 	if _, swap := cond.Match(); swap {
 		s.swaps.Add(1)
@@ -53,7 +56,13 @@ func (s *countingStore) Put(ctx context.Context, key string, body []byte, meta m
 	if archiveKey(key) {
 		s.archivePuts.Add(1)
 		if s.archiveDown.Load() {
-			return objstore.Info{}, &objstore.Error{Store: s.String(), Op: "put", Key: key, Kind: objstore.ErrUnavailable, Err: errors.New("test: down")}
+			return objstore.Info{}, &objstore.Error{
+				Store: s.String(),
+				Op:    "put",
+				Key:   key,
+				Kind:  objstore.ErrUnavailable,
+				Err:   errors.New("test: down"),
+			}
 		}
 	}
 	return s.Store.Put(ctx, key, body, meta, cond)
@@ -86,8 +95,16 @@ func newCluster(t *testing.T, names ...string) *cluster {
 func newClusterAt(t *testing.T, root string, names ...string) *cluster {
 	t.Helper()
 	base := memory.New(memory.Options{Now: time.Now})
-	c := &cluster{t: t, store: &countingStore{Store: base}, inner: &countingStore{Store: base}, nodes: map[string]*node.Node{}, dirs: map[string]string{}, ports: map[string]int{},
-		zones: map[string]string{}, root: root}
+	c := &cluster{
+		t:     t,
+		store: &countingStore{Store: base},
+		inner: &countingStore{Store: base},
+		nodes: map[string]*node.Node{},
+		dirs:  map[string]string{},
+		ports: map[string]int{},
+		zones: map[string]string{},
+		root:  root,
+	}
 	t.TempDir() // the first call decides when all are removed: behind the end of the nodes
 	for _, n := range names {
 		c.start(n)
@@ -115,9 +132,20 @@ func (c *cluster) start(name string) {
 }
 
 func (c *cluster) nodeConfig(name string) node.Config {
-	cfg := node.Config{PackEvery: -1, Dir: c.dirs[name], ID: protocol.NodeID(name), Zone: c.zones[name], Store: c.inner, Root: c.root,
-		Listen: fmt.Sprintf("127.0.0.1:%d", c.ports[name]), Shards: 2, SegmentBytes: 16 << 20, FlushGrace: 100 * time.Millisecond,
-		CollectEvery: c.collectEvery, Logger: testLog(c.t)}
+	cfg := node.Config{
+		PackEvery:    -1,
+		Dir:          c.dirs[name],
+		ID:           protocol.NodeID(name),
+		Zone:         c.zones[name],
+		Store:        c.inner,
+		Root:         c.root,
+		Listen:       fmt.Sprintf("127.0.0.1:%d", c.ports[name]),
+		Shards:       2,
+		SegmentBytes: 16 << 20,
+		FlushGrace:   100 * time.Millisecond,
+		CollectEvery: c.collectEvery,
+		Logger:       testLog(c.t),
+	}
 	if c.config != nil {
 		c.config(&cfg)
 	}
@@ -191,7 +219,7 @@ func testLog(t *testing.T) *slog.Logger {
 // payload is the record that every test writes at an LSN.
 func payload(lsn btrlog.LSN) []byte { return fmt.Appendf(nil, "record %d", lsn) }
 
-// fill appends n records, of which every test knows what they are, and syncs the last.
+// fill appends n records made by payload, and syncs the last.
 func fill(t *testing.T, w *btrlog.Writer, n int) btrlog.LSN {
 	t.Helper()
 	var last btrlog.LSN

@@ -9,7 +9,8 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 )
 
-// A client that cannot uncompress what it reads says what to import. That is no loss, and does not end by waiting.
+// If a codec is missing, the error names the package to import. It is neither data loss nor
+// retryable.
 func TestErrorWithoutTheCodec(t *testing.T) {
 	unreadable := func(err error) error {
 		return fmt.Errorf("archive: log 1 LSN 7: %w", &archive.UnreadableError{Next: 8, Err: err})
@@ -21,7 +22,8 @@ func TestErrorWithoutTheCodec(t *testing.T) {
 			t.Fatalf("%v is taken for a loss", err)
 		}
 		var e *Error
-		if !errors.As(wrap("read", "orders", err), &e) || e.Kind != ErrUnavailable || e.Retryable || !strings.Contains(e.Error(), `import _ "github.com/btrlog/btrlog/compress/zstd"`) {
+		if !errors.As(wrap("read", "orders", err), &e) || e.Kind != ErrUnavailable || e.Retryable ||
+			!strings.Contains(e.Error(), `import _ "github.com/btrlog/btrlog/compress/zstd"`) {
 			t.Fatalf("%+v", e)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// A program that starts together with its cluster waits for a node that says that it is starting, and says why if that takes too long.
+// Connect waits for a starting node. If it times out, the error gives that reason.
 func TestConnectWaitsForStartingNode(t *testing.T) {
 	var asked atomic.Int32
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -29,7 +29,8 @@ func TestConnectWaitsForStartingNode(t *testing.T) {
 	defer srv.Close()
 	address := strings.TrimPrefix(srv.URL, "http://")
 	_, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: []string{address}})
-	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "another kind of trouble") || asked.Load() != 3 {
+	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "another kind of trouble") ||
+		asked.Load() != 3 {
 		t.Errorf("asked %d times: %v", asked.Load(), err)
 	}
 

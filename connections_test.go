@@ -8,7 +8,8 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// Close leaves no TCP connection behind: not those of the message path, and not those over which the nodes serve the store.
+// Close leaves no TCP connection behind: not those of the message path, and not those over which
+// the nodes serve the store.
 func TestCloseEndsEveryConnection(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -33,7 +34,7 @@ func TestCloseEndsEveryConnection(t *testing.T) {
 	}
 }
 
-// A node that accepts and then says nothing, which a failed Connect must leave too.
+// A failed Connect closes its connection to a node that accepts but never replies.
 func TestFailedConnectEndsItsConnection(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -60,7 +61,11 @@ func TestFailedConnectEndsItsConnection(t *testing.T) {
 			}()
 		}
 	}()
-	if _, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: []string{l.Addr().String()}, Timeout: 200 * time.Millisecond, Logger: testLog(t)}); err == nil {
+	if _, err := btrlog.Connect(t.Context(), btrlog.Config{
+		Nodes:   []string{l.Addr().String()},
+		Timeout: 200 * time.Millisecond,
+		Logger:  testLog(t),
+	}); err == nil {
 		t.Fatal("connected to a node that says nothing")
 	}
 	if err, ok := (<-ended).(net.Error); ok && err.Timeout() {

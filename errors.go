@@ -13,65 +13,78 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// The kinds of error, each defined by what the caller does. Test with errors.Is; errors.As with *Error gives the details.
+// These are the kinds of error. Test for a kind with [errors.Is]. For details, use [errors.As] with
+// an [*Error].
 var (
-	// ErrFenced: another writer has opened the log, and nothing more is accepted here. Of Append it is definite: no LSN was
-	// given out. Of Sync and Close the outcome is Unknown: the other writer's open has decided which of the LSNs that were given
-	// out and not committed are in the log. Stop writing; open again only if this process is meant to own the log.
+	// ErrFenced means that another writer has opened the log. Stop writing, and open the log again
+	// only if this process should own it. An Append that returns ErrFenced has written nothing.
+	// After Sync or Close, the outcome of uncommitted records is unknown: the new writer may or may
+	// not have recovered them.
 	ErrFenced = errors.New("fenced by a newer writer")
-	// ErrUnavailable: too few log nodes, or the metadata store, answered in time. Error.Missing names the nodes. Retry.
+	// ErrUnavailable means that the object store or a quorum of log nodes did not reply in time.
+	// Error.Missing names the nodes. Retry if Error.Retryable is set.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrOverloaded: the nodes refuse reads because their bounded queues are full. Definite. Retry later, and less.
+	// ErrOverloaded means that the nodes refused a read because their queues are full. Retry later,
+	// at a lower rate.
 	ErrOverloaded = errors.New("overloaded")
-	// ErrWindowFull: W LSNs (or the window's bytes) are not committed yet; no LSN was given out. Definite. Sync, then retry.
+	// ErrWindowFull means that too many records or bytes are uncommitted. No LSN was assigned. Call
+	// Sync, then retry.
 	ErrWindowFull = errors.New("append window is full")
-	// ErrTrimmed: the records were removed on purpose, by Trim or retention. Error.To is the last of them.
+	// ErrTrimmed means that Trim or retention has removed the records. Error.To is the last trimmed
+	// LSN.
 	ErrTrimmed = errors.New("trimmed")
-	// ErrDataLoss: committed records are in no node and in no archived object. Error.From and To say which. Tell the operator.
+	// ErrDataLoss means that committed records are missing from both the nodes and the archive.
+	// Error.From and Error.To give the range. Alert an operator.
 	ErrDataLoss = errors.New("committed records are lost")
-	// ErrTooLarge: the record or batch exceeds a limit; no LSN was given out. Definite. Fix the program.
+	// ErrTooLarge means that a record or batch exceeds a limit. No LSN was assigned, and retrying
+	// does not help.
 	ErrTooLarge = errors.New("too large")
-	// ErrNotFound: there is no such log (or it was deleted), or no such LSN yet.
+	// ErrNotFound means that the log does not exist, or that the LSN is not committed yet.
 	ErrNotFound = errors.New("not found")
-	// ErrExists: the name is taken. Definite.
+	// ErrExists means that a log with this name already exists. Nothing was changed.
 	ErrExists = errors.New("exists already")
-	// ErrClosed: the Client or Writer was closed by this process. Of a call that begins something it is definite: nothing was
-	// accepted. Of Sync, and of a Close after Client.Close, it is Unknown for LSNs that were given out before and not committed:
-	// the next open of the log decides them.
+	// ErrClosed means that this process has closed the Client or Writer. An operation that starts
+	// after the close has no effect. If Sync or Writer.Close returns ErrClosed, the outcome of
+	// uncommitted records is unknown until the log is opened again.
 	ErrClosed = errors.New("closed")
-	// ErrInvalid: an argument or option is not allowed. Definite. Fix the program or the command.
+	// ErrInvalid means that an argument or option is not allowed. The operation was not performed,
+	// and retrying does not help.
 	ErrInvalid = errors.New("invalid")
 )
 
-// Error is the error of every method of this package.
+// Error is the type of every error that this package returns.
 type Error struct {
 	// Kind is one of the Err variables.
 	Kind error
-	// Op says what was done, for example "open writer".
+	// Op names the operation that failed, for example "open writer".
 	Op string
-	// Log is the log's name; empty where no log is concerned.
+	// Log is the log's name. It is empty if the operation does not concern a log.
 	Log string
-	// From and To are the LSNs that the error speaks of, both inclusive; zero where none are.
+	// From and To are the first and last affected LSN, or zero if not applicable.
 	From, To LSN
-	// Epoch is the epoch of the writer, or with ErrFenced, if it is known, that of the new owner; zero where none is.
+	// Epoch is the writer's epoch, or zero if not applicable. For ErrFenced, it is the new owner's
+	// epoch if that is known.
 	Epoch Epoch
-	// Unknown: the operation may or may not have taken effect, or may still. False: it definitely did not.
+	// Unknown is true if the operation may have taken effect, or may still do so. If Unknown is
+	// false, the operation definitely did not take effect.
 	Unknown bool
-	// Retryable: the same call may succeed later without any change. A retried Sync, Read, Tail, OpenWriter or Delete
-	// never doubles anything. A failed Append gave out no LSN, so a retried Append does not double either.
+	// Retryable is true if the same call may succeed later. It is always safe to repeat Sync, Read,
+	// Tail, OpenWriter and Delete. A failed Append assigns no LSN, so repeating it cannot duplicate
+	// a record.
 	Retryable bool
-	// Missing names the log nodes whose answer was waited for.
+	// Missing names the log nodes that sent no usable reply.
 	Missing []string
-	// Replaced names those of Missing that run with another data directory than the log knows: to wait for them is in vain.
-	// WriterOptions.Replace adopts them, once enough of the others answer.
+	// Replaced names the nodes in Missing that now run with a different data directory. Waiting for
+	// them does not help. Adopt them with WriterOptions.Replace once enough other nodes reply.
 	Replaced []string
-	// Incompatible says of some of Missing that they answer, and why the answers are of no use: another version of the protocol, another
-	// cluster. To wait for them is in vain.
+	// Incompatible lists the nodes in Missing that use another protocol version or belong to
+	// another cluster. It maps each node's name to the reason. Waiting for them does not help.
 	Incompatible map[string]string
-	// Err is the cause; may be nil.
+	// Err is the underlying cause. It may be nil.
 	Err error
 }
 
+// Error describes the operation, the cause and any missing nodes.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString("btrlog: ")
@@ -96,10 +109,12 @@ func (e *Error) Error() string {
 	if e.Unknown {
 		b.WriteString("; the outcome is unknown")
 	}
-	if why := e.why(); why != "" {
+	if why := e.causeText(); why != "" {
 		b.WriteString(": " + why)
 	}
-	silent := slices.DeleteFunc(slices.Clone(e.Missing), func(n string) bool { return slices.Contains(e.Replaced, n) || e.Incompatible[n] != "" })
+	silent := slices.DeleteFunc(slices.Clone(e.Missing), func(n string) bool {
+		return slices.Contains(e.Replaced, n) || e.Incompatible[n] != ""
+	})
 	if len(silent) > 0 {
 		fmt.Fprintf(&b, "; no answer from %s", strings.Join(silent, ", "))
 	}
@@ -107,31 +122,33 @@ func (e *Error) Error() string {
 		fmt.Fprintf(&b, "; %s: %s", n, e.Incompatible[n])
 	}
 	for _, n := range e.Replaced {
-		fmt.Fprintf(&b, "; %s (running, but with another data directory than the log knows: once the others answer, adopt it with WriterOptions.Replace{%q: %[1]q})", n, n)
+		fmt.Fprintf(&b, "; %s (running, but with a different data directory: once the others answer, "+
+			"adopt it with WriterOptions.Replace{%q: %[1]q})", n, n)
 	}
 	return b.String()
 }
 
-// why is what the cause adds to what is said already.
-func (e *Error) why() string {
+// causeText returns the message of the cause, without repeating the kind.
+func (e *Error) causeText() string {
 	if e.Err == nil {
 		return ""
 	}
 	if m, ok := e.Err.(*meta.Error); ok {
-		return e.whyMetadata(m)
+		return e.metadataText(m)
 	}
 	text := e.Err.Error()
 	for _, known := range []error{e.Kind, protocol.ErrTooLarge, protocol.ErrFenced, protocol.ErrWindowFull} {
-		if rest, ok := strings.CutPrefix(text, known.Error()); ok && errors.Is(e, known) && (rest == "" || strings.HasPrefix(rest, ": ")) {
+		if rest, ok := strings.CutPrefix(text, known.Error()); ok && errors.Is(e, known) &&
+			(rest == "" || strings.HasPrefix(rest, ": ")) {
 			text = strings.TrimPrefix(rest, ": ")
 		}
 	}
 	return text
 }
 
-// whyMetadata leaves out the operation, the log and the kind where they are the error's own.
-func (e *Error) whyMetadata(m *meta.Error) string {
-	for { // of an operation within an operation, the inner knows more
+// metadataText formats a metadata error without repeating the operation, log or kind of e.
+func (e *Error) metadataText(m *meta.Error) string {
+	for { // the innermost error is the most specific
 		inner, ok := m.Err.(*meta.Error)
 		if !ok {
 			break
@@ -147,7 +164,7 @@ func (e *Error) whyMetadata(m *meta.Error) string {
 		if m.Kind.Error() != e.Kind.Error() && !errors.Is(e.Kind, ErrFenced) {
 			parts = append(parts, m.Kind.Error())
 		}
-	case meta.ErrUnavailable, meta.ErrUnknown: // the store's own error says that
+	case meta.ErrUnavailable, meta.ErrUnknown: // the store's error already includes the kind
 		if m.Err == nil {
 			parts = append(parts, m.Kind.Error())
 		}
@@ -160,16 +177,16 @@ func (e *Error) whyMetadata(m *meta.Error) string {
 	return strings.Join(parts, ": ")
 }
 
-// plainly is an error with words of our own.
-type plainly struct {
+// rewordedError wraps an error and replaces its message.
+type rewordedError struct {
 	text string
 	err  error
 }
 
-func (p *plainly) Error() string { return p.text }
-func (p *plainly) Unwrap() error { return p.err }
+func (p *rewordedError) Error() string { return p.text }
+func (p *rewordedError) Unwrap() error { return p.err }
 
-// Unwrap gives errors.Is both the kind and the cause.
+// Unwrap returns the kind and the cause, so that [errors.Is] matches both.
 func (e *Error) Unwrap() []error {
 	if e.Err == nil {
 		return []error{e.Kind}
@@ -177,7 +194,7 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Kind, e.Err}
 }
 
-// kindOf maps the error of a lower layer to what the caller does about it.
+// kindOf classifies an error from a lower layer.
 func kindOf(err error) (kind error, unknown, retryable bool) {
 	var e *Error
 	switch {
@@ -208,18 +225,18 @@ func kindOf(err error) (kind error, unknown, retryable bool) {
 	return ErrUnavailable, false, true
 }
 
-// wrap makes err an *Error of this operation. A nil err stays nil.
+// wrap converts err to an *Error for the given operation. It returns nil if err is nil.
 func wrap(op, log string, err error) error {
 	if err == nil {
 		return nil
 	}
 	var e *Error
-	if direct, ok := err.(*Error); ok && direct.Op == "" { // of a step that serves several calls
+	if direct, ok := err.(*Error); ok && direct.Op == "" { // from a step shared by several operations
 		out := *direct
 		out.Op, out.Log = op, log
 		return &out
 	}
-	if errors.As(err, &e) && e.Log == log { // it says more exactly what was done
+	if errors.As(err, &e) && e.Log == log { // its Op is more specific
 		return e
 	}
 	kind, unknown, retryable := kindOf(err)
@@ -239,13 +256,19 @@ func invalid(op, log, format string, args ...any) error {
 	return &Error{Kind: ErrInvalid, Op: op, Log: log, Err: fmt.Errorf(format, args...)}
 }
 
-// ended is the error of a wait that ctx or a time limit ended.
-func ended(op, log string, ctx context.Context, format string, args ...any) *Error {
+// waitError returns the error for a wait that timed out or was cancelled.
+func waitError(op, log string, ctx context.Context, format string, args ...any) *Error {
 	cause := context.Cause(ctx)
 	if cause == nil {
 		cause = context.DeadlineExceeded
 	}
-	return &Error{Kind: ErrUnavailable, Op: op, Log: log, Retryable: true, Err: fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause)}
+	return &Error{
+		Kind:      ErrUnavailable,
+		Op:        op,
+		Log:       log,
+		Retryable: true,
+		Err:       fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause),
+	}
 }
 
 func isUnavailable(err error) bool {

@@ -9,7 +9,8 @@ import (
 	"github.com/btrlog/btrlog/metrics"
 )
 
-// A program without a metrics library serves the client's metrics itself, in the text format that Prometheus scrapes.
+// This example serves the client's metrics in the Prometheus text format, without a metrics
+// library.
 func ExampleClient_Metrics() {
 	client, err := btrlog.Connect(context.Background(), btrlog.Config{StoreURL: "file:///var/lib/btrlog/store"})
 	if err != nil {
@@ -18,7 +19,7 @@ func ExampleClient_Metrics() {
 	defer client.Close()
 	http.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", metrics.ContentType)
-		_ = metrics.Write(w, client.Metrics()) // the asker is gone
+		_ = metrics.Write(w, client.Metrics()) // fails only if the scraper has disconnected
 	})
 	log.Fatal(http.ListenAndServe("127.0.0.1:9090", nil))
 }

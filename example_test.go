@@ -10,7 +10,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// The quick start: make a log, write, read.
+// This example creates a log, appends a record and reads it back.
 func Example() {
 	ctx := context.Background()
 	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: "file:///var/lib/btrlog/store"})
@@ -30,7 +30,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if err := w.Sync(ctx, lsn); err != nil { // a quorum of log nodes has it on disk
+	if err := w.Sync(ctx, lsn); err != nil { // waits until the record is durable on a quorum
 		log.Fatal(err)
 	}
 
@@ -49,7 +49,7 @@ func Example() {
 	}
 }
 
-// Print how far the log is committed.
+// This example prints the highest committed LSN as it advances.
 func ExampleWriter_OnCommit() {
 	ctx := context.Background()
 	client, err := btrlog.Connect(ctx, btrlog.Config{Nodes: []string{"127.0.0.1:4460"}})
@@ -67,12 +67,13 @@ func ExampleWriter_OnCommit() {
 			log.Fatal(err)
 		}
 	}
-	if err := w.Close(ctx); err != nil { // waits for the commit of all, and for the last call
+	if err := w.Close(ctx); err != nil { // waits for all commits and the last callback
 		log.Fatal(err)
 	}
 }
 
-// A commit pipeline: transactions append and go on; one callback completes them, many at a time.
+// In a commit pipeline, transactions append without waiting. One callback then completes many
+// transactions at a time.
 func ExampleWriter_OnCommit_pipeline() {
 	type transaction struct {
 		lsn  btrlog.LSN
@@ -89,11 +90,11 @@ func ExampleWriter_OnCommit_pipeline() {
 		log.Fatal(err)
 	}
 
-	pending := make(chan transaction, 1024) // in the order of their LSNs: one goroutine appends
+	pending := make(chan transaction, 1024) // in LSN order, because only one goroutine appends
 	committed := make(chan btrlog.LSN, 1)
 	w.OnCommit(func(lsn btrlog.LSN) {
 		select {
-		case <-committed: // the newer watermark says it all
+		case <-committed: // the new watermark supersedes the old one
 		default:
 		}
 		committed <- lsn
@@ -105,7 +106,7 @@ func ExampleWriter_OnCommit_pipeline() {
 				select {
 				case <-committed:
 				case <-w.Done():
-					// What is not committed here is decided by whoever opens the log next: unknown, not failed.
+					// The outcome is unknown: the next open may still recover the record.
 					err = w.Err()
 				}
 			}
@@ -116,7 +117,7 @@ func ExampleWriter_OnCommit_pipeline() {
 	done := make(chan error, 1)
 	lsn, err := w.Append(ctx, []byte("begin; update; commit"))
 	if err != nil {
-		log.Fatal(err) // no LSN was given out, nothing was written
+		log.Fatal(err) // no LSN was assigned and nothing was written
 	}
 	pending <- transaction{lsn, done}
 	if err := <-done; err != nil {
@@ -124,11 +125,13 @@ func ExampleWriter_OnCommit_pipeline() {
 	}
 }
 
-// Failover: a standby takes the log over. The old writer, if it still lives, is fenced; what it had acknowledged is there.
+// In a failover, a standby takes over the log. The open fences the old writer and recovers every
+// committed record.
 func ExampleClient_OpenWriter() {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	standby, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: "file:///var/lib/btrlog/store", Opener: "standby in zone b"})
+	standby, err := btrlog.Connect(ctx,
+		btrlog.Config{StoreURL: "file:///var/lib/btrlog/store", Opener: "standby in zone b"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -149,14 +152,14 @@ func ExampleClient_OpenWriter() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	applied := btrlog.LSN(41) // what this standby has applied already
+	applied := btrlog.LSN(41) // the last LSN that this standby has applied
 	for rec, err := range r.Scan(ctx, applied+1, w.Info().Recovered) {
 		if err != nil {
 			log.Fatal(err)
 		}
 		applied = rec.LSN // apply rec.Data
 	}
-	fmt.Printf("epoch %d goes on at LSN %d", w.Info().Epoch, w.Info().Next)
+	fmt.Printf("epoch %d continues at LSN %d", w.Info().Epoch, w.Info().Next)
 }
 
 // A follower applies records as they are committed, across takeovers.
@@ -180,6 +183,6 @@ func ExampleReader_Follow() {
 		case err != nil:
 			log.Fatal(err)
 		}
-		fmt.Printf("%d %s\n", rec.LSN, rec.Data) // rec.Data is valid until the next step
+		fmt.Printf("%d %s\n", rec.LSN, rec.Data) // rec.Data is valid until the next iteration
 	}
 }

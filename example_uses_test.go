@@ -11,8 +11,9 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// Parallel logging: every worker has a log of its own, so that no lock and no order is shared between them. The database's own
-// sequence number in each record merges them at recovery, and a commit waits only for the logs that its transaction touched.
+// With parallel logging, each worker has its own log, so appends do not contend. Each record
+// carries a global sequence number, which recovery uses to merge the logs. A commit waits only for
+// the logs that its transaction used.
 func ExampleWriter_AppendBatch() {
 	ctx := context.Background()
 	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: "file:///var/lib/btrlog/store"})
@@ -30,10 +31,11 @@ func ExampleWriter_AppendBatch() {
 	for i := range workers {
 		all.Go(func() {
 			name := fmt.Sprintf("wal-%02d", i)
-			if _, err := client.Create(ctx, name, btrlog.LogOptions{}); err != nil && !errors.Is(err, btrlog.ErrExists) {
+			if _, err := client.Create(ctx, name, btrlog.LogOptions{}); err != nil &&
+				!errors.Is(err, btrlog.ErrExists) {
 				log.Fatal(err)
 			}
-			w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{}) // one socket and one thread serve all logs
+			w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{}) // all logs share one client
 			if err != nil {
 				log.Fatal(err)
 			}
@@ -42,7 +44,7 @@ func ExampleWriter_AppendBatch() {
 				sequence.next++
 				header := binary.BigEndian.AppendUint64(nil, sequence.next)
 				sequence.Unlock()
-				// The records of a transaction are in the log together or not at all.
+				// The log gets either all records of the transaction or none.
 				_, last, err := w.AppendBatch(ctx, [][]byte{append(header, "update"...), append(header, "commit"...)})
 				if err != nil {
 					log.Fatal(err)
@@ -59,8 +61,9 @@ func ExampleWriter_AppendBatch() {
 	all.Wait()
 }
 
-// Undo: a transaction rolls back and reads its own records, newest first, committed or not. The writer still holds what it
-// wrote recently, so that it costs no network; an older record comes from a log node, a very old one from the object store.
+// To roll back, a transaction reads its own records in reverse order, whether or not they are
+// committed. Recent records come from the writer's memory. Older ones come from a log node or the
+// object store.
 func ExampleWriter_Read() {
 	ctx := context.Background()
 	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: "file:///var/lib/btrlog/store"})
@@ -73,7 +76,8 @@ func ExampleWriter_Read() {
 		log.Fatal(err)
 	}
 
-	// Each record begins with the LSN of the one before it of the same transaction; zero is the first.
+	// Each record starts with the LSN of the transaction's previous record, or zero if there is
+	// none.
 	write := func(previous btrlog.LSN, change string) btrlog.LSN {
 		lsn, err := w.Append(ctx, append(binary.BigEndian.AppendUint64(nil, uint64(previous)), change...))
 		if err != nil {
@@ -85,7 +89,7 @@ func ExampleWriter_Read() {
 
 	var buf []byte
 	for lsn := last; lsn != 0; {
-		buf, err = w.Read(ctx, lsn, buf[:0]) // the memory is used again
+		buf, err = w.Read(ctx, lsn, buf[:0]) // reuses the buffer
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -94,8 +98,8 @@ func ExampleWriter_Read() {
 	}
 }
 
-// Log shipping: a replica copies a log into another one, for example of another region. The target's LSNs are the source's, so
-// that it goes on from its own tail after any crash, and does nothing twice.
+// Log shipping copies one log into another, for example in a different region. Both logs use the
+// same LSNs. After a crash, copying therefore resumes at the end of the target without duplicates.
 func ExampleReader_Follow_shipping() {
 	ctx := context.Background()
 	connect := func(store string) *btrlog.Client {
@@ -119,7 +123,7 @@ func ExampleReader_Follow_shipping() {
 	}
 	for rec, err := range r.Follow(ctx, w.Info().Next) {
 		if err != nil {
-			log.Fatal(err) // ErrTrimmed: this replica was away for too long, begin again with a snapshot
+			log.Fatal(err) // after ErrTrimmed, the replica must restart from a snapshot
 		}
 		lsn, err := w.Append(ctx, rec.Data) // copies the record
 		if err != nil {

@@ -9,8 +9,8 @@ const ReadAhead = readAhead
 // thousands.
 func (c *Client) LimitHistory(shorten, refuse int) { c.history = historyLimits{shorten, refuse} }
 
-// Waiting is how many wait for what the receiver brings, for tests.
+// Waiting returns the number of goroutines that wait for replies.
 func (c *Client) Waiting() int { return c.transport.Stats().Waiting }
 
 // ReadOptionsAfter sets how long writers rely on the options of their logs.
-func (c *Client) ReadOptionsAfter(d time.Duration) { c.optionsFor = d }
+func (c *Client) ReadOptionsAfter(d time.Duration) { c.optionsTTL = d }

@@ -38,7 +38,7 @@ func (s *endless) List(ctx context.Context, prefix, after string, limit int) (ob
 		More: true}, nil
 }
 
-// A listing that brings nothing ends after Config.Timeout, however many pages it has.
+// A listing that yields no log ends after Config.Timeout, however many pages it has.
 func TestListingWithoutProgressEnds(t *testing.T) {
 	c := newCluster(t, "n1")
 	client := c.client(func(cfg *btrlog.Config) {
@@ -56,7 +56,8 @@ func TestListingWithoutProgressEnds(t *testing.T) {
 	}
 }
 
-// unhurried is a store that needs a while for each of the first pages of a listing of the logs, and has one log on each.
+// unhurried is a store that needs a while for each of the first pages of a listing of the logs, and
+// has one log on each.
 type unhurried struct {
 	objstore.Store
 	delay time.Duration
@@ -76,7 +77,8 @@ func (s *unhurried) List(ctx context.Context, prefix, after string, limit int) (
 	return s.Store.List(ctx, prefix, after, 1)
 }
 
-// RetireNode looks at all logs. That may take longer than Config.Timeout, as long as there is progress.
+// RetireNode looks at all logs. That may take longer than Config.Timeout, as long as there is
+// progress.
 func TestRetireNodeWithALongListing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1")
@@ -114,7 +116,7 @@ func (s distant) Get(ctx context.Context, key string, r objstore.Range) (io.Read
 	return s.Store.Get(ctx, key, r)
 }
 
-// 100,000 logs of a distant store are listed in 20 s, of which a quarter is left for the processor.
+// Listing 100,000 logs of a distant store takes at most 20 s, including a quarter for CPU time.
 func TestListingOfADistantStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const logs = 2000
@@ -146,7 +148,7 @@ func TestListingOfADistantStore(t *testing.T) {
 	})
 }
 
-// crowd is a store that answers reads when so many wait for an answer.
+// crowd is a store that blocks reads until a given number of them are waiting.
 type crowd struct {
 	objstore.Store
 	missing atomic.Int64

@@ -9,7 +9,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// direction says which way options are copied.
+// direction selects whether options are copied to or from the metadata record.
 type direction bool
 
 const (
@@ -17,21 +17,21 @@ const (
 	fromRecord direction = false
 )
 
-// exchange copies each option between LogOptions and the options of the log's record. This is the
-// one place that knows both. On the way to the record, zero fields leave what is there.
+// exchange copies each option between LogOptions and the log's metadata record. It is the only
+// mapping between the two. Zero fields of o do not overwrite the metadata.
 func (o *LogOptions) exchange(d direction, r *meta.Options) {
-	either(d, &o.Replicas, &r.N)
-	either(d, &o.WriteQuorum, &r.Qw)
-	either(d, &o.Zones, &r.Zones)
-	either(d, &o.SegmentBytes, &r.SegmentBytes)
-	either(d, &o.Window, &r.Window)
-	either(d, (*meta.Durability)(&o.Durability), &r.Durability)
-	either(d, &o.FlushAge, &r.FlushAge)
-	either(d, &o.RetainAge, &r.Retention.Age)
-	either(d, &o.RetainBytes, &r.Retention.Bytes)
+	copyOption(d, &o.Replicas, &r.N)
+	copyOption(d, &o.WriteQuorum, &r.Qw)
+	copyOption(d, &o.Zones, &r.Zones)
+	copyOption(d, &o.SegmentBytes, &r.SegmentBytes)
+	copyOption(d, &o.Window, &r.Window)
+	copyOption(d, (*meta.Durability)(&o.Durability), &r.Durability)
+	copyOption(d, &o.FlushAge, &r.FlushAge)
+	copyOption(d, &o.RetainAge, &r.Retention.Age)
+	copyOption(d, &o.RetainBytes, &r.Retention.Bytes)
 }
 
-func either[T comparable](d direction, public, recorded *T) {
+func copyOption[T comparable](d direction, public, recorded *T) {
 	var zero T
 	switch {
 	case d == fromRecord:
@@ -41,7 +41,7 @@ func either[T comparable](d direction, public, recorded *T) {
 	}
 }
 
-// options converts to the record's form; zero fields take the default.
+// options converts o to its metadata form and fills in the defaults.
 func (o LogOptions) options() meta.Options {
 	out := meta.DefaultOptions()
 	if o.Replicas == 0 {
@@ -64,8 +64,8 @@ func logOptions(r meta.Options) LogOptions {
 	return o
 }
 
-// LogUpdate says what UpdateLog changes. A field that is nil stays as it is. The values mean what
-// they mean in LogOptions, so zero is the default.
+// LogUpdate lists the changes for [Client.UpdateLog]. A nil field leaves the option unchanged.
+// Values have the same meaning as in [LogOptions], so a pointer to zero restores the default.
 type LogUpdate struct {
 	FlushAge    *time.Duration
 	RetainAge   *time.Duration
@@ -84,25 +84,26 @@ func (u *LogUpdate) apply(o *LogOptions) {
 	}
 }
 
-// UpdateLog changes options of a log, and returns the log with its new options. Its writer goes on.
+// UpdateLog changes a log's options and returns the updated metadata. It does not interrupt the
+// writer.
 //
-// The change takes effect without a restart. Every ten minutes one node of the log reads the new
-// options, each in its turn: after half an hour all nodes of a log with three replicas have them. A
-// writer that still cuts segments at the old flush age reads the new one with its first such cut
-// after ten minutes.
+// The change takes effect gradually, without a restart. The log's nodes take turns to reread the
+// options, one node every ten minutes. With three replicas, all nodes therefore have the new
+// options within half an hour. The writer rereads the flush age when it closes a segment by age, at
+// most once every ten minutes.
 //
-// To change the nodes or the write quorum, open the log with WriterOptions.Nodes, or use
-// Writer.Reopen. The other options are fixed when a log is created.
+// To change the nodes or the write quorum, use [WriterOptions.Nodes] or [Writer.Reopen]. All other
+// options are fixed when the log is created.
 //
-// Errors: ErrNotFound; ErrInvalid; ErrUnavailable; ErrClosed.
+// UpdateLog can fail with [ErrNotFound], [ErrInvalid], [ErrUnavailable] or [ErrClosed].
 func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogInfo, error) {
 	const op = "update log"
 	if c.closed() {
 		return LogInfo{}, closedError(op, name)
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
-	log, err := c.cat.SetOptions(ctx, name, 0, func(r *meta.Options) {
+	log, err := c.catalog.SetOptions(ctx, name, 0, func(r *meta.Options) {
 		o := logOptions(*r)
 		u.apply(&o)
 		*r = o.options()
@@ -114,30 +115,31 @@ func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogIn
 	return info, c.finish(op, name, err)
 }
 
-// refreshOptions reads the log's options again when the writer has cut a segment by age and they may
-// be old. A log that is idle, or that fills its segments, costs no request: its writer does not use
-// the flush age. Callers hold mu.
+// refreshOptions rereads expired options after the writer has closed a segment by age. Logs that
+// are idle or fill their segments do not use the flush age, so they cause no requests. Callers hold
+// mu.
 func (w *Writer) refreshOptions(now protocol.Time) {
-	if w.m.CutByAge() && now-w.optionsAt >= protocol.Time(w.c.optionsFor) {
+	if w.machine.CutByAge() && now-w.optionsAt >= protocol.Time(w.client.optionsTTL) {
 		w.optionsAt = now
-		w.c.transport.Go(w.readOptions)
+		w.client.transport.Go(w.readOptions)
 	}
 }
 
 func (w *Writer) readOptions() {
-	ctx, cancel := context.WithTimeout(w.ctx, w.c.cfg.Timeout)
+	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
 	defer cancel()
-	log, err := w.c.cat.Load(ctx, w.name)
+	log, err := w.client.catalog.Load(ctx, w.name)
 	if err != nil {
 		if w.ctx.Err() == nil {
-			w.c.log.Repeat(slog.LevelWarn, w.name, "btrlog: cannot read the log's options again; the writer keeps those that it has",
+			w.client.log.Repeat(slog.LevelWarn, w.name,
+				"btrlog: cannot refresh the log's options; keeping the old ones",
 				"log", w.name, "error", err)
 		}
 		return
 	}
 	w.mu.Lock()
 	if w.err == nil && log.Record.ID == w.id {
-		w.m.SetFlushAge(log.Record.Settings().FlushAgeMS)
+		w.machine.SetFlushAge(log.Record.Settings().FlushAgeMS)
 	}
 	w.advanceAndUnlock()
 }

@@ -13,7 +13,8 @@ func TestUpdateLog(t *testing.T) {
 	c := newCluster(t, "n1")
 	client := c.client()
 	age, bytes := 48*time.Hour, int64(1<<30)
-	want := c.create(client, "orders", btrlog.LogOptions{Replicas: 1, Window: 64, RetainAge: time.Hour, FlushAge: -1}).Options
+	want := c.create(client,
+		"orders", btrlog.LogOptions{Replicas: 1, Window: 64, RetainAge: time.Hour, FlushAge: -1}).Options
 	update := func(u btrlog.LogUpdate) {
 		t.Helper()
 		got, err := client.UpdateLog(t.Context(), "orders", u)
@@ -29,16 +30,19 @@ func TestUpdateLog(t *testing.T) {
 	update(btrlog.LogUpdate{RetainBytes: new(int64), FlushAge: new(time.Duration)})
 	update(btrlog.LogUpdate{})
 	wrong := -time.Hour
-	if _, err := client.UpdateLog(t.Context(), "orders", btrlog.LogUpdate{RetainAge: &wrong}); !errors.Is(err, btrlog.ErrInvalid) {
+	if _, err := client.UpdateLog(t.Context(), "orders", btrlog.LogUpdate{RetainAge: &wrong}); !errors.Is(err,
+		btrlog.ErrInvalid) {
 		t.Errorf("a negative retention: %v", err)
 	}
-	if _, err := client.UpdateLog(t.Context(), "order", btrlog.LogUpdate{RetainAge: &age}); !errors.Is(err, btrlog.ErrNotFound) {
+	if _, err := client.UpdateLog(t.Context(), "order", btrlog.LogUpdate{RetainAge: &age}); !errors.Is(err,
+		btrlog.ErrNotFound) {
 		t.Errorf("no such log: %v", err)
 	}
 }
 
 func sameOptions(a, b btrlog.LogOptions) bool {
-	return a.Replicas == b.Replicas && a.WriteQuorum == b.WriteQuorum && a.Window == b.Window && a.FlushAge == b.FlushAge &&
+	return a.Replicas == b.Replicas && a.WriteQuorum == b.WriteQuorum && a.Window == b.Window &&
+		a.FlushAge == b.FlushAge &&
 		a.RetainAge == b.RetainAge && a.RetainBytes == b.RetainBytes
 }
 
@@ -72,8 +76,8 @@ func TestShorterFlushAge(t *testing.T) {
 	fill(t, w, 1)
 }
 
-// A longer flush age takes effect while the writer goes on: neither it nor the nodes end a segment by
-// the old one. A log that keeps the old age serves as the clock.
+// A longer flush age takes effect while the writer goes on: neither it nor the nodes end a segment
+// by the old one. A log that keeps the old age serves as the clock.
 func TestLongerFlushAge(t *testing.T) {
 	c := newCollectingCluster(t)
 	client := c.client()

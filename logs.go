@@ -14,27 +14,31 @@ import (
 	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
-// Create makes a log. Its nodes are chosen by the first OpenWriter, spread over zones and nodes, unless o.Nodes names them;
-// Create makes sure that there are enough. Errors: ErrExists; ErrInvalid; ErrUnavailable, also when too few nodes are
-// registered: nothing was made then, except that with Unknown, or with o.Nodes, the log may exist (Info says so).
+// Create creates an empty log. The name may contain letters, digits, '.', '_' and '-', up to
+// [MaxNameBytes]. Unless o.Nodes is set, Create only checks that enough nodes are registered. The
+// first [Client.OpenWriter] then chooses the nodes and spreads them across zones.
+//
+// Create can fail with [ErrExists], [ErrInvalid], [ErrUnavailable] or [ErrClosed]. Too few
+// registered nodes also cause ErrUnavailable. If Error.Unknown or o.Nodes is set, a failed call may
+// still have created the log. Use [Client.Info] to find out.
 func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo, error) {
 	const op = "create"
 	if c.closed() {
 		return LogInfo{}, closedError(op, name)
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
 	opts := o.options()
 	if err := opts.Check(); err != nil {
 		return LogInfo{}, invalid(op, name, "%v", err)
 	}
 	if len(o.Nodes) > 0 && len(o.Nodes) != opts.N {
-		return LogInfo{}, invalid(op, name, "%d nodes are named, and the log is to have %d", len(o.Nodes), opts.N)
+		return LogInfo{}, invalid(op, name, "%d nodes are named, but the log needs %d", len(o.Nodes), opts.N)
 	}
 	if len(o.Nodes) > 0 {
-		e, err := c.named(ctx, o.Nodes)
+		e, err := c.ensembleOf(ctx, o.Nodes)
 		if err == nil && zonesOf(e) < opts.Zones {
-			err = invalid(op, name, "the named nodes are in %d zones, %d are wanted", zonesOf(e), opts.Zones)
+			err = invalid(op, name, "the named nodes are in %d zones, need %d", zonesOf(e), opts.Zones)
 		}
 		if err != nil {
 			return LogInfo{}, c.finish(op, name, err)
@@ -48,12 +52,12 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 			return LogInfo{}, &Error{Kind: ErrUnavailable, Op: op, Log: name, Retryable: true, Err: err}
 		}
 	}
-	log, err := c.cat.Create(ctx, name, opts)
+	log, err := c.catalog.Create(ctx, name, opts)
 	if err != nil {
 		return LogInfo{}, c.finish(op, name, err)
 	}
 	if len(o.Nodes) > 0 {
-		// The record names nodes only with an epoch that was opened on them (P7), so a choice is kept by opening once.
+		// Only an open can record an ensemble (P7), so open the log once to save the chosen nodes.
 		if _, err := c.takeover(ctx, op, name, &WriterOptions{Nodes: o.Nodes, WriteQuorum: opts.Qw}, nil); err != nil {
 			return LogInfo{}, c.finish(op, name, err)
 		}
@@ -74,13 +78,22 @@ func zonesOf(e protocol.Ensemble) int {
 }
 
 func (c *Client) logInfo(ctx context.Context, r *meta.LogRecord) (LogInfo, error) {
-	out := LogInfo{Name: r.Name, ID: LogID(r.ID), Epoch: Epoch(r.Epoch), Opener: r.Opener, Options: logOptions(r.Options),
-		TrimBefore: LSN(r.TrimBefore), Lost: lostRanges(r.Lost), Created: r.Created, Updated: r.Updated}
+	out := LogInfo{
+		Name:       r.Name,
+		ID:         LogID(r.ID),
+		Epoch:      Epoch(r.Epoch),
+		Opener:     r.Opener,
+		Options:    logOptions(r.Options),
+		TrimBefore: LSN(r.TrimBefore),
+		Lost:       lostRanges(r.Lost),
+		Created:    r.Created,
+		Updated:    r.Updated,
+	}
 	for _, h := range r.History {
 		out.History = append(out.History, Reign{Epoch(h.Epoch), LSN(h.Start)})
 	}
 	if r.Ensemble != "" {
-		e, err := c.cat.LoadEnsemble(ctx, r.Ensemble)
+		e, err := c.catalog.LoadEnsemble(ctx, r.Ensemble)
 		if err != nil {
 			return out, err
 		}
@@ -89,16 +102,16 @@ func (c *Client) logInfo(ctx context.Context, r *meta.LogRecord) (LogInfo, error
 	return out, nil
 }
 
-// Info reads a log's record, and the records of its nodes for NodeInfo.Replaced. Errors: ErrNotFound; ErrUnavailable;
-// ErrClosed.
+// Info returns a log's metadata. It also reads the metadata of the log's nodes to set
+// [NodeInfo.Replaced]. It can fail with [ErrNotFound], [ErrUnavailable] or [ErrClosed].
 func (c *Client) Info(ctx context.Context, name string) (LogInfo, error) {
 	const op = "info"
 	if c.closed() {
 		return LogInfo{}, closedError(op, name)
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
-	log, err := c.cat.Load(ctx, name)
+	log, err := c.catalog.Load(ctx, name)
 	if err != nil {
 		return LogInfo{}, c.finish(op, name, err)
 	}
@@ -109,14 +122,14 @@ func (c *Client) Info(ctx context.Context, name string) (LogInfo, error) {
 	return info, c.finish(op, name, err)
 }
 
-// markReplaced compares the nodes of an ensemble with how they are registered. One whose record is gone or damaged stays as
-// it is.
+// markReplaced sets Replaced for each node that is now registered with a different incarnation. It
+// skips nodes whose metadata is missing or damaged.
 func (c *Client) markReplaced(ctx context.Context, nodes []NodeInfo) error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i := range nodes {
 		wg.Go(func() {
-			rec, err := c.cat.LoadNode(ctx, protocol.NodeID(nodes[i].Name))
+			rec, err := c.catalog.LoadNode(ctx, protocol.NodeID(nodes[i].Name))
 			switch {
 			case err == nil:
 				nodes[i].Replaced = uint64(rec.Record.Incarnation) != nodes[i].Incarnation
@@ -134,10 +147,12 @@ func (c *Client) markReplaced(ctx context.Context, nodes []NodeInfo) error {
 	return nil
 }
 
-// Logs iterates over the logs whose name starts with prefix, by name, and reads each record. A
-// record that cannot be used is yielded with its name and an error, and the iteration goes on; it
-// ends after ErrUnavailable. The next log must come within Config.Timeout; the time that the caller
-// takes does not count.
+// Logs iterates in name order over the logs whose names start with prefix. If a log's metadata is
+// unusable, Logs yields its name with an error and continues. If the object store is unavailable,
+// the iteration ends with [ErrUnavailable].
+//
+// [Config.Timeout] limits the wait for each log. Time spent in the caller's loop body does not
+// count.
 func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, error] {
 	const op = "list logs"
 	return func(yield func(LogInfo, error) bool) {
@@ -149,15 +164,15 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, err
 		defer cancel(nil)
 		stop := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
 		defer stop()
-		ctx, done := timelimit.WithoutProgress(ctx, c.cfg.Timeout, "the listing brought no log")
+		ctx, done := timelimit.WithoutProgress(ctx, c.config.Timeout, "the listing brought no log")
 		defer done()
-		for log, err := range c.cat.Logs(ctx, prefix) {
+		for log, err := range c.catalog.Logs(ctx, prefix) {
 			info := LogInfo{Name: log.Record.Name}
 			if err == nil {
 				info, err = c.logInfo(ctx, &log.Record)
 			}
 			resume := timelimit.Pause(ctx)
-			if err != nil && ctx.Err() != nil { // say why, and not that a context was cancelled
+			if err != nil && ctx.Err() != nil { // report the cause of the cancellation
 				err = &meta.Error{Op: "list", Object: "logs", Kind: meta.ErrUnavailable, Err: context.Cause(ctx)}
 			}
 			if !yield(info, c.finish(op, log.Record.Name, err)) {
@@ -168,14 +183,14 @@ func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, err
 	}
 }
 
-// Trim removes the records of a log below before, for good, without opening it for writing; see Writer.Trim. It asks the nodes
-// for the tail first, and fails as Reader.Tail does.
+// Trim is like [Writer.Trim], but does not need a writer and does not fence the current one. It
+// first finds the end of the log, so it can also fail like [Reader.Tail].
 func (c *Client) Trim(ctx context.Context, name string, before LSN) error {
 	const op = "trim"
 	if c.closed() {
 		return closedError(op, name)
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
 	r, err := c.openReader(ctx, name)
 	if err != nil {
@@ -188,60 +203,72 @@ func (c *Client) Trim(ctx context.Context, name string, before LSN) error {
 	if protocol.LSN(before) > tail+1 {
 		return invalid(op, name, "cannot trim below LSN %d: the log is committed up to %d", before, tail)
 	}
-	log, err := c.cat.Trim(ctx, name, r.id, protocol.LSN(before))
+	log, err := c.catalog.Trim(ctx, name, r.id, protocol.LSN(before))
 	if err == nil {
 		c.noteTrim(r.id, log.Record.TrimBefore)
 	}
 	return c.finish(op, name, err)
 }
 
-// Delete removes a log for ever: it takes the log's token, fences a read quorum so that nothing more commits, puts a tombstone
-// on record, and tells the nodes to drop their copies. A log that is created under the name later is another log. Nodes that
-// do not answer keep theirs, and refuse appends all the same once they hear of a higher epoch. The nodes delete the
-// archived objects in the background.
+// Delete permanently removes a log. It fences the writer, records the deletion in the metadata, and
+// asks the nodes to drop their copies. An unreachable node keeps its copy, but the writer can no
+// longer commit. The nodes delete the archived objects in the background. The name can be reused
+// for a new, unrelated log.
 //
-// Errors: ErrNotFound; ErrUnavailable: the log is still there, though its writer may be fenced, unless Unknown; repeat it.
+// Delete returns [ErrNotFound] if the log does not exist. After [ErrUnavailable], the writer may
+// already be fenced. The log still exists in that case, unless Error.Unknown is set. It is safe to
+// repeat the call.
 func (c *Client) Delete(ctx context.Context, name string) error {
 	const op = "delete"
 	if c.closed() {
 		return closedError(op, name)
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
-	raised, err := c.cat.RaiseEpoch(ctx, name, meta.Raise{Nonce: c.cat.Nonce(), Opener: c.cfg.Opener + " (delete)"})
+	raised, err := c.catalog.RaiseEpoch(ctx, name,
+		meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.config.Opener + " (delete)"})
 	if err != nil {
 		return c.finish(op, name, err)
 	}
 	rec := &raised.Record
 	var members protocol.Ensemble
 	if rec.Ensemble != "" {
-		if members, err = c.cat.LoadEnsemble(ctx, rec.Ensemble); err != nil {
+		if members, err = c.catalog.LoadEnsemble(ctx, rec.Ensemble); err != nil {
 			return c.finish(op, name, err)
 		}
-		// The fence comes before the tombstone. Reversed, an append could be acknowledged after Delete had returned.
+		// Fence before writing the tombstone. Otherwise an append could be acknowledged after
+		// Delete has returned.
 		if err := c.fence(ctx, op, rec, members); err != nil {
 			return c.finish(op, name, err)
 		}
 	}
-	// Only while the token stands: who opened the log since is not fenced by this promise.
-	if err := c.cat.Delete(ctx, name, rec.Owner()); errors.Is(err, meta.ErrFenced) {
-		return &Error{Kind: ErrUnavailable, Op: op, Log: name, Epoch: Epoch(rec.Epoch), Retryable: true, Err: errors.New("the log was opened meanwhile")}
+	// Delete only if this call still owns the log. A writer with a later epoch is not fenced.
+	if err := c.catalog.Delete(ctx, name, rec.Owner()); errors.Is(err, meta.ErrFenced) {
+		return &Error{
+			Kind:      ErrUnavailable,
+			Op:        op,
+			Log:       name,
+			Epoch:     Epoch(rec.Epoch),
+			Retryable: true,
+			Err:       errors.New("the log was opened meanwhile"),
+		}
 	} else if err != nil {
 		return c.finish(op, name, err)
 	}
-	// The tombstone comes before Drop. Reversed, a crash in between would leave a log whose copies are gone.
+	// Write the tombstone before sending Drop. Otherwise a crash in between would leave a log
+	// without its records.
 	c.askAll(ctx, members, func(i int) protocol.Request {
 		return &protocol.Drop{Log: rec.ID, Epoch: rec.Epoch, Incarnation: members[i].Incarnation}
 	})
 	return nil
 }
 
-// fence makes a read quorum of the recorded nodes promise the record's epoch.
+// fence waits until a read quorum of the recorded nodes has promised rec.Epoch.
 func (c *Client) fence(ctx context.Context, op string, rec *meta.LogRecord, members protocol.Ensemble) error {
 	promised := make([]bool, len(members))
-	replaced := make([]bool, len(members)) // as of its last answer: the last round may be cut short by ctx
+	replaced := make([]bool, len(members)) // kept across rounds, because ctx may cut the last one short
 	for {
-		answers := c.askAll(ctx, members, func(i int) protocol.Request {
+		replies := c.askAll(ctx, members, func(i int) protocol.Request {
 			if promised[i] {
 				return nil
 			}
@@ -250,13 +277,14 @@ func (c *Client) fence(ctx context.Context, op string, rec *meta.LogRecord, memb
 		})
 		e := &Error{Kind: ErrUnavailable, Op: op, Log: rec.Name, Epoch: Epoch(rec.Epoch), Retryable: true}
 		n, elsewhere := 0, 0
-		for i, a := range answers {
+		for i, a := range replies {
 			r, ok := a.msg.(*protocol.OpenReply)
 			switch {
 			case ok && r.Status == protocol.StatusFenced:
 				return &Error{Kind: ErrUnavailable, Op: op, Log: rec.Name, Epoch: Epoch(r.Promised), Retryable: true,
 					Err: errors.New("the log was opened meanwhile")}
-			case ok && r.Incarnation == members[i].Incarnation && (r.Status == protocol.StatusOK || r.Status == protocol.StatusDeleted):
+			case ok && r.Incarnation == members[i].Incarnation &&
+				(r.Status == protocol.StatusOK || r.Status == protocol.StatusDeleted):
 				promised[i] = true
 			case ok && r.Status == protocol.StatusNotOnRecord:
 				elsewhere++
@@ -288,16 +316,16 @@ func (c *Client) fence(ctx context.Context, op string, rec *meta.LogRecord, memb
 	}
 }
 
-// answer is what askAll got from one node.
-type answer struct {
+// nodeReply is the result of askAll for one node.
+type nodeReply struct {
 	msg protocol.Message
 	err error
 }
 
-// askAll posts a message to every member at the same time and waits for all answers; a member for which make returns nil is
-// not asked.
-func (c *Client) askAll(ctx context.Context, e protocol.Ensemble, message func(i int) protocol.Request) []answer {
-	out := make([]answer, len(e))
+// askAll sends a request to every member concurrently and waits for all results. It skips members
+// for which message returns nil.
+func (c *Client) askAll(ctx context.Context, e protocol.Ensemble, message func(i int) protocol.Request) []nodeReply {
+	out := make([]nodeReply, len(e))
 	nodes := c.transport.LocateAll(ctx, e)
 	var wg sync.WaitGroup
 	for i := range e {
@@ -311,5 +339,5 @@ func (c *Client) askAll(ctx context.Context, e protocol.Ensemble, message func(i
 	return out
 }
 
-// askTimeout bounds the silence of a node that was asked; who needs the answer asks again.
+// askTimeout is how long one request waits for a silent node. Callers retry if necessary.
 const askTimeout = 2 * time.Second

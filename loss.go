@@ -11,78 +11,81 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// AcceptLoss is the consent of a log's owner to an open that continues without records that are
-// lost for good (P5). It is the last resort, when every open fails and names nodes that will never
-// come back with their data. First try everything to bring one of their disks back.
+// AcceptLoss allows [Client.OpenWriter] to continue without records that are permanently lost (P5).
+// It is the last resort when every open fails because nodes have lost their data. Always try to
+// recover one of their disks first.
 //
-// The open starts like any other, and if it can succeed, nothing is lost. It gives up missing
-// records only when all of the following hold: every node of the log except those named in Gone has
-// answered, no node has reported anything new for Wait, and the archive does not have the records
-// either. Listings of the object store may not show yet what a lost node wrote last, so the open
-// keeps looking until Config.ListingLag has passed since it began. The call therefore needs a
-// context with a later deadline. Records that a node of the log calls archived are never given up.
+// If a normal open can succeed, AcceptLoss loses nothing. The open declares records lost only when
+// all of these conditions hold:
 //
-//   - Committed records that neither a node nor an object holds are given up. Their LSNs are
-//     recorded as lost ranges.
-//   - If fewer than a read quorum of the recorded disks (N − Qw + 1) is left, nobody knows where
-//     the log ended. Every record that is found stays in the log, whether it was acknowledged or
-//     not. There may have been more, including acknowledged ones. So 10¹² LSNs are skipped and
-//     recorded as lost, and no LSN is assigned twice. If the previous writer still reaches a write
-//     quorum, because some of those nodes are not gone after all, it is not stopped, and the
-//     records that it commits from then on are lost.
+//   - Every node of the log has replied, except those named in Gone.
+//   - No node has reported anything new for the duration Wait.
+//   - The records are not in the archive, and no node reports them as archived.
+//   - [Config.ListingLag] has passed since the open began, so listings show the last uploads of the
+//     lost nodes. The context's deadline must allow for this delay.
 //
-// A recorded loss is final, even if a node with the records returns: Read, Scan and Follow return
-// ErrDataLoss with the range, and all records around it are unchanged. For all other LSNs, all
-// guarantees hold.
+// The open records the LSNs of missing committed records as lost ranges.
+//
+// Finding the end of the log requires a read quorum of its disks (Replicas − WriteQuorum + 1). With
+// fewer disks, the open keeps every record that it finds, acknowledged or not. Later records may
+// also have been acknowledged. The open therefore skips 10¹² LSNs and records them as lost, so that
+// no LSN is assigned twice. If the nodes in Gone are in fact running, the previous writer may still
+// reach a write quorum. That writer is not fenced, and all its further commits are lost.
+//
+// A recorded loss is final, even if a node later returns with the records. Read, Scan and Follow
+// return [ErrDataLoss] for the lost range. All guarantees still hold for the other records.
 type AcceptLoss struct {
-	// Log and Epoch are the LogInfo.ID and LogInfo.Epoch on which the owner based the decision. If
-	// anyone has opened the log since, the call changes nothing: a consent is valid for one log,
-	// once.
+	// Log and Epoch must equal the current LogInfo.ID and LogInfo.Epoch. Otherwise the open fails
+	// and changes nothing. An AcceptLoss is therefore valid for only one open of one log.
 	Log   LogID
 	Epoch Epoch
-	// Gone names those of the log's nodes that are not waited for, because they or their disks are
-	// lost for good. That includes a node that was restarted with an empty directory: name it here,
-	// and adopt it with Replace. If a node named here answers all the same, its answer counts. None
-	// of them may be in the new set of nodes with its old disk.
+	// Gone names the nodes whose data is permanently lost. The open does not wait for them, but
+	// uses their replies if any arrive. The new set of nodes must not include their old disks. If a
+	// node was restarted with an empty directory, name it here and adopt it with
+	// WriterOptions.Replace.
 	Gone []string
-	// Wait is how long no node must have reported anything new before anything is given up. Zero
-	// means a third of the time that the call has left after Config.ListingLag.
+	// Wait is how long the open waits for new information from the nodes before it declares a loss.
+	// Zero means a third of the time until the deadline, after subtracting Config.ListingLag.
 	Wait time.Duration
-	// Waiting, if not nil, is called with a description of what the open is waiting for, whenever
-	// that changes, about once per second. It must return at once and must not use the Client.
+	// Waiting is an optional callback that receives a description of what the open is waiting for.
+	// The open checks about once per second, and calls Waiting if the description has changed.
+	// Waiting must not block or use the Client.
 	Waiting func(what string)
 }
 
-// LostRange is a run of LSNs [From, To] that an open gave up with AcceptLoss.
+// LostRange is an inclusive range of LSNs that was declared lost with [AcceptLoss].
 type LostRange struct {
 	From, To LSN
-	// Epoch is the one that was opened without them, At when.
+	// Epoch and At are the epoch and time of the open that declared the loss.
 	Epoch Epoch
 	At    time.Time
-	// Skipped: it is not known that there was anything. These LSNs may have been given out, and acknowledged.
+	// Skipped is true if the range was skipped because the end of the log was unknown. The range
+	// may or may not have contained acknowledged records.
 	Skipped bool
 }
 
 func lostRanges(lost []meta.LostRange) []LostRange {
 	var out []LostRange
 	for _, l := range lost {
-		out = append(out, LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), At: l.At, Skipped: l.Skipped})
+		out = append(out,
+			LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), At: l.At, Skipped: l.Skipped})
 	}
 	return out
 }
 
-// consent checks that a consent is for the log as it is.
-func (a *AcceptLoss) consent(rec *meta.LogRecord) error {
+// check verifies that the consent matches the log's current ID and epoch.
+func (a *AcceptLoss) check(rec *meta.LogRecord) error {
 	switch {
 	case LogID(rec.ID) != a.Log:
 		return invalid("", rec.Name, "AcceptLoss is for the log with id %v, this one has %v", a.Log, LogID(rec.ID))
 	case Epoch(rec.Epoch) != a.Epoch:
-		return invalid("", rec.Name, "AcceptLoss is for the log at epoch %d, and it is at %d: look again what is lost", a.Epoch, rec.Epoch)
+		return invalid("", rec.Name, "AcceptLoss is for the log at epoch %d, but the log is at epoch %d: "+
+			"check again what is lost", a.Epoch, rec.Epoch)
 	}
 	return nil
 }
 
-// loss is what the opener is told of a consent; nil without one.
+// loss validates o.AcceptLoss and converts it for the opener. It returns nil if the field is nil.
 func (o *WriterOptions) loss(
 	ctx context.Context, name string, lag time.Duration, recorded, target protocol.Ensemble,
 ) (*protocol.AcceptLoss, error) {
@@ -91,14 +94,16 @@ func (o *WriterOptions) loss(
 		return nil, nil
 	}
 	out := &protocol.AcceptLoss{Wait: protocol.Time(a.Wait), Lag: protocol.Time(lag)}
-	deadline, _ := ctx.Deadline() // call has set one
+	deadline, _ := ctx.Deadline() // callContext has set one
 	left := time.Until(deadline)
 	switch {
 	case a.Wait < 0 || a.Wait >= left:
-		return nil, invalid("", name, "AcceptLoss.Wait is %v, and the open has %v", a.Wait, left.Round(time.Millisecond))
+		return nil, invalid("", name, "AcceptLoss.Wait is %v, but must be between zero and the %v left until the "+
+			"deadline", a.Wait, left.Round(time.Millisecond))
 	case a.Wait+lag >= left:
-		return nil, invalid("", name, "the open has %v, and no record can be given up before %v are over, because "+
-			"listings of the object store may lag (Config.ListingLag): give its context a later deadline",
+		return nil, invalid("",
+			name, "the deadline is in %v, but the open must wait %v before it declares a loss, because "+
+				"listings of the object store may lag (Config.ListingLag): give its context a later deadline",
 			left.Round(time.Millisecond), a.Wait+lag)
 	case a.Wait == 0:
 		out.Wait = protocol.Time((left - lag) / 3)
@@ -106,71 +111,80 @@ func (o *WriterOptions) loss(
 	for _, gone := range a.Gone {
 		i := slices.IndexFunc(recorded, func(m protocol.Member) bool { return string(m.Node) == gone })
 		if i < 0 {
-			return nil, invalid("", name, "node %q is called gone and is not one of the log's", gone)
+			return nil, invalid("", name, "node %q is listed as gone but does not belong to the log", gone)
 		}
 		if target.Index(recorded[i].Incarnation) >= 0 {
-			return nil, invalid("", name, "node %q is called gone and is to hold the log with its old disk: exchange it, or adopt its new one, with Replace", gone)
+			return nil, invalid("", name, "node %q is listed as gone but would stay in the log with its old disk: "+
+				"use Replace to replace the node or adopt its new disk", gone)
 		}
 		out.Gone = append(out.Gone, recorded[i].Incarnation)
 	}
 	return out, nil
 }
 
-// lookForLoss does what an open that may lose records asks of the archive.
-func (call *openCall) lookForLoss(ctx context.Context, look *protocol.LSN, read *protocol.ArchiveRead) {
-	a, err := archive.New(call.c.store, archive.Options{Root: call.c.cfg.Root})
-	if look != nil {
+// queryArchive performs the archive listing and read that the opener needs to declare a loss.
+func (call *openCall) queryArchive(ctx context.Context, listAfter *protocol.LSN, read *protocol.ArchiveRead) {
+	a, err := archive.New(call.client.store, archive.Options{Root: call.client.config.Root})
+	if listAfter != nil {
 		var objects []protocol.ArchivedObject
 		if err == nil {
-			objects, err = a.Look(ctx, call.id, *look)
+			objects, err = a.ListObjects(ctx, call.id, *listAfter)
 		}
 		call.mu.Lock()
-		call.o.Looked(call.c.now(), objects, err)
+		call.opener.Listed(call.client.now(), objects, err)
 		call.mu.Unlock()
 	}
 	if read != nil {
-		reply := &protocol.FetchReply{Log: call.id, Epoch: call.epoch, Req: read.Fetch.Req, Incarnation: read.Fetch.Incarnation, Status: protocol.StatusUnavailable}
+		reply := &protocol.FetchReply{
+			Log:         call.id,
+			Epoch:       call.epoch,
+			Req:         read.Fetch.Req,
+			Incarnation: read.Fetch.Incarnation,
+			Status:      protocol.StatusUnavailable,
+		}
 		if err == nil {
 			archive.Answer(ctx, a.Reader(call.id).Scan, read, reply)
 		}
 		call.mu.Lock()
-		call.o.Handle(call.c.now(), reply)
+		call.opener.Handle(call.client.now(), reply)
 		call.mu.Unlock()
 	}
 	call.advanceAndSend()
 }
 
-// tellOwner calls AcceptLoss.Waiting if there is news.
-func (call *openCall) tellOwner() {
+// reportWaiting calls AcceptLoss.Waiting if the reason for the wait has changed.
+func (call *openCall) reportWaiting() {
 	if call.consent == nil || call.consent.Waiting == nil {
 		return
 	}
 	call.mu.Lock()
 	defer call.mu.Unlock()
-	if what := call.o.Lacks(); what != call.told && call.o.Err() == nil && call.o.Result() == nil {
-		call.told = what
+	if what := call.opener.Lacks(); what != call.reported && call.opener.Err() == nil && call.opener.Result() == nil {
+		call.reported = what
 		call.consent.Waiting(what)
 	}
 }
 
-// noteLoss tells the operator what an open has given up.
-func (c *Client) noteLoss(name string, r *protocol.OpenResult) {
+// warnLoss logs each range that an open has declared lost.
+func (c *Client) warnLoss(name string, r *protocol.OpenResult) {
 	for _, l := range r.Lost {
-		c.log.Warn("btrlog: records are lost, as the owner of the log accepts", "log", name, "epoch", uint64(l.Epoch), "from", uint64(l.From), "to", uint64(l.To), "skipped", l.Skipped)
+		c.log.Warn("btrlog: records declared lost with AcceptLoss", "log", name, "epoch", uint64(l.Epoch),
+			"from", uint64(l.From), "to", uint64(l.To), "skipped", l.Skipped)
 	}
 }
 
-// lostAt returns the lost range of the record that x is in.
+// lostAt returns the recorded lost range that contains x, if any.
 func (r *Reader) lostAt(x protocol.LSN) (protocol.Lost, bool) {
 	if !r.anyLost.Load() {
 		return protocol.Lost{}, false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.m.View().Lost.At(x)
+	return r.merge.View().Lost.At(x)
 }
 
-// lost is the error for an LSN that is on record as lost, or nil. It reads the record again: what is trimmed meanwhile is not lost (A5).
+// lost returns an error if from is in a recorded lost range. It first rereads the metadata, because
+// a range that has since been trimmed must be reported as trimmed (A5).
 func (r *Reader) lost(ctx context.Context, op string, from protocol.LSN) error {
 	if _, ok := r.lostAt(from); !ok {
 		return nil
@@ -187,14 +201,22 @@ func (r *Reader) lost(ctx context.Context, op string, from protocol.LSN) error {
 	}
 	why := fmt.Errorf("given up with its owner's consent when the log was opened at epoch %d", l.Epoch)
 	if l.Skipped {
-		why = fmt.Errorf("%w: whatever there was behind the last record that was found", why)
+		why = fmt.Errorf("%w: any records after the last one found", why)
 	}
-	return &Error{Kind: ErrDataLoss, Op: op, Log: r.name, From: LSN(from), To: LSN(l.To), Epoch: Epoch(l.Epoch), Err: why}
+	return &Error{
+		Kind:  ErrDataLoss,
+		Op:    op,
+		Log:   r.name,
+		From:  LSN(from),
+		To:    LSN(l.To),
+		Epoch: Epoch(l.Epoch),
+		Err:   why,
+	}
 }
 
-// kept returns the LSN up to which nothing is on record as lost from from on, at most to.
-func (r *Reader) kept(from, to protocol.LSN) protocol.LSN {
+// intactThrough returns the last LSN in [from, to] before the next recorded lost range.
+func (r *Reader) intactThrough(from, to protocol.LSN) protocol.LSN {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return min(to, r.m.View().Lost.Next(from)-1)
+	return min(to, r.merge.View().Lost.Next(from)-1)
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// scanAll reads a log from one LSN to the tail, over what is lost, and returns the LSNs that it got and the losses that it was told.
+// scanAll reads a log up to its tail, skipping lost ranges. It returns the LSNs read and the losses
+// reported.
 func scanAll(t *testing.T, r *btrlog.Reader, from btrlog.LSN) (got []btrlog.LSN, lost [][2]btrlog.LSN) {
 	t.Helper()
 	tail, err := r.Tail(t.Context())
@@ -52,8 +53,8 @@ func lsns(from, to btrlog.LSN) (out []btrlog.LSN) {
 	return out
 }
 
-// Two of three disks are lost, and the third misses some. Nothing is guessed; with the owner's consent the log goes on, with exactly what
-// was lost on record, for readers of all kinds, for later writers, for archiving.
+// Two of three disks are lost, and the third lacks some records. The log opens only with
+// AcceptLoss. Readers, later writers and the archiver all see exactly the lost ranges.
 func TestAcceptLoss(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -77,7 +78,9 @@ func TestAcceptLoss(t *testing.T) {
 		return false
 	}
 	fill(t, first, 10) // 1 to 10: in the archive
-	eventually(t, "the first records to be archived", func() bool { return archived("n1", 10) && archived("n2", 10) && archived("n3", 10) })
+	eventually(t, "the first records to be archived", func() bool {
+		return archived("n1", 10) && archived("n2", 10) && archived("n3", 10)
+	})
 	c.inner.archiveDown.Store(true)
 	fill(t, first, 10) // 11 to 20: on all
 	eventually(t, "n1 to have LSN 20", func() bool { return c.holds("n1", 20) })
@@ -114,7 +117,8 @@ func TestAcceptLoss(t *testing.T) {
 	wantMissing := func(what string, err error, missing, replaced []string) {
 		t.Helper()
 		var e *btrlog.Error
-		if !errors.Is(err, btrlog.ErrUnavailable) || !errors.As(err, &e) || !slices.Equal(e.Missing, missing) || !slices.Equal(e.Replaced, replaced) {
+		if !errors.Is(err, btrlog.ErrUnavailable) || !errors.As(err, &e) || !slices.Equal(e.Missing, missing) ||
+			!slices.Equal(e.Replaced, replaced) {
 			t.Fatalf("%s: %v (missing %v, replaced %v)", what, err, e.Missing, e.Replaced)
 		}
 	}
@@ -132,7 +136,12 @@ func TestAcceptLoss(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return &btrlog.AcceptLoss{Log: now.ID, Epoch: now.Epoch, Gone: []string{"n2", "n3"}, Wait: 300 * time.Millisecond}
+		return &btrlog.AcceptLoss{
+			Log:   now.ID,
+			Epoch: now.Epoch,
+			Gone:  []string{"n2", "n3"},
+			Wait:  300 * time.Millisecond,
+		}
 	}
 	for what, change := range map[string]func(o *btrlog.WriterOptions){
 		"for another log":            func(o *btrlog.WriterOptions) { o.AcceptLoss.Log++ },
@@ -166,7 +175,8 @@ func TestAcceptLoss(t *testing.T) {
 	}
 	skip := btrlog.LSN(protocol.LossSkip)
 	lost := w.Info().Lost
-	if len(lost) != 2 || lost[0].From != 21 || lost[0].To != 30 || lost[0].Skipped || lost[1].From != 41 || lost[1].To != 40+skip || !lost[1].Skipped ||
+	if len(lost) != 2 || lost[0].From != 21 || lost[0].To != 30 || lost[0].Skipped || lost[1].From != 41 ||
+		lost[1].To != 40+skip || !lost[1].Skipped ||
 		lost[0].Epoch != w.Info().Epoch || time.Since(lost[0].At).Abs() > time.Minute {
 		t.Fatalf("lost: %+v", lost)
 	}
@@ -185,7 +195,8 @@ func TestAcceptLoss(t *testing.T) {
 		for _, x := range []btrlog.LSN{21, 30, 41, 40 + skip} {
 			_, err := r.Read(t.Context(), x, nil)
 			var e *btrlog.Error
-			if !errors.Is(err, btrlog.ErrDataLoss) || !errors.As(err, &e) || e.From != x || e.To != map[bool]btrlog.LSN{true: 30, false: 40 + skip}[x <= 30] {
+			if !errors.Is(err, btrlog.ErrDataLoss) || !errors.As(err, &e) || e.From != x ||
+				e.To != map[bool]btrlog.LSN{true: 30, false: 40 + skip}[x <= 30] {
 				t.Fatalf("%s: read of lost LSN %d: %v", when, x, err)
 			}
 		}
@@ -217,7 +228,8 @@ func TestAcceptLoss(t *testing.T) {
 		t.Fatalf("following from LSN %d ended at %d: %v", 41+skip, n, err)
 	}
 
-	// An ordinary takeover, with any two nodes, and no more loss. The consent that was given is spent.
+	// An ordinary takeover, with any two nodes, and no more loss. The consent that was given is
+	// spent.
 	if _, err := open(btrlog.WriterOptions{Replace: adopt, AcceptLoss: a}); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Fatalf("the consent was used twice: %v", err)
 	}
@@ -232,7 +244,9 @@ func TestAcceptLoss(t *testing.T) {
 	verify("after a takeover", c.reader(c.client(), "orders"))
 
 	// Archiving goes on behind what is lost, and the nodes get rid of it.
-	eventually(t, "all to be archived", func() bool { return archived("n1", last) && archived("n2", last) && archived("n3", last) })
+	eventually(t, "all to be archived", func() bool {
+		return archived("n1", last) && archived("n2", last) && archived("n3", last)
+	})
 	verify("cold", c.reader(c.client(), "orders"))
 
 	// What is trimmed needs no other reason to be gone.
@@ -242,7 +256,14 @@ func TestAcceptLoss(t *testing.T) {
 	if err := w.Trim(t.Context(), 35); err != nil {
 		t.Fatal(err)
 	}
-	if info, err = client.Info(t.Context(), "orders"); err != nil || len(info.Lost) != 1 || info.Lost[0] != (btrlog.LostRange{From: 41, To: 40 + skip, Epoch: lost[1].Epoch, At: info.Lost[0].At, Skipped: true}) {
+	if info, err = client.Info(t.Context(), "orders"); err != nil || len(info.Lost) != 1 ||
+		info.Lost[0] != (btrlog.LostRange{
+			From:    41,
+			To:      40 + skip,
+			Epoch:   lost[1].Epoch,
+			At:      info.Lost[0].At,
+			Skipped: true,
+		}) {
 		t.Fatalf("info after the trim: %+v, %v", info.Lost, err)
 	}
 	if _, err := early.Read(t.Context(), 25, nil); !errors.Is(err, btrlog.ErrTrimmed) {
@@ -264,7 +285,12 @@ func TestAcceptLossLosesNothingForNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	w, err := c.client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n4"},
-		AcceptLoss: &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Gone: []string{"n3"}, Wait: 200 * time.Millisecond}})
+		AcceptLoss: &btrlog.AcceptLoss{
+			Log:   info.ID,
+			Epoch: info.Epoch,
+			Gone:  []string{"n3"},
+			Wait:  200 * time.Millisecond,
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,8 +303,8 @@ func TestAcceptLossLosesNothingForNothing(t *testing.T) {
 	check(t, c.reader(client, "orders"), 1, 20)
 }
 
-// All disks are lost, and what there is of the log is in the archive: what objects prove stays as it is, and of a failure snapshot also what was
-// above its watermark (P12).
+// All disks are lost. The open keeps every archived record, including those above the watermark of
+// a failure snapshot (P12).
 func TestAcceptLossOfAllDisks(t *testing.T) {
 	t.Parallel()
 	names := []string{"n1", "n2", "n3"}
@@ -330,7 +356,8 @@ func TestAcceptLossOfAllDisks(t *testing.T) {
 	}
 	last := fill(t, w, 5)
 	got, lost := scanAll(t, c.reader(c.client(), "orders"), 1)
-	if want := slices.Concat(lsns(1, 11), lsns(12+skip, last)); !slices.Equal(got, want) || !slices.Equal(lost, [][2]btrlog.LSN{{12, 11 + skip}}) {
+	if want := slices.Concat(lsns(1, 11), lsns(12+skip, last)); !slices.Equal(got, want) ||
+		!slices.Equal(lost, [][2]btrlog.LSN{{12, 11 + skip}}) {
 		t.Fatalf("read %v, lost %v", got, lost)
 	}
 }

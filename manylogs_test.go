@@ -20,7 +20,9 @@ type recordStore struct {
 	swaps, reads map[string]int
 }
 
-func (s *recordStore) Put(ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition) (objstore.Info, error) {
+func (s *recordStore) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
 	if _, swap := cond.Match(); swap && strings.HasPrefix(key, "logs/") {
 		s.mu.Lock()
 		s.swaps[key]++
@@ -46,8 +48,8 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// Many logs of one client on three nodes, one append each: what they cost in memory, in files, and in requests when another
-// client takes them all over. cmd/manylogs below bench measures the same with ten thousand, in processes of their own.
+// This test measures the memory, files and takeover requests of many logs with one append each.
+// bench/cmd/manylogs does the same with ten thousand logs and separate processes.
 func TestManyLogsAreCheap(t *testing.T) {
 	const logs = 150
 	c := newCluster(t, "n1", "n2", "n3")
@@ -89,7 +91,8 @@ func TestManyLogsAreCheap(t *testing.T) {
 	if s := first.Stats(); s.Writers != logs || s.RetainedRecords != logs || s.WindowInUse != 0 {
 		t.Errorf("%+v", s)
 	}
-	// 64 KiB on the client and on each node would be allowed. The store's objects are in this process too.
+	// 64 KiB on the client and on each node would be allowed. The store's objects are in this
+	// process too.
 	if per := int64(heap()-before) / logs; per > 64<<10 {
 		t.Errorf("an idle log takes %d KiB on its client and three nodes together", per>>10)
 	} else {
@@ -133,7 +136,8 @@ func TestManyLogsAreCheap(t *testing.T) {
 	for i := range logs {
 		key := "logs/" + name(i) + ".json"
 		if counted.swaps[key] != 2 || counted.reads[key] != 1 {
-			t.Errorf("takeover of %s: %d compare-and-swaps and %d reads of its record, want 2 and 1", name(i), counted.swaps[key], counted.reads[key])
+			t.Errorf("takeover of %s: %d compare-and-swaps and %d reads of its record, want 2 and 1",
+				name(i), counted.swaps[key], counted.reads[key])
 		}
 	}
 }

@@ -10,15 +10,17 @@ import (
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
-// TestTakeoverUnderMetadataFaults lets each compare-and-swap of a takeover suffer each fault once: the open succeeds, takes
-// one epoch, and loses nothing (P1, R13, R14).
+// TestTakeoverUnderMetadataFaults lets each compare-and-swap of a takeover suffer each fault once:
+// the open succeeds, takes one epoch, and loses nothing (P1, R13, R14).
 func TestTakeoverUnderMetadataFaults(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
 	c.create(c.client(), "orders", btrlog.LogOptions{})
 	last := btrlog.LSN(0)
 	epoch := btrlog.Epoch(0)
-	for _, fault := range []faulty.Fault{faulty.Unavailable, faulty.Conflict, faulty.LostRequest, faulty.LostReply, faulty.HiddenRetry} {
+	for _, fault := range []faulty.Fault{
+		faulty.Unavailable, faulty.Conflict, faulty.LostRequest, faulty.LostReply, faulty.HiddenRetry,
+	} {
 		for skip := range 2 {
 			store := faulty.New(c.store, faulty.Config{})
 			client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
@@ -37,8 +39,8 @@ func TestTakeoverUnderMetadataFaults(t *testing.T) {
 	check(t, c.reader(c.client(), "orders"), 1, last)
 }
 
-// TestReopenThatFailedIsRepeated takes the token, loses the metadata store before the install, and comes back: nothing that
-// was given out is lost, and the writer was not taken for fenced by its own token.
+// The object store fails after a Reopen has acquired its epoch. A second Reopen loses no record,
+// and the writer is not fenced by its own epoch.
 func TestReopenThatFailedIsRepeated(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3", "n4")
@@ -57,7 +59,8 @@ func TestReopenThatFailedIsRepeated(t *testing.T) {
 	store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: faulty.Unavailable})
 	var e *btrlog.Error
 	o := btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}}
-	if err := w.Reopen(short(), o); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || e.Unknown || !e.Retryable {
+	if err := w.Reopen(short(), o); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable ||
+		e.Unknown || !e.Retryable {
 		t.Fatalf("re-open without the store: %v", err)
 	}
 	last = fill(t, w, 10)
@@ -65,7 +68,8 @@ func TestReopenThatFailedIsRepeated(t *testing.T) {
 	// Between token and install: it waits.
 	store.Heal()
 	store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: faulty.Unavailable, Skip: 1})
-	if err := w.Reopen(short(), o); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Unknown || !e.Retryable {
+	if err := w.Reopen(short(), o); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable ||
+		!e.Unknown || !e.Retryable {
 		t.Fatalf("re-open that lost the store half way: %v", err)
 	}
 	if err := w.Err(); err != nil {

@@ -7,13 +7,14 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-// Nodes lists the registered log nodes, by name. Errors: ErrUnavailable; ErrClosed.
+// Nodes returns the registered log nodes, sorted by name. It can fail with [ErrUnavailable] or
+// [ErrClosed].
 func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 	const op = "list nodes"
 	if c.closed() {
 		return nil, closedError(op, "")
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
 	records, err := c.nodeRecords(ctx)
 	if err != nil {
@@ -21,21 +22,29 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 	}
 	out := make([]NodeInfo, 0, len(records))
 	for _, r := range records {
-		out = append(out, NodeInfo{Name: string(r.ID), Incarnation: uint64(r.Incarnation), Zone: r.Zone, UDP: r.UDP, HTTP: r.HTTP,
-			Shards: r.Shards, State: string(r.State)})
+		out = append(out, NodeInfo{
+			Name:        string(r.ID),
+			Incarnation: uint64(r.Incarnation),
+			Zone:        r.Zone,
+			UDP:         r.UDP,
+			HTTP:        r.HTTP,
+			Shards:      r.Shards,
+			State:       string(r.State),
+		})
 	}
 	return out, nil
 }
 
-// nodeRecords reads all node records. One that is damaged is left out and logged: the others serve.
+// nodeRecords reads the metadata records of all nodes. It logs and skips damaged records.
 func (c *Client) nodeRecords(ctx context.Context) ([]meta.NodeRecord, error) {
 	var out []meta.NodeRecord
-	for n, err := range c.cat.Nodes(ctx) {
+	for n, err := range c.catalog.Nodes(ctx) {
 		switch {
 		case err == nil:
 			out = append(out, n.Record)
 		case n.Record.ID != "" && ctx.Err() == nil && !isUnavailable(err):
-			c.log.Repeat(slog.LevelWarn, string(n.Record.ID), "btrlog: node record cannot be used", "node", string(n.Record.ID), "error", err)
+			c.log.Repeat(slog.LevelWarn, string(n.Record.ID), "btrlog: node record cannot be used",
+				"node", string(n.Record.ID), "error", err)
 		default:
 			return nil, err
 		}

@@ -15,40 +15,50 @@ import (
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
-// WriterOptions of OpenWriter. The zero value opens the log with the nodes that its record names.
+// WriterOptions configures [Client.OpenWriter]. The zero value opens the log on its current nodes.
 type WriterOptions struct {
-	// Nodes, if not empty, is the new set of nodes, by name (P11): they take part at their current incarnations, and what is
-	// committed and not archived is copied to them before the log opens. The same names again adopt a node whose disk was
-	// replaced.
+	// Nodes, if not empty, moves the log to the named nodes (P11). The open first copies all
+	// committed records that are not yet archived to these nodes. Each node joins with its current
+	// data directory, so repeating the existing names adopts a node whose disk was replaced.
 	Nodes []string
-	// Replace exchanges nodes, old name to new name; a node given for itself is adopted at its current incarnation.
+	// Replace maps the names of nodes to the names of their replacements. Map a node to itself to
+	// adopt its new data directory. Set at most one of Nodes and Replace.
 	Replace map[string]string
-	// WriteQuorum is that of the new set. Zero keeps the log's if the number of nodes stays, and
-	// otherwise takes the majority.
+	// WriteQuorum is the write quorum for the new set of nodes. Zero keeps the current quorum if
+	// the number of nodes is unchanged, and otherwise selects a majority.
 	WriteQuorum int
-	// WindowBytes bounds the bytes that are given out and not committed; zero is 64 MiB.
+	// WindowBytes limits the total size of uncommitted records. Zero means 64 MiB.
 	WindowBytes int
-	// RetainRecords and RetainBytes bound what is kept after its commit, for slow nodes and for reads that cost no network;
-	// zero is the log's window and 8 MiB. A writer that has appended nothing for 30 s (ten minutes, if a node lacks something)
-	// keeps the last 16 records at most, and 16 KiB.
+	// RetainRecords and RetainBytes limit the writer's cache of committed records, which serves
+	// slow nodes and local reads. The defaults are LogOptions.Window and 8 MiB. After 30 seconds
+	// without an append, the cache shrinks to at most 16 records and 16 KiB. If a node still lacks
+	// records, the cache shrinks after ten minutes instead.
 	RetainRecords, RetainBytes int
-	// AcceptLoss, if not nil, lets the open go on without records that cannot be had any more. See there; nil loses nothing.
+	// AcceptLoss, if not nil, lets the open continue without records that are permanently lost.
+	// Read the documentation of the type before you use it.
 	AcceptLoss *AcceptLoss
 }
 
-// OpenWriter opens a log for writing: it fences the previous writer, recovers exactly the committed log, and returns when
-// a quorum has activated the new epoch. Two conditional writes of metadata, no read of archived data. Without a deadline
-// of ctx it gives up after Config.Timeout.
+// OpenWriter opens a log for writing. It fences the previous writer, recovers all committed
+// records, and returns when a quorum has activated the new epoch. The caller must close the Writer.
 //
-// Errors: ErrNotFound; ErrFenced: a newer open won meanwhile; ErrUnavailable with Missing: nothing was guessed and nothing
-// is lost, but the previous writer may be fenced already; ErrInvalid; ErrClosed. Every call may be repeated, one with
-// AcceptLoss after a new look at the log.
+// An open normally makes two conditional writes to the object store and reads no archived data. If
+// ctx has no deadline, OpenWriter waits at most [Config.Timeout]. The errors are:
+//
+//   - [ErrNotFound]: the log does not exist.
+//   - [ErrFenced]: a newer open has taken over the log.
+//   - [ErrUnavailable]: the object store or the nodes in Error.Missing did not reply. No data is
+//     lost, but the previous writer may already be fenced.
+//   - [ErrInvalid] or [ErrClosed].
+//
+// It is safe to repeat a failed call. With [AcceptLoss], first get the new epoch from
+// [Client.Info].
 func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (*Writer, error) {
 	const op = "open writer"
 	if c.closed() {
 		return nil, closedError(op, name)
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
 	if err := checkWriterOptions(name, &o); err != nil {
 		return nil, err
@@ -57,7 +67,7 @@ func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (
 	if err != nil {
 		return nil, c.finish(op, name, err)
 	}
-	c.noteLoss(name, res.result)
+	c.warnLoss(name, res.result)
 	w, err := c.newWriter(ctx, name, res, &o)
 	if err != nil {
 		return nil, c.finish(op, name, err)
@@ -69,29 +79,38 @@ func checkWriterOptions(name string, o *WriterOptions) error {
 	if len(o.Nodes) > 0 && len(o.Replace) > 0 {
 		return invalid("open writer", name, "set Nodes or Replace, not both")
 	}
-	if o.WindowBytes < 0 || o.RetainRecords < 0 || o.RetainBytes < 0 || o.RetainRecords > protocol.MaxWindow || o.WriteQuorum < 0 {
-		return invalid("open writer", name, "negative or too large: window bytes %d, retain %d records (at most %d) and %d bytes, write quorum %d",
+	if o.WindowBytes < 0 || o.RetainRecords < 0 || o.RetainBytes < 0 || o.RetainRecords > protocol.MaxWindow ||
+		o.WriteQuorum < 0 {
+		return invalid("open writer", name,
+			"negative or too large: window bytes %d, retain %d records (at most %d) and %d bytes, write quorum %d",
 			o.WindowBytes, o.RetainRecords, protocol.MaxWindow, o.RetainBytes, o.WriteQuorum)
 	}
 	return nil
 }
 
-// taken is a takeover that succeeded.
-type taken struct {
-	rec    meta.LogRecord
-	result *protocol.OpenResult
-	limit  int // smallest datagram limit of the nodes
-	times  OpenTimes
+// takeoverResult is the outcome of a successful takeover.
+type takeoverResult struct {
+	metadata meta.LogRecord
+	result   *protocol.OpenResult
+	limit    int // smallest datagram limit of the nodes
+	times    OpenTimes
 }
 
-// takeover takes the token (P1), drives the opener, and installs (P7). live, if not nil, is the writer that re-opens its own
-// log: its owner must still stand, and it is told of the token before any node is.
-func (c *Client) takeover(ctx context.Context, op, name string, o *WriterOptions, live *Writer) (_ *taken, err error) {
+// takeover acquires a new epoch (P1) and runs the opener, which fences the nodes and repairs the
+// tail. It then installs the ensemble in the metadata (P7) and waits until a quorum has activated
+// the epoch.
+//
+// For a Reopen, live is the existing writer. That writer must still own the log, and it learns the
+// new epoch before any node does.
+func (c *Client) takeover(
+	ctx context.Context, op, name string, o *WriterOptions, live *Writer,
+) (_ *takeoverResult, err error) {
 	var known *meta.Log
 	var owner meta.Owner
 	if len(o.Nodes) > 0 || len(o.Replace) > 0 || o.AcceptLoss != nil {
-		// A target that cannot work is refused before the token is taken, or a typing error would cost the old writer its log.
-		log, err := c.cat.Load(ctx, name)
+		// Validate the target before acquiring an epoch, so that a typo cannot cost the current
+		// writer its log.
+		log, err := c.catalog.Load(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -100,17 +119,17 @@ func (c *Client) takeover(ctx context.Context, op, name string, o *WriterOptions
 			return nil, err
 		}
 		if o.AcceptLoss != nil {
-			if err := o.AcceptLoss.consent(&log.Record); err != nil {
+			if err := o.AcceptLoss.check(&log.Record); err != nil {
 				return nil, err
 			}
-			owner = log.Record.Owner() // it must stand when the token is taken
+			owner = log.Record.Owner() // must be unchanged when the epoch is acquired
 		}
 		if _, err := o.loss(ctx, name, c.ListingLag(), recorded, target); err != nil {
 			return nil, err
 		}
 		known = &log
 	}
-	raise := meta.Raise{Nonce: c.cat.Nonce(), Opener: c.cfg.Opener, From: owner, Known: known}
+	raise := meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.config.Opener, From: owner, Known: known}
 	if live != nil {
 		raise = live.raise(raise)
 	}
@@ -148,27 +167,34 @@ func (c *Client) takeover(ctx context.Context, op, name string, o *WriterOptions
 	if err != nil {
 		return nil, call.explain(ctx, c.fencedElsewhere(ctx, rec, err))
 	}
-	c.noteHistory(&installed)
+	c.warnLongHistory(&installed)
 	call.mu.Lock()
 	defer call.mu.Unlock()
-	call.clock.now(call.o.Stage()) // the thread that brought the last answer may not have come to it
-	return &taken{rec: installed, result: call.o.Result(), limit: call.limit, times: call.clock.times}, nil
+	call.clock.enter(call.opener.Stage()) // the receiver of the last reply may not have done this yet
+	return &takeoverResult{
+		metadata: installed,
+		result:   call.opener.Result(),
+		limit:    call.limit,
+		times:    call.clock.times,
+	}, nil
 }
 
-// target returns the recorded and the wanted ensemble and the wanted write quorum. A log that nobody opened yet has no
-// recorded ensemble; nothing can be committed anywhere before the first install, so the wanted nodes stand for it.
-func (c *Client) target(ctx context.Context, rec *meta.LogRecord, o *WriterOptions) (recorded, target protocol.Ensemble, qw int, err error) {
+// target returns the recorded ensemble, the target ensemble and the target write quorum. A log that
+// was never opened has no recorded ensemble and no committed records, so the target serves as both.
+func (c *Client) target(
+	ctx context.Context, rec *meta.LogRecord, o *WriterOptions,
+) (recorded, target protocol.Ensemble, qw int, err error) {
 	qw = rec.Options.Qw
 	if rec.Ensemble != "" {
-		if recorded, err = c.cat.LoadEnsemble(ctx, rec.Ensemble); err != nil {
+		if recorded, err = c.catalog.LoadEnsemble(ctx, rec.Ensemble); err != nil {
 			return nil, nil, 0, err
 		}
 	}
 	switch {
 	case len(o.Nodes) > 0:
-		target, err = c.named(ctx, o.Nodes)
+		target, err = c.ensembleOf(ctx, o.Nodes)
 	case len(o.Replace) > 0:
-		target, err = c.replaced(ctx, rec.Name, recorded, o.Replace)
+		target, err = c.replaceNodes(ctx, rec.Name, recorded, o.Replace)
 	case recorded != nil:
 		return recorded, recorded, qw, nil
 	default:
@@ -198,7 +224,9 @@ func (c *Client) target(ctx context.Context, rec *meta.LogRecord, o *WriterOptio
 	return recorded, target, qw, nil
 }
 
-func (c *Client) replaced(ctx context.Context, log string, recorded protocol.Ensemble, swap map[string]string) (protocol.Ensemble, error) {
+func (c *Client) replaceNodes(
+	ctx context.Context, log string, recorded protocol.Ensemble, swap map[string]string,
+) (protocol.Ensemble, error) {
 	out := slices.Clone(recorded)
 	for old, new := range swap {
 		i := slices.IndexFunc(recorded, func(m protocol.Member) bool { return string(m.Node) == old })
@@ -209,10 +237,12 @@ func (c *Client) replaced(ctx context.Context, log string, recorded protocol.Ens
 			}
 			return nil, invalid("", log, "node %q is not one of the log's; %s are", old, strings.Join(names, " "))
 		}
-		if _, moves := swap[new]; new != old && !moves && slices.ContainsFunc(recorded, func(m protocol.Member) bool { return string(m.Node) == new }) {
+		if _, moves := swap[new]; new != old && !moves && slices.ContainsFunc(recorded, func(m protocol.Member) bool {
+			return string(m.Node) == new
+		}) {
 			return nil, invalid("", log, "node %q holds the log already; a log has each node once", new)
 		}
-		e, err := c.named(ctx, []string{new})
+		e, err := c.ensembleOf(ctx, []string{new})
 		if err != nil {
 			return nil, err
 		}
@@ -221,13 +251,13 @@ func (c *Client) replaced(ctx context.Context, log string, recorded protocol.Ens
 	return sorted(out)
 }
 
-// tailBytes is what a node is asked to send of its tail with its answer to Open; it sends at most one datagram of it. More is read
-// over HTTP, from one node.
+// tailBytes is how much of its tail a node should include in its reply to Open. The node sends at
+// most one datagram. The opener fetches the rest from one node over HTTP.
 const tailBytes = 16 << 10
 
 // openCall drives one protocol.Opener over UDP and HTTP.
 type openCall struct {
-	c        *Client
+	client   *Client
 	op       string
 	name     string
 	id       protocol.LogID
@@ -237,21 +267,21 @@ type openCall struct {
 	cancel   context.CancelFunc
 	limit    int
 	nodes    map[protocol.NodeID]*transport.Peer
-	notify   chan struct{} // something for drive to look at
+	notify   chan struct{} // wakes drive
 
-	mu       sync.Mutex
-	o        *protocol.Opener
-	sends    []protocol.OpenSend
-	install  *protocol.Install
-	look     *protocol.LSN         // the opener wants to know what the archive holds above it
-	read     *protocol.ArchiveRead // and records of it
-	members  protocol.Ensemble     // all that take part
-	answered map[protocol.Incarnation]bool
-	tries    map[openKey]int
-	clock    openClock
-	consent  *AcceptLoss // nil: none
-	told     string      // what consent.Waiting was told last
-	released bool        // nobody waits for it any more: it must send nothing
+	mu        sync.Mutex
+	opener    *protocol.Opener
+	sends     []protocol.OpenSend
+	install   *protocol.Install
+	listAfter *protocol.LSN         // pending request to list the archive above this LSN
+	read      *protocol.ArchiveRead // pending request to read the archive
+	members   protocol.Ensemble     // union of the recorded and target ensembles
+	replied   map[protocol.Incarnation]bool
+	tries     map[openKey]int
+	clock     openClock
+	consent   *AcceptLoss // may be nil
+	reported  string      // the last argument of consent.Waiting
+	released  bool        // the call has ended and must send nothing more
 }
 
 type openKey struct {
@@ -259,12 +289,13 @@ type openKey struct {
 	request transport.RequestKey
 }
 
-func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord, recorded, target protocol.Ensemble, qw int,
+func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord,
+	recorded, target protocol.Ensemble, qw int,
 	loss *protocol.AcceptLoss) (*openCall, error) {
 
-	call := &openCall{c: c, op: op, name: rec.Name, id: rec.ID, epoch: rec.Epoch, nonce: rec.Owner().Short(),
+	call := &openCall{client: c, op: op, name: rec.Name, id: rec.ID, epoch: rec.Epoch, nonce: rec.Owner().Short(),
 		nodes: map[protocol.NodeID]*transport.Peer{}, notify: make(chan struct{}, 1),
-		answered: map[protocol.Incarnation]bool{}, tries: map[openKey]int{}}
+		replied: map[protocol.Incarnation]bool{}, tries: map[openKey]int{}}
 	call.endpoint = c.transport.NewEndpoint(rec.ID, call)
 	call.members = slices.Clone(recorded)
 	for _, m := range target {
@@ -279,7 +310,7 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		call.nodes[p.Node.ID] = p
 		call.limit = min(call.limit, p.Node.DatagramLimit())
 	}
-	deadline, _ := ctx.Deadline() // call has set one
+	deadline, _ := ctx.Deadline() // callContext has set one
 	o, err := protocol.NewOpener(protocol.OpenerConfig{
 		Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(),
 		Recorded: recorded, Qw: recordedQw(rec, recorded, qw), History: rec.History, Trimmed: rec.TrimBefore - 1,
@@ -291,12 +322,12 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		cancel()
 		return nil, invalid(op, rec.Name, "%v", err)
 	}
-	call.o = o
+	call.opener = o
 	return call, nil
 }
 
-// recordedQw is the write quorum of the recorded ensemble. Before the first install none is recorded and the wanted one
-// stands for it.
+// recordedQw returns the write quorum of the recorded ensemble, or targetQw if the log was never
+// opened.
 func recordedQw(rec *meta.LogRecord, recorded protocol.Ensemble, targetQw int) int {
 	if rec.Ensemble == "" {
 		return targetQw
@@ -304,35 +335,36 @@ func recordedQw(rec *meta.LogRecord, recorded protocol.Ensemble, targetQw int) i
 	return min(rec.Options.Qw, len(recorded))
 }
 
-// drive runs the open until its result, and makes P7's compare-and-swap when the opener asks for it.
+// drive runs the opener until it succeeds or fails. The transport delivers replies and timer ticks.
+// drive performs the blocking steps: archive requests and the compare-and-swap of P7.
 func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw int) (meta.LogRecord, error) {
 	rec := raised.Record
 	call.mu.Lock()
-	call.o.Start(c.now())
+	call.opener.Start(c.now())
 	call.mu.Unlock()
 	call.advanceAndSend()
 	for {
 		call.mu.Lock()
-		install, result, err := call.install, call.o.Result(), call.o.Err()
-		look, read := call.look, call.read
-		call.install, call.look, call.read = nil, nil, nil
+		install, result, err := call.install, call.opener.Result(), call.opener.Err()
+		listAfter, read := call.listAfter, call.read
+		call.install, call.listAfter, call.read = nil, nil, nil
 		call.mu.Unlock()
 		switch {
 		case err != nil:
 			return rec, err
 		case result != nil:
 			return rec, nil
-		case look != nil || read != nil:
-			call.lookForLoss(ctx, look, read)
+		case listAfter != nil || read != nil:
+			call.queryArchive(ctx, listAfter, read)
 			continue
 		case install != nil:
 			c.transport.ExpectWait()
-			log, err := c.installed(ctx, call.name, raised, install, qw)
+			log, err := c.install(ctx, call.name, raised, install, qw)
 			if err == nil {
 				rec = log.Record
 			}
 			call.mu.Lock()
-			call.o.Installed(c.now(), err)
+			call.opener.Installed(c.now(), err)
 			call.mu.Unlock()
 			call.advanceAndSend()
 			continue
@@ -346,12 +378,12 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 			c.transport.EndWait()
 		case <-ctx.Done():
 			c.transport.EndWait()
-			// The opener's own deadline is the same instant; its error knows more.
+			// The opener has the same deadline. Let it expire, because its error has more detail.
 			var out transport.Outbox
 			call.Tick(never, &out)
 			c.transport.Send(&out)
 			call.mu.Lock()
-			err := call.o.Err()
+			err := call.opener.Err()
 			call.mu.Unlock()
 			if c.closed() || errors.Is(ctx.Err(), context.Canceled) || err == nil {
 				return rec, context.Cause(ctx)
@@ -361,8 +393,10 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 	}
 }
 
-func (c *Client) installed(ctx context.Context, name string, raised *meta.Log, in *protocol.Install, qw int) (meta.Log, error) {
-	id, _, err := c.cat.PutEnsemble(ctx, in.Ensemble)
+func (c *Client) install(
+	ctx context.Context, name string, raised *meta.Log, in *protocol.Install, qw int,
+) (meta.Log, error) {
+	id, _, err := c.catalog.PutEnsemble(ctx, in.Ensemble)
 	if err != nil {
 		return meta.Log{}, err
 	}
@@ -371,15 +405,15 @@ func (c *Client) installed(ctx context.Context, name string, raised *meta.Log, i
 	if o := raised.Record.Options; o.N != len(in.Ensemble) || o.Qw != qw {
 		i.N, i.Qw, i.Zones = len(in.Ensemble), qw, min(o.Zones, len(in.Ensemble))
 	}
-	return c.cat.Install(ctx, name, i)
+	return c.catalog.Install(ctx, name, i)
 }
 
-// explain adds what an error of the opener does not carry: which nodes are missing.
+// explain converts an opener's error to an *Error that names the missing nodes.
 func (call *openCall) explain(ctx context.Context, err error) error {
 	kind, unknown, retryable := kindOf(err)
 	e := &Error{Kind: kind, Op: call.op, Log: call.name, Unknown: unknown, Retryable: retryable, Err: err}
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		e.Err = fmt.Errorf("given up in stage %q: %w", call.o.Stage(), err)
+		e.Err = fmt.Errorf("cancelled in stage %q: %w", call.opener.Stage(), err)
 	}
 	if kind != ErrUnavailable {
 		return e
@@ -387,14 +421,14 @@ func (call *openCall) explain(ctx context.Context, err error) error {
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	if errors.Is(err, protocol.ErrUnavailable) {
-		e.Err = &plainly{fmt.Sprintf("%s, in stage %q", call.o.Lacks(), call.o.FailedIn()), err}
+		e.Err = &rewordedError{fmt.Sprintf("%s, in stage %q", call.opener.Lacks(), call.opener.FailedIn()), err}
 	}
 	for _, m := range call.members {
-		if call.answered[m.Incarnation] {
+		if call.replied[m.Incarnation] {
 			continue
 		}
 		e.Missing = append(e.Missing, string(m.Node))
-		if inc := call.nodes[m.Node].Node.Incarnation(); inc != 0 && inc != m.Incarnation && call.answered[inc] {
+		if inc := call.nodes[m.Node].Node.Incarnation(); inc != 0 && inc != m.Incarnation && call.replied[inc] {
 			e.Replaced = append(e.Replaced, string(m.Node))
 		}
 	}
@@ -417,8 +451,8 @@ func (call *openCall) OnLookup(transport.Lookup) {}
 
 func (call *openCall) advanceAndSend() {
 	var out transport.Outbox
-	call.Advance(call.c.now(), &out)
-	call.c.transport.Send(&out)
+	call.Advance(call.client.now(), &out)
+	call.client.transport.Send(&out)
 }
 
 func (call *openCall) Closed() { call.cancel() }
@@ -432,22 +466,23 @@ func (call *openCall) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 				call.nodes[m.Node].Relocate()
 			}
 		}
-		call.c.counters.refusal(a.Status)
-	} else if a.Epoch == call.epoch { // others are meant for a writer of this process
-		call.heard(h)
-		call.c.counters.refusal(a.Status)
+		call.client.counters.refusal(a.Status)
+	} else if a.Epoch == call.epoch { // acks for other epochs belong to a writer in this process
+		call.noteReply(h)
+		call.client.counters.refusal(a.Status)
 	}
-	call.o.Handle(now, a)
+	call.opener.Handle(now, a)
 }
 
 func (call *openCall) OnReply(now protocol.Time, h wire.Header, m protocol.Reply, whole bool) {
 	call.mu.Lock()
 	defer call.mu.Unlock()
-	call.heard(h)
-	call.c.counters.refusal(m.Outcome())
-	if r, ok := m.(*protocol.OpenReply); ok && !whole && r.Log == call.id && r.Epoch == call.epoch && r.Status == protocol.StatusOK && r.Through < protocol.MaxLSN {
-		// The node holds more than a datagram can tell. The opener takes one answer per node, so it must be the one that
-		// is told over HTTP.
+	call.noteReply(h)
+	call.client.counters.refusal(m.Outcome())
+	if r, ok := m.(*protocol.OpenReply); ok && !whole && r.Log == call.id && r.Epoch == call.epoch &&
+		r.Status == protocol.StatusOK && r.Through < protocol.MaxLSN {
+		// The reply was truncated to fit a datagram. The opener accepts only one reply per node, so
+		// discard this one and request the full reply over HTTP.
 		for _, member := range call.members {
 			if member.Incarnation == r.Incarnation {
 				call.openByHTTP(member.Node)
@@ -455,12 +490,12 @@ func (call *openCall) OnReply(now protocol.Time, h wire.Header, m protocol.Reply
 		}
 		return
 	}
-	call.o.Handle(now, m)
+	call.opener.Handle(now, m)
 }
 
-// heard notes an answer and the port at which the log's shard of that node listens.
-func (call *openCall) heard(h wire.Header) {
-	call.answered[h.Incarnation] = true
+// noteReply records that a node has replied, and the port of the log's shard on that node.
+func (call *openCall) noteReply(h wire.Header) {
+	call.replied[h.Incarnation] = true
 	for _, m := range call.members {
 		if m.Incarnation == h.Incarnation {
 			call.nodes[m.Node].OnReply(h)
@@ -470,33 +505,33 @@ func (call *openCall) heard(h wire.Header) {
 
 func (call *openCall) Tick(now protocol.Time, out *transport.Outbox) {
 	call.mu.Lock()
-	call.o.Tick(now)
+	call.opener.Tick(now)
 	call.mu.Unlock()
-	call.tellOwner()
+	call.reportWaiting()
 	call.Advance(now, out)
 }
 
-// Advance sends what the opener wants sent, arms its timer, and tells drive.
+// Advance queues the opener's messages, sets its timer, and wakes drive if necessary.
 func (call *openCall) Advance(_ protocol.Time, out *transport.Outbox) {
 	call.mu.Lock()
 	if call.released {
 		call.mu.Unlock()
 		return
 	}
-	call.clock.now(call.o.Stage())
-	call.sends = call.o.Sends(call.sends[:0])
-	if i := call.o.PendingInstall(); i != nil {
+	call.clock.enter(call.opener.Stage())
+	call.sends = call.opener.Sends(call.sends[:0])
+	if i := call.opener.PendingInstall(); i != nil {
 		call.install = i
 	}
-	if after, ok := call.o.PendingLook(); ok {
-		call.look = &after
+	if after, ok := call.opener.PendingListing(); ok {
+		call.listAfter = &after
 	}
-	if r := call.o.PendingRead(); r != nil {
+	if r := call.opener.PendingRead(); r != nil {
 		call.read = r
 	}
-	over := call.o.Result() != nil || call.o.Err() != nil
-	wake := call.install != nil || call.look != nil || call.read != nil || over
-	next := call.o.NextTick()
+	over := call.opener.Result() != nil || call.opener.Err() != nil
+	wake := call.install != nil || call.listAfter != nil || call.read != nil || over
+	next := call.opener.NextTick()
 	for sends := call.sends; len(sends) > 0; {
 		n := 1
 		if len(sends) > 1 && readsTail(sends[1].Msg) && sends[1].To == sends[0].To {
@@ -518,15 +553,17 @@ func (call *openCall) Advance(_ protocol.Time, out *transport.Outbox) {
 	}
 }
 
-// readsTail reports whether a message is the read of a tail that goes with Open.
+// readsTail reports whether m is the tail fetch that accompanies an Open.
 func readsTail(m protocol.Request) bool {
 	f, ok := m.(*protocol.Fetch)
 	return ok && f.From == 0
 }
 
-// send sends one message of an open, or Open with the read of the tail, which need one packet and cost the node one forced
-// write: by UDP if it fits, over HTTP if it does not, and both ways from the second try on, so that neither a path without
-// UDP nor an answer that does not fit a datagram ends the open.
+// send sends one message, or an Open together with its tail fetch. The pair shares a packet, so the
+// node needs only one forced commit.
+//
+// The first attempt uses UDP if the message fits, and HTTP otherwise. Retries use both, so the open
+// succeeds even if UDP is blocked or the reply is too large for a datagram.
 func (call *openCall) send(out *transport.Outbox, sends []protocol.OpenSend) {
 	p := call.nodes[sends[0].To]
 	if p == nil {
@@ -534,7 +571,7 @@ func (call *openCall) send(out *transport.Outbox, sends []protocol.OpenSend) {
 	}
 	key, kind := openKey{sends[0].To, transport.KeyOf(sends[0].Msg)}, sends[0].Msg.MessageKind()
 	try := 0
-	if kind == protocol.KindAppend { // there may be very many
+	if kind == protocol.KindAppend { // too numerous to track in call.tries
 		if sends[0].Again {
 			try = 1
 		}
@@ -553,16 +590,18 @@ func (call *openCall) send(out *transport.Outbox, sends []protocol.OpenSend) {
 	if !sent || try > 0 {
 		for _, s := range sends {
 			if err := p.Post(s.Msg); err != nil {
-				call.c.log.Error("btrlog: cannot encode a message of an open", "log", call.name, "node", string(s.To), "error", err)
+				call.client.log.Error("btrlog: cannot encode a message of an open", "log", call.name,
+					"node", string(s.To), "error", err)
 			}
 		}
 	}
 }
 
-// openByHTTP asks a node over HTTP what it holds.
+// openByHTTP sends Open over HTTP, where the reply is not limited to one datagram.
 func (call *openCall) openByHTTP(id protocol.NodeID) {
 	m := &protocol.Open{Log: call.id, Epoch: call.epoch, Nonce: call.nonce, Req: uint64(call.epoch), Name: call.name}
 	if err := call.nodes[id].Post(m); err != nil {
-		call.c.log.Error("btrlog: cannot encode a message of an open", "log", call.name, "node", string(id), "error", err)
+		call.client.log.Error("btrlog: cannot encode a message of an open", "log", call.name,
+			"node", string(id), "error", err)
 	}
 }

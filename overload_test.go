@@ -7,7 +7,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// P15: an append that the window has no room for is refused at once, and the refusal leaves no garbage behind.
+// P15: a full window refuses an append immediately and without allocating.
 func TestRefusalAllocatesNothing(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	client := c.client()

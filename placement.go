@@ -13,30 +13,32 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// choose picks the nodes of a new log: as evenly over the zones as possible, and within a zone by weighted random order of
-// (log, node), so that logs spread over the nodes in proportion to their shards, every client picks the same for one log,
-// and a new node takes its share of new logs only.
+// choose picks the nodes of a new log and spreads them as evenly as possible across zones. Within a
+// zone it uses weighted rendezvous hashing. Nodes therefore get logs in proportion to their shards,
+// and every client picks the same nodes for a given log. Adding a node does not move existing logs.
 func choose(id protocol.LogID, nodes []meta.NodeRecord, n, zones int) (protocol.Ensemble, error) {
 	type candidate struct {
 		rec   meta.NodeRecord
 		score float64
 	}
 	byZone := map[string][]candidate{}
-	var active, unfit []string
+	var active, inactive []string
 	for _, r := range nodes {
 		if r.State != meta.Active {
-			unfit = append(unfit, fmt.Sprintf("%s (%s)", r.ID, r.State))
+			inactive = append(inactive, fmt.Sprintf("%s (%s)", r.ID, r.State))
 			continue
 		}
 		active = append(active, string(r.ID))
 		byZone[r.Zone] = append(byZone[r.Zone], candidate{r, score(id, r.ID, r.Shards)})
 	}
 	if len(active) < n {
-		return nil, fmt.Errorf("%d nodes are needed, %d are registered and active [%s]%s: start more nodes, or ask for fewer replicas",
-			n, len(active), strings.Join(active, " "), unfitNote(unfit))
+		return nil, fmt.Errorf("%d nodes are needed, %d are registered and active [%s]%s: start more nodes, "+
+			"or ask for fewer replicas",
+			n, len(active), strings.Join(active, " "), inactiveNote(inactive))
 	}
 	if len(byZone) < zones {
-		return nil, fmt.Errorf("%d zones are needed, the active nodes are in %d: start nodes in more zones", zones, len(byZone))
+		return nil, fmt.Errorf("%d zones are needed, the active nodes are in %d: start nodes in more zones",
+			zones, len(byZone))
 	}
 	order := make([]string, 0, len(byZone))
 	for z, cs := range byZone {
@@ -45,7 +47,8 @@ func choose(id protocol.LogID, nodes []meta.NodeRecord, n, zones int) (protocol.
 		})
 		order = append(order, z)
 	}
-	// Round robin over the zones: no zone has two nodes more than another that still had one to give.
+	// Pick from the zones in turn. Their counts differ by at most one until a zone runs out of
+	// nodes.
 	sort.Slice(order, func(i, j int) bool {
 		a, b := byZone[order[i]][0].score, byZone[order[j]][0].score
 		return a > b || (a == b && order[i] < order[j])
@@ -62,14 +65,14 @@ func choose(id protocol.LogID, nodes []meta.NodeRecord, n, zones int) (protocol.
 	return out, nil
 }
 
-func unfitNote(unfit []string) string {
-	if len(unfit) == 0 {
+func inactiveNote(inactive []string) string {
+	if len(inactive) == 0 {
 		return ""
 	}
-	return "; not active: " + strings.Join(unfit, ", ")
+	return "; not active: " + strings.Join(inactive, ", ")
 }
 
-// score is a node's place in the weighted random order of a log: the highest of weighted exponential draws comes first.
+// score returns a node's weighted rendezvous hash for a log. The highest score is picked first.
 func score(id protocol.LogID, node protocol.NodeID, weight int) float64 {
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%v/%s", id, node)
@@ -83,11 +86,11 @@ func score(id protocol.LogID, node protocol.NodeID, weight int) float64 {
 	return math.Log(u) / float64(max(weight, 1))
 }
 
-// named makes an ensemble of the current incarnations of the named nodes.
-func (c *Client) named(ctx context.Context, names []string) (protocol.Ensemble, error) {
+// ensembleOf returns an ensemble of the current incarnations of the named nodes.
+func (c *Client) ensembleOf(ctx context.Context, names []string) (protocol.Ensemble, error) {
 	out := make(protocol.Ensemble, 0, len(names))
 	for _, name := range names {
-		rec, err := c.cat.LoadNode(ctx, protocol.NodeID(name))
+		rec, err := c.catalog.LoadNode(ctx, protocol.NodeID(name))
 		if errors.Is(err, meta.ErrNotFound) {
 			err = c.unregistered(ctx, name)
 		}
@@ -97,12 +100,13 @@ func (c *Client) named(ctx context.Context, names []string) (protocol.Ensemble, 
 		if rec.Record.State == meta.Retired {
 			return nil, invalid("", "", "node %q is retired", name)
 		}
-		out = append(out, protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation, Zone: rec.Record.Zone})
+		out = append(out,
+			protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation, Zone: rec.Record.Zone})
 	}
 	return sorted(out)
 }
 
-// unregistered says that there is no node of that name, and which there are.
+// unregistered returns the error for an unknown node name. The message lists the registered nodes.
 func (c *Client) unregistered(ctx context.Context, name string) error {
 	nodes, err := c.nodeRecords(ctx)
 	if err != nil {
@@ -118,7 +122,7 @@ func (c *Client) unregistered(ctx context.Context, name string) error {
 	return invalid("", "", "node %q is not registered; %s are", name, strings.Join(known, " "))
 }
 
-// sorted brings an ensemble into the order in which it is stored, in which all comparisons are made.
+// sorted returns the ensemble in the canonical order used for storage and comparison.
 func sorted(e protocol.Ensemble) (protocol.Ensemble, error) {
 	_, out, err := meta.EnsembleID(e)
 	if err != nil {

@@ -12,7 +12,13 @@ import (
 func nodesIn(zones ...string) []meta.NodeRecord {
 	var out []meta.NodeRecord
 	for i, z := range zones {
-		out = append(out, meta.NodeRecord{ID: protocol.NodeID(fmt.Sprintf("n%d", i)), Incarnation: protocol.Incarnation(i + 1), Zone: z, Shards: 1, State: meta.Active})
+		out = append(out, meta.NodeRecord{
+			ID:          protocol.NodeID(fmt.Sprintf("n%d", i)),
+			Incarnation: protocol.Incarnation(i + 1),
+			Zone:        z,
+			Shards:      1,
+			State:       meta.Active,
+		})
 	}
 	return out
 }
@@ -38,8 +44,17 @@ func TestChooseSpreads(t *testing.T) {
 			got[m.Node]++
 		}
 	}
-	// One node of zone a per log, in proportion to shards 1:1:1:3; one of two of zone b; the only one of zone c.
-	for node, want := range map[protocol.NodeID]int{"n0": logs / 6, "n1": logs / 6, "n2": logs / 6, "n3": logs / 2, "n4": logs / 2, "n5": logs / 2, "n6": logs} {
+	// One node of zone a per log, in proportion to shards 1:1:1:3; one of two of zone b; the only
+	// one of zone c.
+	for node, want := range map[protocol.NodeID]int{
+		"n0": logs / 6,
+		"n1": logs / 6,
+		"n2": logs / 6,
+		"n3": logs / 2,
+		"n4": logs / 2,
+		"n5": logs / 2,
+		"n6": logs,
+	} {
 		if n := got[node]; n < want*8/10 || n > want*12/10 {
 			t.Errorf("node %s has %d logs, want about %d", node, n, want)
 		}

@@ -14,54 +14,57 @@ import (
 )
 
 const (
-	// chunkBytes is what one read of a scan or a follower asks a node for, and the size of a cold chunk.
+	// chunkBytes is how much Scan and Follow request from a node at a time. It is also the size of
+	// a coldChunk.
 	chunkBytes = 1 << 20
-	// chunkRecords bounds its records.
+	// chunkRecords limits the number of records in one request.
 	chunkRecords = 4096
-	// preferTimeout is how long one node is waited for before the others are asked too.
+	// preferTimeout is how long a read waits for the preferred node before it asks the others.
 	preferTimeout = time.Second
-	// retryPause is the pause between two rounds of questions that had no result.
+	// retryPause is the delay after an unsuccessful round of requests.
 	retryPause = 25 * time.Millisecond
 )
 
-// Reader reads the committed records of a log. It never fences a writer. It costs nothing while it is not used and needs no
-// Close. All methods may be called concurrently.
+// Reader reads the committed records of a log, from the nodes or from the archive. It never fences
+// a writer. An idle Reader does no background work and does not need to be closed. It is safe for
+// concurrent use.
 type Reader struct {
-	c    *Client
-	name string
-	id   protocol.LogID
-	cold *archive.Reader
+	client *Client
+	name   string
+	id     protocol.LogID
+	cold   *archive.Reader
 
 	mu       sync.Mutex
-	m        protocol.Merge
+	merge    protocol.Merge
 	listing  protocol.Listing
-	revision int64       // of the record that m has
-	read     time.Time   // when the record was read
-	prefer   int         // the member that is asked first
-	anyLost  atomic.Bool // the record has lost ranges
-	busy     bool        // the last answer of some node was that it is overloaded
+	revision int64       // revision of the metadata that merge uses
+	loadedAt time.Time   // when the metadata was read
+	prefer   int         // index of the member to ask first
+	anyLost  atomic.Bool // the metadata lists lost ranges
+	busy     bool        // the latest reply reported overload
 
 	hotRecords, coldRecords atomic.Uint64
 }
 
-// ReaderStats counts the records that Scan and Follow handed out, by where they came from.
+// ReaderStats counts the records that Scan and Follow have read, by source.
 type ReaderStats struct {
 	HotRecords  uint64 // from log nodes
 	ColdRecords uint64 // from the object store
 }
 
-// Stats returns the counts since OpenReader.
+// Stats returns the counts since the reader was opened.
 func (r *Reader) Stats() ReaderStats {
 	return ReaderStats{HotRecords: r.hotRecords.Load(), ColdRecords: r.coldRecords.Load()}
 }
 
-// OpenReader opens a log for reading. Errors: ErrNotFound; ErrUnavailable; ErrClosed.
+// OpenReader opens a log for reading. It can fail with [ErrNotFound], [ErrUnavailable] or
+// [ErrClosed].
 func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
 	const op = "open reader"
 	if c.closed() {
 		return nil, closedError(op, name)
 	}
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
 	r, err := c.openReader(ctx, name)
 	if err != nil {
@@ -71,15 +74,15 @@ func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
 }
 
 func (c *Client) openReader(ctx context.Context, name string) (*Reader, error) {
-	log, err := c.cat.Load(ctx, name)
+	log, err := c.catalog.Load(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	a, err := archive.New(c.requests.archive.Wrap(c.store), archive.Options{Root: c.cfg.Root})
+	a, err := archive.New(c.requests.archive.Wrap(c.store), archive.Options{Root: c.config.Root})
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{c: c, name: name, id: log.Record.ID, cold: a.Reader(log.Record.ID),
+	r := &Reader{client: c, name: name, id: log.Record.ID, cold: a.Reader(log.Record.ID),
 		listing: protocol.Listing{Lag: protocol.Time(c.ListingLag())}}
 	r.prefer = int(uint64(r.id) % protocol.MaxEnsemble) // readers of different logs begin at different nodes
 	if err := r.adopt(ctx, &log.Record); err != nil {
@@ -88,14 +91,18 @@ func (c *Client) openReader(ctx context.Context, name string) (*Reader, error) {
 	return r, nil
 }
 
-// reload reads the log's record again.
+// reload rereads the log's metadata.
 func (r *Reader) reload(ctx context.Context) error {
-	log, err := r.c.cat.Load(ctx, r.name)
+	log, err := r.client.catalog.Load(ctx, r.name)
 	if err != nil {
 		return err
 	}
 	if log.Record.ID != r.id {
-		return &Error{Kind: ErrNotFound, Log: r.name, Err: fmt.Errorf("the log %v was deleted; its name was taken again", r.id)}
+		return &Error{
+			Kind: ErrNotFound,
+			Log:  r.name,
+			Err:  fmt.Errorf("the log %v was deleted, and its name now belongs to another log", r.id),
+		}
 	}
 	return r.adopt(ctx, &log.Record)
 }
@@ -103,81 +110,84 @@ func (r *Reader) reload(ctx context.Context) error {
 func (r *Reader) adopt(ctx context.Context, rec *meta.LogRecord) error {
 	v := protocol.ReadView{Qw: rec.Options.Qw, History: rec.History, TrimBefore: rec.TrimBefore, Lost: rec.LostRanges()}
 	if rec.Ensemble != "" {
-		e, err := r.c.cat.LoadEnsemble(ctx, rec.Ensemble)
+		e, err := r.client.catalog.LoadEnsemble(ctx, rec.Ensemble)
 		if err != nil {
 			return err
 		}
 		v.Ensemble = e
 	}
-	r.c.noteTrim(r.id, rec.TrimBefore)
+	r.client.noteTrim(r.id, rec.TrimBefore)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// Of two reads at the same time the older must not win: Tail relies on asking the nodes of a record that was read after
-	// it was called.
+	// Concurrent reloads must not replace newer metadata with older metadata. Tail needs an
+	// ensemble that is at least as recent as the start of its call.
 	if rec.Revision >= r.revision {
-		r.m.SetView(v)
+		r.merge.SetView(v)
 		r.anyLost.Store(len(v.Lost) > 0)
-		r.revision, r.read = rec.Revision, time.Now()
+		r.revision, r.loadedAt = rec.Revision, time.Now()
 	}
 	return nil
 }
 
-// Name returns the log's name, ID its id.
+// Name returns the log's name.
 func (r *Reader) Name() string { return r.name }
 
-// ID returns the log's id.
+// ID returns the log's ID.
 func (r *Reader) ID() LogID { return LogID(r.id) }
 
-// Committed returns the highest LSN that this reader has learned to be committed. It asks nobody and never goes back; Tail
-// asks.
+// Committed returns the highest LSN that this reader knows to be committed. The value never
+// decreases. Committed sends no request, so the value may be stale. Use [Reader.Tail] for the
+// current end of the log.
 func (r *Reader) Committed() LSN {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return LSN(r.m.Known())
+	return LSN(r.merge.Known())
 }
 
 func (r *Reader) view() protocol.ReadView {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return *r.m.View()
+	return *r.merge.View()
 }
 
-// Read appends committed record lsn to dst and returns the extended slice. A record that a Writer of this Client still holds
-// costs no network. Without a deadline of ctx it gives up after Config.Timeout.
+// Read appends the committed record at lsn to dst and returns the extended slice, which the caller
+// owns. If a Writer of the same Client still caches the record, Read sends no request. If ctx has
+// no deadline, Read waits at most [Config.Timeout].
 //
-// Errors: ErrNotFound: not committed as far as a read quorum knows, or the log was deleted; ErrTrimmed; ErrDataLoss;
-// ErrUnavailable; ErrOverloaded; ErrClosed; ErrInvalid for LSN 0.
+// Read returns [ErrNotFound] if the record is not committed yet or the log was deleted. It returns
+// [ErrInvalid] for LSN 0. It can also fail with [ErrTrimmed], [ErrDataLoss], [ErrUnavailable],
+// [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) {
 	const op = "read"
-	if r.c.closed() {
+	if r.client.closed() {
 		return dst, closedError(op, r.name)
 	}
 	if lsn == 0 || protocol.LSN(lsn) > protocol.MaxLSN {
-		return dst, invalid(op, r.name, "LSN %d cannot be", lsn)
+		return dst, invalid(op, r.name, "LSN %d is out of range", lsn)
 	}
-	if before := r.c.trimmedBefore(r.id); protocol.LSN(lsn) < before {
+	if before := r.client.trimmedBefore(r.id); protocol.LSN(lsn) < before {
 		return dst, r.trimmed(op, lsn, before)
 	}
 	if _, ok := r.lostAt(protocol.LSN(lsn)); ok {
-		ctx, done := r.c.call(ctx)
+		ctx, done := r.client.callContext(ctx)
 		defer done()
 		if err := r.lost(ctx, op, protocol.LSN(lsn)); err != nil {
-			return dst, r.c.finish(op, r.name, err)
+			return dst, r.client.finish(op, r.name, err)
 		}
 	}
-	for _, e := range r.c.transport.EndpointsOf(r.id) {
+	for _, e := range r.client.transport.EndpointsOf(r.id) {
 		if w, ok := e.Handler().(writerHandler); ok {
 			if out, ok := w.cached(lsn, dst); ok {
 				return out, nil
 			}
 		}
 	}
-	ctx, done := r.c.call(ctx)
+	ctx, done := r.client.callContext(ctx)
 	defer done()
 	out, ok, err := r.readOne(ctx, op, protocol.LSN(lsn), dst)
 	if err == nil && !ok {
-		// The nodes hear of a commit with the next append, or a little later. Count before saying no: what was synced is
-		// found from here on.
+		// Nodes learn of a commit only with the next append or watermark. Determine the tail before
+		// reporting "not found", so that a read after Sync always finds the record.
 		var tail protocol.LSN
 		if tail, err = r.tail(ctx, op); err == nil && tail >= protocol.LSN(lsn) {
 			out, ok, err = r.readOne(ctx, op, protocol.LSN(lsn), dst)
@@ -187,19 +197,19 @@ func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 		err = &Error{Kind: ErrNotFound, Op: op, Log: r.name, From: lsn, To: lsn, Retryable: true,
 			Err: fmt.Errorf("not committed; the log is committed up to %d", r.Committed())}
 	}
-	return out, r.c.finish(op, r.name, err)
+	return out, r.client.finish(op, r.name, err)
 }
 
-// readOne reads one record; false: no node knows that it is committed.
+// readOne reads one record. It returns false if no node knows that the record is committed.
 func (r *Reader) readOne(ctx context.Context, op string, x protocol.LSN, dst []byte) ([]byte, bool, error) {
 	f, err := r.fetch(ctx, op, x, x, 1, nil)
 	for miss := (*coldMiss)(nil); err == nil && f.cold != 0; {
-		shows := r.listingShows(x)
+		lagPassed := r.listingShows(x)
 		var rec archive.Record
 		if rec, err = r.cold.Read(ctx, x, r.coldWatermark(), dst); err == nil {
-			return append(dst, rec.Data...), true, nil // in place, where dst had the room
+			return append(dst, rec.Data...), true, nil // in place, if dst had enough capacity
 		}
-		if miss = r.coldMiss(err, x, shows, miss); miss != nil {
+		if miss = r.coldMiss(err, x, lagPassed, miss); miss != nil {
 			f, err = r.fetch(ctx, op, x, x, 1, miss)
 		}
 	}
@@ -213,60 +223,59 @@ func (r *Reader) trimmed(op string, from LSN, before protocol.LSN) error {
 	return &Error{Kind: ErrTrimmed, Op: op, Log: r.name, From: from, To: LSN(before - 1)}
 }
 
-// coldWatermark is what lets the archive serve a copy above its object's own watermark (P8): nothing, unless the record
-// that we have covers the watermark's reign.
+// coldWatermark returns a watermark that lets the archive serve records above an object's own
+// watermark (P8). The result is zero unless the reader's history covers the watermark's epoch.
 func (r *Reader) coldWatermark() archive.Watermark {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c, e := r.m.Watermark()
-	if r.m.NeedsRecord() || e == 0 {
+	c, e := r.merge.Watermark()
+	if r.merge.NeedsRecord() || e == 0 {
 		return archive.Watermark{}
 	}
-	return archive.Watermark{LSN: c, Epoch: e, History: r.m.View().History}
+	return archive.Watermark{LSN: c, Epoch: e, History: r.merge.View().History}
 }
 
-// found is what fetch has: records from the asked LSN on, without a hole; or cold, the LSN up to which the archive has
-// them; or neither: the LSN is not committed yet.
-type found struct {
-	records []protocol.Record
-	cold    protocol.LSN
+// fetchResult is the result of fetch. If both fields are zero, the LSN is not committed yet.
+type fetchResult struct {
+	records []protocol.Record // consecutive records, starting at the requested LSN
+	cold    protocol.LSN      // if not zero, the caller should read the archive up to this LSN
 }
 
-// fetch returns committed records from LSN from on. It asks one node first, then the others. If
-// those lag behind, it uses their copies under the highest watermark of all (P8). miss, if not nil,
-// is the archive's answer that it does not have the record either. If the record is archived but
-// not listed yet, fetch waits for a while and returns no records, and the caller asks the archive
-// again.
+// fetch returns committed records starting at from. It asks the preferred node first, then the
+// others. Copies on a lagging node are validated against the highest known watermark (P8).
+//
+// A non-nil miss means that the caller has already tried the archive. If the record is archived but
+// not listed yet, fetch pauses and then directs the caller to the archive again.
 func (r *Reader) fetch(
 	ctx context.Context, op string, from, to protocol.LSN, maxBytes uint32, miss *coldMiss,
-) (found, error) {
+) (fetchResult, error) {
 	to = min(to, from+chunkRecords-1)
 	var before []protocol.NodeID
 	for {
-		if before := r.c.trimmedBefore(r.id); from < before {
-			return found{}, r.trimmed(op, LSN(from), before)
+		if before := r.client.trimmedBefore(r.id); from < before {
+			return fetchResult{}, r.trimmed(op, LSN(from), before)
 		}
 		if err := r.lost(ctx, op, from); err != nil {
-			return found{}, err
+			return fetchResult{}, err
 		}
-		f, silent, err := r.round(ctx, op, from, r.kept(from, to), maxBytes, miss)
+		f, silent, err := r.round(ctx, op, from, r.intactThrough(from, to), maxBytes, miss)
 		if errors.Is(err, errUnlisted) {
-			return found{cold: min(to, r.archived())}, r.awaitListing(ctx, op, from, miss)
+			return fetchResult{cold: min(to, r.archived())}, r.awaitListing(ctx, op, from, miss)
 		}
 		if err != nil || silent == nil {
 			return f, err
 		}
 		if sleep(ctx, retryPause) != nil {
 			if before != nil {
-				silent = before // the last round was cut short and knows less
+				silent = before // the last round was cut short
 			}
-			e := ended(op, r.name, ctx, "waiting for enough nodes to tell of LSN %d", from)
+			e := waitError(op, r.name, ctx, "waiting for enough nodes to answer a read of LSN %d", from)
 			e.From, e.To = LSN(from), LSN(from)
 			e.Kind = r.unavailable()
 			for _, n := range silent {
 				e.Missing = append(e.Missing, string(n))
 			}
-			return found{}, e
+			return fetchResult{}, e
 		}
 		if ctx.Err() == nil {
 			before = silent
@@ -274,54 +283,56 @@ func (r *Reader) fetch(
 	}
 }
 
-// round is one round of questions. Without a result it says who was silent.
+// round makes one attempt for fetch. If the caller should retry, round returns a non-nil list of
+// the nodes that did not reply.
 func (r *Reader) round(
 	ctx context.Context, op string, from, to protocol.LSN, maxBytes uint32, miss *coldMiss,
-) (found, []protocol.NodeID, error) {
+) (fetchResult, []protocol.NodeID, error) {
 	v := r.view()
 	n := len(v.Ensemble)
-	if n == 0 { // never opened: look whether it is now
+	if n == 0 { // the log had never been opened; check whether that has changed
 		if err := r.reload(ctx); err != nil {
-			return found{}, nil, err
+			return fetchResult{}, nil, err
 		}
-		return found{}, nil, nil
+		return fetchResult{}, nil, nil
 	}
 	replies := make([]*protocol.ReadReply, n)
 	first := r.preferred(n)
 	ask := protocol.Read{Log: r.id, From: from, To: to, MaxBytes: maxBytes}
-	if f, ok := r.take(r.ask(ctx, v.Ensemble, first, ask, preferTimeout), from, miss, replies, first); ok {
+	if f, ok := r.acceptReply(r.ask(ctx, v.Ensemble, first, ask, preferTimeout), from, miss, replies, first); ok {
 		return f, nil, nil
 	}
 	for i, reply := range r.askOthers(ctx, v.Ensemble, replies, ask) {
 		if reply == nil || i == first {
 			continue
 		}
-		if f, ok := r.take(reply, from, miss, replies, i); ok {
+		if f, ok := r.acceptReply(reply, from, miss, replies, i); ok {
 			r.setPreferred(i)
 			return f, nil, nil
 		}
 	}
-	answered := 0
+	replied := 0
 	for _, reply := range replies {
 		if reply != nil {
-			answered++
+			replied++
 		}
 	}
 	if r.Committed() < LSN(from) {
-		if answered >= v.Qr() {
-			return found{}, nil, nil
+		if replied >= v.Qr() {
+			return fetchResult{}, nil, nil
 		}
-		if answered == 0 && miss == nil && ctx.Err() == nil {
-			// An object proves its records up to its own watermark, whether or not a node is there to say so (A3).
-			return found{cold: protocol.MaxLSN}, nil, nil
+		if replied == 0 && miss == nil && ctx.Err() == nil {
+			// An archived object proves that records up to its watermark are committed, even if no
+			// node is reachable (A3).
+			return fetchResult{cold: protocol.MaxLSN}, nil, nil
 		}
-		// Nobody may be left of the ensemble that we know.
+		// The log may have moved to other nodes.
 		if err := r.reload(ctx); err != nil {
-			return found{}, nil, err
+			return fetchResult{}, nil, err
 		}
-		return found{}, missing(v.Ensemble, replies), nil
+		return fetchResult{}, missing(v.Ensemble, replies), nil
 	}
-	return r.deep(ctx, op, from, to, miss)
+	return r.searchCopies(ctx, op, from, to, miss)
 }
 
 func missing(e protocol.Ensemble, replies []*protocol.ReadReply) []protocol.NodeID {
@@ -334,69 +345,74 @@ func missing(e protocol.Ensemble, replies []*protocol.ReadReply) []protocol.Node
 	return out
 }
 
-// take looks whether an answer has what was asked for.
-func (r *Reader) take(
+// acceptReply stores a reply in replies[i]. It reports whether the reply contains the requested
+// records or shows that they are archived.
+func (r *Reader) acceptReply(
 	reply *protocol.ReadReply, from protocol.LSN, miss *coldMiss, replies []*protocol.ReadReply, i int,
-) (found, bool) {
+) (fetchResult, bool) {
 	if reply == nil {
-		return found{}, false
+		return fetchResult{}, false
 	}
 	replies[i] = reply
 	r.mu.Lock()
-	at, n := r.m.Prefix(reply, from)
+	at, n := r.merge.Prefix(reply, from)
 	r.mu.Unlock()
 	if n > 0 {
-		return found{records: reply.Records[at : at+n]}, true
+		return fetchResult{records: reply.Records[at : at+n]}, true
 	}
 	if miss == nil && reply.ArchivedThrough >= from {
-		return found{cold: reply.ArchivedThrough}, true
+		return fetchResult{cold: reply.ArchivedThrough}, true
 	}
-	return found{}, false
+	return fetchResult{}, false
 }
 
-// deep looks for a committed record that no node serves as it is: the record of the log first, for trim, a newer ensemble and
-// the history; then every node's raw copies; then the archive; then it is lost, or somebody is missing.
-func (r *Reader) deep(
+// searchCopies finds a committed record that no node returned in an ordinary read.
+//
+// It first rereads the metadata, because the log may have been trimmed or moved. It then examines
+// the raw copies on every node, and finally directs the caller to the archive. If the archive also
+// lacks the record, searchCopies reports data loss, unless a silent node could still have a copy.
+func (r *Reader) searchCopies(
 	ctx context.Context, op string, from, to protocol.LSN, miss *coldMiss,
-) (found, []protocol.NodeID, error) {
+) (fetchResult, []protocol.NodeID, error) {
 	before := r.view().Ensemble
-	// The record is read after the watermark was learned: only so does its history reach that watermark's epoch (P8).
+	// Read the metadata after learning the watermark, so that the history covers the watermark's
+	// epoch (P8).
 	if err := r.reload(ctx); err != nil {
-		return found{}, nil, err
+		return fetchResult{}, nil, err
 	}
 	v := r.view()
 	if !v.Ensemble.Equal(before) {
-		return found{}, []protocol.NodeID{}, nil // other nodes: ask again
+		return fetchResult{}, []protocol.NodeID{}, nil // the ensemble has changed; retry
 	}
 	if from < v.TrimBefore {
-		return found{}, nil, r.trimmed(op, LSN(from), v.TrimBefore)
+		return fetchResult{}, nil, r.trimmed(op, LSN(from), v.TrimBefore)
 	}
 	if _, ok := r.lostAt(from); ok {
-		return found{}, []protocol.NodeID{}, nil // look there first
+		return fetchResult{}, []protocol.NodeID{}, nil // the retry reports the recorded loss
 	}
 	replies := r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)),
 		protocol.Read{Log: r.id, From: from, To: to, MaxBytes: chunkBytes, Raw: true})
 	r.mu.Lock()
-	if !r.m.View().Ensemble.Equal(v.Ensemble) {
+	if !r.merge.View().Ensemble.Equal(v.Ensemble) {
 		r.mu.Unlock()
-		return found{}, []protocol.NodeID{}, nil // another call has learned of other nodes: ask again
+		return fetchResult{}, []protocol.NodeID{}, nil // a concurrent call found a new ensemble; retry
 	}
-	copies := r.m.RawRun(from, to, replies, nil)
-	c := r.m.Known()
-	lost, silent := r.m.Lost(from, replies)
+	copies := r.merge.RawRun(from, to, replies, nil)
+	c := r.merge.Known()
+	lost, silent := r.merge.Lost(from, replies)
 	r.mu.Unlock()
 	if len(copies) > 0 {
-		return found{records: copies}, nil, nil
+		return fetchResult{records: copies}, nil, nil
 	}
 	if miss == nil {
-		return found{cold: min(to, c)}, nil, nil // it answers with a miss if it does not have it, and we come again
+		return fetchResult{cold: min(to, c)}, nil, nil // the caller comes back if the archive lacks it
 	}
 	archived := from <= r.archived()
 	if archived && !miss.final() {
-		return found{}, nil, errUnlisted // whatever the nodes lack: they have dropped it
+		return fetchResult{}, nil, errUnlisted // the nodes dropped their copies after archiving
 	}
 	if !lost {
-		return found{}, append([]protocol.NodeID{}, silent...), nil
+		return fetchResult{}, append([]protocol.NodeID{}, silent...), nil
 	}
 	end := min(to, c)
 	if next := protocol.NextHeld(from, replies); next != 0 {
@@ -405,22 +421,26 @@ func (r *Reader) deep(
 	if miss.Next > from {
 		end = min(end, miss.Next-1)
 	}
-	// An object that is cut short, say, is in no listing of what can be read: that it is not there is not known.
-	why := errors.New("no node that could know has a copy, and no archived object that can be read does")
+	// Listings omit unreadable objects, such as truncated ones. The message must therefore not
+	// claim that no object exists.
+	why := errors.New("neither the log's nodes nor any readable archived object has a copy")
 	if archived {
 		why = fmt.Errorf("the log's nodes have archived it and dropped their copies, but no listed object has it, "+
-			"although the longest lag of a listing (%v) is over", r.c.ListingLag())
+			"although the listing lag (%v) has passed", r.client.ListingLag())
 	}
 	if miss.Cause != nil {
-		why = fmt.Errorf("no node that could know has a copy, and what is archived cannot be read: %w", miss.Cause)
+		why = fmt.Errorf("the log's nodes have no copy, and the archived copy cannot be read: %w", miss.Cause)
 	}
-	return found{}, nil, &Error{Kind: ErrDataLoss, Op: op, Log: r.name, From: LSN(from), To: LSN(end), Err: why}
+	return fetchResult{}, nil, &Error{Kind: ErrDataLoss, Op: op, Log: r.name, From: LSN(from), To: LSN(end), Err: why}
 }
 
-// ask asks one member. Only answers of the recorded incarnation count; their watermark is noted.
-func (r *Reader) ask(ctx context.Context, e protocol.Ensemble, i int, ask protocol.Read, limit time.Duration) *protocol.ReadReply {
-	n := r.c.transport.Locate(ctx, e[i].Node)
-	m, err := r.c.transport.Call(ctx, n, &ask, limit)
+// ask sends a read to member i and records the watermark in its reply. It returns nil unless the
+// recorded incarnation sent a usable reply.
+func (r *Reader) ask(
+	ctx context.Context, e protocol.Ensemble, i int, ask protocol.Read, limit time.Duration,
+) *protocol.ReadReply {
+	n := r.client.transport.Locate(ctx, e[i].Node)
+	m, err := r.client.transport.Call(ctx, n, &ask, limit)
 	reply, ok := m.(*protocol.ReadReply)
 	if err != nil || !ok || reply.Incarnation != e[i].Incarnation {
 		return nil
@@ -428,14 +448,16 @@ func (r *Reader) ask(ctx context.Context, e protocol.Ensemble, i int, ask protoc
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.busy = reply.Status == protocol.StatusOverloaded
-	if r.m.Observe(reply) < 0 {
+	if r.merge.Observe(reply) < 0 {
 		return nil
 	}
 	return reply
 }
 
-// askOthers asks all members that have not answered, at the same time. It fills and returns replies.
-func (r *Reader) askOthers(ctx context.Context, e protocol.Ensemble, replies []*protocol.ReadReply, ask protocol.Read) []*protocol.ReadReply {
+// askOthers concurrently queries all members that have not replied. It fills and returns replies.
+func (r *Reader) askOthers(
+	ctx context.Context, e protocol.Ensemble, replies []*protocol.ReadReply, ask protocol.Read,
+) []*protocol.ReadReply {
 	var wg sync.WaitGroup
 	for i := range e {
 		if replies[i] == nil {
@@ -446,7 +468,7 @@ func (r *Reader) askOthers(ctx context.Context, e protocol.Ensemble, replies []*
 	return replies
 }
 
-// unavailable is the kind of an error that nodes caused by not answering.
+// unavailable returns the error kind for a read that got too few usable replies.
 func (r *Reader) unavailable() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -468,7 +490,7 @@ func (r *Reader) setPreferred(i int) {
 	r.prefer = i
 }
 
-// trims are the trim points that this process knows of, so that a Trim here is seen by every Reader here at once.
+// trims caches the known trim points, so that all readers of a client see its trims immediately.
 type trims struct {
 	mu     sync.Mutex
 	before map[protocol.LogID]protocol.LSN

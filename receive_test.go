@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// TestSyncReceivesForOthers has a Sync receive that is never answered, and then one goroutine after the other commit to another log
-// of the same client, with and without Sync: the first Sync gives up the receiver's role, and its context ends it.
+// A Sync that never gets a reply must give up the receiver's role, so that other logs of the client
+// can commit. Its context still ends it.
 func TestSyncReceivesForOthers(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3", "n4")
@@ -50,7 +50,8 @@ func TestSyncReceivesForOthers(t *testing.T) {
 	}
 }
 
-// TestOpenIsWaitedFor: an open counts as one who waits, or the background could stand by behind a Sync while its answers lie in the socket.
+// An open counts as a waiter. Otherwise the background receiver could stay idle after a Sync, and
+// leave the open's replies in the socket.
 func TestOpenIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

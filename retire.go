@@ -9,14 +9,18 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// RetireNode takes a node out of the cluster for good: no log is placed on it any more, operators are not told that it does not answer, and it
-// refuses to start under its name again. It is done when no log's record names the node (P11), which is looked at twice: before new logs
-// stop taking the node, so that a node in use stays as it is, and after. An open that has chosen the node before and records it after
-// both loses nothing by it: its log has a node less, as with any that is down. Repeating it is harmless, and there is no way back.
+// RetireNode permanently removes a node from the cluster. A retired node gets no new logs, is not
+// reported as down, and cannot start again under the same name. Retiring cannot be undone, but it
+// is safe to repeat the call.
 //
-// Whether the node runs is not asked: stop it first. Errors: ErrInvalid for a name that is not registered, or a node that logs name, up to
-// ten of which the error names; ErrUnavailable, also when a log's record cannot be read. Config.Timeout limits each step, and in the
-// listings of the logs the time without a log.
+// First move all logs off the node (P11) and stop it. RetireNode does not check whether the node is
+// running. It does check that no log uses the node, both before and after it excludes the node from
+// new logs. A concurrent open may still add the node to a log. That log loses no data, and behaves
+// as if the node were down.
+//
+// RetireNode returns [ErrInvalid] if the node is not registered or if logs still use it. The error
+// names up to ten of those logs. It returns [ErrUnavailable] if any metadata cannot be read or
+// written. [Config.Timeout] applies to each step and to each listed log, not to the whole call.
 func (c *Client) RetireNode(ctx context.Context, name string) error {
 	const op = "retire node"
 	if c.closed() {
@@ -29,28 +33,29 @@ func (c *Client) retire(ctx context.Context, name string) error {
 	if retired, err := c.retired(ctx, name); retired || err != nil {
 		return err
 	}
-	if err := c.unused(ctx, name); err != nil {
+	if err := c.checkUnused(ctx, name); err != nil {
 		return err
 	}
-	// First no new ensemble may take it, then the logs are looked at again: the other way round a log that comes between would not be seen.
+	// Exclude the node from new ensembles before checking again. The opposite order would miss a
+	// log that was placed between the two steps.
 	if err := c.setNodeState(ctx, name, meta.Draining); err != nil {
 		return err
 	}
-	if err := c.unused(ctx, name); err != nil {
+	if err := c.checkUnused(ctx, name); err != nil {
 		return err
 	}
 	return c.setNodeState(ctx, name, meta.Retired)
 }
 
-// retired reports whether the node is retired already. Another name that is not registered is an error.
+// retired reports whether the node is already retired. It fails if the node is not registered.
 func (c *Client) retired(ctx context.Context, name string) (bool, error) {
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
-	_, err := c.named(ctx, []string{name})
+	_, err := c.ensembleOf(ctx, []string{name})
 	if err == nil {
 		return false, nil
 	}
-	rec, again := c.cat.LoadNode(ctx, protocol.NodeID(name))
+	rec, again := c.catalog.LoadNode(ctx, protocol.NodeID(name))
 	if again == nil && rec.Record.State == meta.Retired {
 		return true, nil
 	}
@@ -58,14 +63,14 @@ func (c *Client) retired(ctx context.Context, name string) (bool, error) {
 }
 
 func (c *Client) setNodeState(ctx context.Context, name string, s meta.NodeState) error {
-	ctx, done := c.call(ctx)
+	ctx, done := c.callContext(ctx)
 	defer done()
-	_, err := c.cat.SetNodeState(ctx, protocol.NodeID(name), s)
+	_, err := c.catalog.SetNodeState(ctx, protocol.NodeID(name), s)
 	return err
 }
 
-// unused is nil if no log's record names the node.
-func (c *Client) unused(ctx context.Context, name string) error {
+// checkUnused returns an error if any log's ensemble includes the node.
+func (c *Client) checkUnused(ctx context.Context, name string) error {
 	const most = 10
 	var logs []string
 	n := 0

@@ -10,21 +10,22 @@ import (
 	"github.com/btrlog/btrlog/metrics"
 )
 
-// Stages of an append, as Client.Metrics counts their times. A record goes through all of them, and is counted when it is
-// committed.
+// Client.Metrics reports the latency of these stages of an append. Each record is counted in every
+// stage when it commits.
 const (
-	// stageQueue is the wait for space in the window, before the record gets its LSN; no time for most.
+	// stageQueue is the wait for window space before the LSN is assigned. It is usually zero.
 	stageQueue = iota
-	// stageQuorum is the time from there until a quorum has it, and all before it are committed.
+	// stageQuorum is the time from LSN assignment to commit.
 	stageQuorum
-	// stageTotal is both.
+	// stageTotal is the sum of the other two stages.
 	stageTotal
 	stages
 )
 
 var stageNames = [stages]string{"queue", "quorum", "total"}
 
-// mode is a log's durability as an index: times of logs that are acknowledged from memory are never mixed with others'.
+// mode is a log's durability as an array index. It keeps the latencies of Memory and Disk logs
+// apart.
 type mode uint8
 
 const (
@@ -54,27 +55,27 @@ const (
 
 var endingNames = [endings]string{"closed", "fenced", "deleted", "lost", "client_closed"}
 
-// counters of a Client. Everything is atomic: nobody waits for who looks.
+// counters holds a Client's metrics. All fields are atomic, so reading them never blocks a writer.
 type counters struct {
 	stages   [modes][stages]metrics.Histogram
-	appended [modes]atomic.Uint64 // LSNs given out
+	appended [modes]atomic.Uint64 // LSNs assigned
 	refused  [protocol.StatusEnd]atomic.Uint64
 	ended    [endings]atomic.Uint64
 	opens    [2]atomic.Uint64 // succeeded, failed
 	open     metrics.Histogram
 }
 
-// stamps remembers when the LSNs that are not committed yet were given out: LSN x at x mod its length. It grows with what is in
-// flight, and an idle writer has none.
+// stamps is a ring buffer of the times at which uncommitted LSNs were assigned. It grows with the
+// number of records in flight, and is freed when the writer is idle.
 type stamps struct{ ring []stamp }
 
-type stamp struct{ given, queued protocol.Time }
+type stamp struct{ assigned, queued protocol.Time }
 
 const minStamps = 16
 
 func (s *stamps) at(x protocol.LSN) *stamp { return &s.ring[uint64(x)&uint64(len(s.ring)-1)] }
 
-// add notes [first, last]; everything up to committed is not needed any more.
+// add records t for the LSNs [first, last]. It may overwrite the entries up to committed.
 func (s *stamps) add(committed, first, last protocol.LSN, t stamp) {
 	for need := int(last - committed); need > len(s.ring); {
 		old := *s
@@ -88,26 +89,26 @@ func (s *stamps) add(committed, first, last protocol.LSN, t stamp) {
 	}
 }
 
-// committed counts the times of what was committed between two watermarks. Callers hold mu.
+// countCommit records the latencies of the newly committed LSNs (from, through]. Callers hold mu.
 func (w *Writer) countCommit(now protocol.Time, from, through protocol.LSN) {
 	if len(w.stamps.ring) == 0 {
 		return
 	}
-	h := &w.c.counters.stages[w.mode]
+	h := &w.client.counters.stages[w.mode]
 	for x := from + 1; x <= through; {
-		// Records of a batch have all times in common.
+		// The records of a batch have the same stamp, so count them together.
 		t, n := *w.stamps.at(x), uint64(1)
 		for x++; x <= through && *w.stamps.at(x) == t; x++ {
 			n++
 		}
-		wait := time.Duration(max(0, now-t.given))
+		wait := time.Duration(max(0, now-t.assigned))
 		h[stageQueue].Observe(time.Duration(t.queued), n)
 		h[stageQuorum].Observe(wait, n)
 		h[stageTotal].Observe(wait+time.Duration(t.queued), n)
 	}
 }
 
-// countEnd notes why a writer ended.
+// countEnd records why a writer ended.
 func (c *Client) countEnd(e *Error) {
 	i := endLost
 	switch {
@@ -138,29 +139,31 @@ func (c *counters) refusal(s protocol.Status) {
 	}
 }
 
-// Stats is a picture of a client. Metrics says the same, and more, with names.
+// Stats describes the current state of a client. [Client.Metrics] includes the same values.
 type Stats struct {
-	// Writers are open ones.
+	// Writers is the number of open writers.
 	Writers int
-	// Window sums the windows of all writers, and WindowInUse the LSNs that they have given out and not seen committed.
+	// Window is the total window size of all writers, in records. WindowInUse is the number of
+	// uncommitted records.
 	Window, WindowInUse int64
-	// WaitingForSpace and WaitingForCommit are goroutines that wait in Append and in Sync.
+	// WaitingForSpace counts the goroutines blocked in Append, and WaitingForCommit those in Sync.
 	WaitingForSpace, WaitingForCommit int
-	// QueuedMessages and QueuedBytes wait for a node over HTTP, or are on their way.
+	// QueuedMessages and QueuedBytes measure the messages that are queued or in flight over HTTP.
 	QueuedMessages int
 	QueuedBytes    int64
-	// WatermarkLag sums, over all writers and their nodes, the committed LSNs of which the node is not known to have heard that
-	// they are.
+	// WatermarkLag counts the records whose commit a node has not confirmed yet, summed over all
+	// writers and their nodes.
 	WatermarkLag int64
-	// RetainedRecords and RetainedBytes are what writers keep of what they appended: uncommitted records, and committed ones
-	// for slow nodes and for their own reads.
+	// RetainedRecords and RetainedBytes measure the records that writers keep in memory. These
+	// include all uncommitted records and the cache of committed ones.
 	RetainedRecords int64
 	RetainedBytes   int64
-	// Connections are TCP connections that are open, to nodes and to the store that they serve.
+	// Connections is the number of open TCP connections to nodes, including those that proxy the
+	// object store.
 	Connections int
 }
 
-// Stats looks at every open writer for a moment.
+// Stats returns the client's current state. It briefly locks each open writer in turn.
 func (c *Client) Stats() Stats {
 	s := Stats{Connections: c.transport.Stats().Connections}
 	if o, ok := c.store.(interface{ Connections() int }); ok {
@@ -182,14 +185,14 @@ func (w *Writer) addTo(s *Stats) {
 	}
 	s.Writers++
 	s.Window += int64(w.result.Config.Settings.Window)
-	s.WindowInUse += int64(w.m.Next() - 1 - w.m.Committed())
+	s.WindowInUse += int64(w.machine.Next() - 1 - w.machine.Committed())
 	s.WaitingForCommit += len(w.syncs)
-	s.WaitingForSpace += len(w.space.q)
+	s.WaitingForSpace += len(w.space.waiters)
 	if w.space.awake != nil {
 		s.WaitingForSpace++
 	}
-	s.WatermarkLag += int64(w.m.WatermarkLag())
-	records, bytes := w.m.Retained()
+	s.WatermarkLag += int64(w.machine.WatermarkLag())
+	records, bytes := w.machine.Retained()
 	s.RetainedRecords += int64(records)
 	s.RetainedBytes += int64(bytes)
 	for i := range w.peers {
@@ -201,51 +204,119 @@ func (w *Writer) addTo(s *Stats) {
 
 // The metrics of a client.
 var (
-	clientAppend = &metrics.Desc{Name: "btrlog_client_append_seconds", Kind: metrics.Distribution, Unit: "seconds", Labels: []string{"stage", "durability"},
-		Help: "Latency of committed records by stage: waiting for window space (queue), from LSN assignment to commit (quorum), and both together (total). Logs with memory durability acknowledge records before they are on disk."}
-	clientAppended = &metrics.Desc{Name: "btrlog_client_appended_records_total", Kind: metrics.Counter, Unit: "records", Labels: []string{"durability"},
-		Help: "Records that were assigned an LSN."}
-	clientWriters = &metrics.Desc{Name: "btrlog_client_writers", Kind: metrics.Gauge, Unit: "writers", Help: "Open writers."}
-	clientEnded   = &metrics.Desc{Name: "btrlog_client_writers_ended_total", Kind: metrics.Counter, Unit: "writers", Labels: []string{"reason"},
-		Help: "Writers that ended, by reason: closed, fenced by another open, log deleted, quorum lost, or client closed."}
-	clientOpens = &metrics.Desc{Name: "btrlog_client_opens_total", Kind: metrics.Counter, Unit: "opens", Labels: []string{"outcome"},
-		Help: "Calls to OpenWriter and Reopen, by outcome: ok or failed."}
+	clientAppend = &metrics.Desc{
+		Name:   "btrlog_client_append_seconds",
+		Kind:   metrics.Distribution,
+		Unit:   "seconds",
+		Labels: []string{"stage", "durability"},
+		Help: "Latency of committed records by stage: waiting for window space (queue), " +
+			"from LSN assignment to commit (quorum), and both together (total). " +
+			"Logs with memory durability acknowledge records before they are on disk.",
+	}
+	clientAppended = &metrics.Desc{
+		Name:   "btrlog_client_appended_records_total",
+		Kind:   metrics.Counter,
+		Unit:   "records",
+		Labels: []string{"durability"},
+		Help:   "Records that were assigned an LSN.",
+	}
+	clientWriters = &metrics.Desc{
+		Name: "btrlog_client_writers",
+		Kind: metrics.Gauge,
+		Unit: "writers",
+		Help: "Open writers.",
+	}
+	clientEnded = &metrics.Desc{
+		Name:   "btrlog_client_writers_ended_total",
+		Kind:   metrics.Counter,
+		Unit:   "writers",
+		Labels: []string{"reason"},
+		Help: "Writers that ended, by reason: closed, fenced by another open, log deleted, quorum lost, " +
+			"or client closed.",
+	}
+	clientOpens = &metrics.Desc{
+		Name:   "btrlog_client_opens_total",
+		Kind:   metrics.Counter,
+		Unit:   "opens",
+		Labels: []string{"outcome"},
+		Help:   "Calls to OpenWriter and Reopen, by outcome: ok or failed.",
+	}
 	clientOpenSeconds = &metrics.Desc{Name: "btrlog_client_open_seconds", Kind: metrics.Distribution, Unit: "seconds",
 		Help: "Latency of successful opens."}
 	clientWindow = &metrics.Desc{Name: "btrlog_client_window_records", Kind: metrics.Gauge, Unit: "records",
 		Help: "Total window size of all open writers."}
 	clientInUse = &metrics.Desc{Name: "btrlog_client_window_in_use_records", Kind: metrics.Gauge, Unit: "records",
 		Help: "Records that have an LSN but are not yet committed, summed over all open writers."}
-	clientWaiting = &metrics.Desc{Name: "btrlog_client_waiting", Kind: metrics.Gauge, Unit: "goroutines", Labels: []string{"for"},
-		Help: "Goroutines that wait in Append for space, or in Sync for a commit."}
+	clientWaiting = &metrics.Desc{
+		Name:   "btrlog_client_waiting",
+		Kind:   metrics.Gauge,
+		Unit:   "goroutines",
+		Labels: []string{"for"},
+		Help:   "Goroutines that wait in Append for space, or in Sync for a commit.",
+	}
 	clientQueued = &metrics.Desc{Name: "btrlog_client_queued_messages", Kind: metrics.Gauge, Unit: "messages",
 		Help: "Messages too large for a datagram that are queued or in flight over HTTP."}
-	clientQueuedBytes = &metrics.Desc{Name: "btrlog_client_queued_bytes", Kind: metrics.Gauge, Unit: "bytes", Help: "Total size of the messages queued or in flight over HTTP."}
-	clientLag         = &metrics.Desc{Name: "btrlog_client_watermark_lag_records", Kind: metrics.Gauge, Unit: "records",
+	clientQueuedBytes = &metrics.Desc{
+		Name: "btrlog_client_queued_bytes",
+		Kind: metrics.Gauge,
+		Unit: "bytes",
+		Help: "Total size of the messages queued or in flight over HTTP.",
+	}
+	clientLag = &metrics.Desc{Name: "btrlog_client_watermark_lag_records", Kind: metrics.Gauge, Unit: "records",
 		Help: "Committed records whose commit a node has not confirmed yet, summed over writers and nodes."}
 	clientRetained = &metrics.Desc{Name: "btrlog_client_retained_records", Kind: metrics.Gauge, Unit: "records",
 		Help: "Records that writers keep in memory, for slow nodes and for their own reads."}
-	clientRetainedBytes = &metrics.Desc{Name: "btrlog_client_retained_bytes", Kind: metrics.Gauge, Unit: "bytes", Help: "Total size of the records that writers keep in memory."}
-	clientRefusals      = &metrics.Desc{Name: "btrlog_client_refusals_total", Kind: metrics.Counter, Unit: "answers", Labels: []string{"reason"},
-		Help: "Requests from writers and opens that a node refused, by reason. If the node was not activated, the client responds by activating it."}
-	clientDatagrams = &metrics.Desc{Name: "btrlog_client_datagrams_total", Kind: metrics.Counter, Unit: "datagrams", Labels: []string{"event"},
-		Help: "UDP datagrams by event: sent, received, send_dropped (buffer full), send_failed or unreadable."}
-	clientCalls = &metrics.Desc{Name: "btrlog_client_system_calls_total", Kind: metrics.Counter, Unit: "calls", Labels: []string{"call"},
-		Help: "System calls on the UDP socket: poll, receive and send. Sends include retransmissions."}
-	clientConnections = &metrics.Desc{Name: "btrlog_client_connections", Kind: metrics.Gauge, Unit: "connections", Help: "Open TCP connections to nodes."}
+	clientRetainedBytes = &metrics.Desc{
+		Name: "btrlog_client_retained_bytes",
+		Kind: metrics.Gauge,
+		Unit: "bytes",
+		Help: "Total size of the records that writers keep in memory.",
+	}
+	clientRefusals = &metrics.Desc{
+		Name:   "btrlog_client_refusals_total",
+		Kind:   metrics.Counter,
+		Unit:   "answers",
+		Labels: []string{"reason"},
+		Help: "Requests from writers and opens that a node refused, by reason. If the node was not activated, " +
+			"the client responds by activating it.",
+	}
+	clientDatagrams = &metrics.Desc{
+		Name:   "btrlog_client_datagrams_total",
+		Kind:   metrics.Counter,
+		Unit:   "datagrams",
+		Labels: []string{"event"},
+		Help:   "UDP datagrams by event: sent, received, send_dropped (buffer full), send_failed or unreadable.",
+	}
+	clientCalls = &metrics.Desc{
+		Name:   "btrlog_client_system_calls_total",
+		Kind:   metrics.Counter,
+		Unit:   "calls",
+		Labels: []string{"call"},
+		Help:   "System calls on the UDP socket: poll, receive and send. Sends include retransmissions.",
+	}
+	clientConnections = &metrics.Desc{
+		Name: "btrlog_client_connections",
+		Kind: metrics.Gauge,
+		Unit: "connections",
+		Help: "Open TCP connections to nodes.",
+	}
 )
 
-// clientDescs are all of them, in the order in which they are written.
-var clientDescs = append([]*metrics.Desc{clientAppend, clientAppended, clientWriters, clientEnded, clientOpens, clientOpenSeconds, clientWindow, clientInUse,
-	clientWaiting, clientQueued, clientQueuedBytes, clientLag, clientRetained, clientRetainedBytes, clientRefusals, clientDatagrams, clientCalls,
-	clientConnections}, storecount.Descs...)
+// clientDescs lists the client's metrics in output order.
+var clientDescs = append([]*metrics.Desc{
+	clientAppend, clientAppended, clientWriters, clientEnded, clientOpens, clientOpenSeconds, clientWindow, clientInUse,
+	clientWaiting, clientQueued, clientQueuedBytes, clientLag, clientRetained, clientRetainedBytes, clientRefusals,
+	clientDatagrams, clientCalls,
+	clientConnections,
+}, storecount.Descs...)
 
-// MetricDescs describes what Client.Metrics returns.
+// MetricDescs describes the metrics that [Client.Metrics] returns. The caller must not modify the
+// result.
 func MetricDescs() []*metrics.Desc { return clientDescs }
 
-// Metrics returns the client's metrics as they are now. metrics.Write puts them into the text format of Prometheus, for example
-// behind a path of the program's own HTTP server; the module integrations/prometheus registers them with a
-// prometheus.Registerer. A program that never calls it pays some atomic additions for each record.
+// Metrics returns the current values of the client's metrics. Use [metrics.Write] to serve them in
+// the Prometheus text format, or register them with the integrations/prometheus module. Metrics are
+// always recorded, at the cost of a few atomic additions per record.
 func (c *Client) Metrics() []metrics.Family {
 	var l metrics.List
 	k := &c.counters
@@ -279,7 +350,13 @@ func (c *Client) Metrics() []metrics.Family {
 	for _, d := range []struct {
 		event string
 		n     uint64
-	}{{"sent", u.Sent}, {"received", u.Received}, {"send_dropped", u.SendDropped}, {"send_failed", u.SendFailed}, {"unreadable", u.Unreadable}} {
+	}{
+		{"sent", u.Sent},
+		{"received", u.Received},
+		{"send_dropped", u.SendDropped},
+		{"send_failed", u.SendFailed},
+		{"unreadable", u.Unreadable},
+	} {
 		l.Add(clientDatagrams, float64(d.n), d.event)
 	}
 	for _, k := range []struct {
@@ -296,7 +373,7 @@ func (c *Client) Metrics() []metrics.Family {
 	return l.Families()
 }
 
-// requests counts what the client asks of the store.
+// requests counts the client's requests to the object store.
 type requests struct {
 	health            storecount.Health
 	metadata, archive *storecount.Counter

@@ -28,7 +28,8 @@ func values(c *btrlog.Client) map[string]float64 {
 	return out
 }
 
-// moved fails unless the metrics named in want have changed by that much since before, and no other refusal, end or failure was counted.
+// moved fails unless the metrics named in want have changed by that much since before, and no other
+// refusal, end or failure was counted.
 func moved(t *testing.T, what string, before, after, want map[string]float64) {
 	t.Helper()
 	for name, by := range want {
@@ -40,7 +41,9 @@ func moved(t *testing.T, what string, before, after, want map[string]float64) {
 		}
 	}
 	for name := range after {
-		exact := slices.ContainsFunc([]string{"btrlog_client_append", "btrlog_client_opens_", "btrlog_client_writers", "btrlog_client_window"},
+		exact := slices.ContainsFunc([]string{
+			"btrlog_client_append", "btrlog_client_opens_", "btrlog_client_writers", "btrlog_client_window",
+		},
 			func(p string) bool { return strings.HasPrefix(name, p) })
 		if _, listed := want[name]; exact && !listed && after[name] != before[name] {
 			t.Errorf("%s: %s moved by %v, want no change", what, name, after[name]-before[name])
@@ -58,13 +61,18 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 	zero := values(client)
 	w := c.writer(client, "orders")
 	opened := values(client)
-	moved(t, "open", zero, opened, map[string]float64{"btrlog_client_writers": 1, "btrlog_client_opens_total ok": 1, "btrlog_client_open_seconds": 1,
+	moved(t, "open", zero, opened, map[string]float64{
+		"btrlog_client_writers":        1,
+		"btrlog_client_opens_total ok": 1,
+		"btrlog_client_open_seconds":   1,
 		"btrlog_client_window_records": 64,
 		// Two compare-and-swaps, the ensemble, and what was read for them.
-		"btrlog_object_store_requests_total metadata put ok": 3})
+		"btrlog_object_store_requests_total metadata put ok": 3,
+	})
 
 	fill(t, w, 10)
-	if _, last, err := w.AppendBatch(t.Context(), [][]byte{[]byte("a"), []byte("b"), []byte("c")}); err != nil || w.Sync(t.Context(), last) != nil {
+	if _, last, err := w.AppendBatch(t.Context(), [][]byte{[]byte("a"), []byte("b"), []byte("c")}); err != nil ||
+		w.Sync(t.Context(), last) != nil {
 		t.Fatal(err)
 	}
 	appended := values(client)
@@ -81,8 +89,13 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 	m := c.writer(client, "scratch")
 	fill(t, m, 2)
 	both := values(client)
-	want = map[string]float64{"btrlog_client_appended_records_total memory": 2, "btrlog_client_writers": 1, "btrlog_client_opens_total ok": 1,
-		"btrlog_client_open_seconds": 1, "btrlog_client_window_records": 1024}
+	want = map[string]float64{
+		"btrlog_client_appended_records_total memory": 2,
+		"btrlog_client_writers":                       1,
+		"btrlog_client_opens_total ok":                1,
+		"btrlog_client_open_seconds":                  1,
+		"btrlog_client_window_records":                1024,
+	}
 	for _, stage := range []string{"queue", "quorum", "total"} {
 		want["btrlog_client_append_seconds "+stage+" memory"] = 2
 	}
@@ -92,7 +105,11 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 		t.Fatal(err)
 	}
 	closed := values(client)
-	moved(t, "close", both, closed, map[string]float64{"btrlog_client_writers": -1, "btrlog_client_writers_ended_total closed": 1, "btrlog_client_window_records": -1024})
+	moved(t, "close", both, closed, map[string]float64{
+		"btrlog_client_writers":                    -1,
+		"btrlog_client_writers_ended_total closed": 1,
+		"btrlog_client_window_records":             -1024,
+	})
 
 	// Another client takes the log: the next append learns it.
 	other := c.client()
@@ -104,9 +121,11 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 		}
 	}
 	fenced := values(client)
-	moved(t, "fenced", closed, fenced, map[string]float64{"btrlog_client_writers": -1, "btrlog_client_writers_ended_total fenced": 1,
-		"btrlog_client_window_records": -64, "btrlog_client_appended_records_total disk": 1})
-	if n := fenced["btrlog_client_refusals_total fenced"] - closed["btrlog_client_refusals_total fenced"]; n < 1 || n > 3 {
+	moved(t, "fenced", closed,
+		fenced, map[string]float64{"btrlog_client_writers": -1, "btrlog_client_writers_ended_total fenced": 1,
+			"btrlog_client_window_records": -64, "btrlog_client_appended_records_total disk": 1})
+	if n := fenced["btrlog_client_refusals_total fenced"] - closed["btrlog_client_refusals_total fenced"]; n < 1 ||
+		n > 3 {
 		t.Errorf("%v refusals for the fence, want those of one to three nodes", n)
 	}
 
@@ -121,7 +140,7 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 	moved(t, "failed open", fenced, values(client), map[string]float64{"btrlog_client_opens_total failed": 1})
 }
 
-// The window's use and those who wait for it, with all nodes gone.
+// With all nodes down, the metrics show the full window and the waiting goroutines.
 func TestClientMetricsOfAFullWindow(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -189,7 +208,7 @@ func TestQueueStageIsTheWaitForSpace(t *testing.T) {
 	}
 }
 
-// Every metric that is described is there at once, and every one that is there is described.
+// Metrics and MetricDescs list the same metrics from the start.
 func TestClientMetricsAreDescribed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

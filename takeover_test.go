@@ -117,8 +117,8 @@ func TestTakeoverCostsTwoSwapsAndAppendsNone(t *testing.T) {
 	}
 }
 
-// TestTailComesWithThePromise: an open that finds a short tail sends no message over HTTP, which is where a recovery read goes:
-// the bytes come in the datagram of the promise, or in the one behind it.
+// An open with a short tail needs no HTTP request. The records arrive with the promise, or in the
+// next datagram.
 func TestTailComesWithThePromise(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -151,7 +151,8 @@ func TestTailComesWithThePromise(t *testing.T) {
 	if info.Repaired != tail || info.Recovered != 10+tail {
 		t.Errorf("recovered %d, repaired %d", info.Recovered, info.Repaired)
 	}
-	// What is not answered within 30 ms, for instance because the disk is busy, is sent again over HTTP too.
+	// What is not answered within 30 ms, for instance because the disk is busy, is sent again over
+	// HTTP too.
 	if n := messages() - before; n != 0 && info.Opened.Total() < 30*time.Millisecond {
 		t.Errorf("the open sent %d messages over HTTP, times %+v", n, info.Opened)
 	}
@@ -189,7 +190,8 @@ func TestTooFewNodes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
 	client := c.client(func(cfg *btrlog.Config) { cfg.Timeout = 3 * time.Second })
-	if _, err := client.Create(t.Context(), "wide", btrlog.LogOptions{Replicas: 5}); !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "5 nodes are needed, 3 are registered") {
+	if _, err := client.Create(t.Context(), "wide", btrlog.LogOptions{Replicas: 5}); !errors.Is(err,
+		btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "5 nodes are needed, 3 are registered") {
 		t.Fatalf("create over too few nodes: %v", err)
 	}
 	c.create(client, "orders", btrlog.LogOptions{})
@@ -202,7 +204,8 @@ func TestTooFewNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var e *btrlog.Error
-	if err := w.Sync(t.Context(), lsn); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Unknown || e.From != lsn || e.To != lsn || !slices.Contains(e.Missing, "n1") || !slices.Contains(e.Missing, "n2") {
+	if err := w.Sync(t.Context(), lsn); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Unknown ||
+		e.From != lsn || e.To != lsn || !slices.Contains(e.Missing, "n1") || !slices.Contains(e.Missing, "n2") {
 		t.Fatalf("sync without a quorum: %+v", err)
 	}
 	// It ends a wait, not the append.
@@ -212,7 +215,8 @@ func TestTooFewNodes(t *testing.T) {
 	}
 	c.stop("n1")
 	_, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{})
-	if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Retryable || !slices.Contains(e.Missing, "n1") || !slices.Contains(e.Missing, "n2") || slices.Contains(e.Missing, "n3") {
+	if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Retryable || !slices.Contains(e.Missing, "n1") ||
+		!slices.Contains(e.Missing, "n2") || slices.Contains(e.Missing, "n3") {
 		t.Fatalf("open without a quorum: %+v", err)
 	}
 	c.start("n1")
@@ -258,7 +262,8 @@ func TestReplaceNode(t *testing.T) {
 	c.stop("n1")
 	last = fill(t, w, 10)
 	check(t, r, 1, last)
-	if _, err := client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n2": "n4"}}); !errors.Is(err, btrlog.ErrInvalid) {
+	if _, err := client.OpenWriter(t.Context(),
+		"orders", btrlog.WriterOptions{Replace: map[string]string{"n2": "n4"}}); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Fatalf("replacing a node that the log does not have: %v", err)
 	}
 	fill(t, w, 1) // the refusal has not cost the writer its log
@@ -458,10 +463,13 @@ func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 		}
 		return e
 	}
-	// 0 where the record of the log was not read again yet. A takeover whose read quorum had heard of a lower watermark than the
-	// follower repairs what the follower has seen, and counts it to its own reign from then on (P5, P6): never to an earlier one.
+	// 0 where the record of the log was not read again yet. A takeover whose read quorum had heard
+	// of a lower watermark than the follower repairs what the follower has seen, and counts it to
+	// its own reign from then on (P5, P6): never to an earlier one.
 	for x, e := range epochs {
-		if e != 0 && e != reign(x) && (e > reign(x) || !slices.ContainsFunc(info.History, func(h btrlog.Reign) bool { return h.Epoch == e && h.Start <= x })) {
+		if e != 0 && e != reign(x) && (e > reign(x) || !slices.ContainsFunc(info.History, func(h btrlog.Reign) bool {
+			return h.Epoch == e && h.Start <= x
+		})) {
 			t.Errorf("LSN %d was followed as of epoch %d; the history says %d: %+v", x, e, reign(x), info.History)
 		}
 	}
@@ -472,8 +480,7 @@ func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 	}
 }
 
-// A node that came back on an empty disk answers, and is not the node that the log knows: an open that fails says so instead
-// of asking for it to be started.
+// A failed open reports a node with an empty disk as replaced, not as down.
 func TestReplacedDiskIsNamed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -498,11 +505,13 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 			t.Errorf("info of %s: replaced is %v", n.Name, n.Replaced)
 		}
 	}
-	const says = `; no answer from n2; n3 (running, but with another data directory than the log knows: once the others answer, adopt it with WriterOptions.Replace{"n3": "n3"})`
+	const says = `; no answer from n2; n3 (running, but with a different data directory: ` +
+		`once the others answer, adopt it with WriterOptions.Replace{"n3": "n3"})`
 	named := func(what string, err error) {
 		t.Helper()
 		var e *btrlog.Error
-		if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !slices.Equal(e.Missing, []string{"n2", "n3"}) || !slices.Equal(e.Replaced, []string{"n3"}) ||
+		if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !slices.Equal(e.Missing, []string{"n2", "n3"}) ||
+			!slices.Equal(e.Replaced, []string{"n3"}) ||
 			!strings.HasSuffix(err.Error(), says) {
 			t.Errorf("%s: %v", what, err)
 		}

@@ -21,57 +21,58 @@ import (
 // never is a time that no clock reaches.
 const never = protocol.Time(math.MaxInt64)
 
-// Writer is an open log. It is the only writer of its log until another open fences it. All methods may be called
-// concurrently; records get their LSNs in the order in which Append takes the writer's lock.
+// Writer appends records to a log. It owns the log until it is closed or another open fences it.
+//
+// A Writer is safe for concurrent use. Concurrent appends get their LSNs in an unspecified order.
 type Writer struct {
-	c        *Client
+	client   *Client
 	name     string
 	id       protocol.LogID
 	endpoint *transport.Endpoint
-	full     error // of TryAppend: whoever offers too much must not be given more to collect
+	errFull  error // TryAppend's ErrWindowFull, preallocated so that overload creates no garbage
 
 	ctx    context.Context // ends when the writer does
 	cancel context.CancelFunc
 	done   chan struct{}
 
 	committed atomic.Uint64
-	// noRoom: no LSN was free when somebody looked, and nothing was committed since. A flood of appends that are refused must not keep
-	// the lock from those who make room.
-	noRoom atomic.Bool
+	// windowFull is set when an append finds no free LSN, and cleared by the next commit. TryAppend
+	// checks it without the lock, so that rejected appends do not starve the processing of acks.
+	windowFull atomic.Bool
 
 	reopen sync.Mutex // one Reopen at a time
 
 	mu          sync.Mutex
-	m           *protocol.Writer
-	rec         meta.LogRecord
-	owner       meta.Owner // our claim: the last token that was taken
-	nonce       string     // of a token whose outcome is not known
+	machine     *protocol.Writer
+	metadata    meta.LogRecord
+	owner       meta.Owner // the latest epoch and nonce that this writer acquired
+	nonce       string     // set while a request for a new epoch has an unknown outcome
 	result      *protocol.OpenResult
-	times       OpenTimes                             // of the open that result is of
+	times       OpenTimes                             // stage durations of the latest open
 	peers       []*transport.Peer                     // in the order of the ensemble
 	statuses    [protocol.MaxEnsemble]protocol.Status // the last reply of each peer
 	deferred    bool                                  // the transport will call Flush
 	unsentBytes int                                   // appended since the last send
 	sends       []protocol.Send
 	push        protocol.Watermark // scratch
-	armed       protocol.Time      // the thread ticks us by then
-	err         *Error             // final: closed, fenced, lost
+	armed       protocol.Time      // when the transport will call Tick
+	err         *Error             // why the writer ended; never changes once set
 	closing     bool
-	wide        bool          // see widen
+	wide        bool          // see worthWidening
 	drained     chan struct{} // closed when a closing writer is settled
-	closed      bool          // a Close has ended
-	closeErr    *Error        // and this was its result
+	closed      bool          // a Close call has finished
+	closeErr    *Error        // the result of the first Close
 	sealed      bool
-	reopening   bool          // our own newer token is out, and its open is not complete
-	checking    bool          // the log's record is being read
+	reopening   bool          // Reopen has acquired an epoch but not yet activated it
+	checking    bool          // checkRecord is running
 	optionsAt   protocol.Time // when the log's options were read; see refreshOptions
 	waiters     waiterPool
 	syncs       waitHeap
 	space       waitQueue
-	expire      protocol.Time // earliest time limit of a waiter
+	nextExpiry  protocol.Time // earliest time limit of a waiter
 
 	callbacks callbacks
-	own       ownReader
+	reader    ownReader
 
 	mode   mode
 	stamps stamps
@@ -83,25 +84,27 @@ type WriterInfo struct {
 	Log       string
 	ID        LogID
 	Epoch     Epoch
-	Start     LSN // first LSN of this epoch's reign
-	Recovered LSN // the tail that was found: everything at or below was committed when the log opened
-	Next      LSN // the next LSN to be given out
-	Committed LSN
+	Start     LSN // the first LSN of this epoch
+	Recovered LSN // the highest committed LSN when the open completed
+	Next      LSN // the next LSN to be assigned
+	Committed LSN // the highest LSN known to be committed
 	Nodes     []NodeInfo
-	// WriteQuorum is how many of the nodes must have a record before it is committed.
+	// WriteQuorum is the number of nodes that must acknowledge a record to commit it.
 	WriteQuorum int
-	Window      int
-	// Durability names the mode that every acknowledgement of this log has.
+	// Window is the maximum number of uncommitted records.
+	Window int
+	// Durability determines when the nodes acknowledge records.
 	Durability Durability
-	// Opened says how long the open took. A Reopen that succeeded replaces it.
+	// Opened is the duration of the open, or of the latest successful Reopen.
 	Opened OpenTimes
-	// Repaired and Copied count LSNs that the open wrote again: the uncommitted tail, and what new nodes lacked.
+	// Repaired counts the tail records that the open rewrote. Copied counts the records that it
+	// copied to new nodes.
 	Repaired, Copied int
-	// Lost is what the open gave up; empty unless AcceptLoss was set and nothing else could be done.
+	// Lost lists the ranges that this open declared lost. It is always empty without AcceptLoss.
 	Lost []LostRange
 }
 
-func (c *Client) newWriter(ctx context.Context, name string, t *taken, o *WriterOptions) (*Writer, error) {
+func (c *Client) newWriter(ctx context.Context, name string, t *takeoverResult, o *WriterOptions) (*Writer, error) {
 	cfg := t.result.Config
 	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes = o.WindowBytes, o.RetainRecords, o.RetainBytes
 	cfg.BlockBytes = wire.BlockLimit(t.limit)
@@ -109,19 +112,31 @@ func (c *Client) newWriter(ctx context.Context, name string, t *taken, o *Writer
 	if err != nil {
 		return nil, err
 	}
-	m.SetFlushAge(t.rec.Settings().FlushAgeMS)
-	w := &Writer{c: c, name: name, id: cfg.Log, m: m, rec: t.rec, owner: t.rec.Owner(), result: t.result, times: t.times, armed: never, expire: never, done: make(chan struct{}),
-		drained: make(chan struct{})}
+	m.SetFlushAge(t.metadata.Settings().FlushAgeMS)
+	w := &Writer{
+		client:     c,
+		name:       name,
+		id:         cfg.Log,
+		machine:    m,
+		metadata:   t.metadata,
+		owner:      t.metadata.Owner(),
+		result:     t.result,
+		times:      t.times,
+		armed:      never,
+		nextExpiry: never,
+		done:       make(chan struct{}),
+		drained:    make(chan struct{}),
+	}
 	w.endpoint = c.transport.NewEndpoint(w.id, writerHandler{w})
-	w.full = w.refused("append", errNoRoom)
-	w.mode = modeOf(Durability(t.rec.Options.Durability))
+	w.errFull = w.refused("append", errNoSpace)
+	w.mode = modeOf(Durability(t.metadata.Options.Durability))
 	w.optionsAt = c.now()
-	w.tracer.every = stagetrace.Interval(c.cfg.TraceEvery)
+	w.tracer.every = stagetrace.Interval(c.config.TraceEvery)
 	w.ctx, w.cancel = context.WithCancel(c.ctx)
 	w.committed.Store(uint64(m.Committed()))
 	w.setPeers(w.endpoint.Connect(ctx, w.ctx, cfg.Ensemble), cfg.Qw)
 	w.endpoint.Register()
-	if c.closed() { // Close may have looked at the routes before
+	if c.closed() { // a concurrent Client.Close may have missed the new endpoint
 		w.clientClosed()
 		return nil, closedError("open writer", name)
 	}
@@ -130,15 +145,31 @@ func (c *Client) newWriter(ctx context.Context, name string, t *taken, o *Writer
 	return w, nil
 }
 
-// Info describes the writer as it is now.
+// Info returns the writer's current state. It sends no request.
 func (w *Writer) Info() WriterInfo {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	cfg := &w.result.Config
-	lost := slices.DeleteFunc(lostRanges(w.rec.Lost), func(l LostRange) bool { return l.Epoch != Epoch(cfg.Epoch) })
-	return WriterInfo{Log: w.name, ID: LogID(w.id), Epoch: Epoch(cfg.Epoch), Start: LSN(cfg.Start), Recovered: LSN(cfg.Tail), Next: LSN(w.m.Next()),
-		Committed: LSN(w.m.Committed()), Nodes: memberInfo(cfg.Ensemble), WriteQuorum: cfg.Qw, Window: int(cfg.Settings.Window),
-		Durability: Durability(w.rec.Options.Durability), Opened: w.times, Repaired: w.result.Repaired, Copied: w.result.Copied, Lost: lost}
+	lost := slices.DeleteFunc(lostRanges(w.metadata.Lost), func(l LostRange) bool {
+		return l.Epoch != Epoch(cfg.Epoch)
+	})
+	return WriterInfo{
+		Log:         w.name,
+		ID:          LogID(w.id),
+		Epoch:       Epoch(cfg.Epoch),
+		Start:       LSN(cfg.Start),
+		Recovered:   LSN(cfg.Tail),
+		Next:        LSN(w.machine.Next()),
+		Committed:   LSN(w.machine.Committed()),
+		Nodes:       memberInfo(cfg.Ensemble),
+		WriteQuorum: cfg.Qw,
+		Window:      int(cfg.Settings.Window),
+		Durability:  Durability(w.metadata.Options.Durability),
+		Opened:      w.times,
+		Repaired:    w.result.Repaired,
+		Copied:      w.result.Copied,
+		Lost:        lost,
+	}
 }
 
 func memberInfo(e protocol.Ensemble) []NodeInfo {
@@ -149,18 +180,30 @@ func memberInfo(e protocol.Ensemble) []NodeInfo {
 	return out
 }
 
-// Append gives the next LSN to a copy of rec and sends it to the nodes. It returns without waiting for them; Sync waits. Only
-// when the window is full does it wait for space, until ctx ends (Config.Timeout without a deadline). rec may be empty.
+// Append assigns the next LSN to rec and sends the record to the log's nodes. It does not wait for
+// the commit: use [Writer.Sync] or [Writer.OnCommit] for that. Append copies rec, so the caller may
+// reuse the slice. A record may be empty, and may be up to [MaxRecordBytes] long.
 //
-// While four sends of the writer are not committed, further records leave together: when the first of the four is committed, or when
-// they fill a datagram. A process that ends meanwhile takes them with it, as it does records that the network has lost.
+// Append blocks only while the window is full or a [Writer.Reopen] is incomplete. If ctx has no
+// deadline, it waits at most [Config.Timeout].
 //
-// An error means, definitely, that rec was given no LSN and nothing was written: ErrUnavailable (no window space in time),
-// ErrTooLarge, ErrFenced, ErrNotFound (the log was deleted), ErrClosed.
+// A record is normally sent immediately. Under load, the client batches records in two cases:
+//
+//   - While four sends of this writer are uncommitted, further records are queued. They are sent
+//     together when the oldest send commits, or when they fill a datagram.
+//   - While the log's shards (the node threads that serve it) are busy with other logs of the same
+//     Client, a record waits for their next reply. It then shares a packet with the records of the
+//     other logs. The wait lasts about a millisecond at most.
+//
+// If the process exits, queued records are lost, as any uncommitted record may be.
+//
+// An error always means that no LSN was assigned and nothing was written. Append returns
+// [ErrUnavailable] if the wait for window space times out, and [ErrNotFound] if the log was
+// deleted. It can also fail with [ErrTooLarge], [ErrFenced] or [ErrClosed].
 func (w *Writer) Append(ctx context.Context, rec []byte) (LSN, error) {
 	_, last, err := w.append(rec, nil)
-	if err == errNoRoom {
-		_, last, err = w.appendWhenRoom(ctx, "append", rec, nil)
+	if err == errNoSpace {
+		_, last, err = w.waitAndAppend(ctx, "append", rec, nil)
 	}
 	if err != nil {
 		return 0, w.refused("append", err)
@@ -168,31 +211,35 @@ func (w *Writer) Append(ctx context.Context, rec []byte) (LSN, error) {
 	return LSN(last), nil
 }
 
-// TryAppend is Append that never waits: ErrWindowFull if there is no space. Definite, as all errors of Append. Being refused costs
-// little: the error is the same one each time, and not to be changed.
+// TryAppend is like [Writer.Append], but returns [ErrWindowFull] instead of blocking. To avoid
+// allocation, a writer returns the same error value each time. The caller must not modify it.
 func (w *Writer) TryAppend(rec []byte) (LSN, error) {
-	if w.noRoom.Load() {
-		return 0, w.full
+	if w.windowFull.Load() {
+		return 0, w.errFull
 	}
 	_, last, err := w.append(rec, nil)
 	switch {
-	case err == errNoRoom:
-		return 0, w.full
+	case err == errNoSpace:
+		return 0, w.errFull
 	case err != nil:
 		return 0, w.refused("append", err)
 	}
 	return LSN(last), nil
 }
 
-// AppendBatch gives consecutive LSNs to copies of recs. After any crash all of them are in the log or none. The batch must
-// fit the window, MaxBatchRecords and, in sum, MaxRecordBytes. It waits and fails as Append does.
+// AppendBatch appends recs atomically with consecutive LSNs, and returns the first and last LSN.
+// After a crash, the log contains either all of the records or none. AppendBatch copies, blocks and
+// fails like [Writer.Append].
+//
+// A batch must fit in the window, and is limited to [MaxBatchRecords] records and [MaxRecordBytes]
+// in total. An empty batch causes [ErrInvalid].
 func (w *Writer) AppendBatch(ctx context.Context, recs [][]byte) (first, last LSN, err error) {
 	if len(recs) == 0 {
 		return 0, 0, invalid("append batch", w.name, "the batch is empty")
 	}
 	f, l, err := w.append(nil, recs)
-	if err == errNoRoom {
-		f, l, err = w.appendWhenRoom(ctx, "append batch", nil, recs)
+	if err == errNoSpace {
+		f, l, err = w.waitAndAppend(ctx, "append batch", nil, recs)
 	}
 	if err != nil {
 		return 0, 0, w.refused("append batch", err)
@@ -200,25 +247,26 @@ func (w *Writer) AppendBatch(ctx context.Context, recs [][]byte) (first, last LS
 	return LSN(f), LSN(l), nil
 }
 
-// errNoRoom: the window is full, or others wait for it already.
-var errNoRoom = protocol.ErrWindowFull
+// errNoSpace means that the window is full, or that other appends are already waiting for space.
+var errNoSpace = protocol.ErrWindowFull
 
-// append is the hot path: lock, one step of the machine, unlock. If the record leaves at once, one encoding and one system call for all
-// nodes; else who receives the acknowledgement that ends a flight sends it, with all that have come by then.
+// append is the hot path. It runs one step of the state machine under the lock, and sends after
+// unlocking. An immediate send takes one encoding and one system call for all nodes. A queued
+// record is sent later, usually by the goroutine that receives the next ack.
 func (w *Writer) append(rec []byte, recs [][]byte) (first, last protocol.LSN, err error) {
 	var out transport.Outbox
 	w.mu.Lock()
 	first, last, err = w.appendLocked(&out, rec, recs, 0)
-	if err == errNoRoom && w.m.Full() {
-		w.noRoom.Store(true)
+	if err == errNoSpace && w.machine.Full() {
+		w.windowFull.Store(true)
 	}
 	w.mu.Unlock()
-	w.c.transport.Send(&out)
+	w.client.transport.Send(&out)
 	return first, last, err
 }
 
-// appendLocked appends rec, or recs if that is not nil. since is when the caller began to wait, if he is the first of those who
-// wait for space; zero: he has not waited.
+// appendLocked appends recs, or rec if recs is nil. since is zero on the first attempt. For a
+// caller at the front of the wait queue, since is the time at which it began to wait.
 func (w *Writer) appendLocked(
 	out *transport.Outbox, rec []byte, recs [][]byte, since protocol.Time,
 ) (first, last protocol.LSN, err error) {
@@ -228,25 +276,25 @@ func (w *Writer) appendLocked(
 	case w.closing:
 		return 0, 0, closedError("append", w.name)
 	case w.reopening || (since == 0 && !w.space.empty()):
-		return 0, 0, errNoRoom
+		return 0, 0, errNoSpace
 	}
-	now := w.c.now()
+	now := w.client.now()
 	if recs == nil {
-		first, err = w.m.Append(now, rec)
+		first, err = w.machine.Append(now, rec)
 		last = first
 	} else {
-		first, last, err = w.m.AppendBatch(now, recs)
+		first, last, err = w.machine.AppendBatch(now, recs)
 	}
 	if err != nil {
 		return 0, 0, err
 	}
-	stamp := stamp{given: now}
+	stamp := stamp{assigned: now}
 	if since != 0 {
 		stamp.queued = now - since
 	}
-	w.stamps.add(w.m.Committed(), first, last, stamp)
-	w.tracer.begin(w.id, w.m.Epoch(), first, last, now, stamp.queued)
-	w.c.counters.appended[w.mode].Add(uint64(last - first + 1))
+	w.stamps.add(w.machine.Committed(), first, last, stamp)
+	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
+	w.client.counters.appended[w.mode].Add(uint64(last - first + 1))
 	w.unsentBytes += len(rec)
 	for _, rec := range recs {
 		w.unsentBytes += len(rec)
@@ -255,43 +303,43 @@ func (w *Writer) appendLocked(
 	return first, last, nil
 }
 
-// refused makes the error of an append that gave out no LSN.
+// refused returns the error for an append that assigned no LSN.
 func (w *Writer) refused(op string, err error) error {
 	var e *Error
 	if errors.As(err, &e) {
 		out := *e
-		// Whatever became of earlier records, of this one nothing was written.
+		// This record was definitely not written, even if earlier records have an unknown outcome.
 		out.Op, out.Unknown, out.From, out.To = op, false, 0, 0
 		return &out
 	}
 	return wrap(op, w.name, err)
 }
 
-// advance does what a step of the machine made due: it publishes the watermark, wakes who waits, and returns what is to be
-// sent. Callers hold mu.
+// advance applies the effects of a state machine step. It publishes the watermark, wakes waiters,
+// and adds pending messages to out. Callers hold mu.
 func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.err != nil {
 		return
 	}
-	if c := uint64(w.m.Committed()); c > w.committed.Load() {
+	if c := uint64(w.machine.Committed()); c > w.committed.Load() {
 		w.countCommit(now, protocol.LSN(w.committed.Load()), protocol.LSN(c))
 		w.tracer.commit(protocol.LSN(c), now)
 		w.committed.Store(c)
-		w.noRoom.Store(false)
+		w.windowFull.Store(false)
 		w.syncs.release(LSN(c))
 		w.space.wakeFirst()
 		w.callbacks.notify()
 	}
-	// While our own token is out a lost quorum is what the re-open is for.
-	if err := w.m.Err(); err != nil && !(w.reopening && errors.Is(err, protocol.ErrQuorumLost)) {
-		w.lose(err)
+	// A lost quorum is not fatal during a Reopen, which is about to establish a new one.
+	if err := w.machine.Err(); err != nil && !(w.reopening && errors.Is(err, protocol.ErrQuorumLost)) {
+		w.fail(err)
 		return
 	}
-	if w.expire <= now {
+	if w.nextExpiry <= now {
 		w.expireWaiters(now)
 	}
-	if w.m.NeedsRecordCheck() && !w.checking {
-		w.checking = w.c.transport.Go(w.checkRecord)
+	if w.machine.NeedsRecordCheck() && !w.checking {
+		w.checking = w.client.transport.Go(w.checkRecord)
 	}
 	w.refreshOptions(now)
 	if w.closing {
@@ -300,25 +348,27 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	w.sendOrDefer(now, out)
 }
 
-// lose ends a writer whose machine has given up. What it gave out and did not see committed is unknown to it for ever.
-func (w *Writer) lose(err error) {
+// fail ends the writer after a fatal error, and reports its uncommitted LSNs as unknown. Callers
+// hold mu.
+func (w *Writer) fail(err error) {
 	kind, _, retryable := kindOf(err)
-	e := &Error{Kind: kind, Op: "write", Log: w.name, Epoch: Epoch(w.m.Epoch()), Retryable: retryable, Err: err}
-	if next := w.m.Next(); next-1 > w.m.Committed() {
-		e.From, e.To, e.Unknown = LSN(w.m.Committed()+1), LSN(next-1), true
+	e := &Error{Kind: kind, Op: "write", Log: w.name, Epoch: Epoch(w.machine.Epoch()), Retryable: retryable, Err: err}
+	if next := w.machine.Next(); next-1 > w.machine.Committed() {
+		e.From, e.To, e.Unknown = LSN(w.machine.Committed()+1), LSN(next-1), true
 	}
-	w.c.log.Warn("btrlog: writer ended", "log", w.name, "epoch", uint64(w.m.Epoch()), "error", err)
+	w.client.log.Warn("btrlog: writer ended", "log", w.name, "epoch", uint64(w.machine.Epoch()), "error", err)
 	w.end(e)
 }
 
-// end wakes everybody with e and gives the writer's resources back. Callers hold mu.
+// end records e as the final error, wakes all waiters and releases the writer's resources. Callers
+// hold mu.
 func (w *Writer) end(e *Error) {
 	if w.err != nil {
 		return
 	}
 	w.err = e
-	w.noRoom.Store(false) // whoever comes is told e
-	w.c.countEnd(e)
+	w.windowFull.Store(false) // so that TryAppend reports e
+	w.client.countEnd(e)
 	w.stamps = stamps{}
 	w.syncs.fail()
 	w.space.fail()
@@ -330,25 +380,26 @@ func (w *Writer) end(e *Error) {
 func (w *Writer) clientClosed() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	e := &Error{Kind: ErrClosed, Op: "write", Log: w.name, Epoch: Epoch(w.m.Epoch()), Err: errClientClosed}
-	if next := w.m.Next(); next-1 > w.m.Committed() {
-		e.From, e.To, e.Unknown = LSN(w.m.Committed()+1), LSN(next-1), true
+	e := &Error{Kind: ErrClosed, Op: "write", Log: w.name, Epoch: Epoch(w.machine.Epoch()), Err: errClientClosed}
+	if next := w.machine.Next(); next-1 > w.machine.Committed() {
+		e.From, e.To, e.Unknown = LSN(w.machine.Committed()+1), LSN(next-1), true
 	}
 	w.end(e)
 }
 
 var errClientClosed = errors.New("the client was closed")
 
-// errNoRecord: the store has neither the log's record nor the tombstone that a deletion leaves, so
-// nobody can tell what happened to the log.
+// errNoRecord means that the store has neither the log's metadata nor a tombstone, so the state of
+// the log is unknown.
 var errNoRecord = errors.New("the object store has neither the log's record nor a record of its deletion: was the " +
 	"bucket emptied?")
 
-// checkRecord reads the log's record after a refusal, until it can be read: one refusal alone is not loss (P10).
+// checkRecord reads the log's metadata after a node has refused the writer, and retries until the
+// read succeeds. One refusal alone does not prove that the writer has lost the log (P10).
 func (w *Writer) checkRecord() {
 	for try := 1; w.ctx.Err() == nil; try++ {
-		ctx, cancel := context.WithTimeout(w.ctx, w.c.cfg.Timeout)
-		rec, err := w.c.cat.OnRecord(ctx, protocol.Lookup{Log: w.id, Name: w.name})
+		ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
+		rec, err := w.client.catalog.OnRecord(ctx, protocol.Lookup{Log: w.id, Name: w.name})
 		cancel()
 		if err == nil && rec.State == protocol.RecordAbsent {
 			err = errNoRecord
@@ -357,30 +408,35 @@ func (w *Writer) checkRecord() {
 			if w.ctx.Err() != nil {
 				return
 			}
-			// A network without metadata must not end a writer that still commits.
-			w.c.log.Repeat(slog.LevelWarn, w.name, "btrlog: a node refused this writer and the log's record cannot be read", "log", w.name, "error", err)
-			_ = sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop looks at ctx
+			// A metadata outage must not end a writer that can still commit.
+			w.client.log.Repeat(slog.LevelWarn, w.name,
+				"btrlog: a node refused this writer and the log's metadata cannot be read", "log", w.name, "error", err)
+			_ = sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
 			continue
 		}
 		w.mu.Lock()
 		w.checking = false
 		if w.err == nil {
-			w.m.RecordSeen(rec.Epoch, rec.State == protocol.RecordDeleted)
+			w.machine.RecordSeen(rec.Epoch, rec.State == protocol.RecordDeleted)
 		}
 		w.advanceAndUnlock()
 		return
 	}
 }
 
-// Committed returns the highest LSN known committed: one atomic load. It never goes back.
+// Committed returns the highest LSN that the writer knows to be committed. The value never
+// decreases. A call costs one atomic load.
 func (w *Writer) Committed() LSN { return LSN(w.committed.Load()) }
 
-// Done is closed when the writer has ended: closed, fenced, or lost. Err says which. A writer learns from the answers of the
-// nodes that it was fenced: a fenced idle writer with its next append or watermark, and not before.
+// Done returns a channel that is closed when the writer ends. [Writer.Err] then returns the reason.
+//
+// A writer learns that it was fenced only from the nodes' replies. An idle writer therefore does
+// not notice until it next sends a record or a watermark.
 func (w *Writer) Done() <-chan struct{} { return w.done }
 
-// Err returns nil while the writer lives, and then why it ended. With Unknown set, From and To are the LSNs that were given
-// out and not seen committed; the next open of the log decides them.
+// Err returns the reason why the writer ended, or nil if it is still open. If Error.Unknown is set,
+// the LSNs from Error.From to Error.To were still in flight. The next open decides whether those
+// records are in the log.
 func (w *Writer) Err() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -390,22 +446,31 @@ func (w *Writer) Err() error {
 	return w.err
 }
 
-// Trim removes the records below before, for good: they read as ErrTrimmed from here. The nodes free their space and delete
-// archived objects that end below it in the background. before is at most one above Committed. nil: it is on record. Errors:
-// ErrInvalid, definite; ErrNotFound; ErrUnavailable, Unknown says whether it may have been applied. Repeat it freely.
+// Trim permanently removes all records with an LSN less than before. Reading them then returns
+// [ErrTrimmed]. Trim returns once the log's metadata is updated. In the background, the nodes free
+// disk space and delete archived objects that contain only trimmed records.
+//
+// Trim returns [ErrInvalid] if before is greater than Committed() + 1. It can also fail with
+// [ErrNotFound], [ErrUnavailable] or [ErrClosed]. If Error.Unknown is set, the trim may have been
+// applied. It is safe to repeat the call.
 func (w *Writer) Trim(ctx context.Context, before LSN) error {
 	const op = "trim"
-	if w.c.closed() {
+	if w.client.closed() {
 		return closedError(op, w.name)
 	}
 	if before > w.Committed()+1 {
-		return &Error{Kind: ErrInvalid, Op: op, Log: w.name, Err: fmt.Errorf("cannot trim below LSN %d: the log is committed up to %d", before, w.Committed())}
+		return &Error{
+			Kind: ErrInvalid,
+			Op:   op,
+			Log:  w.name,
+			Err:  fmt.Errorf("cannot trim below LSN %d: the log is committed up to %d", before, w.Committed()),
+		}
 	}
-	ctx, done := w.c.call(ctx)
+	ctx, done := w.client.callContext(ctx)
 	defer done()
-	log, err := w.c.cat.Trim(ctx, w.name, w.id, protocol.LSN(before))
+	log, err := w.client.catalog.Trim(ctx, w.name, w.id, protocol.LSN(before))
 	if err == nil {
-		w.c.noteTrim(w.id, log.Record.TrimBefore)
+		w.client.noteTrim(w.id, log.Record.TrimBefore)
 	}
-	return w.c.finish(op, w.name, err)
+	return w.client.finish(op, w.name, err)
 }

@@ -21,17 +21,17 @@ func (w writerHandler) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) 
 			p.OnAck(now, h, a)
 		}
 	}
-	if a.Epoch == w.m.Epoch() {
-		w.c.counters.refusal(a.Status)
+	if a.Epoch == w.machine.Epoch() {
+		w.client.counters.refusal(a.Status)
 	}
 	w.tracer.ack(a, h.Incarnation, now)
-	w.m.HandleAck(now, a)
+	w.machine.HandleAck(now, a)
 }
 
 func (w writerHandler) OnReply(now protocol.Time, _ wire.Header, m protocol.Reply, _ bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.m.Handle(now, m)
+	w.machine.Handle(now, m)
 }
 
 func (w writerHandler) Advance(now protocol.Time, out *transport.Outbox) {
@@ -44,8 +44,8 @@ func (w writerHandler) Tick(now protocol.Time, out *transport.Outbox) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.armed = never
-	w.m.Tick(now)
-	if w.m.Resting() {
+	w.machine.Tick(now)
+	if w.machine.Resting() {
 		w.stamps, w.sends = stamps{}, nil
 		w.waiters.clear()
 	}
@@ -64,7 +64,7 @@ func (w writerHandler) OnLookup(l transport.Lookup) {
 	w.mu.Lock()
 	for _, p := range w.peers {
 		if p.OnLookup(l) {
-			w.m.NodeSeen(p.Incarnation, l.Incarnation)
+			w.machine.NodeSeen(p.Incarnation, l.Incarnation)
 		}
 	}
 	w.advanceAndUnlock()
@@ -82,9 +82,9 @@ func (w *Writer) setPeers(peers []*transport.Peer, writeQuorum int) {
 // advanceAndUnlock calls advance, releases mu, and then sends the resulting messages.
 func (w *Writer) advanceAndUnlock() {
 	var out transport.Outbox
-	w.advance(w.c.now(), &out)
+	w.advance(w.client.now(), &out)
 	w.mu.Unlock()
-	w.c.transport.Send(&out)
+	w.client.transport.Send(&out)
 }
 
 // sendOrDefer adds the machine's messages to out, unless they should wait for those of other logs.
@@ -92,7 +92,7 @@ func (w *Writer) advanceAndUnlock() {
 // hold mu.
 func (w *Writer) sendOrDefer(now protocol.Time, out *transport.Outbox) {
 	switch {
-	case !w.m.HasSends():
+	case !w.machine.HasSends():
 		w.rearm()
 	case w.unsentBytes < transport.MaxBundledBytes && w.endpoint.Defer(now):
 		w.deferred = true
@@ -104,10 +104,10 @@ func (w *Writer) sendOrDefer(now protocol.Time, out *transport.Outbox) {
 // send adds the machine's messages to out. Callers hold mu.
 func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
 	if w.deferred {
-		w.m.Flush(now)
+		w.machine.Flush(now)
 	}
 	w.deferred, w.unsentBytes = false, 0
-	w.sends = w.m.TakeSends(w.sends[:0])
+	w.sends = w.machine.TakeSends(w.sends[:0])
 	for i := range w.sends {
 		var err error
 		switch s := w.sends[i]; {
@@ -115,13 +115,13 @@ func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
 		case s.Kind == protocol.SendAppend:
 			err = w.sendRun(now, out, w.sends[i:])
 		case s.Kind == protocol.SendWatermark: // frequent, so it must not allocate
-			w.m.FillPush(s.Node, &w.push)
+			w.machine.FillPush(s.Node, &w.push)
 			err = w.peers[s.Node].Send(now, out, &w.push)
 		default:
-			err = w.peers[s.Node].Send(now, out, w.m.Message(s))
+			err = w.peers[s.Node].Send(now, out, w.machine.Message(s))
 		}
 		if err != nil {
-			w.c.log.Error("btrlog: cannot encode a message", "log", w.name, "error", err)
+			w.client.log.Error("btrlog: cannot encode a message", "log", w.name, "error", err)
 		}
 	}
 	w.rearm()
@@ -131,14 +131,14 @@ func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
 // run. It marks those sends as done.
 func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []protocol.Send) error {
 	run := sends[0]
-	m, err := w.c.transport.EncodeAppend(out, w.m, run)
+	m, err := w.client.transport.EncodeAppend(out, w.machine, run)
 	if err != nil {
 		return err
 	}
 	w.tracer.send(run.From, run.To, now)
 	if !w.wide && run.From != run.To && !run.Again && w.worthWidening(m.Len()) {
 		w.wide = true
-		w.m.Widen(wideBlock)
+		w.machine.Widen(wideBlock)
 	}
 	for i := range sends {
 		s := &sends[i]
@@ -147,7 +147,7 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 		}
 		if noStream := w.peers[s.Node].SendAppend(now, out, m); noStream {
 			w.wide = false
-			w.m.Widen(0)
+			w.machine.Widen(0)
 		}
 		s.Node = -1
 	}
@@ -173,7 +173,7 @@ func (w *Writer) rearm() {
 	if w.deferred {
 		return
 	}
-	if at := min(w.m.NextTick(), w.expire); at < w.armed {
+	if at := min(w.machine.NextTick(), w.nextExpiry); at < w.armed {
 		w.armed = at
 		w.endpoint.Arm(at)
 	}

@@ -163,18 +163,18 @@ type archivedLog struct {
 
 // archivedRange is one archived copy of a range of records.
 type archivedRange struct {
-	First    btrlog.LSN   `json:"first"`
-	Last     btrlog.LSN   `json:"last"`
-	Epoch    btrlog.Epoch `json:"epoch"`
-	Proven   btrlog.LSN   `json:"committed_through"`
-	Bytes    int64        `json:"bytes"`                 // stored size
-	Plain    int64        `json:"plain_bytes,omitempty"` // uncompressed size; known only in compressed packs
-	Since    *time.Time   `json:"since,omitempty"`
-	Object   string       `json:"object"`
-	Offset   int64        `json:"offset"`
-	Packed   bool         `json:"packed"`
-	Double   bool         `json:"double"`
-	Replaced bool         `json:"replaced"`
+	First     btrlog.LSN   `json:"first"`
+	Last      btrlog.LSN   `json:"last"`
+	Epoch     btrlog.Epoch `json:"epoch"`
+	Proven    btrlog.LSN   `json:"committed_through"`
+	Bytes     int64        `json:"bytes"`                 // stored size
+	Plain     int64        `json:"plain_bytes,omitempty"` // uncompressed size; known only in compressed packs
+	Since     *time.Time   `json:"since,omitempty"`
+	Object    string       `json:"object"`
+	Offset    int64        `json:"offset"`
+	Packed    bool         `json:"packed"`
+	Duplicate bool         `json:"double"`
+	Replaced  bool         `json:"replaced"`
 }
 
 func archiveList(c *connection) *cobra.Command {
@@ -347,17 +347,17 @@ func describeArchived(info *btrlog.LogInfo, c *archive.Contents, each bool) arch
 		}
 		if each {
 			x := archivedRange{
-				First:    btrlog.LSN(s.Key.First),
-				Last:     btrlog.LSN(s.Key.Last),
-				Epoch:    btrlog.Epoch(s.Key.Label),
-				Proven:   btrlog.LSN(min(s.CLSN, s.Key.Last)),
-				Bytes:    s.Size,
-				Plain:    s.Content,
-				Object:   s.Name,
-				Offset:   s.Offset,
-				Packed:   s.Packed,
-				Double:   s.Double,
-				Replaced: s.Replaced,
+				First:     btrlog.LSN(s.Key.First),
+				Last:      btrlog.LSN(s.Key.Last),
+				Epoch:     btrlog.Epoch(s.Key.Label),
+				Proven:    btrlog.LSN(min(s.CLSN, s.Key.Last)),
+				Bytes:     s.Size,
+				Plain:     s.Content,
+				Object:    s.Name,
+				Offset:    s.Offset,
+				Packed:    s.Packed,
+				Duplicate: s.Duplicate,
+				Replaced:  s.Replaced,
 			}
 			if !s.Since.IsZero() {
 				since := s.Since.UTC()
@@ -382,7 +382,7 @@ func rangeRows(d archivedLog) (rows [][]string) {
 		if s.Plain > s.Bytes {
 			notes = append(notes, "uncompressed "+humanBytes(s.Plain))
 		}
-		if s.Double {
+		if s.Duplicate {
 			notes = append(notes, "duplicate")
 		}
 		if s.Replaced {

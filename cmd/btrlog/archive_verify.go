@@ -308,7 +308,7 @@ func (x *verifier) listed(
 	for i := range c.Stored {
 		s := &c.Stored[i]
 		v.Bytes += s.Size
-		if s.Double {
+		if s.Duplicate {
 			v.Duplicates++
 			v.DuplicateBytes += s.Size
 		}

@@ -40,7 +40,7 @@ func (a *Archive) Flush(
 	var found []protocol.ArchivedObject
 	if plan.Rank != 0 {
 		var err error
-		if found, err = a.LookFor(ctx, plan); err != nil {
+		if found, err = a.ListOverlapping(ctx, plan); err != nil {
 			return found, fmt.Errorf("archive: looking for log %v label %d LSNs %d to %d: %w",
 				plan.Log, plan.Label, plan.First, plan.Last, err)
 		}
@@ -137,10 +137,10 @@ func (a *Archive) statAll(
 	return found, nil
 }
 
-// LookFor lists the objects that overlap a plan's range and have its label. A node with gaps cannot
-// compute their keys, but a listing from the start of the segment finds them all (AR5). LookFor
-// checks "p" objects and packs only if the "c" objects do not cover the range.
-func (a *Archive) LookFor(ctx context.Context, plan protocol.Segment) ([]protocol.ArchivedObject, error) {
+// ListOverlapping lists the objects that overlap a plan's range and have its label. A node with
+// gaps cannot compute their keys, but a listing from the start of the segment finds them all (AR5).
+// ListOverlapping checks "p" objects and packs only if the "c" objects do not cover the range.
+func (a *Archive) ListOverlapping(ctx context.Context, plan protocol.Segment) ([]protocol.ArchivedObject, error) {
 	var found []protocol.ArchivedObject
 	var partly []Key
 	prefix := fmt.Sprintf("%s%016x/", a.logPrefix(plan.Log), uint64(plan.Label))

@@ -297,11 +297,11 @@ func TestHoledNodesCloseByUnion(t *testing.T) {
 	if _, err := scanAll(t, r, 1, 10, Watermark{}); err != nil {
 		t.Fatalf("the same reader does not see the hole closed: %v", err)
 	}
-	objs, err := a.Look(t.Context(), testLog, 0)
+	objs, err := a.ListObjects(t.Context(), testLog, 0)
 	if err != nil || len(objs) != 3 || !Covers(objs, whole) {
 		t.Fatal(objs, err)
 	}
-	if objs, err := a.Look(t.Context(), testLog, 8); err != nil || len(objs) != 1 || objs[0].First != 7 {
+	if objs, err := a.ListObjects(t.Context(), testLog, 8); err != nil || len(objs) != 1 || objs[0].First != 7 {
 		t.Fatal(objs, err)
 	}
 }

@@ -134,7 +134,7 @@ func TestWalkOfALongLogIsShort(t *testing.T) {
 		emptyObject(t, a, 1, i*size+1, i*size+1, (i+1)*size)
 	}
 	s.ResetCounts()
-	objs, err := a.Look(t.Context(), testLog, (objects-3)*size)
+	objs, err := a.ListObjects(t.Context(), testLog, (objects-3)*size)
 	if n := s.Requests(faulty.AllOps); err != nil || len(objs) != 3 || n > 5 {
 		t.Fatalf("%v: %d objects with %d requests: %v", err, len(objs), n, s.Counts())
 	}
@@ -195,7 +195,7 @@ func TestForeignObjects(t *testing.T) {
 	if _, err := s.Put(t.Context(), a.KeyString(tiny), make([]byte, 10), nil, objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
-	objs, err := a.Look(t.Context(), testLog, 0)
+	objs, err := a.ListObjects(t.Context(), testLog, 0)
 	if err != nil || len(objs) != 1 || objs[0].Last != 10 {
 		t.Fatal(objs, err)
 	}

@@ -28,9 +28,9 @@ type Stored struct {
 	Offset int64
 	// Since is the time when the records were first stored, or zero if unknown.
 	Since time.Time
-	// Double is true if another copy with the same label contains the whole range. Of two equal
+	// Duplicate is true if another copy with the same label contains the whole range. Of two equal
 	// copies, the one whose name sorts later is marked.
-	Double bool
+	Duplicate bool
 	// Replaced is true if the copy's pack has been merged and will be deleted.
 	Replaced bool
 
@@ -171,11 +171,11 @@ func (c *Contents) markDuplicates() {
 		r, ok := far[s.Key.Label]
 		switch {
 		case ok && s.Key.Last <= r.last:
-			s.Double = true
+			s.Duplicate = true
 		case ok && c.Stored[r.at].Key.First == s.Key.First:
 			// The shorter copy sorts first, so the earlier entry is the duplicate.
 			if c.Stored[r.at].Key.Last <= end {
-				c.Stored[r.at].Double = true
+				c.Stored[r.at].Duplicate = true
 			}
 		}
 		if end > r.last {

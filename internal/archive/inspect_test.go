@@ -29,7 +29,7 @@ func TestContents(t *testing.T) {
 		t.Fatalf("%+v, %v", c, err)
 	}
 	for _, s := range c.Stored {
-		if s.Double != (s.Key.First == 3 && s.Key.Label == 1) || s.Replaced || s.Packed != (s.Key.First > 30) {
+		if s.Duplicate != (s.Key.First == 3 && s.Key.Label == 1) || s.Replaced || s.Packed != (s.Key.First > 30) {
 			t.Errorf("%+v", s)
 		}
 		if err := a.Verify(t.Context(), &s); err != nil {
@@ -91,7 +91,7 @@ func TestContentsOfABrokenStore(t *testing.T) {
 	}
 	replaced := 0
 	for _, s := range c.Stored {
-		if s.Double {
+		if s.Duplicate {
 			t.Errorf("%+v", s)
 		}
 		if s.Replaced {

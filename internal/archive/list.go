@@ -8,9 +8,11 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Look lists a log's objects and pack members that end above the given LSN, with their cLSNs. It
-// omits unreadable objects. Errors: ErrUnavailable, or a permanent store error.
-func (a *Archive) Look(ctx context.Context, log protocol.LogID, after protocol.LSN) ([]protocol.ArchivedObject, error) {
+// ListObjects lists a log's objects and pack members that end above the given LSN, with their
+// cLSNs. It omits unreadable objects. Errors: ErrUnavailable, or a permanent store error.
+func (a *Archive) ListObjects(
+	ctx context.Context, log protocol.LogID, after protocol.LSN,
+) ([]protocol.ArchivedObject, error) {
 	var found []protocol.ArchivedObject
 	var partly []Key
 	err := a.walk(ctx, log, after, func(k Key, _ objstore.Info) {

@@ -103,7 +103,7 @@ func modelRound(t *testing.T, s uint64) {
 	}
 	compare(t, &w, flushed, a, r, true, n)
 	compare(t, &w, flushed, a, a.Reader(testLog), false, n)
-	objs, err := a.Look(t.Context(), testLog, 0)
+	objs, err := a.ListObjects(t.Context(), testLog, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

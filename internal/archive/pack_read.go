@@ -289,7 +289,7 @@ type Packed struct {
 
 // NewPacks visits the contents of each pack that is not in seen, one log at a time. It updates
 // seen, which must not be used concurrently. It skips unreadable packs and packs stored before the
-// time old. Use Look to find a log's records in older packs.
+// time old. Use ListObjects to find a log's records in older packs.
 //
 // Errors: ErrUnavailable (retry later), or a permanent store error. A retry may visit some packs
 // again.

@@ -75,7 +75,7 @@ func checkLog(t testing.TB, a *Archive, log protocol.LogID, from, to protocol.LS
 		}
 		checkRecord(t, rec, label, lsn)
 	}
-	found, err := a.Look(context.Background(), log, from-1)
+	found, err := a.ListObjects(context.Background(), log, from-1)
 	if err != nil ||
 		reach(from-1, found, func(o protocol.ArchivedObject) protocol.LSN { return min(o.Last, o.CLSN) }) < to {
 		t.Fatalf("log %v: a look finds %v, %v", log, found, err)
@@ -153,7 +153,7 @@ func TestPackWithBadMembers(t *testing.T) {
 	checkLog(t, a, 1, 1, 5, 1)
 	checkLog(t, a, 9, 1, 5, 1)
 	for _, log := range []protocol.LogID{2, 3, 4} {
-		if found, err := a.Look(t.Context(), log, 0); len(found) != 0 || err != nil {
+		if found, err := a.ListObjects(t.Context(), log, 0); len(found) != 0 || err != nil {
 			t.Errorf("log %v: %v, %v", log, found, err)
 		}
 	}
@@ -410,7 +410,7 @@ func TestPackDamage(t *testing.T) {
 			case !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrTooNew), !strings.Contains(err.Error(), name):
 				t.Fatalf("%s: log %v: %v", what, log, err)
 			}
-			if found, err := a.Look(t.Context(), log, 0); err != nil || len(found) > 2 {
+			if found, err := a.ListObjects(t.Context(), log, 0); err != nil || len(found) > 2 {
 				t.Fatalf("%s: log %v: %v, %v", what, log, found, err)
 			}
 		}

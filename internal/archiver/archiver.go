@@ -177,7 +177,7 @@ type World struct {
 	// Answered counts the node's jobs that the object store has completed. When it rises, ranges
 	// that wait for the store to reply are due again.
 	Answered uint64
-	// Living says which nodes are alive. Sought is called for incarnations that it does not know.
-	Living *protocol.Living
-	Sought func(inc protocol.Incarnation, now protocol.Time)
+	// Living says which nodes are alive. Monitor is called for incarnations that it does not know.
+	Living  *protocol.Living
+	Monitor func(inc protocol.Incarnation, now protocol.Time)
 }

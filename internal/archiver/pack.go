@@ -30,9 +30,9 @@ const (
 type Turn uint8
 
 const (
-	PackIt    Turn = iota // it is due
-	TakeAlong             // it will be due later: include it if there is a pack anyway
-	LookForIt             // another node should have written it, and still has time to pack it
+	PackIt       Turn = iota // it is due
+	TakeAlong                // it will be due later: include it if there is a pack anyway
+	CheckArchive             // another node should have written it, and still has time to pack it
 )
 
 // Offer is a range for the packer. The planner leaves it alone until its outcome is reported.
@@ -107,7 +107,7 @@ func (p *Planner) offer(now protocol.Time, l *logPlan, offers []Offer) []Offer {
 		case s.Rank == 0 && s.FlushAge > 0 && s.Age >= s.FlushAge/packEarly:
 			turn = TakeAlong
 		case due(protocol.Time(s.Rank) * p.cfg.Grace):
-			turn = LookForIt
+			turn = CheckArchive
 		default:
 			return
 		}

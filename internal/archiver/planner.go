@@ -76,7 +76,7 @@ func New(cfg Config, shard Shard) *Planner {
 	p.logs, p.outages = make(map[protocol.LogID]*logPlan), make(map[protocol.LogID]bool)
 	p.onTouched = func(log protocol.LogID) { p.scheduleVisit(log, p.now) }
 	p.onSegment, p.onBehind, p.onEndangered = p.segment, p.behind, p.endangered
-	p.onUnknown = func(inc protocol.Incarnation) { p.world.Sought(inc, p.now) }
+	p.onUnknown = func(inc protocol.Incarnation) { p.world.Monitor(inc, p.now) }
 	return p
 }
 

@@ -67,7 +67,7 @@ func TestLookingAllocatesNothing(t *testing.T) {
 	f.commit(1)
 	f.tick(2)
 	now, before := protocol.Time(3), f.visits
-	world := World{Sought: func(protocol.Incarnation, protocol.Time) {}}
+	world := World{Monitor: func(protocol.Incarnation, protocol.Time) {}}
 	dispatch := func(Job) bool { return true }
 	allocs := testing.AllocsPerRun(100, func() {
 		now += second

@@ -405,19 +405,19 @@ func (c *Collector) Note(ctx context.Context, id protocol.LogID, err error) erro
 	return nil
 }
 
-// Look lists a log's archived objects above an LSN.
+// ListArchived lists a log's archived objects above an LSN.
 //
-// Trimmed ranges (P3) and ranges declared lost (P5) need no object, so Look returns a placeholder
-// for each. A placeholder carries the metadata's epoch, so it cannot raise the watermark of a node
-// that missed that epoch.
+// Trimmed ranges (P3) and ranges declared lost (P5) need no object, so ListArchived returns a
+// placeholder for each. A placeholder carries the metadata's epoch, so it cannot raise the
+// watermark of a node that missed that epoch.
 //
 // Nodes normally learn of lost ranges when they are activated, but all those nodes may have been
 // replaced since. Without placeholders, the new nodes could never get past a lost range, and no
 // open could finish without declaring another loss.
-func Look(
+func ListArchived(
 	ctx context.Context, a *archive.Archive, c *meta.Catalog, log protocol.LogID, after protocol.LSN,
 ) ([]protocol.ArchivedObject, error) {
-	objects, err := a.Look(ctx, log, after)
+	objects, err := a.ListObjects(ctx, log, after)
 	if err != nil {
 		return nil, err
 	}

@@ -294,7 +294,7 @@ func TestLookCountsWhatIsLost(t *testing.T) {
 	if err := p.flush(4); err != nil { // what the archive has behind the hole: 46 to 50 are in it
 		t.Fatal(err)
 	}
-	objects, err := Look(ctx, p.arch, p.cat, p.log.ID, 40)
+	objects, err := ListArchived(ctx, p.arch, p.cat, p.log.ID, 40)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,7 +307,7 @@ func TestLookCountsWhatIsLost(t *testing.T) {
 	if len(want) > 0 {
 		t.Errorf("lost and not told: %v; objects %v", want, objects)
 	}
-	if objects, err = Look(ctx, p.arch, p.cat, p.log.ID, 62); err != nil || len(objects) != 0 {
+	if objects, err = ListArchived(ctx, p.arch, p.cat, p.log.ID, 62); err != nil || len(objects) != 0 {
 		t.Errorf("above all: %v, %v", objects, err)
 	}
 }

@@ -340,12 +340,12 @@ func (w *killWorld) unsound() string {
 				return fmt.Sprintf("%s: %s is gone, it was merged", log, s.Name)
 			case err != nil:
 				return fmt.Sprintf("%s: %v", log, err)
-			case s.Double && !s.Packed && s.Key.Kind == archive.Committed, s.Replaced:
+			case s.Duplicate && !s.Packed && s.Key.Kind == archive.Committed, s.Replaced:
 				// Doubles of other kinds are made without kills too: a failure snapshot is followed
 				// by the segment, and two nodes that merge at once make equal members, of which the
 				// next merge of these packs leaves one.
 				return fmt.Sprintf("%s: %s [%d, %d]: double %v, replaced %v",
-					log, s.Name, s.Key.First, s.Key.Last, s.Double, s.Replaced)
+					log, s.Name, s.Key.First, s.Key.Last, s.Duplicate, s.Replaced)
 			case !s.Packed && s.Key.Last < protocol.LSN(w.trimmed[log]):
 				return fmt.Sprintf("%s: %s is below the trim point", log, s.Name)
 			}

@@ -91,12 +91,13 @@ type Config struct {
 	// StoreProbe is how often the node probes an otherwise idle object store. It is also the
 	// longest pause between probes while the store is unreachable. Default 30 s.
 	StoreProbe time.Duration
-	// LookEvery is the interval between identity checks. Each check verifies that the object store
-	// still belongs to the cluster, and that no other process has registered with a copy of the
-	// data directory. Default 5 s.
-	LookEvery time.Duration
+	// IdentityCheckEvery is the interval between identity checks. Each check verifies that the
+	// object store still belongs to the cluster, and that no other process has registered with a
+	// copy of the data directory. Default 5 s.
+	IdentityCheckEvery time.Duration
 
-	// StartTimeout bounds the wait for the object store at startup. Default 30 s.
+	// StartTimeout bounds the wait for the object store at startup. It applies once to joining the
+	// cluster and again to registering the node. Default 30 s.
 	StartTimeout time.Duration
 	// InboxMessages and InboxBytes bound each shard's queue of requests from HTTP and from other
 	// shards. The defaults are 4096 and 64 MiB.
@@ -149,7 +150,7 @@ func (c *Config) fill() error {
 	setDuration(&c.IdleRelease, time.Minute)
 	setDuration(&c.StoreGrace, time.Minute)
 	setDuration(&c.StoreProbe, 30*time.Second)
-	setDuration(&c.LookEvery, 5*time.Second)
+	setDuration(&c.IdentityCheckEvery, 5*time.Second)
 	setDuration(&c.StartTimeout, 30*time.Second)
 	setDuration(&c.CollectEvery, 10*time.Minute)
 	setDuration(&c.PeerInterval, time.Second)
@@ -190,7 +191,7 @@ func (c *Config) fill() error {
 		return fmt.Errorf("node: collection every %v; at least 1 ms", c.CollectEvery)
 	case c.PackEvery > 0 && c.PackEvery < time.Millisecond:
 		return fmt.Errorf("node: packs every %v; at least 1 ms", c.PackEvery)
-	case c.FlushGrace < 0 || c.IdleRelease < 0 || c.StoreGrace < 0 || c.StoreProbe < 0 || c.LookEvery < 0 ||
+	case c.FlushGrace < 0 || c.IdleRelease < 0 || c.StoreGrace < 0 || c.StoreProbe < 0 || c.IdentityCheckEvery < 0 ||
 		c.StartTimeout < 0 || c.InboxMessages < 1 || c.InboxBytes < 1:
 		return errors.New("node: limits and intervals must not be negative")
 	}

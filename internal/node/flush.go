@@ -142,7 +142,7 @@ func (f *flusher) last() (string, time.Time) {
 type planning struct {
 	*archiver.Planner
 	dispatch  func(archiver.Job) bool // thread.dispatch
-	sought    func(protocol.Incarnation, protocol.Time)
+	monitor   func(protocol.Incarnation, protocol.Time)
 	pending   atomic.Int64 // ranges that are or will be due
 	snapshots uint64       // the count already added to flusher.snapshots
 	gather    gathering    // not nil while the packer waits for ranges to pack
@@ -152,7 +152,7 @@ type planning struct {
 // makePlanner makes the thread's planner. The thread must already have its core.
 func (t *thread) makePlanner() {
 	n := t.node
-	t.plan.dispatch, t.plan.sought = t.dispatch, n.watcher.seek
+	t.plan.dispatch, t.plan.monitor = t.dispatch, n.watcher.seek
 	t.plan.Planner = archiver.New(archiver.Config{
 		Grace: protocol.Time(n.cfg.FlushGrace), PackEvery: protocol.Time(max(n.cfg.PackEvery, 0)),
 		WatchEvery: min(protocol.Time(n.cfg.PeerInterval), watchEvery), Retry: protocol.Time(tickEvery)}, t.core)
@@ -161,7 +161,7 @@ func (t *thread) makePlanner() {
 // archive passes the jobs that are due to the workers, and wakes the packer if it is needed.
 func (t *thread) archive(now protocol.Time) {
 	w := &t.node.watcher
-	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Sought: t.plan.sought}
+	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Monitor: t.plan.monitor}
 	if t.plan.Tick(now, world, t.plan.dispatch) {
 		t.node.packer.want()
 	}

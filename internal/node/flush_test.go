@@ -106,7 +106,7 @@ func TestOnePutPerSegment(t *testing.T) {
 		r := x.clients[i].call(&protocol.Read{Log: 11, From: 13, To: 20}).(*protocol.ReadReply)
 		checkRecords(t, 11, r.Records, 13, 20, 200)
 	}
-	objects, err := x.nodes[0].archive.Look(context.Background(), 11, 0)
+	objects, err := x.nodes[0].archive.ListObjects(context.Background(), 11, 0)
 	if err != nil || len(objects) != 5 {
 		t.Fatalf("%d objects, %v", len(objects), err)
 	}

@@ -99,7 +99,7 @@ func (n *Node) watch(ctx context.Context) {
 		// correction, it would consider every node down and write a failure snapshot of every log.
 		now := n.now()
 		if late := now - last - protocol.Time(n.cfg.PeerInterval); late > protocol.Time(n.cfg.PeerTimeout)/4 {
-			w.detector.Deaf(late, now)
+			w.detector.Stalled(late, now)
 		}
 		last = now
 		before, living := w.living.Load(), w.detector.Living(now)
@@ -129,7 +129,7 @@ func (n *Node) watch(ctx context.Context) {
 func (w *watcher) seek(inc protocol.Incarnation, now protocol.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.detector.Sought(inc, now) && !slices.ContainsFunc(w.nodes, func(r meta.NodeRecord) bool {
+	if w.detector.Monitor(inc, now) && !slices.ContainsFunc(w.nodes, func(r meta.NodeRecord) bool {
 		return r.Incarnation == inc
 	}) {
 		w.stale = true
@@ -144,7 +144,7 @@ func (n *Node) readRegistry(ctx context.Context) {
 	for r, err := range n.catalog.Nodes(ctx) {
 		if err != nil {
 			n.watcher.mu.Lock()
-			n.watcher.finder.Looked(n.now(), false)
+			n.watcher.finder.LookupDone(n.now(), false)
 			n.watcher.mu.Unlock()
 			return
 		}
@@ -154,10 +154,10 @@ func (n *Node) readRegistry(ctx context.Context) {
 	}
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()
-	n.watcher.finder.Looked(n.now(), !slices.Equal(n.watcher.nodes, nodes))
+	n.watcher.finder.LookupDone(n.now(), !slices.Equal(n.watcher.nodes, nodes))
 	n.watcher.nodes = nodes
 	for _, r := range nodes {
-		n.watcher.detector.Sought(r.Incarnation, n.now())
+		n.watcher.detector.Monitor(r.Incarnation, n.now())
 	}
 }
 

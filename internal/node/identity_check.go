@@ -16,7 +16,7 @@ import (
 )
 
 // Package identity decides whether this node may serve. It checks the object store at startup and
-// then every Config.LookEvery.
+// then every Config.IdentityCheckEvery.
 //
 // While the store does not belong to the cluster (ID2), the node is not ready. It does not promise,
 // archive or delete anything. It still acknowledges appends from open writers. Their records remain
@@ -48,7 +48,7 @@ type guard struct {
 func (n *Node) makeKeeper() {
 	d := n.dir
 	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.state(), Save: d.save, Ask: n.whoIs, Sleep: sleep,
-		Settle: settleChecks * n.cfg.LookEvery}
+		Settle: settleChecks * n.cfg.IdentityCheckEvery}
 }
 
 // problem returns why the object store is not the cluster's, or nil.
@@ -106,7 +106,7 @@ func (n *Node) freshProblem() error {
 // has replaced this node.
 func (n *Node) watchIdentity(ctx context.Context) {
 	renewed := time.Now()
-	for sleep(ctx, n.cfg.LookEvery) == nil {
+	for sleep(ctx, n.cfg.IdentityCheckEvery) == nil {
 		err := n.checkIdentity(ctx, time.Since(renewed) >= renewEvery)
 		if errors.Is(err, identity.ErrTwin) {
 			n.fail(fmt.Errorf("node: %w", err))

@@ -326,7 +326,7 @@ func (p *shardSample) addMetrics(l *ours.List, name string) {
 	}{
 		{mRecords, float64(c.Records)}, {mRecordBytes, float64(c.RecordBytes)}, {mPromises, float64(c.Promises)},
 		{mFencings, float64(c.Fencings)},
-		{mActivations, float64(c.Activations)}, {mDamaged, float64(m.Damaged)}, {mRepaired, float64(c.Mended)},
+		{mActivations, float64(c.Activations)}, {mDamaged, float64(m.Damaged)}, {mRepaired, float64(c.Repaired)},
 		{mHeld, float64(m.Held)}, {mUncommitted, float64(m.Uncommitted)}, {mLag, float64(m.MaxUncommitted)},
 		{mUnarchived, float64(m.Unarchived)}, {mUnarchBytes, float64(m.UnarchivedBytes)},
 		{mFlushLag, time.Duration(m.OldestAge).Seconds()},

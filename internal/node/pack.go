@@ -100,9 +100,9 @@ func (n *Node) packRound(ctx context.Context, p *work.Packer) (now protocol.Time
 // packedShard is the packer's view of a shard.
 type packedShard struct{ thread *thread }
 
-// Tell sends results to the shard in portions, and waits until each is processed: a large portion
+// Report sends results to the shard in portions, and waits until each is processed: a large portion
 // would delay the appends of the same batch.
-func (s packedShard) Tell(ctx context.Context, results []work.Result) {
+func (s packedShard) Report(ctx context.Context, results []work.Result) {
 	for portion := range slices.Chunk(results, archiver.PackSlice) {
 		taken := make(chan struct{})
 		for i := range portion {

@@ -235,7 +235,7 @@ func (t *thread) applyRepair(now protocol.Time, m *repairResult) {
 		t.core.Recorded(m.log, *m.recorded)
 		return
 	}
-	stored := t.core.Mend(now, m.reply)
+	stored := t.core.Repair(now, m.reply)
 	if stored == 0 {
 		return
 	}

@@ -29,7 +29,7 @@ func watchful(cfg Config) Config {
 // committed.
 func (x *trio) inStore(log protocol.LogID, last protocol.LSN) (held []bool, proven protocol.LSN) {
 	x.t.Helper()
-	objects, err := x.nodes[0].archive.Look(context.Background(), log, 0)
+	objects, err := x.nodes[0].archive.ListObjects(context.Background(), log, 0)
 	if err != nil {
 		x.t.Fatal(err)
 	}

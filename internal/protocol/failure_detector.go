@@ -20,9 +20,9 @@ func NewDetector(after Time) *Detector {
 // Heard notes a heartbeat.
 func (d *Detector) Heard(inc Incarnation, now Time) { d.heard[inc] = now }
 
-// Sought starts monitoring a node that a log depends on, and reports whether the node was unknown.
+// Monitor starts monitoring a node that a log depends on, and reports whether the node was unknown.
 // A new node is treated as if it had just sent a heartbeat.
-func (d *Detector) Sought(inc Incarnation, now Time) bool {
+func (d *Detector) Monitor(inc Incarnation, now Time) bool {
 	if _, known := d.heard[inc]; known {
 		return false
 	}
@@ -30,9 +30,9 @@ func (d *Detector) Sought(inc Incarnation, now Time) bool {
 	return true
 }
 
-// Deaf records that this node was not listening for the duration gap, ending now. That time does
+// Stalled records that this node was not listening for the duration gap, ending now. That time does
 // not count as silence of the other nodes.
-func (d *Detector) Deaf(gap, now Time) {
+func (d *Detector) Stalled(gap, now Time) {
 	for inc, at := range d.heard {
 		d.heard[inc] = max(at, min(at+gap, now))
 	}
@@ -78,7 +78,7 @@ func (l *Living) Down(inc Incarnation) (down, known bool) {
 //   - limit: the highest LSN stored here, whether or not it is committed or archived
 //   - absent: a fingerprint of the set of nodes that are down
 //
-// Endangered calls unknown for each peer that the caller must pass to Detector.Sought.
+// Endangered calls unknown for each peer that the caller must pass to Detector.Monitor.
 func (s *Shard) Endangered(
 	living *Living, unknown func(Incarnation), visit func(log LogID, rank int, limit LSN, absent uint64),
 ) {

@@ -17,7 +17,7 @@ func TestDetector(t *testing.T) {
 		t.Error("nobody was asked yet, and a node is down")
 	}
 	d.Heard(1, at)
-	if !d.Sought(2, at) || d.Sought(2, at) || d.Sought(1, at) {
+	if !d.Monitor(2, at) || d.Monitor(2, at) || d.Monitor(1, at) {
 		t.Error("only the first mention of a node is news")
 	}
 	before := d.Living(at)
@@ -33,7 +33,7 @@ func TestDetector(t *testing.T) {
 	if down, _ := before.Down(1); down {
 		t.Error("a picture changed after it was taken")
 	}
-	if d.Sought(2, at); true {
+	if d.Monitor(2, at); true {
 		is("asked for again: that is no sign of life", 2, true, true)
 	}
 	d.Heard(1, at)

@@ -285,10 +285,10 @@ func TestManyHoles(t *testing.T) {
 			Held:            held,
 		})
 		o.Tick(200 * Millisecond)
-		if _, ok := o.PendingLook(); !ok {
+		if _, ok := o.PendingListing(); !ok {
 			t.Fatalf("with %d before: the archive is not looked at: %s", before, o.lacks())
 		}
-		o.Looked(200*Millisecond, nil, nil)
+		o.Listed(200*Millisecond, nil, nil)
 		got := o.newLost()
 		if before == MaxLost {
 			if o.Err() == nil || !strings.Contains(o.Err().Error(), "trim") {

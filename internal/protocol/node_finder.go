@@ -28,7 +28,7 @@ const (
 )
 
 // Unexpected notes an unexpected event. If it returns true, the caller must read the node's record
-// now and then call Looked.
+// now and then call LookupDone.
 func (f *Finder) Unexpected(now Time) bool {
 	if f.looking || now < f.next {
 		return false
@@ -37,8 +37,8 @@ func (f *Finder) Unexpected(now Time) bool {
 	return true
 }
 
-// Looked ends a lookup. news means that the node's address or incarnation has changed.
-func (f *Finder) Looked(now Time, news bool) {
+// LookupDone ends a lookup. news means that the node's address or incarnation has changed.
+func (f *Finder) LookupDone(now Time, news bool) {
 	f.looking = false
 	slowest := f.Slowest
 	if slowest == 0 {

@@ -15,13 +15,13 @@ func TestFinderIsBounded(t *testing.T) {
 			if looks++; looks == 1 && now > 0 {
 				t.Errorf("the first look comes after %d ms", now/Millisecond)
 			}
-			f.Looked(now, false)
+			f.LookupDone(now, false)
 		}
 	}
 	if looks < 30 || looks > 40 {
 		t.Errorf("%d looks in a minute", looks)
 	}
-	f.Looked(0, true)
+	f.LookupDone(0, true)
 	if !f.Unexpected(minLookupPause) {
 		t.Error("no look soon after news")
 	}

@@ -77,9 +77,9 @@ type lossState struct {
 	read            *ArchiveRead
 }
 
-// PendingLook reports whether the driver must list the archive above the LSN after. It returns each
-// request only once. The driver passes the result to Looked.
-func (o *Opener) PendingLook() (after LSN, ok bool) {
+// PendingListing reports whether the driver must list the archive above the LSN after. It returns
+// each request only once. The driver passes the result to Listed.
+func (o *Opener) PendingListing() (after LSN, ok bool) {
 	ok, o.loss.listingWanted = o.loss.listingWanted, false
 	return o.archived, ok
 }
@@ -92,10 +92,10 @@ func (o *Opener) PendingRead() *ArchiveRead {
 	return r
 }
 
-// Looked delivers the listing that PendingLook requested. objects must include every object that
+// Listed delivers the listing that PendingListing requested. objects must include every object that
 // ends above the requested LSN. If err is not nil, the open gives up nothing and requests another
 // listing.
-func (o *Opener) Looked(now Time, objects []ArchivedObject, err error) {
+func (o *Opener) Listed(now Time, objects []ArchivedObject, err error) {
 	if o.finished() {
 		return
 	}

@@ -30,11 +30,11 @@ func TestDamageThatOthersHaveArchivedAsksForALook(t *testing.T) {
 	}
 	var out Out
 	reply := &ReadReply{Log: testLog, Incarnation: 2, Activated: 1, CLSN: 5, Highest: 5}
-	if s.Mend(1, reply, &out); looks() != 0 {
+	if s.Repair(1, reply, &out); looks() != 0 {
 		t.Error("a look although nobody has archived anything")
 	}
 	reply.ArchivedThrough = 5
-	s.Mend(2, reply, &out)
+	s.Repair(2, reply, &out)
 	touched := 0
 	if s.Touched(func(LogID) { touched++ }); touched != 1 || looks() != 1 {
 		t.Errorf("touched %d times, %d looks", touched, looks())
@@ -67,7 +67,7 @@ func TestEndOfAClosedLogEndsTheDoubt(t *testing.T) {
 		s.RestoreDone(testLog)
 		s.startRepair(l)
 		var out Out
-		s.Mend(1, &ReadReply{Log: testLog, Incarnation: 2, Activated: 3, Highest: 7, End: c.end}, &out)
+		s.Repair(1, &ReadReply{Log: testLog, Incarnation: 2, Activated: 3, Highest: 7, End: c.end}, &out)
 		if l.doubt != c.doubt || !slices.Equal(l.damaged, c.damaged) || l.end != c.end && c.doubt == 0 {
 			t.Errorf("%s: in doubt from LSN %d, damaged %v, end %d", c.what, l.doubt, l.damaged, l.end)
 		}

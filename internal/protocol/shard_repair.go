@@ -23,7 +23,7 @@ type Want struct {
 	// log wait for this.
 	Record bool
 	// Read is used if Record is false. The driver sends it to Peer and passes the reply to
-	// Shard.Mend.
+	// Shard.Repair.
 	Read Read
 	Peer Incarnation
 }
@@ -117,9 +117,9 @@ func (s *Shard) want(now Time, l *nodeLog, out *Out) (Want, bool) {
 	return Want{Log: l.id, Read: read, Peer: peers[m.turn%len(peers)]}, true
 }
 
-// Mend repairs damaged records from a peer's reply to an ordinary read (D4). It uses only committed
-// records and returns the number that it stored.
-func (s *Shard) Mend(now Time, r *ReadReply, out *Out) (stored int) {
+// Repair restores damaged records from a peer's reply to an ordinary read (D4). It uses only
+// committed records and returns the number that it stored.
+func (s *Shard) Repair(now Time, r *ReadReply, out *Out) (stored int) {
 	l := s.logs[r.Log]
 	if l == nil || l.deleted || l.unsure || r.Status != StatusOK || r.CLSN > MaxLSN ||
 		!slices.Contains(l.settings.Peers, r.Incarnation) {

@@ -124,11 +124,11 @@ func TestTouchedNamesWhatChanged(t *testing.T) {
 }
 
 // A pause of the watcher itself does not make other nodes count as down.
-func TestDetectorWasDeaf(t *testing.T) {
+func TestDetectorIgnoresOwnStall(t *testing.T) {
 	d := NewDetector(10)
 	d.Heard(1, 5)
 	d.Heard(2, 100)
-	d.Deaf(90, 100)
+	d.Stalled(90, 100)
 	for inc := Incarnation(1); inc <= 2; inc++ {
 		if down, known := d.Living(101).Down(inc); down || !known {
 			t.Errorf("node %d: down %v, known %v after the watcher was deaf", inc, down, known)

@@ -71,7 +71,7 @@ func (s *sim) disaster() {
 		s.oracle.violate("open: %v", err)
 		return
 	}
-	s.runMending(4000 * Millisecond)
+	s.runWithRepairs(4000 * Millisecond)
 	s.deadline = deadline
 	if c.opened == 0 {
 		why := c.lastErr

@@ -396,7 +396,7 @@ func (s *sim) heal() {
 		s.oracle.violate("open: %v", err)
 		return
 	}
-	s.runMending(3000 * Millisecond)
+	s.runWithRepairs(3000 * Millisecond)
 	if c.writer == nil && s.damage.lost > 0 {
 		// A node that may have taken records of this very open, before a loss, stays out of it if
 		// it is no member yet.
@@ -405,7 +405,7 @@ func (s *sim) heal() {
 		if err := s.open(c, s.members(names...), s.reg.qw, nil); err != nil {
 			s.oracle.violate("open: %v", err)
 		}
-		s.runMending(3000 * Millisecond)
+		s.runWithRepairs(3000 * Millisecond)
 	}
 	if c.writer == nil {
 		why := c.lastErr

@@ -72,7 +72,7 @@ func (w *world) takeAnswers(n *wnode) (lines []string) {
 			n.shard.Recorded(testLog, a.recorded, &w.out)
 			lines = append(lines, fmt.Sprintf("%s: %s has epoch %d", n.name, a.by, a.recorded.Epoch))
 		} else {
-			stored := n.shard.Mend(w.now, a.read, &w.out)
+			stored := n.shard.Repair(w.now, a.read, &w.out)
 			lines = append(lines, fmt.Sprintf("%s: %s has sent %d records, %d were missing", n.name, a.by,
 				len(a.read.Records), stored))
 		}
@@ -90,8 +90,8 @@ func (w *world) readFrom(n *wnode, r *Read) *ReadReply {
 	return out.Replies[0].Msg.(*ReadReply)
 }
 
-// runMending is like run, but also serves repair requests.
-func (w *world) runMending(d Time) {
+// runWithRepairs is like run, but also serves repair requests.
+func (w *world) runWithRepairs(d Time) {
 	for range 10 {
 		w.run(d / 10)
 		for _, n := range w.nodes {

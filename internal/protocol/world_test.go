@@ -448,9 +448,9 @@ func (w *world) pump(c *client) {
 		for _, s := range o.Sends(nil) {
 			w.send(c.name, string(s.To), s.Msg)
 		}
-		if after, ok := o.PendingLook(); ok {
+		if after, ok := o.PendingListing(); ok {
 			w.event("%s: looks at the archive above LSN %d", c.name, after)
-			o.Looked(w.now, w.objects(after), nil)
+			o.Listed(w.now, w.objects(after), nil)
 			w.pump(c)
 			return
 		}

@@ -84,7 +84,7 @@ type Stats struct {
 	Activations    uint64 // epochs that were activated
 	Compared       uint64 // retransmitted records compared with the stored copy
 	Conflicts      uint64 // compared records that differed and were refused
-	Mended         uint64 // damaged records restored from other nodes
+	Repaired       uint64 `json:"Mended"` // damaged records restored from other nodes
 	// Full means that appends of any size are being refused. It clears only after space has been
 	// available for a while. FullChanges counts the transitions in both directions.
 	Full        bool

@@ -171,9 +171,9 @@ func (c *Core) Begins(log protocol.LogID, r protocol.OnRecord) {
 	c.drain()
 }
 
-// Mend replaces damaged records with another node's copies if there is space. It returns the number
-// of records stored (see protocol.Shard.Mend).
-func (c *Core) Mend(now protocol.Time, r *protocol.ReadReply) int {
+// Repair replaces damaged records with another node's copies if there is space. It returns the
+// number of records stored (see protocol.Shard.Repair).
+func (c *Core) Repair(now protocol.Time, r *protocol.ReadReply) int {
 	if c.err != nil {
 		return 0
 	}
@@ -185,8 +185,8 @@ func (c *Core) Mend(now protocol.Time, r *protocol.ReadReply) int {
 	if c.space == protocol.SpaceFree && !c.store.HasRoom(need) {
 		r.Records = nil // leave the space for appends; the rest of the reply is still useful
 	}
-	stored := c.machine.Mend(now, r, &c.out)
+	stored := c.machine.Repair(now, r, &c.out)
 	c.drain()
-	c.stats.Mended += uint64(stored)
+	c.stats.Repaired += uint64(stored)
 	return stored
 }

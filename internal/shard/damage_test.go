@@ -95,7 +95,7 @@ func TestLostStoreIsUnknownAndRepaired(t *testing.T) {
 		reply.Records = append(reply.Records, protocol.Record{LSN: lsn, Label: 1, SegStart: 1, SegOff: off, Data: data})
 		off += uint64(protocol.EncodedSize(len(data)))
 	}
-	if n := c.Mend(1, reply); n != 2 {
+	if n := c.Repair(1, reply); n != 2 {
 		t.Fatalf("%d records stored, two are committed", n)
 	}
 	commit(t, c)

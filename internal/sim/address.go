@@ -83,7 +83,7 @@ func (c *client) unexpected(id protocol.NodeID) {
 		began := w.now
 		rec, err := c.catalog.LoadNode(p.context(w.now+3*second), id)
 		if err != nil {
-			b.finder.Looked(w.now, false)
+			b.finder.LookupDone(w.now, false)
 			return
 		}
 		at := addressOf(rec.Record.UDP)
@@ -92,7 +92,7 @@ func (c *client) unexpected(id protocol.NodeID) {
 			w.counters.add(&w.counters.NodesFoundAgain)
 		}
 		b.address, b.inc = at, rec.Record.Incarnation
-		b.finder.Looked(w.now, news)
+		b.finder.LookupDone(w.now, news)
 		if b.refused == 0 || b.refused > began {
 			return
 		}

@@ -134,7 +134,7 @@ func (n *node) planLater() {
 func (n *node) tick() {
 	w := n.world
 	world := archiver.World{Answered: n.answered, Living: n.listen()}
-	world.Sought = func(inc protocol.Incarnation, now protocol.Time) { n.detector.Sought(inc, now) }
+	world.Monitor = func(inc protocol.Incarnation, now protocol.Time) { n.detector.Monitor(inc, now) }
 	if n.plan.Tick(w.now, world, n.accept) && n.packer != nil {
 		n.rounds.Want()
 		n.packer.wake()
@@ -313,7 +313,7 @@ func (s packedShard) Gather(context.Context) (g work.Gathered) {
 	return g
 }
 
-func (s packedShard) Tell(_ context.Context, results []work.Result) {
+func (s packedShard) Report(_ context.Context, results []work.Result) {
 	s.on(func() {
 		for i := range results {
 			if r := &results[i]; r.Outcome != archiver.Learned && r.Outcome != archiver.Untried {

@@ -260,7 +260,7 @@ func (a *writerActor) verify(arch *archive.Archive, from, tail protocol.LSN, los
 			w.fail("archive", "log %s: LSN %d to %d in %s: %v", a.log.name, s.Key.First, s.Key.Last, s.Name, err)
 			return
 		}
-		if s.Double {
+		if s.Duplicate {
 			w.counters.add(&w.counters.Doubles)
 		}
 	}
@@ -337,7 +337,7 @@ func (w *world) objects(log protocol.LogID) iter.Seq2[storedObject, error] {
 // with proof of its commit.
 func (w *world) archivedThrough(l *simLog) protocol.LSN {
 	before, lost := w.onRecord(l.id)
-	objects, err := w.newArchive(true, w.ids).Look(context.Background(), l.id, before-1)
+	objects, err := w.newArchive(true, w.ids).ListObjects(context.Background(), l.id, before-1)
 	if err != nil {
 		w.fail("archive", "listing a healthy store: %v", err)
 		return 0

@@ -127,9 +127,9 @@ func (c *client) consent(l *simLog) (*protocol.AcceptLoss, meta.Owner, error) {
 // lookForLoss performs the archive listings and reads for an open that may give up records.
 func (c *client) lookForLoss(op *protocol.Opener, l *simLog, epoch protocol.Epoch, deadline protocol.Time) {
 	a := c.world.newArchive(false, c.rng)
-	if after, ok := op.PendingLook(); ok {
-		objects, err := a.Look(c.proc.context(deadline), l.id, after)
-		op.Looked(c.world.now, objects, err)
+	if after, ok := op.PendingListing(); ok {
+		objects, err := a.ListObjects(c.proc.context(deadline), l.id, after)
+		op.Listed(c.world.now, objects, err)
 	}
 	if read := op.PendingRead(); read != nil {
 		reply := &protocol.FetchReply{

@@ -392,7 +392,7 @@ func (n *node) reply() {
 
 func (n *node) step(from endpoint, m protocol.Message) {
 	if r, ok := m.(*protocol.ReadReply); ok { // another node's reply to a repair read
-		n.world.counters.Mended += n.core.Mend(n.world.now, r)
+		n.world.counters.Mended += n.core.Repair(n.world.now, r)
 		return
 	}
 	if r, ok := m.(*protocol.Read); ok && r.WaitAbove != 0 {

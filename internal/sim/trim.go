@@ -269,7 +269,7 @@ func (w *world) mayExpire(r *meta.LogRecord, before protocol.LSN) string {
 		proof = append(proof, protocol.ArchivedObject{First: k.First, Last: k.Last, CLSN: k.Last})
 	}
 	if w.params.packs > 0 {
-		all, err := w.newArchive(true, w.ids).Look(context.Background(), r.ID, before-1)
+		all, err := w.newArchive(true, w.ids).ListObjects(context.Background(), r.ID, before-1)
 		if err != nil {
 			return err.Error()
 		}

@@ -168,7 +168,7 @@ func (t *Transport) lookUp(ctx context.Context, n *Node) {
 		l.changed, err = t.setLocation(ctx, n, &rec.Record)
 	}
 	n.mu.Lock()
-	n.finder.Looked(t.Now(), l.changed)
+	n.finder.LookupDone(t.Now(), l.changed)
 	n.mu.Unlock()
 	switch {
 	case err == nil:

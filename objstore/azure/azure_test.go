@@ -102,8 +102,8 @@ func TestRealServer(t *testing.T) {
 			o.Transport = around(remote.NewTransport())
 			return mustNew(t, o)
 		},
-		Deaf: deaf,
-		Gone: func(t *testing.T) objstore.Store { return mustNew(t, o) },
+		StripConditions: deaf,
+		Gone:            func(t *testing.T) objstore.Store { return mustNew(t, o) },
 	})
 }
 

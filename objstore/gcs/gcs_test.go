@@ -91,7 +91,7 @@ func TestRealServer(t *testing.T) {
 			o.Transport = around(remote.NewTransport())
 			return mustNew(t, o)
 		},
-		Deaf: func(req *http.Request, absent, match bool) {
+		StripConditions: func(req *http.Request, absent, match bool) {
 			q := req.URL.Query()
 			if g := q.Get("ifGenerationMatch"); g != "" && (g == "0" && absent || g != "0" && match) {
 				q.Del("ifGenerationMatch")

@@ -19,9 +19,9 @@ import (
 type Remote struct {
 	// Open opens an empty store and wraps its HTTP transport with the function around.
 	Open func(t *testing.T, around func(http.RoundTripper) http.RoundTripper) objstore.Store
-	// Deaf strips conditions from a request, to simulate a server that ignores them. The flags
-	// absent and match select the conditions to strip.
-	Deaf func(req *http.Request, absent, match bool)
+	// StripConditions strips conditions from a request, to simulate a server that ignores them. The
+	// flags absent and match select the conditions to strip.
+	StripConditions func(req *http.Request, absent, match bool)
 	// Gone opens a store whose bucket does not exist. If Gone is nil, that test is skipped.
 	Gone func(t *testing.T) objstore.Store
 	// HeadIsMute is true if a HEAD reply does not distinguish a missing bucket from a missing
@@ -296,7 +296,7 @@ func (r Remote) deaf(t *testing.T) {
 	}{{true, false, "create-if-absent"}, {false, true, "replace-if-match"}} {
 		s := r.open(t, func(req *http.Request, next http.RoundTripper) (*http.Response, error) {
 			own := req.Clone(req.Context())
-			r.Deaf(own, c.absent, c.match)
+			r.StripConditions(own, c.absent, c.match)
 			return next.RoundTrip(own)
 		})
 		err := objstore.Probe(t.Context(), s, "probe")

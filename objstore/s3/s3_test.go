@@ -142,7 +142,7 @@ func TestRemote(t *testing.T) {
 			o.Transport = around(remote.NewTransport())
 			return mustNew(t, o)
 		},
-		Deaf: func(req *http.Request, absent, match bool) {
+		StripConditions: func(req *http.Request, absent, match bool) {
 			if absent {
 				req.Header.Del("If-None-Match")
 			}

@@ -22,8 +22,8 @@ const (
 type Shard interface {
 	// Gather asks the planner for the ranges that may be packed; see archiver.Planner.Gather.
 	Gather(ctx context.Context) Gathered
-	// Tell passes results to the planner.
-	Tell(ctx context.Context, results []Result)
+	// Report passes results to the planner.
+	Report(ctx context.Context, results []Result)
 }
 
 // Gathered holds a shard's offers to the packer. More means that some did not fit in this round.
@@ -72,7 +72,7 @@ func (p *Packer) Round(ctx context.Context) (more bool, err error) {
 			}
 		}
 	}
-	others := &lists[archiver.LookForIt]
+	others := &lists[archiver.CheckArchive]
 	p.report(ctx, others, p.lookForFew(ctx, others.plans), true)
 	due, along := &lists[archiver.PackIt], &lists[archiver.TakeAlong]
 	if len(due.plans) == 0 {
@@ -108,7 +108,7 @@ func (p *Packer) report(ctx context.Context, l *list, results []archive.PackResu
 func (p *Packer) reportAll(ctx context.Context, each [][]Result) {
 	for i, results := range each {
 		if len(results) > 0 && ctx.Err() == nil {
-			p.Shards[i].Tell(ctx, results)
+			p.Shards[i].Report(ctx, results)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (p *Packer) lookForFew(ctx context.Context, plans []archive.PackPlan) []arc
 	results := make([]archive.PackResult, len(plans))
 	for i := range plans {
 		if len(plans) <= maxLookups {
-			results[i].Objects, results[i].Err = p.Archive.LookFor(ctx, plans[i].Plan)
+			results[i].Objects, results[i].Err = p.Archive.ListOverlapping(ctx, plans[i].Plan)
 		}
 	}
 	return results

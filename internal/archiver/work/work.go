@@ -42,7 +42,7 @@ func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol
 	ctx, cancel := w.Bound(ctx)
 	defer cancel()
 	if j.Key.IsListing() {
-		return collect.Look(ctx, w.Archive, w.Catalog, j.Key.Log, j.Key.First)
+		return collect.ListArchived(ctx, w.Archive, w.Catalog, j.Key.Log, j.Key.First)
 	}
 	src := w.records(v, j.Segment)
 	if !j.Key.Snapshot { // failure snapshots are urgent, because another disk may fail

@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// moveStore makes the one store hold what the other has, and nothing else; a nil one is empty.
+// moveStore replaces the contents of one store with those of another. A nil source counts as empty.
 func moveStore(t *testing.T, to, from objstore.Store) {
 	t.Helper()
 	for o, err := range objstore.All(t.Context(), to, "") {
@@ -43,7 +43,7 @@ func moveStore(t *testing.T, to, from objstore.Store) {
 	}
 }
 
-// readiness returns what a node answers to who asks whether it is ready.
+// readiness returns a node's reply to a readiness probe.
 func (c *cluster) readiness(name string) string {
 	resp, err := http.Get("http://" + c.address(name) + node.ReadyPath)
 	if err != nil {
@@ -57,7 +57,7 @@ func (c *cluster) readiness(name string) string {
 	return string(body)
 }
 
-// startError starts a node that is to refuse, and returns why it did.
+// startError returns the error of a node that is expected not to start.
 func (c *cluster) startError(name, dir string) error {
 	c.t.Helper()
 	cfg := c.nodeConfig(name)
@@ -69,8 +69,8 @@ func (c *cluster) startError(name, dir string) error {
 	return err
 }
 
-// The bucket is emptied under a running cluster: nobody is ready, nobody founds another cluster,
-// the writer that is open goes on, and when the objects are back everything is as it was.
+// The bucket is emptied under a running cluster. No node is ready or creates a new cluster, and the
+// open writer continues. The cluster recovers when the objects return.
 func TestEmptiedStore(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -129,10 +129,10 @@ func TestClonedNode(t *testing.T) {
 	}
 }
 
-// A node that finds another process on its record ends, and says why.
+// A node exits with an explanation if another process has registered in its place.
 func TestNodeEndsForATwin(t *testing.T) {
 	c := newCluster(t)
-	c.config = func(cfg *node.Config) { cfg.LookEvery = 20 * time.Millisecond }
+	c.config = func(cfg *node.Config) { cfg.IdentityCheckEvery = 20 * time.Millisecond }
 	c.start("n1")
 	// What a clone writes that could not ask: the same incarnation, another start.
 	const key = "nodes/n1.json"

@@ -13,13 +13,14 @@ import (
 	"github.com/btrlog/btrlog/internal/transport"
 )
 
-// waiter is one goroutine that waits for a commit or for window space. It is pooled; its channel holds one signal.
+// waiter represents a goroutine that waits for a commit or for window space. Waiters are pooled.
+// The channel buffers one signal.
 type waiter struct {
 	ch    chan struct{}
 	lsn   LSN
-	limit protocol.Time // when the wait ends by itself; never if its context has a deadline
-	index int           // in its heap or queue; −1: not in it, so a signal was sent
-	late  bool          // the signal says that the limit has passed
+	limit protocol.Time // when Config.Timeout expires; never if the context has a deadline
+	index int           // position in the heap or queue; −1 once removed
+	late  bool          // the wait timed out or was cancelled
 }
 
 // waiterPool keeps the waiters of one writer for reuse. A sync.Pool would lose them in garbage
@@ -58,10 +59,10 @@ func (p *waiterPool) clear() {
 
 func (wt *waiter) signal() {
 	wt.index = -1
-	wt.ch <- struct{}{} // never blocks: one signal per wait, and the waiter takes it before it is pooled
+	wt.ch <- struct{}{} // never blocks: each wait gets one signal and consumes it
 }
 
-// waitHeap orders those who wait in Sync by LSN, so that a commit looks only at those it releases.
+// waitHeap orders Sync waiters by LSN, so that a commit visits only the waiters that it releases.
 type waitHeap []*waiter
 
 func (h waitHeap) Len() int           { return len(h) }
@@ -96,14 +97,14 @@ func (h *waitHeap) fail() {
 	*h = nil
 }
 
-// waitQueue holds those who wait for window space, first come first served. Only the first is woken; it passes the wake-up
-// on when it got its space or went away.
+// waitQueue is a FIFO queue of appends that wait for window space. Only the first waiter is woken.
+// It wakes the next one after it has appended or given up.
 type waitQueue struct {
-	q     []*waiter
-	awake *waiter // woken and not back yet
+	waiters []*waiter
+	awake   *waiter // woken, but has not retried yet
 }
 
-func (q *waitQueue) empty() bool { return len(q.q) == 0 && q.awake == nil }
+func (q *waitQueue) empty() bool { return len(q.waiters) == 0 && q.awake == nil }
 
 func (q *waitQueue) push(wt *waiter, first bool) {
 	wt.index = 0 // in the queue
@@ -111,16 +112,16 @@ func (q *waitQueue) push(wt *waiter, first bool) {
 		q.awake = nil
 	}
 	if first {
-		q.q = append([]*waiter{wt}, q.q...)
+		q.waiters = append([]*waiter{wt}, q.waiters...)
 		return
 	}
-	q.q = append(q.q, wt)
+	q.waiters = append(q.waiters, wt)
 }
 
 func (q *waitQueue) remove(wt *waiter) {
-	for i := range q.q {
-		if q.q[i] == wt {
-			q.q = append(q.q[:i], q.q[i+1:]...)
+	for i := range q.waiters {
+		if q.waiters[i] == wt {
+			q.waiters = append(q.waiters[:i], q.waiters[i+1:]...)
 			break
 		}
 	}
@@ -128,43 +129,43 @@ func (q *waitQueue) remove(wt *waiter) {
 }
 
 func (q *waitQueue) wakeFirst() {
-	if q.awake != nil || len(q.q) == 0 {
+	if q.awake != nil || len(q.waiters) == 0 {
 		return
 	}
-	wt := q.q[0]
-	q.q[0] = nil
-	q.q = q.q[1:]
+	wt := q.waiters[0]
+	q.waiters[0] = nil
+	q.waiters = q.waiters[1:]
 	q.awake = wt
 	wt.signal()
 }
 
 func (q *waitQueue) fail() {
-	for _, wt := range q.q {
+	for _, wt := range q.waiters {
 		wt.signal()
 	}
-	q.q = nil
+	q.waiters = nil
 }
 
-// startWait takes a waiter.
+// startWait gets a waiter from the pool and sets its time limit.
 func (w *Writer) startWait(ctx context.Context, lsn LSN) *waiter {
 	wt := w.waiters.get()
 	wt.lsn, wt.limit, wt.late = lsn, never, false
 	if _, has := ctx.Deadline(); !has {
-		// One look of the thread's timer instead of a timer per wait.
-		wt.limit = w.c.now() + protocol.Time(w.c.cfg.Timeout)
+		// The writer's timer enforces the limit, which avoids a timer for each wait.
+		wt.limit = w.client.now() + protocol.Time(w.client.config.Timeout)
 	}
 	return wt
 }
 
 // expireWaiters ends the waits whose limit has passed. Callers hold mu.
 func (w *Writer) expireWaiters(now protocol.Time) {
-	w.expire = never
+	w.nextExpiry = never
 	var late []*waiter
 	for _, wt := range w.syncs {
 		if wt.limit <= now {
 			late = append(late, wt)
 		} else {
-			w.expire = min(w.expire, wt.limit)
+			w.nextExpiry = min(w.nextExpiry, wt.limit)
 		}
 	}
 	for _, wt := range late {
@@ -173,11 +174,11 @@ func (w *Writer) expireWaiters(now protocol.Time) {
 		wt.signal()
 	}
 	late = late[:0]
-	for _, wt := range w.space.q {
+	for _, wt := range w.space.waiters {
 		if wt.limit <= now {
 			late = append(late, wt)
 		} else {
-			w.expire = min(w.expire, wt.limit)
+			w.nextExpiry = min(w.nextExpiry, wt.limit)
 		}
 	}
 	for _, wt := range late {
@@ -187,11 +188,20 @@ func (w *Writer) expireWaiters(now protocol.Time) {
 	}
 }
 
-// Sync waits until everything up to lsn is committed: nil says that it is. ctx ends the wait, not the append; without a
-// deadline the wait ends after Config.Timeout. Sync may be called again.
+// Sync waits until all records up to and including lsn are committed, and then returns nil. If ctx
+// has no deadline, Sync waits at most [Config.Timeout]. Cancelling ctx ends the wait but does not
+// cancel the appends.
 //
-// Errors: ErrUnavailable (Unknown: the records may be committed yet), ErrFenced, ErrNotFound, ErrClosed (Unknown likewise: the
-// next open decides), ErrInvalid for an LSN that was not given out.
+// An error does not mean that the records were discarded:
+//
+//   - [ErrUnavailable]: the records may still be committed. If Error.Retryable is set, call Sync
+//     again. Appending the records again could duplicate them.
+//   - [ErrFenced] or [ErrClosed]: the writer has ended. The next open decides whether the records
+//     are in the log.
+//   - [ErrNotFound]: the log was deleted.
+//   - [ErrInvalid]: lsn has not been assigned.
+//
+// Error.Unknown is set for all of these except ErrInvalid.
 func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 	const op = "sync"
 	if w.Committed() >= lsn {
@@ -202,20 +212,20 @@ func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 	case w.Committed() >= lsn:
 		w.mu.Unlock()
 		return nil
-	case lsn >= LSN(w.m.Next()):
-		next := w.m.Next()
+	case lsn >= LSN(w.machine.Next()):
+		next := w.machine.Next()
 		w.mu.Unlock()
-		return invalid(op, w.name, "LSN %d was not given out; the next one is %d", lsn, next)
+		return invalid(op, w.name, "LSN %d has not been assigned; the next one is %d", lsn, next)
 	case w.err != nil:
 		w.mu.Unlock()
 		return w.lost(op, lsn)
 	}
 	w.mu.Unlock()
 
-	if w.c.transport.ReceiveUntil(func() bool { return w.Committed() >= lsn }) {
+	if w.client.transport.ReceiveUntil(func() bool { return w.Committed() >= lsn }) {
 		return nil
 	}
-	defer w.c.transport.EndWait()
+	defer w.client.transport.EndWait()
 	w.mu.Lock()
 	switch {
 	case w.Committed() >= lsn:
@@ -227,7 +237,7 @@ func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 	}
 	wt := w.startWait(ctx, lsn)
 	heap.Push(&w.syncs, wt)
-	w.expire = min(w.expire, wt.limit)
+	w.nextExpiry = min(w.nextExpiry, wt.limit)
 	w.rearm()
 	w.mu.Unlock()
 
@@ -250,39 +260,39 @@ func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 	case w.Committed() >= lsn:
 		return nil
 	case late:
-		return w.notYet(op, ctx, lsn)
+		return w.syncTimeout(op, ctx, lsn)
 	}
 	return w.lost(op, lsn)
 }
 
-// notYet is the error of a Sync that ended before the commit, and names who did not answer.
-func (w *Writer) notYet(op string, ctx context.Context, lsn LSN) error {
+// syncTimeout returns the error for a Sync that timed out or was cancelled.
+func (w *Writer) syncTimeout(op string, ctx context.Context, lsn LSN) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	e := ended(op, w.name, ctx, "waiting for %d of the log's nodes to have LSN %d on disk", w.result.Config.Qw, lsn)
-	e.From, e.To, e.Unknown, e.Epoch = w.Committed()+1, lsn, true, Epoch(w.m.Epoch())
-	return w.blame(e)
+	e := waitError(op, w.name, ctx, "waiting for %d of the log's nodes to have LSN %d on disk", w.result.Config.Qw, lsn)
+	e.From, e.To, e.Unknown, e.Epoch = w.Committed()+1, lsn, true, Epoch(w.machine.Epoch())
+	return w.addNodeStatus(e)
 }
 
-// blame adds to e which nodes a writer waits for: those that do not answer, and what the others say. Callers hold mu.
-func (w *Writer) blame(e *Error) *Error {
-	saying := map[protocol.Status][]string{}
+// addNodeStatus adds the silent nodes and the other nodes' refusals to e. Callers hold mu.
+func (w *Writer) addNodeStatus(e *Error) *Error {
+	byStatus := map[protocol.Status][]string{}
 	for i, p := range w.peers {
 		switch status := w.statuses[i]; {
 		case p.Silent():
 			e.Missing = append(e.Missing, string(p.Node.ID))
 		case status != protocol.StatusOK:
-			saying[status] = append(saying[status], string(p.Node.ID))
+			byStatus[status] = append(byStatus[status], string(p.Node.ID))
 		}
 	}
-	for _, s := range slices.Sorted(maps.Keys(saying)) {
-		e.Err = fmt.Errorf("%w; %s: %s", e.Err, strings.Join(saying[s], ", "), s.Explain())
+	for _, s := range slices.Sorted(maps.Keys(byStatus)) {
+		e.Err = fmt.Errorf("%w; %s: %s", e.Err, strings.Join(byStatus[s], ", "), s.Explain())
 	}
-	e.Incompatible = w.c.transport.Incompatible(e.Missing)
+	e.Incompatible = w.client.transport.Incompatible(e.Missing)
 	return e
 }
 
-// lost is the error of a Sync whose writer has ended.
+// lost returns the error for a Sync whose writer has ended.
 func (w *Writer) lost(op string, lsn LSN) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -291,26 +301,28 @@ func (w *Writer) lost(op string, lsn LSN) error {
 	return &out
 }
 
-// appendWhenRoom waits in the queue for window space and appends. When the first is woken and there is still no room it stays
-// the first: nobody passes it.
-func (w *Writer) appendWhenRoom(ctx context.Context, op string, rec []byte, recs [][]byte) (first, last protocol.LSN, err error) {
-	w.c.transport.BeginWait()
-	defer w.c.transport.EndWait()
+// waitAndAppend queues for window space and then appends. A waiter that wakes up and still finds
+// too little space keeps its place at the front of the queue.
+func (w *Writer) waitAndAppend(
+	ctx context.Context, op string, rec []byte, recs [][]byte,
+) (first, last protocol.LSN, err error) {
+	w.client.transport.BeginWait()
+	defer w.client.transport.EndWait()
 	wt := w.startWait(ctx, 0)
 	defer w.waiters.put(wt)
-	began := max(w.c.now(), 1)
+	began := max(w.client.now(), 1)
 	for since := protocol.Time(0); ; since = began {
 		w.mu.Lock()
 		var out transport.Outbox
-		if first, last, err = w.appendLocked(&out, rec, recs, since); err != errNoRoom {
-			w.passOn(wt)
+		if first, last, err = w.appendLocked(&out, rec, recs, since); err != errNoSpace {
+			w.wakeNext(wt)
 			w.mu.Unlock()
-			w.c.transport.Send(&out)
+			w.client.transport.Send(&out)
 			return first, last, err
 		}
-		// Back into the queue under the lock of the attempt: a commit between the two would be missed.
+		// Join the queue before unlocking. Otherwise the waiter could miss a commit.
 		w.space.push(wt, since != 0)
-		w.expire = min(w.expire, wt.limit)
+		w.nextExpiry = min(w.nextExpiry, wt.limit)
 		w.rearm()
 		w.mu.Unlock()
 		select {
@@ -325,17 +337,17 @@ func (w *Writer) appendWhenRoom(ctx context.Context, op string, rec []byte, recs
 			} else {
 				<-wt.ch
 			}
-			w.passOn(wt)
+			w.wakeNext(wt)
 			w.mu.Unlock()
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return 0, 0, w.blame(ended(op, w.name, ctx, "waiting for space in the append window"))
+		return 0, 0, w.addNodeStatus(waitError(op, w.name, ctx, "waiting for space in the append window"))
 	}
 }
 
-// passOn lets the next in the queue look. Callers hold mu.
-func (w *Writer) passOn(wt *waiter) {
+// wakeNext wakes the next waiter if it was wt's turn. Callers hold mu.
+func (w *Writer) wakeNext(wt *waiter) {
 	if w.space.awake == wt {
 		w.space.awake = nil
 		w.space.wakeFirst()

@@ -8,10 +8,9 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// The record of a log lists the takeovers since what is archived, and no more than it can hold.
-// While nothing is archived, an open that would make the list too long is refused, and the writer
-// that has the log keeps it; once the archive has caught up the log opens, the list is short, and
-// every record is there.
+// While nothing is archived, an open that would overflow the history is refused, and the current
+// writer keeps the log. Once archiving catches up, the log opens with a short history and all its
+// records.
 func TestTakeoversWhileNothingIsArchived(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

@@ -29,9 +29,8 @@ func copyStore(t *testing.T, from objstore.Store) objstore.Store {
 	return to
 }
 
-// A copy of the object store names the nodes of the original. A client of the copy wins epochs
-// there as it likes, lower, equal and higher ones than the original's: the nodes give it no
-// promise, take none of its records, and delete nothing for it.
+// A copy of the object store still names the original nodes. Whatever epoch a client acquires in
+// the copy, the nodes refuse its opens, appends and deletes.
 func TestClientOfACopiedStore(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

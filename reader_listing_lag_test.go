@@ -12,8 +12,7 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// slowLists is a store whose listings do not show archived objects until they are let through.
-// Everything else is what it is.
+// slowLists is a store that hides archived objects from listings until the test reveals them.
 type slowLists struct {
 	objstore.Store
 	behind atomic.Bool
@@ -29,8 +28,8 @@ func (s *slowLists) List(ctx context.Context, prefix, after string, limit int) (
 	return page, err
 }
 
-// archivedLog makes a log of which the nodes have archived, and dropped, the first records, and
-// returns how many.
+// archivedLog creates a log whose first records are archived and dropped from the nodes. It returns
+// their number.
 func archivedLog(t *testing.T, c *cluster, name string) (dropped btrlog.LSN) {
 	t.Helper()
 	client := c.client()
@@ -47,8 +46,8 @@ func archivedLog(t *testing.T, c *cluster, name string) (dropped btrlog.LSN) {
 	return enough
 }
 
-// What is archived and not listed yet is unavailable, and never lost: a read within the time that
-// listings may lag says so, and one that can wait gets the record.
+// Within the listing lag, an unlisted record is reported as unavailable, not lost. A read that
+// waits long enough gets the record.
 func TestReadOfWhatIsNotListedYet(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -87,7 +86,7 @@ func TestReadOfWhatIsNotListedYet(t *testing.T) {
 	}
 }
 
-// When a listing must show it, and does not, an object is gone, and the reader says so.
+// An object that is still unlisted after the listing lag is reported as lost.
 func TestReadOfWhatIsNeverListed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -103,9 +102,8 @@ func TestReadOfWhatIsNeverListed(t *testing.T) {
 	}
 }
 
-// The disks that had archived some records are lost, and no listing shows the object yet. The owner
-// accepts a loss, and nothing is lost that the store has: the open looks until listings must be
-// complete, and goes on as soon as one shows it.
+// The disks are lost just after archiving, and the object is not listed yet. An open with
+// AcceptLoss waits until the object appears, and keeps its records.
 func TestAcceptedLossWaitsForListings(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

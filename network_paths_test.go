@@ -43,8 +43,8 @@ func appendSizes(ctx context.Context, t *testing.T, w *btrlog.Writer, sizes ...i
 	return last
 }
 
-// Records that no datagram takes go on a stream to their shard, not by a request each, and are the same
-// behind it. A node that restarts gets a new stream.
+// Records too large for a datagram arrive intact over a stream, without HTTP requests. A restarted
+// node gets a new stream.
 func TestLargeRecordsGoOnStreams(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -88,8 +88,8 @@ func TestLargeRecordsGoOnStreams(t *testing.T) {
 	}
 }
 
-// narrowPath forwards TCP and UDP between an address and a node, and loses datagrams above most bytes without a
-// word: a tunnel, or jumbo frames at one end alone.
+// narrowPath forwards TCP and UDP to a node, and silently drops large datagrams. It models a
+// tunnel, or jumbo frames at only one end.
 func narrowPath(t *testing.T, at, behind string, most *atomic.Int64) {
 	t.Helper()
 	var conns sync.WaitGroup
@@ -167,8 +167,8 @@ func narrowPath(t *testing.T, at, behind string, most *atomic.Int64) {
 	})
 }
 
-// What is sent in vain in datagrams goes another way, whether the path is narrow from the start or becomes so
-// under a live writer.
+// The writer uses another path if large datagrams are dropped, whether from the start or only
+// later.
 func TestPathThatDropsLargeDatagrams(t *testing.T) {
 	t.Parallel()
 	hosts := map[string]string{"n1": "127.0.0.11", "n2": "127.0.0.12", "n3": "127.0.0.13"}

@@ -88,7 +88,8 @@ func TestScanFromArchiveToNodes(t *testing.T) {
 	if err := w.Trim(t.Context(), 200); err != nil {
 		t.Fatal(err)
 	}
-	// The process that trimmed sees it at once, another when it looks at the record next: a new reader does.
+	// The process that trimmed sees it at once, another when it looks at the record next: a new
+	// reader does.
 	_, err := c.reader(client, "orders").Read(t.Context(), 199, nil)
 	if !errors.As(err, &e) || e.Kind != btrlog.ErrTrimmed || e.To != 199 {
 		t.Fatalf("read below the trim point: %v", err)
@@ -158,7 +159,8 @@ func TestConnectByNodesAlone(t *testing.T) {
 		addresses = append(addresses, n.Address())
 	}
 	slices.Sort(addresses)
-	client, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: append([]string{"127.0.0.1:1"}, addresses...), Logger: testLog(t)})
+	client, err := btrlog.Connect(t.Context(),
+		btrlog.Config{Nodes: append([]string{"127.0.0.1:1"}, addresses...), Logger: testLog(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +228,8 @@ func TestTailWithoutWriter(t *testing.T) {
 	if _, err := r.Read(t.Context(), last+1, nil); !errors.Is(err, btrlog.ErrNotFound) {
 		t.Fatalf("read of what is not committed: %v", err)
 	}
-	// The next open decides: one copy among the answers is enough to be in. With n3 away the answers are those of n1 and n2.
+	// The next open decides: one copy among the answers is enough to be in. With n3 away the
+	// answers are those of n1 and n2.
 	c.stop("n3")
 	w = c.writer(c.client(), "orders")
 	if w.Info().Recovered != last+1 {
@@ -235,7 +238,8 @@ func TestTailWithoutWriter(t *testing.T) {
 	check(t, r, 1, last+1)
 }
 
-// TestArchiveWithoutNodes: with every node gone, what objects prove by themselves can still be read (A3), and nothing else.
+// TestArchiveWithoutNodes: with every node gone, what objects prove by themselves can still be read
+// (A3), and nothing else.
 func TestArchiveWithoutNodes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

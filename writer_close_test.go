@@ -28,10 +28,12 @@ func TestEveryCloseReturnsWhatTheFirstDid(t *testing.T) {
 	defer cancel()
 	first := w.Close(short)
 	var e *btrlog.Error
-	if !errors.As(first, &e) || e.Kind != btrlog.ErrUnavailable || !e.Unknown || e.Retryable || e.From != last+1 || e.To != last+2 {
+	if !errors.As(first, &e) || e.Kind != btrlog.ErrUnavailable || !e.Unknown || e.Retryable || e.From != last+1 ||
+		e.To != last+2 {
 		t.Fatalf("close without a quorum: %+v, %v", e, first)
 	}
-	if err := w.Err(); !errors.As(err, &e) || e.Kind != btrlog.ErrClosed || !e.Unknown || e.From != last+1 || e.To != last+2 {
+	if err := w.Err(); !errors.As(err, &e) || e.Kind != btrlog.ErrClosed || !e.Unknown || e.From != last+1 ||
+		e.To != last+2 {
 		t.Errorf("why the writer ended: %v", err)
 	}
 	c.start("n1") // which changes nothing: the writer is released
@@ -65,7 +67,8 @@ func TestCloseAfterTheClientsClose(t *testing.T) {
 	}
 	var e *btrlog.Error
 	for range 2 {
-		if err := w.Close(t.Context()); !errors.As(err, &e) || e.Kind != btrlog.ErrClosed || !e.Unknown || e.From != 1 || e.To != 1 {
+		if err := w.Close(t.Context()); !errors.As(err, &e) || e.Kind != btrlog.ErrClosed || !e.Unknown ||
+			e.From != 1 || e.To != 1 {
 			t.Errorf("close after the client's: %v", err)
 		}
 	}

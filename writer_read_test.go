@@ -29,12 +29,19 @@ func (s *silentStore) Get(ctx context.Context, key string, r objstore.Range) (io
 		default:
 		}
 		<-ctx.Done()
-		return nil, objstore.Info{}, &objstore.Error{Store: s.String(), Op: "get", Key: key, Kind: objstore.ErrUnavailable, Err: ctx.Err()}
+		return nil, objstore.Info{}, &objstore.Error{
+			Store: s.String(),
+			Op:    "get",
+			Key:   key,
+			Kind:  objstore.ErrUnavailable,
+			Err:   ctx.Err(),
+		}
 	}
 	return s.Store.Get(ctx, key, r)
 }
 
-// The object store is silent: a read of the writer that needs it ends at its own deadline, not at that of one that came before.
+// If the object store hangs, each Writer.Read ends at its own deadline, regardless of earlier
+// calls.
 func TestWriterReadsWaitForThemselvesOnly(t *testing.T) {
 	c := newCluster(t, "n1")
 	s := &silentStore{Store: c.store, waiting: make(chan struct{}, 1)}
@@ -74,7 +81,7 @@ func TestWriterReadsWaitForThemselvesOnly(t *testing.T) {
 	}
 }
 
-// A transaction rolls back while no quorum answers: its writer reads every record that it gave out, and nobody else does.
+// Without a quorum, the writer can still read its uncommitted records. Other readers cannot.
 func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
@@ -111,7 +118,7 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 	}
 	for _, x := range []btrlog.LSN{0, n + 2} {
 		if _, err := w.Read(t.Context(), x, nil); !errors.Is(err, btrlog.ErrInvalid) {
-			t.Errorf("read of LSN %d, which was not given out: %v", x, err)
+			t.Errorf("read of LSN %d, which has not been assigned: %v", x, err)
 		}
 	}
 

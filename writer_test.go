@@ -14,7 +14,8 @@ func TestAppendSyncRead(t *testing.T) {
 	client := c.client()
 	c.create(client, "orders", btrlog.LogOptions{})
 	w := c.writer(client, "orders")
-	if i := w.Info(); i.Epoch != 1 || i.Recovered != 0 || i.Next != 1 || len(i.Nodes) != 3 || i.WriteQuorum != 2 || i.Durability != btrlog.Disk {
+	if i := w.Info(); i.Epoch != 1 || i.Recovered != 0 || i.Next != 1 || len(i.Nodes) != 3 || i.WriteQuorum != 2 ||
+		i.Durability != btrlog.Disk {
 		t.Fatalf("info of a new log: %+v", i)
 	}
 	last := fill(t, w, 300)

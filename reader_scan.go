@@ -13,15 +13,15 @@ import (
 // chunksAhead is how many chunks of about chunkBytes a scan reads ahead of its consumer.
 const chunksAhead = 3
 
-// chunk is a run of records on its way to the consumer; the last one carries an error.
+// chunk carries consecutive records, or a final error, from the producer to the consumer.
 type chunk struct {
 	records []Record
 	err     error
-	cold    *coldChunk // whose memory the records are, if they are of the object store
+	cold    *coldChunk // backs the records if they come from the archive
 }
 
-// coldChunk is memory for records of the object store. The consumer may use a record until his next step, so the chunk that he
-// has left behind is filled again: a scan that reads hundreds of megabytes a second has none for the garbage collector.
+// coldChunk is a reusable buffer for archived records. It is refilled once the consumer has moved
+// past it, so that fast scans do not burden the garbage collector.
 type coldChunk struct {
 	records []Record
 	bytes   []byte
@@ -34,11 +34,11 @@ type sink struct {
 }
 
 func newSink(put func(chunk) bool) *sink {
-	return &sink{put: put, free: make(chan *coldChunk, chunksAhead+2)} // those on the way, the consumer's, and the producer's
+	return &sink{put: put, free: make(chan *coldChunk, chunksAhead+2)} // +2 for the consumer and the producer
 }
 
-// blank returns an empty chunk.
-func (s *sink) blank() *coldChunk {
+// emptyChunk returns a recycled or new chunk.
+func (s *sink) emptyChunk() *coldChunk {
 	select {
 	case c := <-s.free:
 		return c
@@ -47,9 +47,9 @@ func (s *sink) blank() *coldChunk {
 	}
 }
 
-// done takes back a chunk that nobody uses any more.
-func (s *sink) done(c *coldChunk) {
-	if c == nil || cap(c.bytes) > 2*chunkBytes { // of one large record: it is not kept for small ones
+// recycle makes a chunk available for reuse.
+func (s *sink) recycle(c *coldChunk) {
+	if c == nil || cap(c.bytes) > 2*chunkBytes { // do not keep a buffer that grew for one large record
 		return
 	}
 	c.records, c.bytes = c.records[:0], c.bytes[:0]
@@ -59,13 +59,19 @@ func (s *sink) done(c *coldChunk) {
 	}
 }
 
-// Scan yields the committed records from LSN from to LSN to, both inclusive, in order, each once. from 0 is the oldest that is
-// not trimmed; to 0 is the tail as Tail finds it when the scan starts. It reads ahead, from nodes a few MiB, from the
-// object store up to 64 MiB, and goes over from the one to the other by itself. Record.Data is valid until the next step.
+// Scan yields the committed records in the inclusive range [from, to], in order and exactly once.
+// If from is 0, the scan starts at the oldest untrimmed record. If to is 0, it ends at the LSN that
+// [Reader.Tail] returns when the scan starts. [Record.Data] is valid only until the next iteration.
 //
-// An error is the last thing that is yielded, and everything before it was: ErrNotFound at an LSN that is not committed;
-// ErrTrimmed; ErrDataLoss with From and To, behind which the caller may scan on; ErrUnavailable; ErrClosed. Without a deadline of
-// ctx each read may take Config.Timeout.
+// Scan switches between the archive and the nodes automatically. It reads ahead by up to 64 MiB
+// from the archive, and by a few MiB from the nodes. If ctx has no deadline, [Config.Timeout]
+// applies to each read, not to the whole scan.
+//
+// An error ends the scan after all preceding records have been yielded:
+//
+//   - [ErrNotFound]: the next LSN is not committed, or the log was deleted.
+//   - [ErrTrimmed] or [ErrDataLoss]: records are missing. A new scan can start after Error.To.
+//   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
 		const op = "scan"
@@ -83,7 +89,7 @@ func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error
 		}
 		next, err := r.produce(ctx, op, first, last, out)
 		if err == nil && next <= last && ctx.Err() == nil {
-			// The nodes may not have heard of the last commits yet; see Read.
+			// The nodes may not know of the latest commits yet. See Read.
 			tail, terr := r.Tail(ctx)
 			if terr != nil {
 				return terr
@@ -93,7 +99,15 @@ func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error
 			}
 		}
 		if err == nil && next <= last && ctx.Err() == nil {
-			err = &Error{Kind: ErrNotFound, Op: op, Log: r.name, From: LSN(next), To: LSN(last), Retryable: true, Err: errors.New("not committed")}
+			err = &Error{
+				Kind:      ErrNotFound,
+				Op:        op,
+				Log:       r.name,
+				From:      LSN(next),
+				To:        LSN(last),
+				Retryable: true,
+				Err:       errors.New("not committed"),
+			}
 		}
 		return err
 	})
@@ -103,19 +117,22 @@ func (r *Reader) oldest(ctx context.Context, op string, from LSN) (protocol.LSN,
 	if from != 0 {
 		return protocol.LSN(from), nil
 	}
-	ctx, done := r.c.call(ctx)
+	ctx, done := r.client.callContext(ctx)
 	defer done()
 	if err := r.reload(ctx); err != nil {
-		return 0, r.c.finish(op, r.name, err)
+		return 0, r.client.finish(op, r.name, err)
 	}
 	return max(r.view().TrimBefore, 1), nil
 }
 
-// stream runs produce ahead of the consumer, by chunksAhead chunks. It ends with the consumer, which waits for it.
-func (r *Reader) stream(ctx context.Context, produce func(ctx context.Context, out *sink) error) iter.Seq2[Record, error] {
+// stream runs produce in a goroutine, up to chunksAhead chunks ahead of the consumer. When the
+// iteration ends, stream cancels the goroutine and waits for it.
+func (r *Reader) stream(
+	ctx context.Context, produce func(ctx context.Context, out *sink) error,
+) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)
-		stop := context.AfterFunc(r.c.ctx, func() { cancel(ErrClosed) })
+		stop := context.AfterFunc(r.client.ctx, func() { cancel(ErrClosed) })
 		defer stop()
 		chunks := make(chan chunk, chunksAhead)
 		send := func(c chunk) bool {
@@ -127,7 +144,7 @@ func (r *Reader) stream(ctx context.Context, produce func(ctx context.Context, o
 			}
 		}
 		out := newSink(send)
-		started := r.c.transport.Go(func() {
+		started := r.client.transport.Go(func() {
 			defer close(chunks)
 			err := produce(ctx, out)
 			if err != nil {
@@ -149,32 +166,33 @@ func (r *Reader) stream(ctx context.Context, produce func(ctx context.Context, o
 					return
 				}
 			}
-			out.done(c.cold)
+			out.recycle(c.cold)
 			if c.err != nil {
-				yield(Record{}, r.c.finish("read", r.name, c.err))
+				yield(Record{}, r.client.finish("read", r.name, c.err))
 				return
 			}
 		}
-		if ctx.Err() != nil { // the stream was cut: it must not look complete
-			yield(Record{}, r.c.finish("read", r.name, ended("read", r.name, ctx, "reading")))
+		if ctx.Err() != nil { // an interrupted stream must not appear complete
+			yield(Record{}, r.client.finish("read", r.name, waitError("read", r.name, ctx, "reading")))
 		}
 	}
 }
 
-// produce hands out the records [from, to] as far as they are committed and returns the next LSN.
+// produce sends the committed records in [from, to] to out and returns the next LSN.
 func (r *Reader) produce(ctx context.Context, op string, from, to protocol.LSN, out *sink) (protocol.LSN, error) {
 	next := from
-	var miss *coldMiss // of the archive, at next
+	var miss *coldMiss // set if the archive lacks LSN next
 	for next <= to && ctx.Err() == nil {
-		step, done := r.c.call(ctx)
+		step, done := r.client.callContext(ctx)
 		f, err := r.fetch(step, op, next, to, chunkBytes, miss)
 		done()
 		switch {
 		case err != nil:
 			return next, err
 		case f.cold != 0:
-			// After a miss, what neither nodes nor archive have must be explained without the archive.
-			if next, miss, err = r.produceCold(ctx, next, r.kept(next, min(to, f.cold)), miss, out); err != nil {
+			// If the archive lacks a record, the next fetch uses miss to determine why.
+			if next, miss, err = r.produceCold(ctx, next, r.intactThrough(next, min(to, f.cold)), miss,
+				out); err != nil {
 				return next, err
 			}
 		case len(f.records) == 0:
@@ -199,43 +217,44 @@ func (r *Reader) records(in []protocol.Record) []Record {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range in {
-		out[i] = Record{LSN: LSN(in[i].LSN), Epoch: Epoch(r.m.EpochAt(in[i].LSN)), Data: in[i].Data}
+		out[i] = Record{LSN: LSN(in[i].LSN), Epoch: Epoch(r.merge.EpochAt(in[i].LSN)), Data: in[i].Data}
 	}
 	return out
 }
 
-// reigns fills in the epochs of records of the archive.
-func (r *Reader) reigns(recs []Record) {
+// fillEpochs sets the Epoch of archived records.
+func (r *Reader) fillEpochs(recs []Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range recs {
-		recs[i].Epoch = Epoch(r.m.EpochAt(protocol.LSN(recs[i].LSN)))
+		recs[i].Epoch = Epoch(r.merge.EpochAt(protocol.LSN(recs[i].LSN)))
 	}
 }
 
-// produceCold hands out what the archive has of [from, to] without a hole, and returns the next LSN and, if the archive lacks
-// that one, its answer; before is its answer at from.
+// produceCold sends archived records in [from, to] to out, stopping at the first gap. It returns
+// the next LSN, and a miss if the archive lacks that LSN. before is the previous miss at from, or
+// nil.
 func (r *Reader) produceCold(
 	ctx context.Context, from, to protocol.LSN, before *coldMiss, out *sink,
 ) (next protocol.LSN, miss *coldMiss, err error) {
 	if _, has := ctx.Deadline(); !has {
 		var stop func()
-		ctx, stop = timelimit.WithoutProgress(ctx, r.c.cfg.Timeout, "the archive brought nothing new")
+		ctx, stop = timelimit.WithoutProgress(ctx, r.client.config.Timeout, "the archive brought nothing new")
 		defer stop()
 	}
 	next = from
-	shows := r.listingShows(from)
-	c := out.blank()
+	lagPassed := r.listingShows(from)
+	c := out.emptyChunk()
 	flush := func() bool {
 		if len(c.records) == 0 {
 			return true
 		}
-		defer timelimit.Pause(ctx)() // while the consumer takes his time
-		r.reigns(c.records)
+		defer timelimit.Pause(ctx)() // waiting for the consumer does not count
+		r.fillEpochs(c.records)
 		n := len(c.records)
 		ok := out.put(chunk{records: c.records, cold: c})
 		r.coldRecords.Add(uint64(n))
-		c = out.blank() // the consumer has the other one
+		c = out.emptyChunk() // the consumer now owns the previous chunk
 		return ok
 	}
 	for rec, err := range r.cold.Scan(ctx, from, to, r.coldWatermark()) {
@@ -243,13 +262,13 @@ func (r *Reader) produceCold(
 			if !flush() {
 				return next, nil, context.Cause(ctx)
 			}
-			if ctx.Err() != nil { // whatever err says, it says nothing of the archive
+			if ctx.Err() != nil { // a cancelled read proves nothing about the archive
 				return next, nil, timelimit.Why(ctx, err)
 			}
 			if next > from {
-				before, shows = nil, false // of another LSN
+				before, lagPassed = nil, false // both refer to an earlier LSN
 			}
-			if miss = r.coldMiss(err, next, shows, before); miss != nil {
+			if miss = r.coldMiss(err, next, lagPassed, before); miss != nil {
 				return next, miss, nil
 			}
 			return next, nil, err
@@ -273,12 +292,18 @@ func (r *Reader) produceCold(
 	return next, nil, nil
 }
 
-// Follow yields committed records from LSN from on (0: the oldest that is not trimmed), and then waits for more, across
-// takeovers and changes of the nodes, until ctx ends or the consumer leaves. It waits at one node for the next commit and
-// looks at the others when that has no news. Outages are waited out. Record.Data is valid until the next step.
+// Follow yields committed records starting at from, and waits for new ones at the end of the log.
+// If from is 0, it starts at the oldest untrimmed record. [Record.Data] is valid only until the
+// next iteration.
 //
-// The error that ends it: ErrTrimmed; ErrDataLoss, behind which the caller may follow on; ErrNotFound when the log was
-// deleted; ErrClosed; ErrUnavailable with ctx's error when ctx ends.
+// Follow continues across takeovers, node changes and outages. It waits at one node for the next
+// commit, and checks the other nodes if nothing arrives. The iteration ends when the caller leaves
+// the loop, or with an error:
+//
+//   - [ErrTrimmed] or [ErrDataLoss]: records are missing. A new Follow can start after Error.To.
+//   - [ErrNotFound]: the log was deleted.
+//   - [ErrUnavailable]: ctx has ended. The error wraps the context's error.
+//   - [ErrOverloaded] or [ErrClosed].
 func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
 		const op = "follow"
@@ -286,7 +311,7 @@ func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] 
 		if err != nil {
 			return err
 		}
-		p := pollState{r: r, pause: minPoll}
+		p := pollState{reader: r, pause: minPoll}
 		for ctx.Err() == nil {
 			at := next
 			next, err = r.produce(ctx, op, next, protocol.MaxLSN, out)
@@ -298,9 +323,9 @@ func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] 
 				continue
 			}
 			if next > at {
-				p.news()
+				p.progress()
 			}
-			// As long as the one node has news it is asked alone.
+			// Stay with one node for as long as it delivers new records.
 			for before := next - 1; before < next; {
 				before = next
 				if next, err = p.wait(ctx, next, out); err != nil {
@@ -308,7 +333,7 @@ func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] 
 				}
 			}
 		}
-		return ended(op, r.name, ctx, "following at LSN %d", next)
+		return waitError(op, r.name, ctx, "following at LSN %d", next)
 	})
 }
 
@@ -317,43 +342,44 @@ const (
 	maxPoll = 100 * time.Millisecond
 	// holdTimeout is longer than any node holds a long poll.
 	holdTimeout = 5 * time.Second
-	// recordEvery is how often an idle follower reads the log's record: the log may have moved to other nodes.
-	recordEvery = 2 * time.Second
+	// reloadInterval is how often an idle follower rereads the metadata, in case the log has moved
+	// to other nodes.
+	reloadInterval = 2 * time.Second
 )
 
-// pollState is the waiting of one follower.
+// pollState tracks the back-off and outage state of one Follow call.
 type pollState struct {
-	r     *Reader
-	pause time.Duration // before the next question, if the node does not hold it
-	down  bool
+	reader   *Reader
+	pause    time.Duration // delay before the next poll if the node replies immediately
+	inOutage bool
 }
 
-func (p *pollState) news() {
+func (p *pollState) progress() {
 	p.pause = minPoll
-	if p.down {
-		p.down = false
-		p.r.c.log.Info("btrlog: follower goes on", "log", p.r.name)
+	if p.inOutage {
+		p.inOutage = false
+		p.reader.client.log.Info("btrlog: follower resumed", "log", p.reader.name)
 	}
 }
 
 func (p *pollState) outage(ctx context.Context, err error) {
-	if !p.down {
-		p.down = true
-		p.r.c.log.Warn("btrlog: follower waits for the cluster", "log", p.r.name, "error", err)
+	if !p.inOutage {
+		p.inOutage = true
+		p.reader.client.log.Warn("btrlog: follower waits for the cluster", "log", p.reader.name, "error", err)
 	}
-	_ = sleep(ctx, maxPoll) // the caller looks at ctx
+	_ = sleep(ctx, maxPoll) // the caller checks ctx
 }
 
-// wait asks one node for what comes at or above next, lets it hold the question until there is something, and returns the
-// next LSN then.
+// wait long-polls one node for records starting at next. It sends any records to out and returns
+// the next LSN to read.
 func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (protocol.LSN, error) {
-	r := p.r
+	r := p.reader
 	r.mu.Lock()
-	stale := time.Since(r.read) > recordEvery || r.m.NeedsRecord()
+	stale := time.Since(r.loadedAt) > reloadInterval || r.merge.NeedsRecord()
 	r.mu.Unlock()
 	v := r.view()
 	if stale || len(v.Ensemble) == 0 {
-		step, done := r.c.call(ctx)
+		step, done := r.client.callContext(ctx)
 		err := r.reload(step)
 		done()
 		switch {
@@ -364,17 +390,23 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 			return next, err
 		}
 		if v = r.view(); len(v.Ensemble) == 0 {
-			_ = sleep(ctx, maxPoll) // the caller looks at ctx
+			_ = sleep(ctx, maxPoll) // the caller checks ctx
 			return next, nil
 		}
 	}
 	i := r.preferred(len(v.Ensemble))
 	begin := time.Now()
-	reply := r.ask(ctx, v.Ensemble, i, protocol.Read{Log: r.id, From: next, To: next + chunkRecords - 1, MaxBytes: chunkBytes, WaitAbove: next - 1}, holdTimeout)
+	reply := r.ask(ctx, v.Ensemble, i, protocol.Read{
+		Log:       r.id,
+		From:      next,
+		To:        next + chunkRecords - 1,
+		MaxBytes:  chunkBytes,
+		WaitAbove: next - 1,
+	}, holdTimeout)
 	replies := make([]*protocol.ReadReply, len(v.Ensemble))
-	f, ok := r.take(reply, next, nil, replies, i)
+	f, ok := r.acceptReply(reply, next, nil, replies, i)
 	if ok && len(f.records) > 0 {
-		p.news()
+		p.progress()
 		if !out.put(chunk{records: r.records(f.records)}) {
 			return next, context.Cause(ctx)
 		}
@@ -384,7 +416,8 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 	if !ok && reply == nil {
 		r.setPreferred(i + 1)
 	}
-	// The others are asked by the next produce. A node that does not hold questions must not be asked in a tight loop.
+	// The next call to produce asks the other nodes. Back off if this node replied immediately, to
+	// avoid a busy loop.
 	if time.Since(begin) < p.pause {
 		_ = sleep(ctx, p.pause)
 		p.pause = min(2*p.pause, maxPoll)

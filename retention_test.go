@@ -107,7 +107,8 @@ func TestTrimmedObjectsAreDeleted(t *testing.T) {
 	}
 }
 
-// Retention by size moves the trim point by itself, and never above what is archived; a takeover goes on behind it.
+// Retention by size trims automatically, and only archived records. A takeover still works
+// afterwards.
 func TestRetentionBySize(t *testing.T) {
 	t.Parallel()
 	c := newCollectingCluster(t)
@@ -145,7 +146,8 @@ func TestRetentionBySize(t *testing.T) {
 			}
 		}
 		if kept := n * 8 << 10; kept < 3*64<<10 {
-			t.Errorf("round %d: only %d bytes from LSN %d to %d were kept, %d are to be", i, kept, first, last, o.RetainBytes)
+			t.Errorf("round %d: only %d bytes from LSN %d to %d were kept, %d are to be",
+				i, kept, first, last, o.RetainBytes)
 		}
 		w = c.writer(client, "orders")
 		if got := w.Info().Recovered; got != last {
@@ -197,7 +199,8 @@ func TestRetentionByAge(t *testing.T) {
 	}
 }
 
-// A deleted log's objects go, also of one whose name was taken again, and no other log's.
+// The objects of a deleted log are removed, even if its name is reused. Other logs keep their
+// objects.
 func TestDeletedLogsObjectsAreDeleted(t *testing.T) {
 	t.Parallel()
 	c := newCollectingCluster(t)

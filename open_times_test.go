@@ -7,7 +7,8 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// Every stage of an open that had something to do took time, and all together no more than the open.
+// Every stage with work has a positive duration, and the sum does not exceed the duration of the
+// open.
 func TestOpenTimes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

@@ -11,9 +11,9 @@ import (
 	"github.com/btrlog/btrlog/internal/node"
 )
 
-// R15: the archive is down and all three nodes are full. Records that one node took and the others refused are part of the log,
-// so an open must write them again on nodes without room: it does, from their reserve. Appends are refused with an error that
-// says why. When the archive is back, everything goes on by itself and all is there.
+// R15: the archive is down and all three nodes are full. An open must rewrite records that only one
+// node accepted, and uses the nodes' reserve for that. Appends fail with an error that gives the
+// reason. When the archive returns, the log resumes automatically with all its records.
 func TestTakeoverOnFullNodes(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
@@ -28,7 +28,8 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 		c.start(n)
 	}
 	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, SegmentBytes: 256 << 10, FlushAge: 100 * time.Millisecond})
+	c.create(client, "orders",
+		btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, SegmentBytes: 256 << 10, FlushAge: 100 * time.Millisecond})
 	c.inner.archiveDown.Store(true)
 
 	old := c.writer(client, "orders")
@@ -69,7 +70,8 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	err := w.Sync(ctx, next)
 	cancel()
-	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "no-space") || !strings.Contains(err.Error(), "disk budget") {
+	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "no-space") ||
+		!strings.Contains(err.Error(), "disk budget") {
 		t.Fatalf("sync of an append to full nodes: %v", err)
 	}
 	t.Logf("%v", err)

@@ -26,7 +26,7 @@ func (c *cluster) segmentFiles(name string) []string {
 	return files
 }
 
-// damage sums up what a node calls damaged, and what it got back.
+// damage sums a node's counts of damaged and repaired records.
 func (c *cluster) damage(name string) (damaged bool, repaired int) {
 	s := c.nodes[name].Status()
 	for _, d := range s.Detail {
@@ -241,15 +241,16 @@ func TestDisksLoseFilesOneAfterAnother(t *testing.T) {
 	check(t, c.reader(client, "idle"), 1, tail)
 }
 
-// The writer has closed the log, and two nodes lose their files one after another. Both have repaired
-// their copies, so the log opens, without the consent to a loss.
+// The writer has closed the log, and two nodes lose their files one after another. Both have
+// repaired their copies, so the log opens, without the consent to a loss.
 func TestClosedLogOpensAfterTwoLosses(t *testing.T) {
 	c, names := smallCluster(t)
 	client := c.client()
 	c.create(client, "closed", btrlog.LogOptions{FlushAge: -time.Second})
 	w := c.writer(client, "closed")
 	tail := fill(t, w, 20)
-	// A writer that closes does not wait for a slow node for ever, and nobody else brings it the records.
+	// A writer that closes does not wait for a slow node for ever, and nobody else brings it the
+	// records.
 	for _, name := range names {
 		eventually(t, name+" has all records", func() bool { return c.committed(name, "closed") == tail })
 	}

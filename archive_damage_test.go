@@ -12,8 +12,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// TestDamagedObjectIsALoss: an archived object with a flipped byte does not become readable by waiting. When no node has its
-// records any more, a scan and a follower say ErrDataLoss with the range, and what lies behind it can be read (A5, R18).
+// If an archived object is damaged and no node has its records, Scan and Follow return ErrDataLoss
+// with the range. Later records remain readable (A5, R18).
 func TestDamagedObjectIsALoss(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")

@@ -26,7 +26,7 @@ func nodeTraces(t *testing.T, address string) (traces []stagetrace.Node) {
 	return traces
 }
 
-// What the writer notes of an append and what the nodes note of it are of the same append, and their times fit into each other.
+// The writer and the nodes trace the same appends, and their durations are consistent.
 func TestTracesOfWriterAndNodesFit(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -52,7 +52,8 @@ func TestTracesOfWriterAndNodesFit(t *testing.T) {
 	at := map[key]stagetrace.Node{}
 	for name := range c.nodes {
 		for _, x := range nodeTraces(t, c.address(name)) {
-			if x.Log != fmt.Sprintf("%016x", uint64(info.ID)) || x.Appends < 1 || x.Apply < 0 || x.Write <= 0 || x.Reply < 0 {
+			if x.Log != fmt.Sprintf("%016x", uint64(info.ID)) || x.Appends < 1 || x.Apply < 0 ||
+				x.Write <= 0 || x.Reply < 0 {
 				t.Fatalf("node %s: %+v", name, x)
 			}
 			at[key{name, btrlog.LSN(x.LSN)}] = x
@@ -60,7 +61,8 @@ func TestTracesOfWriterAndNodesFit(t *testing.T) {
 	}
 	acks, fit := 0, 0
 	for _, x := range traces {
-		if uint64(x.LSN)%4 != uint64(info.ID)%4 || x.Epoch != w.Info().Epoch || x.Queue != 0 || x.Hold < 0 || len(x.Acks) < 2 || len(x.Acks) > 3 {
+		if uint64(x.LSN)%4 != uint64(info.ID)%4 || x.Epoch != w.Info().Epoch || x.Queue != 0 || x.Hold < 0 ||
+			len(x.Acks) < 2 || len(x.Acks) > 3 {
 			t.Fatalf("%+v", x)
 		}
 		for i, a := range x.Acks {
@@ -70,10 +72,12 @@ func TestTracesOfWriterAndNodesFit(t *testing.T) {
 				continue // of a batch one is traced
 			}
 			fit++
-			// What the node took is a part of what its acknowledgement took, and the second of three commits it. The answer can be here before
-			// the call that sent it has returned there.
+			// What the node took is a part of what its acknowledgement took, and the second of
+			// three commits it. The answer can be here before the call that sent it has returned
+			// there.
 			if took := time.Duration(n.Apply + n.Write); took > a.After || i < 2 && x.Hold+a.After > x.Commit {
-				t.Fatalf("%+v LSN %d: node %s took %v of %v, commit after %v: %+v", n, x.LSN, a.Node, took, a.After, x.Commit, x)
+				t.Fatalf("%+v LSN %d: node %s took %v of %v, commit after %v: %+v",
+					n, x.LSN, a.Node, took, a.After, x.Commit, x)
 			}
 		}
 	}

@@ -10,15 +10,16 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// fencedElsewhere distinguishes two reasons why nodes fence an open. Usually another open has
-// overtaken it, and then the log's record shows that: a node promises only after the
-// compare-and-swap. If the record still names this open, the nodes read another object store, in
-// which the log has a higher epoch. Then it returns ErrNotOnRecord.
+// fencedElsewhere detects an open that was fenced because the nodes use a different object store.
+//
+// Usually an open is fenced by a newer open. The metadata then shows the new owner, because nodes
+// promise only after the compare-and-swap. If the metadata still names this open, the nodes found
+// the higher epoch in another store. In that case fencedElsewhere returns ErrNotOnRecord.
 func (c *Client) fencedElsewhere(ctx context.Context, rec *meta.LogRecord, err error) error {
 	if !errors.Is(err, protocol.ErrFenced) {
 		return err
 	}
-	now, e := c.cat.Load(ctx, rec.Name)
+	now, e := c.catalog.Load(ctx, rec.Name)
 	if e != nil || now.Record.Owner() != rec.Owner() {
 		return err
 	}

@@ -1,0 +1,89 @@
+package btrlog
+
+import (
+	"context"
+	"errors"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Tail returns the highest committed LSN, or 0 if the log is empty. It reads the log's metadata and
+// queries the nodes. The result is linearizable: it covers every record whose Sync returned before
+// the call, and no later Tail or Read contradicts it.
+//
+// If a writer failed during an append, the last LSNs may be undecided. Tail then waits for the
+// missing nodes or for the next open of the log. If the wait times out, Tail returns
+// [ErrUnavailable] with the undecided range. It can also fail with [ErrNotFound], [ErrOverloaded]
+// or [ErrClosed].
+func (r *Reader) Tail(ctx context.Context) (LSN, error) {
+	const op = "tail"
+	if r.client.closed() {
+		return 0, closedError(op, r.name)
+	}
+	ctx, done := r.client.callContext(ctx)
+	defer done()
+	tail, err := r.tail(ctx, op)
+	return LSN(tail), r.client.finish(op, r.name, err)
+}
+
+func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
+	// Reread the metadata first, because the log may have moved. Every record acknowledged so far
+	// is either on the current nodes or below the start of the current epoch.
+	if err := r.reload(ctx); err != nil {
+		return 0, err
+	}
+	highest := protocol.LSN(0)
+	asked := false
+	var last *Error // the reason for the latest retry
+	for {
+		v := r.view()
+		if len(v.Ensemble) == 0 {
+			return 0, nil // the log was never opened, so it is empty
+		}
+		replies := r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)), protocol.Read{Log: r.id})
+		if last != nil && ctx.Err() != nil {
+			return 0, last // this round was cut short, so report the previous one
+		}
+		silent := missing(v.Ensemble, replies)
+		last = &Error{
+			Kind:      r.unavailable(),
+			Op:        op,
+			Log:       r.name,
+			Retryable: true,
+			Err:       errors.New("too few of the log's nodes answer"),
+		}
+		for _, n := range silent {
+			last.Missing = append(last.Missing, string(n))
+		}
+		r.mu.Lock()
+		// The replies are stale if a concurrent call has found a new ensemble.
+		if len(v.Ensemble)-len(silent) >= v.Qr() && r.merge.View().Ensemble.Equal(v.Ensemble) {
+			if !asked {
+				// Fix the upper bound now. Tail need not wait for records appended after the call
+				// began.
+				highest, asked = r.merge.Highest(replies), true
+			}
+			tail, decided, why := r.merge.Tail(highest, replies)
+			if decided {
+				// The replies prove that tail is committed, even if no node knows it yet. Remember
+				// it, so that a later Tail cannot return less.
+				r.merge.Counted(tail)
+				tail = r.merge.Known()
+				r.mu.Unlock()
+				return tail, nil
+			}
+			last.From, last.To, last.Err = LSN(tail+1), LSN(highest), errors.New(why)
+		}
+		r.mu.Unlock()
+		if sleep(ctx, retryPause) != nil {
+			return 0, last
+		}
+		// An open may have moved the log or decided the remaining LSNs.
+		if err := r.reload(ctx); err != nil {
+			if ctx.Err() != nil {
+				return 0, last
+			}
+			return 0, err
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package btrlog
+
+import "context"
+
+// Close stops accepting appends and waits until all appended records are committed. It then seals
+// the current segment and reports the watermark to a quorum, so the next writer has nothing to
+// repair. If ctx has no deadline, Close waits at most [Config.Timeout].
+//
+// Close releases the writer even if it fails. Retrying does not help: later calls return the result
+// of the first. The errors are:
+//
+//   - [ErrUnavailable]: the wait ended early. If Error.Unknown is set, the next open decides
+//     whether the LSNs from Error.From to Error.To are in the log.
+//   - [ErrFenced] or [ErrNotFound]: the writer had already ended for that reason.
+//   - [ErrClosed]: the client was closed first.
+func (w *Writer) Close(ctx context.Context) error {
+	const op = "close"
+	ctx, done := w.client.callContext(ctx)
+	defer done()
+	w.mu.Lock()
+	w.closing = true
+	w.space.fail()
+	w.advanceAndUnlock()
+
+	w.client.transport.BeginWait()
+	defer w.client.transport.EndWait()
+	select {
+	case <-w.drained:
+	case <-w.done:
+	case <-ctx.Done():
+	}
+	w.mu.Lock()
+	if !w.closed {
+		w.closed = true
+		w.closeErr = w.release(op, ctx)
+	}
+	err, ended := w.closeErr, w.callbacks.ended
+	w.mu.Unlock()
+	if ended != nil {
+		select {
+		case <-ended:
+		case <-ctx.Done():
+		}
+	}
+	if err == nil {
+		return nil
+	}
+	return err
+}
+
+// release ends the writer after Close has finished waiting, and returns the result of Close.
+// Callers hold mu.
+func (w *Writer) release(op string, ctx context.Context) *Error {
+	select {
+	case <-w.drained:
+		w.end(&Error{Kind: ErrClosed, Op: op, Log: w.name, Epoch: Epoch(w.machine.Epoch())})
+		return nil
+	default:
+	}
+	if w.err != nil { // fenced, lost, or the client was closed
+		out := *w.err
+		out.Op, out.Retryable = op, false
+		return &out
+	}
+	out := w.undrained(op, ctx)
+	w.end(&Error{
+		Kind:    ErrClosed,
+		Op:      op,
+		Log:     w.name,
+		Epoch:   out.Epoch,
+		From:    out.From,
+		To:      out.To,
+		Unknown: out.Unknown,
+	})
+	return out
+}
+
+// undrained returns the error for a Close that timed out or was cancelled. Callers hold mu.
+func (w *Writer) undrained(op string, ctx context.Context) *Error {
+	e := waitError(op, w.name, ctx, "waiting for all records to commit and for %d nodes to confirm the commit",
+		w.result.Config.Qw)
+	e.Epoch, e.Retryable = Epoch(w.machine.Epoch()), false // the writer is released
+	if next := w.machine.Next(); next-1 > w.machine.Committed() {
+		e.From, e.To, e.Unknown = LSN(w.machine.Committed()+1), LSN(next-1), true
+	}
+	return w.addNodeStatus(e)
+}
+
+// drain seals a closing writer's segment once all records are committed. It closes w.drained when a
+// quorum has confirmed the watermark. Callers hold mu.
+func (w *Writer) drain() {
+	if w.machine.Committed() != w.machine.Next()-1 || w.reopening {
+		return
+	}
+	if !w.sealed {
+		w.sealed = true
+		w.machine.Finish()
+	}
+	if w.machine.Settled() {
+		select {
+		case <-w.drained:
+		default:
+			close(w.drained)
+		}
+	}
+}

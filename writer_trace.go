@@ -1,0 +1,135 @@
+package btrlog
+
+import (
+	"time"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/stagetrace"
+)
+
+// AppendTrace breaks down the latency of one append, as measured by the writer. [Config.TraceEvery]
+// sets the sampling interval.
+//
+// The nodes sample the same LSNs, and serve their traces as JSON at GET /btrlog/v1/traces. Subtract
+// a node's apply and write stages from [NodeAck.After] to get the time spent in the network and
+// both kernels. Each duration is measured on one host, so clocks need not be synchronised.
+type AppendTrace struct {
+	LSN   LSN
+	Epoch Epoch
+	Begun time.Time // when the record got its LSN
+	// Queue is how long Append waited for window space before Begun.
+	Queue time.Duration
+	// Hold is the time from Begun until the record was put into a packet. Writer.Append describes
+	// when records are held back.
+	Hold time.Duration
+	// Acks lists the acknowledgements that had arrived when the record committed, in arrival order.
+	Acks []NodeAck
+	// Commit is the time from Begun until the record was committed.
+	Commit time.Duration
+}
+
+// NodeAck is an acknowledgement of a traced append.
+type NodeAck struct {
+	Node        string
+	Incarnation uint64
+	After       time.Duration // time since the record was first put into a packet
+}
+
+// appendTrace is the fixed-size form of AppendTrace, which can be reused without allocation.
+type appendTrace struct {
+	lsn                           protocol.LSN // 0: none
+	epoch                         protocol.Epoch
+	begun, sent, committed, queue protocol.Time
+	acks                          int
+	by                            [protocol.MaxEnsemble]protocol.Incarnation
+	at                            [protocol.MaxEnsemble]protocol.Time
+}
+
+// tracer traces one append at a time. Callers of its methods hold the writer's lock.
+type tracer struct {
+	every   uint64
+	current appendTrace
+	ring    *stagetrace.Ring[appendTrace]
+}
+
+// begin starts a trace if [first, last] contains a sampled LSN and no trace is in progress.
+func (t *tracer) begin(log protocol.LogID, epoch protocol.Epoch, first, last protocol.LSN, now, queue protocol.Time) {
+	if t.current.lsn != 0 {
+		return
+	}
+	if lsn := stagetrace.Pick(log, first, last, t.every); lsn != 0 {
+		t.current.lsn, t.current.epoch, t.current.begun, t.current.queue, t.current.sent, t.current.acks =
+			lsn, epoch, now, queue, 0, 0
+	}
+}
+
+// send records that the LSNs [from, to] are being sent.
+func (t *tracer) send(from, to protocol.LSN, now protocol.Time) {
+	if x := &t.current; x.lsn != 0 && x.sent == 0 && from <= x.lsn && x.lsn <= to {
+		x.sent = now
+	}
+}
+
+// ack records that a node has acknowledged [a.First, a.Last].
+func (t *tracer) ack(a *protocol.Ack, by protocol.Incarnation, now protocol.Time) {
+	x := &t.current
+	if x.lsn == 0 || a.Kind != protocol.AckAppend || a.Status != protocol.StatusOK || a.Epoch != x.epoch ||
+		a.First > x.lsn || x.lsn > a.Last {
+		return
+	}
+	for i := range x.acks {
+		if x.by[i] == by {
+			return // duplicate ack
+		}
+	}
+	if x.acks < len(x.by) {
+		x.by[x.acks], x.at[x.acks] = by, now
+		x.acks++
+	}
+}
+
+// commit completes the current trace if its LSN is at or below lsn.
+func (t *tracer) commit(lsn protocol.LSN, now protocol.Time) {
+	x := &t.current
+	if x.lsn == 0 || x.lsn > lsn {
+		return
+	}
+	if t.ring == nil {
+		t.ring = new(stagetrace.Ring[appendTrace])
+	}
+	x.committed = now
+	t.ring.Add(x)
+	x.lsn = 0
+}
+
+// Traces returns up to 512 of the most recent traces, oldest first. It omits appends that
+// [Writer.Reopen] resent in a later epoch.
+func (w *Writer) Traces() []AppendTrace {
+	w.mu.Lock()
+	ring := w.tracer.ring
+	names := make(map[protocol.Incarnation]string, len(w.peers))
+	for i := range w.peers {
+		names[w.peers[i].Incarnation] = string(w.peers[i].Node.ID)
+	}
+	w.mu.Unlock()
+	if ring == nil {
+		return nil
+	}
+	var out []AppendTrace
+	for _, x := range ring.All() {
+		t := AppendTrace{
+			LSN:    LSN(x.lsn),
+			Epoch:  Epoch(x.epoch),
+			Begun:  w.client.transport.Began().Add(time.Duration(x.begun)),
+			Queue:  time.Duration(x.queue),
+			Hold:   time.Duration(x.sent - x.begun),
+			Commit: time.Duration(x.committed - x.begun),
+		}
+		for i := range x.acks {
+			t.Acks = append(t.Acks,
+				NodeAck{Node: names[x.by[i]], Incarnation: uint64(x.by[i]), After: time.Duration(x.at[i] - x.sent)})
+		}
+		out = append(out, t)
+	}
+	return out
+}
