@@ -40,9 +40,10 @@ type place struct {
 	bytes   int
 }
 
-// Frame kinds and sizes of docs/FORMAT-LST.md.
+// Frame kinds, version and sizes from docs/FORMAT-LST.md.
 const (
 	frameBatch, frameLeaf, frameTable, frameRoot = 2, 3, 4, 5
+	frameVersion                                 = 2
 	frameHeadBytes                               = 24
 	segmentHeaderBytes                           = 64
 )
@@ -139,7 +140,8 @@ type probeFile struct {
 func (f *probeFile) ReadAt(b []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(b, off)
 	kind := byte(0)
-	if n >= frameHeadBytes && b[0] >= 1 && b[0] <= frameRoot && b[1] == 1 && b[2] == 0 && b[3] == 0 {
+	// A frame head begins with its kind, the format version, the flags and a zero byte.
+	if n >= frameHeadBytes && b[0] >= 1 && b[0] <= frameRoot && b[1] == frameVersion && b[2] <= 1 && b[3] == 0 {
 		kind = b[0]
 	}
 	f.p.mu.Lock()

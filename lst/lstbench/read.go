@@ -256,6 +256,10 @@ func rangeNodes(r *run) ([]Result, error) {
 		nodes := c.frames[frameLeaf] + c.frames[frameTable] + c.frames[frameRoot]
 		most2, sum, data = max(most2, nodes), sum+nodes, data+c.reads-nodes
 	}
+	// No leaf was in memory, so a count of zero means that the probe is broken.
+	if sum == 0 {
+		return nil, fmt.Errorf("the probe recognized no index frame in %d reads", data)
+	}
 	res := Result{
 		What: "index nodes touched by a range read of 64, the most of all ranges",
 		Unit: "nodes",
