@@ -28,17 +28,19 @@ type object struct {
 	gone atomic.Bool
 }
 
-// location identifies one copy of an object, either standalone or in a pack.
+// location identifies one copy of an object, either standalone or in a pack. Copies with the same
+// key may differ in compression. The size distinguishes a standalone copy from its replacement.
 type location struct {
 	key  Key
+	size int64
 	pack string
 }
 
 func (o *object) location() location {
 	if o.pack == nil {
-		return location{key: o.key}
+		return location{key: o.key, size: o.size}
 	}
-	return location{o.key, o.pack.name}
+	return location{o.key, o.size, o.pack.name}
 }
 
 // nameOf describes the location of o for error messages.

@@ -68,7 +68,7 @@ type Reader struct {
 
 // Reader returns a Reader for a log. The Reader makes no requests until the first read.
 func (a *Archive) Reader(log protocol.LogID) *Reader {
-	return &Reader{a: a, log: log, index: index{a: a, log: log}, footers: footers{tails: make(map[string]*tail)}}
+	return &Reader{a: a, log: log, index: index{a: a, log: log}, footers: footers{tails: make(map[location]*tail)}}
 }
 
 // Refresh adds newly archived objects to the index. Reads refresh automatically after a miss, but a
@@ -365,11 +365,12 @@ func (r *Reader) readGroup(ctx context.Context, p piece, buf *[]byte, visit func
 	return next, err
 }
 
-// footers is a FIFO cache of parsed footers. A footer is an object's index and trailer.
+// footers is a FIFO cache of parsed footers. A footer is an object's index and trailer. The cache
+// is keyed by location, because the offsets in a footer depend on the copy's compression.
 type footers struct {
 	mu      sync.Mutex
-	tails   map[string]*tail
-	order   []string
+	tails   map[location]*tail
+	order   []location
 	entries int
 }
 
@@ -377,13 +378,13 @@ type footers struct {
 // whatever its size.
 const maxFooterEntries = 1 << 18
 
-func (f *footers) get(key string) *tail {
+func (f *footers) get(key location) *tail {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.tails[key]
 }
 
-func (f *footers) put(key string, t *tail) {
+func (f *footers) put(key location, t *tail) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.tails[key] != nil {
@@ -406,8 +407,7 @@ const footerGuess = 64 << 10
 // footer returns an object's verified index, from the cache or with one or two ranged reads. If a
 // read happened to cover the entire object, whole contains its bytes.
 func (r *Reader) footer(ctx context.Context, o *object) (t *tail, whole []byte, err error) {
-	key := r.a.KeyString(o.key)
-	if t := r.footers.get(key); t != nil {
+	if t := r.footers.get(o.location()); t != nil {
 		return t, nil, nil
 	}
 	fail := func(err error) (*tail, []byte, error) {
@@ -453,6 +453,6 @@ func (r *Reader) parseFooter(o *object, b []byte) (*tail, error) {
 	if err != nil {
 		return nil, fmt.Errorf("archive: %q: %w", r.a.nameOf(o), err)
 	}
-	r.footers.put(r.a.KeyString(o.key), &parsed)
+	r.footers.put(o.location(), &parsed)
 	return &parsed, nil
 }
