@@ -31,9 +31,12 @@ func (n *Node) probe(ctx context.Context) error {
 	}
 }
 
-// register writes the node's record, by which clients and other nodes find it. It may have to wait
-// for another process; that time does not count against Config.StartTimeout.
+// register writes the node's record, by which clients and other nodes find it. It has its own
+// deadline, because recovering the shards may take longer than Config.StartTimeout. The deadline
+// includes extra time to wait for another process.
 func (n *Node) register(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout+aliveTimeout+n.guard.keeper.Settle)
+	defer cancel()
 	err := n.guard.keeper.Register(ctx, meta.NodeRecord{ID: n.cfg.ID, Incarnation: n.dir.inc, UDP: n.advertise,
 		HTTP: n.advertise, Zone: n.cfg.Zone,
 		Shards: len(n.threads)}, n.alive)

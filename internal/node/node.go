@@ -163,7 +163,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 func (n *Node) start(ctx, background context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout)
+	joining, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout)
 	defer cancel()
 	// Set a phase before serving HTTP, because a node without a phase counts as started.
 	n.enter("waiting for the object store")
@@ -173,10 +173,10 @@ func (n *Node) start(ctx, background context.Context) error {
 		return err
 	}
 	n.serve()
-	if err := n.joinCluster(ctx); err != nil {
+	if err := n.joinCluster(joining); err != nil {
 		return err
 	}
-	if err := n.guard.keeper.Check(ctx); err != nil {
+	if err := n.guard.keeper.Check(joining); err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
 	n.enter("recovering the shards' stores")

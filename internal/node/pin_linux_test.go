@@ -87,3 +87,18 @@ func TestShardSpins(t *testing.T) {
 		t.Errorf("%d waits in the kernel for %d appends with spinning, %d without", with, n, without)
 	}
 }
+
+// A thread that cannot be pinned must still close its socket and its inbox.
+func TestThreadFinishesIfPinFails(t *testing.T) {
+	cfg := testConfig(t, "a", newStore())
+	cfg.Shards, cfg.PinCPUs = 1, []int{maxCPUs - 1}
+	n := startNode(t, cfg)
+	select {
+	case <-n.Failed():
+	case <-time.After(waitFor):
+		t.Fatal("the node runs on a CPU that does not exist")
+	}
+	if n.threads[0].alive.Load() {
+		t.Error("the thread has returned but still counts as alive")
+	}
+}

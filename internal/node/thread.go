@@ -99,12 +99,16 @@ type counters struct {
 // run is the thread's main loop. It returns nil after stop. Any error must stop the node.
 func (t *thread) run() error {
 	runtime.LockOSThread()
-	if cpus := t.node.cfg.PinCPUs; len(cpus) == 0 {
+	cpus := t.node.cfg.PinCPUs
+	if len(cpus) == 0 { // a pinned OS thread stays locked, so that it ends with the goroutine
 		defer runtime.UnlockOSThread()
-	} else if err := pin(cpus[t.index%len(cpus)]); err != nil { // and the OS thread ends with the goroutine
-		return fmt.Errorf("node: shard %d: %w", t.index, err)
 	}
 	defer t.finish()
+	if len(cpus) > 0 {
+		if err := pin(cpus[t.index%len(cpus)]); err != nil {
+			return fmt.Errorf("node: shard %d: %w", t.index, err)
+		}
+	}
 	for !t.stopping.Load() {
 		if err := t.turn(); err != nil {
 			return fmt.Errorf("node: shard %d: %w", t.index, err)

@@ -1,0 +1,32 @@
+package node
+
+import (
+	"net"
+	"net/http"
+	"testing"
+	"time"
+)
+
+// If the node's previous address gives no reply, the node waits before it serves (ID5). That wait
+// may be longer than StartTimeout.
+func TestStartTimeoutExcludesWaitForOldProcess(t *testing.T) {
+	cfg := testConfig(t, "a", newStore())
+	old := startNode(t, cfg)
+	stopNode(t, old)
+	listener, err := net.Listen("tcp", old.advertise)
+	if err != nil {
+		t.Fatal(err)
+	}
+	hangUp := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+	silent := &http.Server{Handler: http.HandlerFunc(hangUp)}
+	go silent.Serve(listener)
+	defer silent.Close()
+
+	cfg.StartTimeout, cfg.IdentityCheckEvery = 2*time.Second, 700*time.Millisecond
+	begin := time.Now()
+	n := startNode(t, cfg)
+	if took := time.Since(begin); took < cfg.StartTimeout {
+		t.Errorf("the node waited only %v for the old process", took)
+	}
+	stopNode(t, n)
+}
