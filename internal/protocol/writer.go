@@ -69,6 +69,7 @@ const (
 	minProbe        = 2 * Millisecond    // see probe
 	downAfter       = 2000 * Millisecond // a node that is silent for this long gets only probes
 	pushDelay       = 2 * Millisecond    // idle time after which the watermark is sent without an append
+	sharedPushDelay = 20 * Millisecond   // the same after Flush
 	resendBurst     = 64                 // maximum number of appends resent to one node per tick
 	maxResendPerAck = 256                // maximum number of appends resent in response to one ack
 )
@@ -161,6 +162,9 @@ type Writer struct {
 	wideBlockBytes int    // see Widen
 	idle           bool   // see shrinkIfIdle
 	outbox         []Send // queued sends; the driver removes them with TakeSends
+
+	shared bool   // Flush was called after the last append
+	slab   []byte // memory for slots that have no buffer yet
 }
 
 const defaultWindowBytes = 64 << 20
@@ -369,8 +373,11 @@ func (w *Writer) push(now Time, data []byte, more, inBatch bool) LSN {
 		w.growOrEvict()
 	}
 	x := w.next
-	w.idle = false
+	w.idle, w.shared = false, false
 	s := w.slot(x)
+	if s.data == nil {
+		s.data = w.newBuffer(len(data))
+	}
 	s.data = append(s.data[:0], data...)
 	s.segStart, s.segOff, s.acks, s.again, s.more, s.inBatch = w.segStart, w.segOff, 0, 0, more, inBatch
 	if w.segOff == 0 {
@@ -381,6 +388,22 @@ func (w *Writer) push(now Time, data []byte, more, inBatch bool) LSN {
 	w.uncommittedBytes += len(data)
 	w.lastAppend = now
 	return x
+}
+
+// newBuffer returns the first buffer of a slot, or nil if it should be allocated separately. A log
+// fills its ring only after thousands of appends. Until then small records share allocations, or a
+// client with many logs would allocate for almost every append.
+func (w *Writer) newBuffer(size int) []byte {
+	const slabBytes = 8 << 10
+	if len(w.ring) <= idleRecords || size > slabBytes/8 {
+		return nil
+	}
+	if len(w.slab) < size {
+		w.slab = make([]byte, min(slabBytes, size*len(w.ring)/2))
+	}
+	buf := w.slab[:0:size]
+	w.slab = w.slab[size:]
+	return buf
 }
 
 // growOrEvict frees a slot in a full ring. It doubles a ring that is smaller than the window plus

@@ -167,10 +167,11 @@ func (w *Writer) joins(p, s Send) bool {
 // HasSends reports whether messages are queued for TakeSends.
 func (w *Writer) HasSends() bool { return len(w.outbox) > 0 }
 
-// Flush queues the records that are waiting for a send in flight. A driver calls it when it sends a
-// packet anyway, so that the records travel at no extra cost.
+// Flush queues the records that wait for a send in flight. A driver calls it after it has delayed
+// TakeSends to share a packet with other logs. The waiting records then join that packet.
 func (w *Writer) Flush(now Time) {
 	if w.err == nil {
+		w.shared = true
 		w.sendHeld(now)
 	}
 }

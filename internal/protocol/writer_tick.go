@@ -36,7 +36,7 @@ func (w *Writer) NextTick() Time {
 			at = min(at, n.resendAt, w.probeAt(i))
 		}
 		if w.pushDue(n) {
-			at = min(at, max(n.pushAt, w.lastAppend+pushDelay))
+			at = min(at, max(n.pushAt, w.pushFrom()))
 		}
 	}
 	if w.cfg.SegmentAge > 0 && w.segOff > 0 && w.committed == w.next-1 {
@@ -131,7 +131,7 @@ func (w *Writer) tickNode(now Time, i int) {
 	case now >= w.probeAt(i):
 		w.probe(i)
 	}
-	if w.pushDue(n) && now >= n.pushAt && now-w.lastAppend >= pushDelay {
+	if w.pushDue(n) && now >= n.pushAt && now >= w.pushFrom() {
 		w.outbox = append(w.outbox, Send{Node: i, Kind: SendWatermark})
 		n.watermarkSent = w.committed
 		n.pushAt = now + max(n.rto, minRTO)
@@ -344,4 +344,14 @@ func (w *Writer) Reopened(now Time, cfg WriterConfig) error {
 	w.inFlight = inFlight{lastSent: end - 1}
 	w.inFlight.begin(end-1, w.committed) // the resent records count as one send in flight
 	return nil
+}
+
+// pushFrom returns the earliest time for a watermark without an append. It costs a node as much as
+// an append. While shards are busy with other logs, the writer therefore waits longer for an append
+// to carry it. A writer that has just sealed its segment does not.
+func (w *Writer) pushFrom() Time {
+	if w.shared && w.segOff > 0 {
+		return w.lastAppend + sharedPushDelay
+	}
+	return w.lastAppend + pushDelay
 }

@@ -116,7 +116,9 @@ func (c *client) send(to protocol.NodeID, m protocol.Request) {
 	if c.world.params.addresses {
 		c.nodeOf[protocol.Incarnation(binary.LittleEndian.Uint64(packet[16:]))] = to
 	}
-	c.world.net.send(c.endpoint, n.endpoint, classOf(m), packet)
+	if !c.share(n.endpoint, packet) {
+		c.world.net.send(c.endpoint, n.endpoint, classOf(m), packet)
+	}
 }
 
 func (c *client) context(d protocol.Time) context.Context { return c.proc.context(c.world.now + d) }

@@ -164,3 +164,8 @@ func (n *network) deliver(from, to endpoint, c class, packet []byte) {
 		}
 	})
 }
+
+// connects reports whether a packet from a can reach b now.
+func (n *network) connects(a, b endpoint) bool {
+	return !n.isBlocked(a, b) && n.sched.now >= max(n.unreachable[a], n.unreachable[b])
+}

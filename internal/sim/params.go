@@ -76,6 +76,9 @@ type params struct {
 	rot         float64 // probability that a redundant copy in a new pack is damaged
 	operators   int     // number of processes that run 'archive gc'
 	storeStalls float64 // probability that a garbage collector's request stalls for seconds
+
+	// shareEvery is how often writers send together; see sharedSocket. 0 means that they never do.
+	shareEvery protocol.Time
 }
 
 type weighted struct {
@@ -209,6 +212,10 @@ func draw(seed uint64) *params {
 	if !p.calm && slices.Contains([]uint64{5, 10, 14, 18, 21, 24}, seed%31) {
 		p.drawArchive(derive(seed, "archive"))
 	}
+	// These remainders avoid the seeds that tests and documents name.
+	if p.logs > 1 && slices.Contains([]uint64{9, 13, 16, 17, 19, 20, 21, 22, 24, 30}, seed%53) {
+		p.shareEvery = between(derive(seed, "sharing"), millisecond/2, 3*millisecond)
+	}
 	return p
 }
 
@@ -289,6 +296,9 @@ func (p *params) String() string {
 	for _, w := range p.faults {
 		f += fmt.Sprintf(" %s:%d", w.name, w.weight)
 	}
+	if p.shareEvery > 0 {
+		f += "; logs share packets every " + ms(p.shareEvery)
+	}
 	if p.moveLoss > 0 {
 		f += fmt.Sprintf("; logs move under %.0f %% loss", 100*p.moveLoss)
 	}
@@ -319,6 +329,7 @@ func ms(t protocol.Time) string { return fmt.Sprintf("%.3fms", float64(t)/1e6) }
 // fails, because that situation was never tested.
 type counters struct {
 	Packets, Lost, Duplicated, Delayed, Partitioned  int
+	SharedPackets                                    int // packets with messages of several logs
 	StoreRequests, StoreOutages, StaleLists          int
 	OneWayPartitions, Starved, WipesInTakeover       int
 	AppliedButUnknown, StoreConflicts, HiddenRetries int
@@ -371,7 +382,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"KillsAtStore", "KillsInPacking", "CalmPuts", "PowerCutsOfAll", "Wipes", "DamagedSeen",
 	"Moves", "NodesFoundAgain",
 	"AppliedButUnknown", "StaleReturners", "PartialActivations", "HoledSegments", "EnsembleChanges", "Zombies",
-	"Fenced", "Duplicated",
+	"Fenced", "Duplicated", "SharedPackets",
 	"Lost", "Delayed", "Partitioned", "OneWayPartitions", "Starved", "WipesInTakeover", "StoreOutages",
 	"StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired",
 	"Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed",

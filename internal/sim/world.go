@@ -26,6 +26,7 @@ type world struct {
 	counters counters
 
 	net     *network
+	shared  *sharedSocket // nil until a writer uses it
 	store   *store
 	catalog *meta.Catalog
 	nodes   []*node

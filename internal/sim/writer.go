@@ -19,6 +19,8 @@ type writerActor struct {
 	cfg      protocol.WriterConfig
 	sends    []protocol.Send
 	buf      []byte
+
+	flushAt protocol.Time // when the deferred messages leave; 0 if there are none
 }
 
 // startWriter starts a process that repeatedly opens a log and writes to it, until the world heals.
@@ -179,12 +181,19 @@ func (a *writerActor) pump(until protocol.Time) {
 		if w.now >= until || a.writer.Err() != nil {
 			return
 		}
-		a.idle(max(min(until, a.writer.NextTick()), w.now+1))
+		wake := min(until, a.writer.NextTick())
+		if a.flushAt > w.now {
+			wake = min(wake, a.flushAt)
+		}
+		a.idle(max(wake, w.now+1))
 	}
 }
 
 // flush sends the writer's pending messages.
 func (a *writerActor) flush() {
+	if a.mustDefer() {
+		return
+	}
 	a.sends = a.writer.TakeSends(a.sends[:0])
 	for _, s := range a.sends {
 		to := a.writer.Ensemble()[s.Node].Node
