@@ -15,6 +15,7 @@ import (
 //   - "%" is escaped as %25. A leading "." and the "." of a final ".d" are escaped as %2E.
 //   - An element longer than nameBytes is split into continuation directories with the suffix "%+".
 //     File systems allow only 255 bytes per name, but an element may have 1024.
+//   - If the split leaves "." or ".." as the file name, the first "." is escaped as %2E.
 //
 // Names with a leading dot in the top directory are reserved for the store.
 const (
@@ -32,6 +33,8 @@ func (s *Store) path(key string) string {
 		parts = append(parts, cont...)
 		if i < len(elems)-1 {
 			last += dirSuffix
+		} else if last == "." || last == ".." {
+			last = "%2E" + last[1:]
 		}
 		parts = append(parts, last)
 	}
