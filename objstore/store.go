@@ -6,8 +6,8 @@
 //
 //  1. Put is atomic. A reader sees either the complete old object or the complete new one,
 //     including its metadata.
-//  2. A successful Put or Delete is durable. Every later Get, Head and List, from any process, sees
-//     that change or a newer one.
+//  2. A successful Put or Delete is durable. Every later Get and Head, from any process, sees that
+//     change or a newer one. List sees it eventually, or at once if the store is a [PromptLister].
 //  3. The store checks conditions atomically with the write. If several writers create the same key
 //     or replace the same ETag concurrently, at most one succeeds. [Probe] tests this at start-up.
 //  4. Errors distinguish three outcomes: the request was not applied, its condition failed, or the
