@@ -25,7 +25,7 @@ func (j Jitter) String() string {
 	if j == (Jitter{Seed: j.Seed}) {
 		return "none"
 	}
-	return fmt.Sprintf("exponential with a mean of %v, and a stall of %v to %v, uniform, with a chance of %g %%",
+	return fmt.Sprintf("exponential with a mean of %v, plus a stall of %v to %v (uniform) in %g %% of the writes",
 		j.Mean, j.StallLeast, j.StallMax, j.StallChance*100)
 }
 

@@ -64,7 +64,7 @@ func Here(dir string) Machine {
 
 // String returns a one-line description for a report.
 func (m Machine) String() string {
-	return fmt.Sprintf("%s, commit %s, %d processors, linux %s, %s, %s, MTU %d, %.1f runnable before the run",
+	return fmt.Sprintf("%s, commit %s, %d CPUs, linux %s, %s, %s, MTU %d, load average %.1f before the run",
 		m.Date, m.Commit, m.Processors, m.Kernel, m.Go, m.Device, m.MTU, m.LoadBefore)
 }
 

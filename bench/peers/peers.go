@@ -63,13 +63,13 @@ var Others = []Engine{
 		Name:     "tidwall/wal",
 		Open:     openTidwall,
 		Unforced: "NoSync",
-		Forced:   "sync, callers combined into batches in front of it",
+		Forced:   "sync, with concurrent calls batched by the benchmark",
 	},
 	{
 		Name:       "raft-wal",
 		Open:       openRaftWAL,
 		OnlyForced: true,
-		Forced:     "StoreLogs, callers combined into batches in front of it",
+		Forced:     "StoreLogs, with concurrent calls batched by the benchmark",
 	},
 }
 

@@ -187,10 +187,10 @@ func (b *Bench) raftRows() []raftRow {
 	// Few appends, so that both sides meet the same other work of the device: a synced append waits
 	// for all of it.
 	const appends = 10
-	const deletion = "DeleteRange; as many are appended before each, outside of the clock"
+	const deletion = "DeleteRange, after an untimed append of the same number of entries"
 	return []raftRow{{
 		name: "raft-read", what: "read of an entry at random", must: [2]float64{.3, .3}, ops: reads, times: 1,
-		counted: "entries at random over the whole log, which was written just before",
+		counted: "random reads from the whole, freshly written log",
 		block:   func(l *raftSide) (time.Duration, error) { return l.read(reads, random) },
 	}, {
 		name: "raft-append", what: "synced append of one entry", must: [2]float64{1.1, 1}, ops: appends, times: 10,
@@ -260,9 +260,10 @@ func (b *Bench) raft(entries int, mode lst.Mode) ([]lstbench.Result, error) {
 		if err != nil {
 			return all, err
 		}
-		res := lstbench.Result{Row: row.name, What: row.what + " over raft-wal, " + name, Device: b.Device,
+		res := lstbench.Result{Row: row.name, What: row.what + " relative to raft-wal, " + name, Device: b.Device,
 			Must: &lstbench.Limit{Value: row.must[mode]}, Mode: "lst: " + name + ", Forced; raft-wal: default options",
-			Counted: "interleaved blocks; ratio of medians, quartiles of the pairs; one goroutine. " + row.counted}
+			Counted: "one goroutine runs alternating blocks. The value is the ratio of the medians. Workload: " +
+				row.counted}
 		res.SetRatio(x, "lst", "raft-wal", row.ops)
 		res.Note("a log of %d entries of %d bytes, both coded by raft-wal's codec", entries, recordBytes)
 		res.Judge()

@@ -267,11 +267,12 @@ func (b *Bench) Reopen(args ...string) ([]lstbench.Result, error) {
 			mode = "direct"
 		}
 		res := lstbench.Result{Row: "peers-reopen", Device: b.Device, Must: &lstbench.Limit{Value: 3},
-			What: "open after a clean close, first read and first synced append, " + mode + " mode, over bbolt",
+			What: "open after a clean close, first read and first synced append, " + mode +
+				" mode, relative to bbolt",
 			Mode: "lst: " + mode + ", Forced; bbolt: default options, Update",
-			Counted: "a new process for each block; both stores have 1,000,000 records of 128 bytes and were closed; " +
-				"the page cache is warm, and the start of the process does not count; ratio of medians, quartiles of " +
-				"the pairs"}
+			Counted: "each block runs in a new process, whose startup is not timed. " +
+				"Both stores have 1,000,000 records of 128 bytes and were closed cleanly. The page cache is warm. " +
+				"The value is the ratio of the medians"}
 		x, err := lstbench.Interleave(b.Blocks, side(ours), side(bolt), b.progress("reopen "+mode))
 		if err != nil {
 			return all, err

@@ -96,10 +96,10 @@ func (b *Bench) Unforced(proofs []Proof) ([]lstbench.Result, error) {
 		recs := records(batchRecords)
 		res := lstbench.Result{
 			Row:     "peers-unforced",
-			What:    "unforced append of 128 bytes, batch 16, records per second over those of " + e.Name,
+			What:    "unforced append of 128 bytes, batch 16, rate relative to " + e.Name,
 			Device:  b.Device,
 			Mode:    "lst: " + LST.Unforced + "; " + e.Name + ": " + e.Unforced,
-			Counted: "interleaved blocks of appends by one caller; ratio of medians, quartiles of the pairs",
+			Counted: "one caller appends to both engines in alternating blocks. The value is the ratio of the medians",
 		}
 		err := b.pair(e, false, func(ours, theirs Log) error {
 			side := func(l Log) lstbench.Side {
@@ -124,10 +124,10 @@ func (b *Bench) Unforced(proofs []Proof) ([]lstbench.Result, error) {
 		case e.OnlyForced:
 			res.Mode = "lst: " + LST.Unforced + "; " + e.Name + ": " + e.Forced
 			res.Verdict = lstbench.Void
-			res.Note("another class: %s has no unforced appends", e.Name)
+			res.Note("different durability class: %s has no unforced appends", e.Name)
 		case !survives[e.Name]:
 			res.Verdict = lstbench.Void
-			res.Note("another class: acknowledged records were lost by kill -9")
+			res.Note("different durability class: kill -9 lost acknowledged records")
 		case !survives[LST.Name]:
 			return all, fmt.Errorf("lst lost acknowledged records by kill -9: nothing to compare")
 		}
@@ -144,12 +144,12 @@ func (b *Bench) Forced() ([]lstbench.Result, error) {
 		recs := records(callers)
 		res := lstbench.Result{
 			Row:    "peers-forced",
-			What:   "forced append of 128 bytes, 64 callers, records per second over those of " + e.Name,
+			What:   "forced append of 128 bytes, 64 callers, rate relative to " + e.Name,
 			Device: b.Device,
 			Mode:   "lst: " + LST.Forced + "; " + e.Name + ": " + e.Forced,
-			Counted: "interleaved blocks, each of 64 goroutines that append 20 records one after another; " +
-				"ratio of medians, quartiles of the pairs. That a peer's synced appends survive the loss of power is " +
-				"taken from its documentation, a kill proves nothing about it",
+			Counted: "in each of the alternating blocks, 64 goroutines append 20 records each. " +
+				"The value is the ratio of the medians. A kill cannot test power loss, " +
+				"so the benchmark trusts the peer's documentation on that point",
 		}
 		err := b.pair(e, true, func(ours, theirs Log) error {
 			side := func(l Log) lstbench.Side {
@@ -209,17 +209,17 @@ func (b *Bench) tail(copies bool) (lstbench.Result, error) {
 	}}
 	res := lstbench.Result{
 		Row:    "peers-tail",
-		What:   "point read of 128 bytes from the tail in memory over tidwall/wal's hot read",
+		What:   "point read of 128 bytes from the cached tail, relative to tidwall/wal's cached read",
 		Must:   &lstbench.Limit{Value: 2},
 		Device: b.Device,
 		Mode:   "lst: tail cache; tidwall/wal: newest segment in memory, default options",
-		Counted: "interleaved blocks of reads at random of 50,000 records written just before; ratio of medians, " +
-			"quartiles of the pairs. Both give the caller a copy; lst also checks its CRC32C",
+		Counted: "alternating blocks read randomly from 50,000 freshly written records. Both engines return a copy, " +
+			"and lst also checks the CRC32C. The value is the ratio of the medians",
 	}
 	if !copies {
 		res.What += " with NoCopy"
 		res.Mode = "lst: tail cache; tidwall/wal: newest segment in memory, NoCopy"
-		res.Counted = "as the row before, but tidwall/wal hands out its memory"
+		res.Counted = "the same as the previous row, but tidwall/wal does not copy the record"
 		res.Must = nil
 	}
 	err := b.pair(e, false, func(ours, theirs Log) error {

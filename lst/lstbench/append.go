@@ -111,12 +111,13 @@ func appendRaw(r *run) ([]Result, error) {
 		return nil, err
 	}
 	res := Result{
-		What: "unforced append of 128 bytes, one stream, batch 1, over one raw write(2)",
+		What: "unforced append of 128 bytes, one stream, batch 1, relative to one raw write(2)",
 		Must: most(1.4),
 		Aim:  most(1.2),
 		Mode: "buffered, Acknowledged",
-		Counted: "interleaved blocks of lst.Store.Commit and of write(2) of the same 128 bytes to a reserved file; " +
-			"ratio of medians, quartiles of the pairs. Rolls, snapshots and their syncs happen within the blocks",
+		Counted: "blocks of lst.Store.Commit alternate with blocks of write(2) that write the same 128 bytes to a " +
+			"preallocated file. The times include segment rolls, index snapshots and their syncs. " +
+			"The value is the ratio of the medians",
 	}
 	res.SetRatio(x, "Commit", "write(2)", ops)
 	return []Result{res}, nil
@@ -161,18 +162,18 @@ func appendStreams(r *run) ([]Result, error) {
 			return nil, err
 		}
 		res := Result{
-			What: fmt.Sprintf("append over 10,000 streams against one, batch %d", batch),
+			What: fmt.Sprintf("append rate with 10,000 streams relative to one stream, batch %d", batch),
 			Must: least(.8),
 			Aim:  least(.95),
 			Mode: "buffered, Acknowledged",
-			Counted: "records per second over 10,000 streams, uniform at random, over those of one stream; " +
-				"two stores in interleaved blocks, 128-byte records; ratio of medians, quartiles of the pairs",
+			Counted: "two stores append 128-byte records in alternating blocks. One store has a single stream, " +
+				"and the other picks uniformly from 10,000 streams. The value is the ratio of the medians",
 		}
 		res.SetRatio(x, "one stream", "10,000 streams", ops)
 		if batch > 1 {
 			res.Must, res.Aim = nil, nil
-			res.Note("for information only: each of the 16 records of a batch goes to another stream and " +
-				"carries its id")
+			res.Note("for information only: the 16 records of a batch go to different streams, " +
+				"so each record carries a stream ID")
 		}
 		res.Note("seed %d", r.Seed)
 		all = append(all, res)
@@ -243,11 +244,11 @@ func forcedDirect(r *run) ([]Result, error) {
 		return nil, err
 	}
 	res := Result{
-		What: "forced append of 128 bytes, direct mode, one caller, over one raw 4 KiB direct synced write",
+		What: "forced append of 128 bytes, direct mode, one caller, relative to one raw 4 KiB direct synced write",
 		Must: most(1.15),
 		Mode: "direct, Forced (O_DIRECT and O_DSYNC)",
-		Counted: "interleaved blocks of lst.Store.Commit and of pwrite of 4 KiB with O_DIRECT|O_DSYNC into a file " +
-			"filled with zeros; ratio of medians, quartiles of the pairs",
+		Counted: "blocks of lst.Store.Commit alternate with blocks of 4 KiB pwrite calls to a zero-filled file " +
+			"opened with O_DIRECT|O_DSYNC. The value is the ratio of the medians",
 	}
 	res.SetRatio(x, "Commit", "raw write", ops)
 	res.Note("the store writes blocks of %d bytes", s.Stats().BlockBytes)
@@ -303,7 +304,7 @@ func allocations(r *run) ([]Result, error) {
 				"rolls and syncs",
 		}
 		res.exact(float64(count) / float64(n))
-		res.Note("%d allocations in %d commits, %d records before them", count, n, l.records-int64(n))
+		res.Note("%d allocations in %d commits, after a warm-up of %d records", count, n, l.records-int64(n))
 		all = append(all, res)
 
 		v := s.View()

@@ -93,13 +93,14 @@ func appendParts(r *run) ([]Result, error) {
 			return nil, err
 		}
 		res := Result{
-			What: fmt.Sprintf("pwrite of a batch of %d, with pre-zeroing, over the same without", batch),
+			What: fmt.Sprintf("pwrite of a batch of %d with pre-zeroing, relative to no pre-zeroing", batch),
 			Mode: "buffered",
-			Counted: "interleaved blocks of pwrite calls that append one batch frame each to two preallocated files. " +
-				"One file is pre-zeroed, and its time includes the zeros. Ratio of medians, quartiles of the pairs",
+			Counted: "alternating blocks of pwrite calls append batch frames to two preallocated files. " +
+				"One file is pre-zeroed, and its time includes writing the zeros. " +
+				"The value is the ratio of the medians",
 		}
-		res.SetRatio(x, "ready", "not ready", ops)
-		res.Note("%d bytes each, units of %d bytes", bytes, sides[0].unit)
+		res.SetRatio(x, "pre-zeroed", "plain", ops)
+		res.Note("%d bytes per write; pre-zeroing in units of %d bytes", bytes, sides[0].unit)
 		if sides[0].unit == 0 {
 			res.Verdict = Void
 			res.Note("pre-zeroing is off because it has no benefit on this file system")
@@ -125,12 +126,13 @@ func appendParts(r *run) ([]Result, error) {
 			return nil, err
 		}
 		res = Result{
-			What: fmt.Sprintf("commit of a batch of %d without its write, over one raw write(2) of its payloads",
+			What: fmt.Sprintf("commit of a batch of %d excluding its write, relative to one raw write(2) of its "+
+				"payloads",
 				batch),
 			Mode: "buffered, Acknowledged",
-			Counted: "interleaved blocks of lst.Store.Commit, with writes discarded and snapshots off, " +
-				"and of write(2) to a preallocated file. Ratio of medians, quartiles of the pairs. " +
-				"A real commit also pays for its write and for that write's effect on the CPU caches",
+			Counted: "blocks of lst.Store.Commit alternate with blocks of write(2) to a preallocated file. " +
+				"The store discards its writes and takes no index snapshots. A real commit also pays for its write " +
+				"and for that write's effect on the CPU caches. The value is the ratio of the medians",
 		}
 		res.SetRatio(x, "Commit", "write(2)", ops)
 		all = append(all, res)

@@ -45,7 +45,7 @@ func dropReads(r *run) ([]Result, error) {
 		return nil, err
 	}
 	c := probe.counts()
-	res := Result{What: "drop of segments: data bytes read", Unit: "bytes", Must: most(0), Mode: "buffered",
+	res := Result{What: "dropping segments: data bytes read", Unit: "bytes", Must: most(0), Mode: "buffered",
 		Counted: "bytes that the trims and lst.Store.Reclaim read from segment files, " +
 			"excluding reads that start at a leaf, table or root frame; exact"}
 	index := c.kinds[frameLeaf] + c.kinds[frameTable] + c.kinds[frameRoot]
@@ -125,7 +125,7 @@ func dropCarry(r *run) ([]Result, error) {
 		st := s.Stats()
 		carried[i] = st.WrittenBytes - before
 		notes = append(notes, fmt.Sprintf("%d messages: %d segments dropped, %d bytes written, "+
-			"%d streams and %d keys stay", messages, dropped, carried[i], st.Streams, st.KVs))
+			"%d streams and %d keys remain", messages, dropped, carried[i], st.Streams, st.KVs))
 		if st.Streams != busy+idle || st.KVs != keys || dropped == 0 {
 			return nil, fmt.Errorf("after the drop: %s", notes[i])
 		}
@@ -137,7 +137,8 @@ func dropCarry(r *run) ([]Result, error) {
 		}
 	}
 	res := Result{
-		What: fmt.Sprintf("drop of segments: carry bytes at %d messages over those at %d, same streams and keys",
+		What: fmt.Sprintf("dropping segments: bytes carried forward with %d messages relative to %d, "+
+			"same streams and keys",
 			10*small, small),
 		Unit: "×",
 		Must: most(1.02),
@@ -271,15 +272,15 @@ func (r *run) commitTailIn() (Result, error) {
 			append(a50, x50), append(a99, x99), append(b50, y50), append(b99, y99), append(pairs, x99/y99)
 	}
 	res := Result{
-		What: "p99 of a forced commit while snapshot, carry and drop run, over a control that writes and syncs the " +
-			"same bytes beside it",
+		What: "p99 of a forced commit during index snapshots and segment drops, relative to a control that writes " +
+			"and syncs as many bytes",
 		Must: most(1.5),
 		Unit: "×",
 		Mode: "direct, Forced",
-		Counted: "interleaved blocks of forced 128-byte commits by one caller. Side A takes a snapshot every 500 " +
-			"records, and one goroutine calls Snapshot and Reclaim continuously. Side B does neither. Instead, " +
-			"one goroutine writes to a separate file with O_DIRECT|O_DSYNC every 200 µs, " +
-			"so that B writes as many bytes as A. Ratio of the medians of the blocks' p99, quartiles of the pairs",
+		Counted: "one caller makes forced 128-byte commits in alternating blocks. Side A takes an index snapshot " +
+			"every 500 records, and one goroutine calls Snapshot and Reclaim continuously. Side B does neither. " +
+			"Instead, one goroutine writes to a separate file with O_DIRECT|O_DSYNC every 200 µs, " +
+			"so that B writes as many bytes as A. The value compares the median p99 of each side's blocks",
 	}
 	res.Value, res.Low, res.High, res.Blocks =
 		Quantile(a99, .5)/Quantile(b99, .5), Quantile(pairs, .25), Quantile(pairs, .75), blocks
@@ -291,10 +292,10 @@ func (r *run) commitTailIn() (Result, error) {
 	if n := busy.l.refused + calm.l.refused; n > 0 {
 		res.Note("%d commits were retried because the next segment was missing; their times include the retries", n)
 	}
-	res.Note("a block is %d commits; p99 %.0f µs against %.0f µs, p50 %.0f µs against %.0f µs",
+	res.Note("%d commits per block; p99 %.0f µs (A) and %.0f µs (B); p50 %.0f µs (A) and %.0f µs (B)",
 		ops, Quantile(a99, .5)*1e6, Quantile(b99, .5)*1e6, Quantile(a50, .5)*1e6, Quantile(b50, .5)*1e6)
-	res.Note("A: %d snapshots, %d segments dropped in all, %.2f MB a block; B %.2f MB a block and %.2f MB beside "+
-		"it; seed %d", st.Snapshots, st.Dropped,
+	res.Note("A took %d index snapshots, dropped %d segments and wrote %.2f MB per block. B wrote %.2f MB per block, "+
+		"plus %.2f MB to the separate file; seed %d", st.Snapshots, st.Dropped,
 		perBlock(busyTotal), perBlock(calmTotal), perBlock(besideTotal), r.Seed)
 	return res, nil
 }
@@ -424,8 +425,9 @@ func descriptors(r *run) ([]Result, error) {
 	probe.mu.Lock()
 	writes, mostOpen, readied := probe.writes, probe.c.mostOpen, probe.c.readied
 	probe.mu.Unlock()
-	res.Note("at most %.0f in %d moments; %d at a time as the file system saw it: the next segment while it is made, "+
-		"and the last one until it is synced, have one too", worst, len(samples), mostOpen)
+	res.Note("the maximum was %.0f in %d samples, and the file system saw up to %d. "+
+		"The next segment is also open while it is prepared, and the previous segment stays open until it is synced",
+		worst, len(samples), mostOpen)
 	back, headers, heads := 0, 0, map[uint32]bool{}
 	var last place
 	for _, w := range writes {
@@ -441,7 +443,7 @@ func descriptors(r *run) ([]Result, error) {
 	off := Result{What: "non-sequential writes, with 100,000 streams", Unit: "writes", Must: most(0), Mode: "buffered",
 		Counted: "segment number and offset of every write, excluding segment headers and pre-zeroing; exact"}
 	off.exact(float64(back))
-	off.Note("%d writes, besides %d segment headers and %d times zeros; seed %d",
+	off.Note("%d writes, excluding %d segment headers and %d pre-zeroing writes; seed %d",
 		len(writes)-headers, headers, readied, r.Seed)
 	return []Result{res, off}, nil
 }

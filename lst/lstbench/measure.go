@@ -90,8 +90,8 @@ func (r *Result) spread(values []float64) {
 // the number of operations per block.
 func (r *Result) SetRatio(x Ratio, a, b string, ops int) {
 	r.Value, r.Low, r.High, r.Blocks, r.Unit = x.Value, x.Low, x.High, x.Blocks, "×"
-	r.Note("median of a block of %d: %s %s each, %s %s each", ops, a, each(x.A, ops), b, each(x.B, ops))
-	r.Note("fastest block of each: %s and %s, %s ×",
+	r.Note("median block (%d operations): %s %s, %s %s per operation", ops, a, each(x.A, ops), b, each(x.B, ops))
+	r.Note("fastest block of each side: %s and %s, %s ×",
 		each(x.FastA, ops), each(x.FastB, ops), Number(x.FastA.Seconds()/max(x.FastB.Seconds(), 1e-9)))
 	r.Note("mean of all blocks: %s and %s, %s ×",
 		each(x.AllA, ops), each(x.AllB, ops), Number(x.AllA.Seconds()/max(x.AllB.Seconds(), 1e-9)))

@@ -147,15 +147,14 @@ func readCached(r *run) ([]Result, error) {
 		return nil, err
 	}
 	res := Result{
-		What: "point read of 128 bytes from a cached file over one pread",
+		What: "point read of 128 bytes from a cached file, relative to one pread",
 		Must: most(1.3),
 		Mode: "buffered, no tail cache, page cache warm, index in memory",
-		Counted: "interleaved blocks of lst.View.Get and of pread(2) of the same payloads, " +
-			"both at random over the whole store; ratio of medians, quartiles of the pairs. " +
-			"A Get also looks the record up and checks its CRC32C",
+		Counted: "blocks of lst.View.Get alternate with blocks of pread(2). Both read random payloads from the whole " +
+			"store. Get also looks up the record and checks its CRC32C. The value is the ratio of the medians",
 	}
 	res.SetRatio(x, "Get", "pread", ops)
-	res.Note("%d records in %d segments, seed %d; the store was opened again after writing",
+	res.Note("%d records in %d segments, seed %d; the store was reopened after writing",
 		rs.n, len(rs.files), r.Seed)
 	return []Result{res}, nil
 }
@@ -192,18 +191,18 @@ func readCold(r *run) ([]Result, error) {
 		return nil, err
 	}
 	res := Result{
-		What:    "point read of 128 bytes from a cold file over one pread after fadvise",
+		What:    "point read of 128 bytes from a cold file, relative to one cold pread",
 		Must:    most(1.2),
 		Mode:    "buffered, no tail cache, files out of the page cache, index in memory",
-		Counted: "as read-cached, but before each block posix_fadvise(DONTNEED) on all segment files",
+		Counted: "the same as read-cached, but posix_fadvise(DONTNEED) evicts all segment files before each block",
 	}
 	res.SetRatio(x, "Get", "pread", ops)
 	perRead := float64(device) / float64(2*ops*(blocks+1))
-	res.Note("%.0f bytes a read came from the device (read_bytes of /proc/self/io); %d records, seed %d",
+	res.Note("the device delivered %.0f bytes per read (read_bytes in /proc/self/io); %d records, seed %d",
 		perRead, rs.n, r.Seed)
 	if perRead < 2048 { // some reads share a page
 		res.Verdict = Void
-		res.Note("the reads did not reach a device: nothing was cold")
+		res.Note("the reads did not reach a device, so they were not cold")
 	}
 	return []Result{res}, nil
 }
@@ -261,17 +260,16 @@ func rangeNodes(r *run) ([]Result, error) {
 		return nil, fmt.Errorf("the probe recognized no index frame in %d reads", data)
 	}
 	res := Result{
-		What: "index nodes touched by a range read of 64, the most of all ranges",
-		Unit: "nodes",
-		Must: most(2),
-		Mode: "buffered, read-only opener, no leaf in memory",
-		Counted: "reads of leaf, table and root frames as the file system sees them, " +
-			"by the frame that the bytes begin with; exact",
+		What:    "index nodes touched by a range read of 64 records, worst case",
+		Unit:    "nodes",
+		Must:    most(2),
+		Mode:    "buffered, opened read-only, no leaf in memory",
+		Counted: "the file system counts the reads that start at a leaf, table or root frame; exact",
 	}
 	res.exact(float64(most2))
-	res.Note("%d ranges at random starts, none where a leaf was loaded before; %.2f nodes and %.1f data reads each "+
-		"on average, seed %d", ranges, float64(sum)/float64(ranges), float64(data)/float64(ranges), r.Seed)
-	res.Note("the state of the stream was read once before: %d table pieces", state)
+	res.Note("%d random ranges that share no leaf; on average %.2f nodes and %.1f data reads per range, seed %d",
+		ranges, float64(sum)/float64(ranges), float64(data)/float64(ranges), r.Seed)
+	res.Note("loading the stream's state beforehand read %d table pieces", state)
 	return []Result{res}, nil
 }
 
@@ -312,11 +310,11 @@ func statTime(r *run) ([]Result, error) {
 		return nil, err
 	}
 	res := Result{
-		What: fmt.Sprintf("count, bytes, EOF query: time at %d messages over that at %d", many, few),
+		What: fmt.Sprintf("count, bytes, EOF query: time with %d messages relative to %d", many, few),
 		Must: most(1.5),
 		Mode: "buffered",
-		Counted: "interleaved blocks of lst.View.Stat on two streams of one store, each answer compared; " +
-			"ratio of medians, quartiles of the pairs",
+		Counted: "alternating blocks call lst.View.Stat on two streams of one store and check every result. " +
+			"The value is the ratio of the medians",
 	}
 	res.SetRatio(x, "large", "small", ops)
 	side := query(1, uint64(many))
@@ -328,6 +326,6 @@ func statTime(r *run) ([]Result, error) {
 	a := Result{What: "count, bytes, EOF query: allocations", Unit: "allocations", Must: most(0), Mode: "buffered",
 		Counted: "increase of runtime.MemStats.Mallocs per query, rounded down"}
 	a.exact(float64(int(count) / ops))
-	a.Note("%d allocations of the process in %d queries", count, ops)
+	a.Note("the process made %d allocations during %d queries", count, ops)
 	return []Result{res, a}, nil
 }

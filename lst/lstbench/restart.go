@@ -56,18 +56,19 @@ func recovery(r *run) ([]Result, error) {
 			}
 		}
 		res := Result{
-			What: fmt.Sprintf("recovery after kill -9, to the last record verified and readable, batch %d", batch),
+			What: fmt.Sprintf("recovery after kill -9, until the last record is verified and readable, batch %d",
+				batch),
 			Unit: "million records/s",
 			Must: least(1),
 			Aim:  least(3),
-			Mode: "buffered, page cache warm as a kill leaves it",
+			Mode: "buffered, page cache still warm after the kill",
 			Counted: "records replayed, divided by the time from calling lst.Open to reading the last record. " +
 				"The writer was killed while writing. Median and quartiles of the rounds. " +
 				"This absolute rate depends on the machine",
 		}
 		if batch == 1 {
 			res.Must, res.Aim = nil, nil
-			res.Note("for information only: every record is a frame of its own")
+			res.Note("for information only: every record has its own frame")
 		}
 		res.spread(rates)
 		res.Note("%d-byte records, %d replayed (%d MiB) in the last round, seed %d",
@@ -178,15 +179,16 @@ func mostRead(all []opened) (most opened, calls int, bytes string) {
 }
 
 func (o opened) String() string {
-	return fmt.Sprintf("%d files, %d MiB: %d bytes read in %d calls; the file system saw %d in %d by then, "+
-		"background included (/proc/self/io: %d bytes, %d reads), snapshot %d bytes, %d records replayed, %v",
+	return fmt.Sprintf("%d files, %d MiB. Open read %d bytes in %d calls. Including background work, "+
+		"the file system saw %d bytes in %d calls (/proc/self/io: %d bytes, %d reads). "+
+		"Open loaded %d index snapshot bytes, replayed %d records and took %v",
 		o.files, o.size>>20, o.bytes, o.calls, o.seen.bytes, o.seen.calls, o.rchar, o.syscr, o.report.SnapshotBytes,
 		o.report.ReplayedRecords, o.took.Round(100*time.Microsecond))
 }
 
-const countedOpen = "RecoveryReport.BytesRead and Reads (open, read, size, list, close). " +
+const countedOpen = "the counts come from RecoveryReport.BytesRead and Reads (open, read, size, list, close). " +
 	"They are checked against the file system's counts and /proc/self/io, which include background loading. " +
-	"The writer was killed half a snapshot interval after its last snapshot"
+	"The writer was killed half a snapshot interval after its last index snapshot"
 
 func openSize(r *run) ([]Result, error) {
 	const payload, every, streams = 1000, 20_000, 100
@@ -204,21 +206,22 @@ func openSize(r *run) ([]Result, error) {
 	a, callsA, readA := mostRead(allA)
 	b, callsB, readB := mostRead(allB)
 	bytes := Result{
-		What: fmt.Sprintf("open: bytes read, store of %.3g GB over one of %.3g GB",
+		What: fmt.Sprintf("open: bytes read for a %.3g GB store relative to a %.3g GB store",
 			float64(b.size)/1e9, float64(a.size)/1e9),
 		Unit: "×",
 		Must: most(1.2),
 		Mode: "buffered",
 		Counted: countedOpen + fmt.Sprintf(". The amount read depends on where segments end between the last two "+
-			"snapshots. Each store is therefore killed %d times, one interval apart, and the maximum counts. "+
-			"A sync one interval before the last snapshot excludes device lag", kills),
+			"snapshots. Each store's writer is therefore killed %d times, one interval apart, "+
+			"and the maximum is reported. The store is synced one interval before the last snapshot, "+
+			"so a slow device does not affect the result", kills),
 	}
 	bytes.exact(float64(b.bytes) / float64(a.bytes))
 	bytes.Note("%d streams, a snapshot every %d records, segments of %d MiB, seed %d",
 		streams, every, segment>>20, r.Seed)
 	bytes.Note("small: %v", a)
 	bytes.Note("large: %v", b)
-	bytes.Note("bytes of each opening: small %s; large %s", readA, readB)
+	bytes.Note("bytes read by each open: small %s; large %s", readA, readB)
 	calls := Result{
 		What:    "open: system calls, the same stores",
 		Unit:    "×",
@@ -227,7 +230,7 @@ func openSize(r *run) ([]Result, error) {
 		Counted: countedOpen,
 	}
 	calls.exact(float64(callsB) / float64(callsA))
-	calls.Note("the most of %d kills of each store: %d and %d", kills, callsB, callsA)
+	calls.Note("maximum of %d kills per store: %d and %d", kills, callsB, callsA)
 	return []Result{bytes, calls}, nil
 }
 
@@ -245,7 +248,7 @@ func openStreams(r *run) ([]Result, error) {
 	}
 	a, b := allA[0], allB[0]
 	bytes := Result{
-		What: fmt.Sprintf("open: bytes read with %d streams over the bound that the report names for its interval",
+		What: fmt.Sprintf("open: bytes read with %d streams, relative to the bound in the recovery report",
 			many),
 		Unit: "×",
 		Must: most(1),
@@ -254,19 +257,19 @@ func openStreams(r *run) ([]Result, error) {
 			"interval",
 	}
 	bytes.exact(float64(b.bytes) / float64(b.report.BoundBytes))
-	bytes.Note("the bound printed: %d bytes with %d streams, %d with 100; the interval is %d records of %d bytes",
+	bytes.Note("reported bound: %d bytes with %d streams, %d with 100; the interval is %d records of %d bytes",
 		b.report.BoundBytes, many, a.report.BoundBytes, every, payload)
 	bytes.Note("100 streams: %v", a)
 	bytes.Note("%d streams: %v", many, b)
 	ratio := Result{
-		What:    fmt.Sprintf("open: bytes read, %d streams over 100, same interval", many),
+		What:    fmt.Sprintf("open: bytes read with %d streams relative to 100, same interval", many),
 		Unit:    "×",
 		Mode:    "buffered",
 		Counted: countedOpen,
 	}
 	ratio.exact(float64(b.bytes) / float64(a.bytes))
 	calls := Result{
-		What:    fmt.Sprintf("open: system calls, %d streams over 100, same interval", many),
+		What:    fmt.Sprintf("open: system calls with %d streams relative to 100, same interval", many),
 		Unit:    "×",
 		Mode:    "buffered",
 		Counted: countedOpen,

@@ -8,8 +8,8 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-const countedIndex = "sizes of the segment files − payload − record and batch headers (lst.Batch.Bytes of each batch " +
-	"less its payload), over the number of records; everything else in the files is index"
+const countedIndex = "everything in the segment files counts as index, except payloads and the headers of records " +
+	"and batches (together, lst.Batch.Bytes). The total is divided by the number of records"
 
 func indexDense(r *run) ([]Result, error) {
 	return indexBytes(r, "index bytes per message, one dense stream", 1, r.Scale.of(250_000, 2_000_000, 5_000_000),
@@ -17,7 +17,7 @@ func indexDense(r *run) ([]Result, error) {
 }
 
 func indexStreams(r *run) ([]Result, error) {
-	return indexBytes(r, "index bytes per message, 10,000 streams uniform at random", 10_000,
+	return indexBytes(r, "index bytes per message, 10,000 streams chosen uniformly", 10_000,
 		r.Scale.of(1_000_000, 4_000_000, 10_000_000), most(25), most(12))
 }
 
@@ -47,7 +47,7 @@ func indexBytes(r *run, what string, streams, records int, must, aim *Limit) ([]
 	res.exact(float64(size-l.batches) / float64(l.records))
 	res.Note("%d records of %d bytes in batches of %d, a snapshot every %d records, seed %d",
 		records, payload, batch, every, r.Seed)
-	res.Note("headers, not counted as index: %.1f bytes a record; files: %d bytes",
+	res.Note("headers, not counted as index: %.1f bytes per record; files: %d bytes",
 		float64(l.batches-l.payloadBytes())/float64(l.records), size)
 	return []Result{res}, nil
 }
@@ -142,26 +142,26 @@ func (r *run) spaceSteady(own bool) (Result, error) {
 		samples = append(samples, 100*(float64(size)-float64(sum.Bytes)-headers*float64(sum.Count))/float64(sum.Bytes))
 	}
 	res := Result{
-		What: "dead + index bytes over payload, 150-byte messages, steady state under a budget that the store " +
-			"keeps itself",
+		What: "dead and index bytes relative to payload, 150-byte messages, steady state; " +
+			"the store enforces the disk budget",
 		Unit: "%",
 		Must: below(6),
 		Aim:  below(4),
 		Mode: "buffered, DropOldest",
-		Counted: "sizes of the segment files − payload of the records present (Stat of each stream) − their headers " +
-			"(the mean of all batches), over that payload; in 200 moments of a turn-over of the whole store, " +
-			"median and quartiles. Trimmed records, trims, snapshots and leaves count; " +
-			"space reserved behind a file's end does not",
+		Counted: "the overhead is the size of the segment files minus the live payload (from Stat) and its headers " +
+			"(at their mean size). It includes trimmed records, trims, index snapshots and leaves, " +
+			"but not space preallocated past the end of a file. The value is the median of 200 samples, " +
+			"taken while the store's contents are replaced once",
 	}
 	if !own {
-		res.What, res.Mode = "the same, under a budget that an owner keeps by trimming", "buffered"
-		res.Note("four times a segment all but the newest %d batches are trimmed, and Reclaim is called", window)
+		res.What, res.Mode = "the same, but the application enforces the budget by trimming", "buffered"
+		res.Note("four times per segment, the benchmark trims all but the newest %d batches and calls Reclaim", window)
 	}
 	res.spread(samples)
-	res.Note("%d segments of %d MiB as budget, %d streams, batches of %d of one stream, seed %d; "+
-		"the files held at most %d MiB", segments, segment>>20, streams, batch, r.Seed, peak>>20)
+	res.Note("budget of %d segments of %d MiB, %d streams, single-stream batches of %d, seed %d; "+
+		"the files peaked at %d MiB", segments, segment>>20, streams, batch, r.Seed, peak>>20)
 	res.Note("%d commits rejected for lack of space and retried after Reclaim", l.refused)
-	res.Note("largest of the samples %.2f %%; headers, not counted: %.2f %% of the payload",
+	res.Note("largest sample: %.2f %%; headers, not counted: %.2f %% of the payload",
 		Quantile(samples, 1), 100*headers/payload)
 	return res, nil
 }
@@ -212,26 +212,26 @@ func spaceKeyValue(r *run) ([]Result, error) {
 	}
 	st := s.Stats()
 	res := Result{
-		What: "dead + index bytes over payload, overwrite-heavy key-values under a budget",
+		What: "dead and index bytes relative to payload, frequently overwritten keys, with a disk budget",
 		Unit: "%",
 		Mode: "buffered",
-		Counted: "sizes of the segment files − keys and values present, over keys and values present; " +
-			"median and quartiles over the second half of the run. Dead values stay until whole segments go, " +
-			"so this is the budget over what lives",
+		Counted: "the overhead is the size of the segment files minus the live keys and values. " +
+			"The value is the median for the second half of the run. Dead values remain until their segment is " +
+			"dropped, so the result reflects the ratio of the budget to the live data",
 	}
 	res.spread(samples)
-	res.Note("%d keys of 8 bytes, values of %d, %d rewrites uniform in batches of 20, "+
-		"budget %d MiB in segments of %d MiB, seed %d", keys, value, rewrites, budget>>20, segment>>20, r.Seed)
-	res.Note("%d segments dropped, %d commits refused and repeated after Reclaim", st.Dropped, l.refused)
+	res.Note("%d keys of 8 bytes, values of %d bytes, %d uniformly random overwrites in batches of 20, "+
+		"budget of %d MiB in segments of %d MiB, seed %d", keys, value, rewrites, budget>>20, segment>>20, r.Seed)
+	res.Note("%d segments dropped, %d commits rejected and retried after Reclaim", st.Dropped, l.refused)
 	amplification := Result{
 		Row:     "space-keyvalue",
-		What:    "bytes written over key-value bytes put, the same load",
+		What:    "bytes written per key-value byte put, same workload",
 		Unit:    "×",
 		Mode:    "buffered",
-		Counted: "Stats.WrittenBytes over keys and values put",
+		Counted: "Stats.WrittenBytes divided by the size of all keys and values put",
 	}
 	amplification.exact(float64(st.WrittenBytes) / (float64(rewrites) * (8 + value)))
-	amplification.Note("of it %.2f × are batches with their headers, the rest snapshots",
+	amplification.Note("batches and their headers account for %.2f ×, and index snapshots for the rest",
 		float64(written)/(float64(rewrites)*(8+value)))
 	if st.KVs != keys {
 		return nil, fmt.Errorf("%d keys are present, %d were put", st.KVs, keys)

@@ -27,7 +27,7 @@ func held(r *run) ([]Result, error) {
 	return append(all, keys...), err
 }
 
-const countedHeld = "blocks that the file system has given to the files of the directory, reserved space included"
+const countedHeld = "disk blocks allocated to the store's files, including preallocated space"
 
 func (r *run) heldEmpty(mode lst.Mode) (Result, error) {
 	dir := r.dir()
@@ -49,7 +49,7 @@ func (r *run) heldEmpty(mode lst.Mode) (Result, error) {
 		time.Sleep(time.Millisecond)
 	}
 	size, err := allocated(dir)
-	res := Result{What: "disk held by a store with one record", Unit: "MB", Must: most(4), Mode: "buffered",
+	res := Result{What: "disk space used by a store with one record", Unit: "MB", Must: most(4), Mode: "buffered",
 		Counted: countedHeld + "; exact"}
 	if mode == lst.Direct {
 		res.Mode = "direct"
@@ -104,21 +104,27 @@ func (r *run) heldKeys() ([]Result, error) {
 		return nil, fmt.Errorf("%d keys are present, %d were put", n, keys)
 	}
 	res := Result{
-		What: fmt.Sprintf("disk held after %d keys were overwritten %d times and a minute of rest, over what lives",
+		What: fmt.Sprintf("disk space relative to live data, after overwriting %d keys %d times and idling for "+
+			"a minute",
 			keys, rounds),
 		Unit:    "×",
 		Must:    most(4),
 		Mode:    "buffered",
-		Counted: countedHeld + "; over keys and values present; exact",
+		Counted: countedHeld + ", divided by the size of the live keys and values; exact",
 	}
 	res.exact(float64(size) / float64(live))
-	res.Note("keys of %d bytes, values of %d, batches of %d; %.1f MB live, %.1f MB on disk, %.1f MB before the rest",
+	res.Note("keys of %d bytes, values of %d bytes, batches of %d; %.1f MB live, %.1f MB on disk, "+
+		"%.1f MB before idling",
 		len(key), value, batch,
 		float64(live)/1e6, float64(size)/1e6, float64(busy)/1e6)
-	written := Result{What: "bytes written per byte put, the same load and its rest", Unit: "×", Must: most(2),
+	written := Result{
+		What: "bytes written per byte put, same workload including the idle minute",
+		Unit: "×",
+		Must: most(2),
 		Mode: "buffered",
-		Counted: "bytes that the file system was given, without the zeros of preparation; " +
-			"over keys and values put; exact"}
+		Counted: "bytes written to the file system, excluding pre-zeroing, divided by the size of all keys and " +
+			"values put; exact",
+	}
 	written.exact(float64(probe.written()) / float64(put))
 	return []Result{res, written}, nil
 }

@@ -105,7 +105,7 @@ func run(ctx context.Context, args []string) error {
 	f.IntVar(&o.blocks, "blocks", blocks, "number of blocks per workload")
 	f.DurationVar(&o.length, "length", 300*time.Millisecond, "length of a block")
 	f.StringVar(&o.depths, "depths", "1,2,4,16,64,512",
-		"pipeline: appends in flight; c8 is 8 callers that append and sync each")
+		"pipeline: appends in flight; c8 means 8 callers that sync after every append")
 	f.Var(&o.clients, "client",
 		"pipeline: NAME=FILE, another build of this program, to be compared with this one; may be repeated")
 	f.Float64Var(&o.loss, "loss", 0.01, "loss, sizes: probability of packet loss in each direction")
@@ -116,14 +116,14 @@ func run(ctx context.Context, args []string) error {
 	f.IntVar(&o.logs, "logs", 10_000, "logs: number of logs")
 	f.IntVar(&o.nodes, "nodes", 3, "number of nodes and of replicas; the write quorum is a majority")
 	f.IntVar(&o.bytes, "bytes", recordBytes, "pipeline, loss, memory, stages: size of a record")
-	f.IntVar(&o.window, "window", 0, "append window of the logs (default: the product's)")
+	f.IntVar(&o.window, "window", 0, "append window of the logs (default: BtrLog's)")
 	f.Int64Var(&o.segment, "segment", 0,
 		"overload: segment size in bytes (default: BtrLog's); 256 MiB defers archiving until after a short block")
 	f.StringVar(&o.disk, "disk", os.TempDir(), "sizes: directory on a disk, used in addition to -dir")
 	f.StringVar(&o.only, "only", strings.Join(partNames(), ","), "sizes: comma-separated parts to run")
 	f.IntVar(&o.runs, "runs", 5, "sizes: repetitions of the part 'alone', each with fresh processes")
 	f.BoolVar(&o.quick, "quick", false, "sizes: run a short smoke test; the results are not meaningful")
-	f.StringVar(&o.json, "json", "", "sizes: file for the result as JSON; - is standard output, instead of the tables")
+	f.StringVar(&o.json, "json", "", "sizes: output file for the JSON results; - prints JSON instead of the tables")
 	mtu := network.Flag(f)
 	if err := f.Parse(args[1:]); err != nil {
 		return err
@@ -239,8 +239,8 @@ func measurePipeline(ctx context.Context, o *options) error {
 		}
 	}
 	processor := func(a *answer) float64 { return a.Processor }
-	fmt.Printf("processor time per append, µs, must fall as the rate rises: client %.1f at %.0f per s, %.1f at %.0f: "+
-		"%s; nodes together %.1f, %.1f: %s\n",
+	fmt.Printf("CPU time per append must fall as the rate rises. Client: %.1f µs at %.0f/s and %.1f µs at %.0f/s "+
+		"(%s). All nodes: %.1f µs and %.1f µs (%s)\n",
 		least.median(processor), least.median(rate), most.median(processor), most.median(rate),
 		verdict(most.median(processor) < least.median(processor)),
 		least.nodesMedian(), most.nodesMedian(), verdict(most.nodesMedian() < least.nodesMedian()))
@@ -327,20 +327,20 @@ func measureOverload(ctx context.Context, o *options) error {
 	if err := o.turns(c, []*series{full, over}); err != nil {
 		return err
 	}
-	table(fmt.Sprintf("window of %d; the client on one processor, the nodes on another", window), []*series{full, over})
+	table(fmt.Sprintf("window of %d; the client on one CPU, the nodes on another", window), []*series{full, over})
 	worth := over.median(func(a *answer) float64 { return float64(window) / (float64(a.Committed) / a.Seconds) * 1e6 })
-	fmt.Printf("goodput over the full window's rate must be 0.8: %s\n",
+	fmt.Printf("goodput must be at least 0.8 times the rate with a full window: %s\n",
 		verdict(over.median(rate) >= 0.8*full.median(rate)))
-	fmt.Printf("refused at once: %.0f %% of what was offered\n",
+	fmt.Printf("refused immediately: %.0f %% of the offered appends\n",
 		100*over.median(func(a *answer) float64 { return float64(a.Refused) / float64(max(1, a.Offered)) }))
-	fmt.Printf("p99 must be what a full window is worth at the rate of the overload, %.0f µs, at most; "+
-		"it is %.2f times that: %s\n", worth, over.median(p99)/worth,
+	fmt.Printf("p99 must not exceed the time to commit one window at the measured rate (%.0f µs). "+
+		"It is %.2f times that limit: %s\n", worth, over.median(p99)/worth,
 		verdict(over.median(p99) <= worth))
 	part := func(of func(*queue) float64) float64 {
 		return over.median(func(a *answer) float64 { return of(a.Queue) })
 	}
-	fmt.Printf("of it, each the median of the blocks' p99: generator late %.0f µs, admitted to committed %.0f µs, "+
-		"and a window of appends was served in %.0f µs\n\n",
+	fmt.Printf("breakdown (median p99 of the blocks): generator delay %.0f µs, admission to commit %.0f µs, "+
+		"time to serve one window %.0f µs\n\n",
 		part(func(q *queue) float64 { return q.Late }), part(func(q *queue) float64 { return q.Admitted }),
 		part(func(q *queue) float64 { return q.Served }))
 	for _, s := range []*series{full, over} {
@@ -399,7 +399,7 @@ func measureLogs(ctx context.Context, o *options) error {
 		if _, err := p.order(order{Do: "open", Log: name, Count: n}); err != nil {
 			return err
 		}
-		fmt.Printf("%d logs made and opened in %v\n", n, time.Since(began).Round(time.Millisecond))
+		fmt.Printf("%d logs created and opened in %v\n", n, time.Since(began).Round(time.Millisecond))
 		seed := uint64(0)
 		ss = append(ss, &series{name: fmt.Sprintf("%d logs", n), run: func() (*answer, error) {
 			seed++

@@ -107,7 +107,7 @@ func table(what string, ss []*series) {
 	fmt.Printf("%s; %d blocks each\n", what, len(ss[0].blocks))
 	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w, "\tper s\tp50 µs\tp99\tp99.9\tCPU client\tnodes\tcalls: "+
-		"send\treceive\tpoll\tdatagrams\tmallocs\tGCs\tlongest pause\trate over first\tp50\tp99\t")
+		"send\treceive\tpoll\tdatagrams\tmallocs\tGCs\tlongest pause\trate vs first\tp50\tp99\t")
 	for i, s := range ss {
 		n := s.sum(func(a *answer) float64 { return float64(a.Committed) })
 		calls := func(kind string) float64 {

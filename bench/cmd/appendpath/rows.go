@@ -28,7 +28,7 @@ type row struct {
 // The verdicts.
 const (
 	reached    = "reached"
-	reachedAim = "reached, aim too"
+	reachedAim = "aim reached"
 	missed     = "missed"
 	void       = "void"
 	printed    = "printed"
@@ -110,18 +110,18 @@ func (o *options) alone(ctx context.Context, r *sizesReport) error {
 			}
 		}
 		if voids > 0 {
-			r.printed(fmt.Sprintf("%s: void runs, whose floor in Go took more than %g times that in C", device,
+			r.printed(fmt.Sprintf("%s: void runs (the Go floor took more than %g times as long as the C floor)", device,
 				mostLanguage), float64(voids))
 		}
 		for _, n := range aloneBytes {
-			what := fmt.Sprintf("%s: one append of %d bytes over the floor, ", device, n)
+			what := fmt.Sprintf("%s: one append of %d bytes relative to the floor, ", device, n)
 			if n == recordBytes {
 				r.atMost(what+"p50, the worst run", worst(latency[n]), 1.5, 1.25)
-				r.atMost(what+"processor time of the nodes, the worst run", worst(processor[n]), 2, 1.5)
+				r.atMost(what+"CPU time of the nodes, the worst run", worst(processor[n]), 2, 1.5)
 				continue
 			}
 			r.atMost(what+"p50", middle(latency[n]), 1.4, 1.2)
-			r.atMost(what+"processor time of the nodes", middle(processor[n]), 0, 0)
+			r.atMost(what+"CPU time of the nodes", middle(processor[n]), 0, 0)
 		}
 	}
 	return nil
@@ -225,7 +225,8 @@ func (o *options) bulk(ctx context.Context, r *sizesReport) error {
 		return err
 	}
 	device := load.Device(on.dir)
-	r.atLeast(device+": bytes a second of 128 KiB records over those of four files written at once, 1 MiB a write",
+	r.atLeast(device+": throughput of 128 KiB records, relative to one of four files written concurrently in 1 "+
+		"MiB writes",
 		logs.compare(large, rate), 0.7, 0)
 	r.atLeast("the same, 128 KiB a write", logs.compare(same, rate), 0, 0)
 	r.printed("the same, MB/s of the log", logs.median(rate)*bulkBytes/1e6)
@@ -280,7 +281,7 @@ func (o *options) lossRow(ctx context.Context, r *sizesReport) error {
 	if err != nil {
 		return err
 	}
-	what := fmt.Sprintf("8 KiB records a second with %.3g %% of the packets lost over those with none", 100*o.loss)
+	what := fmt.Sprintf("rate of 8 KiB records with %.3g %% packet loss, relative to no loss", 100*o.loss)
 	r.atLeast(what, ss[1].compare(ss[0], rate), 0.7, 0)
 	return nil
 }
@@ -319,7 +320,7 @@ func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 	for i, x := range []struct {
 		what   string
 		before network.Conditions
-	}{{"from the start", hole}, {"from the middle on", open}} {
+	}{{"from the start", hole}, {"from halfway through", open}} {
 		for _, bytes := range []int{holeBytes + 100, 8 << 10} {
 			if err := network.Set(x.before); err != nil {
 				return err
@@ -342,7 +343,7 @@ func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 				"bytes, s",
 				holeBytes, x.what, bytes)
 			if a.Stuck {
-				what += ", given up then"
+				what += ", timed out"
 			}
 			r.atMost(what, load.Ratio{Ratio: a.Max / 1e6}, holeMost, 0)
 		}

@@ -268,12 +268,12 @@ func (o *options) curve(ctx context.Context, r *sizesReport) error {
 		what string
 		cost []float64
 	}{
-		{"p50 of one alone", alone},
-		{"time for a record, pipelined", gap},
-		{"processor time for a record, pipelined, client and nodes", busy},
+		{"p50 with one in flight", alone},
+		{"time per record, pipelined", gap},
+		{"CPU time per record, pipelined, client and nodes", busy},
 	} {
 		step, at := steepest(sizes, x.cost)
-		what := fmt.Sprintf("steepest step of cost over the step of the bytes: %s; here to %d bytes", x.what, at)
+		what := fmt.Sprintf("steepest step in cost relative to the step in size (%s), at %d bytes", x.what, at)
 		r.atMost(what, load.Ratio{Ratio: step}, 1.5, 1.3)
 	}
 	kib, page := full[slices.Index(sizes, 1<<10)], full[slices.Index(sizes, 8<<10)]
@@ -281,20 +281,20 @@ func (o *options) curve(ctx context.Context, r *sizesReport) error {
 	for _, x := range []*float64{&v.Ratio, &v.Low, &v.High} {
 		*x *= 8 // of bytes, not of records
 	}
-	r.atLeast("bytes a second pipelined, 8 KiB records over 1 KiB records", v, 1, 0)
+	r.atLeast("pipelined throughput of 8 KiB records relative to 1 KiB records", v, 1, 0)
 	return nil
 }
 
 // table writes the result for people.
 func (r *sizesReport) table(o *options) {
-	fmt.Printf("%s; %.1f minutes; %d nodes, quorum %d; blocks of %v by turns, medians\n\n",
+	fmt.Printf("%s; %.1f minutes; %d nodes, quorum %d; medians of alternating blocks of %v\n\n",
 		r.Machine, r.Minutes, o.nodes, o.nodes/2+1, o.length)
 	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
 	if len(r.Curve) > 0 {
-		fmt.Printf("What a record costs by its size, %s. The floor is the quicker one of datagrams and a stream. "+
-			"Processor times in µs per append.\n", load.Device(o.dir))
-		fmt.Fprintln(w, "bytes\talone p50 µs\tfloor\tover it\tby\tCPU client\tnodes\tfloor's client\tnodes\t"+
-			"pipelined records/s\tMB/s\tCPU client\tnodes\t")
+		fmt.Printf("Cost of a record by size, %s. The floor uses datagrams or a stream, whichever is faster. "+
+			"CPU times are in µs per append.\n", load.Device(o.dir))
+		fmt.Fprintln(w, "bytes\talone p50 µs\tfloor\tratio\tvia\tCPU client\tnodes\tfloor's client\tnodes\tpipelined "+
+			"records/s\tMB/s\tCPU client\tnodes\t")
 		for _, p := range r.Curve {
 			fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.2f\t%s\t%.0f\t%.0f\t%.0f\t%.0f\t", p.Bytes, p.P50.A, p.P50.B, p.P50.Ratio,
 				p.Way, p.AloneClient, p.AloneNodes, p.FloorClient, p.FloorNodes)

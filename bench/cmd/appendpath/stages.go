@@ -157,15 +157,15 @@ func measureStages(ctx context.Context, o *options) error {
 		if err := o.turns(c, ss); err != nil {
 			return err
 		}
-		table(fmt.Sprintf("what tracing costs the writer, %d in flight", depth), ss)
+		table(fmt.Sprintf("the writer's tracing overhead, %d in flight", depth), ss)
 		processor := func(a *answer) float64 { return a.Processor }
 		const most = 1.01
 		low := ss[1].compare(ss[0], processor).Low
 		v := verdict(ss[1].median(processor) <= most*ss[0].median(processor))
 		if v == "missed" && low <= most {
-			v = "void, the blocks differ by more than that: more or longer ones"
+			v = "void because the blocks vary too much; use more or longer blocks"
 		}
-		fmt.Printf("processor time of the client per append, traced over none, must be %.2f at most: %s: %s\n\n",
+		fmt.Printf("tracing may multiply the client's CPU time per append by at most %.2f; measured %s: %s\n\n",
 			most, ss[1].over(ss[0], processor), v)
 	}
 	return nil

@@ -112,12 +112,12 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 	}
 	if shapedTmpfs {
 		return []row{
-			atMost("append p99 while segments are archived over without, tmpfs, store shaped", b.name, ratio, 1.25,
+			atMost("append p99 with archiving relative to none, tmpfs, shaped link", b.name, ratio, 1.25,
 				"%.2f", detail),
 		}, nil
 	}
 	return []row{
-		printed("append p99 while segments are archived over without, nodes and store on one disk", b.name,
+		printed("append p99 with archiving relative to none, nodes and store on one disk", b.name,
 			fmt.Sprintf("%.2f", ratio), detail),
 	}, nil
 }

@@ -95,7 +95,7 @@ func (o *options) fill(ctx context.Context, f *filled) (row, error) {
 	}
 	f.segments = max(2, int(o.log/(perSegment*recordBytes)))
 	f.last = uint64(f.segments * perSegment)
-	fmt.Fprintf(os.Stderr, "%s: appending %d segments and a half\n", f.b.name, f.segments)
+	fmt.Fprintf(os.Stderr, "%s: appending %d and a half segments\n", f.b.name, f.segments)
 	data := make([]byte, recordBytes)
 	rng := rand.NewChaCha8([32]byte{2})
 	_, _ = rng.Read(data) // never fails
@@ -216,7 +216,7 @@ func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err erro
 			"scan_peak_mib":          peak >> 20,
 			"scan_processor_seconds": median(cpu),
 		}
-		what := fmt.Sprintf("cold scan over the best of 1-64 plain streams, %s", way.name)
+		what := fmt.Sprintf("cold scan speed relative to the best of 1-64 plain streams, %s", way.name)
 		if way.name == "shaped" {
 			rows = append(rows, atLeast(what, f.b.name, ratio, 0.95, detail))
 		} else {
@@ -254,16 +254,17 @@ func (o *options) clientRows(ctx context.Context, f *filled) (rows []row, err er
 				append(clients, float64(c.Bytes)/c.Seconds/1e6)
 			peak, cold, cpu = max(peak, c.Peak), c.Cold, append(cpu, c.CPU/s.CPU)
 		}
-		rows = append(rows, atLeast("a fresh client reads all, cold and hot, over the cold scan, "+way.name, f.b.name,
-			median(clients)/median(scans), 0.8,
-			map[string]any{
-				"client_mb_per_second":          median(clients),
-				"scan_mb_per_second":            median(scans),
-				"peak_mib":                      peak >> 20,
-				"cold_records":                  cold,
-				"records":                       f.segments*perSegment + perSegment/2,
-				"processor_time_over_the_scans": median(cpu),
-			}))
+		rows = append(rows,
+			atLeast("speed of a fresh client reading the whole log, relative to the cold scan, "+way.name, f.b.name,
+				median(clients)/median(scans), 0.8,
+				map[string]any{
+					"client_mb_per_second":          median(clients),
+					"scan_mb_per_second":            median(scans),
+					"peak_mib":                      peak >> 20,
+					"cold_records":                  cold,
+					"records":                       f.segments*perSegment + perSegment/2,
+					"processor_time_over_the_scans": median(cpu),
+				}))
 	}
 	return rows, nil
 }
@@ -358,7 +359,7 @@ func (o *options) recordRows(ctx context.Context, f *filled) (rows []row, err er
 	if err != nil {
 		return rows, err
 	}
-	return append(rows, atMost(fmt.Sprintf("GETs of a scan of %d stretches in a pack, index warm", many), f.b.name,
+	return append(rows, atMost(fmt.Sprintf("GETs for a scan of %d ranges in a pack, index warm", many), f.b.name,
 		float64(all), 2, "%.0f", nil)), nil
 }
 
@@ -367,7 +368,7 @@ func (o *options) memoryRow(ctx context.Context) ([]row, error) {
 	var p processes
 	defer p.stop()
 	b := &backend{name: embedded}
-	fmt.Fprintf(os.Stderr, "making up a log of %d MiB\n", o.memory>>20)
+	fmt.Fprintf(os.Stderr, "generating a log of %d MiB\n", o.memory>>20)
 	if err := p.start(ctx, &b.front, o.self, storeRole, fmt.Sprintf("made:%d", o.memory), o.rtt.String(),
 		"0"); err != nil {
 		return nil, err

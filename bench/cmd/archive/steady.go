@@ -70,7 +70,7 @@ func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err 
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(os.Stderr, "%s: appending %.0f MB/s for %v beside %d busy processes\n",
+	fmt.Fprintf(os.Stderr, "%s: appending %.0f MB/s for %v while %d busy processes run\n",
 		name, o.steadyRate, o.steady, o.busy)
 	data := make([]byte, steadyRecord)
 	rng := rand.NewChaCha8([32]byte{3})
@@ -119,16 +119,16 @@ func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err 
 	detail := map[string]any{"records": last, "segments": segments, "objects": objects, "puts": puts,
 		"object_bytes": bytes, "busy_processes": o.busy, "seconds": o.steady.Seconds()}
 	rows = append(rows,
-		atMost("PUT attempts per segment, steady rate, busy processors", name, float64(puts)/float64(segments), 1.05,
+		atMost("PUT attempts per segment, steady rate, busy CPUs", name, float64(puts)/float64(segments), 1.05,
 			"%.3f", detail),
-		atMost("bytes of objects per byte of records, the same", name, float64(bytes)/float64(int64(last)*steadyRecord),
+		atMost("object bytes per record byte, same run", name, float64(bytes)/float64(int64(last)*steadyRecord),
 			1.02, "%.3f", nil))
 	for i, n := range nodes {
 		resident, sum, err := nodeMemory(ctx, n)
 		if err != nil {
 			return rows, err
 		}
-		rows = append(rows, atMost(fmt.Sprintf("resident memory of node %d after that, in MiB", i+1), name,
+		rows = append(rows, atMost(fmt.Sprintf("resident memory of node %d after that run, in MiB", i+1), name,
 			resident/(1<<20), sum/(1<<20), "%.0f", nil))
 	}
 	return rows, nil

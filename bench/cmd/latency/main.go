@@ -101,14 +101,13 @@ func measure(ctx context.Context, args []string) error {
 		"comma-separated scenarios (device and node count): tmpfs3, tmpfs1, disk3, disk1")
 	f.IntVar(&o.blocks, "blocks", 24, "number of blocks per system; tail latencies need at least 20")
 	f.IntVar(&o.rounds, "rounds", 1000, "appends per block on tmpfs; a disk gets a third as many")
-	f.IntVar(&o.depth, "depth", 1, "appends in flight; with more than one the times are those between two commits, "+
-		"which the floor's are not, and only the variants "+
-		"can be compared")
+	f.IntVar(&o.depth, "depth", 1, "appends in flight; above 1, the times are intervals between commits and can be "+
+		"compared between variants but not with the floor")
 	f.BoolVar(&o.check, "check", false, "fail if a p50 ratio exceeds 1.5, or the p99 ratio of tmpfs3 exceeds 2.0")
-	f.StringVar(&o.out, "json", "", "file for the result as JSON; - is standard output, instead of the tables")
-	f.Var(&o.variants, "variant", "name and node flags of one way to run the product, "+
-		"such as \"spinning --spin 50us\"; the words binary=FILE and client=FILE "+
-		"name other builds of btrlog and of this program; may be repeated (default: one without flags)")
+	f.StringVar(&o.out, "json", "", "output file for the JSON results; - prints JSON instead of the tables")
+	f.Var(&o.variants, "variant", "name and node flags of a BtrLog variant, such as \"spinning --spin 50us\"; "+
+		"binary=FILE and client=FILE select other builds of btrlog and of this program; may be repeated (default: "+
+		"one variant without flags)")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err

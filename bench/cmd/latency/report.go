@@ -170,7 +170,7 @@ func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenar
 	if base > 0 {
 		if q := out.Rows[base].P50 / out.Rows[0].P50; q > 1.3 {
 			r.Void = append(r.Void,
-				fmt.Sprintf("%s: the floor in Go is %.2f times the floor in C, at most 1.3 is allowed", sc.name, q))
+				fmt.Sprintf("%s: the Go floor takes %.2f times as long as the C floor; the limit is 1.3", sc.name, q))
 		}
 	}
 	return out, nil

@@ -100,7 +100,7 @@ func versions() string {
 
 var words = map[string]string{
 	lstbench.AimReached: "reached",
-	lstbench.Reached:    "reached, aim not",
+	lstbench.Reached:    "reached, aim missed",
 	lstbench.Missed:     "**missed**",
 	lstbench.Printed:    "printed",
 	lstbench.Void:       "void",
@@ -113,7 +113,7 @@ func (r *report) markdown() string {
 	p("| | |\n|---|---|\n")
 	p("| date | %s, %v long |\n", r.begin.UTC().Format("2006-01-02 15:04 UTC"), time.Since(r.begin).Round(time.Second))
 	p("| commit | %s |\n| machine | %s |\n| file system | %s |\n", r.commit, machine(), r.device)
-	p("| load | %s runnable before the run, this run included %s after it |\n", r.load, loadAverage())
+	p("| load average | %s before the run, %s after it (including the run itself) |\n", r.load, loadAverage())
 	p("| scale, seed | %s, %d |\n| peers | %s |\n\n", scale, r.seed, versions())
 
 	var missed, void []string
@@ -128,13 +128,13 @@ func (r *report) markdown() string {
 	}
 	p("### Missed\n\n")
 	if len(missed) == 0 {
-		p("Nothing that must be reached.\n")
+		p("No requirement was missed.\n")
 	}
 	for _, m := range missed {
 		p("- %s\n", m)
 	}
 	for _, v := range void {
-		p("- void, proves nothing in this run: %s\n", v)
+		p("- void (not meaningful in this run): %s\n", v)
 	}
 	p("\n### Results\n\n| row | what | value | spread | must | aim | |\n|---|---|---|---|---|---|---|\n")
 	for _, x := range r.results {
@@ -151,8 +151,8 @@ func (r *report) markdown() string {
 		p("| %s | %s | %s %s | %s | %s | %s | %s |\n",
 			x.Row, x.What, lstbench.Number(x.Value), x.Unit, spread, must, aim, words[x.Verdict])
 	}
-	p("\n### Classes\n\nEach engine's writing process was ended by SIGKILL in the middle of its appends; " +
-		"every record that it had acknowledged was then read back.\n\n")
+	p("\n### Durability classes\n\nEach engine's writer was killed with SIGKILL while appending. " +
+		"Every acknowledged record was then read back.\n\n")
 	p("| engine | configuration | kills | acknowledged | lost | survives kill -9 |\n|---|---|---|---|---|---|\n")
 	for _, c := range r.proofs {
 		verdict := "yes"
@@ -161,9 +161,10 @@ func (r *report) markdown() string {
 		}
 		p("| %s | %s | %d | %d | %d | %s |\n", c.Engine, c.Config, c.Rounds, c.Acked, c.Lost, verdict)
 	}
-	p("\n### How each is counted\n")
+	p("\n### How each row is measured\n")
 	for _, x := range r.results {
-		p("\n**%s: %s.** %s; %s. %s.\n", x.Row, x.What, x.Device, x.Mode, strings.TrimSuffix(x.Counted, "."))
+		p("\n**%s: %s.** Device: %s. Mode: %s. Method: %s.\n",
+			x.Row, x.What, x.Device, x.Mode, strings.TrimSuffix(x.Counted, "."))
 		for _, n := range x.Notes {
 			p("- %s\n", n)
 		}

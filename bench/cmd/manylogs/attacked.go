@@ -137,7 +137,7 @@ func (o *options) attackedPair(ctx context.Context, c *cluster, w *btrlog.Writer
 		}
 	}
 	b.ratios = append(b.ratios, b.with.p99[i]/b.without.p99[i])
-	fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms beside %s, %.2f ms without\n",
+	fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms under attack (%s), %.2f ms otherwise\n",
 		i+1, b.with.p99[i], b.Attack, b.without.p99[i])
 	return nil
 }

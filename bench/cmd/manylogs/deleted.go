@@ -99,7 +99,7 @@ func (o *options) deleted(ctx context.Context) (any, error) {
 				res.GoneSeconds[i] = time.Since(began).Seconds()
 			}
 		}
-		fmt.Fprintf(os.Stderr, "%4.0f s after the deletions the nodes hold %+v\n",
+		fmt.Fprintf(os.Stderr, "%4.0f s after the deletions, the nodes store %+v\n",
 			time.Since(began).Seconds(), res.Nodes)
 	}
 	return res, nil

@@ -50,7 +50,7 @@ func (o *options) list(ctx context.Context) (any, error) {
 	if err := c.populate(ctx, o.logs, false); err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(os.Stderr, "%d logs are there after %.0f s\n", o.logs, time.Since(began).Seconds())
+	fmt.Fprintf(os.Stderr, "%d logs exist after %.0f s\n", o.logs, time.Since(began).Seconds())
 	before, err := c.requests()
 	if err != nil {
 		return nil, err

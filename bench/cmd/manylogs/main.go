@@ -73,19 +73,19 @@ func run() error {
 		"logs (default 10000 for idle, trickle and deleted, 1000 for takeover, 100000 for list, 66000 for attacked)")
 	f.IntVar(&o.shards, "shards", 0, "shards of each node (default 1; 2 for neighbour)")
 	f.DurationVar(&o.settle, "settle",
-		0, "idle: how long memory may take to return; trickle: how long requests are counted "+
-			"(default 4m for both); deleted: how long the nodes may take (default 1h)")
+		0, "idle: time limit for releasing memory; trickle: how long requests are counted (default 4m for both); "+
+			"deleted: time limit for the nodes' cleanup (default 1h)")
 	f.DurationVar(&o.every, "every", time.Minute, "trickle: how often each log gets a record")
 	f.DurationVar(&o.flushAge, "flush-age", time.Minute, "trickle: flush age of the logs")
 	f.DurationVar(&o.block, "block", 0, "length of a block (default 1s for neighbour, 2s for attacked); "+
-		"those of neighbour together write some GB below -dir and into the memory of the store")
+		"neighbour writes several GB to -dir and to the in-memory store")
 	f.IntVar(&o.blocks, "blocks", 20, "neighbour, attacked: blocks of each kind, interleaved")
 	f.IntVar(&o.recordBytes, "record", 0,
-		"bytes of a record (default 4096 of the firehose of neighbour, 128 for attacked)")
+		"record size in bytes (default 4096 for the busy log in neighbour, 128 for attacked)")
 	f.IntVar(&o.quiet, "quiet", 100, "neighbour: quiet logs")
 	mtu := network.Flag(f)
 	f.Float64Var(&o.perSecond, "rate", 0,
-		"appends per second (default 5 of each quiet log of neighbour, 250 for attacked)")
+		"appends per second (default 5 per quiet log in neighbour, 250 for attacked)")
 	f.StringVar(&o.only, "only", "", "attacked: only the attacks whose name contains this")
 	if err := f.Parse(os.Args[2:]); err != nil {
 		return err

@@ -103,7 +103,7 @@ func (o *options) neighbour(ctx context.Context) (any, error) {
 			}
 		}
 		ratios = append(ratios, res.Same.p99[i]/res.Other.p99[i])
-		fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms beside the firehose, %.2f ms in the control\n",
+		fmt.Fprintf(os.Stderr, "block %d: p99 %.2f ms with the busy log, %.2f ms in the control\n",
 			i+1, res.Same.p99[i], res.Other.p99[i])
 	}
 	for _, s := range []*side{&res.Same, &res.Other, &res.Alone} {

@@ -71,8 +71,8 @@ func (o *options) trickle(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(os.Stderr, "%d logs are open after %.0f s; a record to each every %v for %v, then as long again, "+
-		"counted\n", o.logs, time.Since(began).Seconds(), o.every, o.warmUp())
+	fmt.Fprintf(os.Stderr, "%d logs are open after %.0f s; appending to each every %v, "+
+		"with a warm-up and a measurement of %v each\n", o.logs, time.Since(began).Seconds(), o.every, o.warmUp())
 	appended := make(chan int, 1)
 	running, stop := context.WithCancel(ctx)
 	defer stop()

@@ -48,7 +48,8 @@ func (o *options) failureFigure(r *report) error {
 		return err
 	}
 	bad := r.Failure.Failed + r.Failure.Unanswered + r.Failure.Refused
-	r.row("failure", "appends that failed, were refused or had no answer, one node killed and returned", float64(bad),
+	r.row("failure", "appends that failed, were refused or got no reply while one node was killed and restarted",
+		float64(bad),
 		"= 0", bad == 0)
 	var lines []line
 	for k, q := range quantiles {
@@ -56,12 +57,13 @@ func (o *options) failureFigure(r *report) error {
 		if run[whole] == 0 || control[whole] == 0 {
 			return fmt.Errorf("nothing was committed before the node was killed")
 		}
-		r.printed("failure", fmt.Sprintf("%s with a node killed over before, %%; the paper's rises by %.0f %%",
+		r.printed("failure", fmt.Sprintf("change in %s after a node is killed, %% (the paper reports +%.0f %%)",
 			q.name, 100*q.paper), 100*(run[killed]/run[whole]-1))
-		r.printed("failure", "the same, of the injected delays alone, %", 100*(o.drawn(2)[k]/o.drawn(3)[k]-1))
-		r.printed("failure", "the same, of the control, whose nodes all live, %",
+		r.printed("failure", "the same for the injected delays alone, %", 100*(o.drawn(2)[k]/o.drawn(3)[k]-1))
+		r.printed("failure", "the same for the control, in which no node is killed, %",
 			100*(control[killed]/control[whole]-1))
-		r.printed("failure", fmt.Sprintf("%s with the node back over before, %%", q.name), 100*(run[back]/run[whole]-1))
+		r.printed("failure", fmt.Sprintf("change in %s from before the kill to after the restart, %%", q.name),
+			100*(run[back]/run[whole]-1))
 		l, c := line{name: q.name}, line{name: q.name + ", control", rule: true}
 		for i, x := range r.Failure.Intervals {
 			l.add(x.At, q.of(x)/1e3)

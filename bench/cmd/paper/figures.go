@@ -92,12 +92,12 @@ func (o *options) quorumFigure(r *report) error {
 				}
 			}
 			a, b := load.Compare(p50[0], p50[1]), load.Compare(p99[0], p99[1])
-			r.ratio("quorum", "p50, 2 of 3 over 3 of 3, "+word, a, 0)
+			r.ratio("quorum", "p50, 2 of 3 relative to 3 of 3, "+word, a, 0)
 			must := 0.0
 			if jitter {
 				must = 1
 			}
-			r.ratio("quorum", "p99, 2 of 3 over 3 of 3, "+word, b, must)
+			r.ratio("quorum", "p99, 2 of 3 relative to 3 of 3, "+word, b, must)
 			if jitter {
 				for i, name := range []string{"2 of 3", "3 of 3"} {
 					x, y := line{name: name + " p50"}, line{name: name + " p99"}
@@ -143,10 +143,11 @@ func (o *options) zonesFigure(r *report) error {
 					p50[i], p99[i] = append(p50[i], pt.P50), append(p99[i], pt.P99)
 				}
 			}
-			r.ratio("zones", fmt.Sprintf("p50 with round trips of %v over the same relays without delay", zoneRTT),
+			r.ratio("zones", fmt.Sprintf("p50 with round trips of %v, relative to the same relays without delay",
+				zoneRTT),
 				load.Compare(p50[0], p50[1]), 0)
 			r.ratio("zones", "p99, the same", load.Compare(p99[0], p99[1]), 0)
-			r.printed("zones", "p50 above that of the control, in round trips to the second nearest zone",
+			r.printed("zones", "p50 minus the control's p50, in round trips to the second-nearest zone",
 				(load.Median(p50[0])-load.Median(p50[1]))/float64(zoneRTT[1].Microseconds()))
 			x, y := line{name: "three zones p50"}, line{name: "no delay p50"}
 			for k := range p50[0] {
@@ -195,7 +196,8 @@ func (o *options) ssdBlocks(r *report, memory, disk *load.Client) error {
 			p50[i], p99[i] = append(p50[i], load.Median(us)), append(p99[i], load.At(us, 0.99))
 		}
 	}
-	r.ratio("ssd", "p50 of memory on buffered nodes over disk on direct ones, one in flight",
+	r.ratio("ssd",
+		"p50 of memory durability (buffered nodes) relative to disk durability (direct nodes), one in flight",
 		load.Compare(p50[0], p50[1]), 0.5)
 	r.ratio("ssd", "p99, the same", load.Compare(p99[0], p99[1]), 0)
 	x, y := line{name: "memory p50"}, line{name: "disk p50"}

@@ -98,7 +98,8 @@ func role(args []string) error {
 	f.DurationVar(&o.length, "length", 5*time.Second,
 		"length of a block; the load and failure experiments each last six blocks")
 	f.Uint64Var(&o.seed, "seed", 1, "seed of arrivals and delays")
-	f.DurationVar(&o.jitter.Mean, "jitter", 300*time.Microsecond, "mean of the injected delay of a device, exponential")
+	f.DurationVar(&o.jitter.Mean, "jitter", 300*time.Microsecond,
+		"mean of the exponentially distributed delay injected into each device")
 	f.Float64Var(&o.jitter.StallChance, "stall-chance", 0.01, "chance of an injected stall")
 	f.DurationVar(&o.jitter.StallLeast, "stall-least", 2*time.Millisecond, "shortest injected stall")
 	f.DurationVar(&o.jitter.StallMax, "stall-most", 8*time.Millisecond, "longest injected stall")

@@ -60,9 +60,10 @@ func (r *report) ratio(part, what string, v load.Ratio, most float64) {
 func (r *report) markdown() string {
 	var b strings.Builder
 	p := func(format string, a ...any) { fmt.Fprintf(&b, format, a...) }
-	p("%s; %.0f minutes; seed %d; 128-byte records unless said otherwise; clients of open loops bound to processor "+
-		"%s, nodes not bound.\n", r.Machine, r.Minutes, r.Seed, r.ClientCPUs)
-	p("Injected into each node's device in *failure* and *quorum* (tmpfs), from a seed of its own: %s.\n\n", r.Jitter)
+	p("%s; %.0f minutes; seed %d. Records have 128 bytes unless stated otherwise. Open-loop clients are pinned to "+
+		"CPU %s, and nodes are not pinned.\n", r.Machine, r.Minutes, r.Seed, r.ClientCPUs)
+	p("The *failure* and *quorum* experiments run on tmpfs and inject an independent delay into each node's writes. "+
+		"The delay is %s.\n\n", r.Jitter)
 	p("| part | what | value | spread | medians | must | |\n|---|---|---|---|---|---|---|\n")
 	for _, x := range r.Rows {
 		spread, medians := "", ""
@@ -73,8 +74,8 @@ func (r *report) markdown() string {
 		p("| %s | %s | %.3g | %s | %s | %s | %s |\n", x.Part, x.What, x.Value, spread, medians, x.Must, x.Verdict)
 	}
 	if r.Load != nil && r.LoadMemory != nil {
-		p("\n**Latency against load** (figure 6), each half second of which 99 %% was committed, some of them; " +
-			"![load](figures/load.svg)\n\n")
+		p("\n**Latency against load** (figure 6). The table shows a sample of the half-second intervals in which 99 " +
+			"%% of the appends were committed. ![load](figures/load.svg)\n\n")
 		p("| durability | logs | committed/s | p50 µs | p95 | p99 | p99.9 |\n|---|---|---|---|---|---|---|\n")
 		for _, x := range []struct {
 			name string
@@ -92,7 +93,7 @@ func (r *report) markdown() string {
 	for _, f := range []struct {
 		part, title string
 	}{
-		{"failure", "One node killed and returned (figure 7)"},
+		{"failure", "One node killed and restarted (figure 7)"},
 		{"quorum", "Quorum (figure 8)"},
 		{"zones", "Zones"},
 		{"ssd", "SSD off"},
@@ -104,9 +105,9 @@ func (r *report) markdown() string {
 	if len(r.Cost) > 0 {
 		p("\n**Cost of an append**: ![logs](figures/cost-logs.svg) ![bytes](figures/cost-bytes.svg) " +
 			"![batch](figures/cost-batch.svg) ![window](figures/cost-window.svg) ![nodes](figures/cost-nodes.svg)\n\n")
-		p("Of *batch*, committed/s are batches, processor times are per record, latencies per batch.\n\n")
-		p("| against | | committed/s | achieved | client µs of processor | nodes µs of processor, " +
-			"together | p50 µs | p99 µs |\n|---|---|---|---|---|---|---|---|\n")
+		p("In the *batch* rows, rates and latencies refer to batches, but CPU times are per record.\n\n")
+		p("| parameter | value | committed/s | achieved | client CPU µs | CPU µs of all nodes | p50 µs | p99 µs |\n" +
+			"|---|---|---|---|---|---|---|---|\n")
 		for _, c := range r.Cost {
 			p("| %s | %.0f | %.0f | %.1f %% | %.1f | %.1f | %.0f | %.0f |\n",
 				c.What, c.X, float64(c.Point.Completed)/c.Point.Seconds, 100*c.Point.Achieved, c.Point.ClientCPU,

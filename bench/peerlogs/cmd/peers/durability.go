@@ -30,7 +30,7 @@ const tracedCalls = "trace=fsync,fdatasync,pwrite64,pwritev,pwritev2,write,write
 func prove(r *running, appends, bytes int, dir string) (*class, error) {
 	strace, err := exec.LookPath("strace")
 	if err != nil {
-		return &class{Note: "there is no strace"}, nil
+		return &class{Note: "strace is not installed"}, nil
 	}
 	client, err := r.client("all")
 	if err != nil {

@@ -98,7 +98,7 @@ func compare(ctx context.Context, args []string) error {
 	f.IntVar(&o.bytes, "bytes", smallBytes, "size of a record")
 	f.IntVar(&o.rounds, "rounds", 2, "rate sweeps per system; 0 skips them")
 	f.IntVar(&o.logs, "logs", 8, "number of logs in a sweep")
-	f.IntVar(&o.refine, "refine", 2, "rates that are tried between the last good and the first bad one")
+	f.IntVar(&o.refine, "refine", 2, "number of rates to try between the last sustained rate and the first failed one")
 	f.Float64Var(&o.first, "first", 500, "first rate of a sweep, appends per second")
 	f.Float64Var(&o.factor, "factor", 1.6, "factor between successive rates")
 	f.DurationVar(&o.length, "length", 3*time.Second, "time spent at each rate")

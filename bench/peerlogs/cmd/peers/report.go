@@ -38,9 +38,9 @@ func (r *report) markdown(o *options) string {
 	p := func(format string, a ...any) { fmt.Fprintf(&b, format, a...) }
 	g := goalsOf(o.bytes)
 	p("%s; %.0f minutes; seed %d; %d-byte records.\n\n", r.Machine, r.Minutes, r.Seed, o.bytes)
-	p("**Class**: syncs of each process that holds data, per append, one append at a time; " +
-		"*proven* if there are two syncs for each in different processes, or one where there is one process. " +
-		"A node that lags syncs several at a time.\n\n")
+	p("**Durability class.** The table shows the syncs per append of each process that stores data, " +
+		"with one append in flight. The class is *proven* if two processes sync each append, " +
+		"or one in a single-process system. A lagging node syncs several appends at once.\n\n")
 	p("| system | set-up | syncs per append | class |\n|---|---|---|---|\n")
 	for _, s := range r.Results {
 		syncs, class := "", "not proven"
@@ -59,10 +59,11 @@ func (r *report) markdown(o *options) string {
 		}
 		p("| %s | %s | %s | %s |\n", s.Name, s.What, syncs, class)
 	}
-	p("\n**One append in flight**, %d blocks of %d by turns: the product over the peer, "+
-		"ratio of the medians of the blocks, quartiles of the pairs. Must be ≤ %g, aim %g.\n\n", o.blocks, o.appends,
+	p("\n**One append in flight**, in %d alternating blocks of %d appends. Each value is BtrLog's latency relative "+
+		"to the peer's, with quartiles in parentheses. The ratio must be ≤ %g, and the aim is %g.\n\n",
+		o.blocks, o.appends,
 		g.p50Most, g.p50Aim)
-	p("| peer | p50 | | p50 µs, product and peer | p99 | |\n|---|---|---|---|---|---|\n")
+	p("| peer | p50 | | p50 µs, BtrLog and peer | p99 | |\n|---|---|---|---|---|---|\n")
 	for _, s := range r.Results {
 		if s.P50 == nil {
 			continue
@@ -80,13 +81,13 @@ func (r *report) markdown(o *options) string {
 			best, bestName, bestBusy = m, s.Name, s.clientBusy()
 		}
 	}
-	p("\n**Highest sustained rate** (%s), %d logs, %d rounds by turns, points of %v; "+
-		"the client is bound to processor %s, the nodes are not bound.\n\n", o.limitOf(), r.Logs, o.rounds,
+	p("\n**Highest sustained rate** (%s), with %d logs, %d alternating rounds and %v at each rate. "+
+		"The client is pinned to CPU %s, and the nodes are not pinned.\n\n", o.limitOf(), r.Logs, o.rounds,
 		o.length, r.ClientCPUs)
-	p("*Client* is the processor time that its process took of the one it has, at the highest good rate. "+
-		"From %.0f %% on it may be what limits the rate: a peer's is then not a limit of the peer, "+
-		"and its ratio is void.\n\n", 100*clientMost)
-	p("| system | appends/s, median | rounds | client | product over it |\n|---|---|---|---|---|\n")
+	p("*Client* is the utilization of the client's CPU at the highest sustained rate. At %.0f %% or more, "+
+		"the client may be the bottleneck. The rate then does not show the peer's limit, so the ratio is void.\n\n",
+		100*clientMost)
+	p("| system | appends/s, median | rounds | client | BtrLog's relative rate |\n|---|---|---|---|---|\n")
 	for _, s := range r.Results {
 		if len(s.Sustained) == 0 {
 			continue
@@ -110,7 +111,7 @@ func (r *report) markdown(o *options) string {
 		if bestBusy >= clientMost {
 			verdict = "void: limited by its client"
 		}
-		p("\nThe best replicated peer is %s: %.1f ×, must be ≥ %g, aim %g: **%s**.\n",
+		p("\nThe best replicated peer is %s. BtrLog sustains %.1f times its rate (must be ≥ %g, aim %g): **%s**.\n",
 			bestName, own/best, g.rateLeast, g.rateAim, verdict)
 	}
 	p("\n**Not run**\n\n")
@@ -151,7 +152,7 @@ func (g goals) low(s *result, ratio float64) string {
 	case s.Class == nil || !s.Class.Proven:
 		return "void: class not proven"
 	case ratio <= g.p50Aim:
-		return "reached, aim too"
+		return "aim reached"
 	case ratio <= g.p50Most:
 		return "reached"
 	}
@@ -161,7 +162,7 @@ func (g goals) low(s *result, ratio float64) string {
 func (g goals) high(ratio float64) string {
 	switch {
 	case ratio >= g.rateAim:
-		return "reached, aim too"
+		return "aim reached"
 	case ratio >= g.rateLeast:
 		return "reached"
 	}

@@ -31,7 +31,7 @@ var systems = []*system{
 		prepare: buildProduct,
 		start:   startProduct,
 	},
-	{name: "file", what: "local file written in advance, write and fdatasync, not replicated", peer: "local file",
+	{name: "file", what: "prewritten local file, write and fdatasync, not replicated", peer: "local file",
 		start: func(_ context.Context, o *options, dir string) (*running, error) {
 			return &running{kind: load.FileKind, words: []string{dir}, own: true}, nil
 		}},
@@ -57,7 +57,7 @@ var systems = []*system{
 	},
 	{
 		name:    "bookkeeper-busy",
-		what:    "the same with threads that wait busily",
+		what:    "the same with busy-waiting threads",
 		peer:    "BookKeeper tuned",
 		prepare: fetchBookKeeper,
 		start:   bookkeeper("busy"),
@@ -72,7 +72,8 @@ func bookkeeper(setup string) func(context.Context, *options, string) (*running,
 
 // notRun lists relevant systems that this program cannot run, with the reason.
 var notRun = [][2]string{
-	{"a replicated network block device", "DRBD and the like need kernel modules, which this program does not load"},
+	{"a replicated network block device",
+		"DRBD and similar systems need kernel modules, which this program does not load"},
 }
 
 func buildProduct(_ context.Context, o *options) (err error) {
