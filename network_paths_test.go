@@ -193,7 +193,7 @@ func TestPathThatDropsLargeDatagrams(t *testing.T) {
 			if i == begins {
 				most.Store(1200)
 			}
-			appendSizes(ctx, t, w, 100, 1500, 4000)
+			appendSizes(ctx, t, w, 100, 1110, 1500, 4000) // 1110 makes a datagram just above 1,200 bytes
 		}
 		if err := client.Close(); err != nil {
 			t.Error(err)

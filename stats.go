@@ -287,6 +287,12 @@ var (
 		Labels: []string{"event"},
 		Help:   "UDP datagrams by event: sent, received, send_dropped (buffer full), send_failed or unreadable.",
 	}
+	clientShared = &metrics.Desc{
+		Name: "btrlog_client_shared_sends_total",
+		Kind: metrics.Counter,
+		Unit: "sends",
+		Help: "Sends to one shard that carried messages of several logs.",
+	}
 	clientCalls = &metrics.Desc{
 		Name:   "btrlog_client_system_calls_total",
 		Kind:   metrics.Counter,
@@ -306,8 +312,7 @@ var (
 var clientDescs = append([]*metrics.Desc{
 	clientAppend, clientAppended, clientWriters, clientEnded, clientOpens, clientOpenSeconds, clientWindow, clientInUse,
 	clientWaiting, clientQueued, clientQueuedBytes, clientLag, clientRetained, clientRetainedBytes, clientRefusals,
-	clientDatagrams, clientCalls,
-	clientConnections,
+	clientDatagrams, clientShared, clientCalls, clientConnections,
 }, storecount.Descs...)
 
 // MetricDescs describes the metrics that [Client.Metrics] returns. The caller must not modify the
@@ -365,6 +370,7 @@ func (c *Client) Metrics() []metrics.Family {
 	}{{"poll", u.PollCalls}, {"receive", u.ReceiveCalls}, {"send", u.SendCalls}} {
 		l.Add(clientCalls, float64(k.n), k.call)
 	}
+	l.Add(clientShared, float64(u.Shared))
 	l.Add(clientConnections, float64(s.Connections))
 	c.requests.metadata.Collect(&l)
 	c.requests.archive.Collect(&l)

@@ -136,14 +136,15 @@ func (t *trial) window(k kind, number int, body func() error) error {
 	return err
 }
 
-// rotate replaces the active logs with two new ones. Each client writes one and reads both.
+// rotate replaces the active logs with four new ones. Each client reads all of them. It writes two,
+// so that its packets carry messages of several logs.
 func (t *trial) rotate(ctx context.Context) error {
 	old := t.active
 	t.active = nil
-	for i, client := range clients {
+	for _, client := range slices.Concat(clients, clients) {
 		l := &activeLog{Name: fmt.Sprintf("log-%03d", len(t.logs)+1), owner: client}
 		create := command{Do: "create", Log: l.Name, Nodes: slices.Clone(t.members)}
-		if err := t.cluster.clients[clients[i]].call(ctx, createLimit, create); err != nil {
+		if err := t.cluster.clients[client].call(ctx, createLimit, create); err != nil {
 			return err
 		}
 		if err := t.cluster.clients[client].call(ctx, createLimit, command{Do: "write", Log: l.Name}); err != nil {
@@ -185,6 +186,11 @@ func (t *trial) end(ctx context.Context, logs []*activeLog) error {
 func (t *trial) finish(ctx context.Context) error {
 	if err := t.end(ctx, t.active); err != nil {
 		return err
+	}
+	if !slices.ContainsFunc(clients, func(client string) bool {
+		return t.cluster.clients[client].call(ctx, createLimit, command{Do: "shared"}) == nil
+	}) {
+		return errNothingShared
 	}
 	slots := make(chan struct{}, 4)
 	names := make([]string, len(t.logs))

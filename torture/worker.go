@@ -151,12 +151,25 @@ func (w *worker) do(c command) error {
 		return w.settle(ctx, c.Log)
 	case "verify":
 		return w.verify(ctx, c.Log)
+	case "shared":
+		return w.checkShared()
 	case "check":
 		return w.rec.Err()
 	default:
 		return fmt.Errorf("unknown command %q", c.Do)
 	}
 	return nil
+}
+
+var errNothingShared = errors.New("no packet carried messages of several logs, so the run did not test that")
+
+func (w *worker) checkShared() error {
+	for _, f := range w.client.Metrics() {
+		if f.Desc.Name == "btrlog_client_shared_sends_total" && f.Samples[0].Value > 0 {
+			return nil
+		}
+	}
+	return errNothingShared
 }
 
 // retry retries f after retryable errors until ctx ends.

@@ -204,3 +204,18 @@ func (t *streams) incomplete() bool {
 	}
 	return false
 }
+
+// A shard that is busy with datagrams never calls Wait. Its streams must not wait for it to pause.
+func TestRecvPollsStreamsWithoutWait(t *testing.T) {
+	s := listen(t, "127.0.0.1:0", Config{})
+	_, peer := attach(t, s, 100)
+	if _, err := peer.Write(frame([]byte("record"))); err != nil {
+		t.Fatal(err)
+	}
+	for _, errno := s.pollFor(patience); errno == syscall.EINTR; {
+		_, errno = s.pollFor(patience)
+	}
+	if packets, err := s.Recv(); err != nil || len(packets) != 1 {
+		t.Errorf("Recv returned %d packets, want the one on the stream: %v", len(packets), err)
+	}
+}
