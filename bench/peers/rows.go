@@ -213,7 +213,8 @@ func (b *Bench) tail(copies bool) (lstbench.Result, error) {
 		Must:   &lstbench.Limit{Value: 2},
 		Device: b.Device,
 		Mode:   "lst: tail cache; tidwall/wal: newest segment in memory, default options",
-		Counted: "alternating blocks read randomly from 50,000 freshly written records. Both engines return a copy, " +
+		Counted: "the engines take turns reading at random from 50,000 freshly written records. " +
+			"Both engines return a copy, " +
 			"and lst also checks the CRC32C. The value is the ratio of the medians",
 	}
 	if !copies {

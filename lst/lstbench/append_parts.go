@@ -95,7 +95,8 @@ func appendParts(r *run) ([]Result, error) {
 		res := Result{
 			What: fmt.Sprintf("pwrite of a batch of %d with pre-zeroing, relative to no pre-zeroing", batch),
 			Mode: "buffered",
-			Counted: "alternating blocks of pwrite calls append batch frames to two preallocated files. " +
+			Counted: "the benchmark uses pwrite to append batch frames to two preallocated files, " +
+				"in alternating blocks. " +
 				"One file is pre-zeroed, and its time includes writing the zeros. " +
 				"The value is the ratio of the medians",
 		}

@@ -144,7 +144,7 @@ func dropCarry(r *run) ([]Result, error) {
 		Must: most(1.02),
 		Mode: "buffered",
 		Counted: "increase of Stats.WrittenBytes during lst.Store.Reclaim, after all records were trimmed. " +
-			"The limit allows 2 % because larger sequences take one more byte; exact",
+			"The count is exact. The limit allows 2 % extra because higher sequence numbers need one more byte",
 	}
 	res.exact(float64(carried[1]) / float64(max(carried[0], 1)))
 	res.Notes = append(res.Notes, notes...)

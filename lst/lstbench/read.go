@@ -313,7 +313,8 @@ func statTime(r *run) ([]Result, error) {
 		What: fmt.Sprintf("count, bytes, EOF query: time with %d messages relative to %d", many, few),
 		Must: most(1.5),
 		Mode: "buffered",
-		Counted: "alternating blocks call lst.View.Stat on two streams of one store and check every result. " +
+		Counted: "the benchmark calls lst.View.Stat on two streams of one store, in alternating blocks, " +
+			"and checks every result. " +
 			"The value is the ratio of the medians",
 	}
 	res.SetRatio(x, "large", "small", ops)

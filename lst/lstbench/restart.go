@@ -63,7 +63,7 @@ func recovery(r *run) ([]Result, error) {
 			Aim:  least(3),
 			Mode: "buffered, page cache still warm after the kill",
 			Counted: "records replayed, divided by the time from calling lst.Open to reading the last record. " +
-				"The writer was killed while writing. Median and quartiles of the rounds. " +
+				"The writer was killed while writing. The row shows the median and quartiles of all rounds. " +
 				"This absolute rate depends on the machine",
 		}
 		if batch == 1 {
@@ -211,8 +211,8 @@ func openSize(r *run) ([]Result, error) {
 		Unit: "×",
 		Must: most(1.2),
 		Mode: "buffered",
-		Counted: countedOpen + fmt.Sprintf(". The amount read depends on where segments end between the last two "+
-			"snapshots. Each store's writer is therefore killed %d times, one interval apart, "+
+		Counted: countedOpen + fmt.Sprintf(". The number of bytes read depends on where the segment boundaries fall "+
+			"between the last two snapshots. Each store's writer is therefore killed %d times, one interval apart, "+
 			"and the maximum is reported. The store is synced one interval before the last snapshot, "+
 			"so a slow device does not affect the result", kills),
 	}

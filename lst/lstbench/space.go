@@ -148,10 +148,11 @@ func (r *run) spaceSteady(own bool) (Result, error) {
 		Must: below(6),
 		Aim:  below(4),
 		Mode: "buffered, DropOldest",
-		Counted: "the overhead is the size of the segment files minus the live payload (from Stat) and its headers " +
-			"(at their mean size). It includes trimmed records, trims, index snapshots and leaves, " +
-			"but not space preallocated past the end of a file. The value is the median of 200 samples, " +
-			"taken while the store's contents are replaced once",
+		Counted: "the overhead is the size of the segment files minus the live payloads and their headers. " +
+			"Stat gives the payload size, and headers count at their mean size. " +
+			"The overhead includes trimmed records, trims, index snapshots and leaves, " +
+			"but not space preallocated past the end of a file. The benchmark writes enough new data to replace " +
+			"everything in the store. The value is the median of 200 samples from that period",
 	}
 	if !own {
 		res.What, res.Mode = "the same, but the application enforces the budget by trimming", "buffered"
@@ -225,10 +226,10 @@ func spaceKeyValue(r *run) ([]Result, error) {
 	res.Note("%d segments dropped, %d commits rejected and retried after Reclaim", st.Dropped, l.refused)
 	amplification := Result{
 		Row:     "space-keyvalue",
-		What:    "bytes written per key-value byte put, same workload",
+		What:    "bytes written per byte of keys and values, same workload",
 		Unit:    "×",
 		Mode:    "buffered",
-		Counted: "Stats.WrittenBytes divided by the size of all keys and values put",
+		Counted: "Stats.WrittenBytes divided by the total size of the keys and values in all puts",
 	}
 	amplification.exact(float64(st.WrittenBytes) / (float64(rewrites) * (8 + value)))
 	amplification.Note("batches and their headers account for %.2f ×, and index snapshots for the rest",

@@ -122,8 +122,8 @@ func (r *run) heldKeys() ([]Result, error) {
 		Unit: "×",
 		Must: most(2),
 		Mode: "buffered",
-		Counted: "bytes written to the file system, excluding pre-zeroing, divided by the size of all keys and " +
-			"values put; exact",
+		Counted: "bytes written to the file system, excluding pre-zeroing, divided by the total size of the keys and " +
+			"values in all puts; exact",
 	}
 	written.exact(float64(probe.written()) / float64(put))
 	return []Result{res, written}, nil

@@ -74,8 +74,8 @@ func (r *report) markdown() string {
 		p("| %s | %s | %.3g | %s | %s | %s | %s |\n", x.Part, x.What, x.Value, spread, medians, x.Must, x.Verdict)
 	}
 	if r.Load != nil && r.LoadMemory != nil {
-		p("\n**Latency against load** (figure 6). The table shows a sample of the half-second intervals in which 99 " +
-			"%% of the appends were committed. ![load](figures/load.svg)\n\n")
+		p("\n**Latency against load** (figure 6). Each row is a sampled half-second interval. " +
+			"An interval qualifies only if 99 %% of its appends were committed. ![load](figures/load.svg)\n\n")
 		p("| durability | logs | committed/s | p50 µs | p95 | p99 | p99.9 |\n|---|---|---|---|---|---|---|\n")
 		for _, x := range []struct {
 			name string

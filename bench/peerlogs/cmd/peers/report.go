@@ -38,9 +38,9 @@ func (r *report) markdown(o *options) string {
 	p := func(format string, a ...any) { fmt.Fprintf(&b, format, a...) }
 	g := goalsOf(o.bytes)
 	p("%s; %.0f minutes; seed %d; %d-byte records.\n\n", r.Machine, r.Minutes, r.Seed, o.bytes)
-	p("**Durability class.** The table shows the syncs per append of each process that stores data, " +
-		"with one append in flight. The class is *proven* if two processes sync each append, " +
-		"or one in a single-process system. A lagging node syncs several appends at once.\n\n")
+	p("**Durability class.** With one append in flight, the table shows how often each storage process syncs per " +
+		"append. The class is *proven* if two processes sync each append. In a single-process system, one is enough. " +
+		"A lagging node syncs several appends at once.\n\n")
 	p("| system | set-up | syncs per append | class |\n|---|---|---|---|\n")
 	for _, s := range r.Results {
 		syncs, class := "", "not proven"
