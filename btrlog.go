@@ -41,11 +41,12 @@ type Config struct {
 	// Store is an object store that the caller has already opened. The caller still owns the store,
 	// and must keep it open until the Client is closed.
 	Store objstore.Store
-	// Nodes lists addresses (host:port) of any log nodes in the cluster. The client uses them as
-	// proxies for the object store. One reachable node is enough.
+	// Nodes lists the addresses (host:port) of one or more of the cluster's log nodes. The client
+	// uses them as proxies for the object store. One reachable node is enough.
 	Nodes []string
-	// Root is the cluster's key prefix in the object store. It must match the nodes' setting. Empty
-	// means no prefix, unless Nodes is set: then the client asks the nodes for the prefix.
+	// Root is the cluster's key prefix in the object store. It must match the nodes' setting. If
+	// Root is empty and Nodes is set, the client asks the nodes for the prefix. Otherwise an empty
+	// Root means no prefix.
 	Root string
 	// Opener identifies this client to operators, in LogInfo.Opener. It is limited to 256 bytes.
 	// The default is the host name and the process ID.
@@ -53,15 +54,15 @@ type Config struct {
 	// Timeout limits each wait whose context has no deadline. Zero means 10 seconds.
 	Timeout time.Duration
 	// MaxDatagramBytes limits the size of the UDP packets that the client sends. Larger messages
-	// travel over TCP. Zero means the size that the MTU of each path allows. Any other value must
-	// be at least 512.
+	// travel over TCP. Zero means that each path's MTU sets the limit. Any other value must be at
+	// least 512.
 	MaxDatagramBytes int
 	// TraceEvery is the sampling interval of Writer.Traces, in records. It is rounded up to a power
 	// of two. Zero means 1024, which is also the nodes' default. A negative value disables tracing.
 	TraceEvery int
 	// ListingLag is the longest time that a new object may take to appear in listings of the object
-	// store. Zero uses the value that the store or the nodes report: by default no lag for a
-	// directory, and 5 minutes for other stores. A negative value means no lag, which suits stores
+	// store. Zero uses the value that the store or the nodes report. By default, that is no lag for
+	// a directory and 5 minutes for other stores. A negative value means no lag, which suits stores
 	// with strongly consistent listings.
 	//
 	// If an archived record is missing from the listings, reads return ErrUnavailable during this
@@ -99,7 +100,7 @@ type LogOptions struct {
 	// the client chooses the nodes, it always uses as many zones as it can.
 	Zones int
 	// Nodes names the log's nodes. If it is empty, the client chooses them. Named nodes must be
-	// running, because Create opens the log once to record them.
+	// running, because Create opens the log once to store their identities in its metadata.
 	Nodes []string
 	// SegmentBytes is the size at which a segment is closed and archived. The default is 16 MiB.
 	SegmentBytes int64
@@ -112,7 +113,7 @@ type LogOptions struct {
 	// minutes. A negative value disables archiving by age.
 	FlushAge time.Duration
 	// RetainAge and RetainBytes enable automatic trimming. The nodes may trim records that were
-	// archived more than RetainAge ago. They may also trim the oldest records in excess of
+	// archived more than RetainAge ago. They may also trim the oldest records when the log exceeds
 	// RetainBytes. Zero means no limit. The nodes trim whole segments, and by default check every
 	// ten minutes.
 	RetainAge   time.Duration
@@ -134,7 +135,7 @@ type NodeInfo struct {
 	Shards      int    // set only by Client.Nodes
 	State       string // active, draining or retired; set only by Client.Nodes
 	// Replaced reports that the node's data directory has changed since the node joined the log.
-	// Such a node stores none of the log and does not count towards a quorum until
+	// Such a node stores none of the log. It does not count towards a quorum until
 	// WriterOptions.Replace adopts it. Only Client.Info sets this field.
 	Replaced bool
 }
@@ -146,8 +147,8 @@ type LogInfo struct {
 	Epoch  Epoch  // the highest epoch acquired; zero before the first open
 	Opener string // Config.Opener of the client that acquired Epoch
 	Nodes  []NodeInfo
-	// History lists the epochs in which the log was written. When the list grows long, epochs whose
-	// records are all archived are dropped.
+	// History lists the epochs in which the log was written. When the list grows long, fully
+	// archived epochs are dropped.
 	History    []Reign
 	Options    LogOptions
 	TrimBefore LSN // LSNs below it are trimmed; at least 1
@@ -164,8 +165,8 @@ type Record struct {
 	// epoch may be unknown just after a takeover. It also becomes unknown when the history drops
 	// it, hundreds of takeovers later.
 	//
-	// After a takeover, the same record, with the same bytes, may report a higher Epoch: the
-	// takeover rewrites every record that it cannot prove committed.
+	// A takeover rewrites every record that is not known to be committed. Such a record keeps its
+	// bytes, but may then report a higher Epoch.
 	Epoch Epoch
 	// Data is the record's payload. It is valid only until the next iteration. Copy it to keep it.
 	Data []byte

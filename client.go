@@ -303,9 +303,9 @@ func (c *Client) askIdentity(ctx context.Context, url string) (id identity, err 
 	return id, json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id)
 }
 
-// Close ends all writers, waiting calls and background work, and closes the client's connections.
-// It does not wait for uncommitted records, so call [Writer.Close] on each writer first. Later
-// operations return [ErrClosed].
+// Close stops all writers and background work, interrupts blocked calls, and closes the client's
+// connections. It does not wait for uncommitted records, so call [Writer.Close] on each writer
+// first. Later operations return [ErrClosed].
 //
 // Close is idempotent. It returns an error only if closing the object store fails.
 func (c *Client) Close() error {

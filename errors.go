@@ -17,9 +17,9 @@ import (
 // an [*Error].
 var (
 	// ErrFenced means that another writer has opened the log. Stop writing, and open the log again
-	// only if this process should own it. An Append that returns ErrFenced has written nothing.
-	// After Sync or Close, the outcome of uncommitted records is unknown: the new writer may or may
-	// not have recovered them.
+	// only if this process should own it. An Append that returns ErrFenced has written nothing. If
+	// Sync or Close returns it, the outcome of uncommitted records is unknown: the new writer may
+	// or may not have recovered them.
 	ErrFenced = errors.New("fenced by a newer writer")
 	// ErrUnavailable means that the object store or a quorum of log nodes did not reply in time.
 	// Error.Missing names the nodes. Retry if Error.Retryable is set.
@@ -74,11 +74,11 @@ type Error struct {
 	Retryable bool
 	// Missing names the log nodes that sent no usable reply.
 	Missing []string
-	// Replaced names the nodes in Missing that now run with a different data directory. Waiting for
+	// Replaced names those missing nodes that now run with a different data directory. Waiting for
 	// them does not help. Adopt them with WriterOptions.Replace once enough other nodes reply.
 	Replaced []string
-	// Incompatible lists the nodes in Missing that use another protocol version or belong to
-	// another cluster. It maps each node's name to the reason. Waiting for them does not help.
+	// Incompatible lists those missing nodes that use another protocol version or belong to another
+	// cluster. It maps each node's name to the reason. Waiting for them does not help.
 	Incompatible map[string]string
 	// Err is the underlying cause. It may be nil.
 	Err error

@@ -14,13 +14,13 @@ import (
 	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
-// Create creates an empty log. The name may contain letters, digits, '.', '_' and '-', up to
-// [MaxNameBytes]. Unless o.Nodes is set, Create only checks that enough nodes are registered. The
-// first [Client.OpenWriter] then chooses the nodes and spreads them across zones.
+// Create creates an empty log. The name may contain letters, digits, '.', '_' and '-'. Its length
+// is limited to [MaxNameBytes]. Unless o.Nodes is set, Create only checks that enough nodes are
+// registered. The first [Client.OpenWriter] then chooses the nodes and spreads them across zones.
 //
-// Create can fail with [ErrExists], [ErrInvalid], [ErrUnavailable] or [ErrClosed]. Too few
-// registered nodes also cause ErrUnavailable. If Error.Unknown or o.Nodes is set, a failed call may
-// still have created the log. Use [Client.Info] to find out.
+// Create can fail with [ErrExists], [ErrInvalid], [ErrUnavailable] or [ErrClosed]. It also returns
+// ErrUnavailable if too few nodes are registered. If Error.Unknown or o.Nodes is set, a failed call
+// may still have created the log. Use [Client.Info] to find out.
 func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo, error) {
 	const op = "create"
 	if c.closed() {
@@ -148,8 +148,8 @@ func (c *Client) markReplaced(ctx context.Context, nodes []NodeInfo) error {
 }
 
 // Logs iterates in name order over the logs whose names start with prefix. If a log's metadata is
-// unusable, Logs yields its name with an error and continues. If the object store is unavailable,
-// the iteration ends with [ErrUnavailable].
+// unusable, Logs yields the log's name with an error and continues. If the object store is
+// unavailable, the iteration ends with [ErrUnavailable].
 //
 // [Config.Timeout] limits the wait for each log. Time spent in the caller's loop body does not
 // count.

@@ -19,12 +19,12 @@ import (
 // all of these conditions hold:
 //
 //   - Every node of the log has replied, except those named in Gone.
-//   - No node has reported anything new for the duration Wait.
+//   - The Wait period has passed with no new information from any node.
 //   - The records are not in the archive, and no node reports them as archived.
 //   - [Config.ListingLag] has passed since the open began, so listings show the last uploads of the
 //     lost nodes. The context's deadline must allow for this delay.
 //
-// The open records the LSNs of missing committed records as lost ranges.
+// If committed records are missing, the open marks their LSNs as lost ranges.
 //
 // Finding the end of the log requires a read quorum of its disks (Replicas − WriteQuorum + 1). With
 // fewer disks, the open keeps every record that it finds, acknowledged or not. Later records may

@@ -14,9 +14,9 @@ import (
 // is safe to repeat the call.
 //
 // First move all logs off the node (P11) and stop it. RetireNode does not check whether the node is
-// running. It does check that no log uses the node, both before and after it excludes the node from
-// new logs. A concurrent open may still add the node to a log. That log loses no data, and behaves
-// as if the node were down.
+// running. It does check that no log uses the node. It then excludes the node from new logs and
+// checks again. A concurrent open may still add the node to a log. That log loses no data, and
+// behaves as if the node were down.
 //
 // RetireNode returns [ErrInvalid] if the node is not registered or if logs still use it. The error
 // names up to ten of those logs. It returns [ErrUnavailable] if any metadata cannot be read or

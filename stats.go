@@ -146,13 +146,14 @@ type Stats struct {
 	// Window is the total window size of all writers, in records. WindowInUse is the number of
 	// uncommitted records.
 	Window, WindowInUse int64
-	// WaitingForSpace counts the goroutines blocked in Append, and WaitingForCommit those in Sync.
+	// WaitingForSpace counts the goroutines blocked in Append. WaitingForCommit counts those
+	// blocked in Sync.
 	WaitingForSpace, WaitingForCommit int
 	// QueuedMessages and QueuedBytes measure the messages that are queued or in flight over HTTP.
 	QueuedMessages int
 	QueuedBytes    int64
-	// WatermarkLag counts the records whose commit a node has not confirmed yet, summed over all
-	// writers and their nodes.
+	// WatermarkLag is the number of records by which a node's confirmed watermark trails the
+	// writer's. It is summed over all writers and their nodes.
 	WatermarkLag int64
 	// RetainedRecords and RetainedBytes measure the records that writers keep in memory. These
 	// include all uncommitted records and the cache of committed ones.

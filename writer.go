@@ -189,13 +189,13 @@ func memberInfo(e protocol.Ensemble) []NodeInfo {
 //
 // A record is normally sent immediately. Under load, the client batches records in two cases:
 //
-//   - While four sends of this writer are uncommitted, further records are queued. They are sent
+//   - While this writer has four uncommitted sends, further records are queued. They are sent
 //     together when the oldest send commits, or when they fill a datagram.
-//   - While the log's shards (the node threads that serve it) are busy with other logs of the same
-//     Client, a record waits for their next reply. It then shares a packet with the records of the
-//     other logs. The wait lasts about a millisecond at most.
+//   - On each node, one thread (a shard) serves the log. If those shards are busy with other logs
+//     of the same Client, a record waits for their next reply. It then shares a packet with the
+//     records of the other logs. The wait lasts about a millisecond at most.
 //
-// If the process exits, queued records are lost, as any uncommitted record may be.
+// Queued records are not yet committed, and are lost if the process exits.
 //
 // An error always means that no LSN was assigned and nothing was written. Append returns
 // [ErrUnavailable] if the wait for window space times out, and [ErrNotFound] if the log was
@@ -446,11 +446,11 @@ func (w *Writer) Err() error {
 	return w.err
 }
 
-// Trim permanently removes all records with an LSN less than before. Reading them then returns
-// [ErrTrimmed]. Trim returns once the log's metadata is updated. In the background, the nodes free
-// disk space and delete archived objects that contain only trimmed records.
+// Trim permanently removes all records below the given LSN. Reading them then returns [ErrTrimmed].
+// Trim returns once the log's metadata is updated. In the background, the nodes free disk space and
+// delete archived objects that contain only trimmed records.
 //
-// Trim returns [ErrInvalid] if before is greater than Committed() + 1. It can also fail with
+// Trim returns [ErrInvalid] if the LSN is greater than Committed() + 1. It can also fail with
 // [ErrNotFound], [ErrUnavailable] or [ErrClosed]. If Error.Unknown is set, the trim may have been
 // applied. It is safe to repeat the call.
 func (w *Writer) Trim(ctx context.Context, before LSN) error {

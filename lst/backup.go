@@ -38,8 +38,8 @@ const (
 //
 // The directory must be empty or absent, and may be on another file system. The copy needs as much
 // space as the segment files in use. The store drops none of these files during the backup, so
-// trims free no space until Backup returns. Stats reports how many bytes are left to copy. While
-// the store receives commits, Backup pauses half of the time.
+// trimming does not free space until Backup returns. Stats reports how many bytes are left to copy.
+// While the store receives commits, Backup spends half of its time paused.
 //
 // If Backup fails or ctx ends, Backup removes the partial copy. If the removal fails too, the error
 // says what to delete. After a crash, dir contains a file named INCOMPLETE. Such a directory cannot

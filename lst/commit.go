@@ -24,8 +24,8 @@ const (
 	maxWait        = 30 * time.Second
 )
 
-// Write is a write that Prepare has encoded. The caller writes all of Buffer to File at Offset and
-// then calls Complete. The fields are read-only and valid until Complete.
+// Write describes a disk write that Prepare has encoded. The caller writes all of Buffer to File at
+// Offset and then calls Complete. The fields are read-only and valid until Complete.
 type Write struct {
 	// Ticket is the sequence number of the write, starting at 1.
 	Ticket uint64
@@ -124,8 +124,8 @@ func (b *Batch) bind(frame []byte, stamp frameStamp, claim, at pos, salt uint32)
 // Write.Execute or its own I/O, and calls Complete. The batch belongs to the store until then.
 //
 // Only one goroutine may call Prepare and Complete. It may have several writes in flight, and must
-// start them in offset order. The check for ErrExists does not see writes in flight. If two of them
-// append the same record, the first one wins.
+// start them in offset order. The check for ErrExists ignores writes that are still in flight. If
+// two such writes append the same record, the first one wins.
 //
 // If Prepare returns an error, nothing was written. ErrNoSpace is temporary.
 func (s *Store) Prepare(b *Batch) (Write, error) {

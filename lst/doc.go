@@ -14,8 +14,8 @@
 // phases: [Store.Prepare] encodes the batch and reserves its position, the caller performs the I/O,
 // and [Store.Complete] makes the batch visible.
 //
-// A snapshot is a checkpoint of the index that is written between the batches. A base snapshot
-// contains the whole index, and a delta contains the changes since the previous snapshot.
+// A snapshot is an index checkpoint, written between the batches. A base snapshot contains the
+// whole index, and a delta contains the changes since the previous snapshot.
 //
 // # Invariants
 //
@@ -24,10 +24,10 @@
 //   - Batches become visible and durable in file order, so a crash can only lose a suffix (LS2). A
 //     Forced commit and all earlier commits survive any crash. An Acknowledged commit survives a
 //     process crash.
-//   - Every byte that is returned has passed a checksum that also covers its file, offset, stream
-//     and sequence (LS3). Damage to durable data is reported as a *Corruption with file and offset,
-//     never as "not found". A missing segment file also counts as damage. With Options.Salvage, a
-//     damaged store opens and reports its losses.
+//   - Every byte that is returned has been verified by a checksum. The checksum also covers the
+//     data's file, offset, stream and sequence (LS3). Damage to durable data is reported as a
+//     *Corruption with file and offset, never as "not found". A missing segment file also counts as
+//     damage. With Options.Salvage, a damaged store opens and reports its losses.
 //   - The first I/O error stops the store until it is reopened (LS4). A full disk does not stop it.
 //     The store detects a full disk when it preallocates a segment, and returns ErrNoSpace until
 //     space is available again. Trim and Reclaim still work on a full disk, because the last free
@@ -36,8 +36,8 @@
 //     modify the directory.
 //   - The store frees space by unlinking the oldest segments once they have no live record (LS6).
 //     It first carries their remaining state forward in a snapshot. This is automatic, except in
-//     Inline mode. Segments start small and grow with the store. The space used by overwritten
-//     key-value pairs is bounded by the size of the live data.
+//     Inline mode. Segments start small and grow with the store. The size of the live data limits
+//     how much space overwritten key-value pairs can occupy.
 //   - A restart reads only the commits since the last snapshot, regardless of the total number of
 //     records, streams and keys (LS7). Streams and keys are loaded on first use or in the
 //     background. After a Close, a restart replays nothing.
@@ -45,16 +45,16 @@
 //     on disk, opened with Reader.At (LS8). Frozen views and backups also show one point in
 //     time. A frozen view retains the data it needs until it is closed.
 //   - Retention (DropOldest, RetainAge, Trim) removes data from the start of streams and unlinks
-//     files (LS9). A file that is still needed stays, and Store.Retention reports why.
-//   - Readers load a stream's state in the opposite order to the writer's stores (LS10). An append
-//     stores the record's bytes, then its leaf and slot, then the stream's EOF. A trim moves the
-//     trim point, then removes leaves, then files. A reader therefore loads EOF first, then leaves
-//     and slots, and finally rechecks the trim point. If it loaded EOF last, concurrent appends
-//     would look like a hole, and a follower would skip them. Without the recheck, a concurrent
-//     trim would look like damage. In a Reader, whose trim point does not move, a dropped segment
-//     would look like a hole. A record that fills a hole does not move EOF, so the writer
-//     increments stream.inner before storing it. A reader that skipped a hole rechecks that
-//     counter.
+//     files (LS9). If a file is still needed, the store keeps it, and Store.Retention reports why.
+//   - Readers load a stream's state in the reverse of the order in which the writer stores it
+//     (LS10). An append stores the record's bytes, then its leaf and slot, then the stream's EOF. A
+//     trim moves the trim point, then removes leaves, then files. A reader therefore loads EOF
+//     first, then leaves and slots, and finally rechecks the trim point. If it loaded EOF last,
+//     concurrent appends would look like a hole, and a follower would skip them. Without the
+//     recheck, a concurrent trim would look like damage. In a Reader, whose trim point does not
+//     move, a dropped segment would look like a hole. A record that fills a hole does not move EOF,
+//     so the writer increments stream.inner before storing it. A reader that skipped a hole
+//     rechecks that counter.
 //
 // # Limitations
 //
@@ -63,7 +63,7 @@
 // several times their combined size.
 //
 // Linux supports both Buffered and Direct mode. On macOS and Windows, a Forced commit in Buffered
-// mode returns after F_FULLFSYNC or FlushFileBuffers, and Direct mode falls back to a sync after
+// mode returns after F_FULLFSYNC or FlushFileBuffers. Direct mode there falls back to a sync after
 // every write. These two systems do not reserve space for a segment in advance, so a full disk
 // stops the store until it is reopened. The tests run on Linux, and their Windows build runs under
 // Wine. For macOS they are only compiled.

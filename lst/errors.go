@@ -30,8 +30,8 @@ var (
 	ErrInvalid = errors.New("lst: invalid argument")
 )
 
-// Exists is the error for a batch that appends a record that is already present. It identifies the
-// first such record in the batch. It matches ErrExists.
+// Exists is the error returned when a batch appends an existing record. It identifies the first
+// such record in the batch. It matches ErrExists.
 type Exists struct {
 	Stream StreamID
 	Seq    uint64

@@ -70,8 +70,8 @@ type SnapshotInfo struct {
 }
 
 // Inspect opens the store in dir for inspection. Only the options FS and MaxOpenFiles matter.
-// Inspect succeeds even if the store is too damaged to open. Damage then gives the reason, and
-// Frames and Scan still work. Inspect fails if the directory has no segment files.
+// Inspect succeeds even if the store is too damaged to open. The Damage field then gives the
+// reason, and Frames and Scan still work. Inspect fails if the directory has no segment files.
 func Inspect(dir string, opt Options) (*Inspection, error) {
 	opt, err := opt.withDefaults()
 	if err != nil {

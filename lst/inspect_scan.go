@@ -66,10 +66,10 @@ func (in *Inspection) TotalBytes() int64 {
 	return n
 }
 
-// Scan reads and verifies every frame of the store. It checks all checksums, and that every
-// snapshot still needed is complete. If the store opens, Scan also compares the index with the
-// records and key-value pairs in the files. The comparison covers positions, counts, sizes, the
-// contiguous end and EOF. Damage is listed in the report and is not returned as an error.
+// Scan reads and verifies every frame of the store. It verifies all checksums and checks that every
+// required snapshot is complete. If the store opens, Scan also compares the index with the records
+// and key-value pairs in the files. The comparison covers positions, counts, sizes, the contiguous
+// end and EOF. Damage is listed in the report and is not returned as an error.
 //
 // Memory use grows with the number of streams and keys, not with the number of records. If progress
 // is not nil, Scan calls it after each frame with the records and bytes read so far. An error from

@@ -41,8 +41,8 @@ const (
 type Durability uint8
 
 const (
-	// Acknowledged commits survive a process crash. They survive a power failure only after the
-	// next snapshot, Sync or Forced commit.
+	// Acknowledged means that commits survive a process crash. They survive a power failure only
+	// after the next snapshot, Sync or Forced commit.
 	Acknowledged Durability = iota
 	// Forced commits survive a power failure, and so do all earlier commits.
 	Forced
@@ -75,10 +75,10 @@ type Options struct {
 	// MaxRecordBytes is the largest payload, at most 16 MiB - 1. 0 means 8 MiB + 64 KiB.
 	MaxRecordBytes int
 	// SnapshotRecords, SnapshotBytes and SnapshotInterval control how often the store takes a
-	// snapshot. A snapshot starts when the records, bytes or time since the previous one reach
-	// their limit, provided that something was committed. The limits bound the work of a restart
-	// and the number of Acknowledged commits that a power failure can lose. The defaults are
-	// 100,000 records, a quarter of a segment, and 10 seconds.
+	// snapshot. They limit the records, bytes and time since the previous snapshot. A new snapshot
+	// starts when any limit is reached, provided that something was committed. The limits bound the
+	// work of a restart and the number of Acknowledged commits that a power failure can lose. The
+	// defaults are 100,000 records, a quarter of a segment, and 10 seconds.
 	//
 	// Every commit becomes durable within SnapshotInterval, even if the store is idle. The
 	// exception is Inline mode, where nothing runs between calls.
@@ -117,9 +117,9 @@ type Options struct {
 	// returns a *Corruption with Missing set instead of creating a new store. With Salvage, Open
 	// creates a new store and reports everything as lost.
 	Existing bool
-	// Inline disables the store's background goroutine, which makes simulations deterministic.
-	// Preallocation, snapshot syncs and reclaims for the disk budget then run inside the store's
-	// methods. Open loads all streams and keys before it returns.
+	// Inline disables the store's background goroutine, which makes simulations deterministic. The
+	// store's methods then preallocate files, sync snapshots and reclaim space for the disk budget
+	// themselves. Open loads all streams and keys before it returns.
 	Inline bool
 	// Now is the clock; nil means time.Now.
 	Now func() time.Time

@@ -104,9 +104,9 @@ func (s *Store) beginNext() error {
 	return s.emptyFrame(s.stamp())
 }
 
-// Reclaim drops the oldest segments that have no live record, and returns their number. It first
-// trims the records that have expired under Options.DropOldest or Options.RetainAge. It writes a
-// snapshot if necessary. Commits can continue during the call.
+// Reclaim drops the oldest segments that have no live record, and returns how many it dropped. It
+// first trims the records that have expired under Options.DropOldest or Options.RetainAge. It
+// writes a snapshot if necessary. Commits can continue during the call.
 //
 // Except in Inline mode, the store reclaims automatically when a few segments can be dropped or
 // when it has been idle for a while. Call Reclaim to free the space immediately. Segments are

@@ -10,8 +10,8 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// PointInTime describes a snapshot that Reader.At can open. The snapshot and all records that were
-// live when it finished are still on disk.
+// PointInTime describes a snapshot that Reader.At can open. The snapshot is still on disk, and so
+// are all records that were live when it finished.
 type PointInTime struct {
 	Number   uint64   // counts up from 1
 	At       Location // position of the root frame; the snapshot includes all earlier batches
@@ -24,9 +24,9 @@ type PointInTime struct {
 	replayed pos
 }
 
-// Snapshots lists up to limit snapshots that are on disk, newest first. A limit of 0 lists all of
-// them. A base snapshot has no link to its predecessor, so for each base the call scans about one
-// snapshot interval of data.
+// Snapshots lists the snapshots on disk, newest first, up to the given limit. A limit of 0 lists
+// all of them. A base snapshot has no link to its predecessor, so for each base the call scans
+// about one snapshot interval of data.
 func (r *Reader) Snapshots(limit int) ([]PointInTime, error) {
 	var out []PointInTime
 	err := r.eachRoot(func(root *rootInfo) bool {

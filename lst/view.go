@@ -14,10 +14,10 @@ import (
 //
 // Reading a record that fails its checksum returns a *Corruption, never ErrNotFound.
 //
-// After a restart, each stream or key is loaded from the snapshot on first use. Streams and KVs
-// load all remaining ones. If loading finds damage, the store stops and Err returns the error.
-// Methods without an error result may then return incomplete results. After Close, all methods
-// return ErrClosed or an empty result.
+// After a restart, each stream or key is loaded from the snapshot on first use. The Streams and KVs
+// methods load all remaining streams and keys. If loading finds damage, the store stops and Err
+// returns the error. Methods without an error result may then return incomplete results. After
+// Close, all methods return ErrClosed or an empty result.
 //
 // Store.Frozen returns a View whose calls all see the same state.
 type View struct {
@@ -48,7 +48,7 @@ func (v View) streamOf(id StreamID) (*stream, error) {
 	return v.index.streamOf(id)
 }
 
-// Extent is a run of present sequences [From, To).
+// Extent is a range of sequences [From, To) whose records are all present.
 type Extent struct{ From, To uint64 }
 
 // Stat describes a stream.
@@ -220,10 +220,9 @@ func (v View) Stat(id StreamID) (s Stat, ok bool) {
 // extentTries is how often Extents starts over because records were added to holes.
 const extentTries = 8
 
-// Extents appends the runs of present sequences to dst, in ascending order. It reads only the
-// index. The result normally reflects a single point in time. If concurrent commits keep filling
-// holes in the stream, Extents stops retrying, and the result may include only some of the new
-// records.
+// Extents appends the stream's extents to dst, in ascending order. It reads only the index. The
+// result normally reflects a single point in time. If concurrent commits keep filling holes in the
+// stream, Extents stops retrying, and the result may include only some of the new records.
 func (v View) Extents(id StreamID, dst []Extent) []Extent {
 	start := len(dst)
 	for try := 1; ; try++ {

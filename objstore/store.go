@@ -86,7 +86,8 @@ type Store interface {
 }
 
 // PromptLister is a Store whose listings show every write that was applied before the listing
-// began. A Store that does not implement it, such as a wrapper, may have listings that lag.
+// began. Listings may lag in any other Store, including a wrapper that does not implement this
+// interface.
 type PromptLister interface {
 	Store
 	// ListsPromptly is a marker method and does nothing.

@@ -1,8 +1,8 @@
 //go:build linux
 
 // Command torture injects faults into a cluster of real processes. The cluster has four log nodes,
-// an object store and two clients. Each runs in its own network namespace, connected by a
-// user-space switch.
+// an object store and two clients. Each process runs in its own network namespace, and a user-space
+// switch connects them.
 //
 // A seed determines the faults, which alternate with fault-free periods. At the end, the command
 // checks the clients' histories. See docs/TORTURE.md for details.

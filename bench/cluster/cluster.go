@@ -30,7 +30,7 @@ import (
 type Config struct {
 	// Binary is the path of the btrlog binary. Nodes with Jitter do not use it.
 	Binary string
-	// Dir is the parent of the cluster's directory, on the device to measure.
+	// Dir is where the cluster's directory is created. It should be on the device under test.
 	Dir   string
 	Nodes int
 	// Jitter applies to all nodes. Node i uses the seed Seed + i.
@@ -43,7 +43,7 @@ type Config struct {
 
 // Cluster is a set of running nodes.
 type Cluster struct {
-	// ClientProgram is another build to start clients from. If it is empty, this program is used.
+	// ClientProgram is the program that client processes run. If it is empty, this program is used.
 	ClientProgram string
 
 	cfg    Config

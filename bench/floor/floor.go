@@ -168,7 +168,8 @@ func (f *Floor) CPUTime() (sum time.Duration) {
 	return sum
 }
 
-// Block times up to count appends of the given size. It stops early at the time limit.
+// Block measures the latency of appends of the given size. It makes at most count appends. It stops
+// early at the time limit.
 func (f *Floor) Block(count, record int, most time.Duration) ([]time.Duration, error) {
 	return Block(f.Client.In(), f.Client.Out(), count, record, int(most))
 }

@@ -39,8 +39,8 @@ type Quantiles struct {
 	Max  float64 `json:"max_us"`
 }
 
-// Counts contains the outcomes of the appends scheduled in a period. Offered equals Sent + Refused.
-// Sent equals Completed + Failed + Unanswered.
+// Counts summarizes the outcomes of all appends that were scheduled in one period. Offered equals
+// Sent + Refused. Sent equals Completed + Failed + Unanswered.
 type Counts struct {
 	Offered    int `json:"offered"`
 	Sent       int `json:"sent"`

@@ -12,8 +12,8 @@ type Search struct {
 	Limit    time.Duration
 }
 
-// Run calls measure for each rate. It returns the highest rate of completed appends among the
-// sustained points, or 0 if there is none.
+// Run calls measure for each rate. It returns the highest throughput measured at any sustained
+// rate, or 0 if no rate was sustained.
 func (s Search) Run(measure func(rate float64) (*Point, error)) (best float64, err error) {
 	sustained := func(rate float64) bool {
 		for range 2 { // one bad run may be caused by other work on the machine

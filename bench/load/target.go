@@ -23,8 +23,9 @@ type Target interface {
 	// Append starts appending a copy of record and does not wait. If it returns an error, the
 	// append was not started and c is not called. Any error other than ErrRefused aborts the run.
 	Append(log int, record []byte, c Completion) error
-	// Closed runs a closed loop of count appends to log 0 and returns their latencies. Each append
-	// waits for the previous one. It uses the service's fastest API for a single caller.
+	// Closed makes the given number of appends to log 0 in a closed loop, and returns their
+	// latencies. Each append waits for the previous one. It uses the service's fastest API for a
+	// single caller.
 	Closed(ctx context.Context, count int, record []byte) ([]time.Duration, error)
 	// Close shuts down the client.
 	Close() error

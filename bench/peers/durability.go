@@ -26,8 +26,8 @@ func Record(p []byte, i uint64) {
 
 const childVariable = "BTRLOG_PEERS_CHILD"
 
-// Child runs the child's job and exits if this process was started by Class. Otherwise it returns
-// immediately. Programs and tests that use Class must call Child first.
+// Child checks whether Class started this process. If so, it runs the child's job and exits.
+// Otherwise it returns immediately. Programs and tests that use Class must call Child first.
 func Child() {
 	reopenChild()
 	job := os.Getenv(childVariable)

@@ -1,5 +1,5 @@
-// Package peers compares lst with other Go storage engines used as append-only logs. It tests each
-// engine's durability first, so that the comparisons are fair.
+// Package peers compares lst with other Go storage engines, using each as an append-only log. It
+// tests each engine's durability first, so that the comparisons are fair.
 package peers
 
 import (

@@ -2,8 +2,8 @@
 // the tools to read, write and administer logs.
 //
 // Source files are named after their commands: log_append.go implements 'btrlog log append'.
-// Commands return their errors, and report in exit.go turns each error into one line and an exit
-// code. A test generates docs/CLI.md and the manual page from the help texts.
+// Commands return their errors. The report function in exit.go turns each error into one line and
+// an exit code. A test generates docs/CLI.md and the manual page from the help texts.
 package main
 
 import (

@@ -94,7 +94,7 @@ func Open(src io.Reader) (*Reader, error) {
 	return r, nil
 }
 
-// Timeline is the timeline of the page that Next read last.
+// Timeline is the timeline of the most recently read page.
 func (r *Reader) Timeline() uint32 { return r.pages.timeline }
 
 // SegmentSize is the size of the log's segments in bytes.

@@ -19,7 +19,7 @@ func (l LSN) String() string {
 	return fmt.Sprintf("%X/%X", uint32(l>>32), uint32(l))
 }
 
-// ParseLSN reads the form that String prints, and the zero-padded one of pg_waldump.
+// ParseLSN parses the format that String prints. It also accepts pg_waldump's zero-padded format.
 func ParseLSN(s string) (LSN, error) {
 	high, low, ok := strings.Cut(s, "/")
 	if ok {

@@ -239,9 +239,9 @@ func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{l
 // may begin at any index above 0. If StoreLogs fails, either nothing was stored or the store has
 // stopped.
 //
-// A call is atomic up to a quarter of Options.SegmentBytes, which is 16 MiB by default. A larger
-// call is stored in parts, in order, so a crash can leave only the first parts. A single entry
-// above that limit is refused with lst.ErrTooLarge.
+// A call is atomic if its entries fit in a quarter of Options.SegmentBytes, which is 16 MiB by
+// default. A larger call is stored in parts, in order, so a crash can leave only the first parts. A
+// single entry above that limit is refused with lst.ErrTooLarge.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil

@@ -54,7 +54,7 @@ const (
 	DefaultParallel = 16
 	// DefaultReadBytes is the size of one ranged read of a Scan.
 	DefaultReadBytes = 4 << 20
-	// DefaultMaxObjects is how many objects of one log a Reader's index holds at a time.
+	// DefaultMaxObjects is the default limit on the number of objects in a Reader's index.
 	DefaultMaxObjects = 1 << 18
 
 	backoffMin = 20 * time.Millisecond
@@ -100,10 +100,10 @@ type Options struct {
 	// Compression applies to new objects, and its codec must be registered. Reading an object
 	// requires the codec that the object was written with.
 	Compression Compression
-	// Elapsed is this process's monotonic clock. If it is set, the process must have known an
-	// object for the duration Settled before merging it or deleting its duplicates. The store's
-	// timestamps alone are not enough. If they were wrong, a lagging listing could show neither
-	// copy.
+	// Elapsed is this process's monotonic clock. If it is set, the process waits for the Settled
+	// period after it first sees an object. Only then does it merge the object or delete the
+	// object's duplicates. The store's timestamps alone are not enough. If they were wrong, a
+	// lagging listing could omit both copies.
 	Elapsed func() time.Duration
 	Settled time.Duration
 	// Rules disables safety rules. Only the simulator sets it.
@@ -123,8 +123,8 @@ type Rules struct {
 	// TrustUnlisted breaks AD2 by deleting an object whose replacement may not appear in listings
 	// yet.
 	TrustUnlisted bool
-	// SpareLater breaks AD2 by making GarbagePacks and merging use opposite orders. GarbagePacks
-	// then keeps the copy whose name sorts first, while merging keeps the one that sorts last.
+	// SpareLater breaks AD2 by reversing the order that GarbagePacks uses. GarbagePacks then keeps
+	// the copy whose name sorts first, while merging keeps the one that sorts last.
 	SpareLater bool
 }
 

@@ -18,12 +18,12 @@ type Retention struct {
 	// Before is the cutoff for expiry by age, on the store's clock. That clock is not trusted, so
 	// an older object expires only if Aged confirms it.
 	Before time.Time
-	// Aged receives the LSN through which the log is now archived without gaps. It returns the LSN
-	// through which the log has been archived for the full retention age, measured without wall
-	// clocks. If Aged is nil, nothing expires by age.
+	// Aged receives the LSN through which the log is now archived without gaps. It returns the
+	// highest LSN that has been archived for the full retention age. It must measure that age
+	// without wall clocks. If Aged is nil, nothing expires by age.
 	Aged func(archived protocol.LSN) protocol.LSN
 	// Now is the current time on the store's clock, or zero if unknown. A timestamp after Now must
-	// be wrong, so Aged alone decides for such an object.
+	// be wrong, so Aged alone decides whether such an object expires.
 	Now   time.Time
 	Bytes int64 // the oldest objects beyond this total size expire
 	// Lost lists the log's lost ranges. They will never be archived, so they do not block the
@@ -31,9 +31,9 @@ type Retention struct {
 	Lost protocol.LostRanges
 }
 
-// Expired returns the trim point that r calls for, which is the first LSN to keep. The result is at
-// least trimBefore. It never passes a gap in the committed, archived records, so unarchived records
-// are never trimmed.
+// Expired returns the trim point (the first LSN to keep) under the retention policy r. The result
+// is at least trimBefore. It never passes a gap in the committed, archived records, so unarchived
+// records are never trimmed.
 //
 // Objects expire as a whole, so at least r.Bytes bytes are kept. If the store has no clock, nothing
 // expires by age.

@@ -11,15 +11,15 @@ import (
 )
 
 // Flush ensures that the store contains the range of a plan. It returns the objects that it found
-// or created, with their cLSNs (AR3), for protocol's Shard.Archived.
+// or created, with their cLSNs (AR3). The caller passes them to protocol.Shard.Archived.
 //
 // The plan, its CLSN and the records must reflect the shard at a single moment. An object stamped
 // with a later cLSN could prove records that a takeover has since voided (H11).
 //
 // The node of rank 0 writes immediately, so a segment normally costs one PUT. Other ranks list the
 // store first, and write only if the range is not covered yet. They also send a HEAD just before
-// the PUT, as does rank 0 if the plan is late. A rejected PUT is billed in full and costs ten times
-// as much as a HEAD.
+// the PUT. Rank 0 sends a HEAD only if the plan is late. A rejected PUT is billed in full and costs
+// ten times as much as a HEAD.
 //
 // A plan whose CLSN is below Last is a failure snapshot and produces an object of kind "p". If that
 // key already exists with a lower cLSN, Flush returns the existing object. A later plan proves the
@@ -137,9 +137,10 @@ func (a *Archive) statAll(
 	return found, nil
 }
 
-// ListOverlapping lists the objects that overlap a plan's range and have its label. A node with
-// gaps cannot compute their keys, but a listing from the start of the segment finds them all (AR5).
-// ListOverlapping checks "p" objects and packs only if the "c" objects do not cover the range.
+// ListOverlapping lists the objects that overlap a plan's range and have its label. A node that
+// lacks some of the records cannot compute the objects' keys, but a listing from the start of the
+// segment finds them all (AR5). ListOverlapping checks "p" objects and packs only if the "c"
+// objects do not cover the range.
 func (a *Archive) ListOverlapping(ctx context.Context, plan protocol.Segment) ([]protocol.ArchivedObject, error) {
 	var found []protocol.ArchivedObject
 	var partly []Key
@@ -195,8 +196,8 @@ func (a *Archive) usable(o objstore.Info) (Key, bool) {
 	return k, err == nil && o.ETag != "" && o.Size >= minObjectBytes
 }
 
-// Covers reports whether the objects together contain every LSN of a plan and prove those up to its
-// CLSN.
+// Covers reports whether the objects together contain every LSN of a plan. They must also prove
+// that the records up to the plan's CLSN are committed.
 func Covers(objects []protocol.ArchivedObject, plan protocol.Segment) bool {
 	proven := reach(plan.First-1, objects, func(o protocol.ArchivedObject) protocol.LSN { return min(o.Last, o.CLSN) })
 	held := reach(plan.First-1, objects, func(o protocol.ArchivedObject) protocol.LSN { return o.Last })

@@ -50,17 +50,18 @@ const (
 	Trimmed Reason = "trimmed"
 	// OfDeletedLog means that the object's log is deleted.
 	OfDeletedLog Reason = "log deleted"
-	// Merged means that all needed records of the pack were merged into later packs.
+	// Merged means that later packs now contain every record that is still needed from this pack.
 	Merged Reason = "merged"
 	// Unwanted means that every record in the pack is trimmed or belongs to a deleted log.
 	Unwanted Reason = "all trimmed or deleted"
-	// Duplicated means that all needed records of the object are also in other objects (AD2).
+	// Duplicated means that other objects contain every record that is still needed from this one
+	// (AD2).
 	Duplicated Reason = "doubled"
 )
 
-// Garbage visits the objects of a log that Trim would delete. Deleting them has the same
-// precondition as Trim. Before reporting a duplicate, Garbage reads the other copy, which must have
-// been stored before the time old (AD2). The result later is true if a duplicate was skipped
+// Garbage visits the objects that Trim would delete from a log's archive. Deleting them has the
+// same precondition as Trim. Before reporting a duplicate, Garbage reads the other copy. That copy
+// must predate the cutoff time, old (AD2). The boolean result is true if a duplicate was skipped
 // because the other copy is too recent.
 func (a *Archive) Garbage(ctx context.Context, log protocol.LogID, below protocol.LSN, old time.Time,
 	visit func(Garbage) error) (later bool, err error) {
@@ -100,7 +101,7 @@ func (a *Archive) Garbage(ctx context.Context, log protocol.LogID, below protoco
 // two nodes archiving the same records.
 //
 // GarbagePacks changes nothing, but reads every copy that it relies on (AD2). It considers only
-// readable packs that were stored before the time old.
+// readable packs that predate the cutoff time, old.
 func (a *Archive) GarbagePacks(ctx context.Context, old time.Time, keep Keep, visit func(Garbage) error) error {
 	packs, err := a.allPacks(ctx)
 	if err != nil {

@@ -184,7 +184,7 @@ func (c *Contents) markDuplicates() {
 	}
 }
 
-// Through returns the highest LSN that any copy proves, or 0 if there is none.
+// Through returns the highest LSN that any copy proves to be committed, or 0 if there is none.
 func (c *Contents) Through() (t protocol.LSN) {
 	for _, s := range c.Stored {
 		if end := min(s.Key.Last, s.CLSN); end >= s.Key.First {
@@ -194,7 +194,8 @@ func (c *Contents) Through() (t protocol.LSN) {
 	return t
 }
 
-// Missing returns the LSNs in [from, through] that no copy proves, excluding the lost ranges.
+// Missing returns the LSNs in [from, through] that no copy proves to be committed. It omits the
+// lost ranges.
 func (c *Contents) Missing(from, through protocol.LSN, lost protocol.LostRanges) (missing []protocol.Range) {
 	r := Retention{Lost: lost}
 	at := r.skipLost(from - 1) // up to here all is accounted for

@@ -9,8 +9,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Kind is the part of a key that shows whether all of the object's records are proven committed
-// (AR3).
+// Kind is a field of an object's key. It shows whether all of the object's records are proven
+// committed (AR3).
 type Kind byte
 
 const (

@@ -8,8 +8,9 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// ListObjects lists a log's objects and pack members that end above the given LSN, with their
-// cLSNs. It omits unreadable objects. Errors: ErrUnavailable, or a permanent store error.
+// ListObjects lists a log's objects and pack members, with their cLSNs. It includes only those that
+// end above the given LSN. It omits unreadable objects. Errors: ErrUnavailable, or a permanent
+// store error.
 func (a *Archive) ListObjects(
 	ctx context.Context, log protocol.LogID, after protocol.LSN,
 ) ([]protocol.ArchivedObject, error) {

@@ -32,8 +32,8 @@ const (
 	maxLevel  = 0xff
 )
 
-// Keep returns the first LSN of a log that is still needed. This is the trim point, or MaxLSN+1 for
-// a deleted log. A merge calls Keep once per log.
+// Keep returns the first LSN that a log still needs. This is the trim point, or MaxLSN+1 for a
+// deleted log. A merge calls Keep once per log.
 type Keep func(ctx context.Context, log protocol.LogID) (protocol.LSN, error)
 
 // MergeResult summarises a merge. The zero value means that there was nothing to do.
@@ -55,14 +55,14 @@ func (r *MergeResult) Add(o MergeResult) {
 }
 
 // MergePacks deletes the sources of earlier merges, and then merges at most one group of packs. It
-// considers only packs stored before the time old, which must be further back than the maximum
-// listing lag. If the store has no clock, all packs count as old enough.
+// considers only packs that predate the cutoff time, old. The age of that cutoff must exceed the
+// maximum listing lag. If the store has no clock, all packs count as old enough.
 //
 // Any node may merge at any time. Concurrent merges produce identical packs, or duplicates that a
 // later merge removes.
 //
 // Errors: ErrUnavailable (retry later), ErrDamaged (an operator must repair the named pack), an
-// error from keep, or a permanent store error. No error loses data.
+// error from keep, or a permanent store error. None of these errors causes data loss.
 func (a *Archive) MergePacks(ctx context.Context, old time.Time, keep Keep) (r MergeResult, err error) {
 	packs, err := a.allPacks(ctx)
 	if err != nil {
@@ -135,9 +135,9 @@ func (a *Archive) removeMerged(ctx context.Context, merged []*pack, s *redundanc
 	return deleted, nil
 }
 
-// ScrubPack examines the first pack after the key cursor. It rewrites the pack if at least half of
-// the data is no longer needed, and deletes the pack if none is needed. It returns the cursor for
-// the next call, or "" after the last pack.
+// ScrubPack examines the first pack whose key sorts after the cursor. It rewrites the pack if at
+// least half of the data is no longer needed, and deletes the pack if none is needed. It returns
+// the cursor for the next call, or "" after the last pack.
 func (a *Archive) ScrubPack(
 	ctx context.Context, cursor string, old time.Time, keep Keep,
 ) (next string, r MergeResult, err error) {

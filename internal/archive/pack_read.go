@@ -281,15 +281,15 @@ func (a *Archive) packRange(ctx context.Context, p *pack, offset, n int64, buf [
 	return b, err
 }
 
-// Packed lists the members of a pack that belong to one log.
+// Packed lists the members that one log has in a pack.
 type Packed struct {
 	Log     protocol.LogID
 	Objects []protocol.ArchivedObject
 }
 
-// NewPacks visits the contents of each pack that is not in seen, one log at a time. It updates
-// seen, which must not be used concurrently. It skips unreadable packs and packs stored before the
-// time old. Use ListObjects to find a log's records in older packs.
+// NewPacks visits the contents of each pack that is not in the seen set, one log at a time. It
+// updates that set, which must not be used concurrently. It skips unreadable packs and packs that
+// predate the cutoff time, old. Use ListObjects to find a log's records in older packs.
 //
 // Errors: ErrUnavailable (retry later), or a permanent store error. A retry may visit some packs
 // again.

@@ -10,8 +10,9 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Watermark is proof of commitment from outside the archive. It states that a node or writer at
-// Epoch knew all records through LSN to be committed. The zero Watermark proves nothing.
+// Watermark is evidence from outside the archive that records are committed. It states that a node
+// or writer at Epoch knew all records through LSN to be committed. The zero Watermark proves
+// nothing.
 //
 // History determines which copies the watermark applies to (P8). It comes from the log's metadata
 // and must extend at least to Epoch. A reader that sees a newer epoch must therefore reload the
@@ -149,8 +150,8 @@ func (t *attempt) err() error {
 // UnreadableError reports that every object containing an LSN is unreadable. It wraps ErrDamaged or
 // ErrTooNew and lists the keys.
 type UnreadableError struct {
-	// Next is the LSN after the unreadable object that ends first. Reading may be able to resume
-	// there.
+	// Next is the lowest LSN that directly follows one of the unreadable objects. Reading may be
+	// able to resume there.
 	Next protocol.LSN
 	Err  error
 }

@@ -1,6 +1,6 @@
 // Package archiver decides which records a shard archives, and when. A segment gets its own object.
-// Short ranges from many logs share a pack. The tail of a log that has lost nodes goes into a
-// failure snapshot.
+// Short ranges from many logs share a pack. If a log has lost nodes, its tail goes into a failure
+// snapshot.
 //
 //	shard ── changed logs ──► Planner ──── jobs ───► package work ──► object store
 //	      ◄── Archived ──────         ◄── reports ──
@@ -32,7 +32,7 @@ const never = protocol.Time(math.MaxInt64)
 
 // Config sets the times and limits of a planner. A zero field means its default.
 type Config struct {
-	// Grace is how long a node waits for the node ranked before it to archive a segment.
+	// Grace is how long a node waits for its predecessor in rank to archive a segment.
 	Grace protocol.Time
 	// PackEvery is the interval between the packer's rounds; 0 disables packing.
 	PackEvery protocol.Time
@@ -48,8 +48,8 @@ type Config struct {
 	// FirstPause and LastPause are the shortest and longest pause after a failure. Each pause is
 	// twice the one before. Defaults 1 s and 30 s.
 	FirstPause, LastPause protocol.Time
-	// Recheck is the delay before rechecking a range that is in the object store but still above
-	// archived-through. Default 1 min.
+	// Recheck is the delay before a range is checked again. It applies if the range is in the
+	// object store but archived-through has not reached it. Default 1 min.
 	Recheck protocol.Time
 	// Rules enables deliberate bugs. Only the simulator sets it.
 	Rules Rules
@@ -101,9 +101,8 @@ type Shard interface {
 	Touched(visit func(protocol.LogID))
 	FlushableOf(log protocol.LogID, now protocol.Time, visit func(protocol.Segment))
 	BehindOf(log protocol.LogID, visit func(log protocol.LogID, archived protocol.LSN, blank bool))
-	// RangeBytes returns the size of the records of a range, and the offset in its segment at
-	// which they end. An error may be temporary: a record of the current batch is not in the store
-	// yet.
+	// RangeBytes returns the total size of a range's records, and the segment offset at which the
+	// range ends. An error may be temporary: records of the current batch are not in the store yet.
 	RangeBytes(s protocol.Segment) (bytes, end uint64, err error)
 	Endangered(living *protocol.Living, unknown func(protocol.Incarnation),
 		visit func(log protocol.LogID, rank int, limit protocol.LSN, absent uint64))
@@ -131,10 +130,10 @@ func keyOf(s *protocol.Segment) Key {
 // IsListing reports whether the key stands for a listing.
 func (k *Key) IsListing() bool { return k.Label == 0 }
 
-// Job is one object store task. It archives Segment, or lists the log's objects above Key.First if
-// Key.IsListing is true. The caller must take a view of the shard's store when it accepts the job,
-// so that records, labels and watermark are consistent (A3). It must later report the outcome to
-// the planner.
+// Job is one object store task. Normally it archives Segment. If Key.IsListing is true, it lists
+// the log's objects above Key.First instead. The caller must take a view of the shard's store when
+// it accepts the job, so that records, labels and watermark are consistent (A3). It must later
+// report the outcome to the planner.
 type Job struct {
 	Key     Key
 	Segment protocol.Segment
@@ -174,10 +173,11 @@ type Report struct {
 
 // World describes the rest of the node to a planner.
 type World struct {
-	// Answered counts the node's jobs that the object store has completed. When it rises, ranges
-	// that wait for the store to reply are due again.
+	// Answered counts the node's jobs that the object store has completed. When the count rises,
+	// the planner retries the ranges that were waiting for the store.
 	Answered uint64
-	// Living says which nodes are alive. Monitor is called for incarnations that it does not know.
+	// Living says which nodes are alive. Monitor is called for incarnations that Living does not
+	// know.
 	Living  *protocol.Living
 	Monitor func(inc protocol.Incarnation, now protocol.Time)
 }

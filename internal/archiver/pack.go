@@ -19,8 +19,8 @@ const (
 	// the next round follows immediately.
 	packRanges = 1 << 15
 	packBytes  = 32 << 20
-	// PackSlice is how many logs a shard visits without a break, and how many reports it should be
-	// given at once. The shard's other work waits that long.
+	// PackSlice limits the number of logs that a shard visits in one step. Callers should also pass
+	// at most this many reports at once. The shard does no other work during such a step.
 	PackSlice = 256
 	// packEarly lets a range join a pack once it has reached 1/packEarly of its flush age.
 	packEarly = 4
@@ -50,8 +50,8 @@ type packing struct {
 	full  bool // the shard has no space: also offer ranges that are not due
 }
 
-// Gather starts a search for ranges to pack, and GatherSome returns them. full means that the shard
-// is out of disk space.
+// Gather starts a search for ranges to pack, and GatherSome returns them. Set full if the shard is
+// out of disk space.
 func (p *Planner) Gather(full bool) {
 	p.packing = &packing{full: full, logs: make([]protocol.LogID, len(p.order))}
 	for i, l := range p.order {
@@ -63,8 +63,8 @@ func (p *Planner) Gather(full bool) {
 func (p *Planner) Gathering() bool { return p.packing != nil }
 
 // GatherSome visits up to PackSlice logs and returns their ranges for the packer. As with a Job,
-// the caller must take a view of the store at the same moment. more means that the round's limits
-// were reached before all logs were visited, so another round should follow.
+// the caller must take a view of the store at the same moment. The result "more" is true if the
+// round reached its limits before it visited all logs. Another round should then follow.
 func (p *Planner) GatherSome(now protocol.Time) (offers []Offer, more bool) {
 	g := p.packing
 	for range PackSlice {
@@ -156,7 +156,7 @@ func (p *Planner) learned(now protocol.Time, r *Report) {
 
 // Rounds schedules the packer's rounds. Rounds run only when there is something to pack, and are
 // normally at least Every apart. A round starts sooner if the previous one failed or left work
-// over, or if a shard is out of disk space.
+// unfinished, or if a shard is out of disk space.
 type Rounds struct {
 	Every   protocol.Time
 	next    protocol.Time // not before
@@ -184,8 +184,8 @@ func (r *Rounds) Next() protocol.Time {
 // Begin notes the start of a round. Ranges that become due later may need another round.
 func (r *Rounds) Begin() { r.wanted, r.hurried = false, false }
 
-// End notes that the round is over. more means that there was too much for one round. A pause that
-// is not zero means that the round failed and should be repeated after that time.
+// End notes that the round is over. Set "more" if the round left work unfinished. A non-zero pause
+// means that the round failed and should be repeated after that time.
 func (r *Rounds) End(now protocol.Time, more bool, pause protocol.Time) {
 	r.next = now + r.Every
 	switch {

@@ -5,7 +5,7 @@
 //
 // Any process may collect any log at any time. Concurrent collection is harmless, because trim
 // points only rise and deletion is idempotent. So there is no leader. The nodes of a log take turns
-// by the clock, and a node that is down simply misses its turns.
+// on a fixed schedule, and a node that is down simply misses its turns.
 //
 // A stalled flusher may recreate a deleted object (A4). Readers never see that object's records,
 // and a later round deletes it again.
@@ -43,7 +43,7 @@ type Config struct {
 	// Settled is how old an object must be before the objects that it replaces are deleted. It must
 	// exceed the lag of the store's listings.
 	Settled time.Duration
-	// Notes stores the ages that this node knows.
+	// Notes persists what this node knows about the age of archived records.
 	Notes *meta.Notes
 	// Bound limits the time spent on one log in one round. The next round continues the work.
 	Bound func(context.Context) (context.Context, context.CancelFunc)
@@ -56,9 +56,9 @@ type Config struct {
 	FlushAge func(k Known, ms uint32)
 	// Failed is called for each error. A later round retries the work.
 	Failed func(protocol.LogID, error)
-	// Thorough is the number of rounds between listings of a log whose trim point has not moved.
-	// These listings find duplicates and objects left by stalled flushers. Use a prime, so that the
-	// work rotates among the log's nodes. Default 61.
+	// Thorough is the interval, in rounds, at which a log is listed even though its trim point has
+	// not moved. These listings find duplicates, as well as objects left by stalled flushers. Use a
+	// prime, so that the work rotates among the log's nodes. Default 61.
 	Thorough uint64
 	// Orphans is the number of rounds between listings of all archived logs. These listings find
 	// deleted logs that every node has forgotten. Default 128.
@@ -148,8 +148,8 @@ func (c *Collector) Counts() Counts {
 	return Counts{c.rounds.Load(), c.deleted.Load(), c.expired.Load(), c.failed.Load(), c.forgotten.Load()}
 }
 
-// Round runs one round of garbage collection over the given logs. It collects each log for which it
-// is this node's turn, and forgets logs that do not exist. Occasionally it also scans the archive
+// Round runs one round of garbage collection over the given logs. It collects a log only when it is
+// this node's turn. It also forgets logs that do not exist. Occasionally it also scans the archive
 // for orphans.
 //
 // Round ends early with an error if ctx ends or the store is unreachable. It reports other errors
@@ -391,8 +391,8 @@ func (c *Collector) below(
 	return later, err
 }
 
-// Note counts and reports an error for a log. Use id 0 for errors that concern no single log. If
-// Note returns an error, the round must end.
+// Note records a log's error in the counters and reports it. Use id 0 for errors that concern no
+// single log. If Note returns an error, the round must end.
 func (c *Collector) Note(ctx context.Context, id protocol.LogID, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -411,8 +411,8 @@ func (c *Collector) Note(ctx context.Context, id protocol.LogID, err error) erro
 // placeholder for each. A placeholder carries the metadata's epoch, so it cannot raise the
 // watermark of a node that missed that epoch.
 //
-// Nodes normally learn of lost ranges when they are activated, but all those nodes may have been
-// replaced since. Without placeholders, the new nodes could never get past a lost range, and no
+// Nodes normally learn of lost ranges during activation, but every node activated then may since
+// have been replaced. Without placeholders, the new nodes could never get past a lost range, and no
 // open could finish without declaring another loss.
 func ListArchived(
 	ctx context.Context, a *archive.Archive, c *meta.Catalog, log protocol.LogID, after protocol.LSN,

@@ -12,13 +12,13 @@ import (
 )
 
 // Garbage visits every object that collection would delete under the current metadata. This
-// includes objects below a trim point and objects of deleted logs. It also includes objects created
-// before old whose records are unwanted or duplicated elsewhere.
+// includes objects below a trim point and objects of deleted logs. It also includes objects whose
+// records are unwanted or duplicated elsewhere, if those objects predate the cutoff time, old.
 //
 // Garbage is read-only: it does not apply retention or merge packs. The caller may delete the
-// visited objects, because trim points only rise and deleted logs never return (A4). unknown lists
-// the archived logs that have no metadata. Their objects are kept, because their creation may be in
-// progress.
+// visited objects, because trim points only rise and deleted logs never return (A4). The result
+// "unknown" lists the archived logs that have no metadata. Their objects are kept, because a client
+// may still be creating those logs.
 //
 // Retry after archive.ErrUnavailable or meta.ErrUnavailable. Other errors come from the store or
 // from visit.

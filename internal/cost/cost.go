@@ -1,6 +1,6 @@
-// Package cost estimates the cloud cost of a workload on BtrLog, on block storage, and with one
-// object per append. The figures are calculated from a price table, not measured. Each figure comes
-// with a note on what it includes.
+// Package cost estimates the cloud cost of a workload for three designs: BtrLog, block storage, and
+// one object per append. The figures are calculated from a price table, not measured. Each figure
+// comes with a note on what it includes.
 package cost
 
 import (
@@ -121,7 +121,8 @@ type Workload struct {
 	// Batch applies when logging directly to objects. A log's appends within this interval share
 	// one object. Zero means one object per append.
 	Batch time.Duration `json:"object_batch_ns"`
-	// Exclusive charges for whole instances instead of the fraction that the workload uses.
+	// Exclusive makes the estimate charge for whole instances instead of the fraction that the
+	// workload uses.
 	Exclusive bool `json:"exclusive_machine"`
 }
 

@@ -22,8 +22,9 @@ type Options struct {
 	Reopens   int // how many of the opens may be reopens by a live writer
 	Flights   int // sends in flight before a writer holds records back; 0 means no limit
 	Rules     protocol.Rules
-	// Opened starts with a log that the first writer has opened and every node has activated. This
-	// skips the faults of the first open, and reaches one more open for the same effort.
+	// Opened makes the search start with a log that the first writer has opened and every node has
+	// activated. This skips the faults of the first open, so the search covers one more open for
+	// the same effort.
 	Opened bool
 	// Tails makes Open also read the tail, as the client does. This adds many states.
 	Tails bool

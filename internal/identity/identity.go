@@ -12,8 +12,8 @@
 //     promise, archive or delete until the right store is back. Otherwise it would drop records
 //     that it wrongly believes to be archived.
 //   - Each incarnation has one running process (ID3). A starting process first checks whether the
-//     registered process is still running. Otherwise a copy could report records as absent that the
-//     original has acknowledged (P4).
+//     registered process is still running. Otherwise the original process could acknowledge records
+//     that the copy then reports as absent (P4).
 //   - A running node periodically records a new start nonce, writing to its directory first (ID4).
 //     After that, every earlier copy of the directory can be detected.
 //   - If two processes have run with the same incarnation anyway, both exit (ID5). Neither has all
@@ -37,8 +37,8 @@ type Directory struct {
 	Incarnation protocol.Incarnation
 	Cluster     uint64 // 0 until the directory joins a cluster
 	// Start and Previous are the nonces of the last two starts or renewals. The node's metadata
-	// record contains one of them. Revision is the revision of that record that this directory last
-	// wrote.
+	// record contains one of them. Revision is that record's revision after the last write from
+	// this directory.
 	Start, Previous string
 	Revision        int64
 }
@@ -59,8 +59,8 @@ const (
 type Rules struct {
 	// FoundAgain breaks ID1.
 	FoundAgain bool
-	// BesideTwin breaks ID3 and ID5: the process on record is not asked, and the record is not read
-	// again.
+	// BesideTwin breaks ID3 and ID5: a node neither contacts the registered process nor rereads its
+	// own metadata record.
 	BesideTwin bool
 }
 
@@ -70,10 +70,10 @@ type Keeper struct {
 	Dir     Directory
 	// Save makes the directory's new state durable before it returns.
 	Save func(Directory) error
-	// Ask checks whether the process in a node record is running. It returns Gone if the calling
-	// process now has that address and replies to itself.
+	// Ask checks whether the process described by a node's record is running. It returns Gone if
+	// the calling process now owns the registered address.
 	Ask func(context.Context, meta.NodeRecord) Sign
-	// Sleep is as in meta.Config.
+	// Sleep works like meta.Config.Sleep.
 	Sleep func(context.Context, time.Duration) error
 	// Settle is how long a process waits before serving after it has replaced a Silent process. It
 	// must be longer than the interval at which running nodes call Verify.

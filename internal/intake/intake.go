@@ -23,7 +23,7 @@ import (
 type Limits struct {
 	// Bytes bounds the total memory of all open bodies.
 	Bytes int64
-	// Bodies bounds the bodies that arrive at the same time.
+	// Bodies limits how many request bodies are received concurrently.
 	Bodies int
 	// Timeout bounds the wait for each 64 KiB of a body.
 	Timeout time.Duration

@@ -17,8 +17,9 @@ type Slots struct {
 	from map[string]int
 }
 
-// NewSlots returns total slots, with a limit of perAddress for each address. Error messages use
-// what as the plural noun, for example "requests".
+// NewSlots returns a pool with the given total number of slots. Each address may use at most
+// perAddress of them. The string argument is a plural noun for error messages, for example
+// "requests".
 func NewSlots(what string, total, perAddress int) *Slots {
 	return &Slots{what: what, total: total, perAddress: max(1, perAddress), from: make(map[string]int)}
 }

@@ -15,11 +15,12 @@ var (
 	pronouns    = []string{"It", "This", "That", "These", "They", "There", "Each", "Both", "it", "this", "there"}
 )
 
-// DocNames reports doc comments that do not begin with the declared name. An article may come
-// first. Tests, benchmarks and examples are exempt.
+// DocNames finds doc comments that do not begin with the declared name. An article may come first.
+// Tests, benchmarks and examples are exempt.
 //
 // A comment inside a struct, an interface or a parenthesised group may be a heading for several
-// members. Such a comment is reported only if it defines a name that no member has.
+// members. Such a comment is reported only if the name that it describes matches none of the
+// members.
 func DocNames(t *Tree) []string {
 	c := &nameChecker{tree: t}
 	for _, f := range t.Files {

@@ -168,7 +168,7 @@ type Dependency struct {
 	Package, Module string // Module is empty for the standard library
 }
 
-// Heavy reports the dependencies of one package that w does not allow.
+// Heavy reports a package's dependencies if w does not allow them.
 func Heavy(w Weight, own string, deps []Dependency) []string {
 	var problems []string
 	for _, d := range deps {

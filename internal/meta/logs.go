@@ -174,9 +174,10 @@ func (c *Catalog) Load(ctx context.Context, name string) (Log, error) {
 	return v, nil
 }
 
-// LoadByID reads the claim of an id and then the log's metadata record. ErrDeleted means that the
-// log will never be written again and that its data may be removed. ErrNotFound is not final,
-// because the log's creation may still be in progress. Other errors are the same as for Load.
+// LoadByID reads the object that reserves the id, and then reads the log's metadata record.
+// ErrDeleted means that the log will never be written again and that its data may be removed.
+// ErrNotFound is not final, because the log's creation may still be in progress. Other errors are
+// the same as for Load.
 func (c *Catalog) LoadByID(ctx context.Context, id protocol.LogID) (Log, error) {
 	w := operation{op: "load", object: "log id " + id.String()}
 	claim, ok, err := load[claimJSON](ctx, c, w, c.idKey(id))
@@ -207,8 +208,8 @@ func (c *Catalog) LoadByID(ctx context.Context, id protocol.LogID) (Log, error) 
 }
 
 // OnRecord returns the open that most recently acquired a log. A node calls it before making a
-// promise (P2). OnRecord tries l.Name first, which takes one request if the name is right and the
-// record matches l.Want. If the log does not exist, the result is RecordAbsent and no error.
+// promise (P2). OnRecord tries l.Name first. One request is then enough if the name is right and
+// the record matches l.Want. If the log does not exist, the result is RecordAbsent and no error.
 // Errors: ErrCorrupt, ErrNewer, ErrUnavailable.
 func (c *Catalog) OnRecord(ctx context.Context, l protocol.Lookup) (protocol.OnRecord, error) {
 	id, name := l.Log, l.Name
@@ -415,8 +416,8 @@ type Install struct {
 	Owner    Owner        // from RaiseEpoch
 	Ensemble string       // id, from PutEnsemble
 	Start    protocol.LSN // R: the first LSN of the owner's epoch
-	// Floor is the floor of the history that the open has built (protocol.History.Floor). Older
-	// entries are dropped in the same write. Zero keeps all.
+	// Floor is the floor of the open's new history (protocol.History.Floor). Older entries are
+	// dropped in the same write. Zero keeps all.
 	Floor protocol.LSN
 	// Lost lists the ranges whose loss the open accepted (P5). They must carry the owner's epoch
 	// and lie below Start. Install adds them to the record's lost ranges.
@@ -474,9 +475,9 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 	})
 }
 
-// Trim advances the trim point, so that all LSNs less than before are trimmed. The trim point never
-// moves back. The caller must not pass an LSN more than one above the committed tail. A non-zero id
-// must match the log's id.
+// Trim advances the trim point, so that all records below the given LSN are trimmed. The trim point
+// never moves back. The caller must not pass an LSN more than one above the committed tail. A
+// non-zero id must match the log's id.
 //
 // Call Trim before deleting archive objects (A4). Otherwise a reader could find an unexplained gap
 // and report ErrDataLoss.
@@ -496,9 +497,9 @@ func (c *Catalog) Trim(ctx context.Context, name string, id protocol.LogID, befo
 	})
 }
 
-// SetOptions changes the log's retention and flush age, the only options that can change without a
-// new ensemble. It may call update several times. A non-zero id must match the log's id. Errors are
-// the same as for Trim.
+// SetOptions changes the log's retention and flush age. No other options can change without a new
+// ensemble. It may call update several times. A non-zero id must match the log's id. Errors are the
+// same as for Trim.
 func (c *Catalog) SetOptions(ctx context.Context, name string, id protocol.LogID, update func(*Options)) (Log, error) {
 	return c.change(ctx, logOperation("set options of", name), name, id, func(next *LogRecord) bool {
 		old := next.Options

@@ -11,13 +11,14 @@
 //
 // The package maintains these invariants:
 //
-//   - Only swap changes a record (ME1). It validates the change (invariants.go), then uses
-//     create-if-absent, or replace-if-match against a version that was read.
+//   - Only the swap function changes a record (ME1). It validates the change (invariants.go) and
+//     then writes conditionally. Either the record must be absent, or it must match a version that
+//     was read.
 //   - Every body carries a fresh nonce, so an ETag never repeats (ME2). Real servers derive the
 //     ETag from the body. If a body repeated, a delayed write against its old ETag could succeed.
 //   - The outcome of a write is never guessed (ME3). After an unknown outcome or a 412, swap
-//     rereads the record (P1), because an SDK that retries can turn a lost reply into a 412. After
-//     a 409 or 503, swap retries.
+//     rereads the record (P1). A 412 is not conclusive, because an SDK's retry can turn a lost
+//     reply into a 412. After a 409 or 503, swap retries.
 //   - A change is recomputed from the most recently read record (ME4). A concurrent change to
 //     another field, such as the trim point, is therefore merged and never overwritten.
 //   - An epoch has one owner, identified by the nonce written with it (ME5). Every later write by

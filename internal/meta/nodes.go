@@ -170,7 +170,7 @@ func (c *Catalog) cluster(ctx context.Context, id uint64) (ClusterRecord, error)
 // RestoreCluster recreates a cluster's lost record and returns the stored result. The caller must
 // have checked that the store belongs to this cluster. The record gets the last format level that
 // this Catalog saw. If the Catalog never saw a level, the cluster must be finalized again. Until
-// then, its programs write older formats, which they can all read.
+// then, its programs write older formats, which all of them can read.
 func (c *Catalog) RestoreCluster(ctx context.Context, id uint64) (ClusterRecord, error) {
 	return c.cluster(ctx, id)
 }
@@ -251,8 +251,8 @@ type NodeRecord struct {
 	Shards      int
 	State       NodeState
 	Start       string // nonce of the process start that registered last
-	// Split means that two processes have run with this incarnation, so neither has everything that
-	// was acknowledged under it.
+	// Split means that two processes have run with this incarnation, so neither process has all the
+	// acknowledged records.
 	Split    bool
 	Updated  time.Time
 	Revision int64
@@ -369,10 +369,10 @@ type Registration struct {
 	// State, Updated, Revision and Write are ignored. An existing node keeps its state, and a new
 	// node is Active.
 	Node NodeRecord
-	// Alive, if not nil, reports whether the process described by old still replies with that
-	// incarnation.
+	// Alive, if not nil, reports whether the process described by the old record still replies with
+	// that incarnation.
 	Alive func(ctx context.Context, old NodeRecord) bool
-	// Check, if not nil, returns an error if this registration must not replace the record old. It
+	// Check, if not nil, returns an error if this registration must not replace the old record. It
 	// is called for the exact version that would be replaced.
 	Check func(old NodeRecord) error
 	// Force skips the Alive check. The operator guarantees that the other process is gone.
@@ -386,8 +386,8 @@ type Registration struct {
 // through reg.Check.
 //
 // A different incarnation also has two possible causes. The disk may have been wiped or replaced,
-// which is allowed (P4). Or a second machine may have been given the same id by mistake, which
-// reg.Alive detects if the other process replies. If a partition hides the other process, the new
+// which is allowed (P4). Or a second machine may have been given the same id by mistake. reg.Alive
+// detects this case if the other process replies. If a partition hides the other process, the new
 // one replaces the record. This is safe because replies are counted by incarnation, not by name.
 //
 // Errors: ErrExists if the other process replies or the node is retired, ErrInvalid, ErrCorrupt,

@@ -15,8 +15,8 @@ func (r *LogRecord) Settings() protocol.Settings {
 		Memory:       r.Options.Durability == Memory, AddedOptions: r.Options.AddedOptions}
 }
 
-// Recorded returns a log's highest epoch and its last installed activation. A node uses them to
-// restore its state for the log after losing that state.
+// Recorded returns a log's highest epoch and its last installed activation. A node that has lost
+// its state for the log uses them to rebuild it.
 func (c *Catalog) Recorded(ctx context.Context, id protocol.LogID) (protocol.Recorded, error) {
 	l, err := c.LoadByID(ctx, id)
 	switch {
@@ -30,7 +30,7 @@ func (c *Catalog) Recorded(ctx context.Context, id protocol.LogID) (protocol.Rec
 	return c.recorded(ctx, &l.Record)
 }
 
-// EachRecorded calls visit for every live log, in no particular order. A node uses it when the node
+// EachRecorded calls visit for every live log, in no particular order. It is meant for a node that
 // cannot determine which logs it has lost. EachRecorded skips unreadable records and returns the
 // last error.
 func (c *Catalog) EachRecorded(ctx context.Context, visit func(protocol.LogID, protocol.Recorded)) error {

@@ -46,8 +46,9 @@ type Config struct {
 	// half a file. Default 64 MiB.
 	SegmentBytes int64
 	// DiskBudgetBytes bounds the total size of all shards' files; 0 means no limit. The node
-	// refuses appends when the budget is used up. Each shard may exceed its share by reserveFiles
-	// files for takeovers, plus one file for writes that free space. Leave that margin on the disk.
+	// refuses appends when the budget is used up. For takeovers, each shard may exceed its share by
+	// a few files (reserveFiles). It may use one more file for the writes needed to reclaim space.
+	// Leave that margin on the disk.
 	DiskBudgetBytes int64
 	// MemoryBudgetBytes bounds the total size of the shards' tail caches. The caches serve recent
 	// records without disk reads. Default 64 MiB; the minimum is 1 MiB per shard.
@@ -59,8 +60,8 @@ type Config struct {
 	// FlushWorkers is the number of segments that the node archives concurrently. Each is kept in
 	// memory meanwhile. Default 2.
 	FlushWorkers int
-	// FlushGrace is how long a node waits for the node ranked before it to archive a segment.
-	// Default 2 s.
+	// FlushGrace is how long a node waits for its predecessor in rank to archive a segment. Default
+	// 2 s.
 	FlushGrace time.Duration
 	// PackEvery is the minimum interval between packs. A pack combines short record ranges from
 	// many logs in one object. Packing delays a range by at most this interval. Default 40 s. If
@@ -81,9 +82,9 @@ type Config struct {
 	// reply for PeerTimeout is considered down, which triggers failure snapshots (P12). The
 	// defaults are 1 s and 5 s.
 	PeerInterval, PeerTimeout time.Duration
-	// CollectEvery is the interval between garbage collections of the archive. They delete objects
-	// that are below the trim point, have outlived the retention period, or belong to deleted logs.
-	// Default 10 min; a negative value disables collection.
+	// CollectEvery is the interval between garbage collections of the archive. Each collection
+	// deletes objects that are below the trim point, have outlived the retention period, or belong
+	// to deleted logs. Default 10 min; a negative value disables collection.
 	CollectEvery time.Duration
 	// StoreGrace is how long the object store may be unreachable before the node reports that it is
 	// not ready. Default 1 min.

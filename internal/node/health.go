@@ -14,8 +14,8 @@ import (
 // HealthReport is the body of HealthPath and ReadyPath.
 //
 // HealthPath returns 503 when the process needs a restart. ReadyPath returns 503 whenever the node
-// should get no new work. Most readiness problems clear up on their own, and a restart makes them
-// worse.
+// should get no new work. Most problems with readiness clear up on their own, and a restart makes
+// them worse.
 type HealthReport struct {
 	Status   string    `json:"status"` // ok, starting, or failing
 	Problems []Problem `json:"problems,omitempty"`
@@ -41,8 +41,8 @@ const (
 	// StoreLost means that the node is not ready because the store does not belong to its cluster.
 	StoreLost        ProblemKind = "object_store_lost"
 	StoreUnreachable ProblemKind = "object_store_unreachable" // not ready: no answer for Config.StoreGrace
-	// NotArchiving means that the node is not ready because archiving has failed for
-	// Config.StoreGrace, although the store is reachable.
+	// NotArchiving means that archiving has been failing for Config.StoreGrace, although the store
+	// is reachable. The node is therefore not ready.
 	NotArchiving ProblemKind = "not_archiving"
 )
 

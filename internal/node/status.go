@@ -31,7 +31,7 @@ type Status struct {
 	Collect    CollectStatus `json:"collect"`
 	Peers      []PeerStatus  `json:"peers"`
 	HTTP       HTTPStatus    `json:"http"`
-	// Repairs lists the latest repairs of damaged logs from other nodes.
+	// Repairs lists the latest repairs, in which other nodes supplied records for damaged logs.
 	Repairs []Repair      `json:"repairs,omitempty"`
 	Detail  []ShardStatus `json:"shard_status"`
 }
@@ -49,7 +49,7 @@ type FlushStatus struct {
 	Archive     archive.Counters `json:"archive"`
 }
 
-// HTTPStatus counts messages over HTTP.
+// HTTPStatus counts the messages exchanged over HTTP.
 type HTTPStatus struct {
 	Running, Bytes                       int64
 	Served, Refused, Malformed, Timeouts uint64

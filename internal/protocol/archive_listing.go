@@ -14,8 +14,8 @@ type Listing struct {
 	since Time
 }
 
-// Archived notes that a node reports everything up to through as archived. Call it before each
-// listing, because it also advances the time.
+// Archived notes that a node reports everything up to the given LSN as archived. Call it before
+// each listing, because it also advances the time.
 func (l *Listing) Archived(now Time, through LSN) {
 	if l.known == 0 || now-l.since >= l.Lag {
 		l.shown, l.known, l.since = l.known, max(l.known, through), now
@@ -23,6 +23,6 @@ func (l *Listing) Archived(now Time, through LSN) {
 }
 
 // Shows reports whether a listing that begins now must include the object that contains x. A node
-// must have reported x as archived. The result becomes true between Lag and twice Lag after that
-// report, because Listing remembers only two points in time.
+// must have reported x as archived. The result becomes true no sooner than Lag after that report.
+// It may take twice as long, because Listing remembers only two points in time.
 func (l *Listing) Shows(x LSN) bool { return l.Lag <= 0 || x <= l.shown }

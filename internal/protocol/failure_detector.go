@@ -4,7 +4,7 @@ package protocol
 // heartbeats whether or not there are clients. The driver reports each heartbeat with Heard and
 // gets the result from Living. A false alarm costs only a PUT.
 //
-// A Detector is not safe for concurrent use, but a Living is.
+// A Detector is not safe for concurrent use. The Living values that it returns are safe to share.
 type Detector struct {
 	after Time // a node that is silent for longer is down
 	heard map[Incarnation]Time
@@ -30,8 +30,8 @@ func (d *Detector) Monitor(inc Incarnation, now Time) bool {
 	return true
 }
 
-// Stalled records that this node was not listening for the duration gap, ending now. That time does
-// not count as silence of the other nodes.
+// Stalled records that this node has just resumed listening after a gap of the given length. The
+// gap does not count towards the other nodes' timeouts.
 func (d *Detector) Stalled(gap, now Time) {
 	for inc, at := range d.heard {
 		d.heard[inc] = max(at, min(at+gap, now))
@@ -70,15 +70,16 @@ func (l *Living) Down(inc Incarnation) (down, known bool) {
 	return down, known
 }
 
-// Endangered visits each log that one more node failure could stall or damage. These are the logs
-// with N − Qw or more peers down, and at least one (paper 4.3). While all nodes are up, Endangered
+// Endangered visits each log that one more node failure could stall or damage. A log is endangered
+// if at least max(1, N − Qw) of its peers are down (paper 4.3). While all nodes are up, Endangered
 // examines no log. The arguments of visit are:
 //
 //   - rank: this node's position among the log's running nodes
 //   - limit: the highest LSN stored here, whether or not it is committed or archived
 //   - absent: a fingerprint of the set of nodes that are down
 //
-// Endangered calls unknown for each peer that the caller must pass to Detector.Monitor.
+// Endangered calls the "unknown" callback for each peer that the caller must pass to
+// Detector.Monitor.
 func (s *Shard) Endangered(
 	living *Living, unknown func(Incarnation), visit func(log LogID, rank int, limit LSN, absent uint64),
 ) {
@@ -131,7 +132,7 @@ func (s *Shard) addPeers(l *nodeLog) {
 	}
 }
 
-// Snapshot visits the segments of a log's failure snapshot, which cover all stored LSNs in
+// Snapshot visits the segments of a log's failure snapshot. Together they cover all stored LSNs in
 // (archived-through, limit]. Records known to be committed get separate segments, so that their
 // objects prove the commit (A2).
 //

@@ -12,9 +12,9 @@ const (
 	RecordDeleted
 )
 
-// OnRecord is the metadata that a node has read about a log from its own object store. Epoch and
-// Nonce identify the last open that acquired the log. New means that no epoch was ever installed,
-// so the log has never been written.
+// OnRecord is a log's metadata, as a node has read it from its own object store. Epoch and Nonce
+// identify the last open that acquired the log. New means that no epoch was ever installed, so the
+// log has never been written.
 type OnRecord struct {
 	State RecordState
 	Epoch Epoch
@@ -30,7 +30,7 @@ type Lookup struct {
 	Want OnRecord
 }
 
-// Kept is a request that waits for a lookup, and its sender.
+// Kept holds a request and its sender while the request waits for a lookup.
 type Kept[P comparable] struct {
 	From  P
 	Msg   Request
@@ -67,11 +67,11 @@ const (
 // only if that store shows the deletion. An epoch number alone proves nothing: a client that uses a
 // copy of the bucket acquires the same numbers and reaches the same nodes.
 //
-// A request that needs a lookup waits in the gate, as does any recovery read that follows it.
-// Waiting is equivalent to a delayed message, and a refusal to a lost one. The protocol tolerates
-// both, so the Gate preserves its guarantees. A fact that was once on record stays true, so even an
-// old lookup may admit a request. But a lookup may report "not on record" only for requests that
-// arrived before it began.
+// A request that needs a lookup waits in the gate, as does any recovery read that follows it. To
+// the protocol, a waiting request looks like a delayed message, and a refused request looks like a
+// lost one. The protocol tolerates both, so the Gate does not weaken any guarantee. A fact that was
+// once on record stays true, so even an old lookup may admit a request. But a lookup may report
+// "not on record" only for requests that arrived before it began.
 //
 // The driver calls Hold for each request, starts the reads that Lookups returns, and passes each
 // result to Found. P is the driver's type for identifying a sender. A Gate must be used on the same
@@ -186,7 +186,7 @@ type Verdict struct {
 	Epoch  Epoch
 }
 
-// Found completes a lookup with the result r. failed means that the store could not be read. Found
+// Found completes a lookup with the result r. Set "failed" if the store could not be read. Found
 // calls visit, in order of arrival, for each request that no longer has to wait.
 func (g *Gate[P]) Found(log LogID, r OnRecord, failed bool, visit func(Kept[P], Verdict)) {
 	w := g.waits[log]
@@ -229,7 +229,7 @@ func (g *Gate[P]) Found(log LogID, r OnRecord, failed bool, visit func(Kept[P], 
 	g.startLookup(log, rest)
 }
 
-// Drain removes and returns all waiting requests, for a driver that stops.
+// Drain removes and returns all waiting requests. A driver calls it when shutting down.
 func (g *Gate[P]) Drain() (all []Kept[P]) {
 	for _, w := range g.waits {
 		all = append(all, w.kept...)

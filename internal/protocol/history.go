@@ -22,7 +22,7 @@ const DefaultHistoryLimit = 256
 
 const (
 	// LongHistory is the number of entries at which operators are warned. A history grows this long
-	// when archiving lags too far for old entries to be dropped.
+	// when archiving is so far behind that old entries cannot be dropped.
 	LongHistory = 1024
 	// RefuseHistory is the number of entries at which an ordinary open is refused. The remaining
 	// entries, up to MaxHistory, are reserved for opens that move the log to other nodes or accept
@@ -47,9 +47,9 @@ func (h History) From(floor LSN) History {
 	return h
 }
 
-// Shortened returns the newest limit/2 entries if h has more than limit. It keeps more entries if
-// necessary, so that all LSNs below the new floor are archived. archived is the archived-through
-// LSN reported by a member of the recorded ensemble.
+// Shortened returns the newest limit/2 entries if the length of h exceeds the limit. It keeps more
+// entries if necessary, so that all LSNs below the new floor are archived. The argument "archived"
+// is the archived-through LSN reported by a member of the recorded ensemble.
 func (h History) Shortened(archived LSN, limit int) History {
 	if len(h) <= limit {
 		return h

@@ -12,21 +12,21 @@ import (
 // copies. Readers are notified of the loss. Archiving, repair and later opens skip the range.
 type Lost struct {
 	From, To LSN
-	// Epoch is the epoch whose open gave up the range. It starts above To.
+	// Epoch is the epoch whose open gave up the range. That epoch starts above To.
 	Epoch Epoch
-	// Skipped means that the LSNs follow the last record found and were not known to be committed.
-	// No read quorum confirmed where the log ended, so an earlier writer may have assigned and
-	// acknowledged them. They are never assigned again.
+	// Skipped means that the LSNs come after the last record that the open found, and were not
+	// known to be committed. No read quorum confirmed where the log ended, so an earlier writer may
+	// have assigned and acknowledged them. They are never assigned again.
 	Skipped bool
 }
 
 const (
 	// MaxLost bounds the number of lost ranges in a log's metadata.
 	MaxLost = 1024
-	// LossSkip is the number of LSNs that an open skips if no read quorum has decided the tail. An
-	// unfenced writer would need eleven days at a million appends per second to use them up, and
-	// should be noticed well before that. Its acks, watermarks and archived objects therefore
-	// cannot refer to an LSN that a later writer assigns.
+	// LossSkip is the number of LSNs that an open skips if no read quorum has decided the tail. At
+	// a million appends per second, an unfenced writer would need eleven days to use them up. An
+	// operator should notice that writer much sooner. Its acks, watermarks and archived objects
+	// therefore cannot refer to an LSN that a later writer assigns.
 	LossSkip LSN = 1_000_000_000_000
 )
 
@@ -63,8 +63,8 @@ func (l LostRanges) Next(x LSN) LSN {
 	return MaxLSN + 1
 }
 
-// With returns the union of l and more without modifying either. It fails if ranges overlap or if
-// there are more than MaxLost.
+// With returns the union of the two lists without modifying either. It fails if ranges overlap or
+// if there are more than MaxLost.
 func (l LostRanges) With(more LostRanges) (LostRanges, error) {
 	out := slices.Concat(l, more)
 	slices.SortFunc(out, func(a, b Lost) int { return cmp.Compare(a.From, b.From) })

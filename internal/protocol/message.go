@@ -16,7 +16,8 @@ type Message interface {
 	// MessageKind returns the constant that stands for the message's type.
 	MessageKind() Kind
 	// Node returns the incarnation for the packet header: the recipient of a request, or the sender
-	// of a reply. named is false for requests that may be sent to an unknown incarnation.
+	// of a reply. The boolean result is false for requests that may be sent to an unknown
+	// incarnation.
 	Node() (inc Incarnation, named bool)
 	// split returns the message as either a Request or a Reply. The other result is nil.
 	split() (Request, Reply)
@@ -32,11 +33,11 @@ type Request interface {
 	Key() (a, b uint64)
 	// MemoryBytes estimates the memory that the request uses while it is queued.
 	MemoryBytes() int
-	// Cost returns the bytes that the request counts against its log's share of a batch. reads is
-	// true if the node must read records from its store to reply.
+	// Cost returns the number of bytes that the request uses from its log's share of a batch. The
+	// boolean result is true if the node must read records from its store to reply.
 	Cost() (bytes int, reads bool)
-	// Refusal returns the reply with which node inc refuses the request with status s. promised is
-	// the epoch that fences the request, or 0.
+	// Refusal builds a reply from node inc that refuses the request with status s. The argument
+	// "promised" is the epoch that fences the request, or 0.
 	Refusal(s Status, promised Epoch, inc Incarnation) Reply
 	// claim returns the fact that the log's metadata must confirm before s applies the request. The
 	// result is zero if no check is needed or if s would refuse the request anyway.
@@ -52,9 +53,9 @@ type Reply interface {
 	Answers() Kind
 	// Outcome returns the status that the reply carries.
 	Outcome() Status
-	// Lists returns the fields that the driver completes from the node's store: the records, the
-	// unreadable LSNs, and the highest LSN that both lists cover. All results are nil for reply
-	// types without records.
+	// Lists returns the fields that the driver fills in from the node's store. They are the
+	// records, the unreadable LSNs, and the highest LSN that both lists cover. All results are nil
+	// for reply types without records.
 	Lists() (records *[]Record, damaged *[]Range, through *LSN)
 	// Fit shortens the reply's lists to fit a packet of limit bytes. The reply then covers fewer
 	// LSNs. Fit returns the number of bytes left for records.
@@ -170,11 +171,11 @@ type OpenReply struct {
 	Start           LSN
 	CLSN            LSN
 	ArchivedThrough LSN
-	// Held lists the stored copies above ArchivedThrough, sorted by (From, Label). It omits copies
-	// that the node's history voids.
+	// Held is the list of stored copies above ArchivedThrough, sorted by (From, Label). It omits
+	// copies that the node's history voids.
 	Held []Extent
-	// Damaged lists the LSNs above ArchivedThrough whose copies the node may have lost. They count
-	// as unknown, never as absent (P3).
+	// Damaged contains the LSNs above ArchivedThrough whose copies the node may have lost. They
+	// count as unknown, never as absent (P3).
 	Damaged []Range
 	// Through is the LSN up to which Held and Damaged are complete. All higher LSNs are unknown. It
 	// is MaxLSN unless the lists were truncated by MaxExtents or Fit.
@@ -281,8 +282,8 @@ func (*Append) claim(*Shard) claim { return claim{} }
 func (a *Append) Last() LSN { return a.First + LSN(a.Count) - 1 }
 
 // Ack is the reply to Append, Activate, Watermark and Drop. For an Append, [First, Last] echoes the
-// LSNs of the request. For a Watermark, Last and First are the node's durable values of Sealed and
-// End, respectively.
+// LSNs of the request. For a Watermark, Last holds the node's durable value of Sealed, and First
+// holds its durable value of End.
 type Ack struct {
 	Log   LogID
 	Epoch Epoch // echo of the request's epoch
@@ -383,7 +384,8 @@ type Record struct {
 }
 
 // FetchReply carries the records found in [From, Through]. A missing LSN in that range is Archived
-// if it is at or below ArchivedThrough, Unknown if it is in Damaged, and otherwise Absent.
+// if it is at or below ArchivedThrough. Otherwise it is Unknown if Damaged contains it, and Absent
+// if not.
 type FetchReply struct {
 	Log             LogID
 	Epoch           Epoch
@@ -455,8 +457,7 @@ func (m *Activate) claim(s *Shard) claim {
 	return claim{kind: claimActivation, epoch: m.Epoch, nonce: m.Nonce, name: m.Settings.Name}
 }
 
-// Settings holds the options and the membership of a log that a node must know. Activate carries
-// them.
+// Settings tells a node a log's options and membership. It is sent with Activate.
 type Settings struct {
 	Name         string
 	Window       uint32 // W in LSNs
@@ -498,7 +499,7 @@ func (m *Watermark) Refusal(s Status, promised Epoch, inc Incarnation) Reply {
 
 func (*Watermark) claim(*Shard) claim { return claim{} }
 
-// Read is a hot read of committed records; it never fences and needs no promise.
+// Read asks a node for committed records. It never fences and needs no promise.
 type Read struct {
 	Log      LogID
 	Req      uint64
@@ -548,16 +549,16 @@ type ReadReply struct {
 	ArchivedThrough LSN
 	Highest         LSN // highest non-void LSN stored, committed or not (for a linearizable tail)
 	HighestLabel    Epoch
-	// End is the first LSN that the writer of the activated epoch never assigned. It is zero unless
+	// End is the first LSN left unassigned by the writer of the activated epoch. It is zero unless
 	// the node knows that this writer has closed the log.
 	End LSN
 	// Uncommitted lists the node's copies above CLSN, so that a reader can count copies itself
-	// (X11). The list was truncated if it does not reach a Highest that is above CLSN.
+	// (X11). If Highest is above CLSN and the list ends below Highest, the list was truncated.
 	Uncommitted   []Extent
 	From, Through LSN
 	Records       []Record
-	// Damaged lists the LSNs whose copies the node may have lost. It covers the requested range and
-	// everything above CLSN.
+	// Damaged contains the LSNs whose copies the node may have lost. It covers the requested range
+	// and everything above CLSN.
 	Damaged []Range
 }
 

@@ -21,10 +21,11 @@ type Rules struct {
 	// DoubtIsAbsent breaks P3 (D1): a node with a damaged disk reports all LSNs above its last
 	// surviving record as absent.
 	DoubtIsAbsent bool
-	// DoubtEndsAtOnce breaks P3 (D3): any activation ends the doubt after a loss.
+	// DoubtEndsAtOnce breaks P3 (D3): after a data loss, any activation makes a node trust its disk
+	// again.
 	DoubtEndsAtOnce bool
-	// DoubtWithoutWindow breaks P3 (D3): a node bounds its doubt by its peers' highest LSN without
-	// adding the window.
+	// DoubtWithoutWindow breaks P3 (D3): a node assumes that it lost nothing above its peers'
+	// highest LSN, without allowing for the window.
 	DoubtWithoutWindow bool
 	// KeepForgottenPromise breaks P2 (D2): a node with a damaged disk assumes that its last
 	// surviving promise is its newest.
@@ -53,7 +54,8 @@ type Rules struct {
 	// FlushUncommitted lets a node archive records above its watermark. That is correct only if the
 	// object carries the watermark from the time of planning (A3, H11).
 	FlushUncommitted bool
-	// NeverSealCut breaks A2 as in H14: a segment that a takeover cut short waits to be filled.
+	// NeverSealCut breaks A2 as in H14: after a takeover cuts a segment short, nodes still wait for
+	// it to fill.
 	NeverSealCut bool
 	// WatermarkFalls breaks P9: a reader uses the latest watermark instead of the highest.
 	WatermarkFalls bool
@@ -61,14 +63,15 @@ type Rules struct {
 	TakeAppendsBelowPromise bool
 	// FetchWithoutPromise breaks P2: a node serves recovery reads without having promised.
 	FetchWithoutPromise bool
-	// VoidFromStartOnly breaks P7 as in H8: activation voids only from the new start upward.
+	// VoidFromStartOnly breaks P7 as in H8: activation voids copies only from the new start upward.
 	VoidFromStartOnly bool
 	// WatermarkBeforeActivate breaks P7 as in H9: a node accepts a watermark from an epoch that it
 	// has only promised.
 	WatermarkBeforeActivate bool
 	// BlankNodesVote breaks P4: "absent" counts even from an incarnation that is not on record.
 	BlankNodesVote bool
-	// IgnoreRecordedStart breaks P5 as in H2: B ignores the starts in the recorded history.
+	// IgnoreRecordedStart breaks P5 as in H2: the computation of B ignores the start LSNs in the
+	// recorded history.
 	IgnoreRecordedStart bool
 	// ActivateBeforeRecord breaks P7 as in H1: Activate is sent before the compare-and-swap.
 	ActivateBeforeRecord bool
@@ -91,8 +94,8 @@ type Rules struct {
 	// TrustForeignArchive breaks P3 as in H4: archived-through includes records above their
 	// object's own cLSN.
 	TrustForeignArchive bool
-	// ShortenUnarchived breaks P7: an open drops history entries although copies that they void may
-	// still be needed.
+	// ShortenUnarchived breaks P7: an open drops history entries that may still be needed to
+	// recognize void copies.
 	ShortenUnarchived bool
 	// KeepBelowFloor breaks P7: a node keeps copies below the history's floor, where void copies
 	// cannot be recognized.

@@ -2,7 +2,7 @@
 
 package protocol
 
-// Mutations reports whether this build obeys the switches in Rules. This is a test build: it does.
+// Mutations reports whether this build obeys the switches in Rules. It is true in this test build.
 const Mutations = true
 
 // Mutated reports whether a switch of a Rules struct is in effect.

@@ -3,14 +3,14 @@ package protocol
 import "slices"
 
 // Finder decides when a client rereads a log node's record to learn the node's address. Nodes move:
-// a container restarts at a new address, and another node may get the old one. So neither a reply
-// from an address nor silence proves anything about the node that used to be there.
+// a container restarts at a new address, and another node may get the old one. A reply from an
+// address therefore proves nothing about the node that used to be there. Neither does silence.
 //
 //   - Any unexpected event triggers a lookup. Such events are a reply from another node or
 //     incarnation, StatusWrongIncarnation, a refused connection, and silence.
 //   - An incarnation is gone only if the node's own record names a different one; see
 //     Writer.NodeSeen.
-//   - The pause between lookups doubles for as long as they find no change.
+//   - The pause between lookups doubles each time a lookup finds no change.
 //
 // The zero value is ready for use.
 type Finder struct {
@@ -37,7 +37,7 @@ func (f *Finder) Unexpected(now Time) bool {
 	return true
 }
 
-// LookupDone ends a lookup. news means that the node's address or incarnation has changed.
+// LookupDone ends a lookup. Set "news" if the node's address or incarnation has changed.
 func (f *Finder) LookupDone(now Time, news bool) {
 	f.looking = false
 	slowest := f.Slowest

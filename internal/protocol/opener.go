@@ -6,7 +6,7 @@ import (
 	"sort"
 )
 
-// ErrUnavailable means that the nodes that replied are not enough to decide or complete an open.
+// ErrUnavailable means that an open did not get enough replies to reach a decision or to complete.
 // The opener fails rather than guess.
 var ErrUnavailable = errors.New("not enough log nodes")
 

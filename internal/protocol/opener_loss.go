@@ -11,14 +11,14 @@ import (
 // The open starts like any other. It gives up a record only if all of these conditions hold:
 //
 //   - Every recorded node that is not in Gone has replied.
-//   - No node has reported anything new for the duration Wait.
+//   - The Wait period has passed with no new information from any node.
 //   - The record is missing from an archive listing that began at least Lag after the open.
 //   - No recorded node reports the record as archived.
 //
 // The open can give up only two things:
 //
-//   - Committed LSNs above archived-through that neither a node nor the archive has. They become
-//     lost ranges in the log's metadata.
+//   - Committed LSNs above archived-through, if they are missing from both the nodes and the
+//     archive. They become lost ranges in the log's metadata.
 //   - The rule that a read quorum decides the tail. Let T be the highest LSN that any source
 //     reports. Every record found up to T counts as committed and is copied to the new nodes under
 //     its own label. Records missing below T are lost. Unless Qr recorded nodes confirm that the
@@ -36,14 +36,14 @@ type AcceptLoss struct {
 	Gone []Incarnation
 	// Wait is how long the open must have made no progress before it gives up records.
 	Wait Time
-	// Lag is the longest time by which listings of the object store may lag behind writes. An
-	// object that a gone node wrote just before the open began may be missing from every listing
-	// until then.
+	// Lag is the longest time by which listings of the object store may lag behind writes. A node
+	// in Gone may have written an object just before the open began. Listings may omit that object
+	// until Lag has passed.
 	Lag Time
 }
 
-// ArchiveNode is the node name of the archive when an open that accepts loss uses it as a source of
-// copies.
+// ArchiveNode is the node name that stands for the archive. An open that accepts loss treats the
+// archive as one more source of copies.
 const ArchiveNode NodeID = ""
 
 // archiveIncarnation represents the archive among the contacts. It has no vote (P4). Its copies are
@@ -77,8 +77,8 @@ type lossState struct {
 	read            *ArchiveRead
 }
 
-// PendingListing reports whether the driver must list the archive above the LSN after. It returns
-// each request only once. The driver passes the result to Listed.
+// PendingListing reports whether the driver must list the archive above the returned LSN. It
+// returns each request only once. The driver passes the result to Listed.
 func (o *Opener) PendingListing() (after LSN, ok bool) {
 	ok, o.loss.listingWanted = o.loss.listingWanted, false
 	return o.archived, ok
@@ -92,9 +92,9 @@ func (o *Opener) PendingRead() *ArchiveRead {
 	return r
 }
 
-// Listed delivers the listing that PendingListing requested. objects must include every object that
-// ends above the requested LSN. If err is not nil, the open gives up nothing and requests another
-// listing.
+// Listed delivers the listing that PendingListing requested. The listing must include every object
+// that ends above the requested LSN. If err is not nil, the open gives up nothing and requests
+// another listing.
 func (o *Opener) Listed(now Time, objects []ArchivedObject, err error) {
 	if o.finished() {
 		return

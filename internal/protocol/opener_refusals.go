@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// ErrNotOnRecord means that the open can never complete, because too many nodes cannot find it in
-// their object store. The client acquired its token in a different store, or in a copy of the
-// nodes' store.
+// ErrNotOnRecord means that the open can never complete, because too many nodes find no record of
+// the open in their object store. The client acquired its token in a different store, or in a copy
+// of the nodes' store.
 var ErrNotOnRecord = errors.New("the log's nodes use another object store than this client")
 
 // refusedBy records a node's refusal. It fails the open if StatusNotOnRecord refusals leave too few

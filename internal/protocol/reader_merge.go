@@ -60,8 +60,8 @@ func (m *Merge) Observe(r *ReadReply) int {
 	return i
 }
 
-// Counted raises the watermark to a tail that Tail has decided. Tail counts only labels that the
-// view knows, so the view's history is also sufficient for all lower LSNs.
+// Counted raises the watermark to an LSN that the Tail method has determined. Tail counts only
+// labels that the view knows, so the view's history is also sufficient for all lower LSNs.
 func (m *Merge) Counted(tail LSN) {
 	if tail > m.Known() {
 		m.watermark, m.epoch = tail, max(m.epoch, m.view.History.Last().Epoch)
@@ -76,7 +76,7 @@ func (m *Merge) Known() LSN { return max(m.watermark, m.archived) }
 // from.
 func (m *Merge) Watermark() (LSN, Epoch) { return m.watermark, m.epoch }
 
-// Archived returns the highest known archived-through.
+// Archived returns the highest known archived-through LSN.
 func (m *Merge) Archived() LSN { return m.archived }
 
 // NeedsRecord reports whether the watermark comes from an epoch that the view does not know. If so,
@@ -84,8 +84,8 @@ func (m *Merge) Archived() LSN { return m.archived }
 func (m *Merge) NeedsRecord() bool { return m.epoch > m.view.History.Last().Epoch }
 
 // EpochAt returns the epoch that contains the committed LSN x, or 0 if the view may be too old to
-// tell. An epoch missing from the view cannot start below the view's last start. Nor can it start
-// at or below a watermark whose epoch the view knows.
+// tell. An epoch missing from the view cannot start before the view's last epoch does. Nor can it
+// start at or below a watermark whose epoch the view knows.
 func (m *Merge) EpochAt(x LSN) Epoch {
 	if x >= m.view.History.Last().Start && (x > m.watermark || m.NeedsRecord()) {
 		return 0
@@ -93,8 +93,8 @@ func (m *Merge) EpochAt(x LSN) Epoch {
 	return m.view.History.At(x).Epoch
 }
 
-// Prefix finds the records of r that may be served directly, starting at LSN from and without a
-// hole. It returns the index of the first record and their number.
+// Prefix finds the consecutive records in r that may be served directly, starting at the given LSN.
+// It returns the index of the first record and the number of records.
 func (m *Merge) Prefix(r *ReadReply, from LSN) (first, n int) {
 	for first < len(r.Records) && r.Records[first].LSN < from {
 		first++
@@ -109,12 +109,13 @@ func (m *Merge) Prefix(r *ReadReply, from LSN) (first, n int) {
 	return first, n
 }
 
-// Raw picks the copy of x to serve from the replies to raw reads. replies has one entry per member,
-// nil for a silent one. Raw returns the non-void copy with the highest label, provided that x is
-// covered by a watermark whose epoch the view knows.
+// Raw examines the replies to raw reads and picks which copy of x to serve. The replies slice has
+// one entry per member, which is nil if the member did not reply. Raw returns the non-void copy
+// with the highest label. A watermark must cover x, and the view must include that watermark's
+// epoch.
 //
-// Below the history's floor Raw returns nil, and the reader must use the archive. A dropped history
-// entry may void the copy of a node that missed an epoch.
+// Below the history's floor Raw returns nil, and the reader must use the archive. If a node missed
+// an epoch, its copy may be void because of a history entry that has since been dropped.
 func (m *Merge) Raw(x LSN, replies []*ReadReply) *Record {
 	if _, lost := m.view.Lost.At(x); lost || x > m.watermark || m.NeedsRecord() {
 		return nil
@@ -139,7 +140,8 @@ func (m *Merge) Raw(x LSN, replies []*ReadReply) *Record {
 	return best
 }
 
-// RawRun appends the copies that Raw picks for [from, to] to dst. It stops at the first hole.
+// RawRun picks a copy of each LSN in [from, to], as Raw does, and appends it to dst. It stops at
+// the first hole.
 func (m *Merge) RawRun(from, to LSN, replies []*ReadReply, dst []Record) []Record {
 	for x := from; x <= to; x++ {
 		c := m.Raw(x, replies)
@@ -152,8 +154,8 @@ func (m *Merge) RawRun(from, to LSN, replies []*ReadReply, dst []Record) []Recor
 }
 
 // Lost reports whether the committed LSN x is lost. It is lost if Qr members report it as absent,
-// or if all members have replied and none can read it (R18). silent lists the members to wait for
-// otherwise.
+// or if all members have replied and none can read it (R18). Otherwise, the result "silent" lists
+// the members to wait for.
 //
 // The caller must have found no usable copy in the replies or in the archive. It must have sent the
 // reads after learning that x is committed, because an earlier reply may predate the record.
@@ -204,9 +206,10 @@ func NextHeld(x LSN, replies []*ReadReply) LSN {
 	return next
 }
 
-// Highest returns the highest LSN that any reply mentions. A committed LSN is on Qw members, so at
-// least one of Qr replies lists it, covers it with a watermark, or reports it as damaged. If a node
-// is in doubt, the result is one higher, because that node may have stored a further record.
+// Highest returns the highest LSN that any reply mentions. A committed LSN is on Qw members. Among
+// any Qr replies, at least one therefore lists the LSN, covers it with a watermark, or reports it
+// as damaged. If a node is in doubt, the result is one higher, because that node may have stored a
+// further record.
 func (m *Merge) Highest(replies []*ReadReply) LSN {
 	top, more := m.Known(), LSN(0)
 	for _, r := range replies {
@@ -224,14 +227,14 @@ func (m *Merge) Highest(replies []*ReadReply) LSN {
 	return top + more
 }
 
-// Tail determines a linearizable tail by counting copies of the LSNs between the watermark and
-// highest (X11). An LSN is included if Qw recorded members store it under the same non-void label.
-// It is excluded if it could not reach Qw even with all silent members. If some LSN is neither,
-// decided is false and why gives the reason. The reader then waits for the watermark or for more
-// replies.
+// Tail determines a linearizable tail by counting copies of the LSNs in (watermark, highest] (X11).
+// An LSN is included if Qw recorded members store it under the same non-void label. It is excluded
+// if it could not reach Qw copies even if every silent member had one. If an LSN is neither
+// included nor excluded, "decided" is false and "why" gives the reason. The reader then waits for
+// the watermark or for more replies.
 //
-// replies has one entry per member, nil for a silent one. The caller must read the view after the
-// tail was requested, and obtain the replies after reading the view.
+// The replies slice has one entry per member, which is nil if the member did not reply. The caller
+// must read the view after the tail was requested, and obtain the replies after reading the view.
 func (m *Merge) Tail(highest LSN, replies []*ReadReply) (tail LSN, decided bool, why string) {
 	known := m.Known()
 	for i, r := range replies {

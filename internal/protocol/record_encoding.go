@@ -21,7 +21,7 @@ const RecordOverhead = 4
 
 const moreBit = 1 << 31
 
-// EncodedSize returns the size in a block of a record with an n-byte payload.
+// EncodedSize returns how much space a record takes in a block, given a payload of n bytes.
 func EncodedSize(n int) int { return RecordOverhead + n }
 
 // AppendRecord appends one record to a block and returns the extended block.
@@ -49,8 +49,8 @@ func NextRecord(block []byte) (data []byte, more bool, rest []byte, err error) {
 	return block[RecordOverhead : RecordOverhead+n], more, block[RecordOverhead+n:], nil
 }
 
-// CheckBlock verifies that block holds exactly count records, so that a node stores all of a run or
-// nothing.
+// CheckBlock verifies that the block holds exactly the given number of records. This ensures that a
+// node never stores part of a run.
 func CheckBlock(block []byte, count uint32) error {
 	if count == 0 || count > MaxBatchRecords {
 		return fmt.Errorf("%w: run of %d records", ErrBadMessage, count)

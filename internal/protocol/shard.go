@@ -73,8 +73,8 @@ type Out struct {
 	// NeedForce is set if the batch must reach the device before the replies are sent. The
 	// exceptions are the appends and watermarks of logs with memory durability.
 	NeedForce bool
-	// Promises counts the promises raised in this batch. Fencings counts the ones that fenced a
-	// writer active on this node. Activations counts the epochs activated.
+	// Promises counts the promises raised in this batch. Fencings counts how many of them fenced a
+	// writer that was active on this node. Activations counts the epochs activated.
 	Promises, Fencings, Activations int
 	// Forgotten lists the logs whose state values must be deleted in the same commit, before State
 	// is written.
@@ -134,8 +134,8 @@ type Shard struct {
 }
 
 // Copies gives access to the records that the driver has stored. Compare reports whether the stored
-// record has exactly the bytes data: StatusOK if so, StatusConflict if not, and StatusUnavailable
-// if the record cannot be read. It must not keep data.
+// record equals data. It returns StatusOK if so, StatusConflict if not, and StatusUnavailable if
+// the record cannot be read. It must not retain the data slice.
 type Copies interface {
 	Compare(log LogID, label Epoch, lsn LSN, data []byte) Status
 }
@@ -144,7 +144,7 @@ type Copies interface {
 // with the stored one before acknowledging it again.
 func (s *Shard) SetCopies(c Copies) { s.copies = c }
 
-// NewShard returns an empty shard of the node at incarnation inc.
+// NewShard returns an empty shard for the node with incarnation inc.
 func NewShard(inc Incarnation, rules Rules) *Shard {
 	return &Shard{incarnation: inc, logs: make(map[LogID]*nodeLog), peers: make(map[Incarnation]bool), rules: rules}
 }

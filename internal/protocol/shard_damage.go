@@ -30,13 +30,14 @@ import (
 //     fewer than Qr nodes of the new ensemble knew where the log ends, the log could never be
 //     opened again. Abstaining is safe, because it has the same effect as a lost message.
 
-// RestoreLoss sets the identifier of the store's last loss of unknown extent; 0 means none. Call it
-// before Restore. If a log's state value has a different identifier, the log may have lost its
-// latest writes, including a newer state value. Whole logs may be missing too.
+// RestoreLoss tells the shard about the last time that the store lost an unknown amount of data.
+// The argument identifies that loss; 0 means none. Call it before Restore. If a log's state value
+// has a different identifier, the log may have lost its latest writes, including a newer state
+// value. Whole logs may be missing too.
 func (s *Shard) RestoreLoss(name uint32) { s.loss, s.forgot = name, s.forgot || name != 0 }
 
-// Forgot records that the node may have stored logs that this shard does not know. The driver calls
-// it when another shard has lost data, because a forgotten log can be assigned to any shard.
+// Forgot tells the shard that the node may have lost entire logs. The driver calls it when another
+// shard has lost data, because a forgotten log can be assigned to any shard.
 func (s *Shard) Forgot() { s.forgot = true }
 
 // RestoreLostState notes that the newest state value of a log is lost or unreadable. An older one
@@ -52,8 +53,8 @@ func (s *Shard) RestoreLostState(log LogID) {
 	s.queueState(l) // the store does not report the loss again
 }
 
-// RestoreLostRecords notes that the store may have lost the records r of a log under one label.
-// r.To is MaxLSN if the number of lost records is unknown.
+// RestoreLostRecords notes that the store may have lost a log's records with the given label in the
+// range r. r.To is MaxLSN if the number of lost records is unknown.
 func (s *Shard) RestoreLostRecords(log LogID, label Epoch, r Range) {
 	l := s.logs[log]
 	if l == nil || l.deleted {
@@ -75,7 +76,7 @@ func (s *Shard) RestoreLostRecords(log LogID, label Epoch, r Range) {
 	s.queueState(l)
 }
 
-// Misses reports whether the log still needs an unreadable record. It does unless the record is
+// Misses reports whether the log still needs an unreadable record. A record is needed unless it is
 // archived, void or recorded as lost.
 func (s *Shard) Misses(log LogID, label Epoch, lsn LSN) bool {
 	l := s.logs[log]
@@ -137,11 +138,12 @@ func (s *Shard) doubtIfForgotten(l *nodeLog) {
 }
 
 // Begins passes the result of a Gate's lookup to the shard. The driver calls it before Gate.Found.
-// If the metadata shows no installed epoch, the log was still unwritten when the lookup began, so
-// this node has lost none of its records.
+// If the metadata shows no installed epoch, the log was still unwritten when the lookup began. This
+// node therefore cannot have lost any of the log's records.
 //
-// Without this rule, a node that has forgotten logs would also doubt logs created after the loss.
-// By the time the shard looked up the metadata itself, the first epoch could already be installed.
+// Without this rule, a node that has forgotten logs would also suspect data loss in logs that were
+// created later. By the time the shard looked up the metadata itself, the first epoch could already
+// be installed.
 func (s *Shard) Begins(log LogID, r OnRecord, out *Out) {
 	if !s.forgot || r.State != RecordLive || !r.New {
 		return
@@ -275,12 +277,12 @@ func (l *nodeLog) pruneDamage() bool {
 	return true
 }
 
-// Recorded is the part of a log's metadata from which a node restores a lost state value.
+// Recorded holds the log metadata that a node needs to restore a lost state value.
 type Recorded struct {
 	Epoch Epoch // the highest epoch ever assigned
 	Nonce Nonce // identifies the open that acquired Epoch
-	// Installed is the activation of the last epoch that was installed, as its opener would send
-	// it; nil if no epoch was ever installed.
+	// Installed is the Activate message of the last installed epoch, as the opener would send it.
+	// It is nil if no epoch was ever installed.
 	Installed *Activate
 	Deleted   bool
 	Missing   bool // no log has the id

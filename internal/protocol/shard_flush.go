@@ -14,8 +14,8 @@ type Segment struct {
 	First    LSN
 	Last     LSN
 	CLSN     LSN // this node's watermark when the plan was made; at or above Last, except in a failure snapshot
-	// Complete means that the segment will receive no more records. [First, Last] is then either
-	// its whole unarchived part or, with Holed, one contiguous piece of that part.
+	// Complete means that the segment will receive no more records. [First, Last] is then the
+	// segment's whole unarchived part. If Holed is set, it is one contiguous piece of that part.
 	Complete bool
 	// Rank is this node's place in the order of nodes that may archive the segment. Rank 0 flushes
 	// at once. The others first check whether the object exists (paper 4.3, flush leader by hash
@@ -146,13 +146,14 @@ func (l *nodeLog) flushable(inc Incarnation, now Time, from, limit LSN, rules Ru
 //   - The next record to archive is committed but not stored here. Another node has archived it, or
 //     the log was trimmed past it.
 //   - The node promised an epoch but did not activate it. It may be the only node left that can
-//     report archived-through, and the opener cannot activate any node without that report.
+//     report archived-through. The opener cannot activate any node without that report.
 //   - The log is damaged here and a peer has archived more of it. The damaged records may now exist
 //     only in the archive.
 //
-// blank means that the driver should list at once. It is set in the third case. It is also set if
-// the node stores no unarchived record up to the watermark, as when it has just replaced another
-// node. Such a node has nothing to wait for and cannot report archived-through until it has listed.
+// The "blank" flag means that the driver should list at once. It is set in the third case. It is
+// also set if the node stores no unarchived record up to the watermark. This happens, for example,
+// when it has just replaced another node. Such a node has nothing to wait for and cannot report
+// archived-through until it has listed the archive.
 func (s *Shard) Behind(visit func(log LogID, archived LSN, blank bool)) {
 	for _, l := range s.logs {
 		l.behind(visit)
@@ -240,8 +241,8 @@ func weight(inc Incarnation, log LogID, lsn LSN) uint64 {
 	return x ^ x>>31
 }
 
-// ArchivedObject describes one object in a log's archive. The object proves its records committed
-// only up to its own CLSN (A3).
+// ArchivedObject describes one object in a log's archive. The object proves only that the records
+// up to its own CLSN are committed (A3).
 type ArchivedObject struct {
 	Label       Epoch
 	First, Last LSN
@@ -249,8 +250,8 @@ type ArchivedObject struct {
 }
 
 // Archived reports objects found in the archive, in any order. The shard advances archived-through
-// over the contiguous LSNs that they prove committed (P3, H4). It also drops local copies that are
-// archived and outside the window (P13).
+// over the contiguous LSNs that these objects prove to be committed (P3, H4). It also drops local
+// copies that are archived and outside the window (P13).
 //
 // Both changes go into the same commit. Otherwise a restarted node could report archived records as
 // absent (H5).
@@ -302,8 +303,9 @@ func (s *Shard) SetFlushAge(log LogID, ms uint32, out *Out) {
 	s.markDirtyLazily(l, out)
 }
 
-// Release drops all archived copies of the logs that have had no append for the duration idle. This
-// includes copies within the window, so that an idle tail does not pin a file of the store forever.
+// Release drops the local copies of all archived records from idle logs. A log is idle if it has
+// had no append for the given duration. This includes copies within the window, so that an idle
+// tail does not pin a file of the store forever.
 func (s *Shard) Release(now Time, idle Time, out *Out) {
 	var due []*nodeLog
 	for _, l := range s.logs {

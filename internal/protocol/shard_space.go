@@ -9,8 +9,8 @@ const (
 	SpaceFree Space = iota
 	// SpaceRepairs admits only an opener's repairs, so that a log can be opened while its nodes are
 	// full. A repair of [R, T] is at most one window long. Appends and copies get StatusNoSpace
-	// until space is freed (P14). Copies serve a membership change and may cover all unarchived
-	// records, so they need nodes with free space.
+	// until space is freed (P14). Copies are made during a membership change and may cover all
+	// unarchived records, so they need nodes with free space.
 	SpaceRepairs
 	// SpaceNone admits no records.
 	SpaceNone

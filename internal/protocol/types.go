@@ -34,10 +34,10 @@
 //     at or below x (PR3; History.Void, P8).
 //   - Promises, "absent" replies and acks count only from incarnations in the recorded ensemble
 //     (PR4).
-//   - B never decreases. It is the maximum over the nodes' replies and over start − 1 of every
-//     history entry (PR5; P5).
-//   - An assigned LSN is spent. It commits with the same bytes or its outcome is unknown; the
-//     writer never reuses it for another record (PR6; P10).
+//   - B never decreases. It is the highest of the values that the nodes report and the value start
+//     − 1 of each history entry (PR5; P5).
+//   - An assigned LSN is spent. Either its record commits unchanged, or the outcome is unknown. The
+//     writer never reuses the LSN for another record (PR6; P10).
 package protocol
 
 import (
@@ -58,7 +58,7 @@ func (id LogID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 // in which the copy was last written. Zero means no epoch.
 type Epoch uint64
 
-// Nonce distinguishes opens of a log that won the same epoch number in different object stores.
+// Nonce distinguishes two opens that acquired the same epoch number in different object stores.
 // Each open draws a random nonce and stores it with the epoch in the log's metadata. Zero means
 // none.
 type Nonce uint64
@@ -94,12 +94,12 @@ type HistoryEntry struct {
 }
 
 // History lists the epochs of a log and their start LSNs, in ascending order of epoch. It is part
-// of the log's metadata. Starts never decrease (PR5).
+// of the log's metadata. Start LSNs never decrease (PR5).
 type History []HistoryEntry
 
-// Void reports whether a copy of lsn with the given label is void, which means that a later
-// recorded epoch starts at or below lsn (P8). Starts never decrease, so the first later entry
-// decides.
+// Void reports whether a copy of lsn with the given label is void. A copy is void if a later
+// recorded epoch starts at or below lsn (P8). Start LSNs never decrease, so only the first entry
+// after the label needs checking.
 //
 // The label itself need not be in the history. A copy with an unrecorded label comes from a repair
 // and is valid until a later epoch voids it.
@@ -212,8 +212,8 @@ type Range struct{ From, To LSN }
 type Answer uint8
 
 const (
-	// Unknown means that the node cannot tell, because of an I/O error or a bad checksum or because
-	// it is starting. Unknown never counts as Absent.
+	// Unknown means that the node cannot tell. It has hit an I/O error or a bad checksum, or it is
+	// still starting. Unknown never counts as Absent.
 	Unknown Answer = iota
 	// Present means that the node stores a non-void copy. The node also reports the copy's label.
 	Present
@@ -281,7 +281,7 @@ func (s Status) String() string {
 	return fmt.Sprintf("status(%d)", uint8(s))
 }
 
-// Explain is like String but adds an explanation for users where the name is not enough.
+// Explain is like String but adds an explanation if the name alone would be unclear to users.
 func (s Status) Explain() string {
 	switch s {
 	case StatusNoSpace:
@@ -302,8 +302,8 @@ const (
 	MaxRecordBytes = 8 << 20
 	// MaxBatchRecords is the maximum number of records in one Append, and thus in one batch.
 	MaxBatchRecords = 4096
-	// MaxBlockBytes bounds the record block of one Append. It fits the largest record or batch,
-	// including framing.
+	// MaxBlockBytes bounds the record block of one Append. It is enough for the largest record or
+	// batch, including framing.
 	MaxBlockBytes = MaxRecordBytes + MaxBatchRecords*RecordOverhead
 	// MaxWindow bounds the window W of a log.
 	MaxWindow = 1 << 16
@@ -323,7 +323,7 @@ const (
 	MaxExtents = 1 << 14
 	// MaxLogs bounds the number of logs in a shard. MaxBlankLogs bounds the logs that never had a
 	// writer on that shard. Opening or deleting an unknown log permanently uses memory and disk
-	// space, and anyone who can send a datagram can request it.
+	// space. Anyone who can send a datagram can make such a request.
 	MaxLogs      = 1 << 20
 	MaxBlankLogs = 1 << 16
 	// MaxNameBytes bounds the length of a log's name.

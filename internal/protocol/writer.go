@@ -48,10 +48,10 @@ type WriterConfig struct {
 	Retain int
 	// RetainBytes bounds the payload of the retained records; 0 means 8 MiB.
 	RetainBytes int
-	// BlockBytes is the size limit for an append that combines several records, normally the
-	// payload of a datagram. A larger record or batch is sent in a message of its own.
+	// BlockBytes is the size limit for an append that combines several records. It is normally the
+	// payload size of a datagram. A larger record or batch is sent in a message of its own.
 	BlockBytes int
-	// Flights limits the sends in flight that do not fill a datagram; see inFlight. 0 means
+	// Flights limits how many partly filled datagrams may be in flight; see inFlight. 0 means
 	// defaultFlights.
 	Flights int
 	// SegmentAge is the age at which a segment is cut, so that the tail of an idle or slow log can
@@ -284,16 +284,16 @@ func (w *Writer) Retained() (records, bytes int) {
 	return int(w.next - w.low), w.uncommittedBytes + w.retainedBytes
 }
 
-// NeedsRecordCheck reports whether a node has refused with a higher epoch since the last call. If
-// so, the driver must read the log's metadata and call RecordSeen. One refusal does not prove that
-// the writer has lost the log (X6).
+// NeedsRecordCheck reports whether, since the last call, a node has refused a request and cited a
+// higher epoch. If so, the driver must read the log's metadata and call RecordSeen. One refusal
+// does not prove that the writer has lost the log (X6).
 func (w *Writer) NeedsRecordCheck() bool {
 	c := w.checkMetadata && w.err == nil
 	w.checkMetadata = false
 	return c
 }
 
-// RecordSeen passes the epoch and the deletion state in the log's metadata to the writer.
+// RecordSeen tells the writer which epoch the log's metadata shows, and whether the log is deleted.
 func (w *Writer) RecordSeen(e Epoch, deleted bool) {
 	switch {
 	case w.err != nil:

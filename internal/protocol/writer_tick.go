@@ -60,7 +60,7 @@ func (w *Writer) cutAged(now Time) {
 	}
 }
 
-// CutByAge reports whether a segment was cut because of its age since the last call.
+// CutByAge reports whether, since the last call, a segment was cut because of its age.
 func (w *Writer) CutByAge() bool {
 	cut := w.cutByAge
 	w.cutByAge = false
@@ -100,8 +100,8 @@ func (w *Writer) Finish() {
 }
 
 // Settled reports whether every LSN is committed and at least Qw members have made the watermark
-// durable. These members must also have the seal and, after Finish, the end LSN. The next writer
-// then finds no record with an unknown outcome.
+// durable. These members must also know that the segment is sealed. After Finish, they must know
+// the end LSN too. The next writer then finds no record with an unknown outcome.
 func (w *Writer) Settled() bool {
 	if w.committed != w.next-1 {
 		return false
@@ -263,9 +263,10 @@ func (w *Writer) fastRetransmit(now Time, i int, from LSN, sentAt Time) {
 // TokenTaken notifies a live writer that its own client has acquired epoch e for a reopen. The
 // writer stops with ErrFenced unless e directly follows the client's previous epoch.
 //
-// An epoch in between belonged to another client, which may have written under LSNs that this
-// writer assigned. Continuing would report that client's records as ours (P10). Neither the tail
-// nor the history reveals this case, because history entries with the same start are merged.
+// Any epoch in between belonged to another client. That client may have written its own records at
+// LSNs that this writer assigned. Continuing would report that client's records as this writer's
+// (P10). Neither the tail nor the history reveals this case, because history entries with the same
+// start are merged.
 func (w *Writer) TokenTaken(e Epoch) error {
 	if w.err == nil && e != w.token+1 {
 		w.err = fmt.Errorf("%w: the log's metadata went from epoch %d, which this writer held, to %d",

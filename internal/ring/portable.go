@@ -18,9 +18,9 @@ import (
 // on linux/amd64 and linux/arm64. It is slower than the Linux implementation, because each datagram
 // needs a goroutine handoff and its own system call.
 //
-// One goroutine reads datagrams, and each stream has another. These goroutines pass packets to the
-// owner through a channel. While the channel is full, packets wait in the kernel, which drops
-// datagrams once its buffer is full.
+// One goroutine reads datagrams, and each stream has its own reading goroutine. These goroutines
+// pass packets to the owner through a channel. While the channel is full, packets wait in the
+// kernel, which drops datagrams once its buffer is full.
 //
 // One goroutine at a time owns the socket. Other goroutines may call only Wake, NewBatch,
 // SendBatch, Attach, Detach, Alive, Stats, LocalAddr and Close. Config.Spin and Config.BusyPoll
@@ -385,7 +385,7 @@ func (b *Batch) AddParts(to Addr, head, body []byte) bool {
 	return true
 }
 
-// Send queues a packet. data is borrowed until the next Flush, Wait or Recv, which sends it. A full
+// Send queues a packet. It borrows data until the next Flush, Wait or Recv sends the packet. A full
 // queue is flushed.
 func (s *Socket) Send(to Addr, data []byte) { s.SendParts(to, nil, data) }
 

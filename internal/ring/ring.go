@@ -1,9 +1,10 @@
 // Package ring provides a single-threaded network event loop. One thread receives datagrams, sends
-// replies and waits for wake-ups or a deadline. The Go scheduler never comes between a datagram and
-// its reply. Each shard of a log node owns a Socket, and so does a client's receiver. The client's
-// senders share that socket through SendBatch.
+// replies and waits for wake-ups or a deadline. The Go scheduler is not involved between receiving
+// a datagram and replying to it. Each shard of a log node owns a Socket, and so does a client's
+// receiver. The client's senders share that socket through SendBatch.
 //
-// Send only queues a packet. Flush, Wait and Recv transmit the queue. A typical loop is:
+// Send queues a packet but does not transmit it. Flush, Wait and Recv transmit the queue. A typical
+// loop is:
 //
 //	Recv()            never blocks
 //	...               process the packets, make the changes durable, encode the replies
@@ -28,9 +29,9 @@
 //
 // # Invariants
 //
-//   - Calls that can block notify the Go runtime, so that garbage collection never waits for the
-//     network (RG1). These are Wait, RecvWait, and sends on a full buffer. Other calls skip the
-//     notification, which would cost more than the call.
+//   - If a call can block, it notifies the Go runtime, so that garbage collection never waits for
+//     the network (RG1). The blocking calls are Wait, RecvWait, and sends on a full buffer. Other
+//     calls skip the notification, which would cost more than the call.
 //   - Datagrams cause no allocations after Listen and NewBatch (RG2).
 //   - The socket may drop datagrams, and counts every drop in Stats (RG3).
 package ring

@@ -106,7 +106,7 @@ func (b *Batch) reset() {
 	b.n, b.skip, b.streams = 0, 0, b.streams[:0]
 }
 
-// Send queues a datagram. data is borrowed until the next Flush, Wait or Recv, which sends it. A
+// Send queues a datagram. It borrows data until the next Flush, Wait or Recv sends the datagram. A
 // full queue is flushed.
 func (s *Socket) Send(to Addr, data []byte) { s.SendParts(to, nil, data) }
 

@@ -117,10 +117,10 @@ func Open(
 	return openCore(dir, opt, inc, nil, rules, now)
 }
 
-// Reopen is like Open for a store that should already exist. loss is the last known result of
-// Core.Loss. If the store is missing, all its data counts as lost. A store with a different loss ID
-// is an outdated copy, such as a volume that was unmounted for a while. Reopen treats that as a
-// loss of unknown extent.
+// Reopen is like Open for a store that should already exist. The loss argument is the last known
+// result of Core.Loss. If the store is missing, all its data counts as lost. A store with a
+// different loss ID is an outdated copy, such as a volume that was unmounted for a while. Reopen
+// treats that as a loss of unknown extent.
 func Reopen(
 	dir string, opt lst.Options, inc protocol.Incarnation, loss uint32, rules protocol.Rules, now protocol.Time,
 ) (*Core, lst.RecoveryReport, error) {
@@ -248,8 +248,8 @@ func (c *Core) SetFlushAge(log protocol.LogID, ms uint32) {
 	c.drain()
 }
 
-// Release drops all archived records, including the last window, from logs that have had no append
-// for the duration idle.
+// Release drops all archived records, including the last window, from idle logs. A log is idle if
+// it has had no append for the given duration.
 func (c *Core) Release(now protocol.Time, idle protocol.Time) {
 	if c.err != nil {
 		return
@@ -525,7 +525,7 @@ func (c *Core) Behind(visit func(log protocol.LogID, archived protocol.LSN, blan
 	c.machine.Behind(visit)
 }
 
-// Endangered lists the logs that wait for a failure snapshot (see protocol.Shard.Endangered).
+// Endangered lists the logs that need a failure snapshot (see protocol.Shard.Endangered).
 func (c *Core) Endangered(
 	living *protocol.Living, unknown func(
 		protocol.Incarnation,
@@ -535,7 +535,7 @@ func (c *Core) Endangered(
 }
 
 // Snapshot visits the ranges that belong in a log's failure snapshot (see protocol.Shard.Snapshot).
-// They are consistent with a View in the same way as for Flushable.
+// As with Flushable, they are consistent with a View taken before the next Step.
 func (c *Core) Snapshot(log protocol.LogID, limit protocol.LSN, now protocol.Time, visit func(protocol.Segment)) {
 	c.machine.Snapshot(log, limit, now, visit)
 }

@@ -138,7 +138,7 @@ func logOf(id lst.StreamID) (protocol.LogID, protocol.Epoch) {
 	return protocol.LogID(binary.BigEndian.Uint64(id[:8])), protocol.Epoch(binary.BigEndian.Uint64(id[8:]))
 }
 
-// Wants returns the requests that damaged logs need now; see protocol.Shard.Wants.
+// Wants returns the repair requests that are now due for damaged logs; see protocol.Shard.Wants.
 func (c *Core) Wants(now protocol.Time, limit int) []protocol.Want {
 	if c.err != nil {
 		return nil
@@ -161,7 +161,7 @@ func (c *Core) Recorded(log protocol.LogID, r protocol.Recorded) {
 	}
 }
 
-// Begins passes the log metadata that a Gate has read to the shard (see protocol.Shard.Begins).
+// Begins gives the shard the log metadata that a Gate has read (see protocol.Shard.Begins).
 func (c *Core) Begins(log protocol.LogID, r protocol.OnRecord) {
 	if c.err != nil {
 		return

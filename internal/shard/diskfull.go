@@ -76,7 +76,7 @@ func (c *Core) checkSpace(now protocol.Time, a *protocol.Append) {
 	}
 }
 
-// RecheckSpace makes a full shard check for free space even though no append has arrived.
+// RecheckSpace tells a full shard to check for free space, even though no append has arrived.
 func (c *Core) RecheckSpace(now protocol.Time) {
 	if c.space != protocol.SpaceFree && c.err == nil {
 		c.begin()

@@ -17,7 +17,8 @@ type Mutant struct {
 	// Breaks names the rule and describes how the mutant breaks it.
 	Breaks string
 	Rules  protocol.Rules
-	// World is set for a mutant that seeds rarely expose. The explorer searches this world instead.
+	// World is set if random simulation rarely exposes the mutant. The explorer searches this world
+	// instead.
 	World *explore.Options
 	// ReplyBeforeCommit sends a batch's replies while its write is in flight (P14).
 	ReplyBeforeCommit bool

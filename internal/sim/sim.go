@@ -15,7 +15,7 @@
 // The nodes run internal/shard, internal/archiver and internal/collect. Only the sockets and the
 // loop around the shard core are written for the simulator.
 //
-// The same seed always produces the same run, byte for byte. To keep it so, only one event or proc
+// The same seed always produces the same run, byte for byte. To ensure this, only one event or proc
 // runs at a time (scheduler.go), and nothing may depend on the iteration order of a map. Procs are
 // coroutines, so production code that waits for the object store runs unchanged.
 //
@@ -87,8 +87,8 @@ func missing(counters map[string]int, seeds, enough int) (names []string) {
 // OK reports whether no rule was violated and every required event occurred.
 func (r *Report) OK() bool { return len(r.Failures) == 0 && len(r.Missing) == 0 }
 
-// Run runs a range of seeds. If o.Trace is set, it runs each failing seed again with tracing, and
-// also reports if the second run differs from the first.
+// Run runs a range of seeds. If o.Trace is set, it runs each failing seed again with tracing. It
+// also reports any seed whose two runs differ.
 func Run(o Options) *Report {
 	start, cpu := time.Now(), simkit.CPUTime()
 	r := &Report{From: o.From, Seeds: o.Seeds}
@@ -154,8 +154,8 @@ func inOrder[T any](workers, n int, work func(i int) T, use func(i int, result T
 	}
 }
 
-// Mutants tries to kill each mutant with at most n seeds, and returns the verdicts in order. If
-// only is not empty, it lists the mutants to try, separated by commas.
+// Mutants tries to kill each mutant with at most n seeds, and returns the verdicts in order. If the
+// "only" argument is not empty, it lists the mutants to try, separated by commas.
 func Mutants(from uint64, n int, only string, each func(Verdict)) []Verdict {
 	var out []Verdict
 	for _, m := range mutants() {

@@ -13,8 +13,8 @@ import (
 // Every is the default distance between the traced LSNs of a log.
 const Every = 1024
 
-// Interval converts a configured distance to the argument for Pick by rounding it up to a power of
-// two. Zero selects Every, and a negative value disables tracing.
+// Interval rounds a configured sampling interval up to a power of two, as Pick requires. Zero
+// selects Every, and a negative value disables tracing.
 func Interval(n int) uint64 {
 	switch {
 	case n == 0:
@@ -25,9 +25,9 @@ func Interval(n int) uint64 {
 	return 1 << bits.Len64(uint64(n)-1)
 }
 
-// Pick returns the lowest traced LSN in [first, last], or 0 if there is none. every must be a power
-// of two, or 0 to disable tracing. Each log has its own offset, so that logs advancing in step are
-// not all traced at once.
+// Pick returns the lowest traced LSN in [first, last], or 0 if there is none. The interval must be
+// a power of two, or 0 to disable tracing. Each log has its own offset, so that logs advancing in
+// step are not all traced at once.
 func Pick(log protocol.LogID, first, last protocol.LSN, every uint64) protocol.LSN {
 	if every == 0 {
 		return 0
@@ -46,11 +46,11 @@ type Node struct {
 	Log   string       `json:"log"` // id
 	Epoch uint64       `json:"epoch"`
 	LSN   protocol.LSN `json:"lsn"`
-	// Appends is how many append requests the batch had.
+	// Appends is the number of append requests in the batch.
 	Appends int `json:"appends"`
-	// Apply is the time from when the shard reaches the append until the batch is complete. Write
-	// is the duration of the commit. Reply is the time to send or queue all replies. A client may
-	// receive its reply before that stage ends.
+	// Apply starts when the shard begins to process the append, and ends when the batch is
+	// complete. Write is the duration of the commit. Reply is the time to send or queue all
+	// replies. A client may receive its reply before that stage ends.
 	Apply int64 `json:"apply_ns"`
 	Write int64 `json:"write_ns"`
 	Reply int64 `json:"reply_ns"`

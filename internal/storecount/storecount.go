@@ -14,7 +14,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// Nodes and clients share these metrics. The user label names the component that made the request.
+// Nodes and clients share these metrics. The "user" label identifies the component that made the
+// request.
 var (
 	Requests = &metrics.Desc{
 		Name:   "btrlog_object_store_requests_total",

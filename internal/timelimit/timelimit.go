@@ -31,9 +31,10 @@ func of(ctx context.Context) *watch {
 	return w
 }
 
-// WithoutProgress returns a context that is canceled after limit passes with no progress. [Why]
-// then returns an error that wraps context.DeadlineExceeded. The parameter what starts the error's
-// text, for example "the listing returned no log". Call stop when the work is done.
+// WithoutProgress returns a context that is canceled if the work makes no progress within the
+// limit. [Why] then returns an error that wraps context.DeadlineExceeded. The error's text begins
+// with the given string, for example "the listing returned no log". Call stop when the work is
+// done.
 func WithoutProgress(ctx context.Context, limit time.Duration, what string) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	w := &watch{limit: limit}

@@ -14,14 +14,15 @@ import (
 type Handler interface {
 	// OnAck applies an acknowledgement, which is valid only during the call.
 	OnAck(now protocol.Time, h wire.Header, a *protocol.Ack)
-	// OnReply applies any other reply. Unless whole is set, the node may have shortened the reply's
-	// lists to fit a datagram.
+	// OnReply applies any other reply. Unless the "whole" flag is set, the node may have shortened
+	// the reply's lists to fit a datagram.
 	OnReply(now protocol.Time, h wire.Header, m protocol.Reply, whole bool)
-	// Advance follows one or more replies. It wakes waiters and sends the messages that are due.
+	// Advance is called after one or more replies have been applied. It wakes waiters and sends the
+	// messages that are due.
 	Advance(now protocol.Time, out *Outbox)
 	// Tick is called when the endpoint's timer expires.
 	Tick(now protocol.Time, out *Outbox)
-	// Flush sends the messages that the handler kept back after Endpoint.Defer.
+	// Flush sends the messages that the handler held back after Endpoint.Defer.
 	Flush(now protocol.Time, out *Outbox)
 	// OnLookup reports that a node's metadata record was read.
 	OnLookup(l Lookup)
@@ -59,7 +60,8 @@ func (e *Endpoint) Unregister() {
 	e.transport.timers.stop(&e.timer)
 }
 
-// Arm asks for a call of Tick at the given time. An earlier request stays in force.
+// Arm schedules a call to Tick at the given time. If a call is already scheduled for an earlier
+// time, that time is kept.
 func (e *Endpoint) Arm(at protocol.Time) { e.transport.arm(&e.timer, at) }
 
 // Endpoints returns all registered endpoints.

@@ -173,8 +173,8 @@ func (t *Transport) deliver(handler Handler, h wire.Header, m protocol.Message) 
 }
 
 // Call sends one request over HTTP and returns the reply. After an error the outcome is unknown,
-// and the request may be repeated. limit applies to the time without progress, so that a large
-// record can cross a slow path.
+// and the request may be repeated. The time limit restarts whenever the transfer makes progress, so
+// that a large record can cross a slow path.
 func (t *Transport) Call(
 	ctx context.Context, n *Node, request protocol.Request, limit time.Duration,
 ) (protocol.Message, error) {

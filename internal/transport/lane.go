@@ -114,7 +114,7 @@ type quorum struct {
 	size  int
 }
 
-// SetQuorum declares that the endpoint's appends need replies from size of the given peers.
+// SetQuorum sets how many of the given peers must reply to the endpoint's appends.
 func (e *Endpoint) SetQuorum(peers []*Peer, size int) { e.quorum.Store(&quorum{peers, size}) }
 
 // busy reports whether an append would have to wait at a shard before it could commit.
@@ -133,7 +133,7 @@ func (e *Endpoint) busy() bool {
 	return known && idle < q.size
 }
 
-// Defer reports whether the handler should keep its messages back. If so, the transport calls Flush
+// Defer reports whether the handler should hold back its messages. If so, the transport calls Flush
 // when the shards reply, or after about a millisecond. SetQuorum must have been called.
 func (e *Endpoint) Defer(now protocol.Time) bool {
 	if !e.busy() {

@@ -46,8 +46,8 @@ func (n *Node) Incarnation() protocol.Incarnation {
 	return 0
 }
 
-// DatagramLimit returns the size of the largest datagram for this node in bytes. While the node's
-// address is unknown, that is the limit of the wire format.
+// DatagramLimit returns the maximum size, in bytes, of a datagram to this node. While the node's
+// address is unknown, it returns the wire format's limit.
 func (n *Node) DatagramLimit() int {
 	if at := n.location.Load(); at != nil {
 		return at.limit
@@ -87,8 +87,8 @@ func (n *Node) noteOutcome(err error) {
 	}
 }
 
-// Incompatible finds the named nodes that seem silent because their replies are unusable. It maps
-// each of them to the reason, and returns nil if there are none.
+// Incompatible reports which of the named nodes seem silent because their replies are unusable. It
+// maps each of them to the reason, and returns nil if there are none.
 func (t *Transport) Incompatible(silent []string) (reasons map[string]string) {
 	for _, name := range silent {
 		if m := t.nodes.get(protocol.NodeID(name)).mismatch.Load(); m != nil && time.Since(m.at) < mismatchFor {

@@ -23,15 +23,15 @@ const (
 	maxStreamed = 4096
 )
 
-// Peer is one endpoint's view of one node. The handler must serialize its calls.
+// Peer is one endpoint's view of one node. The handler must not call a Peer's methods concurrently.
 //
-// An append has three paths to a node, so it never depends on one that the network lacks:
+// An append can reach a node by three paths, so it still arrives if the network blocks one:
 //
 //	datagram   if it fits; this is the fastest path
 //	stream     if it does not fit, or a large datagram went unanswered; TCP to the log's shard
 //	HTTP       if there is no stream, or the stream delivered no reply
 //
-// A reply returns on the path of its request.
+// A reply takes the same path as its request.
 type Peer struct {
 	Node        *Node
 	Incarnation protocol.Incarnation
@@ -53,7 +53,7 @@ type streamedAppend struct {
 }
 
 // Connect returns a peer for each member, in order. ctx limits the address lookups. The peers stop
-// making HTTP requests when lifetime ends.
+// making HTTP requests when the lifetime context ends.
 func (e *Endpoint) Connect(ctx, lifetime context.Context, members protocol.Ensemble) []*Peer {
 	peers := make([]*Peer, len(members))
 	for i, n := range e.transport.LocateAll(ctx, members) {
@@ -62,7 +62,7 @@ func (e *Endpoint) Connect(ctx, lifetime context.Context, members protocol.Ensem
 	return peers
 }
 
-// Silent reports whether the node has not replied since the last message to it.
+// Silent reports whether the node has been silent since the last message was sent to it.
 func (p *Peer) Silent() bool { return p.unansweredSince != 0 }
 
 // OnReply records a reply from the node, and the shard that sent it.
@@ -89,8 +89,9 @@ func (p *Peer) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	}
 }
 
-// OnLookup applies a lookup. It reports whether the lookup explains a stranger's refusal at the
-// peer's address. Only a lookup that began after the refusal can do that.
+// OnLookup applies the result of a lookup. It returns true if another incarnation refused a request
+// at the peer's address, and this lookup can explain why. The lookup must have begun after the
+// refusal.
 func (p *Peer) OnLookup(l Lookup) (explains bool) {
 	if l.node != p.Node {
 		return false
@@ -104,7 +105,7 @@ func (p *Peer) OnLookup(l Lookup) (explains bool) {
 	return explains
 }
 
-// Relocate returns to the node's well-known port and looks its address up again.
+// Relocate switches back to the node's well-known port and looks up the node's address again.
 func (p *Peer) Relocate() {
 	p.lane.Store(nil)
 	p.endpoint.transport.suspect(p.Node)

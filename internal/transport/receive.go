@@ -116,15 +116,17 @@ func (t *Transport) BeginWait() {
 // EndWait unregisters a waiter.
 func (t *Transport) EndWait() { t.receiver.waiting.Add(-1) }
 
-// ExpectWait sends the background goroutine into standby, because the caller will soon receive.
+// ExpectWait puts the background goroutine on standby, because the caller will soon receive replies
+// itself.
 func (t *Transport) ExpectWait() {
 	t.receiver.callerSeen.Store(int64(t.Now() + receiveFor))
 	t.socket.Wake()
 }
 
-// ReceiveUntil receives on the caller's goroutine until done returns true. It gives up after about
-// two milliseconds, or at once if another goroutine waits or receives. It then returns false and
-// registers the caller as a waiter, who must call EndWait.
+// ReceiveUntil receives replies on the caller's goroutine until the done callback returns true. It
+// gives up after about two milliseconds, or at once if another goroutine is already waiting or
+// receiving. It then returns false and registers the caller as a waiter. The caller must later call
+// EndWait.
 func (t *Transport) ReceiveUntil(done func() bool) bool {
 	return t.asReceiver(done, func(protocol.Time) error {
 		packets, err := t.socket.RecvWait()

@@ -1,4 +1,4 @@
-// Package transport is the client's network. It moves messages between the protocol's state
+// Package transport is the client's network layer. It moves messages between the protocol's state
 // machines and the log nodes, and it drives the machines' timers. All logs of a client share one
 // Transport, with one UDP socket and a few TCP connections to each node.
 //
@@ -6,12 +6,12 @@
 //	   ▲          └────► HTTP request ───────────────────►      │
 //	   └─── Endpoint ◄── receiver ◄─────────────────────────────┘
 //
-// A Handler is a writer, or an open in progress. Its Endpoint connects it to the receiver, and it
-// has one Peer for each node of its log.
+// A Handler is a writer, or an open in progress. An Endpoint connects the handler to the receiver.
+// The handler has one Peer for each node of its log.
 //
 // The transport may drop, delay, duplicate or reorder any message. The protocol retransmits, so
-// safety never depends on this package. Handlers fill an Outbox under their own lock and send it
-// after they have released the lock. Appends allocate nothing in the steady state.
+// safety never depends on this package. Handlers fill an Outbox under their own lock and send the
+// messages after releasing the lock. Appends allocate nothing in the steady state.
 package transport
 
 import (
@@ -33,9 +33,10 @@ import (
 type Config struct {
 	// Log receives warnings about nodes and network paths.
 	Log *sparselog.Logger
-	// Timeout limits each lookup, each dial, and the time an HTTP request may make no progress.
+	// Timeout limits each lookup and each dial. It also limits how long an HTTP request may go
+	// without progress.
 	Timeout time.Duration
-	// MaxDatagramBytes limits the size of datagrams. Zero leaves the limit to the path's MTU.
+	// MaxDatagramBytes limits the size of datagrams. Zero means that the path's MTU sets the limit.
 	MaxDatagramBytes int
 }
 
@@ -65,7 +66,7 @@ type Transport struct {
 }
 
 // New returns a Transport that can make HTTP requests. Call Start before any other use. Background
-// work ends with ctx, which the caller must cancel before Close.
+// work stops when ctx ends. The caller must cancel ctx before calling Close.
 func New(ctx context.Context, cfg Config) *Transport {
 	t := &Transport{cfg: cfg, ctx: ctx, began: time.Now()}
 	t.receiver.wake = make(chan struct{}, 1)

@@ -7,8 +7,8 @@ import "encoding/binary"
 // make a message undeliverable.
 const SafeDatagramBytes = 1200
 
-// Bundle gathers encoded messages for one node and cuts them into packets. The messages may belong
-// to different logs. The zero value is empty.
+// Bundle gathers encoded messages for one node and groups them into packets. The messages may
+// belong to different logs. The zero value is empty.
 type Bundle struct {
 	buf  []byte
 	next int // offset of the first message that Next has not returned
@@ -21,8 +21,9 @@ func (b *Bundle) Add(messages []byte) { b.buf = append(b.buf, messages...) }
 // Len returns the size of the remaining messages in bytes.
 func (b *Bundle) Len() int { return len(b.buf) - b.next }
 
-// Next removes as many messages as fit a packet of limit bytes, but at least one. The packet is
-// head followed by body. head is valid until the next call, and body until Reset.
+// Next removes as many messages as fit a packet of limit bytes, but at least one. The packet
+// consists of the returned head and body. The head is valid until the next call, and the body is
+// valid until Reset.
 func (b *Bundle) Next(h Header, limit int) (head, body []byte) {
 	rest := b.buf[b.next:]
 	n := 0

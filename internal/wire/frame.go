@@ -63,8 +63,8 @@ func WriteMessage(w io.Writer, cluster ClusterID, replyTo uint16, m protocol.Mes
 	return err
 }
 
-// ReadMessage reads one frame of at most limit bytes. A limit of zero or above MaxFrameBytes means
-// MaxFrameBytes. The returned message owns its memory.
+// ReadMessage reads one frame of at most limit bytes. If the limit is zero or exceeds
+// MaxFrameBytes, MaxFrameBytes applies. The returned message owns its memory.
 //
 // ReadMessage returns io.EOF if the stream ends between frames, and io.ErrUnexpectedEOF if it ends
 // within one. After any other error, stop reading the stream. The caller may still reply to a

@@ -126,8 +126,8 @@ func (r *Reader) u64(off int) uint64 {
 	return binary.LittleEndian.Uint64(r.msg[MessageHeaderBytes+off:])
 }
 
-// Append decodes the current message into a. Block aliases the packet. The caller must validate the
-// block's records with protocol.CheckBlock.
+// Append decodes the current message into *a. The Block field aliases the packet. The caller must
+// validate the block's records with protocol.CheckBlock.
 func (r *Reader) Append(a *protocol.Append) error {
 	switch {
 	case r.Kind() != protocol.KindAppend:
@@ -154,7 +154,7 @@ func (r *Reader) Append(a *protocol.Append) error {
 	return checkAppend(a)
 }
 
-// Ack decodes the current message into a.
+// Ack decodes the current message into *a.
 func (r *Reader) Ack(a *protocol.Ack) error {
 	switch {
 	case r.Kind() != protocol.KindAck:

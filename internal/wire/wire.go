@@ -65,8 +65,8 @@ const (
 	// more).
 	MaxDatagramBytes = 65507
 
-	// MaxFrameBytes bounds a packet sent over TCP. It fits a FetchReply that exceeds MaxReplyBytes
-	// by one record and has every list at its maximum length.
+	// MaxFrameBytes bounds a packet sent over TCP. It allows for the largest FetchReply, which
+	// exceeds MaxReplyBytes by one record and has every list at its maximum length.
 	MaxFrameBytes = 32 << 20
 	// MaxReplyBytes is the largest MaxBytes allowed in a Fetch or Read. Records are measured with
 	// protocol.EncodedSize.
@@ -97,8 +97,8 @@ type Header struct {
 	ReplyTo uint16
 }
 
-// These errors are reasons to count and drop a packet without replying. Only a *VersionError may
-// get a reply (see Answerable).
+// After one of these errors, the receiver counts the packet and drops it without replying. Only a
+// *VersionError may get a reply (see Answerable).
 var (
 	// ErrNotOurs means that the packet is too short or belongs to another protocol.
 	ErrNotOurs = errors.New("wire: not a packet of this protocol")

@@ -16,9 +16,9 @@ const (
 // capacity suffices.
 //
 // Addressing the same packet to another node costs only a 32-byte hash. Readdress patches the
-// packet in place, which suits one system call per node. Head and Body leave the shared body
-// untouched, so a single sendmmsg can reach all nodes (ring.Socket.SendParts). Use Head and Body on
-// the append path, because they need only one copy and one system call.
+// packet in place, which suits a sender that makes one system call per node. Head and Body leave
+// the shared body untouched, so a single sendmmsg can reach all nodes (ring.Socket.SendParts). Use
+// Head and Body on the append path, because they need only one copy and one system call.
 type Writer struct {
 	buf     []byte
 	limit   int

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Side is one side of a comparison. It runs one block of work and returns the time to count, which
+// Side is one side of a comparison. It runs one block of work and returns the measured time, which
 // may exclude setup.
 type Side func(block int) (time.Duration, error)
 

@@ -39,7 +39,7 @@ type Fault struct {
 	ShortBytes int
 }
 
-// Inject adds a fault. The fault stays active until it has failed f.Times operations or ClearFaults
+// Inject adds a fault. The fault stays active until it has caused f.Times failures or ClearFaults
 // is called.
 func (m *Mem) Inject(f Fault) {
 	m.mu.Lock()

@@ -29,10 +29,10 @@ type MemOptions struct {
 	CapacityBytes int64
 	// BlockBytes is the direct-I/O alignment; 0 means 512.
 	BlockBytes int
-	// NoDirect makes opening with Direct fail, like an old tmpfs.
+	// NoDirect makes the disk reject the Direct flag, as an old tmpfs does.
 	NoDirect bool
-	// LieAboutSync makes Sync, SyncDir and DSync writes report success without
-	// making anything durable. It exists to prove that crash tests can fail.
+	// LieAboutSync turns off durability, although Sync, SyncDir and writes with DSync still report
+	// success. It exists to prove that crash tests can fail.
 	LieAboutSync bool
 	// ReadyBytes is the value that Readier.ReadyBytes returns for files opened for buffered
 	// writing.

@@ -53,7 +53,7 @@ type FS interface {
 	Remove(name string) error
 	// List returns the base names of the entries of dir in ascending order.
 	List(dir string) ([]string, error)
-	// SyncDir makes created and removed entries of dir durable.
+	// SyncDir makes file creations and removals in dir durable.
 	SyncDir(dir string) error
 	// Lock acquires an exclusive lock on the named file, and creates the file if necessary. If the
 	// lock is already held, Lock returns ErrLocked without waiting. Close the result to release the
@@ -74,7 +74,7 @@ type File interface {
 	// Writes in that range then cannot run out of space. Allocate returns ErrNotSupported if the
 	// file system cannot guarantee this.
 	Allocate(size int64) error
-	// BlockSize returns the alignment that writes need, in bytes. It is 1 unless the file was
+	// BlockSize returns the required alignment for writes, in bytes. It is 1 unless the file was
 	// opened with Direct.
 	BlockSize() int
 	// Fd returns the descriptor for raw system calls, or ^uintptr(0) if there is none.
@@ -91,14 +91,14 @@ type Readier interface {
 	// ReadyBytes returns how many bytes to zero at a time, a power of two. It returns 0 if calling
 	// Ready has no benefit. Set synced if every append is followed by a Sync.
 	ReadyBytes(synced bool) int
-	// Ready writes n zeros at off. The range must lie within one unit of ReadyBytes. It must
-	// contain no data, and must not be written until Ready returns. As with any write, a crash may
-	// keep only some of the zeros.
+	// Ready writes n zeros at the given offset. The range must lie within one unit of ReadyBytes.
+	// It must contain no data, and must not be written until Ready returns. As with any write, a
+	// crash may keep only some of the zeros.
 	Ready(off int64, n int) error
 }
 
 // Warmer is a File that can load data into the page cache asynchronously.
 type Warmer interface {
-	// Warm starts loading n bytes at off. It is only a hint and reports no result.
+	// Warm starts loading n bytes at the given offset. It is only a hint and reports no result.
 	Warm(off, n int64)
 }

@@ -19,7 +19,7 @@
 // returns 412. The service assigns a new ETag on every write. Azure imposes three restrictions:
 //
 //   - A key may have at most 254 elements. No element may end in a dot, because Azure would drop
-//     the dot. Other keys are rejected as invalid.
+//     the dot. Keys that break these rules are rejected as invalid.
 //   - Metadata names must be identifiers. A hyphen is therefore stored as "_h", and a leading digit
 //     gets the prefix "_d". A value that is empty or begins with "=" gets the prefix "=".
 //   - Accounts with a hierarchical namespace are not supported, because they do not list keys in

@@ -21,7 +21,7 @@ import (
 type Options struct {
 	// DialTimeout limits the time to connect and complete the first exchange. The default is 2 s.
 	DialTimeout time.Duration
-	// RequestTimeout limits one attempt at one node, until the response headers arrive. The default
+	// RequestTimeout limits how long each attempt waits for a node's response headers. The default
 	// is 10 s. A PUT gets one extra second per MiB of body. If all n nodes hang, a request takes n
 	// times as long.
 	RequestTimeout time.Duration

@@ -39,9 +39,9 @@ type HandlerOptions struct {
 
 const chunkBytes = 64 << 10
 
-// Handler serves the objects of store whose keys are under prefix. For example, the prefix
-// "cluster" allows "cluster/x", but not "cluster" or "clusters/x". An empty prefix allows all keys.
-// Requests and listings outside the prefix fail with ErrDenied.
+// Handler serves the store's objects under the given key prefix. For example, the prefix "cluster"
+// allows "cluster/x", but not "cluster" or "clusters/x". An empty prefix allows all keys. Requests
+// and listings outside the prefix fail with ErrDenied.
 //
 // Mount the handler at [Path] without stripping the path. The handler checks no credentials, so
 // anyone who can reach it can read and write under prefix.

@@ -17,7 +17,8 @@
 //
 //  1. Every reply carries the Btrlog-Store header. A reply without it comes from a proxy, another
 //     program, or a node that is still starting. The client never treats such a reply as the
-//     store's result. In particular, its 404 does not mean that the object is missing.
+//     store's result. In particular, a 404 without the header does not mean that the object is
+//     missing.
 //  2. The Btrlog-Error header determines the error kind. The status code is only for people and
 //     proxies.
 //  3. The client returns ErrUnknown for a write that may have been sent but got no definite reply.

@@ -13,8 +13,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-// List implements objstore.Store. It reads the directories that the prefix selects and the header
-// of every object of the page.
+// List implements objstore.Store. It reads the directories that the prefix selects. It also reads
+// the header of every object on the page.
 func (s *Store) List(ctx context.Context, prefix, startAfter string, limit int) (objstore.Page, error) {
 	limit, err := objstore.CheckList(s.String(), prefix, limit)
 	if err != nil {

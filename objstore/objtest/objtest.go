@@ -50,8 +50,8 @@ func (l Limits) usable(keys []string) []string {
 	})
 }
 
-// Run runs the whole suite. open returns an empty store (or an empty prefix of one) that the
-// suite may fill; it is called once per subtest.
+// Run runs the whole suite. The open function is called once per subtest. It must return an empty
+// store, or an empty prefix of a store, for the suite to fill.
 func Run(t *testing.T, open func(t *testing.T) objstore.Store) { RunLimited(t, Limits{}, open) }
 
 // RunLimited is Run for a server with limits.

@@ -17,10 +17,10 @@ import (
 
 // Remote describes a backend that reaches its server over HTTP through a third-party SDK.
 type Remote struct {
-	// Open opens an empty store and wraps its HTTP transport with the function around.
+	// Open opens an empty store and wraps its HTTP transport with the given function.
 	Open func(t *testing.T, around func(http.RoundTripper) http.RoundTripper) objstore.Store
 	// StripConditions strips conditions from a request, to simulate a server that ignores them. The
-	// flags absent and match select the conditions to strip.
+	// two flags, "absent" and "match", select the conditions to strip.
 	StripConditions func(req *http.Request, absent, match bool)
 	// Gone opens a store whose bucket does not exist. If Gone is nil, that test is skipped.
 	Gone func(t *testing.T) objstore.Store

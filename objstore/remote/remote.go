@@ -48,8 +48,8 @@ func NewTransport() *http.Transport {
 // credentials are not sent to another host.
 func NoRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// Fate records what happened to the requests made with a context from Track. It is safe for
-// concurrent use.
+// Fate records the outcome of the requests that use a context from Track. It is safe for concurrent
+// use.
 type Fate struct {
 	sent     atomic.Bool
 	requests atomic.Int64
@@ -129,7 +129,8 @@ type Body struct {
 	left       int64
 }
 
-// NewBody returns a Body that expects exactly want bytes from r. Closing the Body closes r.
+// NewBody returns a Body that expects exactly the given number of bytes from r. Closing the Body
+// closes r.
 func NewBody(store, key string, r io.ReadCloser, want int64) *Body {
 	return &Body{store: store, key: key, r: r, left: want}
 }

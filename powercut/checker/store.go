@@ -56,7 +56,7 @@ func (s *Store) Run() uint64 {
 	return s.run
 }
 
-// Event records an event from a writing worker.
+// Event handles an event from a writing worker.
 func (s *Store) Event(e *guest.Event, now time.Time) {
 	st := &s.streams[e.Stream]
 	switch e.Kind {
@@ -71,7 +71,7 @@ func (s *Store) Event(e *guest.Event, now time.Time) {
 	}
 }
 
-// Found records a "record" or "stream" event, which describes the store's contents after a cut.
+// Found handles a "record" or "stream" event, which describes the store's contents after a cut.
 func (s *Store) Found(e *guest.Event, v *Verdict) {
 	st := &s.streams[e.Stream]
 	if e.Kind == "stream" {

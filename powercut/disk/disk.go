@@ -2,8 +2,8 @@
 // machine accesses the device over NBD.
 //
 // The device has these invariants:
-//   - A write is durable only if a later flush has completed, or if it completed with the FUA
-//     (force unit access) flag (PD1).
+//   - A write is durable only if a later flush has completed, or if the write itself completed with
+//     the FUA (force unit access) flag (PD1).
 //   - A cut hits all its devices at the same instant. They then complete no requests until Release,
 //     so no program sees a write succeed after the cut (PD2).
 //   - A cut keeps all durable writes and a seeded random subset of the others. Writes in that
@@ -104,7 +104,7 @@ func (d *Disk) Stats() Stats {
 }
 
 // SetLying makes the device acknowledge flushes and FUA writes without making them durable. Control
-// runs use this to prove that data loss is detected.
+// experiments use this to prove that data loss is detected.
 func (d *Disk) SetLying(on bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

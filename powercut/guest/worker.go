@@ -45,8 +45,8 @@ const (
 	StylePipeline = "pipeline"
 	// StyleSoft is like StyleCommit, but no commit is forced.
 	StyleSoft = "soft"
-	// StyleClaim is like StyleSoft, but falsely reports every commit as forced. Control runs use it
-	// to prove that data loss is detected.
+	// StyleClaim is like StyleSoft, but falsely reports every commit as forced. Control experiments
+	// use it to prove that data loss is detected.
 	StyleClaim = "claim"
 )
 

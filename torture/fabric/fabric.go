@@ -17,7 +17,8 @@ import (
 // Conditions describes the faults of a link. The zero value delivers every frame once, in order and
 // without delay.
 type Conditions struct {
-	// Delay applies to every frame, plus a random time of up to Jitter. Neither reorders frames.
+	// Delay is the fixed delay of every frame. Jitter is the limit of an additional random delay.
+	// Neither reorders frames.
 	Delay, Jitter time.Duration
 	// Loss, Duplicate and Reorder are per-frame probabilities from 0 to 1. A duplicated or
 	// reordered frame is delayed by up to Late, so later frames may overtake it.

@@ -48,7 +48,7 @@ const (
 	Absent  Outcome = "absent"
 )
 
-// Event is one line of a history file: a call, if Out is empty, or a return.
+// Event is one line of a history file. It is a call if Out is empty, and a return otherwise.
 type Event struct {
 	T   int64   `json:"t"` // ns
 	ID  uint64  `json:"id,omitempty"`
@@ -57,7 +57,7 @@ type Event struct {
 	LSN uint64  `json:"lsn,omitempty"` // for Tail and Open, the highest committed LSN
 	Val uint64  `json:"v,omitempty"`   // which record it is
 	Out Outcome `json:"out,omitempty"`
-	// Bad is set if the bytes read match no appended record.
+	// Bad is set if a read returned bytes that match no appended record.
 	Bad string `json:"bad,omitempty"`
 	Err string `json:"err,omitempty"`
 	// Reader identifies the follower or final scan.
@@ -90,8 +90,8 @@ func Create(path string) (*Recorder, error) {
 	return &Recorder{file: f}, nil
 }
 
-// Call records the start of an operation and returns its ID. Call it before starting the operation.
-// Otherwise a killed process could leave an operation out of the history.
+// Call records the start of an operation and returns its ID. Invoke it before starting the
+// operation. Otherwise a killed process could leave an operation out of the history.
 func (r *Recorder) Call(e Event) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,5 +1,6 @@
-// Command failover compares the duration of log takeovers with their floor, the minimum that the
-// machine allows. It prints one JSON object. Run it in the bench directory:
+// Command failover measures how long log takeovers take. It compares that time with the floor,
+// which is the minimum possible on this machine. It prints one JSON object. Run it in the bench
+// directory:
 //
 //	go run ./cmd/failover -takeovers 1000
 //

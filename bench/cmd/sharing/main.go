@@ -1,10 +1,10 @@
-// Command sharing compares many logs of one client with a single log. Run it in the directory
-// bench:
+// Command sharing compares a client that writes many logs with a client that writes one. Run it in
+// the bench directory:
 //
 //	go run ./cmd/sharing
 //
-// Three nodes write durably to one disk. Each number of logs has its own client process, and the
-// clients take turns. The load is an open loop of 128-byte records, as in cmd/load.
+// Three nodes write durably to one disk. There is one client process for each log count tested, and
+// the clients take turns. The load is an open loop of 128-byte records, as in cmd/load.
 //
 // The first table shows latency and CPU time at fixed rates. The second shows the highest rate at
 // which 99% of the appends complete and the p99 stays below 10 ms.

@@ -1,10 +1,10 @@
-// Command bench times the calls that hashicorp/raft makes, comparing raftlst, raft-wal and
-// raft-boltdb in one run. All three stores make each write durable before the call returns.
+// Command bench compares raftlst, raft-wal and raft-boltdb in one run. It times the calls that
+// hashicorp/raft makes. All three stores make each write durable before the call returns.
 //
 // The stores take turns. In each round, each store runs a block of calls, and the block's median
-// time is recorded. The table shows the median over all rounds. It also shows the median and the
-// quartiles of the ratio to raftlst within a round. On a busy machine, these ratios vary less than
-// the times.
+// time is recorded. The table shows the median over all rounds. In each round, each store's time is
+// also divided by raftlst's. The table shows the median and quartiles of these ratios. On a busy
+// machine, these ratios vary less than the times.
 //
 // The "floor" column is the device's smallest durable write: 4 KiB with O_DIRECT and O_DSYNC, into
 // a zero-filled file.

@@ -39,9 +39,9 @@ type Report struct {
 const incomplete = ".incomplete"
 
 // FromBolt copies the raft-boltdb store in file into a new store in dir, and verifies the copy.
-// Stop the server first. FromBolt does not change file. dir must be empty or not exist, and the
-// store appears there only after it is verified. If FromBolt fails or is interrupted, call it again
-// to start over.
+// Stop the server first. FromBolt does not change the source file. The directory must be empty or
+// absent. The store appears there only after it is verified. If FromBolt fails or is interrupted,
+// call it again to start over.
 //
 // If progress is not nil, it is called after each chunk of entries. opt must match the options that
 // the server will use to open the store.

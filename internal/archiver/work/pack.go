@@ -42,9 +42,9 @@ type Part struct {
 type Packer struct {
 	*Worker
 	Shards []Shard
-	// Owner returns the index of the shard that has a log.
+	// Owner returns the index of the shard that owns a log.
 	Owner func(protocol.LogID) int
-	// Wall is the time of day, which is compared with the object store's times.
+	// Wall returns the wall-clock time, for comparison with the object store's timestamps.
 	Wall func() time.Time
 	// Wrote is called after each pack with the number of ranges in it.
 	Wrote func(ranges int)
@@ -52,7 +52,8 @@ type Packer struct {
 	seen map[string]bool // packs whose content was passed to the shards
 }
 
-// Round packs the ranges that are due. more means that there were too many for one round.
+// Round packs the ranges that are due. The boolean result is true if there were too many for one
+// round.
 func (p *Packer) Round(ctx context.Context) (more bool, err error) {
 	if err := p.learn(ctx); err != nil {
 		return false, err

@@ -23,7 +23,7 @@ import (
 type Worker struct {
 	Archive *archive.Archive
 	Catalog *meta.Catalog
-	// Bound limits the time at the object store for one job, or for one step of a packing round.
+	// Bound limits how long one job, or one step of a packing round, may wait for the object store.
 	Bound func(context.Context) (context.Context, context.CancelFunc)
 	// Now is the planners' clock.
 	Now   func() protocol.Time
@@ -36,8 +36,8 @@ type Worker struct {
 	Yield func()
 }
 
-// Do carries out a job with the view that belongs to it. If it fails, it still returns the objects
-// that it has found in the store.
+// Do carries out a job using the view that was taken for that job. On failure, Do still returns the
+// objects that it has found in the store.
 func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol.ArchivedObject, error) {
 	ctx, cancel := w.Bound(ctx)
 	defer cancel()
@@ -52,7 +52,8 @@ func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol
 	return w.Archive.Flush(ctx, j.Segment, src)
 }
 
-// Result is the outcome of a job: the planner's report and, for logs and metrics, the error.
+// Result is the outcome of a job. It holds the report for the planner, and the error for logging
+// and metrics.
 type Result struct {
 	archiver.Report
 	Err error
