@@ -28,15 +28,16 @@ every ten minutes.
 
 An object is garbage if its log is deleted, or if all its records are below the log's trim
 point. A pack is an object that holds short ranges of many logs. A pack is garbage if none
-of its records is needed. It is also garbage if its needed records all exist in other
-packs that are at least an hour old. This happens after a merge, or when two nodes
-archived the same records. The command first reads those other copies, even without --yes.
+of its records is needed. It is also garbage if every record still needed has a copy in
+another pack that is at least an hour old. Such copies arise after a merge, or when two
+nodes archived the same records. The command first reads those other copies, even without
+--yes.
 
 A trim or a log deletion is recorded in the metadata before any object is deleted. If a
 node later writes the object again, readers ignore it and a later run deletes it.
 
-Objects of an unknown log are kept, because that log may be in the middle of being
-created. The command never moves a trim point. Only the nodes apply retention.`
+The command keeps objects that belong to an unknown log, because a client may be creating
+that log. The command never moves a trim point. Only the nodes apply retention.`
 
 // garbageReport holds the totals of 'archive gc'.
 type garbageReport struct {

@@ -47,13 +47,14 @@ type lsns struct {
 }
 
 const archiveVerifyLong = `Check that the archive is complete, for all logs or for the named ones. The check starts
-at the trim point. It ends at the last record that is archived according to any node or to
-the archive itself. It skips ranges whose loss the log's owner has accepted. Duplicates
-(records stored twice in the same epoch) are counted but are not an error.
+at the trim point. It ends at the last record found in the archive, or later if a node
+reports more records as archived. If the log's owner has accepted a loss, the check skips
+the lost range. Duplicates (records stored twice in the same epoch) are counted but are
+not an error.
 
 With --deep, the command reads every byte and verifies every checksum and hash. Otherwise
-it reads only the listings and the pack directories. It also asks the nodes how far each
-log is archived, and skips nodes that do not reply.
+it reads only the listings and the pack directories. In both modes, it asks the nodes for
+each log's last archived LSN. Nodes that do not reply are skipped.
 
 Segments may be archived out of order, so a gap is not always an error:
 
@@ -61,7 +62,7 @@ Segments may be archived out of order, so a gap is not always an error:
                      them archived; this is not an error
   missing            a node considers the records archived, or all nodes of the
                      log reply and none stores them
-  unknown            only a node that does not reply could store the records
+  unknown            the records may be on a node that does not reply
 
 The exit code is 1 if records are missing, damaged or unknown, or if a log could not be
 checked. A failure in one log does not stop the checks of the others.`

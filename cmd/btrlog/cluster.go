@@ -22,17 +22,17 @@ import (
 )
 
 const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
-node that does not reply within the timeout is reported as such.
+node that does not reply within the timeout is reported as unresponsive.
 
-A log is under-protected if one of its nodes does not reply or has a replaced disk. It is
-also under-protected if a node lacks committed records that are not archived yet. "At
-risk" is the size of the log's unarchived records, according to the nodes that reply.
+A log is under-protected if one of its nodes does not reply or has had its disk replaced.
+It is also under-protected if a node lacks committed records that are not archived yet.
+"At risk" is the size of the log's unarchived records, according to the nodes that reply.
 Archived records are never at risk.
 
 A log without a write quorum accepts no appends. A log cannot be opened if too few of its
 nodes reply.
 
-Problems affect the exit code only with --check.`
+Without --check, reported problems do not change the exit code.`
 
 // replyTimeout caps the wait for one node's reply, even if --timeout is longer.
 const replyTimeout = 5 * time.Second
@@ -57,7 +57,7 @@ func clusterStatus(c *connection) *cobra.Command {
 	var check, all, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the nodes and the logs that are under-protected",
+		Short: "Show node health and list under-protected logs",
 		Long:  clusterStatusLong,
 		Example: `  btrlog cluster status
   btrlog cluster status --check > /dev/null    # exit code 1 when something is wrong

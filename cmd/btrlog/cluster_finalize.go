@@ -20,9 +20,10 @@ import (
 
 const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write the new release's formats.
 
-Until you run this command, they write only formats that the previous release can read.
-You can therefore upgrade or roll back one process at a time. Finalizing cannot be undone.
-Afterwards, nodes and clients that do not support the new formats refuse to start.
+Until you run this command, nodes and clients write only formats that the previous release
+can read. You can therefore upgrade or roll back one process at a time. Finalizing cannot
+be undone. Afterwards, nodes and clients that do not support the new formats refuse to
+start.
 
 The command queries every node that is not retired. If a node runs an older release or
 does not reply, the command names that node and changes nothing. The command cannot check

@@ -16,7 +16,7 @@ func clusterRetire(c *connection) *cobra.Command {
 		Use:   "retire NODE",
 		Short: "Permanently remove a stopped, unused node from the cluster",
 		Long: `Permanently remove a node from the cluster. No logs are placed on a retired node, and
-'cluster status' no longer queries it. No node can start under its name again.
+'cluster status' no longer queries it. The name of a retired node cannot be reused.
 
 The node must not be running, and no log may use it. Otherwise the command changes
 nothing. Use 'btrlog log replace' to move each log to another node first. To reuse the

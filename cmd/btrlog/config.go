@@ -21,8 +21,8 @@ timeouts. You can give a setting in three ways, from highest to lowest precedenc
   the environment     BTRLOG_NODE_LISTEN=10.0.0.1:4460
   the file            node.listen = 10.0.0.1:4460
 
-Only one file is read. Name it with --config or BTRLOG_CONFIG; the flag takes precedence.
-The default is ~/.config/btrlog/btrlog.conf if it exists, and otherwise
+Only one configuration file is read. Select it with --config or BTRLOG_CONFIG; the flag
+takes precedence. The default is ~/.config/btrlog/btrlog.conf if it exists, and otherwise
 /etc/btrlog/btrlog.conf.
 
 Each line has the form key = value. A '#' starts a comment, and commas separate list
@@ -56,7 +56,7 @@ func configShow() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show",
 		Short: "Show every setting, its value, and where it comes from",
-		Long: `Show the value of every setting when no flag overrides it. Each value comes from the
+		Long: `Show the value that each setting has unless a flag overrides it. Each value comes from the
 configuration file, an environment variable, or the default. Unknown variables that start
 with BTRLOG_ are listed at the end, because they may be typos.`,
 		Example: `  btrlog config show

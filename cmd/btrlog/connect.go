@@ -42,7 +42,8 @@ func (c *connection) flags(cmd *cobra.Command) {
 	f.StringVar(&c.store, "store",
 		"", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store (environment: "+envStore+")")
 	f.StringSliceVar(&c.nodes, "nodes", nil,
-		"nodes through which to reach the store, as host:port,host:port; one reachable node is enough (environment: "+
+		"comma-separated node addresses (host:port) for access to the object store; "+
+			"one reachable node is enough (environment: "+
 			envNodes+"; default "+defaultListen+")")
 	f.StringVar(&c.root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
 	f.DurationVar(&c.timeout, "timeout", 10*time.Second,

@@ -12,16 +12,16 @@ import (
 )
 
 const costLong = `Estimate the cost of a workload per month and per million appends. The estimate compares
-BtrLog, block storage, and writing one object per append. It is calculated from list
-prices, without discounts. To use your own prices, edit the output of 'btrlog cost prices'
-and pass the file to --prices.
+three designs: BtrLog, block storage, and object storage with one object per append. It is
+calculated from list prices, without discounts. To use your own prices, edit the output of
+'btrlog cost prices' and pass the file to --prices.
 
-With --measure, the command counts the object store requests of running nodes for the
-duration given by --for. It shows the counts next to the prediction. The prediction uses
-the observed appends, unless you give --rate and --size. List all nodes, because the nodes
-of a log share the archiving. Set --n, --logs, --segment, --flush-age and --pack-every to
-match your logs. The measurement excludes storage and requests that clients send directly
-to the store.
+With --measure, the command counts the requests that running nodes send to the object
+store. Use --for to set the duration. The output shows the counts next to the prediction.
+The prediction uses the observed appends, unless you give --rate and --size. Pass all
+nodes to --measure, because they share the work of archiving. Set --n, --logs, --segment,
+--flush-age and --pack-every to match your logs. The measurement does not cover storage
+costs. It also omits requests that clients send directly to the store.
 
 A BtrLog cluster is priced in whole instances. With --shared, the workload pays only for
 its share of a larger cluster.`
@@ -57,7 +57,7 @@ func costCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.Float64Var(&w.Rate, "rate", w.Rate, "appends per second, summed over all logs")
 	f.Float64Var(&w.Size, "size", w.Size, "record size in bytes")
-	f.Float64Var(&w.Logs, "logs", w.Logs, "number of logs that share the rate evenly")
+	f.Float64Var(&w.Logs, "logs", w.Logs, "number of logs; the appends are spread evenly across them")
 	f.IntVar(&w.N, "n", w.N, "nodes per log")
 	f.IntVar(&w.Zones, "zones", w.Zones, "number of zones that the nodes span; the writer is in one of them")
 	f.BoolVar(&w.Forward, "forward", false, "assume that one node per zone forwards appends to the others in its zone")
@@ -66,17 +66,17 @@ func costCommand() *cobra.Command {
 	f.Var(&segment, "segment", "size at which a segment is archived")
 	f.DurationVar(&w.FlushAge, "flush-age", w.FlushAge, "age at which a partial segment is archived; 0 means never")
 	f.DurationVar(&w.PackEvery, "pack-every", w.PackEvery,
-		"interval at which short segments of all logs are archived in one object; 0 means one object per segment")
+		"how often the short segments of all logs are archived together in one object; 0 means one object per segment")
 	f.Float64Var(&w.ReadShare, "read", 0, "average number of times that an archived record is read")
 	f.StringVar(&w.Instance, "instance", w.Instance, "instance type of the log nodes, as named in the price table")
 	f.Float64Var(&w.Use, "use", w.Use, "planned utilization of an instance's write and network capacity")
 	f.BoolVar(&shared, "shared", false, "price only the workload's share of the instances")
 	f.DurationVar(&w.Batch, "object-batch", 0,
-		"in the object-per-append estimate, combine a log's appends within this interval into one object")
+		"batching interval for the object-per-append estimate; each log then writes one object per interval")
 	f.StringVar(&prices, "prices", "", "file with the table of prices (default: the built-in one)")
 	f.StringSliceVar(&measure.nodes, "measure", nil,
 		"measure the object store requests of these nodes (host:port) and compare them with the prediction")
-	f.DurationVar(&measure.time, "for", time.Minute, "how long to --measure")
+	f.DurationVar(&measure.time, "for", time.Minute, "duration of the measurement with --measure")
 	jsonFlag(cmd, &asJSON, "the workload and the bills as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		p, _ := cost.Default()

@@ -48,20 +48,20 @@ func devCommand() *cobra.Command {
 	var o devFlags
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a cluster for development in one process",
+		Short: "Run a development cluster in one process",
 		Long:  devLong,
 		Example: `  btrlog dev
   btrlog dev --nodes 5 --dir /tmp/five --listen 127.0.0.1:0`,
 		Args: noArgs,
 	}
 	f := cmd.Flags()
-	f.IntVar(&o.nodes, "nodes", 0, "number of log nodes (default 3, or as many as the directory has)")
+	f.IntVar(&o.nodes, "nodes", 0, "number of log nodes (default 3, or the number already in --dir)")
 	f.StringVar(&o.dir, "dir", "./btrlog-dev", "directory of the cluster; created if missing")
 	f.StringVar(&o.listen, "listen", defaultListen,
-		"host:port of the first node; the other nodes use the following ports; port 0 picks free ports")
-	f.IntVar(&o.shards, "shards", 1, "shards per node that accept new logs")
+		"host:port of the first node; the other nodes use consecutive ports; port 0 picks free ports")
+	f.IntVar(&o.shards, "shards", 1, "number of shards that each node uses for new logs")
 	storageFlags(cmd, &o.buffered, &o.segment)
-	f.BoolVarP(&o.verbose, "verbose", "v", false, "log what the nodes do, not only warnings, on standard error")
+	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
 	configurable(f, "dev")
 	jsonFlag(cmd, &o.json, "the connection details as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }

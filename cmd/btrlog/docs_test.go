@@ -114,7 +114,7 @@ func inGroups(cmd *cobra.Command) (subs []*cobra.Command) {
 
 func flagTitle(cmd *cobra.Command) string {
 	if cmd.HasAvailableSubCommands() && cmd.HasParent() {
-		return "Flags of all commands of `" + cmd.CommandPath() + "`"
+		return "Flags shared by the `" + cmd.CommandPath() + "` commands"
 	}
 	return "Flags"
 }
@@ -126,7 +126,7 @@ func writeKeys(w io.Writer) {
 		if value != "" {
 			value = "`" + value + "`"
 		}
-		command := "every command that has it"
+		command := "any command that accepts the flag"
 		if section, _, ok := strings.Cut(keyOf(f), "."); ok {
 			command = "btrlog " + section
 		}

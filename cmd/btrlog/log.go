@@ -40,7 +40,8 @@ func logCreate(c *connection) *cobra.Command {
 		Long: `Create a log. A name consists of 1 to 128 letters, digits, '.', '_' and '-'. It must begin
 and end with a letter or digit.
 
-By default, a log has three nodes, and a record is committed once two have it on disk.`,
+By default, a log has three nodes, and a record is committed once two of them have it on
+disk.`,
 		Example: `  btrlog log create orders
   btrlog log create --n 5 --qw 3 --segment 64MiB --retain-age 168h audit`,
 		Args: oneArg("the log's name"), ValidArgsFunction: cobra.NoFileCompletions,
@@ -48,7 +49,7 @@ By default, a log has three nodes, and a record is committed once two have it on
 	f := cmd.Flags()
 	f.IntVar(&o.Replicas, "n", 0, "number of nodes that store the log (default 3)")
 	f.IntVar(&o.WriteQuorum, "qw", 0,
-		"write quorum: nodes that must store a record before it is committed (default: a majority)")
+		"write quorum: how many nodes must store a record before it is committed (default: a majority)")
 	f.IntVar(&o.Zones, "zones", 0, "minimum number of zones that the nodes must span (default: as many as possible)")
 	f.StringSliceVar(&o.Nodes, "on", nil, "names of the nodes to use (default: automatic placement)")
 	f.Var(&segment, "segment", "size at which a segment is cut and archived, such as 16MiB (default 16MiB)")
@@ -131,7 +132,7 @@ func logList(c *connection) *cobra.Command {
   btrlog log list --json | jq -r 'select(.epoch == 0) | .name'    # never opened`,
 		Args: noArgs,
 	}
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only logs whose name begins with this")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "list only logs whose names begin with this prefix")
 	jsonFlag(cmd, &asJSON, "one line of JSON per log, in the format of 'log info'")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		// A log with unreadable metadata does not stop the listing.

@@ -89,14 +89,14 @@ func logSet(c *connection) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Change a log's retention and flush age",
-		Long: `Change a log's retention and flush age. Options that you omit keep their values. The other
-options are set when the log is created. To move a log to other nodes, use 'btrlog log
-replace'.
+		Long: `Change a log's retention and flush age. If you omit a flag, its option keeps the current
+value. Options other than retention and flush age are set when the log is created. To move
+a log to other nodes, use 'btrlog log replace'.
 
-The change needs no restart and does not interrupt the writer. The log's nodes take turns
-reading the options, one node every ten minutes. With three nodes, all have the new
-options after half an hour. A writer that still cuts segments at the old flush age picks
-up the new value after ten minutes.
+The change needs no restart and does not interrupt the writer. Every ten minutes, one of
+the log's nodes rereads the options. The nodes take turns, so a change reaches three nodes
+within half an hour. A writer rereads the flush age when it cuts a segment by age, at most
+once every ten minutes.
 
 Retention removes records permanently. The nodes trim only whole, archived segments.`,
 		Example: `  btrlog log set --retain 100GiB orders

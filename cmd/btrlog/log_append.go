@@ -14,7 +14,7 @@ import (
 
 const appendLong = `Append records from standard input to an existing log. The command opens the log for
 writing when it has read the first record. This fences the previous writer, if there is
-one. An empty input fences nobody.
+one. If the input is empty, no writer is fenced.
 
 By default, each line is one record, without the newline. Use --chunk or --length-prefixed
 for other formats. Records are sent as soon as they are read, so records from a slow
@@ -22,8 +22,8 @@ producer are committed without delay.
 
 On success, all records are committed, and the command prints their count and LSNs. On
 failure, it reports which records are committed, which are not in the log, and which have
-an unknown outcome. The next writer to open the log resolves the unknown ones. On Ctrl-C,
-the command stops reading and commits the records it has read.`
+an unknown outcome. Those outcomes are decided when the next writer opens the log. On
+Ctrl-C, the command stops reading and commits the records it has read.`
 
 type appendFlags struct {
 	chunk    byteSize
@@ -43,7 +43,7 @@ func logAppend(c *connection) *cobra.Command {
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
 	f := cmd.Flags()
-	f.Var(&o.chunk, "chunk", "split the input into records of this size, such as 64KiB, instead of lines")
+	f.Var(&o.chunk, "chunk", "split the input into records of this size (such as 64KiB) instead of at newlines")
 	f.BoolVar(&o.prefixed, "length-prefixed", false, "expect a four-byte big-endian length before each record")
 	jsonFlag(cmd, &o.json, "the result as one JSON object")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {

@@ -18,7 +18,8 @@ By default, records are printed back to back, without a separator. Use --lines,
 
 The LSNs given to --from and --to must exist and must not be trimmed. The command checks
 this before it prints anything. Without these flags, it prints all records that exist when
-it starts. An empty log prints nothing. To wait for new records, use 'btrlog log follow'.
+it starts. If the log is empty, there is no output. To wait for new records, use 'btrlog
+log follow'.
 
 If the command fails or is interrupted, its output ends with a complete record. The error
 message gives the LSN of that record.`

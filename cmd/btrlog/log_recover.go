@@ -20,8 +20,8 @@ other nodes.
 
 Without --accept-loss, the command works like 'btrlog log replace' and never loses data.
 It fails if too few of the log's disks remain, or if a committed record cannot be found.
-First try everything to bring a disk back. One more node with its original disk can be
-enough.
+Before you accept a loss, make every effort to restore a disk. One more node with its
+original disk can be enough.
 
 With --accept-loss, the log continues without the lost records. Use --gone to name the
 nodes that are permanently lost, including nodes that now have a new disk. All other nodes
@@ -29,10 +29,10 @@ must reply. The command first tries to open the log without loss. If that fails,
 until the nodes stop reporting progress (--wait). It then rebuilds the log from the
 remaining nodes and the archive.
 
-The last objects that a lost node archived may not appear in listings yet. The command
-therefore keeps listing the archive for --listing-lag before it gives up any record. The
-default is five minutes, or no wait if the store is a directory. The command prints why it
-is waiting.
+A node may have archived objects just before it failed, and the store may not list them
+yet. The command therefore keeps listing the archive for --listing-lag before it declares
+any record lost. The default is five minutes, or no wait if the store is a directory. The
+command prints why it is waiting.
 
 The affected ranges are printed and recorded in the log's metadata:
 
@@ -69,10 +69,11 @@ func logRecover(c *connection) *cobra.Command {
 	f.BoolVar(&o.accept, "accept-loss", false, "continue without the records that are lost")
 	f.StringSliceVar(&o.gone, "gone", nil, "names of the permanently lost nodes; requires --accept-loss")
 	f.StringSliceVar(&o.pairs, "node", nil, "OLD=NEW: replace node OLD with node NEW; repeatable")
-	f.DurationVar(&o.wait, "wait", 0, "give up records after this long without progress from any node; requires "+
+	f.DurationVar(&o.wait, "wait", 0, "declare missing records lost if no node makes progress for this long; requires "+
 		"--accept-loss (default: a third of --timeout)")
-	f.DurationVar(&c.lag, "listing-lag", 0, "maximum delay before a new object appears in listings; no record is "+
-		"given up sooner; requires --accept-loss (default: 5m, or none if the store is a directory)")
+	f.DurationVar(&c.lag, "listing-lag", 0, "maximum delay before a new object appears in listings; "+
+		"the command waits this long before declaring records lost; requires --accept-loss (default: 5m, "+
+		"or none if the store is a directory)")
 	jsonFlag(cmd, &o.json, "the result as one JSON object")
 	var swap map[string]string
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {

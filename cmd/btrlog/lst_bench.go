@@ -22,10 +22,10 @@ func lstBenchCommand() *cobra.Command {
 		Use:   "bench",
 		Short: "Benchmark the storage engine against its requirements",
 		Long: `Benchmark the storage engine against its requirements. Each requirement is called a row.
-Speeds are reported relative to a baseline for the same work, measured in the same run.
-All other values are counted outside the engine. Each result includes its spread, the
-counting method, the device and the mode. The benchmark writes only to its own directory,
-which it removes at the end.
+Each speed is compared with a baseline that does the same work in the same run. All other
+values are measured externally, without using the engine's own counters. Each result
+includes its spread, the counting method, the device and the mode. The benchmark writes
+only to its own directory, which it removes at the end.
 
 The exit code is 1 if a mandatory target is missed. On a busy machine, other load may be
 the cause.
@@ -40,8 +40,8 @@ The rows are:
 	}
 	f := cmd.Flags()
 	f.StringVar(&dir, "dir", "", "run in a subdirectory of this directory (default: the temporary directory)")
-	f.StringSliceVar(&rows, "rows", nil, "only these rows, separated by commas")
-	f.BoolVar(&quick, "quick", false, "less data: up to "+humanBytes(lstbench.Small.DiskBytes())+
+	f.StringSliceVar(&rows, "rows", nil, "comma-separated names of the rows to run")
+	f.BoolVar(&quick, "quick", false, "use less data: up to "+humanBytes(lstbench.Small.DiskBytes())+
 		" on disk at a time instead of "+humanBytes(lstbench.Normal.DiskBytes()))
 	f.BoolVar(&large, "large", false,
 		"use the full data sizes: up to "+humanBytes(lstbench.Large.DiskBytes())+" on disk")

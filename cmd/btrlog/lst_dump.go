@@ -44,10 +44,10 @@ func lstDumpCommand() *cobra.Command {
 		Args: dirArg,
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.segment, "segment", "", "a segment, by number or file name")
-	f.StringVar(&o.stream, "stream", "", "a stream: 32 hexadecimal digits, or LOG/LABEL in a store of a log node")
-	f.Uint64Var(&o.from, "from", 0, "first offset or sequence")
-	f.Uint64Var(&o.to, "to", 0, "stop before this offset or sequence (default: the end)")
+	f.StringVar(&o.segment, "segment", "", "segment to dump, by number or file name")
+	f.StringVar(&o.stream, "stream", "", "stream to dump: 32 hexadecimal digits, or LOG/LABEL in a log node's store")
+	f.Uint64Var(&o.from, "from", 0, "start at this offset or sequence number")
+	f.Uint64Var(&o.to, "to", 0, "stop before this offset or sequence number (default: the end)")
 	f.BoolVar(&o.ops, "ops", false, "list the operations of each batch too")
 	f.IntVar(&o.bytes, "bytes", 64, "print this many bytes of each payload, key and value; -1 for all")
 	jsonFlag(cmd, &o.json, "one JSON object per frame or record; bytes are in base64")

@@ -13,9 +13,9 @@ import (
 const lstInfoLong = `Print a store's segments, index snapshots, streams, keys and space usage. The output also
 shows what recovery would do at the next open.
 
-Computing space usage reads and verifies all files. With --quick, the command skips that
-step. It then reads only the headers, the newest index snapshot, and the data written
-since that snapshot.
+To compute the space usage, the command reads and verifies all files. With --quick, the
+command skips that step. It then reads only the headers, the newest index snapshot, and
+the data written since that snapshot.
 
 If the store cannot be opened, the command shows the readable parts and exits with code 1.`
 
@@ -23,7 +23,7 @@ func lstInfoCommand() *cobra.Command {
 	var asJSON, quick bool
 	cmd := &cobra.Command{
 		Use:   "info DIR",
-		Short: "Show segments, snapshots, recovery and space of a store",
+		Short: "Show a store's segments, snapshots, recovery state and space usage",
 		Long:  lstInfoLong,
 		Example: `  btrlog lst info ./btrlog-node/shard-0
   btrlog lst info --quick --json ./data | jq .segments`,

@@ -17,10 +17,11 @@ const lstVerifyLong = `Read and verify every byte of a store. The command checks
   - the index has the correct location of every record
   - each stream's count, bytes, contiguous end and EOF match a full scan
 
-A torn tail after a crash is not damage. The next open for writing truncates it.
+A torn tail after a crash is not damage. It is truncated the next time the store is opened
+for writing.
 
 The exit code is 0 if the store is intact. Otherwise the exit code is 1, and the error
-gives the number of damaged places and describes the first.`
+message counts the damaged regions and describes the first one.`
 
 func lstVerifyCommand() *cobra.Command {
 	var asJSON bool

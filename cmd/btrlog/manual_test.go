@@ -37,7 +37,7 @@ func writeManual(w io.Writer, root *cobra.Command) {
 	for _, f := range settings() {
 		m.line(".TP")
 		m.line(fmt.Sprintf(`\fB%s\fR, \fB%s\fR`, roff(keyOf(f)), roff(variable(keyOf(f)))))
-		m.line(roff("As --" + f.Name + ": " + f.Usage + "."))
+		m.line(roff("Same as --" + f.Name + ": " + f.Usage + "."))
 	}
 	m.line(".SH EXIT STATUS")
 	for line := range strings.Lines(exits) {

@@ -29,8 +29,8 @@ const nodeLong = `Run one log node until SIGINT or SIGTERM.
 
 The node keeps its data in a dedicated directory. Metadata and the archive are in the
 cluster's object store. Give all nodes of a cluster the same store. The first node to
-start creates the cluster. --store has no default, because nodes with separate stores
-would silently form separate clusters.
+start creates the cluster. The --store flag has no default, because nodes with separate
+stores would silently form separate clusters.
 
 You can also set every flag except --json in the environment or in the configuration file.
 For example, --listen becomes BTRLOG_NODE_LISTEN or node.listen. See 'btrlog config
@@ -38,7 +38,7 @@ For example, --listen becomes BTRLOG_NODE_LISTEN or node.listen. See 'btrlog con
 
 The node prints one line when it is ready. After a signal, it exits with code 0. If it
 cannot start or fails later, it prints one line on standard error and exits with code 1.
-In both cases, acknowledged records are on disk.`
+With either exit code, acknowledged records are on disk.`
 
 type nodeFlags struct {
 	cfg      node.Config
@@ -69,10 +69,10 @@ func nodeCommand() *cobra.Command {
 		"name of the node in its cluster; stays the same if the disk is replaced (default: the host name)")
 	f.StringVar(&o.cfg.Dir, "dir", "./btrlog-node", "data directory; created if missing")
 	f.StringVar(&o.cfg.Listen, "listen", defaultListen,
-		"host:port for UDP and HTTP; shard k listens on UDP port + k; port 0 picks free ports")
+		"host:port for UDP and HTTP; each additional shard uses the next UDP port; port 0 picks free ports")
 	f.StringVar(&o.cfg.Advertise, "advertise", "",
 		"host or host:port at which clients reach the node (default: same as --listen)")
-	f.StringVar(&o.cfg.Zone, "zone", "", "failure domain of the node, for the placement of logs")
+	f.StringVar(&o.cfg.Zone, "zone", "", "the node's failure domain, used when placing logs")
 	f.IntVar(&o.cfg.Shards, "shards", 1,
 		"number of shards that accept new logs; each has its own thread, port and directory")
 	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+
@@ -83,20 +83,20 @@ func nodeCommand() *cobra.Command {
 		"takeovers may exceed it by three files per shard (default: the whole disk)")
 	f.Var(&o.memory, "memory-budget",
 		"total memory for caching recent records; older records are read from disk (default 64MiB)")
-	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second, "minimum interval between packs, "+
-		"which archive the short tails of many logs in one object; negative disables packs")
+	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second,
+		"minimum interval between packs (objects that combine the short tails of many logs); negative disables packs")
 	f.StringVar(&o.compress, "compress", "none", "compression of archived records: none or zstd. "+
 		"To read zstd archives, your programs must import github.com/btrlog/btrlog/compress/zstd")
 	f.DurationVar(&o.cfg.Spin, "spin", 0,
 		"how long an idle shard polls for datagrams before it sleeps, at most 10ms; keeps one CPU per shard busy")
 	f.IntVar(&o.cfg.TraceEvery, "trace-every", 0,
-		"trace the latency of one in this many appends per log; 0 means 1024, negative disables tracing")
+		"trace the latency of every Nth append to each log; 0 means 1024, negative disables tracing")
 	f.StringVar(&o.pin, "pin-cpus", "",
 		"CPUs to pin the shard threads to, in shard order, such as 2,3 (default: not pinned)")
 	f.IntVar(&o.gc, "gc-percent", defaultGCPercent, "heap growth, in percent, that triggers garbage collection; "+
 		"GOGC overrides the default, and GOMEMLIMIT still applies")
 	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "maximum wait for the object store at startup")
-	f.BoolVarP(&o.verbose, "verbose", "v", false, "log what the node does, not only warnings, on standard error")
+	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
 	configurable(f, "node", "store", "root")
 	jsonFlag(cmd, &o.json, "the ready message as a JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
@@ -117,9 +117,9 @@ func (o *nodeFlags) setGC(cmd *cobra.Command) {
 
 func storageFlags(cmd *cobra.Command, buffered *bool, segment *byteSize) {
 	cmd.Flags().BoolVar(buffered, "buffered", false,
-		"write through the page cache with fdatasync, instead of direct writes into preallocated files")
+		"write through the page cache with fdatasync, instead of using direct I/O on preallocated files")
 	cmd.Flags().Var(segment, "segment-file",
-		"size of a segment file of the storage engine, at least 20MiB, so that the largest record fits (default 64MiB)")
+		"size of each segment file on disk, at least 20MiB, so that the largest record fits (default 64MiB)")
 }
 
 // minSegmentFile is twice the largest append, plus a margin. The engine rejects records larger than

@@ -59,8 +59,8 @@ func configurable(flags *pflag.FlagSet, section string, shared ...string) {
 		}
 		mark(f, keyMark, key)
 	})
-	flags.String(configName, "", "configuration `file` (environment: "+envConfig+"; default: the first of "+
-		strings.Join(configPlaces(), " and ")+" that is there)")
+	flags.String(configName, "", "configuration `file` (environment: "+envConfig+"; default: "+
+		strings.Join(configPlaces(), " if it exists, otherwise ")+")")
 }
 
 func mark(f *pflag.Flag, name string, values ...string) {

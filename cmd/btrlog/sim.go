@@ -13,7 +13,7 @@ import (
 func simCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sim",
-		Short: "Run the seeded simulator of the protocol",
+		Short: "Run the seeded protocol simulator",
 		Long: `Run the seeded protocol simulator. It runs the production code of nodes, writers and
 readers with a simulated network, disk, object store and clock. It injects faults and
 checks that no committed record is lost or forged. The same seed always produces exactly
@@ -24,7 +24,7 @@ The exit code is 1 if an invariant was violated, and 0 otherwise.`,
 	group(cmd)
 	cmd.AddCommand(
 		simExplore(),
-		simVerb("run", 200, "Run seeds and check them", simRunLong, `  btrlog sim run --seeds 1000
+		simVerb("run", 200, "Run seeded simulations and check the results", simRunLong, `  btrlog sim run --seeds 1000
   btrlog sim run --from 4711 --seeds 1 -v     # one seed again, with its trace`),
 		simVerb("mutants", 1000, "Break each protocol rule and check that the simulator notices", simMutantsLong,
 			"  btrlog sim mutants\n  btrlog sim mutants --only no-repair,reply-before-commit"))
@@ -32,7 +32,7 @@ The exit code is 1 if an invariant was violated, and 0 otherwise.`,
 }
 
 const simMutantsLong = `Break one protocol rule at a time, and search for a seed that detects the violation. This
-shows that the checkers can fail. The workload and the checkers are the same as in
+shows that the checkers can catch bugs. The workload and the checkers are the same as in
 'sim run'. The explorer covers a few rules that this workload rarely exercises. The
 command fails if any mutant goes undetected.
 
@@ -41,10 +41,10 @@ bin/btrlog-mutants in place of btrlog.
 
 The last line is mutants=N killed=N.`
 
-const simRunLong = `Run seeds and check the results. Each violation is printed with its seed and the
-parameters generated from that seed.
+const simRunLong = `Run one simulation per seed and check the results. Each violation is printed with its seed
+and the parameters generated from that seed.
 
-The table sums the events of all seeds:
+The output table shows event counts, summed over all seeds:
 
   requests          Appends, Opens, Tails, Trims
   injected faults   Kills, PowerCuts, Wipes, Partitioned, Duplicated
@@ -62,7 +62,7 @@ prints a shortest path to any violation. States that differ only in node names c
 one.
 
 "exhausted" means that every reachable state was visited. There is no depth limit. The
-exit code is 0 if the search is exhausted and found no violation.`,
+exit code is 0 if the search visited every state and found no violation.`,
 		Example: `  btrlog sim explore
   btrlog sim explore --records 2 --crashes 1 --wipes 1 -v       # minutes
   btrlog sim explore --opened --records 2 --rules watermark-before-activate`}
@@ -70,20 +70,23 @@ exit code is 0 if the search is exhausted and found no violation.`,
 	numbers := []string{
 		"nodes", "quorum", "writers", "records", "crashes", "wipes", "damages", "reopens", "flights", "states",
 	}
-	f.Int("nodes", 3, "log nodes")
+	f.Int("nodes", 3, "number of log nodes")
 	f.Int("quorum", 2, "write quorum")
 	f.Int("writers", 2, "number of times the log is opened, each time by a different writer")
 	f.Int("records", 1, "how many records are appended")
 	f.Int("crashes", 1, "number of node crashes, each followed by a restart")
 	f.Int("wipes", 1, "how many disks are replaced by empty ones")
 	f.Int("damages", 0, "number of stored records that become unreadable, 0 or 1; each counts as a lost disk")
-	f.Int("reopens", 0, "how many of the opens may be reopens by a live writer")
-	f.Int("flights", 0, "maximum sends in flight before a writer holds records back; 0 means no limit")
+	f.Int("reopens", 0, "maximum number of opens in which a running writer reopens its own log")
+	f.Int("flights", 0,
+		"number of messages that a writer may have in flight before it delays new records; 0 means no limit")
 	f.Int("states", 0, "give up after this many states; 0 means no limit")
 	opened := f.Bool("opened", false, "begin with a log that is open and active on every node")
-	tails := f.Bool("tails", false, "request the tail together with the promise, as real clients do; adds states")
+	tails := f.Bool("tails", false,
+		"request the tail together with the promise, as real clients do; enlarges the search")
 	symmetry := f.Bool("no-symmetry", false, "distinguish states that differ only in node names")
-	rules := f.String("rules", "", "find the shortest path to a violation by this mutant (needs btrlog-mutants)")
+	rules := f.String("rules", "",
+		"enable this mutant and find the shortest path to a violation (needs btrlog-mutants)")
 	verbose := f.BoolP("verbose", "v", false, "show progress on standard error")
 	var asJSON bool
 	jsonFlag(cmd, &asJSON, "the result as one JSON document")
@@ -110,7 +113,7 @@ func simVerb(verb string, seeds int, short, long, example string) *cobra.Command
 	var verbose, asJSON bool
 	cmd := &cobra.Command{Use: verb, Short: short, Long: long, Example: example, Args: noArgs}
 	f := cmd.Flags()
-	f.IntVar(&seeds, "seeds", seeds, "number of seeds; for 'mutants', the maximum per mutant")
+	f.IntVar(&seeds, "seeds", seeds, "number of seeds to run ('sim mutants' tries up to this many per mutant)")
 	f.Uint64Var(&from, "from", 1, "first seed")
 	if verb == "mutants" {
 		f.StringVar(&only, "only", "", "comma-separated names of the mutants to try (default: all)")

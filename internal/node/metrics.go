@@ -57,13 +57,13 @@ var (
 		"Logs with unrepaired damage on this node's disk.", "shard")
 	mRepaired = counter("btrlog_node_repaired_records_total", "records",
 		"Damaged records that were restored from other nodes.", "shard")
-	mHeld        = gauge("btrlog_node_held_records", "records", "Record copies stored in the shard.", "shard")
+	mHeld        = gauge("btrlog_node_held_records", "records", "Number of record copies stored in the shard.", "shard")
 	mUncommitted = gauge("btrlog_node_uncommitted_records", "records",
 		"Distance from the watermark to the highest stored LSN, summed over all logs.", "shard")
 	mLag = gauge("btrlog_node_watermark_lag_records", "records",
 		"Largest distance from the watermark to the highest stored LSN in any log.", "shard")
 	mUnarchived = gauge("btrlog_node_unarchived_records", "records",
-		"Record copies that are not known to be archived.", "shard")
+		"Number of record copies that are not known to be archived.", "shard")
 	mUnarchBytes = gauge("btrlog_node_unarchived_bytes", "bytes",
 		"Approximate size of the record copies that are not known to be archived.", "shard")
 	mFlushLag = gauge("btrlog_node_flush_lag_seconds", "seconds",
@@ -87,7 +87,7 @@ var (
 		"(failed), and nonexistent or fully deleted logs that the node dropped (forgotten).", "event")
 	mPacks = counter("btrlog_node_packs_total", "events", "Packs that this node has written, merged, "+
 		"or deleted after a merge. A pack is an object with short record ranges from many logs. "+
-		"The event named stretches counts the ranges packed.", "event")
+		"The series with event=stretches counts those ranges.", "event")
 	mHTTP      = gauge("btrlog_node_http_requests", "requests", "HTTP messages currently being served.")
 	mHTTPBytes = gauge("btrlog_node_http_bytes", "bytes", "Memory used by the bodies of HTTP messages in progress.")
 	mHTTPTotal = counter("btrlog_node_http_requests_total", "requests", "Messages over HTTP, by outcome.", "outcome")
@@ -117,7 +117,7 @@ var (
 	mDropped   = counter("btrlog_node_dropped_files_total", "files", "Segment files dropped.", "shard")
 
 	mDatagrams = counter("btrlog_node_datagrams_total", "datagrams",
-		"UDP datagrams: received, sent, and those dropped, by reason.", "shard", "event")
+		"UDP datagrams received, sent or dropped. Drops are counted by reason.", "shard", "event")
 	mCalls = counter("btrlog_node_system_calls_total", "calls", "System calls by the shard's thread: poll, "+
 		"receive, send and write. Each commit counts as one write.", "shard", "call")
 	mPerAppend = gauge("btrlog_node_system_calls_per_append", "calls", "Average system calls per append request "+
@@ -132,7 +132,7 @@ var (
 	mRSS      = gauge("process_resident_memory_bytes", "bytes", "Resident memory of the process.")
 	mExpected = gauge("btrlog_node_memory_expected_bytes", "bytes",
 		"Expected upper bound on resident memory: the memory budget plus the overhead listed in docs/OPERATIONS.md.")
-	mHeap     = gauge("go_memstats_heap_inuse_bytes", "bytes", "Bytes of heap objects.")
+	mHeap     = gauge("go_memstats_heap_inuse_bytes", "bytes", "Memory used by heap objects.")
 	mGCs      = counter("btrlog_node_gc_cycles_total", "cycles", "Go garbage collection cycles.")
 	mGCPauses = counter("btrlog_node_gc_pause_seconds_total", "seconds",
 		"Total time that Go garbage collection has paused the process, including the shards.")
