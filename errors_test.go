@@ -43,6 +43,8 @@ func TestMessages(t *testing.T) {
 
 	w := c.writer(client, "orders")
 	last := fill(t, w, 2)
+	expect(`btrlog: reopen of log "orders": invalid: set Nodes or Replace, not both`,
+		w.Reopen(ctx, btrlog.ReopenOptions{Nodes: []string{"n1"}, Replace: map[string]string{"n1": "n1"}}))
 	_, err = w.Append(ctx, make([]byte, btrlog.MaxRecordBytes+1))
 	expect(`btrlog: append of log "orders": too large: 1 records of 8388609 bytes in all (limits: `+
 		`4096 records, window 2, 8388608 bytes)`, err)

@@ -14,3 +14,10 @@ func (c *Client) Waiting() int { return c.transport.Stats().Waiting }
 
 // ReadOptionsAfter sets how long writers rely on the options of their logs.
 func (c *Client) ReadOptionsAfter(d time.Duration) { c.optionsTTL = d }
+
+// MarkOverloaded makes the reader act as if the latest reply came from an overloaded node.
+func (r *Reader) MarkOverloaded() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.busy = true
+}

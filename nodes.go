@@ -2,13 +2,14 @@ package btrlog
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
 // Nodes returns the registered log nodes, sorted by name. It can fail with [ErrUnavailable] or
-// [ErrClosed].
+// [ErrClosed]. The list is never partial: a node's damaged metadata record causes ErrUnavailable.
 func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 	const op = "list nodes"
 	if c.closed() {
@@ -16,7 +17,8 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 	}
 	ctx, done := c.callContext(ctx)
 	defer done()
-	records, err := c.nodeRecords(ctx)
+	// Callers such as "cluster finalize" must not overlook a node.
+	records, err := c.readNodeRecords(ctx, false)
 	if err != nil {
 		return nil, c.finish(op, "", err)
 	}
@@ -35,14 +37,20 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 	return out, nil
 }
 
-// nodeRecords reads the metadata records of all nodes. It logs and skips damaged records.
+// nodeRecords reads the metadata records of all nodes for placement. It logs and skips damaged
+// records.
 func (c *Client) nodeRecords(ctx context.Context) ([]meta.NodeRecord, error) {
+	return c.readNodeRecords(ctx, true)
+}
+
+func (c *Client) readNodeRecords(ctx context.Context, skipDamaged bool) ([]meta.NodeRecord, error) {
 	var out []meta.NodeRecord
 	for n, err := range c.catalog.Nodes(ctx) {
 		switch {
 		case err == nil:
 			out = append(out, n.Record)
-		case n.Record.ID != "" && ctx.Err() == nil && !isUnavailable(err):
+		case n.Record.ID != "" && ctx.Err() == nil &&
+			(!isUnavailable(err) || skipDamaged && errors.Is(err, meta.ErrCorrupt)):
 			c.log.Repeat(slog.LevelWarn, string(n.Record.ID), "btrlog: node record cannot be used",
 				"node", string(n.Record.ID), "error", err)
 		default:

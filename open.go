@@ -17,9 +17,9 @@ import (
 
 // WriterOptions configures [Client.OpenWriter]. The zero value opens the log on its current nodes.
 type WriterOptions struct {
-	// Nodes, if not empty, moves the log to the named nodes (P11). The open first copies all
-	// committed records that are not yet archived to these nodes. Each node joins with its current
-	// data directory, so repeating the existing names adopts a node whose disk was replaced.
+	// Nodes, if not empty, moves the log to the named nodes (P11). The open first sends these nodes
+	// all committed records that are not yet archived. Each node joins with its current data
+	// directory. To adopt a node whose disk was replaced, list the existing names again.
 	Nodes []string
 	// Replace maps the names of nodes to the names of their replacements. Map a node to itself to
 	// adopt its new data directory. Set at most one of Nodes and Replace.
@@ -29,10 +29,10 @@ type WriterOptions struct {
 	WriteQuorum int
 	// WindowBytes limits the total size of uncommitted records. Zero means 64 MiB.
 	WindowBytes int
-	// RetainRecords and RetainBytes limit the writer's cache of committed records, which serves
-	// slow nodes and local reads. The defaults are LogOptions.Window and 8 MiB. After 30 seconds
-	// without an append, the cache shrinks to at most 16 records and 16 KiB. If a node still lacks
-	// records, the cache shrinks after ten minutes instead.
+	// RetainRecords and RetainBytes limit the writer's cache of committed records. The cache serves
+	// local reads and lets slow nodes catch up. The defaults are LogOptions.Window and 8 MiB. After
+	// 30 seconds without an append, the cache shrinks to at most 16 records and 16 KiB. If a node
+	// still lacks records, the cache shrinks after ten minutes instead.
 	RetainRecords, RetainBytes int
 	// AcceptLoss, if not nil, lets the open continue without records that are permanently lost.
 	// Read the documentation of the type before you use it.
@@ -60,7 +60,7 @@ func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (
 	}
 	ctx, done := c.callContext(ctx)
 	defer done()
-	if err := checkWriterOptions(name, &o); err != nil {
+	if err := checkWriterOptions(op, name, &o); err != nil {
 		return nil, err
 	}
 	res, err := c.takeover(ctx, op, name, &o, nil)
@@ -75,13 +75,13 @@ func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (
 	return w, nil
 }
 
-func checkWriterOptions(name string, o *WriterOptions) error {
+func checkWriterOptions(op, name string, o *WriterOptions) error {
 	if len(o.Nodes) > 0 && len(o.Replace) > 0 {
-		return invalid("open writer", name, "set Nodes or Replace, not both")
+		return invalid(op, name, "set Nodes or Replace, not both")
 	}
 	if o.WindowBytes < 0 || o.RetainRecords < 0 || o.RetainBytes < 0 || o.RetainRecords > protocol.MaxWindow ||
 		o.WriteQuorum < 0 {
-		return invalid("open writer", name,
+		return invalid(op, name,
 			"negative or too large: window bytes %d, retain %d records (at most %d) and %d bytes, write quorum %d",
 			o.WindowBytes, o.RetainRecords, protocol.MaxWindow, o.RetainBytes, o.WriteQuorum)
 	}
@@ -412,14 +412,14 @@ func (c *Client) install(
 func (call *openCall) explain(ctx context.Context, err error) error {
 	kind, unknown, retryable := kindOf(err)
 	e := &Error{Kind: kind, Op: call.op, Log: call.name, Unknown: unknown, Retryable: retryable, Err: err}
+	call.mu.Lock()
+	defer call.mu.Unlock()
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		e.Err = fmt.Errorf("cancelled in stage %q: %w", call.opener.Stage(), err)
 	}
 	if kind != ErrUnavailable {
 		return e
 	}
-	call.mu.Lock()
-	defer call.mu.Unlock()
 	if errors.Is(err, protocol.ErrUnavailable) {
 		e.Err = &rewordedError{fmt.Sprintf("%s, in stage %q", call.opener.Lacks(), call.opener.FailedIn()), err}
 	}

@@ -1,8 +1,10 @@
 package btrlog_test
 
 import (
+	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog"
 )
@@ -53,5 +55,27 @@ func TestRefusalAllocatesNothing(t *testing.T) {
 	}
 	if _, err := w.TryAppend(rec); !errors.Is(err, btrlog.ErrClosed) {
 		t.Errorf("after the client's end: %v", err)
+	}
+}
+
+// An overload that outlasts Config.Timeout does not end Follow. Only the context does.
+func TestFollowWaitsDuringOverload(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1")
+	client := c.client()
+	c.create(client, "orders", btrlog.LogOptions{Replicas: 1})
+	last := fill(t, c.writer(client, "orders"), 1)
+	r := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Timeout = 500 * time.Millisecond }), "orders")
+	c.stop("n1")
+	r.MarkOverloaded()
+	ctx, cancel := context.WithCancel(t.Context()) // a deadline would override Config.Timeout
+	defer cancel()
+	time.AfterFunc(1500*time.Millisecond, cancel)
+	var err error
+	for _, err = range r.Follow(ctx, last+1) {
+		break
+	}
+	if !errors.Is(err, btrlog.ErrUnavailable) || !errors.Is(err, context.Canceled) {
+		t.Errorf("Follow ended with %v, want a cancellation", err)
 	}
 }

@@ -60,8 +60,9 @@ func (s *sink) recycle(c *coldChunk) {
 }
 
 // Scan yields the committed records in the inclusive range [from, to], in order and exactly once.
-// If from is 0, the scan starts at the oldest untrimmed record. If to is 0, it ends at the LSN that
-// [Reader.Tail] returns when the scan starts. [Record.Data] is valid only until the next iteration.
+// With from == 0, the scan starts at the oldest untrimmed record. With to == 0, it ends at the LSN
+// that [Reader.Tail] returns when the scan starts. [Record.Data] is valid only until the next
+// iteration.
 //
 // Scan switches between the archive and the nodes automatically. It reads ahead by up to 64 MiB
 // from the archive, and by a few MiB from the nodes. If ctx has no deadline, [Config.Timeout]
@@ -292,18 +293,19 @@ func (r *Reader) produceCold(
 	return next, nil, nil
 }
 
-// Follow yields committed records starting at from, and waits for new ones at the end of the log.
-// If from is 0, it starts at the oldest untrimmed record. [Record.Data] is valid only until the
-// next iteration.
+// Follow yields committed records, starting at the given LSN. At the end of the log, it waits for
+// new records. With from == 0, it starts at the oldest untrimmed record. [Record.Data] is valid
+// only until the next iteration.
 //
-// Follow continues across takeovers, node changes and outages. It waits at one node for the next
-// commit, and checks the other nodes if nothing arrives. The iteration ends when the caller leaves
-// the loop, or with an error:
+// Follow continues across takeovers, node changes, outages and overload. It waits at one node for
+// the next commit, and checks the other nodes if nothing arrives. The iteration ends when the
+// caller leaves the loop, or with an error:
 //
 //   - [ErrTrimmed] or [ErrDataLoss]: records are missing. A new Follow can start after Error.To.
 //   - [ErrNotFound]: the log was deleted.
-//   - [ErrUnavailable]: ctx has ended. The error wraps the context's error.
-//   - [ErrOverloaded] or [ErrClosed].
+//   - [ErrUnavailable]: ctx has ended, and the error wraps the context's error. If from is 0,
+//     Follow also fails this way when it cannot read the log's metadata at the start.
+//   - [ErrClosed].
 func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
 		const op = "follow"
@@ -316,7 +318,8 @@ func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] 
 			at := next
 			next, err = r.produce(ctx, op, next, protocol.MaxLSN, out)
 			if err != nil {
-				if ctx.Err() != nil || !isUnavailable(err) {
+				transient := errors.Is(err, ErrOverloaded) || ctx.Err() == nil && isUnavailable(err)
+				if !transient {
 					return err
 				}
 				p.outage(ctx, err)

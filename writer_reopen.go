@@ -33,7 +33,7 @@ func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	defer w.reopen.Unlock()
 	ctx, done := w.client.callContext(ctx)
 	defer done()
-	if err := checkWriterOptions(w.name, &o); err != nil {
+	if err := checkWriterOptions(op, w.name, &o); err != nil {
 		return err
 	}
 	w.mu.Lock()

@@ -136,10 +136,10 @@ const logExportLong = `Copy the committed records of a log, with their LSNs and 
 the file without the cluster, using --read or your own program (see
 docs/FORMAT-EXPORT.md). Each record has a checksum, and an end marker reveals truncation.
 
-The range is checked first, as in 'btrlog log cat'. Without --output, the export goes to
-standard output. With --resume, the command verifies an interrupted export, truncates it
-after the last complete record, and continues from there. Without --resume, it never
-overwrites an existing file.`
+Like 'btrlog log cat', the command first checks that the requested LSNs exist. Without
+--output, the export goes to standard output. With --resume, the command verifies an
+interrupted export, truncates it after the last complete record, and continues from there.
+Without --resume, it never overwrites an existing file.`
 
 type exportFlags struct {
 	cat            catFlags
@@ -201,29 +201,36 @@ type exported struct {
 	Whole   bool       `json:"whole"`
 }
 
-func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string) (err error) {
+func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string) error {
 	info, err := client.Info(ctx, name)
 	if err != nil {
 		return err
 	}
-	w := cmd.OutOrStdout()
-	var have exportScan
-	if o.output != "" {
-		file, scan, err := o.open(info.ID)
-		if err != nil {
-			return err
-		}
-		defer func() {
-			// Make the file durable before the command exits successfully.
-			if serr := errors.Join(file.Sync(), file.Close()); err == nil {
-				err = serr
-			}
-		}()
-		w, have = file, scan
+	if o.output == "" {
+		return o.write(ctx, cmd, client, &info, cmd.OutOrStdout(), &exportScan{})
 	}
-	if have.Whole {
-		return o.report(cmd, name, have)
+	file, have, err := o.open(info.ID)
+	if err != nil {
+		return err
 	}
+	if !have.Whole {
+		err = o.write(ctx, cmd, client, &info, file, &have)
+	}
+	// Make the file durable before reporting success. Sync after a failure too, for --resume.
+	if serr := errors.Join(file.Sync(), file.Close()); err == nil {
+		err = serr
+	}
+	if err != nil {
+		return err
+	}
+	return o.report(cmd, name, have)
+}
+
+// write sends the rest of an export to w. It updates have, which describes the export so far.
+func (o *exportFlags) write(
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, info *btrlog.LogInfo, w io.Writer, have *exportScan,
+) error {
+	name := info.Name
 	from := o.cat.from
 	if have.Records > 0 {
 		o.cat.from = max(o.cat.from, uint64(have.Last)+1)
@@ -298,7 +305,7 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 		return &hinted{fmt.Errorf("%w%s; exported %s", err, more, plural(have.Records, "record")), o.advise(err, last)}
 	}
 	have.Whole = true
-	return o.report(cmd, name, have)
+	return nil
 }
 
 // wholeLossLimit limits the time spent searching for the end of a lost range.
@@ -417,9 +424,6 @@ func (o *exportFlags) open(id btrlog.LogID) (*os.File, exportScan, error) {
 }
 
 func (o *exportFlags) report(cmd *cobra.Command, name string, s exportScan) error {
-	if o.output == "" {
-		return nil
-	}
 	if o.asJSON {
 		return printJSON(cmd.OutOrStdout(),
 			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -53,10 +54,12 @@ func TestExportOfALoss(t *testing.T) {
 		bad(t, res, 1, fmt.Sprintf("committed records are lost (LSNs 1 to %d)", last), "exported 0 records",
 			"'btrlog archive verify --deep orders' shows what is missing or damaged",
 			fmt.Sprintf("rerun with --resume --from %d to skip them", last+1))
-		for _, wrong := range []string{"repeat the command with --resume", "no archived object does"} {
-			if strings.Contains(res.err, wrong) {
-				t.Errorf("%s: it says %q: %s", what, wrong, res.err)
-			}
+		if strings.Contains(res.err, "repeat the command with --resume") {
+			t.Errorf("%s: it suggests a retry that would fail again: %s", what, res.err)
+		}
+		// The object exists, so the message may only call it unreadable or unlisted.
+		if !regexp.MustCompile("copy cannot be read|any readable archived|no listed object").MatchString(res.err) {
+			t.Errorf("%s: wrong reason for the loss: %s", what, res.err)
 		}
 		bad(t, cmd("log", "export", "--to", fmt.Sprint(last), "orders"), 1, fmt.Sprintf("(LSNs 1 to %d)", last))
 		bad(t, cmd("log", "cat", "orders"), 1, "archive verify --deep orders")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"runtime/debug"
+	"strings"
 
 	"github.com/btrlog/btrlog/internal/explore"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -18,8 +19,8 @@ const usage = `usage: btrlog sim run     [--seeds N] [--from S] [-v] [--json]
 
 run      simulates N seeds, starting at S. A violation is printed with its
          seed and parameters; -v adds a trace of all events.
-mutants  breaks one rule at a time and looks for a seed that notices.
-explore  visits all states of a small world.
+mutants  breaks one rule at a time and searches for a seed that exposes the bug.
+explore  visits every reachable state of a small cluster.
 `
 
 const noMutants = `btrlog sim: this build contains no mutants, so it cannot break a rule.
@@ -57,6 +58,12 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	case "run":
 		return mainRun(Options{From: *from, Seeds: *seeds, Trace: *verbose}, *asJSON, stdout)
 	case "mutants":
+		for name := range strings.SplitSeq(*only, ",") {
+			if _, ok := mutantNamed(name); !ok && *only != "" {
+				fmt.Fprintf(stderr, "btrlog sim mutants: no mutant is called %q\n", name)
+				return 2
+			}
+		}
 		if !protocol.Mutations {
 			fmt.Fprint(stderr, noMutants)
 			return 2
@@ -88,14 +95,14 @@ func mainExplore(args []string, stdout, stderr io.Writer) int {
 	f.IntVar(&o.Qw, "quorum", 2, "write quorum")
 	f.IntVar(&o.Writers, "writers", 2, "how many writers open the log")
 	f.IntVar(&o.Records, "records", 1, "how many records are appended")
-	f.IntVar(&o.Crashes, "crashes", 1, "how often a node dies and starts again")
+	f.IntVar(&o.Crashes, "crashes", 1, "number of node crashes, each followed by a restart")
 	f.IntVar(&o.Wipes, "wipes", 1, "how many disks are replaced by empty ones")
-	f.BoolVar(&o.Tails, "tails", false, "opens ask for the tail together with the promise, as clients do")
+	f.BoolVar(&o.Tails, "tails", false, "request the tail together with the promise, as real clients do")
 	f.IntVar(&o.Damages, "damages", 0, "how many records on disks are damaged, 0 or 1")
-	f.IntVar(&o.Reopens, "reopens", 0, "how many of the opens may be reopens by a live writer")
-	f.IntVar(&o.Flights, "flights", 0, "sends in flight before a writer holds records back; 0 is no limit")
+	f.IntVar(&o.Reopens, "reopens", 0, "maximum number of opens in which a running writer reopens its own log")
+	f.IntVar(&o.Flights, "flights", 0, "number of messages that a writer may have in flight; 0 means no limit")
 	f.BoolVar(&o.Opened, "opened", false, "begin with a log that is open")
-	f.IntVar(&o.MaxStates, "states", 0, "give up after this many states; 0 is never")
+	f.IntVar(&o.MaxStates, "states", 0, "give up after this many states; 0 means no limit")
 	f.BoolVar(&o.NoSymmetry, "no-symmetry", false, "distinguish states that differ only in the names of nodes")
 	rules := f.String("rules", "", "a mutant's name: break that rule, and find the shortest path to a violation")
 	asJSON := f.Bool("json", false, "print one JSON document")
