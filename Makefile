@@ -50,6 +50,7 @@ help: ## List the targets
 	@echo 'make bench-paper           reproduce the paper; writes docs/BENCHMARKS.md and docs/figures; 20 minutes'
 	@echo 'make bench-check           fail if latency is too far above the floor; needs an idle machine; 2 minutes'
 	@echo 'make bench-append          measure pipelining, packet loss, overload, memory durability and many logs'
+	@echo 'make bench-sharing         latency and highest rate of 64 and 1,000 logs, compared with one log; five minutes'
 	@echo 'make bench-failover        time each stage of 1,000 takeovers and compare with the floor'
 	@echo 'make clean                 remove bin and .cache'
 	@echo
@@ -105,24 +106,24 @@ sentences: ## 40 random sentences from the tree at ROOT
 check-lint:
 	@go test -count=1 -timeout 240s ./internal/lint
 
-# vet has run already. Two packages at a time, for two cores; every package has its own time limit. Tests that mostly wait run four at a
-# time. The protocol and the simulator start no goroutines, so that the race detector would find nothing there, and take ten times as long;
-# seeds alone run beside each other. The storage engine is tested with it and without: then its crash tests try ten times as much. The
-# program is tested without the backends whose SDKs take the race detector a minute to compile: make test-cloud has them.
+# Some packages and their tests run on one goroutine. The race detector would find nothing there and take ten times as
+# long, so they run without it. The storage engine runs both ways; without the detector its crash tests try ten times as
+# many cases. Most cluster tests wait more than they compute, so several run at a time.
+SEQUENTIAL := demo/pgwal internal/archiver internal/cost internal/protocol internal/shard internal/wire
+ELSEWHERE := internal/lint internal/sim internal/explore
 .PHONY: check-race
 check-race:
-	@CGO_ENABLED=1 go test -race -vet=off -p 2 -parallel 4 -timeout 1200s \
-		$$(go list ./... | grep -v -e '/internal/lint$$' -e '/internal/protocol$$' -e '/internal/sim$$' \
-			-e '/internal/explore$$')
+	@CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 6 -timeout 1200s \
+		$$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
 	@CGO_ENABLED=1 go test -race -vet=off -timeout 600s -run '^TestSeeds$$' ./internal/sim
-	@go test -vet=off -p 2 -timeout 600s ./lst ./internal/protocol
+	@go test -vet=off -p 2 -timeout 600s ./lst $(addprefix ./,$(SEQUENTIAL))
 	@$(MAKE) check-portable
 	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
-	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags nogcs,noazure -timeout 1200s ./...
+	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags nogcs,noazure -parallel 4 -timeout 1200s ./...
 
 # Outside Linux the client uses a portable socket (internal/ring). The build tag selects it on Linux too. This target
 # runs some of the client's tests; "go test -tags btrlog_portable ." runs them all.
-PORTABLE := AppendSyncRead|TakeoverFences|SyncReceives|LargeRecords|PathThatDrops|CloseEnds|ClientCloseWakes
+PORTABLE := AppendSyncRead|TakeoverFences|SyncReceives|LargeRecords|PathThat|LogsShare|CloseEnds|ClientCloseWakes
 .PHONY: check-portable
 check-portable:
 	@CGO_ENABLED=1 go test -race -vet=off -tags btrlog_portable -timeout 240s ./internal/ring
@@ -197,7 +198,7 @@ bench-latency: build ## Append latency against the hardware floor; fails if the 
 .PHONY: bench-append
 bench-append: build ## The path of an append under load, loss and overload; some minutes
 	mkdir -p .cache && cd bench && go build -o ../.cache/appendpath ./cmd/appendpath
-	for what in pipeline loss overload logs; do .cache/appendpath $$what -btrlog bin/btrlog; done
+	for what in pipeline loss overload logs callers; do .cache/appendpath $$what -btrlog bin/btrlog; done
 	.cache/appendpath overload -btrlog bin/btrlog -dir .cache
 	.cache/appendpath memory -btrlog bin/btrlog -dir .cache
 	.cache/appendpath memory -btrlog bin/btrlog -dir .cache -node-flags --buffered
@@ -207,6 +208,12 @@ SIZES ?=
 .PHONY: bench-sizes
 bench-sizes: build ## Cost of a record by size; fails with a list of the missed targets
 	mkdir -p .cache && cd bench && go build -o ../.cache/appendpath ./cmd/appendpath && ../.cache/appendpath sizes -btrlog ../bin/btrlog -json ../.cache/sizes.json $(SIZES)
+
+# SHARING='-dir /dev/shm -rounds 1' passes flags.
+SHARING ?=
+.PHONY: bench-sharing
+bench-sharing: build ## Many logs of one client compared with a single log
+	cd bench && go run ./cmd/sharing $(SHARING)
 
 .PHONY: bench-failover
 bench-failover: ## 1,000 takeovers, each stage compared with its floor

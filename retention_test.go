@@ -192,11 +192,16 @@ func TestRetentionByAge(t *testing.T) {
 	if err != nil || info.TrimBefore > last+1 {
 		t.Fatalf("trim point %d above the tail %d, %v", info.TrimBefore, last, err)
 	}
-	for rec, err := range c.reader(client, "orders").Scan(t.Context(), 0, last) {
-		if err != nil {
-			t.Fatalf("LSN %d: %v", rec.LSN, err)
+	eventually(t, "a scan that retention does not overtake", func() bool {
+		for rec, err := range c.reader(client, "orders").Scan(t.Context(), 0, last) {
+			if errors.Is(err, btrlog.ErrTrimmed) {
+				return false
+			} else if err != nil {
+				t.Fatalf("LSN %d: %v", rec.LSN, err)
+			}
 		}
-	}
+		return true
+	})
 }
 
 // The objects of a deleted log are removed, even if its name is reused. Other logs keep their

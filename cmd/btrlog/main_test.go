@@ -38,7 +38,9 @@ func testMain(m *testing.M) int {
 	program = filepath.Join(scratch, "btrlog")
 	// Without the race detector also when the tests have it: what runs in the binary is tested for
 	// races by the tests of its packages, and a cluster under the detector takes most of the time.
-	if out, err := exec.Command("go", "build", "-o", program, ".").CombinedOutput(); err != nil {
+	build := exec.Command("go", "build", "-ldflags=-w", "-o", program, ".")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as in make build, whose compiled SDKs it then reuses
+	if out, err := build.CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
 		return 1
 	}
