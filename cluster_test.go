@@ -92,6 +92,16 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	return newClusterAt(t, "", names...)
 }
 
+// newClusterForLargeRecords starts three nodes whose files can hold records of any size.
+func newClusterForLargeRecords(t *testing.T) *cluster {
+	c := newCluster(t)
+	c.config = func(cfg *node.Config) { cfg.SegmentBytes = 16 << 20 }
+	for _, name := range []string{"n1", "n2", "n3"} {
+		c.start(name)
+	}
+	return c
+}
+
 func newClusterAt(t *testing.T, root string, names ...string) *cluster {
 	t.Helper()
 	base := memory.New(memory.Options{Now: time.Now})
@@ -141,7 +151,7 @@ func (c *cluster) nodeConfig(name string) node.Config {
 		Root:         c.root,
 		Listen:       fmt.Sprintf("127.0.0.1:%d", c.ports[name]),
 		Shards:       2,
-		SegmentBytes: 16 << 20,
+		SegmentBytes: 2 << 20, // small, because a node fills its files with zeros when it starts
 		FlushGrace:   100 * time.Millisecond,
 		CollectEvery: c.collectEvery,
 		Logger:       testLog(c.t),

@@ -88,9 +88,43 @@ func TestLargeRecordsGoOnStreams(t *testing.T) {
 	}
 }
 
+// pathFaults sets the behavior of the paths to all nodes.
+type pathFaults struct {
+	most    atomic.Int64 // larger datagrams are dropped
+	tcpDead atomic.Bool  // connections stay open but deliver nothing
+}
+
+type faultyWriter struct {
+	io.Writer
+	faults *pathFaults
+}
+
+func (w faultyWriter) Write(p []byte) (int, error) {
+	if w.faults.tcpDead.Load() {
+		return len(p), nil
+	}
+	return w.Writer.Write(p)
+}
+
+// newClusterWithFaultyPaths starts three nodes, each behind a narrowPath that has no faults yet.
+func newClusterWithFaultyPaths(t *testing.T) (*cluster, *pathFaults) {
+	hosts := map[string]string{"n1": "127.0.0.11", "n2": "127.0.0.12", "n3": "127.0.0.13"}
+	c, faults := newCluster(t), new(pathFaults)
+	faults.most.Store(1 << 16)
+	c.config = func(cfg *node.Config) {
+		cfg.Shards = 1 // narrowPath forwards only one port
+		cfg.Advertise = hosts[string(cfg.ID)] + ":0"
+	}
+	for name, host := range hosts {
+		c.start(name)
+		narrowPath(t, fmt.Sprintf("%s:%d", host, c.ports[name]), c.address(name), faults)
+	}
+	return c, faults
+}
+
 // narrowPath forwards TCP and UDP to a node, and silently drops large datagrams. It models a
 // tunnel, or jumbo frames at only one end.
-func narrowPath(t *testing.T, at, behind string, most *atomic.Int64) {
+func narrowPath(t *testing.T, at, behind string, faults *pathFaults) {
 	t.Helper()
 	var conns sync.WaitGroup
 	t.Cleanup(conns.Wait)
@@ -103,7 +137,7 @@ func narrowPath(t *testing.T, at, behind string, most *atomic.Int64) {
 	t.Cleanup(func() { tcp.Close() })
 	pass := func(to, from net.Conn) {
 		defer context.AfterFunc(ended, func() { from.Close() })()
-		_, _ = io.Copy(to, from) // the end of either is the end of both
+		_, _ = io.Copy(faultyWriter{to, faults}, from) // the end of either is the end of both
 		to.Close()
 		from.Close()
 	}
@@ -140,7 +174,7 @@ func narrowPath(t *testing.T, at, behind string, most *atomic.Int64) {
 			if err != nil {
 				return
 			}
-			if int64(n) > most.Load() {
+			if int64(n) > faults.most.Load() {
 				continue
 			}
 			back := backs[from.String()]
@@ -156,7 +190,7 @@ func narrowPath(t *testing.T, at, behind string, most *atomic.Int64) {
 						if err != nil {
 							return
 						}
-						if int64(n) <= most.Load() {
+						if int64(n) <= faults.most.Load() {
 							_, _ = udp.WriteTo(buf[:n], from)
 						}
 					}
@@ -171,32 +205,50 @@ func narrowPath(t *testing.T, at, behind string, most *atomic.Int64) {
 // later.
 func TestPathThatDropsLargeDatagrams(t *testing.T) {
 	t.Parallel()
-	hosts := map[string]string{"n1": "127.0.0.11", "n2": "127.0.0.12", "n3": "127.0.0.13"}
-	for _, begins := range []int{0, 20} {
-		c := newCluster(t)
-		c.config = func(cfg *node.Config) {
-			cfg.Shards = 1 // the shard that answers names its port, and the way to it is the same
-			cfg.Advertise = hosts[string(cfg.ID)] + ":0"
-		}
-		var most atomic.Int64
-		most.Store(1 << 16)
-		for name, host := range hosts {
-			c.start(name)
-			narrowPath(t, fmt.Sprintf("%s:%d", host, c.ports[name]), c.address(name), &most)
-		}
-		client := c.client()
-		c.create(client, "orders", btrlog.LogOptions{})
-		w := c.writer(client, "orders")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		for i := range 40 {
-			if i == begins {
-				most.Store(1200)
+	c, faults := newClusterWithFaultyPaths(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	for _, most := range []int64{1200, 0} { // 0 is a firewall that drops all UDP
+		for _, begins := range []int{0, 20} {
+			faults.most.Store(1 << 16)
+			client, name := c.client(), fmt.Sprintf("log-%d-%d", most, begins)
+			c.create(client, name, btrlog.LogOptions{})
+			w := c.writer(client, name)
+			for i := range 40 {
+				if i == begins {
+					faults.most.Store(most)
+				}
+				appendSizes(ctx, t, w, 100, 1110, 1500, 4000) // 1110 makes a datagram just above 1,200 bytes
 			}
-			appendSizes(ctx, t, w, 100, 1110, 1500, 4000) // 1110 makes a datagram just above 1,200 bytes
+			if err := w.Close(ctx); err != nil {
+				t.Error(err)
+			}
 		}
-		if err := client.Close(); err != nil {
-			t.Error(err)
+	}
+}
+
+// Busy logs share a stream. If it stalls, records that fit a datagram must still commit.
+func TestPathThatStallsTCP(t *testing.T) {
+	t.Parallel()
+	c, faults := newClusterWithFaultyPaths(t)
+	client := c.client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
+	writers := make([]*btrlog.Writer, 16)
+	for i := range writers {
+		c.create(client, fmt.Sprint("log", i), btrlog.LogOptions{})
+		writers[i] = c.writer(client, fmt.Sprint("log", i))
+	}
+	for round := range 25 {
+		faults.tcpDead.Store(round >= 20)
+		lsn := btrlog.LSN(round + 1)
+		for _, w := range writers {
+			if _, err := w.Append(t.Context(), record(lsn, 1250)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, w := range writers {
+			if err := w.Sync(t.Context(), lsn); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 }

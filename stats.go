@@ -278,7 +278,7 @@ var (
 		Kind:   metrics.Counter,
 		Unit:   "answers",
 		Labels: []string{"reason"},
-		Help: "Requests from writers and opens that a node refused, by reason. If the node was not activated, " +
+		Help: "Append and open requests refused by a node, by reason. If the node was not activated, " +
 			"the client responds by activating it.",
 	}
 	clientDatagrams = &metrics.Desc{

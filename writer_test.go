@@ -3,6 +3,7 @@ package btrlog_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/btrlog/btrlog"
@@ -53,11 +54,12 @@ func TestAppendSyncRead(t *testing.T) {
 
 func TestBatchesAndLargeRecords(t *testing.T) {
 	t.Parallel()
+	c := newClusterForLargeRecords(t)
 	for _, size := range []int{0, 1200, 9 << 10, 1 << 20, btrlog.MaxRecordBytes} {
-		c := newCluster(t, "n1", "n2", "n3")
+		name := fmt.Sprint("big", size)
 		client := c.client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
-		c.create(client, "big", btrlog.LogOptions{SegmentBytes: 1 << 20})
-		w := c.writer(client, "big")
+		c.create(client, name, btrlog.LogOptions{SegmentBytes: 1 << 20})
+		w := c.writer(client, name)
 		var want [][]byte
 		for i := range 3 {
 			rec := bytes.Repeat([]byte{byte('a' + i)}, size)
@@ -79,7 +81,7 @@ func TestBatchesAndLargeRecords(t *testing.T) {
 		if err := w.Sync(t.Context(), last); err != nil {
 			t.Fatal(err)
 		}
-		r := c.reader(c.client(), "big")
+		r := c.reader(c.client(), name)
 		for i, rec := range want {
 			got, err := r.Read(t.Context(), btrlog.LSN(i+1), nil)
 			if err != nil || !bytes.Equal(got, rec) {
@@ -90,7 +92,7 @@ func TestBatchesAndLargeRecords(t *testing.T) {
 			t.Fatalf("too large: %v", err)
 		}
 		// A takeover repairs what it finds, whatever its size.
-		w2 := c.writer(client, "big")
+		w2 := c.writer(client, name)
 		if w2.Info().Recovered != last {
 			t.Fatalf("recovered %d, want %d", w2.Info().Recovered, last)
 		}

@@ -125,7 +125,9 @@ func TestGroupCommit(t *testing.T) {
 		datagrams++
 	}
 	after := n.Status().Detail[0].Core
-	if commits := after.ForcedCommits - before.ForcedCommits; commits != 1 || datagrams != 1 ||
+	const perDatagram = (wire.SafeDatagramBytes - wire.HeaderBytes) / wire.AckBytes
+	const fewest = (appends + perDatagram - 1) / perDatagram
+	if commits := after.ForcedCommits - before.ForcedCommits; commits != 1 || datagrams != fewest ||
 		after.Records-before.Records != appends {
 		t.Fatalf("%d appends that waited together took %d commits and %d datagrams", appends, commits, datagrams)
 	}

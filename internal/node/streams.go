@@ -20,7 +20,7 @@ const StreamPath = "/btrlog/v1/stream"
 // streamProtocol is the value of the Upgrade header.
 const streamProtocol = "btrlog-stream"
 
-// maxStreams bounds the streams of a node. A client has one to each shard.
+// maxStreams bounds the streams of a node. A client has up to two to each shard.
 const maxStreams = 2048
 
 // attached maps a shard's streams to their clients' addresses, so that each slot can be released

@@ -148,8 +148,10 @@ func (p *Peer) drainQueue() {
 		q.mu.Unlock()
 		switch {
 		case err == nil:
+			p.Node.path.httpSucceeded()
 			t.deliver(p.endpoint.handler, h, reply)
 		case q.ctx.Err() == nil:
+			p.Node.path.httpFailed()
 			t.suspect(p.Node)
 			t.cfg.Log.Debug("btrlog: message not answered",
 				"node", string(p.Node.ID), "kind", m.key.kind.String(), "error", err)

@@ -58,7 +58,9 @@ func (l *lane) sent(log protocol.LogID) {
 
 func (l *lane) replied(from ring.Addr) {
 	l.unanswered.Store(0)
-	if from.IsStream() && l.bundles.is(from) {
+	if !from.IsStream() {
+		l.node.path.datagramArrived()
+	} else if l.bundles.is(from) {
 		l.bundleSent.Store(0)
 	}
 }

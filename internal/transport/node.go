@@ -24,6 +24,7 @@ type Node struct {
 
 	location atomic.Pointer[location] // nil until the node's metadata record has been read
 	mismatch atomic.Pointer[mismatch] // nil unless the node's replies are unusable
+	path     path
 
 	mu     sync.Mutex
 	finder protocol.Finder
@@ -50,7 +51,7 @@ func (n *Node) Incarnation() protocol.Incarnation {
 // address is unknown, it returns the wire format's limit.
 func (n *Node) DatagramLimit() int {
 	if at := n.location.Load(); at != nil {
-		return at.limit
+		return n.path.limit(at)
 	}
 	return wire.MaxDatagramBytes
 }

@@ -127,6 +127,9 @@ func (out *Outbox) add(p *Peer, at *location, to target, m *Message) {
 			b.byTarget[to] = len(b.bundles) - 1
 		}
 	}
+	if k.lane != l {
+		k.lane = nil // the well-known port forwards to other shards, but its stream does not
+	}
 	if k.log != log {
 		k.log = 0
 	}

@@ -28,7 +28,7 @@ const (
 // An append can reach a node by three paths, so it still arrives if the network blocks one:
 //
 //	datagram   if it fits; this is the fastest path
-//	stream     if it does not fit, or a large datagram went unanswered; TCP to the log's shard
+//	stream     if it does not fit, or datagrams go unanswered; TCP to the log's shard
 //	HTTP       if there is no stream, or the stream delivered no reply
 //
 // A reply takes the same path as its request.
@@ -145,7 +145,11 @@ func (p *Peer) Send(now protocol.Time, out *Outbox, request protocol.Request) er
 		return p.Post(request)
 	}
 	m.buf = m.writer.Buffer()
-	out.add(p, at, target{to: p.address(at), incarnation: p.Incarnation}, m)
+	blocked := p.Node.path.blocksUDP()
+	out.add(p, at, target{p.address(at), p.Incarnation, blocked}, m)
+	if blocked || p.probeDue(now) {
+		return p.Post(request)
+	}
 	return nil
 }
 
@@ -156,7 +160,7 @@ func (p *Peer) SendDatagram(out *Outbox, request, optional protocol.Request) boo
 	if at == nil {
 		return false
 	}
-	m := p.endpoint.transport.newMessage(out, at.limit)
+	m := p.endpoint.transport.newMessage(out, p.Node.path.limit(at))
 	if m.writer.Message(request) != nil {
 		return false
 	}
@@ -176,10 +180,30 @@ func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream 
 	if at == nil {
 		return false
 	}
-	if p.fitsDatagram(at, m) {
-		out.add(p, at, target{p.address(at), p.Incarnation, m.run.Again}, m)
-		return false
+	path, again := &p.Node.path, m.run.Again
+	large, blocked := m.Len() > wire.SafeDatagramBytes, path.blocksUDP()
+	if large && m.Len() <= at.limit {
+		p.countLarge(now, again)
 	}
+	// A large retransmission takes both paths, because either may have lost the first copy.
+	if m.Len() <= path.limit(at) || again && m.Len() <= at.limit {
+		out.add(p, at, target{p.address(at), p.Incarnation, again || blocked}, m)
+		if !blocked && !(large && again) {
+			if p.probeDue(now) {
+				p.postAppend(m)
+			}
+			return false
+		}
+	}
+	return p.sendByTCP(now, out, at, m)
+}
+
+// probeDue reports whether a message to a silent node should also go by HTTP.
+func (p *Peer) probeDue(now protocol.Time) bool {
+	return now-p.unansweredSince > fallbackAfter && p.Node.path.beginProbe(now)
+}
+
+func (p *Peer) sendByTCP(now protocol.Time, out *Outbox, at *location, m *Message) (noStream bool) {
 	if s, ok := p.streamed[m.run.From]; ok {
 		if now >= s.expires || !p.endpoint.transport.socket.Alive(s.on) {
 			delete(p.streamed, m.run.From)
@@ -216,35 +240,4 @@ func (p *Peer) stream() (ring.Addr, bool) {
 		return ring.Addr{}, false
 	}
 	return p.endpoint.transport.openStream(l, &l.large)
-}
-
-// fitsDatagram reports whether an append should go in a datagram. It lowers the node's limit if the
-// path drops large datagrams.
-func (p *Peer) fitsDatagram(at *location, m *Message) bool {
-	if m.Len() > at.limit || m.Len() <= wire.SafeDatagramBytes {
-		return m.Len() <= at.limit
-	}
-	if p.large.count(m.run.Again) {
-		narrow := *at
-		narrow.limit = wire.SafeDatagramBytes
-		p.Node.location.CompareAndSwap(at, &narrow)
-		p.endpoint.transport.cfg.Log.Warn("btrlog: the path to a node drops large datagrams; using TCP for them",
-			"node", string(p.Node.ID), "limit", narrow.limit)
-	}
-	return !m.run.Again
-}
-
-// largeDatagrams detects a path that silently drops datagrams above wire.SafeDatagramBytes.
-type largeDatagrams struct{ sent, resent int }
-
-// count records a first send or a retransmission, and reports whether most sends were lost.
-func (d *largeDatagrams) count(again bool) (mostlyLost bool) {
-	if !again {
-		if d.sent++; d.sent >= 1024 {
-			d.sent, d.resent = d.sent/2, d.resent/2
-		}
-		return false
-	}
-	d.resent++
-	return d.resent >= 4 && 2*d.resent > d.sent
 }

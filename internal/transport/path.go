@@ -1,0 +1,83 @@
+package transport
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+// narrowFor is how long large datagrams are avoided. A slow node looks like a narrow path too, so
+// the verdict must expire.
+const narrowFor = protocol.Time(time.Minute)
+
+// path holds what the client has learned about the network between itself and one node.
+//
+// A silent node may be dead, or a firewall may drop UDP. To find out, the client repeats one
+// message by HTTP. If that reply comes before any datagram, all messages go by TCP as well as by
+// UDP. The next datagram from the node ends that.
+type path struct {
+	narrowUntil atomic.Int64 // until then datagrams stay within wire.SafeDatagramBytes; 0 if not narrow
+	udp         atomic.Int32
+	nextProbe   atomic.Int64
+}
+
+// States of path.udp.
+const (
+	udpWorks = iota
+	udpSuspect
+	udpBlocked
+)
+
+func (p *path) blocksUDP() bool  { return p.udp.Load() == udpBlocked }
+func (p *path) datagramArrived() { p.udp.Store(udpWorks) }
+func (p *path) httpSucceeded()   { p.udp.CompareAndSwap(udpSuspect, udpBlocked) }
+func (p *path) httpFailed()      { p.udp.Store(udpWorks) } // TCP does no better
+
+// beginProbe reports whether the caller may probe by HTTP. All logs share the limit on probes, so a
+// dead node costs a few connection attempts per second.
+func (p *path) beginProbe(now protocol.Time) bool {
+	next := p.nextProbe.Load()
+	if int64(now) < next || !p.nextProbe.CompareAndSwap(next, int64(now+fallbackAfter)) {
+		return false
+	}
+	p.udp.CompareAndSwap(udpWorks, udpSuspect)
+	return true
+}
+
+// limit returns the size of the largest datagram that is expected to arrive, in bytes.
+func (p *path) limit(at *location) int {
+	if p.narrowUntil.Load() != 0 {
+		return min(at.limit, wire.SafeDatagramBytes)
+	}
+	return at.limit
+}
+
+// largeDatagrams counts one peer's datagrams above wire.SafeDatagramBytes.
+type largeDatagrams struct{ sent, resent int }
+
+// countLarge records a large datagram. It narrows the path if most of them are retransmitted.
+func (p *Peer) countLarge(now protocol.Time, again bool) {
+	path, d := &p.Node.path, &p.large
+	if until := path.narrowUntil.Load(); until != 0 {
+		if int64(now) < until {
+			return
+		}
+		path.narrowUntil.Store(0)
+	}
+	if !again {
+		if d.sent++; d.sent >= 1024 {
+			d.sent, d.resent = d.sent/2, d.resent/2
+		}
+		return
+	}
+	if d.resent++; d.resent >= 4 && 2*d.resent > d.sent {
+		*d = largeDatagrams{}
+		path.narrowUntil.Store(int64(now + narrowFor))
+		p.endpoint.transport.cfg.Log.Repeat(slog.LevelWarn, string(p.Node.ID),
+			"btrlog: large datagrams to a node go unanswered; using TCP for them for a minute",
+			"node", string(p.Node.ID), "limit", wire.SafeDatagramBytes)
+	}
+}
