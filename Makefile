@@ -106,7 +106,7 @@ sentences: ## 40 random sentences from the tree at ROOT
 check-lint:
 	@go test -count=1 -timeout 240s ./internal/lint
 
-# Some packages and their tests run on one goroutine. The race detector would find nothing there and take ten times as
+# Some packages and their tests start no goroutines. The race detector would find nothing in them and take ten times as
 # long, so they run without it. The storage engine runs both ways; without the detector its crash tests try ten times as
 # many cases. Most cluster tests wait more than they compute, so several run at a time.
 SEQUENTIAL := demo/pgwal internal/archiver internal/cost internal/protocol internal/shard internal/wire
