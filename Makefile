@@ -56,7 +56,7 @@ help: ## List the targets
 	@echo
 	@echo 'Benchmarks run in a network namespace with an MTU of 1,500, which needs root.'
 	@echo 'Their flag -mtu sets another MTU; -mtu 0 runs without a namespace.'
-	@echo 'The stages of make test also run on their own: check-fmt check-vet check-lint check-race check-sim'
+	@echo 'The stages of make test also run on their own: check-fmt check-vet check-lint check-race check-sequential check-sim'
 	@echo 'More seeds: make check-sim SEEDS=10000 FROM=1'
 
 .PHONY: build
@@ -74,9 +74,14 @@ test: ## All checks
 	@$(STAGE) build 600 $(MAKE) build
 	@$(STAGE) vet 600 $(MAKE) check-vet
 	@$(STAGE) lint 300 $(MAKE) check-lint
-	@$(STAGE) race 2400 $(MAKE) check-race
-	@$(STAGE) sim 1200 $(MAKE) check-sim
+	@$(STAGE) tests 3000 $(MAKE) -j2 --output-sync=line check-race check-sequential-and-sim
 	@$(STAGE)
+
+# These checks only compute. They fill the time in which the cluster tests of check-race wait.
+.PHONY: check-sequential-and-sim
+check-sequential-and-sim:
+	@$(MAKE) check-sequential
+	@$(MAKE) check-sim
 
 .PHONY: check-fmt
 check-fmt:
@@ -111,15 +116,20 @@ check-lint:
 # many cases. Most cluster tests wait more than they compute, so several run at a time.
 SEQUENTIAL := demo/pgwal internal/archiver internal/cost internal/protocol internal/shard internal/wire
 ELSEWHERE := internal/lint internal/sim internal/explore
+# By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
+check-race: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 .PHONY: check-race
 check-race:
-	@CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 6 -timeout 1200s \
+	@CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 4 -timeout 1800s ./lst \
 		$$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
 	@CGO_ENABLED=1 go test -race -vet=off -timeout 600s -run '^TestSeeds$$' ./internal/sim
-	@go test -vet=off -p 2 -timeout 600s ./lst $(addprefix ./,$(SEQUENTIAL))
 	@$(MAKE) check-portable
 	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
 	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags nogcs,noazure -parallel 4 -timeout 1200s ./...
+
+.PHONY: check-sequential
+check-sequential:
+	@go test -vet=off -p 2 -timeout 1800s ./lst $(addprefix ./,$(SEQUENTIAL))
 
 # Outside Linux the client uses a portable socket (internal/ring). The build tag selects it on Linux too. This target
 # runs some of the client's tests; "go test -tags btrlog_portable ." runs them all.
@@ -140,7 +150,7 @@ build-mutants: ## bin/btrlog-mutants, for btrlog sim mutants
 # has "Mutant" in its name. Only those tests run with the tag.
 .PHONY: check-sim
 check-sim: build build-mutants
-	@go test -vet=off -p 2 -timeout 600s ./internal/sim ./internal/explore
+	@go test -vet=off -p 2 -timeout 1800s ./internal/sim ./internal/explore
 	@bin/btrlog sim run --seeds $(SEEDS) --from $(FROM)
 	@bin/btrlog sim explore --nodes 2
 	@mkdir -p .cache && bin/btrlog-mutants sim mutants | tee .cache/mutants.txt

@@ -18,6 +18,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -340,10 +341,9 @@ func (w *killWorld) unsound() string {
 				return fmt.Sprintf("%s: %s is gone, it was merged", log, s.Name)
 			case err != nil:
 				return fmt.Sprintf("%s: %v", log, err)
-			case s.Duplicate && !s.Packed && s.Key.Kind == archive.Committed, s.Replaced:
-				// Doubles of other kinds are made without kills too: a failure snapshot is followed
-				// by the segment, and two nodes that merge at once make equal members, of which the
-				// next merge of these packs leaves one.
+			case s.Duplicate && !s.Packed && s.Key.Kind == archive.Committed && !onlyInPack(s, c.Stored), s.Replaced:
+				// Other duplicates also arise without kills. A failure snapshot is followed by the
+				// segment, and concurrent merges write equal members until the next merge.
 				return fmt.Sprintf("%s: %s [%d, %d]: double %v, replaced %v",
 					log, s.Name, s.Key.First, s.Key.Last, s.Duplicate, s.Replaced)
 			case !s.Packed && s.Key.Last < protocol.LSN(w.trimmed[log]):
@@ -469,4 +469,13 @@ func TestKilledAtStoreRequests(t *testing.T) {
 			t.Fatalf("%s ends at LSN %d, want %d", log, next-1, n)
 		}
 	}
+}
+
+// onlyInPack reports whether all other copies of s are in packs. Such a segment stays until it is
+// trimmed, because only a better segment justifies its deletion (AD2).
+func onlyInPack(s *archive.Stored, all []archive.Stored) bool {
+	return !slices.ContainsFunc(all, func(o archive.Stored) bool {
+		return !o.Packed && o.Name != s.Name && o.Key.Kind == archive.Committed && o.Key.Label == s.Key.Label &&
+			o.Key.First <= s.Key.First && o.Key.Last >= s.Key.Last
+	})
 }
