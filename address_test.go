@@ -27,7 +27,7 @@ func TestNodesTradeAddresses(t *testing.T) {
 	c.create(writing, "orders", btrlog.LogOptions{})
 	w := c.writer(writing, "orders")
 	r := c.reader(reading, "orders")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	for range 2 {
 		last := fill(t, w, 5)

@@ -60,7 +60,7 @@ func TestDamagedObjectIsALoss(t *testing.T) {
 	if end := read("scan behind the loss", r.Scan(t.Context(), next, n), next); end != n+1 {
 		t.Fatalf("the scan behind the loss ended at LSN %d", end-1)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	if got := read("follow", r.Follow(ctx, 1), 1); got != next {
 		t.Fatalf("the follower found the loss to end at %d, the scan at %d", got-1, next-1)

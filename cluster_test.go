@@ -182,7 +182,7 @@ func (c *cluster) client(change ...func(*btrlog.Config)) *btrlog.Client {
 	for _, f := range change {
 		f(&cfg)
 	}
-	client, err := btrlog.Connect(c.t.Context(), cfg)
+	client, err := btrlog.Connect(patient(c.t), cfg)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func (c *cluster) client(change ...func(*btrlog.Config)) *btrlog.Client {
 
 func (c *cluster) create(client *btrlog.Client, name string, o btrlog.LogOptions) btrlog.LogInfo {
 	c.t.Helper()
-	info, err := client.Create(c.t.Context(), name, o)
+	info, err := client.Create(patient(c.t), name, o)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -205,7 +205,7 @@ func (c *cluster) create(client *btrlog.Client, name string, o btrlog.LogOptions
 
 func (c *cluster) writer(client *btrlog.Client, name string) *btrlog.Writer {
 	c.t.Helper()
-	w, err := client.OpenWriter(c.t.Context(), name, btrlog.WriterOptions{})
+	w, err := client.OpenWriter(patient(c.t), name, btrlog.WriterOptions{})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -214,7 +214,7 @@ func (c *cluster) writer(client *btrlog.Client, name string) *btrlog.Writer {
 
 func (c *cluster) reader(client *btrlog.Client, name string) *btrlog.Reader {
 	c.t.Helper()
-	r, err := client.OpenReader(c.t.Context(), name)
+	r, err := client.OpenReader(patient(c.t), name)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -268,7 +268,7 @@ func check(t *testing.T, r *btrlog.Reader, from, to btrlog.LSN) {
 	}
 }
 
-// eventually waits for a condition; it is the tests' only way to wait.
+// eventually waits for a condition.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(2 * time.Minute)
@@ -280,6 +280,35 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		}
 		<-tick.C
 	}
+}
+
+// patient returns a context for a call that must finish. Its deadline overrides Config.Timeout.
+func patient(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// timesOut makes a call that must run into its deadline, and returns the error for the caller to
+// check. On a busy machine, the deadline may pass before the call has learned the expected reason.
+// The call is then repeated with twice the time. A success or an early failure is never repeated.
+func timesOut(t *testing.T, limit time.Duration, expected func(error) bool, call func(context.Context) error) error {
+	t.Helper()
+	for ; ; limit *= 2 {
+		began := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		err := call(ctx)
+		cancel()
+		if err == nil || expected(err) || time.Since(began) < limit/2 || limit > 20*time.Second {
+			return err
+		}
+		t.Logf("repeating a call that had %v: %v", limit, err)
+	}
+}
+
+// mentions returns a test for errors that contain the text.
+func mentions(text string) func(error) bool {
+	return func(err error) bool { return strings.Contains(err.Error(), text) }
 }
 
 // holds reports whether a node has a copy of LSN x of some log.

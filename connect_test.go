@@ -28,16 +28,17 @@ func TestConnectWaitsForStartingNode(t *testing.T) {
 	srv.Start()
 	defer srv.Close()
 	address := strings.TrimPrefix(srv.URL, "http://")
-	_, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: []string{address}})
+	_, err := btrlog.Connect(patient(t), btrlog.Config{Nodes: []string{address}})
 	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "another kind of trouble") ||
 		asked.Load() != 3 {
 		t.Errorf("asked %d times: %v", asked.Load(), err)
 	}
 
 	asked.Store(-1 << 30)
-	ctx, done := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer done()
-	_, err = btrlog.Connect(ctx, btrlog.Config{Nodes: []string{address}})
+	err = timesOut(t, 200*time.Millisecond, mentions("recovering"), func(ctx context.Context) error {
+		_, err := btrlog.Connect(ctx, btrlog.Config{Nodes: []string{address}})
+		return err
+	})
 	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "the node is starting: recovering") {
 		t.Errorf("with a deadline: %v", err)
 	}

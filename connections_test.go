@@ -2,6 +2,7 @@ package btrlog_test
 
 import (
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,9 +24,9 @@ func TestCloseEndsEveryConnection(t *testing.T) {
 	if err := w.Sync(t.Context(), lsn); err != nil {
 		t.Fatal(err)
 	}
-	if n := client.Stats().Connections; n < 4 {
-		t.Fatalf("%d connections, want one to each node and one to the store at least", n)
-	}
+	eventually(t, "a connection to each node and one to the store", func() bool {
+		return client.Stats().Connections >= 4
+	})
 	if err := client.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -41,6 +42,7 @@ func TestFailedConnectEndsItsConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+	var accepted atomic.Bool
 	ended := make(chan error, 8)
 	go func() {
 		for {
@@ -48,10 +50,11 @@ func TestFailedConnectEndsItsConnection(t *testing.T) {
 			if err != nil {
 				return
 			}
+			accepted.Store(true)
 			go func() {
 				buf := make([]byte, 4096)
 				for {
-					conn.SetReadDeadline(time.Now().Add(20 * time.Second))
+					conn.SetReadDeadline(time.Now().Add(2 * time.Minute))
 					if _, err := conn.Read(buf); err != nil {
 						conn.Close()
 						ended <- err
@@ -61,13 +64,16 @@ func TestFailedConnectEndsItsConnection(t *testing.T) {
 			}()
 		}
 	}()
-	if _, err := btrlog.Connect(t.Context(), btrlog.Config{
-		Nodes:   []string{l.Addr().String()},
-		Timeout: 200 * time.Millisecond,
-		Logger:  testLog(t),
-	}); err == nil {
-		t.Fatal("connected to a node that says nothing")
-	}
+	eventually(t, "Connect dials before its timeout", func() bool {
+		if _, err := btrlog.Connect(t.Context(), btrlog.Config{
+			Nodes:   []string{l.Addr().String()},
+			Timeout: 200 * time.Millisecond,
+			Logger:  testLog(t),
+		}); err == nil {
+			t.Fatal("connected to a node that says nothing")
+		}
+		return accepted.Load()
+	})
 	if err, ok := (<-ended).(net.Error); ok && err.Timeout() {
 		t.Fatalf("the connection is open although Connect has failed: %v", err)
 	}

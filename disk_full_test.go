@@ -67,9 +67,9 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 	}
 	next := w.Info().Next
 	put(w)
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	err := w.Sync(ctx, next)
-	cancel()
+	err := timesOut(t, 300*time.Millisecond, mentions("no-space"), func(ctx context.Context) error {
+		return w.Sync(ctx, next)
+	})
 	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "no-space") ||
 		!strings.Contains(err.Error(), "disk budget") {
 		t.Fatalf("sync of an append to full nodes: %v", err)

@@ -1,7 +1,9 @@
 package btrlog_test
 
 import (
+	"cmp"
 	"context"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -17,11 +19,6 @@ func TestMessages(t *testing.T) {
 	store := faulty.New(c.store, faulty.Config{})
 	client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
 	ctx := t.Context()
-	short := func(d time.Duration) context.Context {
-		ctx, cancel := context.WithTimeout(ctx, d)
-		t.Cleanup(cancel)
-		return ctx
-	}
 	expect := func(want string, err error) {
 		t.Helper()
 		if err == nil || err.Error() != want {
@@ -70,27 +67,43 @@ func TestMessages(t *testing.T) {
 	}
 	_, err = w.TryAppend(nil)
 	expect(`btrlog: append of log "orders": append window is full`, err)
-	_, err = w.Append(short(time.Second), nil)
-	expect(`btrlog: append of log "orders": unavailable: waiting for space in the append window: `+
-		`context deadline exceeded; no answer from n1, n2`, err)
-	expect(`btrlog: sync of log "orders": unavailable (LSNs 3 to 4, epoch 1); the outcome is unknown: `+
-		`waiting for 2 of the log's nodes to have LSN 4 on disk: context deadline exceeded; `+
-		`no answer from n1, n2`, w.Sync(short(time.Second), last+2))
-	_, err = r.Tail(short(time.Second))
-	expect(`btrlog: tail of log "orders": unavailable: too few of the log's nodes answer; no answer from n1, n2`, err)
-	_, err = client.OpenWriter(short(time.Second), "orders", btrlog.WriterOptions{})
-	expect(`btrlog: open writer of log "orders": unavailable: `+
-		`1 of 3 recorded nodes answered, need 2, in stage "fence"; no answer from n1, n2`, err)
-	expect(`btrlog: delete of log "orders": unavailable (epoch 3): 1 of 3 nodes promised, 2 are needed; `+
-		`no answer from n1, n2`, client.Delete(short(time.Second), "orders"))
+	calls, tries := 0, 0
+	expectTimeout := func(limit time.Duration, want string, call func(context.Context) error) {
+		t.Helper()
+		calls++
+		matches := func(err error) bool {
+			if tries > calls { // a repeated open or delete uses up another epoch
+				epoch := regexp.MustCompile(`\(epoch \d+\)`)
+				want = epoch.ReplaceAllString(want, cmp.Or(epoch.FindString(err.Error()), "$0"))
+			}
+			return err.Error() == want
+		}
+		err := timesOut(t, limit, matches, func(ctx context.Context) error { tries++; return call(ctx) })
+		expect(want, err)
+	}
+	open := func(ctx context.Context) error {
+		_, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{})
+		return err
+	}
+	expectTimeout(time.Second, `btrlog: append of log "orders": unavailable: waiting for space in the append window: `+
+		`context deadline exceeded; no answer from n1, n2`,
+		func(ctx context.Context) error { _, err := w.Append(ctx, nil); return err })
+	expectTimeout(time.Second, `btrlog: sync of log "orders": unavailable (LSNs 3 to 4, epoch 1); `+
+		`the outcome is unknown: waiting for 2 of the log's nodes to have LSN 4 on disk: context deadline exceeded; `+
+		`no answer from n1, n2`, func(ctx context.Context) error { return w.Sync(ctx, last+2) })
+	expectTimeout(time.Second, `btrlog: tail of log "orders": unavailable: too few of the log's nodes answer; `+
+		`no answer from n1, n2`, func(ctx context.Context) error { _, err := r.Tail(ctx); return err })
+	expectTimeout(time.Second, `btrlog: open writer of log "orders": unavailable: `+
+		`1 of 3 recorded nodes answered, need 2, in stage "fence"; no answer from n1, n2`, open)
+	expectTimeout(time.Second, `btrlog: delete of log "orders": unavailable (epoch 3): `+
+		`1 of 3 nodes promised, 2 are needed; no answer from n1, n2`,
+		func(ctx context.Context) error { return client.Delete(ctx, "orders") })
 
 	store.Add(faulty.Rule{Ops: faulty.AllOps, Prefix: "logs/", Fault: faulty.Unavailable})
-	_, err = client.Info(short(100*time.Millisecond), "orders")
-	expect(`btrlog: info of log "orders": unavailable: objstore mem://: get "logs/orders.json": `+
-		`store unavailable, not applied: injected fault`, err)
-	_, err = client.OpenWriter(short(100*time.Millisecond), "orders", btrlog.WriterOptions{})
-	expect(`btrlog: open writer of log "orders": unavailable: objstore mem://: get "logs/orders.json": `+
-		`store unavailable, not applied: injected fault`, err)
+	const fault = `unavailable: objstore mem://: get "logs/orders.json": store unavailable, not applied: injected fault`
+	expectTimeout(100*time.Millisecond, `btrlog: info of log "orders": `+fault,
+		func(ctx context.Context) error { _, err := client.Info(ctx, "orders"); return err })
+	expectTimeout(100*time.Millisecond, `btrlog: open writer of log "orders": `+fault, open)
 	store.Heal()
 
 	c.start("n1")

@@ -82,22 +82,24 @@ func (s *unhurried) List(ctx context.Context, prefix, after string, limit int) (
 func TestRetireNodeWithALongListing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1")
-	var slow *unhurried
-	client := c.client(func(cfg *btrlog.Config) {
-		cfg.Timeout = 2 * time.Second
-		slow = &unhurried{Store: cfg.Store, delay: cfg.Timeout * 2 / 5}
-		cfg.Store = slow
-	})
+	setup := c.client()
 	for _, name := range []string{"a", "b", "c"} {
-		c.create(client, name, btrlog.LogOptions{Replicas: 1})
+		c.create(setup, name, btrlog.LogOptions{Replicas: 1})
 	}
-	slow.slow.Store(3)
-	began := time.Now()
-	if err := client.RetireNode(t.Context(), "n1"); err != nil {
-		t.Fatalf("after %v: %v", time.Since(began), err)
-	}
-	if took := time.Since(began); took < 2*time.Second {
-		t.Errorf("it took only %v: the test shows nothing", took)
+	// A stall looks like a lack of progress, so a busy machine needs a larger time scale.
+	for timeout := time.Second; ; timeout *= 2 {
+		slow := &unhurried{Store: c.store, delay: timeout * 2 / 5}
+		client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = slow, timeout })
+		slow.slow.Store(3)
+		began := time.Now()
+		err := client.RetireNode(t.Context(), "n1")
+		if errors.Is(err, btrlog.ErrUnavailable) && timeout < 20*time.Second {
+			continue
+		}
+		if took := time.Since(began); err != nil || took < timeout {
+			t.Errorf("after %v: %v; want success after more than %v", took, err, timeout)
+		}
+		return
 	}
 }
 

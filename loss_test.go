@@ -105,14 +105,20 @@ func TestAcceptLoss(t *testing.T) {
 	}
 	c.inner.archiveDown.Store(false)
 
-	short := func() (context.Context, context.CancelFunc) {
-		return context.WithTimeout(t.Context(), time.Second)
-	}
 	adopt := map[string]string{"n2": "n2", "n3": "n3"}
 	open := func(o btrlog.WriterOptions) (*btrlog.Writer, error) {
-		ctx, cancel := short()
-		defer cancel()
-		return c.client().OpenWriter(ctx, "orders", o)
+		return c.client().OpenWriter(patient(t), "orders", o)
+	}
+	// A blocked open uses up an epoch, so each attempt needs new options.
+	blockedOpen := func(reason string, options func() btrlog.WriterOptions) error {
+		opener := c.client()
+		return timesOut(t, time.Second, func(err error) bool {
+			var e *btrlog.Error
+			return errors.As(err, &e) && len(e.Missing) == 2 && len(e.Replaced) == 2 && mentions(reason)(err)
+		}, func(ctx context.Context) error {
+			_, err := opener.OpenWriter(ctx, "orders", options())
+			return err
+		})
 	}
 	wantMissing := func(what string, err error, missing, replaced []string) {
 		t.Helper()
@@ -122,9 +128,9 @@ func TestAcceptLoss(t *testing.T) {
 			t.Fatalf("%s: %v (missing %v, replaced %v)", what, err, e.Missing, e.Replaced)
 		}
 	}
-	_, err := open(btrlog.WriterOptions{})
+	err := blockedOpen("", func() btrlog.WriterOptions { return btrlog.WriterOptions{} })
 	wantMissing("a plain open", err, []string{"n2", "n3"}, []string{"n2", "n3"})
-	_, err = open(btrlog.WriterOptions{Replace: adopt})
+	err = blockedOpen("", func() btrlog.WriterOptions { return btrlog.WriterOptions{Replace: adopt} })
 	wantMissing("an open that adopts the new disks", err, []string{"n2", "n3"}, []string{"n2", "n3"})
 
 	info, err := client.Info(t.Context(), "orders")
@@ -148,7 +154,7 @@ func TestAcceptLoss(t *testing.T) {
 		"of another time":            func(o *btrlog.WriterOptions) { o.AcceptLoss.Epoch-- },
 		"that keeps the lost disks":  func(o *btrlog.WriterOptions) { o.Replace = nil },
 		"of a node that it has not":  func(o *btrlog.WriterOptions) { o.AcceptLoss.Gone = []string{"n9"} },
-		"that waits for longer":      func(o *btrlog.WriterOptions) { o.AcceptLoss.Wait = time.Minute },
+		"that waits for longer":      func(o *btrlog.WriterOptions) { o.AcceptLoss.Wait = time.Hour },
 		"that waits for the past":    func(o *btrlog.WriterOptions) { o.AcceptLoss.Wait = -1 },
 		"with a node in the old set": func(o *btrlog.WriterOptions) { delete(o.Replace, "n3") },
 	} {
@@ -162,9 +168,12 @@ func TestAcceptLoss(t *testing.T) {
 			t.Errorf("consent %s cost the writer its log", what)
 		}
 	}
-	a := consent()
-	a.Gone = []string{"n2"}
-	_, err = open(btrlog.WriterOptions{Replace: adopt, AcceptLoss: a})
+	var a *btrlog.AcceptLoss
+	err = blockedOpen("while n3 may answer", func() btrlog.WriterOptions {
+		a = consent()
+		a.Gone = []string{"n2"}
+		return btrlog.WriterOptions{Replace: adopt, AcceptLoss: a}
+	})
 	wantMissing("an open that may lose n2 alone", err, []string{"n2", "n3"}, []string{"n2", "n3"})
 	if !strings.Contains(err.Error(), "nothing is given up while n3 may answer") {
 		t.Fatalf("it does not say why: %v", err)

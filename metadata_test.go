@@ -66,9 +66,12 @@ func TestReopenThatFailedIsRepeated(t *testing.T) {
 	last = fill(t, w, 10)
 
 	// Between token and install: it waits.
-	store.Heal()
-	store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: faulty.Unavailable, Skip: 1})
-	if err := w.Reopen(short(), o); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable ||
+	unknown := func(err error) bool { return errors.As(err, &e) && e.Unknown }
+	if err := timesOut(t, 3*time.Second, unknown, func(ctx context.Context) error {
+		store.Heal()
+		store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: faulty.Unavailable, Skip: 1})
+		return w.Reopen(ctx, o)
+	}); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable ||
 		!e.Unknown || !e.Retryable {
 		t.Fatalf("re-open that lost the store half way: %v", err)
 	}

@@ -51,7 +51,7 @@ func TestLargeRecordsGoOnStreams(t *testing.T) {
 	client := c.client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
 	c.create(client, "orders", btrlog.LogOptions{})
 	w := c.writer(client, "orders")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	sizes := []int{8192, 1, 2000, 70_000, 300_000, 0, 9000}
 	onStreams := func() {

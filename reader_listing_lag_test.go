@@ -55,10 +55,14 @@ func TestReadOfWhatIsNotListedYet(t *testing.T) {
 	store := &slowLists{Store: c.store}
 	store.behind.Store(true)
 	r := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Store = store }), "orders")
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-	defer cancel()
+	var ctx context.Context // expired after the read
+	err := timesOut(t, time.Second, mentions("does not list it yet"), func(short context.Context) error {
+		ctx = short
+		_, err := r.Read(ctx, last, nil)
+		return err
+	})
 	var e *btrlog.Error
-	if _, err := r.Read(ctx, last, nil); !errors.Is(err, btrlog.ErrUnavailable) || !errors.As(err, &e) ||
+	if !errors.Is(err, btrlog.ErrUnavailable) || !errors.As(err, &e) ||
 		!e.Retryable || e.From != last ||
 		!strings.Contains(err.Error(), "does not list it yet") {
 		t.Fatalf("a read that cannot wait: %v", err)
@@ -142,15 +146,12 @@ func TestAcceptedLossWaitsForListings(t *testing.T) {
 					store.behind.Store(store.hidden.Load() < 2) // they catch up behind the second look
 				}
 			}}}
-	short, cancel := context.WithTimeout(t.Context(), lag/2)
-	defer cancel()
-	if _, err := owner.OpenWriter(short, "orders", o); !errors.Is(err, btrlog.ErrInvalid) ||
+	lagging := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.ListingLag = store, time.Hour })
+	if _, err := lagging.OpenWriter(patient(t), "orders", o); !errors.Is(err, btrlog.ErrInvalid) ||
 		!strings.Contains(err.Error(), "ListingLag") {
 		t.Fatalf("an open that has no time for that: %v", err)
 	}
-	long, cancel := context.WithTimeout(t.Context(), 2*lag)
-	defer cancel()
-	if w, err = owner.OpenWriter(long, "orders", o); err != nil {
+	if w, err = owner.OpenWriter(patient(t), "orders", o); err != nil {
 		t.Fatal(err)
 	}
 	if !waited.Load() {

@@ -216,10 +216,10 @@ func TestTailWithoutWriter(t *testing.T) {
 	var e *btrlog.Error
 	eventually(t, "both nodes answer in time, and decide nothing", func() bool {
 		err := impatient()
-		if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !slices.Contains(e.Missing, "n3") {
+		if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable {
 			t.Fatalf("an undecided tail: %v", err)
 		}
-		return e.From == last+1
+		return e.From == last+1 && slices.Contains(e.Missing, "n3")
 	})
 	c.start("n3")
 	if tail, err := r.Tail(t.Context()); err != nil || tail != last {

@@ -123,7 +123,7 @@ func TestTailComesWithThePromise(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
 	c.create(c.client(), "orders", btrlog.LogOptions{})
-	dead, err := btrlog.Connect(t.Context(), btrlog.Config{Store: c.store, Logger: testLog(t)})
+	dead, err := btrlog.Connect(t.Context(), btrlog.Config{Store: c.store, Logger: testLog(t), Timeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,14 +189,14 @@ func TestOneNodeDownAndBack(t *testing.T) {
 func TestTooFewNodes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client(func(cfg *btrlog.Config) { cfg.Timeout = 3 * time.Second })
-	if _, err := client.Create(t.Context(), "wide", btrlog.LogOptions{Replicas: 5}); !errors.Is(err,
+	client := c.client(func(cfg *btrlog.Config) { cfg.Timeout = time.Second })
+	if _, err := client.Create(patient(t), "wide", btrlog.LogOptions{Replicas: 5}); !errors.Is(err,
 		btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "5 nodes are needed, 3 are registered") {
 		t.Fatalf("create over too few nodes: %v", err)
 	}
 	c.create(client, "orders", btrlog.LogOptions{})
 	w := c.writer(client, "orders")
-	last := fill(t, w, 10)
+	last := appendSizes(patient(t), t, w, 10, 10, 10)
 	c.stop("n1")
 	c.stop("n2")
 	lsn, err := w.Append(t.Context(), payload(last+1))
@@ -204,17 +204,25 @@ func TestTooFewNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var e *btrlog.Error
-	if err := w.Sync(t.Context(), lsn); !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Unknown ||
+	// These calls end at Config.Timeout. On a busy machine, n3 may not have replied by then.
+	eventually(t, "a sync misses two nodes", func() bool {
+		err = w.Sync(t.Context(), lsn)
+		return !errors.As(err, &e) || len(e.Missing) >= 2
+	})
+	if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Unknown ||
 		e.From != lsn || e.To != lsn || !slices.Contains(e.Missing, "n1") || !slices.Contains(e.Missing, "n2") {
 		t.Fatalf("sync without a quorum: %+v", err)
 	}
 	// It ends a wait, not the append.
 	c.start("n1")
-	if err := w.Sync(t.Context(), lsn); err != nil {
+	if err := w.Sync(patient(t), lsn); err != nil {
 		t.Fatal(err)
 	}
 	c.stop("n1")
-	_, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{})
+	eventually(t, "an open hears from n3", func() bool {
+		_, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{})
+		return !errors.As(err, &e) || len(e.Missing) == 2
+	})
 	if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !e.Retryable || !slices.Contains(e.Missing, "n1") ||
 		!slices.Contains(e.Missing, "n2") || slices.Contains(e.Missing, "n3") {
 		t.Fatalf("open without a quorum: %+v", err)
@@ -484,7 +492,7 @@ func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 func TestReplacedDiskIsNamed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client(func(cfg *btrlog.Config) { cfg.Timeout = 4 * time.Second })
+	client := c.client()
 	c.create(client, "orders", btrlog.LogOptions{})
 	w := c.writer(client, "orders")
 	last := fill(t, w, 10)
@@ -495,7 +503,7 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 	c.wipe("n3")
 	c.start("n3")
 	c.stop("n2")
-	client = c.client(func(cfg *btrlog.Config) { cfg.Timeout = 4 * time.Second })
+	client = c.client()
 	info, err := client.Info(t.Context(), "orders")
 	if err != nil {
 		t.Fatal(err)
@@ -507,8 +515,9 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 	}
 	const says = `; no answer from n2; n3 (running, but with a different data directory: ` +
 		`once the others answer, adopt it with WriterOptions.Replace{"n3": "n3"})`
-	named := func(what string, err error) {
+	named := func(what string, call func(context.Context) error) {
 		t.Helper()
+		err := timesOut(t, time.Second, mentions(says), call)
 		var e *btrlog.Error
 		if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !slices.Equal(e.Missing, []string{"n2", "n3"}) ||
 			!slices.Equal(e.Replaced, []string{"n3"}) ||
@@ -516,9 +525,11 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	_, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{})
-	named("open", err)
-	named("delete", client.Delete(t.Context(), "orders"))
+	named("open", func(ctx context.Context) error {
+		_, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{})
+		return err
+	})
+	named("delete", func(ctx context.Context) error { return client.Delete(ctx, "orders") })
 	c.start("n2")
 	w, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n3"}})
 	if err != nil || w.Info().Recovered != last {

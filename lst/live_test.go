@@ -190,7 +190,7 @@ func TestKill9(t *testing.T) {
 			t.Fatal(err)
 		}
 		acked, seen := uint64(0), 0
-		stuck := time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() })
+		stuck := time.AfterFunc(5*time.Minute, func() { _ = cmd.Process.Kill() })
 		for seen < 300+97*(round%10) {
 			var seq uint64
 			if _, err := fmt.Fscanln(out, &seq); err != nil {

@@ -49,7 +49,7 @@ func TestDirectWritesAreReadBack(t *testing.T) {
 	}
 	last, end := s.Stats().Active, s.Stats().ActiveOffset
 
-	deadline := time.After(time.Minute)
+	deadline := time.After(5 * time.Minute)
 	done := map[string]int64{}
 	for done[segmentName(last)] < end-warmUnit {
 		select {

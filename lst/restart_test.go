@@ -284,7 +284,7 @@ func TestDamageBehindTheWindowIsFound(t *testing.T) {
 			seq = uint64(rep.ReplayedRecords)
 		}
 		// The segment has space for some of these before the window's end only.
-		for deadline := time.Now().Add(time.Minute); ; seq++ {
+		for deadline := time.Now().Add(5 * time.Minute); ; seq++ {
 			b.Reset()
 			b.Append(sid(1), seq, payload(1, int(seq), 120<<10))
 			if _, err = s.Commit(&b, Forced); err != nil || !hole && seq == 300 {

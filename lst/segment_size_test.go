@@ -135,7 +135,7 @@ func TestOverwrittenKeysTakeLittleSpace(t *testing.T) {
 // eventually waits until ok returns nil. The test's own time limit ends it otherwise.
 func eventually(t *testing.T, ok func() error) {
 	t.Helper()
-	limit := time.Now().Add(time.Minute)
+	limit := time.Now().Add(5 * time.Minute)
 	for {
 		err := ok()
 		if err == nil {

@@ -15,7 +15,7 @@ import (
 func TestWaitForRecords(t *testing.T) {
 	opt := Options{FS: vfs.NewMem(vfs.MemOptions{Seed: 1}), SegmentBytes: 1 << 20}
 	s := mustOpen(t, "/db", opt)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	const records = 3000
 	got := make(chan uint64)

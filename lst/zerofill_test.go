@@ -72,7 +72,7 @@ func TestLargeCommitsNeedNoZeros(t *testing.T) {
 		return !s.active.reserved && !s.active.sizeLimited && s.room() > fillAhead
 	}
 	for begin := time.Now(); !filled(); write(1, small) {
-		if time.Since(begin) > time.Minute {
+		if time.Since(begin) > 5*time.Minute {
 			t.Fatal("commits are small, but the active segment is not filled")
 		}
 	}
@@ -122,7 +122,7 @@ func TestCommitsWaitForZeros(t *testing.T) {
 			size = 128 << 10
 		}
 		appendOne(t, s, sid(1), seq, payload(1, int(seq), size), Forced)
-		if time.Since(begin) > time.Minute {
+		if time.Since(begin) > 5*time.Minute {
 			t.Fatal("nothing was filled in the segment in use")
 		}
 	}

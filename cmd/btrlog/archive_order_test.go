@@ -35,7 +35,7 @@ func TestArchiveVerifyOutOfOrder(t *testing.T) {
 		t.Fatalf("the first segment is archived: %+v", ls)
 	}
 	verify := func(args ...string) result {
-		return run(t, "", append([]string{"archive", "verify", "--timeout", "5s", "--store", s.url}, args...)...)
+		return run(t, "", append([]string{"archive", "verify", "--timeout", "1m", "--store", s.url}, args...)...)
 	}
 	for _, down := range []int{0, 1, 2} {
 		if down > 0 {
@@ -89,7 +89,7 @@ func TestArchiveGoesOnBehindAFailure(t *testing.T) {
 	for _, verb := range []string{"ls", "verify"} {
 		done := map[string]string{"ls": "listed", "verify": "checked"}[verb]
 		cmd := func(args ...string) result {
-			return run(t, "", append([]string{"archive", verb, "--store", s.url, "--timeout", "5s"}, args...)...)
+			return run(t, "", append([]string{"archive", verb, "--store", s.url, "--timeout", "1m"}, args...)...)
 		}
 		res := cmd()
 		bad(t, res, 1, "1 log of 3 could not be "+done, "log b: ", "the object store denied the request")

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // clusterStatus is what 'cluster status --json' prints.
@@ -136,8 +137,8 @@ func TestClusterStatus(t *testing.T) {
 	if err := procs[2].cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	res := check("--timeout", "1s")
-	bad(t, res, 1, "1 of 3 nodes unhealthy; 1 log under-protected, 16 B at risk")
+	res := timesOut(t, time.Second, "", []string{"cluster", "status", "--store", store, "--check"},
+		"1 of 3 nodes unhealthy; 1 log under-protected, 16 B at risk")
 	if !strings.Contains(res.out, "\nn3: no answer from ") ||
 		!strings.Contains(res.out, "all  2/3     2       16 B     n3 does not answer\n") {
 		t.Errorf("with a node that hangs:\n%s", res.out)
@@ -200,7 +201,7 @@ func TestClusterStatus(t *testing.T) {
 		!strings.Contains(res.out, "all  1/3     2       29 B     cannot be opened, 2 nodes must answer; n1 ") {
 		t.Errorf("without a quorum:\n%s", res.out)
 	}
-	bad(t, run(t, "", "cluster", "status", "--nodes", closedPort(t), "--timeout", "2s"), 1, "connect: unavailable",
+	timesOut(t, time.Second, "", []string{"cluster", "status", "--nodes", closedPort(t)}, "connect: unavailable",
 		"connection refused")
 }
 

@@ -48,7 +48,7 @@ func TestConfigPrecedence(t *testing.T) {
 	name := newLog(t)
 	closed, nodes := closedPort(t), shared.server.nodes()
 	file := writeFile(t, filepath.Join(t.TempDir(), "btrlog.conf"),
-		"# where the cluster is\n\nnodes = "+nodes+"\ntimeout = 3s # short\n")
+		"# where the cluster is\n\nnodes = "+nodes+"\ntimeout = 50s # short\n")
 	for _, c := range []struct {
 		what  string
 		env   []string
@@ -78,7 +78,7 @@ func TestConfigPrecedence(t *testing.T) {
 		value, from string
 	}{
 		{nil, nil, "10s", "default"},
-		{nil, []string{"--config", file}, "3s", file + ":4"},
+		{nil, []string{"--config", file}, "50s", file + ":4"},
 		{[]string{"BTRLOG_TIMEOUT=7s"}, []string{"--config", file}, "7s", "BTRLOG_TIMEOUT"},
 	} {
 		if value, from := shown(t, c.env, "timeout", c.args...); value != c.value || from != c.from {

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestCost(t *testing.T) {
@@ -49,21 +50,6 @@ func TestCost(t *testing.T) {
 // What the nodes ask of the store is counted between two looks, and stands beside the prediction.
 func TestCostMeasured(t *testing.T) {
 	name := newLog(t)
-	p := mustStart(t, command(t.Context(), "cost", "--measure", shared.server.nodes(), "--for", "3s", "--json"))
-	stop, appended := make(chan struct{}), 0
-	var done result
-	go func() { done = p.wait(); close(stop) }()
-	for running := true; running; appended++ { // at least once, and until the other command has looked again
-		good(t, "x\n", onShared(t, "append", name)...)
-		select {
-		case <-stop:
-			running = false
-		default:
-		}
-	}
-	if done.code != 0 {
-		t.Fatal(done.err)
-	}
 	var r struct {
 		Measured struct{ Records, Puts, Gets float64 }
 		Workload struct {
@@ -74,8 +60,28 @@ func TestCostMeasured(t *testing.T) {
 			Measured, Predicted float64
 		}
 	}
-	if err := json.Unmarshal([]byte(done.out), &r); err != nil {
-		t.Fatal(err)
+	var done result
+	appended := 0
+	// On a busy machine, a short period may contain no append.
+	for period := time.Second; period < time.Minute && min(r.Measured.Puts, r.Measured.Records) < 1; period *= 2 {
+		p := mustStart(t,
+			command(t.Context(), "cost", "--measure", shared.server.nodes(), "--for", period.String(), "--json"))
+		stop := make(chan struct{})
+		go func() { done = p.wait(); close(stop) }()
+		for running := true; running; appended++ { // at least once, and until the other command has looked again
+			good(t, "x\n", onShared(t, "append", name)...)
+			select {
+			case <-stop:
+				running = false
+			default:
+			}
+		}
+		if done.code != 0 {
+			t.Fatal(done.err)
+		}
+		if err := json.Unmarshal([]byte(done.out), &r); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if len(r.Month) != 4 || r.Measured.Puts < 1 || r.Month[0].Measured <= 0 || r.Measured.Records < 1 ||
 		r.Workload.Rate <= 0 {

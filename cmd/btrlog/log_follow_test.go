@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // follower starts 'btrlog log follow' on the shared cluster.
@@ -131,6 +132,7 @@ func TestFollowRefusals(t *testing.T) {
 
 // A log that is deleted under its follower ends it, with what was printed.
 func TestFollowDeleted(t *testing.T) {
+	t.Parallel()
 	sharedNodes(t)
 	name := "deleted-" + t.Name()
 	good(t, "", onShared(t, "create", name)...)
@@ -143,6 +145,7 @@ func TestFollowDeleted(t *testing.T) {
 
 // A reader that goes away ends a follower that has nothing to print: nobody would ever tell it.
 func TestFollowReaderGone(t *testing.T) {
+	t.Parallel()
 	name := newLog(t)
 	good(t, "1\n", onShared(t, "append", name)...)
 	r, w, err := os.Pipe()
@@ -164,6 +167,7 @@ func TestFollowReaderGone(t *testing.T) {
 
 // Ctrl-C at a follower whose output nobody takes: it does not hang, and says what is certain.
 func TestFollowNobodyReads(t *testing.T) {
+	t.Parallel()
 	name := newLog(t)
 	good(t, strings.Repeat(strings.Repeat("y", 1023)+"\n", 4096), onShared(t, "append", name)...)
 	r, w, err := os.Pipe()
@@ -196,7 +200,7 @@ func TestFollowOutage(t *testing.T) {
 		t.Fatalf("dev ended with %+v", res)
 	}
 	// From the tail nobody can begin now; from an LSN one can, and waits.
-	bad(t, run(t, "", log("--timeout", "1s", "follow", "l")...), 1, "unavailable", "n1", "start the missing nodes")
+	timesOut(t, time.Second, "", log("follow", "l"), "unavailable", "n1", "start the missing nodes")
 	late := mustStart(t, command(context.Background(),
 		log("--timeout", "1s", "follow", "--lines", "--from", "1", "--count", "2", "l")...))
 	eventually(t, "the cluster is back", func() bool { // until the port is free again

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // Two of three disks are lost. A log cannot be opened, and says so with what to do; it is recovered
@@ -38,8 +39,8 @@ func TestRecover(t *testing.T) {
 	}
 	c = mustCluster(t, dir, "--nodes", "3")
 
-	bad(t, run(t, "4\n", brief("append", "orders")...), 1, "unavailable", "n2", "n3", "btrlog log recover")
-	bad(t, run(t, "", brief("recover", "orders")...), 1, "unavailable", "bring back the original disks", "n2, n3",
+	timesOut(t, time.Second, "4\n", log("append", "orders"), "unavailable", "n2", "n3", "btrlog log recover")
+	timesOut(t, time.Second, "", log("recover", "orders"), "unavailable", "bring back the original disks", "n2, n3",
 		"log recover --accept-loss --gone n2,n3 orders")
 	bad(t, run(t, "", log("recover", "--gone", "n2", "orders")...), 2, "--accept-loss")
 	bad(t, run(t, "", log("recover", "--wait", "1s", "orders")...), 2, "--accept-loss")
@@ -48,7 +49,7 @@ func TestRecover(t *testing.T) {
 	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n7", "orders")...), 2, `"n7"`, "not one of the log's")
 	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n1", "orders")...), 2, "has no replacement",
 		"--node n1=OTHER")
-	bad(t, run(t, "", brief("recover", "--accept-loss", "--gone", "n2", "orders")...), 1,
+	timesOut(t, time.Second, "", log("recover", "--accept-loss", "--gone", "n2", "orders"),
 		"nothing is given up while n3 may answer", "--gone")
 	// the tail is unknown
 	if res := run(t, "", brief("info", "orders")...); res.code != 1 || strings.Contains(res.out, "\nlost ") {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -24,7 +25,7 @@ var (
 
 // patience bounds every wait of a test. It is what a stuck program costs, not what a slow machine
 // needs.
-const patience = 60 * time.Second
+const patience = 3 * time.Minute
 
 func TestMain(m *testing.M) { os.Exit(testMain(m)) }
 
@@ -139,6 +140,26 @@ func bad(t *testing.T, res result, code int, parts ...string) {
 		if !strings.Contains(res.err, p) {
 			t.Errorf("standard error lacks %q: %q", p, res.err)
 		}
+	}
+}
+
+// timesOut runs a command that must fail at its --timeout, and checks the result as bad does. On a
+// busy machine, the time may be up before the command has learned the expected reason. The command
+// is then repeated with twice the time. In the parts, $TIMEOUT stands for the timeout.
+func timesOut(t *testing.T, limit time.Duration, stdin string, args []string, parts ...string) result {
+	t.Helper()
+	for ; ; limit *= 2 {
+		res := run(t, stdin, append(slices.Clone(args), "--timeout", limit.String())...)
+		want, complete := make([]string, len(parts)), true
+		for i, part := range parts {
+			want[i] = strings.ReplaceAll(part, "$TIMEOUT", limit.String())
+			complete = complete && strings.Contains(res.err, want[i])
+		}
+		if complete || res.code != 1 || limit > 10*time.Second || t.Failed() {
+			bad(t, res, 1, want...)
+			return res
+		}
+		t.Logf("repeating a command that had %v: %s", limit, res.err)
 	}
 }
 

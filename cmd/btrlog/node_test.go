@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/wire"
 )
@@ -104,18 +105,17 @@ func TestNodeProcesses(t *testing.T) {
 	in.Close()
 	bad(t, p.wait(), 1, `log "orders": unavailable`, "no answer from node-0, node-1",
 		"committed: LSN 4; outcome unknown: LSN 5..6; nothing else was appended", "start the missing nodes")
-	res := run(t, "", hasty("info", "orders")...)
-	bad(t, res, 1, "unavailable", "node-0", "node-1")
+	res := timesOut(t, time.Second, "", log("info", "orders"), "unavailable", "node-0", "node-1")
 	if !strings.Contains(res.out, "tail        unknown\n") ||
 		!strings.Contains(res.out, "nodes       node-0@z0, node-1@z1, node-2@z2\n") {
 		t.Errorf("info without a quorum:\n%s", res.out)
 	}
 	// Where the log ends nobody can say; up to there the living node serves.
-	bad(t, run(t, "", hasty("cat", "orders")...), 1, "unavailable", "node-0", "node-1")
-	if got := good(t, "", hasty("cat", "--lines", "--to", "3", "orders")...); got != "1\n2\n3\n" {
+	timesOut(t, time.Second, "", log("cat", "orders"), "unavailable", "node-0", "node-1")
+	if got := good(t, "", log("cat", "--lines", "--to", "3", "orders")...); got != "1\n2\n3\n" {
 		t.Errorf("without a quorum the first three records are %q", got)
 	}
-	bad(t, run(t, "lost\n", hasty("append", "orders")...), 1, "unavailable", "node-0", "node-1",
+	timesOut(t, time.Second, "lost\n", log("append", "orders"), "unavailable", "node-0", "node-1",
 		"start the missing nodes")
 
 	launch(0)

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -139,18 +140,17 @@ func TestStoreTrouble(t *testing.T) {
 	t.Parallel()
 	s := newStoreServer(t)
 	dir := filepath.Join(t.TempDir(), "n")
-	start := func() result {
+	start := func(timeout string) result {
 		return run(t, "", "node", "--id", "n", "--dir", dir, "--store", s.url, "--listen", "127.0.0.1:0",
-			"--start-timeout", "1s")
+			"--start-timeout", timeout)
 	}
 	s.mode.Store(storeDown)
-	bad(t, start(), 1, "object store "+s.url, "did not answer within 1s")
+	bad(t, start("1s"), 1, "object store "+s.url, "did not answer within 1s")
 	s.mode.Store(storeReadOnly)
-	bad(t, start(), 1, s.url, "access denied", "the object store denied the request; check its permissions")
+	bad(t, start("1m"), 1, s.url, "access denied", "the object store denied the request; check its permissions")
 	s.mode.Store(storeWell)
 	p, _ := nodeProcess(t, "n", dir, s.url)
 	log := func(args ...string) []string { return append([]string{"log", "--store", s.url}, args...) }
-	hasty := func(args ...string) result { return run(t, "lost\n", append(log("--timeout", "1s"), args...)...) }
 	good(t, "", log("create", "--n", "1", "l")...)
 	good(t, "1\n2\n", log("append", "l")...)
 	cmd := command(context.Background(), log("append", "l")...)
@@ -172,7 +172,7 @@ func TestStoreTrouble(t *testing.T) {
 
 	s.mode.Store(storeDown)
 	for _, args := range [][]string{{"list"}, {"append", "l"}} {
-		bad(t, hasty(args...), 1, "connect: unavailable", "cluster.json",
+		timesOut(t, time.Second, "lost\n", log(args...), "connect: unavailable", "cluster.json",
 			"run the command again when the nodes and the object store answer")
 	}
 	write("4\n") // a writer that has its log needs no metadata
@@ -185,8 +185,7 @@ func TestStoreTrouble(t *testing.T) {
 		{"trim", "--before", "2", "l"},
 		{"delete", "--yes", "l"},
 	} {
-		res := hasty(args...)
-		bad(t, res, 1, "access denied", "the bucket is read-only",
+		res := timesOut(t, time.Second, "lost\n", log(args...), "access denied", "the bucket is read-only",
 			"the object store denied the request; check its permissions")
 		if res.out != "" {
 			t.Errorf("%v prints %q", args, res.out)
@@ -230,27 +229,25 @@ func TestListingsThatNeverEnd(t *testing.T) {
 		t.Fatalf("the node ended with code %d, stderr %q", res.code, res.err)
 	}
 	cat := []string{"log", "cat", "--lines", "--from", "1", "--to", "3", "l"}
-	hasty := func(args []string) result {
-		return run(t, "", append(args, "--store", s.url, "--timeout", "500ms")...)
-	}
-	if res := hasty(cat); res.code != 0 || res.out != "1\n2\n3\n" {
+	if res := run(t, "", append(cat, "--store", s.url)...); res.code != 0 || res.out != "1\n2\n3\n" {
 		t.Errorf("from the archive: %+v", res)
 	}
 	for _, c := range []struct {
 		listing, want string
+		timeout       time.Duration
 		commands      [][]string
 	}{
-		{"arch/", "the archive brought nothing new for 500ms", [][]string{
+		{"arch/", "the archive brought nothing new for $TIMEOUT", 125 * time.Millisecond, [][]string{
 			{"archive", "ls"}, {"archive", "ls", "l"}, {"archive", "ls", "--json"}, {"archive", "verify"},
 			{"archive", "gc"}, {"archive", "gc", "--yes"}, cat}},
-		{"logs/", "the listing brought no log for 500ms", [][]string{
+		{"logs/", "the listing brought no log for $TIMEOUT", 125 * time.Millisecond, [][]string{
 			{"log", "list"},
 			{"archive", "ls"},
 			{"archive", "verify"},
 			{"cluster", "status"},
 			{"cluster", "retire", "n"},
 		}},
-		{"nodes/", "deadline exceeded", [][]string{
+		{"nodes/", "deadline exceeded", 500 * time.Millisecond, [][]string{
 			{"nodes"},
 			{"archive", "verify"},
 			{"cluster", "status"},
@@ -263,7 +260,7 @@ func TestListingsThatNeverEnd(t *testing.T) {
 			s.mode.Store(mode)
 			for _, args := range c.commands {
 				t.Logf("listings of %s, mode %d: btrlog %s", c.listing, mode, strings.Join(args, " "))
-				bad(t, hasty(args), 1, c.want, "run the command again when")
+				timesOut(t, c.timeout, "", append(args, "--store", s.url), c.want, "run the command again when")
 			}
 		}
 	}

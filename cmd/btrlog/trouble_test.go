@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // Every wrong command line: the message, the exit code, and nothing on standard output.
@@ -186,11 +187,11 @@ func TestWhereTheClusterIs(t *testing.T) {
 	}
 	bad(t, runEnv(t, []string{nodes, store}, "", "log", "list"), 2, "BTRLOG_STORE and BTRLOG_NODES are set")
 	bad(t, runEnv(t, []string{"BTRLOG_NODES=here"}, "", "log", "list"), 2, `address "here"`)
-	bad(t, run(t, "", "log", "--nodes", closed, "--timeout", "2s", "list"), 1, "connect: unavailable", closed,
+	timesOut(t, time.Second, "", []string{"log", "--nodes", closed, "list"}, "connect: unavailable", closed,
 		"connection refused", "is the cluster running? 'btrlog dev' starts one")
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
-	bad(t, run(t, "", "log", "--nodes", strings.TrimPrefix(web.URL, "http://"), "--timeout", "5s", "list"), 1,
+	timesOut(t, time.Second, "", []string{"log", "--nodes", strings.TrimPrefix(web.URL, "http://"), "list"},
 		"connect: unavailable", "the server at that address is not a log node")
 	bad(t, runEnv(t, []string{"BTRLOG_STORE=s9://bucket"}, "", "log", "list"), 2, `no backend for scheme "s9"`)
 	empty := t.TempDir()
@@ -364,6 +365,7 @@ func TestBrokenPipe(t *testing.T) {
 
 // Ctrl-C at cat whose output nobody takes: it must not hang, and says how far it came.
 func TestInterruptedCat(t *testing.T) {
+	t.Parallel()
 	name := newLog(t)
 	good(t, strings.Repeat(strings.Repeat("y", 1023)+"\n", 4096), onShared(t, "append", name)...)
 	r, w, err := os.Pipe()

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/wire"
@@ -136,7 +137,6 @@ func TestOtherVersions(t *testing.T) {
 	way, store, dir := newAged(t), storeURL(t), t.TempDir()
 	nodeProcess(t, "n", filepath.Join(dir, "n"), store, "--listen", way.node, "--advertise", way.address)
 	log := func(args ...string) []string { return append([]string{"log", "--store", store}, args...) }
-	hasty := func(args ...string) []string { return append(log("--timeout", "1s"), args...) }
 	good(t, "", log("create", "--n", "1", "l")...)
 	good(t, "kept\n", log("append", "l")...)
 	for version, who := range map[int]string{wire.Version + 1: "this program", wire.OldestVersion - 1: "the node"} {
@@ -148,8 +148,8 @@ func TestOtherVersions(t *testing.T) {
 		said := "n: speaks version " + strconv.Itoa(version) + " of the protocol, this program " +
 			strconv.Itoa(wire.Version) + "; upgrade " + who + "\n"
 		for _, verb := range verbs {
-			res := run(t, "lost\n", hasty(verb, "l")...)
-			bad(t, res, 1, `log "l": unavailable`, strings.TrimSuffix(said, "\n"))
+			res := timesOut(t, 500*time.Millisecond, "lost\n", log(verb, "l"),
+				`log "l": unavailable`, strings.TrimSuffix(said, "\n"))
 			if strings.Contains(res.err, "no answer from") || strings.Contains(res.err, "start the missing") {
 				t.Errorf("%s calls a node silent that answers: %q", verb, res.err)
 			}
@@ -197,14 +197,13 @@ func TestWrongCluster(t *testing.T) {
 		return p
 	}
 	log := func(args ...string) []string { return append([]string{"log", "--store", mine}, args...) }
-	hasty := func(args ...string) []string { return append(log("--timeout", "1s"), args...) }
 	p := serve("mine", mine)
 	good(t, "", log("create", "--n", "1", "l")...)
 	good(t, "kept\n", log("append", "l")...)
 	p.end(syscall.SIGTERM)
 	p = serve("other", other)
 	for _, verb := range []string{"append", "cat", "fence"} {
-		bad(t, run(t, "lost\n", hasty(verb, "l")...), 1, `log "l": unavailable`,
+		timesOut(t, 500*time.Millisecond, "lost\n", log(verb, "l"), `log "l": unavailable`,
 			"mine: a node of another cluster answers at its address")
 	}
 	res := run(t, "", "cluster", "status", "--store", mine, "--check")

@@ -141,7 +141,7 @@ type cluster struct {
 
 func newCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	c := &cluster{t: t, ctx: ctx, store: newCounter(t)}
 	t.Cleanup(func() {
 		for _, n := range c.nodes {

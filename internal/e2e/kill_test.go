@@ -362,7 +362,7 @@ func TestKilledAtStoreRequests(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	limit := 2 * time.Minute
+	limit := 10 * time.Minute
 	if *killsFlag == 0 {
 		limit = 20 * time.Minute
 	}

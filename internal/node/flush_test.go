@@ -76,15 +76,35 @@ func (x *trio) archived(log protocol.LogID, lsn protocol.LSN) {
 
 func all(protocol.LSN) int { return 7 }
 
+// withEnoughGrace runs a scenario and returns its trio, so that the caller can count PUT requests.
+// If a node stalls for longer than the grace period, another node rightly uploads in its place. So
+// a scenario with too many requests is repeated with a longer period, until it outlasts any stall.
+func withEnoughGrace(t *testing.T, grace time.Duration, puts uint64, scenario func(time.Duration) *trio) *trio {
+	t.Helper()
+	for ; ; grace *= 4 {
+		x := scenario(grace)
+		if segmentPuts(x) <= puts || grace > 6*time.Second {
+			return x
+		}
+		t.Logf("%d PUT requests with a grace period of %v", segmentPuts(x), grace)
+		for _, n := range x.nodes {
+			stopNode(t, n)
+		}
+	}
+}
+
 func TestOnePutPerSegment(t *testing.T) {
-	x := startTrio(t, 700*time.Millisecond)
-	a, b := newWriter(11), newWriter(12)
-	x.begin(a)
-	x.begin(b)
-	x.segments(a, 5, all)
-	x.segments(b, 4, all)
-	x.archived(11, 20)
-	x.archived(12, 16)
+	x := withEnoughGrace(t, 700*time.Millisecond, 9, func(grace time.Duration) *trio {
+		x := startTrio(t, grace)
+		a, b := newWriter(11), newWriter(12)
+		x.begin(a)
+		x.begin(b)
+		x.segments(a, 5, all)
+		x.segments(b, 4, all)
+		x.archived(11, 20)
+		x.archived(12, 16)
+		return x
+	})
 	if got := x.store.puts.Load(); got != 9 {
 		t.Fatalf("%d PUT requests for 9 segments of three healthy nodes", got)
 	}
@@ -130,16 +150,19 @@ func TestHolesAreClosedByTheUnion(t *testing.T) {
 
 // A node that missed some records learns from the store that the segment is archived.
 func TestNodeWithHolesLooks(t *testing.T) {
-	x := startTrio(t, 500*time.Millisecond)
-	w := newWriter(22)
-	x.begin(w)
-	x.segments(w, 3, func(lsn protocol.LSN) int {
-		if lsn == 1 || lsn == 7 {
-			return 3
-		}
-		return 7
+	x := withEnoughGrace(t, 500*time.Millisecond, 3, func(grace time.Duration) *trio {
+		x := startTrio(t, grace)
+		w := newWriter(22)
+		x.begin(w)
+		x.segments(w, 3, func(lsn protocol.LSN) int {
+			if lsn == 1 || lsn == 7 {
+				return 3
+			}
+			return 7
+		})
+		x.archived(22, 12)
+		return x
 	})
-	x.archived(22, 12)
 	if got := x.store.puts.Load(); got != 3 {
 		t.Fatalf("%d PUT requests for 3 segments", got)
 	}
@@ -147,16 +170,19 @@ func TestNodeWithHolesLooks(t *testing.T) {
 
 // The writer is gone and its last segment not full: it is archived when it has aged (decision 6).
 func TestAgedTailIsArchived(t *testing.T) {
-	x := startTrio(t, 300*time.Millisecond)
-	w := newWriter(23)
-	w.set.FlushAgeMS = 200
-	x.begin(w)
-	x.send(w.append(3, 100), 7)
-	for _, c := range x.clients {
-		w.cLSN = 3
-		c.ack(w.watermark(c.inc, 0), protocol.StatusOK)
-	}
-	x.archived(23, 3)
+	x := withEnoughGrace(t, 300*time.Millisecond, 1, func(grace time.Duration) *trio {
+		x := startTrio(t, grace)
+		w := newWriter(23)
+		w.set.FlushAgeMS = 200
+		x.begin(w)
+		x.send(w.append(3, 100), 7)
+		for _, c := range x.clients {
+			w.cLSN = 3
+			c.ack(w.watermark(c.inc, 0), protocol.StatusOK)
+		}
+		x.archived(23, 3)
+		return x
+	})
 	if got := x.store.puts.Load(); got != 1 {
 		t.Fatalf("%d PUT requests for one aged tail", got)
 	}

@@ -3,7 +3,6 @@ package node
 import (
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -13,7 +12,7 @@ import (
 // nodes that came back at each other's address are not down, and no snapshot of their logs is due.
 func TestHeartbeatFromAnotherAddress(t *testing.T) {
 	c := startNode(t, testConfig(t, "c", newStore()))
-	asker := &Node{cfg: Config{ID: "a", PeerTimeout: 10 * time.Second}, cluster: c.cluster, base: c.base}
+	asker := &Node{cfg: Config{ID: "a", PeerTimeout: waitFor}, cluster: c.cluster, base: c.base}
 	w := &asker.watcher
 	w.client, w.detector = &http.Client{}, protocol.NewDetector(protocol.Millisecond)
 	w.asked, w.problem = map[protocol.NodeID]bool{}, map[protocol.NodeID]string{}

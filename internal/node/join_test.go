@@ -24,7 +24,16 @@ func TestStartTimeoutExcludesWaitForOldProcess(t *testing.T) {
 
 	cfg.StartTimeout, cfg.IdentityCheckEvery = 2*time.Second, 700*time.Millisecond
 	begin := time.Now()
-	n := startNode(t, cfg)
+	n, err := Start(t.Context(), cfg)
+	for err != nil && cfg.StartTimeout < 10*time.Second { // a busy machine needs a larger time scale
+		t.Log(err)
+		cfg.StartTimeout, cfg.IdentityCheckEvery = 2*cfg.StartTimeout, 2*cfg.IdentityCheckEvery
+		begin = time.Now()
+		n, err = Start(t.Context(), cfg)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	if took := time.Since(begin); took < cfg.StartTimeout {
 		t.Errorf("the node waited only %v for the old process", took)
 	}

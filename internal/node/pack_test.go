@@ -135,19 +135,22 @@ func TestPacksInAnOutage(t *testing.T) {
 
 // A full segment does not wait for a pack.
 func TestFullSegmentsAreNotPacked(t *testing.T) {
-	x := startPacking(t, func(c *Config) { c.PackEvery = time.Hour })
-	w := newWriter(77)
-	w.set.SegmentBytes = protocol.MinSegmentBytes
-	x.begin(w)
-	for range 3 {
-		w.cut()
-		x.send(w.append(20, 3000), 7)
-		w.cLSN = w.next - 1
-	}
-	for _, c := range x.clients {
-		c.ack(w.watermark(c.inc, w.next-1), protocol.StatusOK)
-	}
-	x.archived(77, 60)
+	x := withEnoughGrace(t, 50*time.Millisecond, 5, func(grace time.Duration) *trio {
+		x := startPacking(t, func(c *Config) { c.FlushGrace, c.PackEvery = grace, time.Hour })
+		w := newWriter(77)
+		w.set.SegmentBytes = protocol.MinSegmentBytes
+		x.begin(w)
+		for range 3 {
+			w.cut()
+			x.send(w.append(20, 3000), 7)
+			w.cLSN = w.next - 1
+		}
+		for _, c := range x.clients {
+			c.ack(w.watermark(c.inc, w.next-1), protocol.StatusOK)
+		}
+		x.archived(77, 60)
+		return x
+	})
 	// On a busy machine another node may take over a segment that is late; TestOnePutForEachSegment
 	// counts exactly.
 	if n := x.store.puts.Load(); n != 0 || segmentPuts(x) < 3 || segmentPuts(x) > 5 {
@@ -157,9 +160,12 @@ func TestFullSegmentsAreNotPacked(t *testing.T) {
 
 // One idle log alone has an object of its own.
 func TestLoneLogIsNotPacked(t *testing.T) {
-	x := startPacking(t, func(c *Config) { c.PackEvery = 300 * time.Millisecond })
-	ws := x.idleLogs(1, 100)
-	x.archived(ws[0].log, 1)
+	x := withEnoughGrace(t, 50*time.Millisecond, 1, func(grace time.Duration) *trio {
+		x := startPacking(t, func(c *Config) { c.FlushGrace, c.PackEvery = grace, 250*time.Millisecond+grace })
+		ws := x.idleLogs(1, 100)
+		x.archived(ws[0].log, 1)
+		return x
+	})
 	if n := x.store.puts.Load(); n != 0 || segmentPuts(x) != 1 {
 		t.Errorf("%d packs, %d PUTs in all", n, segmentPuts(x))
 	}

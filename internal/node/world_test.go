@@ -50,7 +50,7 @@ func testConfig(t testing.TB, id string, store objstore.Store) Config {
 		Root:         "cluster",
 		Buffered:     true,
 		SegmentBytes: 4 << 20,
-		StartTimeout: 5 * time.Second,
+		StartTimeout: waitFor,
 		PackEvery:    -1,
 		hold:         holdNothing,
 	}

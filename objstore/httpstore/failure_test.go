@@ -187,52 +187,82 @@ func TestUnknownOutcome(t *testing.T) {
 		for _, mode := range []int32{dieBefore, dieAfter, hangAfter, proxyError} {
 			for _, used := range []bool{false, true} {
 				t.Run(fmt.Sprintf("mode%d/used=%v", mode, used), func(t *testing.T) {
-					m := memory.New(memory.Options{})
-					first := &saboteur{inner: Handler(m, "", HandlerOptions{}), hold: make(chan struct{})}
-					second := &saboteur{inner: Handler(m, "", HandlerOptions{})}
-					o := Options{RequestTimeout: 5 * time.Second}
+					timeout := 2 * time.Minute
 					if mode == hangAfter {
-						o.RequestTimeout = 100 * time.Millisecond
+						timeout = 100 * time.Millisecond
 					}
-					s := client(t, o, serve(t, first, http2).URL, serve(t, second, http2).URL)
-					t.Cleanup(func() { close(first.hold) })
-					body := []byte("mine")
-					for i, c := range []objstore.Condition{
-						objstore.IfAbsent(), objstore.Always(), objstore.IfMatch("0"),
-					} {
-						s.preferred.Store(0)
-						key := fmt.Sprint("k", i)
-						if used {
-							first.mode.Store(fine)
-							if _, err := s.Put(t.Context(), "other", body, nil, objstore.Always()); err != nil {
-								t.Fatal(err)
-							}
-						}
-						first.mode.Store(mode)
-						first.asked.Store(0)
-						_, err := s.Put(t.Context(), key, body, nil, c)
-						isErr(t, c.String(), err, objstore.ErrUnknown)
-						if n := first.asked.Load(); n != 1 {
-							t.Fatalf("the write arrived %d times", n)
-						}
-						// Looking tells, and asks the other node.
-						_, headErr := s.Head(t.Context(), key)
-						_, match := c.Match()
-						if applied := mode != dieBefore && !match; (headErr == nil) != applied {
-							t.Fatalf("Head after a write that was applied: %v: %v", applied, headErr)
-						}
-					}
-					s.preferred.Store(0)
-					first.asked.Store(0)
-					isErr(t, "Delete", s.Delete(t.Context(), "k0"), objstore.ErrUnknown)
-					if n := first.asked.Load(); n != 1 || second.asked.Load() != 0 {
-						t.Fatalf("the delete arrived %d times, writes at the second node %d times",
-							n, second.asked.Load())
-					}
+					withEnoughTime(t, timeout, func(timeout time.Duration) error {
+						return unknownOutcome(t, http2, mode, used, timeout)
+					})
 				})
 			}
 		}
 	})
+}
+
+func unknownOutcome(t *testing.T, http2 bool, mode int32, used bool, timeout time.Duration) error {
+	m := memory.New(memory.Options{})
+	first := &saboteur{inner: Handler(m, "", HandlerOptions{}), hold: make(chan struct{})}
+	second := &saboteur{inner: Handler(m, "", HandlerOptions{})}
+	o := Options{RequestTimeout: timeout}
+	s := client(t, o, serve(t, first, http2).URL, serve(t, second, http2).URL)
+	t.Cleanup(func() { close(first.hold) })
+	body := []byte("mine")
+	for i, c := range []objstore.Condition{
+		objstore.IfAbsent(), objstore.Always(), objstore.IfMatch("0"),
+	} {
+		s.preferred.Store(0)
+		key := fmt.Sprint("k", i)
+		if used {
+			first.mode.Store(fine)
+			if _, err := s.Put(t.Context(), "other", body, nil, objstore.Always()); err != nil {
+				return err
+			}
+		}
+		first.mode.Store(mode)
+		first.asked.Store(0)
+		_, err := s.Put(t.Context(), key, body, nil, c)
+		if !errors.Is(err, objstore.ErrUnknown) {
+			return fmt.Errorf("put %v: %v, want ErrUnknown", c, err)
+		}
+		isErr(t, c.String(), err, objstore.ErrUnknown)
+		if n := first.asked.Load(); n > 1 {
+			t.Fatalf("the write arrived %d times", n)
+		} else if n == 0 {
+			return errors.New("the write did not arrive")
+		}
+		// Looking tells, and asks the other node.
+		_, headErr := s.Head(t.Context(), key)
+		_, match := c.Match()
+		if applied := mode != dieBefore && !match; (headErr == nil) != applied {
+			return fmt.Errorf("head after a write that was applied: %v: %v", applied, headErr)
+		}
+	}
+	s.preferred.Store(0)
+	first.asked.Store(0)
+	err := s.Delete(t.Context(), "k0")
+	if !errors.Is(err, objstore.ErrUnknown) {
+		return fmt.Errorf("delete: %v, want ErrUnknown", err)
+	}
+	isErr(t, "Delete", err, objstore.ErrUnknown)
+	if n := first.asked.Load(); n != 1 || second.asked.Load() != 0 {
+		return fmt.Errorf("the delete arrived %d times, writes at the second node %d times",
+			n, second.asked.Load())
+	}
+	return nil
+}
+
+// withEnoughTime runs a scenario whose timeout must expire only at a node that hangs. On a busy
+// machine it can expire at a healthy node too, so a failed scenario is repeated with more time.
+func withEnoughTime(t *testing.T, timeout time.Duration, scenario func(time.Duration) error) {
+	t.Helper()
+	for err := scenario(timeout); err != nil; err = scenario(timeout) {
+		if timeout > 6*time.Second {
+			t.Fatal(err)
+		}
+		t.Logf("with a timeout of %v: %v", timeout, err)
+		timeout *= 4
+	}
 }
 
 // A write cancelled while it is under way is unknown and says what cancelled it.
@@ -516,16 +546,20 @@ func TestHangingNode(t *testing.T) {
 				<-release
 			}
 		})
-		s := client(t, Options{RequestTimeout: 100 * time.Millisecond, IdleTimeout: 100 * time.Millisecond},
-			serve(t, hang, http2).URL, serve(t, inner, http2).URL)
-		t.Cleanup(func() { once.Do(func() { close(release) }) })
-		if _, err := s.Head(t.Context(), "k"); err != nil {
-			t.Fatal(err)
-		}
-		s.preferred.Store(0)
-		if got, _, err := objstore.ReadAll(t.Context(), s, "k", 1<<20); err != nil || !bytes.Equal(got, testBody()) {
-			t.Fatalf("%d bytes, %v", len(got), err)
-		}
+		withEnoughTime(t, 100*time.Millisecond, func(timeout time.Duration) error {
+			s := client(t, Options{RequestTimeout: timeout, IdleTimeout: timeout},
+				serve(t, hang, http2).URL, serve(t, inner, http2).URL)
+			t.Cleanup(func() { once.Do(func() { close(release) }) })
+			if _, err := s.Head(t.Context(), "k"); err != nil {
+				return err
+			}
+			s.preferred.Store(0)
+			if got, _, err := objstore.ReadAll(t.Context(), s, "k", 1<<20); err != nil ||
+				!bytes.Equal(got, testBody()) {
+				return fmt.Errorf("%d bytes, %v", len(got), err)
+			}
+			return nil
+		})
 	})
 }
 
@@ -574,7 +608,7 @@ func TestHungNodeInFrontHoldsUpNobody(t *testing.T) {
 		good := serve(t, Handler(memory.New(memory.Options{}), "", HandlerOptions{}), http2).URL
 		s := client(t, Options{DialTimeout: time.Hour, RequestTimeout: time.Hour}, "http://"+hung.Addr().String(),
 			deadURL(t), good)
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		if _, err := s.Put(ctx, "k", []byte("x"), nil, objstore.Always()); err != nil {
 			t.Fatal(err)

@@ -265,7 +265,7 @@ func TestStalledUpload(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		conn.SetDeadline(time.Now().Add(10 * time.Second))
+		conn.SetDeadline(time.Now().Add(2 * time.Minute))
 		fmt.Fprintf(conn, "PUT %s%s HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nonly this", Path, key)
 		if _, err := io.ReadAll(conn); err != nil {
 			t.Fatalf("%s: the connection of a stalled upload stays open: %v", key, err)
