@@ -227,7 +227,7 @@ func (c *Client) openStore(ctx context.Context) error {
 const startingPause = 50 * time.Millisecond
 
 // rootOf asks the nodes for the cluster's key prefix. It waits for nodes that are still starting,
-// because programs often start together with their cluster.
+// because programs often start together with their cluster. It also asks again if nodes are slow.
 func (c *Client) rootOf(ctx context.Context, urls []string) (string, error) {
 	var waiting error
 	for {
@@ -235,7 +235,7 @@ func (c *Client) rootOf(ctx context.Context, urls []string) (string, error) {
 		if ctx.Err() != nil && waiting != nil {
 			return "", waiting // more informative than the timeout
 		}
-		if err == nil || !starting {
+		if err == nil || !starting && !errors.Is(err, context.DeadlineExceeded) {
 			return root, err
 		}
 		if waiting = err; sleep(ctx, startingPause) != nil {

@@ -13,11 +13,14 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// Connect waits for a starting node. If it times out, the error gives that reason.
+// Connect waits for a slow or starting node. If it times out, the error gives that reason.
 func TestConnectWaitsForStartingNode(t *testing.T) {
 	var asked atomic.Int32
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if asked.Add(1) < 3 {
+		if n := asked.Add(1); n == 1 {
+			<-r.Context().Done()
+			return
+		} else if n < 3 {
 			http.Error(w, "the node is starting: recovering", http.StatusServiceUnavailable)
 			return
 		}

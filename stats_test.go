@@ -124,9 +124,10 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 	moved(t, "fenced", closed,
 		fenced, map[string]float64{"btrlog_client_writers": -1, "btrlog_client_writers_ended_total fenced": 1,
 			"btrlog_client_window_records": -64, "btrlog_client_appended_records_total disk": 1})
-	if n := fenced["btrlog_client_refusals_total fenced"] - closed["btrlog_client_refusals_total fenced"]; n < 1 ||
-		n > 3 {
-		t.Errorf("%v refusals for the fence, want those of one to three nodes", n)
+	const refusals, sent = "btrlog_client_refusals_total fenced", "btrlog_client_datagrams_total sent"
+	// A slow node also refuses the retransmissions, each of which may be repeated by HTTP.
+	if n, most := fenced[refusals]-closed[refusals], max(3, 2*(fenced[sent]-closed[sent])-3); n < 1 || n > most {
+		t.Errorf("%v refusals for the fence, want 1 to %v", n, most)
 	}
 
 	// Without a quorum an open fails, and says so once.
