@@ -102,19 +102,20 @@ func (r *recovery) checkNext() error {
 			return false, nil
 		}
 		s, err := r.segment(n)
-		return err == nil && s.reason == "" && s.head.salvaged != r.end.seg(), err
+		return err == nil && s.reason == "", err
 	}
 	next, err := sound(n + 1)
-	if err != nil || next {
+	if err != nil || next && r.segs[n+1].head.salvaged != n {
 		return err
 	}
-	if s := r.segs[n+1]; s != nil && s.reason == "" {
+	if next {
 		return r.missing(n+1, "an earlier open has reported losses, and nothing was committed since")
 	}
 	if r.nextIn == n && !r.copied {
 		return r.missing(n+1, fmt.Sprintf("the last frames of %s say that this file was created", segmentName(n)))
 	}
-	// A file is only created once the one before it is in use.
+	// A file is only created once the one before it is in use. This also holds for the files of a
+	// salvage, where it is the only evidence: a damaged segment cannot name its successor.
 	if next, err = sound(n + 2); err != nil || !next {
 		return err
 	}
