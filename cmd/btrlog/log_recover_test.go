@@ -46,7 +46,8 @@ func TestRecover(t *testing.T) {
 	bad(t, run(t, "", log("recover", "--wait", "1s", "orders")...), 2, "--accept-loss")
 	bad(t, run(t, "", log("recover", "--accept-loss", "--wait", "0s", "orders")...), 2, "--wait")
 	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n2,n2", "orders")...), 2, "twice")
-	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n7", "orders")...), 2, `"n7"`, "does not belong to the log")
+	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n7", "orders")...), 2, `"n7"`,
+		"does not belong to the log")
 	bad(t, run(t, "", log("recover", "--accept-loss", "--gone", "n1", "orders")...), 2, "has no replacement",
 		"--node n1=OTHER")
 	timesOut(t, time.Second, "", log("recover", "--accept-loss", "--gone", "n2", "orders"),
