@@ -50,6 +50,8 @@ var Table = []Row{
 	{Dir: "internal/seal", Tests: true, Std: []string{"os"}, Why: "it seals any bytes; callers own the sessions"},
 	{Dir: "internal/quota", Tests: true, Std: []string{"net", "os"}, Why: "it limits any rate on the caller's clock"},
 	{Dir: "internal/audit", Tests: true, Why: "it stores events of any kind; callers describe them"},
+	{Dir: "internal/events", Tests: true, Std: []string{"net"},
+		Why: "it keeps and merges events; nodes describe and serve them"},
 	{Dir: "internal/proxy",
 		May: []string{"internal/protocol", "internal/auth", "internal/audit", "internal/meta", "internal/archive",
 			"objstore"},

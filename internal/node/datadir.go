@@ -25,6 +25,7 @@ import (
 //	LOCK        held by the process that runs the node
 //	node.json   the identity of the node that owns the directory
 //	shard-0 …   the stores
+//	events.jsonl  the node's latest events; it may be deleted
 //
 // The first startup proceeds in this order:
 //

@@ -69,6 +69,7 @@ type Node struct {
 	streams   *intake.Slots
 	pages     pages
 	encoded   encodedStatus
+	recorder  recorder
 	security  *security
 
 	log      *sparselog.Logger
@@ -156,6 +157,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	background, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.log = sparselog.New(cfg.Logger)
+	n.openEvents()
 	n.requests.init()
 	n.traffic.limit()
 	n.streams = intake.NewSlots("streams", maxStreams, maxStreams/2)
@@ -200,6 +202,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		return err
 	}
 	n.lookups.init(background)
+	n.background.Go(func() { n.keepEvents(background) })
 	n.startWatcher(background) // before the threads, which need to know which nodes are down
 	for _, t := range n.threads {
 		t.outbox.cluster = n.cluster
@@ -299,6 +302,7 @@ func (n *Node) Close() error {
 		n.repairer.wg.Wait()
 		n.collector.wg.Wait()
 		n.watcher.wg.Wait()
+		n.saveEvents()
 		errs := []error{err, n.security.close()}
 		for _, t := range n.threads {
 			errs = append(errs, t.core.Close())

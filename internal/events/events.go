@@ -1,0 +1,163 @@
+// Package events keeps a node's recent events, such as takeovers and drains, and merges the events
+// of several nodes into one history.
+//
+// Events are for people. No decision depends on them, so they are never forced to disk, and a power
+// cut may lose the latest ones.
+package events
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Kind says what happened. Readers must accept kinds that they do not know.
+type Kind string
+
+// These are the kinds of events.
+const (
+	Takeover    Kind = "takeover"     // a log was opened in a new epoch
+	Replacement Kind = "replacement"  // a node was declared failed, or logs moved to other nodes
+	Drain       Kind = "drain"        // a drain began, ended or was cancelled
+	Snapshot    Kind = "snapshot"     // a node wrote failure snapshots
+	Refusal     Kind = "refusal"      // a node refused requests
+	NodeStarted Kind = "node-started" // a node began to serve
+	NodeStopped Kind = "node-stopped" // a node shut down
+	NodeDown    Kind = "node-down"    // a node stopped replying to heartbeats
+	NodeBack    Kind = "node-back"    // a node replies to heartbeats again
+	HealWaiting Kind = "heal-waiting" // the healer refuses to act
+	HealLeading Kind = "heal-leading" // a node became the healer
+)
+
+// Event is one thing that happened. A caller sets Kind and Reason, and whichever of Node, Log,
+// Count and Key apply. The journal sets the rest.
+type Event struct {
+	Time time.Time `json:"time"` // by the reporter's clock
+	Kind Kind      `json:"kind"`
+	Node string    `json:"node,omitempty"` // the node that the event is about
+	Log  string    `json:"log,omitempty"`  // the name of the log that the event is about
+	// Reason says in one short sentence what happened and why.
+	Reason string `json:"reason"`
+	// Count is the number of occurrences, if the event stands for several.
+	Count uint64 `json:"count,omitempty"`
+	// Key names an occurrence that several nodes may report. Events of different reporters are the
+	// same occurrence if they have the same kind and key, and are at most SameWithin apart.
+	Key string `json:"key,omitempty"`
+	// Reporter is the node that recorded the event. Seq orders the events of one reporter. It keeps
+	// rising across restarts.
+	Reporter string `json:"reporter"`
+	Seq      uint64 `json:"seq"`
+}
+
+// SameWithin is the longest time between two reports of one occurrence.
+const SameWithin = time.Minute
+
+// maxText bounds each text of an event, in bytes.
+const maxText = 300
+
+// clean bounds a text and replaces its control characters, which could command a terminal.
+func clean(s string) string {
+	if len(s) > maxText {
+		s = s[:maxText-len("...")] + "..."
+	}
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r >= 0x7f && r < 0xa0 {
+			return ' '
+		}
+		return r
+	}, strings.ToValidUTF8(s, "?"))
+}
+
+// Level returns the level of the event's log line.
+func (e *Event) Level() slog.Level {
+	switch e.Kind {
+	case NodeDown, HealWaiting:
+		return slog.LevelWarn
+	}
+	return slog.LevelInfo
+}
+
+// Attrs returns the attributes of the event's log line.
+func (e *Event) Attrs() []slog.Attr {
+	attrs := []slog.Attr{slog.String("kind", string(e.Kind))}
+	if e.Node != "" {
+		attrs = append(attrs, slog.String("about", e.Node))
+	}
+	if e.Log != "" {
+		attrs = append(attrs, slog.String("name", e.Log))
+	}
+	if e.Count != 0 {
+		attrs = append(attrs, slog.Uint64("count", e.Count))
+	}
+	return append(attrs, slog.String("reason", e.Reason))
+}
+
+// Merge returns the given events in order of time, with each occurrence once. It keeps the earliest
+// report of an occurrence, with the highest count that any node reported.
+func Merge(lists ...[]Event) []Event {
+	all := slices.Concat(lists...)
+	slices.SortFunc(all, func(a, b Event) int {
+		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Reporter, b.Reporter), cmp.Compare(a.Seq, b.Seq))
+	})
+	var seen Seen
+	out := all[:0]
+	for _, e := range all {
+		if i, dup := seen.add(&e, len(out)); dup {
+			out[i].Count = max(out[i].Count, e.Count)
+		} else {
+			out = append(out, e)
+		}
+	}
+	return out
+}
+
+// Seen recognizes further reports of an occurrence in a stream of events. The zero value is ready
+// to use. It is not safe for concurrent use.
+type Seen struct {
+	latest map[name]*occurrence
+	limit  int // the size of latest at which old occurrences are forgotten
+}
+
+type name struct {
+	kind Kind
+	key  string
+}
+
+type occurrence struct {
+	first     time.Time
+	index     int
+	reporters []string
+}
+
+// Duplicate notes an event, and reports whether another node has already reported it.
+func (s *Seen) Duplicate(e *Event) bool {
+	_, dup := s.add(e, 0)
+	return dup
+}
+
+// add notes an event under an index. For a duplicate, it returns the index of the first report. A
+// second report by the same node is a new occurrence, as when a node goes down twice in a minute.
+func (s *Seen) add(e *Event, index int) (int, bool) {
+	if e.Key == "" {
+		return index, false
+	}
+	k := name{e.Kind, e.Key}
+	if o := s.latest[k]; o != nil && e.Time.Sub(o.first).Abs() <= SameWithin &&
+		!slices.Contains(o.reporters, e.Reporter) {
+		o.reporters = append(o.reporters, e.Reporter)
+		return o.index, true
+	}
+	if len(s.latest) >= s.limit {
+		kept := make(map[name]*occurrence)
+		for k, o := range s.latest {
+			if e.Time.Sub(o.first) <= 2*SameWithin {
+				kept[k] = o
+			}
+		}
+		s.latest, s.limit = kept, 2*len(kept)+1024
+	}
+	s.latest[k] = &occurrence{e.Time, index, []string{e.Reporter}}
+	return index, false
+}
