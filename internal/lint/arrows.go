@@ -86,6 +86,8 @@ var Table = []Row{
 		Std: []string{"net", "os"},
 		Why: "it decides by records and objects alone, so that the simulator runs it on its own clock",
 	},
+	{Dir: "internal/protection", May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
+		Why: "it computes only from its arguments, so that nodes, commands and the simulator get the same numbers"},
 	{Dir: "internal/identity", May: []string{"internal/protocol", "internal/meta"}, Std: []string{"net", "os"},
 		Why: "it decides by records alone, so that the simulator runs it; files and addresses belong in internal/node"},
 	{Dir: "internal/shard", May: []string{"internal/protocol", "lst"}, Std: []string{"net"},
@@ -110,7 +112,7 @@ var Table = []Row{
 	{Dir: "internal/sim", Std: []string{"net", "net/http"},
 		May: []string{"internal/protocol", "internal/wire", "internal/archive", "internal/archiver",
 			"internal/collect", "internal/identity", "internal/meta", "internal/shard", "lst", "objstore",
-			"internal/explore", "internal/simkit"},
+			"internal/explore", "internal/simkit", "internal/protection"},
 		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape " +
 			"its seed"},
 	{Dir: "internal/acktrace", Tests: true, May: []string{"internal/protocol", "internal/wire", "."},
