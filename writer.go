@@ -467,7 +467,7 @@ func (w *Writer) checkRecord() {
 		w.mu.Lock()
 		w.checking = false
 		if w.err == nil {
-			w.machine.RecordSeen(rec.Epoch, rec.State == protocol.RecordDeleted)
+			w.machine.RecordSeen(rec.Epoch, rec.Epoch, rec.State == protocol.RecordDeleted)
 		}
 		w.advanceAndUnlock()
 		return

@@ -27,7 +27,7 @@ var Table = []Row{
 		May: []string{
 			"internal/protocol", "internal/wire", "internal/transport", "internal/meta", "internal/archive",
 			"internal/sparselog", "internal/stagetrace", "internal/storecount", "internal/timelimit", "internal/auth",
-			"internal/encrypt", "metrics", "objstore",
+			"internal/encrypt", "internal/placement", "metrics", "objstore",
 		},
 		Why: "the client must stay light for the databases that embed it: neither engine nor node; " +
 			"talk to nodes by internal/wire",
@@ -76,8 +76,11 @@ var Table = []Row{
 		Why: "keys never leave the client's process; the root package decides which logs use them"},
 	{Dir: "internal/release", Std: []string{"net", "os"},
 		Why: "it identifies the release; the formats depend on it, not the reverse"},
+	{Dir: "internal/placement", May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
+		Why: "it computes only from its arguments, so that clients and nodes agree"},
 	{Dir: "internal/meta",
-		May: []string{"internal/protocol", "internal/release", "internal/auth", "internal/inorder", "objstore"},
+		May: []string{"internal/protocol", "internal/release", "internal/auth", "internal/inorder",
+			"internal/placement", "objstore"},
 		Why: "metadata is records in an object store and nothing else"},
 	{
 		Dir: "internal/collect",

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -54,7 +55,7 @@ func (r *LogRecord) validate() error {
 	case r.Revision < 1 || r.Write == "":
 		return fmt.Errorf("revision %d with write nonce %q", r.Revision, r.Write)
 	}
-	return nil
+	return r.validateMaintenance()
 }
 
 func (r *LogRecord) follows(old *LogRecord) error {
@@ -89,6 +90,9 @@ func (r *LogRecord) follows(old *LogRecord) error {
 	if err := r.followsEpoch(old); err != nil {
 		return err
 	}
+	if err := r.followsUser(old); err != nil {
+		return err
+	}
 	if err := r.followsLost(old); err != nil {
 		return err
 	}
@@ -100,7 +104,7 @@ func (r *LogRecord) follows(old *LogRecord) error {
 
 func (r *LogRecord) isNew() error {
 	if r.State != Live || r.Epoch != 0 || r.Ensemble != "" || len(r.History) != 0 || r.TrimBefore != 1 ||
-		len(r.Lost) != 0 {
+		len(r.Lost) != 0 || r.Wanted != (placement.Goal{}) {
 		return fmt.Errorf("a new log has a state %q, epoch %d, ensemble %q, history of %d entries, trim point %d",
 			r.State, r.Epoch, r.Ensemble, len(r.History), r.TrimBefore)
 	}
@@ -111,7 +115,7 @@ func (r *LogRecord) onlyStateChanges(old *LogRecord) error {
 	if r.Epoch != old.Epoch || r.OpenNonce != old.OpenNonce || r.Ensemble != old.Ensemble ||
 		!slices.Equal(r.History, old.History) ||
 		r.TrimBefore != old.TrimBefore || r.TrimMark != old.TrimMark ||
-		!sameLost(r.Lost, old.Lost) || r.Options != old.Options {
+		!sameLost(r.Lost, old.Lost) || r.Options != old.Options || r.Displaced != old.Displaced {
 		return fmt.Errorf("a deletion changes more than the state")
 	}
 	return nil
@@ -151,12 +155,12 @@ func (r *LogRecord) followsEpoch(old *LogRecord) error {
 		if r.Ensemble != old.Ensemble {
 			return fmt.Errorf("ensemble changes from %q to %q without a history entry", old.Ensemble, r.Ensemble)
 		}
-		if o.N != p.N || o.Qw != p.Qw || o.Zones != p.Zones {
-			return fmt.Errorf("N, Qw or zones change without a new ensemble")
+		if o.N != p.N || o.Qw != p.Qw || o.Zones != p.Zones || o.Survive != p.Survive {
+			return fmt.Errorf("N, Qw, zones or the profile change without a new ensemble")
 		}
 	}
 	p.N, p.Qw, p.Zones, p.FlushAge, p.Retention = o.N, o.Qw, o.Zones, o.FlushAge, o.Retention
-	if o != p {
+	if p.Survive = o.Survive; o != p {
 		return fmt.Errorf("an option that is fixed when a log is created changes: %+v, was %+v", o, p)
 	}
 	return nil

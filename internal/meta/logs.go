@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -362,6 +363,9 @@ type Raise struct {
 	// From, if non-zero, is the expected current owner. A writer sets it when reopening its own log
 	// (P10, P11), and gets ErrFenced if another client has opened the log since.
 	From Owner
+	// Maintenance marks an open that appends nothing and accepts no loss (P16). The record then
+	// keeps naming the log's last user, whose writer may reopen the log.
+	Maintenance bool
 	// Longest, if non-zero, limits the length of the history. With that many entries or more,
 	// RaiseEpoch fails with ErrLongHistory. The current owner then keeps the log. After this error,
 	// the caller should verify that the open can shorten the history, and then retry without
@@ -390,6 +394,11 @@ func (c *Catalog) RaiseEpoch(ctx context.Context, name string, r Raise) (Log, er
 	if r.Nonce == "" {
 		return Log{}, w.err(ErrInvalid, fmt.Errorf("nonce is empty"))
 	}
+	if r.Maintenance {
+		if err := c.RequireHealing(ctx); err != nil {
+			return Log{}, err
+		}
+	}
 	w.replaces = true
 	return swap(ctx, c, w, c.logKey(name), r.Known, func(old *LogRecord) (*LogRecord, error) {
 		switch {
@@ -412,6 +421,12 @@ func (c *Catalog) RaiseEpoch(ctx context.Context, name string, r Raise) (Log, er
 		next := old.clone()
 		next.Epoch++
 		next.OpenNonce, next.Opener = r.Nonce, r.Opener
+		if next.Displaced = (User{}); r.Maintenance {
+			if old.Ensemble == "" {
+				return nil, w.err(ErrInvalid, fmt.Errorf("the log has no nodes yet"))
+			}
+			next.Displaced = old.LastUser()
+		}
 		return next, nil
 	})
 }
@@ -438,6 +453,8 @@ type Install struct {
 	Lost protocol.LostRanges
 	// N, Qw and Zones describe the new ensemble (P11). If N is zero, all three stay unchanged.
 	N, Qw, Zones int
+	// Adopts, if not zero, is the pending resize that this install completes; see LogRecord.Adopts.
+	Adopts placement.Goal
 	// Known is an optional cached version of the record.
 	Known *Log
 }
@@ -484,6 +501,12 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 		next.Ensemble = in.Ensemble
 		if in.N != 0 {
 			next.Options.N, next.Options.Qw, next.Options.Zones = in.N, in.Qw, in.Zones
+		}
+		if g := in.Adopts; g != (placement.Goal{}) {
+			next.Options.Survive, next.Options.Zones = g.Survive, min(g.Zones, next.Options.N)
+			if next.Wanted == g { // otherwise a newer resize is waiting
+				next.Wanted = placement.Goal{}
+			}
 		}
 		return next, nil
 	})

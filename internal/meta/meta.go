@@ -49,13 +49,15 @@ import (
 //	1  all kinds of record
 //	2  a log with lost ranges; a node whose incarnation was used by two processes; a cluster
 //	   above format level 1 (see package release)
-const FormatVersion = 2
+//	3  a log that maintenance has opened, or that waits for a resize; a node with NodeNotes
+const FormatVersion = 3
 
 const (
 	firstVersion = 1
 	lostVersion  = 2
 	splitVersion = 2
 	levelVersion = 2
+	healVersion  = 3
 )
 
 // Limits.

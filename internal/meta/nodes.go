@@ -262,7 +262,8 @@ type NodeRecord struct {
 	Start       string // nonce of the process start that registered last
 	// Split means that two processes have run with this incarnation, so neither process has all the
 	// acknowledged records.
-	Split    bool
+	Split bool
+	NodeNotes
 	Updated  time.Time
 	Revision int64
 	Write    string
@@ -282,9 +283,10 @@ type nodeJSON struct {
 	State       NodeState       `json:"state"`
 	Start       string          `json:"start"`
 	Split       bool            `json:"split,omitempty"`
-	Updated     time.Time       `json:"updated"`
-	Revision    int64           `json:"revision"`
-	Write       string          `json:"write"`
+	NodeNotes
+	Updated  time.Time `json:"updated"`
+	Revision int64     `json:"revision"`
+	Write    string    `json:"write"`
 }
 
 func (*NodeRecord) limit() int64 { return maxSmallBytes }
@@ -301,18 +303,21 @@ func (r *NodeRecord) encode() ([]byte, error) {
 	if r.Split {
 		format = splitVersion
 	}
+	if r.NodeNotes != (NodeNotes{}) {
+		format = healVersion
+	}
 	return json.MarshalIndent(nodeJSON{format, r.ID, hex64(r.Incarnation), r.UDP, r.HTTP, r.Zone, r.Shards, r.State,
-		r.Start, r.Split,
+		r.Start, r.Split, r.NodeNotes,
 		r.Updated, r.Revision, r.Write}, "", " ")
 }
 
 func (r *NodeRecord) decode(body []byte) error {
 	var j nodeJSON
-	if err := decodeStrict(body, &j, &j.Format, splitVersion); err != nil {
+	if err := decodeStrict(body, &j, &j.Format, healVersion); err != nil {
 		return err
 	}
 	*r = NodeRecord{j.ID, protocol.Incarnation(j.Incarnation), j.UDP, j.HTTP, j.Zone, j.Shards, j.State, j.Start,
-		j.Split, j.Updated, j.Revision, j.Write}
+		j.Split, j.NodeNotes, j.Updated, j.Revision, j.Write}
 	return r.validate()
 }
 
@@ -340,7 +345,7 @@ func (r *NodeRecord) validate() error {
 	case r.Start == "" || len(r.Start) > 128:
 		return fmt.Errorf("start nonce has %d bytes; 1 to 128 are allowed", len(r.Start))
 	}
-	return nil
+	return r.NodeNotes.validate()
 }
 
 func checkAddress(a string) error {
@@ -407,6 +412,9 @@ func (c *Catalog) RegisterNode(ctx context.Context, reg Registration) (Node, err
 	n := reg.Node
 	w := nodeOperation("register", n.ID)
 	n.State, n.Updated, n.Revision, n.Write = Active, time.Time{}, 0, ""
+	if n.NodeNotes = (NodeNotes{}); c.Level() >= HealingLevel {
+		n.Host = reg.Node.Host
+	}
 	if err := n.validate(); err != nil {
 		return Node{}, w.err(ErrInvalid, err)
 	}
@@ -431,7 +439,7 @@ func (c *Catalog) RegisterNode(ctx context.Context, reg Registration) (Node, err
 				return nil, err
 			}
 		}
-		next.State = old.State
+		next.State, next.Successor, next.Reason = old.State, old.Successor, old.Reason
 		return &next, nil
 	})
 }
@@ -506,20 +514,9 @@ func (c *Catalog) Nodes(ctx context.Context) iter.Seq2[Node, error] {
 // SetNodeState changes a node's administrative state. Before setting Retired, the caller must
 // ensure that no log's metadata refers to the node.
 func (c *Catalog) SetNodeState(ctx context.Context, id protocol.NodeID, s NodeState) (Node, error) {
-	w := nodeOperation("set state of", id)
-	if err := CheckName(string(id)); err != nil {
-		return Node{}, w.err(ErrInvalid, err)
-	}
-	return swap(ctx, c, w, c.nodeKey(id), nil, func(old *NodeRecord) (*NodeRecord, error) {
-		switch {
-		case old == nil:
-			return nil, w.err(ErrNotFound, nil)
-		case old.State == s:
-			return nil, nil
-		}
-		next := *old
-		next.State = s
-		return &next, nil
+	return c.UpdateNode(ctx, id, func(r *NodeRecord) error {
+		r.State = s
+		return nil
 	})
 }
 

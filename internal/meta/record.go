@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/release"
 )
@@ -36,8 +37,8 @@ const (
 	Memory Durability = "memory"
 )
 
-// Options are the settings of a log. Retention and FlushAge can change at any time. N, Qw and Zones
-// can change together with the ensemble. The other options are fixed by Create.
+// Options are the settings of a log. Retention and FlushAge can change at any time. N, Qw, Zones
+// and Survive can change together with the ensemble. The other options are fixed by Create.
 type Options struct {
 	N            int        `json:"n"`             // nodes of the ensemble
 	Qw           int        `json:"qw"`            // write quorum
@@ -76,6 +77,10 @@ type LogRecord struct {
 	OpenNonce string
 	// Opener is a human-readable description of the client that opened the log.
 	Opener string
+	// Displaced is the last user if maintenance owns Epoch (P16), and zero otherwise.
+	Displaced User
+	// Wanted is the goal of a pending resize, or zero.
+	Wanted placement.Goal
 	// Ensemble is the id of the recorded ensemble, whose nodes a takeover must consult (P4). It is
 	// empty before the first Install.
 	Ensemble string
@@ -154,13 +159,12 @@ func (o Options) Qr() int { return o.N - o.Qw + 1 }
 
 // Check validates the options.
 func (o Options) Check() error {
+	if err := (placement.Goal{N: o.N, Qw: o.Qw, Zones: o.Zones}).Validate(); err != nil {
+		return err
+	}
 	switch {
-	case o.N < 1 || o.N > protocol.MaxEnsemble:
-		return fmt.Errorf("N is %d; 1 to %d nodes are allowed", o.N, protocol.MaxEnsemble)
-	case o.Qw < 1 || o.Qw > o.N:
-		return fmt.Errorf("write quorum is %d of %d nodes", o.Qw, o.N)
-	case o.Zones < 0 || o.Zones > o.N:
-		return fmt.Errorf("%d nodes cannot span %d zones", o.N, o.Zones)
+	case !o.Survive.Known():
+		return fmt.Errorf("%v is unknown", o.Survive)
 	case o.SegmentBytes < protocol.MinSegmentBytes || o.SegmentBytes > protocol.MaxSegmentBytes:
 		return fmt.Errorf("segment size is %d bytes; %d to %d are allowed",
 			o.SegmentBytes, protocol.MinSegmentBytes, protocol.MaxSegmentBytes)
@@ -221,6 +225,8 @@ type logJSON struct {
 	Epoch      protocol.Epoch   `json:"epoch"`
 	OpenNonce  string           `json:"open_nonce"`
 	Opener     string           `json:"opener,omitempty"`
+	Displaced  User             `json:"last_user,omitzero"`
+	Wanted     placement.Goal   `json:"wanted,omitzero"`
 	Ensemble   string           `json:"ensemble"`
 	History    protocol.History `json:"history"`
 	Options    optionsJSON      `json:"options"`
@@ -264,17 +270,26 @@ func (o *optionsJSON) UnmarshalJSON(body []byte) error {
 	return err
 }
 
+// version returns the lowest record version that can represent r.
+func (r *LogRecord) version() int {
+	switch {
+	case r.Displaced != User{} || r.Wanted != placement.Goal{}:
+		return healVersion
+	case len(r.Lost) > 0:
+		return lostVersion
+	}
+	return firstVersion
+}
+
 func (r *LogRecord) encode() ([]byte, error) {
 	o := r.Options
-	format := firstVersion
 	var lost []lostJSON
 	for _, l := range r.Lost {
-		format = lostVersion
 		lost = append(lost, lostJSON{l.From, l.To, l.Epoch, l.Skipped, l.At})
 	}
 	body, err := json.MarshalIndent(logJSON{
-		Format: format, Lost: lost, Name: r.Name, ID: hex64(r.ID), State: r.State,
-		Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener,
+		Format: r.version(), Lost: lost, Name: r.Name, ID: hex64(r.ID), State: r.State,
+		Epoch: r.Epoch, OpenNonce: r.OpenNonce, Opener: r.Opener, Displaced: r.Displaced, Wanted: r.Wanted,
 		Ensemble: r.Ensemble, History: r.History, TrimBefore: r.TrimBefore, Created: r.Created, Updated: r.Updated,
 		TrimMark: r.TrimMark, Revision: r.Revision, Write: r.Write,
 		Options: optionsJSON{
@@ -303,9 +318,6 @@ func (r *LogRecord) decode(body []byte) error {
 	if err := decodeStrict(body, &j, &j.Format, FormatVersion); err != nil {
 		return err
 	}
-	if (j.Format >= lostVersion) != (len(j.Lost) > 0) {
-		return fmt.Errorf("record of version %d has %d lost ranges", j.Format, len(j.Lost))
-	}
 	flushAge, err1 := fromMs(j.Options.FlushAgeMs)
 	retentionAge, err2 := fromMs(j.Options.RetentionAgeMs)
 	if err1 != nil || err2 != nil {
@@ -318,6 +330,8 @@ func (r *LogRecord) decode(body []byte) error {
 		Epoch:      j.Epoch,
 		OpenNonce:  j.OpenNonce,
 		Opener:     j.Opener,
+		Displaced:  j.Displaced,
+		Wanted:     j.Wanted,
 		Ensemble:   j.Ensemble,
 		History:    j.History,
 		TrimBefore: j.TrimBefore,
@@ -332,6 +346,9 @@ func (r *LogRecord) decode(body []byte) error {
 	for _, l := range j.Lost {
 		r.Lost = append(r.Lost,
 			LostRange{protocol.Lost{From: l.From, To: l.To, Epoch: l.Epoch, Skipped: l.Skipped}, l.At})
+	}
+	if j.Format != r.version() {
+		return fmt.Errorf("record of version %d has the fields of version %d", j.Format, r.version())
 	}
 	return r.validate()
 }

@@ -307,7 +307,9 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 			return nil, r.invalid("%w", err)
 		}
 		open := Step{"open", fmt.Sprintf("epoch %d by %s", next.Epoch, next.Opener), auth.Append | auth.Delete}
-		if old.Epoch != 0 {
+		if next.Displaced != (User{}) {
+			open.Action, open.Needs = "maintain", auth.Append
+		} else if old.Epoch != 0 {
 			open.Action, open.Detail = "take-over", open.Detail+", from "+old.Opener
 		}
 		steps = append(steps, open)
@@ -337,6 +339,16 @@ func (r *reviewer) log(name string) (steps []Step, err error) {
 	}
 	if o := &next.Options; o.FlushAge != old.Options.FlushAge {
 		steps = append(steps, Step{"set-flush-age", o.FlushAge.String(), auth.Append | auth.Trim})
+	}
+	if next.Wanted != old.Wanted && !installs || next.Options.Survive != old.Options.Survive &&
+		next.Options.Survive != old.Wanted.Survive {
+		// A writer may choose its log's nodes and quorum anyway.
+		steps = append(steps, Step{"resize", next.Goal().String(), auth.Append | auth.Create})
+	}
+	if next.version() >= healVersion || next.Options.Survive != old.Options.Survive {
+		if err := r.RequireHealing(r.ctx); err != nil {
+			return nil, err
+		}
 	}
 	if len(steps) == 0 {
 		return nil, r.invalid("it changes nothing")

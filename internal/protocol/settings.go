@@ -22,6 +22,8 @@ type AddedOptions struct {
 	// KeyRing, if not zero, means that clients encrypt every record with a key from the key ring
 	// that has this ID.
 	KeyRing KeyRingID `json:"key_ring,omitempty" level:"2"`
+	// Survive is the log's profile. Unlike the other options, it can change with the ensemble.
+	Survive Profile `json:"survive,omitempty" level:"2"`
 }
 
 // AppendAdded appends the options to b as the last field of a message or state value. The encoding

@@ -504,7 +504,7 @@ func (w *world) pump(c *client) {
 			}
 		}
 		if wr.NeedsRecordCheck() {
-			wr.RecordSeen(w.reg.epoch, w.reg.deleted)
+			wr.RecordSeen(w.reg.epoch, w.reg.epoch, w.reg.deleted)
 		}
 		if got := wr.Committed(); got > c.acked {
 			w.oracle.writerCommitted(w, c, c.acked+1, got)

@@ -165,6 +165,8 @@ type Writer struct {
 	lastAppend    Time // time of the last append
 	err           error
 	token         Epoch // newest epoch acquired by this client, for the writer or for a reopen
+	maintained    Epoch // newest epoch that is known to be maintenance since token (P16)
+	unconfirmed   bool  // see Unconfirmed
 	checkMetadata bool  // the driver must read the log's metadata and call RecordSeen
 
 	wideBlockBytes int    // see Widen
@@ -306,17 +308,6 @@ func (w *Writer) NeedsRecordCheck() bool {
 	c := w.checkMetadata && w.err == nil
 	w.checkMetadata = false
 	return c
-}
-
-// RecordSeen tells the writer which epoch the log's metadata shows, and whether the log is deleted.
-func (w *Writer) RecordSeen(e Epoch, deleted bool) {
-	switch {
-	case w.err != nil:
-	case deleted:
-		w.err = ErrDeleted
-	case e > w.token:
-		w.err = fmt.Errorf("%w: the log's metadata shows epoch %d, this writer has %d", ErrFenced, e, w.token)
-	}
 }
 
 // Append copies the given record and assigns the next LSN to it. If Append fails, no LSN was

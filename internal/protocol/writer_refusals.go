@@ -25,8 +25,9 @@ func (w *Writer) refusedBy(i int, a *Ack) {
 	}
 	switch a.Status {
 	case StatusDeleted:
-		w.err = ErrDeleted
+		w.err, w.unconfirmed = ErrDeleted, false
 	case StatusConflict:
+		w.unconfirmed = false
 		// Even if a quorum is left, two writers must not both continue. Each would commit the LSNs
 		// for which it reached a quorum first.
 		w.err = fmt.Errorf("%w: node %s stores different bytes under LSNs %d to %d of epoch %d. "+
@@ -59,7 +60,8 @@ func (w *Writer) checkQuorum() {
 			reach++ // a member fenced by our own reopen still counts, because Reopened resends to it
 		}
 	}
-	if reach < w.cfg.Qw {
+	if reach < w.cfg.Qw && !w.Displaced() {
+		w.unconfirmed = true
 		w.err = fmt.Errorf("%w: %d of %d nodes left at epoch %d, need %d: %s",
 			w.lostKind(), reach, len(w.nodes), w.cfg.Epoch, w.cfg.Qw, w.refusals())
 	}

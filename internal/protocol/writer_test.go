@@ -305,7 +305,7 @@ func TestWriterRefusals(t *testing.T) {
 		t.Errorf("a large record alone: %v", err)
 	}
 	w.HandleAck(0, &Ack{Log: testLog, Epoch: 3, Incarnation: 1, Status: StatusDeleted})
-	w.RecordSeen(4, w.NeedsRecordCheck())
+	w.RecordSeen(4, 4, w.NeedsRecordCheck())
 	if _, err := w.Append(0, nil); !errors.Is(err, ErrDeleted) {
 		t.Errorf("after the deletion: %v", err)
 	}

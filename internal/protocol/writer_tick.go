@@ -270,24 +270,6 @@ func (w *Writer) fastRetransmit(now Time, i int, from LSN, sentAt Time) {
 	}
 }
 
-// TokenTaken notifies a live writer that its own client has acquired epoch e for a reopen. The
-// writer stops with ErrFenced unless e directly follows the client's previous epoch.
-//
-// Any epoch in between belonged to another client, which may have written its own records at LSNs
-// that this writer assigned. If this writer continued, it would report the other client's records
-// as its own (P10). Neither the tail nor the history reveals this case, because history entries
-// with the same start are merged.
-func (w *Writer) TokenTaken(e Epoch) error {
-	if w.err == nil && e != w.token+1 {
-		w.err = fmt.Errorf("%w: the log's metadata went from epoch %d, which this writer held, to %d",
-			ErrFenced, w.token, e)
-	}
-	if w.err == nil {
-		w.token = e
-	}
-	return w.err
-}
-
 // Reopened moves a live writer to a new epoch acquired by its own client (P11). Records above the
 // recovered tail are resent before any new record, with the same LSNs and bytes (P10, X7).
 //
@@ -306,6 +288,7 @@ func (w *Writer) Reopened(now Time, cfg WriterConfig) error {
 		}
 	}
 	if cfg.Log != w.cfg.Log || cfg.Tail >= w.next || cfg.Tail < w.committed {
+		w.unconfirmed = false
 		w.err = fmt.Errorf("%w: the open at epoch %d found tail %d, this writer has assigned LSNs %d to %d",
 			ErrFenced, cfg.Epoch, cfg.Tail, w.committed+1, w.next-1)
 		return w.err
@@ -317,7 +300,7 @@ func (w *Writer) Reopened(now Time, cfg WriterConfig) error {
 	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes, cfg.BlockBytes =
 		w.cfg.WindowBytes, w.cfg.Retain, w.cfg.RetainBytes, w.cfg.BlockBytes
 	cfg.Flights, cfg.SegmentAge = w.cfg.Flights, w.cfg.SegmentAge
-	w.cfg = cfg
+	w.cfg, w.unconfirmed = cfg, false
 	w.err, w.checkMetadata, w.sealed, w.end, w.smoothedRTT, w.rttDeviation = nil, false, 0, 0, 0, 0
 	w.outbox = w.outbox[:0]
 	for w.committed < cfg.Tail {

@@ -172,9 +172,9 @@ func (a *writerActor) pump(until protocol.Time) {
 		a.flush()
 		if a.writer.NeedsRecordCheck() {
 			if rec, err := a.catalog.Load(a.context(2*second), a.log.name); err == nil && rec.Record.ID == a.log.id {
-				a.writer.RecordSeen(rec.Record.Epoch, false)
+				a.writer.RecordSeen(rec.Record.Epoch, rec.Record.UserEpoch(), false)
 			} else if err == nil || errors.Is(err, meta.ErrNotFound) {
-				a.writer.RecordSeen(0, true)
+				a.writer.RecordSeen(0, 0, true)
 			}
 			continue
 		}
