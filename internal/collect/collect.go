@@ -53,6 +53,8 @@ type Config struct {
 	// Deleted tells a shard to drop a deleted log. A shard that missed the deletion would otherwise
 	// keep archiving and storing the log's records forever.
 	Deleted func(Known)
+	// Leave tells a shard that the log's installed ensemble does not include this node.
+	Leave func(k Known, installed *protocol.Activate)
 	// FlushAge is called when the flush age in a log's metadata differs from the shard's value.
 	FlushAge func(k Known, ms uint32)
 	// Failed is called for each error. A later round retries the work.
@@ -86,6 +88,10 @@ type Known struct {
 	Name     string
 	Peers    []protocol.Incarnation
 	Promised protocol.Epoch
+	// Activated is the epoch whose ensemble is Peers.
+	Activated protocol.Epoch
+	// Unarchived is the size in bytes of the shard's unarchived records.
+	Unarchived uint64
 	// Archived is the LSN up to which the shard knows the log to be archived.
 	Archived protocol.LSN
 	// FlushAgeMS is the log's flush age, as the shard knows it.
@@ -94,10 +100,12 @@ type Known struct {
 	// Blank means that the shard has only a promise for the log. Either the log has no archived
 	// records, or it does not exist.
 	Blank bool
+	// Left means that the log has moved to other nodes, and the shard has dropped its copies.
+	Left bool
 }
 
-// Collector runs the garbage collection rounds of one process. Only its Counts method is safe for
-// concurrent use.
+// Collector runs the garbage collection rounds of one process. Only its Counts and Review methods
+// are safe for concurrent use.
 type Collector struct {
 	cfg  Config
 	done map[protocol.LogID]protocol.LSN // trim point up to which a log was collected
@@ -167,6 +175,15 @@ func (c *Collector) Round(ctx context.Context, round uint64, logs []Known) error
 	before := c.blank
 	c.blank = make(map[protocol.LogID]protocol.Epoch)
 	for _, l := range logs {
+		if l.Left {
+			// The log's nodes collect it. This node only needs to learn of a deletion some day.
+			if (round+uint64(l.ID))%c.cfg.Orphans == 0 {
+				if err := c.Note(ctx, l.ID, c.log(ctx, l, false)); err != nil {
+					return err
+				}
+			}
+			continue
+		}
 		// Do not mark a blank log as seen. The shard's promise may be the last trace of a deleted
 		// log, whose objects must be collected as orphans.
 		if l.Blank {
@@ -246,8 +263,10 @@ func (c *Collector) schedule(round uint64, logs []Known) {
 func (c *Collector) forget(ctx context.Context, l Known) error {
 	ctx, cancel := c.cfg.Bound(ctx)
 	defer cancel()
-	_, err := c.cfg.Catalog.LoadByID(ctx, l.ID)
+	log, err := c.cfg.Catalog.LoadByID(ctx, l.ID)
 	switch {
+	case err == nil:
+		return c.leave(ctx, l, &log.Record)
 	case errors.Is(err, meta.ErrDeleted):
 		return nil // the log did exist
 	case !errors.Is(err, meta.ErrNotFound):
@@ -285,13 +304,7 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 	if c.done[id] == all && l.Deleted && !thorough { // a deleted log never comes back
 		return nil
 	}
-	log, err := meta.Log{}, error(meta.ErrNotFound)
-	if l.Name != "" && !l.Deleted {
-		log, err = c.cfg.Catalog.Load(ctx, l.Name) // one request in place of two
-	}
-	if errors.Is(err, meta.ErrNotFound) || err == nil && log.Record.ID != id {
-		log, err = c.cfg.Catalog.LoadByID(ctx, id)
-	}
+	log, err := c.load(ctx, l)
 	switch {
 	case errors.Is(err, meta.ErrDeleted):
 		if !l.Deleted {
@@ -306,6 +319,9 @@ func (c *Collector) log(ctx context.Context, l Known, thorough bool) error {
 		return err
 	}
 	rec := log.Record
+	if err := c.leave(ctx, l, &rec); err != nil || l.Left {
+		return err
+	}
 	if age := rec.Settings().FlushAgeMS; age != l.FlushAgeMS && !l.Deleted {
 		c.cfg.FlushAge(l, age)
 	}

@@ -27,7 +27,7 @@ func (c *Catalog) Recorded(ctx context.Context, id protocol.LogID) (protocol.Rec
 	case err != nil:
 		return protocol.Recorded{}, err
 	}
-	return c.recorded(ctx, &l.Record)
+	return c.RecordedOf(ctx, &l.Record)
 }
 
 // EachRecorded calls visit for every live log, in no particular order. It is meant for a node that
@@ -38,7 +38,7 @@ func (c *Catalog) EachRecorded(ctx context.Context, visit func(protocol.LogID, p
 	for l, err := range c.Logs(ctx, "") {
 		var r protocol.Recorded
 		if err == nil {
-			r, err = c.recorded(ctx, &l.Record)
+			r, err = c.RecordedOf(ctx, &l.Record)
 		}
 		if err != nil {
 			failed = err
@@ -49,7 +49,8 @@ func (c *Catalog) EachRecorded(ctx context.Context, visit func(protocol.LogID, p
 	return failed
 }
 
-func (c *Catalog) recorded(ctx context.Context, rec *LogRecord) (protocol.Recorded, error) {
+// RecordedOf is like Recorded for a metadata record that the caller has already read.
+func (c *Catalog) RecordedOf(ctx context.Context, rec *LogRecord) (protocol.Recorded, error) {
 	out := protocol.Recorded{Name: rec.Name, Epoch: rec.Epoch, Nonce: rec.Owner().Short()}
 	last := rec.History.Last()
 	if last.Epoch == 0 {

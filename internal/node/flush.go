@@ -51,6 +51,8 @@ type report struct {
 	taken        chan<- struct{} // if not nil, closed once the shard has processed the report
 
 	flushAge *uint32 // if not nil, the flush age from the log's metadata, in milliseconds
+	// leave, if not nil, is an installed epoch whose ensemble does not include this node.
+	leave *protocol.Activate
 }
 
 // flusher holds the archiving workers and their counters.
@@ -207,6 +209,8 @@ func (t *thread) reported(now protocol.Time, r *report) {
 		t.beginGathering(r.gather)
 	case r.flushAge != nil:
 		t.core.SetFlushAge(r.Key.Log, *r.flushAge)
+	case r.leave != nil:
+		t.leaveLog(r.leave)
 	case r.deleted:
 		t.core.Deleted(r.Key.Log)
 		t.dropHeard(r.Key.Log)

@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"math/bits"
+	"slices"
 	"sync"
 	"time"
 
@@ -64,6 +65,9 @@ func (n *Node) newCollector() *collect.Collector {
 		},
 		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{forget: l.Promised})) },
 		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{deleted: true})) },
+		Leave: func(l collect.Known, installed *protocol.Activate) {
+			n.threads[l.Shard].notify(about(l.ID, report{leave: installed}))
+		},
 		FlushAge: func(l collect.Known, ms uint32) {
 			n.threads[l.Shard].notify(about(l.ID, report{flushAge: &ms}))
 		},
@@ -113,10 +117,12 @@ func (n *Node) collectLoop(ctx context.Context) {
 	}
 }
 
-// collect runs one round of garbage collection.
-func (n *Node) collect(ctx context.Context, round uint64) {
-	var known []collect.Known
+// knownLogs lists the logs of all shards, including those that the node has left. The list is
+// incomplete if a shard has not replied in time.
+func (n *Node) knownLogs() (known []collect.Known, complete bool) {
+	complete = true
 	for _, s := range n.Status().Detail {
+		complete = complete && s.Problem == ""
 		for i := range s.Logs {
 			l := &s.Logs[i]
 			known = append(known, collect.Known{
@@ -125,13 +131,24 @@ func (n *Node) collect(ctx context.Context, round uint64) {
 				Name:       l.Name,
 				Peers:      l.peers,
 				Promised:   l.Promised,
+				Activated:  l.Activated,
+				Unarchived: l.Unarchived,
 				Archived:   l.ArchivedThrough,
 				FlushAgeMS: l.flushAge,
 				Deleted:    l.Deleted,
 				Blank:      l.Activated == 0 && l.Highest == 0 && !l.Deleted,
 			})
 		}
+		for _, id := range slices.Concat(s.left...) {
+			known = append(known, collect.Known{Shard: s.Shard, ID: id, Left: true})
+		}
 	}
+	return known, complete
+}
+
+// collect runs one round of garbage collection.
+func (n *Node) collect(ctx context.Context, round uint64) {
+	known, _ := n.knownLogs() // a later round sees the logs of a shard that has not replied
 	// The collector has already counted and logged any error. The next round tries again.
 	if n.collector.Round(ctx, round, known) == nil && n.packing() {
 		_ = n.collector.Note(ctx, 0, n.mergePacks(ctx))

@@ -102,10 +102,16 @@ func (n *Node) watch(ctx context.Context) {
 		now := n.now()
 		if late := now - last - protocol.Time(n.cfg.PeerInterval); late > protocol.Time(n.cfg.PeerTimeout)/4 {
 			w.detector.Stalled(late, now)
+			if late > protocol.Time(n.cfg.PeerTimeout) {
+				n.ReviewLogs() // to the others, this node was down
+			}
 		}
 		last = now
 		before, living := w.living.Load(), w.detector.Living(now)
 		w.living.Store(living)
+		if wasCutOff(w.nodes, before, living) {
+			n.ReviewLogs()
+		}
 		for _, r := range w.nodes {
 			was, _ := before.Down(r.Incarnation)
 			is, _ := living.Down(r.Incarnation)

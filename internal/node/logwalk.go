@@ -107,23 +107,30 @@ func (w *logWalk[A]) forget(now protocol.Time) {
 // makeWalks makes the thread's walks.
 func (t *thread) makeWalks() {
 	var logs chunks[LogStatus]
+	var left chunks[protocol.LogID]
 	t.statuses = logWalk[ShardStatus]{
-		begin: func() { logs = nil },
+		begin: func() { logs, left = nil, nil },
 		visit: func(id protocol.LogID, now protocol.Time) {
-			if l, ok := t.core.Log(id); ok { // else it was forgotten meanwhile
+			if l, ok := t.core.Log(id); l.Left {
+				left.add(id)
+			} else if ok { // else it was forgotten meanwhile
 				logs.add(describeLog(&l, now))
 			}
 		},
 		end: func(now protocol.Time) ShardStatus {
 			s := t.status(now)
-			s.logs, logs = logs, nil
+			s.logs, s.left, logs, left = logs, left, nil, nil
 			return s
 		},
 	}
 	var ids chunks[protocol.LogID]
 	t.ids = logWalk[ShardStatus]{
 		begin: func() { ids = nil },
-		visit: func(id protocol.LogID, _ protocol.Time) { ids.add(id) },
+		visit: func(id protocol.LogID, _ protocol.Time) {
+			if !t.core.Machine().HasLeft(id) {
+				ids.add(id)
+			}
+		},
 		end: func(now protocol.Time) ShardStatus {
 			s := t.status(now)
 			s.ids, ids = ids, nil

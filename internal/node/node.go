@@ -88,6 +88,7 @@ type Node struct {
 	guard      guard
 	process    uint64 // random number of this process
 	repairer   repairer
+	reviewer   reviewer
 
 	stop       context.CancelFunc
 	background sync.WaitGroup // flusher's context: reclaimers, HTTP
@@ -163,6 +164,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.streams = intake.NewSlots("streams", maxStreams, maxStreams/2)
 	n.packer.init()
 	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
+	n.reviewer.wake = make(chan struct{}, 1)
 	n.makeThreads()
 	if err := n.start(ctx, background); err != nil {
 		n.abandon()
@@ -221,6 +223,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.repairer.start(background, n)
 	n.collector.Collector = n.newCollector()
 	n.collector.wg.Go(func() { n.collectLoop(background) })
+	n.collector.wg.Go(func() { n.reviewLoop(background) })
 	if n.packing() {
 		n.flusher.wg.Go(func() { n.packLoop(background, worker) })
 	}
@@ -419,6 +422,7 @@ func (n *Node) openShards() error {
 		t.makePlanner()
 		t.makeWalks()
 		for _, s := range t.core.Logs() {
+			n.reviewer.all = true // the log may have moved while the node was down
 			if j, twice := where[s.Log]; twice {
 				return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; remove it",
 					s.Log, n.dir.shardDir(j), n.dir.shardDir(i))

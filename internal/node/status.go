@@ -73,6 +73,7 @@ type ShardStatus struct {
 	// These hold the result of a logWalk, in any order. Other callers may share them.
 	ids  chunks[protocol.LogID]
 	logs chunks[LogStatus]
+	left chunks[protocol.LogID] // logs that have moved to other nodes; the other lists omit them
 }
 
 // ShardCounts holds a shard's counters. The counts begin when the node starts.
@@ -197,7 +198,7 @@ func (t *thread) answer(now protocol.Time, q *statusQuery) {
 	}
 	s := t.status(now)
 	for _, id := range q.logs {
-		if l, ok := t.core.Log(id); ok { // else it was forgotten meanwhile
+		if l, ok := t.core.Log(id); ok && !l.Left { // else it has gone meanwhile
 			s.Logs = append(s.Logs, describeLog(&l, now))
 		}
 	}

@@ -97,7 +97,7 @@ func (s *Shard) Endangered(
 	}
 	clear(s.peers)
 	for _, l := range s.logs {
-		if l.deleted || l.settings.Qw == 0 {
+		if l.deleted || l.settings.Qw == 0 || l.hasLeft() {
 			continue
 		}
 		s.addPeers(l)

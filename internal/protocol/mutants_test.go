@@ -28,6 +28,7 @@ var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for 
 //   - DoubtWithoutWindow needs a late append to coincide with a loss and a repair: script h19.
 //   - NoLossSkip, KeepLostCopies and LoseUnasked: TestLossSimulationKillsMutants.
 //   - The rules against a lying node need one: TestLiarKillsMutants.
+//   - LeaveDespitePromise and LeaveSilently: the scripts p17_*, internal/sim.
 //   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.
 var simKills = map[string]bool{
 	"RefusalIsGone":    false,
@@ -48,6 +49,7 @@ var simKills = map[string]bool{
 	"CommitOutOfOrder": true, "CountAnyIncarnation": false, "TrustForeignArchive": true, "DropBeforeArchived": true,
 	"BelieveRefusals": false, "BelieveWatermarks": false, "BelieveLoneCopies": false, "AwaitAnySource": false,
 	"BelieveLoneArchived": false, "AckUnstored": false,
+	"LeaveDespitePromise": false, "LeaveSilently": false,
 }
 
 // lateKills gives a starting seed for mutants that only a high seed detects. This keeps the search

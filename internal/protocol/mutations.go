@@ -140,6 +140,11 @@ type Rules struct {
 	BelieveLoneArchived bool
 	// AckUnstored breaks LY10: a node acknowledges any append below its archived-through.
 	AckUnstored bool
+	// LeaveDespitePromise breaks P17: a node drops a log's copies although it has promised a later
+	// open, which may be adding the node.
+	LeaveDespitePromise bool
+	// LeaveSilently breaks P17: a node drops a log's copies but stays at its old epoch.
+	LeaveSilently bool
 }
 
 // owner returns the newest epoch that starts at or below lsn. Only the mutant LabelIsOwner uses it

@@ -230,6 +230,7 @@ func (s *Shard) RestoreDone(log LogID) {
 			l.raiseWatermark(l.start - 1)
 		}
 		l.clearLost()
+		l.restoreLeft(s.incarnation)
 		l.lastAppend = l.oldest
 		if l.isDamaged() && !l.deleted {
 			s.startRepair(l)
@@ -366,7 +367,7 @@ func (s *Shard) open(from Peer, m *Open, out *Out) {
 	case l.unsure:
 		r.Status = StatusUnavailable // until the promise is restored from the log's metadata
 		s.awaitMetadata(l)
-	case l.abstains(m.Epoch, s.rules):
+	case l.abstains(m.Epoch, s.rules) || l.left && m.Epoch == l.activated: // dropped is not absent (P17)
 		r.Status = StatusUnavailable
 	default:
 		if (m.Epoch > l.promised || m.Nonce != l.nonce) && !Mutated(s.rules.ReadWithoutFence) {

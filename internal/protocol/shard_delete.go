@@ -71,11 +71,7 @@ func (s *Shard) drop(from Peer, m *Drop, out *Out) {
 // markDeleted drops all copies of a log. The deletion mark stays until Forget, so that late appends
 // are refused at once (R11).
 func (s *Shard) markDeleted(l *nodeLog, out *Out) {
-	l.deleted = true
-	for i := range l.stored {
-		out.Trims = append(out.Trims, Trim{Log: l.id, Label: l.stored[i].label, Whole: true})
-	}
-	l.stored, l.damaged, l.oldest = nil, nil, 0
-	l.doubt, l.unsure = 0, false
+	l.deleted, l.unsure = true, false
+	l.dropAll(out)
 	s.markDirty(l, out)
 }

@@ -192,6 +192,9 @@ func (l *nodeLog) awaitsWatermark() bool {
 }
 
 func (l *nodeLog) behind(full bool, visit func(log LogID, archived LSN, blank bool)) {
+	if l.hasLeft() {
+		return
+	}
 	missed := l.promised > l.activated
 	dropped := l.peerArchived > l.archived && l.isDamaged()
 	if full && !missed && l.awaitsWatermark() {

@@ -18,7 +18,7 @@ func (s *Shard) fetch(from Peer, m *Fetch, out *Out) {
 		r.Status = StatusFenced
 	case l.deleted:
 		r.Status = StatusDeleted
-	case l.unsure:
+	case l.unsure || l.left && m.Epoch == l.activated:
 		r.Status = StatusUnavailable
 	case l.promised < m.Epoch && !Mutated(s.rules.FetchWithoutPromise) && !Mutated(s.rules.ReadWithoutFence):
 		r.Status = StatusNotPromised

@@ -20,6 +20,7 @@ type nodeLog struct {
 	dropped   LSN // copies up to here are archived and were deleted locally
 	end       LSN // first LSN that the activated epoch's writer never assigned; 0 until it closes
 	deleted   bool
+	left      bool // see hasLeft
 	settings  Settings
 	history   History
 	stored    storedIndex
@@ -261,6 +262,8 @@ type LogStatus struct {
 	Highest         LSN
 	Deleted         bool
 	Damaged         []Range
+	// Left means that the log has moved to other nodes, and this node has dropped its copies (P17).
+	Left bool
 	// Doubt, if not zero, means that the node may have lost any record from this LSN upward.
 	Doubt LSN
 	// Before is the newest epoch in which the node may have written the records covered by Damaged
@@ -299,6 +302,7 @@ func (l *nodeLog) status() LogStatus {
 		DroppedThrough:  l.dropped,
 		Highest:         top,
 		Deleted:         l.deleted,
+		Left:            l.hasLeft(),
 		Damaged:         l.damaged,
 		Doubt:           l.doubt,
 		Before:          l.lossEpoch,
@@ -319,7 +323,7 @@ func (s *Shard) applyActivation(l *nodeLog, m *Activate, out *Out) {
 	}
 	out.Activations++
 	l.dropEmptied(out)
-	l.activated, l.start = m.Epoch, m.Start
+	l.activated, l.start, l.left = m.Epoch, m.Start, false
 	l.history = append(History(nil), m.History...)
 	l.settings = m.Settings
 	l.settings.Peers = append([]Incarnation(nil), m.Settings.Peers...)

@@ -18,10 +18,11 @@ type Totals struct {
 	OldestAge Time
 }
 
-// AddTotals adds the statistics of one log to t. It ignores an unknown log.
+// AddTotals adds the statistics of one log to t. It ignores a log that is unknown or that the node
+// has left.
 func (s *Shard) AddTotals(t *Totals, log LogID, now Time) {
 	l := s.logs[log]
-	if l == nil {
+	if l == nil || l.hasLeft() {
 		return
 	}
 	switch {

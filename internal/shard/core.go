@@ -254,6 +254,27 @@ func (c *Core) Deleted(log protocol.LogID) {
 	c.drain()
 }
 
+// Leave drops the stored records of a log that has moved to other nodes, and reports whether it did
+// so (see protocol.Shard.Leave).
+func (c *Core) Leave(installed *protocol.Activate) bool {
+	if c.err != nil {
+		return false
+	}
+	c.begin()
+	if !c.machine.Leave(installed, &c.out) {
+		return false
+	}
+	// Also drop the streams in which the machine tracks no record. They would pin their files.
+	id := streamID(installed.Log, 0)
+	c.store.View().Streams(id[:8], func(id lst.StreamID) bool {
+		label := protocol.Epoch(binary.BigEndian.Uint64(id[8:]))
+		c.out.Trims = append(c.out.Trims, protocol.Trim{Log: installed.Log, Label: label, Whole: true})
+		return true
+	})
+	c.drain()
+	return true
+}
+
 // SetFlushAge changes the flush age of a log (see protocol.Shard.SetFlushAge).
 func (c *Core) SetFlushAge(log protocol.LogID, ms uint32) {
 	if c.err != nil {

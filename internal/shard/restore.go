@@ -118,9 +118,9 @@ func (c *Core) releaseUnread() {
 // maxSweep bounds the streams deleted per startup. The next startup continues the work.
 const maxSweep = 10_000
 
-// sweep deletes the streams of deleted logs and the empty streams of old labels. Otherwise every
-// epoch of every log would leave a stream behind. The commit is not forced, because a lost sweep is
-// simply repeated.
+// sweep deletes the streams of logs that are deleted or have moved away, and the empty streams of
+// old labels. Otherwise every epoch of every log would leave a stream behind. The commit is not
+// forced, because a lost sweep is simply repeated.
 func (c *Core) sweep() error {
 	v := c.store.View()
 	c.batch.Reset()
@@ -131,7 +131,7 @@ func (c *Core) sweep() error {
 		}
 		st, ok := v.Stat(id)
 		label := protocol.Epoch(binary.BigEndian.Uint64(id[8:]))
-		if ok && (log.Deleted || st.Count == 0 && label < log.Activated) {
+		if ok && (log.Deleted || log.Left || st.Count == 0 && label < log.Activated) {
 			c.batch.DeleteStream(id)
 		}
 		return c.batch.Len() < maxSweep

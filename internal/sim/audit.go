@@ -293,7 +293,7 @@ func (w *world) unarchived(l *simLog, tail protocol.LSN) string {
 			}
 		}
 	}
-	return ""
+	return w.notLeft(l, e)
 }
 
 // leftover describes a record that the shard has dropped but the store still has, or returns "".

@@ -206,6 +206,10 @@ func mutants() []Mutant {
 		r("never-seal-cut", "A2, H14: a segment that a takeover cut short waits to be filled", func(r *protocol.Rules) {
 			r.NeverSealCut = true
 		}),
+		r("leave-despite-promise", "P17: a node drops a log although a later open may be adding the node",
+			func(r *protocol.Rules) { r.LeaveDespitePromise = true }),
+		r("leave-silently", "P17: a node drops a log but stays at its old epoch",
+			func(r *protocol.Rules) { r.LeaveSilently = true }),
 		late,
 		{Name: "archive-out-of-turn", Breaks: "A2: every node archives a complete segment at once",
 			Archiver: archiver.Rules{NoRanks: true}},

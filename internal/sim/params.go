@@ -367,6 +367,7 @@ type counters struct {
 	HistoriesShortened, Unlisted                     int // Unlisted: archived records not yet in a listing
 	Rotten, ClockJumps, Stalls, GarbageRemoved       int
 	LogsDeleted, LateForDeleted                      int
+	LogsLeft                                         int // by a node, after a move
 	MovesUnderLoss                                   int
 	RecordLookups, NotOnRecord                       int
 	Strays, StraysRefused                            int
@@ -390,7 +391,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "Polls",
 	"LiveReopens", "ManyLogs",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
-	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss",
+	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
 	"RecordLookups", "StraysRefused", "Clones", "TwinsRefused", "TwinsEnded", "BucketsEmptied",
 	"Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
 

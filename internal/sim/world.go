@@ -53,6 +53,7 @@ type world struct {
 	copies           copies
 	skew             time.Duration // error of the wall clocks of the store and the nodes
 	damageRand       *rand.Rand    // chooses the archived copies to damage
+	leaveRand        *rand.Rand    // delays what nodes learn about moves
 	killAfterRepairs int           // the next opener dies after this many repair messages; 0: never
 	repairSource     *node         // becomes unreachable when that opener dies
 
@@ -90,6 +91,7 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 			born: map[string]time.Time{},
 		},
 		damageRand: derive(seed, "rot"),
+		leaveRand:  derive(seed, "leave"),
 	}
 	if verbose {
 		w.trace = &bytes.Buffer{}
