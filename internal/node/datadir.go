@@ -24,6 +24,7 @@ import (
 //
 //	LOCK        held by the process that runs the node
 //	node.json   the identity of the node that owns the directory
+//	latched     empty; written when a disk error stops the node
 //	shard-0 …   the stores
 //	events.jsonl  the node's latest events; it may be deleted
 //

@@ -192,6 +192,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 	if err != nil {
 		return 0, err.Error()
 	}
+	sent := time.Now()
 	resp, err := n.watcher.client.Do(req)
 	if err != nil {
 		return 0, err.Error()
@@ -219,6 +220,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 	case who.Node != r.ID:
 		return protocol.Incarnation(inc), "node " + string(who.Node) + " answers there"
 	}
+	n.alerting.noteClock(r.ID, resp.Header, sent, time.Now())
 	return protocol.Incarnation(inc), ""
 }
 

@@ -149,7 +149,7 @@ var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShr
 	mWaiting, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHTTP, mHTTPBytes,
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
 	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mPerAppend, mForwarded, mLost,
-	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, securityDescs, storecount.Descs)
+	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs)
 
 func gauge(name, unit, help string, labels ...string) *ours.Desc {
 	return &ours.Desc{Name: name, Kind: ours.Gauge, Unit: unit, Help: help, Labels: labels}
@@ -212,6 +212,7 @@ func (n *Node) Metrics() []ours.Family {
 	for i, p := range n.sampleShards() {
 		n.threads[i].addMetrics(&l, p)
 	}
+	n.addAlertMetrics(&l)
 	return l.Families()
 }
 
@@ -278,7 +279,9 @@ func (t *thread) addMetrics(l *ours.List, p *shardSample) {
 		}
 		l.Add(mRequests, float64(t.metrics.requests[k].Load()), name, k.String())
 		for s := protocol.StatusOK + 1; s < protocol.StatusEnd; s++ {
-			if v := t.metrics.refused[k][s].Load(); v > 0 || k == protocol.KindAppend {
+			// An alert sees the first increase of a series only if the series began at zero.
+			alerted := k == protocol.KindAppend || k == protocol.KindOpen && s == protocol.StatusNotOnRecord
+			if v := t.metrics.refused[k][s].Load(); v > 0 || alerted {
 				l.Add(mRefusals, float64(v), name, k.String(), s.String())
 			}
 		}

@@ -1,6 +1,9 @@
 package node
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -304,7 +307,14 @@ func TestQueueMetrics(t *testing.T) {
 func TestNodeMetricsAreDescribed(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.Credentials, cfg.Transitional = authtest.New().Node(t.TempDir(), "a"), true
+	// Two metrics appear only after trouble: a disk error, and a peer that is down.
+	if err := errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.WriteFile(filepath.Join(cfg.Dir, latchedName), nil, 0o600),
+		startNode(t, testConfig(t, "b", cfg.Store)).Close()); err != nil {
+		t.Fatal(err)
+	}
+	cfg.PeerInterval, cfg.PeerTimeout = 50*time.Millisecond, 500*time.Millisecond
 	n := startNode(t, cfg)
+	eventually(t, "b is down", func() bool { return metric(n, "btrlog_node_peer_down b") == 1 })
 	acme := n.security.tenants.account(&auth.Grant{Tenant: "acme"}, 1, 0)
 	acme.full.Add(1) // a tenant appears only once it was refused
 	have := map[*metrics.Desc]bool{}

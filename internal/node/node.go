@@ -89,6 +89,7 @@ type Node struct {
 	process    uint64 // random number of this process
 	repairer   repairer
 	reviewer   reviewer
+	alerting   alerting
 
 	stop       context.CancelFunc
 	background sync.WaitGroup // flusher's context: reclaimers, HTTP
@@ -122,6 +123,7 @@ func (n *Node) Wait(ctx context.Context) error {
 		closed := make(chan struct{})
 		go func() {
 			defer close(closed)
+			n.markLatched()
 			_ = n.Close()
 		}()
 		timer := time.NewTimer(2 * closeTimeout)
@@ -160,6 +162,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.log = sparselog.New(cfg.Logger)
 	n.openEvents()
 	n.requests.init()
+	n.alerting.readLatched(cfg.Dir)
 	n.traffic.limit()
 	n.streams = intake.NewSlots("streams", maxStreams, maxStreams/2)
 	n.packer.init()

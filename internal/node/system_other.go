@@ -21,3 +21,6 @@ func yieldCPU() { runtime.Gosched() }
 
 // openFiles reports that the descriptor limit is unknown.
 func openFiles() (limit uint64, known bool) { return 0, false }
+
+// freeBytes reports that the free disk space is unknown.
+func freeBytes(string) (free int64, known bool) { return 0, false }
