@@ -56,6 +56,14 @@ type Config struct {
 	// authentication. Credentials do not restrict StoreURL or Store: whoever can write to the
 	// object store controls the whole cluster.
 	Credentials Credentials
+	// Zone is the zone in which this client runs, spelled as the nodes of that zone spell it. With
+	// a zone, the client sends each record only once into every other zone, and a node there passes
+	// it on; see docs/FORWARDING.md. That needs a cluster at format level 2 when the client
+	// connects. An empty or wrong zone costs only traffic and latency.
+	Zone string
+	// NoForwarding makes a client with a Zone send to every node directly. The client still counts
+	// the bytes that it sends to each zone.
+	NoForwarding bool
 	// Opener identifies this client to operators, in LogInfo.Opener. It is limited to 256 bytes,
 	// without control characters. The default is the host name and the process ID.
 	Opener string

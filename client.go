@@ -96,7 +96,7 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	c.requests.archive = storecount.New("archive", &c.requests.health)
 	c.transport = transport.New(c.ctx, transport.Config{
 		Log: c.log, Timeout: cfg.Timeout, MaxDatagramBytes: cfg.MaxDatagramBytes, Credentials: credentials,
-		LookupIP: cfg.lookupIP,
+		Zone: cfg.Zone, LookupIP: cfg.lookupIP,
 	})
 	fail := func(kind error, err error) (*Client, error) {
 		c.cancel(ErrClosed)
@@ -153,6 +153,11 @@ func (cfg *Config) check() error {
 	if cfg.Timeout < 0 || cfg.MaxDatagramBytes < 0 || (cfg.MaxDatagramBytes > 0 && cfg.MaxDatagramBytes < minDatagram) {
 		return fmt.Errorf("timeout %v, largest datagram %d bytes (at least %d)",
 			cfg.Timeout, cfg.MaxDatagramBytes, minDatagram)
+	}
+	if cfg.Zone != "" {
+		if err := meta.CheckName(cfg.Zone); err != nil {
+			return fmt.Errorf("Config.Zone: %w", err)
+		}
 	}
 	if cfg.Keys != nil && cfg.Keys.ring == nil {
 		return errors.New("Config.Keys must come from LoadKeyRing or ParseKeyRing")

@@ -361,12 +361,14 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		call.nodes[p.Node.ID] = p
 		call.limit = min(call.limit, p.Node.DatagramLimit())
 	}
+	zone := c.forwardingZone()
+	call.limit -= target.ForwardedPeers(zone) * c.transport.PeerBytes()
 	deadline, _ := ctx.Deadline() // callContext has set one
 	o, err := protocol.NewOpener(protocol.OpenerConfig{
 		Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(),
 		Recorded: recorded, Qw: recordedQw(rec, recorded, qw), History: rec.History, Trimmed: rec.TrimBefore - 1,
 		Lost: rec.LostRanges(), Loss: loss, Target: target, TargetQw: qw, Settings: rec.Settings(),
-		BlockBytes: wire.BlockLimit(call.limit), TailBytes: tailBytes,
+		BlockBytes: wire.BlockLimit(call.limit), TailBytes: tailBytes, Zone: zone,
 		Patience: protocol.DefaultPatience, Committed: committed,
 		Deadline: protocol.Time(deadline.Sub(c.transport.Began())), HistoryLimit: c.history.shorten,
 	})
@@ -583,7 +585,7 @@ func (call *openCall) Tick(now protocol.Time, out *transport.Outbox) {
 }
 
 // Advance queues the opener's messages, sets its timer, and wakes drive if necessary.
-func (call *openCall) Advance(_ protocol.Time, out *transport.Outbox) {
+func (call *openCall) Advance(now protocol.Time, out *transport.Outbox) {
 	call.mu.Lock()
 	if call.released {
 		call.mu.Unlock()
@@ -609,10 +611,15 @@ func (call *openCall) Advance(_ protocol.Time, out *transport.Outbox) {
 		if len(sends) > 1 && readsTail(sends[1].Msg) && sends[1].To == sends[0].To {
 			n = 2
 		}
-		call.send(out, sends[:n])
+		if len(sends[0].Also) > 0 {
+			call.forward(now, out, sends[0])
+		} else {
+			call.send(out, sends[:n])
+		}
 		sends = sends[n:]
 	}
 	clear(call.sends)
+	call.client.countFallbacks(call.opener.TakeFallbacks())
 	if !over {
 		call.endpoint.Arm(next)
 	}

@@ -57,12 +57,13 @@ var endingNames = [endings]string{"closed", "fenced", "deleted", "lost", "client
 
 // counters holds a Client's metrics. All fields are atomic, so reading them never blocks a writer.
 type counters struct {
-	stages   [modes][stages]metrics.Histogram
-	appended [modes]atomic.Uint64 // LSNs assigned
-	refused  [protocol.StatusEnd]atomic.Uint64
-	ended    [endings]atomic.Uint64
-	opens    [2]atomic.Uint64 // succeeded, failed
-	open     metrics.Histogram
+	stages    [modes][stages]metrics.Histogram
+	appended  [modes]atomic.Uint64 // LSNs assigned
+	refused   [protocol.StatusEnd]atomic.Uint64
+	ended     [endings]atomic.Uint64
+	opens     [2]atomic.Uint64 // succeeded, failed
+	open      metrics.Histogram
+	fallbacks atomic.Uint64 // from forwarded to direct messages
 }
 
 // stamps is a ring buffer of the times at which uncommitted LSNs were assigned. It grows with the
@@ -322,7 +323,8 @@ var (
 var clientDescs = append([]*metrics.Desc{
 	clientAppend, clientAppended, clientWriters, clientEnded, clientOpens, clientOpenSeconds, clientWindow, clientInUse,
 	clientWaiting, clientQueued, clientQueuedBytes, clientLag, clientRetained, clientRetainedBytes, clientRefusals,
-	clientDatagrams, clientShared, clientCalls, clientConnections, clientExpiry,
+	clientDatagrams, clientShared, clientCalls, clientConnections, clientExpiry, clientZoneBytes, clientForwarded,
+	clientFallbacks,
 }, storecount.Descs...)
 
 // MetricDescs describes the metrics that [Client.Metrics] returns. The caller must not modify the
@@ -382,6 +384,7 @@ func (c *Client) Metrics() []metrics.Family {
 		l.Add(clientCalls, float64(k.n), k.call)
 	}
 	l.Add(clientShared, float64(u.Shared))
+	c.addZoneMetrics(&l, u)
 	l.Add(clientConnections, float64(s.Connections))
 	if c.credentials != nil {
 		for _, e := range c.credentials.Current().Expiries() {

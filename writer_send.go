@@ -121,24 +121,33 @@ func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
 		w.machine.Flush(now)
 	}
 	w.deferred, w.unsentBytes = false, 0
-	w.sends = w.machine.TakeSends(w.sends[:0])
+	w.sends = w.machine.Route(now, w.machine.TakeSends(w.sends[:0]))
+	w.client.countFallbacks(w.machine.TakeFallbacks())
 	for i := range w.sends {
 		var err error
 		switch s := w.sends[i]; {
 		case s.Node < 0: // sendRun has sent it
 		case s.Kind == protocol.SendAppend:
 			err = w.sendRun(now, out, w.sends[i:])
-		case s.Kind == protocol.SendWatermark: // frequent, so it must not allocate
-			w.machine.FillPush(s.Node, &w.push)
-			err = w.peers[s.Node].Send(now, out, &w.push)
+		case s.Also != 0:
+			err = w.forwardControl(now, out, s)
 		default:
-			err = w.peers[s.Node].Send(now, out, w.machine.Message(s))
+			err = w.peers[s.Node].Send(now, out, w.control(s))
 		}
 		if err != nil {
 			w.client.log.Error("btrlog: cannot encode a message", "log", w.name, "error", err)
 		}
 	}
 	w.rearm()
+}
+
+// control returns the message of a send that is not an append. It is valid until the next call.
+func (w *Writer) control(s protocol.Send) protocol.Request {
+	if s.Kind == protocol.SendWatermark { // frequent, so it must not allocate
+		w.machine.FillPush(s.Node, &w.push)
+		return &w.push
+	}
+	return w.machine.Message(s)
 }
 
 // sendRun encodes the records of sends[0] once, and sends them to every node that needs the same
@@ -159,9 +168,11 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 		if s.Node < 0 || s.Kind != run.Kind || s.From != run.From || s.To != run.To || s.Again != run.Again {
 			continue
 		}
-		if noStream := w.peers[s.Node].SendAppend(now, out, m); noStream {
-			w.wide = false
-			w.machine.Widen(0)
+		for node := range w.forward(now, out, m, *s).All() {
+			if noStream := w.peers[node].SendAppend(now, out, m); noStream {
+				w.wide = false
+				w.machine.Widen(0)
+			}
 		}
 		s.Node = -1
 	}

@@ -37,6 +37,8 @@ type connection struct {
 	timeout time.Duration
 	verbose bool
 	keyFile string
+	zone    string
+	direct  bool
 	// lag is the maximum listing lag of the object store. If it is 0, the store or the nodes supply
 	// the value. Only 'log recover' has a flag for it.
 	lag time.Duration
@@ -55,6 +57,9 @@ func (c *connection) flags(cmd *cobra.Command) {
 	f.StringVar(&c.root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
 	f.StringVar(&c.keyFile, "key-file", "",
 		"encrypt and decrypt records with the keys in this `file`; see 'btrlog key' (environment: BTRLOG_KEY_FILE)")
+	f.StringVar(&c.zone, "zone", "",
+		"this program's zone; records then cross into each other zone only once (environment: BTRLOG_ZONE)")
+	f.BoolVar(&c.direct, "no-forwarding", false, "send to every node directly, even with --zone")
 	c.login.flags(f)
 	f.DurationVar(&c.timeout, "timeout", 10*time.Second,
 		"maximum wait for a reply, or for progress in a long operation")
@@ -67,7 +72,8 @@ func (c *connection) flags(cmd *cobra.Command) {
 // same source is ambiguous and is an error.
 func (c *connection) config(cmd *cobra.Command) (btrlog.Config, error) {
 	cfg := btrlog.Config{StoreURL: c.store, Nodes: c.nodes, Root: c.root, Timeout: c.timeout, ListingLag: c.lag,
-		Credentials: c.credentials, Logger: cmp.Or(c.logger, logger(cmd, c.verbose))}
+		Zone: c.zone, NoForwarding: c.direct, Credentials: c.credentials,
+		Logger: cmp.Or(c.logger, logger(cmd, c.verbose))}
 	if c.timeout <= 0 {
 		return cfg, usagef("--timeout is %v; it must be positive", c.timeout)
 	}

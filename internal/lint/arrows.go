@@ -70,7 +70,7 @@ var Table = []Row{
 		Why: "the archive reads records through an interface; the engine behind it belongs in internal/node"},
 	{Dir: "internal/transport",
 		May: []string{"internal/protocol", "internal/wire", "internal/ring", "internal/meta", "internal/sparselog",
-			"internal/timelimit", "internal/auth", "internal/seal", "objstore"},
+			"internal/timelimit", "internal/auth", "internal/seal", "internal/release", "objstore"},
 		Why: "the transport moves messages for any handler; logs, writers and readers belong in the root package"},
 	{Dir: "internal/encrypt", May: []string{"internal/protocol"}, Std: []string{"net"},
 		Why: "keys never leave the client's process; the root package decides which logs use them"},

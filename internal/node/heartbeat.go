@@ -164,6 +164,7 @@ func (n *Node) readRegistry(ctx context.Context) {
 	defer n.watcher.mu.Unlock()
 	n.watcher.finder.LookupDone(n.now(), !slices.Equal(n.watcher.nodes, nodes))
 	n.watcher.nodes = nodes
+	n.setZonePeers(nodes)
 	for _, r := range nodes {
 		n.watcher.detector.Monitor(r.Incarnation, n.now())
 	}

@@ -208,6 +208,9 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer body.Close()
+	if r.Header.Get(wire.CrossingHeader) != "" {
+		n.crossedByHTTP.Add(uint64(size))
+	}
 	_, got, err := wire.ReadMessage(body, n.cluster, maxRequestBytes)
 	if errors.Is(err, intake.ErrBusy) {
 		n.traffic.refused.Add(1)

@@ -149,7 +149,8 @@ var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShr
 	mWaiting, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHTTP, mHTTPBytes,
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
 	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mPerAppend, mForwarded, mLost,
-	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs)
+	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs,
+	zoneDescs)
 
 func gauge(name, unit, help string, labels ...string) *ours.Desc {
 	return &ours.Desc{Name: name, Kind: ours.Gauge, Unit: unit, Help: help, Labels: labels}
@@ -209,6 +210,7 @@ func (n *Node) Metrics() []ours.Family {
 		l.Add(mHTTPTotal, float64(o.n), o.name)
 	}
 	n.addSecurityMetrics(&l)
+	n.addZoneMetrics(&l)
 	for i, p := range n.sampleShards() {
 		n.threads[i].addMetrics(&l, p)
 	}

@@ -43,6 +43,7 @@ import (
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/internal/sparselog"
 	"github.com/btrlog/btrlog/internal/stagetrace"
+	"github.com/btrlog/btrlog/internal/transport"
 	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/objstore"
@@ -90,6 +91,9 @@ type Node struct {
 	repairer   repairer
 	reviewer   reviewer
 	alerting   alerting
+
+	relay         *transport.Relay
+	crossedByHTTP atomic.Uint64 // bytes of messages from other zones
 
 	stop       context.CancelFunc
 	background sync.WaitGroup // flusher's context: reclaimers, HTTP
@@ -208,6 +212,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	}
 	n.lookups.init(background)
 	n.background.Go(func() { n.keepEvents(background) })
+	n.startRelay()
 	n.startWatcher(background) // before the threads, which need to know which nodes are down
 	for _, t := range n.threads {
 		t.outbox.cluster = n.cluster
@@ -308,6 +313,7 @@ func (n *Node) Close() error {
 		n.repairer.wg.Wait()
 		n.collector.wg.Wait()
 		n.watcher.wg.Wait()
+		n.relay.Close()
 		n.saveEvents()
 		errs := []error{err, n.security.close()}
 		for _, t := range n.threads {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"sync"
 	"syscall"
@@ -39,7 +40,8 @@ type attached struct {
 
 type streamClient struct {
 	address string
-	by      *caller // nil if it is anonymous
+	host    [16]byte // the IP address in its 16-byte form
+	by      *caller  // nil if it is anonymous
 }
 
 // serveStream hands a connection to the thread of a shard.
@@ -75,7 +77,8 @@ func (n *Node) serveStream(w http.ResponseWriter, r *http.Request) {
 	if t.attached.from == nil {
 		t.attached.from = make(map[ring.Addr]streamClient)
 	}
-	t.attached.from[a] = streamClient{r.RemoteAddr, callerOf(r)}
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // of a TCP connection
+	t.attached.from[a] = streamClient{r.RemoteAddr, from.Addr().As16(), callerOf(r)}
 }
 
 func (t *thread) attach(w http.ResponseWriter) (ring.Addr, error) {

@@ -55,12 +55,13 @@ type thread struct {
 	beat     atomic.Int64 // protocol.Time of the last turn
 
 	// The shard's thread owns the remaining fields.
-	reader  wire.Reader
-	app     protocol.Append
-	push    protocol.Watermark
-	in      contents
-	shares  shares
-	backlog backlog
+	reader   wire.Reader
+	app      protocol.Append
+	push     protocol.Watermark
+	crossing wire.Crossing
+	in       contents
+	shares   shares
+	backlog  backlog
 
 	attached attached
 	statuses logWalk[ShardStatus]
@@ -80,6 +81,7 @@ type thread struct {
 	yielded               protocol.Time
 	stepped               uint64 // the message count at the last shrink
 	counters              counters
+	zones                 zoneCounters
 	metrics               shardMetrics
 	tracer                tracer
 }
@@ -221,7 +223,16 @@ func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 	if !ok {
 		return
 	}
-	r, to, stream := &t.reader, remote{p.From, by}, p.From.IsStream()
+	r, to := &t.reader, remote{p.From, by}
+	if wire.IsForwarded(data) {
+		if client, ok := t.forwarded(now, to, data); ok {
+			t.messages(now, client)
+		}
+		return
+	}
+	if wire.IsCrossing(data) {
+		data = t.crossed(now, p, data, by)
+	}
 	if err := r.Reset(data, t.node.cluster); err != nil {
 		switch {
 		case errors.Is(err, wire.ErrCluster):
@@ -234,9 +245,15 @@ func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 		}
 		return
 	}
-	if port := r.Header().ReplyTo; port != 0 && !stream && by == nil {
+	if port := r.Header().ReplyTo; port != 0 && !p.From.IsStream() && by == nil {
 		to.to = to.to.WithPort(port)
 	}
+	t.messages(now, to)
+}
+
+// messages processes the messages in the thread's reader.
+func (t *thread) messages(now protocol.Time, to remote) {
+	r, stream := &t.reader, to.to.IsStream()
 	for r.Next() {
 		if owner := t.node.owner(r.Log()); owner != t.index {
 			if stream {

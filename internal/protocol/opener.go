@@ -54,7 +54,9 @@ type OpenerConfig struct {
 	// Deadline is the time at which the open fails if it has not completed. The error describes
 	// what the open was waiting for.
 	Deadline Time
-	Rules    Rules
+	// Zone is the client's zone. If it is empty, no message is forwarded.
+	Zone  string
+	Rules Rules
 }
 
 // OpenResult describes a completed open.
@@ -81,6 +83,9 @@ type OpenSend struct {
 	To    NodeID
 	Msg   Request
 	Again bool // this is a retransmitted Append
+	// Also lists the members to which the node To passes the message. The driver may instead send
+	// to them directly; see Readdressed.
+	Also Ensemble
 }
 
 // Stage is the current phase of an open. It is used in errors and timings.
@@ -138,6 +143,7 @@ type Opener struct {
 	contacts []contact
 	nodes    []NodeID // the distinct nodes to send Open to
 	outbox   []OpenSend
+	router   *router // nil if no message can be forwarded
 	err      error
 	install  *Install
 	history  History // with our entry, once R is known
@@ -212,6 +218,7 @@ func NewOpener(cfg OpenerConfig) (*Opener, error) {
 			o.contacts = append(o.contacts, contact{member: m, target: true})
 		}
 	}
+	o.router = newRouter(cfg.Log, cfg.Zone, cfg.Target) // only targets get forwardable messages
 	seen := map[NodeID]bool{}
 	for _, c := range o.contacts {
 		if !seen[c.member.Node] {
@@ -224,6 +231,9 @@ func NewOpener(cfg OpenerConfig) (*Opener, error) {
 
 // Sends moves the queued messages to dst and returns the extended slice.
 func (o *Opener) Sends(dst []OpenSend) []OpenSend {
+	if o.router != nil {
+		o.outbox = o.route(o.outbox)
+	}
 	dst = append(dst, o.outbox...)
 	o.outbox = o.outbox[:0]
 	return dst

@@ -396,6 +396,9 @@ func (o *Opener) onAck(a *Ack) {
 		return
 	}
 	c.pace.replyDue = false
+	if o.router != nil && c.target {
+		o.router.heard(o.cfg.Target.Index(a.Incarnation))
+	}
 	const _ = AckDrop + 1 - AckEnd // a new AckKind fails to compile here, so that this switch is reviewed
 	switch {
 	case a.Status != StatusOK:
@@ -465,6 +468,7 @@ func (o *Opener) finish() {
 		B:          o.b,
 		Tail:       o.t,
 		Ensemble:   o.cfg.Target,
+		Zone:       o.cfg.Zone,
 		Qw:         o.cfg.TargetQw,
 		History:    o.history,
 		Lost:       o.loss.lost.Ranges(),

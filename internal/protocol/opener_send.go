@@ -45,6 +45,11 @@ type pace struct {
 	rto         Time // 0: initialRTO
 	replyDue    bool // the node has owed a reply from the time in the "since" field
 	since       Time
+	hold        hold // see waitsForPeer
+}
+
+func (p *pace) full() bool {
+	return len(p.inFlight) >= maxUnitsInFlight-p.throttle || p.bytes >= maxBytesInFlight
 }
 
 type sentUnit struct {
@@ -95,7 +100,7 @@ func (o *Opener) sendUnits() {
 
 func (o *Opener) sendNext(c *contact) bool {
 	p := &c.pace
-	if len(p.inFlight) >= maxUnitsInFlight-p.throttle || p.bytes >= maxBytesInFlight {
+	if p.full() || o.router != nil && o.waitsForPeer(c) {
 		return false
 	}
 	no, again := o.nextUnit(c)
@@ -237,6 +242,9 @@ func (o *Opener) unitsDue() Time {
 	for i := range o.contacts {
 		if p := &o.contacts[i].pace; len(p.inFlight) > 0 {
 			at = min(at, p.inFlight[0].at+p.timeout())
+		}
+		if until := o.contacts[i].pace.hold.until; until > o.now {
+			at = min(at, until)
 		}
 	}
 	return at

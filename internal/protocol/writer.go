@@ -58,7 +58,9 @@ type WriterConfig struct {
 	// SegmentAge is the age at which a segment is cut, so that the tail of an idle or slow log can
 	// be archived. 0 means never.
 	SegmentAge Time
-	Rules      Rules
+	// Zone is the client's zone. If it is empty, Route forwards nothing.
+	Zone  string
+	Rules Rules
 }
 
 // Limits for retransmission. The retransmission timeout (RTO) follows the measured round trip
@@ -125,7 +127,8 @@ type Send struct {
 	Node     int // index into the ensemble
 	Kind     SendKind
 	From, To LSN
-	Again    bool // this is a retransmission
+	Again    bool    // this is a retransmission
+	Also     Members // the members to which Node passes the message; only Route sets this field
 }
 
 // Writer is the append path of an open log (paper 4.1). It assigns LSNs and sends each record to
@@ -160,6 +163,7 @@ type Writer struct {
 	cutByAge bool // see CutByAge
 
 	nodes         []follower
+	router        *router // nil if no message can be forwarded
 	smoothedRTT   Time
 	rttDeviation  Time // mean deviation from smoothedRTT
 	lastAppend    Time // time of the last append
@@ -246,6 +250,7 @@ func checkWriterConfig(cfg *WriterConfig) error {
 }
 
 func (w *Writer) resetNodes(now Time) {
+	w.router = newRouter(w.cfg.Log, w.cfg.Zone, w.cfg.Ensemble)
 	w.nodes = make([]follower, len(w.cfg.Ensemble))
 	for i := range w.nodes {
 		// The member's watermark starts at 0, so even an idle new writer pushes its watermark once.
@@ -551,6 +556,9 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 	if a.Status == StatusWrongIncarnation && !Mutated(w.cfg.Rules.RefusalIsGone) {
 		return // another process replied; only the node's record shows that it is gone (NodeSeen)
 	}
+	if w.router != nil {
+		w.router.heard(i)
+	}
 	silent := now-n.lastHeard > downAfter
 	n.lastHeard = now
 	switch a.Status {
@@ -646,12 +654,7 @@ func (w *Writer) sampleRTT(d Time) {
 	w.smoothedRTT += off / 8
 }
 
-func (w *Writer) baseRTO() Time {
-	if w.smoothedRTT == 0 {
-		return initialRTO
-	}
-	return max(minRTO, min(maxRTO, 4*w.smoothedRTT))
-}
+func (w *Writer) baseRTO() Time { return silenceBound(w.smoothedRTT) }
 
 // advance commits, in order, the records that have reached a quorum (P9).
 func (w *Writer) advance() {

@@ -101,7 +101,7 @@ const (
 
 	// MaxHead is the maximum length of a packet's head, in bytes. SendParts and Batch.AddParts
 	// build a packet from a head and a body.
-	MaxHead = 64
+	MaxHead = 72
 
 	// defaultMTU is the Ethernet MTU. PathMTU returns it if the system reports none.
 	defaultMTU = 1500

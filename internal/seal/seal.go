@@ -104,6 +104,9 @@ func Peek(packet []byte) (session uint32, shard int, ok bool) {
 	return binary.LittleEndian.Uint32(packet[4:]), int(packet[3]), true
 }
 
+// OnStream reports whether a packet claims to be sealed for a stream. Peek must have accepted it.
+func OnStream(packet []byte) bool { return packet[1]&flagStream != 0 }
+
 // Channels holds one side's keys for one shard of a session. Datagrams and streams have separate
 // keys and counters, because a stream may lag behind by more than the replay window.
 type Channels struct {

@@ -263,6 +263,10 @@ func (t *Transport) roundTrip(
 	req.ContentLength = int64(len(prefix) + len(m.body))
 	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(content()), nil }
 	req.Header.Set("Content-Type", wire.FrameMediaType)
+	n.sentBytes.Add(uint64(req.ContentLength))
+	if at.crosses {
+		req.Header.Set(wire.CrossingHeader, "1")
+	}
 	resp, err := t.do(n, at, req)
 	if err != nil {
 		return wire.Header{}, nil, timelimit.Why(ctx, err)

@@ -32,7 +32,8 @@ type Node struct {
 	path     path
 	session  nodeSession
 
-	downUntil atomic.Int64 // see SeemsDown
+	downUntil atomic.Int64  // see SeemsDown
+	sentBytes atomic.Uint64 // see Transport.ZoneBytes
 
 	mu     sync.Mutex
 	finder protocol.Finder
@@ -45,6 +46,8 @@ type location struct {
 	http        string    // IP address and port for HTTP
 	host        string    // the same before name resolution
 	limit       int       // largest datagram, in bytes
+	zone        string
+	crosses     bool // packets to the node begin with a wire.Crossing
 }
 
 // Incarnation returns the incarnation in the node's metadata record, or 0 if it is unknown.
@@ -266,7 +269,8 @@ func (t *Transport) setLocation(ctx context.Context, n *Node, r *meta.NodeRecord
 	if err != nil {
 		return false, false, err
 	}
-	at := &location{incarnation: r.Incarnation, addr: ring.AddrFrom(addr), host: r.HTTP}
+	at := &location{incarnation: r.Incarnation, addr: ring.AddrFrom(addr), host: r.HTTP, zone: r.Zone}
+	at.crosses = t.cfg.Zone != "" && r.Zone != "" && r.Zone != t.cfg.Zone && t.ZonesKnown()
 	if at.host == "" {
 		at.host = r.UDP // the admin endpoint has the same port number
 	}
@@ -277,12 +281,15 @@ func (t *Transport) setLocation(ctx context.Context, n *Node, r *meta.NodeRecord
 		return false, false, err
 	}
 	at.http = admin.String()
-	if old != nil && old.addr == at.addr {
+	if old != nil && old.addr == at.addr && old.crosses == at.crosses {
 		at.limit = old.limit
 	} else {
 		at.limit = wire.DatagramLimit(ring.PathMTU(addr), !addr.Addr().Unmap().Is4())
 		if t.cfg.MaxDatagramBytes > 0 {
 			at.limit = min(at.limit, t.cfg.MaxDatagramBytes)
+		}
+		if at.crosses {
+			at.limit -= wire.CrossingBytes
 		}
 	}
 	n.location.Store(at)

@@ -46,13 +46,14 @@ type buffers struct {
 	bundles  []bundle
 	byTarget map[target]int // index into bundles, used only when there are many
 	sealed   []byte         // the sealed packets in batch
+	head     []byte         // a packet's header with its prefix; see cross
+	vouchers [protocol.MaxForwarded][]byte
 	bytes    int
 	idle     bool // not used since the last trim
 }
 
 type packet struct {
-	to   ring.Addr
-	keys *seal.Channels
+	target
 	head [wire.HeaderBytes]byte
 	body []byte
 }
@@ -63,6 +64,7 @@ type target struct {
 	keys        *seal.Channels // nil without credentials
 	incarnation protocol.Incarnation
 	again       bool // retransmissions stay off the bundle stream, which may be what failed
+	hop
 }
 
 type bundle struct {
@@ -128,9 +130,12 @@ func (out *Outbox) add(p *Peer, at *location, to target, m *Message) {
 	b, l, log := out.buffers, p.lane.Load(), p.endpoint.log
 	b.bytes += m.Len()
 	if !out.bundling || m.Len() > MaxBundledBytes {
-		b.addPacket(to.to, to.keys, m.writer.Head(to.incarnation), m)
+		b.addPacket(&to, m.writer.Head(to.incarnation), m)
 		if l != nil {
 			l.sent(log)
+		}
+		if to.also[0] != nil {
+			to.sent(log)
 		}
 		return
 	}
@@ -138,6 +143,7 @@ func (out *Outbox) add(p *Peer, at *location, to target, m *Message) {
 	if k == nil {
 		k = grow(&b.bundles)
 		k.target, k.lane, k.limit, k.log = to, l, min(at.limit, wire.SafeDatagramBytes), log
+		k.limit -= to.peers() * wire.PeerBytes(to.keys != nil)
 		if len(b.bundles) > scannedBundles {
 			b.byTarget[to] = len(b.bundles) - 1
 		}
@@ -151,8 +157,8 @@ func (out *Outbox) add(p *Peer, at *location, to target, m *Message) {
 	k.messages.Add(m.writer.Body())
 }
 
-func (b *buffers) addPacket(to ring.Addr, keys *seal.Channels, head [wire.HeaderBytes]byte, m *Message) {
-	b.packets = append(b.packets, packet{to, keys, head, m.writer.Body()})
+func (b *buffers) addPacket(to *target, head [wire.HeaderBytes]byte, m *Message) {
+	b.packets = append(b.packets, packet{*to, head, m.writer.Body()})
 	m.inUse = true
 }
 
@@ -190,7 +196,7 @@ func (t *Transport) Send(out *Outbox) {
 	}
 	for i := range b.packets {
 		p := &b.packets[i]
-		t.sendPacket(b, p.to, p.keys, p.head[:], p.body)
+		t.sendPacket(b, &p.target, p.head[:], p.body)
 	}
 	_, _ = t.socket.SendBatch(b.batch) // it fails only after Close, when nobody waits any more
 	b.reset()
@@ -199,40 +205,44 @@ func (t *Transport) Send(out *Outbox) {
 }
 
 func (t *Transport) sendBundle(b *buffers, k *bundle) {
-	to, limit := k.to, k.limit
+	to, limit := k.target, k.limit
+	to.sent(k.log)
 	if k.log == 0 {
 		t.lanes.shared.Add(1)
 	}
 	if k.lane != nil {
 		k.lane.sent(k.log)
-		if k.log == 0 && !k.again && !to.IsStream() && k.messages.Len() >= streamFromBytes {
+		if k.log == 0 && !k.again && !to.to.IsStream() && k.messages.Len() >= streamFromBytes {
 			if stream, ok := t.bundleStream(k.lane); ok {
-				to = stream
+				to.to = stream
 			}
 		}
 	}
-	if to.IsStream() {
+	if to.to.IsStream() {
 		limit = keepBytes
 	}
 	for k.messages.Len() > 0 {
 		head, body := k.messages.Next(wire.Header{Cluster: t.cluster, Incarnation: k.incarnation}, limit)
-		t.sendPacket(b, to, k.keys, head, body)
+		t.sendPacket(b, &to, head, body)
 	}
 }
 
-func (t *Transport) sendPacket(b *buffers, to ring.Addr, keys *seal.Channels, head, body []byte) {
+func (t *Transport) sendPacket(b *buffers, to *target, head, body []byte) {
 	// Each node gets its own sealed copy. Send each large copy before making the next one, so that
 	// the copy is still in the CPU cache and the buffer stays small.
 	if b.batch.Len() == batchPackets || len(b.sealed) > 0 && len(b.sealed)+len(body) > keepBytes/2 {
 		_, _ = t.socket.SendBatch(b.batch) // see Send
 		b.sealed = b.sealed[:0]
 	}
+	if to.node != nil {
+		head = t.cross(b, to, head, body)
+	}
 	if t.cfg.Credentials != nil {
 		n := len(b.sealed)
-		b.sealed = keys.Seal(b.sealed, head, body, to.IsStream(), time.Duration(t.Now()))
+		b.sealed = to.keys.Seal(b.sealed, head, body, to.to.IsStream(), time.Duration(t.Now()))
 		head, body = nil, b.sealed[n:]
 	}
-	b.batch.AddParts(to, head, body)
+	b.batch.AddParts(to.to, head, body)
 }
 
 func (m *Message) isLarge() bool { return max(cap(m.buf), cap(m.block)) > keepBytes }

@@ -143,7 +143,7 @@ func (p *Peer) Send(now protocol.Time, out *Outbox, request protocol.Request) er
 	}
 	m.buf = m.writer.Buffer()
 	blocked := p.Node.path.blocksUDP()
-	out.add(p, at, target{p.address(at), keys, p.Incarnation, blocked}, m)
+	out.add(p, at, p.target(at, keys, blocked), m)
 	if blocked || p.probeDue(now) {
 		return p.Post(request)
 	}
@@ -171,7 +171,8 @@ func (p *Peer) SendDatagram(out *Outbox, request, optional protocol.Request) boo
 	}
 	m.buf = m.writer.Finish()
 	out.buffers.bytes += m.Len()
-	out.buffers.addPacket(p.address(at), keys, [wire.HeaderBytes]byte(m.buf), m)
+	to := p.target(at, keys, false)
+	out.buffers.addPacket(&to, [wire.HeaderBytes]byte(m.buf), m)
 	return true
 }
 
@@ -194,7 +195,7 @@ func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream 
 	}
 	// A large retransmission takes both paths, because either may have lost the first copy.
 	if m.Len() <= path.limit(at) || again && m.Len() <= at.limit {
-		out.add(p, at, target{p.address(at), keys, p.Incarnation, again || blocked}, m)
+		out.add(p, at, p.target(at, keys, again || blocked), m)
 		if !blocked && !(large && again) {
 			if p.probeDue(now) {
 				p.postAppend(m)

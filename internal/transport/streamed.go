@@ -90,10 +90,18 @@ func (p *Peer) sendByTCP(
 		}
 		return false
 	}
-	to, f := p.chooseStream(now, m.Len())
-	if f == nil {
+	if !p.stream(now, out, at, p.target(at, keys, false), m) {
 		p.postAppend(m)
 		return true
+	}
+	return false
+}
+
+// stream queues an append on one of the peer's streams. It returns false if none is open.
+func (p *Peer) stream(now protocol.Time, out *Outbox, at *location, to target, m *Message) bool {
+	var f *flow
+	if to.to, f = p.chooseStream(now, m.Len()); f == nil {
+		return false
 	}
 	if p.streamed == nil {
 		p.streamed = make(map[protocol.LSN]streamedAppend)
@@ -106,9 +114,9 @@ func (p *Peer) sendByTCP(
 	}
 	f.sent, f.lastSend = f.sent+int64(m.Len()), now
 	transfer := protocol.Time(m.Len()) * 1000 * protocol.Millisecond / streamRate
-	p.streamed[m.run.From] = streamedAppend{to, f, f.sent, now, streamPatience + transfer}
-	out.add(p, at, target{to: to, keys: keys, incarnation: p.Incarnation}, m)
-	return false
+	p.streamed[m.run.From] = streamedAppend{to.to, f, f.sent, now, streamPatience + transfer}
+	out.add(p, at, to, m)
+	return true
 }
 
 // chooseStream returns the stream for an append of the given size. The flow is nil if no stream is

@@ -1,6 +1,7 @@
 // Package transport is the client's network layer. It moves messages between the protocol's state
 // machines and the log nodes, and it drives the machines' timers. All logs of a client share one
-// Transport, with one UDP socket and a few TCP connections to each node.
+// Transport, with one UDP socket and a few TCP connections to each node. A node that forwards
+// packets to its peers has a Transport too; see Relay.
 //
 //	Handler ──► Peer ──► Outbox ──► datagram or stream ──► shard of a node
 //	   ▲          └────► HTTP request ───────────────────►      │
@@ -43,6 +44,8 @@ type Config struct {
 	MaxDatagramBytes int
 	// Credentials, if not nil, makes the transport use TLS and seal its packets.
 	Credentials *auth.Files
+	// Zone is the client's zone. It may be empty.
+	Zone string
 	// LookupIP resolves the host names of nodes. If it is nil, net.DefaultResolver does.
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
@@ -56,6 +59,7 @@ type Transport struct {
 	catalog *meta.Catalog
 
 	socket *ring.Socket
+	port   uint16 // of the socket
 	dialer httpstore.Dialer
 	http   *http.Client
 	client string // see wire.ClientHeader
@@ -72,6 +76,7 @@ type Transport struct {
 	outboxes outboxPool
 	deferred deferredSet
 	receiver receiver
+	forwards forwardCounts
 }
 
 // New returns a Transport. Only its HTTP requests work at first; everything else requires a call to
@@ -98,6 +103,7 @@ func (t *Transport) Start(cluster wire.ClusterID, catalog *meta.Catalog) (err er
 	if err != nil {
 		return err
 	}
+	t.port = t.socket.LocalAddr().Port()
 	t.Go(t.background)
 	if t.cfg.Credentials != nil {
 		t.Go(t.keepSessions)
@@ -148,6 +154,8 @@ type Stats struct {
 	Unreadable      uint64 // packets that were damaged, or of another cluster or version
 	Unauthenticated uint64 // packets that were not sealed by a node, or were replayed
 	Shared          uint64 // sends to one shard that carried messages of several logs
+	Forwarded       uint64 // messages to a peer that were sent through a forwarder
+	NotForwarded    uint64 // messages for which Peer.Forward left the peer to its caller
 	Connections     int    // open HTTP connections
 	Waiting         int    // goroutines that wait for the receiver
 }
@@ -159,6 +167,8 @@ func (t *Transport) Stats() Stats {
 		Unreadable:      t.receiver.unreadable.Load(),
 		Unauthenticated: t.receiver.unauthenticated.Load(),
 		Shared:          t.lanes.shared.Load(),
+		Forwarded:       t.forwards.forwarded.Load(),
+		NotForwarded:    t.forwards.direct.Load(),
 		Connections:     t.dialer.Open(),
 		Waiting:         int(t.receiver.waiting.Load()),
 	}

@@ -1,0 +1,232 @@
+package btrlog_test
+
+import (
+	"bytes"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth/authtest"
+	"github.com/btrlog/btrlog/metrics"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// startZones starts the named nodes. The first letter of a name is the node's zone.
+func (c *cluster) startZones(names ...string) {
+	for _, name := range names {
+		c.zones[name] = name[:1]
+		c.start(name)
+	}
+}
+
+// eachMode runs a test on a cluster without nodes, once without and once with credentials.
+func eachMode(t *testing.T, test func(*testing.T, *cluster)) {
+	for _, mode := range []string{"plain", "secure"} {
+		t.Run(mode, func(t *testing.T) {
+			c := newCluster(t)
+			if c.ca = nil; mode == "secure" {
+				c.ca = authtest.New()
+			}
+			test(t, c)
+		})
+	}
+}
+
+// inZoneA puts a client into zone a, with the datagram limit of an MTU of 1,500.
+func inZoneA(cfg *btrlog.Config) { cfg.Zone, cfg.MaxDatagramBytes = "a", 1440 }
+
+// total adds up the samples of a metric whose last label has the given value. An empty value
+// selects all samples.
+func total(families []metrics.Family, name, last string) (sum float64) {
+	for _, f := range families {
+		for _, s := range f.Samples {
+			if f.Name == name && (last == "" || s.Labels[len(s.Labels)-1] == last) {
+				sum += s.Value
+			}
+		}
+	}
+	return sum
+}
+
+func (c *cluster) total(name, last string) (sum float64) {
+	for _, n := range c.nodes {
+		sum += total(n.Metrics(), name, last)
+	}
+	return sum
+}
+
+// crossings appends records and returns the bytes sent to zone b for each byte of those records.
+func crossings(t *testing.T, client *btrlog.Client, w *btrlog.Writer, size int) float64 {
+	const records = 10
+	before := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
+	for i := range records {
+		lsn, err := w.Append(patient(t), bytes.Repeat([]byte{byte(i)}, size))
+		must(t, err)
+		must(t, w.Sync(patient(t), lsn))
+	}
+	return (total(client.Metrics(), "btrlog_client_zone_bytes_total", "b") - before) / float64(records*size)
+}
+
+// allOfThree needs the acks of all nodes, so every commit shows that the peer got the record and
+// replied.
+var allOfThree = btrlog.LogOptions{Nodes: []string{"a1", "b1", "b2"}, WriteQuorum: 3, Window: 64}
+
+func TestRecordsCrossZonesOnce(t *testing.T) {
+	eachMode(t, func(t *testing.T, c *cluster) {
+		c.startZones(allOfThree.Nodes...)
+		client := c.client(inZoneA)
+		c.create(client, "orders", allOfThree)
+		w := c.writer(client, "orders")
+		for _, size := range []int{1024, 8 << 10, 200 << 10} { // a datagram, and each of the two streams
+			eventually(t, fmt.Sprintf("records of %d bytes cross once", size), func() bool {
+				return crossings(t, client, w, size) < 1.7
+			})
+		}
+		sent := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
+		if got := c.total("btrlog_node_cross_zone_received_bytes_total", ""); got < sent/2 || got > sent*1.01 {
+			t.Errorf("the client sent %.0f bytes to zone b, and the nodes count %.0f", sent, got)
+		}
+		if n := total(c.nodes["a1"].Metrics(), "btrlog_node_cross_zone_received_bytes_total", ""); n != 0 {
+			t.Errorf("the node in the client's zone counts %.0f bytes from other zones", n)
+		}
+		eventually(t, "a watermark is forwarded", func() bool {
+			before := c.total("btrlog_node_forwarded_received_total", "")
+			crossings(t, client, w, 1)
+			eventually(t, "all nodes know the watermark", func() bool { return client.Stats().WatermarkLag == 0 })
+			return c.total("btrlog_node_forwarded_received_total", "")-before > 10
+		})
+
+		// Each node of the zone restarts, so it forgets its sessions and the links to it break.
+		for _, name := range []string{"b1", "b2"} {
+			c.stop(name)
+			c.start(name)
+			eventually(t, "forwarding resumes", func() bool { return crossings(t, client, w, 1024) < 1.7 })
+		}
+	})
+}
+
+func TestAppendsContinueWithoutTheForwarder(t *testing.T) {
+	c := newCluster(t)
+	c.startZones(allOfThree.Nodes...)
+	client := c.client(inZoneA)
+	c.create(client, "orders", btrlog.LogOptions{Nodes: allOfThree.Nodes})
+	w := c.writer(client, "orders")
+	var forwarder string
+	eventually(t, "one node forwards all records", func() bool {
+		sent := func(name string) float64 {
+			return total(c.nodes[name].Metrics(), "btrlog_node_forwarded_packets_total", "sent")
+		}
+		b1, b2 := sent("b1"), sent("b2")
+		crossings(t, client, w, 100)
+		b1, b2 = sent("b1")-b1, sent("b2")-b2
+		if forwarder = "b1"; b2 > b1 {
+			forwarder = "b2"
+		}
+		return min(b1, b2) == 0 && max(b1, b2) >= 10
+	})
+	c.stop(forwarder)
+	crossings(t, client, w, 100) // the quorum needs the forwarder's peer
+	eventually(t, "the client counts a fallback or a direct message", func() bool {
+		m := client.Metrics()
+		return total(m, "btrlog_client_forward_fallbacks_total", "")+
+			total(m, "btrlog_client_forwardable_messages_total", "direct") > 0
+	})
+}
+
+func TestAMoveCopiesRecordsThroughAForwarder(t *testing.T) {
+	eachMode(t, func(t *testing.T, c *cluster) {
+		c.startZones(allOfThree.Nodes...)
+		client, logs := c.client(inZoneA), 0
+		eventually(t, "a move sends its records into zone b once", func() bool {
+			logs++
+			name := fmt.Sprint("orders", logs)
+			c.create(client, name, btrlog.LogOptions{Nodes: []string{"a1"}})
+			w := c.writer(client, name)
+			for range 10 {
+				crossings(t, client, w, 1000) // more units than may be in flight
+			}
+			before := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
+			moved, err := client.OpenWriter(patient(t), name, btrlog.WriterOptions{Nodes: allOfThree.Nodes[1:]})
+			must(t, err)
+			must(t, moved.Close(patient(t)))
+			return total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")-before < 1.7*100*1000
+		})
+	})
+}
+
+func TestSomeClientsNeverForward(t *testing.T) {
+	for name, change := range map[string]func(*btrlog.Config){
+		"switched off":   func(cfg *btrlog.Config) { cfg.NoForwarding = true },
+		"in that zone":   func(cfg *btrlog.Config) { cfg.Zone = "b" },
+		"without a zone": func(cfg *btrlog.Config) { cfg.Zone = "" },
+		"at level 1":     func(*btrlog.Config) {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t)
+			if name == "at level 1" {
+				record := `{"format": 1, "cluster_id": "0000000000000001", "write": "test"}`
+				_, err := c.inner.Put(patient(t), "cluster.json", []byte(record), nil, objstore.Condition{})
+				must(t, err)
+			}
+			c.startZones(allOfThree.Nodes...)
+			client := c.client(inZoneA, change)
+			c.create(client, "orders", allOfThree)
+			crossings(t, client, c.writer(client, "orders"), 1024)
+			if n := c.total("btrlog_node_forwarded_packets_total", ""); n != 0 {
+				t.Errorf("the nodes were asked to forward %.0f packets", n)
+			}
+			// Nodes of release 0.1.0 would drop a packet with a prefix, which is what they count
+			// here.
+			if n := c.total("btrlog_node_cross_zone_received_bytes_total", ""); (n > 0) != (name != "without a zone" &&
+				name != "at level 1") {
+				t.Errorf("the nodes count %.0f bytes from other zones", n)
+			}
+		})
+	}
+}
+
+func TestForwardingDoesNotAllocate(t *testing.T) {
+	eachMode(t, func(t *testing.T, c *cluster) {
+		c.startZones(allOfThree.Nodes...)
+		client := c.client(inZoneA)
+		c.create(client, "orders", allOfThree)
+		w, record := c.writer(client, "orders"), make([]byte, 1024)
+		eventually(t, "records cross once", func() bool { return crossings(t, client, w, 1024) < 1.7 })
+		defer func(rate int) { runtime.MemProfileRate = rate }(runtime.MemProfileRate)
+		runtime.MemProfileRate = 1
+		const appends = 200
+		eventually(t, "forwarded appends allocate nothing", func() bool {
+			allocated, forwarded := forwardingAllocations(), c.total("btrlog_node_forwarded_received_total", "")
+			for range appends {
+				lsn, err := w.Append(t.Context(), record)
+				must(t, err)
+				must(t, w.Sync(t.Context(), lsn))
+			}
+			return c.total("btrlog_node_forwarded_received_total", "")-forwarded > appends/2 &&
+				forwardingAllocations()-allocated < appends/10
+		})
+	})
+}
+
+// forwardingAllocations returns the number of allocations so far that the forwarding code has made.
+func forwardingAllocations() (sum int64) {
+	runtime.GC()
+	runtime.GC() // the profile lags by two cycles
+	n, _ := runtime.MemProfile(nil, true)
+	records := make([]runtime.MemProfileRecord, n+1000)
+	n, _ = runtime.MemProfile(records, true)
+	for _, r := range records[:n] {
+		if slices.ContainsFunc(r.Stack(), func(pc uintptr) bool {
+			file, _ := runtime.FuncForPC(pc - 1).FileLine(pc - 1)
+			return strings.HasSuffix(file, "/forward.go") || strings.HasSuffix(file, "/relay.go")
+		}) && !slices.ContainsFunc(r.Stack(), func(pc uintptr) bool {
+			return strings.HasSuffix(runtime.FuncForPC(pc-1).Name(), ".Metrics")
+		}) {
+			sum += r.AllocObjects
+		}
+	}
+	return sum
+}
