@@ -64,6 +64,7 @@ help: ## List the targets
 	@echo 'make bench-sharing         latency and highest rate of 64 and 1,000 logs, compared with one log; five minutes'
 	@echo 'make bench-encryption      compare appends to an encrypted and an unencrypted log; a minute'
 	@echo 'make bench-security        check the targets for encryption, rotation and quotas; 20 minutes'
+	@echo 'make bench-zones           bytes across zones and latency, forwarded against direct appends; 90 seconds'
 	@echo 'make bench-failover        time each stage of 1,000 takeovers and compare with the floor'
 	@echo 'make clean                 remove bin and .cache'
 	@echo
@@ -268,6 +269,12 @@ SECURITY ?=
 bench-security: build ## Cost of encryption, rotation under load, quotas; fails with a list of the missed targets
 	mkdir -p .cache && cd bench && go build -o ../.cache/bench-security ./cmd/security
 	.cache/bench-security -btrlog bin/btrlog -disk .cache $(SECURITY)
+
+# ZONES='-between 2ms -inside 1ms' passes flags.
+ZONES ?=
+.PHONY: bench-zones
+bench-zones: build ## Bytes across zones and latency, with and without forwarding; fails if a target is missed
+	cd bench && go run ./cmd/zones $(ZONES)
 
 .PHONY: bench-failover
 bench-failover: ## 1,000 takeovers, each stage compared with its floor

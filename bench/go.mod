@@ -14,7 +14,7 @@ require (
 	github.com/hashicorp/raft-wal v0.4.0
 	github.com/tidwall/wal v1.2.1
 	go.etcd.io/bbolt v1.5.0
-	golang.org/x/sys v0.45.0
+	golang.org/x/sys v0.47.0
 	gonum.org/v1/plot v0.17.0
 )
 
@@ -55,6 +55,7 @@ require (
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/btrlog/btrlog/integrations/pebble v0.0.0-00010101000000-000000000000
 	github.com/btrlog/btrlog/objstore/s3 v0.0.0-00010101000000-000000000000
+	github.com/btrlog/btrlog/torture v0.0.0-00010101000000-000000000000
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/cockroachdb/crlib v0.0.0-20241112164430-1264a2edc35b // indirect
 	github.com/cockroachdb/errors v1.11.3 // indirect
@@ -107,3 +108,5 @@ require (
 replace github.com/btrlog/btrlog/objstore/s3 => ../objstore/s3
 
 replace github.com/btrlog/btrlog/integrations/pebble => ../integrations/pebble
+
+replace github.com/btrlog/btrlog/torture => ../torture

@@ -85,3 +85,5 @@ require (
 )
 
 replace github.com/btrlog/btrlog/integrations/pebble => ../../integrations/pebble
+
+replace github.com/btrlog/btrlog/torture => ../../torture

@@ -1,0 +1,206 @@
+// Command zones compares forwarded and direct appends to a log with six nodes in three zones. Run
+// it as root in the bench directory:
+//
+//	go run ./cmd/zones
+//
+// Two writers in zone a take turns, and each appends one record at a time. The first table shows
+// the bytes that cross zones for each byte appended, as captured at the hosts' interfaces.
+// "Payload" counts only the records' own bytes. "Frames" also counts all headers, acks and
+// heartbeats. The second table shows the latency of an append. The command fails if a target is
+// missed.
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/bench/zones"
+)
+
+const (
+	// writerRole is the argument that makes a process run as a writer.
+	writerRole = "zones-writer"
+	// mark is the value of every byte of a record.
+	mark = 0xA5
+
+	// The targets.
+	payloadTolerance = 0.03
+	mostLatencyRatio = 1.1
+)
+
+var sizes = []int{1 << 10, 8 << 10}
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "zones:", err)
+		os.Exit(1)
+	}
+}
+
+// order asks a writer to append records. The reply is a list of their latencies.
+type order struct{ Records, Bytes int }
+
+// writer is a process that writes one log.
+type writer struct {
+	name      string
+	crossings float64 // the expected number for each record
+	process   *load.Process
+}
+
+func (w *writer) append(o order) (took []time.Duration, err error) {
+	if err = json.NewEncoder(w.process.In()).Encode(o); err == nil {
+		err = json.NewDecoder(w.process.Out()).Decode(&took)
+	}
+	if err != nil {
+		err = fmt.Errorf("the %s writer has ended: %w", w.name, err)
+	}
+	return took, err
+}
+
+func run(args []string) (err error) {
+	if len(args) == 3 && args[0] == writerRole {
+		return serve(args[1], args[2])
+	}
+	cfg := zones.Config{Zones: 3, NodesPerZone: 2}
+	f := flag.NewFlagSet("zones", flag.ExitOnError)
+	f.StringVar(&cfg.Binary, "btrlog", "../bin/btrlog", "the btrlog binary")
+	f.StringVar(&cfg.Dir, "dir", "/dev/shm", "directory for the nodes; six nodes on one disk would delay each other")
+	f.DurationVar(&cfg.Between, "between", 10*time.Millisecond, "round trip between zones")
+	f.DurationVar(&cfg.Inside, "inside", 2*time.Millisecond, "round trip within a zone")
+	records := f.Int("records", 500, "records for each writer, size and table; at least 50")
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	if *records < blockRecords {
+		return fmt.Errorf("-records must be at least %d", blockRecords)
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	c, err := zones.Start(cfg)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Stop()) }()
+	writers := []*writer{{name: "forwarded", crossings: 2}, {name: "direct", crossings: 4}}
+	for _, w := range writers {
+		if w.process, err = c.Clients["a"].Start(self, writerRole, c.StoreURL(), w.name); err != nil {
+			return err
+		}
+		defer w.process.Stop()
+		for _, size := range sizes { // opens the streams, and lets the nodes find each other
+			if _, err := w.append(order{200, size}); err != nil {
+				return err
+			}
+		}
+	}
+	fmt.Printf("6 nodes in 3 zones, write quorum 4, MTU 1500; round trips: %v between zones, %v inside\n",
+		cfg.Between, cfg.Inside)
+	return errors.Join(traffic(c, writers, *records), latency(writers, *records))
+}
+
+func traffic(c *zones.Cluster, writers []*writer, records int) (missed error) {
+	fmt.Printf("\nbytes across zones for each byte appended\n%8s  %-10s %8s %8s %8s\n",
+		"record", "sends", "payload", "target", "frames")
+	for _, size := range sizes {
+		for _, w := range writers {
+			t, err := c.Count(mark, func() error {
+				_, err := w.append(order{records, size})
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			appended := float64(records * size)
+			payload := float64(t.Marked) / appended
+			fmt.Printf("%8d  %-10s %8.3f %8.1f %8.3f\n", size, w.name, payload, w.crossings, float64(t.Bytes)/appended)
+			if math.Abs(payload/w.crossings-1) > payloadTolerance {
+				missed = errors.Join(missed, fmt.Errorf("missed: %s records of %d bytes cross %.3f times, not %.1f",
+					w.name, size, payload, w.crossings))
+			}
+		}
+	}
+	return missed
+}
+
+// blockRecords is how many records a writer appends before the other one has its turn.
+const blockRecords = 50
+
+func latency(writers []*writer, records int) (missed error) {
+	fmt.Printf("\nlatency of an append, in ms\n%8s  %14s %14s %14s %14s %10s\n",
+		"record", "forwarded p50", "direct p50", "forwarded p99", "direct p99", "p50 ratio")
+	for _, size := range sizes {
+		var took [2][]time.Duration
+		for range records / blockRecords {
+			for i, w := range writers {
+				block, err := w.append(order{blockRecords, size})
+				if err != nil {
+					return err
+				}
+				took[i] = append(took[i], block...)
+			}
+		}
+		ms := func(i, percent int) float64 {
+			return slices.Sorted(slices.Values(took[i]))[len(took[i])*percent/100].Seconds() * 1000
+		}
+		ratio := ms(0, 50) / ms(1, 50)
+		fmt.Printf("%8d  %14.2f %14.2f %14.2f %14.2f %10.3f\n", size, ms(0, 50), ms(1, 50), ms(0, 99), ms(1, 99), ratio)
+		if ratio > mostLatencyRatio {
+			missed = errors.Join(missed, fmt.Errorf("missed: the p50 ratio for %d bytes is %.3f, above %.1f",
+				size, ratio, mostLatencyRatio))
+		}
+	}
+	return missed
+}
+
+// serve runs a writer process, which carries out the orders on its standard input.
+func serve(store, name string) error {
+	ctx := context.Background()
+	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: store, Zone: "a", NoForwarding: name == "direct"})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if _, err := client.Create(ctx, name, btrlog.LogOptions{Replicas: 6, WriteQuorum: 4, Zones: 3}); err != nil {
+		return err
+	}
+	w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{})
+	if err != nil {
+		return err
+	}
+	for in := json.NewDecoder(os.Stdin); ; {
+		var o order
+		if err := in.Decode(&o); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		record, took := bytes.Repeat([]byte{mark}, o.Bytes), make([]time.Duration, o.Records)
+		for i := range took {
+			began := time.Now()
+			lsn, err := w.Append(ctx, record)
+			if err == nil {
+				err = w.Sync(ctx, lsn)
+			}
+			if err != nil {
+				return err
+			}
+			took[i] = time.Since(began)
+		}
+		if err := json.NewEncoder(os.Stdout).Encode(took); err != nil {
+			return err
+		}
+	}
+}
