@@ -12,7 +12,7 @@ import (
 const rootLong = `btrlog is a write-ahead log for cloud databases. This binary runs log nodes and
 development clusters, and provides the tools to read and write logs. The pg commands
 protect a PostgreSQL server, and mount serves a log as a directory for any database.
-The pg and mount commands have exit codes in addition to those below.
+The pg, mount and doctor commands have exit codes in addition to those below.
 
 Exit codes of all commands:
   0  success, or a long-running command was stopped by Ctrl-C or SIGTERM
@@ -50,6 +50,7 @@ func newRoot() *cobra.Command {
 	grouped(root, "Getting started", devCommand(), logCommand(), pgCommand(), mountCommand())
 	grouped(root, "Run and monitor a cluster", nodeCommand(), clusterCommand(), nodesCommand(), archiveCommand(),
 		configCommand())
+	grouped(root, "Find a fault", doctorCommand(), debugCommand())
 	grouped(root, "Control access", certCommand(), tokenCommand(), tenantCommand(), auditCommand())
 	grouped(root, "Encrypt records", keyCommand())
 	grouped(root, "Inspect, estimate and test", lstCommand(), costCommand(), simCommand())

@@ -93,6 +93,8 @@ var Table = []Row{
 		Why: "it computes only from its arguments, so that nodes, commands and the simulator get the same numbers"},
 	{Dir: "internal/identity", May: []string{"internal/protocol", "internal/meta"}, Std: []string{"net", "os"},
 		Why: "it decides by records alone, so that the simulator runs it; files and addresses belong in internal/node"},
+	{Dir: "internal/doctor", May: []string{"internal/auth", "internal/ring", "objstore"},
+		Why: "nodes and the command both run its checks; callers supply the addresses and the credentials"},
 	{Dir: "internal/shard", May: []string{"internal/protocol", "lst"}, Std: []string{"net"},
 		Why: "a shard is the protocol on one engine; the simulator runs it as it is, " +
 			"without sockets and object stores"},

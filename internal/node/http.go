@@ -116,6 +116,7 @@ func (n *Node) routes() (http.Handler, error) {
 	mux.HandleFunc("GET /{$}", serveIndex)
 	mux.HandleFunc("GET "+HealthPath, n.serveHealth)
 	mux.HandleFunc("GET "+ReadyPath, n.serveReady)
+	n.doctorRoutes(mux)
 	return mux, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/ring"
 	"github.com/btrlog/btrlog/internal/seal"
@@ -219,6 +220,9 @@ func (t *thread) expectsBulk(now protocol.Time, bytes int) bool {
 // packet processes the messages of one datagram. Unreadable packets are counted and get no reply
 // (WI3). The exception is a peer with another wire version, which gets a version notice.
 func (t *thread) packet(now protocol.Time, p *ring.Packet) {
+	if doctor.IsEcho(p.Data) && t.echo(p) {
+		return
+	}
 	data, by, ok := t.unseal(now, p)
 	if !ok {
 		return

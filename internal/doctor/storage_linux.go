@@ -1,0 +1,140 @@
+package doctor
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// mount is one line of /proc/self/mountinfo.
+type mount struct {
+	point, kind, source string
+	device              string   // major:minor
+	options             []string // of the mount and of its file system
+}
+
+// mountOf finds the mount that holds dir, which must be absolute and free of symbolic links.
+func mountOf(mountinfo, dir string) (found mount, ok bool) {
+	for line := range strings.Lines(mountinfo) {
+		before, after, _ := strings.Cut(line, " - ")
+		a, b := strings.Fields(before), strings.Fields(after)
+		if len(a) < 6 || len(b) < 2 {
+			continue
+		}
+		point := a[4]
+		if plain, err := strconv.Unquote(`"` + strings.ReplaceAll(point, `"`, `\"`) + `"`); err == nil {
+			point = plain // the kernel writes a space as \040
+		}
+		// Of two mounts at one point, the later hides the earlier.
+		if len(point) >= len(found.point) && strings.HasPrefix(dir+"/", strings.TrimSuffix(point, "/")+"/") {
+			found, ok = mount{point, b[0], b[1], a[2], strings.Split(a[5]+","+b[len(b)-1], ",")}, true
+		}
+	}
+	return found, ok
+}
+
+func (m mount) has(options ...string) bool {
+	return slices.ContainsFunc(options, func(o string) bool { return slices.Contains(m.options, o) })
+}
+
+// storage judges whether the file system and the devices below dir pass flushes on. It also reports
+// whether a device claims to be a rotating disk.
+func storage(dir string) (findings []Finding, platter bool) {
+	m, ok := mountOf(readText("/proc/self/mountinfo"), dir)
+	if !ok {
+		return []Finding{Found(Unchecked, "file_system", "/proc/self/mountinfo lists no mount for %s", dir)}, false
+	}
+	findings = m.judge(dir)
+	device, err := filepath.EvalSymlinks("/sys/dev/block/" + m.device)
+	if err != nil && strings.HasPrefix(m.source, "/dev/") { // Btrfs reports a device number of its own
+		source, _ := filepath.EvalSymlinks(m.source)
+		device, err = filepath.EvalSymlinks("/sys/class/block/" + filepath.Base(source))
+	}
+	if err != nil {
+		return append(findings, Found(Unchecked, "write_cache", "no block device is visible below %s", dir)), false
+	}
+	for _, d := range disksOf(device) {
+		findings = append(findings, writeCache(d))
+		// Virtual disks claim to rotate, whatever is behind them.
+		platter = platter || strings.HasPrefix(filepath.Base(d), "sd") && readText(d+"/queue/rotational") == "1"
+	}
+	return findings, platter
+}
+
+var remoteKinds = []string{"nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "virtiofs", "lustre", "fuse", "fuseblk"}
+
+func (m mount) judge(dir string) []Finding {
+	f := Found(OK, "file_system", "%s is on %s, mounted at %s", dir, m.kind, m.point)
+	kind, _, _ := strings.Cut(m.kind, ".") // as in fuse.sshfs
+	switch {
+	case kind == "tmpfs", kind == "ramfs", kind == "devtmpfs", kind == "rootfs":
+		f = f.raised(Problem, "it is in memory, so a reboot loses every record").WithFix(otherDisk)
+	case m.has("volatile", "fsync=volatile"):
+		f = f.raised(Problem, "the option volatile ignores every flush").WithFix(otherDisk)
+	case m.has("nobarrier", "barrier=0"):
+		f = f.raised(Problem, "the option nobarrier keeps flushes from the disk, so a power cut can lose records").
+			WithFix("mount -o remount,barrier %s, and remove the option from /etc/fstab", m.point)
+	case kind == "overlay":
+		f = f.raised(Warning, "the records vanish with the container").
+			WithFix("mount a volume at the directory, for example: docker run -v /var/lib/btrlog:%s", dir)
+	case slices.Contains(remoteKinds, kind):
+		f = f.raised(Warning, "a server decides what a flush means, and nodes that share it fail together").
+			WithFix(otherDisk)
+	case kind == "zfs":
+		f = f.raised(Unchecked, "a dataset with sync=disabled ignores every flush").
+			WithFix("zfs set sync=standard %s", m.source)
+	}
+	discard := Found(OK, "discard", "%s is mounted without synchronous discard", m.point)
+	if m.has("discard", "discard=sync") {
+		discard = Found(Warning, "discard", "%s is mounted with discard; each deleted file can stall all appends",
+			m.point).WithFix("mount -o remount,nodiscard %s && systemctl enable --now fstrim.timer, "+
+			"and remove the option from /etc/fstab", m.point)
+	}
+	return []Finding{f, discard}
+}
+
+// disksOf returns the sysfs directories of the disks below a partition, a RAID or a mapped device.
+func disksOf(device string) (disks []string) {
+	if readText(device+"/partition") != "" {
+		device = filepath.Dir(device)
+	}
+	lower, _ := filepath.Glob(device + "/slaves/*") // fails only for a malformed pattern
+	for _, link := range lower {
+		if d, err := filepath.EvalSymlinks(link); err == nil {
+			disks = append(disks, disksOf(d)...)
+		}
+	}
+	if len(disks) == 0 {
+		return []string{device}
+	}
+	slices.Sort(disks)
+	return slices.Compact(disks)
+}
+
+// writeCache compares the kernel's belief about a disk's cache with what the disk says. The kernel
+// sends no flushes to a disk that it believes to write through.
+func writeCache(disk string) Finding {
+	name, mode, own := filepath.Base(disk), readText(disk+"/queue/write_cache"), readText(disk+"/cache_type")
+	if scsi, _ := filepath.Glob(disk + "/device/scsi_disk/*/cache_type"); len(scsi) > 0 {
+		own = readText(scsi[0])
+	}
+	backing := readText(disk + "/loop/backing_file")
+	f := Found(OK, "write_cache", "the cache mode of %s is %q", name, mode)
+	switch {
+	case strings.HasPrefix(name, "ram"), strings.HasPrefix(name, "zram"):
+		return Found(Problem, "write_cache", "%s is in memory, so a reboot loses every record", name).WithFix(otherDisk)
+	case mode == "":
+		return Found(Unchecked, "write_cache", "the kernel does not show the cache mode of %s", name)
+	case mode == "write through" && (backing != "" || strings.HasPrefix(own, "write back")):
+		return f.raised(Problem, "the kernel sends no flushes, although the device has a volatile cache").
+			WithFix("echo 'write back' > /sys/block/%s/queue/write_cache", name)
+	case backing != "":
+		return f.raised(Unchecked, fmt.Sprintf("it is only as durable as the file %s", backing)).
+			WithFix("btrlog doctor --dir %s", filepath.Dir(backing))
+	case mode == "write through":
+		return f.raised(Note, "the kernel sends no flushes, which is safe only if the device has no volatile cache")
+	}
+	return f.raised(OK, "the kernel flushes the cache for each synced write")
+}
