@@ -43,6 +43,7 @@ help: ## List the targets
 	@echo 'make test-pg               test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the version'
 	@echo 'make test-pg-versions      the same on PostgreSQL 17 and 18, which micromamba installs from conda-forge'
 	@echo 'make test-mount            test btrlog mount; needs root and FUSE, and .ci/mount installs the rest'
+	@echo 'make test-doctor           test btrlog doctor on bad disks and networks; needs root, ip and nft'
 	@echo 'make drill-databases       destroy the hosts of PostgreSQL, MariaDB, Redis and etcd 20 times each; needs root'
 	@echo 'make test-pebble-upstream  run the crash tests of Pebble itself with the WAL in a log; a few minutes'
 	@echo 'make test-s3               test the S3 backend against third-party servers'
@@ -392,6 +393,11 @@ MOUNT ?=
 test-mount bench-mount: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 test-mount: ## Test btrlog mount on real nodes, under faults
 	@cd integrations/mount && go vet ./... && go test -vet=off -count=1 -parallel 6 -timeout 0 . $(MOUNT)
+
+.PHONY: test-doctor
+test-doctor: ## Test btrlog doctor on bad file systems and narrow network paths
+	@[ "$$(id -u)" = 0 ] || { echo "make test-doctor needs root: it mounts file systems and makes namespaces"; exit 1; }
+	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure -run '^TestRoot' .
 
 # BENCH_MOUNT='-only fsync -nodes-dir /dev/shm' passes flags.
 BENCH_MOUNT ?=

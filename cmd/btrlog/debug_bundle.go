@@ -53,7 +53,7 @@ var nodeParts = map[string]string{
 }
 
 // metadataParts are the keys and directories in the object store that a bundle copies.
-var metadataParts = []string{"cluster.json", "policy.json", "nodes/", "ensembles/", "logs/"}
+var metadataParts = []string{"cluster.json", "access.json", "nodes/", "ensembles/", "logs/"}
 
 // bundle collects the files of a report.
 type bundle struct {

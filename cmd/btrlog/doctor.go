@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -201,7 +202,7 @@ func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config) error {
 		case err != nil:
 			s.findings = append(s.findings, doctor.Found(doctor.Problem, "cluster", "%v", err).On(string(r.ID)).
 				WithFix("check the node's record in the object store"))
-		case r.State != meta.NodeRetired:
+		case r.State != meta.Retired:
 			s.targets = append(s.targets,
 				doctor.Target{Name: string(r.ID), Zone: r.Zone, UDP: r.UDP, HTTP: cmp.Or(r.HTTP, r.UDP)})
 		}
@@ -214,7 +215,8 @@ func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config) error {
 func (s *clusterSearch) openStore(ctx context.Context, cfg btrlog.Config) error {
 	var store objstore.Store
 	u, err := url.Parse(cfg.StoreURL)
-	if err == nil && checkStoreExists(cfg.StoreURL) != nil {
+	temporary := err == nil && checkStoreExists(cfg.StoreURL) != nil
+	if temporary {
 		var parent, temp string
 		if parent, err = doctor.Existing(u.Path); err == nil {
 			temp, err = os.MkdirTemp(parent, ".btrlog-doctor-")
@@ -232,6 +234,9 @@ func (s *clusterSearch) openStore(ctx context.Context, cfg btrlog.Config) error 
 	}
 	remove := s.release
 	s.store, s.release = &doctor.Store{Store: store, Root: cfg.Root}, func() { store.Close(); remove() }
+	if info, err := os.Stat(u.Path); err == nil && u.Scheme == "file" && !temporary {
+		s.store.Foreign = int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid()
+	}
 	return nil
 }
 

@@ -24,6 +24,9 @@ type Store struct {
 	Root string
 	// Proxied means that nodes forward the requests. A refusal then concerns only the user.
 	Proxied bool
+	// Foreign means that the store is a directory of another user. It is not written to, because a
+	// write may create a lock file that the nodes could not open.
+	Foreign bool
 }
 
 // Examine checks the store's latency and then its conditional writes, each within the limit.
@@ -32,6 +35,11 @@ func (s Store) Examine(ctx context.Context, limit time.Duration) (findings []Fin
 		name string
 		run  func(context.Context) (Finding, error)
 	}{{"store_latency", s.latency}, {"store_conditions", s.conditions}} {
+		if s.Foreign {
+			findings = append(findings, Found(Unchecked, c.name, "%s belongs to another user", s.Store).
+				WithFix("run the command as that user, or give --nodes instead of --store"))
+			continue
+		}
 		late := Found(Problem, c.name, "the store %s did not finish the test within %v", s.Store, limit).
 			WithFix("check the store and the network to it, or allow more time with --timeout")
 		findings = append(findings, Within(ctx, limit, late, func(ctx context.Context) []Finding {

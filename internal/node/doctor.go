@@ -155,7 +155,7 @@ func (n *Node) examinedPeers(ctx context.Context, limit time.Duration) (peers []
 		peers = append(peers, r.Record)
 	}
 	return slices.DeleteFunc(peers, func(r meta.NodeRecord) bool {
-		return r.ID == n.cfg.ID || r.State == meta.NodeRetired
+		return r.ID == n.cfg.ID || r.State == meta.Retired
 	})
 }
 

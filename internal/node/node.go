@@ -102,6 +102,8 @@ type Node struct {
 	closing    sync.Once
 	closed     error
 	done       chan struct{} // closed when Close has begun
+
+	examination examination
 }
 
 // Run runs a node until ctx ends or a component fails. It returns nil after a clean shutdown. After
