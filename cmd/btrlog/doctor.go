@@ -249,7 +249,7 @@ func (e *examination) diagnose(ctx context.Context) *diagnosis {
 	}
 	wg.Go(func() { e.add(doctor.Host{Dir: e.dir, Limit: e.timeout}.Examine(ctx)...) })
 	wg.Wait()
-	// The store comes last. It may share a disk or a node with the tests above, and would slow them.
+	// The store comes last. It may share a disk with the tests above, and would slow them.
 	if e.store != nil {
 		e.add(e.store.Examine(ctx, e.timeout)...)
 	}

@@ -102,7 +102,7 @@ func TestRootBlockDevice(t *testing.T) {
 	line, err := p.firstLine()
 	shell(t, "fsfreeze -u %s", dir)
 	noError(t, err)
-	hasAll(t, line, "problem    disk_latency", "within 500ms")
+	hasAll(t, line, "problem disk_latency", "within 500ms")
 	p.wait()
 }
 

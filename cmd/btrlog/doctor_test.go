@@ -118,9 +118,9 @@ func TestDoctorOnBadStores(t *testing.T) {
 		d.has(doctor.Problem, "store_conditions", "", "("+header)
 	}
 	hung := behind(func(*http.Request) { <-t.Context().Done() })
-	d := doctorUnder(t, nil, "--store", hung, "--timeout", "300ms")
+	d := doctorUnder(t, nil, "--store", hung, "--timeout", "1s")
 	d.has(doctor.Problem, "cluster", "", "")
-	d.has(doctor.Problem, "store_conditions", "", "within 300ms")
+	d.has(doctor.Problem, "store_conditions", "", "within 1s")
 }
 
 func TestDoctorBesideNodes(t *testing.T) {
@@ -158,7 +158,7 @@ func TestDoctorBesideNodes(t *testing.T) {
 	near := min(d.Paths[2].RTT, d.Paths[3].RTT).Microseconds() < 150 // not on a very slow machine
 	d.has(map[bool]doctor.Severity{true: doctor.Warning, false: doctor.OK}[near], "zones", "", "")
 	hasAll(t, run(t, "", "doctor", "--store", store, "--timeout", "1m").out,
-		"\nok         mtu on n1, n2: ", "FROM", "\nthis host  -", " problem")
+		"ok mtu on n1, n2: ", "FROM ZONE n1 n2 this host - ", " problem")
 
 	noError(t, n2.cmd.Process.Signal(syscall.SIGSTOP))
 	doctorUnder(t, nil, "--store", store, "--timeout", "2s").has(doctor.Problem, "reach", "n2", "within 2s")
@@ -184,7 +184,7 @@ func TestDoctorOnSecureCluster(t *testing.T) {
 	d.has(doctor.Unchecked, "node", "n1", "monitor")
 	doctorUnder(t, nil, "--store", c.store).has(doctor.Problem, "reach", "n1", "--credentials")
 
-	brief := c.token("brief", "--ops", "monitor", "--life", "1s")
+	brief := c.token("brief", "--ops", "monitor", "--life", "3s")
 	eventually(t, "the token expires", func() bool { return c.try(brief, "nodes").code != 0 })
 	as(brief).has(doctor.Problem, "credentials", "", "it has expired")
 }

@@ -148,6 +148,8 @@ func forbidFragments(conn *net.UDPConn, ipv4 bool) error {
 	}
 	var set error
 	// IPV6_PMTUDISC_PROBE has the same value.
-	err = raw.Control(func(fd uintptr) { set = syscall.SetsockoptInt(int(fd), level, option, syscall.IP_PMTUDISC_PROBE) })
+	err = raw.Control(func(fd uintptr) {
+		set = syscall.SetsockoptInt(int(fd), level, option, syscall.IP_PMTUDISC_PROBE)
+	})
 	return errors.Join(err, os.NewSyscallError("setsockopt", set))
 }

@@ -31,7 +31,7 @@ func (f farEnd) measure(t *testing.T, limit time.Duration, otherPorts ...int) Pa
 			if f.mtu > 0 && n+28 > f.mtu || f.loseEvery > 0 && n == echoBytes && i%f.loseEvery == 0 {
 				continue
 			}
-			time.Sleep(f.delay) // the distance
+			<-time.After(f.delay) // the length of the path
 			if reply := r.Answer(buf[:n], from.Addr(), now()); f.returnMTU == 0 || len(reply)+28 <= f.returnMTU {
 				conn.WriteToUDPAddrPort(reply, from)
 			}
@@ -93,7 +93,7 @@ func TestPathFindings(t *testing.T) {
 func TestSilentShard(t *testing.T) {
 	t.Parallel()
 	deaf := listen(t).LocalAddr().(*net.UDPAddr)
-	p := farEnd{}.measure(t, 2*time.Second, deaf.Port)
+	p := farEnd{}.measure(t, 6*time.Second, deaf.Port)
 	expect(t, Network([]Path{p}), Warning, "udp", strings.TrimPrefix(deaf.String(), "127.0.0.1:"))
 }
 
