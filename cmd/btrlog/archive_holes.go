@@ -146,3 +146,31 @@ func joinedRanges(rs []protocol.Range) []protocol.Range {
 	}
 	return out
 }
+
+// memberOf returns the report of ensemble member m. If the node does not count for the log,
+// memberOf returns nil and the reason.
+func memberOf(m btrlog.NodeInfo, nodes map[string]*nodeReport) (*nodeReport, string) {
+	n := nodes[m.Name]
+	switch {
+	case n == nil:
+		return nil, "is not registered"
+	case n.Incarnation != incarnation(m.Incarnation):
+		return nil, "has a replaced disk"
+	case n.State == "retired":
+		return nil, "is retired"
+	case !n.Answers:
+		return nil, "does not answer"
+	}
+	return n, ""
+}
+
+// voidFrom returns the first LSN of the first epoch after the given activated epoch. A node that
+// has not activated a later epoch has only void copies from that LSN on.
+func voidFrom(history []btrlog.EpochStart, activated protocol.Epoch) protocol.LSN {
+	for _, h := range history {
+		if protocol.Epoch(h.Epoch) > activated {
+			return protocol.LSN(h.Start)
+		}
+	}
+	return protocol.MaxLSN + 1
+}

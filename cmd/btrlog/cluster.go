@@ -16,15 +16,22 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protection"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/release"
+	"github.com/btrlog/btrlog/internal/survey"
 )
 
 const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
 node that does not reply within the timeout is reported as unresponsive.
 
+One sentence says how many nodes or zones may fail at once without losing data, and how many
+without stopping appends. Nodes of one host count as one. --json gives these numbers for
+each log, and 'btrlog log info' shows them for one log.
+
 A log is under-protected if one of its nodes does not reply or has had its disk replaced.
-It is also under-protected if a node lacks committed records that are not archived yet.
+It is also under-protected if a node lacks committed records that are not archived yet,
+or if it is below its profile. BELOW says how long it has been below its profile.
 "At risk" is the size of the log's unarchived records, according to the nodes that reply.
 Archived records are never at risk.
 
@@ -51,7 +58,7 @@ where 'btrlog dev' listens.`,
 	group(cmd)
 	var c connection
 	c.flags(cmd)
-	cmd.AddCommand(clusterStatus(&c), clusterRetire(&c), clusterFinalize(&c))
+	cmd.AddCommand(clusterStatus(&c), clusterOKToStop(&c), clusterRoll(&c), clusterRetire(&c), clusterFinalize(&c))
 	return cmd
 }
 
@@ -71,10 +78,10 @@ func clusterStatus(c *connection) *cobra.Command {
 		"exit with code 1 if a node is unhealthy, its credentials expire soon, or a log is under-protected")
 	f.BoolVar(&all, "all", false,
 		fmt.Sprintf("list all logs that are under-protected, not only the first %d", firstLogs))
-	jsonFlag(cmd, &asJSON, "one JSON object, with all logs that are under-protected")
+	jsonFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		done := slowNotice(cmd.ErrOrStderr(), "asking the nodes")
-		rep, err := survey(ctx, &c.login, client, min(c.timeout, replyTimeout))
+		rep, err := surveyCluster(ctx, &c.login, client, min(c.timeout, replyTimeout))
 		done()
 		if err != nil {
 			return err
@@ -98,9 +105,14 @@ type clusterReport struct {
 	Level   release.Level `json:"format_level,omitempty"` // highest level that a node reported
 	Nodes   []*nodeReport `json:"nodes"`
 	Logs    int           `json:"logs"`
+	// Sentence says in plain words what Protection says in numbers.
+	Sentence   string             `json:"sentence"`
+	Protection protection.Summary `json:"protection"`
+	// Each lists all logs, except those that were never opened and so have no nodes.
+	Each []*survey.Log `json:"log_protection"`
 	// Under lists the logs with fewer copies than they should have, the worst first.
-	Under []*logReport `json:"under_protected"`
-	// AtRisk is the sum of the known AtRisk values in Under.
+	Under []*survey.Log `json:"under_protected"`
+	// AtRisk is the sum of the known Unarchived values in Under.
 	AtRisk     uint64   `json:"at_risk_bytes"`
 	Unreadable []string `json:"unreadable_logs"` // logs with unreadable metadata, with the reason
 	// Crowded holds a warning for each log whose epoch history is very long. Unless archiving
@@ -108,6 +120,8 @@ type clusterReport struct {
 	Crowded []string `json:"crowded_logs,omitempty"`
 	// Own holds a warning for each of the user's own credentials that expires soon.
 	Own []string `json:"own_credential_warnings,omitempty"`
+
+	query string // for the nodes' status; empty means all logs
 }
 
 // nodeReport is one registered node.
@@ -115,8 +129,10 @@ type nodeReport struct {
 	Name        string `json:"name"`
 	Zone        string `json:"zone,omitempty"`
 	Address     string `json:"address"`
-	Incarnation string `json:"incarnation"` // as it is registered
-	State       string `json:"state"`
+	Incarnation string `json:"incarnation"`        // as it is registered
+	State       string `json:"state"`              // active, draining, retired, stopped or failed
+	Draining    bool   `json:"draining,omitempty"` // also set if the node is stopped or failed
+	Host        string `json:"host,omitempty"`
 	Answers     bool   `json:"answers"`
 	// Version is the node's release. NewestLevel is the highest format level that the node
 	// supports.
@@ -139,50 +155,7 @@ type nodeReport struct {
 
 	clusterLevel release.Level              // as the node knows it
 	logs         map[string]*node.LogStatus // by log ID; nil without a valid reply
-}
-
-// survey queries the nodes and reads the metadata of all logs.
-func survey(ctx context.Context, l *login, client *btrlog.Client, limit time.Duration) (*clusterReport, error) {
-	registered, err := client.Nodes(ctx)
-	if err != nil {
-		return nil, err
-	}
-	rep := &clusterReport{Under: []*logReport{}, Unreadable: []string{}, Own: l.warnings()}
-	if err := rep.ask(ctx, l, registered, limit); err != nil {
-		return nil, err
-	}
-	// Read the metadata after querying the nodes. Older metadata could name nodes that a log has
-	// left.
-	var logs []btrlog.LogInfo
-	for info, err := range client.Logs(ctx, "") {
-		switch {
-		case err != nil && !damagedMetadata(err):
-			return nil, err
-		case err != nil:
-			rep.Unreadable = append(rep.Unreadable, oneLine(message(err)))
-		default:
-			logs = append(logs, info)
-			if w := crowded(len(info.History)); w != "" {
-				rep.Crowded = append(rep.Crowded, fmt.Sprintf("log %s: %s", info.Name, w))
-			}
-		}
-	}
-	rep.Logs = len(logs) + len(rep.Unreadable)
-	first := rep.assessAll(logs, nil)
-	if lagging(first) {
-		// An active log advances between the replies of its nodes, so a healthy node can appear to
-		// lag. Query again, and count only the records that were committed at the first query.
-		select {
-		case <-ctx.Done():
-		case <-time.After(recheckDelay):
-		}
-		if err := rep.ask(ctx, l, registered, limit); err != nil {
-			return nil, err
-		}
-		first = rep.assessAll(logs, first)
-	}
-	rep.add(first)
-	return rep, ctx.Err()
+	status       *node.Status               // nil without a valid reply
 }
 
 // damagedMetadata reports whether err means that one log's metadata is permanently unreadable.
@@ -190,10 +163,6 @@ func damagedMetadata(err error) bool {
 	var e *btrlog.Error
 	return errors.As(err, &e) && e.Log != "" && !e.Retryable && !errors.Is(err, btrlog.ErrClosed)
 }
-
-// recheckDelay is the wait before lagging nodes are queried again. It is longer than the client's
-// retransmission delay.
-const recheckDelay = 300 * time.Millisecond
 
 // ask queries every node that is not retired. It fails if some nodes refuse the user and no node
 // returns its status. Otherwise the report would describe a healthy cluster as down.
@@ -217,7 +186,8 @@ func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog
 			continue
 		}
 		wg.Go(func() {
-			s, err := l.askStatus(ctx, r.Address)
+			s := new(node.Status)
+			err := l.getJSON(ctx, r.Address, node.StatusPath+rep.query, s)
 			if err == nil {
 				clusters[i] = s.Cluster
 				r.setStatus(s)
@@ -247,9 +217,6 @@ func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog
 // httpAddress falls back to the node's UDP address, which has the same port number.
 func httpAddress(n btrlog.NodeInfo) string { return cmp.Or(n.HTTP, n.UDP) }
 
-// maxStatusBytes limits the size of a node's reply. Ten thousand logs need a few MiB.
-const maxStatusBytes = 1 << 30
-
 func (l *login) askStatus(ctx context.Context, address string) (*node.Status, error) {
 	s := new(node.Status)
 	return s, l.getJSON(ctx, address, node.StatusPath, s)
@@ -262,7 +229,7 @@ func (l *login) getJSON(ctx context.Context, address, path string, v any) error 
 		return err
 	}
 	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxStatusBytes)).Decode(v); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, node.MaxStatusBytes)).Decode(v); err != nil {
 		return fmt.Errorf("%s sent an invalid status: %w", address, err)
 	}
 	return nil
@@ -275,6 +242,7 @@ func (r *nodeReport) setStatus(s *node.Status) {
 		return
 	}
 	r.Answers, r.Shards, r.Budget, r.FlushError = true, s.Shards, s.DiskBudget, s.Flush.LastError
+	r.status = s
 	r.setVersion(&s.Identity)
 	r.nodeSecurity = securityOf(s)
 	if at := s.Flush.LastErrorAt; at != nil {
@@ -409,7 +377,7 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 	for _, u := range slices.Concat(rep.Unreadable, rep.Crowded, rep.Own) {
 		fmt.Fprintln(&b, u)
 	}
-	b.WriteByte('\n')
+	fmt.Fprintf(&b, "\n%s\n\n", rep.Sentence)
 	if rep.Level != 0 {
 		fmt.Fprintf(&b, "format level %d\n", rep.Level)
 	}
@@ -422,18 +390,27 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 	if _, err := io.WriteString(w, b.String()); err != nil || len(rep.Under) == 0 {
 		return err
 	}
-	rows = [][]string{{"LOG", "COPIES", "QUORUM", "AT RISK", "WHY"}}
+	return rep.printUnder(w, all)
+}
+
+func (rep *clusterReport) printUnder(w io.Writer, all bool) error {
+	rows := [][]string{{"LOG", "DATA", "APPENDS", "BELOW", "COPIES", "QUORUM", "AT RISK", "WHY"}}
 	for i, l := range rep.Under {
 		if i == firstLogs && !all {
 			break
 		}
 		risk := "unknown"
-		if l.AtRisk != nil {
-			risk = humanBytes(int64(*l.AtRisk))
+		if l.Unarchived != nil {
+			risk = humanBytes(int64(*l.Unarchived))
 		}
-		rows = append(rows, []string{l.Log, fmt.Sprintf("%d/%d", l.Copies, l.N), fmt.Sprint(l.Qw), risk, l.why()})
+		rows = append(rows, []string{l.Name, orElse(l.Archived, "archived", shortMargin(l.Data)),
+			shortMargin(l.Appends), belowFor(l), fmt.Sprintf("%d/%d", l.Copies, l.N), fmt.Sprint(l.Qw), risk,
+			whyUnder(l)})
 	}
 	err := printRows(w, rows)
+	if err == nil {
+		_, err = fmt.Fprintln(w, "DATA, APPENDS: nodes/zones that may fail without losing data, or stopping appends")
+	}
 	if rest := len(rep.Under) - firstLogs; err == nil && rest > 0 && !all {
 		_, err = fmt.Fprintf(w, "and %d more; --all lists them\n", rest)
 	}

@@ -140,7 +140,7 @@ func TestClusterStatus(t *testing.T) {
 	res := timesOut(t, time.Second, "", []string{"cluster", "status", "--store", store, "--check"},
 		"1 of 3 nodes unhealthy; 1 log under-protected, 16 B at risk")
 	if !strings.Contains(res.out, "\nn3: no answer from ") ||
-		!strings.Contains(res.out, "all  2/3     2       16 B     n3 does not answer\n") {
+		!strings.Contains(res.out, "  2/3     2       16 B     has 2 of 3 nodes; n3 does not answer\n") {
 		t.Errorf("with a node that hangs:\n%s", res.out)
 	}
 	if err := procs[2].cmd.Process.Signal(syscall.SIGCONT); err != nil {
@@ -197,8 +197,8 @@ func TestClusterStatus(t *testing.T) {
 	res = check()
 	bad(t, res, 1, "1 of 3 nodes unhealthy; 2 logs under-protected, 29 B at risk")
 	if !strings.Contains(res.out,
-		"one  0/1     1       unknown  cannot be opened, 1 node must answer; n1 does not answer\n") ||
-		!strings.Contains(res.out, "all  1/3     2       29 B     cannot be opened, 2 nodes must answer; n1 ") {
+		"  0/1     1       unknown  cannot be opened, 1 node must answer; n1 does not answer\n") ||
+		!strings.Contains(res.out, "  1/3     2       29 B     cannot be opened, 2 nodes must answer; n1 ") {
 		t.Errorf("without a quorum:\n%s", res.out)
 	}
 	timesOut(t, time.Second, "", []string{"cluster", "status", "--nodes", closedPort(t)}, "connect: unavailable",

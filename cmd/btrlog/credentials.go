@@ -92,7 +92,12 @@ func (l *login) warnings() (lines []string) {
 // get sends one request to a node, over TLS if there are credentials. Call load first. Any status
 // but 200 is an error, and a refusal is a *deniedError. The caller closes the body.
 func (l *login) get(ctx context.Context, address, path string) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, nil)
+	return l.request(ctx, http.MethodGet, address, path)
+}
+
+// request is like get, for any method. The request has no body.
+func (l *login) request(ctx context.Context, method, address, path string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+address+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +115,18 @@ func (l *login) get(ctx context.Context, address, path string) (*http.Response, 
 		return nil, &deniedError{address, httpstore.RefusalOf(resp)}
 	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
-	return nil, fmt.Errorf("%s answers %s: %s", address, resp.Status, printable(strings.TrimSpace(string(text))))
+	return nil, &replyError{address, resp.StatusCode, printable(strings.TrimSpace(string(text)))}
+}
+
+// replyError is a node's reply that is neither a success nor a refusal of the user.
+type replyError struct {
+	address string
+	status  int
+	text    string
+}
+
+func (e *replyError) Error() string {
+	return fmt.Sprintf("%s answers %d %s: %s", e.address, e.status, http.StatusText(e.status), e.text)
 }
 
 // deniedError is a node's refusal of a request that get sent.

@@ -136,6 +136,7 @@ func printInfo(w io.Writer, d description) error {
 		row("nodes", "%s", orDash(memberNames(d.Nodes, ", ")))
 		printDisks(row, d)
 		row("quorum", "%d of %d", d.WriteQuorum, d.Replicas)
+		printProtection(row, d.Protection)
 		row("durability", "%s", d.Durability)
 		row("positions", "%s", orElse(d.Positions, "yes", "no"))
 		row("encrypted", "%s", orElse(d.KeyRing != "", "with key ring "+d.KeyRing, "no"))

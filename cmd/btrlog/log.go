@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/survey"
 )
 
 func logCommand() *cobra.Command {
@@ -180,6 +181,9 @@ func logInfo(c *connection) *cobra.Command {
 The command asks the log's nodes for the tail, which does not disturb the writer. If too
 few nodes reply, it shows the tail as unknown, prints the reason, and exits with code 1.
 
+If you are allowed the monitor operation, the command also shows how many nodes or zones
+may fail without losing data, and without stopping appends.
+
 A node with a replaced disk has a new incarnation. The node does not count toward a quorum
 until you adopt it with 'btrlog log replace'.`,
 		Example: `  btrlog log info orders
@@ -193,7 +197,10 @@ until you adopt it with 'btrlog log replace'.`,
 			return err
 		}
 		d := describe(info)
+		assessed := make(chan *survey.Log, 1) // concurrently, so that a silent node costs one wait
+		go func() { assessed <- c.protectionOf(ctx, client, &info) }()
 		tail, tailErr := tailOf(ctx, client, args[0])
+		d.Protection = <-assessed
 		if tailErr == nil {
 			d.Tail = &tail
 		}
@@ -270,6 +277,8 @@ type description struct {
 	Lost    []lostFields `json:"lost"`
 	Created time.Time    `json:"created"`
 	Updated time.Time    `json:"updated"`
+	// Protection is omitted if the log has no nodes yet, or if the user may not monitor the nodes.
+	Protection *survey.Log `json:"protection,omitempty"`
 }
 
 // optionKeys is btrlog.LogOptions with JSON keys. The conversion in describe stops compiling if an

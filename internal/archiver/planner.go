@@ -42,7 +42,8 @@ type Planner struct {
 	snaps     map[protocol.LogID]*snapshot
 	watch     protocol.Time // when failure snapshots are planned next
 	danger    []protocol.LogID
-	snapshots uint64 // that were completed
+	tails     map[protocol.LogID]protocol.LSN // requested snapshots, with their limits; see ArchiveTail
+	snapshots uint64                          // that were completed
 }
 
 // rangeState is the planner's state of a range of records that is not archived yet.

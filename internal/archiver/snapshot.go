@@ -46,6 +46,7 @@ func (p *Planner) planSnapshots() {
 	}
 	p.danger = p.danger[:0]
 	p.shard.Endangered(p.world.Living, p.onUnknown, p.onEndangered)
+	p.requested()
 	slices.Sort(p.danger) // the shard lists them in any order
 	for _, log := range p.danger {
 		p.snapshotOf(now, log)
@@ -56,6 +57,30 @@ func (p *Planner) planSnapshots() {
 			// even if the whole log is archived. Otherwise the next record would start a new
 			// snapshot, with an object of its own.
 			delete(p.snaps, log)
+		}
+	}
+}
+
+// ArchiveTail requests a snapshot of a log's records up to limit, although no node is down. The
+// records that a restarted node has missed then no longer depend on the other nodes. A request is
+// ignored while an earlier one for the log is in progress.
+func (p *Planner) ArchiveTail(log protocol.LogID, limit protocol.LSN) {
+	if p.tails == nil {
+		p.tails = make(map[protocol.LogID]protocol.LSN)
+	}
+	if p.tails[log] == 0 && limit != 0 {
+		p.tails[log] = limit
+	}
+}
+
+// requested lists the snapshots of ArchiveTail. A failure snapshot of the same log replaces the
+// request.
+func (p *Planner) requested() {
+	for log, limit := range p.tails {
+		if s := p.snaps[log]; s != nil && (s.listed || s.done && s.down == 0) {
+			delete(p.tails, log)
+		} else {
+			p.endangered(log, 0, limit, 0)
 		}
 	}
 }

@@ -81,10 +81,11 @@ type shardSample struct {
 	// unarchived holds the number of unarchived bytes per tenant, if any tenant has a limit on such
 	// bytes.
 	unarchived map[string]uint64
+	exposures  exposures
 }
 
 // sample captures the shard's statistics. It runs on the shard's thread.
-func (t *thread) sample(totals protocol.Totals, unarchived map[string]uint64) *shardSample {
+func (t *thread) sample(totals protocol.Totals, unarchived map[string]uint64, x exposures) *shardSample {
 	p := &shardSample{
 		core:    t.core.Stats(),
 		totals:  totals,
@@ -95,6 +96,7 @@ func (t *thread) sample(totals protocol.Totals, unarchived map[string]uint64) *s
 		unsent:  t.outbox.unsent,
 
 		unarchived: unarchived,
+		exposures:  x,
 	}
 	t.metrics.last.Store(p)
 	return p

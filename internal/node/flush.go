@@ -42,6 +42,7 @@ type job struct {
 // report is a message from a worker, the packer or the collector to a shard.
 type report struct {
 	archiver.Report
+	tail         bool            // the tail of the log of Key should be archived now
 	deleted      bool            // the log of Key is deleted
 	forget       protocol.Epoch  // if not zero, the log of Key can be forgotten; the value is its promised epoch
 	gather       gathering       // if not nil, the packer is requesting the ranges to pack
@@ -211,6 +212,8 @@ func (t *thread) reported(now protocol.Time, r *report) {
 		t.core.SetFlushAge(r.Key.Log, *r.flushAge)
 	case r.leave != nil:
 		t.leaveLog(r.leave)
+	case r.tail:
+		t.plan.ArchiveTail(r.Key.Log, t.core.Machine().Highest(r.Key.Log))
 	case r.deleted:
 		t.core.Deleted(r.Key.Log)
 		t.dropHeard(r.Key.Log)

@@ -44,7 +44,8 @@ type watcher struct {
 
 	mu       sync.Mutex
 	detector *protocol.Detector
-	nodes    []meta.NodeRecord
+	nodes    []meta.NodeRecord // the other nodes
+	self     meta.NodeRecord
 	stale    bool                     // the list lacks a needed node, or has an outdated address
 	finder   protocol.Finder          // decides when an unexpected reply makes the list stale
 	asked    map[protocol.NodeID]bool // a heartbeat is in flight
@@ -149,6 +150,7 @@ func (n *Node) readRegistry(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, registryEvery*n.cfg.PeerInterval+n.cfg.PeerTimeout)
 	defer cancel()
 	var nodes []meta.NodeRecord
+	var self meta.NodeRecord
 	for r, err := range n.catalog.Nodes(ctx) {
 		if err != nil {
 			n.watcher.mu.Lock()
@@ -158,12 +160,14 @@ func (n *Node) readRegistry(ctx context.Context) {
 		}
 		if r.Record.ID != n.cfg.ID {
 			nodes = append(nodes, r.Record)
+		} else {
+			self = r.Record
 		}
 	}
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()
 	n.watcher.finder.LookupDone(n.now(), !slices.Equal(n.watcher.nodes, nodes))
-	n.watcher.nodes = nodes
+	n.watcher.nodes, n.watcher.self = nodes, self
 	n.setZonePeers(nodes)
 	for _, r := range nodes {
 		n.watcher.detector.Monitor(r.Incarnation, n.now())

@@ -28,7 +28,7 @@ const (
 	// MessagePath accepts a POST with one framed request (package wire) and returns one framed
 	// reply.
 	MessagePath = "/btrlog/v1/message"
-	// StatusPath serves Status as JSON.
+	// StatusPath serves Status as JSON. With the query ?log=ID, it lists only that log.
 	StatusPath = "/btrlog/v1/status"
 	// identityPath serves Identity as JSON.
 	identityPath = "/btrlog/v1/identity"
@@ -103,6 +103,10 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + StatusPath, monitor, n.serveStatus},
 		{"GET /status", monitor, n.servePage}, // for people
 		{"GET " + HeartbeatPath, monitor, n.serveHeartbeat},
+		{"GET " + ProtectionPath, monitor, n.serveProtection},
+		{"GET " + OKToStopPath, monitor, n.serveOKToStop},
+		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.serveOKToStop},
+		{"POST " + archiveTailsPath, access{logs: true}, n.serveArchiveTails},
 		{"GET " + TracesPath, monitor, n.serveTraces},
 		{"GET " + AuditPath, access{needs: auth.Admin}, n.serveAudit},
 	} {

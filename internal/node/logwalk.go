@@ -114,7 +114,7 @@ func (t *thread) makeWalks() {
 			if l, ok := t.core.Log(id); l.Left {
 				left.add(id)
 			} else if ok { // else it was forgotten meanwhile
-				logs.add(describeLog(&l, now))
+				logs.add(t.describeLog(&l, now))
 			}
 		},
 		end: func(now protocol.Time) ShardStatus {
@@ -139,28 +139,36 @@ func (t *thread) makeWalks() {
 	}
 	var totals protocol.Totals
 	var byTenant map[string]uint64
+	var exposed exposures
 	t.samples = logWalk[*shardSample]{
 		begin: func() {
+			exposed = exposures{}
 			if totals, byTenant = (protocol.Totals{}), nil; t.node.security.tenants.capped.Load() {
 				byTenant = map[string]uint64{}
 			}
 		},
 		visit: func(id protocol.LogID, now protocol.Time) {
+			exposed.add(t.core.Machine(), id, t.metrics.full.Load())
 			before := totals.UnarchivedBytes
 			if t.core.AddTotals(&totals, id, now); byTenant != nil && totals.UnarchivedBytes > before {
 				name, _ := t.core.Machine().Name(id)
 				byTenant[auth.TenantOf(name)] += totals.UnarchivedBytes - before
 			}
 		},
-		end: func(protocol.Time) *shardSample { return t.sample(totals, byTenant) },
+		end: func(protocol.Time) *shardSample { return t.sample(totals, byTenant, exposed) },
 	}
 }
 
-func describeLog(l *protocol.LogStatus, now protocol.Time) LogStatus {
+func (t *thread) describeLog(l *protocol.LogStatus, now protocol.Time) LogStatus {
 	durability := "disk"
 	if l.Settings.Memory {
 		durability = "memory: acknowledged before it is on disk"
 	}
+	var below int64
+	if since := t.node.below.get()[keyOf(&l.Settings)]; since != 0 {
+		below = max(1, int64((now-since)/protocol.Millisecond))
+	}
+	held, more := t.core.Machine().Held(l.Log)
 	return LogStatus{
 		Log: l.Log.String(), Name: l.Settings.Name, Durability: durability,
 		Promised: l.Promised, Activated: l.Activated, Start: l.Start, Committed: l.CLSN,
@@ -168,6 +176,6 @@ func describeLog(l *protocol.LogStatus, now protocol.Time) LogStatus {
 		Damaged: slices.Clone(l.Damaged), DoubtFrom: l.Doubt, Unsure: l.Unsure,
 		IdleMS:     int64(now-l.LastAppend) / int64(protocol.Millisecond),
 		Unarchived: l.Unarchived, Missing: l.Missing, id: l.Log, peers: slices.Clone(l.Settings.Peers),
-		flushAge: l.Settings.FlushAgeMS,
+		flushAge: l.Settings.FlushAgeMS, Held: held, MoreHeld: more, BelowForMS: below,
 	}
 }

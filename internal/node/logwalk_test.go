@@ -127,7 +127,8 @@ func TestStatusIsEncodedOnce(t *testing.T) {
 	for range 20 {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		n.serveStatus(&httptest.ResponseRecorder{}, nil) // without a Body, it keeps nothing
+		// Without a Body, the recorder keeps nothing.
+		n.serveStatus(&httptest.ResponseRecorder{}, httptest.NewRequest("GET", StatusPath, nil))
 		runtime.ReadMemStats(&after)
 		least = min(least, after.TotalAlloc-before.TotalAlloc)
 	}

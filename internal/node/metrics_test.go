@@ -77,7 +77,7 @@ func exact(name string) bool {
 func TestNodeMetricsMoveExactly(t *testing.T) {
 	n := startNode(t, testConfig(t, "a", newStore()))
 	c, w := dial(t, n), newWriter(7)
-	w.set.Peers = []protocol.Incarnation{c.inc}
+	w.set.Peers, w.set.Qw = []protocol.Incarnation{c.inc}, 1
 
 	udp := func(more map[string]float64) map[string]float64 { // one datagram in and one out
 		more["btrlog_node_datagrams_total 0 received"]++

@@ -85,6 +85,8 @@ type Node struct {
 	collector  collector
 	packer     packer
 	watcher    watcher
+	below      belowSince
+	surveying  chan struct{} // holds a token while a survey runs
 	lookups    lookups
 	guard      guard
 	process    uint64 // random number of this process
@@ -172,6 +174,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.traffic.limit()
 	n.streams = intake.NewSlots("streams", maxStreams, maxStreams/2)
 	n.packer.init()
+	n.surveying = make(chan struct{}, 1)
 	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
 	n.reviewer.wake = make(chan struct{}, 1)
 	n.makeThreads()
@@ -238,6 +241,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		n.flusher.wg.Go(func() { n.packLoop(background, worker) })
 	}
 	n.background.Go(func() { n.prober(background) })
+	n.background.Go(func() { n.watchProtection(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })

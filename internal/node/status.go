@@ -67,6 +67,8 @@ type ShardStatus struct {
 	Socket   SocketStatus `json:"socket"`
 	Parked   int          `json:"parked_reads"`
 	Logs     []LogStatus  `json:"logs"`
+	// Forgetful means that the shard's disk has lost data, perhaps whole logs.
+	Forgetful bool `json:"forgetful,omitempty"`
 	// MoreLogs is the HTTP path of the next page of logs, if there is one.
 	MoreLogs string `json:"more_logs,omitempty"`
 
@@ -128,6 +130,11 @@ type LogStatus struct {
 	IdleMS     int64            `json:"idle_ms"`
 	Unarchived uint64           `json:"unarchived_bytes"`  // stored above archived_through, committed or not
 	Missing    []protocol.Range `json:"missing,omitempty"` // gaps in this node's records above archived_through
+	// Held lists the node's copies above archived_through. MoreHeld means that there are more.
+	Held     []protocol.Extent `json:"held,omitempty"`
+	MoreHeld bool              `json:"more_held,omitempty"`
+	// BelowForMS is how long the node has seen logs of this ensemble below their profile.
+	BelowForMS int64 `json:"below_profile_for_ms,omitempty"`
 
 	id       protocol.LogID
 	peers    []protocol.Incarnation
@@ -140,6 +147,7 @@ func (t *thread) status(now protocol.Time) ShardStatus {
 	c := &t.counters
 	s := ShardStatus{
 		Shard: t.index, Port: t.port, Core: t.core.Stats(), Socket: socketOf(t.socket.Stats()), Parked: t.parkedCount,
+		Forgetful: t.core.Forgetful(),
 		Counters: ShardCounts{
 			c.messages.Load(), c.batches.Load(), c.badPackets.Load(), c.otherCluster.Load(), c.otherVersion.Load(),
 			c.unexpected.Load(), c.forwarded.Load(), c.overloaded.Load(), t.inbox.refusals(),
@@ -199,7 +207,7 @@ func (t *thread) answer(now protocol.Time, q *statusQuery) {
 	s := t.status(now)
 	for _, id := range q.logs {
 		if l, ok := t.core.Log(id); ok && !l.Left { // else it has gone meanwhile
-			s.Logs = append(s.Logs, describeLog(&l, now))
+			s.Logs = append(s.Logs, t.describeLog(&l, now))
 		}
 	}
 	q.answer <- s
@@ -304,7 +312,11 @@ type encodedStatus struct {
 	text []byte // nil if nothing is cached; never modified
 }
 
-func (n *Node) serveStatus(w http.ResponseWriter, _ *http.Request) {
+func (n *Node) serveStatus(w http.ResponseWriter, r *http.Request) {
+	if id := r.URL.Query().Get("log"); id != "" {
+		n.serveLogStatus(w, id)
+		return
+	}
 	text := n.encodeStatus()
 	beginReply(w, "application/json")
 	_, _ = w.Write(text) // fails only if the client has left

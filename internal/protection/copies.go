@@ -88,6 +88,9 @@ func countCopies(l *Log, answering set) (c copies) {
 		}
 		c.add(run, have&answering, l.Qw, size)
 	}
+	if len(c.holders) == 0 && committed > max(through, archived) {
+		c.holders = append(c.holders, answering) // the excluded records are not archived
+	}
 	return c
 }
 

@@ -13,20 +13,15 @@ package protection
 import (
 	"fmt"
 
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Goal is the protection that a log should have.
-type Goal struct {
-	N, Qw, Zones int
-	// Survive is the name of the log's profile. If it is empty or "none", the log is measured
-	// against N, Qw and Zones.
-	Survive string
-}
-
 // Log is the input of Assess.
 type Log struct {
-	Goal Goal
+	// Goal is the protection that the log should have. A log without a profile is measured against
+	// N, Qw and Zones.
+	Goal placement.Goal
 	// Qw is the write quorum of the recorded ensemble. It differs from Goal.Qw while the log runs
 	// on fewer nodes than it should have.
 	Qw int
@@ -198,7 +193,7 @@ func below(l *Log, r *Result, d *domains, accepting set, holders []set) string {
 		return "accepts no appends"
 	}
 	profile := l.Goal.Survive
-	if profile == "" || profile == "none" {
+	if profile == protocol.NoProfile {
 		return belowCounts(l, r, d, accepting)
 	}
 	// The next record will be on the accepting nodes at best, so an idle log is judged by them.
@@ -206,17 +201,17 @@ func below(l *Log, r *Result, d *domains, accepting set, holders []set) string {
 		switch m := d.margin(h, 1); {
 		case m.Nodes < 1:
 			return "would lose data with one more node"
-		case profile != "node" && m.Zones < 1:
+		case profile != protocol.SurviveNode && m.Zones < 1:
 			return "would lose data with a zone"
-		case profile != "node" && profile != "zone" && !d.survivesZoneAndNode(h):
+		case profile != protocol.SurviveNode && profile != protocol.SurviveZone && !d.survivesZoneAndNode(h):
 			return "would lose data with a zone and one more node"
 		}
 	}
 	switch {
-	case profile == "zone+node-cheap": // every failure stops its appends
+	case profile == protocol.SurviveZoneAndNodeCheap: // every failure stops its appends
 	case r.Appends.Nodes < 1:
 		return "would stop with one more node"
-	case profile != "node" && r.Appends.Zones < 1:
+	case profile != protocol.SurviveNode && r.Appends.Zones < 1:
 		return "would stop with a zone"
 	}
 	return ""

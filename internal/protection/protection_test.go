@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -153,7 +154,7 @@ func TestAgainstEnumeration(t *testing.T) {
 
 // logOf makes a log with records 1..10. A member is a zone's letter, then optionally a host's
 // digit, then "-" if it is absent, "<" if it lacks records 6..10, or "!" if it is full.
-func logOf(g Goal, qw int, members string) *Log {
+func logOf(g placement.Goal, qw int, members string) *Log {
 	l := &Log{Goal: g, Qw: qw, History: protocol.History{{Epoch: 1, Start: 1}}}
 	for i, word := range strings.Fields(members) {
 		m := Member{Node: fmt.Sprint("n", i), Zone: strings.Trim(word[:1], "_"), Host: strings.Trim(word[1:], "-<!")}
@@ -172,10 +173,11 @@ func logOf(g Goal, qw int, members string) *Log {
 }
 
 func TestProfiles(t *testing.T) {
-	plain, node, zone := Goal{N: 3, Qw: 2, Zones: 3}, Goal{Survive: "node"}, Goal{Survive: "zone"}
-	six, cheap := Goal{Survive: "zone+node"}, Goal{Survive: "zone+node-cheap"}
+	of := placement.GoalOf
+	plain, node, zone := placement.Goal{N: 3, Qw: 2, Zones: 3}, of(protocol.SurviveNode), of(protocol.SurviveZone)
+	six, cheap := of(protocol.SurviveZoneAndNode), of(protocol.SurviveZoneAndNodeCheap)
 	for _, c := range []struct {
-		goal          Goal
+		goal          placement.Goal
 		qw            int
 		members, want string
 	}{
@@ -217,7 +219,7 @@ func TestExcludedRecords(t *testing.T) {
 		"archived": func(l *Log) { l.Members[0].Archived = 10 },
 		"newer":    func(l *Log) { l.Through = &five },
 	} {
-		l := logOf(Goal{N: 3, Qw: 2}, 2, "a b c<")
+		l := logOf(placement.Goal{N: 3, Qw: 2}, 2, "a b c<")
 		if r := Assess(l); r.Copies != 2 || r.Problems[0] != (Problem{"n2", "lacks LSN 6..10", true}) {
 			t.Fatalf("%+v", r)
 		}
@@ -230,7 +232,7 @@ func TestExcludedRecords(t *testing.T) {
 
 func TestSentence(t *testing.T) {
 	var s Summary
-	g := Goal{N: 3, Qw: 2, Zones: 3}
+	g := placement.Goal{N: 3, Qw: 2, Zones: 3}
 	for _, c := range [][2]string{
 		{"a b c", "The only log can lose 2 nodes or 2 zones without losing data, " +
 			"and 1 node or 1 zone without stopping appends."},

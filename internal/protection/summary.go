@@ -3,6 +3,9 @@ package protection
 import (
 	"fmt"
 	"strings"
+
+	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // Summary is the protection of many logs. The zero value describes no logs.
@@ -24,7 +27,7 @@ type Summary struct {
 }
 
 // Add adds n logs that have the same goal and result. r.AtRiskBytes is their total.
-func (s *Summary) Add(g Goal, r *Result, n int) {
+func (s *Summary) Add(g placement.Goal, r *Result, n int) {
 	if s.Logs == 0 {
 		s.Data, s.Appends = r.Data, r.Appends
 	}
@@ -44,18 +47,18 @@ func (s *Summary) Add(g Goal, r *Result, n int) {
 	if r.Appends.Nodes == Gone {
 		s.WithoutQuorum += n
 	}
-	if g.appendsWithoutZone() && r.Appends.Zones < 1 {
+	if appendsWithoutZone(g) && r.Appends.Zones < 1 {
 		s.BlockedByZoneLoss += n
 	}
 }
 
 // appendsWithoutZone reports whether a log with this goal should accept appends while a zone is
 // down. Without a profile, that is so if an even spread over its zones leaves a write quorum.
-func (g Goal) appendsWithoutZone() bool {
-	if g.Survive == "" || g.Survive == "none" {
+func appendsWithoutZone(g placement.Goal) bool {
+	if g.Survive == protocol.NoProfile {
 		return g.Zones > 1 && g.N-(g.N+g.Zones-1)/g.Zones >= g.Qw
 	}
-	return g.Survive == "zone" || g.Survive == "zone+node"
+	return g.Survive == protocol.SurviveZone || g.Survive == protocol.SurviveZoneAndNode
 }
 
 // Sentence describes the summary in plain words.

@@ -1,0 +1,280 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/survey"
+)
+
+const rollLong = `Restart nodes one after the other, without stopping any log. Without arguments, the
+command restarts all nodes that are not retired or failed, zone by zone. For each node, it
+
+  1. waits until 'btrlog cluster ok-to-stop' allows the stop,
+  2. runs the --exec command with 'sh -c',
+  3. waits until the node runs as a new process and is ready, and
+  4. waits until each log of the node that met its profile before meets it again.
+
+The --exec command must restart the node, or stop it if a supervisor starts it again. Its
+output goes to standard error. These placeholders are replaced, quoted for the shell:
+
+  {node}     the node's name
+  {address}  its registered address, as host:port
+  {host}     the host part of that address
+  {zone}     its zone
+
+If a step fails or takes longer than --wait, the command ends with code 1 and touches no
+other node. It prints the --since value with which you can resume. Run one roll at a time.
+
+On a secure cluster, your credentials must allow the monitor operation. With the admin
+operation, the roll is faster: it has the records that a node missed archived at once.`
+
+func clusterRoll(c *connection) *cobra.Command {
+	r := &roller{stopChecker: stopChecker{c: c}}
+	var since string
+	cmd := &cobra.Command{
+		Use:   "roll --exec COMMAND [NODE...]",
+		Short: "Restart nodes one after the other, each only when it is safe",
+		Long:  rollLong,
+		Example: `  btrlog cluster roll --exec 'ssh {host} sudo systemctl restart btrlog'
+  btrlog cluster roll --exec 'kubectl delete pod {node}'`,
+		Args: cobra.ArbitraryArgs, ValidArgsFunction: cobra.NoFileCompletions,
+		PreRunE: func(*cobra.Command, []string) error { return r.parse(since) },
+	}
+	f := cmd.Flags()
+	f.StringVar(&r.command, "exec", "", "shell `command` that restarts one node (required)")
+	f.DurationVar(&r.wait, "wait", 10*time.Minute, "maximum wait for each step of each node")
+	f.StringVar(&since, "since", "", "resume a roll: skip the nodes that have started since this `time` (RFC 3339)")
+	r.flags(cmd)
+	jsonFlag(cmd, &r.asJSON, "one line of JSON per step")
+	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, names []string) error {
+		r.out, r.errs = cmd.OutOrStdout(), cmd.ErrOrStderr()
+		registered, err := r.begin(ctx, client)
+		if err != nil {
+			return err
+		}
+		if names, err = rollOrder(registered, names); err != nil {
+			return err
+		}
+		for i, name := range names {
+			r.step = rollStep{Node: name, Number: i + 1, Of: len(names)}
+			if err := r.roll(ctx); err != nil {
+				resume := "resume with --since " + r.since.UTC().Format(time.RFC3339Nano)
+				if ctx.Err() != nil {
+					fmt.Fprintln(r.errs, resume)
+				}
+				return &hinted{fmt.Errorf("the roll stopped at node %s: %w", name, err), resume}
+			}
+		}
+		return r.failure
+	})
+	return cmd
+}
+
+// roller is the state of 'cluster roll'.
+type roller struct {
+	stopChecker
+	command string
+	wait    time.Duration
+	since   time.Time // a node that has started since then is done
+	asJSON  bool
+
+	out, errs io.Writer
+	step      rollStep  // the last one printed
+	printed   time.Time // when it was printed
+	failure   error     // of printing; it does not interrupt a roll
+}
+
+// rollStep is one line of progress.
+type rollStep struct {
+	Node   string `json:"node"`
+	Number int    `json:"number"`
+	Of     int    `json:"of"`
+	Step   string `json:"step"` // waiting, restarting, starting, recovering, done or skipped
+	Detail string `json:"detail"`
+}
+
+var placeholder = regexp.MustCompile(`\$?\{[a-z]+\}`)
+
+// parse checks the flags.
+func (r *roller) parse(since string) (err error) {
+	if r.since = time.Now().Truncate(time.Millisecond); since != "" {
+		if r.since, err = time.Parse(time.RFC3339, since); err != nil {
+			return usagef("--since is %q; write a time such as 2026-01-31T12:00:00Z", since)
+		}
+	}
+	switch {
+	case r.command == "":
+		return usagef("--exec is required, for example --exec 'ssh {host} sudo systemctl restart btrlog'")
+	case r.wait <= 0:
+		return usagef("--wait is %v; it must be positive", r.wait)
+	}
+	_, err = expand(r.command, &survey.Node{})
+	return err
+}
+
+// expand replaces the placeholders in a command. It leaves shell variables such as ${name} alone.
+func expand(command string, n *survey.Node) (line string, err error) {
+	host, _, _ := net.SplitHostPort(n.Address) // registered addresses are valid
+	values := map[string]string{"{node}": n.Name, "{address}": n.Address, "{host}": host, "{zone}": n.Zone}
+	found := false
+	line = placeholder.ReplaceAllStringFunc(command, func(word string) string {
+		value, known := values[word]
+		if !known {
+			return word
+		}
+		if strings.HasPrefix(value, "-") {
+			err = fmt.Errorf("%s is %q, which the command would take for an option", word, value)
+		}
+		found = found || word != "{zone}"
+		return shellWord(value)
+	})
+	if !found {
+		return "", usagef("--exec does not name the node; use {node}, {host} or {address}")
+	}
+	return line, err
+}
+
+// rollOrder checks the given names, or lists all nodes by zone and name.
+func rollOrder(registered []btrlog.NodeInfo, names []string) ([]string, error) {
+	slices.SortFunc(registered, func(a, b btrlog.NodeInfo) int {
+		return cmp.Or(cmp.Compare(a.Zone, b.Zone), cmp.Compare(a.Name, b.Name))
+	})
+	var all []string
+	for _, n := range registered {
+		if n.State != "retired" {
+			all = append(all, n.Name)
+		}
+	}
+	for _, name := range names {
+		if !slices.Contains(all, name) {
+			return nil, &hinted{fmt.Errorf("node %q is retired or not registered; nothing was restarted", name),
+				"'btrlog nodes' lists the nodes"}
+		}
+	}
+	if len(names) == 0 {
+		return all, nil
+	}
+	return names, nil
+}
+
+// roll restarts the node of r.step.
+func (r *roller) roll(ctx context.Context) error {
+	// The node reports an age, so the clocks of the node and of this machine need not agree. The
+	// age is a little old when it arrives. Subtracting it from the time of the request errs towards
+	// restarting a node twice.
+	asked, skip := time.Now(), ""
+	before, err := r.until(ctx, "waiting", func(v *survey.Verdict) string {
+		n := &v.Nodes[0]
+		switch started := asked.Add(-time.Duration(n.UptimeMS) * time.Millisecond); {
+		case n.State == "failed" || n.State == "retired":
+			skip = "it is " + n.State
+		case n.UptimeMS > 0 && started.After(r.since):
+			skip = "it has started since the roll began"
+			return n.NotReady
+		default:
+			asked, skip = time.Now(), ""
+			return blockedBy(v)
+		}
+		return ""
+	})
+	if err != nil {
+		return err
+	}
+	if skip != "" {
+		r.tell("skipped", skip)
+		return nil
+	}
+	began := time.Now()
+	if err := r.restart(ctx, &before.Nodes[0]); err != nil {
+		return err
+	}
+	if _, err = r.until(ctx, "starting", func(v *survey.Verdict) string {
+		if v.Nodes[0].Process == before.Nodes[0].Process {
+			return "no new process has registered"
+		}
+		return v.Nodes[0].NotReady
+	}); err != nil {
+		return err
+	}
+	_, err = r.until(ctx, "recovering", func(v *survey.Verdict) string { return stillBelow(before, v) })
+	if err != nil {
+		return err
+	}
+	r.tell("done", "back after "+time.Since(began).Round(100*time.Millisecond).String())
+	return nil
+}
+
+// stillBelow names the logs that are below their profile now and were not before, or returns "".
+func stillBelow(before, now *survey.Verdict) string {
+	old := map[string]bool{}
+	for _, log := range before.Below {
+		old[log] = true
+	}
+	logs := slices.DeleteFunc(now.Below, func(log string) bool { return old[log] })
+	if len(logs) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s below the profile, such as %s", plural(int64(len(logs)), "log"), logs[0])
+}
+
+// until waits until the function "pending" returns "", and reports its progress as the given step.
+func (r *roller) until(
+	ctx context.Context, step string, pending func(*survey.Verdict) string,
+) (*survey.Verdict, error) {
+	v, why, err := r.await(ctx, []string{r.step.Node}, r.wait, step == "waiting", pending,
+		func(why string) { r.tell(step, why) })
+	if err == nil && why != "" {
+		err = fmt.Errorf("still %s after %v: %s", step, r.wait, printable(why))
+	}
+	return v, err
+}
+
+// restart runs the user's command for a node.
+func (r *roller) restart(ctx context.Context, n *survey.Node) error {
+	line, err := expand(r.command, n)
+	if err != nil {
+		return err
+	}
+	r.tell("restarting", line)
+	ctx, cancel := context.WithTimeout(ctx, r.wait)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "sh", "-c", line)
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = r.errs, r.errs, time.Second
+	if err := cmd.Run(); ctx.Err() != nil {
+		return fmt.Errorf("the command did not end within %v: %s", r.wait, line)
+	} else if err != nil {
+		return fmt.Errorf("the command failed with %w: %s", err, line)
+	}
+	return nil
+}
+
+// repeatStep is how often a roll reports a step that goes on.
+const repeatStep = 10 * time.Second
+
+// tell prints a line of progress.
+func (r *roller) tell(step, detail string) {
+	if r.step.Step == step && time.Since(r.printed) < repeatStep {
+		return
+	}
+	s := &r.step
+	s.Step, s.Detail, r.printed = step, printable(detail), time.Now()
+	var err error
+	if r.asJSON {
+		err = printJSON(r.out, s)
+	} else {
+		_, err = fmt.Fprintf(r.out, "[%d/%d] %s: %s: %s\n", s.Number, s.Of, s.Node, s.Step, s.Detail)
+	}
+	r.failure = cmp.Or(r.failure, err)
+}

@@ -1,0 +1,258 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/protocol"
+	ours "github.com/btrlog/btrlog/metrics"
+)
+
+// A node's own view of the protection of its logs. It needs neither the object store nor a request
+// to another node. The node knows its own holes, and knows from heartbeats which peers are down. It
+// assumes that a running peer stores every committed record. A peer that does not shows this in its
+// own view. A survey (internal/survey) compares the nodes' records and is exact.
+
+// ProtectionPath serves Protection as JSON.
+const ProtectionPath = "/btrlog/v1/protection"
+
+// protectionEvery is the number of heartbeat intervals after which a node renews its view, even if
+// no peer has failed or returned.
+const protectionEvery = 10
+
+var (
+	mBelowProfile = gauge("btrlog_node_logs_below_profile", "logs",
+		"Logs of this node that are below their profile, or below their N and Qw if they have no profile.")
+	mWithoutQuorum = gauge("btrlog_node_logs_without_quorum", "logs",
+		"Logs of this node that accept no appends, because fewer than Qw of their nodes are up.")
+	mBlockedByZone = gauge("btrlog_node_logs_blocked_by_zone_loss", "logs",
+		"Logs of this node that should keep accepting appends after the loss of any one zone, and would not.")
+	mBytesAtRisk = gauge("btrlog_node_bytes_at_risk", "bytes",
+		"Committed, unarchived bytes in this node's logs that are on fewer than Qw living nodes.")
+
+	protectionDescs = []*ours.Desc{mBelowProfile, mWithoutQuorum, mBlockedByZone, mBytesAtRisk}
+)
+
+// Protection is a node's view of the logs that it stores. More fields may be added.
+type Protection struct {
+	Sentence string `json:"sentence"`
+	protection.Summary
+	// Ensembles lists the worst first. Every running member reports an ensemble, so a sum over all
+	// nodes must count each Key once.
+	Ensembles []EnsembleProtection `json:"ensembles"`
+}
+
+// EnsembleProtection describes the logs that have the same nodes, write quorum and profile. Its
+// Summary holds their margins and counts.
+type EnsembleProtection struct {
+	Key     string           `json:"key"` // the same on all members
+	Nodes   []string         `json:"nodes"`
+	Down    []string         `json:"down,omitempty"`
+	Qw      int              `json:"qw"`
+	Profile protocol.Profile `json:"profile,omitempty"`
+	protection.Summary
+	// Why says why logs are below their profile. BelowForMS is the time since this node noticed.
+	Why        string `json:"below_profile,omitempty"`
+	BelowForMS int64  `json:"below_profile_for_ms,omitempty"`
+}
+
+// ensembleKey identifies the logs of one EnsembleProtection.
+type ensembleKey struct {
+	peers   [protocol.MaxEnsemble]protocol.Incarnation // ascending, followed by zeros
+	qw      uint8
+	profile protocol.Profile
+}
+
+func keyOf(s *protocol.Settings) ensembleKey {
+	k := ensembleKey{qw: s.Qw, profile: s.Survive}
+	slices.Sort(k.peers[:copy(k.peers[:], s.Peers)])
+	return k
+}
+
+// exposureKey identifies logs that have the same protection.
+type exposureKey struct {
+	ensembleKey
+	holds, lacks, full bool
+}
+
+type exposure struct {
+	logs          int
+	held, lacking uint64 // in bytes
+}
+
+// exposures groups the logs of a shard. Ten thousand logs share a few entries.
+type exposures map[exposureKey]exposure
+
+func (x exposures) add(m *protocol.Shard, log protocol.LogID, full bool) {
+	e, ok := m.Exposure(log)
+	if !ok || !slices.Contains(e.Settings.Peers, m.Incarnation()) {
+		return
+	}
+	k := exposureKey{keyOf(e.Settings), e.HeldBytes > 0, e.LackingBytes > 0, full}
+	sum := x[k]
+	x[k] = exposure{sum.logs + 1, sum.held + e.HeldBytes, sum.lacking + e.LackingBytes}
+}
+
+// belowSince remembers when each ensemble fell below its profile, on the node's own clock.
+type belowSince struct {
+	mu    sync.Mutex // orders the updates; the shards read without it
+	times atomic.Pointer[map[ensembleKey]protocol.Time]
+}
+
+func (b *belowSince) get() map[ensembleKey]protocol.Time {
+	if times := b.times.Load(); times != nil {
+		return *times
+	}
+	return nil
+}
+
+// watchProtection renews the view regularly, so that the node knows since when a log has been below
+// its profile even if nobody asks.
+func (n *Node) watchProtection(ctx context.Context) {
+	var seen *protocol.Living
+	for i := 0; sleep(ctx, n.cfg.PeerInterval) == nil; i++ {
+		if living := n.watcher.living.Load(); living != seen || i%protectionEvery == 0 {
+			seen = living
+			n.Protection()
+		}
+	}
+}
+
+// Protection returns the node's current view of its logs. The node must be serving.
+func (n *Node) Protection() Protection {
+	n.sampleShards()
+	return n.sampledProtection()
+}
+
+// sampledProtection computes the view from each shard's latest sample.
+func (n *Node) sampledProtection() Protection {
+	n.below.mu.Lock()
+	defer n.below.mu.Unlock()
+	p, registry, now := Protection{Ensembles: []EnsembleProtection{}}, n.watcher.registry(), n.now()
+	ensembles := map[ensembleKey]*EnsembleProtection{}
+	for _, t := range n.threads {
+		sample := t.metrics.last.Load()
+		if sample == nil {
+			continue
+		}
+		for k, x := range sample.exposures {
+			l, ok := n.model(k, registry)
+			if !ok {
+				continue
+			}
+			r := protection.Assess(&l)
+			if r.AtRiskBytes = 0; r.Answering < l.Qw {
+				r.AtRiskBytes += x.held
+			}
+			if r.Answering-1 < l.Qw {
+				r.AtRiskBytes += x.lacking
+			}
+			e := ensembles[k.ensembleKey]
+			if e == nil {
+				e = describeEnsemble(k.ensembleKey, l.Members)
+				ensembles[k.ensembleKey] = e
+			}
+			e.Why = max(e.Why, r.Below) // any reason, but always the same
+			e.Add(l.Goal, &r, x.logs)
+			p.Add(l.Goal, &r, x.logs)
+		}
+	}
+	times := map[ensembleKey]protocol.Time{}
+	for k, e := range ensembles {
+		if e.Why != "" {
+			times[k] = cmp.Or(n.below.get()[k], now)
+			e.BelowForMS = max(1, time.Duration(now-times[k]).Milliseconds())
+		}
+		p.Ensembles = append(p.Ensembles, *e)
+	}
+	slices.SortFunc(p.Ensembles, func(a, b EnsembleProtection) int {
+		return cmp.Or(cmp.Compare(b.Below, a.Below), cmp.Compare(a.Appends.Nodes, b.Appends.Nodes),
+			cmp.Compare(a.Key, b.Key))
+	})
+	n.below.times.Store(&times)
+	p.Sentence = p.Summary.Sentence()
+	return p
+}
+
+// model returns a log that stands for all logs with the key k. Its first record stands for those
+// that this node stores, and its second for those that it lacks. The result is false while the node
+// knows nothing about one of the peers.
+func (n *Node) model(k exposureKey, registry map[protocol.Incarnation]meta.NodeRecord) (protection.Log, bool) {
+	l := protection.Log{Goal: placement.GoalOf(k.profile), Qw: int(k.qw)}
+	var top protocol.LSN
+	if k.lacks {
+		top = 2
+	} else if k.holds {
+		top = 1
+	}
+	zones := map[string]bool{}
+	for _, inc := range k.peers {
+		if inc == 0 {
+			break
+		}
+		r, registered := registry[inc]
+		m := protection.Member{Node: cmp.Or(string(r.ID), inc.String()), Zone: r.Zone, Host: r.Host}
+		m.Committed, m.Held = top, []protocol.Extent{{From: 1, To: top}}
+		switch down, _ := n.watcher.living.Load().Down(inc); {
+		case inc == n.dir.inc:
+			m.Node, m.Zone, m.Held[0].To, m.Full = string(n.cfg.ID), n.cfg.Zone, min(top, 1), k.full
+		case down:
+			m.Absent = "is down"
+		case !registered:
+			return l, false
+		}
+		if l.Members = append(l.Members, m); m.Zone != "" {
+			zones[m.Zone] = true
+		}
+	}
+	if k.profile == protocol.NoProfile { // nodes are not told a log's zones, so take those that it has
+		l.Goal = placement.Goal{N: len(l.Members), Qw: l.Qw, Zones: len(zones)}
+	}
+	return l, true
+}
+
+func describeEnsemble(k ensembleKey, members []protection.Member) *EnsembleProtection {
+	e := &EnsembleProtection{Qw: int(k.qw), Profile: k.profile}
+	parts := []string{placement.Goal{N: len(members), Qw: e.Qw, Survive: k.profile}.String()}
+	for i, m := range members {
+		parts, e.Nodes = append(parts, k.peers[i].String()), append(e.Nodes, m.Node)
+		if m.Absent != "" {
+			e.Down = append(e.Down, m.Node)
+		}
+	}
+	slices.Sort(e.Nodes)
+	slices.Sort(e.Down)
+	e.Key = strings.Join(parts, " ")
+	return e
+}
+
+// registry returns the records of all nodes, including this one, as last read.
+func (w *watcher) registry() map[protocol.Incarnation]meta.NodeRecord {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	all := map[protocol.Incarnation]meta.NodeRecord{w.self.Incarnation: w.self}
+	for _, r := range w.nodes {
+		all[r.Incarnation] = r
+	}
+	return all
+}
+
+func (n *Node) serveProtection(w http.ResponseWriter, _ *http.Request) { writeJSON(w, n.Protection()) }
+
+// addProtectionMetrics uses the samples that the scrape has just taken.
+func (n *Node) addProtectionMetrics(l *ours.List) {
+	p := n.sampledProtection()
+	l.Add(mBelowProfile, float64(p.Below))
+	l.Add(mWithoutQuorum, float64(p.WithoutQuorum))
+	l.Add(mBlockedByZone, float64(p.BlockedByZoneLoss))
+	l.Add(mBytesAtRisk, float64(p.AtRiskBytes))
+}

@@ -1,0 +1,90 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// A node knows from its own records and from heartbeats how well its logs are protected.
+func TestProtection(t *testing.T) {
+	t.Parallel()
+	store := newStore()
+	var nodes []*Node
+	var peers []protocol.Incarnation
+	for _, id := range []string{"a", "b", "c"} {
+		cfg := testConfig(t, id, store)
+		cfg.Zone, cfg.PeerInterval, cfg.PeerTimeout = "zone-"+id, 20*time.Millisecond, 500*time.Millisecond
+		nodes = append(nodes, startNode(t, cfg))
+		peers = append(peers, nodes[len(nodes)-1].dir.inc)
+	}
+	a, c := nodes[0], dial(t, nodes[0])
+	const logs = 40
+	for id := range protocol.LogID(logs) {
+		w := newWriter(id + 1)
+		w.set.Peers = peers
+		c.begin(w)
+		if id > 0 {
+			continue
+		}
+		// The node misses the first record of three. No snapshot can archive past that hole.
+		w.append(1, 96)
+		c.ack(to(c.inc, w.append(2, 96)), protocol.StatusOK)
+		w.cLSN = 3
+		c.ack(w.watermark(c.inc, 0), protocol.StatusOK)
+	}
+	var p Protection
+	expect := func(below, withoutQuorum, bytes int, sentence string) {
+		t.Helper()
+		want := fmt.Sprintf("%[1]d %[2]d %[1]d %[3]d", below, withoutQuorum, bytes)
+		eventually(t, "the metrics are "+want+" and the sentence is: "+sentence, func() bool {
+			_, text := httpGet(t, a, MetricsPath)
+			var got []string
+			for _, d := range protectionDescs {
+				_, rest, _ := strings.Cut(text, "\n"+d.Name+" ")
+				got = append(got, strings.Fields(rest)[0])
+			}
+			code, text := httpGet(t, a, ProtectionPath)
+			if p = (Protection{}); code != http.StatusOK || json.Unmarshal([]byte(text), &p) != nil {
+				t.Fatalf("%d: %s", code, text)
+			}
+			return strings.Join(got, " ") == want && p.Sentence == sentence
+		})
+		if len(p.Ensembles) != 1 || p.Ensembles[0].Logs != logs || (p.Ensembles[0].BelowForMS > 0) != (below > 0) {
+			t.Fatalf("%+v", p)
+		}
+	}
+	expect(0, 0, 0, "All 40 logs can lose 1 node or 1 zone without losing data, "+
+		"and 1 node or 1 zone without stopping appends.")
+	stopNode(t, nodes[2])
+	expect(logs, 0, 100, "40 of 40 logs are below their profile; all 40 logs can lose no node without losing data, "+
+		"and no node without stopping appends.")
+	age := p.Ensembles[0].BelowForMS
+	stopNode(t, nodes[1])
+	expect(logs, logs, 300,
+		"40 of 40 logs accept no appends, and some committed records may be on no node that answers.")
+	l, _ := logAt(a, 1)
+	if e := p.Ensembles[0]; e.BelowForMS <= age || l.BelowForMS < e.BelowForMS || fmt.Sprint(e.Down) != "[b c]" {
+		t.Errorf("after %d ms: %+v; the status says %d ms", age, e, l.BelowForMS)
+	}
+}
+
+// The holes that release 0.1.0 reports give the same copies as the extents of later releases.
+func TestReportFromHoles(t *testing.T) {
+	l := LogStatus{Activated: 4, Committed: 30, ArchivedThrough: 5, Highest: 20,
+		Missing: []protocol.Range{{From: 6, To: 7}, {From: 10, To: 11}, {From: 21, To: 30}}}
+	want := []protocol.Extent{{From: 8, To: 9, Label: 4}, {From: 12, To: 20, Label: 4}}
+	if got := l.report(false); !slices.Equal(got.Held, want) || got.Partial {
+		t.Errorf("with a hole at the end: %+v", got)
+	}
+	l.Missing = l.Missing[:2]
+	if got := l.report(false); !slices.Equal(got.Held, want) {
+		t.Errorf("without: %+v", got)
+	}
+}

@@ -1,0 +1,243 @@
+package node
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/archiver"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/survey"
+)
+
+const (
+	// OKToStopPath serves a survey.Verdict as JSON. The query names the nodes: ?node=a&node=b. A
+	// POST, which needs the admin operation, also has the tails of the logs at risk archived, so
+	// that a later verdict can be positive.
+	OKToStopPath = "/btrlog/v1/ok-to-stop"
+	// archiveTailsPath accepts a POST with a JSON array of log IDs, from a node or an admin.
+	archiveTailsPath = "/btrlog/v1/archive-tails"
+
+	// MaxStatusBytes limits the size of a Status in JSON. Ten thousand logs need a few MiB.
+	MaxStatusBytes = 1 << 30
+	// SurveyTimeout bounds a survey that a node runs, including the wait for earlier surveys.
+	SurveyTimeout = 2 * time.Minute
+	// askTimeout bounds a survey's wait for one node.
+	askTimeout = 5 * time.Second
+)
+
+// Answer converts a status into the input of a survey.
+func (s *Status) Answer() *survey.Answer {
+	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond}
+	if s.Ready != "ready" {
+		a.NotReady = s.Ready
+	}
+	for i := range s.Detail {
+		d := &s.Detail[i]
+		a.Incomplete, a.Other.Full = a.Incomplete || d.Problem != "", a.Other.Full || d.Core.Full
+		if d.Forgetful {
+			a.Other.DoubtFrom = 1
+		}
+		if len(d.Logs) > walkSlice || d.Problem != "" {
+			a.Cached = time.Duration(walkAge) + pageAge
+		}
+		for j := range d.Logs {
+			l := &d.Logs[j]
+			if id, err := strconv.ParseUint(l.Log, 16, 64); err == nil && !l.Deleted {
+				a.Logs[protocol.LogID(id)] = survey.Copy{Report: l.report(d.Core.Full), Activated: l.Activated,
+					BelowFor: time.Duration(l.BelowForMS) * time.Millisecond}
+			}
+		}
+	}
+	return a
+}
+
+func (l *LogStatus) report(full bool) protection.Report {
+	r := protection.Report{
+		Committed: l.Committed, Archived: l.ArchivedThrough, Held: l.Held, Partial: l.MoreHeld, Bytes: l.Unarchived,
+		Damaged: l.Damaged, DoubtFrom: l.DoubtFrom, Unsure: l.Unsure, Full: full,
+	}
+	if l.Held != nil {
+		return r
+	}
+	// Release 0.1.0 lists only its holes. Its copies are valid as far as those of its epoch are.
+	from, holes := l.ArchivedThrough+1, l.Missing
+	if r.Partial = len(holes) >= protocol.MaxMissing; !r.Partial {
+		holes = append(slices.Clip(holes), protocol.Range{From: l.Highest + 1})
+	}
+	for _, h := range holes {
+		if from != 0 && from < h.From {
+			r.Held = append(r.Held, protocol.Extent{From: from, To: h.From - 1, Label: l.Activated})
+		}
+		from = h.To + 1
+	}
+	return r
+}
+
+// Survey surveys the whole cluster. It reads the metadata of every log, so a node runs only one
+// survey at a time. The node must be serving.
+func (n *Node) Survey(ctx context.Context) (*survey.Survey, error) {
+	ctx, cancel := context.WithTimeout(ctx, SurveyTimeout)
+	defer cancel()
+	select {
+	case n.surveying <- struct{}{}:
+		defer func() { <-n.surveying }()
+	case <-ctx.Done():
+		return nil, fmt.Errorf("waiting for an earlier survey: %w", ctx.Err())
+	}
+	go func() {
+		select {
+		case <-n.done:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return survey.Take(ctx, survey.Config{Catalog: n.catalog, Ask: n.askAll, Sleep: sleep})
+}
+
+// askAll requests the status of the given nodes.
+func (n *Node) askAll(ctx context.Context, nodes []meta.NodeRecord) (survey.Answers, error) {
+	answers := survey.Answers{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, r := range nodes {
+		if r.State == meta.Retired {
+			continue
+		}
+		wg.Go(func() {
+			var s Status
+			if r.Incarnation == n.dir.inc {
+				s = n.Status()
+			} else if n.callPeer(ctx, &r, StatusPath, nil, &s) != nil {
+				return
+			}
+			if s.Node == r.ID && s.Incarnation == r.Incarnation.String() {
+				a := s.Answer()
+				mu.Lock()
+				defer mu.Unlock()
+				answers[r.ID] = a
+			}
+		})
+	}
+	wg.Wait()
+	return answers, ctx.Err()
+}
+
+// callPeer sends a GET to a node, or a POST if there is a body. It decodes the reply into v.
+func (n *Node) callPeer(ctx context.Context, r *meta.NodeRecord, path string, body []byte, v any) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	method := http.MethodGet
+	if body != nil {
+		method = http.MethodPost
+	}
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+cmp.Or(r.HTTP, r.UDP)+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	resp, err := n.watcher.client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("node %s answers %s", r.ID, resp.Status)
+	}
+	if resp.TLS != nil {
+		if err := auth.CheckNode(resp.TLS, string(r.ID)); err != nil {
+			return err
+		}
+	}
+	return json.NewDecoder(io.LimitReader(resp.Body, MaxStatusBytes)).Decode(v)
+}
+
+func (n *Node) serveOKToStop(w http.ResponseWriter, r *http.Request) {
+	var names []protocol.NodeID
+	for _, name := range r.URL.Query()["node"] {
+		names = append(names, protocol.NodeID(name))
+	}
+	if len(names) == 0 {
+		http.Error(w, "name the nodes to stop: ?node=NAME", http.StatusBadRequest)
+		return
+	}
+	s, err := n.Survey(r.Context())
+	if err != nil {
+		busy(w, err.Error())
+		return
+	}
+	v, err := s.OKToStop(names)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if r.Method == http.MethodPost {
+		n.requestTails(r.Context(), s.Nodes, v.Blocking)
+	}
+	writeJSON(w, v)
+}
+
+// requestTails asks nodes to archive the tails of the logs at risk. A node that was down never gets
+// the records that it missed. Without this request, they would stay at risk until their segment is
+// full or old, which may be never.
+func (n *Node) requestTails(ctx context.Context, nodes []meta.NodeRecord, harms []survey.Harm) {
+	logs := map[protocol.NodeID][]protocol.LogID{}
+	for _, h := range harms {
+		for _, source := range h.Sources {
+			logs[source] = append(logs[source], h.ID)
+		}
+	}
+	var wg sync.WaitGroup
+	for _, r := range nodes {
+		if len(logs[r.ID]) == 0 {
+			continue
+		}
+		wg.Go(func() {
+			body, _ := json.Marshal(logs[r.ID]) // numbers always encode
+			if err := n.callPeer(ctx, &r, archiveTailsPath, body, new(struct{})); err != nil {
+				n.log.Repeat(slog.LevelWarn, string(r.ID), "cannot ask a node to archive the logs at risk",
+					"node", string(r.ID), "error", err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func (n *Node) serveArchiveTails(w http.ResponseWriter, r *http.Request) {
+	by, _ := r.Context().Value(callerKey{}).(*caller)
+	if by != nil && !by.identity.Node && !by.identity.Has(auth.Admin) {
+		n.deny(w, r, by.identity.Forbid("use "+r.URL.Path))
+		return
+	}
+	const idBytes = 21 // twenty digits and a comma
+	var logs []protocol.LogID
+	if err := json.NewDecoder(io.LimitReader(r.Body, protocol.MaxLogs*idBytes)).Decode(&logs); err != nil {
+		http.Error(w, "the body must be a JSON array of log IDs: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	for _, log := range logs {
+		n.threads[n.owner(log)].notify(report{Report: archiver.Report{Key: archiver.Key{Log: log}}, tail: true})
+	}
+	writeJSON(w, struct{}{})
+}
+
+// serveLogStatus serves a Status that lists at most the log with the given ID.
+func (n *Node) serveLogStatus(w http.ResponseWriter, id string) {
+	log, err := strconv.ParseUint(id, 16, 64)
+	if err != nil {
+		http.Error(w, "a log's ID has 16 hexadecimal digits", http.StatusBadRequest)
+		return
+	}
+	writeJSON(w, n.status(statusQuery{logs: []protocol.LogID{protocol.LogID(log)}}))
+}

@@ -1,0 +1,312 @@
+// Package survey finds out how well the logs of a cluster are protected. It combines the metadata
+// with what the nodes report, and passes both to package protection. The caller provides the way to
+// reach the nodes, so that a command and a node can run the same survey.
+package survey
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Answer is one node's reply to a survey.
+type Answer struct {
+	Logs map[protocol.LogID]Copy
+	// Other is the report for a log that is not in Logs.
+	Other protection.Report
+	// Incomplete means that a shard did not reply, so the node may store logs that are not in Logs.
+	Incomplete bool
+	// Cached is how long the node may repeat this answer.
+	Cached time.Duration
+	// NotReady says why the node is not ready. It is empty if the node is ready.
+	NotReady string
+	Uptime   time.Duration
+}
+
+// Copy is what a node says about one log.
+type Copy struct {
+	protection.Report
+	Activated protocol.Epoch
+	// BelowFor is how long the node has seen the log's ensemble below its profile, or zero.
+	BelowFor time.Duration
+}
+
+// Answers holds the replies by node. A node that did not reply with its registered incarnation has
+// no entry.
+type Answers map[protocol.NodeID]*Answer
+
+// Config says what to survey, and how.
+type Config struct {
+	Catalog *meta.Catalog
+	// Ask queries the given nodes, except the retired ones. It must limit its own wait.
+	Ask func(context.Context, []meta.NodeRecord) (Answers, error)
+	// Sleep waits between two rounds of queries. It returns an error if its context ends first.
+	Sleep func(context.Context, time.Duration) error
+	// Only, if not empty, limits the survey to the log with this name and to the nodes of that log.
+	Only string
+}
+
+// Survey is the state of a cluster.
+type Survey struct {
+	Nodes   []meta.NodeRecord
+	Answers Answers
+	// Logs lists the logs that have an ensemble. Unopened counts the others.
+	Logs     []*Log
+	Unopened int
+	// Unreadable maps the name of each log whose metadata is unreadable to the reason.
+	Unreadable map[string]error
+	Summary    protection.Summary
+
+	byID map[protocol.NodeID]*meta.NodeRecord
+}
+
+// Log is the protection of one log.
+type Log struct {
+	Name    string           `json:"log"`
+	ID      string           `json:"id"`
+	N       int              `json:"n"`
+	Qw      int              `json:"qw"`
+	Profile protocol.Profile `json:"profile,omitempty"`
+	protection.Result
+	// BelowForMS is how long the log has been below its profile. It is zero if no node knows.
+	BelowForMS int64 `json:"below_profile_for_ms,omitempty"`
+	// Unarchived is the size of the log's unarchived records in bytes. It is nil if unknown.
+	Unarchived *uint64        `json:"at_risk_bytes,omitempty"`
+	Goal       placement.Goal `json:"-"`
+	Takeovers  int            `json:"-"` // the length of the log's history
+
+	id       protocol.LogID
+	ensemble protocol.Ensemble
+	input    protection.Log
+}
+
+// recheckDelay is the wait before lagging nodes are queried again. It is longer than the client's
+// retransmission delay.
+const recheckDelay = 300 * time.Millisecond
+
+// Take surveys a cluster. The result covers the records that were committed when Take began. Take
+// fails if it cannot list the metadata, or if cfg.Ask fails.
+func Take(ctx context.Context, cfg Config) (*Survey, error) {
+	s := &Survey{Unreadable: map[string]error{}, byID: map[protocol.NodeID]*meta.NodeRecord{}}
+	if err := s.readNodes(ctx, &cfg); err != nil {
+		return nil, err
+	}
+	var err error
+	if s.Answers, err = cfg.Ask(ctx, s.Nodes); err != nil {
+		return nil, err
+	}
+	// Read the logs after querying the nodes. An older history would let void copies count.
+	if err := s.readLogs(ctx, &cfg); err != nil {
+		return nil, err
+	}
+	lagging := false
+	for _, l := range s.Logs {
+		s.assess(l)
+		lagging = lagging || slices.ContainsFunc(l.Problems, func(p protection.Problem) bool { return p.Lags })
+	}
+	if lagging {
+		if err := s.recheck(ctx, &cfg); err != nil {
+			return nil, err
+		}
+	}
+	for _, l := range s.Logs {
+		s.Summary.Add(l.Goal, &l.Result, 1)
+	}
+	return s, ctx.Err()
+}
+
+func (s *Survey) readNodes(ctx context.Context, cfg *Config) error {
+	var only Log
+	if cfg.Only != "" {
+		if err := only.reload(ctx, cfg.Catalog, cfg.Only); err != nil {
+			return err
+		}
+	}
+	for n, err := range cfg.Catalog.Nodes(ctx) {
+		if err != nil {
+			return err
+		}
+		if cfg.Only == "" || only.names(n.Record.ID) {
+			s.Nodes, s.byID[n.Record.ID] = append(s.Nodes, n.Record), &n.Record
+		}
+	}
+	return nil
+}
+
+func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
+	logs := cfg.Catalog.Logs(ctx, "")
+	if cfg.Only != "" {
+		logs = func(yield func(meta.Log, error) bool) { yield(cfg.Catalog.Load(ctx, cfg.Only)) }
+	}
+	for m, err := range logs {
+		l := new(Log)
+		if err == nil {
+			err = l.set(ctx, cfg.Catalog, &m.Record)
+		}
+		switch {
+		case err != nil && (m.Record.Name == "" || errors.Is(err, meta.ErrUnavailable)):
+			return err
+		case err != nil:
+			s.Unreadable[m.Record.Name] = err
+		case l.N == 0:
+			s.Unopened++
+		default:
+			s.Logs = append(s.Logs, l)
+		}
+	}
+	return nil
+}
+
+// recheck queries the nodes again. An active log advances between the replies of its nodes, so a
+// healthy node can appear to lag. Only the records that existed at the first query count.
+func (s *Survey) recheck(ctx context.Context, cfg *Config) (err error) {
+	delay := recheckDelay
+	for _, a := range s.Answers {
+		delay = max(delay, recheckDelay+a.Cached)
+	}
+	if err := cfg.Sleep(ctx, delay); err != nil {
+		return err
+	}
+	if s.Answers, err = cfg.Ask(ctx, s.Nodes); err != nil {
+		return err
+	}
+	for _, l := range s.Logs {
+		top := l.Top
+		if s.outdated(l) {
+			if err := l.reload(ctx, cfg.Catalog, l.Name); errors.Is(err, meta.ErrNotFound) {
+				l.N = 0
+			} else if err != nil {
+				return err
+			}
+		}
+		if l.input.Through = &top; l.N > 0 {
+			s.assess(l)
+		}
+	}
+	s.Logs = slices.DeleteFunc(s.Logs, func(l *Log) bool { return l.N == 0 }) // deleted meanwhile
+	return nil
+}
+
+// outdated reports whether l's metadata may have changed. That is so if a member has activated a
+// newer epoch, or may have dropped the log.
+func (s *Survey) outdated(l *Log) bool {
+	return slices.ContainsFunc(l.ensemble, func(m protocol.Member) bool {
+		a := s.Answers[m.Node]
+		if a == nil {
+			return false
+		}
+		c, ok := a.Logs[l.id]
+		return !ok || c.Activated > l.input.History.Last().Epoch
+	})
+}
+
+func (l *Log) reload(ctx context.Context, c *meta.Catalog, name string) error {
+	m, err := c.Load(ctx, name)
+	if err != nil {
+		return err
+	}
+	return l.set(ctx, c, &m.Record)
+}
+
+// set replaces l with the facts of a metadata record.
+func (l *Log) set(ctx context.Context, c *meta.Catalog, r *meta.LogRecord) (err error) {
+	var e protocol.Ensemble
+	if r.Ensemble != "" {
+		if e, err = c.LoadEnsemble(ctx, r.Ensemble); err != nil {
+			return err
+		}
+	}
+	goal := r.Goal()
+	*l = Log{
+		Name: r.Name, ID: r.ID.String(), N: len(e), Qw: r.Options.Qw, Profile: goal.Survive, Goal: goal,
+		Takeovers: len(r.History), id: r.ID, ensemble: e, input: Input(r),
+	}
+	return nil
+}
+
+// Input returns the part of the input of protection.Assess that comes from a log's metadata record.
+// The caller adds the members.
+func Input(r *meta.LogRecord) protection.Log {
+	return protection.Log{
+		Goal: r.Goal(), Qw: r.Options.Qw, History: r.History, TrimBefore: r.TrimBefore,
+		Lost: r.LostRanges().Ranges(), Memory: r.Options.Durability == meta.Memory,
+	}
+}
+
+// names reports whether the log's ensemble has a member with this name.
+func (l *Log) names(id protocol.NodeID) bool {
+	return slices.ContainsFunc(l.ensemble, func(m protocol.Member) bool { return m.Node == id })
+}
+
+// assess computes l's results from the current answers.
+func (s *Survey) assess(l *Log) {
+	l.input.Members = make([]protection.Member, len(l.ensemble))
+	var below time.Duration
+	var newest protocol.LSN
+	l.Unarchived = nil
+	for i, e := range l.ensemble {
+		m := &l.input.Members[i]
+		*m = protection.Member{Node: string(e.Node), Zone: e.Zone, Absent: s.absence(e, l.id)}
+		if m.Absent != "" {
+			continue
+		}
+		c, ok := s.Answers[e.Node].Logs[l.id]
+		if !ok {
+			c.Report = s.Answers[e.Node].Other
+		}
+		m.Zone, m.Host, m.Report = s.byID[e.Node].Zone, s.byID[e.Node].Host, c.Report
+		below = max(below, c.BelowFor)
+		// The node with the newest view of the archive has the best figure.
+		if l.Unarchived == nil || c.Archived > newest || c.Archived == newest && c.Bytes > *l.Unarchived {
+			l.Unarchived, newest = &m.Bytes, c.Archived
+		}
+	}
+	if l.Result, l.BelowForMS = protection.Assess(&l.input), 0; l.Below != "" {
+		l.BelowForMS = below.Milliseconds()
+	}
+	if l.Archived {
+		l.Unarchived = new(uint64)
+	}
+}
+
+// absence says why a member does not count for a log, or returns "".
+func (s *Survey) absence(m protocol.Member, log protocol.LogID) string {
+	n, a := s.byID[m.Node], s.Answers[m.Node]
+	switch {
+	case n == nil:
+		return "is not registered"
+	case n.Incarnation != m.Incarnation:
+		return "has a replaced disk"
+	case n.State == meta.Retired:
+		return "is retired"
+	case a == nil && n.Failed:
+		return "has failed"
+	case a == nil && n.Stopped:
+		return "is stopped"
+	case a == nil:
+		return "does not answer"
+	}
+	if _, ok := a.Logs[log]; !ok && a.Incomplete {
+		return "sent an incomplete report"
+	}
+	return ""
+}
+
+// StateOf returns a node's state in one word: active, draining, retired, stopped or failed. A node
+// that answers is neither stopped nor failed, whatever its record says.
+func StateOf(n *meta.NodeRecord, answers bool) string {
+	switch {
+	case answers || n.State == meta.Retired:
+	case n.Failed:
+		return "failed"
+	case n.Stopped:
+		return "stopped"
+	}
+	return string(n.State)
+}
