@@ -84,6 +84,7 @@ exit code is 0 if the search visited every state and found no violation.`,
 	opened := f.Bool("opened", false, "begin with a log that is open and active on every node")
 	tails := f.Bool("tails", false,
 		"request the tail together with the promise, as real clients do; enlarges the search")
+	forwarder := f.Bool("forwarder", false, "put all nodes but one into another zone, where one forwards to the others")
 	symmetry := f.Bool("no-symmetry", false, "distinguish states that differ only in node names")
 	rules := f.String("rules", "",
 		"enable this mutant and find the shortest path to a violation (needs btrlog-mutants)")
@@ -94,7 +95,7 @@ exit code is 0 if the search visited every state and found no violation.`,
 		args := []string{
 			"explore", fmt.Sprintf("-opened=%t", *opened), fmt.Sprintf("-tails=%t", *tails),
 			fmt.Sprintf("-no-symmetry=%t", *symmetry), "-rules=" + *rules, fmt.Sprintf("-v=%t", *verbose),
-			fmt.Sprintf("-json=%t", asJSON),
+			fmt.Sprintf("-json=%t", asJSON), fmt.Sprintf("-forwarder=%t", *forwarder),
 		}
 		for _, n := range numbers {
 			args = append(args, fmt.Sprintf("-%s=%s", n, f.Lookup(n).Value))

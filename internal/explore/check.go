@@ -137,9 +137,12 @@ func (f *Result) Text(o Options) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "world: %d nodes, write quorum %d, %d opens (%d by a live writer), %d records, %d crashes, "+
 		"%d wiped disks, %d damaged records; loss, duplication and reordering without bound; node symmetry %v\n",
-		o.Nodes, o.Qw, o.Writers, o.Reopens, o.Records, o.Crashes, o.Wipes, o.Damages, !o.NoSymmetry)
+		o.Nodes, o.Qw, o.Writers, o.Reopens, o.Records, o.Crashes, o.Wipes, o.Damages, !o.NoSymmetry && !o.Forwarder)
 	if o.Opened {
 		b.WriteString("the search starts with an open log\n")
+	}
+	if o.Forwarder {
+		b.WriteString("all nodes but the first are in another zone, where one forwards to the others\n")
 	}
 	if o.Tails {
 		b.WriteString("tails are read with the promise\n")

@@ -29,6 +29,10 @@ type Options struct {
 	// Tails makes each opener read the tail along with its Open request, as the real client does.
 	// This adds many states.
 	Tails bool
+	// Forwarder puts the clients and the first node into one zone, and the other nodes into a
+	// second zone. One of those then forwards messages to the rest. Node names influence which one,
+	// so this option implies NoSymmetry.
+	Forwarder bool
 	// NoSymmetry makes the search treat states as distinct even if they differ only in the names of
 	// nodes.
 	NoSymmetry bool
@@ -58,6 +62,17 @@ func (o *Options) Check() error {
 		return fmt.Errorf("%d crashes, %d wipes, %d re-opens: 0 to 15", o.Crashes, o.Wipes, o.Reopens)
 	}
 	return nil
+}
+
+// zone returns the zone of node i. The clients are in the zone of node 0.
+func (o *Options) zone(i int) string {
+	switch {
+	case !o.Forwarder:
+		return ""
+	case i == 0:
+		return "near"
+	}
+	return "far"
 }
 
 // Result is the outcome of an exploration.
@@ -153,6 +168,7 @@ const (
 // Run visits every reachable state of a small world in breadth-first order, and checks S1 to S6 in
 // each. It stops at the first violation and returns a shortest path to it.
 func Run(o Options) *Result {
+	o.NoSymmetry = o.NoSymmetry || o.Forwarder
 	begun, cpu := time.Now(), simkit.CPUTime()
 	x := &explorer{
 		options:   o,
@@ -186,7 +202,8 @@ func (x *explorer) first() *state {
 	var e protocol.Ensemble
 	for i := range x.options.Nodes {
 		s.nodes = append(s.nodes, x.root(true, i, incOf(i, 0)))
-		e = append(e, protocol.Member{Node: protocol.NodeID(rune('a' + i)), Incarnation: incOf(i, 0)})
+		e = append(e, protocol.Member{Node: protocol.NodeID(rune('a' + i)), Incarnation: incOf(i, 0),
+			Zone: x.options.zone(i)})
 	}
 	for i := range x.options.Writers {
 		s.clients = append(s.clients, x.root(false, i, 0))

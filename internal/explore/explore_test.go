@@ -16,6 +16,7 @@ func TestExploreSmallWorlds(t *testing.T) {
 		{Nodes: 2, Qw: 2, Writers: 2, Records: 2, Flights: 1},           // the second record is held
 		{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Crashes: 1, Wipes: 1}, // the default of btrlog sim explore
 		{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Tails: true},
+		{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Opened: true, Forwarder: true},
 	}
 	for _, o := range worlds {
 		f := Run(o)

@@ -22,6 +22,11 @@ func TestExploreFindsMutants(t *testing.T) {
 			"S4",
 		},
 		{protocol.Rules{ReadWithoutFence: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
+		{
+			protocol.Rules{AckForPeers: true},
+			Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Opened: true, Forwarder: true},
+			"S",
+		},
 		{protocol.Rules{NoRepair: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
 		{protocol.Rules{CommitBelowQuorum: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
 	} {

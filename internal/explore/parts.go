@@ -103,6 +103,7 @@ type message struct {
 	prints   []fingerprint
 	epoch    protocol.Epoch
 	inc      protocol.Incarnation
+	also     protocol.Ensemble // the peers to which the receiver passes the message
 }
 
 // machine holds the real state machines of one part.
@@ -185,6 +186,11 @@ func (m *machine) stepNode(in input) (e effect, out []message) {
 		return e, nil
 	}
 	msg := &m.explorer.messages[in.arg]
+	for _, peer := range msg.also {
+		// The peer replies to the client, so the copy keeps the client as its sender.
+		out = append(out, message{body: protocol.Readdressed(msg.body.(protocol.Request), peer.Incarnation),
+			from: msg.from, to: int(peer.Node[0] - 'a'), epoch: msg.epoch})
+	}
 	var o protocol.Out
 	if w, ok := msg.body.(openWithTail); ok {
 		m.shard.Step(now, protocol.Peer(msg.from), w.Open, &o)
@@ -311,6 +317,7 @@ func (m *machine) stepClient(in input) (e effect, out []message) {
 			BlockBytes: 1 << 10,
 			TailBytes:  tail,
 			Deadline:   1 << 60,
+			Zone:       x.options.zone(0),
 			Rules:      x.options.Rules,
 			Settings:   protocol.Settings{Name: "log", Window: 16, SegmentBytes: protocol.MinSegmentBytes},
 		})
@@ -380,8 +387,9 @@ func (m *machine) pump(e *effect, out *[]message, tick bool, held int) {
 				l.body = openWithTail{l.body.(*protocol.Open), f}
 				continue
 			}
-			*out = append(*out, message{body: s.Msg, from: from, to: int(s.To[0] - 'a'), epoch: m.epoch})
+			*out = append(*out, message{body: s.Msg, from: from, to: int(s.To[0] - 'a'), epoch: m.epoch, also: s.Also})
 		}
+		o.TakeFallbacks() // the count must not make states differ
 		if i := o.PendingInstall(); i != nil {
 			m.install = i
 		}
@@ -417,9 +425,9 @@ func (m *machine) pump(e *effect, out *[]message, tick bool, held int) {
 	if w == nil {
 		return
 	}
-	for _, s := range w.TakeSends(nil) {
+	for _, s := range w.Route(now, w.TakeSends(nil)) {
 		to := w.Ensemble()[s.Node]
-		l := message{from: from, to: int(to.Node[0] - 'a'), epoch: w.Epoch()}
+		l := message{from: from, to: int(to.Node[0] - 'a'), epoch: w.Epoch(), also: w.Ensemble().Subset(s.Also)}
 		switch s.Kind {
 		case protocol.SendAppend:
 			if tick && s.From < w.Next()-protocol.LSN(held) {
@@ -436,6 +444,7 @@ func (m *machine) pump(e *effect, out *[]message, tick bool, held int) {
 		}
 		*out = append(*out, l)
 	}
+	w.TakeFallbacks()
 	w.NeedsRecordCheck() // ignored: a writer that never checks the metadata has more behaviours
 	for m.reported < w.Committed() {
 		m.reported++
@@ -559,6 +568,7 @@ func (x *explorer) internMessage(l message) uint32 {
 		d.word(uint64(to))
 		d.word(uint64(from))
 		d.value(reflect.ValueOf(&l.body).Elem())
+		d.value(reflect.ValueOf(l.also))
 		x.buf = d.buf
 		f := fingerprintOf(d.buf)
 		if i == 0 {
@@ -604,5 +614,9 @@ func (x *explorer) describe(l *message) string {
 		}
 		return fmt.Sprintf("w%d", i-x.options.Nodes+1)
 	}
-	return fmt.Sprintf("%s → %s: %s", name(l.from), name(l.to), simkit.Describe(l.body))
+	to := name(l.to)
+	for _, peer := range l.also {
+		to += " → " + string(peer.Node)
+	}
+	return fmt.Sprintf("%s → %s: %s", name(l.from), to, simkit.Describe(l.body))
 }

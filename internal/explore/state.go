@@ -113,7 +113,9 @@ func (x *explorer) idle(s *state, n uint32) bool {
 		return false // the node may forget it
 	}
 	for _, r := range e.out {
-		if x.messages[r].to >= x.options.Nodes && !x.idle(s, r) {
+		// A forwarded copy stays in flight by itself, so the forwarder need not send it again.
+		_, sent := slices.BinarySearch(s.inFlight, r)
+		if (!sent || x.messages[r].to >= x.options.Nodes) && !x.idle(s, r) {
 			return false
 		}
 	}

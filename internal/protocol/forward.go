@@ -45,6 +45,14 @@ func (m Members) All() iter.Seq[int] {
 	}
 }
 
+// Subset returns the members whose indices are in the set, or nil if the set is empty.
+func (e Ensemble) Subset(set Members) (members Ensemble) {
+	for i := range set.All() {
+		members = append(members, e[i])
+	}
+	return members
+}
+
 // Forwardable reports whether a node may pass messages of this kind to a peer. The reply to each of
 // them is a single Ack.
 func (k Kind) Forwardable() bool {
@@ -305,8 +313,8 @@ func (o *Opener) merge(sends []OpenSend, first int) OpenSend {
 	if also.Has(first) {
 		at[first] = at[forwarder]
 	}
+	s.Also = o.cfg.Target.Subset(also)
 	for i := range also.All() {
-		s.Also = append(s.Also, o.cfg.Target[i])
 		sends[at[i]].Msg = nil
 	}
 	return s
@@ -321,10 +329,10 @@ type hold struct {
 // waitsForPeer reports whether the next unit for c should wait until it can also go to the peers of
 // c. Each node has its own limit on units in flight, so the nodes of a zone would otherwise get the
 // same unit at different times, and it would cross twice. If the wait expires, c goes ahead alone
-// until the peer has caught up.
+// until the peer has caught up. An open without Patience never waits.
 func (o *Opener) waitsForPeer(c *contact) bool {
 	p := &c.pace
-	if len(p.lost) > 0 || !o.unsent(c) {
+	if o.cfg.Patience == 0 || len(p.lost) > 0 || !o.unsent(c) {
 		return false
 	}
 	for i := range o.router.routes[o.cfg.Target.Index(c.member.Incarnation)].peers.All() {

@@ -27,11 +27,12 @@ var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for 
 //   - KeepForgottenPromise needs a fenced writer to coincide with a loss: script h18.
 //   - DoubtWithoutWindow needs a late append to coincide with a loss and a repair: script h19.
 //   - NoLossSkip, KeepLostCopies and LoseUnasked: TestLossSimulationKillsMutants.
+//   - AckForPeers needs zones: script forward_own_ack, internal/sim, internal/explore.
 //   - The rules against a lying node need one: TestLiarKillsMutants.
 //   - LeaveDespitePromise and LeaveSilently: the scripts p17_*, internal/sim.
 //   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.
 var simKills = map[string]bool{
-	"RefusalIsGone":    false,
+	"RefusalIsGone": false, "AckForPeers": false,
 	"ReadWithoutFence": true, "PromiseNotDurable": true, "DecideEarly": true, "DamagedIsAbsent": false,
 	"DoubtIsAbsent": true, "DoubtEndsAtOnce": true, "DoubtWithoutWindow": false,
 	"KeepForgottenPromise": false, "RepairKeepsLabel": true, "KeepPartialBatch": false,

@@ -39,6 +39,8 @@ type Rules struct {
 	LabelIsOwner bool
 	// CommitBelowQuorum breaks P9: a record commits with only Qw − 1 copies.
 	CommitBelowQuorum bool
+	// AckForPeers breaks P9 (FW1): a forwarder's ack also counts for the other members in its zone.
+	AckForPeers bool
 	// WrongIncarnationAnswers breaks P4 (X9, R3): a node accepts requests for another incarnation
 	// and replies in that incarnation's name.
 	WrongIncarnationAnswers bool

@@ -20,6 +20,7 @@ import (
 //
 //	nodes a b c [qw=2]        create nodes and the log's metadata
 //	node d                    create a node outside the ensemble
+//	zones x=a,w y=b,c         put nodes and clients into zones, before the first open
 //	set OPTION…               set options for later opens:
 //	  window=4 block=64         window and block size
 //	  tail=64                   bytes of the tail to prefetch with Open
@@ -230,6 +231,8 @@ func (s *script) run(name string, args []string, line string) string {
 		w.reg.ensemble, w.reg.qw = w.members(rest...), atoi(opt["qw"], len(rest)/2+1)
 	case "node":
 		w.addNode(rest[0])
+	case "zones":
+		w.setZones(opt)
 	case "set":
 		w.settings.Window = uint32(atoi(opt["window"], int(w.settings.Window)))
 		w.block = atoi(opt["block"], w.block)

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sort"
@@ -41,6 +42,8 @@ type packet struct {
 	from, to string
 	msg      Message
 	held     bool
+	also     Ensemble // the receiver passes the message to these peers
+	client   string   // the original sender of a forwarded message
 }
 
 // register is the log's record (P1, P7, A6).
@@ -90,8 +93,9 @@ type world struct {
 	net      []*packet
 	nextPkt  int
 	nextInc  Incarnation
-	holds    []string        // patterns of messages that wait
-	cuts     map[string]bool // "x->y": dropped at once
+	holds    []string          // patterns of messages that wait
+	cuts     map[string]bool   // "x->y": dropped at once
+	zones    map[string]string // of nodes and clients
 	archive  []object
 	unlisted int // of the newest objects, those that no listing shows yet
 	ever     map[Incarnation]map[recKey]bool
@@ -214,7 +218,7 @@ func (n *wnode) sortedRecs() []recKey {
 func (w *world) step(n *wnode, crash bool, pkts ...*packet) {
 	w.out.Reset()
 	for _, p := range pkts {
-		n.shard.Step(w.now, Peer(w.clientIndex(p.from)), p.msg.(Request), &w.out)
+		n.shard.Step(w.now, Peer(w.clientIndex(cmp.Or(p.client, p.from))), p.msg.(Request), &w.out)
 	}
 	if crash {
 		w.crash(n)
@@ -283,17 +287,19 @@ func (n *wnode) fill(r *ReplyOut) {
 	}
 }
 
-func (w *world) send(from, to string, m Message) {
-	if w.cuts[from+"->"+to] {
+func (w *world) send(from, to string, m Message) { w.post(&packet{from: from, to: to, msg: m}) }
+
+func (w *world) post(p *packet) {
+	if w.cuts[p.from+"->"+p.to] {
 		return
 	}
 	if w.lie != nil {
-		if m = w.lie(from, m); m == nil {
+		if p.msg = w.lie(p.from, p.msg); p.msg == nil {
 			return
 		}
 	}
 	w.nextPkt++
-	p := &packet{id: w.nextPkt, from: from, to: to, msg: m}
+	p.id = w.nextPkt
 	for _, pat := range w.holds {
 		if p.matches(pat) {
 			p.held = true
@@ -323,7 +329,26 @@ func (p *packet) matches(pattern string) bool {
 	return true
 }
 
-func (p *packet) String() string { return fmt.Sprintf("%s->%s %s", p.from, p.to, describe(p.msg)) }
+func (p *packet) String() string {
+	s := fmt.Sprintf("%s->%s %s", p.from, p.to, describe(p.msg))
+	for _, peer := range p.also {
+		s += " +" + string(peer.Node)
+	}
+	return s
+}
+
+// setZones takes the comma-separated names of the nodes and clients in each zone.
+func (w *world) setZones(zones map[string]string) {
+	w.zones = map[string]string{}
+	for zone, names := range zones {
+		for name := range strings.SplitSeq(names, ",") {
+			w.zones[name] = zone
+		}
+	}
+	for i := range w.reg.ensemble {
+		w.reg.ensemble[i].Zone = w.zones[string(w.reg.ensemble[i].Node)]
+	}
+}
 
 func (w *world) remove(p *packet) {
 	for i, q := range w.net {
@@ -339,6 +364,10 @@ func (w *world) deliver(p *packet, crash bool) {
 	w.remove(p)
 	if n := w.node(p.to); n != nil {
 		if n.shard != nil {
+			for _, peer := range p.also {
+				m := Readdressed(p.msg.(Request), peer.Incarnation)
+				w.post(&packet{from: n.name, to: string(peer.Node), msg: m, client: p.from})
+			}
 			w.step(n, crash, p)
 		}
 		return
@@ -367,7 +396,7 @@ func (w *world) handle(c *client, m Reply) {
 func (w *world) members(names ...string) Ensemble {
 	var e Ensemble
 	for _, name := range names {
-		e = append(e, Member{Node: NodeID(name), Incarnation: w.node(name).inc})
+		e = append(e, Member{Node: NodeID(name), Incarnation: w.node(name).inc, Zone: w.zones[name]})
 	}
 	return e
 }
@@ -405,6 +434,7 @@ func (w *world) open(c *client, target Ensemble, qw int, loss *AcceptLoss) error
 		HistoryLimit: w.entries,
 		Patience:     w.patience,
 		Committed:    committed,
+		Zone:         w.zones[c.name],
 		Rules:        w.rules,
 	})
 	if err != nil {
@@ -460,7 +490,7 @@ func (w *world) pump(c *client) {
 	}
 	if o := c.opener; o != nil {
 		for _, s := range o.Sends(nil) {
-			w.send(c.name, string(s.To), s.Msg)
+			w.post(&packet{from: c.name, to: string(s.To), msg: s.Msg, also: s.Also})
 		}
 		if o.NeedsRecordCheck() {
 			o.RecordSeen(w.reg.epoch, w.reg.deleted)
@@ -492,16 +522,17 @@ func (w *world) pump(c *client) {
 		}
 	}
 	if wr := c.writer; wr != nil {
-		for _, s := range wr.TakeSends(nil) {
-			to := string(wr.Ensemble()[s.Node].Node)
+		for _, s := range wr.Route(w.now, wr.TakeSends(nil)) {
+			p := &packet{from: c.name, to: string(wr.Ensemble()[s.Node].Node), also: wr.Ensemble().Subset(s.Also)}
 			switch s.Kind {
 			case SendAppend:
 				m := &Append{}
 				wr.Fill(s, m, nil)
-				w.send(c.name, to, m)
+				p.msg = m
 			default:
-				w.send(c.name, to, wr.Message(s))
+				p.msg = wr.Message(s)
 			}
+			w.post(p)
 		}
 		if wr.NeedsRecordCheck() {
 			wr.RecordSeen(w.reg.epoch, w.reg.epoch, w.reg.deleted)

@@ -618,6 +618,9 @@ func (w *Writer) ackAppend(now Time, i int, a *Ack, silent bool) {
 			arrived++
 		}
 		s.acks |= bit
+		if Mutated(w.cfg.Rules.AckForPeers) && w.router != nil {
+			s.acks |= uint16(w.router.routes[i].peers)
+		}
 	}
 	lo := n.firstUnacked
 	for n.firstUnacked <= w.inFlight.lastSent && w.slot(n.firstUnacked).acks&bit != 0 {

@@ -152,7 +152,7 @@ func (c *client) choose(
 		if err != nil {
 			return nil, err
 		}
-		m := protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation}
+		m := protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation, Zone: rec.Record.Zone}
 		if slices.Contains(gone, m.Incarnation) {
 			continue // its old disk must not hold the log
 		}
@@ -190,7 +190,7 @@ func (c *client) others(recorded protocol.Ensemble) (protocol.Ensemble, error) {
 		if err != nil {
 			return nil, err
 		}
-		m := protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation}
+		m := protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation, Zone: rec.Record.Zone}
 		if recorded.Index(m.Incarnation) < 0 {
 			e = append(e, m)
 		} else {
@@ -351,7 +351,7 @@ func (c *client) drive(
 		Target: target, TargetQw: rec.Options.Qw, BlockBytes: w.params.blockBytes, FetchBytes: 16 << 10,
 		CopyBytes: 8 << 10, TailBytes: []int{0, 256, 16 << 10}[rec.Epoch%3],
 		Deadline: deadline, Rules: w.mutant.Rules, HistoryLimit: w.params.entries,
-		Settings: rec.Settings(), Committed: o.committed,
+		Settings: rec.Settings(), Committed: o.committed, Zone: c.zone(),
 		Patience: []protocol.Time{protocol.DefaultPatience, 50 * millisecond}[rec.Epoch%2],
 	})
 	if err != nil {
@@ -376,7 +376,7 @@ func (c *client) drive(
 		}
 		sends = op.Sends(sends[:0])
 		for _, s := range sends {
-			c.send(s.To, s.Msg)
+			c.sendVia(s.To, s.Msg, s.Also)
 			c.dieRepairing(op.Stage())
 		}
 		if op.NeedsRecordCheck() {

@@ -98,6 +98,7 @@ func mainExplore(args []string, stdout, stderr io.Writer) int {
 	f.IntVar(&o.Crashes, "crashes", 1, "number of node crashes, each followed by a restart")
 	f.IntVar(&o.Wipes, "wipes", 1, "how many disks are replaced by empty ones")
 	f.BoolVar(&o.Tails, "tails", false, "request the tail together with the promise, as real clients do")
+	f.BoolVar(&o.Forwarder, "forwarder", false, "one node forwards messages to the others in its zone")
 	f.IntVar(&o.Damages, "damages", 0, "how many records on disks are damaged, 0 or 1")
 	f.IntVar(&o.Reopens, "reopens", 0, "maximum number of opens in which a running writer reopens its own log")
 	f.IntVar(&o.Flights, "flights", 0, "number of messages that a writer may have in flight; 0 means no limit")

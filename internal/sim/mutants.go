@@ -115,6 +115,10 @@ func mutants() []Mutant {
 				"P4, X9: a node accepts and answers requests for a former incarnation", func(r *protocol.Rules) {
 					r.WrongIncarnationAnswers = true
 				})),
+		explored(explore.Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Opened: true, Forwarder: true},
+			r("ack-for-peer", "P9, FW1: a forwarder acknowledges for its peer", func(r *protocol.Rules) {
+				r.AckForPeers = true
+			})),
 		r("refusal-is-gone",
 			"P4: a node counts as gone when another node refuses at its old address",
 			func(r *protocol.Rules) {

@@ -74,6 +74,8 @@ func (w *world) fault(name string) {
 				w.net.block(n.endpoint, c.endpoint, w.now+length)
 			}
 		}
+	case "splitZone":
+		w.splitZone(n, w.now+length)
 	case "cutOff":
 		// Cut each client off from a separately chosen random set of nodes, but leave it able to
 		// reach a read quorum.

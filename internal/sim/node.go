@@ -101,7 +101,7 @@ func (n *node) format() {
 func (n *node) register() {
 	_, err := n.world.newBareCatalog().RegisterNode(context.Background(), meta.Registration{Force: true,
 		Node: meta.NodeRecord{ID: n.id, Incarnation: n.inc, UDP: fmt.Sprintf("127.0.0.1:%d", n.address+1), Shards: 1,
-			Start: fmt.Sprintf("start-%d", n.life)}})
+			Zone: n.zone(), Start: fmt.Sprintf("start-%d", n.life)}})
 	if err != nil {
 		panic(fmt.Sprintf("register node: %v", err))
 	}
@@ -287,7 +287,7 @@ func (n *node) batch() {
 			n.inbox = append(n.inbox, inbox[i:]...) // a batch must fit in one file, as on a real node
 			break
 		}
-		if r.Reset(p.bytes, cluster) != nil {
+		if p = n.unwrap(p); r.Reset(p.bytes, cluster) != nil {
 			continue
 		}
 		for r.Next() {

@@ -79,6 +79,9 @@ type params struct {
 
 	// shareEvery is how often writers send together; see sharedSocket. 0 means that they never do.
 	shareEvery protocol.Time
+	// zones is the number of zones that have nodes; see forward.go. 0 means that there are no
+	// zones.
+	zones int
 }
 
 type weighted struct {
@@ -217,6 +220,7 @@ func draw(seed uint64) *params {
 	if p.logs > 1 && slices.Contains([]uint64{9, 13, 16, 17, 19, 20, 21, 22, 24, 30}, seed%53) {
 		p.shareEvery = between(derive(seed, "sharing"), millisecond/2, 3*millisecond)
 	}
+	p.drawZones()
 	return p
 }
 
@@ -300,6 +304,9 @@ func (p *params) String() string {
 	if p.shareEvery > 0 {
 		f += "; logs share packets every " + ms(p.shareEvery)
 	}
+	if p.zones > 0 {
+		f += fmt.Sprintf("; %d zones with forwarders", p.zones)
+	}
 	if p.moveLoss > 0 {
 		f += fmt.Sprintf("; logs move under %.0f %% loss", 100*p.moveLoss)
 	}
@@ -331,6 +338,7 @@ func ms(t protocol.Time) string { return fmt.Sprintf("%.3fms", float64(t)/1e6) }
 type counters struct {
 	Packets, Lost, Duplicated, Delayed, Partitioned  int
 	SharedPackets                                    int // packets with messages of several logs
+	Forwarded, Fallbacks                             int // packets that peers got; see forward.go
 	StoreRequests, StoreOutages, StaleLists          int
 	OneWayPartitions, Starved, WipesInTakeover       int
 	AppliedButUnknown, StoreConflicts, HiddenRetries int
@@ -384,7 +392,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"KillsAtStore", "KillsInPacking", "CalmPuts", "PowerCutsOfAll", "Wipes", "DamagedSeen",
 	"Moves", "NodesFoundAgain",
 	"AppliedButUnknown", "StaleReturners", "PartialActivations", "HoledSegments", "EnsembleChanges", "Zombies",
-	"Fenced", "Duplicated", "SharedPackets",
+	"Fenced", "Duplicated", "SharedPackets", "Forwarded", "Fallbacks",
 	"Lost", "Delayed", "Partitioned", "OneWayPartitions", "Starved", "WipesInTakeover", "StoreOutages",
 	"StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired",
 	"Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed",

@@ -194,16 +194,17 @@ func (a *writerActor) flush() {
 	if a.mustDefer() {
 		return
 	}
-	a.sends = a.writer.TakeSends(a.sends[:0])
+	a.sends = a.writer.Route(a.world.now, a.writer.TakeSends(a.sends[:0]))
+	a.world.counters.Fallbacks += a.writer.TakeFallbacks()
 	for _, s := range a.sends {
-		to := a.writer.Ensemble()[s.Node].Node
+		to, peers := a.writer.Ensemble()[s.Node].Node, a.writer.Ensemble().Subset(s.Also)
 		switch s.Kind {
 		case protocol.SendAppend:
 			var m protocol.Append
 			a.buf = a.writer.Fill(s, &m, a.buf[:0])
-			a.send(to, &m)
+			a.sendVia(to, &m, peers)
 		default:
-			a.send(to, a.writer.Message(s))
+			a.sendVia(to, a.writer.Message(s), peers)
 		}
 	}
 }
