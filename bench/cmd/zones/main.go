@@ -21,6 +21,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -48,8 +49,9 @@ func main() {
 	}
 }
 
-// order asks a writer to append records. The reply is a list of their latencies.
-type order struct{ Records, Bytes int }
+// order asks a writer to append records. The reply lists the time that each step took: an append,
+// and the wait until fewer than Depth records are in flight.
+type order struct{ Records, Bytes, Depth int }
 
 // writer is a process that writes one log.
 type writer struct {
@@ -69,8 +71,8 @@ func (w *writer) append(o order) (took []time.Duration, err error) {
 }
 
 func run(args []string) (err error) {
-	if len(args) == 3 && args[0] == writerRole {
-		return serve(args[1], args[2])
+	if len(args) == 4 && args[0] == writerRole {
+		return serve(args[1], args[2], args[3])
 	}
 	cfg := zones.Config{Zones: 3, NodesPerZone: 2}
 	f := flag.NewFlagSet("zones", flag.ExitOnError)
@@ -78,12 +80,14 @@ func run(args []string) (err error) {
 	f.StringVar(&cfg.Dir, "dir", "/dev/shm", "directory for the nodes; six nodes on one disk would delay each other")
 	f.DurationVar(&cfg.Between, "between", 10*time.Millisecond, "round trip between zones")
 	f.DurationVar(&cfg.Inside, "inside", 2*time.Millisecond, "round trip within a zone")
+	quorum := f.Int("quorum", 4, "write quorum; above 4, a commit needs a forwarder's peer")
+	depth := f.Int("depth", 1, "appends in flight while bytes are counted")
 	records := f.Int("records", 500, "records for each writer, size and table; at least 50")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if *records < blockRecords {
-		return fmt.Errorf("-records must be at least %d", blockRecords)
+	if *records < blockRecords || *depth < 1 {
+		return fmt.Errorf("-records must be at least %d, and -depth at least 1", blockRecords)
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -96,28 +100,29 @@ func run(args []string) (err error) {
 	defer func() { err = errors.Join(err, c.Stop()) }()
 	writers := []*writer{{name: "forwarded", crossings: 2}, {name: "direct", crossings: 4}}
 	for _, w := range writers {
-		if w.process, err = c.Clients["a"].Start(self, writerRole, c.StoreURL(), w.name); err != nil {
+		w.process, err = c.Clients["a"].Start(self, writerRole, c.StoreURL(), w.name, strconv.Itoa(*quorum))
+		if err != nil {
 			return err
 		}
 		defer w.process.Stop()
 		for _, size := range sizes { // opens the streams, and lets the nodes find each other
-			if _, err := w.append(order{200, size}); err != nil {
+			if _, err := w.append(order{200, size, 1}); err != nil {
 				return err
 			}
 		}
 	}
-	fmt.Printf("6 nodes in 3 zones, write quorum 4, MTU 1500; round trips: %v between zones, %v inside\n",
-		cfg.Between, cfg.Inside)
-	return errors.Join(traffic(c, writers, *records), latency(writers, *records))
+	fmt.Printf("6 nodes in 3 zones, write quorum %d, MTU 1500; round trips: %v between zones, %v inside\n",
+		*quorum, cfg.Between, cfg.Inside)
+	return errors.Join(traffic(c, writers, *records, *depth), latency(writers, *records))
 }
 
-func traffic(c *zones.Cluster, writers []*writer, records int) (missed error) {
+func traffic(c *zones.Cluster, writers []*writer, records, depth int) (missed error) {
 	fmt.Printf("\nbytes across zones for each byte appended\n%8s  %-10s %8s %8s %8s\n",
 		"record", "sends", "payload", "target", "frames")
 	for _, size := range sizes {
 		for _, w := range writers {
 			t, err := c.Count(mark, func() error {
-				_, err := w.append(order{records, size})
+				_, err := w.append(order{records, size, depth})
 				return err
 			})
 			if err != nil {
@@ -138,14 +143,18 @@ func traffic(c *zones.Cluster, writers []*writer, records int) (missed error) {
 // blockRecords is how many records a writer appends before the other one has its turn.
 const blockRecords = 50
 
+// mostTimed limits the records of the second table, which are appended one at a time.
+const mostTimed = 500
+
 func latency(writers []*writer, records int) (missed error) {
+	records = min(records, mostTimed)
 	fmt.Printf("\nlatency of an append, in ms\n%8s  %14s %14s %14s %14s %10s\n",
 		"record", "forwarded p50", "direct p50", "forwarded p99", "direct p99", "p50 ratio")
 	for _, size := range sizes {
 		var took [2][]time.Duration
 		for range records / blockRecords {
 			for i, w := range writers {
-				block, err := w.append(order{blockRecords, size})
+				block, err := w.append(order{blockRecords, size, 1})
 				if err != nil {
 					return err
 				}
@@ -166,14 +175,18 @@ func latency(writers []*writer, records int) (missed error) {
 }
 
 // serve runs a writer process, which carries out the orders on its standard input.
-func serve(store, name string) error {
+func serve(store, name, quorum string) error {
+	qw, err := strconv.Atoi(quorum)
+	if err != nil {
+		return err
+	}
 	ctx := context.Background()
 	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: store, Zone: "a", NoForwarding: name == "direct"})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if _, err := client.Create(ctx, name, btrlog.LogOptions{Replicas: 6, WriteQuorum: 4, Zones: 3}); err != nil {
+	if _, err := client.Create(ctx, name, btrlog.LogOptions{Replicas: 6, WriteQuorum: qw, Zones: 3}); err != nil {
 		return err
 	}
 	w, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{})
@@ -191,8 +204,10 @@ func serve(store, name string) error {
 		for i := range took {
 			began := time.Now()
 			lsn, err := w.Append(ctx, record)
-			if err == nil {
+			if err == nil && i == len(took)-1 {
 				err = w.Sync(ctx, lsn)
+			} else if err == nil && i >= o.Depth-1 {
+				err = w.Sync(ctx, lsn-btrlog.LSN(o.Depth-1))
 			}
 			if err != nil {
 				return err
