@@ -14,7 +14,8 @@ import (
 //     need the same message at the same time (FW2).
 //   - A retransmitted append is never forwarded (FW3).
 //   - A member that does not reply to forwarded messages gets direct messages for a while. The
-//     pause doubles if it happens again soon (FW4).
+//     pause doubles if it happens again soon, and ends if a forwarded append turns out to be merely
+//     late (FW4).
 //   - The forwarder is a member that replies. A member that gets direct messages anyway is
 //     preferred, so a faulty forwarder swaps roles with its peer (FW5).
 
@@ -116,7 +117,8 @@ type route struct {
 	since       Time   // when that message was sent
 	suspect     bool   // the member has not replied since a retransmission
 	directUntil Time
-	pause       Time // length of the last period of direct messages
+	pause       Time  // length of the last period of direct messages
+	forwarded   Range // the latest run of consecutive LSNs that the writer has forwarded to the member
 }
 
 // newRouter returns nil if no message can be forwarded, so such logs pay nothing for routing.
@@ -136,6 +138,26 @@ func newRouter(log LogID, clientZone string, members Ensemble) *router {
 
 // heard notes a reply from member i.
 func (r *router) heard(i int) { r.routes[i].waiting, r.routes[i].suspect = false, false }
+
+// arrived notes that member i has received the first transmission of LSN x. If that copy was
+// forwarded, the forwarder works. Without this proof, ordinary jitter would lengthen the pauses
+// until a busy log hardly forwarded at all.
+func (r *router) arrived(i int, x LSN) {
+	if m := &r.routes[i]; m.forwarded.From <= x && x <= m.forwarded.To {
+		m.directUntil, m.pause = 0, 0
+	}
+}
+
+// noteForwarded records which records a send forwards.
+func (r *router) noteForwarded(s Send) {
+	for i := range s.Also.All() {
+		if run := &r.routes[i].forwarded; run.From != 0 && run.To+1 == s.From {
+			run.To = s.To
+		} else {
+			*run = Range{s.From, s.To}
+		}
+	}
+}
 
 // silenceBound returns how long a member may take to reply, given the smoothed round trip.
 func silenceBound(rtt Time) Time {
@@ -235,6 +257,9 @@ func (w *Writer) Route(now Time, sends []Send) []Send {
 		if group.Len() > 1 {
 			first := s.Node
 			s.Node, s.Also = r.choose(now, group)
+			if s.Kind == SendAppend {
+				r.noteForwarded(s)
+			}
 			served := s.Also | 1<<s.Node
 			if !served.Has(first) { // it takes over the forwarder's place in the list
 				sends[at[s.Node]].Node = first

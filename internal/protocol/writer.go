@@ -610,6 +610,11 @@ func (w *Writer) ackAppend(now Time, i int, a *Ack, silent bool) {
 			w.sampleRTT(now - s.sentAt)
 			n.rto, n.probes = w.baseRTO(), 0
 		}
+		// The first ack of a resent record may be for either copy, but a second ack accounts for
+		// both.
+		if s := w.slot(to); w.router != nil && (s.again&^s.acks)&bit == 0 {
+			w.router.arrived(i, to)
+		}
 	}
 	arrived := 0 // resent appends that this ack confirms
 	for x := from; x <= to; x++ {
