@@ -40,6 +40,7 @@ help: ## List the targets
 	@echo 'make torture DURATION=10m  run real processes under seeded faults; needs Linux and root'
 	@echo 'make powercut              cut the power of nodes in a virtual machine and verify the acknowledged records'
 	@echo 'make test-upgrade          build the previous release, upgrade from it under load, and roll back'
+	@echo 'make test-alerts           raise every alert by a real fault; .ci/alerts gets Prometheus and strace first'
 	@echo 'make test-pg               test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the version'
 	@echo 'make test-pg-versions      the same on PostgreSQL 17 and 18, which micromamba installs from conda-forge'
 	@echo 'make test-mount            test btrlog mount; needs root and FUSE, and .ci/mount installs the rest'
@@ -431,6 +432,14 @@ check-torture:
 .PHONY: test-upgrade
 test-upgrade: build ## An upgrade from the previous release under load, and back
 	@.ci/upgrade
+
+# The test mounts a small file system for each node, in a namespace that ends with it. Its scenarios mostly wait, so all
+# of them run at once. ALERTS='-v -run Faults/scenario/clock' passes flags.
+ALERTS ?=
+.PHONY: test-alerts
+test-alerts: ## Raise every alert by a real fault, and check its waiting time
+	@type prometheus promtool strace prlimit unshare >/dev/null || { echo "make test-alerts: .ci/alerts installs what is missing"; exit 1; }
+	@go test -tags alerts -count=1 -parallel 32 -timeout 900s -exec 'unshare --map-root-user --mount' ./internal/alerttest $(ALERTS)
 
 .PHONY: test-windows
 test-windows: ## The storage engine compiled for Windows, under Wine

@@ -132,6 +132,9 @@ var Table = []Row{
 		May:   []string{"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "."},
 		Why:   "it runs nodes as processes and observes them and their store from outside",
 	},
+	{Dir: "internal/alerttest", Tests: true,
+		May: []string{"metrics", "objstore", "internal/protocol", "internal/wire", "."},
+		Why: "it runs nodes as processes and observes them through Prometheus"},
 	{Dir: "internal/lint", Tests: true, Why: "the rules must run while the rest does not compile"},
 	{
 		Dir: "cmd/btrlog",

@@ -1,0 +1,273 @@
+# Alerting rules for Prometheus 2.42 or later. docs/ALERTS.md explains them.
+#
+# Scrape the nodes of each cluster in a job of their own, with a name that begins with "btrlog".
+# An alert with severity "page" needs a person now. One with severity "ticket" can wait for working hours.
+groups:
+  # Every node of a log reports it, so a sum would count the log several times.
+  - name: btrlog-protection
+    rules:
+      - alert: BtrlogDataAtRisk
+        expr: max by (job) (btrlog_node_bytes_at_risk) > 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "Committed records in {{ $labels.job }} are not archived and have too few copies."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/data-at-risk.md
+      - alert: BtrlogQuorumLost
+        expr: max by (job) (btrlog_node_logs_without_quorum) > 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "Logs in {{ $labels.job }} cannot commit, because too few of their nodes are up."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/quorum-lost.md
+      - alert: BtrlogZoneLossWouldBlock
+        expr: max by (job) (btrlog_node_logs_blocked_by_zone_loss) > 0
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Logs in {{ $labels.job }} would stop if one more zone failed."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/zone-lost.md
+      - alert: BtrlogBelowProfile
+        expr: max by (job) (btrlog_node_logs_below_profile) > 0
+        for: 1h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Logs in {{ $labels.job }} survive fewer failures than their profile promises."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/below-profile.md
+
+  - name: btrlog-nodes
+    rules:
+      # The protection alerts need a node that reports. This alert covers the case that none does.
+      - alert: BtrlogClusterDown
+        expr: max by (job) (up{job=~"btrlog.*"}) == 0 or absent(up{job=~"btrlog.*"})
+        for: 2m
+        labels:
+          severity: page
+        annotations:
+          summary: "Prometheus reaches no node of a BtrLog cluster. {{ $labels.job }}"
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/cluster-down.md
+      # The peers' view also covers a node that service discovery has dropped, and a broken link between nodes.
+      - alert: BtrlogNodeDown
+        expr: count by (job, peer) (btrlog_node_peer_down == 1)
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Node {{ $labels.peer }} does not reply to the heartbeats of {{ $value }} nodes."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/node-lost.md
+      - alert: BtrlogScrapeFailing
+        expr: up{job=~"btrlog.*"} == 0
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}, so that node's other alerts cannot fire."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/cluster-down.md
+      - alert: BtrlogClockSkew
+        expr: abs(btrlog_node_clock_skew_seconds) > 30
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the others by {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/clock-skew.md
+      # Release 0.1.0 has no version label. The inner count treats that as one more version.
+      - alert: BtrlogVersionSkew
+        expr: count by (job) (count by (job, version) (btrlog_node_info)) > 1
+        for: 24h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have run {{ $value }} different releases for a day."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/upgrade-stuck.md
+
+  - name: btrlog-disks
+    rules:
+      # A node exits after a disk error. It reports the error once it runs again.
+      - alert: BtrlogStoreLatched
+        expr: btrlog_node_store_latched_age_seconds < 24 * 3600
+        for: 1m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A disk error stopped {{ $labels.instance }} {{ $value | humanizeDuration }} ago."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-failing.md
+      - alert: BtrlogNodeUnhealthy
+        expr: btrlog_node_healthy == 0
+        for: 2m
+        labels:
+          severity: page
+        annotations:
+          summary: "A shard of {{ $labels.instance }} has stopped, or hangs in a disk write."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-failing.md
+      - alert: BtrlogDamageNotRepaired
+        expr: btrlog_node_damaged_logs > 0
+        for: 2h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value }} logs have unrepaired damage on the disk of {{ $labels.instance }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-failing.md
+      # Files come and go in steps, so the trend counts only once half of the free space has gone.
+      - alert: BtrlogDiskFullIn4Hours
+        expr: |
+          predict_linear(btrlog_node_disk_available_bytes[30m], 4 * 3600) < 0
+          and btrlog_node_disk_available_bytes < 0.5 * max_over_time(btrlog_node_disk_available_bytes[6h])
+        for: 10m
+        labels:
+          severity: page
+        annotations:
+          summary: "At the current rate, {{ $labels.instance }} runs out of disk space within four hours."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-full.md
+      # A node that archives too slowly alternates between full and not full.
+      - alert: BtrlogDiskFull
+        expr: max_over_time(btrlog_node_disk_reserve_only[1m]) == 1
+        for: 2m
+        labels:
+          severity: page
+        annotations:
+          summary: "{{ $labels.instance }} refuses appends for lack of disk space."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-full.md
+
+  - name: btrlog-archive
+    rules:
+      - alert: BtrlogObjectStoreDown
+        expr: btrlog_object_store_failing_seconds{job=~"btrlog.*"} > 10
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "The object store has not answered {{ $labels.instance }} for {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/object-store-down.md
+      - alert: BtrlogBucketLost
+        expr: btrlog_node_store_lost == 1
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "The bucket of {{ $labels.instance }} was emptied, or belongs to another cluster."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/bucket-lost.md
+      - alert: BtrlogArchiveStopped
+        expr: btrlog_node_archive_failing_seconds > 10
+        for: 10m
+        labels:
+          severity: page
+        annotations:
+          summary: "{{ $labels.instance }} has failed to archive for {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/archive-stopped.md
+      # The age is three times the default flush age. Raise it if your logs have a longer flush age.
+      - alert: BtrlogArchiveLag
+        expr: |
+          btrlog_node_flush_lag_seconds > 15 * 60
+          or btrlog_node_unarchived_bytes > 0.25 * (btrlog_node_disk_used_bytes + btrlog_node_disk_available_bytes)
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Unarchived records on {{ $labels.instance }} are old, or fill a quarter of its disk space."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/archive-stopped.md
+
+  - name: btrlog-appends
+    rules:
+      # The floor is what this disk achieves on a good day: the fastest tenth of its writes in six hours.
+      # The limit is ten times the floor, but at least 50 ms and at most 250 ms.
+      - alert: BtrlogAppendSlow
+        expr: |
+          histogram_quantile(0.99, rate(btrlog_node_append_seconds_bucket{stage="write", durability="disk"}[5m]))
+          > clamp(10 * histogram_quantile(0.1,
+              rate(btrlog_node_append_seconds_bucket{stage="write", durability="disk"}[6h])), 0.05, 0.25)
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "One in 100 disk writes on {{ $labels.instance }} takes over {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/slow-appends.md
+      - alert: BtrlogOverloadRefusals
+        expr: |
+          sum by (job, instance) (rate(btrlog_node_overloaded_total[5m])) > 0
+          or sum by (job, instance) (rate(btrlog_node_http_requests_total{outcome="refused"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} refuses requests, because its queues are full."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/slow-appends.md
+      # One failover of many logs leaves the window before the waiting time ends.
+      - alert: BtrlogFenceStorm
+        expr: max by (job) (sum by (job, instance) (increase(btrlog_node_fencings_total[2m]))) > 12
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Writers in {{ $labels.job }} keep taking logs from each other."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/writer-fenced.md
+      - alert: BtrlogEpochConflict
+        expr: |
+          sum by (job, reason) (increase(btrlog_node_refusals_total{reason=~"conflict|not-on-record"}[15m])) > 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "A writer or the bucket of {{ $labels.job }} was cloned. Nodes refuse it as {{ $labels.reason }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/epoch-conflict.md
+      - alert: BtrlogDroppedPackets
+        expr: |
+          sum by (job, instance, reason) (
+            label_replace(rate(btrlog_node_datagrams_total{event!~"received|sent"}[5m]), "reason", "$1", "event", "(.*)")
+            or rate(btrlog_node_unauthenticated_packets_total[5m])
+          ) > 1
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} drops {{ $value | humanize }} packets per second as {{ $labels.reason }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/dropped-packets.md
+      # This alert needs the metrics of the programs that embed the client.
+      - alert: BtrlogClientWindowFull
+        expr: btrlog_client_window_in_use_records > 0.9 * btrlog_client_window_records
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The nodes do not keep up with the writers of {{ $labels.instance }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/slow-appends.md
+
+  - name: btrlog-security
+    rules:
+      - alert: BtrlogCertExpiresIn14Days
+        expr: btrlog_node_credential_expiry_seconds < 14 * 24 * 3600
+        for: 1h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The {{ $labels.credential }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/certificate-expired.md
+      - alert: BtrlogCertExpiresIn2Days
+        expr: btrlog_node_credential_expiry_seconds < 2 * 24 * 3600
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "The {{ $labels.credential }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/certificate-expired.md
+      - alert: BtrlogInsecureMode
+        expr: btrlog_node_auth_mode{mode=~"insecure|transitional"} == 1
+        for: 1h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} runs in {{ $labels.mode }} mode: whoever reaches it controls every log."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/insecure-mode.md
+      # A node reads the list every 10 s, and admits no new clients once the list is ten minutes old.
+      - alert: BtrlogDenyListStale
+        expr: btrlog_node_policy_age_seconds > 30
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "{{ $labels.instance }} has not read the revocations for {{ $value | humanizeDuration }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/deny-list-stale.md

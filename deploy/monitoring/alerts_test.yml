@@ -1,0 +1,467 @@
+# Tests of the alerts' waiting times. Run them with: promtool test rules alerts_test.yml
+#
+# Each series has one value per minute. The first ten values are healthy, and the fault begins at minute 10. The alert
+# must be inactive before the fault, pending until its waiting time is over, and firing from then on.
+rule_files:
+  - alerts.yml
+evaluation_interval: 1m
+tests:
+  - name: BtrlogDataAtRisk
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_bytes_at_risk{job="btrlog",instance="n1"}'
+        values: 0x9 1x2
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDataAtRisk"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDataAtRisk"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDataAtRisk"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogQuorumLost
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_logs_without_quorum{job="btrlog",instance="n1"}'
+        values: 0x9 1x2
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogQuorumLost"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogQuorumLost"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogQuorumLost"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogZoneLossWouldBlock
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_logs_blocked_by_zone_loss{job="btrlog",instance="n1"}'
+        values: 0x9 1x31
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogZoneLossWouldBlock"})',
+         exp_samples: []}
+      - {eval_time: 39m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogZoneLossWouldBlock"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 40m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogZoneLossWouldBlock"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogBelowProfile
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_logs_below_profile{job="btrlog",instance="n1"}'
+        values: 0x9 1x61
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBelowProfile"})',
+         exp_samples: []}
+      - {eval_time: 69m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBelowProfile"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 70m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBelowProfile"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogClusterDown, the last node goes down
+    interval: 1m
+    input_series:
+      - series: 'up{job="btrlog",instance="n1"}'
+        values: 1x9 0x3
+      - series: 'up{job="btrlog",instance="n2"}'
+        values: 0x9 0x3
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogClusterDown, the targets disappear
+    interval: 1m
+    input_series:
+      - series: 'up{job="btrlog",instance="n1"}'
+        values: 1x9 stale
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogNodeDown
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_peer_down{job="btrlog",instance="n1",peer="n2"}'
+        values: _x10 1x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeDown"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeDown"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeDown"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogScrapeFailing
+    interval: 1m
+    input_series:
+      - series: 'up{job="btrlog",instance="n1"}'
+        values: 1x9 0x16
+      - series: 'up{job="other",instance="x"}'
+        values: 0x9 0x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogScrapeFailing"})',
+         exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogScrapeFailing"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogScrapeFailing"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogClockSkew
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_clock_skew_seconds{job="btrlog",instance="n1"}'
+        values: 30x9 -31x11
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClockSkew"})',
+         exp_samples: []}
+      - {eval_time: 19m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClockSkew"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClockSkew"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogVersionSkew
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_info{job="btrlog",instance="n1",version="0.2.0"}'
+        values: 1x9 1x1441
+      - series: 'btrlog_node_info{job="btrlog",instance="n2"}'
+        values: _x10 1x1441
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogVersionSkew"})',
+         exp_samples: []}
+      - {eval_time: 1449m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogVersionSkew"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 1450m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogVersionSkew"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogStoreLatched
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_store_latched_age_seconds{job="btrlog",instance="n1"}'
+        values: 86400x9 5x2
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogStoreLatched"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogStoreLatched"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogStoreLatched"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogNodeUnhealthy
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_healthy{job="btrlog",instance="n1"}'
+        values: 1x9 0x3
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeUnhealthy"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeUnhealthy"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeUnhealthy"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogDamageNotRepaired
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_damaged_logs{job="btrlog",instance="n1",shard="0"}'
+        values: 0x9 1x121
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDamageNotRepaired"})',
+         exp_samples: []}
+      - {eval_time: 129m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDamageNotRepaired"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 130m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDamageNotRepaired"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogDiskFullIn4Hours
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_disk_available_bytes{job="btrlog",instance="n1",shard="0"}'
+        values: 1000x9 490-10x30
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFullIn4Hours"})',
+         exp_samples: []}
+      - {eval_time: 19m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFullIn4Hours"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFullIn4Hours"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogDiskFull
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_disk_reserve_only{job="btrlog",instance="n1",shard="0"}'
+        values: 0x9 1x3
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFull"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFull"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFull"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogObjectStoreDown
+    interval: 1m
+    input_series:
+      - series: 'btrlog_object_store_failing_seconds{job="btrlog",instance="n1"}'
+        values: 10x9 11x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogObjectStoreDown"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogObjectStoreDown"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogObjectStoreDown"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogBucketLost
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_store_lost{job="btrlog",instance="n1"}'
+        values: 0x9 1x2
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBucketLost"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBucketLost"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBucketLost"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogArchiveStopped
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_archive_failing_seconds{job="btrlog",instance="n1"}'
+        values: 10x9 11x11
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveStopped"})',
+         exp_samples: []}
+      - {eval_time: 19m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveStopped"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveStopped"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogArchiveLag, by age
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_flush_lag_seconds{job="btrlog",instance="n1",shard="0"}'
+        values: 900x9 901x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveLag"})',
+         exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveLag"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveLag"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogArchiveLag, by bytes
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_unarchived_bytes{job="btrlog",instance="n1",shard="0"}'
+        values: 250x9 251x16
+      - series: 'btrlog_node_disk_used_bytes{job="btrlog",instance="n1",shard="0"}'
+        values: 400x9 400x16
+      - series: 'btrlog_node_disk_available_bytes{job="btrlog",instance="n1",shard="0"}'
+        values: 600x9 600x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveLag"})',
+         exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveLag"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveLag"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogAppendSlow
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_append_seconds_bucket{job="btrlog",instance="n1",stage="write",durability="disk",le="0.001"}'
+        values: 0+1000x9 9900+900x11
+      - series: 'btrlog_node_append_seconds_bucket{job="btrlog",instance="n1",stage="write",durability="disk",le="0.06"}'
+        values: 0+1000x9 9900+900x11
+      - series: 'btrlog_node_append_seconds_bucket{job="btrlog",instance="n1",stage="write",durability="disk",le="0.1"}'
+        values: 0+1000x9 10000+1000x11
+      - series: 'btrlog_node_append_seconds_bucket{job="btrlog",instance="n1",stage="write",durability="disk",le="+Inf"}'
+        values: 0+1000x9 10000+1000x11
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogAppendSlow"})',
+         exp_samples: []}
+      - {eval_time: 19m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogAppendSlow"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogAppendSlow"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogOverloadRefusals, in a shard
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_overloaded_total{job="btrlog",instance="n1",shard="0"}'
+        values: 0+0x9 1+1x11
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogOverloadRefusals"})',
+         exp_samples: []}
+      - {eval_time: 19m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogOverloadRefusals"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogOverloadRefusals"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogOverloadRefusals, in the HTTP server
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_http_requests_total{job="btrlog",instance="n1",outcome="refused"}'
+        values: 0+0x9 1+1x11
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogOverloadRefusals"})',
+         exp_samples: []}
+      - {eval_time: 19m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogOverloadRefusals"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogOverloadRefusals"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogFenceStorm
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_fencings_total{job="btrlog",instance="n1",shard="0"}'
+        values: 0+5x9 65+20x11
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogFenceStorm"})',
+         exp_samples: []}
+      - {eval_time: 19m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogFenceStorm"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogFenceStorm"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogEpochConflict
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_refusals_total{job="btrlog",instance="n1",reason="conflict"}'
+        values: 0+0x9 1+1x2
+      - series: 'btrlog_node_refusals_total{job="btrlog",instance="n1",reason="fenced"}'
+        values: 0+9x9 90+9x2
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogEpochConflict"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogEpochConflict"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogEpochConflict"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogDroppedPackets, malformed
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_datagrams_total{job="btrlog",instance="n1",event="bad"}'
+        values: 0+30x9 870+600x16
+      - series: 'btrlog_node_datagrams_total{job="btrlog",instance="n1",event="received"}'
+        values: 0+9000x9 90000+9000x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDroppedPackets"})',
+         exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDroppedPackets"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDroppedPackets"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogDroppedPackets, forged
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_unauthenticated_packets_total{job="btrlog",instance="n1",reason="forged"}'
+        values: 0+0x9 600+600x16
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDroppedPackets"})',
+         exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDroppedPackets"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 25m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDroppedPackets"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogClientWindowFull
+    interval: 1m
+    input_series:
+      - series: 'btrlog_client_window_in_use_records{job="btrlog",instance="n1"}'
+        values: 900x9 1024x6
+      - series: 'btrlog_client_window_records{job="btrlog",instance="n1"}'
+        values: 1024x9 1024x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClientWindowFull"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClientWindowFull"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClientWindowFull"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogCertExpiresIn14Days
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_credential_expiry_seconds{job="btrlog",instance="n1",credential="ca"}'
+        values: 1209600x9 1209599x61
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCertExpiresIn14Days"})',
+         exp_samples: []}
+      - {eval_time: 69m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCertExpiresIn14Days"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 70m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCertExpiresIn14Days"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogCertExpiresIn2Days
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_credential_expiry_seconds{job="btrlog",instance="n1",credential="certificate"}'
+        values: 172800x9 172799x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCertExpiresIn2Days"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCertExpiresIn2Days"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogCertExpiresIn2Days"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogInsecureMode
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_auth_mode{job="btrlog",instance="n1",mode="required"}'
+        values: 1x9 stale
+      - series: 'btrlog_node_auth_mode{job="btrlog",instance="n1",mode="insecure"}'
+        values: _x10 1x61
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogInsecureMode"})',
+         exp_samples: []}
+      - {eval_time: 69m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogInsecureMode"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 70m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogInsecureMode"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogDenyListStale
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_policy_age_seconds{job="btrlog",instance="n1"}'
+        values: 30x9 31x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDenyListStale"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDenyListStale"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDenyListStale"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: one failover of many logs is no storm
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_fencings_total{job="btrlog",instance="n1"}'
+        values: 0x9 10000x20
+    promql_expr_test:
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogFenceStorm"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 13m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogFenceStorm"})',
+         exp_samples: []}
+
+  - name: a trend on an almost empty disk is no danger
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_disk_available_bytes{job="btrlog",instance="n1"}'
+        values: 1000x9 800-10x30
+    promql_expr_test:
+      - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFullIn4Hours"})',
+         exp_samples: []}

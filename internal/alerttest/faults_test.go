@@ -1,0 +1,268 @@
+//go:build alerts && linux
+
+package alerttest
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/objstore/faulty"
+)
+
+var scenarios = []scenario{
+	{name: "kill", zones: "abc", steps: []step{
+		{kill(2), []string{"BtrlogNodeDown", "BtrlogScrapeFailing", "BtrlogZoneLossWouldBlock", "BtrlogBelowProfile"}},
+		{kill(1), []string{"BtrlogQuorumLost", "BtrlogClientWindowFull"}},
+		{kill(0), []string{"BtrlogClusterDown"}},
+	}},
+	// Without a failing archive, the survivors would save the records within seconds.
+	{name: "last-copy", zones: "abc", steps: []step{
+		{both(denyArchiving, kill(1, 2)), []string{"BtrlogDataAtRisk"}},
+	}},
+	{name: "failing-disk", zones: "a", steps: []step{
+		{failWrites, []string{"BtrlogStoreLatched"}},
+		{corruptRecord, []string{"BtrlogDamageNotRepaired"}},
+	}},
+	{name: "slow-disk", zones: "a", steps: []step{
+		{delayWrites(300 * time.Millisecond), []string{"BtrlogAppendSlow"}},
+	}},
+	{name: "hung-disk", zones: "a", steps: []step{
+		{delayWrites(time.Hour), []string{"BtrlogNodeUnhealthy"}},
+		{flood, []string{"BtrlogOverloadRefusals"}},
+	}},
+	{name: "full-disk", zones: "a", steps: []step{
+		{both(denyArchiving, appendBulk("first", 10)), []string{"BtrlogArchiveStopped"}},
+		{appendBulk("second", 100), []string{"BtrlogArchiveLag", "BtrlogDiskFullIn4Hours"}},
+		{appendBulk("third", 100), []string{"BtrlogDiskFull"}},
+	}},
+	{name: "outage", zones: "a", secure: true, steps: []step{
+		{func(c *cluster) { c.outage.Store(true) }, []string{"BtrlogObjectStoreDown", "BtrlogDenyListStale"}},
+	}},
+	{name: "bucket", zones: "a", steps: []step{
+		{openInCopyOfBucket, []string{"BtrlogEpochConflict"}},
+		{emptyBucket, []string{"BtrlogBucketLost"}},
+	}},
+	{name: "writers", zones: "a", steps: []step{
+		{compete, []string{"BtrlogFenceStorm"}},
+		{appendAsClone, []string{"BtrlogEpochConflict"}},
+		{sendJunk, []string{"BtrlogDroppedPackets"}},
+	}},
+	{name: "credentials", zones: "a", secure: true, steps: []step{
+		{renew("13d"), []string{"BtrlogCertExpiresIn14Days"}},
+		{renew("1d"), []string{"BtrlogCertExpiresIn2Days"}},
+		{sendJunk, []string{"BtrlogDroppedPackets"}},
+		{func(c *cluster) { c.restart(c.nodes[0], c.program, "--auth", "transitional") },
+			[]string{"BtrlogInsecureMode"}},
+	}},
+	{name: "clock", zones: "abc", prepare: func(c *cluster) { c.other = buildWithFastClock(c.t) }, steps: []step{
+		{skewClock, []string{"BtrlogClockSkew"}},
+	}},
+	{name: "upgrade", zones: "bc", prepare: upgradeFromLastRelease, steps: []step{
+		{func(c *cluster) { c.restart(c.nodes[0], c.other) }, []string{"BtrlogVersionSkew"}},
+	}},
+}
+
+func both(first, second func(*cluster)) func(*cluster) {
+	return func(c *cluster) {
+		first(c)
+		second(c)
+	}
+}
+
+func kill(nodes ...int) func(*cluster) {
+	return func(c *cluster) {
+		for _, i := range nodes {
+			c.nodes[i].end(syscall.SIGKILL)
+		}
+	}
+}
+
+// denyArchiving takes away the nodes' right to write to the archive. Metadata still works.
+func denyArchiving(c *cluster) {
+	c.store.Add(faulty.Rule{Ops: faulty.Writes, Prefix: "arch/", Fault: faulty.Denied})
+	c.store.Add(faulty.Rule{Ops: faulty.Writes, Prefix: "pack/", Fault: faulty.Denied})
+}
+
+// appendBulk appends the given number of mebibytes to a new log, as far as the disk takes them.
+func appendBulk(log string, mebibytes int) func(*cluster) {
+	return func(c *cluster) {
+		w := c.newLog(log, btrlog.LogOptions{SegmentBytes: 4 << 20})
+		record, left := make([]byte, 1<<20), mebibytes
+		c.every(20*time.Millisecond, func(ctx context.Context) {
+			if left > 0 {
+				left--
+				_, _ = w.Append(ctx, record) // blocks or fails once the disk is full
+			}
+		})
+	}
+}
+
+// failWrites makes the kernel fail the node's next write, and restarts the node as a supervisor
+// would.
+func failWrites(c *cluster) {
+	n := c.nodes[0]
+	run(c.t, "prlimit", "--fsize=4096", "--pid", strconv.Itoa(n.cmd.Process.Pid))
+	until(c.t, func() string {
+		if n.running() {
+			return "the node still runs, although its writes fail"
+		}
+		return ""
+	})
+	c.restart(n, c.program)
+}
+
+// corruptRecord flips a bit in a record of which the cluster has no other copy.
+func corruptRecord(c *cluster) {
+	denyArchiving(c)
+	n, w := c.nodes[0], c.newLog("victim", btrlog.LogOptions{})
+	// Damage at the very end of the file would count as a torn write, so more records follow.
+	for _, record := range []string{"the damaged record", "the next record", "the last record"} {
+		lsn, err := w.Append(c.t.Context(), []byte(record))
+		must(c.t, errors.Join(err, w.Sync(c.t.Context(), lsn)))
+	}
+	n.end(syscall.SIGKILL)
+	files, err := filepath.Glob(filepath.Join(n.dir, "shard-0", "*.lst"))
+	must(c.t, err)
+	for _, path := range files {
+		data := read(c.t, path)
+		if at := bytes.Index(data, []byte("the damaged record")); at >= 0 {
+			data[at] ^= 1
+			must(c.t, os.WriteFile(path, data, 0o600))
+		}
+	}
+	c.restart(n, c.program)
+}
+
+// delayWrites holds each of the node's disk writes in the kernel for the given time.
+func delayWrites(d time.Duration) func(*cluster) {
+	return func(c *cluster) {
+		start(c.t, "strace", "-f", "-qq", "-o", os.DevNull, "-e", "trace=pwrite64",
+			"-e", fmt.Sprintf("inject=pwrite64:delay_enter=%dms", d.Milliseconds()),
+			"-p", strconv.Itoa(c.nodes[0].cmd.Process.Pid))
+	}
+}
+
+// frame encodes an append of the steady writer's first LSN, with the given bytes.
+func (c *cluster) frame(record []byte) []byte {
+	var ready struct {
+		Cluster string `json:"cluster_id"`
+	}
+	resp, err := http.Get("http://" + c.nodes[0].address + "/btrlog/v1/identity")
+	must(c.t, err)
+	defer resp.Body.Close()
+	must(c.t, json.NewDecoder(resp.Body).Decode(&ready))
+	id, err := strconv.ParseUint(ready.Cluster, 16, 64)
+	must(c.t, err)
+	info := c.steady.Info()
+	frame, err := wire.AppendFrame(nil, wire.ClusterID(id), 0, &protocol.Append{
+		Log: protocol.LogID(info.ID), Epoch: protocol.Epoch(info.Epoch), Label: protocol.Epoch(info.Epoch),
+		Incarnation: protocol.Incarnation(info.Nodes[0].Incarnation), First: 1, Count: 1, SegStart: 1,
+		Block: protocol.AppendRecord(nil, record, false),
+	})
+	must(c.t, err)
+	return frame
+}
+
+// post sends a frame to the first node. Only the node's metrics matter, so it ignores the outcome.
+func (c *cluster) post(ctx context.Context, frame []byte) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.nodes[0].address+"/btrlog/v1/message",
+		bytes.NewReader(frame))
+	if err != nil {
+		c.t.Error(err)
+		return
+	}
+	req.Header.Set("Content-Type", wire.FrameMediaType)
+	if resp, err := http.DefaultClient.Do(req); err == nil {
+		resp.Body.Close()
+	}
+}
+
+// flood sends more appends than a shard's inbox holds.
+func flood(c *cluster) {
+	frame := c.frame(make([]byte, 4<<20))
+	for range 24 {
+		c.every(time.Second, func(ctx context.Context) { c.post(ctx, frame) })
+	}
+}
+
+// appendAsClone sends what a clone of the writer's machine would: other bytes under a used LSN.
+func appendAsClone(c *cluster) { c.post(c.t.Context(), c.frame([]byte("record  clone"))) }
+
+// compete lets two clients take one log from each other, as two primaries of a database would.
+func compete(c *cluster) {
+	c.newLog("contested", btrlog.LogOptions{})
+	for _, client := range []*btrlog.Client{c.client, c.connect(c.storeURL)} {
+		c.every(300*time.Millisecond, func(ctx context.Context) {
+			if w, err := client.OpenWriter(ctx, "contested", btrlog.WriterOptions{}); err == nil {
+				_, _ = w.Append(ctx, []byte("mine")) // the other client may have fenced it already
+			}
+		})
+	}
+}
+
+func sendJunk(c *cluster) {
+	conn, err := net.Dial("udp", c.nodes[0].address)
+	must(c.t, err)
+	c.t.Cleanup(func() { conn.Close() })
+	c.every(50*time.Millisecond, func(context.Context) {
+		for range 20 {
+			_, _ = conn.Write([]byte(strings.Repeat("junk", 20))) // fails while the node restarts
+		}
+	})
+}
+
+// openInCopyOfBucket opens a log in a copy of the bucket, which names the original's nodes.
+func openInCopyOfBucket(c *cluster) {
+	clone := filepath.Join(c.t.TempDir(), "copy")
+	until(c.t, func() string { // the copy fails if a temporary file vanishes meanwhile
+		if err := errors.Join(os.RemoveAll(clone), os.CopyFS(clone, os.DirFS(c.bucket))); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+	if _, err := c.connect("file://"+clone).OpenWriter(c.t.Context(), "steady", btrlog.WriterOptions{}); err == nil {
+		c.t.Fatal("the node accepted an open from a copy of its bucket")
+	}
+}
+
+func emptyBucket(c *cluster) {
+	page, err := c.store.List(c.t.Context(), "", "", 1000)
+	must(c.t, err)
+	for _, object := range page.Objects {
+		must(c.t, c.store.Delete(c.t.Context(), object.Key))
+	}
+}
+
+func renew(life string) func(*cluster) {
+	return func(c *cluster) {
+		run(c.t, c.program, "cert", "renew", "--ca", c.ca, "--life", life, c.nodes[0].credentials)
+	}
+}
+
+// skewClock gives one node a fast clock. The alert must name that node alone.
+func skewClock(c *cluster) {
+	n := c.nodes[1]
+	c.restart(n, c.other)
+	c.await(fmt.Sprintf(`btrlog_node_clock_skew_seconds{JOB, instance=%q} > 110 < 130
+		and on () count(abs(btrlog_node_clock_skew_seconds{JOB}) > 1) == 1`, n.address))
+}
+
+// upgradeFromLastRelease lets the last release create the cluster, so that a node can roll back.
+func upgradeFromLastRelease(c *cluster) {
+	c.other = buildLastRelease(c.t)
+	c.restart(c.addNode("a", c.other), c.program)
+}
