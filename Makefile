@@ -47,11 +47,14 @@ help: ## List the targets
 	@echo 'make test-doctor           test btrlog doctor on bad disks and networks; needs root, ip and nft'
 	@echo 'make drill-databases       destroy the hosts of PostgreSQL, MariaDB, Redis and etcd 20 times each; needs root'
 	@echo 'make test-pebble-upstream  run the crash tests of Pebble itself with the WAL in a log; a few minutes'
+	@echo 'make test-dashboard        test the dashboard in Chromium, with an accessibility checker; needs Node.js'
+	@echo 'make screenshots           photograph the dashboard of nine nodes under load; writes docs/figures'
 	@echo 'make test-s3               test the S3 backend against third-party servers'
 	@echo 'make test-cloud            the same for Google Cloud Storage (test-gcs) and Azure Blob (test-azure)'
 	@echo 'make test-windows          test the Windows build of the storage engine under Wine; a few minutes'
 	@echo 'make bench-lst             compare the storage engine with others; writes docs/BENCHMARKS.md; a few minutes'
 	@echo 'make bench-manylogs        measure memory, fairness, takeover, listing and attacks with many logs; 30 minutes'
+	@echo 'make bench-dashboard       data size and CPU time of the dashboard with 10,000 logs; 3 minutes'
 	@echo 'make bench-archive         measure archiving cost and read speed; needs versitygw (make test-s3); 20 minutes'
 	@echo 'make bench-raft            compare the store for hashicorp/raft with raft-wal and raft-boltdb; 3 minutes'
 	@echo 'make bench-pg              check the targets of btrlog pg: commits, takeovers, wal-get, shutdown; 20 minutes'
@@ -229,6 +232,19 @@ bench-manylogs: build ## What many logs cost, as JSON
 	.cache/manylogs neighbour -btrlog bin/btrlog
 	.cache/manylogs list -btrlog bin/btrlog
 	.cache/manylogs attacked -btrlog bin/btrlog
+
+# DASHBOARD='-rate 50000 -blocks 20' passes flags.
+DASHBOARD ?=
+.PHONY: bench-dashboard
+bench-dashboard: build ## What a viewer of the dashboard costs, as JSON
+	cd bench && go build -o ../.cache/manylogs ./cmd/manylogs
+	.cache/manylogs dashboard -btrlog bin/btrlog $(DASHBOARD)
+
+.PHONY: test-dashboard screenshots
+test-dashboard: ## The dashboard in a real browser
+	@.ci/browser/run --test-reporter=spec test.js
+screenshots: ## The pictures of docs/DASHBOARD.md
+	@.ci/browser/run screenshots.js
 
 # ARCHIVE='-only cold -stores embedded' passes flags.
 ARCHIVE ?=

@@ -82,15 +82,9 @@ func costCommand() *cobra.Command {
 	f.DurationVar(&measure.time, "for", time.Minute, "duration of the measurement with --measure")
 	jsonFlag(cmd, &asJSON, "the workload and the bills as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		p, _ := cost.Default()
-		if prices != "" {
-			text, err := os.ReadFile(prices)
-			if err != nil {
-				return err
-			}
-			if p, err = cost.Parse(text); err != nil {
-				return usagef("%s: %w", prices, err)
-			}
+		p, err := readPrices(prices)
+		if err != nil {
+			return err
 		}
 		w.Segment, w.Exclusive = float64(segment), !shared
 		if err := w.Check(p); err != nil {
@@ -122,6 +116,22 @@ func costCommand() *cobra.Command {
 		},
 	})
 	return cmd
+}
+
+// readPrices reads a price table. If the file's name is empty, it returns the built-in table.
+func readPrices(file string) (cost.Prices, error) {
+	p, _ := cost.Default()
+	if file == "" {
+		return p, nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return p, err
+	}
+	if p, err = cost.Parse(text); err != nil {
+		return p, usagef("%s: %w", file, err)
+	}
+	return p, nil
 }
 
 func printBills(w io.Writer, p cost.Prices, bills []cost.Bill) error {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/dashboard"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst/vfs"
@@ -294,6 +296,8 @@ type devConnection struct {
 	Dir       string      `json:"dir"`
 	PID       int         `json:"pid"`
 	Nodes     []readiness `json:"nodes"`
+	// Dashboard is the URL of the dashboard. With --secure it is empty; use 'btrlog dashboard'.
+	Dashboard string `json:"dashboard,omitempty"`
 	// With --secure, CA is the CA directory, and Credentials is the administrator's directory.
 	CA          string `json:"ca,omitempty"`
 	Credentials string `json:"credentials,omitempty"`
@@ -308,6 +312,8 @@ func (o *devFlags) connection(ready []readiness) devConnection {
 	}
 	if o.secure {
 		c.CA, c.Credentials = o.authority().dir, o.authority().path(adminDir)
+	} else {
+		c.Dashboard = "http://" + c.Addresses[0] + dashboard.Path
 	}
 	return c
 }
@@ -342,9 +348,11 @@ On the command line:
 %[3]s  btrlog log%[1]s create hello
   echo world | btrlog log%[1]s append hello
   btrlog log%[1]s cat --lines hello
+In a browser:
+  %[6]s
 In Go:
   client, err := btrlog.Connect(ctx, btrlog.Config{Nodes: []string{%[2]s}%[4]s})
 %[5]s
 Ctrl-C stops the cluster; its data stays.
-`, flag, strings.Join(quoted, ", "), export, field, tenant)
+`, flag, strings.Join(quoted, ", "), export, field, tenant, cmp.Or(c.Dashboard, "btrlog dashboard"+flag))
 }

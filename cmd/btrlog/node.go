@@ -43,6 +43,7 @@ cannot start or fails later, it prints one line on standard error and exits with
 With either exit code, acknowledged records are on disk.`
 
 type nodeFlags struct {
+	prices   string
 	cfg      node.Config
 	security securityFlags
 	id       string
@@ -96,6 +97,8 @@ func nodeCommand() *cobra.Command {
 		"how long an idle shard polls for datagrams before it sleeps, at most 10ms; keeps one CPU per shard busy")
 	f.IntVar(&o.cfg.TraceEvery, "trace-every", 0,
 		"trace the latency of every Nth append to each log; 0 means 1024, negative disables tracing")
+	f.StringVar(&o.prices, "prices", "",
+		"`file` with the prices for the dashboard's bill; see 'btrlog cost prices' (default: the built-in table)")
 	f.StringVar(&o.pin, "pin-cpus", "",
 		"CPUs to pin the shard threads to, in shard order, such as 2,3 (default: not pinned)")
 	f.IntVar(&o.gc, "gc-percent", defaultGCPercent, "heap growth, in percent, that triggers garbage collection; "+
@@ -155,6 +158,11 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if err := o.security.apply(cmd, &o.cfg); err != nil {
 		return err
 	}
+	prices, err := readPrices(o.prices)
+	if err != nil {
+		return err
+	}
+	o.cfg.Prices = &prices
 	o.setGC(cmd)
 	raiseMaxProcs(o.cfg.Shards + spareProcs)
 	store, err := objstore.Open(ctx, o.store)

@@ -51,6 +51,7 @@ func newRoot() *cobra.Command {
 	grouped(root, "Run and monitor a cluster", nodeCommand(), clusterCommand(), nodesCommand(), archiveCommand(),
 		configCommand())
 	grouped(root, "Find a fault", doctorCommand(), debugCommand())
+	grouped(root, "Watch a cluster", dashboardCommand(), topCommand(), eventsCommand())
 	grouped(root, "Control access", certCommand(), tokenCommand(), tenantCommand(), auditCommand())
 	grouped(root, "Encrypt records", keyCommand())
 	grouped(root, "Inspect, estimate and test", lstCommand(), costCommand(), simCommand())

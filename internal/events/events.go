@@ -31,6 +31,10 @@ const (
 	HealLeading Kind = "heal-leading" // a node became the healer
 )
 
+// Kinds lists the kinds that this release records.
+var Kinds = []Kind{Takeover, Replacement, Drain, Snapshot, Refusal, NodeStarted, NodeStopped, NodeDown, NodeBack,
+	HealWaiting, HealLeading}
+
 // Event is one thing that happened. A caller sets Kind and Reason, and whichever of Node, Log,
 // Count and Key apply. The journal sets the rest.
 type Event struct {
@@ -72,8 +76,7 @@ func clean(s string) string {
 
 // Level returns the level of the event's log line.
 func (e *Event) Level() slog.Level {
-	switch e.Kind {
-	case NodeDown, HealWaiting:
+	if e.Kind == HealWaiting {
 		return slog.LevelWarn
 	}
 	return slog.LevelInfo
@@ -96,28 +99,32 @@ func (e *Event) Attrs() []slog.Attr {
 
 // Merge returns the given events in order of time, with each occurrence once. It keeps the earliest
 // report of an occurrence, with the highest count that any node reported.
-func Merge(lists ...[]Event) []Event {
-	all := slices.Concat(lists...)
-	slices.SortFunc(all, func(a, b Event) int {
-		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Reporter, b.Reporter), cmp.Compare(a.Seq, b.Seq))
-	})
-	var seen Seen
-	out := all[:0]
-	for _, e := range all {
-		if i, dup := seen.add(&e, len(out)); dup {
-			out[i].Count = max(out[i].Count, e.Count)
-		} else {
-			out = append(out, e)
-		}
-	}
-	return out
-}
+func Merge(lists ...[]Event) []Event { return new(Seen).Merge(lists...) }
 
 // Seen recognizes further reports of an occurrence in a stream of events. The zero value is ready
 // to use. It is not safe for concurrent use.
 type Seen struct {
 	latest map[name]*occurrence
 	limit  int // the size of latest at which old occurrences are forgotten
+	before int // the number of events that earlier calls returned
+}
+
+// Merge is like the function Merge, but also leaves out what recent calls have returned.
+func (s *Seen) Merge(lists ...[]Event) []Event {
+	all := slices.Concat(lists...)
+	slices.SortFunc(all, func(a, b Event) int {
+		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Reporter, b.Reporter), cmp.Compare(a.Seq, b.Seq))
+	})
+	out := all[:0]
+	for _, e := range all {
+		if i, dup := s.add(&e, s.before+len(out)); !dup {
+			out = append(out, e)
+		} else if i -= s.before; i >= 0 {
+			out[i].Count = max(out[i].Count, e.Count)
+		}
+	}
+	s.before += len(out)
+	return out
 }
 
 type name struct {
@@ -129,12 +136,6 @@ type occurrence struct {
 	first     time.Time
 	index     int
 	reporters []string
-}
-
-// Duplicate notes an event, and reports whether another node has already reported it.
-func (s *Seen) Duplicate(e *Event) bool {
-	_, dup := s.add(e, 0)
-	return dup
 }
 
 // add notes an event under an index. For a duplicate, it returns the index of the first report. A

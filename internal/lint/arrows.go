@@ -52,6 +52,8 @@ var Table = []Row{
 	{Dir: "internal/audit", Tests: true, Why: "it stores events of any kind; callers describe them"},
 	{Dir: "internal/events", Tests: true, Std: []string{"net"},
 		Why: "it keeps and merges events; nodes describe and serve them"},
+	{Dir: "internal/dashboard", May: []string{"internal/cost", "internal/events", "internal/protection", "metrics"},
+		Why: "it shows what nodes report; shards, metadata and credentials belong in internal/node"},
 	{Dir: "internal/proxy",
 		May: []string{"internal/protocol", "internal/auth", "internal/audit", "internal/meta", "internal/archive",
 			"objstore"},

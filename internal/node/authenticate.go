@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/dashboard"
 	"github.com/btrlog/btrlog/internal/proxy"
 	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/objstore"
@@ -76,8 +77,11 @@ func (n *Node) authenticate(r *http.Request) (*caller, error) {
 		if s.mode == AuthTransitional {
 			return nil, nil
 		}
-		return nil, auth.Refuse(auth.NoCredentials, "this node requires TLS and a certificate or token; "+
-			"pass --credentials, or set Config.Credentials")
+		advice := "pass --credentials, or set Config.Credentials"
+		if r.URL.Path == dashboard.Path {
+			advice = "run 'btrlog dashboard --credentials DIR', and open the URL that it prints"
+		}
+		return nil, auth.Refuse(auth.NoCredentials, "this node requires TLS and a certificate or token; %s", advice)
 	}
 	remembered := r.Context().Value(proofKey{}).(*atomic.Pointer[proof])
 	p := remembered.Load()

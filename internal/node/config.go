@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cost"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/seal"
@@ -141,6 +142,9 @@ type Config struct {
 	// in N LSNs of each log. N is rounded up to a power of two. The default is stagetrace.Every, as
 	// for writers. A negative value disables tracing.
 	TraceEvery int
+
+	// Prices is the price table for the dashboard's bill; nil means the built-in table.
+	Prices *cost.Prices
 
 	elapsed func() time.Duration // lets tests replace the monotonic clock that ages archived records
 

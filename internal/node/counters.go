@@ -31,8 +31,10 @@ type shardMetrics struct {
 	requests [protocol.KindEnd]atomic.Uint64
 	refused  [protocol.KindEnd][protocol.StatusEnd]atomic.Uint64 // by the kind of the request
 	stages   [2][stages]metrics.Histogram
-	full     atomic.Bool  // appends are refused for lack of space
-	logs     atomic.Int64 // number of logs, updated periodically
+	total    metrics.Histogram // the sum of the stages
+	records  atomic.Uint64     // records written, as of the last report
+	full     atomic.Bool       // appends are refused for lack of space
+	logs     atomic.Int64      // number of logs, updated periodically
 	last     atomic.Pointer[shardSample]
 
 	appends int // appends in the current batch; used only by the shard's thread
@@ -67,6 +69,7 @@ func (t *shardMetrics) times(forced bool, apply, write, reply time.Duration) {
 	h[stageApply].Observe(apply, n)
 	h[stageWrite].Observe(write, n)
 	h[stageReply].Observe(reply, n)
+	t.total.Observe(apply+write+reply, n)
 }
 
 // shardSample holds a shard's statistics at one point in time.

@@ -26,7 +26,7 @@ import (
 //	node.json   the identity of the node that owns the directory
 //	latched     empty; written when a disk error stops the node
 //	shard-0 …   the stores
-//	events.jsonl  the node's latest events; it may be deleted
+//	events.*    the node's latest events; may be deleted
 //
 // The first startup proceeds in this order:
 //

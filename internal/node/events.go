@@ -13,8 +13,9 @@ const eventsName = "events.jsonl"
 
 // recorder keeps the node's events.
 type recorder struct {
-	journal *events.Journal
-	unsaved chan struct{} // wakes keepEvents
+	journal   *events.Journal
+	unsaved   chan struct{} // wakes keepEvents
+	takeovers takeovers
 }
 
 // openEvents loads the events of earlier runs. A node serves even if it cannot read them.

@@ -51,6 +51,8 @@ type report struct {
 	silence      *silenceQuery   // if not nil, a client's question about a writer
 	taken        chan<- struct{} // if not nil, closed once the shard has processed the report
 
+	inspect func(protocol.Time) // if not nil, a function that reads the shard's state
+
 	flushAge *uint32 // if not nil, the flush age from the log's metadata, in milliseconds
 	// leave, if not nil, is an installed epoch whose ensemble does not include this node.
 	leave *protocol.Activate
@@ -200,6 +202,8 @@ func (t *thread) reported(now protocol.Time, r *report) {
 		defer close(r.taken)
 	}
 	switch {
+	case r.inspect != nil:
+		r.inspect(now)
 	case r.silence != nil:
 		t.answerSilence(r.silence)
 	case r.found != nil:

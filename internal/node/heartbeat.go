@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -12,8 +13,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/events"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/metrics"
 )
 
 // Heartbeats (P12, paper 4.3). Once per interval, every node requests the identity of every other
@@ -42,6 +45,8 @@ type watcher struct {
 	living atomic.Pointer[protocol.Living]
 	client *http.Client
 
+	roundTrips metrics.Histogram // of successful heartbeats
+
 	mu       sync.Mutex
 	detector *protocol.Detector
 	nodes    []meta.NodeRecord // the other nodes
@@ -50,6 +55,7 @@ type watcher struct {
 	finder   protocol.Finder          // decides when an unexpected reply makes the list stale
 	asked    map[protocol.NodeID]bool // a heartbeat is in flight
 	problem  map[protocol.NodeID]string
+	rtt      map[protocol.NodeID]time.Duration // smoothed round trip of the heartbeats
 }
 
 func (n *Node) startWatcher(ctx context.Context) {
@@ -57,6 +63,7 @@ func (n *Node) startWatcher(ctx context.Context) {
 	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
 	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
 	w.asked, w.problem = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]string)
+	w.rtt = make(map[protocol.NodeID]time.Duration)
 	// Use no proxy, because a proxy could reply for a node that is gone.
 	transport := n.peerTransport(&http.Transport{MaxIdleConnsPerHost: 1, IdleConnTimeout: 2 * time.Minute})
 	w.client = &http.Client{Transport: transport}
@@ -120,8 +127,12 @@ func (n *Node) watch(ctx context.Context) {
 			case is && !was:
 				n.cfg.Logger.Warn("node is down: it does not reply to heartbeats", "node", string(r.ID),
 					"incarnation", r.Incarnation.String(), "for", n.cfg.PeerTimeout, "problem", w.problem[r.ID])
+				n.Record(events.Event{Kind: events.NodeDown, Node: string(r.ID), Key: r.Incarnation.String(),
+					Reason: "it has not replied to heartbeats for " + n.cfg.PeerTimeout.String()})
 			case was && !is:
 				n.cfg.Logger.Warn("node is back", "node", string(r.ID), "incarnation", r.Incarnation.String())
+				n.Record(events.Event{Kind: events.NodeBack, Node: string(r.ID), Key: r.Incarnation.String(),
+					Reason: "it replies to heartbeats again"})
 			}
 		}
 		w.mu.Unlock()
@@ -175,11 +186,16 @@ func (n *Node) readRegistry(ctx context.Context) {
 }
 
 func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
+	began := time.Now()
 	inc, problem := n.heartbeat(ctx, &r)
-	w := &n.watcher
+	w, took := &n.watcher, time.Since(began)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.asked[r.ID], w.problem[r.ID] = false, problem
+	if problem == "" {
+		w.roundTrips.Observe(took, 1)
+		w.rtt[r.ID] = min(took, (3*cmp.Or(w.rtt[r.ID], took)+took)/4) // one slow reply says little
+	}
 	if inc != 0 {
 		w.detector.Heard(inc, n.now())
 	}

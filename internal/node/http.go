@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/dashboard"
 	"github.com/btrlog/btrlog/internal/intake"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/proxy"
@@ -107,6 +108,10 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + OKToStopPath, monitor, n.serveOKToStop},
 		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.serveOKToStop},
 		{"POST " + archiveTailsPath, access{logs: true}, n.serveArchiveTails},
+		{"GET " + dashboard.Path, monitor, n.serveDashboard},
+		{"GET " + reportPath, monitor, serveNumbered("after", n.report)},
+		{"GET " + eventsPath, monitor, serveNumbered("after", n.eventsAfter)},
+		{"GET " + copyPath, monitor, serveNumbered("log", n.copyOf)},
 		{"GET " + TracesPath, monitor, n.serveTraces},
 		{"GET " + AuditPath, access{needs: auth.Admin}, n.serveAudit},
 	} {
@@ -181,7 +186,8 @@ func (n *Node) serve() error {
 func serveIndex(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	fmt.Fprintf(w, "BtrLog log node\n%s  liveness check\n%s   readiness check\n%s  for Prometheus\n"+
-		"/status   everything, as JSON\n", HealthPath, ReadyPath, MetricsPath)
+		"/status   everything, as JSON\n%s  the whole cluster, for a browser\n",
+		HealthPath, ReadyPath, MetricsPath, dashboard.Path)
 }
 
 // whenServing refuses requests while the node starts.

@@ -36,9 +36,11 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/events"
 	"github.com/btrlog/btrlog/internal/intake"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/release"
 	"github.com/btrlog/btrlog/internal/ring"
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/internal/sparselog"
@@ -71,6 +73,7 @@ type Node struct {
 	pages     pages
 	encoded   encodedStatus
 	recorder  recorder
+	board     board
 	security  *security
 
 	log      *sparselog.Logger
@@ -247,6 +250,10 @@ func (n *Node) start(ctx, background context.Context) error {
 		n.background.Go(func() { n.watchPolicy(background) })
 		n.background.Go(func() { n.keepSecure(background) })
 	}
+	n.startDashboard(background)
+	n.background.Go(func() { n.noticeEvents(background) })
+	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),
+		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.inc.String()})
 	n.phase.Store(nil)
 	n.cfg.Logger.Info("node serves", "node", n.cfg.ID, "incarnation", n.dir.inc.String(), "cluster", n.cluster.String(),
 		"address", n.advertise, "auth", string(n.security.mode),
@@ -320,6 +327,7 @@ func (n *Node) Close() error {
 		n.collector.wg.Wait()
 		n.watcher.wg.Wait()
 		n.relay.Close()
+		n.Record(events.Event{Kind: events.NodeStopped, Node: string(n.cfg.ID), Reason: "it was shut down"})
 		n.saveEvents()
 		errs := []error{err, n.security.close()}
 		for _, t := range n.threads {

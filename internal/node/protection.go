@@ -49,6 +49,9 @@ type Protection struct {
 	// Ensembles lists the worst first. Every running member reports an ensemble, so a sum over all
 	// nodes must count each Key once.
 	Ensembles []EnsembleProtection `json:"ensembles"`
+
+	verdicts verdicts
+	partial  bool // some logs are left out, because a shard or a peer is not known yet
 }
 
 // EnsembleProtection describes the logs that have the same nodes, write quorum and profile. Its
@@ -93,13 +96,31 @@ type exposure struct {
 type exposures map[exposureKey]exposure
 
 func (x exposures) add(m *protocol.Shard, log protocol.LogID, full bool) {
+	if k, e, ok := exposureOf(m, log, full); ok {
+		sum := x[k]
+		x[k] = exposure{sum.logs + 1, sum.held + e.held, sum.lacking + e.lacking}
+	}
+}
+
+// exposureOf describes one log. It returns false if the node is not a member of the log.
+func exposureOf(m *protocol.Shard, log protocol.LogID, full bool) (exposureKey, exposure, bool) {
 	e, ok := m.Exposure(log)
 	if !ok || !slices.Contains(e.Settings.Peers, m.Incarnation()) {
-		return
+		return exposureKey{}, exposure{}, false
 	}
-	k := exposureKey{keyOf(e.Settings), e.HeldBytes > 0, e.LackingBytes > 0, full}
-	sum := x[k]
-	x[k] = exposure{sum.logs + 1, sum.held + e.HeldBytes, sum.lacking + e.LackingBytes}
+	return exposureKey{keyOf(e.Settings), e.HeldBytes > 0, e.LackingBytes > 0, full},
+		exposure{1, e.HeldBytes, e.LackingBytes}, true
+}
+
+// atRisk returns the bytes that are on fewer than qw nodes, if the given number of members answer.
+func (x exposure) atRisk(answering, qw int) (bytes uint64) {
+	if answering < qw {
+		bytes += x.held
+	}
+	if answering-1 < qw {
+		bytes += x.lacking
+	}
+	return bytes
 }
 
 // belowSince remembers when each ensemble fell below its profile, on the node's own clock.
@@ -139,23 +160,22 @@ func (n *Node) sampledProtection() Protection {
 	defer n.below.mu.Unlock()
 	p, registry, now := Protection{Ensembles: []EnsembleProtection{}}, n.watcher.registry(), n.now()
 	ensembles := map[ensembleKey]*EnsembleProtection{}
+	p.verdicts = verdicts{}
 	for _, t := range n.threads {
 		sample := t.metrics.last.Load()
 		if sample == nil {
+			p.partial = true
 			continue
 		}
 		for k, x := range sample.exposures {
 			l, ok := n.model(k, registry)
 			if !ok {
+				p.partial = true
 				continue
 			}
 			r := protection.Assess(&l)
-			if r.AtRiskBytes = 0; r.Answering < l.Qw {
-				r.AtRiskBytes += x.held
-			}
-			if r.Answering-1 < l.Qw {
-				r.AtRiskBytes += x.lacking
-			}
+			r.AtRiskBytes = x.atRisk(r.Answering, l.Qw)
+			p.verdicts.note(k, &r)
 			e := ensembles[k.ensembleKey]
 			if e == nil {
 				e = describeEnsemble(k.ensembleKey, l.Members)

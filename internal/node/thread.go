@@ -55,6 +55,8 @@ type thread struct {
 	alive    atomic.Bool  // the loop is running and the store has not failed
 	beat     atomic.Int64 // protocol.Time of the last turn
 
+	inspections atomic.Int32 // calls of inspect that wait for the thread
+
 	// The shard's thread owns the remaining fields.
 	reader   wire.Reader
 	app      protocol.Append
@@ -68,6 +70,7 @@ type thread struct {
 	statuses logWalk[ShardStatus]
 	ids      logWalk[ShardStatus]
 	samples  logWalk[*shardSample]
+	ranker   ranker
 
 	origins     []origin
 	gate        *protocol.Gate[origin]
@@ -162,7 +165,9 @@ func (t *thread) turn() error {
 	}
 	t.statuses.advance(now)
 	t.ids.advance(now)
+	t.ranker.walk.advance(now)
 	t.samples.advance(now)
+	more = more || t.ranker.walk.inProgress()
 	if err := t.commit(now, int(t.counters.messages.Load()-before)); err != nil {
 		return err
 	}
@@ -348,6 +353,9 @@ func (t *thread) apply(now protocol.Time, m protocol.Request, from origin) {
 		before, _ := t.core.Machine().Promised(m.LogID())
 		defer t.notePromise(m, from.by, before)
 	}
+	if a, ok := m.(*protocol.Activate); ok {
+		defer t.noteActivation(now, a)()
+	}
 	t.core.Step(now, protocol.Peer(len(t.origins)), m)
 	t.hear(m) // after the step, which may have promised the epoch of m
 }
@@ -402,6 +410,7 @@ func (t *thread) tick(now protocol.Time) {
 		t.shrink()
 		t.statuses.forget(now)
 		t.ids.forget(now)
+		t.ranker.forget(now)
 		t.samples.forget(now)
 		t.metrics.logs.Store(int64(t.core.Count()))
 		select {
@@ -592,6 +601,7 @@ func (t *thread) finish() {
 	if err := t.socket.Close(); err != nil {
 		t.node.cfg.Logger.Warn("closing a socket", "shard", t.index, "error", err)
 	}
+	t.ranker.walk.abandon()
 	left := t.inbox.close()
 	for _, it := range append(left.items, t.backlog.all()...) {
 		if c := it.from.call; c != nil {

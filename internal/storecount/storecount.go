@@ -192,6 +192,14 @@ func (c *Counter) Requests(kind, outcome string) uint64 {
 	return 0
 }
 
+// Sent returns the number of requests of the given kind, whatever their outcome.
+func (c *Counter) Sent(kind string) (n uint64) {
+	for _, o := range outcomes {
+		n += c.Requests(kind, o.name)
+	}
+	return n
+}
+
 func (c *Counter) note(o op, began time.Time, err error) {
 	c.byOp[o][outcomeOf(err)].Add(1)
 	c.seconds[o].Observe(time.Since(began), 1)

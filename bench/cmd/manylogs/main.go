@@ -9,6 +9,7 @@
 //	go run ./cmd/manylogs takeover   time and store requests to take over 1,000 logs
 //	go run ./cmd/manylogs list       listing 100,000 logs with 20 ms of store latency
 //	go run ./cmd/manylogs attacked   service during attacks on nodes with 66,000 logs
+//	go run ./cmd/manylogs dashboard  data size and CPU time of the dashboard with 10,000 logs
 //
 // Comments on the result types explain each field. Absolute times depend on the machine and its
 // load, so rely on the ratios and counts.
@@ -62,8 +63,8 @@ func main() {
 
 func run() error {
 	if len(os.Args) < 2 || strings.HasPrefix(os.Args[1], "-") {
-		return fmt.Errorf("say what to measure: idle, neighbour, trickle, deleted, takeover, list or attacked; " +
-			"-h after it lists its flags")
+		return fmt.Errorf("say what to measure: idle, neighbour, trickle, deleted, takeover, list, attacked " +
+			"or dashboard; -h after it lists its flags")
 	}
 	var o options
 	f := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
@@ -71,23 +72,24 @@ func run() error {
 	f.StringVar(&o.dir, "dir", "",
 		"directory for the nodes, on the device to measure (default: the directory for temporary files)")
 	f.IntVar(&o.logs, "logs", 0,
-		"logs (default 10000 for idle, trickle and deleted, 1000 for takeover, 100000 for list, 66000 for attacked)")
+		"logs (default 1000 for takeover, 100000 for list, 66000 for attacked, otherwise 10000)")
 	f.IntVar(&o.shards, "shards", 0, "shards of each node (default 1; 2 for neighbour)")
 	f.DurationVar(&o.settle, "settle",
 		0, "idle: time limit for releasing memory; trickle: how long requests are counted (default 4m for both); "+
 			"deleted: time limit for the nodes' cleanup (default 1h)")
 	f.DurationVar(&o.every, "every", time.Minute, "trickle: how often each log gets a record")
 	f.DurationVar(&o.flushAge, "flush-age", time.Minute, "trickle: flush age of the logs")
-	f.DurationVar(&o.block, "block", 0, "length of a block (default 1s for neighbour, 2s for attacked); "+
-		"neighbour writes several GB to -dir and to the in-memory store")
-	f.IntVar(&o.blocks, "blocks", 20, "neighbour, attacked: blocks of each kind, interleaved")
+	f.DurationVar(&o.block, "block", 0,
+		"length of a block (default 1s for neighbour, 2s for attacked, 4s for dashboard); "+
+			"neighbour writes several GB to -dir and to the in-memory store")
+	f.IntVar(&o.blocks, "blocks", 0, "blocks of each kind, interleaved (default 20; 8 for dashboard)")
 	f.IntVar(&o.recordBytes, "record", 0,
-		"record size in bytes (default 4096 for the busy log in neighbour, 128 for attacked)")
+		"record size in bytes (default 4096 for the busy log in neighbour, 128 for attacked and dashboard)")
 	f.IntVar(&o.quietBytes, "quiet-record", 100, "neighbour: size of the quiet logs' records")
 	f.IntVar(&o.quiet, "quiet", 100, "neighbour: quiet logs")
 	mtu := network.Flag(f)
 	f.Float64Var(&o.perSecond, "rate", 0,
-		"appends per second (default 5 per quiet log in neighbour, 250 for attacked)")
+		"appends per second (default 5 per quiet log in neighbour, 250 for attacked, 20000 for dashboard)")
 	f.StringVar(&o.only, "only", "", "attacked: only the attacks whose name contains this")
 	if err := f.Parse(os.Args[2:]); err != nil {
 		return err
@@ -115,6 +117,9 @@ func run() error {
 			o.settle = time.Hour
 		}
 	}
+	if os.Args[1] != "dashboard" {
+		set(&o.blocks, 20)
+	}
 	var result any
 	switch os.Args[1] {
 	case "idle":
@@ -131,6 +136,8 @@ func run() error {
 		result, err = o.list(ctx)
 	case "attacked":
 		result, err = o.attacked(ctx)
+	case "dashboard":
+		result, err = o.dashboard(ctx)
 	default:
 		err = fmt.Errorf("cannot measure %q", os.Args[1])
 	}

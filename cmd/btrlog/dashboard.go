@@ -1,0 +1,264 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/dashboard"
+	"github.com/btrlog/btrlog/objstore/httpstore"
+)
+
+const dashboardLong = `Open the cluster's dashboard to a browser on this machine. Every node serves the dashboard
+at /dashboard/, but a browser cannot easily present your credentials to a secure cluster.
+This command listens on a loopback address, and passes the browser's requests to a node
+with your credentials. They must allow the monitor operation. If that node stops, the
+command uses another.
+
+The printed URL contains a random secret, which keeps out other users of this machine and
+other web pages. The command passes on only GET requests for the dashboard, so the URL
+cannot be used to read records or to change the cluster.`
+
+// viewer fetches the dashboard's paths from whichever node answers. It needs no metadata unless the
+// cluster is selected by --store, so it also works while the object store is down.
+type viewer struct {
+	transport http.RoundTripper
+	timeout   time.Duration // for one node to begin its reply
+
+	mu        sync.Mutex
+	addresses []string // a node that fails moves to the end
+}
+
+// maxViewerWait bounds the wait for one node. A node needs less, even if the other nodes hang.
+const maxViewerWait = 6 * time.Second
+
+func (c *connection) viewer(ctx context.Context, cmd *cobra.Command) (*viewer, error) {
+	cfg, err := c.config(cmd)
+	if err != nil {
+		return nil, err
+	}
+	v := &viewer{addresses: slices.Clone(cfg.Nodes), timeout: min(c.timeout, maxViewerWait)}
+	base := &http.Transport{IdleConnTimeout: time.Minute}
+	if v.transport = base; c.files != nil {
+		v.transport = auth.NewTransport(c.files, base)
+	}
+	if len(v.addresses) > 0 {
+		return v, nil
+	}
+	client, err := c.connect(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close() // only closing the store can fail, which does not affect the result
+	nodes, err := client.Nodes(ctx)
+	for _, n := range nodes {
+		if n.State != "retired" {
+			v.learn(httpAddress(n))
+		}
+	}
+	if err == nil && len(v.addresses) == 0 {
+		err = errors.New("the cluster has no nodes")
+	}
+	return v, err
+}
+
+// learn adds nodes to fall back on.
+func (v *viewer) learn(addresses ...string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, a := range addresses {
+		if a != "" && !slices.Contains(v.addresses, a) {
+			v.addresses = append(v.addresses, a)
+		}
+	}
+}
+
+// RoundTrip sends a GET request to the nodes in turn, until one serves or refuses it. It ignores
+// the host in the request's URL.
+func (v *viewer) RoundTrip(r *http.Request) (resp *http.Response, first error) {
+	v.mu.Lock()
+	addresses := slices.Clone(v.addresses)
+	v.mu.Unlock()
+	for _, address := range addresses {
+		resp, err := v.try(r, address)
+		if err == nil || r.Context().Err() != nil {
+			return resp, err
+		}
+		if first == nil {
+			first = fmt.Errorf("%s: %w", address, err)
+		}
+		v.mu.Lock()
+		v.addresses = append(slices.DeleteFunc(v.addresses, func(a string) bool { return a == address }), address)
+		v.mu.Unlock()
+	}
+	return nil, first
+}
+
+func (v *viewer) try(r *http.Request, address string) (*http.Response, error) {
+	ctx, cancel := context.WithCancel(r.Context()) // it also ends with the request
+	timer := time.AfterFunc(v.timeout, cancel)
+	out := r.Clone(ctx)
+	out.URL.Scheme, out.URL.Host, out.Host = "http", address, address
+	resp, err := v.transport.RoundTrip(out)
+	if !timer.Stop() {
+		if err == nil {
+			resp.Body.Close()
+		}
+		return nil, fmt.Errorf("no answer within %v", v.timeout)
+	}
+	if err != nil || resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusForbidden {
+		return resp, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return nil, errors.New("it has no such page; the dashboard needs release 0.2.0 or later")
+	}
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
+	return nil, fmt.Errorf("%s: %s", resp.Status, printable(strings.TrimSpace(string(text))))
+}
+
+// get decodes the JSON at a path.
+func (v *viewer) get(ctx context.Context, path string, into any) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+path, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := v.RoundTrip(req)
+	if refusal := (*auth.Refusal)(nil); errors.As(err, &refusal) || errors.Is(err, auth.ErrNoTLS) {
+		return err // the advice on access applies
+	}
+	if err != nil {
+		return &hinted{fmt.Errorf("no node answers: %w", err),
+			"is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another"}
+	}
+	defer resp.Body.Close()
+	defer time.AfterFunc(v.timeout, cancel).Stop()
+	if resp.StatusCode == http.StatusForbidden {
+		return &deniedError{resp.Request.URL.Host, httpstore.RefusalOf(resp)}
+	}
+	const maxReply = 256 << 20
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxReply)).Decode(into); err != nil {
+		return fmt.Errorf("cannot read the reply of %s: %w", resp.Request.URL.Host, err)
+	}
+	return nil
+}
+
+// view returns the cluster's view, and remembers its nodes.
+func (v *viewer) view(ctx context.Context, query string) (*dashboard.View, error) {
+	view := new(dashboard.View)
+	if err := v.get(ctx, dashboard.ViewPath+query, view); err != nil {
+		return nil, err
+	}
+	if view.Schema != dashboard.Schema {
+		return nil, fmt.Errorf("the node's view has schema %d, but this program knows %d; use the cluster's release",
+			view.Schema, dashboard.Schema)
+	}
+	for _, n := range view.Nodes {
+		v.learn(n.Address)
+	}
+	return view, nil
+}
+
+// withViewer returns a cobra run function that calls f with a viewer of the cluster.
+func (c *connection) withViewer(
+	f func(context.Context, *cobra.Command, *viewer) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) error {
+		ctx := cmd.Context()
+		v, err := c.viewer(ctx, cmd)
+		if err == nil {
+			err = f(ctx, cmd, v)
+		}
+		return interrupted(ctx, err)
+	}
+}
+
+// isFinal reports whether a command that keeps running should give up after an error.
+func isFinal(err error) bool { return errors.Is(err, btrlog.ErrDenied) }
+
+func dashboardCommand() *cobra.Command {
+	var c connection
+	var port uint16
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "dashboard",
+		Short: "Open the cluster's dashboard to a local browser",
+		Long:  dashboardLong,
+		Example: `  btrlog dashboard --nodes 10.0.0.1:4460 --credentials ./oncall
+  btrlog dashboard --port 8446    # a fixed port, for ssh -L 8446:127.0.0.1:8446`,
+		Args: noArgs,
+	}
+	c.flags(cmd)
+	cmd.Flags().Uint16Var(&port, "port", 0, "`port` to listen on at 127.0.0.1 (default: a free port)")
+	jsonFlag(cmd, &asJSON, "the URL as a JSON object")
+	cmd.RunE = c.withViewer(func(ctx context.Context, cmd *cobra.Command, v *viewer) error {
+		if _, err := v.view(ctx, ""); err != nil {
+			return err
+		}
+		listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+		if err != nil {
+			return &hinted{err, "choose another --port"}
+		}
+		secret := strings.ToLower(rand.Text())
+		address := fmt.Sprintf("http://%s/%s/", listener.Addr(), secret)
+		if asJSON {
+			_ = printJSON(cmd.OutOrStdout(), map[string]string{"url": address}) // serve even if nobody reads it
+		} else {
+			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard is at %s\nCtrl-C closes it.\n", address)
+		}
+		server := &http.Server{Handler: v.proxy(secret), ReadHeaderTimeout: 10 * time.Second}
+		defer context.AfterFunc(ctx, func() { server.Close() })()
+		if err := server.Serve(listener); ctx.Err() == nil {
+			return err
+		}
+		return nil
+	})
+	return cmd
+}
+
+// proxy serves the dashboard below /secret/. It copies only the file's name and the query from a
+// request, so that no request can use the credentials for another path.
+func (v *viewer) proxy(secret string) http.Handler {
+	proxy := &httputil.ReverseProxy{Transport: v, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
+		Rewrite: func(r *httputil.ProxyRequest) {
+			_, name := path.Split(r.In.URL.Path)
+			r.Out.URL = &url.URL{Path: dashboard.Path + name, RawQuery: r.In.URL.RawQuery}
+			r.Out.Header = http.Header{"Last-Event-Id": r.In.Header["Last-Event-Id"]}
+			r.Out.Body, r.Out.ContentLength, r.Out.TransferEncoding = nil, 0, nil
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			http.Error(w, "no node answers: "+err.Error(), http.StatusBadGateway)
+		}}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		dir, name := path.Split(r.URL.Path)
+		switch {
+		case subtle.ConstantTimeCompare([]byte(dir), []byte("/"+secret+"/")) != 1 || strings.HasPrefix(name, "."):
+			http.Error(w, "use the URL that 'btrlog dashboard' printed", http.StatusNotFound)
+		case r.Method != http.MethodGet:
+			w.Header().Set("Allow", http.MethodGet)
+			http.Error(w, "the dashboard is read-only", http.StatusMethodNotAllowed)
+		default:
+			proxy.ServeHTTP(w, r)
+		}
+	})
+}

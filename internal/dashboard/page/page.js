@@ -1,0 +1,359 @@
+// The page keeps the latest view of the cluster (view.go) and draws it again after each change.
+
+import {age, bytes, count, h, histogram, icon, lines, micros, money, patch, plural, rate, state, table}
+  from './draw.js';
+
+const $ = id => document.getElementById(id);
+const historyPoints = 120, worstLogs = 20, fewRows = 8;
+const silenceMS = 4000, pollMS = 2000, detailMS = 3000;
+
+let view = null;
+let trouble = 'Connecting to the cluster.'; // why the view is not live; empty while it is
+let detail = null, shownLogs = [];
+const choice = {local: false, paused: false, table: false, order: 'risk', allLogs: false, allEvents: false};
+
+// The connection
+
+let stream = null, watchdog = 0, retry = 0, round = 0;
+
+function lose(why) {
+  trouble = why;
+  draw();
+}
+
+const server = () => view ? `The server of this page, ${view.served_by},` : 'The server of this page';
+const unreachable = () => trouble.endsWith('has stopped.') || lose(`${server()} has stopped or cannot be reached.`);
+
+function receive(next) {
+  view = next;
+  trouble = '';
+  expect();
+  draw();
+}
+
+// expect notices a server that hangs, or a network that drops everything. Neither causes an error.
+function expect() {
+  clearTimeout(watchdog);
+  watchdog = setTimeout(() => {
+    unreachable();
+    connect();
+  }, silenceMS);
+}
+
+function disconnect() {
+  round++;
+  stream?.close();
+  clearTimeout(watchdog);
+  clearTimeout(retry);
+}
+
+function connect() {
+  disconnect();
+  expect();
+  stream = new EventSource('stream');
+  stream.addEventListener('view', e => receive(JSON.parse(e.data)));
+  stream.addEventListener('delta', e => {
+    const {points = [], ...changed} = JSON.parse(e.data);
+    receive({...view, ...changed, history: [...view.history ?? [], ...points].slice(-historyPoints)});
+  });
+  stream.addEventListener('stopped', () => lose(`${server()} has stopped.`));
+  // The browser reconnects by itself, unless the server has refused the stream.
+  stream.onerror = () => stream.readyState === EventSource.CLOSED ? poll(round, 15) : unreachable();
+}
+
+async function poll(mine, times) {
+  try {
+    const reply = await fetch('view', {signal: AbortSignal.timeout(silenceMS)});
+    const next = reply.ok && await reply.json();
+    if (mine !== round) return;
+    if (next) receive(next);
+    else if (reply.status === 403) lose(`${server()} refuses your credentials.`);
+    else unreachable();
+    if (!next) clearTimeout(watchdog);
+  } catch {
+    if (mine !== round) return;
+    unreachable();
+  }
+  retry = setTimeout(() => times > 1 && !trouble ? poll(mine, times - 1) : connect(), pollMS);
+}
+
+// follow connects only while somebody can see the page, so that a forgotten tab costs nothing.
+function follow() {
+  if (choice.paused || document.hidden) {
+    disconnect();
+    lose('This page is paused.');
+  } else {
+    lose('Connecting to the cluster.');
+    connect();
+  }
+}
+
+// Drawing
+
+function clock(time, zone = false) {
+  const date = new Date(time), timeZone = choice.local ? undefined : 'UTC';
+  const day = d => d.toLocaleDateString('en-GB', {timeZone, day: 'numeric', month: 'short'});
+  return (day(date) === day(new Date(view.time)) ? '' : `${day(date)} `) +
+    date.toLocaleTimeString('en-GB', {timeZone, hour: '2-digit', minute: '2-digit', second: '2-digit',
+      timeZoneName: zone ? 'short' : undefined});
+}
+
+// live turns every level into "unknown" while the view is out of date.
+const live = level => trouble ? 'unknown' : level;
+const item = (name, ...values) => h('div', null, h('dt', null, name), values);
+const plain = (name, value) => item(name, h('dd', null, value));
+const more = (name, all, total) => total > fewRows &&
+  h('button.more', {type: 'button', 'data-toggle': name}, all ? 'Show fewer' : `Show all ${total}`);
+
+function draw() {
+  const headline = !trouble ? view.headline : {level: 'unknown', sentence: trouble, notes: !view ? [] : [
+    `The state of the cluster is unknown. The figures below are from ${clock(view.time, true)}.`,
+    !choice.paused && 'The page reconnects by itself. Every other node serves it too.'].filter(Boolean)};
+  document.body.className = trouble ? 'stale' : '';
+  document.title = `BtrLog: ${headline.sentence}`;
+  $('headline').className = headline.level;
+  patch($('mark'), icon(headline.level));
+  patch($('sentence'), headline.sentence);
+  patch($('notes'), headline.notes.map(note => h('li', null, `${note} `)));
+  if (!view) return;
+  patch($('where'), `cluster ${view.cluster_id}, seen from ${view.served_by}`);
+  patch($('clock'), `${trouble ? 'Disconnected' : 'Live'}, ${clock(view.time, true)}`);
+  patch($('numbers'), numbers());
+  patch($('zones'), zones());
+  patch($('latency'), latency());
+  patch($('logs'), logs());
+  patch($('bill'), bill());
+  patch($('events'), events());
+  drawDetail();
+}
+
+function margin(m) {
+  if (m.nodes <= 0) return 'no node';
+  return plural(m.nodes, 'node') +
+    (m.zones > 0 ? ` or ${plural(m.zones, 'zone')}` : view.nodes.some(n => n.zone) ? ', no zone' : '');
+}
+
+function numbers() {
+  const {protection: p, numbers: n} = view, [total, , , device] = view.latency.stages_us;
+  const tile = (name, value, unit, note, level) => item(name,
+    h('dd.big', null, level && icon(live(level)), value, unit && h('small', null, unit)), h('dd.soft', null, note));
+  const spare = (name, m, gone, note) => !p.known ? tile(name, 'unknown', '', 'waiting for news from every node')
+    : !p.logs ? tile(name, '–', '', 'no log has been opened')
+      : m.nodes < 0 ? tile(name, 'no node', '', gone, 'bad')
+        : tile(name, margin(m), '', note, m.nodes === 0 && 'warning');
+  return [
+    spare('May fail without losing data', p.without_losing_data, 'records may be on no node that answers',
+      p.logs_with_unarchived_records ? 'at once, for the weakest log' : 'all records are archived'),
+    spare('May fail without stopping appends', p.without_stopping_appends, 'some logs accept no appends',
+      'at once, for the weakest log'),
+    tile('Bytes at risk', p.known || p.bytes_below_quorum ? bytes(p.bytes_below_quorum) : 'unknown', '',
+      'not archived, and on less than a quorum', p.bytes_below_quorum > 0 && 'warning'),
+    tile('Append on a node, p50', micros(total[0]), total[0] ? `p99 ${micros(total[1])}` : '',
+      !n.measured ? 'measuring' : !device[0] ? 'no appends in the last 10 seconds'
+        : `${(total[0] / device[0]).toFixed(2)} × the floor, which is the device's write`),
+    tile('Refused', n.measured ? rate(n.refused_per_second) : '–', 'per second',
+      n.measured ? `the load is ${rate(n.appends_per_second)} appends per second` : 'measuring'),
+    tile('Archive lag', bytes(n.unarchived_bytes), '',
+      n.oldest_unarchived_ms ? `the oldest record has waited ${age(n.oldest_unarchived_ms)}` : 'nothing waits'),
+  ];
+}
+
+function zones() {
+  const names = [...new Set(view.nodes.map(n => n.zone))];
+  return names.map(zone => {
+    const nodes = view.nodes.filter(n => n.zone === zone);
+    return h('div.card', null,
+      h('div.line', null, h('h3', null, zone ?? 'No zone'),
+        h('small', null, trouble ? '' : `${nodes.filter(n => n.answers).length} of ${nodes.length} answer`)),
+      h('ul', null, nodes.map(node)));
+  });
+}
+
+function node(n) {
+  const disk = n.disk_budget_bytes ? `${count(100 * n.disk_bytes / n.disk_budget_bytes)} % full` : bytes(n.disk_bytes);
+  return h('li.node', {'data-node': n.name},
+    h('div.line', null,
+      h('span', null, h('b', null, n.name), ' ', h('small', null, n.version)),
+      state(live(n.level), trouble ? 'unknown' : n.since ? `${n.state} since ${clock(n.since)}` : n.state)),
+    h('div.mono', null, `${n.address}  ${n.incarnation}`),
+    n.answers && h('dl', null, plain('Records/s', view.numbers.measured ? rate(n.records_per_second) : '–'),
+      plain('Disk', disk), plain('Queue', count(n.queue)), plain('Round trip', micros(n.rtt_us))),
+    n.problem && h('p.soft', null, n.problem));
+}
+
+const stages = [
+  ['On a node', 'shard, device and reply together'], ['Network', 'a heartbeat between two nodes'],
+  ['Shard', 'building the batch'], ['Device', 'writing the batch'], ['Reply', 'queuing the acks']];
+
+function latency() {
+  const {stages_us: now, histogram: buckets} = view.latency;
+  const points = i => (view.history ?? []).map(p => [p.t, ...p.us[i]]);
+  if (choice.table) {
+    return h('div.card', null,
+      table('Latency by stage', ['Stage', 'What it is', '>p50', '>p99', '>Highest p99 in 2 minutes'],
+        stages.map((s, i) => [...s, ...now[i].map(micros), micros(Math.max(0, ...points(i).map(p => p[2])))])),
+      buckets.length > 0 && table('Distribution on a node', ['Up to', '>Requests'],
+        buckets.map(b => [micros(b.up_to_us), count(b.count)]), true));
+  }
+  const charts = stages.map((s, i) => lines(...s, points(i), now[i]));
+  return h('div.charts', null, charts[0], histogram('Distribution', 'on a node, last 10 seconds', buckets),
+    charts.slice(1));
+}
+
+const orders = {
+  risk: () => 0, // the server's order
+  lag: (a, b) => b.unarchived_bytes - a.unarchived_bytes,
+  rate: (a, b) => b.appends_per_second - a.appends_per_second,
+};
+const link = name => h('a', {href: `#log=${encodeURIComponent(name)}`}, name);
+
+function logs() {
+  const filter = $('filter').value.trim().toLowerCase();
+  // Rows must not move away under the pointer or the keyboard's focus.
+  shownLogs = $('logs').querySelector('a:hover, a:focus-visible')
+    ? shownLogs.map(old => view.logs.find(l => l.name === old.name) ?? old)
+    : view.logs.filter(l => l.name.toLowerCase().includes(filter)).sort(orders[choice.order]).slice(0, worstLogs);
+  if (!shownLogs.length) {
+    return h('p.soft', null, filter ? 'None of the worst logs matches. Press Enter to search all logs by name.'
+      : 'No log is at risk, behind with its archive, or being written.');
+  }
+  const protection = ({risk}) => risk ? state(live(risk.level), risk.why)
+    : h('span.soft', null, view.protection.known && !trouble ? 'none' : 'unknown');
+  return [
+    table('The worst logs', ['Log', 'Risk', '>At risk', '>Not archived', '>Oldest', '>Appends/s', '>Epoch'],
+      shownLogs.slice(0, choice.allLogs ? worstLogs : fewRows).map(l => [link(l.name), protection(l),
+        l.risk?.bytes ? bytes(l.risk.bytes) : '–', bytes(l.unarchived_bytes), age(l.oldest_unarchived_ms),
+        rate(l.appends_per_second), l.epoch || '–'])),
+    more('allLogs', choice.allLogs, shownLogs.length)];
+}
+
+function bill() {
+  const b = view.bill, price = n => money(n, b.currency), sum = (name, text) => item(name, h('dd.big', null, text));
+  return [
+    h('dl.sums', null, sum('So far', price(b.total)), sum('Per hour', price(b.per_hour)),
+      sum('Per million appends', b.appends ? price(b.per_million_appends) : '–')),
+    table('Requests and transfer', ['What', '>So far', '>Per hour', '>Cost'], b.lines.map(l =>
+      [l.what, ...[l.count, l.per_hour].map(l.bytes ? bytes : count), price(l.cost)])),
+    h('p.foot', null, `An estimate since each node started, without machines and storage. Prices: ${b.prices}.`)];
+}
+
+function events() {
+  if (!view.events.length) return h('p.soft', null, 'Nothing has happened yet.');
+  const title = e => e.kind[0].toUpperCase() + e.kind.slice(1).replace('-', ' ');
+  return [
+    h('ul', null, view.events.toReversed().slice(0, choice.allEvents ? undefined : fewRows).map(e => h('li', null,
+      h('time', {datetime: e.time, title: `${e.time}\n${new Date(e.time)}`}, clock(e.time)),
+      h('div', null, h('b', null, title(e)), ' ', e.log ? link(e.log) : e.node, e.count > 1 && ` × ${count(e.count)}`,
+        h('p.soft', null, e.reason))))),
+    more('allEvents', choice.allEvents, view.events.length)];
+}
+
+// One log
+
+const openLog = () => new URLSearchParams(location.hash.slice(1)).get('log');
+let detailTimer = 0;
+
+async function loadDetail() {
+  clearTimeout(detailTimer);
+  const name = openLog();
+  if (!name) return;
+  if (!choice.paused && !document.hidden) {
+    let got;
+    try {
+      const reply = await fetch(`log?name=${encodeURIComponent(name)}`, {signal: AbortSignal.timeout(2 * silenceMS)});
+      got = reply.ok ? await reply.json() : {problem: await reply.text()};
+    } catch {
+      got = {problem: 'The server of this page does not answer.'};
+    }
+    if (name !== openLog()) return;
+    detail = got;
+    drawDetail();
+  }
+  clearTimeout(detailTimer);
+  if (!detail?.missing) detailTimer = setTimeout(loadDetail, detailMS);
+}
+
+function drawDetail() {
+  const name = openLog();
+  $('log').hidden = !name;
+  if (!name) return patch($('detail'));
+  patch($('h-log'), `Log ${name}`);
+  // A link can carry any name, so only the server's own text is offered as a command.
+  patch($('log-command'), detail?.log ? `btrlog log info ${detail.log.name}` : 'btrlog log list');
+  const similar = detail?.missing?.similar ?? [];
+  patch($('detail'), detail?.log ? describe(detail.log) : [
+    h('p.soft', null, !detail ? 'Loading.' : detail.problem ??
+      `No log has this name.${similar.length ? ' These names begin with it:' : ''}`),
+    h('ul', null, similar.map(s => h('li.more', null, link(s))))]);
+}
+
+function describe(l) {
+  const trimmed = l.trim_before - 1, archived = Math.max(trimmed, l.archived_through);
+  const committed = Math.max(archived, l.committed), tail = Math.max(committed, l.tail);
+  const parts = [['trimmed', 'Trimmed through', trimmed], ['archived', 'Archived through', archived],
+    ['committed', 'Committed through', committed], ['tail', 'Tail', tail]];
+  const copy = c => c.problem ? [state('unknown', c.problem), '–', '–', '–', '–'] : [
+    c.gaps ? state(live('warning'), `has ${plural(c.gaps, 'gap')}`) : state(live('good'), 'answers'),
+    ...[c.activated, c.archived_through, c.committed, c.highest].map(count)];
+  const segments = l.ensemble.flatMap(c => (c.segments ?? []).map(s =>
+    [c.node, h('span.mono', null, `${s.file}:${s.offset}`), s.epoch, count(s.first), count(s.last)]));
+  return [
+    h('p.soft', null, `Epoch ${l.epoch}. A record is committed when ${l.qw} of ${plural(l.n, 'node')} have it. ` +
+      `The id is ${l.id}.`),
+    h('svg.offsets', {viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': true}, parts.toReversed()
+      .map(([kind, , end]) => h(`rect.${tail ? kind : 'trimmed'}`, {width: tail ? 100 * end / tail : 100, height: 1}))),
+    h('dl.marks', null, parts.map(([kind, name, end]) => plain([
+      h('svg.swatch', {viewBox: '0 0 1 1', 'aria-hidden': true}, h(`rect.${kind}`, {width: 1, height: 1})), name],
+    `LSN ${count(end)}`))),
+    l.ensemble.length > 0 && table('Ensemble',
+      ['Node', 'Zone', 'State', '>Epoch', '>Archived', '>Committed', '>Highest'],
+      l.ensemble.map(c => [c.node, c.zone ?? '–', ...copy(c)]), true),
+    l.epochs.length > 0 && table('Latest epochs', ['Epoch', '>First LSN'],
+      l.epochs.map(e => [e.epoch, count(e.start)]), true),
+    segments.length > 0 && table('Latest segments on disk', ['Node', 'File and offset', '>Epoch', '>First LSN',
+      '>Last LSN'], segments, true)];
+}
+
+function navigate() {
+  detail = null;
+  drawDetail();
+  if (openLog()) $('h-log').focus();
+  loadDetail();
+}
+
+function closeLog() {
+  history.pushState(null, '', location.pathname);
+  navigate();
+  $('filter').focus();
+}
+
+// Controls
+
+function on(id, act) {
+  $(id).addEventListener('click', e => {
+    act(e.target);
+    draw();
+  });
+}
+
+on('zone', b => b.textContent = (choice.local = !choice.local) ? 'Show UTC' : 'Show local time');
+on('as-table', b => b.setAttribute('aria-pressed', choice.table = !choice.table));
+on('close', closeLog);
+on('pause', b => {
+  b.textContent = (choice.paused = !choice.paused) ? 'Resume' : 'Pause';
+  follow();
+});
+on('order', b => {
+  choice.order = b.value ?? choice.order;
+  for (const o of $('order').children) o.setAttribute('aria-pressed', o.value === choice.order);
+});
+for (const id of ['logs', 'events']) on(id, ({dataset: {toggle}}) => toggle && (choice[toggle] = !choice[toggle]));
+$('filter').addEventListener('input', draw);
+$('filter').addEventListener('keydown', ({key, target}) => {
+  if (key === 'Enter' && target.value.trim()) location.hash = `log=${encodeURIComponent(target.value.trim())}`;
+});
+$('log').addEventListener('keydown', e => e.key === 'Escape' && closeLog());
+addEventListener('hashchange', navigate);
+document.addEventListener('visibilitychange', follow);
+follow();
+navigate();

@@ -1,0 +1,291 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cost"
+	"github.com/btrlog/btrlog/internal/dashboard"
+	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// The node that serves the dashboard asks the others at these paths.
+const (
+	// reportPath serves a dashboard.Report, and eventsPath the node's events. Both leave out the
+	// events up to the Seq in the parameter after.
+	reportPath = "/btrlog/v1/report"
+	eventsPath = "/btrlog/v1/events"
+	// copyPath serves the dashboard.Copy of the log whose decimal id is in the parameter log.
+	copyPath = "/btrlog/v1/copy"
+)
+
+const (
+	// membersAge is how often the list of nodes is read while somebody looks. membersWait bounds
+	// the wait for it, because the dashboard must also work while the object store is down.
+	membersAge  = 10 * time.Second
+	membersWait = 500 * time.Millisecond
+	// maxPeerReply bounds the reply of another node.
+	maxPeerReply = 8 << 20
+	// detailRows bounds the epochs and the similar names in a dashboard.Detail.
+	detailRows = 8
+)
+
+// board is the dashboard.Source of a node.
+type board struct {
+	node      *Node
+	ctx       context.Context
+	server    *dashboard.Server
+	transport http.RoundTripper
+
+	mu      sync.Mutex
+	records []meta.NodeRecord
+	readAt  time.Time     // when the last read began
+	reading chan struct{} // not nil during a read; closed at its end
+}
+
+// startDashboard prepares the dashboard, which stays idle until somebody looks.
+func (n *Node) startDashboard(ctx context.Context) {
+	prices, _ := cost.Default()
+	if n.cfg.Prices != nil {
+		prices = *n.cfg.Prices
+	}
+	transport := n.peerTransport(&http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: 30 * time.Second})
+	b := &n.board
+	b.node, b.ctx, b.transport = n, ctx, transport
+	b.server = dashboard.NewServer(dashboard.Config{Source: b, Cluster: n.cluster.String(), Node: string(n.cfg.ID),
+		Prices: prices, Allowed: func(r *http.Request) bool {
+			_, err := n.authenticate(r)
+			return err == nil
+		}})
+	n.background.Go(func() {
+		<-ctx.Done()
+		b.server.Close()
+		transport.CloseIdleConnections()
+	})
+}
+
+func (n *Node) serveDashboard(w http.ResponseWriter, r *http.Request) { n.board.server.ServeHTTP(w, r) }
+
+// Members implements dashboard.Source.
+func (b *board) Members(ctx context.Context) (members []dashboard.Member) {
+	n, w := b.node, &b.node.watcher
+	records := b.nodeRecords(ctx)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	self := meta.NodeRecord{ID: n.cfg.ID, Incarnation: n.dir.inc, HTTP: n.advertise, Zone: n.cfg.Zone}
+	living, seen := w.living.Load(), make(map[protocol.NodeID]bool)
+	for _, r := range slices.Concat(records, w.nodes, []meta.NodeRecord{self}) {
+		if !seen[r.ID] && r.State != meta.Retired {
+			down, _ := living.Down(r.Incarnation)
+			members = append(members, dashboard.Member{Name: string(r.ID), Zone: r.Zone, Address: r.HTTP,
+				Incarnation: r.Incarnation.String(), Draining: r.State == meta.Draining, Stopped: r.Stopped,
+				Failed: r.Failed, Down: down, RTT: w.rtt[r.ID]})
+		}
+		seen[r.ID] = true
+	}
+	return members
+}
+
+// nodeRecords returns the nodes' records. The watcher's list is not enough: it may be a minute old,
+// and would then hide a new node or a drain.
+func (b *board) nodeRecords(ctx context.Context) []meta.NodeRecord {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.reading == nil && time.Since(b.readAt) > membersAge && b.ctx.Err() == nil {
+		b.reading, b.readAt = make(chan struct{}), time.Now()
+		b.node.background.Go(b.readNodes)
+	}
+	if reading := b.reading; reading != nil {
+		ctx, cancel := context.WithDeadline(ctx, b.readAt.Add(membersWait))
+		defer cancel()
+		b.mu.Unlock()
+		select {
+		case <-reading:
+		case <-ctx.Done():
+		}
+		b.mu.Lock()
+	}
+	return b.records
+}
+
+func (b *board) readNodes() {
+	ctx, cancel := context.WithTimeout(b.ctx, membersAge)
+	defer cancel()
+	var records []meta.NodeRecord
+	for r, err := range b.node.catalog.Nodes(ctx) {
+		if err != nil {
+			records = nil // use the watcher's list
+			break
+		}
+		records = append(records, r.Record)
+	}
+	w := &b.node.watcher
+	w.mu.Lock()
+	w.stale = w.stale || len(records) > len(w.nodes)+1
+	w.mu.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	close(b.reading)
+	b.records, b.reading = records, nil
+}
+
+// askMember returns a node's answer. This node answers by calling local.
+func askMember[T any](
+	ctx context.Context, b *board, m dashboard.Member, path string, local func() (T, error),
+) (answer T, err error) {
+	if m.Name == string(b.node.cfg.ID) {
+		return local()
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.Address+path, nil)
+	if err != nil {
+		return answer, err
+	}
+	resp, err := b.transport.RoundTrip(req)
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return answer, errors.New("nothing listens at its address")
+	case errors.Is(err, context.DeadlineExceeded):
+		return answer, errors.New("it does not answer")
+	case err != nil:
+		return answer, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxPeerReply))
+	switch {
+	case err != nil:
+	case resp.TLS != nil && auth.CheckNode(resp.TLS, m.Name) != nil:
+		err = errors.New("another node answers at its address")
+	case resp.StatusCode == http.StatusNotFound:
+		err = errors.New("its release is too old for the dashboard")
+	case resp.StatusCode != http.StatusOK:
+		err = fmt.Errorf("%.200s", strings.TrimSpace(string(body)))
+	default:
+		err = json.Unmarshal(body, &answer)
+	}
+	return answer, err
+}
+
+// Report implements dashboard.Source.
+func (b *board) Report(ctx context.Context, m dashboard.Member, after uint64) (*dashboard.Report, error) {
+	r, err := askMember(ctx, b, m, fmt.Sprint(reportPath, "?after=", after), func() (dashboard.Report, error) {
+		return b.node.report(ctx, after), nil
+	})
+	return &r, err
+}
+
+// Events implements dashboard.Source.
+func (b *board) Events(ctx context.Context, m dashboard.Member, after uint64) ([]events.Event, error) {
+	return askMember(ctx, b, m, fmt.Sprint(eventsPath, "?after=", after), func() ([]events.Event, error) {
+		return b.node.eventsAfter(ctx, after), nil
+	})
+}
+
+// Detail implements dashboard.Source.
+func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, error) {
+	catalog := b.node.catalog
+	l, err := catalog.Load(ctx, name)
+	if errors.Is(err, meta.ErrNotFound) || errors.Is(err, meta.ErrInvalid) || errors.Is(err, meta.ErrDeleted) {
+		return nil, b.similar(ctx, name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r := &l.Record
+	var ensemble protocol.Ensemble
+	if r.Ensemble != "" {
+		if ensemble, err = catalog.LoadEnsemble(ctx, r.Ensemble); err != nil {
+			return nil, err
+		}
+	}
+	d := &dashboard.Detail{Name: r.Name, ID: r.ID.String(), Epoch: uint64(r.Epoch), Nodes: r.Options.N,
+		Quorum: r.Options.Qw, TrimBefore: uint64(r.TrimBefore), Epochs: []dashboard.Epoch{},
+		Copies: make([]dashboard.Copy, len(ensemble))}
+	for _, e := range slices.Backward(r.History[max(0, len(r.History)-detailRows):]) {
+		d.Epochs = append(d.Epochs, dashboard.Epoch{Epoch: uint64(e.Epoch), Start: uint64(e.Start)})
+	}
+	members := b.Members(ctx)
+	var wg sync.WaitGroup
+	for i, e := range ensemble {
+		wg.Go(func() { d.Copies[i] = b.copyAt(ctx, members, e, r.ID) })
+	}
+	wg.Wait()
+	for _, c := range d.Copies {
+		d.Archived, d.Committed = max(d.Archived, c.Archived), max(d.Committed, c.Committed)
+		if c.Activated == uint64(r.History.Last().Epoch) { // the tail of an older epoch may be void
+			d.Tail = max(d.Tail, c.Highest)
+		}
+	}
+	d.Tail = max(d.Tail, d.Committed)
+	return d, nil
+}
+
+// similar returns the error for an unknown name, with the first logs whose names begin with it.
+func (b *board) similar(ctx context.Context, name string) error {
+	missing := &dashboard.NoLog{Name: name, Similar: []string{}}
+	for l, err := range b.node.catalog.Logs(ctx, name) {
+		if err != nil || len(missing.Similar) == detailRows {
+			break
+		}
+		missing.Similar = append(missing.Similar, l.Record.Name)
+	}
+	return missing
+}
+
+func (b *board) copyAt(
+	ctx context.Context, members []dashboard.Member, e protocol.Member, log protocol.LogID,
+) (c dashboard.Copy) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	err := errors.New("it is retired, or its disk was replaced")
+	for _, m := range members {
+		if m.Incarnation == e.Incarnation.String() {
+			c, err = askMember(ctx, b, m, fmt.Sprint(copyPath, "?log=", uint64(log)),
+				func() (dashboard.Copy, error) { return b.node.copyOf(ctx, uint64(log)), nil })
+		}
+	}
+	if err != nil {
+		c = dashboard.Copy{Problem: err.Error()}
+	}
+	c.Node, c.Zone = string(e.Node), e.Zone
+	return c
+}
+
+// serveNumbered returns a handler that passes a request's one decimal parameter to answer.
+func serveNumbered[T any](name string, answer func(context.Context, uint64) T) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		number, err := decimal(r.URL.Query(), name)
+		if err != nil {
+			http.Error(w, "the parameter "+name+" must be a decimal number", http.StatusBadRequest)
+			return
+		}
+		reply := answer(r.Context(), number)
+		beginReply(w, "application/json")
+		_ = json.NewEncoder(w).Encode(&reply) // fails only if the client has left
+	}
+}
+
+// decimal returns the value of a parameter, or 0 if it is missing.
+func decimal(query url.Values, name string) (uint64, error) {
+	if !query.Has(name) {
+		return 0, nil
+	}
+	return strconv.ParseUint(query.Get(name), 10, 64)
+}
+
+func (n *Node) eventsAfter(_ context.Context, seq uint64) []events.Event {
+	return n.recorder.journal.After(seq)
+}

@@ -1,0 +1,233 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/dashboard"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/release"
+	"github.com/btrlog/btrlog/internal/shard"
+	"github.com/btrlog/btrlog/internal/storecount"
+	"github.com/btrlog/btrlog/lst"
+)
+
+const (
+	// A shard ranks its logs only when it is asked for a report. It waits rankPerLog for each of
+	// its logs between two rankings, and at least rankEvery. The work per second therefore does not
+	// grow with the number of logs.
+	rankEvery  = protocol.Time(1500 * time.Millisecond)
+	rankPerLog = protocol.Time(time.Millisecond)
+	// rankGrace is how long a ranking stays valid after the next one was due.
+	rankGrace = protocol.Time(10 * time.Second)
+	// reportTimeout bounds a report's wait for the shards.
+	reportTimeout = time.Second
+	// shownSegments is how many segments a dashboard.Copy lists.
+	shownSegments = 3
+)
+
+// ranker ranks the logs of a shard. Only the shard's thread uses it.
+type ranker struct {
+	walk logWalk[struct{}]
+	due  protocol.Time // of the next walk; zero while nobody looks
+	last *dashboard.Ranking
+
+	next        *dashboard.Ranking
+	row         dashboard.LogRow
+	verdicts    verdicts      // those of the latest walk
+	began, span protocol.Time // the start of the latest walk, and the time since the one before
+	// before and highest hold the highest LSN of each recently written log, as of the previous and
+	// the latest walk.
+	before, highest map[protocol.LogID]protocol.LSN
+}
+
+// ranking returns the latest ranking, which is immutable and may be nil. It starts a walk if one is
+// due, or if the logs at risk have changed.
+func (t *thread) ranking(now protocol.Time, v verdicts) *dashboard.Ranking {
+	r := &t.ranker
+	if r.walk.inProgress() || now < r.due && (now-r.began < rankEvery || maps.Equal(v, r.verdicts)) {
+		return r.last
+	}
+	wait := max(rankEvery, protocol.Time(t.core.Count())*rankPerLog)
+	if r.due == 0 {
+		wait = rankEvery / 2 // rates need a second walk
+	}
+	r.due, r.began, r.span, r.verdicts, r.next = now+wait, now, now-r.began, v, new(dashboard.Ranking)
+	r.before, r.highest = r.highest, make(map[protocol.LogID]protocol.LSN, len(r.highest))
+	r.walk = logWalk[struct{}]{begin: func() {}, visit: t.rank, end: func(protocol.Time) struct{} {
+		r.last, r.before = r.next, nil
+		return struct{}{}
+	}}
+	r.walk.ask(now, t, make(chan struct{}, 1))
+	return r.last
+}
+
+func (t *thread) rank(id protocol.LogID, now protocol.Time) {
+	r := &t.ranker
+	g, ok := t.core.Machine().Glance(id, now)
+	if !ok {
+		return
+	}
+	r.row = dashboard.LogRow{Name: g.Name, Epoch: uint64(g.Activated), UnarchivedBytes: g.UnarchivedBytes,
+		OldestMS: int64(g.OldestAge / protocol.Time(time.Millisecond))}
+	if g.LastAppend != 0 && now-g.LastAppend < r.due-r.began+rankGrace {
+		if before, ok := r.before[id]; ok && g.Highest > before {
+			r.row.Rate = math.Ceil(float64(g.Highest-before)/time.Duration(r.span).Seconds()*10) / 10
+		}
+		r.highest[id] = g.Highest
+	}
+	r.next.Past.Add(float64(g.Highest), len(g.Peers))
+	if risk, ok := t.riskOf(id, r.verdicts); ok {
+		r.row.Risk = risk
+	} else if g.UnarchivedBytes == 0 && r.row.Rate == 0 {
+		return
+	}
+	living, up := t.node.watcher.living.Load(), 0
+	for _, p := range g.Peers {
+		if down, _ := living.Down(p); !down {
+			up++
+		}
+	}
+	r.next.Present.Add(r.row.Rate, up)
+	r.next.Unarchived += float64(g.UnarchivedBytes) / float64(max(up, 1))
+	r.next.Rank(&r.row)
+}
+
+// forget frees the ranker's memory once nobody looks.
+func (r *ranker) forget(now protocol.Time) {
+	if r.due != 0 && now > r.due+rankGrace && !r.walk.inProgress() {
+		*r = ranker{}
+	}
+}
+
+// inspect runs f on the shard's thread and delivers the result. If the shard has stopped or hangs,
+// nothing is delivered.
+func inspect[T any](t *thread, f func(now protocol.Time) T) <-chan T {
+	answer := make(chan T, 1)
+	if t.inspections.Add(1) > maxInspections || t.stopping.Load() {
+		t.inspections.Add(-1)
+		return answer
+	}
+	t.notify(report{inspect: func(now protocol.Time) {
+		t.inspections.Add(-1)
+		answer <- f(now)
+	}})
+	return answer
+}
+
+// maxInspections bounds the inspections that wait for a hung shard.
+const maxInspections = 256
+
+// shardReport is the part of a report that only a shard's thread can read.
+type shardReport struct {
+	records       uint64
+	disk          int64
+	logs, waiting int
+	ranking       *dashboard.Ranking
+}
+
+// report returns the node's part of the dashboard, with its latest events above a Seq.
+func (n *Node) report(ctx context.Context, after uint64) dashboard.Report {
+	r := dashboard.Report{Node: string(n.cfg.ID), Cluster: n.cluster.String(), Incarnation: n.dir.inc.String(),
+		Version: release.Version, Process: n.process, DiskBudget: n.cfg.DiskBudgetBytes}
+	if err := n.ready(); err != nil {
+		r.Problem = fmt.Sprintf("%.300s", err)
+	}
+	var v verdicts
+	r.Protection, v = n.protectionReport()
+	n.addShardReports(ctx, &r, v)
+	r.UptimeMS = time.Since(n.started).Milliseconds()
+	for s, why := range refusalReasons {
+		if why != "" {
+			r.Refused += n.refusals(protocol.Status(s))
+		}
+	}
+	for i := range n.security.denied {
+		r.Refused += n.security.denied[i].Load()
+	}
+	for _, c := range []*storecount.Counter{
+		n.requests.metadata, n.requests.archive, n.requests.proxy, n.requests.probe,
+	} {
+		r.Puts, r.Gets, r.Lists = r.Puts+c.Sent("put"), r.Gets+c.Sent("get")+c.Sent("head"), r.Lists+c.Sent("list")
+	}
+	r.CrossBytes += n.crossedByHTTP.Load()
+	r.Stages[dashboard.Network].Add(&n.watcher.roundTrips)
+	r.Events = n.recorder.journal.After(after)
+	r.Events = r.Events[max(0, len(r.Events)-dashboard.LatestEvents):]
+	return r
+}
+
+func (n *Node) addShardReports(ctx context.Context, r *dashboard.Report, v verdicts) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	answers := make([]<-chan shardReport, len(n.threads))
+	for i, t := range n.threads {
+		answers[i] = inspect(t, func(now protocol.Time) shardReport {
+			return shardReport{t.core.Stats().Records, int64(t.core.Store().Stats().SegmentBytes), t.core.Count(),
+				t.backlog.items, t.ranking(now, v)}
+		})
+	}
+	for i, t := range n.threads {
+		select {
+		case s := <-answers[i]:
+			t.metrics.records.Store(s.records)
+			r.DiskBytes, r.Logs, r.Queue = r.DiskBytes+s.disk, r.Logs+s.logs, r.Queue+s.waiting
+			if s.ranking != nil {
+				r.Ranking.Merge(s.ranking)
+			}
+		case <-ctx.Done():
+			if r.Protection.Partial = true; r.Problem == "" {
+				r.Problem = fmt.Sprintf("shard %d did not answer within %v; its disk may hang", i, reportTimeout)
+			}
+		}
+		r.CrossBytes += t.zones.crossedBytes.Load()
+		queued, _ := t.inbox.depth()
+		r.Records, r.Queue = r.Records+t.metrics.records.Load(), r.Queue+queued
+		r.Stages[dashboard.Total].Add(&t.metrics.total)
+		for d := range t.metrics.stages {
+			r.Stages[dashboard.Shard].Add(&t.metrics.stages[d][stageApply])
+			r.Stages[dashboard.Device].Add(&t.metrics.stages[d][stageWrite])
+			r.Stages[dashboard.Reply].Add(&t.metrics.stages[d][stageReply])
+		}
+	}
+}
+
+// copyOf describes this node's copy of a log.
+func (n *Node) copyOf(ctx context.Context, id uint64) dashboard.Copy {
+	type state struct {
+		protocol.LogStatus
+		known bool
+		runs  []protocol.StoredRun
+		view  lst.View
+	}
+	log := protocol.LogID(id)
+	t := n.threads[n.owner(log)]
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	var s state
+	select {
+	case s = <-inspect(t, func(protocol.Time) state {
+		l, known := t.core.Log(log)
+		return state{l, known, t.core.Machine().LastRuns(log, shownSegments), t.core.View()}
+	}):
+	case <-ctx.Done():
+		return dashboard.Copy{Problem: "its shard does not answer"}
+	}
+	if !s.known {
+		return dashboard.Copy{Problem: "it does not know the log"}
+	}
+	c := dashboard.Copy{Activated: uint64(s.Activated), Archived: uint64(s.ArchivedThrough), Committed: uint64(s.CLSN),
+		Highest: uint64(s.Highest), Gaps: len(s.Missing) + len(s.Damaged)}
+	for _, run := range s.runs {
+		// A run has no place if it is not written yet, or has just been dropped.
+		if at, err := shard.Locate(s.view, log, run.Label, run.From); err == nil {
+			c.Segments = append(c.Segments, dashboard.Segment{Epoch: uint64(run.Label), First: uint64(run.From),
+				Last: uint64(run.To), File: fmt.Sprintf("%s%d/%08x.lst", shardPrefix, t.index, at.Segment),
+				Offset: at.Offset})
+		}
+	}
+	return c
+}

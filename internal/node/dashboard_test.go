@@ -1,0 +1,123 @@
+package node
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/dashboard"
+	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+func eventsOf(n *Node, kind events.Kind) []events.Event {
+	return slices.DeleteFunc(n.recorder.journal.After(0), func(e events.Event) bool { return e.Kind != kind })
+}
+
+func TestTakeoversAndRefusalsBecomeEventsThatSurviveARestart(t *testing.T) {
+	cfg := testConfig(t, "a", newStore())
+	n := startNode(t, cfg)
+	c, w := dial(t, n), newWriter(7)
+	c.begin(w)
+	stale := to(n.dir.inc, w.append(1, 10))
+	c.call(w.open(2))
+	for range 2 { // the second is a retransmission
+		c.ack(w.activate(n.dir.inc, 2, 1), protocol.StatusOK)
+	}
+	for range 50 {
+		c.ack(stale, protocol.StatusFenced)
+	}
+	stopNode(t, n)
+	n = startNode(t, cfg)
+	got := eventsOf(n, events.Takeover)
+	if len(got) != 1 || !strings.Contains(got[0].Reason, "epoch 1 had not closed the log") {
+		t.Errorf("the takeovers are %+v", got)
+	}
+	got, total := eventsOf(n, events.Refusal), uint64(0)
+	for _, e := range got {
+		total += e.Count
+	}
+	if len(got) > 2 || total < 50 {
+		t.Errorf("50 refusals became %+v", got)
+	}
+}
+
+func TestAStormOfTakeoversIsOneEvent(t *testing.T) {
+	n := &Node{cfg: testConfig(t, "a", newStore()), dir: &directory{path: t.TempDir()}}
+	if err := n.cfg.fill(); err != nil {
+		t.Fatal(err)
+	}
+	n.openEvents()
+	var s noticer
+	for second := range int64(11) {
+		n.recorder.takeovers.list, n.recorder.takeovers.count = make([]takeover, namedTakeovers), 1000
+		n.noticeTakeovers(&s, time.Unix(second, 0))
+	}
+	if got := eventsOf(n, events.Takeover); len(got) != 2 || got[0].Count != 1000 || got[1].Count != 10_000 {
+		t.Errorf("the events are %+v", got)
+	}
+}
+
+func collecting() bool {
+	stacks := make([]byte, 16<<20)
+	return strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "dashboard.(*Server).collect")
+}
+
+// This test is not parallel, because it looks for goroutines.
+func TestTheDashboardRunsOnlyWhileSomebodyLooks(t *testing.T) {
+	n := startNode(t, testConfig(t, "a", newStore()))
+	c, logs := dial(t, n), protocol.LogID(walkSlice+40) // a ranking takes several turns
+	for id := range logs {
+		w := newWriter(id + 1)
+		c.begin(w)
+		c.ack(to(n.dir.inc, w.append(1, int(id+1))), protocol.StatusOK)
+	}
+	if collecting() || <-inspect(n.threads[0], func(protocol.Time) bool { return n.threads[0].ranker.due != 0 }) {
+		t.Fatal("the dashboard works although nobody looks")
+	}
+	eventually(t, "the logs are ranked", func() bool {
+		var v dashboard.View
+		_, text := httpGet(t, n, dashboard.ViewPath)
+		return json.Unmarshal([]byte(text), &v) == nil && len(v.Logs) == dashboard.WorstLogs &&
+			v.Logs[0].Name == newWriter(logs).set.Name
+	})
+	if !collecting() {
+		t.Error("the test cannot see the collector")
+	}
+	eventually(t, "the collection ends", func() bool { return !collecting() })
+}
+
+func TestTheStreamSendsAViewThenDeltasThenItsEnd(t *testing.T) {
+	n := startNode(t, testConfig(t, "a", newStore()))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	url := fmt.Sprint("http://", n.Address(), dashboard.StreamPath)
+	if resp, err := http.Post(url, "", nil); err != nil || resp.StatusCode != http.StatusMethodNotAllowed {
+		t.Fatalf("POST: %v, %v", resp, err)
+	}
+	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	req.Header.Set("Last-Event-ID", "12") // of another process
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	var kinds []string
+	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
+		if kind, ok := strings.CutPrefix(lines.Text(), "event: "); ok {
+			if kinds = slices.Compact(append(kinds, kind)); kind == "delta" {
+				stopNode(t, n)
+			}
+		}
+	}
+	if len(kinds) < 3 || kinds[0] != "view" || kinds[len(kinds)-1] != "stopped" {
+		t.Errorf("the stream had %v", kinds)
+	}
+}

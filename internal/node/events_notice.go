@@ -1,0 +1,192 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// The shards only count refusals and snapshots, and note takeovers in a short list. Once a second,
+// one goroutine turns those into events. So no shard formats or writes an event, and a storm causes
+// only a few events.
+
+const (
+	// noticeEvery is how often a node looks for new events.
+	noticeEvery = time.Second
+	// namedTakeovers is how many takeovers per second get their own event. More count as a storm.
+	namedTakeovers = 8
+	// stormEvery and refusalsEvery are the shortest intervals between two summaries of one kind.
+	stormEvery    = 10 * time.Second
+	refusalsEvery = 30 * time.Second
+)
+
+// takeover is the activation of a log that had a writer before.
+type takeover struct {
+	log             protocol.LogID
+	name            string
+	epoch, previous protocol.Epoch
+	start           protocol.LSN
+	known           bool // this node held the log before
+	closed, moved   bool // the previous writer had closed the log; the ensemble changed
+	at              time.Time
+}
+
+// takeovers holds the takeovers that are not yet events.
+type takeovers struct {
+	mu    sync.Mutex
+	list  []takeover // the first namedTakeovers
+	count uint64
+}
+
+// noteActivation runs before the shard processes an Activate. Call the result afterwards.
+func (t *thread) noteActivation(now protocol.Time, m *protocol.Activate) func() {
+	before, known := t.core.Machine().Glance(m.Log, now)
+	moved := known && !slices.Equal(before.Peers, m.Settings.Peers)
+	return func() {
+		after, _ := t.core.Machine().Glance(m.Log, now)
+		if after.Activated != m.Epoch || before.Activated == m.Epoch || !known && len(m.History) < 2 {
+			return // refused, retransmitted, or the log's first writer
+		}
+		l := &t.node.recorder.takeovers
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.count++; len(l.list) < namedTakeovers {
+			l.list = append(l.list, takeover{m.Log, after.Name, m.Epoch, before.Activated, m.Start, known,
+				before.Closed, moved, time.Now()})
+		}
+	}
+}
+
+func (o *takeover) event() events.Event {
+	reason := fmt.Sprintf("epoch %d begins at LSN %d", o.epoch, o.start)
+	switch {
+	case !o.known:
+		reason += "; a node joined the log"
+	case o.moved:
+		reason += "; the log moved to a new set of nodes"
+	case o.closed:
+		reason += "; the previous writer had closed the log"
+	default:
+		reason += fmt.Sprintf("; the writer of epoch %d had not closed the log and is fenced", o.previous)
+	}
+	return events.Event{Time: o.at, Kind: events.Takeover, Log: o.name, Reason: reason,
+		Key: fmt.Sprintf("%v/%d", o.log, o.epoch)}
+}
+
+// tally coalesces a rising count into occasional events.
+type tally struct {
+	reported uint64
+	at       time.Time
+}
+
+// due returns the occurrences that are not reported yet, or 0 if the last report is too recent.
+func (t *tally) due(total uint64, now time.Time, every time.Duration) uint64 {
+	n := total - t.reported
+	if n == 0 || now.Sub(t.at) < every {
+		return 0
+	}
+	t.reported, t.at = total, now
+	return n
+}
+
+// noticer is the state of the goroutine that turns counts into events.
+type noticer struct {
+	refused          [protocol.StatusEnd]tally
+	denied           [auth.ReasonEnd]tally
+	snapshots, storm tally
+	stormTotal       uint64
+	stormExample     string
+}
+
+// refusalReasons explains the refusals that deserve an event. The others are steps of the protocol.
+var refusalReasons = [protocol.StatusEnd]string{
+	protocol.StatusFenced:           "the sender was fenced by a takeover",
+	protocol.StatusWrongIncarnation: "they were meant for another disk or node at this address",
+	protocol.StatusOverloaded:       "a queue was full, or a tenant was over its quota",
+	protocol.StatusNoSpace:          "the disk budget is used up, or the disk is full",
+	protocol.StatusDeleted:          "the log was deleted",
+	protocol.StatusBad:              "they contradict the node's state",
+	protocol.StatusUnavailable:      "the node could not serve the log",
+	protocol.StatusNotOnRecord:      "the client uses another object store",
+	protocol.StatusConflict:         "two processes write with one token",
+}
+
+// refusals returns how many requests the node has refused with a status.
+func (n *Node) refusals(s protocol.Status) (total uint64) {
+	for _, t := range n.threads {
+		for k := range protocol.KindEnd {
+			total += t.metrics.refused[k][s].Load()
+		}
+	}
+	return total
+}
+
+// noticeEvents records the shards' events until ctx ends.
+func (n *Node) noticeEvents(ctx context.Context) {
+	var s noticer
+	for sleep(ctx, noticeEvery) == nil {
+		n.notice(&s, time.Now())
+	}
+	n.notice(&s, time.Now().Add(refusalsEvery)) // report what was held back
+}
+
+func (n *Node) notice(s *noticer, now time.Time) {
+	n.noticeTakeovers(s, now)
+	refused := func(count uint64, why string) {
+		e := events.Event{Kind: events.Refusal, Node: string(n.cfg.ID), Count: count,
+			Reason: "refused requests: " + why}
+		if why == refusalReasons[protocol.StatusFenced] { // all nodes of a log refuse the same writer
+			e.Node, e.Key = "", "fenced"
+		}
+		if count > 0 {
+			n.Record(e)
+		}
+	}
+	for status, why := range refusalReasons {
+		if why != "" {
+			refused(s.refused[status].due(n.refusals(protocol.Status(status)), now, refusalsEvery), why)
+		}
+	}
+	for r := range auth.ReasonEnd {
+		refused(s.denied[r].due(n.security.denied[r].Load(), now, refusalsEvery), "access denied ("+r.String()+")")
+	}
+	if count := s.snapshots.due(n.flusher.snapshots.Load(), now, stormEvery); count > 0 {
+		why := "a node was down"
+		var down []string
+		for _, p := range n.watcher.status() {
+			if p.Down {
+				down = append(down, p.Node)
+			}
+		}
+		if len(down) > 0 {
+			why = "there is no reply from " + strings.Join(down, ", ")
+		}
+		n.Record(events.Event{Kind: events.Snapshot, Key: why, Count: count,
+			Reason: "log tails were archived early, because " + why})
+	}
+}
+
+func (n *Node) noticeTakeovers(s *noticer, now time.Time) {
+	l := &n.recorder.takeovers
+	l.mu.Lock()
+	list, count := l.list, l.count
+	l.list, l.count = nil, 0
+	l.mu.Unlock()
+	if count > namedTakeovers {
+		s.stormTotal, s.stormExample, list = s.stormTotal+count, list[0].name, nil
+	}
+	for i := range list {
+		n.Record(list[i].event())
+	}
+	if count := s.storm.due(s.stormTotal, now, stormEvery); count > 0 {
+		n.Record(events.Event{Kind: events.Takeover, Count: count, Key: "many",
+			Reason: "many logs were taken over at once, such as " + s.stormExample})
+	}
+}
