@@ -151,8 +151,11 @@ groups:
         annotations:
           summary: "The bucket of {{ $labels.instance }} was emptied, or belongs to another cluster."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/bucket-lost.md
+      # A failure is over too if the node has nothing left to retry, for example because the log was deleted.
       - alert: BtrlogArchiveStopped
-        expr: btrlog_node_archive_failing_seconds > 10
+        expr: |
+          btrlog_node_archive_failing_seconds > 10
+          and on (job, instance) increase(btrlog_node_flushes_total{outcome="failed"}[10m]) > 0
         for: 10m
         labels:
           severity: page

@@ -238,6 +238,8 @@ tests:
     input_series:
       - series: 'btrlog_node_archive_failing_seconds{job="btrlog",instance="n1"}'
         values: 10x9 11x11
+      - series: 'btrlog_node_flushes_total{job="btrlog",instance="n1",outcome="failed"}'
+        values: 0+2x9 20+2x11
     promql_expr_test:
       - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogArchiveStopped"})',
          exp_samples: []}

@@ -1,8 +1,15 @@
 package node
 
 import (
+	"log/slog"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/archiver"
+	"github.com/btrlog/btrlog/internal/archiver/work"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/sparselog"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 func TestClockOffsetIsNeverOverstated(t *testing.T) {
@@ -46,4 +53,29 @@ func TestAvailableSpaceIsBoundedByTheBudget(t *testing.T) {
 		m := metricValues(n)
 		return m["btrlog_node_disk_available_bytes 0"]+m["btrlog_node_disk_used_bytes 0"] == 8<<20
 	})
+}
+
+// A store that denies writes still lists objects, and every new log causes a listing. If that ended
+// the failure, a busy node would never report that it cannot archive.
+func TestEmptyListingDoesNotEndAFailureToArchive(t *testing.T) {
+	n := &Node{log: sparselog.New(slog.New(slog.DiscardHandler))}
+	write, listing := archiver.Key{Log: 1, Label: 1}, archiver.Key{Log: 2}
+	found := []protocol.ArchivedObject{{}}
+	for i, c := range []struct {
+		result  work.Result
+		failing bool
+	}{
+		{work.ResultOf(listing, nil, objstore.ErrUnavailable), true},
+		{work.ResultOf(listing, nil, nil), false},
+		{work.ResultOf(write, nil, objstore.ErrDenied), true},
+		{work.ResultOf(listing, nil, nil), true},
+		{work.ResultOf(listing, found, nil), false}, // another node has archived the range
+		{work.ResultOf(write, nil, objstore.ErrDenied), true},
+		{work.ResultOf(write, found, nil), false},
+	} {
+		n.flusher.note(n, &c.result)
+		if _, why := n.flusher.failing(); (why != "") != c.failing {
+			t.Errorf("after job %d: failure %q, want one: %v", i, why, c.failing)
+		}
+	}
 }

@@ -70,6 +70,7 @@ type flusher struct {
 	lastErr   string
 	lastTime  time.Time
 	since     time.Time // first failure since the last successful job; zero if none
+	unwritten bool      // one of those failures was a write
 }
 
 // newWorker returns the worker that carries out the node's jobs. The node must already have its
@@ -109,7 +110,10 @@ func (f *flusher) note(n *Node, r *work.Result) {
 	case r.Outcome == archiver.Done:
 		f.flushed.Add(1)
 		f.mu.Lock()
-		f.since = time.Time{}
+		// A store that refuses writes may still list, so an empty listing proves nothing.
+		if !f.unwritten || !r.Key.IsListing() || len(r.Objects) > 0 {
+			f.since, f.unwritten = time.Time{}, false
+		}
 		f.mu.Unlock()
 		return
 	case r.Outcome == archiver.Stale:
@@ -120,6 +124,7 @@ func (f *flusher) note(n *Node, r *work.Result) {
 	f.failed.Add(1)
 	f.mu.Lock()
 	f.lastErr, f.lastTime = r.Err.Error(), time.Now()
+	f.unwritten = f.unwritten || !r.Key.IsListing()
 	if f.since.IsZero() {
 		f.since = f.lastTime
 	}
