@@ -266,6 +266,7 @@ func TestBundleHoldsNoSecrets(t *testing.T) {
 		"nodes/n2/metrics.txt": "btrlog_", "nodes/n1/settings.json": `"auth": "required"`,
 		"nodes/n1/goroutines.txt": "goroutine profile", "metadata/cluster.json": "cluster_id",
 		"metadata/nodes/n3.json": "n3", "metadata/logs/plain.json": "epoch", "metadata/ensembles/quote": "[secret]",
+		"nodes/n2/events.json": "node-started",
 	} {
 		if !strings.Contains(files[name], text) {
 			t.Errorf("%s lacks %q: %s", name, text, clip(files[name]))
