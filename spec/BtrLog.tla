@@ -1,6 +1,6 @@
 ------------------------------- MODULE BtrLog -------------------------------
 (***************************************************************************)
-(* The replication protocol of BtrLog as implemented: rules P1 to P14 of   *)
+(* The replication protocol of BtrLog as implemented: rules P1 to P17 of   *)
 (* docs/PROTOCOL.md for one log. The model covers record contents,         *)
 (* ensemble changes, restarts, wiped and damaged disks, the archive and    *)
 (* takeovers. README.md maps each action to its rule and its Go function,  *)
@@ -25,6 +25,8 @@ CONSTANTS
   MaxCrash, MaxWipe, MaxDamage, MaxLose,  \* how often each may happen in a behaviour
   Change,     \* may an open install other nodes or incarnations (P11)?
   Live,       \* may a live writer re-open its own log (P10)?
+  Maintain,   \* may an open be maintenance (P16)?
+  Leave,      \* may a node drop a log that has moved to other nodes (P17)?
   Archive,    \* may nodes flush, list the archive and drop records?
   Snapshot,   \* may they archive records above their watermark (P12)?
   Split,      \* does time pass between the plan of a flush and its PUT?
@@ -91,7 +93,7 @@ InTarget(n, e) == IF M("X9") THEN n \in Nodes(op[e].tgt) ELSE Me(n) \in op[e].tg
 \* node is in doubt until it activates a later epoch.
 Blank(k) == [inc |-> k, prom |-> 0, act |-> 0, clsn |-> 0, arch |-> 0, cop |-> {}, dmg |-> {}, plan |-> {}, lost |-> 0]
 
-NoOp == [ph |-> "none", cut |-> 0, tgt |-> {}, lv |-> 0, gv |-> 0, B |-> 0, T |-> 0, fl |-> 0, tail |-> [x \in LSN |-> 0], cp |-> {},
+NoOp == [ph |-> "none", cut |-> 0, tgt |-> {}, mt |-> FALSE, lv |-> 0, gv |-> 0, B |-> 0, T |-> 0, fl |-> 0, tail |-> [x \in LSN |-> 0], cp |-> {},
          rep |-> {}, ack |-> [x \in LSN |-> {}], aack |-> {}, wcl |-> 0, short |-> FALSE]
 
 \* Initially the writer of epoch 1 has opened the log, and at least Qw nodes have activated it.
@@ -108,21 +110,27 @@ Init ==
 -----------------------------------------------------------------------------
 (* Takeover: the client's side. *)
 
-\* P10: the epochs whose LSNs a live writer may carry into e. The tokens of a live reopen must be
-\* consecutive.
-LiveBases(e) ==
-  IF M("TokenGap") THEN {b \in 1..(e - 1) : op[b].ph = "open"}
-  ELSE IF op[e - 1].ph = "open" THEN {e - 1}
-  ELSE {op[e - 1].lv} \ {0}
+\* P16: the user epoch in the metadata when the token of e is acquired. Maintenance (op[h].mt) leaves
+\* it alone.
+User(e) == Max({h \in 1..(e - 1) : ~op[h].mt})
 
-\* P1, P11: acquire the token by compare-and-swap, and choose the target ensemble.
+\* P10, P16: the epochs whose LSNs a live writer may carry into e. The user epoch must be the last
+\* epoch that this writer acquired. That may be a reopen that has failed.
+LiveBases(e) ==
+  IF M("TokenGap") \/ (M("AfterMaintenance") /\ op[e - 1].mt)
+    THEN {b \in 1..(e - 1) : op[b].ph = "open" /\ ~op[b].mt}
+  ELSE IF op[User(e)].ph = "open" THEN {User(e)}
+  ELSE {op[User(e)].lv} \ {0}
+
+\* P1, P11, P16: acquire the token by compare-and-swap, and choose the target ensemble.
 TakeToken ==
   /\ tok < MaxEpoch
   /\ LET e == tok + 1 IN
      \E t \in {RecEns(e)} \cup (IF Change THEN {{Me(n) : n \in F} : F \in {G \in SUBSET Node : Cardinality(G) = N}} ELSE {}) :
      \E b \in {0} \cup (IF Live THEN LiveBases(e) ELSE {}) :
+     \E m \in {FALSE, Maintain /\ b = 0} :
        /\ tok' = e
-       /\ op' = [op EXCEPT ![e] = [NoOp EXCEPT !.ph = "fence", !.tgt = t, !.lv = b,
+       /\ op' = [op EXCEPT ![e] = [NoOp EXCEPT !.ph = "fence", !.tgt = t, !.lv = b, !.mt = m,
                                      !.gv = IF b = 0 THEN e ELSE IF M("P10") THEN 10 + e ELSE op[b].gv],
                            \* Forget the replies to an epoch that can no longer be installed.
                            ![tok].rep = IF op[tok].ph = "rep" THEN {} ELSE @,
@@ -309,9 +317,10 @@ Takes(n, e) == /\ InTarget(n, e) /\ nd[n].act = e /\ (nd[n].prom = e \/ M("P2"))
                /\ e >= nd[n].lost \/ M("LossUnread")
 
 \* P9: store and acknowledge an append. An archived record is not stored again. The record is
-\* committed once Qw nodes store it.
+\* committed once Qw nodes store it. Maintenance appends nothing (P16).
 NodeAppend(n, e) ==
   /\ op[e].ph = "open"
+  /\ ~op[e].mt \/ M("MaintenanceAppends")
   /\ Takes(n, e)
   /\ \E x \in (op[e].T + 1)..MaxLSN :
        \E v \in {op[e].gv} \cup (IF M("P10reuse") THEN {op[e].gv + 10} ELSE {}) :
@@ -345,6 +354,18 @@ NodeWatermark(n, e) ==
   /\ op[e].ph = "open"
   /\ Takes(n, e) \/ (M("H9") /\ InTarget(n, e) /\ nd[n].prom = e)
   /\ \E c \in LSN : c > nd[n].clsn /\ c <= op[e].wcl /\ nd' = [nd EXCEPT ![n].clsn = c]
+  /\ UNCHANGED <<tok, op, obj, com, used>>
+
+\* P17: a node reads that the ensemble of h excludes it. It activates h and drops all its copies. The
+\* read may be of any age, so h is any installed epoch. A node that lost its latest writes has first
+\* restored its promise (OnRecord).
+NodeLeave(n, h) ==
+  /\ Leave /\ Installed(h) /\ Me(n) \notin op[h].tgt
+  /\ nd[n].prom > 0 /\ OnRecord(n, h)
+  /\ nd[n].prom <= h \/ M("LeaveDespitePromise")
+  /\ nd[n].act < h \/ nd[n].cop /= {}
+  /\ nd' = [nd EXCEPT ![n].prom = Max({@, h}), ![n].act = Max({@, h}), ![n].clsn = Max({@, op[h].B}),
+                      ![n].cop = {}, ![n].dmg = {}, ![n].lost = 0]
   /\ UNCHANGED <<tok, op, obj, com, used>>
 
 -----------------------------------------------------------------------------
@@ -470,7 +491,7 @@ Next ==
   \/ \E e \in Epoch, n \in Node :
        \/ NodeOpen(n, e) \/ NoteArchived(n, e) \/ NodeRepair(n, e) \/ NodeCopy(n, e)
        \/ NodeActivate(n, e) \/ NodeAppend(n, e) \/ NodeWatermark(n, e)
-       \/ StrangerAppend(n, e)
+       \/ NodeLeave(n, e) \/ StrangerAppend(n, e)
   \/ \E n \in Node : \/ NodeFlush(n) \/ NodeSnapshot(n) \/ NodePut(n) \/ NodeLearn(n) \/ NodeDrop(n)
                      \/ Crash(n) \/ Wipe(n) \/ Damage(n) \/ Lose(n)
 

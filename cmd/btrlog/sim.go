@@ -68,7 +68,8 @@ exit code is 0 if the search visited every state and found no violation.`,
   btrlog sim explore --opened --records 2 --rules watermark-before-activate`}
 	f := cmd.Flags()
 	numbers := []string{
-		"nodes", "quorum", "writers", "records", "crashes", "wipes", "damages", "reopens", "flights", "states",
+		"nodes", "quorum", "writers", "records", "crashes", "wipes", "damages", "reopens", "maintains", "flights",
+		"states",
 	}
 	f.Int("nodes", 3, "number of log nodes")
 	f.Int("quorum", 2, "write quorum")
@@ -78,6 +79,7 @@ exit code is 0 if the search visited every state and found no violation.`,
 	f.Int("wipes", 1, "how many disks are replaced by empty ones")
 	f.Int("damages", 0, "number of stored records that become unreadable, 0 or 1; each counts as a lost disk")
 	f.Int("reopens", 0, "how many of the opens (see --writers) may be a running writer reopening its own log")
+	f.Int("maintains", 0, "how many of the opens (see --writers) may be maintenance, which appends nothing")
 	f.Int("flights", 0,
 		"number of messages that a writer may have in flight before it delays new records; 0 means no limit")
 	f.Int("states", 0, "give up after this many states; 0 means no limit")

@@ -112,6 +112,8 @@ func (x *explorer) trace(number int) {
 			line = fmt.Sprintf("w%d acquires the token for epoch %d", a.part+1, a.arg)
 		case actReopen:
 			line = fmt.Sprintf("w%d, which is open, acquires the token for epoch %d", a.part+1, a.arg)
+		case actMaintain:
+			line = fmt.Sprintf("w%d acquires the token for epoch %d, for maintenance", a.part+1, a.arg)
 		case actDeliver:
 			line = x.describe(&x.messages[a.arg])
 		case actInstall:
@@ -143,6 +145,9 @@ func (f *Result) Text(o Options) string {
 	}
 	if o.Forwarder {
 		b.WriteString("all nodes but the first are in another zone, where one forwards to the others\n")
+	}
+	if o.Maintains > 0 {
+		fmt.Fprintf(&b, "up to %d of the opens are maintenance\n", o.Maintains)
 	}
 	if o.Tails {
 		b.WriteString("tails are read with the promise\n")

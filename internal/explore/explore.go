@@ -20,6 +20,7 @@ type Options struct {
 	Wipes     int // number of wiped disks, within the failure model
 	Damages   int // damaged records, 0 or 1; counts as a lost disk and excludes a wipe
 	Reopens   int // how many of the opens may be reopens by a live writer
+	Maintains int // how many of the opens may be maintenance (P16)
 	Flights   int // sends in flight before a writer holds records back; 0 means no limit
 	Rules     protocol.Rules
 	// Opened makes the search start with a log that the first writer has opened and every node has
@@ -56,6 +57,8 @@ func (o *Options) Check() error {
 		return fmt.Errorf("%d records: 0 to 6", o.Records)
 	case o.Damages < 0 || o.Damages > 1:
 		return fmt.Errorf("%d damaged records: 0 or 1", o.Damages)
+	case o.Maintains < 0 || o.Maintains > o.Writers:
+		return fmt.Errorf("%d opens for maintenance: 0 to the number of opens", o.Maintains)
 	case o.Flights < 0 || o.Flights > maxFlights:
 		return fmt.Errorf("%d flights: 0 to %d", o.Flights, maxFlights)
 	case min(o.Crashes, o.Wipes, o.Reopens, o.MaxStates) < 0 || max(o.Crashes, o.Wipes, o.Reopens) > 15:
@@ -102,11 +105,13 @@ const (
 
 // record is the log's metadata record (P1, P7).
 type record struct {
-	epoch    protocol.Epoch
-	owner    int
-	ensemble protocol.Ensemble
-	history  protocol.History
-	prints   []fingerprint
+	epoch     protocol.Epoch
+	user      protocol.Epoch // the last epoch that was not maintenance (P16)
+	maintains int            // opens for maintenance so far
+	owner     int
+	ensemble  protocol.Ensemble
+	history   protocol.History
+	prints    []fingerprint
 }
 
 // state is one state of the whole world.
@@ -156,6 +161,7 @@ type actionKind uint8
 const (
 	actToken actionKind = iota
 	actReopen
+	actMaintain
 	actDeliver
 	actInstall
 	actAppend
@@ -210,7 +216,7 @@ func (x *explorer) first() *state {
 	}
 	s.record = x.internRecord(record{ensemble: e, owner: -1})
 	if x.options.Opened {
-		s = x.token(s, 0, e, false)
+		s = x.token(s, 0, e, actToken)
 		for progress := true; progress; {
 			progress = false
 			if x.parts[s.clients[0]].install != nil {
@@ -239,6 +245,8 @@ func (x *explorer) internRecord(r record) int32 {
 		d := dumper{renaming: ren, buf: x.buf[:0]}
 		d.word(3)
 		d.word(uint64(r.epoch))
+		d.word(uint64(r.user))
+		d.word(uint64(r.maintains))
 		d.word(uint64(r.owner))
 		d.value(reflect.ValueOf(r.ensemble))
 		d.value(reflect.ValueOf(r.history))
@@ -328,16 +336,9 @@ func (x *explorer) successors(s *state, visit func(action, *state) bool) bool {
 	o := &x.options
 	for c, id := range s.clients {
 		l := x.parts[id]
-		fresh := l.epoch == 0 && (c == 0 || x.parts[s.clients[c-1]].epoch != 0) // by symmetry
-		live := l.writing && !l.opening && x.records[s.record].owner == c && int(s.reopens) < o.Reopens
-		if int(s.opens) < o.Writers && (fresh || live) {
+		for _, kind := range x.opensOf(s, c) {
 			for _, target := range x.targets(s) {
-				t := x.token(s, c, target, live)
-				kind := actToken
-				if live {
-					kind = actReopen
-				}
-				if t != nil && !visit(action{kind, uint8(c), uint32(t.opens)}, t) {
+				if t := x.token(s, c, target, kind); t != nil && !visit(action{kind, uint8(c), uint32(t.opens)}, t) {
 					return false
 				}
 			}
@@ -419,10 +420,28 @@ func (x *explorer) targets(s *state) []protocol.Ensemble {
 	return out
 }
 
-func (x *explorer) token(s *state, c int, target protocol.Ensemble, live bool) *state {
+// opensOf lists the kinds of open that a client may begin. After maintenance, every writer may try
+// to reopen the log. Its state machine then decides whether it may go on.
+func (x *explorer) opensOf(s *state, c int) []actionKind {
+	o, l, r := &x.options, &x.parts[s.clients[c]], &x.records[s.record]
+	fresh := l.epoch == 0 && (c == 0 || x.parts[s.clients[c-1]].epoch != 0) // by symmetry
+	switch {
+	case int(s.opens) >= o.Writers:
+	case fresh && r.maintains < o.Maintains && len(r.history) > 0:
+		return []actionKind{actToken, actMaintain}
+	case fresh:
+		return []actionKind{actToken}
+	case l.writing && !l.opening && !l.maintenance && (r.owner == c || r.user < r.epoch) && int(s.reopens) < o.Reopens:
+		return []actionKind{actReopen}
+	}
+	return nil
+}
+
+// token lets a client acquire the next epoch. It returns nil if a writer declines to reopen.
+func (x *explorer) token(s *state, c int, target protocol.Ensemble, kind actionKind) *state {
 	r := x.records[s.record]
-	in := input{inStart, x.internStart(start{r.epoch + 1, r.ensemble, r.history, target})}
-	if live {
+	in := input{inStart, x.internStart(start{r.epoch + 1, r.user, kind == actMaintain, r.ensemble, r.history, target})}
+	if kind == actReopen {
 		in.kind = inReopen
 	}
 	t := x.client(s, c, in)
@@ -430,10 +449,20 @@ func (x *explorer) token(s *state, c int, target protocol.Ensemble, live bool) *
 		return nil
 	}
 	t.opens++
-	if live {
-		t.reopens++
+	if kind == actReopen {
+		if t.reopens++; !x.parts[t.clients[c]].writing {
+			if r.user != x.parts[s.clients[c]].epoch {
+				return nil
+			}
+			x.violated("P16", "w%d stops, although it is the log's last user", c+1)
+		}
 	}
 	r.epoch++
+	if kind == actMaintain {
+		r.maintains++
+	} else {
+		r.user = r.epoch
+	}
 	r.owner, r.prints = c, nil
 	t.record = x.internRecord(r)
 	return t

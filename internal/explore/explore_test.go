@@ -17,6 +17,7 @@ func TestExploreSmallWorlds(t *testing.T) {
 		{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Crashes: 1, Wipes: 1}, // the default of btrlog sim explore
 		{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Tails: true},
 		{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Opened: true, Forwarder: true},
+		{Nodes: 1, Qw: 1, Writers: 3, Records: 1, Opened: true, Reopens: 1, Maintains: 1},
 	}
 	for _, o := range worlds {
 		f := Run(o)

@@ -11,6 +11,7 @@ import (
 
 // TestExploreFindsMutants checks that the explorer finds a broken rule, by the same path each time.
 func TestExploreFindsMutants(t *testing.T) {
+	maintained := Options{Nodes: 1, Qw: 1, Writers: 3, Records: 2, Opened: true, Reopens: 1, Maintains: 1}
 	for _, c := range []struct {
 		rules  protocol.Rules
 		o      Options
@@ -27,6 +28,8 @@ func TestExploreFindsMutants(t *testing.T) {
 			Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1, Opened: true, Forwarder: true},
 			"S",
 		},
+		{protocol.Rules{MaintenanceAppends: true}, maintained, "S4"},
+		{protocol.Rules{MaintenanceFences: true}, maintained, "P16"},
 		{protocol.Rules{NoRepair: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
 		{protocol.Rules{CommitBelowQuorum: true}, Options{Nodes: 3, Qw: 2, Writers: 2, Records: 1}, "S"},
 	} {

@@ -42,10 +42,12 @@ type input struct {
 
 // start holds the arguments of an open.
 type start struct {
-	epoch    protocol.Epoch
-	recorded protocol.Ensemble
-	history  protocol.History
-	target   protocol.Ensemble
+	epoch       protocol.Epoch
+	user        protocol.Epoch // the user epoch before this open
+	maintenance bool
+	recorded    protocol.Ensemble
+	history     protocol.History
+	target      protocol.Ensemble
 }
 
 // partState is one state of a node or a client.
@@ -68,6 +70,7 @@ type partState struct {
 	target      protocol.Ensemble // the ensemble that its current open will install
 	opening     bool
 	writing     bool
+	maintenance bool
 	install     *protocol.Install // the pending compare-and-swap
 	promised    protocol.Epoch    // nodes only
 	stage       protocol.Stage
@@ -122,8 +125,9 @@ type machine struct {
 	epoch    protocol.Epoch
 	target   protocol.Ensemble
 
-	install *protocol.Install
-	stopped bool
+	install     *protocol.Install
+	stopped     bool
+	maintenance bool
 }
 
 // now is the time of every step. It is late enough for every timer to be due.
@@ -302,8 +306,8 @@ func (m *machine) stepClient(in input) (e effect, out []message) {
 		}
 		m.epoch, m.target, m.install = s.epoch, s.target, nil
 		if in.kind == inStart {
-			m.writer, m.assigned = nil, map[protocol.LSN]byte{}
-		} else if err := m.writer.TokenTaken(s.epoch); err != nil {
+			m.writer, m.assigned, m.maintenance = nil, map[protocol.LSN]byte{}, s.maintenance
+		} else if m.writer.RecordSeen(s.epoch-1, s.user, false); m.writer.TokenTaken(s.epoch) != nil {
 			return e, nil
 		}
 		op, err := protocol.NewOpener(protocol.OpenerConfig{
@@ -406,6 +410,9 @@ func (m *machine) pump(e *effect, out *[]message, tick bool, held int) {
 			}
 			m.opener = nil
 			e.opened, e.epoch, e.tail = true, cfg.Epoch, cfg.Tail
+			if m.maintenance && !protocol.Mutated(x.options.Rules.MaintenanceAppends) {
+				break // it has nothing more to do
+			}
 			if m.writer != nil {
 				if m.writer.Reopened(now, cfg) == nil { // on failure, the writer's Err is set
 					for lsn := cfg.Tail + 1; lsn <= maxLSN; lsn++ {
@@ -491,7 +498,7 @@ func (m *machine) intern(parent int32, in input) int32 {
 			l.writerEpoch = m.writer.Epoch()
 		}
 		l.opening, l.writing = m.opener != nil, m.writer != nil && m.writer.Err() == nil
-		if l.opening {
+		if l.maintenance = m.maintenance; l.opening {
 			l.target, l.stage = m.target, m.opener.Stage()
 			l.asked = reflect.ValueOf(m.opener).Elem().FieldByName("req").Uint()
 		}
@@ -519,6 +526,7 @@ func (m *machine) dump(d *dumper) {
 	d.word(2)
 	d.word(uint64(m.origin.part))
 	d.word(uint64(m.epoch))
+	d.flag(m.maintenance)
 	d.flag(m.opener != nil)
 	if m.opener != nil {
 		d.value(reflect.ValueOf(m.opener).Elem())

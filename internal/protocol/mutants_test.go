@@ -29,7 +29,7 @@ var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for 
 //   - NoLossSkip, KeepLostCopies and LoseUnasked: TestLossSimulationKillsMutants.
 //   - AckForPeers needs zones: script forward_own_ack, internal/sim, internal/explore.
 //   - The rules against a lying node need one: TestLiarKillsMutants.
-//   - LeaveDespitePromise and LeaveSilently: the scripts p17_*, internal/sim.
+//   - The rules about maintenance and leaving a log: the scripts h20 to h23, internal/sim.
 //   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.
 var simKills = map[string]bool{
 	"RefusalIsGone": false, "AckForPeers": false,
@@ -50,6 +50,7 @@ var simKills = map[string]bool{
 	"CommitOutOfOrder": true, "CountAnyIncarnation": false, "TrustForeignArchive": true, "DropBeforeArchived": true,
 	"BelieveRefusals": false, "BelieveWatermarks": false, "BelieveLoneCopies": false, "AwaitAnySource": false,
 	"BelieveLoneArchived": false, "AckUnstored": false,
+	"AfterMaintenance": false, "MaintenanceAppends": false, "MaintenanceFences": false,
 	"LeaveDespitePromise": false, "LeaveSilently": false,
 }
 

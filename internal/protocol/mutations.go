@@ -142,6 +142,14 @@ type Rules struct {
 	BelieveLoneArchived bool
 	// AckUnstored breaks LY10: a node acknowledges any append below its archived-through.
 	AckUnstored bool
+	// AfterMaintenance breaks P16 as in H20: a writer goes on whenever the latest open was
+	// maintenance, even if another user came before it.
+	AfterMaintenance bool
+	// MaintenanceAppends breaks P16 as in H21: maintenance appends a record. The test drivers
+	// implement it.
+	MaintenanceAppends bool
+	// MaintenanceFences breaks P16: a writer treats maintenance like a new user, and stops.
+	MaintenanceFences bool
 	// LeaveDespitePromise breaks P17: a node drops a log's copies although it has promised a later
 	// open, which may be adding the node.
 	LeaveDespitePromise bool

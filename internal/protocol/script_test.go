@@ -30,6 +30,11 @@ import (
 //	  hold-cas                  delay the compare-and-swap until "cas w"
 //	  accept-loss [gone=b,c]    give up missing records after 200 ms without progress
 //	  lag=2s                    also wait this long for listings to be complete
+//	maintain m [a b d] [qw=2] like open, but for maintenance
+//	reclaim w                 read the metadata, and reopen the log if w is only displaced
+//	review n                  n reads the metadata, to check for a move
+//	leave n                   n acts on what it has read
+//	view | tail               a reader reads the metadata / asks those nodes for the tail
 //	cas w                     perform a delayed compare-and-swap
 //	unlisted 2                hide the two newest objects from listings
 //	append w x y …            append records
@@ -116,6 +121,7 @@ type script struct {
 	w    *world
 	done []string // commands so far, for mutant
 	obj  []object
+	view *readerView
 }
 
 func TestScripts(t *testing.T) {
@@ -240,14 +246,14 @@ func (s *script) run(name string, args []string, line string) string {
 		w.flights = atoi(opt["flights"], w.flights)
 		w.entries = atoi(opt["history"], w.entries)
 		w.reg.trimmed = LSN(atoi(opt["trimmed"], int(w.reg.trimmed)))
-	case "open":
+	case "open", "maintain":
 		c := w.client(rest[0])
 		if c == nil {
 			c = &client{name: rest[0], given: map[LSN]string{}}
 			w.clients = append(w.clients, c)
 		}
 		names := rest[1:]
-		c.holdCAS = false
+		c.holdCAS, c.maintenance = false, name == "maintain"
 		var loss *AcceptLoss
 		if i := slices.Index(names, "accept-loss"); i >= 0 {
 			names = slices.Delete(names, i, i+1)
@@ -271,6 +277,12 @@ func (s *script) run(name string, args []string, line string) string {
 		if err := w.open(c, target, atoi(opt["qw"], w.reg.qw), loss); err != nil {
 			return err.Error()
 		}
+	case "reclaim":
+		return w.reclaim(w.client(rest[0]))
+	case "view":
+		s.view = w.view()
+	case "tail":
+		return w.readTail(s.view)
 	case "cas":
 		w.client(rest[0]).holdCAS = false
 		w.cas(w.client(rest[0]))
@@ -279,6 +291,9 @@ func (s *script) run(name string, args []string, line string) string {
 		for _, d := range rest[1:] {
 			if c.writer == nil {
 				return c.name + " is not open"
+			}
+			if c.maintenance && !w.rules.MaintenanceAppends {
+				return "maintenance appends nothing"
 			}
 			if _, err := w.append(c, d); err != nil {
 				return err.Error()
@@ -411,6 +426,10 @@ func (s *script) nodeCommand(name string, n *wnode, rest []string) string {
 		} else {
 			w.lose(n)
 		}
+	case "review":
+		n.reviewed = w.recorded()
+	case "leave":
+		return w.leave(n)
 	case "mend":
 		w.wants(n)
 		return strings.Join(w.takeAnswers(n), "\n")

@@ -24,7 +24,7 @@ func (s *Shard) Leave(installed *Activate, out *Out) bool {
 		return false // the node may have forgotten a later promise (D2)
 	case slices.Contains(installed.Settings.Peers, s.incarnation):
 		return false
-	case l.promised > installed.Epoch && !Mutated(s.rules.LeaveDespitePromise):
+	case l.promised > installed.Epoch && !(Mutated(s.rules.LeaveDespitePromise) && l.promised > l.activated):
 		return false
 	}
 	if l.promised < installed.Epoch && !Mutated(s.rules.LeaveSilently) {

@@ -29,6 +29,8 @@ type wnode struct {
 	recs   map[recKey][]byte
 	unread map[recKey]bool // reads of these fail (I/O error)
 
+	reviewed Recorded // the log's record as the node last read it, to check for a move
+
 	// Of losses (world_damage_test.go).
 	old       *oldDisk
 	losses    uint32
@@ -56,6 +58,8 @@ type register struct {
 	trimmed  LSN
 	deleted  bool
 	lost     LostRanges
+	// displaced is the user epoch while maintenance owns the log, and 0 otherwise.
+	displaced Epoch
 }
 
 type object struct {
@@ -74,6 +78,7 @@ type client struct {
 	acked            LSN
 	dead             bool
 	holdCAS          bool
+	maintenance      bool
 	install          *Install
 	opened, reopened int // completed opens, and those of a live writer
 	lastErr          error
@@ -404,6 +409,10 @@ func (w *world) members(names ...string) Ensemble {
 // open takes the token for a client by compare-and-swap and starts its opener. A client with a live
 // writer re-opens.
 func (w *world) open(c *client, target Ensemble, qw int, loss *AcceptLoss) error {
+	user := w.reg.userEpoch()
+	if w.reg.displaced = 0; c.maintenance {
+		w.reg.displaced = user
+	}
 	w.reg.epoch++
 	w.reg.owner = c
 	c.epoch = w.reg.epoch
@@ -534,8 +543,8 @@ func (w *world) pump(c *client) {
 			}
 			w.post(p)
 		}
-		if wr.NeedsRecordCheck() {
-			wr.RecordSeen(w.reg.epoch, w.reg.epoch, w.reg.deleted)
+		if wr.NeedsRecordCheck() || wr.Unconfirmed() {
+			wr.RecordSeen(w.reg.epoch, w.reg.userEpoch(), w.reg.deleted)
 		}
 		if got := wr.Committed(); got > c.acked {
 			w.oracle.writerCommitted(w, c, c.acked+1, got)

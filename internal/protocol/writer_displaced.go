@@ -25,7 +25,7 @@ func (w *Writer) RecordSeen(e, user Epoch, deleted bool) {
 			w.err = ErrDeleted
 		}
 	case e <= w.token:
-	case user == w.token:
+	case user == w.token && !Mutated(w.cfg.Rules.MaintenanceFences), Mutated(w.cfg.Rules.AfterMaintenance) && user < e:
 		w.maintained, w.err = max(w.maintained, e), nil
 	case !errors.Is(w.err, ErrFenced):
 		w.err = fmt.Errorf("%w: the log's metadata shows epoch %d, this writer has %d", ErrFenced, e, w.token)

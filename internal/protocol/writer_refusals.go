@@ -52,28 +52,25 @@ func (w *Writer) conflicts() (count int) {
 	return count
 }
 
-// checkQuorum stops the writer if permanent refusals leave too few members for a quorum.
+// checkQuorum stops the writer if permanent refusals leave too few members for a quorum. It does
+// not stop a writer that is displaced or is reopening its log, because the new epoch may have other
+// members (P11, P16).
 func (w *Writer) checkQuorum() {
-	reach := 0
+	reach, kind := 0, ErrQuorumLost
 	for i := range w.nodes {
-		if n := &w.nodes[i]; n.refusal == StatusOK || n.refusal == StatusFenced && n.promised <= w.token {
+		switch n := &w.nodes[i]; {
+		case n.refusal == StatusFenced && n.promised > w.token:
+			kind = ErrFenced
+		case n.refusal == StatusOK || n.refusal == StatusFenced:
 			reach++ // a member fenced by our own reopen still counts, because Reopened resends to it
 		}
 	}
-	if reach < w.cfg.Qw && !w.Displaced() {
-		w.unconfirmed = true
-		w.err = fmt.Errorf("%w: %d of %d nodes left at epoch %d, need %d: %s",
-			w.lostKind(), reach, len(w.nodes), w.cfg.Epoch, w.cfg.Qw, w.refusals())
+	if reach >= w.cfg.Qw || w.Displaced() || w.token > w.cfg.Epoch && kind != ErrFenced {
+		return
 	}
-}
-
-func (w *Writer) lostKind() error {
-	for i := range w.nodes {
-		if w.nodes[i].refusal == StatusFenced {
-			return ErrFenced
-		}
-	}
-	return ErrQuorumLost
+	w.unconfirmed = true
+	w.err = fmt.Errorf("%w: %d of %d nodes left at epoch %d, need %d: %s",
+		kind, reach, len(w.nodes), w.cfg.Epoch, w.cfg.Qw, w.refusals())
 }
 
 func (w *Writer) refusals() string {

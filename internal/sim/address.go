@@ -128,7 +128,7 @@ func (a *writerActor) checkQuorumLost() {
 			there++
 		}
 	}
-	if there >= w.params.qw {
+	if there >= a.cfg.Qw {
 		w.fail("P4", "log %s: %s reports a lost quorum, but %d of its nodes still have their disks: %v",
 			a.log.name, a.name,
 			there, a.writer.Err())

@@ -70,7 +70,7 @@ func (a *writerActor) audit() {
 		}
 		a.rest(between(a.rng, 10*millisecond, 300*millisecond))
 	}
-	if w.params.moveLoss > 0 && !a.move() {
+	if w.params.moveLoss > 0 && !a.move() || w.params.maintainers > 0 && !a.beDisplaced() {
 		return
 	}
 	if e := a.writer.Ensemble(); w.params.addresses && a.log == w.logs[0] {

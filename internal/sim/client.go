@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -27,6 +28,7 @@ type client struct {
 	paused     protocol.Time          // stopped until this time, as by SIGSTOP; replies queue up
 	duringOpen func(m protocol.Reply) // also receives the replies that arrive during an open
 	raced      *raceStore             // only for the mutant LostRace
+	targetQw   int                    // the write quorum that this client's latest open installs
 	// beganOpen is when this client's latest open sent its first request to a node.
 	beganOpen time.Time
 	respawn   func() // starts a replacement after this process is killed
@@ -139,13 +141,12 @@ func (c *client) load(l *simLog) (meta.LogRecord, protocol.Ensemble, error) {
 	return rec.Record, e, err
 }
 
-// choose picks the ensemble to install. It starts from the recorded ensemble and replaces the
-// members that are gone. If the "change" flag is set, it also picks a node at random for the place
-// of one healthy member.
+// choose picks n nodes to install. It starts from the recorded ensemble and replaces the members
+// that are gone. If o.change is set, it also picks a node at random for the place of one healthy
+// member.
 func (c *client) choose(
-	l *simLog, recorded protocol.Ensemble, change bool, gone []protocol.Incarnation,
+	l *simLog, recorded protocol.Ensemble, n int, o *openOptions, gone []protocol.Incarnation,
 ) (protocol.Ensemble, error) {
-	n := c.world.params.n
 	alive := map[protocol.NodeID]protocol.Member{}
 	var all []protocol.Member
 	for rec, err := range c.catalog.Nodes(c.context(3 * second)) {
@@ -166,7 +167,11 @@ func (c *client) choose(
 			e = append(e, m)
 		}
 	}
-	if change && len(e) > 0 {
+	if o.resize != (shape{}) && !c.world.healed {
+		// The new quorum may tolerate fewer damaged disks than the old one.
+		e = slices.DeleteFunc(e, func(m protocol.Member) bool { return c.world.byID[m.Node].damageOf(l.id).any })
+	}
+	for drop := o.change; len(e) > n || drop && len(e) > 0; drop = false {
 		i := c.rng.IntN(len(e))
 		e = slices.Delete(e, i, i+1)
 	}
@@ -183,8 +188,8 @@ func (c *client) choose(
 	return e, nil
 }
 
-// others picks an ensemble that has as few of the recorded nodes as possible.
-func (c *client) others(recorded protocol.Ensemble) (protocol.Ensemble, error) {
+// others picks n nodes, of which as few as possible are recorded.
+func (c *client) others(recorded protocol.Ensemble, n int) (protocol.Ensemble, error) {
 	var e, old protocol.Ensemble
 	for rec, err := range c.catalog.Nodes(c.context(3 * second)) {
 		if err != nil {
@@ -197,7 +202,7 @@ func (c *client) others(recorded protocol.Ensemble) (protocol.Ensemble, error) {
 			old = append(old, m)
 		}
 	}
-	return append(e, old...)[:c.world.params.n], nil
+	return append(e, old...)[:n], nil
 }
 
 // openOptions say how a log is opened.
@@ -209,7 +214,13 @@ type openOptions struct {
 	consent bool       // the owner accepts the loss of missing records
 	timeout protocol.Time
 
-	committed protocol.LSN // the watermark of the owner that reopens
+	maintenance bool  // the open leaves the log's last user on record (P16)
+	resize      shape // if not zero, the shape to install
+
+	// These fields are for an owner that reopens its log.
+	committed protocol.LSN     // its watermark
+	nonce     string           // stays the same until the request for an epoch has succeeded (P1)
+	taken     func(meta.Owner) // is called when it has
 }
 
 // opened is the result of a completed open, along with the owner's token.
@@ -225,7 +236,10 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 	w := c.world
 	w.counters.add(&w.counters.Opens)
 	deadline := w.now + o.timeout
-	nonce := c.catalog.Nonce()
+	nonce := o.nonce
+	if nonce == "" {
+		nonce = c.catalog.Nonce()
+	}
 	var loss *protocol.AcceptLoss
 	if o.consent {
 		var err error
@@ -234,7 +248,7 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 		}
 	}
 	raised, err := c.catalog.RaiseEpoch(c.proc.context(deadline), l.name,
-		meta.Raise{Nonce: nonce, Opener: c.name, From: o.from})
+		meta.Raise{Nonce: nonce, Opener: c.name, From: o.from, Maintenance: o.maintenance})
 	if c.raced.takeLost() {
 		err = meta.ErrFenced
 	}
@@ -247,6 +261,9 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 	rec := raised.Record
 	if rec.ID != l.id {
 		return nil, errNameTaken // for the other log, this looks like an opener that died
+	}
+	if o.taken != nil {
+		o.taken(rec.Owner())
 	}
 	if loss != nil {
 		w.check.consented(l.id, rec.Epoch)
@@ -303,6 +320,24 @@ func (c *client) open(l *simLog, o openOptions) (*opened, error) {
 	return &opened{res, rec.Owner()}, nil
 }
 
+// target returns the n nodes that an open installs.
+func (c *client) target(
+	l *simLog, recorded protocol.Ensemble, n int, o *openOptions, loss *protocol.AcceptLoss,
+) (protocol.Ensemble, error) {
+	if recorded != nil && !o.change && !o.survey && !o.move {
+		return recorded, nil
+	}
+	var gone []protocol.Incarnation
+	if loss != nil {
+		gone = loss.Gone
+	}
+	e, err := c.choose(l, recorded, n, o, gone)
+	if err == nil && o.move {
+		return c.others(recorded, n)
+	}
+	return e, err
+}
+
 // drive chooses the target ensemble, creates the opener, and runs it until it succeeds or fails.
 // Each turn of the loop sends the opener's messages, performs its object store requests, and feeds
 // it the replies. Faults that the nemesis has planned for a particular stage are injected here.
@@ -318,20 +353,11 @@ func (c *client) drive(
 			return nil, err
 		}
 	}
-	target := recorded
-	if recorded == nil || o.change || o.survey || o.move {
-		var gone []protocol.Incarnation
-		if loss != nil {
-			gone = loss.Gone
-		}
-		if target, err = c.choose(l, recorded, o.change, gone); err != nil {
-			return nil, err
-		}
-		if o.move {
-			if target, err = c.others(recorded); err != nil {
-				return nil, err
-			}
-		}
+	old := shape{rec.Options.N, rec.Options.Qw}
+	to := cmp.Or(o.resize, old)
+	target, err := c.target(l, recorded, to.n, &o, loss)
+	if err != nil {
+		return nil, err
 	}
 	id, target, err := c.catalog.PutEnsemble(c.proc.context(deadline), target)
 	if err != nil {
@@ -340,7 +366,7 @@ func (c *client) drive(
 	if recorded == nil {
 		recorded = target // nothing was ever installed, so nothing was ever acknowledged
 	}
-	w.targets[c] = target
+	w.targets[c], c.targetQw = target, to.qw
 	w.openers[c] = slices.Concat(recorded, target)
 	if !recorded.Equal(target) {
 		w.counters.add(&w.counters.EnsembleChanges)
@@ -348,7 +374,7 @@ func (c *client) drive(
 	op, err := protocol.NewOpener(protocol.OpenerConfig{
 		Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(), Recorded: recorded, Qw: rec.Options.Qw,
 		History: rec.History, Trimmed: rec.TrimBefore - 1, Lost: rec.LostRanges(), Loss: loss,
-		Target: target, TargetQw: rec.Options.Qw, BlockBytes: w.params.blockBytes, FetchBytes: 16 << 10,
+		Target: target, TargetQw: to.qw, BlockBytes: w.params.blockBytes, FetchBytes: 16 << 10,
 		CopyBytes: 8 << 10, TailBytes: []int{0, 256, 16 << 10}[rec.Epoch%3],
 		Deadline: deadline, Rules: w.mutant.Rules, HistoryLimit: w.params.entries,
 		Settings: rec.Settings(), Committed: o.committed, Zone: c.zone(),
@@ -393,8 +419,11 @@ func (c *client) drive(
 			if w.mutant.ForgetLoss {
 				lost = nil
 			}
-			_, err := c.catalog.Install(c.proc.context(deadline), l.name,
-				meta.Install{Owner: rec.Owner(), Ensemble: id, Start: in.Start, Floor: in.History.Floor(), Lost: lost})
+			_, err := c.catalog.Install(c.proc.context(deadline), l.name, meta.Install{Owner: rec.Owner(),
+				Ensemble: id, Start: in.Start, Floor: in.History.Floor(), Lost: lost, N: to.n, Qw: to.qw})
+			if err == nil && to != old {
+				w.counters.add(&w.counters.Resizes)
+			}
 			if err == nil && in.History.Floor() > rec.History.Floor() {
 				w.counters.add(&w.counters.HistoriesShortened)
 			}

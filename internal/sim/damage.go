@@ -107,7 +107,7 @@ func (w *world) mayHit(n *node, log protocol.LogID, lsn protocol.LSN) bool {
 // not zero, it considers just that log. The "counts" callback selects the relevant damage at other
 // nodes.
 func (w *world) survives(n *node, only protocol.LogID, counts func(diskDamage) bool) bool {
-	ok := func(e protocol.Ensemble, logs ...*simLog) bool {
+	ok := func(e protocol.Ensemble, qw int, logs ...*simLog) bool {
 		gone, hit := 0, false
 		for _, m := range e {
 			o := w.byID[m.Node]
@@ -120,19 +120,19 @@ func (w *world) survives(n *node, only protocol.LogID, counts func(diskDamage) b
 				gone++
 			}
 		}
-		return !hit || gone+1 <= w.params.qw-1
+		return !hit || gone+1 <= qw-1
 	}
 	for _, l := range w.logs {
 		if l.deleted || only != 0 && l.id != only {
 			continue
 		}
 		e, _, err := w.recorded(l)
-		if err != nil || !ok(e, l) {
+		if err != nil || !ok(e, w.quorum(l), l) {
 			return false
 		}
 	}
 	for _, c := range w.actors {
-		if e := w.targets[c]; e != nil && !ok(e, w.logs...) {
+		if e := w.targets[c]; e != nil && !ok(e, c.targetQw, w.logs...) {
 			return false
 		}
 	}

@@ -29,7 +29,8 @@ func (w *world) disaster() {
 		return
 	}
 	w.counters.add(&w.counters.Disasters)
-	lost := w.params.qw + w.faultRand.IntN(len(e)-w.params.qw+1)
+	qw := w.quorum(l)
+	lost := qw + w.faultRand.IntN(len(e)-qw+1)
 	all := w.params.listLag > 0 && w.faultRand.IntN(2) == 0
 	if all {
 		// The most recently archived records will be on no disk, and not yet in the owner's
@@ -76,7 +77,7 @@ func (w *world) tooMany(l *simLog, counts func(diskDamage) bool) bool {
 			gone++
 		}
 	}
-	return err == nil && gone >= w.params.qw
+	return err == nil && gone >= w.quorum(l)
 }
 
 // owner opens a log after a disaster, accepts the loss of missing records, and then writes to it.
@@ -105,7 +106,7 @@ func (c *client) consent(l *simLog) (*protocol.AcceptLoss, meta.Owner, error) {
 		return nil, meta.Owner{}, err
 	}
 	loss := &protocol.AcceptLoss{Wait: between(c.rng, 50*millisecond, 400*millisecond), Lag: w.params.listLag}
-	spare := len(w.nodes) - w.params.n
+	spare := len(w.nodes) - rec.Options.N
 	for _, m := range e {
 		n := w.byID[m.Node]
 		switch {

@@ -101,6 +101,7 @@ func mainExplore(args []string, stdout, stderr io.Writer) int {
 	f.BoolVar(&o.Forwarder, "forwarder", false, "one node forwards messages to the others in its zone")
 	f.IntVar(&o.Damages, "damages", 0, "how many records on disks are damaged, 0 or 1")
 	f.IntVar(&o.Reopens, "reopens", 0, "maximum number of opens in which a running writer reopens its own log")
+	f.IntVar(&o.Maintains, "maintains", 0, "maximum number of opens that are maintenance")
 	f.IntVar(&o.Flights, "flights", 0, "number of messages that a writer may have in flight; 0 means no limit")
 	f.BoolVar(&o.Opened, "opened", false, "begin with a log that is open")
 	f.IntVar(&o.MaxStates, "states", 0, "give up after this many states; 0 means no limit")

@@ -23,7 +23,7 @@ func TestMutantsAreKilled(t *testing.T) {
 		"blank-nodes-vote":           20,
 		"no-repair":                  10,
 		"repair-keeps-label":         10,
-		"no-copy-to-newcomers":       30,
+		"no-copy-to-newcomers":       60,
 		"activate-before-record":     10,
 		"install-unchecked":          20,
 		"label-is-owner":             60,
@@ -34,6 +34,9 @@ func TestMutantsAreKilled(t *testing.T) {
 		"drop-before-archived":       10,
 		"sync-left-out":              10,
 		"forget-loss":                60,
+		"after-maintenance":          30,
+		"maintenance-appends":        30,
+		"maintenance-fences":         30,
 		"delete-first":               60,
 	}
 	if raced {

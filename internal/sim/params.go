@@ -77,6 +77,10 @@ type params struct {
 	operators   int     // number of processes that run 'archive gc'
 	storeStalls float64 // probability that a garbage collector's request stalls for seconds
 
+	maintainers   int           // processes per log that open it for maintenance
+	maintainEvery protocol.Time // the mean pause of each
+	resizes       bool          // maintenance also changes N and Qw
+
 	// shareEvery is how often writers send together; see sharedSocket. 0 means that they never do.
 	shareEvery protocol.Time
 	// zones is the number of zones that have nodes; see forward.go. 0 means that there are no
@@ -221,6 +225,9 @@ func draw(seed uint64) *params {
 		p.shareEvery = between(derive(seed, "sharing"), millisecond/2, 3*millisecond)
 	}
 	p.drawZones()
+	if r := derive(seed, "maintenance"); !p.calm && p.logs <= 3 && r.IntN(3) == 0 {
+		p.drawMaintenance(r)
+	}
 	return p
 }
 
@@ -307,6 +314,9 @@ func (p *params) String() string {
 	if p.zones > 0 {
 		f += fmt.Sprintf("; %d zones with forwarders", p.zones)
 	}
+	if p.maintainers > 0 {
+		f += fmt.Sprintf("; %d maintainers, every %s, resizes=%v", p.maintainers, ms(p.maintainEvery), p.resizes)
+	}
 	if p.moveLoss > 0 {
 		f += fmt.Sprintf("; logs move under %.0f %% loss", 100*p.moveLoss)
 	}
@@ -375,6 +385,7 @@ type counters struct {
 	HistoriesShortened, Unlisted                     int // Unlisted: archived records not yet in a listing
 	Rotten, ClockJumps, Stalls, GarbageRemoved       int
 	LogsDeleted, LateForDeleted                      int
+	Maintained, Reclaims, Resizes                    int // see maintenance.go
 	LogsLeft                                         int // by a node, after a move
 	MovesUnderLoss                                   int
 	RecordLookups, NotOnRecord                       int
@@ -400,6 +411,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"LiveReopens", "ManyLogs",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
+	"Maintained", "Reclaims", "Resizes",
 	"RecordLookups", "StraysRefused", "Clones", "TwinsRefused", "TwinsEnded", "BucketsEmptied",
 	"Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
 

@@ -139,8 +139,7 @@ func (j *onlyCommitted) read(lsn protocol.LSN, data []byte, who string) complain
 	epoch := protocol.Epoch(0)
 	for _, g := range j.appended[lsn] {
 		if bytes.Equal(g.data, data) {
-			epoch = g.epoch
-			break
+			epoch = max(epoch, g.epoch) // a live writer assigns an LSN again after it reopens the log
 		}
 	}
 	if epoch == 0 {

@@ -212,6 +212,11 @@ func (w *world) mergeReader(l *simLog) {
 				})
 				fresh = true
 			}
+			// Nodes forget a deleted log, and then report it as empty. A reader that paused
+			// that long would get a short tail, so worlds with deletions have no such pause.
+			if tail && w.params.maintainers > 0 && !w.params.deletes && c.rng.IntN(4) == 0 {
+				c.proc.sleep(between(c.rng, 0, 2*second)) // the log may move, and its nodes may leave it (H23)
+			}
 			known := m.Known()
 			replies := r.askAll(&m, tail)
 			w.check.watermark(l.id, m.Known(), c.name)
@@ -276,7 +281,11 @@ func (r *readerActor) tail(m *protocol.Merge, before protocol.LSN, replies []*pr
 	}
 	m.Counted(tail)
 	r.world.counters.add(&r.world.counters.Tails)
-	r.world.check.tailRead(r.log.id, m.View().History.Last().Epoch, before, tail, r.name)
+	epoch := m.View().History.Last().Epoch
+	if tail <= m.Archived() {
+		epoch = ^protocol.Epoch(0) // a node that has missed epochs still learns what they have archived
+	}
+	r.world.check.tailRead(r.log.id, epoch, before, tail, r.name)
 }
 
 // serveMerged checks the records in the replies to one askAll. The argument "known" is the highest

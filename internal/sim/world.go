@@ -117,6 +117,11 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 	w.catalog = w.newCatalog()
 	w.store.puts.stored, w.store.puts.wrote, w.store.puts.removed = w.stored, w.wrote, w.removed
 	w.check.record = w.onRecord
+	if p.maintainers > 0 { // maintenance checks the cluster's format level
+		if _, err := w.newBareCatalog().Cluster(context.Background()); err != nil {
+			panic(fmt.Sprintf("founding a cluster on a healthy store: %v", err))
+		}
+	}
 	for i := range p.nodes {
 		n := newNode(w, i)
 		w.nodes = append(w.nodes, n)
@@ -156,6 +161,9 @@ func (w *world) addLog(id protocol.LogID, name string) *simLog {
 func (w *world) startClients(l *simLog) {
 	for range w.params.writers {
 		w.startWriter(l)
+	}
+	for range w.params.maintainers {
+		w.startMaintainer(l)
 	}
 	if w.params.trims {
 		w.trimmer(l)

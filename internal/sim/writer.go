@@ -21,6 +21,15 @@ type writerActor struct {
 	buf      []byte
 
 	flushAt protocol.Time // when the deferred messages leave; 0 if there are none
+
+	// See maintenance.go.
+	maintenance bool          // this is no user's writer
+	user        string        // the nonce of the last epoch that this writer acquired
+	nonce       string        // of a request for an epoch whose outcome is unknown
+	reopening   bool          // the writer has acquired an epoch, but has not opened it yet
+	displaced   bool          // the writer has seen maintenance, and has not reopened the log since
+	checkAt     protocol.Time // the earliest time of the next unprompted read of the metadata
+	reclaimAt   protocol.Time // the earliest time of the next attempt to reclaim the log
 }
 
 // startWriter starts a process that repeatedly opens a log and writes to it, until the world heals.
@@ -66,7 +75,7 @@ func (a *writerActor) openLog(o openOptions) error {
 	}
 	a.cfg = cfg
 	a.writer, a.owner, a.reported, a.sent = w, op.owner, cfg.Tail, map[protocol.LSN][]byte{}
-	a.writing = w
+	a.writing, a.user, a.nonce, a.reopening, a.displaced = w, op.owner.Nonce, "", false, false
 	return nil
 }
 
@@ -74,7 +83,7 @@ func (a *writerActor) openLog(o openOptions) error {
 // A writer that still owns the log then either closes or abandons it.
 func (a *writerActor) write(until protocol.Time) {
 	w := a.world
-	for a.writer.Err() == nil && w.now < until && !w.healed {
+	for !a.ended() && w.now < until && !w.healed {
 		switch r := a.rng.IntN(100); {
 		case r < 55:
 			a.appendOne()
@@ -95,12 +104,13 @@ func (a *writerActor) write(until protocol.Time) {
 		}
 		a.pump(w.now + protocol.Time(a.rng.ExpFloat64()*float64(w.params.think)))
 	}
-	if a.writer.Err() != nil {
+	if a.ended() {
 		w.tracef("%s: lost the log: %v", a.name, a.writer.Err())
+		a.checkEnded()
 		a.checkQuorumLost()
 		if errors.Is(a.writer.Err(), protocol.ErrFenced) {
 			w.counters.add(&w.counters.Fenced)
-			a.checkFenced(a.log, a.owner)
+			a.checkFenced(a.log, meta.Owner{Nonce: a.user})
 		}
 		return
 	}
@@ -170,15 +180,14 @@ func (a *writerActor) pump(until protocol.Time) {
 		a.acknowledge()
 		a.writer.Tick(w.now)
 		a.flush()
-		if a.writer.NeedsRecordCheck() {
-			if rec, err := a.catalog.Load(a.context(2*second), a.log.name); err == nil && rec.Record.ID == a.log.id {
-				a.writer.RecordSeen(rec.Record.Epoch, rec.Record.UserEpoch(), false)
-			} else if err == nil || errors.Is(err, meta.ErrNotFound) {
-				a.writer.RecordSeen(0, 0, true)
-			}
+		if a.mustCheckRecord() {
+			a.checkRecord()
 			continue
 		}
-		if w.now >= until || a.writer.Err() != nil {
+		if a.mustReclaim() {
+			a.reopen()
+		}
+		if w.now >= until || a.ended() {
 			return
 		}
 		wake := min(until, a.writer.NextTick())
@@ -228,7 +237,7 @@ func (a *writerActor) sync(patience protocol.Time) bool {
 		patience = min(patience, 100*millisecond) // give up while appends are still in flight
 	}
 	want, end := a.writer.Next()-1, w.now+patience
-	for a.writer.Committed() < want && a.writer.Err() == nil && w.now < end {
+	for a.writer.Committed() < want && !a.ended() && w.now < end {
 		a.pump(min(end, w.now+10*millisecond))
 	}
 	if w.mutant.ReuseAfterCancel && a.writer.Committed() < want && a.writer.Err() == nil {
@@ -255,8 +264,11 @@ func (a *writerActor) close() bool {
 		return false
 	}
 	a.writer.Finish()
-	for end := w.now + 3*second; !a.writer.Settled() && a.writer.Err() == nil && w.now < end; {
-		a.pump(min(end, w.now+5*millisecond))
+	for end := w.now + 3*second; !a.writer.Settled() && !a.ended() && w.now < end; {
+		epoch := a.writer.Epoch()
+		if a.pump(min(end, w.now+5*millisecond)); a.writer.Epoch() != epoch {
+			a.writer.Finish() // the writer has reclaimed its log
+		}
 	}
 	return a.writer.Settled()
 }
@@ -264,6 +276,12 @@ func (a *writerActor) close() bool {
 // reopen moves a live writer to a new epoch, usually with a different ensemble (P11).
 func (a *writerActor) reopen() {
 	w := a.world
+	if a.writer.Err() != nil {
+		return
+	}
+	if a.nonce == "" {
+		a.nonce = a.catalog.Nonce()
+	}
 	// The old epoch can commit records until Qr nodes have promised the new one (X5).
 	a.duringOpen = func(m protocol.Reply) {
 		a.writer.Handle(w.now, m)
@@ -274,17 +292,22 @@ func (a *writerActor) reopen() {
 	}
 	defer func() { a.duringOpen = nil }()
 	op, err := a.open(a.log, openOptions{from: a.owner, change: a.rng.IntN(3) > 0, survey: true, timeout: 4 * second,
-		committed: a.writer.Committed()})
+		committed: a.writer.Committed(), nonce: a.nonce, taken: a.tokenTaken})
 	if err != nil {
 		if lostTheRace(err) {
 			w.counters.add(&w.counters.Fenced)
 		}
-		return // later replies will show whether the old epoch is still alive
+		a.checkRecord()
+		a.reclaimAt = w.now + between(a.rng, 10*millisecond, 300*millisecond)
+		return
 	}
 	if err := a.writer.Reopened(w.now, op.res.Config); err != nil {
 		return
 	}
-	a.owner, a.cfg = op.owner, op.res.Config
+	if a.displaced {
+		w.counters.add(&w.counters.Reclaims)
+	}
+	a.cfg, a.reopening, a.displaced = op.res.Config, false, false
 	w.counters.add(&w.counters.LiveReopens)
 	a.acknowledge()
 	for x := a.writer.Committed() + 1; x < a.writer.Next(); x++ {
