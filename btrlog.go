@@ -115,8 +115,32 @@ const (
 	Memory Durability = "memory"
 )
 
+// Profile names the failures that a log must survive. Every profile puts the log's nodes on
+// different hosts. See docs/PROTECTION.md.
+type Profile string
+
+const (
+	// SurviveNode keeps three copies, in one zone if possible, and commits on two. Appends and
+	// records survive the loss of a node.
+	SurviveNode Profile = "node"
+	// SurviveZone keeps three copies in three zones, and commits on two. Appends and records
+	// survive the loss of a zone.
+	SurviveZone Profile = "zone"
+	// SurviveZoneAndNode keeps six copies, two in each of three zones, and commits on four. Appends
+	// survive the loss of a zone. Records survive the loss of a zone and one more node.
+	SurviveZoneAndNode Profile = "zone+node"
+	// SurviveZoneAndNodeCheap keeps four copies, two in each of two zones, and commits on all four.
+	// Records survive the loss of a zone and one more node. Any failure stops appends for a few
+	// seconds, until the writer has reopened the log on the nodes that are left.
+	SurviveZoneAndNodeCheap Profile = "zone+node-cheap"
+)
+
 // LogOptions configures a new log for [Client.Create]. A zero field selects the default.
 type LogOptions struct {
+	// Survive selects Replicas, WriteQuorum and Zones by the failures that the log must survive.
+	// Leave those three zero. A placement that would break the promise is refused. Profiles need a
+	// cluster at format level 2.
+	Survive Profile
 	// Replicas is the number of nodes that store the log. The default is 3, or the length of Nodes
 	// if that is set.
 	Replicas int
@@ -168,6 +192,10 @@ type NodeInfo struct {
 	UDP, HTTP   string // host:port; set only by Client.Nodes
 	Shards      int    // set only by Client.Nodes
 	State       string // active, draining or retired; set only by Client.Nodes
+	Host        string // the node's machine or rack; set only by Client.Nodes
+	// Stopped reports that the node was shut down in order. Failed reports that it was silent for
+	// so long that its logs are moved to other nodes. Only Client.Nodes sets these fields.
+	Stopped, Failed bool
 	// Replaced reports that the node's data directory has changed since the node joined the log.
 	// Such a node stores none of the log. It does not count towards a quorum until
 	// WriterOptions.Replace adopts it. Only Client.Info sets this field.
@@ -179,12 +207,14 @@ type LogInfo struct {
 	Name   string
 	ID     LogID
 	Epoch  Epoch  // the highest epoch acquired; zero before the first open
-	Opener string // Config.Opener of the client that acquired Epoch
+	Opener string // Config.Opener of the last client to open the log, except by MoveLog
 	Nodes  []NodeInfo
 	// History lists the epochs in which the log was written. When the list grows long, fully
 	// archived epochs are dropped.
-	History    []EpochStart
-	Options    LogOptions
+	History []EpochStart
+	Options LogOptions
+	// Resizing, if not nil, is the change that UpdateLog has asked for and that is not complete yet.
+	Resizing   *Resize
 	KeyRing    string // the ID of the KeyRing that encrypts the log; empty if it is not encrypted
 	TrimBefore LSN    // LSNs below it are trimmed; at least 1
 	// Lost lists the untrimmed ranges that were declared lost with AcceptLoss, in ascending order.

@@ -61,7 +61,8 @@ type Client struct {
 	ctx    context.Context // cancelled by Close; parent of all background work
 	cancel context.CancelCauseFunc
 
-	trims trims
+	trims  trims
+	orders orders
 
 	counters counters
 	requests requests

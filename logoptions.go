@@ -1,11 +1,13 @@
 package btrlog
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -59,6 +61,7 @@ func (o LogOptions) options() meta.Options {
 func logOptions(r meta.Options) LogOptions {
 	var o LogOptions
 	o.exchange(fromRecord, &r)
+	o.Survive = Profile(r.Survive.String())
 	if o.FlushAge == 0 {
 		o.FlushAge = -1
 	}
@@ -71,6 +74,43 @@ type LogUpdate struct {
 	FlushAge    *time.Duration
 	RetainAge   *time.Duration
 	RetainBytes *int64
+	Resize      *Resize
+}
+
+// Resize is the new shape of a log. Set either Survive or Replicas. The fields have the same
+// meaning as in [LogOptions].
+type Resize struct {
+	Survive                      Profile
+	Replicas, WriteQuorum, Zones int
+}
+
+// goal validates r. A field that agrees with the profile is allowed, so that the options of one log
+// can be used to create another.
+func (r Resize) goal() (placement.Goal, error) {
+	p, err := protocol.ParseProfile(string(r.Survive))
+	if err != nil {
+		return placement.Goal{}, err
+	}
+	g := placement.GoalOf(p)
+	g.N, g.Zones = cmp.Or(r.Replicas, g.N), cmp.Or(r.Zones, g.Zones)
+	g.Qw = cmp.Or(r.WriteQuorum, g.Qw, g.N/2+1)
+	return g, g.Validate()
+}
+
+// resize records a log's new goal, if the cluster can meet it, and tells the healer.
+func (c *Client) resize(ctx context.Context, name string, r Resize) error {
+	g, err := r.goal()
+	if err != nil {
+		return invalid("", name, "%v", err)
+	}
+	if err := c.checkPossible(ctx, g); err != nil {
+		return err
+	}
+	if _, err := c.catalog.SetGoal(ctx, name, 0, g); err != nil {
+		return err
+	}
+	c.callHealer(ctx, name)
+	return nil
 }
 
 func (u *LogUpdate) apply(o *LogOptions) {
@@ -93,8 +133,10 @@ func (u *LogUpdate) apply(o *LogOptions) {
 // options within half an hour. The writer rereads FlushAge whenever it closes a segment that has
 // reached that age, but at most once every ten minutes.
 //
-// To change the nodes or the write quorum, use [WriterOptions.Nodes] or [Writer.Reopen]. Only these
-// two settings and the fields of [LogUpdate] can change after the log is created.
+// A resize also happens in the background, usually within a second. [LogInfo.Resizing] is nil once
+// it is complete. If the cluster lacks the nodes for it, UpdateLog changes nothing and says what is
+// missing. To choose the nodes yourself, use [WriterOptions.Nodes] or [Writer.Reopen]. No other
+// option can change after the log is created.
 //
 // UpdateLog can fail with [ErrNotFound], [ErrInvalid], [ErrUnavailable] or [ErrClosed].
 func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogInfo, error) {
@@ -104,11 +146,16 @@ func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogIn
 	}
 	ctx, done := c.callContext(ctx)
 	defer done()
+	if u.Resize != nil {
+		if err := c.resize(ctx, name, *u.Resize); err != nil {
+			return LogInfo{}, c.finish(op, name, err)
+		}
+	}
 	log, err := c.catalog.SetOptions(ctx, name, 0, func(r *meta.Options) {
-		o, ring := logOptions(*r), r.KeyRing
+		o, added := logOptions(*r), r.AddedOptions
 		u.apply(&o)
 		*r = o.options()
-		r.KeyRing = ring // it comes from Config.Keys, so LogOptions lacks it
+		r.AddedOptions = added // options does not convert all of them
 	})
 	if err != nil {
 		return LogInfo{}, c.finish(op, name, err)

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/timelimit"
 )
@@ -31,28 +31,8 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 	defer done()
 	opts := o.options()
 	opts.KeyRing = c.config.Keys.id()
-	if err := opts.Check(); err != nil {
-		return LogInfo{}, invalid(op, name, "%v", err)
-	}
-	if len(o.Nodes) > 0 && len(o.Nodes) != opts.N {
-		return LogInfo{}, invalid(op, name, "%d nodes are named, but the log needs %d", len(o.Nodes), opts.N)
-	}
-	if len(o.Nodes) > 0 {
-		e, err := c.ensembleOf(ctx, o.Nodes)
-		if err == nil && zonesOf(e) < opts.Zones {
-			err = invalid(op, name, "the named nodes are in %d zones, need %d", zonesOf(e), opts.Zones)
-		}
-		if err != nil {
-			return LogInfo{}, c.finish(op, name, err)
-		}
-	} else {
-		nodes, err := c.nodeRecords(ctx)
-		if err != nil {
-			return LogInfo{}, c.finish(op, name, err)
-		}
-		if _, err := choose(1, nodes, opts.N, opts.Zones); err != nil {
-			return LogInfo{}, &Error{Kind: ErrUnavailable, Op: op, Log: name, Retryable: true, Err: err}
-		}
+	if err := c.checkNewLog(ctx, &o, &opts); err != nil {
+		return LogInfo{}, c.finish(op, name, err)
 	}
 	log, err := c.catalog.Create(ctx, name, opts)
 	if err != nil {
@@ -69,14 +49,39 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 	return info, c.finish(op, name, err)
 }
 
-func zonesOf(e protocol.Ensemble) int {
-	var zones []string
-	for _, m := range e {
-		if !slices.Contains(zones, m.Zone) {
-			zones = append(zones, m.Zone)
+// checkNewLog applies the profile of o to opts, and checks that the log could be placed.
+func (c *Client) checkNewLog(ctx context.Context, o *LogOptions, opts *meta.Options) error {
+	g := placement.Goal{N: opts.N, Qw: opts.Qw, Zones: opts.Zones}
+	if o.Survive != "" {
+		var err error
+		if g, err = (Resize{o.Survive, o.Replicas, o.WriteQuorum, o.Zones}).goal(); err != nil {
+			return invalid("", "", "%v", err)
+		}
+		opts.N, opts.Qw, opts.Zones, opts.Survive = g.N, g.Qw, g.Zones, g.Survive
+	}
+	if err := opts.Check(); err != nil {
+		return invalid("", "", "%v", err)
+	}
+	if len(o.Nodes) == 0 {
+		return c.checkPossible(ctx, g)
+	}
+	if len(o.Nodes) != g.N {
+		return invalid("", "", "%d nodes are named, but the log needs %d", len(o.Nodes), g.N)
+	}
+	e, err := c.ensembleOf(ctx, o.Nodes)
+	if err != nil {
+		return err
+	}
+	var nodes []placement.Node
+	if g.Survive != protocol.NoProfile { // only profiles care about hosts
+		if nodes, err = c.candidates(ctx); err != nil {
+			return err
 		}
 	}
-	return len(zones)
+	if err := placement.Check(g, e, g.Qw, nodes); err != nil {
+		return invalid("", "", "%v", err)
+	}
+	return nil
 }
 
 func (c *Client) logInfo(ctx context.Context, r *meta.LogRecord) (LogInfo, error) {
@@ -84,12 +89,15 @@ func (c *Client) logInfo(ctx context.Context, r *meta.LogRecord) (LogInfo, error
 		Name:       r.Name,
 		ID:         LogID(r.ID),
 		Epoch:      Epoch(r.Epoch),
-		Opener:     r.Opener,
+		Opener:     r.LastUser().Opener,
 		Options:    logOptions(r.Options),
 		TrimBefore: LSN(r.TrimBefore),
 		Lost:       lostRanges(r.Lost),
 		Created:    r.Created,
 		Updated:    r.Updated,
+	}
+	if g := r.Wanted; g != (placement.Goal{}) {
+		out.Resizing = &Resize{Profile(g.Survive.String()), g.N, g.Qw, g.Zones}
 	}
 	if r.Options.KeyRing != 0 {
 		out.KeyRing = r.Options.KeyRing.String()

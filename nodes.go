@@ -33,6 +33,9 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 			HTTP:        r.HTTP,
 			Shards:      r.Shards,
 			State:       string(r.State),
+			Host:        r.Host,
+			Stopped:     r.Stopped,
+			Failed:      r.Failed,
 		})
 	}
 	return out, nil

@@ -1,6 +1,7 @@
 package btrlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/transport"
 	"github.com/btrlog/btrlog/internal/wire"
@@ -47,6 +49,12 @@ type WriterOptions struct {
 	// NoAppends opens the log only to fence, move or recover it. Appends then fail with ErrInvalid.
 	// An open with NoAppends does not need the keys of an encrypted log.
 	NoAppends bool
+
+	automatic   bool       // no user has named the nodes, so they may be below the log's profile
+	rescues     bool       // the nodes come from Client.rescue
+	maintenance bool       // see Client.MoveLog
+	from        meta.Owner // if not zero, the open requires this owner
+	acquired    meta.Owner // set by takeover once it has its epoch
 }
 
 // OpenWriter opens a log for writing. It fences the previous writer, recovers all committed
@@ -78,7 +86,7 @@ func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (
 	if err := checkWriterOptions(op, name, &o); err != nil {
 		return nil, err
 	}
-	res, err := c.takeover(ctx, op, name, &o, nil)
+	res, err := c.takeoverAsUser(ctx, op, name, o)
 	if err != nil {
 		return nil, c.finish(op, name, err)
 	}
@@ -123,7 +131,7 @@ type takeoverResult struct {
 func (c *Client) takeover(
 	ctx context.Context, op, name string, o *WriterOptions, live *Writer,
 ) (_ *takeoverResult, err error) {
-	raise := meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.config.Opener}
+	raise := meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.config.Opener, From: o.from, Maintenance: o.maintenance}
 	if live == nil && !o.NoAppends {
 		raise.Admit = c.checkKeys // a client that cannot append must not fence one that can
 	}
@@ -146,12 +154,15 @@ func (c *Client) takeover(
 	if err != nil {
 		return nil, err
 	}
-	if live != nil {
-		if err := live.tokenTaken(&raised.Record); err != nil {
+	rec := &raised.Record
+	if o.acquired = rec.Owner(); live != nil {
+		if err := live.tokenTaken(o.acquired); err != nil {
 			return nil, err
 		}
 	}
-	rec := &raised.Record
+	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil {
+		o = cmp.Or(c.rescue(ctx, rec), o)
+	}
 	recorded, target, qw, err := c.target(ctx, rec, o)
 	if err != nil {
 		return nil, err
@@ -178,6 +189,11 @@ func (c *Client) takeover(
 		return nil, call.explain(ctx, c.fencedElsewhere(ctx, rec, err))
 	}
 	c.warnLongHistory(&installed)
+	if o.rescues {
+		c.log.Warn("btrlog: too few of the log's nodes reply, so it goes on below its profile", "log", name,
+			"profile", installed.Goal().Survive.String(), "nodes", o.Nodes)
+		c.transport.Go(func() { c.callHealer(c.ctx, name) })
+	}
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	for _, n := range call.opener.Disputed() {
@@ -209,7 +225,10 @@ func (c *Client) checkTakeover(
 	if err != nil {
 		return nil, err
 	}
-	recorded, target, _, err := c.target(ctx, &log.Record, o)
+	recorded, target, qw, err := c.target(ctx, &log.Record, o)
+	if err == nil && len(o.Nodes)+len(o.Replace) > 0 && o.AcceptLoss == nil && !o.automatic {
+		err = c.checkPromise(ctx, &log.Record, recorded, target, qw)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -235,6 +254,7 @@ func (c *Client) target(
 	ctx context.Context, rec *meta.LogRecord, o *WriterOptions,
 ) (recorded, target protocol.Ensemble, qw int, err error) {
 	qw = rec.Options.Qw
+	usual := 0 // the write quorum that goes with the target, if it is known
 	if rec.Ensemble != "" {
 		if recorded, err = c.catalog.LoadEnsemble(ctx, rec.Ensemble); err != nil {
 			return nil, nil, 0, err
@@ -248,23 +268,25 @@ func (c *Client) target(
 	case recorded != nil:
 		return recorded, recorded, qw, nil
 	default:
-		var nodes []meta.NodeRecord
-		if nodes, err = c.nodeRecords(ctx); err != nil {
+		nodes, err := c.candidates(ctx)
+		if err != nil {
 			return nil, nil, 0, err
 		}
-		if target, err = choose(rec.ID, nodes, rec.Options.N, rec.Options.Zones); err != nil {
+		l, err := placement.Choose(rec.ID, rec.Goal(), nodes)
+		if err != nil {
 			return nil, nil, 0, &Error{Kind: ErrUnavailable, Log: rec.Name, Retryable: true, Err: err}
 		}
-		target, err = sorted(target)
+		target, usual = l.Ensemble, l.Qw
 	}
 	if err != nil {
 		return nil, nil, 0, err
 	}
-	if o.WriteQuorum != 0 {
-		qw = o.WriteQuorum
-	} else if len(target) != rec.Options.N {
-		qw = len(target)/2 + 1
+	if goal := rec.Goal(); usual == 0 && len(target) == goal.N {
+		usual = goal.Qw
+	} else if usual == 0 && len(target) != rec.Options.N {
+		usual = len(target)/2 + 1
 	}
+	qw = cmp.Or(o.WriteQuorum, usual, qw)
 	if qw > len(target) {
 		return nil, nil, 0, invalid("", rec.Name, "write quorum %d of %d nodes", qw, len(target))
 	}
@@ -364,10 +386,14 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 	zone := c.forwardingZone()
 	call.limit -= target.ForwardedPeers(zone) * c.transport.PeerBytes()
 	deadline, _ := ctx.Deadline() // callContext has set one
+	settings := rec.Settings()
+	if g := rec.Adopts(len(target), qw); g != (placement.Goal{}) {
+		settings.Survive = g.Survive
+	}
 	o, err := protocol.NewOpener(protocol.OpenerConfig{
 		Log: rec.ID, Epoch: rec.Epoch, Nonce: rec.Owner().Short(),
 		Recorded: recorded, Qw: recordedQw(rec, recorded, qw), History: rec.History, Trimmed: rec.TrimBefore - 1,
-		Lost: rec.LostRanges(), Loss: loss, Target: target, TargetQw: qw, Settings: rec.Settings(),
+		Lost: rec.LostRanges(), Loss: loss, Target: target, TargetQw: qw, Settings: settings,
 		BlockBytes: wire.BlockLimit(call.limit), TailBytes: tailBytes, Zone: zone,
 		Patience: protocol.DefaultPatience, Committed: committed,
 		Deadline: protocol.Time(deadline.Sub(c.transport.Began())), HistoryLimit: c.history.shorten,
@@ -464,7 +490,7 @@ func (c *Client) install(
 		return meta.Log{}, err
 	}
 	i := meta.Install{Owner: raised.Record.Owner(), Ensemble: id, Start: in.Start, Floor: in.History.Floor(),
-		Lost: in.Lost, Known: raised}
+		Lost: in.Lost, Adopts: raised.Record.Adopts(len(in.Ensemble), qw), Known: raised}
 	if o := raised.Record.Options; o.N != len(in.Ensemble) || o.Qw != qw {
 		i.N, i.Qw, i.Zones = len(in.Ensemble), qw, min(o.Zones, len(in.Ensemble))
 	}

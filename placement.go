@@ -3,87 +3,134 @@ package btrlog
 import (
 	"context"
 	"errors"
-	"fmt"
-	"hash/fnv"
-	"math"
-	"sort"
+	"slices"
 	"strings"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// choose picks the nodes of a new log and spreads them as evenly as possible across zones. Within a
-// zone it uses weighted rendezvous hashing. Nodes therefore get logs in proportion to their shards,
-// and every client picks the same nodes for a given log. Adding a node does not move existing logs.
-func choose(id protocol.LogID, nodes []meta.NodeRecord, n, zones int) (protocol.Ensemble, error) {
-	type candidate struct {
-		rec   meta.NodeRecord
-		score float64
+// candidates describes the registered nodes for package placement.
+func (c *Client) candidates(ctx context.Context) ([]placement.Node, error) {
+	records, err := c.nodeRecords(ctx)
+	nodes := make([]placement.Node, len(records))
+	for i := range records {
+		nodes[i] = records[i].Placement()
 	}
-	byZone := map[string][]candidate{}
-	var active, inactive []string
-	for _, r := range nodes {
-		if r.State != meta.Active {
-			inactive = append(inactive, fmt.Sprintf("%s (%s)", r.ID, r.State))
-			continue
-		}
-		active = append(active, string(r.ID))
-		byZone[r.Zone] = append(byZone[r.Zone], candidate{r, score(id, r.ID, r.Shards)})
+	return nodes, err
+}
+
+// checkPossible returns ErrUnavailable if the registered nodes cannot meet the goal.
+func (c *Client) checkPossible(ctx context.Context, g placement.Goal) error {
+	nodes, err := c.candidates(ctx)
+	if err != nil {
+		return err
 	}
-	if len(active) < n {
-		return nil, fmt.Errorf("%d nodes are needed, %d are registered and active [%s]%s: start more nodes, "+
-			"or ask for fewer replicas",
-			n, len(active), strings.Join(active, " "), inactiveNote(inactive))
+	if err := placement.Possible(g, nodes); err != nil {
+		return &Error{Kind: ErrUnavailable, Retryable: true, Err: err}
 	}
-	if len(byZone) < zones {
-		return nil, fmt.Errorf("%d zones are needed, the active nodes are in %d: start nodes in more zones",
-			zones, len(byZone))
+	return nil
+}
+
+// checkPromise returns ErrInvalid if the nodes that a user has named would break the log's profile.
+// A log that is below its profile already may move anywhere, because that may be the way out.
+func (c *Client) checkPromise(
+	ctx context.Context, rec *meta.LogRecord, recorded, target protocol.Ensemble, qw int,
+) error {
+	g := rec.Goal()
+	if g.Survive == protocol.NoProfile {
+		return nil
 	}
-	order := make([]string, 0, len(byZone))
-	for z, cs := range byZone {
-		sort.Slice(cs, func(i, j int) bool {
-			return cs[i].score > cs[j].score || (cs[i].score == cs[j].score && cs[i].rec.ID < cs[j].rec.ID)
-		})
-		order = append(order, z)
+	nodes, err := c.candidates(ctx)
+	if err != nil {
+		return err
 	}
-	// Pick from the zones in turn. The numbers of nodes picked from each zone differ by at most one
-	// until a zone runs out of nodes.
-	sort.Slice(order, func(i, j int) bool {
-		a, b := byZone[order[i]][0].score, byZone[order[j]][0].score
-		return a > b || (a == b && order[i] < order[j])
-	})
-	var out protocol.Ensemble
-	for round := 0; len(out) < n; round++ {
-		for _, z := range order {
-			if round < len(byZone[z]) && len(out) < n {
-				r := byZone[z][round].rec
-				out = append(out, protocol.Member{Node: r.ID, Incarnation: r.Incarnation, Zone: r.Zone})
+	if rec.Ensemble != "" && placement.Check(g, recorded, rec.Options.Qw, nodes) != nil {
+		return nil
+	}
+	if err := placement.Check(g, target, qw, nodes); err != nil {
+		return invalid("", rec.Name, "%v; name other nodes, or change the profile first", err)
+	}
+	return nil
+}
+
+// rescue returns the options that move a log onto nodes that reply. The result is nil unless the
+// log's profile promises to survive failures that leave no write quorum, and that has happened. The
+// log is then below its profile until the healer finds better nodes.
+func (c *Client) rescue(ctx context.Context, rec *meta.LogRecord) *WriterOptions {
+	g := placement.GoalOf(rec.Options.Survive)
+	if 2*g.Qw <= g.N+1 {
+		return nil // whatever can be opened can also commit
+	}
+	_, members, qw, err := c.target(ctx, rec, &WriterOptions{})
+	if err != nil {
+		return nil
+	}
+	dead := c.silent(ctx, rec.ID, members, qw)
+	if left := len(members) - len(dead); left >= qw || left < len(members)-qw+1 {
+		return nil
+	}
+	nodes, err := c.candidates(ctx)
+	if err != nil {
+		return nil
+	}
+	// What is left needs no copies, so try it first.
+	current := placement.Layout{Ensemble: members, Qw: qw}
+	to := placement.Improve(rec.ID, g, current, withConditions(nodes, dead, members))
+	if slices.ContainsFunc(to.Ensemble, func(m protocol.Member) bool { return dead.Index(m.Incarnation) >= 0 }) {
+		var spares protocol.Ensemble
+		for _, n := range nodes {
+			if n.Condition == placement.Up && members.Index(n.Incarnation) < 0 {
+				spares = append(spares, n.Member)
 			}
 		}
+		dead = append(dead, c.silent(ctx, rec.ID, spares, len(spares))...)
+		to = placement.Improve(rec.ID, g, current, withConditions(nodes, dead, slices.Concat(members, spares)))
 	}
-	return out, nil
+	living := slices.DeleteFunc(slices.Clone(to.Ensemble), func(m protocol.Member) bool {
+		return dead.Index(m.Incarnation) >= 0
+	})
+	if len(living) < to.Qw {
+		return nil
+	}
+	return &WriterOptions{Nodes: namesOf(to.Ensemble), WriteQuorum: to.Qw, automatic: true, rescues: true}
 }
 
-func inactiveNote(inactive []string) string {
-	if len(inactive) == 0 {
-		return ""
+// silent returns the nodes that have not replied by the time that enough others have.
+func (c *Client) silent(ctx context.Context, log protocol.LogID, e protocol.Ensemble, enough int) protocol.Ensemble {
+	var out protocol.Ensemble
+	for i, inc := range c.rollCall(ctx, log, e, enough) {
+		if inc != e[i].Incarnation {
+			out = append(out, e[i])
+		}
 	}
-	return "; not active: " + strings.Join(inactive, ", ")
+	return out
 }
 
-// score returns a node's weighted rendezvous hash for a log. The highest score is picked first.
-func score(id protocol.LogID, node protocol.NodeID, weight int) float64 {
-	h := fnv.New64a()
-	fmt.Fprintf(h, "%v/%s", id, node)
-	x := h.Sum64()
-	x ^= x >> 30
-	x *= 0xbf58476d1ce4e5b9
-	x ^= x >> 27
-	x *= 0x94d049bb133111eb
-	x ^= x >> 31
-	u := (float64(x>>11) + 0.5) / (1 << 53)
-	return math.Log(u) / float64(max(weight, 1))
+// withConditions returns the nodes as a roll call has found them. Nodes that were not asked take no
+// logs.
+func withConditions(nodes []placement.Node, dead, asked protocol.Ensemble) []placement.Node {
+	nodes = slices.Clone(nodes)
+	for i, n := range nodes {
+		switch {
+		case dead.Index(n.Incarnation) >= 0:
+			nodes[i].Condition = placement.Dead
+		case asked.Index(n.Incarnation) < 0:
+			nodes[i].Condition = placement.Away
+		default:
+			nodes[i].Condition = placement.Up
+		}
+	}
+	return nodes
+}
+
+func namesOf(e protocol.Ensemble) []string {
+	names := make([]string, len(e))
+	for i, m := range e {
+		names[i] = string(m.Node)
+	}
+	return names
 }
 
 // ensembleOf returns an ensemble of the current incarnations of the named nodes.

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/btrlog/btrlog/internal/encrypt"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -33,8 +31,9 @@ type Writer struct {
 	endpoint *transport.Endpoint
 	errFull  error // TryAppend's ErrWindowFull, preallocated so that overload creates no garbage
 
-	noAppends bool               // see WriterOptions.NoAppends
-	decrypter *encrypt.Decrypter // nil if the client has no keys
+	noAppends   bool               // see WriterOptions.NoAppends
+	maintenance bool               // see Client.MoveLog
+	decrypter   *encrypt.Decrypter // nil if the client has no keys
 
 	ctx    context.Context // ends when the writer does
 	cancel context.CancelFunc
@@ -48,12 +47,13 @@ type Writer struct {
 	pausedUntil atomic.Int64 // protocol.Time before which no LSN is assigned; see notePause
 	askedAt     atomic.Int64 // protocol.Time; see askAgain
 
-	reopen sync.Mutex // one Reopen at a time
+	reopen  sync.Mutex  // one Reopen at a time
+	obeying atomic.Bool // an order of the healer is being carried out
 
 	mu          sync.Mutex
 	machine     *protocol.Writer
 	metadata    meta.LogRecord
-	owner       meta.Owner // the latest epoch and nonce that this writer acquired
+	owner       meta.Owner // the log's owner as last seen: this writer, or maintenance since
 	nonce       string     // set while a request for a new epoch has an unknown outcome
 	result      *protocol.OpenResult
 	times       OpenTimes                             // stage durations of the latest open
@@ -73,8 +73,8 @@ type Writer struct {
 	closed      bool          // a Close call has finished
 	closeErr    *Error        // the result of the first Close
 	sealed      bool
-	reopening   bool          // Reopen has acquired an epoch but not yet activated it
-	checking    bool          // checkRecord is running
+	reopening   bool // Reopen has acquired an epoch but not yet activated it
+	mending     mending
 	optionsAt   protocol.Time // when the log's options were read; see refreshOptions
 	waiters     waiterPool
 	syncs       waitHeap
@@ -118,11 +118,13 @@ func (c *Client) newWriter(ctx context.Context, name string, t *takeoverResult, 
 	cfg := t.result.Config
 	cfg.WindowBytes, cfg.Retain, cfg.RetainBytes = o.WindowBytes, o.RetainRecords, o.RetainBytes
 	cfg.BlockBytes = wire.BlockLimit(t.limit)
-	pos, err := c.recoverPosition(ctx, t, o.AcceptLoss != nil)
-	if err != nil {
-		return nil, err
+	if !o.maintenance {
+		var err error
+		if cfg.Position, err = c.recoverPosition(ctx, t, o.AcceptLoss != nil); err != nil {
+			return nil, err
+		}
+		c.followOrders()
 	}
-	cfg.Position = pos
 	m, err := protocol.NewWriter(cfg, c.now())
 	if err != nil {
 		return nil, err
@@ -132,20 +134,21 @@ func (c *Client) newWriter(ctx context.Context, name string, t *takeoverResult, 
 		m.SetCipher(c.config.Keys.ring.Encrypter(encrypt.Records(cfg.Log)))
 	}
 	w := &Writer{
-		noAppends:  o.NoAppends,
-		decrypter:  c.decrypter(cfg.Log),
-		client:     c,
-		name:       name,
-		id:         cfg.Log,
-		machine:    m,
-		metadata:   t.metadata,
-		owner:      t.metadata.Owner(),
-		result:     t.result,
-		times:      t.times,
-		armed:      never,
-		nextExpiry: never,
-		done:       make(chan struct{}),
-		drained:    make(chan struct{}),
+		noAppends:   o.NoAppends,
+		maintenance: o.maintenance,
+		decrypter:   c.decrypter(cfg.Log),
+		client:      c,
+		name:        name,
+		id:          cfg.Log,
+		machine:     m,
+		metadata:    t.metadata,
+		owner:       t.metadata.Owner(),
+		result:      t.result,
+		times:       t.times,
+		armed:       never,
+		nextExpiry:  never,
+		done:        make(chan struct{}),
+		drained:     make(chan struct{}),
 	}
 	w.endpoint = c.transport.NewEndpoint(w.id, writerHandler{w})
 	w.errFull = w.refused("append", errNoSpace)
@@ -153,7 +156,7 @@ func (c *Client) newWriter(ctx context.Context, name string, t *takeoverResult, 
 	w.optionsAt = c.now()
 	w.tracer.every = stagetrace.Interval(c.config.TraceEvery)
 	w.ctx, w.cancel = context.WithCancel(c.ctx)
-	w.position.Store(uint64(pos))
+	w.position.Store(uint64(cfg.Position))
 	w.committed.Store(uint64(m.Committed()))
 	w.setPeers(w.endpoint.Connect(ctx, w.ctx, cfg.Ensemble), cfg.Qw)
 	w.endpoint.Register()
@@ -205,7 +208,7 @@ func memberInfo(e protocol.Ensemble) []NodeInfo {
 // the commit: use [Writer.Sync] or [Writer.OnCommit] for that. Append copies rec, so the caller may
 // reuse the slice. A record may be empty, and may be up to [MaxRecordBytes] long.
 //
-// Append blocks in only three cases: the window is full, a [Writer.Reopen] is incomplete, or the
+// Append blocks in only three cases: the window is full, the log is moving to other nodes, or the
 // tenant's quota is used up. If ctx has no deadline, it waits at most [Config.Timeout]. If the wait
 // for the quota would exceed the time limit, Append returns [ErrOverloaded] at once.
 //
@@ -317,7 +320,7 @@ func (w *Writer) appendLocked(
 		return 0, 0, invalid("append", w.name, "the writer was opened with NoAppends")
 	case since == 0 && w.paused(): // a queued append has waited already
 		return 0, 0, errPaused
-	case w.reopening || (since == 0 && !w.space.empty()):
+	case w.reopening || w.machine.Unconfirmed() || (since == 0 && !w.space.empty()):
 		return 0, 0, errNoSpace
 	}
 	now := w.client.now()
@@ -380,16 +383,15 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 		w.space.wakeFirst()
 		w.callbacks.notify()
 	}
-	// A lost quorum is not fatal during a Reopen, which is about to establish a new one.
-	if err := w.machine.Err(); err != nil && !(w.reopening && errors.Is(err, protocol.ErrQuorumLost)) {
+	if err := w.machine.Err(); err != nil && w.fatal(err) {
 		w.fail(err)
 		return
 	}
 	if w.nextExpiry <= now {
 		w.expireWaiters(now)
 	}
-	if w.machine.NeedsRecordCheck() && !w.checking {
-		w.checking = w.client.transport.Go(w.checkRecord)
+	if w.needsMending() && !w.mending.running {
+		w.mending.running = w.client.transport.Go(w.mend)
 	}
 	w.refreshOptions(now)
 	if w.closing {
@@ -438,41 +440,6 @@ func (w *Writer) clientClosed() {
 }
 
 var errClientClosed = errors.New("the client was closed")
-
-// errNoRecord means that the store has neither the log's metadata nor a tombstone, so the state of
-// the log is unknown.
-var errNoRecord = errors.New("the object store has neither the log's record nor a record of its deletion: was the " +
-	"bucket emptied?")
-
-// checkRecord reads the log's metadata after a node has refused the writer, and retries until the
-// read succeeds. One refusal alone does not prove that the writer has lost the log (P10).
-func (w *Writer) checkRecord() {
-	for try := 1; w.ctx.Err() == nil; try++ {
-		ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
-		rec, err := w.client.catalog.OnRecord(ctx, protocol.Lookup{Log: w.id, Name: w.name})
-		cancel()
-		if err == nil && rec.State == protocol.RecordAbsent {
-			err = errNoRecord
-		}
-		if err != nil {
-			if w.ctx.Err() != nil {
-				return
-			}
-			// A metadata outage must not end a writer that can still commit.
-			w.client.log.Repeat(slog.LevelWarn, w.name,
-				"btrlog: a node refused this writer and the log's metadata cannot be read", "log", w.name, "error", err)
-			_ = sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
-			continue
-		}
-		w.mu.Lock()
-		w.checking = false
-		if w.err == nil {
-			w.machine.RecordSeen(rec.Epoch, rec.Epoch, rec.State == protocol.RecordDeleted)
-		}
-		w.advanceAndUnlock()
-		return
-	}
-}
 
 // Committed returns the highest LSN that the writer knows to be committed. The value never
 // decreases. A call costs one atomic load.

@@ -20,6 +20,9 @@ type ReopenOptions struct {
 // missing records to the new nodes, and resends uncommitted records with their original LSNs.
 // Appends wait during the move. Pending Sync calls complete in the new epoch.
 //
+// Most programs never call Reopen. A writer moves its log by itself when a node fails or is
+// drained, and when the log is resized.
+//
 // After a failure, the state of the writer depends on the error:
 //
 //   - [ErrInvalid], or [ErrUnavailable] without Error.Unknown: the writer continues unchanged.
@@ -37,7 +40,7 @@ func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 		return err
 	}
 	w.mu.Lock()
-	rec, failed, closing := w.metadata, w.err, w.closing
+	failed, closing := w.err, w.closing
 	w.mu.Unlock()
 	switch {
 	case failed != nil:
@@ -47,19 +50,32 @@ func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	case closing:
 		return closedError(op, w.name)
 	}
-	if err := w.client.reachable(ctx, op, &rec, &o); err != nil {
-		return w.client.finish(op, w.name, err)
-	}
-	res, err := w.client.takeover(ctx, op, w.name, &o, w)
-	if err == nil {
-		err = w.resume(ctx, res)
+	return w.move(ctx, op, &o)
+}
+
+// move reopens the log. If maintenance gets in the way, move starts over (P16). Callers hold the
+// mutex w.reopen.
+func (w *Writer) move(ctx context.Context, op string, o *WriterOptions) error {
+	err := w.moveOnce(ctx, op, o)
+	kind, _, _ := kindOf(err)
+	for kind == ErrFenced {
+		// Only the metadata tells maintenance from a new writer.
+		displaced, failed := w.displaced(ctx)
+		if failed != nil {
+			err, kind = failed, ErrUnavailable
+		}
+		if !displaced {
+			break
+		}
+		err = w.moveOnce(ctx, op, o)
+		kind, _, _ = kindOf(err)
 	}
 	if err == nil {
 		return nil
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if kind, _, _ := kindOf(err); kind == ErrFenced || kind == ErrNotFound {
+	if w.err == nil && (kind == ErrFenced || kind == ErrNotFound) {
 		w.fail(err)
 	}
 	err = w.client.finish(op, w.name, err)
@@ -67,6 +83,20 @@ func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 		e.Unknown, e.Retryable = true, w.err == nil
 	}
 	return err
+}
+
+func (w *Writer) moveOnce(ctx context.Context, op string, o *WriterOptions) error {
+	w.mu.Lock()
+	rec := w.metadata
+	w.mu.Unlock()
+	if err := w.client.reachable(ctx, op, &rec, o); err != nil {
+		return err
+	}
+	res, err := w.client.takeover(ctx, op, w.name, o, w)
+	if err != nil {
+		return err
+	}
+	return w.resume(ctx, res)
 }
 
 // raise completes a Reopen's request for a new epoch. If the previous request had an unknown
@@ -85,14 +115,21 @@ func (w *Writer) raise(r meta.Raise) meta.Raise {
 
 // tokenTaken records the writer's new epoch before any node learns of it. The writer then knows
 // that its own Reopen causes the "fenced" replies that follow.
-func (w *Writer) tokenTaken(rec *meta.LogRecord) error {
+func (w *Writer) tokenTaken(owner meta.Owner) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.err != nil {
 		return w.err
 	}
-	w.nonce, w.owner, w.reopening = "", rec.Owner(), true
-	return w.machine.TokenTaken(rec.Epoch)
+	return w.tokenTakenLocked(owner)
+}
+
+func (w *Writer) tokenTakenLocked(owner meta.Owner) error {
+	if w.nonce != owner.Nonce {
+		return nil // a read of the metadata has found the token first
+	}
+	w.nonce, w.owner, w.reopening = "", owner, true
+	return w.machine.TokenTaken(owner.Epoch)
 }
 
 // resume switches the writer to the new epoch and wakes waiting appends.
@@ -110,6 +147,7 @@ func (w *Writer) resume(ctx context.Context, res *takeoverResult) error {
 	}
 	w.setPeers(peers, res.result.Config.Qw)
 	w.metadata, w.result, w.times, w.reopening = res.metadata, res.result, res.times, false
+	w.sealed, w.mending.unfinished = false, false
 	w.machine.SetFlushAge(res.metadata.Settings().FlushAgeMS)
 	w.optionsAt = now
 	w.tracer.current.lsn = 0
@@ -125,15 +163,13 @@ func (c *Client) reachable(ctx context.Context, op string, rec *meta.LogRecord, 
 	if err != nil {
 		return err
 	}
-	replies := c.askAll(ctx, target, func(int) protocol.Request { return &protocol.Read{Log: rec.ID} })
 	e := &Error{Kind: ErrUnavailable, Op: op, Log: rec.Name, Retryable: true}
-	for i, a := range replies {
-		r, ok := a.msg.(*protocol.ReadReply)
-		if ok && r.Incarnation == target[i].Incarnation {
+	for i, inc := range c.rollCall(ctx, rec.ID, target, qw) {
+		if inc == target[i].Incarnation {
 			continue
 		}
 		e.Missing = append(e.Missing, string(target[i].Node))
-		if ok {
+		if inc != 0 {
 			e.Replaced = append(e.Replaced, string(target[i].Node))
 		}
 	}
@@ -143,4 +179,38 @@ func (c *Client) reachable(ctx context.Context, op string, rec *meta.LogRecord, 
 		return e
 	}
 	return nil
+}
+
+// rollCall returns the incarnation with which each node replies, or zero if it does not. It stops
+// waiting once enough nodes have replied with the expected incarnation.
+func (c *Client) rollCall(
+	ctx context.Context, log protocol.LogID, e protocol.Ensemble, enough int,
+) []protocol.Incarnation {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type reply struct {
+		member int
+		inc    protocol.Incarnation
+	}
+	replies := make(chan reply, len(e))
+	for i, n := range c.transport.LocateAll(ctx, e) {
+		go func() {
+			m, _ := c.transport.Call(ctx, n, &protocol.Read{Log: log}, askTimeout) // an error is no reply
+			if r, ok := m.(*protocol.ReadReply); ok {
+				replies <- reply{i, r.Incarnation}
+			} else {
+				replies <- reply{i, 0}
+			}
+		}()
+	}
+	out := make([]protocol.Incarnation, len(e))
+	for range e {
+		r := <-replies
+		if out[r.member] = r.inc; r.inc == e[r.member].Incarnation {
+			if enough--; enough == 0 {
+				cancel()
+			}
+		}
+	}
+	return out
 }

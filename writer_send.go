@@ -58,6 +58,7 @@ func (w writerHandler) Tick(now protocol.Time, out *transport.Outbox) {
 	defer w.mu.Unlock()
 	w.armed = never
 	w.machine.Tick(now)
+	w.noteStall(now)
 	if w.machine.Resting() {
 		w.stamps, w.sends = stamps{}, nil
 		w.waiters.clear()

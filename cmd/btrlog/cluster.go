@@ -58,7 +58,8 @@ where 'btrlog dev' listens.`,
 	group(cmd)
 	var c connection
 	c.flags(cmd)
-	cmd.AddCommand(clusterStatus(&c), clusterOKToStop(&c), clusterRoll(&c), clusterRetire(&c), clusterFinalize(&c))
+	cmd.AddCommand(clusterStatus(&c), clusterOKToStop(&c), clusterRoll(&c), clusterFinalize(&c))
+	cmd.AddCommand(clusterDrain(&c), clusterUndrain(&c), clusterReplace(&c), clusterRetire(&c), clusterRebalance(&c))
 	return cmd
 }
 

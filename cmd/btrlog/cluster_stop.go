@@ -183,7 +183,7 @@ func (k *stopChecker) ask(ctx context.Context, address string, names []string, a
 	ctx, cancel = context.WithTimeout(ctx, node.SurveyTimeout+k.c.timeout)
 	defer cancel()
 	resp, err := k.c.request(ctx, orElse(archive, http.MethodPost, http.MethodGet), address,
-		node.OKToStopPath+"?"+url.Values{"node": names}.Encode())
+		node.OKToStopPath+"?"+url.Values{"node": names}.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -92,12 +93,12 @@ func (l *login) warnings() (lines []string) {
 // get sends one request to a node, over TLS if there are credentials. Call load first. Any status
 // but 200 is an error, and a refusal is a *deniedError. The caller closes the body.
 func (l *login) get(ctx context.Context, address, path string) (*http.Response, error) {
-	return l.request(ctx, http.MethodGet, address, path)
+	return l.request(ctx, http.MethodGet, address, path, nil)
 }
 
-// request is like get, for any method. The request has no body.
-func (l *login) request(ctx context.Context, method, address, path string) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+address+path, nil)
+// request is like get for any method.
+func (l *login) request(ctx context.Context, method, address, path string, body []byte) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+address+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

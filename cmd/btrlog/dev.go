@@ -21,6 +21,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/dashboard"
+	"github.com/btrlog/btrlog/internal/heal/mover"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst/vfs"
@@ -255,6 +256,8 @@ func (o *devFlags) start(ctx context.Context, base node.Config) ([]*node.Node, [
 		if o.secure {
 			cfg.Credentials = o.authority().path(nodesDir, name)
 		}
+		cfg.Host = name // each node stands for a machine
+		mover.Enable(&cfg)
 		at := 0
 		if first != 0 {
 			at = first + i*o.shards

@@ -136,6 +136,9 @@ func printInfo(w io.Writer, d description) error {
 		row("nodes", "%s", orDash(memberNames(d.Nodes, ", ")))
 		printDisks(row, d)
 		row("quorum", "%d of %d", d.WriteQuorum, d.Replicas)
+		if d.Survive != "" {
+			row("profile", "%s", d.Survive)
+		}
 		printProtection(row, d.Protection)
 		row("durability", "%s", d.Durability)
 		row("positions", "%s", orElse(d.Positions, "yes", "no"))
@@ -224,7 +227,7 @@ func memberNames(ms []member, sep string) string {
 
 func orDash(s string) string { return orElse(s != "", s, "-") }
 
-func orElse(ok bool, s, otherwise string) string {
+func orElse[T any](ok bool, s, otherwise T) T {
 	if ok {
 		return s
 	}

@@ -44,12 +44,23 @@ func logCreate(c *connection) *cobra.Command {
 and end with a letter or digit.
 
 By default, a log has three nodes, and a record is committed once two of them have it on
-disk. With --key-file, the log is encrypted; see 'btrlog key'.`,
+disk. With --key-file, the log is encrypted; see 'btrlog key'.
+
+With --survive, you name the failures instead of the numbers. The command changes nothing
+if the cluster cannot keep that promise, and says what is missing.
+
+  profile          nodes/quorum  zones  appends survive       records survive
+  node             3/2           1      a node                a node
+  zone             3/2           3      a zone                a zone
+  zone+node        6/4           3      a zone                a zone and a node
+  zone+node-cheap  4/4           2      a zone, with a pause  a zone and a node`,
 		Example: `  btrlog log create orders
+  btrlog log create --survive zone+node payments
   btrlog log create --n 5 --qw 3 --segment 64MiB --retain-age 168h audit`,
 		Args: oneArg("the log's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f := cmd.Flags()
+	f.StringVar((*string)(&o.Survive), "survive", "", surviveHelp)
 	f.IntVar(&o.Replicas, "n", 0, "number of nodes that store the log (default 3)")
 	f.IntVar(&o.WriteQuorum, "qw", 0,
 		"write quorum: how many nodes must store a record before it is committed (default: a majority)")
@@ -110,10 +121,15 @@ func survives(o btrlog.LogOptions) string {
 	case o.WriteQuorum > 2:
 		kept = fmt.Sprintf("keeps all acknowledged records when %d disks are lost at once", o.WriteQuorum-1)
 	}
-	switch down := o.Replicas - o.WriteQuorum; down {
-	case 0:
+	if o.Survive != "" {
+		quorum = fmt.Sprintf("profile %s, %s", o.Survive, quorum)
+	}
+	switch down := o.Replicas - o.WriteQuorum; {
+	case o.Survive == btrlog.SurviveZoneAndNodeCheap:
+		return quorum + kept + "; pauses appends for a few seconds when a node fails"
+	case down == 0:
 		return quorum + kept + "; rejects appends while a node is down"
-	case 1:
+	case down == 1:
 		return quorum + kept + "; accepts appends while 1 node is down"
 	default:
 		return quorum + kept + fmt.Sprintf("; accepts appends while %d nodes are down", down)
@@ -284,6 +300,7 @@ type description struct {
 // optionKeys is btrlog.LogOptions with JSON keys. The conversion in describe stops compiling if an
 // option is missing here.
 type optionKeys struct {
+	Survive      btrlog.Profile    `json:"survive,omitempty"`
 	Replicas     int               `json:"n"`
 	WriteQuorum  int               `json:"qw"`
 	Zones        int               `json:"zones"`

@@ -98,30 +98,39 @@ of the log removes all records.`,
 func logSet(c *connection) *cobra.Command {
 	var retain byteSize
 	var retainAge, flushAge time.Duration
+	var shape resizeFlags
 	cmd := &cobra.Command{
 		Use:   "set NAME",
-		Short: "Change a log's retention and flush age",
-		Long: `Change a log's retention and flush age. If you omit a flag, its option keeps the current
-value. Options other than retention and flush age are set when the log is created. To move
-a log to other nodes, use 'btrlog log replace'.
+		Short: "Change a log's profile, size, retention or flush age",
+		Long: `Change a log's options. If you omit a flag, its option keeps the current value. The other
+options are set when the log is created. No change needs a restart or ends the writer.
 
-The change needs no restart and does not interrupt the writer. Every ten minutes, one of
-the log's nodes rereads the options. The nodes take turns, so with three nodes, a change
-reaches all of them within half an hour. A writer rereads the flush age when it cuts a
-segment by age, at most once every ten minutes.
+--survive, --n, --qw and --zones move the log to a new set of nodes while it is written.
+The command waits for that. It changes nothing if the cluster lacks the nodes.
+
+Retention and flush age take effect more slowly. Every ten minutes, one of the log's nodes
+rereads the options. The nodes take turns, so with three nodes, a change reaches all of
+them within half an hour. A writer rereads the flush age when it cuts a segment by age, at
+most once every ten minutes.
 
 Retention removes records permanently. The nodes trim only whole, archived segments.`,
-		Example: `  btrlog log set --retain 100GiB orders
+		Example: `  btrlog log set --survive zone+node orders
+  btrlog log set --retain 100GiB orders
   btrlog log set --retain-age 168h --retain 0 orders    # keep a week, regardless of size`,
 		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
 	}
 	f := cmd.Flags()
+	shape.flags(cmd)
 	f.Var(&retain, "retain", "keep this many archived bytes, such as 100GiB; 0 means no limit")
 	f.DurationVar(&retainAge, "retain-age", 0, "keep archived records for this long, such as 168h; 0 means no limit")
 	f.DurationVar(&flushAge, "flush-age", 0,
 		"age at which a partial segment is archived, such as 5m; negative means never")
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		var u btrlog.LogUpdate
+		resize, err := shape.resize(ctx, cmd, client, args[0])
+		if err != nil {
+			return err
+		}
+		u := btrlog.LogUpdate{Resize: resize}
 		if f.Changed("retain") {
 			u.RetainBytes = (*int64)(&retain)
 		}
@@ -135,6 +144,9 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		if err != nil {
 			return err
 		}
+		if resize != nil {
+			return shape.await(ctx, cmd, &healer{connection: c, client: client}, info)
+		}
 		o, flush := info.Options, "never"
 		if o.FlushAge > 0 {
 			flush = o.FlushAge.String()
@@ -146,8 +158,8 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
-		case !f.Changed("retain") && !f.Changed("retain-age") && !f.Changed("flush-age"):
-			return usagef("nothing to change; give --retain, --retain-age or --flush-age")
+		case !f.Changed("retain") && !f.Changed("retain-age") && !f.Changed("flush-age") && !shape.given(cmd):
+			return usagef("nothing to change; give --survive, --n, --retain, --retain-age or --flush-age")
 		case f.Changed("flush-age") && flushAge == 0:
 			return usagef("--flush-age is 0; use a negative value for never, or 5m for the default")
 		case retainAge < 0:
@@ -167,9 +179,8 @@ func logReplace(c *connection) *cobra.Command {
 nodes and updates the log's metadata. To adopt a node whose disk was replaced, name it on
 both sides, as in n3=n3. Until then, that node does not count toward a quorum.
 
-The command opens the log for writing, which fences the current writer. To move a log and
-keep its writer running, call Writer.Reopen in the writing program instead. For a mounted
-log, use 'btrlog mount --replace'.
+The command opens the log for writing, which fences the current writer. To keep writers
+running, use 'btrlog cluster drain' or 'btrlog cluster replace' instead.
 
 At least N − Qw + 1 of the old nodes must reply and still have their disks. Otherwise the
 log stays on its old nodes, but its writer may be fenced. The command is safe to repeat.`,

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/heal/mover"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -83,6 +84,7 @@ func nodeCommand() *cobra.Command {
 	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+
 		"(environment: "+envStore+"); required")
 	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
+	healFlags(f, &o.cfg)
 	o.security.flags(cmd, &o.cfg)
 	storageFlags(cmd, &o.cfg.Buffered, &o.segment)
 	f.Var(&o.budget, "disk-budget", "limit on the total size of segment files, such as 100GiB; "+
@@ -171,6 +173,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	defer store.Close() // runs after the node has finished its requests, so nothing can be lost
 	o.cfg.Store = store
+	mover.Enable(&o.cfg)
 	prepared := slowNotice(cmd.ErrOrStderr(), fmt.Sprintf("preparing node %s in %s", o.id, absolute(o.cfg.Dir)))
 	n, err := node.Start(ctx, o.cfg)
 	prepared()
@@ -246,7 +249,7 @@ func (o *nodeFlags) check() error {
 			"or a smaller --segment-file", &o.budget, &least)
 	}
 	o.cfg.ID = protocol.NodeID(o.id)
-	return nil
+	return checkHealFlags(&o.cfg)
 }
 
 // parseCPUs parses a comma-separated list of CPU numbers.

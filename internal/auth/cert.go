@@ -31,8 +31,9 @@ import (
 
 const uriScheme = "btrlog"
 
-// nodeGrant lets a node monitor the other nodes and read from them to repair its own copies.
-var nodeGrant = Grant{Ops: Read | Monitor}
+// nodeGrant lets a node monitor the other nodes, read from them to repair its own copies, and open
+// logs in order to move them.
+var nodeGrant = Grant{Ops: Read | Append | Monitor}
 
 // Authority is a CA that can issue certificates.
 type Authority struct {

@@ -113,6 +113,12 @@ var Table = []Row{
 		Std: []string{"context", "math/rand", "net", "os", "sync", "time"},
 		Why: "the planner is a pure machine that the node and the simulator drive alike; return a job, " +
 			"and carry it out in internal/archiver/work"},
+	{Dir: "internal/heal/mover", May: []string{".", "internal/heal", "internal/node"},
+		Why: "it only joins the client to the node"},
+	{Dir: "internal/heal",
+		May: []string{"internal/protocol", "internal/placement", "internal/meta", "internal/wire", "internal/events",
+			"internal/sparselog", "internal/timelimit"},
+		Why: "the healer reaches its node through heal.Host, and the client through heal.Client"},
 	{Dir: "internal/node", May: []string{"internal", "lst", "metrics", "objstore"},
 		Why: "a node serves the client and must not be one"},
 	{Dir: "internal/simkit", May: []string{"internal/protocol"},

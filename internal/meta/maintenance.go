@@ -124,10 +124,10 @@ func (r *NodeRecord) Placement() placement.Node {
 	switch {
 	case r.State == Retired:
 		n.Condition = placement.Gone
-	case r.State == Draining:
-		n.Condition = placement.Leaving
 	case r.Failed:
 		n.Condition = placement.Dead
+	case r.State == Draining:
+		n.Condition = placement.Leaving
 	case r.Stopped:
 		n.Condition = placement.Away
 	}

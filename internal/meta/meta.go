@@ -4,6 +4,7 @@
 //
 //	<root>/cluster.json           the cluster's id and format level
 //	<root>/access.json            tenants, quotas and revoked credentials
+//	<root>/healer.json            the lease of the node that leads the healing
 //	<root>/nodes/<node>.json      a node's addresses and the incarnation of its disk
 //	<root>/ensembles/<hash>.json  an immutable list of nodes with their incarnations
 //	<root>/logs/<name>.json       a log's metadata record, which decides who owns the log
@@ -158,8 +159,13 @@ type Config struct {
 
 // Catalog reads and writes the metadata of one cluster. It is safe for concurrent use.
 type Catalog struct {
+	cfg Config
+	*shared
+}
+
+// shared is the part of a Catalog that WithAhead does not copy.
+type shared struct {
 	store objstore.Store
-	cfg   Config
 
 	randomMu sync.Mutex
 
@@ -186,7 +192,14 @@ func New(store objstore.Store, cfg Config) (*Catalog, error) {
 		}
 		cfg.Root += "/"
 	}
-	return &Catalog{store: store, cfg: cfg, ensembles: make(map[string]protocol.Ensemble)}, nil
+	return &Catalog{cfg, &shared{store: store, ensembles: make(map[string]protocol.Ensemble)}}, nil
+}
+
+// WithAhead returns a view of the Catalog with another Config.Ahead.
+func (c *Catalog) WithAhead(n int) *Catalog {
+	view := *c
+	view.cfg.Ahead = n
+	return &view
 }
 
 // Requests counts the requests that a Catalog made to the store, retries included.

@@ -79,7 +79,7 @@ func (t *thread) authorize(m protocol.Request, from origin, recorded string) boo
 		return false
 	}
 	reason := auth.Forbidden
-	if by.identity.Has(needs[m.MessageKind()]) && (!known || by.identity.Covers(name)) &&
+	if by.identity.Has(needs[m.MessageKind()]) && (!known || by.identity.Covers(name)) && !by.forges(m) &&
 		(!claims || claimed == name && name != "") {
 		if t.core.Machine().Bind(m, by.client) {
 			return true
@@ -97,6 +97,13 @@ func (t *thread) authorize(m protocol.Request, from origin, recorded string) boo
 		c.end(callRefused)
 	}
 	return false
+}
+
+// forges reports whether a node is sending new records in its own name. A node opens logs only as
+// maintenance, which appends nothing (P16).
+func (by *caller) forges(m protocol.Request) bool {
+	a, appends := m.(*protocol.Append)
+	return by.identity.Node && appends && a.Kind == protocol.AppendNormal
 }
 
 // screen checks a request when it arrives, before it can take up room in a log's queue. It reports

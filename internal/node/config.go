@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cost"
+	"github.com/btrlog/btrlog/internal/heal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/seal"
@@ -35,6 +36,11 @@ type Config struct {
 	Advertise string
 	// Zone is the node's failure domain, used to place logs. It may be empty.
 	Zone string
+	// Host names the node's machine or rack. Nodes that share it count as one. It may be empty.
+	Host string
+	// Heal configures the node's part in healing. Without Heal.Connect, the node takes no part; see
+	// package mover.
+	Heal heal.Config
 	// Shards is the number of shards that accept new logs. Default 1.
 	Shards int
 
@@ -227,6 +233,9 @@ func (c *Config) fill() error {
 	}
 	if err := meta.CheckName(string(c.ID)); err != nil {
 		return fmt.Errorf("node: id: %w", err)
+	}
+	if err := c.Heal.Fill(); err != nil {
+		return fmt.Errorf("node: %w", err)
 	}
 	if c.Zone != "" {
 		if err := meta.CheckName(c.Zone); err != nil {

@@ -62,10 +62,11 @@ func (n *Node) startWatcher(ctx context.Context) {
 	w := &n.watcher
 	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
 	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
+	n.healing.renewed, n.healing.heard = map[protocol.NodeID]time.Time{}, map[protocol.Incarnation]bool{}
 	w.asked, w.problem = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]string)
 	w.rtt = make(map[protocol.NodeID]time.Duration)
 	// Use no proxy, because a proxy could reply for a node that is gone.
-	transport := n.peerTransport(&http.Transport{MaxIdleConnsPerHost: 1, IdleConnTimeout: 2 * time.Minute})
+	transport := n.peerTransport(&http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: 2 * time.Minute})
 	w.client = &http.Client{Transport: transport}
 	w.wg.Go(func() {
 		defer transport.CloseIdleConnections()
@@ -90,7 +91,7 @@ func (n *Node) watch(ctx context.Context) {
 			select {
 			case reading <- struct{}{}: // the store may be slow, the heartbeats go on
 				all.Go(func() {
-					n.readRegistry(ctx)
+					_ = n.readRegistry(ctx) // the old list stays
 					<-reading
 				})
 			default:
@@ -157,19 +158,20 @@ func (w *watcher) seek(inc protocol.Incarnation, now protocol.Time) {
 }
 
 // readRegistry lists the other nodes of the cluster. On failure it keeps the old list.
-func (n *Node) readRegistry(ctx context.Context) {
+func (n *Node) readRegistry(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, registryEvery*n.cfg.PeerInterval+n.cfg.PeerTimeout)
 	defer cancel()
-	var nodes []meta.NodeRecord
+	var all, nodes []meta.NodeRecord
 	var self meta.NodeRecord
+	began := time.Now()
 	for r, err := range n.catalog.Nodes(ctx) {
 		if err != nil {
 			n.watcher.mu.Lock()
 			n.watcher.finder.LookupDone(n.now(), false)
 			n.watcher.mu.Unlock()
-			return
+			return err
 		}
-		if r.Record.ID != n.cfg.ID {
+		if all = append(all, r.Record); r.Record.ID != n.cfg.ID {
 			nodes = append(nodes, r.Record)
 		} else {
 			self = r.Record
@@ -180,15 +182,20 @@ func (n *Node) readRegistry(ctx context.Context) {
 	n.watcher.finder.LookupDone(n.now(), !slices.Equal(n.watcher.nodes, nodes))
 	n.watcher.nodes, n.watcher.self = nodes, self
 	n.setZonePeers(nodes)
+	n.healing.noteRegistry(all, began)
 	for _, r := range nodes {
 		n.watcher.detector.Monitor(r.Incarnation, n.now())
 	}
+	return nil
 }
 
 func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
 	began := time.Now()
 	inc, problem := n.heartbeat(ctx, &r)
 	w, took := &n.watcher, time.Since(began)
+	if inc != 0 {
+		n.healing.noteHeard(inc)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.asked[r.ID], w.problem[r.ID] = false, problem

@@ -126,6 +126,7 @@ func (n *Node) routes() (http.Handler, error) {
 	mux.HandleFunc("GET "+HealthPath, n.serveHealth)
 	mux.HandleFunc("GET "+ReadyPath, n.serveReady)
 	n.doctorRoutes(mux)
+	n.healRoutes(mux)
 	return mux, nil
 }
 

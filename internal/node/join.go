@@ -38,7 +38,7 @@ func (n *Node) register(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout+aliveTimeout+n.guard.keeper.Settle)
 	defer cancel()
 	err := n.guard.keeper.Register(ctx, meta.NodeRecord{ID: n.cfg.ID, Incarnation: n.dir.inc, UDP: n.advertise,
-		HTTP: n.advertise, Zone: n.cfg.Zone,
+		HTTP: n.advertise, Zone: n.cfg.Zone, NodeNotes: meta.NodeNotes{Host: n.cfg.Host},
 		Shards: len(n.threads)}, n.alive)
 	if err != nil {
 		return fmt.Errorf("node: %w", err)

@@ -150,7 +150,7 @@ var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShr
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
 	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mPerAppend, mForwarded, mLost,
 	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs,
-	zoneDescs, protectionDescs)
+	healDescs, zoneDescs, protectionDescs)
 
 func gauge(name, unit, help string, labels ...string) *ours.Desc {
 	return &ours.Desc{Name: name, Kind: ours.Gauge, Unit: unit, Help: help, Labels: labels}
@@ -211,6 +211,7 @@ func (n *Node) Metrics() []ours.Family {
 	}
 	n.addSecurityMetrics(&l)
 	n.addZoneMetrics(&l)
+	n.addHealMetrics(&l)
 	for i, p := range n.sampleShards() {
 		n.threads[i].addMetrics(&l, p)
 	}

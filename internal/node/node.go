@@ -94,6 +94,7 @@ type Node struct {
 	guard      guard
 	process    uint64 // random number of this process
 	repairer   repairer
+	healing    healing
 	reviewer   reviewer
 	alerting   alerting
 
@@ -127,6 +128,7 @@ func Run(ctx context.Context, cfg Config) error {
 func (n *Node) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
+		defer n.announceStop()
 		return n.Close()
 	case err := <-n.failed:
 		// The failure matters more than any error from Close. With a hung disk, Close may never
@@ -250,6 +252,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		n.background.Go(func() { n.watchPolicy(background) })
 		n.background.Go(func() { n.keepSecure(background) })
 	}
+	n.startHealing(background)
 	n.startDashboard(background)
 	n.background.Go(func() { n.noticeEvents(background) })
 	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),

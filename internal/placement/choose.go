@@ -17,7 +17,7 @@ type Layout struct {
 }
 
 // Equal reports whether both layouts have the same members and the same quorum.
-func (l Layout) Equal(o Layout) bool { return l.Qw == o.Qw && l.Ensemble.Equal(o.Ensemble) }
+func (l Layout) Equal(o Layout) bool { return l.Qw == o.Qw && slices.Equal(l.Ensemble, o.Ensemble) }
 
 // Choose picks the nodes of a new log. It uses weighted rendezvous hashing, so nodes get logs in
 // proportion to their weights, and a new node does not change the choice among the others. Choose
@@ -109,7 +109,9 @@ func candidates(log protocol.LogID, g Goal, current protocol.Ensemble, nodes []N
 	var heirs []protocol.NodeID
 	for _, m := range current {
 		n := find(nodes, m.Node)
-		n.Member, n.Condition = m, conditionOf(m, nodes)
+		if n.Incarnation != m.Incarnation {
+			n.Member, n.Condition = m, conditionOf(m, nodes)
+		}
 		out = append(out, candidate{Node: n, member: true, score: score(log, m.Node, n.Weight)})
 		if n.Condition >= Leaving {
 			heirs = append(heirs, cmp.Or(n.Successor, m.Node)) // by default, the same node with a new disk

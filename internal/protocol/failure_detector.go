@@ -31,6 +31,12 @@ func (d *Detector) Monitor(inc Incarnation, now Time) bool {
 	return true
 }
 
+// Silence returns how long a node has been silent. It starts monitoring the node if necessary.
+func (d *Detector) Silence(inc Incarnation, now Time) Time {
+	d.Monitor(inc, now)
+	return now - d.heard[inc]
+}
+
 // Stalled tells the Detector that this node has just resumed listening after a gap of the given
 // length. The gap does not count towards the other nodes' timeouts.
 func (d *Detector) Stalled(gap, now Time) {

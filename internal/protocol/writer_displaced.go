@@ -16,14 +16,12 @@ const stallAfter = 1000 * Millisecond
 // RecordSeen tells the writer what the log's metadata shows: its epoch, the epoch of its last user,
 // and whether the log is deleted.
 func (w *Writer) RecordSeen(e, user Epoch, deleted bool) {
-	if w.err != nil && !w.unconfirmed {
+	if w.stoppedForGood() {
 		return
 	}
 	switch {
 	case deleted:
-		if w.err == nil {
-			w.err = ErrDeleted
-		}
+		w.err = ErrDeleted
 	case e <= w.token:
 	case user == w.token && !Mutated(w.cfg.Rules.MaintenanceFences), Mutated(w.cfg.Rules.AfterMaintenance) && user < e:
 		w.maintained, w.err = max(w.maintained, e), nil
@@ -31,6 +29,11 @@ func (w *Writer) RecordSeen(e, user Epoch, deleted bool) {
 		w.err = fmt.Errorf("%w: the log's metadata shows epoch %d, this writer has %d", ErrFenced, e, w.token)
 	}
 	w.unconfirmed = false
+}
+
+// stoppedForGood reports whether no reopen can revive the writer.
+func (w *Writer) stoppedForGood() bool {
+	return w.err != nil && !w.unconfirmed && !errors.Is(w.err, ErrQuorumLost)
 }
 
 // Unconfirmed reports whether the writer has stopped only on the word of its nodes. Nodes cannot
@@ -63,7 +66,7 @@ func (w *Writer) Stalled(now Time) bool {
 // the same start are merged.
 func (w *Writer) TokenTaken(e Epoch) error {
 	switch {
-	case w.err != nil && !w.unconfirmed:
+	case w.stoppedForGood():
 	case e != max(w.token, w.maintained)+1:
 		w.err = fmt.Errorf("%w: the log's metadata went from epoch %d, which this writer held, to %d",
 			ErrFenced, w.token, e)

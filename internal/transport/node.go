@@ -189,6 +189,17 @@ func (t *Transport) Locate(ctx context.Context, id protocol.NodeID) *Node {
 	return n
 }
 
+// HTTPAddresses returns the HTTP addresses of the nodes that have been located, in sorted order.
+func (t *Transport) HTTPAddresses() (addresses []string) {
+	for _, n := range t.nodes.all() {
+		if at := n.location.Load(); at != nil {
+			addresses = append(addresses, at.http)
+		}
+	}
+	slices.Sort(addresses)
+	return addresses
+}
+
 // LocateAll locates the members concurrently and returns them in order.
 func (t *Transport) LocateAll(ctx context.Context, members protocol.Ensemble) []*Node {
 	nodes := make([]*Node, len(members))

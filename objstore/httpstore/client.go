@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -79,10 +80,11 @@ func New(baseURLs []string, o Options) (objstore.Store, error) {
 		if err != nil {
 			return nil, fmt.Errorf("httpstore: node %d of %d: %w", i+1, len(baseURLs), err)
 		}
-		s.nodes = append(s.nodes, &node{index: i, base: base, secure: strings.HasPrefix(base, "https:")})
+		s.given = append(s.given, newNode(base))
 	}
-	s.name = s.nodes[0].base + Path
-	if n := len(s.nodes) - 1; n > 0 {
+	s.nodes.Store(&s.given)
+	s.name = s.given[0].base + Path
+	if n := len(s.given) - 1; n > 0 {
 		s.name += fmt.Sprintf(" (and %d more nodes)", n)
 	}
 	s.http1 = s.transport(func(p *http.Protocols) { p.SetHTTP1(true) })
@@ -110,16 +112,16 @@ func checkBase(raw string) (string, error) {
 type Store struct {
 	name    string
 	options Options
-	nodes   []*node
-	// preferred is the index of the node that the next request tries first.
-	preferred         atomic.Int64
+	given   []*node
+	nodes   atomic.Pointer[[]*node] // the given nodes, and then the fallbacks
+	// preferred is the node that the next request tries first. Nil means the first one.
+	preferred         atomic.Pointer[node]
 	http1, http2, tls Transport
 	dialer            Dialer
 	closed            atomic.Bool
 }
 
 type node struct {
-	index  int
 	base   string // no slash at its end
 	secure bool
 	// protocol is detected by the first request and reset after each failure, because the node may
@@ -154,6 +156,32 @@ func (s *Store) transport(set func(*http.Protocols)) *http.Transport {
 			WriteByteTimeout: 10 * time.Second,
 		},
 	}
+}
+
+func newNode(base string) *node { return &node{base: base, secure: strings.HasPrefix(base, "https:")} }
+
+// SetFallbacks names more nodes to try, after those that New was given. It replaces the fallbacks
+// of an earlier call, and ignores malformed URLs.
+func (s *Store) SetFallbacks(baseURLs []string) {
+	old, nodes := *s.nodes.Load(), slices.Clone(s.given)
+	for _, raw := range baseURLs {
+		base, err := checkBase(raw)
+		same := func(n *node) bool { return n.base == base }
+		switch i := slices.IndexFunc(old, same); {
+		case err != nil || slices.ContainsFunc(nodes, same):
+		case i >= 0:
+			nodes = append(nodes, old[i])
+		default:
+			nodes = append(nodes, newNode(base))
+		}
+	}
+	s.nodes.Store(&nodes)
+}
+
+// inTurn returns the nodes, and the index of the one to try first.
+func (s *Store) inTurn() (nodes []*node, first int) {
+	nodes = *s.nodes.Load()
+	return nodes, max(0, slices.Index(nodes, s.preferred.Load()))
 }
 
 // String names the first node.

@@ -99,7 +99,7 @@ func TestFailoverOnDial(t *testing.T) {
 		if _, err := s.Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent()); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.preferred.Load(); got != 2 {
+		if _, got := s.inTurn(); got != 2 {
 			t.Fatalf("the next request begins with node %d, want the living node 2", got)
 		}
 		if body, _, err := objstore.ReadAll(t.Context(), s, "k", 10); err != nil || string(body) != "v" {
@@ -237,7 +237,7 @@ func unknownOutcome(t *testing.T, http2 bool, mode int32, used bool, timeout tim
 	for i, c := range []objstore.Condition{
 		objstore.IfAbsent(), objstore.Always(), objstore.IfMatch("0"),
 	} {
-		s.preferred.Store(0)
+		s.preferred.Store(nil)
 		key := fmt.Sprint("k", i)
 		if used {
 			first.mode.Store(fine)
@@ -264,7 +264,7 @@ func unknownOutcome(t *testing.T, http2 bool, mode int32, used bool, timeout tim
 			return fmt.Errorf("head after a write that was applied: %v: %v", applied, headErr)
 		}
 	}
-	s.preferred.Store(0)
+	s.preferred.Store(nil)
 	first.asked.Store(0)
 	err := s.Delete(t.Context(), "k0")
 	if !errors.Is(err, objstore.ErrUnknown) {
@@ -425,7 +425,7 @@ func TestServerDiesMidBody(t *testing.T) {
 			if err != nil || !bytes.Equal(got, want[from:to]) {
 				t.Fatalf("%+v: %d bytes, %v; want %d bytes", rng, len(got), err, to-from)
 			}
-			if s.preferred.Load() != 1 {
+			if _, first := s.inTurn(); first != 1 {
 				t.Fatal("the next request begins with the node that died")
 			}
 		}
@@ -579,7 +579,7 @@ func TestHangingNode(t *testing.T) {
 			if _, err := s.Head(t.Context(), "k"); err != nil {
 				return err
 			}
-			s.preferred.Store(0)
+			s.preferred.Store(nil)
 			if got, _, err := objstore.ReadAll(t.Context(), s, "k", 1<<20); err != nil ||
 				!bytes.Equal(got, testBody()) {
 				return fmt.Errorf("%d bytes, %v", len(got), err)
@@ -642,8 +642,8 @@ func TestHungNodeInFrontHoldsUpNobody(t *testing.T) {
 		if _, err := s.Head(ctx, "k"); err != nil {
 			t.Fatal(err)
 		}
-		if s.preferred.Load() != 2 {
-			t.Fatalf("the next request begins with node %d", s.preferred.Load())
+		if _, first := s.inTurn(); first != 2 {
+			t.Fatalf("the next request begins with node %d", first)
 		}
 	})
 }

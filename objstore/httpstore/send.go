@@ -49,10 +49,10 @@ var (
 // header.
 func (s *Store) send(ctx context.Context, r request) (*response, error) {
 	s.choose(ctx)
-	first := int(s.preferred.Load())
+	nodes, first := s.inTurn()
 	var failures []*failure
-	for i := range s.nodes {
-		n := s.nodes[(first+i)%len(s.nodes)]
+	for i := range nodes {
+		n := nodes[(first+i)%len(nodes)]
 		a, f := s.try(ctx, n, r)
 		if f == nil {
 			return a, nil
@@ -83,7 +83,7 @@ func (s *Store) failed(r request, failures []*failure) error {
 	if last.next {
 		// The caller does not retry after a denial, so report one only if a majority of the nodes
 		// denied the request. A single node may have a wrong clock or an old CA bundle.
-		if d := denials(failures); 2*len(d) > len(s.nodes) {
+		if d := denials(failures); 2*len(d) > len(*s.nodes.Load()) {
 			return s.err(r.op, r.key, objstore.ErrDenied, fmt.Errorf("node %s: %w", d[0].node.base, d[0].err))
 		}
 		kind = objstore.ErrUnavailable
@@ -105,18 +105,19 @@ const hedge = 100 * time.Millisecond
 // choose selects a responsive node, unless the preferred node has already replied. Otherwise, a
 // node that accepts connections and then hangs would cost each new client a full timeout.
 func (s *Store) choose(ctx context.Context) {
-	first := s.preferred.Load()
-	if len(s.nodes) == 1 || s.nodes[first].protocol.Load() != protocolUnknown {
+	was := s.preferred.Load()
+	nodes, first := s.inTurn()
+	if len(nodes) == 1 || nodes[first].protocol.Load() != protocolUnknown {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	replies := make(chan *node, len(s.nodes)) // nil: none
+	replies := make(chan *node, len(nodes)) // nil: none
 	pause := time.NewTicker(hedge)
 	defer pause.Stop()
-	for asked, silent := 0, 0; silent < len(s.nodes); {
-		if asked < len(s.nodes) {
-			n := s.nodes[(int(first)+asked)%len(s.nodes)]
+	for asked, silent := 0, 0; silent < len(nodes); {
+		if asked < len(nodes) {
+			n := nodes[(first+asked)%len(nodes)]
 			asked++
 			go func() {
 				if !s.alive(ctx, n) {
@@ -128,7 +129,7 @@ func (s *Store) choose(ctx context.Context) {
 		select {
 		case n := <-replies:
 			if n != nil {
-				s.preferred.CompareAndSwap(first, int64(n.index))
+				s.preferred.CompareAndSwap(was, n)
 				return
 			}
 			silent++
@@ -156,7 +157,10 @@ func (s *Store) alive(ctx context.Context, n *node) bool {
 
 // avoid makes the node after n the preferred one, unless another request has already moved on.
 func (s *Store) avoid(n *node) {
-	s.preferred.CompareAndSwap(int64(n.index), int64((n.index+1)%len(s.nodes)))
+	was := s.preferred.Load()
+	if nodes, first := s.inTurn(); nodes[first] == n {
+		s.preferred.CompareAndSwap(was, nodes[(first+1)%len(nodes)])
+	}
 }
 
 func (s *Store) try(ctx context.Context, n *node, r request) (*response, *failure) {

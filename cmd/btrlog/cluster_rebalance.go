@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/heal"
+)
+
+func clusterRebalance(c *connection) *cobra.Command {
+	var wait waitFlags
+	var plan, yes bool
+	cmd := &cobra.Command{
+		Use:   "rebalance --plan | --yes",
+		Short: "Even out the load, so that new nodes take their share",
+		Long: `Move logs from the busiest nodes to the others. A log's load is its unarchived bytes plus
+one minute of appends at the current rate. A node's share grows with its shards. No move
+changes how many zones a log spans, or weakens its profile. Writers are not interrupted.
+
+--plan only shows the moves. --yes plans again and carries the moves out. If the leading
+node stops meanwhile, the rebalance ends; repeat the command.`,
+		Example: `  btrlog cluster rebalance --plan
+  btrlog cluster rebalance --yes`,
+		Args: noArgs,
+	}
+	cmd.Flags().BoolVar(&plan, "plan", false, "show the moves, and change nothing")
+	cmd.Flags().BoolVar(&yes, "yes", false, "carry out the moves")
+	wait.flags(cmd)
+	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+		h := &healer{connection: c, client: client}
+		reply, err := h.send(ctx, cmd, heal.Request{Verb: orElse(yes, heal.Rebalance, heal.Plan)})
+		if err != nil {
+			return err
+		}
+		if reply.Balance == nil {
+			return errors.New("the node's reply has no plan")
+		}
+		if wait.asJSON {
+			err = printJSON(cmd.OutOrStdout(), reply.Balance)
+		} else {
+			err = printBalance(cmd.OutOrStdout(), reply.Balance, plan)
+		}
+		if err != nil || plan || len(reply.Balance.Moves) == 0 {
+			return err
+		}
+		_, err = h.await(ctx, cmd, &wait, reply.Status, "rebalance", func(s *heal.Status) (heal.Work, bool, error) {
+			if s.Term != reply.Status.Term {
+				return heal.Work{}, false, &hinted{
+					errors.New("the rebalance ended early, because another node leads now"), "repeat the command"}
+			}
+			return s.Rebalancing, s.Rebalancing.Logs == 0, nil
+		})
+		if err == nil && !wait.asJSON && !wait.noWait {
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), "the rebalance is complete")
+		}
+		return err
+	})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if plan == yes {
+			return usagef("give either --plan to see the moves, or --yes to carry them out")
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+func printBalance(w io.Writer, b *heal.Balance, listMoves bool) error {
+	rows := [][]string{{"NODE", "LOAD NOW", "LOAD AFTER"}}
+	for _, n := range b.Nodes {
+		rows = append(rows, []string{string(n.Node), humanBytes(int64(n.Before)), humanBytes(int64(n.After))})
+	}
+	if err := printRows(w, rows); err != nil {
+		return err
+	}
+	var bytes uint64
+	rows = [][]string{{"LOG", "UNARCHIVED", "FROM", "TO"}}
+	for i, m := range b.Moves {
+		if bytes += m.Bytes; i < firstLogs {
+			rows = append(rows,
+				[]string{m.Log, humanBytes(int64(m.Bytes)), strings.Join(m.From, " "), strings.Join(m.To, " ")})
+		}
+	}
+	_, err := fmt.Fprintf(w, "\n%s of %s; the busiest node goes from %.2f to %.2f times the mean load\n",
+		plural(int64(len(b.Moves)), "move"), humanBytes(int64(bytes)), b.Before, b.After)
+	if err != nil || !listMoves || len(b.Moves) == 0 {
+		return err
+	}
+	if err = printRows(w, rows); err == nil && len(b.Moves) > firstLogs {
+		_, err = fmt.Fprintf(w, "and %d more; --json lists them\n", len(b.Moves)-firstLogs)
+	}
+	return err
+}

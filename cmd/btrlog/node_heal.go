@@ -1,0 +1,66 @@
+package main
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node"
+)
+
+// leastReplaceAfter allows for two lost heartbeats.
+const leastReplaceAfter = 3 * time.Second
+
+func healFlags(f *pflag.FlagSet, cfg *node.Config) {
+	f.StringVar(&cfg.Host, "host-id", "",
+		"name of the node's machine or rack; nodes that share it count as one (default: taken from the machine)")
+	f.DurationVar(&cfg.Heal.ReplaceAfter, "replace-after", heal.DefaultReplaceAfter,
+		"how long a node may give no sign of life before its logs move to other nodes; negative means never")
+	f.DurationVar(&cfg.Heal.ReplaceStoppedAfter, "replace-stopped-after", heal.DefaultReplaceStoppedAfter,
+		"the same for a node that was shut down in order; negative means never")
+	f.IntVar(&cfg.Heal.MaxFailed, "max-failed", heal.DefaultMaxFailed,
+		"move no logs while more nodes than this are silent; a whole zone or host counts as one")
+	f.IntVar(&cfg.Heal.SwapsPerSecond, "heal-rate", heal.DefaultSwapsPerSecond,
+		"most conditional writes per second that moving logs may cause; a move takes two")
+}
+
+// checkHealFlags validates the flags and fills in the host id.
+func checkHealFlags(cfg *node.Config) error {
+	for name, d := range map[string]time.Duration{
+		"replace-after": cfg.Heal.ReplaceAfter, "replace-stopped-after": cfg.Heal.ReplaceStoppedAfter,
+	} {
+		if d >= 0 && d < leastReplaceAfter {
+			return usagef("--%s is %v; give at least %v, or a negative value for never", name, d, leastReplaceAfter)
+		}
+	}
+	if cfg.Heal.MaxFailed < 1 || cfg.Heal.SwapsPerSecond < 1 {
+		return usagef("--max-failed is %d and --heal-rate is %d; both must be positive",
+			cfg.Heal.MaxFailed, cfg.Heal.SwapsPerSecond)
+	}
+	if cfg.Host = cmp.Or(cfg.Host, machineID()); cfg.Host != "" {
+		if err := meta.CheckName(cfg.Host); err != nil {
+			return usagef("--host-id: %w", err)
+		}
+	}
+	return nil
+}
+
+// machineID identifies the running kernel, which all containers of a machine share. Host names
+// differ between containers, and cloned images share /etc/machine-id, so both would mislead. The id
+// changes at a reboot, but then all nodes of the machine register again.
+func machineID() string {
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	name, _ := os.Hostname()
+	if id := cmp.Or(strings.TrimSpace(string(boot)), name); id != "" {
+		sum := sha256.Sum256([]byte(id))
+		return fmt.Sprintf("machine-%x", sum[:6])
+	}
+	return ""
+}

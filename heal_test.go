@@ -1,0 +1,409 @@
+package btrlog_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/heal/mover"
+	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// newHealingCluster starts nodes that take part in healing. A node's zone is the first letter of
+// its name.
+func newHealingCluster(t *testing.T, replaceAfter time.Duration, names ...string) *cluster {
+	c := newCluster(t)
+	c.config = func(cfg *node.Config) {
+		cfg.Zone, cfg.Host, cfg.Shards = string(cfg.ID[:1]), string(cfg.ID), 1
+		cfg.PeerInterval, cfg.PeerTimeout, cfg.Heal.ReplaceAfter = 300*time.Millisecond, 2*time.Second, replaceAfter
+		mover.Enable(cfg)
+	}
+	for _, name := range names {
+		c.start(name)
+	}
+	return c
+}
+
+// leader waits for a node to lead, and returns its name.
+func (c *cluster) leader() (name string) {
+	c.t.Helper()
+	eventually(c.t, "a node leads the healing", func() bool {
+		for name = range c.nodes {
+			if string(c.nodes[name].HealStatus().Leader) == name {
+				return true
+			}
+		}
+		return false
+	})
+	return name
+}
+
+func (c *cluster) healStatus() heal.Status { return c.nodes[c.leader()].HealStatus() }
+
+// verb sends a request to the leader, and returns the first reply that is final.
+func (c *cluster) verb(req heal.Request) (reply heal.Reply) {
+	c.t.Helper()
+	transport := http.RoundTripper(&http.Transport{DisableKeepAlives: true})
+	if c.ca != nil {
+		files, err := auth.OpenFiles(c.admin().Dir, "")
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		transport = auth.NewTransport(files, transport.(*http.Transport))
+	}
+	eventually(c.t, "the leader takes the request", func() bool {
+		body, _ := json.Marshal(req)
+		resp, err := (&http.Client{Transport: transport}).Post(
+			"http://"+c.address(c.leader())+heal.VerbPath, "application/json", bytes.NewReader(body))
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		reply = heal.Reply{}
+		if err := json.NewDecoder(resp.Body).Decode(&reply); err != nil {
+			c.t.Fatal(resp.Status, err)
+		}
+		return reply.Retry == "" && reply.Leader == ""
+	})
+	return reply
+}
+
+// drain empties a node.
+func (c *cluster) drain(name string) {
+	c.t.Helper()
+	if r := c.verb(heal.Request{Verb: heal.Drain, Node: protocol.NodeID(name), Force: true}); r.Refused != "" {
+		c.t.Fatal(r.Refused)
+	}
+	eventually(c.t, name+" is drained", func() bool {
+		return slices.ContainsFunc(c.healStatus().Emptying, func(e heal.Emptying) bool {
+			return string(e.Node) == name && e.Done
+		})
+	})
+}
+
+// nodesOf returns the names of a log's nodes, separated by spaces.
+func nodesOf(t *testing.T, client *btrlog.Client, log string) string {
+	t.Helper()
+	info, err := client.Info(patient(t), log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, n := range info.Nodes {
+		if names = append(names, n.Name); n.Replaced {
+			names = append(names, "(old disk)")
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+func awaitNodes(t *testing.T, client *btrlog.Client, log, want string) {
+	t.Helper()
+	eventually(t, fmt.Sprintf("log %s is on %s", log, want), func() bool { return nodesOf(t, client, log) == want })
+}
+
+// writeOn appends until the returned function is called. That function returns the last LSN.
+// Any error fails the test.
+func writeOn(t *testing.T, w *btrlog.Writer) (stop func() btrlog.LSN) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		tick := time.NewTicker(5 * time.Millisecond)
+		defer tick.Stop()
+		for next := w.Info().Next; ctx.Err() == nil; next++ {
+			lsn, err := w.Append(context.Background(), payload(next))
+			if err == nil {
+				err = w.Sync(context.Background(), lsn)
+			}
+			if err != nil || lsn != next {
+				t.Errorf("append of LSN %d to %s gave %d, %v", next, w.Info().Log, lsn, err)
+				return
+			}
+			<-tick.C
+		}
+	})
+	stop = func() btrlog.LSN {
+		cancel()
+		wg.Wait()
+		return w.Committed()
+	}
+	t.Cleanup(func() { stop() })
+	return stop
+}
+
+func nodeInfo(t *testing.T, client *btrlog.Client, name string) btrlog.NodeInfo {
+	nodes, err := client.Nodes(patient(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return nodes[slices.IndexFunc(nodes, func(n btrlog.NodeInfo) bool { return n.Name == name })]
+}
+
+func TestDeadLeaderIsReplacedInEveryLog(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, 3*time.Second, "n1")
+	dead := c.leader()
+	for _, name := range []string{"n2", "n3", "n4"} {
+		c.start(name)
+	}
+	client, writers := c.client(), map[string]*btrlog.Writer{}
+	for _, log := range []string{"busy", "idle", "closed", "crashed"} {
+		c.create(client, log, btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+		owner := c.client()
+		writers[log] = c.writer(owner, log)
+		fill(t, writers[log], 20)
+		if log == "crashed" {
+			owner.Close()
+		}
+	}
+	if err := writers["closed"].Close(patient(t)); err != nil {
+		t.Fatal(err)
+	}
+	stop := writeOn(t, writers["busy"])
+	c.stop(dead)
+	for log := range writers {
+		awaitNodes(t, client, log, "n2 n3 n4")
+	}
+	check(t, c.reader(client, "busy"), 1, stop())
+	check(t, c.reader(client, "idle"), 1, fill(t, writers["idle"], 5))
+	check(t, c.reader(client, "closed"), 1, 20)
+	check(t, c.reader(client, "crashed"), 1, 20)
+	if !nodeInfo(t, client, dead).Failed {
+		t.Error("the dead node is not marked as failed")
+	}
+	c.create(client, "new", btrlog.LogOptions{})
+	if fill(t, c.writer(client, "new"), 1); strings.Contains(nodesOf(t, client, "new"), dead) {
+		t.Error("a new log was placed on the failed node")
+	}
+	c.start(dead)
+	eventually(t, "the node is used again", func() bool { return !nodeInfo(t, client, dead).Failed })
+}
+
+func TestWriterGoesOnAfterMaintenance(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3", "n4", "n5", "n6")
+	client, other := c.client(), c.client()
+	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w := c.writer(client, "log")
+	move := func(nodes ...string) {
+		eventually(t, "the writer is silent", func() bool {
+			err := other.MoveLog(patient(t), "log", btrlog.MoveOptions{Nodes: nodes, IfSilentFor: time.Millisecond})
+			if err != nil && !errors.Is(err, btrlog.ErrWriterActive) {
+				t.Fatal(err)
+			}
+			return err == nil
+		})
+	}
+	fill(t, w, 10)
+	move("n1", "n2", "n4")
+	fill(t, w, 10) // the nodes refuse the old epoch
+
+	move("n2", "n3", "n4")
+	move("n3", "n5", "n6")
+	for _, name := range []string{"n1", "n2", "n4"} {
+		c.stop(name)
+	}
+	check(t, c.reader(other, "log"), 1, fill(t, w, 10)) // no node is left to refuse it
+
+	move("n3", "n5", "n6")
+	if err := w.Close(patient(t)); err != nil {
+		t.Fatalf("closing after maintenance: %v", err)
+	}
+
+	// Maintenance after another user must not hide that user.
+	w = c.writer(client, "log")
+	fill(t, w, 1)
+	fill(t, c.writer(other, "log"), 1)
+	move("n3", "n5", "n6")
+	lsn, err := w.Append(patient(t), []byte("from the old writer"))
+	if err == nil {
+		err = w.Sync(patient(t), lsn)
+	}
+	if !errors.Is(err, btrlog.ErrFenced) {
+		t.Fatalf("the old writer got %v, want ErrFenced", err)
+	}
+	check(t, c.reader(other, "log"), 1, 32)
+}
+
+func TestDrainReplacesAllNodes(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")
+	// This client knows only a node that will be gone.
+	client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} })
+	c.create(client, "busy", btrlog.LogOptions{})
+	c.create(client, "idle", btrlog.LogOptions{})
+	idle := c.writer(client, "idle")
+	fill(t, idle, 3)
+	stop := writeOn(t, c.writer(client, "busy"))
+	if r := c.verb(heal.Request{Verb: heal.Drain, Node: "n1"}); !strings.Contains(r.Refused, "busy (3/2), idle (3/2)") {
+		t.Fatalf("a drain without a spare node: %+v", r)
+	}
+	for _, pair := range [][2]string{{"n1", "n4"}, {"n2", "n5"}, {"n3", "n6"}} {
+		c.start(pair[1])
+		c.drain(pair[0])
+		c.stop(pair[0])
+	}
+	check(t, c.reader(client, "busy"), 1, stop())
+	check(t, c.reader(client, "idle"), 1, fill(t, idle, 3))
+	for _, log := range []string{"busy", "idle"} {
+		if got := nodesOf(t, client, log); got != "n4 n5 n6" {
+			t.Errorf("log %s is on %s", log, got)
+		}
+	}
+	if r := c.verb(heal.Request{Verb: heal.Retire, Node: "n4"}); r.Refused == "" {
+		t.Error("a node that holds logs was retired")
+	}
+	eventually(t, "a drained node can be retired", func() bool {
+		return c.verb(heal.Request{Verb: heal.Retire, Node: "n3"}).Refused == ""
+	})
+}
+
+func TestResizeWhileWriting(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, time.Hour, "a1", "a2", "b1", "b2", "c1")
+	client := c.client()
+	c.create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZone})
+	w := c.writer(client, "log")
+	stop := writeOn(t, w)
+	resize := func(to btrlog.Resize) (o btrlog.LogOptions) {
+		eventually(t, "the resize is complete", func() bool {
+			info, err := client.UpdateLog(patient(t), "log", btrlog.LogUpdate{Resize: &to})
+			if err != nil {
+				t.Fatal(err)
+			}
+			o = info.Options
+			return info.Resizing == nil
+		})
+		return o
+	}
+	err := w.Reopen(patient(t), btrlog.ReopenOptions{Nodes: []string{"a1", "a2", "b1"}})
+	if !errors.Is(err, btrlog.ErrInvalid) || !strings.Contains(err.Error(), "needs 3 zones") {
+		t.Fatalf("a move that breaks the profile: %v", err)
+	}
+	_, err = client.UpdateLog(patient(t), "log", btrlog.LogUpdate{Resize: &btrlog.Resize{Survive: "zone+node"}})
+	if err == nil || !strings.Contains(err.Error(), "1 host in zone c") {
+		t.Fatalf("a profile that the cluster cannot keep: %v", err)
+	}
+	c.start("c2")
+	resize(btrlog.Resize{Survive: btrlog.SurviveZoneAndNode})
+	awaitNodes(t, client, "log", "a1 a2 b1 b2 c1 c2")
+	o := resize(btrlog.Resize{Replicas: 5, WriteQuorum: 4})
+	if o.Replicas != 5 || o.WriteQuorum != 4 || o.Survive != "" {
+		t.Errorf("after a resize to 5/4: %+v", o)
+	}
+	check(t, c.reader(client, "log"), 1, stop())
+}
+
+func TestProfilesSurviveWhatTheyPromise(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, time.Hour, "a1", "a2", "b1", "b2", "c1", "c2", "c3")
+	client, stops := c.client(), map[string]func() btrlog.LSN{}
+	for log, o := range map[string]btrlog.LogOptions{
+		"zone":  {Survive: btrlog.SurviveZone},
+		"six":   {Survive: btrlog.SurviveZoneAndNode, Nodes: []string{"a1", "a2", "b1", "b2", "c1", "c2"}},
+		"cheap": {Survive: btrlog.SurviveZoneAndNodeCheap, Nodes: []string{"a1", "a2", "b1", "b2"}},
+	} {
+		c.create(client, log, o)
+		stops[log] = writeOn(t, c.writer(client, log))
+	}
+	c.stop("a1")
+	c.stop("a2")
+	// The cheap log first goes on with what is left. The healer then gives it a second zone.
+	eventually(t, "the cheap log has four nodes again", func() bool {
+		return strings.HasPrefix(nodesOf(t, client, "cheap"), "b1 b2 c") && len(nodesOf(t, client, "cheap")) == 11
+	})
+	last := map[string]btrlog.LSN{}
+	for log, stop := range stops {
+		last[log] = stop()
+	}
+	check(t, c.reader(client, "zone"), 1, last["zone"])
+	c.stop("b1")
+	for _, log := range []string{"six", "cheap"} {
+		w := c.writer(c.client(), log)
+		if got := w.Info().Recovered; got != last[log] {
+			t.Errorf("log %s was recovered through LSN %d, want %d", log, got, last[log])
+		}
+		check(t, c.reader(client, log), 1, fill(t, w, 3))
+	}
+}
+
+func TestLogsAdoptANewDisk(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")
+	client := c.client()
+	c.create(client, "log", btrlog.LogOptions{})
+	w := c.writer(client, "log")
+	fill(t, w, 10)
+	c.stop("n3")
+	c.wipe("n3")
+	c.start("n3")
+	eventually(t, "the healer waits for the old disk", func() bool {
+		b := c.healStatus().Blockers
+		return len(b) == 1 && strings.Contains(b[0].Why, "'btrlog cluster replace n3 n3'")
+	})
+	eventually(t, "the replacement is accepted", func() bool {
+		return c.verb(heal.Request{Verb: heal.Replace, Node: "n3", Successor: "n3"}).Refused == ""
+	})
+	awaitNodes(t, client, "log", "n1 n2 n3")
+	check(t, c.reader(client, "log"), 1, fill(t, w, 1))
+}
+
+func TestHealerWaitsWhileManyNodesAreSilent(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, 4*time.Second, "n1", "n2", "n3", "n4", "n5", "n6", "n7")
+	client := c.client()
+	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n7"}})
+	c.verb(heal.Request{Verb: heal.Undrain, Node: "n7"}) // the leader now knows all nodes
+	var wg sync.WaitGroup
+	for _, name := range []string{"n5", "n6", "n7"} {
+		n := c.nodes[name]
+		delete(c.nodes, name)
+		wg.Go(func() { n.Close() })
+	}
+	wg.Wait()
+	eventually(t, "the healer says why it waits", func() bool {
+		return strings.Contains(c.healStatus().Waiting, "more than --max-failed 2")
+	})
+	if got := nodesOf(t, client, "log"); got != "n1 n2 n7" {
+		t.Errorf("the log has moved to %s", got)
+	}
+	c.start("n5")
+	eventually(t, "the log leaves n7", func() bool { return !strings.Contains(nodesOf(t, client, "log"), "n7") })
+}
+
+func TestRebalanceUsesNewNodes(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")
+	client := c.client()
+	for i := range 12 {
+		c.create(client, fmt.Sprint("log", i), btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	}
+	c.start("n4")
+	var plan *heal.Balance
+	eventually(t, "a rebalance with all nodes begins", func() bool {
+		plan = c.verb(heal.Request{Verb: heal.Rebalance}).Balance
+		return plan != nil && len(plan.Nodes) == 4
+	})
+	if plan.Before < 1.3 || plan.After > 1.01 {
+		t.Fatalf("the plan goes from %.2f to %.2f", plan.Before, plan.After)
+	}
+	eventually(t, "the load is even", func() bool {
+		if c.healStatus().Rebalancing.Logs > 0 {
+			return false
+		}
+		plan = c.verb(heal.Request{Verb: heal.Rebalance}).Balance // on a busy machine, moves may be dropped
+		return plan != nil && len(plan.Nodes) == 4 && plan.Before <= 1.01
+	})
+}

@@ -1,0 +1,284 @@
+// Package heal keeps every log on nodes that are alive and wanted. It is the "higher-level
+// monitoring component" that the paper leaves as future work (section 4.3).
+//
+// Every node runs a Healer, and one of them leads by a lease in the metadata store. The leader
+// gives up nodes that have been silent for too long, finds the logs that are in the wrong place,
+// and has them moved:
+//
+//	leader ── order ──► every node ── reply to a waiting request ──► the log's live writer (P11)
+//	   └───── no writer claims the order ──► the leader opens the log as maintenance (P16)
+//
+// The leader keeps nothing that matters in memory. Drains and failures are in the nodes' records,
+// and resizes are in the logs' records, so any other node can take over. Only a rebalance ends with
+// its leader. No rule of safety depends on this package, because every move is an open.
+package heal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/sparselog"
+)
+
+// The defaults of Config.
+const (
+	DefaultReplaceAfter        = 10 * time.Minute
+	DefaultReplaceStoppedAfter = 24 * time.Hour
+	DefaultMaxFailed           = 2
+	DefaultSwapsPerSecond      = 200
+)
+
+// Config configures a Healer. The leader's settings apply, so give all nodes the same ones.
+type Config struct {
+	// Connect returns the client that moves logs. It is required, and is called when first needed.
+	Connect func(context.Context) (Client, error)
+	// ReplaceAfter is how long a node may give no sign of life before its logs are moved.
+	// ReplaceStoppedAfter applies instead if the node was shut down in order. Negative means never.
+	ReplaceAfter, ReplaceStoppedAfter time.Duration
+	// MaxFailed is the number of simultaneous failures up to which the healer acts. A failure is
+	// one silent host, or a zone whose nodes are all silent.
+	MaxFailed int
+	// SwapsPerSecond bounds the compare-and-swaps that moves cause. A move takes two.
+	SwapsPerSecond int
+}
+
+// Fill sets the defaults and validates c.
+func (c *Config) Fill() error {
+	for _, d := range []struct {
+		value *time.Duration
+		def   time.Duration
+	}{
+		{&c.ReplaceAfter, DefaultReplaceAfter}, {&c.ReplaceStoppedAfter, DefaultReplaceStoppedAfter},
+	} {
+		if *d.value == 0 {
+			*d.value = d.def
+		}
+	}
+	if c.MaxFailed == 0 {
+		c.MaxFailed = DefaultMaxFailed
+	}
+	if c.SwapsPerSecond == 0 {
+		c.SwapsPerSecond = DefaultSwapsPerSecond
+	}
+	if c.MaxFailed < 0 || c.SwapsPerSecond < 0 {
+		return fmt.Errorf("healing: %d failures and %d swaps per second; both must be positive",
+			c.MaxFailed, c.SwapsPerSecond)
+	}
+	return nil
+}
+
+// term returns the length of the lease. It is short enough for another node to take over before a
+// dead leader is due for replacement. It is long enough for stores that allow one write per object
+// and second.
+func (c *Config) term() time.Duration {
+	if c.ReplaceAfter < 0 {
+		return time.Minute
+	}
+	return min(max(c.ReplaceAfter/2, 4*time.Second), time.Minute)
+}
+
+// ErrWriterActive is the error of a Client.Move that found the log's writer at work.
+var ErrWriterActive = errors.New("the writer is active")
+
+// Client is the part of the client library that the healer uses. Package mover implements it.
+type Client interface {
+	// Move moves a log by a maintenance open, if its writer has been silent for the given time.
+	Move(ctx context.Context, log string, nodes []string, qw int, silentFor time.Duration) error
+	// RetireNode retires a node that no log names.
+	RetireNode(ctx context.Context, name string) error
+	Close() error
+}
+
+// Peer is a registered node, as the local node sees it.
+type Peer struct {
+	meta.NodeRecord
+	// Answers means that the node's latest heartbeat succeeded.
+	Answers bool
+	// Silence is the time since the node's last sign of life: a heartbeat, or a renewal of its
+	// record. It does not include time before the local node started to listen.
+	Silence time.Duration
+}
+
+// Usage is what a node knows about the size of a log.
+type Usage struct {
+	Bytes   uint64 // stored and not archived
+	Records uint64 // the number of records in Bytes
+	Highest protocol.LSN
+}
+
+// Host is the node in which a Healer runs. All methods may be called concurrently.
+type Host interface {
+	// Peers returns all registered nodes, including the local one. It does not block.
+	Peers() []Peer
+	// Refresh rereads the nodes' records and sends each node a heartbeat.
+	Refresh(ctx context.Context) error
+	// Silence is like Peer.Silence for any incarnation. Heard is false if it has never answered.
+	Silence(protocol.Incarnation) (silence time.Duration, heard bool)
+	// Call sends a request with a JSON body to another node, and decodes the reply unless out is
+	// nil.
+	Call(ctx context.Context, address, path string, in, out any) error
+	// Usage asks a node about all its logs.
+	Usage(ctx context.Context, address string) (map[protocol.LogID]Usage, error)
+	// Record adds an event to the node's journal.
+	Record(events.Event)
+	// ReviewLogs makes the node check whether it still holds the given logs.
+	ReviewLogs(...protocol.LogID)
+}
+
+// Healer is one node's part in healing.
+type Healer struct {
+	cfg     Config
+	host    Host
+	catalog *meta.Catalog
+	log     *sparselog.Logger
+	self    meta.LeaseRecord // the lease as this process writes it
+	board   board
+	done    <-chan struct{}
+
+	connecting sync.Mutex
+	client     Client
+
+	leasing sync.Mutex // held during requests for the lease
+	seenAt  time.Time  // when the lease's current revision was first seen, or its write began
+	leading sync.WaitGroup
+
+	mu     sync.Mutex
+	lease  meta.Lease
+	leader *leader // nil unless this node leads
+	ctx    context.Context
+}
+
+// New returns the healer of the node with the given name and HTTP address. It works until ctx ends.
+// The caller must call Run, and cfg.Fill before.
+func New(
+	ctx context.Context, cfg Config, host Host, catalog *meta.Catalog, id protocol.NodeID, address string,
+	log *sparselog.Logger,
+) *Healer {
+	h := &Healer{cfg: cfg, host: host, catalog: catalog, log: log, ctx: ctx, done: ctx.Done()}
+	h.self = meta.LeaseRecord{Holder: id, Address: address, Process: catalog.Nonce(), TermMS: cfg.term().Milliseconds()}
+	h.board.init(h.self.Process[:8])
+	return h
+}
+
+// Run takes part in the election, and leads whenever it wins. It returns when the healer's context
+// has ended and all work has stopped.
+func (h *Healer) Run() {
+	for announced := false; h.ctx.Err() == nil; {
+		if err := h.elect(h.ctx); err != nil && h.ctx.Err() == nil {
+			h.log.Repeat(slog.LevelWarn, "", "cannot read or write the healer's lease", "error", err)
+		}
+		if !announced { // the leader may not know this node yet
+			announced = h.notify(h.ctx, notice{Joined: true}) == nil
+		}
+		sleep(h.ctx, h.cfg.term()/3)
+	}
+	h.leasing.Lock()
+	defer h.leasing.Unlock()
+	h.leading.Wait()
+	if lease, leader := h.current(); leader != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		_, _ = h.catalog.SwapLease(ctx, lease, meta.LeaseRecord{Process: h.self.Process}) // or it expires
+	}
+	h.connecting.Lock()
+	defer h.connecting.Unlock()
+	if h.client != nil {
+		_ = h.client.Close() // it does not own the store, so it cannot fail
+	}
+}
+
+func (h *Healer) current() (meta.Lease, *leader) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.lease, h.leader
+}
+
+// elect renews the lease or takes it if possible, and starts or stops leading accordingly.
+func (h *Healer) elect(ctx context.Context) error {
+	h.leasing.Lock()
+	defer h.leasing.Unlock()
+	if h.ctx.Err() != nil || h.catalog.Level() < meta.HealingLevel {
+		return h.ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.cfg.term()/2)
+	defer cancel()
+	lease, l := h.current()
+	mine := h.self
+	mine.Majority = h.cfg.judge(h.host.Peers()).majority
+	var err error
+	if l == nil {
+		var read meta.Lease
+		if read, err = h.catalog.LoadLease(ctx); err != nil {
+			return err
+		}
+		if read.Record.Write != lease.Record.Write {
+			h.seenAt = time.Now()
+		}
+		lease = read
+	}
+	if l != nil || h.mayTake(&lease.Record, mine.Majority) {
+		began := time.Now()
+		if next, failed := h.catalog.SwapLease(ctx, lease, mine); failed == nil {
+			lease, h.seenAt = next, began
+		} else {
+			err = failed
+		}
+	}
+	h.follow(lease, lease.Record.Process == mine.Process && time.Since(h.seenAt) < h.cfg.term() &&
+		(err == nil || l != nil))
+	return err
+}
+
+// mayTake reports whether the lease is free, has expired, or belongs to a node that is cut off.
+func (h *Healer) mayTake(r *meta.LeaseRecord, majority bool) bool {
+	term := min(time.Duration(r.TermMS)*time.Millisecond, time.Minute)
+	return r.Holder == "" || r.Holder == h.self.Holder || time.Since(h.seenAt) > term || majority && !r.Majority
+}
+
+// follow notes the lease, and starts or stops the leader's work.
+func (h *Healer) follow(lease meta.Lease, leads bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch h.lease = lease; {
+	case leads && h.leader == nil:
+		l := newLeader(h)
+		h.leader = l
+		h.leading.Go(l.run)
+	case !leads && h.leader != nil:
+		h.leader.stop()
+		h.leader = nil
+	}
+}
+
+// connect returns the client, and creates it if necessary.
+func (h *Healer) connect(ctx context.Context) (Client, error) {
+	h.connecting.Lock()
+	defer h.connecting.Unlock()
+	if h.client != nil || h.ctx.Err() != nil {
+		return h.client, h.ctx.Err()
+	}
+	c, err := h.cfg.Connect(ctx)
+	if err == nil {
+		h.client = c
+	}
+	return c, err
+}
+
+// sleep reports whether it has waited for d before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

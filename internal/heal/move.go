@@ -1,0 +1,208 @@
+package heal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+const (
+	// claimWithin is how long a live writer has to claim an order.
+	claimWithin = time.Second
+	// moveWithin is how long one move may take, whoever makes it. The limit grows with each
+	// failure, so that even a log with gigabytes of unarchived records moves in the end.
+	moveWithin = 30 * time.Second
+	// silentFor is how long a writer must have been silent before maintenance opens its log.
+	silentFor = 2 * time.Second
+	// opensAtOnce bounds the leader's own opens, and so the bandwidth that they take from appends.
+	opensAtOnce = 8
+)
+
+// attempt reads a log's metadata and moves the log if necessary.
+func (l *leader) attempt(t *task) error {
+	if err := l.reload(t); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	_, moves, _ := l.target(t)
+	l.mu.Unlock()
+	if !moves || !l.pace() {
+		return nil
+	}
+	l.mu.Lock()
+	from, limit := t.logState, moveWithin<<min(t.failures, 5)
+	to, moves, _ := l.target(t) // the nodes may have changed during the wait
+	err := l.feasible(&from, to)
+	if moves = moves && l.waiting == ""; moves && err == nil {
+		t.ordered, t.claimed = to.Ensemble, false
+		l.orders = append(l.orders,
+			wire.Order{Log: t.id, Name: t.name, Epoch: t.epoch, Nodes: names(to.Ensemble), Qw: to.Qw})
+	}
+	l.mu.Unlock()
+	if !moves || err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, limit)
+	defer cancel()
+	byWriter, err := l.awaitWriter(ctx, t, from.epoch)
+	if err == nil && !byWriter {
+		err = l.maintain(t, to, limit)
+	}
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.moved(t, &from, byWriter)
+}
+
+// reload gives the task its log's current state.
+func (l *leader) reload(t *task) error {
+	l.mu.Lock()
+	name := t.name
+	l.mu.Unlock()
+	s, err := l.load(l.ctx, name)
+	if err == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.update(t, s)
+	}
+	return err
+}
+
+// pace waits until the next move is within the budget of swaps. It returns false if the term ends.
+func (l *leader) pace() bool {
+	l.mu.Lock()
+	at := l.nextMove
+	if now := time.Now(); at.Before(now) {
+		at = now
+	}
+	l.nextMove = at.Add(2 * time.Second / time.Duration(l.cfg.SwapsPerSecond))
+	l.mu.Unlock()
+	return sleep(l.ctx, time.Until(at))
+}
+
+// feasible returns an error unless enough nodes answer for the move to succeed. A move that fails
+// halfway would stop a writer that is still able to commit. Callers hold mu.
+func (l *leader) feasible(from *logState, to placement.Layout) error {
+	silent := func(e protocol.Ensemble) []string {
+		return names(slices.DeleteFunc(slices.Clone(e), func(m protocol.Member) bool {
+			return slices.ContainsFunc(l.peers, func(p Peer) bool {
+				return p.Incarnation == m.Incarnation && p.Answers
+			})
+		}))
+	}
+	if missing := silent(from.Ensemble); len(missing) >= from.Qw {
+		return fmt.Errorf("it cannot be opened without %s; start those nodes, or see 'btrlog log recover'",
+			strings.Join(missing, ", "))
+	}
+	if missing := silent(to.Ensemble); len(to.Ensemble)-len(missing) < to.Qw {
+		return fmt.Errorf("it would have no write quorum without %s", strings.Join(missing, ", "))
+	}
+	return nil
+}
+
+// awaitWriter gives the log's writer the chance to obey an order. It reports whether anyone has
+// opened the log since the given epoch.
+func (l *leader) awaitWriter(ctx context.Context, t *task, epoch protocol.Epoch) (bool, error) {
+	began := time.Now()
+	for pause := 4 * busyTick; ; pause = min(pause+pause/2, time.Second) {
+		if !sleep(ctx, pause) {
+			return false, l.ctx.Err() // the writer may have died, which maintenance finds out
+		}
+		l.mu.Lock()
+		claimed := t.claimed
+		l.mu.Unlock()
+		if !claimed && time.Since(began) < claimWithin {
+			pause = 2 * busyTick
+			continue // wait without asking the store
+		}
+		if err := l.reload(t); err != nil {
+			return false, err
+		}
+		l.mu.Lock()
+		opened, unfinished := t.epoch != epoch, t.unfinished
+		l.mu.Unlock()
+		if opened && !unfinished || !opened && !claimed {
+			return opened, nil
+		}
+	}
+}
+
+// maintain moves a log by a maintenance open (P16).
+func (l *leader) maintain(t *task, to placement.Layout, limit time.Duration) error {
+	select {
+	case l.opens <- struct{}{}:
+		defer func() { <-l.opens }()
+	case <-l.ctx.Done():
+		return l.ctx.Err()
+	}
+	l.mu.Lock()
+	s, since := t.logState, time.Since(t.epochAt)
+	now, _, _ := l.target(t)
+	current := now.Equal(to) && l.waiting == ""
+	l.mu.Unlock()
+	// An open that accepts a loss is silent for minutes, and would have to start over.
+	patience := min(l.cfg.ReplaceAfter.Abs(), DefaultReplaceAfter)
+	switch {
+	case !current:
+		return errors.New("the nodes have changed; it will move shortly")
+	case s.unfinished && s.byUser && since < patience:
+		return fmt.Errorf("%s is opening it; the healer waits up to %v for that", s.opener, patience)
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, limit)
+	defer cancel()
+	client, err := l.connect(ctx)
+	if err == nil {
+		err = client.Move(ctx, s.name, names(to.Ensemble), to.Qw, silentFor)
+	}
+	if errors.Is(err, ErrWriterActive) {
+		return fmt.Errorf("its writer, %s, was active a moment ago and has not moved it yet", s.opener)
+	}
+	if err != nil {
+		return err
+	}
+	return l.reload(t)
+}
+
+// moved does the bookkeeping after a log was opened. Callers hold mu.
+func (l *leader) moved(t *task, from *logState, byWriter bool) error {
+	if t.Equal(from.Layout) && t.resizing == from.resizing {
+		return errors.New("it was opened again on the same nodes; it will move shortly")
+	}
+	if l.moves++; byWriter {
+		l.byWriters++
+	}
+	for _, m := range from.Ensemble {
+		if t.Ensemble.Index(m.Incarnation) < 0 {
+			l.left[m.Node] = append(l.left[m.Node], from.id)
+		}
+	}
+	return nil
+}
+
+// claim notes that writers have taken up the orders for the named logs.
+func (l *leader) claim(logs []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, name := range logs {
+		if t := l.tasks[name]; t != nil {
+			t.claimed = true
+		}
+	}
+}
+
+func names(e protocol.Ensemble) []string {
+	out := make([]string, len(e))
+	for i, m := range e {
+		out[i] = string(m.Node)
+	}
+	return out
+}

@@ -1,0 +1,37 @@
+// Package mover gives the healer the client library. It is a package of its own because the node
+// must not import the client, whose tests start nodes.
+package mover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/node"
+)
+
+// Enable makes the node that cfg describes take part in healing. Call it when cfg is otherwise
+// complete.
+func Enable(cfg *node.Config) {
+	c := btrlog.Config{
+		Store: cfg.Store, Root: cfg.Root, Logger: cfg.Logger, Opener: fmt.Sprintf("the healer on node %s", cfg.ID),
+		Credentials: btrlog.Credentials{Dir: cfg.Credentials},
+	}
+	cfg.Heal.Connect = func(ctx context.Context) (heal.Client, error) {
+		inner, err := btrlog.Connect(ctx, c)
+		return client{inner}, err
+	}
+}
+
+type client struct{ *btrlog.Client }
+
+func (c client) Move(ctx context.Context, log string, nodes []string, qw int, silentFor time.Duration) error {
+	err := c.MoveLog(ctx, log, btrlog.MoveOptions{Nodes: nodes, WriteQuorum: qw, IfSilentFor: silentFor})
+	if errors.Is(err, btrlog.ErrWriterActive) {
+		return heal.ErrWriterActive
+	}
+	return err
+}

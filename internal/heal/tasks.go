@@ -1,0 +1,330 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/timelimit"
+)
+
+const (
+	// tasksAtOnce bounds the moves in flight. Most of them only wait for a writer.
+	tasksAtOnce = 128
+	// parkedFor is the interval at which a log that has nowhere to go is read again. A change of
+	// the nodes ends the wait early.
+	parkedFor = 10 * time.Minute
+	// firstRetry and lastRetry bound the wait after a failed move. A store that allows one write
+	// per object and second keeps up with that.
+	firstRetry = 2 * time.Second
+	lastRetry  = time.Minute
+	// openingFor is how long an unfinished open is expected to complete.
+	openingFor = 30 * time.Second
+)
+
+// logState is what the healer needs from a log's metadata.
+type logState struct {
+	name string
+	id   protocol.LogID
+	goal placement.Goal
+	placement.Layout
+	epoch    protocol.Epoch
+	opener   string
+	resizing bool
+	// unfinished means that the owner of the epoch has not installed it. byUser means that the
+	// owner is not maintenance. opening means that this open began recently.
+	unfinished, byUser, opening bool
+}
+
+// task is a log that is in the wrong place, or may be. The leader's mu guards it.
+type task struct {
+	logState
+	bytes     uint64
+	planned   *plannedMove
+	misplaced bool
+	parked    bool   // no better place exists at present
+	why       string // why the log has not moved; empty if nothing has failed
+	failures  int
+	retryAt   time.Time
+	running   bool
+	again     bool              // examine the log once more after the running attempt
+	ordered   protocol.Ensemble // the target of the latest order
+	claimed   bool              // a writer has taken up that order
+	epochAt   time.Time         // when the leader first saw the log's epoch
+}
+
+// plannedMove is a log's part of a rebalance. It is void if the log has moved since it was planned.
+type plannedMove struct{ from, to placement.Layout }
+
+// load reads the state of one log.
+func (h *Healer) load(ctx context.Context, name string) (logState, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	log, err := h.catalog.Load(ctx, name)
+	if err != nil {
+		return logState{}, err
+	}
+	return h.stateOf(ctx, &log.Record)
+}
+
+func (h *Healer) stateOf(ctx context.Context, r *meta.LogRecord) (s logState, err error) {
+	s = logState{
+		name: r.Name, id: r.ID, goal: r.Goal(), epoch: r.Epoch, opener: r.LastUser().Opener,
+		resizing: r.Wanted != placement.Goal{}, unfinished: r.History.Last().Epoch != r.Epoch,
+		byUser: r.UserEpoch() == r.Epoch,
+	}
+	s.opening = s.unfinished && time.Since(r.Updated).Abs() < openingFor
+	if s.Qw = r.Options.Qw; r.Ensemble != "" {
+		s.Ensemble, err = h.catalog.LoadEnsemble(ctx, r.Ensemble)
+	}
+	return s, err
+}
+
+// eachLog visits all logs. A log whose metadata is unusable is visited with its name and the error.
+func (h *Healer) eachLog(ctx context.Context, visit func(logState, error)) error {
+	ctx, done := timelimit.WithoutProgress(ctx, storeTimeout, "the listing brought no log")
+	defer done()
+	for log, err := range h.catalog.Logs(ctx, "") {
+		s := logState{name: log.Record.Name}
+		if err == nil {
+			s, err = h.stateOf(ctx, &log.Record)
+		}
+		if errors.Is(err, meta.ErrUnavailable) || err != nil && s.name == "" {
+			return timelimit.Why(ctx, err)
+		}
+		resume := timelimit.Pause(ctx)
+		visit(s, err)
+		resume()
+	}
+	return nil
+}
+
+// scan finds the logs that need a task.
+func (l *leader) scan(number int) {
+	found := false
+	err := l.eachLog(l.ctx, func(s logState, err error) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		t := cmp.Or(l.tasks[s.name], &task{logState: s, epochAt: time.Now()})
+		switch {
+		case t.running:
+			t.again = true
+		case err != nil:
+			l.log.Repeat(slog.LevelWarn, s.name, "the healer skips a log whose metadata is unusable", "error", err)
+		default:
+			l.tasks[s.name] = t
+			l.update(t, s)
+		}
+		found = found || t.misplaced
+	})
+	if err == nil && found {
+		l.weigh()
+	}
+	if err != nil && l.ctx.Err() == nil {
+		l.log.Repeat(slog.LevelWarn, "", "the healer cannot list the logs", "error", err)
+		sleep(l.ctx, storeTimeout/2)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.scanning = false; err == nil {
+		l.scanned, l.scanAt = number, time.Now()
+	}
+	l.nudge()
+}
+
+// weigh notes the size of each task's log.
+func (l *leader) weigh() {
+	usage := l.usage(l.ctx)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, t := range l.tasks {
+		t.bytes = usage[t.id].Bytes
+	}
+}
+
+// usage asks all nodes about their logs. For each log, the node that has the most records counts.
+func (h *Healer) usage(ctx context.Context) map[protocol.LogID]Usage {
+	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
+	defer cancel()
+	all := map[protocol.LogID]Usage{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, p := range h.host.Peers() {
+		if !p.Answers {
+			continue
+		}
+		wg.Go(func() {
+			logs, _ := h.host.Usage(ctx, p.HTTP) // the logs' other nodes know as much
+			mu.Lock()
+			defer mu.Unlock()
+			for id, u := range logs {
+				if cmp.Or(cmp.Compare(u.Highest, all[id].Highest), cmp.Compare(u.Bytes, all[id].Bytes)) > 0 {
+					all[id] = u
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return all
+}
+
+// update gives a task its log's current state. Callers hold mu.
+func (l *leader) update(t *task, s logState) {
+	if s.epoch != t.epoch || s.id != t.id {
+		t.epochAt = time.Now()
+	}
+	if t.logState = s; !s.unfinished && !t.running {
+		t.ordered = nil
+	}
+	for _, m := range s.Ensemble {
+		known := slices.ContainsFunc(l.peers, func(p Peer) bool { return p.Incarnation == m.Incarnation })
+		if _, noted := l.former[m.Incarnation]; !known && !noted {
+			// Either the disk was replaced, or the node has only just joined. Wait in both cases.
+			l.former[m.Incarnation], l.joined = m, true
+			l.nodes = append(slices.Clip(l.nodes), placement.Node{Member: m, Condition: placement.Away})
+		}
+	}
+	l.reconsider(t)
+}
+
+// reconsider schedules, parks or drops a task according to the current view. Callers hold mu.
+func (l *leader) reconsider(t *task) {
+	_, moves, problem := l.target(t)
+	t.misplaced, t.parked = moves || problem != "", !moves && problem != ""
+	switch {
+	case t.running:
+	case moves:
+		t.why, t.retryAt = "", time.Time{}
+	case t.opening:
+		t.why, t.retryAt = problem, time.Now().Add(time.Second)
+	case t.parked:
+		t.why, t.retryAt = problem, time.Now().Add(parkedFor)
+	default:
+		delete(l.tasks, t.name)
+	}
+}
+
+// target returns where a log should be, and whether getting there takes an open. If it takes none,
+// the last result says what is wrong with the log's place, if anything is. Callers hold mu.
+func (l *leader) target(t *task) (to placement.Layout, moves bool, problem string) {
+	if len(t.Ensemble) == 0 {
+		return to, false, "" // its first writer chooses
+	}
+	if p := t.planned; p != nil && t.Equal(p.from) && t.goal.N == len(p.to.Ensemble) && l.allUp(p.to.Ensemble) {
+		return p.to, true, ""
+	}
+	t.planned = nil
+	unwanted, missed := l.unwanted(t), placement.Check(t.goal, t.Ensemble, t.Qw, l.nodes)
+	if len(unwanted) == 0 && missed == nil && !t.resizing {
+		return t.Layout, false, ""
+	}
+	to = placement.Improve(t.id, t.goal, t.Layout, l.nodes)
+	switch {
+	case !to.Equal(t.Layout) || t.resizing && missed == nil:
+		return to, true, ""
+	case len(unwanted) == 0:
+		return to, false, fmt.Sprintf("%v; no other nodes are available", missed)
+	case slices.ContainsFunc(l.nodes[len(l.peers):], func(n placement.Node) bool { return n.Node == unwanted[0] }):
+		return to, false, fmt.Sprintf("node %s has a new disk, and the old one may still return; "+
+			"'btrlog cluster replace %[1]s %[1]s' ends the wait", unwanted[0])
+	}
+	return to, false, fmt.Sprintf("no node can take the place of %s under %s; start one", unwanted[0], t.goal)
+}
+
+func (l *leader) allUp(e protocol.Ensemble) bool {
+	return !slices.ContainsFunc(e, func(m protocol.Member) bool {
+		return !slices.ContainsFunc(l.nodes, func(n placement.Node) bool {
+			return n.Member == m && n.Condition == placement.Up
+		})
+	})
+}
+
+// dispatch starts a scan and the tasks that are due. It reports whether any task is running.
+func (l *leader) dispatch() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.scanned == l.wantedScan && time.Since(l.scanAt) > scanEvery {
+		l.wantedScan++
+	}
+	if number := l.wantedScan; l.scanned < number && !l.scanning && len(l.peers) > 0 {
+		l.scanning = true
+		l.work.Go(func() { l.scan(number) })
+	}
+	if l.waiting != "" || l.running == tasksAtOnce {
+		return l.running > 0
+	}
+	// Logs that have lost a copy go first.
+	var due [2][]*task
+	now := time.Now()
+	for _, t := range l.tasks {
+		if t.running || t.retryAt.After(now) {
+			continue
+		}
+		if i := l.urgency(t); len(due[i]) < tasksAtOnce {
+			due[i] = append(due[i], t)
+		}
+	}
+	all := slices.Concat(due[:]...)
+	for _, t := range all[:min(len(all), tasksAtOnce-l.running)] {
+		t.running, l.running = true, l.running+1
+		l.work.Go(func() { l.finish(t, l.attempt(t)) })
+	}
+	return l.running > 0
+}
+
+// urgency returns 0 for a log that lacks a copy, and 1 for any other. Callers hold mu.
+func (l *leader) urgency(t *task) int {
+	living := 0
+	for _, n := range l.nodes {
+		if n.Condition < placement.Dead && t.Ensemble.Index(n.Incarnation) >= 0 {
+			living++
+		}
+	}
+	if living < t.goal.N {
+		return 0
+	}
+	return 1
+}
+
+// finish ends an attempt. An error makes the task wait before the next one.
+func (l *leader) finish(t *task, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t.running, l.running = false, l.running-1
+	switch {
+	case t.again && (err == nil || errors.Is(err, meta.ErrNotFound)):
+		t.again, t.retryAt = false, time.Time{}
+	case errors.Is(err, meta.ErrNotFound):
+		delete(l.tasks, t.name)
+	case err != nil:
+		t.why = err.Error()
+		t.failures, t.retryAt = t.failures+1, time.Now().Add(min(firstRetry<<min(t.failures, 8), lastRetry))
+	default:
+		t.failures, t.ordered = 0, nil
+		l.reconsider(t)
+	}
+}
+
+// examine makes the leader read a log's metadata soon.
+func (l *leader) examine(name string) {
+	const most = 1 << 20 // a client may name logs that do not exist
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t := l.tasks[name]; t != nil {
+		t.again = t.running
+		if t.failures == 0 {
+			t.retryAt = time.Time{}
+		}
+	} else if len(l.tasks) < most {
+		l.tasks[name] = &task{logState: logState{name: name}}
+	}
+	l.nudge()
+}

@@ -1,0 +1,248 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/audit"
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+	ours "github.com/btrlog/btrlog/metrics"
+)
+
+// healing connects a node to package heal.
+type healing struct {
+	healer *heal.Healer // nil if the node takes no part
+
+	mu       sync.Mutex
+	registry []meta.NodeRecord // of all nodes, including this one
+	readAt   time.Time         // when the read of registry began
+	renewed  map[protocol.NodeID]time.Time
+	heard    map[protocol.Incarnation]bool
+}
+
+// healReadAhead is the number of metadata records that the healer reads concurrently.
+const healReadAhead = 64
+
+func (n *Node) startHealing(ctx context.Context) {
+	if n.cfg.Heal.Connect == nil {
+		return
+	}
+	catalog := n.catalog.WithAhead(healReadAhead)
+	n.healing.healer = heal.New(ctx, n.cfg.Heal, healHost{n}, catalog, n.cfg.ID, n.advertise, n.log)
+	n.background.Go(n.healing.healer.Run)
+}
+
+// HealStatus returns what the node knows about the healing of its cluster.
+func (n *Node) HealStatus() heal.Status {
+	if !n.serving() || n.healing.healer == nil {
+		return heal.Status{}
+	}
+	return n.healing.healer.Status()
+}
+
+func (n *Node) healRoutes(mux *http.ServeMux) {
+	if n.cfg.Heal.Connect == nil {
+		return
+	}
+	// The flag "logs" also keeps browsers out.
+	rights := map[heal.Audience]access{
+		heal.Writers:  {needs: auth.Append | auth.Create, logs: true},
+		heal.Monitors: {needs: auth.Monitor},
+		heal.Admins:   {needs: auth.Admin, logs: true},
+		heal.Nodes:    {needs: auth.Monitor, logs: true},
+	}
+	for _, route := range heal.Routes {
+		serve := func(w http.ResponseWriter, r *http.Request) {
+			c := heal.Caller{Covers: func(string) bool { return true }, Audit: func(string, string) {}}
+			if by := callerOf(r); by != nil {
+				if route.Audience == heal.Nodes && !by.identity.Node {
+					n.deny(w, r, by.identity.Forbid("speak as a node"))
+					return
+				}
+				c.Covers = by.identity.Covers
+				c.Audit = func(action, detail string) { by.Audit(audit.Event{Action: action, Detail: detail}) }
+			}
+			route.Serve(n.healing.healer, w, r, c)
+		}
+		mux.HandleFunc(route.Pattern, n.guarded(rights[route.Audience], n.whenServing(serve)))
+	}
+}
+
+// noteRegistry stores the nodes' records, unless a later read has finished first. A new start nonce
+// in a record is a sign of life (ID4).
+func (h *healing) noteRegistry(all []meta.NodeRecord, began time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if began.Before(h.readAt) {
+		return
+	}
+	starts := map[protocol.NodeID]string{}
+	for _, r := range h.registry {
+		starts[r.ID] = r.Start
+	}
+	for _, r := range all {
+		if old, known := starts[r.ID]; known && old != r.Start {
+			h.renewed[r.ID] = time.Now()
+		}
+	}
+	h.registry, h.readAt = all, began
+}
+
+func (h *healing) noteHeard(inc protocol.Incarnation) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.heard[inc] = true
+}
+
+// announceStop marks the node's record, so that the healer does not take the silence for a failure.
+// It runs after the node has closed, because a renewal of the record would remove the mark.
+func (n *Node) announceStop() {
+	if n.catalog.Level() < meta.HealingLevel {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	own := &n.guard.keeper.Dir
+	_, err := n.catalog.UpdateNode(ctx, n.cfg.ID, func(r *meta.NodeRecord) error {
+		// A new process may have registered already.
+		r.Stopped = r.Stopped || r.Incarnation == own.Incarnation && (r.Start == own.Start || r.Start == own.Previous)
+		return nil
+	})
+	if err != nil {
+		n.cfg.Logger.Warn("cannot record the planned stop, so it counts as a failure", "error", err)
+	}
+}
+
+// healHost implements heal.Host.
+type healHost struct{ *Node }
+
+func (n healHost) Peers() []heal.Peer {
+	h := &n.healing
+	h.mu.Lock()
+	peers := make([]heal.Peer, len(h.registry))
+	renewed := make([]time.Time, len(peers))
+	for i, r := range h.registry {
+		peers[i].NodeRecord, renewed[i] = r, h.renewed[r.ID]
+	}
+	h.mu.Unlock()
+	for i := range peers {
+		p := &peers[i]
+		silence, heard := n.Silence(p.Incarnation)
+		n.watcher.mu.Lock()
+		p.Answers = heard && n.watcher.problem[p.ID] == "" && silence < min(n.cfg.PeerTimeout, 3*n.cfg.PeerInterval)
+		n.watcher.mu.Unlock()
+		p.Silence = min(silence, time.Since(renewed[i]))
+	}
+	return peers
+}
+
+func (n healHost) Silence(inc protocol.Incarnation) (time.Duration, bool) {
+	if inc == n.dir.inc {
+		return 0, true
+	}
+	n.watcher.mu.Lock()
+	silence := n.watcher.detector.Silence(inc, n.now())
+	n.watcher.mu.Unlock()
+	n.healing.mu.Lock()
+	defer n.healing.mu.Unlock()
+	return time.Duration(silence), n.healing.heard[inc]
+}
+
+func (n healHost) Refresh(ctx context.Context) error {
+	if err := n.readRegistry(ctx); err != nil {
+		return err
+	}
+	var wg sync.WaitGroup
+	for _, p := range n.Peers() {
+		if p.Answers || p.ID == n.cfg.ID || p.State == meta.Retired || p.HTTP == "" {
+			continue
+		}
+		wg.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			n.askPeer(ctx, p.NodeRecord)
+		})
+	}
+	wg.Wait()
+	return nil
+}
+
+func (n healHost) Call(ctx context.Context, address, path string, in, out any) error {
+	method, body := http.MethodGet, []byte(nil)
+	if in != nil {
+		var err error
+		if body, err = json.Marshal(in); err != nil {
+			return err
+		}
+		method = http.MethodPost
+	}
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+address+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	resp, err := n.watcher.client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s answers %s", address, resp.Status)
+	}
+	if out == nil {
+		return nil
+	}
+	return json.NewDecoder(io.LimitReader(resp.Body, 256<<20)).Decode(out)
+}
+
+func (n healHost) Usage(ctx context.Context, address string) (map[protocol.LogID]heal.Usage, error) {
+	var s struct {
+		Shards []struct{ Logs []LogStatus } `json:"shard_status"`
+	}
+	if err := n.Call(ctx, address, StatusPath, nil, &s); err != nil {
+		return nil, err
+	}
+	out := map[protocol.LogID]heal.Usage{}
+	for _, shard := range s.Shards {
+		for _, l := range shard.Logs {
+			var id protocol.LogID
+			if _, err := fmt.Sscanf(l.Log, "%x", (*uint64)(&id)); err == nil {
+				records := max(l.Highest, l.ArchivedThrough) - l.ArchivedThrough
+				out[id] = heal.Usage{Bytes: l.Unarchived, Records: uint64(records), Highest: l.Highest}
+			}
+		}
+	}
+	return out, nil
+}
+
+var (
+	mHealLeader  = gauge("btrlog_heal_leader", "1", "1 if this node leads the healing of the cluster.")
+	mHealWaiting = gauge("btrlog_heal_waiting", "1",
+		"1 if the healer refuses to act, because too many nodes are silent at once.")
+	mHealPending = gauge("btrlog_heal_logs_pending", "logs",
+		"Logs that are in the wrong place. All nodes report the leader's count.")
+	mHealBlocked = gauge("btrlog_heal_logs_blocked", "logs",
+		"Pending logs that have nowhere to go, or whose last move failed. All nodes report the leader's count.")
+	mHealMoves = counter("btrlog_heal_moves_total", "moves",
+		"Logs that were moved since this node began to lead. It is 0 on the other nodes.")
+
+	healDescs = []*ours.Desc{mHealLeader, mHealWaiting, mHealPending, mHealBlocked, mHealMoves}
+)
+
+func (n *Node) addHealMetrics(l *ours.List) {
+	s := n.HealStatus()
+	leads := truth(s.Leader == n.cfg.ID)
+	l.Add(mHealLeader, leads)
+	l.Add(mHealWaiting, truth(s.Waiting != "" && n.serving() && n.catalog.Level() >= meta.HealingLevel))
+	l.Add(mHealPending, float64(s.Logs))
+	l.Add(mHealBlocked, float64(s.Blocked))
+	l.Add(mHealMoves, leads*float64(s.Moves))
+}

@@ -1,0 +1,222 @@
+package btrlog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/transport"
+	"github.com/btrlog/btrlog/internal/wire"
+)
+
+// The healer decides where a log belongs, but a live writer makes the move itself (P11), because
+// only the writer can do that without being fenced. An idle writer exchanges no packets with its
+// nodes. A client with writers therefore keeps one HTTP request open, to any one node, and the
+// healer's orders arrive as the reply. This costs nothing on the path of an append, and no request
+// to the object store.
+
+const (
+	// firstPoll delays the first request, so that short-lived programs never send one.
+	firstPoll = 500 * time.Millisecond
+	// pollTimeout bounds one request. It exceeds the time for which a node holds the request.
+	pollTimeout = 15 * time.Second
+	// pollPause is the wait after a failed request, and noHealerPause the wait after all known
+	// nodes have said that they have no healer.
+	pollPause     = 200 * time.Millisecond
+	noHealerPause = 30 * time.Second
+	// movesAtOnce bounds a client's concurrent moves, and so the memory for their copies.
+	movesAtOnce = 8
+	// maxClaims keeps a request's URL within a node's limit.
+	maxClaims = 256
+	// maxOrdersBytes bounds a reply.
+	maxOrdersBytes = 4 << 20
+	// maxContacts bounds the addresses that a client takes from a reply.
+	maxContacts = 8
+)
+
+var errNoHealer = errors.New("the node runs no healer")
+
+// orders is a client's subscription to the healer's orders.
+type orders struct {
+	once  sync.Once
+	slots chan struct{}
+}
+
+// followOrders starts the subscription if it is not running yet.
+func (c *Client) followOrders() {
+	c.orders.once.Do(func() {
+		c.orders.slots = make(chan struct{}, movesAtOnce)
+		c.transport.Go(c.pollOrders)
+	})
+}
+
+func (c *Client) pollOrders() {
+	var contacts, claims []string
+	cursor, failures, turn := "", 0, int(random64()>>33)
+	for pause := firstPoll; sleep(c.ctx, pause) == nil; {
+		all := slices.Concat(contacts, c.transport.HTTPAddresses())
+		if pause = pollPause; len(all) == 0 {
+			continue
+		}
+		reply, err := c.askForOrders(all[turn%len(all)], cursor, claims)
+		if err != nil {
+			if turn, failures = turn+1, failures+1; failures > len(all) {
+				pause = min(time.Duration(failures)*pollPause, 5*time.Second)
+				if errors.Is(err, errNoHealer) {
+					pause = noHealerPause
+				}
+			}
+			continue
+		}
+		if cursor == reply.Cursor {
+			turn++ // a node that is cut off from the healer never has news
+		}
+		cursor, claims, failures, pause = reply.Cursor, nil, 0, pollPause/10
+		if learned := reply.Nodes[:min(len(reply.Nodes), maxContacts)]; len(learned) > 0 {
+			contacts = slices.DeleteFunc(learned, func(a string) bool { return checkNodeAddress(a) != nil })
+			c.learnNodes(contacts)
+		}
+		for _, o := range reply.Orders {
+			if c.obey(o) && len(claims) < maxClaims {
+				claims = append(claims, o.Name)
+			}
+		}
+	}
+}
+
+func (c *Client) askForOrders(address, cursor string, claims []string) (reply wire.Orders, err error) {
+	ctx, cancel := context.WithTimeout(c.ctx, pollTimeout)
+	defer cancel()
+	query := url.Values{"after": {cursor}, "claim": {strings.Join(claims, ",")}}
+	resp, err := c.ordersRequest(ctx, http.MethodGet, address, query)
+	if err != nil {
+		return reply, err
+	}
+	defer resp.Body.Close()
+	return reply, json.NewDecoder(io.LimitReader(resp.Body, maxOrdersBytes)).Decode(&reply)
+}
+
+func (c *Client) ordersRequest(ctx context.Context, method, address string, query url.Values) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+address+wire.OrdersPath+"?"+query.Encode(), nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.transport.HTTP().Do(req)
+	if err != nil || resp.StatusCode == http.StatusOK {
+		return resp, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return nil, errNoHealer
+	}
+	return nil, transport.ResponseError(resp)
+}
+
+// learnNodes lets a client that reaches the object store through nodes use these nodes too.
+func (c *Client) learnNodes(addresses []string) {
+	s, proxied := c.store.(nodeStore)
+	if !proxied {
+		return
+	}
+	scheme := "http://"
+	if c.credentials != nil {
+		scheme = "https://"
+	}
+	urls := make([]string, len(addresses))
+	for i, a := range addresses {
+		urls[i] = scheme + a
+	}
+	s.SetFallbacks(urls)
+}
+
+// callHealer asks the healer to examine a log soon. A failure only delays that until the healer's
+// next round through all logs.
+func (c *Client) callHealer(ctx context.Context, log string) {
+	nodes, _ := c.nodeRecords(ctx)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	asked := 0
+	for _, n := range nodes {
+		if n.State == meta.Retired || n.Failed || n.Stopped || n.HTTP == "" || asked == maxContacts {
+			continue
+		}
+		asked++
+		wg.Go(func() {
+			if resp, err := c.ordersRequest(ctx, http.MethodPost, n.HTTP, url.Values{"log": {log}}); err == nil {
+				resp.Body.Close()
+				cancel()
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// obey hands an order to the writer of its log, and reports whether this client has one.
+func (c *Client) obey(o wire.Order) (claimed bool) {
+	for _, e := range c.transport.EndpointsOf(o.Log) {
+		w, ok := e.Handler().(writerHandler)
+		if !ok || w.maintenance {
+			continue
+		}
+		if claimed = true; !w.obeying.CompareAndSwap(false, true) {
+			continue
+		}
+		c.transport.Go(func() {
+			defer w.obeying.Store(false)
+			select {
+			case c.orders.slots <- struct{}{}:
+				defer func() { <-c.orders.slots }()
+			case <-w.ctx.Done():
+				return
+			}
+			if err := w.obey(o); err != nil && w.ctx.Err() == nil {
+				c.log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot move its log as the healer asks",
+					"log", w.name, "nodes", o.Nodes, "error", err)
+			}
+		})
+	}
+	return claimed
+}
+
+func (w *Writer) obey(o wire.Order) error {
+	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
+	defer cancel()
+	rec, err := w.readRecord(ctx)
+	if err != nil {
+		return err
+	}
+	w.mu.Lock()
+	w.recordSeen(rec, false)
+	epoch, current := w.machine.Epoch(), rec.Owner() == w.owner && rec.Epoch == o.Epoch && !w.closing
+	w.advanceAndUnlock()
+	if !current {
+		return nil
+	}
+	if err := checkOrder(rec, o); err != nil {
+		return err
+	}
+	return w.moveByItself(epoch, &WriterOptions{Nodes: o.Nodes, WriteQuorum: o.Qw, automatic: true})
+}
+
+// checkOrder refuses an order that would change the log's size or quorum in a way that its metadata
+// does not ask for. One faulty node could otherwise take a log for itself alone.
+func checkOrder(rec *meta.LogRecord, o wire.Order) error {
+	n, goal := len(o.Nodes), rec.Goal()
+	if n == goal.N && o.Qw == goal.Qw || n == rec.Options.N && o.Qw == rec.Options.Qw ||
+		goal.Survive == protocol.SurviveZoneAndNodeCheap && n == o.Qw && n >= 2 && n <= goal.N {
+		return nil
+	}
+	return fmt.Errorf("the order is for %d nodes and a write quorum of %d, but the log should have %s", n, o.Qw, goal)
+}

@@ -1,0 +1,209 @@
+package btrlog
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// A writer that cannot commit finds out why, and helps itself if it can. One goroutine at a time
+// reads the log's metadata and then acts on it:
+//
+//	the metadata shows                      the writer
+//	another user, or a deletion             ends (P10)
+//	maintenance since the writer's epoch    reopens the log where it now is (P16)
+//	no change, and too few nodes reply      reopens on other nodes, if its profile says so
+
+// longestLook bounds the interval at which a stalled writer reads its log's metadata. The interval
+// grows, so that thousands of writers do not flood the object store during an outage.
+const longestLook = 16 * time.Second
+
+// mending is the state of a writer's self-help. The writer's mu guards it.
+type mending struct {
+	running bool // the goroutine is at work
+	due     bool // the metadata must be read again
+	// unfinished means that a move which the writer began by itself has failed. No caller will
+	// repeat that move, so the goroutine must.
+	unfinished bool
+	// blind means that the metadata has been unreadable for Config.Timeout. The writer then takes
+	// its nodes' word that it has lost the log.
+	blind     bool
+	lookAt    protocol.Time // the earliest time for the next read because of a stall
+	lookEvery time.Duration
+}
+
+// noteStall asks for a read of the metadata if commits have stalled. Callers hold mu.
+func (w *Writer) noteStall(now protocol.Time) {
+	switch m := &w.mending; {
+	case !w.machine.Stalled(now):
+		m.lookAt, m.lookEvery = 0, 0
+	case now >= m.lookAt && !w.reopening:
+		m.lookEvery = min(max(2*m.lookEvery, time.Second), longestLook)
+		m.due, m.lookAt = true, now+protocol.Time(m.lookEvery)
+	}
+}
+
+// fatal reports whether an error of the state machine ends the writer now. Callers hold mu.
+func (w *Writer) fatal(err error) bool {
+	if w.reopening && errors.Is(err, protocol.ErrQuorumLost) {
+		return false // the reopen is about to establish a new quorum
+	}
+	return !w.machine.Unconfirmed() || w.mending.blind
+}
+
+// needsMending reports whether the goroutine has work. Callers hold mu.
+func (w *Writer) needsMending() bool {
+	w.mending.due = w.machine.NeedsRecordCheck() || w.mending.due
+	return w.mending.due || w.mending.unfinished || w.machine.Unconfirmed() || w.machine.Displaced()
+}
+
+// mend retries until the writer can go on or has ended. An outage of the object store must not end
+// a writer that can still commit.
+func (w *Writer) mend() {
+	readAt := time.Now()
+	for try := 1; w.ctx.Err() == nil; try++ {
+		read, err := w.mendOnce()
+		if read {
+			readAt = time.Now()
+		}
+		w.mu.Lock()
+		w.mending.due = w.mending.due || !read
+		w.mending.blind = time.Since(readAt) >= w.client.config.Timeout
+		w.mending.running = w.needsMending()
+		again := w.mending.running
+		w.advanceAndUnlock()
+		if !again || w.ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			w.client.log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot check or reopen its log; "+
+				"it keeps trying", "log", w.name, "error", err)
+			_ = sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
+		}
+	}
+}
+
+// mendOnce reports whether it could read the metadata.
+func (w *Writer) mendOnce() (read bool, err error) {
+	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
+	defer cancel()
+	w.mu.Lock()
+	w.mending.due = false
+	unconfirmed := w.machine.Unconfirmed()
+	w.mu.Unlock()
+	rec, err := w.readRecord(ctx)
+	if err != nil {
+		return false, err
+	}
+	w.mu.Lock()
+	w.recordSeen(rec, false)
+	reopens := w.machine.Displaced() || w.mending.unfinished
+	stuck := w.machine.Stalled(w.client.now()) || errors.Is(w.machine.Err(), protocol.ErrQuorumLost)
+	owns := rec.Owner() == w.owner && rec.State == meta.Live && !w.reopening
+	epoch := w.machine.Epoch()
+	w.advanceAndUnlock()
+
+	var to *WriterOptions
+	if reopens || stuck && owns && !w.maintenance {
+		to = w.client.rescue(ctx, rec)
+	}
+	if reopens && to == nil {
+		to = &WriterOptions{automatic: true}
+	}
+	if to != nil {
+		return true, w.moveByItself(epoch, to)
+	}
+	w.mu.Lock()
+	w.recordSeen(rec, unconfirmed)
+	w.advanceAndUnlock()
+	return true, nil
+}
+
+// moveTimeout is the least time that the writer allows for a move that it begins by itself. A move
+// copies all unarchived records, and starting over would only prolong it.
+const moveTimeout = 30 * time.Second
+
+// moveByItself reopens the log, unless the writer has left the given epoch meanwhile.
+func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
+	w.reopen.Lock()
+	defer w.reopen.Unlock()
+	w.mu.Lock()
+	moot := w.err != nil || w.machine.Epoch() != from && !w.machine.Displaced()
+	w.mu.Unlock()
+	if moot {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(w.ctx, max(w.client.config.Timeout, moveTimeout))
+	defer cancel()
+	err := w.move(ctx, "move", to)
+	w.mu.Lock()
+	if err != nil {
+		// An epoch whose acquisition has an unknown outcome leaves the old one usable.
+		w.mending.unfinished = w.reopening
+	} else {
+		w.client.log.Info("btrlog: the writer reopened its log", "log", w.name, "epoch", uint64(w.machine.Epoch()),
+			"nodes", namesOf(w.machine.Ensemble()))
+	}
+	w.advanceAndUnlock()
+	return err
+}
+
+// displaced reads the metadata and reports whether only maintenance stands in the writer's way.
+func (w *Writer) displaced(ctx context.Context) (bool, error) {
+	rec, err := w.readRecord(ctx)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err != nil {
+		w.mending.due, w.mending.unfinished = true, w.reopening
+		if !w.mending.running {
+			w.mending.running = w.client.transport.Go(w.mend)
+		}
+		return false, err
+	}
+	w.recordSeen(rec, false)
+	return w.err == nil && w.machine.Displaced(), nil
+}
+
+// errNoRecord means that the store has neither the log's metadata nor a tombstone, so the state of
+// the log is unknown.
+var errNoRecord = errors.New("the object store has neither the log's record nor a record of its deletion: was the " +
+	"bucket emptied?")
+
+// readRecord reads the log's metadata. For a deleted log, only State is set.
+func (w *Writer) readRecord(ctx context.Context) (*meta.LogRecord, error) {
+	log, err := w.client.catalog.Load(ctx, w.name)
+	if errors.Is(err, meta.ErrNotFound) || err == nil && log.Record.ID != w.id {
+		log, err = w.client.catalog.LoadByID(ctx, w.id)
+	}
+	switch {
+	case errors.Is(err, meta.ErrDeleted):
+		return &meta.LogRecord{State: meta.Deleted}, nil
+	case errors.Is(err, meta.ErrNotFound):
+		return nil, errNoRecord
+	}
+	return &log.Record, err
+}
+
+// recordSeen passes the metadata to the state machine. A record that shows no change confirms the
+// nodes' refusals, so it counts only if the flag "confirms" says that it was read after them.
+// Callers hold mu.
+func (w *Writer) recordSeen(rec *meta.LogRecord, confirms bool) {
+	user := rec.LastUser()
+	if w.nonce != "" && user.Nonce == w.nonce {
+		// The writer's own request for an epoch was applied, although no reply has said so.
+		_ = w.tokenTakenLocked(meta.Owner{ID: w.id, Epoch: user.Epoch, Nonce: user.Nonce}) // Err reports it
+		w.mending.unfinished = true
+	}
+	deleted, newer := rec.State == meta.Deleted, rec.Epoch > w.owner.Epoch
+	if w.err != nil || !deleted && !newer && !confirms {
+		return
+	}
+	w.machine.RecordSeen(rec.Epoch, user.Epoch, deleted)
+	if newer && w.machine.Displaced() {
+		w.owner, w.metadata = rec.Owner(), *rec
+	}
+}
