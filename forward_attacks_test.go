@@ -1,16 +1,20 @@
 package btrlog_test
 
 import (
+	"bytes"
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/sparselog"
 	"github.com/btrlog/btrlog/internal/transport"
 	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/lst/vfs"
 )
 
 // forwarder returns a function that passes hand-made packets to shard 0 of node n1, as the holder
@@ -107,4 +111,59 @@ func TestAForwarderSendsOnlyWithinItsZone(t *testing.T) {
 	if n := c.total("btrlog_node_forwarded_packets_total", "sent"); n != 0 {
 		t.Errorf("%.0f packets were forwarded", n)
 	}
+}
+
+// stallingFS blocks every write of the word "forged" until the channel is closed.
+type stallingFS struct {
+	vfs.FS
+	stalled *atomic.Bool
+	until   chan struct{}
+}
+
+func (f stallingFS) Create(name string, flag vfs.Flag) (vfs.File, error) {
+	return f.wrap(f.FS.Create(name, flag))
+}
+
+func (f stallingFS) Open(name string, flag vfs.Flag) (vfs.File, error) {
+	return f.wrap(f.FS.Open(name, flag))
+}
+
+func (f stallingFS) wrap(file vfs.File, err error) (vfs.File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return stallingFile{file, f}, nil
+}
+
+type stallingFile struct {
+	vfs.File
+	fs stallingFS
+}
+
+func (f stallingFile) WriteAt(p []byte, off int64) (int, error) {
+	if bytes.Contains(p, []byte("forged")) {
+		f.fs.stalled.Store(true)
+		<-f.fs.until
+	}
+	return f.File.WriteAt(p, off)
+}
+
+// The packet is hand-made, so that no retransmission can reach the peer.
+func TestAPeerDoesNotWaitForTheForwardersDisk(t *testing.T) {
+	t.Parallel()
+	disk := stallingFS{vfs.OS, new(atomic.Bool), make(chan struct{})}
+	defer close(disk.until)
+	c := newPlainCluster(t, func(cfg *node.Config) {
+		if cfg.Shards, cfg.Zone = 1, "a"; cfg.ID == "n1" {
+			cfg.FS = disk
+		}
+	}, "n3", "n2", "n1")
+	v, a := c.victim(""), c.attacker("127.0.0.1", "")
+	eventually(t, "n1 knows its peers", func() bool { return len(c.nodes["n1"].Status().Peers) == 2 })
+	prefix := wire.Crossing{ReplyPort: uint16(a.udp.LocalAddr().(*net.UDPAddr).Port), Count: 1}
+	prefix.Peers[0] = wire.Peer{Incarnation: c.nodes["n2"].Incarnation(), Port: uint16(c.ports["n2"])}
+	a.send(append(prefix.Append(nil), a.packet(v.messages["append"])...))
+	eventually(t, "the peer stores the record while the forwarder's write hangs", func() bool {
+		return disk.stalled.Load() && c.holds("n2", v.writer.Info().Next+5)
+	})
 }

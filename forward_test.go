@@ -85,8 +85,8 @@ func TestRecordsCrossZonesOnce(t *testing.T) {
 				return crossings(t, client, w, size) < 1.7
 			})
 		}
-		sent := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
-		if got := c.total("btrlog_node_cross_zone_received_bytes_total", ""); got < sent/2 || got > sent*1.01 {
+		got := c.total("btrlog_node_cross_zone_received_bytes_total", "") // first, because sends continue
+		if sent := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b"); got < 10*200<<10 || got > sent {
 			t.Errorf("the client sent %.0f bytes to zone b, and the nodes count %.0f", sent, got)
 		}
 		if n := total(c.nodes["a1"].Metrics(), "btrlog_node_cross_zone_received_bytes_total", ""); n != 0 {

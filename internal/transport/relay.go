@@ -57,7 +57,9 @@ func (o RelayOutcome) String() string {
 type Relay struct {
 	transport *Transport
 	cancel    context.CancelFunc
-	start     func() error // the socket is opened for the first packet
+	starting  sync.Once
+	start     func() // opens the socket when the first packet needs it
+	startErr  error
 	links     atomic.Pointer[map[protocol.Incarnation]*link]
 	queued    atomic.Int64
 	outcomes  [RelayEnd]atomic.Uint64
@@ -91,7 +93,7 @@ type linkStream struct {
 func NewRelay(cfg Config, cluster wire.ClusterID, catalog *meta.Catalog) *Relay {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Relay{transport: New(ctx, cfg), cancel: cancel}
-	r.start = sync.OnceValue(func() error { return r.transport.Start(cluster, catalog) })
+	r.start = func() { r.startErr = r.transport.Start(cluster, catalog) }
 	r.links.Store(&map[protocol.Incarnation]*link{})
 	return r
 }
@@ -100,11 +102,8 @@ func NewRelay(cfg Config, cluster wire.ClusterID, catalog *meta.Catalog) *Relay 
 // follow.
 func (r *Relay) Close() {
 	r.cancel()
-	for _, l := range *r.links.Load() {
-		if l.running.Load() {
-			_ = r.start() // waits for a start in progress, whose socket must be closed too
-		}
-	}
+	// This waits for a start in progress, whose socket must be closed too.
+	r.starting.Do(func() { r.startErr = ring.ErrClosed })
 	r.transport.Close()
 }
 
@@ -256,8 +255,8 @@ func (r *Relay) connect(l *link, key linkStream) error {
 	if record == nil {
 		return errors.New("it has left the zone")
 	}
-	if err := r.start(); err != nil {
-		return err
+	if r.starting.Do(r.start); r.startErr != nil {
+		return r.startErr
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, t.cfg.Timeout)
 	defer cancel()
