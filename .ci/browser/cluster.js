@@ -49,7 +49,7 @@ export async function stop(child, signal) {
 export const stopAll = () => Promise.all([...children].map(child => stop(child, 'SIGKILL')));
 
 export const startNode = (name, zone, address = '127.0.0.1:0', ...flags) => serve('node', '--id', name,
-  '--zone', zone, '--listen', address, '--dir', join(dir, name), '--store', `file://${dir}/store`,
+  '--zone', zone, '--host-id', name, '--listen', address, '--dir', join(dir, name), '--store', `file://${dir}/store`,
   '--segment-file', '20MiB', ...flags);
 
 // write appends about the given number of records per second until the result is stopped.

@@ -14,7 +14,7 @@ const address = nodes[0].ready.address;
 const logs = [['orders', 600, 240], ['payments', 250, 420], ['pg-main', 100, 1000], ['inventory', 50, 180],
   ['sessions', 25, 90], ['ledger', 12, 600], ['search-index', 6, 900], ['audit-trail', 3, 300], ['mail', 1, 700]];
 for (const [name, rate, size] of logs) {
-  await run('log', 'create', name, '--zones', '3', '--nodes', address);
+  await run('log', 'create', name, '--survive', name === 'payments' ? 'zone+node' : 'zone', '--nodes', address);
   write(address, name, rate, size, '--zone', zones[name.length % 3]);
 }
 

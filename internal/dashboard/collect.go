@@ -41,7 +41,7 @@ type peer struct {
 	heard   time.Time // its last answer
 	reports []*Report // of one process, oldest first; they span about one Window
 	events  []events.Event
-	seq     uint64
+	have    Have
 }
 
 var errNotYet = errors.New("it has not answered yet")
@@ -63,9 +63,9 @@ func (c *collector) view(ctx context.Context) *View {
 		p := cmp.Or(c.peers[m.Name], &peer{err: errNotYet})
 		if peers[m.Name], p.Member = p, m; !p.asked {
 			p.asked, asked = true, asked+1
-			seq := p.seq
+			have := p.have
 			c.asking.Go(func() {
-				c.ask(ctx, p, m, seq)
+				c.ask(ctx, p, m, have)
 				answered <- struct{}{}
 			})
 		}
@@ -86,10 +86,10 @@ func (c *collector) view(ctx context.Context) *View {
 	return c.assemble(time.Now())
 }
 
-func (c *collector) ask(ctx context.Context, p *peer, m Member, seq uint64) {
+func (c *collector) ask(ctx context.Context, p *peer, m Member, have Have) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	r, err := c.cfg.Source.Report(ctx, m, seq)
+	r, err := c.cfg.Source.Report(ctx, m, have)
 	if err == nil && (r.Node != m.Name || r.Cluster != c.cfg.Cluster) {
 		err = errors.New("another node answers at its address")
 	}
@@ -101,13 +101,17 @@ func (c *collector) ask(ctx context.Context, p *peer, m Member, seq uint64) {
 }
 
 func (p *peer) add(r *Report, now time.Time) {
+	if k := &r.Ranking; k.Stamp != 0 && k.Stamp == p.have.Stamp { // see Report.Omit
+		*k = p.reports[len(p.reports)-1].Ranking
+	}
+	p.have.Stamp = r.Ranking.Stamp
 	// Counters of another process cannot be compared, and those before a long silence are too old.
 	p.reports = slices.DeleteFunc(p.reports, func(old *Report) bool {
 		return old.Process != r.Process || r.UptimeMS-old.UptimeMS > (Window+Window/20).Milliseconds()
 	})
 	p.reports, p.heard = append(p.reports, r), now
 	for _, e := range reportedBy(p.Name, r.Events) {
-		p.events, p.seq = append(p.events, e), e.Seq
+		p.events, p.have.Seq = append(p.events, e), e.Seq
 	}
 	p.events, r.Events = p.events[max(0, len(p.events)-LatestEvents):], nil
 }

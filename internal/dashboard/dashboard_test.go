@@ -91,6 +91,19 @@ func TestRatesAndTheBillCountEachAppendOnce(t *testing.T) {
 	}
 }
 
+func TestAnUnchangedRankingIsSentOnceAndStaysInTheView(t *testing.T) {
+	c := three()
+	for i := range 3 {
+		r := &Report{Node: "a", Ranking: Ranking{Stamp: 7, ByLag: []LogRow{{Name: "x", UnarchivedBytes: 1}}}}
+		if r.Omit(c.peers["a"].have); (r.Ranking.ByLag != nil) != (i == 0) {
+			t.Errorf("report %d has %v", i, r.Ranking.ByLag)
+		}
+		if c.peers["a"].add(r, epoch); len(c.assemble(epoch).Logs) != 1 {
+			t.Errorf("view %d lacks the log", i)
+		}
+	}
+}
+
 func TestQuantilesAreCloseToTheTruth(t *testing.T) {
 	var h metrics.Histogram
 	for us := range time.Duration(1000) {

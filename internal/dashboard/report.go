@@ -44,6 +44,20 @@ type Report struct {
 	Events     []events.Event `json:",omitempty"`
 }
 
+// Have says what the collector already has from a node, so that the next report can leave it out.
+type Have struct {
+	Seq   uint64 // of the latest event
+	Stamp uint64 // of the latest Ranking
+}
+
+// Omit removes the parts of a report that the collector has. Most of a report is its lists of logs,
+// which change seldom if there are many logs.
+func (r *Report) Omit(h Have) {
+	if k := &r.Ranking; k.Stamp == h.Stamp {
+		k.ByRisk, k.ByLag, k.ByRate = nil, nil, nil
+	}
+}
+
 // Counts holds the counts of a metrics.Histogram.
 type Counts [metrics.Buckets]uint64
 
@@ -99,6 +113,7 @@ func (c *Counts) buckets() []Bucket {
 
 // Ranking summarizes the logs of a shard or a node.
 type Ranking struct {
+	Stamp                 uint64 // changes with each new ranking
 	ByRisk, ByLag, ByRate []LogRow
 	OldestMS              int64
 	// Unarchived is the node's part of the cluster's unarchived bytes. The living nodes of a log
@@ -156,6 +171,7 @@ func (r *Ranking) Merge(o *Ranking) {
 	for i := range o.ByRate {
 		r.ByRate = keepWorst(r.ByRate, &o.ByRate[i], byRate)
 	}
+	r.Stamp += o.Stamp
 	r.OldestMS, r.Unarchived = max(r.OldestMS, o.OldestMS), r.Unarchived+o.Unarchived
 	r.Past = Share{r.Past.Appends + o.Past.Appends, r.Past.Copies + o.Past.Copies}
 	r.Present = Share{r.Present.Appends + o.Present.Appends, r.Present.Copies + o.Present.Copies}

@@ -59,8 +59,8 @@ var page embed.FS
 type Source interface {
 	// Members lists the nodes that are not retired, including this one. It waits briefly at most.
 	Members(ctx context.Context) []Member
-	// Report returns a node's report, with its latest events whose Seq is above after.
-	Report(ctx context.Context, m Member, after uint64) (*Report, error)
+	// Report returns a node's report, without the events and lists that the caller has.
+	Report(ctx context.Context, m Member, have Have) (*Report, error)
 	// Events returns all events of a node whose Seq is above after.
 	Events(ctx context.Context, m Member, after uint64) ([]events.Event, error)
 	// Detail describes a log. If there is no such log, it returns a *NoLog.

@@ -1,8 +1,8 @@
 // Package events keeps a node's recent events, such as takeovers and drains, and merges the events
 // of several nodes into one history.
 //
-// Events are for people. No decision depends on them, so they are never forced to disk, and a power
-// cut may lose the latest ones.
+// Events are for people. No decision depends on them, so nothing waits until they are on disk. A
+// power cut may lose the latest ones.
 package events
 
 import (

@@ -140,6 +140,8 @@ func write(path string, flag int, text []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(text)
+	if _, err = f.Write(text); err == nil && flag == os.O_TRUNC {
+		err = f.Sync() // before the rename, or a power cut could lose all events
+	}
 	return errors.Join(err, f.Close())
 }

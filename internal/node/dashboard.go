@@ -180,10 +180,9 @@ func askMember[T any](
 }
 
 // Report implements dashboard.Source.
-func (b *board) Report(ctx context.Context, m dashboard.Member, after uint64) (*dashboard.Report, error) {
-	r, err := askMember(ctx, b, m, fmt.Sprint(reportPath, "?after=", after), func() (dashboard.Report, error) {
-		return b.node.report(ctx, after), nil
-	})
+func (b *board) Report(ctx context.Context, m dashboard.Member, have dashboard.Have) (*dashboard.Report, error) {
+	path := fmt.Sprint(reportPath, "?after=", have.Seq, "&ranked=", have.Stamp)
+	r, err := askMember(ctx, b, m, path, func() (dashboard.Report, error) { return b.node.report(ctx, have), nil })
 	return &r, err
 }
 
@@ -276,6 +275,13 @@ func serveNumbered[T any](name string, answer func(context.Context, uint64) T) h
 		beginReply(w, "application/json")
 		_ = json.NewEncoder(w).Encode(&reply) // fails only if the client has left
 	}
+}
+
+func (n *Node) serveReport(w http.ResponseWriter, r *http.Request) {
+	stamp, _ := decimal(r.URL.Query(), "ranked") // a wrong stamp only makes the report longer
+	serveNumbered("after", func(ctx context.Context, seq uint64) dashboard.Report {
+		return n.report(ctx, dashboard.Have{Seq: seq, Stamp: stamp})
+	})(w, r)
 }
 
 // decimal returns the value of a parameter, or 0 if it is missing.

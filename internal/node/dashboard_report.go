@@ -55,7 +55,8 @@ func (t *thread) ranking(now protocol.Time, v verdicts) *dashboard.Ranking {
 	if r.due == 0 {
 		wait = rankEvery / 2 // rates need a second walk
 	}
-	r.due, r.began, r.span, r.verdicts, r.next = now+wait, now, now-r.began, v, new(dashboard.Ranking)
+	r.due, r.began, r.span, r.verdicts = now+wait, now, now-r.began, v
+	r.next = &dashboard.Ranking{Stamp: uint64(now)}
 	r.before, r.highest = r.highest, make(map[protocol.LogID]protocol.LSN, len(r.highest))
 	r.walk = logWalk[struct{}]{begin: func() {}, visit: t.rank, end: func(protocol.Time) struct{} {
 		r.last, r.before = r.next, nil
@@ -129,8 +130,8 @@ type shardReport struct {
 	ranking       *dashboard.Ranking
 }
 
-// report returns the node's part of the dashboard, with its latest events above a Seq.
-func (n *Node) report(ctx context.Context, after uint64) dashboard.Report {
+// report returns the node's part of the dashboard, without what the caller has.
+func (n *Node) report(ctx context.Context, have dashboard.Have) dashboard.Report {
 	r := dashboard.Report{Node: string(n.cfg.ID), Cluster: n.cluster.String(), Incarnation: n.dir.inc.String(),
 		Version: release.Version, Process: n.process, DiskBudget: n.cfg.DiskBudgetBytes}
 	if err := n.ready(); err != nil {
@@ -155,7 +156,8 @@ func (n *Node) report(ctx context.Context, after uint64) dashboard.Report {
 	}
 	r.CrossBytes += n.crossedByHTTP.Load()
 	r.Stages[dashboard.Network].Add(&n.watcher.roundTrips)
-	r.Events = n.recorder.journal.After(after)
+	r.Omit(have)
+	r.Events = n.recorder.journal.After(have.Seq)
 	r.Events = r.Events[max(0, len(r.Events)-dashboard.LatestEvents):]
 	return r
 }

@@ -109,7 +109,7 @@ func (n *Node) routes() (http.Handler, error) {
 		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.serveOKToStop},
 		{"POST " + archiveTailsPath, access{logs: true}, n.serveArchiveTails},
 		{"GET " + dashboard.Path, monitor, n.serveDashboard},
-		{"GET " + reportPath, monitor, serveNumbered("after", n.report)},
+		{"GET " + reportPath, monitor, n.serveReport},
 		{"GET " + eventsPath, monitor, serveNumbered("after", n.eventsAfter)},
 		{"GET " + copyPath, monitor, serveNumbered("log", n.copyOf)},
 		{"GET " + TracesPath, monitor, n.serveTraces},

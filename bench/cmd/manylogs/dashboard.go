@@ -50,8 +50,9 @@ func (o *options) dashboard(ctx context.Context) (any, error) {
 	set(&o.logs, 10_000)
 	set(&o.shards, 1)
 	set(&o.recordBytes, 128)
-	set(&o.blocks, 8)
-	o.block, o.perSecond = cmp.Or(o.block, 4*time.Second), cmp.Or(o.perSecond, 20_000)
+	set(&o.blocks, 5)
+	// A node ranks 10,000 logs every 10 seconds, so a block of that length has its fair share.
+	o.block, o.perSecond = cmp.Or(o.block, 10*time.Second), cmp.Or(o.perSecond, 20_000)
 	c, client, err := o.begin(ctx)
 	if err != nil {
 		return nil, err
@@ -90,7 +91,7 @@ func (o *options) dashboard(ctx context.Context) (any, error) {
 	}
 	res.Rate = float64(appended.Load()) / time.Since(began).Seconds()
 	stop()
-	if res.Idle, err = o.viewBlocks(ctx, c, 3, &res, nil); err != nil {
+	if res.Idle, err = o.viewBlocks(ctx, c, max(1, o.blocks/5), &res, nil); err != nil {
 		return nil, err
 	}
 	res.Passed = res.FullViewBytes <= 100_000 && res.LogsShown == o.logs

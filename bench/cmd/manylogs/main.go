@@ -80,9 +80,9 @@ func run() error {
 	f.DurationVar(&o.every, "every", time.Minute, "trickle: how often each log gets a record")
 	f.DurationVar(&o.flushAge, "flush-age", time.Minute, "trickle: flush age of the logs")
 	f.DurationVar(&o.block, "block", 0,
-		"length of a block (default 1s for neighbour, 2s for attacked, 4s for dashboard); "+
+		"length of a block (default 1s for neighbour, 2s for attacked, 10s for dashboard); "+
 			"neighbour writes several GB to -dir and to the in-memory store")
-	f.IntVar(&o.blocks, "blocks", 0, "blocks of each kind, interleaved (default 20; 8 for dashboard)")
+	f.IntVar(&o.blocks, "blocks", 0, "blocks of each kind, interleaved (default 20; 5 for dashboard)")
 	f.IntVar(&o.recordBytes, "record", 0,
 		"record size in bytes (default 4096 for the busy log in neighbour, 128 for attacked and dashboard)")
 	f.IntVar(&o.quietBytes, "quiet-record", 100, "neighbour: size of the quiet logs' records")
