@@ -59,8 +59,8 @@ func TestSeeds(t *testing.T) {
 	c := sum.table()
 	for _, name := range required {
 		if slices.Contains([]string{"DamagedSeen", "PartialActivations", "AppliedButUnknown", "TornWrites",
-			"ManyLogs", "LogsDeleted", "KillsInPacking", "Scars"}, name) {
-			continue // rare
+			"ManyLogs", "LogsDeleted", "KillsInPacking", "Scars", "Forwarded", "Fallbacks"}, name) {
+			continue // rare; see also TestForwarders
 		}
 		if c[name] == 0 {
 			t.Errorf("%s did not happen in 30 seeds", name)
