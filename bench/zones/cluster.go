@@ -115,7 +115,7 @@ func (c *Cluster) DataDir(h *Host) string { return filepath.Join(c.dir, h.Name) 
 
 // StartNode starts a node that is not running, and waits until it serves.
 func (c *Cluster) StartNode(h *Host) error {
-	args := []string{"node", "--id", h.Name, "--zone", h.Zone, "--dir", c.DataDir(h),
+	args := []string{"node", "--id", h.Name, "--zone", h.Zone, "--host-id", h.Name, "--dir", c.DataDir(h),
 		"--store", c.StoreURL(), "--listen", h.Address(), "--insecure", "--json"}
 	if c.cfg.Flags != nil {
 		args = append(args, c.cfg.Flags(h)...)
