@@ -56,6 +56,9 @@ type Mutant struct {
 	// BelieveLists treats archived records as lost if the object store's listings do not show them
 	// yet (P3).
 	BelieveLists bool
+	// StatusByHighest counts a node as a copy of every record up to its highest, even if it has
+	// holes or void copies.
+	StatusByHighest bool
 	// RefuseDamage refuses to open a store that has lost data, instead of salvaging it.
 	RefuseDamage bool
 	// ForgetLoss installs an epoch without recording the ranges that the open declared lost (P5).
@@ -83,6 +86,8 @@ func mutants() []Mutant {
 	}
 	late.Rules.FlushUncommitted = true
 	return []Mutant{
+		{Name: "status-by-highest", Breaks: "status: a node counts as a copy of all records up to its highest",
+			StatusByHighest: true},
 		{Name: "lost-race-412", Breaks: "P1, X3: a 412 after a time-out is treated as a lost race", LostRace: true},
 		r("read-without-fence", "P2: recovery reads without the fence", func(r *protocol.Rules) {
 			r.ReadWithoutFence = true

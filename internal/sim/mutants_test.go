@@ -33,6 +33,7 @@ func TestMutantsAreKilled(t *testing.T) {
 		"watermark-falls":            10,
 		"drop-before-archived":       10,
 		"sync-left-out":              10,
+		"status-by-highest":          20,
 		"forget-loss":                60,
 		"after-maintenance":          30,
 		"maintenance-appends":        30,

@@ -374,6 +374,7 @@ type counters struct {
 	Doubles                                          int // redundant archived copies at the end
 	HotReads, HotRecords, ColdReads, ColdRecords     int
 	Polls, FinalRecords, Tails, MergedRecords        int
+	StatusChecks, StatusEqual                        int // comparisons with the truth: all, and calm ones
 	LostThenFound                                    int
 	Trims, NoSpace, Restarts, OpenersKilled          int
 	RepairsCutShort, LeftBehind                      int
@@ -408,7 +409,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired",
 	"Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed",
 	"Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "Polls",
-	"LiveReopens", "ManyLogs",
+	"LiveReopens", "ManyLogs", "StatusEqual",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
 	"Maintained", "Reclaims", "Resizes",

@@ -86,6 +86,7 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 		if w.steps > maxEvents {
 			w.fail("L0", "%d events in %s of virtual time: a process is spinning", w.steps, ms(w.now))
 		}
+		w.checkStatus()
 		return w.failure != nil
 	}
 	if w.run(w.params.chaos, failed) {

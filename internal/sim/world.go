@@ -35,6 +35,7 @@ type world struct {
 	byAddress []*node
 	logs      []*simLog
 	check     *checker
+	status    statusCheck
 
 	load      *rand.Rand // workload
 	faultRand *rand.Rand // faults
