@@ -82,7 +82,7 @@ func clusterStatus(c *connection) *cobra.Command {
 	jsonFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
 	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		done := slowNotice(cmd.ErrOrStderr(), "asking the nodes")
-		rep, err := surveyCluster(ctx, &c.login, client, min(c.timeout, replyTimeout))
+		rep, err := c.surveyCluster(ctx, client)
 		done()
 		if err != nil {
 			return err

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -11,15 +12,16 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protection"
 	"github.com/btrlog/btrlog/internal/survey"
 )
 
 // surveyCluster queries the nodes and reads the metadata of all logs.
-func surveyCluster(ctx context.Context, l *login, client *btrlog.Client, limit time.Duration) (*clusterReport, error) {
-	rep := &clusterReport{Under: []*survey.Log{}, Each: []*survey.Log{}, Unreadable: []string{}, Own: l.warnings()}
-	s, err := rep.take(ctx, l, client, limit, "")
+func (c *connection) surveyCluster(ctx context.Context, client *btrlog.Client) (*clusterReport, error) {
+	rep := &clusterReport{Under: []*survey.Log{}, Each: []*survey.Log{}, Unreadable: []string{}, Own: c.warnings()}
+	s, err := rep.take(ctx, c, client, min(c.timeout, replyTimeout), "")
 	if err != nil {
 		return nil, err
 	}
@@ -46,8 +48,9 @@ func surveyCluster(ctx context.Context, l *login, client *btrlog.Client, limit t
 }
 
 // take runs a survey of one log, or of all logs if only is empty. It fills in rep.Nodes.
+// The limit bounds the wait for a node.
 func (rep *clusterReport) take(
-	ctx context.Context, l *login, client *btrlog.Client, limit time.Duration, only string,
+	ctx context.Context, c *connection, client *btrlog.Client, limit time.Duration, only string,
 ) (*survey.Survey, error) {
 	// The client bounds the wait for an unreachable store, and explains a refusal best.
 	if _, err := client.Nodes(ctx); err != nil {
@@ -63,7 +66,7 @@ func (rep *clusterReport) take(
 			nodes[i] = btrlog.NodeInfo{Name: string(r.ID), Zone: r.Zone, UDP: r.UDP, HTTP: r.HTTP, Shards: r.Shards,
 				State: string(r.State), Incarnation: uint64(r.Incarnation)}
 		}
-		err := rep.ask(ctx, l, nodes, limit)
+		err := rep.ask(ctx, &c.login, nodes, limit)
 		answers := survey.Answers{}
 		for i, n := range rep.Nodes {
 			r := &records[i]
@@ -74,16 +77,27 @@ func (rep *clusterReport) take(
 		}
 		return answers, err
 	}
-	return survey.Take(ctx, survey.Config{Catalog: cat, Ask: ask, Sleep: sleepFor, Only: only})
+	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: ask, Sleep: sleepFor, Timeout: c.timeout, Only: only})
+	if e := (*meta.Error)(nil); errors.Is(err, meta.ErrUnavailable) && errors.As(err, &e) {
+		failure := &btrlog.Error{Op: e.Op + " " + e.Object, Kind: btrlog.ErrUnavailable, Retryable: true, Err: e.Err}
+		if errors.Is(err, btrlog.ErrDenied) {
+			failure.Kind, failure.Retryable = btrlog.ErrDenied, false
+		}
+		return nil, failure
+	}
+	return s, err
 }
 
 // protectionOf returns the protection of one log. It returns nil if the log has no nodes yet, or if
 // the user may not monitor the nodes.
 func (c *connection) protectionOf(ctx context.Context, client *btrlog.Client, info *btrlog.LogInfo) *survey.Log {
+	if len(info.Nodes) == 0 || c.lacks(auth.Monitor) {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	rep := &clusterReport{query: "?log=" + logID(info)}
-	s, err := rep.take(ctx, &c.login, client, min(c.timeout/3, glanceTimeout), info.Name)
+	s, err := rep.take(ctx, c, client, min(c.timeout/3, glanceTimeout), info.Name)
 	if err != nil || len(s.Logs) == 0 {
 		return nil
 	}

@@ -115,6 +115,24 @@ func TestOKToStop(t *testing.T) {
 	hasAll(t, good(t, "", s.cluster("ok-to-stop", "--wait", "1m", "n2")...), "ok to stop n2")
 }
 
+func TestOKToStopNeedsMonitor(t *testing.T) {
+	t.Parallel()
+	c := startSecure(t)
+	watcher, acme := c.token("watcher", "--ops", "monitor"), c.token("billing", "--tenant", "acme")
+	c.do(acme, "log create acme.orders")
+	good(t, "a\n", c.as(acme, "log append acme.orders")...)
+	for _, user := range []string{c.admin, watcher} {
+		hasAll(t, c.do(user, "cluster ok-to-stop --wait 1m n1"), "ok to stop n1: 1 log checked")
+	}
+	hasAll(t, c.do(c.admin, "log info acme.orders"), "without stopping appends")
+	if out := c.do(acme, "log info acme.orders"); strings.Contains(out, "without stopping appends") {
+		t.Errorf("a tenant sees the protection:\n%s", out)
+	}
+	if res := c.try(acme, "cluster ok-to-stop n1"); res.code == 0 || !strings.Contains(res.err, "refused") {
+		t.Errorf("a tenant's check: %+v", res)
+	}
+}
+
 // A roll restarts every node under load, and no append fails. A failed roll can be resumed.
 func TestRoll(t *testing.T) {
 	t.Parallel()

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/survey"
@@ -104,7 +105,7 @@ func (k *stopChecker) flags(cmd *cobra.Command) {
 func (k *stopChecker) begin(ctx context.Context, client *btrlog.Client) ([]btrlog.NodeInfo, error) {
 	nodes, err := client.Nodes(ctx)
 	// The given addresses come first, because the registered ones may be out of the user's reach.
-	k.client, k.addresses = client, slices.Clone(k.c.nodes)
+	k.client, k.addresses, k.readOnly = client, slices.Clone(k.c.nodes), k.c.lacks(auth.Admin)
 	for _, n := range nodes {
 		if n.State != "retired" && !slices.Contains(k.addresses, httpAddress(n)) {
 			k.addresses = append(k.addresses, httpAddress(n))
@@ -200,7 +201,7 @@ func (k *stopChecker) ask(ctx context.Context, address string, names []string, a
 
 // checkHere does the check in this process, because nodes of release 0.1.0 cannot.
 func (k *stopChecker) checkHere(ctx context.Context, names []string) (*survey.Verdict, error) {
-	s, err := new(clusterReport).take(ctx, &k.c.login, k.client, min(k.c.timeout, replyTimeout), "")
+	s, err := new(clusterReport).take(ctx, k.c, k.client, min(k.c.timeout, replyTimeout), "")
 	if err != nil {
 		return nil, err
 	}

@@ -90,6 +90,23 @@ func (l *login) warnings() (lines []string) {
 	return lines
 }
 
+// lacks reports whether the user's credential shows that it does not allow op. A command can then
+// leave out an optional request, whose refusal would end up in the nodes' audit logs.
+func (l *login) lacks(op auth.Ops) bool {
+	if l.files == nil {
+		return false
+	}
+	switch m := l.files.Current(); {
+	case m.Token != "":
+		t, err := auth.ParseToken(m.Token)
+		return err == nil && t.Claims.Grant != nil && !t.Claims.Grant.Has(op)
+	case m.Certificate != nil && m.Certificate.Leaf != nil:
+		id, err := auth.IdentityOf(m.Certificate.Leaf)
+		return err == nil && !id.Has(op)
+	}
+	return false
+}
+
 // get sends one request to a node, over TLS if there are credentials. Call load first. Any status
 // but 200 is an error, and a refusal is a *deniedError. The caller closes the body.
 func (l *login) get(ctx context.Context, address, path string) (*http.Response, error) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -72,6 +73,26 @@ func TestProtection(t *testing.T) {
 	l, _ := logAt(a, 1)
 	if e := p.Ensembles[0]; e.BelowForMS <= age || l.BelowForMS < e.BelowForMS || fmt.Sprint(e.Down) != "[b c]" {
 		t.Errorf("after %d ms: %+v; the status says %d ms", age, e, l.BelowForMS)
+	}
+}
+
+// A node archives a tail on request, each time, although the segment is neither full nor old.
+func TestArchiveTails(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, testConfig(t, "a", newStore()))
+	c, w := dial(t, n), newWriter(7)
+	w.set.Peers, w.set.Qw = []protocol.Incarnation{c.inc}, 1
+	c.begin(w)
+	for range 2 {
+		c.ack(to(c.inc, w.append(2, 96)), protocol.StatusOK)
+		w.cLSN += 2
+		c.ack(w.watermark(c.inc, 0), protocol.StatusOK)
+		eventually(t, "the tail is archived", func() bool {
+			self := &meta.NodeRecord{HTTP: n.advertise}
+			err := n.callPeer(t.Context(), self, archiveTailsPath, []byte("[7,8]"), new(any))
+			l, _ := logAt(n, 7)
+			return err == nil && l.ArchivedThrough == w.cLSN
+		})
 	}
 }
 

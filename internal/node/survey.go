@@ -104,7 +104,7 @@ func (n *Node) Survey(ctx context.Context) (*survey.Survey, error) {
 		case <-ctx.Done():
 		}
 	}()
-	return survey.Take(ctx, survey.Config{Catalog: n.catalog, Ask: n.askAll, Sleep: sleep})
+	return survey.Take(ctx, survey.Config{Catalog: n.catalog, Ask: n.askAll, Sleep: sleep, Timeout: SurveyTimeout / 4})
 }
 
 // askAll requests the status of the given nodes.

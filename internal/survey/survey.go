@@ -4,6 +4,7 @@
 package survey
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protection"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
 // Answer is one node's reply to a survey.
@@ -48,6 +50,8 @@ type Config struct {
 	Ask func(context.Context, []meta.NodeRecord) (Answers, error)
 	// Sleep waits between two rounds of queries. It returns an error if its context ends first.
 	Sleep func(context.Context, time.Duration) error
+	// Timeout bounds the wait for each record of the metadata. It must be positive.
+	Timeout time.Duration
 	// Only, if not empty, limits the survey to the log with this name and to the nodes of that log.
 	Only string
 }
@@ -93,12 +97,33 @@ const recheckDelay = 300 * time.Millisecond
 // Take surveys a cluster. The result covers the records that were committed when Take began. Take
 // fails if it cannot list the metadata, or if cfg.Ask fails.
 func Take(ctx context.Context, cfg Config) (*Survey, error) {
+	limited, done := timelimit.WithoutProgress(ctx, cfg.Timeout, "the listing brought no log")
+	defer done()
+	s, err := take(limited, cfg)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = &meta.Error{Op: "list", Object: "logs", Kind: meta.ErrUnavailable, Err: context.Cause(limited)}
+	}
+	return s, err
+}
+
+// ask queries the nodes after a delay. That time does not count against the timeout.
+func (s *Survey) ask(ctx context.Context, cfg *Config, delay time.Duration) (err error) {
+	defer timelimit.Pause(ctx)()
+	if delay > 0 {
+		if err := cfg.Sleep(ctx, delay); err != nil {
+			return err
+		}
+	}
+	s.Answers, err = cfg.Ask(ctx, s.Nodes)
+	return cmp.Or(err, ctx.Err()) // after a cancellation, all nodes look silent
+}
+
+func take(ctx context.Context, cfg Config) (*Survey, error) {
 	s := &Survey{Unreadable: map[string]error{}, byID: map[protocol.NodeID]*meta.NodeRecord{}}
 	if err := s.readNodes(ctx, &cfg); err != nil {
 		return nil, err
 	}
-	var err error
-	if s.Answers, err = cfg.Ask(ctx, s.Nodes); err != nil {
+	if err := s.ask(ctx, &cfg, 0); err != nil {
 		return nil, err
 	}
 	// Read the logs after querying the nodes. An older history would let void copies count.
@@ -108,6 +133,7 @@ func Take(ctx context.Context, cfg Config) (*Survey, error) {
 	lagging := false
 	for _, l := range s.Logs {
 		s.assess(l)
+		timelimit.Progress(ctx)
 		lagging = lagging || slices.ContainsFunc(l.Problems, func(p protection.Problem) bool { return p.Lags })
 	}
 	if lagging {
@@ -118,7 +144,7 @@ func Take(ctx context.Context, cfg Config) (*Survey, error) {
 	for _, l := range s.Logs {
 		s.Summary.Add(l.Goal, &l.Result, 1)
 	}
-	return s, ctx.Err()
+	return s, nil
 }
 
 func (s *Survey) readNodes(ctx context.Context, cfg *Config) error {
@@ -154,6 +180,7 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 			return err
 		case err != nil:
 			s.Unreadable[m.Record.Name] = err
+			timelimit.Progress(ctx)
 		case l.N == 0:
 			s.Unopened++
 		default:
@@ -165,18 +192,16 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 
 // recheck queries the nodes again. An active log advances between the replies of its nodes, so a
 // healthy node can appear to lag. Only the records that existed at the first query count.
-func (s *Survey) recheck(ctx context.Context, cfg *Config) (err error) {
+func (s *Survey) recheck(ctx context.Context, cfg *Config) error {
 	delay := recheckDelay
 	for _, a := range s.Answers {
 		delay = max(delay, recheckDelay+a.Cached)
 	}
-	if err := cfg.Sleep(ctx, delay); err != nil {
-		return err
-	}
-	if s.Answers, err = cfg.Ask(ctx, s.Nodes); err != nil {
+	if err := s.ask(ctx, cfg, delay); err != nil {
 		return err
 	}
 	for _, l := range s.Logs {
+		timelimit.Progress(ctx)
 		top := l.Top
 		if s.outdated(l) {
 			if err := l.reload(ctx, cfg.Catalog, l.Name); errors.Is(err, meta.ErrNotFound) {
@@ -222,6 +247,7 @@ func (l *Log) set(ctx context.Context, c *meta.Catalog, r *meta.LogRecord) (err 
 			return err
 		}
 	}
+	timelimit.Progress(ctx)
 	goal := r.Goal()
 	*l = Log{
 		Name: r.Name, ID: r.ID.String(), N: len(e), Qw: r.Options.Qw, Profile: goal.Survive, Goal: goal,

@@ -15,9 +15,9 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// take surveys one log with the given goal. Each round gives the highest LSN of each node, or -1
-// for a node that does not answer. The test fails unless the survey uses all rounds.
-func take(t *testing.T, g placement.Goal, rounds ...[]int) *Survey {
+// surveyOf surveys one log with the given goal. Each round gives the highest LSN of each node, or
+// -1 for a node that does not answer. The test fails unless the survey uses all rounds.
+func surveyOf(t *testing.T, g placement.Goal, rounds ...[]int) *Survey {
 	t.Helper()
 	ctx := t.Context()
 	must := func(_ any, err error) {
@@ -58,7 +58,7 @@ func take(t *testing.T, g placement.Goal, rounds ...[]int) *Survey {
 		rounds = rounds[1:]
 		return answers, nil
 	}
-	s, err := Take(ctx, Config{Catalog: c, Sleep: noSleep, Ask: ask})
+	s, err := Take(ctx, Config{Catalog: c, Sleep: noSleep, Ask: ask, Timeout: time.Minute})
 	if must(nil, err); len(rounds) > 0 {
 		t.Fatalf("%d rounds were not used", len(rounds))
 	}
@@ -68,10 +68,10 @@ func take(t *testing.T, g placement.Goal, rounds ...[]int) *Survey {
 // Records that were in flight at the first query are not called missing at the second.
 func TestSecondQuery(t *testing.T) {
 	g := placement.Goal{N: 2, Qw: 1}
-	if l := take(t, g, []int{10, 8}, []int{20, 18}).Logs[0]; l.Copies != 2 {
+	if l := surveyOf(t, g, []int{10, 8}, []int{20, 18}).Logs[0]; l.Copies != 2 {
 		t.Errorf("a node that follows at a distance: %+v", l.Result)
 	}
-	if l := take(t, g, []int{10, 8}, []int{20, 9}).Logs[0]; l.Copies != 1 || l.Problems[0].Why != "lacks LSN 10" {
+	if l := surveyOf(t, g, []int{10, 8}, []int{20, 9}).Logs[0]; l.Copies != 1 || l.Problems[0].Why != "lacks LSN 10" {
 		t.Errorf("a node that does not follow: %+v", l.Result)
 	}
 }
@@ -104,7 +104,7 @@ func TestOKToStop(t *testing.T) {
 		for _, name := range strings.Fields(c.stop) {
 			names = append(names, protocol.NodeID(name))
 		}
-		v, err := take(t, c.goal, c.rounds...).OKToStop(names)
+		v, err := surveyOf(t, c.goal, c.rounds...).OKToStop(names)
 		if err != nil {
 			t.Fatal(err)
 		}
