@@ -325,7 +325,7 @@ var knownKillers = map[string]uint64{
 	"trust-sources":           36,
 	"trust-listings":          173,
 	"retention-by-wall-clock": 6,
-	"unlink-before-sync":      112,
+	"unlink-before-sync":      355,
 }
 
 // seedsBeforeExplorer is how many seeds are tried on a mutant that has a World before the explorer
