@@ -193,7 +193,7 @@ func TestForgedMessagesChangeNothing(t *testing.T) {
 		{"a monitor", c.token("prometheus", auth.Grant{Ops: auth.Monitor | auth.Create}), "forbidden", "forbidden",
 			nil},
 		{"a node", c.ca.Node(t.TempDir(), "n9"), "forbidden", "forbidden",
-			[]string{"append", "drop", "activate", "fetch"}},
+			[]string{"append", "drop", "activate", "fetch", "watermark", "open of the writer's epoch"}},
 		{"a second client of the tenant", c.token("billing", tenant("acme")), "other_writer", "other_writer",
 			[]string{"append", "watermark", "fetch", "open of the writer's epoch"}},
 	} {

@@ -120,8 +120,8 @@ const (
 type Profile string
 
 const (
-	// SurviveNode keeps three copies, in one zone if possible, and commits on two. Appends and
-	// records survive the loss of a node.
+	// SurviveNode keeps three copies, in one zone if possible, and commits on two. It prefers the
+	// Config.Zone of its first writer. Appends and records survive the loss of a node.
 	SurviveNode Profile = "node"
 	// SurviveZone keeps three copies in three zones, and commits on two. Appends and records
 	// survive the loss of a zone.

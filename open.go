@@ -132,6 +132,9 @@ func (c *Client) takeover(
 	ctx context.Context, op, name string, o *WriterOptions, live *Writer,
 ) (_ *takeoverResult, err error) {
 	raise := meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.config.Opener, From: o.from, Maintenance: o.maintenance}
+	if o.maintenance {
+		raise.Nonce = meta.MaintenanceNonce + raise.Nonce
+	}
 	if live == nil && !o.NoAppends {
 		raise.Admit = c.checkKeys // a client that cannot append must not fence one that can
 	}

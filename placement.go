@@ -17,6 +17,7 @@ func (c *Client) candidates(ctx context.Context) ([]placement.Node, error) {
 	nodes := make([]placement.Node, len(records))
 	for i := range records {
 		nodes[i] = records[i].Placement()
+		nodes[i].Near = c.config.Zone != "" && c.config.Zone == nodes[i].Zone
 	}
 	return nodes, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/heal"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protection"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -121,6 +122,8 @@ type clusterReport struct {
 	Crowded []string `json:"crowded_logs,omitempty"`
 	// Own holds a warning for each of the user's own credentials that expires soon.
 	Own []string `json:"own_credential_warnings,omitempty"`
+	// Healing is the healer's status. It is omitted if no node knows it.
+	Healing heal.Status `json:"healing,omitzero"`
 
 	query string // for the nodes' status; empty means all logs
 }
@@ -207,6 +210,7 @@ func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog
 		}
 	}
 	rep.compareLevels()
+	rep.Healing = healingOf(rep.Nodes)
 	for _, err := range errs {
 		if rep.Cluster == "" && errors.Is(err, btrlog.ErrDenied) {
 			return fmt.Errorf("cannot query the nodes: %w", err)
@@ -379,6 +383,7 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 		fmt.Fprintln(&b, u)
 	}
 	fmt.Fprintf(&b, "\n%s\n\n", rep.Sentence)
+	printHealing(&b, &rep.Healing)
 	if rep.Level != 0 {
 		fmt.Fprintf(&b, "format level %d\n", rep.Level)
 	}

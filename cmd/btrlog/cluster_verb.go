@@ -215,3 +215,31 @@ func blockedError(what string, w heal.Work, s *heal.Status) error {
 	}
 	return &hinted{errors.New(printable(text)), "the logs move by themselves as soon as they can"}
 }
+
+// healingOf returns the leader's own status, or failing that, another node's copy of it.
+func healingOf(nodes []*nodeReport) (s heal.Status) {
+	for _, n := range nodes {
+		if n.status != nil && (string(n.status.Heal.Leader) == n.Name || s.Leader == "" && s.Waiting == "") {
+			s = n.status.Heal
+		}
+	}
+	return s
+}
+
+// printHealing adds the healer's work to 'cluster status'. An idle healer adds nothing.
+func printHealing(w io.Writer, s *heal.Status) {
+	if s.Waiting != "" {
+		fmt.Fprintf(w, "the healer waits: %s\n", printable(s.Waiting))
+	}
+	elsewhere := s.Logs
+	for _, e := range s.Emptying {
+		if elsewhere -= e.Logs; e.Done {
+			fmt.Fprintf(w, "no log names node %s any more\n", printable(string(e.Node)))
+		} else if e.Logs > 0 {
+			fmt.Fprintf(w, "emptying node %s: %s\n", printable(string(e.Node)), describeWork(e.Work, &heal.Status{}))
+		}
+	}
+	if elsewhere > 0 {
+		fmt.Fprintf(w, "all moves: %s\n", describeWork(s.Work, &heal.Status{}))
+	}
+}

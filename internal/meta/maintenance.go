@@ -29,6 +29,10 @@ func (c *Catalog) RequireHealing(ctx context.Context) error {
 	return nil
 }
 
+// MaintenanceNonce begins the nonce of a maintenance open. It lets the nodes recognize such an
+// open; see protocol.Nonce.Maintenance.
+const MaintenanceNonce = "maintenance-"
+
 // User identifies the last open of a log that was not maintenance (P16).
 type User struct {
 	Epoch  protocol.Epoch `json:"epoch"`

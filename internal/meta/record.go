@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/placement"
@@ -148,7 +149,11 @@ func (o Owner) Short() protocol.Nonce {
 		return 0
 	}
 	sum := sha256.Sum256([]byte(o.Nonce))
-	return protocol.Nonce(binary.LittleEndian.Uint64(sum[:]) | 1) // never zero
+	n := protocol.Nonce(binary.LittleEndian.Uint64(sum[:]))
+	if strings.HasPrefix(o.Nonce, MaintenanceNonce) {
+		return n&^1 | 2 // even, and never zero
+	}
+	return n | 1
 }
 
 // Owner returns the current owner.

@@ -79,7 +79,7 @@ func (t *thread) authorize(m protocol.Request, from origin, recorded string) boo
 		return false
 	}
 	reason := auth.Forbidden
-	if by.identity.Has(needs[m.MessageKind()]) && (!known || by.identity.Covers(name)) && !by.forges(m) &&
+	if by.identity.Has(needs[m.MessageKind()]) && (!known || by.identity.Covers(name)) && !t.exceedsNode(m, by) &&
 		(!claims || claimed == name && name != "") {
 		if t.core.Machine().Bind(m, by.client) {
 			return true
@@ -99,11 +99,10 @@ func (t *thread) authorize(m protocol.Request, from origin, recorded string) boo
 	return false
 }
 
-// forges reports whether a node is sending new records in its own name. A node opens logs only as
-// maintenance, which appends nothing (P16).
-func (by *caller) forges(m protocol.Request) bool {
-	a, appends := m.(*protocol.Append)
-	return by.identity.Node && appends && a.Kind == protocol.AppendNormal
+// exceedsNode reports whether another node asks for more than reading and maintenance (P16). That
+// node could otherwise write into the epoch of a user's writer.
+func (t *thread) exceedsNode(m protocol.Request, by *caller) bool {
+	return by.identity.Node && m.MessageKind() != protocol.KindRead && !t.core.Machine().IsMaintenance(m)
 }
 
 // screen checks a request when it arrives, before it can take up room in a log's queue. It reports

@@ -189,6 +189,8 @@ func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
 		"memory_budget_bytes": c.MemoryBudgetBytes, "pack_every": c.PackEvery.String(), "compress": c.Compression,
 		"spin": c.Spin.String(), "trace_every": c.TraceEvery, "pin_cpus": c.PinCPUs, "mtu": c.MTU,
 		"peer_interval": c.PeerInterval.String(), "peer_timeout": c.PeerTimeout.String(),
+		"host_id": c.Host, "replace_after": c.Heal.ReplaceAfter.String(), "max_failed": c.Heal.MaxFailed,
+		"replace_stopped_after": c.Heal.ReplaceStoppedAfter.String(), "heal_rate": c.Heal.SwapsPerSecond,
 		"start_timeout": c.StartTimeout.String(),
 	})
 }

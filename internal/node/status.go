@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/heal"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/ring"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -32,6 +33,7 @@ type Status struct {
 	Peers      []PeerStatus   `json:"peers"`
 	HTTP       HTTPStatus     `json:"http"`
 	Security   SecurityStatus `json:"security"`
+	Heal       heal.Status    `json:"heal,omitzero"`
 	// Repairs lists the latest repairs, in which other nodes supplied records for damaged logs.
 	Repairs []Repair      `json:"repairs,omitempty"`
 	Detail  []ShardStatus `json:"shard_status"`
@@ -235,6 +237,7 @@ func (n *Node) status(q statusQuery) Status {
 		Durability: n.cfg.durability(),
 		Ready:      "ready",
 		Security:   n.securityStatus(),
+		Heal:       n.HealStatus(),
 		DiskBudget: n.cfg.DiskBudgetBytes,
 		Flush: FlushStatus{
 			Done:      n.flusher.flushed.Load(),

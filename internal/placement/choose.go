@@ -134,18 +134,19 @@ func waitsForOldDisk(n Node, current protocol.Ensemble, nodes []Node) bool {
 }
 
 // rank orders candidates. Lower is better, and earlier elements matter more.
-type rank [7]int
+type rank [8]int
 
 func (g Goal) rank(c *candidate, picked []Node, left []candidate, n int) rank {
 	sameZone, sameHost := shares(c.Node, picked)
-	zone := sameZone // by default, spread over as many zones as possible
+	zone, far := sameZone, false // by default, spread over as many zones as possible
 	if g.Survive == protocol.SurviveNode || g.shrinks() {
 		// These profiles exist to save transfer, so they fill a zone before they use the next.
 		zone = -min(g.perZone(), sameZone+room(c.Zone, picked, left))*protocol.MaxEnsemble - sameZone
+		far = !c.Near
 	}
 	return rank{
 		count(c.Condition >= Dead), g.breaks(c.Node, picked, n), count(c.Condition == Leaving),
-		count(!c.member), count(!c.heir), zone, sameHost,
+		count(!c.member), count(!c.heir), zone, count(far), sameHost,
 	}
 }
 

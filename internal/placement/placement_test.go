@@ -71,6 +71,21 @@ func TestChooseSpreadsByWeight(t *testing.T) {
 	}
 }
 
+func TestCheapProfilesPreferTheWritersZone(t *testing.T) {
+	nodes := cluster("a1 a2 a3 b1 b2 b3 c1 c2 c3")
+	for i := 3; i < 6; i++ {
+		nodes[i].Near = true
+	}
+	for log := range protocol.LogID(50) {
+		one, _ := Choose(log, node, nodes)
+		two, _ := Choose(log, cheap, nodes)
+		if one.String() != "b1 b2 b3 /2" || strings.Count(two.String(), "b") != 2 ||
+			strings.Count(two.String(), "a")%2 != 0 {
+			t.Fatalf("log %v: %v and %v", log, one, two)
+		}
+	}
+}
+
 func TestChooseSaysWhatIsMissing(t *testing.T) {
 	for _, c := range []struct {
 		goal        Goal

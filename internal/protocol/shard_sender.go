@@ -22,6 +22,31 @@ func (s *Shard) NeedsLookup(m Request) bool {
 	return kind != claimNone && kind != claimAfterOpen
 }
 
+// IsMaintenance reports whether m could be part of a maintenance open (P16). New records never are.
+// A request for an epoch that is not promised has no effect, so it counts as maintenance.
+func (s *Shard) IsMaintenance(m Request) bool {
+	var epoch Epoch
+	const _ = KindDrop + 1 - KindEnd // a new Kind fails to compile here, so that this switch is reviewed
+	switch m := m.(type) {
+	case *Open:
+		return m.Nonce.Maintenance()
+	case *Activate:
+		return m.Nonce.Maintenance()
+	case *Append:
+		if epoch = m.Epoch; m.Kind == AppendNormal {
+			return false
+		}
+	case *Watermark:
+		epoch = m.Epoch
+	case *Fetch:
+		epoch = m.Epoch
+	default:
+		return false
+	}
+	l := s.logs[m.LogID()]
+	return l == nil || epoch != l.promised || l.nonce.Maintenance()
+}
+
 // Bind reserves a log's promised epoch for the first client that uses it. It returns false if m
 // uses that epoch and comes from another client. It always returns true for requests of other
 // epochs, because the shard either fences them or checks them against the log's metadata.

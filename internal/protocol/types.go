@@ -64,6 +64,11 @@ type Epoch uint64
 // none.
 type Nonce uint64
 
+// Maintenance reports whether the open has declared itself to be maintenance (P16). Such opens have
+// even nonces. A node checks each nonce against the metadata, so the mark cannot be forged for the
+// open of another client.
+func (n Nonce) Maintenance() bool { return n != 0 && n&1 == 0 }
+
 // LSN is the number of a record in its log: 1, 2, 3 … without holes. Zero is "before the first".
 type LSN uint64
 
