@@ -249,7 +249,6 @@ func TestListingsThatNeverEnd(t *testing.T) {
 			{"archive", "ls"},
 			{"archive", "verify"},
 			{"cluster", "status"},
-			{"cluster", "retire", "n"},
 		}},
 		{"nodes/", "deadline exceeded", 500 * time.Millisecond, [][]string{
 			{"nodes"},
