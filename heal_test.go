@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/internal/heal/mover"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // newHealingCluster starts nodes that take part in healing. A node's zone is the first letter of
@@ -381,6 +382,31 @@ func TestHealerWaitsWhileManyNodesAreSilent(t *testing.T) {
 	}
 	c.start("n5")
 	eventually(t, "the log leaves n7", func() bool { return !strings.Contains(nodesOf(t, client, "log"), "n7") })
+}
+
+// Damaged metadata must not stop the healer, and a drain must not overlook it.
+func TestHealingBesideDamagedRecords(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, 4*time.Second)
+	c.start("n1")
+	for _, key := range []string{"healer.json", "nodes/n9.json", "logs/broken.json"} {
+		if _, err := c.inner.Put(patient(t), key, []byte("{"), nil, objstore.Condition{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.stop("n1")
+	for _, name := range []string{"n1", "n2", "n3", "n4"} {
+		c.start(name)
+	}
+	client := c.client()
+	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	c.verb(heal.Request{Verb: heal.Drain, Node: "n3", Force: true})
+	awaitNodes(t, client, "log", "n1 n2 n4")
+	eventually(t, "the drain names the damaged log", func() bool {
+		return slices.ContainsFunc(c.healStatus().Emptying, func(e heal.Emptying) bool {
+			return !e.Done && e.Logs == 1 && len(e.Blockers) == 1 && e.Blockers[0].Log == "broken"
+		})
+	})
 }
 
 func TestRebalanceUsesNewNodes(t *testing.T) {

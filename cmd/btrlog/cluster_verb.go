@@ -143,14 +143,14 @@ func (h *healer) await(
 ) (heal.Work, error) {
 	var shown string
 	var shownAt time.Time
-	least, movedAt := int(^uint(0)>>1), time.Now()
+	count, movedAt := 0, time.Now()
 	for {
 		work, done, err := left(&s)
 		if done || err != nil || o.noWait {
 			return work, err
 		}
-		if work.Logs > 0 && work.Logs < least {
-			least, movedAt = work.Logs, time.Now()
+		if work.Logs != count {
+			count, movedAt = work.Logs, time.Now()
 		}
 		stuck := work.Logs > 0 && work.Stuck == work.Logs && !s.Scanning
 		if stuck || time.Since(movedAt) > o.stalled {

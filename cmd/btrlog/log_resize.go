@@ -10,6 +10,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 const surviveHelp = "`profile` that names the failures to survive: node, zone, zone+node or zone+node-cheap; " +
@@ -54,6 +56,13 @@ func (o *resizeFlags) resize(
 	return &to, err
 }
 
+// resized reports whether a log has its new shape. Any open adopts a new profile, but the log may
+// have the old number of nodes then.
+func resized(info *btrlog.LogInfo) bool {
+	p, _ := protocol.ParseProfile(string(info.Options.Survive)) // the metadata holds only known profiles
+	return info.Resizing == nil && (p == protocol.NoProfile || len(info.Nodes) == placement.GoalOf(p).N)
+}
+
 // await waits until a log has its new shape, and prints the result.
 func (o *resizeFlags) await(ctx context.Context, cmd *cobra.Command, h *healer, info btrlog.LogInfo) (err error) {
 	out := cmd.OutOrStdout()
@@ -63,7 +72,7 @@ func (o *resizeFlags) await(ctx context.Context, cmd *cobra.Command, h *healer, 
 		return err
 	}
 	defer slowNotice(cmd.ErrOrStderr(), "moving log "+info.Name)()
-	for began := time.Now(); info.Resizing != nil; {
+	for began := time.Now(); !resized(&info); {
 		if time.Since(began) > max(h.timeout, 30*time.Second) {
 			_, s, _ := h.reachable(ctx) // only for the reason
 			s.Blockers = slices.DeleteFunc(s.Blockers, func(b heal.Blocker) bool { return b.Log != info.Name })

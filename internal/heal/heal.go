@@ -101,9 +101,11 @@ type Peer struct {
 	meta.NodeRecord
 	// Answers means that the node's latest heartbeat succeeded.
 	Answers bool
-	// Silence is the time since the node's last sign of life: a heartbeat, or a renewal of its
-	// record. It does not include time before the local node started to listen.
-	Silence time.Duration
+	// Silence is the time since the node last answered. It does not include time before the local
+	// node started to listen. Unrenewed is the time since its record was last seen to be renewed.
+	Silence, Unrenewed time.Duration
+	// Full means that the node has used up its disk budget.
+	Full bool
 }
 
 // Usage is what a node knows about the size of a log.

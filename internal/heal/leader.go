@@ -57,6 +57,7 @@ type leader struct {
 
 	tasks            map[string]*task
 	running          int
+	unread           int       // tasks whose log has not been read yet
 	nextMove         time.Time // the earliest time for the next move
 	moves, byWriters uint64
 	orders           []wire.Order                         // not yet sent
@@ -136,7 +137,9 @@ func (l *leader) settle() error {
 	}
 	peers := l.host.Peers()
 	v := l.cfg.judge(peers)
-	failed := l.unheard(ctx, peers, v.overdue)
+	failed := l.unheard(ctx, peers, v.overdue, func(p *Peer, ago time.Duration) bool {
+		return l.cfg.overdue(ago, p.Stopped)
+	})
 	var errs []error
 	for _, p := range slices.Concat(failed, v.returned) {
 		errs = append(errs, l.mark(ctx, p))
@@ -151,8 +154,11 @@ func (l *leader) settle() error {
 }
 
 // unheard returns those of the overdue nodes that no other node has heard from either. A broken
-// link between the leader and a node must not remove that node.
-func (l *leader) unheard(ctx context.Context, peers, overdue []Peer) []Peer {
+// link between the leader and a node must not remove that node. The function longAgo says whether a
+// sign of life is too old to count. Without word from most witnesses, the result is empty.
+func (l *leader) unheard(
+	ctx context.Context, peers, overdue []Peer, longAgo func(*Peer, time.Duration) bool,
+) []Peer {
 	if len(overdue) == 0 {
 		return nil
 	}
@@ -164,17 +170,20 @@ func (l *leader) unheard(ctx context.Context, peers, overdue []Peer) []Peer {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
+	var asked, answered atomic.Int32
 	for _, witness := range peers {
 		if !witness.Answers || witness.ID == l.self.Holder {
 			continue
 		}
+		asked.Add(1)
 		wg.Go(func() {
 			var ago []time.Duration
 			if l.host.Call(ctx, witness.HTTP, heardPath, ask, &ago) != nil || len(ago) != len(ask) {
 				return
 			}
+			answered.Add(1)
 			for i, p := range overdue {
-				if ago[i] >= 0 && !l.cfg.overdue(ago[i], p.Stopped) {
+				if ago[i] >= 0 && !longAgo(&p, ago[i]) {
 					heard[i].Store(true)
 				}
 			}
@@ -183,7 +192,7 @@ func (l *leader) unheard(ctx context.Context, peers, overdue []Peer) []Peer {
 	wg.Wait()
 	var out []Peer
 	for i, p := range overdue {
-		if !heard[i].Load() {
+		if !heard[i].Load() && 2*answered.Load() >= asked.Load() {
 			out = append(out, p)
 		}
 	}

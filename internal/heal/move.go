@@ -40,6 +40,7 @@ func (l *leader) attempt(t *task) error {
 	from, limit := t.logState, moveWithin<<min(t.failures, 5)
 	to, moves, _ := l.target(t) // the nodes may have changed during the wait
 	err := l.feasible(&from, to)
+	t.tried = to
 	if moves = moves && l.waiting == ""; moves && err == nil {
 		t.ordered, t.claimed = to.Ensemble, false
 		l.orders = append(l.orders,
@@ -66,8 +67,11 @@ func (l *leader) attempt(t *task) error {
 // reload gives the task its log's current state.
 func (l *leader) reload(t *task) error {
 	l.mu.Lock()
-	name := t.name
+	name, unread := t.name, t.unread
 	l.mu.Unlock()
+	if unread && !l.pace() { // clients cause these reads
+		return l.ctx.Err()
+	}
 	s, err := l.load(l.ctx, name)
 	if err == nil {
 		l.mu.Lock()

@@ -113,11 +113,17 @@ func (l *leader) status() Status {
 		}
 	}
 	for _, t := range l.tasks {
-		if opening = opening || t.opening; !t.misplaced {
+		if opening = opening || t.opening(); !t.misplaced {
 			continue
 		}
 		if s.add(t); t.planned != nil {
 			s.Rebalancing.add(t)
+		}
+		if t.unusable {
+			for _, w := range byNode {
+				w.add(t)
+			}
+			continue
 		}
 		for _, id := range l.unwanted(t) {
 			if byNode[id] == nil {

@@ -40,8 +40,8 @@ type logState struct {
 	opener   string
 	resizing bool
 	// unfinished means that the owner of the epoch has not installed it. byUser means that the
-	// owner is not maintenance. opening means that this open began recently.
-	unfinished, byUser, opening bool
+	// owner is not maintenance. recent means that, by the wall clocks, this open is not from long ago.
+	unfinished, byUser, recent bool
 }
 
 // task is a log that is in the wrong place, or may be. The leader's mu guards it.
@@ -49,10 +49,13 @@ type task struct {
 	logState
 	bytes     uint64
 	planned   *plannedMove
+	unread    bool // it stems from a notice, and the log's metadata has not been read
+	unusable  bool // the log's metadata is damaged, so it may name any node
 	misplaced bool
 	parked    bool   // no better place exists at present
 	why       string // why the log has not moved; empty if nothing has failed
 	failures  int
+	tried     placement.Layout // the target of the latest attempt
 	retryAt   time.Time
 	running   bool
 	again     bool              // examine the log once more after the running attempt
@@ -60,6 +63,9 @@ type task struct {
 	claimed   bool              // a writer has taken up that order
 	epochAt   time.Time         // when the leader first saw the log's epoch
 }
+
+// opening reports whether an open of the log may be about to install any ensemble.
+func (t *task) opening() bool { return t.unfinished && t.recent && time.Since(t.epochAt) < openingFor }
 
 // plannedMove is a log's part of a rebalance. It is void if the log has moved since it was planned.
 type plannedMove struct{ from, to placement.Layout }
@@ -81,7 +87,7 @@ func (h *Healer) stateOf(ctx context.Context, r *meta.LogRecord) (s logState, er
 		resizing: r.Wanted != placement.Goal{}, unfinished: r.History.Last().Epoch != r.Epoch,
 		byUser: r.UserEpoch() == r.Epoch,
 	}
-	s.opening = s.unfinished && time.Since(r.Updated).Abs() < openingFor
+	s.recent = time.Since(r.Updated) < time.Hour
 	if s.Qw = r.Options.Qw; r.Ensemble != "" {
 		s.Ensemble, err = h.catalog.LoadEnsemble(ctx, r.Ensemble)
 	}
@@ -118,7 +124,8 @@ func (l *leader) scan(number int) {
 		case t.running:
 			t.again = true
 		case err != nil:
-			l.log.Repeat(slog.LevelWarn, s.name, "the healer skips a log whose metadata is unusable", "error", err)
+			l.tasks[s.name], t.unusable, t.misplaced, t.parked = t, true, true, true
+			t.why, t.retryAt = err.Error(), time.Now().Add(lastRetry)
 		default:
 			l.tasks[s.name] = t
 			l.update(t, s)
@@ -181,7 +188,8 @@ func (l *leader) update(t *task, s logState) {
 	if s.epoch != t.epoch || s.id != t.id {
 		t.epochAt = time.Now()
 	}
-	if t.logState = s; !s.unfinished && !t.running {
+	l.noteRead(t)
+	if t.logState, t.unusable = s, false; !s.unfinished && !t.running {
 		t.ordered = nil
 	}
 	for _, m := range s.Ensemble {
@@ -197,13 +205,17 @@ func (l *leader) update(t *task, s logState) {
 
 // reconsider schedules, parks or drops a task according to the current view. Callers hold mu.
 func (l *leader) reconsider(t *task) {
-	_, moves, problem := l.target(t)
+	if t.unread || t.unusable {
+		return
+	}
+	to, moves, problem := l.target(t)
 	t.misplaced, t.parked = moves || problem != "", !moves && problem != ""
 	switch {
 	case t.running:
+	case moves && t.failures > 0 && to.Equal(t.tried): // the same move keeps its backoff
 	case moves:
 		t.why, t.retryAt = "", time.Time{}
-	case t.opening:
+	case t.opening():
 		t.why, t.retryAt = problem, time.Now().Add(time.Second)
 	case t.parked:
 		t.why, t.retryAt = problem, time.Now().Add(parkedFor)
@@ -299,6 +311,9 @@ func (l *leader) finish(t *task, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t.running, l.running = false, l.running-1
+	if errors.Is(err, meta.ErrNotFound) && !t.again {
+		l.noteRead(t)
+	}
 	switch {
 	case t.again && (err == nil || errors.Is(err, meta.ErrNotFound)):
 		t.again, t.retryAt = false, time.Time{}
@@ -315,7 +330,7 @@ func (l *leader) finish(t *task, err error) {
 
 // examine makes the leader read a log's metadata soon.
 func (l *leader) examine(name string) {
-	const most = 1 << 20 // a client may name logs that do not exist
+	const most = 10_000 // a client may name logs that do not exist
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if t := l.tasks[name]; t != nil {
@@ -323,8 +338,15 @@ func (l *leader) examine(name string) {
 		if t.failures == 0 {
 			t.retryAt = time.Time{}
 		}
-	} else if len(l.tasks) < most {
-		l.tasks[name] = &task{logState: logState{name: name}}
+	} else if l.unread < most {
+		l.tasks[name], l.unread = &task{logState: logState{name: name}, unread: true}, l.unread+1
 	}
 	l.nudge()
+}
+
+// noteRead notes that a task's log is no longer unknown. Callers hold mu.
+func (l *leader) noteRead(t *task) {
+	if t.unread {
+		t.unread, l.unread = false, l.unread-1
+	}
 }

@@ -177,7 +177,7 @@ func (l *leader) replace(ctx context.Context, p Peer, r *Request) error {
 	switch {
 	case r.Successor == "":
 		return refuse("the new node is not named")
-	case r.Successor != p.ID && p.Answers:
+	case r.Successor != p.ID && (p.Answers || l.othersHear(ctx, p)):
 		return refuse("node %s answers, so it is not replaced; to move its logs, run "+
 			"'btrlog cluster drain --to %s %[1]s'", p.ID, r.Successor)
 	}
@@ -193,6 +193,15 @@ func (l *leader) replace(ctx context.Context, p Peer, r *Request) error {
 		l.rescan()
 	}
 	return err
+}
+
+// othersHear reports whether a node that the leader cannot reach still answers other nodes.
+func (l *leader) othersHear(ctx context.Context, p Peer) bool {
+	// The witnesses may have heard a node that has just died. Its next heartbeat is due by then.
+	const margin = 1500 * time.Millisecond
+	sleep(ctx, 2*margin-p.Silence)
+	longAgo := func(_ *Peer, ago time.Duration) bool { return ago > margin }
+	return len(l.unheard(ctx, l.host.Peers(), []Peer{p}, longAgo)) == 0
 }
 
 // retire needs no leader, so it also works below the healing level.

@@ -47,7 +47,7 @@ func (c *Config) overdue(silence time.Duration, stopped bool) bool {
 func (c *Config) judge(peers []Peer) (v verdict) {
 	var expected, silent []Peer
 	for _, p := range peers {
-		due := !p.Answers && c.overdue(p.Silence, p.Stopped)
+		due := !p.Answers && c.overdue(min(p.Silence, p.Unrenewed), p.Stopped)
 		switch {
 		case p.State == meta.Retired:
 			continue
@@ -102,8 +102,8 @@ func failures(expected, silent []Peer) (names []string) {
 }
 
 // describe returns a node as package placement should see it. A node that answers is never dead,
-// whatever its record says. A node that does not answer takes no new logs.
+// whatever its record says. A node that is silent or full takes no new logs.
 func describe(p Peer) placement.Node {
-	p.Failed, p.Stopped = p.Failed && !p.Answers, !p.Answers
+	p.Failed, p.Stopped = p.Failed && !p.Answers, !p.Answers || p.Full
 	return p.Placement()
 }

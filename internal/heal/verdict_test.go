@@ -17,6 +17,9 @@ func peersOf(text string) (peers []Peer) {
 		silence, state, _ := strings.Cut(rest, ":")
 		p := Peer{NodeRecord: meta.NodeRecord{ID: protocol.NodeID(name), Zone: name[:1], State: meta.Active}}
 		p.Silence, _ = time.ParseDuration(silence)
+		if state != "renews" {
+			p.Unrenewed = p.Silence
+		}
 		p.Answers, p.Stopped, p.Failed = p.Silence == 0, state == "stopped", state == "failed"
 		if state == "draining" || state == "retired" {
 			p.State = meta.NodeState(state)
@@ -42,6 +45,8 @@ func TestJudge(t *testing.T) {
 		{"a bad deployment", "a1:11m a2 a3 b1:1m b2 b3 c1:6s c2 c3", "", "3 failures at once (node a1, node b1,"},
 		{"one machine", "a1:11m:host1 a2:11m:host1 a3:11m:host1 a4 a5 a6 a7", "a1 a2 a3", ""},
 		{"the healer's zone is cut off", "a1 a2 b1:11m b2:11m c1:11m c2:11m", "", "only 2 of 6 nodes answer"},
+		{"it reaches only the store", "a1:11m:renews a2 a3 a4", "", ""},
+		{"it still counts as silent", "a1:11m:renews a2:11m:renews a3:11m a4 a5 a6 a7", "", "3 failures"},
 		{"half", "a1 a2 b1:11m b2:11m", "", "only 2 of 4 nodes answer"},
 		{"old failures", "a1:9h:failed a2:1m:draining a3:9h:retired a4:1h:stopped a5:11m a6 a7 a8", "a5", ""},
 	} {

@@ -39,11 +39,17 @@ func (r *LeaseRecord) stamp(nonce string, c *Catalog, old *LeaseRecord) {
 	}
 }
 
+// decode reads a damaged lease as a free one. The lease holds nothing worth keeping, and nobody
+// could lead while it stayed damaged.
 func (r *LeaseRecord) decode(body []byte) error {
-	if err := decodeStrict(body, r, &r.Format, firstVersion); err != nil {
+	err := decodeStrict(body, r, &r.Format, firstVersion)
+	if errors.Is(err, ErrNewer) {
 		return err
 	}
-	return r.follows(nil)
+	if err != nil || r.follows(nil) != nil {
+		*r = LeaseRecord{Revision: 1, Write: "damaged"}
+	}
+	return nil
 }
 
 func (r *LeaseRecord) follows(*LeaseRecord) error {

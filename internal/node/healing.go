@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,6 +27,7 @@ type healing struct {
 	registry []meta.NodeRecord // of all nodes, including this one
 	readAt   time.Time         // when the read of registry began
 	renewed  map[protocol.NodeID]time.Time
+	full     map[protocol.NodeID]bool
 	heard    map[protocol.Incarnation]bool
 }
 
@@ -97,6 +99,29 @@ func (h *healing) noteRegistry(all []meta.NodeRecord, began time.Time) {
 	h.registry, h.readAt = all, began
 }
 
+// lastRecord returns the latest readable record of a node.
+func (h *healing) lastRecord(id protocol.NodeID) (meta.NodeRecord, bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if i := slices.IndexFunc(h.registry, func(r meta.NodeRecord) bool { return r.ID == id }); i >= 0 {
+		return h.registry[i], true
+	}
+	return meta.NodeRecord{}, false
+}
+
+// fullHeader marks the heartbeat of a node that has used up its disk budget.
+const fullHeader = "Btrlog-Full"
+
+func (n *Node) full() bool {
+	return slices.ContainsFunc(n.threads, func(t *thread) bool { return t.metrics.full.Load() })
+}
+
+func (h *healing) noteFull(id protocol.NodeID, full bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.full[id] = full
+}
+
 func (h *healing) noteHeard(inc protocol.Incarnation) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -129,9 +154,8 @@ func (n healHost) Peers() []heal.Peer {
 	h := &n.healing
 	h.mu.Lock()
 	peers := make([]heal.Peer, len(h.registry))
-	renewed := make([]time.Time, len(peers))
 	for i, r := range h.registry {
-		peers[i].NodeRecord, renewed[i] = r, h.renewed[r.ID]
+		peers[i] = heal.Peer{NodeRecord: r, Unrenewed: time.Since(h.renewed[r.ID]), Full: h.full[r.ID]}
 	}
 	h.mu.Unlock()
 	for i := range peers {
@@ -140,7 +164,7 @@ func (n healHost) Peers() []heal.Peer {
 		n.watcher.mu.Lock()
 		p.Answers = heard && n.watcher.problem[p.ID] == "" && silence < min(n.cfg.PeerTimeout, 3*n.cfg.PeerInterval)
 		n.watcher.mu.Unlock()
-		p.Silence = min(silence, time.Since(renewed[i]))
+		p.Silence, p.Full = silence, p.Full || p.ID == n.cfg.ID && n.full()
 	}
 	return peers
 }

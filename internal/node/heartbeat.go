@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strconv"
@@ -63,6 +65,7 @@ func (n *Node) startWatcher(ctx context.Context) {
 	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
 	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
 	n.healing.renewed, n.healing.heard = map[protocol.NodeID]time.Time{}, map[protocol.Incarnation]bool{}
+	n.healing.full = map[protocol.NodeID]bool{}
 	w.asked, w.problem = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]string)
 	w.rtt = make(map[protocol.NodeID]time.Duration)
 	// Use no proxy, because a proxy could reply for a node that is gone.
@@ -99,7 +102,7 @@ func (n *Node) watch(ctx context.Context) {
 		}
 		w.mu.Lock()
 		for _, r := range w.nodes {
-			if w.asked[r.ID] || r.HTTP == "" {
+			if w.asked[r.ID] || r.HTTP == "" || r.State == meta.Retired {
 				continue
 			}
 			w.asked[r.ID] = true
@@ -165,7 +168,14 @@ func (n *Node) readRegistry(ctx context.Context) error {
 	var self meta.NodeRecord
 	began := time.Now()
 	for r, err := range n.catalog.Nodes(ctx) {
-		if err != nil {
+		if errors.Is(err, meta.ErrCorrupt) || errors.Is(err, meta.ErrNewer) {
+			// One damaged record must not hide the other nodes.
+			n.log.Repeat(slog.LevelWarn, string(r.Record.ID), "a node's record cannot be used", "error", err)
+			var known bool
+			if r.Record, known = n.healing.lastRecord(r.Record.ID); !known {
+				continue
+			}
+		} else if err != nil {
 			n.watcher.mu.Lock()
 			n.watcher.finder.LookupDone(n.now(), false)
 			n.watcher.mu.Unlock()
@@ -179,7 +189,7 @@ func (n *Node) readRegistry(ctx context.Context) error {
 	}
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()
-	n.watcher.finder.LookupDone(n.now(), !slices.Equal(n.watcher.nodes, nodes))
+	n.watcher.finder.LookupDone(n.now(), !slices.EqualFunc(n.watcher.nodes, nodes, sameButRenewed))
 	n.watcher.nodes, n.watcher.self = nodes, self
 	n.setZonePeers(nodes)
 	n.healing.noteRegistry(all, began)
@@ -187,6 +197,13 @@ func (n *Node) readRegistry(ctx context.Context) error {
 		n.watcher.detector.Monitor(r.Incarnation, n.now())
 	}
 	return nil
+}
+
+// sameButRenewed reports whether two records differ by a renewal at most. If renewals counted as
+// news, one dead node would make every node of a large cluster read all records every second.
+func sameButRenewed(a, b meta.NodeRecord) bool {
+	a.Start, a.Updated, a.Revision, a.Write = b.Start, b.Updated, b.Revision, b.Write
+	return a == b
 }
 
 func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
@@ -248,6 +265,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 	case who.Node != r.ID:
 		return protocol.Incarnation(inc), "node " + string(who.Node) + " answers there"
 	}
+	n.healing.noteFull(r.ID, resp.Header.Get(fullHeader) != "")
 	n.alerting.noteClock(r.ID, resp.Header, sent, time.Now())
 	return protocol.Incarnation(inc), ""
 }
@@ -256,6 +274,9 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	if err := n.checkHealth(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
+	}
+	if n.full() {
+		w.Header().Set(fullHeader, "1")
 	}
 	n.serveIdentity(w, r)
 }

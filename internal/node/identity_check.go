@@ -127,7 +127,8 @@ func (n *Node) checkIdentity(ctx context.Context, renew bool) error {
 	defer cancel()
 	err := n.guard.keeper.Verify(ctx)
 	n.recordCheck(err)
-	if err == nil && renew {
+	// A renewal is a sign of life, so a node with a hung disk must not give it.
+	if err == nil && renew && len(n.unhealthy()) == 0 {
 		err = n.guard.keeper.Renew(ctx)
 	}
 	if err != nil && !errors.Is(err, identity.ErrStoreLost) && ctx.Err() == nil {
