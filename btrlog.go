@@ -204,11 +204,13 @@ type NodeInfo struct {
 
 // LogInfo is a log's metadata. To find the end of the log, use [Reader.Tail].
 type LogInfo struct {
-	Name   string
-	ID     LogID
-	Epoch  Epoch  // the highest epoch acquired; zero before the first open
-	Opener string // Config.Opener of the last client to open the log, except by MoveLog
-	Nodes  []NodeInfo
+	Name  string
+	ID    LogID
+	Epoch Epoch // the highest epoch acquired; zero before the first open
+	// UserEpoch is like Epoch, but leaves out the opens of MoveLog.
+	UserEpoch Epoch
+	Opener    string // Config.Opener of the client that acquired UserEpoch
+	Nodes     []NodeInfo
 	// History lists the epochs in which the log was written. When the list grows long, fully
 	// archived epochs are dropped.
 	History []EpochStart

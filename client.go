@@ -228,9 +228,9 @@ func (c *Client) openStore(ctx context.Context) error {
 		c.store, c.ownsStore = s, err == nil
 		return err
 	}
-	urls := make([]string, len(c.config.Nodes))
-	for i, n := range c.config.Nodes {
-		urls[i] = "http://" + strings.TrimSuffix(strings.TrimPrefix(n, "http://"), "/")
+	urls := c.givenNodes()
+	for i := range urls {
+		urls[i] = "http://" + urls[i]
 	}
 	var o httpstore.Options
 	if c.credentials != nil {

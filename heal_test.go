@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -238,6 +239,91 @@ func TestWriterGoesOnAfterMaintenance(t *testing.T) {
 	check(t, c.reader(other, "log"), 1, 32)
 }
 
+// gatedStore can hold writes back.
+type gatedStore struct {
+	objstore.Store
+	holds atomic.Pointer[func(key string)]
+}
+
+func (s *gatedStore) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
+	if hold := s.holds.Load(); hold != nil {
+		(*hold)(key)
+	}
+	return s.Store.Put(ctx, key, body, meta, cond)
+}
+
+// holdInstall makes the next move to a new ensemble wait just before its install.
+func (s *gatedStore) holdInstall(t *testing.T) (reached chan struct{}, release func()) {
+	reached, released := make(chan struct{}), make(chan struct{})
+	release = sync.OnceFunc(func() { close(released) })
+	t.Cleanup(release)
+	arrive := sync.OnceFunc(func() { close(reached) })
+	hold := func(key string) {
+		if strings.HasPrefix(key, "ensembles/") {
+			arrive()
+			<-released
+		}
+	}
+	s.holds.Store(&hold)
+	return reached, release
+}
+
+// The writer first reads the metadata between the two writes of a maintenance open.
+func TestWriterFindsALateInstall(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3")
+	client, healers := c.client(), &gatedStore{Store: c.store}
+	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2"}})
+	w := c.writer(client, "log")
+	fill(t, w, 3)
+	c.stop("n2")
+	reached, release := healers.holdInstall(t)
+	healer, moved := c.client(func(cfg *btrlog.Config) { cfg.Store = healers }), make(chan error, 1)
+	go func() {
+		err := error(btrlog.ErrWriterActive)
+		for errors.Is(err, btrlog.ErrWriterActive) {
+			err = healer.MoveLog(patient(t), "log", btrlog.MoveOptions{Nodes: []string{"n1", "n3"}, IfSilentFor: 1})
+		}
+		moved <- err
+	}()
+	<-reached
+	gets := c.store.gets.Load()
+	lsn, err := w.Append(patient(t), payload(4))
+	eventually(t, "the writer has tried to reopen the log", func() bool { return c.store.gets.Load() > gets+5 })
+	release()
+	if err := errors.Join(err, <-moved, w.Sync(t.Context(), lsn)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestHeartbeatsCoverAMove(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3", "n4")
+	store := &gatedStore{Store: c.store}
+	client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w, standby := c.writer(client, "log"), c.reader(c.client(), "log")
+	reached, release := store.holdInstall(t)
+	moved := make(chan error, 1)
+	go func() { moved <- w.Reopen(patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}}) }()
+	<-reached
+	silence := func() time.Duration {
+		d, _ := standby.WriterSilence(patient(t))
+		return d
+	}
+	eventually(t, "the nodes have not heard the writer for a while", func() bool { return silence() > time.Second })
+	eventually(t, "they hear its heartbeat", func() bool {
+		w.Heartbeat()
+		d := silence()
+		return d > 0 && d < time.Second
+	})
+	if release(); <-moved != nil {
+		t.Fatal("the move failed")
+	}
+}
+
 func TestDrainReplacesAllNodes(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")
@@ -245,6 +331,8 @@ func TestDrainReplacesAllNodes(t *testing.T) {
 	client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} })
 	c.create(client, "busy", btrlog.LogOptions{})
 	c.create(client, "idle", btrlog.LogOptions{})
+	follower := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} }),
+		"idle")
 	idle := c.writer(client, "idle")
 	fill(t, idle, 3)
 	stop := writeOn(t, c.writer(client, "busy"))
@@ -257,7 +345,7 @@ func TestDrainReplacesAllNodes(t *testing.T) {
 		c.stop(pair[0])
 	}
 	check(t, c.reader(client, "busy"), 1, stop())
-	check(t, c.reader(client, "idle"), 1, fill(t, idle, 3))
+	check(t, follower, 1, fill(t, idle, 3))
 	for _, log := range []string{"busy", "idle"} {
 		if got := nodesOf(t, client, log); got != "n4 n5 n6" {
 			t.Errorf("log %s is on %s", log, got)

@@ -89,6 +89,7 @@ func (c *Client) logInfo(ctx context.Context, r *meta.LogRecord) (LogInfo, error
 		Name:       r.Name,
 		ID:         LogID(r.ID),
 		Epoch:      Epoch(r.Epoch),
+		UserEpoch:  Epoch(r.UserEpoch()),
 		Opener:     r.LastUser().Opener,
 		Options:    logOptions(r.Options),
 		TrimBefore: LSN(r.TrimBefore),

@@ -560,6 +560,9 @@ func (call *openCall) advanceAndSend() {
 func (call *openCall) Closed() { call.cancel() }
 
 func (call *openCall) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
+	if a.Kind == protocol.AckWatermark {
+		return // it answers a heartbeat of the writer that is being reopened
+	}
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	if a.Epoch == call.epoch && a.Status == protocol.StatusWrongIncarnation {

@@ -65,7 +65,7 @@ func (c *Client) pollOrders() {
 	var contacts, claims []string
 	cursor, failures, turn := "", 0, int(random64()>>33)
 	for pause := firstPoll; sleep(c.ctx, pause) == nil; {
-		all := slices.Concat(contacts, c.transport.HTTPAddresses())
+		all := slices.Concat(contacts, c.transport.HTTPAddresses(), c.givenNodes())
 		if pause = pollPause; len(all) == 0 {
 			continue
 		}
@@ -93,6 +93,14 @@ func (c *Client) pollOrders() {
 			}
 		}
 	}
+}
+
+// givenNodes returns Config.Nodes in the form host:port.
+func (c *Client) givenNodes() (addresses []string) {
+	for _, n := range c.config.Nodes {
+		addresses = append(addresses, strings.TrimSuffix(strings.TrimPrefix(n, "http://"), "/"))
+	}
+	return addresses
 }
 
 func (c *Client) askForOrders(address, cursor string, claims []string) (reply wire.Orders, err error) {

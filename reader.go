@@ -84,6 +84,9 @@ func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
 	if err != nil {
 		return nil, c.finish(op, name, err)
 	}
+	if len(c.config.Nodes) > 0 {
+		c.followOrders() // a follower or a standby must outlive the nodes that it was given
+	}
 	return r, nil
 }
 

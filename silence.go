@@ -41,13 +41,16 @@ func (w *Writer) Heartbeat() {
 	var out transport.Outbox
 	w.mu.Lock()
 	if w.err == nil {
-		now := w.client.now()
+		now, epoch := w.client.now(), w.machine.Epoch()
+		if w.reopening && now < w.mending.tokenUntil && !w.machine.Displaced() {
+			epoch = w.owner.Epoch // the nodes count only the epoch that they have promised
+		}
 		for i, p := range w.peers {
 			if w.machine.StuckOn(now, i) {
 				continue
 			}
 			// An empty watermark changes nothing at a node, so the node has nothing to write.
-			w.push = protocol.Watermark{Log: w.id, Epoch: w.machine.Epoch(), Incarnation: p.Incarnation}
+			w.push = protocol.Watermark{Log: w.id, Epoch: epoch, Incarnation: p.Incarnation}
 			_ = p.Send(now, &out, &w.push) // a watermark can always be encoded
 		}
 	}

@@ -47,8 +47,8 @@ type Writer struct {
 	pausedUntil atomic.Int64 // protocol.Time before which no LSN is assigned; see notePause
 	askedAt     atomic.Int64 // protocol.Time; see askAgain
 
-	reopen  sync.Mutex  // one Reopen at a time
-	obeying atomic.Bool // an order of the healer is being carried out
+	reopen  chan struct{} // its one slot is held during a reopen
+	obeying atomic.Bool   // an order of the healer is being carried out
 
 	mu          sync.Mutex
 	machine     *protocol.Writer
@@ -147,6 +147,7 @@ func (c *Client) newWriter(ctx context.Context, name string, t *takeoverResult, 
 		times:       t.times,
 		armed:       never,
 		nextExpiry:  never,
+		reopen:      make(chan struct{}, 1),
 		done:        make(chan struct{}),
 		drained:     make(chan struct{}),
 	}

@@ -29,11 +29,13 @@ type mending struct {
 	// unfinished means that a move which the writer began by itself has failed. No caller will
 	// repeat that move, so the goroutine must.
 	unfinished bool
-	// blind means that the metadata has been unreadable for Config.Timeout. The writer then takes
-	// its nodes' word that it has lost the log.
+	// blind means that the metadata has been unreadable for Config.Timeout since the nodes refused
+	// the writer. The writer then takes their word that it has lost the log.
 	blind     bool
 	lookAt    protocol.Time // the earliest time for the next read because of a stall
 	lookEvery time.Duration
+	// tokenUntil is the time up to which heartbeats vouch for an unfinished reopen.
+	tokenUntil protocol.Time
 }
 
 // noteStall asks for a read of the metadata if commits have stalled. Callers hold mu.
@@ -66,8 +68,11 @@ func (w *Writer) needsMending() bool {
 func (w *Writer) mend() {
 	readAt := time.Now()
 	for try := 1; w.ctx.Err() == nil; try++ {
+		w.mu.Lock()
+		refused := w.machine.Unconfirmed()
+		w.mu.Unlock()
 		read, err := w.mendOnce()
-		if read {
+		if read || !refused { // time before the refusals does not count: the writer may have been cut off
 			readAt = time.Now()
 		}
 		w.mu.Lock()
@@ -100,6 +105,7 @@ func (w *Writer) mendOnce() (read bool, err error) {
 		return false, err
 	}
 	w.mu.Lock()
+	w.mending.blind = false
 	w.recordSeen(rec, false)
 	reopens := w.machine.Displaced() || w.mending.unfinished
 	stuck := w.machine.Stalled(w.client.now()) || errors.Is(w.machine.Err(), protocol.ErrQuorumLost)
@@ -129,8 +135,8 @@ const moveTimeout = 30 * time.Second
 
 // moveByItself reopens the log, unless the writer has left the given epoch meanwhile.
 func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
-	w.reopen.Lock()
-	defer w.reopen.Unlock()
+	w.reopen <- struct{}{}
+	defer func() { <-w.reopen }()
 	w.mu.Lock()
 	moot := w.err != nil || w.machine.Epoch() != from && !w.machine.Displaced()
 	w.mu.Unlock()
@@ -197,6 +203,9 @@ func (w *Writer) recordSeen(rec *meta.LogRecord, confirms bool) {
 		// The writer's own request for an epoch was applied, although no reply has said so.
 		_ = w.tokenTakenLocked(meta.Owner{ID: w.id, Epoch: user.Epoch, Nonce: user.Nonce}) // Err reports it
 		w.mending.unfinished = true
+	}
+	if rec.Owner() == w.owner && rec.Revision > w.metadata.Revision {
+		w.metadata = *rec // an install changes the ensemble within an epoch
 	}
 	deleted, newer := rec.State == meta.Deleted, rec.Epoch > w.owner.Epoch
 	if w.err != nil || !deleted && !newer && !confirms {

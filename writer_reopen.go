@@ -32,10 +32,14 @@ type ReopenOptions struct {
 func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	const op = "reopen"
 	o := WriterOptions{Nodes: to.Nodes, Replace: to.Replace, WriteQuorum: to.WriteQuorum}
-	w.reopen.Lock()
-	defer w.reopen.Unlock()
 	ctx, done := w.client.callContext(ctx)
 	defer done()
+	select {
+	case w.reopen <- struct{}{}:
+		defer func() { <-w.reopen }()
+	case <-ctx.Done():
+		return w.client.finish(op, w.name, waitError(op, w.name, ctx, "waiting for another move of the log to end"))
+	}
 	if err := checkWriterOptions(op, w.name, &o); err != nil {
 		return err
 	}
@@ -53,8 +57,8 @@ func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	return w.move(ctx, op, &o)
 }
 
-// move reopens the log. If maintenance gets in the way, move starts over (P16). Callers hold the
-// mutex w.reopen.
+// move reopens the log. If maintenance gets in the way, move starts over (P16). Callers hold
+// w.reopen.
 func (w *Writer) move(ctx context.Context, op string, o *WriterOptions) error {
 	err := w.moveOnce(ctx, op, o)
 	kind, _, _ := kindOf(err)
@@ -129,6 +133,7 @@ func (w *Writer) tokenTakenLocked(owner meta.Owner) error {
 		return nil // a read of the metadata has found the token first
 	}
 	w.nonce, w.owner, w.reopening = "", owner, true
+	w.mending.tokenUntil = w.client.now() + protocol.Time(moveTimeout)
 	return w.machine.TokenTaken(owner.Epoch)
 }
 

@@ -87,7 +87,7 @@ func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config) (*btrlog.
 			return nil, nil, err
 		}
 		now, err := client.Info(ctx, cfg.Log)
-		unmounted = err == nil && now.Epoch == info.Epoch // Another mount may hold a lease by now.
+		unmounted = err == nil && now.UserEpoch == info.UserEpoch // Another mount may hold a lease by now.
 	}
 	if !unmounted && !cfg.Force {
 		options.IfSilentFor = TakeoverAfter
@@ -132,7 +132,8 @@ func inspect(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo) (u
 	defer cancel()
 	if tail, err := reader.Tail(ctx); err == nil {
 		for rec, err := range reader.Scan(ctx, tail, tail) {
-			unmounted = err == nil && rec.Epoch == info.Epoch && r.decode(rec.Data) == nil && r.kind == kindUnmount
+			unmounted = err == nil && rec.Epoch >= info.UserEpoch && r.decode(rec.Data) == nil &&
+				r.kind == kindUnmount
 		}
 	}
 	return unmounted, nil

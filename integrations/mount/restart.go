@@ -224,7 +224,7 @@ func (d *daemon) reopen(ctx context.Context, h *handover) (err error) {
 		return taken
 	}
 	options := btrlog.WriterOptions{WindowBytes: windowBytes}
-	if info.Epoch != h.Epoch { // The epoch belongs to a failed attempt of this process, or to another mount.
+	if info.UserEpoch != h.Epoch { // The epoch belongs to a failed attempt of this process, or to another mount.
 		options.IfSilentFor = afterUnmount
 	}
 	writer, err := d.client.OpenWriter(ctx, d.cfg.Log, options)

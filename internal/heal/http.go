@@ -42,7 +42,7 @@ type Audience uint8
 
 // The audiences.
 const (
-	Writers Audience = iota
+	Clients Audience = iota
 	Monitors
 	Admins
 	Nodes
@@ -50,7 +50,7 @@ const (
 
 // Caller describes the sender of a request.
 type Caller struct {
-	// Covers reports whether the sender's grant covers a log.
+	// Covers reports whether the sender may write to a log or create it.
 	Covers func(log string) bool
 	// Audit records an action of the sender.
 	Audit func(action, detail string)
@@ -65,8 +65,8 @@ type Route struct {
 
 // Routes lists the healer's HTTP paths.
 var Routes = []Route{
-	{"GET " + wire.OrdersPath, Writers, (*Healer).serveOrders},
-	{"POST " + wire.OrdersPath, Writers, (*Healer).serveExamine},
+	{"GET " + wire.OrdersPath, Clients, (*Healer).serveOrders},
+	{"POST " + wire.OrdersPath, Clients, (*Healer).serveExamine},
 	{"GET " + StatusPath, Monitors, (*Healer).serveStatus},
 	{"POST " + VerbPath, Admins, (*Healer).serveVerb},
 	{"POST " + updatePath, Nodes, (*Healer).serveUpdate},

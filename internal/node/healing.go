@@ -57,7 +57,7 @@ func (n *Node) healRoutes(mux *http.ServeMux) {
 	}
 	// The flag "logs" also keeps browsers out.
 	rights := map[heal.Audience]access{
-		heal.Writers:  {needs: auth.Append | auth.Create, logs: true},
+		heal.Clients:  {needs: auth.AnyOnLog, logs: true},
 		heal.Monitors: {needs: auth.Monitor},
 		heal.Admins:   {needs: auth.Admin, logs: true},
 		heal.Nodes:    {needs: auth.Monitor, logs: true},
@@ -70,7 +70,7 @@ func (n *Node) healRoutes(mux *http.ServeMux) {
 					n.deny(w, r, by.identity.Forbid("speak as a node"))
 					return
 				}
-				c.Covers = by.identity.Covers
+				c.Covers = func(log string) bool { return by.identity.Allows(auth.Append|auth.Create, log) }
 				c.Audit = func(action, detail string) { by.Audit(audit.Event{Action: action, Detail: detail}) }
 			}
 			route.Serve(n.healing.healer, w, r, c)
