@@ -12,6 +12,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -189,7 +190,12 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	limited, stop := context.WithCancel(ctx)
 	defer stop()
 	go limitMemory(limited, n.ExpectedMemory)
-	if err := n.Wait(ctx); err != nil {
+	var reports sync.WaitGroup
+	reports.Go(func() { supervise(limited, r.Address, n.Healthy, o.cfg.Logger) })
+	err = n.Wait(ctx)
+	stop()
+	reports.Wait()
+	if err != nil {
 		return err
 	}
 	stopped(cmd.ErrOrStderr())

@@ -125,9 +125,9 @@ func (n *Node) ready() error {
 	return nil
 }
 
-// checkHealth returns an error if the node is stopping or unhealthy. Heartbeats use it to tell
-// peers whether they can rely on the node.
-func (n *Node) checkHealth() error {
+// Healthy returns an error if the node is stopping or needs a restart. Heartbeats use it to tell
+// peers whether they can rely on the node. It never waits for a shard.
+func (n *Node) Healthy() error {
 	if n.stopping() {
 		return errors.New("the node is stopping")
 	}

@@ -271,7 +271,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 }
 
 func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
-	if err := n.checkHealth(); err != nil {
+	if err := n.Healthy(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}

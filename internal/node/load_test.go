@@ -87,6 +87,9 @@ func TestStuckShardIsNotReady(t *testing.T) {
 	if err := n.ready(); err == nil || !strings.Contains(err.Error(), "disk may hang") {
 		t.Fatalf("ready: %v", err)
 	}
+	if n.Healthy() == nil {
+		t.Error("a node with a stuck shard would feed its watchdog")
+	}
 	says(t, n.Address(), HealthPath, ShardStuck)
 	says(t, n.Address(), ReadyPath, ShardStuck)
 	n.threads[0].beat.Add(-int64(stuckAfter + time.Second))
