@@ -41,6 +41,9 @@ help: ## List the targets
 	@echo 'make powercut              cut the power of nodes in a virtual machine and verify the acknowledged records'
 	@echo 'make test-upgrade          build the previous release, upgrade from it under load, and roll back'
 	@echo 'make test-alerts           raise every alert by a real fault; .ci/alerts gets Prometheus and strace first'
+	@echo 'make release               packages, image, Helm chart, SBOM and checksums in dist'
+	@echo 'make test-packages         install, upgrade and remove the packages in booted Debian systems; needs root'
+	@echo 'make test-helm             install and upgrade the Helm chart on a real Kubernetes control plane'
 	@echo 'make test-pg               test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the version'
 	@echo 'make test-pg-versions      the same on PostgreSQL 17 and 18, which micromamba installs from conda-forge'
 	@echo 'make test-mount            test btrlog mount; needs root and FUSE, and .ci/mount installs the rest'
@@ -71,7 +74,7 @@ help: ## List the targets
 	@echo 'make bench-security        check the targets for encryption, rotation and quotas; 20 minutes'
 	@echo 'make bench-zones           bytes across zones and latency, forwarded against direct appends; 90 seconds'
 	@echo 'make bench-failover        time each stage of 1,000 takeovers and compare with the floor'
-	@echo 'make clean                 remove bin and .cache'
+	@echo 'make clean                 remove bin, dist and .cache'
 	@echo
 	@echo 'Benchmarks run in a network namespace with an MTU of 1,500, which needs root.'
 	@echo 'Their flag -mtu sets another MTU; -mtu 0 runs without a namespace.'
@@ -457,6 +460,20 @@ test-alerts: ## Raise every alert by a real fault, and check its waiting time
 	@type prometheus promtool strace prlimit unshare >/dev/null || { echo "make test-alerts: .ci/alerts installs what is missing"; exit 1; }
 	@go test -tags alerts -count=1 -parallel 32 -timeout 900s -exec 'unshare --map-root-user --mount' ./internal/alerttest $(ALERTS)
 
+# The release tools are a separate module. RELEASE='-arch amd64 -tags nogcs' passes flags; see docs/RELEASING.md.
+RELEASE ?=
+RELEASE_TEST ?=
+.PHONY: release check-release test-packages test-helm
+release: ## Everything that a release publishes, in dist
+	@go build -C release -o ../.cache/release .
+	@.cache/release $(RELEASE)
+check-release: ## Build a release twice, and compare
+	@cd release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart)' . $(RELEASE_TEST)
+test-packages: ## Follow docs/install.md in booted Debian systems
+	@.ci/packages
+test-helm: ## Follow docs/KUBERNETES.md on a real control plane
+	@.ci/helm
+
 .PHONY: test-windows
 test-windows: ## The storage engine compiled for Windows, under Wine
 	@.ci/windows
@@ -486,4 +503,4 @@ check-powercut:
 .PHONY: clean
 clean: ## Remove what was built
 	@chmod -R u+w .cache 2>/dev/null || true
-	rm -rf bin .cache btrlog-dev
+	rm -rf bin dist .cache btrlog-dev

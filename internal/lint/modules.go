@@ -87,6 +87,16 @@ var RaftBenchModules = []Module{
 	{"github.com/hashicorp/raft-wal", "MPL-2.0", "a peer"},
 }
 
+// ReleaseModules lists the allowed direct dependencies of the release tool.
+var ReleaseModules = []Module{
+	{"github.com/btrlog/btrlog", "Apache-2.0", "the release number"},
+	{"github.com/CycloneDX/cyclonedx-go", "Apache-2.0", "the format of the bill of materials"},
+	{"github.com/goreleaser/nfpm/v2", "MIT", "writes .deb and .rpm files without dpkg and rpm"},
+	{"github.com/opencontainers/go-digest", "Apache-2.0", "the names of an image's blobs"},
+	{"github.com/opencontainers/image-spec", "Apache-2.0", "the format of the image"},
+	{"golang.org/x/crypto/x509roots/fallback", "BSD-3-Clause", "a fixed version of the image's root certificates"},
+}
+
 // permissive lists the licences that are acceptable in every module.
 var permissive = []string{"Apache-2.0", "MIT", "BSD-2-Clause", "BSD-3-Clause", "ISC"}
 

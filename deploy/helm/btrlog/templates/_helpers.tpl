@@ -1,0 +1,28 @@
+{{/* The labels that select all nodes of the release. Kubernetes does not allow changing them. */}}
+{{- define "btrlog.selector" -}}
+app.kubernetes.io/name: btrlog
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "btrlog.labels" -}}
+{{ include "btrlog.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- define "btrlog.image" -}}
+{{- with .Values.image -}}
+{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The names of all pods, separated by spaces. A pod's name is also its node's name. */}}
+{{- define "btrlog.pods" -}}
+{{- $pods := list }}
+{{- range $zone := .Values.zones }}
+{{- range until (int $zone.replicas) }}
+{{- $pods = append $pods (printf "%s-%s-%d" $.Release.Name $zone.name .) }}
+{{- end }}
+{{- end }}
+{{- join " " $pods }}
+{{- end }}

@@ -1,0 +1,21 @@
+{{- if .Values.networkPolicy.enabled }}
+# Outgoing traffic is not limited, because a policy cannot name an object store.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .Release.Name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "btrlog.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "btrlog.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {{- include "btrlog.selector" . | nindent 14 }}
+        {{- with .Values.networkPolicy.from }}{{ toYaml . | nindent 8 }}{{ end }}
+      ports:
+        - {protocol: TCP, port: {{ .Values.port }}}
+        - {protocol: UDP, port: {{ .Values.port }}, endPort: {{ add .Values.port .Values.udpPorts -1 }}}
+{{- end }}

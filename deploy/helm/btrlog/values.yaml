@@ -1,0 +1,88 @@
+# docs/KUBERNETES.md explains these values. You must set store, image.repository, storage.className and zones.
+
+# The cluster's object store, such as s3://bucket/prefix?region=eu-west-1.
+store: ""
+
+image:
+  repository: ""
+  # The default tag is the chart's version. A digest takes precedence over the tag.
+  tag: ""
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Each node claims one volume. Kubernetes does not allow changing className or size later.
+storage:
+  # A class of local disks with volumeBindingMode: WaitForFirstConsumer.
+  className: ""
+  size: 100Gi
+  # The node's --disk-budget, such as 90GiB. Set it if the volume shares its file system with others.
+  budget: ""
+
+# Each entry becomes a StatefulSet with the pods RELEASE-NAME-0, RELEASE-NAME-1, and so on. "zone" is the value of
+# zoneLabel on the entry's machines, and the nodes' --zone. For example:
+#   - {name: a, zone: eu-west-1a, replicas: 1}
+zones: []
+zoneLabel: topology.kubernetes.io/zone
+
+# An upgrade may remove only the pods listed here. List a pod after "btrlog cluster drain" has emptied it.
+drained: []
+
+credentials:
+  # Each node has a Secret. Its name is the pod's name plus this suffix.
+  secretSuffix: -credentials
+  # The keys that are mounted, if the Secret has them.
+  files: [ca.crt, tls.crt, tls.key, token.pub, issuers.json, kubernetes.jwks]
+  # Run without credentials. Whoever reaches a pod can then read, change and delete every log.
+  insecure: false
+
+# The name of a Secret whose keys become environment variables, such as AWS_SECRET_ACCESS_KEY.
+storeSecret: ""
+
+# The TCP port, and the first of the shards' UDP ports.
+port: 4460
+shards: 1
+# How many UDP ports the NetworkPolicy opens. It must cover every shard that a node has ever had.
+udpPorts: 16
+# The node's --replace-after, such as 30m; -1s means never. If it is empty, the node's default applies.
+replaceAfter: ""
+# More flags of "btrlog node", such as --compress=zstd.
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# These are both requests and limits, which gives the pods the Guaranteed class. With whole CPUs and the kubelet's
+# static CPU manager, a node has its cores to itself.
+resources:
+  cpu: 2
+  memory: 1Gi
+
+# This avoids the pod network. It needs the Pod Security level "privileged", and most network plugins then ignore the
+# NetworkPolicy.
+hostNetwork: false
+
+networkPolicy:
+  enabled: true
+  # Who may reach the nodes, besides the nodes themselves. The default is every pod of the namespace.
+  from:
+    - podSelector: {}
+
+serviceAccount:
+  # For workload identity, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
