@@ -38,6 +38,22 @@ groups:
         annotations:
           summary: "Logs in {{ $labels.job }} survive fewer failures than their profile promises."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/below-profile.md
+      - alert: BtrlogHealerWaiting
+        expr: max by (job) (btrlog_heal_waiting) == 1
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "The healer of {{ $labels.job }} replaces no node, because too many nodes are silent."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/healer-waiting.md
+      - alert: BtrlogHealerBlocked
+        expr: max by (job) (btrlog_heal_logs_blocked) > 0
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The healer of {{ $labels.job }} cannot move {{ $value }} logs."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/below-profile.md
 
   - name: btrlog-nodes
     rules:

@@ -58,6 +58,32 @@ tests:
       - {eval_time: 70m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogBelowProfile"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogHealerWaiting
+    interval: 1m
+    input_series:
+      - series: 'btrlog_heal_waiting{job="btrlog",instance="n1"}'
+        values: 0x9 1x6
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHealerWaiting"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHealerWaiting"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHealerWaiting"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogHealerBlocked
+    interval: 1m
+    input_series:
+      - series: 'btrlog_heal_logs_blocked{job="btrlog",instance="n1"}'
+        values: 0x9 1x31
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHealerBlocked"})',
+         exp_samples: []}
+      - {eval_time: 39m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHealerBlocked"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 40m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogHealerBlocked"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogClusterDown, the last node goes down
     interval: 1m
     input_series:

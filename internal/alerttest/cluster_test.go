@@ -37,13 +37,14 @@ type cluster struct {
 	secure   bool
 	flags    []string
 	nodes    []*node
-	other    string // a second build of the command, if the scenario needs one
 	bucket   string // the object store's directory
 	store    *faulty.Store
 	storeURL string
 	outage   atomic.Bool // the object store drops every connection
 	client   *btrlog.Client
 	steady   *btrlog.Writer
+
+	fastClock, lastRelease string // other builds of the command, if the scenario needs them
 }
 
 type node struct {
@@ -111,6 +112,9 @@ func (c *cluster) restart(n *node, program string, flags ...string) {
 	}
 	args := append([]string{"node", "--id", n.id, "--zone", n.zone, "--dir", n.dir, "--listen", n.address,
 		"--store", c.storeURL, "--segment-file", "20MiB", "--json"}, c.flags...)
+	if program != c.lastRelease { // nodes of one host fail together, so give each a host of its own
+		args = append(args, "--host-id", n.id)
+	}
 	if c.secure {
 		args = append(args, "--credentials", n.credentials)
 	}

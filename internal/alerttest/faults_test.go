@@ -24,9 +24,12 @@ import (
 )
 
 var scenarios = []scenario{
+	{name: "no-spare", zones: "abc", flags: []string{"--replace-after", "10s"}, steps: []step{
+		{kill(2), []string{"BtrlogHealerBlocked"}},
+	}},
 	{name: "kill", zones: "abc", steps: []step{
 		{kill(2), []string{"BtrlogNodeDown", "BtrlogScrapeFailing", "BtrlogZoneLossWouldBlock", "BtrlogBelowProfile"}},
-		{kill(1), []string{"BtrlogQuorumLost", "BtrlogClientWindowFull"}},
+		{kill(1), []string{"BtrlogQuorumLost", "BtrlogHealerWaiting", "BtrlogClientWindowFull"}},
 		{kill(0), []string{"BtrlogClusterDown"}},
 	}},
 	// Without a failing archive, the survivors would save the records within seconds.
@@ -68,11 +71,11 @@ var scenarios = []scenario{
 		{func(c *cluster) { c.restart(c.nodes[0], c.program, "--auth", "transitional") },
 			[]string{"BtrlogInsecureMode"}},
 	}},
-	{name: "clock", zones: "abc", prepare: func(c *cluster) { c.other = buildWithFastClock(c.t) }, steps: []step{
+	{name: "clock", zones: "abc", prepare: func(c *cluster) { c.fastClock = buildWithFastClock(c.t) }, steps: []step{
 		{skewClock, []string{"BtrlogClockSkew"}},
 	}},
 	{name: "upgrade", zones: "bc", prepare: upgradeFromLastRelease, steps: []step{
-		{func(c *cluster) { c.restart(c.nodes[0], c.other) }, []string{"BtrlogVersionSkew"}},
+		{func(c *cluster) { c.restart(c.nodes[0], c.lastRelease) }, []string{"BtrlogVersionSkew"}},
 	}},
 }
 
@@ -156,8 +159,8 @@ func delayWrites(d time.Duration) func(*cluster) {
 	}
 }
 
-// frame encodes an append of the steady writer's first LSN, with the given bytes.
-func (c *cluster) frame(record []byte) []byte {
+// frame encodes an append of a writer's first LSN, with the given bytes.
+func (c *cluster) frame(w *btrlog.Writer, record []byte) []byte {
 	var ready struct {
 		Cluster string `json:"cluster_id"`
 	}
@@ -167,7 +170,7 @@ func (c *cluster) frame(record []byte) []byte {
 	must(c.t, json.NewDecoder(resp.Body).Decode(&ready))
 	id, err := strconv.ParseUint(ready.Cluster, 16, 64)
 	must(c.t, err)
-	info := c.steady.Info()
+	info := w.Info()
 	frame, err := wire.AppendFrame(nil, wire.ClusterID(id), 0, &protocol.Append{
 		Log: protocol.LogID(info.ID), Epoch: protocol.Epoch(info.Epoch), Label: protocol.Epoch(info.Epoch),
 		Incarnation: protocol.Incarnation(info.Nodes[0].Incarnation), First: 1, Count: 1, SegStart: 1,
@@ -193,14 +196,20 @@ func (c *cluster) post(ctx context.Context, frame []byte) {
 
 // flood sends more appends than a shard's inbox holds.
 func flood(c *cluster) {
-	frame := c.frame(make([]byte, 4<<20))
+	frame := c.frame(c.steady, make([]byte, 4<<20))
 	for range 24 {
 		c.every(time.Second, func(ctx context.Context) { c.post(ctx, frame) })
 	}
 }
 
 // appendAsClone sends what a clone of the writer's machine would: other bytes under a used LSN.
-func appendAsClone(c *cluster) { c.post(c.t.Context(), c.frame([]byte("record  clone"))) }
+func appendAsClone(c *cluster) {
+	w := c.newLog("cloned", btrlog.LogOptions{FlushAge: -1}) // nodes compare only unarchived records
+	lsn, err := w.Append(c.t.Context(), []byte("original"))
+	must(c.t, errors.Join(err, w.Sync(c.t.Context(), lsn)))
+	frame := c.frame(w, []byte("impostor"))
+	c.every(time.Second, func(ctx context.Context) { c.post(ctx, frame) })
+}
 
 // compete lets two clients take one log from each other, as two primaries of a database would.
 func compete(c *cluster) {
@@ -256,13 +265,13 @@ func renew(life string) func(*cluster) {
 // skewClock gives one node a fast clock. The alert must name that node alone.
 func skewClock(c *cluster) {
 	n := c.nodes[1]
-	c.restart(n, c.other)
+	c.restart(n, c.fastClock)
 	c.await(fmt.Sprintf(`btrlog_node_clock_skew_seconds{JOB, instance=%q} > 110 < 130
 		and on () count(abs(btrlog_node_clock_skew_seconds{JOB}) > 1) == 1`, n.address))
 }
 
 // upgradeFromLastRelease lets the last release create the cluster, so that a node can roll back.
 func upgradeFromLastRelease(c *cluster) {
-	c.other = buildLastRelease(c.t)
-	c.restart(c.addNode("a", c.other), c.program)
+	c.lastRelease = buildLastRelease(c.t)
+	c.restart(c.addNode("a", c.lastRelease), c.program)
 }
