@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
@@ -84,6 +85,7 @@ type cluster struct {
 	net               *network
 	authority         *authority // nil without --secure
 	store             *process
+	catalog           *btrlog.Client // reads metadata from the store's directory, so no fault affects it
 	nodes             map[string]*node
 	clients           map[string]*clientHost
 	histories         []string
@@ -131,6 +133,13 @@ func (c *cluster) start(ctx context.Context) error {
 	if err := c.each(allNodes, func(name string) error { return c.startNode(ctx, name) }); err != nil {
 		return err
 	}
+	objects, err := localdir.Open(storeDir, localdir.Options{})
+	if err != nil {
+		return err
+	}
+	if c.catalog, err = btrlog.Connect(ctx, btrlog.Config{Store: objects}); err != nil {
+		return err
+	}
 	for i, name := range clients {
 		// One client accesses the store directly. The other reaches it through the nodes.
 		args := []string{"--store", "http://" + c.net.byName["store"].addr()}
@@ -165,6 +174,7 @@ func (c *cluster) startNode(ctx context.Context, name string) error {
 	}
 	p, err := n.host.spawn(c.dir, name, c.binary, "node", "--id", name, "--dir", n.dir, "--listen", n.host.addr(),
 		"--store", "http://"+c.net.byName["store"].addr(), "--segment-file", "20MiB",
+		"--zone", zoneOf(name), "--host-id", name, "--replace-after", replaceAfter.String(),
 		"--json", "--start-timeout", startLimit.String(), security)
 	if err != nil {
 		return err
@@ -363,6 +373,9 @@ func (c *cluster) stop() {
 		})
 	}
 	wg.Wait()
+	if c.catalog != nil {
+		_ = c.catalog.Close() // it has only read
+	}
 	if c.store != nil {
 		c.store.kill()
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog/torture/fabric"
@@ -20,6 +21,9 @@ const replaceLimit = 60 * time.Second
 
 // inject injects a fault. The returned function removes it and waits until all processes run again.
 func (t *trial) inject(ctx context.Context, f fault) (heal func() error, err error) {
+	if f.Kind.moves() {
+		return t.injectMove(ctx, f)
+	}
 	c, net := t.cluster, t.cluster.net
 	var hosts []*host
 	for _, n := range f.Nodes {
@@ -236,10 +240,13 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 		paused.pause()
 		defer paused.resume()
 	}
-	to := name
 	if f.Kind == wipeReplace {
-		to = f.To
-	} else if err := t.cluster.startNode(ctx, name); err != nil {
+		if err := t.replace(ctx, name, f.To); err != nil {
+			return err
+		}
+		t.members[slices.Index(t.members, name)] = f.To
+	}
+	if err := t.cluster.startNode(ctx, name); err != nil {
 		return err
 	}
 	if f.Kind == wipePause {
@@ -249,7 +256,13 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 		}
 		t.cluster.nodes[f.Nodes[1]].process().resume()
 	}
-	// Active logs use their current writer. The other logs get a temporary one.
+	// After a replacement, this concerns only the logs that had the spare already.
+	return t.replace(ctx, name, name)
+}
+
+// replace has the clients replace a node in all logs. Active logs use their current writer. The
+// other logs get a temporary one.
+func (t *trial) replace(ctx context.Context, name, to string) error {
 	byClient := map[string][]string{}
 	for _, l := range t.logs {
 		byClient[l.owner] = append(byClient[l.owner], l.Name)
@@ -263,14 +276,6 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 	})
 	if err != nil {
 		return fmt.Errorf("replace %s by %s: %w", name, to, err)
-	}
-	if f.Kind == wipeReplace {
-		for i, m := range t.members {
-			if m == name {
-				t.members[i] = to
-			}
-		}
-		return t.cluster.startNode(ctx, name)
 	}
 	return nil
 }

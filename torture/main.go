@@ -1,8 +1,8 @@
 //go:build linux
 
-// Command torture injects faults into a cluster of real processes. The cluster has four log nodes,
-// an object store and two clients. Each process runs in its own network namespace, and a user-space
-// switch connects them.
+// Command torture injects faults into a cluster of real processes. The cluster has nine log nodes
+// in three zones, an object store and two clients. Each process runs in its own network namespace,
+// and a user-space switch connects them.
 //
 // A seed determines the faults, which alternate with fault-free periods. At the end, the command
 // checks the clients' histories. See docs/TORTURE.md for details.
@@ -116,7 +116,7 @@ func dispatch(args []string) error {
 }
 
 // slack returns how long a run may take in addition to its schedule.
-func slack(duration time.Duration) time.Duration { return 3*time.Minute + duration/2 }
+func slack(duration time.Duration) time.Duration { return 3*time.Minute + duration }
 
 func torture(o *options, p plan) (err error) {
 	var out io.Writer = os.Stdout
@@ -208,6 +208,8 @@ func (t *trial) judge(o *options, runErr error) error {
 	}
 	r := evaluate(t.plan, t.windows, t.logs, events, t.stalls)
 	r.Frames, r.Secure = t.cluster.net.sw.Counts(), o.secure
+	r.activity = t.tally.sum()
+	r.covers(t.plan)
 	if runErr != nil {
 		r.violate("the run did not go through: %v", runErr)
 	}

@@ -45,6 +45,13 @@ const (
 	fileMissing      kind = "file-missing"
 	renewal          kind = "renewal"
 	caRotation       kind = "ca-rotation"
+	zoneCut          kind = "zone-cut"
+	drain            kind = "drain"
+	deadReturn       kind = "dead+return"
+	deadWipe         kind = "dead+wipe"
+	deadReplace      kind = "dead+replace"
+	leaderKill       kind = "leader-kill"
+	resize           kind = "resize"
 )
 
 // kinds lists and describes all faults.
@@ -78,6 +85,13 @@ var kinds = []struct {
 	{addressSwap, "kill -9 of two nodes; they start again at each other's address"},
 	{bitFlip, "kill -9 of two nodes; one bit flips on each disk, in different records, and they start again"},
 	{fileMissing, "kill -9 of one node; its newest segment file is gone when it starts again"},
+	{zoneCut, "a zone's nodes and its client are cut off until the logs have left the zone, and come back"},
+	{drain, "one node is drained, and then undrained"},
+	{deadReturn, "kill -9 of one node; it returns with its disk after the healer has replaced it"},
+	{deadWipe, "the same, but it returns with an empty disk"},
+	{deadReplace, "kill -9 of one node and 'btrlog cluster replace'; it returns and is undrained"},
+	{leaderKill, "kill -9 of the healer's leader during a drain"},
+	{resize, "active and idle logs get another profile"},
 	{renewal, "all certificates and tokens are replaced, again and again"},
 	{caRotation, "the CA and the token key are replaced, with two of each in between"},
 }
@@ -87,8 +101,16 @@ func (k kind) rotates() bool { return k == renewal || k == caRotation }
 
 // losesData reports whether the fault makes a node lose data.
 func (k kind) losesData() bool {
-	return slices.Contains([]kind{wipeAdopt, wipeReplace, wipePause, bitFlip, fileMissing}, k)
+	return slices.Contains([]kind{wipeAdopt, wipeReplace, wipePause, bitFlip, fileMissing, deadWipe}, k)
 }
+
+// moves reports whether the fault makes the healer move logs.
+func (k kind) moves() bool {
+	return k.outlasts() || slices.Contains([]kind{drain, deadReplace, leaderKill, resize}, k)
+}
+
+// outlasts reports whether the fault lasts for longer than replaceAfter.
+func (k kind) outlasts() bool { return k == zoneCut || k == deadReturn || k == deadWipe }
 
 // fault is one window of the schedule.
 type fault struct {
@@ -96,9 +118,10 @@ type fault struct {
 	// At is the planned start time, and For is the duration.
 	At  time.Duration `json:"at_ns"`
 	For time.Duration `json:"for_ns"`
-	// Nodes and Client are the targets of the fault. To is the replacement node.
+	// Nodes, Zone and Client are the targets of the fault. To is the replacement node.
 	Nodes  []string          `json:"nodes,omitempty"`
 	To     string            `json:"to,omitempty"`
+	Zone   string            `json:"zone,omitempty"`
 	Client string            `json:"client,omitempty"`
 	Rough  fabric.Conditions `json:"rough,omitzero"`
 	Jump   time.Duration     `json:"jump_ns,omitempty"`
@@ -123,18 +146,30 @@ const (
 	settleTime  = 3 * time.Second // after each window, counted with it
 	leastWindow = 4 * time.Second
 	mostWindow  = 7 * time.Second
+	// replaceAfter is the nodes' --replace-after. Only the faults that are meant to outlast it do.
+	replaceAfter = 10 * time.Second
+	// longRun is the duration from which a plan has every kind of fault.
+	longRun = 10 * time.Minute
 )
 
+// Each zone has a member, a partner and a spare. New logs are on the members, and the larger
+// profiles also use the partners. A member and its spare can change places.
 var (
-	allNodes = []string{"n1", "n2", "n3", "n4"}
-	smallFS  = []string{"n3", "n4"} // nodes on a small tmpfs; one of them is always in use
+	zones    = []string{"a", "b", "c"}
+	allNodes = []string{"n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9"}
+	partners = allNodes[3:6]
+	smallFS  = []string{"n3", "n6", "n9"} // nodes on a small tmpfs; one of them is always a member
 	clients  = []string{"c1", "c2"}
 )
+
+// zoneOf returns the zone of a node or a client. Numbers 1, 4 and 7 are in the first zone.
+func zoneOf(name string) string { return zones[int(name[1]-'1')%len(zones)] }
 
 // plan is the schedule of a run: a pure function of its arguments.
 type plan struct {
 	Seed     uint64        `json:"seed"`
 	Duration time.Duration `json:"duration_ns"`
+	Kinds    []kind        `json:"kinds"`
 	Faults   []fault       `json:"faults"`
 }
 
@@ -161,10 +196,10 @@ func kindsOf(only []string, moveClocks, secure bool) ([]kind, error) {
 // makePlan generates the schedule. Every kind occurs once before any repeats. A node kill comes
 // first and a CA rotation second, if they are enabled, so that short runs have them too.
 func makePlan(seed uint64, duration time.Duration, from []kind) plan {
-	p := plan{Seed: seed, Duration: duration}
+	p := plan{Seed: seed, Duration: duration, Kinds: from}
 	r := rand.New(rand.NewPCG(seed, 1))
 	members := slices.Clone(allNodes[:3])
-	spare := allNodes[3]
+	spares := slices.Clone(allNodes[6:])
 	var deck []kind
 	for at := controlTime; ; {
 		if len(deck) == 0 {
@@ -184,39 +219,9 @@ func makePlan(seed uint64, duration time.Duration, from []kind) plan {
 			For:  (leastWindow + time.Duration(r.Int64N(int64(mostWindow-leastWindow)))).Round(time.Millisecond),
 		}
 		deck = deck[1:]
-		i := r.IntN(3)
-		switch f.Kind {
-		case nodeKill, nodeKillTakeover, nodePause, nodeCut, nodeDeaf, nodeMute, wipeAdopt, fileMissing:
-			f.Nodes = []string{members[i]}
-		case clockJump:
-			f.Nodes = []string{members[i]}
-			f.Jump = time.Duration(1+r.IntN(3600)) * time.Second
-			if r.IntN(3) == 0 {
-				f.Jump *= 24 * 365
-			}
-			if r.IntN(2) == 0 {
-				f.Jump = -f.Jump
-			}
-		case quorumPause, wipePause, addressSwap, bitFlip:
-			f.Nodes = []string{members[i], members[(i+1)%3]}
-		case allKill:
-			f.Nodes = slices.Clone(members)
-		case wipeReplace:
-			f.Nodes, f.To = []string{members[i]}, spare
-			members[i], spare = spare, members[i]
-		case diskFull:
-			for !slices.Contains(smallFS, members[i]) {
-				i = (i + 1) % 3
-			}
-			f.Nodes = []string{members[i]}
-		case clientCut, clientPause, clientKill:
-			f.Client = clients[r.IntN(2)]
-		case roughNetwork:
-			f.Rough = drawRough(r)
-		}
-		if f.Kind == storm {
-			f.Nodes = []string{members[i]}
-			f.Rough = drawRough(r)
+		f.aim(r, members, spares)
+		if f.Kind.outlasts() {
+			f.For += replaceAfter
 		}
 		f.Steps = drawSteps(r, f.Kind, f.For, members)
 		f.Rotate = len(p.Faults)%2 == 1
@@ -226,6 +231,49 @@ func makePlan(seed uint64, duration time.Duration, from []kind) plan {
 		}
 		p.Faults = append(p.Faults, f)
 		at += controlTime
+	}
+}
+
+// aim chooses the targets of a fault. It updates members and spares if the fault swaps them.
+func (f *fault) aim(r *rand.Rand, members, spares []string) {
+	i := r.IntN(3)
+	switch f.Kind {
+	case nodeKill, nodeKillTakeover, nodePause, nodeCut, nodeDeaf, nodeMute, wipeAdopt, fileMissing,
+		drain, deadReturn, deadWipe, leaderKill:
+		f.Nodes = []string{members[i]}
+	case deadReplace:
+		f.Nodes, f.To = []string{members[i]}, spares[i]
+	case zoneCut:
+		f.Zone = zones[i]
+	case clockJump:
+		f.Nodes = []string{members[i]}
+		f.Jump = time.Duration(1+r.IntN(3600)) * time.Second
+		if r.IntN(3) == 0 {
+			f.Jump *= 24 * 365
+		}
+		if r.IntN(2) == 0 {
+			f.Jump = -f.Jump
+		}
+	case quorumPause, wipePause, addressSwap, bitFlip:
+		f.Nodes = []string{members[i], members[(i+1)%3]}
+	case allKill:
+		f.Nodes = slices.Clone(allNodes)
+	case wipeReplace:
+		f.Nodes, f.To = []string{members[i]}, spares[i]
+		members[i], spares[i] = spares[i], members[i]
+	case diskFull:
+		for !slices.Contains(smallFS, members[i]) {
+			i = (i + 1) % 3
+		}
+		f.Nodes = []string{members[i]}
+	case clientCut, clientPause, clientKill:
+		f.Client = clients[r.IntN(2)]
+	case roughNetwork:
+		f.Rough = drawRough(r)
+	}
+	if f.Kind == storm {
+		f.Nodes = []string{members[i]}
+		f.Rough = drawRough(r)
 	}
 }
 
@@ -276,6 +324,9 @@ func (f fault) String() string {
 	}
 	if f.To != "" {
 		s += " by " + f.To
+	}
+	if f.Zone != "" {
+		s += " " + f.Zone
 	}
 	if f.Client != "" {
 		s += " " + f.Client

@@ -78,18 +78,22 @@ func TestPlanIsWithinTheFailureModel(t *testing.T) {
 		last := time.Duration(0)
 		for i, f := range p.Faults {
 			where := fmt.Sprintf("seed %d, fault %d, %v", seed, i+1, f)
-			if f.At < last+controlTime || f.For < leastWindow || f.For > mostWindow ||
+			holds := f.For
+			if f.Kind.outlasts() {
+				holds -= replaceAfter
+			}
+			if f.At < last+controlTime || holds < leastWindow || holds > mostWindow ||
 				f.At+f.For+settleTime > p.Duration {
 				t.Fatalf("%s: at %v for %v, the one before ended at %v", where, f.At, f.For, last)
 			}
 			last = f.At + f.For + settleTime
 			for _, n := range f.Nodes {
-				if !members[n] {
+				if !members[n] && f.Kind != allKill {
 					t.Fatalf("%s hits %s, which holds nothing", where, n)
 				}
 			}
 			switch f.Kind {
-			case wipeAdopt, wipeReplace:
+			case wipeAdopt, wipeReplace, deadWipe:
 				if len(f.Nodes) != 1 {
 					t.Fatalf("%s wipes %d disks at once", where, len(f.Nodes))
 				}
@@ -106,10 +110,10 @@ func TestPlanIsWithinTheFailureModel(t *testing.T) {
 					t.Fatalf("%s jumps by %v", where, f.Jump)
 				}
 			}
+			if f.To != "" && (members[f.To] || slices.Contains(partners, f.To) || zoneOf(f.To) != zoneOf(f.Nodes[0])) {
+				t.Fatalf("%s: %s is not the zone's spare", where, f.To)
+			}
 			if f.Kind == wipeReplace {
-				if members[f.To] {
-					t.Fatalf("%s: %s is no spare", where, f.To)
-				}
 				delete(members, f.Nodes[0])
 				members[f.To] = true
 			}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"slices"
@@ -47,8 +48,8 @@ func damageOf(s *btrnode.Status) (out []damage, err error) {
 	return out, nil
 }
 
-// damage asks the node, from its own host, what its disk has lost.
-func (n *node) damage(ctx context.Context, a *authority) ([]damage, error) {
+// get sends a request to the node from its own host, so that no fault of the network affects it.
+func (n *node) get(ctx context.Context, a *authority, path string) ([]byte, error) {
 	base := &http.Transport{DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 			n.host.in(func() { conn, err = new(net.Dialer).DialContext(ctx, network, address) })
@@ -58,7 +59,7 @@ func (n *node) damage(ctx context.Context, a *authority) ([]damage, error) {
 	if a != nil {
 		client.Transport = auth.NewTransport(a.admin, base)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.host.addr()+btrnode.StatusPath, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.host.addr()+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -68,13 +69,26 @@ func (n *node) damage(ctx context.Context, a *authority) ([]damage, error) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("status of %s: %s", n.host.name, resp.Status)
+		return nil, fmt.Errorf("%s of %s: %s", path, n.host.name, resp.Status)
+	}
+	return io.ReadAll(resp.Body)
+}
+
+// damage asks a node what its disk has lost. It ignores logs that have moved to other nodes.
+func (t *trial) damage(ctx context.Context, name string) ([]damage, error) {
+	body, err := t.cluster.nodes[name].get(ctx, t.cluster.authority, btrnode.StatusPath)
+	if err != nil {
+		return nil, err
 	}
 	s := new(btrnode.Status)
-	if err := json.NewDecoder(resp.Body).Decode(s); err != nil {
-		return nil, fmt.Errorf("status of %s: %w", n.host.name, err)
+	if err := json.Unmarshal(body, s); err != nil {
+		return nil, fmt.Errorf("status of %s: %w", name, err)
 	}
-	return damageOf(s)
+	all, err := damageOf(s)
+	return slices.DeleteFunc(all, func(d damage) bool {
+		on, err := t.nodesOf(ctx, d.log)
+		return err == nil && !slices.Contains(on, name)
+	}), err
 }
 
 // repaired waits until the nodes with damaged disks have restored everything, or the archive has
@@ -93,7 +107,7 @@ func (t *trial) repaired(ctx context.Context) error {
 	taken := false
 	for _, name := range t.damaged {
 		for {
-			left, err := t.cluster.nodes[name].damage(ctx, t.cluster.authority)
+			left, err := t.damage(ctx, name)
 			if err == nil && len(left) == 0 {
 				break
 			}

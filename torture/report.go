@@ -12,6 +12,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/torture/fabric"
 	"github.com/btrlog/btrlog/torture/history"
 )
@@ -38,6 +39,8 @@ type row struct {
 	Reads   int     `json:"reads"` // answered point reads and tails
 	NoReply int     `json:"reads_without_answer"`
 	GapMs   float64 `json:"longest_gap_ms"`
+	// CheapGapMs is the gap of the logs with the cheap profile, which pause whenever a node fails.
+	CheapGapMs float64 `json:"longest_gap_of_cheap_logs_ms"`
 	// WakeMs and DiskMs are the probe's longest wake-up delay and synced write in these windows.
 	WakeMs float64 `json:"longest_wake_up_ms"`
 	DiskMs float64 `json:"longest_forced_write_ms"`
@@ -62,6 +65,8 @@ type result struct {
 	Failed     int           `json:"failed"`
 	Followed   int           `json:"records_followed"`
 	Scanned    int           `json:"records_in_the_end"`
+	Ended      int           `json:"writers_ended"`
+	activity
 	// UnknownOutside is the share of appends with an unknown outcome that began in no fault window.
 	UnknownOutside float64       `json:"unknown_outside_windows"`
 	Frames         fabric.Counts `json:"frames"`
@@ -146,6 +151,7 @@ func (r *result) count(l *history.Log) {
 		}
 	}
 	r.Acked += acked
+	r.Ended += len(l.Ends)
 	for _, f := range l.Follows {
 		r.Followed += len(f)
 	}
@@ -191,7 +197,11 @@ func (r *result) rows(windows []window, logs map[string]*history.Log, stalls []s
 			}
 			k.add(w, l)
 			gap, n := longestGap(w, acks[a.Name], a.Stopped)
-			k.GapMs = max(k.GapMs, ms(gap))
+			if a.Profile == btrlog.SurviveZoneAndNodeCheap {
+				k.CheapGapMs = max(k.CheapGapMs, ms(gap))
+			} else {
+				k.GapMs = max(k.GapMs, ms(gap))
+			}
 			if w.Kind == control && n == 0 {
 				r.violate("%s: no append was acknowledged in the control window before fault %d: "+
 					"what is healed must serve", a.Name, i/2+1)
@@ -335,20 +345,47 @@ func (r *result) demands() {
 	}
 }
 
+// covers fails a long run that has not exercised everything that its plan was meant to.
+func (r *result) covers(p plan) {
+	if p.Duration < longRun {
+		return
+	}
+	for _, k := range p.Kinds {
+		if !slices.ContainsFunc(r.Rows, func(w *row) bool { return w.Kind == k }) {
+			r.violate("the fault %s never happened", k)
+		}
+	}
+	moves := slices.ContainsFunc(p.Kinds, kind.moves)
+	if moves && r.ByWriters == 0 {
+		r.violate("no writer ever moved its log")
+	}
+	if moves && r.ByMaintenance == 0 {
+		r.violate("maintenance never moved a log")
+	}
+	if r.Forwarded == 0 {
+		r.violate("no message was ever forwarded")
+	}
+}
+
 func (r *result) print(w io.Writer) {
-	fmt.Fprintf(w, "\n%-19s %7s %8s %7s %6s %8s %8s %11s %9s %9s   %s\n",
+	fmt.Fprintf(w, "\n%-19s %7s %8s %7s %6s %8s %8s %11s %11s %9s %9s   %s\n",
 		"kind", "windows", "appends", "unknown", "failed", "reads", "no reply",
-		"longest gap", "p50", "p99", "machine: wake-up, forced write")
+		"longest gap", "cheap logs", "p50", "p99", "machine: wake-up, forced write")
 	for _, k := range r.Rows {
-		fmt.Fprintf(w, "%-19s %7d %8d %7d %6d %8d %8d %8.1f ms %6.2f ms %6.2f ms   %.1f ms, %.1f ms\n",
+		fmt.Fprintf(w, "%-19s %7d %8d %7d %6d %8d %8d %8.1f ms %8.1f ms %6.2f ms %6.2f ms   %.1f ms, %.1f ms\n",
 			k.Kind, k.Windows, k.Appends, k.Unknown, k.Failed, k.Reads,
-			k.NoReply, k.GapMs, float64(k.P50Us)/1000, float64(k.P99Us)/1000, k.WakeMs, k.DiskMs)
+			k.NoReply, k.GapMs, k.CheapGapMs,
+			float64(k.P50Us)/1000, float64(k.P99Us)/1000, k.WakeMs, k.DiskMs)
 	}
 	fmt.Fprintf(w, "\n%d logs, %d operations, %d of them checked by porcupine, %d histories with a planted lie "+
 		"rejected\n", r.Logs, r.Operations, r.Checked, r.Planted)
 	fmt.Fprintf(w, "%d appends: %d acknowledged, %d unknown, %d failed\n", r.Appends, r.Acked, r.Unknown, r.Failed)
 	fmt.Fprintf(w, "%d records followed, %d read in the end; unknown outside of fault windows: %.2f %%\n",
 		r.Followed, r.Scanned, 100*r.UnknownOutside)
+	fmt.Fprintf(w, "moves: %d by writers, %d by maintenance; %d forwarded packets\n",
+		r.ByWriters, r.ByMaintenance, r.Forwarded)
+	fmt.Fprintf(w, "%d writers ended; %d of %d logs were found at their profile in the end\n",
+		r.Ended, r.AtProfile, r.Logs)
 	fmt.Fprintf(w, "frames: %d, lost %d, cut %d, duplicated %d, reordered %d, overflow %d\n",
 		r.Frames.Sent, r.Frames.Lost, r.Frames.Cut, r.Frames.Duplicated,
 		r.Frames.Reordered, r.Frames.Overflow)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/torture/history"
 )
 
@@ -25,8 +26,10 @@ type window struct {
 // activeLog is a log of the workload.
 type activeLog struct {
 	Name    string
-	owner   string // the client that writes it, or is about to
-	Stopped int64  // when it was told to end; 0 while it is written
+	Profile btrlog.Profile // with which it was created
+	wanted  btrlog.Profile // after all resizes so far
+	owner   string         // the client that writes it, or is about to
+	Stopped int64          // when it was told to end; 0 while it is written
 }
 
 // trial is a run of the plan.
@@ -41,6 +44,7 @@ type trial struct {
 	began   int64
 	stalls  []stall
 	damaged []string // nodes whose disk was damaged at some time
+	tally   tally
 }
 
 const (
@@ -72,6 +76,7 @@ func (t *trial) run(ctx context.Context) error {
 		return err
 	}
 	defer func() { t.stalls = pr.close() }()
+	defer t.observe(ctx)
 	if err := t.rotate(ctx); err != nil {
 		return err
 	}
@@ -79,14 +84,13 @@ func (t *trial) run(ctx context.Context) error {
 		return err
 	}
 	for i, f := range t.plan.Faults {
-		if f.Kind.losesData() {
-			if err := t.repaired(ctx); err != nil {
-				return fmt.Errorf("before fault %d, %s: %w", i+1, f.Kind, err)
-			}
+		if err := t.prepareFor(ctx, f); err != nil {
+			return fmt.Errorf("before fault %d, %s: %w", i+1, f.Kind, err)
 		}
 		if err := t.window(control, 0, func() error { return t.wait(ctx, controlTime) }); err != nil {
 			return err
 		}
+		t.observe(ctx)
 		t.say("fault %d: %v", i+1, f)
 		err := t.window(f.Kind, i+1, func() error {
 			over := time.Now().Add(f.For)
@@ -112,10 +116,8 @@ func (t *trial) run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("fault %d, %s: %w", i+1, f.Kind, err)
 		}
-		if f.Rotate {
-			if err := t.rotate(ctx); err != nil {
-				return err
-			}
+		if err := t.refresh(ctx, f.Rotate); err != nil {
+			return err
 		}
 	}
 	if err := t.window(control, 0, func() error { return t.wait(ctx, controlTime) }); err != nil {
@@ -125,7 +127,35 @@ func (t *trial) run(ctx context.Context) error {
 		return err
 	}
 	t.say("the workload ends; every log is read whole by both clients")
-	return t.finish(ctx)
+	if err := t.finish(ctx); err != nil {
+		return err
+	}
+	if err := t.atProfiles(ctx); err != nil {
+		return err
+	}
+	t.tally.atProfile = len(t.logs)
+	return nil
+}
+
+// prepareFor keeps a fault within what the logs promise to survive. A log promises that only while
+// it is at its profile, and while its disks are whole.
+func (t *trial) prepareFor(ctx context.Context, f fault) error {
+	if !f.Kind.losesData() && !f.Kind.moves() {
+		return nil
+	}
+	if err := t.atProfiles(ctx); err != nil {
+		return err
+	}
+	return t.repaired(ctx)
+}
+
+// refresh switches to new logs if the plan says so, or if the next fault would miss the old ones.
+func (t *trial) refresh(ctx context.Context, planned bool) error {
+	strayed, err := t.strayed(ctx)
+	if err != nil || !planned && !strayed {
+		return err
+	}
+	return t.rotate(ctx)
 }
 
 func (t *trial) window(k kind, number int, body func() error) error {
@@ -136,22 +166,32 @@ func (t *trial) window(k kind, number int, body func() error) error {
 	return err
 }
 
-// rotate replaces the active logs with four new ones. Each client reads all of them. It writes two,
-// so that its packets carry messages of several logs.
+// profiles lists the profiles of the active logs.
+var profiles = []btrlog.Profile{"", "", btrlog.SurviveZone, btrlog.SurviveZoneAndNode, btrlog.SurviveZoneAndNodeCheap}
+
+// rotate replaces the active logs with new ones. Each client reads all of them. It writes two or
+// three, so that its packets carry messages of several logs.
 func (t *trial) rotate(ctx context.Context) error {
 	old := t.active
 	t.active = nil
-	for _, client := range slices.Concat(clients, clients) {
-		l := &activeLog{Name: fmt.Sprintf("%s.log-%03d", tenant, len(t.logs)+1), owner: client}
-		create := command{Do: "create", Log: l.Name, Nodes: slices.Clone(t.members)}
-		if err := t.cluster.clients[client].call(ctx, createLimit, create); err != nil {
+	var names []string
+	for _, p := range profiles {
+		l := &activeLog{Name: fmt.Sprintf("%s.log-%03d", tenant, len(t.logs)+1), Profile: p, wanted: p,
+			owner: clients[len(t.logs)%len(clients)]}
+		t.logs, t.active, names = append(t.logs, l), append(t.active, l), append(names, l.Name)
+	}
+	err := t.cluster.each(names, func(name string) error {
+		l := t.active[slices.Index(names, name)]
+		owner := t.cluster.clients[l.owner]
+		create := command{Do: "create", Log: name, Survive: l.Profile}
+		create.Nodes = nodesFor(l.Profile, t.members, len(t.logs))
+		if err := owner.call(ctx, createLimit, create); err != nil {
 			return err
 		}
-		if err := t.cluster.clients[client].call(ctx, createLimit, command{Do: "write", Log: l.Name}); err != nil {
-			return err
-		}
-		t.logs = append(t.logs, l)
-		t.active = append(t.active, l)
+		return owner.call(ctx, createLimit, command{Do: "write", Log: name})
+	})
+	if err != nil {
+		return err
 	}
 	if err := t.cluster.each(clients, func(client string) error { return t.readAll(ctx, client) }); err != nil {
 		return err

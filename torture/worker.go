@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -28,11 +29,12 @@ type command struct {
 	Logs []string `json:"logs,omitempty"`
 	// Nodes lists the nodes of a log to create. From and To are the old and the new node of a
 	// replacement.
-	Nodes    []string `json:"nodes,omitempty"`
-	From     string   `json:"from,omitempty"`
-	To       string   `json:"to,omitempty"`
-	On       bool     `json:"on,omitempty"`
-	LimitSec float64  `json:"limit_s,omitempty"` // how long it may take
+	Nodes    []string       `json:"nodes,omitempty"`
+	From     string         `json:"from,omitempty"`
+	To       string         `json:"to,omitempty"`
+	Survive  btrlog.Profile `json:"survive,omitempty"`
+	On       bool           `json:"on,omitempty"`
+	LimitSec float64        `json:"limit_s,omitempty"` // how long it may take
 }
 
 type answer struct {
@@ -72,7 +74,7 @@ func runWorker(args []string) error {
 	if *nodes != "" {
 		cfg.Nodes = strings.Split(*nodes, ",")
 	}
-	cfg.Opener = w.name
+	cfg.Opener, cfg.Zone = w.name, zoneOf(w.name)
 	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	var err error
 	if w.rec, err = history.Create(*path); err != nil {
@@ -130,8 +132,8 @@ func (w *worker) do(c command) error {
 	switch c.Do {
 	case "create":
 		return retry(ctx, func() error {
-			_, err := w.client.Create(ctx, c.Log,
-				btrlog.LogOptions{Nodes: c.Nodes, SegmentBytes: 1 << 20, FlushAge: 10 * time.Second})
+			_, err := w.client.Create(ctx, c.Log, btrlog.LogOptions{
+				Survive: c.Survive, Nodes: c.Nodes, SegmentBytes: 1 << 20, FlushAge: 10 * time.Second})
 			if errors.Is(err, btrlog.ErrExists) {
 				return nil // an earlier attempt created it
 			}
@@ -145,6 +147,8 @@ func (w *worker) do(c command) error {
 		w.startReading(c.Log)
 	case "end":
 		return w.end(ctx, c.Log)
+	case "commit":
+		return w.writing(c.Log).commits(ctx)
 	case "bulk":
 		w.bulk.Store(c.On)
 	case "replace":
@@ -236,10 +240,20 @@ func (w *worker) replaceOne(ctx context.Context, log, from, to string) error {
 	for _, n := range info.Nodes {
 		due = due || n.Name == from && (from != to || n.Replaced)
 	}
-	if !due {
+	if !due || from != to && slices.ContainsFunc(info.Nodes, func(n btrlog.NodeInfo) bool { return n.Name == to }) {
 		return nil
 	}
-	swap := map[string]string{from: to}
+	err = w.swap(ctx, log, map[string]string{from: to})
+	if errors.Is(err, btrlog.ErrInvalid) {
+		// The writer or the healer may have moved the log meanwhile.
+		if now, failed := w.client.Info(ctx, log); failed == nil && !slices.Equal(now.Nodes, info.Nodes) {
+			return w.replaceOne(ctx, log, from, to)
+		}
+	}
+	return err
+}
+
+func (w *worker) swap(ctx context.Context, log string, swap map[string]string) error {
 	// If the workload is about to open the log, wait for its writer. A second open would fence that
 	// writer permanently.
 	open := w.writing(log).wait(ctx)
@@ -248,29 +262,35 @@ func (w *worker) replaceOne(ctx context.Context, log, from, to string) error {
 	if open != nil {
 		return open.Reopen(try, btrlog.ReopenOptions{Replace: swap})
 	}
-	writer, err := w.client.OpenWriter(try, log, btrlog.WriterOptions{Replace: swap})
+	writer, _, err := w.open(try, log, btrlog.WriterOptions{Replace: swap})
 	if err != nil {
 		return err
 	}
 	return writer.Close(try)
 }
 
+// open opens a log, and returns the ID of that operation in the history.
+func (w *worker) open(ctx context.Context, log string, o btrlog.WriterOptions) (*btrlog.Writer, uint64, error) {
+	e := history.Event{Op: history.Open, Log: log}
+	e.ID = w.rec.Call(e)
+	writer, err := w.client.OpenWriter(ctx, log, o)
+	if err != nil {
+		e.Out, e.Err = history.Failed, err.Error()
+	} else {
+		info := writer.Info()
+		e.Out, e.LSN, e.Epoch = history.OK, uint64(info.Recovered), uint64(info.Epoch)
+	}
+	w.rec.Return(e)
+	return writer, e.ID, err
+}
+
 // settle opens the log again to resolve its undecided appends.
 func (w *worker) settle(ctx context.Context, log string) error {
 	return retry(ctx, func() error {
-		id := w.rec.Call(history.Event{Op: history.Open, Log: log})
-		writer, err := w.client.OpenWriter(ctx, log, btrlog.WriterOptions{})
+		writer, _, err := w.open(ctx, log, btrlog.WriterOptions{})
 		if err != nil {
-			w.rec.Return(history.Event{ID: id, Op: history.Open, Log: log, Out: history.Failed, Err: err.Error()})
 			return err
 		}
-		w.rec.Return(history.Event{
-			ID:  id,
-			Op:  history.Open,
-			Log: log,
-			Out: history.OK,
-			LSN: uint64(writer.Info().Recovered),
-		})
 		return writer.Close(ctx)
 	})
 }

@@ -17,7 +17,7 @@ import (
 
 const (
 	appendSlots = 3                     // concurrent appends per writer
-	appendPause = 8 * time.Millisecond  // between two appends of a slot
+	appendPause = 12 * time.Millisecond // between two appends of a slot
 	readPause   = 15 * time.Millisecond // between two point reads of one reader
 	tailPause   = 50 * time.Millisecond
 	appendLimit = 5 * time.Second // then the outcome is unknown
@@ -113,7 +113,7 @@ func (wr *writing) end(ctx context.Context) error {
 func (wr *writing) run() {
 	defer close(wr.done)
 	for wr.ctx.Err() == nil {
-		writer := wr.take()
+		writer, opened := wr.take()
 		if writer == nil {
 			select {
 			case <-time.After(20 * time.Millisecond):
@@ -126,6 +126,10 @@ func (wr *writing) run() {
 			wg.Go(func() { wr.slot(writer) })
 		}
 		wg.Wait()
+		if err := writer.Err(); err != nil {
+			wr.w.rec.Return(history.Event{
+				ID: opened, Op: history.End, Log: wr.log, Out: history.Failed, Err: err.Error()})
+		}
 		wr.mu.Lock()
 		wr.writer = nil
 		yielded := wr.yielded
@@ -147,27 +151,36 @@ func (wr *writing) run() {
 	}
 }
 
-// take opens the log.
-func (wr *writing) take() *btrlog.Writer {
+// take opens the log. It returns nil after a failure, and the ID of the open in the history.
+func (wr *writing) take() (*btrlog.Writer, uint64) {
 	ctx, cancel := context.WithTimeout(wr.ctx, openLimit)
 	defer cancel()
-	id := wr.w.rec.Call(history.Event{Op: history.Open, Log: wr.log})
-	writer, err := wr.w.client.OpenWriter(ctx, wr.log, btrlog.WriterOptions{})
+	writer, id, err := wr.w.open(ctx, wr.log, btrlog.WriterOptions{})
 	if err != nil {
-		wr.w.rec.Return(history.Event{ID: id, Op: history.Open, Log: wr.log, Out: history.Failed, Err: err.Error()})
-		return nil
+		return nil, id
 	}
-	wr.w.rec.Return(history.Event{
-		ID:  id,
-		Op:  history.Open,
-		Log: wr.log,
-		Out: history.OK,
-		LSN: uint64(writer.Info().Recovered),
-	})
 	wr.mu.Lock()
 	defer wr.mu.Unlock()
 	wr.writer = writer
-	return writer
+	return writer, id
+}
+
+// commits waits until another record is committed. It returns nil if this host does not write the
+// log.
+func (wr *writing) commits(ctx context.Context) error {
+	var first *btrlog.WriterInfo
+	for writer := wr.wait(ctx); writer != nil && ctx.Err() == nil; writer = wr.wait(ctx) {
+		if info := writer.Info(); first == nil {
+			first = &info
+		} else if info.Committed > first.Committed {
+			return nil
+		}
+		pause(ctx, 20*time.Millisecond)
+	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("the writer commits nothing: %w", ctx.Err())
+	}
+	return nil
 }
 
 // slot appends and syncs one record after the other while the writer lives.

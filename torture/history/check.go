@@ -30,8 +30,10 @@ func (f *found) add(format string, args ...any) {
 //   - The LSNs have no holes.
 //   - The log contains no invented, duplicated or failed appends.
 //   - Every reader saw a prefix of the final log.
+//   - No writer ended unless another user opened the log.
 func (l *Log) Check() []string {
 	f := &found{list: slices.Clone(l.Problems)}
+	l.ends(f)
 	truth := l.finals(f)
 	if truth != nil {
 		l.appends(f, truth)

@@ -26,7 +26,8 @@ type Op string
 
 // These are the recorded operations. Open is a call to OpenWriter, which finds the end of the log.
 // Final is the scan at the end of the run, with one event per record and one summary event. Follow
-// is the delivery of one record to a follower, and has no call event.
+// is the delivery of one record to a follower, and has no call event. End means that a writer
+// ended without being closed. It has no call event either, and has the ID of the writer's Open.
 const (
 	Append Op = "append"
 	Read   Op = "read"
@@ -34,6 +35,7 @@ const (
 	Open   Op = "open"
 	Follow Op = "follow"
 	Final  Op = "final"
+	End    Op = "end"
 )
 
 // Outcome is the result of an operation.
@@ -58,6 +60,8 @@ type Event struct {
 	LSN uint64  `json:"lsn,omitempty"` // for Tail and Open, the highest committed LSN
 	Val uint64  `json:"v,omitempty"`   // which record it is
 	Out Outcome `json:"out,omitempty"`
+	// Epoch is the epoch of the writer that an Open returned.
+	Epoch uint64 `json:"epoch,omitempty"`
 	// Bad is set if a read returned bytes that match no appended record.
 	Bad string `json:"bad,omitempty"`
 	Err string `json:"err,omitempty"`

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 )
 
 // Forever is the return time of an operation that never returned.
@@ -18,11 +19,23 @@ type Operation struct {
 	Op         Op
 	Call, Ret  int64 // ns; Ret is Forever for an open operation
 	LSN, Val   uint64
+	Epoch      uint64 // of a successful Open
 	Out        Outcome
 	Err        string
 	Bad        string
 	hasReturn  bool
+	deadBy     int64 // ns; when the client's process was gone at the latest
 	resolution resolution
+}
+
+// lastEventWithin bounds the time for which a process may run on after its last event.
+const lastEventWithin = int64(time.Second)
+
+// Ending is the end of a writer that nobody had closed.
+type Ending struct {
+	Writer Operation // the Open that returned the writer
+	At     int64     // ns
+	Err    string
 }
 
 // Log is everything that happened to one log.
@@ -32,6 +45,7 @@ type Log struct {
 	// Follows lists the records that each follower saw, in order. Finals lists the final scans.
 	Follows map[string][]Event
 	Finals  map[string][]Event
+	Ends    []*Ending
 	// Problems are contradictions within the history files.
 	Problems []string
 }
@@ -43,7 +57,9 @@ func Merge(clients [][]Event) []*Log {
 		open := make(map[uint64]*Operation)
 		order := []*Operation{}
 		names := make(map[*Operation]string)
+		last := int64(0)
 		for _, e := range events {
+			last = max(last, e.T)
 			l := logs[e.Log]
 			if l == nil {
 				l = &Log{Name: e.Log, Follows: make(map[string][]Event), Finals: make(map[string][]Event)}
@@ -55,6 +71,8 @@ func Merge(clients [][]Event) []*Log {
 					l.Follows[fmt.Sprintf("%s of client %d", e.Reader, client)], e)
 			case e.Op == Final:
 				l.Finals[e.Reader] = append(l.Finals[e.Reader], e)
+			case e.Op == End && open[e.ID] != nil:
+				l.Ends = append(l.Ends, &Ending{*open[e.ID], e.T, e.Err})
 			case e.Out == "":
 				o := &Operation{Client: client, Op: e.Op, Call: e.T, Ret: Forever, LSN: e.LSN, Val: e.Val, Out: Unknown}
 				open[e.ID] = o
@@ -72,7 +90,7 @@ func Merge(clients [][]Event) []*Log {
 					o.LSN = e.LSN
 				}
 				if o.Op == Tail || o.Op == Open {
-					o.LSN = e.LSN
+					o.LSN, o.Epoch = e.LSN, e.Epoch
 				}
 				if o.Op == Read {
 					o.Val = e.Val
@@ -85,6 +103,7 @@ func Merge(clients [][]Event) []*Log {
 		}
 		for _, o := range order {
 			l := logs[names[o]]
+			o.deadBy = last + lastEventWithin
 			l.Ops = append(l.Ops, *o)
 		}
 	}
