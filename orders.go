@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
@@ -35,6 +36,8 @@ const (
 	// nodes have said that they have no healer.
 	pollPause     = 200 * time.Millisecond
 	noHealerPause = 30 * time.Second
+	// lastCallPause bounds the doubling waits between calls to a healer that does not reply.
+	lastCallPause = 10 * time.Minute
 	// movesAtOnce bounds a client's concurrent moves, and so the memory for their copies.
 	movesAtOnce = 8
 	// maxClaims keeps a request's URL within a node's limit.
@@ -148,9 +151,25 @@ func (c *Client) learnNodes(addresses []string) {
 	s.SetFallbacks(urls)
 }
 
-// callHealer asks the healer to examine a log soon. A failure only delays that until the healer's
-// next round through all logs.
+// callHealer asks the healer to examine a log soon. If that fails, the client keeps asking in the
+// background. The failure that has moved a log often hides the healer too, and the log would stay
+// below its profile until the healer's next round through all logs.
 func (c *Client) callHealer(ctx context.Context, log string) {
+	if c.tellHealer(ctx, log) {
+		return
+	}
+	c.transport.Go(func() {
+		for pause := time.Second; pause <= lastCallPause && sleep(c.ctx, pause) == nil; pause *= 2 {
+			if c.tellHealer(c.ctx, log) {
+				return
+			}
+		}
+	})
+}
+
+// tellHealer makes one attempt for callHealer, and reports whether the healer got the request.
+func (c *Client) tellHealer(ctx context.Context, log string) bool {
+	var told atomic.Bool
 	nodes, _ := c.nodeRecords(ctx)
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -164,11 +183,13 @@ func (c *Client) callHealer(ctx context.Context, log string) {
 		wg.Go(func() {
 			if resp, err := c.ordersRequest(ctx, http.MethodPost, n.HTTP, url.Values{"log": {log}}); err == nil {
 				resp.Body.Close()
+				told.Store(true)
 				cancel()
 			}
 		})
 	}
 	wg.Wait()
+	return told.Load()
 }
 
 // obey hands an order to the writer of its log, and reports whether this client has one.
