@@ -108,6 +108,13 @@ func TestAForwarderSendsOnlyWithinItsZone(t *testing.T) {
 			return c.total("btrlog_node_forwarded_packets_total", outcome) > 0
 		})
 	}
+	n2 := wire.Peer{Incarnation: c.nodes["n2"].Incarnation(), Port: uint16(c.ports["n2"])}
+	twice := wire.Crossing{ReplyPort: port, Count: 2, Peers: [protocol.MaxForwarded]wire.Peer{n2, n2}}
+	packet := a.packet(&protocol.Watermark{Log: 12345, Epoch: 1, Incarnation: c.nodes["n1"].Incarnation()})
+	eventually(t, "a packet that names a peer twice is refused", func() bool {
+		a.send(append(twice.Append(nil), packet...))
+		return c.total("btrlog_node_forwarding_refused_total", "") > 0
+	})
 	if n := c.total("btrlog_node_forwarded_packets_total", "sent"); n != 0 {
 		t.Errorf("%.0f packets were forwarded", n)
 	}

@@ -61,6 +61,7 @@ func (t *thread) crossed(now protocol.Time, p *ring.Packet, data []byte, by *cal
 	// The relay computes a new checksum, so the old one must be verified first. Otherwise damage in
 	// transit would reach the peers as valid records.
 	if !known || by != nil && !by.identity.Has(auth.Append) || (by != nil) != (len(c.Peers[0].Voucher) > 0) ||
+		repeats(c.Peers[:c.Count]) ||
 		t.reader.Reset(packet, t.node.cluster) != nil || !t.reader.Forwardable(t.core.Incarnation()) {
 		t.zones.refused.Add(1)
 		return packet
@@ -72,6 +73,19 @@ func (t *thread) crossed(now protocol.Time, p *ring.Packet, data []byte, by *cal
 		}
 	}
 	return packet
+}
+
+// repeats reports whether a node is named twice. A client could otherwise fill a peer's queue with
+// several copies of each packet.
+func repeats(peers []wire.Peer) bool {
+	for i := range peers {
+		for k := range i {
+			if peers[k].Incarnation == peers[i].Incarnation {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // hostOf returns the IP address behind a datagram or a stream.

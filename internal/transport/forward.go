@@ -90,7 +90,7 @@ func (p *Peer) Forward(
 				reached |= 1 << i
 			}
 		}
-		if reached != 0 && !p.queueForwarded(now, out, at, to, m) {
+		if reached != 0 && !p.queueForwarded(now, out, at, to, m, peers, reached) {
 			reached = 0
 		}
 	}
@@ -116,18 +116,29 @@ func (p *Peer) forwarding(now protocol.Time) (*location, *seal.Channels, *lane) 
 }
 
 // queueForwarded returns false if m needs a stream and none is open.
-func (p *Peer) queueForwarded(now protocol.Time, out *Outbox, at *location, to target, m *Message) bool {
+func (p *Peer) queueForwarded(
+	now protocol.Time, out *Outbox, at *location, to target, m *Message, peers []*Peer, reached protocol.Members,
+) bool {
 	t := p.endpoint.transport
 	size := m.Len() + to.peers()*t.PeerBytes()
-	if size <= p.Node.path.limit(at) {
-		if size > wire.SafeDatagramBytes {
-			p.countLarge(now, false)
+	if size > wire.SafeDatagramBytes && size <= at.limit {
+		p.countLarge(now, false) // this also ends a period in which large datagrams were avoided
+		for i := range reached.All() {
+			peers[i].countLarge(now, false) // or a few retransmissions would look like total loss
 		}
+	}
+	if size <= p.Node.path.limit(at) {
 		out.add(p, at, to, m)
 		return true
 	}
 	if m.run.From != 0 {
-		return p.stream(now, out, at, to, m)
+		if !p.stream(now, out, at, to, m) {
+			return false
+		}
+		for i := range reached.All() {
+			peers[i].noteRelayed(now, p, m)
+		}
+		return true
 	}
 	l, open := p.lane.Load(), false // an opener's messages have their own flow control
 	if l != nil {

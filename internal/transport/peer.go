@@ -34,12 +34,13 @@ type Peer struct {
 	lane     atomic.Pointer[lane] // nil until a reply names the port of the log's shard
 	http     httpQueue
 
-	unansweredSince protocol.Time // first send since the last reply, or 0
-	refusedAt       protocol.Time // first reply of a stranger since the last lookup, or 0
-	streamed        map[protocol.LSN]streamedAppend
-	keptStreamed    int // size of streamed after its last pruning, which keeps pruning rare
-	light, bulk     flow
-	large           largeDatagrams
+	unansweredSince           protocol.Time // first send since the last reply, or 0
+	refusedAt                 protocol.Time // first reply of a stranger since the last lookup, or 0
+	streamed                  map[protocol.LSN]streamedAppend
+	keptStreamed              int // size of streamed after its last pruning, which keeps pruning rare
+	light, bulk               flow
+	relayedLight, relayedBulk flow // the appends that a forwarder's streams carry for this peer
+	large                     largeDatagrams
 }
 
 // Connect returns a peer for each member, in order. The first context, ctx, limits the address

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,6 +29,8 @@ const (
 	// entryBytes is the size of the fields before each packet in a link's queue: the size of the
 	// packet with its prefix (4), the shard's port (2) and the size of the prefix (2).
 	entryBytes = 8
+	// maxPaused bounds the streams of one link that wait after a failed attempt to open them.
+	maxPaused = 256
 )
 
 // RelayOutcome says what became of a packet that a client asked to have forwarded.
@@ -71,15 +75,17 @@ type link struct {
 	node    *Node
 	running atomic.Bool
 	wake    chan struct{}
+	held    atomic.Int64 // bytes in the queue and in the batch that is being sent
 
 	mu    sync.Mutex
 	queue []byte
 
 	// The link's goroutine owns the remaining fields.
-	streams  map[linkStream]ring.Addr
-	redialAt protocol.Time
-	batch    *ring.Batch
-	sealed   []byte
+	streams   map[linkStream]ring.Addr
+	redialAt  map[linkStream]protocol.Time
+	refreshAt protocol.Time // when a port that no session lists may cause a new session
+	batch     *ring.Batch
+	sealed    []byte
 }
 
 // linkStream identifies a stream. Large packets have their own, so small ones never queue behind
@@ -139,7 +145,7 @@ func (r *Relay) Pass(to *wire.Peer, prefix *wire.Forwarded, body []byte) (known 
 	}
 	l.mu.Lock()
 	at := len(l.queue)
-	if at+len(body) > linkBytes || r.queued.Load()+int64(len(body)) > relayBytes {
+	if l.held.Load()+int64(len(body)) > linkBytes || r.queued.Load()+int64(len(body)) > relayBytes {
 		l.mu.Unlock()
 		r.outcomes[RelayFull].Add(1)
 		return true
@@ -150,6 +156,7 @@ func (r *Relay) Pass(to *wire.Peer, prefix *wire.Forwarded, body []byte) (known 
 	binary.LittleEndian.PutUint16(l.queue[at+6:], uint16(len(l.queue)-at-entryBytes))
 	l.queue = append(append(l.queue, room[:]...), body...) // the link's goroutine fills in the header
 	binary.LittleEndian.PutUint32(l.queue[at:], uint32(len(l.queue)-at-entryBytes))
+	l.held.Add(int64(len(l.queue) - at))
 	r.queued.Add(int64(len(l.queue) - at))
 	l.mu.Unlock()
 	if !l.running.Load() && !l.running.Swap(true) {
@@ -194,6 +201,7 @@ func (r *Relay) run(l *link, inc protocol.Incarnation) {
 			r.outcomes[r.send(l, inc, port, rest[entryBytes:end], prefix)].Add(1)
 			rest = rest[end:]
 		}
+		l.held.Add(-int64(len(taken)))
 		r.queued.Add(-int64(len(taken)))
 	}
 }
@@ -202,9 +210,9 @@ func (r *Relay) run(l *link, inc protocol.Incarnation) {
 func (r *Relay) send(l *link, inc protocol.Incarnation, port uint16, data []byte, prefix int) RelayOutcome {
 	t, key := r.transport, linkStream{port, len(data) > lightBytes}
 	to, keys, ok := l.way(t, inc, key)
-	if !ok && t.Now() >= l.redialAt {
+	if !ok && l.mayConnect(t.Now(), t.cfg.Credentials != nil, inc, key) {
 		if err := r.connect(l, key); err != nil {
-			l.redialAt = t.Now() + redialAfter
+			l.pause(t.Now(), key)
 			if t.ctx.Err() == nil {
 				t.cfg.Log.Repeat(slog.LevelWarn, string(l.node.ID), "cannot forward to a node of this zone; "+
 					"clients send to it directly", "node", string(l.node.ID), "error", err)
@@ -226,6 +234,30 @@ func (r *Relay) send(l *link, inc protocol.Incarnation, port uint16, data []byte
 		return RelayFull
 	}
 	return RelaySent
+}
+
+// mayConnect reports whether the link may try to open a stream now. Clients choose the ports, so a
+// wrong port must neither keep the link busy nor delay the streams to other ports.
+func (l *link) mayConnect(now protocol.Time, sealed bool, inc protocol.Incarnation, key linkStream) bool {
+	if s := l.node.session.current.Load(); sealed && (s.keys(inc, key.port) == nil || now >= s.expires) {
+		return now >= l.refreshAt // the peer may have restarted with other ports
+	}
+	if until, ok := l.redialAt[key]; ok {
+		return now >= until
+	}
+	maps.DeleteFunc(l.redialAt, func(_ linkStream, until protocol.Time) bool { return now >= until })
+	return len(l.redialAt) < maxPaused
+}
+
+// pause notes a failed attempt to open a stream.
+func (l *link) pause(now protocol.Time, key linkStream) {
+	if l.redialAt == nil {
+		l.redialAt = map[linkStream]protocol.Time{}
+	}
+	l.refreshAt = now + redialAfter
+	if _, ok := l.redialAt[key]; ok || len(l.redialAt) < maxPaused {
+		l.redialAt[key] = now + redialAfter
+	}
 }
 
 // way returns an open stream and its keys. The keys are nil if the node has no credentials.
@@ -269,6 +301,9 @@ func (r *Relay) connect(l *link, key linkStream) error {
 			return fmt.Errorf("make a session: %w", err)
 		}
 		l.node.session.current.Store(s)
+		if !slices.Contains(s.Ports, key.port) {
+			return fmt.Errorf("a client named port %d, which belongs to none of its shards", key.port)
+		}
 	}
 	to, err := t.dialStream(l.node, l.node.location.Load(), key.port)
 	if err != nil {

@@ -22,6 +22,10 @@ import (
 //     dropped because the stream's backlog was full. The second copy also goes on a stream.
 //   - The stream has closed, or has long delivered no reply to this log. The second copy goes by
 //     HTTP.
+//
+// The same rules hold for an append on a forwarder's stream, but each peer of the forwarder keeps
+// its own record and flow. The forwarder's acks say nothing about the peer, so they must not make
+// the peer wait longer. The second copy goes on the peer's own stream, which has not failed.
 
 const (
 	// lightBytes is how much of one log may be unanswered on the light stream.
@@ -39,9 +43,9 @@ const (
 
 // flow counts one peer's appends on one stream.
 type flow struct {
-	stream   *stream
-	sent     int64 // bytes
-	answered int64 // the value of sent just after the latest answered append was sent
+	stream   *stream // nil if the stream is a forwarder's; the acks are then datagrams
+	sent     int64   // bytes
+	answered int64   // the value of sent just after the latest answered append was sent
 	lastSend protocol.Time
 	lastAck  protocol.Time // when the node last acknowledged one of them
 }
@@ -56,6 +60,8 @@ type streamedAppend struct {
 	sentAt   protocol.Time
 	patience protocol.Time
 }
+
+func (s *streamedAppend) relayed() bool { return s.flow.stream == nil }
 
 func (s *streamedAppend) overtaken() bool { return s.end <= s.flow.answered }
 
@@ -72,7 +78,7 @@ func (p *Peer) onStreamedAck(now protocol.Time, a *protocol.Ack) {
 	delete(p.streamed, a.First)
 	// A refusal proves nothing about earlier appends, which may still wait in the node's queue.
 	// Nor does the ack of a copy that went by another path, because the stream may have stalled.
-	if a.Status == protocol.StatusOK && s.flow.stream.heardAt.Load() >= int64(now) {
+	if a.Status == protocol.StatusOK && (s.relayed() || s.flow.stream.heardAt.Load() >= int64(now)) {
 		s.flow.answered, s.flow.lastAck = max(s.flow.answered, s.end), now
 	}
 	if len(p.streamed) == 0 {
@@ -84,11 +90,14 @@ func (p *Peer) sendByTCP(
 	now protocol.Time, out *Outbox, at *location, keys *seal.Channels, m *Message,
 ) (noStream bool) {
 	if s, ok := p.streamed[m.run.From]; ok && !s.overtaken() {
-		if s.expired(now) || !p.endpoint.transport.socket.Alive(s.on) {
-			delete(p.streamed, m.run.From)
-			p.postAppend(m)
+		if !s.expired(now) && p.endpoint.transport.socket.Alive(s.on) {
+			return false
 		}
-		return false
+		delete(p.streamed, m.run.From)
+		if !s.relayed() {
+			p.postAppend(m)
+			return false
+		}
 	}
 	if !p.stream(now, out, at, p.target(at, keys, false), m) {
 		p.postAppend(m)
@@ -103,6 +112,22 @@ func (p *Peer) stream(now protocol.Time, out *Outbox, at *location, to target, m
 	if to.to, f = p.chooseStream(now, m.Len()); f == nil {
 		return false
 	}
+	p.noteStreamed(now, to.to, f, m)
+	out.add(p, at, to, m)
+	return true
+}
+
+// noteRelayed records an append for p that the forwarder has just queued on one of its streams.
+func (p *Peer) noteRelayed(now protocol.Time, forwarder *Peer, m *Message) {
+	s, f := forwarder.streamed[m.run.From], &p.relayedLight
+	if s.flow == &forwarder.bulk {
+		f = &p.relayedBulk
+	}
+	p.noteStreamed(now, s.on, f, m)
+}
+
+// noteStreamed records an append that is in transit on a stream.
+func (p *Peer) noteStreamed(now protocol.Time, on ring.Addr, f *flow, m *Message) {
 	if p.streamed == nil {
 		p.streamed = make(map[protocol.LSN]streamedAppend)
 	}
@@ -114,9 +139,7 @@ func (p *Peer) stream(now protocol.Time, out *Outbox, at *location, to target, m
 	}
 	f.sent, f.lastSend = f.sent+int64(m.Len()), now
 	transfer := protocol.Time(m.Len()) * 1000 * protocol.Millisecond / streamRate
-	p.streamed[m.run.From] = streamedAppend{to.to, f, f.sent, now, streamPatience + transfer}
-	out.add(p, at, to, m)
-	return true
+	p.streamed[m.run.From] = streamedAppend{on, f, f.sent, now, streamPatience + transfer}
 }
 
 // chooseStream returns the stream for an append of the given size. The flow is nil if no stream is

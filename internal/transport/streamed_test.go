@@ -53,11 +53,9 @@ func (r *rig) attach() ring.Addr {
 	return addr
 }
 
-// expect offers one record at a time after testNow, and checks which way it leaves.
-func (s streaming) expect(after protocol.Time, lsn protocol.LSN, bytes int, want string) {
-	s.t.Helper()
-	var out Outbox
-	m := s.newMessage(&out, wire.MaxFrameBytes)
+// record encodes an append of one record.
+func (s streaming) record(out *Outbox, lsn protocol.LSN, bytes int) *Message {
+	m := s.newMessage(out, wire.MaxFrameBytes)
 	m.run = protocol.Send{Kind: protocol.SendAppend, From: lsn, To: lsn}
 	a := protocol.Append{Log: s.endpoint.log, Epoch: 1, Label: 1, First: lsn, SegStart: 1, Count: 1,
 		Block: protocol.AppendRecord(nil, make([]byte, bytes), false)}
@@ -65,6 +63,14 @@ func (s streaming) expect(after protocol.Time, lsn protocol.LSN, bytes int, want
 		s.t.Fatal(err)
 	}
 	m.buf = m.writer.Buffer()
+	return m
+}
+
+// expect offers one record at a time after testNow, and checks which way it leaves.
+func (s streaming) expect(after protocol.Time, lsn protocol.LSN, bytes int, want string) {
+	s.t.Helper()
+	var out Outbox
+	m := s.record(&out, lsn, bytes)
 	s.sendByTCP(testNow+after, &out, s.Node.location.Load(), nil, m)
 	got := notSent
 	if m.buf == nil {
