@@ -209,13 +209,13 @@ type LogInfo struct {
 	Epoch Epoch // the highest epoch acquired; zero before the first open
 	// UserEpoch is like Epoch, but leaves out the opens of MoveLog.
 	UserEpoch Epoch
-	Opener    string // Config.Opener of the client that acquired UserEpoch
+	Opener    string // Config.Opener of the client that has UserEpoch
 	Nodes     []NodeInfo
 	// History lists the epochs in which the log was written. When the list grows long, fully
 	// archived epochs are dropped.
 	History []EpochStart
 	Options LogOptions
-	// Resizing, if not nil, is the change that UpdateLog has asked for and that is not complete yet.
+	// Resizing, if not nil, is the change that UpdateLog has asked for and that is still pending.
 	Resizing   *Resize
 	KeyRing    string // the ID of the KeyRing that encrypts the log; empty if it is not encrypted
 	TrimBefore LSN    // LSNs below it are trimmed; at least 1

@@ -53,6 +53,7 @@ type leader struct {
 	// Scans are numbered. One is due or running while scanned is below wantedScan.
 	scanned, wantedScan int
 	scanning            bool
+	returned            bool      // a node has been silent and is back, so a scan is due soon
 	scanAt              time.Time // when the last scan ended
 
 	tasks            map[string]*task
@@ -229,6 +230,9 @@ func (l *leader) look() {
 	for _, p := range peers {
 		fmt.Fprintln(&states, p.ID, p.Incarnation, p.Zone, p.Host, p.State, p.Failed, p.Successor)
 		nodes = append(nodes, describe(p))
+		l.returned = l.returned || p.Answers && slices.ContainsFunc(l.peers, func(was Peer) bool {
+			return was.ID == p.ID && !was.Answers && was.Silence > time.Second
+		})
 	}
 	for _, inc := range slices.Sorted(maps.Keys(l.former)) {
 		if slices.ContainsFunc(peers, func(p Peer) bool { return p.Incarnation == inc }) {

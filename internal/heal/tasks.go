@@ -40,7 +40,8 @@ type logState struct {
 	opener   string
 	resizing bool
 	// unfinished means that the owner of the epoch has not installed it. byUser means that the
-	// owner is not maintenance. recent means that, by the wall clocks, this open is not from long ago.
+	// owner is not maintenance. recent means that, by the wall clocks, this open began within the
+	// last hour.
 	unfinished, byUser, recent bool
 }
 
@@ -263,8 +264,11 @@ func (l *leader) allUp(e protocol.Ensemble) bool {
 func (l *leader) dispatch() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.scanned == l.wantedScan && time.Since(l.scanAt) > scanEvery {
-		l.wantedScan++
+	since := time.Since(l.scanAt)
+	// While a node was silent, a writer may have left it, and died before it could tell the healer.
+	soon := l.returned && since > l.cfg.term()
+	if l.scanned == l.wantedScan && (soon || since > scanEvery) {
+		l.wantedScan, l.returned = l.wantedScan+1, false
 	}
 	if number := l.wantedScan; l.scanned < number && !l.scanning && len(l.peers) > 0 {
 		l.scanning = true
