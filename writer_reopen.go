@@ -110,7 +110,9 @@ func (w *Writer) raise(r meta.Raise) meta.Raise {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.nonce == "" {
-		w.nonce = r.Nonce
+		if w.nonce = r.Nonce; !r.Maintenance {
+			w.nonce = meta.ReopenNonce + r.Nonce
+		}
 	}
 	r.Nonce, r.From = w.nonce, w.owner
 	r.Known = nil // it may predate the previous attempt

@@ -77,7 +77,7 @@ func clusterStatus(c *connection) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.BoolVar(&check, "check", false,
-		"exit with code 1 if a node is unhealthy, its credentials expire soon, or a log is under-protected")
+		"exit with code 1 if a node is unhealthy, its credentials expire soon, or a log is under-protected or stuck")
 	f.BoolVar(&all, "all", false,
 		fmt.Sprintf("list all logs that are under-protected, not only the first %d", firstLogs))
 	jsonFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
@@ -344,6 +344,9 @@ func (rep *clusterReport) wrong() string {
 	}
 	if n := int64(len(rep.Crowded)); n > 0 {
 		parts = append(parts, plural(n, "log")+" with too many takeovers since their records were last archived")
+	}
+	if n := int64(rep.Healing.Stuck); n > 0 {
+		parts = append(parts, "the healer has no place for "+plural(n, "log"))
 	}
 	return strings.Join(parts, "; ")
 }

@@ -34,6 +34,8 @@ output goes to standard error. These placeholders are replaced, quoted for the s
   {host}     the host part of that address
   {zone}     its zone
 
+The roll refuses a value that has characters other than letters, digits and _.:%[]-.
+
 If a step fails or takes longer than --wait, the command ends with code 1 and touches no
 other node. It prints the --since value with which you can resume. Run one roll at a time.
 
@@ -107,6 +109,10 @@ type rollStep struct {
 
 var placeholder = regexp.MustCompile(`\$?\{[a-z]+\}`)
 
+// harmless matches the values that may replace a placeholder. A node chooses its own name, zone and
+// address. Quoting them is not enough, because a command such as ssh passes them to a second shell.
+var harmless = regexp.MustCompile(`^[A-Za-z0-9_.:%\[\]-]*$`)
+
 // parse checks the flags.
 func (r *roller) parse(since string) (err error) {
 	if r.since = time.Now().Truncate(time.Millisecond); since != "" {
@@ -136,6 +142,9 @@ func expand(command string, n *survey.Node) (line string, err error) {
 		}
 		if strings.HasPrefix(value, "-") {
 			err = fmt.Errorf("%s is %q, which the command would take for an option", word, value)
+		} else if !harmless.MatchString(value) {
+			err = fmt.Errorf("%s is %q, which a shell might take for a command; restart this node by hand",
+				word, value)
 		}
 		found = found || word != "{zone}"
 		return shellWord(value)
@@ -169,31 +178,56 @@ func rollOrder(registered []btrlog.NodeInfo, names []string) ([]string, error) {
 	return names, nil
 }
 
-// roll restarts the node of r.step.
-func (r *roller) roll(ctx context.Context) error {
+// turn decides whether a node needs a restart, and whether it may have one now.
+type turn struct {
+	since time.Time // a node that has started since then is done
+	asked time.Time // before the latest verdict was requested
+	skip  string    // why the node needs no restart
+}
+
+// pending returns what the roll still waits for, or "". The verdict has arrived at the time now.
+func (t *turn) pending(v *survey.Verdict, now time.Time) string {
 	// The node reports an age, so the clocks of the node and of this machine need not agree. The
 	// age is a little old when it arrives. Subtracting it from the time of the request errs towards
 	// restarting a node twice.
-	asked, skip := time.Now(), ""
-	before, err := r.until(ctx, "waiting", func(v *survey.Verdict) string {
-		n := &v.Nodes[0]
-		switch started := asked.Add(-time.Duration(n.UptimeMS) * time.Millisecond); {
-		case n.State == "failed" || n.State == "retired":
-			skip = "it is " + n.State
-		case n.UptimeMS > 0 && started.After(r.since):
-			skip = "it has started since the roll began"
-			return n.NotReady
-		default:
-			asked, skip = time.Now(), ""
-			return blockedBy(v)
-		}
+	n := &v.Nodes[0]
+	started := t.asked.Add(-time.Duration(n.UptimeMS) * time.Millisecond)
+	switch t.asked = now; {
+	case n.State == "failed" || n.State == "retired":
+		t.skip = "it is " + n.State
 		return ""
-	})
+	case t.skip != "", n.UptimeMS > 0 && started.After(t.since):
+		t.skip = "it has started since the roll began"
+		return n.NotReady
+	}
+	return blockedBy(v)
+}
+
+// stillStarting returns "" once a node is ready as a new process. Its restart began the given time
+// ago. If the old process passed for a new one, the roll would stop two nodes at once.
+func stillStarting(before, now *survey.Node, elapsed time.Duration) string {
+	old := now.Process == before.Process
+	if before.Process == "" || now.Process == "" { // release 0.1.0, or no answer
+		old = now.UptimeMS >= elapsed.Milliseconds()
+	}
+	switch {
+	case now.UptimeMS == 0:
+		return "it does not answer"
+	case old:
+		return "the old process still runs"
+	}
+	return now.NotReady
+}
+
+// roll restarts the node of r.step.
+func (r *roller) roll(ctx context.Context) error {
+	t := turn{since: r.since, asked: time.Now()}
+	before, err := r.until(ctx, "waiting", func(v *survey.Verdict) string { return t.pending(v, time.Now()) })
 	if err != nil {
 		return err
 	}
-	if skip != "" {
-		r.tell("skipped", skip)
+	if t.skip != "" {
+		r.tell("skipped", t.skip)
 		return nil
 	}
 	began := time.Now()
@@ -201,10 +235,7 @@ func (r *roller) roll(ctx context.Context) error {
 		return err
 	}
 	if _, err = r.until(ctx, "starting", func(v *survey.Verdict) string {
-		if v.Nodes[0].Process == before.Nodes[0].Process {
-			return "no new process has registered"
-		}
-		return v.Nodes[0].NotReady
+		return stillStarting(&before.Nodes[0], &v.Nodes[0], time.Since(began))
 	}); err != nil {
 		return err
 	}

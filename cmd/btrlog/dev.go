@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/url"
 	"os"
@@ -107,7 +108,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		Insecure:     o.insecure,
 		Buffered:     o.buffered,
 		SegmentBytes: int64(o.segment),
-		Logger:       serverLogger(cmd, o.verbose),
+		Logger:       serverLogger(cmd, o.verbose, slog.LevelWarn),
 	}
 	prepared := slowNotice(cmd.ErrOrStderr(),
 		fmt.Sprintf("preparing %s in %s", plural(int64(o.nodes), "node"), absolute(o.dir)))

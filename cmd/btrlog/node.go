@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/events"
 	"github.com/btrlog/btrlog/internal/heal/mover"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
@@ -107,7 +108,7 @@ func nodeCommand() *cobra.Command {
 	f.IntVar(&o.gc, "gc-percent", defaultGCPercent, "heap growth, in percent, that triggers garbage collection; "+
 		"GOGC overrides the default, and GOMEMLIMIT still applies")
 	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "maximum wait for the object store at startup")
-	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
+	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, besides warnings and events")
 	configurable(f, "node", "store", "root")
 	jsonFlag(cmd, &o.json, "the ready message as a JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
@@ -151,7 +152,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	signal.Ignore(syscall.SIGPIPE) // keep running if the output pipe is closed
 	o.cfg.SegmentBytes, o.cfg.DiskBudgetBytes, o.cfg.MemoryBudgetBytes =
 		int64(o.segment), int64(o.budget), int64(o.memory)
-	o.cfg.Logger = serverLogger(cmd, o.verbose)
+	o.cfg.Logger = serverLogger(cmd, o.verbose, events.LevelNotice)
 	if err := checkSegmentFile(o.segment); err != nil {
 		return err
 	}
@@ -273,13 +274,18 @@ func parseCPUs(text string) (cpus []int, err error) {
 	return cpus, nil
 }
 
-// serverLogger logs warnings and errors to standard error. With verbose, it logs all levels.
-func serverLogger(cmd *cobra.Command, verbose bool) *slog.Logger {
-	level := slog.LevelWarn
+// serverLogger logs to standard error from the given level up. With verbose, it logs all levels.
+func serverLogger(cmd *cobra.Command, verbose bool, level slog.Level) *slog.Logger {
 	if verbose {
 		level = slog.LevelDebug
 	}
-	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
+	name := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.LevelKey && a.Value.Any() == events.LevelNotice {
+			a.Value = slog.StringValue("NOTICE")
+		}
+		return a
+	}
+	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level, ReplaceAttr: name}))
 }
 
 // explainStart adds advice to common startup errors.

@@ -113,7 +113,7 @@ func (p *peer) add(r *Report, now time.Time) {
 	for _, e := range reportedBy(p.Name, r.Events) {
 		p.events, p.have.Seq = append(p.events, e), e.Seq
 	}
-	p.events, r.Events = p.events[max(0, len(p.events)-LatestEvents):], nil
+	p.events, r.Events = events.Latest(p.events, LatestEvents), nil
 }
 
 // current returns the node's report, or nil if the node has not answered recently.
@@ -150,10 +150,9 @@ func (c *collector) assemble(now time.Time) *View {
 		// Earlier views share the array, but they never read beyond their own length.
 		c.history = append(c.history[max(0, len(c.history)+1-historyPoints):], Point{now.Unix(), v.Latency.Stages})
 	}
-	merged := events.Merge(history...)
-	v.History, v.Events = c.history, append([]events.Event{}, merged[max(0, len(merged)-LatestEvents):]...)
+	v.History, v.Events = c.history, events.Latest(events.Merge(history...), LatestEvents)
 	v.Bill = billOf(peers, &c.cfg.Prices)
-	v.Protection, v.Logs = protectionOf(reports), worstLogs(reports)
+	v.Protection, v.Healing, v.Logs = protectionOf(reports), healingOf(reports), worstLogs(reports)
 	v.Headline = headlineOf(v)
 	return v
 }

@@ -60,6 +60,13 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 		{func(c *collector) { of(c, "b").Protection.All.Data.Nodes = 0 }, Warning, "would lose data with one node"},
 		{func(c *collector) { of(c, "b").Protection.All.AtRiskBytes = 1 }, Warning, "less than a quorum"},
 		{func(c *collector) { of(c, "b").Problem = "full" }, Warning, "Node b is not ready."},
+		{func(c *collector) { of(c, "b").Healing.Waiting = "why" }, Warning, "The healer waits: why."},
+		{func(c *collector) { of(c, "b").Healing = Healing{Waiting: "level", Off: true} }, Good, "waits: level."},
+		{func(c *collector) { of(c, "b").Healing.Logs = 2 }, Good, "2 logs have yet to move."},
+		{func(c *collector) {
+			of(c, "a").Healing = Healing{Leader: "c"} // an older copy
+			of(c, "c").Healing = Healing{Leader: "c", Logs: 1, Blocked: 1, Blocker: "x: no room"}
+		}, Warning, "1 log is blocked (x: no room)."},
 	} {
 		c := three()
 		test.change(c)
@@ -144,5 +151,20 @@ func TestTheViewKeepsTheWorstLogsAndStaysSmall(t *testing.T) {
 	}
 	if size := len(marshal(v)); size > 100_000 || len(v.History) != historyPoints {
 		t.Errorf("the view has %d bytes and %d points", size, len(v.History))
+	}
+}
+
+func TestNoKindOfEventPushesOutTheOthers(t *testing.T) {
+	c := three()
+	for name, p := range c.peers {
+		r := &Report{Node: name, Events: []events.Event{{Kind: events.Takeover, Time: epoch, Seq: 1}}}
+		for i := range uint64(100) {
+			r.Events = append(r.Events, events.Event{Kind: events.Move, Time: epoch.Add(time.Second), Seq: 2 + i})
+		}
+		p.add(r, epoch)
+	}
+	got := c.assemble(epoch).Events
+	if len(got) != LatestEvents || got[2].Kind != events.Takeover || got[LatestEvents-1].Seq != 101 {
+		t.Errorf("the events are %+v", got)
 	}
 }

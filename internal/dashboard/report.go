@@ -41,6 +41,7 @@ type Report struct {
 
 	Ranking    Ranking
 	Protection NodeProtection
+	Healing    Healing        `json:",omitzero"`
 	Events     []events.Event `json:",omitempty"`
 }
 

@@ -132,6 +132,8 @@ func headlineOf(v *View) Headline {
 		h.Sentence = "Some logs would lose data with one node."
 	case len(troubles) > 0:
 		h.Sentence = "No log is known to be at risk, but not every node is up."
+	case v.Healing.troubled():
+		h.Sentence = "No log is known to be at risk, but the healer is held up."
 	default:
 		h.Level, h.Sentence = Good, "Nothing is at risk."
 	}
@@ -149,6 +151,7 @@ func headlineOf(v *View) Headline {
 	if p.Known && p.BlockedByZoneLoss > 0 {
 		h.Notes = append(h.Notes, some(p.BlockedByZoneLoss, "would stop with a zone", "would stop with a zone"))
 	}
+	h.Notes = append(h.Notes, v.Healing.notes()...)
 	if silent > 0 {
 		h.Notes = append(h.Notes, "A log is not counted here if none of its nodes answers.")
 	}

@@ -38,6 +38,7 @@ type View struct {
 	Server     string     `json:"served_by"`
 	Headline   Headline   `json:"headline"`
 	Protection Protection `json:"protection"`
+	Healing    Healing    `json:"healing"`
 	Numbers    Numbers    `json:"numbers"`
 	Nodes      []NodeView `json:"nodes"` // by zone and name
 	Latency    Latency    `json:"latency"`

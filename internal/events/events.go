@@ -18,7 +18,8 @@ type Kind string
 
 // These are the kinds of events.
 const (
-	Takeover    Kind = "takeover"     // a log was opened in a new epoch
+	Takeover    Kind = "takeover"     // a new writer opened a log
+	Move        Kind = "move"         // maintenance, or the logs' own writers, opened logs in new epochs
 	Replacement Kind = "replacement"  // a node was declared failed, or logs moved to other nodes
 	Drain       Kind = "drain"        // a drain began, ended or was cancelled
 	Snapshot    Kind = "snapshot"     // a node wrote failure snapshots
@@ -32,8 +33,8 @@ const (
 )
 
 // Kinds lists the kinds that this release records.
-var Kinds = []Kind{Takeover, Replacement, Drain, Snapshot, Refusal, NodeStarted, NodeStopped, NodeDown, NodeBack,
-	HealWaiting, HealLeading}
+var Kinds = []Kind{Takeover, Move, Replacement, Drain, Snapshot, Refusal, NodeStarted, NodeStopped, NodeDown,
+	NodeBack, HealWaiting, HealLeading}
 
 // Event is one thing that happened. A caller sets Kind and Reason, and whichever of Node, Log,
 // Count and Key apply. The journal sets the rest.
@@ -74,10 +75,16 @@ func clean(s string) string {
 	}, strings.ToValidUTF8(s, "?"))
 }
 
+// LevelNotice is the level of events that are no warnings, but belong in a node's default output.
+const LevelNotice = slog.LevelInfo + 2
+
 // Level returns the level of the event's log line.
 func (e *Event) Level() slog.Level {
-	if e.Kind == HealWaiting {
+	switch e.Kind {
+	case HealWaiting:
 		return slog.LevelWarn
+	case Takeover, Move, Replacement, Drain, Snapshot, Refusal:
+		return LevelNotice
 	}
 	return slog.LevelInfo
 }
@@ -95,6 +102,25 @@ func (e *Event) Attrs() []slog.Attr {
 		attrs = append(attrs, slog.Uint64("count", e.Count))
 	}
 	return append(attrs, slog.String("reason", e.Reason))
+}
+
+// Latest returns at most n events of a list, which must be oldest first, in the same order. The
+// kinds take turns at keeping their latest event, so that no kind pushes out the others.
+func Latest(list []Event, n int) []Event {
+	age, counts := make([]int, len(list)), make(map[Kind]int) // age counts the later events of the kind
+	var order []int
+	for i, e := range slices.Backward(list) {
+		age[i], order = counts[e.Kind], append(order, i)
+		counts[e.Kind]++
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(age[a], age[b]) })
+	order = order[:min(n, len(order))]
+	slices.Sort(order)
+	kept := make([]Event, len(order))
+	for i, at := range order {
+		kept[i] = list[at]
+	}
+	return kept
 }
 
 // Merge returns the given events in order of time, with each occurrence once. It keeps the earliest

@@ -253,7 +253,7 @@ func (r *LogRecord) onRecord() protocol.OnRecord {
 		return protocol.OnRecord{State: protocol.RecordDeleted}
 	}
 	return protocol.OnRecord{State: protocol.RecordLive, Epoch: r.Epoch, Nonce: r.Owner().Short(),
-		New: r.History.Last().Epoch == 0, Name: r.Name}
+		New: r.History.Last().Epoch == 0, Reopen: strings.HasPrefix(r.OpenNonce, ReopenNonce), Name: r.Name}
 }
 
 // Logs iterates, in key order, over the live logs whose names start with prefix. It reads each

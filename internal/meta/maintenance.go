@@ -33,6 +33,10 @@ func (c *Catalog) RequireHealing(ctx context.Context) error {
 // open; see protocol.Nonce.Maintenance.
 const MaintenanceNonce = "maintenance-"
 
+// ReopenNonce begins the nonce with which a live writer reopens its own log. Only the nodes' events
+// depend on it. To the protocol and to release 0.1.0, it is a nonce like any other.
+const ReopenNonce = "reopen-"
+
 // User identifies the last open of a log that was not maintenance (P16).
 type User struct {
 	Epoch  protocol.Epoch `json:"epoch"`

@@ -119,15 +119,24 @@ type access struct {
 	logs bool
 }
 
+// refuseBrowser returns an error if a browser has sent the request. Any web page can make a browser
+// send requests, even to a node on loopback.
+func refuseBrowser(r *http.Request) error {
+	if r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "" {
+		return auth.Refuse(auth.Browser, "this path is not for browsers")
+	}
+	return nil
+}
+
 // guarded refuses requests that may not use the path, before any of their body is read.
 func (n *Node) guarded(a access, h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		by, err := n.authenticate(r)
+		if err == nil && a.logs {
+			err = refuseBrowser(r)
+		}
 		switch {
 		case err != nil:
-		case a.logs && (r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != ""):
-			// Any web page can make a browser send requests, even to a node on loopback.
-			err = auth.Refuse(auth.Browser, "this path is not for browsers")
 		case by == nil && n.security.mode == AuthTransitional:
 			n.security.anonymous.Add(1)
 			host, _, _ := net.SplitHostPort(r.RemoteAddr)

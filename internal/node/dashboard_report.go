@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/dashboard"
+	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/release"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -157,9 +159,19 @@ func (n *Node) report(ctx context.Context, have dashboard.Have) dashboard.Report
 	r.CrossBytes += n.crossedByHTTP.Load()
 	r.Stages[dashboard.Network].Add(&n.watcher.roundTrips)
 	r.Omit(have)
-	r.Events = n.recorder.journal.After(have.Seq)
-	r.Events = r.Events[max(0, len(r.Events)-dashboard.LatestEvents):]
+	r.Healing = n.healingReport()
+	r.Events = events.Latest(n.recorder.journal.After(have.Seq), dashboard.LatestEvents)
 	return r
+}
+
+func (n *Node) healingReport() dashboard.Healing {
+	off := n.catalog.Level() < meta.HealingLevel // read first, or a finalize could cause a false warning
+	s := n.HealStatus()
+	h := dashboard.Healing{Leader: string(s.Leader), Waiting: s.Waiting, Off: off, Logs: s.Logs, Blocked: s.Blocked}
+	if len(s.Blockers) > 0 {
+		h.Blocker = fmt.Sprintf("%s: %.300s", s.Blockers[0].Log, s.Blockers[0].Why)
+	}
+	return h
 }
 
 func (n *Node) addShardReports(ctx context.Context, r *dashboard.Report, v verdicts) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"runtime"
 	"slices"
@@ -62,6 +63,54 @@ func TestAStormOfTakeoversIsOneEvent(t *testing.T) {
 	}
 	if got := eventsOf(n, events.Takeover); len(got) != 2 || got[0].Count != 1000 || got[1].Count != 10_000 {
 		t.Errorf("the events are %+v", got)
+	}
+}
+
+func TestMovesDoNotHideATakeover(t *testing.T) {
+	n := &Node{cfg: testConfig(t, "a", newStore()), dir: &directory{path: t.TempDir()}}
+	if err := n.cfg.fill(); err != nil {
+		t.Fatal(err)
+	}
+	n.openEvents()
+	l := &n.recorder.takeovers
+	l.list, l.count, l.moves = []takeover{{name: "real"}}, 1, 1000
+	n.noticeTakeovers(new(noticer), time.Now())
+	taken, moved := eventsOf(n, events.Takeover), eventsOf(n, events.Move)
+	if len(taken) != 1 || taken[0].Log != "real" || len(moved) != 1 || moved[0].Count != 1000 {
+		t.Errorf("the events are %+v and %+v", taken, moved)
+	}
+}
+
+func TestNoticesAreLimitedPerKind(t *testing.T) {
+	l, now := notices{kinds: map[events.Kind]noticeCount{}}, time.Now()
+	for i := range noticesPerMinute + 3 {
+		if ok, _ := l.admit(events.Takeover, now); ok != (i < noticesPerMinute) {
+			t.Errorf("notice %d: %v", i, ok)
+		}
+	}
+	if ok, _ := l.admit(events.Drain, now); !ok {
+		t.Error("the takeovers hide a drain")
+	}
+	if ok, leftOut := l.admit(events.Takeover, now.Add(time.Minute)); !ok || leftOut != 3 {
+		t.Errorf("after a minute: %v, %d left out", ok, leftOut)
+	}
+}
+
+func TestOKToStopRefusesBrowsers(t *testing.T) {
+	n := startNode(t, testConfig(t, "a", newStore()))
+	for site, want := range map[string]int{"": http.StatusOK, "cross-site": http.StatusForbidden} {
+		req, _ := http.NewRequestWithContext(t.Context(), "GET", "http://"+n.Address()+OKToStopPath+"?node=a", nil)
+		req.Header.Set("Sec-Fetch-Site", site)
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		// The verdict names the process, and not the record's nonce, which a running node renews.
+		if resp.StatusCode != want || site == "" && !strings.Contains(string(text), fmt.Sprintf("%016x", n.process)) {
+			t.Errorf("site %q: %s: %s", site, resp.Status, text)
+		}
 	}
 }
 

@@ -75,8 +75,8 @@ func (n *Node) serveTicket(w http.ResponseWriter, r *http.Request) {
 }
 
 func (n *Node) serveExamination(w http.ResponseWriter, r *http.Request) {
-	if r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "" {
-		n.deny(w, r, auth.Refuse(auth.Browser, "this path is not for browsers")) // it writes to the disk
+	if err := refuseBrowser(r); err != nil {
+		n.deny(w, r, err) // it writes to the disk
 		return
 	}
 	limit, err := time.ParseDuration(r.URL.Query().Get("limit"))

@@ -25,9 +25,11 @@ const (
 	// stormEvery and refusalsEvery are the shortest intervals between two summaries of one kind.
 	stormEvery    = 10 * time.Second
 	refusalsEvery = 30 * time.Second
+	// maxReopens bounds the reopens that a shard remembers until their activation.
+	maxReopens = 1 << 14
 )
 
-// takeover is the activation of a log that had a writer before.
+// takeover is the activation of a log by a new writer, after another writer.
 type takeover struct {
 	log             protocol.LogID
 	name            string
@@ -38,11 +40,27 @@ type takeover struct {
 	at              time.Time
 }
 
-// takeovers holds the takeovers that are not yet events.
+// takeovers holds the takeovers that are not yet events. Moves have their own count, so that they
+// cannot displace a takeover.
 type takeovers struct {
 	mu    sync.Mutex
 	list  []takeover // the first namedTakeovers
 	count uint64
+
+	moves uint64 // all activations by maintenance, or by a log's own writer
+	moved string // the name of the latest such log
+}
+
+// noteReopen remembers that an epoch belongs to the log's previous writer. Only the metadata, which
+// the gate reads for each new epoch, says so.
+func (t *thread) noteReopen(log protocol.LogID, r protocol.OnRecord) {
+	if !r.Reopen {
+		return
+	}
+	if t.reopens == nil || len(t.reopens) >= maxReopens { // some opens never activate this node
+		t.reopens = make(map[protocol.LogID]protocol.Epoch)
+	}
+	t.reopens[log] = r.Epoch
 }
 
 // noteActivation runs before the shard processes an Activate. Call the result afterwards.
@@ -54,10 +72,16 @@ func (t *thread) noteActivation(now protocol.Time, m *protocol.Activate) func() 
 		if after.Activated != m.Epoch || before.Activated == m.Epoch || !known && len(m.History) < 2 {
 			return // refused, retransmitted, or the log's first writer
 		}
+		move := m.Nonce.Maintenance() || t.reopens[m.Log] == m.Epoch
+		if t.reopens[m.Log] <= m.Epoch {
+			delete(t.reopens, m.Log)
+		}
 		l := &t.node.recorder.takeovers
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.count++; len(l.list) < namedTakeovers {
+		if move {
+			l.moves, l.moved = l.moves+1, after.Name
+		} else if l.count++; len(l.list) < namedTakeovers {
 			l.list = append(l.list, takeover{m.Log, after.Name, m.Epoch, before.Activated, m.Start, known,
 				before.Closed, moved, time.Now()})
 		}
@@ -101,13 +125,14 @@ type noticer struct {
 	refused          [protocol.StatusEnd]tally
 	denied           [auth.ReasonEnd]tally
 	snapshots, storm tally
+	moves            tally
 	stormTotal       uint64
 	stormExample     string
 }
 
 // refusalReasons explains the refusals that deserve an event. The others are steps of the protocol.
 var refusalReasons = [protocol.StatusEnd]string{
-	protocol.StatusFenced:           "the sender was fenced by a takeover",
+	protocol.StatusFenced:           "the sender used an old epoch, after a takeover or a move",
 	protocol.StatusWrongIncarnation: "they were meant for another disk or node at this address",
 	protocol.StatusOverloaded:       "a queue was full, or a tenant was over its quota",
 	protocol.StatusNoSpace:          "the disk budget is used up, or the disk is full",
@@ -176,7 +201,7 @@ func (n *Node) notice(s *noticer, now time.Time) {
 func (n *Node) noticeTakeovers(s *noticer, now time.Time) {
 	l := &n.recorder.takeovers
 	l.mu.Lock()
-	list, count := l.list, l.count
+	list, count, moves, moved := l.list, l.count, l.moves, l.moved
 	l.list, l.count = nil, 0
 	l.mu.Unlock()
 	if count > namedTakeovers {
@@ -188,5 +213,9 @@ func (n *Node) noticeTakeovers(s *noticer, now time.Time) {
 	if count := s.storm.due(s.stormTotal, now, stormEvery); count > 0 {
 		n.Record(events.Event{Kind: events.Takeover, Count: count, Key: "many",
 			Reason: "many logs were taken over at once, such as " + s.stormExample})
+	}
+	if count := s.moves.due(moves, now, stormEvery); count > 0 {
+		n.Record(events.Event{Kind: events.Move, Count: count, Key: "moves",
+			Reason: "logs such as " + moved + " were moved or reopened, with no change of writer"})
 	}
 }

@@ -23,6 +23,7 @@ import (
 type Status struct {
 	Identity
 	Address    string         `json:"address"`
+	Process    string         `json:"process,omitempty"` // changes with each start
 	UptimeMS   int64          `json:"uptime_ms"`
 	Durability string         `json:"durability"`        // the disk write mode; see also LogStatus.Durability
 	Ready      string         `json:"ready"`             // "ready", or why not
@@ -233,6 +234,7 @@ func (n *Node) status(q statusQuery) Status {
 	s := Status{
 		Identity:   n.identity(),
 		Address:    n.advertise,
+		Process:    fmt.Sprintf("%016x", n.process),
 		UptimeMS:   time.Since(n.started).Milliseconds(),
 		Durability: n.cfg.durability(),
 		Ready:      "ready",

@@ -40,7 +40,8 @@ const (
 
 // Answer converts a status into the input of a survey.
 func (s *Status) Answer() *survey.Answer {
-	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond}
+	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond,
+		Process: s.Process}
 	if s.Ready != "ready" {
 		a.NotReady = s.Ready
 	}
@@ -164,6 +165,10 @@ func (n *Node) callPeer(ctx context.Context, r *meta.NodeRecord, path string, bo
 }
 
 func (n *Node) serveOKToStop(w http.ResponseWriter, r *http.Request) {
+	if err := refuseBrowser(r); err != nil {
+		n.deny(w, r, err) // a survey reads the metadata of every log
+		return
+	}
 	var names []protocol.NodeID
 	for _, name := range r.URL.Query()["node"] {
 		names = append(names, protocol.NodeID(name))

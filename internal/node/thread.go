@@ -71,6 +71,7 @@ type thread struct {
 	ids      logWalk[ShardStatus]
 	samples  logWalk[*shardSample]
 	ranker   ranker
+	reopens  map[protocol.LogID]protocol.Epoch // see noteReopen
 
 	origins     []origin
 	gate        *protocol.Gate[origin]

@@ -16,11 +16,12 @@ const (
 // identify the last open that acquired the log. The field New means that no epoch was ever
 // installed, so the log has never been written.
 type OnRecord struct {
-	State RecordState
-	Epoch Epoch
-	Nonce Nonce
-	New   bool
-	Name  string // of a live log
+	State  RecordState
+	Epoch  Epoch
+	Nonce  Nonce
+	New    bool
+	Reopen bool   // the previous writer itself has acquired Epoch; no decision depends on this
+	Name   string // of a live log
 }
 
 // Lookup is a Gate's request that its driver read a log's metadata. Name is the log name to try

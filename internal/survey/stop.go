@@ -55,7 +55,8 @@ type Node struct {
 	Zone    string `json:"zone,omitempty"`
 	Address string `json:"address"`
 	State   string `json:"state"`
-	// Process changes each time the node starts.
+	// Process changes only when the node starts. It is empty if the node does not answer, or runs
+	// release 0.1.0.
 	Process string `json:"process"`
 	// NotReady says why the node is not ready. It is empty if the node answers and is ready.
 	NotReady string `json:"not_ready,omitempty"`
@@ -99,9 +100,9 @@ func (s *Survey) OKToStop(names []protocol.NodeID) (*Verdict, error) {
 func (s *Survey) describe(r *meta.NodeRecord) Node {
 	a := s.Answers[r.ID]
 	n := Node{Name: string(r.ID), Zone: r.Zone, Address: cmp.Or(r.HTTP, r.UDP), State: StateOf(r, a != nil),
-		Process: r.Start, NotReady: "it does not answer"}
+		NotReady: "it does not answer"}
 	if a != nil {
-		n.NotReady, n.UptimeMS = a.NotReady, max(1, a.Uptime.Milliseconds())
+		n.Process, n.NotReady, n.UptimeMS = a.Process, a.NotReady, max(1, a.Uptime.Milliseconds())
 	}
 	return n
 }

@@ -29,6 +29,8 @@ type Answer struct {
 	// NotReady says why the node is not ready. It is empty if the node is ready.
 	NotReady string
 	Uptime   time.Duration
+	// Process changes only when the node starts. Release 0.1.0 does not report it.
+	Process string
 }
 
 // Copy is what a node says about one log.
