@@ -179,7 +179,7 @@ func (h *Healer) Run() {
 		if !announced { // the leader may not know this node yet
 			announced = h.notify(h.ctx, notice{Joined: true}) == nil
 		}
-		sleep(h.ctx, h.cfg.term()/3)
+		h.awaitElection()
 	}
 	h.leasing.Lock()
 	defer h.leasing.Unlock()
@@ -193,6 +193,27 @@ func (h *Healer) Run() {
 	defer h.connecting.Unlock()
 	if h.client != nil {
 		_ = h.client.Close() // it does not own the store, so it cannot fail
+	}
+}
+
+// awaitElection waits for a third of a term. It returns earlier if the leader stops answering,
+// because the leader may have released the lease.
+func (h *Healer) awaitElection() {
+	lease, _ := h.current()
+	answers := func() bool {
+		p, err := lookUp(h.host.Peers(), lease.Record.Holder)
+		return err == nil && p.Answers
+	}
+	answered := answers()
+	for end := time.Now().Add(h.cfg.term() / 3); time.Now().Before(end); {
+		if !sleep(h.ctx, min(time.Until(end), time.Second)) {
+			return
+		}
+		now := answers()
+		if answered && !now {
+			return
+		}
+		answered = now
 	}
 }
 
