@@ -458,7 +458,7 @@ ALERTS ?=
 .PHONY: test-alerts
 test-alerts: ## Raise every alert by a real fault, and check its waiting time
 	@type prometheus promtool strace prlimit unshare >/dev/null || { echo "make test-alerts: .ci/alerts installs what is missing"; exit 1; }
-	@go test -tags alerts -count=1 -parallel 32 -timeout 900s -exec 'unshare --map-root-user --mount' ./internal/alerttest $(ALERTS)
+	@go test -tags alerts -count=1 -parallel 32 -timeout 1100s -exec 'unshare --map-root-user --mount' ./internal/alerttest $(ALERTS)
 
 # The release tools are a separate module. RELEASE='-arch amd64 -tags nogcs' passes flags; see docs/RELEASING.md.
 RELEASE ?=

@@ -288,7 +288,11 @@ func TestWriterFindsALateInstall(t *testing.T) {
 		}
 		moved <- err
 	}()
-	<-reached
+	select {
+	case <-reached:
+	case err := <-moved:
+		t.Fatalf("the move ended before its install: %v", err)
+	}
 	gets := c.store.gets.Load()
 	lsn, err := w.Append(patient(t), payload(4))
 	eventually(t, "the writer has tried to reopen the log", func() bool { return c.store.gets.Load() > gets+5 })
@@ -308,7 +312,11 @@ func TestHeartbeatsCoverAMove(t *testing.T) {
 	reached, release := store.holdInstall(t)
 	moved := make(chan error, 1)
 	go func() { moved <- w.Reopen(patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}}) }()
-	<-reached
+	select {
+	case <-reached:
+	case err := <-moved:
+		t.Fatalf("the move ended before its install: %v", err)
+	}
 	silence := func() time.Duration {
 		d, _ := standby.WriterSilence(patient(t))
 		return d

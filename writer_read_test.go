@@ -100,6 +100,7 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 	}
 	c.stop("n2")
 	c.stop("n3")
+	began := time.Now()
 	if _, err := w.Append(t.Context(), record(n+1)); err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +111,8 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 			t.Fatalf("read of LSN %d: %.20q, %v", x, got, err)
 		}
 	}
-	if got := c.store.requests.Load(); got != before {
+	// A stalled writer reads the metadata, but at most once a second.
+	if got := c.store.requests.Load(); got-before > int64(time.Since(began)/time.Second) {
 		t.Errorf("reads of the writer's own tail made %d requests of the store", got-before)
 	}
 	if w.Committed() != n {

@@ -160,7 +160,8 @@ func TestRoll(t *testing.T) {
 		return p.wait(), restarted
 	}
 	touch := "touch " + requests + "/{node}"
-	res, restarted := roll("--exec", "test {zone} != zn2 && "+touch)
+	// A resumed roll knows a node's start only to within the time that the node takes to answer.
+	res, restarted := roll("--exec", "test {zone} != zn2 && sleep 6 && "+touch)
 	bad(t, res, 1, "the roll stopped at node n2: the command failed with exit status 1", "resume with --since ")
 	if hasAll(t, res.out, "[1/3] n1: restarting", "[1/3] n1: done"); restarted != "n1 " {
 		t.Fatalf("restarted %q", restarted)

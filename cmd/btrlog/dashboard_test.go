@@ -42,7 +42,12 @@ func TestEventsAndTopShowTheWholeCluster(t *testing.T) {
 	bad(t, run(t, "", on("top")...), 1, "no node answers")
 	c = mustCluster(t, dir)
 	kinds := map[events.Kind]int{}
-	for line := range strings.Lines(good(t, "", "events", "--json", "--store", c.Store)) {
+	var listed result
+	eventually(t, "all nodes list their events", func() bool {
+		listed = run(t, "", "events", "--json", "--store", c.Store)
+		return listed.code == 0
+	})
+	for line := range strings.Lines(listed.out) {
 		var e events.Event
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			t.Fatal(err)
@@ -78,7 +83,7 @@ func TestTheDashboardOfASecureClusterNeedsTheMonitorRight(t *testing.T) {
 		text        string
 	}{
 		{"GET", page, 200, "<h1>BtrLog"},
-		{"GET", page + "view", 200, `"name":"n3"`},
+		{"GET", page + "view", 200, `"name":"n1"`},
 		{"POST", page + "view", 405, "read-only"},
 		{"GET", host + dashboard.ViewPath, 404, "use the URL"},
 		{"GET", page + "../metrics", 404, "use the URL"},

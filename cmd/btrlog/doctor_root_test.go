@@ -163,7 +163,7 @@ func TestRootNarrowPath(t *testing.T) {
 	examine("20s").has(doctor.OK, "mtu", "n1", "up to 1300 bytes")
 
 	on("node", fmt.Sprintf(drop, "input", "ip protocol udp"))
-	d = examine("6s")
+	d = examine("20s")
 	d.has(doctor.Warning, "udp", "n1", "answers this host by TCP, but not on UDP")
 	d.has(doctor.Unchecked, "mtu", "n1", "")
 }

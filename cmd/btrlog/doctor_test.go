@@ -131,7 +131,12 @@ func TestDoctorBesideNodes(t *testing.T) {
 	listing := func() map[string]string {
 		files := map[string]string{}
 		noError(t, filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
-			if err == nil && !strings.Contains(path, "shard-") { // a shard prepares files on its own
+			if os.IsNotExist(err) {
+				return nil // renamed meanwhile
+			}
+			// The node writes these files on its own.
+			own := func(name string) bool { return strings.Contains(path, name) }
+			if err == nil && path != dir && !own("shard-") && !own("events.jsonl") && !own("node.json") {
 				files[path] = info.ModTime().String()
 			}
 			return err

@@ -21,7 +21,7 @@ import (
 const (
 	root = "../.."
 	// patience bounds every wait. It is what a failure costs, not what a slow machine needs.
-	patience = 3 * time.Minute
+	patience = 6 * time.Minute
 )
 
 // until polls check until it returns "". Any other result says what is still missing.

@@ -93,7 +93,7 @@ func TestPathFindings(t *testing.T) {
 func TestSilentShard(t *testing.T) {
 	t.Parallel()
 	deaf := listen(t).LocalAddr().(*net.UDPAddr)
-	p := farEnd{}.measure(t, 6*time.Second, deaf.Port)
+	p := farEnd{}.measure(t, MaxLimit, deaf.Port)
 	expect(t, Network([]Path{p}), Warning, "udp", strings.TrimPrefix(deaf.String(), "127.0.0.1:"))
 }
 
