@@ -108,7 +108,7 @@ func TestTakeoverCostsTwoSwapsAndAppendsNone(t *testing.T) {
 		}
 		before, began := c.store.requests.Load(), time.Now()
 		last := fill(t, w, 500)
-		// On a busy machine a commit may stall for a second, and the writer then reads the metadata.
+		// If a commit stalls for a second on a busy machine, the writer reads the metadata.
 		if n := c.store.requests.Load() - before; n > int64(time.Since(began)/time.Second) {
 			t.Fatalf("500 appends made %d metadata requests", n)
 		}
