@@ -73,6 +73,7 @@ help: ## List the targets
 	@echo 'make bench-encryption      compare appends to an encrypted and an unencrypted log; a minute'
 	@echo 'make bench-security        check the targets for encryption, rotation and quotas; 20 minutes'
 	@echo 'make bench-zones           bytes across zones and latency, forwarded against direct appends; 90 seconds'
+	@echo 'make bench-heal            zone outage, dead node, drains and idle writers, with real nodes; five minutes'
 	@echo 'make bench-failover        time each stage of 1,000 takeovers and compare with the floor'
 	@echo 'make clean                 remove bin, dist and .cache'
 	@echo
@@ -296,6 +297,12 @@ ZONES ?=
 .PHONY: bench-zones
 bench-zones: build ## Bytes across zones and latency, with and without forwarding; fails if a target is missed
 	cd bench && go run ./cmd/zones $(ZONES)
+
+# HEAL='-only replace -logs 100' passes flags.
+HEAL ?=
+.PHONY: bench-heal
+bench-heal: build ## Zone outage, dead node, drains and idle writers; fails if a target is missed
+	cd bench && go run ./cmd/heal $(HEAL)
 
 .PHONY: bench-failover
 bench-failover: ## 1,000 takeovers, each stage compared with its floor

@@ -41,6 +41,8 @@ type Config struct {
 	RTT []time.Duration
 	// Flags are extra arguments for the btrlog binary.
 	Flags []string
+	// NodeFlags, if not nil, returns more arguments for node i. It cannot be combined with Jitter.
+	NodeFlags func(i int) []string
 	// Secure gives the nodes certificates. Clients then need credentials; see Cluster.Credentials.
 	// Secure cannot be combined with Jitter.
 	Secure bool
@@ -84,48 +86,63 @@ func Start(cfg Config) (*Cluster, error) {
 			return nil, errors.Join(err, c.Stop())
 		}
 	}
-	for i := range cfg.Nodes {
-		m := &member{id: nodeName(i)}
-		number, err := network.FreePort()
-		if err != nil {
-			return nil, errors.Join(err, c.Stop())
-		}
-		port := strconv.Itoa(number)
-		listen := net.JoinHostPort("127.0.0.1", port)
-		m.address = listen
-		j := cfg.Jitter
-		j.Seed += uint64(i)
-		m.args = []string{
-			"node", "--id", m.id, "--dir", filepath.Join(dir, m.id),
-			"--store", c.StoreURL(), "--json", "--listen", listen,
-		}
-		if cfg.Jitter.Mean > 0 {
-			text, err := json.Marshal(j)
-			if err != nil {
-				return nil, errors.Join(err, c.Stop())
-			}
-			m.args = []string{NodeRole, m.id, filepath.Join(dir, m.id), c.StoreURL(), listen, string(text)}
-		} else {
-			m.args = append(m.args, cfg.Flags...)
-		}
-		if cfg.Secure {
-			m.args = append(m.args, "--credentials", c.InCA("nodes", m.id))
-		}
-		if i < len(cfg.RTT) {
-			r, err := newRelay(net.JoinHostPort(fmt.Sprintf("127.0.1.%d", i+1), port), listen, cfg.RTT[i]/2)
-			if err != nil {
-				return nil, errors.Join(err, c.Stop())
-			}
-			c.relays = append(c.relays, r)
-			m.args = append(m.args, "--advertise", r.front.LocalAddr().String())
-		}
-		c.nodes = append(c.nodes, m)
-		if err := c.StartNode(i); err != nil {
+	for range cfg.Nodes {
+		if err := c.AddNode(); err != nil {
 			return nil, errors.Join(err, c.Stop())
 		}
 	}
 	return c, nil
 }
+
+// AddNode starts one more node. A secure cluster has certificates only for its first nodes.
+func (c *Cluster) AddNode() error {
+	cfg, i := &c.cfg, len(c.nodes)
+	m := &member{id: nodeName(i)}
+	number, err := network.FreePort()
+	if err != nil {
+		return err
+	}
+	port := strconv.Itoa(number)
+	listen := net.JoinHostPort("127.0.0.1", port)
+	m.address = listen
+	j := cfg.Jitter
+	j.Seed += uint64(i)
+	m.args = []string{
+		"node", "--id", m.id, "--dir", c.DataDir(i),
+		"--store", c.StoreURL(), "--json", "--listen", listen,
+	}
+	if cfg.Jitter.Mean > 0 {
+		text, err := json.Marshal(j)
+		if err != nil {
+			return err
+		}
+		m.args = []string{NodeRole, m.id, c.DataDir(i), c.StoreURL(), listen, string(text)}
+	} else {
+		m.args = append(m.args, cfg.Flags...)
+	}
+	if cfg.NodeFlags != nil {
+		m.args = append(m.args, cfg.NodeFlags(i)...)
+	}
+	if cfg.Secure {
+		m.args = append(m.args, "--credentials", c.InCA("nodes", m.id))
+	}
+	if i < len(cfg.RTT) {
+		r, err := newRelay(net.JoinHostPort(fmt.Sprintf("127.0.1.%d", i+1), port), listen, cfg.RTT[i]/2)
+		if err != nil {
+			return err
+		}
+		c.relays = append(c.relays, r)
+		m.args = append(m.args, "--advertise", r.front.LocalAddr().String())
+	}
+	c.nodes = append(c.nodes, m)
+	return c.StartNode(i)
+}
+
+// NodeName returns the name of node i.
+func (c *Cluster) NodeName(i int) string { return c.nodes[i].id }
+
+// DataDir returns the data directory of node i.
+func (c *Cluster) DataDir(i int) string { return filepath.Join(c.dir, nodeName(i)) }
 
 // StoreURL returns the URL of the object store.
 func (c *Cluster) StoreURL() string { return "file://" + filepath.Join(c.dir, "store") }
@@ -185,6 +202,14 @@ func (c *Cluster) KillNode(i int) {
 	m := c.nodes[i]
 	m.spent += m.process.CPUTime()
 	m.process.Kill()
+	m.process = nil
+}
+
+// StopNode shuts node i down in order.
+func (c *Cluster) StopNode(i int) {
+	m := c.nodes[i]
+	m.spent += m.process.CPUTime()
+	m.process.Stop()
 	m.process = nil
 }
 
