@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // MoveOptions configures [Client.MoveLog].
@@ -67,4 +68,14 @@ func (c *Client) takeoverAsUser(ctx context.Context, op, name string, o WriterOp
 		}
 		o.IfSilentFor, o.from, o.acquired = 0, log.Record.Owner(), meta.Owner{}
 	}
+}
+
+// allTargetsWithin returns how long an open waits for nodes beyond the write quorum. When one node
+// is replaced, the other nodes already form a quorum. A move that did not wait could therefore end
+// without the copy that it was made for. A rescue does not wait, because appends have stopped.
+func (o *WriterOptions) allTargetsWithin() protocol.Time {
+	if len(o.Nodes)+len(o.Replace) == 0 || o.rescues || !o.automatic {
+		return 0
+	}
+	return protocol.Time(2 * time.Second)
 }

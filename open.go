@@ -178,7 +178,7 @@ func (c *Client) takeover(
 	if live != nil {
 		committed = protocol.LSN(live.Committed())
 	}
-	call, err := c.newOpenCall(ctx, op, rec, recorded, target, qw, loss, committed)
+	call, err := c.newOpenCall(ctx, op, rec, recorded, target, qw, loss, committed, o.allTargetsWithin())
 	if err != nil {
 		return nil, err
 	}
@@ -367,7 +367,7 @@ type openKey struct {
 
 func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord,
 	recorded, target protocol.Ensemble, qw int,
-	loss *protocol.AcceptLoss, committed protocol.LSN) (*openCall, error) {
+	loss *protocol.AcceptLoss, committed protocol.LSN, allWithin protocol.Time) (*openCall, error) {
 
 	call := &openCall{client: c, op: op, name: rec.Name, id: rec.ID, epoch: rec.Epoch, nonce: rec.Owner().Short(),
 		nodes: map[protocol.NodeID]*transport.Peer{}, notify: make(chan struct{}, 1),
@@ -398,7 +398,7 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		Recorded: recorded, Qw: recordedQw(rec, recorded, qw), History: rec.History, Trimmed: rec.TrimBefore - 1,
 		Lost: rec.LostRanges(), Loss: loss, Target: target, TargetQw: qw, Settings: settings,
 		BlockBytes: wire.BlockLimit(call.limit), TailBytes: tailBytes, Zone: zone,
-		Patience: protocol.DefaultPatience, Committed: committed,
+		Patience: protocol.DefaultPatience, Committed: committed, AllTargetsWithin: allWithin,
 		Deadline: protocol.Time(deadline.Sub(c.transport.Began())), HistoryLimit: c.history.shorten,
 	})
 	if err != nil {

@@ -31,6 +31,10 @@ type OpenerConfig struct {
 	// CopyBytes bounds the memory for records that are being copied to new nodes; 0 means 2 MiB.
 	// The bound can be exceeded by the size of one read.
 	CopyBytes int
+	// AllTargetsWithin is how long the open waits, after Qw targets have every record, until the
+	// other targets have acknowledged them too. It affects only timing. With 0, the open sends each
+	// record once to those other targets that have promised in time.
+	AllTargetsWithin Time
 	// TailBytes bounds the size of the tail records that each recorded node sends along with its
 	// OpenReply. A value of 0 disables this prefetch.
 	TailBytes int

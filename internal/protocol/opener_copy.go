@@ -37,6 +37,7 @@ type copying struct {
 	waits     bool // waiting, since waitSince, for nodes beyond the quorum
 	waitSince Time
 	waited    Time // total of the earlier waits
+	allBy     Time // when the wait of AllTargetsWithin ends; 0 before it begins
 }
 
 // beginCopies restarts copying at the LSN from.
@@ -306,19 +307,23 @@ func (o *Opener) dropCopies(n int) {
 
 // repairComplete reports whether Qw targets have promised and each of them stores every repaired
 // and copied record (P6). It also waits, up to maxWaited, until the other responsive targets have
-// been sent all their missing records once.
+// been sent all their missing records once. See also OpenerConfig.AllTargetsWithin.
 func (o *Opener) repairComplete() bool {
-	full, sent := 0, true
+	full, sent, all := 0, true, true
 	for i := range o.contacts {
 		c := &o.contacts[i]
 		if !c.target || c.reply == nil {
+			all = all && (!c.target || c.recorded) // a silent node that merely stays is probably down
 			continue
 		}
 		if o.advanceComplete(c); c.repaired == len(o.repairs) && c.completeBelow > o.b {
 			full++
-		} else if o.unsent(c) && !o.unresponsive(c) {
+			continue
+		}
+		if o.unsent(c) && !o.unresponsive(c) {
 			sent = false
 		}
+		all = all && c.completeBelow < o.copyGone // waiting does not bring back freed records
 	}
 	switch {
 	case full < o.cfg.TargetQw:
@@ -327,6 +332,13 @@ func (o *Opener) repairComplete() bool {
 		return false
 	case !sent && !o.waitedEnough():
 		return false
+	case !all && o.cfg.AllTargetsWithin > 0:
+		if o.allBy == 0 {
+			o.allBy = min(o.now+o.cfg.AllTargetsWithin, o.now+(o.cfg.Deadline-o.now)/4)
+		}
+		if o.now < o.allBy {
+			return false
+		}
 	}
 	o.missing = ""
 	return true

@@ -255,3 +255,24 @@ func TestRecordJoinsNoUnitThatWasPassedOver(t *testing.T) {
 		t.Fatalf("LSN 2, which the node lacks, was not sent: %d messages", len(o.outbox))
 	}
 }
+
+// Two nodes are a quorum, so without the wait a move ends before its third node has everything.
+func TestMoveWaitsForAllTargets(t *testing.T) {
+	const records, within = 20, 2000 * Millisecond
+	for name, trouble := range map[string]func(*move){
+		"the last copy is lost": func(v *move) { v.lost = map[NodeID]int{"f": records} },
+		"the promise is late":   func(v *move) { v.slow["f"] = 20 * Millisecond },
+		"the node is dead":      func(v *move) { v.dies["f"] = 1 },
+	} {
+		v := newMove(t, 1, records, 1000)
+		v.o.cfg.AllTargetsWithin = within
+		trouble(v)
+		took := v.run()
+		if v.o.Result() == nil || took > within+maxRTO+100*Millisecond {
+			t.Errorf("%s: the open took %v: %v", name, took, v.o.Err())
+		}
+		if got := len(v.nodes["f"].recs); len(v.dies) == 0 && (got != records || took >= within) {
+			t.Errorf("%s: after %v, the third node has %d of %d records", name, took, got, records)
+		}
+	}
+}
