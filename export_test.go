@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // ReadAhead is how many records a listing reads at the same time.
@@ -31,3 +33,6 @@ func (r *Reader) MarkOverloaded() {
 	defer r.mu.Unlock()
 	r.busy = true
 }
+
+// Obey hands the client an order of the healer, and reports whether a writer claims it.
+func (c *Client) Obey(o wire.Order) bool { return c.obey(o) }

@@ -20,6 +20,7 @@ import (
 	"github.com/btrlog/btrlog/internal/heal/mover"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -528,4 +529,23 @@ func TestRebalanceUsesNewNodes(t *testing.T) {
 		plan = c.verb(heal.Request{Verb: heal.Rebalance}).Balance // on a busy machine, moves may be dropped
 		return plan != nil && len(plan.Nodes) == 4 && plan.Before <= 1.01
 	})
+}
+
+// A node's first reply to a client can hold the order for the last move, followed by a new one.
+func TestVoidOrderDoesNotHideTheNextOne(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3", "n4")
+	client := c.client()
+	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	info := c.writer(client, "log").Info()
+	order := wire.Order{Log: protocol.LogID(info.ID), Name: "log", Epoch: protocol.Epoch(info.Epoch),
+		Nodes: []string{"n2", "n3", "n4"}, Qw: 2}
+	void := order
+	if void.Epoch--; client.Obey(void) {
+		t.Fatal("the writer has claimed a void order")
+	}
+	if !client.Obey(order) {
+		t.Fatal("the writer has not claimed the current order")
+	}
+	awaitNodes(t, client, "log", "n2 n3 n4")
 }

@@ -196,7 +196,7 @@ func (c *Client) tellHealer(ctx context.Context, log string) bool {
 func (c *Client) obey(o wire.Order) (claimed bool) {
 	for _, e := range c.transport.EndpointsOf(o.Log) {
 		w, ok := e.Handler().(writerHandler)
-		if !ok || w.maintenance {
+		if !ok || w.maintenance || w.isPast(o.Epoch) {
 			continue
 		}
 		if claimed = true; !w.obeying.CompareAndSwap(false, true) {
@@ -217,6 +217,15 @@ func (c *Client) obey(o wire.Order) (claimed bool) {
 		})
 	}
 	return claimed
+}
+
+// isPast reports whether the writer has a higher epoch. Nodes replay recent orders to a client that
+// is new to them. A void order must not occupy the writer, or the next order would be claimed and
+// dropped, and the healer would wait for that move until its deadline.
+func (w *Writer) isPast(epoch protocol.Epoch) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.machine.Epoch() > epoch
 }
 
 func (w *Writer) obey(o wire.Order) error {
