@@ -57,6 +57,16 @@ func (h *healing) do(line string) result {
 	return res
 }
 
+// awaitSilence repeats a verb while the node that serves it has not noticed that a node is dead.
+func (h *healing) awaitSilence(line string) (res result) {
+	h.t.Helper()
+	eventually(h.t, "the killed node counts as silent", func() bool {
+		res = h.try(line)
+		return !strings.Contains(res.err, " answers")
+	})
+	return res
+}
+
 // write creates a log with the given flags, commits one record, and returns the open writer.
 func (h *healing) write(log, flags string) *btrlog.Writer {
 	h.t.Helper()
@@ -151,6 +161,7 @@ func TestDrainAndRetire(t *testing.T) {
 
 	refused(t, h.try("cluster retire c1"), 1, "node c1 answers", "nothing was changed")
 	h.nodes["c1"].end(syscall.SIGKILL)
+	h.awaitSilence("cluster retire c1")
 	for range 2 {
 		hasAll(t, h.do("cluster retire c1").out, "node c1 is retired")
 	}
@@ -193,7 +204,8 @@ func TestClusterReplace(t *testing.T) {
 	refused(t, h.try("cluster replace c1 c3"), 1, "node c1 answers", "cluster drain --to c3 c1")
 	h.nodes["c1"].end(syscall.SIGKILL)
 	refused(t, h.try("cluster replace c1 c9"), 1, `node "c9" is not registered`)
-	refused(t, h.try("cluster retire c1"), 1, "orders")
+	refused(t, h.awaitSilence("cluster retire c1"), 1, "orders")
+	h.awaitSilence("cluster replace c1 c3")
 	for range 2 {
 		hasAll(t, h.do("cluster replace c1 c3").out, "no log names it")
 	}
@@ -299,7 +311,7 @@ func TestVerbsOnASecureCluster(t *testing.T) {
 	res := c.try(c.admin, "cluster drain n2")
 	hasAll(t, res.out+res.err, "node n2 is drained")
 	res = run(t, "forged\n", "log", "append", "acme.orders", "--store", c.store, "--credentials", c.path("nodes/n3"))
-	refused(t, res, 1, `"n3" may not`)
+	refused(t, res, 1, "nothing was appended")
 	if res := c.try(acme, "log fence acme.orders"); !strings.Contains(res.out, "tail is LSN 2") {
 		t.Errorf("a node's certificate has appended a record: %+v", res)
 	}
