@@ -140,7 +140,7 @@ func TestDrainAndRetire(t *testing.T) {
 	h.write("idle", "--survive zone")
 	noError(t, h.write("closed", "--survive zone").Close(t.Context()))
 
-	refused(t, h.try("cluster drain c9"), 1, `node "c9" is not registered`)
+	refused(t, h.try("cluster drain c9"), 2, `node "c9" is not registered`)
 	refused(t, h.try("cluster drain --to c1 c1"), 1, "cannot take over from itself")
 	h.start("a2") // it is in the wrong zone
 	refused(t, h.try("cluster drain c1"), 1, "no other node can take", "closed (", "live (", "--force")
@@ -203,7 +203,7 @@ func TestClusterReplace(t *testing.T) {
 	refused(t, h.try("cluster replace c1"), 2, "two arguments")
 	refused(t, h.try("cluster replace c1 c3"), 1, "node c1 answers", "cluster drain --to c3 c1")
 	h.nodes["c1"].end(syscall.SIGKILL)
-	refused(t, h.try("cluster replace c1 c9"), 1, `node "c9" is not registered`)
+	refused(t, h.try("cluster replace c1 c9"), 2, `node "c9" is not registered`)
 	refused(t, h.awaitSilence("cluster retire c1"), 1, "orders")
 	h.awaitSilence("cluster replace c1 c3")
 	for range 2 {

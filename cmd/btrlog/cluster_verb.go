@@ -87,6 +87,8 @@ func (h *healer) send(ctx context.Context, cmd *cobra.Command, req heal.Request)
 		case errors.Is(err, btrlog.ErrDenied):
 			return nil, err
 		case err != nil:
+		case reply.Invalid:
+			return nil, &usageError{errors.New(printable(reply.Refused))}
 		case reply.Refused != "":
 			return nil, &hinted{errors.New(printable(reply.Refused)), ""}
 		case reply.Leader != "" && !redirected:

@@ -113,7 +113,7 @@ func TestSecureSetUp(t *testing.T) {
 	}
 	readOnly := c.token("report", "--tenant", "acme", "--ops", "read")
 	bad(t, run(t, "d\n", c.as(readOnly, "log append acme.orders")...), 1, "nothing was appended", "shows your rights")
-	bad(t, run(t, "", "cluster", "retire", "n3", "--store", c.store), 1, "node n3 answers")
+	bad(t, run(t, "", "cluster", "retire", "n3", "--store", c.store), 1, "this node requires TLS")
 
 	// The commands that send requests of their own.
 	c.do(c.admin, "archive ls")

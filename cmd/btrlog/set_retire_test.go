@@ -45,7 +45,7 @@ func TestClusterRetire(t *testing.T) {
 
 	bad(t, run(t, "", args("cluster", "retire", "n1")...), 1, "node n1 answers at ", "nothing was changed")
 	first.end(syscall.SIGKILL)
-	bad(t, run(t, "", args("cluster", "retire", "n1")...), 2, `node "n1" holds logs: orders`, "log replace")
+	bad(t, run(t, "", args("cluster", "retire", "n1")...), 2, `node "n1" holds logs: orders`, "cluster drain")
 	bad(t, run(t, "", args("cluster", "retire", "n7")...), 2, `node "n7" is not registered`)
 	if got := good(t, "", args("nodes")...); strings.Contains(got, "retired") || strings.Contains(got, "draining") {
 		t.Errorf("refused, and changed all the same:\n%s", got)

@@ -110,7 +110,7 @@ func TestCertificates(t *testing.T) {
 		!id.Expires.Equal(noon.Add(10*time.Hour)) {
 		t.Errorf("the client: %+v, %v; it must not outlive its CA", id, err)
 	}
-	if id, err = m.VerifyChain(node, x509.ExtKeyUsageServerAuth, noon); err != nil || !id.Node || id.Has(Append) {
+	if id, err = m.VerifyChain(node, x509.ExtKeyUsageServerAuth, noon); err != nil || !id.Node || id.Has(Trim) {
 		t.Errorf("the node: %+v, %v", id, err)
 	}
 	_, err = m.VerifyChain(client, x509.ExtKeyUsageServerAuth, noon)

@@ -91,7 +91,7 @@ var ErrWriterActive = errors.New("the writer is active")
 type Client interface {
 	// Move moves a log by a maintenance open, if its writer has been silent for the given time.
 	Move(ctx context.Context, log string, nodes []string, qw int, silentFor time.Duration) error
-	// RetireNode retires a node that no log names.
+	// RetireNode retires a node that no log names. Otherwise its error is an Invalid.
 	RetireNode(ctx context.Context, name string) error
 	Close() error
 }

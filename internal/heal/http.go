@@ -140,6 +140,8 @@ func (h *Healer) serveVerb(w http.ResponseWriter, r *http.Request, by Caller) {
 	defer context.AfterFunc(h.ctx, cancel)()
 	out, err := h.verb(ctx, &req)
 	switch {
+	case errors.As(err, new(Invalid)):
+		out = Reply{Refused: err.Error(), Invalid: true}
 	case errors.As(err, new(refusal)), errors.Is(err, meta.ErrInvalid):
 		out = Reply{Refused: err.Error()}
 	case err != nil:

@@ -46,6 +46,8 @@ type Reply struct {
 	// Leader is the address to which the request must be sent instead.
 	Leader string `json:"leader_address,omitempty"`
 
+	// Invalid qualifies Refused: the request names the wrong node, so waiting would not help.
+	Invalid bool     `json:"invalid,omitempty"`
 	Status  Status   `json:"status,omitzero"`
 	Balance *Balance `json:"balance,omitempty"`
 }
@@ -54,6 +56,11 @@ type Reply struct {
 type refusal string
 
 func (r refusal) Error() string { return string(r) }
+
+// Invalid is a refusal of a request that names the wrong node.
+type Invalid string
+
+func (i Invalid) Error() string { return string(i) }
 
 func refuse(format string, args ...any) error { return refusal(fmt.Sprintf(format, args...)) }
 
@@ -101,7 +108,7 @@ func lookUp(peers []Peer, id protocol.NodeID) (Peer, error) {
 		}
 		known = append(known, string(p.ID))
 	}
-	return Peer{}, refuse("node %.128q is not registered; %s are", id, strings.Join(known, " "))
+	return Peer{}, Invalid(fmt.Sprintf("node %.128q is not registered; %s are", id, strings.Join(known, " ")))
 }
 
 func (l *leader) drain(ctx context.Context, p Peer, r *Request) error {
@@ -221,7 +228,7 @@ func (h *Healer) retire(ctx context.Context, id protocol.NodeID) error {
 		return err
 	}
 	if err := client.RetireNode(ctx, string(id)); err != nil {
-		return refusal(err.Error())
+		return err
 	}
 	_ = h.notify(ctx, notice{Joined: true}) // or the leader finds out within a minute
 	return nil

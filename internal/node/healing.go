@@ -31,6 +31,14 @@ type healing struct {
 	heard    map[protocol.Incarnation]bool
 }
 
+// lock locks mu, and creates the maps if necessary.
+func (h *healing) lock() {
+	if h.mu.Lock(); h.heard == nil {
+		h.renewed, h.full = map[protocol.NodeID]time.Time{}, map[protocol.NodeID]bool{}
+		h.heard = map[protocol.Incarnation]bool{}
+	}
+}
+
 // healReadAhead is the number of metadata records that the healer reads concurrently.
 const healReadAhead = 64
 
@@ -82,7 +90,7 @@ func (n *Node) healRoutes(mux *http.ServeMux) {
 // noteRegistry stores the nodes' records, unless a later read has finished first. A new start nonce
 // in a record is a sign of life (ID4).
 func (h *healing) noteRegistry(all []meta.NodeRecord, began time.Time) {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	if began.Before(h.readAt) {
 		return
@@ -101,7 +109,7 @@ func (h *healing) noteRegistry(all []meta.NodeRecord, began time.Time) {
 
 // lastRecord returns the latest readable record of a node.
 func (h *healing) lastRecord(id protocol.NodeID) (meta.NodeRecord, bool) {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	if i := slices.IndexFunc(h.registry, func(r meta.NodeRecord) bool { return r.ID == id }); i >= 0 {
 		return h.registry[i], true
@@ -117,13 +125,13 @@ func (n *Node) full() bool {
 }
 
 func (h *healing) noteFull(id protocol.NodeID, full bool) {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	h.full[id] = full
 }
 
 func (h *healing) noteHeard(inc protocol.Incarnation) {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	h.heard[inc] = true
 }
@@ -152,7 +160,7 @@ type healHost struct{ *Node }
 
 func (n healHost) Peers() []heal.Peer {
 	h := &n.healing
-	h.mu.Lock()
+	h.lock()
 	peers := make([]heal.Peer, len(h.registry))
 	for i, r := range h.registry {
 		peers[i] = heal.Peer{NodeRecord: r, Unrenewed: time.Since(h.renewed[r.ID]), Full: h.full[r.ID]}
@@ -187,11 +195,15 @@ func (n healHost) Refresh(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	for _, p := range n.Peers() {
-		if p.Answers || p.ID == n.cfg.ID || p.State == meta.Retired || p.HTTP == "" {
+		if p.ID == n.cfg.ID || p.State == meta.Retired || p.HTTP == "" {
 			continue
 		}
 		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			limit := time.Second // a node that is known to be silent must not hold up every request
+			if p.Answers {
+				limit = n.cfg.PeerTimeout
+			}
+			ctx, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()
 			n.askPeer(ctx, p.NodeRecord)
 		})

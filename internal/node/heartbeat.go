@@ -64,8 +64,6 @@ func (n *Node) startWatcher(ctx context.Context) {
 	w := &n.watcher
 	w.detector = protocol.NewDetector(protocol.Time(n.cfg.PeerTimeout))
 	w.finder.Slowest = registryEvery * protocol.Time(n.cfg.PeerInterval) // then it is read anyway
-	n.healing.renewed, n.healing.heard = map[protocol.NodeID]time.Time{}, map[protocol.Incarnation]bool{}
-	n.healing.full = map[protocol.NodeID]bool{}
 	w.asked, w.problem = make(map[protocol.NodeID]bool), make(map[protocol.NodeID]string)
 	w.rtt = make(map[protocol.NodeID]time.Duration)
 	// Use no proxy, because a proxy could reply for a node that is gone.

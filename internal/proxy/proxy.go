@@ -114,8 +114,16 @@ func (s *Store) begin(ctx context.Context, op, key string) *request {
 	if by == nil {
 		return nil
 	}
+	id := by.Identity()
+	if id.Node {
+		// Nodes write to the store directly. A stolen node certificate must not be able to fence
+		// writers through another node.
+		reader := *id
+		reader.Ops &^= auth.Append
+		id = &reader
+	}
 	// The handler has checked that the key is below the root.
-	return &request{s, ctx, by, by.Identity(), op, key, strings.TrimPrefix(key, s.root)}
+	return &request{s, ctx, by, id, op, key, strings.TrimPrefix(key, s.root)}
 }
 
 // fail converts the error of a check to the store's error type. The request was not applied.

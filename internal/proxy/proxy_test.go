@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/internal/audit"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
@@ -411,4 +412,25 @@ func TestNamesExpire(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestNodeCertificateWritesNothing(t *testing.T) {
+	w := newWorld(t)
+	ctx, by := as(auth.Grant{Ops: auth.Read | auth.Append | auth.Monitor})
+	by.id.Node = true
+	for _, maintenance := range []bool{false, true} {
+		if _, err := w.catalog.RaiseEpoch(ctx, "acme.a", meta.Raise{Nonce: "n", Maintenance: maintenance}); err == nil {
+			t.Error("a node has acquired an epoch through the proxy")
+		}
+	}
+}
+
+func TestMaintenanceAndResizeAreAudited(t *testing.T) {
+	w := newWorld(t)
+	ctx, by := as(auth.Grant{Tenant: "acme", Ops: auth.Append})
+	must(w.catalog.RaiseEpoch(ctx, "acme.a", meta.Raise{Nonce: "n", Maintenance: true}))
+	must(w.catalog.SetGoal(ctx, "acme.a", 0, placement.Goal{N: 2, Qw: 2}))
+	if want := []string{"maintain acme.a", "resize acme.a"}; !slices.Equal(by.events, want) {
+		t.Errorf("the audit log has %q, want %q", by.events, want)
+	}
 }

@@ -188,7 +188,7 @@ func TestMayLose(t *testing.T) {
 		e = append(e, protocol.Member{Node: n.id, Incarnation: n.inc})
 	}
 	c := w.newClient("opener", func(c *client) { c.proc.sleep(second) })
-	w.targets[c] = e
+	w.targets[c], c.targetQw = e, 2
 	if !w.mayLose(w.nodes[0]) {
 		t.Fatal("with three disks of a 3/2 ensemble one may be lost")
 	}

@@ -35,3 +35,11 @@ func (c client) Move(ctx context.Context, log string, nodes []string, qw int, si
 	}
 	return err
 }
+
+func (c client) RetireNode(ctx context.Context, name string) error {
+	err := c.Client.RetireNode(ctx, name)
+	if e := (*btrlog.Error)(nil); errors.As(err, &e) && e.Kind == btrlog.ErrInvalid {
+		return heal.Invalid(fmt.Sprintf("%v; 'btrlog cluster drain' moves them", e.Err))
+	}
+	return err
+}
