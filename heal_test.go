@@ -438,6 +438,17 @@ func TestProfilesSurviveWhatTheyPromise(t *testing.T) {
 	}
 }
 
+func TestLogLeavesANodeThatChangedItsZone(t *testing.T) {
+	t.Parallel()
+	c := newHealingCluster(t, time.Hour, "a1", "b1", "c1", "c2")
+	client, usual := c.client(), c.config
+	c.create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZone, Nodes: []string{"a1", "b1", "c1"}})
+	c.stop("c1")
+	c.config = func(cfg *node.Config) { usual(cfg); cfg.Zone = "b" }
+	c.start("c1")
+	eventually(t, "it is in zone c again", func() bool { return strings.HasSuffix(nodesOf(t, client, "log"), "c2") })
+}
+
 func TestLogsAdoptANewDisk(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")

@@ -69,6 +69,8 @@ func (c *Client) pollOrders() {
 	cursor, failures, turn := "", 0, int(random64()>>33)
 	for pause := firstPoll; sleep(c.ctx, pause) == nil; {
 		all := slices.Concat(contacts, c.transport.HTTPAddresses(), c.givenNodes())
+		slices.Sort(all)
+		all = slices.Compact(all) // a silent node must cost only one timeout
 		if pause = pollPause; len(all) == 0 {
 			continue
 		}

@@ -108,7 +108,7 @@ func emptyNode(ctx context.Context, cmd *cobra.Command, h *healer, req heal.Requ
 	case !result.Done:
 		_, err = fmt.Fprintf(out, "the logs of node %s are moving; repeat the command to wait for them\n", req.Node)
 	case adopts:
-		_, err = fmt.Fprintf(out, "all logs of node %s use its new disk\n", req.Node)
+		_, err = fmt.Fprintf(out, "no log names an earlier disk of node %s\n", req.Node)
 	default:
 		_, err = fmt.Fprintf(out, "node %s is drained: no log names it\n", req.Node)
 	}

@@ -204,7 +204,7 @@ func TestClusterReplace(t *testing.T) {
 	refused(t, h.try("cluster replace c1 c3"), 1, "node c1 answers", "cluster drain --to c3 c1")
 	h.nodes["c1"].end(syscall.SIGKILL)
 	refused(t, h.try("cluster replace c1 c9"), 2, `node "c9" is not registered`)
-	refused(t, h.awaitSilence("cluster retire c1"), 1, "orders")
+	refused(t, h.awaitSilence("cluster retire c1"), 2, "orders")
 	h.awaitSilence("cluster replace c1 c3")
 	for range 2 {
 		hasAll(t, h.do("cluster replace c1 c3").out, "no log names it")
@@ -214,7 +214,7 @@ func TestClusterReplace(t *testing.T) {
 	h.nodes["c3"].end(syscall.SIGKILL)
 	noError(t, os.RemoveAll(filepath.Join(h.dir, "c3")))
 	h.start("c3")
-	hasAll(t, h.do("cluster replace c3 c3").out, "all logs of node c3 use its new disk")
+	hasAll(t, h.do("cluster replace c3 c3").out, "no log names an earlier disk of node c3")
 	h.wantNodes("orders", "a1 b1 c3")
 	h.nodes["b1"].end(syscall.SIGKILL) // so the commit needs the new disk
 	h.goesOn(w)
@@ -316,4 +316,21 @@ func TestVerbsOnASecureCluster(t *testing.T) {
 		t.Errorf("a node's certificate has appended a record: %+v", res)
 	}
 	hasAll(t, c.do(acme, "log cat --lines acme.orders"), "a b")
+}
+
+func TestResizeToOneCopyNeedsConsent(t *testing.T) {
+	h := startHealing(t, "a1 b1")
+	h.write("orders", "--n 2")
+	refused(t, h.try("log set --n 1 orders"), 2, "was not changed", "--yes")
+	h.do("log set --n 1 --yes --no-wait orders")
+}
+
+func TestVerbOutlivesAHungLeader(t *testing.T) {
+	h := startHealing(t, "a1", "--replace-after", "8s")
+	h.do("cluster undrain a1") // a1 leads
+	h.start("a2 a3")
+	leader := h.nodes["a1"].cmd.Process
+	noError(t, leader.Signal(syscall.SIGSTOP))
+	defer leader.Signal(syscall.SIGCONT)
+	hasAll(t, h.do("cluster undrain a2").out, "node a2 is active")
 }

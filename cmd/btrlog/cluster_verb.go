@@ -82,7 +82,7 @@ func (h *healer) send(ctx context.Context, cmd *cobra.Command, req heal.Request)
 			}
 		}
 		var reply heal.Reply
-		err := h.postJSON(ctx, h.leader, heal.VerbPath, req, &reply)
+		err := h.post(ctx, req, &reply)
 		switch {
 		case errors.Is(err, btrlog.ErrDenied):
 			return nil, err
@@ -107,6 +107,31 @@ func (h *healer) send(ctx context.Context, cmd *cobra.Command, req heal.Request)
 		case <-time.After(2 * askEvery):
 		}
 	}
+}
+
+// post sends a verb to h.leader. A verb may take minutes, so a time limit cannot tell a busy node
+// from a hung one. Instead, post gives up when the node no longer reports its status.
+func (h *healer) post(ctx context.Context, req heal.Request, reply *heal.Reply) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func(address string) {
+		for ctx.Err() == nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(time.Second):
+				ask, done := context.WithTimeout(ctx, replyTimeout)
+				if err := h.getJSON(ask, address, heal.StatusPath, new(heal.Status)); err != nil {
+					cancel(fmt.Errorf("the leader at %s has stopped answering", address))
+				}
+				done()
+			}
+		}
+	}(h.leader)
+	err := h.postJSON(ctx, h.leader, heal.VerbPath, req, reply)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
 }
 
 func (l *login) postJSON(ctx context.Context, address, path string, in, out any) error {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -19,8 +20,8 @@ const surviveHelp = "`profile` that names the failures to survive: node, zone, z
 
 // resizeFlags are the flags of 'log set' that change a log's shape.
 type resizeFlags struct {
-	to     btrlog.Resize
-	noWait bool
+	to           btrlog.Resize
+	noWait, sure bool
 }
 
 func (o *resizeFlags) flags(cmd *cobra.Command) {
@@ -29,6 +30,7 @@ func (o *resizeFlags) flags(cmd *cobra.Command) {
 	f.IntVar(&o.to.Replicas, "n", 0, "number of nodes that store the log; this removes the log's profile")
 	f.IntVar(&o.to.WriteQuorum, "qw", 0, "write quorum (default with --n: a majority)")
 	f.IntVar(&o.to.Zones, "zones", 0, "minimum number of zones that the nodes must span")
+	f.BoolVar(&o.sure, "yes", false, "allow a write quorum of 1, with which one lost disk may lose records")
 	f.BoolVar(&o.noWait, "no-wait", false, "do not wait until the log has its new nodes")
 }
 
@@ -52,6 +54,10 @@ func (o *resizeFlags) resize(
 	}
 	if !f.Changed("zones") {
 		to.Zones = min(info.Options.Zones, to.Replicas)
+	}
+	if err == nil && !o.sure && cmp.Or(to.WriteQuorum, to.Replicas/2+1) == 1 && info.Options.WriteQuorum > 1 {
+		return nil, usagef("log %q was not changed: with a write quorum of 1, one lost disk may lose acknowledged "+
+			"records; to confirm, repeat the command with --yes", name)
 	}
 	return &to, err
 }

@@ -66,6 +66,9 @@ func nodesCommand() *cobra.Command {
 		list := make([]nodeJSON, len(nodes))
 		var wg sync.WaitGroup
 		for i, n := range nodes {
+			if n.State == "active" && (n.Failed || n.Stopped) {
+				n.State = orElse(n.Failed, "failed", "stopped")
+			}
 			list[i] = nodeJSON{
 				n.Name, n.Zone, n.UDP, n.HTTP, n.Shards, n.State, incarnation(n.Incarnation), nodeSecurity{},
 			}

@@ -131,7 +131,10 @@ func TestTextFormat(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 		want := slices.DeleteFunc(slices.Clone(node.Descs), func(d *metrics.Desc) bool {
-			return d.Name == "btrlog_node_over_quota_total" // It has series only for refused tenants.
+			// These have series only for refused tenants, for peers, and after a disk error.
+			return slices.Contains([]string{
+				"btrlog_node_over_quota_total", "btrlog_node_peer_down", "btrlog_node_store_latched_age_seconds",
+			}, d.Name)
 		})
 		if what == "client" {
 			want = btrlog.MetricDescs()

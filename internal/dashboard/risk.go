@@ -131,7 +131,7 @@ func headlineOf(v *View) Headline {
 	case p.Unarchived > 0 && p.Data.Nodes == 0:
 		h.Sentence = "Some logs would lose data with one node."
 	case len(troubles) > 0:
-		h.Sentence = "No log is known to be at risk, but not every node is up."
+		h.Sentence = "No log is known to be at risk, but not every node is in service."
 	case v.Healing.troubled():
 		h.Sentence = "No log is known to be at risk, but the healer is held up."
 	default:

@@ -41,6 +41,7 @@ type leader struct {
 	work  sync.WaitGroup
 	wake  chan struct{}
 	opens chan struct{} // slots for maintenance opens
+	verbs chan struct{} // one slot, so that each verb checks its preconditions after the previous one
 
 	mu      sync.Mutex
 	peers   []Peer
@@ -73,6 +74,7 @@ type leader struct {
 func newLeader(h *Healer) *leader {
 	l := &leader{
 		Healer: h, term: h.catalog.Nonce()[:8], wake: make(chan struct{}, 1), opens: make(chan struct{}, opensAtOnce),
+		verbs:  make(chan struct{}, 1),
 		former: map[protocol.Incarnation]protocol.Member{}, tasks: map[string]*task{}, joined: true, wantedScan: 1,
 		left: map[protocol.NodeID][]protocol.LogID{}, reported: map[protocol.NodeID]bool{},
 	}

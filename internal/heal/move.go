@@ -16,6 +16,8 @@ import (
 const (
 	// claimWithin is how long a live writer has to claim an order.
 	claimWithin = time.Second
+	// repeatAfter is how long a claim holds if the writer has not begun its move.
+	repeatAfter = 3 * time.Second
 	// moveWithin is how long one move may take, whoever makes it. The limit grows with each
 	// failure, so that even a log with gigabytes of unarchived records moves in the end.
 	moveWithin = 30 * time.Second
@@ -42,9 +44,7 @@ func (l *leader) attempt(t *task) error {
 	err := l.feasible(&from, to)
 	t.tried = to
 	if moves = moves && l.waiting == ""; moves && err == nil {
-		t.ordered, t.claimed = to.Ensemble, false
-		l.orders = append(l.orders,
-			wire.Order{Log: t.id, Name: t.name, Epoch: t.epoch, Nodes: names(to.Ensemble), Qw: to.Qw})
+		l.order(t)
 	}
 	l.mu.Unlock()
 	if !moves || err != nil {
@@ -62,6 +62,13 @@ func (l *leader) attempt(t *task) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.moved(t, &from, byWriter)
+}
+
+// order asks the log's writer to move it to t.tried. Callers hold mu.
+func (l *leader) order(t *task) {
+	t.ordered, t.claimed = t.tried.Ensemble, false
+	l.orders = append(l.orders,
+		wire.Order{Log: t.id, Name: t.name, Epoch: t.epoch, Nodes: names(t.ordered), Qw: t.tried.Qw})
 }
 
 // reload gives the task its log's current state.
@@ -133,6 +140,10 @@ func (l *leader) awaitWriter(ctx context.Context, t *task, epoch protocol.Epoch)
 		}
 		l.mu.Lock()
 		opened, unfinished := t.epoch != epoch, t.unfinished
+		if !opened && claimed && time.Since(began) > repeatAfter { // the writer may have failed or died
+			l.order(t)
+			began = time.Now()
+		}
 		l.mu.Unlock()
 		if opened && !unfinished || !opened && !claimed {
 			return opened, nil

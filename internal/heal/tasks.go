@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -236,7 +237,7 @@ func (l *leader) target(t *task) (to placement.Layout, moves bool, problem strin
 	}
 	t.planned = nil
 	unwanted, missed := l.unwanted(t), placement.Check(t.goal, t.Ensemble, t.Qw, l.nodes)
-	if len(unwanted) == 0 && missed == nil && !t.resizing {
+	if len(unwanted) == 0 && missed == nil && !t.resizing && !l.changedZone(t.Ensemble) {
 		return t.Layout, false, ""
 	}
 	to = placement.Improve(t.id, t.goal, t.Layout, l.nodes)
@@ -249,7 +250,16 @@ func (l *leader) target(t *task) (to placement.Layout, moves bool, problem strin
 		return to, false, fmt.Sprintf("node %s has a new disk, and the old one may still return; "+
 			"'btrlog cluster replace %[1]s %[1]s' ends the wait", unwanted[0])
 	}
-	return to, false, fmt.Sprintf("no node can take the place of %s under %s; start one", unwanted[0], t.goal)
+	return to, false, fmt.Sprintf("no active node can take the place of %s under %s; start one, or undrain one",
+		strings.Trim(fmt.Sprint(unwanted), "[]"), t.goal)
+}
+
+// changedZone reports whether a member has restarted in another zone. Callers hold mu.
+func (l *leader) changedZone(e protocol.Ensemble) bool {
+	return slices.ContainsFunc(l.peers, func(p Peer) bool {
+		i := e.Index(p.Incarnation)
+		return i >= 0 && e[i].Zone != p.Zone
+	})
 }
 
 func (l *leader) allUp(e protocol.Ensemble) bool {

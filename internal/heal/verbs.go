@@ -69,6 +69,12 @@ func (l *leader) do(ctx context.Context, r *Request) (*Balance, error) {
 	if len(r.Reason) > 256 || meta.CheckOpener(r.Reason) != nil {
 		return nil, refuse("the reason must be one line of at most 256 bytes")
 	}
+	select {
+	case l.verbs <- struct{}{}:
+		defer func() { <-l.verbs }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 	if err := l.refresh(ctx); err != nil {
 		return nil, err
 	}
