@@ -69,7 +69,8 @@ type lossState struct {
 	listingWanted   bool // the driver must list the archive
 	listing         bool
 	listedProgress  Time       // value of progress when the listing was requested
-	listedAt        Time       // when the listing was requested
+	askedAt         Time       // when the listing was requested
+	listedAt        Time       // askedAt of the last listing that succeeded
 	listed          bool       // the archive was listed after the last progress
 	proven          []Range    // LSNs that objects prove committed, ascending and disjoint
 	committed       LSN        // highest watermark of any object
@@ -93,7 +94,7 @@ func (l *lossState) provenEnd() LSN {
 // requestListing asks the driver for a listing, unless one is under way.
 func (o *Opener) requestListing() {
 	if l := &o.loss; !l.listing {
-		l.listingWanted, l.listing, l.listedProgress, l.listedAt = true, true, l.progress, o.now
+		l.listingWanted, l.listing, l.listedProgress, l.askedAt = true, true, l.progress, o.now
 	}
 }
 
@@ -131,6 +132,8 @@ func (o *Opener) Listed(now Time, objects []ArchivedObject, err error) {
 		return
 	}
 	o.loss.listed, o.loss.proven, o.loss.committed = o.loss.listedProgress == o.loss.progress, nil, 0
+	// Only a success may set listedAt. Otherwise an early listing would pass for a late one.
+	o.loss.listedAt = o.loss.askedAt
 	first := !o.loss.everListed
 	o.loss.everListed = true
 	held := &OpenReply{Log: o.cfg.Log, Epoch: o.cfg.Epoch, Incarnation: archiveIncarnation}

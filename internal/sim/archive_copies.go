@@ -124,14 +124,17 @@ func (w *world) findDamage(arch *archive.Archive, log protocol.LogID, key string
 		w.fail("archive", "contents of log %s: %v", log, err)
 		return
 	}
+	// A merged pack may hold the same range twice, once damaged and once intact.
+	marked := map[*archivedCopy]bool{}
 	for i := range all.Stored {
 		s := &all.Stored[i]
 		if s.Name != key || arch.Verify(context.Background(), s) == nil {
 			continue
 		}
 		for _, c := range w.copies.of[log] {
-			if c.object == key && c.first == s.Key.First && c.last == s.Key.Last {
-				c.bad = true
+			if c.object == key && c.first == s.Key.First && c.last == s.Key.Last && !marked[c] {
+				c.bad, marked[c] = true, true
+				break
 			}
 		}
 	}
