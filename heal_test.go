@@ -304,6 +304,34 @@ func TestWriterFindsALateInstall(t *testing.T) {
 	}
 }
 
+func TestSecondNodeFailsDuringARescue(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	for _, name := range []string{"a1", "a2", "b1", "b2"} {
+		c.zones[name] = name[:1]
+		c.start(name)
+	}
+	store := &gatedStore{Store: c.store}
+	client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = store, time.Hour })
+	c.create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZoneAndNodeCheap})
+	w := c.writer(client, "log")
+	chosen, failed := make(chan struct{}), make(chan struct{})
+	once := sync.OnceFunc(func() { close(chosen); <-failed })
+	hold := func(string) { once() } // the next write acquires the rescue's epoch
+	store.holds.Store(&hold)
+	c.stop("a1")
+	lsn, err := w.Append(patient(t), payload(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	<-chosen
+	c.stop("a2")
+	close(failed)
+	if err := w.Sync(patient(t), lsn); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestHeartbeatsCoverAMove(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "n1", "n2", "n3", "n4")

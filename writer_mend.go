@@ -138,6 +138,7 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
 	w.reopen <- struct{}{}
 	defer func() { <-w.reopen }()
 	w.mu.Lock()
+	rec := w.metadata
 	moot := w.err != nil || w.machine.Epoch() != from && !w.machine.Displaced()
 	w.mu.Unlock()
 	if moot {
@@ -145,6 +146,8 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
 	}
 	ctx, cancel := context.WithTimeout(w.ctx, max(w.client.config.Timeout, moveTimeout))
 	defer cancel()
+	target := *to // the move changes its options
+	w.client.transport.Go(func() { w.watchTarget(ctx, cancel, &rec, &target) })
 	err := w.move(ctx, "move", to)
 	w.mu.Lock()
 	if err != nil {
@@ -156,6 +159,19 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
 	}
 	w.advanceAndUnlock()
 	return err
+}
+
+// watchTarget gives up a move whose new nodes no longer form a write quorum. The nodes of a zone
+// often fail one after the other, and appends would otherwise wait until the move's deadline.
+func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRecord, to *WriterOptions) {
+	for misses := 0; sleep(ctx, time.Second) == nil; {
+		var e *Error
+		if err := w.client.reachable(ctx, "move", rec, to); !errors.As(err, &e) || len(e.Missing) == 0 {
+			misses = 0
+		} else if misses++; misses == 2 { // one miss may be a node that is busy with the copies
+			giveUp()
+		}
+	}
 }
 
 // displaced reads the metadata and reports whether only maintenance stands in the writer's way.
