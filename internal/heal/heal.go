@@ -91,7 +91,7 @@ var ErrWriterActive = errors.New("the writer is active")
 type Client interface {
 	// Move moves a log by a maintenance open, if its writer has been silent for the given time.
 	Move(ctx context.Context, log string, nodes []string, qw int, silentFor time.Duration) error
-	// RetireNode retires a node that no log names. Otherwise its error is an Invalid.
+	// RetireNode retires a node. If a log still names the node, the error has the type Invalid.
 	RetireNode(ctx context.Context, name string) error
 	Close() error
 }
@@ -158,7 +158,7 @@ type Healer struct {
 }
 
 // New returns the healer of the node with the given name and HTTP address. It works until ctx ends.
-// The caller must call Run, and cfg.Fill before.
+// The caller must call cfg.Fill before New, and Run after it.
 func New(
 	ctx context.Context, cfg Config, host Host, catalog *meta.Catalog, id protocol.NodeID, address string,
 	log *sparselog.Logger,
