@@ -95,7 +95,7 @@ func (c *Client) rescue(ctx context.Context, rec *meta.LogRecord) *WriterOptions
 	if len(living) < to.Qw {
 		return nil
 	}
-	return &WriterOptions{Nodes: namesOf(to.Ensemble), WriteQuorum: to.Qw, automatic: true, rescues: true}
+	return &WriterOptions{Nodes: to.Ensemble.Names(), WriteQuorum: to.Qw, automatic: true, rescues: true}
 }
 
 // silent returns the nodes that have not replied by the time that enough others have.
@@ -124,14 +124,6 @@ func withConditions(nodes []placement.Node, dead, asked protocol.Ensemble) []pla
 		}
 	}
 	return nodes
-}
-
-func namesOf(e protocol.Ensemble) []string {
-	names := make([]string, len(e))
-	for i, m := range e {
-		names[i] = string(m.Node)
-	}
-	return names
 }
 
 // ensembleOf returns an ensemble of the current incarnations of the named nodes.

@@ -155,7 +155,7 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
 		w.mending.unfinished = w.reopening
 	} else {
 		w.client.log.Info("btrlog: the writer reopened its log", "log", w.name, "epoch", uint64(w.machine.Epoch()),
-			"nodes", namesOf(w.machine.Ensemble()))
+			"nodes", w.machine.Ensemble().Names())
 	}
 	w.advanceAndUnlock()
 	return err

@@ -68,7 +68,7 @@ func (l *leader) attempt(t *task) error {
 func (l *leader) order(t *task) {
 	t.ordered, t.claimed = t.tried.Ensemble, false
 	l.orders = append(l.orders,
-		wire.Order{Log: t.id, Name: t.name, Epoch: t.epoch, Nodes: names(t.ordered), Qw: t.tried.Qw})
+		wire.Order{Log: t.id, Name: t.name, Epoch: t.epoch, Nodes: t.ordered.Names(), Qw: t.tried.Qw})
 }
 
 // reload gives the task its log's current state.
@@ -104,11 +104,12 @@ func (l *leader) pace() bool {
 // halfway would stop a writer that is still able to commit. Callers hold mu.
 func (l *leader) feasible(from *logState, to placement.Layout) error {
 	silent := func(e protocol.Ensemble) []string {
-		return names(slices.DeleteFunc(slices.Clone(e), func(m protocol.Member) bool {
+		return slices.DeleteFunc(slices.Clone(e), func(m protocol.Member) bool {
 			return slices.ContainsFunc(l.peers, func(p Peer) bool {
 				return p.Incarnation == m.Incarnation && p.Answers
 			})
-		}))
+		}).Names()
+
 	}
 	if missing := silent(from.Ensemble); len(missing) >= from.Qw {
 		return fmt.Errorf("it cannot be opened without %s; start those nodes, or see 'btrlog log recover'",
@@ -176,7 +177,7 @@ func (l *leader) maintain(t *task, to placement.Layout, limit time.Duration) err
 	defer cancel()
 	client, err := l.connect(ctx)
 	if err == nil {
-		err = client.Move(ctx, s.name, names(to.Ensemble), to.Qw, silentFor)
+		err = client.Move(ctx, s.name, to.Ensemble.Names(), to.Qw, silentFor)
 	}
 	if errors.Is(err, ErrWriterActive) {
 		return fmt.Errorf("its writer, %s, was active a moment ago and has not moved it yet", s.opener)
@@ -212,12 +213,4 @@ func (l *leader) claim(logs []string) {
 			t.claimed = true
 		}
 	}
-}
-
-func names(e protocol.Ensemble) []string {
-	out := make([]string, len(e))
-	for i, m := range e {
-		out[i] = string(m.Node)
-	}
-	return out
 }

@@ -307,7 +307,7 @@ func (l *leader) rebalance(ctx context.Context, start bool) (*Balance, error) {
 		if balanced[i].Equal(s.Layout) {
 			continue
 		}
-		b.Moves = append(b.Moves, Move{s.name, second[s.id].Bytes, names(s.Ensemble), names(balanced[i].Ensemble)})
+		b.Moves = append(b.Moves, Move{s.name, second[s.id].Bytes, s.Ensemble.Names(), balanced[i].Ensemble.Names()})
 		if start {
 			t := cmp.Or(l.tasks[s.name], &task{logState: s, epochAt: time.Now()})
 			l.tasks[s.name], t.planned, t.bytes = t, &plannedMove{s.Layout, balanced[i].Layout}, second[s.id].Bytes

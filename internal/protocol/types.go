@@ -192,6 +192,15 @@ func (e Ensemble) Index(inc Incarnation) int {
 	return -1
 }
 
+// Names returns the names of the members, in order.
+func (e Ensemble) Names() []string {
+	names := make([]string, len(e))
+	for i, m := range e {
+		names[i] = string(m.Node)
+	}
+	return names
+}
+
 // Equal reports whether e and o have the same nodes and incarnations in the same order.
 func (e Ensemble) Equal(o Ensemble) bool {
 	if len(e) != len(o) {
