@@ -34,6 +34,9 @@ type mending struct {
 	blind     bool
 	lookAt    protocol.Time // the earliest time for the next read because of a stall
 	lookEvery time.Duration
+	// cancelLook ends a read of the metadata that began before the nodes refused the writer. Such a
+	// read cannot confirm the refusal, and may hang on a connection that has died.
+	cancelLook func()
 	// tokenUntil is the time up to which heartbeats vouch for an unfinished reopen.
 	tokenUntil protocol.Time
 }
@@ -59,6 +62,9 @@ func (w *Writer) fatal(err error) bool {
 
 // needsMending reports whether the goroutine has work. Callers hold mu.
 func (w *Writer) needsMending() bool {
+	if w.mending.cancelLook != nil && w.machine.Unconfirmed() {
+		w.mending.cancelLook()
+	}
 	w.mending.due = w.machine.NeedsRecordCheck() || w.mending.due
 	return w.mending.due || w.mending.unfinished || w.machine.Unconfirmed() || w.machine.Displaced()
 }
@@ -68,10 +74,11 @@ func (w *Writer) needsMending() bool {
 func (w *Writer) mend() {
 	readAt := time.Now()
 	for try := 1; w.ctx.Err() == nil; try++ {
-		w.mu.Lock()
-		refused := w.machine.Unconfirmed()
-		w.mu.Unlock()
-		read, err := w.mendOnce()
+		rec, refused, err := w.look()
+		read := err == nil
+		if read {
+			err = w.act(rec, refused)
+		}
 		if read || !refused { // time before the refusals does not count: the writer may have been cut off
 			readAt = time.Now()
 		}
@@ -84,7 +91,7 @@ func (w *Writer) mend() {
 		if !again || w.ctx.Err() != nil {
 			return
 		}
-		if err != nil {
+		if err != nil && (read || !errors.Is(err, context.Canceled)) {
 			w.client.log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot check or reopen its log; "+
 				"it keeps trying", "log", w.name, "error", err)
 			_ = sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
@@ -92,18 +99,27 @@ func (w *Writer) mend() {
 	}
 }
 
-// mendOnce reports whether it could read the metadata.
-func (w *Writer) mendOnce() (read bool, err error) {
+// look reads the metadata, and reports whether the nodes had refused the writer before the read.
+func (w *Writer) look() (rec *meta.LogRecord, refused bool, err error) {
 	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
 	defer cancel()
 	w.mu.Lock()
 	w.mending.due = false
-	unconfirmed := w.machine.Unconfirmed()
-	w.mu.Unlock()
-	rec, err := w.readRecord(ctx)
-	if err != nil {
-		return false, err
+	if refused = w.machine.Unconfirmed(); !refused {
+		w.mending.cancelLook = cancel
 	}
+	w.mu.Unlock()
+	rec, err = w.readRecord(ctx)
+	w.mu.Lock()
+	w.mending.cancelLook = nil
+	w.mu.Unlock()
+	return rec, refused, err
+}
+
+// act does what the metadata calls for. The arguments are the results of look.
+func (w *Writer) act(rec *meta.LogRecord, refused bool) error {
+	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
+	defer cancel()
 	w.mu.Lock()
 	w.mending.blind = false
 	w.recordSeen(rec, false)
@@ -121,12 +137,12 @@ func (w *Writer) mendOnce() (read bool, err error) {
 		to = &WriterOptions{automatic: true}
 	}
 	if to != nil {
-		return true, w.moveByItself(epoch, to)
+		return w.moveByItself(epoch, to)
 	}
 	w.mu.Lock()
-	w.recordSeen(rec, unconfirmed)
+	w.recordSeen(rec, refused)
 	w.advanceAndUnlock()
-	return true, nil
+	return nil
 }
 
 // moveTimeout is the least time that the writer allows for a move that it begins by itself. A move

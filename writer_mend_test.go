@@ -1,7 +1,10 @@
 package btrlog_test
 
 import (
+	"context"
 	"errors"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -63,4 +66,41 @@ func TestDisplacedWriterSurvivesALongOutageOfTheStore(t *testing.T) {
 		t.Fatalf("only maintenance has opened the log, but the writer got: %v", err)
 	}
 	check(t, c.reader(other, "log"), 1, refused)
+}
+
+// A read of the metadata that began before the nodes' refusal cannot confirm it. The writer must
+// not wait for such a read, which may hang until the timeout.
+func TestRefusalRestartsTheReadOfTheMetadata(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3")
+	var hangOnce atomic.Bool
+	store := faulty.New(c.store, faulty.Config{Delay: func(ctx context.Context, _ faulty.Op, key string) error {
+		if strings.HasSuffix(key, "logs/log.json") && hangOnce.Swap(false) {
+			<-ctx.Done()
+		}
+		return ctx.Err()
+	}})
+	client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = store, time.Hour })
+	other := c.client()
+	c.create(other, "log", btrlog.LogOptions{})
+	w := c.writer(client, "log")
+	fill(t, w, 1)
+
+	hangOnce.Store(true)
+	c.stop("n1")
+	c.stop("n2")
+	if _, err := w.Append(patient(t), payload(2)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the stalled writer reads its metadata", func() bool { return !hangOnce.Load() })
+	c.start("n1")
+	c.start("n2")
+	c.writer(other, "log")
+	lsn, err := w.Append(patient(t), payload(3))
+	if err == nil {
+		err = w.Sync(patient(t), lsn)
+	}
+	if !errors.Is(err, btrlog.ErrFenced) {
+		t.Fatalf("another writer has the log, but the old one got: %v", err)
+	}
 }

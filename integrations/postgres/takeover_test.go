@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
 )
 
@@ -187,7 +188,8 @@ func TestTakeoverWithMaxConnectionsExhausted(t *testing.T) {
 func TestFencedReceiverDoesNotReportGap(t *testing.T) {
 	t.Parallel()
 	b := newTestbed(t)
-	client, links := b.nodes.LinkedClient()
+	// Without the object store, a writer believes its nodes only after the timeout.
+	client, links := b.nodes.LinkedClient(func(config *btrlog.Config) { config.Timeout = 10 * time.Second })
 	server := pgtest.NewLink(t, b.db.Port)
 	first := b.run(client, ReceiverConfig{DSN: pgtest.DSN(server.Port)})
 	b.verify(b.db)

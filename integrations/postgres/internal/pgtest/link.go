@@ -142,16 +142,16 @@ func eachDatagram(c net.PacketConn, isCut func() bool, deliver func([]byte, net.
 }
 
 // LinkedClient returns a new client that reaches each node through a link. Call it only once.
-func (c *Cluster) LinkedClient() (*btrlog.Client, []*Link) {
+func (c *Cluster) LinkedClient(changes ...func(*btrlog.Config)) (*btrlog.Client, []*Link) {
 	c.t.Helper()
 	var links []*Link
 	for _, n := range c.Nodes {
 		// Only the host may differ, because a node tells its clients which port to use.
 		links = append(links, newLink(c.t, detourHost, n.Port(), n.Port()))
 	}
-	return c.Client(func(config *btrlog.Config) {
+	return c.Client(append(changes, func(config *btrlog.Config) {
 		config.Store, config.MaxDatagramBytes = detour{c.Store}, 1400
-	}), links
+	})...), links
 }
 
 // detour changes the addresses that the nodes have registered in the store.
