@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testport"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -33,6 +34,8 @@ type cluster struct {
 	ports map[string]int
 	zones map[string]string
 	root  string
+	// releases free the reserved ports.
+	releases []func()
 	// collectEvery is for nodes that are started from here on.
 	collectEvery time.Duration
 	// config, if not nil, changes how a node is started.
@@ -136,14 +139,17 @@ func newClusterAt(t *testing.T, root string, names ...string) *cluster {
 	if *secure {
 		c.ca = authtest.New()
 	}
-	for _, n := range names {
-		c.start(n)
-	}
 	t.Cleanup(func() {
 		for n := range c.nodes {
 			c.stop(n)
 		}
+		for _, release := range c.releases {
+			release()
+		}
 	})
+	for _, n := range names {
+		c.start(n)
+	}
 	return c
 }
 
@@ -152,6 +158,10 @@ func (c *cluster) start(name string) {
 	c.t.Helper()
 	if c.dirs[name] == "" {
 		c.dirs[name] = c.t.TempDir()
+	}
+	if c.ports[name] == 0 {
+		port, release := testport.Reserve(c.t)
+		c.ports[name], c.releases = port, append(c.releases, release)
 	}
 	n, err := node.Start(c.t.Context(), c.nodeConfig(name))
 	if err != nil {
@@ -300,17 +310,16 @@ func check(t *testing.T, r *btrlog.Reader, from, to btrlog.LSN) {
 	}
 }
 
-// eventually waits for a condition.
+// eventually waits for a condition. It asks less often as time passes, because a long wait would
+// otherwise take the CPU from other tests.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(2 * time.Minute)
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		if time.Now().After(deadline) {
+	for began := time.Now(); !ok(); {
+		waited := time.Since(began)
+		if waited > 2*time.Minute {
 			t.Fatalf("not within two minutes: %s", what)
 		}
-		<-tick.C
+		<-time.After(min(2*time.Millisecond+waited/20, 50*time.Millisecond))
 	}
 }
 

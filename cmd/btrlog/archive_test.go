@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -210,7 +211,26 @@ func TestArchiveVerifyBesideATrim(t *testing.T) {
 // What is below the trim point, and what is of a deleted log, is shown first, and goes when that is
 // asked for; the rest stays.
 func TestArchiveGC(t *testing.T) {
+	t.Parallel()
 	c := mustCluster(t, filepath.Join(t.TempDir(), "cluster"))
+	err := tryArchiveGC(t, c)
+	if err == nil {
+		return
+	}
+	// The nodes collect garbage every ten minutes by the wall clock. Only that excuses a failure.
+	t.Logf("the first attempt: %v", err)
+	eventually(t, "a node has deleted garbage, which would explain the failure", func() bool {
+		return slices.ContainsFunc(c.Addresses, func(address string) bool {
+			var s struct{ Collect struct{ Deleted int } }
+			nodeStatus(t, address, &s)
+			return s.Collect.Deleted > 0
+		})
+	})
+	noError(t, tryArchiveGC(t, mustCluster(t, filepath.Join(t.TempDir(), "cluster"))))
+}
+
+// tryArchiveGC returns an error for the failures that a collection by the nodes can cause.
+func tryArchiveGC(t *testing.T, c *cluster) error {
 	nodes := []string{"--nodes", c.nodes()}
 	cmd := func(args ...string) result { t.Helper(); return run(t, "", append(args, nodes...)...) }
 	lines := strings.Repeat(strings.Repeat("x", 999)+"\n", 300)
@@ -261,17 +281,17 @@ func TestArchiveGC(t *testing.T) {
 	}
 	if trimmed != 2 || deleted < 4 || len(shown) != trimmed+deleted || shown[ls.Ranges[0].Object] != "trimmed" ||
 		shown[ls.Ranges[1].Object] != "trimmed" {
-		t.Fatalf("%v of %+v", shown, ls.Ranges)
+		return fmt.Errorf("%v of %+v", shown, ls.Ranges)
 	}
 	if again := keys(); len(again) != len(shown) {
-		t.Errorf("to look changed something: %v", again)
+		return fmt.Errorf("to look changed something: %v", again)
 	}
 	if res := cmd("archive", "gc"); res.code != 0 ||
 		!strings.Contains(res.out, "would be deleted; --yes deletes them") {
-		t.Errorf("%+v", res)
+		return fmt.Errorf("%+v", res)
 	}
 	if went := keys("--yes"); len(went) != len(shown) {
-		t.Errorf("deleted %v, shown were %v", went, shown)
+		return fmt.Errorf("deleted %v, shown were %v", went, shown)
 	}
 	if left := keys(); len(left) != 0 {
 		t.Errorf("left %v", left)
@@ -279,4 +299,5 @@ func TestArchiveGC(t *testing.T) {
 	if v := archivedOf(t, cmd("archive", "verify", "--deep", "--json", "kept"), 0); !v.Sound {
 		t.Errorf("%+v", v)
 	}
+	return nil
 }

@@ -36,9 +36,10 @@ func startHealing(t *testing.T, nodes string, flags ...string) *healing {
 
 func (h *healing) start(nodes string, flags ...string) {
 	h.t.Helper()
+	small := []string{"--segment-file", "20MiB"} // a node fills its files with zeros when it starts
 	for name := range strings.FieldsSeq(nodes) {
 		h.nodes[name], _ = nodeProcess(h.t, name, filepath.Join(h.dir, name), h.store,
-			slices.Concat([]string{"--zone", name[:1], "--host-id", name, "--buffered"}, h.flags, flags)...)
+			slices.Concat([]string{"--zone", name[:1], "--host-id", name, "--buffered"}, small, h.flags, flags)...)
 	}
 }
 

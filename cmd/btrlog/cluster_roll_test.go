@@ -26,7 +26,7 @@ type supervised struct {
 func startSupervised(t *testing.T) *supervised {
 	s := &supervised{t, t.TempDir(), storeURL(t), map[string]*process{}, map[string]string{}, nil}
 	for _, name := range []string{"n1", "n2", "n3"} {
-		s.addresses[name] = "127.0.0.1:0"
+		s.addresses[name] = closedPort(t)
 		s.start(name)
 	}
 	client, err := btrlog.Connect(t.Context(), btrlog.Config{StoreURL: s.store, Timeout: time.Minute})
@@ -48,7 +48,7 @@ func startSupervised(t *testing.T) *supervised {
 
 func (s *supervised) start(name string) {
 	s.nodes[name], s.addresses[name] = nodeProcess(s.t, name, filepath.Join(s.dir, name), s.store,
-		"--listen", s.addresses[name], "--zone", "z"+name)
+		"--listen", s.addresses[name], "--zone", "z"+name, "--segment-file", "20MiB")
 }
 
 // commit commits n records to each log.

@@ -189,8 +189,8 @@ func TestFollowNobodyReads(t *testing.T) {
 func TestFollowOutage(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "dev")
-	c := mustCluster(t, dir, "--nodes", "1")
-	listen := c.Addresses[0]
+	listen := closedPort(t)
+	c := mustCluster(t, dir, "--nodes", "1", "--listen", listen)
 	log := func(args ...string) []string { return append([]string{"log", "--store", c.Store}, args...) }
 	good(t, "", log("create", "--n", "1", "l")...)
 	good(t, "1\n", log("append", "l")...)
@@ -203,10 +203,9 @@ func TestFollowOutage(t *testing.T) {
 	timesOut(t, time.Second, "", log("follow", "l"), "unavailable", "n1", "start the missing nodes")
 	late := mustStart(t, command(context.Background(),
 		log("--timeout", "1s", "follow", "--lines", "--from", "1", "--count", "2", "l")...))
-	eventually(t, "the cluster is back", func() bool { // until the port is free again
-		again, err := startCluster(t, dir, "--listen", listen)
-		return err == nil && len(again.Nodes) == 1
-	})
+	if again := mustCluster(t, dir, "--listen", listen); len(again.Nodes) != 1 {
+		t.Fatalf("the cluster is back with %d nodes, want 1", len(again.Nodes))
+	}
 	good(t, "2\n", log("append", "l")...)
 	p.prints(t, "1\n2\n")
 	if res := late.wait(); res.code != 0 || res.err != "" || res.out != "1\n2\n" {

@@ -368,17 +368,14 @@ func deleteAfter(t *testing.T, name string) {
 	t.Cleanup(func() { good(t, "", onShared(t, "delete", "--yes", name)...) })
 }
 
-// eventually tries until ok.
+// eventually tries until ok. It tries less often as time passes, as most tries start a process.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	limit := time.After(patience)
-	again := time.NewTicker(20 * time.Millisecond)
-	defer again.Stop()
-	for !ok() {
-		select {
-		case <-again.C:
-		case <-limit:
+	for began := time.Now(); !ok(); {
+		waited := time.Since(began)
+		if waited > patience {
 			t.Fatalf("not within %v: %s", patience, what)
 		}
+		<-time.After(min(20*time.Millisecond+waited/10, 250*time.Millisecond))
 	}
 }

@@ -20,8 +20,9 @@ import (
 // nodeProcess starts 'btrlog node' and returns it with its address.
 func nodeProcess(t *testing.T, id, dir, store string, args ...string) (*process, string) {
 	t.Helper()
+	// The port is reserved, so no node of another test answers there once this one is dead.
 	args = append([]string{
-		"node", "--id", id, "--dir", dir, "--store", store, "--listen", "127.0.0.1:0", "--segment-file", "32MiB",
+		"node", "--id", id, "--dir", dir, "--store", store, "--listen", closedPort(t), "--segment-file", "32MiB",
 	}, args...)
 	p, address := nodeProcessOf(t, id, command(context.Background(), args...))
 	line := p.out.String()

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testport"
 )
 
 // Every wrong command line: the message, the exit code, and nothing on standard output.
@@ -223,12 +225,7 @@ func TestWhereTheClusterIs(t *testing.T) {
 // closedPort is an address where nobody listens.
 func closedPort(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
+	return testport.Address(t)
 }
 
 func TestRestartKeepsData(t *testing.T) {

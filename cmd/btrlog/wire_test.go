@@ -39,7 +39,7 @@ type aged struct {
 
 func newAged(t *testing.T) *aged {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", closedPort(t)) // the port must also be free for UDP
 	if err != nil {
 		t.Fatal(err)
 	}

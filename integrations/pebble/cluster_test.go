@@ -14,6 +14,7 @@ import (
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testport"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -40,7 +41,7 @@ func newCluster(t testing.TB) *cluster {
 	c := &cluster{t: t, store: memory.New(memory.Options{Now: time.Now})}
 	for i := range c.nodes {
 		c.configs[i] = node.Config{
-			ID: protocol.NodeID(fmt.Sprint("n", i+1)), Dir: t.TempDir(), Listen: "127.0.0.1:0", Store: c.store,
+			ID: protocol.NodeID(fmt.Sprint("n", i+1)), Dir: t.TempDir(), Listen: testport.Address(t), Store: c.store,
 			SegmentBytes: 2 << 20, // A node fills its files with zeros when it starts.
 			Logger:       slog.New(slog.DiscardHandler),
 		}
@@ -56,7 +57,7 @@ func newCluster(t testing.TB) *cluster {
 func (c *cluster) start(i int) {
 	n, err := node.Start(c.t.Context(), c.configs[i])
 	check(c.t, err)
-	c.nodes[i], c.configs[i].Listen = n, n.Address()
+	c.nodes[i] = n
 }
 
 func (c *cluster) stop(i int) {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testport"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
@@ -143,6 +144,10 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	c := &cluster{t: t, ctx: ctx, store: newCounter(t)}
+	var addresses []string
+	for range names {
+		addresses = append(addresses, testport.Address(t))
+	}
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
 			n.signal(syscall.SIGKILL)
@@ -155,8 +160,8 @@ func newCluster(t *testing.T, names ...string) *cluster {
 			}
 		}
 	})
-	for _, name := range names {
-		n := &nodeProcess{name: name, dir: filepath.Join(t.TempDir(), name), addr: freeAddr(t), store: c.store.url}
+	for i, name := range names {
+		n := &nodeProcess{name: name, dir: filepath.Join(t.TempDir(), name), addr: addresses[i], store: c.store.url}
 		c.nodes = append(c.nodes, n)
 		c.start(n)
 	}
@@ -167,26 +172,6 @@ func newCluster(t *testing.T, names ...string) *cluster {
 }
 
 func name(n *nodeProcess) string { return n.name }
-
-// freeAddr finds a port that is free for TCP and UDP now.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 100 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addr := l.Addr().String()
-		u, err := net.ListenPacket("udp", addr)
-		l.Close()
-		if err == nil {
-			u.Close()
-			return addr
-		}
-	}
-	t.Fatal("no free port on 127.0.0.1")
-	return ""
-}
 
 func (c *cluster) start(n *nodeProcess) {
 	c.t.Helper()
@@ -215,7 +200,11 @@ func (n *nodeProcess) signal(s syscall.Signal) {
 
 // nodeStatus is what the tests look at of a node's status page.
 type nodeStatus struct {
-	Ready  string `json:"ready"`
+	Ready string `json:"ready"`
+	Heal  struct {
+		Leader   string
+		Scanning bool
+	}
 	Shards []struct {
 		Logs []struct {
 			Name            string `json:"name"`

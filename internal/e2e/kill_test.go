@@ -29,6 +29,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testport"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
@@ -384,7 +385,7 @@ func TestKilledAtStoreRequests(t *testing.T) {
 		w.nodes = append(w.nodes, &nodeProcess{
 			name: fmt.Sprintf("n%d", i),
 			dir:  filepath.Join(t.TempDir(), "node"),
-			addr: freeAddr(t),
+			addr: testport.Address(t),
 			out:  out,
 		})
 		w.launch(i)

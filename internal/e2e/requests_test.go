@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog"
 )
@@ -77,6 +79,15 @@ func TestRequestsOfATakeover(t *testing.T) {
 		c.await("node "+n.name+" to archive something", func() bool { return n.archived(c.ctx, "moved") > 0 })
 	}
 
+	// Both a refused watermark and the healer's first scan would read the log's record.
+	c.await("the nodes to confirm the watermark", func() bool { return first.Stats().WatermarkLag == 0 })
+	c.await("the healer to end its scan", func() bool {
+		return slices.ContainsFunc(c.nodes, func(n *nodeProcess) bool {
+			s := n.status(c.ctx).Heal
+			return s.Leader == n.name && !s.Scanning
+		})
+	})
+
 	second := c.client()
 	c.nodes[0].signal(syscall.SIGKILL) // two of three are Qr
 	mark := c.store.mark()
@@ -100,7 +111,7 @@ func TestRequestsOfATakeover(t *testing.T) {
 		t.Fatalf("the second writer found tail %d, acknowledged were %d", got, acked)
 	}
 
-	mark = c.store.mark()
+	mark, began := c.store.mark(), time.Now()
 	for i := range 200 {
 		lsn, err := w2.Append(c.ctx, fmt.Appendf(nil, "second writer, record %d", i))
 		if err != nil {
@@ -110,11 +121,15 @@ func TestRequestsOfATakeover(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Nodes look after each other and after their store by the clock, however many appends there
-	// are meanwhile.
-	byTheClock := func(q request) bool { return q.Key == "cluster.json" || strings.HasPrefix(q.Key, "nodes/") }
+	// Nodes look after each other, their store and the healer's lease by the clock, however many
+	// appends there are meanwhile.
+	byTheClock := func(q request) bool {
+		return q.Key == "cluster.json" || q.Key == "healer.json" || strings.HasPrefix(q.Key, "nodes/")
+	}
 	meta := c.store.since(mark, func(q request) bool { return q.Key != "" && !segment(q) && !byTheClock(q) })
-	if len(meta) != 0 {
+	// If a commit stalls for a second on a busy machine, the writer reads the log's record.
+	other := func(q request) bool { return q.Method != "GET" || q.Key != "logs/moved.json" }
+	if slices.ContainsFunc(meta, other) || len(meta) > int(time.Since(began)/time.Second) {
 		t.Fatalf("200 appends made metadata requests: %v", meta)
 	}
 

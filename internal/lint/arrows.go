@@ -41,6 +41,8 @@ var Table = []Row{
 		Why: "it only stores and formats values; callers define and serve the metrics"},
 	{Dir: "internal/storecount", May: []string{"metrics", "objstore"},
 		Why: "it counts requests to any store for any user"},
+	{Dir: "internal/testport", Tests: true,
+		Why: "the tests of any package may use it"},
 	{Dir: "internal/timelimit", Tests: true, Std: []string{"net", "os"},
 		Why: "it times out any kind of work; callers report the progress"},
 	{Dir: "internal/inorder", Tests: true, Std: []string{"net", "os"},
@@ -138,8 +140,10 @@ var Table = []Row{
 	{
 		Dir:   "internal/e2e",
 		Tests: true,
-		May:   []string{"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "."},
-		Why:   "it runs nodes as processes and observes them and their store from outside",
+		May: []string{
+			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "internal/testport", ".",
+		},
+		Why: "it runs nodes as processes and observes them and their store from outside",
 	},
 	{Dir: "internal/alerttest", Tests: true,
 		May: []string{"metrics", "objstore", "internal/protocol", "internal/wire", "."},

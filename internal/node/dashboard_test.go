@@ -137,9 +137,10 @@ func TestTheDashboardRunsOnlyWhileSomebodyLooks(t *testing.T) {
 		return json.Unmarshal([]byte(text), &v) == nil && len(v.Logs) == dashboard.WorstLogs &&
 			v.Logs[0].Name == newWriter(logs).set.Name
 	})
-	if !collecting() {
-		t.Error("the test cannot see the collector")
-	}
+	eventually(t, "the test sees the collector", func() bool {
+		httpGet(t, n, dashboard.ViewPath) // on a busy machine, the collection may have ended
+		return collecting()
+	})
 	eventually(t, "the collection ends", func() bool { return !collecting() })
 }
 

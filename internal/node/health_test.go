@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testport"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -97,24 +98,13 @@ func (s *silentStore) List(ctx context.Context, prefix, after string, limit int)
 	return s.Store.List(ctx, prefix, after, limit)
 }
 
-// freePort is a port that nobody has at this moment.
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 // A node that waits for its object store is alive and not ready, refuses what it cannot do yet, and
 // says what it is doing.
 func TestHealthWhileStarting(t *testing.T) {
 	store := &silentStore{Store: newStore()}
 	store.down.Store(true)
 	cfg := testConfig(t, "a", store)
-	cfg.Listen, cfg.StartTimeout = freePort(t), waitFor
+	cfg.Listen, cfg.StartTimeout = testport.Address(t), waitFor
 	started := make(chan error, 1)
 	go func() {
 		n, err := Start(context.Background(), cfg)

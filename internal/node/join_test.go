@@ -5,13 +5,17 @@ import (
 	"net/http"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testport"
 )
 
 // If the node's previous address gives no reply, the node waits before it serves (ID5). That wait
 // may be longer than StartTimeout.
 func TestStartTimeoutExcludesWaitForOldProcess(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
-	old := startNode(t, cfg)
+	first := cfg
+	first.Listen = testport.Address(t)
+	old := startNode(t, first)
 	stopNode(t, old)
 	listener, err := net.Listen("tcp", old.advertise)
 	if err != nil {
