@@ -119,7 +119,8 @@ func (l *login) request(ctx context.Context, method, address, path string, body 
 	if err != nil {
 		return nil, err
 	}
-	base := &http.Transport{DisableKeepAlives: true} // commands send few requests to each node
+	// Commands send few requests to each node.
+	base := &http.Transport{DialContext: new(httpstore.Dialer).DialContext, DisableKeepAlives: true}
 	var transport http.RoundTripper = base
 	if l.files != nil {
 		transport = auth.NewTransport(l.files, base)

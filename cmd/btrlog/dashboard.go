@@ -56,7 +56,7 @@ func (c *connection) viewer(ctx context.Context, cmd *cobra.Command) (*viewer, e
 		return nil, err
 	}
 	v := &viewer{addresses: slices.Clone(cfg.Nodes), timeout: min(c.timeout, maxViewerWait)}
-	base := &http.Transport{IdleConnTimeout: time.Minute}
+	base := &http.Transport{DialContext: new(httpstore.Dialer).DialContext, IdleConnTimeout: time.Minute}
 	if v.transport = base; c.files != nil {
 		v.transport = auth.NewTransport(c.files, base)
 	}

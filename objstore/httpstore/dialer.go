@@ -27,10 +27,10 @@ type dialed struct {
 	from *Dialer
 }
 
-// DialContext opens a tracked connection for an http.Transport. After CloseAll, it returns
-// net.ErrClosed.
+// DialContext opens a tracked connection for an http.Transport. If the host has several addresses,
+// the first one to answer wins. After CloseAll, DialContext returns net.ErrClosed.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	c, err := d.Dialer.DialContext(ctx, network, address)
+	c, err := d.dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
