@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -33,7 +34,8 @@ func chartLab(t *testing.T) shell {
 	dir := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(dir, "values.yaml"),
 		[]byte(block(t, "KUBERNETES.md", "Installing", "yaml")), 0o644))
-	return shell{t: t, dir: dir, setup: "export HOME=$PWD KUBECONFIG=$PWD/kubeconfig PATH=$PWD/bin:$PATH"}
+	return shell{t: t, dir: dir, setup: "export HOME=$PWD KUBECONFIG=$PWD/kubeconfig PATH=$PWD/bin:$PATH\n" +
+		kubectlExec}
 }
 
 func TestChartRefusesBadValues(t *testing.T) {
@@ -77,8 +79,8 @@ func controlPlane(lab shell) *kubelet {
 	const common = " --kubeconfig kubeconfig --leader-elect=false --secure-port 0"
 	lab.serve("kube-scheduler", "exec kube-scheduler"+common, syscall.SIGKILL)
 	lab.serve("kube-controller-manager", "exec kube-controller-manager"+common+" --controllers statefulset,disruption,"+
-		"persistentvolume-binder,pvc-protection,serviceaccount,garbagecollector --flex-volume-plugin-dir plugins",
-		syscall.SIGKILL)
+		"deployment,replicaset,persistentvolume-binder,pvc-protection,serviceaccount,garbagecollector "+
+		"--flex-volume-plugin-dir plugins", syscall.SIGKILL)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(read(lab.t, lab.dir, "api.crt"))
 	return &kubelet{
@@ -129,7 +131,8 @@ func unpackRelease(lab shell, k *kubelet) {
 	lab.run(`mkdir -p deploy/helm bin; tar -C deploy/helm -xf dist/*.tgz
 		skopeo --insecure-policy copy oci-archive:$(echo dist/*_image.tar) oci:image:btrlog
 		umoci raw unpack --rootless --image image:btrlog system
-		mkdir system/{proc,dev}; cp system/usr/bin/btrlog bin; test -s system/etc/ssl/certs/ca-certificates.crt`)
+		mkdir system/{proc,dev}; touch system/etc/hosts
+		cp system/usr/bin/btrlog bin; test -s system/etc/ssl/certs/ca-certificates.crt`)
 	var image oci.Image
 	check(lab.t, json.Unmarshal([]byte(lab.run("skopeo inspect --config oci:image:btrlog")), &image))
 	if image.Config.User != "65532:65532" {
@@ -140,9 +143,9 @@ func unpackRelease(lab shell, k *kubelet) {
 
 const upgrade = "helm upgrade btrlog deploy/helm/btrlog -f values.yaml "
 
-// pods returns a command that prints the given fields of all pods, one pod to a line.
+// pods returns a command that prints the given fields of all nodes' pods, one pod to a line.
 func pods(fields string) string {
-	return `kubectl get pods -o jsonpath='{range .items[*]}` + fields + `{"\n"}{end}'`
+	return `kubectl get pods -l btrlog/set -o jsonpath='{range .items[*]}` + fields + `{"\n"}{end}'`
 }
 
 func awaitReady(lab shell, n int) {
@@ -172,7 +175,14 @@ func TestChart(t *testing.T) {
 	admin.run(`btrlog nodes --json >nodes; grep '"btrlog-a-0"' nodes | grep '"eu-west-1a"'`)
 	admin.run(`btrlog cluster status --json | grep '"host": *"a1"'`)
 	admin.refuses("BTRLOG_CREDENTIALS= btrlog log list", "credentials")
+	lab.run("kubectl -n btrlog exec btrlog-a-0 -- btrlog cluster status")
+	// Prometheus checks the name in a node's certificate.
+	lab.run("openssl x509 -in btrlog-ca/nodes/btrlog-a-0/tls.crt -noout -checkhost " + service + " | grep 'does match'")
+	commands := block(t, "KUBERNETES.md", "Running commands", "sh")
+	lab.run(commands)
+	lab.setup += "\n" + regexp.MustCompile(`admin\(\).*`).FindString(commands)
 	checkUpgrade(lab, admin)
+	checkReplacement(lab)
 	checkScaling(lab)
 
 	lab.await(`[ "$(kubectl get pdb btrlog -o jsonpath='{.status.disruptionsAllowed}')" = 1 ]`)
@@ -195,7 +205,7 @@ func checkUpgrade(lab, admin shell) {
 	before := lab.run(pods("{.metadata.uid}"))
 	lab.run("printf 'replaceAfter: 30m\nshards: 2\n' >>values.yaml")
 	helm, roll, _ := strings.Cut(block(lab.t, "KUBERNETES.md", "Upgrading", "sh"), "\n")
-	lab.run(helm + " | grep 'restarted no pod'")
+	lab.run(helm + " | grep 'restarted no node'")
 	lab.await(`[ "$(kubectl get statefulsets -o jsonpath='{..status.observedGeneration}')" = '2 2 2' ]`)
 	advance()
 	lab.prints(pods("{.metadata.uid}{.metadata.deletionTimestamp}"), before)
@@ -203,7 +213,30 @@ func checkUpgrade(lab, admin shell) {
 	awaitReady(lab, 3)
 	lab.prints(pods("{.spec.containers[0].args}")+" | grep -c -e --shards=2", "3")
 	advance()
+
+	lab.run("sed -i 's/^replaceAfter: 30m/replaceAfter: 31m/' values.yaml\n" +
+		block(lab.t, "KUBERNETES.md", "With kubectl alone", "sh"))
+	lab.prints(pods("{.spec.containers[0].env}")+" | grep -c 31m", "3")
+	advance()
 	stop()
+}
+
+// checkReplacement replaces a lost machine, and renews the Secrets.
+func checkReplacement(lab shell) {
+	const volume = "kubectl get pvc data-btrlog-c-0 -o jsonpath='{.spec.volumeName}'"
+	lost := lab.run(volume)
+	lab.run(block(lab.t, "KUBERNETES.md", "Replacing a lost machine", "sh"))
+	if lab.run(volume) == lost {
+		lab.t.Fatalf("the node still has the volume %s", lost)
+	}
+	lab.await("admin cluster status --check")
+
+	const certificate = `kubectl get secret btrlog-a-0-credentials -o jsonpath='{.data.tls\.crt}'`
+	old := lab.run(certificate)
+	lab.run(block(lab.t, "KUBERNETES.md", "Renewing the certificates", "sh"))
+	if lab.run(certificate) == old {
+		lab.t.Fatal("the Secret still has the old certificate")
+	}
 }
 
 // checkScaling adds nodes and removes them again.
@@ -217,11 +250,18 @@ func checkScaling(lab shell) {
 	lab.refuses(upgrade, "this would remove the node btrlog-a-1")
 	lab.refuses(upgrade+"--set drained='{btrlog-a-1,btrlog-c-1}',zones[0].zone=x", "cannot leave the zone eu-west-1a")
 	lab.run(upgrade + "--set drained='{btrlog-a-1,btrlog-c-1}'")
-	lab.await(`[ "$(kubectl get pods -o name | wc -l)" = 3 ]`)
+	lab.await(`[ "$(kubectl get pods -l btrlog/set -o name | wc -l)" = 3 ]`)
 }
 
 // checkOptions has the API server validate the parts of the templates that are off by default.
 func checkOptions(lab shell) {
+	// A client-side patch, as Helm 3 sends it, must keep the port that the probes name.
+	for _, port := range []string{"4460", "4470"} {
+		lab.run("helm template ports deploy/helm/btrlog -n btrlog -f values.yaml -s templates/statefulsets.yaml " +
+			"--set zones[0].zone=none,zones[1].zone=none,zones[2].zone=none,port=" + port + " | kubectl apply -f -")
+	}
+	lab.prints(`kubectl get statefulset ports-a -o jsonpath='{..ports[?(@.name=="tcp")].containerPort}'`, "4470")
+
 	lab.run(`helm template other deploy/helm/btrlog -n default -f values.yaml -f - <<END |
 hostNetwork: true
 credentials: {insecure: true}

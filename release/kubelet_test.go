@@ -23,8 +23,11 @@ import (
 
 // pod has the fields of a Kubernetes pod that the kubelet below uses.
 type pod struct {
-	Metadata struct{ Name, UID, DeletionTimestamp string }
-	Spec     struct {
+	Metadata struct {
+		Name, UID, DeletionTimestamp string
+		Labels                       map[string]string
+	}
+	Spec struct {
 		NodeName        string
 		SecurityContext struct{ RunAsUser, RunAsGroup int }
 		Containers      []container
@@ -79,6 +82,7 @@ type kubelet struct {
 type process struct {
 	cmd      *exec.Cmd
 	address  string
+	isNode   bool
 	said     bytes.Buffer
 	ended    chan error
 	ready    bool
@@ -95,34 +99,52 @@ func (k *kubelet) start() {
 		for tick := time.Tick(200 * time.Millisecond); t.Context().Err() == nil; <-tick {
 			var pods struct{ Items []pod }
 			err := k.call("GET", "/pods", "", &pods)
+			if err == nil {
+				k.killExcept(pods.Items)
+				err = k.publish()
+			}
 			for i := 0; err == nil && i < len(pods.Items); i++ {
 				err = k.sync(&pods.Items[i])
-			}
-			if err == nil {
-				err = k.publish()
 			}
 			if err != nil {
 				t.Errorf("kubelet: %v", err)
 				break
 			}
 		}
-		for _, p := range k.running {
-			_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // it may have ended
-			<-p.ended
-		}
+		k.killExcept(nil)
 	})
 	t.Cleanup(loop.Wait)
 }
 
+// killExcept kills the processes of all other pods. A forced deletion then acts like a crash.
+func (k *kubelet) killExcept(pods []pod) {
+	for uid, p := range k.running {
+		if !slices.ContainsFunc(pods, func(p pod) bool { return p.Metadata.UID == uid }) {
+			_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // it may have ended
+			<-p.ended
+			delete(k.running, uid)
+		}
+	}
+}
+
+// kubectlExec takes the place of "kubectl -n btrlog exec TARGET -- COMMAND", which needs a real
+// kubelet. It runs the command with the pod's files, user and environment.
+const kubectlExec = `kubectl() {
+	if [ "${3-}" != exec ]; then command kubectl "$@"; return; fi
+	local options; mapfile -t options <"exec-${4#deploy/}"; bwrap "${options[@]}" "${@:6}"
+}`
+
 // service is the name of the chart's Service.
 const service = "btrlog.btrlog.svc"
 
-// publish takes the place of the cluster's DNS: it lists the pods' addresses in a hosts file. It
+// publish takes the place of the cluster's DNS: it lists the nodes' addresses in a hosts file. It
 // overwrites the file in place and at a fixed length, because clients have it mounted.
 func (k *kubelet) publish() error {
 	var hosts string
 	for _, p := range k.running {
-		hosts += p.address + " " + service + "\n"
+		if p.isNode {
+			hosts += p.address + " " + service + "\n"
+		}
 	}
 	f, err := os.OpenFile(filepath.Join(k.lab.dir, "hosts"), os.O_WRONLY|os.O_CREATE, 0o644)
 	if err != nil {
@@ -156,7 +178,7 @@ func (k *kubelet) sync(spec *pod) (err error) {
 	if deleted && !p.stopping {
 		p.stopping = true
 		_, err = k.lab.try(fmt.Sprint("kill -TERM $(pgrep --parent ", p.cmd.Process.Pid, ")"))
-	} else if !p.ready && k.probe(p, &spec.Spec.Containers[0]) {
+	} else if !p.ready && (!p.isNode || k.probe(p, &spec.Spec.Containers[0])) {
 		p.ready = true
 		err = k.call("PATCH", "/pods/"+name+"/status", fmt.Sprintf(`{"status": {"phase": "Running", "podIP": %q,
 			"conditions": [{"type": "Ready", "status": "True"}]}}`, p.address), nil)
@@ -185,11 +207,17 @@ func (*kubelet) probe(p *process, c *container) bool {
 func (k *kubelet) launch(spec *pod) error {
 	k.addresses++
 	p := &process{address: fmt.Sprint("127.0.7.", k.addresses), ended: make(chan error, 1)}
+	p.isNode = spec.Metadata.Labels["app.kubernetes.io/name"] == "btrlog"
 	c, user := &spec.Spec.Containers[0], spec.Spec.SecurityContext
 	args := []string{
 		"--unshare-user", "--uid", fmt.Sprint(user.RunAsUser), "--gid", fmt.Sprint(user.RunAsGroup),
 		"--cap-drop", "ALL", "--die-with-parent", "--clearenv", "--ro-bind", k.root, "/",
 		"--ro-bind", "/proc", "/proc", "--dev", "/dev", "--chdir", k.image.WorkingDir,
+		"--ro-bind", filepath.Join(k.lab.dir, "hosts"), "/etc/hosts",
+	}
+	for _, variable := range k.image.Env {
+		name, value, _ := strings.Cut(variable, "=")
+		args = append(args, "--setenv", name, value)
 	}
 	for _, m := range c.VolumeMounts {
 		i := slices.IndexFunc(spec.Spec.Volumes, func(v volume) bool { return v.Name == m.Name })
@@ -210,6 +238,11 @@ func (k *kubelet) launch(spec *pod) error {
 	for _, e := range c.Env {
 		value := expand(e.Value) + fields[e.ValueFrom.FieldRef.FieldPath]
 		variables, args = append(variables, "$("+e.Name+")", value), append(args, "--setenv", e.Name, value)
+	}
+	target := map[bool]string{false: "btrlog-admin", true: spec.Metadata.Name}[p.isNode]
+	options := []byte(strings.Join(args, "\n"))
+	if err := os.WriteFile(filepath.Join(k.lab.dir, "exec-"+target), options, 0o644); err != nil {
+		return err
 	}
 	args = append(args, k.image.Entrypoint...)
 	for _, a := range c.Args {

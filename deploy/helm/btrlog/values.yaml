@@ -36,10 +36,16 @@ credentials:
   # Run without credentials. Whoever reaches a pod can then read, change and delete every log.
   insecure: false
 
+# A pod for "kubectl exec deploy/RELEASE-admin -- btrlog ...", and for the dashboard. It needs a client's certificate in
+# a Secret, whose name is RELEASE-admin plus credentials.secretSuffix.
+admin:
+  enabled: false
+
 # The name of a Secret whose keys become environment variables, such as AWS_SECRET_ACCESS_KEY.
 storeSecret: ""
 
-# The TCP port, and the first of the shards' UDP ports.
+# The TCP port, and the first of the shards' UDP ports. Do not change it while clients run: an upgrade changes the
+# NetworkPolicy at once, but the nodes keep the old port until they restart.
 port: 4460
 shards: 1
 # How many UDP ports the NetworkPolicy opens. It must cover every shard that a node has ever had.
@@ -81,7 +87,10 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
-podAnnotations: {}
+# An autoscaler that removes a machine also destroys its local disk.
+podAnnotations:
+  cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
+  karpenter.sh/do-not-disrupt: "true"
 podLabels: {}
 nodeSelector: {}
 tolerations: []

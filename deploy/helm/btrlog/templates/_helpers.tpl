@@ -4,6 +4,16 @@ app.kubernetes.io/name: btrlog
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* The admin pod has another name, so that the Service and the disruption budget do not take it for a node. */}}
+{{- define "btrlog.adminSelector" -}}
+app.kubernetes.io/name: btrlog-admin
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "btrlog.address" -}}
+{{ .Release.Name }}.{{ .Release.Namespace }}.svc:{{ .Values.port }}
+{{- end }}
+
 {{- define "btrlog.labels" -}}
 {{ include "btrlog.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}

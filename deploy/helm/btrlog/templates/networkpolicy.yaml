@@ -14,6 +14,10 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- include "btrlog.selector" . | nindent 14 }}
+        {{- if .Values.admin.enabled }}
+        - podSelector:
+            matchLabels: {{- include "btrlog.adminSelector" . | nindent 14 }}
+        {{- end }}
         {{- with .Values.networkPolicy.from }}{{ toYaml . | nindent 8 }}{{ end }}
       ports:
         - {protocol: TCP, port: {{ .Values.port }}}

@@ -71,7 +71,7 @@ spec:
             - node
             - --id=$(POD_NAME)
             - {{ print "--zone=" $zone.zone | quote }}
-            # The brackets are for IPv6. They do no harm around an IPv4 address.
+            # The brackets are for IPv6. This flag also accepts them around an IPv4 address, but --nodes does not.
             - "--listen=[$(POD_IP)]:{{ .Values.port }}"
             - --dir=/var/lib/btrlog/node
             - {{ print "--store=" .Values.store | quote }}
@@ -99,7 +99,7 @@ spec:
             {{- end }}
             # These two are for commands that "kubectl exec" runs.
             - name: BTRLOG_NODES
-              value: "[$(POD_IP)]:{{ .Values.port }}"
+              value: {{ include "btrlog.address" . | quote }}
             {{- if not .Values.credentials.insecure }}
             - name: BTRLOG_CREDENTIALS
               value: /etc/btrlog/nodes/$(POD_NAME)
@@ -109,13 +109,12 @@ spec:
           envFrom:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
+          # The UDP ports are not listed. A patch identifies ports by their number alone, so Helm 3 and "kubectl apply"
+          # would replace this entry by the first shard's when the port changes. The probes would then always fail.
           ports:
             - {name: tcp, containerPort: {{ .Values.port }}, protocol: TCP}
-            {{- range until (int .Values.shards) }}
-            - {name: shard-{{ . }}, containerPort: {{ add $.Values.port . }}, protocol: UDP}
-            {{- end }}
           # /healthz succeeds during recovery, and ignores the object store and the other nodes. A long recovery or an
-          # outage elsewhere therefore never restarts a node.
+          # outage elsewhere therefore never fails a probe that restarts the node.
           startupProbe:
             httpGet: {path: /healthz, port: tcp}
             periodSeconds: 2
