@@ -75,6 +75,13 @@ const (
 	isCurrent = "cmp /usr/bin/btrlog /proc/$(" + mainPID + ")/exe"
 )
 
+// allowStore lets a node use a directory in place of the bucket. That is safe only because the
+// test's machines share one kernel.
+const allowStore = `install -d -o btrlog -g btrlog /mnt/shared/btrlog
+	mkdir -p /etc/systemd/system/btrlog.service.d
+	printf '[Service]\nReadWritePaths=/mnt/shared/btrlog\n' >/etc/systemd/system/btrlog.service.d/store.conf
+	systemctl daemon-reload`
+
 // TestPackages follows docs/install.md on four machines.
 func TestPackages(t *testing.T) {
 	if os.Getenv(rootVariable) == "" {
@@ -82,23 +89,30 @@ func TestPackages(t *testing.T) {
 	}
 	lab := shell{t: t, dir: t.TempDir()}
 	lab.run("mkdir -m 755 shared releases")
-	checkout(t, "").run(fmt.Sprintf("%s; mv dist %s/old; commit 2026-01-02T00:00:00Z; %[1]s; mv dist %[2]s/new",
-		makeRelease, filepath.Join(lab.dir, "releases")))
+	// If both the operator and a release have changed the settings, dpkg asks what to do.
+	checkout(t, "").run(fmt.Sprintf(`%s; mv dist %s/old
+		echo '# new' >>deploy/package/btrlog.conf; commit 2026-01-02T00:00:00Z
+		%[1]s; mv dist %[2]s/new`, makeRelease, filepath.Join(lab.dir, "releases")))
 	operator, nodes := bootCluster(lab)
 	step := func(heading string) string { return block(t, "install.md", heading, "sh") }
-	operator.setup += "\ncd /srv/old\n" + step("1. Describe the cluster") + "ARCH=$(dpkg --print-architecture)"
+	operator.setup += "\ncd /srv/old\n" + step("1. Describe the cluster") +
+		"ARCH=$(dpkg --print-architecture) STORE=file:///mnt/shared/btrlog"
 
 	operator.run(step("2. Install the package"))
 	nodes[0].prints("systemctl is-active btrlog || systemctl is-enabled btrlog || true", "inactive\ndisabled")
 	// A node without settings says what it lacks.
 	operator.refuses("systemctl start btrlog", "failed")
 	operator.await("journalctl -u btrlog | grep -e '--store is missing' && systemctl stop btrlog")
-	operator.run("AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret\n" + step("With access keys") +
-		step("With a shared directory") + step("4. Create the credentials and start the nodes"))
-	if out := operator.run(step("5. Try it")); !strings.HasSuffix(out, "\nfirst record") {
+	for _, n := range nodes {
+		n.run(allowStore)
+	}
+	operator.run("AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret\n" +
+		step("3. Give the machines access to the store"))
+	operator.run(step("4. Create the credentials") + step("5. Start the nodes"))
+	if out := operator.run(step("6. Try it")); !strings.HasSuffix(out, "\nfirst record") {
 		t.Fatalf("the last step prints:\n%s", out)
 	}
-	variables, _, _ := strings.Cut(step("5. Try it"), "\n")
+	variables, _, _ := strings.Cut(step("6. Try it"), "\n")
 	operator.setup += "\ncd /srv/new\n" + variables
 	checkUnit(nodes[0])
 
@@ -107,6 +121,11 @@ func TestPackages(t *testing.T) {
 	var pids []string
 	for _, n := range nodes {
 		pids = append(pids, n.run(mainPID))
+	}
+	certificate := nodes[0].run("cat /etc/btrlog/node/tls.crt")
+	operator.run(step("Renewing the certificates") + step("5. Start the nodes"))
+	if nodes[0].run("btrlog config show >&2; cat /etc/btrlog/node/tls.crt") == certificate {
+		t.Fatal("the node still has the old certificate")
 	}
 	operator.run(step("2. Install the package"))
 	nodes[0].run("needrestart -l -r a")

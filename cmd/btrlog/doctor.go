@@ -80,7 +80,7 @@ func doctorCommand() *cobra.Command {
 		Use:   "doctor",
 		Short: "Check the clocks, disks, network and object store",
 		Long:  doctorLong,
-		Example: `  btrlog doctor --dir /var/lib/btrlog --store file:///mnt/shared/btrlog    # before the first start
+		Example: `  btrlog doctor --dir /var/lib/btrlog --store s3://my-bucket/btrlog    # before the first start
   btrlog doctor --nodes 10.0.0.1:4460
   btrlog doctor --json | jq '.findings[] | select(.severity == "problem")'`,
 		Args: noArgs,

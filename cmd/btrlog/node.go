@@ -67,7 +67,7 @@ func nodeCommand() *cobra.Command {
 		Use:   "node",
 		Short: "Run a log node",
 		Long:  nodeLong,
-		Example: `  btrlog node --id n1 --dir /var/lib/btrlog --listen 10.0.0.1:4460 --store file:///mnt/shared/btrlog \
+		Example: `  btrlog node --id n1 --dir /var/lib/btrlog --listen 10.0.0.1:4460 --store s3://my-bucket/btrlog \
     --credentials /etc/btrlog/node
   btrlog node --id n2 --dir ./n2 --listen 127.0.0.1:4470 --store file:///tmp/btrlog/store --shards 2 --zone b`,
 		Args: noArgs,
