@@ -58,8 +58,12 @@ groups:
   - name: btrlog-nodes
     rules:
       # The protection alerts need a node that reports. This alert covers the case that none does.
+      # A cluster whose targets have vanished has no series, so the second line remembers it for two hours.
       - alert: BtrlogClusterDown
-        expr: max by (job) (up{job=~"btrlog.*"}) == 0 or absent(up{job=~"btrlog.*"})
+        expr: |
+          max by (job) (up{job=~"btrlog.*"}) == 0
+          or (max by (job) (last_over_time(up{job=~"btrlog.*"}[2h])) unless on (job) up)
+          or absent_over_time(up{job=~"btrlog.*"}[1h])
         for: 2m
         labels:
           severity: page
@@ -74,6 +78,15 @@ groups:
           severity: ticket
         annotations:
           summary: "Node {{ $labels.peer }} does not reply to the heartbeats of {{ $value }} nodes."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/node-lost.md
+      # Each restart begins the other alerts' waiting times anew, so none of them fires for a node in a crash loop.
+      - alert: BtrlogNodeRestarting
+        expr: resets(btrlog_node_uptime_seconds[30m]) >= 3
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} has restarted at least {{ $value }} times in 30 minutes."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/node-lost.md
       - alert: BtrlogScrapeFailing
         expr: up{job=~"btrlog.*"} == 0
@@ -216,8 +229,11 @@ groups:
           summary: "{{ $labels.instance }} refuses requests, because its queues are full."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/slow-appends.md
       # One failover of many logs leaves the window before the waiting time ends.
+      # Nodes also count each move of a log as a fencing, so a long drain would look like a storm.
       - alert: BtrlogFenceStorm
-        expr: max by (job) (sum by (job, instance) (increase(btrlog_node_fencings_total[2m]))) > 12
+        expr: |
+          max by (job) (sum by (job, instance) (increase(btrlog_node_fencings_total[2m]))) > 12
+          unless on (job) sum by (job) (increase(btrlog_heal_moves_total[2m])) > 6
         for: 10m
         labels:
           severity: ticket

@@ -112,6 +112,45 @@ tests:
       - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogClusterDown, the targets of one of two clusters disappear
+    interval: 1m
+    input_series:
+      - series: 'up{job="btrlog-a",instance="n1"}'
+        values: 1x9 stale
+      - series: 'up{job="btrlog-b",instance="n2"}'
+        values: 1x20
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 12m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogClusterDown, there never was a target
+    interval: 1m
+    input_series:
+      - series: 'up{job="other",instance="x"}'
+        values: 1x9
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 2m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogClusterDown"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
+  - name: BtrlogNodeRestarting
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_uptime_seconds{job="btrlog",instance="n1"}'
+        values: 1000+60x5 50 110 50 110 50+60x10
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeRestarting"})',
+         exp_samples: []}
+      - {eval_time: 14m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeRestarting"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogNodeRestarting"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogNodeDown
     interval: 1m
     input_series:
@@ -492,4 +531,15 @@ tests:
         values: 1000x9 800-10x30
     promql_expr_test:
       - {eval_time: 20m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskFullIn4Hours"})',
+         exp_samples: []}
+
+  - name: a long drain is no storm
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_fencings_total{job="btrlog",instance="n1"}'
+        values: 0+1000x20
+      - series: 'btrlog_heal_moves_total{job="btrlog",instance="n2"}'
+        values: 0+1000x20
+    promql_expr_test:
+      - {eval_time: 15m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogFenceStorm"})',
          exp_samples: []}

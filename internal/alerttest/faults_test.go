@@ -40,6 +40,9 @@ var scenarios = []scenario{
 		{failWrites, []string{"BtrlogStoreLatched"}},
 		{corruptRecord, []string{"BtrlogDamageNotRepaired"}},
 	}},
+	{name: "crash-loop", zones: "a", steps: []step{
+		{crashRepeatedly, []string{"BtrlogNodeRestarting"}},
+	}},
 	{name: "slow-disk", zones: "a", steps: []step{
 		{delayWrites(300 * time.Millisecond), []string{"BtrlogAppendSlow"}},
 	}},
@@ -92,6 +95,22 @@ func kill(nodes ...int) func(*cluster) {
 			c.nodes[i].end(syscall.SIGKILL)
 		}
 	}
+}
+
+// crashRepeatedly kills and restarts the node until Prometheus has seen three restarts. It sees one
+// only if the uptime falls between two scrapes, so each life lasts longer than the scrape interval.
+func crashRepeatedly(c *cluster) {
+	until(c.t, func() string {
+		if c.holds(c.t, fmt.Sprintf("resets(btrlog_node_uptime_seconds{job=%q}[30m]) >= 3", c.job)) {
+			return ""
+		}
+		c.await(`btrlog_node_uptime_seconds{JOB} > 4`)
+		kill(0)(c)
+		c.await(`up{JOB} == 0`)
+		c.restart(c.nodes[0], c.program)
+		c.await(`btrlog_node_uptime_seconds{JOB}`)
+		return "Prometheus has not seen three restarts"
+	})
 }
 
 // denyArchiving takes away the nodes' right to write to the archive. Metadata still works.

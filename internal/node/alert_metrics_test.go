@@ -55,6 +55,17 @@ func TestAvailableSpaceIsBoundedByTheBudget(t *testing.T) {
 	})
 }
 
+// Prometheus sees no increase in a series that begins at 1, so BtrlogEpochConflict would miss a
+// single refusal.
+func TestAlertedRefusalsBeginAtZero(t *testing.T) {
+	n := startNode(t, testConfig(t, "a", newStore()))
+	for _, labels := range []string{"append conflict", "open not-on-record", "drop not-on-record"} {
+		if _, ok := metricValues(n)["btrlog_node_refusals_total 0 "+labels]; !ok {
+			t.Errorf("a new node has no series for %s", labels)
+		}
+	}
+}
+
 // A store that denies writes still lists objects, and every new log causes a listing. If that ended
 // the failure, a busy node would never report that it cannot archive.
 func TestEmptyListingDoesNotEndAFailureToArchive(t *testing.T) {

@@ -284,7 +284,8 @@ func (t *thread) addMetrics(l *ours.List, p *shardSample) {
 		l.Add(mRequests, float64(t.metrics.requests[k].Load()), name, k.String())
 		for s := protocol.StatusOK + 1; s < protocol.StatusEnd; s++ {
 			// An alert sees the first increase of a series only if the series began at zero.
-			alerted := k == protocol.KindAppend || k == protocol.KindOpen && s == protocol.StatusNotOnRecord
+			alerted := k == protocol.KindAppend || s == protocol.StatusNotOnRecord &&
+				(k == protocol.KindOpen || k == protocol.KindActivate || k == protocol.KindDrop)
 			if v := t.metrics.refused[k][s].Load(); v > 0 || alerted {
 				l.Add(mRefusals, float64(v), name, k.String(), s.String())
 			}
