@@ -391,6 +391,11 @@ func newScrubber(storeURL string, environ []string) func([]byte) []byte {
 		name, value, _ := strings.Cut(e, "=")
 		if secretName.MatchString(name) && !strings.HasPrefix(name, envPrefix) {
 			known = append(known, value)
+			for field := range strings.SplitSeq(value, ";") { // as in Azure's connection strings
+				if name, value, _ := strings.Cut(field, "="); secretName.MatchString(name) {
+					known = append(known, value)
+				}
+			}
 		}
 	}
 	// A short value or a number would also match parts of the JSON.

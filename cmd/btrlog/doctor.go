@@ -139,7 +139,7 @@ func (e *examination) open(ctx context.Context, cmd *cobra.Command) error {
 		ctx, cancel := context.WithTimeout(ctx, 2*e.timeout) // the client has the better message
 		defer cancel()
 		s := &clusterSearch{release: func() {}}
-		s.err = s.run(ctx, cfg)
+		s.err = s.run(ctx, cfg, e.dir)
 		done <- s
 	}()
 	select {
@@ -171,7 +171,7 @@ type clusterSearch struct {
 	err      error
 }
 
-func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config) error {
+func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config, dir string) error {
 	if cfg.StoreURL == "" {
 		client, err := btrlog.Connect(ctx, cfg)
 		if err != nil {
@@ -189,8 +189,7 @@ func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config) error {
 		return err
 	}
 	if _, err := catalog.LoadCluster(ctx); errors.Is(err, meta.ErrNotFound) {
-		s.findings = append(s.findings, doctor.Found(doctor.Note, "cluster",
-			"the store holds no cluster at root %q; the first node creates one", s.store.Root))
+		s.findings = append(s.findings, judgeEmptyStore(s.store.Root, dir))
 		return nil
 	} else if err != nil {
 		return err
@@ -208,6 +207,19 @@ func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config) error {
 		}
 	}
 	return nil
+}
+
+// judgeEmptyStore judges a store without a cluster. That is normal before the first start, but an
+// emptied store looks the same. Only a data directory that a node has used tells them apart.
+func judgeEmptyStore(root, dir string) doctor.Finding {
+	const fix = "check --store and --root; if the store was emptied, start no node on it, " +
+		"and follow docs/runbooks/bucket-lost.md"
+	if dir != "" && node.Claimed(dir) {
+		return doctor.Found(doctor.Problem, "cluster",
+			"the store holds no cluster at root %q, although %s belongs to a node", root, dir).WithFix(fix)
+	}
+	return doctor.Found(doctor.Unchecked, "cluster", "the store holds no cluster at root %q, so no node was "+
+		"examined; that is normal before the first node starts", root).WithFix("if you expected a cluster, " + fix)
 }
 
 // openStore opens the store of the URL. Opening a local directory would create a store in it, so a

@@ -46,7 +46,9 @@ func TestRootFileSystems(t *testing.T) {
 			t.Errorf("%+v", f)
 		}
 	}
-	examine(mounted(t, "-t tmpfs -o size=4k none")).has(doctor.Problem, "disk_latency", "", "no space")
+	d = examine(mounted(t, "-t tmpfs -o size=512k none"))
+	d.has(doctor.Problem, "disk_space", "", "full")
+	d.has(doctor.Unchecked, "disk_latency", "", "last free blocks")
 	examine(mounted(t, "-t tmpfs -o ro none")).has(doctor.Problem, "disk_latency", "", "read-only")
 	examine(mounted(t, "-t ramfs none")).has(doctor.Warning, "direct_io", "", "refuses O_DIRECT")
 	for option, severity := range map[string]doctor.Severity{"rw": doctor.Warning, "volatile": doctor.Problem} {

@@ -81,7 +81,7 @@ func TestDoctorBeforeInstallation(t *testing.T) {
 	d.has(doctor.Warning, "open_files", "", "may open 200 files")
 	d.has(doctor.Note, "memory_lock", "", "16384 bytes")
 	d.has(doctor.Note, "io_uring", "", "does not use it")
-	d.has(doctor.Note, "cluster", "", "no cluster")
+	d.has(doctor.Unchecked, "cluster", "", "no cluster")
 	d.has(doctor.OK, "store_conditions", "", "")
 	d.has(doctor.Unchecked, "power_cut", "", "")
 	for _, check := range []string{"clock", "socket_buffers", "file_system", "write_cache", "direct_io", "disk_space",
@@ -165,6 +165,10 @@ func TestDoctorBesideNodes(t *testing.T) {
 	hasAll(t, run(t, "", "doctor", "--store", store, "--timeout", "1m").out,
 		"ok mtu on n1, n2: ", "FROM ZONE n1 n2 this host - ", " problem")
 
+	// The node's store was emptied, or its file system is not mounted.
+	doctorUnder(t, nil, "--dir", dir, "--store", "file://"+t.TempDir()).
+		has(doctor.Problem, "cluster", "", "belongs to a node")
+
 	noError(t, n2.cmd.Process.Signal(syscall.SIGSTOP))
 	doctorUnder(t, nil, "--store", store, "--timeout", "2s").has(doctor.Problem, "reach", "n2", "within 2s")
 }
@@ -216,6 +220,7 @@ func TestBundleHoldsNoSecrets(t *testing.T) {
 	t.Parallel()
 	c, dir := startSecure(t), t.TempDir()
 	const record, password, signature, cloud = "PLANTED-RECORD-1", "PLANTED-PASSWORD", "PLANTED-SIG", "PLANTED-CLOUD"
+	const account = "PLANTED+ACCOUNT/KEY=="
 	keys, token := filepath.Join(dir, "team.keys"), c.token("watcher", "--ops", "monitor")
 	good(t, "", "key", "new", keys)
 	for _, log := range []string{"plain", "sealed --key-file " + keys} {
@@ -231,11 +236,12 @@ func TestBundleHoldsNoSecrets(t *testing.T) {
 	for key, body := range map[string]string{
 		"arch/planted": record, "snapshots/planted": record,
 		"ensembles/quote": secretURL + " " + tokenText + " " + cloud + " " + textOf(t, c.path("admin/tls.key")),
+		"ensembles/part":  "the key " + account + " is invalid",
 	} {
 		_, err := store.Put(t.Context(), key, []byte(body), nil, objstore.Always())
 		noError(t, err)
 	}
-	secrets := []string{password, signature, cloud, record, hex.EncodeToString([]byte(record)),
+	secrets := []string{password, signature, cloud, account, record, hex.EncodeToString([]byte(record)),
 		base64.StdEncoding.EncodeToString([]byte(record[:15]))}
 	secrets = append(secrets, strings.Split(tokenText, ".")[1:]...)
 	for name, text := range filesBelow(t, c.dir) {
@@ -259,7 +265,8 @@ func TestBundleHoldsNoSecrets(t *testing.T) {
 	c.processes[2].end(syscall.SIGKILL)
 
 	out := filepath.Join(dir, "bundle.tar.gz")
-	env := []string{"BTRLOG_STORE=" + secretURL, "AWS_SECRET_ACCESS_KEY=" + cloud, "BTRLOG_KEY_FILE=" + keys}
+	env := []string{"BTRLOG_STORE=" + secretURL, "AWS_SECRET_ACCESS_KEY=" + cloud, "BTRLOG_KEY_FILE=" + keys,
+		"AZURE_STORAGE_CONNECTION_STRING=AccountName=a;AccountKey=" + account + ";EndpointSuffix=b"}
 	args := c.as(token, "debug bundle --timeout 1m --out "+out)
 	res := runEnv(t, env, "", args...)
 	hasAll(t, res.out+res.err, "wrote "+out, "missing nodes/n3/status.json")

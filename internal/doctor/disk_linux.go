@@ -26,28 +26,51 @@ const (
 	fastPlatter = time.Millisecond
 
 	wantFreeBytes = 1 << 30
+	// Below fullBytes, the test's file could take the blocks that a node's next write needs.
+	fullBytes = 1 << 20
 
 	otherDisk = "put --dir on ext4 or XFS on a local SSD"
 )
 
-// examining holds the directories whose checks have not returned. Without it, each examination of a
-// hung disk would cost a node one more thread.
+// examining maps each directory whose checks have not returned to a channel that is closed when
+// they do. Without it, each examination of a hung disk would cost a node one more thread.
 var examining sync.Map
+
+// takeTurn waits until no other check uses dir. It returns nil if the context ends first.
+func takeTurn(ctx context.Context, dir string) (release func()) {
+	mine := make(chan struct{})
+	for {
+		earlier, taken := examining.LoadOrStore(dir, mine)
+		if !taken {
+			return func() { examining.Delete(dir); close(mine) }
+		}
+		select {
+		case <-earlier.(chan struct{}):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
 
 func (h Host) disk(ctx context.Context) []Finding {
 	late := Found(Problem, "disk_latency", "the disk of %s did not finish %d small writes within %v",
 		h.Dir, diskWrites, h.Limit).WithFix("look for errors with 'dmesg' and for load with 'iostat -x 1'")
 	return Within(ctx, h.Limit, late, func(ctx context.Context) []Finding {
-		if _, stuck := examining.LoadOrStore(h.Dir, true); stuck {
+		release := takeTurn(ctx, h.Dir)
+		if release == nil {
 			return []Finding{late}
 		}
-		defer examining.Delete(h.Dir)
+		defer release()
 		dir, err := Existing(h.Dir)
 		if err != nil {
 			return []Finding{Found(Problem, "directory", "%v", err).WithFix("give --dir a directory that you can use")}
 		}
 		findings, platter := storage(dir)
-		findings = append(findings, freeSpace(dir))
+		space := freeSpace(dir)
+		if findings = append(findings, space); space.Severity == Problem {
+			return append(findings,
+				Found(Unchecked, "disk_latency", "a test would take the last free blocks of %s", dir))
+		}
 		w, err := timeWrites(ctx, dir)
 		switch {
 		case ctx.Err() != nil:
@@ -71,11 +94,15 @@ func freeSpace(dir string) Finding {
 	free := int64(st.Bavail) * int64(st.Bsize)
 	f := Found(OK, "disk_space", "%s has %d MiB free", dir, free>>20)
 	f.Measured = map[string]int64{"free_bytes": free}
-	if free < wantFreeBytes {
-		f = f.raised(Warning, "a node needs 1 GiB per shard, and more while the object store is down").
-			WithFix("free space, or grow the file system")
+	switch {
+	case free < fullBytes:
+		f = f.raised(Problem, "the file system is full")
+	case free < wantFreeBytes:
+		f = f.raised(Warning, "a node needs 1 GiB per shard, and more while the object store is down")
+	default:
+		return f
 	}
-	return f
+	return f.WithFix("free space, or grow the file system")
 }
 
 // writes is the result of timeWrites.

@@ -91,8 +91,8 @@ func Within(ctx context.Context, limit time.Duration, late Finding, check func(c
 	}
 }
 
-// Credentials judges the validity periods of the credentials in dir. The argument renew is the
-// command that renews the certificate or token.
+// Credentials judges the validity periods of the credentials in dir. The argument renew says
+// how to renew the certificate or token.
 func Credentials(expiries []auth.Expiry, dir, renew string, now time.Time) (findings []Finding) {
 	for _, e := range expiries {
 		what, fix := e.What, renew

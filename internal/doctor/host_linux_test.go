@@ -3,6 +3,7 @@ package doctor
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -12,12 +13,15 @@ import (
 
 // 'make test-doctor' mounts real file systems. This test covers those that it cannot mount.
 func TestMounts(t *testing.T) {
-	const mountinfo = `1 0 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw
+	const mountinfo = `9 1 0:56 / /run rw - tmpfs none rw
+1 0 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw
 2 1 0:50 / /mnt/a\040b rw - nfs4 server:/export rw,vers=4.2
 3 1 0:51 / /data rw - tmpfs none rw
 4 3 0:52 / /data rw - btrfs /dev/sdb rw,discard=async
 5 1 0:53 / /tank rw - zfs tank/logs rw,xattr
 6 1 0:54 / /ssh rw - fuse.sshfs host:/ rw
+7 1 8:1 / /srv/logs rw - xfs /dev/sda1 rw
+8 1 0:55 / /srv rw - tmpfs none rw
 `
 	for _, c := range []struct {
 		dir         string
@@ -30,6 +34,8 @@ func TestMounts(t *testing.T) {
 		{"/database", OK, "file_system", "ext4"},
 		{"/tank/n1", Unchecked, "file_system", "zfs set sync=standard tank/logs"},
 		{"/ssh", Warning, "file_system", "a server decides"},
+		{"/run/n1", Problem, "file_system", "mounted at /run"},    // listed before its parent
+		{"/srv/logs", Problem, "file_system", "mounted at /srv;"}, // the later mount hides the disk
 	} {
 		m, _ := mountOf(mountinfo, c.dir)
 		expect(t, m.judge(c.dir), c.severity, c.check, c.text)
@@ -53,6 +59,26 @@ func TestDirectoryThatIsAFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect(t, Host{Dir: file, Limit: time.Minute}.Examine(t.Context()), Problem, "directory", "not a directory")
+}
+
+// The checks of an earlier examination may still run, because its limit was too short for them.
+func TestDiskWaitsForAnEarlierExamination(t *testing.T) {
+	dir := t.TempDir()
+	earlier := make(chan struct{})
+	examining.Store(dir, earlier)
+	const limit = 50 * time.Millisecond
+	began := time.Now()
+	expect(t, Host{Dir: dir, Limit: limit}.disk(t.Context()), Problem, "disk_latency", "did not finish")
+	if took := time.Since(began); took < limit {
+		t.Errorf("the disk was blamed after %v, before the limit of %v", took, limit)
+	}
+	done := make(chan []Finding)
+	go func() { done <- Host{Dir: dir, Limit: time.Minute}.disk(t.Context()) }()
+	examining.Delete(dir)
+	close(earlier)
+	if findings := <-done; !slices.ContainsFunc(findings, func(f Finding) bool { return f.Check == "flush_speed" }) {
+		t.Errorf("no write was timed: %+v", findings)
+	}
 }
 
 func TestSocketBuffers(t *testing.T) {

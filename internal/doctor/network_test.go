@@ -3,6 +3,8 @@ package doctor
 import (
 	"context"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
@@ -154,5 +156,32 @@ func TestEchoesNeedATicket(t *testing.T) {
 	}
 	if _, ok := r.Issue(other, now.Add(ticketLife+1)); !ok {
 		t.Error("expired tickets still fill the table")
+	}
+}
+
+// A ticket is valid only for the address that asked for it. If a name has several addresses, the
+// echoes must therefore go to the one that answered by HTTP.
+func TestEchoesGoWhereTheTicketCameFrom(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	get := func(ctx context.Context, address, _ string, _ any) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address, nil)
+		if err != nil {
+			return err
+		}
+		resp, err := server.Client().Do(req)
+		if err != nil {
+			return err
+		}
+		return resp.Body.Close()
+	}
+	_, reached, err := fetchTicket(t.Context(), get, server.Listener.Addr().String())
+	v4, v6 := netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback()
+	if got := choose([]netip.Addr{v6, netip.AddrFrom16(v4.As16())}, reached); err != nil || got != v4 {
+		t.Errorf("the echoes go to %v, want %v; error %v", got, v4, err)
+	}
+	if got := choose([]netip.Addr{v6}, reached); got != v6 {
+		t.Errorf("the echoes go to %v, which is not an address of the UDP name", got)
 	}
 }

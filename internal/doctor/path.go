@@ -7,10 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http/httptrace"
 	"net/netip"
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -80,13 +82,12 @@ func Measure(ctx context.Context, get GetJSON, to Target, limit time.Duration) P
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p := Path{To: to.Name, ToZone: to.Zone}
-	var ticket Ticket
 	began := time.Now()
-	err := get(ctx, to.HTTP, EchoPath, &ticket)
+	ticket, reached, err := fetchTicket(ctx, get, to.HTTP)
 	var addr netip.AddrPort
 	if err == nil {
 		p.noteClock(began, time.Since(began), ticket.Time)
-		addr, err = resolve(ctx, to.UDP)
+		addr, err = resolve(ctx, to.UDP, reached)
 	}
 	if err != nil {
 		if p.Error = err.Error(); ctx.Err() != nil {
@@ -126,7 +127,24 @@ func Measure(ctx context.Context, get GetJSON, to Target, limit time.Duration) P
 	return p
 }
 
-func resolve(ctx context.Context, hostport string) (netip.AddrPort, error) {
+// fetchTicket also returns the IP address at which the node answered, if it can tell.
+func fetchTicket(ctx context.Context, get GetJSON, address string) (t Ticket, reached netip.Addr, err error) {
+	var remote atomic.Pointer[net.TCPAddr] // the trace may run on another goroutine
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
+		tcp, _ := c.Conn.RemoteAddr().(*net.TCPAddr)
+		remote.Store(tcp)
+	}})
+	err = get(ctx, address, EchoPath, &t)
+	return t, remote.Load().AddrPort().Addr().Unmap(), err
+}
+
+// choose picks one of a name's addresses. It prefers the one that issued the ticket: the node may
+// not listen on the others, and would see another sender in the other IP version.
+func choose(ips []netip.Addr, reached netip.Addr) netip.Addr {
+	return ips[max(0, slices.IndexFunc(ips, func(ip netip.Addr) bool { return ip.Unmap() == reached }))].Unmap()
+}
+
+func resolve(ctx context.Context, hostport string, reached netip.Addr) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(hostport)
 	if err != nil {
 		return netip.AddrPort{}, err
@@ -135,7 +153,7 @@ func resolve(ctx context.Context, hostport string) (netip.AddrPort, error) {
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
-	return netip.ParseAddrPort(net.JoinHostPort(ips[0].Unmap().String(), port))
+	return netip.ParseAddrPort(net.JoinHostPort(choose(ips, reached).String(), port))
 }
 
 // noteClock keeps the most precise reading of the node's clock. The node read its clock at some

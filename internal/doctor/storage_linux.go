@@ -10,6 +10,7 @@ import (
 
 // mount is one line of /proc/self/mountinfo.
 type mount struct {
+	id, parent          string
 	point, kind, source string
 	device              string   // major:minor
 	options             []string // of the mount and of its file system
@@ -17,6 +18,7 @@ type mount struct {
 
 // mountOf finds the mount that holds dir, which must be absolute and free of symbolic links.
 func mountOf(mountinfo, dir string) (found mount, ok bool) {
+	var above []mount // the mounts at dir and at its ancestors
 	for line := range strings.Lines(mountinfo) {
 		before, after, _ := strings.Cut(line, " - ")
 		a, b := strings.Fields(before), strings.Fields(after)
@@ -27,10 +29,19 @@ func mountOf(mountinfo, dir string) (found mount, ok bool) {
 		if plain, err := strconv.Unquote(`"` + strings.ReplaceAll(point, `"`, `\"`) + `"`); err == nil {
 			point = plain // the kernel writes a space as \040
 		}
-		// Of two mounts at one point, the later hides the earlier.
-		if len(point) >= len(found.point) && strings.HasPrefix(dir+"/", strings.TrimSuffix(point, "/")+"/") {
-			found, ok = mount{point, b[0], b[1], a[2], strings.Split(a[5]+","+b[len(b)-1], ",")}, true
+		if strings.HasPrefix(dir+"/", strings.TrimSuffix(point, "/")+"/") {
+			above = append(above, mount{a[0], a[1], point, b[0], b[1], a[2], strings.Split(a[5]+","+b[len(b)-1], ",")})
 		}
+	}
+	// The longest mount point may be hidden by a later mount above it. So descend as the kernel
+	// does: from the root, always into the child that comes first on the path.
+	slices.SortStableFunc(above, func(a, b mount) int { return len(a.point) - len(b.point) })
+	listed := func(id string) bool { return slices.ContainsFunc(above, func(m mount) bool { return m.id == id }) }
+	next := slices.IndexFunc(above, func(m mount) bool { return m.parent == m.id || !listed(m.parent) })
+	for next >= 0 {
+		found, ok = above[next], true
+		above = slices.Delete(above, next, next+1)
+		next = slices.IndexFunc(above, func(m mount) bool { return m.parent == found.id })
 	}
 	return found, ok
 }

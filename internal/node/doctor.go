@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"runtime/pprof"
 	"slices"
 	"strings"
@@ -27,6 +29,12 @@ const (
 	GoroutinesPath = "/btrlog/v1/goroutines"
 )
 
+// Claimed reports whether a node has used the data directory. It opens no file.
+func Claimed(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, identityName))
+	return err == nil
+}
+
 // examination is the state behind 'btrlog doctor'.
 type examination struct {
 	echoes doctor.Responder
@@ -38,6 +46,7 @@ type examination struct {
 // examinationRun is shared by all requests that arrive while it runs, so that any number of
 // requests puts only the load of one on the disk and the network.
 type examinationRun struct {
+	limit  time.Duration
 	done   chan struct{}
 	report doctor.Report
 }
@@ -84,27 +93,39 @@ func (n *Node) serveExamination(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("limit must be a duration of at most %v", doctor.MaxLimit), http.StatusBadRequest)
 		return
 	}
+	for {
+		run := n.joinExamination(r.Context(), limit)
+		select {
+		case <-run.done:
+		case <-r.Context().Done():
+			return
+		}
+		if run.limit >= limit { // a shorter run may have blamed a disk or a path that only needs longer
+			writeJSON(w, run.report)
+			return
+		}
+	}
+}
+
+// joinExamination returns the run in progress. If there is none, it makes one and waits for it.
+func (n *Node) joinExamination(ctx context.Context, limit time.Duration) *examinationRun {
 	e := &n.examination
 	e.mu.Lock()
 	run, first := e.running, e.running == nil
 	if first {
-		run = &examinationRun{done: make(chan struct{})}
+		run = &examinationRun{limit: limit, done: make(chan struct{})}
 		e.running = run
 	}
 	e.mu.Unlock()
 	if first {
 		// Other requests may wait for the result, so this one's end must not cancel the run.
-		run.report = n.examine(context.WithoutCancel(r.Context()), limit)
+		run.report = n.examine(context.WithoutCancel(ctx), limit)
 		e.mu.Lock()
 		e.running = nil
 		e.mu.Unlock()
 		close(run.done)
 	}
-	select {
-	case <-run.done:
-		writeJSON(w, run.report)
-	case <-r.Context().Done():
-	}
+	return run
 }
 
 // examine checks the node's host and its paths to the other nodes. It takes at most one and a half
@@ -134,7 +155,8 @@ func (n *Node) examine(ctx context.Context, limit time.Duration) doctor.Report {
 	}
 	if files := n.security.files; files != nil {
 		report.Findings = append(report.Findings, doctor.Credentials(files.Current().Expiries(), files.Dir(),
-			"btrlog cert renew "+files.Dir(), time.Now())...)
+			"next to the CA, run 'btrlog cert renew' on the node's directory, and copy the result to "+files.Dir(),
+			time.Now())...)
 	}
 	wg.Wait()
 	return report

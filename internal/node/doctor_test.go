@@ -1,0 +1,36 @@
+package node
+
+import (
+	"encoding/json"
+	"net/http/httptest"
+	"slices"
+	"testing"
+
+	"github.com/btrlog/btrlog/internal/doctor"
+)
+
+// A run with a short limit blames a sound disk. A caller who allows more time must not get that
+// result.
+func TestExaminationWithShorterLimitIsNotShared(t *testing.T) {
+	n := startNode(t, testConfig(t, "a", newStore()))
+	hasty := doctor.Found(doctor.Problem, "hasty", "the limit was too short")
+	run := &examinationRun{limit: 1, done: make(chan struct{}),
+		report: doctor.Report{Findings: []doctor.Finding{hasty}}}
+	n.examination.running = run
+	go func() {
+		run.done <- struct{}{} // returns once the request waits for this run
+		n.examination.mu.Lock()
+		defer n.examination.mu.Unlock()
+		if n.examination.running == run {
+			n.examination.running = nil
+		}
+		close(run.done)
+	}()
+	w := httptest.NewRecorder()
+	n.serveExamination(w, httptest.NewRequest("GET", doctor.ReportPath+"?limit=20s", nil))
+	var report doctor.Report
+	if err := json.Unmarshal(w.Body.Bytes(), &report); err != nil || len(report.Findings) == 0 ||
+		slices.ContainsFunc(report.Findings, func(f doctor.Finding) bool { return f.Check == hasty.Check }) {
+		t.Errorf("error %v, report %s", err, w.Body)
+	}
+}
