@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -140,9 +141,15 @@ func newClusterAt(t *testing.T, root string, names ...string) *cluster {
 		c.ca = authtest.New()
 	}
 	t.Cleanup(func() {
-		for n := range c.nodes {
-			c.stop(n)
+		var wg sync.WaitGroup // each node may wait a second for its peers to hang up
+		for name, n := range c.nodes {
+			wg.Go(func() {
+				if err := n.Close(); err != nil {
+					t.Errorf("close node %s: %v", name, err)
+				}
+			})
 		}
+		wg.Wait()
 		for _, release := range c.releases {
 			release()
 		}
