@@ -39,16 +39,14 @@ func newHealingCluster(t *testing.T, replaceAfter time.Duration, names ...string
 	return c
 }
 
-// leader waits for a node to lead, and returns its name.
+// leader waits for a node to lead, and returns its name. It goes by the lease, because a node that
+// has lost the lease does not know that until its next renewal.
 func (c *cluster) leader() (name string) {
 	c.t.Helper()
 	eventually(c.t, "a node leads the healing", func() bool {
-		for name = range c.nodes {
-			if string(c.nodes[name].HealStatus().Leader) == name {
-				return true
-			}
-		}
-		return false
+		lease, err := c.catalog().LoadLease(c.t.Context())
+		name = string(lease.Record.Holder)
+		return err == nil && c.nodes[name] != nil && string(c.nodes[name].HealStatus().Leader) == name
 	})
 	return name
 }

@@ -230,6 +230,10 @@ func (h *Healer) elect(ctx context.Context) error {
 	if h.ctx.Err() != nil || h.catalog.Level() < meta.HealingLevel {
 		return h.ctx.Err()
 	}
+	if len(h.host.Peers()) == 0 {
+		// Without peers the lease would claim no majority, and any other node could take it.
+		_ = h.host.Refresh(ctx) // after a failure, that claim is the truth
+	}
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.term()/2)
 	defer cancel()
 	lease, l := h.current()
