@@ -30,6 +30,9 @@ func (c *Client) OpenArchiveReader(ctx context.Context, name string) (*Reader, e
 func (r *Reader) archiveTail(ctx context.Context) (protocol.LSN, error) {
 	from := max(r.view().TrimBefore, protocol.LSN(r.Committed())+1)
 	end, err := r.cold.End(ctx, from, r.coldWatermark())
+	if err == nil {
+		err = r.reload(ctx) // if the log was deleted meanwhile, the listing may have lacked objects
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -3,6 +3,7 @@ package btrlog
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -73,7 +74,13 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 				r.merge.Counted(tail)
 				tail = r.merge.Known()
 				r.mu.Unlock()
-				return tail, nil
+				if moved, err := r.movedAway(ctx, v.Ensemble, replies); err != nil {
+					return 0, err
+				} else if !moved {
+					return tail, nil
+				}
+				asked = false // the bound came from the former nodes
+				continue
 			}
 			last.From, last.To, last.Err = LSN(tail+1), LSN(highest), errors.New(why)
 		}
@@ -89,4 +96,16 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 			return 0, err
 		}
 	}
+}
+
+// movedAway reports whether the log has left the nodes that sent the replies. It fails if the log
+// was deleted. A node that has dropped and forgotten a log replies as if the log were empty, which
+// would make the tail too short. Only such a reply costs a read of the metadata.
+func (r *Reader) movedAway(ctx context.Context, asked protocol.Ensemble, replies []*protocol.ReadReply) (bool, error) {
+	blank := func(reply *protocol.ReadReply) bool { return reply != nil && reply.Activated == 0 }
+	if !slices.ContainsFunc(replies, blank) {
+		return false, nil
+	}
+	err := r.reload(ctx)
+	return !r.view().Ensemble.Equal(asked), err
 }
