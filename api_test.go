@@ -41,7 +41,7 @@ func TestEverythingIsClosedAfterClose(t *testing.T) {
 			return err
 		}},
 		{"trim", func() error { return client.Trim(ctx, "orders", 2) }},
-		{"update log", func() error { _, err := client.UpdateLog(ctx, "orders", btrlog.LogUpdate{}); return err }},
+		{"update", func() error { _, err := client.UpdateLog(ctx, "orders", btrlog.LogUpdate{}); return err }},
 		{"retire node", func() error { return client.RetireNode(ctx, "n1") }},
 		{"delete", func() error { return client.Delete(ctx, "orders") }},
 		{"open writer", func() error {

@@ -140,7 +140,7 @@ func (u *LogUpdate) apply(o *LogOptions) {
 //
 // UpdateLog can fail with [ErrNotFound], [ErrInvalid], [ErrUnavailable] or [ErrClosed].
 func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogInfo, error) {
-	const op = "update log"
+	const op = "update"
 	if c.closed() {
 		return LogInfo{}, closedError(op, name)
 	}
