@@ -51,6 +51,19 @@ func (c Credentials) open() (*auth.Files, error) {
 	return files, nil
 }
 
+// isNode reports whether the client presents itself with a node's certificate.
+func (c *Client) isNode() bool {
+	if c.credentials == nil {
+		return false
+	}
+	m := c.credentials.Current()
+	if m.Token != "" || m.Certificate == nil || m.Certificate.Leaf == nil {
+		return false
+	}
+	id, err := auth.IdentityOf(m.Certificate.Leaf)
+	return err == nil && id.Node
+}
+
 // retryAfter returns how long to wait if err reports an exceeded quota, or zero if err has another
 // cause.
 func retryAfter(err error) time.Duration {

@@ -40,7 +40,8 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 	}
 	if len(o.Nodes) > 0 {
 		// Only an open can record an ensemble (P7), so open the log once to save the chosen nodes.
-		if _, err := c.takeover(ctx, op, name, &WriterOptions{Nodes: o.Nodes, WriteQuorum: opts.Qw}, nil); err != nil {
+		first := &WriterOptions{Nodes: o.Nodes, WriteQuorum: opts.Qw, onlyPlaces: true}
+		if _, err := c.takeover(ctx, op, name, first, nil); err != nil {
 			return LogInfo{}, c.finish(op, name, err)
 		}
 		return c.Info(ctx, name)

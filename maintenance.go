@@ -79,3 +79,14 @@ func (o *WriterOptions) allTargetsWithin() protocol.Time {
 	}
 	return protocol.Time(2 * time.Second)
 }
+
+// noncePrefix returns the mark by which the nodes recognize an open that brings no new writer.
+func (o *WriterOptions) noncePrefix() string {
+	switch {
+	case o.maintenance:
+		return meta.MaintenanceNonce
+	case o.onlyPlaces:
+		return meta.ReopenNonce
+	}
+	return ""
+}

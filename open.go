@@ -53,6 +53,7 @@ type WriterOptions struct {
 	automatic   bool       // no user has named the nodes, so they may be below the log's profile
 	rescues     bool       // the nodes come from Client.rescue
 	maintenance bool       // see Client.MoveLog
+	onlyPlaces  bool       // the open records the nodes of a new log, and no writer follows from it
 	from        meta.Owner // if not zero, the open requires this owner
 	acquired    meta.Owner // set by takeover once it has its epoch
 }
@@ -131,10 +132,13 @@ type takeoverResult struct {
 func (c *Client) takeover(
 	ctx context.Context, op, name string, o *WriterOptions, live *Writer,
 ) (_ *takeoverResult, err error) {
-	raise := meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.config.Opener, From: o.from, Maintenance: o.maintenance}
-	if o.maintenance {
-		raise.Nonce = meta.MaintenanceNonce + raise.Nonce
+	if live == nil && !o.maintenance && c.isNode() {
+		// The nodes would refuse the open, but only after its new epoch had displaced the writer.
+		return nil, &Error{Kind: ErrDenied, Err: errors.New("a node's certificate may not open a log for writing; " +
+			"use a client's credentials, from 'btrlog cert issue' or 'btrlog token issue'")}
 	}
+	raise := meta.Raise{Nonce: o.noncePrefix() + c.catalog.Nonce(), Opener: c.config.Opener, From: o.from,
+		Maintenance: o.maintenance}
 	if live == nil && !o.NoAppends {
 		raise.Admit = c.checkKeys // a client that cannot append must not fence one that can
 	}

@@ -26,9 +26,9 @@ import (
 const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
 node that does not reply within the timeout is reported as unresponsive.
 
-One sentence says how many nodes or zones may fail at once without losing data, and how many
-without stopping appends. Nodes of one host count as one. --json gives these numbers for
-each log, and 'btrlog log info' shows them for one log.
+A summary says how many nodes or zones may fail at once without losing data, and how many
+without stopping appends. The weakest log decides, and nodes of one host count as one.
+--json gives these numbers for each log, and 'btrlog log info' shows them for one log.
 
 A log is under-protected if one of its nodes does not reply or has had its disk replaced.
 It is also under-protected if a node lacks committed records that are not archived yet,

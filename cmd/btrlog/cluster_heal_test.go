@@ -312,7 +312,7 @@ func TestVerbsOnASecureCluster(t *testing.T) {
 	res := c.try(c.admin, "cluster drain n2")
 	hasAll(t, res.out+res.err, "node n2 is drained")
 	res = run(t, "forged\n", "log", "append", "acme.orders", "--store", c.store, "--credentials", c.path("nodes/n3"))
-	refused(t, res, 1, "nothing was appended")
+	refused(t, res, 1, "denied", "a node's certificate may not open a log for writing")
 	if res := c.try(acme, "log fence acme.orders"); !strings.Contains(res.out, "tail is LSN 2") {
 		t.Errorf("a node's certificate has appended a record: %+v", res)
 	}

@@ -29,7 +29,7 @@ func (c *connection) surveyCluster(ctx context.Context, client *btrlog.Client) (
 		rep.Unreadable = append(rep.Unreadable, oneLine(s.Unreadable[name].Error()))
 	}
 	rep.Logs, rep.Each = len(s.Logs)+s.Unopened+len(s.Unreadable), append(rep.Each, s.Logs...)
-	rep.Protection, rep.Sentence = s.Summary, s.Summary.Sentence()
+	rep.Protection = s.Summary
 	for _, l := range s.Logs {
 		if w := crowded(l.Takeovers); w != "" {
 			rep.Crowded = append(rep.Crowded, fmt.Sprintf("log %s: %s", l.Name, w))
@@ -40,11 +40,32 @@ func (c *connection) surveyCluster(ctx context.Context, client *btrlog.Client) (
 			}
 		}
 	}
+	rep.Sentence = s.Summary.Sentence() + otherCounts(s, len(rep.Under))
 	// Compare copies relative to the quorum, because ensembles differ in size.
 	slices.SortStableFunc(rep.Under, func(a, b *survey.Log) int {
 		return cmp.Or(cmp.Compare(a.Copies-a.Qw, b.Copies-b.Qw), cmp.Compare(riskOf(b), riskOf(a)))
 	})
 	return rep, nil
+}
+
+// otherCounts explains why the totals of 'cluster status' exceed the counts in its first sentence.
+func otherCounts(s *survey.Survey, under int) (text string) {
+	add := func(n int, one, many string) {
+		if n > 0 {
+			text += fmt.Sprintf(" %d %s.", n, orElse(n == 1, one, many))
+		}
+	}
+	if s.Summary.WithoutQuorum > 0 {
+		add(under-s.Summary.WithoutQuorum, "other log is under-protected", "other logs are under-protected")
+	} else {
+		add(under-s.Summary.Below, "log meets its profile but lacks a copy", "logs meet their profile but lack a copy")
+	}
+	if len(s.Logs) > 0 {
+		add(s.Unopened, "more log was never opened, and has no nodes yet",
+			"more logs were never opened, and have no nodes yet")
+	}
+	add(len(s.Unreadable), "more log cannot be read", "more logs cannot be read")
+	return text
 }
 
 // take runs a survey of one log, or of all logs if only is empty. It fills in rep.Nodes.

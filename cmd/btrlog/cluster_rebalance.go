@@ -24,7 +24,7 @@ one minute of appends at the current rate. A node's share grows with its shards.
 changes how many zones a log spans, or weakens its profile. Writers are not interrupted.
 
 --plan only shows the moves. --yes plans again and carries the moves out. If the leading
-node stops meanwhile, the rebalance ends; repeat the command.`,
+node stops meanwhile, the next leader plans the rest again and continues.`,
 		Example: `  btrlog cluster rebalance --plan
   btrlog cluster rebalance --yes`,
 		Args: noArgs,
@@ -50,11 +50,7 @@ node stops meanwhile, the rebalance ends; repeat the command.`,
 			return err
 		}
 		_, err = h.await(ctx, cmd, &wait, reply.Status, "rebalance", func(s *heal.Status) (heal.Work, bool, error) {
-			if s.Term != reply.Status.Term {
-				return heal.Work{}, false, &hinted{
-					errors.New("the rebalance ended early, because another node leads now"), "repeat the command"}
-			}
-			return s.Rebalancing, s.Rebalancing.Logs == 0, nil
+			return s.Rebalancing, s.Rebalancing.Logs == 0 && !s.Replanning, nil
 		})
 		if err == nil && !wait.asJSON && !wait.noWait {
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), "the rebalance is complete")

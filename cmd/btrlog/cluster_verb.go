@@ -74,7 +74,8 @@ func (h *healer) send(ctx context.Context, cmd *cobra.Command, req heal.Request)
 	limit := max(h.timeout, verbTimeout)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	for redirected := false; ; {
+	var leaseLeft time.Duration
+	for redirected, told := false, false; ; {
 		if !redirected {
 			var err error
 			if h.leader, _, err = h.reachable(ctx); err != nil {
@@ -86,6 +87,10 @@ func (h *healer) send(ctx context.Context, cmd *cobra.Command, req heal.Request)
 		switch {
 		case errors.Is(err, btrlog.ErrDenied):
 			return nil, err
+		case err != nil && redirected && !told && ctx.Err() == nil:
+			told = true
+			fmt.Fprintf(cmd.ErrOrStderr(), "the healer's leader at %s does not answer; if it is down, "+
+				"another node takes over within %v\n", printable(h.leader), leaseLeft.Truncate(time.Second)+time.Second)
 		case err != nil:
 		case reply.Invalid:
 			return nil, &usageError{errors.New(printable(reply.Refused))}
@@ -93,6 +98,7 @@ func (h *healer) send(ctx context.Context, cmd *cobra.Command, req heal.Request)
 			return nil, &hinted{errors.New(printable(reply.Refused)), ""}
 		case reply.Leader != "" && !redirected:
 			h.leader, redirected = reply.Leader, true
+			leaseLeft = time.Duration(reply.LeaseLeftMS) * time.Millisecond
 			continue
 		case reply.Leader != "" || reply.Retry != "":
 			err = errors.New(cmp.Or(printable(reply.Retry), "the nodes are electing a leader"))
@@ -257,6 +263,9 @@ func healingOf(nodes []*nodeReport) (s heal.Status) {
 func printHealing(w io.Writer, s *heal.Status) {
 	if s.Waiting != "" {
 		fmt.Fprintf(w, "the healer waits: %s\n", printable(s.Waiting))
+	}
+	if s.Replanning {
+		fmt.Fprintln(w, "the healer has a new leader, which has yet to plan the rest of a rebalance")
 	}
 	elsewhere := s.Logs
 	for _, e := range s.Emptying {

@@ -9,8 +9,8 @@
 //	   └───── no writer claims the order ──► the leader opens the log as maintenance (P16)
 //
 // The leader keeps nothing that matters in memory. Drains and failures are in the nodes' records,
-// and resizes are in the logs' records, so any other node can take over. Only a rebalance ends with
-// its leader. No rule of safety depends on this package, because every move is an open.
+// resizes are in the logs' records, and the lease notes a rebalance, so any other node can take
+// over. No rule of safety depends on this package, because every move is an open.
 package heal
 
 import (
@@ -45,7 +45,8 @@ type Config struct {
 	// MaxFailed is the number of simultaneous failures up to which the healer acts. A failure is
 	// one silent host, or a zone whose nodes are all silent.
 	MaxFailed int
-	// SwapsPerSecond bounds the compare-and-swaps that moves cause. A move takes two.
+	// SwapsPerSecond bounds the compare-and-swaps that moves cause in any one second. A move takes
+	// two, so a limit of 1 allows one move every two seconds.
 	SwapsPerSecond int
 }
 
@@ -172,6 +173,13 @@ func New(
 // Run takes part in the election, and leads whenever it wins. It returns when the healer's context
 // has ended and all work has stopped.
 func (h *Healer) Run() {
+	// A node that knows no nodes yet would note in the lease that it has no majority, and the next
+	// node would take the lease away.
+	for end := time.Now().Add(time.Second); len(h.host.Peers()) == 0 && time.Now().Before(end); {
+		if !sleep(h.ctx, 10*time.Millisecond) {
+			break
+		}
+	}
 	for announced := false; h.ctx.Err() == nil; {
 		if err := h.elect(h.ctx); err != nil && h.ctx.Err() == nil {
 			h.log.Repeat(slog.LevelWarn, "", "cannot read or write the healer's lease", "error", err)
@@ -187,7 +195,8 @@ func (h *Healer) Run() {
 	if lease, leader := h.current(); leader != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		_, _ = h.catalog.SwapLease(ctx, lease, meta.LeaseRecord{Process: h.self.Process}) // or it expires
+		free := meta.LeaseRecord{Process: h.self.Process, Rebalancing: leader.rebalancing()}
+		_, _ = h.catalog.SwapLease(ctx, lease, free) // or it expires
 	}
 	h.connecting.Lock()
 	defer h.connecting.Unlock()
@@ -197,20 +206,26 @@ func (h *Healer) Run() {
 }
 
 // awaitElection waits for a third of a term. It returns earlier if the leader stops answering,
-// because the leader may have released the lease.
+// because the leader may have released the lease. It also does when the leader begins to seem dead.
 func (h *Healer) awaitElection() {
 	lease, _ := h.current()
 	answers := func() bool {
 		p, err := lookUp(h.host.Peers(), lease.Record.Holder)
 		return err == nil && p.Answers
 	}
-	answered := answers()
+	seemsDead := func() bool {
+		h.leasing.Lock()
+		defer h.leasing.Unlock()
+		_, dead := h.seemsDead(&lease.Record)
+		return dead
+	}
+	answered, seemedDead := answers(), seemsDead()
 	for end := time.Now().Add(h.cfg.term() / 3); time.Now().Before(end); {
 		if !sleep(h.ctx, min(time.Until(end), time.Second)) {
 			return
 		}
 		now := answers()
-		if answered && !now {
+		if answered && !now || !seemedDead && seemsDead() {
 			return
 		}
 		answered = now
@@ -250,7 +265,11 @@ func (h *Healer) elect(ctx context.Context) error {
 		}
 		lease = read
 	}
-	if l != nil || h.mayTake(&lease.Record, mine.Majority) {
+	if l != nil || h.mayTake(&lease.Record, mine.Majority) || mine.Majority && h.holderIsDead(ctx, &lease.Record) {
+		mine.Rebalancing = lease.Record.Rebalancing
+		if l != nil {
+			mine.Rebalancing = l.rebalancing()
+		}
 		began := time.Now()
 		if next, failed := h.catalog.SwapLease(ctx, lease, mine); failed == nil {
 			lease, h.seenAt = next, began
@@ -265,8 +284,30 @@ func (h *Healer) elect(ctx context.Context) error {
 
 // mayTake reports whether the lease is free, has expired, or belongs to a node that is cut off.
 func (h *Healer) mayTake(r *meta.LeaseRecord, majority bool) bool {
-	term := min(time.Duration(r.TermMS)*time.Millisecond, time.Minute)
-	return r.Holder == "" || r.Holder == h.self.Holder || time.Since(h.seenAt) > term || majority && !r.Majority
+	return r.Holder == "" || r.Holder == h.self.Holder || h.timeLeft(r) < 0 || majority && !r.Majority
+}
+
+// timeLeft returns how long a lease lasts unless it is renewed. Callers hold leasing.
+func (h *Healer) timeLeft(r *meta.LeaseRecord) time.Duration {
+	return min(time.Duration(r.TermMS)*time.Millisecond, time.Minute) - time.Since(h.seenAt)
+}
+
+// deadAfter is how long a leader may give no sign of life before it loses an unexpired lease.
+const deadAfter = 5 * time.Second
+
+// seemsDead reports whether the lease's holder has neither answered this node nor renewed the lease
+// for deadAfter. Callers hold leasing.
+func (h *Healer) seemsDead(r *meta.LeaseRecord) (holder Peer, dead bool) {
+	holder, err := lookUp(h.host.Peers(), r.Holder)
+	return holder, err == nil && !holder.Answers && min(holder.Silence, time.Since(h.seenAt)) >= deadAfter
+}
+
+// holderIsDead reports whether the lease's holder seems dead, and the other nodes agree. A mistake
+// only wastes work until that holder next tries to renew the lease. Callers hold leasing.
+func (h *Healer) holderIsDead(ctx context.Context, r *meta.LeaseRecord) bool {
+	holder, dead := h.seemsDead(r)
+	longAgo := func(_ *Peer, ago time.Duration) bool { return ago >= deadAfter/2 } // heartbeats are not in step
+	return dead && len(h.unheard(ctx, h.host.Peers(), []Peer{holder}, longAgo)) > 0
 }
 
 // follow notes the lease, and starts or stops the leader's work.
@@ -276,7 +317,7 @@ func (h *Healer) follow(lease meta.Lease, leads bool) {
 	switch h.lease = lease; {
 	case leads && h.leader == nil:
 		l := newLeader(h)
-		h.leader = l
+		h.leader, l.replanning = l, lease.Record.Rebalancing
 		h.leading.Go(l.run)
 	case !leads && h.leader != nil:
 		h.leader.stop()

@@ -172,10 +172,19 @@ func (h *Healer) verb(ctx context.Context, req *Request) (out Reply, err error) 
 	case l != nil:
 		out.Balance, err = l.do(ctx, req)
 		out.Status = l.status()
+		if err == nil && req.Verb == Rebalance && len(out.Balance.Moves) > 0 {
+			// Note the rebalance in the lease before the reply, or it could end with this process.
+			err = h.elect(ctx)
+			if _, now := h.current(); err == nil && now != l {
+				err = errNoLeader
+			}
+		}
 	case lease.Record.Holder == "" || lease.Record.Holder == h.self.Holder:
 		err = errNoLeader
 	default:
-		out.Leader = lease.Record.Address
+		h.leasing.Lock()
+		defer h.leasing.Unlock()
+		out.Leader, out.LeaseLeftMS = lease.Record.Address, h.timeLeft(&lease.Record).Milliseconds()
 	}
 	return out, err
 }

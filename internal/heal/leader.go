@@ -42,6 +42,8 @@ type leader struct {
 	wake  chan struct{}
 	opens chan struct{} // slots for maintenance opens
 	verbs chan struct{} // one slot, so that each verb checks its preconditions after the previous one
+	// budget has a slot for each move that may swap within one second; see attempt.
+	budget chan struct{}
 
 	mu      sync.Mutex
 	peers   []Peer
@@ -50,6 +52,8 @@ type leader struct {
 	states  string // the part of peers whose change calls for a scan
 	waiting string
 	joined  bool // a node has started, so peers is out of date
+	// replanning means that an earlier leader has left a rebalance, which has no new plan yet.
+	replanning bool
 
 	// Scans are numbered. One is due or running while scanned is below wantedScan.
 	scanned, wantedScan int
@@ -74,7 +78,7 @@ type leader struct {
 func newLeader(h *Healer) *leader {
 	l := &leader{
 		Healer: h, term: h.catalog.Nonce()[:8], wake: make(chan struct{}, 1), opens: make(chan struct{}, opensAtOnce),
-		verbs:  make(chan struct{}, 1),
+		verbs: make(chan struct{}, 1), budget: make(chan struct{}, max(h.cfg.SwapsPerSecond/swapsPerMove, 1)),
 		former: map[protocol.Incarnation]protocol.Member{}, tasks: map[string]*task{}, joined: true, wantedScan: 1,
 		left: map[protocol.NodeID][]protocol.LogID{}, reported: map[protocol.NodeID]bool{},
 	}
@@ -86,6 +90,7 @@ func (l *leader) run() {
 	defer l.work.Wait()
 	l.host.Record(events.Event{Kind: events.HealLeading, Node: string(l.self.Holder),
 		Reason: "this node now leads the healing of the cluster"})
+	l.work.Go(l.resumeRebalance)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -157,9 +162,9 @@ func (l *leader) settle() error {
 }
 
 // unheard returns those of the overdue nodes that no other node has heard from either. A broken
-// link between the leader and a node must not remove that node. The function longAgo says whether a
+// link between this node and another must not remove that one. The function longAgo says whether a
 // sign of life is too old to count. Without word from most witnesses, the result is empty.
-func (l *leader) unheard(
+func (h *Healer) unheard(
 	ctx context.Context, peers, overdue []Peer, longAgo func(*Peer, time.Duration) bool,
 ) []Peer {
 	if len(overdue) == 0 {
@@ -175,13 +180,13 @@ func (l *leader) unheard(
 	var wg sync.WaitGroup
 	var asked, answered atomic.Int32
 	for _, witness := range peers {
-		if !witness.Answers || witness.ID == l.self.Holder {
+		if !witness.Answers || witness.ID == h.self.Holder {
 			continue
 		}
 		asked.Add(1)
 		wg.Go(func() {
 			var ago []time.Duration
-			if l.host.Call(ctx, witness.HTTP, heardPath, ask, &ago) != nil || len(ago) != len(ask) {
+			if h.host.Call(ctx, witness.HTTP, heardPath, ask, &ago) != nil || len(ago) != len(ask) {
 				return
 			}
 			answered.Add(1)

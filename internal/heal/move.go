@@ -25,6 +25,8 @@ const (
 	silentFor = 2 * time.Second
 	// opensAtOnce bounds the leader's own opens, and so the bandwidth that they take from appends.
 	opensAtOnce = 8
+	// swapsPerMove is the number of compare-and-swaps in one open.
+	swapsPerMove = 2
 )
 
 // attempt reads a log's metadata and moves the log if necessary.
@@ -38,6 +40,11 @@ func (l *leader) attempt(t *task) error {
 	if !moves || !l.pace() {
 		return nil
 	}
+	select {
+	case l.budget <- struct{}{}:
+	case <-l.ctx.Done():
+		return nil
+	}
 	l.mu.Lock()
 	from, limit := t.logState, moveWithin<<min(t.failures, 5)
 	to, moves, _ := l.target(t) // the nodes may have changed during the wait
@@ -48,8 +55,12 @@ func (l *leader) attempt(t *task) error {
 	}
 	l.mu.Unlock()
 	if !moves || err != nil {
+		<-l.budget
 		return err
 	}
+	// The slot stays taken for a second after the move. All moves that have swapped within the last
+	// second therefore hold a slot, however late their swaps came.
+	defer func() { time.AfterFunc(time.Second, func() { <-l.budget }) }()
 	ctx, cancel := context.WithTimeout(l.ctx, limit)
 	defer cancel()
 	byWriter, err := l.awaitWriter(ctx, t, from.epoch)
@@ -88,14 +99,15 @@ func (l *leader) reload(t *task) error {
 	return err
 }
 
-// pace waits until the next move is within the budget of swaps. It returns false if the term ends.
+// pace spaces the starts of moves evenly. That bounds only the average rate of swaps, because moves
+// that were held up swap together. It returns false if the term ends.
 func (l *leader) pace() bool {
 	l.mu.Lock()
 	at := l.nextMove
 	if now := time.Now(); at.Before(now) {
 		at = now
 	}
-	l.nextMove = at.Add(2 * time.Second / time.Duration(l.cfg.SwapsPerSecond))
+	l.nextMove = at.Add(swapsPerMove * time.Second / time.Duration(l.cfg.SwapsPerSecond))
 	l.mu.Unlock()
 	return sleep(l.ctx, time.Until(at))
 }

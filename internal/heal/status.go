@@ -29,6 +29,8 @@ type Status struct {
 	// Emptying lists the nodes that are draining, have failed or have lost their disk.
 	Emptying    []Emptying `json:"emptying,omitempty"`
 	Rebalancing Work       `json:"rebalancing,omitzero"`
+	// Replanning means that the leader has yet to plan the rest of an earlier leader's rebalance.
+	Replanning bool `json:"replanning,omitempty"`
 	// Running has the HTTP addresses of some nodes that answer; see wire.Orders.
 	Running []string `json:"running,omitempty"`
 }
@@ -100,7 +102,7 @@ func (l *leader) status() Status {
 	defer l.mu.Unlock()
 	s := Status{
 		Leader: l.self.Holder, Term: l.term, Waiting: l.waiting, ReplaceAfterMS: l.cfg.ReplaceAfter.Milliseconds(),
-		Scanning: l.scanned < l.wantedScan, Moves: l.moves, ByWriters: l.byWriters,
+		Scanning: l.scanned < l.wantedScan, Moves: l.moves, ByWriters: l.byWriters, Replanning: l.replanning,
 	}
 	opening := false // a log that is being opened may end up on any node
 	byNode := map[protocol.NodeID]*Work{}

@@ -232,7 +232,7 @@ func (l *leader) target(t *task) (to placement.Layout, moves bool, problem strin
 	if len(t.Ensemble) == 0 {
 		return to, false, "" // its first writer chooses
 	}
-	if p := t.planned; p != nil && t.Equal(p.from) && t.goal.N == len(p.to.Ensemble) && l.allUp(p.to.Ensemble) {
+	if p := t.planned; p != nil && t.Equal(p.from) && t.goal.N == len(p.to.Ensemble) && l.possible(p) {
 		return p.to, true, ""
 	}
 	t.planned = nil
@@ -259,14 +259,6 @@ func (l *leader) changedZone(e protocol.Ensemble) bool {
 	return slices.ContainsFunc(l.peers, func(p Peer) bool {
 		i := e.Index(p.Incarnation)
 		return i >= 0 && e[i].Zone != p.Zone
-	})
-}
-
-func (l *leader) allUp(e protocol.Ensemble) bool {
-	return !slices.ContainsFunc(e, func(m protocol.Member) bool {
-		return !slices.ContainsFunc(l.nodes, func(n placement.Node) bool {
-			return n.Member == m && n.Condition == placement.Up
-		})
 	})
 }
 

@@ -46,6 +46,8 @@ type Reply struct {
 	// Leader is the address to which the request must be sent instead.
 	Leader string `json:"leader_address,omitempty"`
 
+	// LeaseLeftMS qualifies Leader: if that node is dead, its lease ends within this time.
+	LeaseLeftMS int64 `json:"lease_left_ms,omitempty"`
 	// Invalid qualifies Refused: the request names the wrong node, so waiting would not help.
 	Invalid bool     `json:"invalid,omitempty"`
 	Status  Status   `json:"status,omitzero"`
@@ -238,95 +240,4 @@ func (h *Healer) retire(ctx context.Context, id protocol.NodeID) error {
 	}
 	_ = h.notify(ctx, notice{Joined: true}) // or the leader finds out within a minute
 	return nil
-}
-
-// Balance is the plan of a rebalance.
-type Balance struct {
-	Nodes []NodeLoad `json:"nodes"`
-	// Before and After are the highest load of a node over the mean, per shard.
-	Before float64 `json:"max_over_mean_before"`
-	After  float64 `json:"max_over_mean_after"`
-	Moves  []Move  `json:"moves"`
-}
-
-// NodeLoad is a node's load before and after a rebalance, in bytes. The load of a log is its
-// unarchived records, plus one minute of appends at the current rate, plus 64 KiB for existing.
-type NodeLoad struct {
-	Node   protocol.NodeID `json:"node"`
-	Before uint64          `json:"load_before"`
-	After  uint64          `json:"load_after"`
-}
-
-// Move is one step of a rebalance.
-type Move struct {
-	Log   string   `json:"log"`
-	Bytes uint64   `json:"bytes"`
-	From  []string `json:"from"`
-	To    []string `json:"to"`
-}
-
-// loadOf returns the load of a log from two samples that are the given time apart.
-func loadOf(before, after Usage, apart time.Duration) float64 {
-	load := float64(after.Bytes + 64<<10)
-	if records := before.Records + after.Records; records > 0 && before.Highest > 0 && after.Highest > before.Highest {
-		size := float64(before.Bytes+after.Bytes) / float64(records)
-		load += size * float64(after.Highest-before.Highest) * float64(time.Minute) / float64(apart)
-	}
-	return load
-}
-
-// rebalance plans moves that even out the load, and starts them if the flag "start" is set.
-func (l *leader) rebalance(ctx context.Context, start bool) (*Balance, error) {
-	began, first := time.Now(), l.usage(ctx)
-	var states []logState
-	err := l.eachLog(ctx, func(s logState, err error) {
-		if err == nil && len(s.Ensemble) > 0 {
-			states = append(states, s)
-		}
-	})
-	if err != nil {
-		return nil, err
-	}
-	sleep(ctx, time.Second-time.Since(began))
-	apart, second := time.Since(began), l.usage(ctx)
-	logs := make([]placement.Log, len(states))
-	for i, s := range states {
-		logs[i] = placement.Log{Goal: s.goal, Layout: s.Layout, Load: loadOf(first[s.id], second[s.id], apart)}
-	}
-	l.mu.Lock()
-	nodes, waiting := l.nodes, l.waiting
-	l.mu.Unlock()
-	if start && waiting != "" {
-		return nil, refuse("the healer moves no logs now: %s", waiting)
-	}
-	balanced := placement.Balance(logs, nodes)
-	b := summarize(logs, balanced, nodes)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for i, s := range states {
-		if balanced[i].Equal(s.Layout) {
-			continue
-		}
-		b.Moves = append(b.Moves, Move{s.name, second[s.id].Bytes, s.Ensemble.Names(), balanced[i].Ensemble.Names()})
-		if start {
-			t := cmp.Or(l.tasks[s.name], &task{logState: s, epochAt: time.Now()})
-			l.tasks[s.name], t.planned, t.bytes = t, &plannedMove{s.Layout, balanced[i].Layout}, second[s.id].Bytes
-			l.reconsider(t)
-		}
-	}
-	l.nudge()
-	return b, ctx.Err()
-}
-
-func summarize(before, after []placement.Log, nodes []placement.Node) *Balance {
-	b := &Balance{Moves: []Move{}}
-	var was, is map[protocol.NodeID]float64
-	was, b.Before = placement.Loads(before, nodes)
-	is, b.After = placement.Loads(after, nodes)
-	for _, n := range nodes {
-		if n.Condition == placement.Up {
-			b.Nodes = append(b.Nodes, NodeLoad{n.Node, uint64(was[n.Node]), uint64(max(is[n.Node], 0))})
-		}
-	}
-	return b
 }

@@ -82,6 +82,8 @@ type Keeper struct {
 	// running nodes call Verify.
 	Settle time.Duration
 	Rules  Rules
+	// Former is set by Register. It is the record that the node had before, or nil for a new node.
+	Former *meta.NodeRecord
 
 	record meta.NodeRecord // what Register wrote
 }
@@ -203,6 +205,9 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 	alive func(context.Context, meta.NodeRecord) bool) error {
 	sign, recorded := Gone, ""
 	old, err := k.Catalog.LoadNode(ctx, k.Dir.Node)
+	if err == nil {
+		k.Former = &old.Record
+	}
 	switch {
 	case errors.Is(err, meta.ErrNotFound):
 	case err != nil:

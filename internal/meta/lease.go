@@ -23,10 +23,12 @@ type LeaseRecord struct {
 	TermMS  int64           `json:"term_ms"`
 	// Majority means that the holder reaches most nodes. If it does not, a node that does may take
 	// the lease at once.
-	Majority bool      `json:"majority"`
-	Updated  time.Time `json:"updated"`
-	Revision int64     `json:"revision"` // zero if there has never been a lease
-	Write    string    `json:"write"`
+	Majority bool `json:"majority"`
+	// Rebalancing means that a rebalance is unfinished, so the next holder must continue it.
+	Rebalancing bool      `json:"rebalancing,omitempty"`
+	Updated     time.Time `json:"updated"`
+	Revision    int64     `json:"revision"` // zero if there has never been a lease
+	Write       string    `json:"write"`
 }
 
 func (*LeaseRecord) limit() int64              { return maxSmallBytes }
@@ -39,8 +41,8 @@ func (r *LeaseRecord) stamp(nonce string, c *Catalog, old *LeaseRecord) {
 	}
 }
 
-// decode reads a damaged lease as a free one. The lease holds nothing worth keeping, and nobody
-// could lead while it stayed damaged.
+// decode reads a damaged lease as a free one. That at most ends a rebalance early, whereas nobody
+// could lead while the lease stayed damaged.
 func (r *LeaseRecord) decode(body []byte) error {
 	err := decodeStrict(body, r, &r.Format, firstVersion)
 	if errors.Is(err, ErrNewer) {

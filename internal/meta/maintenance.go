@@ -34,7 +34,8 @@ func (c *Catalog) RequireHealing(ctx context.Context) error {
 const MaintenanceNonce = "maintenance-"
 
 // ReopenNonce begins the nonce with which a live writer reopens its own log. Only the nodes' events
-// depend on it. To the protocol and to release 0.1.0, it is a nonce like any other.
+// depend on it. To the protocol and to release 0.1.0, it is a nonce like any other. Epoch 1 has no
+// earlier writer, so there it marks an open that only records the nodes of a new log.
 const ReopenNonce = "reopen-"
 
 // User identifies the last open of a log that was not maintenance (P16).

@@ -73,8 +73,12 @@ func (t *thread) noteActivation(now protocol.Time, m *protocol.Activate) func() 
 			return // refused, retransmitted, or the log's first writer
 		}
 		move := m.Nonce.Maintenance() || t.reopens[m.Log] == m.Epoch
-		if t.reopens[m.Log] <= m.Epoch {
+		unwritten := t.reopens[m.Log] == 1 && m.Start == 1 // see meta.ReopenNonce
+		if t.reopens[m.Log] <= m.Epoch && !(unwritten && move) {
 			delete(t.reopens, m.Log)
+		}
+		if unwritten && !move {
+			return // the first writer of a log that was created on named nodes
 		}
 		l := &t.node.recorder.takeovers
 		l.mu.Lock()

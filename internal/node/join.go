@@ -43,6 +43,10 @@ func (n *Node) register(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
+	if old := n.guard.keeper.Former; old != nil && old.Zone != n.cfg.Zone {
+		n.log.Warn("the node has started in another zone; logs whose profile this breaks will move off it. "+
+			"If that is a mistake, restart it with its former --zone", "zone", n.cfg.Zone, "former_zone", old.Zone)
+	}
 	n.registered.Store(true)
 	return nil
 }

@@ -64,12 +64,12 @@ func TestProtection(t *testing.T) {
 	expect(0, 0, 0, "All 40 logs can lose 1 node or 1 zone without losing data, "+
 		"and 1 node or 1 zone without stopping appends.")
 	stopNode(t, nodes[2])
-	expect(logs, 0, 100, "40 of 40 logs are below their profile; all 40 logs can lose no node without losing data, "+
-		"and no node without stopping appends.")
+	expect(logs, 0, 100, "40 of 40 logs are below their profile. "+
+		"If one more node fails, data may be lost and appends may stop.")
 	age := p.Ensembles[0].BelowForMS
 	stopNode(t, nodes[1])
 	expect(logs, logs, 300,
-		"40 of 40 logs accept no appends, and some committed records may be on no node that answers.")
+		"40 of 40 logs accept no appends. Some committed records may be on no node that answers.")
 	l, _ := logAt(a, 1)
 	if e := p.Ensembles[0]; e.BelowForMS <= age || l.BelowForMS < e.BelowForMS || fmt.Sprint(e.Down) != "[b c]" {
 		t.Errorf("after %d ms: %+v; the status says %d ms", age, e, l.BelowForMS)

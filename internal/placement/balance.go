@@ -96,7 +96,7 @@ func (b *balancer) improve(l *Log, nearMean bool) bool {
 		for _, to := range b.up {
 			after := b.level(to, l.Load)
 			gain := b.level(from, 0) - after
-			if gain <= bestGain || nearMean && after > b.mean*tolerance {
+			if to.Full || gain <= bestGain || nearMean && after > b.mean*tolerance {
 				continue
 			}
 			if e := b.exchanged(l, at, to); e != nil {

@@ -108,6 +108,8 @@ type Node struct {
 	Host      string
 	Weight    int // the node's share of the logs, relative to the others
 	Condition Condition
+	// Full means that Balance may move logs off the node, but none onto it.
+	Full bool
 	// Near means that the node is in the writer's zone.
 	Near bool
 	// Successor, if not empty, is the preferred replacement for this node.

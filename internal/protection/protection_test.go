@@ -236,9 +236,10 @@ func TestSentence(t *testing.T) {
 	for _, c := range [][2]string{
 		{"a b c", "The only log can lose 2 nodes or 2 zones without losing data, " +
 			"and 1 node or 1 zone without stopping appends."},
-		{"a a c-", "1 of 2 logs is below its profile; all 2 logs can lose 1 node but no zone without losing data, " +
-			"and no node without stopping appends."},
-		{"a b- c-", "1 of 3 logs accepts no appends, and some committed records may be on no node that answers."},
+		{"a a c-", "1 of 2 logs is below its profile. " +
+			"Every log can still lose 1 node but no zone without losing data. " +
+			"If one more node fails, appends may stop."},
+		{"a b- c-", "1 of 3 logs accepts no appends. Some committed records may be on no node that answers."},
 	} {
 		r := Assess(logOf(g, 2, c[0]))
 		if s.Add(g, &r, 1); s.Sentence() != c[1] {

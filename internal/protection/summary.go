@@ -61,41 +61,58 @@ func appendsWithoutZone(g placement.Goal) bool {
 	return g.Survive == protocol.SurviveZone || g.Survive == protocol.SurviveZoneAndNode
 }
 
-// Sentence describes the summary in plain words.
+// Sentence describes the summary in plain words. If some logs are in trouble, it counts them first.
+// It then gives each margin a sentence of its own, because the two may stem from different logs.
 func (s *Summary) Sentence() string {
-	all := fmt.Sprintf("All %d logs", s.Logs)
-	switch s.Logs {
-	case 0:
-		return "No log has been written yet."
-	case 1:
-		all = "The only log"
-	}
-	var parts []string
-	some := func(n int, one, many string) {
+	some := func(n int, one, many string) string {
 		if n == 1 {
 			many = one
 		}
-		parts = append(parts, fmt.Sprintf("%d of %s %s", n, count(s.Logs, "log"), many))
+		return fmt.Sprintf("%d of %s %s.", n, count(s.Logs, "log"), many)
 	}
-	if s.WithoutQuorum > 0 {
-		some(s.WithoutQuorum, "accepts no appends", "accept no appends")
-	} else if s.Below > 0 {
-		some(s.Below, "is below its profile", "are below their profile")
+	var parts []string
+	switch {
+	case s.Logs == 0:
+		return "No log has been written yet."
+	case s.WithoutQuorum > 0:
+		parts = append(parts, some(s.WithoutQuorum, "accepts no appends", "accept no appends"))
+	case s.Below > 0:
+		parts = append(parts, some(s.Below, "is below its profile", "are below their profile"))
+	case s.Data.Nodes != Gone:
+		return s.allWell()
 	}
-	if len(parts) > 0 {
-		all = strings.ToLower(all)
-	}
-	data := "can lose " + s.Data.String() + " without losing data"
 	switch {
 	case s.Data.Nodes == Gone:
-		return strings.Join(append(parts, "some committed records may be on no node that answers"), ", and ") + "."
+		return strings.Join(append(parts, "Some committed records may be on no node that answers."), " ")
 	case s.Unarchived == 0:
-		data = "can lose any nodes without losing data (all records are archived)"
+		parts = append(parts, "All records are archived, so no failure of nodes can lose data.")
+	case s.Data.Nodes == 0 && s.Appends.Nodes == 0:
+		return parts[0] + " If one more node fails, data may be lost and appends may stop."
+	case s.Data.Nodes == 0:
+		parts = append(parts, "If one more node fails, data may be lost.")
+	default:
+		parts = append(parts, "Every log can still lose "+s.Data.String()+" without losing data.")
 	}
-	if s.WithoutQuorum == 0 {
-		data += ", and " + s.Appends.String() + " without stopping appends"
+	switch {
+	case s.WithoutQuorum > 0:
+	case s.Appends.Nodes == 0:
+		parts = append(parts, "If one more node fails, appends may stop.")
+	default:
+		parts = append(parts, "Every log can still lose "+s.Appends.String()+" without stopping appends.")
 	}
-	return strings.Join(append(parts, all+" "+data), "; ") + "."
+	return strings.Join(parts, " ")
+}
+
+// allWell is the sentence for logs that all meet their profile.
+func (s *Summary) allWell() string {
+	all, data := fmt.Sprintf("All %d logs", s.Logs), s.Data.String()+" without losing data"
+	if s.Logs == 1 {
+		all = "The only log"
+	}
+	if s.Unarchived == 0 {
+		data = "any nodes without losing data (all records are archived)"
+	}
+	return fmt.Sprintf("%s can lose %s, and %v without stopping appends.", all, data, s.Appends)
 }
 
 // String returns, for example, "2 nodes or 1 zone".
