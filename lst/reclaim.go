@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"runtime"
+	"time"
 
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -308,7 +309,7 @@ func (s *Store) dropBelow(keep uint32) (int, error) {
 		// Remove the file from the list first, so that no new reader opens it. Readers that have it
 		// open can finish.
 		s.index.files.drop(f.number)
-		err := s.options.FS.Remove(f.path)
+		err := s.removeSegment(f.path)
 		if errors.Is(err, vfs.ErrInUse) {
 			// Another program is copying the file. A later call drops this file and the following
 			// ones.
@@ -341,4 +342,13 @@ func (s *Store) dropBelow(keep uint32) (int, error) {
 		}
 	}
 	return n, nil
+}
+
+// removeSegment removes a segment's file. If possible, it leaves half of the device's time to
+// commits.
+func (s *Store) removeSegment(path string) error {
+	if r, ok := s.options.FS.(vfs.GradualRemover); ok && !s.options.Inline {
+		return r.RemoveGradually(path, func(busy time.Duration) { s.throttle(min(busy, maxPause)) })
+	}
+	return s.options.FS.Remove(path)
 }

@@ -149,7 +149,7 @@ func (s *Store) buildSegment(path string, number uint32, size int64, old []byte,
 	if err != nil && !errors.Is(err, vfs.ErrNotSupported) {
 		return nil, err
 	}
-	reserve := s.options.Mode == Direct && err == nil && s.writesLarge()
+	reserve := s.options.Mode == Direct && err == nil && s.skipsFill()
 	if reserve {
 		block = reservedBlock(block, size)
 	}

@@ -96,6 +96,7 @@ type Store struct {
 	snapshot      snapState
 	written       int64
 	avgWriteBytes int64 // moving average of the write size; see zerofill.go
+	fill          fillLoad
 	syncs         uint64
 	dropped       uint64
 

@@ -1,6 +1,7 @@
 package lst
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -13,10 +14,11 @@ import (
 // written blocks. The next segment is therefore filled with zeros when it is created, so that a
 // commit only overwrites blocks. The price is that the device writes every byte twice.
 //
-// For large commits, the zeros cost more than they save. The segment's space is then only reserved,
-// not filled. It still reads as zeros, but each commit adds a block to the file system's journal.
-// If commits become small again, the background goroutine fills the rest of the active segment.
-// Commits must stay out of the range that is being filled:
+// For large commits, the zeros cost more than they save. They also do harm when commits need the
+// device's bandwidth. In both cases, the segment's space is only reserved, not filled. It still
+// reads as zeros, but each commit adds a block to the file system's journal. If commits become
+// small again, the background goroutine fills the rest of the active segment. Commits must stay out
+// of the range that is being filled:
 //
 //   - Under mu, the background goroutine lowers the segment's size to the start of the range (PZ4).
 //     It restores the size once the zeros are written. Otherwise the zeros could overwrite an
@@ -24,7 +26,11 @@ import (
 
 const (
 	largeWrite = 64 << 10 // at this average write size or more, the next segment is only reserved
-	smallWrite = 16 << 10 // below this average, the rest of a reserved segment is filled
+	// smallWrite is the average below which segments are always filled. A lone 8 KiB page is below
+	// it, because a writer that waits for each commit cannot overload the device.
+	smallWrite = 10 << 10
+	// fillShare is the largest share of the device's time that filling may take.
+	fillShare = 1.0 / 16
 
 	fillAhead = 1 << 20 // space left for commits before the range that is being filled
 	fillStep  = 4 << 20 // bytes filled before other background work gets a turn
@@ -38,11 +44,24 @@ func (s *Store) recordWriteSize(bytes int) {
 	s.avgWriteBytes += (int64(bytes) - s.avgWriteBytes) / writes
 }
 
-// writesLarge reports whether writes are so large that the next segment need not be zero-filled.
-func (s *Store) writesLarge() bool {
+// fillLoad estimates how much of the device's time zero-filling takes. The store's mu guards it.
+type fillLoad struct {
+	perByte float64   // nanoseconds that the latest fill took for each byte
+	since   time.Time // when the previous segment was created
+	written int64     // Store.written at that time
+}
+
+// skipsFill reports whether the segment that is being created should only be reserved.
+func (s *Store) skipsFill() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.avgWriteBytes >= largeWrite
+	if s.options.Inline { // its behaviour must not depend on time
+		return s.avgWriteBytes >= largeWrite
+	}
+	l, now := &s.fill, s.options.Now()
+	share := l.perByte * float64(s.written-l.written) / float64(max(now.Sub(l.since), 1))
+	l.since, l.written = now, s.written
+	return s.avgWriteBytes >= largeWrite || s.avgWriteBytes >= smallWrite && share > fillShare
 }
 
 // reservedBlock returns the block size for a segment that is only reserved. A direct write to
@@ -114,12 +133,13 @@ func (s *Store) fillPart(w *writeSegment, from, to int64) error {
 // suffice after commits have added the given number of bytes.
 func (s *Store) zeroFill(f vfs.File, from, to int64, ahead func(off, more int64) bool) error {
 	zeros := fillZeros()
-	begin, before := time.Now(), s.writtenBytes()
+	begin, before := s.options.Now(), s.writtenBytes()
+	var took []time.Duration // of the whole chunks
 	for off := from; off < to; {
 		// Write whole file system blocks. A direct write that starts inside one is five times
 		// slower.
 		n := min(to-off, int64(len(zeros))-off%int64(len(zeros)))
-		start := time.Now()
+		start := s.options.Now()
 		if _, err := f.WriteAt(zeros[:n], off); err != nil {
 			return err
 		}
@@ -127,7 +147,10 @@ func (s *Store) zeroFill(f vfs.File, from, to int64, ahead func(off, more int64)
 		if s.options.Inline {
 			continue
 		}
-		now := time.Now()
+		now := s.options.Now()
+		if n == int64(len(zeros)) {
+			took = append(took, now.Sub(start))
+		}
 		pause := min(now.Sub(start), maxPause)
 		// Estimate how much commits will add during the pause. A small segment can fill up before
 		// the pause ends.
@@ -139,7 +162,21 @@ func (s *Store) zeroFill(f vfs.File, from, to int64, ahead func(off, more int64)
 			s.throttle(pause)
 		}
 	}
+	s.noteFill(took)
 	return nil
+}
+
+// noteFill learns the device's speed from the times of a fill's writes. It uses the median, because
+// one stall must not stop the filling of later segments.
+func (s *Store) noteFill(took []time.Duration) {
+	const least = 3
+	if len(took) < least {
+		return
+	}
+	slices.Sort(took)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.fill.perByte = float64(took[len(took)/2]) / float64(len(fillZeros()))
 }
 
 // ahead reports whether filling the next segment is far enough ahead to pause. The filled fraction

@@ -239,3 +239,48 @@ func TestPowerLossWhileTheKeeperFills(t *testing.T) {
 		})
 	}
 }
+
+// Medium-sized commits find zeros before them only while the device has time to spare.
+func TestBusyDeviceGetsNoZeros(t *testing.T) {
+	const segment = 4 << 20
+	for _, c := range []struct {
+		name   string
+		size   int
+		idle   time.Duration // between commits
+		filled bool
+	}{{"busy", 32 << 10, 0, false}, {"mostly idle", 32 << 10, time.Second, true}, {"lone pages", 8 << 10, 0, true}} {
+		t.Run(c.name, func(t *testing.T) {
+			var now atomic.Int64 // each byte that is written takes a nanosecond
+			disk := &sizedFS{FS: vfs.NewMem(vfs.MemOptions{Seed: 1}),
+				before: func(p []byte, _ int64) { now.Add(int64(len(p))) }}
+			s, _, err := Open("/db", Options{FS: disk, Mode: Direct, SegmentBytes: segment, MinSegmentBytes: segment,
+				Now: func() time.Time { return time.Unix(1e9, now.Load()) }})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			hasSpare := func() bool {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				return s.spare != nil || s.err != nil
+			}
+			seq, record := uint64(0), make([]byte, c.size)
+			write := func(segments int) (perByte float64) {
+				before := disk.bytes.Load()
+				for range segments * segment / c.size {
+					appendOne(t, s, sid(1), seq, record, Forced)
+					for !hasSpare() { // idle time must not count as the time of a fill
+						runtime.Gosched()
+					}
+					now.Add(int64(c.idle))
+					seq++
+				}
+				return float64(disk.bytes.Load()-before) / float64(segments*segment)
+			}
+			write(3)
+			if perByte := write(6); perByte > 1.5 != c.filled {
+				t.Errorf("%.2f bytes were written for each byte", perByte)
+			}
+		})
+	}
+}

@@ -9,6 +9,7 @@ package vfs
 import (
 	"errors"
 	"io"
+	"time"
 )
 
 // Flag controls how a file is opened. The zero value opens it for buffered reading and writing.
@@ -59,6 +60,14 @@ type FS interface {
 	// lock is already held, Lock returns ErrLocked without waiting. Close the result to release the
 	// lock.
 	Lock(name string) (io.Closer, error)
+}
+
+// GradualRemover is an FS that can spread out the work of freeing a large file. Freeing it at once
+// may stall the device, especially if the file system is mounted with the option "discard".
+type GradualRemover interface {
+	// RemoveGradually is like Remove, but frees the file's space in steps. Between steps, it calls
+	// pause with the time that it has worked since the previous call.
+	RemoveGradually(name string, pause func(time.Duration)) error
 }
 
 // File is an open file. ReadAt and WriteAt may be called concurrently.
