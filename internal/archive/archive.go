@@ -142,6 +142,7 @@ type Archive struct {
 	dirs    directories
 	notes   packNotes
 	covers  coverNotes
+	hashed  hashedRanges
 }
 
 // New returns an Archive that uses store. The caller remains responsible for closing the store.

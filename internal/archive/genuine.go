@@ -50,13 +50,13 @@ func (a *Archive) matches(plan protocol.Segment, source RecordSource) check {
 			return a.endsAsNamed(ctx, o)
 		}
 		if own.size == 0 {
-			buf := a.bodies.get()
-			defer a.bodies.put(buf)
-			body, key, err := Build(*buf, plan, source)
-			if err != nil {
+			own = a.hashed.take(plan)
+		}
+		if own.size == 0 {
+			var err error
+			if own, err = a.expected(plan, source); err != nil {
 				return false, err
 			}
-			*buf, own = body[:0], listed{key, int64(len(body))}
 		}
 		if o.key.Hash != own.key.Hash || o.size == own.size {
 			return o.key.Hash == own.key.Hash, nil

@@ -51,6 +51,9 @@ type Config struct {
 	// Recheck is the delay before a range is checked again. The delay applies if the range is in
 	// the object store but the log's archived-through LSN has not reached the range. Default 1 min.
 	Recheck protocol.Time
+	// CacheBytes is the size of the shard's cache of recent records. The segments of a fast log
+	// are read before they leave that cache. Zero disables this.
+	CacheBytes uint64
 	// Rules enables deliberate bugs. Only the simulator sets it.
 	Rules Rules
 }
@@ -140,6 +143,11 @@ type Job struct {
 	// Late is the time after which another node may be writing the same range. It is zero for a
 	// failure snapshot.
 	Late protocol.Time
+	// Within, if not zero, limits the time over which a worker may spread reading the records.
+	Within protocol.Time
+	// HashOnly means that the job only prepares a later job for the same range (archive.HashAhead).
+	// Its outcome must not be reported.
+	HashOnly bool
 }
 
 // Outcome says how a job ended.

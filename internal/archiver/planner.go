@@ -54,6 +54,7 @@ type rangeState struct {
 	next     protocol.Time // not before
 	rank     int           // of this node among those that may archive it
 	packed   bool          // it is left to the packer
+	hashed   bool          // it has had a job with HashOnly
 	failures int
 	outage   bool // the last job failed because the store did not reply
 	busy     bool // a job is in progress
@@ -284,7 +285,30 @@ func (p *Planner) segment(s protocol.Segment) {
 	}
 	// Give the job a Late time. The next node takes over a complete segment after a grace period,
 	// and a worker may need a while to start the job and read the records.
-	p.plan(e, due, Job{Key: key, Segment: s, Late: due + grace/2})
+	j := Job{Key: key, Segment: s, Late: due + grace/2}
+	if p.outrunsCache(&s, e, max(wait, grace/2)) {
+		j.Within = e.complete - e.seen // as fast as the records arrived
+		if due > now && s.Rank != 0 && !e.hashed && !e.busy {
+			ahead := j
+			ahead.HashOnly, e.hashed = true, true
+			p.dispatch(ahead) // if the workers refuse it, the later job reads the disk
+		}
+	}
+	p.plan(e, due, j)
+}
+
+// outrunsCache reports whether a log is so fast that a segment, which has just become complete,
+// will leave the cache within the given time. Every node checks the archived object against its own
+// records. Reading them back from disk would take as much bandwidth as writing them did.
+//
+// Slower logs are not hashed early. Their nodes then work at different times, and the quorum hides
+// the delay that this causes.
+func (p *Planner) outrunsCache(s *protocol.Segment, e *rangeState, within protocol.Time) bool {
+	if !s.Complete || s.Holed || e.complete == e.seen || s.Limit >= p.cfg.CacheBytes {
+		return false
+	}
+	segments := 1 + float64(within)/float64(e.complete-e.seen)
+	return segments*float64(s.Limit) > float64(p.cfg.CacheBytes)
 }
 
 // leaveToPacker requests a round of the packer. The shard then learns what other nodes have packed,

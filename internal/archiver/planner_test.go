@@ -141,3 +141,52 @@ func TestRestOfALearnedSegmentIsLookedFor(t *testing.T) {
 		t.Fatalf("the rest of the segment: %+v", jobs)
 	}
 }
+
+// A fast log's segments are hashed once while they are cached. A slow log's segments are not.
+func TestFastLogsAreHashedAhead(t *testing.T) {
+	const segments = 12
+	for _, c := range []struct {
+		fill protocol.Time
+		fast bool
+	}{{second / 10, true}, {2 * second, false}} {
+		f := newFixture(t, Config{Grace: second, CacheBytes: 4 << 20})
+		w := f.write(1, protocol.Settings{FlushAgeMS: 3_600_000, Peers: []protocol.Incarnation{self, 10, 11}})
+		now := protocol.Time(1)
+		var jobs []Job
+		tick := func(now protocol.Time) {
+			f.tick(now)
+			for _, j := range f.drain() {
+				if jobs = append(jobs, j); !j.HashOnly {
+					f.Reported(now, done(j.Key))
+				}
+			}
+			f.commit(now)
+		}
+		for range segments + 1 {
+			w.segment(now, 100)
+			w.committed(now, w.next-2)
+			f.commit(now)
+			tick(now)
+			now += c.fill
+		}
+		tick(now + 60*second)
+		hashes, own, checks := map[Key]int{}, map[Key]bool{}, 0
+		for _, j := range jobs {
+			switch {
+			case (j.Within == c.fill) != c.fast:
+				t.Errorf("a segment that filled in %d ns is to be read within %d ns", c.fill, j.Within)
+			case j.HashOnly:
+				hashes[j.Key]++
+			case j.Segment.Rank == 0:
+				own[j.Key] = true
+			case !own[j.Key]:
+				if checks++; c.fast && hashes[j.Key] != 1 {
+					t.Errorf("segment %d was hashed %d times before its check", j.Key.First, hashes[j.Key])
+				}
+			}
+		}
+		if checks == 0 || c.fast && len(hashes) != checks || !c.fast && len(hashes) != 0 {
+			t.Errorf("fast: %v: %d segments were hashed ahead, and %d checked", c.fast, len(hashes), checks)
+		}
+	}
+}

@@ -95,6 +95,9 @@ func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers in
 					f.running.Add(1)
 					objects, err := w.Do(ctx, j.Job, j.view)
 					f.running.Add(-1)
+					if j.HashOnly {
+						continue // the range's real job runs into any error again, and reports it
+					}
 					r := work.ResultOf(j.Key, objects, err)
 					f.note(n, &r)
 					j.thread.notify(report{Report: r.Report})
@@ -167,7 +170,8 @@ func (t *thread) makePlanner() {
 	t.plan.dispatch, t.plan.monitor = t.dispatch, n.watcher.seek
 	t.plan.Planner = archiver.New(archiver.Config{
 		Grace: protocol.Time(n.cfg.FlushGrace), PackEvery: protocol.Time(max(n.cfg.PackEvery, 0)),
-		WatchEvery: min(protocol.Time(n.cfg.PeerInterval), watchEvery), Retry: protocol.Time(tickEvery)}, t.core)
+		WatchEvery: min(protocol.Time(n.cfg.PeerInterval), watchEvery), Retry: protocol.Time(tickEvery),
+		CacheBytes: uint64(n.cfg.storeOptions(len(n.threads)).TailCacheBytes)}, t.core)
 }
 
 // archive passes the jobs that are due to the workers, and wakes the packer if it is needed.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/archiver"
 )
 
 // To archive a segment, a node reads, hashes and perhaps compresses it. At full speed, that would
@@ -23,7 +23,11 @@ const (
 )
 
 // paced yields the records of src, with pauses. If ctx ends during a pause, it yields ctx's error.
-func (w *Worker) paced(ctx context.Context, seg protocol.Segment, src archive.RecordSource) archive.RecordSource {
+func (w *Worker) paced(ctx context.Context, j archiver.Job, src archive.RecordSource) archive.RecordSource {
+	seg, spread := j.Segment, w.Spread
+	if j.Within != 0 {
+		spread = min(spread, time.Duration(j.Within))
+	}
 	return func(yield func(archive.Record, error) bool) {
 		began, since := w.Now(), 0
 		records := float64(seg.Last-seg.First) + 1
@@ -31,7 +35,7 @@ func (w *Worker) paced(ctx context.Context, seg protocol.Segment, src archive.Re
 			if err == nil && since >= paceBytes {
 				since = 0
 				crowd := float64(1 + w.Waiting())
-				due := time.Duration(float64(w.Spread) / (crowd * crowd) * float64(r.LSN-seg.First) / records)
+				due := time.Duration(float64(spread) / (crowd * crowd) * float64(r.LSN-seg.First) / records)
 				if early := due - time.Duration(w.Now()-began); early > 0 {
 					if err := w.Sleep(ctx, early); err != nil {
 						yield(archive.Record{}, err)

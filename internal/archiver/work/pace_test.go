@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/archiver"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -25,13 +26,17 @@ func slowly(
 			pauses, took, now = append(pauses, d), took+d, now+protocol.Time(d)
 			return nil
 		}}
+	var within protocol.Time
+	if waiting == 0 { // the job's own limit must have the same effect
+		w.Spread, within = time.Hour, protocol.Time(spread)
+	}
 	seg := protocol.Segment{Log: 1, Label: 1, SegStart: 11, First: 11, Last: 10 + protocol.LSN(records)}
 	data := make([]byte, size)
 	src := func(yield func(archive.Record, error) bool) {
 		for lsn := seg.First; lsn <= seg.Last && yield(archive.Record{LSN: lsn, Label: 1, Data: data}, nil); lsn++ {
 		}
 	}
-	for r, e := range w.paced(ctx, seg, src) {
+	for r, e := range w.paced(ctx, archiver.Job{Segment: seg, Within: within}, src) {
 		if e != nil {
 			return pauses, took, read, e
 		}

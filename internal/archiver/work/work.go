@@ -46,7 +46,10 @@ func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol
 	}
 	src := w.records(v, j.Segment)
 	if !j.Key.Snapshot { // failure snapshots are urgent, because another disk may fail
-		src = w.paced(ctx, j.Segment, src)
+		src = w.paced(ctx, j, src)
+	}
+	if j.HashOnly {
+		return nil, w.Archive.HashAhead(j.Segment, src)
 	}
 	j.Segment.Late = w.Now() > j.Late
 	return w.Archive.Flush(ctx, j.Segment, src)

@@ -1,0 +1,51 @@
+package archive
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/btrlog/btrlog/objstore/faulty"
+)
+
+func TestHashAheadSavesTheRead(t *testing.T) {
+	s := newFaulty()
+	leader, follower := newArchive(t, s, Options{}), newArchive(t, s, Options{})
+	p := plan(1, 1, 1, 100, 100, 1)
+	if err := follower.HashAhead(p, sourceOf(p)); err != nil || len(s.Counts()) != 0 {
+		t.Fatalf("requests %v, error %v", s.Counts(), err)
+	}
+	flush(t, leader, plan(1, 1, 1, 100, 100, 0))
+	errRead := errors.New("the records were read")
+	unreadable := func(yield func(Record, error) bool) { yield(Record{}, errRead) }
+
+	otherLabel := plan(2, 1, 1, 100, 100, 1)
+	flush(t, leader, otherLabel)
+	if _, err := follower.Flush(t.Context(), otherLabel, unreadable); !errors.Is(err, errRead) {
+		t.Errorf("a range with another label was checked without its records: %v", err)
+	}
+	if objects, err := follower.Flush(t.Context(), p, unreadable); err != nil || !Covers(objects, p) {
+		t.Errorf("objects %v, error %v", objects, err)
+	}
+}
+
+// The early hash must reject an object with other records, just as a fresh one would.
+func TestHashAheadRejectsOtherRecords(t *testing.T) {
+	s := newFaulty()
+	a, p := newArchive(t, s, Options{}), plan(1, 1, 1, 100, 100, 1)
+	if err := a.HashAhead(p, sourceOf(p)); err != nil {
+		t.Fatal(err)
+	}
+	altered := func(yield func(Record, error) bool) {
+		for r := range sourceOf(p) {
+			if r.Data = []byte("altered"); !yield(r, nil) {
+				return
+			}
+		}
+	}
+	if _, err := a.Flush(t.Context(), plan(1, 1, 1, 100, 100, 0), altered); err != nil {
+		t.Fatal(err)
+	}
+	if flush(t, a, p); s.Requests(faulty.Puts) != 2 {
+		t.Errorf("the node did not write its own object: %v", s.Counts())
+	}
+}
