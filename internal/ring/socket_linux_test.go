@@ -219,3 +219,17 @@ func TestRecvPollsStreamsWithoutWait(t *testing.T) {
 		t.Errorf("Recv returned %d packets, want the one on the stream: %v", len(packets), err)
 	}
 }
+
+func TestStreamsRetransmitSoon(t *testing.T) {
+	s, err := Listen(netip.MustParseAddrPort("127.0.0.1:0"), Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	addr, _ := attach(t, s, 100)
+	us, err := syscall.GetsockoptInt(s.streams.get(addr.stream()).fd, syscall.IPPROTO_TCP, tcpRTOMinUS)
+	// An older kernel has no such option. The stream must have been attached all the same.
+	if err != syscall.ENOPROTOOPT && (err != nil || time.Duration(us)*time.Microsecond > 20*time.Millisecond) {
+		t.Errorf("the least retransmission timeout is %d µs, error %v", us, err)
+	}
+}

@@ -28,6 +28,14 @@ const (
 	streamReplyWait = 100 * time.Millisecond
 	// streamPoll is the number of RecvWait calls after which idle streams are polled.
 	streamPoll = 16
+	// leastRTO is the least time that TCP waits beyond the round trip before a timeout.
+	// The default of 200 ms suits the Internet, but stalls a log for hundreds of round trips. The
+	// kernel rejects a value below two ticks. It rounds up, and a tick has 1 to 10 ms.
+	leastRTO = 8 * time.Millisecond
+	// coarseRTO replaces leastRTO if a tick has 10 ms.
+	coarseRTO = 20 * time.Millisecond
+
+	tcpRTOMinUS = 45 // TCP_RTO_MIN_US
 
 	epollin, epollout, epollrdhup = 0x1, 0x4, 0x2000
 
@@ -44,10 +52,10 @@ type stream struct {
 
 	// Only the owner uses these fields.
 	in       []byte
-	n        int       // bytes buffered
-	start    int       // offset of the first packet not yet returned
-	full     bool      // the last Recv stopped because the buffer was full
-	progress time.Time // when the last byte came, or else when the stream was attached
+	n        int           // bytes buffered
+	start    int           // offset of the first packet not yet returned
+	full     bool          // the last Recv stopped because the buffer was full
+	progress time.Duration // the uptime when the last byte came, or else when the stream was attached
 
 	mu     sync.Mutex // guards sending
 	out    *backlog   // nil if the kernel has accepted all bytes
@@ -88,7 +96,9 @@ type streams struct {
 	mu   sync.RWMutex
 	byID map[uint64]*stream
 	next uint64
-	used atomic.Int64 // time of the last send on any stream, in Unix nanoseconds
+
+	sent atomic.Bool   // a stream has sent something since the last call of busy
+	used time.Duration // the uptime at which busy last noticed that
 
 	events   [64]syscall.EpollEvent
 	partial  []*stream // streams read by the last Recv, which need compacting
@@ -182,11 +192,17 @@ func (s *Socket) attach(fd, maxBytes int) (Addr, error) {
 	if err := syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1); err != nil {
 		return fail("setsockopt", err)
 	}
+	// Kernels before Linux 6.15 reject this option, and keep their default.
+	for _, rto := range []time.Duration{leastRTO, coarseRTO} {
+		if syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, tcpRTOMinUS, int(rto.Microseconds())) == nil {
+			break
+		}
+	}
 	t := &s.streams
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.next++
-	st := &stream{fd: fd, addr: streamAddr(t.next), maxBytes: maxBytes, progress: time.Now()}
+	st := &stream{fd: fd, addr: streamAddr(t.next), maxBytes: maxBytes, progress: uptime()}
 	if err := t.watch(syscall.EPOLL_CTL_ADD, st, false); err != nil {
 		return fail("epoll_ctl", err)
 	}
@@ -268,7 +284,7 @@ func (s *Socket) sendOn(to Addr, head, body []byte) bool {
 	if st == nil {
 		return false
 	}
-	s.streams.used.Store(time.Now().UnixNano())
+	s.streams.sent.Store(true)
 	var length [4]byte
 	size := len(head) + len(body)
 	binary.LittleEndian.PutUint32(length[:], uint32(size))
@@ -354,8 +370,20 @@ func (t *streams) flush(st *stream) {
 
 // busy reports whether a reply may be arriving on a stream.
 func (t *streams) busy() bool {
-	return t.count.Load() > 0 && time.Now().UnixNano()-t.used.Load() < int64(streamReplyWait)
+	if t.count.Load() == 0 {
+		return false
+	}
+	now := uptime()
+	if t.sent.Swap(false) {
+		t.used = now
+	}
+	return now-t.used < streamReplyWait
 }
+
+var started = time.Now()
+
+// uptime reads only the monotonic clock, which takes half as long as time.Now.
+func uptime() time.Duration { return time.Since(started) }
 
 // recvStreams appends the packets received on streams to the given slice.
 func (s *Socket) recvStreams(packets []Packet, wait bool) []Packet {
@@ -419,7 +447,7 @@ func (s *Socket) read(st *stream, packets []Packet) []Packet {
 		}
 		st.n += int(n)
 		taken += int(n)
-		st.progress = time.Now()
+		st.progress = uptime()
 		var err error
 		if packets, err = st.split(packets, &s.received, &s.receivedBytes); err != nil {
 			ended = true
@@ -513,8 +541,9 @@ func (s *Socket) Reap(now time.Time) {
 	t.mu.RLock()
 	var old []*stream
 	for _, st := range t.byID {
-		switch idle := now.Sub(st.progress) > streamIdle; {
-		case idle && st.n > st.start, now.Sub(st.progress) > streamUnused:
+		silent := now.Sub(started) - st.progress
+		switch idle := silent > streamIdle; {
+		case idle && st.n > st.start, silent > streamUnused:
 			old = append(old, st)
 		case idle && st.n == 0:
 			t.resize(st, 0)
