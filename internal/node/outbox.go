@@ -22,7 +22,10 @@ type outbox struct {
 	shard   int
 	now     time.Duration // when the turn began
 
-	open    map[remote]int // index in packets of each peer's unfinished packet
+	// last is the packet that got the latest ack, as an index in packets plus one. The map has the
+	// unfinished packets of the other peers, so a batch with one peer never hashes an address.
+	last    int
+	open    map[remote]int
 	packets []packet
 	used    int
 	unsent  uint64 // replies that did not fit in a datagram
@@ -75,10 +78,12 @@ func (o *outbox) start(to remote, limit int) *packet {
 
 // ack adds one acknowledgement. It copies its argument.
 func (o *outbox) ack(to remote, a *protocol.Ack) {
-	if i, ok := o.open[to]; ok {
-		if o.packets[i].w.Ack(a) == nil {
-			return
-		}
+	if o.last != 0 && o.packets[o.last-1].to != to {
+		o.open[o.packets[o.last-1].to] = o.last
+		o.last = o.open[to]
+	}
+	if o.last != 0 && o.packets[o.last-1].w.Ack(a) == nil {
+		return
 	}
 	limit := o.limit(to.to)
 	if !to.to.IsStream() {
@@ -87,7 +92,7 @@ func (o *outbox) ack(to remote, a *protocol.Ack) {
 		limit = min(limit, wire.SafeDatagramBytes)
 	}
 	k := o.start(to, limit)
-	o.open[to] = o.used - 1
+	o.last = o.used
 	if k.w.Ack(a) != nil {
 		o.unsent++
 	}
@@ -137,7 +142,9 @@ func (o *outbox) queue() error {
 		}
 		o.socket.Send(k.to.to, data)
 	}
-	clear(o.open)
-	o.used = 0
+	if len(o.open) > 0 {
+		clear(o.open)
+	}
+	o.used, o.last = 0, 0
 	return nil
 }

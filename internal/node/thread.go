@@ -169,7 +169,7 @@ func (t *thread) turn() error {
 	t.ranker.walk.advance(now)
 	t.samples.advance(now)
 	more = more || t.ranker.walk.inProgress()
-	if err := t.commit(now, int(t.counters.messages.Load()-before)); err != nil {
+	if now, err = t.commit(now, int(t.counters.messages.Load()-before)); err != nil {
 		return err
 	}
 	// The replies are sent by Wait, or else by the next turn's Recv.
@@ -180,7 +180,7 @@ func (t *thread) turn() error {
 			runtime.Gosched()
 		}
 		// A longer sleep would look like a stall; see longestTurn.
-		if _, err := t.socket.Wait(min(time.Duration(t.nextTick-t.node.now()), tickEvery)); err != nil {
+		if _, err := t.socket.Wait(min(time.Duration(t.nextTick-now), tickEvery)); err != nil {
 			return err
 		}
 	}
@@ -440,17 +440,16 @@ func (t *thread) shrink() {
 // commit ends the batch that began at the given time. Core.Commit returns the replies only after it
 // has written the batch, so clients cannot observe the batch earlier. commit routes each reply to
 // its HTTP call or to the outbox, and wakes the long polls whose watermark has risen. Finally it
-// records the batch's latencies.
-func (t *thread) commit(turn protocol.Time, messages int) error {
+// records the batch's latencies, and returns the time at which it ended.
+func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error) {
 	before := t.core.Stats()
-	began := time.Now()
 	now := t.node.now()
 	answers, err := t.core.Commit(now)
 	if err != nil {
 		t.alive.Store(false)
-		return err
+		return now, err
 	}
-	written := time.Since(began)
+	written := time.Duration(t.node.now() - now)
 	after := t.core.Stats()
 	t.noteFull(after.Full)
 	if len(t.origins) > 0 {
@@ -491,16 +490,17 @@ func (t *thread) commit(turn protocol.Time, messages int) error {
 	clear(t.origins)
 	t.origins = t.origins[:0]
 	err = t.outbox.queue()
+	end := t.node.now()
 	if t.metrics.appends > 0 {
 		// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
 		forced := after.Commits == before.Commits || after.ForcedCommits > before.ForcedCommits
-		apply, reply := time.Duration(now-turn), time.Since(began)-written
+		apply, reply := time.Duration(now-turn), time.Duration(end-now)-written
 		if t.tracer.lsn != 0 {
 			t.tracer.done(t.metrics.appends, now, written, reply)
 		}
 		t.metrics.times(forced, apply, written, reply)
 	}
-	return err
+	return end, err
 }
 
 // noteFull publishes whether appends are refused for lack of space, and logs each change.
