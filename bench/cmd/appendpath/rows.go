@@ -97,6 +97,9 @@ func (o *options) aloneRun(ctx context.Context, program string) (samples []*samp
 	if _, err := p.order(order{Do: "open", Log: "wal", Count: 1}); err != nil {
 		return nil, 0, err
 	}
+	if err := fillCaches(p); err != nil {
+		return nil, 0, err
+	}
 	var all []*series
 	for _, n := range aloneBytes {
 		s, ss := o.sample(p, w, n)
@@ -119,6 +122,15 @@ func (o *options) aloneRun(ctx context.Context, program string) (samples []*samp
 		language = samples[0].floors[floor.Datagrams].compare(inC, p50).Ratio
 	}
 	return samples, language, nil
+}
+
+// fillCaches appends pages one at a time until the nodes' caches are full. Until then, a new node
+// takes a page fault for every 4 KiB, which a node in service does not.
+func fillCaches(p *process) error {
+	const cacheBytes = 64 << 20 // the default of --memory-budget
+	_, err := p.order(order{Do: "pipeline", Log: "wal", Bytes: 8 << 10, Depth: 1, MostBytes: cacheBytes,
+		For: time.Minute})
+	return err
 }
 
 const (

@@ -245,6 +245,9 @@ func (o *options) curve(ctx context.Context, r *sizesReport) error {
 	if _, err := p.order(order{Do: "open", Log: "wal", Count: 1}); err != nil {
 		return err
 	}
+	if err := fillCaches(p); err != nil {
+		return err
+	}
 	sizes := curveSizes()
 	samples, full := make([]*sample, len(sizes)), make([]*series, len(sizes))
 	var all []*series
