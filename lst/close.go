@@ -69,8 +69,14 @@ func (s *Store) writeCloseSnapshot() error {
 	if c := s.index.cold.Load(); c != nil {
 		defer time.AfterFunc(closeLimit, func() { c.canceled.Store(true) }).Stop()
 	}
+	s.mu.Lock()
+	s.urgent++ // a running reclaim must not pause
+	s.mu.Unlock()
 	s.reclaimMu.Lock()
 	defer s.reclaimMu.Unlock()
+	s.mu.Lock()
+	s.urgent--
+	s.mu.Unlock()
 	if err := s.loadRest(); err != nil {
 		return s.Err()
 	}

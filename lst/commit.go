@@ -217,7 +217,6 @@ func (s *Store) countBatch(b *Batch, end pos) {
 // launch assigns a ticket to an encoded write and marks it as in flight.
 func (s *Store) launch(p *pending) {
 	s.nextOffset = p.off + int64(len(p.buf))
-	s.recordWriteSize(len(p.buf))
 	s.ticket++
 	p.ticket = s.ticket
 	if len(p.buf) > 0 {
@@ -230,6 +229,7 @@ func (s *Store) launch(p *pending) {
 func (s *Store) pad(p *pending) {
 	n := int(alignUp(int64(len(p.buf)), int64(p.seg.head.block)))
 	from := len(p.buf)
+	s.recordWriteSize(from) // the padding must not count, because reserved segments have more of it
 	p.buf = p.buf[:n]
 	clear(p.buf[from:])
 }

@@ -299,7 +299,7 @@ func (s *Store) dropBelow(keep uint32) (int, error) {
 	s.mu.Lock()
 	keep = min(keep, s.lowestHeld()) // any new hold starts at or above keep
 	s.mu.Unlock()
-	n := 0
+	n, until := 0, time.Now().Add(gradualFor)
 	for {
 		list := *s.index.files.list.Load()
 		if len(list) == 0 || list[0].number >= keep {
@@ -309,7 +309,7 @@ func (s *Store) dropBelow(keep uint32) (int, error) {
 		// Remove the file from the list first, so that no new reader opens it. Readers that have it
 		// open can finish.
 		s.index.files.drop(f.number)
-		err := s.removeSegment(f.path)
+		err := s.removeSegment(f.path, until)
 		if errors.Is(err, vfs.ErrInUse) {
 			// Another program is copying the file. A later call drops this file and the following
 			// ones.
@@ -344,11 +344,24 @@ func (s *Store) dropBelow(keep uint32) (int, error) {
 	return n, nil
 }
 
-// removeSegment removes a segment's file. If possible, it leaves half of the device's time to
-// commits.
-func (s *Store) removeSegment(path string) error {
-	if r, ok := s.options.FS.(vfs.GradualRemover); ok && !s.options.Inline {
-		return r.RemoveGradually(path, func(busy time.Duration) { s.throttle(min(busy, maxPause)) })
+// gradualFor limits how long one reclaim frees files gradually, because syncs and the creation of
+// the next segment may be waiting for it. It frees any further files at once.
+const gradualFor = time.Second
+
+// removeSegment removes a segment's file. Until the given time, it leaves half of the device's time
+// to commits, unless someone needs the space.
+func (s *Store) removeSegment(path string, until time.Time) error {
+	leisurely := func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.urgent == 0 && s.spareErr == nil && !s.closed && time.Now().Before(until)
 	}
-	return s.options.FS.Remove(path)
+	r, ok := s.options.FS.(vfs.GradualRemover)
+	if !ok || s.options.Inline || !leisurely() {
+		return s.options.FS.Remove(path)
+	}
+	return r.RemoveGradually(path, func(busy time.Duration) bool {
+		s.throttle(min(busy, maxPause))
+		return leisurely()
+	})
 }

@@ -277,6 +277,10 @@ func TestBusyDeviceGetsNoZeros(t *testing.T) {
 				}
 				return float64(disk.bytes.Load()-before) / float64(segments*segment)
 			}
+			for range 3 * segment / (128 << 10) { // a burst leaves reserved segments behind
+				appendOne(t, s, sid(1), seq, make([]byte, 128<<10), Forced)
+				seq++
+			}
 			write(3)
 			if perByte := write(6); perByte > 1.5 != c.filled {
 				t.Errorf("%.2f bytes were written for each byte", perByte)

@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -18,7 +19,7 @@ const (
 )
 
 // RemoveGradually implements GradualRemover.
-func (o osFS) RemoveGradually(name string, pause func(time.Duration)) error {
+func (o osFS) RemoveGradually(name string, pause func(time.Duration) bool) error {
 	f, err := os.OpenFile(name, os.O_RDWR|syscall.O_NOFOLLOW, 0)
 	if err != nil {
 		return o.Remove(name)
@@ -32,7 +33,10 @@ func (o osFS) RemoveGradually(name string, pause func(time.Duration)) error {
 		return nil
 	}
 	// Sync the removal first. Otherwise a power failure could bring the file back, cut off.
-	if err := o.SyncDir(filepath.Dir(name)); err != nil {
+	switch err := o.SyncDir(filepath.Dir(name)); {
+	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+		return nil // f may have taken the last descriptor
+	case err != nil:
 		return err
 	}
 	var busy time.Duration
@@ -42,7 +46,9 @@ func (o osFS) RemoveGradually(name string, pause func(time.Duration)) error {
 			break
 		}
 		if busy += time.Since(began); busy >= leastPause {
-			pause(busy)
+			if !pause(busy) {
+				break
+			}
 			busy = 0
 		}
 	}
@@ -54,6 +60,12 @@ func (o osFS) RemoveGradually(name string, pause func(time.Duration)) error {
 func orphanBytes(fd int) int64 {
 	var st syscall.Stat_t
 	if syscall.Fstat(fd, &st) != nil || st.Nlink != 0 {
+		return 0
+	}
+	// Other file systems may not know of all users. On overlayfs, for example, a mapping refers to
+	// the underlying file.
+	var fs syscall.Statfs_t
+	if syscall.Fstatfs(fd, &fs) != nil || fs.Type != ext4Magic && fs.Type != xfsMagic {
 		return 0
 	}
 	// The kernel grants a write lease only if no other process or descriptor has the file open.

@@ -53,7 +53,7 @@ func TestRemoveGraduallySparesOtherUsers(t *testing.T) {
 				t.Fatal(err)
 			}
 			read := hold(t, name)
-			if err := OS.(GradualRemover).RemoveGradually(name, func(time.Duration) {}); err != nil {
+			if err := OS.(GradualRemover).RemoveGradually(name, func(time.Duration) bool { return true }); err != nil {
 				t.Fatal(err)
 			}
 			if got := read(); !bytes.Equal(got, want) {
@@ -67,16 +67,33 @@ func TestRemoveGraduallySparesOtherUsers(t *testing.T) {
 }
 
 func TestRemoveGraduallyPauses(t *testing.T) {
-	name := filepath.Join(t.TempDir(), "segment")
-	// The file is sparse. It has so many steps that even the fastest file system needs a pause.
-	if err := errors.Join(os.WriteFile(name, nil, 0o600), os.Truncate(name, 20_000*freeStep)); err != nil {
+	// The files are sparse. They have so many steps that even the fastest file system needs a pause.
+	create := func() *os.File {
+		f, err := os.Create(filepath.Join(t.TempDir(), "segment"))
+		if err == nil {
+			err = f.Truncate(20_000 * freeStep)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return f
+	}
+	probe, f, want := create(), create(), 0
+	if err := os.Remove(probe.Name()); err != nil {
+		t.Fatal(err)
+	}
+	if orphanBytes(int(probe.Fd())) > 0 { // otherwise this file system frees files at once
+		want = 1
+	}
+	if err := errors.Join(probe.Close(), f.Close()); err != nil {
 		t.Fatal(err)
 	}
 	remover, pauses := OS.(GradualRemover), 0
-	if err := remover.RemoveGradually(name, func(time.Duration) { pauses++ }); err != nil || pauses == 0 {
-		t.Errorf("%d pauses, error %v", pauses, err)
+	err := remover.RemoveGradually(f.Name(), func(time.Duration) bool { pauses++; return false })
+	if err != nil || pauses != want {
+		t.Errorf("%d pauses, want %d; error %v", pauses, want, err)
 	}
-	if err := remover.RemoveGradually(name, nil); !errors.Is(err, fs.ErrNotExist) {
+	if err := remover.RemoveGradually(f.Name(), nil); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the second removal returned %v", err)
 	}
 }

@@ -66,8 +66,9 @@ type FS interface {
 // may stall the device, especially if the file system is mounted with the option "discard".
 type GradualRemover interface {
 	// RemoveGradually is like Remove, but frees the file's space in steps. Between steps, it calls
-	// pause with the time that it has worked since the previous call.
-	RemoveGradually(name string, pause func(time.Duration)) error
+	// pause with the time that it has worked since the previous call. If pause returns false, the
+	// rest is freed at once.
+	RemoveGradually(name string, pause func(time.Duration) bool) error
 }
 
 // File is an open file. ReadAt and WriteAt may be called concurrently.
