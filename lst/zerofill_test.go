@@ -282,7 +282,7 @@ func TestBusyDeviceGetsNoZeros(t *testing.T) {
 				seq++
 			}
 			write(3)
-			if perByte := write(6); perByte > 1.5 != c.filled {
+			if perByte := write(6); perByte > 1.7 != c.filled {
 				t.Errorf("%.2f bytes were written for each byte", perByte)
 			}
 		})
