@@ -300,7 +300,9 @@ func TestVerbsOnASecureCluster(t *testing.T) {
 	acme, monitor := c.token("billing", "--tenant", "acme"), c.token("watch", "--ops", "monitor")
 	c.do(acme, "log create --n 2 --on n1,n2 acme.orders")
 	good(t, "a\nb\n", c.as(acme, "log append acme.orders")...)
-	for _, verb := range []string{"drain n1", "undrain n1", "replace n1 n3", "retire n1", "rebalance --yes"} {
+	for _, verb := range []string{
+		"drain n1", "undrain n1", "replace n1 n3", "retire n1", "rebalance --yes", "rebalance --cancel",
+	} {
 		refused(t, c.try(acme, "cluster "+verb), 1, `"billing" may not`)
 		refused(t, c.try(monitor, "cluster "+verb), 1, `"watch" may not`)
 	}

@@ -62,6 +62,26 @@ func TestRebalanceOutlivesItsLeader(t *testing.T) {
 	eventually(t, "two logs have moved", func() bool {
 		return strings.Count(h.nodesOf("log0")+h.nodesOf("log1")+h.nodesOf("log2")+h.nodesOf("log3"), "a2") == 2
 	})
+	eventually(t, "the lease no longer notes the rebalance", func() bool { return !h.lease().Rebalancing })
+}
+
+func TestRebalanceIsCancelled(t *testing.T) {
+	h := startHealing(t, "a1", "--heal-rate", "1") // two seconds for each move
+	for i := range 20 {
+		h.do(fmt.Sprint("log create --n 1 --on a1 log", i))
+	}
+	h.start("a2")
+	verb := mustStart(t, command(t.Context(), "cluster", "rebalance", "--yes", "--store", h.store))
+	eventually(t, "the lease notes the rebalance", func() bool { return h.lease().Rebalancing })
+	for range 2 {
+		hasAll(t, h.do("cluster rebalance --cancel").out, "no rebalance is under way")
+	}
+	if h.lease().Rebalancing {
+		t.Error("the lease still notes the rebalance")
+	}
+	eventually(t, "the waiting command fails", func() bool {
+		return strings.Contains(verb.errs.String(), "not complete: it was cancelled; the healer dropped ")
+	})
 }
 
 func TestNodeWarnsOfAnotherZone(t *testing.T) {

@@ -15,25 +15,30 @@ import (
 
 func clusterRebalance(c *connection) *cobra.Command {
 	var wait waitFlags
-	var plan, yes bool
+	var plan, yes, cancel bool
 	cmd := &cobra.Command{
-		Use:   "rebalance --plan | --yes",
+		Use:   "rebalance --plan | --yes | --cancel",
 		Short: "Even out the load, so that new nodes take their share",
 		Long: `Move logs from the busiest nodes to the others. A log's load is its unarchived bytes plus
 one minute of appends at the current rate. A node's share grows with its shards. No move
 changes how many zones a log spans, or weakens its profile. Writers are not interrupted.
 
 --plan only shows the moves. --yes plans again and carries the moves out. If the leading
-node stops meanwhile, the next leader plans the rest again and continues.`,
+node stops meanwhile, the next leader plans the rest again and continues. The command
+fails if moves were dropped. --cancel drops the moves that have not begun.`,
 		Example: `  btrlog cluster rebalance --plan
   btrlog cluster rebalance --yes`,
 		Args: noArgs,
 	}
 	cmd.Flags().BoolVar(&plan, "plan", false, "show the moves, and change nothing")
 	cmd.Flags().BoolVar(&yes, "yes", false, "carry out the moves")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "end the rebalance that is under way, if any")
 	wait.flags(cmd)
 	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		h := &healer{connection: c, client: client}
+		if cancel {
+			return cancelRebalance(ctx, cmd, h, &wait)
+		}
 		reply, err := h.send(ctx, cmd, heal.Request{Verb: orElse(yes, heal.Rebalance, heal.Plan)})
 		if err != nil {
 			return err
@@ -50,7 +55,11 @@ node stops meanwhile, the next leader plans the rest again and continues.`,
 			return err
 		}
 		_, err = h.await(ctx, cmd, &wait, reply.Status, "rebalance", func(s *heal.Status) (heal.Work, bool, error) {
-			return s.Rebalancing, s.Rebalancing.Logs == 0 && !s.Replanning, nil
+			done := s.Rebalancing.Logs == 0 && !s.Replanning
+			if done && s.CutShort != "" {
+				return s.Rebalancing, true, cutShortError(s)
+			}
+			return s.Rebalancing, done, nil
 		})
 		if err == nil && !wait.asJSON && !wait.noWait {
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), "the rebalance is complete")
@@ -58,12 +67,32 @@ node stops meanwhile, the next leader plans the rest again and continues.`,
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if plan == yes {
-			return usagef("give either --plan to see the moves, or --yes to carry them out")
+		if plan && yes || (plan || yes) == cancel {
+			return usagef("give one of --plan to see the moves, --yes to carry them out, or --cancel")
 		}
 		return run(cmd, args)
 	}
 	return cmd
+}
+
+func cancelRebalance(ctx context.Context, cmd *cobra.Command, h *healer, wait *waitFlags) error {
+	reply, err := h.send(ctx, cmd, heal.Request{Verb: heal.Cancel})
+	if err != nil {
+		return err
+	}
+	if wait.asJSON {
+		return printJSON(cmd.OutOrStdout(), reply.Status)
+	}
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), "no rebalance is under way now; moves that have begun may still finish")
+	return err
+}
+
+func cutShortError(s *heal.Status) error {
+	text := "the rebalance is not complete: " + printable(s.CutShort)
+	if s.Dropped > 0 {
+		text += "; the healer dropped " + plural(int64(s.Dropped), "move")
+	}
+	return &hinted{errors.New(text), "check 'btrlog cluster status', then run the command again"}
 }
 
 func printBalance(w io.Writer, b *heal.Balance, listMoves bool) error {

@@ -54,7 +54,7 @@ type Event struct {
 var Actions = []string{
 	"create", "open", "take-over", "install", "accept-loss", "promise", "trim", "set-retention", "set-flush-age",
 	"delete", "delete-object", "change-rights", "apply-rights", "set-node-state", "finalize",
-	"maintain", "resize", "drain", "undrain", "replace", "retire", "rebalance",
+	"maintain", "resize", "drain", "undrain", "replace", "retire", "rebalance", "cancel-rebalance",
 }
 
 const (

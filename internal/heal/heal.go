@@ -196,6 +196,7 @@ func (h *Healer) Run() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		free := meta.LeaseRecord{Process: h.self.Process, Rebalancing: leader.rebalancing()}
+		free.Replans = leader.replanCount()
 		_, _ = h.catalog.SwapLease(ctx, lease, free) // or it expires
 	}
 	h.connecting.Lock()
@@ -268,7 +269,9 @@ func (h *Healer) elect(ctx context.Context) error {
 	if l != nil || h.mayTake(&lease.Record, mine.Majority) || mine.Majority && h.holderIsDead(ctx, &lease.Record) {
 		mine.Rebalancing = lease.Record.Rebalancing
 		if l != nil {
-			mine.Rebalancing = l.rebalancing()
+			mine.Rebalancing, mine.Replans = l.rebalancing(), l.replanCount()
+		} else if mine.Rebalancing {
+			mine.Replans = lease.Record.Replans + 1
 		}
 		began := time.Now()
 		if next, failed := h.catalog.SwapLease(ctx, lease, mine); failed == nil {
@@ -317,7 +320,8 @@ func (h *Healer) follow(lease meta.Lease, leads bool) {
 	switch h.lease = lease; {
 	case leads && h.leader == nil:
 		l := newLeader(h)
-		h.leader, l.replanning = l, lease.Record.Rebalancing
+		l.inherit(&lease.Record)
+		h.leader = l
 		h.leading.Go(l.run)
 	case !leads && h.leader != nil:
 		h.leader.stop()

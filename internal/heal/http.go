@@ -138,7 +138,9 @@ func (h *Healer) serveVerb(w http.ResponseWriter, r *http.Request, by Caller) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
-	out, err := h.verb(ctx, &req)
+	out, err := h.verb(ctx, &req, func() {
+		by.Audit(string(req.Verb), strings.TrimSpace(string(req.Node)+" "+string(req.Successor)+" "+req.Reason))
+	})
 	switch {
 	case errors.As(err, new(Invalid)):
 		out = Reply{Refused: err.Error(), Invalid: true}
@@ -146,17 +148,19 @@ func (h *Healer) serveVerb(w http.ResponseWriter, r *http.Request, by Caller) {
 		out = Reply{Refused: err.Error()}
 	case err != nil:
 		out = Reply{Retry: err.Error()}
-	case out.Leader == "" && req.Verb != Plan:
-		by.Audit(string(req.Verb), strings.TrimSpace(string(req.Node)+" "+string(req.Successor)+" "+req.Reason))
 	}
 	reply(w, out)
 }
 
 var errNoLeader = errors.New("no node leads the healing at the moment")
 
-func (h *Healer) verb(ctx context.Context, req *Request) (out Reply, err error) {
+// verb calls audit as soon as a request has taken effect, because a later step may still fail.
+func (h *Healer) verb(ctx context.Context, req *Request, audit func()) (out Reply, err error) {
 	if req.Verb == Retire {
-		return out, h.retire(ctx, req.Node)
+		if err = h.retire(ctx, req.Node); err == nil {
+			audit()
+		}
+		return out, err
 	}
 	if err := h.catalog.RequireHealing(ctx); err != nil {
 		return out, err
@@ -171,9 +175,12 @@ func (h *Healer) verb(ctx context.Context, req *Request) (out Reply, err error) 
 	switch {
 	case l != nil:
 		out.Balance, err = l.do(ctx, req)
+		if err == nil && req.Verb != Plan {
+			audit()
+		}
 		out.Status = l.status()
-		if err == nil && req.Verb == Rebalance && len(out.Balance.Moves) > 0 {
-			// Note the rebalance in the lease before the reply, or it could end with this process.
+		if err == nil && (req.Verb == Cancel || req.Verb == Rebalance && len(out.Balance.Moves) > 0) {
+			// Write the lease before the reply, or the next leader could undo the verb.
 			err = h.elect(ctx)
 			if _, now := h.current(); err == nil && now != l {
 				err = errNoLeader

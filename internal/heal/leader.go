@@ -54,6 +54,9 @@ type leader struct {
 	joined  bool // a node has started, so peers is out of date
 	// replanning means that an earlier leader has left a rebalance, which has no new plan yet.
 	replanning bool
+	replans    int    // see meta.LeaseRecord.Replans
+	dropped    int    // see Status.Dropped
+	cutShort   string // see Status.CutShort
 
 	// Scans are numbered. One is due or running while scanned is below wantedScan.
 	scanned, wantedScan int
@@ -91,6 +94,7 @@ func (l *leader) run() {
 	l.host.Record(events.Event{Kind: events.HealLeading, Node: string(l.self.Holder),
 		Reason: "this node now leads the healing of the cluster"})
 	l.work.Go(l.resumeRebalance)
+	l.work.Go(l.noteEnd)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {

@@ -12,6 +12,13 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
+const (
+	// maxPlannedFailures is the number of failed attempts after which a planned move is dropped.
+	maxPlannedFailures = 5
+	// maxReplans is the number of later leaders that continue one rebalance.
+	maxReplans = 3
+)
+
 // Balance is the plan of a rebalance.
 type Balance struct {
 	Nodes []NodeLoad `json:"nodes"`
@@ -78,6 +85,14 @@ func (l *leader) rebalance(ctx context.Context, start bool) (*Balance, error) {
 	b := summarize(logs, balanced, nodes)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if start {
+		l.dropped, l.cutShort = 0, ""
+		if !l.replanning {
+			l.replans = 0
+		} else if slices.ContainsFunc(l.peers, func(p Peer) bool { return !p.Answers && p.State == meta.Active }) {
+			l.cutShort = "its leader changed, and the new plan leaves out silent nodes and their logs"
+		}
+	}
 	for i, s := range states {
 		if balanced[i].Equal(s.Layout) {
 			continue
@@ -137,6 +152,56 @@ func (l *leader) rebalancing() bool {
 	return s.Replanning || s.Rebalancing.Logs > 0
 }
 
+// drop gives up a task's planned move. Callers hold mu.
+func (l *leader) drop(t *task, why string) { t.planned, l.dropped, l.cutShort = nil, l.dropped+1, why }
+
+// cancelRebalance drops all planned moves. A move that has been ordered may still finish.
+func (l *leader) cancelRebalance() {
+	const why = "it was cancelled"
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.replanning {
+		l.replanning, l.cutShort = false, why
+	}
+	for _, t := range l.tasks {
+		if t.planned != nil {
+			l.drop(t, why)
+			l.reconsider(t)
+		}
+	}
+}
+
+// inherit takes over the rebalance that a lease notes. It must be called before run.
+func (l *leader) inherit(r *meta.LeaseRecord) {
+	if l.replanning, l.replans = r.Rebalancing, r.Replans; l.replanning && l.replans > maxReplans {
+		l.replanning, l.cutShort = false, "its leader changed too often"
+	}
+}
+
+func (l *leader) replanCount() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.replans
+}
+
+// noteEnd renews the lease when a rebalance has ended, or the next leader would start it again.
+func (l *leader) noteEnd() {
+	for sleep(l.ctx, idleTick) {
+		// Run holds leasing while it waits for this function, so elect runs apart from it.
+		if lease, _ := l.current(); lease.Record.Rebalancing && !l.rebalancing() {
+			done := make(chan error, 1)
+			go func() { done <- l.elect(l.Healer.ctx) }()
+			select {
+			case <-done: // after a failure, the next tick tries again
+			case <-l.ctx.Done():
+			}
+		}
+	}
+}
+
+// replanned reports whether an earlier leader's rebalance needs no plan any more.
+func (l *leader) replanned() bool { return !l.status().Replanning }
+
 // resumeRebalance continues an earlier leader's rebalance, if there is one, with a new plan.
 func (l *leader) resumeRebalance() {
 	// A plan leaves out the logs of silent nodes, and the earlier leader may only be restarting.
@@ -154,7 +219,7 @@ func (l *leader) resumeRebalance() {
 		if pause = idleTick; waiting != "" || silent && time.Now().Before(patience) {
 			continue
 		}
-		if _, err := l.do(l.ctx, &Request{Verb: Rebalance}); err != nil && l.ctx.Err() == nil {
+		if _, err := l.do(l.ctx, &Request{Verb: Rebalance, resumes: true}); err != nil && l.ctx.Err() == nil {
 			l.log.Repeat(slog.LevelWarn, "", "the healer cannot continue the rebalance", "error", err)
 			pause = storeTimeout
 		}

@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -8,6 +9,38 @@ import (
 	"github.com/btrlog/btrlog/internal/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
+
+func TestPlannedMovesAreDropped(t *testing.T) {
+	l := &leader{tasks: map[string]*task{}}
+	for i, id := range []protocol.NodeID{"old", "new", "silent"} {
+		p := Peer{Answers: i < 2}
+		p.NodeRecord = meta.NodeRecord{ID: id, Incarnation: protocol.Incarnation(i + 1), Zone: "a", State: meta.Active}
+		l.peers, l.nodes = append(l.peers, p), append(l.nodes, describe(p))
+	}
+	on := func(i int) placement.Layout {
+		return placement.Layout{Ensemble: protocol.Ensemble{l.nodes[i].Member}, Qw: 1}
+	}
+	s := logState{goal: placement.Goal{N: 1, Qw: 1, Zones: 1}, Layout: on(0)}
+	if l.reconsider(&task{logState: s, planned: &plannedMove{on(0), on(2)}}); l.dropped != 1 {
+		t.Errorf("a move to a silent node counts as %d dropped moves", l.dropped)
+	}
+	failing := &task{logState: s, planned: &plannedMove{on(0), on(1)}}
+	for i := 1; i <= maxPlannedFailures; i++ {
+		if l.finish(failing, errors.New("no")); (l.dropped == 2) != (i == maxPlannedFailures) {
+			t.Errorf("%d moves are dropped after %d failures", l.dropped, i)
+		}
+	}
+}
+
+func TestReplansAreBounded(t *testing.T) {
+	for replans, want := range map[int]bool{maxReplans: true, maxReplans + 1: false} {
+		l := &leader{}
+		l.inherit(&meta.LeaseRecord{Rebalancing: true, Replans: replans})
+		if l.replanning != want || (l.cutShort == "") != want {
+			t.Errorf("successor %d: replanning is %v, and the reason is %q", replans, l.replanning, l.cutShort)
+		}
+	}
+}
 
 func TestFullNodesGiveLogsAndTakeNone(t *testing.T) {
 	l := &leader{}

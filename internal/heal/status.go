@@ -31,6 +31,10 @@ type Status struct {
 	Rebalancing Work       `json:"rebalancing,omitzero"`
 	// Replanning means that the leader has yet to plan the rest of an earlier leader's rebalance.
 	Replanning bool `json:"replanning,omitempty"`
+	// Dropped counts the moves of the latest rebalance that this leader has given up.
+	Dropped int `json:"rebalance_dropped,omitempty"`
+	// CutShort says why the latest rebalance leaves work undone. It is empty if it leaves none.
+	CutShort string `json:"rebalance_cut_short,omitempty"`
 	// Running has the HTTP addresses of some nodes that answer; see wire.Orders.
 	Running []string `json:"running,omitempty"`
 }
@@ -103,6 +107,7 @@ func (l *leader) status() Status {
 	s := Status{
 		Leader: l.self.Holder, Term: l.term, Waiting: l.waiting, ReplaceAfterMS: l.cfg.ReplaceAfter.Milliseconds(),
 		Scanning: l.scanned < l.wantedScan, Moves: l.moves, ByWriters: l.byWriters, Replanning: l.replanning,
+		Dropped: l.dropped, CutShort: l.cutShort,
 	}
 	opening := false // a log that is being opened may end up on any node
 	byNode := map[protocol.NodeID]*Work{}

@@ -232,8 +232,11 @@ func (l *leader) target(t *task) (to placement.Layout, moves bool, problem strin
 	if len(t.Ensemble) == 0 {
 		return to, false, "" // its first writer chooses
 	}
-	if p := t.planned; p != nil && t.Equal(p.from) && t.goal.N == len(p.to.Ensemble) && l.possible(p) {
-		return p.to, true, ""
+	if p := t.planned; p != nil && t.Equal(p.from) && t.goal.N == len(p.to.Ensemble) {
+		if l.possible(p) {
+			return p.to, true, ""
+		}
+		l.drop(t, "a node is silent, full or out of service")
 	}
 	t.planned = nil
 	unwanted, missed := l.unwanted(t), placement.Check(t.goal, t.Ensemble, t.Qw, l.nodes)
@@ -328,6 +331,10 @@ func (l *leader) finish(t *task, err error) {
 	case err != nil:
 		t.why = err.Error()
 		t.failures, t.retryAt = t.failures+1, time.Now().Add(min(firstRetry<<min(t.failures, 8), lastRetry))
+		if t.planned != nil && t.failures >= maxPlannedFailures {
+			l.drop(t, fmt.Sprintf("log %s failed to move %d times: %v", t.name, t.failures, err))
+			l.reconsider(t)
+		}
 	default:
 		t.failures, t.ordered = 0, nil
 		l.reconsider(t)

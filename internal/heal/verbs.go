@@ -25,6 +25,7 @@ const (
 	Retire    Verb = "retire"
 	Plan      Verb = "plan" // like Rebalance, but it moves nothing
 	Rebalance Verb = "rebalance"
+	Cancel    Verb = "cancel-rebalance"
 )
 
 // Request is the body of a POST to VerbPath.
@@ -35,6 +36,8 @@ type Request struct {
 	Reason    string          `json:"reason,omitempty"`
 	// Force begins a drain even if some logs have nowhere to go yet.
 	Force bool `json:"force,omitempty"`
+
+	resumes bool // the leader itself asks, to continue an earlier leader's rebalance
 }
 
 // Reply answers a Request. At most one of its first three fields is set.
@@ -76,6 +79,13 @@ func (l *leader) do(ctx context.Context, r *Request) (*Balance, error) {
 		defer func() { <-l.verbs }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
+	}
+	if r.resumes && l.replanned() { // a cancellation came first
+		return nil, nil
+	}
+	if r.Verb == Cancel {
+		l.cancelRebalance()
+		return nil, nil
 	}
 	if err := l.refresh(ctx); err != nil {
 		return nil, err

@@ -26,6 +26,7 @@ type LeaseRecord struct {
 	Majority bool `json:"majority"`
 	// Rebalancing means that a rebalance is unfinished, so the next holder must continue it.
 	Rebalancing bool      `json:"rebalancing,omitempty"`
+	Replans     int       `json:"replans,omitempty"` // how many holders have inherited that rebalance
 	Updated     time.Time `json:"updated"`
 	Revision    int64     `json:"revision"` // zero if there has never been a lease
 	Write       string    `json:"write"`
