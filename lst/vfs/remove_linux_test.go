@@ -67,7 +67,7 @@ func TestRemoveGraduallySparesOtherUsers(t *testing.T) {
 }
 
 func TestRemoveGraduallyPauses(t *testing.T) {
-	// The files are sparse. They have so many steps that even the fastest file system needs a pause.
+	// These sparse files have so many steps that even the fastest file system needs a pause.
 	create := func() *os.File {
 		f, err := os.Create(filepath.Join(t.TempDir(), "segment"))
 		if err == nil {
