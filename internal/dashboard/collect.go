@@ -255,19 +255,19 @@ func billOf(peers []*peer, prices *cost.Prices) Bill {
 		}
 		r := p.reports[len(p.reports)-1]
 		hours := float64(max(r.UptimeMS, 1)) / 3600e3
-		add := func(line int, count uint64, each float64) {
-			l, price := &b.Lines[line], float64(count)*each
-			l.Count, l.PerHour, l.Cost = l.Count+count, l.PerHour+math.Round(float64(count)/hours), l.Cost+price
-			b.Total, b.PerHour = b.Total+price, b.PerHour+price/hours
+		add := func(line int, count, once uint64, each float64) {
+			l, price, rate := &b.Lines[line], float64(count)*each, float64(count-min(once, count))/hours
+			l.Count, l.PerHour, l.Cost = l.Count+count, l.PerHour+math.Round(rate), l.Cost+price
+			b.Total, b.PerHour = b.Total+price, b.PerHour+rate*each
 		}
-		add(0, r.Puts, prices.Objects.Put/1000)
-		add(1, r.Gets, prices.Objects.Get/1000)
-		add(2, r.Lists, prices.Objects.List/1000)
+		add(0, r.Puts, r.StartPuts, prices.Objects.Put/1000)
+		add(1, r.Gets, r.StartGets, prices.Objects.Get/1000)
+		add(2, r.Lists, 0, prices.Objects.List/1000)
 		if what := "Into zone " + p.Zone; r.CrossBytes > 0 {
 			if b.Lines[len(b.Lines)-1].What != what { // the nodes are sorted by zone
 				b.Lines = append(b.Lines, BillLine{What: what, Bytes: true})
 			}
-			add(len(b.Lines)-1, r.CrossBytes, (prices.Transfer.In+prices.Transfer.Out)/1e9)
+			add(len(b.Lines)-1, r.CrossBytes, 0, (prices.Transfer.In+prices.Transfer.Out)/1e9)
 		}
 		b.Appends += r.Ranking.Past.of(float64(r.Records))
 	}

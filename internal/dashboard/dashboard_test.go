@@ -78,6 +78,15 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 	}
 }
 
+// A node tests the store with a hundred PUTs when it starts. They cost money, but only once.
+func TestBillDoesNotExtrapolateTheStart(t *testing.T) {
+	c := three()
+	c.peers["a"].add(&Report{Node: "a", UptimeMS: 60_000, Puts: 102, StartPuts: 100}, epoch)
+	if l := c.assemble(epoch).Bill.Lines[0]; l.Count != 102 || l.PerHour != 120 {
+		t.Errorf("%+v; want 102 PUTs so far and 120 an hour", l)
+	}
+}
+
 func TestRatesAndTheBillCountEachAppendOnce(t *testing.T) {
 	c := three()
 	for name, p := range c.peers {

@@ -151,6 +151,8 @@ func (n *Node) report(ctx context.Context, have dashboard.Have) dashboard.Report
 	for i := range n.security.denied {
 		r.Refused += n.security.denied[i].Load()
 	}
+	// Read these first, so that they cannot exceed the totals.
+	r.StartPuts, r.StartGets = n.requests.startPuts.Load(), n.requests.startGets.Load()
 	for _, c := range []*storecount.Counter{
 		n.requests.metadata, n.requests.archive, n.requests.proxy, n.requests.probe,
 	} {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
@@ -174,6 +175,8 @@ func (n *Node) serveReady(w http.ResponseWriter, r *http.Request) {
 type requests struct {
 	health                          storecount.Health
 	metadata, archive, proxy, probe *storecount.Counter
+
+	startPuts, startGets atomic.Uint64 // those with which the node tested the store when it started
 }
 
 func (r *requests) init() {

@@ -16,7 +16,9 @@ func (n *Node) probe(ctx context.Context) error {
 	pause := 100 * time.Millisecond
 	for {
 		err := objstore.Probe(ctx, n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root)
-		if err == nil {
+		if r := &n.requests; err == nil {
+			r.startPuts.Store(r.probe.Sent("put"))
+			r.startGets.Store(r.probe.Sent("get") + r.probe.Sent("head"))
 			return nil
 		}
 		// Reject a misbehaving store immediately, but retry an unreachable one.
