@@ -587,3 +587,29 @@ func TestVoidOrderDoesNotHideTheNextOne(t *testing.T) {
 	}
 	awaitNodes(t, client, "log", "n2 n3 n4")
 }
+
+// A node that has lost its files stays out of the first open that brings it a log (D6). If the open
+// needs that node, it must take another epoch instead of waiting for its deadline.
+func TestOpenThatNeedsAForgetfulNode(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3")
+	client := c.client()
+	for _, log := range []string{"moved", "taken"} {
+		c.create(client, log, btrlog.LogOptions{Replicas: 2, WriteQuorum: 2, Nodes: []string{"n1", "n2"}})
+	}
+	w := c.writer(client, "moved")
+	fill(t, w, 3)
+	last := fill(t, c.writer(client, "taken"), 3)
+	c.restartWithoutFiles("n3")
+
+	if err := w.Reopen(patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n2": "n3"}}); err != nil {
+		t.Fatal(err)
+	}
+	check(t, c.reader(client, "moved"), 1, fill(t, w, 3))
+	next, err := c.client().OpenWriter(patient(t), "taken",
+		btrlog.WriterOptions{Replace: map[string]string{"n2": "n3"}})
+	if err != nil || next.Info().Recovered != last {
+		t.Fatalf("the takeover after LSN %d: %v", last, err)
+	}
+	check(t, c.reader(client, "taken"), 1, fill(t, next, 3))
+}

@@ -123,14 +123,9 @@ type takeoverResult struct {
 	times    OpenTimes
 }
 
-// takeover acquires a new epoch (P1) and runs the opener, which fences the nodes and repairs the
-// tail. It then installs the ensemble in the metadata (P7) and waits until a quorum has activated
-// the epoch.
-//
-// For a Reopen, live is the existing writer. That writer must still own the log, and it learns the
-// new epoch before any node does.
-func (c *Client) takeover(
-	ctx context.Context, op, name string, o *WriterOptions, live *Writer,
+// takeoverOnce is takeover with a single epoch. If mayRetry is set, it can return errAbstained.
+func (c *Client) takeoverOnce(
+	ctx context.Context, op, name string, o *WriterOptions, live *Writer, mayRetry bool,
 ) (_ *takeoverResult, err error) {
 	if live == nil && !o.maintenance && c.isNode() {
 		// The nodes would refuse the open, but only after its new epoch had displaced the writer.
@@ -186,12 +181,17 @@ func (c *Client) takeover(
 	if err != nil {
 		return nil, err
 	}
-	call.consent = o.AcceptLoss
+	if call.consent = o.AcceptLoss; mayRetry {
+		call.abstained = abstentions{target: target, spare: len(target) - qw}
+	}
 	call.clock.since = time.Now()
 	call.clock.times.Token = call.clock.since.Sub(began)
 	call.endpoint.Register()
 	defer call.release()
 	installed, err := c.drive(ctx, call, &raised, qw)
+	if err == errAbstained {
+		return nil, err
+	}
 	if err != nil {
 		return nil, call.explain(ctx, c.fencedElsewhere(ctx, rec, err))
 	}
@@ -359,6 +359,7 @@ type openCall struct {
 	replied   map[protocol.Incarnation]bool
 	tries     map[openKey]int
 	clock     openClock
+	abstained abstentions
 	consent   *AcceptLoss // may be nil
 	reported  string      // the last argument of consent.Waiting
 	released  bool        // the call has ended and must send nothing more
@@ -435,6 +436,9 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 		call.mu.Lock()
 		install, result, err := call.install, call.opener.Result(), call.opener.Err()
 		listAfter, read, check := call.listAfter, call.read, call.check
+		if err == nil && result == nil && install == nil && call.abstained.tooMany() {
+			err = errAbstained
+		}
 		call.install, call.listAfter, call.read, call.check = nil, nil, nil, false
 		call.mu.Unlock()
 		switch {
@@ -588,8 +592,11 @@ func (call *openCall) OnReply(now protocol.Time, h wire.Header, m protocol.Reply
 	defer call.mu.Unlock()
 	call.noteReply(h)
 	call.client.counters.refusal(m.Outcome())
-	if r, ok := m.(*protocol.OpenReply); ok && !whole && r.Log == call.id && r.Epoch == call.epoch &&
-		r.Status == protocol.StatusOK && r.Through < protocol.MaxLSN {
+	r, ok := m.(*protocol.OpenReply)
+	if ok = ok && r.Log == call.id && r.Epoch == call.epoch; ok {
+		call.abstained.note(r)
+	}
+	if ok && !whole && r.Status == protocol.StatusOK && r.Through < protocol.MaxLSN {
 		// The reply was truncated to fit a datagram. The opener accepts only one reply per node, so
 		// discard this one and request the full reply over HTTP.
 		for _, member := range call.members {
@@ -639,7 +646,7 @@ func (call *openCall) Advance(now protocol.Time, out *transport.Outbox) {
 		call.read = r
 	}
 	call.check = call.opener.NeedsRecordCheck() || call.check
-	over := call.opener.Result() != nil || call.opener.Err() != nil
+	over := call.opener.Result() != nil || call.opener.Err() != nil || call.abstained.tooMany()
 	wake := call.install != nil || call.listAfter != nil || call.read != nil || call.check || over
 	next := call.opener.NextTick()
 	for sends := call.sends; len(sends) > 0; {
