@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -172,23 +171,4 @@ func (o *auditFlags) print(out io.Writer, events []audit.Event) error {
 		_ = printRows(w, rows) // Flush reports a failed write
 	}
 	return w.Flush()
-}
-
-// moment is a flag that gives a time, either directly or as an age.
-type moment struct{ time.Time }
-
-func (m *moment) Type() string   { return "time" }
-func (m *moment) String() string { return orElse(m.IsZero(), "", stamp(m.Time)) }
-func (m *moment) Set(s string) (err error) {
-	var age longDuration
-	if age.Set(s) == nil {
-		m.Time = time.Now().Add(-time.Duration(age))
-		return nil
-	}
-	for _, layout := range []string{time.RFC3339, time.DateOnly} {
-		if m.Time, err = time.Parse(layout, s); err == nil {
-			return nil
-		}
-	}
-	return errors.New("write for example 2h, 7d, 2030-01-31 or 2030-01-31T14:00:00Z")
 }

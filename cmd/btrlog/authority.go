@@ -48,7 +48,7 @@ func (a *authority) path(names ...string) string {
 }
 
 func (a *authority) read(name string) ([]byte, error) {
-	text, err := os.ReadFile(a.path(name))
+	text, err := auth.ReadFile(a.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, &hinted{fmt.Errorf("there is no %s in %s", name, absolute(a.dir)),
 			"--ca selects the CA directory, and 'btrlog cert init' creates one"}

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 // The roles of a credential.
@@ -134,16 +135,14 @@ func fileIn(path, name string) string {
 
 // readCredentialFile reads a small file. The path "-" means stdin, if stdin is not nil.
 func readCredentialFile(path string, stdin io.Reader) ([]byte, error) {
-	const limit = 1 << 20 // a larger file is cut short, and then fails to parse
-	if path == "-" && stdin != nil {
-		return io.ReadAll(io.LimitReader(stdin, limit))
+	if path != "-" || stdin == nil {
+		return auth.ReadFile(path)
 	}
-	f, err := os.Open(path)
+	raw, err := io.ReadAll(io.LimitReader(stdin, input.MaxFileBytes)) // more is cut short, and then fails to parse
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, limit))
+	return input.Text(raw)
 }
 
 func readCertificates(path string) ([]*x509.Certificate, error) {

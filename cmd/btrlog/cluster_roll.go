@@ -116,9 +116,11 @@ var harmless = regexp.MustCompile(`^[A-Za-z0-9_.:%\[\]-]*$`)
 // parse checks the flags.
 func (r *roller) parse(since string) (err error) {
 	if r.since = time.Now().Truncate(time.Millisecond); since != "" {
-		if r.since, err = time.Parse(time.RFC3339, since); err != nil {
-			return usagef("--since is %q; write a time such as 2026-01-31T12:00:00Z", since)
+		var m moment
+		if err := m.Set(since); err != nil {
+			return usagef("--since is %q; %w", since, err)
 		}
+		r.since = m.Time
 	}
 	switch {
 	case r.command == "":

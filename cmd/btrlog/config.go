@@ -25,10 +25,23 @@ Only one configuration file is read. Select it with --config or BTRLOG_CONFIG; t
 takes precedence. The default is ~/.config/btrlog/btrlog.conf if it exists, and otherwise
 /etc/btrlog/btrlog.conf.
 
-Each line has the form key = value. A '#' starts a comment, and commas separate list
-items. Quote a value if it contains '#' or has leading or trailing spaces. Every command
-that reads the file rejects unknown keys, repeated keys and invalid values, and reports
-the line number.`
+Each line has the form key = value. A '#' or ';' starts a comment, and commas separate
+list items. Quote a value if it contains one of the two, or has leading or trailing
+spaces. Every command that reads the file rejects unknown keys, repeated keys and invalid
+values, and reports the line number.
+
+Flags, variables and the file take values in the same forms:
+
+  numbers     100, 0100 (also decimal), 0x64
+  sizes       4096, 64KiB, 1.5 GiB, 100Gi, 100GB; GB is 10^9 bytes, Gi and GiB are 2^30
+  durations   500ms, 1h30m, 7d, 2 weeks
+  times       2030-01-31T14:00:00Z, or 2030-01-31 14:00 with UTC, +0530 or Europe/Berlin
+  switches    true, yes, on; false, no, off
+  paths       may begin with ~ or $HOME
+
+Text files may be UTF-8 or UTF-16, with any line ends. If a path, store or root already
+holds data with its quotes, ~, comment or spaces taken literally, commands use it and
+warn. If the plain form holds data too, they refuse to choose.`
 
 func configCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -78,6 +91,11 @@ with BTRLOG_ are listed at the end, because they may be typos.`,
 				value, from.place = plainDefault(f), "default"
 			} else if err := f.Value.Set(value); err != nil {
 				return usagef("%s: %s", from.place, badValue(value, err))
+			}
+			if isPath(f) {
+				if value, err = settlePath(cmd, f.Name, c.reading(keyOf(f), f.DefValue)); err != nil {
+					return err
+				}
 			}
 			list = append(list, setting{keyOf(f), redacted(keyOf(f), value), from.place})
 		}

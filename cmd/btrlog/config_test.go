@@ -124,7 +124,7 @@ func TestConfigMistakes(t *testing.T) {
 		{"colour = red\n", `:1: unknown key "colour"; 'btrlog config template' prints all keys`},
 		{"timeout = soon\n", `:1: timeout: invalid value "soon": `},
 		{"node.shards = two\n", `:1: node.shards: invalid value "two": a whole number is needed`},
-		{"node.segment-file = 5PB\n", `:1: node.segment-file: invalid value "5PB": "5PB" has no known unit`},
+		{"node.segment-file = 5XB\n", `:1: node.segment-file: invalid value "5XB": it has no known unit`},
 		{"timeout = 1s\nroot = a\ntimeout = 2s\n", ":3: timeout is given twice, first in line 1"},
 		{"timeout =\n", ":1: timeout: there is no value"},
 		{"timeout = # 1s\n", ":1: timeout: there is no value"},

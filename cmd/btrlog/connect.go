@@ -173,6 +173,15 @@ func (c *connection) connect(ctx context.Context, cmd *cobra.Command) (*btrlog.C
 		}
 	}
 	client, err := btrlog.Connect(ctx, cfg)
+	if literal := cmd.Flag("root").Annotations[literalMark]; err != nil && ctx.Err() == nil &&
+		len(literal) == 1 && literal[0] != cfg.Root && objstore.CheckKey(literal[0]) == nil {
+		cfg.Root = literal[0]
+		if other, otherErr := btrlog.Connect(ctx, cfg); otherErr == nil {
+			warn(cmd, "using root %q, which holds the cluster, although the value seems to mean %q", cfg.Root, c.root)
+			c.root = cfg.Root
+			return other, nil
+		}
+	}
 	if len(cfg.Nodes) > 0 && errors.Is(err, btrlog.ErrUnavailable) {
 		hint := "is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another"
 		if strings.Contains(err.Error(), "http2: ") {

@@ -3,12 +3,12 @@ package main
 import (
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/cost"
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 const costLong = `Estimate the cost of a workload per month and per million appends. The estimate compares
@@ -124,9 +124,12 @@ func readPrices(file string) (cost.Prices, error) {
 	if file == "" {
 		return p, nil
 	}
-	text, err := os.ReadFile(file)
+	text, err := input.ReadFile(file)
 	if err != nil {
 		return p, err
+	}
+	if err := input.JSON(text, new(cost.Prices)); err != nil {
+		return p, usagef("%s: %w", file, err)
 	}
 	if p, err = cost.Parse(text); err != nil {
 		return p, usagef("%s: %w", file, err)

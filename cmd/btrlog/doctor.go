@@ -127,7 +127,9 @@ func (e *examination) open(ctx context.Context, cmd *cobra.Command) error {
 		if err != nil {
 			return err
 		}
-		e.dir, _ = c.lookup("node.dir")
+		if e.dir, err = settlePath(cmd, "dir", c.reading("node.dir", "")); err != nil {
+			return err
+		}
 	} else if e.connection.store == "" && len(e.nodes) == 0 {
 		e.add(doctor.Found(doctor.Unchecked, "cluster", "no object store and no node was examined").
 			WithFix("give --store or --nodes"))

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -98,7 +99,7 @@ func report(stderr io.Writer, cmd *cobra.Command, err error) int {
 	if hint != "" {
 		line += "; " + hint
 	}
-	fmt.Fprintf(stderr, "btrlog: %s\n", line)
+	fmt.Fprintf(stderr, "btrlog: %s\n", input.Escape(line))
 	if c := (*coded)(nil); errors.As(err, &c) {
 		return c.code
 	}
@@ -113,7 +114,7 @@ func report(stderr io.Writer, cmd *cobra.Command, err error) int {
 func oneLine(s string) string {
 	s = strings.TrimPrefix(withoutSecrets(s), "btrlog: ")
 	s = strings.ReplaceAll(s, ": btrlog: ", ": ")
-	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
+	return input.Escape(strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; "))
 }
 
 // message returns the text of err, without the parts that lower layers repeat.

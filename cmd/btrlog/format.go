@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -16,20 +15,32 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // printJSON prints v as one line. Nothing is escaped for HTML: the reader is a program.
 func printJSON(w io.Writer, v any) error {
-	e := json.NewEncoder(w)
+	e := json.NewEncoder(escaping{w})
 	e.SetEscapeHTML(false)
 	return e.Encode(v)
+}
+
+// escaping keeps text from other users and nodes from steering the terminal. Each write must hold
+// whole characters.
+type escaping struct{ io.Writer }
+
+func (e escaping) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(e.Writer, input.Escape(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 // table aligns rows whose columns are separated by tabs.
 func table(w io.Writer, rows func(w io.Writer)) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	rows(t)
+	rows(escaping{t})
 	return t.Flush()
 }
 
@@ -75,7 +86,8 @@ func (l *listing) add(cells ...string) error {
 
 func (l *listing) row(cells []string) {
 	for i, c := range cells {
-		l.widths[i] = max(l.widths[i], len(c))
+		cells[i] = input.Escape(c)
+		l.widths[i] = max(l.widths[i], len(cells[i]))
 	}
 	l.rows = append(l.rows, cells)
 }
@@ -143,11 +155,11 @@ func printInfo(w io.Writer, d description) error {
 		row("durability", "%s", d.Durability)
 		row("positions", "%s", orElse(d.Positions, "yes", "no"))
 		row("encrypted", "%s", orElse(d.KeyRing != "", "with key ring "+d.KeyRing, "no"))
-		row("segment", "%s", humanBytes(d.SegmentBytes))
+		row("segment", "%s", input.FormatSize(d.SegmentBytes))
 		row("window", "%d records", d.Window)
 		row("flush age", "%s", orElse(d.FlushAge > 0, millis(d.FlushAge), "never"))
 		row("retain", "%s, %s", orElse(d.RetainAge > 0, millis(d.RetainAge), "any age"),
-			orElse(d.RetainBytes > 0, humanBytes(d.RetainBytes), "any size"))
+			orElse(d.RetainBytes > 0, input.FormatSize(d.RetainBytes), "any size"))
 		printHistory(row, d.History)
 		for i, l := range d.Lost {
 			what := orElse(l.Skipped, "skipped, records may have been acknowledged there",
@@ -266,40 +278,11 @@ func humanBytes(n int64) string {
 	return fmt.Sprintf("%.1f %s", v, byteUnits[u])
 }
 
-// byteSize is a flag such as 4096, 64KiB or 16MiB.
-type byteSize int64
-
-func (b *byteSize) String() string {
-	if *b == 0 {
-		return "" // not given; the help of each flag names its default
-	}
-	return strings.ReplaceAll(humanBytes(int64(*b)), " ", "")
-}
-func (b *byteSize) Type() string { return "size" }
-func (b *byteSize) Set(s string) error {
-	digits := strings.TrimRight(s, "BKMGTPEi")
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n < 0 {
-		return fmt.Errorf("%q is not a size; write for example 4096, 64KiB or 16MiB", s)
-	}
-	unit := s[len(digits):]
-	if unit == "" {
-		unit = "B"
-	}
-	for i, u := range byteUnits {
-		if u == unit {
-			if n > math.MaxInt64>>(10*i) {
-				return fmt.Errorf("%q is too large", s)
-			}
-			*b = byteSize(n << (10 * i))
-			return nil
-		}
-	}
-	return fmt.Errorf("%q has no known unit; use one of %s", s, strings.Join(byteUnits, ", "))
-}
-
 // checkHostPort validates a host:port address given by the user.
 func checkHostPort(s string) error {
+	if _, err := plainAddress(s); err != nil {
+		return fmt.Errorf("%q: %w; commas separate addresses", s, err)
+	}
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
 		return fmt.Errorf("address %q is not host:port", s)
@@ -317,35 +300,6 @@ func printRows(w io.Writer, rows [][]string) error {
 			fmt.Fprintln(w, strings.Join(r, "\t"))
 		}
 	})
-}
-
-// longDuration is a flag for a duration of at least a second. It also accepts days, such as 90d.
-type longDuration time.Duration
-
-func (d *longDuration) Type() string { return "duration" }
-
-func (d *longDuration) String() string {
-	switch v := time.Duration(*d); {
-	case v == 0:
-		return "" // not given; the help of each flag names its default
-	case v%day == 0:
-		return fmt.Sprintf("%dd", v/day)
-	}
-	return time.Duration(*d).String()
-}
-
-func (d *longDuration) Set(s string) error {
-	v, err := time.ParseDuration(s)
-	if digits, ok := strings.CutSuffix(s, "d"); ok {
-		var days uint64
-		days, err = strconv.ParseUint(digits, 10, 16) // 65,535 days cannot overflow
-		v = time.Duration(days) * day
-	}
-	if err != nil || v < time.Second {
-		return errors.New("a duration from 1s to 65535d is needed, such as 30m, 12h or 90d")
-	}
-	*d = longDuration(v)
-	return nil
 }
 
 // fromNow says roughly how far away t is, as in "in 3 days" or "5 minutes ago".

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 func logDelete(c *connection) *cobra.Command {
@@ -153,7 +154,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s retains %s, %s; flush age %s\n", info.Name,
 			orElse(o.RetainAge > 0, o.RetainAge.String(), "any age"),
-			orElse(o.RetainBytes > 0, humanBytes(o.RetainBytes), "any size"), flush)
+			orElse(o.RetainBytes > 0, input.FormatSize(o.RetainBytes), "any size"), flush)
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
 )
@@ -129,6 +130,7 @@ func (n streamNames) json(id lst.StreamID) streamJSON {
 
 // parseStream parses a stream ID, given as 32 hexadecimal digits or as LOG/LABEL.
 func parseStream(s string) (id lst.StreamID, err error) {
+	s = input.Trim(s)
 	if log, label, ok := strings.Cut(s, "/"); ok {
 		l, err1 := strconv.ParseUint(log, 16, 64)
 		e, err2 := strconv.ParseUint(label, 10, 64)
@@ -150,12 +152,8 @@ func parseStream(s string) (id lst.StreamID, err error) {
 
 // parseSegment parses a segment number or a segment file name.
 func parseSegment(s string) (uint32, error) {
-	base, name := strings.CutSuffix(filepath.Base(s), ".lst")
-	radix := 10
-	if name {
-		radix = 16
-	}
-	n, err := strconv.ParseUint(base, radix, 32)
+	base, name := strings.CutSuffix(filepath.Base(input.Trim(s)), ".lst")
+	n, err := input.Uint(orElse(name, "0x", "")+base, 32)
 	if err != nil || n == 0 {
 		return 0, usagef("%q is not a segment; write its number, or its file name such as 0000000a.lst", s)
 	}

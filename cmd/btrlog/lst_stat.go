@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/lst"
 )
 
@@ -183,7 +183,7 @@ func lstLocateCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		seq, err := strconv.ParseUint(args[2], 10, 63)
+		seq, err := input.Uint(args[2], 63)
 		if err != nil {
 			return usagef("%q is not a sequence; it is a number from 0 to 2^63-1", args[2])
 		}

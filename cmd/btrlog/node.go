@@ -10,8 +10,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
-	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -21,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/events"
 	"github.com/btrlog/btrlog/internal/heal/mover"
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -261,15 +260,12 @@ func (o *nodeFlags) check() error {
 
 // parseCPUs parses a comma-separated list of CPU numbers.
 func parseCPUs(text string) (cpus []int, err error) {
-	if text == "" {
-		return nil, nil
-	}
-	for f := range strings.SplitSeq(text, ",") {
-		n, err := strconv.Atoi(strings.TrimSpace(f))
+	for _, f := range input.List(text) {
+		n, err := input.Int(f, 64)
 		if err != nil || n < 0 || n > 1023 {
 			return nil, fmt.Errorf("%q is not a CPU number; the form is 2,3", f)
 		}
-		cpus = append(cpus, n)
+		cpus = append(cpus, int(n))
 	}
 	return cpus, nil
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres"
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 const pgRestoreLong = `Turn an absent or empty directory into a running primary. The command picks the newest
@@ -102,7 +103,13 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 
 func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
 	if cmd.Flags().Changed("to") {
-		if o.target, err = postgres.ParseTarget(o.to); err != nil {
+		o.target, err = postgres.ParseTarget(o.to)
+		if err != nil && strings.Contains(o.to, ":") && !strings.HasPrefix(o.to, "name:") {
+			if o.target.Time, err = input.Time(o.to); err != nil {
+				err = usagef("%q is not a time with a zone: %w", o.to, err)
+			}
+		}
+		if err != nil {
 			return fmt.Errorf("--to: %w", err)
 		}
 	}

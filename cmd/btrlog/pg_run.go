@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/integrations/postgres"
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/metrics"
 )
 
@@ -75,7 +75,8 @@ func receiverFlags(f *pflag.FlagSet, c *postgres.ReceiverConfig) {
 		"continue if the server has removed WAL that the log needs; you must then take a base backup")
 	f.Func("accept-timeline", "follow this `timeline` (a number, or 'any') even if it abandons commits in the log",
 		func(value string) error {
-			n, err := strconv.ParseUint(value, 10, 32)
+			value = input.Word(value)
+			n, err := input.Uint(value, 32)
 			if value != "any" && (err != nil || n == 0) {
 				return errors.New("a timeline's number or 'any' is needed")
 			}
@@ -149,12 +150,12 @@ func (o *pgRunOptions) configs(cmd *cobra.Command) (configs []postgres.ReceiverC
 	if o.receiver.DSN != "" || cmd.Flag("log").Changed || o.receiver.AcceptTimeline != 0 {
 		return nil, errors.New("with --servers, each DSN, log and timeline number belongs in the file")
 	}
-	text, err := readBounded(o.servers)
+	text, err := input.ReadFile(o.servers)
 	if err != nil {
 		return nil, err
 	}
-	for i, line := range strings.Split(text, "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+	for i, line := range strings.Split(string(text), "\n") {
+		if line = input.Trim(line); line == "" || line[0] == '#' {
 			continue
 		}
 		config, err := parseServerLine(line, o.receiver)
@@ -182,6 +183,7 @@ func parseServerLine(line string, defaults postgres.ReceiverConfig) (config post
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.SetOutput(io.Discard)
 	receiverFlags(f, &config)
+	readAsTyped("run", f)
 	config = defaults
 	config.Log, config.DSN = parts[1], parts[3]
 	err = f.Parse(strings.Fields(parts[2]))

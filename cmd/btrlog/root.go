@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 const rootLong = `btrlog is a write-ahead log for cloud databases. This binary runs log nodes and
@@ -45,7 +47,10 @@ func newRoot() *cobra.Command {
 		if err := applySettings(cmd); err != nil {
 			return err
 		}
-		return checkNoSecrets(cmd, args)
+		if err := checkNoSecrets(cmd, args); err != nil {
+			return err
+		}
+		return settleArguments(cmd, args)
 	}
 	grouped(root, "Getting started", devCommand(), logCommand(), pgCommand(), mountCommand())
 	grouped(root, "Run and monitor a cluster", nodeCommand(), clusterCommand(), nodesCommand(), archiveCommand(),
@@ -57,6 +62,7 @@ func newRoot() *cobra.Command {
 	grouped(root, "Inspect, estimate and test", lstCommand(), costCommand(), simCommand())
 	grouped(root, "About this program", versionCommand(), completionCommand())
 	root.SetHelpCommandGroupID("About this program")
+	readAllAsTyped(root)
 	return root
 }
 
@@ -114,28 +120,12 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// numberError matches a strconv error inside a flag error.
-var numberError = regexp.MustCompile(`strconv\.Parse(\w+): parsing "(?:[^"\\]|\\.)*": (.*)$`)
+// rangeError matches pflag's error for a number that does not fit its flag.
+var rangeError = regexp.MustCompile(`strconv\.Parse\w+: parsing "[-0-9]*": value out of range$`)
 
-// plainFlagError rewrites a parse error to describe the expected value.
+// plainFlagError rewrites that error without the name of a Go function.
 func plainFlagError(msg string) string {
-	if strings.Contains(msg, "time: ") { // package time reports a missing or unknown unit
-		return msg + "; write for example 500ms, 10s or 168h"
-	}
-	m := numberError.FindStringSubmatchIndex(msg)
-	if m == nil {
-		return msg
-	}
-	want := "a whole number is needed"
-	switch kind, why := msg[m[2]:m[3]], msg[m[4]:m[5]]; {
-	case strings.Contains(why, "out of range"):
-		want = "the number is too large"
-	case kind == "Uint":
-		want = "a whole number, 0 or more, is needed"
-	case kind == "Bool":
-		want = "true or false is needed"
-	}
-	return msg[:m[0]] + want
+	return rangeError.ReplaceAllString(msg, "the number is too large")
 }
 
 // suggestions returns the subcommands that start with the typed text. If there are none, it returns
@@ -242,7 +232,7 @@ func completionCommand() *cobra.Command {
 		Args:      oneArg("the shell's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root, out := cmd.Root(), cmd.OutOrStdout()
-			switch args[0] {
+			switch input.Word(args[0]) {
 			case "bash":
 				return root.GenBashCompletionV2(out, true)
 			case "zsh":

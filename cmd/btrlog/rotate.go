@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -165,7 +166,7 @@ func rotateCommand(r *rotation) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rotate add|switch|drop [DIR ...]", ValidArgs: steps,
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) == 0 || !slices.Contains(steps, args[0]) {
+			if len(args) == 0 || !slices.Contains(steps, input.Word(args[0])) {
 				return usagef("the first argument must be the step: add, switch or drop")
 			}
 			return nil
@@ -176,7 +177,7 @@ func rotateCommand(r *rotation) *cobra.Command {
 	cmd.Flags().BoolVar(&r.force, "force", false, "drop the old "+r.noun+" even if a directory still needs it")
 	jsonFlag(cmd, &asJSON, "the changes and the next step as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		step := args[0]
+		step := input.Word(args[0])
 		if err := r.run(step, args[1:]); err != nil {
 			return err
 		}
@@ -248,7 +249,7 @@ func (r *rotation) run(step string, named []string) error {
 // entryOf returns the bundle's entry for a key file. It returns nil if the file or the entry does
 // not exist.
 func (r *rotation) entryOf(keyFile string) (*pem.Block, error) {
-	key, err := os.ReadFile(r.path(keyFile))
+	key, err := auth.ReadFile(r.path(keyFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 // A setting is a flag that can also be given in the environment or in the configuration file. Its
@@ -28,9 +29,8 @@ const (
 	// keyMark and sourceMark name the flag annotations that hold a setting's key and source.
 	keyMark    = "btrlog_key"
 	sourceMark = "btrlog_source"
-
-	// maxConfigBytes limits how much is read, in case the user names the wrong file.
-	maxConfigBytes = 1 << 20
+	// literalMark holds the literal reading of --root; see paths.go.
+	literalMark = "btrlog_literal"
 )
 
 // rank is the precedence of a source. The higher rank wins.
@@ -90,11 +90,12 @@ func configPlaces() []string {
 
 // configPath returns the file to read, or "" for none. An explicitly named file must exist.
 func configPath(named string) (path string, must bool) {
-	if named != "" {
-		return named, true
-	}
-	if e := os.Getenv(envConfig); e != "" {
-		return e, true
+	for _, name := range []string{named, os.Getenv(envConfig)} {
+		if meant, err := input.Path(input.Unquote(name)); err != nil || exists(name) {
+			return name, true
+		} else if meant != "" {
+			return meant, true
+		}
 	}
 	var places []string
 	if dir, err := os.UserConfigDir(); err == nil { // fails if there is no home directory
@@ -114,20 +115,20 @@ type entry struct {
 	line       int
 }
 
-// parseConfig parses lines of the form key = value and skips empty lines. A '#' at the start of a
-// word begins a comment. A value needs double quotes if it contains such a '#' or has leading or
-// trailing spaces. Every error includes the line number.
+// parseConfig parses lines of the form key = value and skips empty lines. Comments and quotes are
+// those of input.Value, and double quotes also allow Go's escapes. Every error includes the line
+// number.
 func parseConfig(text string) ([]entry, error) {
 	var out []entry
 	first := map[string]int{}
 	for i, line := range strings.Split(text, "\n") {
 		n := i + 1
-		line = strings.TrimSpace(line)
-		if line == "" || line[0] == '#' {
+		line = input.Trim(line)
+		if line == "" || line[0] == '#' || line[0] == ';' {
 			continue
 		}
 		key, value, ok := strings.Cut(line, "=")
-		key, value = strings.TrimSpace(key), strings.TrimSpace(value)
+		key, value = input.Trim(key), input.Trim(value)
 		switch {
 		case !ok && line[0] == '[':
 			return nil,
@@ -151,23 +152,17 @@ func parseConfig(text string) ([]entry, error) {
 }
 
 func unquoted(value string) (string, error) {
-	if strings.HasPrefix(value, `"`) {
-		quoted, err := strconv.QuotedPrefix(value)
-		if rest := strings.TrimSpace(value[len(quoted):]); err != nil || (rest != "" && rest[0] != '#') {
-			return "", fmt.Errorf("the quotes of %s do not enclose the whole value", value)
-		}
-		return strconv.Unquote(quoted)
+	if !strings.HasPrefix(value, `"`) {
+		return input.Value(value), nil
 	}
-	if at := strings.Index(value, " #"); at >= 0 {
-		value = value[:at]
+	quoted, err := strconv.QuotedPrefix(value)
+	if err != nil && strings.Contains(value, `\`) && strings.Count(value, `"`) > 1 {
+		return "", fmt.Errorf("in double quotes, a backslash begins an escape; write %s in single quotes", value)
 	}
-	if at := strings.Index(value, "\t#"); at >= 0 {
-		value = value[:at]
+	if err != nil || input.Value(`""`+value[len(quoted):]) != "" {
+		return "", fmt.Errorf("the quotes of %s do not enclose the whole value", value)
 	}
-	if strings.HasPrefix(value, "#") {
-		value = ""
-	}
-	return strings.TrimSpace(value), nil
+	return strconv.Unquote(quoted)
 }
 
 // settings returns a flag for every setting, sorted by key. The flags come from a fresh command
@@ -207,6 +202,7 @@ func settings() []*pflag.Flag {
 type config struct {
 	path    string // "": there is none
 	entries map[string]entry
+	raw     string // the file's bytes
 }
 
 func (c *config) place(e entry) string { return fmt.Sprintf("%s:%d", c.path, e.line) }
@@ -219,14 +215,21 @@ func readConfig(named string) (*config, error) {
 	if path == "" {
 		return c, nil
 	}
-	text, err := readBounded(path)
+	raw, err := input.ReadRaw(path)
 	switch {
+	case errors.Is(err, input.ErrTooLong):
+		return nil, usagef("configuration: %w: it is not a configuration file", err)
 	case errors.Is(err, fs.ErrNotExist) && !must: // removed since configPath saw it
 		return &config{}, nil
 	case err != nil:
 		return nil, usagef("configuration: %w", err)
 	}
-	entries, err := parseConfig(text)
+	text, err := input.Text(raw)
+	if err != nil {
+		return nil, usagef("%s: %w", path, err)
+	}
+	c.raw = string(raw)
+	entries, err := parseConfig(string(text))
 	if err != nil {
 		return nil, usagef("%s:%w", path, err)
 	}
@@ -242,19 +245,6 @@ func readConfig(named string) (*config, error) {
 		c.entries[e.key] = e
 	}
 	return c, nil
-}
-
-func readBounded(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxConfigBytes+1))
-	if err == nil && len(text) > maxConfigBytes {
-		err = fmt.Errorf("%s is longer than %s: it is not a configuration file", path, humanBytes(maxConfigBytes))
-	}
-	return string(text), err
 }
 
 // badValue formats an invalid value in the same way as a command-line error.
@@ -280,7 +270,7 @@ func applySettings(cmd *cobra.Command) error {
 	flags := cmd.Flags()
 	named := flags.Lookup(configName)
 	if named == nil {
-		return nil
+		return settle(cmd, nil)
 	}
 	c, err := readConfig(named.Value.String())
 	if err != nil {
@@ -306,18 +296,55 @@ func applySettings(cmd *cobra.Command) error {
 		f.Changed = true // treat the value as explicit, so that no computed default replaces it
 		remember(f, from)
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	return settle(cmd, c)
 }
 
 // lookup returns a key's value from the environment, or else from the file.
 func (c *config) lookup(key string) (string, source) {
-	if v := os.Getenv(variable(key)); v != "" {
+	if v := input.Value(os.Getenv(variable(key))); v != "" {
 		return v, source{fromEnv, variable(key)}
 	}
 	if e, ok := c.entries[key]; ok {
 		return e.value, source{fromFile, c.place(e)}
 	}
 	return "", source{}
+}
+
+// reading returns both readings of a setting that no flag overrides.
+func (c *config) reading(key, byDefault string) reading {
+	meant, from := c.lookup(key)
+	if from.rank == fromDefault {
+		meant, from.place = byDefault, variable(key)
+	}
+	if v := os.Getenv(variable(key)); v != "" {
+		return reading{v, meant, from}
+	}
+	if from.rank == fromDefault || strings.HasPrefix(c.raw, "\ufeff") || strings.Contains(c.raw, "\x00") {
+		return reading{meant, meant, from} // no release has read such a file literally
+	}
+	for line := range strings.SplitSeq(c.raw, "\n") {
+		if k, value, _ := strings.Cut(line, "="); strings.TrimSpace(k) == key {
+			return reading{literalValue(strings.TrimSpace(value)), meant, from}
+		}
+	}
+	if strings.Contains(strings.ReplaceAll(c.raw, "\r\n", ""), "\r") {
+		return reading{byDefault, meant, from} // read literally, a CR ends no line, so a comment hides the key
+	}
+	return reading{meant, meant, from}
+}
+
+// literalValue knows only double quotes, and comments that begin with '#'.
+func literalValue(value string) string {
+	if quoted, err := strconv.QuotedPrefix(value); err == nil && value[0] == '"' {
+		value, _ = strconv.Unquote(quoted) // QuotedPrefix has checked it
+		return value
+	}
+	value, _, _ = strings.Cut(value, " #")
+	value, _, _ = strings.Cut(value, "\t#")
+	return strings.TrimSpace(value)
 }
 
 func remember(f *pflag.Flag, s source) {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/internal/sim"
 )
 
@@ -137,7 +139,7 @@ func simVerb(verb string, seeds int, short, long, example string) *cobra.Command
 		defer stop()
 		args := []string{
 			verb, fmt.Sprintf("-seeds=%d", seeds), fmt.Sprintf("-from=%d", from), fmt.Sprintf("-v=%t", verbose),
-			fmt.Sprintf("-json=%t", asJSON), "-only=" + only,
+			fmt.Sprintf("-json=%t", asJSON), "-only=" + strings.Join(input.List(only), ","),
 		}
 		if code := sim.Main(args, cmd.OutOrStdout(), cmd.ErrOrStderr()); code != exitOK {
 			return &exitError{code}

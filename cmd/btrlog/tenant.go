@@ -15,6 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
@@ -238,7 +239,7 @@ own row. A dash means no limit.`,
 
 func printTenants(w io.Writer, asJSON bool, p *auth.Policy, names []string) error {
 	count := func(n int64) string { return orElse(n > 0, strconv.FormatInt(n, 10), "-") }
-	size := func(n int64) string { return orElse(n > 0, humanBytes(n), "-") }
+	size := func(n int64) string { return orElse(n > 0, input.FormatSize(n), "-") }
 	rates := func(tenant, class string, r auth.Rates) []string {
 		return []string{tenant, class, count(r.Appends), size(r.Bytes), count(r.Opens), size(r.ReadBytes)}
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -154,7 +153,10 @@ func readToken(path string, stdin io.Reader) (c *credential, token string, err e
 	if err != nil {
 		return nil, "", err
 	}
-	path, token = orElse(path == "-", "standard input", path), strings.TrimSpace(string(text))
+	path, token = orElse(path == "-", "standard input", path), auth.TokenIn(text)
+	if token == "" {
+		return nil, "", fmt.Errorf("%s is empty", path)
+	}
 	if c, err = describeToken(token); err != nil {
 		return nil, "", fmt.Errorf("%s: %v", path, err)
 	}

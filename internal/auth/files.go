@@ -6,15 +6,15 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 // The files of a credentials directory. The first three names are those of a Kubernetes TLS
@@ -29,12 +29,8 @@ const (
 	IssuersFile   = "issuers.json" // for nodes: other trusted issuers
 )
 
-const (
-	// reloadEvery is how often Files.Current looks for changes.
-	reloadEvery = time.Second
-	// maxFileBytes bounds each file.
-	maxFileBytes = 1 << 20
-)
+// reloadEvery is how often Files.Current looks for changes.
+const reloadEvery = time.Second
 
 // Material is one consistent version of a credentials directory. It is immutable.
 type Material struct {
@@ -166,17 +162,33 @@ func (m *Material) changed() bool {
 	return false
 }
 
-func readFile(path string) ([]byte, error) {
-	file, err := os.Open(path)
+// ReadFile returns the text of a file of credentials. It drops the spaces around each line, which
+// text from YAML or a mail brings along, and which would hide a PEM block.
+func ReadFile(path string) ([]byte, error) {
+	text, err := input.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, maxFileBytes+1))
-	if err == nil && (len(text) > maxFileBytes || len(bytes.TrimSpace(text)) == 0) {
-		err = fmt.Errorf("%s is empty, or larger than %d bytes", path, maxFileBytes)
+	lines := strings.Split(string(text), "\n")
+	for i, line := range lines {
+		lines[i] = input.Trim(line)
+	}
+	return []byte(strings.Join(lines, "\n")), nil
+}
+
+func readFile(path string) ([]byte, error) {
+	text, err := ReadFile(path)
+	if err == nil && len(bytes.TrimSpace(text)) == 0 {
+		err = fmt.Errorf("%s is empty", path)
 	}
 	return text, err
+}
+
+// TokenIn returns the token in the text of a token file. It may be quoted, wrapped into lines, or
+// follow the word Bearer.
+func TokenIn(text []byte) string {
+	token := strings.TrimPrefix(input.Unquote(string(text)), "Bearer ")
+	return strings.Join(strings.Fields(token), "")
 }
 
 func (f *Files) load() (*Material, error) {
@@ -208,7 +220,7 @@ func (f *Files) load() (*Material, error) {
 			return err
 		}},
 		{tokenFile, f.tokenFile != "", func(text []byte) error {
-			m.Token = strings.TrimSpace(string(text))
+			m.Token = TokenIn(text)
 			_, err := ParseToken(m.Token)
 			return err
 		}},

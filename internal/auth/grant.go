@@ -18,6 +18,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 // Ops is a set of operations.
@@ -52,8 +54,12 @@ var opNames = []string{"read", "append", "create", "trim", "delete", "monitor", 
 
 // ParseOps parses a comma-separated list of operations, such as "read,append".
 func ParseOps(list string) (ops Ops, err error) {
-	for name := range strings.SplitSeq(list, ",") {
-		i := slices.Index(opNames, strings.TrimSpace(name))
+	names := input.List(list)
+	if len(names) == 0 {
+		names = []string{""}
+	}
+	for _, name := range names {
+		i := slices.Index(opNames, input.Word(name))
 		if i < 0 {
 			return 0, fmt.Errorf("%.40q is not an operation; use %s", name, strings.Join(opNames, ", "))
 		}

@@ -14,6 +14,8 @@ import (
 	"math/big"
 	"slices"
 	"strings"
+
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 // Issuer is a trusted source of tokens, such as a Kubernetes cluster. IssuersFile holds a JSON list
@@ -61,9 +63,7 @@ func (s *Issuer) grant(c *Claims) (Grant, error) {
 // parseIssuers parses IssuersFile, and loads each issuer's keys with the given function.
 func parseIssuers(text []byte, read func(name string) ([]byte, error)) ([]Issuer, error) {
 	var issuers []Issuer
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields() // a misspelled "tenant" would grant all logs
-	if err := d.Decode(&issuers); err != nil {
+	if err := input.JSON(text, &issuers); err != nil { // a misspelled "tenant" would grant all logs
 		return nil, err
 	}
 	for i := range issuers {

@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -14,10 +13,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"math/big"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 // A token is a signed JWT (RFC 7519). The verifier's configuration chooses the algorithm and the
@@ -62,17 +64,40 @@ type Claims struct {
 // UnmarshalJSON ignores unknown claims, but rejects unknown fields in the grant. An unknown field
 // there may be a restriction, and ignoring it would grant too much.
 func (c *Claims) UnmarshalJSON(text []byte) error {
-	type plain Claims
-	all := struct {
-		*plain
-		Grant json.RawMessage `json:"btrlog"`
-	}{plain: (*plain)(c)}
-	if err := json.Unmarshal(text, &all); err != nil || all.Grant == nil {
+	var grant json.RawMessage
+	var issued, notBefore, expires float64 // RFC 7519 allows fractions
+	err := decodeMembers(text, map[string]any{"iss": &c.Issuer, "sub": &c.Subject, "aud": &c.Audience, "jti": &c.ID,
+		"iat": &issued, "nbf": &notBefore, "exp": &expires, "btrlog": &grant})
+	// Each time is rounded so that the token gains nothing.
+	whole := func(seconds float64) int64 { return int64(max(-1<<53, min(seconds, 1<<53))) }
+	c.IssuedAt, c.NotBefore, c.Expires =
+		whole(math.Floor(issued)), whole(math.Ceil(notBefore)), whole(math.Floor(expires))
+	if err != nil || grant == nil {
 		return err
 	}
-	d := json.NewDecoder(bytes.NewReader(all.Grant))
-	d.DisallowUnknownFields()
-	return d.Decode(&c.Grant)
+	return input.JSON(grant, &c.Grant)
+}
+
+// UnmarshalJSON compares names exactly.
+func (h *header) UnmarshalJSON(text []byte) error {
+	return decodeMembers(text, map[string]any{"alg": &h.Algorithm, "typ": &h.Type, "crit": &h.Critical})
+}
+
+// decodeMembers decodes the named members of an object. Decoding into a struct would ignore case,
+// and so let somebody's private claim "Sub" replace "sub" (RFC 7519, section 7.3).
+func decodeMembers(text []byte, into map[string]any) error {
+	var members map[string]json.RawMessage
+	if err := json.Unmarshal(text, &members); err != nil {
+		return err
+	}
+	for name, v := range into {
+		if member, ok := members[name]; ok {
+			if err := json.Unmarshal(member, v); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+	}
+	return nil
 }
 
 // Audience is the claim "aud", which is either a string or a list of strings.

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/input"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -133,12 +134,16 @@ var errNoKeyFile = errors.New("this is not a key file; 'btrlog key new' creates 
 
 // ParseKeys parses a key file. Its errors never quote the text, which may be secret.
 func ParseKeys(text []byte) (*Keys, error) {
+	text, err := input.Text(text)
+	if err != nil {
+		return nil, err
+	}
 	k, n := &Keys{}, 0
 	for line := range bytes.Lines(text) {
 		n++
 		var err error
-		switch fields := strings.Fields(string(line)); {
-		case len(fields) == 0 || fields[0][0] == '#':
+		switch fields := strings.Fields(input.Value(string(line))); {
+		case len(fields) == 0:
 		case k.Ring == 0:
 			err = k.parseHead(fields)
 		default:
@@ -173,7 +178,7 @@ func (k *Keys) parseKey(fields []string) error {
 	if len(fields) != 4 {
 		return errors.New("a key needs four fields: id, state, time and secret")
 	}
-	state := State(fields[1])
+	state := State(input.Word(fields[1]))
 	created, timeErr := time.Parse(time.RFC3339, fields[2])
 	secret, err := hex.DecodeString(fields[3])
 	switch {
@@ -185,7 +190,7 @@ func (k *Keys) parseKey(fields []string) error {
 		return errors.New("the secret must be 64 hexadecimal digits")
 	}
 	switch key := newKey((*[32]byte)(secret), state, created); {
-	case key.ID.String() != fields[0]:
+	case !strings.EqualFold(key.ID.String(), fields[0]):
 		return errors.New("the id does not match the secret, so one of them is damaged")
 	case k.byID[key.ID] != nil:
 		return fmt.Errorf("key %v appears twice", key.ID)

@@ -1,0 +1,215 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	_ "time/tzdata" // a container image often has no time zones
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/internal/input"
+)
+
+// Commands define their flags with pflag's own types. readAsTyped then puts package input in front
+// of each, so that no flag can miss its rules. Paths are settled later, in paths.go.
+
+var (
+	// wordFlags take members of an enumeration.
+	wordFlags = []string{"action", "auth", "by", "compress", "durability", "kind", "sort", "stop-signal", "survive"}
+	// addressFlags take a host, or host:port.
+	addressFlags = []string{"advertise", "listen", "metrics"}
+	// sizeFlags are plain numbers that count bytes.
+	sizeFlags = []string{"bytes", "size"}
+)
+
+// spoken maps the words that commands print for a missing limit to the flag's value for it. A key
+// is a flag's name, after the command's name if the commands differ.
+var spoken = map[string]map[string]string{
+	"flush-age":             {"never": "-1s"},
+	"cost flush-age":        {"never": "0"},
+	"replace-after":         {"never": "-1s"},
+	"replace-stopped-after": {"never": "-1s"},
+	"retain-age":            {"any age": "0", "any": "0"},
+	"create retain":         {"any size": "0", "any": "0"},
+	"set retain":            {"any size": "0", "any": "0"},
+}
+
+// plainValue passes a flag the plain form of what the user typed.
+type plainValue struct {
+	pflag.Value
+	plain  func(string) (string, error)
+	spoken map[string]string
+}
+
+func (v *plainValue) Set(s string) (err error) {
+	if value, ok := v.spoken[input.Word(s)]; ok {
+		s = value
+	}
+	if s, err = v.plain(s); err != nil {
+		return err
+	}
+	return v.Value.Set(s)
+}
+
+// readAllAsTyped applies readAsTyped to a command and to all below it.
+func readAllAsTyped(cmd *cobra.Command) {
+	readAsTyped(cmd.Name(), cmd.PersistentFlags())
+	readAsTyped(cmd.Name(), cmd.Flags())
+	for _, sub := range cmd.Commands() {
+		readAllAsTyped(sub)
+	}
+}
+
+func readAsTyped(command string, flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		plain := plainFormOf(f)
+		if _, done := f.Value.(*plainValue); done || plain == nil {
+			return
+		}
+		words := spoken[command+" "+f.Name]
+		if words == nil {
+			words = spoken[f.Name]
+		}
+		f.Value = &plainValue{f.Value, plain, words}
+		if f.DefValue == "0s" || f.DefValue == "[]" {
+			f.DefValue = "" // pflag hides these defaults only for its own types
+		}
+	})
+}
+
+// plainFormOf returns nil for a flag whose text must stay as it is.
+func plainFormOf(f *pflag.Flag) func(string) (string, error) {
+	kind := f.Value.Type()
+	plain := asText(func(s string) (string, error) { return s, nil })
+	switch {
+	case kind == "bool":
+		return asText(input.Bool)
+	case kind == "duration":
+		return asText(input.Duration)
+	case kind == "size":
+		return plain
+	case kind == "stringSlice":
+		return func(s string) (string, error) { return plainList(f.Name, s) }
+	case kind == "float64":
+		plain = asText(input.Float)
+	case strings.HasPrefix(kind, "int") && !strings.HasSuffix(kind, "Slice"):
+		plain = asText(func(s string) (int64, error) { return input.Int(s, 64) })
+	case strings.HasPrefix(kind, "uint") && !strings.HasSuffix(kind, "Slice"):
+		plain = asText(func(s string) (uint64, error) { return input.Uint(s, 64) })
+	case kind == "string" && slices.Contains(wordFlags, f.Name):
+		return func(s string) (string, error) { return input.Word(s), nil }
+	case kind == "string" && slices.Contains(addressFlags, f.Name):
+		return plainAddress
+	case kind == "stringArray" && f.Name == "id": // any id can be revoked, so a stray CR would go unnoticed
+		return func(s string) (string, error) { return input.Trim(s), nil }
+	default:
+		return nil
+	}
+	if !slices.Contains(sizeFlags, f.Name) {
+		return plain
+	}
+	return func(s string) (string, error) {
+		if text, err := plain(s); err == nil {
+			return text, nil
+		}
+		return asText(input.Size)(s)
+	}
+}
+
+func asText[T any](read func(string) (T, error)) func(string) (string, error) {
+	return func(s string) (string, error) {
+		v, err := read(s)
+		return fmt.Sprint(v), err
+	}
+}
+
+func plainAddress(s string) (string, error) {
+	if s = input.Trim(s); printable(s) != s || strings.Contains(s, " ") {
+		return "", errors.New("an address cannot contain spaces or control characters")
+	}
+	return s, nil
+}
+
+func plainList(flag, s string) (string, error) {
+	items := input.List(s)
+	for i, item := range items {
+		switch {
+		case item == "":
+			return "", errors.New("the list has an empty item")
+		case flag == "on" || flag == "gone" || flag == "ignore": // 'log info' prints nodes as NAME@ZONE
+			item, _, _ = strings.Cut(item, "@")
+		}
+		items[i] = `"` + strings.ReplaceAll(item, `"`, `""`) + `"` // pflag reads CSV
+	}
+	return strings.Join(items, ","), nil
+}
+
+// byteSize is a flag such as 4096, 64KiB or 1.5GB.
+type byteSize int64
+
+func (b *byteSize) Type() string { return "size" }
+
+func (b *byteSize) String() string {
+	if *b == 0 {
+		return "" // not given; the help of each flag names its default
+	}
+	return strings.ReplaceAll(input.FormatSize(int64(*b)), " ", "")
+}
+
+func (b *byteSize) Set(s string) error {
+	n, err := input.Size(s)
+	if err == nil {
+		*b = byteSize(n)
+	}
+	return err
+}
+
+// longDuration is a flag for a duration of at least a second. It prints whole days as such.
+type longDuration time.Duration
+
+func (d *longDuration) Type() string { return "duration" }
+
+func (d *longDuration) String() string {
+	switch v := time.Duration(*d); {
+	case v == 0:
+		return "" // not given; the help of each flag names its default
+	case v%day == 0:
+		return strconv.FormatInt(int64(v/day), 10) + "d"
+	}
+	return time.Duration(*d).String()
+}
+
+func (d *longDuration) Set(s string) error {
+	v, err := input.Duration(s)
+	if err != nil || v < time.Second {
+		return errors.New("a duration of at least 1s is needed, such as 30m, 12h or 90d")
+	}
+	*d = longDuration(v)
+	return nil
+}
+
+// moment is a flag that gives a time: directly, as a date in UTC, or as an age.
+type moment struct{ time.Time }
+
+func (m *moment) Type() string   { return "time" }
+func (m *moment) String() string { return orElse(m.IsZero(), "", stamp(m.Time)) }
+
+func (m *moment) Set(s string) (err error) {
+	var age longDuration
+	if s = input.Trim(s); age.Set(strings.TrimSuffix(s, " ago")) == nil {
+		m.Time = time.Now().Add(-time.Duration(age))
+		return nil
+	}
+	if m.Time, err = time.Parse(time.DateOnly, s); err == nil {
+		return nil
+	}
+	if m.Time, err = input.Time(s); err != nil && !strings.Contains(s, ":") {
+		return errors.New("write for example 2h, 7d, 2030-01-31 or 2030-01-31T14:00:00Z")
+	}
+	return err
+}

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// Every flag of every command follows the rules of its type, and takes its own output.
+func TestAllFlagsReadTypedValues(t *testing.T) {
+	typed := map[string][2]string{
+		"bool": {"Yes", "true"}, "duration": {"2 days", "48h0m0s|2d"}, "size": {"1.5 GB", "1.5GB"},
+		"int": {"0100", "100"}, "uint": {"0100", "100"}, "float": {" 010\r", "10"}, "stringSlice": {"a, b,", "[a,b]"},
+		"time": {"2030-01-31 13:00 Europe/Berlin", "2030-01-31T12:00:00Z"},
+	}
+	seen := map[string]bool{}
+	var visit func(cmd *cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		cmd.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
+			kind := strings.TrimRight(f.Value.Type(), "0123456789")
+			c, ok := typed[kind]
+			if !ok {
+				if kind != "string" && kind != "stringArray" && kind != "func" {
+					t.Errorf("%s --%s has the type %s, for which there is no rule", cmd.CommandPath(), f.Name, kind)
+				}
+				return
+			}
+			seen[kind] = true
+			err := f.Value.Set(c[0])
+			got := f.Value.String()
+			if err == nil && kind != "stringSlice" {
+				err = f.Value.Set(got)
+			}
+			if err != nil || got != f.Value.String() || !strings.Contains("|"+c[1]+"|", "|"+got+"|") {
+				t.Errorf("%s --%s %q: %s, then %s, %v", cmd.CommandPath(), f.Name, c[0], got, f.Value, err)
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit(newRoot())
+	if len(seen) != len(typed) {
+		t.Errorf("only these types were found: %v", seen)
+	}
+}
+
+func TestRollResumesAtAnyTime(t *testing.T) {
+	r := roller{command: "true {host}", wait: time.Minute}
+	if err := r.parse("2030-01-31T17:30:00+0530"); err != nil || stamp(r.since) != "2030-01-31T12:00:00Z" {
+		t.Errorf("since %v, %v", r.since, err)
+	}
+}

@@ -1,0 +1,194 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/localdir"
+)
+
+// A path, a store and a root each have two readings. The meant one has no quotes, comment or spaces
+// around it, and its ~ is the home directory. The literal one keeps all of that, and a release may
+// have put data there. The literal reading wins if it is in use, or else a node would start empty
+// under its old name. If both readings hold data, only the user can choose.
+
+// reading is a value both ways.
+type reading struct {
+	literal, meant string
+	from           source
+}
+
+// pathFlags name a path although their help does not call it `file` or `directory`.
+var pathFlags = []string{"cache", "dir", "out", "output", "prices", "read"}
+
+func isPath(f *pflag.Flag) bool {
+	kind, _ := pflag.UnquoteUsage(f)
+	return f.Value.Type() == "string" && (kind == "file" || kind == "directory" || slices.Contains(pathFlags, f.Name))
+}
+
+// signsOfData lists, by flag, the entries that show that a directory is in use.
+var signsOfData = map[string][]string{"dir": {"node.json", devStore, "n1"}, "ca": {caKeyFile}}
+
+// settlePath chooses between the readings of a path, and warns if it chooses the literal one.
+func settlePath(cmd *cobra.Command, flag string, r reading) (string, error) {
+	meant, err := input.Path(r.meant)
+	if err == nil && meant == r.literal || secretText.MatchString(r.literal) { // checkNoSecrets reports that
+		return r.literal, nil
+	}
+	if err == nil && r.from.rank == fromEnv && input.Unquote(r.literal) != r.meant {
+		err = errors.New("a variable cannot have a comment; remove it, or put quotes around a path that has '#' or ';'")
+	}
+	signs := signsOfData[flag]
+	inUse := func(path string) bool {
+		if signs == nil {
+			return exists(path)
+		}
+		return path != "" && slices.ContainsFunc(signs, func(name string) bool { return exists(path, name) })
+	}
+	switch {
+	case !inUse(r.literal) && err != nil:
+		return "", usagef("%s: %s", r.from.place, badValue(r.literal, err))
+	case !inUse(r.literal), err == nil && sameFile(r.literal, meant):
+		return meant, nil
+	case err == nil && signs != nil && inUse(meant):
+		return "", usagef("%s: both %q and %q hold data; nothing was changed. Give the full path of the right one, "+
+			"and move the other away", r.from.place, absolute(r.literal), absolute(meant))
+	}
+	warn(cmd, "%s: using %q, which is in use, although the value seems to mean %q; move it there while "+
+		"nothing uses it", r.from.place, absolute(r.literal), orElse(err == nil, meant, r.meant))
+	return r.literal, nil
+}
+
+func sameFile(a, b string) bool {
+	x, errA := os.Stat(a)
+	y, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(x, y)
+}
+
+func warn(cmd *cobra.Command, format string, args ...any) {
+	_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: %s\n", oneLine(fmt.Sprintf(format, args...)))
+}
+
+var pathArgument = regexp.MustCompile(`^\[?(DIR|FILE|PATH)\b`)
+
+// settleArguments settles, in place, the arguments that the usage line calls DIR, FILE or PATH.
+func settleArguments(cmd *cobra.Command, args []string) (err error) {
+	names := slices.DeleteFunc(strings.Fields(cmd.Use)[1:], func(s string) bool { return s == "...]" })
+	for i := 0; i < len(args) && len(names) > 0 && err == nil; i++ {
+		if name := pathArgument.FindStringSubmatch(names[min(i, len(names)-1)]); name != nil {
+			args[i], err = settlePath(cmd, "", reading{args[i], input.Unquote(args[i]), source{fromFlag, name[1]}})
+		}
+	}
+	return err
+}
+
+// clusterPlace is where the metadata of a cluster is.
+type clusterPlace struct{ store, root string }
+
+// settleCluster chooses between the readings of a store and a root. They count together, because
+// either can lead to another cluster.
+func settleCluster(cmd *cobra.Command, store, root reading) (clusterPlace, error) {
+	literal := clusterPlace{store.literal, root.literal}
+	meant := clusterPlace{store.meant, strings.Trim(root.meant, "/")}
+	if literal == meant || checkStoreURL(literal.store) != nil ||
+		literal.root != "" && objstore.CheckKey(literal.root) != nil {
+		return meant, nil
+	}
+	where := orElse(literal.store != meant.store, store.from.place, root.from.place)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	inLiteral, err := literal.holdsCluster(ctx)
+	inMeant := false
+	if inLiteral {
+		inMeant, err = meant.holdsCluster(ctx)
+	}
+	switch {
+	case err != nil:
+		return meant, fmt.Errorf("%s: cannot tell whether the cluster is at %v or at %v; remove the quotes, "+
+			"spaces or comment, or try again: %w", where, literal, meant, err)
+	case !inLiteral:
+		return meant, nil
+	case inMeant:
+		return meant, usagef("%s: both %v and %v hold a cluster; nothing was changed. For the second, remove the "+
+			"quotes, spaces or comment; for the first, put it in double quotes in the configuration file",
+			where, literal, meant)
+	}
+	warn(cmd, "%s: using %v, which holds the cluster, although the value seems to mean %v; to keep it without "+
+		"this warning, put it in double quotes in the configuration file", where, literal, meant)
+	return literal, nil
+}
+
+func (p clusterPlace) String() string {
+	store := orElse(strings.HasPrefix(p.store, "file:"), p.store, bareURL(p.store))
+	return fmt.Sprintf("store %q", store) + orElse(p.root != "", fmt.Sprintf(", root %q", p.root), "")
+}
+
+// holdsCluster changes nothing. A directory counts as soon as it is a store.
+func (p clusterPlace) holdsCluster(ctx context.Context) (bool, error) {
+	if u, err := url.Parse(p.store); err == nil && u.Scheme == "file" {
+		if there, err := localdir.Exists(u.Path); !there || p.root == "" {
+			return there, err
+		}
+	}
+	store, err := objstore.Open(ctx, p.store)
+	if err == nil {
+		defer func() { _ = store.Close() }() // it was only read
+		_, err = store.Head(ctx, strings.TrimPrefix(p.root+"/cluster.json", "/"))
+	}
+	if errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrInvalid) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// settle chooses the reading of every flag that has two. The configuration may be nil.
+func settle(cmd *cobra.Command, c *config) (err error) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if err != nil || f.Name == configName || f.Value.Type() != "string" {
+			return
+		}
+		switch r := c.readingOf(cmd, f); {
+		case isPath(f):
+			if r.meant, err = settlePath(cmd, f.Name, r); err == nil {
+				err = f.Value.Set(r.meant)
+			}
+		case strings.HasSuffix(f.Name, "audience") && r.literal != r.meant && r.from.rank != fromFlag &&
+			r.literal != f.DefValue && input.Trim(r.literal) != "":
+			// Tokens that are in use may carry the literal name, and nothing here can tell.
+			warn(cmd, "%s: the audience is %q; if you mean %q, write just that", r.from.place, r.literal, r.meant)
+			err = f.Value.Set(r.literal)
+		}
+	})
+	store, root := cmd.Flags().Lookup("store"), cmd.Flags().Lookup("root")
+	if err != nil || store == nil || root == nil {
+		return err
+	}
+	storeReading, rootReading := c.readingOf(cmd, store), c.readingOf(cmd, root)
+	if sourceOf(cmd, "nodes").rank > storeReading.from.rank || storeReading.meant == "" {
+		mark(root, literalMark, rootReading.literal) // only the nodes can tell; see connection.connect
+		return root.Value.Set(strings.Trim(rootReading.meant, "/"))
+	}
+	p, err := settleCluster(cmd, storeReading, rootReading)
+	return errors.Join(err, store.Value.Set(p.store), root.Value.Set(p.root))
+}
+
+// readingOf returns both readings of a flag that applySettings has filled in.
+func (c *config) readingOf(cmd *cobra.Command, f *pflag.Flag) reading {
+	value, from := f.Value.String(), sourceOf(cmd, f.Name)
+	if keyOf(f) == "" || from.rank == fromFlag {
+		return reading{value, input.Unquote(value), source{fromFlag, "--" + f.Name}}
+	}
+	return c.reading(keyOf(f), f.DefValue)
+}

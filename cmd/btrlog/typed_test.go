@@ -1,0 +1,184 @@
+package main_test
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/btrlog/btrlog"
+)
+
+func TestTypedValues(t *testing.T) {
+	t.Parallel()
+	nodes := strings.ReplaceAll(sharedNodes(t), ",", ", ")
+	log := func(stdin string, args ...string) string {
+		t.Helper()
+		return good(t, stdin, append([]string{"log", "--nodes", nodes}, args...)...)
+	}
+	const name = "typed-values"
+	log("", "create", name, "--on", "n1, n2@b, n3", "--durability", "Disk", "--positions=no", "--retain", "100GB",
+		"--retain-age", "7d", "--flush-age", "never", "--segment", "1.5 MiB")
+	deleteAfter(t, name)
+	info := log("", "info", name)
+	for _, want := range []string{"168h0m0s, 100 GB\n", " never\n", " 1.5 MiB\n"} {
+		if !strings.Contains(info, want) {
+			t.Errorf("'log info' lacks %q:\n%s", want, info)
+		}
+	}
+	got := log("", "set", name, "--retain", "any size", "--retain-age", "any age")
+	if !strings.Contains(got, "retains any age, any size") {
+		t.Errorf("'log set' says %q", got)
+	}
+	log("1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n11\n", "append", name)
+	if got := log("", "cat", "--lines", "--from", "010", "--to", "0xb", name); got != "10\n11\n" {
+		t.Errorf("from 010 to 0xb: %q", got)
+	}
+	if got := log("", "trim", "--before", "00000010", name); !strings.Contains(got, "1..9") {
+		t.Errorf("before 00000010: %q", got)
+	}
+}
+
+func TestOthersTextStaysText(t *testing.T) {
+	t.Parallel()
+	name := newLog(t)
+	const opener = "host\u202egnol"
+	client, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: shared.server.Addresses, Opener: opener,
+		Timeout: patience})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = client.Close() }()
+	if _, err := client.OpenWriter(t.Context(), name, btrlog.WriterOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	text, asJSON := good(t, "", onShared(t, "info", name)...), good(t, "", onShared(t, "info", "--json", name)...)
+	var d struct{ Opener string }
+	if err := json.Unmarshal([]byte(asJSON), &d); err != nil || d.Opener != opener ||
+		!strings.Contains(text, `host\u202egnol`) || strings.Contains(text+asJSON, "\u202e") {
+		t.Errorf("%+q\n%+q, %v", text, asJSON, err)
+	}
+	res := run(t, "", "node", "--store", storeURL(t), "--advertise", "a\x1b[2Jb")
+	if bad(t, res, 2, "--advertise", "control characters"); strings.Contains(res.err, "\x1b") {
+		t.Errorf("stderr %q", res.err)
+	}
+}
+
+func TestConfigAsPeopleSaveIt(t *testing.T) {
+	t.Parallel()
+	const clean = "# settings\ntimeout = 1h\nroot = prod\nnode.dir = /srv/my data\n"
+	wide, err := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+clean)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "conf")
+	want := good(t, "", "config", "show", "--config", writeFile(t, file, clean))
+	each := func(before, after string) string {
+		return "# settings\n" + strings.NewReplacer("= ", "= "+before, "\n", after+"\n").Replace(clean[11:])
+	}
+	for _, text := range []string{"\ufeff" + clean, string(wide), strings.ReplaceAll(clean, "\n", "\r"),
+		each("", "\r"), each("'", "'"), each(`"`, `" ; x`), each("“", "”"), each("\u00a0", " ; a note"),
+		";" + clean[1:]} {
+		if got := good(t, "", "config", "show", "--config", writeFile(t, file, text)); got != want {
+			t.Errorf("%q is shown as\n%s", text, got)
+		}
+	}
+}
+
+// typedNode runs nodes whose working directory and home are dir.
+type typedNode struct {
+	*testing.T
+	dir string
+}
+
+// start stops the node once it is ready. The result has its ready line, or its refusal.
+func (n typedNode) start(conf string, env ...string) result {
+	n.Helper()
+	cmd := command(n.Context(), "node", "--id", "n1", "--listen", "127.0.0.1:0", "--segment-file", "20MiB",
+		"--buffered", "--config", writeFile(n.T, filepath.Join(n.dir, "conf"), conf))
+	cmd.Dir, cmd.Env = n.dir, append(append(cmd.Env, "HOME="+n.dir), env...)
+	p := mustStart(n.T, cmd)
+	if _, err := p.firstLine(); err != nil {
+		return p.wait()
+	}
+	return p.end(syscall.SIGTERM)
+}
+
+func (n typedNode) rename(from, to string) {
+	n.Helper()
+	to = filepath.Join(n.dir, to)
+	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+		n.Fatal(err)
+	}
+	if err := os.Rename(filepath.Join(n.dir, from), to); err != nil {
+		n.Fatal(err)
+	}
+}
+
+// same demands that res comes from the same disk as first did.
+func (n typedNode) same(what string, first, res result, warns bool) {
+	n.Helper()
+	_, rest, _ := strings.Cut(first.out, "incarnation ")
+	incarnation, _, _ := strings.Cut(rest, ",")
+	if res.code != 0 || incarnation == "" || !strings.Contains(res.out, incarnation) ||
+		strings.Contains(res.err, "btrlog: warning: ") != warns {
+		n.Fatalf("%q: %+v; the first start: %+v", what, res, first)
+	}
+}
+
+func TestNodeFindsItsDirectory(t *testing.T) {
+	t.Parallel()
+	n := typedNode{t, t.TempDir()}
+	store, data := "store = file://"+n.dir+"/store\n", n.dir+"/data"
+	first := n.start(store + "node.dir = " + data)
+	for _, c := range []struct{ conf, env, literal string }{
+		{"node.dir = '" + data + "'", "", "'" + data + "'"},
+		{"node.dir = ~/data", "", "~/data"},
+		{"node.dir = " + data + " ; the disk", "", "data ; the disk"},
+		{"# settings\rnode.dir = " + data + "\r", "", "btrlog-node"},
+		{"", data + "\r", "data\r"},
+		{"", data + " ", "data "},
+	} {
+		start := func() result { return n.start(store+c.conf, "BTRLOG_NODE_DIR="+c.env) }
+		n.same(c.conf+c.env, first, start(), false)
+		n.rename("data", c.literal)
+		n.same(c.literal, first, start(), true)
+		writeFile(t, data+"/node.json", "{}")
+		bad(t, start(), 2, "both ", "hold data")
+		if err := os.RemoveAll(data); err != nil {
+			t.Fatal(err)
+		}
+		n.rename(c.literal, "data")
+	}
+	bad(t, n.start(store+"node.dir = $DATA/n1"), 2, "conf:2", "write the full path")
+	bad(t, n.start(store, "BTRLOG_NODE_DIR="+data+" # the disk"), 2, "BTRLOG_NODE_DIR", "cannot have a comment")
+}
+
+func TestNodeFindsItsCluster(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ typed, meant, literal string }{
+		{"store = URL ; shared", "store = URL", `store = "URL ; shared"`},
+		{"store = URL\nroot = 'prod'", "store = URL\nroot = prod/", "store = URL\nroot = \"'prod'\""},
+	} {
+		for _, literal := range []bool{false, true} {
+			n := typedNode{t, t.TempDir()}
+			start := func(conf string, env ...string) result {
+				return n.start(strings.Replace(conf, "URL", "file://"+n.dir+"/store", 1), env...)
+			}
+			used, other := c.meant, c.literal
+			if literal {
+				used, other = other, used
+			}
+			first := start(used)
+			n.same(c.typed, first, start(c.typed), literal)
+			if res := start(other, "BTRLOG_NODE_DIR=other"); res.code != 0 {
+				t.Fatalf("%q: %+v", other, res)
+			}
+			bad(t, start(c.typed), 2, "both ", "hold a cluster")
+		}
+	}
+}
