@@ -67,6 +67,10 @@ type Config struct {
 	// Opener identifies this client to operators, in LogInfo.Opener. It is limited to 256 bytes,
 	// without control characters. The default is the host name and the process ID.
 	Opener string
+	// Name applies if Opener is empty.
+	//
+	// Deprecated: Use Opener.
+	Name string
 	// Timeout limits each wait whose context has no deadline. Zero means 10 seconds.
 	Timeout time.Duration
 	// MaxDatagramBytes limits the size of the UDP packets that the client sends. Larger messages
@@ -147,6 +151,12 @@ type LogOptions struct {
 	// WriteQuorum is the number of nodes that must acknowledge a record to commit it. The default
 	// is a majority, for example 2 of 3.
 	WriteQuorum int
+	// N and Qw are other names for Replicas and WriteQuorum. [LogInfo.Options] has both, and you
+	// may change either before you pass it to [Client.Create].
+	//
+	// Deprecated: Use Replicas and WriteQuorum.
+	N, Qw    int
+	reported shape // see takeDeprecated
 	// Zones is the minimum number of zones that the nodes must span. Zero means no minimum. When
 	// the client chooses the nodes, it always uses as many zones as it can.
 	Zones int

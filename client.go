@@ -169,7 +169,7 @@ func (cfg *Config) check() error {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	if cfg.Opener == "" {
+	if cfg.takeDeprecated(); cfg.Opener == "" {
 		host, err := os.Hostname()
 		if err != nil {
 			host = "unknown host"

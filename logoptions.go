@@ -62,6 +62,7 @@ func logOptions(r meta.Options) LogOptions {
 	var o LogOptions
 	o.exchange(fromRecord, &r)
 	o.Survive = Profile(r.Survive.String())
+	o.fillDeprecated()
 	if o.FlushAge == 0 {
 		o.FlushAge = -1
 	}

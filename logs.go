@@ -29,6 +29,7 @@ func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo
 	}
 	ctx, done := c.callContext(ctx)
 	defer done()
+	o.takeDeprecated()
 	opts := o.options()
 	opts.KeyRing = c.config.Keys.id()
 	if err := c.checkNewLog(ctx, &o, &opts); err != nil {

@@ -30,6 +30,10 @@ type WriterOptions struct {
 	// WriteQuorum is the write quorum for the new set of nodes. Zero means the current quorum if
 	// the number of nodes stays the same, and a majority if that number changes.
 	WriteQuorum int
+	// Qw applies if WriteQuorum is zero.
+	//
+	// Deprecated: Use WriteQuorum.
+	Qw int
 	// WindowBytes limits the total size of uncommitted records. Zero means 16 MiB.
 	WindowBytes int
 	// RetainRecords and RetainBytes limit the writer's cache of committed records. The cache serves
@@ -100,6 +104,7 @@ func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (
 }
 
 func checkWriterOptions(op, name string, o *WriterOptions) error {
+	o.takeDeprecated()
 	if len(o.Nodes) > 0 && len(o.Replace) > 0 {
 		return invalid(op, name, "set Nodes or Replace, not both")
 	}
@@ -279,7 +284,7 @@ func (c *Client) target(
 		if err != nil {
 			return nil, nil, 0, err
 		}
-		l, err := placement.Choose(rec.ID, rec.Goal(), nodes)
+		l, err := placement.ChooseFirst(rec.ID, rec.Goal(), nodes)
 		if err != nil {
 			return nil, nil, 0, &Error{Kind: ErrUnavailable, Log: rec.Name, Retryable: true, Err: err}
 		}

@@ -101,6 +101,10 @@ type WriterInfo struct {
 	Nodes     []NodeInfo
 	// WriteQuorum is the number of nodes that must acknowledge a record to commit it.
 	WriteQuorum int
+	// Qw equals WriteQuorum.
+	//
+	// Deprecated: Use WriteQuorum.
+	Qw int
 	// Window is the maximum number of uncommitted records.
 	Window int
 	// Durability determines when the nodes acknowledge records.
@@ -188,6 +192,7 @@ func (w *Writer) Info() WriterInfo {
 		Committed:   LSN(w.machine.Committed()),
 		Nodes:       memberInfo(cfg.Ensemble),
 		WriteQuorum: cfg.Qw,
+		Qw:          cfg.Qw,
 		Window:      int(cfg.Settings.Window),
 		Durability:  Durability(w.metadata.Options.Durability),
 		Opened:      w.times,

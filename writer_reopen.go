@@ -8,13 +8,9 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// ReopenOptions selects the nodes for [Writer.Reopen]. The fields have the same meaning as in
-// [WriterOptions]. The zero value keeps the current nodes.
-type ReopenOptions struct {
-	Nodes       []string
-	Replace     map[string]string
-	WriteQuorum int
-}
+// ReopenOptions selects the nodes for [Writer.Reopen], which uses only the fields Nodes, Replace
+// and WriteQuorum, and refuses AcceptLoss. The zero value keeps the current nodes.
+type ReopenOptions = WriterOptions
 
 // Reopen moves an open writer to another set of nodes (P11). It acquires a new epoch, copies
 // missing records to the new nodes, and resends uncommitted records with their original LSNs.
@@ -31,7 +27,10 @@ type ReopenOptions struct {
 //   - [ErrFenced], [ErrNotFound] or [ErrClosed]: the writer has ended. See [Writer.Err].
 func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	const op = "reopen"
-	o := WriterOptions{Nodes: to.Nodes, Replace: to.Replace, WriteQuorum: to.WriteQuorum}
+	if to.AcceptLoss != nil {
+		return invalid(op, w.name, "AcceptLoss needs OpenWriter; a live writer has lost no records")
+	}
+	o := WriterOptions{Nodes: to.Nodes, Replace: to.Replace, WriteQuorum: to.WriteQuorum, Qw: to.Qw}
 	ctx, done := w.client.callContext(ctx)
 	defer done()
 	select {

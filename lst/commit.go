@@ -262,8 +262,8 @@ func (s *Store) newPending(room int) *pending {
 func (s *Store) tooLarge(bytes int64) bool {
 	// Assume the largest block size, so that the result does not change when the segment rolls. The
 	// header, the padding and the segment's last frame take one block each.
-	block := reservedBlock(int64(s.active.head.block), alignUp(s.options.SegmentBytes, fileSystemBlock))
-	return bytes+linkRoom > s.options.SegmentBytes&^(block-1)-max(3*block, 2*headerBytes)
+	block := reservedBlock(int64(s.active.head.block), alignUp(s.options.largestSegment, fileSystemBlock))
+	return bytes+linkRoom > s.options.largestSegment&^(block-1)-max(3*block, 2*headerBytes)
 }
 
 // room returns the free space in the active segment. Frames and their padding must fit into it.
@@ -279,7 +279,7 @@ func (s *Store) room() int64 { return s.active.size - s.nextOffset }
 func (s *Store) makeRoom(need int64, class roomClass) error {
 	if s.tooLarge(need) {
 		return fmt.Errorf("%w: batch of %d bytes does not fit into a segment of %d",
-			ErrTooLarge, need, s.options.SegmentBytes)
+			ErrTooLarge, need, s.options.largestSegment)
 	}
 	if class >= roomReserve {
 		if err := s.overBudget(0, class); err != nil {
@@ -291,6 +291,8 @@ func (s *Store) makeRoom(need int64, class roomClass) error {
 	want := need + linkRoom + int64(s.active.head.block)
 	if want > s.room() {
 		s.needRoom = max(s.needRoom, want+4*int64(max(s.active.head.block, headerBytes)))
+		// If the budget has no room for a large segment, smaller batches must not wait for one.
+		defer func() { s.needRoom = min(s.needRoom, s.options.SegmentBytes) }()
 	}
 	if want <= s.room() {
 		if s.spare != nil || s.adoptingSpare || want+s.keepFree(class) <= s.roomSoon() {

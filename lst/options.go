@@ -63,7 +63,8 @@ type Options struct {
 	Mode Mode
 	// SegmentBytes is the maximum size of a segment file. It must be at least 32 KiB, at least
 	// eight device blocks, and less than 4 GiB. 0 means 64 MiB, or an eighth of DiskBudgetBytes if
-	// that is less. A batch must fit into one segment.
+	// that is less. A batch must fit into one segment. With 0, a larger batch gets a segment of its
+	// own size, up to 64 MiB or half of the budget (a third with DropOldest).
 	SegmentBytes int64
 	// MinSegmentBytes is the size of the first segment file. 0 means 1 MiB, or SegmentBytes if that
 	// is less. Later segments grow with the amount of stored data, up to SegmentBytes. If
@@ -129,6 +130,8 @@ type Options struct {
 	// lazyInline enables lazy loading of the snapshot in Inline mode. Without it, Open loads
 	// everything and reports all damage.
 	lazyInline bool
+	// largestSegment is the size up to which a segment may grow for one batch.
+	largestSegment int64
 	// Random fills p with random bytes for store ids and file salts; nil means
 	// crypto/rand.
 	Random func(p []byte)
@@ -143,8 +146,10 @@ func (o Options) withDefaults() (Options, error) {
 		if o.DiskBudgetBytes > 0 { // the budget is enforced in whole segments
 			part := o.DiskBudgetBytes / budgetSegments / sizeUnit * sizeUnit
 			o.SegmentBytes = min(defaultSegmentBytes, max(part, minBudgetSegment))
+			o.largestSegment = o.largestInBudget()
 		}
 	}
+	o.largestSegment = max(o.largestSegment, o.SegmentBytes)
 	if o.SegmentBytes < minSegmentBytes || o.SegmentBytes > maxSegmentBytes {
 		return o, fmt.Errorf("%w: SegmentBytes %d is not between %d and %d",
 			ErrInvalid, o.SegmentBytes, minSegmentBytes, int64(maxSegmentBytes))

@@ -20,16 +20,28 @@ const (
 // grows reports whether segments have different sizes.
 func (o *Options) grows() bool { return o.MinSegmentBytes < o.SegmentBytes }
 
+// largestInBudget returns the largest segment that leaves the store room to free space.
+func (o *Options) largestInBudget() int64 {
+	part := o.DiskBudgetBytes / 2
+	if o.DropOldest {
+		part = o.DiskBudgetBytes / 3
+	}
+	return min(defaultSegmentBytes, part/sizeUnit*sizeUnit)
+}
+
 // nextSize returns the size of the segment that is created next. Caller holds mu.
 func (s *Store) nextSize() int64 {
 	if !s.options.grows() {
-		return s.options.SegmentBytes
+		return s.leastSize()
 	}
 	return max(s.leastSize(), min(alignUp(s.index.bytes/payloadPart, sizeUnit), s.options.SegmentBytes))
 }
 
 // leastSize returns the minimum size of the next segment. Caller holds mu.
 func (s *Store) leastSize() int64 {
+	if s.needRoom > s.options.SegmentBytes {
+		return min(alignUp(s.needRoom, sizeUnit), s.options.largestSegment)
+	}
 	if !s.options.grows() {
 		return s.options.SegmentBytes
 	}

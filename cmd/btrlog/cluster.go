@@ -24,7 +24,8 @@ import (
 )
 
 const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
-node that does not reply within the timeout is reported as unresponsive.
+node that does not reply within the timeout is reported as unresponsive. A node whose
+wire version is too old is reported as unhealthy, and its copies do not count.
 
 A summary says how many nodes or zones may fail at once without losing data, and how many
 without stopping appends. The weakest log decides, and nodes of one host count as one.
@@ -190,7 +191,7 @@ func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog
 			continue
 		}
 		wg.Go(func() {
-			s := new(node.Status)
+			s := &node.Status{Identity: node.Identity{ListingLagMS: notSent}}
 			err := l.getJSON(ctx, r.Address, node.StatusPath+rep.query, s)
 			if err == nil {
 				clusters[i] = s.Cluster
@@ -240,6 +241,10 @@ func (l *login) getJSON(ctx context.Context, address, path string, v any) error 
 	return nil
 }
 
+// notSent stands in Identity.ListingLagMS if the reply lacks that key. Only the nodes of wire
+// version 1 do not send it, and their status has no other sign of their version.
+const notSent = -1
+
 // setStatus fills in the report from a node's reply.
 func (r *nodeReport) setStatus(s *node.Status) {
 	if string(s.Node) != r.Name || s.Incarnation != r.Incarnation {
@@ -247,8 +252,12 @@ func (r *nodeReport) setStatus(s *node.Status) {
 		return
 	}
 	r.Answers, r.Shards, r.Budget, r.FlushError = true, s.Shards, s.DiskBudget, s.Flush.LastError
-	r.status = s
 	r.setVersion(&s.Identity)
+	if s.ListingLagMS == notSent { // its copies protect no log, so its status does not count
+		r.Problem = "it speaks wire version 1, so this release cannot exchange records with it; upgrade it"
+		return
+	}
+	r.status = s
 	r.nodeSecurity = securityOf(s)
 	if at := s.Flush.LastErrorAt; at != nil {
 		r.FlushAgo = time.Since(*at).Milliseconds()
@@ -358,9 +367,10 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 	rows := [][]string{{"NODE", "ZONE", "ADDRESS", "STATE", "ANSWERS", "VERSION", "SHARDS", "LOGS", "DISK", "BUDGET",
 		"UNARCHIVED"}}
 	for _, n := range rep.Nodes {
-		row := []string{n.Name, orDash(n.Zone), n.Address, n.State, "no", "-", fmt.Sprint(n.Shards), "-", "-", "-", "-"}
+		address := printable(n.Address)
+		row := []string{n.Name, orDash(n.Zone), address, n.State, "no", "-", fmt.Sprint(n.Shards), "-", "-", "-", "-"}
 		if n.Answers {
-			row = []string{n.Name, orDash(n.Zone), n.Address, n.State, "yes", n.Version, fmt.Sprint(n.Shards),
+			row = []string{n.Name, orDash(n.Zone), address, n.State, "yes", n.Version, fmt.Sprint(n.Shards),
 				fmt.Sprint(n.Logs), humanBytes(n.Disk),
 				orElse(n.Budget > 0, humanBytes(n.Budget), "the disk"), humanBytes(int64(n.Unarchived))}
 		}
@@ -396,7 +406,7 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 		fmt.Fprintf(&b, "%s, %d under-protected, %s at risk\n", plural(int64(rep.Logs), "log"), len(rep.Under),
 			humanBytes(int64(rep.AtRisk)))
 	}
-	if _, err := io.WriteString(w, b.String()); err != nil || len(rep.Under) == 0 {
+	if _, err := io.WriteString(escaping{w}, b.String()); err != nil || len(rep.Under) == 0 {
 		return err
 	}
 	return rep.printUnder(w, all)

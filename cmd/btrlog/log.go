@@ -297,8 +297,8 @@ type description struct {
 	Protection *survey.Log `json:"protection,omitempty"`
 }
 
-// optionKeys is btrlog.LogOptions with JSON keys. The conversion in describe stops compiling if an
-// option is missing here.
+// optionKeys is btrlog.LogOptions with JSON keys. TestEveryOptionHasAKey fails if an option is
+// missing here.
 type optionKeys struct {
 	Survive      btrlog.Profile    `json:"survive,omitempty"`
 	Replicas     int               `json:"n"`
@@ -312,6 +312,11 @@ type optionKeys struct {
 	RetainAge    time.Duration     `json:"-"`
 	RetainBytes  int64             `json:"retain_bytes"`
 	Positions    bool              `json:"positions"`
+}
+
+func keysOf(o btrlog.LogOptions) optionKeys {
+	return optionKeys{o.Survive, o.Replicas, o.WriteQuorum, o.Zones, o.Nodes, o.SegmentBytes, o.Window, o.Durability,
+		o.FlushAge, o.RetainAge, o.RetainBytes, o.Positions}
 }
 
 type member struct {
@@ -365,7 +370,7 @@ func describe(i btrlog.LogInfo) description {
 		TrimBefore: i.TrimBefore,
 		Nodes:      membersOf(i.Nodes),
 		KeyRing:    i.KeyRing,
-		optionKeys: optionKeys(o),
+		optionKeys: keysOf(o),
 		FlushAge:   o.FlushAge.Milliseconds(),
 		RetainAge:  o.RetainAge.Milliseconds(),
 		History:    []epochStart{},

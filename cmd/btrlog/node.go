@@ -86,6 +86,7 @@ func nodeCommand() *cobra.Command {
 		"(environment: "+envStore+"); required")
 	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
 	healFlags(f, &o.cfg)
+	engineFlag(f)
 	o.security.flags(cmd, &o.cfg)
 	storageFlags(cmd, &o.cfg.Buffered, &o.segment)
 	f.Var(&o.budget, "disk-budget", "limit on the total size of segment files, such as 100GiB; "+

@@ -4,10 +4,13 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -241,5 +244,32 @@ func TestNodeGarbage(t *testing.T) {
 	})
 	if res := p.end(syscall.SIGTERM); res.code != 0 {
 		t.Errorf("the node ended with code %d, stderr %q", res.code, res.err)
+	}
+}
+
+// The deprecated flag, key, metrics and status keys of the engine.
+func TestNodeKeepsEngineNames(t *testing.T) {
+	t.Parallel()
+	conf := writeFile(t, filepath.Join(t.TempDir(), "conf"), "node.engine = uring\n")
+	if value, _ := shown(t, nil, "node.engine", "--config", conf); value != "uring" {
+		t.Errorf("node.engine is %q", value)
+	}
+	bad(t, run(t, "", "node", "--engine", "steam"), 2, "auto, plain or uring")
+	_, address := nodeProcess(t, "n1", t.TempDir(), storeURL(t), "--config", conf, "--engine", "auto")
+	for path, names := range map[string][]string{
+		"/metrics": {"btrlog_node_ring_submissions_total{", `engine="plain"`, `call="enter"`},
+		"/status":  {`"Enters"`, `"Submissions"`, `"WriteCalls"`},
+	} {
+		eventually(t, fmt.Sprint(path, " has ", names), func() bool {
+			resp, err := http.Get("http://" + address + path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = resp.Body.Close() }()
+			text, err := io.ReadAll(resp.Body)
+			return err == nil && !slices.ContainsFunc(names, func(s string) bool {
+				return !strings.Contains(string(text), s)
+			})
+		})
 	}
 }

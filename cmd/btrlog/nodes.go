@@ -109,8 +109,8 @@ func printNodes(w io.Writer, asJSON bool, list []nodeJSON) error {
 	rows := [][]string{{"NAME", "ZONE", "ADDRESS", "STATE", "SHARDS", "INCARNATION", "AUTH"}}
 	var notes string
 	for _, n := range list {
-		rows = append(rows, []string{n.Name, orDash(n.Zone), n.UDP, n.State, fmt.Sprint(n.Shards), n.Incarnation,
-			orDash(printable(string(n.Auth)))})
+		rows = append(rows, []string{n.Name, orDash(n.Zone), printable(n.UDP), n.State, fmt.Sprint(n.Shards),
+			n.Incarnation, orDash(printable(string(n.Auth)))})
 		for _, note := range n.notes() {
 			notes += n.Name + ": " + note + "\n"
 		}
@@ -118,6 +118,6 @@ func printNodes(w io.Writer, asJSON bool, list []nodeJSON) error {
 	if err := printRows(w, rows); err != nil {
 		return err
 	}
-	_, err := io.WriteString(w, notes)
+	_, err := io.WriteString(escaping{w}, notes)
 	return err
 }

@@ -51,7 +51,8 @@ func TestPGRefusesPasswordsInArguments(t *testing.T) {
 }
 
 func TestPGChecksArgumentsBeforeConnecting(t *testing.T) {
-	wantPGUsageError(t, "use UTC or a numeric offset", "restore", t.TempDir(), "--to=2020-01-31 12:00 CET")
+	wantPGUsageError(t, "use UTC, an offset", "restore", t.TempDir(), "--to=2020-01-31 12:00 CET")
+	wantPGUsageError(t, "is in the future", "restore", t.TempDir(), "--to=2999-01-31 12:00 Europe/Berlin")
 	wantPGUsageError(t, "role name", "init", "--role=a b")
 	wantPGUsageError(t, "slot name", "doctor", "--slot=A")
 	wantPGUsageError(t, "port", "status", "port=x")

@@ -50,7 +50,7 @@ func TestSizes(t *testing.T) {
 			}
 		}
 	}
-	for _, s := range []string{"", "x", "MiB", "-1", "1.5MiB", "1MB", "1mib", "8EiB", "99999999999999999999"} {
+	for _, s := range []string{"", "x", "MiB", "-1", "1,5MiB", "1M", "1.5", "8EiB", "99999999999999999999"} {
 		var b byteSize
 		if err := b.Set(s); err == nil {
 			t.Errorf("size %q is taken for %d", s, b)

@@ -72,3 +72,15 @@ func (c *Catalog) UpdatePolicy(ctx context.Context, update func(*auth.Policy) er
 	})
 	return v.Record, err
 }
+
+// CreatePolicy writes an empty policy, unless the cluster has one. Errors: those of UpdatePolicy.
+func (c *Catalog) CreatePolicy(ctx context.Context) error {
+	w := operation{op: "create", object: "access policy"}
+	_, err := swap(ctx, c, w, c.cfg.Root+policyName, nil, func(old *PolicyRecord) (*PolicyRecord, error) {
+		if old != nil {
+			return nil, nil
+		}
+		return new(PolicyRecord), nil
+	})
+	return err
+}

@@ -199,11 +199,16 @@ func (d *directory) write() error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(d.path, identityName)
+	return d.writeFile(identityName, append(body, '\n'))
+}
+
+// writeFile replaces a file atomically and durably.
+func (d *directory) writeFile(name string, body []byte) error {
+	path := filepath.Join(d.path, name)
 	temp := path + ".tmp"
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err == nil {
-		_, err = f.Write(append(body, '\n'))
+		_, err = f.Write(body)
 		// Sync before renaming. Otherwise a power cut could leave an empty node.json, and the
 		// directory would have no owner.
 		err = errors.Join(err, f.Sync(), f.Close())

@@ -20,8 +20,9 @@ import (
 // The metrics of a node. docs/METRICS.md is written from this table.
 var (
 	mInfo = gauge("btrlog_node_info", "1",
-		"Always 1. The labels give the node's identity, disk write mode and release.", "node",
-		"incarnation", "cluster", "zone", "durability", "version")
+		"Always 1. The labels give the node's identity, disk write mode and release. "+
+			"The label engine is deprecated, and always plain.", "node",
+		"incarnation", "cluster", "zone", "durability", "version", "engine")
 	mUp        = gauge("btrlog_node_uptime_seconds", "seconds", "Time since the node started.")
 	mLive      = gauge("btrlog_node_healthy", "1", "1 if /healthz reports ok.")
 	mRdy       = gauge("btrlog_node_ready", "1", "1 if /readyz reports ok.")
@@ -120,7 +121,8 @@ var (
 	mDatagrams = counter("btrlog_node_datagrams_total", "datagrams",
 		"UDP datagrams received, sent or dropped. Drops are counted by reason.", "shard", "event")
 	mCalls = counter("btrlog_node_system_calls_total", "calls", "System calls by the shard's thread: poll, "+
-		"receive, send and write. Each commit counts as one write.", "shard", "call")
+		"receive, send and write. Each commit counts as one write. The call enter is deprecated, and always 0.",
+		"shard", "call")
 	mPerAppend = gauge("btrlog_node_system_calls_per_append", "calls", "Average system calls per append request "+
 		"since startup, including calls made while idle. Before the first append, this is the total number of calls.",
 		"shard")
@@ -148,7 +150,7 @@ var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShr
 	mLogs, mDamaged, mRepaired, mHeld, mUncommitted, mLag, mUnarchived, mUnarchBytes, mFlushLag, mInbox, mInboxBytes,
 	mWaiting, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHTTP, mHTTPBytes,
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
-	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mPerAppend, mForwarded, mLost,
+	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mSubmitted, mPerAppend, mForwarded, mLost,
 	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs,
 	healDescs, zoneDescs, protectionDescs)
 
@@ -183,7 +185,7 @@ func (n *Node) Metrics() []ours.Family {
 		return l.Families()
 	}
 	l.Add(mInfo, 1, string(n.cfg.ID), n.dir.inc.String(), n.cluster.String(), n.cfg.Zone, n.cfg.durability(),
-		release.Version)
+		release.Version, plainEngine)
 	n.addFlushMetrics(&l)
 	g := n.collector.status()
 	l.Add(mCollected, float64(g.Deleted), "deleted")
@@ -363,6 +365,7 @@ func (p *shardSample) addMetrics(l *ours.List, name string) {
 	} {
 		l.Add(mCalls, float64(k.n), name, k.call)
 	}
+	addDeprecatedMetrics(l, name)
 	l.Add(mCommits, float64(c.ForcedCommits), name, durabilities[0])
 	l.Add(mCommits, float64(c.Commits-c.ForcedCommits), name, durabilities[1])
 	l.Add(mLogs, float64(m.Active), name, "active")

@@ -195,6 +195,11 @@ func (n *Node) start(ctx, background context.Context) error {
 	defer cancel()
 	// Set a phase before serving HTTP, because a node without a phase counts as started.
 	n.enter("waiting for the object store")
+	if n.security.inherited {
+		if err := n.checkInherited(joining); err != nil {
+			return err
+		}
+	}
 	// Bind the sockets first. HTTP can then report the startup's progress, and datagrams that
 	// arrive before the threads run are not lost.
 	if err := n.listen(); err != nil {

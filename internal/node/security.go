@@ -61,10 +61,11 @@ const (
 
 // security holds a node's credentials, policy and sessions.
 type security struct {
-	mode     AuthMode
-	files    *auth.Files // nil without credentials; all fields below are then unused
-	audit    *audit.Log
-	verified atomic.Pointer[auth.Material] // the last version that passed checkOwnCertificate
+	mode      AuthMode
+	inherited bool        // the mode is AuthInsecure without Config.Insecure; see security_inherited.go
+	files     *auth.Files // nil without credentials; all fields below are then unused
+	audit     *audit.Log
+	verified  atomic.Pointer[auth.Material] // the last version that passed checkOwnCertificate
 
 	policy   atomic.Pointer[meta.PolicyRecord] // nil until the node has joined its cluster
 	policyAt atomic.Int64                      // when the policy was last read, by Node.clock
@@ -91,6 +92,8 @@ func (s *security) loadCredentials(cfg *Config, listen *net.UDPAddr) (err error)
 			s.mode = AuthInsecure
 		case listen.IP.IsLoopback():
 			s.mode = AuthLoopback
+		case mayInherit(cfg.Dir):
+			s.mode, s.inherited = AuthInsecure, true
 		default:
 			return fmt.Errorf("node: refusing to listen on %s: %w", cfg.Listen, ErrNoCredentials)
 		}
@@ -153,6 +156,9 @@ func (n *Node) startSecurity(ctx context.Context) (err error) {
 	}
 	if s.audit, err = audit.Open(path, audit.FileBytes); err == nil {
 		err = n.readPolicy(ctx)
+	}
+	if err == nil {
+		err = n.endInheritance(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("node: %w", err)

@@ -37,6 +37,30 @@ func Choose(log protocol.LogID, g Goal, nodes []Node) (Layout, error) {
 	return Improve(log, g, Layout{arrange(log, g, g.N, nil, all), g.Qw}, nodes), nil
 }
 
+// ChooseFirst is [Choose] for the first open of an existing log. If it must, it counts the nodes
+// without a zone as one more zone. Release 0.1.0 creates logs by that rule, and they must open.
+// Check reports that such a layout misses the goal.
+func ChooseFirst(log protocol.LogID, g Goal, nodes []Node) (Layout, error) {
+	l, err := Choose(log, g, nodes)
+	if err == nil || g.Survive != protocol.NoProfile {
+		return l, err
+	}
+	const none = " " // no zone has this name
+	nodes = slices.Clone(nodes)
+	for i := range nodes {
+		nodes[i].Zone = cmp.Or(nodes[i].Zone, none)
+	}
+	if l, _ = Choose(log, g, nodes); l.Ensemble == nil {
+		return l, err // it names the nodes without a zone
+	}
+	for i, m := range l.Ensemble {
+		if m.Zone == none {
+			l.Ensemble[i].Zone = ""
+		}
+	}
+	return l, nil
+}
+
 // Improve returns the layout that is closest to the goal with the given nodes. It changes as little
 // as it can, and returns the current layout if it finds nothing better. The result may still miss
 // the goal: while a zone is dark, a second copy in another zone is better than none.
@@ -118,7 +142,7 @@ func candidates(log protocol.LogID, g Goal, current protocol.Ensemble, nodes []N
 		}
 	}
 	for _, n := range nodes {
-		if n.Condition == Up && current.Index(n.Incarnation) < 0 && (n.Zone != "" || g.Zones == 0) &&
+		if n.Condition == Up && current.Index(n.Incarnation) < 0 && (n.Zone != "" || !g.needsZones()) &&
 			!waitsForOldDisk(n, current, nodes) {
 			out = append(out, candidate{n, false, slices.Contains(heirs, n.Node), score(log, n.Node, n.Weight)})
 		}
@@ -162,7 +186,7 @@ func (g Goal) breaks(c Node, picked []Node, n int) (harm int) {
 	} else if sameZone > 0 && g.Zones-len(zones) >= n-len(picked) {
 		harm = 1 // the remaining places are needed for other zones
 	}
-	return harm + count(c.Zone == "" && g.Zones > 0)
+	return harm + count(c.Zone == "" && g.needsZones())
 }
 
 // shares counts the picked nodes that are in c's zone, and those on c's host.

@@ -73,6 +73,9 @@ func (g Goal) String() string {
 	return fmt.Sprintf("%d/%d", g.N, g.Qw)
 }
 
+// needsZones reports whether the nodes must know their zones. Any nodes are in at least one.
+func (g Goal) needsZones() bool { return g.Zones > 1 }
+
 // perZone returns how many nodes one zone may hold.
 func (g Goal) perZone() int {
 	if g.Survive == protocol.NoProfile || g.Zones == 0 {
@@ -124,7 +127,7 @@ func Check(g Goal, e protocol.Ensemble, qw int, nodes []Node) error {
 	}
 	zones, hosts := map[string][]string{}, map[string]protocol.NodeID{}
 	for _, m := range e {
-		if m.Zone == "" && g.Zones > 0 {
+		if m.Zone == "" && g.needsZones() {
 			return fmt.Errorf("%s needs zones, and node %s is in none: start it with --zone", g, m.Node)
 		}
 		zones[m.Zone] = append(zones[m.Zone], string(m.Node))
@@ -165,7 +168,7 @@ func Possible(g Goal, nodes []Node) error {
 			inactive = append(inactive, string(n.Node)+" (draining)")
 		case n.Condition == Gone:
 			inactive = append(inactive, string(n.Node)+" (retired)")
-		case n.Zone == "" && g.Zones > 0:
+		case n.Zone == "" && g.needsZones():
 			zoneless = append(zoneless, string(n.Node))
 		default:
 			n.Condition = Up

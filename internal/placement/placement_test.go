@@ -203,3 +203,31 @@ func TestBalanceOfZipfSizedLogs(t *testing.T) {
 		}
 	}
 }
+
+// Release 0.1.0 counts the nodes without a zone as one zone, and its logs must open.
+func TestLogsOnNodesWithoutZones(t *testing.T) {
+	for zones, text := range map[int]string{1: "x1 x2 x3 x4", 2: "a1 x1 x2 x3", 3: "a1 b1 x1 x2"} {
+		g, nodes := Goal{N: 3, Qw: 2, Zones: zones}, cluster(text)
+		for log := range protocol.LogID(20) {
+			l, err := ChooseFirst(log, g, nodes)
+			spanned := map[string]bool{}
+			for _, m := range l.Ensemble {
+				spanned[m.Zone] = true
+			}
+			if err != nil || len(l.Ensemble) != 3 || len(spanned) != zones || !spanned[""] {
+				t.Fatalf("%d zones on %s: %v, %v", zones, text, l, err)
+			}
+		}
+		if err := Possible(g, nodes); (err == nil) != (zones == 1) {
+			t.Errorf("a new log with %d zones on %s: %v", zones, text, err)
+		}
+	}
+	if l, err := ChooseFirst(1, Goal{N: 3, Qw: 2, Zones: 2}, cluster("x1 x2 x3")); err == nil {
+		t.Errorf("two zones on none: %v", l)
+	}
+	nodes := cluster("x1:dead x2 x3 x4")
+	l := Improve(1, Goal{N: 3, Qw: 2, Zones: 1}, layout(nodes, "x1 x2 x3", 2), nodes)
+	if !l.Equal(layout(nodes, "x2 x3 x4", 2)) {
+		t.Errorf("a dead node is replaced by %v", l)
+	}
+}

@@ -1,0 +1,40 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+
+	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/internal/input"
+)
+
+// This file keeps deprecated flags and JSON keys working.
+
+// engine is the value of --engine. Every engine means plain system calls.
+type engine string
+
+func engineFlag(f *pflag.FlagSet) {
+	e := engine("auto")
+	f.Var(&e, "engine", "deprecated, and without effect: auto, plain or uring")
+}
+
+func (e *engine) Type() string   { return "string" }
+func (e *engine) String() string { return string(*e) }
+
+func (e *engine) Set(s string) error {
+	if s = input.Word(s); s != "auto" && s != "plain" && s != "uring" {
+		return errors.New("auto, plain or uring is needed")
+	}
+	*e = engine(s)
+	return nil
+}
+
+// MarshalJSON repeats the ranges under the deprecated key "stretches".
+func (d archivedLog) MarshalJSON() ([]byte, error) {
+	type fields archivedLog
+	return json.Marshal(struct {
+		fields
+		Stretches []archivedRange `json:"stretches,omitempty"`
+	}{fields(d), d.Ranges})
+}
