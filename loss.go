@@ -149,13 +149,24 @@ func (call *openCall) queryArchive(ctx context.Context, listAfter *protocol.LSN,
 			Status:      protocol.StatusUnavailable,
 		}
 		if err == nil {
-			archive.Answer(ctx, a.Reader(call.id).Scan, read, reply)
+			err = archive.Answer(ctx, a.Reader(call.id).Scan, read, reply)
 		}
 		call.mu.Lock()
+		if ctx.Err() == nil {
+			call.unread = err
+		}
 		call.opener.Handle(call.client.now(), reply)
 		call.mu.Unlock()
 	}
 	call.advanceAndSend()
+}
+
+// lacks describes what the open is waiting for. Callers hold mu.
+func (call *openCall) lacks() string {
+	if call.unread != nil {
+		return fmt.Sprintf("%s; cannot read the archive: %v", call.opener.Lacks(), call.unread)
+	}
+	return call.opener.Lacks()
 }
 
 // reportWaiting calls AcceptLoss.Waiting if the reason for the wait has changed.
@@ -165,7 +176,7 @@ func (call *openCall) reportWaiting() {
 	}
 	call.mu.Lock()
 	defer call.mu.Unlock()
-	if what := call.opener.Lacks(); what != call.reported && call.opener.Err() == nil && call.opener.Result() == nil {
+	if what := call.lacks(); what != call.reported && call.opener.Err() == nil && call.opener.Result() == nil {
 		call.reported = what
 		call.consent.Waiting(what)
 	}

@@ -367,6 +367,7 @@ type openCall struct {
 	abstained abstentions
 	consent   *AcceptLoss // may be nil
 	reported  string      // the last argument of consent.Waiting
+	unread    error       // why the last read of the archive gave no answer
 	released  bool        // the call has ended and must send nothing more
 }
 
@@ -536,7 +537,7 @@ func (call *openCall) explain(ctx context.Context, err error) error {
 		return e
 	}
 	if errors.Is(err, protocol.ErrUnavailable) {
-		e.Err = &rewordedError{fmt.Sprintf("%s, in stage %q", call.opener.Lacks(), call.opener.FailedIn()), err}
+		e.Err = &rewordedError{fmt.Sprintf("%s, in stage %q", call.lacks(), call.opener.FailedIn()), err}
 	}
 	for _, m := range call.members {
 		if call.replied[m.Incarnation] {

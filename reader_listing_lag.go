@@ -48,7 +48,7 @@ func (r *Reader) coldMiss(err error, x protocol.LSN, lagPassed bool, before *col
 	switch {
 	case errors.As(err, &out.NotFoundError):
 		return out
-	case errors.As(err, &unreadable) && errors.Is(err, archive.ErrDamaged) && !errors.Is(err, archive.ErrTooNew):
+	case errors.As(err, &unreadable) && archive.Lost(err):
 		out.NotFoundError = &archive.NotFoundError{Log: r.id, LSN: x, Next: unreadable.Next, Cause: unreadable}
 		return out
 	}

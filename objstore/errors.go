@@ -9,7 +9,7 @@ import (
 // Error kinds. Each kind calls for a different reaction from the caller. Test for them with
 // errors.Is.
 var (
-	// ErrNotFound means that the object does not exist (404).
+	// ErrNotFound means that the store itself says that the object does not exist.
 	ErrNotFound = errors.New("object not found")
 	// ErrPrecondition means that the condition failed and the request was not applied (412). If an
 	// earlier attempt had an unknown outcome, the condition may have failed because that attempt
@@ -27,13 +27,13 @@ var (
 	// ErrDamaged means that the object exists but is corrupt. Retrying does not help. Restore the
 	// object or read another copy.
 	ErrDamaged = errors.New("object damaged")
-	// ErrInvalid means that the key, metadata, range or limit is malformed. Fix the calling
-	// program.
+	// ErrInvalid means that the key, metadata, range or limit is malformed, or that the store
+	// rejects a write as malformed. It proves nothing about the object.
 	ErrInvalid = errors.New("invalid argument")
 	// ErrTooLarge means that the body or object exceeds a limit. Fix the calling program.
 	ErrTooLarge = errors.New("too large")
-	// ErrDenied means that access was refused (401, 403) or the bucket is missing. Notify the
-	// operator.
+	// ErrDenied means that access was refused (401, 403), that the bucket or its encryption key is
+	// missing, or that the store rejects a valid read. Notify the operator.
 	ErrDenied = errors.New("access denied")
 )
 
@@ -65,6 +65,29 @@ func (e *Error) Unwrap() []error {
 // Retryable reports whether the same request can safely be sent again after a pause.
 func Retryable(err error) bool {
 	return errors.Is(err, ErrConflict) || errors.Is(err, ErrUnavailable)
+}
+
+// Lost reports whether the error of a read proves that the object is missing or damaged. After any
+// other error the object may be intact, and nothing may be given up or deleted on its account.
+func Lost(err error) bool {
+	kind := kindOf(err)
+	return kind == ErrNotFound || kind == ErrDamaged
+}
+
+// Answered reports whether the result of a request shows a working store: success, a failed
+// condition, a race with another write, or an object that is [Lost]. Any other error means that the
+// store is failing.
+func Answered(err error) bool {
+	kind := kindOf(err)
+	return err == nil || Lost(err) || kind == ErrPrecondition || kind == ErrConflict
+}
+
+// kindOf returns the kind of the outermost Error. Its cause may be an error of another request.
+func kindOf(err error) error {
+	if e := (*Error)(nil); errors.As(err, &e) {
+		return e.Kind
+	}
+	return err
 }
 
 // CheckContext returns ErrUnavailable, wrapping the context's error, if ctx has ended. Backends

@@ -9,7 +9,8 @@ import (
 	"sync"
 )
 
-// OpenFunc opens the store that a URL names.
+// OpenFunc opens the store that a URL names. The context limits only the call. The store must keep
+// working after the context has ended, also when it renews its credentials.
 type OpenFunc func(ctx context.Context, u *url.URL) (Store, error)
 
 var registry struct {

@@ -17,30 +17,32 @@ const (
 	probeRetries = 20
 )
 
-// Probe tests whether the store enforces write conditions. If the store does not, the error names
-// the broken condition. BtrLog must not run on such a store, because two writers could both believe
-// that they own a log.
+// Probe tests whether BtrLog can run on the store. If it cannot, the error names the property that
+// is broken. Without write conditions, two writers could both believe that they own a log. For the
+// other properties, the error wraps the first [Lack] of [SelfTest] that is needed.
 //
 // Probe uses scratch keys under prefix and deletes them afterwards. It first tests each condition
-// with sequential requests. Then, on each of 4 keys, it makes 8 writers race. This takes about 130
-// requests. A store that violates a condition only rarely can still pass the probe. Several
-// processes may probe a store concurrently.
+// with sequential requests. Then, on each of 4 keys, it makes 8 writers race. The whole test takes
+// about 150 requests. A store that violates a condition only rarely can still pass the probe.
+// Several processes may probe a store concurrently.
 func Probe(ctx context.Context, s Store, prefix string) error {
+	lacks, err := SelfTest(ctx, s, prefix)
+	for _, l := range lacks {
+		if l.Needed {
+			return selfTestError(s, l)
+		}
+	}
+	return err
+}
+
+func newProber(ctx context.Context, s Store, prefix string) *prober {
 	var id [12]byte
 	rand.Read(id[:])
 	p := &prober{ctx: ctx, s: s, base: "probe-" + hex.EncodeToString(id[:])}
 	if prefix != "" {
 		p.base = prefix + "/" + p.base
 	}
-	err := p.run()
-	for _, k := range p.keys {
-		// Leftover objects are harmless, because their names are never reused.
-		_ = s.Delete(ctx, k)
-	}
-	if err != nil {
-		return fmt.Errorf("objstore %s: start-up self-test: %w", s, err)
-	}
-	return nil
+	return p
 }
 
 type prober struct {
@@ -120,7 +122,7 @@ func (p *prober) create() error {
 		return broken(createBroken, "creating a key that exists", err)
 	}
 	if _, err := p.readBack(key, "first"); err != nil {
-		return fmt.Errorf("%s: %w", createBroken, err)
+		return broken(createBroken, "reading the key", err)
 	}
 	return nil
 }
@@ -144,7 +146,7 @@ func (p *prober) replace() error {
 		return broken(replaceBroken, "replacing an old version", err)
 	}
 	if _, err := p.readBack(key, "second"); err != nil {
-		return fmt.Errorf("%s: %w", replaceBroken, err)
+		return broken(replaceBroken, "reading the key", err)
 	}
 	return nil
 }
@@ -153,19 +155,27 @@ func (p *prober) replace() error {
 func (p *prober) put(key, body string, c Condition) error {
 	pause := 5 * time.Millisecond
 	for try := 1; ; try++ {
-		_, err := p.s.Put(p.ctx, key, []byte(body), nil, c)
+		_, err := p.s.Put(p.ctx, key, []byte(body), probeMetadata, c)
 		if err == nil || !Retryable(err) || try == probeRetries {
 			return err
 		}
 		// Add jitter so that the rejected writers do not collide again.
-		t := time.NewTimer(pause/2 + mathrand.N(pause))
-		select {
-		case <-t.C:
-		case <-p.ctx.Done():
-			t.Stop()
+		if !p.wait(pause/2 + mathrand.N(pause)) {
 			return err
 		}
 		pause = min(2*pause, 500*time.Millisecond)
+	}
+}
+
+// wait pauses, and reports whether the test may go on.
+func (p *prober) wait(d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-p.ctx.Done():
+		return false
 	}
 }
 

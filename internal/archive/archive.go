@@ -79,6 +79,10 @@ var (
 	ErrStaleHistory = errors.New("archive: history ends below the watermark's epoch")
 )
 
+// Lost reports whether the error of a read proves that no copy of the records is intact. A copy
+// that this program is too old to read, or lacks the codec for, may well be.
+func Lost(err error) bool { return errors.Is(err, ErrDamaged) && !errors.Is(err, ErrTooNew) }
+
 // Options configures an Archive. A zero field selects the default.
 type Options struct {
 	// Root is the prefix of every key, without leading or trailing slashes. It may be empty.

@@ -14,21 +14,27 @@ type Scan func(ctx context.Context, from, to protocol.LSN, wm Watermark) iter.Se
 
 // Answer fills in the archive's reply to a writer that is opening a log. If the writer is allowed
 // to accept data loss, it asks the archive for copies of records, just as it asks the nodes (P5).
-// Answer applies the normal read rules and returns the records as a separate segment. Unreadable
-// records count as damaged.
+// Answer applies the normal read rules and returns the records as a separate segment. A record
+// counts as damaged only if that is proved, because the writer will give it up for ever.
 //
-// If the store is unavailable, a previously listed object is missing, or ctx ends, Answer leaves
-// reply.Status unchanged. The writer then retries.
-func Answer(ctx context.Context, scan Scan, ask *protocol.ArchiveRead, reply *protocol.FetchReply) {
+// After any other failure, and if a previously listed object is missing, Answer leaves reply.Status
+// unchanged and returns the cause. The writer then retries.
+func Answer(ctx context.Context, scan Scan, ask *protocol.ArchiveRead, reply *protocol.FetchReply) error {
 	f := &ask.Fetch
 	reply.From, reply.Through = f.From, f.To
 	wm := Watermark{LSN: ask.B, Epoch: f.Epoch, History: ask.History}
 	off, next := uint64(0), f.From
 	for rec, err := range scan(ctx, f.From, f.To, wm) {
 		var miss *NotFoundError
-		if errors.Is(err, ErrUnavailable) || ctx.Err() != nil ||
-			errors.As(err, &miss) && miss.Cause == nil && len(reply.Records) == 0 {
-			return
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case errors.As(err, &miss) && miss.Cause == nil:
+			if len(reply.Records) == 0 {
+				return err
+			}
+		case err != nil && !Lost(err):
+			return err
 		}
 		if err != nil || rec.Label != f.Label {
 			reply.Damaged = []protocol.Range{{From: next, To: next}}
@@ -50,4 +56,5 @@ func Answer(ctx context.Context, scan Scan, ask *protocol.ArchiveRead, reply *pr
 		}
 	}
 	reply.Status = protocol.StatusOK
+	return nil
 }

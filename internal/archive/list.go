@@ -2,7 +2,6 @@ package archive
 
 import (
 	"context"
-	"errors"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
@@ -136,7 +135,7 @@ func (j *jumper) jump(ctx context.Context, a *Archive, at Key, after, span proto
 			continue
 		}
 		info, err := a.head(ctx, a.KeyString(near))
-		if errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrDamaged) {
+		if objstore.Lost(err) {
 			return "", nil
 		}
 		if err != nil {

@@ -3,6 +3,7 @@ package archive
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -51,6 +52,9 @@ func (a *Archive) GetPackView(
 	v := &packView{ReadCloser: body, at: from}
 	if err := v.prepare(ctx, a, &pack{packKey: k, name: key, size: info.Size}, log, to); err != nil {
 		body.Close()
+		if errors.Is(err, errPackGone) {
+			err = fmt.Errorf("%w: %w", objstore.ErrNotFound, err)
+		}
 		return nil, info, err
 	}
 	return v, info, nil

@@ -135,14 +135,35 @@ func (a *Archive) getRange(ctx context.Context, key string, size, offset, n int6
 		a.counts.add(opGet, err, len(buf))
 		return err
 	})
+	if errors.Is(err, objstore.ErrInvalid) && !transient(err) {
+		err = a.explainRefusal(ctx, key, size, err)
+	}
 	switch {
-	case errors.Is(err, objstore.ErrNotFound), errors.Is(err, objstore.ErrDamaged), errors.Is(err, objstore.ErrInvalid):
-		// ErrInvalid means that the range starts past the end, so the object was truncated.
+	case objstore.Lost(err):
 		return nil, fmt.Errorf("%w: %q: %w", ErrDamaged, key, err)
 	case err != nil:
 		return nil, fmt.Errorf("archive: reading %q: %w", key, err)
 	}
 	return buf, nil
+}
+
+// explainRefusal finds out why the store has called a read invalid. The range may start past the
+// end of a truncated object. But an older node reports every 400 of its store in the same way, so
+// only the object's size proves damage.
+func (a *Archive) explainRefusal(ctx context.Context, key string, size int64, refusal error) error {
+	info, err := a.head(ctx, key)
+	switch {
+	case objstore.Lost(err):
+		return err
+	case err == nil && info.Size != size:
+		return a.wrongSize(key, info.Size, size)
+	}
+	return refusal
+}
+
+func (a *Archive) wrongSize(key string, size, listed int64) error {
+	return &objstore.Error{Store: a.store.String(), Op: "get", Key: key, Kind: objstore.ErrDamaged,
+		Err: fmt.Errorf("object has %d bytes, the listing said %d", size, listed)}
 }
 
 func (a *Archive) getOnce(ctx context.Context, key string, size, offset int64, buf []byte) error {
@@ -161,7 +182,7 @@ func (a *Archive) getOnce(ctx context.Context, key string, size, offset int64, b
 		}
 	}
 	if info.Size != size {
-		return fail(objstore.ErrDamaged, "object has %d bytes, the listing said %d", info.Size, size)
+		return a.wrongSize(key, info.Size, size)
 	}
 	if n, err := io.ReadFull(timelimit.Reader(ctx, r), buf); err != nil {
 		if e := (*objstore.Error)(nil); errors.As(err, &e) {

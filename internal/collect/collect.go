@@ -468,7 +468,7 @@ func (c *Collector) trim(ctx context.Context, rec *meta.LogRecord, point protoco
 		case err == nil:
 			mark.LSN = point - 1
 			mark.Position, _ = protocol.SplitPosition(last.Data)
-		case !errors.Is(err, archive.ErrDamaged): // damage must not stop retention forever
+		case !archive.Lost(err): // damage must not stop retention forever
 			return meta.Log{}, err
 		}
 	}

@@ -262,7 +262,7 @@ func billOf(peers []*peer, prices *cost.Prices) Bill {
 		}
 		add(0, r.Puts, r.StartPuts, prices.Objects.Put/1000)
 		add(1, r.Gets, r.StartGets, prices.Objects.Get/1000)
-		add(2, r.Lists, 0, prices.Objects.List/1000)
+		add(2, r.Lists, r.StartLists, prices.Objects.List/1000)
 		if what := "Into zone " + p.Zone; r.CrossBytes > 0 {
 			if b.Lines[len(b.Lines)-1].What != what { // the nodes are sorted by zone
 				b.Lines = append(b.Lines, BillLine{What: what, Bytes: true})

@@ -38,6 +38,7 @@ type Report struct {
 	Records, Refused              uint64
 	Puts, Gets, Lists, CrossBytes uint64
 	StartPuts, StartGets          uint64 // the part of Puts and Gets that a node sends only when it starts
+	StartLists                    uint64 // the same for Lists
 	Stages                        [Stages]Counts
 
 	Ranking    Ranking

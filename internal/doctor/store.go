@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -29,7 +30,7 @@ type Store struct {
 	Foreign bool
 }
 
-// Examine checks the store's latency and then its conditional writes, each within the limit.
+// Examine checks the store's latency and then runs the self-test, each within the limit.
 func (s Store) Examine(ctx context.Context, limit time.Duration) (findings []Finding) {
 	for _, c := range []struct {
 		name string
@@ -63,13 +64,24 @@ func (s Store) Examine(ctx context.Context, limit time.Duration) (findings []Fin
 }
 
 func (s Store) conditions(ctx context.Context) (Finding, error) {
-	err := objstore.Probe(ctx, s.Store, s.Root)
+	const name = "store_conditions"
+	lacks, err := objstore.SelfTest(ctx, s.Store, s.Root)
 	if err != nil && ctx.Err() == nil && strings.Contains(err.Error(), " is broken") {
-		return Found(Problem, "store_conditions", "%v; two writers could own one log", err).
+		return Found(Problem, name, "%v; two writers could own one log", err).
 			WithFix("use a store that enforces If-Match and If-None-Match, and no proxy that drops them"), nil
 	}
-	return Found(OK, "store_conditions", "%s enforced create-if-absent and replace-if-match, also when writers raced",
-		s.Store), err
+	if len(lacks) == 0 || ctx.Err() != nil {
+		return Found(OK, name, "%s enforced create-if-absent and replace-if-match, also when writers raced; "+
+			"ranges, metadata, listings and deletion work", s.Store), cmp.Or(err, ctx.Err())
+	}
+	level, texts := Warning, make([]string, len(lacks))
+	for i, l := range lacks {
+		if texts[i] = l.Error(); l.Needed {
+			level = Problem
+		}
+	}
+	return Found(level, name, "in %s, %s", s.Store, strings.Join(texts, "; ")).
+		WithFix("allow get, put, list and delete below the root, in a general-purpose bucket"), nil
 }
 
 func (s Store) latency(ctx context.Context) (Finding, error) {

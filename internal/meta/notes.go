@@ -36,7 +36,7 @@ func NewNotes(store objstore.Store, root string, node protocol.NodeID) *Notes {
 // Read returns the stored notes, or nil if they are missing or damaged. The caller owns the slice.
 func (n *Notes) Read(ctx context.Context) ([]byte, error) {
 	b, _, err := objstore.ReadAll(ctx, n.store, n.key, maxNotesBytes)
-	if errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrDamaged) {
+	if objstore.Lost(err) {
 		return nil, nil
 	}
 	if err != nil {

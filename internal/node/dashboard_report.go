@@ -153,6 +153,7 @@ func (n *Node) report(ctx context.Context, have dashboard.Have) dashboard.Report
 	}
 	// Read these first, so that they cannot exceed the totals.
 	r.StartPuts, r.StartGets = n.requests.startPuts.Load(), n.requests.startGets.Load()
+	r.StartLists = n.requests.startLists.Load()
 	for _, c := range []*storecount.Counter{
 		n.requests.metadata, n.requests.archive, n.requests.proxy, n.requests.probe,
 	} {

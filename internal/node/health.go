@@ -176,7 +176,7 @@ type requests struct {
 	health                          storecount.Health
 	metadata, archive, proxy, probe *storecount.Counter
 
-	startPuts, startGets atomic.Uint64 // those with which the node tested the store when it started
+	startPuts, startGets, startLists atomic.Uint64 // those with which the node tested the store when it started
 }
 
 func (r *requests) init() {

@@ -11,14 +11,18 @@ import (
 )
 
 // probe verifies that the store enforces conditional writes. Without them, the loser of a race
-// could overwrite the cluster's metadata.
+// could overwrite the cluster's metadata. It tests the store's other properties too.
 func (n *Node) probe(ctx context.Context) error {
 	pause := 100 * time.Millisecond
 	for {
-		err := objstore.Probe(ctx, n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root)
+		lacks, err := objstore.SelfTest(ctx, n.requests.probe.Wrap(n.cfg.Store), n.cfg.Root)
+		if err == nil {
+			err = n.tolerate(lacks)
+		}
 		if r := &n.requests; err == nil {
 			r.startPuts.Store(r.probe.Sent("put"))
 			r.startGets.Store(r.probe.Sent("get") + r.probe.Sent("head"))
+			r.startLists.Store(r.probe.Sent("list"))
 			return nil
 		}
 		// Reject a misbehaving store immediately, but retry an unreachable one.
@@ -31,6 +35,21 @@ func (n *Node) probe(ctx context.Context) error {
 		}
 		pause = min(2*pause, 2*time.Second)
 	}
+}
+
+// tolerate decides whether the node starts on a store that lacks some properties. A node that has
+// served before always does, because it may hold records that exist nowhere else.
+func (n *Node) tolerate(lacks []*objstore.Lack) error {
+	for _, l := range lacks {
+		if l.Needed && n.dir.fresh {
+			return fmt.Errorf("objstore %s: start-up self-test: %w", n.cfg.Store, l)
+		}
+	}
+	for _, l := range lacks {
+		n.cfg.Logger.Warn("the object store failed a part of the start-up self-test; check it with 'btrlog doctor'",
+			"store", n.cfg.Store.String(), "error", l)
+	}
+	return nil
 }
 
 // register writes the node's record, by which clients and other nodes find it. It has its own

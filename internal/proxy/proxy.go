@@ -95,7 +95,7 @@ func New(store objstore.Store, root string, catalog *meta.Catalog, a *archive.Ar
 	if root != "" {
 		root += "/"
 	}
-	return &Store{Store: store, root: root, catalog: catalog, archive: a, creating: map[string]*sync.Mutex{}}
+	return &Store{Store: ownStore{store}, root: root, catalog: catalog, archive: a, creating: map[string]*sync.Mutex{}}
 }
 
 // request is one call with a caller.
@@ -147,7 +147,7 @@ func (r *request) fail(err error) error {
 		r.by.Refused(err)
 		return Refusal(kind, err)
 	}
-	return &objstore.Error{Store: "of the node", Op: r.op, Key: r.key, Kind: kind, Err: err}
+	return r.as(kind, err)
 }
 
 // Refusal returns a store error of the given kind. The error's message contains only the reason,
@@ -282,14 +282,14 @@ func (s *Store) Get(ctx context.Context, key string, rng objstore.Range) (io.Rea
 		err = r.by.Take(ReadBytes, 0)
 	}
 	if err != nil {
-		return nil, objstore.Info{}, r.fail(err)
+		return nil, objstore.Info{}, r.unchecked(err)
 	}
 	var body io.ReadCloser
 	var info objstore.Info
 	if log, pack, ok := r.view(); !ok {
 		body, info, err = s.Store.Get(ctx, key, rng)
 	} else if body, info, err = s.archive.GetPackView(ctx, pack, log, rng); err != nil {
-		err = r.fail(err)
+		err = r.unviewed(err)
 	}
 	if err == nil && class == meta.NotMetadata {
 		from, to, _ := rng.Resolve(info.Size)
@@ -302,7 +302,7 @@ func (s *Store) Get(ctx context.Context, key string, rng objstore.Range) (io.Rea
 func (s *Store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	if r := s.begin(ctx, "head", key); r != nil {
 		if err := r.mayRead(); err != nil {
-			return objstore.Info{}, r.fail(err)
+			return objstore.Info{}, r.unchecked(err)
 		}
 		_, key, _ = r.view()
 	}

@@ -94,12 +94,6 @@ func outcomeOf(err error) int {
 	return outcomeOther
 }
 
-// answered reports whether a request's result shows that the store is reachable and usable.
-func answered(err error) bool {
-	return !errors.Is(err, objstore.ErrUnavailable) && !errors.Is(err, objstore.ErrUnknown) &&
-		!errors.Is(err, objstore.ErrDenied)
-}
-
 // Health tracks a store's availability across all its users. The zero Health has seen no failure.
 type Health struct {
 	mu     sync.Mutex
@@ -116,7 +110,7 @@ func (h *Health) note(err error) {
 	defer h.mu.Unlock()
 	now := time.Now()
 	switch {
-	case answered(err):
+	case objstore.Answered(err):
 		h.latest, h.since, h.err = now, time.Time{}, nil
 	case h.since.IsZero():
 		h.since, h.err = now, err

@@ -32,6 +32,7 @@ package azure
 import (
 	"bytes"
 	"context"
+	"crypto/md5"
 	"errors"
 	"fmt"
 	"io"
@@ -269,7 +270,11 @@ func (s *store) Put(
 	if err := s.check(ctx, "put", key); err != nil {
 		return objstore.Info{}, err
 	}
-	opts := &blockblob.UploadOptions{Metadata: encodeMetadata(meta)}
+	sum := md5.Sum(body) // verified before the blob is stored
+	opts := &blockblob.UploadOptions{
+		Metadata:                encodeMetadata(meta),
+		TransactionalValidation: blob.TransferValidationTypeMD5(sum[:]),
+	}
 	etag, match := cond.Match()
 	switch {
 	case cond.IsIfAbsent():
@@ -286,7 +291,7 @@ func (s *store) Put(
 	ctx, fate := remote.Track(ctx)
 	out, err := s.blob(key).Upload(once(ctx), streaming.NopCloser(bytes.NewReader(body)), opts)
 	if err != nil {
-		return objstore.Info{}, s.err("put", key, err, match, fate.Sent())
+		return objstore.Info{}, s.err(ctx, "put", key, err, match, fate.Sent())
 	}
 	return objstore.Info{Key: key, Size: int64(len(body)), ETag: bare(out.ETag), Modified: value(out.LastModified)}, nil
 }
@@ -301,10 +306,16 @@ func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	if err := s.check(ctx, "get", key); err != nil {
 		return nil, objstore.Info{}, err
 	}
-	out, err := s.blob(key).DownloadStream(ctx,
+	var raw *http.Response
+	out, err := s.blob(key).DownloadStream(policy.WithCaptureResponse(ctx, &raw),
 		&blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: r.Offset, Count: r.Length}})
 	if err != nil {
-		return nil, objstore.Info{}, s.err("get", key, err, false, true)
+		return nil, objstore.Info{}, s.err(ctx, "get", key, err, false, true)
+	}
+	if raw.StatusCode == http.StatusNotModified { // the SDK takes it for a success
+		_ = raw.Body.Close()
+		err = &azcore.ResponseError{StatusCode: raw.StatusCode}
+		return nil, objstore.Info{}, s.err(ctx, "get", key, err, false, true)
 	}
 	info := objstore.Info{
 		Key:      key,
@@ -338,7 +349,7 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	}
 	out, err := s.blob(key).GetProperties(ctx, nil)
 	if err != nil {
-		return objstore.Info{}, s.err("head", key, err, false, true)
+		return objstore.Info{}, s.err(ctx, "head", key, err, false, true)
 	}
 	return objstore.Info{
 		Key:      key,
@@ -377,7 +388,7 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 	for pager := s.client.NewListBlobsFlatPager(in); pager.More(); {
 		out, err := pager.NextPage(ctx)
 		if err != nil {
-			return objstore.Page{}, s.err("list", prefix, err, false, true)
+			return objstore.Page{}, s.err(ctx, "list", prefix, err, false, true)
 		}
 		if out.Segment == nil {
 			continue
@@ -429,7 +440,7 @@ func (s *store) Delete(ctx context.Context, key string) error {
 	all := blob.DeleteSnapshotsOptionTypeInclude
 	ctx, fate := remote.Track(ctx)
 	if _, err := s.blob(key).Delete(once(ctx), &blob.DeleteOptions{DeleteSnapshots: &all}); err != nil {
-		if err = s.err("delete", key, err, false, fate.Sent()); !errors.Is(err, objstore.ErrNotFound) {
+		if err = s.err(ctx, "delete", key, err, false, fate.Sent()); !errors.Is(err, objstore.ErrNotFound) {
 			return err
 		}
 	}

@@ -22,7 +22,6 @@ import (
 
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/objtest"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 var containers atomic.Int64
@@ -83,6 +82,9 @@ func TestRealServer(t *testing.T) {
 				o, _ := server(t)
 				o.Prefix = prefix
 				create(t, o)
+				if prefix != "" {
+					o.Endpoint, o.Transport = objtest.OverTLS(t, o.Endpoint, true)
+				}
 				s, err := New(t.Context(), o)
 				if err != nil {
 					t.Fatal(err)
@@ -99,9 +101,11 @@ func TestRealServer(t *testing.T) {
 			// removed here.
 			o.SAS = signature(t, o,
 				sas.ContainerPermissions{Read: true, Add: true, Create: true, Write: true, Delete: true, List: true})
-			o.Transport = around(remote.NewTransport())
+			o.Endpoint, o.Transport = objtest.OverTLS(t, o.Endpoint, true)
+			o.Transport = around(o.Transport)
 			return mustNew(t, o)
 		},
+		Strict:          true,
 		StripConditions: deaf,
 		Gone:            func(t *testing.T) objstore.Store { return mustNew(t, o) },
 	})
@@ -270,6 +274,41 @@ func TestOutcomes(t *testing.T) {
 	set(404, "BlobNotFound")
 	if err := del(); err != nil {
 		t.Errorf("to delete an absent key: %v", err)
+	}
+}
+
+func TestDocumentedReplies(t *testing.T) {
+	t.Parallel()
+	objtest.RunReplies(t, "azure", func(rt http.RoundTripper) objstore.Store {
+		return mustNew(t, Options{Container: "logs", Endpoint: "https://127.0.0.1:1/" + emulatorAccount,
+			Key: emulatorKey, Transport: rt})
+	})
+}
+
+// expiring issues tokens that last a minute.
+type expiring struct{ issued atomic.Int64 }
+
+func (e *expiring) GetToken(ctx context.Context, _ policy.TokenRequestOptions) (azcore.AccessToken, error) {
+	return azcore.AccessToken{Token: fmt.Sprint(e.issued.Add(1)), ExpiresOn: time.Now().Add(time.Minute)}, ctx.Err()
+}
+
+// An upload carries its checksum, and a token that was fetched after the context of New had ended.
+func TestUploadOverTLS(t *testing.T) {
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Content-Md5") != "njZp0ZtnW9VwWP1GZCBdKg==" || r.Header.Get("Authorization") != "Bearer 1" {
+			t.Errorf("the upload has the headers %v", r.Header)
+		}
+		w.WriteHeader(http.StatusCreated)
+	}))
+	defer srv.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	s, err := New(ctx, Options{Container: "logs", Endpoint: srv.URL + "/account", Credential: &expiring{},
+		Transport: srv.Client().Transport})
+	if cancel(); err == nil {
+		_, err = s.Put(t.Context(), "k", []byte("v"), nil, objstore.IfAbsent())
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package faulty wraps an object store and injects realistic failures: lost requests, lost replies,
-// late writes, 409, 503 and delays. It also counts all requests by type and outcome, even if no
-// faults are configured.
+// late writes, delays, and the error replies of the clouds. It also counts all requests by type and
+// outcome, even if no faults are configured.
 //
 // The wrapper starts no goroutines and reads no clock. It is deterministic for a given seed and
 // order of requests.
@@ -81,6 +81,9 @@ const (
 	// CutBody makes the reader of a Get fail with ErrUnavailable halfway through. Other requests
 	// are unaffected.
 	CutBody
+	// Replied answers the request with Rule.Reply, and returns the error that a cloud backend makes
+	// of it. If that error is ErrUnknown, the write is applied half of the time.
+	Replied
 )
 
 // Rule injects a fault into matching requests. The first applicable rule wins.
@@ -94,6 +97,8 @@ type Rule struct {
 	Skip int
 	// Count is the number of faults to inject before the rule expires. Zero means no limit.
 	Count int
+	// Reply is the reply for the fault Replied. Zero means a random one of [Replies] each time.
+	Reply Reply
 }
 
 // Config configures a Store.
@@ -193,8 +198,8 @@ func (s *Store) String() string { return s.inner.String() }
 // Close closes the inner store.
 func (s *Store) Close() error { return s.inner.Close() }
 
-// draw selects the fault for a request, or returns 0 for none.
-func (s *Store) draw(op Op, key string) Fault {
+// draw selects the fault for a request, or returns 0 for none. The reply is set for Replied.
+func (s *Store) draw(op Op, key string) (Fault, Reply) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, r := range s.rules {
@@ -213,9 +218,12 @@ func (s *Store) draw(op Op, key string) Fault {
 				s.rules = slices.Delete(s.rules, i, i+1)
 			}
 		}
-		return r.Fault
+		if r.Fault == Replied && r.Reply == (Reply{}) {
+			return Replied, replies[s.rng.IntN(len(replies))]
+		}
+		return r.Fault, r.Reply
 	}
-	return 0
+	return 0, Reply{}
 }
 
 var errInjected = errors.New("injected fault")
@@ -259,7 +267,13 @@ func (s *Store) write(ctx context.Context, op Op, name, key string, apply func(c
 	if err := s.wait(ctx, op, name, key); err != nil {
 		return err
 	}
-	switch s.draw(op, key) {
+	switch f, reply := s.draw(op, key); f {
+	case Replied:
+		err := s.replied(reply, op, name, key)
+		if errors.Is(err, objstore.ErrUnknown) && s.heads() {
+			_ = apply(ctx) // the reply hides the outcome
+		}
+		return err
 	case Unavailable:
 		return s.fault(name, key, objstore.ErrUnavailable)
 	case Conflict:
@@ -321,7 +335,10 @@ func (s *Store) read(ctx context.Context, op Op, key string, apply func() error)
 	if err := s.wait(ctx, op, op.String(), key); err != nil {
 		return 0, err
 	}
-	switch f = s.draw(op, key); f {
+	f, reply := s.draw(op, key)
+	switch f {
+	case Replied:
+		return f, s.replied(reply, op, op.String(), key)
 	case 0, CutBody, HiddenRetry:
 		return f, apply()
 	case Denied:

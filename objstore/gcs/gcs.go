@@ -37,7 +37,6 @@ import (
 	"github.com/googleapis/gax-go/v2"
 	"google.golang.org/api/iterator"
 	"google.golang.org/api/option"
-	apihttp "google.golang.org/api/transport/http"
 
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/remote"
@@ -116,8 +115,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	}
 	base = remote.Tracker{Base: base}
 	if endpoint == nil || endpoint.Scheme == "https" {
-		creds := append([]option.ClientOption{option.WithScopes(storage.ScopeReadWrite)}, o.Credentials...)
-		if base, err = apihttp.NewTransport(ctx, base, creds...); err != nil {
+		if base, err = authenticated(ctx, base, o.Credentials); err != nil {
 			return nil, fmt.Errorf("objstore: %s: looking for credentials: %w", s.name, err)
 		}
 	}
@@ -127,7 +125,7 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	if endpoint != nil {
 		opts = append(opts, option.WithEndpoint(endpoint.JoinPath("storage/v1/").String()))
 	}
-	if s.client, err = storage.NewClient(ctx, opts...); err != nil {
+	if s.client, err = storage.NewClient(context.WithoutCancel(ctx), opts...); err != nil {
 		return nil, fmt.Errorf("objstore: %s: %w", s.name, err)
 	}
 	s.bucket = s.client.Bucket(o.Bucket).Retryer(storage.WithMaxAttempts(readAttempts),

@@ -19,7 +19,6 @@ import (
 
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/objtest"
-	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 var buckets atomic.Int64
@@ -62,6 +61,23 @@ func create(t *testing.T, o Options) {
 	}
 }
 
+var testToken = []option.ClientOption{
+	option.WithTokenSource(oauth2.StaticTokenSource(&oauth2.Token{AccessToken: "token"})),
+}
+
+func overTLS(t *testing.T, o Options) Options {
+	o.Endpoint, o.Transport = objtest.OverTLS(t, o.Endpoint, false)
+	o.Credentials = testToken
+	return o
+}
+
+func TestDocumentedReplies(t *testing.T) {
+	t.Parallel()
+	objtest.RunReplies(t, "gcs", func(rt http.RoundTripper) objstore.Store {
+		return mustNew(t, Options{Bucket: "logs", Endpoint: "https://127.0.0.1:1", Credentials: testToken, Transport: rt})
+	})
+}
+
 func TestRealServer(t *testing.T) {
 	o, ok := server(t)
 	if !ok {
@@ -76,6 +92,9 @@ func TestRealServer(t *testing.T) {
 				o, _ := server(t)
 				o.Prefix = prefix
 				create(t, o)
+				if prefix != "" {
+					o = overTLS(t, o)
+				}
 				s, err := New(t.Context(), o)
 				if err != nil {
 					t.Fatal(err)
@@ -88,9 +107,11 @@ func TestRealServer(t *testing.T) {
 		Open: func(t *testing.T, around func(http.RoundTripper) http.RoundTripper) objstore.Store {
 			o, _ := server(t)
 			create(t, o)
-			o.Transport = around(remote.NewTransport())
+			o = overTLS(t, o)
+			o.Transport = around(o.Transport)
 			return mustNew(t, o)
 		},
+		Strict: true,
 		StripConditions: func(req *http.Request, absent, match bool) {
 			q := req.URL.Query()
 			if g := q.Get("ifGenerationMatch"); g != "" && (g == "0" && absent || g != "0" && match) {
@@ -360,15 +381,12 @@ func TestCredentials(t *testing.T) {
 	secure, plain := httptest.NewTLSServer(h), httptest.NewServer(h)
 	defer secure.Close()
 	defer plain.Close()
-	token := []option.ClientOption{
-		option.WithTokenSource(oauth2.StaticTokenSource(&oauth2.Token{AccessToken: "token"})),
-	}
 	for _, c := range []struct {
 		server *httptest.Server
 		want   string
 	}{{secure, "Bearer token"}, {plain, ""}} {
 		s := mustNew(t,
-			Options{Bucket: "b", Endpoint: c.server.URL, Transport: c.server.Client().Transport, Credentials: token})
+			Options{Bucket: "b", Endpoint: c.server.URL, Transport: c.server.Client().Transport, Credentials: testToken})
 		if _, err := s.List(t.Context(), "", "", 0); err != nil {
 			t.Fatal(err)
 		}

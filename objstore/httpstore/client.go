@@ -226,6 +226,7 @@ func (s *Store) Put(
 		return objstore.Info{}, err
 	}
 	h := make(http.Header)
+	h.Set(headerChecksum, checksum(body))
 	if len(meta) != 0 {
 		setMetadata(h, meta)
 	}

@@ -202,6 +202,10 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, key string) {
 		return
 	}
 	from.Arrived()
+	if sum := r.Header.Get(headerChecksum); sum != "" && sum != checksum(body) {
+		h.refuse(w, key, objstore.ErrUnavailable, errors.New("the body changed on its way: its checksum does not match"))
+		return
+	}
 	h.serve(w, r, key, func() {
 		info, err := h.store.Put(r.Context(), key, body, meta, cond)
 		if err != nil {

@@ -354,6 +354,10 @@ func (a *response) verdict(write bool) *failure {
 		}
 		message = fmt.Sprintf("HTTP status %d, error %.40q: %s", status, name, message)
 	}
+	if kind == objstore.ErrDamaged && strings.Contains(message, ": "+objstore.ErrInvalid.Error()+": ") {
+		// An older node calls a pack damaged if its store has answered a read with any 400.
+		kind = objstore.ErrUnavailable
+	}
 	err := withQuota(a.resp.Header, message)
 	_, quota := err.(*QuotaError) // the caller should wait, and not use the other nodes' quotas
 	return &failure{kind: kind, err: err, next: kind == objstore.ErrUnavailable || kind == objstore.ErrDenied && !quota}

@@ -6,6 +6,7 @@
 // These requests are served under [Path]:
 //
 //	PUT    <key>   body, Btrlog-Metadata,                → 200, object info
+//	               Btrlog-Checksum,
 //	               If-None-Match: * or If-Match: "etag"
 //	GET    <key>   Range: bytes=a-b                      → 200 or 206, object info, body, trailer
 //	HEAD   <key>                                         → 200, object info
@@ -26,12 +27,14 @@
 //     newer write.
 //  4. A body is complete only if it has the announced length and the trailer reports no error.
 //  5. A truncated body is resumed from another node only if the ETag is unchanged.
+//  6. A PUT whose body does not match its checksum is not applied.
 package httpstore
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -52,6 +55,9 @@ const (
 	headerSize     = "Btrlog-Size"     // bytes of the whole object
 	headerLength   = "Btrlog-Length"   // bytes of this body
 	headerModified = "Btrlog-Modified" // RFC 3339 with nanoseconds; absent if the store has no clock
+	// headerChecksum holds the CRC-32C of a PUT's body. Older clients omit it, and older nodes
+	// ignore it.
+	headerChecksum = "Btrlog-Checksum"
 	// headerRetryAfter holds QuotaError.RetryAfter as a Go duration. Retry-After has only seconds.
 	headerRetryAfter = "Btrlog-Retry-After"
 
@@ -116,6 +122,10 @@ func kindNamed(name string) error {
 	}
 	return nil
 }
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(body []byte) string { return fmt.Sprintf("%08x", crc32.Checksum(body, castagnoli)) }
 
 // escapeKey percent-encodes everything but unreserved characters and slashes, so that no proxy
 // has a reason to rewrite it.

@@ -183,6 +183,15 @@ func (s *Store) damaged(op, key, path string, err error) error {
 		fmt.Errorf("file %s: %w (restore the file from a copy, or delete the object)", path, err))
 }
 
+// unread returns the error for a failed read. Only a file that ends early is damaged. After an I/O
+// error, as from a network file system or a loose cable, the bytes may be intact.
+func (s *Store) unread(op, key, path string, err error) error {
+	if errors.Is(err, io.EOF) {
+		return s.damaged(op, key, path, err)
+	}
+	return s.err(op, key, objstore.ErrUnavailable, err)
+}
+
 // openObject opens an object's file and reads its header. If full is true, it also reads the
 // description.
 func (s *Store) openObject(op, key, path string, full bool) (*os.File, *header, error) {
@@ -211,7 +220,7 @@ func (s *Store) readOpened(f *os.File, op, key, path string, full bool) (*header
 	}
 	var fixed [fixedBytes]byte
 	if _, err := f.ReadAt(fixed[:], 0); err != nil {
-		return nil, s.damaged(op, key, path, err)
+		return nil, s.unread(op, key, path, err)
 	}
 	h, err := decodeFixed(fixed[:], fi.Size())
 	if err != nil {
@@ -222,7 +231,7 @@ func (s *Store) readOpened(f *os.File, op, key, path string, full bool) (*header
 	}
 	desc := make([]byte, h.descLen)
 	if _, err := f.ReadAt(desc, fixedBytes); err != nil {
-		return nil, s.damaged(op, key, path, err)
+		return nil, s.unread(op, key, path, err)
 	}
 	if err := h.decodeDesc(desc, key); err != nil {
 		return nil, s.damaged(op, key, path, err)
@@ -350,7 +359,7 @@ func (r *bodyReader) fill() error {
 	b := r.buf[:stop-start]
 	offset := fixedBytes + int64(r.h.descLen) + start
 	if _, err := r.f.ReadAt(b, offset); err != nil {
-		return r.s.damaged("get", r.h.key, r.path, fmt.Errorf("read of %d bytes at offset %d: %w", len(b), offset, err))
+		return r.s.unread("get", r.h.key, r.path, fmt.Errorf("read of %d bytes at offset %d: %w", len(b), offset, err))
 	}
 	if crc32.Checksum(b, castagnoli) != r.h.blocks[block] {
 		return r.s.damaged("get", r.h.key, r.path,

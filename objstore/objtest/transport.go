@@ -32,6 +32,8 @@ type Remote struct {
 	// HeadIsMute is true if a HEAD reply does not distinguish a missing bucket from a missing
 	// object.
 	HeadIsMute bool
+	// Strict adds the tests of uploads that change on their way, and of 404s from a gateway.
+	Strict bool
 }
 
 // RunRemote injects faults between the SDK and the server, and checks the resulting retries and
@@ -44,6 +46,10 @@ func RunRemote(t *testing.T, r Remote) {
 	t.Run("ReadsAreRepeated", r.repeated)
 	t.Run("CutReply", r.cut)
 	t.Run("IgnoredConditions", r.deaf)
+	if r.Strict {
+		t.Run("ChangedUpload", r.changed)
+		t.Run("HiddenByAGateway", r.hidden)
+	}
 	if r.Gone != nil {
 		t.Run("BucketGone", r.gone)
 	}

@@ -4,90 +4,54 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/smithy-go"
 
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/remote"
 )
 
 // err converts an SDK error into an *objstore.Error. The match flag is true for a Put with IfMatch.
 // The sent flag is true if the request may have reached the server.
-func (s *store) err(op, key string, err error, match, sent bool) error {
-	kind, cause := kindOf(op, err, match, sent)
-	return &objstore.Error{Store: s.name, Op: op, Key: key, Kind: kind, Err: cause}
+func (s *store) err(ctx context.Context, op, key string, err error, match, sent bool) error {
+	r, cause := replyOf(err)
+	r.Op, r.Match, r.Sent = op, match, sent
+	switch {
+	case r.Unexplained():
+		return remote.ConfirmAbsent(ctx, s, op, key)
+	case r.Code == "ExpiredToken", r.Code == "TokenRefreshRequired":
+		// The server's clock decides, so the cached credentials are of no more use.
+		if cache, ok := s.client.Options().Credentials.(*aws.CredentialsCache); ok {
+			cache.Invalidate()
+		}
+	case r.Code == "RequestTimeTooSkewed":
+		cause = fmt.Errorf("%w: set this machine's clock", cause)
+	case r.Status >= 300 && r.Status < 400:
+		cause = fmt.Errorf("%w: the bucket is in another region or at another endpoint", cause)
+	}
+	return &objstore.Error{Store: s.name, Op: op, Key: key, Kind: r.Kind(), Err: cause}
 }
 
-// kindOf classifies an error. If a write may have reached the server and got no definite reply, the
-// kind is ErrUnknown. ErrUnavailable is reserved for requests that were certainly not applied,
-// because callers simply resend those.
-func kindOf(op string, err error, match, sent bool) (kind, cause error) {
-	write := op == "put" || op == "delete"
-	var api smithy.APIError
-	code := ""
-	if errors.As(err, &api) {
-		code = api.ErrorCode()
-	}
-	status := 0
+// replyOf returns the status and code of an SDK error, and a short form of the error.
+func replyOf(err error) (r remote.Reply, cause error) {
 	var resp *awshttp.ResponseError
 	if errors.As(err, &resp) {
-		status = resp.HTTPStatusCode()
+		r.Status = resp.HTTPStatusCode()
 	}
-	cause = err
-	if code != "" {
-		cause = fmt.Errorf("%d %s: %s", status, code, api.ErrorMessage())
-		if resp != nil && resp.ServiceRequestID() != "" {
-			cause = fmt.Errorf("%w (request %s)", cause, resp.ServiceRequestID())
-		}
+	var api smithy.APIError
+	if !errors.As(err, &api) || api.ErrorCode() == "" {
+		return r, err
 	}
-	switch code {
-	case "NoSuchBucket":
-		return objstore.ErrDenied, cause
-	case "EntityTooLarge":
-		return objstore.ErrTooLarge, cause
-	case "NoSuchKey":
-		if op == "delete" {
-			return objstore.ErrNotFound, cause // some servers report this; Delete ignores it
-		}
-	case "SlowDown", "Throttling", "ThrottlingException", "RequestThrottled", "TooManyRequests", "RequestLimitExceeded":
-		return objstore.ErrUnavailable, cause // throttled, so not applied
-	case "RequestTimeout":
-		return objstore.ErrUnavailable, cause // the server did not get the whole body
-	case "ObjectParentIsFile", "ExistingObjectIsDirectory":
-		return objstore.ErrInvalid, cause // a permanent 409 from a server backed by a directory tree
-	case "RequestTimeTooSkewed":
-		return objstore.ErrDenied, fmt.Errorf("%w: set this machine's clock", cause)
+	r.Code = api.ErrorCode()
+	cause = fmt.Errorf("%d %s: %s", r.Status, r.Code, api.ErrorMessage())
+	if resp != nil && resp.ServiceRequestID() != "" {
+		cause = fmt.Errorf("%w (request %s)", cause, resp.ServiceRequestID())
 	}
-	switch {
-	case status == http.StatusPreconditionFailed:
-		return objstore.ErrPrecondition, cause
-	case status == http.StatusNotFound && match:
-		return objstore.ErrPrecondition, cause // Amazon's answer to If-Match on an absent key
-	case status == http.StatusNotFound && !write:
-		return objstore.ErrNotFound, cause
-	case status == http.StatusConflict:
-		return objstore.ErrConflict, cause
-	case status == http.StatusRequestedRangeNotSatisfiable:
-		return objstore.ErrInvalid, cause
-	case status == http.StatusUnauthorized, status == http.StatusForbidden, status == http.StatusNotFound:
-		return objstore.ErrDenied, cause
-	case status == http.StatusMovedPermanently, status == http.StatusTemporaryRedirect,
-		status == http.StatusPermanentRedirect:
-		return objstore.ErrDenied, fmt.Errorf("%w: the bucket is in another region or at another endpoint", cause)
-	case status == http.StatusTooManyRequests:
-		return objstore.ErrUnavailable, cause
-	case status == http.StatusNotImplemented, status >= 400 && status < 500:
-		return objstore.ErrInvalid, cause
-	}
-	// This includes a 503 without a throttling code, which a proxy may send after forwarding the
-	// request.
-	if write && sent {
-		return objstore.ErrUnknown, cause
-	}
-	return objstore.ErrUnavailable, cause
+	return r, cause
 }
 
 // tracked returns a context that records whether a request got a connection. A request without a

@@ -7,6 +7,9 @@
 //
 // BtrLog requires PutObject to enforce If-None-Match: * and If-Match. Some servers accept these
 // headers but ignore them. Every log node runs objstore.Probe at start-up to reject such servers.
+// Some versions of Ceph accept an ETag in If-Match only without its quotes; the store detects that.
+//
+// Every upload carries Content-MD5, so the server refuses a body that changed on its way.
 //
 // The package is a separate module, so only programs that use it depend on the AWS SDK.
 package s3
@@ -14,6 +17,8 @@ package s3
 import (
 	"bytes"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -22,6 +27,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -64,11 +70,16 @@ type Options struct {
 // retries to the caller.
 const readAttempts = 3
 
+// renewEarly is how long before their expiry credentials are renewed. They then outlast a slow
+// request, also if this machine's clock is behind.
+const renewEarly = 4 * time.Minute
+
 type store struct {
 	client *s3.Client
 	bucket string
 	prefix string // with a slash at its end, or empty
 	name   string
+	quotes atomic.Int32 // how the server wants an ETag in If-Match
 }
 
 func open(ctx context.Context, u *url.URL) (_ objstore.Store, err error) {
@@ -120,8 +131,8 @@ func New(ctx context.Context, o Options) (objstore.Store, error) {
 	})
 	load := []func(*config.LoadOptions) error{
 		config.WithHTTPClient(client),
-		// Omit optional checksums, which not all servers support. BtrLog has its own checksums, and
-		// the signature covers the body.
+		config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = renewEarly }),
+		// Omit the SDK's checksums, which not all servers support. Put sends Content-MD5 instead.
 		config.WithRequestChecksumCalculation(aws.RequestChecksumCalculationWhenRequired),
 		config.WithResponseChecksumValidation(aws.ResponseChecksumValidationWhenRequired),
 		config.WithRetryer(func() aws.Retryer {
@@ -181,26 +192,71 @@ func (s *store) Put(
 	if err := objstore.CheckContext(ctx, s.name, "put", key); err != nil {
 		return objstore.Info{}, err
 	}
-	in := &s3.PutObjectInput{
+	sum := md5.Sum(body)
+	in := s3.PutObjectInput{
 		Bucket:        &s.bucket,
 		Key:           s.key(key),
-		Body:          bytes.NewReader(body),
 		ContentLength: aws.Int64(int64(len(body))),
+		ContentMD5:    aws.String(base64.StdEncoding.EncodeToString(sum[:])),
 		Metadata:      meta,
 	}
-	etag, match := cond.Match()
-	switch {
-	case cond.IsIfAbsent():
+	if cond.IsIfAbsent() {
 		in.IfNoneMatch = aws.String("*")
-	case match:
-		in.IfMatch = &etag
 	}
+	etag, match := cond.Match()
+	if match {
+		return s.replace(ctx, key, body, in, etag)
+	}
+	info, _, err := s.put(ctx, key, body, in)
+	return info, err
+}
+
+// put sends one upload. The status is that of an error reply.
+func (s *store) put(
+	ctx context.Context, key string, body []byte, in s3.PutObjectInput,
+) (_ objstore.Info, status int, _ error) {
+	in.Body = bytes.NewReader(body)
 	ctx, sent := tracked(ctx)
-	out, err := s.client.PutObject(ctx, in, once)
+	out, err := s.client.PutObject(ctx, &in, once)
 	if err != nil {
-		return objstore.Info{}, s.err("put", key, err, match, sent.Load())
+		r, _ := replyOf(err)
+		return objstore.Info{}, r.Status, s.err(ctx, "put", key, err, in.IfMatch != nil, sent.Load())
 	}
-	return objstore.Info{Key: key, Size: int64(len(body)), ETag: aws.ToString(out.ETag)}, nil
+	return objstore.Info{Key: key, Size: int64(len(body)), ETag: aws.ToString(out.ETag)}, 0, nil
+}
+
+// The values of store.quotes. The first replacement that succeeds decides.
+const (
+	quotesUnknown = iota
+	quotesKept
+	quotesDropped
+)
+
+// replace uploads with If-Match. It drops the ETag's quotes only for a server that has refused the
+// object's current ETag with them, because another server might ignore a malformed condition.
+func (s *store) replace(
+	ctx context.Context, key string, body []byte, in s3.PutObjectInput, etag string,
+) (objstore.Info, error) {
+	bare := strings.Trim(etag, `"`)
+	if quotes := s.quotes.Load(); quotes != quotesDropped || bare == "" {
+		in.IfMatch = &etag
+		info, status, err := s.put(ctx, key, body, in)
+		if err == nil && bare != etag {
+			s.quotes.CompareAndSwap(quotesUnknown, quotesKept)
+		}
+		if status != http.StatusPreconditionFailed || quotes == quotesKept || bare == etag || bare == "" {
+			return info, err
+		}
+		if now, failed := s.Head(ctx, key); failed != nil || now.ETag != etag {
+			return info, err
+		}
+	}
+	in.IfMatch = &bare
+	info, _, err := s.put(ctx, key, body, in)
+	if err == nil {
+		s.quotes.CompareAndSwap(quotesUnknown, quotesDropped)
+	}
+	return info, err
 }
 
 func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
@@ -219,7 +275,7 @@ func (s *store) Get(ctx context.Context, key string, r objstore.Range) (io.ReadC
 	}
 	out, err := s.client.GetObject(ctx, in)
 	if err != nil {
-		return nil, objstore.Info{}, s.err("get", key, err, false, true)
+		return nil, objstore.Info{}, s.err(ctx, "get", key, err, false, true)
 	}
 	info := objstore.Info{
 		Key:      key,
@@ -259,8 +315,11 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 		return objstore.Info{}, err
 	}
 	out, err := s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.bucket, Key: s.key(key)})
+	if r, _ := replyOf(err); r.Status == http.StatusNotFound {
+		return s.headByGet(ctx, key)
+	}
 	if err != nil {
-		return objstore.Info{}, s.err("head", key, err, false, true)
+		return objstore.Info{}, s.err(ctx, "head", key, err, false, true)
 	}
 	return objstore.Info{
 		Key:      key,
@@ -269,6 +328,19 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 		Modified: aws.ToTime(out.LastModified),
 		Metadata: metadata(out.Metadata),
 	}, nil
+}
+
+// headByGet repeats a Head as a Get. The 404 of a HEAD has no body, so it does not say whether the
+// object, the bucket or a gateway's route is missing.
+func (s *store) headByGet(ctx context.Context, key string) (objstore.Info, error) {
+	body, info, err := s.Get(ctx, key, objstore.Whole)
+	if e := (*objstore.Error)(nil); errors.As(err, &e) {
+		e.Op = "head"
+	}
+	if err == nil {
+		_ = body.Close() // the object was created meanwhile
+	}
+	return info, err
 }
 
 // metadata restores the lower-case metadata names, because HTTP does not preserve case.
@@ -313,7 +385,7 @@ func (s *store) List(ctx context.Context, prefix, startAfter string, limit int) 
 		out, err = s.client.ListObjectsV2(ctx, in)
 	}
 	if err != nil {
-		return objstore.Page{}, s.err("list", prefix, err, false, true)
+		return objstore.Page{}, s.err(ctx, "list", prefix, err, false, true)
 	}
 	page := objstore.Page{More: aws.ToBool(out.IsTruncated) && len(out.Contents) > 0}
 	last := startAfter
@@ -345,7 +417,7 @@ func (s *store) Delete(ctx context.Context, key string) error {
 	ctx, sent := tracked(ctx)
 	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: s.key(key)}, once)
 	if err != nil {
-		if err = s.err("delete", key, err, false, sent.Load()); !errors.Is(err, objstore.ErrNotFound) {
+		if err = s.err(ctx, "delete", key, err, false, sent.Load()); !errors.Is(err, objstore.ErrNotFound) {
 			return err
 		}
 	}

@@ -122,7 +122,17 @@ func TestRealServer(t *testing.T) {
 		}
 		return s
 	}
-	objtest.RunLimited(t, objtest.Limits{Tree: os.Getenv("BTRLOG_S3_TREE") != ""}, fresh)
+	limits := objtest.Limits{Tree: os.Getenv("BTRLOG_S3_TREE") != ""}
+	objtest.RunLimited(t, limits, fresh)
+	if endpoint := u.Query().Get("endpoint"); strings.HasPrefix(endpoint, "http:") {
+		t.Run("https", func(t *testing.T) {
+			objtest.RunLimited(t, limits, func(t *testing.T) objstore.Store {
+				o := Options{Bucket: fresh(t).(*store).bucket, PathStyle: true}
+				o.Endpoint, o.Transport = objtest.OverTLS(t, endpoint, true)
+				return mustNew(t, o)
+			})
+		})
+	}
 }
 
 // TestRemote runs what happens between SDK and server on a server in this process. AWS_CA_BUNDLE
@@ -136,10 +146,18 @@ func TestRemote(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("AWS_CA_BUNDLE", bundle)
+	t.Run("http", func(t *testing.T) { testRemote(t, false) })
+	t.Run("https", func(t *testing.T) { testRemote(t, true) })
+}
+
+func testRemote(t *testing.T, tls bool) {
 	objtest.RunRemote(t, objtest.Remote{
 		Open: func(t *testing.T, around func(http.RoundTripper) http.RoundTripper) objstore.Store {
 			o := fake(t, nil)
-			o.Transport = around(remote.NewTransport())
+			if o.Transport = remote.NewTransport(); tls {
+				o.Endpoint, o.Transport = objtest.OverTLS(t, o.Endpoint, true)
+			}
+			o.Transport = around(o.Transport)
 			return mustNew(t, o)
 		},
 		StripConditions: func(req *http.Request, absent, match bool) {
@@ -155,7 +173,7 @@ func TestRemote(t *testing.T) {
 			o.Bucket = "gone"
 			return mustNew(t, o)
 		},
-		HeadIsMute: true,
+		Strict: true,
 	})
 }
 
@@ -236,7 +254,7 @@ func TestOutcomes(t *testing.T) {
 		{"get, other region", 301, "PermanentRedirect", get, objstore.ErrDenied},
 		{"get, internal error", 500, "InternalError", get, objstore.ErrUnavailable},
 		{"get, reply lost", 0, "", get, objstore.ErrUnavailable},
-		{"head, absent", 404, "", func() error { _, err := s.Head(t.Context(), "k"); return err },
+		{"head, absent", 404, "NoSuchKey", func() error { _, err := s.Head(t.Context(), "k"); return err },
 			objstore.ErrNotFound},
 		{"list, slow down", 503, "SlowDown", func() error { _, err := s.List(t.Context(), "", "", 0); return err },
 			objstore.ErrUnavailable},

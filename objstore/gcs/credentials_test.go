@@ -1,0 +1,59 @@
+package gcs
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/oauth2"
+)
+
+// A token is renewed after the context of New has ended, and well before it expires.
+func TestTokensAreRenewed(t *testing.T) {
+	var issued, life atomic.Int64
+	var seen atomic.Value
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		switch {
+		case r.URL.Path != "/token":
+			seen.Store(r.Header.Get("Authorization"))
+			_, _ = fmt.Fprint(w, `{}`)
+		case life.Load() == 0:
+			w.WriteHeader(http.StatusServiceUnavailable)
+		default:
+			_, _ = fmt.Fprintf(w, `{"access_token":"%d","expires_in":%d}`, issued.Add(1), life.Load())
+		}
+	}))
+	defer srv.Close()
+	file := filepath.Join(t.TempDir(), "credentials.json")
+	if err := os.WriteFile(file, fmt.Appendf(nil, `{"type":"authorized_user","client_id":"test",`+
+		`"client_secret":"test","refresh_token":"test","token_uri":"%s/token"}`, srv.URL), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", file)
+	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), oauth2.HTTPClient, srv.Client()))
+	s, err := New(ctx, Options{Bucket: "b", Endpoint: srv.URL, Transport: srv.Client().Transport})
+	if cancel(); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		what string
+		life int64 // in seconds, of a token that is issued now; 0 if none can be
+		want string
+	}{
+		{"the first request", 200, "Bearer 1"},
+		{"the renewal fails", 0, "Bearer 1"},
+		{"the token is about to expire", 3600, "Bearer 2"},
+		{"the token is fresh", 3600, "Bearer 2"},
+	} {
+		life.Store(c.life)
+		if _, err := s.List(t.Context(), "", "", 0); err != nil || seen.Load() != c.want {
+			t.Errorf("%s: sent %q, want %q: %v", c.what, seen.Load(), c.want, err)
+		}
+	}
+}
