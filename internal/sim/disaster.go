@@ -146,7 +146,9 @@ func (c *client) queryArchive(op *protocol.Opener, l *simLog, epoch protocol.Epo
 			Incarnation: read.Fetch.Incarnation,
 			Status:      protocol.StatusUnavailable,
 		}
-		archive.Answer(c.proc.context(deadline), scanner(a.Reader(l.id)), read, reply)
+		if err := archive.Answer(c.proc.context(deadline), scanner(a.Reader(l.id)), read, reply); err != nil {
+			c.world.tracef("the archive of log %s gives no answer: %v", l.id, err)
+		}
 		op.Handle(c.world.now, reply)
 	}
 	op.Tick(c.world.now)

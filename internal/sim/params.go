@@ -6,8 +6,10 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
+	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
 const (
@@ -36,6 +38,8 @@ type params struct {
 	storeDelay                protocol.Time
 	storeUnavailable          float64
 	storeConflict             float64
+	storeReplies              float64       // the chance that a request gets one of the clouds' error replies
+	storeSpells               []faulty.Rule // runs of one such reply, as while an encryption key is disabled
 	storeLost, storeLate      float64
 	storeStale                float64 // probability that a listing lags
 	storeKill                 float64 // probability that a node dies during a request
@@ -228,7 +232,25 @@ func draw(seed uint64) *params {
 	if r := derive(seed, "maintenance"); !p.calm && p.logs <= 3 && r.IntN(3) == 0 {
 		p.drawMaintenance(r)
 	}
+	if r := derive(seed, "replies of the store"); !p.calm && r.IntN(3) == 0 {
+		p.drawReplies(r)
+	}
 	return p
+}
+
+// drawReplies sets up a store that sends the error replies of real clouds.
+func (p *params) drawReplies(r *rand.Rand) {
+	p.storeReplies = r.Float64() * pick(r, 0.01, 0.05, 0.1)
+	for range r.IntN(4) {
+		p.storeSpells = append(p.storeSpells, faulty.Rule{
+			Ops:    pick(r, faulty.Get, faulty.Get, faulty.Get|faulty.Head, faulty.List, faulty.Puts, faulty.AllOps),
+			Prefix: "sim/" + pick(r, "", archive.SegmentDir, archive.SegmentDir, archive.PackDir),
+			Fault:  faulty.Replied,
+			Reply:  pick(r, faulty.Replies()...),
+			Skip:   r.IntN(200),
+			Count:  1 + r.IntN(100),
+		})
+	}
 }
 
 // drawArchive sets up a world with heavy packing and merging. Archived copies get damaged, clocks
@@ -338,7 +360,8 @@ func (p *params) String() string {
 		p.trims, p.trimAll, p.keepBytes, ms(p.keepFor), p.deletes, ms(p.collectEvery), p.disasters, p.entries,
 		ms(p.faultEvery), f, p.powerCutAtEnd) +
 		fmt.Sprintf("\n  archive gc: clocks jump=%v damaged copies=%.1f operators=%d stalls=%.2f",
-			p.clocks, p.rot, p.operators, p.storeStalls)
+			p.clocks, p.rot, p.operators, p.storeStalls) +
+		fmt.Sprintf("\n  error replies of the store: %.3f, in %d spells", p.storeReplies, len(p.storeSpells))
 }
 
 func ms(t protocol.Time) string { return fmt.Sprintf("%.3fms", float64(t)/1e6) }
@@ -379,6 +402,7 @@ type counters struct {
 	Trims, NoSpace, Restarts, OpenersKilled          int
 	RepairsCutShort, LeftBehind                      int
 	StoreRefusals                                    int
+	StoreDenials                                     int // error replies that a retry does not cure
 	ManyLogs                                         int // worlds with eight logs or more
 	Disasters, CalledGone, LossesAccepted            int
 	LostRanges, Skips, LossReads                     int
@@ -408,7 +432,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"Lost", "Delayed", "Partitioned", "OneWayPartitions", "Starved", "WipesInTakeover", "StoreOutages",
 	"StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired",
 	"Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed",
-	"Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "Polls",
+	"Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "StoreDenials", "Polls",
 	"LiveReopens", "ManyLogs", "StatusEqual",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",

@@ -77,10 +77,14 @@ func newStore(s *scheduler, rng *rand.Rand, seed uint64, p *params, c *counters)
 		{Ops: faulty.PutIfAbsent | faulty.PutIfMatch, Fault: faulty.HiddenRetry, Probability: p.storeLost},
 		{Ops: faulty.Puts, Fault: faulty.Late, Probability: p.storeLate},
 		{Ops: faulty.Get, Fault: faulty.CutBody, Probability: p.storeUnavailable},
+		{Ops: faulty.AllOps, Fault: faulty.Replied, Probability: p.storeReplies},
 	} {
 		if r.Probability > 0 {
 			st.faulty.Add(r)
 		}
+	}
+	for _, r := range p.storeSpells {
+		st.faulty.Add(r)
 	}
 	return st
 }
@@ -134,7 +138,10 @@ func (t *store) request(ctx context.Context, op, key string, apply func(context.
 				t.killNode(p) // the request is lost with the node
 				return
 			}
-			if err = apply(context.Background()); kill {
+			if err = apply(context.Background()); errors.Is(err, objstore.ErrDenied) {
+				t.counters.add(&t.counters.StoreDenials)
+			}
+			if kill {
 				t.killNode(p)
 			}
 		}
