@@ -21,10 +21,10 @@ type Lack struct {
 func (l *Lack) Error() string { return l.Property + " does not work: " + l.Err.Error() }
 func (l *Lack) Unwrap() error { return l.Err }
 
-// SelfTest tests the properties of a store that BtrLog uses. It returns an error if the store cannot
-// be written or does not enforce write conditions; see [Probe]. Otherwise it returns the other
-// properties that the store lacks: reporting a missing object, ranged reads, metadata, listings and
-// deletion. A Lack whose error is [Retryable] may go away.
+// SelfTest tests the properties of a store that BtrLog uses. It returns an error if the store
+// cannot be written or does not enforce write conditions; see [Probe]. Otherwise it returns the
+// other properties that the store lacks: reporting a missing object, ranged reads, metadata,
+// listings and deletion. A Lack whose error is [Retryable] may go away.
 func SelfTest(ctx context.Context, s Store, prefix string) ([]*Lack, error) {
 	p := newProber(ctx, s, prefix)
 	err := p.run()

@@ -14,12 +14,14 @@ import (
 	"github.com/btrlog/btrlog/objstore/remote"
 )
 
-// renewEarly is how long before its expiry a token is renewed. It then outlasts a slow request, also
-// if this machine's clock is behind. Google's metadata server issues no new token much earlier.
+// renewEarly is how long before its expiry a token is renewed. It then outlasts a slow request,
+// also if this machine's clock is behind. Google's metadata server issues no token much earlier.
 const renewEarly = 225 * time.Second
 
 // authenticated returns a transport that adds the given credentials, or else the default ones.
-func authenticated(ctx context.Context, base http.RoundTripper, given []option.ClientOption) (http.RoundTripper, error) {
+func authenticated(
+	ctx context.Context, base http.RoundTripper, given []option.ClientOption,
+) (http.RoundTripper, error) {
 	// The library keeps this context for every renewal, so the context must never end. The client's
 	// timeout limits a renewal instead.
 	ctx = context.WithoutCancel(ctx)

@@ -74,7 +74,8 @@ func overTLS(t *testing.T, o Options) Options {
 func TestDocumentedReplies(t *testing.T) {
 	t.Parallel()
 	objtest.RunReplies(t, "gcs", func(rt http.RoundTripper) objstore.Store {
-		return mustNew(t, Options{Bucket: "logs", Endpoint: "https://127.0.0.1:1", Credentials: testToken, Transport: rt})
+		return mustNew(t,
+			Options{Bucket: "logs", Endpoint: "https://127.0.0.1:1", Credentials: testToken, Transport: rt})
 	})
 }
 
@@ -385,8 +386,8 @@ func TestCredentials(t *testing.T) {
 		server *httptest.Server
 		want   string
 	}{{secure, "Bearer token"}, {plain, ""}} {
-		s := mustNew(t,
-			Options{Bucket: "b", Endpoint: c.server.URL, Transport: c.server.Client().Transport, Credentials: testToken})
+		s := mustNew(t, Options{Bucket: "b", Endpoint: c.server.URL, Transport: c.server.Client().Transport,
+			Credentials: testToken})
 		if _, err := s.List(t.Context(), "", "", 0); err != nil {
 			t.Fatal(err)
 		}

@@ -203,7 +203,7 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, key string) {
 	}
 	from.Arrived()
 	if sum := r.Header.Get(headerChecksum); sum != "" && sum != checksum(body) {
-		h.refuse(w, key, objstore.ErrUnavailable, errors.New("the body changed on its way: its checksum does not match"))
+		h.refuse(w, key, objstore.ErrUnavailable, errors.New("the body does not match its checksum"))
 		return
 	}
 	h.serve(w, r, key, func() {
