@@ -61,8 +61,9 @@ type Client struct {
 	ctx    context.Context // cancelled by Close; parent of all background work
 	cancel context.CancelCauseFunc
 
-	trims  trims
-	orders orders
+	trims     trims
+	orders    orders
+	replacing replacing
 
 	counters counters
 	requests requests
@@ -401,6 +402,11 @@ func (c *Client) finish(op, log string, err error) error {
 		return &Error{Kind: ErrClosed, Op: op, Log: log, Err: err}
 	}
 	out := wrap(op, log, err)
+	if e, ok := out.(*Error); ok && c.closed() && e.Kind == ErrUnavailable { // the close has ended a wait
+		clone := *e
+		clone.Kind, clone.Retryable = ErrClosed, false
+		return &clone
+	}
 	if e, ok := out.(*Error); ok && len(e.Missing) > 0 {
 		clone := *e // a writer may still refer to e
 		return c.explainMissing(&clone)

@@ -201,8 +201,7 @@ func TestWriterGoesOnAfterMaintenance(t *testing.T) {
 	move := func(nodes ...string) {
 		eventually(t, "the writer is silent", func() bool {
 			err := other.MoveLog(patient(t), "log", btrlog.MoveOptions{Nodes: nodes, IfSilentFor: time.Millisecond})
-			// A writer whose watermark is refused takes its log back, which fences the move.
-			if err != nil && !errors.Is(err, btrlog.ErrWriterActive) && !errors.Is(err, btrlog.ErrFenced) {
+			if err != nil && !errors.Is(err, btrlog.ErrWriterActive) {
 				t.Fatal(err)
 			}
 			return err == nil

@@ -219,7 +219,7 @@ func (c *Client) Trim(ctx context.Context, name string, before LSN) error {
 	if protocol.LSN(before) > tail+1 {
 		return invalid(op, name, "cannot trim below LSN %d: the log is committed up to %d", before, tail)
 	}
-	return c.finish(op, name, r.trim(ctx, op, protocol.LSN(before)))
+	return c.finish(op, name, r.trim(ctx, op, protocol.LSN(before), nil))
 }
 
 // Delete permanently removes a log. It fences the writer, records the deletion in the metadata, and

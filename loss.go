@@ -37,8 +37,7 @@ import (
 // return [ErrDataLoss] for the lost range. All guarantees still hold for the other records.
 //
 // A log with positions also needs AcceptLoss if its last record has vanished from the archive. The
-// open that accepts this loss may finish without marking any range as lost. In that case, later
-// opens need AcceptLoss too, until a record is appended.
+// open then marks all records after the last readable one as lost, whatever the nodes report.
 type AcceptLoss struct {
 	// Log and Epoch must equal the current LogInfo.ID and LogInfo.Epoch. Otherwise the open fails
 	// and changes nothing. An AcceptLoss is therefore valid for only one open of one log.
@@ -125,6 +124,25 @@ func (o *WriterOptions) loss(
 		out.Gone = append(out.Gone, recorded[i].Incarnation)
 	}
 	return out, nil
+}
+
+// withLost returns the record as the opener should see it. The opener installs the lost ranges that
+// carry its own epoch.
+func withLost(rec *meta.LogRecord, vanished protocol.LostRanges) (*meta.LogRecord, error) {
+	if len(vanished) == 0 {
+		return rec, nil
+	}
+	more := slices.Clone(vanished)
+	for i := range more {
+		more[i].Epoch = rec.Epoch
+	}
+	all, err := rec.LostRanges().With(more)
+	out := *rec
+	out.Lost = nil
+	for _, l := range all {
+		out.Lost = append(out.Lost, meta.LostRange{Lost: l})
+	}
+	return &out, err
 }
 
 // queryArchive performs the archive listing and read that the opener needs to check a node's

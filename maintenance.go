@@ -2,6 +2,8 @@ package btrlog
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
@@ -24,7 +26,8 @@ type MoveOptions struct {
 //
 // The nodes call MoveLog to replace a failed or draining node, so programs rarely need it. It needs
 // a cluster at format level 2, but not the keys of an encrypted log. The errors are those of
-// [Client.OpenWriter]. After [ErrWriterActive], nothing was changed. It is safe to repeat the call.
+// [Client.OpenWriter]. After [ErrWriterActive], the writer has the log: it was not silent, or it
+// took the log back during the move. It is safe to repeat the call.
 func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error {
 	const op = "move"
 	if c.closed() {
@@ -41,6 +44,10 @@ func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error
 		return err
 	}
 	res, err := c.takeover(ctx, op, name, &o, nil)
+	if kind, _, _ := kindOf(err); kind == ErrFenced && c.reclaimed(ctx, name) {
+		err = &Error{Kind: ErrWriterActive, Log: name, Retryable: true,
+			Err: errors.New("the writer took the log back during the move")}
+	}
 	if err != nil {
 		return c.finish(op, name, err)
 	}
@@ -52,6 +59,12 @@ func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error
 		_ = w.Close(ctx)
 	}
 	return nil
+}
+
+// reclaimed reports whether the log's last open was a reopen by its writer.
+func (c *Client) reclaimed(ctx context.Context, name string) bool {
+	log, err := c.catalog.Load(ctx, name)
+	return err == nil && strings.HasPrefix(log.Record.OpenNonce, meta.ReopenNonce)
 }
 
 // takeoverAsUser is takeover for a new writer. If maintenance fences the open, the open starts

@@ -60,6 +60,8 @@ type WriterOptions struct {
 	onlyPlaces  bool       // the open records the nodes of a new log, and no writer follows from it
 	from        meta.Owner // if not zero, the open requires this owner
 	acquired    meta.Owner // set by takeover once it has its epoch
+
+	vanished protocol.LostRanges // to be recorded as lost; see Client.giveUpLastRecords
 }
 
 // OpenWriter opens a log for writing. It fences the previous writer, recovers all committed
@@ -91,15 +93,21 @@ func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (
 	if err := checkWriterOptions(op, name, &o); err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	res, err := c.takeoverAsUser(ctx, op, name, o)
 	if err != nil {
 		return nil, c.finish(op, name, err)
 	}
-	c.warnLoss(name, res.result)
+	if c.warnLoss(name, res.result); o.AcceptLoss != nil {
+		if res, err = c.giveUpLastRecords(ctx, op, res, o, began); err != nil {
+			return nil, c.finish(op, name, err)
+		}
+	}
 	w, err := c.newWriter(ctx, name, res, &o)
 	if err != nil {
 		return nil, c.finish(op, name, err)
 	}
+	c.replacing.end(w.id, o.Replace)
 	return w, nil
 }
 
@@ -126,6 +134,8 @@ type takeoverResult struct {
 	result   *protocol.OpenResult
 	limit    int // smallest datagram limit of the nodes
 	times    OpenTimes
+	// firstEpoch is not zero if the open has recorded a loss in an earlier epoch of its own.
+	firstEpoch protocol.Epoch
 }
 
 // takeoverOnce is takeover with a single epoch. If mayRetry is set, it can return errAbstained.
@@ -167,6 +177,10 @@ func (c *Client) takeoverOnce(
 			return nil, err
 		}
 	}
+	known, err := withLost(rec, o.vanished)
+	if err != nil {
+		return nil, err
+	}
 	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil {
 		o = cmp.Or(c.rescue(ctx, rec), o)
 	}
@@ -174,6 +188,7 @@ func (c *Client) takeoverOnce(
 	if err != nil {
 		return nil, err
 	}
+	c.replacing.begin(rec.ID, o.Replace)
 	loss, err := o.loss(ctx, name, c.ListingLag(), recorded, target)
 	if err != nil {
 		return nil, err
@@ -182,7 +197,7 @@ func (c *Client) takeoverOnce(
 	if live != nil {
 		committed = protocol.LSN(live.Committed())
 	}
-	call, err := c.newOpenCall(ctx, op, rec, recorded, target, qw, loss, committed, o.allTargetsWithin())
+	call, err := c.newOpenCall(ctx, op, known, recorded, target, qw, loss, committed, o.allTargetsWithin())
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +291,7 @@ func (c *Client) target(
 	case len(o.Nodes) > 0:
 		target, err = c.ensembleOf(ctx, o.Nodes)
 	case len(o.Replace) > 0:
-		target, err = c.replaceNodes(ctx, rec.Name, recorded, o.Replace)
+		target, err = c.replaceNodes(ctx, rec.Name, recorded, c.replacing.rest(rec.ID, recorded, o.Replace))
 	case recorded != nil:
 		return recorded, recorded, qw, nil
 	default:

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -58,7 +60,10 @@ func (w *Writer) OnCommitPosition(f func(Position)) {
 // succeeds if there is nothing to remove. It can fail like [Writer.Trim] and [Reader.Tail], and
 // returns [ErrInvalid] if the log was created without positions.
 func (w *Writer) TrimPosition(ctx context.Context, before Position) error {
-	return w.client.trimPosition(ctx, w.name, before, func(ctx context.Context, _ string) (*Reader, error) {
+	if err := w.ended("trim"); err != nil {
+		return err
+	}
+	return w.client.trimPosition(ctx, w.name, before, w, func(ctx context.Context, _ string) (*Reader, error) {
 		return w.reader.get(ctx, w)
 	})
 }
@@ -66,11 +71,11 @@ func (w *Writer) TrimPosition(ctx context.Context, before Position) error {
 // TrimPosition is like [Writer.TrimPosition], but does not need a writer and does not fence the
 // log's current writer.
 func (c *Client) TrimPosition(ctx context.Context, name string, before Position) error {
-	return c.trimPosition(ctx, name, before, c.openReader)
+	return c.trimPosition(ctx, name, before, nil, c.openReader)
 }
 
 func (c *Client) trimPosition(
-	ctx context.Context, name string, before Position, open func(context.Context, string) (*Reader, error),
+	ctx context.Context, name string, before Position, by *Writer, open func(context.Context, string) (*Reader, error),
 ) error {
 	const op = "trim"
 	if c.closed() {
@@ -84,7 +89,7 @@ func (c *Client) trimPosition(
 	}
 	s, err := r.seek(ctx, op, protocol.Position(before))
 	if err == nil && s.below.LSN != 0 {
-		err = c.recordTrim(ctx, name, r.id, s.below.LSN+1, s.below)
+		err = c.recordTrim(ctx, name, r.id, s.below.LSN+1, s.below, by)
 	}
 	return c.finish(op, name, err)
 }
@@ -92,24 +97,81 @@ func (c *Client) trimPosition(
 // trim moves the trim point. In a log with positions, it saves the position of the last trimmed
 // record. Damage must not prevent a trim, so if that record is unreadable, trim may save the
 // position of the last readable record instead.
-func (r *Reader) trim(ctx context.Context, op string, before protocol.LSN) (err error) {
+func (r *Reader) trim(ctx context.Context, op string, before protocol.LSN, by *Writer) (err error) {
 	var mark protocol.Mark
 	if r.positions && before > 1 {
 		if mark, err = r.markAt(ctx, op, before-1, true); err != nil {
 			return err
 		}
 	}
-	return r.client.recordTrim(ctx, r.name, r.id, before, mark)
+	return r.client.recordTrim(ctx, r.name, r.id, before, mark, by)
 }
 
+// recordTrim writes the trim point. If a writer trims, it must still own the log at that write.
 func (c *Client) recordTrim(
-	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
+	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark, by *Writer,
 ) error {
-	log, err := c.catalog.TrimMarked(ctx, name, id, before, mark)
-	if err == nil {
+	var owns func(meta.User) bool
+	if by != nil {
+		owns = by.owns
+	}
+	log, err := c.catalog.TrimOwned(ctx, name, id, before, mark, owns)
+	switch {
+	case err == nil:
 		c.noteTrim(id, log.Record.TrimBefore)
+	case by != nil && errors.Is(err, meta.ErrFenced):
+		by.mu.Lock()
+		by.mending.due = true // the writer reads the metadata, and ends
+		by.advanceAndUnlock()
 	}
 	return err
+}
+
+// giveUpLastRecords completes an open that accepts loss. If the last records of a log with positions
+// have vanished from the archive, it records them as lost, or else every later open would miss them
+// again. The opener cannot know of them, because it believes a node that reports records as
+// archived. Only an install may record a loss, so this takes a further epoch.
+func (c *Client) giveUpLastRecords(
+	ctx context.Context, op string, t *takeoverResult, o WriterOptions, began time.Time,
+) (*takeoverResult, error) {
+	tail := t.result.Config.Tail
+	if !t.metadata.Options.Positions || tail == 0 {
+		return t, nil
+	}
+	r, err := c.newReader(ctx, &t.metadata)
+	if err != nil {
+		return nil, err
+	}
+	r.merge.Counted(tail)
+	if _, err = r.markAt(ctx, op, tail, false); !errors.Is(err, ErrDataLoss) {
+		return t, err
+	}
+	if err := sleep(ctx, time.Until(began.Add(c.ListingLag()))); err != nil {
+		return nil, err
+	}
+	last, err := r.markAt(ctx, op, tail, true)
+	if err != nil {
+		return nil, err
+	}
+	again := WriterOptions{NoAppends: o.NoAppends, automatic: true, from: t.metadata.Owner()}
+	for x := max(last.LSN+1, r.view().TrimBefore); x <= tail; {
+		l, recorded := r.lostAt(x)
+		if !recorded {
+			l = protocol.Lost{From: x, To: r.intactThrough(x, tail)}
+			again.vanished = append(again.vanished, l)
+		}
+		x = l.To + 1
+	}
+	if len(again.vanished) == 0 {
+		return t, nil
+	}
+	res, err := c.takeoverAsUser(ctx, op, t.metadata.Name, again)
+	if err != nil {
+		return nil, err
+	}
+	c.warnLoss(t.metadata.Name, res.result)
+	res.firstEpoch = t.metadata.Epoch
+	return res, nil
 }
 
 // recoverPosition returns the position at the end of a log that has just been opened.

@@ -267,6 +267,12 @@ func TestPositionsInPacks(t *testing.T) {
 // An open must not guess the position, because the log could then go backwards.
 func TestPositionOfAnUnreadableLastRecord(t *testing.T) {
 	t.Parallel()
+	t.Run("at once", func(t *testing.T) { testUnreadableLastRecord(t, false) })
+	t.Run("reported as archived", func(t *testing.T) { testUnreadableLastRecord(t, true) })
+}
+
+func testUnreadableLastRecord(t *testing.T, seen bool) {
+	t.Parallel()
 	c := newCluster(t, "n1", "n2")
 	client, ctx := c.client(), t.Context()
 	id := c.create(client, "wal",
@@ -277,6 +283,9 @@ func TestPositionOfAnUnreadableLastRecord(t *testing.T) {
 		eventually(t, "the log is archived", func() bool { return c.archivedThrough("n1") == last })
 	}
 	must(t, w.Reopen(ctx, btrlog.ReopenOptions{Nodes: []string{"n2"}})) // n2 gets no archived records
+	if seen {
+		eventually(t, "n2 has seen the object", func() bool { return c.archivedThrough("n2") == 2 })
+	}
 	must(t, w.Close(ctx))
 	c.stop("n1")
 	for o, err := range objstore.All(ctx, c.inner, "arch/"+id.String()+"/") {
@@ -295,7 +304,11 @@ func TestPositionOfAnUnreadableLastRecord(t *testing.T) {
 	w, err = client.OpenWriter(patient(t), "wal", btrlog.WriterOptions{AcceptLoss: loss})
 	must(t, err)
 	wantPosition(t, w, 10)
-	// No loss is recorded if n2 has seen the object. A plain open then needs a new last record.
+	if lost := w.Info().Lost; len(lost) != 1 || lost[0].From != 2 || lost[0].To != 2 {
+		t.Errorf("the open reports %+v as lost, want LSN 2", lost)
+	}
+	w = c.writer(client, "wal")
+	wantPosition(t, w, 10)
 	must(t, w.Sync(patient(t), appendAt(t, w, 15)))
 	wantPosition(t, c.writer(client, "wal"), 15)
 }

@@ -1,6 +1,7 @@
 package btrlog_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 func TestTakeoverFencesAndLosesNothing(t *testing.T) {
@@ -547,4 +549,85 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 		}
 	}
 	fill(t, w, 3)
+}
+
+// hookedSwaps calls a function when the nth compare-and-swap from now on has been applied. The
+// function's error replaces the reply.
+type hookedSwaps struct {
+	*countingStore
+	n    atomic.Int32
+	then func() error
+}
+
+func (s *hookedSwaps) Put(
+	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
+	info, err := s.countingStore.Put(ctx, key, body, meta, cond)
+	if _, swap := cond.Match(); swap && err == nil && s.n.Add(-1) == 0 {
+		if err := s.then(); err != nil {
+			return objstore.Info{}, &objstore.Error{Op: "put", Key: key, Kind: objstore.ErrUnknown, Err: err}
+		}
+	}
+	return info, err
+}
+
+// A call with Replace is cancelled after it has taken its epoch, or recorded the new nodes.
+func TestReplaceCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3", "n4")
+	store := &hookedSwaps{countingStore: c.store}
+	client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+	swap := map[string]string{"n1": "n4"}
+	for _, call := range []string{"reopen", "open"} {
+		for swaps := int32(1); swaps <= 2; swaps++ {
+			log := fmt.Sprint(call, swaps)
+			c.create(client, log, btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+			w := c.writer(client, log)
+			fill(t, w, 10)
+			replace := func(ctx context.Context) error {
+				if call == "reopen" {
+					return w.Reopen(ctx, btrlog.ReopenOptions{Replace: swap})
+				}
+				next, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{Replace: swap})
+				w = cmp.Or(next, w)
+				return err
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			store.then = func() error { cancel(); return context.Canceled }
+			store.n.Store(swaps)
+			if e := (*btrlog.Error)(nil); !errors.As(replace(ctx), &e) || !e.Retryable {
+				t.Fatalf("%s: the first call: %v", log, e)
+			}
+			must(t, replace(patient(t)))
+			check(t, c.reader(client, log), 1, fill(t, w, 10))
+			if nodes := nodesOf(t, client, log); strings.Contains(nodes, "n1") || !strings.Contains(nodes, "n4") {
+				t.Errorf("%s is on %s", log, nodes)
+			}
+			if err := replace(patient(t)); !errors.Is(err, btrlog.ErrInvalid) {
+				t.Errorf("%s: replacing a node that has left: %v", log, err)
+			}
+		}
+	}
+}
+
+func TestWriterTakesItsLogBackDuringAMove(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3", "n4")
+	store := &hookedSwaps{countingStore: c.store}
+	client, mover := c.client(), c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w := c.writer(client, "log")
+	fill(t, w, 10)
+	store.then = func() error { return w.Reopen(patient(t), btrlog.ReopenOptions{}) }
+	store.n.Store(1)
+	eventually(t, "the move has begun", func() bool {
+		err := mover.MoveLog(patient(t), "log",
+			btrlog.MoveOptions{Nodes: []string{"n1", "n2", "n4"}, IfSilentFor: time.Millisecond})
+		if !errors.Is(err, btrlog.ErrWriterActive) || errors.Is(err, btrlog.ErrFenced) {
+			t.Fatalf("MoveLog: %v", err)
+		}
+		return store.n.Load() <= 0
+	})
+	must(t, w.Trim(patient(t), 5))
+	check(t, c.reader(client, "log"), 5, fill(t, w, 10))
 }

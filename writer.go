@@ -57,6 +57,7 @@ type Writer struct {
 	nonce       string     // set while a request for a new epoch has an unknown outcome
 	result      *protocol.OpenResult
 	times       OpenTimes                             // stage durations of the latest open
+	firstEpoch  protocol.Epoch                        // see takeoverResult
 	peers       []*transport.Peer                     // in the order of the ensemble
 	statuses    [protocol.MaxEnsemble]protocol.Status // the last reply of each peer
 	pauses      [protocol.MaxEnsemble]protocol.Time   // until when each peer has asked for a pause
@@ -149,6 +150,7 @@ func (c *Client) newWriter(ctx context.Context, name string, t *takeoverResult, 
 		owner:       t.metadata.Owner(),
 		result:      t.result,
 		times:       t.times,
+		firstEpoch:  t.firstEpoch,
 		armed:       never,
 		nextExpiry:  never,
 		reopen:      make(chan struct{}, 1),
@@ -180,7 +182,7 @@ func (w *Writer) Info() WriterInfo {
 	defer w.mu.Unlock()
 	cfg := &w.result.Config
 	lost := slices.DeleteFunc(lostRanges(w.metadata.Lost), func(l LostRange) bool {
-		return l.Epoch != Epoch(cfg.Epoch)
+		return l.Epoch != Epoch(cfg.Epoch) && l.Epoch != Epoch(w.firstEpoch)
 	})
 	return WriterInfo{
 		Log:         w.name,
@@ -476,10 +478,13 @@ func (w *Writer) Err() error {
 // Trim returns [ErrInvalid] if the LSN is greater than Committed() + 1. It can also fail with
 // [ErrNotFound], [ErrUnavailable] or [ErrClosed]. If Error.Unknown is set, the trim may have been
 // applied. It is safe to repeat the call.
+//
+// A writer that has ended trims nothing and returns the reason. If another writer has opened the
+// log, Trim returns [ErrFenced] even if this writer has not noticed yet. See [Client.Trim].
 func (w *Writer) Trim(ctx context.Context, before LSN) error {
 	const op = "trim"
-	if w.client.closed() {
-		return closedError(op, w.name)
+	if err := w.ended(op); err != nil {
+		return err
 	}
 	if before > w.Committed()+1 {
 		return &Error{
@@ -495,12 +500,35 @@ func (w *Writer) Trim(ctx context.Context, before LSN) error {
 	positions := w.metadata.Options.Positions
 	w.mu.Unlock()
 	if !positions {
-		err := w.client.recordTrim(ctx, w.name, w.id, protocol.LSN(before), protocol.Mark{})
+		err := w.client.recordTrim(ctx, w.name, w.id, protocol.LSN(before), protocol.Mark{}, w)
 		return w.client.finish(op, w.name, err)
 	}
 	r, err := w.reader.get(ctx, w)
 	if err == nil {
-		err = r.trim(ctx, op, protocol.LSN(before))
+		err = r.trim(ctx, op, protocol.LSN(before), w)
 	}
 	return w.client.finish(op, w.name, err)
+}
+
+// ended returns the error for an operation on a writer that has ended or is closing, or else nil.
+// The operation has no effect, whatever became of the writer's last records.
+func (w *Writer) ended(op string) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.err != nil:
+		out := *w.err
+		out.Op, out.From, out.To, out.Unknown, out.Retryable = op, 0, 0, false, false
+		return &out
+	case w.closing, w.client.closed():
+		return closedError(op, w.name)
+	}
+	return nil
+}
+
+// owns reports whether the log's last user is this writer. Its own reopen may be under way.
+func (w *Writer) owns(last meta.User) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return last.Epoch <= w.owner.Epoch || last.Nonce == w.nonce
 }

@@ -92,3 +92,61 @@ func TestOnCommitTakesNilAndAddsFunctions(t *testing.T) {
 		t.Errorf("told %v, committed %d", told, last)
 	}
 }
+
+func TestEndedWriterTrimsNothing(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3")
+	client, other, ctx := c.client(), c.client(), patient(t)
+	for _, how := range []struct {
+		name string
+		want error
+		end  func(name string, w *btrlog.Writer)
+	}{
+		{"closed", btrlog.ErrClosed, func(_ string, w *btrlog.Writer) { must(t, w.Close(ctx)) }},
+		{"unaware", btrlog.ErrFenced, func(name string, _ *btrlog.Writer) { c.writer(other, name) }},
+		{"fenced", btrlog.ErrFenced, func(name string, w *btrlog.Writer) {
+			c.writer(other, name)
+			eventually(t, "the writer ends", func() bool { w.Heartbeat(); return w.Err() != nil })
+		}},
+	} {
+		for name, trim := range map[string]func(*btrlog.Writer) error{
+			"plain":       func(w *btrlog.Writer) error { return w.Trim(ctx, 3) },
+			"lsn":         func(w *btrlog.Writer) error { return w.Trim(ctx, 3) },
+			"by-position": func(w *btrlog.Writer) error { return w.TrimPosition(ctx, 30) },
+		} {
+			log := how.name + "-" + name
+			c.create(client, log, btrlog.LogOptions{Positions: name != "plain"})
+			w := c.writer(client, log)
+			if name == "plain" {
+				fill(t, w, 2)
+			} else {
+				must(t, w.Sync(ctx, appendAt(t, w, 10, 20)))
+			}
+			how.end(log, w)
+			err := trim(w)
+			info, failed := client.Info(ctx, log)
+			if must(t, failed); !errors.Is(err, how.want) || info.TrimBefore != 1 {
+				t.Errorf("%s: %v, and the log begins at LSN %d", log, err, info.TrimBefore)
+			}
+			eventually(t, "the writer has ended", func() bool { return errors.Is(w.Err(), how.want) })
+			if err := w.Reopen(ctx, btrlog.ReopenOptions{}); !errors.Is(err, how.want) {
+				t.Errorf("%s: Reopen: %v", log, err)
+			}
+		}
+	}
+}
+
+func TestClientClosesDuringFollow(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "n1", "n2", "n3")
+	client := c.client()
+	c.create(client, "log", btrlog.LogOptions{})
+	fill(t, c.writer(client, "log"), 1)
+	var last error
+	for _, last = range c.reader(client, "log").Follow(patient(t), 1) {
+		must(t, client.Close())
+	}
+	if e := (*btrlog.Error)(nil); !errors.As(last, &e) || e.Kind != btrlog.ErrClosed || e.Retryable {
+		t.Errorf("Follow ended with %#v", last)
+	}
+}

@@ -3,6 +3,9 @@ package btrlog
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"sync"
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -23,7 +26,7 @@ type ReopenOptions = WriterOptions
 //
 //   - [ErrInvalid], or [ErrUnavailable] without Error.Unknown: the writer continues unchanged.
 //   - [ErrUnavailable] with Error.Unknown: the writer still owns the log, but appends may wait
-//     until another Reopen succeeds. The next Reopen may name different nodes.
+//     until another Reopen succeeds. The next Reopen may repeat the options or name different nodes.
 //   - [ErrFenced], [ErrNotFound] or [ErrClosed]: the writer has ended. See [Writer.Err].
 func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	const op = "reopen"
@@ -53,7 +56,59 @@ func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	case closing:
 		return closedError(op, w.name)
 	}
-	return w.move(ctx, op, &o)
+	err := w.move(ctx, op, &o)
+	if err == nil {
+		w.client.replacing.end(w.id, to.Replace)
+	}
+	return err
+}
+
+// replacing holds the Replace option of each log whose open or reopen has begun and not succeeded.
+// Such a call may have recorded the new nodes. Its repetition then names nodes that have left the
+// log, which in any other call is a mistake.
+type replacing struct {
+	mu sync.Mutex
+	of map[protocol.LogID]map[string]string
+}
+
+func (r *replacing) begin(log protocol.LogID, swap map[string]string) {
+	if len(swap) == 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.of == nil {
+		r.of = make(map[protocol.LogID]map[string]string)
+	}
+	r.of[log] = maps.Clone(swap)
+}
+
+func (r *replacing) end(log protocol.LogID, swap map[string]string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(swap) > 0 {
+		delete(r.of, log)
+	}
+}
+
+// rest returns what remains to be done of swap. If an earlier attempt has recorded all the new
+// nodes, they only replace themselves.
+func (r *replacing) rest(log protocol.LogID, recorded protocol.Ensemble, swap map[string]string) map[string]string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !maps.Equal(r.of[log], swap) {
+		return swap
+	}
+	has := func(node string) bool {
+		return slices.ContainsFunc(recorded, func(m protocol.Member) bool { return string(m.Node) == node })
+	}
+	rest := make(map[string]string)
+	for _, node := range swap {
+		if rest[node] = node; !has(node) {
+			return swap
+		}
+	}
+	return rest
 }
 
 // move reopens the log. If maintenance gets in the way, move starts over (P16). Callers hold
@@ -83,7 +138,7 @@ func (w *Writer) move(ctx context.Context, op string, o *WriterOptions) error {
 	}
 	err = w.client.finish(op, w.name, err)
 	if e, ok := err.(*Error); ok && w.reopening {
-		e.Unknown, e.Retryable = true, w.err == nil
+		e.Unknown, e.Retryable = true, w.err == nil && e.Kind != ErrInvalid
 	}
 	return err
 }
@@ -153,7 +208,7 @@ func (w *Writer) resume(ctx context.Context, res *takeoverResult) error {
 	}
 	w.setPeers(peers, res.result.Config.Qw)
 	w.metadata, w.result, w.times, w.reopening = res.metadata, res.result, res.times, false
-	w.sealed, w.mending.unfinished = false, false
+	w.sealed, w.mending.unfinished, w.firstEpoch = false, false, 0
 	w.machine.SetFlushAge(res.metadata.Settings().FlushAgeMS)
 	w.optionsAt = now
 	w.tracer.current.lsn = 0

@@ -530,8 +530,22 @@ func (c *Catalog) Trim(ctx context.Context, name string, id protocol.LogID, befo
 func (c *Catalog) TrimMarked(
 	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark,
 ) (Log, error) {
-	return c.change(ctx, logOperation("trim", name), name, id, func(next *LogRecord) bool {
-		if before <= next.TrimBefore {
+	return c.TrimOwned(ctx, name, id, before, mark, nil)
+}
+
+// TrimOwned is TrimMarked for a writer. It returns ErrFenced unless the function owns, if not nil,
+// recognizes the last user in the version of the record that the trim would replace.
+func (c *Catalog) TrimOwned(
+	ctx context.Context, name string, id protocol.LogID, before protocol.LSN, mark protocol.Mark, owns func(User) bool,
+) (Log, error) {
+	w := logOperation("trim", name)
+	var refusal error
+	log, err := c.change(ctx, w, name, id, func(next *LogRecord) bool {
+		if refusal = nil; before <= next.TrimBefore {
+			return false
+		}
+		if owns != nil && !owns(next.LastUser()) {
+			refusal = fenced(w, next)
 			return false
 		}
 		next.TrimBefore = before
@@ -544,6 +558,10 @@ func (c *Catalog) TrimMarked(
 		next.Lost = prunedLost(next.Lost, before)
 		return true
 	})
+	if err == nil && refusal != nil {
+		return Log{}, refusal
+	}
+	return log, err
 }
 
 // SetOptions changes the log's retention and flush age. No other options can change without a new
