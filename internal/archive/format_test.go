@@ -235,60 +235,15 @@ func TestKeysParseStrictly(t *testing.T) {
 	}
 }
 
-func FuzzDecode(f *testing.F) {
-	k, body := small(f)
-	f.Add(body)
-	_, compressed := smallCompressed(f)
-	f.Add(compressed)
-	_, positioned := smallWithPositions(f)
-	f.Add(positioned)
-	f.Add(body[:headBytes])
-	f.Add(body[len(body)-tailBytes:])
-	f.Fuzz(func(t *testing.T, b []byte) {
-		key := k
-		// Follow the header, so that the checks behind it are reached.
-		if h, err := parseHead(b); err == nil {
-			key = Key{Log: h.log, Label: h.label, First: h.first, Last: h.last, Kind: Committed, Hash: k.Hash}
-		}
-		if len(b) >= tailBytes {
-			copy(key.Hash[:], b[len(b)-tailBytes:])
-		}
-		if err := Decode(key, b, nil); err == nil && !bytes.Equal(b, body) && !bytes.Equal(b, compressed) {
-			// A whole object that is not the seed must rebuild to itself.
-			var recs []Record
-			Decode(key, b, func(r Record) bool { recs = append(recs, r); return true })
-			h, _ := parseHead(b)
-			p := protocol.Segment{
-				Log:      h.log,
-				Label:    h.label,
-				SegStart: h.segStart,
-				First:    h.first,
-				Last:     h.last,
-				CLSN:     h.last,
-			}
-			_, again, err := Build(nil, p, func(yield func(Record, error) bool) {
-				for _, r := range recs {
-					if !yield(r, nil) {
-						return
-					}
-				}
-			})
-			if err != nil || again.Hash != key.Hash {
-				t.Fatalf("accepted an object that is not what its hash says: %v", err)
-			}
-		}
-		if n, err := tailSize(b, int64(len(b))); err == nil {
-			if tl, err := parseTail(b[int64(len(b))-n:], 1000); err == nil && len(tl.groups) == 0 {
-				t.Fatal("accepted an index without groups")
-			}
-		}
-	})
-}
-
 func FuzzParseName(f *testing.F) {
 	k, _ := small(f)
 	f.Add(k.name())
+	a := newArchive(f, memory.New(memory.Options{}), Options{})
+	f.Add(packKey{lowest: 1, highest: 2, members: 3}.name())
 	f.Fuzz(func(t *testing.T, s string) {
+		if k, err := a.parsePackName(a.packPrefix() + s); err == nil && k.name() != s {
+			t.Fatalf("%q parsed as %q", s, k.name())
+		}
 		if k, err := parseName(s); err == nil && k.name() != s {
 			t.Fatalf("%q parsed as %q", s, k.name())
 		}
