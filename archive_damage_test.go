@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
 // If an archived object is damaged and no node has its records, Scan and Follow return ErrDataLoss
@@ -97,4 +98,48 @@ func flip(t *testing.T, store objstore.Store, x btrlog.LSN) {
 	if flipped == 0 {
 		t.Fatalf("no object holds LSN %d", x)
 	}
+}
+
+// Whatever the store replies to reads of the archive, intact records are neither reported as lost
+// nor given up. That also holds through a node.
+func TestRefusedReadIsNoLoss(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	refusing := faulty.New(c.inner.Store, faulty.Config{})
+	c.inner.Store, c.store.Store = refusing, refusing
+	c.start("n1")
+	client := c.client()
+	id := c.create(client, "log", btrlog.LogOptions{Replicas: 1, FlushAge: 20 * time.Millisecond}).ID
+	w := c.writer(client, "log")
+	fill(t, w, 10)
+	must(t, w.Close(patient(t)))
+	eventually(t, "the log is archived", func() bool { return c.archivedThrough("n1") == 10 })
+	c.stop("n1")
+	c.wipe("n1")
+	c.start("n1")
+	proxied := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} })
+	recoverLog := func(ctx context.Context, client *btrlog.Client) error {
+		info, err := client.Info(patient(t), "log")
+		must(t, err)
+		_, err = client.OpenWriter(ctx, "log", btrlog.WriterOptions{Replace: map[string]string{"n1": "n1"},
+			AcceptLoss: &btrlog.AcceptLoss{Log: id, Epoch: info.Epoch, Gone: []string{"n1"}, Wait: time.Millisecond}})
+		return err
+	}
+
+	refusing.Add(faulty.Rule{Ops: faulty.Get, Prefix: "arch/", Fault: faulty.Replied,
+		Reply: faulty.Reply{Cloud: "s3", Status: 400, Code: "KMS.DisabledException"}})
+	for _, client := range []*btrlog.Client{client, proxied} {
+		r, err := client.OpenArchiveReader(patient(t), "log")
+		must(t, err)
+		if _, err := r.Read(patient(t), 1, nil); !errors.Is(err, btrlog.ErrUnavailable) || !mentions("KMS")(err) {
+			t.Errorf("Read: %v", err)
+		}
+	}
+	err := timesOut(t, time.Second, mentions("KMS"), func(ctx context.Context) error { return recoverLog(ctx, client) })
+	if !errors.Is(err, btrlog.ErrUnavailable) || !mentions("KMS")(err) {
+		t.Errorf("an open that accepts loss: %v", err)
+	}
+	refusing.Heal()
+	must(t, recoverLog(patient(t), client))
+	check(t, c.reader(client, "log"), 1, 10)
 }

@@ -488,7 +488,9 @@ func (r *Reader) searchCopies(
 		why = fmt.Errorf("the log's nodes have archived it and dropped their copies, but no listed object has it, "+
 			"although the listing lag (%v) has passed", r.client.ListingLag())
 	}
-	if miss.Cause != nil {
+	if miss.Cause != nil && !archive.Lost(miss.Cause) {
+		return fetchResult{}, nil, miss.Cause
+	} else if miss.Cause != nil {
 		why = fmt.Errorf("the log's nodes have no copy, and the archived copy cannot be read: %w", miss.Cause)
 	}
 	return fetchResult{}, nil, &Error{Kind: ErrDataLoss, Op: op, Log: r.name, From: LSN(from), To: LSN(end), Err: why}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -60,6 +61,8 @@ func (r *Reader) archiveRound(ctx context.Context, op string, from protocol.LSN,
 	end := protocol.LSN(r.Committed())
 	why := errors.New("no archived object has a copy, and this reader does not ask the log's nodes")
 	switch {
+	case miss.Cause != nil && !archive.Lost(miss.Cause):
+		return fetchResult{}, miss.Cause
 	case miss.Cause != nil:
 		why = fmt.Errorf("the archived copy cannot be read: %w", miss.Cause)
 	case miss.Next == 0 && from > end:

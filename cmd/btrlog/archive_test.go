@@ -10,13 +10,15 @@ import (
 	"net/url"
 	"path"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/localdir"
 )
 
 // archived is a line of 'archive ls --json' and of 'archive verify --json'.
@@ -212,25 +214,7 @@ func TestArchiveVerifyBesideATrim(t *testing.T) {
 // asked for; the rest stays.
 func TestArchiveGC(t *testing.T) {
 	t.Parallel()
-	c := mustCluster(t, filepath.Join(t.TempDir(), "cluster"))
-	err := tryArchiveGC(t, c)
-	if err == nil {
-		return
-	}
-	// The nodes collect garbage every ten minutes by the wall clock. Only that excuses a failure.
-	t.Logf("the first attempt: %v", err)
-	eventually(t, "a node has deleted garbage, which would explain the failure", func() bool {
-		return slices.ContainsFunc(c.Addresses, func(address string) bool {
-			var s struct{ Collect struct{ Deleted int } }
-			nodeStatus(t, address, &s)
-			return s.Collect.Deleted > 0
-		})
-	})
-	noError(t, tryArchiveGC(t, mustCluster(t, filepath.Join(t.TempDir(), "cluster"))))
-}
-
-// tryArchiveGC returns an error for the failures that a collection by the nodes can cause.
-func tryArchiveGC(t *testing.T, c *cluster) error {
+	c := clusterWithoutCollection(t)
 	nodes := []string{"--nodes", c.nodes()}
 	cmd := func(args ...string) result { t.Helper(); return run(t, "", append(args, nodes...)...) }
 	lines := strings.Repeat(strings.Repeat("x", 999)+"\n", 300)
@@ -281,17 +265,17 @@ func tryArchiveGC(t *testing.T, c *cluster) error {
 	}
 	if trimmed != 2 || deleted < 4 || len(shown) != trimmed+deleted || shown[ls.Ranges[0].Object] != "trimmed" ||
 		shown[ls.Ranges[1].Object] != "trimmed" {
-		return fmt.Errorf("%v of %+v", shown, ls.Ranges)
+		t.Fatalf("%v of %+v", shown, ls.Ranges)
 	}
 	if again := keys(); len(again) != len(shown) {
-		return fmt.Errorf("to look changed something: %v", again)
+		t.Errorf("to look changed something: %v", again)
 	}
 	if res := cmd("archive", "gc"); res.code != 0 ||
 		!strings.Contains(res.out, "would be deleted; --yes deletes them") {
-		return fmt.Errorf("%+v", res)
+		t.Errorf("%+v", res)
 	}
 	if went := keys("--yes"); len(went) != len(shown) {
-		return fmt.Errorf("deleted %v, shown were %v", went, shown)
+		t.Errorf("deleted %v, shown were %v", went, shown)
 	}
 	if left := keys(); len(left) != 0 {
 		t.Errorf("left %v", left)
@@ -299,5 +283,21 @@ func tryArchiveGC(t *testing.T, c *cluster) error {
 	if v := archivedOf(t, cmd("archive", "verify", "--deep", "--json", "kept"), 0); !v.Sound {
 		t.Errorf("%+v", v)
 	}
-	return nil
+}
+
+// clusterWithoutCollection starts three nodes in this process that leave all garbage where it is.
+func clusterWithoutCollection(t *testing.T) *cluster {
+	dir := t.TempDir()
+	store, err := localdir.Open(filepath.Join(dir, "store"), localdir.Options{})
+	noError(t, err)
+	t.Cleanup(func() { noError(t, store.Close()) })
+	c := &cluster{Store: store.String(), Dir: dir}
+	for _, name := range []string{"n1", "n2", "n3"} {
+		n, err := node.Start(t.Context(), node.Config{ID: protocol.NodeID(name), Host: name, Store: store, Shards: 1,
+			Dir: filepath.Join(dir, name), Listen: "127.0.0.1:0", SegmentBytes: 4 << 20, CollectEvery: -1})
+		noError(t, err)
+		t.Cleanup(func() { noError(t, n.Close()) })
+		c.Addresses = append(c.Addresses, n.Address())
+	}
+	return c
 }

@@ -2,9 +2,11 @@ package main_test
 
 import (
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -77,13 +79,21 @@ func TestTheDashboardOfASecureClusterNeedsTheMonitorRight(t *testing.T) {
 	}
 	page := line[strings.Index(line, "http://"):]
 	host := page[:strings.LastIndex(page[:len(page)-1], "/")]
+	// The first view does not wait for a slow object store or a slow node.
+	eventually(t, "the view has the reports of all nodes", func() bool {
+		resp, err := http.Get(page + "view")
+		noError(t, err)
+		var v dashboard.View
+		noError(t, errors.Join(json.NewDecoder(resp.Body).Decode(&v), resp.Body.Close()))
+		return len(v.Nodes) == 3 && !slices.ContainsFunc(v.Nodes, func(n dashboard.NodeView) bool { return !n.Answers })
+	})
 	for _, test := range []struct {
 		method, url string
 		code        int
 		text        string
 	}{
 		{"GET", page, 200, "<h1>BtrLog"},
-		{"GET", page + "view", 200, `"name":"n1"`},
+		{"GET", page + "view", 200, `"name":"n3"`},
 		{"POST", page + "view", 405, "read-only"},
 		{"GET", host + dashboard.ViewPath, 404, "use the URL"},
 		{"GET", page + "../metrics", 404, "use the URL"},

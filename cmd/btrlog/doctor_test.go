@@ -117,6 +117,8 @@ func TestDoctorOnBadStores(t *testing.T) {
 		d := doctorUnder(t, nil, "--store", behind(func(r *http.Request) { r.Header.Del(header) }))
 		d.has(doctor.Problem, "store_conditions", "", "("+header)
 	}
+	unpaged := behind(func(r *http.Request) { r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "after=", "x=", 1) })
+	doctorUnder(t, nil, "--store", unpaged).has(doctor.Problem, "store_conditions", "", "listing in pages")
 	hung := behind(func(*http.Request) { <-t.Context().Done() })
 	d := doctorUnder(t, nil, "--store", hung, "--timeout", "1s")
 	d.has(doctor.Problem, "cluster", "", "")

@@ -134,7 +134,7 @@ func (n *Node) routes() (http.Handler, error) {
 func (n *Node) proxyStore() (objstore.Store, error) {
 	store := n.requests.proxy.Wrap(n.cfg.Store)
 	if n.security.files == nil {
-		return store, nil
+		return proxy.Unguarded(store), nil
 	}
 	catalog, err := n.newCatalog(store)
 	if err != nil {

@@ -3,10 +3,12 @@ package node
 import (
 	"net"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testport"
+	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
 // If the node's previous address gives no reply, the node waits before it serves (ID5). That wait
@@ -42,4 +44,24 @@ func TestStartTimeoutExcludesWaitForOldProcess(t *testing.T) {
 		t.Errorf("the node waited only %v for the old process", took)
 	}
 	stopNode(t, n)
+}
+
+// A new node refuses a store that it cannot list. One that has served may hold the only copy of some
+// records, so it starts. No node needs to delete in order to start.
+func TestStartOnAStoreThatLacksAProperty(t *testing.T) {
+	store := faulty.New(newStore(), faulty.Config{})
+	store.Add(faulty.Rule{Ops: faulty.Delete, Fault: faulty.Denied})
+	old := testConfig(t, "a", store)
+	stopNode(t, startNode(t, old))
+
+	store.Add(faulty.Rule{Ops: faulty.List, Prefix: old.Root + "/probe-", Fault: faulty.Replied,
+		Reply: faulty.Reply{Cloud: "s3", Status: 400, Code: "InvalidRequest"}})
+	stopNode(t, startNode(t, old))
+	n, err := Start(t.Context(), testConfig(t, "b", store))
+	if err == nil {
+		stopNode(t, n)
+	}
+	if err == nil || !strings.Contains(err.Error(), "self-test: listing by prefix") {
+		t.Errorf("a new node: %v", err)
+	}
 }

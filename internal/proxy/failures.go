@@ -13,6 +13,9 @@ import (
 // missing or damaged, and it takes a denial for a refusal of its own credentials. A read therefore
 // has one of these kinds only if that is what happened, and is unavailable otherwise.
 
+// Unguarded returns the store that a node without credentials serves. It checks no grants.
+func Unguarded(store objstore.Store) objstore.Store { return ownStore{store} }
+
 // ownStore is the node's store. It reports a read that the store denies to the node as unavailable.
 // Older clients would count the object as damaged when they accept a loss.
 type ownStore struct{ objstore.Store }

@@ -116,6 +116,11 @@ func TestHealth(t *testing.T) {
 		{objstore.ErrUnknown, true},
 		{nil, false},
 		{objstore.ErrDenied, true},
+		{objstore.ErrNotFound, false},
+		{objstore.ErrInvalid, true},
+		{objstore.ErrPrecondition, false},
+		{&objstore.Error{Kind: objstore.ErrUnavailable, Err: objstore.ErrNotFound}, true},
+		{errors.New("of no kind"), true},
 		{objstore.ErrConflict, false},
 	} {
 		if put(c.err); failing() != c.want {
