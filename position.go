@@ -127,10 +127,10 @@ func (c *Client) recordTrim(
 	return err
 }
 
-// giveUpLastRecords completes an open that accepts loss. If the last records of a log with positions
-// have vanished from the archive, it records them as lost, or else every later open would miss them
-// again. The opener cannot know of them, because it believes a node that reports records as
-// archived. Only an install may record a loss, so this takes a further epoch.
+// giveUpLastRecords completes an open that accepts loss. If the last records of a log with
+// positions have vanished from the archive, it records them as lost, or else every later open would
+// miss them again. The opener cannot know of them, because it believes a node that reports records
+// as archived. Only an install may record a loss, so this takes a further epoch.
 func (c *Client) giveUpLastRecords(
 	ctx context.Context, op string, t *takeoverResult, o WriterOptions, began time.Time,
 ) (*takeoverResult, error) {

@@ -26,7 +26,7 @@ type ReopenOptions = WriterOptions
 //
 //   - [ErrInvalid], or [ErrUnavailable] without Error.Unknown: the writer continues unchanged.
 //   - [ErrUnavailable] with Error.Unknown: the writer still owns the log, but appends may wait
-//     until another Reopen succeeds. The next Reopen may repeat the options or name different nodes.
+//     until another Reopen succeeds. That Reopen may repeat the options or name different nodes.
 //   - [ErrFenced], [ErrNotFound] or [ErrClosed]: the writer has ended. See [Writer.Err].
 func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	const op = "reopen"

@@ -15,10 +15,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/localdir"
 )
 
 // archived is a line of 'archive ls --json' and of 'archive verify --json'.
@@ -214,7 +211,7 @@ func TestArchiveVerifyBesideATrim(t *testing.T) {
 // asked for; the rest stays.
 func TestArchiveGC(t *testing.T) {
 	t.Parallel()
-	c := clusterWithoutCollection(t)
+	c := mustCluster(t, filepath.Join(t.TempDir(), "cluster"), "--collect-every", "0")
 	nodes := []string{"--nodes", c.nodes()}
 	cmd := func(args ...string) result { t.Helper(); return run(t, "", append(args, nodes...)...) }
 	lines := strings.Repeat(strings.Repeat("x", 999)+"\n", 300)
@@ -283,21 +280,4 @@ func TestArchiveGC(t *testing.T) {
 	if v := archivedOf(t, cmd("archive", "verify", "--deep", "--json", "kept"), 0); !v.Sound {
 		t.Errorf("%+v", v)
 	}
-}
-
-// clusterWithoutCollection starts three nodes in this process that leave all garbage where it is.
-func clusterWithoutCollection(t *testing.T) *cluster {
-	dir := t.TempDir()
-	store, err := localdir.Open(filepath.Join(dir, "store"), localdir.Options{})
-	noError(t, err)
-	t.Cleanup(func() { noError(t, store.Close()) })
-	c := &cluster{Store: store.String(), Dir: dir}
-	for _, name := range []string{"n1", "n2", "n3"} {
-		n, err := node.Start(t.Context(), node.Config{ID: protocol.NodeID(name), Host: name, Store: store, Shards: 1,
-			Dir: filepath.Join(dir, name), Listen: "127.0.0.1:0", SegmentBytes: 4 << 20, CollectEvery: -1})
-		noError(t, err)
-		t.Cleanup(func() { noError(t, n.Close()) })
-		c.Addresses = append(c.Addresses, n.Address())
-	}
-	return c
 }

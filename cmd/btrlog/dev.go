@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -47,6 +48,7 @@ type devFlags struct {
 	shards   int
 	buffered bool
 	segment  byteSize
+	collect  time.Duration
 	secure   bool
 	insecure bool
 	verbose  bool
@@ -75,6 +77,8 @@ func devCommand() *cobra.Command {
 	f.BoolVar(&o.secure, "secure", false, "create certificates, encrypt all traffic, and require credentials")
 	f.BoolVar(&o.insecure, "insecure", false, "run without credentials even if other hosts can reach --listen")
 	storageFlags(cmd, &o.buffered, &o.segment)
+	f.DurationVar(&o.collect, "collect-every", 10*time.Minute,
+		"interval at which the nodes apply retention and delete garbage from the archive; 0 turns that off")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
 	configurable(f, "dev")
 	jsonFlag(cmd, &o.json, "the connection details as one JSON object")
@@ -108,6 +112,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		Insecure:     o.insecure,
 		Buffered:     o.buffered,
 		SegmentBytes: int64(o.segment),
+		CollectEvery: cmp.Or(o.collect, -1),
 		Logger:       serverLogger(cmd, o.verbose, slog.LevelWarn),
 	}
 	prepared := slowNotice(cmd.ErrOrStderr(),

@@ -95,9 +95,10 @@ func TestOnlyTheSizeProvesATruncation(t *testing.T) {
 func TestAnswerGivesUpOnlyWhatIsDamaged(t *testing.T) {
 	for cause, damaged := range map[error]bool{ErrDamaged: true, &CodecError{Zstd}: false, objstore.ErrDenied: false} {
 		var reply protocol.FetchReply
-		err := Answer(t.Context(), func(context.Context, protocol.LSN, protocol.LSN, Watermark) iter.Seq2[Record, error] {
+		scan := func(context.Context, protocol.LSN, protocol.LSN, Watermark) iter.Seq2[Record, error] {
 			return func(yield func(Record, error) bool) { yield(Record{}, cause) }
-		}, &protocol.ArchiveRead{Fetch: protocol.Fetch{Label: 1, From: 1, To: 1}}, &reply)
+		}
+		err := Answer(t.Context(), scan, &protocol.ArchiveRead{Fetch: protocol.Fetch{Label: 1, From: 1, To: 1}}, &reply)
 		if (err == nil) != damaged || (len(reply.Damaged) > 0) != damaged {
 			t.Errorf("after %v: damaged %v, %v", cause, reply.Damaged, err)
 		}

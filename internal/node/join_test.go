@@ -46,8 +46,8 @@ func TestStartTimeoutExcludesWaitForOldProcess(t *testing.T) {
 	stopNode(t, n)
 }
 
-// A new node refuses a store that it cannot list. One that has served may hold the only copy of some
-// records, so it starts. No node needs to delete in order to start.
+// A new node refuses a store that it cannot list. One that has served may hold the only copy of
+// some records, so it starts. No node needs to delete in order to start.
 func TestStartOnAStoreThatLacksAProperty(t *testing.T) {
 	store := faulty.New(newStore(), faulty.Config{})
 	store.Add(faulty.Rule{Ops: faulty.Delete, Fault: faulty.Denied})
