@@ -6,10 +6,13 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 const configLong = `Show the configuration, or print a template for a configuration file.
@@ -124,6 +127,9 @@ func printSettings(w io.Writer, path string, list []setting, strange []string, a
 	}
 	rows := [][]string{{"KEY", "VALUE", "FROM"}}
 	for _, s := range list {
+		if input.Value(s.Value) != s.Value { // so that it can be typed back
+			s.Value = strconv.Quote(s.Value)
+		}
 		rows = append(rows, []string{s.Key, orDash(s.Value), s.From})
 	}
 	if err := printRows(w, rows); err != nil {

@@ -62,7 +62,7 @@ If the command fails, the writer may already be fenced. Run the command again.`,
 		}
 		whose := "nobody had opened it before"
 		if res.Old != 0 {
-			whose = fmt.Sprintf("epoch %d, opened by %s, can no longer append", res.Old, orDash(res.Before))
+			whose = fmt.Sprintf("epoch %d, opened by %s, can no longer append", res.Old, orDash(printable(res.Before)))
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is fenced since epoch %d, its tail is LSN %d; %s\n",
 			res.Log, res.Epoch, res.Tail, whose)

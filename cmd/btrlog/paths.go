@@ -109,10 +109,10 @@ func settleCluster(cmd *cobra.Command, store, root reading) (clusterPlace, error
 	where := orElse(literal.store != meant.store, store.from.place, root.from.place)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	inLiteral, err := literal.holdsCluster(ctx)
+	inLiteral, err := literal.holdsCluster(ctx, meant)
 	inMeant := false
 	if inLiteral {
-		inMeant, err = meant.holdsCluster(ctx)
+		inMeant, err = meant.holdsCluster(ctx, literal)
 	}
 	switch {
 	case err != nil:
@@ -135,10 +135,11 @@ func (p clusterPlace) String() string {
 	return fmt.Sprintf("store %q", store) + orElse(p.root != "", fmt.Sprintf(", root %q", p.root), "")
 }
 
-// holdsCluster changes nothing. A directory counts as soon as it is a store.
-func (p clusterPlace) holdsCluster(ctx context.Context) (bool, error) {
+// holdsCluster changes nothing. If only the directory differs from the other reading, it counts as
+// soon as it is a store.
+func (p clusterPlace) holdsCluster(ctx context.Context, other clusterPlace) (bool, error) {
 	if u, err := url.Parse(p.store); err == nil && u.Scheme == "file" {
-		if there, err := localdir.Exists(u.Path); !there || p.root == "" {
+		if there, err := localdir.Exists(u.Path); !there || p.root == other.root {
 			return there, err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres"
+	"github.com/btrlog/btrlog/internal/input"
 )
 
 func pgDoctor(o *pgOptions) *cobra.Command {
@@ -65,5 +66,5 @@ func findingLines(findings []postgres.Finding) string {
 			fmt.Fprintf(&b, "%-10s fix: %s\n", "", f.Fix)
 		}
 	}
-	return b.String()
+	return input.Escape(b.String())
 }

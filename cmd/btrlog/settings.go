@@ -139,8 +139,9 @@ func parseConfig(text string) ([]entry, error) {
 			return nil, fmt.Errorf("%d: %s is given twice, first in line %d", n, key, first[key])
 		}
 		first[key] = n
+		literal := literalValue(value) // two single quotes may be the name of a root that is in use
 		value, err := unquoted(value)
-		if err == nil && value == "" {
+		if err == nil && value == "" && literal != "''" {
 			err = errors.New("there is no value; leave the line out for the default")
 		}
 		if err != nil {

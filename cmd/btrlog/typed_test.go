@@ -62,6 +62,9 @@ func TestOthersTextStaysText(t *testing.T) {
 		!strings.Contains(text, `host\u202egnol`) || strings.Contains(text+asJSON, "\u202e") {
 		t.Errorf("%+q\n%+q, %v", text, asJSON, err)
 	}
+	if got := good(t, "", onShared(t, "fence", name)...); !strings.Contains(got, `host\u202egnol`) {
+		t.Errorf("'log fence' says %+q", got)
+	}
 	res := run(t, "", "node", "--store", storeURL(t), "--advertise", "a\x1b[2Jb")
 	if bad(t, res, 2, "--advertise", "control characters"); strings.Contains(res.err, "\x1b") {
 		t.Errorf("stderr %q", res.err)
@@ -163,6 +166,7 @@ func TestNodeFindsItsCluster(t *testing.T) {
 	for _, c := range []struct{ typed, meant, literal string }{
 		{"store = URL ; shared", "store = URL", `store = "URL ; shared"`},
 		{"store = URL\nroot = 'prod'", "store = URL\nroot = prod/", "store = URL\nroot = \"'prod'\""},
+		{"store = URL\nroot = ''", "store = URL", "store = URL\nroot = \"''\""},
 	} {
 		for _, literal := range []bool{false, true} {
 			n := typedNode{t, t.TempDir()}
@@ -175,10 +179,35 @@ func TestNodeFindsItsCluster(t *testing.T) {
 			}
 			first := start(used)
 			n.same(c.typed, first, start(c.typed), literal)
+			if c.meant == "store = URL" && strings.Contains(c.literal, "root") {
+				continue // one cluster's root cannot lie inside another's
+			}
 			if res := start(other, "BTRLOG_NODE_DIR=other"); res.code != 0 {
 				t.Fatalf("%q: %+v", other, res)
 			}
 			bad(t, start(c.typed), 2, "both ", "hold a cluster")
 		}
+	}
+}
+
+// Without the store, only the nodes can tell which reading of the root is in use.
+func TestClientFindsLiteralRoot(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	_, address := nodeProcess(t, "n1", filepath.Join(dir, "n1"), storeURL(t), "--config",
+		writeFile(t, filepath.Join(dir, "node.conf"), `root = "'prod'"`))
+	conf := writeFile(t, filepath.Join(dir, "conf"), "root = 'prod'\nnodes = "+address)
+	if res := run(t, "", "nodes", "--config", conf); res.code != 0 || !strings.Contains(res.out, address) ||
+		!strings.Contains(res.err, `warning: using root "'prod'"`) {
+		t.Errorf("%+v", res)
+	}
+}
+
+func TestShownValueCanBeTypedBack(t *testing.T) {
+	t.Parallel()
+	const value = `"/srv/a #1; b "`
+	conf := writeFile(t, filepath.Join(t.TempDir(), "conf"), "node.dir = "+value)
+	if got := good(t, "", "config", "show", "--config", conf); !strings.Contains(got, value) {
+		t.Errorf("'config show' lacks %s:\n%s", value, got)
 	}
 }
