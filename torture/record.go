@@ -6,10 +6,13 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+
+	"github.com/btrlog/btrlog/internal/realdata"
 )
 
-// A record consists of its number, its length and pseudo-random bytes derived from the number. Any
-// reader can therefore verify every byte.
+// A record consists of its number, its length and bytes derived from the number. Any reader can
+// therefore verify every byte. The first eight of these bytes mark the record for findRecords. The
+// others are of all the kinds that users store.
 
 const (
 	recordHeader = 12
@@ -25,14 +28,9 @@ func makeRecord(number uint64, size int) []byte {
 }
 
 func fill(b []byte, number uint64) {
-	r := rand.NewPCG(number, recordStream)
-	for len(b) >= 8 {
-		binary.LittleEndian.PutUint64(b, r.Uint64())
-		b = b[8:]
-	}
-	for i := range b {
-		b[i] = byte(r.Uint64())
-	}
+	x := rand.NewPCG(number, recordStream).Uint64()
+	n := copy(b, binary.LittleEndian.AppendUint64(nil, x))
+	realdata.Fill(b[n:], realdata.Kind(x%uint64(realdata.Kinds)), number)
 }
 
 // checkRecord returns a record's number and a description of any corruption.

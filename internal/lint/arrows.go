@@ -32,7 +32,7 @@ var Table = []Row{
 		Why: "the client must stay light for the databases that embed it: neither engine nor node; " +
 			"talk to nodes by internal/wire",
 	},
-	{Dir: "lst", Tests: true, Std: []string{"net"},
+	{Dir: "lst", Tests: true, May: []string{"internal/realdata"}, Std: []string{"net"},
 		Why: "the engine is usable on its own and knows nothing about replication; pass what it needs as an argument " +
 			"or an option"},
 	{Dir: "objstore", Tests: true, May: []string{"internal/intake"},
@@ -43,6 +43,8 @@ var Table = []Row{
 		Why: "it counts requests to any store for any user"},
 	{Dir: "internal/testport", Tests: true,
 		Why: "the tests of any package may use it"},
+	{Dir: "internal/realdata", Tests: true, Std: []string{"net", "os", "time"},
+		Why: "it makes bytes from a seed, for the tests of any package and for the simulator"},
 	{Dir: "internal/timelimit", Tests: true, Std: []string{"net", "os"},
 		Why: "it times out any kind of work; callers report the progress"},
 	{Dir: "internal/inorder", Tests: true, Std: []string{"net", "os"},
@@ -135,7 +137,7 @@ var Table = []Row{
 	{Dir: "internal/sim", Std: []string{"net", "net/http"},
 		May: []string{"internal/protocol", "internal/wire", "internal/archive", "internal/archiver",
 			"internal/collect", "internal/identity", "internal/meta", "internal/shard", "lst", "objstore",
-			"internal/explore", "internal/simkit", "internal/protection", "internal/survey"},
+			"internal/explore", "internal/simkit", "internal/protection", "internal/survey", "internal/realdata"},
 		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape " +
 			"its seed"},
 	{Dir: "internal/acktrace", Tests: true, May: []string{"internal/protocol", "internal/wire", "."},

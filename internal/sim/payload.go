@@ -3,6 +3,8 @@ package sim
 import (
 	"encoding/binary"
 	"fmt"
+
+	"github.com/btrlog/btrlog/internal/realdata"
 )
 
 // payload is the header of every simulated record. It identifies the append and the record's
@@ -20,11 +22,7 @@ func makePayload(id uint64, pos, count uint32, size int) []byte {
 	binary.LittleEndian.PutUint64(b, id)
 	binary.LittleEndian.PutUint32(b[8:], pos)
 	binary.LittleEndian.PutUint32(b[12:], count)
-	x := id*0x9e3779b97f4a7c15 + uint64(pos)
-	for i := payloadHead; i < len(b); i++ {
-		x = x*6364136223846793005 + 1442695040888963407
-		b[i] = byte(x >> 56)
-	}
+	realdata.Fill(b[payloadHead:], realdata.Kind(id%uint64(realdata.Kinds)), id+uint64(pos))
 	return b
 }
 
