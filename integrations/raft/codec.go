@@ -20,6 +20,9 @@ import (
 //	4-5  time: none; Unix nanoseconds (8 bytes) and zone; or length and time.Time.AppendBinary
 //	6    commit index, as the distance from this entry's index
 //	7    always 0; reserved for later versions of the encoding
+//
+// An entry may be as large as a record, and then leaves no room for these fields. Its record begins
+// with overflowMark, and the bytes that do not fit are in a record of a second stream.
 const (
 	typeMask      = 7
 	typeFollows   = 7
@@ -29,6 +32,7 @@ const (
 	timeMask      = 3 << 4
 	hasCommit     = 1 << 6
 	laterVersion  = 1 << 7
+	overflowMark  = 0xff
 
 	// maxHeadBytes is the maximum that appendHead writes: head, type, term, the longest time,
 	// commit, and the length of the extensions.

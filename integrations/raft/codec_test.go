@@ -93,6 +93,9 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
+		if len(l.Data)+len(l.Extensions) > len(p) {
+			t.Fatalf("%d bytes decode to %d", len(p), len(l.Data)+len(l.Extensions))
+		}
 		p = encoded(&l, commit)
 		if c, err := decode(p, index, &again); err != nil || c != commit || !again.AppendedAt.Equal(l.AppendedAt) {
 			t.Fatalf("%+v, commit %d becomes %+v, %d, %v", l, commit, again, c, err)

@@ -14,6 +14,7 @@ package raftlst
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -79,6 +80,14 @@ var (
 // entries is the stream that holds the log.
 var entries = lst.StreamID{'r', 'a', 'f', 't'}
 
+// overflows is the stream for the last bytes of entries whose header does not fit into the record.
+var overflows = lst.StreamID{'r', 'a', 'f', 't', '+'}
+
+// rejoin is the advice for a server whose data cannot be used. It keeps that data, because it may
+// be the last copy of committed entries.
+const rejoin = "check that the other servers have a leader, remove this server from its cluster, move its " +
+	"directories aside, and let it join again with a new ID. Without a leader, keep all directories as they are"
+
 const (
 	defaultSegmentBytes = 64 << 20
 	maxReusedBytes      = 1 << 20 // the memory of larger batches is not reused
@@ -99,7 +108,7 @@ func Open(dir string, opt Options) (*Store, error) {
 	var err error
 	s.db, _, err = lst.Open(dir, lst.Options{
 		FS: opt.FS, Mode: mode, Existing: opt.Existing, SegmentBytes: opt.SegmentBytes,
-		MaxRecordBytes: int(min(maxEntryBytes, opt.SegmentBytes/4)),
+		MaxRecordBytes: s.entryLimit(),
 	})
 	if err != nil {
 		return nil, s.failed("open", err)
@@ -112,6 +121,9 @@ func Open(dir string, opt Options) (*Store, error) {
 	}
 	return s, nil
 }
+
+// entryLimit returns the largest size of an entry's data and extensions, and of a record.
+func (s *Store) entryLimit() int { return min(maxEntryBytes, s.maxBatchBytes) }
 
 // matchSnapshots removes a log that the newest snapshot supersedes, and refuses a log whose
 // snapshot is missing. See Options.Snapshots.
@@ -128,8 +140,7 @@ func (s *Store) matchSnapshots(snapshots raft.SnapshotStore) error {
 		// A server that has ever run has stored its term.
 		if term, terr := s.GetUint64([]byte("CurrentTerm")); len(list) > 0 && (terr != nil || term == 0) {
 			return fmt.Errorf("raftlst: %s: snapshots show that this server has run before, but its log and votes "+
-				"are missing. Put its directory back, or remove the server from its cluster, empty its directories, "+
-				"and let it join again with a new ID", s.dir)
+				"are missing. Check the path and the mount. If the directory is lost, %s", s.dir, rejoin)
 		}
 		return nil
 	}
@@ -140,8 +151,7 @@ func (s *Store) matchSnapshots(snapshots raft.SnapshotStore) error {
 	switch {
 	case first > newest.Index+1:
 		return fmt.Errorf("raftlst: %s: the log begins at entry %d, but the newest snapshot ends at %d: a snapshot "+
-			"is missing. Put it back, or remove this server from its cluster, empty its directories, and let it join "+
-			"again with a new ID", s.dir, first, newest.Index)
+			"is missing. Put it back. If it is lost, %s", s.dir, first, newest.Index, rejoin)
 	case first > newest.Index:
 		return nil
 	case newest.Index < end:
@@ -176,11 +186,11 @@ func (s *Store) failed(what string, err error) error {
 	case errors.Is(err, lst.ErrLocked):
 		advice = ". Each server needs its own directory"
 	case errors.Is(err, lst.ErrTooLarge):
-		limit := min(maxEntryBytes, s.maxBatchBytes)
-		advice = fmt.Sprintf(". The limits are %d bytes per entry, 1,023 bytes per key and 32 KiB per value", limit)
+		advice = fmt.Sprintf(". The limits are %d bytes per entry, 1,023 bytes per key and 32 KiB per value",
+			s.entryLimit())
 	case errors.As(err, &damage):
-		advice = ". Do not restore an older copy, whose votes are out of date. Remove this server from its cluster, " +
-			"empty the directory, and let it join again with a new ID"
+		advice = ". Do not restore an older copy, whose votes are out of date. Check the path and the mount. " +
+			"If the damage is real, " + rejoin
 	}
 	return fmt.Errorf("raftlst: %s: %s: %w%s", s.dir, what, err, advice)
 }
@@ -222,6 +232,9 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 
 func (s *Store) get(index uint64, log *raft.Log) (commit uint64, err error) {
 	p, err := s.db.View().Get(entries, index, nil)
+	if err == nil && len(p) > 0 && p[0] == overflowMark {
+		p, err = s.db.View().Get(overflows, index, p[1:])
+	}
 	if err == nil {
 		if commit, err = decode(p, index, log); err != nil {
 			err = s.failed(fmt.Sprintf("entry %d", index), err)
@@ -297,6 +310,13 @@ func (s *Store) encode(logs []*raft.Log) int {
 			return i
 		}
 		s.head = appendHead(s.head[:0], l, min(s.commit, l.Index))
+		size, limit := len(l.Extensions)+len(l.Data), s.entryLimit()
+		if size <= limit && len(s.head)+size > limit {
+			whole := slices.Concat([]byte{overflowMark}, s.head, l.Extensions, l.Data)
+			s.batch.Append(entries, l.Index, whole[:limit])
+			s.batch.Append(overflows, l.Index, whole[limit:])
+			continue
+		}
 		s.batch.Append(entries, l.Index, s.head, l.Extensions, l.Data)
 	}
 	return len(logs)
@@ -334,7 +354,9 @@ func (s *Store) DeleteRange(min, max uint64) error {
 		s.removeFrom(min, first)
 	case min <= first:
 		s.batch.Reset()
-		s.batch.Trim(entries, max+1)
+		for _, id := range s.streams() {
+			s.batch.Trim(id, max+1)
+		}
 	default:
 		return fmt.Errorf("raftlst: %s: entries %d to %d are in the middle of the log, which has %d to %d: only its "+
 			"beginning or its end can be removed", s.dir, min, max, first, end-1)
@@ -349,13 +371,23 @@ func (s *Store) DeleteRange(min, max uint64) error {
 // An emptied log may restart at any index, so in that case the batch deletes the whole stream.
 func (s *Store) removeFrom(index, first uint64) {
 	s.batch.Reset()
-	if index <= first {
-		s.batch.DeleteStream(entries)
-		s.commit = 0
-		return
+	for _, id := range s.streams() {
+		if index <= first {
+			s.batch.DeleteStream(id)
+			s.commit = 0
+		} else {
+			s.batch.Truncate(id, index)
+			s.commit = min(s.commit, index-1)
+		}
 	}
-	s.batch.Truncate(entries, index)
-	s.commit = min(s.commit, index-1)
+}
+
+// streams returns the streams from which a removal of entries must remove records.
+func (s *Store) streams() []lst.StreamID {
+	if _, ok := s.db.View().Stat(overflows); ok {
+		return []lst.StreamID{entries, overflows}
+	}
+	return []lst.StreamID{entries}
 }
 
 // StageCommitIndex implements raft.CommitTrackingLogStore (hashicorp/raft 1.8.0 and later), which
