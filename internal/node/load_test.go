@@ -230,10 +230,7 @@ func TestThreadAllocatesNothingPerAppend(t *testing.T) {
 			t.Fatalf("%d bytes, %v", got, err)
 		}
 	}
-	warm, runs := 2000, 2000 // the tail cache is full before it counts
-	if raceEnabled {
-		warm, runs = 300, 300 // it allocates too
-	}
+	const warm, runs = 2000, 2000 // the tail cache is full before it counts
 	for range warm {
 		one()
 	}
@@ -246,13 +243,14 @@ func TestThreadAllocatesNothingPerAppend(t *testing.T) {
 	}
 	total, stacks := int64(0), []string{}
 	for stack, count := range threadAllocations(t) {
-		if count -= before[stack]; count > 0 {
+		// A walk over the logs runs by the clock, however few appends there are.
+		if count -= before[stack]; count > 0 && !strings.Contains(stack, "logWalk") {
 			total += count
 			stacks = append(stacks, fmt.Sprint(count, stack))
 		}
 	}
 	t.Logf("%.4f allocations per append and watermark", float64(total)/float64(runs))
-	if total > int64(runs/100) && !raceEnabled {
+	if total > int64(runs/100) {
 		t.Errorf("the thread allocates %d times for %d appends, in\n%s", total, runs, strings.Join(stacks, "\n"))
 	}
 	if got := n.Status().Detail[0].Core.Records; got != uint64(warm+runs) {

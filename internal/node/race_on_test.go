@@ -1,6 +1,0 @@
-//go:build race
-
-package node
-
-// raceEnabled: the race detector allocates too.
-const raceEnabled = true
