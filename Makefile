@@ -48,6 +48,7 @@ help: ## List the targets
 	@echo 'make test-pg-versions      the same on PostgreSQL 17 and 18, which micromamba installs from conda-forge'
 	@echo 'make test-mount            test btrlog mount; needs root and FUSE, and .ci/mount installs the rest'
 	@echo 'make test-doctor           test btrlog doctor on bad disks and networks; needs root, ip and nft'
+	@echo 'make test-disks            test the storage engine on disks that fail or have large sectors; needs root'
 	@echo 'make drill-databases       destroy the hosts of PostgreSQL, MariaDB, Redis and etcd 20 times each; needs root'
 	@echo 'make test-pebble-upstream  run the crash tests of Pebble itself with the WAL in a log; a few minutes'
 	@echo 'make test-dashboard        test the dashboard in Chromium, with an accessibility checker; needs Node.js'
@@ -146,7 +147,7 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 	CarryIsIndependentOfMessages CrashAtEveryOperation CrashAtEveryStepOfClose \
 	CrashAtEveryWriteOfABackup CrashWhileMakingReady FullDiskOfSmallSegmentsFreesItself \
 	KVsReadOneMoment LargeRootCompletes ReadOnlyChangesNothing RestartFlatInStreams \
-	SegmentsGrowWithTheStore SlotsModel
+	SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
 check-race check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 .PHONY: check-race
@@ -425,6 +426,11 @@ test-mount: ## Test btrlog mount on real nodes, under faults
 test-doctor: ## Test btrlog doctor on bad file systems and narrow network paths
 	@[ "$$(id -u)" = 0 ] || { echo "make test-doctor needs root: it mounts file systems and makes namespaces"; exit 1; }
 	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure -run '^TestRoot' .
+
+.PHONY: test-disks
+test-disks: ## Test the storage engine on loop devices that fail or have large sectors
+	@[ "$$(id -u)" = 0 ] || { echo "make test-disks needs root: it mounts file systems"; exit 1; }
+	@unshare -m go test -count=1 -tags disks -run '^TestDisk(Fails|With)' ./lst
 
 # BENCH_MOUNT='-only fsync -nodes-dir /dev/shm' passes flags.
 BENCH_MOUNT ?=

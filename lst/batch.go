@@ -53,7 +53,6 @@ type Batch struct {
 	unsummed int // payload bytes of the remaining operations
 
 	reserve       bool           // see UseReserve
-	internal      bool           // created by retention, whose trims free segments
 	detachedState *atomic.Uint32 // see detachedCommit; nil if the caller waits for the result
 }
 

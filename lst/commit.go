@@ -2,6 +2,7 @@ package lst
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -75,6 +76,7 @@ type pending struct {
 	seals        []pendingSeal
 	root         *rootInfo
 	stamp        frameStamp
+	unguardedTo  int  // see place
 	writeThrough bool // the data is durable when the write returns
 	owned        bool // the caller of Prepare performs and completes the write
 	done         bool
@@ -85,20 +87,20 @@ func (p *pending) pos() pos { return mkpos(p.seg.head.number, p.off+int64(len(p.
 // appendFrame encodes a frame and calls fill to append its body. Callers ensure that the frame fits
 // into the buffer's capacity, so the buffer stays aligned.
 func (p *pending) appendFrame(kind frameKind, claim pos, fill func(b []byte) []byte) pos {
-	at := p.pos()
 	start := len(p.buf)
 	var head [frameHeadBytes]byte
 	p.buf = append(p.buf, head[:]...)
 	p.buf = fill(p.buf)
+	start, at := p.place(kind, start)
 	putFrameHead(p.buf[start:], kind, p.stamp, claim, at, p.seg.head.salt)
 	return at
 }
 
 // appendBatch copies a batch's frame and binds its checksums to its position.
 func (p *pending) appendBatch(b *Batch, claim pos) pos {
-	at := p.pos()
 	start := len(p.buf)
 	p.buf = append(p.buf, b.frame...)
+	start, at := p.place(kindBatch, start)
 	b.bind(p.buf[start:], p.stamp, claim, at, p.seg.head.salt)
 	return at
 }
@@ -139,10 +141,13 @@ func (s *Store) Prepare(b *Batch) (Write, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.check(b); err != nil {
-		return Write{}, err
+	var p *pending
+	err := errCheckAgain
+	for err == errCheckAgain {
+		if err = s.check(b); err == nil {
+			p, err = s.prepare([]*Batch{b}, true)
+		}
 	}
-	p, err := s.prepare([]*Batch{b}, true)
 	if err != nil {
 		return Write{}, err
 	}
@@ -154,39 +159,60 @@ func (s *Store) Prepare(b *Batch) (Write, error) {
 	}, nil
 }
 
+// errCheckAgain means that retention trimmed streams while checked batches waited for space.
+var errCheckAgain = errors.New("lst: check the batches again")
+
 // prepare encodes checked batches into one write. If the flag through is set, the data should be
-// durable when the write returns. Caller holds mu.
+// durable when the write returns. It may return errCheckAgain. Caller holds mu.
 func (s *Store) prepare(batches []*Batch, through bool) (*pending, error) {
-	if s.closed {
-		return nil, ErrClosed
-	}
-	if s.err != nil {
-		return nil, s.err
-	}
-	need, class, ops := int64(0), roomFree, 0
-	for _, b := range batches {
+	need, class := int64(0), roomFree
+	for i, b := range batches {
 		need += int64(b.Bytes())
-		ops += len(b.ops)
+		if i > 0 {
+			need += s.mostPadding(b)
+		}
 		class = max(class, b.room())
 	}
 	if class == roomTrims && s.isTight(need, class) {
 		class = s.roomOfTrims(batches)
 	}
+	checked := s.expiry.commits
+	if err := s.awaitRoom(need, class); err != nil {
+		return nil, err
+	}
+	if s.expiry.commits != checked && len(batches) > 0 {
+		return nil, errCheckAgain
+	}
+	return s.encode(batches, int(need), through), nil
+}
+
+// awaitRoom returns once a write of need bytes can get its offset. Caller holds mu, which may be
+// released meanwhile.
+func (s *Store) awaitRoom(need int64, class roomClass) error {
 	for {
-		if err := s.makeRoom(need, class); err != nil {
-			return nil, err
+		if s.closed {
+			return ErrClosed
 		}
-		if !s.prezeroing {
-			break
+		if s.err != nil {
+			return s.err
+		}
+		if err := s.makeRoom(need, class); err != nil || !s.prezeroing {
+			return err
 		}
 		if err := s.waitPrezero(); err != nil {
-			return nil, err
-		}
-		if s.err != nil || s.closed {
-			return s.prepare(batches, through) // returns the error
+			return err
 		}
 	}
-	p := s.newPending(int(need) + s.indexRoom(ops) + s.snapshot.rootDue)
+}
+
+// encode builds the next write from batches that take at most need bytes, and marks it as in
+// flight. The caller has held mu since awaitRoom returned.
+func (s *Store) encode(batches []*Batch, need int, through bool) *pending {
+	ops, bytes := 0, 0
+	for _, b := range batches {
+		ops, bytes = ops+len(b.ops), bytes+b.Bytes()
+	}
+	p := s.newPending(need + s.indexRoom(ops) + s.snapshot.rootDue)
 	claim := s.durable
 	if s.needsLink {
 		p.appendFrame(kindLink, claim, s.appendLink)
@@ -196,11 +222,11 @@ func (s *Store) prepare(batches []*Batch, through bool) (*pending, error) {
 		p.batches = append(p.batches, pendingBatch{b, p.appendBatch(b, claim)})
 		s.countBatch(b, p.pos())
 	}
-	s.addIndexFrames(p, int(need), ops)
+	s.addIndexFrames(p, bytes, ops)
 	s.pad(p)
 	p.writeThrough = through && s.dsync
 	s.launch(p)
-	return p, nil
+	return p
 }
 
 // countBatch counts a batch that ends at position end and is about to be written.
@@ -210,7 +236,7 @@ func (s *Store) countBatch(b *Batch, end pos) {
 	s.sinceRecords += b.adds
 	s.sinceBytes += int64(b.Bytes())
 	if b.adds > 0 && s.options.RetainAge > 0 {
-		s.lastAppendMS = s.nowMS()
+		s.expiry.lastRecord[s.active.head.number] = s.nowMS()
 	}
 }
 

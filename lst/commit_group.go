@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -217,9 +218,10 @@ func (s *Store) commitSome(group []*Batch, own *Batch, ownErr *error) int {
 	}
 	s.spinLock()
 	accepted := s.accepted[:0]
-	n, size, force := 0, 0, false
+	n, size, force := 0, int64(0), false
 	for _, b := range group {
-		if len(accepted) > 0 && (size+b.Bytes() > 1<<20 || conflicts(accepted, b)) {
+		bytes := int64(b.Bytes()) + s.mostPadding(b)
+		if len(accepted) > 0 && (size+bytes > min(1<<20, s.options.SegmentBytes/4) || conflicts(accepted, b)) {
 			break
 		}
 		n++
@@ -228,16 +230,25 @@ func (s *Store) commitSome(group []*Batch, own *Batch, ownErr *error) int {
 			continue
 		}
 		accepted = append(accepted, b)
-		size += b.Bytes()
+		size += bytes
 		force = force || b.force
 	}
 	s.accepted = accepted
-	if len(accepted) == 0 {
-		s.mu.Unlock()
-		return n
+	var p *pending
+	var err error
+	for len(accepted) > 0 {
+		if p, err = s.prepare(accepted, s.writeThrough(force)); err != errCheckAgain {
+			break
+		}
+		accepted = slices.DeleteFunc(accepted, func(b *Batch) bool {
+			err := s.check(b)
+			if err != nil {
+				reply(b, err)
+			}
+			return err != nil
+		})
 	}
-	p, err := s.prepare(accepted, s.writeThrough(force))
-	if err != nil {
+	if p == nil {
 		s.mu.Unlock()
 		for _, b := range accepted {
 			reply(b, err)
@@ -351,8 +362,8 @@ func (s *Store) Sync() error {
 		return nil
 	}
 	// The order of the files does not matter, because the claim advances only after all are synced.
-	files := append([]*writeSegment(nil), s.retired...)
-	files = append(files, s.active)
+	var few [8]*writeSegment
+	files := append(append(few[:0], s.retired...), s.active)
 	s.mu.Unlock()
 
 	var err error

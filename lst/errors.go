@@ -48,7 +48,8 @@ func (e *Exists) Is(target error) bool { return target == ErrExists }
 
 // Corruption reports damage to data that was durable. An incomplete write at the end of the store
 // (a torn tail) is not corruption, and recovery cuts it off without an error. To recover from
-// corruption, restore the file or fetch the data from a replica.
+// corruption, open the store with Options.Salvage, and fetch the lost data from a replica or a
+// backup. An older copy of a single file can lack records that other files depend on.
 type Corruption struct {
 	File   string // path of the segment file
 	Offset int64  // byte offset of the damage, or of the frame that holds it

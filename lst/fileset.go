@@ -143,6 +143,14 @@ func (s *fileSet) setHeader(f *segFile, h *segHeader) {
 	s.totalBytes.Add(s.sizeOf(f) - before)
 }
 
+// first returns the number of the oldest file.
+func (s *fileSet) first() uint32 {
+	if list := *s.list.Load(); len(list) > 0 {
+		return list[0].number
+	}
+	return 1
+}
+
 // below returns the number and total size of the files before a segment.
 func (s *fileSet) below(number uint32) (n int, bytes int64) {
 	for _, f := range *s.list.Load() {

@@ -162,7 +162,7 @@ func decodeHeader(b []byte, number uint32) (h segHeader, reason string) {
 		return h, fmt.Sprintf("file is named segment %d but is segment %d", number, h.number)
 	}
 	if h.block == 0 || h.block > 65536 || h.block&(h.block-1) != 0 || h.dataStart < headerBytes ||
-		h.dataStart%h.block != 0 {
+		h.dataStart > 65536 || h.dataStart%h.block != 0 {
 		return h, "segment header has impossible sizes"
 	}
 	return h, ""

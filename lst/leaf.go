@@ -183,9 +183,10 @@ func (l *leaf) below(seq uint64) int {
 
 // sealedLeaf refers to a leaf frame. data caches its slots and may be nil.
 type sealedLeaf struct {
-	at   pos
-	size uint32
-	data atomic.Pointer[openSlots]
+	at      pos
+	size    uint32
+	rebuilt atomic.Bool // the frame is damaged, so data may differ from the leaf's counts
+	data    atomic.Pointer[openSlots]
 }
 
 // slotCoder encodes each slot as its difference from the previous slot. A dense run costs two bytes

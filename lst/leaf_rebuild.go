@@ -27,7 +27,7 @@ func (x *index) slotsOf(id StreamID, l *leaf, s *sealedLeaf) (*openSlots, error)
 	if len(list) == 0 {
 		return nil, err
 	}
-	r := &recovery{fs: x.files.fs, dir: x.files.dir, segs: map[uint32]*recSegment{}, report: &RecoveryReport{}}
+	r := rereader(x.files.fs, x.files.dir)
 	from := max(list[0].number, s.at.seg()-min(s.at.seg(), rebuildReach-1))
 	for n := from; n <= s.at.seg(); n++ {
 		seg, serr := r.segment(n)
@@ -66,6 +66,7 @@ func (x *index) slotsOf(id StreamID, l *leaf, s *sealedLeaf) (*openSlots, error)
 		}
 	}
 	d = slotsOf(&all)
+	s.rebuilt.Store(true)
 	x.loaded.keep(s, d)
 	return d, nil
 }
@@ -98,12 +99,13 @@ func leafOps(body []byte, at pos, id StreamID, base uint64, all *[leafSlots]slot
 // rebuilt and some records were not found, changeable corrects the live counts of the segments to
 // match the slots. Otherwise a segment could look empty although it is not.
 func (x *index) changeable(st *stream, l *leaf) (*openSlots, error) {
-	d, err := x.leafData(st.id, l.base, l.sealed.Load())
-	if err == nil {
-		return d, nil
-	}
-	if d, err = x.slotsOf(st.id, l, l.sealed.Load()); err != nil {
-		return nil, err
+	s := l.sealed.Load()
+	d, err := x.slotsOf(st.id, l, s)
+	switch {
+	case errors.Is(err, errDropped) && s.at.seg() < x.files.first():
+		d = deadSlots(l, s, st.trim.Load())
+	case err != nil || !s.rebuilt.Load():
+		return d, err
 	}
 	segs := d.segs(l.below(st.trim.Load()), nil)
 	for _, c := range l.segs {
@@ -116,4 +118,17 @@ func (x *index) changeable(st *stream, l *leaf) (*openSlots, error) {
 	}
 	l.segs = segs
 	return d, nil
+}
+
+// deadSlots stands in for a leaf frame whose segment was dropped. Only records pin segments, and a
+// leaf's records lie before its frame, so all of them were removed before the drop. The leaf itself
+// can stay in the index, for its holes. During a replay it can even list records, which one of the
+// next operations removes. They get slots that are never read.
+func deadSlots(l *leaf, s *sealedLeaf, trim uint64) *openSlots {
+	var all [leafSlots]slot
+	there := l.sealedMap()
+	for i := there.next(l.below(trim)); i < leafSlots; i = there.next(i + 1) {
+		all[i].at = s.at + frameHeadBytes
+	}
+	return slotsOf(&all)
 }

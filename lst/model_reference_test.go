@@ -269,6 +269,13 @@ func (m *model) compare(v View, list bool) string {
 		if it.Next() || it.Err() != nil {
 			return fmt.Sprintf("range of %v goes on: %d, %v", id, it.Seq(), it.Err())
 		}
+		for _, e := range append(ext, Extent{To: ms.trim}) {
+			if _, ok := ms.recs[e.To]; !ok {
+				if _, err := v.Get(id, e.To, nil); !errors.Is(err, ErrNotFound) {
+					return fmt.Sprintf("get in a hole of %v at %d: %v", id, e.To, err)
+				}
+			}
+		}
 		if ms.trim > 0 {
 			if _, err := v.Get(id, ms.trim-1, nil); !errors.Is(err, ErrTrimmed) {
 				return fmt.Sprintf("get below the trim point of %v: %v", id, err)

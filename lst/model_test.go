@@ -30,6 +30,8 @@ type modelRun struct {
 	b     Batch
 	step  int
 	clock time.Time
+	shape vfs.MemOptions
+	large int         // size of the occasional large record
 	past  []pastState // states since the last open, by where their last batch is
 	noRoom, refused,
 	crashes, reopens, dropped, cold, pasts, ops int
@@ -88,6 +90,7 @@ func (m *modelRun) open() {
 func (m *modelRun) randomOps() []mop {
 	r := m.r
 	var ops []mop
+	hasLarge := false
 	local, anew, short := map[StreamID]uint64{}, map[StreamID]bool{}, map[StreamID]bool{}
 	for n := 1 + r.IntN(8); n > 0; n-- {
 		id := sid(1 + r.IntN(5))
@@ -106,7 +109,13 @@ func (m *modelRun) randomOps() []mop {
 			eof = local[id]
 		}
 		val := string(payload(r.IntN(200), r.IntN(200), r.IntN(300)))
+		if r.IntN(3) == 0 {
+			val = m.realValue(r.IntN(900))
+		}
 		switch k := r.IntN(100); {
+		case k < 8 && !hasLarge:
+			ops = append(ops, mop{code: opAppend, id: id, seq: eof, val: m.realValue(m.large - r.IntN(m.large/2))})
+			local[id], hasLarge = eof+1, true
 		case k < 62:
 			for i := r.IntN(6); i >= 0; i-- {
 				ops = append(ops, mop{code: opAppend, id: id, seq: eof, val: val[:r.IntN(len(val)+1)]})
@@ -283,6 +292,9 @@ func (m *modelRun) commitSplit() {
 				val:  string(payload(n, m.step, m.r.IntN(100))),
 			},
 		}
+		if m.r.IntN(2) == 0 {
+			ops[0].val += m.realValue(m.r.IntN(1500))
+		}
 		b := &Batch{}
 		fill(b, ops)
 		w, err := m.s.Prepare(b)
@@ -364,15 +376,14 @@ func snapshotFiles(t *testing.T, d *vfs.Mem) []string {
 func (m *modelRun) one() {
 	r := m.r
 	switch k := r.IntN(1000); {
+	case k < 750:
+		m.commit(m.randomOps())
+	case k < 780:
+		m.commit(m.emptyLeaves())
+	case k < 795:
+		m.stopSoon()
 	case k < 800:
-		ops := m.randomOps()
-		if len(ops) == 0 {
-			return
-		}
-		fill(&m.b, ops)
-		d := Durability(r.IntN(2))
-		loc, err := m.s.Commit(&m.b, d)
-		m.outcome(ops, loc, err, d == Forced)
+		m.moveToAnotherDisk()
 	case k < 860:
 		m.commitSplit()
 	case k < 875:
@@ -438,6 +449,7 @@ func (m *modelRun) one() {
 			Times:      1,
 			Err:        syscall.EIO,
 			ShortBytes: r.IntN(900),
+			Forget:     r.IntN(2) == 0,
 		})
 	case k < 985:
 		m.disk.SetCapacity(m.disk.UsedBytes() + int64(r.IntN(2))*m.opt.SegmentBytes)
@@ -470,6 +482,9 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 			}
 		},
 	}
+	if m.large = 4000; seed%4 == 3 { // segments in which recovery has to search for the end
+		m.large, m.opt.SegmentBytes, m.opt.SnapshotBytes = 150_000, 640<<10, m.opt.SnapshotBytes*8
+	}
 	if seed%2 == 0 {
 		m.opt.MinSegmentBytes = minSegmentBytes
 	}
@@ -481,7 +496,7 @@ func runModel(t *testing.T, seed uint64, steps int, sum *modelTotals) *modelRun 
 	}
 	t.Logf("seed %d: mode %d segment %d records %d bytes %d block %d nodirect %v",
 		seed, m.opt.Mode, m.opt.SegmentBytes, m.opt.SnapshotRecords, m.opt.SnapshotBytes, mo.BlockBytes, mo.NoDirect)
-	m.disk = vfs.NewMem(mo)
+	m.disk, m.shape = vfs.NewMem(mo), mo
 	m.h = history{sure: newModel(), latest: newModel()}
 	m.open()
 	for m.step = 0; m.step < steps; m.step++ {

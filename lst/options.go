@@ -70,8 +70,8 @@ type Options struct {
 	// is less. Later segments grow with the amount of stored data, up to SegmentBytes. If
 	// MinSegmentBytes equals SegmentBytes, all segments have the same size.
 	MinSegmentBytes int64
-	// BlockBytes overrides the device's alignment for direct I/O. It must be a power of two from
-	// 512 to 65536. 0 means the alignment that the device reports.
+	// BlockBytes raises the alignment for direct I/O. It must be a power of two from 512 to 65536.
+	// 0 means the device's physical sector size.
 	BlockBytes int
 	// MaxRecordBytes is the largest payload, at most 16 MiB - 1. 0 means 8 MiB + 64 KiB.
 	MaxRecordBytes int
@@ -102,7 +102,8 @@ type Options struct {
 	// elsewhere before they are deleted.
 	DropOldest bool
 	// RetainAge makes the store delete records when they reach this age, a whole segment at a time.
-	// 0 means never.
+	// It never deletes a younger record, so a stream keeps everything from its first young record
+	// on. A restart can make a record look younger than it is, but never older. 0 means never.
 	RetainAge time.Duration
 	// TailCacheBytes is the size of the in-memory cache for recently written data. Reads that hit
 	// this cache need no I/O. 0 means 16 MiB, and a negative value disables the cache.

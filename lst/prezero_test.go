@@ -172,9 +172,8 @@ func TestNoWriteUnderZeros(t *testing.T) {
 		},
 		"snapshot": func(s *Store) error { return s.Snapshot() },
 		"trim": func(s *Store) error {
-			var b Batch
-			b.Append(sid(2), 0, payload(2, 0, 200))
-			return s.commitInternal(&b)
+			st, _ := s.index.streamOf(sid(1))
+			return s.commitTrims([]plannedTrim{{st, st.inner.Load(), 1}}, cutoff{})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -219,12 +218,16 @@ func TestNoWriteUnderZeros(t *testing.T) {
 				t.Fatalf("%v, %+v", err, rep)
 			}
 			defer s.Close()
-			for k := range n {
+			if s.View().Has(sid(1), 0) == (name == "trim") {
+				t.Fatalf("the first record is there: %v", name == "trim")
+			}
+			for st, _ := s.View().Stat(sid(1)); st.Trim < n; st.Trim++ {
+				k := st.Trim
 				if got, err := s.View().Get(sid(1), k, nil); err != nil || !bytes.Equal(got, payload(1, int(k), 100)) {
 					t.Fatalf("record %d: %v", k, err)
 				}
 			}
-			if name != "snapshot" {
+			if name == "prepare" {
 				if got, err := s.View().Get(sid(2), 0, nil); err != nil || !bytes.Equal(got, payload(2, 0, 200)) {
 					t.Fatalf("the other write: %v", err)
 				}

@@ -326,6 +326,7 @@ func (s *Store) dropBelow(keep uint32) (int, error) {
 		s.mu.Lock()
 		s.dropped++
 		s.index.liveDrop(f.number)
+		delete(s.expiry.lastRecord, f.number)
 		s.mu.Unlock()
 	}
 	if n > 0 {

@@ -50,6 +50,7 @@ type recovery struct {
 	root     *rootInfo // the snapshot
 	rootAt   pos       // newest root found by the scan
 	from     pos       // start of the scan
+	claimed  pos       // highest claim before the end
 	ops      replayOps // operations found by the scan
 	chain    []*rootInfo
 	buf      []byte
@@ -112,7 +113,8 @@ func (r *recovery) list() error {
 			r.numbers = append(r.numbers, n)
 		}
 		if name == incompleteName && !r.partial {
-			return fmt.Errorf("%w: %s holds a backup that was interrupted; delete it", ErrInvalid, r.dir)
+			return fmt.Errorf("%w: %s holds a backup that is still running or was interrupted; "+
+				"wait for it, or make a new backup in another directory", ErrInvalid, r.dir)
 		}
 		r.check = r.check || name == checkName
 	}
@@ -273,6 +275,7 @@ func (r *recovery) walk(
 // Otherwise the log ends here, and classifyEnd decides whether that end is acceptable.
 func (r *recovery) findEnd(root *rootInfo) error {
 	start := r.last.claim
+	r.claimed = 0
 	first := r.numbers[0]
 	r.closeRootEnd = 0
 	r.rootAt = r.last.root
@@ -283,7 +286,7 @@ func (r *recovery) findEnd(root *rootInfo) error {
 		}
 		start = min(start, root.replay)
 	} else if root != nil {
-		start, r.rootAt = min(root.claim, root.replay), root.at
+		start, r.rootAt, r.claimed = min(root.claim, root.replay), root.at, root.claim
 		if start == root.at { // Close wrote it: see close.go
 			start += pos(root.length)
 			r.closeRootEnd = start
@@ -301,6 +304,7 @@ func (r *recovery) findEnd(root *rootInfo) error {
 		r.nextIn = root.at.seg()
 	}
 	note := func(h frameHead, body []byte, at pos) error {
+		r.claimed = max(r.claimed, h.claim)
 		if h.stamp&stampNext != 0 {
 			r.nextIn = at.seg()
 		}
@@ -503,8 +507,31 @@ func (r *recovery) loadIndex() error {
 }
 
 // findLog finds the end of the log and the newest snapshot before it.
+//
+// It first starts from a guess of where the data ends. Zeros in a payload can make that guess too
+// low. The search then finds an older root, which serves as well unless its segments are gone. A
+// guess therefore never decides that a store is damaged: the second try searches the whole file.
 func (r *recovery) findLog() error {
-	root, err := r.newestRoot(r.last.size)
+	guess, err := r.guessEnd()
+	if err != nil {
+		return err
+	}
+	if err = r.findLogFrom(guess); err == nil || guess == r.last.size {
+		return err
+	}
+	r.forgetEnd()
+	return r.findLogFrom(r.last.size)
+}
+
+// forgetEnd undoes classifyEnd.
+func (r *recovery) forgetEnd() {
+	r.torn, r.unchecked = false, nil
+	r.report.CutFile, r.report.CutOffset, r.report.CutBytes, r.report.CutReason = "", 0, 0, ""
+}
+
+// findLogFrom is findLog for the roots that begin before an offset in the last segment.
+func (r *recovery) findLogFrom(hi int64) error {
+	root, err := r.newestRoot(hi)
 	if err == nil && root == nil {
 		root, err = r.unnamedRoot(mkpos(r.last.number, 0))
 	}
@@ -527,8 +554,7 @@ func (r *recovery) findLog() error {
 		if err != nil {
 			return err
 		}
-		r.torn, r.unchecked = false, nil
-		r.report.CutFile, r.report.CutOffset, r.report.CutBytes, r.report.CutReason = "", 0, 0, ""
+		r.forgetEnd()
 		if err := r.findEnd(root); err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 	if s.options.Salvage && errors.As(err, &damage) {
 		r, err = s.salvage(count, rep)
 	}
-	rep.Reads, rep.BytesRead = int(count.calls.Load()), count.bytes.Load()
+	defer func() { rep.Reads, rep.BytesRead = int(count.calls.Load()), count.bytes.Load() }()
 	rep.BoundBytes = restartBound(rep)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 	}
 	// After a clean Close, only the root may be unsynced. The first sync of this process will make
 	// it durable.
-	later := r.clean && !r.copied && len(rep.Removed) == 0
+	later := r.clean && !r.copied && len(rep.Removed) == 0 && s.rewriteCloseRoot(r)
 	if !later {
 		if err := s.syncRecovered(r); err != nil {
 			return err
@@ -92,13 +92,14 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 		}
 	}
 	s.sinceRecords = rep.ReplayedRecords
+	s.expiry.undated = rep.ReplayedRecords > 0
 	s.contents.begin(r.end)
 	return s.resume(r)
 }
 
 // restartBound returns the maximum number of bytes that a restart may read. It covers the forward
-// scan and the backward search for the root. An added constant covers headers, probes, the root,
-// and the tails of the last two files.
+// scan, the backward search for the root, and the second reading of unsynced data. An added
+// constant covers headers, probes, the root, and the tails of the last two files.
 func restartBound(rep *RecoveryReport) int64 { return 3*rep.ReplayedBytes + 2*zeroWindow + 4<<20 }
 
 // coldFailed stops the store, so that an unreadable stream is not mistaken for an absent one. With
@@ -127,27 +128,6 @@ func (n *snapState) initFromChain(chain []*rootInfo) {
 			n.deltaBytes += root.bytes
 		}
 	}
-}
-
-// syncRecovered makes the recovered data durable before the store builds on it. If the previous
-// process was killed, the data may be only in the page cache.
-func (s *Store) syncRecovered(r *recovery) error {
-	from := min(r.from.seg(), r.end.seg())
-	for n := max(from, r.numbers[0]); n <= r.end.seg(); n++ {
-		f, err := s.options.FS.Open(segmentPath(s.dir, n), 0)
-		if s.salvaged != 0 && errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		err = f.Sync()
-		f.Close()
-		if err != nil {
-			return err
-		}
-	}
-	return s.options.FS.SyncDir(s.dir)
 }
 
 // resume continues in the last segment, or in the next one after a tear. The next segment is
@@ -184,50 +164,96 @@ func (s *Store) resume(r *recovery) error {
 	default: // the next segment tries it again
 		s.direct.set(directUnknown, fmt.Sprintf("%s was made without direct I/O", last.path))
 	}
-	aligned := int64(w.file.BlockSize()) <= block
-	if r.torn || (s.options.Mode == Direct) != (last.head.flags&flagZeroed != 0) || !aligned || s.nextOffset > w.size {
+	cut := r.torn || (s.options.Mode == Direct) != (last.head.flags&flagZeroed != 0) ||
+		int64(w.file.BlockSize()) > block || s.nextOffset > w.size
+	if cut {
 		s.cutEnd, s.nextOffset = r.end, w.size
-	} else if from, ok := r.unchecked[last.number]; ok {
+	}
+	if err := s.adoptSpare(r); err != nil {
+		return err
+	}
+	if !cut && block > 1 && sectorOf(w.file, int64(w.head.size)) > block {
+		cut = s.leaveActive(r.end)
+	}
+	if from, ok := r.unchecked[last.number]; ok && !cut {
 		// Let commits use only the checked part of the file until the tail scan finds that the rest
 		// is empty.
 		w.size, w.sizeLimited = from&^(block-1), true
-		s.checks = append(s.checks, zeroCheck{w, from})
+		s.checks = slices.Insert(s.checks, 0, zeroCheck{w, from})
 	}
-	return s.adoptSpare(r)
+	return s.err
 }
 
-// adoptSpare takes over a preallocated segment that was not used yet, so that a
-// crash loop does not leak files (LC23).
+// leaveActive ends the active segment, whose blocks are smaller than the disk's physical sectors.
+// Such a segment still accepts writes. So if the disk has no space for another one, the store stays
+// in it, and leaveActive returns false.
+func (s *Store) leaveActive(end pos) bool {
+	offset := s.nextOffset
+	s.cutEnd, s.nextOffset = end, s.active.size
+	if s.ensureSpare(); s.spare == nil && !s.adoptingSpare {
+		s.cutEnd, s.nextOffset = 0, offset
+	}
+	return s.cutEnd != 0
+}
+
+// adoptSpare takes over a preallocated segment that was not used yet, so that a crash loop does not
+// leak files (LC23). A file that does not suit the options or the disk is rebuilt in place later.
 func (s *Store) adoptSpare(r *recovery) error {
 	n := s.active.head.number + 1
-	if s.salvaged != 0 || !r.exists(n) || r.segs[n] == nil || !r.segs[n].blank {
+	sp := r.segs[n]
+	if s.salvaged != 0 || !r.exists(n) || sp == nil || !sp.blank {
 		return nil
 	}
-	sp, err := r.segment(n)
-	if err != nil {
+	size, block := int64(sp.head.size), int64(sp.head.block)
+	if sp.head.version != formatVersion || sp.head.storeID != s.storeID ||
+		(sp.head.flags&flagZeroed != 0) != (s.options.Mode == Direct) ||
+		size < s.options.MinSegmentBytes&^(block-1) || size > s.options.SegmentBytes {
+		return nil
+	}
+	w := &writeSegment{head: sp.head, path: sp.path, size: sp.head.room()}
+	if s.options.Mode == Direct {
+		if w.openFlags = vfs.DSync; !s.direct.is(directNo) {
+			w.openFlags |= vfs.Direct
+		}
+		if ok, err := s.suitsDisk(w); !ok {
+			return err
+		}
+	}
+	from, unchecked := r.unchecked[n]
+	if !unchecked {
+		from = size
+	}
+	// The previous process may have stopped before the file was durable, unless it said otherwise.
+	w.unsettled = r.nextIn != n-1
+	if s.options.Inline {
+		ok, err := s.settleSpare(w)
+		if ok {
+			s.spare = w
+		}
 		return err
 	}
-	run := vfs.Flag(0)
-	if s.options.Mode == Direct {
-		run = vfs.DSync
-		if !s.direct.is(directNo) {
-			run |= vfs.Direct
-		}
+	if unchecked || w.unsettled {
+		s.creatingSpare, s.adoptingSpare = true, true // a write that needs the spare waits for the tail scan
+		s.checks = append(s.checks, zeroCheck{w, from})
+		return nil
 	}
-	fits := sp.head.version == formatVersion && sp.head.flags&flagZeroed == 0 == (s.options.Mode == Buffered) &&
-		s.direct.is(directYes) == (sp.head.block > 1)
-	size, block := int64(sp.head.size), int64(sp.head.block)
-	fits = fits && size >= s.options.MinSegmentBytes&^(block-1) && size <= s.options.SegmentBytes
-	if sp.blank && fits && sp.head.storeID == s.storeID {
-		w := &writeSegment{head: sp.head, path: sp.path, openFlags: run, size: sp.head.room()}
-		if from, ok := r.unchecked[n]; ok {
-			s.creatingSpare, s.adoptingSpare = true, true // a write that needs the spare waits for the tail scan
-			s.checks = append(s.checks, zeroCheck{w, from})
-			return nil
-		}
-		s.spare = w
+	s.spare = w
+	return nil
+}
+
+// suitsDisk reports whether a segment for Direct mode has the blocks that its disk needs. The
+// directory may come from another disk.
+func (s *Store) suitsDisk(w *writeSegment) (bool, error) {
+	opened := *w
+	if err := s.openSegment(&opened); err != nil {
+		return false, err
 	}
-	return nil // otherwise the file is rebuilt in place
+	block := int64(w.head.block)
+	suits := block == 1
+	if !s.direct.is(directNo) {
+		suits = block >= sectorOf(opened.file, int64(w.head.size))
+	}
+	return suits, opened.file.Close()
 }
 
 // startNew begins a store in a directory without any segment in use.

@@ -1,21 +1,22 @@
 package lst
 
-import (
-	"errors"
-	"fmt"
-	"time"
-)
+import "fmt"
 
 // Retention follows these rules:
 //
 //   - Data is removed from the start of a stream (RT1). Expiring a segment trims each stream past
-//     its last record in that segment. Finding those records requires only the index.
+//     its last record in that segment. Finding those records requires only the index. Expiry by
+//     age stops at a stream's first younger record, such as a replacement or a filled hole.
 //   - The segment is dropped once a synced snapshot no longer needs it (reclaim.go) (RT2). That
 //     snapshot carries the state of idle streams and the key-value pairs forward.
 //   - A segment that is still needed is never dropped (RT3). If necessary, the store stays above
 //     its budget and reports RetentionHeld.
-//   - Ages use the monotonic clock where it is available (RT4). A timestamp in the future counts as
-//     now, so it neither stops retention nor drops data early.
+//   - A segment is as old as its youngest record (RT4). Ages use the monotonic clock where it is
+//     available. For the records of earlier processes, the store uses a time on disk that is known
+//     to be later than their commit, but at most the time of Open.
+//   - A trim point that was computed without the lock is checked again at its commit, against the
+//     index and the writes in flight (RT5). Otherwise it could remove a record that was committed
+//     in between.
 
 // RetentionState indicates whether the store is short of space.
 type RetentionState uint8
@@ -59,7 +60,7 @@ func (s *Store) Retention() RetentionStatus {
 	list := *s.index.files.list.Load()
 	st := RetentionStatus{
 		UsedBytes: s.index.files.totalBytes.Load(), BudgetBytes: s.options.DiskBudgetBytes, PinnedBytes: pinned,
-		Expired: s.expired, Dropped: s.dropped,
+		Expired: s.expiry.segments, Dropped: s.dropped,
 	}
 	if s.spare != nil {
 		st.UsedBytes += int64(s.spare.head.size)
@@ -107,153 +108,6 @@ func (s *Store) holdReason(st RetentionStatus) string {
 	return fmt.Sprintf("%s can be dropped: call Reclaim", name)
 }
 
-// nowMS returns the current time for computing ages. It uses the monotonic clock, so setting the
-// wall clock while the process runs has no effect (RT4).
-func (s *Store) nowMS() int64 {
-	return s.startWall.UnixMilli() + s.options.Now().Sub(s.startWall).Milliseconds()
-}
-
-// dueSegment returns the newest segment that should expire, or 0 if there is none.
-func (s *Store) dueSegment() uint32 {
-	due := uint32(0)
-	s.mu.Lock()
-	list := *s.index.files.list.Load()
-	active, last := s.active.head.number, s.lastAppendMS
-	if s.options.DropOldest && s.spare == nil {
-		// Several segments may have to be dropped to make space for the next one, because the
-		// oldest segments are the smallest.
-		over := s.index.files.totalBytes.Load() + s.nextSize() - s.options.DiskBudgetBytes
-		for i := 0; i < len(list)-1 && over > 0; i++ {
-			due, over = list[i].number, over-s.index.files.sizeOf(list[i])
-		}
-	}
-	s.mu.Unlock()
-	if s.options.RetainAge <= 0 {
-		return due
-	}
-	now, end, young := s.nowMS(), int64(0), false
-	for i, f := range list {
-		e := last
-		if i+1 < len(list) {
-			h, err := s.index.files.head(list[i+1])
-			if err != nil {
-				break // dropped concurrently, or damaged, which a read will report
-			}
-			e = h.createdMS
-		} else if f.number != active || last == 0 {
-			break
-		}
-		if seen, ok := s.ends[f.number]; ok {
-			e = seen
-		}
-		// A clock that was set back must not make a segment look older than its predecessors. A
-		// timestamp in the future counts as now.
-		e = min(max(e, end), now)
-		if f.number != active {
-			s.ends[f.number] = e
-		}
-		// Visit young segments too, so that a future timestamp is clamped when it is first seen,
-		// not when all earlier segments are gone.
-		end = e
-		if young = young || now-e < s.options.RetainAge.Milliseconds(); !young {
-			due = max(due, f.number)
-		}
-	}
-	return due
-}
-
-const trimsAtOnce = 256
-
-// expire trims every stream past its last record in the segments up to upTo.
-func (s *Store) expire(upTo uint32) error {
-	// Most streams are written in order, so the first pass checks only their first leaves. If
-	// records remain, the second pass checks all leaves.
-	for _, all := range [2]bool{false, true} {
-		var b Batch
-		var err error
-		s.index.streams.ascend(nil, func(st *stream) bool {
-			var before uint64
-			if before, err = s.index.expiredTo(st, upTo, all); err != nil {
-				return false
-			}
-			if before > 0 {
-				b.Trim(st.id, before)
-			}
-			if b.Len() >= trimsAtOnce {
-				err = s.commitInternal(&b)
-				b.Reset()
-			}
-			return err == nil
-		})
-		if err == nil && b.Len() > 0 {
-			err = s.commitInternal(&b)
-		}
-		if err != nil {
-			return err
-		}
-		left := int64(0)
-		s.mu.Lock()
-		for seg, v := range s.index.live {
-			if seg <= upTo {
-				left += v.records
-			}
-		}
-		s.mu.Unlock()
-		if left == 0 {
-			break
-		}
-	}
-	return nil
-}
-
-// expiredTo returns the sequence after the last record of st in the segments up to upTo, or 0 if
-// there is no such record. It takes no lock.
-func (x *index) expiredTo(st *stream, upTo uint32, all bool) (before uint64, err error) {
-	trim := st.trim.Load()
-	for _, l := range st.list() {
-		found := false
-		see := func(i int, s slot) {
-			if seq := l.base + uint64(i); seq >= trim && s.at != 0 && s.at.seg() <= upTo {
-				before, found = seq+1, true
-			}
-		}
-		if o := l.open.Load(); o != nil {
-			o.all(see)
-		} else {
-			d, err := x.slotsOf(st.id, l, l.sealed.Load())
-			if errors.Is(err, errDropped) {
-				continue
-			}
-			if err != nil {
-				return 0, err
-			}
-			d.all(see)
-		}
-		if !found && !all && l.base+leafSlots > trim {
-			break
-		}
-	}
-	return before, nil
-}
-
-// commitInternal commits an internal batch, bypassing the commit queue.
-func (s *Store) commitInternal(b *Batch) error {
-	b.sum()
-	b.internal = true
-	s.mu.Lock()
-	if err := s.check(b); err != nil {
-		s.mu.Unlock()
-		return err
-	}
-	p, err := s.prepare([]*Batch{b}, s.writeThrough(true))
-	if err != nil {
-		s.mu.Unlock()
-		return err
-	}
-	s.mu.Unlock()
-	return s.writeOut(p)
-}
-
 // writeOut performs an internal prepared write and waits until it is complete.
 func (s *Store) writeOut(p *pending) error {
 	s.mu.Lock()
@@ -298,47 +152,4 @@ func (s *Store) dropForCommit() bool {
 	_, _ = s.Reclaim() // errors are latched; the caller reports a lack of space
 	s.mu.Lock()
 	return s.dropped != before
-}
-
-// retain applies DropOldest and RetainAge once. The caller holds reclaimMu.
-func (s *Store) retain() error {
-	s.mu.Lock()
-	salvaged := s.salvaged
-	s.mu.Unlock()
-	if salvaged != 0 || !s.options.DropOldest && s.options.RetainAge <= 0 {
-		return nil
-	}
-	due := s.dueSegment()
-	if due == 0 || due <= s.expiredUpTo {
-		return nil
-	}
-	if err := s.expire(due); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	s.expired += uint64(due - max(s.expiredUpTo, s.firstSegment()-1))
-	s.expiredUpTo = due
-	// The active segment can receive more records, so it must be able to expire again.
-	if due == s.active.head.number {
-		s.expiredUpTo--
-		s.lastAppendMS = 0
-	}
-	s.mu.Unlock()
-	return nil
-}
-
-func (s *Store) firstSegment() uint32 {
-	if list := *s.index.files.list.Load(); len(list) > 0 {
-		return list[0].number
-	}
-	return 1
-}
-
-// ageTick returns the ticker on which an idle store checks ages, and a function that stops it.
-func (s *Store) ageTick() (<-chan time.Time, func()) {
-	if s.options.RetainAge <= 0 {
-		return nil, func() {}
-	}
-	t := time.NewTicker(max(s.options.RetainAge/16, time.Second))
-	return t.C, t.Stop
 }

@@ -12,7 +12,7 @@ func (s *Store) salvage(count *countFS, rep *RecoveryReport) (*recovery, error) 
 	}
 	rep.Reads, rep.BytesRead = int(count.calls.Load()), count.bytes.Load()
 	rep.Segments, rep.Losses = len(*v.index.files.list.Load()), joinLosses(v.losses)
-	s.index = v.index
+	s.index, v.claimed = v.index, min(v.claim, v.end)
 	for _, n := range v.holes {
 		if !v.exists(n) {
 			s.holes = append(s.holes, n)

@@ -24,6 +24,7 @@ type writeSegment struct {
 	openFlags vfs.Flag // how it is opened for appending
 	size      int64    // frames must end at or before it
 	openSoon  bool     // the background goroutine should open the file
+	unsettled bool     // an adopted spare that may not be durable; see settleSpare
 	// sizeLimited is set while size is limited by a tail scan (tailscan.go) or a fill
 	// (zerofill.go).
 	sizeLimited bool
@@ -51,6 +52,19 @@ func alignedBuffer(n int) []byte {
 }
 
 func alignUp(n, block int64) int64 { return (n + block - 1) &^ (block - 1) }
+
+// sectorOf returns the block size for direct writes to a segment of the given size. A smaller write
+// would share a physical sector with acknowledged records, which a power failure can then destroy.
+// But a segment needs eight blocks.
+func sectorOf(f vfs.File, size int64) int64 {
+	block := int64(f.BlockSize())
+	if p, ok := f.(vfs.Sectored); ok && block > 1 {
+		for block < int64(min(p.SectorBytes(), 65536)) && 16*block <= size {
+			block *= 2
+		}
+	}
+	return block
+}
 
 // directSupport indicates whether the file system supports direct I/O.
 type directSupport uint8
@@ -142,7 +156,7 @@ func (s *Store) buildSegment(path string, number uint32, size int64, old []byte,
 	block := int64(1)
 	if s.options.Mode == Direct && !s.direct.is(directNo) {
 		s.direct.set(directYes, "")
-		block = int64(max(f.BlockSize(), s.options.BlockBytes))
+		block = max(sectorOf(f, size), int64(s.options.BlockBytes))
 	}
 	size = size &^ (block - 1)
 	err = f.Allocate(size)

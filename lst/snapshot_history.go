@@ -300,11 +300,7 @@ func (r *recovery) newestRoot(before int64) (*rootInfo, error) {
 		return nil, err
 	}
 	defer f.Close()
-	hi, err := r.usedTo(s, f)
-	if err != nil {
-		return nil, err
-	}
-	return r.lastRoot(s, f, min(hi, before))
+	return r.lastRoot(s, f, before)
 }
 
 // rootIn returns the root frame at off, or nil if there is none. b contains the bytes at off.
@@ -325,32 +321,46 @@ func (r *recovery) rootIn(s *recSegment, b []byte, off int64) (*rootInfo, error)
 	return root, err
 }
 
-// usedTo returns the offset in s at which the backward search for a root starts. For a growing
-// file, that is its end. For a zero-filled file, it is the end of the data, to within 128 KiB.
-// Zeros within the data can make the result too low. The search then finds an older root, which is
-// still correct.
-func (r *recovery) usedTo(s *recSegment, f vfs.File) (int64, error) {
-	const step = 128 << 10
-	var probe, zero [4096]byte
+// guessEnd returns the offset in the last segment at which the backward search for a root starts.
+// For a growing file, that is its end. For a zero-filled file, it is the end of the data, to within
+// 128 KiB. A payload with that many zeros in a row can make the result too low; see findLog.
+func (r *recovery) guessEnd() (int64, error) {
+	const step, page = 128 << 10, 4096
+	s := r.last
+	if s.size < step {
+		return s.size, nil
+	}
+	f, err := r.fs.Open(s.path, vfs.ReadOnly)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = f.Close() }()
 	if s.head.flags&flagZeroed == 0 {
 		// The file ends in zeros if it was rebuilt from an older file.
-		n, err := f.ReadAt(probe[:], max(0, s.size-int64(len(probe))))
-		if err != nil && !errors.Is(err, io.EOF) || s.size < step || !bytes.Equal(probe[:n], zero[:n]) {
-			return s.size, nil
+		if _, zero, err := r.zeros(f, s.size-page, s.size); err != nil || !zero {
+			return s.size, err
 		}
 	}
-	used, free := int64(0), (s.size+step-1)/step // the block at used holds data
-	for used+1 < free {
-		mid := (used + free) / 2
-		n, err := f.ReadAt(probe[:], mid*step)
-		if err != nil && !errors.Is(err, io.EOF) {
-			return 0, err
+	steps := (s.size + step - 1) / step
+	used, free := int64(0), steps // the step at used holds data
+	for _, probe := range [...]int64{page, step} {
+		for free = steps; used+1 < free; {
+			mid := (used + free) / 2
+			_, zero, err := r.zeros(f, mid*step, mid*step+probe)
+			switch {
+			case err != nil:
+				return 0, err
+			case zero:
+				free = mid
+			default:
+				used = mid
+			}
 		}
-		if bytes.Equal(probe[:n], zero[:n]) {
-			free = mid
-		} else {
-			used = mid
+		// An empty page may be part of a record. If data follows it, search on with wide probes.
+		if _, zero, err := r.zeros(f, free*step, min(s.size, (free+1)*step)); err != nil || zero {
+			return min(s.size, free*step), err
 		}
+		used = free
 	}
-	return min(s.size, free*step), nil
+	return s.size, nil
 }

@@ -161,8 +161,8 @@ func (s *Store) writePiece(p *pending, limit int) bool {
 	if len(p.buf)+frameHeadBytes+len(n.body) > limit {
 		return false
 	}
-	start := len(p.buf)
 	at := p.appendFrame(kindTable, s.durable, func(b []byte) []byte { return append(b, n.body...) })
+	start := at.off() - p.off
 	n.pieces = append(n.pieces, pieceRef{
 		at: at, size: uint32(len(n.body)), crc: binary.LittleEndian.Uint32(p.buf[start+16:]), key: n.bodyKey,
 	})

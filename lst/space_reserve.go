@@ -67,8 +67,6 @@ func (b *Batch) room() roomClass {
 		return roomReserve
 	case b.adds > 0:
 		return roomRecords
-	case b.internal:
-		return roomFree
 	}
 	for i := range b.ops {
 		switch b.ops[i].code {

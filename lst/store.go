@@ -78,11 +78,8 @@ type Store struct {
 	roomRequests [roomClasses]int // calls in makeRoom, by class
 	reserveAsked bool             // the next segment is for a batch that may use the reserve
 	reclaiming   bool             // segments are being dropped for space
-	expired      uint64
-	expiredUpTo  uint32
-	lastAppendMS int64
+	expiry       expiry
 	startWall    time.Time
-	ends         map[uint32]int64 // end time of each segment; guarded by reclaimMu
 
 	holds     []*hold // segments that are not dropped, see segment_hold.go
 	checks    []zeroCheck
@@ -153,7 +150,7 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 	}
 	s := &Store{
 		dir: dir, options: opt, lock: lock, spins: lockSpins(),
-		startWall: start, ends: map[uint32]int64{},
+		startWall: start, expiry: expiry{lastRecord: map[uint32]int64{}},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), finished: make(chan struct{}),
 	}
 	s.cond = sync.NewCond(&s.mu)

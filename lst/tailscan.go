@@ -99,6 +99,10 @@ func (s *Store) checkZeros() {
 	}
 	for _, c := range checks {
 		claim, at, err := s.scanTail(c, buf)
+		usable := err == nil && at == 0
+		if usable {
+			usable, err = s.settleSpare(c.w)
+		}
 		s.mu.Lock()
 		spare := c.w.head.number > end.seg()
 		switch {
@@ -111,9 +115,9 @@ func (s *Store) checkZeros() {
 			s.mu.Unlock()
 			s.coldFailed(damage) // the next Open checks everything and can report the losses
 			s.mu.Lock()
-		case at == 0 && !spare:
+		case usable && !spare:
 			c.w.size = c.w.head.room()
-		case at == 0:
+		case usable:
 			s.spare = c.w
 		}
 		c.w.sizeLimited = false

@@ -100,6 +100,9 @@ func (x *index) leafSlot(st *stream, l *leaf, i int) (slot, error) {
 		if err == nil {
 			return d.get(i), nil
 		}
+		if !l.has(i) {
+			return slot{}, nil // a hole needs no frame; see deadSlots
+		}
 		// The frame may have been dropped because the leaf changed and has a new frame.
 		if !errors.Is(err, errDropped) || l.open.Load() == nil && l.sealed.Load() == sealed {
 			return slot{}, x.dropped(err, sealed.at)

@@ -83,12 +83,14 @@ func viewOf(in *lst.Inspection, dir string) (lst.View, error) {
 	return v, nil
 }
 
+// repairAdvice destroys nothing if the diagnosis is wrong. An older copy of a file would lack
+// acknowledged records and the promises that fence old writers.
+const repairAdvice = "do not delete the file or replace it with an older copy. A node repairs itself from its " +
+	"peers when it starts; other programs open the store with Options.Salvage"
+
 // damaged adds repair advice to a corruption error.
 func damaged(err error, dir string) error {
-	return &hinted{
-		err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; restore the file from a copy, "+
-			"or replace the node and let its peers fill it", dir),
-	}
+	return &hinted{err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; %s", dir, repairAdvice)}
 }
 
 // streamNames formats stream IDs. In a log node's store, an ID consists of a log ID and a label.

@@ -443,7 +443,7 @@ func TestLSTFlipped(t *testing.T) {
 		unchanged(t, dir, func() {
 			allTools(t, dir, name, fmt.Sprintf("%s flipped at %d", name, c.offset))
 			res := run(t, "", "lst", "verify", "--json", dir)
-			bad(t, res, 1, "1 damage; the first: ", path, " at offset ", "restore the file")
+			bad(t, res, 1, "1 damage; the first: ", path, " at offset ", "do not delete the file")
 			v := decode[verifyResult](t, res.out)
 			if v.Sound || v.DamageCount != 1 || len(v.Damages) != 1 || v.Damages[0].File != path ||
 				v.Damages[0].Offset > c.offset {

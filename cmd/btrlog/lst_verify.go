@@ -57,7 +57,7 @@ func lstVerifyCommand() *cobra.Command {
 			return err
 		}
 		return &hinted{fmt.Errorf("%s; the first: %w", plural(int64(rep.DamageCount), "damage"), rep.Damages[0]),
-			"restore the file from a copy, or replace the node and let its peers fill it"}
+			repairAdvice}
 	}
 	return cmd
 }

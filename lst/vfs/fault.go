@@ -37,6 +37,9 @@ type Fault struct {
 	Err error
 	// ShortBytes is the number of bytes that a failing write still writes.
 	ShortBytes int
+	// Forget makes a failing Sync, or a failing write with DSync but without Direct, behave as on
+	// Linux. The file's unsynced data stays readable, but no later Sync writes it.
+	Forget bool
 }
 
 // Inject adds a fault. The fault stays active until it has caused f.Times failures or ClearFaults

@@ -29,6 +29,8 @@ type MemOptions struct {
 	CapacityBytes int64
 	// BlockBytes is the direct-I/O alignment; 0 means 512.
 	BlockBytes int
+	// PhysicalBytes is the value that Sectored.SectorBytes returns; 0 means BlockBytes.
+	PhysicalBytes int
 	// NoDirect makes the disk reject the Direct flag, as an old tmpfs does.
 	NoDirect bool
 	// LieAboutSync turns off durability, although Sync, SyncDir and writes with DSync still report
@@ -454,6 +456,9 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 		}
 	}
 	f.i.write(p[:n], off)
+	if fault != nil && fault.Forget && f.flag&(DSync|Direct) == DSync {
+		clear(f.i.dirty)
+	}
 	if err != nil {
 		if errors.Is(err, errCrashNow) {
 			err = ErrCrashed
@@ -483,11 +488,30 @@ func (f *memFile) Ready(off int64, n int) error {
 func (f *memFile) Sync() error {
 	f.m.mu.Lock()
 	defer f.m.mu.Unlock()
-	if _, err := f.m.begin(OpSync, f.name); err != nil {
+	if fault, err := f.m.begin(OpSync, f.name); err != nil {
+		if fault != nil && fault.Forget {
+			clear(f.i.dirty)
+		}
 		return err
 	}
 	if !f.m.opt.LieAboutSync {
 		f.i.sync(0, int64(len(f.i.data)))
+	}
+	return nil
+}
+
+// SectorBytes implements Sectored.
+func (f *memFile) SectorBytes() int { return max(f.m.opt.PhysicalBytes, f.m.opt.BlockBytes) }
+
+// Rewrite implements Rewriter.
+func (f *memFile) Rewrite(from, to int64) error {
+	f.m.mu.Lock()
+	defer f.m.mu.Unlock()
+	if f.m.crashed {
+		return ErrCrashed
+	}
+	for s := from / SectorBytes; s*SectorBytes < min(to, int64(len(f.i.data))); s++ {
+		f.i.dirty[s] = struct{}{}
 	}
 	return nil
 }

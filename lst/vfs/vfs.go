@@ -107,6 +107,21 @@ type Readier interface {
 	Ready(off int64, n int) error
 }
 
+// Sectored is a File that knows the physical sectors of its device. They can be larger than
+// BlockSize. The device then serves a smaller write by rewriting the whole sector.
+type Sectored interface {
+	// SectorBytes returns the size of a physical sector, a power of two.
+	SectorBytes() int
+}
+
+// Rewriter is a File whose cache can hold data that the disk lacks, even after a successful Sync.
+// After a failed write-back, Linux keeps the pages but treats them as written.
+type Rewriter interface {
+	// Rewrite makes the next Sync write the bytes in [from, to) that the disk lacks or cannot read.
+	// It changes nothing that a read returns. The file must be open for buffered writing.
+	Rewrite(from, to int64) error
+}
+
 // Warmer is a File that can load data into the page cache asynchronously.
 type Warmer interface {
 	// Warm starts loading n bytes at the given offset. It is only a hint and reports no result.

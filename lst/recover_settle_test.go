@@ -1,0 +1,45 @@
+package lst
+
+import (
+	"bytes"
+	"fmt"
+	"syscall"
+	"testing"
+
+	"github.com/btrlog/btrlog/lst/vfs"
+)
+
+// One sync fails and discards its data, as on Linux. The process restarts without a reboot and goes
+// on. After the next power failure, the store must have every forced record.
+func TestRestartAfterAFailedSync(t *testing.T) {
+	for _, mode := range []Mode{Buffered, Direct} {
+		for failing := 0; ; failing++ {
+			disk := vfs.NewMem(vfs.MemOptions{Seed: uint64(failing), NoDirect: failing%2 == 0})
+			opt := Options{FS: disk, Mode: mode, SegmentBytes: 32 << 10, Inline: true}
+			s := mustOpen(t, "/db", opt)
+			disk.Inject(vfs.Fault{Ops: vfs.OpSync, After: failing, Times: 1, Err: syscall.EIO, Forget: true})
+			for seq := uint64(0); seq < 20 && s.Err() == nil; seq++ {
+				var b Batch
+				b.Append(sid(1), seq, payload(1, int(seq), 3000))
+				_, _ = s.Commit(&b, Durability(seq%2)) // an error stops the store
+			}
+			if s.Close() == nil && s.Err() == nil {
+				break // every sync has had its turn, those of Close too
+			}
+			t.Run(fmt.Sprint(mode, failing), func(t *testing.T) { goOnAndCutPower(t, disk, opt) })
+		}
+	}
+}
+
+func goOnAndCutPower(t *testing.T, disk *vfs.Mem, opt Options) {
+	s := mustOpen(t, "/db", opt)
+	st, _ := s.View().Stat(sid(1))
+	appendOne(t, s, sid(1), st.EOF, payload(1, int(st.EOF), 3000), Forced)
+	opt.FS = disk.Crash()
+	s = mustOpen(t, "/db", opt)
+	for seq := range st.EOF + 1 {
+		if got, err := s.View().Get(sid(1), seq, nil); err != nil || !bytes.Equal(got, payload(1, int(seq), 3000)) {
+			t.Fatalf("record %d of %d: %v", seq, st.EOF+1, err)
+		}
+	}
+}
