@@ -288,13 +288,6 @@ type Verdict struct {
 	CPU      float64  `json:"-"`
 }
 
-// foundLate lists the mutants that take hundreds of seeds to kill. They run only when --only names
-// them. The scripts and tests for their rules always run.
-var foundLate = map[string]bool{
-	"keep-below-floor": true, "judge-below-floor": true, "lose-unlisted": true, "collect-once": true,
-	"promise-not-durable": true, "reply-before-commit": true, "stamp-late": true, "trust-unlisted": true,
-}
-
 // knownKillers has a seed that killed the mutant when the table was last updated. hunt tries that
 // seed first. An outdated entry only costs time; "sim mutants" prints the current seeds.
 var knownKillers = map[string]uint64{

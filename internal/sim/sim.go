@@ -161,7 +161,7 @@ func inOrder[T any](workers, n int, work func(i int) T, use func(i int, result T
 func Mutants(from uint64, n int, only string, each func(Verdict)) []Verdict {
 	var out []Verdict
 	for _, m := range mutants() {
-		if only == "" && foundLate[m.Name] || only != "" && !slices.Contains(strings.Split(only, ","), m.Name) {
+		if only != "" && !slices.Contains(strings.Split(only, ","), m.Name) {
 			continue
 		}
 		v := hunt(m, from, n)
