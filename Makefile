@@ -40,6 +40,8 @@ help: ## List the targets
 	@echo 'make torture DURATION=10m  run real processes under seeded faults; needs Linux and root'
 	@echo 'make powercut              cut the power of nodes in a virtual machine and verify the acknowledged records'
 	@echo 'make test-upgrade          build the previous release, upgrade from it under load, and roll back'
+	@echo 'make test-install          go install and go get from a git URL, with empty caches; five minutes'
+	@echo 'make pin                   commit the module versions that go install builds; the last step before a push'
 	@echo 'make test-alerts           raise every alert by a real fault; .ci/alerts gets Prometheus and strace first'
 	@echo 'make release               packages, image, Helm chart, SBOM and checksums in dist'
 	@echo 'make test-packages         install, upgrade and remove the packages in booted Debian systems; needs root'
@@ -464,6 +466,12 @@ check-torture:
 .PHONY: test-upgrade
 test-upgrade: build ## An upgrade from the previous release under load, and back
 	@.ci/upgrade
+
+.PHONY: pin test-install
+pin: ## Commit module pins that name HEAD; the last step before a push
+	@.ci/pin
+test-install: ## Install and use HEAD from a git URL, with empty caches
+	@.ci/install
 
 # The test mounts a small file system for each node, in a namespace that ends with it. Its scenarios mostly wait, so all
 # of them run at once. ALERTS='-v -run Faults/scenario/clock' passes flags.

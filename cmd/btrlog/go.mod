@@ -2,24 +2,15 @@ module github.com/btrlog/btrlog/cmd/btrlog
 
 go 1.26.0
 
-replace (
-	github.com/btrlog/btrlog => ../..
-	github.com/btrlog/btrlog/compress/zstd => ../../compress/zstd
-	github.com/btrlog/btrlog/integrations/mount => ../../integrations/mount
-	github.com/btrlog/btrlog/integrations/postgres => ../../integrations/postgres
-	github.com/btrlog/btrlog/objstore/azure => ../../objstore/azure
-	github.com/btrlog/btrlog/objstore/gcs => ../../objstore/gcs
-	github.com/btrlog/btrlog/objstore/s3 => ../../objstore/s3
-)
-
+// "go install" refuses replace directives here, so they are in go.work.
 require (
-	github.com/btrlog/btrlog v0.0.0-00010101000000-000000000000
-	github.com/btrlog/btrlog/compress/zstd v0.0.0-00010101000000-000000000000
-	github.com/btrlog/btrlog/integrations/mount v0.0.0-00010101000000-000000000000
-	github.com/btrlog/btrlog/integrations/postgres v0.0.0-00010101000000-000000000000
-	github.com/btrlog/btrlog/objstore/azure v0.0.0-00010101000000-000000000000
-	github.com/btrlog/btrlog/objstore/gcs v0.0.0-00010101000000-000000000000
-	github.com/btrlog/btrlog/objstore/s3 v0.0.0-00010101000000-000000000000
+	github.com/btrlog/btrlog v0.0.0-20261226102255-f3ddd74bdaf1
+	github.com/btrlog/btrlog/compress/zstd v0.0.0-20261226102255-f3ddd74bdaf1
+	github.com/btrlog/btrlog/integrations/mount v0.0.0-20261226102255-f3ddd74bdaf1
+	github.com/btrlog/btrlog/integrations/postgres v0.0.0-20261226102255-f3ddd74bdaf1
+	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261226102255-f3ddd74bdaf1
+	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261226102255-f3ddd74bdaf1
+	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261226102255-f3ddd74bdaf1
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.9
 )

@@ -5,6 +5,7 @@ import (
 	"io"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -40,6 +41,11 @@ func readVersions() versions {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return v
+	}
+	if m := info.Main; m.Sum != "" { // "go install" knows the commit only from the module's version
+		if i := strings.LastIndexByte(m.Version, '-'); len(m.Version)-i == len("-0123456789ab") {
+			v.Revision = m.Version[i+1:]
+		}
 	}
 	for _, s := range info.Settings {
 		switch {
