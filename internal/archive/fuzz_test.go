@@ -16,7 +16,8 @@ import (
 
 // FuzzDecode reads any bytes as a segment object and as a pack, in every way that the archive reads
 // one. It does so again with the checksums corrected, to reach the checks behind them. Nothing may
-// panic, or allocate more than the size of the input explains.
+// panic, or allocate more than the size of the input explains. Give -fuzzminimizetime 10x, or
+// shrinking the first new input takes a minute.
 func FuzzDecode(f *testing.F) {
 	for _, object := range []func(testing.TB) (Key, []byte){small, smallCompressed, smallWithPositions} {
 		_, body := object(f)

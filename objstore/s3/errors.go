@@ -30,6 +30,8 @@ func (s *store) err(ctx context.Context, op, key string, err error, match, sent 
 		}
 	case r.Code == "RequestTimeTooSkewed":
 		cause = fmt.Errorf("%w: set this machine's clock", cause)
+	case op == "list" && (r.Code == "InvalidRequest" || r.Code == "NotImplemented"):
+		cause = fmt.Errorf("%w (a directory bucket, as of S3 Express, cannot be used)", cause)
 	case r.Status >= 300 && r.Status < 400:
 		cause = fmt.Errorf("%w: the bucket is in another region or at another endpoint", cause)
 	}

@@ -315,7 +315,7 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 		return objstore.Info{}, err
 	}
 	out, err := s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.bucket, Key: s.key(key)})
-	if r, _ := replyOf(err); r.Status == http.StatusNotFound {
+	if r, _ := replyOf(err); r.Status == http.StatusNotFound || r.Status == http.StatusBadRequest {
 		return s.headByGet(ctx, key)
 	}
 	if err != nil {
@@ -330,8 +330,8 @@ func (s *store) Head(ctx context.Context, key string) (objstore.Info, error) {
 	}, nil
 }
 
-// headByGet repeats a Head as a Get. The 404 of a HEAD has no body, so it does not say whether the
-// object, the bucket or a gateway's route is missing.
+// headByGet repeats a Head as a Get. The reply to a HEAD has no body. Its 404 does not say whether
+// the object, the bucket or a gateway's route is missing, nor its 400 that a token has expired.
 func (s *store) headByGet(ctx context.Context, key string) (objstore.Info, error) {
 	body, info, err := s.Get(ctx, key, objstore.Whole)
 	if e := (*objstore.Error)(nil); errors.As(err, &e) {

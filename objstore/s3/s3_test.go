@@ -256,6 +256,8 @@ func TestOutcomes(t *testing.T) {
 		{"get, reply lost", 0, "", get, objstore.ErrUnavailable},
 		{"head, absent", 404, "NoSuchKey", func() error { _, err := s.Head(t.Context(), "k"); return err },
 			objstore.ErrNotFound},
+		{"head, expired", 400, "ExpiredToken", func() error { _, err := s.Head(t.Context(), "k"); return err },
+			objstore.ErrUnavailable},
 		{"list, slow down", 503, "SlowDown", func() error { _, err := s.List(t.Context(), "", "", 0); return err },
 			objstore.ErrUnavailable},
 	} {
