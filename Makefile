@@ -34,6 +34,7 @@ help: ## List the targets
 	@echo 'make test                  formatting, vet, lint, all tests under the race detector, $(SEEDS) simulator seeds'
 	@echo 'make demo                  start three nodes, kill a writer, take over its log and verify every byte'
 	@echo 'make demo-pg               destroy a PostgreSQL server under load, restore it and find every commit'
+	@echo 'make test-long             5,000 seeds of the models and the simulator, and fuzzing of stored formats; 90 minutes'
 	@echo 'make fuzz FUZZTIME=10m     run each fuzz target for FUZZTIME'
 	@echo 'make check-vulnerabilities scan the shipped modules with govulncheck; VULNDB=pinned needs only a module proxy'
 	@echo 'make sentences SEED=1      print 40 random sentences from godoc, help and docs, for a readability review'
@@ -210,6 +211,18 @@ demo: ## The story of the README on this machine
 	@go build -o bin/demo ./demo
 	bin/demo -bin bin/btrlog-small $(if $(filter-out 0,$(SECURE)),-secure)
 
+# These are the long forms of the seeded tests in make test. Each takes 20 to 50 minutes of one core.
+.PHONY: test-long long-model long-sim long-fuzz
+test-long: long-model long-sim long-fuzz ## 5,000 seeds of the engine's models and of the simulator; fuzz the stored formats
+long-model:
+	go test -count=1 -timeout 0 ./lst -run '^TestModel(OfRetention)?$$' -lst.seeds 5000
+long-sim: build
+	bin/btrlog sim run --seeds 5000 --from $(FROM)
+long-fuzz:
+	@$(MAKE) fuzz FUZZTIME=5m FUZZ='^./(internal/archive|lst|integrations/[a-z]*)/'
+
+# FUZZ is a regular expression that selects the files of the fuzz targets.
+FUZZ ?= .
 # grep finds the fuzz targets, so a new one is never forgotten. The listed nested modules are searched too.
 .PHONY: fuzz
 fuzz: ## Every fuzz target
@@ -218,7 +231,7 @@ fuzz: ## Every fuzz target
 		name=$$(sed -E 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/' <<<"$$line"); dir=$$(dirname "$$file"); found=$$((found+1)); \
 		echo "== $$name in $$dir for $(FUZZTIME)"; \
 		(cd "$$dir" && go test -run '^$$' -fuzz "^$$name\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x -timeout 0 . </dev/null) || { echo "FAILED: $$name in $$dir; the input is below $$dir/testdata/fuzz/$$name, keep it as a test"; exit 1; }; \
-	done < <({ go list -f '{{.Dir}}' ./...; for m in cmd/btrlog compress/zstd integrations/mount integrations/postgres integrations/raft; do (cd $$m && go list -f '{{.Dir}}' ./...); done; } | while read -r d; do grep -nH '^func Fuzz[A-Za-z0-9_]*(' "$$d"/*_test.go 2>/dev/null || true; done | sed "s|^$(CURDIR)/|./|"); \
+	done < <({ go list -f '{{.Dir}}' ./...; for m in cmd/btrlog compress/zstd integrations/mount integrations/postgres integrations/raft; do (cd $$m && go list -f '{{.Dir}}' ./...); done; } | while read -r d; do grep -nH '^func Fuzz[A-Za-z0-9_]*(' "$$d"/*_test.go 2>/dev/null || true; done | sed "s|^$(CURDIR)/|./|" | grep -E '$(FUZZ)'); \
 	[ "$$found" -gt 0 ] || { echo "no fuzz target found"; exit 1; }; \
 	echo "$$found fuzz targets, nothing found"
 

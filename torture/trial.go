@@ -175,9 +175,12 @@ func (t *trial) rotate(ctx context.Context) error {
 	old := t.active
 	t.active = nil
 	var names []string
-	for _, p := range profiles {
+	for i, p := range profiles {
 		l := &activeLog{Name: fmt.Sprintf("%s.log-%03d", tenant, len(t.logs)+1), Profile: p, wanted: p,
 			owner: clients[len(t.logs)%len(clients)]}
+		if i == 1 {
+			l.Name += trimmedSuffix
+		}
 		t.logs, t.active, names = append(t.logs, l), append(t.active, l), append(names, l.Name)
 	}
 	err := t.cluster.each(names, func(name string) error {

@@ -307,9 +307,13 @@ func (w *worker) verify(ctx context.Context, log string) error {
 		if err != nil {
 			return err
 		}
+		info, err := w.client.Info(ctx, log)
+		if err != nil {
+			return err
+		}
 		events := make([]history.Event, 0, tail)
 		if tail > 0 {
-			for rec, err := range r.Scan(ctx, 1, tail) {
+			for rec, err := range r.Scan(ctx, info.TrimBefore, tail) {
 				if err != nil {
 					if !errors.Is(err, btrlog.ErrUnavailable) && !errors.Is(err, btrlog.ErrOverloaded) ||
 						ctx.Err() != nil {

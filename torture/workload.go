@@ -125,6 +125,9 @@ func (wr *writing) run() {
 		for range appendSlots {
 			wg.Go(func() { wr.slot(writer) })
 		}
+		if isTrimmed(wr.log) {
+			wg.Go(func() { wr.trimBehind(writer) })
+		}
 		wg.Wait()
 		if err := writer.Err(); err != nil {
 			wr.w.rec.Return(history.Event{
@@ -260,7 +263,9 @@ func (w *worker) startReading(log string) {
 		}
 		r.wg.Go(func() { w.pointReads(ctx, log, reader) })
 		r.wg.Go(func() { w.tails(ctx, log, reader) })
-		r.wg.Go(func() { w.follow(ctx, log, reader) })
+		if !isTrimmed(log) {
+			r.wg.Go(func() { w.follow(ctx, log, reader) })
+		}
 	})
 }
 
@@ -284,7 +289,8 @@ func (w *worker) pointReads(ctx context.Context, log string, r *btrlog.Reader) {
 			e.Val, e.Bad = checkRecord(out)
 		case errors.Is(err, btrlog.ErrNotFound) && errors.As(err, &be) && be.From != 0:
 			e.Out = history.Absent
-		case errors.Is(err, btrlog.ErrUnavailable), errors.Is(err, btrlog.ErrOverloaded):
+		case errors.Is(err, btrlog.ErrUnavailable), errors.Is(err, btrlog.ErrOverloaded),
+			errors.Is(err, btrlog.ErrTrimmed) && isTrimmed(log): // the final scan checks how far
 			e.Out, e.Err = history.Failed, err.Error()
 		default: // data loss, a trim or a missing log; all are violations
 			e.Out, e.Err, e.Bad = history.Failed, err.Error(), err.Error()

@@ -28,6 +28,7 @@ type Op string
 // Final is the scan at the end of the run, with one event per record and one summary event. Follow
 // is the delivery of one record to a follower, and has no call event. End means that a writer
 // ended without being closed. It has no call event either, and has the ID of the writer's Open.
+// Trimmed is a record that a writer has read in order to trim it, and has no call event.
 const (
 	Append Op = "append"
 	Read   Op = "read"
@@ -36,6 +37,8 @@ const (
 	Follow Op = "follow"
 	Final  Op = "final"
 	End    Op = "end"
+
+	Trimmed Op = "trimmed"
 )
 
 // Outcome is the result of an operation.

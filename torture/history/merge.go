@@ -53,6 +53,7 @@ type Log struct {
 // Merge combines the events of all clients and groups them by log.
 func Merge(clients [][]Event) []*Log {
 	logs := make(map[string]*Log)
+	trimmed := make(map[string][]Event)
 	for client, events := range clients {
 		open := make(map[uint64]*Operation)
 		order := []*Operation{}
@@ -69,6 +70,8 @@ func Merge(clients [][]Event) []*Log {
 			case e.Op == Follow:
 				l.Follows[fmt.Sprintf("%s of client %d", e.Reader, client)] = append(
 					l.Follows[fmt.Sprintf("%s of client %d", e.Reader, client)], e)
+			case e.Op == Trimmed:
+				trimmed[e.Log] = append(trimmed[e.Log], e)
 			case e.Op == Final:
 				l.Finals[e.Reader] = append(l.Finals[e.Reader], e)
 			case e.Op == End && open[e.ID] != nil:
@@ -110,8 +113,26 @@ func Merge(clients [][]Event) []*Log {
 	var out []*Log
 	for _, l := range logs {
 		slices.SortStableFunc(l.Ops, func(a, b Operation) int { return cmp.Compare(a.Call, b.Call) })
+		l.completeFinals(trimmed[l.Name])
 		out = append(out, l)
 	}
 	slices.SortFunc(out, func(a, b *Log) int { return cmp.Compare(a.Name, b.Name) })
 	return out
+}
+
+// completeFinals puts the trimmed records before each final scan. If the log has lost a record that
+// no writer meant to trim, a gap remains.
+func (l *Log) completeFinals(trimmed []Event) {
+	slices.SortStableFunc(trimmed, func(a, b Event) int { return cmp.Compare(a.LSN, b.LSN) })
+	// Two readings of one LSN both stay if they differ, and then fail the check of the order.
+	trimmed = slices.CompactFunc(trimmed, func(a, b Event) bool {
+		return a.LSN == b.LSN && a.Val == b.Val && a.Bad == b.Bad
+	})
+	for name, scan := range l.Finals {
+		n := 0
+		for n < len(trimmed) && trimmed[n].LSN < scan[0].LSN {
+			n++
+		}
+		l.Finals[name] = slices.Concat(trimmed[:n], scan)
+	}
 }
