@@ -45,6 +45,7 @@ var Table = []Row{
 		Why: "the tests of any package may use it"},
 	{Dir: "internal/realdata", Tests: true, Std: []string{"net", "os", "time"},
 		Why: "it makes bytes from a seed, for the tests of any package and for the simulator"},
+	{Dir: "internal/recipe", Tests: true, Why: "it reads the documentation for the tests of any package"},
 	{Dir: "internal/timelimit", Tests: true, Std: []string{"net", "os"},
 		Why: "it times out any kind of work; callers report the progress"},
 	{Dir: "internal/inorder", Tests: true, Std: []string{"net", "os"},
@@ -147,6 +148,7 @@ var Table = []Row{
 		Tests: true,
 		May: []string{
 			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "internal/testport", ".",
+			"internal/recipe",
 		},
 		Why: "it runs nodes as processes and observes them and their store from outside",
 	},
