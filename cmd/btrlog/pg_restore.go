@@ -193,6 +193,9 @@ func (o *pgRestoreOptions) restoreCommand(cmd *cobra.Command, wal postgres.WALOp
 	if wal.PastFork {
 		command = append(command, "--past-fork")
 	}
+	if wal.SkipRefused {
+		command = append(command, "--skip-refused")
+	}
 	if wal.Until != 0 {
 		command = append(command, "--until="+wal.Until.String())
 	}
@@ -245,8 +248,7 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	if o.noStart {
 		fmt.Fprintf(out, "The files are ready. The server recovers when its owner starts it:\n  %s\n",
 			o.launcher.StartLine())
-		latest, _ := s.End()
-		o.printNextStep(cmd, plan, latest+1)
+		o.printNextStep(cmd, plan, s.NextTimeline())
 		return nil
 	}
 	fmt.Fprintf(out, "Starting PostgreSQL. Its log is %s.\n", filepath.Join(o.restore.Dir, postgres.RecoveryLog))

@@ -20,8 +20,9 @@ import (
 
 const pgWALGetLong = `Write a WAL segment or a timeline history file from the log to PATH. Use this as
 restore_command with a base backup from any tool. The last segment contains every
-acknowledged commit, and is padded with zeros. A background process fetches the next
-segments into a directory beside PATH, and removes that directory afterwards.
+acknowledged commit, and is padded with zeros. If the server's own copy of that segment is
+longer, the server keeps its WAL. A background process fetches the next segments into a
+directory beside PATH, and removes that directory afterwards.
 
 Exit codes:
   0    the file was written
@@ -79,6 +80,7 @@ func (w *walSource) arguments(cmd *cobra.Command) ([]string, error) {
 type walGetOptions struct {
 	walSource
 	tail, pastFork bool
+	skipRefused    bool
 	until          string
 	prefetch       byteSize
 }
@@ -107,6 +109,8 @@ func pgWALGet(shared *pgOptions) *cobra.Command {
 	f.BoolVar(&o.tail, "tail", false, "serve the incomplete last segment even if standby.signal exists")
 	f.BoolVar(&o.pastFork, "past-fork", false,
 		"also serve WAL that a later timeline has abandoned, for pg_rewind or a recovery on an old timeline")
+	f.BoolVar(&o.skipRefused, "skip-refused", false,
+		"make the server start a timeline above the refused ones; recovery_target_timeline must be a number")
 	f.StringVar(&o.until, "until", "", "end the WAL at this `LSN`, to recover to a target just before a gap")
 	f.Var(&o.prefetch, "prefetch", "disk space for the next segments; 0 turns prefetching off")
 	return cmd
@@ -117,7 +121,7 @@ func (o *walGetOptions) run(ctx context.Context, cmd *cobra.Command, name, path 
 	if err != nil {
 		return err
 	}
-	options.NoTail, options.PastFork = options.NoTail && !o.tail, o.pastFork
+	options.NoTail, options.PastFork, options.SkipRefused = options.NoTail && !o.tail, o.pastFork, o.skipRefused
 	if o.until != "" {
 		if options.Until, err = postgres.ParseLSN(o.until); err != nil {
 			return usagef("--until: %w", err)

@@ -167,16 +167,30 @@ func (b backupStore) readSealed(ctx context.Context, key string, value any) (eta
 	if err != nil {
 		return "", err
 	}
+	return info.ETag, b.unseal(key, body, value)
+}
+
+func (b backupStore) unseal(key string, body []byte, value any) error {
 	var s sealed
 	if json.Unmarshal(body, &s) != nil || checksum(s.Value) != s.SHA256 {
-		return "", b.damaged(key)
+		return b.damaged(key)
 	}
-	return info.ETag, json.Unmarshal(s.Value, value)
+	if err := json.Unmarshal(s.Value, value); err != nil {
+		return err
+	}
+	if x, ok := value.(*backupIndex); ok && (x.Running == nil || x.Garbage == nil) { // They were null.
+		return fmt.Errorf("%w: %s in %v is malformed", objstore.ErrDamaged, b.prefix+key, b.store)
+	}
+	return nil
+}
+
+func newBackupIndex() backupIndex {
+	return backupIndex{Version: backupVersion, Running: map[string]backupLease{}, Garbage: map[string]time.Time{}}
 }
 
 // readIndex also returns the condition for replacing the index.
 func (b backupStore) readIndex(ctx context.Context) (backupIndex, objstore.Condition, error) {
-	index := backupIndex{Version: backupVersion, Running: map[string]backupLease{}, Garbage: map[string]time.Time{}}
+	index := newBackupIndex()
 	etag, err := b.readSealed(ctx, indexKey, &index)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return index, objstore.IfAbsent(), nil

@@ -95,6 +95,9 @@ type catalog struct {
 	Extents   []extent             `json:"extents,omitempty"` // in log order
 	Histories map[Timeline]history `json:"histories,omitempty"`
 	Sent      int64                `json:"sent,omitempty"` // of the last chunk
+	// Refused maps each timeline that a receiver has refused, and that is above all stored ones, to
+	// the LSN at which it began.
+	Refused map[Timeline]LSN `json:"refused,omitempty"`
 }
 
 func (c *catalog) encode() ([]byte, error) {

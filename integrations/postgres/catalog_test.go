@@ -2,8 +2,12 @@ package postgres
 
 import (
 	"bytes"
+	"encoding/json"
 	"reflect"
+	"runtime"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -52,10 +56,37 @@ func TestGoldenCatalog(t *testing.T) {
 	}
 }
 
+// boundAllocation returns a function that fails the test if far more memory was allocated meanwhile
+// than an input of the given size explains.
+func boundAllocation(t *testing.T, inputBytes int) (check func()) {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	return func() {
+		runtime.ReadMemStats(&after)
+		if used := after.TotalAlloc - before.TotalAlloc; used > uint64(4*maxMessageBytes+2000*inputBytes) {
+			t.Errorf("%d bytes of input took %d bytes of memory", inputBytes, used)
+		}
+	}
+}
+
+// FuzzRecords covers what is stored: chunks, catalogs, and the index and contents of backups.
 func FuzzRecords(f *testing.F) {
 	f.Add([]byte(goldenChunk))
 	f.Add([]byte(goldenCatalog))
+	f.Add([]byte(`{"backups":[{}],"garbage":null}`))
+	f.Add([]byte(goldenCatalog[:len(goldenCatalog)-1] + `,"refused":{"4":"1/90"}}`))
+	f.Add([]byte(`{"version":1,"backups":[{"id":"a","timeline":1,"start":"0/1","end":"0/2"}],"running":{"b":{}},` +
+		`"garbage":{"c":"2030-01-31T12:00:00Z"},"settings":{"port":"1"},"streams":[{"name":"1.tar","parts":["0"]}]}`))
 	f.Fuzz(func(t *testing.T, record []byte) {
+		defer boundAllocation(t, len(record))()
+		body, _ := seal(json.RawMessage(record)) // The fuzzer cannot guess a checksum.
+		for _, body := range [][]byte{record, body} {
+			index := newBackupIndex()
+			if (backupStore{}).unseal(indexKey, body, &index) == nil {
+				index.discard(slices.Clone(index.Backups), time.Now())
+			}
+			_ = backupStore{}.unseal(contentsKey, body, new(backupContents))
+		}
 		if c, ok := parseChunk(record); ok {
 			again := append(make([]byte, chunkHeaderBytes), c.wal...)
 			if c.putHeader(again); !bytes.Equal(again, record) {
@@ -65,8 +96,11 @@ func FuzzRecords(f *testing.F) {
 		if c, ok := parseCatalog(record); ok {
 			for timeline := range c.Histories {
 				lineage, _ := c.lineage(timeline)
-				c.along(lineage)
+				if c.stored(lineage, nil); len(lineage) > 0 {
+					c.written(lineage)
+				}
 			}
+			(&Snapshot{end: logEnd{catalog: c}}).NextTimeline()
 			first, _ := c.encode()
 			c, _ = parseCatalog(first)
 			if second, _ := c.encode(); !bytes.Equal(first, second) {
@@ -78,8 +112,11 @@ func FuzzRecords(f *testing.F) {
 
 func FuzzLineage(f *testing.F) {
 	f.Add("1\t0/3000000\tno recovery target specified\n\n# comment\n4\t1/28\tbefore\n", "1\t0/3000000\n")
+	f.Add(`ANY 1 (btrlog, "a""b")`, "")
 	f.Add("1\t0/30\n2\t0/50\n3\t0/10\n", "")
 	f.Fuzz(func(t *testing.T, one, other string) {
+		defer boundAllocation(t, len(one)+len(other))()
+		_, _ = parseSyncNames(one) // This is the other text that a server sends.
 		a, errA := parseLineage(100, []byte(one))
 		b, errB := parseLineage(101, []byte(other))
 		if errA != nil || errB != nil {
@@ -107,6 +144,12 @@ func FuzzStream(f *testing.F) {
 	f.Add([]byte{0: 'd', 4: 49, 5: 'w', 13: 5, 49: 1, 50: 'c', 54: 4})
 	f.Add([]byte{0: 'd', 4: 22, 5: 'k', 22: 1, 23: 'E', 27: 5, 28: 0})
 	f.Fuzz(func(t *testing.T, input []byte) {
+		defer boundAllocation(t, len(input))()
+		// A base backup arrives in messages of another form. Only the uploads are left out.
+		backup, u := &backupJob{}, &uploader{}
+		if _ = backup.readRow(bytes.Split(input, []byte{0})); !bytes.HasPrefix(input, []byte("d")) {
+			_ = backup.readData(t.Context(), u, input)
+		}
 		s := &walStream{frontend: pgproto3.NewFrontend(bytes.NewReader(input), nil), from: 10, to: 20}
 		s.frontend.SetMaxBodyLen(maxMessageBytes)
 		for m, err := s.receive(); err == nil; m, err = s.receive() {

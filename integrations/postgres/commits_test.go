@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"bytes"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -80,8 +81,18 @@ func FuzzCountCommits(f *testing.F) {
 	page := []byte{2: pageContinuesRecord, 9: 4, 16: 16, 23: 0}
 	f.Add(uint32(1016), slices.Concat(commit[:8], page, commit[8:], commit))
 	f.Add(uint32(0), slices.Concat(make([]byte, longPageHeaderBytes), commit))
+	for _, kind := range [][2]byte{
+		{infoNewTablespace, managerTablespace}, {infoRestorePoint, managerXLOG}, {infoPrepare, managerTransaction},
+		{infoCommitPrepared | infoHasFlags, managerTransaction},
+	} {
+		record := []byte{0: 48, 16: kind[0], 17: kind[1], 24: tagShortData, 25: 22, 30: '/', 34: 0xFF, 47: 0}
+		f.Add(uint32(1024), slices.Concat(page, make([]byte, 16), record))
+		f.Add(uint32(8), record)
+	}
 	f.Fuzz(func(t *testing.T, start uint32, wal []byte) {
+		defer boundAllocation(t, len(wal))()
 		id := Identity{SegmentBytes: 1 << 20, PageBytes: 1 << 10}
+		findTablespaces(id, LSN(start)&^LSN(id.PageBytes-1), bytes.NewReader(wal))
 		all, _ := countCommits(id, LSN(start), wal)
 		half, _ := countCommits(id, LSN(start), wal[:len(wal)/2])
 		if half > all || all > len(wal)/recordHeaderBytes {

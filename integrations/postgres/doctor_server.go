@@ -193,7 +193,7 @@ func (e *serverExam) checkCapacity() {
 	}
 	if e.view.Slot == nil && int64(e.view.Slots) >= e.view.number("max_replication_slots") {
 		e.add(Problem, "max_replication_slots", "there is no room for slot %q", e.Slot).
-			fix("drop an unused slot, or raise max_replication_slots and restart the server")
+			fix("raise max_replication_slots and restart the server, or drop a slot whose user is gone for good")
 	}
 }
 

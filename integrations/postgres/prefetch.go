@@ -125,7 +125,8 @@ func (p Prefetch) takeFrom(ctx context.Context, run, name string) bool {
 			return false
 		}
 	}
-	return os.Rename(file, p.Path) == nil
+	// After a failed check, GetWAL reports the reason.
+	return checkSegment(name, file, p.Path) == nil && os.Rename(file, p.Path) == nil
 }
 
 // following returns the complete segments after the named one. The span may be empty.

@@ -79,7 +79,7 @@ func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
 	next, err := resuming.plan(ctx)
 	if isRefusal(err) {
 		// A fenced receiver has an outdated view of the log, so its refusal would mean nothing.
-		err = cmp.Or(r.owned.commitCatalog(ctx, r.owned.end.catalog), err)
+		err = cmp.Or(r.owned.commitCatalog(ctx, resuming.refusal()), err)
 	}
 	if err != nil {
 		return nil, err

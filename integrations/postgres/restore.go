@@ -93,6 +93,13 @@ func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfi
 			return nil, err
 		}
 	}
+	if plan.tablespaces != nil { // GetWAL checks these too, but only after the download.
+		for _, n := range *plan.tablespaces {
+			if err := n.check(fmt.Sprint(s.Identity().Major), c.Dir); err != nil {
+				return nil, err
+			}
+		}
+	}
 	places, err := j.claimAll()
 	if err != nil {
 		return nil, err
@@ -116,7 +123,7 @@ func CheckEmpty(dir string) error {
 		return nil
 	case pathExists(filepath.Join(dir, incompleteMarker)):
 		return fmt.Errorf("%s is not empty: it contains an unfinished restore; "+
-			"if that is no longer running, delete the contents and try again", dir)
+			"if that is no longer running, move the contents away and try again", dir)
 	case len(entries) > 0:
 		return fmt.Errorf("%s is not empty: it contains %s; choose another directory", dir, entries[0].Name())
 	}

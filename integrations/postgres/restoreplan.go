@@ -94,6 +94,16 @@ func (t Target) stopsAt(r walRecord) (stops, replays bool) {
 	return false, true
 }
 
+// mayEndAt reports whether a replayed record may be the last one. For a time or a transaction, it
+// must end or prepare a transaction. Other records may belong to a transaction that is left out,
+// and some take effect without their commit: that of DROP DATABASE removes the files at once.
+func (t Target) mayEndAt(r walRecord) bool {
+	if t.Time.IsZero() && t.XID == 0 || !r.time.IsZero() {
+		return true
+	}
+	return !r.prepared.IsZero() && (t.Time.IsZero() || !r.prepared.After(t.Time))
+}
+
 // RestorePlan says how to reach a target.
 type RestorePlan struct {
 	Backup Backup
@@ -109,6 +119,10 @@ type RestorePlan struct {
 	Abandons bool
 	// WAL is what restore_command must serve.
 	WAL WALOptions
+
+	// tablespaces lists those that the replay creates, if the planning has read the WAL. It is a
+	// pointer so that plans stay comparable.
+	tablespaces *[]newTablespace
 }
 
 // PlanRestore chooses the newest backup that reaches the target without a gap.
@@ -137,7 +151,7 @@ func (s *Snapshot) PlanRestore(ctx context.Context, t Target) (RestorePlan, erro
 		plan.Timeline = lineage.At(plan.Last).Timeline
 	}
 	// Even the latest timeline may be forked before the server has finished its recovery.
-	plan.WAL.PastFork = true
+	plan.WAL.PastFork, plan.WAL.SkipRefused = true, true
 	if plan.Abandons || plan.Last != 0 {
 		plan.WAL.Until = plan.End
 	}
@@ -209,18 +223,25 @@ func (s *Snapshot) choose(ctx context.Context, windows []RestoreWindow, t Target
 }
 
 // locate looks for the target between a backup and an LSN. If the target is not found, the plan
-// ends with the last complete record.
+// ends with the last complete record at which the target may end.
 func (s *Snapshot) locate(ctx context.Context, b Backup, to LSN, t Target) (plan RestorePlan, found bool, err error) {
 	plan = RestorePlan{Backup: b, Timeline: t.Timeline}
+	var created []newTablespace
 	err = s.walkRecords(ctx, Span{t.Timeline, b.Start, to}, func(r walRecord) bool {
 		replays := true
 		if r.start >= b.End { // Recovery cannot stop before the backup is consistent.
 			found, replays = t.stopsAt(r)
 		}
-		if replays {
+		if r.tablespace != "" {
+			created = append(created, newTablespace{r.start, r.tablespace})
+		}
+		if replays && (r.start < b.End || t.mayEndAt(r)) {
 			plan.Last, plan.End, plan.LastCommit = r.start, r.end, cmp.Or(r.time, plan.LastCommit)
 		}
 		return !found
 	})
+	if created = slices.DeleteFunc(created, func(n newTablespace) bool { return n.at > plan.Last }); len(created) > 0 {
+		plan.tablespaces = &created
+	}
 	return plan, found, err
 }

@@ -54,8 +54,29 @@ func (r *resumption) plan(ctx context.Context) (catalog, error) {
 	// commits.
 	next.Extents = append(slices.Clone(next.Extents), extent{from, next.endPosition()})
 	next.Histories = maps.Clone(next.Histories)
+	if start, ok := next.Refused[from.Timeline]; ok {
+		if span, _ := r.lineage.Find(from.Timeline); span.Start != start {
+			r.warn("a refused server has the same timeline number, so pg_rewind cannot repair that server; "+
+				"replace it with a new copy of this one", "timeline", from.Timeline)
+		}
+	}
+	next.Refused = maps.Clone(next.Refused)
+	maps.DeleteFunc(next.Refused, func(t Timeline, _ LSN) bool { return t <= from.Timeline })
 	err = r.addHistories(ctx, &next, from.Timeline)
 	return next, err
+}
+
+// refusal returns the catalog that remembers the refused server's timeline. If a restore took the
+// same number, the two servers would look alike to pg_rewind and to a standby, and the refused one
+// could rejoin with different data.
+func (r *resumption) refusal() catalog {
+	next := r.log.end.catalog
+	if len(r.lineage) > 1 && len(next.Extents) > 0 && r.server.timeline > slices.Max(r.log.Timelines()) {
+		next.Refused = map[Timeline]LSN{}
+		maps.Copy(next.Refused, r.log.end.Refused)
+		next.Refused[r.server.timeline] = r.lineage[len(r.lineage)-1].Start
+	}
+	return next
 }
 
 // checkTimeline returns ErrDiverged if a receiver without --accept-timeline would refuse a
@@ -79,7 +100,8 @@ func (r *resumption) checkHistory(ctx context.Context) error {
 	for _, timeline := range slices.Backward(r.log.Timelines()) {
 		if timeline > r.server.timeline {
 			return fmt.Errorf("%w: it is on timeline %d, but the log has reached timeline %d; "+
-				"if this is a former primary, stop it and run pg_rewind", ErrDiverged, r.server.timeline, timeline)
+				"if this is a former primary, stop it, save a copy of its directory, and run pg_rewind",
+				ErrDiverged, r.server.timeline, timeline)
 		}
 		span, shared := r.lineage.Find(timeline)
 		if !shared {
@@ -132,7 +154,7 @@ func (r *resumption) checkFork(ctx context.Context) error {
 		}
 	}
 	return fmt.Errorf("%w: its timeline %d lacks the WAL from %v, which %s; "+
-		"restore the server from the log to keep them, "+
+		"restore from the log into a new directory to keep them, "+
 		"or run the receivers with --accept-timeline %[2]d to go on without them",
 		ErrDiverged, r.server.timeline, abandoned, content)
 }
@@ -149,7 +171,8 @@ func (r *resumption) startingPoint(ctx context.Context) (Span, error) {
 	}
 	if r.server.flushed < end {
 		return Span{}, fmt.Errorf("%w: its WAL ends at %v, but the log continues to %v; "+
-			"it is a copy or has lost writes, so restore it from the log", ErrDiverged, r.server.flushed, end)
+			"it is a copy or has lost writes, so keep its directory and restore from the log into a new one",
+			ErrDiverged, r.server.flushed, end)
 	}
 	// The first extent of a timeline may begin before the fork, so the LSN alone is not enough.
 	timeline := max(r.lineage.At(end).Timeline, parts[len(parts)-1].Timeline)
@@ -225,7 +248,7 @@ func (r *resumption) checkOverlap(ctx context.Context, start LSN, ours []byte, e
 		theirs, err := r.fetch(ctx, from, last+1)
 		if err == nil && !bytes.Equal(theirs, ours[from-start:]) {
 			return fmt.Errorf("%w: it has different WAL from %v; "+
-				"it is a copy or has lost writes, so restore it from the log or give it a new log",
+				"it is a copy or has lost writes, so restore from the log into a new directory, or give it a new log",
 				ErrDiverged, Span{r.lineage.At(last).Timeline, from, last + 1})
 		}
 		if last >= r.server.SegmentStart(end) || err != nil && sqlState(err) != stateFileRemoved {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -158,6 +159,12 @@ func (s *Snapshot) Timelines() []Timeline {
 	}
 	slices.Sort(timelines)
 	return slices.Compact(timelines)
+}
+
+// NextTimeline returns the timeline that a restored server starts. It is above every timeline that
+// the log has received or a receiver has refused.
+func (s *Snapshot) NextTimeline() Timeline {
+	return slices.Max(slices.AppendSeq(append(s.Timelines(), 0), maps.Keys(s.end.Refused))) + 1
 }
 
 // History returns the history file of a timeline, if the log has it. The caller owns the slice.

@@ -243,7 +243,9 @@ func (b *testbed) refuses(config ReceiverConfig, kind error, phrases ...string) 
 	b.Helper()
 	before := b.snapshot().end.catalog
 	b.run(b.client, config).awaitFailure(0, kind, phrases...)
-	b.equal("the catalog after a refusal", b.snapshot().end.catalog, before)
+	after := b.snapshot().end.catalog
+	after.Refused = before.Refused
+	b.equal("the catalog after a refusal", after, before)
 }
 
 // awaitFailure waits for Run to fail without exceeding a number of streams. The kind may be nil.

@@ -2,9 +2,11 @@ package postgres
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -23,8 +25,8 @@ import (
 type WALOptions struct {
 	// SystemID, if not zero, must match the log's.
 	SystemID uint64
-	// NoTail withholds a timeline's incomplete last segment. A standby needs this option, because
-	// the incomplete segment would otherwise replace the standby's own copy, which may be longer.
+	// NoTail withholds a timeline's incomplete last segment. It suits a standby, which streams that
+	// segment from its primary.
 	NoTail bool
 	// PastFork serves all WAL of the latest timeline's ancestors. Without it, each ancestor ends
 	// where the next timeline forks off, so that a standby cannot replay abandoned WAL.
@@ -32,6 +34,10 @@ type WALOptions struct {
 	// Until, if not zero, ends the WAL at this LSN. PostgreSQL reads ahead, so without this limit
 	// it would fail at a gap that lies after its recovery target.
 	Until LSN
+	// SkipRefused makes the recovered server choose a timeline above those that a receiver has
+	// refused. It needs a number in recovery_target_timeline: a server that looks for the latest
+	// timeline would pick a refused one, whose WAL is not in the log.
+	SkipRefused bool
 }
 
 const (
@@ -91,6 +97,11 @@ func pathExists(path string) bool {
 // GetWAL writes a WAL segment or a history file to path. The file appears whole or not at all. An
 // incomplete last segment is padded with zeros.
 //
+// PostgreSQL moves the file over its own copy, which lies beside path. If that copy of a segment
+// continues the log's WAL, the file therefore includes the continuation. If that copy of a history
+// file contradicts the log's, GetWAL returns ErrDiverged. It also refuses a segment whose replay
+// would write into another server's tablespace.
+//
 // ErrNoFile means that recovery may end here. ErrGap means that the WAL once existed but is not in
 // the log.
 func (s *Snapshot) GetWAL(ctx context.Context, name, path string, o WALOptions) error {
@@ -102,7 +113,7 @@ func (s *Snapshot) GetWAL(ctx context.Context, name, path string, o WALOptions) 
 		return fmt.Errorf("%w: log %q belongs to %v, but the data directory belongs to system %d; "+
 			"check the log's name", ErrWrongServer, s.info.Name, id, o.SystemID)
 	case historyNamePattern.MatchString(name):
-		return s.getHistory(name, path)
+		return s.getHistory(name, path, o)
 	case !segmentNamePattern.MatchString(name):
 		return fmt.Errorf("%w: %q is neither a segment nor a history file", ErrNoFile, name)
 	}
@@ -119,8 +130,36 @@ func (s *Snapshot) GetWAL(ctx context.Context, name, path string, o WALOptions) 
 		if err := s.ReadWAL(ctx, span, w); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		return cmp.Or(w.Flush(), f.Truncate(id.SegmentBytes))
+		err := w.Flush()
+		if err == nil && span.End < whole {
+			err = continueFrom(f, int64(span.End-span.Start), filepath.Join(filepath.Dir(path), name))
+		}
+		if err := cmp.Or(err, f.Truncate(id.SegmentBytes)); err != nil {
+			return err
+		}
+		return checkSegment(name, f.Name(), path)
 	})
+}
+
+// continueFrom appends the rest of the server's own copy of a segment to the first bytes in f, if
+// the copy begins with the same bytes. A standby or a crashed primary may be ahead of the log. With
+// zeros in place of that WAL, it would lose commits, and could not reach a consistent state again.
+func continueFrom(f *os.File, size int64, own string) error {
+	theirs, err := os.Open(own)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = theirs.Close() }()
+	a, b := sha256.New(), sha256.New()
+	_, errOurs := io.Copy(a, io.NewSectionReader(f, 0, size))
+	_, errTheirs := io.Copy(b, io.LimitReader(theirs, size))
+	if err := cmp.Or(errOurs, errTheirs); err != nil || !bytes.Equal(a.Sum(nil), b.Sum(nil)) {
+		return err
+	}
+	_, err = io.Copy(f, theirs)
+	return err
 }
 
 // servedFrom returns the span from the start of a segment to the last byte served on its timeline.
@@ -151,21 +190,28 @@ func (s *Snapshot) servedFrom(name string, o WALOptions) (Span, error) {
 	return span, nil
 }
 
-func (s *Snapshot) getHistory(name, path string) (err error) {
-	timeline := Timeline(nameField(name, 0))
-	content, ok := s.History(timeline)
-	if timeline <= 1 || timeline > slices.Max(s.Timelines()) {
+func (s *Snapshot) getHistory(name, path string, o WALOptions) error {
+	timeline, highest := Timeline(nameField(name, 0)), slices.Max(s.Timelines())
+	if o.SkipRefused {
+		highest = s.NextTimeline() - 1
+	}
+	if timeline <= 1 || timeline > highest {
 		return fmt.Errorf("%w: %s", ErrNoFile, name)
 	}
-	if !ok {
-		// The server keeps the files that it restores, so a placeholder must not overwrite the
-		// server's real history file.
-		content, err = os.ReadFile(filepath.Join(filepath.Dir(path), name))
-		if errors.Is(err, fs.ErrNotExist) {
-			content = []byte(placeholderHistory)
-		} else if err != nil {
-			return err
-		}
+	// The server keeps the files that it restores, so nothing may overwrite its real history file.
+	own, err := os.ReadFile(filepath.Join(filepath.Dir(path), name))
+	if errors.Is(err, fs.ErrNotExist) {
+		own = []byte(placeholderHistory)
+	} else if err != nil {
+		return err
+	}
+	content, ok := s.History(timeline)
+	ours, _ := s.Lineage(timeline)
+	if theirs, _ := parseLineage(timeline, own); !ok {
+		content = own
+	} else if len(theirs) > 1 && ours.fork(theirs) != endless {
+		return fmt.Errorf("%w: its own %s describes another promotion than the log's; "+
+			"keep this directory if you need its commits, and restore into a new one", ErrDiverged, name)
 	}
 	return writeWhole(path, func(f *os.File) error {
 		_, err := f.Write(content)

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// The layout of WAL, from PostgreSQL's xlog_internal.h, xlogrecord.h, pg_control.h and xact.h.
+// The layout of WAL, from PostgreSQL's xlog_internal.h, xlogrecord.h, pg_control.h, xact.h and
+// tablespace.h.
 const (
 	shortPageHeaderBytes = 24
 	longPageHeaderBytes  = 40
@@ -29,6 +30,8 @@ const (
 	infoCommitPrepared = 0x30
 	infoAbortPrepared  = 0x40
 	infoHasFlags       = 0x80
+	managerTablespace  = 5
+	infoNewTablespace  = 0x00
 
 	tagTopLevelXID = 252
 	tagOrigin      = 253
@@ -51,6 +54,10 @@ type walRecord struct {
 	xid  uint32
 	time time.Time
 	name string // of a restore point
+	// prepared is the time of a PREPARE TRANSACTION.
+	prepared time.Time
+	// tablespace is the location of a CREATE TABLESPACE, unless that is in the data directory.
+	tablespace string
 }
 
 // walkRecords visits the complete records of a span until visit returns false. The span must start
@@ -119,6 +126,28 @@ func (r *recordReader) enterPage(remaining LSN) (LSN, error) {
 	return remaining, nil
 }
 
+// skipContinuation advances from the start of a page to the first record that begins there or
+// later.
+func (r *recordReader) skipContinuation() error {
+	header, err := r.wal.Peek(shortPageHeaderBytes)
+	if err != nil || binary.NativeEndian.Uint16(header[2:])&pageContinuesRecord == 0 {
+		return err
+	}
+	page := LSN(r.id.PageBytes)
+	for remaining := LSN(binary.NativeEndian.Uint32(header[16:])); remaining > 0; {
+		if remaining, err = r.enterPage(remaining); err != nil {
+			return err
+		}
+		data, err := r.take(min(remaining, page-r.at%page))
+		if err != nil {
+			return err
+		}
+		remaining -= LSN(len(data))
+	}
+	r.skip = -r.at % 8
+	return nil
+}
+
 func (r *recordReader) next() (record walRecord, err error) {
 	if _, err := r.wal.Discard(int(r.skip)); err != nil {
 		return record, err
@@ -145,7 +174,7 @@ func (r *recordReader) next() (record walRecord, err error) {
 		if err != nil {
 			return record, err
 		}
-		if len(r.kept) < recordHeaderBytes || r.kept[17] <= managerTransaction {
+		if len(r.kept) < recordHeaderBytes || r.kept[17] <= managerTransaction || r.kept[17] == managerTablespace {
 			r.kept = append(r.kept, data...)
 		}
 		remaining -= LSN(len(data))
@@ -169,6 +198,15 @@ func (r *recordReader) describe(record *walRecord) {
 		body.skip(8)
 		name, _, _ := bytes.Cut(body, []byte{0})
 		record.name = string(name)
+	case manager == managerTablespace && info&0xF0 == infoNewTablespace:
+		body.skipTags()
+		body.skip(4)
+		location, _, _ := bytes.Cut(body, []byte{0})
+		record.tablespace = string(location)
+	case manager == managerTransaction && op == infoPrepare:
+		body.skipTags()
+		body.skip(16)
+		record.prepared = serverTime(int64(binary.NativeEndian.Uint64(body.field(8))))
 	case manager == managerTransaction && (op == infoCommit || op == infoAbort || prepared):
 		body.skipTags()
 		record.time = serverTime(int64(binary.NativeEndian.Uint64(body.field(8))))
