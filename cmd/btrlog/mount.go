@@ -22,7 +22,8 @@ import (
 const mountLong = `Serve a log as a directory, for the write-ahead log of an unmodified database. An fsync
 returns when a quorum of nodes has the data. The command creates the log if it does not
 exist, and runs until Ctrl-C or SIGTERM. It needs Linux and FUSE. Run it as root if other
-users need the directory.
+users need the directory. In a script, use --exec or --background, so that the database
+cannot start before the directory is mounted.
 
 Only one host can mount a log at a time. A second host takes over when the first has been
 silent for five seconds, or at once with --force. A host that has lost the log stops
@@ -83,6 +84,7 @@ func mountCommand() *cobra.Command {
 	f.Var(&o.keep, "keep", "how much of the log to keep for .history; at least three times the size "+
 		"of the files is always kept (default: as in the previous mount, or 1GiB)")
 	f.BoolVar(&o.mount.Force, "force", false, "take the log over even if another mount is alive")
+	f.BoolVar(&o.mount.Background, "background", false, "return once DIR is mounted, and leave the daemon running")
 	f.BoolVar(&o.mount.NoCreate, "no-create", false, "fail if the log does not exist; use this flag for a failover")
 	f.BoolVar(&o.mount.SkipForeign, "skip-foreign", false,
 		"ignore records that another program has appended to the log; later mounts ignore them too")
@@ -108,6 +110,7 @@ func (o *mountOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	case o.controls():
 		for _, name := range []string{
 			"cache", "max-size", "keep", "force", "no-create", "skip-foreign", "exec", "stop-signal", "stop-timeout",
+			"background",
 		} {
 			if cmd.Flag(name).Changed {
 				return usagef("--%s applies only when mounting; a running mount keeps its flags", name)
@@ -152,7 +155,8 @@ func mountError(ctx context.Context, err error) error {
 	case errors.As(err, &command):
 		return &coded{err, command.Code}
 	case errors.Is(err, btrlog.ErrWriterActive):
-		return &coded{&hinted{err, "stop that mount first, or take the log over with --force"}, exitMountBusy}
+		const hint = "check the log's name; then stop that mount first, or take the log over with --force"
+		return &coded{&hinted{err, hint}, exitMountBusy}
 	case errors.Is(err, btrlog.ErrFenced), errors.Is(err, btrlog.ErrNotFound):
 		return &coded{&hinted{err, ""}, exitMountLost}
 	case errors.Is(err, mount.ErrWrongLog):

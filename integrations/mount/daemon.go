@@ -37,6 +37,7 @@ const (
 	envRole    = "BTRLOG_MOUNT_ROLE"
 	roleGuard  = "guard"
 	roleCheck  = "check"
+	roleDaemon = "daemon" // of Config.Background
 	roleResume = "resume" // followed by a colon and the descriptor of the state
 )
 
@@ -71,6 +72,9 @@ type Config struct {
 	Keep *int64
 	// Force takes the log over without waiting for another mount to fall silent.
 	Force bool
+	// Background serves the mount from a copy of the program. Run returns once the directory is
+	// mounted. If the copy fails before that, this process exits with the copy's code.
+	Background bool
 	// NoCreate makes a missing log an error. Without it, a mistyped name mounts a new, empty log.
 	NoCreate bool
 	// SkipForeign allows mounting a log that ends with records from another program. The mount
@@ -98,6 +102,7 @@ type daemon struct {
 	volume   *volume
 	conn     *conn
 	guard    *guard      // nil without Config.Exec
+	starter  *starter    // nil without Config.Background
 	restarts chan uint64 // the FUSE requests that ask for a restart
 }
 
@@ -107,9 +112,11 @@ type daemon struct {
 // of the program with the same arguments, and each copy must also call Run. When the daemon
 // restarts, one of these copies replaces the current process.
 //
-// After a failure, the mount stays in place and refuses all requests, so that no program writes to
-// the directory underneath the mount. The error matches btrlog.ErrWriterActive if another mount is
-// alive, and btrlog.ErrFenced or btrlog.ErrNotFound if the log was taken over or deleted.
+// Requests wait while Run opens the log. After a failure, the mount stays in place and refuses all
+// requests, so that no program writes to the directory underneath the mount. Only a mount that
+// never served, and for which no program waits, is removed. The error matches
+// btrlog.ErrWriterActive if another mount is alive, and btrlog.ErrFenced or btrlog.ErrNotFound if
+// the log was taken over or deleted.
 func Run(ctx context.Context, cfg Config) error {
 	cfg.CacheDir, cfg.MaxSize = cmp.Or(cfg.CacheDir, DefaultCacheDir), cmp.Or(cfg.MaxSize, DefaultMaxSize)
 	cfg.StopSignal = cmp.Or(cfg.StopSignal, syscall.SIGTERM)
@@ -138,7 +145,13 @@ func Run(ctx context.Context, cfg Config) error {
 		return checkAsSuccessor(ctx, &cfg)
 	case roleResume:
 		err = d.resume(ctx, state)
+	case roleDaemon:
+		d.starter = inheritStarter()
+		err = d.start(ctx)
 	default:
+		if cfg.Background {
+			return startInBackground(ctx)
+		}
 		err = d.start(ctx)
 	}
 	if d.client != nil {
@@ -168,7 +181,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	if rel, err := filepath.Rel(cfg.Dir, cfg.CacheDir); err == nil && filepath.IsLocal(rel) {
 		return fmt.Errorf("the cache directory %s must be outside the mount", cfg.CacheDir)
 	}
-	if d.client, err = cfg.Connect(ctx); err != nil {
+	if err := checkCommand(ctx, cfg.Exec, cfg.Dir); err != nil {
 		return err
 	}
 	root, err := checkMountpoint(cfg.Dir)
@@ -178,13 +191,23 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	if err := os.MkdirAll(cfg.CacheDir, 0o700); err != nil {
 		return fmt.Errorf("creating the cache: %w", err)
 	}
-	began := time.Now()
-	if d.volume, err = openVolume(ctx, d.client, cfg, root); err != nil {
-		return err
-	}
+	// The directory is attached first, and the kernel holds all requests until the handshake. In
+	// the other order, a database that starts meanwhile would find no files, and sync to the local
+	// disk.
+	began, blocked := time.Now(), isMounted(cfg.Dir)
 	device, err := attachMount(cfg.Dir, cfg.Log)
 	if err != nil {
-		return errors.Join(err, d.volume.close(closeTimeout))
+		return err
+	}
+	if d.client, err = cfg.Connect(ctx); err == nil {
+		d.volume, err = openVolume(ctx, d.client, cfg, root)
+	}
+	if err != nil {
+		// The unmount fails if a program is waiting for the directory.
+		if blocked || unmount(cfg.Dir, 0) != nil {
+			cfg.Logger.Warn("the directory stays blocked until you mount the log or unmount it", "dir", cfg.Dir)
+		}
+		return errors.Join(err, syscall.Close(device))
 	}
 	d.conn = newConn(device, d.volume, d.control)
 	if err := d.conn.handshake(nil); err != nil {
@@ -199,6 +222,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	cfg.Logger.Info("mounted", "log", cfg.Log, "dir", cfg.Dir, "epoch", s.Epoch, "file_bytes", s.FileBytes,
 		"log_bytes", s.LogBytes, "took", time.Since(began).Round(time.Millisecond))
 	notifyReady()
+	d.starter.release()
 	return nil
 }
 

@@ -37,31 +37,12 @@ func TestMissingMountpointBehindALink(t *testing.T) {
 	check(t, err)
 }
 
-// A takeover and a replay take time, during which others may use the mount point.
-func TestMountpointChangesDuringTakeover(t *testing.T) {
+// The files may be those of a database that has started without the mount.
+func TestMountpointWithFiles(t *testing.T) {
 	t.Parallel()
-	for text, change := range map[string]func(*testing.T, *testbed.Cluster, string){
-		"is not empty":    func(t *testing.T, _ *testbed.Cluster, dir string) { check(t, put(dir+"/wal", nil)) },
-		"already mounted": func(_ *testing.T, c *testbed.Cluster, dir string) { c.Mount("other", dir) },
-	} {
-		t.Run(text, func(t *testing.T) {
-			c, first := mounted(t)
-			first.Kill()
-			dir := testbed.Mountpoint(t)
-			p := testbed.Start(t, c.Command("mount", "log", dir))
-			await(t, "the takeover", func() bool { return strings.Contains(p.Output(), "waiting for the lease") })
-			p.Signal(syscall.SIGSTOP)
-			awaitState(t, p.Pid, "T")
-			change(t, c, dir)
-			p.Signal(syscall.SIGCONT)
-			await(t, "the outcome", func() bool { return p.Exited() || strings.Contains(p.Output(), "msg=mounted") })
-			if !p.Exited() {
-				_ = syscall.Unmount(dir, syscall.MNT_DETACH) // The cleanup removes only one mount.
-				t.Fatal("the mount hides what was there")
-			}
-			wantExit(t, p, 1, text)
-		})
-	}
+	c, dir := testbed.NewCluster(t, testbed.TempDir(t)), testbed.Mountpoint(t)
+	check(t, put(dir+"/wal", nil))
+	wantExit(t, testbed.Start(t, c.Command("mount", "log", dir)), 1, "only if the log is new")
 }
 
 // 'umount -f' ends the connection even if open files keep the directory mounted.

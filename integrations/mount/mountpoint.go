@@ -129,7 +129,9 @@ func checkMountpoint(dir string) (attrs, error) {
 	}
 	if len(entries) > 0 {
 		return attrs{}, fmt.Errorf("%s is not empty, and a mount would hide its files; "+
-			"move them away, mount, and copy them back", dir)
+			"stop any program that uses them, and move them to another directory; "+
+			"copy them into the mount only if the log is new, because the log's own files may be the only good copy",
+			dir)
 	}
 	var stat syscall.Stat_t
 	if err := syscall.Stat(dir, &stat); err != nil {
@@ -145,13 +147,8 @@ func mayMount() bool {
 	return err == nil && data[0].Effective&(1<<unix.CAP_SYS_ADMIN) != 0
 }
 
-// attachMount mounts dir and returns the FUSE device. It replaces a dead mount only now, so that
-// the directory below is exposed for the shortest time.
+// attachMount mounts dir and returns the FUSE device. It replaces a dead mount.
 func attachMount(dir, log string) (device int, err error) {
-	// During the takeover, a database or another mount may have begun to use the directory.
-	if _, err := checkMountpoint(dir); err != nil {
-		return -1, err
-	}
 	if isMounted(dir) && isDead(dir) {
 		if err := unmount(dir, unix.MNT_DETACH); err != nil {
 			return -1, err

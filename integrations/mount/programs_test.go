@@ -1,7 +1,6 @@
 package mount_test
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/recipe"
 )
 
 // pjdfstestRefused matches the cases that need a kind of file which the mount refuses.
@@ -109,7 +109,8 @@ func TestPostgres(t *testing.T) {
 	check(t, os.Symlink(m.Path("pg"), pg.Data+"/pg_wal"))
 	check(t, put(pg.Data+"/recovery.signal", nil))
 	m.Stop()
-	m = c.Mount("log", m.Dir, pg.ServerFlags(fmt.Sprintf("restore_command='cp %s/%%f %%p'", m.Path(".history/pg")))...)
+	m = c.Mount("log", m.Dir,
+		pg.ServerFlags(recipe.Take(t, "docs/MOUNT.md", "restore_command", " = ", "=", "/mnt/wal", m.Dir))...)
 	if pg.AwaitReady(); rows() != want || !strings.Contains(m.Output(), "restored log file") {
 		t.Fatalf("%d rows after the restore, want %d", rows(), want)
 	}

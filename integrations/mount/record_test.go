@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"reflect"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -187,14 +188,24 @@ func TestRewrittenPageCostsItsNewBytes(t *testing.T) {
 }
 
 // FuzzReplay replays two arbitrary records, at the start of a log or after the sample. If they are
-// accepted, a snapshot of the result must load again.
+// accepted, a snapshot of the result must load again. The memory is bounded by the cache and the
+// size of the records. A file under .history is rebuilt from the same records.
 func FuzzReplay(f *testing.F) {
 	log, _ := sampleLog(f)
 	for i := range log {
 		f.Add(i%2 == 0, log[i], log[(i+1)%len(log)])
 	}
 	base := emptyTree(f)
+	old := emptyTree(f).Cache.file
 	f.Fuzz(func(t *testing.T, atStart bool, first, second []byte) {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		defer func() {
+			runtime.ReadMemStats(&after)
+			if used := after.TotalAlloc - before.TotalAlloc; used > uint64(8<<20+1000*(len(first)+len(second))) {
+				t.Errorf("the records took %d bytes of memory", used)
+			}
+		}()
 		records := [][]byte{first, second}
 		if !atStart {
 			records = append(log[:9:9], records...)
@@ -217,6 +228,12 @@ func FuzzReplay(f *testing.F) {
 		tr, err := replay(records...)
 		if err != nil {
 			return
+		}
+		var r record
+		if r.decode(second) == nil && tr.Inodes[r.ino] != nil {
+			if err := errors.Join(replayInto(old, &r, tr.scratch), old.Truncate(0)); errors.Is(err, errMalformed) {
+				t.Fatalf("an accepted record cannot be rebuilt: %v", err)
+			}
 		}
 		snapshot := tr.snapshot()
 		again, err := replay(snapshot.encode(nil))

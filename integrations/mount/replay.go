@@ -1,0 +1,195 @@
+package mount
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"syscall"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+// collectEagerly lowers the garbage collector's threshold until the caller calls restore. A scan's
+// read-ahead would otherwise take twice its size.
+func collectEagerly() (restore func()) {
+	before := debug.SetGCPercent(20)
+	return func() { debug.SetGCPercent(before) }
+}
+
+// replayer builds the tree from the log. It ignores the maximum size, so that a lower limit cannot
+// make a log unreadable. If an operator has accepted a loss, the tree ends before the lost records.
+//
+// Foreign records leave a gap like lost ones. The snapshot that closes the gap shows that an
+// operator has accepted them.
+type replayer struct {
+	cfg    *Config
+	reader *btrlog.Reader
+	cache  *os.File
+	root   attrs
+
+	tree        *tree
+	start, next btrlog.LSN // the first record, and the one to read next; zero before the first
+	foreign     error      // about the first foreign record in the open gap
+}
+
+func (p *replayer) reset() error {
+	p.tree, p.start, p.next, p.foreign = newTree(p.cache, p.root), 0, 0, nil
+	return p.cache.Truncate(0)
+}
+
+// rehearse replays the committed records before anybody is fenced. A cache that is too small, or a
+// record that this release does not understand, then leaves the previous mount in service.
+func (p *replayer) rehearse(ctx context.Context) error {
+	// The second pass reads what arrived during the first. That includes the record that allowed
+	// the latest trim.
+	for range 2 {
+		tail, err := quickTail(ctx, p.reader)
+		if err == nil {
+			err = p.advance(ctx, tail)
+		}
+		if isUndecided(err) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	if p.start == 0 {
+		return nil
+	}
+	return p.verdict()
+}
+
+// quickTail is Reader.Tail, but does not wait long for a tail that is undecided.
+func quickTail(ctx context.Context, reader *btrlog.Reader) (btrlog.LSN, error) {
+	brief, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	tail, err := reader.Tail(brief)
+	if errors.Is(err, btrlog.ErrUnavailable) && !isUndecided(err) {
+		return reader.Tail(ctx)
+	}
+	return tail, err
+}
+
+// isUndecided reports whether only a takeover can tell where the log ends. Its writer has then
+// failed during an append, so there is nobody to spare.
+func isUndecided(err error) bool {
+	var e *btrlog.Error
+	return errors.As(err, &e) && e.Kind == btrlog.ErrUnavailable && e.Op == "tail" && e.To != 0
+}
+
+// finish replays the rest of a log that ends with last.
+func (p *replayer) finish(ctx context.Context, last btrlog.LSN) error {
+	if btrlog.LSN(p.tree.Last) > last { // A log with memory durability can lose committed records.
+		if err := p.reset(); err != nil {
+			return err
+		}
+	}
+	if last == 0 {
+		return nil
+	}
+	if err := cmp.Or(p.advance(ctx, last), p.verdict()); err != nil {
+		return err
+	}
+	if p.foreign != nil {
+		p.cfg.Logger.Warn("skipping the records of another program", "from_lsn", p.tree.Last+1, "to_lsn", last)
+	} else if p.tree.broken {
+		p.cfg.Logger.Warn("records were declared lost; the files are as they were before the first of them",
+			"last_lsn", p.tree.Last)
+	}
+	return nil
+}
+
+// verdict returns an error if the records so far do not give a tree that may be served.
+func (p *replayer) verdict() error {
+	if p.foreign != nil && !p.cfg.SkipForeign {
+		return fmt.Errorf("%w; if so, mount once with --skip-foreign, which gives those records up", p.foreign)
+	}
+	if p.start == 0 || p.tree.Keep < uint64(p.start) {
+		return fmt.Errorf("%w: something else has trimmed log %s, so parts of its files are lost",
+			ErrWrongLog, p.cfg.Log)
+	}
+	return nil
+}
+
+// advance replays the records through last. It starts again if a trim of the previous mount
+// overtakes it.
+func (p *replayer) advance(ctx context.Context, last btrlog.LSN) error {
+	defer collectEagerly()()
+	for attempt := 1; ; attempt++ {
+		err := p.scan(ctx, last)
+		if errors.Is(err, syscall.ENOSPC) {
+			return fmt.Errorf("%w; the cache must hold the files at their largest since the start of the kept log, "+
+				"so choose a larger disk with --cache", err)
+		}
+		if !errors.Is(err, btrlog.ErrTrimmed) || attempt == 3 {
+			return err
+		}
+		if err := p.reset(); err != nil {
+			return err
+		}
+	}
+}
+
+func (p *replayer) scan(ctx context.Context, last btrlog.LSN) error {
+	told := time.Now()
+	for last != 0 && p.next <= last {
+		for rec, err := range p.reader.Scan(ctx, p.next, last) {
+			// The error carries an epoch only if an operator has accepted the loss.
+			if lost := (*btrlog.Error)(nil); err != nil {
+				if !errors.As(err, &lost) || lost.Kind != btrlog.ErrDataLoss || lost.Epoch == 0 || p.start == 0 {
+					return err
+				}
+				p.next, p.tree.broken = lost.To+1, true
+				break
+			}
+			if err := p.apply(rec.LSN, rec.Data); err != nil {
+				return err
+			}
+			if rec.LSN%256 == 0 && time.Since(told) > warnInterval {
+				told = time.Now()
+				p.cfg.Logger.Info("replaying the log", "lsn", rec.LSN, "last", last, "bytes", p.tree.Position)
+			}
+		}
+		if p.next == 0 {
+			break
+		}
+	}
+	return nil
+}
+
+func (p *replayer) apply(lsn btrlog.LSN, data []byte) error {
+	t := p.tree
+	p.start, p.next = cmp.Or(p.start, lsn), lsn+1
+	switch err := t.replay(uint64(lsn), data, t.Cache.reserve); {
+	case isForeign(err) && len(t.Marks) > 0 && !decodes(data):
+		t.broken, p.foreign = true, cmp.Or(p.foreign, replayError(p.cfg.Log, lsn, err))
+	case err != nil:
+		return replayError(p.cfg.Log, lsn, err)
+	case !t.broken:
+		p.foreign = nil
+	case p.foreign != nil && kind(data[0]) != kindLease:
+		// A mount understood the record and appended more. Skipping the record would lose that
+		// mount's changes.
+		return fmt.Errorf("%w; a mount wrote LSN %d after it, so try a newer release", p.foreign, lsn)
+	}
+	return nil
+}
+
+// isForeign reports whether err says that a record is not in the mount's format.
+func isForeign(err error) bool { return errors.Is(err, errMalformed) || errors.Is(err, errUnknownKind) }
+
+func decodes(data []byte) bool { return new(record).decode(data) == nil }
+
+// replayError distinguishes a bad record from a failure of the cache. A bad record will make every
+// later attempt fail too.
+func replayError(log string, lsn btrlog.LSN, err error) error {
+	err = fmt.Errorf("replaying LSN %d of log %s: %w", lsn, log, err)
+	if isForeign(err) || errors.Is(err, errMisfit) {
+		return fmt.Errorf("%w: %w; check whether another program has appended to the log", ErrWrongLog, err)
+	}
+	return err
+}

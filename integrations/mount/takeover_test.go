@@ -1,0 +1,159 @@
+package mount_test
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/recipe"
+)
+
+func isAttached(dir string) bool {
+	table, _ := os.ReadFile("/proc/self/mounts")
+	return strings.Contains(string(table), " "+dir+" ")
+}
+
+// startStalled starts a mount that cannot open its log until resume is called. A program then
+// waits for the file f.
+func startStalled(t *testing.T, c *testbed.Cluster, log, dir string) (daemon, cat *testbed.Process, resume func()) {
+	c.SignalNodes(syscall.SIGSTOP)
+	daemon = testbed.Start(t, c.Command("mount", log, dir, "--no-create", "--timeout=2m"))
+	await(t, "the directory to be attached", func() bool { return isAttached(dir) })
+	cat = testbed.Start(t, exec.Command("cat", dir+"/f"))
+	awaitState(t, cat.Pid, "D")
+	return daemon, cat, func() { c.SignalNodes(syscall.SIGCONT) }
+}
+
+func TestProgramsWaitDuringATakeover(t *testing.T) {
+	c, old := mounted(t)
+	check(t, put(old.Path("f"), []byte("acknowledged")))
+	old.Kill()
+	dir := testbed.Mountpoint(t)
+	_, cat, resume := startStalled(t, c, "log", dir)
+	wantExit(t, testbed.Start(t, c.Command("mount", "other", dir)), 1, "already mounted")
+	resume()
+	wantExit(t, cat, 0, "acknowledged")
+}
+
+func TestFailedMountExposesTheDirectoryToNoProgram(t *testing.T) {
+	t.Parallel()
+	c, dir := testbed.NewCluster(t, testbed.TempDir(t)), testbed.Mountpoint(t)
+	wantExit(t, testbed.Start(t, c.Command("mount", "typo", dir, "--no-create")), 4, "check the name")
+	if isAttached(dir) {
+		t.Fatal("the directory is blocked, although nobody has used it")
+	}
+	daemon, cat, resume := startStalled(t, c, "typo", dir)
+	resume()
+	wantExit(t, daemon, 4, "stays blocked")
+	wantExit(t, cat, 1, "cat: ")
+	wantExit(t, testbed.Start(t, c.Command("mount", "typo", dir, "--no-create")), 4, "stays blocked")
+	wantError(t, "a write below the mount", put(dir+"/f", nil), syscall.ENOTCONN)
+}
+
+func TestForceChecksBeforeItFences(t *testing.T) {
+	c, m := mounted(t)
+	check(t, errors.Join(put(m.Path("gone"), nil), os.Truncate(m.Path("gone"), 64<<20), os.Remove(m.Path("gone")),
+		put(m.Path("live"), noise(1, 1<<20))))
+	small, dir, epoch := testbed.Mountpoint(t), testbed.Mountpoint(t), m.Status().Epoch
+	check(t, syscall.Mount("tmpfs", small, "tmpfs", 0, "size=32M"))
+	force := func(flags ...string) *testbed.Process {
+		return testbed.Start(t, c.Command(append([]string{"mount", "log", dir, "--force"}, flags...)...))
+	}
+	wantExit(t, force("--cache", small), 1, "larger disk with --cache")
+	wantExit(t, force("--exec", "echo 'open"), 2, "was not mounted")
+	for _, command := range []string{
+		"no-such-database --dir 'a b' >log 2>&1", "A=b exec /no/such/database && true", "exec /etc/passwd",
+		"exec setpriv --reuid nobody --regid=0 --init-groups no-such-database -D /srv/db",
+		"runuser -u nobody -- /no/such/database",
+	} {
+		wantExit(t, force("--exec", command), 127, "was not mounted")
+	}
+	if info, err := c.Client().Info(t.Context(), "log"); err != nil || info.UserEpoch != btrlog.Epoch(epoch) {
+		t.Fatalf("the running mount of epoch %d was fenced: %+v, %v", epoch, info, err)
+	}
+
+	installScript(t, m.Path("program"), "exit 7")
+	check(t, put(m.Path("live"), nil))
+	link := testbed.TempDir(t) + "/link"
+	check(t, os.Symlink(dir, link))
+	for _, command := range []string{
+		dir + "/program", link + "/program", "cd " + dir + " && ./program", "no-such-database || exit 7",
+		"PATH=" + dir + " program",
+	} {
+		wantExit(t, force("--exec", command), 7, "msg=mounted")
+	}
+}
+
+// The old mount keeps writing and trimming while the new one replays.
+func TestForceDuringWritesAndTrims(t *testing.T) {
+	c, m := mounted(t, "--keep", "0")
+	var last uint64
+	writer := background(func() error {
+		for put(m.Path("f"), noise(last+1, 200<<10)) == nil {
+			last++
+		}
+		return nil
+	})
+	await(t, "a trim", func() bool { return m.Status().FirstLSN > 1 })
+	next := c.Mount("log", testbed.Mountpoint(t), "--force")
+	check(t, result(t, writer))
+	if got, err := os.ReadFile(next.Path("f")); err != nil || string(got) != string(noise(last+1, 200<<10)) {
+		wantContent(t, next.Path("f"), noise(last, 200<<10))
+	}
+}
+
+// The old mount died while only one node had its last record, and another node is still down.
+func TestForceWithAnUndecidedTail(t *testing.T) {
+	c, m := mounted(t)
+	check(t, put(m.Path("f"), []byte("acknowledged")))
+	c.Nodes[1].Kill()
+	c.Nodes[2].Kill()
+	await(t, "the lease to end", func() bool { return !m.Status().Serving })
+	m.Kill()
+	c.StartNode(1)
+	wantContent(t, c.Mount("log", m.Dir, "--force").Path("f"), []byte("acknowledged"))
+}
+
+func TestRecipesToMountAndFailOver(t *testing.T) {
+	t.Parallel()
+	c := testbed.NewCluster(t, testbed.TempDir(t))
+	bin := testbed.TempDir(t)
+	check(t, os.Symlink(testbed.Program(t), filepath.Join(bin, "btrlog")))
+	shell := func(script string) *testbed.Process {
+		cmd := exec.Command("/bin/sh", "-ec", script)
+		cmd.Env = append(c.Command().Env, "PATH="+bin+":"+os.Getenv("PATH"))
+		return testbed.Start(t, cmd)
+	}
+	// daemon returns the process that a recipe has left in the background.
+	daemon := func(dir string) int {
+		pid := (&testbed.Mount{Process: shell("true"), Dir: dir}).Status().PID
+		p, err := os.FindProcess(pid)
+		check(t, err)
+		t.Cleanup(func() { _ = p.Kill() }) // It may have ended.
+		return pid
+	}
+	old, next := testbed.Mountpoint(t), testbed.Mountpoint(t)
+	failover := recipe.Take(t, "docs/DATABASES.md", "--no-create", "/mnt/log", next) + "\ncat " + next + "/f"
+	wantExit(t, shell(failover), 4, "check the name")
+
+	shell(recipe.Take(t, "docs/DATABASES.md", "--keep 50GiB", "/mnt/log", old, "postgres", "nobody") +
+		"\necho acknowledged >" + old + "/f; sync " + old + "/f").Succeed()
+	pid := daemon(old)
+	(&testbed.Mount{Process: shell("true"), Dir: old}).MustRestart()
+	c.WipeNode(2)
+	wantExit(t, shell(recipe.Take(t, "docs/MOUNT.md", "mount --replace", "n3=n4", "n3=n3", "/mnt/wal", old)), 0, "on n")
+
+	check(t, syscall.Kill(pid, syscall.SIGKILL))
+	p := shell(failover)
+	p.Wait()
+	pid = daemon(next)
+	wantExit(t, p, 0, "acknowledged")
+	check(t, syscall.Kill(pid, syscall.SIGTERM))
+	await(t, "the unmount", func() bool { return !isAttached(next) })
+}
