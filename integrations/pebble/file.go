@@ -35,8 +35,22 @@ func (fs *FS) create(number uint64) (vfs.File, error) {
 	if !fs.writing.CompareAndSwap(false, true) {
 		return nil, fs.errorf("cannot create %s while another WAL file is being written", fileName(number))
 	}
+	if fs.unmarked != nil {
+		if err := fs.writeMarker(*fs.unmarked); err != nil {
+			return nil, err
+		}
+		fs.mu.Lock()
+		fs.unmarked, fs.gap.removed = nil, true
+		fs.mu.Unlock()
+	}
 	rec := binary.LittleEndian.AppendUint64([]byte{kindCreate}, number)
-	lsn, err := fs.append(binary.LittleEndian.AppendUint64(rec, previous))
+	header := binary.LittleEndian.AppendUint64([]byte{kindWrite}, number)
+	first, err := fs.append(binary.LittleEndian.AppendUint64(rec, previous))
+	lsn := first
+	if err == nil && fs.resumes { // invariant 5
+		lsn, err = fs.append(header)
+		fs.resumes = false
+	}
 	if err == nil {
 		// Pebble's manifest may name this file as soon as we return. If the record were lost, a
 		// new host could continue with a lower number, and that manifest would skip its writes.
@@ -45,13 +59,11 @@ func (fs *FS) create(number uint64) (vfs.File, error) {
 	if err != nil {
 		return nil, err // The record may still commit, so no other file can follow.
 	}
-	w := &walFile{number: number, first: lsn, last: lsn}
+	w := &walFile{number: number, first: first, last: lsn}
 	fs.mu.Lock()
 	fs.files = append(fs.files, w)
 	fs.mu.Unlock()
-	f := &appender{fs: fs, file: w, last: lsn}
-	f.record = binary.LittleEndian.AppendUint64([]byte{kindWrite}, number)
-	return f, nil
+	return &appender{fs: fs, file: w, record: header, last: lsn}, nil
 }
 
 func (fs *FS) append(rec []byte) (btrlog.LSN, error) {

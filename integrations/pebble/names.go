@@ -40,6 +40,9 @@ func (fs *FS) find(path string) (*walFile, walFile) {
 			return w, *w
 		}
 	}
+	if w := fs.gap; w != nil && w.number == number && !w.removed {
+		return w, *w
+	}
 	return nil, walFile{}
 }
 
@@ -70,6 +73,9 @@ func (fs *FS) ReuseForWrite(old, path string, category vfs.DiskWriteCategory) (v
 // Open implements vfs.FS. It reads a WAL file into memory.
 func (fs *FS) Open(path string, options ...vfs.OpenOption) (vfs.File, error) {
 	switch w, state := fs.find(path); {
+	case fs.leadsIntoGap(path):
+		return nil, fs.errorf("%w: it may lack writes from before the database used the log; "+
+			"restore a checkpoint that was taken through pebblewal", ErrStale)
 	case w == nil:
 		return fs.FS.Open(path, options...)
 	case state.trimmed():
@@ -77,6 +83,14 @@ func (fs *FS) Open(path string, options ...vfs.OpenOption) (vfs.File, error) {
 	default:
 		return fs.read(state)
 	}
+}
+
+// leadsIntoGap reports whether a replay that needs the file at path would cross the gap.
+func (fs *FS) leadsIntoGap(path string) bool {
+	number, ok := fs.number(path)
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return ok && fs.gap != nil && !fs.gap.removed && number <= fs.gap.number
 }
 
 // Stat implements vfs.FS.
@@ -90,16 +104,29 @@ func (fs *FS) Stat(path string) (vfs.FileInfo, error) {
 // List implements vfs.FS.
 func (fs *FS) List(dir string) ([]string, error) {
 	names, err := fs.FS.List(dir)
-	if err != nil || fs.PathDir(fs.PathJoin(dir, markerName)) != fs.dir {
+	if err != nil {
 		return names, err
 	}
 	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.PathDir(fs.PathJoin(dir, markerName)) != fs.dir {
+		// With Options.WALDir, a checkpoint's WAL files are among its tables. Pebble lists those
+		// first.
+		for _, name := range names {
+			if number, _, ok := wal.ParseLogFilename(name); ok && fs.gap != nil && fs.followsOrigin(uint64(number)) {
+				fs.gap.removed = true
+			}
+		}
+		return names, nil
+	}
+	if fs.gap != nil && !fs.gap.removed {
+		names = append(names, fileName(fs.gap.number))
+	}
 	for _, w := range fs.files {
 		if !w.removed {
 			names = append(names, fileName(w.number))
 		}
 	}
-	fs.mu.Unlock()
 	slices.Sort(names)
 	return slices.Compact(names), nil
 }

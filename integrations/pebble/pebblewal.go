@@ -19,6 +19,9 @@ package pebblewal
 //  4. A create record names the previous file. If that file is trimmed, it is still listed, but
 //     opening it fails. Pebble tries to open that file only if the directory needs records that
 //     were trimmed. Without this rule, Pebble would skip the gap silently.
+//  5. The origin is the latest file that follows local WAL files: the log's first file, or one that
+//     begins with an empty write record. If a directory may lack those local writes, a file just
+//     before the origin is listed and fails in the same way.
 
 import (
 	"cmp"
@@ -40,8 +43,8 @@ import (
 )
 
 var (
-	// ErrStale means that the directory needs WAL files that were trimmed. pebble.Open returns it.
-	// Restore a newer checkpoint.
+	// ErrStale means that the directory needs WAL files that were trimmed, or that were written
+	// before the database used the log. pebble.Open returns it. Restore a newer checkpoint.
 	ErrStale = errors.New("the directory is older than the log")
 	// ErrWrongLog means that the directory belongs to another log, or that the log holds something
 	// other than a Pebble WAL. Check the log's name.
@@ -71,14 +74,20 @@ type FS struct {
 	reader  *btrlog.Reader
 	writing atomic.Bool // a file is open for writing
 
-	mu    sync.Mutex // guards files and their fields; never held during I/O
+	origin   uint64        // a file's number; zero if that file is trimmed
+	resumes  bool          // the next file is a new origin
+	unmarked *btrlog.LogID // for the marker, if that waits until Pebble has accepted the directory
+
+	mu    sync.Mutex // guards files, gap and their fields; never held during I/O
 	files []*walFile // in the order of the log
+	gap   *walFile   // stands for the writes before the origin, if the directory may lack them
 }
 
 // walFile is the index entry of one WAL file.
 type walFile struct {
 	number      uint64
 	first, last btrlog.LSN // its create record and its last record; zero if the file is trimmed
+	head        btrlog.LSN // its first record with data, if Open has found one
 	size        int64
 	removed     bool
 }
@@ -115,20 +124,36 @@ func Open(ctx context.Context, client *btrlog.Client, log, dir string, o Options
 		return nil, fs.errorf("%w: retention by age or size could remove WAL files that the database needs; "+
 			"turn it off and use FS.Trim", btrlog.ErrInvalid)
 	}
-	// The check precedes the takeover. Otherwise a mistyped name would fence another database.
+	// The checks precede the takeover. Otherwise a mistyped name would fence another program.
 	marked, err := fs.checkMarker(info.ID)
 	if err != nil {
 		return nil, err
 	}
+	local, err := fs.localFiles()
+	if err != nil {
+		return nil, err
+	}
+	if fs.reader, err = client.OpenReader(ctx, log); err != nil {
+		return nil, err
+	}
+	var indexed btrlog.LSN
+	if !marked && info.Epoch != 0 {
+		if indexed, err = quickTail(ctx, fs.reader); err == nil {
+			err = fs.index(ctx, 0, indexed)
+		}
+		if isUndecided(err) {
+			indexed, fs.files = 0, nil
+		} else if err = cmp.Or(err, fs.checkCopies(ctx, local)); err != nil {
+			return nil, err
+		}
+	}
 	if fs.writer, err = client.OpenWriter(ctx, log, o.Writer); err != nil {
 		return nil, err
 	}
-	// The scan follows the takeover. Otherwise it would miss the old writer's last commits.
-	if fs.reader, err = client.OpenReader(ctx, log); err == nil {
-		err = fs.index(ctx)
-	}
-	if err == nil && !marked {
-		err = fs.writeMarker(info.ID)
+	// The index is completed after the takeover. Otherwise it would miss the old writer's last
+	// commits.
+	if err = fs.index(ctx, indexed, fs.writer.Info().Recovered); err == nil {
+		err = fs.adopt(ctx, info.ID, marked, local)
 	}
 	if err != nil {
 		return nil, errors.Join(err, fs.writer.Close(ctx))
@@ -136,19 +161,68 @@ func Open(ctx context.Context, client *btrlog.Client, log, dir string, o Options
 	return fs, nil
 }
 
+// quickTail is Reader.Tail, but does not wait long for a tail that is undecided.
+func quickTail(ctx context.Context, reader *btrlog.Reader) (btrlog.LSN, error) {
+	brief, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	tail, err := reader.Tail(brief)
+	if errors.Is(err, btrlog.ErrUnavailable) && !isUndecided(err) {
+		return reader.Tail(ctx)
+	}
+	return tail, err
+}
+
+// isUndecided reports whether only a takeover can tell where the log ends. Its writer has then
+// failed during an append, so there is nobody to spare.
+func isUndecided(err error) bool {
+	var e *btrlog.Error
+	return errors.As(err, &e) && e.Kind == btrlog.ErrUnavailable && e.Op == "tail" && e.To != 0
+}
+
+// adopt joins the directory to the log (invariant 5).
+func (fs *FS) adopt(ctx context.Context, id btrlog.LogID, marked bool, local []uint64) error {
+	fs.resumes = len(fs.files) > 0 && len(local) > 0 && local[len(local)-1] > fs.files[len(fs.files)-1].number
+	if marked {
+		return nil
+	}
+	if err := fs.checkCopies(ctx, local); err != nil { // The first check may have been incomplete.
+		return err
+	}
+	complete, err := fs.reachesOrigin(ctx, local)
+	if err != nil {
+		return err
+	}
+	if complete || fs.resumes {
+		return fs.writeMarker(id)
+	}
+	// With a marker, a second attempt would accept the directory.
+	fs.gap, fs.unmarked = &walFile{number: fs.origin - 1}, &id
+	return fs.mkdirSynced(fs.dir)
+}
+
 func (fs *FS) errorf(format string, a ...any) error {
 	return fmt.Errorf("pebblewal: log %q: %w", fs.log, fmt.Errorf(format, a...))
 }
 
-// index finds the files in the log.
-func (fs *FS) index(ctx context.Context) error {
-	end := fs.writer.Info().Recovered
-	if end == 0 {
+// index finds the files in the records up to end. An earlier call may have read those up to done.
+func (fs *FS) index(ctx context.Context, done, end btrlog.LSN) error {
+	if end == done {
 		return nil
 	}
 	var current *walFile
-	for rec, err := range fs.reader.Scan(ctx, 0, end) {
-		if err != nil {
+	var from btrlog.LSN
+	if done != 0 && done < end {
+		current, from = fs.files[len(fs.files)-1], done+1
+	} else { // A log with memory durability can lose committed records.
+		fs.files, fs.origin = nil, 0
+	}
+	if end == 0 {
+		return nil
+	}
+	for rec, err := range fs.reader.Scan(ctx, from, end) {
+		if errors.Is(err, btrlog.ErrTrimmed) && from != 0 { // by the old writer, since the earlier call
+			return fs.index(ctx, 0, end)
+		} else if err != nil {
 			return err
 		}
 		var kind byte
@@ -160,12 +234,19 @@ func (fs *FS) index(ctx context.Context) error {
 		case kind == kindCreate && len(rec.Data) == createBytes:
 			if previous := binary.LittleEndian.Uint64(rec.Data[headerBytes:]); current == nil && previous != 0 {
 				fs.files = append(fs.files, &walFile{number: previous})
+			} else if current == nil {
+				fs.origin = number
 			}
 			current = &walFile{number: number, first: rec.LSN, last: rec.LSN}
 			fs.files = append(fs.files, current)
 		case kind == kindWrite && current == nil:
 			// Someone else trimmed the log within this file. The next create record names it.
 		case kind == kindWrite && number == current.number:
+			if len(rec.Data) == headerBytes {
+				fs.origin = number
+			} else if current.head == 0 {
+				current.head = rec.LSN
+			}
 			current.last = rec.LSN
 			current.size += int64(len(rec.Data) - headerBytes)
 		default:
@@ -197,8 +278,9 @@ func (fs *FS) checkMarker(id btrlog.LogID) (exists bool, err error) {
 		return false, err
 	}
 	if have := strings.TrimSpace(string(text)); have != id.String() {
-		return false, fs.errorf("%w: it has the ID %s, but %s names the ID %s; open that log, "+
-			"or remove the file to give up the unflushed writes in it", ErrWrongLog, id, path, have)
+		return false, fs.errorf("%w: it has the ID %s, but %s names the ID %s; open that log; "+
+			"only if it is gone for good, remove the file, which gives up the unflushed writes",
+			ErrWrongLog, id, path, have)
 	}
 	return true, nil
 }
@@ -215,11 +297,15 @@ func (fs *FS) writeMarker(id btrlog.LogID) error {
 	}
 	_, err = fmt.Fprintln(f, id)
 	// The sync precedes the rename. Otherwise a crash could leave an empty marker, which matches no
-	// log. Pebble syncs the directory when it opens.
+	// log.
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return fs.FS.Rename(path+".new", path)
+	if err := fs.FS.Rename(path+".new", path); err != nil {
+		return err
+	}
+	// If a crash kept the log's first file but not the marker, the directory would look stale.
+	return fs.syncDir(fs.dir)
 }
 
 // mkdirSynced durably creates a directory and its missing parents.
@@ -234,7 +320,11 @@ func (fs *FS) mkdirSynced(dir string) error {
 	if err := fs.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	d, err := fs.OpenDir(parent)
+	return fs.syncDir(parent)
+}
+
+func (fs *FS) syncDir(dir string) error {
+	d, err := fs.OpenDir(dir)
 	if err != nil {
 		return err
 	}
