@@ -23,13 +23,16 @@ func (h *Host) StartPostgres(ctx context.Context, env []string, settings ...stri
 	}
 	cmd := h.Command(ctx, "postgres", args...)
 	cmd.Env = append(cmd.Env, env...)
-	return h.Serve(ctx, cmd, func() error {
-		out, err := h.Psql(ctx, "SELECT pg_is_in_recovery()")
-		if err == nil && strings.TrimSpace(out) != "f" {
-			return errors.New("PostgreSQL is still in recovery")
-		}
-		return err
-	})
+	return h.Serve(ctx, cmd, func() error { return h.IsPrimary(ctx) })
+}
+
+// IsPrimary returns an error unless PostgreSQL accepts writes.
+func (h *Host) IsPrimary(ctx context.Context) error {
+	out, err := h.Psql(ctx, "SELECT pg_is_in_recovery()")
+	if err == nil && strings.TrimSpace(out) != "f" {
+		return errors.New("PostgreSQL is still in recovery")
+	}
+	return err
 }
 
 // PsqlFlags makes psql print only the values of rows, and stop at an error.

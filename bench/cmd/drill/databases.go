@@ -8,9 +8,11 @@ import (
 	"io"
 	"os/exec"
 	"strings"
+
+	"github.com/btrlog/btrlog/internal/recipe"
 )
 
-// database is the recipe for one server. docs/DATABASES.md describes the same steps.
+// database runs the recipe of docs/DATABASES.md for one server.
 type database interface {
 	// create starts a new, empty database with its log on the mount.
 	create(context.Context) error
@@ -85,8 +87,41 @@ func (s *shell) close() {
 	_ = s.cmd.Wait()
 }
 
-// sh runs a script on the host as the database's user. Its arguments are $1, $2 and so on.
-func (s *site) sh(ctx context.Context, script string, args ...string) error {
-	_, err := s.Run(ctx, "bash", append([]string{"-e", "-o", "pipefail", "-c", script, "bash"}, args...)...)
+// page is a recipe from the documentation.
+type page struct {
+	*site
+	text string
+	err  error
+	// prelude defines shell functions that give the recipe's programs the drill's settings. The
+	// function for a server must use exec, so that the host notices when the server ends.
+	prelude string
+}
+
+// script returns a step of the recipe, with the paths of this host.
+func (p page) script(step string) ([]string, error) {
+	if p.err != nil {
+		return nil, p.err
+	}
+	text, err := recipe.Step(p.text, step)
+	text = strings.NewReplacer("/mnt/log", p.Path("log"), "/srv/db", p.Path("data"), "/srv/etcd", p.Path("data"),
+		"/backup", p.backup).Replace(text)
+	return []string{"-e", "-o", "pipefail", "-c", p.prelude + "\n" + text}, err
+}
+
+// run runs a step on the host as the database's user.
+func (p page) run(ctx context.Context, step string) error {
+	args, err := p.script(step)
+	if err == nil {
+		_, err = p.Run(ctx, "bash", args...)
+	}
 	return err
+}
+
+// serve runs a step that ends by starting the server, and waits until ready returns nil.
+func (p page) serve(ctx context.Context, step string, ready func() error) error {
+	args, err := p.script(step)
+	if err != nil {
+		return err
+	}
+	return p.Serve(ctx, p.Command(ctx, "bash", args...), ready)
 }

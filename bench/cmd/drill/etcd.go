@@ -7,17 +7,24 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+
+	"github.com/btrlog/btrlog/internal/recipe"
 )
 
 // etcd is a single member with its WAL on the mount. Its backup is a copy of the directory
 // member/snap, in which a consistent snapshot replaces the database file.
 type etcd struct{ *site }
 
+// page backs the .snap file up first, because etcd refuses a database that is older than its
+// newest .snap file. It takes only the newest one, because etcd may delete the others at any time.
+func (d etcd) page() page {
+	text, err := recipe.Find("docs/DATABASES.md", "etcd --data-dir")
+	return page{d.site, text, err, `etcdctl() { command etcdctl --command-timeout=2m "$@"; }
+		etcd() { exec etcd "$@" --snapshot-count=500 --unsafe-no-fsync=` + d.mode.pick("false", "true") + "; }"}
+}
+
 func (d etcd) create(ctx context.Context) error {
-	// The WAL has a directory below the mount point, because etcd creates it by a rename.
-	cmd := d.Command(ctx, "etcd", "--data-dir", d.Path("data"), "--wal-dir", d.Path("log", "wal"),
-		"--snapshot-count=500", "--unsafe-no-fsync="+d.mode.pick("false", "true"))
-	return d.Serve(ctx, cmd, func() error {
+	return d.page().serve(ctx, "run", func() error {
 		_, err := d.Run(ctx, "etcdctl", "endpoint", "health")
 		return err
 	})
@@ -55,18 +62,13 @@ func (s etcdSession) put(id int64, value string) error {
 
 func (s etcdSession) close() { s.client.CloseIdleConnections() }
 
-func (d etcd) save(ctx context.Context) error {
-	// The .snap files come first. etcd refuses a database that is older than its newest .snap file.
-	// The copy takes only the newest one, because etcd may delete the others at any time.
-	return d.sh(ctx, `find data/member/snap -name '*.snap' | sort | tail -n 1 | xargs -r cp -t "$1"
-		etcdctl --command-timeout=2m snapshot save "$1/db"`, d.backup)
-}
+func (d etcd) save(ctx context.Context) error { return d.page().run(ctx, "back up") }
 
 // deleteLogs does nothing, because etcd has no such command.
 func (etcd) deleteLogs(context.Context) error { return nil }
 
 func (d etcd) restore(ctx context.Context) error {
-	if err := d.sh(ctx, `mkdir -p -m 700 data data/member && cp -a "$1" data/member/snap`, d.backup); err != nil {
+	if err := d.page().run(ctx, "restore"); err != nil {
 		return err
 	}
 	return d.create(ctx)

@@ -7,6 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
+
+	"github.com/btrlog/btrlog/internal/recipe"
 )
 
 // mariadb keeps its binary log on the mount. Its backup is a dump. InnoDB's redo log stays local:
@@ -23,6 +26,18 @@ func (d mariadb) query(ctx context.Context, statements string) (string, error) {
 
 const smallRedoLog = "--innodb-log-file-size=8M"
 
+// page takes the position and the files that a restore replays.
+func (d mariadb) page(position string, files ...string) page {
+	text, err := recipe.Find("docs/DATABASES.md", "mariadb-dump --single", "shop", "drill",
+		"POSITION", position, "FILES", strings.Join(files, " "))
+	return page{d.site, text, err, `client=(--no-defaults --socket "$PWD/socket" --user=root)
+		mariadb() { command mariadb "${client[@]}" "$@"; }
+		mariadb-dump() { command mariadb-dump "${client[@]}" "$@"; }
+		mariadb-binlog() { command mariadb-binlog --no-defaults "$@"; }
+		mariadbd() { exec mariadbd --no-defaults "$@" --datadir "$PWD/data" --socket "$PWD/socket" --skip-networking \
+			--max-binlog-size=1M ` + smallRedoLog + d.mode.pick("", " --sync-binlog=0") + "; }"}
+}
+
 // start starts a server with an empty data directory.
 func (d mariadb) start(ctx context.Context) error {
 	_, err := d.Run(ctx, "mariadb-install-db", "--no-defaults", "--datadir="+d.Path("data"), "--skip-test-db",
@@ -30,10 +45,7 @@ func (d mariadb) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cmd := d.Command(ctx, "mariadbd", "--no-defaults", "--datadir", d.Path("data"), "--socket", d.Path("socket"),
-		"--skip-networking", smallRedoLog, "--log-bin="+d.Path("log", "binlog"), "--max-binlog-size=1M",
-		"--sync-binlog="+d.mode.pick("1", "0"))
-	return d.Serve(ctx, cmd, func() error {
+	return d.page("").serve(ctx, "run", func() error {
 		_, err := d.query(ctx, "SELECT 1")
 		return err
 	})
@@ -53,11 +65,7 @@ func (d mariadb) connect(ctx context.Context) (session, error) {
 	return newShell(cmd, "INSERT INTO drill.ledger VALUES (%d, '%s'); SELECT 1;")
 }
 
-func (d mariadb) save(ctx context.Context) error {
-	_, err := d.Run(ctx, "mariadb-dump", d.client("--single-transaction", "--master-data=2",
-		"--result-file", d.backup+"/dump.sql", "--databases", "drill")...)
-	return err
-}
+func (d mariadb) save(ctx context.Context) error { return d.page("").run(ctx, "back up") }
 
 func (d mariadb) deleteLogs(ctx context.Context) error {
 	_, err := d.query(ctx, "FLUSH BINARY LOGS; DO SLEEP(0.1); PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
@@ -102,12 +110,7 @@ func (d mariadb) restore(ctx context.Context) error {
 		return err
 	}
 	// The restore itself is not logged. Otherwise the next restore from this dump would repeat it.
-	return d.sh(ctx, `{
-			echo 'SET sql_log_bin = 0;'
-			cat "$1/dump.sql"
-			mariadb-binlog --no-defaults --disable-log-bin --start-position="$2" "${@:3}"
-		} | mariadb --no-defaults --socket "$PWD/socket" --user=root --binary-mode`,
-		append([]string{d.backup, position}, files...)...)
+	return d.page(position, files...).run(ctx, "restore")
 }
 
 func (d mariadb) rows(ctx context.Context) (string, error) {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/btrlog/btrlog/internal/recipe"
 )
 
 // redis keeps its whole directory on the mount. Its append-only file begins with a snapshot, which
@@ -15,11 +17,15 @@ func (d redis) cli(ctx context.Context, args ...string) (string, error) {
 	return d.Run(ctx, "redis-cli", append([]string{"-e", "-s", d.Path("socket")}, args...)...)
 }
 
+func (d redis) page() page {
+	text, err := recipe.Find("docs/DATABASES.md", "redis-server --dir")
+	return page{d.site, text, err, `redis-cli() { command redis-cli -e -s "$PWD/socket" "$@"; }
+		redis-server() { exec redis-server "$@" --port 0 --unixsocket "$PWD/socket" --auto-aof-rewrite-percentage 0 ` +
+		d.mode.pick("", "--appendfsync no") + "; }"}
+}
+
 func (d redis) create(ctx context.Context) error {
-	cmd := d.Command(ctx, "redis-server", "--port", "0", "--unixsocket", d.Path("socket"), "--dir", d.Path("log"),
-		"--save", "", "--appendonly", "yes", "--auto-aof-rewrite-percentage", "0",
-		"--appendfsync", d.mode.pick("always", "no"))
-	return d.Serve(ctx, cmd, func() error {
+	return d.page().serve(ctx, "run", func() error {
 		_, err := d.cli(ctx, "HLEN", "ledger") // It fails while the server is loading.
 		return err
 	})
@@ -50,10 +56,7 @@ func (d redis) save(ctx context.Context) error {
 }
 
 // deleteLogs starts a rewrite and does not wait, so the host may die in the middle of it.
-func (d redis) deleteLogs(ctx context.Context) error {
-	_, err := d.cli(ctx, "BGREWRITEAOF")
-	return err
-}
+func (d redis) deleteLogs(ctx context.Context) error { return d.page().run(ctx, "snapshot") }
 
 func (d redis) restore(ctx context.Context) error { return d.create(ctx) }
 
