@@ -97,7 +97,7 @@ func TestDamagedNode(t *testing.T) {
 		{"the identity is damaged", func() error { return os.WriteFile(identity, []byte("{"), 0o600) },
 			[]string{identity, "damaged"}},
 		{"the identity is gone", func() error { return os.Remove(identity) },
-			[]string{mine + " holds shard-0 but no node.json", "wipe it"}},
+			[]string{mine + " holds shard-0 but no node.json", "Keep the old data"}},
 	} {
 		if err := c.damage(); err != nil {
 			t.Fatal(err)

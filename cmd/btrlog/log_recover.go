@@ -128,8 +128,8 @@ func (o *recoverFlags) run(
 			if options.Replace[gone] == "" && slices.ContainsFunc(info.Nodes, func(n btrlog.NodeInfo) bool {
 				return n.Name == gone
 			}) {
-				return usagef("node %s is listed in --gone but has no replacement: start it with an empty directory, "+
-					"or give another with --node %s=OTHER", gone, gone)
+				return usagef("node %s is listed in --gone but has no replacement: start it on a new, "+
+					"empty directory, or give another with --node %s=OTHER", gone, gone)
 			}
 		}
 		// The consent applies only to the current epoch. It expires if another writer opens the
@@ -183,8 +183,8 @@ func (o *recoverFlags) explain(name string, err error) error {
 		if len(e.Missing) > 0 {
 			gone = " --gone " + strings.Join(e.Missing, ",")
 		}
-		hint += fmt.Sprintf("; as a last resort, 'btrlog log recover --accept-loss%s %s' continues without the lost "+
-			"records, see its --help", gone, name)
+		hint += fmt.Sprintf("; only if their disks are gone for good, and as a last resort, "+
+			"'btrlog log recover --accept-loss%s %s' continues without the lost records, see its --help", gone, name)
 	} else {
 		hint += "; nodes that will never answer must be named with --gone"
 	}

@@ -302,9 +302,10 @@ func explainStart(err error) error {
 		return &hinted{err, "free space in the file system of --dir, or choose another"}
 	case errors.As(err, &damage):
 		return &hinted{
-			err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; the other nodes have the records: "+
-				"start with an empty --dir, and let each log adopt it "+
-				"('btrlog log replace')", filepath.Dir(damage.File)),
+			err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; start with a new, empty --dir, "+
+				"and let each log adopt it ('btrlog cluster replace'); keep this directory until "+
+				"'btrlog cluster status --check' succeeds, because it may hold the last copy of a record",
+				filepath.Dir(damage.File)),
 		}
 	}
 	return err

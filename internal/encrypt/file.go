@@ -130,7 +130,7 @@ func rewrite(path string, change func(*Keys) *Keys) (*Keys, error) {
 		text := k.Text()
 		_, err = f.Write(text)
 		if len(text) > maxFileBytes {
-			err = fmt.Errorf("key file %s is full; remove keys that no record needs", path)
+			err = fmt.Errorf("key file %s is full; back it up, and then remove keys that no record needs", path)
 		}
 		err = errors.Join(err, copyOwner(f, info), f.Chmod(info.Mode().Perm()), f.Sync())
 	}

@@ -179,6 +179,11 @@ func (k *Keeper) Check(ctx context.Context) error {
 	return k.check(&old.Record)
 }
 
+// StartAnew is the advice for a data directory that must not serve. It destroys nothing, because
+// the directory may hold the last copy of a record.
+const StartAnew = "Start the node on a new, empty directory, and let the logs adopt it. " +
+	"Keep the old data until 'btrlog cluster status --check' succeeds"
+
 // check returns an error if this directory must not serve, given its node's record r.
 func (k *Keeper) check(r *meta.NodeRecord) error {
 	d := &k.Dir
@@ -187,16 +192,15 @@ func (k *Keeper) check(r *meta.NodeRecord) error {
 		return nil // another directory had the name; RegisterNode checks whether its process runs
 	case r.Split:
 		return fmt.Errorf("%w: two processes have run with copies of data directory %s (incarnation %v), and neither "+
-			"copy has all acknowledged records. Wipe the directory, and let the logs adopt the empty node", ErrTwin,
-			d.Path, d.Incarnation)
+			"copy has all acknowledged records. %s", ErrTwin, d.Path, d.Incarnation, StartAnew)
 	case r.Start == d.Start || r.Start == d.Previous:
 		return nil
 	case r.Revision <= d.Revision:
 		return nil // the store was restored from an older backup, so the record is outdated
 	}
 	return fmt.Errorf("%w: data directory %s is an older copy: the node's record names a later start of incarnation "+
-		"%v, at %s. The copy lacks the records acknowledged since. Wipe it, and let the logs adopt the empty node",
-		ErrTwin, d.Path, d.Incarnation, r.UDP)
+		"%v, at %s. The copy lacks the records acknowledged since. Use the original if it exists. %s",
+		ErrTwin, d.Path, d.Incarnation, r.UDP, StartAnew)
 }
 
 // Register writes the metadata record through which clients and other nodes find this node. It
@@ -223,8 +227,8 @@ func (k *Keeper) Register(ctx context.Context, n meta.NodeRecord,
 	}
 	if sign == Alive {
 		return fmt.Errorf("%w: node %s already runs at %s with a copy of data directory %s. If this directory is the "+
-			"copy, wipe it and give this machine a node id of its own; otherwise stop the other process first", ErrTwin,
-			k.Dir.Node, old.Record.HTTP, k.Dir.Path)
+			"copy, give this machine a new directory and a node id of its own; otherwise stop the other process first",
+			ErrTwin, k.Dir.Node, old.Record.HTTP, k.Dir.Path)
 	}
 	if err := k.write(ctx, n, recorded, alive); err != nil {
 		return err
@@ -309,6 +313,6 @@ func (k *Keeper) Verify(ctx context.Context) error {
 		return err
 	}
 	return fmt.Errorf("%w: another process has registered as node %s with a copy of data directory %s, at %s. Neither "+
-		"copy has all records acknowledged since, so both processes end. Wipe both directories, and let the logs "+
-		"adopt the empty node", ErrTwin, k.Dir.Node, k.Dir.Path, r.Record.UDP)
+		"copy has all records acknowledged since, so both processes end. %s",
+		ErrTwin, k.Dir.Node, k.Dir.Path, r.Record.UDP, StartAnew)
 }

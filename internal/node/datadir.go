@@ -112,8 +112,7 @@ func (d *directory) read(node protocol.NodeID) error {
 	}
 	dec := json.NewDecoder(bytes.NewReader(body))
 	if err := dec.Decode(&d.id); err != nil {
-		return fmt.Errorf("node: %s is damaged (%w): wipe the directory and let the node join as a blank one",
-			path, err)
+		return fmt.Errorf("node: %s is damaged (%w). %s", path, err, identity.StartAnew)
 	}
 	if d.id.Format != identityFormat {
 		return fmt.Errorf("node: %s has format %d, this program knows %d: use the version that wrote it, "+
@@ -141,9 +140,8 @@ func (d *directory) initial(node protocol.NodeID) error {
 	}
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), shardPrefix) {
-			return fmt.Errorf("node: data directory %s holds %s but no %s: it is incomplete; "+
-				"wipe it and let the node join as a blank one",
-				d.path, e.Name(), identityName)
+			return fmt.Errorf("node: data directory %s holds %s but no %s: it is incomplete. %s",
+				d.path, e.Name(), identityName, identity.StartAnew)
 		}
 	}
 	var b [8]byte

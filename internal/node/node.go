@@ -455,7 +455,8 @@ func (n *Node) openShards() error {
 		for _, s := range t.core.Logs() {
 			n.reviewer.all = true // the log may have moved while the node was down
 			if j, twice := where[s.Log]; twice {
-				return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; remove it",
+				return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; "+
+					"move that one out of the data directory, and keep it, because it may hold other logs too",
 					s.Log, n.dir.shardDir(j), n.dir.shardDir(i))
 			}
 			where[s.Log] = i

@@ -1,0 +1,225 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testport"
+)
+
+// operator types the documentation's recipes. The store is a directory, because an accepted loss
+// would otherwise wait five minutes for its listings.
+type operator struct {
+	*cluster
+	dir string
+}
+
+const orders = "one\ntwo\nthree\n"
+
+// newOperator starts n1 to n3, and writes the log "orders".
+func newOperator(t *testing.T, flushAge string) *operator {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	o := &operator{dir: t.TempDir()}
+	o.cluster = &cluster{t: t, ctx: ctx, store: &counter{url: "file://" + o.dir + "/store"}}
+	t.Cleanup(func() {
+		for _, n := range o.nodes {
+			n.signal(syscall.SIGKILL)
+		}
+		cancel()
+	})
+	o.up(1, 2, 3)
+	o.run("btrlog log create orders --flush-age " + flushAge + "\nprintf '" + orders + "' | btrlog log append orders")
+	return o
+}
+
+func (o *operator) command(script string) *exec.Cmd {
+	cmd := exec.CommandContext(o.ctx, "bash", "-ec", script)
+	cmd.Dir, cmd.WaitDelay = o.dir, time.Second
+	cmd.Env = []string{
+		"PATH=" + filepath.Dir(binary) + ":" + os.Getenv("PATH"), "BTRLOG_CONFIG=" + os.DevNull,
+		"BTRLOG_STORE=" + o.store.url, "BTRLOG_TIMEOUT=1m", "BTRLOG_NODE_SEGMENT_FILE=20MiB",
+	}
+	return cmd
+}
+
+// run runs a script, whose last command must succeed too.
+func (o *operator) run(script string) string {
+	o.t.Helper()
+	var stderr strings.Builder
+	cmd := o.command(script)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		o.t.Fatalf("%s\n%v: %s%s", script, err, out, &stderr)
+	}
+	return string(out)
+}
+
+func (o *operator) refused(script, reason string) {
+	o.t.Helper()
+	if out, err := o.command(script).CombinedOutput(); err == nil || !strings.Contains(string(out), reason) {
+		o.t.Fatalf("%s\n%v, want a failure with %q: %s", script, err, reason, out)
+	}
+}
+
+func (o *operator) node(number int) *nodeProcess {
+	name := fmt.Sprint("n", number)
+	i := slices.IndexFunc(o.nodes, func(n *nodeProcess) bool { return n.name == name })
+	if i < 0 {
+		i, o.nodes = len(o.nodes), append(o.nodes, &nodeProcess{name: name, addr: testport.Address(o.t)})
+	}
+	return o.nodes[i]
+}
+
+// up starts nodes with empty disks.
+func (o *operator) up(numbers ...int) {
+	o.t.Helper()
+	for _, number := range numbers {
+		o.launch(number, fmt.Sprintf("btrlog node --id n%d --dir %s", number, o.disk()))
+	}
+}
+
+func (o *operator) disk() string {
+	dir, err := os.MkdirTemp(o.dir, "disk")
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	return dir
+}
+
+func (o *operator) launch(number int, line string) {
+	o.t.Helper()
+	n := o.node(number)
+	n.cmd = o.command("exec " + line + " --listen " + n.addr)
+	n.cmd.Stderr = o.t.Output()
+	if err := n.cmd.Start(); err != nil {
+		o.t.Fatal(err)
+	}
+	o.await(n.name+" to be ready", func() bool { return n.status(o.ctx).Ready == "ready" })
+}
+
+func (o *operator) down(numbers ...int) {
+	for _, number := range numbers {
+		o.node(number).signal(syscall.SIGKILL)
+	}
+}
+
+func (o *operator) awaitArchive() {
+	o.await("the archive", func() bool { return o.node(1).archived(o.ctx, "orders") >= 3 })
+}
+
+// works checks that the log has its first records, takes a new one, and lives on the given nodes.
+func (o *operator) works(nodes string) {
+	o.t.Helper()
+	if got := o.run("btrlog log cat --lines --to 3 orders"); got != orders {
+		o.t.Fatalf("the log begins with %q", got)
+	}
+	o.run("echo more | btrlog log append orders")
+	info, err := o.client().Info(o.ctx, "orders")
+	var names []string
+	for _, n := range info.Nodes {
+		if !n.Replaced {
+			names = append(names, n.Name)
+		}
+	}
+	if slices.Sort(names); err != nil || strings.Join(names, " ") != nodes {
+		o.t.Fatalf("the log is on %v (%v), want %s", names, err, nodes)
+	}
+}
+
+func TestRecipesToAcceptALoss(t *testing.T) {
+	o := newOperator(t, "1s")
+	o.awaitArchive()
+	o.run(recipe.Take(t, "docs/runbooks/accept-loss.md", "btrlog log info"))
+	steps := strings.Split(recipe.Take(t, "docs/OPERATIONS.md", "--gone n2,n3"), "\n")
+	o.down(2, 3)
+	o.up(2, 3)
+	o.refused("BTRLOG_TIMEOUT=3s "+steps[0], "unavailable")
+	o.run(steps[1])
+	o.works("n1 n2 n3")
+	o.up(4, 5)
+	o.down(2, 3)
+	o.run(steps[2])
+	o.works("n1 n4 n5")
+}
+
+func TestRecipeToRestoreIntoANewCluster(t *testing.T) {
+	o := newOperator(t, "1s")
+	o.awaitArchive()
+	o.down(1, 2, 3)
+	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "archive verify",
+		"s3://bucket/prefix", o.store.url))
+	for number := 4; number <= 6; number++ {
+		o.launch(number, recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "btrlog node --id",
+			"n4", fmt.Sprint("n", number), "/var/lib/btrlog", o.disk(), "s3://bucket/prefix", o.store.url))
+	}
+	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--accept-loss"))
+	for _, name := range []string{"n1", "n2", "n3"} {
+		o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "cluster retire", "n1", name))
+	}
+	o.works("n4 n5 n6")
+}
+
+func TestRecipesToReplaceANode(t *testing.T) {
+	o := newOperator(t, "1h")
+	o.down(3)
+	o.up(3)
+	o.run(recipe.Take(t, "docs/OPERATIONS.md", "replace n3 n3"))
+	o.works("n1 n2 n3")
+
+	o.up(4)
+	o.down(3)
+	retire := recipe.Take(t, "docs/OPERATIONS.md", "retire n3")
+	o.refused(retire, "orders")
+	o.run(recipe.Take(t, "docs/OPERATIONS.md", "replace n3 n4"))
+	o.run(retire)
+	o.works("n1 n2 n4")
+
+	o.up(5)
+	o.down(4)
+	o.run(recipe.Take(t, "docs/OPERATIONS.md", "log replace orders", "n3=n4", "n4=n5"))
+	o.works("n1 n2 n5")
+}
+
+func TestRecipesToDrainAndRetireANode(t *testing.T) {
+	o := newOperator(t, "1h")
+	o.up(4)
+	o.run(recipe.Take(t, "docs/OPERATIONS.md", "drain n3"))
+	o.works("n1 n2 n4")
+	o.up(5)
+	o.run(recipe.Take(t, "docs/runbooks/disk-failing.md", "drain n1"))
+	o.works("n2 n4 n5")
+	o.up(6)
+	o.run(recipe.Take(t, "docs/KUBERNETES.md", "drain NODE", "NODE", "n2"))
+	o.down(2)
+	o.run(recipe.Take(t, "docs/KUBERNETES.md", "retire NODE", "NODE", "n2"))
+	o.works("n4 n5 n6")
+
+	o.run(recipe.Take(t, "docs/OPERATIONS.md", "--retain 100GiB"))
+	info, err := o.client().Info(o.ctx, "orders")
+	if err != nil || info.Options.RetainBytes != 100<<30 || info.Options.RetainAge != 168*time.Hour {
+		t.Fatalf("the log has the options %+v, %v", info.Options, err)
+	}
+}
+
+func TestRecipeToReplaceALeakedKey(t *testing.T) {
+	o := newOperator(t, "1h")
+	o.run("btrlog log delete --yes orders; btrlog key new old.keys; btrlog key new new.keys\n" +
+		"export BTRLOG_KEY_FILE=old.keys; btrlog log create orders; printf '" + orders + "' | btrlog log append orders")
+	o.refused(recipe.Take(t, "docs/ENCRYPTION.md", "orders2", "old.keys", "new.keys", "orders2", "partial"), "key")
+	o.run(recipe.Take(t, "docs/ENCRYPTION.md", "orders2"))
+	if got := o.run("btrlog log cat --lines --key-file new.keys orders2"); got != orders {
+		t.Fatalf("the copy has %q", got)
+	}
+	o.refused("btrlog log info orders", "not found")
+}
