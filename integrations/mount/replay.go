@@ -44,23 +44,25 @@ func (p *replayer) reset() error {
 // rehearse replays the committed records before anybody is fenced. A cache that is too small, or a
 // record that this release does not understand, then leaves the previous mount in service.
 func (p *replayer) rehearse(ctx context.Context) error {
-	// The second pass reads what arrived during the first. That includes the record that allowed
-	// the latest trim.
-	for range 2 {
+	for range 4 {
+		start := p.start
 		tail, err := quickTail(ctx, p.reader)
 		if err == nil {
 			err = p.advance(ctx, tail)
 		}
-		if isUndecided(err) {
+		switch {
+		case isUndecided(err), err == nil && tail == 0:
 			return nil
-		} else if err != nil {
+		case errors.Is(err, btrlog.ErrTrimmed): // The previous mount trims faster than this one reads.
+			return p.reset()
+		case err != nil:
 			return err
+		case start != 0 && start == p.start:
+			// Only a tail from after the first read includes the record that allowed the trim.
+			return p.verdict()
 		}
 	}
-	if p.start == 0 {
-		return nil
-	}
-	return p.verdict()
+	return nil
 }
 
 // quickTail is Reader.Tail, but does not wait long for a tail that is undecided.
