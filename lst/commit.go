@@ -159,7 +159,8 @@ func (s *Store) Prepare(b *Batch) (Write, error) {
 	}, nil
 }
 
-// errCheckAgain means that retention trimmed streams while checked batches waited for space.
+// errCheckAgain means that while checked batches waited for space, retention trimmed streams or
+// the block size changed.
 var errCheckAgain = errors.New("lst: check the batches again")
 
 // prepare encodes checked batches into one write. If the flag through is set, the data should be
@@ -176,11 +177,11 @@ func (s *Store) prepare(batches []*Batch, through bool) (*pending, error) {
 	if class == roomTrims && s.isTight(need, class) {
 		class = s.roomOfTrims(batches)
 	}
-	checked := s.expiry.commits
+	checked, block := s.expiry.commits, s.active.head.block
 	if err := s.awaitRoom(need, class); err != nil {
 		return nil, err
 	}
-	if s.expiry.commits != checked && len(batches) > 0 {
+	if s.expiry.commits != checked && len(batches) > 0 || s.active.head.block != block && len(batches) > 1 {
 		return nil, errCheckAgain
 	}
 	return s.encode(batches, int(need), through), nil
@@ -269,9 +270,9 @@ func (s *Store) newPending(room int) *pending {
 	} else {
 		p = new(pending)
 	}
-	size := int(alignUp(int64(room+linkRoom), bufferAlign)) + 65536
-	if s.active.head.block <= bufferAlign {
-		size -= 65536 - bufferAlign
+	size := int(alignUp(int64(room+linkRoom), bufferAlign)) + bufferAlign
+	if block := int(s.active.head.block); block > bufferAlign {
+		size += 2 * block
 	}
 	buf := p.buf
 	if cap(buf) < size {

@@ -234,21 +234,19 @@ func (s *Store) commitSome(group []*Batch, own *Batch, ownErr *error) int {
 		force = force || b.force
 	}
 	s.accepted = accepted
-	var p *pending
-	var err error
-	for len(accepted) > 0 {
-		if p, err = s.prepare(accepted, s.writeThrough(force)); err != errCheckAgain {
-			break
-		}
-		accepted = slices.DeleteFunc(accepted, func(b *Batch) bool {
-			err := s.check(b)
-			if err != nil {
-				reply(b, err)
-			}
-			return err != nil
-		})
+	if len(accepted) == 0 {
+		s.mu.Unlock()
+		return n
 	}
-	if p == nil {
+	p, err := s.prepare(accepted, s.writeThrough(force))
+	if err == errCheckAgain {
+		s.mu.Unlock()
+		for again := slices.Clone(accepted); len(again) > 0; {
+			again = again[s.commitSome(again, own, ownErr):]
+		}
+		return n
+	}
+	if err != nil {
 		s.mu.Unlock()
 		for _, b := range accepted {
 			reply(b, err)

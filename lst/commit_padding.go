@@ -33,16 +33,8 @@ func (p *pending) place(kind frameKind, start int) (int, pos) {
 // mostPadding returns how much padding place may put before a batch that follows another one.
 // Caller holds mu.
 func (s *Store) mostPadding(b *Batch) int64 {
-	if s.options.Mode != Direct {
-		return 0
+	if block := int64(s.active.head.block); int64(b.Bytes()) < block {
+		return block
 	}
-	// The write may go to the next segment, whose blocks can be larger.
-	block := int64(max(s.active.head.block, fileSystemBlock))
-	if s.spare != nil {
-		block = max(block, int64(s.spare.head.block))
-	}
-	if int64(b.Bytes()) >= block {
-		return 0
-	}
-	return block
+	return 0
 }

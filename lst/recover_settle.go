@@ -27,6 +27,15 @@ func (s *Store) syncRecovered(r *recovery) error {
 			return err
 		}
 	}
+	if next := r.blankSuccessor(); next != nil {
+		to := int64(next.head.dataStart) + linkRoom
+		if next.rebuilt() {
+			to = next.size
+		}
+		if err := s.withSegment(next.number, func(f vfs.File) error { return syncRange(f, 0, to) }); err != nil {
+			return err
+		}
+	}
 	if s.salvaged == 0 {
 		// The kernel may have evicted such pages since the scan.
 		whole, err := rereader(r.fs, r.dir).walkRange(unsure, r.end, func(frameHead, []byte, pos) error { return nil })
@@ -39,6 +48,21 @@ func (s *Store) syncRecovered(r *recovery) error {
 		}
 	}
 	return s.options.FS.SyncDir(s.dir)
+}
+
+// blankSuccessor returns the file after the end, if it has a header and no frames. The previous
+// process may have erased a link from it without a sync. If that link came back, it would cut off
+// what is appended to the last segment.
+func (r *recovery) blankSuccessor() *recSegment {
+	if next := r.segs[r.end.seg()+1]; next != nil && next.blank {
+		return next
+	}
+	return nil
+}
+
+// rebuilt reports whether a blank file for Buffered mode once had frames.
+func (s *recSegment) rebuilt() bool {
+	return s != nil && s.head.flags&flagZeroed == 0 && s.size > int64(s.head.dataStart)
 }
 
 // syncRange syncs a file, including any bytes in [from, to) whose write-back has failed.

@@ -26,20 +26,47 @@ func TestRestartAfterAFailedSync(t *testing.T) {
 			if s.Close() == nil && s.Err() == nil {
 				break // every sync has had its turn, those of Close too
 			}
-			t.Run(fmt.Sprint(mode, failing), func(t *testing.T) { goOnAndCutPower(t, disk, opt) })
+			t.Run(fmt.Sprint(mode, failing), func(t *testing.T) { goOnAndCutPower(t, disk, opt, 3000) })
 		}
 	}
 }
 
-func goOnAndCutPower(t *testing.T, disk *vfs.Mem, opt Options) {
+func goOnAndCutPower(t *testing.T, disk *vfs.Mem, opt Options, size int) {
 	s := mustOpen(t, "/db", opt)
 	st, _ := s.View().Stat(sid(1))
-	appendOne(t, s, sid(1), st.EOF, payload(1, int(st.EOF), 3000), Forced)
+	appendOne(t, s, sid(1), st.EOF, payload(1, int(st.EOF), size), Forced)
 	opt.FS = disk.Crash()
-	s = mustOpen(t, "/db", opt)
+	s, rep, err := Open("/db", opt)
+	if err != nil || rep.CutFile != "" {
+		t.Fatalf("%v; cut: %s", err, rep.CutFile)
+	}
 	for seq := range st.EOF + 1 {
-		if got, err := s.View().Get(sid(1), seq, nil); err != nil || !bytes.Equal(got, payload(1, int(seq), 3000)) {
+		if got, err := s.View().Get(sid(1), seq, nil); err != nil || !bytes.Equal(got, payload(1, int(seq), size)) {
 			t.Fatalf("record %d of %d: %v", seq, st.EOF+1, err)
 		}
+	}
+}
+
+// A power failure keeps the frames of the second segment but not the end of the first. The next
+// process erases those frames, and its sync fails. They must not come back.
+func TestErasedSuccessorStaysErased(t *testing.T) {
+	for seed := range uint64(10) {
+		disk, opt := memStore(seed, Buffered)
+		s := mustOpen(t, "/db", opt)
+		var at []Location
+		for len(at) == 0 || at[len(at)-1].Segment == 1 {
+			at = append(at, appendOne(t, s, sid(1), uint64(len(at)), payload(1, len(at), 100), Acknowledged))
+			s.sinceRecords, s.sinceBytes = 0, 0 // no snapshot, and so no sync
+		}
+		first, _ := disk.ReadFile(segmentPath("/db", 1))
+		disk = disk.Clone()
+		disk.WriteFile(segmentPath("/db", 1), first[:at[len(at)-20].Offset])
+		disk.Inject(vfs.Fault{Ops: vfs.OpSync, Path: segmentName(2), Times: 1, Err: syscall.EIO, Forget: true})
+		opt.FS = disk
+		if s = mustOpen(t, "/db", opt); s.Err() == nil {
+			t.Fatal("the second segment was not erased")
+		}
+		disk.Kill()
+		goOnAndCutPower(t, disk, opt, 100)
 	}
 }

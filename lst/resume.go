@@ -52,7 +52,7 @@ func (s *Store) recover(rep *RecoveryReport, copied bool) error {
 	}
 	// After a clean Close, only the root may be unsynced. The first sync of this process will make
 	// it durable.
-	later := r.clean && !r.copied && len(rep.Removed) == 0 && s.rewriteCloseRoot(r)
+	later := r.clean && !r.copied && len(rep.Removed) == 0 && !r.blankSuccessor().rebuilt() && s.rewriteCloseRoot(r)
 	if !later {
 		if err := s.syncRecovered(r); err != nil {
 			return err

@@ -42,9 +42,11 @@ func (s *Store) retainAge() error {
 // predecessors.
 func (s *Store) agedTo() (to pos, err error) {
 	due := s.nowMS() - s.options.RetainAge.Milliseconds()
+	s.mu.Lock()
+	indexed := s.applied // once: a later write can add records to a segment that was found empty
+	s.mu.Unlock()
 	for _, f := range *s.index.files.list.Load() {
 		s.mu.Lock()
-		end := min(mkpos(f.number+1, 0), s.applied)
 		last, known := s.expiry.lastRecord[f.number]
 		live := s.index.live[f.number]
 		empty := live == nil || live.records == 0
@@ -57,7 +59,7 @@ func (s *Store) agedTo() (to pos, err error) {
 		if !empty && last > due {
 			break
 		}
-		to = end
+		to = min(mkpos(f.number+1, 0), indexed)
 	}
 	return to, nil
 }

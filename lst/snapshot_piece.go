@@ -209,7 +209,8 @@ func (n *snapState) heaped() bool {
 // addIndexFrames adds index frames to a write: first a snapshot piece, then finished leaves. A
 // piece refers only to leaves of earlier writes, so children always precede their parents (T3).
 func (s *Store) addIndexFrames(p *pending, userBytes, ops int) {
-	most := cap(p.buf) - bufferAlign - int(p.seg.head.block)
+	block := int(p.seg.head.block)
+	most := (cap(p.buf)-bufferAlign)&^(block-1) - block // a frame may move to the next block
 	limit := min(most, int(s.indexFrameLimit(s.snapshot.frees > 0)))
 	if s.contents.ready(p.pos()) && len(p.buf)+frameHeadBytes+len(s.contents.due) <= limit {
 		p.appendFrame(kindContents, s.durable, func(b []byte) []byte { return append(b, s.contents.due...) })

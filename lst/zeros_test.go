@@ -89,3 +89,40 @@ func TestLostBatchDoesNotLookLikePadding(t *testing.T) {
 		}
 	}
 }
+
+// Frames that move to the next block fit into the buffer and the segment, even if the blocks are
+// large, and larger than they were when the batches formed a group.
+func TestMovedFramesWithLargeBlocks(t *testing.T) {
+	for _, block := range []int{8 << 10, 64 << 10} {
+		opt := Options{FS: vfs.NewMem(vfs.MemOptions{}), Mode: Direct, SegmentBytes: 1 << 20, Inline: true,
+			SnapshotRecords: 3, TailCacheBytes: -1}
+		s := mustOpen(t, "/db", opt)
+		appendOne(t, s, sid(9), 0, nil, Forced)
+		opt.FS, opt.BlockBytes = opt.FS.(*vfs.Mem).Clone(), block
+		s = mustOpen(t, "/db", opt)
+		s.spare = nil // built again, with the new blocks
+		const rounds, width = 60, 12
+		for seq := range uint64(rounds) {
+			var group []*Batch
+			for n := range width {
+				b := &Batch{done: make(chan commitResult, 1)}
+				b.Put([]byte{'k', byte(n)}, make([]byte, 600))
+				b.Append(sid(100+n), seq, make([]byte, 600+int(seq)*50))
+				b.sum()
+				group = append(group, b)
+			}
+			for rest := group; len(rest) > 0; {
+				rest = rest[s.commitSome(rest, nil, nil):]
+			}
+			for _, b := range group {
+				if r := <-b.done; r.err != nil {
+					t.Fatal(r.err)
+				}
+			}
+		}
+		opt.FS = opt.FS.(*vfs.Mem).Clone()
+		if st := mustOpen(t, "/db", opt).Stats(); st.Records != 1+rounds*width || st.BlockBytes != block {
+			t.Errorf("blocks of %d: %+v", block, st)
+		}
+	}
+}

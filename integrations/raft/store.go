@@ -63,7 +63,7 @@ type Store struct {
 	dir string
 
 	// mu serializes changes to the log, so that the bounds stay valid between the check and the
-	// commit. Readers do not need it.
+	// commit. Readers need it only in getOverflowing.
 	mu            sync.Mutex
 	batch         lst.Batch
 	head          []byte // reusable buffer for an entry's header
@@ -233,7 +233,7 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 func (s *Store) get(index uint64, log *raft.Log) (commit uint64, err error) {
 	p, err := s.db.View().Get(entries, index, nil)
 	if err == nil && len(p) > 0 && p[0] == overflowMark {
-		p, err = s.db.View().Get(overflows, index, p[1:])
+		p, err = s.getOverflowing(index, p[:0])
 	}
 	if err == nil {
 		if commit, err = decode(p, index, log); err != nil {
@@ -245,6 +245,18 @@ func (s *Store) get(index uint64, log *raft.Log) (commit uint64, err error) {
 		return 0, raft.ErrLogNotFound // unwrapped, because Raft compares with ==
 	}
 	return 0, s.failed(fmt.Sprintf("entry %d", index), err)
+}
+
+// getOverflowing reads an entry that has two records. It holds the lock, so that the entry is not
+// replaced between the two reads.
+func (s *Store) getOverflowing(index uint64, buf []byte) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p, err := s.db.View().Get(entries, index, buf)
+	if err != nil || len(p) == 0 || p[0] != overflowMark {
+		return p, err
+	}
+	return s.db.View().Get(overflows, index, p[1:])
 }
 
 // StoreLog is StoreLogs for one entry.
