@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/wire"
 )
 
@@ -32,6 +33,18 @@ func (r *Reader) MarkOverloaded() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.busy = true
+}
+
+// TraceAt traces an append that begins, is sent, is acknowledged and commits at the given clock
+// readings. It returns the times that the trace has for these stages.
+func TraceAt(begun, sent, acked, committed protocol.Time) [4]protocol.Time {
+	t := tracer{every: 1}
+	t.begin(1, 1, 1, 1, begun, 0)
+	t.send(1, 1, sent)
+	t.ack(&protocol.Ack{Kind: protocol.AckAppend, Status: protocol.StatusOK, Epoch: 1, First: 1, Last: 1}, 1, acked)
+	t.commit(1, committed)
+	x := t.ring.All()[0]
+	return [4]protocol.Time{x.begun, x.sent, x.at[0], x.committed}
 }
 
 // Obey hands the client an order of the healer, and reports whether a writer claims it.

@@ -72,9 +72,9 @@ func TestSilenceOfAnOpenInProgress(t *testing.T) {
 	c.create(standby, "new", btrlog.LogOptions{})
 	awaitSilence(t, r, 2*quiet)
 	for _, name := range []string{"orders", "new"} {
+		began := time.Now() // before the epoch exists, so that no stall of this test shortens the wait
 		store.aroundPut = func(put func()) {
 			put()
-			began := time.Now()
 			eventually(t, "the standby takes over", func() bool {
 				_, err := standby.OpenWriter(t.Context(), name, btrlog.WriterOptions{IfSilentFor: 2 * quiet})
 				return err == nil

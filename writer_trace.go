@@ -48,9 +48,17 @@ type appendTrace struct {
 
 // tracer traces one append at a time. Callers of its methods hold the writer's lock.
 type tracer struct {
+	latest  protocol.Time // of the current trace
 	every   uint64
 	current appendTrace
 	ring    *stagetrace.Ring[appendTrace]
+}
+
+// stamp returns the time of the trace's next stage. Callers read the clock before they get the lock, so
+// their time may be earlier than that of the previous stage.
+func (t *tracer) stamp(now protocol.Time) protocol.Time {
+	t.latest = max(t.latest, now)
+	return t.latest
 }
 
 // begin starts a trace if [first, last] contains a sampled LSN and no trace is in progress.
@@ -60,14 +68,14 @@ func (t *tracer) begin(log protocol.LogID, epoch protocol.Epoch, first, last pro
 	}
 	if lsn := stagetrace.Pick(log, first, last, t.every); lsn != 0 {
 		t.current.lsn, t.current.epoch, t.current.begun, t.current.queue, t.current.sent, t.current.acks =
-			lsn, epoch, now, queue, 0, 0
+			lsn, epoch, t.stamp(now), queue, 0, 0
 	}
 }
 
 // send records that the LSNs [from, to] are being sent.
 func (t *tracer) send(from, to protocol.LSN, now protocol.Time) {
 	if x := &t.current; x.lsn != 0 && x.sent == 0 && from <= x.lsn && x.lsn <= to {
-		x.sent = now
+		x.sent = t.stamp(now)
 	}
 }
 
@@ -84,7 +92,7 @@ func (t *tracer) ack(a *protocol.Ack, by protocol.Incarnation, now protocol.Time
 		}
 	}
 	if x.acks < len(x.by) {
-		x.by[x.acks], x.at[x.acks] = by, now
+		x.by[x.acks], x.at[x.acks] = by, t.stamp(now)
 		x.acks++
 	}
 }
@@ -98,7 +106,7 @@ func (t *tracer) commit(lsn protocol.LSN, now protocol.Time) {
 	if t.ring == nil {
 		t.ring = new(stagetrace.Ring[appendTrace])
 	}
-	x.committed = now
+	x.committed = t.stamp(now)
 	t.ring.Add(x)
 	x.lsn = 0
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/stagetrace"
 )
 
@@ -25,7 +26,15 @@ func nodeTraces(t *testing.T, c *cluster, name string) (traces []stagetrace.Node
 	return traces
 }
 
-// The writer and the nodes trace the same appends, and their durations are consistent.
+// A receiver may read the clock, lose the processor, and then send or commit a later append.
+func TestTraceStagesNeverRunBackwards(t *testing.T) {
+	if got := btrlog.TraceAt(20, 10, 40, 30); got != [4]protocol.Time{20, 20, 40, 40} {
+		t.Errorf("the stages are at %v", got)
+	}
+}
+
+// The writer and the nodes trace the same appends, and their durations are consistent. Each duration
+// that is compared lies inside the other on one clock, so the machine's speed does not matter.
 func TestTracesOfWriterAndNodesFit(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -54,6 +63,9 @@ func TestTracesOfWriterAndNodesFit(t *testing.T) {
 			if x.Log != fmt.Sprintf("%016x", uint64(info.ID)) || x.Appends < 1 || x.Apply < 0 ||
 				x.Write <= 0 || x.Reply < 0 {
 				t.Fatalf("node %s: %+v", name, x)
+			}
+			if first, ok := at[key{name, btrlog.LSN(x.LSN)}]; ok {
+				t.Fatalf("node %s has two traces of one append: %+v and %+v", name, first, x)
 			}
 			at[key{name, btrlog.LSN(x.LSN)}] = x
 		}

@@ -100,6 +100,26 @@ func TestStuckShardIsNotReady(t *testing.T) {
 	eventually(t, "the node to be ready again", func() bool { return n.ready() == nil })
 }
 
+// A node traces the append that stores a record. A retransmission joins a later batch, which may end
+// after the writer has its acknowledgement, and a refused append gets no acknowledgement at all.
+func TestOnlyStoringAppendsAreTraced(t *testing.T) {
+	cfg := testConfig(t, "a", newStore())
+	cfg.TraceEvery = 1
+	n := startNode(t, cfg)
+	c, w := dial(t, n), newWriter(3)
+	c.begin(w)
+	first := to(c.inc, w.append(1, 100))
+	c.ack(first, protocol.StatusOK)
+	c.ack(first, protocol.StatusOK)
+	c.ack(to(c.inc, w.append(1, 100)), protocol.StatusOK)
+	c.call(w.open(2))
+	c.ack(to(c.inc, w.append(1, 100)), protocol.StatusFenced)
+	c.call(&protocol.Read{Log: 3}) // its batch begins after the traces of all earlier ones are complete
+	if got := n.Traces(); len(got) != 2 || got[0].LSN != 1 || got[1].LSN != 2 {
+		t.Fatalf("want one trace of LSN 1 and one of LSN 2: %+v", got)
+	}
+}
+
 // Acknowledgements of one batch to one peer share datagrams, and a batch is one forced commit.
 func TestGroupCommit(t *testing.T) {
 	g := &gate{}

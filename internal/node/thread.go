@@ -336,14 +336,15 @@ func (t *thread) forward(owner int, to remote) {
 func (t *thread) step(now protocol.Time, m protocol.Request, from origin) {
 	t.counters.messages.Add(1)
 	t.metrics.stepped(m)
-	if a, ok := m.(*protocol.Append); ok {
-		t.trace(a)
-	}
+	traced := t.trace(m)
 	switch t.hold(t.gate, t.core.Machine(), from, m) {
 	case protocol.HeldNot:
 		t.apply(now, m, from)
 	case protocol.HeldFull:
 		t.refuse(m, from, protocol.Verdict{Status: protocol.StatusOverloaded})
+	}
+	if traced {
+		t.confirmTrace()
 	}
 }
 

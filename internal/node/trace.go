@@ -20,17 +20,30 @@ type tracer struct {
 	epoch protocol.Epoch
 	lsn   protocol.LSN // 0: none
 	since protocol.Time
+	// stored is the shard's count of records once it has stored that append.
+	stored uint64
 }
 
-// trace starts a trace if the append is sampled.
-func (t *thread) trace(a *protocol.Append) {
+// trace starts a trace if the request is a sampled append, and reports whether it did.
+func (t *thread) trace(m protocol.Request) bool {
 	tr := &t.tracer
-	if tr.lsn != 0 || a.Kind != protocol.AppendNormal || a.Count == 0 {
-		return
+	a, ok := m.(*protocol.Append)
+	if !ok || tr.lsn != 0 || a.Kind != protocol.AppendNormal || a.Count == 0 {
+		return false
 	}
 	if lsn := stagetrace.Pick(a.Log, a.First, a.Last(), tr.every); lsn != 0 {
 		// Read the clock again, because the turn may have begun before the append arrived.
 		tr.log, tr.epoch, tr.lsn, tr.since = a.Log, a.Epoch, lsn, t.node.now()
+		tr.stored = t.core.Stats().Records + uint64(a.Count)
+	}
+	return tr.lsn != 0
+}
+
+// confirmTrace drops the new trace unless its append has stored all its records. The batch of a
+// retransmitted or refused append is not the one that the writer's acknowledgement waited for.
+func (t *thread) confirmTrace() {
+	if t.core.Stats().Records < t.tracer.stored {
+		t.tracer.lsn = 0
 	}
 }
 

@@ -41,7 +41,8 @@ func Pick(log protocol.LogID, first, last protocol.LSN, every uint64) protocol.L
 	return x
 }
 
-// Node is a node's trace of one append. Durations are in nanoseconds.
+// Node is a node's trace of the append that stored a record. A retransmission has no trace.
+// Durations are in nanoseconds.
 type Node struct {
 	Log   string       `json:"log"` // id
 	Epoch uint64       `json:"epoch"`
