@@ -31,7 +31,8 @@ STAGE := .ci/stage
 help: ## List the targets
 	@echo 'make build                 bin/btrlog, one static binary'
 	@echo 'make build-mutants         bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants'
-	@echo 'make test                  formatting, vet, lint, all tests under the race detector, $(SEEDS) simulator seeds'
+	@echo 'make test                  formatting, vet, lint, tests of the main module, the command and zstd, $(SEEDS) simulator seeds'
+	@echo '.ci/run                    make test, then the tests of all other modules; it installs what they need'
 	@echo 'make demo                  start three nodes, kill a writer, take over its log and verify every byte'
 	@echo 'make demo-pg               destroy a PostgreSQL server under load, restore it and find every commit'
 	@echo 'make test-long             5,000 seeds of the models and the simulator, and fuzzing of stored formats; 90 minutes'
@@ -43,6 +44,8 @@ help: ## List the targets
 	@echo 'make test-upgrade          build the previous release, upgrade from it under load, and roll back'
 	@echo 'make test-install          go install and go get from a git URL, with empty caches; five minutes'
 	@echo 'make pin                   commit the module versions that go install builds; the last step before a push'
+	@echo 'make test-compat           compare API, commands and stored data with every release; .ci/compat gets PostgreSQL first'
+	@echo 'make check-new-code        run golangci-lint on the files that release 0.2.0 did not have'
 	@echo 'make test-alerts           raise every alert by a real fault; .ci/alerts gets Prometheus and strace first'
 	@echo 'make release               packages, image, Helm chart, SBOM and checksums in dist'
 	@echo 'make test-packages         install, upgrade and remove the packages in booted Debian systems; needs root'
@@ -100,7 +103,7 @@ build: ## bin/btrlog, one static binary
 # The cheap stages run first. The limits, in seconds, are for a stage that hangs, not for one that is slow: on two idle
 # cores and with empty caches all of it together takes a little over ten minutes.
 .PHONY: test
-test: ## All checks
+test: ## The checks of the main module, the command and zstd; .ci/run adds the other modules
 	@rm -f .cache/stages
 	@$(STAGE) fmt 60 $(MAKE) check-fmt
 	@$(STAGE) build 600 $(MAKE) build
@@ -479,6 +482,15 @@ check-torture:
 .PHONY: test-upgrade
 test-upgrade: build ## An upgrade from the previous release under load, and back
 	@.ci/upgrade
+
+# The comparison is a separate module. COMPAT='-v -run Stored/9683b9b' passes flags.
+COMPAT ?=
+.PHONY: test-compat check-new-code
+test-compat: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
+test-compat: ## Compare this checkout with every release in .ci/releases
+	@cd test/compat && go test -count=1 -parallel 4 -timeout 1500s . $(COMPAT)
+check-new-code: ## golangci-lint on new files, in every module
+	@.ci/lint-new
 
 .PHONY: pin test-install
 pin: ## Commit module pins that name HEAD; the last step before a push

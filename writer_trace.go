@@ -54,8 +54,8 @@ type tracer struct {
 	ring    *stagetrace.Ring[appendTrace]
 }
 
-// stamp returns the time of the trace's next stage. Callers read the clock before they get the lock, so
-// their time may be earlier than that of the previous stage.
+// stamp returns the time of the trace's next stage. Callers read the clock before they get the
+// lock, so their time may be earlier than that of the previous stage.
 func (t *tracer) stamp(now protocol.Time) protocol.Time {
 	t.latest = max(t.latest, now)
 	return t.latest

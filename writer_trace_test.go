@@ -33,8 +33,9 @@ func TestTraceStagesNeverRunBackwards(t *testing.T) {
 	}
 }
 
-// The writer and the nodes trace the same appends, and their durations are consistent. Each duration
-// that is compared lies inside the other on one clock, so the machine's speed does not matter.
+// The writer and the nodes trace the same appends, and their durations are consistent. Each
+// duration that is compared lies inside the other on one clock, so the machine's speed does not
+// matter.
 func TestTracesOfWriterAndNodesFit(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

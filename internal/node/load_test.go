@@ -100,8 +100,9 @@ func TestStuckShardIsNotReady(t *testing.T) {
 	eventually(t, "the node to be ready again", func() bool { return n.ready() == nil })
 }
 
-// A node traces the append that stores a record. A retransmission joins a later batch, which may end
-// after the writer has its acknowledgement, and a refused append gets no acknowledgement at all.
+// A node traces the append that stores a record. A retransmission joins a later batch, which may
+// end after the writer has its acknowledgement, and a refused append gets no acknowledgement at
+// all.
 func TestOnlyStoringAppendsAreTraced(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.TraceEvery = 1

@@ -3,6 +3,7 @@ package release
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -26,6 +27,7 @@ func TestVersionIsWrittenDown(t *testing.T) {
 		t.Errorf("CHANGELOG.md says %q of version %s", changes[0][0], Version)
 	}
 	releases := regexp.MustCompile(`(?m)^([0-9.]+) [0-9a-f]{40}$`).FindAllStringSubmatch(read("../../.ci/releases"), -1)
+	releases = slices.CompactFunc(releases, func(a, b []string) bool { return a[1] == b[1] }) // builds of one release
 	if len(releases) != len(changes)-1 {
 		t.Fatalf(".ci/releases has %d releases, CHANGELOG.md %d before %s", len(releases), len(changes)-1, Version)
 	}

@@ -1,0 +1,59 @@
+package compat
+
+import (
+	"go/types"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/exp/apidiff"
+)
+
+const modulePath = "github.com/btrlog/btrlog"
+
+func TestGoAPI(t *testing.T) {
+	eachRelease(t, func(t *testing.T, old *tree) {
+		was := publicPackages(t, old)
+		atLeast(t, 10, len(was), "public packages")
+		judge(t, old, "api", apiDifferences(was, publicPackages(t, head)))
+	})
+}
+
+// apiDifferences returns apidiff's incompatible changes. It takes all packages as one module, so a
+// package may move to another module as long as its import path stays.
+func apiDifferences(was, is []*types.Package) (differences []string) {
+	report := apidiff.ModuleChanges(&apidiff.Module{Path: modulePath, Packages: was},
+		&apidiff.Module{Path: modulePath, Packages: is})
+	for _, c := range report.Changes {
+		if !c.Compatible {
+			differences = append(differences, strings.TrimPrefix(c.Message, "./"))
+		}
+	}
+	return differences
+}
+
+// The defaults of the Go API are no part of its types, so a program reports them.
+func TestGoDefaults(t *testing.T) {
+	defaults := once(func(t *testing.T, tr *tree) facts {
+		c := newCluster(t)
+		c.up(tr, "")
+		d := c.start(tr.program(t, ".", "defaults"), "")
+		d.firstLine()
+		c.down(syscall.SIGKILL)
+		d.send("the nodes are down\n")
+		c.await("the end of the program", d.gone)
+		found := facts{}
+		for line := range strings.Lines(readFile(t, d.stdout)) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+			found[name] = value
+		}
+		if !d.cmd.ProcessState.Success() {
+			t.Fatalf("the program fails with %s", tr.name)
+		}
+		atLeast(t, 8, len(found), "defaults")
+		return found
+	})
+	eachRelease(t, func(t *testing.T, old *tree) {
+		judge(t, old, "defaults", defaults(t, old).lostIn(defaults(t, head)))
+	})
+}

@@ -1,0 +1,15 @@
+// Package compat checks this checkout against every release in .ci/releases. Run it with
+// "make test-compat".
+//
+// It holds BtrLog to two promises:
+//
+//  1. A program that was written against a release keeps working: the Go API, commands, flags,
+//     defaults, configuration keys, exit codes, JSON, metrics and routes.
+//  2. What a release stored opens whole.
+//
+// Nothing is recorded in advance. Each release is built from its commit, and its own code says what
+// it offers and writes the data. The accepted differences are in exceptions.txt.
+//
+// The package is a module of its own and imports nothing of BtrLog. Its dependencies therefore
+// reach no user, and it does not matter how a release wires its modules together.
+package compat

@@ -1,0 +1,92 @@
+package compat
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// This test needs root and FUSE.
+func TestStoredMount(t *testing.T) {
+	eachReleaseWith(t, "integrations/mount", func(t *testing.T, old *tree) {
+		c := newCluster(t)
+		c.up(old, "")
+		mounted, model := c.path("mounted"), c.path("model")
+		check(t, os.Mkdir(mounted, 0o755))
+		check(t, os.Mkdir(model, 0o755))
+		t.Cleanup(func() { _ = syscall.Unmount(mounted, syscall.MNT_DETACH) }) // needed only after a failure
+		session := func(tr *tree, work func()) {
+			d := c.start(tr.btrlog, "mount --cache "+c.dir+" files "+mounted)
+			c.await("the mount", func() bool {
+				return d.gone() || strings.Contains(readFile(t, "/proc/self/mounts"), " "+mounted+" ")
+			})
+			if d.gone() {
+				t.Fatalf("%s does not mount", tr.name)
+			}
+			work()
+			if code := d.stop(syscall.SIGTERM); code != 0 {
+				t.Fatalf("mount of %s: exit code %d", tr.name, code)
+			}
+		}
+		change := func(name string) func() {
+			return func() {
+				changeFiles(t, filepath.Join(mounted, name))
+				changeFiles(t, filepath.Join(model, name))
+			}
+		}
+		compare := func() {
+			want, got := filesIn(t, model), filesIn(t, mounted)
+			if lost := want.lostIn(got); len(lost) > 0 || len(got) != len(want) {
+				t.Errorf("the mount has %d files, want %d: %.300q", len(got), len(want), lost)
+			}
+		}
+		session(old, change("first"))
+		session(old, change("second"))
+		c.upgrade("")
+		session(head, func() { compare(); change("third")() })
+		session(head, compare)
+	})
+}
+
+// changeFiles does in a new directory what a database does to its log files.
+func changeFiles(t *testing.T, dir string) {
+	check(t, os.Mkdir(dir, 0o750))
+	for _, name := range []string{"kept", "renamed", "removed", "cut"} {
+		f, err := os.OpenFile(filepath.Join(dir, name), os.O_CREATE|os.O_WRONLY, 0o640)
+		check(t, err)
+		writes := []string{string(make([]byte, 1<<20)), lines(name, 3000), "a rewritten page", "behind a hole"}
+		for i, data := range writes {
+			_, err = f.WriteAt([]byte(data), []int64{0, 0, 8192, 2 << 20}[i])
+			check(t, err)
+			check(t, f.Sync())
+		}
+		check(t, f.Close())
+	}
+	check(t, os.Rename(filepath.Join(dir, "renamed"), filepath.Join(dir, "new name")))
+	check(t, os.Remove(filepath.Join(dir, "removed")))
+	check(t, os.Truncate(filepath.Join(dir, "cut"), 5000))
+	check(t, os.Chmod(filepath.Join(dir, "kept"), 0o600))
+}
+
+// filesIn returns the mode and the content of everything below a directory.
+func filesIn(t *testing.T, dir string) facts {
+	found := facts{}
+	check(t, fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || path == "." {
+			return err
+		}
+		if path == ".history" {
+			return fs.SkipDir
+		}
+		info, err := d.Info()
+		check(t, err)
+		if found[path] = info.Mode().String(); !d.IsDir() {
+			found[path] += readFile(t, dir, path)
+		}
+		return nil
+	}))
+	return found
+}

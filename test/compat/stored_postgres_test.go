@@ -1,0 +1,116 @@
+package compat
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// This checkout restores a real server from the base backup and the WAL that a release stored.
+func TestStoredPostgreSQL(t *testing.T) {
+	eachReleaseWith(t, "integrations/postgres", func(t *testing.T, old *tree) {
+		c := newCluster(t)
+		pg := newPostgres(c.shell)
+		c.up(old, "")
+		pg.run("initdb", "-D", "primary", "-U", "postgres", "-A", "trust", "--no-locale", "-N", "--wal-segsize=1")
+		settings := readFile(t, pg.dir, "primary/postgresql.conf") +
+			"listen_addresses = ''\nunix_socket_directories = '" + pg.dir + "'\nfsync = off\n"
+		check(t, os.WriteFile(filepath.Join(pg.dir, "primary/postgresql.conf"), []byte(settings), 0o600))
+		pg.run("pg_ctl", "start", "-D", "primary", "-l", "primary.log", "-t", "180")
+
+		dsn := "postgres:///postgres?host=" + pg.dir + "&user="
+		c.run(old.btrlog, "pg init --passfile pgpass "+dsn+"postgres")
+		receiver := c.start(old.btrlog, "pg run "+dsn+"btrlog")
+		pg.query("ALTER SYSTEM SET synchronous_standby_names = 'btrlog'")
+		pg.query("SELECT pg_reload_conf()")
+		c.await("a synchronous receiver", func() bool {
+			return pg.query("SELECT sync_state FROM pg_stat_replication") == "sync\n"
+		})
+		const rows, all = "SELECT i, repeat(md5(i::text), i % 9) AS v FROM generate_series", "TABLE t ORDER BY i"
+		pg.query("CREATE TABLE t AS " + rows + "(1, 5000) i")
+		c.run(old.btrlog, "pg backup --fast "+dsn+"btrlog")
+		pg.query("INSERT INTO t " + rows + "(5001, 20000) i; DELETE FROM t WHERE i % 7 = 0")
+		want := pg.query(all)
+		atLeast(t, 17000, strings.Count(want, "\n"), "rows")
+		receiver.stop(syscall.SIGKILL)
+		pg.run("pg_ctl", "stop", "-D", "primary", "-m", "immediate")
+
+		c.upgrade("")
+		// The server runs the command to fetch WAL, so its user must be able to reach a copy.
+		command := filepath.Join(pg.dir, "btrlog")
+		c.run("cp", head.btrlog+" "+command)
+		check(t, os.Chmod(command, 0o755))
+		pg.run(command, "pg", "restore", "restored", "--pg-bin", pg.bin)
+		c.await("the end of recovery", func() bool { return pg.query("SELECT pg_is_in_recovery()") == "f\n" })
+		if got := pg.query(all); got != want {
+			t.Errorf("the restored table differs: it has %d bytes, want %d", len(got), len(want))
+		}
+	})
+}
+
+// postgres runs programs as the servers' user, in a directory of theirs.
+type postgres struct {
+	s        *shell
+	bin, dir string
+	user     *syscall.Credential
+}
+
+func newPostgres(s *shell) *postgres {
+	pg := &postgres{s: s, bin: os.Getenv("BTRLOG_PG_BIN"), dir: s.path("pg")}
+	if pg.bin == "" {
+		found, _ := filepath.Glob("/usr/lib/postgresql/??/bin/initdb")
+		if path, err := exec.LookPath("initdb"); err == nil {
+			found = []string{path}
+		}
+		if len(found) == 0 {
+			s.t.Fatal("no PostgreSQL server is installed; run .ci/compat, or set PG_BIN to the directory of initdb")
+		}
+		initdb, err := filepath.EvalSymlinks(slices.Max(found))
+		check(s.t, err)
+		pg.bin = filepath.Dir(initdb)
+	}
+	check(s.t, os.Mkdir(pg.dir, 0o755))
+	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root
+		const nobody = 65534
+		pg.user = &syscall.Credential{Uid: nobody, Gid: nobody}
+		check(s.t, os.Chmod(s.dir, 0o755))
+		check(s.t, os.Chown(pg.dir, nobody, nobody))
+	}
+	s.t.Cleanup(func() {
+		for _, server := range []string{"primary", "restored"} {
+			_, _ = pg.try("pg_ctl", "stop", "-D", server, "-m", "immediate") // it may not be running
+		}
+	})
+	return pg
+}
+
+func (pg *postgres) try(program string, args ...string) ([]byte, error) {
+	if !filepath.IsAbs(program) {
+		program = filepath.Join(pg.bin, program)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	cmd := pg.s.command(ctx, program, args...)
+	cmd.Dir, cmd.SysProcAttr = pg.dir, &syscall.SysProcAttr{Credential: pg.user}
+	cmd.Env = append(slices.Clone(cmd.Env), "HOME="+pg.dir)
+	return cmd.CombinedOutput()
+}
+
+func (pg *postgres) run(program string, args ...string) string {
+	pg.s.t.Helper()
+	out, err := pg.try(program, args...)
+	if err != nil {
+		pg.s.t.Fatalf("%s %v: %v\n%s", program, args, err, out)
+	}
+	return string(out)
+}
+
+func (pg *postgres) query(sql string) string {
+	pg.s.t.Helper()
+	return pg.run("psql", "-XAt", "-h", pg.dir, "-U", "postgres", "-c", sql)
+}

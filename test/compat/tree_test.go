@@ -1,0 +1,170 @@
+package compat
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// tree is the source of a release or of this checkout, and the command that was built from it.
+type tree struct {
+	name   string // the short commit, as in exceptions.txt
+	src    string
+	btrlog string
+}
+
+var (
+	head     *tree
+	releases []*tree // oldest first
+)
+
+func TestMain(m *testing.M) {
+	if err := buildTrees(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	m.Run()
+}
+
+func buildTrees() error {
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		return err
+	}
+	head = &tree{name: "this checkout", src: root, btrlog: filepath.Join(root, ".cache/releases/btrlog-head")}
+	if err := head.build("cmd/btrlog", ".", head.btrlog); err != nil {
+		return err
+	}
+	list, err := os.ReadFile(filepath.Join(root, ".ci/releases"))
+	if err != nil {
+		return err
+	}
+	for line := range strings.Lines(string(list)) {
+		words := strings.Fields(line)
+		if len(words) == 0 || strings.HasPrefix(line, "#") {
+			continue
+		}
+		commit := words[len(words)-1]
+		cmd := exec.Command(filepath.Join(root, ".ci/build-release"), commit)
+		cmd.Stderr = os.Stderr
+		out, err := cmd.Output()
+		if err != nil {
+			return fmt.Errorf("build release %s: %w", commit, err)
+		}
+		dir := string(bytes.TrimSpace(out))
+		releases = append(releases, &tree{name: commit[:7], src: filepath.Join(dir, "src"),
+			btrlog: filepath.Join(dir, "btrlog")})
+	}
+	if len(releases) == 0 {
+		return fmt.Errorf(".ci/releases lists no release")
+	}
+	return nil
+}
+
+// build compiles a package or a file with the dependencies of one of the tree's modules.
+func (tr *tree) build(module, target, out string) error {
+	cmd := exec.Command("go", "build", "-buildvcs=false", "-tags", "nos3,nogcs,noazure", "-o", out, target)
+	cmd.Dir, cmd.Env = filepath.Join(tr.src, module), append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off")
+	// A release lies inside this checkout, and must use no workspace but its own.
+	if tr.has(filepath.Join(module, "go.work")) {
+		cmd.Env = append(cmd.Env, "GOWORK="+filepath.Join(cmd.Dir, "go.work"))
+	}
+	if said, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s against %s: %w\n%s", target, tr.name, err, said)
+	}
+	return nil
+}
+
+// program builds testdata/NAME against one of the tree's modules.
+func (tr *tree) program(t *testing.T, module, name string) string {
+	t.Helper()
+	out := filepath.Join(t.TempDir(), name)
+	check(t, tr.build(module, filepath.Join(head.src, "test/compat/testdata", name, "main.go"), out))
+	return out
+}
+
+// has reports whether the tree has a file or directory.
+func (tr *tree) has(path string) bool {
+	_, err := os.Stat(filepath.Join(tr.src, path))
+	return err == nil
+}
+
+// unpromised lists the directories that are tools of the project. Their code may change freely.
+var unpromised = []string{"bench", "demo", "torture", "powercut", "integrations/raft/bench", "test"}
+
+// files returns the paths of the promised files whose names end with suffix, relative to the tree.
+func (tr *tree) files(t *testing.T, suffix string) (paths []string) {
+	t.Helper()
+	check(t, fs.WalkDir(os.DirFS(tr.src), ".", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil || path == ".":
+			return err
+		case d.IsDir() && (d.Name()[0] == '.' || d.Name() == "testdata" || slices.Contains(unpromised, path)):
+			return fs.SkipDir
+		case !d.IsDir() && strings.HasSuffix(path, suffix) && !strings.HasSuffix(path, "_test.go"):
+			paths = append(paths, path)
+		}
+		return nil
+	}))
+	return paths
+}
+
+// eachRelease runs f for every release, in parallel.
+func eachRelease(t *testing.T, f func(t *testing.T, old *tree)) { eachReleaseWith(t, ".", f) }
+
+// eachReleaseWith runs f for every release that has a page or a module, which stands for a feature.
+// Once a release has it, all later ones are tested, wherever they keep it.
+func eachReleaseWith(t *testing.T, path string, f func(t *testing.T, old *tree)) {
+	t.Parallel()
+	first := slices.IndexFunc(releases, func(tr *tree) bool { return tr.has(path) })
+	if first < 0 {
+		t.Fatalf("no release has %s", path)
+	}
+	for _, old := range releases[first:] {
+		t.Run(old.name, func(t *testing.T) {
+			t.Parallel()
+			f(t, old)
+		})
+	}
+}
+
+// once makes f examine each tree only once, because all releases are compared with the same
+// checkout.
+func once[T any](f func(*testing.T, *tree) T) func(*testing.T, *tree) T {
+	type result struct {
+		sync.Mutex
+		value *T
+	}
+	var results sync.Map
+	return func(t *testing.T, tr *tree) T {
+		entry, _ := results.LoadOrStore(tr, new(result))
+		r := entry.(*result)
+		r.Lock()
+		defer r.Unlock()
+		if r.value == nil {
+			r.value = new(f(t, tr))
+		}
+		return *r.value
+	}
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readFile(t *testing.T, path ...string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(path...))
+	check(t, err)
+	return string(text)
+}
