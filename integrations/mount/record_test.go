@@ -9,7 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"reflect"
-	"runtime"
+	"runtime/metrics"
 	"strings"
 	"syscall"
 	"testing"
@@ -187,6 +187,13 @@ func TestRewrittenPageCostsItsNewBytes(t *testing.T) {
 	}
 }
 
+// allocated returns the bytes allocated so far. Unlike runtime.ReadMemStats, it stops no goroutine.
+func allocated() uint64 {
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}
+
 // FuzzReplay replays two arbitrary records, at the start of a log or after the sample. If they are
 // accepted, a snapshot of the result must load again. The memory is bounded by the cache and the
 // size of the records. A file under .history is rebuilt from the same records.
@@ -198,11 +205,9 @@ func FuzzReplay(f *testing.F) {
 	base := emptyTree(f)
 	old := emptyTree(f).Cache.file
 	f.Fuzz(func(t *testing.T, atStart bool, first, second []byte) {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := allocated()
 		defer func() {
-			runtime.ReadMemStats(&after)
-			if used := after.TotalAlloc - before.TotalAlloc; used > uint64(8<<20+1000*(len(first)+len(second))) {
+			if used := allocated() - before; used > uint64(8<<20+1000*(len(first)+len(second))) {
 				t.Errorf("the records took %d bytes of memory", used)
 			}
 		}()

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"reflect"
-	"runtime"
+	"runtime/metrics"
 	"slices"
 	"testing"
 	"time"
@@ -56,14 +56,19 @@ func TestGoldenCatalog(t *testing.T) {
 	}
 }
 
+// allocated returns the bytes allocated so far. Unlike runtime.ReadMemStats, it stops no goroutine.
+func allocated() uint64 {
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}
+
 // boundAllocation returns a function that fails the test if far more memory was allocated meanwhile
 // than an input of the given size explains.
 func boundAllocation(t *testing.T, inputBytes int) (check func()) {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := allocated()
 	return func() {
-		runtime.ReadMemStats(&after)
-		if used := after.TotalAlloc - before.TotalAlloc; used > uint64(4*maxMessageBytes+2000*inputBytes) {
+		if used := allocated() - before; used > uint64(4*maxMessageBytes+2000*inputBytes) {
 			t.Errorf("%d bytes of input took %d bytes of memory", inputBytes, used)
 		}
 	}
