@@ -180,7 +180,7 @@ func (h *header) decodeDesc(b []byte, key string) error {
 
 func (s *Store) damaged(op, key, path string, err error) error {
 	return s.err(op, key, objstore.ErrDamaged,
-		fmt.Errorf("file %s: %w (save the file elsewhere, and restore it from a copy)", path, err))
+		fmt.Errorf("file %s: %w (keep it elsewhere, and restore the file from a copy)", path, err))
 }
 
 // unread returns the error for a failed read. Only a file that ends early is damaged. After an I/O
