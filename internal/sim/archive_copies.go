@@ -158,6 +158,18 @@ func (w *world) storedElsewhere(log protocol.LogID, first, last protocol.LSN, bu
 	return first > last || provenThrough(first-1, have, nil) >= last
 }
 
+// listedElsewhere reports whether a range is covered by copies that are too old for any listing to
+// omit them.
+func (w *world) listedElsewhere(log protocol.LogID, first, last protocol.LSN) bool {
+	var have []protocol.ArchivedObject
+	for _, c := range w.copies.of[log] {
+		if !c.gone && w.now-c.at > w.params.listLag {
+			have = append(have, protocol.ArchivedObject{First: c.first, Last: c.last, CLSN: c.last})
+		}
+	}
+	return provenThrough(first-1, have, nil) >= last
+}
+
 // packRemoved checks the deletion of a pack (A4). Each of its intact records that is still needed
 // must have an intact copy elsewhere.
 func (w *world) packRemoved(key string) {

@@ -345,6 +345,9 @@ func (n *node) reclaim() {
 	n.reclaimDue = false
 	dropped, err := n.core.Store().Reclaim()
 	n.world.counters.Reclaimed += dropped
+	if dropped > 0 {
+		n.world.reach(afterUnlink)
+	}
 	if err != nil && !errors.Is(err, lst.ErrNoSpace) {
 		n.died(err)
 	}

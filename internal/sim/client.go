@@ -415,6 +415,7 @@ func (c *client) drive(
 			continue
 		}
 		if in := op.PendingInstall(); in != nil {
+			w.reach(afterPromise)
 			lost := in.Lost
 			if w.mutant.ForgetLoss {
 				lost = nil

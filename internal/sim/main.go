@@ -158,8 +158,12 @@ func mainMutants(from uint64, seeds int, only string, asJSON bool, stdout io.Wri
 			fmt.Fprintf(stdout, "%-28s killed by %s, by the explorer, in %d steps, "+
 				"after %d states (survived %d seeds): %s\n", v.Name, v.By, v.Steps, v.Events, v.Seeds, v.How)
 		} else if v.Killed {
-			fmt.Fprintf(stdout, "%-28s killed by %s, seed %d, after %d seeds, %d events: %s\n",
-				v.Name, v.By, v.Seed, v.Seeds, v.Events, v.How)
+			where := ""
+			if v.Focus != "" {
+				where = " of the world " + v.Focus
+			}
+			fmt.Fprintf(stdout, "%-28s killed by %s, seed %d, after %d seeds%s, %d events: %s\n",
+				v.Name, v.By, v.Seed, v.Seeds, where, v.Events, v.How)
 		} else {
 			fmt.Fprintf(stdout, "%-28s NOT KILLED in %d seeds (%s)\n", v.Name, v.Seeds, v.Breaks)
 		}

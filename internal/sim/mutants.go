@@ -20,6 +20,8 @@ type Mutant struct {
 	// World is set if random simulation rarely exposes the mutant. In that case the explorer
 	// searches for a violation in the world that these options describe.
 	World *explore.Options
+	// focus, if not nil, replaces the general worlds of the seeds.
+	focus *focus
 	// ReplyBeforeCommit sends a batch's replies too early, while the batch is still being written
 	// (P14).
 	ReplyBeforeCommit bool
@@ -79,10 +81,15 @@ func mutants() []Mutant {
 		m.World = &o
 		return m
 	}
+	in := func(f *focus, m Mutant) Mutant {
+		m.focus = f
+		return m
+	}
 	late := Mutant{
 		Name:      "stamp-late",
 		Breaks:    "A3, H11: an object is stamped with a later watermark than its records",
 		StampLate: true,
+		focus:     voidedUploads,
 	}
 	late.Rules.FlushUncommitted = true
 	return []Mutant{
@@ -105,8 +112,9 @@ func mutants() []Mutant {
 			})),
 		r("missing-tail-is-absent", "P3, H16: a damaged node reports all LSNs after its last record as absent",
 			func(r *protocol.Rules) { r.DoubtIsAbsent = true }),
-		r("doubt-ends-at-once", "P3, H17: any activation ends the doubt that a loss has left",
-			func(r *protocol.Rules) { r.DoubtEndsAtOnce = true }),
+		in(lostFiles, r("doubt-ends-at-once",
+			"P3, H17: any activation ends the doubt that a loss has left",
+			func(r *protocol.Rules) { r.DoubtEndsAtOnce = true })),
 		{Name: "refuse-damage", Breaks: "P3: a node with a damaged disk does not start", RefuseDamage: true},
 		r("trust-foreign-archive",
 			"P3, H4: archived-through counts above an object's own cLSN", func(r *protocol.Rules) {
@@ -137,13 +145,14 @@ func mutants() []Mutant {
 		r("lose-unasked", "P5: records are given up without asking all nodes and the archive", func(r *protocol.Rules) {
 			r.LoseUnasked = true
 		}),
-		r("lose-unlisted", "P5: records are given up after one listing, although listings may lag",
-			func(r *protocol.Rules) { r.LoseUnlisted = true }),
+		in(unlistedDisasters, r("lose-unlisted",
+			"P5: records are given up after one listing, although listings may lag",
+			func(r *protocol.Rules) { r.LoseUnlisted = true })),
 		{Name: "believe-lists", Breaks: "P3: archived records count as lost if they are not listed yet",
 			BelieveLists: true},
-		r("no-loss-skip", "P5: LSNs may be assigned again after an accepted loss", func(r *protocol.Rules) {
-			r.NoLossSkip = true
-		}),
+		in(zombieDisasters, r("no-loss-skip",
+			"P5: LSNs may be assigned again after an accepted loss",
+			func(r *protocol.Rules) { r.NoLossSkip = true })),
 		{Name: "forget-loss", Breaks: "P5: an accepted loss is not recorded", ForgetLoss: true},
 		r("no-repair", "P6: the tail is not written again", func(r *protocol.Rules) { r.NoRepair = true }),
 		r("repair-keeps-label", "P6: the tail is rewritten under its old labels", func(r *protocol.Rules) {
@@ -151,21 +160,21 @@ func mutants() []Mutant {
 		}),
 		r("no-copy-to-newcomers", "P6, H3: committed records are not copied to a new ensemble",
 			func(r *protocol.Rules) { r.NoCopyToNewcomers = true }),
-		r("free-by-any-quorum",
+		in(lossyMoves, r("free-by-any-quorum",
 			"P6: a copy is freed once any Qw nodes have it, even if they lack earlier records",
-			func(r *protocol.Rules) {
-				r.FreeByAnyQuorum = true
-			}),
+			func(r *protocol.Rules) { r.FreeByAnyQuorum = true })),
 		r("activate-before-record", "P7, H1: Activate goes out before the CAS", func(r *protocol.Rules) {
 			r.ActivateBeforeRecord = true
 		}),
 		{Name: "install-unchecked", Breaks: "P7: Activate goes out although the CAS failed", InstallUnchecked: true},
 		r("shorten-unarchived", "P7: an open drops entries of the history whose copies may still be needed",
 			func(r *protocol.Rules) { r.ShortenUnarchived = true }),
-		r("keep-below-floor", "P7, H8: a node keeps copies below the floor of a shortened history",
-			func(r *protocol.Rules) { r.KeepBelowFloor = true }),
-		r("judge-below-floor", "P8: a reader serves copies below the floor of a shortened history",
-			func(r *protocol.Rules) { r.JudgeBelowFloor = true }),
+		in(missedEpochs, r("keep-below-floor",
+			"P7, H8: a node keeps copies below the floor of a shortened history",
+			func(r *protocol.Rules) { r.KeepBelowFloor = true })),
+		in(missedEpochs, r("judge-below-floor",
+			"P8: a reader serves copies below the floor of a shortened history",
+			func(r *protocol.Rules) { r.JudgeBelowFloor = true })),
 		r("void-from-start-only", "P7, H8: activation voids only from the new start", func(r *protocol.Rules) {
 			r.VoidFromStartOnly = true
 		}),
@@ -199,11 +208,11 @@ func mutants() []Mutant {
 			Name:              "reply-before-commit",
 			Breaks:            "P14: a reply is sent while its write is in flight",
 			ReplyBeforeCommit: true,
+			focus:             cutsAfterAcks,
 		},
 		{Name: "sync-left-out", Breaks: "P14: nothing is ever forced", SyncLeftOut: true},
-		r("promise-not-durable", "P14: a promise is sent but not written to disk", func(r *protocol.Rules) {
-			r.PromiseNotDurable = true
-		}),
+		in(cutsAfterPromises, r("promise-not-durable", "P14: a promise is sent but not written to disk",
+			func(r *protocol.Rules) { r.PromiseNotDurable = true })),
 		r("archived-not-durable", "P14, H5: archived-through is not written", func(r *protocol.Rules) {
 			r.ArchivedNotDurable = true
 		}),
@@ -227,8 +236,9 @@ func mutants() []Mutant {
 			func(r *protocol.Rules) { r.LeaveSilently = true }),
 		late,
 		{Name: "archive-out-of-turn", Breaks: "A2: every node archives a complete segment at once",
-			Archiver: archiver.Rules{NoRanks: true}},
-		{Name: "delete-unchecked", Breaks: "A5: a log is deleted with an outdated token", DeleteUnchecked: true},
+			Archiver: archiver.Rules{NoRanks: true}, focus: calmWorld},
+		{Name: "delete-unchecked", Breaks: "A5: a log is deleted with an outdated token", DeleteUnchecked: true,
+			focus: contestedDeletions},
 		{
 			Name:    "delete-first",
 			Breaks:  "A4: retention deletes objects before it records the trim point",
@@ -238,6 +248,7 @@ func mutants() []Mutant {
 			Name:    "collect-once",
 			Breaks:  "A4: an object that a delayed PUT recreates is never deleted again",
 			Collect: collect.Rules{NeverAgain: true},
+			focus:   lateUploads,
 		},
 		{Name: "found-again",
 			Breaks:   "ID1: a directory that belongs to a cluster founds another one in an emptied bucket",
@@ -245,17 +256,18 @@ func mutants() []Mutant {
 		{Name: "start-beside-twin", Breaks: "ID3: a clone of a data directory starts while the original runs",
 			Identity: identity.Rules{BesideTwin: true}},
 		{Name: "trust-sources", Breaks: "A4, AD2: a pack is deleted without reading the pack that it was merged into",
-			Archive: archive.Rules{TrustSources: true}},
+			Archive: archive.Rules{TrustSources: true}, focus: rottenPacks},
 		{Name: "trust-listings", Breaks: "A4, AD2: a pack is deleted without reading the other copies of its records",
-			Archive: archive.Rules{TrustListings: true}},
+			Archive: archive.Rules{TrustListings: true}, focus: rottenPacks},
 		{Name: "trust-unlisted", Breaks: "A4, AD2: an object is deleted in favour of one that may not be listed yet",
-			Archive: archive.Rules{TrustUnlisted: true}},
+			Archive: archive.Rules{TrustUnlisted: true}, focus: unlistedCovers},
 		{Name: "retention-by-wall-clock", Breaks: "A5: retention by age believes the store's clock",
 			Collect: collect.Rules{TrustWallClocks: true}},
 		{
 			Name:             "unlink-before-sync",
 			Breaks:           "T6: a file is deleted before the index snapshot that replaces it is durable",
 			UnlinkBeforeSync: true,
+			focus:            cutsAfterUnlinks,
 		},
 	}
 }
@@ -280,6 +292,8 @@ type Verdict struct {
 	By     string `json:"by"`    // the violated rule
 	How    string `json:"how"`
 	Events int    `json:"events"` // length of the run that killed it
+	// Focus names the focused world that the seeds ran in. It is empty for the general worlds.
+	Focus string `json:"focus,omitempty"`
 	// Explorer is set if the explorer produced the verdict. Steps and Trace then describe the path
 	// that the explorer took.
 	Explorer bool     `json:"explorer"`
@@ -289,48 +303,43 @@ type Verdict struct {
 }
 
 // knownKillers has a seed that killed the mutant when the table was last updated. hunt tries that
-// seed first. An outdated entry only costs time; "sim mutants" prints the current seeds.
+// seed first. An outdated entry only costs time; "sim mutants" prints the current seeds. A mutant
+// that needs more than a few dozen seeds belongs in a focus, not here.
 var knownKillers = map[string]uint64{
 	"missing-tail-is-absent":  8,
-	"doubt-ends-at-once":      8,
 	"blank-nodes-vote":        9,
 	"answer-for-another":      9,
 	"refusal-is-gone":         8,
 	"keep-address":            8,
 	"lose-unasked":            21,
 	"believe-lists":           18,
-	"no-loss-skip":            62,
 	"forget-loss":             21,
-	"no-copy-to-newcomers":    33,
-	"free-by-any-quorum":      50,
+	"no-copy-to-newcomers":    10,
+	"commit-below-quorum":     8,
+	"promise-by-number":       4,
 	"install-unchecked":       15,
 	"label-is-owner":          15,
 	"commit-out-of-order":     33,
 	"ack-neighbour":           9,
 	"archived-not-durable":    8,
-	"archive-out-of-turn":     42,
-	"delete-unchecked":        232,
 	"after-maintenance":       3,
 	"maintenance-appends":     2,
 	"maintenance-fences":      2,
 	"leave-despite-promise":   20,
 	"delete-first":            5,
-	"trust-sources":           36,
-	"trust-listings":          173,
 	"retention-by-wall-clock": 6,
-	"unlink-before-sync":      355,
 }
 
 // seedsBeforeExplorer is how many seeds are tried on a mutant that has a World before the explorer
 // takes over.
-const seedsBeforeExplorer = 20
+const seedsBeforeExplorer = 5
 
 // hunt runs a mutant on successive seeds until one kills it. If the mutant survives and has a
 // World, hunt runs the explorer.
 func hunt(m Mutant, from uint64, n int) Verdict {
 	v := Verdict{Name: m.Name, Breaks: m.Breaks}
-	if m.World != nil {
-		n = min(n, seedsBeforeExplorer)
+	if m.focus != nil {
+		v.Focus = m.focus.name
 	}
 	survives := func(_ int, o outcome) bool {
 		v.Seeds++
@@ -342,6 +351,9 @@ func hunt(m Mutant, from uint64, n int) Verdict {
 	}
 	seed, known := knownKillers[m.Name]
 	if !known || seed < from || seed >= from+uint64(n) || survives(0, runSeed(seed, m, false)) {
+		if m.World != nil {
+			n = min(n, seedsBeforeExplorer)
+		}
 		inOrder(0, n, func(i int) outcome { return runSeed(from+uint64(i), m, false) }, survives)
 	}
 	if !v.Killed && m.World != nil {

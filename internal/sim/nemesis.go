@@ -19,6 +19,9 @@ func (w *world) nemesis() {
 	for _, f := range w.params.faults {
 		total += f.weight
 	}
+	if total == 0 {
+		return
+	}
 	w.spawn("nemesis", func(p *proc) {
 		for {
 			p.sleep(between(w.faultRand, w.params.faultEvery/4, 2*w.params.faultEvery))
@@ -110,6 +113,12 @@ func (w *world) fault(name string) {
 		}
 	case "powerAll":
 		w.powerCutOfAll()
+	case "powerAfterAck":
+		w.cutAt = afterAck
+	case "powerAfterPromise":
+		w.cutAt = afterPromise
+	case "powerAfterUnlink":
+		w.cutAt = afterUnlink
 	case "wipe":
 		if w.mayLose(n) {
 			w.wipe(n)

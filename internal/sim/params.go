@@ -90,6 +90,10 @@ type params struct {
 	// zones is the number of zones that have nodes; see forward.go. 0 means that there are no
 	// zones.
 	zones int
+
+	// Only a focus sets these (focus.go).
+	steady       bool // writers neither pause for long nor reopen their logs unasked
+	listedCovers bool // check that every listing shows the records of a deleted object elsewhere
 }
 
 type weighted struct {

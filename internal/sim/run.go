@@ -73,6 +73,9 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 			w.deleter(l)
 		}
 	}
+	if m.focus != nil && m.focus.plot != nil {
+		w.stage(m.focus.plot)
+	}
 	w.nemesis()
 	w.strays()
 	w.twins()

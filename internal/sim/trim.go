@@ -315,6 +315,8 @@ func (w *world) removed(key string) {
 	case !w.storedElsewhere(k.Log, max(k.First, rec.Record.TrimBefore), k.Last, key):
 		w.fail("A4", "object %s is deleted, its log is trimmed before LSN %d, and nothing else has the rest",
 			key, rec.Record.TrimBefore)
+	case w.params.listedCovers && !w.healed && !w.listedElsewhere(k.Log, max(k.First, rec.Record.TrimBefore), k.Last):
+		w.fail("A4", "object %s is deleted, and listings may not show another copy of its records yet", key)
 	}
 }
 

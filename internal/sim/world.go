@@ -48,6 +48,7 @@ type world struct {
 	openers   map[*client]protocol.Ensemble // recorded and target members of each open in progress
 	wipeAt    protocol.Stage                // the next open to reach this stage loses a disk; StageFence: none
 	killAt    protocol.Stage                // the next opener to reach this stage dies; StageFence: none
+	cutAt     moment                        // the power of all nodes fails at the next such moment
 
 	uploads          uploads
 	deletedObjects   map[string]bool // objects that were deleted
@@ -73,6 +74,9 @@ type simLog struct {
 
 func newWorld(seed uint64, m Mutant, verbose bool) *world {
 	p := draw(seed)
+	if m.focus != nil {
+		p = m.focus.draw(seed)
+	}
 	w := &world{
 		scheduler:      newScheduler(),
 		params:         p,

@@ -94,12 +94,12 @@ func (a *writerActor) write(until protocol.Time) {
 		case r < 91:
 			a.pump(w.now)
 			a.writer.Seal()
-		case r < 93 && !w.params.calm:
+		case r < 93 && !w.params.calm && !w.params.steady:
 			// If another writer opens the log during this long pause, this one wakes up as a
 			// zombie: it has lost the log but does not know it.
 			w.counters.add(&w.counters.Zombies)
 			a.rest(between(a.rng, 100*millisecond, 3*second))
-		case r < 95 && !w.params.calm:
+		case r < 95 && !w.params.calm && !w.params.steady:
 			a.reopen()
 		}
 		a.pump(w.now + protocol.Time(a.rng.ExpFloat64()*float64(w.params.think)))
@@ -226,6 +226,7 @@ func (a *writerActor) acknowledge() {
 		if data, ok := a.sent[a.reported]; ok {
 			a.world.check.acked(a.log.id, a.writer.Epoch(), a.reported, data, a.name)
 			delete(a.sent, a.reported)
+			a.world.reach(afterAck)
 		}
 	}
 }

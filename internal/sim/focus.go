@@ -1,0 +1,113 @@
+package sim
+
+import "github.com/btrlog/btrlog/internal/protocol"
+
+// A focus is a small world in which one rule matters often. Mutants that the general workload
+// rarely exposes are hunted in one. A focus knows nothing of its mutant: it
+// chooses faults within the failure model, so the correct system passes every seed of it.
+type focus struct {
+	name string
+	// adjust changes the parameters of a plain world.
+	adjust func(*params)
+	// plot, if not nil, stages an order of events on the first log (plots.go).
+	plot func(*writerActor)
+}
+
+// draw returns the parameters of a seed in this focus. They start from a plain world: one log on
+// three nodes, one busy writer, and no faults. They do not depend on the draws of the general worlds.
+func (f *focus) draw(seed uint64) *params {
+	r := derive(seed, "focus")
+	p := &params{
+		seed: seed, nodes: 3, n: 3, qw: 2, logs: 1, writers: 1, readers: 1, chaos: 5 * second, steady: true,
+		netDelay: between(r, 50*1000, 200*1000), netJitter: between(r, 10*1000, 200*1000),
+		diskWrite: between(r, 200*1000, millisecond), direct: r.IntN(2) == 0,
+		lstSegment: 128 << 10, snapshotRecords: 200, storeDelay: between(r, millisecond, 3*millisecond),
+		window: 16, segment: protocol.MinSegmentBytes, maxRecord: 400, blockBytes: 8000, flights: 4,
+		flushAge: 100 * millisecond, segmentAge: 200 * millisecond, flushEvery: flushEvery,
+		think: 20 * millisecond, life: 2 * second, faultEvery: 500 * millisecond,
+		packEvery: 100 * millisecond, collectEvery: 100 * millisecond, releaseIdle: 400 * millisecond,
+		entries: protocol.DefaultHistoryLimit,
+	}
+	f.adjust(p)
+	return p
+}
+
+var (
+	cutsAfterAcks = &focus{name: "cuts-after-acks", adjust: func(p *params) {
+		p.diskWrite, p.life, p.faultEvery = 10*millisecond, 500*millisecond, 200*millisecond
+		p.faults = []weighted{{"powerAfterAck", 1}}
+	}}
+	cutsAfterPromises = &focus{name: "cuts-after-promises", adjust: func(p *params) {
+		p.writers, p.storeDelay, p.chaos = 2, 20*millisecond, 3*second
+		p.faults, p.faultEvery = []weighted{{"powerAfterPromise", 1}}, 100*millisecond
+	}}
+	cutsAfterUnlinks = &focus{name: "cuts-after-unlinks", adjust: func(p *params) {
+		p.maxRecord, p.think, p.readers = 16000, 10*millisecond, 0
+		p.faults, p.faultEvery = []weighted{{"powerAfterUnlink", 1}}, 100*millisecond
+	}}
+	unlistedDisasters = &focus{name: "unlisted-disasters", adjust: func(p *params) {
+		p.storeStale, p.listLag, p.disasters = 1, 3*second, 2
+		p.faults, p.faultEvery = []weighted{{"disaster", 1}}, 1500*millisecond
+	}}
+	zombieDisasters = &focus{name: "zombie-disasters", adjust: func(p *params) {
+		p.nodes, p.disasters, p.steady = 5, 3, false
+		p.faults = []weighted{{"disaster", 1}}
+	}}
+	lostFiles = &focus{name: "lost-files", adjust: func(p *params) {
+		p.writers, p.life, p.flushEvery, p.chaos = 2, 500*millisecond, forever, 8*second
+		p.faults = []weighted{{"loseFile", 2}, {"isolate", 1}, {"cutOff", 1}}
+		p.faultEvery = 200 * millisecond
+	}}
+	lossyMoves = &focus{name: "lossy-moves", adjust: func(p *params) {
+		p.nodes, p.moveLoss, p.chaos, p.blockBytes = 5, 0.1, second, 1200
+		p.flushAge, p.segmentAge = 0, 0 // so that the nodes, not the archive, have the records to move
+	}}
+	calmWorld      = &focus{name: "calm", adjust: (*params).calmDown}
+	unlistedCovers = &focus{name: "unlisted-covers", adjust: func(p *params) {
+		p.storeStale, p.listLag, p.listedCovers = 0.5, second, true
+		p.netLoss, p.segmentAge, p.storeDelay = 0.1, second, 20*millisecond
+		p.steady, p.chaos, p.operators = false, 15*second, 1
+		p.faults = []weighted{{"isolate", 1}, {"noStore", 1}}
+	}}
+	contestedDeletions = &focus{name: "contested-deletions", adjust: func(p *params) {
+		p.deletes, p.logs, p.readers, p.chaos = true, 3, 0, 2*second
+	}}
+	rottenPacks = &focus{name: "rotten-packs", adjust: func(p *params) {
+		p.logs, p.readers, p.think = 4, 0, 100*millisecond
+		p.packs, p.rot, p.operators = 1, 0.4, 1
+	}}
+	missedEpochs = &focus{name: "missed-epochs", plot: (*writerActor).missEpochs, adjust: func(p *params) {
+		p.writers, p.entries = 0, 1
+	}}
+	voidedUploads = &focus{name: "voided-uploads", plot: (*writerActor).voidUploads, adjust: func(p *params) {
+		p.writers, p.chaos = 0, 10*second
+	}}
+	lateUploads = &focus{name: "late-uploads", plot: (*writerActor).uploadLate, adjust: func(p *params) {
+		p.writers, p.readers = 0, 0
+	}}
+)
+
+// moment is a point in the protocol at which the nemesis can have the power fail.
+type moment uint8
+
+const (
+	never        moment = iota
+	afterAck            // a writer has just been told of a commit
+	afterPromise        // an opener has its promises, and has not activated its epoch
+	afterUnlink         // a node has just deleted a segment file
+)
+
+// reach cuts the power of all nodes if the nemesis waits for this moment. They restart at once, so
+// that clients carry on as if nothing had happened.
+func (w *world) reach(m moment) {
+	if w.cutAt != m || w.healed {
+		return
+	}
+	w.cutAt = never
+	w.after(0, func() {
+		w.powerCutOfAll()
+		for _, n := range w.nodes {
+			n.restartIn(millisecond)
+		}
+	})
+}
