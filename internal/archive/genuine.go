@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -27,6 +28,16 @@ type check func(context.Context, listed) (bool, error)
 // endsAsNamed reads the trailer of an object, and reports whether the trailer matches the object's
 // size and the hash in its key.
 func (a *Archive) endsAsNamed(ctx context.Context, o listed) (bool, error) {
+	ok, err := a.judgeTrailer(ctx, o)
+	if errors.Is(err, ErrTooNew) {
+		return false, nil
+	}
+	return ok, err
+}
+
+// judgeTrailer is like endsAsNamed, but returns ErrTooNew if a trailer of a newer format does not
+// show the hash. That format may keep the hash elsewhere.
+func (a *Archive) judgeTrailer(ctx context.Context, o listed) (bool, error) {
 	end, err := a.getRange(ctx, a.KeyString(o.key), o.size, o.size-tailBytes, tailBytes, nil)
 	if err == nil {
 		_, err = tailSize(end, o.size)
@@ -36,8 +47,12 @@ func (a *Archive) endsAsNamed(ctx context.Context, o listed) (bool, error) {
 		return false, nil
 	case err != nil && !errors.Is(err, ErrTooNew):
 		return false, err
+	case [HashBytes]byte(end) == o.key.Hash:
+		return true, nil
+	case err != nil:
+		return false, fmt.Errorf("archive: %q: %w", a.KeyString(o.key), err)
 	}
-	return [HashBytes]byte(end) == o.key.Hash, nil
+	return false, nil
 }
 
 // matches returns a check for a node that has the records of a plan. If an object covers exactly
@@ -91,6 +106,9 @@ const checkedEnds = 4
 // Skipping the middle is safe: if a misnamed object lies between genuine ones, its name can refer
 // only to committed records. If a node is still waiting for those records to be archived, the
 // misnamed object is among the first few in that node's listing, so the node checks it.
+//
+// An object or pack of a newer format may hold records that the result lacks. ListGenuine then
+// returns the other objects along with ErrTooNew: they are archived, but nothing is proved absent.
 func (a *Archive) ListGenuine(
 	ctx context.Context, log protocol.LogID, after protocol.LSN,
 ) ([]protocol.ArchivedObject, error) {
@@ -98,21 +116,36 @@ func (a *Archive) ListGenuine(
 	if err != nil {
 		return nil, err
 	}
+	var tooNew error
+	genuine := func(ctx context.Context, o listed) (bool, error) {
+		ok, err := a.judgeTrailer(ctx, o)
+		if errors.Is(err, ErrTooNew) {
+			tooNew, err = err, nil
+		}
+		return ok, err
+	}
 	sure := false
 	if len(all) > 2*checkedEnds {
 		slices.SortStableFunc(all, func(x, y listed) int { return cmp.Compare(x.key.First, y.key.First) })
 		ends := slices.Clone(all[:checkedEnds])
 		slices.SortStableFunc(all, func(x, y listed) int { return cmp.Compare(x.key.Last, y.key.Last) })
-		ends, err = passing(ctx, append(ends, all[len(all)-checkedEnds:]...), a.endsAsNamed)
+		ends, err = passing(ctx, append(ends, all[len(all)-checkedEnds:]...), genuine)
 		sure = len(ends) == 2*checkedEnds
 	}
 	if err == nil && !sure {
-		all, err = passing(ctx, all, a.endsAsNamed)
+		all, err = passing(ctx, all, genuine)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return a.describeAll(ctx, log, after, all)
+	found, broken, err := a.describeAll(ctx, log, after, all)
+	switch {
+	case err != nil:
+		return nil, err
+	case errors.Is(broken, ErrTooNew):
+		return found, broken
+	}
+	return found, tooNew
 }
 
 // listSegments lists a log's segment objects that end above the given LSN.

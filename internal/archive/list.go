@@ -18,15 +18,15 @@ func (a *Archive) ListObjects(
 	if err != nil {
 		return nil, err
 	}
-	return a.describeAll(ctx, log, after, all)
+	found, _, err := a.describeAll(ctx, log, after, all)
+	return found, err
 }
 
 // describeAll returns the given segment objects and the log's pack members above the LSN "after",
-// with their cLSNs.
+// with their cLSNs. It reports unreadable packs as packedOf does.
 func (a *Archive) describeAll(
 	ctx context.Context, log protocol.LogID, after protocol.LSN, all []listed,
-) ([]protocol.ArchivedObject, error) {
-	var found []protocol.ArchivedObject
+) (found []protocol.ArchivedObject, broken, err error) {
 	var partly []listed
 	for _, o := range all {
 		if o.key.Kind == Committed {
@@ -35,12 +35,13 @@ func (a *Archive) describeAll(
 			partly = append(partly, o)
 		}
 	}
-	found, err := a.statAll(ctx, partly, found)
-	if err != nil {
-		return nil, err
+	if found, err = a.statAll(ctx, partly, found); err != nil {
+		return nil, nil, err
 	}
-	err = a.packed(ctx, log, after, func(m *member, _ *pack) { found = append(found, archived(m.key, m.key.Last)) })
-	return found, err
+	broken, err = a.packedOf(ctx, log, after, func(m *member, _ *pack) {
+		found = append(found, archived(m.key, m.key.Last))
+	})
+	return found, broken, err
 }
 
 // walk visits every usable segment object of a log that ends above the LSN "after".
