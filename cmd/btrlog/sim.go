@@ -34,9 +34,9 @@ The exit code is 1 if an invariant was violated, and 0 otherwise.`,
 }
 
 const simMutantsLong = `Break one protocol rule at a time, and search for a seed that detects the violation. This
-shows that the checkers can catch bugs. The workload and the checkers are the same as in
-'sim run'. For a few rules that this workload rarely exercises, the command uses the
-explorer ('sim explore'). The command fails if any mutant goes undetected.
+shows that the checkers can catch bugs. Most mutants meet the workload of 'sim run'. For
+rules that this workload rarely exercises, the command uses a small world whose faults make
+the rule matter, or the explorer ('sim explore'). It fails if any mutant goes undetected.
 
 Only a test build contains the mutants. Run 'make build-mutants' in the source tree, and use
 bin/btrlog-mutants in place of btrlog.
