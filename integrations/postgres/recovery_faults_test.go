@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"testing"
@@ -39,7 +38,8 @@ func TestRestoreNoticesThatRecoveryEndedEarly(t *testing.T) {
 	last := v.snapshot().Identity().SegmentName(1, v.insert(1)-1)
 	installed, err := pgtest.BinDir()
 	v.check(err)
-	dir := filepath.Dir(v.Command().Path)
+	dir, err := pgtest.MkdirTemp(os.TempDir()) // /dev/shm may forbid programs.
+	v.check(err)
 	v.check(os.WriteFile(dir+"/pg_ctl", fmt.Appendf(nil, `#!/bin/sh
 test $1 = start && sed -i "s/^restore_command = '/&test %%f = %s \&\& exit 2; /" "$4/%s"
 exec %s/pg_ctl "$@"

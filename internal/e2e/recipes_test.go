@@ -25,6 +25,9 @@ type operator struct {
 
 const orders = "one\ntwo\nthree\n"
 
+// shortWait keeps a recovery from waiting a third of the generous timeout for nodes that are gone.
+const shortWait = "--wait 3s --gone"
+
 // newOperator starts n1 to n3, and writes the log "orders".
 func newOperator(t *testing.T, flushAge string) *operator {
 	t.Parallel()
@@ -141,7 +144,7 @@ func TestRecipesToAcceptALoss(t *testing.T) {
 	o := newOperator(t, "1s")
 	o.awaitArchive()
 	o.run(recipe.Take(t, "docs/runbooks/accept-loss.md", "btrlog log info"))
-	steps := strings.Split(recipe.Take(t, "docs/OPERATIONS.md", "--gone n2,n3"), "\n")
+	steps := strings.Split(recipe.Take(t, "docs/OPERATIONS.md", "--gone n2,n3", "--gone", shortWait), "\n")
 	o.down(2, 3)
 	o.up(2, 3)
 	o.refused("BTRLOG_TIMEOUT=3s "+steps[0], "unavailable")
@@ -163,7 +166,7 @@ func TestRecipeToRestoreIntoANewCluster(t *testing.T) {
 		o.launch(number, recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "btrlog node --id",
 			"n4", fmt.Sprint("n", number), "/var/lib/btrlog", o.disk(), "s3://bucket/prefix", o.store.url))
 	}
-	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--accept-loss"))
+	o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "--accept-loss", "--gone", shortWait))
 	for _, name := range []string{"n1", "n2", "n3"} {
 		o.run(recipe.Take(t, "docs/runbooks/restore-into-new-cluster.md", "cluster retire", "n1", name))
 	}
