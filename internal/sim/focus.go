@@ -14,7 +14,7 @@ type focus struct {
 }
 
 // draw returns the parameters of a seed in this focus. They start from a plain world: one log on
-// three nodes, one busy writer, and no faults. They do not depend on the draws of the general worlds.
+// three nodes, one busy writer, and no faults. They do not depend on the general worlds.
 func (f *focus) draw(seed uint64) *params {
 	r := derive(seed, "focus")
 	p := &params{
