@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/collect"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testport"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -58,6 +62,22 @@ func TestFuturePackIsNoLossToAClient(t *testing.T) {
 		must(t, ctx.Err())
 	}
 	archive.ReplaceByFuturePack(t, store)
+
+	// The pack must not keep a node from learning what else is archived.
+	info, err := client.Info(ctx, "log")
+	must(t, err)
+	a, err := archive.New(store, archive.Options{})
+	must(t, err)
+	id := protocol.LogID(info.ID)
+	if _, err := a.ListGenuine(ctx, id, 0); !errors.Is(err, archive.ErrTooNew) {
+		t.Errorf("the full listing: %v", err)
+	}
+	catalog, err := meta.New(store, meta.Config{Random: rand.Uint64, Now: time.Now,
+		Sleep: func(ctx context.Context, _ time.Duration) error { return ctx.Err() }})
+	must(t, err)
+	if found, err := collect.ListArchived(ctx, a, catalog, id, 0); err != nil || len(found) != 0 {
+		t.Errorf("a node's listing: %v, %v", found, err)
+	}
 
 	client = connect()
 	for name, open := range map[string]func(context.Context, string) (*btrlog.Reader, error){

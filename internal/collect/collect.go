@@ -436,7 +436,7 @@ func ListArchived(
 	ctx context.Context, a *archive.Archive, c *meta.Catalog, log protocol.LogID, after protocol.LSN,
 ) ([]protocol.ArchivedObject, error) {
 	objects, err := a.ListGenuine(ctx, log, after)
-	if err != nil {
+	if err != nil && !errors.Is(err, archive.ErrTooNew) { // a node keeps what it cannot find
 		return nil, err
 	}
 	l, err := c.LoadByID(ctx, log)
