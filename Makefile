@@ -153,7 +153,8 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 	CarryIsIndependentOfMessages CrashAtEveryOperation CrashAtEveryStepOfClose \
 	CrashAtEveryWriteOfABackup CrashWhileMakingReady FullDiskOfSmallSegmentsFreesItself \
 	KVsReadOneMoment LargeRootCompletes ReadOnlyChangesNothing RestartFlatInStreams \
-	SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding
+	SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding \
+	MovedFramesWithLargeBlocks ReaderOutlastsDrops
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
 check-race check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 .PHONY: check-race

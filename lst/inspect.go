@@ -88,12 +88,12 @@ func Inspect(dir string, opt Options) (*Inspection, error) {
 func (in *Inspection) load() error {
 	var err error
 	before := ""
-	for try := 0; try < readerTries; try++ {
+	for last := range readerAttempts(in.options.FS, in.dir) {
 		in.Close()
 		if err = in.loadOnce(); err == nil {
 			// A concurrent write can look like damage in one attempt, but not at the same position
 			// in two attempts.
-			if in.Damage == nil || in.Damage.Error() == before || try == readerTries-1 {
+			if in.Damage == nil || in.Damage.Error() == before || last {
 				return nil
 			}
 			before = in.Damage.Error()

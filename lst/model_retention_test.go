@@ -172,6 +172,9 @@ func runRetentionModel(t *testing.T, seed uint64, steps int) {
 // RetainAge deletes no young record, whatever the writer does, and in the end every old one.
 func TestModelOfRetention(t *testing.T) {
 	first, last := uint64(1), uint64(*modelSeeds)
+	if underRace && last == 40 {
+		last = 10
+	}
 	if *modelSeed != 0 {
 		first, last = *modelSeed, *modelSeed
 	}

@@ -4,8 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog/lst/vfs"
 )
 
 // Reader provides read-only access to a store. A writer may have the store open at the same time,
@@ -36,6 +40,24 @@ func OpenReadOnly(dir string, opt Options) (*Reader, error) {
 
 const readerTries = 8
 
+// readerAttempts yields once for each attempt to read a directory that a writer may be changing. An
+// attempt during which the writer dropped files does not count towards readerTries. The value says
+// whether the attempt may be the last.
+func readerAttempts(fsys vfs.FS, dir string) iter.Seq[bool] {
+	return func(yield func(last bool) bool) {
+		oldest, begin := "", time.Now()
+		for left := readerTries; left > 0 && yield(left == 1); left-- {
+			names, _ := fsys.List(dir) // the next attempt reports an error
+			if len(names) > 0 && names[0] != oldest {
+				if oldest != "" && time.Since(begin) < maxWait {
+					left++
+				}
+				oldest = names[0]
+			}
+		}
+	}
+}
+
 // Refresh advances the Reader to the newest state of the store. Existing views keep the old state.
 func (r *Reader) Refresh() error {
 	if r.fixed {
@@ -47,7 +69,7 @@ func (r *Reader) Refresh() error {
 		return ErrClosed
 	}
 	var err error
-	for try := 0; try < readerTries; try++ {
+	for range readerAttempts(r.options.FS, r.dir) {
 		ix := newIndex(newFileSet(r.options.FS, r.dir, r.options.MaxOpenFiles), nil)
 		ix.attached, ix.closed = true, &r.closed
 		rep := &RecoveryReport{}

@@ -163,7 +163,7 @@ func (r *recovery) walkPart(n uint32, root *rootInfo) error {
 // eachRoot visits the complete snapshots that are currently on disk, from newest to oldest.
 func (r *Reader) eachRoot(fn func(*rootInfo) bool) error {
 	var err error
-	for try := 0; try < readerTries; try++ {
+	for range readerAttempts(r.options.FS, r.dir) {
 		rec := &recovery{
 			fs:         r.options.FS,
 			dir:        r.dir,

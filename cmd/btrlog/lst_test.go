@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/lst"
+	"github.com/btrlog/btrlog/lst/vfs"
 )
 
 func streamOf(n byte) lst.StreamID { return lst.StreamID{0: n, 15: n} }
@@ -20,8 +22,10 @@ func streamOf(n byte) lst.StreamID { return lst.StreamID{0: n, 15: n} }
 func newStore(t *testing.T, opt lst.Options) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "store")
-	// Without background work, each frame lies at the same offset in every run.
-	opt.SegmentBytes, opt.SnapshotRecords, opt.Inline = 64<<10, 300, true
+	// Without background work and a real disk's sectors, each frame lies at the same offset in
+	// every run.
+	disk := vfs.NewMem(vfs.MemOptions{})
+	opt.FS, opt.SegmentBytes, opt.SnapshotRecords, opt.Inline = disk, 64<<10, 300, true
 	s, _, err := lst.Open(dir, opt)
 	if err != nil {
 		t.Fatal(err)
@@ -51,8 +55,12 @@ func newStore(t *testing.T, opt lst.Options) string {
 	if _, err := s.Commit(&b, lst.Forced); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
+	noError(t, s.Close())
+	names, err := disk.List(dir)
+	noError(t, errors.Join(err, os.Mkdir(dir, 0o755)))
+	for _, name := range names {
+		data, err := disk.ReadFile(filepath.Join(dir, name))
+		noError(t, errors.Join(err, os.WriteFile(filepath.Join(dir, name), data, 0o644)))
 	}
 	return dir
 }

@@ -169,6 +169,13 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	o.cfg.Prices = &prices
 	o.setGC(cmd)
 	raiseMaxProcs(o.cfg.Shards + spareProcs)
+	// A node of an existing cluster refuses a new store. If it created one first, moving the real
+	// directory back would put that directory inside the new one.
+	if exists(o.cfg.Dir, "node.json") {
+		if err := checkStoreExists(o.store); err != nil {
+			return err
+		}
+	}
 	store, err := objstore.Open(ctx, o.store)
 	if err != nil {
 		return interrupted(ctx, err)

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/objstore"
 )
 
 // nodeProcess starts 'btrlog node' and returns it with its address.
@@ -77,7 +79,10 @@ func TestNodeProcesses(t *testing.T) {
 	}
 	hasty := func(args ...string) []string { return append(log("--timeout", "3s"), args...) }
 	good(t, "", log("create", "--zones", "3", "orders")...)
+	// A quorum without node-1 includes node-2, which must serve these records alone later.
+	noError(t, procs[1].cmd.Process.Signal(syscall.SIGSTOP))
 	good(t, "1\n2\n", log("append", "orders")...)
+	noError(t, procs[1].cmd.Process.Signal(syscall.SIGCONT))
 
 	if res := procs[0].end(syscall.SIGKILL); res.signal != syscall.SIGKILL {
 		t.Fatalf("the node ended with %+v", res)
@@ -155,7 +160,16 @@ func TestNodeRefusals(t *testing.T) {
 	}
 	bad(t, node("--id", "other", "--dir", mine, "--store", store, "--listen", "127.0.0.1:0"), 1,
 		"data directory "+mine+` belongs to node "mine", not to "other"`)
-	bad(t, node("--id", "mine", "--dir", mine, "--store", storeURL(t), "--listen", "127.0.0.1:0"), 1,
+	moved := filepath.Join(t.TempDir(), "store")
+	bad(t, node("--id", "mine", "--dir", mine, "--store", "file://"+moved, "--listen", "127.0.0.1:0"), 1,
+		"there is no object store in "+moved)
+	if _, err := os.Stat(moved); err == nil {
+		t.Error("the node has created a store that it refuses")
+	}
+	if _, err := objstore.Open(t.Context(), "file://"+moved); err != nil {
+		t.Fatal(err)
+	}
+	bad(t, node("--id", "mine", "--dir", mine, "--store", "file://"+moved, "--listen", "127.0.0.1:0"), 1,
 		"data directory "+mine+" belongs to cluster", "the object store has no cluster.json")
 	bad(t, node("--id", "a/b", "--dir", other, "--store", store), 2, "--id: ", `"a/b" contains '/'`)
 	bad(t, node("--id", "other", "--dir", other, "--store", "file:///dev/null/store"), 1, "/dev/null/store")

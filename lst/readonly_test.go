@@ -1,0 +1,47 @@
+package lst
+
+import (
+	"testing"
+
+	"github.com/btrlog/btrlog/lst/vfs"
+)
+
+// overtakingFS calls a function after each listing, before the caller can use it.
+type overtakingFS struct {
+	vfs.FS
+	after func()
+}
+
+func (o overtakingFS) List(dir string) ([]string, error) {
+	defer o.after()
+	return o.FS.List(dir)
+}
+
+// A Reader opens even if the writer drops the listed files many times in a row.
+func TestReaderOutlastsDrops(t *testing.T) {
+	disk, opt := memStore(61, Buffered)
+	s, seq, drops := mustOpen(t, "/db", opt), uint64(0), 0
+	moveOn := func() {
+		if drops++; drops > 5*readerTries {
+			return
+		}
+		for range 20 {
+			var b Batch
+			b.Append(sid(1), seq, payload(1, 0, 4000))
+			b.Trim(sid(1), seq)
+			if _, err := s.Commit(&b, Forced); err != nil {
+				t.Fatal(err)
+			}
+			seq++
+		}
+		if n, err := s.Reclaim(); n == 0 || err != nil {
+			t.Fatalf("%d files dropped: %v", n, err)
+		}
+	}
+	moveOn()
+	opt.FS = overtakingFS{disk, moveOn}
+	r, err := OpenReadOnly("/db", opt)
+	if err != nil || !r.View().Has(sid(1), seq-1) {
+		t.Fatalf("after %d drops: %v", drops, err)
+	}
+}
