@@ -33,7 +33,7 @@ import (
 //     after a tear, and unused files. If the files were removed first, a power failure could
 //     destroy both the old and the new index.
 //  6. Never append after a tear. Continue in the next segment, whose link records where the torn
-//     segment ends (LC1).
+//     segment ends (LC1). If the disk has no space for that segment, erase the tear instead.
 type recovery struct {
 	fs       vfs.FS
 	dir      string

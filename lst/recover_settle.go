@@ -128,6 +128,35 @@ func (s *Store) settleSpare(w *writeSegment) (usable bool, err error) {
 	return err == nil, err
 }
 
+// eraseTear overwrites the remains of torn writes with zeros, so that the store can append at the
+// end. The rest of the end's own block comes last. If it were erased first, it would pass for
+// padding, and a crash could bring back the frames behind it.
+func (s *Store) eraseTear(r *recovery, last *recSegment) error {
+	end := r.end.off()
+	next := min(alignUp(end, int64(last.head.block)), last.size)
+	return s.withSegment(last.number, func(f vfs.File) error {
+		for _, part := range [...][2]int64{{next, last.size}, {end, next}} {
+			for off, to := part[0], part[1]; ; {
+				at, zero, err := r.zeros(f, off, to)
+				if err == nil && !zero {
+					off = min(to, at+int64(len(zeroPage)))
+					_, err = f.WriteAt(zeroPage[:off-at], at)
+				}
+				if err != nil {
+					return err
+				}
+				if zero {
+					break
+				}
+			}
+			if err := f.Sync(); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
 // rereader returns a recovery for reading segments again, with nothing cached.
 func rereader(fsys vfs.FS, dir string) *recovery {
 	return &recovery{fs: fsys, dir: dir, segs: map[uint32]*recSegment{}, report: &RecoveryReport{}}

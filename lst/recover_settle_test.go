@@ -2,6 +2,7 @@ package lst
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"syscall"
 	"testing"
@@ -68,5 +69,48 @@ func TestErasedSuccessorStaysErased(t *testing.T) {
 		}
 		disk.Kill()
 		goOnAndCutPower(t, disk, opt, 100)
+	}
+}
+
+// The power fails during a write, before the next segment exists, and the disk then has no free
+// byte. The store must still be able to free space, even if the power fails again at any step.
+func TestTearOnAFullDiskWithoutASpare(t *testing.T) {
+	for _, mode := range []Mode{Buffered, Direct} {
+		for step := range int64(12) {
+			disk, opt := memStore(uint64(step), mode)
+			s := mustOpen(t, "/db", opt)
+			seq := uint64(0)
+			for ; s.Stats().Active < 3; seq++ {
+				appendOne(t, s, sid(1), seq, payload(1, 0, 1000), Forced)
+			}
+			torn := appendOne(t, s, sid(1), seq, payload(1, 0, 1000), Acknowledged)
+			appendOne(t, s, sid(2), 0, []byte("behind the tear"), Acknowledged)
+			data, _ := disk.ReadFile(segmentPath("/db", 3))
+			data[torn.Offset+600]++
+			disk = disk.Clone()
+			disk.WriteFile(segmentPath("/db", 3), data)
+			if err := errors.Join(disk.Remove(segmentPath("/db", 4)), disk.SyncDir("/db")); err != nil {
+				t.Fatal(err)
+			}
+			disk.SetCapacity(disk.UsedBytes())
+			disk.CrashAfter(step)
+			opt.FS = disk
+			_, _, _ = Open("/db", opt)
+			disk = disk.Crash()
+			if opt.FS = disk; mode == Direct { // a crashed Mem forgets the space of a growing file
+				disk.SetCapacity(disk.UsedBytes())
+			}
+			s = mustOpen(t, "/db", opt)
+			var b Batch
+			b.Trim(sid(1), seq-1)
+			_, err := s.Commit(&b, Forced)
+			if n, reclaimErr := s.Reclaim(); errors.Join(err, reclaimErr) != nil || n == 0 {
+				t.Fatalf("mode %d, step %d: trim: %v; %d files dropped: %v", mode, step, err, n, reclaimErr)
+			}
+			opt.FS = disk.Crash()
+			if v := mustOpen(t, "/db", opt).View(); !v.Has(sid(1), seq-1) || v.Has(sid(1), seq) || v.Has(sid(2), 0) {
+				t.Fatalf("mode %d, step %d: the log does not end at the tear", mode, step)
+			}
+		}
 	}
 }

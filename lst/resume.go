@@ -130,9 +130,8 @@ func (n *snapState) initFromChain(chain []*rootInfo) {
 	}
 }
 
-// resume continues in the last segment, or in the next one after a tear. The next segment is
-// created only when a write needs it. A store on a full disk therefore still opens for reading, and
-// accepts writes once there is space.
+// resume continues in the last segment, or in the next one after a tear. A store on a full disk
+// still opens, even if it cannot create that segment.
 func (s *Store) resume(r *recovery) error {
 	last, err := r.segment(r.end.seg())
 	if err != nil {
@@ -164,7 +163,9 @@ func (s *Store) resume(r *recovery) error {
 	default: // the next segment tries it again
 		s.direct.set(directUnknown, fmt.Sprintf("%s was made without direct I/O", last.path))
 	}
-	cut := r.torn || (s.options.Mode == Direct) != (last.head.flags&flagZeroed != 0) ||
+	next := r.segs[last.number+1]
+	erasable := r.torn && s.salvaged == 0 && (next == nil || next.reason != "")
+	cut := r.torn && !erasable || (s.options.Mode == Direct) != (last.head.flags&flagZeroed != 0) ||
 		int64(w.file.BlockSize()) > block || s.nextOffset > w.size
 	if cut {
 		s.cutEnd, s.nextOffset = r.end, w.size
@@ -172,8 +173,10 @@ func (s *Store) resume(r *recovery) error {
 	if err := s.adoptSpare(r); err != nil {
 		return err
 	}
-	if !cut && block > 1 && sectorOf(w.file, int64(w.head.size)) > block {
-		cut = s.leaveActive(r.end)
+	if !cut && (erasable || block > 1 && sectorOf(w.file, int64(w.head.size)) > block) {
+		if cut = s.leaveActive(r.end); !cut && erasable && s.err == nil {
+			return s.eraseTear(r, last)
+		}
 	}
 	if from, ok := r.unchecked[last.number]; ok && !cut {
 		// Let commits use only the checked part of the file until the tail scan finds that the rest
@@ -184,9 +187,9 @@ func (s *Store) resume(r *recovery) error {
 	return s.err
 }
 
-// leaveActive ends the active segment, whose blocks are smaller than the disk's physical sectors.
-// Such a segment still accepts writes. So if the disk has no space for another one, the store stays
-// in it, and leaveActive returns false.
+// leaveActive ends the active segment, which is torn or has blocks smaller than the disk's physical
+// sectors. If the disk has no space for another one, the store stays in it, and leaveActive returns
+// false. Otherwise the store could not even record the trims that free space.
 func (s *Store) leaveActive(end pos) bool {
 	offset := s.nextOffset
 	s.cutEnd, s.nextOffset = end, s.active.size
