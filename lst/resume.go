@@ -173,7 +173,7 @@ func (s *Store) resume(r *recovery) error {
 	if err := s.adoptSpare(r); err != nil {
 		return err
 	}
-	if !cut && (erasable || block > 1 && sectorOf(w.file, int64(w.head.size)) > block) {
+	if !cut && (erasable || block > 1 && s.sectorOf(w.file, int64(w.head.size)) > block) {
 		if cut = s.leaveActive(r.end); !cut && erasable && s.err == nil {
 			return s.eraseTear(r, last)
 		}
@@ -254,7 +254,7 @@ func (s *Store) suitsDisk(w *writeSegment) (bool, error) {
 	block := int64(w.head.block)
 	suits := block == 1
 	if !s.direct.is(directNo) {
-		suits = block >= sectorOf(opened.file, int64(w.head.size))
+		suits = block >= s.sectorOf(opened.file, int64(w.head.size))
 	}
 	return suits, opened.file.Close()
 }

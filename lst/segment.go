@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -56,10 +57,13 @@ func alignUp(n, block int64) int64 { return (n + block - 1) &^ (block - 1) }
 // sectorOf returns the block size for direct writes to a segment of the given size. A smaller write
 // would share a physical sector with acknowledged records, which a power failure can then destroy.
 // But a segment needs eight blocks.
-func sectorOf(f vfs.File, size int64) int64 {
+func (s *Store) sectorOf(f vfs.File, size int64) int64 {
 	block := int64(f.BlockSize())
 	if p, ok := f.(vfs.Sectored); ok && block > 1 {
-		for block < int64(min(p.SectorBytes(), 65536)) && 16*block <= size {
+		if s.direct.sector.Load() == 0 { // one directory is on one device
+			s.direct.sector.Store(int64(min(p.SectorBytes(), 65536)))
+		}
+		for block < s.direct.sector.Load() && 16*block <= size {
 			block *= 2
 		}
 	}
@@ -80,6 +84,7 @@ type directState struct {
 	mu      sync.Mutex
 	support directSupport
 	why     string
+	sector  atomic.Int64 // the device's physical sector, once it is known
 }
 
 func (d *directState) get() (directSupport, string) {
@@ -156,7 +161,7 @@ func (s *Store) buildSegment(path string, number uint32, size int64, old []byte,
 	block := int64(1)
 	if s.options.Mode == Direct && !s.direct.is(directNo) {
 		s.direct.set(directYes, "")
-		block = max(sectorOf(f, size), int64(s.options.BlockBytes))
+		block = max(s.sectorOf(f, size), int64(s.options.BlockBytes))
 	}
 	size = size &^ (block - 1)
 	err = f.Allocate(size)
@@ -288,14 +293,8 @@ func (s *Store) throttle(d time.Duration) {
 	s.mu.Lock()
 	hurry := s.urgent > 0 || s.active == nil || s.closed || s.options.Inline
 	s.mu.Unlock()
-	if hurry {
-		return
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-s.stop:
+	if !hurry {
+		time.Sleep(d) // at most maxPause; a timer that Close could end would allocate
 	}
 }
 
