@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226102255-f3ddd74bdaf1
+	github.com/btrlog/btrlog v0.0.0-20261226113921-7a2f820316f7
 	github.com/klauspost/compress v1.20.4
 )
