@@ -29,9 +29,9 @@ func TestSteadyStateAllocates(t *testing.T) {
 }
 
 func steadyStateAllocates(t *testing.T, size int, options ...func(*btrlog.Config)) {
-	c := newCluster(t, "n1", "n2", "n3")
+	c := newClusterForLargeRecords(t) // each new file allocates, so small files would count as appends
 	client := c.client(options...)
-	c.create(client, "orders", btrlog.LogOptions{Window: 64})
+	c.create(client, "orders", btrlog.LogOptions{Window: 64, FlushAge: -1})
 	w := c.writer(client, "orders")
 	rec := make([]byte, size)
 	one := func() {
@@ -53,7 +53,9 @@ func steadyStateAllocates(t *testing.T, size int, options ...func(*btrlog.Config
 	}
 	if !raceDetector {
 		best := uint64(1 << 62)
-		for range 3 {
+		// Periodic work comes in bursts, which the idle count may miss. What an append allocates is
+		// in every round.
+		for round := 0; round < 8 && best > uint64(n); round++ {
 			begun := time.Now()
 			appending := mallocsDuring(func() {
 				for range n {

@@ -48,8 +48,8 @@ func (n *Node) checkInherited(ctx context.Context) error {
 		return err
 	}
 	address, err := n.cfg.advertised(&n.udp, n.udp.Port)
-	if err != nil {
-		return err
+	if err != nil { // no release has started with this configuration
+		return fmt.Errorf("node: refusing to listen on %s: %w", n.cfg.Listen, ErrNoCredentials)
 	}
 	why, err := n.whyNotInherited(ctx, catalog, address)
 	if err != nil {

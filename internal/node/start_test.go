@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -135,6 +136,12 @@ func TestConfigRefusals(t *testing.T) {
 		} else if !strings.Contains(err.Error(), want) {
 			t.Errorf("error is %q, want %q in it", err, want)
 		}
+	}
+	// The attempts have left the directory with an identity, which changes no refusal.
+	open := base
+	open.Listen = "0.0.0.0:0"
+	if _, err := Start(context.Background(), open); !errors.Is(err, ErrNoCredentials) {
+		t.Errorf("without credentials: %v", err)
 	}
 	// Nothing of that is in the way of a right configuration.
 	stopNode(t, startNode(t, base))
