@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261226113921-7a2f820316f7
+require github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea

@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226113921-7a2f820316f7
+	github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea
 	golang.org/x/sys v0.47.0
 )

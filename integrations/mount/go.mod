@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226113921-7a2f820316f7
+	github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	golang.org/x/sys v0.47.0
 )
