@@ -127,7 +127,7 @@ check-fmt:
 check-vet:
 	@go vet ./...
 	@for system in darwin/arm64 darwin/amd64 windows/amd64; do \
-		GOOS=$${system%/*} GOARCH=$${system#*/} go vet . ./internal/ring ./lst ./lst/vfs; \
+		GOOS=$${system%/*} GOARCH=$${system#*/} go vet . ./internal/network/ring ./lst ./lst/vfs; \
 	done
 	@cd cmd/btrlog && go vet $(LEAN) ./...
 	@cd compress/zstd && go vet ./...
@@ -146,8 +146,8 @@ check-lint:
 # Some packages and their tests start no goroutines. The race detector would find nothing in them and take ten times as
 # long, so they run without it. The storage engine runs both ways; without the detector its crash tests try ten times as
 # many cases. Most cluster tests wait more than they compute, so several run at a time.
-SEQUENTIAL := demo/pgwal internal/archiver internal/cost internal/protocol internal/shard internal/wire
-ELSEWHERE := internal/lint internal/sim internal/explore
+SEQUENTIAL := demo/pgwal internal/shard/archiver internal/ops/cost internal/protocol internal/shard internal/network/wire
+ELSEWHERE := internal/lint internal/sim internal/sim/explore
 # These long tests of the storage engine start no goroutines either. Only check-sequential runs them.
 SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheView BudgetCountsFilesOfOtherSizes \
 	CarryIsIndependentOfMessages CrashAtEveryOperation CrashAtEveryStepOfClose \
@@ -176,12 +176,12 @@ check-command:
 check-sequential:
 	@go test -vet=off -p 2 -timeout 1800s ./lst $(addprefix ./,$(SEQUENTIAL))
 
-# Outside Linux the client uses a portable socket (internal/ring). The build tag selects it on Linux too. This target
+# Outside Linux the client uses a portable socket (internal/network/ring). The build tag selects it on Linux too. This target
 # runs some of the client's tests; "go test -tags btrlog_portable ." runs them all.
 PORTABLE := AppendSyncRead|TakeoverFences|SyncReceives|LargeRecords|PathThat|LogsShare|CloseEnds|ClientCloseWakes
 .PHONY: check-portable
 check-portable:
-	@CGO_ENABLED=1 go test -race -vet=off -tags btrlog_portable -timeout 240s ./internal/ring
+	@CGO_ENABLED=1 go test -race -vet=off -tags btrlog_portable -timeout 240s ./internal/network/ring
 	@go test -vet=off -tags btrlog_portable -timeout 240s -run '^Test($(PORTABLE))' .
 
 # This target repeats some of the client's tests with authentication; "go test . -secure" repeats them all.
@@ -195,17 +195,17 @@ build-mutants: ## bin/btrlog-mutants, for btrlog sim mutants
 	@mkdir -p bin
 	go build -C cmd/btrlog -tags btrlog_mutants,nos3,nogcs,noazure,nopg,nomount -o ../../bin/btrlog-mutants .
 
-# Seeds and explorations run on the production build. The tests of internal/explore cover the default world of
+# Seeds and explorations run on the production build. The tests of internal/sim/explore cover the default world of
 # "sim explore", so the command gets a tiny one here. A test that needs the tag belongs in a file mutants_test.go and
 # has "Mutant" in its name. Only those tests run with the tag.
 .PHONY: check-sim
 check-sim: build build-mutants
-	@go test -vet=off -p 2 -timeout 1800s ./internal/sim ./internal/explore
+	@go test -vet=off -p 2 -timeout 1800s ./internal/sim ./internal/sim/explore
 	@bin/btrlog sim run --seeds $(SEEDS) --from $(FROM)
 	@bin/btrlog sim explore --nodes 2
 	@mkdir -p .cache && bin/btrlog-mutants sim mutants | tee .cache/mutants.txt
 	@BTRLOG_MUTANTS_REPORT="$(CURDIR)/.cache/mutants.txt" \
-		go test -vet=off -p 2 -timeout 600s -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go))
+		go test -vet=off -p 2 -timeout 600s -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go))
 
 .PHONY: demo
 demo: ## The story of the README on this machine
@@ -302,7 +302,7 @@ bench-sharing: build ## Many logs of one client compared with a single log
 
 .PHONY: bench-encryption
 bench-encryption: build ## The cost of client-side encryption
-	go test -run '^$$' -bench . ./internal/encrypt
+	go test -run '^$$' -bench . ./internal/client/encrypt
 	cd bench && go run ./cmd/encryption
 
 # SECURITY='-only latency,rate' passes flags.
@@ -505,17 +505,17 @@ ALERTS ?=
 .PHONY: test-alerts
 test-alerts: ## Raise every alert by a real fault, and check its waiting time
 	@type prometheus promtool strace prlimit unshare >/dev/null || { echo "make test-alerts: .ci/alerts installs what is missing"; exit 1; }
-	@go test -tags alerts -count=1 -parallel 32 -timeout 1100s -exec 'unshare --map-root-user --mount' ./internal/alerttest $(ALERTS)
+	@go test -tags alerts -count=1 -parallel 32 -timeout 1100s -exec 'unshare --map-root-user --mount' ./test/alerts $(ALERTS)
 
 # The release tools are a separate module. RELEASE='-arch amd64 -tags nogcs' passes flags; see docs/RELEASING.md.
 RELEASE ?=
 RELEASE_TEST ?=
 .PHONY: release check-release test-packages test-helm
 release: ## Everything that a release publishes, in dist
-	@go build -C release -o ../.cache/release .
+	@go build -C deploy/release -o ../../.cache/release .
 	@.cache/release $(RELEASE)
 check-release: ## Build a release twice, and compare
-	@cd release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart)' . $(RELEASE_TEST)
+	@cd deploy/release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart)' . $(RELEASE_TEST)
 test-packages: ## Follow docs/install.md in booted Debian systems
 	@.ci/packages
 test-helm: ## Follow docs/KUBERNETES.md on a real control plane

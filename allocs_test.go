@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/encrypt"
+	"github.com/btrlog/btrlog/internal/client/encrypt"
 )
 
 // TestSteadyStateAllocates counts the allocations of Append and Sync in two ways. The first count

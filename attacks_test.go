@@ -18,10 +18,10 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/seal"
-	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/objstore"
 )

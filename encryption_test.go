@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/encrypt"
+	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/objstore"
 )
 

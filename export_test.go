@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // ReadAhead is how many records a listing reads at the same time.

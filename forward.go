@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/transport"
 	"github.com/btrlog/btrlog/metrics"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/identity"
+	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/objstore"
 )

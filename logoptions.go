@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/meta/placement"
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/transport"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // WriterOptions configures [Client.OpenWriter]. The zero value opens the log on its current nodes.

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/transport"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // The healer decides where a log belongs, but a live writer makes the move itself (P11), because

@@ -6,8 +6,8 @@ import (
 	"iter"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
 // chunksAhead is how many chunks of about chunkBytes a scan reads ahead of its consumer.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/internal/network/wire"
 )
 
 // No report of one node makes a query end before a second node confirms it (LY2).

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/btrlog/btrlog/internal/encrypt"
+	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/stagetrace"
-	"github.com/btrlog/btrlog/internal/transport"
-	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/internal/protocol/stagetrace"
 )
 
 // never is a time that no clock reaches.

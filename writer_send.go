@@ -3,9 +3,9 @@ package btrlog
 import (
 	"log/slog"
 
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/transport"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // wideBlock is how many bytes of records a busy writer puts into one message on a stream.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/stagetrace"
+	"github.com/btrlog/btrlog/internal/protocol/stagetrace"
 )
 
 // AppendTrace breaks down the latency of one append, as measured by the writer. [Config.TraceEvery]

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/transport"
 )
 
 // waiter represents a goroutine that waits for a commit or for window space. Waiters are pooled.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/cluster/heal"
 )
 
 // healLimit is how long the healer may take to move all logs that a fault concerns.

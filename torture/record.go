@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
-	"github.com/btrlog/btrlog/internal/realdata"
+	"github.com/btrlog/btrlog/internal/testkit/realdata"
 )
 
 // A record consists of its number, its length and bytes derived from the number. Any reader can

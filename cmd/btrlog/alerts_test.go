@@ -17,7 +17,7 @@ import (
 )
 
 // These tests keep the alerts, the Grafana dashboard and the runbooks in step with the program.
-// They need only Go. The package internal/alerttest runs the same files in Prometheus.
+// They need only Go. The package test/alerts runs the same files in Prometheus.
 
 const (
 	monitoringDir = "../../deploy/monitoring/"

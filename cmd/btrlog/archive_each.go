@@ -7,8 +7,8 @@ import (
 	"iter"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/inorder"
-	"github.com/btrlog/btrlog/internal/timelimit"
+	"github.com/btrlog/btrlog/internal/base/inorder"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 )
 
 // These limits say how many logs the archive commands work on at once. Reading holds a whole object

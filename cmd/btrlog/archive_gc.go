@@ -10,8 +10,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/collect"
-	"github.com/btrlog/btrlog/internal/timelimit"
+	"github.com/btrlog/btrlog/internal/archive/collect"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 )
 
 // gcSettled is the age at which an object is assumed to appear in every listing. The age is

@@ -16,8 +16,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/timelimit"
 	"github.com/btrlog/btrlog/objstore"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/release"
 )
 
 const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write the new release's formats.

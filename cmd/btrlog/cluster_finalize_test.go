@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/release"
 )
 
 // A cluster may be finalized when all its nodes know the level. Nodes that do not, or do not say,

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/cluster/heal"
 )
 
 // healing is a cluster of node processes. A node's zone is the first letter of its name, and each

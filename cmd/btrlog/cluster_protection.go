@@ -13,9 +13,9 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/protection"
-	"github.com/btrlog/btrlog/internal/survey"
 )
 
 // surveyCluster queries the nodes and reads the metadata of all logs.

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/survey"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
 )
 
 const rollLong = `Restart nodes one after the other, without stopping any log. Without arguments, the

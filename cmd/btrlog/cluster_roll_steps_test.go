@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/survey"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
 )
 
 func TestRollWaitsForANewProcess(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/cluster/heal"
 )
 
 const (

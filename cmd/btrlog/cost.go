@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/internal/cost"
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
 const costLong = `Estimate the cost of a workload per month and per million appends. The estimate compares

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/internal/cost"
+	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
 // costMeasure holds the flags for 'btrlog cost --measure'.

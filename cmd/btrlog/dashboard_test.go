@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/dashboard"
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 )
 
 func TestEventsAndTopShowTheWholeCluster(t *testing.T) {

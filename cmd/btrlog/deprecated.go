@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // This file keeps deprecated flags and JSON keys working.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/doctor"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 )
 
 // These tests create the real conditions, so they need root. 'make test-doctor' runs them.

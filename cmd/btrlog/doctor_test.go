@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/doctor"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"

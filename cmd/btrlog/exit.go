@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // Commands define their flags with pflag's own types. readAsTyped then puts package input in front

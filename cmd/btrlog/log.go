@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/survey"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
 )
 
 func logCommand() *cobra.Command {

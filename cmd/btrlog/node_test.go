@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/objstore"
 )
 

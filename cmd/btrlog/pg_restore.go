@@ -21,7 +21,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres"
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 const pgRestoreLong = `Turn an absent or empty directory into a running primary. The command picks the newest

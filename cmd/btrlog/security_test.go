@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/audit"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/audit"
 )
 
 // secureCluster is three node processes that require credentials.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/internal/dashboard"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 )
 
 const topLong = `Show the dashboard in a terminal: whether anything is at risk, the nodes, latency by stage,

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/dashboard"
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 )
 
 func TestTopFitsItsListsToTheTerminal(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testport"
+	"github.com/btrlog/btrlog/internal/testkit/testport"
 )
 
 // Every wrong command line: the message, the exit code, and nothing on standard output.

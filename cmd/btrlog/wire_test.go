@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // versionAt is where a packet has its version, in all versions (WI2).

@@ -9,7 +9,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/release"
+	"github.com/btrlog/btrlog/internal/base/release"
 )
 
 const (

@@ -40,7 +40,7 @@ func chartLab(t *testing.T) shell {
 
 func TestChartRefusesBadValues(t *testing.T) {
 	lab := chartLab(t)
-	chart := must(filepath.Abs("../deploy/helm/btrlog"))
+	chart := must(filepath.Abs("../helm/btrlog"))
 	lab.run("helm lint --strict -f values.yaml " + chart)
 	lab.refuses("helm template btrlog "+chart, "store")
 	for flags, reason := range map[string]string{

@@ -1,4 +1,4 @@
-module github.com/btrlog/btrlog/release
+module github.com/btrlog/btrlog/deploy/release
 
 go 1.26.0
 

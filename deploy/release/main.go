@@ -21,7 +21,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/release"
+	"github.com/btrlog/btrlog/internal/base/release"
 )
 
 const sumsFile = "SHA256SUMS"

@@ -12,7 +12,7 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/deb" // registers the format
 	_ "github.com/goreleaser/nfpm/v2/rpm" // registers the format
 
-	"github.com/btrlog/btrlog/internal/release"
+	"github.com/btrlog/btrlog/internal/base/release"
 )
 
 // packageVersion returns the version in the form that dpkg and rpm sort correctly: a tilde puts a

@@ -128,7 +128,7 @@ func read(t *testing.T, path ...string) []byte {
 // block returns the first code block in a language under a heading of a page in docs.
 func block(t *testing.T, page, heading, language string) string {
 	t.Helper()
-	_, section, _ := strings.Cut(string(read(t, "..", "docs", page)), "# "+heading+"\n")
+	_, section, _ := strings.Cut(string(read(t, "../..", "docs", page)), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n##")
 	m := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(section)
 	if m == nil {
@@ -144,7 +144,7 @@ func checkout(t *testing.T, setup string) shell {
 		export GIT_CONFIG_GLOBAL=/dev/null GIT_{AUTHOR,COMMITTER}_{NAME=test,EMAIL=test@example.com}
 		unset MAKEFLAGS
 		commit() { GIT_AUTHOR_DATE="$1" GIT_COMMITTER_DATE="$1" git commit -q --allow-empty -m test; }`}
-	source, err := filepath.Abs("..")
+	source, err := filepath.Abs("../..")
 	check(t, err)
 	s.run(fmt.Sprintf(`tar -C %q -c --exclude=./{.git,.cache,bin,dist} . | tar -x -m --no-same-{owner,permissions}
 		git init -q; git add -A; commit 2026-01-01T00:00:00Z`, source))
@@ -225,7 +225,7 @@ func TestReproducible(t *testing.T) {
 	first.prints("cat dist/SHA256SUMS", sums)
 	first.refuses("rm dist/notes; sed -i 's/^version: /&9/' deploy/helm/btrlog/Chart.yaml; "+makeRelease,
 		"set version and appVersion")
-	first.refuses(`sed -i 's/^const Version = .*/const Version = "9.0.0"/' internal/release/release.go; `+makeRelease,
+	first.refuses(`sed -i 's/^const Version = .*/const Version = "9.0.0"/' internal/base/release/release.go; `+makeRelease,
 		"nobody could reproduce")
 }
 

@@ -9,7 +9,7 @@ import (
 
 	cdx "github.com/CycloneDX/cyclonedx-go"
 
-	"github.com/btrlog/btrlog/internal/release"
+	"github.com/btrlog/btrlog/internal/base/release"
 )
 
 // addSBOM writes a CycloneDX bill of materials. It lists what the linker recorded in the binary, so

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
 // pjdfstestRefused matches the cases that need a kind of file which the mount refuses.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
 func TestRecipesRestoreALostHost(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/sparselog"
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 

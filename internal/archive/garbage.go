@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
 // Only Remove deletes objects from the archive, and only for one of two reasons:

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/timelimit"
 	"github.com/btrlog/btrlog/objstore"
 )
 

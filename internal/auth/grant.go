@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // Ops is a set of operations.

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // Issuer is a trusted source of tokens, such as a Kubernetes cluster. IssuersFile holds a JSON list

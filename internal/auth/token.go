@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 )
 
 // A token is a signed JWT (RFC 7519). The verifier's configuration chooses the algorithm and the

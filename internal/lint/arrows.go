@@ -9,7 +9,8 @@ import (
 // Row lists the imports that are allowed in one directory and its subdirectories.
 type Row struct {
 	Dir string // relative to the root; "." is the root package alone
-	// May lists the subtrees of this module that may be imported, in addition to Dir itself.
+	// May lists the packages of this module that may be imported, in addition to Dir itself. An entry
+	// covers its subdirectories, unless it and they have separate rows.
 	May []string
 	// Std lists forbidden standard packages. Their subpackages are forbidden too.
 	Std []string
@@ -25,135 +26,135 @@ var Table = []Row{
 	{
 		Dir: ".",
 		May: []string{
-			"internal/protocol", "internal/wire", "internal/transport", "internal/meta", "internal/archive",
-			"internal/sparselog", "internal/stagetrace", "internal/storecount", "internal/timelimit", "internal/auth",
-			"internal/encrypt", "internal/placement", "metrics", "objstore",
+			"internal/protocol", "internal/network/wire", "internal/network/transport", "internal/meta", "internal/archive",
+			"internal/base/sparselog", "internal/protocol/stagetrace", "internal/network/storecount", "internal/base/timelimit", "internal/auth",
+			"internal/client/encrypt", "internal/meta/placement", "metrics", "objstore",
 		},
 		Why: "the client must stay light for the databases that embed it: neither engine nor node; " +
-			"talk to nodes by internal/wire",
+			"talk to nodes by internal/network/wire",
 	},
-	{Dir: "lst", Tests: true, May: []string{"internal/realdata"}, Std: []string{"net"},
+	{Dir: "lst", Tests: true, May: []string{"internal/testkit/realdata"}, Std: []string{"net"},
 		Why: "the engine is usable on its own and knows nothing about replication; pass what it needs as an argument " +
 			"or an option"},
-	{Dir: "objstore", Tests: true, May: []string{"internal/intake"},
+	{Dir: "objstore", Tests: true, May: []string{"internal/base/intake"},
 		Why: "the store is usable on its own; code that knows about logs belongs in internal/archive or internal/meta"},
 	{Dir: "metrics", Tests: true, Std: []string{"net", "os"},
 		Why: "it only stores and formats values; callers define and serve the metrics"},
-	{Dir: "internal/storecount", May: []string{"metrics", "objstore"},
+	{Dir: "internal/network/storecount", May: []string{"metrics", "objstore"},
 		Why: "it counts requests to any store for any user"},
-	{Dir: "internal/testport", Tests: true,
+	{Dir: "internal/testkit/testport", Tests: true,
 		Why: "the tests of any package may use it"},
-	{Dir: "internal/realdata", Tests: true, Std: []string{"net", "os", "time"},
+	{Dir: "internal/testkit/realdata", Tests: true, Std: []string{"net", "os", "time"},
 		Why: "it makes bytes from a seed, for the tests of any package and for the simulator"},
-	{Dir: "internal/recipe", Tests: true, Why: "it reads the documentation for the tests of any package"},
-	{Dir: "internal/timelimit", Tests: true, Std: []string{"net", "os"},
+	{Dir: "internal/testkit/recipe", Tests: true, Why: "it reads the documentation for the tests of any package"},
+	{Dir: "internal/base/timelimit", Tests: true, Std: []string{"net", "os"},
 		Why: "it times out any kind of work; callers report the progress"},
-	{Dir: "internal/inorder", Tests: true, Std: []string{"net", "os"},
+	{Dir: "internal/base/inorder", Tests: true, Std: []string{"net", "os"},
 		Why: "it runs any function on any inputs"},
-	{Dir: "internal/intake", Tests: true, Why: "it bounds requests of any kind for any server"},
-	{Dir: "internal/input", Tests: true, Std: []string{"net"},
+	{Dir: "internal/base/intake", Tests: true, Why: "it bounds requests of any kind for any server"},
+	{Dir: "internal/base/input", Tests: true, Std: []string{"net"},
 		Why: "it reads values and text of any meaning, for the client too"},
-	{Dir: "internal/auth", Tests: true, May: []string{"internal/input"},
+	{Dir: "internal/auth", Tests: true, May: []string{"internal/base/input"},
 		Why: "it judges credentials by their content; nodes and clients act on that"},
-	{Dir: "internal/seal", Tests: true, Std: []string{"os"}, Why: "it seals any bytes; callers own the sessions"},
-	{Dir: "internal/quota", Tests: true, Std: []string{"net", "os"}, Why: "it limits any rate on the caller's clock"},
-	{Dir: "internal/audit", Tests: true, Why: "it stores events of any kind; callers describe them"},
-	{Dir: "internal/events", Tests: true, Std: []string{"net"},
+	{Dir: "internal/auth/seal", Tests: true, Std: []string{"os"}, Why: "it seals any bytes; callers own the sessions"},
+	{Dir: "internal/auth/quota", Tests: true, Std: []string{"net", "os"}, Why: "it limits any rate on the caller's clock"},
+	{Dir: "internal/auth/audit", Tests: true, Why: "it stores events of any kind; callers describe them"},
+	{Dir: "internal/cluster/events", Tests: true, Std: []string{"net"},
 		Why: "it keeps and merges events; nodes describe and serve them"},
-	{Dir: "internal/dashboard", May: []string{"internal/cost", "internal/events", "internal/protection", "metrics"},
+	{Dir: "internal/ops/dashboard", May: []string{"internal/ops/cost", "internal/cluster/events", "internal/cluster/protection", "metrics"},
 		Why: "it shows what nodes report; shards, metadata and credentials belong in internal/node"},
-	{Dir: "internal/proxy",
-		May: []string{"internal/protocol", "internal/auth", "internal/audit", "internal/meta", "internal/archive",
+	{Dir: "internal/node/proxy",
+		May: []string{"internal/protocol", "internal/auth", "internal/auth/audit", "internal/meta", "internal/archive",
 			"objstore"},
 		Why: "it decides by records and grants alone; connections and buckets of quota belong in internal/node"},
-	{Dir: "internal/sparselog", Tests: true, Why: "it rate-limits log lines of any kind"},
-	{Dir: "internal/stagetrace", Tests: true, May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
+	{Dir: "internal/base/sparselog", Tests: true, Why: "it rate-limits log lines of any kind"},
+	{Dir: "internal/protocol/stagetrace", Tests: true, May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
 		Why: "it samples by numbers alone, so that writers and nodes choose the same appends"},
-	{Dir: "internal/cost", Tests: true, Std: []string{"net", "os"}, Why: "it computes only from its arguments"},
+	{Dir: "internal/ops/cost", Tests: true, Std: []string{"net", "os"}, Why: "it computes only from its arguments"},
 	{Dir: "internal/protocol", Tests: true,
 		Why: "the protocol is a pure state machine that the node, the simulator and the explorer drive alike; " +
 			"return an output instead"},
-	{Dir: "internal/wire", May: []string{"internal/protocol"}, Std: []string{"net", "os"},
-		Why: "wire turns messages into bytes and back; sockets belong in internal/ring and internal/node"},
-	{Dir: "internal/ring", Why: "the ring moves bytes between a thread and its socket; callers interpret them"},
-	{Dir: "internal/archive", May: []string{"internal/protocol", "internal/timelimit", "objstore"},
+	{Dir: "internal/network/wire", May: []string{"internal/protocol"}, Std: []string{"net", "os"},
+		Why: "wire turns messages into bytes and back; sockets belong in internal/network/ring and internal/node"},
+	{Dir: "internal/network/ring", Why: "the ring moves bytes between a thread and its socket; callers interpret them"},
+	{Dir: "internal/archive", May: []string{"internal/protocol", "internal/base/timelimit", "objstore"},
 		Why: "the archive reads records through an interface; the engine behind it belongs in internal/node"},
-	{Dir: "internal/transport",
-		May: []string{"internal/protocol", "internal/wire", "internal/ring", "internal/meta", "internal/sparselog",
-			"internal/timelimit", "internal/auth", "internal/seal", "internal/release", "objstore"},
+	{Dir: "internal/network/transport",
+		May: []string{"internal/protocol", "internal/network/wire", "internal/network/ring", "internal/meta", "internal/base/sparselog",
+			"internal/base/timelimit", "internal/auth", "internal/auth/seal", "internal/base/release", "objstore"},
 		Why: "the transport moves messages for any handler; logs, writers and readers belong in the root package"},
-	{Dir: "internal/encrypt", May: []string{"internal/protocol", "internal/input"}, Std: []string{"net"},
+	{Dir: "internal/client/encrypt", May: []string{"internal/protocol", "internal/base/input"}, Std: []string{"net"},
 		Why: "keys never leave the client's process; the root package decides which logs use them"},
-	{Dir: "internal/release", Std: []string{"net", "os"},
+	{Dir: "internal/base/release", Std: []string{"net", "os"},
 		Why: "it identifies the release; the formats depend on it, not the reverse"},
-	{Dir: "internal/placement", May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
+	{Dir: "internal/meta/placement", May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
 		Why: "it computes only from its arguments, so that clients and nodes agree"},
 	{Dir: "internal/meta",
-		May: []string{"internal/protocol", "internal/release", "internal/auth", "internal/inorder",
-			"internal/placement", "objstore"},
+		May: []string{"internal/protocol", "internal/base/release", "internal/auth", "internal/base/inorder",
+			"internal/meta/placement", "objstore"},
 		Why: "metadata is records in an object store and nothing else"},
 	{
-		Dir: "internal/collect",
-		May: []string{"internal/protocol", "internal/archive", "internal/meta", "internal/timelimit",
-			"internal/inorder"},
+		Dir: "internal/archive/collect",
+		May: []string{"internal/protocol", "internal/archive", "internal/meta", "internal/base/timelimit",
+			"internal/base/inorder"},
 		Std: []string{"net", "os"},
 		Why: "it decides by records and objects alone, so that the simulator runs it on its own clock",
 	},
-	{Dir: "internal/survey", Std: []string{"net", "os"},
-		May: []string{"internal/protocol", "internal/placement", "internal/protection", "internal/meta",
-			"internal/timelimit"},
+	{Dir: "internal/cluster/survey", Std: []string{"net", "os"},
+		May: []string{"internal/protocol", "internal/meta/placement", "internal/cluster/protection", "internal/meta",
+			"internal/base/timelimit"},
 		Why: "a command and a node run the same survey; each brings its own way to reach the nodes"},
-	{Dir: "internal/protection", May: []string{"internal/protocol", "internal/placement"},
+	{Dir: "internal/cluster/protection", May: []string{"internal/protocol", "internal/meta/placement"},
 		Std: []string{"net", "os", "time"},
 		Why: "it computes only from its arguments, so that nodes, commands and the simulator get the same numbers"},
-	{Dir: "internal/identity", May: []string{"internal/protocol", "internal/meta"}, Std: []string{"net", "os"},
+	{Dir: "internal/meta/identity", May: []string{"internal/protocol", "internal/meta"}, Std: []string{"net", "os"},
 		Why: "it decides by records alone, so that the simulator runs it; files and addresses belong in internal/node"},
-	{Dir: "internal/doctor", May: []string{"internal/auth", "internal/ring", "objstore"},
+	{Dir: "internal/ops/doctor", May: []string{"internal/auth", "internal/network/ring", "objstore"},
 		Why: "nodes and the command both run its checks; callers supply the addresses and the credentials"},
 	{Dir: "internal/shard", May: []string{"internal/protocol", "lst"}, Std: []string{"net"},
 		Why: "a shard is the protocol on one engine; the simulator runs it as it is, " +
 			"without sockets and object stores"},
-	{Dir: "internal/archiver/work", Std: []string{"net", "os"},
-		May: []string{"internal/protocol", "internal/archive", "internal/archiver", "internal/collect",
+	{Dir: "internal/shard/archiver/work", Std: []string{"net", "os"},
+		May: []string{"internal/protocol", "internal/archive", "internal/shard/archiver", "internal/archive/collect",
 			"internal/meta", "internal/shard", "lst"},
 		Why: "it carries jobs out on any clock, so that the simulator runs it too; " +
 			"sockets and threads belong in internal/node"},
-	{Dir: "internal/archiver", May: []string{"internal/protocol"},
+	{Dir: "internal/shard/archiver", May: []string{"internal/protocol"},
 		Std: []string{"context", "math/rand", "net", "os", "sync", "time"},
 		Why: "the planner is a pure machine that the node and the simulator drive alike; return a job, " +
-			"and carry it out in internal/archiver/work"},
-	{Dir: "internal/heal/mover", May: []string{".", "internal/heal", "internal/node"},
+			"and carry it out in internal/shard/archiver/work"},
+	{Dir: "internal/node/mover", May: []string{".", "internal/cluster/heal", "internal/node"},
 		Why: "it only joins the client to the node"},
-	{Dir: "internal/heal",
-		May: []string{"internal/protocol", "internal/placement", "internal/meta", "internal/wire", "internal/events",
-			"internal/sparselog", "internal/timelimit"},
+	{Dir: "internal/cluster/heal",
+		May: []string{"internal/protocol", "internal/meta/placement", "internal/meta", "internal/network/wire", "internal/cluster/events",
+			"internal/base/sparselog", "internal/base/timelimit"},
 		Why: "the healer reaches its node through heal.Host, and the client through heal.Client"},
 	{Dir: "internal/node", May: []string{"internal", "lst", "metrics", "objstore"},
 		Why: "a node serves the client and must not be one"},
-	{Dir: "internal/simkit", May: []string{"internal/protocol"},
+	{Dir: "internal/sim/simkit", May: []string{"internal/protocol"},
 		Why: "it holds only the helpers that the simulator and the explorer share"},
-	{Dir: "internal/explore", Tests: true, May: []string{"internal/protocol", "internal/simkit"},
+	{Dir: "internal/sim/explore", Tests: true, May: []string{"internal/protocol", "internal/sim/simkit"},
 		Std: []string{"math/rand", "net", "os"},
 		Why: "the explorer runs only the pure state machines; disks, stores and randomness belong in internal/sim"},
 	{Dir: "internal/sim", Std: []string{"net", "net/http"},
-		May: []string{"internal/protocol", "internal/wire", "internal/archive", "internal/archiver",
-			"internal/collect", "internal/identity", "internal/meta", "internal/shard", "lst", "objstore",
-			"internal/explore", "internal/simkit", "internal/protection", "internal/survey", "internal/realdata"},
+		May: []string{"internal/protocol", "internal/network/wire", "internal/archive", "internal/shard/archiver",
+			"internal/archive/collect", "internal/meta/identity", "internal/meta", "internal/shard", "lst", "objstore",
+			"internal/sim/explore", "internal/sim/simkit", "internal/cluster/protection", "internal/cluster/survey", "internal/testkit/realdata"},
 		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape " +
 			"its seed"},
-	{Dir: "internal/acktrace", Tests: true, May: []string{"internal/protocol", "internal/wire", "."},
+	{Dir: "test/acktrace", Tests: true, May: []string{"internal/protocol", "internal/network/wire", "."},
 		Why: "it observes a built node from outside"},
 	{
-		Dir:   "internal/e2e",
+		Dir:   "test/e2e",
 		Tests: true,
 		May: []string{
-			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "internal/testport", ".",
-			"internal/recipe",
+			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "internal/testkit/testport", ".",
+			"internal/testkit/recipe",
 		},
 		Why: "it runs nodes as processes and observes them and their store from outside",
 	},
-	{Dir: "internal/alerttest", Tests: true,
-		May: []string{"metrics", "objstore", "internal/protocol", "internal/wire", "."},
+	{Dir: "test/alerts", Tests: true,
+		May: []string{"metrics", "objstore", "internal/protocol", "internal/network/wire", "."},
 		Why: "it runs nodes as processes and observes them through Prometheus"},
 	{Dir: "internal/lint", Tests: true, Why: "the rules must run while the rest does not compile"},
 	{
@@ -202,11 +203,13 @@ func Arrows(t *Tree, table []Row) []string {
 				}) {
 					problems = append(problems, t.at(s, "%s must not import %s: %s", f.Dir(), p, row.Why))
 				}
-			case below(dir, "internal/sim") && !slices.Contains(simUsers, row.Dir):
+			case below(dir, "internal/sim") && !slices.ContainsFunc(simUsers, func(d string) bool {
+				return below(row.Dir, d)
+			}):
 				problems = append(problems,
 					t.at(s, "nothing imports the simulator; put what both need into a package below it"))
-			case f.Test() && !row.Tests, below(dir, row.Dir):
-			case !slices.ContainsFunc(row.May, func(d string) bool { return below(dir, d) }):
+			case f.Test() && !row.Tests, grants(table, row.Dir, dir):
+			case !slices.ContainsFunc(row.May, func(d string) bool { return grants(table, d, dir) }):
 				problems = append(problems, t.at(s, "%s must not import %s: %s", f.Dir(), dir, row.Why))
 			}
 		}
@@ -214,13 +217,21 @@ func Arrows(t *Tree, table []Row) []string {
 	return problems
 }
 
-func rowOf(table []Row, dir string) *Row {
+// rowOf returns the row of a directory, or else that of its nearest parent.
+func rowOf(table []Row, dir string) (row *Row) {
 	for i := range table {
-		if below(dir, table[i].Dir) {
-			return &table[i]
+		if below(dir, table[i].Dir) && (row == nil || len(table[i].Dir) > len(row.Dir)) {
+			row = &table[i]
 		}
 	}
-	return nil
+	return row
+}
+
+// grants reports whether an entry of Row.May covers a directory. An entry that has a row of its own
+// does not cover the rows below it.
+func grants(table []Row, entry, dir string) bool {
+	row := rowOf(table, entry)
+	return below(dir, entry) && (row == nil || row == rowOf(table, dir))
 }
 
 // below reports whether path p is d or lies under it. If d is ".", only the root itself matches.
@@ -244,7 +255,8 @@ func missingRows(t *Tree, table []Row) []string {
 			if name == "btrlog" {
 				name = "."
 			}
-			if !strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "cmd/") && name != "." &&
+			if !strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "cmd/") &&
+				!strings.HasPrefix(name, "test/") && name != "." &&
 				name != "lst" && name != "objstore" {
 				continue // another table
 			}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/release"
+	"github.com/btrlog/btrlog/internal/base/release"
 )
 
 // At level 1 the cluster's record has the bytes that 0.1.0 wrote, and reads. At higher levels it

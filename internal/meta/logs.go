@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/release"
 )
 
 // HealingLevel is the format level from which logs may have profiles and be moved by maintenance. A

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/release"
 	"github.com/btrlog/btrlog/objstore"
 )
 

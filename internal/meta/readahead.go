@@ -5,7 +5,7 @@ import (
 	"errors"
 	"iter"
 
-	"github.com/btrlog/btrlog/internal/inorder"
+	"github.com/btrlog/btrlog/internal/base/inorder"
 )
 
 // readResult is a listed record, or the error from reading it.

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/release"
 )
 
 // State says whether a log is live or deleted.

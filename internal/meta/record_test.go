@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/release"
 	"github.com/btrlog/btrlog/objstore"
 )
 

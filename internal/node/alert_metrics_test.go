@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/archiver"
-	"github.com/btrlog/btrlog/internal/archiver/work"
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/sparselog"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
+	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 	"github.com/btrlog/btrlog/objstore"
 )
 

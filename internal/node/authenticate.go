@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/dashboard"
-	"github.com/btrlog/btrlog/internal/proxy"
-	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/proxy"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/audit"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/audit"
+	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/seal"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 

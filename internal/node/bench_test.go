@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // BenchmarkAppend is one writer with one append of 128 bytes at a time, to one node with direct I/O

@@ -4,7 +4,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/btrlog/btrlog/internal/intake"
+	"github.com/btrlog/btrlog/internal/base/intake"
 )
 
 // maxConnections bounds the TCP connections of a node. Each client needs one.

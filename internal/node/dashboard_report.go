@@ -7,13 +7,13 @@ import (
 	"math"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/dashboard"
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/storecount"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/release"
 	"github.com/btrlog/btrlog/internal/shard"
-	"github.com/btrlog/btrlog/internal/storecount"
 	"github.com/btrlog/btrlog/lst"
 )
 

@@ -3,8 +3,8 @@ package node
 import (
 	"slices"
 
-	"github.com/btrlog/btrlog/internal/dashboard"
-	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

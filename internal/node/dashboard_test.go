@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/dashboard"
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

@@ -14,9 +14,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/identity"
+	"github.com/btrlog/btrlog/internal/meta/identity"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/doctor"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 )
 
 // These paths serve 'btrlog debug bundle'.

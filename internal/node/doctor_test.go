@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/btrlog/btrlog/internal/doctor"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 )
 
 // A run with a short limit blames a sound disk. A caller who allows more time must not get that

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
 )
 
 // eventsName is the file in the data directory that keeps the node's events.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

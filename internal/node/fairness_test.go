@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // batches is an Observer that holds the thread once, and then notes how many messages each batch

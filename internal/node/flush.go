@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/archiver"
-	"github.com/btrlog/btrlog/internal/archiver/work"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
+	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Archiving. A shard's planner (internal/archiver) runs on the shard's thread and decides which
-// jobs are due. A few workers carry out the jobs (internal/archiver/work) and report what the
+// Archiving. A shard's planner (internal/shard/archiver) runs on the shard's thread and decides which
+// jobs are due. A few workers carry out the jobs (internal/shard/archiver/work) and report what the
 // object store holds; the planner adds the report to the shard's next batch. A shard's thread never
 // waits for the object store (A7).
 

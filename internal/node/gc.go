@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/collect"
+	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -17,7 +17,7 @@ import (
 // collectTimeout bounds the work on one log in one round. The next round continues that work.
 const collectTimeout = 10 * time.Minute
 
-// collector is the node's garbage collection goroutine (internal/collect). It runs outside the
+// collector is the node's garbage collection goroutine (internal/archive/collect). It runs outside the
 // shards' threads (A7) and makes one request at a time.
 type collector struct {
 	*collect.Collector

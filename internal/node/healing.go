@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/audit"
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/auth/audit"
+	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	ours "github.com/btrlog/btrlog/metrics"

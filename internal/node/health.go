@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/storecount"
 )
 
 // HealthReport is the response body of HealthPath and ReadyPath.

@@ -13,13 +13,13 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/dashboard"
-	"github.com/btrlog/btrlog/internal/intake"
+	"github.com/btrlog/btrlog/internal/base/intake"
+	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/proxy"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/proxy"
-	"github.com/btrlog/btrlog/internal/release"
 	"github.com/btrlog/btrlog/internal/shard"
-	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )

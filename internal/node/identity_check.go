@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/identity"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/objstore"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/testport"
+	"github.com/btrlog/btrlog/internal/testkit/testport"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // gate is an Observer that holds a shard's thread.

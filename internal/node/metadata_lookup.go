@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/archiver"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 // A node promises an epoch only if the log's metadata in its own object store lists the open that

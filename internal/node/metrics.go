@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/release"
-	"github.com/btrlog/btrlog/internal/storecount"
 	ours "github.com/btrlog/btrlog/metrics"
 )
 

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // ringBatch is how many datagrams one system call receives or sends.

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/archiver"
-	"github.com/btrlog/btrlog/internal/archiver/work"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
+	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 )
 
 // packer is the state of the packing goroutine, and its counters. Package archiver decides what to

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/placement"
-	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	ours "github.com/btrlog/btrlog/metrics"
 )
@@ -20,7 +20,7 @@ import (
 // A node's own view of the protection of its logs. It needs neither the object store nor a request
 // to another node. The node knows its own holes, and knows from heartbeats which peers are down. It
 // assumes that a running peer stores every committed record. A peer that does not shows this in its
-// own view. A survey (internal/survey) compares the nodes' records and is exact.
+// own view. A survey (internal/cluster/survey) compares the nodes' records and is exact.
 
 // ProtectionPath serves Protection as JSON.
 const ProtectionPath = "/btrlog/v1/protection"

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/collect"
+	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )

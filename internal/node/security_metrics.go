@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/seal"
+	"github.com/btrlog/btrlog/internal/auth/seal"
 	ours "github.com/btrlog/btrlog/metrics"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // A shard keeps no entry for a log that is deleted or forgotten, even if the writer goes on.

@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/intake"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/seal"
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/intake"
+	"github.com/btrlog/btrlog/internal/network/ring"
 )
 
 // StreamPath upgrades a GET request to a stream, which carries messages too large for a datagram.

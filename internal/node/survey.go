@@ -14,12 +14,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/archiver"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/protection"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/survey"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/quota"
+	"github.com/btrlog/btrlog/internal/node/proxy"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/proxy"
-	"github.com/btrlog/btrlog/internal/quota"
 )
 
 const (

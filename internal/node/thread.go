@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/doctor"
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/seal"
 	"github.com/btrlog/btrlog/internal/shard"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/stagetrace"
+	"github.com/btrlog/btrlog/internal/protocol/stagetrace"
 )
 
 // tracer records stage latencies for the same appends that the writer samples (stagetrace). One

@@ -27,7 +27,7 @@ var mutantSeeds = flag.Int("mutant-seeds", 4000, "how many seeds the search for 
 //   - KeepForgottenPromise needs a fenced writer to coincide with a loss: script h18.
 //   - DoubtWithoutWindow needs a late append to coincide with a loss and a repair: script h19.
 //   - NoLossSkip, KeepLostCopies and LoseUnasked: TestLossSimulationKillsMutants.
-//   - AckForPeers needs zones: script forward_own_ack, internal/sim, internal/explore.
+//   - AckForPeers needs zones: script forward_own_ack, internal/sim, internal/sim/explore.
 //   - The rules against a lying node need one: TestLiarKillsMutants.
 //   - The rules about maintenance and leaving a log: the scripts h20 to h23, internal/sim.
 //   - LoseUnlisted needs a lagging listing: script loss_unlisted, internal/sim.

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // In some worlds, a node restarts at another node's address or at a new one. A client knows only

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/archiver"
-	"github.com/btrlog/btrlog/internal/archiver/work"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
+	"github.com/btrlog/btrlog/internal/shard/archiver/work"
 	"github.com/btrlog/btrlog/lst"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/simkit"
-	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/internal/sim/simkit"
 )
 
 // In some worlds, nodes and clients are in zones. The real state machines then choose forwarders,

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/btrlog/btrlog/internal/collect"
+	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

@@ -8,8 +8,8 @@ import (
 	"runtime/debug"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/explore"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/sim/explore"
 )
 
 const usage = `usage: btrlog sim run     [--seeds N] [--from S] [-v] [--json]

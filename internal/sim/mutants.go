@@ -2,11 +2,11 @@ package sim
 
 import (
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/archiver"
-	"github.com/btrlog/btrlog/internal/collect"
-	"github.com/btrlog/btrlog/internal/explore"
-	"github.com/btrlog/btrlog/internal/identity"
+	"github.com/btrlog/btrlog/internal/archive/collect"
+	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
+	"github.com/btrlog/btrlog/internal/sim/explore"
 )
 
 // Mutant is a variant of the system with a deliberate bug that breaks one rule. The zero value

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/btrlog/btrlog/internal/realdata"
+	"github.com/btrlog/btrlog/internal/testkit/realdata"
 )
 
 // payload is the header of every simulated record. It identifies the append and the record's

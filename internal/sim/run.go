@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/simkit"
+	"github.com/btrlog/btrlog/internal/sim/simkit"
 )
 
 // Failure is the first violation of a run.

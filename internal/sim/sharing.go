@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // sharedEndpoint is the address of the sharedSocket. No node or client has it.

@@ -12,7 +12,7 @@
 // that all faults end. Finally an auditor checks that every log makes progress, and reads each log
 // back (audit.go). The safety checks use only the results that clients observed (check.go).
 //
-// The nodes run internal/shard, internal/archiver and internal/collect. Only two parts are specific
+// The nodes run internal/shard, internal/shard/archiver and internal/archive/collect. Only two parts are specific
 // to the simulator: the sockets, and the loop around the shard core.
 //
 // The same seed always produces the same run, byte for byte. To ensure this, only one event or
@@ -33,7 +33,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/simkit"
+	"github.com/btrlog/btrlog/internal/sim/simkit"
 )
 
 // Options configures Run.

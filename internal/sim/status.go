@@ -7,9 +7,9 @@ import (
 	"math/bits"
 	"math/rand/v2"
 
-	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/survey"
 	"github.com/btrlog/btrlog/lst"
 )
 

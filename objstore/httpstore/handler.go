@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/intake"
+	"github.com/btrlog/btrlog/internal/base/intake"
 	"github.com/btrlog/btrlog/objstore"
 )
 

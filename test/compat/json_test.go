@@ -68,6 +68,7 @@ var declaredObjects = once(func(t *testing.T, tr *tree) []*object {
 	for _, path := range tr.files(t, ".go") {
 		// These programs measure and check BtrLog. No user gets them.
 		if strings.HasPrefix(path, "internal/lint/") || strings.HasPrefix(path, "release/") ||
+			strings.HasPrefix(path, "deploy/release/") || strings.HasPrefix(path, "internal/testkit/") ||
 			strings.Contains(path, "/cmd/bench/") {
 			continue
 		}

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/recipe"
-	"github.com/btrlog/btrlog/internal/testport"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/testport"
 )
 
 // operator types the documentation's recipes. The store is a directory, because an accepted loss

@@ -12,7 +12,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/stagetrace"
+	"github.com/btrlog/btrlog/internal/protocol/stagetrace"
 )
 
 // stages breaks down one append's latency in µs. It follows the node whose ack completed the

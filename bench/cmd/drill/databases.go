@@ -9,7 +9,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
 // database runs the recipe of docs/DATABASES.md for one server.

@@ -8,7 +8,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
 // etcd is a single member with its WAL on the mount. Its backup is a copy of the directory

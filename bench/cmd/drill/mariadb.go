@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
 // mariadb keeps its binary log on the mount. Its backup is a dump. InnoDB's redo log stays local:

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/bench/dbhost"
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
 // postgres keeps pg_wal on the mount. Its backup is a base backup without any WAL.

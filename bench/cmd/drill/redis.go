@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/btrlog/btrlog/internal/recipe"
+	"github.com/btrlog/btrlog/internal/testkit/recipe"
 )
 
 // redis keeps its whole directory on the mount. Its append-only file begins with a snapshot, which

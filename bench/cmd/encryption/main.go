@@ -19,7 +19,7 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
-	"github.com/btrlog/btrlog/internal/encrypt"
+	"github.com/btrlog/btrlog/internal/client/encrypt"
 )
 
 func main() {

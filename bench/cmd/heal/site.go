@@ -15,7 +15,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
-	"github.com/btrlog/btrlog/internal/heal"
+	"github.com/btrlog/btrlog/internal/cluster/heal"
 )
 
 // site is a cluster on the loopback device, with its workers. Node i is in zone i mod 3, and counts

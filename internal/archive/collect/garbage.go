@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/inorder"
+	"github.com/btrlog/btrlog/internal/base/inorder"
+	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
 // Search is the argument of Garbage. Visit and Report are optional.

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/input"
+	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/internal/network/wire"
 )
 
 const (

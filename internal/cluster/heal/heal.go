@@ -21,10 +21,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/sparselog"
 )
 
 // The defaults of Config.

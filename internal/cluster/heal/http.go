@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // These are the healer's HTTP paths, in addition to wire.OrdersPath.

@@ -13,7 +13,7 @@ package protection
 import (
 	"fmt"
 
-	"github.com/btrlog/btrlog/internal/placement"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

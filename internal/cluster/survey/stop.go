@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/protection"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 

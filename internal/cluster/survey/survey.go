@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/placement"
-	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/timelimit"
 )
 
 // Answer is one node's reply to a survey.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/placement"
-	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore/memory"
 )

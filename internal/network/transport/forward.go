@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/release"
-	"github.com/btrlog/btrlog/internal/seal"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // This file is the client's side of forwarding. The state machines choose the forwarders. The

@@ -3,8 +3,8 @@ package transport
 import (
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // forwarded returns a forwarder and its peer, after forwarding records of the given size.

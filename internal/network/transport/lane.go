@@ -4,8 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
 )
 
 // This file decides when the messages of different logs wait for each other.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/sparselog"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 const (

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/sparselog"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 

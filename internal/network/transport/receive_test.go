@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/sparselog"
 )
 
 // A caller that receives may stay in the kernel for longer than a retransmission should wait.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/sparselog"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/seal"
-	"github.com/btrlog/btrlog/internal/sparselog"
-	"github.com/btrlog/btrlog/internal/wire"
+	"github.com/btrlog/btrlog/internal/network/wire"
 )
 
 // The peer accepts a connection and then hangs. The caller of Pass is a shard, so it must go on.

@@ -20,10 +20,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/seal"
-	"github.com/btrlog/btrlog/internal/wire"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 

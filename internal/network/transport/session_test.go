@@ -13,11 +13,11 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/seal"
-	"github.com/btrlog/btrlog/internal/sparselog"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // ackCounter is a Handler that only counts acks.

@@ -3,9 +3,9 @@ package transport
 import (
 	"maps"
 
+	"github.com/btrlog/btrlog/internal/auth/seal"
+	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/seal"
 )
 
 // This file chooses the stream for an append, and decides when a streamed append is lost.

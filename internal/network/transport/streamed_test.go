@@ -5,9 +5,9 @@ import (
 	"net"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/ring"
-	"github.com/btrlog/btrlog/internal/wire"
 )
 
 // viaLight and the others are the ways in which an append can leave.

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/cost"
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
 const (

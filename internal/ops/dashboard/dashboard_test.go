@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/cost"
-	"github.com/btrlog/btrlog/internal/events"
-	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/ops/cost"
 	"github.com/btrlog/btrlog/metrics"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/metrics"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/protection"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 )
 
 // Protection is the protection of all logs that have a node that answers.

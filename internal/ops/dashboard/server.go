@@ -16,8 +16,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/cost"
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
 // These are the paths of the dashboard. The page refers to them by relative URLs, so a proxy may

@@ -13,7 +13,7 @@ package dashboard
 import (
 	"time"
 
-	"github.com/btrlog/btrlog/internal/events"
+	"github.com/btrlog/btrlog/internal/cluster/events"
 )
 
 // Schema is the version of View. It rises if a field is removed or changes its meaning.

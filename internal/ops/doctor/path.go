@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/ring"
+	"github.com/btrlog/btrlog/internal/network/ring"
 )
 
 // MaxLimit is the longest time that a node or a path measurement spends on one check.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/simkit"
+	"github.com/btrlog/btrlog/internal/sim/simkit"
 )
 
 // Options sets the bounds of the world that Run explores. Network faults are unbounded: a message

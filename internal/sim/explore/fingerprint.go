@@ -8,7 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/simkit"
+	"github.com/btrlog/btrlog/internal/sim/simkit"
 )
 
 // fingerprint is a 128-bit hash. Fingerprints combine by addition, so the fingerprint of a set does

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/simkit"
+	"github.com/btrlog/btrlog/internal/sim/simkit"
 )
 
 // The world is a tuple of parts. A part is a node (process and disk), a client (opener and writer),

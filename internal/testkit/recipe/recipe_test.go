@@ -58,7 +58,7 @@ func TestEveryRecipeIsRun(t *testing.T) {
 			var text []byte
 			if text, err = os.ReadFile(filepath.Join(top, path)); ext == ".md" {
 				pages[path] = string(text)
-			} else if strings.Contains(string(text), "recipe.") || strings.HasPrefix(path, "release/") {
+			} else if strings.Contains(string(text), "recipe.") || strings.HasPrefix(path, "deploy/release/") {
 				code += string(text)
 			}
 		}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/archiver"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 // To archive a segment, a node reads, hashes and perhaps compresses it. At full speed, that would

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/archiver"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 // slowly runs a paced source on a clock of its own, on which only pauses take time, and returns

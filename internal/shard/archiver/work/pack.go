@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/archiver"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 	"github.com/btrlog/btrlog/lst"
 )
 

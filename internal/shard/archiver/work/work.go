@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
-	"github.com/btrlog/btrlog/internal/archiver"
-	"github.com/btrlog/btrlog/internal/collect"
+	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
+	"github.com/btrlog/btrlog/internal/shard/archiver"
 	"github.com/btrlog/btrlog/lst"
 )
 
