@@ -267,7 +267,7 @@ bench-dashboard: build ## What a viewer of the dashboard costs, as JSON
 .PHONY: test-dashboard screenshots
 test-dashboard: ## The dashboard in a real browser
 	@.ci/browser/run --test-reporter=spec test.js
-screenshots: ## The pictures of docs/DASHBOARD.md
+screenshots: ## The pictures of docs/MONITORING.md
 	@.ci/browser/run screenshots.js
 
 # ARCHIVE='-only cold -stores embedded' passes flags.
@@ -507,7 +507,7 @@ test-alerts: ## Raise every alert by a real fault, and check its waiting time
 	@type prometheus promtool strace prlimit unshare >/dev/null || { echo "make test-alerts: .ci/alerts installs what is missing"; exit 1; }
 	@go test -tags alerts -count=1 -parallel 32 -timeout 1100s -exec 'unshare --map-root-user --mount' ./test/alerts $(ALERTS)
 
-# The release tools are a separate module. RELEASE='-arch amd64 -tags nogcs' passes flags; see docs/RELEASING.md.
+# The release tools are a separate module. RELEASE='-arch amd64 -tags nogcs' passes flags; see docs/CONTRIBUTING.md.
 RELEASE ?=
 RELEASE_TEST ?=
 .PHONY: release check-release test-packages test-helm

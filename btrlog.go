@@ -58,7 +58,7 @@ type Config struct {
 	Credentials Credentials
 	// Zone is the zone in which this client runs, spelled as the nodes of that zone spell it. With
 	// a zone, the client sends each record only once into every other zone, and a node there passes
-	// it on; see docs/FORWARDING.md. That needs a cluster at format level 2 when the client
+	// it on; see docs/AVAILABILITY.md. That needs a cluster at format level 2 when the client
 	// connects. An empty or wrong zone costs only traffic and latency.
 	Zone string
 	// NoForwarding makes a client with a Zone send to every node directly. The client still counts
@@ -120,7 +120,7 @@ const (
 )
 
 // Profile names the failures that a log must survive. Every profile puts the log's nodes on
-// different hosts. See docs/PROTECTION.md.
+// different hosts. See docs/AVAILABILITY.md.
 type Profile string
 
 const (

@@ -7,8 +7,8 @@ import "github.com/btrlog/btrlog/objstore"
 // valid until the client is closed. Do not close it.
 //
 // An application can keep its snapshots in this store. The application must use a directory of its
-// own below the prefix, one that docs/FORMAT.md does not list. BtrLog never deletes the objects in
-// that directory.
+// own below the prefix, one that docs/format/README.md does not list. BtrLog never deletes the
+// objects in that directory.
 //
 // Nodes that use authentication treat a key of the form "<directory>/<log id>/…" as part of the log
 // with that ID: reading the key needs the "read" right, and writing it needs the "append" right.

@@ -49,7 +49,7 @@
 // # Encryption
 //
 // With [Config.Keys], the client encrypts each record before it leaves the process. Neither the
-// nodes nor the object store can read or change the record. See docs/ENCRYPTION.md.
+// nodes nor the object store can read or change the record. See docs/SECURITY.md.
 //
 // # Errors and timeouts
 //

@@ -29,7 +29,7 @@ var (
 	ErrTampered = encrypt.ErrTampered
 )
 
-// KeyRing holds the keys for client-side encryption; see [Config.Keys] and docs/ENCRYPTION.md. Its
+// KeyRing holds the keys for client-side encryption; see [Config.Keys] and docs/SECURITY.md. Its
 // current key encrypts new records, and all its keys decrypt. It is safe for concurrent use, and
 // several Clients may share it.
 type KeyRing struct{ ring *encrypt.Ring }

@@ -70,5 +70,5 @@
 // stops the store until the store is reopened. The tests run on Linux, and their Windows build runs
 // under Wine. Their macOS build is compiled but not run.
 //
-// The file format is described in docs/FORMAT-LST.md.
+// The file format is described in docs/format/LST.md.
 package lst

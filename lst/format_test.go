@@ -119,7 +119,7 @@ func TestGoldenFormat(t *testing.T) {
 		}
 		if got != string(want) {
 			t.Fatalf("mode %d: the format's bytes have changed: that takes a version step, "+
-				"docs/FORMAT-LST.md and a new golden file", mode)
+				"docs/format/LST.md and a new golden file", mode)
 		}
 		if _, _, err := Open("/db", s.opt); err != nil {
 			t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// The on-disk format is described in docs/FORMAT-LST.md. All integers are little-endian.
+// The on-disk format is described in docs/format/LST.md. All integers are little-endian.
 //
 //   - Every checksum covers the segment number, the offset and the file's random salt (FR1). Bytes
 //     from another file or offset therefore cannot be mistaken for a frame. Neither can a payload

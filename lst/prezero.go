@@ -12,7 +12,7 @@ import (
 // a sync takes twice as long after the file has grown or a new block was written, because it must
 // also write the file system's journal. A commit therefore first writes zeros over the next part of
 // its segment, called a unit. Later commits find the pages, the file length and the blocks already
-// in place. The format allows zeros after the end of a segment's data (docs/FORMAT-LST.md, "zeros
+// in place. The format allows zeros after the end of a segment's data (docs/format/LST.md, "zeros
 // or EOF").
 //
 // The zeros never overwrite a record:

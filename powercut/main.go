@@ -1,5 +1,5 @@
 // Command powercut cuts the power of log nodes under load and verifies that all acknowledged
-// records survive. See docs/POWERCUT.md for details.
+// records survive. See docs/TESTING.md for details.
 package main
 
 import (

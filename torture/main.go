@@ -5,7 +5,7 @@
 // and a user-space switch connects them.
 //
 // A seed determines the faults, which alternate with fault-free periods. At the end, the command
-// checks the clients' histories. See docs/TORTURE.md for details.
+// checks the clients' histories. See docs/TESTING.md for details.
 //
 //	make torture DURATION=10m
 //

@@ -1,4 +1,4 @@
-// Writes the screenshots of docs/DASHBOARD.md. They show nine nodes in three zones, under load.
+// Writes the screenshots of docs/MONITORING.md. They show nine nodes in three zones, under load.
 
 import {setTimeout as sleep} from 'node:timers/promises';
 import {openBrowser, pageOf, run, startNode, stop, stopAll, write} from './cluster.js';

@@ -122,7 +122,7 @@ func checkQuery(series map[string][]string, expr string, used []string) error {
 
 func TestAlertRules(t *testing.T) {
 	series, tests := knownSeries(), textOf(t, monitoringDir+"alerts_test.yml")
-	index := textOf(t, "../../docs/ALERTS.md")
+	index := textOf(t, "../../docs/MONITORING.md")
 	rules := alertRules(t)
 	for _, r := range rules {
 		if err := checkQuery(series, r.expr, submatches(`\$labels\.(\w+)`, r.summary)); err != nil {
@@ -133,7 +133,7 @@ func TestAlertRules(t *testing.T) {
 		}
 		row := fmt.Sprintf("| [%s](runbooks/%s) | %s | %s |", r.name, r.runbook, r.severity, r.wait)
 		if !strings.Contains(index, row) {
-			t.Errorf("docs/ALERTS.md has no row that begins with %s", row)
+			t.Errorf("docs/MONITORING.md has no row that begins with %s", row)
 		}
 		for _, state := range []string{"pending", "firing"} {
 			if !regexp.MustCompile(`alertname="` + r.name + `".*\n.*alertstate="` + state).MatchString(tests) {
@@ -142,7 +142,7 @@ func TestAlertRules(t *testing.T) {
 		}
 	}
 	if rows := strings.Count(index, "| [Btrlog"); rows != len(rules) {
-		t.Errorf("docs/ALERTS.md lists %d alerts, but there are %d", rows, len(rules))
+		t.Errorf("docs/MONITORING.md lists %d alerts, but there are %d", rows, len(rules))
 	}
 }
 
@@ -206,7 +206,7 @@ func TestRunbooks(t *testing.T) {
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no runbooks: %v", err)
 	}
-	series, rules, index := knownSeries(), alertRules(t), textOf(t, "../../docs/ALERTS.md")
+	series, rules, index := knownSeries(), alertRules(t), textOf(t, "../../docs/MONITORING.md")
 	for _, path := range paths {
 		name, text := filepath.Base(path), textOf(t, path)
 		if got := submatches(`(?m)^## (.*)`, text); !slices.Equal(got, form) {
@@ -216,7 +216,7 @@ func TestRunbooks(t *testing.T) {
 			t.Errorf("%s does not begin with three commands", name)
 		}
 		if !strings.Contains(index, "(runbooks/"+name+")") {
-			t.Errorf("docs/ALERTS.md does not link to %s", name)
+			t.Errorf("docs/MONITORING.md does not link to %s", name)
 		}
 		for _, line := range slices.Concat(submatches(`(?m)^ *(btrlog .*)`, text),
 			submatches("`(btrlog\\s[^`]*)`", text)) {

@@ -40,7 +40,7 @@ A finding has one of five severities:
   note       needs no action
   ok         the check found nothing wrong
 
-Each check ends after --timeout. docs/DOCTOR.md describes the checks and their limits.`
+Each check ends after --timeout. docs/MONITORING.md describes the checks and their limits.`
 
 // exitDiagnosed is the exit code of a doctor that has found a problem, as in 'btrlog pg doctor'.
 const exitDiagnosed = 9

@@ -16,7 +16,7 @@ const keyLong = `Create and rotate the key file for client-side encryption. Thes
 
 Give the file to other commands with --key-file. They then create encrypted logs, and
 encrypt each record before it leaves the process. Neither the nodes nor the object store
-can read the records. Nodes never need the file. See docs/ENCRYPTION.md.
+can read the records. Nodes never need the file. See docs/SECURITY.md.
 
 Keep a copy of the file. If it is lost, nobody can read the logs.`
 

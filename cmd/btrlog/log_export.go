@@ -19,7 +19,7 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// An export file is a header followed by records; see docs/FORMAT-EXPORT.md. It can be read without
+// An export file is a header followed by records; see docs/format/EXPORT.md. It can be read without
 // a cluster. A truncated export can be resumed after its last complete record.
 const (
 	exportMagic      = "BTRLGEXP"
@@ -166,7 +166,7 @@ func readExport(r io.Reader, visit func(*exportScan, btrlog.Record) error) (s ex
 
 const logExportLong = `Copy the committed records of a log, with their LSNs, epochs and positions, into a file.
 You can read the file without the cluster, using --read or your own program (see
-docs/FORMAT-EXPORT.md). Each record has a checksum, and an end marker reveals truncation.
+docs/format/EXPORT.md). Each record has a checksum, and an end marker reveals truncation.
 
 Like 'btrlog log cat', the command first checks that the requested LSNs exist. Without
 --output, the export goes to standard output. With --resume, the command verifies an

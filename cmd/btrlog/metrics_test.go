@@ -38,7 +38,7 @@ func TestMetricsDocs(t *testing.T) {
 func writeMetrics(w io.Writer) {
 	fmt.Fprint(w, "# Metrics\n\nThis file is generated from the code. Do not edit it.\n"+
 		"To update it, run `go test ./cmd/btrlog -run TestMetricsDocs -rewrite`.\n"+
-		"[ALERTS.md](ALERTS.md) explains which metrics to watch and how to respond.\n\n"+
+		"[MONITORING.md](MONITORING.md) explains which metrics to watch and how to respond.\n\n"+
 		"Counters are zero when the process or client starts.\n"+
 		"Histograms have two buckets for each power of two from 8 µs to 17 s.\n\n")
 	fmt.Fprint(w, "## Node metrics\n\n"+

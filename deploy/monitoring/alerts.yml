@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus 2.42 or later. docs/ALERTS.md explains them.
+# Alerting rules for Prometheus 2.42 or later. docs/MONITORING.md explains them.
 #
 # Scrape the nodes of each cluster in a job of their own, with a name that begins with "btrlog".
 # An alert with severity "page" needs a person now. One with severity "ticket" can wait for working hours.

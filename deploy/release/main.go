@@ -1,5 +1,5 @@
 // Command release builds everything that a release of BtrLog publishes. "make release" runs it in
-// the repository's root, and docs/RELEASING.md lists the results.
+// the repository's root, and docs/CONTRIBUTING.md lists the results.
 //
 // The results depend only on the commit, the flags and the version of Go. No file carries the time,
 // the place or the user of the build.

@@ -110,7 +110,7 @@ func TestPostgres(t *testing.T) {
 	check(t, put(pg.Data+"/recovery.signal", nil))
 	m.Stop()
 	m = c.Mount("log", m.Dir,
-		pg.ServerFlags(recipe.Take(t, "docs/MOUNT.md", "restore_command", " = ", "=", "/mnt/wal", m.Dir))...)
+		pg.ServerFlags(recipe.Take(t, "docs/DATABASES.md", "restore_command = ", " = ", "=", "/mnt/wal", m.Dir))...)
 	if pg.AwaitReady(); rows() != want || !strings.Contains(m.Output(), "restored log file") {
 		t.Fatalf("%d rows after the restore, want %d", rows(), want)
 	}

@@ -147,7 +147,8 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 	pid := daemon(old)
 	(&testbed.Mount{Process: shell("true"), Dir: old}).MustRestart()
 	c.WipeNode(2)
-	wantExit(t, shell(recipe.Take(t, "docs/MOUNT.md", "mount --replace", "n3=n4", "n3=n3", "/mnt/wal", old)), 0, "on n")
+	wantExit(t, shell(recipe.Take(t, "docs/DATABASES.md", "mount --replace", "n3=n4", "n3=n3", "/mnt/wal", old)), 0,
+		"on n")
 
 	check(t, syscall.Kill(pid, syscall.SIGKILL))
 	p := shell(failover)

@@ -14,7 +14,7 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// The log has two kinds of record (docs/FORMAT-POSTGRESQL.md). A chunk contains WAL. A catalog
+// The log has two kinds of record (docs/format/POSTGRESQL.md). A chunk contains WAL. A catalog
 // describes all chunks before it. Each chunk points to the latest catalog, so two reads are enough
 // to learn what the log contains.
 //

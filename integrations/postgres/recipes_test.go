@@ -71,14 +71,14 @@ func (m terminal) awaits(sql, want string) {
 func TestRecipesToBackUpAndRestore(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	v.db.SQL("CHECKPOINT") // The recipes wait for a slow checkpoint.
-	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL-RECOVERY.md", "--keep 2", "host=db1 user=btrlog", v.db.DSN()))
+	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "--keep 2", "host=db1 user=btrlog", v.db.DSN()))
 	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "--keep 7"))
 	v.hasBackups(2)
 	v.insert(1)
 	xid := v.db.SQL("INSERT INTO t VALUES (2) RETURNING pg_current_xact_id()")
 
 	old := pgtest.BlankDB(t)
-	v.terminal(old).run(recipe.Take(t, "docs/POSTGRESQL-RECOVERY.md", "/srv/copy",
+	v.terminal(old).run(recipe.Take(t, "docs/POSTGRESQL.md", "/srv/copy",
 		"/srv/copy", old.Dir, "7351", xid, "5433", fmt.Sprint(old.Port)))
 	old.SQL("INSERT INTO t VALUES (99)")
 	v.hasRows(old, "1 99")
@@ -95,7 +95,7 @@ func TestRecipesToBackUpAndRestore(t *testing.T) {
 	v.unfollow()
 
 	next := v.terminal(pgtest.BlankDB(t))
-	next.run(recipe.Take(t, "docs/POSTGRESQL-RECOVERY.md", "host=db2",
+	next.run(recipe.Take(t, "docs/POSTGRESQL.md", "host=db2",
 		"/var/lib/postgresql/restored", next.db.Dir, "host=db2 user=btrlog", next.db.DSN()))
 	next.db.SQL("INSERT INTO t VALUES (5)")
 	v.hasRows(next.db, "1 2 3 4 5")
@@ -143,7 +143,7 @@ func TestRecipeToRestoreFromTheArchive(t *testing.T) {
 	store := httptest.NewServer(httpstore.Handler(v.Store, "", httpstore.HandlerOptions{}))
 	defer store.Close()
 	db := pgtest.BlankDB(t)
-	v.terminal(db).run("unset BTRLOG_NODES\n" + recipe.Take(t, "docs/POSTGRESQL-RECOVERY.md", "s3://bucket",
+	v.terminal(db).run("unset BTRLOG_NODES\n" + recipe.Take(t, "docs/POSTGRESQL.md", "s3://bucket",
 		"/var/lib/postgresql/restored", db.Dir, "s3://bucket", store.URL+" --root "+vaultRoot))
 	v.hasRows(db, "1")
 }
@@ -152,7 +152,7 @@ func TestRecipesForOtherBackups(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	lines := []string{
 		recipe.Take(t, "docs/POSTGRESQL.md", "wal-get %f %p"),
-		recipe.Take(t, "docs/POSTGRESQL-RECOVERY.md", "wal-get --nodes",
+		recipe.Take(t, "docs/POSTGRESQL.md", "wal-get --nodes",
 			"10.0.0.1:4460,10.0.0.2:4460,10.0.0.3:4460", v.Addresses()),
 	}
 	backups := []*pgtest.DB{v.plainBackup(), v.plainBackup(), v.plainBackup()}
@@ -161,7 +161,7 @@ func TestRecipesForOtherBackups(t *testing.T) {
 	name := v.snapshot().Identity().SegmentName(1, v.insert(1))
 	v.db.SQL("SELECT pg_switch_wal()")
 	v.tool("/bin/cp", filepath.Join(v.db.Dir, "pg_wal", name), archive)
-	lines = append(lines, recipe.Take(t, "docs/POSTGRESQL-RECOVERY.md", "pgbackrest",
+	lines = append(lines, recipe.Take(t, "docs/POSTGRESQL.md", "pgbackrest",
 		"pgbackrest --stanza=main archive-get ", "cp "+archive+"/"))
 	v.insert(2)
 	for i, db := range backups {
@@ -195,7 +195,7 @@ func TestRecipeToPromoteAStandby(t *testing.T) {
 				standby.SQL("CHECKPOINT") // It can no longer start without that WAL.
 			}
 			v.db.Kill()
-			v.terminal(standby).run(recipe.Take(t, "docs/POSTGRESQL-RECOVERY.md", "pg_ctl promote",
+			v.terminal(standby).run(recipe.Take(t, "docs/POSTGRESQL.md", "pg_ctl promote",
 				"/srv/standby", standby.Dir))
 			v.says(standby.SQL("SELECT pg_is_in_recovery()"), "f")
 			v.hasRows(standby, "1 2")

@@ -26,7 +26,7 @@
 //   - An object contains every LSN in [first, last], has one label, and lies within one segment
 //     (AR5).
 //
-// See docs/FORMAT-ARCHIVE.md for the layout of keys, bodies and metadata.
+// See docs/format/ARCHIVE.md for the layout of keys, bodies and metadata.
 package archive
 
 import (

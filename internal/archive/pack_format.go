@@ -14,7 +14,7 @@ import (
 
 // A pack stores ranges of many logs in one object, so that ten thousand idle logs do not cost ten
 // thousand PUTs a minute. Each member is a complete segment object. The members are followed by a
-// directory, sorted by log. See docs/FORMAT-ARCHIVE.md for the layout.
+// directory, sorted by log. See docs/format/ARCHIVE.md for the layout.
 //
 //   - A pack's name determines every record and its position (AP1). The name contains a hash of the
 //     directory, which contains each member's hash (AR1).

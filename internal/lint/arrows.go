@@ -9,8 +9,8 @@ import (
 // Row lists the imports that are allowed in one directory and its subdirectories.
 type Row struct {
 	Dir string // relative to the root; "." is the root package alone
-	// May lists the packages of this module that may be imported, in addition to Dir itself. An entry
-	// covers its subdirectories, unless it and they have separate rows.
+	// May lists the packages of this module that may be imported, in addition to Dir itself. An
+	// entry covers its subdirectories, unless it and they have separate rows.
 	May []string
 	// Std lists forbidden standard packages. Their subpackages are forbidden too.
 	Std []string
@@ -26,8 +26,10 @@ var Table = []Row{
 	{
 		Dir: ".",
 		May: []string{
-			"internal/protocol", "internal/network/wire", "internal/network/transport", "internal/meta", "internal/archive",
-			"internal/base/sparselog", "internal/protocol/stagetrace", "internal/network/storecount", "internal/base/timelimit", "internal/auth",
+			"internal/protocol", "internal/network/wire", "internal/network/transport", "internal/meta",
+			"internal/archive",
+			"internal/base/sparselog", "internal/protocol/stagetrace", "internal/network/storecount",
+			"internal/base/timelimit", "internal/auth",
 			"internal/client/encrypt", "internal/meta/placement", "metrics", "objstore",
 		},
 		Why: "the client must stay light for the databases that embed it: neither engine nor node; " +
@@ -57,18 +59,21 @@ var Table = []Row{
 	{Dir: "internal/auth", Tests: true, May: []string{"internal/base/input"},
 		Why: "it judges credentials by their content; nodes and clients act on that"},
 	{Dir: "internal/auth/seal", Tests: true, Std: []string{"os"}, Why: "it seals any bytes; callers own the sessions"},
-	{Dir: "internal/auth/quota", Tests: true, Std: []string{"net", "os"}, Why: "it limits any rate on the caller's clock"},
+	{Dir: "internal/auth/quota", Tests: true, Std: []string{"net", "os"},
+		Why: "it limits any rate on the caller's clock"},
 	{Dir: "internal/auth/audit", Tests: true, Why: "it stores events of any kind; callers describe them"},
 	{Dir: "internal/cluster/events", Tests: true, Std: []string{"net"},
 		Why: "it keeps and merges events; nodes describe and serve them"},
-	{Dir: "internal/ops/dashboard", May: []string{"internal/ops/cost", "internal/cluster/events", "internal/cluster/protection", "metrics"},
+	{Dir: "internal/ops/dashboard", May: []string{"internal/ops/cost", "internal/cluster/events",
+		"internal/cluster/protection", "metrics"},
 		Why: "it shows what nodes report; shards, metadata and credentials belong in internal/node"},
 	{Dir: "internal/node/proxy",
 		May: []string{"internal/protocol", "internal/auth", "internal/auth/audit", "internal/meta", "internal/archive",
 			"objstore"},
 		Why: "it decides by records and grants alone; connections and buckets of quota belong in internal/node"},
 	{Dir: "internal/base/sparselog", Tests: true, Why: "it rate-limits log lines of any kind"},
-	{Dir: "internal/protocol/stagetrace", Tests: true, May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},
+	{Dir: "internal/protocol/stagetrace", Tests: true, May: []string{"internal/protocol"}, Std: []string{"net", "os",
+		"time"},
 		Why: "it samples by numbers alone, so that writers and nodes choose the same appends"},
 	{Dir: "internal/ops/cost", Tests: true, Std: []string{"net", "os"}, Why: "it computes only from its arguments"},
 	{Dir: "internal/protocol", Tests: true,
@@ -80,7 +85,8 @@ var Table = []Row{
 	{Dir: "internal/archive", May: []string{"internal/protocol", "internal/base/timelimit", "objstore"},
 		Why: "the archive reads records through an interface; the engine behind it belongs in internal/node"},
 	{Dir: "internal/network/transport",
-		May: []string{"internal/protocol", "internal/network/wire", "internal/network/ring", "internal/meta", "internal/base/sparselog",
+		May: []string{"internal/protocol", "internal/network/wire", "internal/network/ring", "internal/meta",
+			"internal/base/sparselog",
 			"internal/base/timelimit", "internal/auth", "internal/auth/seal", "internal/base/release", "objstore"},
 		Why: "the transport moves messages for any handler; logs, writers and readers belong in the root package"},
 	{Dir: "internal/client/encrypt", May: []string{"internal/protocol", "internal/base/input"}, Std: []string{"net"},
@@ -126,7 +132,8 @@ var Table = []Row{
 	{Dir: "internal/node/mover", May: []string{".", "internal/cluster/heal", "internal/node"},
 		Why: "it only joins the client to the node"},
 	{Dir: "internal/cluster/heal",
-		May: []string{"internal/protocol", "internal/meta/placement", "internal/meta", "internal/network/wire", "internal/cluster/events",
+		May: []string{"internal/protocol", "internal/meta/placement", "internal/meta", "internal/network/wire",
+			"internal/cluster/events",
 			"internal/base/sparselog", "internal/base/timelimit"},
 		Why: "the healer reaches its node through heal.Host, and the client through heal.Client"},
 	{Dir: "internal/node", May: []string{"internal", "lst", "metrics", "objstore"},
@@ -139,7 +146,8 @@ var Table = []Row{
 	{Dir: "internal/sim", Std: []string{"net", "net/http"},
 		May: []string{"internal/protocol", "internal/network/wire", "internal/archive", "internal/shard/archiver",
 			"internal/archive/collect", "internal/meta/identity", "internal/meta", "internal/shard", "lst", "objstore",
-			"internal/sim/explore", "internal/sim/simkit", "internal/cluster/protection", "internal/cluster/survey", "internal/testkit/realdata"},
+			"internal/sim/explore", "internal/sim/simkit", "internal/shard/archiver/work",
+			"internal/cluster/protection", "internal/cluster/survey", "internal/testkit/realdata"},
 		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape " +
 			"its seed"},
 	{Dir: "test/acktrace", Tests: true, May: []string{"internal/protocol", "internal/network/wire", "."},
@@ -148,7 +156,8 @@ var Table = []Row{
 		Dir:   "test/e2e",
 		Tests: true,
 		May: []string{
-			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol", "internal/testkit/testport", ".",
+			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol",
+			"internal/testkit/testport", ".",
 			"internal/testkit/recipe",
 		},
 		Why: "it runs nodes as processes and observes them and their store from outside",
@@ -255,8 +264,7 @@ func missingRows(t *Tree, table []Row) []string {
 			if name == "btrlog" {
 				name = "."
 			}
-			if !strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "cmd/") &&
-				!strings.HasPrefix(name, "test/") && name != "." &&
+			if !strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "cmd/") && name != "." &&
 				name != "lst" && name != "objstore" {
 				continue // another table
 			}

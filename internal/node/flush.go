@@ -14,10 +14,10 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// Archiving. A shard's planner (internal/shard/archiver) runs on the shard's thread and decides which
-// jobs are due. A few workers carry out the jobs (internal/shard/archiver/work) and report what the
-// object store holds; the planner adds the report to the shard's next batch. A shard's thread never
-// waits for the object store (A7).
+// Archiving. A shard's planner (internal/shard/archiver) runs on the shard's thread and decides
+// which jobs are due. A few workers carry out the jobs (internal/shard/archiver/work) and report
+// what the object store holds; the planner adds the report to the shard's next batch. A shard's
+// thread never waits for the object store (A7).
 
 const (
 	// flushTimeout bounds one job's work on the object store.

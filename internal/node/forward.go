@@ -16,7 +16,7 @@ import (
 	ours "github.com/btrlog/btrlog/metrics"
 )
 
-// A node plays two parts in hierarchical replication (docs/FORWARDING.md). As a forwarder, it
+// A node plays two parts in hierarchical replication (docs/AVAILABILITY.md). As a forwarder, it
 // passes a client's packet to peers in its zone, and never replies for them. As a peer, it handles
 // the packet as if the client had sent it, and replies to the client.
 //

@@ -17,8 +17,8 @@ import (
 // collectTimeout bounds the work on one log in one round. The next round continues that work.
 const collectTimeout = 10 * time.Minute
 
-// collector is the node's garbage collection goroutine (internal/archive/collect). It runs outside the
-// shards' threads (A7) and makes one request at a time.
+// collector is the node's garbage collection goroutine (internal/archive/collect). It runs outside
+// the shards' threads (A7) and makes one request at a time.
 type collector struct {
 	*collect.Collector
 	wg sync.WaitGroup

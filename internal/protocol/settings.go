@@ -14,8 +14,8 @@ import (
 // The order of the fields defines the encoding, so add new fields at the end and never remove one.
 // Each field must have a fixed-size type, such as uint32 or bool. Its zero value must select the
 // behaviour of older programs. The struct tag "level" gives the lowest cluster format level at
-// which logs may set the option (see internal/base/release). If an older program does not know a field,
-// it refuses the logs that set the field but still handles all other logs.
+// which logs may set the option (see internal/base/release). If an older program does not know a
+// field, it refuses the logs that set the field but still handles all other logs.
 type AddedOptions struct {
 	// Positions means that every payload begins with a Position.
 	Positions bool `json:"positions,omitempty" level:"2"`

@@ -12,8 +12,8 @@
 // that all faults end. Finally an auditor checks that every log makes progress, and reads each log
 // back (audit.go). The safety checks use only the results that clients observed (check.go).
 //
-// The nodes run internal/shard, internal/shard/archiver and internal/archive/collect. Only two parts are specific
-// to the simulator: the sockets, and the loop around the shard core.
+// The nodes run internal/shard, internal/shard/archiver and internal/archive/collect. Only two
+// parts are specific to the simulator: the sockets, and the loop around the shard core.
 //
 // The same seed always produces the same run, byte for byte. To ensure this, only one event or
 // coroutine (a proc) runs at a time (scheduler.go), and nothing may depend on the iteration order

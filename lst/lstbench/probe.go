@@ -40,7 +40,7 @@ type place struct {
 	bytes   int
 }
 
-// Frame kinds, version and sizes from docs/FORMAT-LST.md.
+// Frame kinds, version and sizes from docs/format/LST.md.
 const (
 	frameBatch, frameLeaf, frameTable, frameRoot = 2, 3, 4, 5
 	frameVersion                                 = 2

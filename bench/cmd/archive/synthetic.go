@@ -72,7 +72,7 @@ func newMade(size string) (*made, error) {
 		if err != nil {
 			return nil, err
 		}
-		const head = 72 // docs/FORMAT-ARCHIVE.md
+		const head = 72 // docs/format/ARCHIVE.md
 		block := int(per) * protocol.EncodedSize(record)
 		if s.block == nil {
 			s.block = bytes.Clone(body[head : head+block])

@@ -35,7 +35,7 @@ func expect(t *testing.T, what string, c *Channels, packet []byte, now time.Dura
 	}
 }
 
-// The vectors were computed from docs/FORMAT-WIRE.md with Python's package "cryptography".
+// The vectors were computed from docs/format/WIRE.md with Python's package "cryptography".
 func TestVectors(t *testing.T) {
 	client, node := pair()
 	for i, v := range []struct {

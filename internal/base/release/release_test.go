@@ -19,14 +19,16 @@ func TestVersionIsWrittenDown(t *testing.T) {
 		return string(body)
 	}
 	number, unreleased := strings.CutSuffix(Version, "-dev")
-	changes := regexp.MustCompile(`(?m)^## ([0-9.]+)( \(.*\))?$`).FindAllStringSubmatch(read("../../../CHANGELOG.md"), -1)
+	changes := regexp.MustCompile(`(?m)^## ([0-9.]+)( \(.*\))?$`).
+		FindAllStringSubmatch(read("../../../CHANGELOG.md"), -1)
 	if len(changes) == 0 || changes[0][1] != number {
 		t.Fatalf("the newest changes in CHANGELOG.md are of %v, this is %s", changes, Version)
 	}
 	if open := changes[0][2] == " (not released yet)"; open != unreleased {
 		t.Errorf("CHANGELOG.md says %q of version %s", changes[0][0], Version)
 	}
-	releases := regexp.MustCompile(`(?m)^([0-9.]+) [0-9a-f]{40}$`).FindAllStringSubmatch(read("../../../.ci/releases"), -1)
+	releases := regexp.MustCompile(`(?m)^([0-9.]+) [0-9a-f]{40}$`).
+		FindAllStringSubmatch(read("../../../.ci/releases"), -1)
 	releases = slices.CompactFunc(releases, func(a, b []string) bool { return a[1] == b[1] }) // builds of one release
 	if len(releases) != len(changes)-1 {
 		t.Fatalf(".ci/releases has %d releases, CHANGELOG.md %d before %s", len(releases), len(changes)-1, Version)

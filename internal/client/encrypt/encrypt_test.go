@@ -45,7 +45,7 @@ func golden(t testing.TB) (ring *Ring, keyFile, record []byte) {
 	return NewRing(keys), keyFile, record
 }
 
-// The golden files come from another implementation of docs/FORMAT-ENCRYPTION.md. Encryption is
+// The golden files come from another implementation of docs/format/ENCRYPTION.md. Encryption is
 // random, so they cannot be rewritten. Instead, a new record is decrypted as that page describes.
 func TestGolden(t *testing.T) {
 	ring, keyFile, record := golden(t)

@@ -1,5 +1,5 @@
 // Package encrypt encrypts records with keys that only the log's owner has, and manages the file
-// that holds those keys. docs/FORMAT-ENCRYPTION.md describes the formats of the records and of the
+// that holds those keys. docs/format/ENCRYPTION.md describes the formats of the records and of the
 // key file.
 //
 // Two rules keep AES-GCM safe:

@@ -8,7 +8,7 @@ import (
 )
 
 // A packet that crosses zones, or that a forwarder passes on, has a prefix before its header. Only
-// clusters at format level 2 use prefixes. docs/FORMAT-WIRE.md specifies them.
+// clusters at format level 2 use prefixes. docs/format/WIRE.md specifies them.
 
 const (
 	markCrossing  = 0xF1

@@ -1,4 +1,4 @@
-// Package wire encodes and decodes the messages of package protocol. docs/FORMAT-WIRE.md specifies
+// Package wire encodes and decodes the messages of package protocol. docs/format/WIRE.md specifies
 // the format.
 //
 // A packet is a header followed by one or more messages, all to or from the same node:

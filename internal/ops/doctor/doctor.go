@@ -1,5 +1,5 @@
 // Package doctor examines a host, the network paths to nodes, and an object store. Both 'btrlog
-// doctor' and the nodes run it. docs/DOCTOR.md describes the checks.
+// doctor' and the nodes run it. docs/MONITORING.md describes the checks.
 //
 // A check never returns an error. It returns findings, which say what was measured, what is wrong
 // and how to fix it. A check that cannot find out says so, and never reports OK instead.

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// An echo is a datagram that tests the path to a shard's port (docs/FORMAT-WIRE.md):
+// An echo is a datagram that tests the path to a shard's port (docs/format/WIRE.md):
 //
 //	0      4      5      8        24         32     40
 //	| BTRE | kind | zero | ticket | sequence | time | padding ... |
