@@ -3,8 +3,8 @@ package btrlog
 import (
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/protocol/stagetrace"
 )
 
 // AppendTrace breaks down the latency of one append, as measured by the writer. [Config.TraceEvery]

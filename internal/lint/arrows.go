@@ -28,7 +28,7 @@ var Table = []Row{
 		May: []string{
 			"internal/protocol", "internal/network/wire", "internal/network/transport", "internal/meta",
 			"internal/archive",
-			"internal/base/sparselog", "internal/protocol/stagetrace", "internal/network/storecount",
+			"internal/base/sparselog", "internal/network/stagetrace", "internal/network/storecount",
 			"internal/base/timelimit", "internal/auth",
 			"internal/client/encrypt", "internal/meta/placement", "metrics", "objstore",
 		},
@@ -72,7 +72,7 @@ var Table = []Row{
 			"objstore"},
 		Why: "it decides by records and grants alone; connections and buckets of quota belong in internal/node"},
 	{Dir: "internal/base/sparselog", Tests: true, Why: "it rate-limits log lines of any kind"},
-	{Dir: "internal/protocol/stagetrace", Tests: true, May: []string{"internal/protocol"}, Std: []string{"net", "os",
+	{Dir: "internal/network/stagetrace", Tests: true, May: []string{"internal/protocol"}, Std: []string{"net", "os",
 		"time"},
 		Why: "it samples by numbers alone, so that writers and nodes choose the same appends"},
 	{Dir: "internal/ops/cost", Tests: true, Std: []string{"net", "os"}, Why: "it computes only from its arguments"},

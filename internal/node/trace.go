@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/protocol/stagetrace"
 )
 
 // tracer records stage latencies for the same appends that the writer samples (stagetrace). One

@@ -11,8 +11,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/protocol/stagetrace"
 )
 
 // stages breaks down one append's latency in µs. It follows the node whose ack completed the
