@@ -225,7 +225,8 @@ func TestReproducible(t *testing.T) {
 	first.prints("cat dist/SHA256SUMS", sums)
 	first.refuses("rm dist/notes; sed -i 's/^version: /&9/' deploy/helm/btrlog/Chart.yaml; "+makeRelease,
 		"set version and appVersion")
-	first.refuses(`sed -i 's/^const Version = .*/const Version = "9.0.0"/' internal/base/release/release.go; `+makeRelease,
+	first.refuses(`sed -i 's/^const Version = .*/const Version = "9.0.0"/' internal/base/release/release.go; `+
+		makeRelease,
 		"nobody could reproduce")
 }
 

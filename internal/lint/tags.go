@@ -57,7 +57,7 @@ func tagDefinitions(t *Tree) (defined map[string]string, problems []string) {
 		}
 		for number, line := range t.prose(f) {
 			matches := pattern.FindAllStringSubmatch(line, -1)
-			if f.Path == "docs/CASES.md" {
+			if f.Path == "docs/CASES.md" || f.Path == "docs/INVARIANTS.md" {
 				matches = append(matches, caseTag.FindAllStringSubmatch(line, -1)...)
 			}
 			for _, m := range matches {
