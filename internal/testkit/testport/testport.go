@@ -25,6 +25,15 @@ const (
 // gets them until release is called. Stop the server before that.
 func Reserve(t testing.TB) (port int, release func()) {
 	t.Helper()
+	port, release, err := Take()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return port, release
+}
+
+// Take is like [Reserve], for a caller that is not a test.
+func Take() (port int, release func(), err error) {
 	var last error
 	// The order is random, so that late messages for one test seldom reach the next one.
 	for _, block := range rand.Perm(blocks) {
@@ -36,13 +45,12 @@ func Reserve(t testing.TB) (port int, release func()) {
 		// A child process could inherit a trial listener for a moment, so dial instead.
 		conn, err := net.DialTimeout("tcp", address(port), time.Second)
 		if err != nil {
-			return port, func() { lock.Close() }
+			return port, func() { _ = lock.Close() }, nil
 		}
 		conn.Close()
 		lock.Close()
 	}
-	t.Fatalf("no ports from %d up are free; the last error was: %v", lowest, last)
-	return 0, nil
+	return 0, nil, fmt.Errorf("no ports from %d up are free; the last error was: %v", lowest, last)
 }
 
 // Address reserves ports until the test ends, and returns the first as host:port. Call it before
