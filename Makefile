@@ -239,30 +239,33 @@ fuzz: ## Every fuzz target
 	[ "$$found" -gt 0 ] || { echo "no fuzz target found"; exit 1; }; \
 	echo "$$found fuzz targets, nothing found"
 
-# The benchmarks are a separate module, which keeps the compared engines out of users' module graphs.
+# The benchmarks are a separate module, which keeps the compared engines out of users' module graphs. They are one
+# program; "go run -C bench ." lists its subcommands.
+BUILD_BENCH := go build -C bench -o ../.cache/bench .
+
 .PHONY: bench-lst
 bench-lst: ## Compare the storage engine with others
-	cd bench && go run ./cmd/lstpeers
+	go run -C bench . lstpeers
 
 .PHONY: bench-raft
 bench-raft: ## Compare the store for hashicorp/raft with others
-	cd integrations/raft/bench && go run .
+	go run -C bench . raft
 
 .PHONY: bench-manylogs
 bench-manylogs: build ## What many logs cost, as JSON
-	cd bench && go build -o ../.cache/manylogs ./cmd/manylogs
-	.cache/manylogs idle -btrlog bin/btrlog
-	.cache/manylogs takeover -btrlog bin/btrlog
-	.cache/manylogs neighbour -btrlog bin/btrlog
-	.cache/manylogs list -btrlog bin/btrlog
-	.cache/manylogs attacked -btrlog bin/btrlog
+	$(BUILD_BENCH)
+	.cache/bench manylogs idle -btrlog bin/btrlog
+	.cache/bench manylogs takeover -btrlog bin/btrlog
+	.cache/bench manylogs neighbour -btrlog bin/btrlog
+	.cache/bench manylogs list -btrlog bin/btrlog
+	.cache/bench manylogs attacked -btrlog bin/btrlog
 
 # DASHBOARD='-rate 50000 -blocks 20' passes flags.
 DASHBOARD ?=
 .PHONY: bench-dashboard
 bench-dashboard: build ## What a viewer of the dashboard costs, as JSON
-	cd bench && go build -o ../.cache/manylogs ./cmd/manylogs
-	.cache/manylogs dashboard -btrlog bin/btrlog $(DASHBOARD)
+	$(BUILD_BENCH)
+	.cache/bench manylogs dashboard -btrlog bin/btrlog $(DASHBOARD)
 
 .PHONY: test-dashboard screenshots
 test-dashboard: ## The dashboard in a real browser
@@ -274,59 +277,60 @@ screenshots: ## The pictures of docs/MONITORING.md
 ARCHIVE ?=
 .PHONY: bench-archive
 bench-archive: build ## Archiving cost and read speed, as a table and as JSON; fails if a target is missed
-	cd bench && go build -o ../.cache/bench-archive ./cmd/archive && ../.cache/bench-archive -btrlog ../bin/btrlog $(ARCHIVE)
+	go run -C bench . archive -btrlog ../bin/btrlog $(ARCHIVE)
 
 .PHONY: bench-latency
 bench-latency: build ## Append latency against the hardware floor; fails if the Go floor is too slow
-	cd bench && go run ./cmd/latency -btrlog ../bin/btrlog
+	go run -C bench . latency -btrlog ../bin/btrlog
 
 .PHONY: bench-append
 bench-append: build ## The path of an append under load, loss and overload; some minutes
-	mkdir -p .cache && cd bench && go build -o ../.cache/appendpath ./cmd/appendpath
-	for what in pipeline loss overload logs callers; do .cache/appendpath $$what -btrlog bin/btrlog; done
-	.cache/appendpath overload -btrlog bin/btrlog -dir .cache
-	.cache/appendpath memory -btrlog bin/btrlog -dir .cache
-	.cache/appendpath memory -btrlog bin/btrlog -dir .cache -node-flags --buffered
+	$(BUILD_BENCH)
+	for what in pipeline loss overload logs callers; do .cache/bench appendpath $$what -btrlog bin/btrlog; done
+	.cache/bench appendpath overload -btrlog bin/btrlog -dir .cache
+	.cache/bench appendpath memory -btrlog bin/btrlog -dir .cache
+	.cache/bench appendpath memory -btrlog bin/btrlog -dir .cache -node-flags --buffered
 
 # SIZES='-quick -only curve,hole -mtu 9001' passes flags. The parts with loss need nft.
 SIZES ?=
 .PHONY: bench-sizes
 bench-sizes: build ## Cost of a record by size; fails with a list of the missed targets
-	mkdir -p .cache && cd bench && go build -o ../.cache/appendpath ./cmd/appendpath && ../.cache/appendpath sizes -btrlog ../bin/btrlog -json ../.cache/sizes.json $(SIZES)
+	@mkdir -p .cache
+	go run -C bench . appendpath sizes -btrlog ../bin/btrlog -json ../.cache/sizes.json $(SIZES)
 
 # SHARING='-dir /dev/shm -rounds 1' passes flags.
 SHARING ?=
 .PHONY: bench-sharing
 bench-sharing: build ## Many logs of one client compared with a single log
-	cd bench && go run ./cmd/sharing $(SHARING)
+	go run -C bench . sharing -btrlog ../bin/btrlog $(SHARING)
 
 .PHONY: bench-encryption
 bench-encryption: build ## The cost of client-side encryption
 	go test -run '^$$' -bench . ./internal/client/encrypt
-	cd bench && go run ./cmd/encryption
+	go run -C bench . encryption -btrlog ../bin/btrlog
 
 # SECURITY='-only latency,rate' passes flags.
 SECURITY ?=
 .PHONY: bench-security
 bench-security: build ## Cost of encryption, rotation under load, quotas; fails with a list of the missed targets
-	mkdir -p .cache && cd bench && go build -o ../.cache/bench-security ./cmd/security
-	.cache/bench-security -btrlog bin/btrlog -disk .cache $(SECURITY)
+	$(BUILD_BENCH)
+	.cache/bench security -btrlog bin/btrlog -disk .cache $(SECURITY)
 
 # ZONES='-between 2ms -inside 1ms' passes flags.
 ZONES ?=
 .PHONY: bench-zones
 bench-zones: build ## Bytes across zones and latency, with and without forwarding; fails if a target is missed
-	cd bench && go run ./cmd/zones $(ZONES)
+	go run -C bench . zones -btrlog ../bin/btrlog $(ZONES)
 
 # HEAL='-only replace -logs 100' passes flags.
 HEAL ?=
 .PHONY: bench-heal
 bench-heal: build ## Zone outage, dead node, drains and idle writers; fails if a target is missed
-	cd bench && go run ./cmd/heal $(HEAL)
+	go run -C bench . heal -btrlog ../bin/btrlog $(HEAL)
 
 .PHONY: bench-failover
 bench-failover: ## 1,000 takeovers, each stage compared with its floor
-	cd bench && go run ./cmd/failover
+	go run -C bench . failover
 
 # Pass flags with PEERS='-quick', PEERS='-bytes 8192 -first 100' or PAPER='-quick -only failure'. The peers are a
 # separate module because their dependencies are large. BookKeeper needs a JDK and Maven, and the durability check
@@ -340,12 +344,12 @@ PAPER ?=
 .PHONY: bench-paper
 bench-paper: build ## The paper's figures as tables, JSON, SVG and PNG
 	@mkdir -p .cache
-	cd bench && go build -o ../.cache/paper ./cmd/paper && ../.cache/paper -btrlog ../bin/btrlog -json ../.cache/paper.json $(PAPER)
+	go run -C bench . paper -btrlog ../bin/btrlog -json ../.cache/paper.json $(PAPER)
 
 # This checks ratios to the floor of the same run. It needs an idle machine, so it is not part of make test.
 .PHONY: bench-check
 bench-check: build ## Fails if append and sync are too far above the floor
-	cd bench && go run ./cmd/latency -btrlog ../bin/btrlog -check
+	go run -C bench . latency -btrlog ../bin/btrlog -check
 
 # VULNDB is auto, live (vuln.go.dev), pinned (a Go module with the same reports) or a URL. auto takes the live database
 # if it answers. MODULES='objstore/s3' limits the scan.
@@ -361,7 +365,7 @@ check-prometheus:
 	@cd integrations/prometheus && go vet ./... && go test ./...
 
 # The store for hashicorp/raft is a separate module. It is tested with an older and the newest release of raft.
-# The migration from raft-boltdb and the benchmark are further modules.
+# The migration from raft-boltdb is a further module.
 .PHONY: check-raft
 check-raft:
 	@cd integrations/raft && go vet ./... && go test -timeout 240s ./...
@@ -369,7 +373,6 @@ check-raft:
 	@cd integrations/raft && go vet -modfile newest.mod -tags newest . && \
 		go test -modfile newest.mod -tags newest -run 'TestCluster|TestConflictingEnd|TestRestoreCommittedLogs' -timeout 120s .
 	@cd integrations/raft/migrate && go vet ./... && go test -timeout 120s ./...
-	@cd integrations/raft/bench && go vet . && go test -timeout 120s .
 
 # The WAL for Pebble is a separate module. PEBBLE='-seeds 100' passes flags.
 PEBBLE ?=
@@ -386,11 +389,11 @@ DATABASES ?=
 AS_ROOT ?=
 .PHONY: drill-databases bench-databases
 drill-databases: build ## Destroy the hosts of four databases, restore them, and count the lost writes
-	@go build -C bench -o ../.cache/drill ./cmd/drill
-	$(AS_ROOT) .cache/drill $(DRILL)
+	@$(BUILD_BENCH)
+	$(AS_ROOT) .cache/bench drill -btrlog bin/btrlog $(DRILL)
 bench-databases: build ## The paper's figure 9: the throughput of databases, by where their log is
-	@go build -C bench -o ../.cache/databases ./cmd/databases
-	$(AS_ROOT) .cache/databases $(DATABASES)
+	@$(BUILD_BENCH)
+	$(AS_ROOT) .cache/bench databases -btrlog bin/btrlog $(DATABASES)
 
 # The PostgreSQL integration is a separate module. PG_BIN is the directory that contains initdb. The test of pgtest runs
 # first, so that a missing server causes one message. Go's test cache cannot see changes to the server or the command.
@@ -460,8 +463,8 @@ bench-mount: ## Cost of btrlog mount; fails with a list of the missed targets
 
 .PHONY: check-bench
 check-bench:
-	@cd bench && go vet ./... && go test -timeout 120s ./load ./cluster ./network ./floor ./cmd/appendpath ./cmd/security ./cmd/drill
-	@cd bench/peerlogs && go vet ./...
+	@cd bench && go vet ./... && go test -vet=off -timeout 240s ./...
+	@cd bench/peerlogs && go vet ./... && go test -vet=off -timeout 120s ./...
 
 # The torture test is a separate module, which keeps its checker out of users' module graphs. It needs root, Linux,
 # nft and ip. Pass flags with ARGS='--seed 7 --json'.

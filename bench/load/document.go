@@ -2,12 +2,12 @@ package load
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -100,46 +100,6 @@ func Device(dir string) string {
 	return name
 }
 
-// Median returns the median of v, or 0 if v is empty. The values must not be NaN.
-func Median(v []float64) float64 { return At(v, 0.5) }
-
-// At returns the q-quantile of v.
-func At(v []float64, q float64) float64 {
-	if len(v) == 0 {
-		return 0
-	}
-	s := slices.Clone(v)
-	slices.Sort(s)
-	return s[min(len(s)-1, int(q*float64(len(s))))]
-}
-
-// Ratio compares the medians of two interleaved series of measurements. Its quartiles come from the
-// ratios of adjacent pairs.
-type Ratio struct {
-	A      float64 `json:"a"`
-	B      float64 `json:"b"`
-	Ratio  float64 `json:"ratio"`
-	Low    float64 `json:"low"`
-	High   float64 `json:"high"`
-	Blocks int     `json:"blocks"`
-}
-
-// Compare returns the ratio of a to b.
-func Compare(a, b []float64) Ratio {
-	r := Ratio{A: Median(a), B: Median(b), Blocks: min(len(a), len(b))}
-	var each []float64
-	for i := range r.Blocks {
-		if b[i] > 0 {
-			each = append(each, a[i]/b[i])
-		}
-	}
-	if r.B > 0 {
-		r.Ratio = r.A / r.B
-	}
-	r.Low, r.High = At(each, 0.25), At(each, 0.75)
-	return r
-}
-
 // BuildProduct builds the btrlog binary. The current directory must be bench or a subdirectory of
 // it.
 func BuildProduct(work string) (string, error) {
@@ -163,4 +123,17 @@ func BuildProduct(work string) (string, error) {
 	}
 	return "", fmt.Errorf("no module cmd/btrlog above this directory: run it in the directory bench, " +
 		"or name the program with -btrlog")
+}
+
+// WriteJSON writes v as indented JSON to a file, or to standard output if the path is "-".
+func WriteJSON(path string, v any) error {
+	text, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	if path == "-" {
+		_, err = fmt.Println(string(text))
+		return err
+	}
+	return os.WriteFile(path, append(text, '\n'), 0o644)
 }

@@ -124,13 +124,6 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestCompare(t *testing.T) {
-	r := Compare([]float64{2, 4, 6, 8}, []float64{1, 2, 2, 4})
-	if r.Ratio != 3 || r.Low != 2 || r.High != 3 || r.Blocks != 4 {
-		t.Errorf("%+v", r)
-	}
-}
-
 func TestDocument(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "d.md")
 	if err := os.WriteFile(path, []byte("a\n<!-- x: begin -->\nold\n<!-- x: end -->\nb\n"), 0o644); err != nil {

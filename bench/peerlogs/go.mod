@@ -9,6 +9,7 @@ replace (
 )
 
 require (
+	github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea
 	github.com/btrlog/btrlog/bench v0.0.0-20261226115613-4c017f6c80ea
 	github.com/nats-io/nats-server/v2 v2.15.2
 	github.com/nats-io/nats.go v1.55.0
@@ -20,7 +21,6 @@ require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0 // indirect
 	github.com/antithesishq/antithesis-sdk-go v0.8.0-default-no-op // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
-	github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea // indirect
 	github.com/cenkalti/backoff/v5 v5.0.3 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/coreos/go-semver v0.3.1 // indirect

@@ -62,9 +62,6 @@ var rules = map[string]func(*Tree) []string{
 	"NewestRaftGoMod": func(t *Tree) []string {
 		return GoMod(t, "integrations/raft/newest.mod", RaftModules)
 	},
-	"RaftBenchGoMod": func(t *Tree) []string {
-		return GoMod(t, "integrations/raft/bench/go.mod", RaftBenchModules)
-	},
 	"PebbleGoMod": func(t *Tree) []string {
 		return GoMod(t, "integrations/pebble/go.mod", PebbleModules)
 	},

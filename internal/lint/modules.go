@@ -78,15 +78,6 @@ var RaftMigrateModules = []Module{
 	{"go.etcd.io/bbolt", "MIT", "the file of that store; it has no call that lists the keys"},
 }
 
-// RaftBenchModules lists the allowed direct dependencies of the Raft benchmark.
-var RaftBenchModules = []Module{
-	{"github.com/btrlog/btrlog", "Apache-2.0", "direct writes, for the floor"},
-	{"github.com/btrlog/btrlog/integrations/raft", "Apache-2.0", "the store that is measured"},
-	{"github.com/hashicorp/raft", "MPL-2.0", "the entries that are stored"},
-	{"github.com/hashicorp/raft-boltdb/v2", "MPL-2.0", "a peer"},
-	{"github.com/hashicorp/raft-wal", "MPL-2.0", "a peer"},
-}
-
 // ReleaseModules lists the allowed direct dependencies of the release tool.
 var ReleaseModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the release number"},

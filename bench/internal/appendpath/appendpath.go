@@ -1,19 +1,19 @@
-// Command appendpath measures the append path under load. Run it in the bench directory:
+// Package appendpath measures the append path under load. Run it in the bench directory:
 //
-//	go run ./cmd/appendpath pipeline  rate, latency and cost by number of appends in flight
-//	go run ./cmd/appendpath loss      rate with and without packet loss
-//	go run ./cmd/appendpath overload  an open loop at a multiple of the sustainable rate
-//	go run ./cmd/appendpath memory    memory durability compared with disk durability
-//	go run ./cmd/appendpath logs      many logs compared with one, at the same total rate
-//	go run ./cmd/appendpath callers   16 callers with a log each, compared with 16 on one log
-//	go run ./cmd/appendpath stages    latency by stage, and the cost of tracing
-//	go run ./cmd/appendpath sizes     cost by record size, compared with the floor and targets
+//	go run . appendpath pipeline  rate, latency and cost by number of appends in flight
+//	go run . appendpath loss      rate with and without packet loss
+//	go run . appendpath overload  an open loop at a multiple of the sustainable rate
+//	go run . appendpath memory    memory durability compared with disk durability
+//	go run . appendpath logs      many logs compared with one, at the same total rate
+//	go run . appendpath callers   16 callers with a log each, compared with 16 on one log
+//	go run . appendpath stages    latency by stage, and the cost of tracing
+//	go run . appendpath sizes     cost by record size, compared with the floor and targets
 //
 // The client and three nodes run as separate processes on one machine, with a write quorum of two.
 // The compared workloads alternate in blocks of a few tenths of a second. Each result is the median
 // over one workload's blocks. Each ratio compares two medians, and its quartiles come from pairs of
 // adjacent blocks. Absolute times and rates apply only to the measured machine.
-package main
+package appendpath
 
 import (
 	"context"
@@ -29,23 +29,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 )
-
-func main() {
-	mine, err := floor.Serve(os.Args[1:]) // before installing signal handlers, so that signals can stop it
-	if !mine {
-		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-		err = run(ctx, os.Args[1:])
-		stop()
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "appendpath:", err)
-		os.Exit(1)
-	}
-}
 
 type options struct {
 	binary, dir  string
@@ -84,12 +70,21 @@ func (v *variants) Set(text string) error {
 	return nil
 }
 
-func run(ctx context.Context, args []string) error {
-	if len(args) == 0 {
-		return errors.New("say what to measure: pipeline, loss, overload, memory, logs, callers, stages or sizes")
+// Child runs this process in a role that the subcommand starts, if args names one.
+func Child(args []string) (mine bool, err error) {
+	if len(args) != 2 || args[0] != clientRole {
+		return false, nil
 	}
-	if args[0] == clientRole && len(args) == 2 {
-		return runClient(ctx, args[1])
+	return true, runClient(context.Background(), args[1])
+}
+
+// Main runs the subcommand.
+func Main(args []string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
+		return errors.New("say what to measure: pipeline, loss, overload, memory, logs, callers, stages or sizes; " +
+			"-h after it lists the flags")
 	}
 	o := options{notes: os.Stdout}
 	blocks := 20

@@ -1,4 +1,4 @@
-package main
+package appendpath
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // series is one of the alternating workloads in a comparison.
@@ -72,10 +72,10 @@ func (s *series) values(value func(*answer) float64) []float64 {
 	return v
 }
 
-func (s *series) median(value func(*answer) float64) float64 { return load.Median(s.values(value)) }
+func (s *series) median(value func(*answer) float64) float64 { return stats.Median(s.values(value)) }
 
 // nodesMedian returns the median CPU time per commit in µs, summed over the nodes.
-func (s *series) nodesMedian() float64 { return load.Median(s.nodes) }
+func (s *series) nodesMedian() float64 { return stats.Median(s.nodes) }
 
 func (s *series) sum(value func(*answer) float64) (sum float64) {
 	for _, a := range s.blocks {
@@ -93,8 +93,8 @@ func (s *series) most(value func(*answer) float64) (most float64) {
 
 // compare returns the median of s divided by the median of base. It also returns the quartiles of
 // the ratios of neighbouring blocks.
-func (s *series) compare(base *series, value func(*answer) float64) load.Ratio {
-	return load.Compare(s.values(value), base.values(value))
+func (s *series) compare(base *series, value func(*answer) float64) stats.Ratio {
+	return stats.Compare(s.values(value), base.values(value))
 }
 
 func (s *series) over(base *series, value func(*answer) float64) string {

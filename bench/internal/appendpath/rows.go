@@ -1,4 +1,4 @@
-package main
+package appendpath
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // aloneBytes are the sizes of records that are measured one at a time on both devices. They stand
@@ -71,11 +72,11 @@ func (o *options) alone(ctx context.Context, r *sizesReport) error {
 const mostLanguage = 1.3
 
 // middle returns the median of the runs, and worst the maximum. Both include the range.
-func middle(runs []float64) load.Ratio {
-	return load.Ratio{Ratio: load.Median(runs), Low: load.At(runs, 0), High: load.At(runs, 1), Blocks: len(runs)}
+func middle(runs []float64) stats.Ratio {
+	return stats.Ratio{Ratio: stats.Median(runs), Low: stats.At(runs, 0), High: stats.At(runs, 1), Blocks: len(runs)}
 }
 
-func worst(runs []float64) load.Ratio {
+func worst(runs []float64) stats.Ratio {
 	v := middle(runs)
 	v.Ratio = v.High
 	return v
@@ -200,7 +201,7 @@ func (o *options) bulk(ctx context.Context, r *sizesReport) error {
 	}
 	wrote := float64(c.written()-before) / float64(a.Committed) / bulkBytes
 	what := "%s: bytes written to the device per byte appended, all nodes and the archive, %.0f MB in 128 KiB records"
-	r.Rows.AtMost(fmt.Sprintf(what, device, float64(a.Committed)*bulkBytes/1e6), load.Ratio{Ratio: wrote}, 4.5, 0)
+	r.Rows.AtMost(fmt.Sprintf(what, device, float64(a.Committed)*bulkBytes/1e6), stats.Ratio{Ratio: wrote}, 4.5, 0)
 	return nil
 }
 
@@ -299,7 +300,7 @@ func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 			if a.Stuck {
 				what += ", timed out"
 			}
-			r.Rows.AtMost(what, load.Ratio{Ratio: a.Max / 1e6}, holeMost, 0)
+			r.Rows.AtMost(what, stats.Ratio{Ratio: a.Max / 1e6}, holeMost, 0)
 		}
 	}
 	return nil

@@ -1,8 +1,7 @@
-package main
+package appendpath
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -15,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // part is one measurement of the sizes command.
@@ -39,14 +39,14 @@ type sizesReport struct {
 	load.Machine
 	Minutes float64      `json:"minutes"`
 	Curve   []*sizePoint `json:"curve,omitempty"`
-	Rows    load.Rows    `json:"rows"`
+	Rows    stats.Rows   `json:"rows"`
 }
 
 // sizePoint holds the cost of records of one size. Times are in microseconds, and are medians over
 // the blocks. CPU times are per append, summed over all nodes.
 type sizePoint struct {
 	Bytes          int             `json:"bytes"`
-	P50            load.Ratio      `json:"alone_p50_over_floor"` // one append alone, and the floor's
+	P50            stats.Ratio     `json:"alone_p50_over_floor"` // one append alone, and the floor's
 	Way            floor.Transport `json:"floor_way"`            // the faster transport
 	AloneClient    float64         `json:"alone_client_cpu_us"`
 	AloneNodes     float64         `json:"alone_nodes_cpu_us"`
@@ -218,15 +218,7 @@ func (r *sizesReport) write(o *options) error {
 	if o.json == "" {
 		return nil
 	}
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	if o.json == "-" {
-		_, err = fmt.Println(string(text))
-		return err
-	}
-	return os.WriteFile(o.json, append(text, '\n'), 0o644)
+	return load.WriteJSON(o.json, r)
 }
 
 // curve measures every size, both one append at a time and pipelined. It alternates these with the
@@ -285,7 +277,7 @@ func (o *options) curve(ctx context.Context, r *sizesReport) error {
 	} {
 		step, at := steepest(sizes, x.cost)
 		what := fmt.Sprintf("steepest step in cost relative to the step in size (%s), at %d bytes", x.what, at)
-		r.Rows.AtMost(what, load.Ratio{Ratio: step}, 1.5, 1.3)
+		r.Rows.AtMost(what, stats.Ratio{Ratio: step}, 1.5, 1.3)
 	}
 	kib, page := full[slices.Index(sizes, 1<<10)], full[slices.Index(sizes, 8<<10)]
 	v := page.compare(kib, rate)
@@ -314,6 +306,5 @@ func (r *sizesReport) table(o *options) {
 		w.Flush() // a failed write to standard output cannot be reported
 		fmt.Println()
 	}
-	r.Rows.Print(os.Stdout)
-	fmt.Println()
+	fmt.Println(r.Rows.Table())
 }

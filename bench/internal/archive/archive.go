@@ -1,4 +1,4 @@
-// Command archive measures the cost of archiving and the speed of reading the archive. Three nodes
+// Package archive measures the cost of archiving and the speed of reading the archive. Three nodes
 // and the readers run as separate processes. A proxy in front of the object store counts requests
 // and simulates a network link.
 //
@@ -6,16 +6,16 @@
 // prints a table of results and targets, and one JSON object. Run it in the bench directory:
 //
 //	# everything, about forty minutes
-//	go run ./cmd/archive
+//	go run . archive
 //	# selected rows
-//	go run ./cmd/archive -only puts,cold
+//	go run . archive -only puts,cold
 //	# a smoke test
-//	go run ./cmd/archive -log 256MiB -cold 128MiB -memory 1GiB -blocks 4
+//	go run . archive -log 256MiB -cold 128MiB -memory 1GiB -blocks 4
 //
 // The rows are puts, cold, client, record, memory, steady, p99 and disk. Comments in rows.go,
 // steady.go and latency.go explain them. To count the PUTs of many idle logs, use "manylogs
 // trickle".
-package main
+package archive
 
 import (
 	"context"
@@ -40,11 +40,11 @@ import (
 
 // The roles in which this program starts copies of itself.
 const (
-	storeRole   = "store-process"
-	scanRoleArg = "scan-process"
-	clientArg   = "client-process"
-	streamsArg  = "streams-process"
-	busyRoleArg = "busy-process"
+	storeRole   = "archive-store"
+	scanRoleArg = "archive-scan"
+	clientArg   = "archive-client"
+	streamsArg  = "archive-streams"
+	busyRoleArg = "archive-busy"
 )
 
 type options struct {
@@ -66,51 +66,44 @@ func (o *options) linkBytes() float64 { return o.megabits * 1e6 / 8 }
 
 func (o *options) wants(row string) bool { return len(o.only) == 0 || slices.Contains(o.only, row) }
 
-func main() {
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, "archive:", err)
-		os.Exit(1)
-	}
-}
-
-// asRole runs the role named on the command line, and reports whether there was one.
-func asRole(ctx context.Context) (bool, error) {
-	if len(os.Args) < 3 {
+// Child runs this process in a role that the subcommand starts, if args names one.
+func Child(args []string) (mine bool, err error) {
+	if len(args) < 2 {
 		return false, nil
 	}
-	arg := func(i int) string { return append(os.Args, "", "", "")[i] }
-	switch os.Args[1] {
+	ctx, args := context.Background(), append(args, "", "")
+	switch args[0] {
 	case storeRole:
-		rtt, err1 := time.ParseDuration(arg(3))
-		rate, err2 := strconv.ParseFloat(arg(4), 64)
+		rtt, err1 := time.ParseDuration(args[2])
+		rate, err2 := strconv.ParseFloat(args[3], 64)
 		if err := errors.Join(err1, err2); err != nil {
 			return true, err
 		}
-		return true, storeProcess(arg(2), rtt, rate)
+		return true, storeProcess(args[1], rtt, rate)
 	case scanRoleArg:
-		log, err1 := strconv.ParseUint(arg(3), 16, 64)
-		to, err2 := strconv.ParseUint(arg(4), 10, 64)
+		log, err1 := strconv.ParseUint(args[2], 16, 64)
+		to, err2 := strconv.ParseUint(args[3], 10, 64)
 		if err := errors.Join(err1, err2); err != nil {
 			return true, err
 		}
-		return true, scanRole(ctx, arg(2), protocol.LogID(log), to)
+		return true, scanRole(ctx, args[1], protocol.LogID(log), to)
 	case busyRoleArg:
 		busyRole()
 		return true, nil
 	case clientArg:
-		return true, clientRole(ctx, arg(2), arg(3))
+		return true, clientRole(ctx, args[1], args[2])
 	case streamsArg:
-		width, err := strconv.Atoi(arg(4))
+		width, err := strconv.Atoi(args[3])
 		if err != nil {
 			return true, err
 		}
-		return true, streamsRole(ctx, arg(2), arg(3), width)
+		return true, streamsRole(ctx, args[1], args[2], width)
 	}
 	return false, nil
 }
 
 // size is a flag in bytes, as 512MiB or 2GiB.
-func size(p *int64, name, value, usage string) {
+func size(f *flag.FlagSet, p *int64, name, value, usage string) {
 	parse := func(s string) error {
 		shift := 0
 		for i, unit := range []string{"KiB", "MiB", "GiB"} {
@@ -123,41 +116,42 @@ func size(p *int64, name, value, usage string) {
 		return err
 	}
 	_ = parse(value) // a constant of this file
-	flag.Func(name, usage+" (default "+value+")", parse)
+	f.Func(name, usage+" (default "+value+")", parse)
 }
 
-func run() error {
+// Main runs the subcommand.
+func Main(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if is, err := asRole(ctx); is {
-		return err
-	}
 	var o options
 	var backends, only string
-	flag.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
-	flag.StringVar(&o.versitygw, "versitygw", "",
+	f := flag.NewFlagSet("archive", flag.ExitOnError)
+	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	f.StringVar(&o.versitygw, "versitygw", "",
 		"the binary of versitygw (default: the one that 'make test-s3' has built)")
-	flag.StringVar(&o.dir, "dir", "/dev/shm",
+	f.StringVar(&o.dir, "dir", "/dev/shm",
 		"tmpfs directory for nodes and stores; needs about 3 times the size of -log")
-	flag.StringVar(&o.disk, "disk", os.TempDir(), "directory on a disk, for the disk row")
-	flag.StringVar(&backends, "stores", embedded+","+versitygw, "comma-separated stores to measure")
-	flag.StringVar(&only, "only", "", "the rows to measure (default: all)")
-	size(&o.log, "log", "2GiB", "total size of the records in the test log")
-	size(&o.cold, "cold", "1GiB", "bytes read by each cold scan and each set of plain downloads")
-	size(&o.memory, "memory", "10GiB", "bytes scanned when measuring the reader's memory")
-	flag.DurationVar(&o.rtt, "rtt", 20*time.Millisecond, "round trip of the shaped link")
-	flag.Float64Var(&o.megabits, "mbit", 1000, "bandwidth of the shaped link each way, in Mbit/s")
-	flag.IntVar(&o.repeat, "repeat", 3, "number of interleaved repetitions of each read")
-	flag.IntVar(&o.blocks, "blocks", 20, "p99: number of block pairs, with and without archiving")
-	flag.DurationVar(&o.block, "block", 2*time.Second, "p99: length of a block")
-	flag.Float64Var(&o.rate, "rate", 3000, "p99: rate of 4 KiB appends per second")
-	mtu := network.Flag(flag.CommandLine)
-	flag.DurationVar(&o.steady, "steady", 10*time.Minute, "steady: how long the log is written")
-	flag.Float64Var(&o.steadyRate, "steady-rate", 4, "steady: append rate in MB/s")
-	flag.IntVar(&o.busy, "busy", 2, "steady: number of competing CPU-bound processes")
-	flag.Parse()
-	if flag.NArg() > 0 {
-		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
+	f.StringVar(&o.disk, "disk", os.TempDir(), "directory on a disk, for the disk row")
+	f.StringVar(&backends, "stores", embedded+","+versitygw, "comma-separated stores to measure")
+	f.StringVar(&only, "only", "", "the rows to measure (default: all)")
+	size(f, &o.log, "log", "2GiB", "total size of the records in the test log")
+	size(f, &o.cold, "cold", "1GiB", "bytes read by each cold scan and each set of plain downloads")
+	size(f, &o.memory, "memory", "10GiB", "bytes scanned when measuring the reader's memory")
+	f.DurationVar(&o.rtt, "rtt", 20*time.Millisecond, "round trip of the shaped link")
+	f.Float64Var(&o.megabits, "mbit", 1000, "bandwidth of the shaped link each way, in Mbit/s")
+	f.IntVar(&o.repeat, "repeat", 3, "number of interleaved repetitions of each read")
+	f.IntVar(&o.blocks, "blocks", 20, "p99: number of block pairs, with and without archiving")
+	f.DurationVar(&o.block, "block", 2*time.Second, "p99: length of a block")
+	f.Float64Var(&o.rate, "rate", 3000, "p99: rate of 4 KiB appends per second")
+	mtu := network.Flag(f)
+	f.DurationVar(&o.steady, "steady", 10*time.Minute, "steady: how long the log is written")
+	f.Float64Var(&o.steadyRate, "steady-rate", 4, "steady: append rate in MB/s")
+	f.IntVar(&o.busy, "busy", 2, "steady: number of competing CPU-bound processes")
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	if f.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
 	if err := network.Enter(*mtu); err != nil {
 		return err

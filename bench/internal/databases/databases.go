@@ -1,4 +1,4 @@
-// Command databases reproduces figure 9 of the BtrLog paper: the throughput of a database,
+// Package databases reproduces figure 9 of the BtrLog paper: the throughput of a database,
 // depending on where its log is stored. It writes docs/BENCHMARKS.md and docs/figures. Run it with
 // "make bench-databases". It needs root.
 //
@@ -6,7 +6,7 @@
 // location being compared. Each database keeps its other files on the local disk. All databases of
 // a workload stay open and take turns in short blocks. Clients run in a closed loop, and no process
 // is pinned to a CPU.
-package main
+package databases
 
 import (
 	"context"
@@ -24,6 +24,7 @@ import (
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 type options struct {
@@ -49,26 +50,23 @@ var workloads = []workload{
 
 var clientCounts = []int{1, 4, 16}
 
-func main() {
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, "databases:", err)
-		os.Exit(1)
-	}
-}
-
-func run() error {
+// Main runs the subcommand.
+func Main(args []string) error {
 	var o options
-	flag.StringVar(&o.binary, "btrlog", filepath.Join("bin", "btrlog"), "path of the btrlog binary")
-	flag.StringVar(&o.disk, "disk", os.TempDir(), "directory on the disk that is measured; every user must reach it")
-	flag.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs; the run needs 4 GB there")
-	flag.StringVar(&o.cache, "cache", filepath.Join(".cache", "peers"), "directory for downloads")
-	flag.StringVar(&o.document, "doc", filepath.Join("docs", "BENCHMARKS.md"),
+	f := flag.NewFlagSet("databases", flag.ExitOnError)
+	f.StringVar(&o.binary, "btrlog", filepath.Join("bin", "btrlog"), "path of the btrlog binary")
+	f.StringVar(&o.disk, "disk", os.TempDir(), "directory on the disk that is measured; every user must reach it")
+	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs; the run needs 4 GB there")
+	f.StringVar(&o.cache, "cache", filepath.Join(".cache", "peers"), "directory for downloads")
+	f.StringVar(&o.document, "doc", filepath.Join("docs", "BENCHMARKS.md"),
 		"document to update, beside the directory of the figures; empty for none")
-	flag.IntVar(&o.blocks, "blocks", 7, "blocks for each place and number of clients")
-	flag.BoolVar(&o.json, "json", false, "print the results as JSON")
-	only := flag.String("only", "", "run one workload: pgbench or ycsb")
-	mtu := network.Flag(flag.CommandLine)
-	flag.Parse()
+	f.IntVar(&o.blocks, "blocks", 7, "blocks for each place and number of clients")
+	f.BoolVar(&o.json, "json", false, "print the results as JSON")
+	only := f.String("only", "", "run one workload: pgbench or ycsb")
+	mtu := network.Flag(f)
+	if err := f.Parse(args); err != nil {
+		return err
+	}
 	chosen := workloads
 	if *only != "" {
 		chosen = slices.DeleteFunc(chosen, func(w workload) bool { return w.name != *only })
@@ -158,7 +156,7 @@ func (o *options) publish(w workload, r *report) error {
 	for i, row := range r.Rows {
 		lines[i].Name = row.Place
 		for c, clients := range r.Clients {
-			lines[i].Add(float64(clients), load.Median(row.Rates[c]))
+			lines[i].Add(float64(clients), stats.Median(row.Rates[c]))
 		}
 	}
 	figures := figure.Dir(filepath.Join(filepath.Dir(o.document), "figures"))
@@ -178,7 +176,7 @@ func (r *report) markdown(w workload) string {
 	for i, row := range r.Rows {
 		fmt.Fprintf(&b, "| %s |", row.Place)
 		for c := range r.Clients {
-			if v := load.Compare(row.Rates[c], r.Rows[0].Rates[c]); i == 0 {
+			if v := stats.Compare(row.Rates[c], r.Rows[0].Rates[c]); i == 0 {
 				fmt.Fprintf(&b, " %.0f | 1 |", v.A)
 			} else {
 				fmt.Fprintf(&b, " %.0f | %.2f (%.2f-%.2f) |", v.A, v.Ratio, v.Low, v.High)

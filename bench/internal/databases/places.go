@@ -1,4 +1,4 @@
-package main
+package databases
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/dbhost"
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // way is how a database reaches its log.
@@ -139,7 +139,7 @@ func (t *testbed) calibrate(p place) time.Duration {
 			sleep(d)
 			took[i] = float64(time.Since(began))
 		}
-		return time.Duration(load.Median(took))
+		return time.Duration(stats.Median(took))
 	}
 	d := max(0, p.latency-(median(p.latency)-p.latency))
 	t.notes = append(t.notes, fmt.Sprintf("Without load, the injected %v took %v at the median.",

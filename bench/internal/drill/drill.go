@@ -1,4 +1,4 @@
-// Command drill destroys the host of an unmodified database under load, restores the database, and
+// Package drill destroys the host of an unmodified database under load, restores the database, and
 // counts the acknowledged writes that were lost. Run it with "make drill-databases". It needs root.
 //
 // Each database keeps its log on "btrlog mount", with three log nodes. One round has these steps:
@@ -17,7 +17,7 @@
 //
 // The seed determines the faults, the number of clients and the number of writes between the steps.
 // It does not determine how the processes are scheduled.
-package main
+package drill
 
 import (
 	"context"
@@ -57,26 +57,23 @@ type result struct {
 	ControlLost    int    `json:"control_lost"`
 }
 
-func main() {
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, "drill: failed:", err)
-		os.Exit(1)
-	}
-}
-
-func run() (err error) {
+// Main runs the subcommand.
+func Main(args []string) error {
 	var o options
 	var names []string
 	for _, k := range kinds {
 		names = append(names, k.name)
 	}
-	flag.StringVar(&o.binary, "btrlog", filepath.Join("bin", "btrlog"), "path of the btrlog binary")
-	flag.StringVar(&o.dir, "dir", os.TempDir(), "directory for nodes, hosts and backups; every user must reach it")
-	flag.IntVar(&o.rounds, "rounds", 20, "number of times that each database loses its host")
-	flag.Uint64Var(&o.seed, "seed", 1, "seed of the faults and the load")
-	flag.BoolVar(&o.json, "json", false, "print the results as JSON")
-	only := flag.String("only", strings.Join(names, ","), "comma-separated databases to run")
-	flag.Parse()
+	f := flag.NewFlagSet("drill", flag.ExitOnError)
+	f.StringVar(&o.binary, "btrlog", filepath.Join("bin", "btrlog"), "path of the btrlog binary")
+	f.StringVar(&o.dir, "dir", os.TempDir(), "directory for nodes, hosts and backups; every user must reach it")
+	f.IntVar(&o.rounds, "rounds", 20, "number of times that each database loses its host")
+	f.Uint64Var(&o.seed, "seed", 1, "seed of the faults and the load")
+	f.BoolVar(&o.json, "json", false, "print the results as JSON")
+	only := f.String("only", strings.Join(names, ","), "comma-separated databases to run")
+	if err := f.Parse(args); err != nil {
+		return err
+	}
 	chosen := strings.Split(*only, ",")
 	for _, name := range chosen {
 		if !slices.Contains(names, name) {

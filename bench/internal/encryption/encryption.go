@@ -1,10 +1,10 @@
-// Command encryption compares an encrypted log with an unencrypted one. Run it in the bench
+// Package encryption compares an encrypted log with an unencrypted one. Run it in the bench
 // directory:
 //
-//	go run ./cmd/encryption
+//	go run . encryption
 //
 // Two clients take turns on the same three nodes. Each result is the median over a client's turns.
-package main
+package encryption
 
 import (
 	"context"
@@ -13,6 +13,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -20,22 +22,23 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
-func main() {
-	if err := run(context.Background()); err != nil {
-		fmt.Fprintln(os.Stderr, "encryption:", err)
-		os.Exit(1)
-	}
-}
-
-func run(ctx context.Context) (err error) {
+// Main runs the subcommand.
+func Main(args []string) (err error) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	cfg := cluster.Config{Nodes: 3}
-	flag.StringVar(&cfg.Binary, "btrlog", "../bin/btrlog", "the btrlog binary")
-	flag.StringVar(&cfg.Dir, "dir", "/dev/shm", "directory of the nodes; a disk would hide the cost")
-	blocks := flag.Int("blocks", 24, "blocks for each client and row")
-	mtu := network.Flag(flag.CommandLine)
-	if flag.Parse(); *blocks < 1 {
+	f := flag.NewFlagSet("encryption", flag.ExitOnError)
+	f.StringVar(&cfg.Binary, "btrlog", "../bin/btrlog", "the btrlog binary")
+	f.StringVar(&cfg.Dir, "dir", "/dev/shm", "directory of the nodes; a disk would hide the cost")
+	blocks := f.Int("blocks", 24, "blocks for each client and row")
+	mtu := network.Flag(f)
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	if *blocks < 1 {
 		return errors.New("-blocks must be positive")
 	}
 	if err := network.Enter(*mtu); err != nil {
@@ -102,12 +105,12 @@ func (r row) measure(ctx context.Context, writers [2]*btrlog.Writer, blocks int)
 				micros[k] = d.Seconds() * 1e6
 			}
 			if block > 0 { // the first block warms up
-				p50[i] = append(p50[i], load.Median(micros))
+				p50[i] = append(p50[i], stats.Median(micros))
 			}
 		}
 	}
-	ratio := load.Compare(p50[1], p50[0])
+	ratio := stats.Compare(p50[1], p50[0])
 	fmt.Printf("| %d | %d | %.0f | %.0f | %.2f (%.2f–%.2f) |\n", r.bytes, r.appends,
-		load.Median(p50[0]), load.Median(p50[1]), ratio.Ratio, ratio.Low, ratio.High)
+		stats.Median(p50[0]), stats.Median(p50[1]), ratio.Ratio, ratio.Low, ratio.High)
 	return nil
 }

@@ -1,8 +1,8 @@
-// Command failover measures how long it takes to take over a log. It compares that time with the
+// Package failover measures how long it takes to take over a log. It compares that time with the
 // floor, which is the minimum possible on this machine. It prints one JSON object. Run it in the
 // bench directory:
 //
-//	go run ./cmd/failover -takeovers 1000
+//	go run . failover -takeovers 1000
 //
 // Three nodes run as separate processes. Two clients repeatedly take over one log from each other.
 // Records are in flight each time, so there is usually a tail to repair. Takeovers that find no
@@ -16,11 +16,10 @@
 // A real takeover also reads the metadata and the tail, and goes through the object store. The
 // store's own compare-and-swap is reported separately as store_swap. Further rows vary the size of
 // the tail but use the same floor.
-package main
+package failover
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -36,6 +35,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/objstore"
@@ -80,39 +80,30 @@ type row struct {
 	RatioOfSums float64 `json:"ratio_of_sums_p50"`
 }
 
-func main() {
-	if len(os.Args) == 3 && os.Args[1] == floorRole {
-		if err := floorServer(os.Args[2]); err != nil {
-			fmt.Fprintln(os.Stderr, "failover: floor:", err)
-			os.Exit(1)
-		}
-		return
-	}
+// Main runs the subcommand.
+func Main(args []string) error {
 	var o options
-	flag.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
-	flag.StringVar(&o.dir, "dir", "",
+	f := flag.NewFlagSet("failover", flag.ExitOnError)
+	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	f.StringVar(&o.dir, "dir", "",
 		"directory for the nodes, on the device to measure (default: the temporary directory)")
-	flag.IntVar(&o.takeovers, "takeovers", 1000, "number of takeovers")
-	flag.IntVar(&o.records, "records", 3, "number of 128-byte records in flight at each takeover")
-	flag.IntVar(&o.others, "others", 100, "takeovers for each of the other tails")
-	mtu := network.Flag(flag.CommandLine)
-	flag.Parse()
+	f.IntVar(&o.takeovers, "takeovers", 1000, "number of takeovers")
+	f.IntVar(&o.records, "records", 3, "number of 128-byte records in flight at each takeover")
+	f.IntVar(&o.others, "others", 100, "takeovers for each of the other tails")
+	mtu := network.Flag(f)
+	if err := f.Parse(args); err != nil {
+		return err
+	}
 	if err := network.Enter(*mtu); err != nil {
-		fmt.Fprintln(os.Stderr, "failover:", err)
-		os.Exit(1)
+		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	r, err := o.run(ctx)
-	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "failover:", err)
-		os.Exit(1)
+		return err
 	}
-	e := json.NewEncoder(os.Stdout)
-	e.SetIndent("", "  ")
-	if err := e.Encode(r); err != nil {
-		os.Exit(1)
-	}
+	return load.WriteJSON("-", r)
 }
 
 type options struct {
@@ -141,16 +132,16 @@ func (o *options) run(ctx context.Context) (*result, error) {
 		}
 		defer stop()
 	}
-	floor, err := newFloor(ctx, dir)
+	writes, err := floor.Start(dir, floor.Datagrams, nodes, quorum)
 	if err != nil {
 		return nil, err
 	}
-	defer floor.stop()
-	return o.measure(ctx, dir, store, floor)
+	defer writes.Stop()
+	return o.measure(ctx, dir, store, writes)
 }
 
-func (o *options) measure(ctx context.Context, dir, store string, floor *floor) (*result, error) {
-	m := &meter{floor: floor}
+func (o *options) measure(ctx context.Context, dir, store string, writes *floor.Floor) (*result, error) {
+	m := &meter{floor: writes}
 	for i := range m.clients {
 		c, err := btrlog.Connect(ctx, btrlog.Config{
 			StoreURL: "file://" + store,
@@ -191,7 +182,7 @@ func (o *options) measure(ctx context.Context, dir, store string, floor *floor) 
 // meter takes the samples.
 type meter struct {
 	clients [2]*btrlog.Client
-	floor   *floor
+	floor   *floor.Floor
 	swap    *floorSwap
 	store   *storeSwap
 }
@@ -205,19 +196,16 @@ type fiveFloors struct {
 }
 
 func (m *meter) floors(body []byte) (f fiveFloors, err error) {
-	if f.swaps[0], err = m.swap.once(body); err != nil {
-		return f, err
-	}
-	for i := range f.writes {
-		if i == 2 {
-			body[len(body)-1] ^= 1 // another record than the last one
-			if f.swaps[1], err = m.swap.once(body); err != nil {
-				return f, err
-			}
-		}
-		if f.writes[i], err = m.floor.write(); err != nil {
+	for i, writes := range [][]time.Duration{f.writes[:2], f.writes[2:]} {
+		body[len(body)-1] ^= byte(i) // another record than the last one
+		if f.swaps[i], err = m.swap.once(body); err != nil {
 			return f, err
 		}
+		took, err := m.floor.Block(len(writes), 128, time.Minute)
+		if err != nil {
+			return f, err
+		}
+		copy(writes, took)
 	}
 	return f, nil
 }

@@ -1,18 +1,17 @@
-// Command heal shows how a cluster of real node processes gets through failures and maintenance.
+// Package heal shows how a cluster of real node processes gets through failures and maintenance.
 // Run it as root in the bench directory:
 //
-//	go run ./cmd/heal [-only outage,replace,drain,idle]
+//	go run . heal [-only outage,replace,drain,idle]
 //
 // Writers are processes of their own, and append records of 8 KiB. Each part ends by reading back
 // every acknowledged record. The command fails with a list of the targets that were missed.
 // docs/AVAILABILITY.md describes the parts.
-package main
+package heal
 
 import (
 	"errors"
 	"flag"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -35,17 +34,16 @@ type bench struct {
 
 var partNames = []string{"outage", "replace", "drain", "idle"}
 
-func main() {
-	if err := run(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "heal:", err)
-		os.Exit(1)
+// Child runs this process in a role that the subcommand starts, if args names one.
+func Child(args []string) (mine bool, err error) {
+	if len(args) != 3 || args[0] != workerRole {
+		return false, nil
 	}
+	return true, serve(args[1], args[2])
 }
 
-func run(args []string) error {
-	if len(args) == 3 && args[0] == workerRole {
-		return serve(args[1], args[2])
-	}
+// Main runs the subcommand.
+func Main(args []string) error {
 	var b bench
 	f := flag.NewFlagSet("heal", flag.ExitOnError)
 	only := f.String("only", strings.Join(partNames, ","), "the parts to run")

@@ -1,7 +1,7 @@
-// Command latency compares the latency of a single durable append with the hardware floor (see
+// Package latency compares the latency of a single durable append with the hardware floor (see
 // package floor). It prints tables, or one JSON object with -json. Run it in the bench directory:
 //
-//	go run ./cmd/latency
+//	go run . latency
 //
 // BtrLog and the floor each have their own node and client processes. The two systems alternate in
 // blocks of a few hundred appends, so background load affects both equally. Each block yields an
@@ -13,11 +13,10 @@
 //
 // Writes to tmpfs are not durable and cost almost nothing, which exposes the software overhead.
 // Tail latency is therefore compared on tmpfs.
-package main
+package latency
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
@@ -30,24 +29,12 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 )
 
-func main() {
-	if err := role(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "latency:", err)
-		os.Exit(1)
+// Child runs this process in a role that the subcommand starts, if args names one.
+func Child(args []string) (mine bool, err error) {
+	if len(args) != 5 || args[0] != clientRole {
+		return false, nil
 	}
-}
-
-// role selects this process's role. The floor and the client run the same binary.
-func role(args []string) error {
-	if mine, err := floor.Serve(args); mine { // it ends by its signals
-		return err
-	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if len(args) == 5 && args[0] == clientRole {
-		return productClient(ctx, args[1], args[2], args[3], args[4])
-	}
-	return measure(ctx, args)
+	return true, productClient(context.Background(), args[1], args[2], args[3], args[4])
 }
 
 // variants are the values of -variant.
@@ -90,7 +77,10 @@ type options struct {
 	floorC                              string // empty: no compiler
 }
 
-func measure(ctx context.Context, args []string) error {
+// Main runs the subcommand.
+func Main(args []string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	var o options
 	f := flag.NewFlagSet("latency", flag.ExitOnError)
 	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
@@ -145,16 +135,7 @@ func measure(ctx context.Context, args []string) error {
 		r.table(os.Stdout)
 	}
 	if o.out != "" {
-		text, err := json.MarshalIndent(r, "", "  ")
-		if err != nil {
-			return err
-		}
-		if o.out == "-" {
-			_, err = fmt.Println(string(text))
-		} else {
-			err = os.WriteFile(o.out, append(text, '\n'), 0o644)
-		}
-		if err != nil {
+		if err := load.WriteJSON(o.out, r); err != nil {
 			return err
 		}
 	}

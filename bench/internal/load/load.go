@@ -1,26 +1,22 @@
-// Command load sends appends to three nodes at fixed rates and prints throughput and latency. Run
+// Package load sends appends to three nodes at fixed rates and prints throughput and latency. Run
 // it in the bench directory:
 //
-//	go run ./cmd/load -rates 1000,5000,20000 -logs 8
-//	go run ./cmd/load -target file -dir /tmp
+//	go run . load -rates 1000,5000,20000 -logs 8
+//	go run . load -target file -dir /tmp
 //
 // The nodes may use all CPUs. The client is pinned to the last CPU, so it cannot starve the nodes.
 // Latency runs from an append's scheduled time to its commit notification.
 //
 // A rate is achieved if at least 99 % of its appends commit. A missed rate is marked "void" if a
 // higher rate was achieved, and "saturated" otherwise. See also the commands peers and paper.
-package main
+package load
 
 import (
-	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog/bench/cluster"
@@ -28,20 +24,8 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 )
 
-func main() {
-	if err := run(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "load:", err)
-		os.Exit(1)
-	}
-}
-
-func run(args []string) error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if mine, err := load.ServeClient(ctx, args,
-		map[string]load.Connect{cluster.Kind: cluster.Connect, load.FileKind: load.ConnectFile}); mine {
-		return err
-	}
+// Main runs the subcommand.
+func Main(args []string) error {
 	var plan load.Plan
 	var cfg cluster.Config
 	var target, rates, cpus, durability string
@@ -98,9 +82,7 @@ func run(args []string) error {
 	}
 	load.Judge(out.Points)
 	if asJSON {
-		e := json.NewEncoder(os.Stdout)
-		e.SetIndent("", "  ")
-		return e.Encode(out)
+		return load.WriteJSON("-", out)
 	}
 	fmt.Printf("%s\ntarget %s, %s, %d logs, %d bytes, seed %d; the client is bound to processor %s, "+
 		"the nodes are not bound\n", out.Machine, target, durability, plan.Logs, plan.RecordBytes, plan.Seed, cpus)

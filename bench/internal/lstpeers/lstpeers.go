@@ -1,8 +1,8 @@
-// Command lstpeers benchmarks the lst storage engine and compares it with other Go engines. It
+// Package lstpeers benchmarks the lst storage engine and compares it with other Go engines. It
 // updates its section of docs/BENCHMARKS.md. Run it in the bench directory:
 //
-//	go run ./cmd/lstpeers
-package main
+//	go run . lstpeers
+package lstpeers
 
 import (
 	"context"
@@ -17,29 +17,24 @@ import (
 	"github.com/btrlog/btrlog/lst/lstbench"
 )
 
-func main() {
-	peers.Child()
-	lstbench.Child()
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, "lstpeers:", err)
-		os.Exit(1)
-	}
-}
-
-func run() error {
-	out := flag.String("out", "../docs/BENCHMARKS.md", "write the report between the markers of this file; - prints it")
-	dir := flag.String("dir", "", "directory on the device to measure (default: the temporary directory)")
-	quick := flag.Bool("quick", false, "use less data")
-	large := flag.Bool("large", false, "use the full data sizes; needs 14 GB of disk")
-	rows := flag.String("rows", "", "comma-separated lst benchmarks to run; 'none' skips them")
-	with := flag.String("peers", "unforced,forced,tail,reopen,raft",
+// Main runs the subcommand.
+func Main(args []string) error {
+	f := flag.NewFlagSet("lstpeers", flag.ExitOnError)
+	out := f.String("out", "../docs/BENCHMARKS.md", "write the report between the markers of this file; - prints it")
+	dir := f.String("dir", "", "directory on the device to measure (default: the temporary directory)")
+	quick := f.Bool("quick", false, "use less data")
+	large := f.Bool("large", false, "use the full data sizes; needs 14 GB of disk")
+	rows := f.String("rows", "", "comma-separated lst benchmarks to run; 'none' skips them")
+	with := f.String("peers", "unforced,forced,tail,reopen,raft",
 		"comma-separated comparisons with other engines; 'none' skips them")
-	rounds := flag.Int("rounds", 6, "how many writers of each engine are killed")
-	blocks := flag.Int("blocks", 30, "interleaved blocks of each comparison with a peer")
-	seed := flag.Uint64("seed", 1, "seed for all random choices")
-	flag.Parse()
-	if flag.NArg() > 0 {
-		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
+	rounds := f.Int("rounds", 6, "how many writers of each engine are killed")
+	blocks := f.Int("blocks", 30, "interleaved blocks of each comparison with a peer")
+	seed := f.Uint64("seed", 1, "seed for all random choices")
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	if f.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
 	if *quick && *large {
 		return fmt.Errorf("-quick and -large exclude each other")

@@ -1,4 +1,4 @@
-package main
+package manylogs
 
 import (
 	"bufio"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // dashboardResult is the cost of one viewer of the dashboard. The first node serves the page.
@@ -31,8 +32,8 @@ type dashboardResult struct {
 	UpdateBytes   int `json:"update_bytes"`
 	// Loaded and Idle compare each node's CPU time with a viewer (a) and without (b), in ms per
 	// second. The idle figures show the viewer's own cost, with less noise.
-	Loaded []load.Ratio `json:"cpu_under_load"`
-	Idle   []load.Ratio `json:"cpu_idle"`
+	Loaded []stats.Ratio `json:"cpu_under_load"`
+	Idle   []stats.Ratio `json:"cpu_idle"`
 	// The run passes if the view has at most 100 KB, and no ratio under load is above 1.02.
 	Passed bool `json:"passed"`
 }
@@ -117,7 +118,7 @@ func (o *options) steadyLoad(ctx context.Context, writers []*btrlog.Writer, appe
 // viewBlocks alternates blocks without and with a viewer, and compares each node's CPU time.
 func (o *options) viewBlocks(
 	ctx context.Context, c *cluster, blocks int, res *dashboardResult, failed chan error,
-) (ratios []load.Ratio, err error) {
+) (ratios []stats.Ratio, err error) {
 	with, without := make([][]float64, len(c.nodes)), make([][]float64, len(c.nodes))
 	measure := func(into [][]float64, block func() error) error {
 		before, began := make([]time.Duration, len(c.nodes)), time.Now()
@@ -143,7 +144,7 @@ func (o *options) viewBlocks(
 		}
 	}
 	for i := range c.nodes {
-		ratios = append(ratios, load.Compare(with[i], without[i]))
+		ratios = append(ratios, stats.Compare(with[i], without[i]))
 	}
 	return ratios, nil
 }

@@ -1,23 +1,22 @@
-// Command manylogs measures the cost of running many logs. It starts three nodes and an object
+// Package manylogs measures the cost of running many logs. It starts three nodes and an object
 // store that counts requests. The command itself acts as the client. It prints one JSON object. Run
 // it in the bench directory:
 //
-//	go run ./cmd/manylogs idle       memory and files for 10,000 idle logs
-//	go run ./cmd/manylogs neighbour  effect of one busy log on 100 quiet logs in its shard
-//	go run ./cmd/manylogs trickle    archiving 10,000 logs that each get one record a minute
-//	go run ./cmd/manylogs deleted    time until the nodes have freed 10,000 deleted logs
-//	go run ./cmd/manylogs takeover   time and store requests to take over 1,000 logs
-//	go run ./cmd/manylogs list       listing 100,000 logs with 20 ms of store latency
-//	go run ./cmd/manylogs attacked   service during attacks on nodes with 66,000 logs
-//	go run ./cmd/manylogs dashboard  data size and CPU time of the dashboard with 10,000 logs
+//	go run . manylogs idle       memory and files for 10,000 idle logs
+//	go run . manylogs neighbour  effect of one busy log on 100 quiet logs in its shard
+//	go run . manylogs trickle    archiving 10,000 logs that each get one record a minute
+//	go run . manylogs deleted    time until the nodes have freed 10,000 deleted logs
+//	go run . manylogs takeover   time and store requests to take over 1,000 logs
+//	go run . manylogs list       listing 100,000 logs with 20 ms of store latency
+//	go run . manylogs attacked   service during attacks on nodes with 66,000 logs
+//	go run . manylogs dashboard  data size and CPU time of the dashboard with 10,000 logs
 //
 // Comments on the result types explain each field. Absolute times depend on the machine and its
 // load, so rely on the ratios and counts.
-package main
+package manylogs
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
@@ -46,28 +45,27 @@ type options struct {
 	only          string
 }
 
-func main() {
+// Child runs this process in a role that the subcommand starts, if args names one.
+func Child(args []string) (mine bool, err error) {
 	switch {
-	case len(os.Args) == 3 && os.Args[1] == storeRole:
-		storeProcess(os.Args[2])
-		return
-	case len(os.Args) > 3 && os.Args[1] == attackRole:
-		attackProcess(os.Args[2], os.Args[3:])
-		return
+	case len(args) == 2 && args[0] == storeRole:
+		storeProcess(args[1])
+	case len(args) > 2 && args[0] == attackRole:
+		attackProcess(args[1], args[2:])
+	default:
+		return false, nil
 	}
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, "manylogs:", err)
-		os.Exit(1)
-	}
+	return true, nil
 }
 
-func run() error {
-	if len(os.Args) < 2 || strings.HasPrefix(os.Args[1], "-") {
+// Main runs the subcommand.
+func Main(args []string) error {
+	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
 		return fmt.Errorf("say what to measure: idle, neighbour, trickle, deleted, takeover, list, attacked " +
 			"or dashboard; -h after it lists its flags")
 	}
 	var o options
-	f := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
+	f := flag.NewFlagSet(args[0], flag.ExitOnError)
 	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
 	f.StringVar(&o.dir, "dir", "",
 		"directory for the nodes, on the device to measure (default: the directory for temporary files)")
@@ -91,7 +89,7 @@ func run() error {
 	f.Float64Var(&o.perSecond, "rate", 0,
 		"appends per second (default 5 per quiet log in neighbour, 250 for attacked, 20000 for dashboard)")
 	f.StringVar(&o.only, "only", "", "attacked: only the attacks whose name contains this")
-	if err := f.Parse(os.Args[2:]); err != nil {
+	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
 	if err := network.Enter(*mtu); err != nil {
@@ -113,15 +111,15 @@ func run() error {
 	}
 	if o.settle == 0 {
 		o.settle = 4 * time.Minute
-		if os.Args[1] == "deleted" {
+		if args[0] == "deleted" {
 			o.settle = time.Hour
 		}
 	}
-	if os.Args[1] != "dashboard" {
+	if args[0] != "dashboard" {
 		set(&o.blocks, 20)
 	}
 	var result any
-	switch os.Args[1] {
+	switch args[0] {
 	case "idle":
 		result, err = o.idle(ctx)
 	case "neighbour":
@@ -139,14 +137,12 @@ func run() error {
 	case "dashboard":
 		result, err = o.dashboard(ctx)
 	default:
-		err = fmt.Errorf("cannot measure %q", os.Args[1])
+		err = fmt.Errorf("cannot measure %q", args[0])
 	}
 	if err != nil {
 		return err
 	}
-	e := json.NewEncoder(os.Stdout)
-	e.SetIndent("", "  ")
-	return e.Encode(result)
+	return load.WriteJSON("-", result)
 }
 
 func set(p *int, def int) {

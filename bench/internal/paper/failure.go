@@ -1,4 +1,4 @@
-package main
+package paper
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // The run of failureFigure has three phases of equal length.
@@ -140,7 +141,7 @@ func thirdsOf(pt *load.Point, of func(load.Interval) float64) (m [thirds]float64
 		}
 	}
 	for t := range m {
-		m[t] = load.Median(all[t])
+		m[t] = stats.Median(all[t])
 	}
 	return m
 }
@@ -158,5 +159,5 @@ func (o *options) drawn(nodes int) []float64 {
 		slices.Sort(d)
 		us[i] = float64(d[1]) / 1e3
 	}
-	return []float64{load.At(us, 0.5), load.At(us, 0.95), load.At(us, 0.99)}
+	return []float64{stats.At(us, 0.5), stats.At(us, 0.95), stats.At(us, 0.99)}
 }

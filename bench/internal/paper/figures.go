@@ -1,4 +1,4 @@
-package main
+package paper
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // loadFigure adds logs over time and plots the latency against the rate.
@@ -97,7 +98,7 @@ func (o *options) quorumFigure(r *report) error {
 					p50[i], p99[i] = append(p50[i], pt.P50), append(p99[i], pt.P99)
 				}
 			}
-			a, b := load.Compare(p50[0], p50[1]), load.Compare(p99[0], p99[1])
+			a, b := stats.Compare(p50[0], p50[1]), stats.Compare(p99[0], p99[1])
 			r.ratio("quorum", "p50, 2 of 3 relative to 3 of 3, "+word, a, 0)
 			must := 0.0
 			if jitter {
@@ -151,10 +152,10 @@ func (o *options) zonesFigure(r *report) error {
 			}
 			r.ratio("zones", fmt.Sprintf("p50 with round trips of %v, relative to the same relays without delay",
 				zoneRTT),
-				load.Compare(p50[0], p50[1]), 0)
-			r.ratio("zones", "p99, the same", load.Compare(p99[0], p99[1]), 0)
+				stats.Compare(p50[0], p50[1]), 0)
+			r.ratio("zones", "p99, the same", stats.Compare(p99[0], p99[1]), 0)
 			r.printed("zones", "p50 minus the control's p50, in round trips to the second-nearest zone",
-				(load.Median(p50[0])-load.Median(p50[1]))/float64(zoneRTT[1].Microseconds()))
+				(stats.Median(p50[0])-stats.Median(p50[1]))/float64(zoneRTT[1].Microseconds()))
 			x, y := figure.Line{Name: "three zones p50"}, figure.Line{Name: "no delay p50"}
 			for k := range p50[0] {
 				x.Add(float64(k+1), p50[0][k]/1e3)
@@ -199,13 +200,13 @@ func (o *options) ssdBlocks(r *report, memory, disk *load.Client) error {
 			for j, t := range took {
 				us[j] = float64(t) / 1e3
 			}
-			p50[i], p99[i] = append(p50[i], load.Median(us)), append(p99[i], load.At(us, 0.99))
+			p50[i], p99[i] = append(p50[i], stats.Median(us)), append(p99[i], stats.At(us, 0.99))
 		}
 	}
 	r.ratio("ssd",
 		"p50 of memory durability (buffered nodes) relative to disk durability (direct nodes), one in flight",
-		load.Compare(p50[0], p50[1]), 0.5)
-	r.ratio("ssd", "p99, the same", load.Compare(p99[0], p99[1]), 0)
+		stats.Compare(p50[0], p50[1]), 0.5)
+	r.ratio("ssd", "p99, the same", stats.Compare(p99[0], p99[1]), 0)
 	x, y := figure.Line{Name: "memory p50"}, figure.Line{Name: "disk p50"}
 	for k := range p50[0] {
 		x.Add(float64(k+1), p50[0][k]/1e3)

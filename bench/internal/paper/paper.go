@@ -1,8 +1,8 @@
-// Command paper reproduces the figures of the BtrLog paper on this machine. It writes
+// Package paper reproduces the figures of the BtrLog paper on this machine. It writes
 // docs/BENCHMARKS.md, docs/figures and paper.json. Run it in the bench directory:
 //
-//	go run ./cmd/paper
-//	go run ./cmd/paper -quick -only failure
+//	go run . paper
+//	go run . paper -quick -only failure
 //
 // The experiments are:
 //   - load (figure 6) gradually adds logs, whose appends arrive as a Poisson process. It measures
@@ -16,12 +16,11 @@
 // The nodes and the client are separate processes on one machine. In open-loop runs, the client is
 // pinned to the last CPU. Figures 7 and 8 need independent disks, so they use tmpfs with seeded
 // random delays. The report states the distribution of those delays.
-package main
+package paper
 
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
@@ -66,22 +65,10 @@ var parts = []part{
 	{"cost", (*options).costFigure},
 }
 
-func main() {
-	if err := role(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "paper:", err)
-		os.Exit(1)
-	}
-}
-
-func role(args []string) error {
+// Main runs the subcommand.
+func Main(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if mine, err := load.ServeClient(ctx, args, map[string]load.Connect{cluster.Kind: cluster.Connect}); mine {
-		return err
-	}
-	if mine, err := cluster.ServeNode(args); mine {
-		return err
-	}
 	var o options
 	var names []string
 	for _, p := range parts {
@@ -171,11 +158,7 @@ func (o *options) measure(ctx context.Context, chosen []string, all bool) error 
 		}
 	}
 	r.Minutes = time.Since(o.began).Minutes()
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	if err := os.WriteFile(o.out, append(text, '\n'), 0o644); err != nil {
+	if err := load.WriteJSON(o.out, r); err != nil {
 		return err
 	}
 	table := r.markdown()

@@ -1,10 +1,11 @@
-package main
+package paper
 
 import (
 	"fmt"
 	"strings"
 
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 type report struct {
@@ -22,12 +23,12 @@ type report struct {
 }
 
 type row struct {
-	Part    string      `json:"part"`
-	What    string      `json:"what"`
-	Value   float64     `json:"value"`
-	Must    string      `json:"must,omitempty"`
-	Verdict string      `json:"verdict"`
-	Ratio   *load.Ratio `json:"blocks,omitempty"`
+	Part    string       `json:"part"`
+	What    string       `json:"what"`
+	Value   float64      `json:"value"`
+	Must    string       `json:"must,omitempty"`
+	Verdict string       `json:"verdict"`
+	Ratio   *stats.Ratio `json:"blocks,omitempty"`
 }
 
 const missed = "**missed**"
@@ -45,7 +46,7 @@ func (r *report) printed(part, what string, value float64) {
 }
 
 // ratio adds a comparison. The ratio must be below the limit named most, unless that limit is 0.
-func (r *report) ratio(part, what string, v load.Ratio, most float64) {
+func (r *report) ratio(part, what string, v stats.Ratio, most float64) {
 	x := row{Part: part, What: what, Value: v.Ratio, Verdict: "printed", Ratio: &v}
 	if most > 0 {
 		x.Must, x.Verdict = fmt.Sprintf("≤ %g", most), "reached"

@@ -1,4 +1,4 @@
-package main
+package paper
 
 import (
 	"encoding/json"
@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/btrlog/btrlog/bench/figure"
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // sizesFigure plots the cost of a record against its size, from the results of cmd/appendpath.
@@ -17,9 +17,9 @@ func (o *options) sizesFigure() error {
 	}
 	var results struct {
 		Curve []struct {
-			Bytes float64    `json:"bytes"`
-			P50   load.Ratio `json:"alone_p50_over_floor"`
-			Rate  float64    `json:"pipelined_records_per_s"`
+			Bytes float64     `json:"bytes"`
+			P50   stats.Ratio `json:"alone_p50_over_floor"`
+			Rate  float64     `json:"pipelined_records_per_s"`
 		} `json:"curve"`
 	}
 	if err := json.Unmarshal(text, &results); err != nil {

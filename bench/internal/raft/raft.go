@@ -1,4 +1,4 @@
-// Command bench compares raftlst, raft-wal and raft-boltdb in one run. It times the calls that
+// Package raft compares raftlst, raft-wal and raft-boltdb in one run. It times the calls that
 // hashicorp/raft makes. All three stores make each write durable before the call returns.
 //
 // The stores take turns. In each round, each store runs a block of calls, and the block's median
@@ -8,7 +8,7 @@
 //
 // The "floor" column is the device's smallest durable write: 4 KiB with O_DIRECT and O_DSYNC, into
 // a zero-filled file.
-package main
+package raft
 
 import (
 	"cmp"
@@ -32,14 +32,15 @@ import (
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-func main() {
-	dir := flag.String("dir", "", "directory on the device to measure (default: the temporary directory)")
-	rounds := flag.Int("rounds", 15, "number of measurement rounds for each row")
-	flag.Parse()
-	if err := run(*dir, *rounds); err != nil {
-		fmt.Fprintln(os.Stderr, "bench:", err)
-		os.Exit(1)
+// Main runs the subcommand.
+func Main(args []string) error {
+	f := flag.NewFlagSet("raft", flag.ExitOnError)
+	dir := f.String("dir", "", "directory on the device to measure (default: the temporary directory)")
+	rounds := f.Int("rounds", 15, "number of measurement rounds for each row")
+	if err := f.Parse(args); err != nil {
+		return err
 	}
+	return run(*dir, *rounds)
 }
 
 // peer is a store under test.

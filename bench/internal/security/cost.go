@@ -1,4 +1,4 @@
-package main
+package security
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // tenant owns the logs of all parts that have only one tenant.
@@ -96,7 +97,7 @@ func (b *bench) withClients(sides [2]side, f func([]*cluster.Cluster, []*load.Cl
 const blockAppends = 1000
 
 // compareLatency returns the ratio of the first side's p50 to the second side's.
-func (b *bench) compareLatency(ctx context.Context, sides [2]side, bytes int) (r load.Ratio, err error) {
+func (b *bench) compareLatency(ctx context.Context, sides [2]side, bytes int) (r stats.Ratio, err error) {
 	err = b.withClients(sides, func(clusters []*cluster.Cluster, clients []*load.Client) error {
 		v, err := b.turns(ctx, len(sides), func(i int) (float64, error) {
 			took, err := clients[i].Closed(blockAppends, bytes)
@@ -104,10 +105,10 @@ func (b *bench) compareLatency(ctx context.Context, sides [2]side, bytes int) (r
 			for _, d := range took {
 				micros = append(micros, float64(d)/1e3)
 			}
-			return load.Median(micros), errors.Join(err, rest(ctx, clusters[i]))
+			return stats.Median(micros), errors.Join(err, rest(ctx, clusters[i]))
 		})
 		if err == nil {
-			r = load.Compare(v[0], v[1])
+			r = stats.Compare(v[0], v[1])
 		}
 		return err
 	})
@@ -181,7 +182,7 @@ func (b *bench) rate(ctx context.Context) error {
 			})
 			if err == nil {
 				what := fmt.Sprintf("highest rate, sealed over plain, %d B", bytes)
-				r := load.Compare(v[0], v[1])
+				r := stats.Compare(v[0], v[1])
 				note("%s: %.0f/s and %.0f/s", what, r.A, r.B)
 				b.rows.AtLeast(what, r, 0.7, 0.85)
 			}
@@ -246,7 +247,7 @@ func (b *bench) older(ctx context.Context) error {
 		})
 		if err == nil {
 			const what = "CPU time per plain append at 50,000/s, now over before"
-			r := load.Compare(v[0], v[1])
+			r := stats.Compare(v[0], v[1])
 			note("%s: %.1f µs and %.1f µs", what, r.A, r.B)
 			b.rows.AtMost(what, r, 0, 0)
 		}

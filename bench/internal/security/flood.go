@@ -1,4 +1,4 @@
-package main
+package security
 
 import (
 	"context"
@@ -18,7 +18,8 @@ import (
 	"github.com/btrlog/btrlog/objstore"
 )
 
-const floodKind = "flood"
+// FloodKind is the name under which ConnectFlood is registered with load.ServeClient.
+const FloodKind = "flood"
 
 // flood is a hostile client with valid credentials. It sends each append to every node in a sealed
 // datagram of its own, whatever the nodes reply. The appends count against the quota. They are
@@ -31,8 +32,8 @@ type flood struct {
 	out       transport.Outbox
 }
 
-// connectFlood takes the store's URL, the name of a new log, and a credentials directory.
-func connectFlood(ctx context.Context, words []string) (load.Target, error) {
+// ConnectFlood takes the store's URL, the name of a new log, and a credentials directory.
+func ConnectFlood(ctx context.Context, words []string) (load.Target, error) {
 	url, name, credentials := words[0], words[1], words[2]
 	client, err := connect(ctx, btrlog.Config{StoreURL: url}, credentials)
 	if err != nil {

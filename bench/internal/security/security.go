@@ -1,4 +1,4 @@
-// Command security measures what authentication, encryption and quotas cost, and checks that they
+// Package security measures what authentication, encryption and quotas cost, and checks that they
 // work under load. Run it with "make bench-security". It has these parts:
 //
 //	latency   one append at a time, sealed and plain
@@ -8,7 +8,7 @@
 //	before    plain appends compared with an older build; it runs only with -before
 //
 // The command needs root. If any targets are missed, it lists them and exits with code 1.
-package main
+package security
 
 import (
 	"context"
@@ -25,17 +25,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
-
-func main() {
-	if err := run(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "security:", err)
-		os.Exit(1)
-	}
-}
 
 type bench struct {
 	binary, tmpfs, disk string
@@ -43,7 +36,7 @@ type bench struct {
 	blocks              int
 	sizes               []int
 	capture             time.Duration
-	rows                load.Rows
+	rows                stats.Rows
 }
 
 var parts = []struct {
@@ -54,11 +47,8 @@ var parts = []struct {
 	{"traffic", (*bench).traffic}, {"before", (*bench).older},
 }
 
-func run(args []string) (err error) {
-	targets := map[string]load.Connect{cluster.Kind: cluster.Connect, floodKind: connectFlood}
-	if mine, err := load.ServeClient(context.Background(), args, targets); mine {
-		return err
-	}
+// Main runs the subcommand.
+func Main(args []string) (err error) {
 	var b bench
 	var names []string
 	for _, p := range parts {
@@ -118,11 +108,10 @@ func (b *bench) print(m load.Machine, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(os.Stdout).Encode(struct {
 			load.Machine
-			Rows load.Rows `json:"rows"`
+			Rows stats.Rows `json:"rows"`
 		}{m, b.rows})
 	}
-	fmt.Printf("\n%s\n\n", m)
-	b.rows.Print(os.Stdout)
+	fmt.Printf("\n%s\n\n%s", m, b.rows.Table())
 	return nil
 }
 

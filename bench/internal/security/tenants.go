@@ -1,4 +1,4 @@
-package main
+package security
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // Rates are in appends per second.
@@ -58,7 +59,7 @@ func (b *bench) tenantClient(c *cluster.Cluster, tenant string, flood bool) (cli
 		return nil, err
 	}
 	if flood {
-		return load.StartClient(floodKind, b.cpus, c.StoreURL(), tenant+".log", c.Credentials)
+		return load.StartClient(FloodKind, b.cpus, c.StoreURL(), tenant+".log", c.Credentials)
 	}
 	return c.Client(b.cpus, tenant+".log", 2, "disk")
 }
@@ -106,7 +107,7 @@ func (b *bench) beside(ctx context.Context, n noise) (err error) {
 	if err != nil {
 		return err
 	}
-	r := load.Compare(v[0], v[1])
+	r := stats.Compare(v[0], v[1])
 	what := "noisy tenant, " + n.name + ": "
 	b.rows.AtMost(what+"the quiet one's p99, over that within the quota", r, n.must, 0)
 	b.rows.None(what+"the quiet one's appends that were refused or failed", lost)

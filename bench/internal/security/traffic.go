@@ -1,4 +1,4 @@
-package main
+package security
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/bench/cluster"
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // The part named "traffic" has three phases. The first one leaves the credentials alone, because
@@ -88,7 +88,7 @@ func (b *bench) traffic(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("control: %w", err)
 	}
-	some := func(what string, count int64) { b.rows.AtLeast(what, load.Ratio{Ratio: float64(count)}, 1, 0) }
+	some := func(what string, count int64) { b.rows.AtLeast(what, stats.Ratio{Ratio: float64(count)}, 1, 0) }
 	some("control without security: datagrams with the marker", control.markedUDP)
 	some("control without security: TCP packets with the marker", control.markedOther)
 	o, err := b.observe(ctx, sides[0], func(c *cluster.Cluster, w *workload) error { return b.phases(ctx, c, w) })
@@ -159,7 +159,7 @@ func (b *bench) compareKeyChanges(w *workload, calmEnd time.Duration) {
 		}
 	}
 	b.rows.Printed(fmt.Sprintf("calm: longest append in other periods of %v, median, ms", keyWindow),
-		load.Median(others))
+		stats.Median(others))
 }
 
 // rotate replaces the CA and the token key in their three steps, and then renews all certificates

@@ -1,17 +1,16 @@
-// Command sharing compares a client that writes many logs with a client that writes one. Run it in
+// Package sharing compares a client that writes many logs with a client that writes one. Run it in
 // the bench directory:
 //
-//	go run ./cmd/sharing
+//	go run . sharing
 //
 // Three nodes write durably to one disk. Each client process writes a different number of logs, and
 // the clients take turns. The load is an open loop of 128-byte records, as in cmd/load.
 //
 // The first table shows latency and CPU time at fixed rates. The second shows the highest rate at
 // which 99% of the appends complete and the p99 stays below 10 ms.
-package main
+package sharing
 
 import (
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -23,14 +22,8 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
-
-func main() {
-	if err := run(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "sharing:", err)
-		os.Exit(1)
-	}
-}
 
 // numbers is a flag with a comma-separated list of positive integers.
 type numbers []int
@@ -63,11 +56,8 @@ type bench struct {
 	seed           uint64
 }
 
-func run(args []string) (err error) {
-	targets := map[string]load.Connect{cluster.Kind: cluster.Connect}
-	if mine, err := load.ServeClient(context.Background(), args, targets); mine {
-		return err
-	}
+// Main runs the subcommand.
+func Main(args []string) (err error) {
 	var b bench
 	cfg := cluster.Config{Nodes: 3}
 	logs, rates := numbers{1, 64, 1000}, numbers{20_000, 40_000}
@@ -152,14 +142,14 @@ func (b *bench) fixedRate(rate int) error {
 		}
 	}
 	for i, r := range results {
-		fmt.Printf("| %d | %s | %.0f | %.0f | %.1f | %s | %s |\n", rate, b.clients[i].name, load.Median(r.p50),
-			load.Median(r.p99), load.Median(r.cpu), ratio(r.p50, results[0].p50), ratio(r.cpu, results[0].cpu))
+		fmt.Printf("| %d | %s | %.0f | %.0f | %.1f | %s | %s |\n", rate, b.clients[i].name, stats.Median(r.p50),
+			stats.Median(r.p99), stats.Median(r.cpu), ratio(r.p50, results[0].p50), ratio(r.cpu, results[0].cpu))
 	}
 	return nil
 }
 
 func ratio(values, base []float64) string {
-	r := load.Compare(values, base)
+	r := stats.Compare(values, base)
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", r.Ratio, r.Low, r.High)
 }
 
@@ -180,8 +170,8 @@ func (b *bench) highestRates() error {
 	}
 	fmt.Println("\n| logs | highest rate, median | rounds | ratio |\n|---|---|---|---|")
 	for i, r := range rates {
-		median := load.Median(r)
-		fmt.Printf("| %s | %.0f | %.0f | %.2f |\n", b.clients[i].name, median, r, median/load.Median(rates[0]))
+		median := stats.Median(r)
+		fmt.Printf("| %s | %.0f | %.0f | %.2f |\n", b.clients[i].name, median, r, median/stats.Median(rates[0]))
 	}
 	return nil
 }

@@ -1,14 +1,14 @@
-// Command zones compares forwarded and direct appends to a log with six nodes in three zones. Run
+// Package zones compares forwarded and direct appends to a log with six nodes in three zones. Run
 // it as root in the bench directory:
 //
-//	go run ./cmd/zones
+//	go run . zones
 //
 // Two writers in zone a take turns, and each appends one record at a time. The first table shows
 // the bytes that cross zones for each byte appended, as captured at the hosts' interfaces.
 // "Payload" counts only the records' own bytes. "Frames" also counts all headers, acks and
 // heartbeats. The second table shows the latency of an append. The command fails if a target is
 // missed.
-package main
+package zones
 
 import (
 	"bytes"
@@ -42,13 +42,6 @@ const (
 
 var sizes = []int{1 << 10, 8 << 10}
 
-func main() {
-	if err := run(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "zones:", err)
-		os.Exit(1)
-	}
-}
-
 // order asks a writer to append records. The reply lists the time that each step took: an append,
 // and the wait until fewer than Depth records are in flight.
 type order struct{ Records, Bytes, Depth int }
@@ -70,10 +63,16 @@ func (w *writer) append(o order) (took []time.Duration, err error) {
 	return took, err
 }
 
-func run(args []string) (err error) {
-	if len(args) == 4 && args[0] == writerRole {
-		return serve(args[1], args[2], args[3])
+// Child runs this process in a role that the subcommand starts, if args names one.
+func Child(args []string) (mine bool, err error) {
+	if len(args) != 4 || args[0] != writerRole {
+		return false, nil
 	}
+	return true, serve(args[1], args[2], args[3])
+}
+
+// Main runs the subcommand.
+func Main(args []string) (err error) {
 	cfg := zones.Config{Zones: 3, NodesPerZone: 2}
 	f := flag.NewFlagSet("zones", flag.ExitOnError)
 	f.StringVar(&cfg.Binary, "btrlog", "../bin/btrlog", "the btrlog binary")

@@ -1,11 +1,9 @@
-package load
+package stats
 
 import (
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
-	"text/tabwriter"
 )
 
 // Row is one target and its result.
@@ -91,14 +89,13 @@ func (r *Rows) add(what string, v Ratio, sign string, must, aim float64, holds f
 	*r = append(*r, x)
 }
 
-// Print writes the rows as a table.
-func (r Rows) Print(out io.Writer) {
-	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
-	fmt.Fprintln(w, "what\tvalue\tspread\tmust\taim\t\t")
+// Table returns the rows with their bounds and verdicts.
+func (r Rows) Table() *Table {
+	t := NewTable("what\tvalue\tspread\tmust\taim\tverdict")
 	for _, x := range r {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t\n", x.What, x.text(), x.spread(), x.Must, x.Aim, x.Verdict)
+		t.Add("%s\t%s\t%s\t%s\t%s\t%s", x.What, x.text(), x.spread(), x.Must, x.Aim, x.Verdict)
 	}
-	w.Flush() // a failed write to standard output cannot be reported
+	return t
 }
 
 // Missed returns an error that lists the missed targets, or nil.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 type report struct {
@@ -73,11 +74,11 @@ func (r *report) markdown(o *options) string {
 	}
 	own := 0.0
 	if len(r.Results) > 0 {
-		own = load.Median(r.Results[0].Sustained)
+		own = stats.Median(r.Results[0].Sustained)
 	}
 	best, bestName, bestBusy := 0.0, "", 0.0
 	for _, s := range r.Results {
-		if m := load.Median(s.Sustained); replicated(s) && m > best {
+		if m := stats.Median(s.Sustained); replicated(s) && m > best {
 			best, bestName, bestBusy = m, s.Name, s.clientBusy()
 		}
 	}
@@ -92,7 +93,7 @@ func (r *report) markdown(o *options) string {
 		if len(s.Sustained) == 0 {
 			continue
 		}
-		m := load.Median(s.Sustained)
+		m := stats.Median(s.Sustained)
 		ratio := ""
 		if m > 0 && s.Name != product {
 			ratio = fmt.Sprintf("%.1f ×", own/m)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // result holds the measurements of one system.
@@ -19,8 +20,8 @@ type result struct {
 	Error string `json:"error,omitempty"` // it could not be run, or not to the end
 	Class *class `json:"durability,omitempty"`
 	// P50 and P99 divide BtrLog's latency by this system's, with one append in flight.
-	P50 *load.Ratio `json:"p50_product_over_peer,omitempty"`
-	P99 *load.Ratio `json:"p99_product_over_peer,omitempty"`
+	P50 *stats.Ratio `json:"p50_product_over_peer,omitempty"`
+	P99 *stats.Ratio `json:"p99_product_over_peer,omitempty"`
 	// Sustained holds, for each round, the highest rate with a p99 below the limit.
 	Sustained []float64       `json:"sustained_per_s,omitempty"`
 	Sweeps    [][]*load.Point `json:"sweeps,omitempty"`
@@ -110,13 +111,13 @@ func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err e
 			for j, t := range took {
 				us[j] = float64(t) / 1e3
 			}
-			p50[i], p99[i] = append(p50[i], load.Median(us)), append(p99[i], load.At(us, 0.99))
+			p50[i], p99[i] = append(p50[i], stats.Median(us)), append(p99[i], stats.At(us, 0.99))
 		}
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 	}
-	r50, r99 := load.Compare(p50[0], p50[1]), load.Compare(p99[0], p99[1])
+	r50, r99 := stats.Compare(p50[0], p50[1]), stats.Compare(p99[0], p99[1])
 	out.P50, out.P99 = &r50, &r99
 	return nil
 }

@@ -1,0 +1,114 @@
+// Command bench holds BtrLog's benchmarks and the drill of databases. Without an argument, it lists
+// its subcommands:
+//
+//	go run -C bench .
+//	go run -C bench . latency -h
+//
+// Each subcommand is a package in bench/internal, whose comment describes the method.
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/bench/floor"
+	"github.com/btrlog/btrlog/bench/internal/appendpath"
+	"github.com/btrlog/btrlog/bench/internal/archive"
+	"github.com/btrlog/btrlog/bench/internal/databases"
+	"github.com/btrlog/btrlog/bench/internal/drill"
+	"github.com/btrlog/btrlog/bench/internal/encryption"
+	"github.com/btrlog/btrlog/bench/internal/failover"
+	"github.com/btrlog/btrlog/bench/internal/heal"
+	"github.com/btrlog/btrlog/bench/internal/latency"
+	loadcmd "github.com/btrlog/btrlog/bench/internal/load"
+	"github.com/btrlog/btrlog/bench/internal/lstpeers"
+	"github.com/btrlog/btrlog/bench/internal/manylogs"
+	"github.com/btrlog/btrlog/bench/internal/paper"
+	"github.com/btrlog/btrlog/bench/internal/raft"
+	"github.com/btrlog/btrlog/bench/internal/security"
+	"github.com/btrlog/btrlog/bench/internal/sharing"
+	"github.com/btrlog/btrlog/bench/internal/zones"
+	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/bench/peers"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
+	"github.com/btrlog/btrlog/lst/lstbench"
+)
+
+type command struct {
+	name, summary string
+	run           func(args []string) error
+}
+
+var commands = []command{
+	{"appendpath", "appends under pipelining, loss and overload, and by record size", appendpath.Main},
+	{"archive", "the cost of archiving, and the speed of reading the archive", archive.Main},
+	{"databases", "pgbench and YCSB-A, by where the database's log is", databases.Main},
+	{"drill", "destroy the hosts of four databases, restore them, and count the lost writes", drill.Main},
+	{"encryption", "an encrypted log compared with an unencrypted one", encryption.Main},
+	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
+	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
+	{"latency", "one append compared with the hardware floor", latency.Main},
+	{"load", "throughput and latency at fixed rates", loadcmd.Main},
+	{"lstpeers", "the storage engine against its targets and against other engines", lstpeers.Main},
+	{"manylogs", "memory, fairness, takeover, listing and the dashboard with many logs", manylogs.Main},
+	{"paper", "the experiments of the BtrLog paper", paper.Main},
+	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
+	{"security", "the cost of sealed traffic, rotation under load, and quotas", security.Main},
+	{"sharing", "many logs of one client compared with a single log", sharing.Main},
+	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},
+}
+
+// children are the roles in which the subcommands start this program again. Each recognizes its
+// first argument. That argument is no subcommand, so that another build can take the role in a
+// comparison.
+var children = []func(args []string) (mine bool, err error){
+	floor.Serve, cluster.ServeNode, serveClient,
+	appendpath.Child, archive.Child, heal.Child, latency.Child, manylogs.Child, zones.Child,
+}
+
+func serveClient(args []string) (mine bool, err error) {
+	return load.ServeClient(context.Background(), args, map[string]load.Connect{
+		cluster.Kind: cluster.Connect, load.FileKind: load.ConnectFile, security.FloodKind: security.ConnectFlood,
+	})
+}
+
+func main() {
+	// These two recognize their children by the environment, and do not return in them.
+	peers.Child()
+	lstbench.Child()
+	if len(os.Args) < 2 || slices.Contains([]string{"help", "-h", "-help", "--help"}, os.Args[1]) {
+		fmt.Print(usage())
+		return
+	}
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintf(os.Stderr, "bench %s: %v\n", os.Args[1], err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	for _, c := range commands {
+		if c.name == args[0] {
+			return c.run(args[1:])
+		}
+	}
+	for _, child := range children {
+		if mine, err := child(args); mine {
+			return err
+		}
+	}
+	return fmt.Errorf("there is no such subcommand\n\n%s", usage())
+}
+
+func usage() string {
+	t := stats.NewTable("SUBCOMMAND\tMEASURES")
+	for _, c := range commands {
+		t.Add("%s\t%s", c.name, c.summary)
+	}
+	return fmt.Sprintf("Usage: go run -C bench . SUBCOMMAND [FLAGS]\n\n%s\n"+
+		"-h after a subcommand lists its flags. Most subcommands need root, for a network namespace.\n"+
+		"Three benchmarks live in other modules: make bench-peers, make bench-pg and make bench-mount.\n", t)
+}
