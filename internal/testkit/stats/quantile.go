@@ -1,5 +1,5 @@
-// Package stats turns the samples of a benchmark into quantiles, ratios, verdicts and tables. It has
-// no dependencies, so the benchmarks of every module can share it.
+// Package stats turns the samples of a benchmark into quantiles, ratios, verdicts and tables. It
+// has no dependencies, so the benchmarks of every module can share it.
 package stats
 
 import (
@@ -10,8 +10,8 @@ import (
 // Sample is a measured value, such as a time.Duration. It must not be NaN.
 type Sample interface{ ~int64 | ~float64 }
 
-// AtSorted returns the q-quantile of ascending samples, or 0 if there are none. The result is always
-// one of the samples. Between two of them it is the larger, so a latency is never understated.
+// AtSorted returns the q-quantile of ascending samples, or 0 if there are none. The result is
+// always a sample. Between two of them it is the larger, so a latency is never understated.
 func AtSorted[T Sample](sorted []T, q float64) T {
 	if len(sorted) == 0 {
 		return 0
