@@ -24,7 +24,7 @@ var notTags = []string{"P50", "P90", "P95", "P99", "MD5", "EC2"}
 // is defined.
 //
 // A tag is defined where it appears at the start of bold text, or in the first cell of a row in
-// docs/CASES.md. A word that looks like a tag counts as a citation in two cases: it has the same
+// docs/INVARIANTS.md. A word that looks like a tag counts as a citation in two cases: it has the same
 // letter prefix as a defined tag, or it stands alone in parentheses.
 func Tags(t *Tree) []string {
 	defined, problems := tagDefinitions(t)
