@@ -86,7 +86,10 @@ func TestFirstAddressOfANameIsDead(t *testing.T) {
 	}
 	c.create(c.client(), "orders", btrlog.LogOptions{})
 	deadFirst := func(cfg *btrlog.Config) {
-		cfg.ResolveTo(netip.MustParseAddr("127.0.0.99"), netip.MustParseAddr("127.0.0.1"))
+		type lookup = func(context.Context, string, string) ([]netip.Addr, error)
+		*private[lookup](cfg, "lookupIP") = func(context.Context, string, string) ([]netip.Addr, error) {
+			return []netip.Addr{netip.MustParseAddr("127.0.0.99"), netip.MustParseAddr("127.0.0.1")}, nil
+		}
 	}
 	last := fill(t, c.writer(c.client(deadFirst), "orders"), 5)
 	check(t, c.reader(c.client(deadFirst), "orders"), 1, last)

@@ -249,13 +249,13 @@ func TestResentRecordsKeepTheirBytes(t *testing.T) {
 		must(t, err)
 		// With a write quorum of three, an open may go by the reply of either node alone.
 		eventually(t, "n1 and n2 have the record", func() bool { return c.holds("n1", lsn) && c.holds("n2", lsn) })
-		return lsn, w.Stored(lsn)
+		return lsn, storedBy(w, lsn)
 	}
 	same := func(lsn btrlog.LSN, sent []byte) {
 		t.Helper()
 		for node := range 3 {
 			r := c.reader(keyless, "orders")
-			r.Prefer(node)
+			prefer(r, node)
 			if got := stored(t, r, lsn); !bytes.Equal(got, sent) {
 				t.Errorf("LSN %d was sent as %x, and is stored as %x", lsn, sent, got)
 			}
@@ -299,7 +299,7 @@ func TestRotationUnderAnOpenWriter(t *testing.T) {
 	must(t, err)
 	newID := rotated.In(encrypt.Current).ID.String()
 	eventually(t, "the writer uses the new key", func() bool {
-		return fmt.Sprintf("%x", w.Stored(fill(t, w, 1))[1:5]) == newID
+		return fmt.Sprintf("%x", storedBy(w, fill(t, w, 1))[1:5]) == newID
 	})
 	last := w.Committed()
 	check(t, r, 1, last)
@@ -349,18 +349,18 @@ func TestOneForgedCopyIsSkipped(t *testing.T) {
 	owner := c.client(keys)
 	c.create(owner, "orders", btrlog.LogOptions{})
 	w := c.writer(owner, "orders")
-	eventually(t, "n1 has activated the epoch", func() bool { return owner.Plant(t.Context(), w.Info(), 0, nil) })
+	eventually(t, "n1 has activated the epoch", func() bool { return plant(t.Context(), owner, w.Info(), 0, nil) })
 	c.stop("n1")
 	fill(t, w, 1)
-	forged := w.Stored(1)
+	forged := storedBy(w, 1)
 	forged[len(forged)-1]++
 	must(t, errors.Join(w.Close(t.Context()), owner.Close()))
 	c.start("n1")
 	client := c.client(keys)
-	eventually(t, "n1 has the forgery", func() bool { return client.Plant(t.Context(), w.Info(), 0, forged) })
+	eventually(t, "n1 has the forgery", func() bool { return plant(t.Context(), client, w.Info(), 0, forged) })
 	asksN1 := func() *btrlog.Reader {
 		r := c.reader(client, "orders")
-		r.Prefer(0)
+		prefer(r, 0)
 		return r
 	}
 	if got := stored(t, asksN1(), 1); !bytes.Equal(got, forged) {

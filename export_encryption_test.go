@@ -1,30 +1,37 @@
-package btrlog
+package btrlog_test
 
 import (
 	"bytes"
 	"context"
+	"sync"
 
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/read"
+	"github.com/btrlog/btrlog/internal/client/write"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Stored returns a record in the writer's memory as the writer sends it.
-func (w *Writer) Stored(lsn LSN) []byte {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	data, _ := w.machine.Cached(protocol.LSN(lsn))
+// storedBy returns a record in the writer's memory as the writer sends it.
+func storedBy(w *btrlog.Writer, lsn btrlog.LSN) []byte {
+	inner := *private[*write.Writer](w, "inner")
+	mu := private[sync.Mutex](inner, "mu")
+	mu.Lock()
+	defer mu.Unlock()
+	data, _ := (*private[*protocol.Writer](inner, "machine")).Cached(protocol.LSN(lsn))
 	return bytes.Clone(data)
 }
 
-// Prefer makes the reader ask this member of the ensemble first.
-func (r *Reader) Prefer(member int) { r.setPreferred(member) }
+// prefer makes the reader ask this member of the ensemble first.
+func prefer(r *btrlog.Reader, member int) { (*private[*read.Reader](r, "inner")).SetPreferred(member) }
 
-// Plant makes one member store data as the committed record 1, in the name of the given writer. If
+// plant makes one member store data as the committed record 1, in the name of the given writer. If
 // data is nil, it sends only an empty watermark. It reports whether the member has accepted all.
-func (c *Client) Plant(ctx context.Context, w WriterInfo, member int, data []byte) bool {
+func plant(ctx context.Context, c *btrlog.Client, w btrlog.WriterInfo, member int, data []byte) bool {
 	log, epoch, to := protocol.LogID(w.ID), protocol.Epoch(w.Epoch), protocol.Incarnation(w.Nodes[member].Incarnation)
 	accepts := func(m protocol.Request) bool {
-		node := c.transport.Locate(ctx, protocol.NodeID(w.Nodes[member].Name))
-		reply, err := c.transport.Call(ctx, node, m, askTimeout)
+		node := innerOf(c).Transport.Locate(ctx, protocol.NodeID(w.Nodes[member].Name))
+		reply, err := innerOf(c).Transport.Call(ctx, node, m, conn.AskTimeout)
 		ack, ok := reply.(*protocol.Ack)
 		return err == nil && ok && ack.Status == protocol.StatusOK
 	}

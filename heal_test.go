@@ -578,10 +578,10 @@ func TestVoidOrderDoesNotHideTheNextOne(t *testing.T) {
 	order := wire.Order{Log: protocol.LogID(info.ID), Name: "log", Epoch: protocol.Epoch(info.Epoch),
 		Nodes: []string{"n2", "n3", "n4"}, Qw: 2}
 	void := order
-	if void.Epoch--; client.Obey(void) {
+	if void.Epoch--; innerOf(client).Obey(void) {
 		t.Fatal("the writer has claimed a void order")
 	}
-	if !client.Obey(order) {
+	if !innerOf(client).Obey(order) {
 		t.Fatal("the writer has not claimed the current order")
 	}
 	awaitNodes(t, client, "log", "n2 n3 n4")

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -124,7 +125,7 @@ func TestListingOfADistantStore(t *testing.T) {
 		const logs = 2000
 		store, ctx := memory.New(memory.Options{}), t.Context()
 		catalog := func(s objstore.Store) *meta.Catalog {
-			c, err := meta.New(s, meta.Config{Random: rand.Uint64, Now: time.Now, Ahead: btrlog.ReadAhead,
+			c, err := meta.New(s, meta.Config{Random: rand.Uint64, Now: time.Now, Ahead: conn.ReadAhead,
 				Sleep: func(_ context.Context, d time.Duration) error { <-time.After(d); return nil }})
 			if err != nil {
 				t.Fatal(err)
@@ -173,7 +174,7 @@ func TestNodesServeAListing(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	inner := &crowd{Store: memory.New(memory.Options{}), all: make(chan struct{})}
-	inner.missing.Store(btrlog.ReadAhead)
+	inner.missing.Store(conn.ReadAhead)
 	if _, err := inner.Put(ctx, "x", nil, nil, objstore.Always()); err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +187,7 @@ func TestNodesServeAListing(t *testing.T) {
 	}
 	defer store.Close()
 	var wg sync.WaitGroup
-	for range btrlog.ReadAhead {
+	for range conn.ReadAhead {
 		wg.Go(func() {
 			if _, _, err := objstore.ReadAll(ctx, store, "x", 1); err != nil && ctx.Err() == nil {
 				cancel()

@@ -81,7 +81,7 @@ func TestShorterFlushAge(t *testing.T) {
 func TestLongerFlushAge(t *testing.T) {
 	c := newCollectingCluster(t)
 	client := c.client()
-	client.ReadOptionsAfter(0)
+	innerOf(client).OptionsTTL = 0
 	short := btrlog.LogOptions{FlushAge: 20 * time.Millisecond}
 	c.create(client, "orders", short)
 	c.create(client, "clock", short)

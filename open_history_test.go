@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/client/open"
 )
 
 // While nothing is archived, an open that would overflow the history is refused, and the current
@@ -16,7 +17,7 @@ func TestTakeoversWhileNothingIsArchived(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	client := c.client()
 	const shorten, refuse = 4, 12
-	client.LimitHistory(shorten, refuse)
+	innerOf(client).History = open.HistoryLimits{Shorten: shorten, Refuse: refuse}
 	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 1_000_000})
 	c.inner.archiveDown.Store(true)
 	var last btrlog.LSN

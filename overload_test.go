@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/client/read"
 )
 
 // P15: a full window refuses an append immediately and without allocating.
@@ -67,8 +68,8 @@ func TestFollowWaitsDuringOverload(t *testing.T) {
 	last := fill(t, c.writer(client, "orders"), 1)
 	r := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Timeout = 500 * time.Millisecond }), "orders")
 	c.stop("n1")
-	r.MarkOverloaded()
-	ctx, cancel := context.WithCancel(t.Context()) // a deadline would override Config.Timeout
+	*private[bool](*private[*read.Reader](r, "inner"), "busy") = true // as after the reply of an overloaded node
+	ctx, cancel := context.WithCancel(t.Context())                    // a deadline would override Config.Timeout
 	defer cancel()
 	time.AfterFunc(1500*time.Millisecond, cancel)
 	var err error

@@ -68,12 +68,12 @@ func TestOpenIsWaitedFor(t *testing.T) {
 		_, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{})
 		ended <- err
 	}()
-	eventually(t, "the open to be waited for", func() bool { return client.Waiting() == 1 })
+	eventually(t, "the open to be waited for", func() bool { return innerOf(client).Transport.Stats().Waiting == 1 })
 	cancel()
 	if err := <-ended; err == nil {
 		t.Error("a log was opened with one node of three")
 	}
-	if n := client.Waiting(); n != 0 {
+	if n := innerOf(client).Transport.Stats().Waiting; n != 0 {
 		t.Errorf("%d wait after the open", n)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // nodeTraces asks a node over HTTP.
@@ -24,13 +23,6 @@ func nodeTraces(t *testing.T, c *cluster, name string) (traces []stagetrace.Node
 		t.Fatal(err)
 	}
 	return traces
-}
-
-// A receiver may read the clock, lose the processor, and then send or commit a later append.
-func TestTraceStagesNeverRunBackwards(t *testing.T) {
-	if got := btrlog.TraceAt(20, 10, 40, 30); got != [4]protocol.Time{20, 20, 40, 40} {
-		t.Errorf("the stages are at %v", got)
-	}
 }
 
 // The writer and the nodes trace the same appends, and their durations are consistent. Each

@@ -7,7 +7,7 @@ import (
 )
 
 func TestOneWordingOfMemoryDurability(t *testing.T) {
-	for _, name := range []string{"btrlog.go", "README.md", "docs/CONCEPTS.md", "docs/CLI.md"} {
+	for _, name := range []string{"options.go", "README.md", "docs/CONCEPTS.md", "docs/CLI.md"} {
 		b, err := os.ReadFile("../../" + name)
 		if err != nil {
 			t.Fatal(err)

@@ -1,33 +1,22 @@
-package btrlog
+package client
 
 import (
 	"context"
 	"fmt"
 	"strings"
 
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// RetireNode permanently removes a node from the cluster. A retired node gets no new logs, is not
-// reported as down, and cannot start again under the same name. Retiring cannot be undone, but it
-// is safe to repeat the call.
-//
-// First move all logs off the node (P11), and stop the node. RetireNode does not check whether the
-// node is running. It does check that no log uses the node. It then excludes the node from new logs
-// and repeats that check. Despite both checks, a concurrent open may add the node to a log. If so,
-// that log loses no data, and behaves as if the node were down.
-//
-// RetireNode returns [ErrInvalid] if the node is not registered or if logs still use it. The error
-// names up to ten of those logs. RetireNode returns [ErrUnavailable] if any metadata cannot be read
-// or written. [Config.Timeout] applies to each step and to each log that is checked, not to the
-// whole call.
+// RetireNode implements btrlog.Client.RetireNode.
 func (c *Client) RetireNode(ctx context.Context, name string) error {
 	const op = "retire node"
-	if c.closed() {
-		return closedError(op, "")
+	if c.Closed() {
+		return failure.Closed(op, "")
 	}
-	return c.finish(op, "", c.retire(ctx, name))
+	return c.Finish(op, "", c.retire(ctx, name))
 }
 
 func (c *Client) retire(ctx context.Context, name string) error {
@@ -50,13 +39,13 @@ func (c *Client) retire(ctx context.Context, name string) error {
 
 // retired reports whether the node is already retired. It fails if the node is not registered.
 func (c *Client) retired(ctx context.Context, name string) (bool, error) {
-	ctx, done := c.callContext(ctx)
+	ctx, done := c.CallContext(ctx)
 	defer done()
-	_, err := c.ensembleOf(ctx, []string{name})
+	_, err := c.EnsembleOf(ctx, []string{name})
 	if err == nil {
 		return false, nil
 	}
-	rec, again := c.catalog.LoadNode(ctx, protocol.NodeID(name))
+	rec, again := c.Catalog.LoadNode(ctx, protocol.NodeID(name))
 	if again == nil && rec.Record.State == meta.Retired {
 		return true, nil
 	}
@@ -64,9 +53,9 @@ func (c *Client) retired(ctx context.Context, name string) (bool, error) {
 }
 
 func (c *Client) setNodeState(ctx context.Context, name string, s meta.NodeState) error {
-	ctx, done := c.callContext(ctx)
+	ctx, done := c.CallContext(ctx)
 	defer done()
-	_, err := c.catalog.SetNodeState(ctx, protocol.NodeID(name), s)
+	_, err := c.Catalog.SetNodeState(ctx, protocol.NodeID(name), s)
 	return err
 }
 
@@ -80,7 +69,7 @@ func (c *Client) checkUnused(ctx context.Context, name string) error {
 			return err
 		}
 		for _, m := range info.Nodes {
-			if m.Name != name {
+			if string(m.Node) != name {
 				continue
 			}
 			if n++; n <= most {
@@ -95,5 +84,5 @@ func (c *Client) checkUnused(ctx context.Context, name string) error {
 	if n > most {
 		list += fmt.Sprintf(" and %d more", n-most)
 	}
-	return invalid("", "", "node %q holds logs: %s", name, list)
+	return failure.Invalid("", "", "node %q holds logs: %s", name, list)
 }

@@ -1,209 +1,17 @@
-package btrlog
+package client
 
 import (
-	"errors"
-	"sync/atomic"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/write"
 	"github.com/btrlog/btrlog/internal/network/storecount"
+	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
 )
-
-// Client.Metrics reports the latency of these stages of an append. Each record is counted in every
-// stage when it commits.
-const (
-	// stageQueue is the wait for window space before the LSN is assigned. It is usually zero.
-	stageQueue = iota
-	// stageQuorum is the time from LSN assignment to commit.
-	stageQuorum
-	// stageTotal is the sum of the other two stages.
-	stageTotal
-	stages
-)
-
-var stageNames = [stages]string{"queue", "quorum", "total"}
-
-// mode is a log's durability as an array index. It keeps the latencies of Memory and Disk logs
-// apart.
-type mode uint8
-
-const (
-	modeDisk mode = iota
-	modeMemory
-	modes
-)
-
-var modeNames = [modes]Durability{Disk, Memory}
-
-func modeOf(d Durability) mode {
-	if d == Memory {
-		return modeMemory
-	}
-	return modeDisk
-}
-
-// Reasons for which writers end.
-const (
-	endClosed  = iota // by Writer.Close
-	endFenced         // another open took the log
-	endDeleted        // the log was deleted
-	endLost           // no quorum at its epoch, or its window was lost
-	endClient         // by Client.Close
-	endings
-)
-
-var endingNames = [endings]string{"closed", "fenced", "deleted", "lost", "client_closed"}
-
-// counters holds a Client's metrics. All fields are atomic, so reading them never blocks a writer.
-type counters struct {
-	stages    [modes][stages]metrics.Histogram
-	appended  [modes]atomic.Uint64 // LSNs assigned
-	refused   [protocol.StatusEnd]atomic.Uint64
-	ended     [endings]atomic.Uint64
-	opens     [2]atomic.Uint64 // succeeded, failed
-	open      metrics.Histogram
-	fallbacks atomic.Uint64 // from forwarded to direct messages
-}
-
-// stamps is a ring buffer of the times at which uncommitted LSNs were assigned. It grows with the
-// number of records in flight, and is freed when the writer is idle.
-type stamps struct{ ring []stamp }
-
-type stamp struct{ assigned, queued protocol.Time }
-
-const minStamps = 16
-
-func (s *stamps) at(x protocol.LSN) *stamp { return &s.ring[uint64(x)&uint64(len(s.ring)-1)] }
-
-// add records the time t for the LSNs [first, last]. It may overwrite the entries of LSNs that are
-// already committed.
-func (s *stamps) add(committed, first, last protocol.LSN, t stamp) {
-	for need := int(last - committed); need > len(s.ring); {
-		old := *s
-		s.ring = make([]stamp, max(minStamps, 2*len(old.ring)))
-		for x := first - 1; x > committed && len(old.ring) > 0; x-- {
-			*s.at(x) = *old.at(x)
-		}
-	}
-	for x := first; x <= last; x++ {
-		*s.at(x) = t
-	}
-}
-
-// countCommit records the latencies of the newly committed LSNs (from, through]. Callers hold mu.
-func (w *Writer) countCommit(now protocol.Time, from, through protocol.LSN) {
-	if len(w.stamps.ring) == 0 {
-		return
-	}
-	h := &w.client.counters.stages[w.mode]
-	for x := from + 1; x <= through; {
-		// The records of a batch have the same stamp, so count them together.
-		t, n := *w.stamps.at(x), uint64(1)
-		for x++; x <= through && *w.stamps.at(x) == t; x++ {
-			n++
-		}
-		wait := time.Duration(max(0, now-t.assigned))
-		h[stageQueue].Observe(time.Duration(t.queued), n)
-		h[stageQuorum].Observe(wait, n)
-		h[stageTotal].Observe(wait+time.Duration(t.queued), n)
-	}
-}
-
-// countEnd records why a writer ended.
-func (c *Client) countEnd(e *Error) {
-	i := endLost
-	switch {
-	case e.Kind == ErrFenced:
-		i = endFenced
-	case e.Kind == ErrNotFound:
-		i = endDeleted
-	case errors.Is(e.Err, errClientClosed):
-		i = endClient
-	case e.Kind == ErrClosed:
-		i = endClosed
-	}
-	c.counters.ended[i].Add(1)
-}
-
-func (c *Client) countOpen(began time.Time, err error) {
-	if err != nil {
-		c.counters.opens[1].Add(1)
-		return
-	}
-	c.counters.opens[0].Add(1)
-	c.counters.open.Observe(time.Since(began), 1)
-}
-
-func (c *counters) refusal(s protocol.Status) {
-	if s != protocol.StatusOK && s < protocol.StatusEnd {
-		c.refused[s].Add(1)
-	}
-}
-
-// Stats describes the current state of a client. [Client.Metrics] includes the same values.
-type Stats struct {
-	// Writers is the number of open writers.
-	Writers int
-	// Window is the total window size of all writers, in records. WindowInUse is the number of
-	// uncommitted records.
-	Window, WindowInUse int64
-	// WaitingForSpace counts the goroutines blocked in Append. WaitingForCommit counts those
-	// blocked in Sync.
-	WaitingForSpace, WaitingForCommit int
-	// QueuedMessages and QueuedBytes measure the messages that are queued or in flight over HTTP.
-	QueuedMessages int
-	QueuedBytes    int64
-	// WatermarkLag is how far a node's confirmed watermark is behind the writer's watermark, in
-	// records. The lag is summed over all writers and their nodes.
-	WatermarkLag int64
-	// RetainedRecords and RetainedBytes measure the records that writers keep in memory. These
-	// include all uncommitted records and the cache of committed ones.
-	RetainedRecords int64
-	RetainedBytes   int64
-	// Connections is the number of open TCP connections to nodes, including connections used to
-	// reach the object store through a node.
-	Connections int
-}
-
-// Stats returns the client's current state. It briefly locks each open writer in turn.
-func (c *Client) Stats() Stats {
-	s := Stats{Connections: c.transport.Stats().Connections}
-	if o, ok := c.store.(interface{ Connections() int }); ok {
-		s.Connections += o.Connections()
-	}
-	for _, e := range c.transport.Endpoints() {
-		if w, ok := e.Handler().(writerHandler); ok {
-			w.addTo(&s)
-		}
-	}
-	return s
-}
-
-func (w *Writer) addTo(s *Stats) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.err != nil {
-		return
-	}
-	s.Writers++
-	s.Window += int64(w.result.Config.Settings.Window)
-	s.WindowInUse += int64(w.machine.Next() - 1 - w.machine.Committed())
-	s.WaitingForCommit += len(w.syncs)
-	s.WaitingForSpace += len(w.space.waiters)
-	if w.space.awake != nil {
-		s.WaitingForSpace++
-	}
-	s.WatermarkLag += int64(w.machine.WatermarkLag())
-	records, bytes := w.machine.Retained()
-	s.RetainedRecords += int64(records)
-	s.RetainedBytes += int64(bytes)
-	for i := range w.peers {
-		messages, bytes := w.peers[i].Queued()
-		s.QueuedMessages += messages
-		s.QueuedBytes += int64(bytes)
-	}
-}
 
 // The metrics of a client.
 var (
@@ -327,30 +135,27 @@ var clientDescs = append([]*metrics.Desc{
 	clientFallbacks,
 }, storecount.Descs...)
 
-// MetricDescs describes the metrics that [Client.Metrics] returns. The caller must not modify the
-// result.
+// MetricDescs implements btrlog.MetricDescs.
 func MetricDescs() []*metrics.Desc { return clientDescs }
 
-// Metrics returns the current values of the client's metrics. Use [metrics.Write] to serve them in
-// the Prometheus text format, or register them with the integrations/prometheus module. Metrics are
-// always recorded, at the cost of a few atomic additions per record.
+// Metrics implements btrlog.Client.Metrics.
 func (c *Client) Metrics() []metrics.Family {
 	var l metrics.List
-	k := &c.counters
-	for m := range modes {
-		for s := range stages {
-			l.AddHistogram(clientAppend, k.stages[m][s].Snapshot(), stageNames[s], string(modeNames[m]))
+	k := &c.Counters
+	for m := range conn.Modes {
+		for s := range conn.Stages {
+			l.AddHistogram(clientAppend, k.Stages[m][s].Snapshot(), conn.StageNames[s], string(conn.ModeNames[m]))
 		}
-		l.Add(clientAppended, float64(k.appended[m].Load()), string(modeNames[m]))
+		l.Add(clientAppended, float64(k.Appended[m].Load()), string(conn.ModeNames[m]))
 	}
-	s := c.Stats()
+	s := write.StatsOf(c.Conn)
 	l.Add(clientWriters, float64(s.Writers))
-	for i, name := range endingNames {
-		l.Add(clientEnded, float64(k.ended[i].Load()), name)
+	for i, name := range conn.EndingNames {
+		l.Add(clientEnded, float64(k.Ended[i].Load()), name)
 	}
-	l.Add(clientOpens, float64(k.opens[0].Load()), "ok")
-	l.Add(clientOpens, float64(k.opens[1].Load()), "failed")
-	l.AddHistogram(clientOpenSeconds, k.open.Snapshot())
+	l.Add(clientOpens, float64(k.Opens[0].Load()), "ok")
+	l.Add(clientOpens, float64(k.Opens[1].Load()), "failed")
+	l.AddHistogram(clientOpenSeconds, k.Open.Snapshot())
 	l.Add(clientWindow, float64(s.Window))
 	l.Add(clientInUse, float64(s.WindowInUse))
 	l.Add(clientWaiting, float64(s.WaitingForSpace), "space")
@@ -361,9 +166,9 @@ func (c *Client) Metrics() []metrics.Family {
 	l.Add(clientRetained, float64(s.RetainedRecords))
 	l.Add(clientRetainedBytes, float64(s.RetainedBytes))
 	for i := protocol.StatusOK + 1; i < protocol.StatusEnd; i++ {
-		l.Add(clientRefusals, float64(k.refused[i].Load()), i.String())
+		l.Add(clientRefusals, float64(k.Refused[i].Load()), i.String())
 	}
-	u := c.transport.Stats()
+	u := c.Transport.Stats()
 	for _, d := range []struct {
 		event string
 		n     uint64
@@ -386,20 +191,50 @@ func (c *Client) Metrics() []metrics.Family {
 	l.Add(clientShared, float64(u.Shared))
 	c.addZoneMetrics(&l, u)
 	l.Add(clientConnections, float64(s.Connections))
-	if c.credentials != nil {
-		for _, e := range c.credentials.Current().Expiries() {
+	if c.Credentials != nil {
+		for _, e := range c.Credentials.Current().Expiries() {
 			l.Add(clientExpiry, time.Until(e.Until).Seconds(), e.What)
 		}
 	}
-	c.requests.metadata.Collect(&l)
-	c.requests.archive.Collect(&l)
-	failing, _ := c.requests.health.Failing()
+	c.Requests.Metadata.Collect(&l)
+	c.Requests.Archive.Collect(&l)
+	failing, _ := c.Requests.Health.Failing()
 	l.Add(storecount.Failing, failing.Seconds())
 	return l.Families()
 }
 
-// requests counts the client's requests to the object store.
-type requests struct {
-	health            storecount.Health
-	metadata, archive *storecount.Counter
+var (
+	clientZoneBytes = &metrics.Desc{
+		Name:   "btrlog_client_zone_bytes_total",
+		Kind:   metrics.Counter,
+		Unit:   "bytes",
+		Labels: []string{"from", "to"},
+		Help: "Bytes of messages sent from the client's zone to the nodes of each zone, without IP, UDP and TCP " +
+			"headers. A client without a zone reports zero.",
+	}
+	clientForwarded = &metrics.Desc{
+		Name:   "btrlog_client_forwardable_messages_total",
+		Kind:   metrics.Counter,
+		Unit:   "messages",
+		Labels: []string{"path"},
+		Help: "Messages that a forwarder was to pass to a peer, by path: forwarded, or direct because a session, " +
+			"a stream or a shard's port was missing.",
+	}
+	clientFallbacks = &metrics.Desc{
+		Name: "btrlog_client_forward_fallbacks_total",
+		Kind: metrics.Counter,
+		Unit: "fallbacks",
+		Help: "Times that a node did not reply to forwarded messages, so that it got direct ones for a while.",
+	}
+)
+
+func (c *Client) addZoneMetrics(l *metrics.List, s transport.Stats) {
+	bytes := c.Transport.ZoneBytes()
+	bytes[c.Config.Zone] += 0 // the metric exists before the first message
+	for _, zone := range slices.Sorted(maps.Keys(bytes)) {
+		l.Add(clientZoneBytes, float64(bytes[zone]), c.Config.Zone, zone)
+	}
+	l.Add(clientForwarded, float64(s.Forwarded), "forwarded")
+	l.Add(clientForwarded, float64(s.NotForwarded), "direct")
+	l.Add(clientFallbacks, float64(c.Counters.Fallbacks.Load()))
 }

@@ -21,20 +21,39 @@ type Row struct {
 	Why string
 }
 
+const lightClient = "the client must stay light for the databases that embed it: neither engine nor node; " +
+	"talk to nodes by internal/network/wire"
+
+// belowClient lists what all packages of the client may import.
+func belowClient() []string {
+	return []string{"internal/client/failure", "internal/client/encrypt", "internal/protocol", "internal/network",
+		"internal/meta", "internal/meta/placement", "internal/archive", "internal/base", "internal/auth", "metrics",
+		"objstore"}
+}
+
 // Table mirrors the package table in docs/ARCHITECTURE.md. A package may import only lower layers.
 var Table = []Row{
 	{
 		Dir: ".",
-		May: []string{
-			"internal/protocol", "internal/network/wire", "internal/network/transport", "internal/meta",
-			"internal/archive",
-			"internal/base/sparselog", "internal/network/stagetrace", "internal/network/storecount",
-			"internal/base/timelimit", "internal/auth",
-			"internal/client/encrypt", "internal/meta/placement", "metrics", "objstore",
-		},
-		Why: "the client must stay light for the databases that embed it: neither engine nor node; " +
-			"talk to nodes by internal/network/wire",
+		May: []string{"internal/client", "internal/client/write", "internal/client/open", "internal/client/read",
+			"internal/client/conn", "internal/client/failure", "internal/client/encrypt", "internal/protocol",
+			"internal/meta", "internal/meta/placement", "metrics", "objstore"},
+		Why: "the root only declares the API and converts at its border; the work belongs in internal/client",
 	},
+	{Dir: "internal/client", Why: lightClient,
+		May: append(belowClient(), "internal/client/conn", "internal/client/read", "internal/client/open",
+			"internal/client/write")},
+	{Dir: "internal/client/write", Why: lightClient,
+		May: append(belowClient(), "internal/client/conn", "internal/client/read", "internal/client/open")},
+	{Dir: "internal/client/open", May: append(belowClient(), "internal/client/conn", "internal/client/read"),
+		Why: "an open reaches a live writer only through open.Live"},
+	{Dir: "internal/client/read", May: append(belowClient(), "internal/client/conn"),
+		Why: "a reader reaches a writer only through read.Cache and read.Owner"},
+	{Dir: "internal/client/conn", May: belowClient(), Why: "the connection reaches a writer only through conn.Mover"},
+	{Dir: "internal/client/failure", May: belowClient(), Why: "every package of the client returns its errors"},
+	{Dir: "internal/testkit/cluster", May: []string{".", "internal", "metrics", "objstore"},
+		Why: "it runs real nodes and clients in the process of a test"},
+	{Dir: "test", Why: "it holds only tests, which may import anything but the simulator"},
 	{Dir: "lst", Tests: true, May: []string{"internal/testkit/realdata"}, Std: []string{"net"},
 		Why: "the engine is usable on its own and knows nothing about replication; pass what it needs as an argument " +
 			"or an option"},
@@ -95,9 +114,9 @@ var Table = []Row{
 		May: []string{"internal/protocol", "internal/network/wire", "internal/network/ring", "internal/meta",
 			"internal/base/sparselog",
 			"internal/base/timelimit", "internal/auth", "internal/auth/seal", "internal/base/release", "objstore"},
-		Why: "the transport moves messages for any handler; logs, writers and readers belong in the root package"},
+		Why: "the transport moves messages for any handler; logs, writers and readers belong in internal/client"},
 	{Dir: "internal/client/encrypt", May: []string{"internal/protocol", "internal/base/input"}, Std: []string{"net"},
-		Why: "keys never leave the client's process; the root package decides which logs use them"},
+		Why: "keys never leave the client's process; internal/client/conn decides which logs use them"},
 	{Dir: "internal/base/release", Std: []string{"net", "os"},
 		Why: "it identifies the release; the formats depend on it, not the reverse"},
 	{Dir: "internal/meta/placement", May: []string{"internal/protocol"}, Std: []string{"net", "os", "time"},

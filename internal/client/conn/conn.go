@@ -1,4 +1,6 @@
-package btrlog
+// Package conn is a client's connection to a cluster: the object store, the metadata, the
+// transport, the credentials and the counters. Its readers and writers share all of them.
+package conn
 
 import (
 	"context"
@@ -11,6 +13,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -19,6 +22,8 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/sparselog"
+	"github.com/btrlog/btrlog/internal/client/encrypt"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -36,102 +41,114 @@ const minDatagram = 512
 
 const identityPath = "/btrlog/v1/identity"
 
-// readAhead is the number of metadata records that a listing reads concurrently. The value is high
+// ReadAhead is the number of metadata records that a listing reads concurrently. The value is high
 // enough to list 100,000 logs in 10 s at 20 ms per read, and lower than the number of concurrent
 // requests that a node allows one client.
-const readAhead = 250
+const ReadAhead = 250
 
 // defaultListingLag is the lag for stores that do not specify one. After merging packs, nodes keep
 // the source packs for the same length of time.
 const defaultListingLag = 5 * time.Minute
 
-// Client is a connection to a cluster. All its logs share one UDP socket and a few TCP connections
-// to each node, so a process normally needs only one Client. It is safe for concurrent use.
-type Client struct {
-	config    Config
-	log       *sparselog.Logger
-	store     objstore.Store
+// Config is the inner form of btrlog.Config, which documents the fields.
+type Config struct {
+	StoreURL         string
+	Store            objstore.Store
+	Nodes            []string
+	Root             string
+	Credentials      Credentials
+	Zone             string
+	NoForwarding     bool
+	Opener           string
+	Timeout          time.Duration
+	MaxDatagramBytes int
+	TraceEvery       int
+	ListingLag       time.Duration
+	Keys             *encrypt.Ring
+	Logger           *slog.Logger
+	LookupIP         func(ctx context.Context, network, host string) ([]netip.Addr, error) // set only by tests
+}
+
+// Conn is a connection to a cluster. It is safe for concurrent use, and its exported fields do not
+// change after Connect.
+type Conn struct {
+	Config    Config
+	Log       *sparselog.Logger
+	Store     objstore.Store
 	ownsStore bool // the store is closed with the client
-	catalog   *meta.Catalog
+	Catalog   *meta.Catalog
 	cluster   wire.ClusterID
 
-	transport   *transport.Transport
-	credentials *auth.Files // nil if there are none
+	Transport   *transport.Transport
+	Credentials *auth.Files // nil if there are none
 
-	ctx    context.Context // cancelled by Close; parent of all background work
+	Ctx    context.Context // cancelled by Close; parent of all background work
 	cancel context.CancelCauseFunc
 
-	trims     trims
-	orders    orders
-	replacing replacing
+	trims  trims
+	orders orders
 
-	counters counters
-	requests requests
-	history  historyLimits
+	Counters counters
+	Requests requests
 
-	// optionsTTL is how long a writer caches its log's options.
-	optionsTTL time.Duration
+	// OptionsTTL is how long a writer caches its log's options.
+	OptionsTTL time.Duration
 
 	closeOnce sync.Once
 }
 
-// Connect opens the object store, reads the cluster's metadata and returns a Client. The caller
-// must close the Client. ctx limits only this call, not the lifetime of the Client.
-//
-// Connect can fail with [ErrInvalid], [ErrDenied] or [ErrUnavailable]. A failed call leaves nothing
-// running.
-func Connect(ctx context.Context, cfg Config) (*Client, error) {
+// Connect implements btrlog.Connect.
+func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 	const op = "connect"
 	if err := cfg.check(); err != nil {
-		return nil, &Error{Kind: ErrInvalid, Op: op, Err: err}
+		return nil, &failure.Error{Kind: failure.ErrInvalid, Op: op, Err: err}
 	}
 	credentials, err := cfg.Credentials.open()
 	if err != nil {
-		return nil, &Error{Kind: ErrInvalid, Op: op, Err: err}
+		return nil, &failure.Error{Kind: failure.ErrInvalid, Op: op, Err: err}
 	}
 	ctx, done := bounded(ctx, cfg.Timeout)
 	defer done()
-	c := &Client{config: cfg, credentials: credentials, log: sparselog.New(cfg.Logger),
-		history: historyLimits{protocol.DefaultHistoryLimit, protocol.RefuseHistory}, optionsTTL: 10 * time.Minute}
-	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.requests.metadata = storecount.New("metadata", &c.requests.health)
-	c.requests.archive = storecount.New("archive", &c.requests.health)
-	c.transport = transport.New(c.ctx, transport.Config{
-		Log: c.log, Timeout: cfg.Timeout, MaxDatagramBytes: cfg.MaxDatagramBytes, Credentials: credentials,
-		Zone: cfg.Zone, LookupIP: cfg.lookupIP,
+	c := &Conn{Config: cfg, Credentials: credentials, Log: sparselog.New(cfg.Logger), OptionsTTL: 10 * time.Minute}
+	c.Ctx, c.cancel = context.WithCancelCause(context.Background())
+	c.Requests.Metadata = storecount.New("metadata", &c.Requests.Health)
+	c.Requests.Archive = storecount.New("archive", &c.Requests.Health)
+	c.Transport = transport.New(c.Ctx, transport.Config{
+		Log: c.Log, Timeout: cfg.Timeout, MaxDatagramBytes: cfg.MaxDatagramBytes, Credentials: credentials,
+		Zone: cfg.Zone, LookupIP: cfg.LookupIP,
 	})
-	fail := func(kind error, err error) (*Client, error) {
-		c.cancel(ErrClosed)
-		c.transport.Close()
-		if c.ownsStore && c.store != nil {
-			_ = c.store.Close() // report the original error instead
+	fail := func(kind error, err error) (*Conn, error) {
+		c.cancel(failure.ErrClosed)
+		c.Transport.Close()
+		if c.ownsStore && c.Store != nil {
+			_ = c.Store.Close() // report the original error instead
 		}
-		cause, _, retryable := kindOf(err)
-		if cause == ErrDenied {
+		cause, _, retryable := failure.KindOf(err)
+		if cause == failure.ErrDenied {
 			kind = cause
 		}
-		return nil, &Error{Kind: kind, Op: op, Retryable: retryable && kind == ErrUnavailable, Err: err}
+		return nil, &failure.Error{Kind: kind, Op: op, Retryable: retryable && kind == failure.ErrUnavailable, Err: err}
 	}
 	if err := c.openStore(ctx); err != nil {
-		return fail(ErrUnavailable, err)
+		return fail(failure.ErrUnavailable, err)
 	}
-	catalog, err := meta.New(c.requests.metadata.Wrap(c.store),
-		meta.Config{Root: c.config.Root, Random: random64, Now: time.Now, Sleep: sleep, Ahead: readAhead})
+	catalog, err := meta.New(c.Requests.Metadata.Wrap(c.Store),
+		meta.Config{Root: c.Config.Root, Random: random64, Now: time.Now, Sleep: Sleep, Ahead: ReadAhead})
 	if err != nil {
-		return fail(ErrInvalid, err)
+		return fail(failure.ErrInvalid, err)
 	}
-	c.catalog = catalog
+	c.Catalog = catalog
 	cluster, err := catalog.LoadCluster(ctx)
 	if errors.Is(err, meta.ErrNotFound) {
 		err = fmt.Errorf("there is no cluster at root %q of %s: check the store and the root, "+
-			"or start a log node first", cfg.Root, c.store)
+			"or start a log node first", cfg.Root, c.Store)
 	}
 	if err != nil {
-		return fail(ErrUnavailable, err)
+		return fail(failure.ErrUnavailable, err)
 	}
 	c.cluster = wire.ClusterID(cluster.ID)
-	if err := c.transport.Start(c.cluster, catalog); err != nil {
-		return fail(ErrUnavailable, err)
+	if err := c.Transport.Start(c.cluster, catalog); err != nil {
+		return fail(failure.ErrUnavailable, err)
 	}
 	c.watchKeys()
 	return c, nil
@@ -161,16 +178,13 @@ func (cfg *Config) check() error {
 			return fmt.Errorf("Config.Zone: %w", err)
 		}
 	}
-	if cfg.Keys != nil && cfg.Keys.ring == nil {
-		return errors.New("Config.Keys must come from LoadKeyRing or ParseKeyRing")
-	}
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultTimeout
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	if cfg.takeDeprecated(); cfg.Opener == "" {
+	if cfg.Opener == "" {
 		host, err := os.Hostname()
 		if err != nil {
 			host = "unknown host"
@@ -208,25 +222,25 @@ func checkNodeAddress(n string) error {
 	return nil
 }
 
-// ListingLag returns the effective value of [Config.ListingLag]. A result of zero means no lag.
-func (c *Client) ListingLag() time.Duration {
-	switch _, prompt := c.store.(objstore.PromptLister); {
-	case c.config.ListingLag != 0:
-		return max(c.config.ListingLag, 0)
+// ListingLag implements btrlog.Client.ListingLag.
+func (c *Conn) ListingLag() time.Duration {
+	switch _, prompt := c.Store.(objstore.PromptLister); {
+	case c.Config.ListingLag != 0:
+		return max(c.Config.ListingLag, 0)
 	case prompt:
 		return 0
 	}
 	return defaultListingLag
 }
 
-func (c *Client) openStore(ctx context.Context) error {
+func (c *Conn) openStore(ctx context.Context) error {
 	switch {
-	case c.config.Store != nil:
-		c.store = c.config.Store
+	case c.Config.Store != nil:
+		c.Store = c.Config.Store
 		return nil
-	case c.config.StoreURL != "":
-		s, err := objstore.Open(ctx, c.config.StoreURL)
-		c.store, c.ownsStore = s, err == nil
+	case c.Config.StoreURL != "":
+		s, err := objstore.Open(ctx, c.Config.StoreURL)
+		c.Store, c.ownsStore = s, err == nil
 		return err
 	}
 	urls := c.givenNodes()
@@ -234,8 +248,8 @@ func (c *Client) openStore(ctx context.Context) error {
 		urls[i] = "http://" + urls[i]
 	}
 	var o httpstore.Options
-	if c.credentials != nil {
-		o.WrapTLS = func(t *http.Transport) httpstore.Transport { return auth.NewTransport(c.credentials, t) }
+	if c.Credentials != nil {
+		o.WrapTLS = func(t *http.Transport) httpstore.Transport { return auth.NewTransport(c.Credentials, t) }
 		for i := range urls {
 			urls[i] = "https" + strings.TrimPrefix(urls[i], "http")
 		}
@@ -244,9 +258,9 @@ func (c *Client) openStore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.store, c.ownsStore = nodeStore{s.(*httpstore.Store), c.config.Timeout}, true
-	if c.config.Root == "" {
-		c.config.Root, err = c.rootOf(ctx, urls)
+	c.Store, c.ownsStore = nodeStore{s.(*httpstore.Store), c.Config.Timeout}, true
+	if c.Config.Root == "" {
+		c.Config.Root, err = c.rootOf(ctx, urls)
 	}
 	return err
 }
@@ -256,7 +270,7 @@ const startingPause = 50 * time.Millisecond
 
 // rootOf asks the nodes for the cluster's key prefix. It waits for nodes that are still starting,
 // because programs often start together with their cluster. It also asks again if nodes are slow.
-func (c *Client) rootOf(ctx context.Context, urls []string) (string, error) {
+func (c *Conn) rootOf(ctx context.Context, urls []string) (string, error) {
 	var waiting error
 	for {
 		root, starting, err := c.askRoot(ctx, urls)
@@ -266,7 +280,7 @@ func (c *Client) rootOf(ctx context.Context, urls []string) (string, error) {
 		if err == nil || !starting && !errors.Is(err, context.DeadlineExceeded) {
 			return root, err
 		}
-		if waiting = err; sleep(ctx, startingPause) != nil {
+		if waiting = err; Sleep(ctx, startingPause) != nil {
 			return "", waiting
 		}
 	}
@@ -282,8 +296,8 @@ type identity struct {
 
 // askRoot queries all nodes concurrently and uses the first successful reply, so a hung node causes
 // no delay. If all fail, starting reports whether any node is still starting.
-func (c *Client) askRoot(ctx context.Context, urls []string) (root string, starting bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (c *Conn) askRoot(ctx context.Context, urls []string) (root string, starting bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
 	type nodeReply struct {
 		id  identity
@@ -301,14 +315,14 @@ func (c *Client) askRoot(ctx context.Context, urls []string) (root string, start
 	for range urls {
 		a := <-replies
 		if a.err == nil {
-			if a.id.Lag != nil && c.config.ListingLag == 0 {
-				if c.config.ListingLag = time.Duration(*a.id.Lag) * time.Millisecond; *a.id.Lag == 0 {
-					c.config.ListingLag = -1 // no lag
+			if a.id.Lag != nil && c.Config.ListingLag == 0 {
+				if c.Config.ListingLag = time.Duration(*a.id.Lag) * time.Millisecond; *a.id.Lag == 0 {
+					c.Config.ListingLag = -1 // no lag
 				}
 			}
 			return a.id.Root, false, nil
 		}
-		if kind, _, _ := kindOf(a.err); kind == ErrDenied {
+		if kind, _, _ := failure.KindOf(a.err); kind == failure.ErrDenied {
 			denied = a.err
 		}
 		starting = starting || a.id.starting
@@ -320,12 +334,12 @@ func (c *Client) askRoot(ctx context.Context, urls []string) (root string, start
 	return "", starting, fmt.Errorf("no node reported its identity: %w", errors.Join(errs...))
 }
 
-func (c *Client) askIdentity(ctx context.Context, url string) (id identity, err error) {
+func (c *Conn) askIdentity(ctx context.Context, url string) (id identity, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+identityPath, nil)
 	if err != nil {
 		return id, err
 	}
-	resp, err := c.transport.HTTP().Do(req)
+	resp, err := c.Transport.HTTP().Do(req)
 	if err != nil {
 		return id, err
 	}
@@ -337,36 +351,31 @@ func (c *Client) askIdentity(ctx context.Context, url string) (id identity, err 
 	return id, json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id)
 }
 
-// Close stops all writers and background work, interrupts blocked calls, and closes the client's
-// connections. It does not wait for uncommitted records, so call [Writer.Close] on each writer
-// first. Later operations return [ErrClosed].
-//
-// Close is idempotent. It returns an error only if closing the object store fails.
-func (c *Client) Close() error {
+// Close implements btrlog.Client.Close.
+func (c *Conn) Close() error {
 	var err error
 	c.closeOnce.Do(func() {
-		c.cancel(ErrClosed)
-		c.transport.Close()
+		c.cancel(failure.ErrClosed)
+		c.Transport.Close()
 		if c.ownsStore {
-			err = wrap("close", "", c.store.Close())
+			err = failure.Wrap("close", "", c.Store.Close())
 		}
 	})
 	return err
 }
 
-func (c *Client) closed() bool { return c.ctx.Err() != nil }
+// Closed reports whether Close was called.
+func (c *Conn) Closed() bool { return c.Ctx.Err() != nil }
 
-func closedError(op, log string) error { return &Error{Kind: ErrClosed, Op: op, Log: log} }
+// Now returns the current time on the clock of the protocol's state machines.
+func (c *Conn) Now() protocol.Time { return c.Transport.Now() }
 
-// now returns the current time on the clock of the protocol's state machines.
-func (c *Client) now() protocol.Time { return c.transport.Now() }
-
-// callContext returns the context for one call. It ends when the client closes, or after
+// CallContext returns the context for one call. It ends when the client closes, or after
 // Config.Timeout if ctx has no deadline.
-func (c *Client) callContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, done := bounded(ctx, c.config.Timeout)
+func (c *Conn) CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, done := bounded(ctx, c.Config.Timeout)
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
+	stop := context.AfterFunc(c.Ctx, func() { cancel(failure.ErrClosed) })
 	return ctx, func() { stop(); cancel(nil); done() }
 }
 
@@ -384,7 +393,8 @@ func random64() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-func sleep(ctx context.Context, d time.Duration) error {
+// Sleep waits for d. If ctx ends first, it returns the error of ctx.
+func Sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -395,28 +405,29 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// finish converts the error of a call to an *Error. The kind is ErrClosed if the client has been
+// Finish converts the error of a call to an *Error. The kind is ErrClosed if the client has been
 // closed.
-func (c *Client) finish(op, log string, err error) error {
-	if err != nil && c.closed() && !errors.Is(err, ErrClosed) {
-		return &Error{Kind: ErrClosed, Op: op, Log: log, Err: err}
+func (c *Conn) Finish(op, log string, err error) error {
+	if err != nil && c.Closed() && !errors.Is(err, failure.ErrClosed) {
+		return &failure.Error{Kind: failure.ErrClosed, Op: op, Log: log, Err: err}
 	}
-	out := wrap(op, log, err)
-	if e, ok := out.(*Error); ok && c.closed() && e.Kind == ErrUnavailable { // the close has ended a wait
+	out := failure.Wrap(op, log, err)
+	if e, ok := out.(*failure.Error); ok && c.Closed() &&
+		e.Kind == failure.ErrUnavailable { // the close has ended a wait
 		clone := *e
-		clone.Kind, clone.Retryable = ErrClosed, false
+		clone.Kind, clone.Retryable = failure.ErrClosed, false
 		return &clone
 	}
-	if e, ok := out.(*Error); ok && len(e.Missing) > 0 {
+	if e, ok := out.(*failure.Error); ok && len(e.Missing) > 0 {
 		clone := *e // a writer may still refer to e
-		return c.explainMissing(&clone)
+		return c.ExplainMissing(&clone)
 	}
 	return out
 }
 
-// explainMissing extends an error with any known reasons why the missing nodes did not reply.
-func (c *Client) explainMissing(e *Error) *Error {
-	reasons, denied := c.transport.Incompatible(e.Missing)
+// ExplainMissing extends an error with any known reasons why the missing nodes did not reply.
+func (c *Conn) ExplainMissing(e *failure.Error) *failure.Error {
+	reasons, denied := c.Transport.Incompatible(e.Missing)
 	if reasons != nil {
 		e.Incompatible = reasons
 	}
@@ -424,4 +435,12 @@ func (c *Client) explainMissing(e *Error) *Error {
 		e.Err = transport.Denied(e.Err)
 	}
 	return e
+}
+
+// ObjectStore implements btrlog.Client.ObjectStore.
+func (c *Conn) ObjectStore() (store objstore.Store, prefix string) {
+	if c.Config.Root == "" {
+		return c.Store, ""
+	}
+	return c.Store, c.Config.Root + "/"
 }

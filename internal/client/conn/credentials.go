@@ -1,4 +1,4 @@
-package btrlog
+package conn
 
 import (
 	"context"
@@ -11,25 +11,16 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
-// Credentials identifies a client to a cluster that uses authentication. With credentials, the
-// client encrypts all traffic to the nodes, and never falls back to plain text. See
-// docs/SECURITY.md.
-//
-// The client reloads the files within a few seconds of a change, without interrupting its writers.
-// It logs a warning before the credentials expire.
+// Credentials is the inner form of btrlog.Credentials, which documents the fields.
 type Credentials struct {
-	// Dir is a directory from 'btrlog cert issue' or 'btrlog token issue'. It holds the cluster's
-	// CAs in ca.crt. It also holds either a certificate in tls.crt and tls.key, or a token in a
-	// file named "token". If it holds both, the token determines the client's rights.
-	Dir string
-	// TokenFile, if not empty, is the path of a token outside Dir, such as a Kubernetes service
-	// account token.
+	Dir       string
 	TokenFile string
 }
 
@@ -51,12 +42,12 @@ func (c Credentials) open() (*auth.Files, error) {
 	return files, nil
 }
 
-// isNode reports whether the client presents itself with a node's certificate.
-func (c *Client) isNode() bool {
-	if c.credentials == nil {
+// IsNode reports whether the client presents itself with a node's certificate.
+func (c *Conn) IsNode() bool {
+	if c.Credentials == nil {
 		return false
 	}
-	m := c.credentials.Current()
+	m := c.Credentials.Current()
 	if m.Token != "" || m.Certificate == nil || m.Certificate.Leaf == nil {
 		return false
 	}
@@ -64,35 +55,25 @@ func (c *Client) isNode() bool {
 	return err == nil && id.Node
 }
 
-// retryAfter returns how long to wait if err reports an exceeded quota, or zero if err has another
-// cause.
-func retryAfter(err error) time.Duration {
-	var quota *httpstore.QuotaError
-	if errors.As(err, &quota) {
-		return quota.RetryAfter
-	}
-	return 0
-}
+// Pacer makes one call wait until the tenant's quota allows it to continue.
+type Pacer struct{ Left time.Duration } // of Config.Timeout
 
-// pacer makes one call wait until the tenant's quota allows it to continue.
-type pacer struct{ left time.Duration } // of Config.Timeout
-
-// allows reports whether the call can wait for d.
-func (p *pacer) allows(ctx context.Context, d time.Duration) bool {
+// Allows reports whether the call can wait for d.
+func (p *Pacer) Allows(ctx context.Context, d time.Duration) bool {
 	if deadline, has := ctx.Deadline(); has {
-		p.left = time.Until(deadline)
+		p.Left = time.Until(deadline)
 	}
-	return d < p.left
+	return d < p.Left
 }
 
-// wait sleeps for d and returns true. It returns false at once if the call cannot wait that long.
-func (p *pacer) wait(ctx context.Context, d time.Duration) bool {
-	if !p.allows(ctx, d) {
+// Wait sleeps for d and returns true. It returns false at once if the call cannot wait that long.
+func (p *Pacer) Wait(ctx context.Context, d time.Duration) bool {
+	if !p.Allows(ctx, d) {
 		return false
 	}
-	p.left -= d
+	p.Left -= d
 	defer timelimit.Pause(ctx)()
-	return sleep(ctx, d) == nil
+	return Sleep(ctx, d) == nil
 }
 
 // nodeStore is the object store as the nodes serve it. If a quota refuses a request only briefly,
@@ -105,19 +86,19 @@ type nodeStore struct {
 // do repeats a request while a quota refuses it. Repeating is safe because a refused request was
 // not applied.
 func (s nodeStore) do(ctx context.Context, request func() error) error {
-	for p := (pacer{s.timeout}); ; {
+	for p := (Pacer{Left: s.timeout}); ; {
 		err := request()
 		var e *objstore.Error
 		if !errors.As(err, &e) || e.Kind != objstore.ErrDenied {
 			return err
 		}
-		wait := retryAfter(err)
+		wait := failure.RetryAfter(err)
 		if wait == 0 {
 			denied := *e
 			denied.Err = transport.Denied(e.Err)
 			return &denied
 		}
-		if !p.wait(ctx, wait) {
+		if !p.Wait(ctx, wait) {
 			return err
 		}
 	}
@@ -151,13 +132,13 @@ func (s nodeStore) Delete(ctx context.Context, key string) error {
 	return s.do(ctx, func() error { return s.Store.Delete(ctx, key) })
 }
 
-// archiveOf returns the archive from which one log is read.
-func (c *Client) archiveOf(store objstore.Store, log protocol.LogID) (*archive.Archive, error) {
-	if c.credentials != nil && len(c.config.Nodes) > 0 {
+// ArchiveOf returns the archive from which one log is read.
+func (c *Conn) ArchiveOf(store objstore.Store, log protocol.LogID) (*archive.Archive, error) {
+	if c.Credentials != nil && len(c.Config.Nodes) > 0 {
 		_, root := c.ObjectStore()
 		store = packViews{store, root, log}
 	}
-	return archive.New(store, archive.Options{Root: c.config.Root})
+	return archive.New(store, archive.Options{Root: c.Config.Root})
 }
 
 // packViews replaces each pack with a view that contains only one log's records, because a node

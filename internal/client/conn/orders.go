@@ -1,12 +1,10 @@
-package btrlog
+package conn
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"slices"
@@ -18,7 +16,6 @@ import (
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
-	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // The healer decides where a log belongs, but a live writer makes the move itself (P11), because
@@ -56,19 +53,19 @@ type orders struct {
 	slots chan struct{}
 }
 
-// followOrders starts the subscription if it is not running yet.
-func (c *Client) followOrders() {
+// FollowOrders starts the subscription if it is not running yet.
+func (c *Conn) FollowOrders() {
 	c.orders.once.Do(func() {
 		c.orders.slots = make(chan struct{}, movesAtOnce)
-		c.transport.Go(c.pollOrders)
+		c.Transport.Go(c.pollOrders)
 	})
 }
 
-func (c *Client) pollOrders() {
+func (c *Conn) pollOrders() {
 	var contacts, claims []string
 	cursor, failures, turn := "", 0, int(random64()>>33)
-	for pause := firstPoll; sleep(c.ctx, pause) == nil; {
-		all := slices.Concat(contacts, c.transport.HTTPAddresses(), c.givenNodes())
+	for pause := firstPoll; Sleep(c.Ctx, pause) == nil; {
+		all := slices.Concat(contacts, c.Transport.HTTPAddresses(), c.givenNodes())
 		slices.Sort(all)
 		all = slices.Compact(all) // a silent node must cost only one timeout
 		if pause = pollPause; len(all) == 0 {
@@ -93,7 +90,7 @@ func (c *Client) pollOrders() {
 			c.learnNodes(contacts)
 		}
 		for _, o := range reply.Orders {
-			if c.obey(o) && len(claims) < maxClaims {
+			if c.Obey(o) && len(claims) < maxClaims {
 				claims = append(claims, o.Name)
 			}
 		}
@@ -101,15 +98,15 @@ func (c *Client) pollOrders() {
 }
 
 // givenNodes returns Config.Nodes in the form host:port.
-func (c *Client) givenNodes() (addresses []string) {
-	for _, n := range c.config.Nodes {
+func (c *Conn) givenNodes() (addresses []string) {
+	for _, n := range c.Config.Nodes {
 		addresses = append(addresses, strings.TrimSuffix(strings.TrimPrefix(n, "http://"), "/"))
 	}
 	return addresses
 }
 
-func (c *Client) askForOrders(address, cursor string, claims []string) (reply wire.Orders, err error) {
-	ctx, cancel := context.WithTimeout(c.ctx, pollTimeout)
+func (c *Conn) askForOrders(address, cursor string, claims []string) (reply wire.Orders, err error) {
+	ctx, cancel := context.WithTimeout(c.Ctx, pollTimeout)
 	defer cancel()
 	query := url.Values{"after": {cursor}, "claim": {strings.Join(claims, ",")}}
 	resp, err := c.ordersRequest(ctx, http.MethodGet, address, query)
@@ -120,12 +117,12 @@ func (c *Client) askForOrders(address, cursor string, claims []string) (reply wi
 	return reply, json.NewDecoder(io.LimitReader(resp.Body, maxOrdersBytes)).Decode(&reply)
 }
 
-func (c *Client) ordersRequest(ctx context.Context, method, address string, query url.Values) (*http.Response, error) {
+func (c *Conn) ordersRequest(ctx context.Context, method, address string, query url.Values) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+address+wire.OrdersPath+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.transport.HTTP().Do(req)
+	resp, err := c.Transport.HTTP().Do(req)
 	if err != nil || resp.StatusCode == http.StatusOK {
 		return resp, err
 	}
@@ -137,13 +134,13 @@ func (c *Client) ordersRequest(ctx context.Context, method, address string, quer
 }
 
 // learnNodes lets a client that reaches the object store through nodes use these nodes too.
-func (c *Client) learnNodes(addresses []string) {
-	s, proxied := c.store.(nodeStore)
+func (c *Conn) learnNodes(addresses []string) {
+	s, proxied := c.Store.(nodeStore)
 	if !proxied {
 		return
 	}
 	scheme := "http://"
-	if c.credentials != nil {
+	if c.Credentials != nil {
 		scheme = "https://"
 	}
 	urls := make([]string, len(addresses))
@@ -153,16 +150,16 @@ func (c *Client) learnNodes(addresses []string) {
 	s.SetFallbacks(urls)
 }
 
-// callHealer asks the healer to examine a log soon. If that fails, the client keeps asking in the
+// CallHealer asks the healer to examine a log soon. If that fails, the client keeps asking in the
 // background. The failure that has moved a log often hides the healer too, and the log would stay
 // below its profile until the healer's next round through all logs.
-func (c *Client) callHealer(ctx context.Context, log string) {
+func (c *Conn) CallHealer(ctx context.Context, log string) {
 	if c.tellHealer(ctx, log) {
 		return
 	}
-	c.transport.Go(func() {
-		for pause := time.Second; pause <= lastCallPause && sleep(c.ctx, pause) == nil; pause *= 2 {
-			if c.tellHealer(c.ctx, log) {
+	c.Transport.Go(func() {
+		for pause := time.Second; pause <= lastCallPause && Sleep(c.Ctx, pause) == nil; pause *= 2 {
+			if c.tellHealer(c.Ctx, log) {
 				return
 			}
 		}
@@ -170,10 +167,10 @@ func (c *Client) callHealer(ctx context.Context, log string) {
 }
 
 // tellHealer makes one attempt for callHealer, and reports whether the healer got the request.
-func (c *Client) tellHealer(ctx context.Context, log string) bool {
+func (c *Conn) tellHealer(ctx context.Context, log string) bool {
 	var told atomic.Bool
 	nodes, _ := c.nodeRecords(ctx)
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	asked := 0
@@ -194,69 +191,19 @@ func (c *Client) tellHealer(ctx context.Context, log string) bool {
 	return told.Load()
 }
 
-// obey hands an order to the writer of its log, and reports whether this client has one.
-func (c *Client) obey(o wire.Order) (claimed bool) {
-	for _, e := range c.transport.EndpointsOf(o.Log) {
-		w, ok := e.Handler().(writerHandler)
-		if !ok || w.maintenance || w.isPast(o.Epoch) {
-			continue
+// Mover is the transport's handler of a writer that can carry out the healer's orders.
+type Mover interface {
+	// Claim reports whether the writer takes the order. It does not wait: the move runs in the
+	// background, while it holds one of the slots.
+	Claim(o wire.Order, slots chan struct{}) bool
+}
+
+// Obey hands an order to the writer of its log, and reports whether this client has one.
+func (c *Conn) Obey(o wire.Order) (claimed bool) {
+	for _, e := range c.Transport.EndpointsOf(o.Log) {
+		if w, ok := e.Handler().(Mover); ok && w.Claim(o, c.orders.slots) {
+			claimed = true
 		}
-		if claimed = true; !w.obeying.CompareAndSwap(false, true) {
-			continue
-		}
-		c.transport.Go(func() {
-			defer w.obeying.Store(false)
-			select {
-			case c.orders.slots <- struct{}{}:
-				defer func() { <-c.orders.slots }()
-			case <-w.ctx.Done():
-				return
-			}
-			if err := w.obey(o); err != nil && w.ctx.Err() == nil {
-				c.log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot move its log as the healer asks",
-					"log", w.name, "nodes", o.Nodes, "error", err)
-			}
-		})
 	}
 	return claimed
-}
-
-// isPast reports whether the writer has a higher epoch. Nodes replay recent orders to a client that
-// is new to them. A void order must not occupy the writer, or the next order would be claimed and
-// dropped, and the healer would wait for that move until its deadline.
-func (w *Writer) isPast(epoch protocol.Epoch) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.machine.Epoch() > epoch
-}
-
-func (w *Writer) obey(o wire.Order) error {
-	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
-	defer cancel()
-	rec, err := w.readRecord(ctx)
-	if err != nil {
-		return err
-	}
-	w.mu.Lock()
-	w.recordSeen(rec, false)
-	epoch, current := w.machine.Epoch(), rec.Owner() == w.owner && rec.Epoch == o.Epoch && !w.closing
-	w.advanceAndUnlock()
-	if !current {
-		return nil
-	}
-	if err := checkOrder(rec, o); err != nil {
-		return err
-	}
-	return w.moveByItself(epoch, &WriterOptions{Nodes: o.Nodes, WriteQuorum: o.Qw, automatic: true})
-}
-
-// checkOrder refuses an order that would change the log's size or quorum in a way that its metadata
-// does not ask for. One faulty node could otherwise take a log for itself alone.
-func checkOrder(rec *meta.LogRecord, o wire.Order) error {
-	n, goal := len(o.Nodes), rec.Goal()
-	if n == goal.N && o.Qw == goal.Qw || n == rec.Options.N && o.Qw == rec.Options.Qw ||
-		goal.Survive == protocol.SurviveZoneAndNodeCheap && n == o.Qw && n >= 2 && n <= goal.N {
-		return nil
-	}
-	return fmt.Errorf("the order is for %d nodes and a write quorum of %d, but the log should have %s", n, o.Qw, goal)
 }

@@ -1,4 +1,4 @@
-package btrlog
+package conn
 
 import (
 	"math"
@@ -18,8 +18,8 @@ func TestOneReportDecidesNoSilence(t *testing.T) {
 		if tally.add(silenceReply{Silence: wire.Silence{For: c.truth}}); tally.agreed() {
 			t.Errorf("the reports %v and %v agree", c.lie, c.truth)
 		}
-		if tally.add(silenceReply{Silence: wire.Silence{For: c.truth}}); tally.result().duration != c.truth {
-			t.Errorf("with the false report %v, the silence is %v, want %v", c.lie, tally.result().duration, c.truth)
+		if tally.add(silenceReply{Silence: wire.Silence{For: c.truth}}); tally.result().Duration != c.truth {
+			t.Errorf("with the false report %v, the silence is %v, want %v", c.lie, tally.result().Duration, c.truth)
 		}
 	}
 }

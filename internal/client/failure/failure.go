@@ -1,4 +1,6 @@
-package btrlog
+// Package failure classifies and words the errors of the client. Package btrlog converts them to
+// its own Error at the border.
+package failure
 
 import (
 	"context"
@@ -11,95 +13,47 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
-// These are the kinds of error. Test for a kind with [errors.Is]. For details, use [errors.As] with
-// an [*Error].
+// Package btrlog exports and documents these kinds of error.
 var (
-	// ErrFenced means that another writer has opened the log. Stop writing, and open the log again
-	// only if this process should own it. An Append that returns ErrFenced has written nothing. If
-	// Sync or Close returns it, the outcome of uncommitted records is unknown: the new writer may
-	// or may not have recovered them.
-	ErrFenced = errors.New("fenced by a newer writer")
-	// ErrWriterActive means that another writer is active or is opening the log. An open returns it
-	// only if WriterOptions.IfSilentFor is set. Nothing was changed. The message names that
-	// writer's Config.Opener.
+	ErrFenced       = errors.New("fenced by a newer writer")
 	ErrWriterActive = errors.New("another writer is active")
-	// ErrUnavailable means that the object store or a quorum of log nodes did not reply in time.
-	// Error.Missing names the nodes. Retry if Error.Retryable is set.
-	ErrUnavailable = errors.New("unavailable")
-	// ErrOverloaded means that the tenant has used up a quota, or that the nodes refused a read
-	// because their queues are full. Wait for Error.RetryAfter, if it is set, and then retry at a
-	// lower rate. A call that is over the quota waits automatically if its deadline leaves enough
-	// time, and otherwise fails at once.
-	ErrOverloaded = errors.New("overloaded")
-	// ErrDenied means that the credentials are missing, expired or revoked, or that they do not
-	// allow the operation. Any call can fail with it. If nodes stop accepting the credentials while
-	// a call is waiting for those nodes, the error matches both ErrUnavailable and ErrDenied. The
-	// call can then succeed once the credentials have been replaced.
-	ErrDenied = transport.ErrDenied
-	// ErrWindowFull means that too many records or bytes are uncommitted. No LSN was assigned. Call
-	// Sync, then retry.
-	ErrWindowFull = errors.New("append window is full")
-	// ErrTrimmed means that Trim or retention has removed the records. Error.To is the last trimmed
-	// LSN.
-	ErrTrimmed = errors.New("trimmed")
-	// ErrDataLoss means that committed records are missing from both the nodes and the archive.
-	// Error.From and Error.To give the range. Alert an operator.
-	ErrDataLoss = errors.New("committed records are lost")
-	// ErrTooLarge means that a record or batch exceeds a limit. No LSN was assigned, and retrying
-	// does not help.
-	ErrTooLarge = errors.New("too large")
-	// ErrNotFound means that the log does not exist, or that the LSN is not committed yet.
-	ErrNotFound = errors.New("not found")
-	// ErrExists means that a log with this name already exists. Nothing was changed.
-	ErrExists = errors.New("exists already")
-	// ErrClosed means that this process has closed the Client or Writer. An operation that starts
-	// after the close has no effect. If Sync or Writer.Close returns ErrClosed, the outcome of
-	// uncommitted records is unknown until the log is opened again.
-	ErrClosed = errors.New("closed")
-	// ErrInvalid means that an argument or option is not allowed. The operation was not performed,
-	// and retrying does not help.
-	ErrInvalid = errors.New("invalid")
+	ErrUnavailable  = errors.New("unavailable")
+	ErrOverloaded   = errors.New("overloaded")
+	ErrDenied       = transport.ErrDenied
+	ErrWindowFull   = errors.New("append window is full")
+	ErrTrimmed      = errors.New("trimmed")
+	ErrDataLoss     = errors.New("committed records are lost")
+	ErrTooLarge     = errors.New("too large")
+	ErrNotFound     = errors.New("not found")
+	ErrExists       = errors.New("exists already")
+	ErrClosed       = errors.New("closed")
+	ErrInvalid      = errors.New("invalid")
+	ErrKey          = errors.New("wrong or missing key")
+	ErrTampered     = encrypt.ErrTampered
 )
 
-// Error is the type of every error that this package returns.
+// Error is the inner form of btrlog.Error, which documents the exported fields.
 type Error struct {
-	// Kind is one of the Err variables.
-	Kind error
-	// Op names the operation that failed, for example "open writer".
-	Op string
-	// Log is the log's name. It is empty if the operation does not concern a log.
-	Log string
-	// From and To are the first and last affected LSN, or zero if not applicable.
-	From, To LSN
-	// Epoch is the writer's epoch, or zero if not applicable. For ErrFenced, it is the new owner's
-	// epoch if that is known.
-	Epoch Epoch
-	// Unknown is true if the operation may have taken effect, or may still do so. If Unknown is
-	// false, the operation definitely did not take effect.
-	Unknown bool
-	// Retryable is true if the same call may succeed later. It is always safe to repeat Sync, Read,
-	// Tail, OpenWriter and Delete. A failed Append assigns no LSN, so repeating it cannot duplicate
-	// a record.
-	Retryable bool
-	// RetryAfter, if not zero, is the time until the tenant's quota allows the call again.
-	RetryAfter time.Duration
-	// Missing lists the log nodes that sent no usable reply.
-	Missing []string
-	// Replaced lists the nodes in Missing that now run with a different data directory. Waiting for
-	// them does not help. Adopt them with WriterOptions.Replace once enough other nodes reply.
-	Replaced []string
-	// Incompatible lists the nodes in Missing that use another protocol version, belong to another
-	// cluster, or disagree with the client about credentials. It maps each node's name to the
-	// reason. Waiting for these nodes does not help.
+	Kind         error
+	Op           string
+	Log          string
+	From, To     protocol.LSN
+	Epoch        protocol.Epoch
+	Unknown      bool
+	Retryable    bool
+	RetryAfter   time.Duration
+	Missing      []string
+	Replaced     []string
 	Incompatible map[string]string
-	// Err is the underlying cause. It may be nil.
-	Err error
+	Err          error
 }
 
 // Error describes the operation, the cause and any missing nodes.
@@ -202,6 +156,9 @@ func (e *Error) metadataText(m *meta.Error) string {
 	return strings.Join(parts, ": ")
 }
 
+// Reworded returns an error that wraps err and has the given message.
+func Reworded(text string, err error) error { return &rewordedError{text, err} }
+
 // rewordedError wraps an error and replaces its message.
 type rewordedError struct {
 	text string
@@ -209,6 +166,7 @@ type rewordedError struct {
 }
 
 func (p *rewordedError) Error() string { return p.text }
+
 func (p *rewordedError) Unwrap() error { return p.err }
 
 // Unwrap returns the kind and the cause, so that [errors.Is] matches both.
@@ -219,8 +177,8 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Kind, e.Err}
 }
 
-// kindOf classifies an error from a lower layer.
-func kindOf(err error) (kind error, unknown, retryable bool) {
+// KindOf classifies an error from a lower layer.
+func KindOf(err error) (kind error, unknown, retryable bool) {
 	var e *Error
 	switch {
 	case errors.As(err, &e):
@@ -237,7 +195,7 @@ func kindOf(err error) (kind error, unknown, retryable bool) {
 		return ErrInvalid, false, false
 	case errors.Is(err, meta.ErrUnknown):
 		return ErrUnavailable, true, true
-	case retryAfter(err) > 0:
+	case RetryAfter(err) > 0:
 		return ErrOverloaded, false, true
 	case errors.Is(err, ErrDenied), errors.Is(err, auth.ErrNoTLS), errors.As(err, new(*auth.Refusal)):
 		return ErrDenied, false, false
@@ -254,8 +212,8 @@ func kindOf(err error) (kind error, unknown, retryable bool) {
 	return ErrUnavailable, false, true
 }
 
-// wrap converts err to an *Error for the given operation. It returns nil if err is nil.
-func wrap(op, log string, err error) error {
+// Wrap converts err to an *Error for the given operation. It returns nil if err is nil.
+func Wrap(op, log string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -268,12 +226,12 @@ func wrap(op, log string, err error) error {
 	if errors.As(err, &e) && e.Log == log { // its Op is more specific
 		return e
 	}
-	kind, unknown, retryable := kindOf(err)
+	kind, unknown, retryable := KindOf(err)
 	out := &Error{Kind: kind, Op: op, Log: log, Unknown: unknown, Retryable: retryable, Err: err,
-		RetryAfter: retryAfter(err)}
+		RetryAfter: RetryAfter(err)}
 	var m *meta.Error
 	if errors.As(err, &m) {
-		out.Epoch = Epoch(m.Epoch)
+		out.Epoch = m.Epoch
 	}
 	if e != nil {
 		out.From, out.To, out.Epoch, out.Missing, out.Replaced = e.From, e.To, e.Epoch, e.Missing, e.Replaced
@@ -282,12 +240,13 @@ func wrap(op, log string, err error) error {
 	return out
 }
 
-func invalid(op, log, format string, args ...any) error {
+// Invalid returns an error of the kind ErrInvalid.
+func Invalid(op, log, format string, args ...any) error {
 	return &Error{Kind: ErrInvalid, Op: op, Log: log, Err: fmt.Errorf(format, args...)}
 }
 
-// waitError returns the error for a wait that timed out or was cancelled.
-func waitError(op, log string, ctx context.Context, format string, args ...any) *Error {
+// Waited returns the error for a wait that timed out or was cancelled.
+func Waited(op, log string, ctx context.Context, format string, args ...any) *Error {
 	cause := context.Cause(ctx)
 	if cause == nil {
 		cause = context.DeadlineExceeded
@@ -301,7 +260,30 @@ func waitError(op, log string, ctx context.Context, format string, args ...any) 
 	}
 }
 
-func isUnavailable(err error) bool {
-	kind, _, _ := kindOf(err)
+// IsUnavailable reports whether KindOf classifies err as ErrUnavailable.
+func IsUnavailable(err error) bool {
+	kind, _, _ := KindOf(err)
 	return errors.Is(kind, ErrUnavailable)
+}
+
+// Closed returns the error for an operation that began after a close.
+func Closed(op, log string) error { return &Error{Kind: ErrClosed, Op: op, Log: log} }
+
+// RetryAfter returns how long to wait if err reports an exceeded quota, or zero if err has another
+// cause.
+func RetryAfter(err error) time.Duration {
+	var quota *httpstore.QuotaError
+	if errors.As(err, &quota) {
+		return quota.RetryAfter
+	}
+	return 0
+}
+
+// Decrypting converts the error of a Decrypter.
+func Decrypting(op, log string, lsn protocol.LSN, err error) error {
+	e := &Error{Kind: ErrKey, Op: op, Log: log, From: lsn, To: lsn, Err: err}
+	if errors.Is(err, ErrTampered) {
+		e.Kind = ErrTampered
+	}
+	return e
 }

@@ -1,4 +1,4 @@
-package btrlog
+package open
 
 import (
 	"context"
@@ -18,15 +18,15 @@ var errAbstained = errors.New("nodes that have lost data abstain from this epoch
 // deadline.
 const abstainRetries = 2
 
-// takeover acquires a new epoch (P1) and runs the opener, which fences the nodes and repairs the
+// Takeover acquires a new epoch (P1) and runs the opener, which fences the nodes and repairs the
 // tail. It then installs the ensemble in the metadata (P7) and waits until a quorum has activated
 // the epoch.
 //
 // For a Reopen, live is the existing writer. That writer must still own the log, and it learns the
 // new epoch before any node does.
-func (c *Client) takeover(
-	ctx context.Context, op, name string, o *WriterOptions, live *Writer,
-) (*takeoverResult, error) {
+func (c *Client) Takeover(
+	ctx context.Context, op, name string, o *Options, live Live,
+) (*Result, error) {
 	for try := 0; ; try++ {
 		// Consent to a loss holds only for the epoch that it was checked against.
 		res, err := c.takeoverOnce(ctx, op, name, o, live, try < abstainRetries && o.AcceptLoss == nil)

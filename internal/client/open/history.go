@@ -1,34 +1,36 @@
-package btrlog
+package open
 
 import (
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// historyLimits holds two thresholds for the length of a log's history. At the first, an open
+// HistoryLimits holds two thresholds for the length of a log's history. At the first, an open
 // shortens the history. At the second, an open is refused.
-type historyLimits struct{ shorten, refuse int }
+type HistoryLimits struct{ Shorten, Refuse int }
 
 // raise acquires a new epoch for an open, unless the log's history is full.
 //
 // An open can drop only those epochs whose records are all archived, so the history fills up if
 // archiving falls far behind. The open must then fail before it acquires an epoch. A later failure
 // would fence the current writer and leave the log with no writer at all.
-func (c *Client) raise(ctx context.Context, name string, r meta.Raise, o *WriterOptions) (meta.Log, error) {
+func (c *Client) raise(ctx context.Context, name string, r meta.Raise, o *Options) (meta.Log, error) {
 	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil {
-		r.Longest = c.history.refuse
+		r.Longest = c.History.Refuse
 	}
-	raised, err := c.catalog.RaiseEpoch(ctx, name, r)
+	raised, err := c.Catalog.RaiseEpoch(ctx, name, r)
 	if errors.Is(err, meta.ErrLongHistory) {
 		if err := c.mayShorten(ctx, name); err != nil {
 			return meta.Log{}, err
 		}
 		r.Longest = 0
-		raised, err = c.catalog.RaiseEpoch(ctx, name, r)
+		raised, err = c.Catalog.RaiseEpoch(ctx, name, r)
 	}
 	return raised, err
 }
@@ -36,28 +38,25 @@ func (c *Client) raise(ctx context.Context, name string, r meta.Raise, o *Writer
 // warnLongHistory warns about a long history before opens start to fail.
 func (c *Client) warnLongHistory(rec *meta.LogRecord) {
 	if n := len(rec.History); n >= protocol.LongHistory {
-		c.log.Warn("btrlog: the log's record lists many takeovers, because later records are not archived yet",
-			"log", rec.Name, "takeovers", n, "refused_from", c.history.refuse)
+		c.Log.Warn("btrlog: the log's record lists many takeovers, because later records are not archived yet",
+			"log", rec.Name, "takeovers", n, "refused_from", c.History.Refuse)
 	}
 }
 
 // mayShorten returns an error if the next open could not shorten the history enough. It asks the
 // nodes how far the log is archived, which does not fence the writer.
 func (c *Client) mayShorten(ctx context.Context, name string) error {
-	r, err := c.openReader(ctx, name)
+	r, err := read.Load(ctx, c.Conn, name)
 	if err != nil {
 		return err
 	}
-	v := r.view()
-	r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)), protocol.Read{Log: r.id})
-	r.mu.Lock()
-	archived := max(r.merge.Archived(), v.TrimBefore-1)
-	r.mu.Unlock()
-	if left := len(v.History.Shortened(archived, c.history.shorten)); left >= c.history.refuse {
-		return &Error{Kind: ErrUnavailable, Log: name, Retryable: true, Err: fmt.Errorf("nothing was changed; its "+
-			"record lists %d takeovers after LSN %d, the last one archived, and is almost full. The log can be "+
-			"opened again when its nodes have archived more records ('btrlog cluster status' says why they cannot), "+
-			"or when records that are not needed are trimmed", left, archived)}
+	v, archived := r.View(), r.AskArchived(ctx)
+	if left := len(v.History.Shortened(archived, c.History.Shorten)); left >= c.History.Refuse {
+		return &failure.Error{Kind: failure.ErrUnavailable, Log: name, Retryable: true,
+			Err: fmt.Errorf("nothing was changed; its "+
+				"record lists %d takeovers after LSN %d, the last one archived, and is almost full. The log can be "+
+				"opened again when its nodes have archived more records ('btrlog cluster status' says why they cannot), "+
+				"or when records that are not needed are trimmed", left, archived)}
 	}
 	return nil
 }

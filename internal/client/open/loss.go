@@ -1,4 +1,4 @@
-package btrlog
+package open
 
 import (
 	"context"
@@ -7,90 +7,34 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// AcceptLoss allows [Client.OpenWriter] to open a log even though some of its records are
-// permanently lost (P5). It is the last resort when every open fails because nodes have lost their
-// data. Always try to recover the disk of one of those nodes first.
-//
-// If a normal open can succeed, AcceptLoss loses nothing. The open declares records lost only when
-// all of these conditions hold:
-//
-//   - Every node of the log has replied, except those named in Gone.
-//   - The Wait period has passed with no new information from any node.
-//   - The records are not in the archive, and no node reports them as archived.
-//   - [Config.ListingLag] has passed since the open began, so that listings include the last
-//     objects that the lost nodes uploaded. The context's deadline must allow for this delay.
-//
-// If committed records are missing, the open marks their LSNs as lost ranges.
-//
-// Finding the end of the log requires the disks of a read quorum of nodes (Replicas − WriteQuorum +
-// 1). With fewer disks, the open keeps every record that it finds, acknowledged or not. However,
-// the missing disks may have held later records that were acknowledged. The open therefore skips
-// 10¹² LSNs and marks them as lost, so that no LSN is assigned twice. If the nodes in Gone are in
-// fact running, the previous writer may still reach a write quorum. That writer is not fenced, and
-// all its further commits are lost.
-//
-// A recorded loss is final, even if a node later returns with the records. Read, Scan and Follow
-// return [ErrDataLoss] for the lost range. All guarantees still hold for the other records.
-//
-// A log with positions also needs AcceptLoss if its last record has vanished from the archive. The
-// open then marks all records after the last readable one as lost, whatever the nodes report.
+// AcceptLoss is the inner form of btrlog.AcceptLoss, which documents the fields.
 type AcceptLoss struct {
-	// Log and Epoch must equal the current LogInfo.ID and LogInfo.Epoch. Otherwise the open fails
-	// and changes nothing. An AcceptLoss is therefore valid for only one open of one log.
-	Log   LogID
-	Epoch Epoch
-	// Gone names the nodes whose data is permanently lost. The open does not wait for them, but
-	// uses their replies if any arrive. The new set of nodes must not include the lost disks. If a
-	// node was restarted with an empty directory, name it here and adopt it with
-	// WriterOptions.Replace.
-	Gone []string
-	// Wait is how long the open waits for new information from the nodes before it declares a loss.
-	// Zero means (time until the open's deadline − Config.ListingLag) / 3.
-	Wait time.Duration
-	// Waiting is an optional callback that receives a description of what the open is waiting for.
-	// The open checks about once per second, and calls Waiting if the description has changed. The
-	// callback must not block and must not use the Client.
+	Log     protocol.LogID
+	Epoch   protocol.Epoch
+	Gone    []string
+	Wait    time.Duration
 	Waiting func(what string)
-}
-
-// LostRange is an inclusive range of LSNs that was declared lost with [AcceptLoss].
-type LostRange struct {
-	From, To LSN
-	// Epoch and At are the epoch and time of the open that declared the loss.
-	Epoch Epoch
-	At    time.Time
-	// Skipped is true if the range was skipped because the end of the log was unknown. The range
-	// may or may not have contained acknowledged records.
-	Skipped bool
-}
-
-func lostRanges(lost []meta.LostRange) []LostRange {
-	var out []LostRange
-	for _, l := range lost {
-		out = append(out,
-			LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), At: l.At, Skipped: l.Skipped})
-	}
-	return out
 }
 
 // check verifies that the AcceptLoss matches the log's current ID and epoch.
 func (a *AcceptLoss) check(rec *meta.LogRecord) error {
 	switch {
-	case LogID(rec.ID) != a.Log:
-		return invalid("", rec.Name, "AcceptLoss is for the log with id %v, this one has %v", a.Log, LogID(rec.ID))
-	case Epoch(rec.Epoch) != a.Epoch:
-		return invalid("", rec.Name, "AcceptLoss is for the log at epoch %d, but the log is at epoch %d: "+
+	case rec.ID != a.Log:
+		return failure.Invalid("", rec.Name, "AcceptLoss is for the log with id %v, this one has %v", a.Log, rec.ID)
+	case rec.Epoch != a.Epoch:
+		return failure.Invalid("", rec.Name, "AcceptLoss is for the log at epoch %d, but the log is at epoch %d: "+
 			"check again what is lost", a.Epoch, rec.Epoch)
 	}
 	return nil
 }
 
 // loss validates o.AcceptLoss and converts it for the opener. It returns nil if the field is nil.
-func (o *WriterOptions) loss(
+func (o *Options) loss(
 	ctx context.Context, name string, lag time.Duration, recorded, target protocol.Ensemble,
 ) (*protocol.AcceptLoss, error) {
 	a := o.AcceptLoss
@@ -102,10 +46,11 @@ func (o *WriterOptions) loss(
 	left := time.Until(deadline)
 	switch {
 	case a.Wait < 0 || a.Wait >= left:
-		return nil, invalid("", name, "AcceptLoss.Wait is %v, but must be between zero and the %v left until the "+
-			"deadline", a.Wait, left.Round(time.Millisecond))
+		return nil, failure.Invalid("", name,
+			"AcceptLoss.Wait is %v, but must be between zero and the %v left until the "+
+				"deadline", a.Wait, left.Round(time.Millisecond))
 	case a.Wait+lag >= left:
-		return nil, invalid("",
+		return nil, failure.Invalid("",
 			name, "the deadline is in %v, but the open must wait %v before it declares a loss, because "+
 				"listings of the object store may lag (Config.ListingLag): give its context a later deadline",
 			left.Round(time.Millisecond), a.Wait+lag)
@@ -115,11 +60,12 @@ func (o *WriterOptions) loss(
 	for _, gone := range a.Gone {
 		i := slices.IndexFunc(recorded, func(m protocol.Member) bool { return string(m.Node) == gone })
 		if i < 0 {
-			return nil, invalid("", name, "node %q is listed as gone but does not belong to the log", gone)
+			return nil, failure.Invalid("", name, "node %q is listed as gone but does not belong to the log", gone)
 		}
 		if target.Index(recorded[i].Incarnation) >= 0 {
-			return nil, invalid("", name, "node %q is listed as gone but would stay in the log with its old disk: "+
-				"use Replace to replace the node or adopt its new disk", gone)
+			return nil, failure.Invalid("", name,
+				"node %q is listed as gone but would stay in the log with its old disk: "+
+					"use Replace to replace the node or adopt its new disk", gone)
 		}
 		out.Gone = append(out.Gone, recorded[i].Incarnation)
 	}
@@ -148,14 +94,14 @@ func withLost(rec *meta.LogRecord, vanished protocol.LostRanges) (*meta.LogRecor
 // queryArchive performs the archive listing and read that the opener needs to check a node's
 // report or to declare a loss.
 func (call *openCall) queryArchive(ctx context.Context, listAfter *protocol.LSN, read *protocol.ArchiveRead) {
-	a, err := call.client.archiveOf(call.client.store, call.id)
+	a, err := call.client.ArchiveOf(call.client.Store, call.id)
 	if listAfter != nil {
 		var objects []protocol.ArchivedObject
 		if err == nil {
 			objects, err = a.ListGenuine(ctx, call.id, *listAfter)
 		}
 		call.mu.Lock()
-		call.opener.Listed(call.client.now(), objects, err)
+		call.opener.Listed(call.client.Now(), objects, err)
 		call.mu.Unlock()
 	}
 	if read != nil {
@@ -173,7 +119,7 @@ func (call *openCall) queryArchive(ctx context.Context, listAfter *protocol.LSN,
 		if ctx.Err() == nil {
 			call.unread = err
 		}
-		call.opener.Handle(call.client.now(), reply)
+		call.opener.Handle(call.client.Now(), reply)
 		call.mu.Unlock()
 	}
 	call.advanceAndSend()
@@ -203,55 +149,7 @@ func (call *openCall) reportWaiting() {
 // warnLoss logs each range that an open has declared lost.
 func (c *Client) warnLoss(name string, r *protocol.OpenResult) {
 	for _, l := range r.Lost {
-		c.log.Warn("btrlog: records declared lost with AcceptLoss", "log", name, "epoch", uint64(l.Epoch),
+		c.Log.Warn("btrlog: records declared lost with AcceptLoss", "log", name, "epoch", uint64(l.Epoch),
 			"from", uint64(l.From), "to", uint64(l.To), "skipped", l.Skipped)
 	}
-}
-
-// lostAt returns the recorded lost range that contains x, if any.
-func (r *Reader) lostAt(x protocol.LSN) (protocol.Lost, bool) {
-	if !r.anyLost.Load() {
-		return protocol.Lost{}, false
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.merge.View().Lost.At(x)
-}
-
-// lost returns an error if the LSN "from" is in a recorded lost range. It first rereads the
-// metadata, because a range that has since been trimmed must be reported as trimmed (A5).
-func (r *Reader) lost(ctx context.Context, op string, from protocol.LSN) error {
-	if _, ok := r.lostAt(from); !ok {
-		return nil
-	}
-	if err := r.reload(ctx); err != nil {
-		return err
-	}
-	if before := r.view().TrimBefore; from < before {
-		return r.trimmed(op, LSN(from), before)
-	}
-	l, ok := r.lostAt(from)
-	if !ok {
-		return nil
-	}
-	why := fmt.Errorf("given up with its owner's consent when the log was opened at epoch %d", l.Epoch)
-	if l.Skipped {
-		why = fmt.Errorf("%w: any records after the last one found", why)
-	}
-	return &Error{
-		Kind:  ErrDataLoss,
-		Op:    op,
-		Log:   r.name,
-		From:  LSN(from),
-		To:    LSN(l.To),
-		Epoch: Epoch(l.Epoch),
-		Err:   why,
-	}
-}
-
-// intactThrough returns the last LSN in [from, to] before the next recorded lost range.
-func (r *Reader) intactThrough(from, to protocol.LSN) protocol.LSN {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return min(to, r.merge.View().Lost.Next(from)-1)
 }

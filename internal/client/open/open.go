@@ -1,15 +1,20 @@
-package btrlog
+// Package open takes over a log: it acquires an epoch, fences the nodes, repairs the tail and
+// records the new ensemble. It drives protocol.Opener, and leaves the result to package write.
+package open
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/network/transport"
@@ -17,140 +22,103 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// WriterOptions configures [Client.OpenWriter]. The zero value opens the log on its current nodes.
-type WriterOptions struct {
-	// Nodes, if not empty, moves the log to the named nodes (P11). The open first sends all
-	// committed but unarchived records to these nodes. Each node joins with the data directory that
-	// it has now. To keep using a node after its disk was replaced, set Nodes to the names of the
-	// log's current nodes.
-	Nodes []string
-	// Replace maps the names of nodes to the names of their replacements. To adopt a node's new
-	// data directory, map the node's name to itself. Set at most one of Nodes and Replace.
-	Replace map[string]string
-	// WriteQuorum is the write quorum for the new set of nodes. Zero means the current quorum if
-	// the number of nodes stays the same, and a majority if that number changes.
-	WriteQuorum int
-	// Qw applies if WriteQuorum is zero.
-	//
-	// Deprecated: Use WriteQuorum.
-	Qw int
-	// WindowBytes limits the total size of uncommitted records. Zero means 16 MiB.
-	WindowBytes int
-	// RetainRecords and RetainBytes limit the writer's cache of committed records. The cache serves
-	// local reads and lets slow nodes catch up. The defaults are LogOptions.Window and 8 MiB. After
-	// 30 seconds without an append, the cache shrinks to at most 16 records and 16 KiB. If a node
-	// has not caught up, the writer waits ten minutes instead of 30 seconds.
-	RetainRecords, RetainBytes int
-	// AcceptLoss, if not nil, lets the open continue without records that are permanently lost.
-	// Read the documentation of the AcceptLoss type before you set this field.
-	AcceptLoss *AcceptLoss
-	// IfSilentFor, if not zero, makes the open fail with ErrWriterActive unless the current writer
-	// has been silent for this long; see Reader.WriterSilence. Another open in progress counts as
-	// activity, so only one of several racing standbys wins. Choose a time that covers at least
-	// five heartbeat intervals and is longer than an open takes. A value that is too short causes
-	// needless takeovers, but never the loss of a committed record.
-	IfSilentFor time.Duration
-	// NoAppends opens the log only to fence, move or recover it. Appends then fail with ErrInvalid.
-	// An open with NoAppends does not need the keys of an encrypted log.
-	NoAppends bool
+// Client is a connection, together with what its opens remember.
+type Client struct {
+	*conn.Conn
+	History   HistoryLimits
+	Replacing replacing
+}
 
-	automatic   bool       // no user has named the nodes, so they may be below the log's profile
-	rescues     bool       // the nodes come from Client.rescue
-	maintenance bool       // see Client.MoveLog
-	onlyPlaces  bool       // the open records the nodes of a new log, and no writer follows from it
+// NewClient returns a Client with the default limits.
+func NewClient(c *conn.Conn) *Client {
+	return &Client{Conn: c, History: HistoryLimits{protocol.DefaultHistoryLimit, protocol.RefuseHistory}}
+}
+
+// Live is the existing writer during a reopen.
+type Live interface {
+	// Raise completes the request for a new epoch.
+	Raise(meta.Raise) meta.Raise
+	// TokenTaken tells the writer its new epoch, before any node learns of it.
+	TokenTaken(meta.Owner) error
+	// Committed returns the writer's watermark.
+	Committed() protocol.LSN
+}
+
+// Options is the inner form of btrlog.WriterOptions, which documents the exported fields.
+type Options struct {
+	Nodes                      []string
+	Replace                    map[string]string
+	WriteQuorum                int
+	WindowBytes                int
+	RetainRecords, RetainBytes int
+	AcceptLoss                 *AcceptLoss
+	IfSilentFor                time.Duration
+	NoAppends                  bool
+
+	Automatic   bool       // no user has named the nodes, so they may be below the log's profile
+	rescues     bool       // the nodes come from Client.Rescue
+	Maintenance bool       // see write.MoveLog
+	OnlyPlaces  bool       // the open records the nodes of a new log, and no writer follows from it
 	from        meta.Owner // if not zero, the open requires this owner
 	acquired    meta.Owner // set by takeover once it has its epoch
 
 	vanished protocol.LostRanges // to be recorded as lost; see Client.giveUpLastRecords
 }
 
-// OpenWriter opens a log for writing. It fences the previous writer, recovers all committed
-// records, and returns when a quorum has activated the new epoch. The caller must close the Writer.
-//
-// An open normally makes two conditional writes to the object store and reads no archived data. If
-// ctx has no deadline, OpenWriter waits at most [Config.Timeout]. The errors are:
-//
-//   - [ErrNotFound]: the log does not exist.
-//   - [ErrFenced]: a newer open has taken over the log.
-//   - [ErrWriterActive]: [WriterOptions.IfSilentFor] was not met. Nothing was changed.
-//   - [ErrKey]: [Config.Keys] does not match the log. Nothing was changed.
-//   - [ErrUnavailable]: the object store or the nodes in Error.Missing did not reply. No data is
-//     lost, but the previous writer may already be fenced.
-//   - [ErrDataLoss]: the log has positions, and its last record is unreadable. Opening such a log
-//     requires reading that record, from the archive if necessary. With [AcceptLoss], the open can
-//     skip the unreadable record.
-//   - [ErrInvalid] or [ErrClosed].
-//
-// It is safe to repeat a failed call. If the call used [AcceptLoss], get the new epoch from
-// [Client.Info] before you repeat it.
-func (c *Client) OpenWriter(ctx context.Context, name string, o WriterOptions) (*Writer, error) {
-	const op = "open writer"
-	if c.closed() {
-		return nil, closedError(op, name)
-	}
-	ctx, done := c.callContext(ctx)
-	defer done()
-	if err := checkWriterOptions(op, name, &o); err != nil {
-		return nil, err
-	}
-	began := time.Now()
-	res, err := c.takeoverAsUser(ctx, op, name, o)
-	if err != nil {
-		return nil, c.finish(op, name, err)
-	}
-	if c.warnLoss(name, res.result); o.AcceptLoss != nil {
-		if res, err = c.giveUpLastRecords(ctx, op, res, o, began); err != nil {
-			return nil, c.finish(op, name, err)
-		}
-	}
-	w, err := c.newWriter(ctx, name, res, &o)
-	if err != nil {
-		return nil, c.finish(op, name, err)
-	}
-	c.replacing.end(w.id, o.Replace)
-	return w, nil
-}
-
-func checkWriterOptions(op, name string, o *WriterOptions) error {
-	o.takeDeprecated()
+// Check refuses options that contradict each other or are out of range.
+func (o *Options) Check(op, name string) error {
 	if len(o.Nodes) > 0 && len(o.Replace) > 0 {
-		return invalid(op, name, "set Nodes or Replace, not both")
+		return failure.Invalid(op, name, "set Nodes or Replace, not both")
 	}
 	if o.IfSilentFor < 0 {
-		return invalid(op, name, "IfSilentFor is %v; it must not be negative", o.IfSilentFor)
+		return failure.Invalid(op, name, "IfSilentFor is %v; it must not be negative", o.IfSilentFor)
 	}
 	if o.WindowBytes < 0 || o.RetainRecords < 0 || o.RetainBytes < 0 || o.RetainRecords > protocol.MaxWindow ||
 		o.WriteQuorum < 0 {
-		return invalid(op, name,
+		return failure.Invalid(op, name,
 			"negative or too large: window bytes %d, retain %d records (at most %d) and %d bytes, write quorum %d",
 			o.WindowBytes, o.RetainRecords, protocol.MaxWindow, o.RetainBytes, o.WriteQuorum)
 	}
 	return nil
 }
 
-// takeoverResult is the outcome of a successful takeover.
-type takeoverResult struct {
-	metadata meta.LogRecord
-	result   *protocol.OpenResult
-	limit    int // smallest datagram limit of the nodes
-	times    OpenTimes
-	// firstEpoch is not zero if the open has recorded a loss in an earlier epoch of its own.
-	firstEpoch protocol.Epoch
+// ForWriter takes over a log for a new writer. With AcceptLoss, that may take a second epoch.
+func (c *Client) ForWriter(ctx context.Context, op, name string, o Options) (*Result, error) {
+	began := time.Now()
+	res, err := c.takeoverAsUser(ctx, op, name, o)
+	if err != nil {
+		return nil, err
+	}
+	if c.warnLoss(name, res.Result); o.AcceptLoss != nil {
+		return c.giveUpLastRecords(ctx, op, res, o, began)
+	}
+	return res, nil
+}
+
+// Result is the outcome of a successful takeover.
+type Result struct {
+	Metadata meta.LogRecord
+	Result   *protocol.OpenResult
+	Limit    int // smallest datagram limit of the nodes
+	Times    Times
+	// FirstEpoch is not zero if the open has recorded a loss in an earlier epoch of its own.
+	FirstEpoch protocol.Epoch
 }
 
 // takeoverOnce is takeover with a single epoch. If mayRetry is set, it can return errAbstained.
 func (c *Client) takeoverOnce(
-	ctx context.Context, op, name string, o *WriterOptions, live *Writer, mayRetry bool,
-) (_ *takeoverResult, err error) {
-	if live == nil && !o.maintenance && c.isNode() {
+	ctx context.Context, op, name string, o *Options, live Live, mayRetry bool,
+) (_ *Result, err error) {
+	if live == nil && !o.Maintenance && c.IsNode() {
 		// The nodes would refuse the open, but only after its new epoch had displaced the writer.
-		return nil, &Error{Kind: ErrDenied, Err: errors.New("a node's certificate may not open a log for writing; " +
-			"use a client's credentials, from 'btrlog cert issue' or 'btrlog token issue'")}
+		return nil, &failure.Error{Kind: failure.ErrDenied,
+			Err: errors.New("a node's certificate may not open a log for writing; " +
+				"use a client's credentials, from 'btrlog cert issue' or 'btrlog token issue'")}
 	}
-	raise := meta.Raise{Nonce: o.noncePrefix() + c.catalog.Nonce(), Opener: c.config.Opener, From: o.from,
-		Maintenance: o.maintenance}
+	raise := meta.Raise{Nonce: o.noncePrefix() + c.Catalog.Nonce(), Opener: c.Config.Opener, From: o.from,
+		Maintenance: o.Maintenance}
 	if live == nil && !o.NoAppends {
-		raise.Admit = c.checkKeys // a client that cannot append must not fence one that can
+		raise.Admit = c.CheckKeys // a client that cannot append must not fence one that can
 	}
 	if raise.Known, err = c.checkTakeover(ctx, name, o, raise.Admit); err != nil {
 		return nil, err
@@ -159,11 +127,11 @@ func (c *Client) takeoverOnce(
 		raise.From = raise.Known.Record.Owner() // the checks hold only for this owner
 	}
 	if live != nil {
-		raise = live.raise(raise)
+		raise = live.Raise(raise)
 	}
 	began := time.Now()
-	defer func() { c.countOpen(began, err) }()
-	c.transport.ExpectWait()
+	defer func() { c.CountOpen(began, err) }()
+	c.Transport.ExpectWait()
 	raised, err := c.raise(ctx, name, raise, o)
 	if o.IfSilentFor > 0 {
 		err = lostRace(name, err)
@@ -173,7 +141,7 @@ func (c *Client) takeoverOnce(
 	}
 	rec := &raised.Record
 	if o.acquired = rec.Owner(); live != nil {
-		if err := live.tokenTaken(o.acquired); err != nil {
+		if err := live.TokenTaken(o.acquired); err != nil {
 			return nil, err
 		}
 	}
@@ -182,20 +150,20 @@ func (c *Client) takeoverOnce(
 		return nil, err
 	}
 	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil {
-		o = cmp.Or(c.rescue(ctx, rec), o)
+		o = cmp.Or(c.Rescue(ctx, rec), o)
 	}
 	recorded, target, qw, err := c.target(ctx, rec, o)
 	if err != nil {
 		return nil, err
 	}
-	c.replacing.begin(rec.ID, o.Replace)
+	c.Replacing.begin(rec.ID, o.Replace)
 	loss, err := o.loss(ctx, name, c.ListingLag(), recorded, target)
 	if err != nil {
 		return nil, err
 	}
 	committed := protocol.LSN(0)
 	if live != nil {
-		committed = protocol.LSN(live.Committed())
+		committed = live.Committed()
 	}
 	call, err := c.newOpenCall(ctx, op, known, recorded, target, qw, loss, committed, o.allTargetsWithin())
 	if err != nil {
@@ -217,22 +185,22 @@ func (c *Client) takeoverOnce(
 	}
 	c.warnLongHistory(&installed)
 	if o.rescues {
-		c.log.Warn("btrlog: too few of the log's nodes reply, so it goes on below its profile", "log", name,
+		c.Log.Warn("btrlog: too few of the log's nodes reply, so it goes on below its profile", "log", name,
 			"profile", installed.Goal().Survive.String(), "nodes", o.Nodes)
-		c.transport.Go(func() { c.callHealer(c.ctx, name) })
+		c.Transport.Go(func() { c.CallHealer(c.Ctx, name) })
 	}
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	for _, n := range call.opener.Disputed() {
-		c.log.Warn("btrlog: a node reported records as committed that a read quorum does not have; it or another "+
+		c.Log.Warn("btrlog: a node reported records as committed that a read quorum does not have; it or another "+
 			"node is faulty, or a writer sent a false watermark", "log", name, "node", string(n))
 	}
 	call.clock.enter(call.opener.Stage()) // the receiver of the last reply may not have done this yet
-	return &takeoverResult{
-		metadata: installed,
-		result:   call.opener.Result(),
-		limit:    call.limit,
-		times:    call.clock.times,
+	return &Result{
+		Metadata: installed,
+		Result:   call.opener.Result(),
+		Limit:    call.limit,
+		Times:    call.clock.times,
 	}, nil
 }
 
@@ -240,12 +208,12 @@ func (c *Client) takeoverOnce(
 // current writer to be fenced. It returns the metadata that it used, or nil if nothing needed a
 // check.
 func (c *Client) checkTakeover(
-	ctx context.Context, name string, o *WriterOptions, admit func(*meta.LogRecord) error,
+	ctx context.Context, name string, o *Options, admit func(*meta.LogRecord) error,
 ) (*meta.Log, error) {
 	if len(o.Nodes) == 0 && len(o.Replace) == 0 && o.AcceptLoss == nil && o.IfSilentFor == 0 {
 		return nil, nil
 	}
-	log, err := c.catalog.Load(ctx, name)
+	log, err := c.Catalog.Load(ctx, name)
 	if err == nil && admit != nil {
 		err = admit(&log.Record) // a standby should not learn of a wrong key only when it is needed
 	}
@@ -253,7 +221,7 @@ func (c *Client) checkTakeover(
 		return nil, err
 	}
 	recorded, target, qw, err := c.target(ctx, &log.Record, o)
-	if err == nil && len(o.Nodes)+len(o.Replace) > 0 && o.AcceptLoss == nil && !o.automatic {
+	if err == nil && len(o.Nodes)+len(o.Replace) > 0 && o.AcceptLoss == nil && !o.Automatic {
 		err = c.checkPromise(ctx, &log.Record, recorded, target, qw)
 	}
 	if err != nil {
@@ -278,30 +246,26 @@ func (c *Client) checkTakeover(
 // target returns the recorded ensemble, the target ensemble and the target write quorum. A log that
 // was never opened has no recorded ensemble and no committed records, so the target serves as both.
 func (c *Client) target(
-	ctx context.Context, rec *meta.LogRecord, o *WriterOptions,
+	ctx context.Context, rec *meta.LogRecord, o *Options,
 ) (recorded, target protocol.Ensemble, qw int, err error) {
 	qw = rec.Options.Qw
 	usual := 0 // the write quorum that goes with the target, if it is known
 	if rec.Ensemble != "" {
-		if recorded, err = c.catalog.LoadEnsemble(ctx, rec.Ensemble); err != nil {
+		if recorded, err = c.Catalog.LoadEnsemble(ctx, rec.Ensemble); err != nil {
 			return nil, nil, 0, err
 		}
 	}
 	switch {
 	case len(o.Nodes) > 0:
-		target, err = c.ensembleOf(ctx, o.Nodes)
+		target, err = c.EnsembleOf(ctx, o.Nodes)
 	case len(o.Replace) > 0:
-		target, err = c.replaceNodes(ctx, rec.Name, recorded, c.replacing.rest(rec.ID, recorded, o.Replace))
+		target, err = c.replaceNodes(ctx, rec.Name, recorded, c.Replacing.rest(rec.ID, recorded, o.Replace))
 	case recorded != nil:
 		return recorded, recorded, qw, nil
 	default:
-		nodes, err := c.candidates(ctx)
+		l, err := c.FirstLayout(ctx, rec)
 		if err != nil {
 			return nil, nil, 0, err
-		}
-		l, err := placement.ChooseFirst(rec.ID, rec.Goal(), nodes)
-		if err != nil {
-			return nil, nil, 0, &Error{Kind: ErrUnavailable, Log: rec.Name, Retryable: true, Err: err}
 		}
 		target, usual = l.Ensemble, l.Qw
 	}
@@ -315,7 +279,7 @@ func (c *Client) target(
 	}
 	qw = cmp.Or(o.WriteQuorum, usual, qw)
 	if qw > len(target) {
-		return nil, nil, 0, invalid("", rec.Name, "write quorum %d of %d nodes", qw, len(target))
+		return nil, nil, 0, failure.Invalid("", rec.Name, "write quorum %d of %d nodes", qw, len(target))
 	}
 	if recorded == nil {
 		recorded = target
@@ -334,20 +298,21 @@ func (c *Client) replaceNodes(
 			for k, m := range recorded {
 				names[k] = string(m.Node)
 			}
-			return nil, invalid("", log, "node %q is not one of the log's; %s are", old, strings.Join(names, " "))
+			return nil, failure.Invalid("", log, "node %q is not one of the log's; %s are", old, strings.Join(names,
+				" "))
 		}
 		if _, moves := swap[new]; new != old && !moves && slices.ContainsFunc(recorded, func(m protocol.Member) bool {
 			return string(m.Node) == new
 		}) {
-			return nil, invalid("", log, "node %q holds the log already; a log has each node once", new)
+			return nil, failure.Invalid("", log, "node %q holds the log already; a log has each node once", new)
 		}
-		e, err := c.ensembleOf(ctx, []string{new})
+		e, err := c.EnsembleOf(ctx, []string{new})
 		if err != nil {
 			return nil, err
 		}
 		out[i] = e[0]
 	}
-	return sorted(out)
+	return conn.Sorted(out)
 }
 
 // tailBytes is how much of its tail a node should include in its reply to Open. The node sends at
@@ -398,7 +363,7 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 	call := &openCall{client: c, op: op, name: rec.Name, id: rec.ID, epoch: rec.Epoch, nonce: rec.Owner().Short(),
 		nodes: map[protocol.NodeID]*transport.Peer{}, notify: make(chan struct{}, 1),
 		replied: map[protocol.Incarnation]bool{}, tries: map[openKey]int{}}
-	call.endpoint = c.transport.NewEndpoint(rec.ID, call)
+	call.endpoint = c.Transport.NewEndpoint(rec.ID, call)
 	call.members = slices.Clone(recorded)
 	for _, m := range target {
 		if recorded.Index(m.Incarnation) < 0 {
@@ -412,8 +377,8 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		call.nodes[p.Node.ID] = p
 		call.limit = min(call.limit, p.Node.DatagramLimit())
 	}
-	zone := c.forwardingZone()
-	call.limit -= target.ForwardedPeers(zone) * c.transport.PeerBytes()
+	zone := c.ForwardingZone()
+	call.limit -= target.ForwardedPeers(zone) * c.Transport.PeerBytes()
 	deadline, _ := ctx.Deadline() // callContext has set one
 	settings := rec.Settings()
 	if g := rec.Adopts(len(target), qw); g != (placement.Goal{}) {
@@ -425,11 +390,11 @@ func (c *Client) newOpenCall(ctx context.Context, op string, rec *meta.LogRecord
 		Lost: rec.LostRanges(), Loss: loss, Target: target, TargetQw: qw, Settings: settings,
 		BlockBytes: wire.BlockLimit(call.limit), TailBytes: tailBytes, Zone: zone,
 		Patience: protocol.DefaultPatience, Committed: committed, AllTargetsWithin: allWithin,
-		Deadline: protocol.Time(deadline.Sub(c.transport.Began())), HistoryLimit: c.history.shorten,
+		Deadline: protocol.Time(deadline.Sub(c.Transport.Began())), HistoryLimit: c.History.Shorten,
 	})
 	if err != nil {
 		cancel()
-		return nil, invalid(op, rec.Name, "%v", err)
+		return nil, failure.Invalid(op, rec.Name, "%v", err)
 	}
 	call.opener = o
 	return call, nil
@@ -450,7 +415,7 @@ func recordedQw(rec *meta.LogRecord, recorded protocol.Ensemble, targetQw int) i
 func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw int) (meta.LogRecord, error) {
 	rec := raised.Record
 	call.mu.Lock()
-	call.opener.Start(c.now())
+	call.opener.Start(c.Now())
 	call.mu.Unlock()
 	call.advanceAndSend()
 	for {
@@ -476,37 +441,37 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 		}
 		switch {
 		case install != nil:
-			c.transport.ExpectWait()
+			c.Transport.ExpectWait()
 			log, err := c.install(ctx, call.name, raised, install, qw)
 			if err == nil {
 				rec = log.Record
 			}
 			call.mu.Lock()
-			call.opener.Installed(c.now(), err)
+			call.opener.Installed(c.Now(), err)
 			call.mu.Unlock()
 			call.advanceAndSend()
 			continue
 		case listAfter != nil || read != nil || check:
 			continue
 		}
-		if c.transport.PollUntil(func() bool { return len(call.notify) > 0 }) {
+		if c.Transport.PollUntil(func() bool { return len(call.notify) > 0 }) {
 			<-call.notify
 			continue
 		}
 		select {
 		case <-call.notify:
-			c.transport.EndWait()
+			c.Transport.EndWait()
 		case <-ctx.Done():
-			c.transport.EndWait()
+			c.Transport.EndWait()
 			// The opener has the same deadline. Wait for the opener to time out, because its error
 			// has more detail.
 			var out transport.Outbox
-			call.Tick(never, &out)
-			c.transport.Send(&out)
+			call.Tick(Never, &out)
+			c.Transport.Send(&out)
 			call.mu.Lock()
 			err := call.opener.Err()
 			call.mu.Unlock()
-			if c.closed() || errors.Is(ctx.Err(), context.Canceled) || err == nil {
+			if c.Closed() || errors.Is(ctx.Err(), context.Canceled) || err == nil {
 				return rec, context.Cause(ctx)
 			}
 			return rec, err
@@ -517,7 +482,7 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 func (c *Client) install(
 	ctx context.Context, name string, raised *meta.Log, in *protocol.Install, qw int,
 ) (meta.Log, error) {
-	id, _, err := c.catalog.PutEnsemble(ctx, in.Ensemble)
+	id, _, err := c.Catalog.PutEnsemble(ctx, in.Ensemble)
 	if err != nil {
 		return meta.Log{}, err
 	}
@@ -526,13 +491,13 @@ func (c *Client) install(
 	if o := raised.Record.Options; o.N != len(in.Ensemble) || o.Qw != qw {
 		i.N, i.Qw, i.Zones = len(in.Ensemble), qw, min(o.Zones, len(in.Ensemble))
 	}
-	return c.catalog.Install(ctx, name, i)
+	return c.Catalog.Install(ctx, name, i)
 }
 
 // checkRecord reads the log's metadata after a node has said that the open is fenced or the log
 // deleted. If the read fails, the open continues without that node.
 func (call *openCall) checkRecord(ctx context.Context) {
-	if rec, err := call.client.catalog.OnRecord(ctx, protocol.Lookup{Log: call.id, Name: call.name}); err == nil {
+	if rec, err := call.client.Catalog.OnRecord(ctx, protocol.Lookup{Log: call.id, Name: call.name}); err == nil {
 		call.mu.Lock()
 		call.opener.RecordSeen(rec.Epoch, rec.State == protocol.RecordDeleted)
 		call.mu.Unlock()
@@ -541,18 +506,18 @@ func (call *openCall) checkRecord(ctx context.Context) {
 
 // explain converts an opener's error to an *Error that names the missing nodes.
 func (call *openCall) explain(ctx context.Context, err error) error {
-	kind, unknown, retryable := kindOf(err)
-	e := &Error{Kind: kind, Op: call.op, Log: call.name, Unknown: unknown, Retryable: retryable, Err: err}
+	kind, unknown, retryable := failure.KindOf(err)
+	e := &failure.Error{Kind: kind, Op: call.op, Log: call.name, Unknown: unknown, Retryable: retryable, Err: err}
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		e.Err = fmt.Errorf("cancelled in stage %q: %w", call.opener.Stage(), err)
 	}
-	if kind != ErrUnavailable {
+	if kind != failure.ErrUnavailable {
 		return e
 	}
 	if errors.Is(err, protocol.ErrUnavailable) {
-		e.Err = &rewordedError{fmt.Sprintf("%s, in stage %q", call.lacks(), call.opener.FailedIn()), err}
+		e.Err = failure.Reworded(fmt.Sprintf("%s, in stage %q", call.lacks(), call.opener.FailedIn()), err)
 	}
 	for _, m := range call.members {
 		if call.replied[m.Incarnation] {
@@ -582,8 +547,8 @@ func (call *openCall) OnLookup(transport.Lookup) {}
 
 func (call *openCall) advanceAndSend() {
 	var out transport.Outbox
-	call.Advance(call.client.now(), &out)
-	call.client.transport.Send(&out)
+	call.Advance(call.client.Now(), &out)
+	call.client.Transport.Send(&out)
 }
 
 func (call *openCall) Closed() { call.cancel() }
@@ -600,10 +565,10 @@ func (call *openCall) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 				call.nodes[m.Node].Relocate()
 			}
 		}
-		call.client.counters.refusal(a.Status)
+		call.client.Counters.Refusal(a.Status)
 	} else if a.Epoch == call.epoch { // acks for other epochs belong to a writer in this process
 		call.noteReply(h)
-		call.client.counters.refusal(a.Status)
+		call.client.Counters.Refusal(a.Status)
 	}
 	call.opener.Handle(now, a)
 }
@@ -612,7 +577,7 @@ func (call *openCall) OnReply(now protocol.Time, h wire.Header, m protocol.Reply
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	call.noteReply(h)
-	call.client.counters.refusal(m.Outcome())
+	call.client.Counters.Refusal(m.Outcome())
 	r, ok := m.(*protocol.OpenReply)
 	if ok = ok && r.Log == call.id && r.Epoch == call.epoch; ok {
 		call.abstained.note(r)
@@ -683,7 +648,7 @@ func (call *openCall) Advance(now protocol.Time, out *transport.Outbox) {
 		sends = sends[n:]
 	}
 	clear(call.sends)
-	call.client.countFallbacks(call.opener.TakeFallbacks())
+	call.client.CountFallbacks(call.opener.TakeFallbacks())
 	if !over {
 		call.endpoint.Arm(next)
 	}
@@ -733,7 +698,7 @@ func (call *openCall) send(out *transport.Outbox, sends []protocol.OpenSend) {
 	if !sent || try > 0 {
 		for _, s := range sends {
 			if err := p.Post(s.Msg); err != nil {
-				call.client.log.Error("btrlog: cannot encode a message of an open", "log", call.name,
+				call.client.Log.Error("btrlog: cannot encode a message of an open", "log", call.name,
 					"node", string(s.To), "error", err)
 			}
 		}
@@ -744,7 +709,36 @@ func (call *openCall) send(out *transport.Outbox, sends []protocol.OpenSend) {
 func (call *openCall) openByHTTP(id protocol.NodeID) {
 	m := &protocol.Open{Log: call.id, Epoch: call.epoch, Nonce: call.nonce, Req: uint64(call.epoch), Name: call.name}
 	if err := call.nodes[id].Post(m); err != nil {
-		call.client.log.Error("btrlog: cannot encode a message of an open", "log", call.name,
+		call.client.Log.Error("btrlog: cannot encode a message of an open", "log", call.name,
 			"node", string(id), "error", err)
+	}
+}
+
+// Never is a time that no clock reaches.
+const Never = protocol.Time(math.MaxInt64)
+
+// forward sends an opener's message through a forwarder, and directly to the recipients that the
+// forwarder cannot reach. Callers hold mu.
+func (call *openCall) forward(now protocol.Time, out *transport.Outbox, s protocol.OpenSend) {
+	var reached protocol.Members
+	peers := make([]*transport.Peer, len(s.Also))
+	for i, member := range s.Also {
+		peers[i] = call.nodes[member.Node]
+	}
+	if key := (openKey{s.To, transport.KeyOf(s.Msg)}); call.tries[key] == 0 { // retries go directly
+		if m, err := call.client.Transport.Encode(out, s.Msg); err == nil { // send reports the error
+			reached = call.nodes[s.To].Forward(now, out, m, peers, 1<<len(peers)-1)
+		}
+		if reached != 0 && s.Msg.MessageKind() != protocol.KindAppend {
+			call.tries[key]++
+		}
+	}
+	if reached == 0 {
+		call.send(out, []protocol.OpenSend{s})
+	}
+	for i, member := range s.Also {
+		if !reached.Has(i) {
+			call.send(out, []protocol.OpenSend{{To: member.Node, Msg: protocol.Readdressed(s.Msg, member.Incarnation)}})
+		}
 	}
 }

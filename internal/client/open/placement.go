@@ -1,38 +1,15 @@
-package btrlog
+package open
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
-
-// candidates describes the registered nodes for package placement.
-func (c *Client) candidates(ctx context.Context) ([]placement.Node, error) {
-	records, err := c.nodeRecords(ctx)
-	nodes := make([]placement.Node, len(records))
-	for i := range records {
-		nodes[i] = records[i].Placement()
-		nodes[i].Near = c.config.Zone != "" && c.config.Zone == nodes[i].Zone
-	}
-	return nodes, err
-}
-
-// checkPossible returns ErrUnavailable if the registered nodes cannot meet the goal.
-func (c *Client) checkPossible(ctx context.Context, g placement.Goal) error {
-	nodes, err := c.candidates(ctx)
-	if err != nil {
-		return err
-	}
-	if err := placement.Possible(g, nodes); err != nil {
-		return &Error{Kind: ErrUnavailable, Retryable: true, Err: err}
-	}
-	return nil
-}
 
 // checkPromise returns ErrInvalid if the nodes that a user has named would break the log's profile.
 // A log that is below its profile already may move anywhere, because that may be the way out.
@@ -43,7 +20,7 @@ func (c *Client) checkPromise(
 	if g.Survive == protocol.NoProfile {
 		return nil
 	}
-	nodes, err := c.candidates(ctx)
+	nodes, err := c.Candidates(ctx)
 	if err != nil {
 		return err
 	}
@@ -51,20 +28,20 @@ func (c *Client) checkPromise(
 		return nil
 	}
 	if err := placement.Check(g, target, qw, nodes); err != nil {
-		return invalid("", rec.Name, "%v; name other nodes, or change the profile first", err)
+		return failure.Invalid("", rec.Name, "%v; name other nodes, or change the profile first", err)
 	}
 	return nil
 }
 
-// rescue returns the options that move a log onto nodes that reply. The result is nil unless the
+// Rescue returns the options that move a log onto nodes that reply. The result is nil unless the
 // log's profile promises to survive failures that leave no write quorum, and that has happened. The
 // log is then below its profile until the healer finds better nodes.
-func (c *Client) rescue(ctx context.Context, rec *meta.LogRecord) *WriterOptions {
+func (c *Client) Rescue(ctx context.Context, rec *meta.LogRecord) *Options {
 	g := placement.GoalOf(rec.Options.Survive)
 	if 2*g.Qw <= g.N+1 {
 		return nil // whatever can be opened can also commit
 	}
-	_, members, qw, err := c.target(ctx, rec, &WriterOptions{})
+	_, members, qw, err := c.target(ctx, rec, &Options{})
 	if err != nil {
 		return nil
 	}
@@ -72,7 +49,7 @@ func (c *Client) rescue(ctx context.Context, rec *meta.LogRecord) *WriterOptions
 	if left := len(members) - len(dead); left >= qw || left < len(members)-qw+1 {
 		return nil
 	}
-	nodes, err := c.candidates(ctx)
+	nodes, err := c.Candidates(ctx)
 	if err != nil {
 		return nil
 	}
@@ -95,13 +72,13 @@ func (c *Client) rescue(ctx context.Context, rec *meta.LogRecord) *WriterOptions
 	if len(living) < to.Qw {
 		return nil
 	}
-	return &WriterOptions{Nodes: to.Ensemble.Names(), WriteQuorum: to.Qw, automatic: true, rescues: true}
+	return &Options{Nodes: to.Ensemble.Names(), WriteQuorum: to.Qw, Automatic: true, rescues: true}
 }
 
 // silent returns the nodes that have not replied by the time that enough others have.
 func (c *Client) silent(ctx context.Context, log protocol.LogID, e protocol.Ensemble, enough int) protocol.Ensemble {
 	var out protocol.Ensemble
-	for i, inc := range c.rollCall(ctx, log, e, enough) {
+	for i, inc := range c.RollCall(ctx, log, e, enough) {
 		if inc != e[i].Incarnation {
 			out = append(out, e[i])
 		}
@@ -126,47 +103,27 @@ func withConditions(nodes []placement.Node, dead, asked protocol.Ensemble) []pla
 	return nodes
 }
 
-// ensembleOf returns an ensemble of the current incarnations of the named nodes.
-func (c *Client) ensembleOf(ctx context.Context, names []string) (protocol.Ensemble, error) {
-	out := make(protocol.Ensemble, 0, len(names))
-	for _, name := range names {
-		rec, err := c.catalog.LoadNode(ctx, protocol.NodeID(name))
-		if errors.Is(err, meta.ErrNotFound) {
-			err = c.unregistered(ctx, name)
-		}
-		if err != nil {
-			return nil, err
-		}
-		if rec.Record.State == meta.Retired {
-			return nil, invalid("", "", "node %q is retired", name)
-		}
-		out = append(out,
-			protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation, Zone: rec.Record.Zone})
-	}
-	return sorted(out)
-}
-
-// unregistered returns the error for an unknown node name. The message lists the registered nodes.
-func (c *Client) unregistered(ctx context.Context, name string) error {
-	nodes, err := c.nodeRecords(ctx)
+// Reachable checks that a write quorum of the target nodes replies. Reopen calls it first, so that
+// it does not abandon a working epoch for unreachable nodes.
+func (c *Client) Reachable(ctx context.Context, op string, rec *meta.LogRecord, o *Options) error {
+	_, target, qw, err := c.target(ctx, rec, o)
 	if err != nil {
 		return err
 	}
-	known := make([]string, len(nodes))
-	for i, n := range nodes {
-		known[i] = string(n.ID)
+	e := &failure.Error{Kind: failure.ErrUnavailable, Op: op, Log: rec.Name, Retryable: true}
+	for i, inc := range c.RollCall(ctx, rec.ID, target, qw) {
+		if inc == target[i].Incarnation {
+			continue
+		}
+		e.Missing = append(e.Missing, string(target[i].Node))
+		if inc != 0 {
+			e.Replaced = append(e.Replaced, string(target[i].Node))
+		}
 	}
-	if len(known) == 1 {
-		return invalid("", "", "node %q is not registered; %s is", name, known[0])
+	if alive := len(target) - len(e.Missing); alive < qw {
+		e.Err = fmt.Errorf("%d of the %d target nodes answered, need %d; the writer is unchanged",
+			alive, len(target), qw)
+		return e
 	}
-	return invalid("", "", "node %q is not registered; %s are", name, strings.Join(known, " "))
-}
-
-// sorted returns the ensemble in the canonical order used for storage and comparison.
-func sorted(e protocol.Ensemble) (protocol.Ensemble, error) {
-	_, out, err := meta.EnsembleID(e)
-	if err != nil {
-		return nil, &Error{Kind: ErrInvalid, Err: err}
-	}
-	return out, nil
+	return nil
 }

@@ -1,4 +1,4 @@
-package btrlog
+package open
 
 import (
 	"time"
@@ -6,27 +6,21 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// OpenTimes breaks down the duration of an open by stage (section 4.2 of the BtrLog paper). A stage
-// with no work takes almost no time.
-type OpenTimes struct {
-	Token    time.Duration // read the metadata and acquire the epoch (first compare-and-swap)
-	Fence    time.Duration // get durable promises and stored ranges from a read quorum
-	Tail     time.Duration // fetch tail records that did not arrive with the promises
-	Repair   time.Duration // rewrite the tail on a quorum, and copy records to new nodes
-	Record   time.Duration // record the ensemble and history (second compare-and-swap)
-	Activate time.Duration // durably activate the epoch on a quorum
-}
-
-// Total returns the sum of all stages.
-func (t OpenTimes) Total() time.Duration {
-	return t.Token + t.Fence + t.Tail + t.Repair + t.Record + t.Activate
+// Times is the inner form of btrlog.OpenTimes, which documents the exported fields.
+type Times struct {
+	Token    time.Duration
+	Fence    time.Duration
+	Tail     time.Duration
+	Repair   time.Duration
+	Record   time.Duration
+	Activate time.Duration
 }
 
 // openClock measures the time that an Opener spends in each stage.
 type openClock struct {
 	stage protocol.Stage
 	since time.Time
-	times OpenTimes
+	times Times
 }
 
 // enter records the current stage. Stages can repeat, because an open returns to fencing if the

@@ -1,4 +1,4 @@
-package btrlog
+package open
 
 import (
 	"context"
@@ -20,7 +20,7 @@ func (c *Client) fencedElsewhere(ctx context.Context, rec *meta.LogRecord, err e
 	if !errors.Is(err, protocol.ErrFenced) {
 		return err
 	}
-	now, e := c.catalog.Load(ctx, rec.Name)
+	now, e := c.Catalog.Load(ctx, rec.Name)
 	if e != nil || now.Record.Owner() != rec.Owner() {
 		return err
 	}

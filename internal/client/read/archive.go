@@ -1,4 +1,4 @@
-package btrlog
+package read
 
 import (
 	"context"
@@ -6,19 +6,14 @@ import (
 	"fmt"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// OpenArchiveReader opens a reader that uses only the object store. It is meant for use when all
-// nodes of a log are gone. The Client should therefore access the object store directly, not
-// through [Config.Nodes]. OpenArchiveReader can fail like [Client.OpenReader].
-//
-// The reader's [Reader.Tail] is the last committed record that the archive lists. Later records may
-// have been acknowledged, but the reader reports them as [ErrNotFound]. The reader reports a gap in
-// the archive as [ErrDataLoss] at once, even if a node could still fill the gap or the store's
-// listing is merely lagging. [Reader.Follow] checks for new objects every two seconds.
-func (c *Client) OpenArchiveReader(ctx context.Context, name string) (*Reader, error) {
-	r, err := c.OpenReader(ctx, name)
+// OpenArchive implements btrlog.Client.OpenArchiveReader.
+func OpenArchive(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
+	r, err := Open(ctx, c, name)
 	if err != nil {
 		return nil, err
 	}
@@ -29,7 +24,7 @@ func (c *Client) OpenArchiveReader(ctx context.Context, name string) (*Reader, e
 // archiveTail returns the end of the archive. Trimmed records count as archived, even if their
 // objects have been deleted.
 func (r *Reader) archiveTail(ctx context.Context) (protocol.LSN, error) {
-	from := max(r.view().TrimBefore, protocol.LSN(r.Committed())+1)
+	from := max(r.View().TrimBefore, r.Committed()+1)
 	end, err := r.cold.End(ctx, from, r.coldWatermark())
 	if err == nil {
 		err = r.reload(ctx) // if the log was deleted meanwhile, the listing may have lacked objects
@@ -52,13 +47,13 @@ func (r *Reader) archiveRound(ctx context.Context, op string, from protocol.LSN,
 	if err := r.reload(ctx); err != nil {
 		return fetchResult{}, err
 	}
-	if before := r.view().TrimBefore; from < before {
-		return fetchResult{}, r.trimmed(op, LSN(from), before)
+	if before := r.View().TrimBefore; from < before {
+		return fetchResult{}, r.trimmed(op, from, before)
 	}
 	if err := r.lost(ctx, op, from); err != nil {
 		return fetchResult{}, err
 	}
-	end := protocol.LSN(r.Committed())
+	end := r.Committed()
 	why := errors.New("no archived object has a copy, and this reader does not ask the log's nodes")
 	switch {
 	case miss.Cause != nil && !archive.Lost(miss.Cause):
@@ -73,6 +68,6 @@ func (r *Reader) archiveRound(ctx context.Context, op string, from protocol.LSN,
 	if miss.Next > from {
 		end = miss.Next - 1
 	}
-	end = r.intactThrough(from, max(from, end))
-	return fetchResult{}, &Error{Kind: ErrDataLoss, Op: op, Log: r.name, From: LSN(from), To: LSN(end), Err: why}
+	end = r.IntactThrough(from, max(from, end))
+	return fetchResult{}, &failure.Error{Kind: failure.ErrDataLoss, Op: op, Log: r.name, From: from, To: end, Err: why}
 }

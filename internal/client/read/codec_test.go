@@ -1,4 +1,4 @@
-package btrlog
+package read
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/client/failure"
 )
 
 // If a codec is missing, the error names the package to import. It is neither data loss nor
@@ -21,8 +22,8 @@ func TestErrorWithoutTheCodec(t *testing.T) {
 		if miss := r.coldMiss(err, 7, false, nil); miss != nil {
 			t.Fatalf("%v is taken for a loss", err)
 		}
-		var e *Error
-		if !errors.As(wrap("read", "orders", err), &e) || e.Kind != ErrUnavailable || e.Retryable ||
+		var e *failure.Error
+		if !errors.As(failure.Wrap("read", "orders", err), &e) || e.Kind != failure.ErrUnavailable || e.Retryable ||
 			!strings.Contains(e.Error(), `import _ "github.com/btrlog/btrlog/compress/zstd"`) {
 			t.Fatalf("%+v", e)
 		}

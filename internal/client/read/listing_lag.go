@@ -1,4 +1,4 @@
-package btrlog
+package read
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -66,7 +68,7 @@ func (r *Reader) archived() protocol.LSN {
 func (r *Reader) listingShows(x protocol.LSN) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.listing.Archived(r.client.now(), r.merge.Archived())
+	r.listing.Archived(r.client.Now(), r.merge.Archived())
 	return r.listing.Shows(x)
 }
 
@@ -79,10 +81,12 @@ func (r *Reader) awaitListing(ctx context.Context, op string, x protocol.LSN, mi
 	if miss.until.IsZero() {
 		miss.until, _ = ctx.Deadline() // the caller's, or Config.Timeout from now on
 	}
-	if time.Now().Before(miss.until) && sleep(ctx, min(retryPause<<min(miss.lookups, 10), maxListingPause)) == nil {
+	if time.Now().Before(miss.until) && conn.Sleep(ctx, min(retryPause<<min(miss.lookups, 10),
+		maxListingPause)) == nil {
 		return nil
 	}
-	return &Error{Kind: ErrUnavailable, Op: op, Log: r.name, From: LSN(x), To: LSN(x), Retryable: true, Err: fmt.Errorf(
-		"the log's nodes have archived it, and the object store does not list it yet; "+
-			"its listings may lag behind by %v", r.client.ListingLag())}
+	return &failure.Error{Kind: failure.ErrUnavailable, Op: op, Log: r.name, From: x, To: x, Retryable: true,
+		Err: fmt.Errorf(
+			"the log's nodes have archived it, and the object store does not list it yet; "+
+				"its listings may lag behind by %v", r.client.ListingLag())}
 }

@@ -1,4 +1,6 @@
-package btrlog
+// Package read finds a log's committed records on its nodes and in the archive. It also trims,
+// which needs the position of the last trimmed record. It never fences a writer.
+package read
 
 import (
 	"context"
@@ -10,7 +12,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -27,11 +31,9 @@ const (
 	retryPause = 25 * time.Millisecond
 )
 
-// Reader reads the committed records of a log, from the nodes or from the archive. It never fences
-// a writer. An idle Reader does no background work and does not need to be closed. It is safe for
-// concurrent use.
+// Reader is the inner form of btrlog.Reader.
 type Reader struct {
-	client *Client
+	client *conn.Conn
 	name   string
 	id     protocol.LogID
 	cold   *archive.Reader
@@ -60,52 +62,67 @@ type Reader struct {
 	metadata *meta.LogRecord // the metadata that merge uses; guarded by mu, and never modified
 }
 
-// ReaderStats counts the records that Scan and Follow have read, by source.
-type ReaderStats struct {
-	HotRecords  uint64 // from log nodes
-	ColdRecords uint64 // from the object store
+// Record is the inner form of btrlog.Record, which documents the fields.
+type Record struct {
+	LSN      protocol.LSN
+	Epoch    protocol.Epoch
+	Position protocol.Position
+	Data     []byte
 }
 
-// Stats returns the counts since the reader was opened.
+// Cache is the transport's handler of a writer that keeps recent records in memory.
+type Cache interface {
+	// Cached appends record x to dst if the record is committed and still in the writer's memory.
+	Cached(x protocol.LSN, dst []byte) ([]byte, bool)
+}
+
+// ReaderStats is the inner form of btrlog.ReaderStats, which documents the exported fields.
+type ReaderStats struct {
+	HotRecords  uint64
+	ColdRecords uint64
+}
+
+// Stats implements btrlog.Reader.Stats.
 func (r *Reader) Stats() ReaderStats {
 	return ReaderStats{HotRecords: r.hotRecords.Load(), ColdRecords: r.coldRecords.Load()}
 }
 
-// OpenReader opens a log for reading. It can fail with [ErrNotFound], [ErrUnavailable] or
-// [ErrClosed]. Opening needs no encryption keys, but Read, Scan and Follow check [Config.Keys].
-func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
+// Open implements btrlog.Client.OpenReader.
+func Open(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
 	const op = "open reader"
-	if c.closed() {
-		return nil, closedError(op, name)
+	if c.Closed() {
+		return nil, failure.Closed(op, name)
 	}
-	ctx, done := c.callContext(ctx)
+	ctx, done := c.CallContext(ctx)
 	defer done()
-	r, err := c.openReader(ctx, name)
+	r, err := Load(ctx, c, name)
 	if err != nil {
-		return nil, c.finish(op, name, err)
+		return nil, c.Finish(op, name, err)
 	}
-	if len(c.config.Nodes) > 0 {
-		c.followOrders() // a follower or a standby must outlive the nodes that it was given
+	if len(c.Config.Nodes) > 0 {
+		c.FollowOrders() // a follower or a standby must outlive the nodes that it was given
 	}
 	return r, nil
 }
 
-func (c *Client) openReader(ctx context.Context, name string) (*Reader, error) {
-	log, err := c.catalog.Load(ctx, name)
+// Load returns a reader as a step of another call, which words the error.
+func Load(ctx context.Context, c *conn.Conn, name string) (*Reader, error) {
+	log, err := c.Catalog.Load(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	return c.newReader(ctx, &log.Record)
+	return New(ctx, c, &log.Record)
 }
 
-func (c *Client) newReader(ctx context.Context, rec *meta.LogRecord) (*Reader, error) {
-	a, err := c.archiveOf(c.requests.archive.Wrap(c.store), rec.ID)
+// New is like Load, for a caller that has the metadata.
+func New(ctx context.Context, c *conn.Conn, rec *meta.LogRecord) (*Reader, error) {
+	a, err := c.ArchiveOf(c.Requests.Archive.Wrap(c.Store), rec.ID)
 	if err != nil {
 		return nil, err
 	}
 	r := &Reader{client: c, name: rec.Name, id: rec.ID, cold: a.Reader(rec.ID), positions: rec.Options.Positions,
 		listing: protocol.Listing{Lag: protocol.Time(c.ListingLag())}}
-	r.keyErr, r.decrypter = c.checkKeys(rec), c.decrypter(rec.ID)
+	r.keyErr, r.decrypter = c.CheckKeys(rec), c.Decrypter(rec.ID)
 	r.prefer = int(uint64(r.id) % protocol.MaxEnsemble) // readers of different logs begin at different nodes
 	if err := r.adopt(ctx, rec); err != nil {
 		return nil, err
@@ -115,13 +132,13 @@ func (c *Client) newReader(ctx context.Context, rec *meta.LogRecord) (*Reader, e
 
 // reload rereads the log's metadata.
 func (r *Reader) reload(ctx context.Context) error {
-	log, err := r.client.catalog.Load(ctx, r.name)
+	log, err := r.client.Catalog.Load(ctx, r.name)
 	if err != nil {
 		return err
 	}
 	if log.Record.ID != r.id {
-		return &Error{
-			Kind: ErrNotFound,
+		return &failure.Error{
+			Kind: failure.ErrNotFound,
 			Log:  r.name,
 			Err:  fmt.Errorf("the log %v was deleted, and its name now belongs to another log", r.id),
 		}
@@ -132,13 +149,13 @@ func (r *Reader) reload(ctx context.Context) error {
 func (r *Reader) adopt(ctx context.Context, rec *meta.LogRecord) error {
 	v := protocol.ReadView{Qw: rec.Options.Qw, History: rec.History, TrimBefore: rec.TrimBefore, Lost: rec.LostRanges()}
 	if rec.Ensemble != "" {
-		e, err := r.client.catalog.LoadEnsemble(ctx, rec.Ensemble)
+		e, err := r.client.Catalog.LoadEnsemble(ctx, rec.Ensemble)
 		if err != nil {
 			return err
 		}
 		v.Ensemble = e
 	}
-	r.client.noteTrim(r.id, rec.TrimBefore)
+	r.client.NoteTrim(r.id, rec.TrimBefore)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// Concurrent reloads must not replace newer metadata with older metadata. Tail needs an
@@ -153,76 +170,83 @@ func (r *Reader) adopt(ctx context.Context, rec *meta.LogRecord) error {
 	return nil
 }
 
-// Name returns the log's name.
+// Name implements btrlog.Reader.Name.
 func (r *Reader) Name() string { return r.name }
 
-// ID returns the log's ID.
-func (r *Reader) ID() LogID { return LogID(r.id) }
+// ID implements btrlog.Reader.ID.
+func (r *Reader) ID() protocol.LogID { return r.id }
 
-// Committed returns the highest LSN that this reader knows to be committed. The value never
-// decreases. Committed sends no request, so the value may be stale. Use [Reader.Tail] for the
-// current end of the log.
-func (r *Reader) Committed() LSN {
+// Committed implements btrlog.Reader.Committed.
+func (r *Reader) Committed() protocol.LSN {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.archiveOnly {
-		return LSN(r.archiveEnd)
+		return r.archiveEnd
 	}
-	return LSN(r.merge.Known())
+	return r.merge.Known()
 }
 
-func (r *Reader) view() protocol.ReadView {
+// View returns the metadata as the reader last read it.
+func (r *Reader) View() protocol.ReadView {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return *r.merge.View()
 }
 
-// Read appends the committed record at lsn to dst and returns the extended slice, which the caller
-// owns. If a Writer of the same Client still caches the record, Read sends no request. If ctx has
-// no deadline, Read waits at most [Config.Timeout].
-//
-// Read returns [ErrNotFound] if the record is not committed yet or the log was deleted. It returns
-// [ErrInvalid] for LSN 0. It can also fail with [ErrTrimmed], [ErrDataLoss], [ErrUnavailable],
-// [ErrOverloaded], [ErrKey], [ErrTampered] or [ErrClosed].
-func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) {
+// Counted tells the reader that the records up to x are committed, whatever the nodes know.
+func (r *Reader) Counted(x protocol.LSN) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.merge.Counted(x)
+}
+
+// AskArchived asks the nodes how far the log is archived. Trimmed records count as archived.
+func (r *Reader) AskArchived(ctx context.Context) protocol.LSN {
+	v := r.View()
+	r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)), protocol.Read{Log: r.id})
+	return max(r.archived(), v.TrimBefore-1)
+}
+
+// Read implements btrlog.Reader.Read.
+func (r *Reader) Read(ctx context.Context, lsn protocol.LSN, dst []byte) ([]byte, error) {
 	const op = "read"
-	if r.client.closed() {
-		return dst, closedError(op, r.name)
+	if r.client.Closed() {
+		return dst, failure.Closed(op, r.name)
 	}
 	if r.keyErr != nil {
-		return dst, wrap(op, r.name, r.keyErr)
+		return dst, failure.Wrap(op, r.name, r.keyErr)
 	}
-	if lsn == 0 || protocol.LSN(lsn) > protocol.MaxLSN {
-		return dst, invalid(op, r.name, "LSN %d is out of range", lsn)
+	if lsn == 0 || lsn > protocol.MaxLSN {
+		return dst, failure.Invalid(op, r.name, "LSN %d is out of range", lsn)
 	}
-	if before := r.client.trimmedBefore(r.id); protocol.LSN(lsn) < before {
+	if before := r.client.TrimmedBefore(r.id); lsn < before {
 		return dst, r.trimmed(op, lsn, before)
 	}
-	if _, ok := r.lostAt(protocol.LSN(lsn)); ok {
-		ctx, done := r.client.callContext(ctx)
+	if _, ok := r.LostAt(lsn); ok {
+		ctx, done := r.client.CallContext(ctx)
 		defer done()
-		if err := r.lost(ctx, op, protocol.LSN(lsn)); err != nil {
-			return dst, r.client.finish(op, r.name, err)
+		if err := r.lost(ctx, op, lsn); err != nil {
+			return dst, r.client.Finish(op, r.name, err)
 		}
 	}
-	for _, e := range r.client.transport.EndpointsOf(r.id) {
-		if w, ok := e.Handler().(writerHandler); ok && !r.archiveOnly {
-			if out, ok := w.cached(lsn, dst); ok {
+	for _, e := range r.client.Transport.EndpointsOf(r.id) {
+		if w, ok := e.Handler().(Cache); ok && !r.archiveOnly {
+			if out, ok := w.Cached(lsn, dst); ok {
 				return out, nil
 			}
 		}
 	}
-	ctx, done := r.client.callContext(ctx)
+	ctx, done := r.client.CallContext(ctx)
 	defer done()
-	rec, err := r.readCommitted(ctx, op, protocol.LSN(lsn), protocol.LSN(lsn), dst)
+	rec, err := r.readCommitted(ctx, op, lsn, lsn, dst)
 	if err != nil {
-		return dst, r.client.finish(op, r.name, err)
+		return dst, r.client.Finish(op, r.name, err)
 	}
 	out := append(dst, rec.Data...) // in place, if the record is in the spare capacity of dst
 	if r.decrypter == nil {
 		return out, nil
 	}
-	plain, err := r.decrypter.InPlace(protocol.LSN(lsn), protocol.Position(rec.Position), out[len(dst):])
+	plain, err := r.decrypter.InPlace(lsn, rec.Position, out[len(dst):])
 	if err != nil {
 		out, _, err = r.decryptAgain(ctx, r.decrypter, lsn, dst, err)
 		return out, err
@@ -243,7 +267,7 @@ func (r *Reader) readCommitted(ctx context.Context, op string, x, to protocol.LS
 		}
 	}
 	if err == nil && !ok {
-		err = &Error{Kind: ErrNotFound, Op: op, Log: r.name, From: LSN(x), To: LSN(x), Retryable: true,
+		err = &failure.Error{Kind: failure.ErrNotFound, Op: op, Log: r.name, From: x, To: x, Retryable: true,
 			Err: fmt.Errorf("not committed; the log is committed up to %d", r.Committed())}
 	}
 	return r.record(x, payload), err
@@ -269,8 +293,8 @@ func (r *Reader) readOne(ctx context.Context, op string, x, to protocol.LSN, buf
 	return f.records[0].Data, true, nil
 }
 
-func (r *Reader) trimmed(op string, from LSN, before protocol.LSN) error {
-	return &Error{Kind: ErrTrimmed, Op: op, Log: r.name, From: from, To: LSN(before - 1)}
+func (r *Reader) trimmed(op string, from protocol.LSN, before protocol.LSN) error {
+	return &failure.Error{Kind: failure.ErrTrimmed, Op: op, Log: r.name, From: from, To: before - 1}
 }
 
 // coldWatermark returns a watermark that lets the archive serve records above an object's own
@@ -301,9 +325,9 @@ func (r *Reader) fetch(
 ) (fetchResult, error) {
 	to = min(to, from+chunkRecords-1)
 	var before []protocol.NodeID
-	for quota := (pacer{r.client.config.Timeout}); ; {
-		if before := r.client.trimmedBefore(r.id); from < before {
-			return fetchResult{}, r.trimmed(op, LSN(from), before)
+	for quota := (conn.Pacer{Left: r.client.Config.Timeout}); ; {
+		if before := r.client.TrimmedBefore(r.id); from < before {
+			return fetchResult{}, r.trimmed(op, from, before)
 		}
 		if err := r.lost(ctx, op, from); err != nil {
 			return fetchResult{}, err
@@ -311,7 +335,7 @@ func (r *Reader) fetch(
 		if r.archiveOnly {
 			return r.archiveRound(ctx, op, from, miss)
 		}
-		f, silent, err := r.round(ctx, op, from, r.intactThrough(from, to), maxBytes, miss)
+		f, silent, err := r.round(ctx, op, from, r.IntactThrough(from, to), maxBytes, miss)
 		if errors.Is(err, errUnlisted) {
 			return fetchResult{cold: min(to, r.archived())}, r.awaitListing(ctx, op, from, miss)
 		}
@@ -320,17 +344,17 @@ func (r *Reader) fetch(
 			return f, err
 		}
 		if refusal != nil {
-			if !quota.wait(ctx, retryAfter(refusal)) {
-				return fetchResult{}, wrap(op, r.name, refusal)
+			if !quota.Wait(ctx, failure.RetryAfter(refusal)) {
+				return fetchResult{}, failure.Wrap(op, r.name, refusal)
 			}
 			continue
 		}
-		if sleep(ctx, retryPause) != nil {
+		if conn.Sleep(ctx, retryPause) != nil {
 			if before != nil {
 				silent = before // the last round was cut short
 			}
-			e := waitError(op, r.name, ctx, "waiting for enough nodes to answer a read of LSN %d", from)
-			e.From, e.To = LSN(from), LSN(from)
+			e := failure.Waited(op, r.name, ctx, "waiting for enough nodes to answer a read of LSN %d", from)
+			e.From, e.To = from, from
 			e.Kind = r.unavailable()
 			for _, n := range silent {
 				e.Missing = append(e.Missing, string(n))
@@ -348,7 +372,7 @@ func (r *Reader) fetch(
 func (r *Reader) round(
 	ctx context.Context, op string, from, to protocol.LSN, maxBytes uint32, miss *coldMiss,
 ) (fetchResult, []protocol.NodeID, error) {
-	v := r.view()
+	v := r.View()
 	n := len(v.Ensemble)
 	if n == 0 { // the log had never been opened; check whether that has changed
 		if err := r.reload(ctx); err != nil {
@@ -367,7 +391,7 @@ func (r *Reader) round(
 			continue
 		}
 		if f, ok := r.acceptReply(reply, from, miss, replies, i); ok {
-			r.setPreferred(i)
+			r.SetPreferred(i)
 			return f, nil, nil
 		}
 	}
@@ -377,7 +401,7 @@ func (r *Reader) round(
 			replied++
 		}
 	}
-	if r.Committed() < LSN(from) {
+	if r.Committed() < from {
 		if replied >= v.Qr() {
 			return fetchResult{}, nil, nil
 		}
@@ -434,20 +458,20 @@ func (r *Reader) acceptReply(
 func (r *Reader) searchCopies(
 	ctx context.Context, op string, from, to protocol.LSN, miss *coldMiss,
 ) (fetchResult, []protocol.NodeID, error) {
-	before := r.view().Ensemble
+	before := r.View().Ensemble
 	// Read the metadata after learning the watermark, so that the history covers the watermark's
 	// epoch (P8).
 	if err := r.reload(ctx); err != nil {
 		return fetchResult{}, nil, err
 	}
-	v := r.view()
+	v := r.View()
 	if !v.Ensemble.Equal(before) {
 		return fetchResult{}, []protocol.NodeID{}, nil // the ensemble has changed; retry
 	}
 	if from < v.TrimBefore {
-		return fetchResult{}, nil, r.trimmed(op, LSN(from), v.TrimBefore)
+		return fetchResult{}, nil, r.trimmed(op, from, v.TrimBefore)
 	}
-	if _, ok := r.lostAt(from); ok {
+	if _, ok := r.LostAt(from); ok {
 		return fetchResult{}, []protocol.NodeID{}, nil // the retry reports the recorded loss
 	}
 	replies := r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)),
@@ -493,7 +517,8 @@ func (r *Reader) searchCopies(
 	} else if miss.Cause != nil {
 		why = fmt.Errorf("the log's nodes have no copy, and the archived copy cannot be read: %w", miss.Cause)
 	}
-	return fetchResult{}, nil, &Error{Kind: ErrDataLoss, Op: op, Log: r.name, From: LSN(from), To: LSN(end), Err: why}
+	return fetchResult{}, nil, &failure.Error{Kind: failure.ErrDataLoss, Op: op, Log: r.name, From: from, To: end,
+		Err: why}
 }
 
 // served records that the archive has supplied the committed record x.
@@ -507,12 +532,12 @@ func (r *Reader) served(x protocol.LSN) {
 func (r *Reader) ask(
 	ctx context.Context, e protocol.Ensemble, i int, ask protocol.Read, limit time.Duration,
 ) *protocol.ReadReply {
-	n := r.client.transport.Locate(ctx, e[i].Node)
-	m, err := r.client.transport.Call(ctx, n, &ask, limit)
-	if wait := retryAfter(err); wait > 0 {
+	n := r.client.Transport.Locate(ctx, e[i].Node)
+	m, err := r.client.Transport.Call(ctx, n, &ask, limit)
+	if wait := failure.RetryAfter(err); wait > 0 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.overQuota == nil || wait < retryAfter(r.overQuota) {
+		if r.overQuota == nil || wait < failure.RetryAfter(r.overQuota) {
 			r.overQuota = err
 		}
 	}
@@ -538,7 +563,7 @@ func (r *Reader) askOthers(
 	var wg sync.WaitGroup
 	for i := range e {
 		if replies[i] == nil {
-			wg.Go(func() { replies[i] = r.ask(ctx, e, i, ask, askTimeout) })
+			wg.Go(func() { replies[i] = r.ask(ctx, e, i, ask, conn.AskTimeout) })
 		}
 	}
 	wg.Wait()
@@ -566,9 +591,9 @@ func (r *Reader) unavailable() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.busy {
-		return ErrOverloaded
+		return failure.ErrOverloaded
 	}
-	return ErrUnavailable
+	return failure.ErrUnavailable
 }
 
 func (r *Reader) preferred(n int) int {
@@ -577,31 +602,9 @@ func (r *Reader) preferred(n int) int {
 	return r.prefer % n
 }
 
-func (r *Reader) setPreferred(i int) {
+// SetPreferred makes the reader ask member i of the ensemble first.
+func (r *Reader) SetPreferred(i int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.prefer = i
-}
-
-// trims caches the known trim points, so that all readers of a client see its trims immediately.
-type trims struct {
-	mu     sync.Mutex
-	before map[protocol.LogID]protocol.LSN
-}
-
-func (c *Client) noteTrim(id protocol.LogID, before protocol.LSN) {
-	c.trims.mu.Lock()
-	defer c.trims.mu.Unlock()
-	if c.trims.before == nil {
-		c.trims.before = make(map[protocol.LogID]protocol.LSN)
-	}
-	if before > c.trims.before[id] && before > 1 {
-		c.trims.before[id] = before
-	}
-}
-
-func (c *Client) trimmedBefore(id protocol.LogID) protocol.LSN {
-	c.trims.mu.Lock()
-	defer c.trims.mu.Unlock()
-	return c.trims.before[id]
 }

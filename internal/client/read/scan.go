@@ -1,4 +1,4 @@
-package btrlog
+package read
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -59,41 +61,26 @@ func (s *sink) recycle(c *coldChunk) {
 	}
 }
 
-// Scan yields the committed records in the inclusive range [from, to], in order and exactly once.
-// With from == 0, the scan starts at the oldest untrimmed record. With to == 0, it ends at the LSN
-// that [Reader.Tail] returns when the scan starts. [Record.Data] is valid only until the next
-// iteration.
-//
-// Scan switches between the archive and the nodes automatically. It reads ahead by up to 64 MiB
-// from the archive, and by a few MiB from the nodes. If ctx has no deadline, [Config.Timeout]
-// applies to each read, not to the whole scan.
-//
-// An error ends the scan after all preceding records have been yielded:
-//
-//   - [ErrNotFound]: the next LSN is not committed, or the log was deleted.
-//   - [ErrTrimmed] or [ErrDataLoss]: records are missing. A new scan can start after Error.To.
-//   - [ErrKey] or [ErrTampered]: the next record cannot be decrypted.
-//   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
-func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
+// Scan implements btrlog.Reader.Scan.
+func (r *Reader) Scan(ctx context.Context, from, to protocol.LSN) iter.Seq2[Record, error] {
 	return r.decrypted(ctx, r.ScanStored(ctx, from, to))
 }
 
-// ScanStored is like [Reader.Scan], but yields the records of an encrypted log without decrypting
-// or authenticating them. It needs no keys, so a backup job can use it.
-func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
+// ScanStored implements btrlog.Reader.ScanStored.
+func (r *Reader) ScanStored(ctx context.Context, from, to protocol.LSN) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
 		const op = "scan"
 		first, err := r.oldest(ctx, op, from)
 		if err != nil {
 			return err
 		}
-		last := protocol.LSN(to)
+		last := to
 		if to == 0 {
 			tail, err := r.Tail(ctx)
 			if err != nil {
 				return err
 			}
-			last = protocol.LSN(tail)
+			last = tail
 		}
 		next, err := r.produce(ctx, op, first, last, out)
 		if err == nil && next <= last && ctx.Err() == nil {
@@ -102,17 +89,17 @@ func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record,
 			if terr != nil {
 				return terr
 			}
-			if protocol.LSN(tail) >= next {
-				next, err = r.produce(ctx, op, next, min(last, protocol.LSN(tail)), out)
+			if tail >= next {
+				next, err = r.produce(ctx, op, next, min(last, tail), out)
 			}
 		}
 		if err == nil && next <= last && ctx.Err() == nil {
-			err = &Error{
-				Kind:      ErrNotFound,
+			err = &failure.Error{
+				Kind:      failure.ErrNotFound,
 				Op:        op,
 				Log:       r.name,
-				From:      LSN(next),
-				To:        LSN(last),
+				From:      next,
+				To:        last,
 				Retryable: true,
 				Err:       errors.New("not committed"),
 			}
@@ -121,16 +108,16 @@ func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record,
 	})
 }
 
-func (r *Reader) oldest(ctx context.Context, op string, from LSN) (protocol.LSN, error) {
+func (r *Reader) oldest(ctx context.Context, op string, from protocol.LSN) (protocol.LSN, error) {
 	if from != 0 {
-		return protocol.LSN(from), nil
+		return from, nil
 	}
-	ctx, done := r.client.callContext(ctx)
+	ctx, done := r.client.CallContext(ctx)
 	defer done()
 	if err := r.reload(ctx); err != nil {
-		return 0, r.client.finish(op, r.name, err)
+		return 0, r.client.Finish(op, r.name, err)
 	}
-	return max(r.view().TrimBefore, 1), nil
+	return max(r.View().TrimBefore, 1), nil
 }
 
 // stream runs produce in a goroutine, up to chunksAhead chunks ahead of the consumer. When the
@@ -140,7 +127,7 @@ func (r *Reader) stream(
 ) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)
-		stop := context.AfterFunc(r.client.ctx, func() { cancel(ErrClosed) })
+		stop := context.AfterFunc(r.client.Ctx, func() { cancel(failure.ErrClosed) })
 		defer stop()
 		chunks := make(chan chunk, chunksAhead)
 		send := func(c chunk) bool {
@@ -152,7 +139,7 @@ func (r *Reader) stream(
 			}
 		}
 		out := newSink(send)
-		started := r.client.transport.Go(func() {
+		started := r.client.Transport.Go(func() {
 			defer close(chunks)
 			err := produce(ctx, out)
 			if err != nil {
@@ -160,7 +147,7 @@ func (r *Reader) stream(
 			}
 		})
 		if !started {
-			yield(Record{}, closedError("read", r.name))
+			yield(Record{}, failure.Closed("read", r.name))
 			return
 		}
 		defer func() {
@@ -176,12 +163,12 @@ func (r *Reader) stream(
 			}
 			out.recycle(c.cold)
 			if c.err != nil {
-				yield(Record{}, r.client.finish("read", r.name, c.err))
+				yield(Record{}, r.client.Finish("read", r.name, c.err))
 				return
 			}
 		}
 		if ctx.Err() != nil { // an interrupted stream must not appear complete
-			yield(Record{}, r.client.finish("read", r.name, waitError("read", r.name, ctx, "reading")))
+			yield(Record{}, r.client.Finish("read", r.name, failure.Waited("read", r.name, ctx, "reading")))
 		}
 	}
 }
@@ -191,7 +178,7 @@ func (r *Reader) produce(ctx context.Context, op string, from, to protocol.LSN, 
 	next := from
 	var miss *coldMiss // set if the archive lacks LSN next
 	for next <= to && ctx.Err() == nil {
-		step, done := r.client.callContext(ctx)
+		step, done := r.client.CallContext(ctx)
 		f, err := r.fetch(step, op, next, to, chunkBytes, miss)
 		done()
 		switch {
@@ -199,7 +186,7 @@ func (r *Reader) produce(ctx context.Context, op string, from, to protocol.LSN, 
 			return next, err
 		case f.cold != 0:
 			// If the archive lacks a record, the next fetch uses miss to determine why.
-			if next, miss, err = r.produceCold(ctx, next, r.intactThrough(next, min(to, f.cold)), miss,
+			if next, miss, err = r.produceCold(ctx, next, r.IntactThrough(next, min(to, f.cold)), miss,
 				out); err != nil {
 				return next, err
 			}
@@ -226,7 +213,7 @@ func (r *Reader) records(in []protocol.Record) []Record {
 	defer r.mu.Unlock()
 	for i := range in {
 		out[i] = r.record(in[i].LSN, in[i].Data)
-		out[i].Epoch = Epoch(r.merge.EpochAt(in[i].LSN))
+		out[i].Epoch = r.merge.EpochAt(in[i].LSN)
 	}
 	return out
 }
@@ -236,7 +223,7 @@ func (r *Reader) fillEpochs(recs []Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range recs {
-		recs[i].Epoch = Epoch(r.merge.EpochAt(protocol.LSN(recs[i].LSN)))
+		recs[i].Epoch = r.merge.EpochAt(recs[i].LSN)
 	}
 }
 
@@ -248,7 +235,7 @@ func (r *Reader) produceCold(
 ) (next protocol.LSN, miss *coldMiss, err error) {
 	if _, has := ctx.Deadline(); !has {
 		var stop func()
-		ctx, stop = timelimit.WithoutProgress(ctx, r.client.config.Timeout, "the archive brought nothing new")
+		ctx, stop = timelimit.WithoutProgress(ctx, r.client.Config.Timeout, "the archive brought nothing new")
 		defer stop()
 	}
 	next = from
@@ -302,25 +289,12 @@ func (r *Reader) produceCold(
 	return next, nil, nil
 }
 
-// Follow yields committed records, starting at the given LSN. At the end of the log, it waits for
-// new records. With from == 0, it starts at the oldest untrimmed record. [Record.Data] is valid
-// only until the next iteration.
-//
-// Follow continues across takeovers, node changes, outages and overload. It waits for one node to
-// report the next commit, and checks the other nodes if nothing arrives. The iteration ends when
-// the caller leaves the loop, or with an error:
-//
-//   - [ErrTrimmed] or [ErrDataLoss]: records are missing. A new Follow can start after Error.To.
-//   - [ErrNotFound]: the log was deleted.
-//   - [ErrUnavailable]: ctx has ended, and the error wraps the context's error. If from is 0,
-//     Follow also fails this way when it cannot read the log's metadata at the start.
-//   - [ErrKey] or [ErrTampered]: the next record cannot be decrypted.
-//   - [ErrClosed].
-func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] {
+// Follow implements btrlog.Reader.Follow.
+func (r *Reader) Follow(ctx context.Context, from protocol.LSN) iter.Seq2[Record, error] {
 	return r.decrypted(ctx, r.followStored(ctx, from))
 }
 
-func (r *Reader) followStored(ctx context.Context, from LSN) iter.Seq2[Record, error] {
+func (r *Reader) followStored(ctx context.Context, from protocol.LSN) iter.Seq2[Record, error] {
 	return r.stream(ctx, func(ctx context.Context, out *sink) error {
 		const op = "follow"
 		next, err := r.oldest(ctx, op, from)
@@ -352,7 +326,7 @@ func (r *Reader) followStored(ctx context.Context, from LSN) iter.Seq2[Record, e
 				}
 			}
 		}
-		return waitError(op, r.name, ctx, "following at LSN %d", next)
+		return failure.Waited(op, r.name, ctx, "following at LSN %d", next)
 	})
 }
 
@@ -360,8 +334,8 @@ func (r *Reader) followStored(ctx context.Context, from LSN) iter.Seq2[Record, e
 // refused, the error has not been converted to an *Error yet, so errors.Is alone would not
 // recognise it.
 func followerOutlasts(err error) bool {
-	kind, _, _ := kindOf(err)
-	return kind == ErrUnavailable || kind == ErrOverloaded
+	kind, _, _ := failure.KindOf(err)
+	return kind == failure.ErrUnavailable || kind == failure.ErrOverloaded
 }
 
 const (
@@ -385,16 +359,16 @@ func (p *pollState) progress() {
 	p.pause = minPoll
 	if p.inOutage {
 		p.inOutage = false
-		p.reader.client.log.Info("btrlog: follower resumed", "log", p.reader.name)
+		p.reader.client.Log.Info("btrlog: follower resumed", "log", p.reader.name)
 	}
 }
 
 func (p *pollState) outage(ctx context.Context, err error) {
 	if !p.inOutage {
 		p.inOutage = true
-		p.reader.client.log.Warn("btrlog: follower waits for the cluster", "log", p.reader.name, "error", err)
+		p.reader.client.Log.Warn("btrlog: follower waits for the cluster", "log", p.reader.name, "error", err)
 	}
-	_ = sleep(ctx, maxPoll) // the caller checks ctx
+	_ = conn.Sleep(ctx, maxPoll) // the caller checks ctx
 }
 
 // wait long-polls one node for records starting at the LSN "next". It sends any records to the sink
@@ -402,15 +376,15 @@ func (p *pollState) outage(ctx context.Context, err error) {
 func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (protocol.LSN, error) {
 	r := p.reader
 	if r.archiveOnly {
-		_ = sleep(ctx, reloadInterval) // the caller checks ctx
+		_ = conn.Sleep(ctx, reloadInterval) // the caller checks ctx
 		return next, nil
 	}
 	r.mu.Lock()
 	stale := time.Since(r.loadedAt) > reloadInterval || r.merge.NeedsRecord()
 	r.mu.Unlock()
-	v := r.view()
+	v := r.View()
 	if stale || len(v.Ensemble) == 0 {
-		step, done := r.client.callContext(ctx)
+		step, done := r.client.CallContext(ctx)
 		err := r.reload(step)
 		done()
 		switch {
@@ -420,8 +394,8 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 		case err != nil:
 			return next, err
 		}
-		if v = r.view(); len(v.Ensemble) == 0 {
-			_ = sleep(ctx, maxPoll) // the caller checks ctx
+		if v = r.View(); len(v.Ensemble) == 0 {
+			_ = conn.Sleep(ctx, maxPoll) // the caller checks ctx
 			return next, nil
 		}
 	}
@@ -445,12 +419,12 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 		return next + protocol.LSN(len(f.records)), nil
 	}
 	if !ok && reply == nil {
-		r.setPreferred(i + 1)
+		r.SetPreferred(i + 1)
 	}
 	// The next call to produce asks the other nodes. Back off if this node replied immediately, to
 	// avoid a busy loop.
 	if time.Since(begin) < p.pause {
-		_ = sleep(ctx, p.pause)
+		_ = conn.Sleep(ctx, p.pause)
 		p.pause = min(2*p.pause, maxPoll)
 	}
 	return next, nil

@@ -1,48 +1,38 @@
-package btrlog
+package read
 
 import (
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Seek returns the LSN of the first committed record whose position is at least pos. The search
-// covers every record whose Sync returned before the call, and ignores the ranges in
-// [LogInfo.Lost]. Seek does not change the reader: pass the result to [Reader.Scan] or
-// [Reader.Follow]. If ctx has no deadline, Seek waits at most [Config.Timeout]. The errors are:
-//
-//   - [ErrNotFound]: no such record is committed yet, or the log was deleted. Error.Retryable is
-//     set only in the first case.
-//   - [ErrTrimmed]: the requested record is trimmed. However, if the last trimmed record was
-//     unreadable at the time of the trim, the error means only that the requested record may have
-//     been trimmed.
-//   - [ErrDataLoss]: the record may be in a range that is missing but was not declared lost.
-//   - [ErrInvalid]: the log was created without positions.
-//   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
-func (r *Reader) Seek(ctx context.Context, pos Position) (LSN, error) {
+// Seek implements btrlog.Reader.Seek.
+func (r *Reader) Seek(ctx context.Context, pos protocol.Position) (protocol.LSN, error) {
 	const op = "seek"
-	if r.client.closed() {
-		return 0, closedError(op, r.name)
+	if r.client.Closed() {
+		return 0, failure.Closed(op, r.name)
 	}
-	ctx, done := r.client.callContext(ctx)
+	ctx, done := r.client.CallContext(ctx)
 	defer done()
-	s, err := r.seek(ctx, op, protocol.Position(pos))
+	s, err := r.seek(ctx, op, pos)
 	switch {
 	case err != nil:
 	case s.below.LSN+1 < s.oldest:
-		err = &Error{Kind: ErrTrimmed, Op: op, Log: r.name, From: 1, To: LSN(s.oldest - 1),
+		err = &failure.Error{Kind: failure.ErrTrimmed, Op: op, Log: r.name, From: 1, To: s.oldest - 1,
 			Err: fmt.Errorf("the log no longer reaches back to position %d", pos)}
 	case s.gap != nil:
 		err = s.gap
 	case s.found == 0:
-		err = &Error{Kind: ErrNotFound, Op: op, Log: r.name, Retryable: true,
+		err = &failure.Error{Kind: failure.ErrNotFound, Op: op, Log: r.name, Retryable: true,
 			Err: fmt.Errorf("no record has reached position %d; the log is at %d", pos, s.below.Position)}
 	default:
-		return LSN(s.found), nil
+		return s.found, nil
 	}
-	return 0, r.client.finish(op, r.name, err)
+	return 0, r.client.Finish(op, r.name, err)
 }
 
 // search finds the place in a log where the positions reach a target.
@@ -73,7 +63,7 @@ func (r *Reader) newSearch(op string, reached func(protocol.Position) bool) *sea
 // that it is searching.
 func (r *Reader) seek(ctx context.Context, op string, pos protocol.Position) (*search, error) {
 	if !r.positions {
-		return nil, invalid(op, r.name, "the log was created without positions")
+		return nil, failure.Invalid(op, r.name, "the log was created without positions")
 	}
 	for {
 		if err := r.reload(ctx); err != nil {
@@ -83,7 +73,7 @@ func (r *Reader) seek(ctx context.Context, op string, pos protocol.Position) (*s
 		if s.found != 0 {
 			return s, nil // the record is trimmed
 		}
-		if err := s.run(ctx, pos); !errors.Is(err, ErrTrimmed) {
+		if err := s.run(ctx, pos); !errors.Is(err, failure.ErrTrimmed) {
 			return s, err
 		}
 	}
@@ -92,7 +82,7 @@ func (r *Reader) seek(ctx context.Context, op string, pos protocol.Position) (*s
 // run searches the archive's indexes, and then the records below one node's watermark. It asks for
 // the tail last, because finding the tail needs a quorum and may have to wait for the next open.
 func (s *search) run(ctx context.Context, pos protocol.Position) error {
-	r, v := s.reader, s.reader.view()
+	r, v := s.reader, s.reader.View()
 	b, err := r.cold.Seek(ctx, pos, s.oldest, v.Lost)
 	if err != nil {
 		return err
@@ -108,9 +98,9 @@ func (s *search) run(ctx context.Context, pos protocol.Position) error {
 		if r.archiveOnly || r.ask(ctx, v.Ensemble, i, protocol.Read{Log: r.id}, preferTimeout) != nil {
 			break
 		}
-		r.setPreferred(i + 1)
+		r.SetPreferred(i + 1)
 	}
-	if err := s.bisect(ctx, protocol.LSN(r.Committed())); err != nil || s.found != 0 {
+	if err := s.bisect(ctx, r.Committed()); err != nil || s.found != 0 {
 		return err
 	}
 	tail, err := r.tail(ctx, s.op)
@@ -124,7 +114,7 @@ func (s *search) run(ctx context.Context, pos protocol.Position) error {
 // tries the last record first, because that often ends the search.
 func (s *search) bisect(ctx context.Context, last protocol.LSN) error {
 	s.gap = nil
-	last = s.reader.view().Lost.Surviving(last)
+	last = s.reader.View().Lost.Surviving(last)
 	lo, hi := max(s.oldest, s.below.LSN+1), last+1
 	for mid := last; lo < hi; mid = lo + (hi-lo)/2 {
 		m, gap, err := s.probe(ctx, mid, hi-1)
@@ -149,36 +139,36 @@ func (s *search) bisect(ctx context.Context, last protocol.LSN) error {
 func (s *search) probe(ctx context.Context, x, last protocol.LSN) (m protocol.Mark, gap, err error) {
 	r := s.reader
 	for x <= last {
-		if l, lost := r.lostAt(x); lost {
+		if l, lost := r.LostAt(x); lost {
 			x = l.To + 1
 			continue
 		}
 		rec, err := r.readCommitted(ctx, s.op, x, last, s.buf[:0])
 		if err == nil {
 			s.buf = rec.Data
-			return protocol.Mark{LSN: x, Position: protocol.Position(rec.Position)}, gap, nil
+			return protocol.Mark{LSN: x, Position: rec.Position}, gap, nil
 		}
-		var e *Error
-		if !errors.As(err, &e) || e.Kind != ErrDataLoss {
+		var e *failure.Error
+		if !errors.As(err, &e) || e.Kind != failure.ErrDataLoss {
 			return m, nil, err
 		}
-		if _, declared := r.lostAt(x); !declared && gap == nil {
+		if _, declared := r.LostAt(x); !declared && gap == nil {
 			gap = err
 		}
-		x = max(x, protocol.LSN(e.To)) + 1
+		x = max(x, e.To) + 1
 	}
 	return m, gap, nil
 }
 
-// markAt returns the position that the log had reached at the committed LSN x. If the record there
+// MarkAt returns the position that the log had reached at the committed LSN x. If the record there
 // is missing and skipGap is set, markAt returns the mark of the last readable record. If x is
 // trimmed, it returns the mark that the trim has saved.
-func (r *Reader) markAt(ctx context.Context, op string, x protocol.LSN, skipGap bool) (protocol.Mark, error) {
+func (r *Reader) MarkAt(ctx context.Context, op string, x protocol.LSN, skipGap bool) (protocol.Mark, error) {
 	for {
 		s := r.newSearch(op, func(protocol.Position) bool { return false })
 		err := s.bisect(ctx, x)
 		switch {
-		case errors.Is(err, ErrTrimmed):
+		case errors.Is(err, failure.ErrTrimmed):
 			if err = r.reload(ctx); err == nil {
 				continue
 			}
@@ -190,4 +180,53 @@ func (r *Reader) markAt(ctx context.Context, op string, x protocol.LSN, skipGap 
 		}
 		return s.below, err
 	}
+}
+
+// FirstCopy asks all nodes for the committed record x, and returns the position in the first valid
+// copy. An ordinary read waits for one node first. That would delay a takeover if the node has
+// failed together with the previous writer.
+func (r *Reader) FirstCopy(ctx context.Context, x protocol.LSN) (protocol.Position, bool) {
+	v := r.View()
+	if _, lost := r.LostAt(x); lost || x < v.TrimBefore {
+		return 0, false
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	arrived := make(chan *protocol.ReadReply, len(v.Ensemble))
+	ask := protocol.Read{Log: r.id, From: x, To: x, MaxBytes: chunkBytes, Raw: true}
+	for i := range v.Ensemble {
+		if !r.client.Transport.Go(func() { arrived <- r.ask(ctx, v.Ensemble, i, ask, conn.AskTimeout) }) {
+			return 0, false
+		}
+	}
+	replies := make([]*protocol.ReadReply, len(v.Ensemble))
+	for range v.Ensemble {
+		reply := <-arrived
+		if reply == nil {
+			continue
+		}
+		i := v.Ensemble.Index(reply.Incarnation)
+		replies[i] = reply
+		r.SetPreferred(i)
+		r.mu.Lock()
+		copies := r.merge.RawRun(x, x, replies, nil)
+		r.mu.Unlock()
+		if len(copies) > 0 {
+			pos, _ := protocol.SplitPosition(copies[0].Data)
+			return pos, true
+		}
+		if reply.ArchivedThrough >= x {
+			break
+		}
+	}
+	return 0, false
+}
+
+// record converts a stored payload to a Record without an epoch.
+func (r *Reader) record(x protocol.LSN, payload []byte) Record {
+	if !r.positions {
+		return Record{LSN: x, Data: payload}
+	}
+	pos, data := protocol.SplitPosition(payload)
+	return Record{LSN: x, Position: pos, Data: data}
 }

@@ -1,30 +1,25 @@
-package btrlog
+package read
 
 import (
 	"context"
 	"errors"
 	"slices"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// Tail returns the highest committed LSN, or 0 if the log is empty. It reads the log's metadata and
-// queries the nodes. The result is linearizable: it covers every record whose Sync returned before
-// the call, and no later Tail or Read contradicts it.
-//
-// If a writer failed during an append, it may be undecided whether the last LSNs are in the log.
-// Tail then waits for the nodes that have not replied, or for the next open of the log. If the wait
-// times out, Tail returns [ErrUnavailable] with the undecided range. It can also fail with
-// [ErrNotFound], [ErrOverloaded] or [ErrClosed].
-func (r *Reader) Tail(ctx context.Context) (LSN, error) {
+// Tail implements btrlog.Reader.Tail.
+func (r *Reader) Tail(ctx context.Context) (protocol.LSN, error) {
 	const op = "tail"
-	if r.client.closed() {
-		return 0, closedError(op, r.name)
+	if r.client.Closed() {
+		return 0, failure.Closed(op, r.name)
 	}
-	ctx, done := r.client.callContext(ctx)
+	ctx, done := r.client.CallContext(ctx)
 	defer done()
 	tail, err := r.tail(ctx, op)
-	return LSN(tail), r.client.finish(op, r.name, err)
+	return tail, r.client.Finish(op, r.name, err)
 }
 
 func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
@@ -38,9 +33,9 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 	}
 	highest := protocol.LSN(0)
 	asked := false
-	var last *Error // the reason for the latest retry
+	var last *failure.Error // the reason for the latest retry
 	for {
-		v := r.view()
+		v := r.View()
 		if len(v.Ensemble) == 0 {
 			return 0, nil // the log was never opened, so it is empty
 		}
@@ -49,7 +44,7 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 			return 0, last // this round was cut short, so report the previous one
 		}
 		silent := missing(v.Ensemble, replies)
-		last = &Error{
+		last = &failure.Error{
 			Kind:      r.unavailable(),
 			Op:        op,
 			Log:       r.name,
@@ -82,10 +77,10 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 				asked = false // the bound came from the former nodes
 				continue
 			}
-			last.From, last.To, last.Err = LSN(tail+1), LSN(highest), errors.New(why)
+			last.From, last.To, last.Err = tail+1, highest, errors.New(why)
 		}
 		r.mu.Unlock()
-		if sleep(ctx, retryPause) != nil {
+		if conn.Sleep(ctx, retryPause) != nil {
 			return 0, last
 		}
 		// An open may have moved the log or decided the remaining LSNs.
@@ -107,5 +102,5 @@ func (r *Reader) movedAway(ctx context.Context, asked protocol.Ensemble, replies
 		return false, nil
 	}
 	err := r.reload(ctx)
-	return !r.view().Ensemble.Equal(asked), err
+	return !r.View().Ensemble.Equal(asked), err
 }

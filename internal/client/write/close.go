@@ -1,29 +1,23 @@
-package btrlog
+package write
 
-import "context"
+import (
+	"context"
 
-// Close stops accepting appends and waits until all appended records are committed. It then seals
-// the current segment and reports the watermark to a quorum, so the next writer has nothing to
-// repair. If ctx has no deadline, Close waits at most [Config.Timeout].
-//
-// Even if Close fails, it releases the writer. Retrying does not help, because later calls return
-// the result of the first call. The errors are:
-//
-//   - [ErrUnavailable]: the wait ended early. If Error.Unknown is set, the next open decides
-//     whether the LSNs from Error.From to Error.To are in the log.
-//   - [ErrFenced] or [ErrNotFound]: the writer had already ended for that reason.
-//   - [ErrClosed]: the client was closed first.
+	"github.com/btrlog/btrlog/internal/client/failure"
+)
+
+// Close implements btrlog.Writer.Close.
 func (w *Writer) Close(ctx context.Context) error {
 	const op = "close"
-	ctx, done := w.client.callContext(ctx)
+	ctx, done := w.client.CallContext(ctx)
 	defer done()
 	w.mu.Lock()
 	w.closing = true
 	w.space.fail()
 	w.advanceAndUnlock()
 
-	w.client.transport.BeginWait()
-	defer w.client.transport.EndWait()
+	w.client.Transport.BeginWait()
+	defer w.client.Transport.EndWait()
 	select {
 	case <-w.drained:
 	case <-w.done:
@@ -50,10 +44,10 @@ func (w *Writer) Close(ctx context.Context) error {
 
 // release ends the writer after Close has finished waiting, and returns the result of Close.
 // Callers hold mu.
-func (w *Writer) release(op string, ctx context.Context) *Error {
+func (w *Writer) release(op string, ctx context.Context) *failure.Error {
 	select {
 	case <-w.drained:
-		w.end(&Error{Kind: ErrClosed, Op: op, Log: w.name, Epoch: Epoch(w.machine.Epoch())})
+		w.end(&failure.Error{Kind: failure.ErrClosed, Op: op, Log: w.name, Epoch: w.machine.Epoch()})
 		return nil
 	default:
 	}
@@ -63,8 +57,8 @@ func (w *Writer) release(op string, ctx context.Context) *Error {
 		return &out
 	}
 	out := w.undrained(op, ctx)
-	w.end(&Error{
-		Kind:    ErrClosed,
+	w.end(&failure.Error{
+		Kind:    failure.ErrClosed,
 		Op:      op,
 		Log:     w.name,
 		Epoch:   out.Epoch,
@@ -76,12 +70,12 @@ func (w *Writer) release(op string, ctx context.Context) *Error {
 }
 
 // undrained returns the error for a Close that timed out or was cancelled. Callers hold mu.
-func (w *Writer) undrained(op string, ctx context.Context) *Error {
-	e := waitError(op, w.name, ctx, "waiting for all records to commit and for %d nodes to confirm the commit",
+func (w *Writer) undrained(op string, ctx context.Context) *failure.Error {
+	e := failure.Waited(op, w.name, ctx, "waiting for all records to commit and for %d nodes to confirm the commit",
 		w.result.Config.Qw)
-	e.Epoch, e.Retryable = Epoch(w.machine.Epoch()), false // the writer is released
+	e.Epoch, e.Retryable = w.machine.Epoch(), false // the writer is released
 	if next := w.machine.Next(); next-1 > w.machine.Committed() {
-		e.From, e.To, e.Unknown = LSN(w.machine.Committed()+1), LSN(next-1), true
+		e.From, e.To, e.Unknown = w.machine.Committed()+1, next-1, true
 	}
 	return w.addNodeStatus(e)
 }

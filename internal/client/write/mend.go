@@ -1,4 +1,4 @@
-package btrlog
+package write
 
 import (
 	"context"
@@ -6,6 +6,9 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -84,7 +87,7 @@ func (w *Writer) mend() {
 		}
 		w.mu.Lock()
 		w.mending.due = w.mending.due || !read
-		w.mending.blind = time.Since(readAt) >= w.client.config.Timeout
+		w.mending.blind = time.Since(readAt) >= w.client.Config.Timeout
 		w.mending.running = w.needsMending()
 		again := w.mending.running
 		w.advanceAndUnlock()
@@ -92,16 +95,16 @@ func (w *Writer) mend() {
 			return
 		}
 		if err != nil && (read || !errors.Is(err, context.Canceled)) {
-			w.client.log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot check or reopen its log; "+
+			w.client.Log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot check or reopen its log; "+
 				"it keeps trying", "log", w.name, "error", err)
-			_ = sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
+			_ = conn.Sleep(w.ctx, time.Duration(min(try, 20))*100*time.Millisecond) // the loop checks ctx
 		}
 	}
 }
 
 // look reads the metadata, and reports whether the nodes had refused the writer before the read.
 func (w *Writer) look() (rec *meta.LogRecord, refused bool, err error) {
-	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
+	ctx, cancel := context.WithTimeout(w.ctx, w.client.Config.Timeout)
 	defer cancel()
 	w.mu.Lock()
 	w.mending.due = false
@@ -118,23 +121,23 @@ func (w *Writer) look() (rec *meta.LogRecord, refused bool, err error) {
 
 // act does what the metadata calls for. The arguments are the results of look.
 func (w *Writer) act(rec *meta.LogRecord, refused bool) error {
-	ctx, cancel := context.WithTimeout(w.ctx, w.client.config.Timeout)
+	ctx, cancel := context.WithTimeout(w.ctx, w.client.Config.Timeout)
 	defer cancel()
 	w.mu.Lock()
 	w.mending.blind = false
 	w.recordSeen(rec, false)
 	reopens := w.machine.Displaced() || w.mending.unfinished
-	stuck := w.machine.Stalled(w.client.now()) || errors.Is(w.machine.Err(), protocol.ErrQuorumLost)
+	stuck := w.machine.Stalled(w.client.Now()) || errors.Is(w.machine.Err(), protocol.ErrQuorumLost)
 	owns := rec.Owner() == w.owner && rec.State == meta.Live && !w.reopening
 	epoch := w.machine.Epoch()
 	w.advanceAndUnlock()
 
-	var to *WriterOptions
+	var to *open.Options
 	if reopens || stuck && owns && !w.maintenance {
-		to = w.client.rescue(ctx, rec)
+		to = w.opens.Rescue(ctx, rec)
 	}
 	if reopens && to == nil {
-		to = &WriterOptions{automatic: true}
+		to = &open.Options{Automatic: true}
 	}
 	if to != nil {
 		return w.moveByItself(epoch, to)
@@ -150,7 +153,7 @@ func (w *Writer) act(rec *meta.LogRecord, refused bool) error {
 const moveTimeout = 30 * time.Second
 
 // moveByItself reopens the log, unless the writer has left the given epoch meanwhile.
-func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
+func (w *Writer) moveByItself(from protocol.Epoch, to *open.Options) error {
 	w.reopen <- struct{}{}
 	defer func() { <-w.reopen }()
 	w.mu.Lock()
@@ -160,17 +163,17 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
 	if moot {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, max(w.client.config.Timeout, moveTimeout))
+	ctx, cancel := context.WithTimeout(w.ctx, max(w.client.Config.Timeout, moveTimeout))
 	defer cancel()
 	target := *to // the move changes its options
-	w.client.transport.Go(func() { w.watchTarget(ctx, cancel, &rec, &target) })
+	w.client.Transport.Go(func() { w.watchTarget(ctx, cancel, &rec, &target) })
 	err := w.move(ctx, "move", to)
 	w.mu.Lock()
 	if err != nil {
 		// An epoch whose acquisition has an unknown outcome leaves the old one usable.
 		w.mending.unfinished = w.reopening
 	} else {
-		w.client.log.Info("btrlog: the writer reopened its log", "log", w.name, "epoch", uint64(w.machine.Epoch()),
+		w.client.Log.Info("btrlog: the writer reopened its log", "log", w.name, "epoch", uint64(w.machine.Epoch()),
 			"nodes", w.machine.Ensemble().Names())
 	}
 	w.advanceAndUnlock()
@@ -179,10 +182,10 @@ func (w *Writer) moveByItself(from protocol.Epoch, to *WriterOptions) error {
 
 // watchTarget gives up a move whose new nodes no longer form a write quorum. The nodes of a zone
 // often fail one after the other, and appends would otherwise wait until the move's deadline.
-func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRecord, to *WriterOptions) {
-	for misses := 0; sleep(ctx, time.Second) == nil; {
-		var e *Error
-		if err := w.client.reachable(ctx, "move", rec, to); !errors.As(err, &e) || len(e.Missing) == 0 {
+func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRecord, to *open.Options) {
+	for misses := 0; conn.Sleep(ctx, time.Second) == nil; {
+		var e *failure.Error
+		if err := w.opens.Reachable(ctx, "move", rec, to); !errors.As(err, &e) || len(e.Missing) == 0 {
 			misses = 0
 		} else if misses++; misses == 2 { // one miss may be a node that is busy with the copies
 			giveUp()
@@ -198,7 +201,7 @@ func (w *Writer) displaced(ctx context.Context) (bool, error) {
 	if err != nil {
 		w.mending.due, w.mending.unfinished = true, w.reopening
 		if !w.mending.running {
-			w.mending.running = w.client.transport.Go(w.mend)
+			w.mending.running = w.client.Transport.Go(w.mend)
 		}
 		return false, err
 	}
@@ -213,9 +216,9 @@ var errNoRecord = errors.New("the object store has neither the log's record nor 
 
 // readRecord reads the log's metadata. For a deleted log, only State is set.
 func (w *Writer) readRecord(ctx context.Context) (*meta.LogRecord, error) {
-	log, err := w.client.catalog.Load(ctx, w.name)
+	log, err := w.client.Catalog.Load(ctx, w.name)
 	if errors.Is(err, meta.ErrNotFound) || err == nil && log.Record.ID != w.id {
-		log, err = w.client.catalog.LoadByID(ctx, w.id)
+		log, err = w.client.Catalog.LoadByID(ctx, w.id)
 	}
 	switch {
 	case errors.Is(err, meta.ErrDeleted):

@@ -1,4 +1,8 @@
-package btrlog
+package write
+
+import (
+	"github.com/btrlog/btrlog/internal/protocol"
+)
 
 // callbacks holds the functions registered with OnCommit. One goroutine calls them all.
 type callbacks struct {
@@ -8,8 +12,8 @@ type callbacks struct {
 }
 
 type callback struct {
-	f        func(LSN)
-	reported LSN // the last argument of f; used only by runCallbacks
+	f        func(protocol.LSN)
+	reported protocol.LSN // the last argument of f; used only by runCallbacks
 }
 
 func (cb *callbacks) notify() {
@@ -21,16 +25,8 @@ func (cb *callbacks) notify() {
 	}
 }
 
-// OnCommit registers f to be called with the highest committed LSN whenever that LSN advances. If
-// records are already committed, f is also called soon after registration. A writer can have
-// several callbacks, and they stay registered for its lifetime. A nil f is ignored.
-//
-// Each call to f passes a higher LSN than the call before, and may cover many records. The last
-// call to f happens before [Writer.Close] returns, unless Close times out.
-//
-// All callbacks of a writer run on one goroutine that holds no lock, so a slow f delays only other
-// callbacks. f may call any method except [Writer.Close] and [Client.Close].
-func (w *Writer) OnCommit(f func(LSN)) {
+// OnCommit implements btrlog.Writer.OnCommit.
+func (w *Writer) OnCommit(f func(protocol.LSN)) {
 	if f == nil {
 		return
 	}
@@ -47,8 +43,8 @@ func (w *Writer) OnCommit(f func(LSN)) {
 
 func (w *Writer) runCallbacks() {
 	defer close(w.callbacks.ended)
-	w.client.transport.BeginWait()
-	defer w.client.transport.EndWait()
+	w.client.Transport.BeginWait()
+	defer w.client.Transport.EndWait()
 	for over := false; !over; {
 		select {
 		case <-w.callbacks.wake:

@@ -1,4 +1,4 @@
-package btrlog
+package write
 
 import (
 	"context"
@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/failure"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -34,19 +36,19 @@ func (w *Writer) notePause(now protocol.Time, i int, wait protocol.Time) {
 // paused reads the clock only if there has ever been a pause.
 func (w *Writer) paused() bool {
 	until := protocol.Time(w.pausedUntil.Load())
-	return until != 0 && w.client.now() < until
+	return until != 0 && w.client.Now() < until
 }
 
 // pause returns the remaining time of the current pause. The result is at least a microsecond,
 // because the caller has just seen errPaused.
 func (w *Writer) pause() time.Duration {
-	return max(time.Duration(protocol.Time(w.pausedUntil.Load())-w.client.now()), time.Microsecond)
+	return max(time.Duration(protocol.Time(w.pausedUntil.Load())-w.client.Now()), time.Microsecond)
 }
 
 // askAgain sends a heartbeat, whose acks update the pause. The writer then notices a raised quota,
 // and a standby does not mistake the paused writer for a dead one.
 func (w *Writer) askAgain() {
-	now, last := int64(w.client.now()), w.askedAt.Load()
+	now, last := int64(w.client.Now()), w.askedAt.Load()
 	if now-last >= int64(askEvery) && w.askedAt.CompareAndSwap(last, now) {
 		w.Heartbeat()
 	}
@@ -54,15 +56,16 @@ func (w *Writer) askAgain() {
 
 // waitForQuota sleeps for part of the pause. It returns false if the call does not have enough time
 // left to wait for the whole pause.
-func (w *Writer) waitForQuota(ctx context.Context, p *pacer) bool {
+func (w *Writer) waitForQuota(ctx context.Context, p *conn.Pacer) bool {
 	pause := w.pause()
 	if pause > askEvery {
 		w.askAgain()
 	}
-	return p.allows(ctx, pause) && p.wait(ctx, min(pause, askEvery))
+	return p.Allows(ctx, pause) && p.Wait(ctx, min(pause, askEvery))
 }
 
 func (w *Writer) overloaded(op string) error {
 	w.askAgain()
-	return &Error{Kind: ErrOverloaded, Op: op, Log: w.name, Retryable: true, RetryAfter: w.pause(), Err: errPaused}
+	return &failure.Error{Kind: failure.ErrOverloaded, Op: op, Log: w.name, Retryable: true, RetryAfter: w.pause(),
+		Err: errPaused}
 }

@@ -1,8 +1,11 @@
-package btrlog
+package write
 
 import (
 	"log/slog"
 
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/client/read"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -11,8 +14,14 @@ import (
 // wideBlock is how many bytes of records a busy writer puts into one message on a stream.
 const wideBlock = 32 << 10
 
-// writerHandler implements transport.Handler without adding methods to the public Writer.
+// writerHandler implements transport.Handler for a Writer.
 type writerHandler struct{ *Writer }
+
+// The lower packages find a log's writer among the transport's handlers, by these interfaces.
+var (
+	_ conn.Mover = writerHandler{}
+	_ read.Cache = writerHandler{}
+)
 
 func (w writerHandler) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	w.mu.Lock()
@@ -20,7 +29,7 @@ func (w writerHandler) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) 
 	for i, p := range w.peers {
 		if p.Incarnation == h.Incarnation {
 			if a.Status == protocol.StatusConflict && w.statuses[i] != a.Status {
-				w.client.log.Repeat(slog.LevelWarn, w.name, "btrlog: a node stores different bytes under this "+
+				w.client.Log.Repeat(slog.LevelWarn, w.name, "btrlog: a node stores different bytes under this "+
 					"writer's LSNs; it is faulty, or another process uses this writer's token: reopen the log",
 					"log", w.name, "node", string(p.Node.ID))
 			}
@@ -35,7 +44,7 @@ func (w writerHandler) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) 
 		}
 	}
 	if a.Epoch == w.machine.Epoch() {
-		w.client.counters.refusal(a.Status)
+		w.client.Counters.Refusal(a.Status)
 	}
 	w.tracer.ack(a, h.Incarnation, now)
 	w.machine.HandleAck(now, a)
@@ -56,7 +65,7 @@ func (w writerHandler) Advance(now protocol.Time, out *transport.Outbox) {
 func (w writerHandler) Tick(now protocol.Time, out *transport.Outbox) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.armed = never
+	w.armed = open.Never
 	w.machine.Tick(now)
 	w.noteStall(now)
 	if w.machine.Resting() {
@@ -97,9 +106,9 @@ func (w *Writer) setPeers(peers []*transport.Peer, writeQuorum int) {
 // advanceAndUnlock calls advance, releases mu, and then sends the resulting messages.
 func (w *Writer) advanceAndUnlock() {
 	var out transport.Outbox
-	w.advance(w.client.now(), &out)
+	w.advance(w.client.Now(), &out)
 	w.mu.Unlock()
-	w.client.transport.Send(&out)
+	w.client.Transport.Send(&out)
 }
 
 // sendOrDefer adds the machine's messages to the outbox, unless they should wait to share a packet
@@ -123,7 +132,7 @@ func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
 	}
 	w.deferred, w.unsentBytes = false, 0
 	w.sends = w.machine.Route(now, w.machine.TakeSends(w.sends[:0]))
-	w.client.countFallbacks(w.machine.TakeFallbacks())
+	w.client.CountFallbacks(w.machine.TakeFallbacks())
 	for i := range w.sends {
 		var err error
 		switch s := w.sends[i]; {
@@ -136,7 +145,7 @@ func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
 			err = w.peers[s.Node].Send(now, out, w.control(s))
 		}
 		if err != nil {
-			w.client.log.Error("btrlog: cannot encode a message", "log", w.name, "error", err)
+			w.client.Log.Error("btrlog: cannot encode a message", "log", w.name, "error", err)
 		}
 	}
 	w.rearm()
@@ -155,7 +164,7 @@ func (w *Writer) control(s protocol.Send) protocol.Request {
 // run of records. It marks those sends as done.
 func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []protocol.Send) error {
 	run := sends[0]
-	m, err := w.client.transport.EncodeAppend(out, w.machine, run)
+	m, err := w.client.Transport.EncodeAppend(out, w.machine, run)
 	if err != nil {
 		return err
 	}
@@ -204,4 +213,26 @@ func (w *Writer) rearm() {
 		w.armed = at
 		w.endpoint.Arm(at)
 	}
+}
+
+// Heartbeat implements btrlog.Writer.Heartbeat.
+func (w *Writer) Heartbeat() {
+	var out transport.Outbox
+	w.mu.Lock()
+	if w.err == nil {
+		now, epoch := w.client.Now(), w.machine.Epoch()
+		if w.reopening && now < w.mending.tokenUntil && !w.machine.Displaced() {
+			epoch = w.owner.Epoch // the nodes count only the epoch that they have promised
+		}
+		for i, p := range w.peers {
+			if w.machine.StuckOn(now, i) {
+				continue
+			}
+			// An empty watermark changes nothing at a node, so the node has nothing to write.
+			w.push = protocol.Watermark{Log: w.id, Epoch: epoch, Incarnation: p.Incarnation}
+			_ = p.Send(now, &out, &w.push) // a watermark can always be encoded
+		}
+	}
+	w.mu.Unlock()
+	w.client.Transport.Send(&out)
 }

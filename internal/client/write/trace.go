@@ -1,4 +1,4 @@
-package btrlog
+package write
 
 import (
 	"time"
@@ -7,33 +7,20 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// AppendTrace breaks down the latency of one append, as measured by the writer. [Config.TraceEvery]
-// sets the sampling interval.
-//
-// The nodes sample the same LSNs, and serve their traces as JSON at GET /btrlog/v1/traces. To get
-// the time spent in the network and in the kernels of the two hosts, subtract the durations of the
-// node's apply and write stages from [NodeAck.After]. Each duration is measured on one host, so
-// clocks need not be synchronised.
+// AppendTrace is the inner form of btrlog.AppendTrace, which documents the fields.
 type AppendTrace struct {
-	LSN   LSN
-	Epoch Epoch
-	Begun time.Time // when the record got its LSN
-	// Queue is how long Append waited for window space before Begun.
-	Queue time.Duration
-	// Hold is the time from Begun until the record was put into a packet. Writer.Append describes
-	// when records are held back.
-	Hold time.Duration
-	// Acks lists the acknowledgements that had arrived when the record committed, in arrival order.
-	Acks []NodeAck
-	// Commit is the time from Begun until the record was committed.
-	Commit time.Duration
+	LSN                 protocol.LSN
+	Epoch               protocol.Epoch
+	Begun               time.Time
+	Queue, Hold, Commit time.Duration
+	Acks                []NodeAck
 }
 
-// NodeAck is an acknowledgement of a traced append.
+// NodeAck is the inner form of btrlog.NodeAck.
 type NodeAck struct {
 	Node        string
 	Incarnation uint64
-	After       time.Duration // time since the record was first put into a packet
+	After       time.Duration
 }
 
 // appendTrace is the fixed-size form of AppendTrace, which can be reused without allocation.
@@ -111,8 +98,7 @@ func (t *tracer) commit(lsn protocol.LSN, now protocol.Time) {
 	x.lsn = 0
 }
 
-// Traces returns up to 512 of the most recent traces, oldest first. It omits appends that
-// [Writer.Reopen] resent in a later epoch.
+// Traces implements btrlog.Writer.Traces.
 func (w *Writer) Traces() []AppendTrace {
 	w.mu.Lock()
 	ring := w.tracer.ring
@@ -127,9 +113,9 @@ func (w *Writer) Traces() []AppendTrace {
 	var out []AppendTrace
 	for _, x := range ring.All() {
 		t := AppendTrace{
-			LSN:    LSN(x.lsn),
-			Epoch:  Epoch(x.epoch),
-			Begun:  w.client.transport.Began().Add(time.Duration(x.begun)),
+			LSN:    x.lsn,
+			Epoch:  x.epoch,
+			Begun:  w.client.Transport.Began().Add(time.Duration(x.begun)),
 			Queue:  time.Duration(x.queue),
 			Hold:   time.Duration(x.sent - x.begun),
 			Commit: time.Duration(x.committed - x.begun),

@@ -1,4 +1,4 @@
-package btrlog
+package write
 
 import (
 	"container/heap"
@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/client/open"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -17,7 +19,7 @@ import (
 // The channel buffers one signal.
 type waiter struct {
 	ch    chan struct{}
-	lsn   LSN
+	lsn   protocol.LSN
 	limit protocol.Time // when Config.Timeout expires; never if the context has a deadline
 	index int           // position in the heap or queue; −1 once removed
 	late  bool          // the wait timed out or was cancelled
@@ -65,17 +67,21 @@ func (wt *waiter) signal() {
 // waitHeap orders Sync waiters by LSN, so that a commit visits only the waiters that it releases.
 type waitHeap []*waiter
 
-func (h waitHeap) Len() int           { return len(h) }
+func (h waitHeap) Len() int { return len(h) }
+
 func (h waitHeap) Less(i, j int) bool { return h[i].lsn < h[j].lsn }
+
 func (h waitHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
 	h[i].index, h[j].index = i, j
 }
+
 func (h *waitHeap) Push(x any) {
 	wt := x.(*waiter)
 	wt.index = len(*h)
 	*h = append(*h, wt)
 }
+
 func (h *waitHeap) Pop() any {
 	old := *h
 	wt := old[len(old)-1]
@@ -84,7 +90,7 @@ func (h *waitHeap) Pop() any {
 	return wt
 }
 
-func (h *waitHeap) release(committed LSN) {
+func (h *waitHeap) release(committed protocol.LSN) {
 	for len(*h) > 0 && (*h)[0].lsn <= committed {
 		heap.Pop(h).(*waiter).signal()
 	}
@@ -147,19 +153,19 @@ func (q *waitQueue) fail() {
 }
 
 // startWait gets a waiter from the pool and sets its time limit.
-func (w *Writer) startWait(ctx context.Context, lsn LSN) *waiter {
+func (w *Writer) startWait(ctx context.Context, lsn protocol.LSN) *waiter {
 	wt := w.waiters.get()
-	wt.lsn, wt.limit, wt.late = lsn, never, false
+	wt.lsn, wt.limit, wt.late = lsn, open.Never, false
 	if _, has := ctx.Deadline(); !has {
 		// The writer's timer enforces the limit, which avoids a timer for each wait.
-		wt.limit = w.client.now() + protocol.Time(w.client.config.Timeout)
+		wt.limit = w.client.Now() + protocol.Time(w.client.Config.Timeout)
 	}
 	return wt
 }
 
 // expireWaiters ends the waits whose limit has passed. Callers hold mu.
 func (w *Writer) expireWaiters(now protocol.Time) {
-	w.nextExpiry = never
+	w.nextExpiry = open.Never
 	var late []*waiter
 	for _, wt := range w.syncs {
 		if wt.limit <= now {
@@ -188,21 +194,8 @@ func (w *Writer) expireWaiters(now protocol.Time) {
 	}
 }
 
-// Sync waits until all records up to and including lsn are committed, and then returns nil. If ctx
-// has no deadline, Sync waits at most [Config.Timeout]. Cancelling ctx ends the wait but does not
-// cancel the appends.
-//
-// An error does not mean that the records were discarded:
-//
-//   - [ErrUnavailable]: the records may yet become committed. If Error.Retryable is set, call Sync
-//     again. Appending the records again could duplicate them.
-//   - [ErrFenced] or [ErrClosed]: the writer has ended. The next open decides whether the records
-//     are in the log.
-//   - [ErrNotFound]: the log was deleted.
-//   - [ErrInvalid]: lsn has not been assigned.
-//
-// Error.Unknown is set for all of these errors except ErrInvalid.
-func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
+// Sync implements btrlog.Writer.Sync.
+func (w *Writer) Sync(ctx context.Context, lsn protocol.LSN) error {
 	const op = "sync"
 	if w.Committed() >= lsn {
 		return nil
@@ -212,20 +205,20 @@ func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 	case w.Committed() >= lsn:
 		w.mu.Unlock()
 		return nil
-	case lsn >= LSN(w.machine.Next()):
+	case lsn >= w.machine.Next():
 		next := w.machine.Next()
 		w.mu.Unlock()
-		return invalid(op, w.name, "LSN %d has not been assigned; the next one is %d", lsn, next)
+		return failure.Invalid(op, w.name, "LSN %d has not been assigned; the next one is %d", lsn, next)
 	case w.err != nil:
 		w.mu.Unlock()
 		return w.lost(op, lsn)
 	}
 	w.mu.Unlock()
 
-	if w.client.transport.ReceiveUntil(func() bool { return w.Committed() >= lsn }) {
+	if w.client.Transport.ReceiveUntil(func() bool { return w.Committed() >= lsn }) {
 		return nil
 	}
-	defer w.client.transport.EndWait()
+	defer w.client.Transport.EndWait()
 	w.mu.Lock()
 	switch {
 	case w.Committed() >= lsn:
@@ -266,16 +259,17 @@ func (w *Writer) Sync(ctx context.Context, lsn LSN) error {
 }
 
 // syncTimeout returns the error for a Sync that timed out or was cancelled.
-func (w *Writer) syncTimeout(op string, ctx context.Context, lsn LSN) error {
+func (w *Writer) syncTimeout(op string, ctx context.Context, lsn protocol.LSN) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	e := waitError(op, w.name, ctx, "waiting for %d of the log's nodes to have LSN %d on disk", w.result.Config.Qw, lsn)
-	e.From, e.To, e.Unknown, e.Epoch = w.Committed()+1, lsn, true, Epoch(w.machine.Epoch())
+	e := failure.Waited(op, w.name, ctx, "waiting for %d of the log's nodes to have LSN %d on disk", w.result.Config.Qw,
+		lsn)
+	e.From, e.To, e.Unknown, e.Epoch = w.Committed()+1, lsn, true, w.machine.Epoch()
 	return w.addNodeStatus(e)
 }
 
 // addNodeStatus adds the silent nodes and the other nodes' refusals to e. Callers hold mu.
-func (w *Writer) addNodeStatus(e *Error) *Error {
+func (w *Writer) addNodeStatus(e *failure.Error) *failure.Error {
 	byStatus := map[protocol.Status][]string{}
 	for i, p := range w.peers {
 		switch status := w.statuses[i]; {
@@ -291,11 +285,11 @@ func (w *Writer) addNodeStatus(e *Error) *Error {
 	if w.paused() {
 		e.RetryAfter, e.Err = w.pause(), fmt.Errorf("%w; %w", e.Err, errPaused)
 	}
-	return w.client.explainMissing(e)
+	return w.client.ExplainMissing(e)
 }
 
 // lost returns the error for a Sync whose writer has ended.
-func (w *Writer) lost(op string, lsn LSN) error {
+func (w *Writer) lost(op string, lsn protocol.LSN) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := *w.err
@@ -306,20 +300,20 @@ func (w *Writer) lost(op string, lsn LSN) error {
 // waitAndAppend queues for window space and then appends. A waiter that wakes up and still finds
 // too little space keeps its place at the front of the queue.
 func (w *Writer) waitAndAppend(
-	ctx context.Context, op string, pos *Position, rec []byte, recs [][]byte,
+	ctx context.Context, op string, pos *protocol.Position, rec []byte, recs [][]byte,
 ) (first, last protocol.LSN, err error) {
-	w.client.transport.BeginWait()
-	defer w.client.transport.EndWait()
+	w.client.Transport.BeginWait()
+	defer w.client.Transport.EndWait()
 	wt := w.startWait(ctx, 0)
 	defer w.waiters.put(wt)
-	began := max(w.client.now(), 1)
+	began := max(w.client.Now(), 1)
 	for since := protocol.Time(0); ; since = began {
 		w.mu.Lock()
 		var out transport.Outbox
 		if first, last, err = w.appendLocked(&out, pos, rec, recs, since); err != errNoSpace {
 			w.wakeNext(wt)
 			w.mu.Unlock()
-			w.client.transport.Send(&out)
+			w.client.Transport.Send(&out)
 			return first, last, err
 		}
 		// Join the queue before unlocking. Otherwise the waiter could miss a commit.
@@ -344,7 +338,7 @@ func (w *Writer) waitAndAppend(
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return 0, 0, w.addNodeStatus(waitError(op, w.name, ctx, "waiting for space in the append window"))
+		return 0, 0, w.addNodeStatus(failure.Waited(op, w.name, ctx, "waiting for space in the append window"))
 	}
 }
 

@@ -1,0 +1,102 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/btrlog/btrlog/internal/client/failure"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/placement"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Candidates describes the registered nodes for package placement.
+func (c *Conn) Candidates(ctx context.Context) ([]placement.Node, error) {
+	records, err := c.nodeRecords(ctx)
+	nodes := make([]placement.Node, len(records))
+	for i := range records {
+		nodes[i] = records[i].Placement()
+		nodes[i].Near = c.Config.Zone != "" && c.Config.Zone == nodes[i].Zone
+	}
+	return nodes, err
+}
+
+// CheckPossible returns ErrUnavailable if the registered nodes cannot meet the goal.
+func (c *Conn) CheckPossible(ctx context.Context, g placement.Goal) error {
+	nodes, err := c.Candidates(ctx)
+	if err != nil {
+		return err
+	}
+	if err := placement.Possible(g, nodes); err != nil {
+		return &failure.Error{Kind: failure.ErrUnavailable, Retryable: true, Err: err}
+	}
+	return nil
+}
+
+// EnsembleOf returns an ensemble of the current incarnations of the named nodes.
+func (c *Conn) EnsembleOf(ctx context.Context, names []string) (protocol.Ensemble, error) {
+	out := make(protocol.Ensemble, 0, len(names))
+	for _, name := range names {
+		rec, err := c.Catalog.LoadNode(ctx, protocol.NodeID(name))
+		if errors.Is(err, meta.ErrNotFound) {
+			err = c.unregistered(ctx, name)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if rec.Record.State == meta.Retired {
+			return nil, failure.Invalid("", "", "node %q is retired", name)
+		}
+		out = append(out,
+			protocol.Member{Node: rec.Record.ID, Incarnation: rec.Record.Incarnation, Zone: rec.Record.Zone})
+	}
+	return Sorted(out)
+}
+
+// unregistered returns the error for an unknown node name. The message lists the registered nodes.
+func (c *Conn) unregistered(ctx context.Context, name string) error {
+	nodes, err := c.nodeRecords(ctx)
+	if err != nil {
+		return err
+	}
+	known := make([]string, len(nodes))
+	for i, n := range nodes {
+		known[i] = string(n.ID)
+	}
+	if len(known) == 1 {
+		return failure.Invalid("", "", "node %q is not registered; %s is", name, known[0])
+	}
+	return failure.Invalid("", "", "node %q is not registered; %s are", name, strings.Join(known, " "))
+}
+
+// Sorted returns the ensemble in the canonical order used for storage and comparison.
+func Sorted(e protocol.Ensemble) (protocol.Ensemble, error) {
+	_, out, err := meta.EnsembleID(e)
+	if err != nil {
+		return nil, &failure.Error{Kind: failure.ErrInvalid, Err: err}
+	}
+	return out, nil
+}
+
+// ForwardingZone returns the zone that the state machines use to choose forwarders. It is empty if
+// all messages must go directly.
+func (c *Conn) ForwardingZone() string {
+	if c.Config.NoForwarding || !c.Transport.ZonesKnown() {
+		return ""
+	}
+	return c.Config.Zone
+}
+
+// FirstLayout returns the nodes for a log that has none yet. All clients arrive at the same ones.
+func (c *Conn) FirstLayout(ctx context.Context, rec *meta.LogRecord) (placement.Layout, error) {
+	nodes, err := c.Candidates(ctx)
+	if err != nil {
+		return placement.Layout{}, err
+	}
+	l, err := placement.ChooseFirst(rec.ID, rec.Goal(), nodes)
+	if err != nil {
+		return l, &failure.Error{Kind: failure.ErrUnavailable, Log: rec.Name, Retryable: true, Err: err}
+	}
+	return l, nil
+}

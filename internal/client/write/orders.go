@@ -1,0 +1,76 @@
+package write
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Claim implements conn.Mover.
+func (w *Writer) Claim(o wire.Order, slots chan struct{}) bool {
+	if w.maintenance || w.isPast(o.Epoch) {
+		return false
+	}
+	if !w.obeying.CompareAndSwap(false, true) {
+		return true
+	}
+	w.client.Transport.Go(func() {
+		defer w.obeying.Store(false)
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+		case <-w.ctx.Done():
+			return
+		}
+		if err := w.obey(o); err != nil && w.ctx.Err() == nil {
+			w.client.Log.Repeat(slog.LevelWarn, w.name, "btrlog: the writer cannot move its log as the healer asks",
+				"log", w.name, "nodes", o.Nodes, "error", err)
+		}
+	})
+	return true
+}
+
+// isPast reports whether the writer has a higher epoch. Nodes replay recent orders to a client that
+// is new to them. A void order must not occupy the writer, or the next order would be claimed and
+// dropped, and the healer would wait for that move until its deadline.
+func (w *Writer) isPast(epoch protocol.Epoch) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.machine.Epoch() > epoch
+}
+
+func (w *Writer) obey(o wire.Order) error {
+	ctx, cancel := context.WithTimeout(w.ctx, w.client.Config.Timeout)
+	defer cancel()
+	rec, err := w.readRecord(ctx)
+	if err != nil {
+		return err
+	}
+	w.mu.Lock()
+	w.recordSeen(rec, false)
+	epoch, current := w.machine.Epoch(), rec.Owner() == w.owner && rec.Epoch == o.Epoch && !w.closing
+	w.advanceAndUnlock()
+	if !current {
+		return nil
+	}
+	if err := checkOrder(rec, o); err != nil {
+		return err
+	}
+	return w.moveByItself(epoch, &open.Options{Nodes: o.Nodes, WriteQuorum: o.Qw, Automatic: true})
+}
+
+// checkOrder refuses an order that would change the log's size or quorum in a way that its metadata
+// does not ask for. One faulty node could otherwise take a log for itself alone.
+func checkOrder(rec *meta.LogRecord, o wire.Order) error {
+	n, goal := len(o.Nodes), rec.Goal()
+	if n == goal.N && o.Qw == goal.Qw || n == rec.Options.N && o.Qw == rec.Options.Qw ||
+		goal.Survive == protocol.SurviveZoneAndNodeCheap && n == o.Qw && n >= 2 && n <= goal.N {
+		return nil
+	}
+	return fmt.Errorf("the order is for %d nodes and a write quorum of %d, but the log should have %s", n, o.Qw, goal)
+}

@@ -1,0 +1,228 @@
+package btrlog
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/client"
+	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/client/read"
+	"github.com/btrlog/btrlog/internal/client/write"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/placement"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// LSN is a log sequence number. The records of a log are numbered consecutively from 1. Zero is the
+// place before the first record.
+type LSN uint64
+
+// Epoch is a number that orders the successive writers of a log. Each OpenWriter or Reopen acquires
+// a higher epoch.
+type Epoch uint64
+
+// LogID identifies a log permanently. A log that is deleted and created again gets a new ID.
+type LogID uint64
+
+// String returns the ID as 16 hexadecimal digits.
+func (id LogID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
+
+// Position is a number that the application attaches to a record, such as a timestamp or an offset
+// in another stream. Positions never decrease within a log. See [LogOptions.Positions].
+type Position uint64
+
+// Size limits.
+const (
+	// MaxRecordBytes (8 MiB) limits the size of a record, and the total size of a batch.
+	// Positions and EncryptionOverhead count towards it.
+	MaxRecordBytes = protocol.MaxRecordBytes
+	// MaxBatchRecords (4096) limits the number of records in a batch. A batch must also fit in
+	// LogOptions.Window, which defaults to 1024.
+	MaxBatchRecords = protocol.MaxBatchRecords
+	// MaxNameBytes limits the length of a log's name.
+	MaxNameBytes = protocol.MaxNameBytes
+)
+
+// EpochStart is one entry in a log's history. It records an epoch and the LSN at which that epoch
+// began.
+type EpochStart struct {
+	Epoch Epoch
+	Start LSN
+}
+
+// LogInfo is a log's metadata. To find the end of the log, use [Reader.Tail].
+type LogInfo struct {
+	Name  string
+	ID    LogID
+	Epoch Epoch // the highest epoch acquired; zero before the first open
+	// UserEpoch is like Epoch, but leaves out the opens of MoveLog.
+	UserEpoch Epoch
+	Opener    string // Config.Opener of the client that has UserEpoch
+	Nodes     []NodeInfo
+	// History lists the epochs in which the log was written. When the list grows long, fully
+	// archived epochs are dropped.
+	History []EpochStart
+	Options LogOptions
+	// Resizing, if not nil, is the change that UpdateLog has asked for and that is still pending.
+	Resizing   *Resize
+	KeyRing    string // the ID of the KeyRing that encrypts the log; empty if it is not encrypted
+	TrimBefore LSN    // LSNs below it are trimmed; at least 1
+	// Lost lists the untrimmed ranges that were declared lost with AcceptLoss, in ascending order.
+	Lost    []LostRange
+	Created time.Time
+	Updated time.Time
+}
+
+// LostRange is an inclusive range of LSNs that was declared lost with [AcceptLoss].
+type LostRange struct {
+	From, To LSN
+	// Epoch and At are the epoch and time of the open that declared the loss.
+	Epoch Epoch
+	At    time.Time
+	// Skipped is true if the range was skipped because the end of the log was unknown. The range
+	// may or may not have contained acknowledged records.
+	Skipped bool
+}
+
+func lostRanges(lost []meta.LostRange) []LostRange {
+	var out []LostRange
+	for _, l := range lost {
+		out = append(out,
+			LostRange{From: LSN(l.From), To: LSN(l.To), Epoch: Epoch(l.Epoch), At: l.At, Skipped: l.Skipped})
+	}
+	return out
+}
+
+// logInfo converts the results of a call that returns a log's metadata.
+func logInfo(l client.Log, err error) (LogInfo, error) {
+	r := l.Record
+	if r == nil {
+		return LogInfo{Name: l.Name}, public(err)
+	}
+	out := LogInfo{
+		Name:       r.Name,
+		ID:         LogID(r.ID),
+		Epoch:      Epoch(r.Epoch),
+		UserEpoch:  Epoch(r.UserEpoch()),
+		Opener:     r.LastUser().Opener,
+		Options:    logOptions(r.Options),
+		TrimBefore: LSN(r.TrimBefore),
+		Lost:       lostRanges(r.Lost),
+		Created:    r.Created,
+		Updated:    r.Updated,
+	}
+	if g := r.Wanted; g != (placement.Goal{}) {
+		out.Resizing = &Resize{Profile(g.Survive.String()), g.N, g.Qw, g.Zones}
+	}
+	if r.Options.KeyRing != 0 {
+		out.KeyRing = r.Options.KeyRing.String()
+	}
+	for _, h := range r.History {
+		out.History = append(out.History, EpochStart{Epoch(h.Epoch), LSN(h.Start)})
+	}
+	if len(l.Nodes) > 0 {
+		out.Nodes = memberInfo(l.Nodes)
+	}
+	for i := range l.Replaced.All() {
+		out.Nodes[i].Replaced = true
+	}
+	return out, public(err)
+}
+
+// Create creates an empty log. The name may contain letters, digits, '.', '_' and '-'. Its length
+// is limited to [MaxNameBytes]. Unless o.Nodes is set, Create assigns no nodes and only checks that
+// enough are registered. The first [Client.OpenWriter] then chooses the nodes and spreads them
+// across zones. If [Config.Keys] is set, the log is encrypted.
+//
+// Create can fail with [ErrExists], [ErrInvalid], [ErrUnavailable] or [ErrClosed]. One cause of
+// ErrUnavailable is that too few nodes are registered. A failed call may still have created the log
+// if its error has Error.Unknown set, or if you set o.Nodes. Use [Client.Info] to find out.
+func (c *Client) Create(ctx context.Context, name string, o LogOptions) (LogInfo, error) {
+	o.takeDeprecated()
+	shape := Resize{o.Survive, o.Replicas, o.WriteQuorum, o.Zones}
+	return logInfo(c.inner.Create(ctx, name, o.options(), *shape.inner(), o.Nodes))
+}
+
+// Info returns a log's metadata. It also reads the metadata of the log's nodes to set
+// [NodeInfo.Replaced]. It can fail with [ErrNotFound], [ErrUnavailable] or [ErrClosed].
+func (c *Client) Info(ctx context.Context, name string) (LogInfo, error) {
+	return logInfo(c.inner.Info(ctx, name))
+}
+
+// Logs iterates over the logs whose names start with prefix, sorted by name. If a log's metadata is
+// unusable, Logs yields the log's name with an error and continues. If the object store is
+// unavailable, the iteration ends with [ErrUnavailable].
+//
+// [Config.Timeout] limits the wait for each log. Time spent in the caller's loop body does not
+// count.
+func (c *Client) Logs(ctx context.Context, prefix string) iter.Seq2[LogInfo, error] {
+	return func(yield func(LogInfo, error) bool) {
+		for l, err := range c.inner.Logs(ctx, prefix) {
+			if !yield(logInfo(l, err)) {
+				return
+			}
+		}
+	}
+}
+
+// UpdateLog changes a log's options and returns the updated metadata. It does not interrupt the
+// writer.
+//
+// The change takes effect gradually, without a restart. The log's nodes take turns rereading the
+// options, one node every ten minutes. With three replicas, all nodes therefore have the new
+// options within half an hour. The writer rereads FlushAge whenever it closes a segment that has
+// reached that age, but at most once every ten minutes.
+//
+// A resize also happens in the background, usually within a second. [LogInfo.Resizing] is nil once
+// it is complete. If the cluster lacks the nodes for it, UpdateLog changes nothing and says what is
+// missing. To choose the nodes yourself, use [WriterOptions.Nodes] or [Writer.Reopen]. No other
+// option can change after the log is created.
+//
+// UpdateLog can fail with [ErrNotFound], [ErrInvalid], [ErrUnavailable] or [ErrClosed].
+func (c *Client) UpdateLog(ctx context.Context, name string, u LogUpdate) (LogInfo, error) {
+	return logInfo(c.inner.UpdateLog(ctx, name, u.Resize.inner(), func(r *meta.Options) {
+		o, added := logOptions(*r), r.AddedOptions
+		u.apply(&o)
+		*r = o.options()
+		r.AddedOptions = added // options does not convert all of them
+	}))
+}
+
+// MoveLog moves a log whose writer is silent to other nodes, without taking the log from that
+// writer (P16). If the writer turns out to be alive, it reopens the log by itself and continues
+// with the same LSNs. Its caller sees no error.
+//
+// The nodes call MoveLog to replace a failed or draining node, so programs rarely need it. It needs
+// a cluster at format level 2, but not the keys of an encrypted log. The errors are those of
+// [Client.OpenWriter]. After [ErrWriterActive], the writer has the log: it was not silent, or it
+// took the log back during the move. It is safe to repeat the call.
+func (c *Client) MoveLog(ctx context.Context, name string, to MoveOptions) error {
+	o := open.Options{Nodes: to.Nodes, WriteQuorum: to.WriteQuorum, IfSilentFor: to.IfSilentFor}
+	return public(write.MoveLog(ctx, c.inner.Client, name, o))
+}
+
+// Trim is like [Writer.Trim], but does not need a writer and does not fence the current one. It
+// first finds the end of the log, so it can also fail like [Reader.Tail].
+func (c *Client) Trim(ctx context.Context, name string, before LSN) error {
+	return public(read.Trim(ctx, c.inner.Conn, name, protocol.LSN(before)))
+}
+
+// TrimPosition is like [Writer.TrimPosition], but does not need a writer and does not fence the
+// log's current writer.
+func (c *Client) TrimPosition(ctx context.Context, name string, before Position) error {
+	return public(c.inner.TrimPosition(ctx, name, protocol.Position(before)))
+}
+
+// Delete permanently removes a log. It fences the writer, records the deletion in the metadata, and
+// asks the nodes to drop their copies. An unreachable node keeps its copy, but the writer can no
+// longer commit. The nodes delete the archived objects in the background. The name can be reused
+// for a new, unrelated log.
+//
+// Delete returns [ErrNotFound] if the log does not exist. If Delete returns [ErrUnavailable], the
+// writer may already be fenced, but the log still exists. If Error.Unknown is also set, the log may
+// or may not exist. It is safe to repeat the call.
+func (c *Client) Delete(ctx context.Context, name string) error {
+	return public(c.inner.Delete(ctx, name))
+}

@@ -1,0 +1,175 @@
+package btrlog
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/client/read"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Reader reads the committed records of a log, from the nodes or from the archive. It never fences
+// a writer. An idle Reader does no background work and does not need to be closed. It is safe for
+// concurrent use.
+type Reader struct{ inner *read.Reader }
+
+// Record is one record of a log.
+type Record struct {
+	LSN LSN
+	// Epoch is the epoch to which the LSN belongs (see LogInfo.History), or zero if unknown. The
+	// epoch may be unknown just after a takeover. It also becomes unknown after hundreds of further
+	// takeovers, when it is dropped from the history.
+	//
+	// A takeover rewrites every record that is not known to be committed. Such a record keeps its
+	// bytes, but may then report a higher Epoch.
+	Epoch Epoch
+	// Position is the record's position, or zero if the log has no positions.
+	Position Position
+	// Data is the record's payload. It is valid only until the next iteration. Copy it to keep it.
+	Data []byte
+}
+
+// OpenReader opens a log for reading. It can fail with [ErrNotFound], [ErrUnavailable] or
+// [ErrClosed]. Opening needs no encryption keys, but Read, Scan and Follow check [Config.Keys].
+func (c *Client) OpenReader(ctx context.Context, name string) (*Reader, error) {
+	return newReader(read.Open(ctx, c.inner.Conn, name))
+}
+
+// OpenArchiveReader opens a reader that uses only the object store. It is meant for use when all
+// nodes of a log are gone. The Client should therefore access the object store directly, not
+// through [Config.Nodes]. OpenArchiveReader can fail like [Client.OpenReader].
+//
+// The reader's [Reader.Tail] is the last committed record that the archive lists. Later records may
+// have been acknowledged, but the reader reports them as [ErrNotFound]. The reader reports a gap in
+// the archive as [ErrDataLoss] at once, even if a node could still fill the gap or the store's
+// listing is merely lagging. [Reader.Follow] checks for new objects every two seconds.
+func (c *Client) OpenArchiveReader(ctx context.Context, name string) (*Reader, error) {
+	return newReader(read.OpenArchive(ctx, c.inner.Conn, name))
+}
+
+func newReader(r *read.Reader, err error) (*Reader, error) {
+	if err != nil {
+		return nil, public(err)
+	}
+	return &Reader{r}, nil
+}
+
+// Name returns the log's name.
+func (r *Reader) Name() string { return r.inner.Name() }
+
+// ID returns the log's ID.
+func (r *Reader) ID() LogID { return LogID(r.inner.ID()) }
+
+// Committed returns the highest LSN that this reader knows to be committed. The value never
+// decreases. Committed sends no request, so the value may be stale. Use [Reader.Tail] for the
+// current end of the log.
+func (r *Reader) Committed() LSN { return LSN(r.inner.Committed()) }
+
+// Tail returns the highest committed LSN, or 0 if the log is empty. It reads the log's metadata and
+// queries the nodes. The result is linearizable: it covers every record whose Sync returned before
+// the call, and no later Tail or Read contradicts it.
+//
+// If a writer failed during an append, it may be undecided whether the last LSNs are in the log.
+// Tail then waits for the nodes that have not replied, or for the next open of the log. If the wait
+// times out, Tail returns [ErrUnavailable] with the undecided range. It can also fail with
+// [ErrNotFound], [ErrOverloaded] or [ErrClosed].
+func (r *Reader) Tail(ctx context.Context) (LSN, error) { return lsnOf(r.inner.Tail(ctx)) }
+
+// Read appends the committed record at lsn to dst and returns the extended slice, which the caller
+// owns. If a Writer of the same Client still caches the record, Read sends no request. If ctx has
+// no deadline, Read waits at most [Config.Timeout].
+//
+// Read returns [ErrNotFound] if the record is not committed yet or the log was deleted. It returns
+// [ErrInvalid] for LSN 0. It can also fail with [ErrTrimmed], [ErrDataLoss], [ErrUnavailable],
+// [ErrOverloaded], [ErrKey], [ErrTampered] or [ErrClosed].
+func (r *Reader) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) {
+	out, err := r.inner.Read(ctx, protocol.LSN(lsn), dst)
+	return out, public(err)
+}
+
+// Scan yields the committed records in the inclusive range [from, to], in order and exactly once.
+// With from == 0, the scan starts at the oldest untrimmed record. With to == 0, it ends at the LSN
+// that [Reader.Tail] returns when the scan starts. [Record.Data] is valid only until the next
+// iteration.
+//
+// Scan switches between the archive and the nodes automatically. It reads ahead by up to 64 MiB
+// from the archive, and by a few MiB from the nodes. If ctx has no deadline, [Config.Timeout]
+// applies to each read, not to the whole scan.
+//
+// An error ends the scan after all preceding records have been yielded:
+//
+//   - [ErrNotFound]: the next LSN is not committed, or the log was deleted.
+//   - [ErrTrimmed] or [ErrDataLoss]: records are missing. A new scan can start after Error.To.
+//   - [ErrKey] or [ErrTampered]: the next record cannot be decrypted.
+//   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
+func (r *Reader) Scan(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
+	return records(r.inner.Scan(ctx, protocol.LSN(from), protocol.LSN(to)))
+}
+
+// ScanStored is like [Reader.Scan], but yields the records of an encrypted log without decrypting
+// or authenticating them. It needs no keys, so a backup job can use it.
+func (r *Reader) ScanStored(ctx context.Context, from, to LSN) iter.Seq2[Record, error] {
+	return records(r.inner.ScanStored(ctx, protocol.LSN(from), protocol.LSN(to)))
+}
+
+// Follow yields committed records, starting at the given LSN. At the end of the log, it waits for
+// new records. With from == 0, it starts at the oldest untrimmed record. [Record.Data] is valid
+// only until the next iteration.
+//
+// Follow continues across takeovers, node changes, outages and overload. It waits for one node to
+// report the next commit, and checks the other nodes if nothing arrives. The iteration ends when
+// the caller leaves the loop, or with an error:
+//
+//   - [ErrTrimmed] or [ErrDataLoss]: records are missing. A new Follow can start after Error.To.
+//   - [ErrNotFound]: the log was deleted.
+//   - [ErrUnavailable]: ctx has ended, and the error wraps the context's error. If from is 0,
+//     Follow also fails this way when it cannot read the log's metadata at the start.
+//   - [ErrKey] or [ErrTampered]: the next record cannot be decrypted.
+//   - [ErrClosed].
+func (r *Reader) Follow(ctx context.Context, from LSN) iter.Seq2[Record, error] {
+	return records(r.inner.Follow(ctx, protocol.LSN(from)))
+}
+
+func records(inner iter.Seq2[read.Record, error]) iter.Seq2[Record, error] {
+	return func(yield func(Record, error) bool) {
+		inner(func(r read.Record, err error) bool {
+			return yield(Record{LSN(r.LSN), Epoch(r.Epoch), Position(r.Position), r.Data}, public(err))
+		})
+	}
+}
+
+// Seek returns the LSN of the first committed record whose position is at least pos. The search
+// covers every record whose Sync returned before the call, and ignores the ranges in
+// [LogInfo.Lost]. Seek does not change the reader: pass the result to [Reader.Scan] or
+// [Reader.Follow]. If ctx has no deadline, Seek waits at most [Config.Timeout]. The errors are:
+//
+//   - [ErrNotFound]: no such record is committed yet, or the log was deleted. Error.Retryable is
+//     set only in the first case.
+//   - [ErrTrimmed]: the requested record is trimmed. However, if the last trimmed record was
+//     unreadable at the time of the trim, the error means only that the requested record may have
+//     been trimmed.
+//   - [ErrDataLoss]: the record may be in a range that is missing but was not declared lost.
+//   - [ErrInvalid]: the log was created without positions.
+//   - [ErrUnavailable], [ErrOverloaded] or [ErrClosed].
+func (r *Reader) Seek(ctx context.Context, pos Position) (LSN, error) {
+	return lsnOf(r.inner.Seek(ctx, protocol.Position(pos)))
+}
+
+// WriterSilence returns how long the log's writer has gone without reaching enough nodes to commit
+// a record. Appends, [Writer.Heartbeat] and the steps of an open all count as activity. Each node
+// measures the silence on its own monotonic clock. Time before the node started, and time during
+// which the node was stalled, do not count as silence. For a log that was never opened, the result
+// is more than a century.
+//
+// A call sends one small request to each node, and returns as soon as a quorum agrees. It reads the
+// log's metadata only if the log may have been opened, moved or deleted since the metadata was last
+// read. Calls are therefore cheap enough for a standby to poll WriterSilence, and then open the log
+// with [WriterOptions.IfSilentFor].
+//
+// WriterSilence does not retry. It returns [ErrUnavailable] if fewer nodes reply than a takeover
+// would need. It can also fail with [ErrNotFound] or [ErrClosed].
+func (r *Reader) WriterSilence(ctx context.Context) (time.Duration, error) {
+	silence, err := r.inner.WriterSilence(ctx)
+	return silence, public(err)
+}
