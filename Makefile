@@ -127,7 +127,7 @@ check-fmt:
 check-vet:
 	@go vet ./...
 	@for system in darwin/arm64 darwin/amd64 windows/amd64; do \
-		GOOS=$${system%/*} GOARCH=$${system#*/} go vet . ./internal/network/ring ./lst ./lst/vfs; \
+		GOOS=$${system%/*} GOARCH=$${system#*/} go vet . ./internal/client/... ./test/client ./internal/network/ring ./lst ./lst/vfs; \
 	done
 	@cd cmd/btrlog && go vet $(LEAN) ./...
 	@cd compress/zstd && go vet ./...
@@ -177,17 +177,18 @@ check-sequential:
 	@go test -vet=off -p 2 -timeout 1800s ./lst $(addprefix ./,$(SEQUENTIAL))
 
 # Outside Linux the client uses a portable socket (internal/network/ring). The build tag selects it on Linux too. This target
-# runs some of the client's tests; "go test -tags btrlog_portable ." runs them all.
+# runs some of the client's tests; "go test -tags btrlog_portable ./test/..." runs them all.
 PORTABLE := AppendSyncRead|TakeoverFences|SyncReceives|LargeRecords|PathThat|LogsShare|CloseEnds|ClientCloseWakes
 .PHONY: check-portable
 check-portable:
 	@CGO_ENABLED=1 go test -race -vet=off -tags btrlog_portable -timeout 240s ./internal/network/ring
-	@go test -vet=off -tags btrlog_portable -timeout 240s -run '^Test($(PORTABLE))' .
+	@go test -vet=off -tags btrlog_portable -timeout 240s -run '^Test($(PORTABLE))' ./test/client ./test/faults
 
-# This target repeats some of the client's tests with authentication; "go test . -secure" repeats them all.
+# This target repeats some of the client's tests with authentication; "go test ./test/client -secure" repeats a package.
 .PHONY: check-secure
 check-secure:
-	@go test -vet=off -parallel 4 -timeout 600s -run '^Test($(PORTABLE)|SteadyStateAllocates|Replace|CloseLeaves)' . -secure
+	@go test -vet=off -parallel 4 -timeout 600s -run '^Test($(PORTABLE)|SteadyStateAllocates|Replace|CloseLeaves)' \
+		./test/client ./test/faults -secure
 
 # Code that breaks a rule on purpose exists only under the build tag btrlog_mutants. Never deploy this program.
 .PHONY: build-mutants

@@ -24,8 +24,8 @@ var notTags = []string{"P50", "P90", "P95", "P99", "MD5", "EC2"}
 // is defined.
 //
 // A tag is defined where it appears at the start of bold text, or in the first cell of a row in
-// docs/INVARIANTS.md. A word that looks like a tag counts as a citation in two cases: it has the same
-// letter prefix as a defined tag, or it stands alone in parentheses.
+// docs/INVARIANTS.md. A word that looks like a tag counts as a citation in two cases: it has the
+// same letter prefix as a defined tag, or it stands alone in parentheses.
 func Tags(t *Tree) []string {
 	defined, problems := tagDefinitions(t)
 	letters := func(tag string) string { return strings.TrimRight(tag, "0123456789") }
@@ -57,7 +57,7 @@ func tagDefinitions(t *Tree) (defined map[string]string, problems []string) {
 		}
 		for number, line := range t.prose(f) {
 			matches := pattern.FindAllStringSubmatch(line, -1)
-			if f.Path == "docs/CASES.md" || f.Path == "docs/INVARIANTS.md" {
+			if f.Path == "docs/INVARIANTS.md" {
 				matches = append(matches, caseTag.FindAllStringSubmatch(line, -1)...)
 			}
 			for _, m := range matches {

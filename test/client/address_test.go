@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -8,15 +8,17 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // trade restarts two nodes with their addresses swapped, as can happen in a rolling restart.
-func (c *cluster) trade(a, b string) {
-	c.stop(a)
-	c.stop(b)
-	c.ports[a], c.ports[b] = c.ports[b], c.ports[a]
-	c.start(a)
-	c.start(b)
+func trade(c *cluster.Cluster, a, b string) {
+	c.Stop(a)
+	c.Stop(b)
+	c.Ports[a], c.Ports[b] = c.Ports[b], c.Ports[a]
+	c.Start(a)
+	c.Start(b)
 }
 
 // Two of three nodes swap addresses twice. An open writer and a reader find them again, and the
@@ -24,20 +26,20 @@ func (c *cluster) trade(a, b string) {
 // log.
 func TestNodesTradeAddresses(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	writing, reading := c.client(), c.client()
-	c.create(writing, "orders", btrlog.LogOptions{})
-	w := c.writer(writing, "orders")
-	r := c.reader(reading, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	writing, reading := c.Client(), c.Client()
+	c.Create(writing, "orders", btrlog.LogOptions{})
+	w := c.Writer(writing, "orders")
+	r := c.Reader(reading, "orders")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	for range 2 {
-		last := fill(t, w, 5)
+		last := cluster.Fill(t, w, 5)
 		if tail, err := r.Tail(ctx); err != nil || tail != last { // it knows all three addresses now
 			t.Fatalf("tail %d, %v; want %d", tail, err, last)
 		}
-		c.trade("n1", "n2")
-		last = fill(t, w, 5)
+		trade(c, "n1", "n2")
+		last = cluster.Fill(t, w, 5)
 		if tail, err := r.Tail(ctx); err != nil || tail != last {
 			t.Fatalf("after the trade: tail %d, %v; want %d", tail, err, last)
 		}
@@ -46,51 +48,51 @@ func TestNodesTradeAddresses(t *testing.T) {
 		t.Errorf("the writer has ended: %v", err)
 	}
 	// Clients that knew the old addresses, and an open that reaches the nodes by them first.
-	c.trade("n2", "n3")
+	trade(c, "n2", "n3")
 	next, err := reading.OpenWriter(ctx, "orders", btrlog.WriterOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	fill(t, next, 1)
-	check(t, r, 1, 21)
+	cluster.Fill(t, next, 1)
+	cluster.Check(t, r, 1, 21)
 }
 
 // A writer considers a node lost only when the node returns with an empty disk. Two such nodes end
 // the writer.
 func TestReplacedNodesEndAWriter(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	fill(t, w, 1)
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	cluster.Fill(t, w, 1)
 	for _, n := range []string{"n1", "n2"} {
-		c.stop(n)
-		c.wipe(n)
-		c.start(n)
+		c.Stop(n)
+		c.Wipe(n)
+		c.Start(n)
 	}
-	if _, err := w.Append(t.Context(), payload(2)); err != nil {
+	if _, err := w.Append(t.Context(), cluster.Payload(2)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the writer learns that two of its nodes are gone", func() bool { return w.Err() != nil })
+	wait.For(t, "the writer learns that two of its nodes are gone", func() bool { return w.Err() != nil })
 }
 
 // The nodes' host name has two addresses, and nothing listens at the first. Writers and readers
 // move on to the second.
 func TestFirstAddressOfANameIsDead(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	c.config = func(cfg *node.Config) { cfg.Advertise = "localhost" }
+	c := cluster.New(t)
+	c.Configure = func(cfg *node.Config) { cfg.Advertise = "localhost" }
 	for _, name := range []string{"n1", "n2", "n3"} {
-		c.start(name)
+		c.Start(name)
 	}
-	c.create(c.client(), "orders", btrlog.LogOptions{})
+	c.Create(c.Client(), "orders", btrlog.LogOptions{})
 	deadFirst := func(cfg *btrlog.Config) {
 		type lookup = func(context.Context, string, string) ([]netip.Addr, error)
-		*private[lookup](cfg, "lookupIP") = func(context.Context, string, string) ([]netip.Addr, error) {
+		*cluster.Private[lookup](cfg, "lookupIP") = func(context.Context, string, string) ([]netip.Addr, error) {
 			return []netip.Addr{netip.MustParseAddr("127.0.0.99"), netip.MustParseAddr("127.0.0.1")}, nil
 		}
 	}
-	last := fill(t, c.writer(c.client(deadFirst), "orders"), 5)
-	check(t, c.reader(c.client(deadFirst), "orders"), 1, last)
+	last := cluster.Fill(t, c.Writer(c.Client(deadFirst), "orders"), 5)
+	cluster.Check(t, c.Reader(c.Client(deadFirst), "orders"), 1, last)
 }

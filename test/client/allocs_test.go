@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"runtime"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // TestSteadyStateAllocates counts the allocations of Append and Sync in two ways. The first count
@@ -23,16 +24,16 @@ func TestSteadyStateAllocates(t *testing.T) {
 	keys := func(cfg *btrlog.Config) { // without a file, whose reloads allocate once a second
 		var err error
 		cfg.Keys, err = btrlog.ParseKeyRing(encrypt.NewKeys(time.Now()).Text())
-		must(t, err)
+		cluster.Must(t, err)
 	}
 	t.Run("encrypted", func(t *testing.T) { steadyStateAllocates(t, 128, keys) })
 }
 
 func steadyStateAllocates(t *testing.T, size int, options ...func(*btrlog.Config)) {
-	c := newClusterForLargeRecords(t) // each new file allocates, so small files would count as appends
-	client := c.client(options...)
-	c.create(client, "orders", btrlog.LogOptions{Window: 64, FlushAge: -1})
-	w := c.writer(client, "orders")
+	c := cluster.NewForLargeRecords(t) // each new file allocates, so small files would count as appends
+	client := c.Client(options...)
+	c.Create(client, "orders", btrlog.LogOptions{Window: 64, FlushAge: -1})
+	w := c.Writer(client, "orders")
 	rec := make([]byte, size)
 	one := func() {
 		lsn, err := w.Append(t.Context(), rec)

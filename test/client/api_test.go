@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -8,17 +8,18 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // After Client.Close, every call returns ErrClosed with the name of the operation.
 func TestEverythingIsClosedAfterClose(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 5)
-	r := c.reader(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 5)
+	r := c.Reader(client, "orders")
 	if err := client.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -68,13 +69,13 @@ func TestEverythingIsClosedAfterClose(t *testing.T) {
 	if err := w.Sync(ctx, last); err != nil { // which was answered before
 		t.Errorf("sync of what is committed: %v", err)
 	}
-	if info, err := c.client().Info(ctx, "orders"); err != nil || info.TrimBefore != 1 || info.Options.RetainAge != 0 {
+	if info, err := c.Client().Info(ctx, "orders"); err != nil || info.TrimBefore != 1 || info.Options.RetainAge != 0 {
 		t.Errorf("a closed client has changed the log: %+v, %v", info, err)
 	}
 }
 
 func TestTrimSaysTrim(t *testing.T) {
-	client := newCluster(t, "n1").client()
+	client := cluster.New(t, "n1").Client()
 	var e *btrlog.Error
 	if err := client.Trim(t.Context(), "nowhere", 2); !errors.As(err, &e) || e.Kind != btrlog.ErrNotFound ||
 		e.Op != "trim" || e.Log != "nowhere" {
@@ -85,8 +86,8 @@ func TestTrimSaysTrim(t *testing.T) {
 // An unknown node name is an invalid argument. The call creates nothing and fences no writer.
 func TestUnknownNodeNames(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
 	const want = `node "n9" is not registered; n1 n2 n3 are`
 	invalid := func(what, op string, err error) {
 		t.Helper()
@@ -101,8 +102,8 @@ func TestUnknownNodeNames(t *testing.T) {
 	if _, err := client.Info(t.Context(), "orders"); !errors.Is(err, btrlog.ErrNotFound) {
 		t.Errorf("info of a log that was not made: %v", err)
 	}
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	_, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n9"}})
 	invalid("open", "open writer", err)
 	invalid("reopen", "reopen", w.Reopen(t.Context(), btrlog.ReopenOptions{Nodes: []string{"n1", "n9"}}))
@@ -116,24 +117,24 @@ func TestUnknownNodeNames(t *testing.T) {
 			t.Errorf("replace of %v: %v, want %s", swap, err, want)
 		}
 	}
-	fill(t, w, 3)
+	cluster.Fill(t, w, 3)
 }
 
 func TestConnectChecksNodeAddresses(t *testing.T) {
-	c := newCluster(t, "n1")
+	c := cluster.New(t, "n1")
 	for _, bad := range []string{
 		"127.0.0.1", "localhost", ":4460", "10.0.0.1:", "10.0.0.1:70000", "10.0.0.1:0", "fd00::1",
 		"https://10.0.0.1:4460", "http://10.0.0.1", "",
 	} {
-		_, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: []string{bad}, Logger: testLog(t)})
+		_, err := btrlog.Connect(t.Context(), btrlog.Config{Nodes: []string{bad}, Logger: cluster.Logger(t)})
 		if !errors.Is(err, btrlog.ErrInvalid) || !strings.Contains(err.Error(), "the form is host:port") {
 			t.Errorf("Nodes %q: %v", bad, err)
 		}
 	}
-	address := c.address("n1")
+	address := c.Address("n1")
 	for _, good := range []string{address, "http://" + address, "http://" + address + "/"} {
 		client, err := btrlog.Connect(t.Context(),
-			btrlog.Config{Nodes: []string{good}, Logger: testLog(t), Credentials: c.admin()})
+			btrlog.Config{Nodes: []string{good}, Logger: cluster.Logger(t), Credentials: c.Admin()})
 		if err != nil {
 			t.Fatalf("Nodes %q: %v", good, err)
 		}
@@ -147,31 +148,31 @@ func TestConnectChecksNodeAddresses(t *testing.T) {
 // a commit that no node knows about yet.
 func TestTrimByANewClient(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	c.create(c.client(), "orders", btrlog.LogOptions{})
-	w := c.writer(c.client(), "orders")
-	last := fill(t, w, 20)
+	c := cluster.New(t, "n1", "n2", "n3")
+	c.Create(c.Client(), "orders", btrlog.LogOptions{})
+	w := c.Writer(c.Client(), "orders")
+	last := cluster.Fill(t, w, 20)
 	trimBefore := func() btrlog.LSN {
 		t.Helper()
-		info, err := c.client().Info(t.Context(), "orders")
+		info, err := c.Client().Info(t.Context(), "orders")
 		if err != nil {
 			t.Fatal(err)
 		}
 		return info.TrimBefore
 	}
-	if err := c.client().Trim(t.Context(), "orders", last+1); err != nil || trimBefore() != last+1 {
+	if err := c.Client().Trim(t.Context(), "orders", last+1); err != nil || trimBefore() != last+1 {
 		t.Fatalf("trim of all that is committed: %v, trimmed before %d", err, trimBefore())
 	}
-	if err := c.client().Trim(t.Context(), "orders", last+2); !errors.Is(err, btrlog.ErrInvalid) ||
+	if err := c.Client().Trim(t.Context(), "orders", last+2); !errors.Is(err, btrlog.ErrInvalid) ||
 		trimBefore() != last+1 {
 		t.Fatalf("trim of what is not: %v, trimmed before %d", err, trimBefore())
 	}
-	last = fill(t, w, 5)
-	c.stop("n2")
-	c.stop("n3") // nobody can say how far the log is committed
+	last = cluster.Fill(t, w, 5)
+	c.Stop("n2")
+	c.Stop("n3") // nobody can say how far the log is committed
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if err := c.client().Trim(ctx, "orders", last+1); !errors.Is(err, btrlog.ErrUnavailable) || trimBefore() != last-4 {
+	if err := c.Client().Trim(ctx, "orders", last+1); !errors.Is(err, btrlog.ErrUnavailable) || trimBefore() != last-4 {
 		t.Fatalf("trim without a quorum: %v, trimmed before %d", err, trimBefore())
 	}
 }

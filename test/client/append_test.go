@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -13,19 +13,21 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func TestWindow(t *testing.T) {
 	t.Parallel()
 	const window = 8
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "small", btrlog.LogOptions{Window: window})
-	w := c.writer(client, "small")
-	c.stop("n1")
-	c.stop("n2")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "small", btrlog.LogOptions{Window: window})
+	w := c.Writer(client, "small")
+	c.Stop("n1")
+	c.Stop("n2")
 	for i := range window {
-		if _, err := w.TryAppend(payload(btrlog.LSN(i + 1))); err != nil {
+		if _, err := w.TryAppend(cluster.Payload(btrlog.LSN(i + 1))); err != nil {
 			t.Fatalf("append %d of a window of %d: %v", i+1, window, err)
 		}
 	}
@@ -63,12 +65,12 @@ func TestWindow(t *testing.T) {
 			got[lsn] = rec
 		})
 	}
-	c.start("n1")
+	c.Start("n1")
 	wg.Wait()
 	if len(got) != waiting {
 		t.Fatalf("%d LSNs for %d records", len(got), waiting)
 	}
-	r := c.reader(c.client(), "small")
+	r := c.Reader(c.Client(), "small")
 	for lsn, rec := range got {
 		if data, err := r.Read(t.Context(), lsn, nil); err != nil || string(data) != rec {
 			t.Fatalf("LSN %d: %q, %v; want %q", lsn, data, err, rec)
@@ -81,17 +83,17 @@ func TestWindow(t *testing.T) {
 
 func TestSyncOfAnotherLSN(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	if err := w.Sync(t.Context(), 1); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Fatalf("sync of an LSN that has not been assigned: %v", err)
 	}
-	fill(t, w, 3)
-	c.stop("n1")
-	c.stop("n2")
-	lsn, err := w.Append(t.Context(), payload(4))
+	cluster.Fill(t, w, 3)
+	c.Stop("n1")
+	c.Stop("n2")
+	lsn, err := w.Append(t.Context(), cluster.Payload(4))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,21 +104,21 @@ func TestSyncOfAnotherLSN(t *testing.T) {
 		t.Fatalf("cancelled sync: %v", err)
 	}
 	// A cancelled wait is no cancelled append: the LSN is spent and commits.
-	c.start("n2")
+	c.Start("n2")
 	if err := w.Sync(t.Context(), lsn); err != nil {
 		t.Fatal(err)
 	}
-	if last := fill(t, w, 1); last != lsn+1 {
+	if last := cluster.Fill(t, w, 1); last != lsn+1 {
 		t.Fatalf("the next LSN was %d, want %d", last, lsn+1)
 	}
 }
 
 func TestOnCommit(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	const n = 500
 	var last, running atomic.Uint64
 	reached := make(chan struct{})
@@ -153,15 +155,15 @@ func TestOnCommit(t *testing.T) {
 
 func TestClientCloseWakesEverybody(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 5)
-	r := c.reader(client, "orders")
-	c.stop("n1")
-	c.stop("n2")
-	lsn, err := w.Append(t.Context(), payload(last+1))
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 5)
+	r := c.Reader(client, "orders")
+	c.Stop("n1")
+	c.Stop("n2")
+	lsn, err := w.Append(t.Context(), cluster.Payload(last+1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -205,22 +207,22 @@ func TestClientCloseWakesEverybody(t *testing.T) {
 }
 
 func TestCloseLeavesNothingBehind(t *testing.T) {
-	c := newCluster(t, "n1", "n2", "n3")
-	c.create(c.client(), "orders", btrlog.LogOptions{})
+	c := cluster.New(t, "n1", "n2", "n3")
+	c.Create(c.Client(), "orders", btrlog.LogOptions{})
 	use := func() {
 		client, err := btrlog.Connect(t.Context(),
-			btrlog.Config{Store: c.store, Logger: testLog(t), MaxDatagramBytes: 1400, Credentials: c.admin()})
+			btrlog.Config{Store: c.Store, Logger: cluster.Logger(t), MaxDatagramBytes: 1400, Credentials: c.Admin()})
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := c.writer(client, "orders")
+		w := c.Writer(client, "orders")
 		w.OnCommit(func(btrlog.LSN) {})
-		fill(t, w, 20)
-		lsn, err := w.Append(t.Context(), payload(w.Info().Next))
+		cluster.Fill(t, w, 20)
+		lsn, err := w.Append(t.Context(), cluster.Payload(w.Info().Next))
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := c.reader(client, "orders")
+		r := c.Reader(client, "orders")
 		for rec, err := range r.Follow(t.Context(), 0) {
 			if err != nil {
 				t.Fatal(err)
@@ -261,7 +263,7 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 		}
 		files = now
 	}
-	eventually(t, fmt.Sprintf("goroutines fall to %d", goroutines), func() bool { return mine() <= goroutines })
+	wait.For(t, fmt.Sprintf("goroutines fall to %d", goroutines), func() bool { return mine() <= goroutines })
 }
 
 // descriptors counts the open sockets, pipes and the like. It leaves out files: the nodes of this
@@ -282,8 +284,8 @@ func descriptors(t *testing.T) (n int) {
 // TestManyLogs has the one receiver serve many logs, and nodes of several shards.
 func TestManyLogs(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	client := c.client()
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	client := c.Client()
 	const logs, records = 40, 30
 	var wg sync.WaitGroup
 	for i := range logs {
@@ -314,7 +316,7 @@ func TestManyLogs(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	reader := c.client()
+	reader := c.Client()
 	used := map[string]int{}
 	for i := range logs {
 		name := fmt.Sprintf("log-%d", i)
@@ -326,7 +328,7 @@ func TestManyLogs(t *testing.T) {
 			used[n.Name]++
 		}
 		n := 0
-		for rec, err := range c.reader(reader, name).Scan(t.Context(), 0, 0) {
+		for rec, err := range c.Reader(reader, name).Scan(t.Context(), 0, 0) {
 			if n++; err != nil || string(rec.Data) != fmt.Sprintf("%s %d", name, n) {
 				t.Fatalf("%s: LSN %d %q, %v", name, rec.LSN, rec.Data, err)
 			}

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // Connect waits for a slow or starting node. If it times out, the error gives that reason.
@@ -31,14 +32,14 @@ func TestConnectWaitsForStartingNode(t *testing.T) {
 	srv.Start()
 	defer srv.Close()
 	address := strings.TrimPrefix(srv.URL, "http://")
-	_, err := btrlog.Connect(patient(t), btrlog.Config{Nodes: []string{address}})
+	_, err := btrlog.Connect(cluster.Patient(t), btrlog.Config{Nodes: []string{address}})
 	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "another kind of trouble") ||
 		asked.Load() != 3 {
 		t.Errorf("asked %d times: %v", asked.Load(), err)
 	}
 
 	asked.Store(-1 << 30)
-	err = timesOut(t, 200*time.Millisecond, mentions("recovering"), func(ctx context.Context) error {
+	err = cluster.TimesOut(t, 200*time.Millisecond, cluster.Mentions("recovering"), func(ctx context.Context) error {
 		_, err := btrlog.Connect(ctx, btrlog.Config{Nodes: []string{address}})
 		return err
 	})

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"net"
@@ -7,16 +7,18 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Close leaves no TCP connection behind: not those of the message path, and not those over which
 // the nodes serve the store.
 func TestCloseEndsEveryConnection(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} })
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")} })
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	lsn, err := w.Append(t.Context(), make([]byte, 1<<20)) // over HTTP to all nodes
 	if err != nil {
 		t.Fatal(err)
@@ -24,7 +26,7 @@ func TestCloseEndsEveryConnection(t *testing.T) {
 	if err := w.Sync(t.Context(), lsn); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a connection to each node and one to the store", func() bool {
+	wait.For(t, "a connection to each node and one to the store", func() bool {
 		return client.Stats().Connections >= 4
 	})
 	if err := client.Close(); err != nil {
@@ -64,11 +66,11 @@ func TestFailedConnectEndsItsConnection(t *testing.T) {
 			}()
 		}
 	}()
-	eventually(t, "Connect dials before its timeout", func() bool {
+	wait.For(t, "Connect dials before its timeout", func() bool {
 		if _, err := btrlog.Connect(t.Context(), btrlog.Config{
 			Nodes:   []string{l.Addr().String()},
 			Timeout: 200 * time.Millisecond,
-			Logger:  testLog(t),
+			Logger:  cluster.Logger(t),
 		}); err == nil {
 			t.Fatal("connected to a node that says nothing")
 		}

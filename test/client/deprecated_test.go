@@ -1,6 +1,6 @@
 //lint:file-ignore SA1019 These tests use the deprecated names on purpose.
 
-package btrlog_test
+package client_test
 
 import (
 	"errors"
@@ -14,13 +14,14 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 func TestDeprecatedOptions(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client(func(cfg *btrlog.Config) { cfg.Opener, cfg.Name = "", "stand\tby" })
-	info := c.create(client, "orders", btrlog.LogOptions{N: 2, Qw: 1})
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Opener, cfg.Name = "", "stand\tby" })
+	info := c.Create(client, "orders", btrlog.LogOptions{N: 2, Qw: 1})
 	for i, edit := range []struct {
 		change func(*btrlog.LogOptions)
 		n, qw  int
@@ -34,7 +35,7 @@ func TestDeprecatedOptions(t *testing.T) {
 	} {
 		o := info.Options
 		edit.change(&o)
-		got := c.create(client, fmt.Sprint("copy", i), o).Options
+		got := c.Create(client, fmt.Sprint("copy", i), o).Options
 		if got.N != edit.n || got.Replicas != edit.n || got.Qw != edit.qw || got.WriteQuorum != edit.qw {
 			t.Errorf("edit %d: %+v, want %d/%d", i, got, edit.n, edit.qw)
 		}
@@ -45,7 +46,7 @@ func TestDeprecatedOptions(t *testing.T) {
 	if err != nil || w.Info().Qw != 3 {
 		t.Fatalf("open with Qw 3: %v", err)
 	}
-	fill(t, w, 3)
+	cluster.Fill(t, w, 3)
 	reopen := func(o btrlog.WriterOptions) error { return w.Reopen(ctx, o) }
 	if err := reopen(btrlog.WriterOptions{AcceptLoss: &btrlog.AcceptLoss{}}); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Errorf("a reopen that accepts loss: %v", err)
@@ -53,7 +54,7 @@ func TestDeprecatedOptions(t *testing.T) {
 	if err := reopen(btrlog.WriterOptions{Nodes: []string{"n1", "n2"}, Qw: 1}); err != nil || w.Info().Qw != 1 {
 		t.Fatalf("reopen with Qw 1: %+v, %v", w.Info(), err)
 	}
-	fill(t, w, 3)
+	cluster.Fill(t, w, 3)
 	if info, err = client.Info(ctx, "orders"); err != nil || info.Opener != "stand by" {
 		t.Fatalf("the opener is %q, %v", info.Opener, err)
 	}
@@ -64,9 +65,9 @@ func TestDeprecatedOptions(t *testing.T) {
 
 func TestSetRetention(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client, ctx := c.client(), t.Context()
-	c.create(client, "orders", btrlog.LogOptions{N: 3, Qw: 3})
+	c := cluster.New(t, "n1", "n2", "n3")
+	client, ctx := c.Client(), t.Context()
+	c.Create(client, "orders", btrlog.LogOptions{N: 3, Qw: 3})
 	const never = -1
 	for given, want := range map[time.Duration]time.Duration{time.Minute: time.Minute, 0: never, -time.Hour: never} {
 		err := client.SetRetention(ctx, "orders", time.Hour, 1<<30, given)
@@ -85,13 +86,13 @@ func TestSetRetention(t *testing.T) {
 
 // upgraded is a stopped cluster of two nodes, as release 0.1.0 leaves it: they listened on all
 // addresses, and kept no events.
-type upgraded struct{ *cluster }
+type upgraded struct{ *cluster.Cluster }
 
 func newUpgraded(t *testing.T) upgraded {
 	t.Parallel()
-	c := upgraded{newPlainCluster(t, nil, "n1", "n2")}
+	c := upgraded{cluster.NewPlain(t, nil, "n1", "n2")}
 	for _, name := range []string{"n1", "n2"} {
-		c.stop(name)
+		c.Stop(name)
 		c.remove(name, "events.jsonl")
 	}
 	return c
@@ -99,35 +100,35 @@ func newUpgraded(t *testing.T) upgraded {
 
 func (c upgraded) remove(name string, files ...string) {
 	for _, file := range files {
-		if err := os.Remove(filepath.Join(c.dirs[name], file)); err != nil {
-			c.t.Fatal(err)
+		if err := os.Remove(filepath.Join(c.Dirs[name], file)); err != nil {
+			c.T.Fatal(err)
 		}
 	}
 }
 
 // exposed starts a node off loopback, and stops it again. It must be refused if why is not empty.
 func (c upgraded) exposed(name, why string, change ...func(*node.Config)) {
-	c.t.Helper()
-	cfg := c.nodeConfig(name)
-	cfg.Listen, cfg.Advertise = fmt.Sprint("0.0.0.0:", c.ports[name]), "127.0.0.1"
+	c.T.Helper()
+	cfg := c.NodeConfig(name)
+	cfg.Listen, cfg.Advertise = fmt.Sprint("0.0.0.0:", c.Ports[name]), "127.0.0.1"
 	for _, f := range change {
 		f(&cfg)
 	}
-	n, err := node.Start(c.t.Context(), cfg)
+	n, err := node.Start(c.T.Context(), cfg)
 	if err == nil {
 		if mode := n.Status().Auth; (mode == node.AuthInsecure) != (cfg.Credentials == "") {
-			c.t.Errorf("node %s has the mode %s", name, mode)
+			c.T.Errorf("node %s has the mode %s", name, mode)
 		}
 		err = n.Close()
 	}
 	if why == "" && err != nil ||
 		why != "" && (!errors.Is(err, node.ErrNoCredentials) || !strings.Contains(err.Error(), why)) {
-		c.t.Fatalf("node %s: %v; want %q", name, err, why)
+		c.T.Fatalf("node %s: %v; want %q", name, err, why)
 	}
 }
 
 func (c upgraded) credentials(cfg *node.Config) {
-	cfg.Credentials = authtest.New().Node(c.t.TempDir(), string(cfg.ID))
+	cfg.Credentials = authtest.New().Node(c.T.TempDir(), string(cfg.ID))
 }
 
 func declaredInsecure(cfg *node.Config) { cfg.Insecure = true }
@@ -143,7 +144,7 @@ func TestUpgradedNodeStartsWithoutCredentials(t *testing.T) {
 
 	c.exposed("n2", "", declaredInsecure)
 	c.exposed("n2", "refusing to listen")
-	c.wipe("n2")
+	c.Wipe("n2")
 	c.exposed("n2", "refusing to listen")
 }
 
@@ -163,10 +164,10 @@ func TestSecuredNodeThatLostItsCredentialsRefuses(t *testing.T) {
 // A secured node of an earlier build leaves no policy in the store.
 func TestUpgradedNodeAsksItsPeers(t *testing.T) {
 	c := newUpgraded(t)
-	c.config = c.credentials
-	c.start("n1")
-	c.config = nil
-	if err := c.inner.Delete(t.Context(), "access.json"); err != nil {
+	c.Configure = c.credentials
+	c.Start("n1")
+	c.Configure = nil
+	if err := c.NodeStore.Delete(t.Context(), "access.json"); err != nil {
 		t.Fatal(err)
 	}
 	c.exposed("n2", "node n1 of its cluster has credentials")
@@ -175,19 +176,19 @@ func TestUpgradedNodeAsksItsPeers(t *testing.T) {
 // Release 0.1.0 creates a log with two zones even if only one node has a zone.
 func TestLogOnNodesWithoutZonesOpens(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	c.zones["n1"], c.zones["n2"], c.zones["n3"] = "a", "b", "b"
-	for name := range c.zones {
-		c.start(name)
+	c := cluster.New(t)
+	c.Zones["n1"], c.Zones["n2"], c.Zones["n3"] = "a", "b", "b"
+	for name := range c.Zones {
+		c.Start(name)
 	}
-	c.create(c.client(), "two", btrlog.LogOptions{Zones: 2})
+	c.Create(c.Client(), "two", btrlog.LogOptions{Zones: 2})
 	for _, name := range []string{"n2", "n3"} {
-		c.stop(name)
-		c.zones[name] = ""
-		c.start(name)
+		c.Stop(name)
+		c.Zones[name] = ""
+		c.Start(name)
 	}
-	client := c.client()
-	c.create(client, "one", btrlog.LogOptions{Zones: 1})
-	fill(t, c.writer(client, "one"), 1)
-	fill(t, c.writer(client, "two"), 1)
+	client := c.Client()
+	c.Create(client, "one", btrlog.LogOptions{Zones: 1})
+	cluster.Fill(t, c.Writer(client, "one"), 1)
+	cluster.Fill(t, c.Writer(client, "two"), 1)
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"cmp"
@@ -9,15 +9,16 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
 // TestMessages checks the full text of common errors. No layer may repeat another layer's words.
 func TestMessages(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	store := faulty.New(c.store, faulty.Config{})
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+	c := cluster.New(t, "n1", "n2", "n3")
+	store := faulty.New(c.Store, faulty.Config{})
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
 	ctx := t.Context()
 	expect := func(want string, err error) {
 		t.Helper()
@@ -25,7 +26,7 @@ func TestMessages(t *testing.T) {
 			t.Errorf("\n got %v\nwant %s", err, want)
 		}
 	}
-	c.create(client, "orders", btrlog.LogOptions{Window: 2})
+	c.Create(client, "orders", btrlog.LogOptions{Window: 2})
 	_, err := client.Create(ctx, "orders", btrlog.LogOptions{})
 	expect(`btrlog: create of log "orders": exists already`, err)
 	_, err = client.OpenWriter(ctx, "order", btrlog.WriterOptions{})
@@ -38,8 +39,8 @@ func TestMessages(t *testing.T) {
 		`letters, digits, '.', '_' and '-' are allowed`,
 		err)
 
-	w := c.writer(client, "orders")
-	last := fill(t, w, 2)
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 2)
 	expect(`btrlog: reopen of log "orders": invalid: set Nodes or Replace, not both`,
 		w.Reopen(ctx, btrlog.ReopenOptions{Nodes: []string{"n1"}, Replace: map[string]string{"n1": "n1"}}))
 	_, err = w.Append(ctx, make([]byte, btrlog.MaxRecordBytes+1))
@@ -49,7 +50,7 @@ func TestMessages(t *testing.T) {
 	expect(`btrlog: append batch of log "orders": too large: 3 records of 0 bytes in all (limits: `+
 		`4096 records, window 2, 8388608 bytes)`, err)
 	expect(`btrlog: sync of log "orders": invalid: LSN 3 has not been assigned; the next one is 3`, w.Sync(ctx, last+1))
-	r := c.reader(client, "orders")
+	r := c.Reader(client, "orders")
 	_, err = r.Read(ctx, last+1, nil)
 	expect(`btrlog: read of log "orders": not found (LSN 3): not committed; the log is committed up to 2`, err)
 	if err := w.Trim(ctx, 2); err != nil {
@@ -58,8 +59,8 @@ func TestMessages(t *testing.T) {
 	_, err = r.Read(ctx, 1, nil)
 	expect(`btrlog: read of log "orders": trimmed (LSN 1)`, err)
 
-	c.stop("n1")
-	c.stop("n2")
+	c.Stop("n1")
+	c.Stop("n2")
 	for range 2 {
 		if _, err := w.TryAppend([]byte("x")); err != nil {
 			t.Fatal(err)
@@ -78,7 +79,7 @@ func TestMessages(t *testing.T) {
 			}
 			return err.Error() == want
 		}
-		err := timesOut(t, limit, matches, func(ctx context.Context) error { tries++; return call(ctx) })
+		err := cluster.TimesOut(t, limit, matches, func(ctx context.Context) error { tries++; return call(ctx) })
 		expect(want, err)
 	}
 	open := func(ctx context.Context) error {
@@ -106,11 +107,11 @@ func TestMessages(t *testing.T) {
 	expectTimeout(100*time.Millisecond, `btrlog: open writer of log "orders": `+fault, open)
 	store.Heal()
 
-	c.start("n1")
-	c.start("n2")
-	c.create(client, "other", btrlog.LogOptions{})
-	w = c.writer(client, "other")
-	c.writer(client, "other")
+	c.Start("n1")
+	c.Start("n2")
+	c.Create(client, "other", btrlog.LogOptions{})
+	w = c.Writer(client, "other")
+	c.Writer(client, "other")
 	lsn, err := w.Append(ctx, nil) // it learns of the other by the answers
 	if err != nil {
 		t.Fatal(err)
@@ -127,7 +128,7 @@ func TestMessages(t *testing.T) {
 	fenced(`btrlog: append of log "other": fenced by a newer writer (epoch 1)`, err)
 	fenced(`btrlog: sync of log "other": fenced by a newer writer (LSN 1, epoch 1); the outcome is unknown`,
 		w.Sync(ctx, lsn))
-	w = c.writer(client, "other")
+	w = c.Writer(client, "other")
 	if err := w.Close(ctx); err != nil {
 		t.Fatal(err)
 	}

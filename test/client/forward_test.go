@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"bytes"
@@ -10,25 +10,26 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
-	"github.com/btrlog/btrlog/metrics"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 // startZones starts the named nodes. The first letter of a name is the node's zone.
-func (c *cluster) startZones(names ...string) {
+func startZones(c *cluster.Cluster, names ...string) {
 	for _, name := range names {
-		c.zones[name] = name[:1]
-		c.start(name)
+		c.Zones[name] = name[:1]
+		c.Start(name)
 	}
 }
 
 // eachMode runs a test on a cluster without nodes, once without and once with credentials.
-func eachMode(t *testing.T, test func(*testing.T, *cluster)) {
+func eachMode(t *testing.T, test func(*testing.T, *cluster.Cluster)) {
 	for _, mode := range []string{"plain", "secure"} {
 		t.Run(mode, func(t *testing.T) {
-			c := newCluster(t)
-			if c.ca = nil; mode == "secure" {
-				c.ca = authtest.New()
+			c := cluster.New(t)
+			if c.CA = nil; mode == "secure" {
+				c.CA = authtest.New()
 			}
 			test(t, c)
 		})
@@ -38,36 +39,16 @@ func eachMode(t *testing.T, test func(*testing.T, *cluster)) {
 // inZoneA puts a client into zone a, with the datagram limit of an MTU of 1,500.
 func inZoneA(cfg *btrlog.Config) { cfg.Zone, cfg.MaxDatagramBytes = "a", 1440 }
 
-// total adds up the samples of a metric whose last label has the given value. An empty value
-// selects all samples.
-func total(families []metrics.Family, name, last string) (sum float64) {
-	for _, f := range families {
-		for _, s := range f.Samples {
-			if f.Name == name && (last == "" || s.Labels[len(s.Labels)-1] == last) {
-				sum += s.Value
-			}
-		}
-	}
-	return sum
-}
-
-func (c *cluster) total(name, last string) (sum float64) {
-	for _, n := range c.nodes {
-		sum += total(n.Metrics(), name, last)
-	}
-	return sum
-}
-
 // crossings appends records and returns the bytes sent to zone b for each byte of those records.
 func crossings(t *testing.T, client *btrlog.Client, w *btrlog.Writer, size int) float64 {
 	const records = 10
-	before := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
+	before := cluster.Total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
 	for i := range records {
-		lsn, err := w.Append(patient(t), bytes.Repeat([]byte{byte(i)}, size))
-		must(t, err)
-		must(t, w.Sync(patient(t), lsn))
+		lsn, err := w.Append(cluster.Patient(t), bytes.Repeat([]byte{byte(i)}, size))
+		cluster.Must(t, err)
+		cluster.Must(t, w.Sync(cluster.Patient(t), lsn))
 	}
-	return (total(client.Metrics(), "btrlog_client_zone_bytes_total", "b") - before) / float64(records*size)
+	return (cluster.Total(client.Metrics(), "btrlog_client_zone_bytes_total", "b") - before) / float64(records*size)
 }
 
 // allOfThree needs the acks of all nodes, so every commit shows that the peer got the record and
@@ -75,49 +56,50 @@ func crossings(t *testing.T, client *btrlog.Client, w *btrlog.Writer, size int) 
 var allOfThree = btrlog.LogOptions{Nodes: []string{"a1", "b1", "b2"}, WriteQuorum: 3, Window: 64}
 
 func TestRecordsCrossZonesOnce(t *testing.T) {
-	eachMode(t, func(t *testing.T, c *cluster) {
-		c.startZones(allOfThree.Nodes...)
-		client := c.client(inZoneA)
-		c.create(client, "orders", allOfThree)
-		w := c.writer(client, "orders")
+	eachMode(t, func(t *testing.T, c *cluster.Cluster) {
+		startZones(c, allOfThree.Nodes...)
+		client := c.Client(inZoneA)
+		c.Create(client, "orders", allOfThree)
+		w := c.Writer(client, "orders")
 		for _, size := range []int{1024, 8 << 10, 200 << 10} { // a datagram, and each of the two streams
-			eventually(t, fmt.Sprintf("records of %d bytes cross once", size), func() bool {
+			wait.For(t, fmt.Sprintf("records of %d bytes cross once", size), func() bool {
 				return crossings(t, client, w, size) < 1.7
 			})
 		}
-		got := c.total("btrlog_node_cross_zone_received_bytes_total", "") // first, because sends continue
-		if sent := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b"); got < 10*200<<10 || got > sent {
+		got := c.Total("btrlog_node_cross_zone_received_bytes_total", "") // first, because sends continue
+		if sent := cluster.Total(client.Metrics(), "btrlog_client_zone_bytes_total", "b"); got < 10*200<<10 ||
+			got > sent {
 			t.Errorf("the client sent %.0f bytes to zone b, and the nodes count %.0f", sent, got)
 		}
-		if n := total(c.nodes["a1"].Metrics(), "btrlog_node_cross_zone_received_bytes_total", ""); n != 0 {
+		if n := cluster.Total(c.Nodes["a1"].Metrics(), "btrlog_node_cross_zone_received_bytes_total", ""); n != 0 {
 			t.Errorf("the node in the client's zone counts %.0f bytes from other zones", n)
 		}
-		eventually(t, "a watermark is forwarded", func() bool {
-			before := c.total("btrlog_node_forwarded_received_total", "")
+		wait.For(t, "a watermark is forwarded", func() bool {
+			before := c.Total("btrlog_node_forwarded_received_total", "")
 			crossings(t, client, w, 1)
-			eventually(t, "all nodes know the watermark", func() bool { return client.Stats().WatermarkLag == 0 })
-			return c.total("btrlog_node_forwarded_received_total", "")-before > 10
+			wait.For(t, "all nodes know the watermark", func() bool { return client.Stats().WatermarkLag == 0 })
+			return c.Total("btrlog_node_forwarded_received_total", "")-before > 10
 		})
 
 		// Each node of the zone restarts, so it forgets its sessions and the links to it break.
 		for _, name := range []string{"b1", "b2"} {
-			c.stop(name)
-			c.start(name)
-			eventually(t, "forwarding resumes", func() bool { return crossings(t, client, w, 1024) < 1.7 })
+			c.Stop(name)
+			c.Start(name)
+			wait.For(t, "forwarding resumes", func() bool { return crossings(t, client, w, 1024) < 1.7 })
 		}
 	})
 }
 
 func TestAppendsContinueWithoutTheForwarder(t *testing.T) {
-	c := newCluster(t)
-	c.startZones(allOfThree.Nodes...)
-	client := c.client(inZoneA)
-	c.create(client, "orders", btrlog.LogOptions{Nodes: allOfThree.Nodes})
-	w := c.writer(client, "orders")
+	c := cluster.New(t)
+	startZones(c, allOfThree.Nodes...)
+	client := c.Client(inZoneA)
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: allOfThree.Nodes})
+	w := c.Writer(client, "orders")
 	var forwarder string
-	eventually(t, "one node forwards all records", func() bool {
+	wait.For(t, "one node forwards all records", func() bool {
 		sent := func(name string) float64 {
-			return total(c.nodes[name].Metrics(), "btrlog_node_forwarded_packets_total", "sent")
+			return cluster.Total(c.Nodes[name].Metrics(), "btrlog_node_forwarded_packets_total", "sent")
 		}
 		b1, b2 := sent("b1"), sent("b2")
 		crossings(t, client, w, 100)
@@ -127,32 +109,32 @@ func TestAppendsContinueWithoutTheForwarder(t *testing.T) {
 		}
 		return min(b1, b2) == 0 && max(b1, b2) >= 10
 	})
-	c.stop(forwarder)
+	c.Stop(forwarder)
 	crossings(t, client, w, 100) // the quorum needs the forwarder's peer
-	eventually(t, "the client counts a fallback or a direct message", func() bool {
+	wait.For(t, "the client counts a fallback or a direct message", func() bool {
 		m := client.Metrics()
-		return total(m, "btrlog_client_forward_fallbacks_total", "")+
-			total(m, "btrlog_client_forwardable_messages_total", "direct") > 0
+		return cluster.Total(m, "btrlog_client_forward_fallbacks_total", "")+
+			cluster.Total(m, "btrlog_client_forwardable_messages_total", "direct") > 0
 	})
 }
 
 func TestAMoveCopiesRecordsThroughAForwarder(t *testing.T) {
-	eachMode(t, func(t *testing.T, c *cluster) {
-		c.startZones(allOfThree.Nodes...)
-		client, logs := c.client(inZoneA), 0
-		eventually(t, "a move sends its records into zone b once", func() bool {
+	eachMode(t, func(t *testing.T, c *cluster.Cluster) {
+		startZones(c, allOfThree.Nodes...)
+		client, logs := c.Client(inZoneA), 0
+		wait.For(t, "a move sends its records into zone b once", func() bool {
 			logs++
 			name := fmt.Sprint("orders", logs)
-			c.create(client, name, btrlog.LogOptions{Nodes: []string{"a1"}})
-			w := c.writer(client, name)
+			c.Create(client, name, btrlog.LogOptions{Nodes: []string{"a1"}})
+			w := c.Writer(client, name)
 			for range 10 {
 				crossings(t, client, w, 1000) // more units than may be in flight
 			}
-			before := total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
-			moved, err := client.OpenWriter(patient(t), name, btrlog.WriterOptions{Nodes: allOfThree.Nodes[1:]})
-			must(t, err)
-			must(t, moved.Close(patient(t)))
-			return total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")-before < 1.7*100*1000
+			before := cluster.Total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")
+			moved, err := client.OpenWriter(cluster.Patient(t), name, btrlog.WriterOptions{Nodes: allOfThree.Nodes[1:]})
+			cluster.Must(t, err)
+			cluster.Must(t, moved.Close(cluster.Patient(t)))
+			return cluster.Total(client.Metrics(), "btrlog_client_zone_bytes_total", "b")-before < 1.7*100*1000
 		})
 	})
 }
@@ -165,22 +147,22 @@ func TestSomeClientsNeverForward(t *testing.T) {
 		"at level 1":     func(*btrlog.Config) {},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t)
+			c := cluster.New(t)
 			if name == "at level 1" {
 				record := `{"format": 1, "cluster_id": "0000000000000001", "write": "test"}`
-				_, err := c.inner.Put(patient(t), "cluster.json", []byte(record), nil, objstore.Condition{})
-				must(t, err)
+				_, err := c.NodeStore.Put(cluster.Patient(t), "cluster.json", []byte(record), nil, objstore.Condition{})
+				cluster.Must(t, err)
 			}
-			c.startZones(allOfThree.Nodes...)
-			client := c.client(inZoneA, change)
-			c.create(client, "orders", allOfThree)
-			crossings(t, client, c.writer(client, "orders"), 1024)
-			if n := c.total("btrlog_node_forwarded_packets_total", ""); n != 0 {
+			startZones(c, allOfThree.Nodes...)
+			client := c.Client(inZoneA, change)
+			c.Create(client, "orders", allOfThree)
+			crossings(t, client, c.Writer(client, "orders"), 1024)
+			if n := c.Total("btrlog_node_forwarded_packets_total", ""); n != 0 {
 				t.Errorf("the nodes were asked to forward %.0f packets", n)
 			}
 			// Nodes of release 0.1.0 would drop a packet with a prefix, which is what they count
 			// here.
-			if n := c.total("btrlog_node_cross_zone_received_bytes_total", ""); (n > 0) != (name != "without a zone" &&
+			if n := c.Total("btrlog_node_cross_zone_received_bytes_total", ""); (n > 0) != (name != "without a zone" &&
 				name != "at level 1") {
 				t.Errorf("the nodes count %.0f bytes from other zones", n)
 			}
@@ -189,23 +171,23 @@ func TestSomeClientsNeverForward(t *testing.T) {
 }
 
 func TestForwardingDoesNotAllocate(t *testing.T) {
-	eachMode(t, func(t *testing.T, c *cluster) {
-		c.startZones(allOfThree.Nodes...)
-		client := c.client(inZoneA)
-		c.create(client, "orders", allOfThree)
-		w, record := c.writer(client, "orders"), make([]byte, 1024)
-		eventually(t, "records cross once", func() bool { return crossings(t, client, w, 1024) < 1.7 })
+	eachMode(t, func(t *testing.T, c *cluster.Cluster) {
+		startZones(c, allOfThree.Nodes...)
+		client := c.Client(inZoneA)
+		c.Create(client, "orders", allOfThree)
+		w, record := c.Writer(client, "orders"), make([]byte, 1024)
+		wait.For(t, "records cross once", func() bool { return crossings(t, client, w, 1024) < 1.7 })
 		defer func(rate int) { runtime.MemProfileRate = rate }(runtime.MemProfileRate)
 		runtime.MemProfileRate = 1
 		const appends = 200
-		eventually(t, "forwarded appends allocate nothing", func() bool {
-			allocated, forwarded := forwardingAllocations(), c.total("btrlog_node_forwarded_received_total", "")
+		wait.For(t, "forwarded appends allocate nothing", func() bool {
+			allocated, forwarded := forwardingAllocations(), c.Total("btrlog_node_forwarded_received_total", "")
 			for range appends {
 				lsn, err := w.Append(t.Context(), record)
-				must(t, err)
-				must(t, w.Sync(t.Context(), lsn))
+				cluster.Must(t, err)
+				cluster.Must(t, w.Sync(t.Context(), lsn))
 			}
-			return c.total("btrlog_node_forwarded_received_total", "")-forwarded > appends/2 &&
+			return c.Total("btrlog_node_forwarded_received_total", "")-forwarded > appends/2 &&
 				forwardingAllocations()-allocated < appends/10
 		})
 	})

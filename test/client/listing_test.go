@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/memory"
@@ -41,8 +42,8 @@ func (s *endless) List(ctx context.Context, prefix, after string, limit int) (ob
 
 // A listing that yields no log ends after Config.Timeout, however many pages it has.
 func TestListingWithoutProgressEnds(t *testing.T) {
-	c := newCluster(t, "n1")
-	client := c.client(func(cfg *btrlog.Config) {
+	c := cluster.New(t, "n1")
+	client := c.Client(func(cfg *btrlog.Config) {
 		cfg.Store, cfg.Timeout = &endless{Store: cfg.Store}, 200*time.Millisecond
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -82,15 +83,15 @@ func (s *unhurried) List(ctx context.Context, prefix, after string, limit int) (
 // progress.
 func TestRetireNodeWithALongListing(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1")
-	setup := c.client()
+	c := cluster.New(t, "n1")
+	setup := c.Client()
 	for _, name := range []string{"a", "b", "c"} {
-		c.create(setup, name, btrlog.LogOptions{Replicas: 1})
+		c.Create(setup, name, btrlog.LogOptions{Replicas: 1})
 	}
 	// A stall looks like a lack of progress, so a busy machine needs a larger time scale.
 	for timeout := time.Second; ; timeout *= 2 {
-		slow := &unhurried{Store: c.store, delay: timeout * 2 / 5}
-		client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = slow, timeout })
+		slow := &unhurried{Store: c.Store, delay: timeout * 2 / 5}
+		client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = slow, timeout })
 		slow.slow.Store(3)
 		began := time.Now()
 		err := client.RetireNode(t.Context(), "n1")

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"errors"
@@ -6,14 +6,16 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // A field that is not set stays as it is; one that is set to zero takes the default.
 func TestUpdateLog(t *testing.T) {
-	c := newCluster(t, "n1")
-	client := c.client()
+	c := cluster.New(t, "n1")
+	client := c.Client()
 	age, bytes := 48*time.Hour, int64(1<<30)
-	want := c.create(client,
+	want := c.Create(client,
 		"orders", btrlog.LogOptions{Replicas: 1, Window: 64, RetainAge: time.Hour, FlushAge: -1}).Options
 	update := func(u btrlog.LogUpdate) {
 		t.Helper()
@@ -46,59 +48,44 @@ func sameOptions(a, b btrlog.LogOptions) bool {
 		a.RetainAge == b.RetainAge && a.RetainBytes == b.RetainBytes
 }
 
-// archivedOf is how far all nodes know a log to be archived.
-func (c *cluster) archivedOf(log string) btrlog.LSN {
-	through := btrlog.LSN(1 << 62)
-	for name := range c.nodes {
-		for _, s := range c.nodes[name].Status().Detail {
-			for _, l := range s.Logs {
-				if l.Name == log {
-					through = min(through, btrlog.LSN(l.ArchivedThrough))
-				}
-			}
-		}
-	}
-	return through
-}
-
 // A shorter flush age takes effect while the writer goes on: the nodes archive by it.
 func TestShorterFlushAge(t *testing.T) {
 	c := newCollectingCluster(t)
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{FlushAge: -1})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 3)
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{FlushAge: -1})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 3)
 	age := 50 * time.Millisecond
-	if _, err := c.client().UpdateLog(t.Context(), "orders", btrlog.LogUpdate{FlushAge: &age}); err != nil {
+	if _, err := c.Client().UpdateLog(t.Context(), "orders", btrlog.LogUpdate{FlushAge: &age}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the log is archived by its new flush age", func() bool { return c.archivedOf("orders") == last })
-	fill(t, w, 1)
+	wait.For(t, "the log is archived by its new flush age", func() bool { return c.ArchivedOf("orders") == last })
+	cluster.Fill(t, w, 1)
 }
 
 // A longer flush age takes effect while the writer goes on: neither it nor the nodes end a segment
 // by the old one. A log that keeps the old age serves as the clock.
 func TestLongerFlushAge(t *testing.T) {
 	c := newCollectingCluster(t)
-	client := c.client()
-	innerOf(client).OptionsTTL = 0
+	client := c.Client()
+	cluster.Inner(client).OptionsTTL = 0
 	short := btrlog.LogOptions{FlushAge: 20 * time.Millisecond}
-	c.create(client, "orders", short)
-	c.create(client, "clock", short)
-	w, clock := c.writer(client, "orders"), c.writer(client, "clock")
-	first := fill(t, w, 1)
-	eventually(t, "the log is archived by its first flush age", func() bool { return c.archivedOf("orders") == first })
+	c.Create(client, "orders", short)
+	c.Create(client, "clock", short)
+	w, clock := c.Writer(client, "orders"), c.Writer(client, "clock")
+	first := cluster.Fill(t, w, 1)
+	wait.For(t, "the log is archived by its first flush age", func() bool { return c.ArchivedOf("orders") == first })
 	never := -time.Second
-	if _, err := c.client().UpdateLog(t.Context(), "orders", btrlog.LogUpdate{FlushAge: &never}); err != nil {
+	if _, err := c.Client().UpdateLog(t.Context(), "orders", btrlog.LogUpdate{FlushAge: &never}); err != nil {
 		t.Fatal(err)
 	}
 	const ages = 5
-	eventually(t, "a record stays unarchived while others are archived by age", func() bool {
-		last := fill(t, w, 1)
+	wait.For(t, "a record stays unarchived while others are archived by age", func() bool {
+		last := cluster.Fill(t, w, 1)
 		for range ages {
-			tick := fill(t, clock, 1)
-			eventually(t, "the clock goes on", func() bool { return c.archivedOf("clock") == tick })
+			tick := cluster.Fill(t, clock, 1)
+			wait.For(t, "the clock goes on", func() bool { return c.ArchivedOf("clock") == tick })
 		}
-		return c.archivedOf("orders") < last
+		return c.ArchivedOf("orders") < last
 	})
 }

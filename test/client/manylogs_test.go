@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -52,14 +54,14 @@ func heap() uint64 {
 // bench/cmd/manylogs does the same with ten thousand logs and separate processes.
 func TestManyLogsAreCheap(t *testing.T) {
 	const logs = 150
-	c := newCluster(t, "n1", "n2", "n3")
-	first := c.client()
+	c := cluster.New(t, "n1", "n2", "n3")
+	first := c.Client()
 	name := func(i int) string { return fmt.Sprintf("log-%03d", i) }
 	for i := range logs {
-		c.create(first, name(i), btrlog.LogOptions{})
+		c.Create(first, name(i), btrlog.LogOptions{})
 	}
 	// So that what is made once is made.
-	if err := c.writer(first, name(0)).Close(t.Context()); err != nil {
+	if err := c.Writer(first, name(0)).Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	before := heap()
@@ -71,7 +73,7 @@ func TestManyLogsAreCheap(t *testing.T) {
 				w, err := first.OpenWriter(t.Context(), name(i), btrlog.WriterOptions{})
 				if err == nil {
 					var lsn btrlog.LSN
-					if lsn, err = w.Append(t.Context(), payload(1)); err == nil {
+					if lsn, err = w.Append(t.Context(), cluster.Payload(1)); err == nil {
 						err = w.Sync(t.Context(), lsn)
 					}
 				}
@@ -87,7 +89,7 @@ func TestManyLogsAreCheap(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	eventually(t, "the nodes to know the watermarks", func() bool { return first.Stats().WatermarkLag == 0 })
+	wait.For(t, "the nodes to know the watermarks", func() bool { return first.Stats().WatermarkLag == 0 })
 	if s := first.Stats(); s.Writers != logs || s.RetainedRecords != logs || s.WindowInUse != 0 {
 		t.Errorf("%+v", s)
 	}
@@ -99,7 +101,7 @@ func TestManyLogsAreCheap(t *testing.T) {
 		t.Logf("an idle log takes %d bytes on its client and three nodes together", per)
 	}
 	runtime.KeepAlive(writers)
-	for id, n := range c.nodes {
+	for id, n := range c.Nodes {
 		active := 0.0
 		for _, f := range n.Metrics() {
 			for _, s := range f.Samples {
@@ -119,8 +121,8 @@ func TestManyLogsAreCheap(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	counted := &recordStore{Store: c.store, swaps: map[string]int{}, reads: map[string]int{}}
-	second := c.client(func(cfg *btrlog.Config) { cfg.Store = counted })
+	counted := &recordStore{Store: c.Store, swaps: map[string]int{}, reads: map[string]int{}}
+	second := c.Client(func(cfg *btrlog.Config) { cfg.Store = counted })
 	for part := range 10 {
 		wg.Go(func() {
 			for i := part; i < logs; i += 10 {

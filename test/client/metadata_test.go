@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
@@ -14,46 +15,46 @@ import (
 // the open succeeds, takes one epoch, and loses nothing (P1, R13, R14).
 func TestTakeoverUnderMetadataFaults(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	c.create(c.client(), "orders", btrlog.LogOptions{})
+	c := cluster.New(t, "n1", "n2", "n3")
+	c.Create(c.Client(), "orders", btrlog.LogOptions{})
 	last := btrlog.LSN(0)
 	epoch := btrlog.Epoch(0)
 	for _, fault := range []faulty.Fault{
 		faulty.Unavailable, faulty.Conflict, faulty.LostRequest, faulty.LostReply, faulty.HiddenRetry,
 	} {
 		for skip := range 2 {
-			store := faulty.New(c.store, faulty.Config{})
-			client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+			store := faulty.New(c.Store, faulty.Config{})
+			client := c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
 			store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: fault, Skip: skip, Count: 1})
-			w := c.writer(client, "orders")
+			w := c.Writer(client, "orders")
 			if i := w.Info(); i.Recovered != last || i.Epoch != epoch+1 {
 				t.Fatalf("fault %d at swap %d: %+v, want LSN %d and epoch %d", fault, skip+1, i, last, epoch+1)
 			}
 			epoch++
-			last = fill(t, w, 5)
+			last = cluster.Fill(t, w, 5)
 			if err := w.Close(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	check(t, c.reader(c.client(), "orders"), 1, last)
+	cluster.Check(t, c.Reader(c.Client(), "orders"), 1, last)
 }
 
 // The object store fails after a Reopen has acquired its epoch. A second Reopen loses no record,
 // and the writer is not fenced by its own epoch.
 func TestReopenThatFailedIsRepeated(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	store := faulty.New(c.store, faulty.Config{})
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	store := faulty.New(c.Store, faulty.Config{})
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
 	short := func() context.Context {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		t.Cleanup(cancel)
 		return ctx
 	}
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 10)
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 10)
 
 	// Before the token: the writer goes on.
 	store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: faulty.Unavailable})
@@ -63,11 +64,11 @@ func TestReopenThatFailedIsRepeated(t *testing.T) {
 		e.Unknown || !e.Retryable {
 		t.Fatalf("re-open without the store: %v", err)
 	}
-	last = fill(t, w, 10)
+	last = cluster.Fill(t, w, 10)
 
 	// Between token and install: it waits.
 	unknown := func(err error) bool { return errors.As(err, &e) && e.Unknown }
-	if err := timesOut(t, 3*time.Second, unknown, func(ctx context.Context) error {
+	if err := cluster.TimesOut(t, 3*time.Second, unknown, func(ctx context.Context) error {
 		store.Heal()
 		store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: faulty.Unavailable, Skip: 1})
 		return w.Reopen(ctx, o)
@@ -83,7 +84,7 @@ func TestReopenThatFailedIsRepeated(t *testing.T) {
 	}
 	appended := make(chan error, 1)
 	go func() {
-		lsn, err := w.Append(t.Context(), payload(last+1))
+		lsn, err := w.Append(t.Context(), cluster.Payload(last+1))
 		if err == nil {
 			err = w.Sync(t.Context(), lsn)
 		}
@@ -96,8 +97,8 @@ func TestReopenThatFailedIsRepeated(t *testing.T) {
 	if err := <-appended; err != nil {
 		t.Fatal(err)
 	}
-	last = fill(t, w, 10)
-	check(t, c.reader(c.client(), "orders"), 1, last)
+	last = cluster.Fill(t, w, 10)
+	cluster.Check(t, c.Reader(c.Client(), "orders"), 1, last)
 
 	// A token whose outcome is not known, and which was applied, is found again by its nonce.
 	store.Add(faulty.Rule{Ops: faulty.PutIfMatch, Prefix: "logs/", Fault: faulty.LostReply, Count: 1})
@@ -109,6 +110,6 @@ func TestReopenThatFailedIsRepeated(t *testing.T) {
 	if err := w.Reopen(t.Context(), btrlog.ReopenOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	last = fill(t, w, 10)
-	check(t, c.reader(c.client(), "orders"), 1, last)
+	last = cluster.Fill(t, w, 10)
+	cluster.Check(t, c.Reader(c.Client(), "orders"), 1, last)
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"errors"
@@ -7,6 +7,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // While nothing is archived, an open that would overflow the history is refused, and the current
@@ -14,12 +16,12 @@ import (
 // records.
 func TestTakeoversWhileNothingIsArchived(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
 	const shorten, refuse = 4, 12
-	innerOf(client).History = open.HistoryLimits{Shorten: shorten, Refuse: refuse}
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 1_000_000})
-	c.inner.archiveDown.Store(true)
+	cluster.Inner(client).History = open.HistoryLimits{Shorten: shorten, Refuse: refuse}
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 1_000_000})
+	c.NodeStore.ArchiveDown.Store(true)
 	var last btrlog.LSN
 	var w *btrlog.Writer
 	for {
@@ -37,9 +39,9 @@ func TestTakeoversWhileNothingIsArchived(t *testing.T) {
 			t.Fatalf("takeover %d is not refused", last+1)
 		}
 		w = next
-		last = fill(t, w, 1)
+		last = cluster.Fill(t, w, 1)
 	}
-	last = fill(t, w, 3) // it was not fenced
+	last = cluster.Fill(t, w, 3) // it was not fenced
 	info, err := client.Info(t.Context(), "orders")
 	if err != nil || len(info.History) != refuse || info.Epoch != w.Info().Epoch {
 		t.Fatalf("%d takeovers are listed, epoch %d, the writer has %d: %v", len(info.History), info.Epoch,
@@ -48,17 +50,17 @@ func TestTakeoversWhileNothingIsArchived(t *testing.T) {
 	if err := w.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c.inner.archiveDown.Store(false)
-	eventually(t, "the log to open, and its record to be short", func() bool {
+	c.NodeStore.ArchiveDown.Store(false)
+	wait.For(t, "the log to open, and its record to be short", func() bool {
 		if w, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{}); err != nil {
 			return false // not enough is archived yet
 		}
-		last = fill(t, w, 1)
+		last = cluster.Fill(t, w, 1)
 		if err := w.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		info, err := client.Info(t.Context(), "orders")
 		return err == nil && len(info.History) <= shorten
 	})
-	check(t, c.reader(c.client(), "orders"), 1, last)
+	cluster.Check(t, c.Reader(c.Client(), "orders"), 1, last)
 }

@@ -1,23 +1,25 @@
-package btrlog_test
+package client_test
 
 import (
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Every stage with work has a positive duration, and the sum does not exceed the duration of the
 // open.
 func TestOpenTimes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
 	open := func(client *btrlog.Client) *btrlog.Writer {
 		t.Helper()
 		began := time.Now()
-		w := c.writer(client, "orders")
+		w := c.Writer(client, "orders")
 		took := time.Since(began)
 		o := w.Info().Opened
 		if o.Token <= 0 || o.Fence <= 0 || o.Record <= 0 || o.Activate <= 0 || o.Total() > took {
@@ -29,15 +31,15 @@ func TestOpenTimes(t *testing.T) {
 		return w
 	}
 	w := open(client)
-	fill(t, w, 3)
+	cluster.Fill(t, w, 3)
 	// A record of which no node hears that it is committed: with one node alone it is not.
-	c.stop("n2")
-	c.stop("n3")
-	if _, err := w.Append(t.Context(), payload(4)); err != nil {
+	c.Stop("n2")
+	c.Stop("n3")
+	if _, err := w.Append(t.Context(), cluster.Payload(4)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "node n1 has the record", func() bool {
-		for _, d := range c.nodes["n1"].Status().Detail {
+	wait.For(t, "node n1 has the record", func() bool {
+		for _, d := range c.Nodes["n1"].Status().Detail {
 			for _, l := range d.Logs {
 				if l.Highest == 4 {
 					return true
@@ -49,8 +51,8 @@ func TestOpenTimes(t *testing.T) {
 	if err := client.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.start("n2")
-	second := open(c.client())
+	c.Start("n2")
+	second := open(c.Client())
 	if second.Info().Repaired == 0 {
 		t.Fatalf("nothing was repaired, so this test proves too little: %+v", second.Info())
 	}

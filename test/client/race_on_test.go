@@ -1,5 +1,5 @@
 //go:build race
 
-package btrlog_test
+package client_test
 
 const raceDetector = true

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -33,35 +35,35 @@ func (s *lateStore) Get(ctx context.Context, key string, r objstore.Range) (io.R
 func TestTailThatStallsAcrossADeletion(t *testing.T) {
 	t.Parallel()
 	c := newCollectingCluster(t)
-	store := &lateStore{Store: c.store}
-	client, slow := c.client(), c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+	store := &lateStore{Store: c.Store}
+	client, slow := c.Client(), c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
 	for name, open := range map[string]func(context.Context, string) (*btrlog.Reader, error){
 		"nodes": slow.OpenReader, "archive": slow.OpenArchiveReader,
 	} {
-		id := c.create(client, name, btrlog.LogOptions{FlushAge: 50 * time.Millisecond}).ID
-		fill(t, c.writer(client, name), 3)
-		eventually(t, "records are archived", func() bool { return c.archivedOf(name) > 0 })
-		r, err := open(patient(t), name)
+		id := c.Create(client, name, btrlog.LogOptions{FlushAge: 50 * time.Millisecond}).ID
+		cluster.Fill(t, c.Writer(client, name), 3)
+		wait.For(t, "records are archived", func() bool { return c.ArchivedOf(name) > 0 })
+		r, err := open(cluster.Patient(t), name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		remove := func() {
-			if err := client.Delete(patient(t), name); err != nil {
+			if err := client.Delete(cluster.Patient(t), name); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "nothing is left of the log", func() bool {
-				for _, n := range c.nodes {
+			wait.For(t, "nothing is left of the log", func() bool {
+				for _, n := range c.Nodes {
 					for _, shard := range n.Status().Detail {
 						if len(shard.Logs) > 0 {
 							return false
 						}
 					}
 				}
-				return c.archived(id, anyLSN) == 0
+				return archived(c, id, anyLSN) == 0
 			})
 		}
 		store.meanwhile.Store(&remove)
-		if tail, err := r.Tail(patient(t)); !errors.Is(err, btrlog.ErrNotFound) {
+		if tail, err := r.Tail(cluster.Patient(t)); !errors.Is(err, btrlog.ErrNotFound) {
 			t.Errorf("from the %s, Tail returns %d, %v; want ErrNotFound", name, tail, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"bytes"
@@ -10,15 +10,16 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func TestScanFromArchiveToNodes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
+	w := c.Writer(client, "orders")
 	record := func(x btrlog.LSN) []byte { return bytes.Repeat(fmt.Appendf(nil, "%8d.", x), 100) }
 	const n = 1000
 	for x := btrlog.LSN(1); x <= n; x++ {
@@ -29,10 +30,10 @@ func TestScanFromArchiveToNodes(t *testing.T) {
 	if err := w.Sync(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	for name := range c.nodes {
-		eventually(t, "the nodes have dropped what is archived", func() bool { return c.dropped(name) >= 800 })
+	for name := range c.Nodes {
+		wait.For(t, "the nodes have dropped what is archived", func() bool { return c.Dropped(name) >= 800 })
 	}
-	r := c.reader(c.client(), "orders")
+	r := c.Reader(c.Client(), "orders")
 	scan := func(from, to btrlog.LSN) {
 		t.Helper()
 		next := max(from, 1)
@@ -49,9 +50,9 @@ func TestScanFromArchiveToNodes(t *testing.T) {
 			t.Fatalf("scan ended before LSN %d", next)
 		}
 	}
-	before := c.store.archiveGets.Load()
+	before := c.Store.ArchiveGets.Load()
 	scan(0, 0)
-	if c.store.archiveGets.Load() == before {
+	if c.Store.ArchiveGets.Load() == before {
 		t.Fatal("nothing was read from the archive, so this test proves nothing: keep less on the nodes")
 	}
 	scan(317, 318)
@@ -90,14 +91,14 @@ func TestScanFromArchiveToNodes(t *testing.T) {
 	}
 	// The process that trimmed sees it at once, another when it looks at the record next: a new
 	// reader does.
-	_, err := c.reader(client, "orders").Read(t.Context(), 199, nil)
+	_, err := c.Reader(client, "orders").Read(t.Context(), 199, nil)
 	if !errors.As(err, &e) || e.Kind != btrlog.ErrTrimmed || e.To != 199 {
 		t.Fatalf("read below the trim point: %v", err)
 	}
 	if info, err := client.Info(t.Context(), "orders"); err != nil || info.TrimBefore != 200 {
 		t.Fatalf("info: %+v, %v", info, err)
 	}
-	r = c.reader(c.client(), "orders")
+	r = c.Reader(c.Client(), "orders")
 	if _, err := r.Read(t.Context(), 1, nil); !errors.Is(err, btrlog.ErrTrimmed) {
 		t.Fatalf("read below the trim point by a new reader: %v", err)
 	}
@@ -108,8 +109,8 @@ func TestScanFromArchiveToNodes(t *testing.T) {
 		}
 		scanTrimmed++
 	}
-	c.lose(t, 400)
-	r = c.reader(c.client(), "orders")
+	c.Lose(t, 400)
+	r = c.Reader(c.Client(), "orders")
 	next := btrlog.LSN(200)
 	for rec, err := range r.Scan(t.Context(), 200, 900) {
 		if err == nil {
@@ -131,72 +132,53 @@ func TestScanFromArchiveToNodes(t *testing.T) {
 	scan(next, n) // behind it everything is there
 }
 
-// lose deletes the archived objects that hold LSN x.
-func (c *cluster) lose(t *testing.T, x btrlog.LSN) {
-	t.Helper()
-	lost := 0
-	for o, err := range objstore.All(t.Context(), c.inner, "arch/") {
-		if err != nil {
-			t.Fatal(err)
-		}
-		if first, last, ok := rangeOf(o.Key); ok && first <= x && x <= last {
-			if err := c.inner.Delete(t.Context(), o.Key); err != nil {
-				t.Fatal(err)
-			}
-			lost++
-		}
-	}
-	if lost == 0 {
-		t.Fatalf("no object holds LSN %d", x)
-	}
-}
-
 func TestConnectByNodesAlone(t *testing.T) {
 	t.Parallel()
-	c := newClusterAt(t, "some/root", "n1", "n2", "n3")
+	c := cluster.NewAt(t, "some/root", "n1", "n2", "n3")
 	var addresses []string
-	for _, n := range c.nodes {
+	for _, n := range c.Nodes {
 		addresses = append(addresses, n.Address())
 	}
 	slices.Sort(addresses)
 	client, err := btrlog.Connect(t.Context(),
-		btrlog.Config{Nodes: append([]string{"127.0.0.1:1"}, addresses...), Logger: testLog(t), Credentials: c.admin()})
+		btrlog.Config{Nodes: append([]string{"127.0.0.1:1"}, addresses...), Logger: cluster.Logger(t),
+			Credentials: c.Admin()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 50)
-	check(t, c.reader(client, "orders"), 1, last)
-	if c.store.requests.Load() != 0 {
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 50)
+	cluster.Check(t, c.Reader(client, "orders"), 1, last)
+	if c.Store.Requests.Load() != 0 {
 		t.Fatal("the client has used the store by itself")
 	}
 	nodes, err := client.Nodes(t.Context())
-	if err != nil || !names(nodes, "n1", "n2", "n3") {
+	if err != nil || !cluster.HasNames(nodes, "n1", "n2", "n3") {
 		t.Fatalf("nodes: %+v, %v", nodes, err)
 	}
 }
 
 func TestTailWithoutWriter(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	r := c.reader(c.client(), "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	r := c.Reader(c.Client(), "orders")
 	if tail, err := r.Tail(t.Context()); err != nil || tail != 0 {
 		t.Fatalf("tail of a log that nobody opened: %d, %v", tail, err)
 	}
-	dying := c.client()
-	w := c.writer(dying, "orders")
-	last := fill(t, w, 20)
+	dying := c.Client()
+	w := c.Writer(dying, "orders")
+	last := cluster.Fill(t, w, 20)
 	if tail, err := r.Tail(t.Context()); err != nil || tail != last {
 		t.Fatalf("tail: %d, %v; want %d", tail, err, last)
 	}
 	// One more on one node alone, and its writer is gone.
-	c.stop("n2")
-	c.stop("n3")
-	if _, err := w.Append(t.Context(), payload(last+1)); err != nil {
+	c.Stop("n2")
+	c.Stop("n3")
+	if _, err := w.Append(t.Context(), cluster.Payload(last+1)); err != nil {
 		t.Fatal(err)
 	}
 	impatient := func() error {
@@ -208,20 +190,20 @@ func TestTailWithoutWriter(t *testing.T) {
 	if err := impatient(); !errors.Is(err, btrlog.ErrUnavailable) {
 		t.Fatalf("one node of three told a tail: %v", err)
 	}
-	eventually(t, "n1 has the record", func() bool { return c.holds("n1", last+1) })
+	wait.For(t, "n1 has the record", func() bool { return c.Holds("n1", last+1) })
 	if err := dying.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.start("n2")
+	c.Start("n2")
 	var e *btrlog.Error
-	eventually(t, "both nodes answer in time, and decide nothing", func() bool {
+	wait.For(t, "both nodes answer in time, and decide nothing", func() bool {
 		err := impatient()
 		if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable {
 			t.Fatalf("an undecided tail: %v", err)
 		}
 		return e.From == last+1 && slices.Contains(e.Missing, "n3")
 	})
-	c.start("n3")
+	c.Start("n3")
 	if tail, err := r.Tail(t.Context()); err != nil || tail != last {
 		t.Fatalf("tail with one copy and two nodes that have none: %d, %v; want %d", tail, err, last)
 	}
@@ -230,22 +212,22 @@ func TestTailWithoutWriter(t *testing.T) {
 	}
 	// The next open decides: one copy among the answers is enough to be in. With n3 away the
 	// answers are those of n1 and n2.
-	c.stop("n3")
-	w = c.writer(c.client(), "orders")
+	c.Stop("n3")
+	w = c.Writer(c.Client(), "orders")
 	if w.Info().Recovered != last+1 {
 		t.Fatalf("recovered %d, want %d", w.Info().Recovered, last+1)
 	}
-	check(t, r, 1, last+1)
+	cluster.Check(t, r, 1, last+1)
 }
 
 // TestArchiveWithoutNodes: with every node gone, what objects prove by themselves can still be read
 // (A3), and nothing else.
 func TestArchiveWithoutNodes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
+	w := c.Writer(client, "orders")
 	record := func(x btrlog.LSN) []byte { return bytes.Repeat(fmt.Appendf(nil, "%8d.", x), 100) }
 	const n, archived = 300, 200
 	for x := btrlog.LSN(1); x <= n; x++ {
@@ -256,10 +238,10 @@ func TestArchiveWithoutNodes(t *testing.T) {
 	if err := w.Sync(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a node has dropped what is archived", func() bool { return c.dropped("n1") >= archived })
-	r := c.reader(c.client(), "orders")
+	wait.For(t, "a node has dropped what is archived", func() bool { return c.Dropped("n1") >= archived })
+	r := c.Reader(c.Client(), "orders")
 	for _, name := range []string{"n1", "n2", "n3"} {
-		c.stop(name)
+		c.Stop(name)
 	}
 	next := btrlog.LSN(1)
 	for rec, err := range r.Scan(t.Context(), 1, archived) {

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -7,19 +7,21 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // A Sync that never gets a reply must give up the receiver's role, so that other logs of the client
 // can commit. Its context still ends it.
 func TestSyncReceivesForOthers(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	client := c.client()
-	c.create(client, "stuck", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1, Nodes: []string{"n4"}})
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	stuck, w := c.writer(client, "stuck"), c.writer(client, "orders")
-	c.stop("n4")
-	lsn, err := stuck.Append(t.Context(), payload(1))
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	client := c.Client()
+	c.Create(client, "stuck", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1, Nodes: []string{"n4"}})
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	stuck, w := c.Writer(client, "stuck"), c.Writer(client, "orders")
+	c.Stop("n4")
+	lsn, err := stuck.Append(t.Context(), cluster.Payload(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +29,7 @@ func TestSyncReceivesForOthers(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- stuck.Sync(ctx, lsn) }()
 	for i := range 50 {
-		lsn, err := w.Append(t.Context(), payload(btrlog.LSN(i+1)))
+		lsn, err := w.Append(t.Context(), cluster.Payload(btrlog.LSN(i+1)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,7 +39,7 @@ func TestSyncReceivesForOthers(t *testing.T) {
 			}
 			continue
 		}
-		eventually(t, "an append without Sync to be committed", func() bool { return w.Committed() >= lsn })
+		wait.For(t, "an append without Sync to be committed", func() bool { return w.Committed() >= lsn })
 	}
 	cancel()
 	select {
@@ -54,26 +56,27 @@ func TestSyncReceivesForOthers(t *testing.T) {
 // leave the open's replies in the socket.
 func TestOpenIsWaitedFor(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	if err := c.writer(client, "orders").Close(t.Context()); err != nil {
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	if err := c.Writer(client, "orders").Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c.stop("n2")
-	c.stop("n3")
+	c.Stop("n2")
+	c.Stop("n3")
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
 		_, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{})
 		ended <- err
 	}()
-	eventually(t, "the open to be waited for", func() bool { return innerOf(client).Transport.Stats().Waiting == 1 })
+	wait.For(t, "the open to be waited for",
+		func() bool { return cluster.Inner(client).Transport.Stats().Waiting == 1 })
 	cancel()
 	if err := <-ended; err == nil {
 		t.Error("a log was opened with one node of three")
 	}
-	if n := innerOf(client).Transport.Stats().Waiting; n != 0 {
+	if n := cluster.Inner(client).Transport.Stats().Waiting; n != 0 {
 		t.Errorf("%d wait after the open", n)
 	}
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"bytes"
@@ -8,20 +8,22 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 // archived counts a log's objects that end below an LSN.
-func (c *cluster) archived(log btrlog.LogID, below btrlog.LSN) int {
-	c.t.Helper()
+func archived(c *cluster.Cluster, log btrlog.LogID, below btrlog.LSN) int {
+	c.T.Helper()
 	n := 0
-	for o, err := range objstore.All(c.t.Context(), c.inner, "arch/"+log.String()+"/") {
+	for o, err := range objstore.All(c.T.Context(), c.NodeStore, "arch/"+log.String()+"/") {
 		var label, first, last btrlog.LSN
 		if err == nil {
 			_, err = fmt.Sscanf(o.Key, "arch/"+log.String()+"/%x/%x-%x-", &label, &first, &last)
 		}
 		if err != nil {
-			c.t.Fatal(o.Key, err)
+			c.T.Fatal(o.Key, err)
 		}
 		if last < below {
 			n++
@@ -32,22 +34,22 @@ func (c *cluster) archived(log btrlog.LogID, below btrlog.LSN) int {
 
 const anyLSN = ^btrlog.LSN(0)
 
-func newCollectingCluster(t *testing.T) *cluster {
+func newCollectingCluster(t *testing.T) *cluster.Cluster {
 	t.Helper()
-	c := newCluster(t)
-	c.collectEvery = 20 * time.Millisecond
+	c := cluster.New(t)
+	c.CollectEvery = 20 * time.Millisecond
 	for _, n := range []string{"n1", "n2", "n3"} {
-		c.start(n)
+		c.Start(n)
 	}
 	return c
 }
 
 // fillSegments appends until n objects are in the archive, and returns the last LSN.
-func fillSegments(t *testing.T, c *cluster, w *btrlog.Writer, n int) btrlog.LSN {
+func fillSegments(t *testing.T, c *cluster.Cluster, w *btrlog.Writer, n int) btrlog.LSN {
 	t.Helper()
 	record := bytes.Repeat([]byte("x"), 8<<10)
 	id := w.Info().ID
-	want := c.archived(id, anyLSN) + n
+	want := archived(c, id, anyLSN) + n
 	for range n*8 + 8 { // segments of 64 KiB
 		if _, err := w.Append(t.Context(), record); err != nil {
 			t.Fatal(err)
@@ -57,7 +59,7 @@ func fillSegments(t *testing.T, c *cluster, w *btrlog.Writer, n int) btrlog.LSN 
 	if err := w.Sync(t.Context(), last); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, fmt.Sprintf("%d objects are archived", want), func() bool { return c.archived(id, anyLSN) >= want })
+	wait.For(t, fmt.Sprintf("%d objects are archived", want), func() bool { return archived(c, id, anyLSN) >= want })
 	return last
 }
 
@@ -67,24 +69,24 @@ var smallSegments = btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 4}
 func TestTrimmedObjectsAreDeleted(t *testing.T) {
 	t.Parallel()
 	c := newCollectingCluster(t)
-	client := c.client()
-	c.create(client, "orders", smallSegments)
-	w := c.writer(client, "orders")
+	client := c.Client()
+	c.Create(client, "orders", smallSegments)
+	w := c.Writer(client, "orders")
 	last := fillSegments(t, c, w, 5)
-	for name := range c.nodes {
-		eventually(t, "the nodes have dropped what is archived", func() bool { return c.dropped(name) >= 33 })
+	for name := range c.Nodes {
+		wait.For(t, "the nodes have dropped what is archived", func() bool { return c.Dropped(name) >= 33 })
 	}
-	old := c.reader(c.client(), "orders")
+	old := c.Reader(c.Client(), "orders")
 	if _, err := old.Read(t.Context(), 1, nil); err != nil { // it knows the objects now
 		t.Fatal(err)
 	}
-	if c.archived(w.Info().ID, 33) < 4 {
+	if archived(c, w.Info().ID, 33) < 4 {
 		t.Fatal("nothing to be deleted, so this test proves nothing")
 	}
 	if err := w.Trim(t.Context(), 33); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "objects below the trim point are gone", func() bool { return c.archived(w.Info().ID, 33) == 0 })
+	wait.For(t, "objects below the trim point are gone", func() bool { return archived(c, w.Info().ID, 33) == 0 })
 	var e *btrlog.Error
 	if _, err := old.Read(t.Context(), 2, nil); !errors.As(err, &e) || e.Kind != btrlog.ErrTrimmed || e.To != 32 {
 		t.Errorf("read of a trimmed record whose object is gone: %v", err)
@@ -112,22 +114,22 @@ func TestTrimmedObjectsAreDeleted(t *testing.T) {
 func TestRetentionBySize(t *testing.T) {
 	t.Parallel()
 	c := newCollectingCluster(t)
-	client := c.client()
+	client := c.Client()
 	o := smallSegments
 	o.RetainBytes = 3 * 64 << 10
-	c.create(client, "orders", o)
-	w := c.writer(client, "orders")
+	c.Create(client, "orders", o)
+	w := c.Writer(client, "orders")
 	last := fillSegments(t, c, w, 2)
 	for i := range 3 {
 		last = fillSegmentsUnderRetention(t, w)
-		eventually(t, "the trim point follows", func() bool {
+		wait.For(t, "the trim point follows", func() bool {
 			info, err := client.Info(t.Context(), "orders")
 			if err != nil {
 				t.Fatal(err)
 			}
-			return info.TrimBefore > last-60 && c.archived(info.ID, info.TrimBefore) == 0
+			return info.TrimBefore > last-60 && archived(c, info.ID, info.TrimBefore) == 0
 		})
-		r := c.reader(c.client(), "orders")
+		r := c.Reader(c.Client(), "orders")
 		var first btrlog.LSN
 		n := 0
 		for again := true; again; { // retention may go on while the log is read
@@ -149,7 +151,7 @@ func TestRetentionBySize(t *testing.T) {
 			t.Errorf("round %d: only %d bytes from LSN %d to %d were kept, %d are to be",
 				i, kept, first, last, o.RetainBytes)
 		}
-		w = c.writer(client, "orders")
+		w = c.Writer(client, "orders")
 		if got := w.Info().Recovered; got != last {
 			t.Fatalf("recovered %d, want %d", got, last)
 		}
@@ -175,25 +177,25 @@ func fillSegmentsUnderRetention(t *testing.T, w *btrlog.Writer) btrlog.LSN {
 func TestRetentionByAge(t *testing.T) {
 	t.Parallel()
 	c := newCollectingCluster(t)
-	client := c.client()
+	client := c.Client()
 	o := smallSegments
 	o.RetainAge = time.Millisecond
-	c.create(client, "orders", o)
-	w := c.writer(client, "orders")
+	c.Create(client, "orders", o)
+	w := c.Writer(client, "orders")
 	last := fillSegmentsUnderRetention(t, w)
-	eventually(t, "all that is archived is trimmed", func() bool {
+	wait.For(t, "all that is archived is trimmed", func() bool {
 		info, err := client.Info(t.Context(), "orders")
 		if err != nil {
 			t.Fatal(err)
 		}
-		return info.TrimBefore > last-16 && c.archived(info.ID, anyLSN) == 0
+		return info.TrimBefore > last-16 && archived(c, info.ID, anyLSN) == 0
 	})
 	info, err := client.Info(t.Context(), "orders")
 	if err != nil || info.TrimBefore > last+1 {
 		t.Fatalf("trim point %d above the tail %d, %v", info.TrimBefore, last, err)
 	}
-	eventually(t, "a scan that retention does not overtake", func() bool {
-		for rec, err := range c.reader(client, "orders").Scan(t.Context(), 0, last) {
+	wait.For(t, "a scan that retention does not overtake", func() bool {
+		for rec, err := range c.Reader(client, "orders").Scan(t.Context(), 0, last) {
 			if errors.Is(err, btrlog.ErrTrimmed) {
 				return false
 			} else if err != nil {
@@ -209,23 +211,23 @@ func TestRetentionByAge(t *testing.T) {
 func TestDeletedLogsObjectsAreDeleted(t *testing.T) {
 	t.Parallel()
 	c := newCollectingCluster(t)
-	client := c.client()
-	c.create(client, "kept", smallSegments)
-	fillSegments(t, c, c.writer(client, "kept"), 2)
-	old := c.create(client, "orders", smallSegments)
-	fillSegments(t, c, c.writer(client, "orders"), 3)
+	client := c.Client()
+	c.Create(client, "kept", smallSegments)
+	fillSegments(t, c, c.Writer(client, "kept"), 2)
+	old := c.Create(client, "orders", smallSegments)
+	fillSegments(t, c, c.Writer(client, "orders"), 3)
 	if err := client.Delete(t.Context(), "orders"); err != nil {
 		t.Fatal(err)
 	}
-	c.create(client, "orders", smallSegments)
-	w := c.writer(client, "orders")
-	eventually(t, "the deleted log's objects are gone", func() bool { return c.archived(old.ID, anyLSN) == 0 })
+	c.Create(client, "orders", smallSegments)
+	w := c.Writer(client, "orders")
+	wait.For(t, "the deleted log's objects are gone", func() bool { return archived(c, old.ID, anyLSN) == 0 })
 	last := fillSegments(t, c, w, 1)
-	if kept, err := client.Info(t.Context(), "kept"); err != nil || c.archived(kept.ID, anyLSN) < 2 {
+	if kept, err := client.Info(t.Context(), "kept"); err != nil || archived(c, kept.ID, anyLSN) < 2 {
 		t.Errorf("another log's objects are gone: %v", err)
 	}
 	n := btrlog.LSN(0)
-	for rec, err := range c.reader(c.client(), "orders").Scan(t.Context(), 1, last) {
+	for rec, err := range c.Reader(c.Client(), "orders").Scan(t.Context(), 1, last) {
 		if n++; err != nil || rec.LSN != n {
 			t.Fatalf("LSN %d, %v; want %d", rec.LSN, err, n)
 		}

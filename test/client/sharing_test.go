@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // sharedSends returns how many of a client's sends carried messages of several logs.
@@ -24,14 +25,14 @@ func sharedSends(client *btrlog.Client) (n float64) {
 // Logs share packets, but not their troubles: a fenced log and a missing node stop nobody else.
 func TestLogsSharePackets(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	writers := make([]*btrlog.Writer, 24)
 	for i := range writers {
-		c.create(client, fmt.Sprint("log", i), btrlog.LogOptions{})
-		writers[i] = c.writer(client, fmt.Sprint("log", i))
+		c.Create(client, fmt.Sprint("log", i), btrlog.LogOptions{})
+		writers[i] = c.Writer(client, fmt.Sprint("log", i))
 	}
 	content := func(log int, lsn btrlog.LSN) string { return fmt.Sprintf("%d %0*d", log, int(lsn%4)*40*log, lsn) }
 	burst := func(i int) (err error) {
@@ -57,18 +58,18 @@ func TestLogsSharePackets(t *testing.T) {
 		}
 	}
 	writeUntilShared(nil)
-	other := c.client()
-	c.writer(other, "log0")
+	other := c.Client()
+	c.Writer(other, "log0")
 	writeUntilShared(btrlog.ErrFenced)
-	c.stop("n1")
+	c.Stop("n1")
 	writeUntilShared(btrlog.ErrFenced)
-	c.start("n1")
-	c.stop("n2")
+	c.Start("n1")
+	c.Stop("n2")
 	writeUntilShared(btrlog.ErrFenced)
 
 	for i, w := range writers {
 		var last btrlog.LSN
-		for rec, err := range c.reader(other, fmt.Sprint("log", i)).Scan(ctx, 1, w.Committed()) {
+		for rec, err := range c.Reader(other, fmt.Sprint("log", i)).Scan(ctx, 1, w.Committed()) {
 			if last++; err != nil || string(rec.Data) != content(i, last) {
 				t.Fatalf("log %d, record %d: %q, %v", i, last, rec.Data, err)
 			}

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -10,23 +10,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/metrics"
 )
-
-// values are a client's metrics by "name label label …"; of a distribution, the number of events.
-func values(c *btrlog.Client) map[string]float64 {
-	out := map[string]float64{}
-	for _, f := range c.Metrics() {
-		for _, s := range f.Samples {
-			v := s.Value
-			if s.Histogram != nil {
-				v = float64(s.Histogram.Count())
-			}
-			out[strings.Join(append([]string{f.Name}, s.Labels...), " ")] = v
-		}
-	}
-	return out
-}
 
 // moved fails unless the metrics named in want have changed by that much since before, and no other
 // refusal, end or failure was counted.
@@ -53,14 +40,14 @@ func moved(t *testing.T, what string, before, after, want map[string]float64) {
 
 func TestClientMetricsMoveExactly(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Window: 64})
-	c.create(client, "scratch", btrlog.LogOptions{Durability: btrlog.Memory})
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Window: 64})
+	c.Create(client, "scratch", btrlog.LogOptions{Durability: btrlog.Memory})
 
-	zero := values(client)
-	w := c.writer(client, "orders")
-	opened := values(client)
+	zero := cluster.Values(client)
+	w := c.Writer(client, "orders")
+	opened := cluster.Values(client)
 	moved(t, "open", zero, opened, map[string]float64{
 		"btrlog_client_writers":        1,
 		"btrlog_client_opens_total ok": 1,
@@ -70,25 +57,25 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 		"btrlog_object_store_requests_total metadata put ok": 3,
 	})
 
-	fill(t, w, 10)
+	cluster.Fill(t, w, 10)
 	if _, last, err := w.AppendBatch(t.Context(), [][]byte{[]byte("a"), []byte("b"), []byte("c")}); err != nil ||
 		w.Sync(t.Context(), last) != nil {
 		t.Fatal(err)
 	}
-	appended := values(client)
+	appended := cluster.Values(client)
 	want := map[string]float64{"btrlog_client_appended_records_total disk": 13}
 	for _, stage := range []string{"queue", "quorum", "total"} {
 		want["btrlog_client_append_seconds "+stage+" disk"] = 13
 	}
 	moved(t, "append", opened, appended, want)
-	eventually(t, "all nodes to know the watermark", func() bool { return client.Stats().WatermarkLag == 0 })
+	wait.For(t, "all nodes to know the watermark", func() bool { return client.Stats().WatermarkLag == 0 })
 	if s := client.Stats(); s.RetainedRecords != 13 || s.Writers != 1 || s.WindowInUse != 0 {
 		t.Errorf("after 13 records: %+v", s)
 	}
 
-	m := c.writer(client, "scratch")
-	fill(t, m, 2)
-	both := values(client)
+	m := c.Writer(client, "scratch")
+	cluster.Fill(t, m, 2)
+	both := cluster.Values(client)
 	want = map[string]float64{
 		"btrlog_client_appended_records_total memory": 2,
 		"btrlog_client_writers":                       1,
@@ -104,7 +91,7 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 	if err := m.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	closed := values(client)
+	closed := cluster.Values(client)
 	moved(t, "close", both, closed, map[string]float64{
 		"btrlog_client_writers":                    -1,
 		"btrlog_client_writers_ended_total closed": 1,
@@ -112,15 +99,15 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 	})
 
 	// Another client takes the log: the next append learns it.
-	other := c.client()
-	c.writer(other, "orders")
+	other := c.Client()
+	c.Writer(other, "orders")
 	if lsn, err := w.Append(t.Context(), []byte("late")); err == nil {
 		err = w.Sync(t.Context(), lsn)
 		if !errors.Is(err, btrlog.ErrFenced) {
 			t.Fatalf("sync of a fenced writer: %v", err)
 		}
 	}
-	fenced := values(client)
+	fenced := cluster.Values(client)
 	moved(t, "fenced", closed,
 		fenced, map[string]float64{"btrlog_client_writers": -1, "btrlog_client_writers_ended_total fenced": 1,
 			"btrlog_client_window_records": -64, "btrlog_client_appended_records_total disk": 1})
@@ -131,25 +118,25 @@ func TestClientMetricsMoveExactly(t *testing.T) {
 	}
 
 	// Without a quorum an open fails, and says so once.
-	c.stop("n1")
-	c.stop("n2")
+	c.Stop("n1")
+	c.Stop("n2")
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	if _, err := client.OpenWriter(ctx, "orders", btrlog.WriterOptions{}); err == nil {
 		t.Fatal("opened without a quorum")
 	}
-	moved(t, "failed open", fenced, values(client), map[string]float64{"btrlog_client_opens_total failed": 1})
+	moved(t, "failed open", fenced, cluster.Values(client), map[string]float64{"btrlog_client_opens_total failed": 1})
 }
 
 // With all nodes down, the metrics show the full window and the waiting goroutines.
 func TestClientMetricsOfAFullWindow(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Window: 8})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Window: 8})
+	w := c.Writer(client, "orders")
 	for _, n := range []string{"n1", "n2", "n3"} {
-		c.stop(n)
+		c.Stop(n)
 	}
 	for i := range 8 {
 		if _, err := w.TryAppend(fmt.Appendf(nil, "%d", i)); err != nil {
@@ -160,7 +147,7 @@ func TestClientMetricsOfAFullWindow(t *testing.T) {
 	ended := make(chan error, 2)
 	go func() { _, err := w.Append(ctx, []byte("no room")); ended <- err }()
 	go func() { ended <- w.Sync(ctx, 8) }()
-	eventually(t, "both to wait", func() bool {
+	wait.For(t, "both to wait", func() bool {
 		s := client.Stats()
 		return s.WaitingForSpace == 1 && s.WaitingForCommit == 1
 	})
@@ -181,10 +168,10 @@ func TestClientMetricsOfAFullWindow(t *testing.T) {
 // The time that an append waited for space is in its stage, and in no other's.
 func TestQueueStageIsTheWaitForSpace(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Window: 1})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Window: 1})
+	w := c.Writer(client, "orders")
 	stop := client.Metrics
 	for range 50 {
 		if _, err := w.Append(t.Context(), []byte("x")); err != nil {
@@ -212,7 +199,7 @@ func TestQueueStageIsTheWaitForSpace(t *testing.T) {
 // Metrics and MetricDescs list the same metrics from the start.
 func TestClientMetricsAreDescribed(t *testing.T) {
 	t.Parallel()
-	client := newSecureCluster(t).client()
+	client := cluster.NewSecure(t).Client()
 	have := map[*metrics.Desc]bool{}
 	for _, f := range client.Metrics() {
 		have[f.Desc] = true

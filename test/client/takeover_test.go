@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"cmp"
@@ -13,18 +13,20 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 func TestTakeoverFencesAndLosesNothing(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	c.create(c.client(), "orders", btrlog.LogOptions{})
-	r := c.reader(c.client(), "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	c.Create(c.Client(), "orders", btrlog.LogOptions{})
+	r := c.Reader(c.Client(), "orders")
 	var total btrlog.LSN
 	acked := map[btrlog.LSN]string{}
 	for reign := range 5 {
-		old := c.writer(c.client(), "orders")
+		old := c.Writer(c.Client(), "orders")
 		if old.Info().Recovered < total {
 			t.Fatalf("reign %d recovered %d, %d were acknowledged", reign, old.Info().Recovered, total)
 		}
@@ -59,7 +61,7 @@ func TestTakeoverFencesAndLosesNothing(t *testing.T) {
 			})
 		}
 		<-started
-		next := c.writer(c.client(), "orders")
+		next := c.Writer(c.Client(), "orders")
 		<-old.Done()
 		wg.Wait()
 		if !errors.Is(old.Err(), btrlog.ErrFenced) {
@@ -91,27 +93,27 @@ func TestTakeoverFencesAndLosesNothing(t *testing.T) {
 
 func TestTakeoverCostsTwoSwapsAndAppendsNone(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	fill(t, w, 200)
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	cluster.Fill(t, w, 200)
 	for range 3 {
 		if err := w.Close(t.Context()); err != nil { // or its own look at the record would be counted
 			t.Fatal(err)
 		}
-		swaps, gets := c.store.swaps.Load(), c.store.archiveGets.Load()
-		w = c.writer(client, "orders")
-		if n := c.store.swaps.Load() - swaps; n != 2 {
+		swaps, gets := c.Store.Swaps.Load(), c.Store.ArchiveGets.Load()
+		w = c.Writer(client, "orders")
+		if n := c.Store.Swaps.Load() - swaps; n != 2 {
 			t.Fatalf("a takeover made %d compare-and-swaps, want 2", n)
 		}
-		if n := c.store.archiveGets.Load() - gets; n != 0 {
+		if n := c.Store.ArchiveGets.Load() - gets; n != 0 {
 			t.Fatalf("a takeover read %d archived objects", n)
 		}
-		before, began := c.store.requests.Load(), time.Now()
-		last := fill(t, w, 500)
+		before, began := c.Store.Requests.Load(), time.Now()
+		last := cluster.Fill(t, w, 500)
 		// If a commit stalls for a second on a busy machine, the writer reads the metadata.
-		if n := c.store.requests.Load() - before; n > int64(time.Since(began)/time.Second) {
+		if n := c.Store.Requests.Load() - before; n > int64(time.Since(began)/time.Second) {
 			t.Fatalf("500 appends made %d metadata requests", n)
 		}
 		if w.Committed() != last {
@@ -124,32 +126,32 @@ func TestTakeoverCostsTwoSwapsAndAppendsNone(t *testing.T) {
 // next datagram.
 func TestTailComesWithThePromise(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	c.create(c.client(), "orders", btrlog.LogOptions{})
+	c := cluster.New(t, "n1", "n2", "n3")
+	c.Create(c.Client(), "orders", btrlog.LogOptions{})
 	dead, err := btrlog.Connect(t.Context(),
-		btrlog.Config{Store: c.store, Logger: testLog(t), Timeout: time.Minute, Credentials: c.admin()})
+		btrlog.Config{Store: c.Store, Logger: cluster.Logger(t), Timeout: time.Minute, Credentials: c.Admin()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := c.writer(dead, "orders")
-	fill(t, w, 10)
-	c.stop("n2")
-	c.stop("n3")
+	w := c.Writer(dead, "orders")
+	cluster.Fill(t, w, 10)
+	c.Stop("n2")
+	c.Stop("n3")
 	const tail = 12 // below what is told in one datagram
 	for i := range tail {
 		if _, err := w.Append(t.Context(), fmt.Appendf(nil, "tail %d", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "n1 to hold the tail", func() bool { return c.holds("n1", 10+tail) })
+	wait.For(t, "n1 to hold the tail", func() bool { return c.Holds("n1", 10+tail) })
 	if err := dead.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.start("n2")
-	next := c.client()
-	messages := func() uint64 { return c.nodes["n1"].Status().HTTP.Served + c.nodes["n2"].Status().HTTP.Served }
+	c.Start("n2")
+	next := c.Client()
+	messages := func() uint64 { return c.Nodes["n1"].Status().HTTP.Served + c.Nodes["n2"].Status().HTTP.Served }
 	before := messages()
-	w = c.writer(next, "orders")
+	w = c.Writer(next, "orders")
 	defer w.Close(t.Context())
 	info := w.Info()
 	if info.Repaired != tail || info.Recovered != 10+tail {
@@ -160,7 +162,7 @@ func TestTailComesWithThePromise(t *testing.T) {
 	if n := messages() - before; n != 0 && info.Opened.Total() < 30*time.Millisecond {
 		t.Errorf("the open sent %d messages over HTTP, times %+v", n, info.Opened)
 	}
-	r := c.reader(next, "orders")
+	r := c.Reader(next, "orders")
 	for i := range tail {
 		got, err := r.Read(t.Context(), btrlog.LSN(11+i), nil)
 		if err != nil || string(got) != fmt.Sprintf("tail %d", i) {
@@ -171,45 +173,45 @@ func TestTailComesWithThePromise(t *testing.T) {
 
 func TestOneNodeDownAndBack(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	fill(t, w, 50)
-	c.stop("n2")
-	last := fill(t, w, 100)
-	c.start("n2")
-	last = max(last, fill(t, w, 1))
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	cluster.Fill(t, w, 50)
+	c.Stop("n2")
+	last := cluster.Fill(t, w, 100)
+	c.Start("n2")
+	last = max(last, cluster.Fill(t, w, 1))
 	// What it missed is sent again: with another node down, the one that was away makes the quorum.
-	c.stop("n3")
-	last = fill(t, w, 100)
-	c.stop("n1")
-	c.start("n3")
-	last = fill(t, w, 20)
-	c.start("n1")
-	check(t, c.reader(c.client(), "orders"), 1, last)
+	c.Stop("n3")
+	last = cluster.Fill(t, w, 100)
+	c.Stop("n1")
+	c.Start("n3")
+	last = cluster.Fill(t, w, 20)
+	c.Start("n1")
+	cluster.Check(t, c.Reader(c.Client(), "orders"), 1, last)
 }
 
 func TestTooFewNodes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client(func(cfg *btrlog.Config) { cfg.Timeout = time.Second })
-	if _, err := client.Create(patient(t), "wide", btrlog.LogOptions{Replicas: 5}); !errors.Is(err,
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Timeout = time.Second })
+	if _, err := client.Create(cluster.Patient(t), "wide", btrlog.LogOptions{Replicas: 5}); !errors.Is(err,
 		btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "5 nodes are needed, 3 are registered") {
 		t.Fatalf("create over too few nodes: %v", err)
 	}
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := appendSizes(patient(t), t, w, 10, 10, 10)
-	c.stop("n1")
-	c.stop("n2")
-	lsn, err := w.Append(t.Context(), payload(last+1))
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.AppendSizes(cluster.Patient(t), t, w, 10, 10, 10)
+	c.Stop("n1")
+	c.Stop("n2")
+	lsn, err := w.Append(t.Context(), cluster.Payload(last+1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var e *btrlog.Error
 	// These calls end at Config.Timeout. On a busy machine, n3 may not have replied by then.
-	eventually(t, "a sync misses two nodes", func() bool {
+	wait.For(t, "a sync misses two nodes", func() bool {
 		err = w.Sync(t.Context(), lsn)
 		return !errors.As(err, &e) || len(e.Missing) >= 2
 	})
@@ -218,12 +220,12 @@ func TestTooFewNodes(t *testing.T) {
 		t.Fatalf("sync without a quorum: %+v", err)
 	}
 	// It ends a wait, not the append.
-	c.start("n1")
-	if err := w.Sync(patient(t), lsn); err != nil {
+	c.Start("n1")
+	if err := w.Sync(cluster.Patient(t), lsn); err != nil {
 		t.Fatal(err)
 	}
-	c.stop("n1")
-	eventually(t, "an open hears from n3", func() bool {
+	c.Stop("n1")
+	wait.For(t, "an open hears from n3", func() bool {
 		_, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{})
 		return !errors.As(err, &e) || len(e.Missing) == 2
 	})
@@ -231,71 +233,62 @@ func TestTooFewNodes(t *testing.T) {
 		!slices.Contains(e.Missing, "n2") || slices.Contains(e.Missing, "n3") {
 		t.Fatalf("open without a quorum: %+v", err)
 	}
-	c.start("n1")
-	if w := c.writer(client, "orders"); w.Info().Recovered != lsn {
+	c.Start("n1")
+	if w := c.Writer(client, "orders"); w.Info().Recovered != lsn {
 		t.Fatalf("recovered %d, want %d", w.Info().Recovered, lsn)
 	}
 }
 
 func TestReplaceNode(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	w := c.writer(client, "orders")
-	fill(t, w, 300)
-	c.stop("n2")
-	last := fill(t, w, 50)
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w := c.Writer(client, "orders")
+	cluster.Fill(t, w, 300)
+	c.Stop("n2")
+	last := cluster.Fill(t, w, 50)
 	w, err := client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n2": "n4"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if i := w.Info(); i.Recovered != last || !names(i.Nodes, "n1", "n3", "n4") {
+	if i := w.Info(); i.Recovered != last || !cluster.HasNames(i.Nodes, "n1", "n3", "n4") {
 		t.Fatalf("after the replacement: %+v", i)
 	}
-	last = fill(t, w, 50)
+	last = cluster.Fill(t, w, 50)
 	if err := w.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	// The newcomer has everything: it serves with one of the old ones alone, whichever.
-	r := c.reader(c.client(), "orders")
-	c.stop("n1")
-	check(t, r, 1, last)
+	r := c.Reader(c.Client(), "orders")
+	c.Stop("n1")
+	cluster.Check(t, r, 1, last)
 	// A wiped disk comes back by the same name.
-	c.start("n1")
-	c.stop("n3")
-	c.wipe("n3")
-	c.start("n3")
+	c.Start("n1")
+	c.Stop("n3")
+	c.Wipe("n3")
+	c.Start("n3")
 	w, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n3"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	last = fill(t, w, 50)
-	c.stop("n1")
-	last = fill(t, w, 10)
-	check(t, r, 1, last)
+	last = cluster.Fill(t, w, 50)
+	c.Stop("n1")
+	last = cluster.Fill(t, w, 10)
+	cluster.Check(t, r, 1, last)
 	if _, err := client.OpenWriter(t.Context(),
 		"orders", btrlog.WriterOptions{Replace: map[string]string{"n2": "n4"}}); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Fatalf("replacing a node that the log does not have: %v", err)
 	}
-	fill(t, w, 1) // the refusal has not cost the writer its log
-}
-
-func names(nodes []btrlog.NodeInfo, want ...string) bool {
-	var got []string
-	for _, n := range nodes {
-		got = append(got, n.Name)
-	}
-	slices.Sort(got)
-	return slices.Equal(got, want)
+	cluster.Fill(t, w, 1) // the refusal has not cost the writer its log
 }
 
 func TestReopenLive(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4", "n5")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3", "n4", "n5")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w := c.Writer(client, "orders")
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	var count atomic.Int64
@@ -314,21 +307,21 @@ func TestReopenLive(t *testing.T) {
 			}
 		})
 	}
-	at := func(n int64) { eventually(t, "appends go on", func() bool { return count.Load() >= n || t.Failed() }) }
+	at := func(n int64) { wait.For(t, "appends go on", func() bool { return count.Load() >= n || t.Failed() }) }
 	at(50)
 	for _, nodes := range [][]string{{"n1", "n2", "n4"}, {"n1", "n2", "n3", "n4", "n5"}, {"n3", "n4", "n5"}} {
 		epoch := w.Info().Epoch
 		if err := w.Reopen(t.Context(), btrlog.ReopenOptions{Nodes: nodes}); err != nil {
 			t.Fatal(err)
 		}
-		if i := w.Info(); i.Epoch != epoch+1 || !names(i.Nodes, nodes...) {
+		if i := w.Info(); i.Epoch != epoch+1 || !cluster.HasNames(i.Nodes, nodes...) {
 			t.Fatalf("after the re-open: %+v", i)
 		}
 		at(count.Load() + 50)
 	}
 	// A target that does not answer is refused and the writer goes on.
-	c.stop("n1")
-	c.stop("n2")
+	c.Stop("n1")
+	c.Stop("n2")
 	err := w.Reopen(t.Context(), btrlog.ReopenOptions{Nodes: []string{"n1", "n2", "n3"}})
 	if !errors.Is(err, btrlog.ErrUnavailable) {
 		t.Fatalf("re-open on dead nodes: %v", err)
@@ -344,7 +337,7 @@ func TestReopenLive(t *testing.T) {
 		t.Fatalf("committed %d, %d appends were acknowledged", last, count.Load())
 	}
 	n := btrlog.LSN(0)
-	for rec, err := range c.reader(client, "orders").Scan(t.Context(), 1, last) {
+	for rec, err := range c.Reader(client, "orders").Scan(t.Context(), 1, last) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -359,19 +352,19 @@ func TestReopenLive(t *testing.T) {
 
 func TestDelete(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	info := c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 20)
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	info := c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 20)
 	if _, err := client.Create(t.Context(), "orders", btrlog.LogOptions{}); !errors.Is(err, btrlog.ErrExists) {
 		t.Fatalf("create again: %v", err)
 	}
-	r := c.reader(client, "orders")
+	r := c.Reader(client, "orders")
 	if err := client.Delete(t.Context(), "orders"); err != nil {
 		t.Fatal(err)
 	}
-	lsn, err := w.Append(t.Context(), payload(last+1))
+	lsn, err := w.Append(t.Context(), cluster.Payload(last+1))
 	if err == nil {
 		err = w.Sync(t.Context(), lsn)
 	}
@@ -385,14 +378,14 @@ func TestDelete(t *testing.T) {
 	if _, err := r.Tail(t.Context()); !errors.Is(err, btrlog.ErrNotFound) {
 		t.Fatalf("tail of a deleted log: %v", err)
 	}
-	if again := c.create(client, "orders", btrlog.LogOptions{}); again.ID == info.ID {
+	if again := c.Create(client, "orders", btrlog.LogOptions{}); again.ID == info.ID {
 		t.Fatal("the new log has the old one's id")
 	}
-	w = c.writer(client, "orders")
+	w = c.Writer(client, "orders")
 	if w.Info().Recovered != 0 {
 		t.Fatalf("a new log recovered up to %d", w.Info().Recovered)
 	}
-	fill(t, w, 3)
+	cluster.Fill(t, w, 3)
 	var listed []string
 	for l, err := range client.Logs(t.Context(), "ord") {
 		if err != nil {
@@ -407,15 +400,15 @@ func TestDelete(t *testing.T) {
 
 func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var seen atomic.Uint64
 	ended := make(chan error, 1)
 	epochs := map[btrlog.LSN]btrlog.Epoch{} // as they were told with the records; of the goroutine until it has ended
-	r := c.reader(c.client(), "orders")
+	r := c.Reader(c.Client(), "orders")
 	go func() {
 		next := btrlog.LSN(1)
 		for rec, err := range r.Follow(ctx, 0) {
@@ -423,7 +416,7 @@ func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 				ended <- err
 				return
 			}
-			if rec.LSN != next || string(rec.Data) != string(payload(next)) {
+			if rec.LSN != next || string(rec.Data) != string(cluster.Payload(next)) {
 				ended <- fmt.Errorf("LSN %d %q, want %d", rec.LSN, rec.Data, next)
 				return
 			}
@@ -435,7 +428,7 @@ func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 	}()
 	follows := func(last btrlog.LSN) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("the follower is at LSN %d", last), func() bool {
+		wait.For(t, fmt.Sprintf("the follower is at LSN %d", last), func() bool {
 			select {
 			case err := <-ended:
 				t.Fatal(err)
@@ -444,21 +437,21 @@ func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 			return seen.Load() == uint64(last)
 		})
 	}
-	follows(fill(t, c.writer(client, "orders"), 100))
-	w := c.writer(client, "orders")
-	follows(fill(t, w, 100))
-	c.stop("n1")
-	follows(fill(t, w, 10))
+	follows(cluster.Fill(t, c.Writer(client, "orders"), 100))
+	w := c.Writer(client, "orders")
+	follows(cluster.Fill(t, w, 100))
+	c.Stop("n1")
+	follows(cluster.Fill(t, w, 10))
 	w, err := client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n1": "n4"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	follows(fill(t, w, 10))
-	c.stop("n2")
-	c.stop("n3")
-	c.start("n2")
-	c.start("n3")
-	follows(fill(t, w, 10))
+	follows(cluster.Fill(t, w, 10))
+	c.Stop("n2")
+	c.Stop("n3")
+	c.Start("n2")
+	c.Start("n3")
+	follows(cluster.Fill(t, w, 10))
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Fatalf("follow ended with %v", err)
@@ -496,19 +489,19 @@ func TestFollowAcrossTakeoversAndOutage(t *testing.T) {
 // A failed open reports a node with an empty disk as replaced, not as down.
 func TestReplacedDiskIsNamed(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 10)
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 10)
 	if err := w.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c.stop("n3")
-	c.wipe("n3")
-	c.start("n3")
-	c.stop("n2")
-	client = c.client()
+	c.Stop("n3")
+	c.Wipe("n3")
+	c.Start("n3")
+	c.Stop("n2")
+	client = c.Client()
 	info, err := client.Info(t.Context(), "orders")
 	if err != nil {
 		t.Fatal(err)
@@ -522,7 +515,7 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 		`once the others answer, adopt it with WriterOptions.Replace{"n3": "n3"})`
 	named := func(what string, call func(context.Context) error) {
 		t.Helper()
-		err := timesOut(t, time.Second, mentions(says), call)
+		err := cluster.TimesOut(t, time.Second, cluster.Mentions(says), call)
 		var e *btrlog.Error
 		if !errors.As(err, &e) || e.Kind != btrlog.ErrUnavailable || !slices.Equal(e.Missing, []string{"n2", "n3"}) ||
 			!slices.Equal(e.Replaced, []string{"n3"}) ||
@@ -535,7 +528,7 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 		return err
 	})
 	named("delete", func(ctx context.Context) error { return client.Delete(ctx, "orders") })
-	c.start("n2")
+	c.Start("n2")
 	w, err = client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n3"}})
 	if err != nil || w.Info().Recovered != last {
 		t.Fatalf("open that adopts the node: %v", err)
@@ -548,13 +541,13 @@ func TestReplacedDiskIsNamed(t *testing.T) {
 			t.Errorf("info after the adoption: %+v", n)
 		}
 	}
-	fill(t, w, 3)
+	cluster.Fill(t, w, 3)
 }
 
 // hookedSwaps calls a function when the nth compare-and-swap from now on has been applied. The
 // function's error replaces the reply.
 type hookedSwaps struct {
-	*countingStore
+	*cluster.CountingStore
 	n    atomic.Int32
 	then func() error
 }
@@ -562,7 +555,7 @@ type hookedSwaps struct {
 func (s *hookedSwaps) Put(
 	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
 ) (objstore.Info, error) {
-	info, err := s.countingStore.Put(ctx, key, body, meta, cond)
+	info, err := s.CountingStore.Put(ctx, key, body, meta, cond)
 	if _, swap := cond.Match(); swap && err == nil && s.n.Add(-1) == 0 {
 		if err := s.then(); err != nil {
 			return objstore.Info{}, &objstore.Error{Op: "put", Key: key, Kind: objstore.ErrUnknown, Err: err}
@@ -574,16 +567,16 @@ func (s *hookedSwaps) Put(
 // A call with Replace is cancelled after it has taken its epoch, or recorded the new nodes.
 func TestReplaceCanBeRepeated(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	store := &hookedSwaps{countingStore: c.store}
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	store := &hookedSwaps{CountingStore: c.Store}
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
 	swap := map[string]string{"n1": "n4"}
 	for _, call := range []string{"reopen", "open"} {
 		for swaps := int32(1); swaps <= 2; swaps++ {
 			log := fmt.Sprint(call, swaps)
-			c.create(client, log, btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-			w := c.writer(client, log)
-			fill(t, w, 10)
+			c.Create(client, log, btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+			w := c.Writer(client, log)
+			cluster.Fill(t, w, 10)
 			replace := func(ctx context.Context) error {
 				if call == "reopen" {
 					return w.Reopen(ctx, btrlog.ReopenOptions{Replace: swap})
@@ -598,12 +591,13 @@ func TestReplaceCanBeRepeated(t *testing.T) {
 			if e := (*btrlog.Error)(nil); !errors.As(replace(ctx), &e) || !e.Retryable {
 				t.Fatalf("%s: the first call: %v", log, e)
 			}
-			must(t, replace(patient(t)))
-			check(t, c.reader(client, log), 1, fill(t, w, 10))
-			if nodes := nodesOf(t, client, log); strings.Contains(nodes, "n1") || !strings.Contains(nodes, "n4") {
+			cluster.Must(t, replace(cluster.Patient(t)))
+			cluster.Check(t, c.Reader(client, log), 1, cluster.Fill(t, w, 10))
+			if nodes := cluster.NodesOf(t, client, log); strings.Contains(nodes, "n1") || !strings.Contains(nodes,
+				"n4") {
 				t.Errorf("%s is on %s", log, nodes)
 			}
-			if err := replace(patient(t)); !errors.Is(err, btrlog.ErrInvalid) {
+			if err := replace(cluster.Patient(t)); !errors.Is(err, btrlog.ErrInvalid) {
 				t.Errorf("%s: replacing a node that has left: %v", log, err)
 			}
 		}
@@ -612,22 +606,22 @@ func TestReplaceCanBeRepeated(t *testing.T) {
 
 func TestWriterTakesItsLogBackDuringAMove(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	store := &hookedSwaps{countingStore: c.store}
-	client, mover := c.client(), c.client(func(cfg *btrlog.Config) { cfg.Store = store })
-	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	w := c.writer(client, "log")
-	fill(t, w, 10)
-	store.then = func() error { return w.Reopen(patient(t), btrlog.ReopenOptions{}) }
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	store := &hookedSwaps{CountingStore: c.Store}
+	client, mover := c.Client(), c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
+	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w := c.Writer(client, "log")
+	cluster.Fill(t, w, 10)
+	store.then = func() error { return w.Reopen(cluster.Patient(t), btrlog.ReopenOptions{}) }
 	store.n.Store(1)
-	eventually(t, "the move has begun", func() bool {
-		err := mover.MoveLog(patient(t), "log",
+	wait.For(t, "the move has begun", func() bool {
+		err := mover.MoveLog(cluster.Patient(t), "log",
 			btrlog.MoveOptions{Nodes: []string{"n1", "n2", "n4"}, IfSilentFor: time.Millisecond})
 		if !errors.Is(err, btrlog.ErrWriterActive) || errors.Is(err, btrlog.ErrFenced) {
 			t.Fatalf("MoveLog: %v", err)
 		}
 		return store.n.Load() <= 0
 	})
-	must(t, w.Trim(patient(t), 5))
-	check(t, c.reader(client, "log"), 5, fill(t, w, 10))
+	cluster.Must(t, w.Trim(cluster.Patient(t), 5))
+	cluster.Check(t, c.Reader(client, "log"), 5, cluster.Fill(t, w, 10))
 }

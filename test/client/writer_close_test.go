@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"context"
@@ -7,18 +7,20 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // A Close that could not drain must not turn into success when it is called once more.
 func TestEveryCloseReturnsWhatTheFirstDid(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 5)
-	c.stop("n1")
-	c.stop("n2")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 5)
+	c.Stop("n1")
+	c.Stop("n2")
 	for range 2 {
 		if _, err := w.Append(t.Context(), []byte("unknown")); err != nil {
 			t.Fatal(err)
@@ -36,14 +38,14 @@ func TestEveryCloseReturnsWhatTheFirstDid(t *testing.T) {
 		e.To != last+2 {
 		t.Errorf("why the writer ended: %v", err)
 	}
-	c.start("n1") // which changes nothing: the writer is released
+	c.Start("n1") // which changes nothing: the writer is released
 	for range 2 {
 		if err := w.Close(t.Context()); err != first {
 			t.Errorf("another close: %v, the first: %v", err, first)
 		}
 	}
 
-	w = c.writer(client, "orders")
+	w = c.Writer(client, "orders")
 	for range 2 {
 		if err := w.Close(t.Context()); err != nil {
 			t.Errorf("close of a drained writer: %v", err)
@@ -53,12 +55,12 @@ func TestEveryCloseReturnsWhatTheFirstDid(t *testing.T) {
 
 func TestCloseAfterTheClientsClose(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	c.stop("n1")
-	c.stop("n2")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	c.Stop("n1")
+	c.Stop("n2")
 	if _, err := w.Append(t.Context(), []byte("unknown")); err != nil {
 		t.Fatal(err)
 	}
@@ -76,15 +78,15 @@ func TestCloseAfterTheClientsClose(t *testing.T) {
 
 func TestOnCommitTakesNilAndAddsFunctions(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	var told [2]btrlog.LSN
 	w.OnCommit(nil)
 	w.OnCommit(func(lsn btrlog.LSN) { told[0] = lsn })
 	w.OnCommit(func(lsn btrlog.LSN) { told[1] = lsn })
-	last := fill(t, w, 5)
+	last := cluster.Fill(t, w, 5)
 	if err := w.Close(t.Context()); err != nil { // waits for the last call
 		t.Fatal(err)
 	}
@@ -95,18 +97,18 @@ func TestOnCommitTakesNilAndAddsFunctions(t *testing.T) {
 
 func TestEndedWriterTrimsNothing(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client, other, ctx := c.client(), c.client(), patient(t)
+	c := cluster.New(t, "n1", "n2", "n3")
+	client, other, ctx := c.Client(), c.Client(), cluster.Patient(t)
 	for _, how := range []struct {
 		name string
 		want error
 		end  func(name string, w *btrlog.Writer)
 	}{
-		{"closed", btrlog.ErrClosed, func(_ string, w *btrlog.Writer) { must(t, w.Close(ctx)) }},
-		{"unaware", btrlog.ErrFenced, func(name string, _ *btrlog.Writer) { c.writer(other, name) }},
+		{"closed", btrlog.ErrClosed, func(_ string, w *btrlog.Writer) { cluster.Must(t, w.Close(ctx)) }},
+		{"unaware", btrlog.ErrFenced, func(name string, _ *btrlog.Writer) { c.Writer(other, name) }},
 		{"fenced", btrlog.ErrFenced, func(name string, w *btrlog.Writer) {
-			c.writer(other, name)
-			eventually(t, "the writer ends", func() bool { w.Heartbeat(); return w.Err() != nil })
+			c.Writer(other, name)
+			wait.For(t, "the writer ends", func() bool { w.Heartbeat(); return w.Err() != nil })
 		}},
 	} {
 		for name, trim := range map[string]func(*btrlog.Writer) error{
@@ -115,20 +117,20 @@ func TestEndedWriterTrimsNothing(t *testing.T) {
 			"by-position": func(w *btrlog.Writer) error { return w.TrimPosition(ctx, 30) },
 		} {
 			log := how.name + "-" + name
-			c.create(client, log, btrlog.LogOptions{Positions: name != "plain"})
-			w := c.writer(client, log)
+			c.Create(client, log, btrlog.LogOptions{Positions: name != "plain"})
+			w := c.Writer(client, log)
 			if name == "plain" {
-				fill(t, w, 2)
+				cluster.Fill(t, w, 2)
 			} else {
-				must(t, w.Sync(ctx, appendAt(t, w, 10, 20)))
+				cluster.Must(t, w.Sync(ctx, cluster.AppendAt(t, w, 10, 20)))
 			}
 			how.end(log, w)
 			err := trim(w)
 			info, failed := client.Info(ctx, log)
-			if must(t, failed); !errors.Is(err, how.want) || info.TrimBefore != 1 {
+			if cluster.Must(t, failed); !errors.Is(err, how.want) || info.TrimBefore != 1 {
 				t.Errorf("%s: %v, and the log begins at LSN %d", log, err, info.TrimBefore)
 			}
-			eventually(t, "the writer has ended", func() bool { return errors.Is(w.Err(), how.want) })
+			wait.For(t, "the writer has ended", func() bool { return errors.Is(w.Err(), how.want) })
 			if err := w.Reopen(ctx, btrlog.ReopenOptions{}); !errors.Is(err, how.want) {
 				t.Errorf("%s: Reopen: %v", log, err)
 			}
@@ -138,13 +140,13 @@ func TestEndedWriterTrimsNothing(t *testing.T) {
 
 func TestClientClosesDuringFollow(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "log", btrlog.LogOptions{})
-	fill(t, c.writer(client, "log"), 1)
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "log", btrlog.LogOptions{})
+	cluster.Fill(t, c.Writer(client, "log"), 1)
 	var last error
-	for _, last = range c.reader(client, "log").Follow(patient(t), 1) {
-		must(t, client.Close())
+	for _, last = range c.Reader(client, "log").Follow(cluster.Patient(t), 1) {
+		cluster.Must(t, client.Close())
 	}
 	if e := (*btrlog.Error)(nil); !errors.As(last, &e) || e.Kind != btrlog.ErrClosed || e.Retryable {
 		t.Errorf("Follow ended with %#v", last)

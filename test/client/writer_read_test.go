@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -43,10 +44,10 @@ func (s *silentStore) Get(ctx context.Context, key string, r objstore.Range) (io
 // If the object store hangs, each Writer.Read ends at its own deadline, regardless of earlier
 // calls.
 func TestWriterReadsWaitForThemselvesOnly(t *testing.T) {
-	c := newCluster(t, "n1")
-	s := &silentStore{Store: c.store, waiting: make(chan struct{}, 1)}
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store = s })
-	c.create(client, "orders", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1, Window: 16})
+	c := cluster.New(t, "n1")
+	s := &silentStore{Store: c.Store, waiting: make(chan struct{}, 1)}
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store = s })
+	c.Create(client, "orders", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1, Window: 16})
 	w, err := client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{RetainRecords: 1, RetainBytes: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -84,10 +85,10 @@ func TestWriterReadsWaitForThemselvesOnly(t *testing.T) {
 // Without a quorum, the writer can still read its uncommitted records. Other readers cannot.
 func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
+	w := c.Writer(client, "orders")
 	record := func(x btrlog.LSN) []byte { return bytes.Repeat(fmt.Appendf(nil, "%8d.", x), 100) }
 	const n = 400
 	for x := btrlog.LSN(1); x <= n; x++ {
@@ -98,13 +99,13 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 	if err := w.Sync(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	c.stop("n2")
-	c.stop("n3")
+	c.Stop("n2")
+	c.Stop("n3")
 	began := time.Now()
 	if _, err := w.Append(t.Context(), record(n+1)); err != nil {
 		t.Fatal(err)
 	}
-	before := c.store.requests.Load()
+	before := c.Store.Requests.Load()
 	for _, x := range []btrlog.LSN{n + 1, n, n - 10} {
 		got, err := w.Read(t.Context(), x, []byte("kept "))
 		if err != nil || string(got) != "kept "+string(record(x)) {
@@ -112,7 +113,7 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 		}
 	}
 	// A stalled writer reads the metadata, but at most once a second.
-	if got := c.store.requests.Load(); got-before > int64(time.Since(began)/time.Second) {
+	if got := c.Store.Requests.Load(); got-before > int64(time.Since(began)/time.Second) {
 		t.Errorf("reads of the writer's own tail made %d requests of the store", got-before)
 	}
 	if w.Committed() != n {
@@ -124,8 +125,8 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 		}
 	}
 
-	c.start("n2")
-	c.start("n3")
+	c.Start("n2")
+	c.Start("n3")
 	if err := w.Sync(t.Context(), n+1); err != nil {
 		t.Fatal(err)
 	}
@@ -142,15 +143,15 @@ func TestWriterReadsWhatIsNotCommitted(t *testing.T) {
 	}
 
 	// A fenced writer no longer says what a record of its own is, unless it knows it committed.
-	c.stop("n2")
-	c.stop("n3")
+	c.Stop("n2")
+	c.Stop("n3")
 	last, err := w.Append(t.Context(), record(n+2))
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.start("n2")
-	c.start("n3")
-	second := c.writer(c.client(), "orders")
+	c.Start("n2")
+	c.Start("n3")
+	second := c.Writer(c.Client(), "orders")
 	if _, err := w.Append(t.Context(), record(n+3)); err == nil { // an idle writer would not hear of it
 		<-w.Done()
 	}

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"bytes"
@@ -7,26 +7,27 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 func TestAppendSyncRead(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	if i := w.Info(); i.Epoch != 1 || i.Recovered != 0 || i.Next != 1 || len(i.Nodes) != 3 || i.WriteQuorum != 2 ||
 		i.Durability != btrlog.Disk {
 		t.Fatalf("info of a new log: %+v", i)
 	}
-	last := fill(t, w, 300)
+	last := cluster.Fill(t, w, 300)
 	if w.Committed() < last {
 		t.Fatalf("committed %d after a sync of %d", w.Committed(), last)
 	}
-	other := c.reader(c.client(), "orders") // without the writer's cache
-	check(t, other, 1, last)
+	other := c.Reader(c.Client(), "orders") // without the writer's cache
+	cluster.Check(t, other, 1, last)
 	got, err := other.Read(t.Context(), 7, []byte("x"))
-	if err != nil || string(got) != "x"+string(payload(7)) {
+	if err != nil || string(got) != "x"+string(cluster.Payload(7)) {
 		t.Fatalf("read: %q, %v", got, err)
 	}
 	if tail, err := other.Tail(t.Context()); err != nil || tail != last {
@@ -44,22 +45,22 @@ func TestAppendSyncRead(t *testing.T) {
 	if err := w.Sync(t.Context(), last); err != nil {
 		t.Fatalf("sync of what was committed, after close: %v", err)
 	}
-	w = c.writer(client, "orders")
+	w = c.Writer(client, "orders")
 	if i := w.Info(); i.Recovered != last || i.Epoch != 2 || i.Repaired != 0 {
 		t.Fatalf("info after a clean close: %+v", i)
 	}
-	fill(t, w, 10)
-	check(t, other, 1, last+10)
+	cluster.Fill(t, w, 10)
+	cluster.Check(t, other, 1, last+10)
 }
 
 func TestBatchesAndLargeRecords(t *testing.T) {
 	t.Parallel()
-	c := newClusterForLargeRecords(t)
+	c := cluster.NewForLargeRecords(t)
 	for _, size := range []int{0, 1200, 9 << 10, 1 << 20, btrlog.MaxRecordBytes} {
 		name := fmt.Sprint("big", size)
-		client := c.client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
-		c.create(client, name, btrlog.LogOptions{SegmentBytes: 1 << 20})
-		w := c.writer(client, name)
+		client := c.Client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
+		c.Create(client, name, btrlog.LogOptions{SegmentBytes: 1 << 20})
+		w := c.Writer(client, name)
 		var want [][]byte
 		for i := range 3 {
 			rec := bytes.Repeat([]byte{byte('a' + i)}, size)
@@ -81,7 +82,7 @@ func TestBatchesAndLargeRecords(t *testing.T) {
 		if err := w.Sync(t.Context(), last); err != nil {
 			t.Fatal(err)
 		}
-		r := c.reader(c.client(), name)
+		r := c.Reader(c.Client(), name)
 		for i, rec := range want {
 			got, err := r.Read(t.Context(), btrlog.LSN(i+1), nil)
 			if err != nil || !bytes.Equal(got, rec) {
@@ -92,7 +93,7 @@ func TestBatchesAndLargeRecords(t *testing.T) {
 			t.Fatalf("too large: %v", err)
 		}
 		// A takeover repairs what it finds, whatever its size.
-		w2 := c.writer(client, name)
+		w2 := c.Writer(client, name)
 		if w2.Info().Recovered != last {
 			t.Fatalf("recovered %d, want %d", w2.Info().Recovered, last)
 		}

@@ -1,4 +1,4 @@
-package btrlog_test
+package client_test
 
 import (
 	"encoding/json"
@@ -9,12 +9,13 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // nodeTraces asks a node over HTTP.
-func nodeTraces(t *testing.T, c *cluster, name string) (traces []stagetrace.Node) {
+func nodeTraces(t *testing.T, c *cluster.Cluster, name string) (traces []stagetrace.Node) {
 	t.Helper()
-	resp, err := httpClient(t, c.admin().Dir).Get("http://" + c.address(name) + node.TracesPath)
+	resp, err := cluster.HTTPClient(t, c.Admin().Dir).Get("http://" + c.Address(name) + node.TracesPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,17 +31,17 @@ func nodeTraces(t *testing.T, c *cluster, name string) (traces []stagetrace.Node
 // matter.
 func TestTracesOfWriterAndNodesFit(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	c.config = func(cfg *node.Config) { cfg.TraceEvery = 4 }
+	c := cluster.New(t)
+	c.Configure = func(cfg *node.Config) { cfg.TraceEvery = 4 }
 	for _, n := range []string{"a", "b", "c"} {
-		c.start(n)
+		c.Start(n)
 	}
-	client := c.client(func(cfg *btrlog.Config) { cfg.TraceEvery = 4 })
-	info := c.create(client, "traced", btrlog.LogOptions{})
-	w := c.writer(client, "traced")
+	client := c.Client(func(cfg *btrlog.Config) { cfg.TraceEvery = 4 })
+	info := c.Create(client, "traced", btrlog.LogOptions{})
+	w := c.Writer(client, "traced")
 	const records = 200
 	for range records {
-		fill(t, w, 1)
+		cluster.Fill(t, w, 1)
 	}
 	traces := w.Traces()
 	if len(traces) != records/4 {
@@ -51,7 +52,7 @@ func TestTracesOfWriterAndNodesFit(t *testing.T) {
 		lsn  btrlog.LSN
 	}
 	at := map[key]stagetrace.Node{}
-	for name := range c.nodes {
+	for name := range c.Nodes {
 		for _, x := range nodeTraces(t, c, name) {
 			if x.Log != fmt.Sprintf("%016x", uint64(info.ID)) || x.Appends < 1 || x.Apply < 0 ||
 				x.Write <= 0 || x.Reply < 0 {
@@ -88,8 +89,8 @@ func TestTracesOfWriterAndNodesFit(t *testing.T) {
 	if fit < acks/2 {
 		t.Errorf("of %d acknowledgements %d have a trace of their node", acks, fit)
 	}
-	w = c.writer(c.client(func(cfg *btrlog.Config) { cfg.TraceEvery = -1 }), "traced")
-	fill(t, w, 8)
+	w = c.Writer(c.Client(func(cfg *btrlog.Config) { cfg.TraceEvery = -1 }), "traced")
+	cluster.Fill(t, w, 8)
 	if got := w.Traces(); len(got) != 0 {
 		t.Errorf("none are asked for, and there are %d", len(got))
 	}

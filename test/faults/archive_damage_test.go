@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"bytes"
@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
@@ -17,10 +19,10 @@ import (
 // with the range. Later records remain readable (A5, R18).
 func TestDamagedObjectIsALoss(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 16})
+	w := c.Writer(client, "orders")
 	record := func(x btrlog.LSN) []byte { return bytes.Repeat(fmt.Appendf(nil, "%8d.", x), 100) }
 	const n, archived, hit = 400, 300, 100
 	for x := btrlog.LSN(1); x <= n; x++ {
@@ -31,12 +33,12 @@ func TestDamagedObjectIsALoss(t *testing.T) {
 	if err := w.Sync(t.Context(), n); err != nil {
 		t.Fatal(err)
 	}
-	for name := range c.nodes {
-		eventually(t, "the nodes have dropped what is archived", func() bool { return c.dropped(name) >= archived })
+	for name := range c.Nodes {
+		wait.For(t, "the nodes have dropped what is archived", func() bool { return c.Dropped(name) >= archived })
 	}
-	flip(t, c.inner, hit)
+	flip(t, c.NodeStore, hit)
 
-	r := c.reader(c.client(), "orders")
+	r := c.Reader(c.Client(), "orders")
 	var lost *btrlog.Error
 	read := func(name string, seq func(func(btrlog.Record, error) bool), next btrlog.LSN) btrlog.LSN {
 		t.Helper()
@@ -79,7 +81,7 @@ func flip(t *testing.T, store objstore.Store, x btrlog.LSN) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		first, last, ok := rangeOf(o.Key)
+		first, last, ok := cluster.RangeOf(o.Key)
 		if !ok || x < first || x > last {
 			continue
 		}
@@ -104,23 +106,23 @@ func flip(t *testing.T, store objstore.Store, x btrlog.LSN) {
 // nor given up. That also holds through a node.
 func TestRefusedReadIsNoLoss(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	refusing := faulty.New(c.inner.Store, faulty.Config{})
-	c.inner.Store, c.store.Store = refusing, refusing
-	c.start("n1")
-	client := c.client()
-	id := c.create(client, "log", btrlog.LogOptions{Replicas: 1, FlushAge: 20 * time.Millisecond}).ID
-	w := c.writer(client, "log")
-	fill(t, w, 10)
-	must(t, w.Close(patient(t)))
-	eventually(t, "the log is archived", func() bool { return c.archivedThrough("n1") == 10 })
-	c.stop("n1")
-	c.wipe("n1")
-	c.start("n1")
-	proxied := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} })
+	c := cluster.New(t)
+	refusing := faulty.New(c.NodeStore.Store, faulty.Config{})
+	c.NodeStore.Store, c.Store.Store = refusing, refusing
+	c.Start("n1")
+	client := c.Client()
+	id := c.Create(client, "log", btrlog.LogOptions{Replicas: 1, FlushAge: 20 * time.Millisecond}).ID
+	w := c.Writer(client, "log")
+	cluster.Fill(t, w, 10)
+	cluster.Must(t, w.Close(cluster.Patient(t)))
+	wait.For(t, "the log is archived", func() bool { return c.ArchivedThrough("n1") == 10 })
+	c.Stop("n1")
+	c.Wipe("n1")
+	c.Start("n1")
+	proxied := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")} })
 	recoverLog := func(ctx context.Context, client *btrlog.Client) error {
-		info, err := client.Info(patient(t), "log")
-		must(t, err)
+		info, err := client.Info(cluster.Patient(t), "log")
+		cluster.Must(t, err)
 		_, err = client.OpenWriter(ctx, "log", btrlog.WriterOptions{Replace: map[string]string{"n1": "n1"},
 			AcceptLoss: &btrlog.AcceptLoss{Log: id, Epoch: info.Epoch, Gone: []string{"n1"}, Wait: time.Millisecond}})
 		return err
@@ -129,17 +131,19 @@ func TestRefusedReadIsNoLoss(t *testing.T) {
 	refusing.Add(faulty.Rule{Ops: faulty.Get, Prefix: "arch/", Fault: faulty.Replied,
 		Reply: faulty.Reply{Cloud: "s3", Status: 400, Code: "KMS.DisabledException"}})
 	for _, client := range []*btrlog.Client{client, proxied} {
-		r, err := client.OpenArchiveReader(patient(t), "log")
-		must(t, err)
-		if _, err := r.Read(patient(t), 1, nil); !errors.Is(err, btrlog.ErrUnavailable) || !mentions("KMS")(err) {
+		r, err := client.OpenArchiveReader(cluster.Patient(t), "log")
+		cluster.Must(t, err)
+		if _, err := r.Read(cluster.Patient(t), 1, nil); !errors.Is(err, btrlog.ErrUnavailable) ||
+			!cluster.Mentions("KMS")(err) {
 			t.Errorf("Read: %v", err)
 		}
 	}
-	err := timesOut(t, time.Second, mentions("KMS"), func(ctx context.Context) error { return recoverLog(ctx, client) })
-	if !errors.Is(err, btrlog.ErrUnavailable) || !mentions("KMS")(err) {
+	err := cluster.TimesOut(t, time.Second, cluster.Mentions("KMS"),
+		func(ctx context.Context) error { return recoverLog(ctx, client) })
+	if !errors.Is(err, btrlog.ErrUnavailable) || !cluster.Mentions("KMS")(err) {
 		t.Errorf("an open that accepts loss: %v", err)
 	}
 	refusing.Heal()
-	must(t, recoverLog(patient(t), client))
-	check(t, c.reader(client, "log"), 1, 10)
+	cluster.Must(t, recoverLog(cluster.Patient(t), client))
+	cluster.Check(t, c.Reader(client, "log"), 1, 10)
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Several clients take over one log while nodes stop, start and are replaced, one at a time. Every
@@ -29,9 +31,9 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 	t.Logf("BTRLOG_SEED=%d", seed)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	all := []string{"n1", "n2", "n3", "n4"}
-	c := newCluster(t, all...)
-	admin := c.client()
-	c.create(admin, "orders", btrlog.LogOptions{Nodes: all[:3], SegmentBytes: 64 << 10, Window: 32})
+	c := cluster.New(t, all...)
+	admin := c.Client()
+	c.Create(admin, "orders", btrlog.LogOptions{Nodes: all[:3], SegmentBytes: 64 << 10, Window: 32})
 
 	var mu sync.Mutex
 	acked := map[btrlog.LSN]string{}
@@ -40,7 +42,7 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 	var wg sync.WaitGroup
 	var reigns, appends int
 	for id := range 2 {
-		client := c.client()
+		client := c.Client()
 		wg.Go(func() {
 			pace := rand.New(rand.NewPCG(seed, uint64(id)+2))
 			for n := 0; ctx.Err() == nil; n++ {
@@ -91,7 +93,7 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 	}
 	seen := map[btrlog.LSN]string{}
 	followed := make(chan struct{})
-	r := c.reader(c.client(), "orders")
+	r := c.Reader(c.Client(), "orders")
 	go func() {
 		defer close(followed)
 		next := btrlog.LSN(1)
@@ -119,7 +121,7 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)
-		readers := []*btrlog.Reader{c.reader(c.client(), "orders"), c.reader(c.client(), "orders")}
+		readers := []*btrlog.Reader{c.Reader(c.Client(), "orders"), c.Reader(c.Client(), "orders")}
 		var last btrlog.LSN
 		for i := 0; ctx.Err() == nil; i++ {
 			mu.Lock()
@@ -151,9 +153,9 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 		i := rng.IntN(3)
 		switch rng.IntN(3) {
 		case 0, 1:
-			c.stop(members[i])
-			c.progress(t, &mu, &appends, 20)
-			c.start(members[i])
+			c.Stop(members[i])
+			progress(c, t, &mu, &appends, 20)
+			c.Start(members[i])
 		case 2:
 			w, err := admin.OpenWriter(ctx,
 				"orders", btrlog.WriterOptions{Replace: map[string]string{members[i]: spare}})
@@ -172,12 +174,12 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 				members = append(members, n.Name)
 			}
 			for _, n := range all {
-				if names(info.Nodes, without(all, n)...) {
+				if cluster.HasNames(info.Nodes, without(all, n)...) {
 					spare = n
 				}
 			}
 		}
-		c.progress(t, &mu, &appends, 20)
+		progress(c, t, &mu, &appends, 20)
 	}
 	cancel()
 	wg.Wait()
@@ -185,8 +187,8 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 	<-asked
 
 	final := map[btrlog.LSN]string{}
-	w := c.writer(admin, "orders") // decides the last LSN
-	for rec, err := range c.reader(c.client(), "orders").Scan(t.Context(), 0, 0) {
+	w := c.Writer(admin, "orders") // decides the last LSN
+	for rec, err := range c.Reader(c.Client(), "orders").Scan(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -224,12 +226,12 @@ func without(all []string, n string) (out []string) {
 }
 
 // progress waits for n more acknowledged appends.
-func (c *cluster) progress(t *testing.T, mu *sync.Mutex, appends *int, n int) {
+func progress(c *cluster.Cluster, t *testing.T, mu *sync.Mutex, appends *int, n int) {
 	t.Helper()
 	mu.Lock()
 	want := *appends + n
 	mu.Unlock()
-	eventually(t, "appends go on", func() bool {
+	wait.For(t, "appends go on", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return *appends >= want || t.Failed()

@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // R15: the archive is down and all three nodes are full. An open must rewrite records that only one
@@ -17,24 +19,24 @@ import (
 func TestTakeoverOnFullNodes(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
-	c := newCluster(t)
-	c.config = func(cfg *node.Config) {
+	c := cluster.New(t)
+	c.Configure = func(cfg *node.Config) {
 		cfg.Shards, cfg.SegmentBytes, cfg.DiskBudgetBytes, cfg.IdleRelease = 1, mib, 4*mib, 100*time.Millisecond
 		if cfg.ID == "n1" {
 			cfg.DiskBudgetBytes = 5 * mib // it takes some more, which are on no other node
 		}
 	}
 	for _, n := range []string{"n1", "n2", "n3"} {
-		c.start(n)
+		c.Start(n)
 	}
-	client := c.client()
-	c.create(client, "orders",
+	client := c.Client()
+	c.Create(client, "orders",
 		btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, SegmentBytes: 256 << 10, FlushAge: 100 * time.Millisecond})
-	c.inner.archiveDown.Store(true)
+	c.NodeStore.ArchiveDown.Store(true)
 
-	old := c.writer(client, "orders")
-	full := func(n string) bool { return c.nodes[n].Status().Detail[0].Core.Full }
-	record := func(lsn btrlog.LSN) []byte { return append(payload(lsn), make([]byte, 8000)...) }
+	old := c.Writer(client, "orders")
+	full := func(n string) bool { return c.Nodes[n].Status().Detail[0].Core.Full }
+	record := func(lsn btrlog.LSN) []byte { return append(cluster.Payload(lsn), make([]byte, 8000)...) }
 	put := func(w *btrlog.Writer) {
 		t.Helper()
 		if _, err := w.Append(t.Context(), record(w.Info().Next)); err != nil {
@@ -52,29 +54,29 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 		}
 	}
 	only := btrlog.LSN(0) // the last that n1 took
-	for _, l := range c.nodes["n1"].Status().Detail[0].Logs {
+	for _, l := range c.Nodes["n1"].Status().Detail[0].Logs {
 		only = max(only, btrlog.LSN(l.Highest))
 	}
-	if c.holds("n2", only) || c.holds("n3", only) {
+	if c.Holds("n2", only) || c.Holds("n3", only) {
 		t.Fatalf("LSN %d is on more nodes than n1", only)
 	}
 
 	// Uncommitted records can reach n1 out of order. The log may end at the first hole among them.
-	for _, hole := range c.nodes["n1"].Status().Detail[0].Logs[0].Missing {
+	for _, hole := range c.Nodes["n1"].Status().Detail[0].Logs[0].Missing {
 		if last := btrlog.LSN(hole.To); last > old.Committed() {
 			only = min(only, max(old.Committed(), btrlog.LSN(hole.From)-1))
 		}
 	}
 
-	c.stop("n3") // so that the open hears of it from n1, and has n1 and n2 to write it to
-	w := c.writer(c.client(), "orders")
-	c.start("n3")
+	c.Stop("n3") // so that the open hears of it from n1, and has n1 and n2 to write it to
+	w := c.Writer(c.Client(), "orders")
+	c.Start("n3")
 	if got := w.Info().Recovered; got < only {
 		t.Fatalf("recovered up to LSN %d, n1 holds up to %d", got, only)
 	}
 	next := w.Info().Next
 	put(w)
-	err := timesOut(t, 300*time.Millisecond, mentions("no-space"), func(ctx context.Context) error {
+	err := cluster.TimesOut(t, 300*time.Millisecond, cluster.Mentions("no-space"), func(ctx context.Context) error {
 		return w.Sync(ctx, next)
 	})
 	if !errors.Is(err, btrlog.ErrUnavailable) || !strings.Contains(err.Error(), "no-space") ||
@@ -82,24 +84,24 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 		t.Fatalf("sync of an append to full nodes: %v", err)
 	}
 	t.Logf("%v", err)
-	watcher, refused := c.reader(client, "orders"), time.Now()
-	eventually(t, "refused retransmissions to count as activity", func() bool {
+	watcher, refused := c.Reader(client, "orders"), time.Now()
+	wait.For(t, "refused retransmissions to count as activity", func() bool {
 		return time.Since(refused) > quiet && silenceOf(t, watcher) < quiet/4
 	})
 	// A second takeover, with an ordinary tail of nothing to repair.
-	if w, err = c.client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{}); err != nil {
+	if w, err = c.Client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{}); err != nil {
 		t.Fatal(err)
 	}
 
-	c.inner.archiveDown.Store(false)
-	eventually(t, "appends to be taken again", func() bool {
+	c.NodeStore.ArchiveDown.Store(false)
+	wait.For(t, "appends to be taken again", func() bool {
 		next = w.Info().Next
 		put(w)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		return w.Sync(ctx, next) == nil
 	})
-	r := c.reader(client, "orders")
+	r := c.Reader(client, "orders")
 	want := btrlog.LSN(1)
 	for rec, err := range r.Scan(t.Context(), 0, 0) {
 		if err != nil {
@@ -113,5 +115,5 @@ func TestTakeoverOnFullNodes(t *testing.T) {
 	if want <= next {
 		t.Fatalf("the scan ended before LSN %d of %d", want, next)
 	}
-	eventually(t, "the nodes to have room again", func() bool { return !full("n1") && !full("n2") && !full("n3") })
+	wait.For(t, "the nodes to have room again", func() bool { return !full("n1") && !full("n2") && !full("n3") })
 }

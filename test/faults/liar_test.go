@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"encoding/binary"
@@ -10,6 +10,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -25,12 +27,12 @@ const (
 
 // falsify restarts a node with a changed state value for its only log. The node then lies in every
 // reply about that log, and is otherwise a real node.
-func (c *cluster) falsify(name string, change func(state []byte)) {
-	c.t.Helper()
-	c.stop(name)
-	s, _, err := lst.Open(filepath.Join(c.dirs[name], "shard-0"), lst.Options{Existing: true, SegmentBytes: 2 << 20})
+func falsify(c *cluster.Cluster, name string, change func(state []byte)) {
+	c.T.Helper()
+	c.Stop(name)
+	s, _, err := lst.Open(filepath.Join(c.Dirs[name], "shard-0"), lst.Options{Existing: true, SegmentBytes: 2 << 20})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	var b lst.Batch
 	s.View().KVs([]byte("s"), func(key, value []byte) bool {
@@ -40,12 +42,12 @@ func (c *cluster) falsify(name string, change func(state []byte)) {
 		return true
 	})
 	if b.Len() != 1 {
-		c.t.Fatalf("node %s has %d state values, want 1", name, b.Len())
+		c.T.Fatalf("node %s has %d state values, want 1", name, b.Len())
 	}
 	if _, err := s.Commit(&b, lst.Forced); errors.Join(err, s.Close()) != nil {
-		c.t.Fatalf("the state value is not written: %v", err)
+		c.T.Fatalf("the state value is not written: %v", err)
 	}
-	c.start(name)
+	c.Start(name)
 }
 
 func sets(value uint64, offsets ...int) func([]byte) {
@@ -70,52 +72,52 @@ func TestOneLyingNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newCluster(t)
-			c.config = func(cfg *node.Config) { cfg.Shards = 1 }
+			c := cluster.New(t)
+			c.Configure = func(cfg *node.Config) { cfg.Shards = 1 }
 			for _, n := range []string{"n1", "n2", "n3", "n4"} {
-				c.start(n)
+				c.Start(n)
 			}
-			client := c.client()
-			c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-			w := c.writer(client, "orders")
-			fill(t, w, 50)
-			eventually(t, "n1 has the records", func() bool { return c.holds("n1", 50) })
-			c.falsify("n1", lie)
-			last := fill(t, w, 50)
+			client := c.Client()
+			c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+			w := c.Writer(client, "orders")
+			cluster.Fill(t, w, 50)
+			wait.For(t, "n1 has the records", func() bool { return c.Holds("n1", 50) })
+			falsify(c, "n1", lie)
+			last := cluster.Fill(t, w, 50)
 			// A record that only the liar and one other node have acknowledged may be lost.
 			honestNodesCatchUp := func() {
-				eventually(t, "the honest nodes have the records", func() bool {
-					return c.holds("n2", last) && c.holds("n3", last) && len(c.missing("n2", "n3")) == 0
+				wait.For(t, "the honest nodes have the records", func() bool {
+					return c.Holds("n2", last) && c.Holds("n3", last) && len(missing(c, "n2", "n3")) == 0
 				})
 			}
 			honestNodesCatchUp()
 
-			other := c.client()
-			r := c.reader(other, "orders")
-			if tail, err := r.Tail(patient(t)); tail != last || err != nil {
+			other := c.Client()
+			r := c.Reader(other, "orders")
+			if tail, err := r.Tail(cluster.Patient(t)); tail != last || err != nil {
 				t.Errorf("a reader finds tail %d, want %d: %v", tail, last, err)
 			}
-			if _, err := r.Read(patient(t), last+1, nil); !errors.Is(err, btrlog.ErrNotFound) {
+			if _, err := r.Read(cluster.Patient(t), last+1, nil); !errors.Is(err, btrlog.ErrNotFound) {
 				t.Errorf("a read beyond the end: %v", err)
 			}
 			for _, o := range []btrlog.WriterOptions{{}, {Replace: map[string]string{"n2": "n4"}}} {
-				next, err := other.OpenWriter(patient(t), "orders", o)
+				next, err := other.OpenWriter(cluster.Patient(t), "orders", o)
 				if err != nil {
 					t.Fatal(err)
 				}
 				if got := next.Info().Recovered; got != last {
 					t.Fatalf("the open finds tail %d, want %d", got, last)
 				}
-				last = fill(t, next, 10)
+				last = cluster.Fill(t, next, 10)
 				if o.Replace == nil { // another open follows
 					honestNodesCatchUp()
 				}
-				if err := next.Close(patient(t)); err != nil {
+				if err := next.Close(cluster.Patient(t)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			check(t, r, 1, last)
-			if err := other.Delete(patient(t), "orders"); err != nil {
+			cluster.Check(t, r, 1, last)
+			if err := other.Delete(cluster.Patient(t), "orders"); err != nil {
 				t.Error(err)
 			}
 		})
@@ -123,9 +125,9 @@ func TestOneLyingNode(t *testing.T) {
 }
 
 // missing lists the holes that the nodes have in their logs.
-func (c *cluster) missing(names ...string) (holes []string) {
+func missing(c *cluster.Cluster, names ...string) (holes []string) {
 	for _, name := range names {
-		for _, s := range c.nodes[name].Status().Detail {
+		for _, s := range c.Nodes[name].Status().Detail {
 			for _, l := range s.Logs {
 				for _, m := range l.Missing {
 					holes = append(holes, fmt.Sprint(name, m))
@@ -139,30 +141,30 @@ func (c *cluster) missing(names ...string) (holes []string) {
 // Junk under the name of a long segment is not taken for the log's records (LY11).
 func TestPlantedObject(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	info := c.create(client, "orders", btrlog.LogOptions{})
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	info := c.Create(client, "orders", btrlog.LogOptions{})
 	key := fmt.Sprintf("arch/%016x/%016x/%016x-%016x-c-%032x", uint64(info.ID), 1, 1, 100_000, 7)
-	if _, err := c.store.Put(t.Context(), key, make([]byte, 20_000), nil, objstore.IfAbsent()); err != nil {
+	if _, err := c.Store.Put(t.Context(), key, make([]byte, 20_000), nil, objstore.IfAbsent()); err != nil {
 		t.Fatal(err)
 	}
-	w := c.writer(client, "orders")
-	last := fill(t, w, 50)
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 50)
 	// Close waits only for a quorum, and a node without records never looks at the archive.
-	for name := range c.nodes {
-		eventually(t, name+" has all records", func() bool { return c.committed(name, "orders") >= last })
+	for name := range c.Nodes {
+		wait.For(t, name+" has all records", func() bool { return committed(c, name, "orders") >= last })
 	}
-	if err := w.Close(patient(t)); err != nil {
+	if err := w.Close(cluster.Patient(t)); err != nil {
 		t.Fatal(err)
 	}
-	for name := range c.nodes {
-		eventually(t, name+" knows that the segment is archived", func() bool { return c.archivedThrough(name) > 0 })
-		if got := c.archivedThrough(name); got > last {
+	for name := range c.Nodes {
+		wait.For(t, name+" knows that the segment is archived", func() bool { return c.ArchivedThrough(name) > 0 })
+		if got := c.ArchivedThrough(name); got > last {
 			t.Errorf("node %s takes the log as archived through %d, but it ends at %d", name, got, last)
 		}
 	}
-	if got := c.writer(client, "orders").Info().Recovered; got != last {
+	if got := c.Writer(client, "orders").Info().Recovered; got != last {
 		t.Errorf("the next open finds tail %d, want %d", got, last)
 	}
-	check(t, c.reader(c.client(), "orders"), 1, last)
+	cluster.Check(t, c.Reader(c.Client(), "orders"), 1, last)
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -27,7 +29,7 @@ func scanAll(t *testing.T, r *btrlog.Reader, from btrlog.LSN) (got []btrlog.LSN,
 			var e *btrlog.Error
 			switch {
 			case err == nil:
-				if rec.LSN < next || string(rec.Data) != string(payload(rec.LSN)) {
+				if rec.LSN < next || string(rec.Data) != string(cluster.Payload(rec.LSN)) {
 					t.Fatalf("scan from LSN %d gave LSN %d %.60q", next, rec.LSN, rec.Data)
 				}
 				got = append(got, rec.LSN)
@@ -57,18 +59,18 @@ func lsns(from, to btrlog.LSN) (out []btrlog.LSN) {
 // AcceptLoss. Readers, later writers and the archiver all see exactly the lost ranges.
 func TestAcceptLoss(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 50 * time.Millisecond})
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 50 * time.Millisecond})
 	end := func(w *btrlog.Writer) { // nothing is sent again after it, to no node that comes back
 		t.Helper()
 		if err := w.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	first := c.writer(client, "orders")
+	first := c.Writer(client, "orders")
 	archived := func(n string, want btrlog.LSN) bool {
-		for _, s := range c.nodes[n].Status().Detail {
+		for _, s := range c.Nodes[n].Status().Detail {
 			for _, l := range s.Logs {
 				if btrlog.LSN(l.ArchivedThrough) >= want {
 					return true
@@ -77,44 +79,44 @@ func TestAcceptLoss(t *testing.T) {
 		}
 		return false
 	}
-	fill(t, first, 10) // 1 to 10: in the archive
-	eventually(t, "the first records to be archived", func() bool {
+	cluster.Fill(t, first, 10) // 1 to 10: in the archive
+	wait.For(t, "the first records to be archived", func() bool {
 		return archived("n1", 10) && archived("n2", 10) && archived("n3", 10)
 	})
-	c.inner.archiveDown.Store(true)
-	fill(t, first, 10) // 11 to 20: on all
-	eventually(t, "n1 to have LSN 20", func() bool { return c.holds("n1", 20) })
-	c.stop("n1")
-	fill(t, first, 10) // 21 to 30: not on n1
+	c.NodeStore.ArchiveDown.Store(true)
+	cluster.Fill(t, first, 10) // 11 to 20: on all
+	wait.For(t, "n1 to have LSN 20", func() bool { return c.Holds("n1", 20) })
+	c.Stop("n1")
+	cluster.Fill(t, first, 10) // 21 to 30: not on n1
 	end(first)
-	c.start("n1")
-	old := c.writer(client, "orders")
-	fill(t, old, 10) // 31 to 40: on all
-	eventually(t, "n1 to have LSN 40", func() bool { return c.holds("n1", 40) })
-	early := c.reader(c.client(), "orders")
-	check(t, early, 1, 40)
-	c.stop("n1")
-	fill(t, old, 10) // 41 to 50: only on n2 and n3
+	c.Start("n1")
+	old := c.Writer(client, "orders")
+	cluster.Fill(t, old, 10) // 31 to 40: on all
+	wait.For(t, "n1 to have LSN 40", func() bool { return c.Holds("n1", 40) })
+	early := c.Reader(c.Client(), "orders")
+	cluster.Check(t, early, 1, 40)
+	c.Stop("n1")
+	cluster.Fill(t, old, 10) // 41 to 50: only on n2 and n3
 	end(old)
 	for _, n := range []string{"n2", "n3"} {
-		c.stop(n)
-		c.wipe(n)
+		c.Stop(n)
+		c.Wipe(n)
 	}
 	for _, n := range []string{"n1", "n2", "n3"} {
-		c.start(n)
+		c.Start(n)
 	}
-	c.inner.archiveDown.Store(false)
+	c.NodeStore.ArchiveDown.Store(false)
 
 	adopt := map[string]string{"n2": "n2", "n3": "n3"}
 	open := func(o btrlog.WriterOptions) (*btrlog.Writer, error) {
-		return c.client().OpenWriter(patient(t), "orders", o)
+		return c.Client().OpenWriter(cluster.Patient(t), "orders", o)
 	}
 	// A blocked open uses up an epoch, so each attempt needs new options.
 	blockedOpen := func(reason string, options func() btrlog.WriterOptions) error {
-		opener := c.client()
-		return timesOut(t, time.Second, func(err error) bool {
+		opener := c.Client()
+		return cluster.TimesOut(t, time.Second, func(err error) bool {
 			var e *btrlog.Error
-			return errors.As(err, &e) && len(e.Missing) == 2 && len(e.Replaced) == 2 && mentions(reason)(err)
+			return errors.As(err, &e) && len(e.Missing) == 2 && len(e.Replaced) == 2 && cluster.Mentions(reason)(err)
 		}, func(ctx context.Context) error {
 			_, err := opener.OpenWriter(ctx, "orders", options())
 			return err
@@ -178,7 +180,7 @@ func TestAcceptLoss(t *testing.T) {
 	if !strings.Contains(err.Error(), "nothing is given up while n3 may answer") {
 		t.Fatalf("it does not say why: %v", err)
 	}
-	w, err := c.client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: adopt, AcceptLoss: consent()})
+	w, err := c.Client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: adopt, AcceptLoss: consent()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,7 +195,7 @@ func TestAcceptLoss(t *testing.T) {
 		t.Fatalf("the log goes on with %+v", got)
 	}
 	wantLost := [][2]btrlog.LSN{{21, 30}, {41, 40 + skip}}
-	last := fill(t, w, 10)
+	last := cluster.Fill(t, w, 10)
 	want := slices.Concat(lsns(1, 20), lsns(31, 40), lsns(41+skip, last))
 	verify := func(when string, r *btrlog.Reader) {
 		t.Helper()
@@ -210,17 +212,17 @@ func TestAcceptLoss(t *testing.T) {
 			}
 		}
 		for _, x := range []btrlog.LSN{20, 31, 40, 41 + skip} {
-			if rec, err := r.Read(t.Context(), x, nil); err != nil || string(rec) != string(payload(x)) {
+			if rec, err := r.Read(t.Context(), x, nil); err != nil || string(rec) != string(cluster.Payload(x)) {
 				t.Fatalf("%s: read of LSN %d: %.60q, %v", when, x, rec, err)
 			}
 		}
 	}
-	verify("hot", c.reader(c.client(), "orders"))
+	verify("hot", c.Reader(c.Client(), "orders"))
 	verify("a reader from before", early)
 	follow := func(from, to btrlog.LSN) (n btrlog.LSN, err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		for rec, err := range c.reader(c.client(), "orders").Follow(ctx, from) {
+		for rec, err := range c.Reader(c.Client(), "orders").Follow(ctx, from) {
 			if err != nil {
 				return n, err
 			}
@@ -242,21 +244,21 @@ func TestAcceptLoss(t *testing.T) {
 	if _, err := open(btrlog.WriterOptions{Replace: adopt, AcceptLoss: a}); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Fatalf("the consent was used twice: %v", err)
 	}
-	c.stop("n1")
-	w = c.writer(c.client(), "orders")
+	c.Stop("n1")
+	w = c.Writer(c.Client(), "orders")
 	if got := w.Info(); got.Recovered != last || len(got.Lost) != 0 {
 		t.Fatalf("the takeover after the loss: %+v", got)
 	}
-	last = fill(t, w, 10)
+	last = cluster.Fill(t, w, 10)
 	want = append(want, lsns(last-9, last)...)
-	c.start("n1")
-	verify("after a takeover", c.reader(c.client(), "orders"))
+	c.Start("n1")
+	verify("after a takeover", c.Reader(c.Client(), "orders"))
 
 	// Archiving goes on behind what is lost, and the nodes get rid of it.
-	eventually(t, "all to be archived", func() bool {
+	wait.For(t, "all to be archived", func() bool {
 		return archived("n1", last) && archived("n2", last) && archived("n3", last)
 	})
-	verify("cold", c.reader(c.client(), "orders"))
+	verify("cold", c.Reader(c.Client(), "orders"))
 
 	// What is trimmed needs no other reason to be gone.
 	if info, err = client.Info(t.Context(), "orders"); err != nil || len(info.Lost) != 2 {
@@ -283,17 +285,17 @@ func TestAcceptLoss(t *testing.T) {
 // An open that may lose records is an ordinary one when that can succeed.
 func TestAcceptLossLosesNothingForNothing(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: -1})
-	old := c.writer(client, "orders")
-	fill(t, old, 20)
-	c.stop("n3")
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: -1})
+	old := c.Writer(client, "orders")
+	cluster.Fill(t, old, 20)
+	c.Stop("n3")
 	info, err := client.Info(t.Context(), "orders")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := c.client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n4"},
+	w, err := c.Client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Replace: map[string]string{"n3": "n4"},
 		AcceptLoss: &btrlog.AcceptLoss{
 			Log:   info.ID,
 			Epoch: info.Epoch,
@@ -309,7 +311,7 @@ func TestAcceptLossLosesNothingForNothing(t *testing.T) {
 	if info, err = client.Info(t.Context(), "orders"); err != nil || len(info.Lost) != 0 {
 		t.Fatalf("info: %+v, %v", info.Lost, err)
 	}
-	check(t, c.reader(client, "orders"), 1, 20)
+	cluster.Check(t, c.Reader(client, "orders"), 1, 20)
 }
 
 // All disks are lost. The open keeps every archived record, including those above the watermark of
@@ -317,44 +319,44 @@ func TestAcceptLossLosesNothingForNothing(t *testing.T) {
 func TestAcceptLossOfAllDisks(t *testing.T) {
 	t.Parallel()
 	names := []string{"n1", "n2", "n3"}
-	c := newCluster(t)
-	c.config = func(cfg *node.Config) { cfg.PeerInterval, cfg.PeerTimeout = 20*time.Millisecond, 2*time.Second }
+	c := cluster.New(t)
+	c.Configure = func(cfg *node.Config) { cfg.PeerInterval, cfg.PeerTimeout = 20*time.Millisecond, 2*time.Second }
 	for _, n := range names {
-		c.start(n)
+		c.Start(n)
 	}
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: names, FlushAge: -1})
-	own := c.client()
-	w := c.writer(own, "orders")
-	fill(t, w, 10)
-	eventually(t, "n1 to have LSN 10", func() bool { return c.holds("n1", 10) })
-	c.stop("n2")
-	c.stop("n3")
-	if _, err := w.Append(t.Context(), payload(11)); err != nil { // on n1 alone, and not committed
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: names, FlushAge: -1})
+	own := c.Client()
+	w := c.Writer(own, "orders")
+	cluster.Fill(t, w, 10)
+	wait.For(t, "n1 to have LSN 10", func() bool { return c.Holds("n1", 10) })
+	c.Stop("n2")
+	c.Stop("n3")
+	if _, err := w.Append(t.Context(), cluster.Payload(11)); err != nil { // on n1 alone, and not committed
 		t.Fatal(err)
 	}
-	eventually(t, "LSNs 1 to 11 to be in the archive", func() bool {
+	wait.For(t, "LSNs 1 to 11 to be in the archive", func() bool {
 		begin, end := false, false // they can be in two objects, which are written in any order
-		for o, err := range objstore.All(t.Context(), c.store.Store, "arch/") {
-			if first, last, ok := rangeOf(o.Key); err == nil && ok {
+		for o, err := range objstore.All(t.Context(), c.Store.Store, "arch/") {
+			if first, last, ok := cluster.RangeOf(o.Key); err == nil && ok {
 				begin, end = begin || first == 1, end || last >= 11
 			}
 		}
 		return begin && end
 	})
-	c.stop("n1")
+	c.Stop("n1")
 	if err := own.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range names {
-		c.wipe(n)
-		c.start(n)
+		c.Wipe(n)
+		c.Start(n)
 	}
 	info, err := client.Info(t.Context(), "orders")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err = c.client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Nodes: names,
+	w, err = c.Client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{Nodes: names,
 		AcceptLoss: &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Gone: names, Wait: 200 * time.Millisecond}})
 	if err != nil {
 		t.Fatal(err)
@@ -363,8 +365,8 @@ func TestAcceptLossOfAllDisks(t *testing.T) {
 	if got := w.Info(); len(got.Lost) != 1 || got.Lost[0].From != 12 || got.Lost[0].To != 11+skip || got.Copied == 0 {
 		t.Fatalf("%+v", got)
 	}
-	last := fill(t, w, 5)
-	got, lost := scanAll(t, c.reader(c.client(), "orders"), 1)
+	last := cluster.Fill(t, w, 5)
+	got, lost := scanAll(t, c.Reader(c.Client(), "orders"), 1)
 	if want := slices.Concat(lsns(1, 11), lsns(12+skip, last)); !slices.Equal(got, want) ||
 		!slices.Equal(lost, [][2]btrlog.LSN{{12, 11 + skip}}) {
 		t.Fatalf("read %v, lost %v", got, lost)

@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"bytes"
@@ -13,72 +13,45 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
-
-// byHTTP counts the messages that the nodes have served over HTTP.
-func (c *cluster) byHTTP() (n uint64) {
-	for _, node := range c.nodes {
-		n += node.Status().HTTP.Served
-	}
-	return n
-}
-
-func record(lsn btrlog.LSN, size int) []byte {
-	return bytes.Repeat(fmt.Appendf(nil, "record %d.", lsn), 1+size/9)[:size]
-}
-
-// appendSizes appends and syncs one record of each size, and returns the last one's LSN.
-func appendSizes(ctx context.Context, t *testing.T, w *btrlog.Writer, sizes ...int) (last btrlog.LSN) {
-	t.Helper()
-	for _, n := range sizes {
-		next := w.Info().Next
-		var err error
-		if last, err = w.Append(ctx, record(next, n)); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.Sync(ctx, last); err != nil {
-			t.Fatalf("a record of %d bytes is not committed: %v", n, err)
-		}
-	}
-	return last
-}
 
 // Records too large for a datagram arrive intact over a stream, without HTTP requests. A restarted
 // node gets a new stream.
 func TestLargeRecordsGoOnStreams(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	sizes := []int{8192, 1, 2000, 70_000, 300_000, 0, 9000}
 	onStreams := func() {
 		t.Helper()
 		for {
-			before := c.byHTTP()
-			appendSizes(ctx, t, w, sizes...)
-			if c.byHTTP() == before {
+			before := c.ByHTTP()
+			cluster.AppendSizes(ctx, t, w, sizes...)
+			if c.ByHTTP() == before {
 				return
 			}
 		}
 	}
 	onStreams()
-	c.stop("n1")
-	appendSizes(ctx, t, w, sizes...)
-	c.start("n1")
-	c.stop("n2") // n1 is needed again
-	appendSizes(ctx, t, w, sizes...)
-	c.start("n2")
+	c.Stop("n1")
+	cluster.AppendSizes(ctx, t, w, sizes...)
+	c.Start("n1")
+	c.Stop("n2") // n1 is needed again
+	cluster.AppendSizes(ctx, t, w, sizes...)
+	c.Start("n2")
 	onStreams()
 	last := w.Committed()
 	lsn := btrlog.LSN(1)
-	for rec, err := range c.reader(client, "orders").Scan(ctx, 1, last) {
+	for rec, err := range c.Reader(client, "orders").Scan(ctx, 1, last) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := record(lsn, sizes[int(lsn-1)%len(sizes)]); rec.LSN != lsn || !bytes.Equal(rec.Data, want) {
+		if want := cluster.Record(lsn, sizes[int(lsn-1)%len(sizes)]); rec.LSN != lsn || !bytes.Equal(rec.Data, want) {
 			t.Fatalf("record %d has %d bytes, want %d", rec.LSN, len(rec.Data), len(want))
 		}
 		lsn++
@@ -107,17 +80,17 @@ func (w faultyWriter) Write(p []byte) (int, error) {
 }
 
 // newClusterWithFaultyPaths starts three nodes, each behind a narrowPath that has no faults yet.
-func newClusterWithFaultyPaths(t *testing.T) (*cluster, *pathFaults) {
+func newClusterWithFaultyPaths(t *testing.T) (*cluster.Cluster, *pathFaults) {
 	hosts := map[string]string{"n1": "127.0.0.11", "n2": "127.0.0.12", "n3": "127.0.0.13"}
-	c, faults := newCluster(t), new(pathFaults)
+	c, faults := cluster.New(t), new(pathFaults)
 	faults.most.Store(1 << 16)
-	c.config = func(cfg *node.Config) {
+	c.Configure = func(cfg *node.Config) {
 		cfg.Shards = 1 // narrowPath forwards only one port
 		cfg.Advertise = hosts[string(cfg.ID)] + ":0"
 	}
 	for name, host := range hosts {
-		c.start(name)
-		narrowPath(t, fmt.Sprintf("%s:%d", host, c.ports[name]), c.address(name), faults)
+		c.Start(name)
+		narrowPath(t, fmt.Sprintf("%s:%d", host, c.Ports[name]), c.Address(name), faults)
 	}
 	return c, faults
 }
@@ -211,14 +184,14 @@ func TestPathThatDropsLargeDatagrams(t *testing.T) {
 	for _, most := range []int64{1200, 0} { // 0 is a firewall that drops all UDP
 		for _, begins := range []int{0, 20} {
 			faults.most.Store(1 << 16)
-			client, name := c.client(), fmt.Sprintf("log-%d-%d", most, begins)
-			c.create(client, name, btrlog.LogOptions{})
-			w := c.writer(client, name)
+			client, name := c.Client(), fmt.Sprintf("log-%d-%d", most, begins)
+			c.Create(client, name, btrlog.LogOptions{})
+			w := c.Writer(client, name)
 			for i := range 40 {
 				if i == begins {
 					faults.most.Store(most)
 				}
-				appendSizes(ctx, t, w, 100, 1110, 1500, 4000) // 1110 makes a datagram just above 1,200 bytes
+				cluster.AppendSizes(ctx, t, w, 100, 1110, 1500, 4000) // 1110 makes a datagram just above 1,200 bytes
 			}
 			if err := w.Close(ctx); err != nil {
 				t.Error(err)
@@ -231,17 +204,17 @@ func TestPathThatDropsLargeDatagrams(t *testing.T) {
 func TestPathThatStallsTCP(t *testing.T) {
 	t.Parallel()
 	c, faults := newClusterWithFaultyPaths(t)
-	client := c.client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
+	client := c.Client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
 	writers := make([]*btrlog.Writer, 16)
 	for i := range writers {
-		c.create(client, fmt.Sprint("log", i), btrlog.LogOptions{})
-		writers[i] = c.writer(client, fmt.Sprint("log", i))
+		c.Create(client, fmt.Sprint("log", i), btrlog.LogOptions{})
+		writers[i] = c.Writer(client, fmt.Sprint("log", i))
 	}
 	for round := range 25 {
 		faults.tcpDead.Store(round >= 20)
 		lsn := btrlog.LSN(round + 1)
 		for _, w := range writers {
-			if _, err := w.Append(t.Context(), record(lsn, 1250)); err != nil {
+			if _, err := w.Append(t.Context(), cluster.Record(lsn, 1250)); err != nil {
 				t.Fatal(err)
 			}
 		}

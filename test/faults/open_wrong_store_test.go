@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -33,30 +34,30 @@ func copyStore(t *testing.T, from objstore.Store) objstore.Store {
 // the copy, the nodes refuse its opens, appends and deletes.
 func TestClientOfACopiedStore(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
-	last := fill(t, w, 50)
-	copied := copyStore(t, c.inner.Store)
-	other := c.client(func(cfg *btrlog.Config) { cfg.Store = copied })
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 50)
+	copied := copyStore(t, c.NodeStore.Store)
+	other := c.Client(func(cfg *btrlog.Config) { cfg.Store = copied })
 	if err := w.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w = c.writer(client, "orders") // one epoch ahead of the copy: its next open wins the same number
+	w = c.Writer(client, "orders") // one epoch ahead of the copy: its next open wins the same number
 	for try := range 3 {
 		_, err := other.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{})
 		if !errors.Is(err, btrlog.ErrInvalid) || !strings.Contains(err.Error(), "another object store") {
 			t.Fatalf("open %d with a copied store: %v", try+1, err)
 		}
-		last = fill(t, w, 10)
+		last = cluster.Fill(t, w, 10)
 	}
-	if n := values(other)["btrlog_client_refusals_total not-on-record"]; n == 0 {
+	if n := cluster.Values(other)["btrlog_client_refusals_total not-on-record"]; n == 0 {
 		t.Error("the metrics do not show why the opens were refused")
 	}
 	if err := other.Delete(t.Context(), "orders"); !errors.Is(err, btrlog.ErrInvalid) {
 		t.Errorf("deletion with a copied store: %v", err)
 	}
-	last = fill(t, w, 10)
-	check(t, c.reader(client, "orders"), 1, last)
+	last = cluster.Fill(t, w, 10)
+	cluster.Check(t, c.Reader(client, "orders"), 1, last)
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"context"
@@ -8,16 +8,17 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/client/read"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // P15: a full window refuses an append immediately and without allocating.
 func TestRefusalAllocatesNothing(t *testing.T) {
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Window: 4})
-	w := c.writer(client, "orders")
-	c.stop("n1")
-	c.stop("n2")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Window: 4})
+	w := c.Writer(client, "orders")
+	c.Stop("n1")
+	c.Stop("n2")
 	for range 4 {
 		if _, err := w.TryAppend([]byte("x")); err != nil {
 			t.Fatal(err)
@@ -40,14 +41,14 @@ func TestRefusalAllocatesNothing(t *testing.T) {
 		t.Errorf("refused appends were given the LSNs %d to %d", next, got-1)
 	}
 	// Once there is room the next is taken, and a writer that has ended says so.
-	c.start("n1")
+	c.Start("n1")
 	if err := w.Sync(t.Context(), next-1); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := w.TryAppend(rec); err != nil {
 		t.Errorf("with room again: %v", err)
 	}
-	c.stop("n1")
+	c.Stop("n1")
 	for full = nil; full == nil; {
 		_, full = w.TryAppend(rec)
 	}
@@ -62,14 +63,17 @@ func TestRefusalAllocatesNothing(t *testing.T) {
 // An overload that outlasts Config.Timeout does not end Follow. Only the context does.
 func TestFollowWaitsDuringOverload(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Replicas: 1})
-	last := fill(t, c.writer(client, "orders"), 1)
-	r := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Timeout = 500 * time.Millisecond }), "orders")
-	c.stop("n1")
-	*private[bool](*private[*read.Reader](r, "inner"), "busy") = true // as after the reply of an overloaded node
-	ctx, cancel := context.WithCancel(t.Context())                    // a deadline would override Config.Timeout
+	c := cluster.New(t, "n1")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Replicas: 1})
+	last := cluster.Fill(t, c.Writer(client, "orders"), 1)
+	r := c.Reader(c.Client(func(cfg *btrlog.Config) { cfg.Timeout = 500 * time.Millisecond }), "orders")
+	c.Stop("n1")
+	// Act as if the latest reply came from an overloaded node.
+	*cluster.Private[bool](*cluster.Private[*read.Reader](r, "inner"),
+		"busy") = true
+	ctx,
+		cancel := context.WithCancel(t.Context()) // a deadline would override Config.Timeout
 	defer cancel()
 	time.AfterFunc(1500*time.Millisecond, cancel)
 	var err error

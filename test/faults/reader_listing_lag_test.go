@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -30,15 +32,15 @@ func (s *slowLists) List(ctx context.Context, prefix, after string, limit int) (
 
 // archivedLog creates a log whose first records are archived and dropped from the nodes. It returns
 // their number.
-func archivedLog(t *testing.T, c *cluster, name string) (dropped btrlog.LSN) {
+func archivedLog(t *testing.T, c *cluster.Cluster, name string) (dropped btrlog.LSN) {
 	t.Helper()
-	client := c.client()
-	c.create(client, name, btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 4, FlushAge: 50 * time.Millisecond})
-	w := c.writer(client, name)
+	client := c.Client()
+	c.Create(client, name, btrlog.LogOptions{SegmentBytes: 64 << 10, Window: 4, FlushAge: 50 * time.Millisecond})
+	w := c.Writer(client, name)
 	const enough = 20
-	fill(t, w, enough+10)
-	for name := range c.nodes {
-		eventually(t, "the nodes have dropped what is archived", func() bool { return c.dropped(name) >= enough })
+	cluster.Fill(t, w, enough+10)
+	for name := range c.Nodes {
+		wait.For(t, "the nodes have dropped what is archived", func() bool { return c.Dropped(name) >= enough })
 	}
 	if err := w.Close(t.Context()); err != nil {
 		t.Fatal(err)
@@ -50,17 +52,18 @@ func archivedLog(t *testing.T, c *cluster, name string) (dropped btrlog.LSN) {
 // waits long enough gets the record.
 func TestReadOfWhatIsNotListedYet(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	last := archivedLog(t, c, "orders")
-	store := &slowLists{Store: c.store}
+	store := &slowLists{Store: c.Store}
 	store.behind.Store(true)
-	r := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Store = store }), "orders")
+	r := c.Reader(c.Client(func(cfg *btrlog.Config) { cfg.Store = store }), "orders")
 	var ctx context.Context // expired after the read
-	err := timesOut(t, time.Second, mentions("does not list it yet"), func(short context.Context) error {
-		ctx = short
-		_, err := r.Read(ctx, last, nil)
-		return err
-	})
+	err := cluster.TimesOut(t, time.Second, cluster.Mentions("does not list it yet"),
+		func(short context.Context) error {
+			ctx = short
+			_, err := r.Read(ctx, last, nil)
+			return err
+		})
 	var e *btrlog.Error
 	if !errors.Is(err, btrlog.ErrUnavailable) || !errors.As(err, &e) ||
 		!e.Retryable || e.From != last ||
@@ -75,7 +78,7 @@ func TestReadOfWhatIsNotListedYet(t *testing.T) {
 	done := make(chan error)
 	go func() {
 		for rec, err := range r.Scan(context.WithoutCancel(ctx), 1, last) {
-			if err != nil || string(rec.Data) != string(payload(rec.LSN)) {
+			if err != nil || string(rec.Data) != string(cluster.Payload(rec.LSN)) {
 				done <- errors.Join(err, errors.New("wrong record"))
 				return
 			}
@@ -83,7 +86,7 @@ func TestReadOfWhatIsNotListedYet(t *testing.T) {
 		done <- nil
 	}()
 	before := store.hidden.Load()
-	eventually(t, "the scan looks again", func() bool { return store.hidden.Load() > before+2 })
+	wait.For(t, "the scan looks again", func() bool { return store.hidden.Load() > before+2 })
 	store.behind.Store(false)
 	if err := <-done; err != nil {
 		t.Fatalf("a scan that waits: %v", err)
@@ -93,11 +96,11 @@ func TestReadOfWhatIsNotListedYet(t *testing.T) {
 // An object that is still unlisted after the listing lag is reported as lost.
 func TestReadOfWhatIsNeverListed(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	archivedLog(t, c, "orders")
-	c.lose(t, 1)
+	c.Lose(t, 1)
 	const lag = 300 * time.Millisecond
-	r := c.reader(c.client(func(cfg *btrlog.Config) { cfg.ListingLag = lag }), "orders")
+	r := c.Reader(c.Client(func(cfg *btrlog.Config) { cfg.ListingLag = lag }), "orders")
 	begin := time.Now()
 	_, err := r.Read(t.Context(), 1, nil)
 	if took := time.Since(begin); !errors.Is(err, btrlog.ErrDataLoss) ||
@@ -110,33 +113,33 @@ func TestReadOfWhatIsNeverListed(t *testing.T) {
 // AcceptLoss waits until the object appears, and keeps its records.
 func TestAcceptedLossWaitsForListings(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 50 * time.Millisecond})
-	c.stop("n1")
-	w := c.writer(client, "orders")
-	last := fill(t, w, 10)
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, FlushAge: 50 * time.Millisecond})
+	c.Stop("n1")
+	w := c.Writer(client, "orders")
+	last := cluster.Fill(t, w, 10)
 	for _, n := range []string{"n2", "n3"} {
-		eventually(t, "all to be archived", func() bool { return c.archivedThrough(n) >= last })
+		wait.For(t, "all to be archived", func() bool { return c.ArchivedThrough(n) >= last })
 	}
 	if err := w.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range []string{"n2", "n3"} {
-		c.stop(n)
-		c.wipe(n)
+		c.Stop(n)
+		c.Wipe(n)
 	}
 	for _, n := range []string{"n1", "n2", "n3"} {
-		c.start(n)
+		c.Start(n)
 	}
 	info, err := client.Info(t.Context(), "orders")
 	if err != nil {
 		t.Fatal(err)
 	}
-	store := &slowLists{Store: c.store}
+	store := &slowLists{Store: c.Store}
 	store.behind.Store(true)
 	const lag = 8 * time.Second
-	owner := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.ListingLag = store, lag })
+	owner := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.ListingLag = store, lag })
 	var waited atomic.Bool
 	o := btrlog.WriterOptions{Replace: map[string]string{"n2": "n2", "n3": "n3"},
 		AcceptLoss: &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Gone: []string{"n2", "n3"},
@@ -146,12 +149,12 @@ func TestAcceptedLossWaitsForListings(t *testing.T) {
 					store.behind.Store(store.hidden.Load() < 2) // they catch up behind the second look
 				}
 			}}}
-	lagging := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.ListingLag = store, time.Hour })
-	if _, err := lagging.OpenWriter(patient(t), "orders", o); !errors.Is(err, btrlog.ErrInvalid) ||
+	lagging := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.ListingLag = store, time.Hour })
+	if _, err := lagging.OpenWriter(cluster.Patient(t), "orders", o); !errors.Is(err, btrlog.ErrInvalid) ||
 		!strings.Contains(err.Error(), "ListingLag") {
 		t.Fatalf("an open that has no time for that: %v", err)
 	}
-	if w, err = owner.OpenWriter(patient(t), "orders", o); err != nil {
+	if w, err = owner.OpenWriter(cluster.Patient(t), "orders", o); err != nil {
 		t.Fatal(err)
 	}
 	if !waited.Load() {
@@ -162,5 +165,5 @@ func TestAcceptedLossWaitsForListings(t *testing.T) {
 			t.Errorf("LSNs %d to %d are in the archive, and on record as lost", l.From, l.To)
 		}
 	}
-	check(t, c.reader(c.client(), "orders"), 1, last)
+	cluster.Check(t, c.Reader(c.Client(), "orders"), 1, last)
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package faults_test
 
 import (
 	"context"
@@ -14,6 +14,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -48,34 +50,34 @@ func (s *hookedStore) Put(
 
 func TestSilenceIsJudgedForOneEpoch(t *testing.T) {
 	t.Parallel()
-	c, store := newCluster(t, "n1", "n2", "n3"), new(hookedStore)
-	w, r := c.watched()
-	standby := c.client(store.use)
+	c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
+	w, r := watched(c)
+	standby := c.Client(store.use)
 	awaitSilence(t, r, quiet)
 	store.aroundPut = func(put func()) {
-		w = c.writer(c.client(func(cfg *btrlog.Config) { cfg.Opener = "rival" }), "orders")
+		w = c.Writer(c.Client(func(cfg *btrlog.Config) { cfg.Opener = "rival" }), "orders")
 		put()
 	}
 	_, err := standby.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{IfSilentFor: 1})
 	if !errors.Is(err, btrlog.ErrWriterActive) || !strings.Contains(err.Error(), "rival") {
 		t.Fatalf("open after a lost race: %v", err)
 	}
-	fill(t, w, 1)
+	cluster.Fill(t, w, 1)
 }
 
 // An opener hangs after it has acquired its epoch. It holds off a standby, but not forever.
 func TestSilenceOfAnOpenInProgress(t *testing.T) {
 	t.Parallel()
-	c, store := newCluster(t, "n1", "n2", "n3"), new(hookedStore)
-	_, r := c.watched()
-	opener, standby := c.client(store.use), c.client()
-	c.create(standby, "new", btrlog.LogOptions{})
+	c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
+	_, r := watched(c)
+	opener, standby := c.Client(store.use), c.Client()
+	c.Create(standby, "new", btrlog.LogOptions{})
 	awaitSilence(t, r, 2*quiet)
 	for _, name := range []string{"orders", "new"} {
 		began := time.Now() // before the epoch exists, so that no stall of this test shortens the wait
 		store.aroundPut = func(put func()) {
 			put()
-			eventually(t, "the standby takes over", func() bool {
+			wait.For(t, "the standby takes over", func() bool {
 				_, err := standby.OpenWriter(t.Context(), name, btrlog.WriterOptions{IfSilentFor: 2 * quiet})
 				return err == nil
 			})
@@ -92,19 +94,19 @@ func TestSilenceOfAnOpenInProgress(t *testing.T) {
 // The writer loses one node after another, because it cannot read their new addresses.
 func TestSilenceOfAWriterWithAMinority(t *testing.T) {
 	t.Parallel()
-	c, store := newCluster(t, "n1", "n2", "n3"), new(hookedStore)
-	_, r := c.watched()
-	w := c.writer(c.client(store.use), "orders")
+	c, store := cluster.New(t, "n1", "n2", "n3"), new(hookedStore)
+	_, r := watched(c)
+	w := c.Writer(c.Client(store.use), "orders")
 	store.unreadable.Store(true)
-	c.config = func(cfg *node.Config) { cfg.Listen = "127.0.0.21:0" }
+	c.Configure = func(cfg *node.Config) { cfg.Listen = "127.0.0.21:0" }
 	silent := func() bool { w.Heartbeat(); return silenceOf(t, r) >= quiet }
-	c.stop("n1")
-	c.start("n1")
+	c.Stop("n1")
+	c.Start("n1")
 	breaksSilence(t, r, w.Heartbeat)
-	c.stop("n2")
-	eventually(t, "the writer is silent while n2 is down", silent)
-	c.start("n2")
-	eventually(t, "the writer is silent while all nodes are up", silent)
+	c.Stop("n2")
+	wait.For(t, "the writer is silent while n2 is down", silent)
+	c.Start("n2")
+	wait.For(t, "the writer is silent while all nodes are up", silent)
 }
 
 // stall stops a shard's thread after its next batch, for as long as it is locked.
@@ -122,17 +124,17 @@ func (s *stall) Batch(int, int, int, time.Duration) {
 
 func TestSilenceExcludesStallsOfNodes(t *testing.T) {
 	t.Parallel()
-	c, stalls := newCluster(t), map[string]*stall{"n1": {}, "n2": {}, "n3": {}}
-	c.config = func(cfg *node.Config) { cfg.Observer = stalls[string(cfg.ID)] }
+	c, stalls := cluster.New(t), map[string]*stall{"n1": {}, "n2": {}, "n3": {}}
+	c.Configure = func(cfg *node.Config) { cfg.Observer = stalls[string(cfg.ID)] }
 	for name := range stalls {
-		c.start(name)
+		c.Start(name)
 	}
-	w, r := c.watched()
+	w, r := watched(c)
 	hang := func(name string) (resume func()) {
 		stalls[name].Lock()
 		resume = sync.OnceFunc(stalls[name].Unlock)
 		t.Cleanup(resume)
-		eventually(t, "the node hangs", func() bool {
+		wait.For(t, "the node hangs", func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), quiet)
 			defer cancel()
 			_, _ = r.Tail(ctx) // a read makes a batch, and does not count as activity
@@ -143,7 +145,7 @@ func TestSilenceExcludesStallsOfNodes(t *testing.T) {
 	hang("n1")
 	var heard time.Time
 	breaksSilence(t, r, w.Heartbeat)
-	eventually(t, "a query does not wait for the hung node", func() bool {
+	wait.For(t, "a query does not wait for the hung node", func() bool {
 		heard = time.Now()
 		w.Heartbeat()
 		return silenceOf(t, r) < quiet/4 && time.Since(heard) < quiet
@@ -164,12 +166,12 @@ func TestSilenceExcludesStallsOfNodes(t *testing.T) {
 // A node of release 0.1.0 replies to the query with status 404.
 func TestSilenceNeedsUpgradedNodes(t *testing.T) {
 	t.Parallel()
-	c := newPlainCluster(t, nil, "n1", "n2", "n3") // old nodes have no TLS
-	c.watched()
+	c := cluster.NewPlain(t, nil, "n1", "n2", "n3") // old nodes have no TLS
+	watched(c)
 	for _, name := range []string{"n1", "n2"} {
-		silenceOf(t, c.reader(c.client(), "orders")) // one old node does no harm
-		c.stop(name)
-		l, err := net.Listen("tcp", c.address(name))
+		silenceOf(t, c.Reader(c.Client(), "orders")) // one old node does no harm
+		c.Stop(name)
+		l, err := net.Listen("tcp", c.Address(name))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -178,7 +180,7 @@ func TestSilenceNeedsUpgradedNodes(t *testing.T) {
 		go old.Serve(l)
 		t.Cleanup(func() { old.Close() })
 	}
-	_, err := c.client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{IfSilentFor: 1})
+	_, err := c.Client().OpenWriter(t.Context(), "orders", btrlog.WriterOptions{IfSilentFor: 1})
 	var e *btrlog.Error
 	if !errors.As(err, &e) || e.Retryable || len(e.Incompatible) != 2 || !strings.Contains(err.Error(), "upgrade") {
 		t.Fatalf("open on old nodes: %v", err)

@@ -1,8 +1,10 @@
-package btrlog_test
+package heal_test
 
 import (
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // A lease that claims no majority goes to the next node that starts. Both nodes would then lead
@@ -11,8 +13,8 @@ func TestFirstLeaderClaimsItsMajority(t *testing.T) {
 	t.Parallel()
 	for range 3 { // the first election races with the node's first read of the registry
 		c := newHealingCluster(t, time.Hour, "n1")
-		c.leader()
-		lease, err := c.catalog().LoadLease(patient(t))
+		leader(c)
+		lease, err := c.Catalog().LoadLease(cluster.Patient(t))
 		if err != nil || !lease.Record.Majority {
 			t.Fatalf("the only node has written the lease %+v, %v", lease.Record, err)
 		}

@@ -1,4 +1,4 @@
-package btrlog_test
+package heal_test
 
 import (
 	"bytes"
@@ -21,60 +21,62 @@ import (
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/mover"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 // newHealingCluster starts nodes that take part in healing. A node's zone is the first letter of
 // its name.
-func newHealingCluster(t *testing.T, replaceAfter time.Duration, names ...string) *cluster {
-	c := newCluster(t)
-	c.config = func(cfg *node.Config) {
+func newHealingCluster(t *testing.T, replaceAfter time.Duration, names ...string) *cluster.Cluster {
+	c := cluster.New(t)
+	c.Configure = func(cfg *node.Config) {
 		cfg.Zone, cfg.Host, cfg.Shards = string(cfg.ID[:1]), string(cfg.ID), 1
 		cfg.PeerInterval, cfg.PeerTimeout, cfg.Heal.ReplaceAfter = 300*time.Millisecond, 2*time.Second, replaceAfter
 		mover.Enable(cfg)
 	}
 	for _, name := range names {
-		c.start(name)
+		c.Start(name)
 	}
 	return c
 }
 
 // leader waits for a node to lead, and returns its name. It goes by the lease, because a node that
 // has lost the lease does not know that until its next renewal.
-func (c *cluster) leader() (name string) {
-	c.t.Helper()
-	eventually(c.t, "a node leads the healing", func() bool {
-		lease, err := c.catalog().LoadLease(c.t.Context())
+func leader(c *cluster.Cluster) (name string) {
+	c.T.Helper()
+	wait.For(c.T, "a node leads the healing", func() bool {
+		lease, err := c.Catalog().LoadLease(c.T.Context())
 		name = string(lease.Record.Holder)
-		return err == nil && c.nodes[name] != nil && string(c.nodes[name].HealStatus().Leader) == name
+		return err == nil && c.Nodes[name] != nil && string(c.Nodes[name].HealStatus().Leader) == name
 	})
 	return name
 }
 
-func (c *cluster) healStatus() heal.Status { return c.nodes[c.leader()].HealStatus() }
+func healStatus(c *cluster.Cluster) heal.Status { return c.Nodes[leader(c)].HealStatus() }
 
 // verb sends a request to the leader, and returns the first reply that is final.
-func (c *cluster) verb(req heal.Request) (reply heal.Reply) {
-	c.t.Helper()
+func verb(c *cluster.Cluster, req heal.Request) (reply heal.Reply) {
+	c.T.Helper()
 	transport := http.RoundTripper(&http.Transport{DisableKeepAlives: true})
-	if c.ca != nil {
-		files, err := auth.OpenFiles(c.admin().Dir, "")
+	if c.CA != nil {
+		files, err := auth.OpenFiles(c.Admin().Dir, "")
 		if err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 		transport = auth.NewTransport(files, transport.(*http.Transport))
 	}
-	eventually(c.t, "the leader takes the request", func() bool {
+	wait.For(c.T, "the leader takes the request", func() bool {
 		body, _ := json.Marshal(req)
 		resp, err := (&http.Client{Transport: transport}).Post(
-			"http://"+c.address(c.leader())+heal.VerbPath, "application/json", bytes.NewReader(body))
+			"http://"+c.Address(leader(c))+heal.VerbPath, "application/json", bytes.NewReader(body))
 		if err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 		defer resp.Body.Close()
 		reply = heal.Reply{}
 		if err := json.NewDecoder(resp.Body).Decode(&reply); err != nil {
-			c.t.Fatal(resp.Status, err)
+			c.T.Fatal(resp.Status, err)
 		}
 		return reply.Retry == "" && reply.Leader == ""
 	})
@@ -82,37 +84,24 @@ func (c *cluster) verb(req heal.Request) (reply heal.Reply) {
 }
 
 // drain empties a node.
-func (c *cluster) drain(name string) {
-	c.t.Helper()
-	if r := c.verb(heal.Request{Verb: heal.Drain, Node: protocol.NodeID(name), Force: true}); r.Refused != "" {
-		c.t.Fatal(r.Refused)
+func drain(c *cluster.Cluster, name string) {
+	c.T.Helper()
+	if r := verb(c, heal.Request{Verb: heal.Drain, Node: protocol.NodeID(name), Force: true}); r.Refused != "" {
+		c.T.Fatal(r.Refused)
 	}
-	eventually(c.t, name+" is drained", func() bool {
-		return slices.ContainsFunc(c.healStatus().Emptying, func(e heal.Emptying) bool {
+	wait.For(c.T, name+" is drained", func() bool {
+		return slices.ContainsFunc(healStatus(c).Emptying, func(e heal.Emptying) bool {
 			return string(e.Node) == name && e.Done
 		})
 	})
 }
 
-// nodesOf returns the names of a log's nodes, separated by spaces.
-func nodesOf(t *testing.T, client *btrlog.Client, log string) string {
-	t.Helper()
-	info, err := client.Info(patient(t), log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var names []string
-	for _, n := range info.Nodes {
-		if names = append(names, n.Name); n.Replaced {
-			names = append(names, "(old disk)")
-		}
-	}
-	return strings.Join(names, " ")
-}
-
 func awaitNodes(t *testing.T, client *btrlog.Client, log, want string) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("log %s is on %s", log, want), func() bool { return nodesOf(t, client, log) == want })
+	wait.For(t, fmt.Sprintf("log %s is on %s", log, want), func() bool {
+		return cluster.NodesOf(t, client,
+			log) == want
+	})
 }
 
 // writeOn appends until the returned function is called. That function returns the last LSN.
@@ -124,7 +113,7 @@ func writeOn(t *testing.T, w *btrlog.Writer) (stop func() btrlog.LSN) {
 		tick := time.NewTicker(5 * time.Millisecond)
 		defer tick.Stop()
 		for next := w.Info().Next; ctx.Err() == nil; next++ {
-			lsn, err := w.Append(context.Background(), payload(next))
+			lsn, err := w.Append(context.Background(), cluster.Payload(next))
 			if err == nil {
 				err = w.Sync(context.Background(), lsn)
 			}
@@ -145,7 +134,7 @@ func writeOn(t *testing.T, w *btrlog.Writer) (stop func() btrlog.LSN) {
 }
 
 func nodeInfo(t *testing.T, client *btrlog.Client, name string) btrlog.NodeInfo {
-	nodes, err := client.Nodes(patient(t))
+	nodes, err := client.Nodes(cluster.Patient(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,87 +144,88 @@ func nodeInfo(t *testing.T, client *btrlog.Client, name string) btrlog.NodeInfo 
 func TestDeadLeaderIsReplacedInEveryLog(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, 3*time.Second, "n1")
-	dead := c.leader()
+	dead := leader(c)
 	for _, name := range []string{"n2", "n3", "n4"} {
-		c.start(name)
+		c.Start(name)
 	}
-	client, writers := c.client(), map[string]*btrlog.Writer{}
+	client, writers := c.Client(), map[string]*btrlog.Writer{}
 	for _, log := range []string{"busy", "idle", "closed", "crashed"} {
-		c.create(client, log, btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-		owner := c.client()
-		writers[log] = c.writer(owner, log)
-		fill(t, writers[log], 20)
+		c.Create(client, log, btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+		owner := c.Client()
+		writers[log] = c.Writer(owner, log)
+		cluster.Fill(t, writers[log], 20)
 		if log == "crashed" {
 			owner.Close()
 		}
 	}
-	if err := writers["closed"].Close(patient(t)); err != nil {
+	if err := writers["closed"].Close(cluster.Patient(t)); err != nil {
 		t.Fatal(err)
 	}
 	stop := writeOn(t, writers["busy"])
-	c.stop(dead)
+	c.Stop(dead)
 	for log := range writers {
 		awaitNodes(t, client, log, "n2 n3 n4")
 	}
-	check(t, c.reader(client, "busy"), 1, stop())
-	check(t, c.reader(client, "idle"), 1, fill(t, writers["idle"], 5))
-	check(t, c.reader(client, "closed"), 1, 20)
-	check(t, c.reader(client, "crashed"), 1, 20)
+	cluster.Check(t, c.Reader(client, "busy"), 1, stop())
+	cluster.Check(t, c.Reader(client, "idle"), 1, cluster.Fill(t, writers["idle"], 5))
+	cluster.Check(t, c.Reader(client, "closed"), 1, 20)
+	cluster.Check(t, c.Reader(client, "crashed"), 1, 20)
 	if !nodeInfo(t, client, dead).Failed {
 		t.Error("the dead node is not marked as failed")
 	}
-	c.create(client, "new", btrlog.LogOptions{})
-	if fill(t, c.writer(client, "new"), 1); strings.Contains(nodesOf(t, client, "new"), dead) {
+	c.Create(client, "new", btrlog.LogOptions{})
+	if cluster.Fill(t, c.Writer(client, "new"), 1); strings.Contains(cluster.NodesOf(t, client, "new"), dead) {
 		t.Error("a new log was placed on the failed node")
 	}
-	c.start(dead)
-	eventually(t, "the node is used again", func() bool { return !nodeInfo(t, client, dead).Failed })
+	c.Start(dead)
+	wait.For(t, "the node is used again", func() bool { return !nodeInfo(t, client, dead).Failed })
 }
 
 func TestWriterGoesOnAfterMaintenance(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4", "n5", "n6")
-	client, other := c.client(), c.client()
-	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	w := c.writer(client, "log")
+	c := cluster.New(t, "n1", "n2", "n3", "n4", "n5", "n6")
+	client, other := c.Client(), c.Client()
+	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w := c.Writer(client, "log")
 	move := func(nodes ...string) {
-		eventually(t, "the writer is silent", func() bool {
-			err := other.MoveLog(patient(t), "log", btrlog.MoveOptions{Nodes: nodes, IfSilentFor: time.Millisecond})
+		wait.For(t, "the writer is silent", func() bool {
+			err := other.MoveLog(cluster.Patient(t), "log", btrlog.MoveOptions{Nodes: nodes,
+				IfSilentFor: time.Millisecond})
 			if err != nil && !errors.Is(err, btrlog.ErrWriterActive) {
 				t.Fatal(err)
 			}
 			return err == nil
 		})
 	}
-	fill(t, w, 10)
+	cluster.Fill(t, w, 10)
 	move("n1", "n2", "n4")
-	fill(t, w, 10) // the nodes refuse the old epoch
+	cluster.Fill(t, w, 10) // the nodes refuse the old epoch
 
 	move("n2", "n3", "n4")
 	move("n3", "n5", "n6")
 	for _, name := range []string{"n1", "n2", "n4"} {
-		c.stop(name)
+		c.Stop(name)
 	}
-	check(t, c.reader(other, "log"), 1, fill(t, w, 10)) // no node is left to refuse it
+	cluster.Check(t, c.Reader(other, "log"), 1, cluster.Fill(t, w, 10)) // no node is left to refuse it
 
 	move("n3", "n5", "n6")
-	if err := w.Close(patient(t)); err != nil {
+	if err := w.Close(cluster.Patient(t)); err != nil {
 		t.Fatalf("closing after maintenance: %v", err)
 	}
 
 	// Maintenance after another user must not hide that user.
-	w = c.writer(client, "log")
-	fill(t, w, 1)
-	fill(t, c.writer(other, "log"), 1)
+	w = c.Writer(client, "log")
+	cluster.Fill(t, w, 1)
+	cluster.Fill(t, c.Writer(other, "log"), 1)
 	move("n3", "n5", "n6")
-	lsn, err := w.Append(patient(t), []byte("from the old writer"))
+	lsn, err := w.Append(cluster.Patient(t), []byte("from the old writer"))
 	if err == nil {
-		err = w.Sync(patient(t), lsn)
+		err = w.Sync(cluster.Patient(t), lsn)
 	}
 	if !errors.Is(err, btrlog.ErrFenced) {
 		t.Fatalf("the old writer got %v, want ErrFenced", err)
 	}
-	check(t, c.reader(other, "log"), 1, 32)
+	cluster.Check(t, c.Reader(other, "log"), 1, 32)
 }
 
 // gatedStore can hold writes back.
@@ -272,18 +262,19 @@ func (s *gatedStore) holdInstall(t *testing.T) (reached chan struct{}, release f
 // The writer first reads the metadata between the two writes of a maintenance open.
 func TestWriterFindsALateInstall(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client, healers := c.client(), &gatedStore{Store: c.store}
-	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2"}})
-	w := c.writer(client, "log")
-	fill(t, w, 3)
-	c.stop("n2")
+	c := cluster.New(t, "n1", "n2", "n3")
+	client, healers := c.Client(), &gatedStore{Store: c.Store}
+	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2"}})
+	w := c.Writer(client, "log")
+	cluster.Fill(t, w, 3)
+	c.Stop("n2")
 	reached, release := healers.holdInstall(t)
-	healer, moved := c.client(func(cfg *btrlog.Config) { cfg.Store = healers }), make(chan error, 1)
+	healer, moved := c.Client(func(cfg *btrlog.Config) { cfg.Store = healers }), make(chan error, 1)
 	go func() {
 		err := error(btrlog.ErrWriterActive)
 		for errors.Is(err, btrlog.ErrWriterActive) {
-			err = healer.MoveLog(patient(t), "log", btrlog.MoveOptions{Nodes: []string{"n1", "n3"}, IfSilentFor: 1})
+			err = healer.MoveLog(cluster.Patient(t), "log", btrlog.MoveOptions{Nodes: []string{"n1", "n3"},
+				IfSilentFor: 1})
 		}
 		moved <- err
 	}()
@@ -292,9 +283,9 @@ func TestWriterFindsALateInstall(t *testing.T) {
 	case err := <-moved:
 		t.Fatalf("the move ended before its install: %v", err)
 	}
-	gets := c.store.gets.Load()
-	lsn, err := w.Append(patient(t), payload(4))
-	eventually(t, "the writer has tried to reopen the log", func() bool { return c.store.gets.Load() > gets+5 })
+	gets := c.Store.Gets.Load()
+	lsn, err := w.Append(cluster.Patient(t), cluster.Payload(4))
+	wait.For(t, "the writer has tried to reopen the log", func() bool { return c.Store.Gets.Load() > gets+5 })
 	release()
 	if err := errors.Join(err, <-moved, w.Sync(t.Context(), lsn)); err != nil {
 		t.Fatal(err)
@@ -303,53 +294,55 @@ func TestWriterFindsALateInstall(t *testing.T) {
 
 func TestSecondNodeFailsDuringARescue(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
+	c := cluster.New(t)
 	for _, name := range []string{"a1", "a2", "b1", "b2"} {
-		c.zones[name] = name[:1]
-		c.start(name)
+		c.Zones[name] = name[:1]
+		c.Start(name)
 	}
-	store := &gatedStore{Store: c.store}
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = store, time.Hour })
-	c.create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZoneAndNodeCheap})
-	w := c.writer(client, "log")
+	store := &gatedStore{Store: c.Store}
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Timeout = store, time.Hour })
+	c.Create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZoneAndNodeCheap})
+	w := c.Writer(client, "log")
 	chosen, failed := make(chan struct{}), make(chan struct{})
 	once := sync.OnceFunc(func() { close(chosen); <-failed })
 	hold := func(string) { once() } // the next write acquires the rescue's epoch
 	store.holds.Store(&hold)
-	c.stop("a1")
-	lsn, err := w.Append(patient(t), payload(1))
+	c.Stop("a1")
+	lsn, err := w.Append(cluster.Patient(t), cluster.Payload(1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	<-chosen
-	c.stop("a2")
+	c.Stop("a2")
 	close(failed)
-	if err := w.Sync(patient(t), lsn); err != nil {
+	if err := w.Sync(cluster.Patient(t), lsn); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestHeartbeatsCoverAMove(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
-	store := &gatedStore{Store: c.store}
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store = store })
-	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	w, standby := c.writer(client, "log"), c.reader(c.client(), "log")
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
+	store := &gatedStore{Store: c.Store}
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store = store })
+	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	w, standby := c.Writer(client, "log"), c.Reader(c.Client(), "log")
 	reached, release := store.holdInstall(t)
 	moved := make(chan error, 1)
-	go func() { moved <- w.Reopen(patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}}) }()
+	go func() {
+		moved <- w.Reopen(cluster.Patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}})
+	}()
 	select {
 	case <-reached:
 	case err := <-moved:
 		t.Fatalf("the move ended before its install: %v", err)
 	}
 	silence := func() time.Duration {
-		d, _ := standby.WriterSilence(patient(t))
+		d, _ := standby.WriterSilence(cluster.Patient(t))
 		return d
 	}
-	eventually(t, "the nodes have not heard the writer for a while", func() bool { return silence() > time.Second })
-	eventually(t, "they hear its heartbeat", func() bool {
+	wait.For(t, "the nodes have not heard the writer for a while", func() bool { return silence() > time.Second })
+	wait.For(t, "they hear its heartbeat", func() bool {
 		w.Heartbeat()
 		d := silence()
 		return d > 0 && d < time.Second
@@ -363,47 +356,48 @@ func TestDrainReplacesAllNodes(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")
 	// This client knows only a node that will be gone.
-	client := c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} })
-	c.create(client, "busy", btrlog.LogOptions{})
-	c.create(client, "idle", btrlog.LogOptions{})
-	follower := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.address("n1")} }),
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")} })
+	c.Create(client, "busy", btrlog.LogOptions{})
+	c.Create(client, "idle", btrlog.LogOptions{})
+	follower := c.Reader(c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{c.Address("n1")} }),
 		"idle")
-	idle := c.writer(client, "idle")
-	fill(t, idle, 3)
-	stop := writeOn(t, c.writer(client, "busy"))
-	if r := c.verb(heal.Request{Verb: heal.Drain, Node: "n1"}); !strings.Contains(r.Refused, "busy (3/2), idle (3/2)") {
+	idle := c.Writer(client, "idle")
+	cluster.Fill(t, idle, 3)
+	stop := writeOn(t, c.Writer(client, "busy"))
+	if r := verb(c, heal.Request{Verb: heal.Drain, Node: "n1"}); !strings.Contains(r.Refused,
+		"busy (3/2), idle (3/2)") {
 		t.Fatalf("a drain without a spare node: %+v", r)
 	}
 	for _, pair := range [][2]string{{"n1", "n4"}, {"n2", "n5"}, {"n3", "n6"}} {
-		c.start(pair[1])
-		c.drain(pair[0])
-		c.stop(pair[0])
+		c.Start(pair[1])
+		drain(c, pair[0])
+		c.Stop(pair[0])
 	}
-	check(t, c.reader(client, "busy"), 1, stop())
-	check(t, follower, 1, fill(t, idle, 3))
+	cluster.Check(t, c.Reader(client, "busy"), 1, stop())
+	cluster.Check(t, follower, 1, cluster.Fill(t, idle, 3))
 	for _, log := range []string{"busy", "idle"} {
-		if got := nodesOf(t, client, log); got != "n4 n5 n6" {
+		if got := cluster.NodesOf(t, client, log); got != "n4 n5 n6" {
 			t.Errorf("log %s is on %s", log, got)
 		}
 	}
-	if r := c.verb(heal.Request{Verb: heal.Retire, Node: "n4"}); r.Refused == "" {
+	if r := verb(c, heal.Request{Verb: heal.Retire, Node: "n4"}); r.Refused == "" {
 		t.Error("a node that holds logs was retired")
 	}
-	eventually(t, "a drained node can be retired", func() bool {
-		return c.verb(heal.Request{Verb: heal.Retire, Node: "n3"}).Refused == ""
+	wait.For(t, "a drained node can be retired", func() bool {
+		return verb(c, heal.Request{Verb: heal.Retire, Node: "n3"}).Refused == ""
 	})
 }
 
 func TestResizeWhileWriting(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "a1", "a2", "b1", "b2", "c1")
-	client := c.client()
-	c.create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZone})
-	w := c.writer(client, "log")
+	client := c.Client()
+	c.Create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZone})
+	w := c.Writer(client, "log")
 	stop := writeOn(t, w)
 	resize := func(to btrlog.Resize) (o btrlog.LogOptions) {
-		eventually(t, "the resize is complete", func() bool {
-			info, err := client.UpdateLog(patient(t), "log", btrlog.LogUpdate{Resize: &to})
+		wait.For(t, "the resize is complete", func() bool {
+			info, err := client.UpdateLog(cluster.Patient(t), "log", btrlog.LogUpdate{Resize: &to})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -412,132 +406,136 @@ func TestResizeWhileWriting(t *testing.T) {
 		})
 		return o
 	}
-	err := w.Reopen(patient(t), btrlog.ReopenOptions{Nodes: []string{"a1", "a2", "b1"}})
+	err := w.Reopen(cluster.Patient(t), btrlog.ReopenOptions{Nodes: []string{"a1", "a2", "b1"}})
 	if !errors.Is(err, btrlog.ErrInvalid) || !strings.Contains(err.Error(), "needs 3 zones") {
 		t.Fatalf("a move that breaks the profile: %v", err)
 	}
-	_, err = client.UpdateLog(patient(t), "log", btrlog.LogUpdate{Resize: &btrlog.Resize{Survive: "zone+node"}})
+	_, err = client.UpdateLog(cluster.Patient(t), "log", btrlog.LogUpdate{Resize: &btrlog.Resize{Survive: "zone+node"}})
 	if err == nil || !strings.Contains(err.Error(), "1 host in zone c") {
 		t.Fatalf("a profile that the cluster cannot keep: %v", err)
 	}
-	c.start("c2")
+	c.Start("c2")
 	resize(btrlog.Resize{Survive: btrlog.SurviveZoneAndNode})
 	awaitNodes(t, client, "log", "a1 a2 b1 b2 c1 c2")
 	o := resize(btrlog.Resize{Replicas: 5, WriteQuorum: 4})
 	if o.Replicas != 5 || o.WriteQuorum != 4 || o.Survive != "" {
 		t.Errorf("after a resize to 5/4: %+v", o)
 	}
-	check(t, c.reader(client, "log"), 1, stop())
+	cluster.Check(t, c.Reader(client, "log"), 1, stop())
 }
 
 func TestProfilesSurviveWhatTheyPromise(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "a1", "a2", "b1", "b2", "c1", "c2", "c3")
-	client, stops := c.client(), map[string]func() btrlog.LSN{}
+	client, stops := c.Client(), map[string]func() btrlog.LSN{}
 	for log, o := range map[string]btrlog.LogOptions{
 		"zone":  {Survive: btrlog.SurviveZone},
 		"six":   {Survive: btrlog.SurviveZoneAndNode, Nodes: []string{"a1", "a2", "b1", "b2", "c1", "c2"}},
 		"cheap": {Survive: btrlog.SurviveZoneAndNodeCheap, Nodes: []string{"a1", "a2", "b1", "b2"}},
 	} {
-		c.create(client, log, o)
-		stops[log] = writeOn(t, c.writer(client, log))
+		c.Create(client, log, o)
+		stops[log] = writeOn(t, c.Writer(client, log))
 	}
-	c.stop("a1")
-	c.stop("a2")
+	c.Stop("a1")
+	c.Stop("a2")
 	// The cheap log first goes on with what is left. The healer then gives it a second zone.
-	eventually(t, "the cheap log has four nodes again", func() bool {
-		return strings.HasPrefix(nodesOf(t, client, "cheap"), "b1 b2 c") && len(nodesOf(t, client, "cheap")) == 11
+	wait.For(t, "the cheap log has four nodes again", func() bool {
+		return strings.HasPrefix(cluster.NodesOf(t, client, "cheap"), "b1 b2 c") && len(cluster.NodesOf(t, client,
+			"cheap")) == 11
 	})
 	last := map[string]btrlog.LSN{}
 	for log, stop := range stops {
 		last[log] = stop()
 	}
-	check(t, c.reader(client, "zone"), 1, last["zone"])
-	c.stop("b1")
+	cluster.Check(t, c.Reader(client, "zone"), 1, last["zone"])
+	c.Stop("b1")
 	for _, log := range []string{"six", "cheap"} {
-		w := c.writer(c.client(), log)
+		w := c.Writer(c.Client(), log)
 		if got := w.Info().Recovered; got != last[log] {
 			t.Errorf("log %s was recovered through LSN %d, want %d", log, got, last[log])
 		}
-		check(t, c.reader(client, log), 1, fill(t, w, 3))
+		cluster.Check(t, c.Reader(client, log), 1, cluster.Fill(t, w, 3))
 	}
 }
 
 func TestLogLeavesANodeThatChangedItsZone(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "a1", "b1", "c1", "c2")
-	client, usual := c.client(), c.config
-	c.create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZone, Nodes: []string{"a1", "b1", "c1"}})
-	c.stop("c1")
-	c.config = func(cfg *node.Config) { usual(cfg); cfg.Zone = "b" }
-	c.start("c1")
-	eventually(t, "it is in zone c again", func() bool { return strings.HasSuffix(nodesOf(t, client, "log"), "c2") })
+	client, usual := c.Client(), c.Configure
+	c.Create(client, "log", btrlog.LogOptions{Survive: btrlog.SurviveZone, Nodes: []string{"a1", "b1", "c1"}})
+	c.Stop("c1")
+	c.Configure = func(cfg *node.Config) { usual(cfg); cfg.Zone = "b" }
+	c.Start("c1")
+	wait.For(t, "it is in zone c again", func() bool {
+		return strings.HasSuffix(cluster.NodesOf(t, client, "log"),
+			"c2")
+	})
 }
 
 func TestLogsAdoptANewDisk(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")
-	client := c.client()
-	c.create(client, "log", btrlog.LogOptions{})
-	w := c.writer(client, "log")
-	fill(t, w, 10)
-	c.stop("n3")
-	c.wipe("n3")
-	c.start("n3")
-	eventually(t, "the healer waits for the old disk", func() bool {
-		b := c.healStatus().Blockers
+	client := c.Client()
+	c.Create(client, "log", btrlog.LogOptions{})
+	w := c.Writer(client, "log")
+	cluster.Fill(t, w, 10)
+	c.Stop("n3")
+	c.Wipe("n3")
+	c.Start("n3")
+	wait.For(t, "the healer waits for the old disk", func() bool {
+		b := healStatus(c).Blockers
 		return len(b) == 1 && strings.Contains(b[0].Why, "'btrlog cluster replace n3 n3'")
 	})
-	eventually(t, "the replacement is accepted", func() bool {
-		return c.verb(heal.Request{Verb: heal.Replace, Node: "n3", Successor: "n3"}).Refused == ""
+	wait.For(t, "the replacement is accepted", func() bool {
+		return verb(c, heal.Request{Verb: heal.Replace, Node: "n3", Successor: "n3"}).Refused == ""
 	})
 	awaitNodes(t, client, "log", "n1 n2 n3")
-	check(t, c.reader(client, "log"), 1, fill(t, w, 1))
+	cluster.Check(t, c.Reader(client, "log"), 1, cluster.Fill(t, w, 1))
 }
 
 func TestHealerWaitsWhileManyNodesAreSilent(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, 4*time.Second, "n1", "n2", "n3", "n4", "n5", "n6", "n7")
-	client := c.client()
-	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n7"}})
-	c.verb(heal.Request{Verb: heal.Undrain, Node: "n7"}) // the leader now knows all nodes
+	client := c.Client()
+	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n7"}})
+	verb(c, heal.Request{Verb: heal.Undrain, Node: "n7"}) // the leader now knows all nodes
 	var wg sync.WaitGroup
 	for _, name := range []string{"n5", "n6", "n7"} {
-		n := c.nodes[name]
-		delete(c.nodes, name)
+		n := c.Nodes[name]
+		delete(c.Nodes, name)
 		wg.Go(func() { n.Close() })
 	}
 	wg.Wait()
-	eventually(t, "the healer says why it waits", func() bool {
-		return strings.Contains(c.healStatus().Waiting, "more than --max-failed 2")
+	wait.For(t, "the healer says why it waits", func() bool {
+		return strings.Contains(healStatus(c).Waiting, "more than --max-failed 2")
 	})
-	if got := nodesOf(t, client, "log"); got != "n1 n2 n7" {
+	if got := cluster.NodesOf(t, client, "log"); got != "n1 n2 n7" {
 		t.Errorf("the log has moved to %s", got)
 	}
-	c.start("n5")
-	eventually(t, "the log leaves n7", func() bool { return !strings.Contains(nodesOf(t, client, "log"), "n7") })
+	c.Start("n5")
+	wait.For(t, "the log leaves n7", func() bool { return !strings.Contains(cluster.NodesOf(t, client, "log"), "n7") })
 }
 
 // Damaged metadata must not stop the healer, and a drain must not overlook it.
 func TestHealingBesideDamagedRecords(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, 4*time.Second)
-	c.start("n1")
+	c.Start("n1")
 	for _, key := range []string{"healer.json", "nodes/n9.json", "logs/broken.json"} {
-		if _, err := c.inner.Put(patient(t), key, []byte("{"), nil, objstore.Condition{}); err != nil {
+		if _, err := c.NodeStore.Put(cluster.Patient(t), key, []byte("{"), nil, objstore.Condition{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c.stop("n1")
+	c.Stop("n1")
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
-		c.start(name)
+		c.Start(name)
 	}
-	client := c.client()
-	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	c.verb(heal.Request{Verb: heal.Drain, Node: "n3", Force: true})
+	client := c.Client()
+	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	verb(c, heal.Request{Verb: heal.Drain, Node: "n3", Force: true})
 	awaitNodes(t, client, "log", "n1 n2 n4")
-	eventually(t, "the drain names the damaged log", func() bool {
-		return slices.ContainsFunc(c.healStatus().Emptying, func(e heal.Emptying) bool {
+	wait.For(t, "the drain names the damaged log", func() bool {
+		return slices.ContainsFunc(healStatus(c).Emptying, func(e heal.Emptying) bool {
 			return !e.Done && e.Logs == 1 && len(e.Blockers) == 1 && e.Blockers[0].Log == "broken"
 		})
 	})
@@ -546,24 +544,24 @@ func TestHealingBesideDamagedRecords(t *testing.T) {
 func TestRebalanceUsesNewNodes(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3")
-	client := c.client()
+	client := c.Client()
 	for i := range 12 {
-		c.create(client, fmt.Sprint("log", i), btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+		c.Create(client, fmt.Sprint("log", i), btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
 	}
-	c.start("n4")
+	c.Start("n4")
 	var plan *heal.Balance
-	eventually(t, "a rebalance with all nodes begins", func() bool {
-		plan = c.verb(heal.Request{Verb: heal.Rebalance}).Balance
+	wait.For(t, "a rebalance with all nodes begins", func() bool {
+		plan = verb(c, heal.Request{Verb: heal.Rebalance}).Balance
 		return plan != nil && len(plan.Nodes) == 4
 	})
 	if plan.Before < 1.3 || plan.After > 1.01 {
 		t.Fatalf("the plan goes from %.2f to %.2f", plan.Before, plan.After)
 	}
-	eventually(t, "the load is even", func() bool {
-		if c.healStatus().Rebalancing.Logs > 0 {
+	wait.For(t, "the load is even", func() bool {
+		if healStatus(c).Rebalancing.Logs > 0 {
 			return false
 		}
-		plan = c.verb(heal.Request{Verb: heal.Rebalance}).Balance // on a busy machine, moves may be dropped
+		plan = verb(c, heal.Request{Verb: heal.Rebalance}).Balance // on a busy machine, moves may be dropped
 		return plan != nil && len(plan.Nodes) == 4 && plan.Before <= 1.01
 	})
 }
@@ -572,16 +570,16 @@ func TestRebalanceUsesNewNodes(t *testing.T) {
 func TestVoidOrderDoesNotHideTheNextOne(t *testing.T) {
 	t.Parallel()
 	c := newHealingCluster(t, time.Hour, "n1", "n2", "n3", "n4")
-	client := c.client()
-	c.create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
-	info := c.writer(client, "log").Info()
+	client := c.Client()
+	c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+	info := c.Writer(client, "log").Info()
 	order := wire.Order{Log: protocol.LogID(info.ID), Name: "log", Epoch: protocol.Epoch(info.Epoch),
 		Nodes: []string{"n2", "n3", "n4"}, Qw: 2}
 	void := order
-	if void.Epoch--; innerOf(client).Obey(void) {
+	if void.Epoch--; cluster.Inner(client).Obey(void) {
 		t.Fatal("the writer has claimed a void order")
 	}
-	if !innerOf(client).Obey(order) {
+	if !cluster.Inner(client).Obey(order) {
 		t.Fatal("the writer has not claimed the current order")
 	}
 	awaitNodes(t, client, "log", "n2 n3 n4")
@@ -591,24 +589,24 @@ func TestVoidOrderDoesNotHideTheNextOne(t *testing.T) {
 // needs that node, it must take another epoch instead of waiting for its deadline.
 func TestOpenThatNeedsAForgetfulNode(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
-	client := c.client()
+	c := cluster.New(t, "n1", "n2", "n3")
+	client := c.Client()
 	for _, log := range []string{"moved", "taken"} {
-		c.create(client, log, btrlog.LogOptions{Replicas: 2, WriteQuorum: 2, Nodes: []string{"n1", "n2"}})
+		c.Create(client, log, btrlog.LogOptions{Replicas: 2, WriteQuorum: 2, Nodes: []string{"n1", "n2"}})
 	}
-	w := c.writer(client, "moved")
-	fill(t, w, 3)
-	last := fill(t, c.writer(client, "taken"), 3)
-	c.restartWithoutFiles("n3")
+	w := c.Writer(client, "moved")
+	cluster.Fill(t, w, 3)
+	last := cluster.Fill(t, c.Writer(client, "taken"), 3)
+	c.RestartWithoutFiles("n3")
 
-	if err := w.Reopen(patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n2": "n3"}}); err != nil {
+	if err := w.Reopen(cluster.Patient(t), btrlog.ReopenOptions{Replace: map[string]string{"n2": "n3"}}); err != nil {
 		t.Fatal(err)
 	}
-	check(t, c.reader(client, "moved"), 1, fill(t, w, 3))
-	next, err := c.client().OpenWriter(patient(t), "taken",
+	cluster.Check(t, c.Reader(client, "moved"), 1, cluster.Fill(t, w, 3))
+	next, err := c.Client().OpenWriter(cluster.Patient(t), "taken",
 		btrlog.WriterOptions{Replace: map[string]string{"n2": "n3"}})
 	if err != nil || next.Info().Recovered != last {
 		t.Fatalf("the takeover after LSN %d: %v", last, err)
 	}
-	check(t, c.reader(client, "taken"), 1, fill(t, next, 3))
+	cluster.Check(t, c.Reader(client, "taken"), 1, cluster.Fill(t, next, 3))
 }

@@ -1,4 +1,4 @@
-package btrlog_test
+package heal_test
 
 import (
 	"fmt"
@@ -17,14 +17,14 @@ func TestHealRateBoundsEverySecond(t *testing.T) {
 	t.Parallel()
 	const rate, logs = 8, 7
 	c := newHealingCluster(t, time.Hour)
-	store, usual := &gatedStore{Store: c.inner.Store}, c.config
-	c.inner.Store = store
-	c.config = func(cfg *node.Config) { usual(cfg); cfg.Heal.SwapsPerSecond = rate }
-	c.start("n1")
-	c.start("n2")
-	client := c.client()
+	store, usual := &gatedStore{Store: c.NodeStore.Store}, c.Configure
+	c.NodeStore.Store = store
+	c.Configure = func(cfg *node.Config) { usual(cfg); cfg.Heal.SwapsPerSecond = rate }
+	c.Start("n1")
+	c.Start("n2")
+	client := c.Client()
 	for i := range logs {
-		c.create(client, fmt.Sprint("log", i), btrlog.LogOptions{Replicas: 1, WriteQuorum: 1, Nodes: []string{"n1"}})
+		c.Create(client, fmt.Sprint("log", i), btrlog.LogOptions{Replicas: 1, WriteQuorum: 1, Nodes: []string{"n1"}})
 	}
 	var mu sync.Mutex
 	var swaps []time.Time
@@ -48,7 +48,7 @@ func TestHealRateBoundsEverySecond(t *testing.T) {
 		}
 	}
 	store.holds.Store(&note)
-	c.drain("n1")
+	drain(c, "n1")
 	mu.Lock()
 	defer mu.Unlock()
 	if len(swaps) < 2*logs {

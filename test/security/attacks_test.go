@@ -1,4 +1,4 @@
-package btrlog_test
+package security_test
 
 import (
 	"bytes"
@@ -22,6 +22,8 @@ import (
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -32,52 +34,52 @@ import (
 // attacker sends hand-made packets to shard 0 of node n1.
 type attacker struct {
 	*testing.T
-	c        *cluster
+	c        *cluster.Cluster
 	udp      *net.UDPConn
 	session  wire.Session
 	channels []seal.Channels // nil without a session
 }
 
-func (c *cluster) attacker(from, credentials string) *attacker {
+func newAttacker(c *cluster.Cluster, from, credentials string) *attacker {
 	udp, err := net.DialUDP("udp", &net.UDPAddr{IP: net.ParseIP(from)},
-		&net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: c.ports["n1"]})
+		&net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: c.Ports["n1"]})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	c.t.Cleanup(func() { udp.Close() })
-	a := &attacker{T: c.t, c: c, udp: udp}
+	c.T.Cleanup(func() { udp.Close() })
+	a := &attacker{T: c.T, c: c, udp: udp}
 	if credentials == "" {
 		return a
 	}
-	resp, err := httpClient(c.t, credentials).Post("http://"+c.address("n1")+wire.SessionPath, "", nil)
+	resp, err := cluster.HTTPClient(c.T, credentials).Post("http://"+c.Address("n1")+wire.SessionPath, "", nil)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	defer resp.Body.Close()
 	if err = json.NewDecoder(resp.Body).Decode(&a.session); err == nil {
-		a.channels, err = seal.Export(resp.TLS, a.session.KeyContext(c.nodes["n1"].Cluster()), seal.Client,
+		a.channels, err = seal.Export(resp.TLS, a.session.KeyContext(c.Nodes["n1"].Cluster()), seal.Client,
 			a.session.ID,
 			len(a.session.Ports))
 	}
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return a
 }
 
-func (c *cluster) frame(m protocol.Message) []byte {
-	frame, err := wire.AppendFrame(nil, c.nodes["n1"].Cluster(), 0, m)
+func frame(c *cluster.Cluster, m protocol.Message) []byte {
+	frame, err := wire.AppendFrame(nil, c.Nodes["n1"].Cluster(), 0, m)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return frame
 }
 
 func (a *attacker) packet(m protocol.Message) []byte {
 	if a.channels == nil {
-		return a.c.frame(m)[4:]
+		return frame(a.c, m)[4:]
 	}
-	return a.channels[0].Seal(nil, nil, a.c.frame(m)[4:], false, 0)
+	return a.channels[0].Seal(nil, nil, frame(a.c, m)[4:], false, 0)
 }
 
 func (a *attacker) send(packet []byte) {
@@ -98,18 +100,18 @@ func (a *attacker) received(wait time.Duration) []byte {
 }
 
 // refusals merges the counters of node n1.
-func (c *cluster) refusals() map[string]uint64 {
-	s := c.nodes["n1"].Status().Security
+func refusals(c *cluster.Cluster) map[string]uint64 {
+	s := c.Nodes["n1"].Status().Security
 	maps.Copy(s.Denied, s.Dropped)
 	return s.Denied
 }
 
 // counted runs an attack, and waits until node n1 has counted one more refusal for the reason.
-func (c *cluster) counted(what, reason string, attack func()) {
-	c.t.Helper()
-	before := c.refusals()[reason]
+func counted(c *cluster.Cluster, what, reason string, attack func()) {
+	c.T.Helper()
+	before := refusals(c)[reason]
 	attack()
-	eventually(c.t, what+" is counted as "+reason, func() bool { return c.refusals()[reason] > before })
+	wait.For(c.T, what+" is counted as "+reason, func() bool { return refusals(c)[reason] > before })
 }
 
 // victim is an idle writer whose records and watermark have reached node n1.
@@ -119,16 +121,16 @@ type victim struct {
 	messages map[string]protocol.Request // what an attacker would send to n1
 }
 
-func (c *cluster) victim(credentials string) victim {
-	client, w := c.tenantWriter(credentials, "acme.orders")
-	c.sealedOnly(w)
-	l, err := c.catalog().Load(c.t.Context(), "acme.orders")
+func newVictim(c *cluster.Cluster, credentials string) victim {
+	client, w := tenantWriter(c, credentials, "acme.orders")
+	sealedOnly(c, w)
+	l, err := c.Catalog().Load(c.T.Context(), "acme.orders")
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	r, inc, next := &l.Record, c.nodes["n1"].Incarnation(), protocol.LSN(w.Info().Next)
-	eventually(c.t, "n1 has the records and the watermark", func() bool {
-		l := c.stateOf("n1")
+	r, inc, next := &l.Record, c.Nodes["n1"].Incarnation(), protocol.LSN(w.Info().Next)
+	wait.For(c.T, "n1 has the records and the watermark", func() bool {
+		l := stateOf(c, "n1")
 		return l.Committed == next-1 && len(l.Missing) == 0
 	})
 	nonce, block := r.Owner().Short(), protocol.AppendRecord(nil, []byte("forged"), false)
@@ -150,8 +152,8 @@ func (c *cluster) victim(credentials string) victim {
 }
 
 // stateOf returns what a node knows about its only log.
-func (c *cluster) stateOf(name string) (l node.LogStatus) {
-	for _, s := range c.nodes[name].Status().Detail {
+func stateOf(c *cluster.Cluster, name string) (l node.LogStatus) {
+	for _, s := range c.Nodes[name].Status().Detail {
 		for _, l = range s.Logs {
 			l.IdleMS = 0
 		}
@@ -162,51 +164,51 @@ func (c *cluster) stateOf(name string) (l node.LogStatus) {
 // The control shows that the forged messages are good enough to fool a node without credentials.
 func TestForgedMessagesWorkWithoutAuthentication(t *testing.T) {
 	t.Parallel()
-	c := newPlainCluster(t, oneShard, three...)
-	v, a := c.victim(""), c.attacker("127.0.0.1", "")
+	c := cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
+	v, a := newVictim(c, ""), newAttacker(c, "127.0.0.1", "")
 	a.send(a.packet(v.messages["read"]))
-	if !bytes.Contains(a.received(time.Minute), payload(1)) {
+	if !bytes.Contains(a.received(time.Minute), cluster.Payload(1)) {
 		t.Error("the forged read returned no record")
 	}
 	a.send(a.packet(v.messages["append"]))
-	eventually(t, "the forged record is stored", func() bool { return c.holds("n1", v.writer.Info().Next+5) })
+	wait.For(t, "the forged record is stored", func() bool { return c.Holds("n1", v.writer.Info().Next+5) })
 
 	// Even so, a web page must not reach a node on loopback.
-	c.counted("a request from a browser", "browser", func() {
-		c.request(httpClient(t, ""), "n1", "POST", node.MessagePath, c.frame(v.messages["drop"]),
+	counted(c, "a request from a browser", "browser", func() {
+		requestOf(c, cluster.HTTPClient(t, ""), "n1", "POST", node.MessagePath, frame(c, v.messages["drop"]),
 			"Origin", "https://example.com", "Content-Type", "text/plain")
 	})
 }
 
 func TestForgedMessagesChangeNothing(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	v := c.victim(c.token("billing", tenant("acme")))
-	before := c.stateOf("n1")
+	c := cluster.NewSecure(t)
+	v := newVictim(c, token(c, "billing", tenant("acme")))
+	before := stateOf(c, "n1")
 	for _, who := range []struct {
 		name, credentials        string
 		packetReason, httpReason string
 		only                     []string
 	}{
 		{"a stranger", "", "unsealed", "no_credentials", nil},
-		{"another tenant", c.token("shop", tenant("other")), "forbidden", "forbidden", nil},
-		{"a monitor", c.token("prometheus", auth.Grant{Ops: auth.Monitor | auth.Create}), "forbidden", "forbidden",
+		{"another tenant", token(c, "shop", tenant("other")), "forbidden", "forbidden", nil},
+		{"a monitor", token(c, "prometheus", auth.Grant{Ops: auth.Monitor | auth.Create}), "forbidden", "forbidden",
 			nil},
-		{"a node", c.ca.Node(t.TempDir(), "n9"), "forbidden", "forbidden",
+		{"a node", c.CA.Node(t.TempDir(), "n9"), "forbidden", "forbidden",
 			[]string{"append", "drop", "activate", "fetch", "watermark", "open of the writer's epoch"}},
-		{"a second client of the tenant", c.token("billing", tenant("acme")), "other_writer", "other_writer",
+		{"a second client of the tenant", token(c, "billing", tenant("acme")), "other_writer", "other_writer",
 			[]string{"append", "watermark", "fetch", "open of the writer's epoch"}},
 	} {
-		a, web := c.attacker("127.0.0.1", who.credentials), httpClient(t, who.credentials)
+		a, web := newAttacker(c, "127.0.0.1", who.credentials), cluster.HTTPClient(t, who.credentials)
 		for what, m := range v.messages {
 			if who.only != nil && !slices.Contains(who.only, what) {
 				continue
 			}
 			what = fmt.Sprintf("%s by %s", what, who.name)
-			c.counted(what, who.packetReason, func() { a.send(a.packet(m)) })
-			c.counted(what+" over HTTP", who.httpReason, func() {
-				if code, text := c.request(web, "n1", "POST", node.MessagePath,
-					c.frame(m)); code != http.StatusForbidden {
+			counted(c, what, who.packetReason, func() { a.send(a.packet(m)) })
+			counted(c, what+" over HTTP", who.httpReason, func() {
+				if code, text := requestOf(c, web, "n1", "POST", node.MessagePath,
+					frame(c, m)); code != http.StatusForbidden {
 					t.Errorf("%s over HTTP: status %d, %q", what, code, text)
 				}
 			})
@@ -215,49 +217,49 @@ func TestForgedMessagesChangeNothing(t *testing.T) {
 		if a.channels == nil {
 			notice := a.packet(v.messages["read"])
 			notice[4]++
-			c.counted("another version", "unsealed", func() { a.send(notice) })
+			counted(c, "another version", "unsealed", func() { a.send(notice) })
 		}
 		if got := a.received(50 * time.Millisecond); len(got) != 0 {
 			t.Errorf("%s received %d bytes", who.name, len(got))
 		}
 	}
-	if after := c.stateOf("n1"); fmt.Sprint(after) != fmt.Sprint(before) {
+	if after := stateOf(c, "n1"); fmt.Sprint(after) != fmt.Sprint(before) {
 		t.Errorf("the log changed from %+v to %+v", before, after)
 	}
-	c.stop("n2") // n1 must still serve the writer
-	check(t, c.reader(v.client, "acme.orders"), 1, fill(t, v.writer, 10))
+	c.Stop("n2") // n1 must still serve the writer
+	cluster.Check(t, c.Reader(v.client, "acme.orders"), 1, cluster.Fill(t, v.writer, 10))
 }
 
 // A node that has never heard of a log cannot rely on a stored name.
 func TestForgedOpenOfALogThatTheNodeDoesNotKnow(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	v := c.victim(c.token("billing", tenant("acme")))
-	c.stop("n1")
-	c.wipe("n1")
-	c.start("n1")
+	c := cluster.NewSecure(t)
+	v := newVictim(c, token(c, "billing", tenant("acme")))
+	c.Stop("n1")
+	c.Wipe("n1")
+	c.Start("n1")
 	if err := v.client.Close(); err != nil {
 		t.Fatal(err)
 	}
-	web := httpClient(t, c.token("shop", tenant("other")))
-	code, text := c.request(web, "n1", "POST", node.MessagePath, c.frame(v.messages["open under its own name"]))
-	if l := c.stateOf("n1"); code != http.StatusForbidden || l.Name != "" {
+	web := cluster.HTTPClient(t, token(c, "shop", tenant("other")))
+	code, text := requestOf(c, web, "n1", "POST", node.MessagePath, frame(c, v.messages["open under its own name"]))
+	if l := stateOf(c, "n1"); code != http.StatusForbidden || l.Name != "" {
 		t.Errorf("status %d, %q; the node has %+v", code, text, l)
 	}
 }
 
 func TestCapturedPacketsAreUseless(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	credentials := c.token("billing", tenant("acme"))
-	read := c.victim(credentials).messages["read"]
-	a, elsewhere := c.attacker("127.0.0.1", credentials), c.attacker("127.0.0.2", "")
+	c := cluster.NewSecure(t)
+	credentials := token(c, "billing", tenant("acme"))
+	read := newVictim(c, credentials).messages["read"]
+	a, elsewhere := newAttacker(c, "127.0.0.1", credentials), newAttacker(c, "127.0.0.2", "")
 	first := a.packet(read)
 	a.send(first)
 	// The shard that owns the log replies, and its port may differ. The socket accepts only shard
 	// 0.
-	eventually(t, "the control is served", func() bool {
-		return c.nodes["n1"].Status().Detail[0].Counters.Forwarded > 0 ||
+	wait.For(t, "the control is served", func() bool {
+		return c.Nodes["n1"].Status().Detail[0].Counters.Forwarded > 0 ||
 			len(a.received(time.Millisecond)) > 0
 	})
 	edit := func(offset int, b byte) []byte {
@@ -267,27 +269,27 @@ func TestCapturedPacketsAreUseless(t *testing.T) {
 	}
 	for reason, packet := range map[string][]byte{
 		"replayed": first, "forged": edit(40, 1), "unknown_session": edit(7, 1), "wrong_generation": edit(2, 9),
-		"wrong_channel": a.channels[1].Seal(nil, nil, c.frame(read)[4:], false, 0),
+		"wrong_channel": a.channels[1].Seal(nil, nil, frame(c, read)[4:], false, 0),
 	} {
-		c.counted("a packet", reason, func() { a.send(packet) })
+		counted(c, "a packet", reason, func() { a.send(packet) })
 	}
-	c.counted("a valid packet from another host", "wrong_address", func() { elsewhere.send(a.packet(read)) })
+	counted(c, "a valid packet from another host", "wrong_address", func() { elsewhere.send(a.packet(read)) })
 	if got := elsewhere.received(50 * time.Millisecond); len(got) != 0 {
 		t.Errorf("the other host received %d bytes", len(got))
 	}
 	unused := a.packet(read)
-	c.stop("n1")
-	c.start("n1")
-	c.counted("a packet from before a restart", "unknown_session", func() { a.send(unused) })
+	c.Stop("n1")
+	c.Start("n1")
+	counted(c, "a packet from before a restart", "unknown_session", func() { a.send(unused) })
 }
 
 // A stream is upgraded over TLS and then leaves it, so it must accept only sealed packets.
 func TestPlainPacketEndsAStream(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	forged := c.victim(c.token("billing", tenant("acme"))).messages["append"]
-	stream := c.stream("other")
-	c.counted("a plain packet", "unsealed", func() { stream.Write(c.frame(forged)) })
+	c := cluster.NewSecure(t)
+	forged := newVictim(c, token(c, "billing", tenant("acme"))).messages["append"]
+	stream := stream(c, "other")
+	counted(c, "a plain packet", "unsealed", func() { stream.Write(frame(c, forged)) })
 	wantClosed(t, stream)
 }
 
@@ -295,21 +297,21 @@ func TestPlainPacketEndsAStream(t *testing.T) {
 func TestForgedAcksCommitNothing(t *testing.T) {
 	t.Parallel()
 	for _, secured := range []bool{false, true} {
-		var c *cluster
+		var c *cluster.Cluster
 		var credentials string
 		if secured {
-			c = newSecureCluster(t, oneShard)
-			credentials = c.token("billing", tenant("acme"))
+			c = cluster.NewSecure(t, cluster.OneShard)
+			credentials = token(c, "billing", tenant("acme"))
 		} else {
-			c = newPlainCluster(t, oneShard, three...)
+			c = cluster.NewPlain(t, cluster.OneShard, cluster.Three...)
 		}
-		v := c.victim(credentials)
+		v := newVictim(c, credentials)
 		info := v.writer.Info()
-		for _, name := range three[1:] {
-			ack := c.frame(&protocol.Ack{Log: protocol.LogID(info.ID), Epoch: protocol.Epoch(info.Epoch),
-				Incarnation: c.nodes[name].Incarnation(), First: 1, Last: protocol.LSN(info.Next)})[4:]
-			c.stop(name)
-			impostor, err := net.ListenPacket("udp", c.address(name))
+		for _, name := range cluster.Three[1:] {
+			ack := frame(c, &protocol.Ack{Log: protocol.LogID(info.ID), Epoch: protocol.Epoch(info.Epoch),
+				Incarnation: c.Nodes[name].Incarnation(), First: 1, Last: protocol.LSN(info.Next)})[4:]
+			c.Stop(name)
+			impostor, err := net.ListenPacket("udp", c.Address(name))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -331,12 +333,12 @@ func TestForgedAcksCommitNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !secured {
-			if err := v.writer.Sync(patient(t), lsn); err != nil {
+			if err := v.writer.Sync(cluster.Patient(t), lsn); err != nil {
 				t.Errorf("the control was not fooled: %v", err)
 			}
 			continue
 		}
-		eventually(t, "the forged acks are counted", func() bool {
+		wait.For(t, "the forged acks are counted", func() bool {
 			return metric(t, v.client, `btrlog_client_datagrams_total{event="unauthenticated"}`) >= 12
 		})
 		if v.writer.Committed() >= lsn {
@@ -360,17 +362,17 @@ func metric(t *testing.T, client *btrlog.Client, series string) float64 {
 
 func TestWhoMaySeeWhichPath(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	id := c.victim(c.token("billing", tenant("acme"))).writer.Info().ID
+	c := cluster.NewSecure(t)
+	id := newVictim(c, token(c, "billing", tenant("acme"))).writer.Info().ID
 	onlyCA := t.TempDir()
-	if err := os.WriteFile(onlyCA+"/"+auth.CAFile, c.ca.Bundle, 0o600); err != nil {
+	if err := os.WriteFile(onlyCA+"/"+auth.CAFile, c.CA.Bundle, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	callers := map[string]*http.Client{
-		"plain": httpClient(t, ""), "tls": httpClient(t, onlyCA),
-		"other":   httpClient(t, c.token("shop", tenant("other"))),
-		"monitor": httpClient(t, c.token("prometheus", auth.Grant{Ops: auth.Monitor})),
-		"admin":   httpClient(t, c.token("root", auth.Grant{Ops: auth.Admin})),
+		"plain": cluster.HTTPClient(t, ""), "tls": cluster.HTTPClient(t, onlyCA),
+		"other":   cluster.HTTPClient(t, token(c, "shop", tenant("other"))),
+		"monitor": cluster.HTTPClient(t, token(c, "prometheus", auth.Grant{Ops: auth.Monitor})),
+		"admin":   cluster.HTTPClient(t, token(c, "root", auth.Grant{Ops: auth.Admin})),
 	}
 	const everyone, operators = "plain tls other monitor admin", "monitor admin"
 	planted := fmt.Sprintf("arch/%v/0000000000000001/%016x-%016x-c-%032x", id, 1, 100_000, 7)
@@ -390,12 +392,12 @@ func TestWhoMaySeeWhichPath(t *testing.T) {
 			if slices.Contains(strings.Fields(allowed), who) {
 				want = http.StatusOK
 			}
-			if code, text := c.request(client, "n1", method, path, nil); code != want {
+			if code, text := requestOf(c, client, "n1", method, path, nil); code != want {
 				t.Errorf("%s as %s: status %d, want %d: %.200s", request, who, code, want, text)
 			}
 		}
 	}
-	if _, err := c.store.Head(context.Background(), planted); !errors.Is(err, objstore.ErrNotFound) {
+	if _, err := c.Store.Head(context.Background(), planted); !errors.Is(err, objstore.ErrNotFound) {
 		t.Errorf("the planted object: %v", err)
 	}
 }

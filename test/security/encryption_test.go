@@ -1,4 +1,4 @@
-package btrlog_test
+package security_test
 
 import (
 	"bytes"
@@ -15,6 +15,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -23,10 +25,10 @@ func newKeys(t *testing.T) (option func(*btrlog.Config), path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "keys")
 	_, err := encrypt.CreateFile(path, time.Now())
-	must(t, err)
+	cluster.Must(t, err)
 	return func(cfg *btrlog.Config) {
 		cfg.Keys, err = btrlog.LoadKeyRing(path)
-		must(t, err)
+		cluster.Must(t, err)
 	}, path
 }
 
@@ -41,7 +43,7 @@ func firstOf(seq iter.Seq2[btrlog.Record, error]) (btrlog.Record, error) {
 func stored(t *testing.T, r *btrlog.Reader, lsn btrlog.LSN) []byte {
 	t.Helper()
 	rec, err := firstOf(r.ScanStored(t.Context(), lsn, lsn))
-	must(t, err)
+	cluster.Must(t, err)
 	return rec.Data
 }
 
@@ -50,10 +52,10 @@ func unreadable(t *testing.T, r *btrlog.Reader, lsn btrlog.LSN, kind error, text
 	t.Helper()
 	data, readErr := r.Read(t.Context(), lsn, nil)
 	scanned, scanErr := firstOf(r.Scan(t.Context(), lsn, lsn))
-	followed, followErr := firstOf(r.Follow(patient(t), lsn))
+	followed, followErr := firstOf(r.Follow(cluster.Patient(t), lsn))
 	for _, err := range []error{readErr, scanErr, followErr} {
 		var e *btrlog.Error
-		if !errors.As(err, &e) || e.Kind != kind || e.Retryable || e.Op != "read" || !mentions(text)(err) {
+		if !errors.As(err, &e) || e.Kind != kind || e.Retryable || e.Op != "read" || !cluster.Mentions(text)(err) {
 			t.Errorf("LSN %d: %v, want %v and %q", lsn, err, kind, text)
 		}
 	}
@@ -63,11 +65,11 @@ func unreadable(t *testing.T, r *btrlog.Reader, lsn btrlog.LSN, kind error, text
 }
 
 // placesWith returns the nodes whose files contain the marker, and "store" if any object does.
-func (c *cluster) placesWith(marker []byte) map[string]bool {
-	c.t.Helper()
+func placesWith(c *cluster.Cluster, marker []byte) map[string]bool {
+	c.T.Helper()
 	places := map[string]bool{}
-	for name, dir := range c.dirs {
-		must(c.t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+	for name, dir := range c.Dirs {
+		cluster.Must(c.T, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err
 			}
@@ -78,10 +80,10 @@ func (c *cluster) placesWith(marker []byte) map[string]bool {
 			return err
 		}))
 	}
-	for o, err := range objstore.All(c.t.Context(), c.inner, "") {
-		must(c.t, err)
-		body, info, err := objstore.ReadAll(c.t.Context(), c.inner, o.Key, objstore.MaxBodyBytes)
-		must(c.t, err)
+	for o, err := range objstore.All(c.T.Context(), c.NodeStore, "") {
+		cluster.Must(c.T, err)
+		body, info, err := objstore.ReadAll(c.T.Context(), c.NodeStore, o.Key, objstore.MaxBodyBytes)
+		cluster.Must(c.T, err)
 		if bytes.Contains(fmt.Append(body, info.Metadata), marker) {
 			places["store"] = true
 		}
@@ -91,40 +93,40 @@ func (c *cluster) placesWith(marker []byte) map[string]bool {
 
 func TestNodesAndStoreSeeNoPlainText(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	keys, _ := newKeys(t)
-	for name, client := range map[string]*btrlog.Client{"secret": c.client(keys), "control": c.client()} {
-		c.create(client, name, btrlog.LogOptions{WriteQuorum: 3, FlushAge: 50 * time.Millisecond})
-		w, marker := c.writer(client, name), []byte("marker of "+name)
+	for name, client := range map[string]*btrlog.Client{"secret": c.Client(keys), "control": c.Client()} {
+		c.Create(client, name, btrlog.LogOptions{WriteQuorum: 3, FlushAge: 50 * time.Millisecond})
+		w, marker := c.Writer(client, name), []byte("marker of "+name)
 		_, err := w.Append(t.Context(), bytes.Repeat(marker, 5000)) // travels by TCP
-		must(t, err)
+		cluster.Must(t, err)
 		_, err = w.TryAppend(marker)
-		must(t, err)
+		cluster.Must(t, err)
 		_, last, err := w.AppendBatch(t.Context(), [][]byte{marker, marker})
-		must(t, errors.Join(err, w.Close(t.Context())))
-		eventually(t, "the log is archived", func() bool { return c.archivedOf(name) == last })
+		cluster.Must(t, errors.Join(err, w.Close(t.Context())))
+		wait.For(t, "the log is archived", func() bool { return c.ArchivedOf(name) == last })
 	}
-	for name := range c.dirs {
-		c.stop(name)
+	for name := range c.Dirs {
+		c.Stop(name)
 	}
-	if places := c.placesWith([]byte("marker of control")); len(places) != 4 {
+	if places := placesWith(c, []byte("marker of control")); len(places) != 4 {
 		t.Fatalf("the search finds unencrypted records only in %v", places)
 	}
-	if places := c.placesWith([]byte("marker of secret")); len(places) != 0 {
+	if places := placesWith(c, []byte("marker of secret")); len(places) != 0 {
 		t.Errorf("encrypted records are readable in %v", places)
 	}
 }
 
 func TestEncryptedLogOnEveryPath(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	keys, _ := newKeys(t)
-	client, ctx := c.client(keys), t.Context()
-	c.create(client, "wal", btrlog.LogOptions{Positions: true, FlushAge: time.Hour})
-	w := c.writer(client, "wal")
-	appendAt(t, w, 10, 20)
-	_, _, err := w.AppendBatchAt(ctx, 30, [][]byte{payload(3), payload(4)})
-	must(t, err)
+	client, ctx := c.Client(keys), t.Context()
+	c.Create(client, "wal", btrlog.LogOptions{Positions: true, FlushAge: time.Hour})
+	w := c.Writer(client, "wal")
+	cluster.AppendAt(t, w, 10, 20)
+	_, _, err := w.AppendBatchAt(ctx, 30, [][]byte{cluster.Payload(3), cluster.Payload(4)})
+	cluster.Must(t, err)
 	ownReads := func(w *btrlog.Writer) {
 		t.Helper()
 		if got, err := w.Read(ctx, 4, []byte(">")); err != nil || string(got) != ">record 4" {
@@ -132,30 +134,30 @@ func TestEncryptedLogOnEveryPath(t *testing.T) {
 		}
 	}
 	ownReads(w)
-	fill(t, w, 1)
+	cluster.Fill(t, w, 1)
 	want := []btrlog.Position{10, 20, 30, 30, 30}
-	checkPositions(t, c.reader(client, "wal"), want...) // Read uses the writer's memory
-	checkPositions(t, c.reader(c.client(keys), "wal"), want...)
+	cluster.CheckPositions(t, c.Reader(client, "wal"), want...) // Read uses the writer's memory
+	cluster.CheckPositions(t, c.Reader(c.Client(keys), "wal"), want...)
 
 	short := 50 * time.Millisecond
-	_, err = c.client().UpdateLog(ctx, "wal", btrlog.LogUpdate{FlushAge: &short})
-	must(t, err)
-	w = c.writer(client, "wal")
-	wantPosition(t, w, 30)
+	_, err = c.Client().UpdateLog(ctx, "wal", btrlog.LogUpdate{FlushAge: &short})
+	cluster.Must(t, err)
+	w = c.Writer(client, "wal")
+	cluster.WantPosition(t, w, 30)
 	ownReads(w)
-	for rec, err := range c.reader(c.client(keys), "wal").Follow(patient(t), 5) {
-		if err != nil || !bytes.Equal(rec.Data, payload(rec.LSN)) {
+	for rec, err := range c.Reader(c.Client(keys), "wal").Follow(cluster.Patient(t), 5) {
+		if err != nil || !bytes.Equal(rec.Data, cluster.Payload(rec.LSN)) {
 			t.Fatalf("follow: %+v, %v", rec, err)
 		}
 		if rec.LSN == 6 {
 			break
 		}
-		appendAt(t, w, 40)
+		cluster.AppendAt(t, w, 40)
 	}
 	var cold *btrlog.Reader
-	eventually(t, "the log is archived", func() bool {
-		cold, err = c.client(keys).OpenArchiveReader(ctx, "wal")
-		must(t, err)
+	wait.For(t, "the log is archived", func() bool {
+		cold, err = c.Client(keys).OpenArchiveReader(ctx, "wal")
+		cluster.Must(t, err)
 		n := 0
 		for _, err := range cold.ScanStored(ctx, 1, 6) {
 			if err == nil {
@@ -164,37 +166,38 @@ func TestEncryptedLogOnEveryPath(t *testing.T) {
 		}
 		return n == 6
 	})
-	checkPositions(t, cold, append(want, 40)...)
+	cluster.CheckPositions(t, cold, append(want, 40)...)
 
-	keyless := c.client()
-	wantSeek(t, c.reader(keyless, "wal"), 25, 3, nil)
-	must(t, errors.Join(w.TrimPosition(ctx, 20), keyless.TrimPosition(ctx, "wal", 30), keyless.Trim(ctx, "wal", 4)))
-	if rec, err := firstOf(c.reader(client, "wal").Scan(ctx, 0, 0)); err != nil || string(rec.Data) != "record 4" {
+	keyless := c.Client()
+	cluster.WantSeek(t, c.Reader(keyless, "wal"), 25, 3, nil)
+	cluster.Must(t, errors.Join(w.TrimPosition(ctx, 20), keyless.TrimPosition(ctx, "wal", 30), keyless.Trim(ctx, "wal",
+		4)))
+	if rec, err := firstOf(c.Reader(client, "wal").Scan(ctx, 0, 0)); err != nil || string(rec.Data) != "record 4" {
 		t.Errorf("after the trims: %+v, %v", rec, err)
 	}
-	must(t, keyless.Delete(ctx, "wal"))
+	cluster.Must(t, keyless.Delete(ctx, "wal"))
 }
 
 func TestEncryptionCountsTowardsTheSizeLimit(t *testing.T) {
 	t.Parallel()
-	c := newClusterForLargeRecords(t)
+	c := cluster.NewForLargeRecords(t)
 	keys, _ := newKeys(t)
-	client := c.client(keys)
-	c.create(client, "orders", btrlog.LogOptions{})
-	w := c.writer(client, "orders")
+	client := c.Client(keys)
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w := c.Writer(client, "orders")
 	const largest = btrlog.MaxRecordBytes - btrlog.EncryptionOverhead
-	big := record(1, largest+1)
+	big := cluster.Record(1, largest+1)
 	_, oneErr := w.Append(t.Context(), big)
 	_, _, batchErr := w.AppendBatch(t.Context(), [][]byte{big[:largest], nil})
 	for _, err := range []error{oneErr, batchErr} {
-		if !errors.Is(err, btrlog.ErrTooLarge) || !mentions("including 41 bytes")(err) {
+		if !errors.Is(err, btrlog.ErrTooLarge) || !cluster.Mentions("including 41 bytes")(err) {
 			t.Errorf("over the limit: %v", err)
 		}
 	}
-	r := c.reader(c.client(keys), "orders")
+	r := c.Reader(c.Client(keys), "orders")
 	for _, want := range [][]byte{big[:largest], nil} {
 		lsn, err := w.Append(t.Context(), want)
-		must(t, errors.Join(err, w.Sync(t.Context(), lsn)))
+		cluster.Must(t, errors.Join(err, w.Sync(t.Context(), lsn)))
 		if got, err := r.Read(t.Context(), lsn, nil); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("read %d of %d bytes: %v", len(got), len(want), err)
 		}
@@ -203,32 +206,33 @@ func TestEncryptionCountsTowardsTheSizeLimit(t *testing.T) {
 
 func TestWrongKeysChangeNothing(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	keys, _ := newKeys(t)
 	other, _ := newKeys(t)
-	owner, keyless := c.client(keys), c.client()
-	ring := c.create(owner, "secret", btrlog.LogOptions{}).KeyRing
-	c.create(keyless, "plain", btrlog.LogOptions{})
-	writers := map[string]*btrlog.Writer{"secret": c.writer(owner, "secret"), "plain": c.writer(keyless, "plain")}
+	owner, keyless := c.Client(keys), c.Client()
+	ring := c.Create(owner, "secret", btrlog.LogOptions{}).KeyRing
+	c.Create(keyless, "plain", btrlog.LogOptions{})
+	writers := map[string]*btrlog.Writer{"secret": c.Writer(owner, "secret"), "plain": c.Writer(keyless, "plain")}
 	for _, wrong := range []struct {
 		client    *btrlog.Client
 		log, text string
 	}{
 		{keyless, "secret", "key ring " + ring + ", and this client has no keys"},
-		{c.client(other), "secret", "key ring " + ring + ", and this client has key ring"},
+		{c.Client(other), "secret", "key ring " + ring + ", and this client has key ring"},
 		{owner, "plain", "not encrypted"},
 	} {
 		for _, o := range []btrlog.WriterOptions{{}, {IfSilentFor: time.Hour}} {
 			_, err := wrong.client.OpenWriter(t.Context(), wrong.log, o)
-			if !errors.Is(err, btrlog.ErrKey) || !mentions(wrong.text)(err) || !mentions("open writer")(err) {
+			if !errors.Is(err, btrlog.ErrKey) || !cluster.Mentions(wrong.text)(err) ||
+				!cluster.Mentions("open writer")(err) {
 				t.Errorf("open of %s: %v", wrong.log, err)
 			}
 		}
 		if info, err := owner.Info(t.Context(), wrong.log); err != nil || info.Epoch != 1 {
 			t.Fatalf("after the refused opens: epoch %d, %v", info.Epoch, err)
 		}
-		r := c.reader(wrong.client, wrong.log)
-		unreadable(t, r, fill(t, writers[wrong.log], 1), btrlog.ErrKey, wrong.text)
+		r := c.Reader(wrong.client, wrong.log)
+		unreadable(t, r, cluster.Fill(t, writers[wrong.log], 1), btrlog.ErrKey, wrong.text)
 		if _, err := r.EncryptObject("backup", nil); !errors.Is(err, btrlog.ErrKey) {
 			t.Errorf("encrypting an object: %v", err)
 		}
@@ -238,23 +242,23 @@ func TestWrongKeysChangeNothing(t *testing.T) {
 // A record is encrypted once. Otherwise the copies on the nodes would differ.
 func TestResentRecordsKeepTheirBytes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3", "n4")
+	c := cluster.New(t, "n1", "n2", "n3", "n4")
 	keys, path := newKeys(t)
-	client, keyless, ctx := c.client(keys), c.client(), patient(t)
-	c.create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, WriteQuorum: 3})
-	w := c.writer(client, "orders")
+	client, keyless, ctx := c.Client(keys), c.Client(), cluster.Patient(t)
+	c.Create(client, "orders", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}, WriteQuorum: 3})
+	w := c.Writer(client, "orders")
 	inFlight := func(down string) (btrlog.LSN, []byte) {
-		c.stop(down)
-		lsn, err := w.Append(ctx, payload(w.Info().Next))
-		must(t, err)
+		c.Stop(down)
+		lsn, err := w.Append(ctx, cluster.Payload(w.Info().Next))
+		cluster.Must(t, err)
 		// With a write quorum of three, an open may go by the reply of either node alone.
-		eventually(t, "n1 and n2 have the record", func() bool { return c.holds("n1", lsn) && c.holds("n2", lsn) })
+		wait.For(t, "n1 and n2 have the record", func() bool { return c.Holds("n1", lsn) && c.Holds("n2", lsn) })
 		return lsn, storedBy(w, lsn)
 	}
 	same := func(lsn btrlog.LSN, sent []byte) {
 		t.Helper()
 		for node := range 3 {
-			r := c.reader(keyless, "orders")
+			r := c.Reader(keyless, "orders")
 			prefer(r, node)
 			if got := stored(t, r, lsn); !bytes.Equal(got, sent) {
 				t.Errorf("LSN %d was sent as %x, and is stored as %x", lsn, sent, got)
@@ -263,80 +267,80 @@ func TestResentRecordsKeepTheirBytes(t *testing.T) {
 	}
 	lsn, sent := inFlight("n3")
 	_, err := encrypt.RotateFile(path, time.Now())
-	must(t, err)
-	must(t, w.Reopen(ctx, btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}}))
-	must(t, w.Sync(ctx, lsn))
+	cluster.Must(t, err)
+	cluster.Must(t, w.Reopen(ctx, btrlog.ReopenOptions{Replace: map[string]string{"n3": "n4"}}))
+	cluster.Must(t, w.Sync(ctx, lsn))
 	same(lsn, sent)
 
 	lsn, sent = inFlight("n4")
-	must(t, client.Close())
-	c.start("n3")
+	cluster.Must(t, client.Close())
+	c.Start("n3")
 	w, err = keyless.OpenWriter(ctx, "orders",
 		btrlog.WriterOptions{NoAppends: true, Replace: map[string]string{"n4": "n3"}})
-	must(t, err)
+	cluster.Must(t, err)
 	if _, err := w.Append(ctx, nil); !errors.Is(err, btrlog.ErrInvalid) || w.Info().Repaired == 0 {
 		t.Errorf("append without keys: %v; repaired %d", err, w.Info().Repaired)
 	}
-	must(t, w.Close(ctx))
+	cluster.Must(t, w.Close(ctx))
 	same(lsn, sent)
-	check(t, c.reader(c.client(keys), "orders"), 1, lsn)
+	cluster.Check(t, c.Reader(c.Client(keys), "orders"), 1, lsn)
 }
 
 func TestRotationUnderAnOpenWriter(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	keys, path := newKeys(t)
 	before, err := os.ReadFile(path)
-	must(t, err)
+	cluster.Must(t, err)
 	copied, err := btrlog.ParseKeyRing(before)
-	must(t, err)
-	client := c.client(keys)
-	c.create(client, "orders", btrlog.LogOptions{})
-	w, r := c.writer(client, "orders"), c.reader(c.client(keys), "orders")
-	stale := c.reader(c.client(func(cfg *btrlog.Config) { cfg.Keys = copied }), "orders")
-	fill(t, w, 3)
+	cluster.Must(t, err)
+	client := c.Client(keys)
+	c.Create(client, "orders", btrlog.LogOptions{})
+	w, r := c.Writer(client, "orders"), c.Reader(c.Client(keys), "orders")
+	stale := c.Reader(c.Client(func(cfg *btrlog.Config) { cfg.Keys = copied }), "orders")
+	cluster.Fill(t, w, 3)
 	rotated, err := encrypt.RotateFile(path, time.Now())
-	must(t, err)
+	cluster.Must(t, err)
 	newID := rotated.In(encrypt.Current).ID.String()
-	eventually(t, "the writer uses the new key", func() bool {
-		return fmt.Sprintf("%x", storedBy(w, fill(t, w, 1))[1:5]) == newID
+	wait.For(t, "the writer uses the new key", func() bool {
+		return fmt.Sprintf("%x", storedBy(w, cluster.Fill(t, w, 1))[1:5]) == newID
 	})
 	last := w.Committed()
-	check(t, r, 1, last)
-	check(t, stale, 1, last-1)
+	cluster.Check(t, r, 1, last)
+	cluster.Check(t, stale, 1, last-1)
 	unreadable(t, stale, last, btrlog.ErrKey, "key "+newID+" is not in this copy")
 	if err := copied.Update(encrypt.NewKeys(time.Now()).Text()); !errors.Is(err, btrlog.ErrKey) {
 		t.Errorf("update with another ring: %v", err)
 	}
-	must(t, copied.Update(rotated.Text()))
-	check(t, stale, 1, last)
+	cluster.Must(t, copied.Update(rotated.Text()))
+	cluster.Check(t, stale, 1, last)
 }
 
 // Whoever can write to the store can remove the option from the metadata, and append anything.
 func TestForgedRecordsAreRefused(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	keys, _ := newKeys(t)
-	owner, forger, ctx := c.client(keys), c.client(), t.Context()
+	owner, forger, ctx := c.Client(keys), c.Client(), t.Context()
 	for name, n := range map[string]int{"orders": 1, "other": 3} {
-		c.create(owner, name, btrlog.LogOptions{})
-		fill(t, c.writer(owner, name), n)
+		c.Create(owner, name, btrlog.LogOptions{})
+		cluster.Fill(t, c.Writer(owner, name), n)
 	}
-	r := c.reader(c.client(keys), "orders")
-	body, _, err := objstore.ReadAll(ctx, c.inner, "logs/orders.json", 1<<20)
-	must(t, err)
+	r := c.Reader(c.Client(keys), "orders")
+	body, _, err := objstore.ReadAll(ctx, c.NodeStore, "logs/orders.json", 1<<20)
+	cluster.Must(t, err)
 	body = regexp.MustCompile(`"key_ring": ?"\w+",`).ReplaceAll(body, nil)
-	_, err = c.inner.Put(ctx, "logs/orders.json", body, nil, objstore.Always())
-	must(t, err)
+	_, err = c.NodeStore.Put(ctx, "logs/orders.json", body, nil, objstore.Always())
+	cluster.Must(t, err)
 	if _, err := owner.OpenWriter(ctx, "orders", btrlog.WriterOptions{}); !errors.Is(err, btrlog.ErrKey) {
 		t.Errorf("the owner's open of a log that has lost the option: %v", err)
 	}
-	w := c.writer(forger, "orders")
+	w := c.Writer(forger, "orders")
 	_, last, err := w.AppendBatch(ctx, [][]byte{
-		stored(t, r, 1), stored(t, c.reader(forger, "other"), 3), []byte(strings.Repeat("plain text", 9)), nil,
+		stored(t, r, 1), stored(t, c.Reader(forger, "other"), 3), []byte(strings.Repeat("plain text", 9)), nil,
 	})
-	must(t, errors.Join(err, w.Close(ctx)))
-	check(t, r, 1, 1)
+	cluster.Must(t, errors.Join(err, w.Close(ctx)))
+	cluster.Check(t, r, 1, 1)
 	for lsn := btrlog.LSN(2); lsn <= last; lsn++ {
 		unreadable(t, r, lsn, btrlog.ErrTampered, fmt.Sprintf("not authentic (LSN %d)", lsn))
 	}
@@ -344,29 +348,29 @@ func TestForgedRecordsAreRefused(t *testing.T) {
 
 func TestOneForgedCopyIsSkipped(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "n1", "n2", "n3")
+	c := cluster.New(t, "n1", "n2", "n3")
 	keys, _ := newKeys(t)
-	owner := c.client(keys)
-	c.create(owner, "orders", btrlog.LogOptions{})
-	w := c.writer(owner, "orders")
-	eventually(t, "n1 has activated the epoch", func() bool { return plant(t.Context(), owner, w.Info(), 0, nil) })
-	c.stop("n1")
-	fill(t, w, 1)
+	owner := c.Client(keys)
+	c.Create(owner, "orders", btrlog.LogOptions{})
+	w := c.Writer(owner, "orders")
+	wait.For(t, "n1 has activated the epoch", func() bool { return plant(t.Context(), owner, w.Info(), 0, nil) })
+	c.Stop("n1")
+	cluster.Fill(t, w, 1)
 	forged := storedBy(w, 1)
 	forged[len(forged)-1]++
-	must(t, errors.Join(w.Close(t.Context()), owner.Close()))
-	c.start("n1")
-	client := c.client(keys)
-	eventually(t, "n1 has the forgery", func() bool { return plant(t.Context(), client, w.Info(), 0, forged) })
+	cluster.Must(t, errors.Join(w.Close(t.Context()), owner.Close()))
+	c.Start("n1")
+	client := c.Client(keys)
+	wait.For(t, "n1 has the forgery", func() bool { return plant(t.Context(), client, w.Info(), 0, forged) })
 	asksN1 := func() *btrlog.Reader {
-		r := c.reader(client, "orders")
+		r := c.Reader(client, "orders")
 		prefer(r, 0)
 		return r
 	}
 	if got := stored(t, asksN1(), 1); !bytes.Equal(got, forged) {
 		t.Fatalf("n1 serves %x, not the forgery", got)
 	}
-	check(t, asksN1(), 1, 1)
+	cluster.Check(t, asksN1(), 1, 1)
 	if got, err := asksN1().Read(t.Context(), 1, []byte(">")); err != nil || string(got) != ">record 1" {
 		t.Errorf("read: %q, %v", got, err)
 	}

@@ -1,4 +1,4 @@
-package btrlog_test
+package security_test
 
 import (
 	"bytes"
@@ -14,42 +14,45 @@ import (
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
 // forwarder returns a function that passes hand-made packets to shard 0 of node n1, as the holder
 // of the given credentials.
-func (c *cluster) forwarder(credentials string) func(wire.Forwarded, protocol.Request) {
+func forwarder(c *cluster.Cluster, credentials string) func(wire.Forwarded, protocol.Request) {
 	files, err := auth.OpenFiles(credentials, "")
-	must(c.t, err)
-	n1, err := c.catalog().LoadNode(patient(c.t), "n1")
-	must(c.t, err)
+	cluster.Must(c.T, err)
+	n1, err := c.Catalog().LoadNode(cluster.Patient(c.T), "n1")
+	cluster.Must(c.T, err)
 	relay := transport.NewRelay(
-		transport.Config{Log: sparselog.New(testLog(c.t)), Timeout: time.Minute, Credentials: files},
-		c.nodes["n1"].Cluster(), c.catalog())
-	c.t.Cleanup(relay.Close)
+		transport.Config{Log: sparselog.New(cluster.Logger(c.T)), Timeout: time.Minute, Credentials: files},
+		c.Nodes["n1"].Cluster(), c.Catalog())
+	c.T.Cleanup(relay.Close)
 	relay.SetPeers([]meta.NodeRecord{n1.Record})
 	return func(prefix wire.Forwarded, m protocol.Request) {
-		relay.Pass(&wire.Peer{Incarnation: n1.Record.Incarnation, Port: uint16(c.ports["n1"])}, &prefix, c.body(m))
+		relay.Pass(&wire.Peer{Incarnation: n1.Record.Incarnation, Port: uint16(c.Ports["n1"])}, &prefix, body(c, m))
 	}
 }
 
-func (c *cluster) body(m protocol.Request) []byte { return c.frame(m)[4+wire.HeaderBytes:] }
+func body(c *cluster.Cluster, m protocol.Request) []byte { return frame(c, m)[4+wire.HeaderBytes:] }
 
 // vouch returns the prefix that an honest forwarder would make for a message of this client.
 func (a *attacker) vouch(m protocol.Request) wire.Forwarded {
 	port := uint16(a.udp.LocalAddr().(*net.UDPAddr).Port)
-	claim := wire.ClaimOf(port, a.c.body(m))
+	claim := wire.ClaimOf(port, body(a.c, m))
 	return wire.Forwarded{ReplyPort: port, Voucher: a.channels[0].Seal(nil, nil, claim[:], false, 0)}
 }
 
 func TestAForwarderCannotSpeakForAClient(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t, oneShard)
-	v := c.victim(c.token("billing", tenant("acme")))
-	before := c.stateOf("n1")
-	client, pass := c.attacker("127.0.0.1", c.token("shop", tenant("other"))), c.forwarder(c.ca.Node(t.TempDir(), "n9"))
-	harmless := &protocol.Watermark{Log: 12345, Epoch: 1, Incarnation: c.nodes["n1"].Incarnation()}
+	c := cluster.NewSecure(t, cluster.OneShard)
+	v := newVictim(c, token(c, "billing", tenant("acme")))
+	before := stateOf(c, "n1")
+	client, pass := newAttacker(c, "127.0.0.1", token(c, "shop", tenant("other"))), forwarder(c, c.CA.Node(t.TempDir(),
+		"n9"))
+	harmless := &protocol.Watermark{Log: 12345, Epoch: 1, Incarnation: c.Nodes["n1"].Incarnation()}
 
 	used := client.vouch(harmless)
 	pass(used, harmless)
@@ -61,7 +64,7 @@ func TestAForwarderCannotSpeakForAClient(t *testing.T) {
 	otherPort.ReplyPort++
 	copy(noVoucher.Host[:], net.IPv4(127, 0, 0, 1))
 	read := &protocol.Read{Log: 12345}
-	notANode := c.forwarder(c.admin().Dir)
+	notANode := forwarder(c, c.Admin().Dir)
 	for name, attack := range map[string]func(){
 		"a replay":                    func() { pass(used, harmless) },
 		"other messages":              func() { pass(client.vouch(harmless), v.messages["append"]) },
@@ -70,19 +73,19 @@ func TestAForwarderCannotSpeakForAClient(t *testing.T) {
 		"a request for records":       func() { pass(client.vouch(read), read) },
 		"a forwarder that is no node": func() { notANode(client.vouch(harmless), harmless) },
 	} {
-		refused := c.total("btrlog_node_forwarding_refused_total", "")
+		refused := c.Total("btrlog_node_forwarding_refused_total", "")
 		attack()
-		eventually(t, name+" is refused", func() bool {
-			return c.total("btrlog_node_forwarding_refused_total", "") > refused
+		wait.For(t, name+" is refused", func() bool {
+			return c.Total("btrlog_node_forwarding_refused_total", "") > refused
 		})
 	}
-	c.counted("a tenant's forwarded append to another tenant's log", "forbidden", func() {
+	counted(c, "a tenant's forwarded append to another tenant's log", "forbidden", func() {
 		pass(client.vouch(v.messages["append"]), v.messages["append"])
 	})
-	if n := c.total("btrlog_node_forwarded_received_total", ""); n != 2 {
+	if n := c.Total("btrlog_node_forwarded_received_total", ""); n != 2 {
 		t.Errorf("the peer accepted %.0f packets; only two had a matching voucher", n)
 	}
-	if after := c.stateOf("n1"); after.Highest != before.Highest || after.Committed != before.Committed {
+	if after := stateOf(c, "n1"); after.Highest != before.Highest || after.Committed != before.Committed {
 		t.Errorf("the victim's log went from %+v to %+v", before, after)
 	}
 }
@@ -90,32 +93,32 @@ func TestAForwarderCannotSpeakForAClient(t *testing.T) {
 // A client can name any incarnation and port, but the forwarder sends only to shards in its zone.
 func TestAForwarderSendsOnlyWithinItsZone(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	c.ca, c.zones = nil, map[string]string{"n1": "a", "n2": "a", "n3": "b"}
+	c := cluster.New(t)
+	c.CA, c.Zones = nil, map[string]string{"n1": "a", "n2": "a", "n3": "b"}
 	for _, name := range []string{"n3", "n2", "n1"} {
-		c.start(name)
+		c.Start(name)
 	}
-	a := c.attacker("127.0.0.1", "")
+	a := newAttacker(c, "127.0.0.1", "")
 	port := uint16(a.udp.LocalAddr().(*net.UDPAddr).Port)
 	for outcome, peer := range map[string]wire.Peer{
-		"unknown_peer": {Incarnation: c.nodes["n3"].Incarnation(), Port: uint16(c.ports["n3"])},
-		"unreachable":  {Incarnation: c.nodes["n2"].Incarnation(), Port: port},
+		"unknown_peer": {Incarnation: c.Nodes["n3"].Incarnation(), Port: uint16(c.Ports["n3"])},
+		"unreachable":  {Incarnation: c.Nodes["n2"].Incarnation(), Port: port},
 	} {
 		prefix := wire.Crossing{ReplyPort: port, Count: 1, Peers: [protocol.MaxForwarded]wire.Peer{peer}}
-		packet := a.packet(&protocol.Watermark{Log: 12345, Epoch: 1, Incarnation: c.nodes["n1"].Incarnation()})
-		eventually(t, "the packet is counted as "+outcome, func() bool {
+		packet := a.packet(&protocol.Watermark{Log: 12345, Epoch: 1, Incarnation: c.Nodes["n1"].Incarnation()})
+		wait.For(t, "the packet is counted as "+outcome, func() bool {
 			a.send(append(prefix.Append(nil), packet...))
-			return c.total("btrlog_node_forwarded_packets_total", outcome) > 0
+			return c.Total("btrlog_node_forwarded_packets_total", outcome) > 0
 		})
 	}
-	n2 := wire.Peer{Incarnation: c.nodes["n2"].Incarnation(), Port: uint16(c.ports["n2"])}
+	n2 := wire.Peer{Incarnation: c.Nodes["n2"].Incarnation(), Port: uint16(c.Ports["n2"])}
 	twice := wire.Crossing{ReplyPort: port, Count: 2, Peers: [protocol.MaxForwarded]wire.Peer{n2, n2}}
-	packet := a.packet(&protocol.Watermark{Log: 12345, Epoch: 1, Incarnation: c.nodes["n1"].Incarnation()})
-	eventually(t, "a packet that names a peer twice is refused", func() bool {
+	packet := a.packet(&protocol.Watermark{Log: 12345, Epoch: 1, Incarnation: c.Nodes["n1"].Incarnation()})
+	wait.For(t, "a packet that names a peer twice is refused", func() bool {
 		a.send(append(twice.Append(nil), packet...))
-		return c.total("btrlog_node_forwarding_refused_total", "") > 0
+		return c.Total("btrlog_node_forwarding_refused_total", "") > 0
 	})
-	if n := c.total("btrlog_node_forwarded_packets_total", "sent"); n != 0 {
+	if n := c.Total("btrlog_node_forwarded_packets_total", "sent"); n != 0 {
 		t.Errorf("%.0f packets were forwarded", n)
 	}
 }
@@ -160,17 +163,17 @@ func TestAPeerDoesNotWaitForTheForwardersDisk(t *testing.T) {
 	t.Parallel()
 	disk := stallingFS{vfs.OS, new(atomic.Bool), make(chan struct{})}
 	defer close(disk.until)
-	c := newPlainCluster(t, func(cfg *node.Config) {
+	c := cluster.NewPlain(t, func(cfg *node.Config) {
 		if cfg.Shards, cfg.Zone = 1, "a"; cfg.ID == "n1" {
 			cfg.FS = disk
 		}
 	}, "n3", "n2", "n1")
-	v, a := c.victim(""), c.attacker("127.0.0.1", "")
-	eventually(t, "n1 knows its peers", func() bool { return len(c.nodes["n1"].Status().Peers) == 2 })
+	v, a := newVictim(c, ""), newAttacker(c, "127.0.0.1", "")
+	wait.For(t, "n1 knows its peers", func() bool { return len(c.Nodes["n1"].Status().Peers) == 2 })
 	prefix := wire.Crossing{ReplyPort: uint16(a.udp.LocalAddr().(*net.UDPAddr).Port), Count: 1}
-	prefix.Peers[0] = wire.Peer{Incarnation: c.nodes["n2"].Incarnation(), Port: uint16(c.ports["n2"])}
+	prefix.Peers[0] = wire.Peer{Incarnation: c.Nodes["n2"].Incarnation(), Port: uint16(c.Ports["n2"])}
 	a.send(append(prefix.Append(nil), a.packet(v.messages["append"])...))
-	eventually(t, "the peer stores the record while the forwarder's write hangs", func() bool {
-		return disk.stalled.Load() && c.holds("n2", v.writer.Info().Next+5)
+	wait.For(t, "the peer stores the record while the forwarder's write hangs", func() bool {
+		return disk.stalled.Load() && c.Holds("n2", v.writer.Info().Next+5)
 	})
 }

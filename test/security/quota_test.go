@@ -1,4 +1,4 @@
-package btrlog_test
+package security_test
 
 import (
 	"context"
@@ -12,12 +12,16 @@ import (
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // These tests check what holds on a machine of any speed: the quota is never exceeded, and an
 // excess is refused. Package quota tests the exact rates on its own clock.
 
-func (c *cluster) limit(t auth.Tenant) { c.setPolicy(func(p *auth.Policy) { p.Tenants["acme"] = t }) }
+func limit(c *cluster.Cluster, t auth.Tenant) {
+	setPolicy(c, func(p *auth.Policy) { p.Tenants["acme"] = t })
+}
 
 func wantOverloaded(t *testing.T, what string, err error) {
 	t.Helper()
@@ -32,7 +36,7 @@ func wantOverloaded(t *testing.T, what string, err error) {
 func untilRefused(t *testing.T, what string, call func(context.Context) error) {
 	t.Helper()
 	var err error
-	eventually(t, what+" is refused", func() bool {
+	wait.For(t, what+" is refused", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
 		defer cancel()
 		err = call(ctx)
@@ -48,15 +52,16 @@ func TestAppendQuotas(t *testing.T) {
 		"bytes": {Bytes: perSecond * size}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newSecureCluster(t)
-			c.limit(auth.Tenant{Rates: rates, Classes: map[string]auth.Rates{"free": {}}})
-			dir := c.token("billing", tenant("acme"))
-			_, a := c.tenantWriter(dir, "acme.a")
-			_, b := c.tenantWriter(dir, "acme.b") // the quota is the tenant's, not each log's or client's
+			c := cluster.NewSecure(t)
+			limit(c, auth.Tenant{Rates: rates, Classes: map[string]auth.Rates{"free": {}}})
+			dir := token(c, "billing", tenant("acme"))
+			_, a := tenantWriter(c, dir, "acme.a")
+			_, b := tenantWriter(c, dir, "acme.b") // the quota is the tenant's, not each log's or client's
 			began, rec := time.Now(), make([]byte, size)
 			for range perSecond * 3 / 2 {
 				for _, w := range []*btrlog.Writer{a, b} {
-					if lsn, err := w.Append(patient(t), rec); err != nil || w.Sync(patient(t), lsn) != nil {
+					if lsn, err := w.Append(cluster.Patient(t), rec); err != nil || w.Sync(cluster.Patient(t),
+						lsn) != nil {
 						t.Fatalf("a patient append failed: %v", err)
 					}
 				}
@@ -67,8 +72,8 @@ func TestAppendQuotas(t *testing.T) {
 
 			free := tenant("acme")
 			free.Class = "free"
-			_, class := c.tenantWriter(c.token("batch", free), "acme.c")
-			_, neighbour := c.tenantWriter(c.token("shop", tenant("other")), "other.a")
+			_, class := tenantWriter(c, token(c, "batch", free), "acme.c")
+			_, neighbour := tenantWriter(c, token(c, "shop", tenant("other")), "other.a")
 			untilRefused(t, "an append", func(context.Context) (err error) {
 				for range 10 * perSecond {
 					if _, err = a.TryAppend(rec); err != nil {
@@ -79,13 +84,13 @@ func TestAppendQuotas(t *testing.T) {
 			})
 			for _, w := range []*btrlog.Writer{class, neighbour} {
 				for range 2 * perSecond {
-					if lsn, err := w.TryAppend(rec); err != nil || w.Sync(patient(t), lsn) != nil {
+					if lsn, err := w.TryAppend(rec); err != nil || w.Sync(cluster.Patient(t), lsn) != nil {
 						t.Fatalf("%s is throttled too: %v", w.Info().Log, err)
 					}
 				}
 			}
-			c.limit(auth.Tenant{})
-			if err := a.Sync(patient(t), a.Info().Next-1); err != nil {
+			limit(c, auth.Tenant{})
+			if err := a.Sync(cluster.Patient(t), a.Info().Next-1); err != nil {
 				t.Errorf("the records that the nodes refused never committed: %v", err)
 			}
 		})
@@ -94,25 +99,25 @@ func TestAppendQuotas(t *testing.T) {
 
 func TestOpenQuota(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	client, _ := c.tenantWriter(c.token("billing", tenant("acme")), "acme.a")
-	c.limit(auth.Tenant{Rates: auth.Rates{Opens: 1}})
+	c := cluster.NewSecure(t)
+	client, _ := tenantWriter(c, token(c, "billing", tenant("acme")), "acme.a")
+	limit(c, auth.Tenant{Rates: auth.Rates{Opens: 1}})
 	untilRefused(t, "an open", func(ctx context.Context) error {
 		_, err := client.OpenWriter(ctx, "acme.a", btrlog.WriterOptions{})
 		return err
 	})
-	fill(t, c.writer(client, "acme.a"), 1) // with time, it waits and succeeds
+	cluster.Fill(t, c.Writer(client, "acme.a"), 1) // with time, it waits and succeeds
 }
 
 func TestReadQuota(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	client := c.client(c.through(c.token("billing", tenant("acme"))))
-	c.create(client, "acme.a", btrlog.LogOptions{SegmentBytes: 64 << 10})
-	w := c.writer(client, "acme.a")
-	last := appendSizes(patient(t), t, w, 60_000, 60_000)
-	eventually(t, "the first record is archived", func() bool { return c.archivedThrough("n1") >= 1 })
-	cold, err := client.OpenArchiveReader(patient(t), "acme.a")
+	c := cluster.NewSecure(t)
+	client := c.Client(through(c, token(c, "billing", tenant("acme"))))
+	c.Create(client, "acme.a", btrlog.LogOptions{SegmentBytes: 64 << 10})
+	w := c.Writer(client, "acme.a")
+	last := cluster.AppendSizes(cluster.Patient(t), t, w, 60_000, 60_000)
+	wait.For(t, "the first record is archived", func() bool { return c.ArchivedThrough("n1") >= 1 })
+	cold, err := client.OpenArchiveReader(cluster.Patient(t), "acme.a")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,13 +125,13 @@ func TestReadQuota(t *testing.T) {
 		what string
 		r    *btrlog.Reader
 		lsn  btrlog.LSN
-	}{{"a cold read", cold, 1}, {"a hot read", c.reader(client, "acme.a"), last}} {
-		c.limit(auth.Tenant{Rates: auth.Rates{ReadBytes: 30_000 + int64(read.lsn)}})
+	}{{"a cold read", cold, 1}, {"a hot read", c.Reader(client, "acme.a"), last}} {
+		limit(c, auth.Tenant{Rates: auth.Rates{ReadBytes: 30_000 + int64(read.lsn)}})
 		untilRefused(t, read.what, func(ctx context.Context) error {
 			_, err := read.r.Read(ctx, read.lsn, nil)
 			return err
 		})
-		if _, err := read.r.Read(patient(t), read.lsn, nil); err != nil {
+		if _, err := read.r.Read(cluster.Patient(t), read.lsn, nil); err != nil {
 			t.Errorf("%s with time to wait: %v", read.what, err)
 		}
 	}
@@ -135,27 +140,27 @@ func TestReadQuota(t *testing.T) {
 // While nothing can be archived, a tenant fills only its own part of the disks.
 func TestUnarchivedQuota(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	c.inner.archiveDown.Store(true)
-	c.limit(auth.Tenant{UnarchivedBytes: 200_000})
-	client := c.client(c.through(c.token("billing", tenant("acme"))))
-	c.create(client, "acme.a", btrlog.LogOptions{SegmentBytes: 64 << 10})
-	w := c.writer(client, "acme.a")
-	appendSizes(patient(t), t, w, 60_000, 60_000, 60_000, 60_000)
+	c := cluster.NewSecure(t)
+	c.NodeStore.ArchiveDown.Store(true)
+	limit(c, auth.Tenant{UnarchivedBytes: 200_000})
+	client := c.Client(through(c, token(c, "billing", tenant("acme"))))
+	c.Create(client, "acme.a", btrlog.LogOptions{SegmentBytes: 64 << 10})
+	w := c.Writer(client, "acme.a")
+	cluster.AppendSizes(cluster.Patient(t), t, w, 60_000, 60_000, 60_000, 60_000)
 	untilRefused(t, "an append", func(context.Context) error {
 		_, err := w.TryAppend(nil)
 		return err
 	})
-	_, neighbour := c.tenantWriter(c.token("shop", tenant("other")), "other.a")
-	appendSizes(patient(t), t, neighbour, 300_000, 300_000)
-	w = c.writer(client, "acme.a") // a takeover still works
-	c.inner.archiveDown.Store(false)
-	appendSizes(patient(t), t, w, 60_000)
+	_, neighbour := tenantWriter(c, token(c, "shop", tenant("other")), "other.a")
+	cluster.AppendSizes(cluster.Patient(t), t, neighbour, 300_000, 300_000)
+	w = c.Writer(client, "acme.a") // a takeover still works
+	c.NodeStore.ArchiveDown.Store(false)
+	cluster.AppendSizes(cluster.Patient(t), t, w, 60_000)
 
-	monitor := httpClient(t, c.token("prometheus", auth.Grant{Ops: auth.Monitor}))
+	monitor := cluster.HTTPClient(t, token(c, "prometheus", auth.Grant{Ops: auth.Monitor}))
 	var metrics string
-	for _, name := range three {
-		_, text := c.request(monitor, name, "GET", node.MetricsPath, nil)
+	for _, name := range cluster.Three {
+		_, text := requestOf(c, monitor, name, "GET", node.MetricsPath, nil)
 		metrics += text
 	}
 	if !strings.Contains(metrics, `btrlog_node_over_quota_total{tenant="acme",limit="unarchived_bytes"}`) {
@@ -166,30 +171,31 @@ func TestUnarchivedQuota(t *testing.T) {
 // One large batch leaves a long debt. The error gives its true length, and a raised quota ends it.
 func TestLongPause(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	c.limit(auth.Tenant{Rates: auth.Rates{Appends: 1}})
-	_, w := c.tenantWriter(c.token("billing", tenant("acme")), "acme.a")
-	if _, last, err := w.AppendBatch(patient(t), make([][]byte, 1000)); err != nil || w.Sync(patient(t), last) != nil {
+	c := cluster.NewSecure(t)
+	limit(c, auth.Tenant{Rates: auth.Rates{Appends: 1}})
+	_, w := tenantWriter(c, token(c, "billing", tenant("acme")), "acme.a")
+	if _, last, err := w.AppendBatch(cluster.Patient(t), make([][]byte, 1000)); err != nil || w.Sync(cluster.Patient(t),
+		last) != nil {
 		t.Fatal(err)
 	}
-	_, err := w.Append(patient(t), nil)
+	_, err := w.Append(cluster.Patient(t), nil)
 	if e := (*btrlog.Error)(nil); !errors.As(err, &e) || e.RetryAfter < 10*time.Minute || w.Info().Next != 1001 {
 		t.Fatalf("got %v with the next LSN at %d, want a wait of about 1000 s", err, w.Info().Next)
 	}
-	c.limit(auth.Tenant{})
-	eventually(t, "the writer notices the new quota", func() bool { _, err := w.TryAppend(nil); return err == nil })
+	limit(c, auth.Tenant{})
+	wait.For(t, "the writer notices the new quota", func() bool { _, err := w.TryAppend(nil); return err == nil })
 }
 
 // Uncommitted records are never archived. If they exceed the limit, only a takeover can free them.
 func TestTakeoverOfATailAboveTheQuota(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	dir := c.token("billing", tenant("acme"))
-	send := c.handMade(dir, "acme.a")
+	c := cluster.NewSecure(t)
+	dir := token(c, "billing", tenant("acme"))
+	send := handMade(c, dir, "acme.a")
 	send(1, 300_000)
-	c.limit(auth.Tenant{UnarchivedBytes: 100_000})
-	c.untilFull(send)
-	if next := c.writer(c.client(c.through(dir)), "acme.a").Info().Next; next != 2 {
+	limit(c, auth.Tenant{UnarchivedBytes: 100_000})
+	untilFull(c, send)
+	if next := c.Writer(c.Client(through(c, dir)), "acme.a").Info().Next; next != 2 {
 		t.Errorf("the log continues at %d", next)
 	}
 }
@@ -197,11 +203,11 @@ func TestTakeoverOfATailAboveTheQuota(t *testing.T) {
 // Records behind a lost one cannot commit, so they are not archived until it is sent again.
 func TestRetransmissionAboveTheQuota(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	send := c.handMade(c.token("billing", tenant("acme")), "acme.a")
+	c := cluster.NewSecure(t)
+	send := handMade(c, token(c, "billing", tenant("acme")), "acme.a")
 	send(2, 300_000)
-	c.limit(auth.Tenant{UnarchivedBytes: 100_000})
-	c.untilFull(send)
+	limit(c, auth.Tenant{UnarchivedBytes: 100_000})
+	untilFull(c, send)
 	if status := send(1, 10); status != protocol.StatusOK {
 		t.Errorf("the missing record: %v", status)
 	}
@@ -209,28 +215,28 @@ func TestRetransmissionAboveTheQuota(t *testing.T) {
 
 // handMade opens a new log on node n1, and returns a function that appends a record at any LSN. It
 // sends no watermark.
-func (c *cluster) handMade(credentials, log string) func(lsn protocol.LSN, size int) protocol.Status {
-	client := c.client()
-	id := protocol.LogID(c.create(client, log, btrlog.LogOptions{Nodes: three[:1]}).ID)
-	epoch := protocol.Epoch(c.writer(client, log).Info().Epoch)
+func handMade(c *cluster.Cluster, credentials, log string) func(lsn protocol.LSN, size int) protocol.Status {
+	client := c.Client()
+	id := protocol.LogID(c.Create(client, log, btrlog.LogOptions{Nodes: cluster.Three[:1]}).ID)
+	epoch := protocol.Epoch(c.Writer(client, log).Info().Epoch)
 	client.Close()
-	c.stop("n1") // it forgets which client has the epoch
-	c.start("n1")
-	web, n1 := httpClient(c.t, credentials), c.nodes["n1"]
+	c.Stop("n1") // it forgets which client has the epoch
+	c.Start("n1")
+	web, n1 := cluster.HTTPClient(c.T, credentials), c.Nodes["n1"]
 	return func(lsn protocol.LSN, size int) protocol.Status {
-		_, text := c.request(web, "n1", "POST", node.MessagePath, c.frame(&protocol.Append{
+		_, text := requestOf(c, web, "n1", "POST", node.MessagePath, frame(c, &protocol.Append{
 			Log: id, Epoch: epoch, Label: epoch, Incarnation: n1.Incarnation(), First: lsn, SegStart: lsn, Count: 1,
 			Block: protocol.AppendRecord(nil, make([]byte, size), false)}))
 		_, ack, err := wire.ReadMessage(strings.NewReader(text), n1.Cluster(), wire.MaxFrameBytes)
 		if err != nil {
-			c.t.Fatalf("%q: %v", text, err)
+			c.T.Fatalf("%q: %v", text, err)
 		}
 		return ack.(*protocol.Ack).Status
 	}
 }
 
 // untilFull appends empty records from LSN 3 on, until the node refuses one.
-func (c *cluster) untilFull(send func(protocol.LSN, int) protocol.Status) {
+func untilFull(c *cluster.Cluster, send func(protocol.LSN, int) protocol.Status) {
 	lsn := protocol.LSN(2)
-	eventually(c.t, "the tenant is full", func() bool { lsn++; return send(lsn, 0) == protocol.StatusOverloaded })
+	wait.For(c.T, "the tenant is full", func() bool { lsn++; return send(lsn, 0) == protocol.StatusOverloaded })
 }

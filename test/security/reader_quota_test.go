@@ -1,4 +1,4 @@
-package btrlog_test
+package security_test
 
 import (
 	"bytes"
@@ -12,6 +12,8 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // onLogLine calls a function for each line of a logger.
@@ -24,9 +26,9 @@ func (f onLogLine) Write(line []byte) (int, error) {
 
 // A read quota also refuses the follower's reads of the archive. That must not end Follow.
 func TestFollowOutlastsReadQuota(t *testing.T) {
-	c := newCluster(t)
-	c.ca = authtest.New()
-	catalog, err := meta.New(c.inner, meta.Config{Root: c.root, Now: time.Now, Random: rand.Uint64,
+	c := cluster.New(t)
+	c.CA = authtest.New()
+	catalog, err := meta.New(c.NodeStore, meta.Config{Root: c.Root, Now: time.Now, Random: rand.Uint64,
 		Sleep: func(context.Context, time.Duration) error { return nil }})
 	if err == nil {
 		_, err = catalog.UpdatePolicy(t.Context(), func(p *auth.Policy) error {
@@ -37,10 +39,10 @@ func TestFollowOutlastsReadQuota(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.start("n1")
-	admin := c.client()
-	c.create(admin, "acme.log", btrlog.LogOptions{Replicas: 1, SegmentBytes: 512 << 10})
-	w := c.writer(admin, "acme.log")
+	c.Start("n1")
+	admin := c.Client()
+	c.Create(admin, "acme.log", btrlog.LogOptions{Replicas: 1, SegmentBytes: 512 << 10})
+	w := c.Writer(admin, "acme.log")
 	for range 3 { // each record fills a segment, and takes a minute of the quota
 		if _, err := w.Append(t.Context(), make([]byte, 600<<10)); err != nil {
 			t.Fatal(err)
@@ -50,13 +52,13 @@ func TestFollowOutlastsReadQuota(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	eventually(t, "a segment is archived", func() bool { return c.archivedOf("acme.log") >= 1 })
+	wait.For(t, "a segment is archived", func() bool { return c.ArchivedOf("acme.log") >= 1 })
 	ctx, cancel := context.WithCancel(t.Context()) // without a deadline, so Config.Timeout applies
 	defer time.AfterFunc(time.Minute, cancel).Stop()
 	waits := make(chan struct{})
-	tenant := c.client(func(cfg *btrlog.Config) {
-		cfg.Store, cfg.Nodes, cfg.Timeout = nil, []string{c.address("n1")}, 20*time.Second
-		cfg.Credentials.Dir = c.ca.Token(t.TempDir(), "app", auth.Grant{Tenant: "acme", Ops: auth.Read}, time.Hour)
+	tenant := c.Client(func(cfg *btrlog.Config) {
+		cfg.Store, cfg.Nodes, cfg.Timeout = nil, []string{c.Address("n1")}, 20*time.Second
+		cfg.Credentials.Dir = c.CA.Token(t.TempDir(), "app", auth.Grant{Tenant: "acme", Ops: auth.Read}, time.Hour)
 		cfg.Logger = slog.New(slog.NewTextHandler(onLogLine(func(line []byte) {
 			if bytes.Contains(line, []byte("follower waits")) && ctx.Err() == nil {
 				close(waits)
@@ -64,10 +66,10 @@ func TestFollowOutlastsReadQuota(t *testing.T) {
 			}
 		}), nil))
 	})
-	if _, err := c.reader(tenant, "acme.log").Read(ctx, 1, nil); err != nil { // uses up the quota
+	if _, err := c.Reader(tenant, "acme.log").Read(ctx, 1, nil); err != nil { // uses up the quota
 		t.Fatal(err)
 	}
-	for _, err = range c.reader(tenant, "acme.log").Follow(ctx, 1) {
+	for _, err = range c.Reader(tenant, "acme.log").Follow(ctx, 1) {
 	}
 	select {
 	case <-waits:

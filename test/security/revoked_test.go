@@ -1,4 +1,4 @@
-package btrlog_test
+package security_test
 
 import (
 	"bufio"
@@ -13,36 +13,37 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 // begin sends the header of a request to node n1, as a client of a tenant, and waits for a reply
 // with the given status. It returns the TCP connection and the TLS connection on top of it.
-func (c *cluster) begin(name, header string, status int) (raw, conn net.Conn) {
-	c.t.Helper()
-	files, err := auth.OpenFiles(c.ca.Client(c.t.TempDir(), "shop", tenant(name)), "")
+func begin(c *cluster.Cluster, name, header string, status int) (raw, conn net.Conn) {
+	c.T.Helper()
+	files, err := auth.OpenFiles(c.CA.Client(c.T.TempDir(), "shop", tenant(name)), "")
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	if raw, err = net.Dial("tcp", c.address("n1")); err != nil {
-		c.t.Fatal(err)
+	if raw, err = net.Dial("tcp", c.Address("n1")); err != nil {
+		c.T.Fatal(err)
 	}
-	c.t.Cleanup(func() { raw.Close() })
+	c.T.Cleanup(func() { raw.Close() })
 	raw.SetDeadline(time.Now().Add(time.Minute))
-	if conn, err = files.Current().Handshake(c.t.Context(), raw, "n1"); err != nil {
-		c.t.Fatal(err)
+	if conn, err = files.Current().Handshake(c.T.Context(), raw, "n1"); err != nil {
+		c.T.Fatal(err)
 	}
 	fmt.Fprintf(conn, "%s\r\nHost: n1\r\n\r\n", header)
 	if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || resp.StatusCode != status {
-		c.t.Fatalf("%v, %v", resp, err)
+		c.T.Fatalf("%v, %v", resp, err)
 	}
 	return raw, conn
 }
 
 // stream returns a stream from a client of a tenant to shard 0 of node n1.
-func (c *cluster) stream(name string) net.Conn {
-	raw, _ := c.begin(name, fmt.Sprintf("GET %s?port=%d HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: btrlog-stream",
-		node.StreamPath, c.ports["n1"]), http.StatusSwitchingProtocols)
+func stream(c *cluster.Cluster, name string) net.Conn {
+	raw, _ := begin(c, name, fmt.Sprintf("GET %s?port=%d HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: btrlog-stream",
+		node.StreamPath, c.Ports["n1"]), http.StatusSwitchingProtocols)
 	return raw
 }
 
@@ -56,16 +57,16 @@ func wantClosed(t *testing.T, stream net.Conn) {
 // A padded body can take most of an hour to arrive, so a thief could start a write in advance.
 func TestRevocationStopsAnUpload(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	key := fmt.Sprintf("pg/%v/backup", c.create(c.client(), "acme.orders", btrlog.LogOptions{}).ID)
-	_, conn := c.begin("acme", "PUT /btrlog/v1/store/"+key+" HTTP/1.1\r\nContent-Length: 4\r\nExpect: 100-continue",
+	c := cluster.NewSecure(t)
+	key := fmt.Sprintf("pg/%v/backup", c.Create(c.Client(), "acme.orders", btrlog.LogOptions{}).ID)
+	_, conn := begin(c, "acme", "PUT /btrlog/v1/store/"+key+" HTTP/1.1\r\nContent-Length: 4\r\nExpect: 100-continue",
 		http.StatusContinue)
-	c.limit(auth.Tenant{Disabled: true})
+	limit(c, auth.Tenant{Disabled: true})
 	fmt.Fprint(conn, "late")
 	if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || resp.StatusCode < 400 {
 		t.Errorf("%v, %v", resp, err)
 	}
-	if _, err := c.store.Head(t.Context(), key); !errors.Is(err, objstore.ErrNotFound) {
+	if _, err := c.Store.Head(t.Context(), key); !errors.Is(err, objstore.ErrNotFound) {
 		t.Errorf("the object: %v", err)
 	}
 }
@@ -73,8 +74,8 @@ func TestRevocationStopsAnUpload(t *testing.T) {
 // A node has a limited number of streams, and an idle one never times out.
 func TestRevocationEndsAnIdleStream(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	stream := c.stream("acme")
-	c.limit(auth.Tenant{Disabled: true})
+	c := cluster.NewSecure(t)
+	stream := stream(c, "acme")
+	limit(c, auth.Tenant{Disabled: true})
 	wantClosed(t, stream)
 }

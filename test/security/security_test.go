@@ -1,4 +1,4 @@
-package btrlog_test
+package security_test
 
 import (
 	"bytes"
@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -21,100 +20,61 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
-	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
-
-var three = []string{"n1", "n2", "n3"}
-
-// newSecureCluster starts three nodes that require credentials and follow the policy promptly.
-func newSecureCluster(t *testing.T, change ...func(*node.Config)) *cluster {
-	c := newCluster(t)
-	c.ca = authtest.New()
-	c.config = func(cfg *node.Config) {
-		cfg.PolicyEvery = 200 * time.Millisecond
-		for _, f := range change {
-			f(cfg)
-		}
-	}
-	for _, name := range three {
-		c.start(name)
-	}
-	return c
-}
 
 func tenant(name string) auth.Grant { return auth.Grant{Tenant: name, Ops: auth.AnyOnLog} }
 
 // token returns a new credentials directory.
-func (c *cluster) token(subject string, g auth.Grant) string {
-	return c.ca.Token(c.t.TempDir(), subject, g, time.Hour)
+func token(c *cluster.Cluster, subject string, g auth.Grant) string {
+	return c.CA.Token(c.T.TempDir(), subject, g, time.Hour)
 }
 
 // through makes a client use the nodes alone, with the credentials in dir.
-func (c *cluster) through(dir string) func(*btrlog.Config) {
+func through(c *cluster.Cluster, dir string) func(*btrlog.Config) {
 	return func(cfg *btrlog.Config) {
 		cfg.Store, cfg.Credentials = nil, btrlog.Credentials{Dir: dir}
-		for _, name := range three {
-			cfg.Nodes = append(cfg.Nodes, c.address(name))
+		for _, name := range cluster.Three {
+			cfg.Nodes = append(cfg.Nodes, c.Address(name))
 		}
 	}
 }
 
-func (c *cluster) tenantWriter(dir, log string) (*btrlog.Client, *btrlog.Writer) {
-	client := c.client(c.through(dir))
-	c.create(client, log, btrlog.LogOptions{})
-	return client, c.writer(client, log)
-}
-
-func (c *cluster) catalog() *meta.Catalog {
-	catalog, err := meta.New(c.store, meta.Config{Root: c.root, Random: rand.Uint64, Now: time.Now,
-		Sleep: func(context.Context, time.Duration) error { return nil }})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return catalog
+func tenantWriter(c *cluster.Cluster, dir, log string) (*btrlog.Client, *btrlog.Writer) {
+	client := c.Client(through(c, dir))
+	c.Create(client, log, btrlog.LogOptions{})
+	return client, c.Writer(client, log)
 }
 
 // setPolicy returns when all nodes have applied the change.
-func (c *cluster) setPolicy(change func(*auth.Policy)) {
-	c.t.Helper()
-	p, err := c.catalog().UpdatePolicy(patient(c.t), func(p *auth.Policy) error { change(p); return nil })
+func setPolicy(c *cluster.Cluster, change func(*auth.Policy)) {
+	c.T.Helper()
+	p, err := c.Catalog().UpdatePolicy(cluster.Patient(c.T), func(p *auth.Policy) error { change(p); return nil })
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	for _, n := range c.nodes {
-		eventually(c.t, "the node applies the policy", func() bool {
+	for _, n := range c.Nodes {
+		wait.For(c.T, "the node applies the policy", func() bool {
 			return n.Status().Security.PolicyRevision == p.Revision
 		})
 	}
 }
 
-// httpClient speaks plain HTTP if dir is empty.
-func httpClient(t *testing.T, dir string) *http.Client {
-	client := &http.Client{Transport: &http.Transport{}, Timeout: time.Minute}
-	if dir != "" {
-		files, err := auth.OpenFiles(dir, "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		client.Transport = auth.NewTransport(files, &http.Transport{})
-	}
-	t.Cleanup(client.CloseIdleConnections)
-	return client
-}
-
-func (c *cluster) request(client *http.Client, name, method, path string, body []byte, header ...string) (int, string) {
-	c.t.Helper()
-	req, err := http.NewRequest(method, "http://"+c.address(name)+path, bytes.NewReader(body))
+func requestOf(c *cluster.Cluster, client *http.Client, name, method, path string, body []byte, header ...string) (int,
+	string) {
+	c.T.Helper()
+	req, err := http.NewRequest(method, "http://"+c.Address(name)+path, bytes.NewReader(body))
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	for pair := range slices.Chunk(header, 2) {
 		req.Header.Set(pair[0], pair[1])
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(resp.Body)
@@ -122,14 +82,14 @@ func (c *cluster) request(client *http.Client, name, method, path string, body [
 }
 
 // sealedOnly appends until a series of records has needed no HTTP request.
-func (c *cluster) sealedOnly(w *btrlog.Writer) {
-	c.t.Helper()
-	eventually(c.t, "appends travel as packets", func() bool {
-		before := c.byHTTP()
+func sealedOnly(c *cluster.Cluster, w *btrlog.Writer) {
+	c.T.Helper()
+	wait.For(c.T, "appends travel as packets", func() bool {
+		before := c.ByHTTP()
 		for range 10 {
-			fill(c.t, w, 1)
+			cluster.Fill(c.T, w, 1)
 		}
-		return c.byHTTP() == before
+		return c.ByHTTP() == before
 	})
 }
 
@@ -143,43 +103,43 @@ func wantDenied(t *testing.T, what string, err error, says string) {
 // A tenant reads its own records from a pack that also holds another tenant's.
 func TestTenantsShareAPack(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t, func(cfg *node.Config) { cfg.PackEvery = 100 * time.Millisecond })
-	ctx := patient(t)
+	c := cluster.NewSecure(t, func(cfg *node.Config) { cfg.PackEvery = 100 * time.Millisecond })
+	ctx := cluster.Patient(t)
 	var writers []*btrlog.Writer
 	var readers []*btrlog.Reader
 	for _, name := range []string{"acme", "other"} {
-		client := c.client(c.through(c.token("db", tenant(name))))
-		c.create(client, name+".orders", btrlog.LogOptions{Nodes: []string{"n1"}, FlushAge: 500 * time.Millisecond})
+		client := c.Client(through(c, token(c, "db", tenant(name))))
+		c.Create(client, name+".orders", btrlog.LogOptions{Nodes: []string{"n1"}, FlushAge: 500 * time.Millisecond})
 		cold, err := client.OpenArchiveReader(ctx, name+".orders")
 		if err != nil {
 			t.Fatal(err)
 		}
-		writers, readers = append(writers, c.writer(client, name+".orders")), append(readers, cold)
+		writers, readers = append(writers, c.Writer(client, name+".orders")), append(readers, cold)
 	}
 	var last btrlog.LSN
-	eventually(t, "both logs are due at once", func() bool { // a lone range gets its own object
+	wait.For(t, "both logs are due at once", func() bool { // a lone range gets its own object
 		for _, w := range writers {
-			last = fill(t, w, 20)
+			last = cluster.Fill(t, w, 20)
 		}
 		for _, r := range readers {
-			eventually(t, "the records are archived", func() bool { tail, _ := r.Tail(ctx); return tail == last })
+			wait.For(t, "the records are archived", func() bool { tail, _ := r.Tail(ctx); return tail == last })
 		}
-		packs, _ := c.store.List(ctx, "pack/", "", 0)
+		packs, _ := c.Store.List(ctx, "pack/", "", 0)
 		return len(packs.Objects) > 0
 	})
 	for _, r := range readers {
-		check(t, r, 1, last)
+		cluster.Check(t, r, 1, last)
 	}
 }
 
 // A tenant can do everything to its own logs, and nothing to other logs.
 func TestTenantsAreApart(t *testing.T) {
 	t.Parallel()
-	c, ctx := newSecureCluster(t), patient(t)
-	acme, w := c.tenantWriter(c.token("billing", tenant("acme")), "acme.orders")
-	fill(t, w, 20)
-	other, w := c.tenantWriter(c.ca.Client(t.TempDir(), "shop", tenant("other")), "other.orders")
-	fill(t, w, 20)
+	c, ctx := cluster.NewSecure(t), cluster.Patient(t)
+	acme, w := tenantWriter(c, token(c, "billing", tenant("acme")), "acme.orders")
+	cluster.Fill(t, w, 20)
+	other, w := tenantWriter(c, c.CA.Client(t.TempDir(), "shop", tenant("other")), "other.orders")
+	cluster.Fill(t, w, 20)
 
 	var names []string
 	for info, err := range acme.Logs(ctx, "") {
@@ -201,23 +161,23 @@ func TestTenantsAreApart(t *testing.T) {
 		wantDenied(t, "trim", acme.Trim(ctx, log, 2), says)
 		wantDenied(t, "delete", acme.Delete(ctx, log), says)
 	}
-	reader := c.client(c.through(c.token("report", auth.Grant{Tenant: "acme", Ops: auth.Read})))
-	check(t, c.reader(reader, "acme.orders"), 1, 20)
+	reader := c.Client(through(c, token(c, "report", auth.Grant{Tenant: "acme", Ops: auth.Read})))
+	cluster.Check(t, c.Reader(reader, "acme.orders"), 1, 20)
 	_, err := reader.OpenWriter(ctx, "acme.orders", btrlog.WriterOptions{})
 	wantDenied(t, "a reader opens a writer", err, "its token allows read on logs named acme.*")
 
-	fill(t, c.writer(acme, "acme.orders"), 1)
+	cluster.Fill(t, c.Writer(acme, "acme.orders"), 1)
 	if err := errors.Join(acme.Trim(ctx, "acme.orders", 5), acme.Delete(ctx, "acme.orders")); err != nil {
 		t.Fatal(err)
 	}
-	check(t, c.reader(other, "other.orders"), 1, 20)
+	cluster.Check(t, c.Reader(other, "other.orders"), 1, 20)
 
-	admin := httpClient(t, c.token("root", auth.Grant{Ops: auth.Admin}))
+	admin := cluster.HTTPClient(t, token(c, "root", auth.Grant{Ops: auth.Admin}))
 	var actions []string
-	eventually(t, "the audit log shows four promises", func() bool { // nodes write them in the background
+	wait.For(t, "the audit log shows four promises", func() bool { // nodes write them in the background
 		var events []audit.Event
-		for _, name := range three {
-			_, text := c.request(admin, name, http.MethodGet, node.AuditPath, nil)
+		for _, name := range cluster.Three {
+			_, text := requestOf(c, admin, name, http.MethodGet, node.AuditPath, nil)
 			for line := range strings.Lines(text) {
 				var e audit.Event
 				if err := json.Unmarshal([]byte(line), &e); err != nil {
@@ -249,24 +209,25 @@ func TestTenantsAreApart(t *testing.T) {
 
 func TestConnectExplainsBadCredentials(t *testing.T) {
 	t.Parallel()
-	c, plain, foreign := newSecureCluster(t), newPlainCluster(t, nil, "n1"), authtest.New()
+	c, plain, foreign := cluster.NewSecure(t), cluster.NewPlain(t, nil, "n1"), authtest.New()
 	connect := func(address, dir string) error {
-		client, err := btrlog.Connect(patient(t), btrlog.Config{Nodes: []string{address}, Logger: testLog(t),
+		client, err := btrlog.Connect(cluster.Patient(t), btrlog.Config{Nodes: []string{address},
+			Logger:      cluster.Logger(t),
 			Credentials: btrlog.Credentials{Dir: dir}})
 		if err == nil {
 			client.Close()
 		}
 		return err
 	}
-	n1 := c.address("n1")
+	n1 := c.Address("n1")
 	wantDenied(t, "no credentials", connect(n1, ""), "requires TLS and a certificate or token")
 	wantDenied(t, "another CA", connect(n1, foreign.Client(t.TempDir(), "a", tenant("a"))), "not a trusted log node")
-	foreign.Bundle = c.ca.Bundle
+	foreign.Bundle = c.CA.Bundle
 	wantDenied(t, "another CA's certificate", connect(n1, foreign.Client(t.TempDir(), "a", tenant("a"))),
 		"not valid under")
 	wantDenied(t, "another key's token", connect(n1, foreign.Token(t.TempDir(), "a", tenant("a"), time.Hour)),
 		"not signed")
-	wantDenied(t, "a node without TLS", connect(plain.address("n1"), c.token("a", tenant("a"))), "does not use TLS")
+	wantDenied(t, "a node without TLS", connect(plain.Address("n1"), token(c, "a", tenant("a"))), "does not use TLS")
 	if err := connect(n1, t.TempDir()); !errors.Is(err, btrlog.ErrInvalid) || !strings.Contains(err.Error(), "ca.crt") {
 		t.Errorf("an empty directory: %v", err)
 	}
@@ -274,10 +235,10 @@ func TestConnectExplainsBadCredentials(t *testing.T) {
 
 func TestNodeIsSafeByDefault(t *testing.T) {
 	t.Parallel()
-	c, ca := newCluster(t), authtest.New()
+	c, ca := cluster.New(t), authtest.New()
 	start := func(change func(*node.Config)) (node.AuthMode, error) {
-		c.dirs["n1"], c.ca = filepath.Join(t.TempDir(), "data"), nil
-		cfg := c.nodeConfig("n1")
+		c.Dirs["n1"], c.CA = filepath.Join(t.TempDir(), "data"), nil
+		cfg := c.NodeConfig("n1")
 		cfg.Listen, cfg.Advertise = "0.0.0.0:0", "127.0.0.1"
 		change(&cfg)
 		n, err := node.Start(t.Context(), cfg)
@@ -303,11 +264,11 @@ func TestNodeIsSafeByDefault(t *testing.T) {
 
 // keepWriting appends until the test calls the result, which returns the last LSN.
 func keepWriting(t *testing.T, w *btrlog.Writer) (stop func() btrlog.LSN) {
-	ctx, stopped := patient(t), make(chan struct{})
+	ctx, stopped := cluster.Patient(t), make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
-			lsn, err := w.Append(ctx, payload(w.Info().Next))
+			lsn, err := w.Append(ctx, cluster.Payload(w.Info().Next))
 			if err == nil {
 				err = w.Sync(ctx, lsn)
 			}
@@ -334,44 +295,44 @@ func keepWriting(t *testing.T, w *btrlog.Writer) (stop func() btrlog.LSN) {
 func progresses(t *testing.T, w *btrlog.Writer) {
 	t.Helper()
 	from := w.Committed()
-	eventually(t, "the writer commits", func() bool { return t.Failed() || w.Committed() > from+10 })
+	wait.For(t, "the writer commits", func() bool { return t.Failed() || w.Committed() > from+10 })
 }
 
 // A cluster gets credentials by two rolling restarts, while its writers continue.
 func TestTransitionWithoutInterruption(t *testing.T) {
 	t.Parallel()
 	transitional := true
-	c := newPlainCluster(t, func(cfg *node.Config) {
+	c := cluster.NewPlain(t, func(cfg *node.Config) {
 		cfg.Transitional, cfg.PeerInterval = transitional && cfg.Credentials != "", 50*time.Millisecond
-	}, three...)
+	}, cluster.Three...)
 	roll := func(w *btrlog.Writer) {
-		for _, name := range three {
-			c.stop(name)
-			c.start(name)
+		for _, name := range cluster.Three {
+			c.Stop(name)
+			c.Start(name)
 			progresses(t, w)
-			eventually(t, name+" reaches its peers", func() bool {
-				peers := c.nodes[name].Status().Peers
+			wait.For(t, name+" reaches its peers", func() bool {
+				peers := c.Nodes[name].Status().Peers
 				return len(peers) == 2 && peers[0].Problem == "" && peers[1].Problem == ""
 			})
 		}
 	}
-	_, old := c.tenantWriter("", "acme.orders")
+	_, old := tenantWriter(c, "", "acme.orders")
 	stop := keepWriting(t, old)
-	c.ca = authtest.New()
+	c.CA = authtest.New()
 	roll(old)
-	if s := c.nodes["n1"].Status(); s.Auth != node.AuthTransitional || s.Security.Anonymous == 0 {
+	if s := c.Nodes["n1"].Status(); s.Auth != node.AuthTransitional || s.Security.Anonymous == 0 {
 		t.Errorf("mode %q with %d anonymous requests", s.Auth, s.Security.Anonymous)
 	}
 	stop()
 
-	client := c.client(c.through(c.token("billing", tenant("acme"))))
-	w := c.writer(client, "acme.orders")
+	client := c.Client(through(c, token(c, "billing", tenant("acme"))))
+	w := c.Writer(client, "acme.orders")
 	stop = keepWriting(t, w)
 	transitional = false
 	roll(w)
-	check(t, c.reader(client, "acme.orders"), 1, stop())
-	c.sealedOnly(w) // each restarted node has a new session
-	code, _ := c.request(httpClient(t, ""), "n1", http.MethodGet, node.StatusPath, nil)
+	cluster.Check(t, c.Reader(client, "acme.orders"), 1, stop())
+	sealedOnly(c, w) // each restarted node has a new session
+	code, _ := requestOf(c, cluster.HTTPClient(t, ""), "n1", http.MethodGet, node.StatusPath, nil)
 	if code != http.StatusForbidden {
 		t.Errorf("a stranger still gets status %d", code)
 	}
@@ -380,12 +341,12 @@ func TestTransitionWithoutInterruption(t *testing.T) {
 // The CA, the token key, all certificates, the token and the sessions change under a writer.
 func TestRotationWithoutInterruption(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t, func(cfg *node.Config) { cfg.SessionLife = 4 * time.Second })
-	old, next := c.ca, authtest.New()
-	byToken, byCert := c.token("billing", tenant("acme")), old.Client(t.TempDir(), "shop", tenant("acme"))
-	retired := []string{c.token("billing", tenant("acme")), old.Client(t.TempDir(), "shop", tenant("acme"))}
-	client, w1 := c.tenantWriter(byToken, "acme.a")
-	_, w2 := c.tenantWriter(byCert, "acme.b")
+	c := cluster.NewSecure(t, func(cfg *node.Config) { cfg.SessionLife = 4 * time.Second })
+	old, next := c.CA, authtest.New()
+	byToken, byCert := token(c, "billing", tenant("acme")), old.Client(t.TempDir(), "shop", tenant("acme"))
+	retired := []string{token(c, "billing", tenant("acme")), old.Client(t.TempDir(), "shop", tenant("acme"))}
+	client, w1 := tenantWriter(c, byToken, "acme.a")
+	_, w2 := tenantWriter(c, byCert, "acme.b")
 	stop1, stop2 := keepWriting(t, w1), keepWriting(t, w2)
 
 	own, keys := next.Bundle, next.TokenKeys
@@ -395,34 +356,34 @@ func TestRotationWithoutInterruption(t *testing.T) {
 		authtest.Write(dir, auth.CAFile, old.Bundle)
 	}
 	status := func(dir, name string) int {
-		code, _ := c.request(httpClient(t, dir), name, http.MethodGet, node.IdentityPath, nil)
+		code, _ := requestOf(c, cluster.HTTPClient(t, dir), name, http.MethodGet, node.IdentityPath, nil)
 		return code
 	}
 	distribute := func(ca *authtest.CA) {
-		for _, name := range three {
-			ca.Node(c.dirs[name]+"-credentials", name)
+		for _, name := range cluster.Three {
+			ca.Node(c.Dirs[name]+"-credentials", name)
 		}
 		ca.Token(byToken, "billing", tenant("acme"), time.Hour)
 		ca.Client(byCert, "shop", tenant("acme"))
 	}
 	distribute(old)
-	for _, name := range three {
+	for _, name := range cluster.Three {
 		probe := next.Client(t.TempDir(), "probe", tenant("acme"))
-		eventually(t, "the node trusts both CAs", func() bool { return status(probe, name) == http.StatusOK })
+		wait.For(t, "the node trusts both CAs", func() bool { return status(probe, name) == http.StatusOK })
 	}
 	distribute(next)
 	next.Bundle, next.TokenKeys = own, keys
 	distribute(next)
-	for _, name := range three {
+	for _, name := range cluster.Three {
 		for _, dir := range retired {
-			eventually(t, "the old CA is refused", func() bool { return status(dir, name) == http.StatusForbidden })
+			wait.For(t, "the old CA is refused", func() bool { return status(dir, name) == http.StatusForbidden })
 		}
 	}
 	progresses(t, w1)
 	progresses(t, w2)
-	check(t, c.reader(client, "acme.a"), 1, stop1())
-	check(t, c.reader(client, "acme.b"), 1, stop2())
-	c.sealedOnly(w1)
+	cluster.Check(t, c.Reader(client, "acme.a"), 1, stop1())
+	cluster.Check(t, c.Reader(client, "acme.b"), 1, stop2())
+	sealedOnly(c, w1)
 }
 
 // A revocation stops a writer that is already open. A new credential lets the same writer go on.
@@ -437,49 +398,49 @@ func TestRevocation(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
-			c, dir := newSecureCluster(t), t.TempDir()
+			c, dir := cluster.NewSecure(t), t.TempDir()
 			issue := func() *auth.Identity {
 				if what == "certificate" {
-					text, _ := os.ReadFile(filepath.Join(c.ca.Client(dir, "billing", tenant("acme")), auth.CertFile))
+					text, _ := os.ReadFile(filepath.Join(c.CA.Client(dir, "billing", tenant("acme")), auth.CertFile))
 					certs, _ := auth.ParseCertificates(text)
 					id, _ := auth.IdentityOf(certs[0])
 					return id
 				}
-				text, _ := os.ReadFile(filepath.Join(c.ca.Token(dir, "billing", tenant("acme"), time.Hour),
+				text, _ := os.ReadFile(filepath.Join(c.CA.Token(dir, "billing", tenant("acme"), time.Hour),
 					auth.TokenFile))
 				token, _ := auth.ParseToken(string(text))
 				return &auth.Identity{ID: token.ID(), Issued: time.Unix(token.Claims.IssuedAt, 0)}
 			}
 			id := issue()
-			client, w := c.tenantWriter(dir, "acme.orders")
-			c.sealedOnly(w)
-			c.setPolicy(func(p *auth.Policy) { revoke(p, id) })
-			for _, n := range c.nodes {
-				eventually(t, "the session ends", func() bool { return n.Status().Security.Sessions == 0 })
+			client, w := tenantWriter(c, dir, "acme.orders")
+			sealedOnly(c, w)
+			setPolicy(c, func(p *auth.Policy) { revoke(p, id) })
+			for _, n := range c.Nodes {
+				wait.For(t, "the session ends", func() bool { return n.Status().Security.Sessions == 0 })
 			}
-			c.stop("n1") // a restart must not forget the revocation
-			c.start("n1")
-			lsn, err := w.Append(t.Context(), payload(w.Info().Next))
+			c.Stop("n1") // a restart must not forget the revocation
+			c.Start("n1")
+			lsn, err := w.Append(t.Context(), cluster.Payload(w.Info().Next))
 			if err != nil {
 				t.Fatal(err)
 			}
-			err = timesOut(t, time.Second, mentions("revoked"),
+			err = cluster.TimesOut(t, time.Second, cluster.Mentions("revoked"),
 				func(ctx context.Context) error { return w.Sync(ctx, lsn) })
 			wantDenied(t, "sync", err, "revoked")
-			_, err = client.Info(patient(t), "acme.orders")
+			_, err = client.Info(cluster.Patient(t), "acme.orders")
 			wantDenied(t, "info", err, "revoked")
-			for _, name := range three[1:] { // one node's refusal is enough for the errors above
-				eventually(t, name+" counts the refusal", func() bool {
-					return c.nodes[name].Status().Security.Denied["revoked"] > 0
+			for _, name := range cluster.Three[1:] { // one node's refusal is enough for the errors above
+				wait.For(t, name+" counts the refusal", func() bool {
+					return c.Nodes[name].Status().Security.Denied["revoked"] > 0
 				})
 			}
-			for _, name := range three {
-				if c.holds(name, lsn) {
+			for _, name := range cluster.Three {
+				if c.Holds(name, lsn) {
 					t.Errorf("%s stored the record", name)
 				}
 			}
-			eventually(t, "a newer credential exists", func() bool { return issue().Issued.After(id.Issued) })
-			if err := w.Sync(patient(t), lsn); err != nil {
+			wait.For(t, "a newer credential exists", func() bool { return issue().Issued.After(id.Issued) })
+			if err := w.Sync(cluster.Patient(t), lsn); err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -489,55 +450,55 @@ func TestRevocation(t *testing.T) {
 // While a node cannot read the policy, its writers go on and renew their sessions. Newcomers wait.
 func TestStalePolicyAdmitsNoNewClients(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t, func(cfg *node.Config) { cfg.PolicyEvery = 50 * time.Millisecond })
-	c.setPolicy(func(p *auth.Policy) { p.Tenants["gone"] = auth.Tenant{Disabled: true} })
-	dir := c.token("billing", tenant("acme"))
-	_, w := c.tenantWriter(dir, "acme.orders")
-	c.sealedOnly(w)
-	if err := c.store.Delete(t.Context(), "access.json"); err != nil {
+	c := cluster.NewSecure(t, func(cfg *node.Config) { cfg.PolicyEvery = 50 * time.Millisecond })
+	setPolicy(c, func(p *auth.Policy) { p.Tenants["gone"] = auth.Tenant{Disabled: true} })
+	dir := token(c, "billing", tenant("acme"))
+	_, w := tenantWriter(c, dir, "acme.orders")
+	sealedOnly(c, w)
+	if err := c.Store.Delete(t.Context(), "access.json"); err != nil {
 		t.Fatal(err)
 	}
 	ask := func(dir string) string {
-		_, text := c.request(httpClient(t, dir), "n1", http.MethodGet, "/btrlog/v1/store/cluster.json", nil)
+		_, text := requestOf(c, cluster.HTTPClient(t, dir), "n1", http.MethodGet, "/btrlog/v1/store/cluster.json", nil)
 		return text
 	}
-	newcomer := c.token("report", tenant("acme"))
-	eventually(t, "a newcomer is refused", func() bool {
+	newcomer := token(c, "report", tenant("acme"))
+	wait.For(t, "a newcomer is refused", func() bool {
 		return strings.Contains(ask(newcomer),
 			"admits no new clients")
 	})
-	if text := ask(c.token("x", tenant("gone"))); !strings.Contains(text, "is disabled") {
+	if text := ask(token(c, "x", tenant("gone"))); !strings.Contains(text, "is disabled") {
 		t.Errorf("the loss of the policy has undone a revocation: %s", text)
 	}
-	if text := ask(c.ca.Token(dir, "billing", tenant("acme"), time.Hour)); !strings.Contains(text, "cluster_id") {
+	if text := ask(c.CA.Token(dir, "billing", tenant("acme"), time.Hour)); !strings.Contains(text, "cluster_id") {
 		t.Errorf("the writer's new token is refused: %s", text)
 	}
-	c.sealedOnly(w)
+	sealedOnly(c, w)
 }
 
 func TestNodeKeepsItsIdentity(t *testing.T) {
 	t.Parallel()
-	c := newSecureCluster(t)
-	dir := c.dirs["n1"] + "-credentials"
+	c := cluster.NewSecure(t)
+	dir := c.Dirs["n1"] + "-credentials"
 	warns := func(text string) {
 		t.Helper()
-		eventually(t, "n1 warns: "+text, func() bool {
-			return strings.Contains(fmt.Sprint(c.nodes["n1"].Status().Security.Warnings), text)
+		wait.For(t, "n1 warns: "+text, func() bool {
+			return strings.Contains(fmt.Sprint(c.Nodes["n1"].Status().Security.Warnings), text)
 		})
 	}
-	c.ca.Node(dir, "n2")
+	c.CA.Node(dir, "n2")
 	warns(`belongs to "n2", not to node n1`)
-	c.stop("n2")
-	_, w := c.tenantWriter(c.token("billing", tenant("acme")), "acme.orders")
-	fill(t, w, 1) // needs n1
+	c.Stop("n2")
+	_, w := tenantWriter(c, token(c, "billing", tenant("acme")), "acme.orders")
+	cluster.Fill(t, w, 1) // needs n1
 
 	stranger := authtest.New()
-	stranger.Bundle = c.ca.Bundle
+	stranger.Bundle = c.CA.Bundle
 	stranger.Node(dir, "n1")
 	warns("is not valid under ca.crt")
 
-	c.stop("n1")
-	cfg := c.nodeConfig("n1")
+	c.Stop("n1")
+	cfg := c.NodeConfig("n1")
 	cfg.Credentials = ""
 	if _, err := node.Start(t.Context(), cfg); !errors.Is(err, node.ErrNoCredentials) {
 		t.Errorf("a restart on loopback without credentials: %v", err)

@@ -53,9 +53,9 @@ func (c *Client) mayShorten(ctx context.Context, name string) error {
 	v, archived := r.View(), r.AskArchived(ctx)
 	if left := len(v.History.Shortened(archived, c.History.Shorten)); left >= c.History.Refuse {
 		return &failure.Error{Kind: failure.ErrUnavailable, Log: name, Retryable: true,
-			Err: fmt.Errorf("nothing was changed; its "+
-				"record lists %d takeovers after LSN %d, the last one archived, and is almost full. The log can be "+
-				"opened again when its nodes have archived more records ('btrlog cluster status' says why they cannot), "+
+			Err: fmt.Errorf("nothing was changed; its record lists %d takeovers after LSN %d, the last one archived, "+
+				"and is almost full. The log can be opened again when its nodes have archived more records "+
+				"('btrlog cluster status' says why they cannot), "+
 				"or when records that are not needed are trimmed", left, archived)}
 	}
 	return nil

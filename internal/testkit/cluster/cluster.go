@@ -1,4 +1,6 @@
-package btrlog_test
+// Package cluster runs real nodes and their clients inside the process of a test, and has the
+// checks that such tests share. For nodes that must be killed, see package process.
+package cluster
 
 import (
 	"context"
@@ -24,49 +26,56 @@ import (
 	"github.com/btrlog/btrlog/objstore/memory"
 )
 
-// cluster is a set of real nodes in this process, over a store in memory and directories that end
+// Cluster is a set of real nodes in this process, over a store in memory and directories that end
 // with the test.
-type cluster struct {
-	t     *testing.T
-	store *countingStore // of the clients
-	inner *countingStore // of the nodes
-	nodes map[string]*node.Node
-	dirs  map[string]string
-	ports map[string]int
-	zones map[string]string
-	root  string
+type Cluster struct {
+	T         *testing.T
+	Store     *CountingStore // of the clients
+	NodeStore *CountingStore // of the nodes
+	Nodes     map[string]*node.Node
+	Dirs      map[string]string
+	Ports     map[string]int
+	Zones     map[string]string
+	Root      string
 	// releases free the reserved ports.
 	releases []func()
-	// collectEvery is for nodes that are started from here on.
-	collectEvery time.Duration
-	// config, if not nil, changes how a node is started.
-	config func(*node.Config)
-	// ca, if not nil, gives credentials to the nodes, and an administrator's to the clients.
-	ca *authtest.CA
+	// CollectEvery is for nodes that are started from here on.
+	CollectEvery time.Duration
+	// Configure, if not nil, changes how a node is started.
+	Configure func(*node.Config)
+	// CA, if not nil, gives credentials to the nodes, and an administrator's to the clients.
+	CA *authtest.CA
 }
 
-var secure = flag.Bool("secure", false, "run the clusters of all tests with authentication")
+var secure bool
 
-// countingStore counts requests by kind of key.
-type countingStore struct {
+func init() {
+	if testing.Testing() { // some programs use this package too, and have flags of their own
+		flag.BoolVar(&secure, "secure", false, "run the clusters of all tests with authentication")
+	}
+}
+
+// CountingStore counts requests by kind of key.
+type CountingStore struct {
 	objstore.Store
-	swaps, gets, archiveGets, archivePuts, requests atomic.Int64
-	archiveDown                                     atomic.Bool // archive writes fail
+	Swaps, Gets, ArchiveGets, archivePuts, Requests atomic.Int64
+	ArchiveDown                                     atomic.Bool // archive writes fail
 }
 
 // ListsPromptly declares that this store has no listing lag.
-func (*countingStore) ListsPromptly() {}
+func (*CountingStore) ListsPromptly() {}
 
-func (s *countingStore) Put(
+// Put counts the request. It fails for the archive while ArchiveDown is set.
+func (s *CountingStore) Put(
 	ctx context.Context, key string, body []byte, meta map[string]string, cond objstore.Condition,
 ) (objstore.Info, error) {
-	s.requests.Add(1)
+	s.Requests.Add(1)
 	if _, swap := cond.Match(); swap {
-		s.swaps.Add(1)
+		s.Swaps.Add(1)
 	}
 	if archiveKey(key) {
 		s.archivePuts.Add(1)
-		if s.archiveDown.Load() {
+		if s.ArchiveDown.Load() {
 			return objstore.Info{}, &objstore.Error{
 				Store: s.String(),
 				Op:    "put",
@@ -79,17 +88,19 @@ func (s *countingStore) Put(
 	return s.Store.Put(ctx, key, body, meta, cond)
 }
 
-func (s *countingStore) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
-	s.requests.Add(1)
-	s.gets.Add(1)
+// Get counts the request.
+func (s *CountingStore) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
+	s.Requests.Add(1)
+	s.Gets.Add(1)
 	if archiveKey(key) {
-		s.archiveGets.Add(1)
+		s.ArchiveGets.Add(1)
 	}
 	return s.Store.Get(ctx, key, r)
 }
 
-func (s *countingStore) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
-	s.requests.Add(1)
+// List counts the request.
+func (s *CountingStore) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
+	s.Requests.Add(1)
 	return s.Store.List(ctx, prefix, after, limit)
 }
 
@@ -98,51 +109,53 @@ func archiveKey(key string) bool {
 	return ok || len(key) > 5 && key[:5] == "arch/"
 }
 
-func newCluster(t *testing.T, names ...string) *cluster {
+// New starts the named nodes. They stop when the test ends.
+func New(t *testing.T, names ...string) *Cluster {
 	t.Helper()
-	return newClusterAt(t, "", names...)
+	return NewAt(t, "", names...)
 }
 
-// newPlainCluster starts nodes without credentials, even with the flag -secure.
-func newPlainCluster(t *testing.T, change func(*node.Config), names ...string) *cluster {
-	c := newCluster(t)
-	c.ca, c.config = nil, change
+// NewPlain starts nodes without credentials, even with the flag -secure.
+func NewPlain(t *testing.T, change func(*node.Config), names ...string) *Cluster {
+	c := New(t)
+	c.CA, c.Configure = nil, change
 	for _, name := range names {
-		c.start(name)
+		c.Start(name)
 	}
 	return c
 }
 
-// newClusterForLargeRecords starts three nodes whose files can hold records of any size.
-func newClusterForLargeRecords(t *testing.T) *cluster {
-	c := newCluster(t)
-	c.config = func(cfg *node.Config) { cfg.SegmentBytes = 16 << 20 }
+// NewForLargeRecords starts three nodes whose files can hold records of any size.
+func NewForLargeRecords(t *testing.T) *Cluster {
+	c := New(t)
+	c.Configure = func(cfg *node.Config) { cfg.SegmentBytes = 16 << 20 }
 	for _, name := range []string{"n1", "n2", "n3"} {
-		c.start(name)
+		c.Start(name)
 	}
 	return c
 }
 
-func newClusterAt(t *testing.T, root string, names ...string) *cluster {
+// NewAt is like New, with a prefix for the keys in the store.
+func NewAt(t *testing.T, root string, names ...string) *Cluster {
 	t.Helper()
 	base := memory.New(memory.Options{Now: time.Now})
-	c := &cluster{
-		t:     t,
-		store: &countingStore{Store: base},
-		inner: &countingStore{Store: base},
-		nodes: map[string]*node.Node{},
-		dirs:  map[string]string{},
-		ports: map[string]int{},
-		zones: map[string]string{},
-		root:  root,
+	c := &Cluster{
+		T:         t,
+		Store:     &CountingStore{Store: base},
+		NodeStore: &CountingStore{Store: base},
+		Nodes:     map[string]*node.Node{},
+		Dirs:      map[string]string{},
+		Ports:     map[string]int{},
+		Zones:     map[string]string{},
+		Root:      root,
 	}
 	t.TempDir() // the first call decides when all are removed: behind the end of the nodes
-	if *secure {
-		c.ca = authtest.New()
+	if secure {
+		c.CA = authtest.New()
 	}
 	t.Cleanup(func() {
 		var wg sync.WaitGroup // each node may wait a second for its peers to hang up
-		for name, n := range c.nodes {
+		for name, n := range c.Nodes {
 			wg.Go(func() {
 				if err := n.Close(); err != nil {
 					t.Errorf("close node %s: %v", name, err)
@@ -155,136 +168,143 @@ func newClusterAt(t *testing.T, root string, names ...string) *cluster {
 		}
 	})
 	for _, n := range names {
-		c.start(n)
+		c.Start(n)
 	}
 	return c
 }
 
-// start starts a node on the directory and port that it had before.
-func (c *cluster) start(name string) {
-	c.t.Helper()
-	if c.dirs[name] == "" {
-		c.dirs[name] = c.t.TempDir()
+// Start starts a node on the directory and port that it had before.
+func (c *Cluster) Start(name string) {
+	c.T.Helper()
+	if c.Dirs[name] == "" {
+		c.Dirs[name] = c.T.TempDir()
 	}
-	if c.ports[name] == 0 {
-		port, release := testport.Reserve(c.t)
-		c.ports[name], c.releases = port, append(c.releases, release)
+	if c.Ports[name] == 0 {
+		port, release := testport.Reserve(c.T)
+		c.Ports[name], c.releases = port, append(c.releases, release)
 	}
-	n, err := node.Start(c.t.Context(), c.nodeConfig(name))
+	n, err := node.Start(c.T.Context(), c.NodeConfig(name))
 	if err != nil {
-		c.t.Fatalf("start node %s: %v", name, err)
+		c.T.Fatalf("start node %s: %v", name, err)
 	}
-	c.ports[name] = n.Port()
-	c.nodes[name] = n
+	c.Ports[name] = n.Port()
+	c.Nodes[name] = n
 }
 
-func (c *cluster) nodeConfig(name string) node.Config {
+// NodeConfig returns the configuration with which Start starts a node.
+func (c *Cluster) NodeConfig(name string) node.Config {
 	cfg := node.Config{
 		PackEvery:    -1,
-		Dir:          c.dirs[name],
+		Dir:          c.Dirs[name],
 		ID:           protocol.NodeID(name),
-		Zone:         c.zones[name],
-		Store:        c.inner,
-		Root:         c.root,
-		Listen:       fmt.Sprintf("127.0.0.1:%d", c.ports[name]),
+		Zone:         c.Zones[name],
+		Store:        c.NodeStore,
+		Root:         c.Root,
+		Listen:       fmt.Sprintf("127.0.0.1:%d", c.Ports[name]),
 		Shards:       2,
 		SegmentBytes: 2 << 20, // small, because a node fills its files with zeros when it starts
 		FlushGrace:   100 * time.Millisecond,
-		CollectEvery: c.collectEvery,
-		Logger:       testLog(c.t),
+		CollectEvery: c.CollectEvery,
+		Logger:       Logger(c.T),
 	}
-	if c.ca != nil {
-		cfg.Credentials = c.ca.Node(c.dirs[name]+"-credentials", name)
+	if c.CA != nil {
+		cfg.Credentials = c.CA.Node(c.Dirs[name]+"-credentials", name)
 	}
-	if c.config != nil {
-		c.config(&cfg)
+	if c.Configure != nil {
+		c.Configure(&cfg)
 	}
 	return cfg
 }
 
-func (c *cluster) address(name string) string { return fmt.Sprintf("127.0.0.1:%d", c.ports[name]) }
+// Address returns the host and port of a node that has been started.
+func (c *Cluster) Address(name string) string { return fmt.Sprintf("127.0.0.1:%d", c.Ports[name]) }
 
-func (c *cluster) stop(name string) {
-	n := c.nodes[name]
-	delete(c.nodes, name)
+// Stop shuts a node down in order. It keeps its directory and its port.
+func (c *Cluster) Stop(name string) {
+	n := c.Nodes[name]
+	delete(c.Nodes, name)
 	if err := n.Close(); err != nil {
-		c.t.Errorf("close node %s: %v", name, err)
+		c.T.Errorf("close node %s: %v", name, err)
 	}
 }
 
-// wipe makes the stopped node start with an empty directory the next time.
-func (c *cluster) wipe(name string) { c.dirs[name] = c.t.TempDir() }
+// Wipe makes the stopped node start with an empty directory the next time.
+func (c *Cluster) Wipe(name string) { c.Dirs[name] = c.T.TempDir() }
 
-// admin returns credentials with all rights, or none if the cluster needs none.
-func (c *cluster) admin() btrlog.Credentials {
-	if c.ca == nil {
+// Admin returns credentials with all rights, or none if the cluster needs none.
+func (c *Cluster) Admin() btrlog.Credentials {
+	if c.CA == nil {
 		return btrlog.Credentials{}
 	}
-	return btrlog.Credentials{Dir: c.ca.Client(c.t.TempDir(), "admin", auth.Grant{Ops: auth.Admin})}
+	return btrlog.Credentials{Dir: c.CA.Client(c.T.TempDir(), "admin", auth.Grant{Ops: auth.Admin})}
 }
 
-func (c *cluster) client(change ...func(*btrlog.Config)) *btrlog.Client {
-	c.t.Helper()
-	cfg := btrlog.Config{Store: c.store, Opener: c.t.Name(), Logger: testLog(c.t),
+// Client connects through Store, as an administrator. The client closes when the test ends.
+func (c *Cluster) Client(change ...func(*btrlog.Config)) *btrlog.Client {
+	c.T.Helper()
+	cfg := btrlog.Config{Store: c.Store, Opener: c.T.Name(), Logger: Logger(c.T),
 		Timeout: time.Minute} // for busy machines
-	cfg.Credentials = c.admin()
+	cfg.Credentials = c.Admin()
 	for _, f := range change {
 		f(&cfg)
 	}
-	client, err := btrlog.Connect(patient(c.t), cfg)
+	client, err := btrlog.Connect(Patient(c.T), cfg)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	c.t.Cleanup(func() {
+	c.T.Cleanup(func() {
 		if err := client.Close(); err != nil {
-			c.t.Errorf("close client: %v", err)
+			c.T.Errorf("close client: %v", err)
 		}
 	})
 	return client
 }
 
-func (c *cluster) create(client *btrlog.Client, name string, o btrlog.LogOptions) btrlog.LogInfo {
-	c.t.Helper()
-	info, err := client.Create(patient(c.t), name, o)
+// Create creates a log, or ends the test.
+func (c *Cluster) Create(client *btrlog.Client, name string, o btrlog.LogOptions) btrlog.LogInfo {
+	c.T.Helper()
+	info, err := client.Create(Patient(c.T), name, o)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return info
 }
 
-func (c *cluster) writer(client *btrlog.Client, name string) *btrlog.Writer {
-	c.t.Helper()
-	w, err := client.OpenWriter(patient(c.t), name, btrlog.WriterOptions{})
+// Writer opens a log for writing, or ends the test.
+func (c *Cluster) Writer(client *btrlog.Client, name string) *btrlog.Writer {
+	c.T.Helper()
+	w, err := client.OpenWriter(Patient(c.T), name, btrlog.WriterOptions{})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return w
 }
 
-func (c *cluster) reader(client *btrlog.Client, name string) *btrlog.Reader {
-	c.t.Helper()
-	r, err := client.OpenReader(patient(c.t), name)
+// Reader opens a log for reading, or ends the test.
+func (c *Cluster) Reader(client *btrlog.Client, name string) *btrlog.Reader {
+	c.T.Helper()
+	r, err := client.OpenReader(Patient(c.T), name)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return r
 }
 
-// testLog writes warnings and worse to the test's log.
-func testLog(t *testing.T) *slog.Logger {
+// Logger writes warnings and worse to the test's log.
+func Logger(t *testing.T) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
-// payload is the record that every test writes at an LSN.
-func payload(lsn btrlog.LSN) []byte { return fmt.Appendf(nil, "record %d", lsn) }
+// Payload is the record that every test writes at an LSN.
+func Payload(lsn btrlog.LSN) []byte { return fmt.Appendf(nil, "record %d", lsn) }
 
-// fill appends n records made by payload, and syncs the last.
-func fill(t *testing.T, w *btrlog.Writer, n int) btrlog.LSN {
+// Fill appends n records made by payload, and syncs the last.
+func Fill(t *testing.T, w *btrlog.Writer, n int) btrlog.LSN {
 	t.Helper()
 	var last btrlog.LSN
 	for range n {
 		want := w.Info().Next
-		got, err := w.Append(t.Context(), payload(want))
+		got, err := w.Append(t.Context(), Payload(want))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -299,15 +319,15 @@ func fill(t *testing.T, w *btrlog.Writer, n int) btrlog.LSN {
 	return last
 }
 
-// check reads [from, to] and compares.
-func check(t *testing.T, r *btrlog.Reader, from, to btrlog.LSN) {
+// Check reads [from, to] and compares.
+func Check(t *testing.T, r *btrlog.Reader, from, to btrlog.LSN) {
 	t.Helper()
 	next := from
 	for rec, err := range r.Scan(t.Context(), from, to) {
 		if err != nil {
 			t.Fatalf("scan at LSN %d: %v", next, err)
 		}
-		if rec.LSN != next || string(rec.Data) != string(payload(next)) {
+		if rec.LSN != next || string(rec.Data) != string(Payload(next)) {
 			t.Fatalf("scan gave LSN %d %.60q, want %d", rec.LSN, rec.Data, next)
 		}
 		next++
@@ -317,30 +337,17 @@ func check(t *testing.T, r *btrlog.Reader, from, to btrlog.LSN) {
 	}
 }
 
-// eventually waits for a condition. It asks less often as time passes, because a long wait would
-// otherwise take the CPU from other tests.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for began := time.Now(); !ok(); {
-		waited := time.Since(began)
-		if waited > 2*time.Minute {
-			t.Fatalf("not within two minutes: %s", what)
-		}
-		<-time.After(min(2*time.Millisecond+waited/20, 50*time.Millisecond))
-	}
-}
-
-// patient returns a context for a call that must finish. Its deadline overrides Config.Timeout.
-func patient(t *testing.T) context.Context {
+// Patient returns a context for a call that must finish. Its deadline overrides Config.Timeout.
+func Patient(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// timesOut makes a call that must run into its deadline, and returns the error for the caller to
+// TimesOut makes a call that must run into its deadline, and returns the error for the caller to
 // check. On a busy machine, the deadline may pass before the call has learned the expected reason.
 // The call is then repeated with twice the time. A success or an early failure is never repeated.
-func timesOut(t *testing.T, limit time.Duration, expected func(error) bool, call func(context.Context) error) error {
+func TimesOut(t *testing.T, limit time.Duration, expected func(error) bool, call func(context.Context) error) error {
 	t.Helper()
 	for ; ; limit *= 2 {
 		began := time.Now()
@@ -354,14 +361,14 @@ func timesOut(t *testing.T, limit time.Duration, expected func(error) bool, call
 	}
 }
 
-// mentions returns a test for errors that contain the text.
-func mentions(text string) func(error) bool {
+// Mentions returns a test for errors that contain the text.
+func Mentions(text string) func(error) bool {
 	return func(err error) bool { return strings.Contains(err.Error(), text) }
 }
 
-// holds reports whether a node has a copy of LSN x of some log.
-func (c *cluster) holds(name string, x btrlog.LSN) bool {
-	for _, s := range c.nodes[name].Status().Detail {
+// Holds reports whether a node has a copy of LSN x of some log.
+func (c *Cluster) Holds(name string, x btrlog.LSN) bool {
+	for _, s := range c.Nodes[name].Status().Detail {
 		for _, l := range s.Logs {
 			if btrlog.LSN(l.Highest) >= x {
 				return true
@@ -371,9 +378,9 @@ func (c *cluster) holds(name string, x btrlog.LSN) bool {
 	return false
 }
 
-// archivedThrough is how far a node has archived some log.
-func (c *cluster) archivedThrough(name string) (through btrlog.LSN) {
-	for _, s := range c.nodes[name].Status().Detail {
+// ArchivedThrough is how far a node has archived some log.
+func (c *Cluster) ArchivedThrough(name string) (through btrlog.LSN) {
+	for _, s := range c.Nodes[name].Status().Detail {
 		for _, l := range s.Logs {
 			through = max(through, btrlog.LSN(l.ArchivedThrough))
 		}
@@ -381,9 +388,9 @@ func (c *cluster) archivedThrough(name string) (through btrlog.LSN) {
 	return through
 }
 
-// dropped returns the highest LSN up to which a node has dropped a log that is archived.
-func (c *cluster) dropped(name string) (through btrlog.LSN) {
-	for _, s := range c.nodes[name].Status().Detail {
+// Dropped returns the highest LSN up to which a node has dropped a log that is archived.
+func (c *Cluster) Dropped(name string) (through btrlog.LSN) {
+	for _, s := range c.Nodes[name].Status().Detail {
 		for _, l := range s.Logs {
 			through = max(through, btrlog.LSN(l.DroppedThrough))
 		}
@@ -391,8 +398,8 @@ func (c *cluster) dropped(name string) (through btrlog.LSN) {
 	return through
 }
 
-// rangeOf returns the LSNs of a segment object, from its key.
-func rangeOf(key string) (first, last btrlog.LSN, ok bool) {
+// RangeOf returns the LSNs of a segment object, from its key.
+func RangeOf(key string) (first, last btrlog.LSN, ok bool) {
 	name := key[strings.LastIndexByte(key, '/')+1:]
 	n, err := fmt.Sscanf(name, "%016x-%016x-", &first, &last)
 	return first, last, err == nil && n == 2

@@ -1,4 +1,4 @@
-package btrlog_test
+package cluster
 
 import (
 	"fmt"
@@ -8,9 +8,9 @@ import (
 	"github.com/btrlog/btrlog/internal/client"
 )
 
-// private returns the address of an unexported field of the struct that v points to. The product
+// Private returns the address of an unexported field of the struct that v points to. The product
 // therefore needs no hooks for tests. It panics unless the field exists and has the type T.
-func private[T any](v any, name string) *T {
+func Private[T any](v any, name string) *T {
 	field := reflect.ValueOf(v).Elem().FieldByName(name)
 	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
 		panic(fmt.Sprintf("%T has no field %s of the type %v", v, name, reflect.TypeFor[T]()))
@@ -18,5 +18,5 @@ func private[T any](v any, name string) *T {
 	return (*T)(field.Addr().UnsafePointer())
 }
 
-// innerOf returns the machinery behind a client.
-func innerOf(c *btrlog.Client) *client.Client { return *private[*client.Client](c, "inner") }
+// Inner returns the machinery behind a client.
+func Inner(c *btrlog.Client) *client.Client { return *Private[*client.Client](c, "inner") }
