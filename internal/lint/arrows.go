@@ -295,7 +295,7 @@ func missingRows(t *Tree, table []Row) []string {
 				continue // another table
 			}
 			rows++
-			if !slices.ContainsFunc(table, func(r Row) bool { return r.Dir == name }) {
+			if !slices.ContainsFunc(table, func(r Row) bool { return below(r.Dir, name) }) {
 				problems = append(problems,
 					fmt.Sprintf("%s:%d: package %s has no row in internal/lint/arrows.go", doc, i+1, name))
 			}
