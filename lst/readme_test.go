@@ -15,7 +15,8 @@ func TestReadmeNamesTests(t *testing.T) {
 		t.Fatal(err)
 	}
 	var code strings.Builder
-	for _, pattern := range []string{"*_test.go", "../cmd/btrlog/*_test.go"} {
+	for _, pattern := range []string{"*_test.go", "../cmd/btrlog/*_test.go",
+		"../cmd/btrlog/internal/lstcmd/*_test.go"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %d files, %v", pattern, len(files), err)

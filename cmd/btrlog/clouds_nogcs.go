@@ -2,4 +2,6 @@
 
 package main
 
-func init() { leftOut["gs"] = "nogcs" }
+import "github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+
+func init() { cli.LeftOut["gs"] = "nogcs" }

@@ -2,4 +2,6 @@
 
 package main
 
-func init() { leftOut["s3"] = "nos3" }
+import "github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+
+func init() { cli.LeftOut["s3"] = "nos3" }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write docs/CLI.md and docs/btrlog.1 anew")
@@ -121,16 +123,17 @@ func flagTitle(cmd *cobra.Command) string {
 
 func writeKeys(w io.Writer) {
 	fmt.Fprintf(w, "The settings:\n\n| key in the file | environment | flag | default |\n|---|---|---|---|\n")
-	for _, f := range settings() {
-		value := plainDefault(f)
+	for _, f := range cli.Settings() {
+		value := cli.PlainDefault(f)
 		if value != "" {
 			value = "`" + value + "`"
 		}
 		command := "any command that accepts the flag"
-		if section, _, ok := strings.Cut(keyOf(f), "."); ok {
+		if section, _, ok := strings.Cut(cli.KeyOf(f), "."); ok {
 			command = "btrlog " + section
 		}
-		fmt.Fprintf(w, "| `%s` | `%s` | `--%s` of %s | %s |\n", keyOf(f), variable(keyOf(f)), f.Name, command, value)
+		fmt.Fprintf(w, "| `%s` | `%s` | `--%s` of %s | %s |\n", cli.KeyOf(f), cli.Variable(cli.KeyOf(f)),
+			f.Name, command, value)
 	}
 	fmt.Fprintln(w)
 }
@@ -196,7 +199,7 @@ func TestHelp(t *testing.T) {
 	visit(newRoot())
 	var out, errs bytes.Buffer
 	if code := run(t.Context(), []string{"log", "append", "--help"}, strings.NewReader(""), &out,
-		&errs); code != exitOK || errs.Len() > 0 || !strings.Contains(out.String(), "--chunk size") {
+		&errs); code != cli.ExitOK || errs.Len() > 0 || !strings.Contains(out.String(), "--chunk size") {
 		t.Errorf("help: code %d, stderr %q, stdout %q", code, errs.String(), out.String())
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/logcmd"
 )
 
 func TestOneWordingOfMemoryDurability(t *testing.T) {
@@ -13,7 +15,7 @@ func TestOneWordingOfMemoryDurability(t *testing.T) {
 			t.Fatal(err)
 		}
 		text := strings.Join(strings.Fields(strings.ReplaceAll(string(b), "//", "")), " ")
-		if want := "memory durability, " + memoryRisk; !strings.Contains(text, want) {
+		if want := "memory durability, " + logcmd.MemoryRisk; !strings.Contains(text, want) {
 			t.Errorf("%s does not say %q", name, want)
 		}
 	}

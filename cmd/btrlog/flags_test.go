@@ -3,7 +3,6 @@ package main
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -45,12 +44,5 @@ func TestAllFlagsReadTypedValues(t *testing.T) {
 	visit(newRoot())
 	if len(seen) != len(typed) {
 		t.Errorf("only these types were found: %v", seen)
-	}
-}
-
-func TestRollResumesAtAnyTime(t *testing.T) {
-	r := roller{command: "true {host}", wait: time.Minute}
-	if err := r.parse("2030-01-31T17:30:00+0530"); err != nil || stamp(r.since) != "2030-01-31T12:00:00Z" {
-		t.Errorf("since %v, %v", r.since, err)
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 // writeManual writes the manual page, in the macros of man(7), from the same tree as the help.
@@ -34,9 +36,9 @@ func writeManual(w io.Writer, root *cobra.Command) {
 			m.text(sub.Long)
 		}
 	}
-	for _, f := range settings() {
+	for _, f := range cli.Settings() {
 		m.line(".TP")
-		m.line(fmt.Sprintf(`\fB%s\fR, \fB%s\fR`, roff(keyOf(f)), roff(variable(keyOf(f)))))
+		m.line(fmt.Sprintf(`\fB%s\fR, \fB%s\fR`, roff(cli.KeyOf(f)), roff(cli.Variable(cli.KeyOf(f)))))
 		m.line(roff("Same as --" + f.Name + ": " + f.Usage + "."))
 	}
 	m.line(".SH EXIT STATUS")

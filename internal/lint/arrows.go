@@ -194,10 +194,31 @@ var Table = []Row{
 	{Dir: "internal/lint", Tests: true, Why: "the rules must run while the rest does not compile"},
 	{
 		Dir: "cmd/btrlog",
-		May: []string{".", "compress", "integrations/mount", "integrations/postgres", "internal", "lst", "metrics",
-			"objstore"},
-		Why: "the binary is the top layer, and nothing may import it",
+		May: []string{"compress", "objstore",
+			commands + "cli", commands + "accesscmd", commands + "archivecmd", commands + "clustercmd",
+			commands + "logcmd", commands + "lstcmd", commands + "mountcmd", commands + "nodecmd", commands + "pgcmd",
+			commands + "simcmd", commands + "watchcmd"},
+		Why: "main only joins the groups of commands and registers the backends",
 	},
+	{Dir: "cmd/btrlog/internal", Why: "a new group of commands needs a commandGroup row in internal/lint/arrows.go"},
+	{Dir: commands + "cli", Tests: true, May: []string{".", "internal", "lst", "objstore"},
+		Why: "all groups of commands share it, so it knows none of them"},
+	{Dir: commands + "admin", Tests: true, May: []string{commands + "cli", ".", "internal"},
+		Why: "it asks the nodes for any group of commands, and knows none of them"},
+	{Dir: commands + "ca", Tests: true, May: []string{commands + "cli", "internal", "lst"},
+		Why: "it keeps a CA directory; flags and help belong in accesscmd"},
+	{Dir: commands + "export", Tests: true, May: []string{".", "internal/protocol"},
+		Why: "it knows only the format of an export; flags and advice belong in logcmd"},
+	commandGroup("accesscmd"),
+	commandGroup("archivecmd"),
+	commandGroup("clustercmd"),
+	commandGroup("logcmd"),
+	commandGroup("lstcmd"),
+	commandGroup("mountcmd", "integrations/mount"),
+	commandGroup("nodecmd"),
+	commandGroup("pgcmd", "integrations/postgres"),
+	commandGroup("simcmd"),
+	commandGroup("watchcmd"),
 	{
 		Dir: "examples", // their tests may start a node
 		May: []string{".", "metrics", "objstore"},
@@ -211,8 +232,19 @@ var Table = []Row{
 	},
 }
 
+// commands is the prefix of the packages of the btrlog command.
+const commands = program + "/internal/"
+
+// commandGroup returns the row of a package that implements a group of commands.
+func commandGroup(name string, also ...string) Row {
+	return Row{Dir: commands + name, Tests: true,
+		May: append(also, commands+"cli", commands+"admin", commands+"ca", commands+"export",
+			".", "internal", "lst", "metrics", "objstore"),
+		Why: "no group of commands imports another; move what both need into cli or admin"}
+}
+
 // simUsers may import the simulator.
-var simUsers = []string{"internal/sim", "cmd/btrlog"}
+var simUsers = []string{"internal/sim", commands + "simcmd"}
 
 // Arrows checks the imports of the root module against a table.
 func Arrows(t *Tree, table []Row) []string {

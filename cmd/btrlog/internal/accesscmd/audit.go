@@ -1,4 +1,4 @@
-package main
+package accesscmd
 
 import (
 	"bufio"
@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
@@ -38,13 +39,14 @@ and exits with code 1.`
 const maxAuditBytes = 8 * audit.FileBytes
 
 type auditFlags struct {
-	connection
-	since, until                     moment
+	cli.Connection
+	since, until                     cli.Moment
 	log, tenant, subject, id, action string
 	json                             bool
 }
 
-func auditCommand() *cobra.Command {
+// AuditCommand returns the command 'btrlog audit'.
+func AuditCommand() *cobra.Command {
 	var o auditFlags
 	cmd := &cobra.Command{
 		Use:   "audit",
@@ -53,9 +55,9 @@ func auditCommand() *cobra.Command {
 		Example: `  btrlog audit --since 24h --tenant acme
   btrlog audit --log acme.orders --since 2030-01-31T14:00:00Z --until 2030-01-31T15:00:00Z
   btrlog audit --subject billing --json | jq -r .credential | sort -u    # the ids to revoke`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
-	o.flags(cmd)
+	o.Flags(cmd)
 	f := cmd.Flags()
 	f.Var(&o.since, "since", "show only events from this time on: an age such as 2h or 7d, a date in UTC, or RFC 3339")
 	f.Var(&o.until, "until", "show only events before this time")
@@ -64,12 +66,12 @@ func auditCommand() *cobra.Command {
 	f.StringVar(&o.subject, "subject", "", "show only events by the client with this `name`")
 	f.StringVar(&o.id, "id", "", "show only events by the token or certificate with this `id`")
 	f.StringVar(&o.action, "action", "", "show only events with this `action`, such as delete")
-	jsonFlag(cmd, &o.json, "one line of JSON per event")
+	cli.JSONFlag(cmd, &o.json, "one line of JSON per event")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.action != "" && !slices.Contains(audit.Actions, o.action) {
-			return usagef("--action %.40q is not one of %s", o.action, strings.Join(audit.Actions, ", "))
+			return cli.Usagef("--action %.40q is not one of %s", o.action, strings.Join(audit.Actions, ", "))
 		}
-		return o.with(o.run)(cmd, args)
+		return o.With(o.run)(cmd, args)
 	}
 	return cmd
 }
@@ -81,7 +83,7 @@ func (o *auditFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlog
 	}
 	nodes = slices.DeleteFunc(nodes, func(n btrlog.NodeInfo) bool { return n.State == "retired" })
 	found, errs := make([][]audit.Event, len(nodes)), make([]error, len(nodes))
-	done := slowNotice(cmd.ErrOrStderr(), "fetching the audit logs")
+	done := cli.SlowNotice(cmd.ErrOrStderr(), "fetching the audit logs")
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		wg.Go(func() {
@@ -108,9 +110,9 @@ func (o *auditFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlog
 
 // fetch returns the matching events of one node. After a failure, it returns those it has read.
 func (o *auditFlags) fetch(ctx context.Context, n btrlog.NodeInfo) (events []audit.Event, err error) {
-	ctx, stop := timelimit.WithoutProgress(ctx, o.timeout, "no answer from "+httpAddress(n))
+	ctx, stop := timelimit.WithoutProgress(ctx, o.Timeout, "no answer from "+cli.HTTPAddress(n))
 	defer stop()
-	resp, err := o.get(ctx, httpAddress(n), node.AuditPath)
+	resp, err := o.Get(ctx, cli.HTTPAddress(n), node.AuditPath)
 	if err != nil {
 		return nil, timelimit.Why(ctx, err)
 	}
@@ -125,7 +127,7 @@ func (o *auditFlags) fetch(ctx context.Context, n btrlog.NodeInfo) (events []aud
 		var e audit.Event
 		switch err := lines.Decode(&e); {
 		case err != nil && body.N == 0:
-			return events, fmt.Errorf("its audit log is longer than %s", humanBytes(maxAuditBytes))
+			return events, fmt.Errorf("its audit log is longer than %s", cli.HumanBytes(maxAuditBytes))
 		case err == io.EOF:
 			return events, nil
 		case err != nil:
@@ -150,7 +152,7 @@ func (o *auditFlags) print(out io.Writer, events []audit.Event) error {
 	rows := [][]string{{"TIME", "NODE", "ACTION", "LOG", "SUBJECT", "CREDENTIAL", "FROM", "DETAIL"}}
 	for _, e := range events {
 		if o.json {
-			if err := printJSON(w, e); err != nil {
+			if err := cli.PrintJSON(w, e); err != nil {
 				return err
 			}
 			continue
@@ -160,7 +162,7 @@ func (o *auditFlags) print(out io.Writer, events []audit.Event) error {
 		}
 		row := []string{e.Time.UTC().Format("2006-01-02T15:04:05.000Z")}
 		for _, cell := range []string{e.Node, e.Action, e.Log, e.Subject, e.Credential, e.From, e.Detail} {
-			row = append(row, cmp.Or(printable(cell), "-"))
+			row = append(row, cmp.Or(cli.Printable(cell), "-"))
 		}
 		rows = append(rows, row)
 	}
@@ -168,7 +170,7 @@ func (o *auditFlags) print(out io.Writer, events []audit.Event) error {
 		rows = [][]string{{"no events"}}
 	}
 	if !o.json {
-		_ = printRows(w, rows) // Flush reports a failed write
+		_ = cli.PrintRows(w, rows) // Flush reports a failed write
 	}
 	return w.Flush()
 }

@@ -1,4 +1,5 @@
-package main
+// Package accesscmd implements the commands that control access: cert, token, tenant and audit.
+package accesscmd
 
 import (
 	"cmp"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
 )
@@ -31,7 +34,8 @@ BTRLOG_CREDENTIALS (for a node, BTRLOG_NODE_CREDENTIALS). It has these files:
 Running programs reload these files within seconds of a change. A replaced file keeps its
 owner and group.`
 
-func certCommand() *cobra.Command {
+// CertCommand returns the command 'btrlog cert'.
+func CertCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cert",
 		Short: "Issue, renew and revoke certificates",
@@ -41,7 +45,7 @@ func certCommand() *cobra.Command {
   btrlog node --id n1 --credentials btrlog-ca/nodes/n1 --listen 10.0.0.1:4460 --store "$STORE"
   btrlog cluster status --nodes 10.0.0.1:4460 --credentials btrlog-ca/admin`,
 	}
-	group(cmd)
+	cli.Group(cmd)
 	cmd.AddCommand(certInit(), certIssue(), certRenew(), certShow(), certRotate(), revokeCommand(auth.Certificate))
 	return cmd
 }
@@ -55,34 +59,31 @@ these entries:
 Whoever can read this directory controls the cluster. Keep it off the nodes, and back it
 up. A running cluster does not need it.`
 
-// adminRequest describes the certificate in adminDir.
-var adminRequest = auth.Request{Subject: "admin", Grant: auth.Grant{Ops: auth.Admin}, Life: defaultCertLife}
-
 func certInit() *cobra.Command {
-	var a authority
+	var a ca.Authority
 	var asJSON bool
-	life := longDuration(defaultCALife)
+	life := cli.LongDuration(ca.DefaultCALife)
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Create a CA, a token key and an administrator's credentials",
 		Long:  certInitLong,
 		Example: `  btrlog cert init
   btrlog cert init --ca /secure/production --life 1825d`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
-	a.flag(cmd)
-	configurable(cmd.Flags(), "")
+	caFlag(cmd, &a)
+	cli.Configurable(cmd.Flags(), "")
 	cmd.Flags().Var(&life, "life", "time until the CA expires")
-	jsonFlag(cmd, &asJSON, "one line of JSON for the CA and one for the administrator, as 'cert show' does")
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON for the CA and one for the administrator, as 'cert show' does")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := a.create(time.Duration(life)); err != nil {
+		if err := a.Create(time.Duration(life)); err != nil {
 			return err
 		}
-		admin, err := a.issue(a.path(adminDir), adminRequest)
+		admin, err := a.Issue(a.Path(cli.AdminDir), ca.AdminRequest)
 		if err != nil {
 			return err
 		}
-		cas, err := readAuthorities(a.dir)
+		cas, err := ca.ReadAuthorities(a.Dir)
 		if err != nil {
 			return err
 		}
@@ -97,16 +98,16 @@ Issue a certificate to each node:
   btrlog cert issue%s --node n1 --node n2 --node n3
 Act as the administrator:
   export %s=%s
-`, a.dir, stamp(cas[0].Expires), admin.issuedLine(), a.argument(cmd), envCredentials,
-			shellWord(absolute(a.path(adminDir))))
+`, a.Dir, cli.Stamp(cas[0].Expires), admin.IssuedLine(), caArgument(cmd, &a), cli.EnvCredentials,
+			cli.ShellWord(cli.Absolute(a.Path(cli.AdminDir))))
 		return err
 	}
 	return cmd
 }
 
-// argument returns the --ca flag that a suggested command needs, with a leading space.
-func (a *authority) argument(cmd *cobra.Command) string {
-	return orElse(sourceOf(cmd, "ca").rank == fromFlag, " --ca "+shellWord(a.dir), "")
+// caArgument returns the --ca flag that a suggested command needs, with a leading space.
+func caArgument(cmd *cobra.Command, a *ca.Authority) string {
+	return cli.OrElse(cli.SourceOf(cmd, "ca").Rank == cli.FromFlag, " --ca "+cli.ShellWord(a.Dir), "")
 }
 
 // grantHelp explains the flags of grantFlags.
@@ -140,21 +141,21 @@ func (g *grantFlags) grant(cmd *cobra.Command) (grant auth.Grant, err error) {
 	// An unset shell variable must not widen the grant to all logs or all operations.
 	for _, name := range []string{"tenant", "prefix", "ops"} {
 		if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
-			return grant, usagef("--%s is empty; give a value, or omit the flag", name)
+			return grant, cli.Usagef("--%s is empty; give a value, or omit the flag", name)
 		}
 	}
 	grant = g.Grant
 	switch {
 	case g.ops != "":
 		if grant.Ops, err = auth.ParseOps(g.ops); err != nil {
-			return grant, usagef("--ops: %w", err)
+			return grant, cli.Usagef("--ops: %w", err)
 		}
 	case grant.CoversAll():
-		return grant, usagef("the client has no rights; give --tenant, --prefix or --ops")
+		return grant, cli.Usagef("the client has no rights; give --tenant, --prefix or --ops")
 	default:
 		grant.Ops = auth.AnyOnLog
 	}
-	return grant, asUsage(grant.Check())
+	return grant, cli.AsUsage(grant.Check())
 }
 
 const certIssueLong = `Issue certificates to nodes, or to one client. Each holder gets a credentials directory:
@@ -167,16 +168,16 @@ host names or IP addresses only for other programs, such as curl and Prometheus.
 ` + grantHelp
 
 type issueFlags struct {
-	authority
+	ca.Authority
 	grantFlags
 	nodes         []string
 	client, out   string
-	life          longDuration
+	life          cli.LongDuration
 	replace, json bool
 }
 
 func certIssue() *cobra.Command {
-	o := issueFlags{life: longDuration(defaultCertLife)}
+	o := issueFlags{life: cli.LongDuration(ca.DefaultCertLife)}
 	cmd := &cobra.Command{
 		Use:   "issue",
 		Short: "Issue certificates to nodes or to a client",
@@ -185,34 +186,34 @@ func certIssue() *cobra.Command {
   btrlog cert issue --node n4=10.0.0.4 --node n4=n4.example.com --out /etc/btrlog/node
   btrlog cert issue --client billing --tenant acme --ops append,create --life 90d
   btrlog cert issue --client prometheus --ops monitor`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
-	o.authority.flag(cmd)
+	caFlag(cmd, &o.Authority)
 	f := cmd.Flags()
-	configurable(f, "")
+	cli.Configurable(f, "")
 	f.StringSliceVar(&o.nodes, "node", nil, "issue a certificate to this node, as `NAME[=HOST]`; repeatable")
 	f.StringVar(&o.client, "client", "", "issue a certificate to the client with this `name`, which audit logs show")
 	o.grantFlags.flags(cmd)
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, for a single holder")
 	f.Var(&o.life, "life", "time until the certificate expires; it never outlives the CA")
 	f.BoolVar(&o.replace, "replace", false, "overwrite an existing certificate; this does not revoke it")
-	jsonFlag(cmd, &o.json, "one line of JSON per certificate, as 'cert show' does")
+	cli.JSONFlag(cmd, &o.json, "one line of JSON per certificate, as 'cert show' does")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		requests, err := o.requests(cmd)
 		if err != nil {
 			return err
 		}
 		dirOf := func(r auth.Request) string {
-			return cmp.Or(o.out, o.path(orElse(r.Node, nodesDir, clientsDir), r.Subject))
+			return cmp.Or(o.out, o.Path(cli.OrElse(r.Node, ca.NodesDir, ca.ClientsDir), r.Subject))
 		}
 		for _, r := range requests {
-			if err := o.checkTarget(dirOf(r), auth.Certificate, o.replace); err != nil {
+			if err := o.CheckTarget(dirOf(r), auth.Certificate, o.replace); err != nil {
 				return err
 			}
 		}
 		for _, r := range requests {
 			r.Life = time.Duration(o.life)
-			c, err := o.issue(dirOf(r), r)
+			c, err := o.Issue(dirOf(r), r)
 			if err == nil {
 				err = printIssued(cmd.OutOrStdout(), o.json, c)
 			}
@@ -231,20 +232,20 @@ var hostName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)
 func (o *issueFlags) requests(cmd *cobra.Command) (all []auth.Request, err error) {
 	switch {
 	case (len(o.nodes) == 0) == (o.client == ""):
-		return nil, usagef("give either --node or --client")
+		return nil, cli.Usagef("give either --node or --client")
 	case o.client != "":
 		if err := meta.CheckName(o.client); err != nil { // it becomes a directory name
-			return nil, usagef("--client: %w", err)
+			return nil, cli.Usagef("--client: %w", err)
 		}
 		grant, err := o.grant(cmd)
 		return []auth.Request{{Subject: o.client, Grant: grant}}, err
 	case o.grantFlags != grantFlags{}:
-		return nil, usagef("--tenant, --prefix, --ops and --class are only for --client")
+		return nil, cli.Usagef("--tenant, --prefix, --ops and --class are only for --client")
 	}
 	for _, n := range o.nodes {
 		name, host, hasHost := strings.Cut(n, "=")
 		if err := meta.CheckName(name); err != nil {
-			return nil, usagef("--node: %w", err)
+			return nil, cli.Usagef("--node: %w", err)
 		}
 		i := slices.IndexFunc(all, func(r auth.Request) bool { return r.Subject == name })
 		if i < 0 {
@@ -252,20 +253,20 @@ func (o *issueFlags) requests(cmd *cobra.Command) (all []auth.Request, err error
 		}
 		if hasHost {
 			if net.ParseIP(host) == nil && !hostName.MatchString(host) {
-				return nil, usagef("--node %s: %q is not a host name or an IP address without a port", name, host)
+				return nil, cli.Usagef("--node %s: %q is not a host name or an IP address without a port", name, host)
 			}
 			all[i].Hosts = append(all[i].Hosts, host)
 		}
 	}
 	if o.out != "" && len(all) > 1 {
-		return nil, usagef("--out is the directory of one holder, but there are %d nodes", len(all))
+		return nil, cli.Usagef("--out is the directory of one holder, but there are %d nodes", len(all))
 	}
 	return all, nil
 }
 
 func certRenew() *cobra.Command {
-	var a authority
-	var life longDuration
+	var a ca.Authority
+	var life cli.LongDuration
 	var all, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "renew [DIR ...]",
@@ -279,28 +280,31 @@ so renewing a revoked certificate restores the holder's access.`,
 		Example: `  btrlog cert renew btrlog-ca/nodes/n1
   btrlog cert renew --all --life 90d`,
 	}
-	a.flag(cmd)
-	configurable(cmd.Flags(), "")
+	caFlag(cmd, &a)
+	cli.Configurable(cmd.Flags(), "")
 	cmd.Flags().BoolVar(&all, "all", false, "renew all certificates inside the CA directory")
 	cmd.Flags().Var(&life, "life", "time until the new certificate expires (default: the life of the old one)")
-	jsonFlag(cmd, &asJSON, "one line of JSON per certificate, as 'cert show' does")
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON per certificate, as 'cert show' does")
 	cmd.RunE = func(cmd *cobra.Command, dirs []string) error {
 		if len(dirs) == 0 && !all {
-			return usagef("name a credentials directory, or give --all")
+			return cli.Usagef("name a credentials directory, or give --all")
 		}
-		if _, err := a.trust(); err != nil {
+		if _, err := a.Trust(); err != nil {
 			return err
 		}
 		if all {
-			inside, err := a.holders()
+			inside, err := a.Holders()
 			if err != nil {
 				return err
 			}
-			dirs = append(dirs, slices.DeleteFunc(inside, func(d string) bool { return !exists(d, auth.CertFile) })...)
+			dirs = append(dirs, slices.DeleteFunc(inside, func(d string) bool {
+				return !cli.Exists(d,
+					auth.CertFile)
+			})...)
 		}
 		var errs []error // one bad directory must not let the other certificates expire
 		for _, dir := range dirs {
-			c, err := a.renew(dir, time.Duration(life))
+			c, err := a.Renew(dir, time.Duration(life))
 			if err == nil {
 				err = printIssued(cmd.OutOrStdout(), asJSON, c)
 			}
@@ -312,16 +316,22 @@ so renewing a revoked certificate restores the holder's access.`,
 }
 
 // printIssued prints one line for each new credential.
-func printIssued(w io.Writer, asJSON bool, all ...*credential) (err error) {
+func printIssued(w io.Writer, asJSON bool, all ...*ca.Credential) (err error) {
 	for _, c := range all {
 		if asJSON {
-			err = printJSON(w, c)
+			err = cli.PrintJSON(w, c)
 		} else {
-			_, err = fmt.Fprintln(w, c.issuedLine())
+			_, err = fmt.Fprintln(w, c.IssuedLine())
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// caFlag defines --ca. The caller makes it a setting.
+func caFlag(cmd *cobra.Command, a *ca.Authority) {
+	cmd.Flags().StringVar(&a.Dir, "ca", "./btrlog-ca",
+		"the CA `directory`, which holds the cluster's signing keys (environment: "+cli.Variable("ca")+")")
 }

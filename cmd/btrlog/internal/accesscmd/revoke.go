@@ -1,4 +1,4 @@
-package main
+package accesscmd
 
 import (
 	"cmp"
@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
 )
@@ -35,13 +37,13 @@ that it connects with.
 with --id has no known expiry, so it stays until you undo it.`
 
 type revokeFlags struct {
-	connection
+	cli.Connection
 	kind                           auth.Kind
 	ids                            []string
 	reason                         string
 	undo, prune, list, force, json bool
 
-	targets []*credential
+	targets []*ca.Credential
 }
 
 // revocation is one entry of the list, as the command prints it.
@@ -68,7 +70,7 @@ func revokeCommand(kind auth.Kind) *cobra.Command {
   btrlog %[1]s revoke --undo --id %[2]s
   btrlog %[1]s revoke --prune`, group, id),
 	}
-	o.flags(cmd)
+	o.Flags(cmd)
 	f := cmd.Flags()
 	f.StringArrayVar(&o.ids, "id", nil, fmt.Sprintf("`id` of a %s, instead of its file; repeatable", kind))
 	f.StringVar(&o.reason, "reason", "", "`text` to store with the revocation")
@@ -76,12 +78,12 @@ func revokeCommand(kind auth.Kind) *cobra.Command {
 	f.BoolVar(&o.undo, "undo", false, fmt.Sprintf("make the %ss valid again", kind))
 	f.BoolVar(&o.prune, "prune", false, fmt.Sprintf("remove the entries of expired %ss", kind))
 	f.BoolVar(&o.list, "list", false, fmt.Sprintf("list the revoked %ss, and change nothing", kind))
-	jsonFlag(cmd, &o.json, "one line of JSON per "+string(kind))
+	cli.JSONFlag(cmd, &o.json, "one line of JSON per "+string(kind))
 	cmd.RunE = func(cmd *cobra.Command, paths []string) error {
 		if err := o.check(cmd, paths); err != nil { // validate before connecting
 			return err
 		}
-		return o.withCatalog(o.run)(cmd, nil)
+		return o.WithCatalog(o.run)(cmd, nil)
 	}
 	return cmd
 }
@@ -91,57 +93,57 @@ func revokeCommand(kind auth.Kind) *cobra.Command {
 var minIDBytes = map[auth.Kind]int{auth.Token: 26, auth.Certificate: 32}
 
 func revokeWith(kind auth.Kind) string {
-	return fmt.Sprintf("use 'btrlog %s revoke'", orElse(kind == auth.Token, "token", "cert"))
+	return fmt.Sprintf("use 'btrlog %s revoke'", cli.OrElse(kind == auth.Token, "token", "cert"))
 }
 
 // check validates the flags and fills in o.targets.
 func (o *revokeFlags) check(cmd *cobra.Command, paths []string) (err error) {
 	switch some := len(paths)+len(o.ids) > 0; {
 	case o.list && (some || o.undo || o.prune):
-		return usagef("--list cannot be combined with a change")
+		return cli.Usagef("--list cannot be combined with a change")
 	case !some && (o.undo || !o.list && !o.prune):
-		return usagef("name a %s by its file or by --id", o.kind)
+		return cli.Usagef("name a %s by its file or by --id", o.kind)
 	case len(o.reason) > 256:
-		return usagef("--reason has %d bytes; at most 256 are allowed", len(o.reason))
+		return cli.Usagef("--reason has %d bytes; at most 256 are allowed", len(o.reason))
 	}
 	for _, id := range o.ids {
 		// The list accepts any id, so revoking a mistyped id would appear to succeed but have no
 		// effect.
 		for _, kind := range []auth.Kind{auth.Token, auth.Certificate} {
 			if rest, ok := strings.CutPrefix(id, string(kind)+":"); ok && kind != o.kind {
-				return usagef("--id names a %s; %s", kind, revokeWith(kind))
+				return cli.Usagef("--id names a %s; %s", kind, revokeWith(kind))
 			} else if ok { // the form in the audit log
 				id = rest
 			}
 		}
 		if len(id) < minIDBytes[o.kind] && !o.force && !o.undo {
-			return usagef("--id %q is too short for the id of a %s, which is not its holder's name; "+
+			return cli.Usagef("--id %q is too short for the id of a %s, which is not its holder's name; "+
 				"give the whole id, or --force if another issuer assigned this one", id, o.kind)
 		}
 		if o.kind == auth.Certificate { // other tools print capitals, colons and leading zeros
 			serial, ok := new(big.Int).SetString(strings.ReplaceAll(id, ":", ""), 16)
 			if !ok || serial.Sign() < 0 {
-				return usagef("--id %.50q is not a certificate's serial number in hexadecimal", id)
+				return cli.Usagef("--id %.50q is not a certificate's serial number in hexadecimal", id)
 			}
 			id = serial.Text(16)
 		}
 		if id == "" || len(id) > 256 {
-			return usagef("--id must have 1 to 256 bytes")
+			return cli.Usagef("--id must have 1 to 256 bytes")
 		}
-		o.targets = append(o.targets, &credential{ID: id})
+		o.targets = append(o.targets, &ca.Credential{ID: id})
 	}
 	for _, path := range paths {
-		var c *credential
-		switch hasToken, hasCert := exists(path, auth.TokenFile), exists(path, auth.CertFile); {
+		var c *ca.Credential
+		switch hasToken, hasCert := cli.Exists(path, auth.TokenFile), cli.Exists(path, auth.CertFile); {
 		case o.kind == auth.Token && hasCert && !hasToken:
-			return usagef("%s holds a certificate; %s", path, revokeWith(auth.Certificate))
+			return cli.Usagef("%s holds a certificate; %s", path, revokeWith(auth.Certificate))
 		case o.kind == auth.Certificate && hasToken && !hasCert:
-			return usagef("%s holds a token; %s", path, revokeWith(auth.Token))
+			return cli.Usagef("%s holds a token; %s", path, revokeWith(auth.Token))
 		}
 		if o.kind == auth.Token {
-			c, _, err = readToken(path, cmd.InOrStdin())
+			c, _, err = ca.ReadToken(path, cmd.InOrStdin())
 		} else {
-			c, _, err = readCertificate(path)
+			c, _, err = ca.ReadCertificate(path)
 		}
 		if err != nil {
 			return err
@@ -152,7 +154,7 @@ func (o *revokeFlags) check(cmd *cobra.Command, paths []string) (err error) {
 }
 
 func (o *revokeFlags) run(ctx context.Context, cmd *cobra.Command, _ *btrlog.Client, cat *meta.Catalog) error {
-	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	var done []revocation
 	if o.list {
@@ -181,11 +183,11 @@ func (o *revokeFlags) run(ctx context.Context, cmd *cobra.Command, _ *btrlog.Cli
 
 // checkLockout refuses to revoke the credential in use. Its holder could not undo that.
 func (o *revokeFlags) checkLockout(cmd *cobra.Command) error {
-	if o.undo || usesStore(cmd) || o.files == nil {
+	if o.undo || cli.UsesStore(cmd) || o.Files == nil {
 		return nil
 	}
 	var own string
-	switch m := o.files.Current(); {
+	switch m := o.Files.Current(); {
 	case o.kind == auth.Certificate && m.Token == "" && m.Certificate != nil:
 		own = m.Certificate.Leaf.SerialNumber.Text(16)
 	case o.kind == auth.Token && m.Token != "":
@@ -195,9 +197,9 @@ func (o *revokeFlags) checkLockout(cmd *cobra.Command) error {
 		}
 		own = t.ID()
 	}
-	if slices.ContainsFunc(o.targets, func(c *credential) bool { return c.ID == own }) {
-		return &hinted{fmt.Errorf("this command connects with %s %s; nothing was changed", o.kind, own),
-			"renew or replace that credential first, then revoke the old one with --id"}
+	if slices.ContainsFunc(o.targets, func(c *ca.Credential) bool { return c.ID == own }) {
+		return cli.Hint(fmt.Errorf("this command connects with %s %s; nothing was changed", o.kind, own),
+			"renew or replace that credential first, then revoke the old one with --id")
 	}
 	return nil
 }
@@ -218,7 +220,7 @@ func (o *revokeFlags) apply(revoked map[string]auth.Revocation, now time.Time) (
 		switch {
 		case o.undo:
 			delete(revoked, c.ID)
-			outcome = orElse(listed, "no longer revoked", "was not revoked")
+			outcome = cli.OrElse(listed, "no longer revoked", "was not revoked")
 		case listed:
 			outcome = "already revoked"
 		default:
@@ -235,12 +237,12 @@ func (o *revokeFlags) print(w io.Writer, all []revocation) (err error) {
 	for _, r := range all {
 		switch {
 		case o.json:
-			err = printJSON(w, r)
+			err = cli.PrintJSON(w, r)
 		case o.list:
-			rows = append(rows, []string{printable(r.ID), stamp(r.At),
-				orElse(r.Expires.IsZero(), "unknown", stamp(r.Expires)), orDash(printable(r.Reason))})
+			rows = append(rows, []string{cli.Printable(r.ID), cli.Stamp(r.At),
+				cli.OrElse(r.Expires.IsZero(), "unknown", cli.Stamp(r.Expires)), cli.OrDash(cli.Printable(r.Reason))})
 		default:
-			_, err = fmt.Fprintf(w, "%s %s: %s\n", r.Kind, printable(r.ID), r.Outcome)
+			_, err = fmt.Fprintf(w, "%s %s: %s\n", r.Kind, cli.Printable(r.ID), r.Outcome)
 		}
 		if err != nil {
 			return err
@@ -249,9 +251,9 @@ func (o *revokeFlags) print(w io.Writer, all []revocation) (err error) {
 	switch {
 	case o.json:
 	case len(all) == 0:
-		_, err = fmt.Fprintln(w, orElse(o.list, fmt.Sprintf("no %s is revoked", o.kind), "nothing to prune"))
+		_, err = fmt.Fprintln(w, cli.OrElse(o.list, fmt.Sprintf("no %s is revoked", o.kind), "nothing to prune"))
 	case o.list:
-		err = printRows(w, rows)
+		err = cli.PrintRows(w, rows)
 	}
 	return err
 }

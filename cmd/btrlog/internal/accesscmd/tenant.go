@@ -1,4 +1,4 @@
-package main
+package accesscmd
 
 import (
 	"cmp"
@@ -14,12 +14,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-func tenantCommand() *cobra.Command {
+// TenantCommand returns the command 'btrlog tenant'.
+func TenantCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "tenant",
 		Short: "Set and show the quotas of tenants",
@@ -31,9 +33,9 @@ A tenant owns the logs whose names start with its name and a dot, such as acme.o
 do not have to create a tenant: issue a certificate or a token with --tenant. A tenant
 without settings has no limits.`,
 	}
-	group(cmd)
-	var c connection
-	c.flags(cmd)
+	cli.Group(cmd)
+	var c cli.Connection
+	c.Flags(cmd)
 	cmd.AddCommand(tenantSet(&c), tenantShow(&c))
 	return cmd
 }
@@ -57,14 +59,14 @@ tenant's logs.`
 
 type tenantFlags struct {
 	appends, opens, logs          int64
-	bytes, readBytes, unarchived  byteSize
+	bytes, readBytes, unarchived  cli.ByteSize
 	class, removeClass            string
 	disable, enable, revoke, json bool
 }
 
 var rateFlags = []string{"appends", "bytes", "opens", "read-bytes"}
 
-func tenantSet(c *connection) *cobra.Command {
+func tenantSet(c *cli.Connection) *cobra.Command {
 	var o tenantFlags
 	cmd := &cobra.Command{
 		Use:   "set NAME",
@@ -73,7 +75,7 @@ func tenantSet(c *connection) *cobra.Command {
 		Example: `  btrlog tenant set acme --appends 20000 --bytes 50MiB --logs 100 --unarchived 2GiB
   btrlog tenant set acme --class batch --appends 1000 --read-bytes 10MiB
   btrlog tenant set acme --revoke-issued`,
-		Args: oneArg("the tenant's name"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cli.OneArg("the tenant's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f := cmd.Flags()
 	f.Int64Var(&o.appends, "appends", 0, "limit on appended records per second")
@@ -88,14 +90,14 @@ func tenantSet(c *connection) *cobra.Command {
 	f.BoolVar(&o.disable, "disable", false, "refuse all credentials of the tenant")
 	f.BoolVar(&o.enable, "enable", false, "undo --disable")
 	f.BoolVar(&o.revoke, "revoke-issued", false, "revoke all credentials of the tenant that were issued so far")
-	jsonFlag(cmd, &o.json, "the new settings as one JSON object")
+	cli.JSONFlag(cmd, &o.json, "the new settings as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		name := args[0]
 		if err := o.check(f, name); err != nil { // validate before connecting
 			return err
 		}
 		set := func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, cat *meta.Catalog) error {
-			update, cancel := context.WithTimeout(ctx, c.timeout)
+			update, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
 			now := time.Now().UTC().Truncate(time.Second)
 			p, err := cat.UpdatePolicy(update, func(p *auth.Policy) error { return o.apply(f, p, name, now) })
@@ -108,22 +110,22 @@ func tenantSet(c *connection) *cobra.Command {
 			if o.revoke {
 				// A credential's time of issue is in whole seconds. Wait for the next second, so
 				// that a credential issued after this command is valid.
-				_ = sleepFor(ctx, time.Until(now.Add(time.Second))) // the change is done either way
+				_ = cli.SleepFor(ctx, time.Until(now.Add(time.Second))) // the change is done either way
 			}
 			return printTenants(cmd.OutOrStdout(), o.json, &p.Policy, []string{name})
 		}
-		return c.withCatalog(set)(cmd, nil)
+		return c.WithCatalog(set)(cmd, nil)
 	}
 	return cmd
 }
 
 func (o *tenantFlags) check(f *pflag.FlagSet, name string) error {
 	if err := auth.CheckLabel("tenant", name); err != nil {
-		return &usageError{err}
+		return cli.AsUsage(err)
 	}
 	for flag, class := range map[string]string{"class": o.class, "remove-class": o.removeClass} {
 		if err := auth.CheckLabel("class", class); f.Changed(flag) && err != nil {
-			return usagef("--%s: %w", flag, err)
+			return cli.Usagef("--%s: %w", flag, err)
 		}
 	}
 	for flag, limit := range map[string]int64{
@@ -131,18 +133,18 @@ func (o *tenantFlags) check(f *pflag.FlagSet, name string) error {
 		"logs": o.logs, "unarchived": int64(o.unarchived),
 	} {
 		if limit < 0 || limit > auth.MaxLimit {
-			return usagef("--%s is %d; 0 (no limit) to %d are allowed", flag, limit, int64(auth.MaxLimit))
+			return cli.Usagef("--%s is %d; 0 (no limit) to %d are allowed", flag, limit, int64(auth.MaxLimit))
 		}
 	}
 	rates, whole := slices.ContainsFunc(rateFlags, f.Changed), f.Changed("logs") || f.Changed("unarchived")
 	switch {
 	case o.disable && o.enable:
-		return usagef("--disable and --enable cannot be combined")
+		return cli.Usagef("--disable and --enable cannot be combined")
 	case o.class != "" && (whole || o.disable || o.enable || o.revoke || o.removeClass != ""):
-		return usagef("--class goes only with --appends, --bytes, --opens and --read-bytes; " +
+		return cli.Usagef("--class goes only with --appends, --bytes, --opens and --read-bytes; " +
 			"the other flags concern the whole tenant")
 	case !rates && !whole && !o.disable && !o.enable && !o.revoke && o.removeClass == "":
-		return usagef("nothing to change; give a limit, such as --appends")
+		return cli.Usagef("nothing to change; give a limit, such as --appends")
 	}
 	return nil
 }
@@ -174,8 +176,8 @@ func (o *tenantFlags) apply(f *pflag.FlagSet, p *auth.Policy, name string, now t
 		t.Classes[o.class] = rates
 	}
 	if _, ok := t.Classes[o.removeClass]; !ok && o.removeClass != "" {
-		return &hinted{fmt.Errorf("tenant %s has no class %s; nothing was changed", name, o.removeClass),
-			"'btrlog tenant show' lists the classes"}
+		return cli.Hint(fmt.Errorf("tenant %s has no class %s; nothing was changed", name, o.removeClass),
+			"'btrlog tenant show' lists the classes")
 	}
 	delete(t.Classes, o.removeClass)
 	t.Disabled = o.disable || t.Disabled && !o.enable
@@ -199,11 +201,11 @@ func warnUnarchived(ctx context.Context, stderr io.Writer, client *btrlog.Client
 	if least := 2 * cmp.Or(segment, defaultSegment); limit < least {
 		fmt.Fprintf(stderr, "btrlog: warning: --unarchived is below two segments of %s (%s); appends may stall until "+
 			"a partial segment reaches its flush age; raise the limit, or use smaller segments\n",
-			whose, humanBytes(least))
+			whose, cli.HumanBytes(least))
 	}
 }
 
-func tenantShow(c *connection) *cobra.Command {
+func tenantShow(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "show [NAME]",
@@ -212,17 +214,17 @@ func tenantShow(c *connection) *cobra.Command {
 own row. A dash means no limit.`,
 		Example: `  btrlog tenant show
   btrlog tenant show acme --json | jq .appends_per_second`,
-		Args: atMostOne("the tenant's name"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cli.AtMostOne("the tenant's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	jsonFlag(cmd, &asJSON, "one line of JSON per tenant; limits that are not set are omitted")
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON per tenant; limits that are not set are omitted")
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		if len(names) > 0 {
 			if err := auth.CheckLabel("tenant", names[0]); err != nil {
-				return &usageError{err}
+				return cli.AsUsage(err)
 			}
 		}
-		return c.withCatalog(func(ctx context.Context, cmd *cobra.Command, _ *btrlog.Client, cat *meta.Catalog) error {
-			ctx, cancel := context.WithTimeout(ctx, c.timeout)
+		return c.WithCatalog(func(ctx context.Context, cmd *cobra.Command, _ *btrlog.Client, cat *meta.Catalog) error {
+			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
 			p, err := cat.LoadPolicy(ctx)
 			if err != nil {
@@ -238,8 +240,8 @@ own row. A dash means no limit.`,
 }
 
 func printTenants(w io.Writer, asJSON bool, p *auth.Policy, names []string) error {
-	count := func(n int64) string { return orElse(n > 0, strconv.FormatInt(n, 10), "-") }
-	size := func(n int64) string { return orElse(n > 0, input.FormatSize(n), "-") }
+	count := func(n int64) string { return cli.OrElse(n > 0, strconv.FormatInt(n, 10), "-") }
+	size := func(n int64) string { return cli.OrElse(n > 0, input.FormatSize(n), "-") }
 	rates := func(tenant, class string, r auth.Rates) []string {
 		return []string{tenant, class, count(r.Appends), size(r.Bytes), count(r.Opens), size(r.ReadBytes)}
 	}
@@ -247,7 +249,7 @@ func printTenants(w io.Writer, asJSON bool, p *auth.Policy, names []string) erro
 	for _, name := range names {
 		t, known := p.Tenants[name]
 		if asJSON {
-			if err := printJSON(w, struct {
+			if err := cli.PrintJSON(w, struct {
 				Name string `json:"name"`
 				auth.Tenant
 			}{name, t}); err != nil {
@@ -255,9 +257,9 @@ func printTenants(w io.Writer, asJSON bool, p *auth.Policy, names []string) erro
 			}
 			continue
 		}
-		state := orElse(t.Disabled, "disabled", orElse(known, "enabled", "no settings"))
+		state := cli.OrElse(t.Disabled, "disabled", cli.OrElse(known, "enabled", "no settings"))
 		if !t.RevokedThrough.IsZero() {
-			state += "; credentials issued through " + stamp(t.RevokedThrough) + " are revoked"
+			state += "; credentials issued through " + cli.Stamp(t.RevokedThrough) + " are revoked"
 		}
 		rows = append(rows, append(rates(name, "(default)", t.Rates), count(t.Logs), size(t.UnarchivedBytes), state))
 		for _, class := range slices.Sorted(maps.Keys(t.Classes)) {
@@ -271,5 +273,5 @@ func printTenants(w io.Writer, asJSON bool, p *auth.Policy, names []string) erro
 		_, err := fmt.Fprintln(w, "no tenant has settings")
 		return err
 	}
-	return printRows(w, rows)
+	return cli.PrintRows(w, rows)
 }

@@ -1,17 +1,19 @@
-package main
+package accesscmd
 
 import (
 	"fmt"
-	"io"
 	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
-func tokenCommand() *cobra.Command {
+// TokenCommand returns the command 'btrlog token'.
+func TokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Issue, inspect and revoke tokens",
@@ -21,17 +23,17 @@ a token only in a file or on standard input. Only 'revoke' connects to the clust
 
 A client with a token also needs the cluster's ca.crt, to recognize the nodes.`,
 	}
-	group(cmd)
+	cli.Group(cmd)
 	cmd.AddCommand(tokenIssue(), tokenInspect(), tokenRotate(), revokeCommand(auth.Token))
 	return cmd
 }
 
 // tokenSettings defines the settings of the commands that sign or verify tokens.
-func tokenSettings(cmd *cobra.Command, a *authority, audience *string) {
-	a.flag(cmd)
+func tokenSettings(cmd *cobra.Command, a *ca.Authority, audience *string) {
+	caFlag(cmd, a)
 	cmd.Flags().StringVar(audience, "audience", auth.DefaultAudience,
 		"`name` of the cluster in tokens; must equal the nodes' --token-audience")
-	configurable(cmd.Flags(), "token", "ca")
+	cli.Configurable(cmd.Flags(), "token", "ca")
 }
 
 const tokenIssueLong = `Issue a token to the client called NAME. Audit logs show that name. The command prints the
@@ -43,15 +45,15 @@ The command needs only token.key and ca.crt from the CA directory.
 ` + grantHelp
 
 type tokenFlags struct {
-	authority
+	ca.Authority
 	grantFlags
 	audience, out string
-	life          longDuration
+	life          cli.LongDuration
 	replace, json bool
 }
 
 func tokenIssue() *cobra.Command {
-	o := tokenFlags{life: longDuration(auth.DefaultTokenLife)}
+	o := tokenFlags{life: cli.LongDuration(auth.DefaultTokenLife)}
 	cmd := &cobra.Command{
 		Use:   "issue NAME",
 		Short: "Issue a token to a client",
@@ -59,15 +61,15 @@ func tokenIssue() *cobra.Command {
 		Example: `  btrlog token issue billing --tenant acme --out ./billing
   btrlog log create acme.orders --credentials ./billing
   (umask 077; btrlog token issue report --tenant acme --ops read --life 1h > report.token)`,
-		Args: oneArg("the client's name"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cli.OneArg("the client's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	tokenSettings(cmd, &o.authority, &o.audience)
+	tokenSettings(cmd, &o.Authority, &o.audience)
 	o.grantFlags.flags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.out, "out", "", "credentials `directory` to write, instead of printing the token")
 	f.Var(&o.life, "life", "time until the token expires; at most the nodes' --token-max-life")
 	f.BoolVar(&o.replace, "replace", false, "write to --out even if it trusts a different CA")
-	jsonFlag(cmd, &o.json, "one JSON object, as 'token inspect' does; without --out, it includes the token")
+	cli.JSONFlag(cmd, &o.json, "one JSON object, as 'token inspect' does; without --out, it includes the token")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return o.run(cmd, args[0]) }
 	return cmd
 }
@@ -78,21 +80,21 @@ func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 		return err
 	}
 	if cmd.Flags().Changed("out") && o.out == "" { // printing instead could leak the token into a job's log
-		return usagef("--out is empty; name a directory, or omit the flag to print the token")
+		return cli.Usagef("--out is empty; name a directory, or omit the flag to print the token")
 	}
-	text, err := o.read(tokenKeyFile)
+	text, err := o.Read(ca.TokenKeyFile)
 	if err != nil {
 		return err
 	}
 	key, err := auth.ParseTokenKey(text)
 	if err != nil {
-		return fmt.Errorf("%s: %w", o.path(tokenKeyFile), err)
+		return fmt.Errorf("%s: %w", o.Path(ca.TokenKeyFile), err)
 	}
 	token, err := auth.SignToken(key, subject, o.audience, grant, time.Now(), time.Duration(o.life))
 	if err != nil {
-		return &usageError{err}
+		return cli.AsUsage(err)
 	}
-	c, err := describeToken(token)
+	c, err := ca.DescribeToken(token)
 	if err != nil {
 		return err
 	}
@@ -109,8 +111,8 @@ func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 		c.Path = filepath.Join(o.out, auth.TokenFile)
 		return printIssued(out, o.json, c)
 	case o.json:
-		return printJSON(out, struct {
-			*credential
+		return cli.PrintJSON(out, struct {
+			*ca.Credential
 			Token string `json:"token"`
 		}{c, token})
 	}
@@ -119,56 +121,22 @@ func (o *tokenFlags) run(cmd *cobra.Command, subject string) error {
 }
 
 func (o *tokenFlags) write(token string) error {
-	bundle, err := o.read(auth.CAFile)
+	bundle, err := o.Read(auth.CAFile)
 	if err != nil {
 		return err
 	}
-	if err := o.checkTarget(o.out, auth.Token, o.replace); err != nil {
+	if err := o.CheckTarget(o.out, auth.Token, o.replace); err != nil {
 		return err
 	}
-	return writeFiles(o.out, credentialFile{name: auth.CAFile, content: bundle},
-		secret(auth.TokenFile, []byte(token+"\n")))
-}
-
-// describeToken returns what a token claims, without verifying it.
-func describeToken(token string) (*credential, error) {
-	t, err := auth.ParseToken(token)
-	if err != nil {
-		return nil, err
-	}
-	const year9999 = 253370764800 // JSON cannot express much later times
-	at := func(seconds int64) time.Time { return time.Unix(min(max(seconds, 0), year9999), 0).UTC() }
-	claims := &t.Claims
-	return &credential{
-		Kind: auth.Token, Role: roleClient, Subject: claims.Subject, Grant: claims.Grant, Audience: claims.Audience,
-		Issuer: claims.Issuer, ID: t.ID(), Issued: at(claims.IssuedAt), Expires: at(claims.Expires),
-	}, nil
-}
-
-// readToken reads a token from a file, a credentials directory, or stdin if path is "-". It does
-// not verify the token.
-func readToken(path string, stdin io.Reader) (c *credential, token string, err error) {
-	path = fileIn(path, auth.TokenFile)
-	text, err := readCredentialFile(path, stdin)
-	if err != nil {
-		return nil, "", err
-	}
-	path, token = orElse(path == "-", "standard input", path), auth.TokenIn(text)
-	if token == "" {
-		return nil, "", fmt.Errorf("%s is empty", path)
-	}
-	if c, err = describeToken(token); err != nil {
-		return nil, "", fmt.Errorf("%s: %v", path, err)
-	}
-	c.Path = path
-	return c, token, nil
+	return ca.WriteFiles(o.out, ca.File{Name: auth.CAFile, Content: bundle},
+		ca.Secret(auth.TokenFile, []byte(token+"\n")))
 }
 
 func tokenInspect() *cobra.Command {
-	var a authority
+	var a ca.Authority
 	var want auth.TokenRules
 	var asJSON bool
-	maxLife := longDuration(auth.DefaultTokenLife)
+	maxLife := cli.LongDuration(auth.DefaultTokenLife)
 	cmd := &cobra.Command{
 		Use:   "inspect PATH",
 		Short: "Show a token's holder, rights, id and expiry",
@@ -182,30 +150,30 @@ connect to the cluster, so it cannot see revocations; use 'btrlog token revoke -
 those.`,
 		Example: `  btrlog token inspect ./billing
   btrlog token inspect --ca /etc/btrlog/node --json - < report.token | jq -r .id`,
-		Args: oneArg("the token's file"),
+		Args: cli.OneArg("the token's file"),
 	}
 	tokenSettings(cmd, &a, &want.Audience)
 	cmd.Flags().Var(&maxLife, "max-life", "the nodes' --token-max-life")
-	jsonFlag(cmd, &asJSON, "one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, token, err := readToken(args[0], cmd.InOrStdin())
+		c, token, err := ca.ReadToken(args[0], cmd.InOrStdin())
 		if err != nil {
 			return err
 		}
-		if exists(a.dir, auth.TokenKeysFile) || exists(a.dir, auth.IssuersFile) {
-			trust, err := a.trust()
+		if cli.Exists(a.Dir, auth.TokenKeysFile) || cli.Exists(a.Dir, auth.IssuersFile) {
+			trust, err := a.Trust()
 			if err != nil {
 				return err
 			}
 			want.MaxLife = time.Duration(maxLife)
 			id, err := trust.VerifyToken(token, want, time.Now())
-			if c.setVerified(err); id != nil {
+			if c.SetVerified(err); id != nil {
 				c.Grant = &id.Grant // for another issuer, the node's rules supply it
 			}
 		} else {
-			c.Problem = fmt.Sprintf("there is no %s in %s to check it with; give --ca", auth.TokenKeysFile, a.dir)
+			c.Problem = fmt.Sprintf("there is no %s in %s to check it with; give --ca", auth.TokenKeysFile, a.Dir)
 		}
-		return printCredentials(cmd.OutOrStdout(), asJSON, []*credential{c})
+		return printCredentials(cmd.OutOrStdout(), asJSON, []*ca.Credential{c})
 	}
 	return cmd
 }

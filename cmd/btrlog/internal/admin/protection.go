@@ -1,4 +1,4 @@
-package main
+package admin
 
 import (
 	"cmp"
@@ -12,26 +12,27 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
 )
 
-// surveyCluster queries the nodes and reads the metadata of all logs.
-func (c *connection) surveyCluster(ctx context.Context, client *btrlog.Client) (*clusterReport, error) {
-	rep := &clusterReport{Under: []*survey.Log{}, Each: []*survey.Log{}, Unreadable: []string{}, Own: c.warnings()}
-	s, err := rep.take(ctx, c, client, min(c.timeout, replyTimeout), "")
+// SurveyCluster queries the nodes and reads the metadata of all logs.
+func SurveyCluster(ctx context.Context, c *cli.Connection, client *btrlog.Client) (*Report, error) {
+	rep := &Report{Under: []*survey.Log{}, Each: []*survey.Log{}, Unreadable: []string{}, Own: c.Warnings()}
+	s, err := rep.Take(ctx, c, client, min(c.Timeout, cli.ReplyTimeout), "")
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Unreadable)) {
-		rep.Unreadable = append(rep.Unreadable, oneLine(s.Unreadable[name].Error()))
+		rep.Unreadable = append(rep.Unreadable, cli.OneLine(s.Unreadable[name].Error()))
 	}
 	rep.Logs, rep.Each = len(s.Logs)+s.Unopened+len(s.Unreadable), append(rep.Each, s.Logs...)
 	rep.Protection = s.Summary
 	for _, l := range s.Logs {
-		if w := crowded(l.Takeovers); w != "" {
+		if w := cli.Crowded(l.Takeovers); w != "" {
 			rep.Crowded = append(rep.Crowded, fmt.Sprintf("log %s: %s", l.Name, w))
 		}
 		if l.Copies < l.N || l.Below != "" {
@@ -52,7 +53,7 @@ func (c *connection) surveyCluster(ctx context.Context, client *btrlog.Client) (
 func otherCounts(s *survey.Survey, under int) (text string) {
 	add := func(n int, one, many string) {
 		if n > 0 {
-			text += fmt.Sprintf(" %d %s.", n, orElse(n == 1, one, many))
+			text += fmt.Sprintf(" %d %s.", n, cli.OrElse(n == 1, one, many))
 		}
 	}
 	if s.Summary.WithoutQuorum > 0 {
@@ -68,16 +69,16 @@ func otherCounts(s *survey.Survey, under int) (text string) {
 	return text
 }
 
-// take runs a survey of one log, or of all logs if only is empty. It fills in rep.Nodes.
+// Take runs a survey of one log, or of all logs if only is empty. It fills in rep.Nodes.
 // The limit bounds the wait for a node.
-func (rep *clusterReport) take(
-	ctx context.Context, c *connection, client *btrlog.Client, limit time.Duration, only string,
+func (rep *Report) Take(
+	ctx context.Context, c *cli.Connection, client *btrlog.Client, limit time.Duration, only string,
 ) (*survey.Survey, error) {
 	// The client bounds the wait for an unreachable store, and explains a refusal best.
 	if _, err := client.Nodes(ctx); err != nil {
 		return nil, err
 	}
-	cat, err := openCatalog(client)
+	cat, err := cli.OpenCatalog(client)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +88,7 @@ func (rep *clusterReport) take(
 			nodes[i] = btrlog.NodeInfo{Name: string(r.ID), Zone: r.Zone, UDP: r.UDP, HTTP: r.HTTP, Shards: r.Shards,
 				State: string(r.State), Incarnation: uint64(r.Incarnation)}
 		}
-		err := rep.ask(ctx, &c.login, nodes, limit)
+		err := rep.Ask(ctx, &c.Login, nodes, limit)
 		answers := survey.Answers{}
 		for i, n := range rep.Nodes {
 			r := &records[i]
@@ -98,7 +99,8 @@ func (rep *clusterReport) take(
 		}
 		return answers, err
 	}
-	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: ask, Sleep: sleepFor, Timeout: c.timeout, Only: only})
+	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: ask, Sleep: cli.SleepFor, Timeout: c.Timeout,
+		Only: only})
 	if e := (*meta.Error)(nil); errors.Is(err, meta.ErrUnavailable) && errors.As(err, &e) {
 		failure := &btrlog.Error{Op: e.Op + " " + e.Object, Kind: btrlog.ErrUnavailable, Retryable: true, Err: e.Err}
 		if errors.Is(err, btrlog.ErrDenied) {
@@ -109,24 +111,24 @@ func (rep *clusterReport) take(
 	return s, err
 }
 
-// protectionOf returns the protection of one log. It returns nil if the log has no nodes yet, or if
+// ProtectionOf returns the protection of one log. It returns nil if the log has no nodes yet, or if
 // the user may not monitor the nodes.
-func (c *connection) protectionOf(ctx context.Context, client *btrlog.Client, info *btrlog.LogInfo) *survey.Log {
-	if len(info.Nodes) == 0 || c.lacks(auth.Monitor) {
+func ProtectionOf(ctx context.Context, c *cli.Connection, client *btrlog.Client, info *btrlog.LogInfo) *survey.Log {
+	if len(info.Nodes) == 0 || c.Lacks(auth.Monitor) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	rep := &clusterReport{query: "?log=" + logID(info)}
-	s, err := rep.take(ctx, c, client, min(c.timeout/3, glanceTimeout), info.Name)
+	rep := &Report{query: "?log=" + cli.LogID(info)}
+	s, err := rep.Take(ctx, c, client, min(c.Timeout/3, GlanceTimeout), info.Name)
 	if err != nil || len(s.Logs) == 0 {
 		return nil
 	}
 	return s.Logs[0]
 }
 
-// printProtection prints the rows of 'log info' that describe a log's protection.
-func printProtection(row func(key, format string, args ...any), l *survey.Log) {
+// PrintProtection prints the rows of 'log info' that describe a log's protection.
+func PrintProtection(row func(key, format string, args ...any), l *survey.Log) {
 	switch {
 	case l == nil:
 		return
@@ -150,13 +152,13 @@ func printProtection(row func(key, format string, args ...any), l *survey.Log) {
 
 // shortMargin formats a margin as nodes/zones.
 func shortMargin(m protection.Margin) string {
-	return orElse(m.Nodes == protection.Gone, "none", fmt.Sprintf("%d/%d", m.Nodes, m.Zones))
+	return cli.OrElse(m.Nodes == protection.Gone, "none", fmt.Sprintf("%d/%d", m.Nodes, m.Zones))
 }
 
 // belowFor says how long a log has been below its profile.
 func belowFor(l *survey.Log) string {
 	if l.BelowForMS == 0 {
-		return orElse(l.Below == "", "no", "yes")
+		return cli.OrElse(l.Below == "", "no", "yes")
 	}
 	return max(time.Second, (time.Duration(l.BelowForMS) * time.Millisecond).Round(time.Second)).String()
 }

@@ -1,9 +1,9 @@
-package main
+// Package admin asks a cluster's nodes for their status and sends requests to its healer, for
+// the commands of any group.
+package admin
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,101 +12,20 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
-node that does not reply within the timeout is reported as unresponsive. A node whose
-wire version is too old is reported as unhealthy, and its copies do not count.
-
-A summary says how many nodes or zones may fail at once without losing data, and how many
-without stopping appends. The weakest log decides, and nodes of one host count as one.
---json gives these numbers for each log, and 'btrlog log info' shows them for one log.
-
-A log is under-protected if one of its nodes does not reply or has had its disk replaced.
-It is also under-protected if a node lacks committed records that are not archived yet,
-or if it is below its profile. BELOW says how long it has been below its profile.
-"At risk" is the size of the log's unarchived records, according to the nodes that reply.
-Archived records are never at risk.
-
-A log without a write quorum accepts no appends. A log cannot be opened if too few of its
-nodes reply.
-
-The report also names credentials that expire soon, and nodes that admit clients without
-credentials. On a secure cluster, your credentials must allow the monitor operation.
-
-Without --check, reported problems do not change the exit code.`
-
-// replyTimeout caps the wait for one node's reply, even if --timeout is longer.
-const replyTimeout = 5 * time.Second
-
-func clusterCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "cluster",
-		Short: "Check cluster health, retire nodes, finalize an upgrade",
-		Long: `Check the health of a cluster, retire nodes, and finalize an upgrade.
-
-Without --store or --nodes, these commands connect to ` + defaultListen + `,
-where 'btrlog dev' listens.`,
-	}
-	group(cmd)
-	var c connection
-	c.flags(cmd)
-	cmd.AddCommand(clusterStatus(&c), clusterOKToStop(&c), clusterRoll(&c), clusterFinalize(&c))
-	cmd.AddCommand(clusterDrain(&c), clusterUndrain(&c), clusterReplace(&c), clusterRetire(&c), clusterRebalance(&c))
-	return cmd
-}
-
-func clusterStatus(c *connection) *cobra.Command {
-	var check, all, asJSON bool
-	cmd := &cobra.Command{
-		Use:   "status",
-		Short: "Show node health and list under-protected logs",
-		Long:  clusterStatusLong,
-		Example: `  btrlog cluster status
-  btrlog cluster status --check > /dev/null    # exit code 1 when something is wrong
-  btrlog cluster status --json | jq -r '.under_protected[].log'`,
-		Args: noArgs,
-	}
-	f := cmd.Flags()
-	f.BoolVar(&check, "check", false,
-		"exit with code 1 if a node is unhealthy, its credentials expire soon, or a log is under-protected or stuck")
-	f.BoolVar(&all, "all", false,
-		fmt.Sprintf("list all logs that are under-protected, not only the first %d", firstLogs))
-	jsonFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-		done := slowNotice(cmd.ErrOrStderr(), "asking the nodes")
-		rep, err := c.surveyCluster(ctx, client)
-		done()
-		if err != nil {
-			return err
-		}
-		if asJSON {
-			err = printJSON(cmd.OutOrStdout(), rep)
-		} else {
-			err = rep.print(cmd.OutOrStdout(), all)
-		}
-		if wrong := rep.wrong(); err == nil && check && wrong != "" {
-			err = &hinted{errors.New(wrong), "see the table for details"}
-		}
-		return err
-	})
-	return cmd
-}
-
-// clusterReport is the result of 'cluster status' and its JSON output.
-type clusterReport struct {
+// Report is the result of 'cluster status' and its JSON output.
+type Report struct {
 	Cluster string        `json:"cluster_id,omitempty"`   // omitted if no node replied
 	Level   release.Level `json:"format_level,omitempty"` // highest level that a node reported
-	Nodes   []*nodeReport `json:"nodes"`
+	Nodes   []*NodeReport `json:"nodes"`
 	Logs    int           `json:"logs"`
 	// Sentence says in plain words what Protection says in numbers.
 	Sentence   string             `json:"sentence"`
@@ -129,8 +48,8 @@ type clusterReport struct {
 	query string // for the nodes' status; empty means all logs
 }
 
-// nodeReport is one registered node.
-type nodeReport struct {
+// NodeReport is one registered node.
+type NodeReport struct {
 	Name        string `json:"name"`
 	Zone        string `json:"zone,omitempty"`
 	Address     string `json:"address"`
@@ -156,33 +75,27 @@ type nodeReport struct {
 	FlushAgo   int64  `json:"flush_error_ago_ms,omitempty"`
 	// Damage lists the damaged and the repaired records on the node. Repair is automatic.
 	Damage []string `json:"damage,omitempty"`
-	nodeSecurity
+	NodeSecurity
 
 	clusterLevel release.Level              // as the node knows it
-	logs         map[string]*node.LogStatus // by log ID; nil without a valid reply
+	LogsByID     map[string]*node.LogStatus `json:"-"` // by log ID; nil without a valid reply
 	status       *node.Status               // nil without a valid reply
 }
 
-// damagedMetadata reports whether err means that one log's metadata is permanently unreadable.
-func damagedMetadata(err error) bool {
-	var e *btrlog.Error
-	return errors.As(err, &e) && e.Log != "" && !e.Retryable && !errors.Is(err, btrlog.ErrClosed)
-}
-
-// ask queries every node that is not retired. It fails if some nodes refuse the user and no node
+// Ask queries every node that is not retired. It fails if some nodes refuse the user and no node
 // returns its status. Otherwise the report would describe a healthy cluster as down.
-func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog.NodeInfo, limit time.Duration) error {
+func (rep *Report) Ask(ctx context.Context, l *cli.Login, registered []btrlog.NodeInfo, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	rep.Nodes = make([]*nodeReport, len(registered))
+	rep.Nodes = make([]*NodeReport, len(registered))
 	clusters, errs := make([]string, len(registered)), make([]error, len(registered))
 	var wg sync.WaitGroup
 	for i, n := range registered {
-		r := &nodeReport{
+		r := &NodeReport{
 			Name:        n.Name,
 			Zone:        n.Zone,
-			Address:     httpAddress(n),
-			Incarnation: incarnation(n.Incarnation),
+			Address:     cli.HTTPAddress(n),
+			Incarnation: cli.Incarnation(n.Incarnation),
 			State:       n.State,
 			Shards:      n.Shards,
 		}
@@ -192,13 +105,13 @@ func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog
 		}
 		wg.Go(func() {
 			s := &node.Status{Identity: node.Identity{ListingLagMS: notSent}}
-			err := l.getJSON(ctx, r.Address, node.StatusPath+rep.query, s)
+			err := l.GetJSON(ctx, r.Address, node.StatusPath+rep.query, s)
 			if err == nil {
 				clusters[i] = s.Cluster
 				r.setStatus(s)
 				return
 			}
-			errs[i], r.Problem = err, oneLine(err.Error())
+			errs[i], r.Problem = err, cli.OneLine(err.Error())
 			if ctx.Err() != nil {
 				r.Problem = fmt.Sprintf("no answer from %s within %v", r.Address, limit)
 			}
@@ -210,7 +123,7 @@ func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog
 			rep.Cluster = c
 		}
 	}
-	rep.compareLevels()
+	rep.CompareLevels()
 	rep.Healing = healingOf(rep.Nodes)
 	for _, err := range errs {
 		if rep.Cluster == "" && errors.Is(err, btrlog.ErrDenied) {
@@ -220,45 +133,24 @@ func (rep *clusterReport) ask(ctx context.Context, l *login, registered []btrlog
 	return nil
 }
 
-// httpAddress falls back to the node's UDP address, which has the same port number.
-func httpAddress(n btrlog.NodeInfo) string { return cmp.Or(n.HTTP, n.UDP) }
-
-func (l *login) askStatus(ctx context.Context, address string) (*node.Status, error) {
-	s := new(node.Status)
-	return s, l.getJSON(ctx, address, node.StatusPath, s)
-}
-
-// getJSON decodes a node's reply into v.
-func (l *login) getJSON(ctx context.Context, address, path string, v any) error {
-	resp, err := l.get(ctx, address, path)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, node.MaxStatusBytes)).Decode(v); err != nil {
-		return fmt.Errorf("%s sent an invalid status: %w", address, err)
-	}
-	return nil
-}
-
 // notSent stands in Identity.ListingLagMS if the reply lacks that key. Only the nodes of wire
 // version 1 do not send it, and their status has no other sign of their version.
 const notSent = -1
 
 // setStatus fills in the report from a node's reply.
-func (r *nodeReport) setStatus(s *node.Status) {
+func (r *NodeReport) setStatus(s *node.Status) {
 	if string(s.Node) != r.Name || s.Incarnation != r.Incarnation {
 		r.Problem = fmt.Sprintf("node %s with incarnation %s answers at its address", s.Node, s.Incarnation)
 		return
 	}
 	r.Answers, r.Shards, r.Budget, r.FlushError = true, s.Shards, s.DiskBudget, s.Flush.LastError
-	r.setVersion(&s.Identity)
+	r.SetVersion(&s.Identity)
 	if s.ListingLagMS == notSent { // its copies protect no log, so its status does not count
 		r.Problem = "it speaks wire version 1, so this release cannot exchange records with it; upgrade it"
 		return
 	}
 	r.status = s
-	r.nodeSecurity = securityOf(s)
+	r.NodeSecurity = SecurityOf(s)
 	if at := s.Flush.LastErrorAt; at != nil {
 		r.FlushAgo = time.Since(*at).Milliseconds()
 	}
@@ -266,7 +158,7 @@ func (r *nodeReport) setStatus(s *node.Status) {
 	if s.Ready != "ready" {
 		problems = append(problems, s.Ready)
 	}
-	r.logs = map[string]*node.LogStatus{}
+	r.LogsByID = map[string]*node.LogStatus{}
 	for i := range s.Detail {
 		d := &s.Detail[i]
 		if d.Problem != "" {
@@ -280,7 +172,7 @@ func (r *nodeReport) setStatus(s *node.Status) {
 		for j := range d.Logs {
 			l := &d.Logs[j]
 			if !l.Deleted {
-				r.logs[l.Log] = l
+				r.LogsByID[l.Log] = l
 				r.Logs++
 				r.Unarchived += l.Unarchived
 			}
@@ -309,25 +201,25 @@ func damageOf(s *node.Status) (lines []string) {
 				more++
 			case l.DoubtFrom != 0 || l.Unsure:
 				lines = append(lines, fmt.Sprintf("log %s may lack records from LSN %d on here; "+
-					"they are being repaired", orElse(l.Name != "", l.Name, l.Log), max(l.DoubtFrom, 1)))
+					"they are being repaired", cli.OrElse(l.Name != "", l.Name, l.Log), max(l.DoubtFrom, 1)))
 			default:
 				lines = append(lines, fmt.Sprintf("%s of log %s damaged, being repaired",
-					plural(int64(records), "record"), l.Name))
+					cli.Plural(int64(records), "record"), l.Name))
 			}
 		}
 	}
 	if more > 0 {
-		lines = append(lines, fmt.Sprintf("%s more damaged", plural(int64(more), "log")))
+		lines = append(lines, fmt.Sprintf("%s more damaged", cli.Plural(int64(more), "log")))
 	}
 	for _, r := range s.Repairs[max(0, len(s.Repairs)-maxDamageLines):] {
 		lines = append(lines, fmt.Sprintf("%s of log %s damaged, repaired from %s",
-			plural(int64(r.Records), "record"), r.Log, r.From))
+			cli.Plural(int64(r.Records), "record"), r.Log, r.From))
 	}
 	return lines
 }
 
-// wrong summarizes the problems that make --check fail. It returns "" if there are none.
-func (rep *clusterReport) wrong() string {
+// Wrong summarizes the problems that make --check fail. It returns "" if there are none.
+func (rep *Report) Wrong() string {
 	var parts []string
 	unhealthy, expiring := 0, int64(0)
 	for _, n := range rep.Nodes {
@@ -339,44 +231,46 @@ func (rep *clusterReport) wrong() string {
 		}
 	}
 	if unhealthy > 0 {
-		parts = append(parts, fmt.Sprintf("%d of %s unhealthy", unhealthy, plural(int64(len(rep.Nodes)), "node")))
+		parts = append(parts, fmt.Sprintf("%d of %s unhealthy", unhealthy, cli.Plural(int64(len(rep.Nodes)), "node")))
 	}
 	if expiring > 0 {
-		parts = append(parts, "the credentials of "+plural(expiring, "node")+" need attention")
+		parts = append(parts, "the credentials of "+cli.Plural(expiring, "node")+" need attention")
 	}
 	if n := int64(len(rep.Under)); n > 0 {
 		parts = append(parts,
-			fmt.Sprintf("%s under-protected, %s at risk", plural(n, "log"), humanBytes(int64(rep.AtRisk))))
+			fmt.Sprintf("%s under-protected, %s at risk", cli.Plural(n, "log"), cli.HumanBytes(int64(rep.AtRisk))))
 	}
 	if n := int64(len(rep.Unreadable)); n > 0 {
-		parts = append(parts, plural(n, "log")+" cannot be read")
+		parts = append(parts, cli.Plural(n, "log")+" cannot be read")
 	}
 	if n := int64(len(rep.Crowded)); n > 0 {
-		parts = append(parts, plural(n, "log")+" with too many takeovers since their records were last archived")
+		parts = append(parts, cli.Plural(n, "log")+" with too many takeovers since their records were last archived")
 	}
 	if n := int64(rep.Healing.Stuck); n > 0 {
-		parts = append(parts, "the healer has no place for "+plural(n, "log"))
+		parts = append(parts, "the healer has no place for "+cli.Plural(n, "log"))
 	}
 	return strings.Join(parts, "; ")
 }
 
-// firstLogs is the number of under-protected logs shown without --all.
-const firstLogs = 20
+// FirstLogs is the number of under-protected logs shown without --all.
+const FirstLogs = 20
 
-func (rep *clusterReport) print(w io.Writer, all bool) error {
+// Print writes the tables for people. Unless all is set, it lists only the worst logs.
+func (rep *Report) Print(w io.Writer, all bool) error {
 	rows := [][]string{{"NODE", "ZONE", "ADDRESS", "STATE", "ANSWERS", "VERSION", "SHARDS", "LOGS", "DISK", "BUDGET",
 		"UNARCHIVED"}}
 	for _, n := range rep.Nodes {
-		address := printable(n.Address)
-		row := []string{n.Name, orDash(n.Zone), address, n.State, "no", "-", fmt.Sprint(n.Shards), "-", "-", "-", "-"}
+		address := cli.Printable(n.Address)
+		row := []string{n.Name, cli.OrDash(n.Zone), address, n.State, "no", "-", fmt.Sprint(n.Shards), "-", "-", "-",
+			"-"}
 		if n.Answers {
-			row = []string{n.Name, orDash(n.Zone), address, n.State, "yes", n.Version, fmt.Sprint(n.Shards),
-				fmt.Sprint(n.Logs), humanBytes(n.Disk),
-				orElse(n.Budget > 0, humanBytes(n.Budget), "the disk"), humanBytes(int64(n.Unarchived))}
+			row = []string{n.Name, cli.OrDash(n.Zone), address, n.State, "yes", n.Version, fmt.Sprint(n.Shards),
+				fmt.Sprint(n.Logs), cli.HumanBytes(n.Disk),
+				cli.OrElse(n.Budget > 0, cli.HumanBytes(n.Budget), "the disk"), cli.HumanBytes(int64(n.Unarchived))}
 		}
 		rows = append(rows, row)
 	}
-	if err := printRows(w, rows); err != nil {
+	if err := cli.PrintRows(w, rows); err != nil {
 		return err
 	}
 	var b strings.Builder
@@ -384,7 +278,7 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 		if n.Problem != "" {
 			fmt.Fprintf(&b, "%s: %s\n", n.Name, n.Problem)
 		}
-		for _, d := range slices.Concat(n.Damage, n.notes()) {
+		for _, d := range slices.Concat(n.Damage, n.Notes()) {
 			fmt.Fprintf(&b, "%s: %s\n", n.Name, d)
 		}
 		if n.FlushError != "" {
@@ -401,40 +295,65 @@ func (rep *clusterReport) print(w io.Writer, all bool) error {
 		fmt.Fprintf(&b, "format level %d\n", rep.Level)
 	}
 	if len(rep.Under) == 0 {
-		fmt.Fprintf(&b, "%s, none under-protected\n", plural(int64(rep.Logs), "log"))
+		fmt.Fprintf(&b, "%s, none under-protected\n", cli.Plural(int64(rep.Logs), "log"))
 	} else {
-		fmt.Fprintf(&b, "%s, %d under-protected, %s at risk\n", plural(int64(rep.Logs), "log"), len(rep.Under),
-			humanBytes(int64(rep.AtRisk)))
+		fmt.Fprintf(&b, "%s, %d under-protected, %s at risk\n", cli.Plural(int64(rep.Logs), "log"), len(rep.Under),
+			cli.HumanBytes(int64(rep.AtRisk)))
 	}
-	if _, err := io.WriteString(escaping{w}, b.String()); err != nil || len(rep.Under) == 0 {
+	if _, err := io.WriteString(cli.Escaping{Writer: w}, b.String()); err != nil || len(rep.Under) == 0 {
 		return err
 	}
 	return rep.printUnder(w, all)
 }
 
-func (rep *clusterReport) printUnder(w io.Writer, all bool) error {
+func (rep *Report) printUnder(w io.Writer, all bool) error {
 	rows := [][]string{{"LOG", "DATA", "APPENDS", "BELOW", "COPIES", "QUORUM", "AT RISK", "WHY"}}
 	for i, l := range rep.Under {
-		if i == firstLogs && !all {
+		if i == FirstLogs && !all {
 			break
 		}
 		risk := "unknown"
 		if l.Unarchived != nil {
-			risk = humanBytes(int64(*l.Unarchived))
+			risk = cli.HumanBytes(int64(*l.Unarchived))
 		}
-		rows = append(rows, []string{l.Name, orElse(l.Archived, "archived", shortMargin(l.Data)),
+		rows = append(rows, []string{l.Name, cli.OrElse(l.Archived, "archived", shortMargin(l.Data)),
 			shortMargin(l.Appends), belowFor(l), fmt.Sprintf("%d/%d", l.Copies, l.N), fmt.Sprint(l.Qw), risk,
 			whyUnder(l)})
 	}
-	err := printRows(w, rows)
+	err := cli.PrintRows(w, rows)
 	if err == nil {
 		_, err = fmt.Fprintln(w, "DATA, APPENDS: nodes/zones that may fail without losing data, or stopping appends")
 	}
-	if rest := len(rep.Under) - firstLogs; err == nil && rest > 0 && !all {
+	if rest := len(rep.Under) - FirstLogs; err == nil && rest > 0 && !all {
 		_, err = fmt.Fprintf(w, "and %d more; --all lists them\n", rest)
 	}
 	return err
 }
 
-// logID formats a log's ID as it appears in a node's status.
-func logID(info *btrlog.LogInfo) string { return protocol.LogID(info.ID).String() }
+// beforeVersions is the release shown for nodes that report no version.
+const beforeVersions = "0.1.0"
+
+// SetVersion records which release a node runs.
+func (r *NodeReport) SetVersion(id *node.Identity) {
+	r.Version, r.NewestLevel, r.clusterLevel = id.Version, id.NewestLevel, id.Level
+	if r.Version == "" {
+		r.Version, r.NewestLevel, r.clusterLevel = beforeVersions, release.Level1, release.Level1
+	}
+}
+
+// CompareLevels determines the cluster's format level and flags nodes that do not support it. Such
+// nodes were unreachable when the level was raised.
+func (rep *Report) CompareLevels() {
+	for _, n := range rep.Nodes {
+		rep.Level = max(rep.Level, n.clusterLevel)
+	}
+	for _, n := range rep.Nodes {
+		if n.Answers && n.Problem == "" && n.NewestLevel < rep.Level {
+			n.Problem = fmt.Sprintf("btrlog %s knows format level %d, the cluster is at %d: upgrade it",
+				n.Version, n.NewestLevel, rep.Level)
+		}
+	}
+}
+
+// GlanceTimeout is the longest that 'btrlog nodes' waits for a node that is down.
+const GlanceTimeout = 2 * time.Second

@@ -1,8 +1,10 @@
-package main
+// Package archivecmd implements 'btrlog archive' and 'btrlog cost'.
+package archivecmd
 
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -10,12 +12,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-func archiveCommand() *cobra.Command {
+// Command returns the command 'btrlog archive'.
+func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "archive",
 		Short: "Inspect the archived logs in the object store",
@@ -23,12 +27,12 @@ func archiveCommand() *cobra.Command {
 secure cluster, your credentials must allow the read operation on all logs. The verify
 command also needs the monitor operation, even with --store.
 
-Without --store or --nodes, these commands connect to ` + defaultListen + `,
+Without --store or --nodes, these commands connect to ` + cli.DefaultListen + `,
 where 'btrlog dev' listens.`,
 	}
-	group(cmd)
-	var c connection
-	c.flags(cmd)
+	cli.Group(cmd)
+	var c cli.Connection
+	c.Flags(cmd)
 	cmd.AddCommand(archiveList(&c), archiveVerify(&c), archiveGC(&c))
 	return cmd
 }
@@ -41,8 +45,8 @@ func openArchive(client *btrlog.Client) (*archive.Archive, error) {
 
 // archiveWork returns a context for a command's work on the archive. The context ends after
 // --timeout without progress. All remaining work then fails at once, and whyEnded gives the reason.
-func (c *connection) archiveWork(ctx context.Context) (_ context.Context, stop func()) {
-	return timelimit.WithoutProgress(ctx, c.timeout, "the archive brought nothing new")
+func archiveWork(ctx context.Context, c *cli.Connection) (_ context.Context, stop func()) {
+	return timelimit.WithoutProgress(ctx, c.Timeout, "the archive brought nothing new")
 }
 
 // whyEnded replaces err with the reason for the end of the work context, if that context has ended.
@@ -50,9 +54,9 @@ func whyEnded(work context.Context, err error) error {
 	if err == nil || work.Err() == nil {
 		return err
 	}
-	return &hinted{
+	return cli.Hint(
 		timelimit.Why(work, err), "run the command again when the object store answers; --timeout gives it more time",
-	}
+	)
 }
 
 // archivedLog is the output of 'archive ls' for one log.
@@ -83,7 +87,7 @@ type archivedRange struct {
 	Replaced  bool         `json:"replaced"`
 }
 
-func archiveList(c *connection) *cobra.Command {
+func archiveList(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "ls [NAME]",
@@ -97,18 +101,18 @@ too. For other ranges, use 'archive verify --deep' to get the uncompressed size.
 		Example: `  btrlog archive ls
   btrlog archive ls orders
   btrlog archive ls --json orders | jq '.ranges[].bytes'`,
-		Args: atMostOne("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.AtMostOne("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
-	jsonFlag(cmd, &asJSON, "one line of JSON per log")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		a, err := openArchive(client)
 		if err != nil {
 			return err
 		}
-		done := slowNotice(cmd.ErrOrStderr(), "listing the archive")
+		done := cli.SlowNotice(cmd.ErrOrStderr(), "listing the archive")
 		defer done()
 		out, named := cmd.OutOrStdout(), len(args) > 0
-		list := newListing(out, "LOG", "COPIES", "IN PACKS", "BYTES", "RECORDS")
+		list := cli.NewListing(out, "LOG", "COPIES", "IN PACKS", "BYTES", "RECORDS")
 		var failed failures
 		logs := 0
 		read := func(ctx context.Context, info *btrlog.LogInfo) (archivedLog, error) {
@@ -125,24 +129,24 @@ too. For other ranges, use 'archive verify --deep' to get the uncompressed size.
 			}
 			switch {
 			case l.err != nil && asJSON:
-				return printJSON(out, unlisted{l.info.Name, oneLine(message(l.err))})
+				return cli.PrintJSON(out, unlisted{l.info.Name, cli.OneLine(cli.Message(l.err))})
 			case l.err != nil && named:
 				return nil
 			case l.err != nil:
-				return list.add(l.info.Name, "-", "-", "-", "not listed: "+oneLine(message(l.err)))
+				return list.Add(l.info.Name, "-", "-", "-", "not listed: "+cli.OneLine(cli.Message(l.err)))
 			case asJSON:
-				return printJSON(out, d)
+				return cli.PrintJSON(out, d)
 			case named:
 				head := []string{"RECORDS", "EPOCH", "BYTES", "SINCE", "NOTE", "OBJECT"}
-				return printRows(out, append([][]string{head}, rangeRows(d)...))
+				return cli.PrintRows(out, append([][]string{head}, rangeRows(d)...))
 			}
-			return list.add(d.Log, fmt.Sprint(d.Copies), fmt.Sprint(d.Packed), humanBytes(d.Bytes),
-				orElse(d.First > 0 && d.First <= d.Through, lsnRange(d.First, d.Through), "-"))
+			return list.Add(d.Log, fmt.Sprint(d.Copies), fmt.Sprint(d.Packed), cli.HumanBytes(d.Bytes),
+				cli.OrElse(d.First > 0 && d.First <= d.Through, cli.LSNRange(d.First, d.Through), "-"))
 		})
 		if err == nil && logs == 0 && !asJSON {
-			err = list.add()
+			err = list.Add()
 		}
-		return cmp.Or(err, list.flush(), failed.of(logs, "could not be listed"))
+		return cmp.Or(err, list.Flush(), failed.of(logs, "could not be listed"))
 	})
 	return cmd
 }
@@ -176,11 +180,11 @@ func (f *failures) of(logs int, what string) error {
 		return f.first
 	}
 	return fmt.Errorf("%s of %d %s; %s%w",
-		plural(int64(f.n), "log"), logs, what, orElse(f.n > 1, "the first: ", ""), f.first)
+		cli.Plural(int64(f.n), "log"), logs, what, cli.OrElse(f.n > 1, "the first: ", ""), f.first)
 }
 
 func describeArchived(info *btrlog.LogInfo, c *archive.Contents, each bool) archivedLog {
-	d := archivedLog{Log: info.Name, ID: logID(info), Copies: len(c.Stored), Through: btrlog.LSN(c.Through())}
+	d := archivedLog{Log: info.Name, ID: cli.LogID(info), Copies: len(c.Stored), Through: btrlog.LSN(c.Through())}
 	for _, s := range c.Stored {
 		d.Bytes += s.Size
 		if s.Packed {
@@ -218,14 +222,14 @@ func rangeRows(d archivedLog) (rows [][]string) {
 	for _, s := range d.Ranges {
 		since := "-"
 		if s.Since != nil {
-			since = stamp(*s.Since)
+			since = cli.Stamp(*s.Since)
 		}
 		var notes []string
 		if s.Proven < s.Last {
 			notes = append(notes, fmt.Sprintf("committed through %d", s.Proven))
 		}
 		if s.Plain > s.Bytes {
-			notes = append(notes, "uncompressed "+humanBytes(s.Plain))
+			notes = append(notes, "uncompressed "+cli.HumanBytes(s.Plain))
 		}
 		if s.Duplicate {
 			notes = append(notes, "duplicate")
@@ -238,9 +242,18 @@ func rangeRows(d archivedLog) (rows [][]string) {
 			object = fmt.Sprintf("%s at %d", s.Object, s.Offset)
 		}
 		rows = append(rows, []string{
-			lsnRange(s.First, s.Last), fmt.Sprint(s.Epoch), humanBytes(s.Bytes), since,
-			orDash(strings.Join(notes, ", ")), object,
+			cli.LSNRange(s.First, s.Last), fmt.Sprint(s.Epoch), cli.HumanBytes(s.Bytes), since,
+			cli.OrDash(strings.Join(notes, ", ")), object,
 		})
 	}
 	return rows
+}
+
+// MarshalJSON repeats the ranges under the deprecated key "stretches".
+func (d archivedLog) MarshalJSON() ([]byte, error) {
+	type fields archivedLog
+	return json.Marshal(struct {
+		fields
+		Stretches []archivedRange `json:"stretches,omitempty"`
+	}{fields(d), d.Ranges})
 }

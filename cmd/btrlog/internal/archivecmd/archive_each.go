@@ -1,4 +1,4 @@
-package main
+package archivecmd
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/inorder"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 )
@@ -23,12 +24,12 @@ const (
 // once. It passes each result to show, one at a time and in order. If a log fails, show gets the
 // error in l.err and the other logs continue.
 func eachLog[T any](
-	ctx context.Context, c *connection, client *btrlog.Client, names []string, limit int,
+	ctx context.Context, c *cli.Connection, client *btrlog.Client, names []string, limit int,
 	do func(context.Context, *btrlog.LogInfo) (T, error), show func(l *namedLog, result T) error,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	work, stop := c.archiveWork(ctx)
+	work, stop := archiveWork(ctx, c)
 	defer stop()
 	logs := func(yield func(*namedLog, error) bool) {
 		resume := timelimit.Pause(work) // requests for metadata have their own timeouts
@@ -50,7 +51,7 @@ func eachLog[T any](
 		return result, nil
 	}) {
 		if ctx.Err() != nil {
-			return errInterrupted
+			return cli.ErrInterrupted
 		}
 		err := r.Err
 		if err == nil {
@@ -78,7 +79,7 @@ func logsNamed(ctx context.Context, client *btrlog.Client, names []string) iter.
 	return func(yield func(namedLog, error) bool) {
 		if len(names) == 0 {
 			for info, err := range client.Logs(ctx, "") {
-				if err != nil && !damagedMetadata(err) {
+				if err != nil && !cli.DamagedMetadata(err) {
 					yield(namedLog{}, err)
 					return
 				}

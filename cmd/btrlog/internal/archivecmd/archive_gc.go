@@ -1,4 +1,4 @@
-package main
+package archivecmd
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
@@ -48,7 +49,7 @@ type garbageReport struct {
 	Unknown []string `json:"unknown_logs"`
 }
 
-func archiveGC(c *connection) *cobra.Command {
+func archiveGC(c *cli.Connection) *cobra.Command {
 	var asJSON, sure bool
 	cmd := &cobra.Command{
 		Use:   "gc",
@@ -57,33 +58,34 @@ func archiveGC(c *connection) *cobra.Command {
 		Example: `  btrlog archive gc                 # dry run
   btrlog archive gc --yes
   btrlog archive gc --json | jq -r 'select(.key) | .key'`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "delete the objects instead of only listing them")
-	jsonFlag(cmd, &asJSON, "one line of JSON per object, then one with the totals")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-		if sure && c.files != nil && !usesStore(cmd) {
-			return usagef("--yes needs --store: the nodes of a secure cluster let no client delete archived objects")
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON per object, then one with the totals")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+		if sure && c.Files != nil && !cli.UsesStore(cmd) {
+			return cli.Usagef(
+				"--yes needs --store: the nodes of a secure cluster let no client delete archived objects")
 		}
 		return gc(ctx, cmd, c, client, asJSON, sure)
 	})
 	return cmd
 }
 
-func gc(ctx context.Context, cmd *cobra.Command, c *connection, client *btrlog.Client, asJSON, sure bool) error {
+func gc(ctx context.Context, cmd *cobra.Command, c *cli.Connection, client *btrlog.Client, asJSON, sure bool) error {
 	a, err := openArchive(client)
 	if err != nil {
 		return err
 	}
-	catalog, err := openCatalog(client)
+	catalog, err := cli.OpenCatalog(client)
 	if err != nil {
 		return err
 	}
-	work, stop := c.archiveWork(ctx)
+	work, stop := archiveWork(ctx, c)
 	defer stop()
 	out := timelimit.Writer(work, cmd.OutOrStdout())
 	sum := garbageReport{Deleted: sure, Unknown: []string{}}
-	list := newListing(out, "BYTES", "WHY", "LOG", "OBJECT")
+	list := cli.NewListing(out, "BYTES", "WHY", "LOG", "OBJECT")
 	search := collect.Search{Old: time.Now().Add(-gcSettled), Parallel: parallelGC}
 	if sure {
 		search.Visit = func(g archive.Garbage) error { return a.Remove(work, g) }
@@ -96,14 +98,14 @@ func gc(ctx context.Context, cmd *cobra.Command, c *connection, client *btrlog.C
 			log = g.Log.String()
 		}
 		if asJSON {
-			return printJSON(out, struct {
+			return cli.PrintJSON(out, struct {
 				Key   string `json:"key"`
 				Bytes int64  `json:"bytes"`
 				Log   string `json:"log_id,omitempty"`
 				Why   string `json:"why"`
-			}{g.Key, g.Size, orElse(g.Log != 0, log, ""), string(g.Why)})
+			}{g.Key, g.Size, cli.OrElse(g.Log != 0, log, ""), string(g.Why)})
 		}
-		return list.add(humanBytes(g.Size), string(g.Why), log, g.Key)
+		return list.Add(cli.HumanBytes(g.Size), string(g.Why), log, g.Key)
 	}
 	unknown, err := collect.Garbage(work, catalog, a, search)
 	err = whyEnded(work, err)
@@ -111,38 +113,27 @@ func gc(ctx context.Context, cmd *cobra.Command, c *connection, client *btrlog.C
 		sum.Unknown = append(sum.Unknown, id.String())
 	}
 	if asJSON {
-		if perr := printJSON(out, sum); perr != nil {
+		if perr := cli.PrintJSON(out, sum); perr != nil {
 			return errors.Join(err, perr)
 		}
 		return err
 	}
-	if perr := list.flush(); perr != nil {
+	if perr := list.Flush(); perr != nil {
 		return errors.Join(err, perr)
 	}
 	if err != nil {
 		return fmt.Errorf("%s, %s, %s: %w",
-			plural(sum.Objects, "object"), humanBytes(sum.Bytes), orElse(sure, "deleted", "found"), err)
+			cli.Plural(sum.Objects, "object"), cli.HumanBytes(sum.Bytes), cli.OrElse(sure, "deleted", "found"), err)
 	}
 	switch {
 	case sum.Objects == 0:
 		_, err = fmt.Fprintln(out, "nothing to delete")
 	case sure:
-		_, err = fmt.Fprintf(out, "deleted %s, %s\n", plural(sum.Objects, "object"), humanBytes(sum.Bytes))
+		_, err = fmt.Fprintf(out, "deleted %s, %s\n", cli.Plural(sum.Objects, "object"), cli.HumanBytes(sum.Bytes))
 	default:
 		_, err = fmt.Fprintf(out, "%s, %s, would be deleted; --yes%s deletes them\n",
-			plural(sum.Objects, "object"), humanBytes(sum.Bytes),
-			orElse(c.files != nil && !usesStore(cmd), " with --store", ""))
+			cli.Plural(sum.Objects, "object"), cli.HumanBytes(sum.Bytes),
+			cli.OrElse(c.Files != nil && !cli.UsesStore(cmd), " with --store", ""))
 	}
 	return err
-}
-
-func sleepFor(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -1,10 +1,12 @@
-package main
+package archivecmd
 
 import (
 	"cmp"
 	"slices"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -19,10 +21,10 @@ type holes struct {
 }
 
 // archivedThrough returns the highest archived-through LSN that any node reports for a log.
-func (rep *clusterReport) archivedThrough(info *btrlog.LogInfo) (through protocol.LSN) {
-	id := logID(info)
+func archivedThrough(rep *admin.Report, info *btrlog.LogInfo) (through protocol.LSN) {
+	id := cli.LogID(info)
 	for _, n := range rep.Nodes {
-		if l := n.logs[id]; l != nil {
+		if l := n.LogsByID[id]; l != nil {
 			through = max(through, l.ArchivedThrough)
 		}
 	}
@@ -36,22 +38,22 @@ func (rep *clusterReport) archivedThrough(info *btrlog.LogInfo) (through protoco
 // archived-through therefore counts as missing, even if some node still stores the records. Above
 // that point, explain applies a reader's rules: it counts only the log's ensemble and ignores void
 // copies.
-func (rep *clusterReport) explain(info *btrlog.LogInfo, gaps []protocol.Range) (h holes) {
-	through := rep.archivedThrough(info)
+func explain(rep *admin.Report, info *btrlog.LogInfo, gaps []protocol.Range) (h holes) {
+	through := archivedThrough(rep, info)
 	var open []protocol.Range // not explained so far
 	h.missing, open = splitRanges(gaps, protocol.Range{From: 1, To: through})
-	nodes := map[string]*nodeReport{}
+	nodes := map[string]*admin.NodeReport{}
 	for _, n := range rep.Nodes {
 		nodes[n.Name] = n
 	}
-	id := logID(info)
+	id := cli.LogID(info)
 	known, answered := through, false
 	var unreported []protocol.Range
 	for _, m := range info.Nodes {
 		n, why := memberOf(m, nodes)
 		var s *node.LogStatus
 		if n != nil {
-			s = n.logs[id]
+			s = n.LogsByID[id]
 		}
 		switch {
 		case n != nil && s == nil && n.Problem != "": // a shard that did not reply may store the log
@@ -149,12 +151,12 @@ func joinedRanges(rs []protocol.Range) []protocol.Range {
 
 // memberOf returns the report of ensemble member m. If the node does not count for the log,
 // memberOf returns nil and the reason.
-func memberOf(m btrlog.NodeInfo, nodes map[string]*nodeReport) (*nodeReport, string) {
+func memberOf(m btrlog.NodeInfo, nodes map[string]*admin.NodeReport) (*admin.NodeReport, string) {
 	n := nodes[m.Name]
 	switch {
 	case n == nil:
 		return nil, "is not registered"
-	case n.Incarnation != incarnation(m.Incarnation):
+	case n.Incarnation != cli.Incarnation(m.Incarnation):
 		return nil, "has a replaced disk"
 	case n.State == "retired":
 		return nil, "is retired"

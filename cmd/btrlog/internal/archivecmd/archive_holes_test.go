@@ -1,4 +1,4 @@
-package main
+package archivecmd
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -87,29 +89,29 @@ func TestExplainGaps(t *testing.T) {
 			fmt.Sprintf("[{60 %d}] [] [{%d 90}]", 10+protocol.MaxMissing, 11+protocol.MaxMissing), false,
 		},
 	} {
-		rep := clusterReport{}
+		rep := admin.Report{}
 		for i, s := range c.nodes {
-			n := &nodeReport{
+			n := &admin.NodeReport{
 				Name:        info.Nodes[i].Name,
-				Incarnation: incarnation(info.Nodes[i].Incarnation),
+				Incarnation: cli.Incarnation(info.Nodes[i].Incarnation),
 				State:       "active",
 				Answers:     true,
-				logs:        map[string]*node.LogStatus{},
+				LogsByID:    map[string]*node.LogStatus{},
 			}
 			switch s {
 			case silent:
-				n.Answers, n.logs, n.Problem = false, nil, "no answer"
+				n.Answers, n.LogsByID, n.Problem = false, nil, "no answer"
 			case partly:
 				n.Problem = "shard 1: no answer within 2s"
 			case replaced:
 				n.Incarnation = "0000000000000001"
 			case none:
 			default:
-				n.logs[logID(&info)] = s
+				n.LogsByID[cli.LogID(&info)] = s
 			}
 			rep.Nodes = append(rep.Nodes, n)
 		}
-		h := rep.explain(&info, c.gaps)
+		h := explain(&rep, &info, c.gaps)
 		if got := fmt.Sprint(h.missing, h.pending, h.unknown); got != c.want {
 			t.Errorf("%s: %s, want %s", c.what, got, c.want)
 		}

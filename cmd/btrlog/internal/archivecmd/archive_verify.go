@@ -1,4 +1,4 @@
-package main
+package archivecmd
 
 import (
 	"cmp"
@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -71,7 +73,7 @@ Segments may be archived out of order, so a gap is not always an error:
 The exit code is 1 if records are missing, damaged or unknown, or if a log could not be
 checked. A failure in one log does not stop the checks of the others.`
 
-func archiveVerify(c *connection) *cobra.Command {
+func archiveVerify(c *cli.Connection) *cobra.Command {
 	var asJSON, deep bool
 	cmd := &cobra.Command{
 		Use:   "verify [NAME...]",
@@ -80,30 +82,30 @@ func archiveVerify(c *connection) *cobra.Command {
 		Example: `  btrlog archive verify
   btrlog archive verify --deep orders
   btrlog archive verify --json | jq 'select(.sound | not)'`,
-		ValidArgsFunction: c.completeName,
+		ValidArgsFunction: c.CompleteName,
 	}
 	cmd.Flags().BoolVar(&deep, "deep", false, "read every byte and compare every checksum")
-	jsonFlag(cmd, &asJSON, "one line of JSON per log")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		a, err := openArchive(client)
 		if err != nil {
 			return err
 		}
-		p := &sharedProgress{line: newProgress(cmd.ErrOrStderr(), "verified", 0), out: cmd.OutOrStdout()}
-		defer p.line.done()
+		p := &sharedProgress{line: cli.NewProgress(cmd.ErrOrStderr(), "verified", 0), out: cmd.OutOrStdout()}
+		defer p.line.Done()
 		x := verifier{client: client, archive: a, deep: deep, progress: p.add}
-		x.ask = func(ctx context.Context, rep *clusterReport) error {
+		x.ask = func(ctx context.Context, rep *admin.Report) error {
 			registered, err := client.Nodes(ctx)
 			if err != nil {
 				return err
 			}
-			return rep.ask(ctx, &c.login, registered, min(c.timeout, replyTimeout))
+			return rep.Ask(ctx, &c.Login, registered, min(c.Timeout, cli.ReplyTimeout))
 		}
 		// Query the nodes first, so that every record they report as archived predates the listing.
 		if err := x.refresh(ctx); err != nil {
 			return err
 		}
-		list := newListing(p, "LOG", "RECORDS", "COPIES", "BYTES", "DUPLICATES", "FOUND")
+		list := cli.NewListing(p, "LOG", "RECORDS", "COPIES", "BYTES", "DUPLICATES", "FOUND")
 		sum := verified{lag: client.ListingLag()}
 		limit := parallelListings
 		if deep {
@@ -111,27 +113,27 @@ func archiveVerify(c *connection) *cobra.Command {
 		}
 		err = eachLog(ctx, c, client, args, limit, x.log, func(l *namedLog, v *verdict) error {
 			if l.err != nil {
-				v = &verdict{Log: l.info.Name, Error: oneLine(message(l.err))}
+				v = &verdict{Log: l.info.Name, Error: cli.OneLine(cli.Message(l.err))}
 				if l.info.ID != 0 {
-					v.ID = logID(&l.info)
+					v.ID = cli.LogID(&l.info)
 				}
 			}
 			sum.add(v, l.err)
 			switch {
 			case asJSON:
-				return printJSON(p, v)
+				return cli.PrintJSON(p, v)
 			case l.err != nil && len(args) == 1: // a single failed log needs no table
 				return nil
 			case l.err != nil:
-				return list.add(v.Log, "-", "-", "-", "-", "not checked: "+v.Error)
+				return list.Add(v.Log, "-", "-", "-", "-", "not checked: "+v.Error)
 			}
-			return list.add(v.Log, orElse(v.First <= v.Through, lsnRange(v.First, v.Through), "-"),
-				fmt.Sprint(v.Copies), humanBytes(v.Bytes), fmt.Sprint(v.Duplicates), v.found())
+			return list.Add(v.Log, cli.OrElse(v.First <= v.Through, cli.LSNRange(v.First, v.Through), "-"),
+				fmt.Sprint(v.Copies), cli.HumanBytes(v.Bytes), fmt.Sprint(v.Duplicates), v.found())
 		})
 		if err == nil && sum.logs == 0 && !asJSON {
-			err = list.add()
+			err = list.Add()
 		}
-		return cmp.Or(err, list.flush(), sum.err())
+		return cmp.Or(err, list.Flush(), sum.err())
 	})
 	return cmd
 }
@@ -140,7 +142,7 @@ func archiveVerify(c *connection) *cobra.Command {
 // after removing the progress line from the terminal.
 type sharedProgress struct {
 	mu             sync.Mutex
-	line           *progress
+	line           *cli.Progress
 	out            io.Writer
 	records, bytes int64
 }
@@ -150,13 +152,13 @@ func (p *sharedProgress) add(records, bytes int64) {
 	defer p.mu.Unlock()
 	p.records += records
 	p.bytes += bytes
-	p.line.show(p.records, p.bytes)
+	p.line.Show(p.records, p.bytes)
 }
 
 func (p *sharedProgress) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.line.done()
+	p.line.Done()
 	return p.out.Write(b)
 }
 
@@ -186,7 +188,7 @@ func (s *verified) err() error {
 	var found, hints []string
 	if s.bad > 0 {
 		found = append(found, fmt.Sprintf("%s of %d with records that are missing or damaged in the archive",
-			plural(int64(s.bad), "log"), s.logs))
+			cli.Plural(int64(s.bad), "log"), s.logs))
 		if s.lag > 0 {
 			hints = append(hints, fmt.Sprintf("records archived in the last %v may not be listed yet: run the command "+
 				"again after that time", s.lag))
@@ -196,33 +198,33 @@ func (s *verified) err() error {
 	if s.unknown > 0 {
 		found = append(found, fmt.Sprintf("%s of %d with records that are missing or not archived yet, "+
 			"depending on nodes that do not answer",
-			plural(int64(s.unknown), "log"), s.logs))
+			cli.Plural(int64(s.unknown), "log"), s.logs))
 		hints = append(hints, "run the command again when the nodes answer; 'btrlog cluster status' shows their state")
 	}
 	if len(found) == 0 {
 		return failed
 	}
 	if failed != nil {
-		found = append(found, message(failed))
-		if hint := advice(failed); hint != "" {
+		found = append(found, cli.Message(failed))
+		if hint := cli.Advice(failed); hint != "" {
 			hints = append(hints, hint)
 		}
 	}
-	return &hinted{errors.New(strings.Join(found, "; ")), strings.Join(hints, "; ")}
+	return cli.Hint(errors.New(strings.Join(found, "; ")), strings.Join(hints, "; "))
 }
 
 // verifier checks the archive against the nodes' reports. It can check several logs at once.
 type verifier struct {
 	client   *btrlog.Client
 	archive  *archive.Archive
-	ask      func(context.Context, *clusterReport) error // queries the nodes
+	ask      func(context.Context, *admin.Report) error // queries the nodes
 	deep     bool
 	progress func(records, bytes int64)
 
-	cluster  atomic.Pointer[clusterReport] // the latest report; never modified
-	begun    atomic.Int64                  // number of queries begun
-	asking   sync.Mutex                    // held during a query, because replies can be large
-	answered int64                         // number of the query that produced cluster; guarded by asking
+	cluster  atomic.Pointer[admin.Report] // the latest report; never modified
+	begun    atomic.Int64                 // number of queries begun
+	asking   sync.Mutex                   // held during a query, because replies can be large
+	answered int64                        // number of the query that produced cluster; guarded by asking
 }
 
 // refresh ensures that x.cluster comes from a query that began after the call. With an older
@@ -235,7 +237,7 @@ func (x *verifier) refresh(ctx context.Context) error {
 	if x.answered > before {
 		return nil
 	}
-	query, rep := x.begun.Add(1), new(clusterReport)
+	query, rep := x.begun.Add(1), new(admin.Report)
 	if err := x.ask(ctx, rep); err != nil {
 		return err
 	}
@@ -299,7 +301,7 @@ func (x *verifier) listed(
 		return nil, l, err
 	}
 	if through == 0 {
-		through = max(c.Through(), cluster.archivedThrough(info))
+		through = max(c.Through(), archivedThrough(cluster, info))
 	}
 	var h holes
 	if gaps := missingOf(c, info, through); len(gaps) > 0 {
@@ -313,12 +315,12 @@ func (x *verifier) listed(
 			return nil, l, errors.New("it was deleted and created again during the check; run the command again")
 		}
 		*info = now
-		h = cluster.explain(info, missingOf(c, info, through))
+		h = explain(cluster, info, missingOf(c, info, through))
 		l.young = h.young
 	}
 	v = &verdict{
 		Log:     info.Name,
-		ID:      logID(info),
+		ID:      cli.LogID(info),
 		Copies:  len(c.Stored),
 		First:   max(info.TrimBefore, 1),
 		Through: btrlog.LSN(through),
@@ -392,16 +394,16 @@ func (v *verdict) found() string {
 		if len(rs) == 0 {
 			return
 		}
-		text := what + ": " + lsnRange(rs[0].From, rs[0].To)
+		text := what + ": " + cli.LSNRange(rs[0].From, rs[0].To)
 		if n := len(rs) - 1; n > 0 {
-			text += fmt.Sprintf(" and %s more", plural(int64(n), "range"))
+			text += fmt.Sprintf(" and %s more", cli.Plural(int64(n), "range"))
 		}
 		parts = append(parts, text+why)
 	}
 	ranges("missing", v.Missing, "")
 	ranges("unknown whether missing or not archived yet", v.Unknown, " ("+strings.Join(v.Silent, ", ")+")")
 	if len(v.Damaged) > 0 {
-		text := "damaged: " + oneLine(v.Damaged[0])
+		text := "damaged: " + cli.OneLine(v.Damaged[0])
 		if n := len(v.Damaged) - 1; n > 0 {
 			text += fmt.Sprintf(" and %d more", n)
 		}

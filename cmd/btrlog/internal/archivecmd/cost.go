@@ -1,4 +1,4 @@
-package main
+package archivecmd
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
@@ -27,7 +27,8 @@ costs. It also omits requests that clients send directly to the store. On a secu
 A BtrLog cluster is priced in whole instances. With --shared, the workload pays only for
 its share of a larger cluster.`
 
-func costCommand() *cobra.Command {
+// CostCommand returns the command 'btrlog cost'.
+func CostCommand() *cobra.Command {
 	w := cost.Workload{
 		Rate:      10000,
 		Size:      200,
@@ -41,7 +42,7 @@ func costCommand() *cobra.Command {
 		Instance:  "c6id.xlarge",
 		Use:       0.5,
 	}
-	segment := byteSize(16 << 20)
+	segment := cli.ByteSize(16 << 20)
 	var prices string
 	var asJSON, shared bool
 	var measure costMeasure
@@ -53,11 +54,11 @@ func costCommand() *cobra.Command {
   btrlog cost --rate 167 --logs 10000 --flush-age 1m     # ten thousand idle logs
   btrlog cost --measure 10.0.0.1:4460,10.0.0.2:4460,10.0.0.3:4460 --for 10m --logs 100
   btrlog cost prices > prices.json; btrlog cost --prices prices.json --json | jq '.bills[] | {name, month}'`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
-	measure.flags(f)
-	configurable(f, "")
+	measure.Flags(f)
+	cli.Configurable(f, "")
 	f.Float64Var(&w.Rate, "rate", w.Rate, "appends per second, summed over all logs")
 	f.Float64Var(&w.Size, "size", w.Size, "record size in bytes")
 	f.Float64Var(&w.Logs, "logs", w.Logs, "number of logs; the appends are spread evenly across them")
@@ -80,22 +81,22 @@ func costCommand() *cobra.Command {
 	f.StringSliceVar(&measure.nodes, "measure", nil,
 		"measure the object store requests of these nodes (host:port) and compare them with the prediction")
 	f.DurationVar(&measure.time, "for", time.Minute, "duration of the measurement with --measure")
-	jsonFlag(cmd, &asJSON, "the workload and the bills as one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "the workload and the bills as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		p, err := readPrices(prices)
+		p, err := cli.ReadPrices(prices)
 		if err != nil {
 			return err
 		}
 		w.Segment, w.Exclusive = float64(segment), !shared
 		if err := w.Check(p); err != nil {
-			return &usageError{err}
+			return cli.AsUsage(err)
 		}
 		if len(measure.nodes) > 0 {
 			return measure.run(cmd, p, w, asJSON)
 		}
 		bills := cost.Estimate(p, w)
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), struct {
+			return cli.PrintJSON(cmd.OutOrStdout(), struct {
 				Prices   string        `json:"prices"`
 				Currency string        `json:"currency"`
 				Workload cost.Workload `json:"workload"`
@@ -108,7 +109,7 @@ func costCommand() *cobra.Command {
 		Use:     "prices",
 		Short:   "Print the built-in price table for editing",
 		Example: `  btrlog cost prices > prices.json`,
-		Args:    noArgs,
+		Args:    cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, text := cost.Default()
 			_, err := cmd.OutOrStdout().Write(text)
@@ -116,25 +117,6 @@ func costCommand() *cobra.Command {
 		},
 	})
 	return cmd
-}
-
-// readPrices reads a price table. If the file's name is empty, it returns the built-in table.
-func readPrices(file string) (cost.Prices, error) {
-	p, _ := cost.Default()
-	if file == "" {
-		return p, nil
-	}
-	text, err := input.ReadFile(file)
-	if err != nil {
-		return p, err
-	}
-	if err := input.JSON(text, new(cost.Prices)); err != nil {
-		return p, usagef("%s: %w", file, err)
-	}
-	if p, err = cost.Parse(text); err != nil {
-		return p, usagef("%s: %w", file, err)
-	}
-	return p, nil
 }
 
 func printBills(w io.Writer, p cost.Prices, bills []cost.Bill) error {
@@ -151,12 +133,12 @@ func printBills(w io.Writer, p cost.Prices, bills []cost.Bill) error {
 	}
 	rows := [][]string{{p.Currency + " A MONTH", "A MILLION APPENDS", "OPTION", "BASIS"}}
 	for _, b := range bills {
-		rows = append(rows, []string{money(b.Month), money(b.PerMillion), b.Name, orDash(b.Note)})
+		rows = append(rows, []string{money(b.Month), money(b.PerMillion), b.Name, cli.OrDash(b.Note)})
 		for _, l := range b.Lines {
 			rows = append(rows, []string{"  " + money(l.Month), "", "  " + l.What, l.How})
 		}
 	}
-	if err := printRows(w, rows); err != nil {
+	if err := cli.PrintRows(w, rows); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintf(w, "\nprices: %s\n", p.Name)

@@ -1,4 +1,4 @@
-package main
+package archivecmd
 
 import (
 	"bufio"
@@ -11,12 +11,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
 // costMeasure holds the flags for 'btrlog cost --measure'.
 type costMeasure struct {
-	login
+	cli.Login
 	nodes []string
 	time  time.Duration
 }
@@ -26,14 +27,14 @@ type costMeasure struct {
 func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, asJSON bool) error {
 	ctx := cmd.Context()
 	for _, n := range m.nodes {
-		if err := checkHostPort(n); err != nil {
-			return usagef("--measure: %w", err)
+		if err := cli.CheckHostPort(n); err != nil {
+			return cli.Usagef("--measure: %w", err)
 		}
 	}
 	if m.time <= 0 {
-		return usagef("--for is %v; it must be positive", m.time)
+		return cli.Usagef("--for is %v; it must be positive", m.time)
 	}
-	if err := m.load(); err != nil {
+	if err := m.Load(); err != nil {
 		return err
 	}
 	began := time.Now()
@@ -41,11 +42,11 @@ func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, as
 	if err != nil {
 		return err
 	}
-	done := noticeAfter(cmd.ErrOrStderr(), fmt.Sprintf("counting object store requests for %v", m.time), 0)
-	err = sleepFor(ctx, m.time)
+	done := cli.NoticeAfter(cmd.ErrOrStderr(), fmt.Sprintf("counting object store requests for %v", m.time), 0)
+	err = cli.SleepFor(ctx, m.time)
 	done()
 	if err != nil {
-		return errInterrupted
+		return cli.ErrInterrupted
 	}
 	after, err := m.counters(ctx)
 	if err != nil {
@@ -74,7 +75,7 @@ func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, as
 	}
 	w, rows := cost.Compare(p, w, sum)
 	if asJSON {
-		return printJSON(cmd.OutOrStdout(), struct {
+		return cli.PrintJSON(cmd.OutOrStdout(), struct {
 			Measured cost.Measured   `json:"measured"`
 			Workload cost.Workload   `json:"workload"`
 			Month    []cost.Compared `json:"month"`
@@ -88,13 +89,14 @@ func (m *costMeasure) run(cmd *cobra.Command, p cost.Prices, w cost.Workload, as
 			fmt.Sprintf("%.2f", r.MeasuredPrice), fmt.Sprintf("%.2f", r.PredictedPrice),
 		})
 	}
-	if err := printRows(cmd.OutOrStdout(), table); err != nil {
+	if err := cli.PrintRows(cmd.OutOrStdout(), table); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nmeasured for %v: %.0f records on %s, %s of them; stored %s, read %s\n"+
 		"predicted for %.1f appends a second of %.0f bytes, to %d nodes each; prices: %s\n",
-		sum.Took.Round(time.Second), sum.Records, plural(int64(len(m.nodes)), "node"), humanBytes(int64(sum.Bytes)),
-		humanBytes(int64(sum.Stored)), humanBytes(int64(sum.Read)), w.Rate, w.Size, w.N, p.Name)
+		sum.Took.Round(time.Second), sum.Records, cli.Plural(int64(len(m.nodes)), "node"),
+		cli.HumanBytes(int64(sum.Bytes)),
+		cli.HumanBytes(int64(sum.Stored)), cli.HumanBytes(int64(sum.Read)), w.Rate, w.Size, w.N, p.Name)
 	return err
 }
 
@@ -109,9 +111,9 @@ func (m *costMeasure) counters(ctx context.Context) (sum cost.Measured, err erro
 }
 
 func (m *costMeasure) addCounters(ctx context.Context, address string, sum *cost.Measured) error {
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
 	defer cancel()
-	resp, err := m.get(ctx, address, "/metrics")
+	resp, err := m.Get(ctx, address, "/metrics")
 	if err != nil {
 		return err
 	}

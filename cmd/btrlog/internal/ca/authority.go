@@ -1,4 +1,6 @@
-package main
+// Package ca keeps a CA directory. It issues, reads and renews credentials, and rotates the keys
+// that sign them. The commands are in package accesscmd.
+package ca
 
 import (
 	"crypto/x509"
@@ -12,65 +14,57 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spf13/cobra"
-
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
-// The entries of a CA directory, besides auth.CAFile and auth.TokenKeysFile.
+// The other entries of a CA directory, besides auth.CAFile and auth.TokenKeysFile.
 const (
-	caKeyFile    = "ca.key"
-	tokenKeyFile = "token.key"
-	adminDir     = "admin"
-	nodesDir     = "nodes"
-	clientsDir   = "clients"
+	TokenKeyFile = "token.key"
+	NodesDir     = "nodes"
+	ClientsDir   = "clients"
 )
 
 const (
-	day             = 24 * time.Hour
-	defaultCALife   = 3650 * day
-	defaultCertLife = 365 * day
+	DefaultCALife   = 3650 * cli.Day // of a CA
+	DefaultCertLife = 365 * cli.Day  // of a node's or a client's certificate
 )
 
-// authority is a CA directory. It holds a cluster's signing keys, and by default the credentials
+// Authority is a CA directory. It holds a cluster's signing keys, and by default the credentials
 // that were issued with them.
-type authority struct{ dir string }
+type Authority struct{ Dir string }
 
-// flag defines --ca. The caller makes it a setting.
-func (a *authority) flag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&a.dir, "ca", "./btrlog-ca",
-		"the CA `directory`, which holds the cluster's signing keys (environment: "+variable("ca")+")")
+// Path joins names to the CA directory.
+func (a *Authority) Path(names ...string) string {
+	return filepath.Join(a.Dir, filepath.Join(names...))
 }
 
-func (a *authority) path(names ...string) string {
-	return filepath.Join(a.dir, filepath.Join(names...))
-}
-
-func (a *authority) read(name string) ([]byte, error) {
-	text, err := auth.ReadFile(a.path(name))
+// Read returns a file of the CA directory. If it is missing, the error says how to get one.
+func (a *Authority) Read(name string) ([]byte, error) {
+	text, err := auth.ReadFile(a.Path(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, &hinted{fmt.Errorf("there is no %s in %s", name, absolute(a.dir)),
-			"--ca selects the CA directory, and 'btrlog cert init' creates one"}
+		return nil, cli.Hint(fmt.Errorf("there is no %s in %s", name, cli.Absolute(a.Dir)),
+			"--ca selects the CA directory, and 'btrlog cert init' creates one")
 	}
 	return text, err
 }
 
 // lock excludes other commands that change the signing keys.
-func (a *authority) lock() (io.Closer, error) {
-	d, err := os.Open(a.dir)
+func (a *Authority) lock() (io.Closer, error) {
+	d, err := os.Open(a.Dir)
 	if err != nil {
 		return nil, err
 	}
 	if err := syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, errors.Join(fmt.Errorf("another command is changing %s: %w", absolute(a.dir), err), d.Close())
+		return nil, errors.Join(fmt.Errorf("another command is changing %s: %w", cli.Absolute(a.Dir), err), d.Close())
 	}
 	return d, nil
 }
 
-// create writes a new CA and a new token key. The directory must be absent or empty.
-func (a *authority) create(life time.Duration) error {
-	if err := os.MkdirAll(a.dir, 0o700); err != nil {
+// Create writes a new CA and a new token key. The directory must be absent or empty.
+func (a *Authority) Create(life time.Duration) error {
+	if err := os.MkdirAll(a.Dir, 0o700); err != nil {
 		return err
 	}
 	lock, err := a.lock()
@@ -78,87 +72,88 @@ func (a *authority) create(life time.Duration) error {
 		return err
 	}
 	defer lock.Close()
-	entries, err := os.ReadDir(a.dir)
+	entries, err := os.ReadDir(a.Dir)
 	if err != nil {
 		return err
 	}
 	if len(entries) > 0 {
-		return &hinted{fmt.Errorf("directory %s is not empty; nothing was changed", absolute(a.dir)),
-			orElse(exists(a.path(caKeyFile)), "it already has a CA, which 'btrlog cert rotate' replaces safely",
-				"give the CA a directory of its own with --ca")}
+		return cli.Hint(fmt.Errorf("directory %s is not empty; nothing was changed", cli.Absolute(a.Dir)),
+			cli.OrElse(cli.Exists(a.Path(cli.CAKeyFile)),
+				"it already has a CA, which 'btrlog cert rotate' replaces safely",
+				"give the CA a directory of its own with --ca"))
 	}
 	bundle, key, errCA := newCA(life)
 	public, private, errToken := auth.NewTokenKey()
 	if err := errors.Join(errCA, errToken); err != nil {
 		return err
 	}
-	return writeFiles(a.dir, secret(caKeyFile, key), secret(tokenKeyFile, private),
-		credentialFile{name: auth.TokenKeysFile, content: public}, credentialFile{name: auth.CAFile, content: bundle})
+	return WriteFiles(a.Dir, Secret(cli.CAKeyFile, key), Secret(TokenKeyFile, private),
+		File{Name: auth.TokenKeysFile, Content: public}, File{Name: auth.CAFile, Content: bundle})
 }
 
 // newCA gives each CA its own name, so that people can tell two apart during a rotation.
 func newCA(life time.Duration) (certPEM, keyPEM []byte, err error) {
-	return auth.NewAuthority(fmt.Sprintf("btrlog CA %08x", uint32(random64())), time.Now(), life)
+	return auth.NewAuthority(fmt.Sprintf("btrlog CA %08x", uint32(cli.Random64())), time.Now(), life)
 }
 
-// holders returns the credentials directories inside the CA directory.
-func (a *authority) holders() (dirs []string, err error) {
-	candidates := []string{a.path(adminDir)}
-	for _, parent := range []string{nodesDir, clientsDir} {
-		entries, err := os.ReadDir(a.path(parent))
+// Holders returns the credentials directories inside the CA directory.
+func (a *Authority) Holders() (dirs []string, err error) {
+	candidates := []string{a.Path(cli.AdminDir)}
+	for _, parent := range []string{NodesDir, ClientsDir} {
+		entries, err := os.ReadDir(a.Path(parent))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
 		for _, e := range entries {
-			candidates = append(candidates, a.path(parent, e.Name()))
+			candidates = append(candidates, a.Path(parent, e.Name()))
 		}
 	}
-	return slices.DeleteFunc(candidates, func(dir string) bool { return !exists(dir, auth.CAFile) }), nil
+	return slices.DeleteFunc(candidates, func(dir string) bool { return !cli.Exists(dir, auth.CAFile) }), nil
 }
 
-// issue writes a new certificate, its key and the current bundles into dir.
-func (a *authority) issue(dir string, r auth.Request) (*credential, error) {
-	bundle, err := a.read(auth.CAFile)
+// Issue writes a new certificate, its key and the current bundles into dir.
+func (a *Authority) Issue(dir string, r auth.Request) (*Credential, error) {
+	bundle, err := a.Read(auth.CAFile)
 	if err != nil {
 		return nil, err
 	}
-	caKey, err := a.read(caKeyFile)
+	caKey, err := a.Read(cli.CAKeyFile)
 	if err != nil {
 		return nil, err
 	}
 	ca, err := auth.LoadAuthority(bundle, caKey)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", a.path(caKeyFile), err)
+		return nil, fmt.Errorf("%s: %w", a.Path(cli.CAKeyFile), err)
 	}
 	cert, key, err := ca.Issue(r, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	files := []credentialFile{{name: auth.CAFile, content: bundle}}
+	files := []File{{Name: auth.CAFile, Content: bundle}}
 	if r.Node {
-		keys, err := a.read(auth.TokenKeysFile)
+		keys, err := a.Read(auth.TokenKeysFile)
 		if err != nil {
 			return nil, err
 		}
-		files = append(files, credentialFile{name: auth.TokenKeysFile, content: keys})
+		files = append(files, File{Name: auth.TokenKeysFile, Content: keys})
 	}
 	// Write the bundle first. Otherwise the holder could briefly distrust its own certificate.
-	files = append(files, secret(auth.KeyFile, key), credentialFile{name: auth.CertFile, content: cert})
-	if err := writeFiles(dir, files...); err != nil {
+	files = append(files, Secret(auth.KeyFile, key), File{Name: auth.CertFile, Content: cert})
+	if err := WriteFiles(dir, files...); err != nil {
 		return nil, err
 	}
-	c, _, err := readCertificate(dir)
+	c, _, err := ReadCertificate(dir)
 	return c, err
 }
 
-// renew replaces the certificate in dir by one with the same identity. A zero life keeps the old
+// Renew replaces the certificate in dir by one with the same identity. A zero life keeps the old
 // certificate's life.
-func (a *authority) renew(dir string, life time.Duration) (*credential, error) {
-	old, chain, err := readCertificate(dir)
+func (a *Authority) Renew(dir string, life time.Duration) (*Credential, error) {
+	old, chain, err := ReadCertificate(dir)
 	if err != nil {
 		return nil, err
 	}
-	trust, err := a.trust()
+	trust, err := a.Trust()
 	if err != nil {
 		return nil, err
 	}
@@ -167,66 +162,66 @@ func (a *authority) renew(dir string, life time.Duration) (*credential, error) {
 	at := slices.MinFunc([]time.Time{time.Now(), old.Expires.Add(-time.Second)}, time.Time.Compare)
 	id, err := trust.VerifyChain(chain, x509.ExtKeyUsageClientAuth, at)
 	if err != nil {
-		return nil, &hinted{fmt.Errorf("%s was not issued by the CA in %s: %v", old.Path, absolute(a.dir), err),
-			"check --ca, or issue a new certificate with 'btrlog cert issue --replace'"}
+		return nil, cli.Hint(fmt.Errorf("%s was not issued by the CA in %s: %v", old.Path, cli.Absolute(a.Dir), err),
+			"check --ca, or issue a new certificate with 'btrlog cert issue --replace'")
 	}
 	if life == 0 {
 		life = old.Expires.Sub(old.Issued)
 		for _, ca := range trust.Authorities {
 			if ca.NotAfter.Equal(old.Expires) {
-				life = max(life, defaultCertLife) // the CA's expiry had cut it short
+				life = max(life, DefaultCertLife) // the CA's expiry had cut it short
 			}
 		}
 	}
-	return a.issue(dir, auth.Request{Subject: id.Subject, Node: id.Node, Grant: id.Grant, Hosts: old.Hosts, Life: life})
+	return a.Issue(dir, auth.Request{Subject: id.Subject, Node: id.Node, Grant: id.Grant, Hosts: old.Hosts, Life: life})
 }
 
-// trust loads the CA bundle and the public token keys.
-func (a *authority) trust() (*auth.Material, error) {
-	if _, err := a.read(auth.CAFile); err != nil {
+// Trust loads the CA bundle and the public token keys.
+func (a *Authority) Trust() (*auth.Material, error) {
+	if _, err := a.Read(auth.CAFile); err != nil {
 		return nil, err
 	}
-	files, err := auth.OpenFiles(a.dir, "")
+	files, err := auth.OpenFiles(a.Dir, "")
 	if err != nil {
 		return nil, err
 	}
 	return files.Current(), nil
 }
 
-// checkTarget returns an error if writing a credential to dir would destroy something by accident.
+// CheckTarget returns an error if writing a credential to dir would destroy something by accident.
 // A token may replace a token, because that is how tokens are renewed.
-func (a *authority) checkTarget(dir string, kind auth.Kind, replace bool) error {
+func (a *Authority) CheckTarget(dir string, kind auth.Kind, replace bool) error {
 	refuse := func(what, hint string) error {
-		return &hinted{fmt.Errorf("%s holds %s; nothing was changed", absolute(dir), what), hint}
+		return cli.Hint(fmt.Errorf("%s holds %s; nothing was changed", cli.Absolute(dir), what), hint)
 	}
 	const elsewhere = "choose another directory with --out"
 	switch {
-	case exists(dir, caKeyFile), exists(dir, tokenKeyFile):
+	case cli.Exists(dir, cli.CAKeyFile), cli.Exists(dir, TokenKeyFile):
 		return refuse("signing keys, which a node or client must not get", elsewhere)
-	case kind == auth.Token && exists(dir, auth.CertFile):
+	case kind == auth.Token && cli.Exists(dir, auth.CertFile):
 		return refuse("a certificate, which a token would override", elsewhere)
-	case kind == auth.Certificate && exists(dir, auth.TokenFile):
+	case kind == auth.Certificate && cli.Exists(dir, auth.TokenFile):
 		return refuse("a token, which would override a certificate", "delete the token, or "+elsewhere)
 	case replace:
 		return nil
-	case exists(dir, auth.CertFile), exists(dir, auth.KeyFile):
+	case cli.Exists(dir, auth.CertFile), cli.Exists(dir, auth.KeyFile):
 		return refuse("a certificate or its key", "'btrlog cert renew' renews it, and --replace issues a different one")
-	case exists(dir, auth.CAFile):
+	case cli.Exists(dir, auth.CAFile):
 		if err := a.checkHolder(dir); err != nil {
-			return &hinted{err, "check --ca and --out, or overwrite the directory with --replace"}
+			return cli.Hint(err, "check --ca and --out, or overwrite the directory with --replace")
 		}
 	}
 	return nil
 }
 
 // checkHolder returns an error unless dir is a credentials directory of this cluster.
-func (a *authority) checkHolder(dir string) error {
-	trust, err := a.trust()
+func (a *Authority) checkHolder(dir string) error {
+	trust, err := a.Trust()
 	if err != nil {
 		return err
 	}
-	if exists(dir, caKeyFile) {
-		return fmt.Errorf("%s is a CA directory, not a credentials directory", absolute(dir))
+	if cli.Exists(dir, cli.CAKeyFile) {
+		return fmt.Errorf("%s is a CA directory, not a credentials directory", cli.Absolute(dir))
 	}
 	theirs, err := readCertificates(filepath.Join(dir, auth.CAFile))
 	if err != nil {
@@ -237,45 +232,41 @@ func (a *authority) checkHolder(dir string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s trusts no CA of %s, so it may belong to another cluster", absolute(dir), absolute(a.dir))
+	return fmt.Errorf("%s trusts no CA of %s, so it may belong to another cluster", cli.Absolute(dir),
+		cli.Absolute(a.Dir))
 }
 
-// exists reports whether the joined path exists.
-func exists(parts ...string) bool {
-	_, err := os.Stat(filepath.Join(parts...))
-	return err == nil
-}
-
-// credentialFile is a file for writeFiles.
-type credentialFile struct {
-	name    string
-	content []byte
+// File is a file for WriteFiles.
+type File struct {
+	Name    string
+	Content []byte
 	private bool
 }
 
-func secret(name string, content []byte) credentialFile { return credentialFile{name, content, true} }
+// Secret returns a file that only its owner may read.
+func Secret(name string, content []byte) File { return File{name, content, true} }
 
-// writeFiles replaces files in dir, in order, and creates dir if necessary. Each file changes
+// WriteFiles replaces files in dir, in order, and creates dir if necessary. Each file changes
 // atomically. All content is durable before the first rename. Otherwise a full disk or a crash
 // could leave a new key beside the old certificate, and the old key would be lost.
-func writeFiles(dir string, files ...credentialFile) error {
+func WriteFiles(dir string, files ...File) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	staged := make([]string, len(files))
 	for i, f := range files {
-		temp, err := os.CreateTemp(dir, "."+f.name+"-*") // mode 0600
+		temp, err := os.CreateTemp(dir, "."+f.Name+"-*") // mode 0600
 		if err != nil {
 			return err
 		}
 		staged[i] = temp.Name()
 		defer os.Remove(temp.Name()) // after the rename, there is nothing to remove
 		if err := errors.Join(f.fill(temp, dir), temp.Close()); err != nil {
-			return fmt.Errorf("writing %s: %w", filepath.Join(dir, f.name), err)
+			return fmt.Errorf("writing %s: %w", filepath.Join(dir, f.Name), err)
 		}
 	}
 	for i, f := range files {
-		if err := os.Rename(staged[i], filepath.Join(dir, f.name)); err != nil {
+		if err := os.Rename(staged[i], filepath.Join(dir, f.Name)); err != nil {
 			return err
 		}
 	}
@@ -284,12 +275,12 @@ func writeFiles(dir string, files ...credentialFile) error {
 
 // fill writes the content to the file temp, and gives temp the owner and mode of the file that it
 // replaces. A renewal by root would otherwise lock out the service that reads the file.
-func (f credentialFile) fill(temp *os.File, dir string) error {
+func (f File) fill(temp *os.File, dir string) error {
 	mode := fs.FileMode(0o644)
 	if f.private {
 		mode = 0o600
 	}
-	if old, err := os.Lstat(filepath.Join(dir, f.name)); err == nil && old.Mode().IsRegular() {
+	if old, err := os.Lstat(filepath.Join(dir, f.Name)); err == nil && old.Mode().IsRegular() {
 		owner := old.Sys().(*syscall.Stat_t)
 		if err := temp.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
 			return fmt.Errorf("keeping its owner: %w", err)
@@ -298,6 +289,9 @@ func (f credentialFile) fill(temp *os.File, dir string) error {
 			mode = 0o600
 		}
 	}
-	_, err := temp.Write(f.content)
+	_, err := temp.Write(f.Content)
 	return errors.Join(err, temp.Chmod(mode), temp.Sync())
 }
+
+// AdminRequest describes the certificate in cli.AdminDir.
+var AdminRequest = auth.Request{Subject: "admin", Grant: auth.Grant{Ops: auth.Admin}, Life: DefaultCertLife}

@@ -1,20 +1,16 @@
-package main
+package ca
 
 import (
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
-	"github.com/spf13/cobra"
-
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/input"
 )
@@ -26,8 +22,8 @@ const (
 	roleClient = "client"
 )
 
-// credential describes a certificate or a token, and is its JSON form. It holds no secret.
-type credential struct {
+// Credential describes a certificate or a token, and is its JSON form. It holds no secret.
+type Credential struct {
 	Path        string    `json:"path,omitempty"`
 	Kind        auth.Kind `json:"kind"`
 	Role        string    `json:"role"`
@@ -45,27 +41,30 @@ type credential struct {
 	Problem  string `json:"problem,omitempty"`
 }
 
-func (c *credential) setVerified(err error) {
+// SetVerified records the result of checking the credential.
+func (c *Credential) SetVerified(err error) {
 	ok := err == nil
 	if c.Verified = &ok; !ok {
-		c.Problem = oneLine(err.Error())
+		c.Problem = cli.OneLine(err.Error())
 	}
 }
 
-func (c *credential) issuedLine() string {
+// IssuedLine describes a new credential in one line.
+func (c *Credential) IssuedLine() string {
 	rights := ""
 	if c.Grant != nil {
 		rights = ": " + c.Grant.String()
 	}
 	return fmt.Sprintf("issued %s to %s %s%s; valid until %s, id %s",
-		c.Path, c.Role, c.Subject, rights, stamp(c.Expires), c.ID)
+		c.Path, c.Role, c.Subject, rights, cli.Stamp(c.Expires), c.ID)
 }
 
-func (c *credential) print(w io.Writer) error {
-	return table(w, func(w io.Writer) {
+// Print writes the details as a table.
+func (c *Credential) Print(w io.Writer) error {
+	return cli.Table(w, func(w io.Writer) {
 		row := func(key, value string) {
 			if value != "" {
-				fmt.Fprintf(w, "%s\t%s\n", key, printable(value))
+				fmt.Fprintf(w, "%s\t%s\n", key, cli.Printable(value))
 			}
 		}
 		row(string(c.Kind), c.Path)
@@ -82,55 +81,16 @@ func (c *credential) print(w io.Writer) error {
 		row("audience", strings.Join(c.Audience, ", "))
 		row("issuer", c.Issuer)
 		row("id", c.ID)
-		row("issued", stamp(c.Issued))
+		row("issued", cli.Stamp(c.Issued))
 		soon := auth.Expiry{From: c.Issued, Until: c.Expires}.Soon(time.Now())
-		row("expires", stamp(c.Expires)+", "+fromNow(c.Expires)+orElse(soon, "; renew it", ""))
+		row("expires", cli.Stamp(c.Expires)+", "+cli.FromNow(c.Expires)+cli.OrElse(soon, "; renew it", ""))
 		switch {
 		case c.Verified == nil && c.Problem != "":
 			row("verifies", "unknown: "+c.Problem)
 		case c.Verified != nil:
-			row("verifies", orElse(*c.Verified, "yes", "no: "+c.Problem))
+			row("verifies", cli.OrElse(*c.Verified, "yes", "no: "+c.Problem))
 		}
 	})
-}
-
-// printable quotes text that could control a terminal or break a table. Use it for text that a
-// stranger may have written.
-func printable(s string) string {
-	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return strconv.Quote(s)
-	}
-	return s
-}
-
-// printCredentials prints the details of each credential. It fails if one does not verify.
-func printCredentials(w io.Writer, asJSON bool, all []*credential) (err error) {
-	var invalid []string
-	for i, c := range all {
-		if c.Verified != nil && !*c.Verified {
-			invalid = append(invalid, c.Path)
-		}
-		if asJSON {
-			err = printJSON(w, c)
-		} else if _, err = io.WriteString(w, orElse(i > 0, "\n", "")); err == nil {
-			err = c.print(w)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if len(invalid) > 0 {
-		return fmt.Errorf("not valid: %s", strings.Join(invalid, ", "))
-	}
-	return nil
-}
-
-// fileIn returns path, or the named file inside it if path is a directory.
-func fileIn(path, name string) string {
-	if st, err := os.Stat(path); err == nil && st.IsDir() {
-		return filepath.Join(path, name)
-	}
-	return path
 }
 
 // readCredentialFile reads a small file. The path "-" means stdin, if stdin is not nil.
@@ -157,25 +117,26 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-var errIsCA = errors.New("it is the certificate of a CA")
+// ErrIsCA means that a CA's certificate was found in place of a holder's.
+var ErrIsCA = errors.New("it is the certificate of a CA")
 
-// readCertificate reads a holder's certificate from a file or a credentials directory. It does not
+// ReadCertificate reads a holder's certificate from a file or a credentials directory. It does not
 // verify the certificate.
-func readCertificate(path string) (*credential, []*x509.Certificate, error) {
-	path = fileIn(path, auth.CertFile)
+func ReadCertificate(path string) (*Credential, []*x509.Certificate, error) {
+	path = cli.FileIn(path, auth.CertFile)
 	chain, err := readCertificates(path)
 	if err != nil {
 		return nil, nil, err
 	}
 	leaf := chain[0]
 	if leaf.IsCA {
-		return nil, nil, &hinted{fmt.Errorf("%s: %w", path, errIsCA), "'btrlog cert rotate' replaces a CA"}
+		return nil, nil, cli.Hint(fmt.Errorf("%s: %w", path, ErrIsCA), "'btrlog cert rotate' replaces a CA")
 	}
 	id, err := auth.IdentityOf(leaf)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %v", path, err)
 	}
-	c := &credential{
+	c := &Credential{
 		Path: path, Kind: auth.Certificate, Role: roleNode, Subject: id.Subject, Hosts: slices.Clone(leaf.DNSNames),
 		Issuer: leaf.Issuer.CommonName, ID: id.ID, Issued: id.Issued.UTC(), Expires: id.Expires.UTC(),
 	}
@@ -188,12 +149,12 @@ func readCertificate(path string) (*credential, []*x509.Certificate, error) {
 	return c, chain, nil
 }
 
-// readAuthorities reads a CA bundle from a file or a directory.
-func readAuthorities(path string) (all []*credential, err error) {
-	path = fileIn(path, auth.CAFile)
+// ReadAuthorities reads a CA bundle from a file or a directory.
+func ReadAuthorities(path string) (all []*Credential, err error) {
+	path = cli.FileIn(path, auth.CAFile)
 	certs, err := readCertificates(path)
 	for _, c := range certs {
-		all = append(all, &credential{
+		all = append(all, &Credential{
 			Path: path, Kind: auth.Certificate, Role: roleCA, Subject: c.Subject.CommonName,
 			Issuer: c.Issuer.CommonName, ID: c.SerialNumber.Text(16), Issued: c.NotBefore, Expires: c.NotAfter,
 		})
@@ -201,75 +162,17 @@ func readAuthorities(path string) (all []*credential, err error) {
 	return all, err
 }
 
-func certShow() *cobra.Command {
-	var a authority
-	var asJSON bool
-	cmd := &cobra.Command{
-		Use:   "show [PATH ...]",
-		Short: "Show a certificate's holder, rights, id and expiry",
-		Long: `Show each certificate's holder, rights, id and expiry, and whether it verifies. PATH is
-a credentials directory or a PEM file. For a directory, the output also lists the trusted
-CAs. Without PATH, the command shows all certificates in the CA directory.
-
-A certificate is verified against the ca.crt beside it, and must match the tls.key there.
-If you give --ca, or no ca.crt is beside it, the certificate is verified against the CA
-directory. The command exits with code 1 if a certificate does not verify. It does not
-connect to the cluster, so it cannot see revocations; use 'btrlog cert revoke --list' for
-those.`,
-		Example: `  btrlog cert show /etc/btrlog/node
-  btrlog cert show --json | jq -r '[.expires, .path] | @tsv' | sort`,
-	}
-	a.flag(cmd)
-	configurable(cmd.Flags(), "")
-	jsonFlag(cmd, &asJSON, "one line of JSON per certificate")
-	cmd.RunE = func(cmd *cobra.Command, paths []string) (err error) {
-		everything := len(paths) == 0
-		if everything {
-			if _, err := a.trust(); err != nil {
-				return err
-			}
-			if paths, err = a.holders(); err != nil {
-				return err
-			}
-			paths = slices.DeleteFunc(paths, func(dir string) bool { return !exists(dir, auth.CertFile) })
-			paths = slices.Insert(paths, 0, a.dir)
-		}
-		var all []*credential
-		for _, path := range paths {
-			isDir, hasOwn := exists(path, auth.CAFile), exists(path, auth.CertFile)
-			if hasOwn || !isDir {
-				c, chain, err := readCertificate(path)
-				if isDir = isDir || errors.Is(err, errIsCA); err == nil {
-					a.verify(c, chain, sourceOf(cmd, "ca").rank == fromFlag)
-					all = append(all, c)
-				} else if !errors.Is(err, errIsCA) {
-					return err
-				}
-			}
-			if isDir && !(everything && hasOwn) {
-				cas, err := readAuthorities(path)
-				if err != nil {
-					return err
-				}
-				all = append(all, cas...)
-			}
-		}
-		return printCredentials(cmd.OutOrStdout(), asJSON, all)
-	}
-	return cmd
-}
-
-// verify checks a certificate against the bundle beside it. It uses the CA directory instead if
+// Verify checks a certificate against the bundle beside it. It uses the CA directory instead if
 // there is no such bundle, or if the argument chosen is true.
-func (a *authority) verify(c *credential, chain []*x509.Certificate, chosen bool) {
+func (a *Authority) Verify(c *Credential, chain []*x509.Certificate, chosen bool) {
 	judge := a
-	if beside := filepath.Dir(c.Path); !chosen && exists(beside, auth.CAFile) {
-		judge = &authority{beside}
-	} else if !chosen && !exists(a.dir, auth.CAFile) {
+	if beside := filepath.Dir(c.Path); !chosen && cli.Exists(beside, auth.CAFile) {
+		judge = &Authority{beside}
+	} else if !chosen && !cli.Exists(a.Dir, auth.CAFile) {
 		c.Problem = "there is no " + auth.CAFile + " to check it with; give --ca"
 		return
 	}
-	trust, err := judge.trust() // in a credentials directory, this also matches the key
+	trust, err := judge.Trust() // in a credentials directory, this also matches the key
 	if err == nil {
 		usage := x509.ExtKeyUsageClientAuth
 		if c.Role == roleNode {
@@ -277,5 +180,39 @@ func (a *authority) verify(c *credential, chain []*x509.Certificate, chosen bool
 		}
 		_, err = trust.VerifyChain(chain, usage, time.Now())
 	}
-	c.setVerified(err)
+	c.SetVerified(err)
+}
+
+// DescribeToken returns what a token claims, without verifying it.
+func DescribeToken(token string) (*Credential, error) {
+	t, err := auth.ParseToken(token)
+	if err != nil {
+		return nil, err
+	}
+	const year9999 = 253370764800 // JSON cannot express much later times
+	at := func(seconds int64) time.Time { return time.Unix(min(max(seconds, 0), year9999), 0).UTC() }
+	claims := &t.Claims
+	return &Credential{
+		Kind: auth.Token, Role: roleClient, Subject: claims.Subject, Grant: claims.Grant, Audience: claims.Audience,
+		Issuer: claims.Issuer, ID: t.ID(), Issued: at(claims.IssuedAt), Expires: at(claims.Expires),
+	}, nil
+}
+
+// ReadToken reads a token from a file, a credentials directory, or stdin if path is "-". It does
+// not verify the token.
+func ReadToken(path string, stdin io.Reader) (c *Credential, token string, err error) {
+	path = cli.FileIn(path, auth.TokenFile)
+	text, err := readCredentialFile(path, stdin)
+	if err != nil {
+		return nil, "", err
+	}
+	path, token = cli.OrElse(path == "-", "standard input", path), auth.TokenIn(text)
+	if token == "" {
+		return nil, "", fmt.Errorf("%s is empty", path)
+	}
+	if c, err = DescribeToken(token); err != nil {
+		return nil, "", fmt.Errorf("%s: %v", path, err)
+	}
+	c.Path = path
+	return c, token, nil
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 // cloud describes the URL syntax of a cloud object store.
 type cloud struct {
@@ -24,9 +24,9 @@ var otherNames = map[string]string{
 	"s3n":    "s3",
 }
 
-// leftOut maps the scheme of each excluded backend to the build tag that excludes it. The tags
+// LeftOut maps the scheme of each excluded backend to the build tag that excludes it. The tags
 // exist because the SDKs are large: Google's pulls in gRPC, which makes up half of the binary.
-var leftOut = map[string]string{}
+var LeftOut = map[string]string{}
 
 // storeForms ends a message about a store's URL.
 const storeForms = "a store is s3://bucket/prefix, gs://bucket/prefix or az://container/prefix, " +

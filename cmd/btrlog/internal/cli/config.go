@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"fmt"
@@ -46,7 +46,8 @@ Text files may be UTF-8 or UTF-16, with any line ends. If a path, store or root 
 holds data with its quotes, ~, comment or spaces taken literally, commands use it and
 warn. If the plain form holds data too, they refuse to choose.`
 
-func configCommand() *cobra.Command {
+// ConfigCommand returns the command 'btrlog config'.
+func ConfigCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
 		Short: "Show the configuration and where it comes from",
@@ -54,13 +55,13 @@ func configCommand() *cobra.Command {
 		Example: `  btrlog config show
   btrlog config template > ~/.config/btrlog/btrlog.conf`,
 	}
-	group(cmd)
+	Group(cmd)
 	cmd.AddCommand(configShow(), configTemplate())
 	return cmd
 }
 
-// setting is a key with its value, as 'config show' prints it.
-type setting struct {
+// Setting is a key with its value, as 'config show' prints it.
+type Setting struct {
 	Key   string `json:"key"`
 	Value string `json:"value"`
 	// From is "default", the environment variable, or file:line.
@@ -77,30 +78,30 @@ configuration file, an environment variable, or the default. Unknown variables t
 with BTRLOG_ are listed at the end, because they may be typos.`,
 		Example: `  btrlog config show
   btrlog config show --json | jq -r '.settings[] | select(.from != "default") | .key'`,
-		Args: noArgs,
+		Args: NoArgs,
 	}
-	configurable(cmd.Flags(), "") // it has no settings of its own, but reads the file
-	jsonFlag(cmd, &asJSON, "one JSON object")
+	Configurable(cmd.Flags(), "") // it has no settings of its own, but reads the file
+	JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		c, err := readConfig(cmd.Flags().Lookup(configName).Value.String())
+		c, err := ReadConfig(cmd.Flags().Lookup(ConfigName).Value.String())
 		if err != nil {
 			return err
 		}
-		known := settings()
-		list := make([]setting, 0, len(known))
+		known := Settings()
+		list := make([]Setting, 0, len(known))
 		for _, f := range known {
-			value, from := c.lookup(keyOf(f))
-			if from.rank == fromDefault {
-				value, from.place = plainDefault(f), "default"
+			value, from := c.Lookup(KeyOf(f))
+			if from.Rank == FromDefault {
+				value, from.Place = PlainDefault(f), "default"
 			} else if err := f.Value.Set(value); err != nil {
-				return usagef("%s: %s", from.place, badValue(value, err))
+				return Usagef("%s: %s", from.Place, badValue(value, err))
 			}
 			if isPath(f) {
-				if value, err = settlePath(cmd, f.Name, c.reading(keyOf(f), f.DefValue)); err != nil {
+				if value, err = SettlePath(cmd, f.Name, c.Reading(KeyOf(f), f.DefValue)); err != nil {
 					return err
 				}
 			}
-			list = append(list, setting{keyOf(f), redacted(keyOf(f), value), from.place})
+			list = append(list, Setting{KeyOf(f), redacted(KeyOf(f), value), from.Place})
 		}
 		assumeNodes(list)
 		return printSettings(cmd.OutOrStdout(), c.path, list, unknownVariables(known), asJSON)
@@ -109,19 +110,19 @@ with BTRLOG_ are listed at the end, because they may be typos.`,
 }
 
 // assumeNodes fills in the default node address if neither the nodes nor the store are set.
-func assumeNodes(list []setting) {
-	nodes := slices.IndexFunc(list, func(s setting) bool { return s.Key == "nodes" })
-	store := slices.IndexFunc(list, func(s setting) bool { return s.Key == "store" })
+func assumeNodes(list []Setting) {
+	nodes := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "nodes" })
+	store := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "store" })
 	if list[nodes].Value == "" && list[store].Value == "" {
-		list[nodes].Value = defaultListen
+		list[nodes].Value = DefaultListen
 	}
 }
 
-func printSettings(w io.Writer, path string, list []setting, strange []string, asJSON bool) error {
+func printSettings(w io.Writer, path string, list []Setting, strange []string, asJSON bool) error {
 	if asJSON {
-		return printJSON(w, struct {
+		return PrintJSON(w, struct {
 			File    string    `json:"file,omitempty"`
-			Set     []setting `json:"settings"`
+			Set     []Setting `json:"settings"`
 			Strange []string  `json:"unknown_environment"`
 		}{path, list, append([]string{}, strange...)})
 	}
@@ -130,9 +131,9 @@ func printSettings(w io.Writer, path string, list []setting, strange []string, a
 		if input.Value(s.Value) != s.Value { // so that it can be typed back
 			s.Value = strconv.Quote(s.Value)
 		}
-		rows = append(rows, []string{s.Key, orDash(s.Value), s.From})
+		rows = append(rows, []string{s.Key, OrDash(s.Value), s.From})
 	}
-	if err := printRows(w, rows); err != nil {
+	if err := PrintRows(w, rows); err != nil {
 		return err
 	}
 	for _, s := range strange {
@@ -143,8 +144,8 @@ func printSettings(w io.Writer, path string, list []setting, strange []string, a
 	return nil
 }
 
-// plainDefault returns a flag's default, or "" if the default is determined at run time.
-func plainDefault(f *pflag.Flag) string {
+// PlainDefault returns a flag's default, or "" if the default is determined at run time.
+func PlainDefault(f *pflag.Flag) string {
 	switch f.DefValue {
 	case "[]", "0", "0s":
 		return ""
@@ -168,13 +169,13 @@ func redacted(key, value string) string {
 func unknownVariables(known []*pflag.Flag) []string {
 	var variables []string
 	for _, f := range known {
-		variables = append(variables, variable(keyOf(f)))
+		variables = append(variables, Variable(KeyOf(f)))
 	}
-	variables = append(variables, envConfig)
+	variables = append(variables, EnvConfig)
 	var out []string
 	for _, e := range os.Environ() {
 		name, _, _ := strings.Cut(e, "=")
-		if !strings.HasPrefix(name, envPrefix) || slices.Contains(variables, name) {
+		if !strings.HasPrefix(name, EnvPrefix) || slices.Contains(variables, name) {
 			continue
 		}
 		note := fmt.Sprintf("%s is set but matches no setting", name)
@@ -195,7 +196,7 @@ func configTemplate() *cobra.Command {
 commented out. To change a setting, remove its '#'.`,
 		Example: `  btrlog config template > btrlog.conf
   btrlog node --config btrlog.conf`,
-		Args: noArgs,
+		Args: NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return writeTemplate(cmd.OutOrStdout())
 		},
@@ -205,14 +206,14 @@ commented out. To change a setting, remove its '#'.`,
 func writeTemplate(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString("# btrlog configuration: key = value. Flags and environment variables override this file.\n")
-	for _, f := range settings() {
-		key := keyOf(f)
+	for _, f := range Settings() {
+		key := KeyOf(f)
 		usage := f.Usage
 		if at := strings.Index(usage, " (environment: "); at >= 0 {
 			usage = usage[:at] // the next line of the template names the variable
 		}
 		fmt.Fprintf(&b, "\n# %s\n# Flag --%s, environment %s.\n#%s = %s\n",
-			usage, f.Name, variable(key), key, plainDefault(f))
+			usage, f.Name, Variable(key), key, PlainDefault(f))
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

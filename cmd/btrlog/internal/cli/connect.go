@@ -1,8 +1,10 @@
-package main
+package cli
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -20,99 +22,100 @@ import (
 )
 
 const (
-	// defaultListen is the default address of a node, and of the first node of 'btrlog dev'.
-	defaultListen = "127.0.0.1:4460"
+	// DefaultListen is the default address of a node, and of the first node of 'btrlog dev'.
+	DefaultListen = "127.0.0.1:4460"
 
-	envStore = "BTRLOG_STORE"
+	EnvStore = "BTRLOG_STORE" // sets --store
 	envNodes = "BTRLOG_NODES"
-	envRoot  = "BTRLOG_ROOT"
+	EnvRoot  = "BTRLOG_ROOT" // sets --root
 )
 
-// connection holds the flags that select the cluster and identify the user.
-type connection struct {
-	login
-	store   string
-	nodes   []string
+// Connection holds the flags that select the cluster and identify the user.
+type Connection struct {
+	Login
+	Store   string
+	Nodes   []string
 	root    string
-	timeout time.Duration
-	verbose bool
-	keyFile string
+	Timeout time.Duration
+	Verbose bool
+	KeyFile string
 	zone    string
 	direct  bool
-	// lag is the maximum listing lag of the object store. If it is 0, the store or the nodes supply
+	// Lag is the maximum listing lag of the object store. If it is 0, the store or the nodes supply
 	// the value. Only 'log recover' has a flag for it.
-	lag time.Duration
-	// logger replaces the client's default logger, if it is not nil.
-	logger *slog.Logger
+	Lag time.Duration
+	// Logger replaces the client's default logger, if it is not nil.
+	Logger *slog.Logger
 }
 
-func (c *connection) flags(cmd *cobra.Command) {
+// Flags defines the flags that select a cluster.
+func (c *Connection) Flags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
-	f.StringVar(&c.store, "store",
-		"", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store (environment: "+envStore+")")
-	f.StringSliceVar(&c.nodes, "nodes", nil,
+	f.StringVar(&c.Store, "store",
+		"", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store (environment: "+EnvStore+")")
+	f.StringSliceVar(&c.Nodes, "nodes", nil,
 		"comma-separated node addresses (host:port) for access to the object store; "+
 			"one reachable node is enough (environment: "+
-			envNodes+"; default "+defaultListen+")")
-	f.StringVar(&c.root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
-	f.StringVar(&c.keyFile, "key-file", "",
+			envNodes+"; default "+DefaultListen+")")
+	f.StringVar(&c.root, "root", "", "prefix of the cluster's keys in the store (environment: "+EnvRoot+")")
+	f.StringVar(&c.KeyFile, "key-file", "",
 		"encrypt and decrypt records with the keys in this `file`; see 'btrlog key' (environment: BTRLOG_KEY_FILE)")
 	f.StringVar(&c.zone, "zone", "",
 		"this program's zone; records then cross into each other zone only once (environment: BTRLOG_ZONE)")
 	f.BoolVar(&c.direct, "no-forwarding", false, "send to every node directly, even with --zone")
-	c.login.flags(f)
-	f.DurationVar(&c.timeout, "timeout", 10*time.Second,
+	c.Login.Flags(f)
+	f.DurationVar(&c.Timeout, "timeout", 10*time.Second,
 		"maximum wait for a reply, or for progress in a long operation")
-	f.BoolVarP(&c.verbose, "verbose", "v", false, "show the client's log messages on standard error")
-	configurable(f, "")
+	f.BoolVarP(&c.Verbose, "verbose", "v", false, "show the client's log messages on standard error")
+	Configurable(f, "")
 }
 
-// config builds a client configuration from the settings. If both --store and --nodes are set, the
+// Config builds a client configuration from the settings. If both --store and --nodes are set, the
 // one whose source (flag, environment or file) has the higher precedence wins. Setting both in the
 // same source is ambiguous and is an error.
-func (c *connection) config(cmd *cobra.Command) (btrlog.Config, error) {
-	cfg := btrlog.Config{StoreURL: c.store, Nodes: c.nodes, Root: c.root, Timeout: c.timeout, ListingLag: c.lag,
-		Zone: c.zone, NoForwarding: c.direct, Credentials: c.credentials,
-		Logger: cmp.Or(c.logger, logger(cmd, c.verbose))}
-	if c.timeout <= 0 {
-		return cfg, usagef("--timeout is %v; it must be positive", c.timeout)
+func (c *Connection) Config(cmd *cobra.Command) (btrlog.Config, error) {
+	cfg := btrlog.Config{StoreURL: c.Store, Nodes: c.Nodes, Root: c.root, Timeout: c.Timeout, ListingLag: c.Lag,
+		Zone: c.zone, NoForwarding: c.direct, Credentials: c.Credentials,
+		Logger: cmp.Or(c.Logger, logger(cmd, c.Verbose))}
+	if c.Timeout <= 0 {
+		return cfg, Usagef("--timeout is %v; it must be positive", c.Timeout)
 	}
-	switch store, nodes := sourceOf(cmd, "store"), sourceOf(cmd, "nodes"); {
-	case store.rank == fromDefault && nodes.rank == fromDefault:
-		cfg.Nodes = []string{defaultListen}
-	case store.rank > nodes.rank:
+	switch store, nodes := SourceOf(cmd, "store"), SourceOf(cmd, "nodes"); {
+	case store.Rank == FromDefault && nodes.Rank == FromDefault:
+		cfg.Nodes = []string{DefaultListen}
+	case store.Rank > nodes.Rank:
 		cfg.Nodes = nil
-	case nodes.rank > store.rank:
+	case nodes.Rank > store.Rank:
 		cfg.StoreURL = ""
-	case store.rank == fromEnv:
-		return cfg, usagef("%s and %s are set; unset one, or select the cluster with a flag", envStore, envNodes)
+	case store.Rank == fromEnv:
+		return cfg, Usagef("%s and %s are set; unset one, or select the cluster with a flag", EnvStore, envNodes)
 	default:
-		return cfg, usagef("%s and %s are given; use only one of them", named("store", store), named("nodes", nodes))
+		return cfg, Usagef("%s and %s are given; use only one of them", named("store", store), named("nodes", nodes))
 	}
 	if cfg.StoreURL != "" {
-		if err := checkStoreURL(cfg.StoreURL); err != nil {
+		if err := CheckStoreURL(cfg.StoreURL); err != nil {
 			return cfg, err
 		}
 	}
 	for _, n := range cfg.Nodes {
-		if err := checkHostPort(n); err != nil {
+		if err := CheckHostPort(n); err != nil {
 			return cfg, &usageError{err}
 		}
 	}
 	if cfg.StoreURL == "" && len(cfg.Nodes) == 0 {
-		return cfg, usagef("--store or --nodes is empty")
+		return cfg, Usagef("--store or --nodes is empty")
 	}
-	return cfg, c.load()
+	return cfg, c.Load()
 }
 
-// given returns the connection flags that were given on the command line, and any of the extra
+// Given returns the connection flags that were given on the command line, and any of the extra
 // flags that are set. A suggested command needs them to reach the same cluster as the same user.
-func (c *connection) given(cmd *cobra.Command, extra ...string) (words []string) {
-	shared := []string{configName, "store", "nodes", "root", "credentials", "token-file", "key-file"}
+func (c *Connection) Given(cmd *cobra.Command, extra ...string) (words []string) {
+	shared := []string{ConfigName, "store", "nodes", "root", "credentials", "token-file", "key-file"}
 	for _, flag := range append(shared, extra...) {
 		f := cmd.Flag(flag)
-		if f.Changed && (keyOf(f) == "" || sourceOf(cmd, flag).rank == fromFlag) {
-			value := orElse(flag == "nodes", strings.Join(c.nodes, ","), redacted(flag, f.Value.String()))
+		if f.Changed && (KeyOf(f) == "" || SourceOf(cmd, flag).Rank == FromFlag) {
+			value := OrElse(flag == "nodes", strings.Join(c.Nodes, ","), redacted(flag, f.Value.String()))
 			words = append(words, "--"+flag, value)
 		}
 	}
@@ -121,54 +124,54 @@ func (c *connection) given(cmd *cobra.Command, extra ...string) (words []string)
 
 // named formats a setting and its source for an error message.
 func named(key string, s source) string {
-	if s.rank == fromFile {
-		return key + " (" + s.place + ")"
+	if s.Rank == fromFile {
+		return key + " (" + s.Place + ")"
 	}
-	return s.place
+	return s.Place
 }
 
-// checkStoreURL returns a usage error for an invalid object store URL. The error quotes only file
+// CheckStoreURL returns a usage error for an invalid object store URL. The error quotes only file
 // paths, because other URLs may contain credentials.
-func checkStoreURL(raw string) error {
+func CheckStoreURL(raw string) error {
 	u, err := url.Parse(raw)
 	switch {
 	case err != nil:
-		return usagef("the store's URL is malformed; write for example file:///var/lib/btrlog/store")
+		return Usagef("the store's URL is malformed; write for example file:///var/lib/btrlog/store")
 	case u.Scheme == "":
-		return usagef("the store %q is not a URL; write it as file://%s", raw, absolute(raw))
+		return Usagef("the store %q is not a URL; write it as file://%s", raw, Absolute(raw))
 	case otherNames[u.Scheme] != "":
-		return usagef("the scheme %s:// is written %s:// here; %s", u.Scheme, otherNames[u.Scheme], storeForms)
+		return Usagef("the scheme %s:// is written %s:// here; %s", u.Scheme, otherNames[u.Scheme], storeForms)
 	case clouds[u.Scheme].form != "" && u.Host == "":
-		return usagef("the store's URL names no %s; write %s", clouds[u.Scheme].bucket, clouds[u.Scheme].form)
-	case leftOut[u.Scheme] != "":
-		return usagef("this program was built without the backend for %s:// (build tag %s); %s",
-			u.Scheme, leftOut[u.Scheme], storeForms)
+		return Usagef("the store's URL names no %s; write %s", clouds[u.Scheme].bucket, clouds[u.Scheme].form)
+	case LeftOut[u.Scheme] != "":
+		return Usagef("this program was built without the backend for %s:// (build tag %s); %s",
+			u.Scheme, LeftOut[u.Scheme], storeForms)
 	case u.Scheme == "http", u.Scheme == "https", clouds[u.Scheme].form != "":
 		return nil // the backends validate the rest
 	case u.Scheme != "file":
-		return usagef("there is no backend for scheme %q; %s", u.Scheme, storeForms)
+		return Usagef("there is no backend for scheme %q; %s", u.Scheme, storeForms)
 	case u.Opaque != "", u.Host != "" && u.Host != "localhost":
-		return usagef("the store %q names the host %q; a directory is written with three slashes, "+
-			"this one as file://%s", raw, u.Host, absolute(u.Host+u.Path+u.Opaque))
+		return Usagef("the store %q names the host %q; a directory is written with three slashes, "+
+			"this one as file://%s", raw, u.Host, Absolute(u.Host+u.Path+u.Opaque))
 	case u.RawQuery != "" || u.Fragment != "":
-		return usagef("the store %q has something after the path; write file:///absolute/path alone", raw)
+		return Usagef("the store %q has something after the path; write file:///absolute/path alone", raw)
 	case u.Path == "":
-		return usagef("the store %q has no path; write file:///absolute/path", raw)
+		return Usagef("the store %q has no path; write file:///absolute/path", raw)
 	}
 	return nil
 }
 
-// connect opens a client. The caller closes it.
-func (c *connection) connect(ctx context.Context, cmd *cobra.Command) (*btrlog.Client, error) {
-	cfg, err := c.config(cmd)
+// Connect opens a client. The caller closes it.
+func (c *Connection) Connect(ctx context.Context, cmd *cobra.Command) (*btrlog.Client, error) {
+	cfg, err := c.Config(cmd)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkStoreExists(cfg.StoreURL); err != nil {
+	if err := CheckStoreExists(cfg.StoreURL); err != nil {
 		return nil, err
 	}
-	if c.keyFile != "" {
-		if cfg.Keys, err = btrlog.LoadKeyRing(c.keyFile); err != nil {
+	if c.KeyFile != "" {
+		if cfg.Keys, err = btrlog.LoadKeyRing(c.KeyFile); err != nil {
 			return nil, err
 		}
 	}
@@ -192,9 +195,9 @@ func (c *connection) connect(ctx context.Context, cmd *cobra.Command) (*btrlog.C
 	return client, err
 }
 
-// checkStoreExists rejects the URL of a local directory that holds no store. Opening that URL would
+// CheckStoreExists rejects the URL of a local directory that holds no store. Opening that URL would
 // create an empty store, so a typo or an unmounted file system would look like an empty cluster.
-func checkStoreExists(rawURL string) error {
+func CheckStoreExists(rawURL string) error {
 	u, err := url.Parse(rawURL)
 	if err != nil || u.Scheme != "file" {
 		return nil // the store's own error is better
@@ -211,8 +214,8 @@ func checkStoreExists(rawURL string) error {
 	return nil
 }
 
-// infoFor calls client.Info and attributes any error to op, the operation that the user requested.
-func infoFor(ctx context.Context, client *btrlog.Client, op, name string) (btrlog.LogInfo, error) {
+// InfoFor calls client.Info and attributes any error to op, the operation that the user requested.
+func InfoFor(ctx context.Context, client *btrlog.Client, op, name string) (btrlog.LogInfo, error) {
 	info, err := client.Info(ctx, name)
 	var e *btrlog.Error
 	if errors.As(err, &e) {
@@ -223,27 +226,27 @@ func infoFor(ctx context.Context, client *btrlog.Client, op, name string) (btrlo
 	return info, err
 }
 
-// with returns a cobra run function that connects to the cluster and calls f with the client.
-func (c *connection) with(
+// With returns a cobra run function that connects to the cluster and calls f with the client.
+func (c *Connection) With(
 	f func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) (err error) {
 		ctx := cmd.Context()
-		client, err := c.connect(ctx, cmd)
+		client, err := c.Connect(ctx, cmd)
 		if err != nil {
-			return interrupted(ctx, err)
+			return Interrupted(ctx, err)
 		}
 		defer client.Close() // only closing the store can fail, which does not affect the result
-		return interrupted(ctx, f(ctx, cmd, client, args))
+		return Interrupted(ctx, f(ctx, cmd, client, args))
 	}
 }
 
-// withCatalog is like with, but f also gets the cluster's metadata.
-func (c *connection) withCatalog(
+// WithCatalog is like with, but f also gets the cluster's metadata.
+func (c *Connection) WithCatalog(
 	f func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, cat *meta.Catalog) error,
 ) func(*cobra.Command, []string) error {
-	return c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-		cat, err := openCatalog(client)
+	return c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+		cat, err := OpenCatalog(client)
 		if err != nil {
 			return err
 		}
@@ -255,11 +258,11 @@ func (c *connection) withCatalog(
 	})
 }
 
-// interrupted replaces err with "interrupted" if a signal ended the command. The client would
+// Interrupted replaces err with "interrupted" if a signal ended the command. The client would
 // report a cancelled context, which means little to the user.
-func interrupted(ctx context.Context, err error) error {
+func Interrupted(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !hasOutcome(err) {
-		return &hinted{errInterrupted, ""}
+		return &hinted{ErrInterrupted, ""}
 	}
 	return err
 }
@@ -273,8 +276,8 @@ func logger(cmd *cobra.Command, verbose bool) *slog.Logger {
 	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// daemonLogger returns the logger of a command that keeps running.
-func daemonLogger(cmd *cobra.Command, verbose, json bool, level slog.Level) *slog.Logger {
+// DaemonLogger returns the logger of a command that keeps running.
+func DaemonLogger(cmd *cobra.Command, verbose, json bool, level slog.Level) *slog.Logger {
 	if verbose {
 		level = slog.LevelDebug
 	}
@@ -282,4 +285,72 @@ func daemonLogger(cmd *cobra.Command, verbose, json bool, level slog.Level) *slo
 		return slog.New(slog.NewJSONHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
 	}
 	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
+}
+
+// SleepFor waits for d. If ctx ends first, it returns the context's error.
+func SleepFor(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// ReplyTimeout caps the wait for one node's reply, even if --timeout is longer.
+const ReplyTimeout = 5 * time.Second
+
+// DamagedMetadata reports whether err means that one log's metadata is permanently unreadable.
+func DamagedMetadata(err error) bool {
+	var e *btrlog.Error
+	return errors.As(err, &e) && e.Log != "" && !e.Retryable && !errors.Is(err, btrlog.ErrClosed)
+}
+
+// HTTPAddress falls back to the node's UDP address, which has the same port number.
+func HTTPAddress(n btrlog.NodeInfo) string { return cmp.Or(n.HTTP, n.UDP) }
+
+// OpenCatalog returns the cluster's metadata. It is valid until the client is closed.
+func OpenCatalog(client *btrlog.Client) (*meta.Catalog, error) {
+	store, prefix := client.ObjectStore()
+	return meta.New(store, meta.Config{
+		Root: strings.TrimSuffix(prefix, "/"), Now: time.Now, Random: Random64, Sleep: SleepFor, Ahead: 128,
+	})
+}
+
+// Random64 returns a random number.
+func Random64() uint64 {
+	var b [8]byte
+	rand.Read(b[:]) // never fails: the program ends instead
+	return binary.LittleEndian.Uint64(b[:])
+}
+
+// CompleteName completes the name of an existing log. It gives up quickly if the cluster is
+// unreachable. It must read each matching record, because a deleted log leaves a tombstone under
+// the same key. The listing alone would offer the names of deleted logs.
+func (c *Connection) CompleteName(
+	cmd *cobra.Command, args []string, begin string,
+) ([]string, cobra.ShellCompDirective) {
+	const none = cobra.ShellCompDirectiveNoFileComp
+	if len(args) > 0 {
+		return nil, none
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
+	defer cancel()
+	if ApplySettings(cmd) != nil { // cobra skips the pre-run hook during completion
+		return nil, none
+	}
+	client, err := c.Connect(ctx, cmd)
+	if err != nil {
+		return nil, none
+	}
+	defer client.Close() // nothing depends on its error
+	var names []string
+	for info, err := range client.Logs(ctx, begin) {
+		if err == nil {
+			names = append(names, info.Name)
+		}
+	}
+	return names, none
 }

@@ -1,7 +1,6 @@
-package main
+package cli
 
 import (
-	"encoding/json"
 	"errors"
 
 	"github.com/spf13/pflag"
@@ -14,7 +13,8 @@ import (
 // engine is the value of --engine. Every engine means plain system calls.
 type engine string
 
-func engineFlag(f *pflag.FlagSet) {
+// EngineFlag defines --engine, which has no effect.
+func EngineFlag(f *pflag.FlagSet) {
 	e := engine("auto")
 	f.Var(&e, "engine", "deprecated, and without effect: auto, plain or uring")
 }
@@ -28,13 +28,4 @@ func (e *engine) Set(s string) error {
 	}
 	*e = engine(s)
 	return nil
-}
-
-// MarshalJSON repeats the ranges under the deprecated key "stretches".
-func (d archivedLog) MarshalJSON() ([]byte, error) {
-	type fields archivedLog
-	return json.Marshal(struct {
-		fields
-		Stretches []archivedRange `json:"stretches,omitempty"`
-	}{fields(d), d.Ranges})
 }

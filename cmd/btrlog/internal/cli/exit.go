@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"cmp"
@@ -19,9 +19,9 @@ import (
 
 // Exit codes. They are documented in the root command's help.
 const (
-	exitOK      = 0
-	exitFailure = 1
-	exitUsage   = 2
+	ExitOK      = 0
+	ExitFailure = 1
+	ExitUsage   = 2
 )
 
 // usageError reports an invalid command line. The command has not done anything yet.
@@ -30,10 +30,11 @@ type usageError struct{ err error }
 func (e *usageError) Error() string { return e.err.Error() }
 func (e *usageError) Unwrap() error { return e.err }
 
-func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
+// Usagef returns an error about the command line, which exits with code 2.
+func Usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
 
-// asUsage turns an error, if there is one, into a usage error.
-func asUsage(err error) error {
+// AsUsage turns an error, if there is one, into a usage error.
+func AsUsage(err error) error {
 	if err != nil {
 		return &usageError{err}
 	}
@@ -44,24 +45,27 @@ func asUsage(err error) error {
 // has the same exit code as btrlog.ErrInvalid.
 type valueError struct{ error }
 
+// AsBadValue marks err as the fault of an argument that is invalid for this log.
+func AsBadValue(err error) error { return valueError{err} }
+
 func (valueError) Is(target error) bool { return target == btrlog.ErrInvalid }
 
 // errHelpShown ends a command that printed its help because no subcommand was given.
 var errHelpShown = errors.New("help was shown")
 
-// exitError sets the exit code of a command that has already printed its result.
-type exitError struct{ code int }
+// ExitError sets the exit code of a command that has already printed its result.
+type ExitError struct{ Code int }
 
-func (e *exitError) Error() string { return fmt.Sprintf("exit code %d", e.code) }
+func (e *ExitError) Error() string { return fmt.Sprintf("exit code %d", e.Code) }
 
-// coded gives an error its own exit code.
-type coded struct {
-	err  error
-	code int
+// Coded gives an error its own exit code.
+type Coded struct {
+	Err  error
+	Code int
 }
 
-func (e *coded) Error() string { return e.err.Error() }
-func (e *coded) Unwrap() error { return e.err }
+func (e *Coded) Error() string { return e.Err.Error() }
+func (e *Coded) Unwrap() error { return e.Err }
 
 // hinted attaches specific advice to an error. The hint replaces the default advice for the error's
 // kind.
@@ -70,28 +74,31 @@ type hinted struct {
 	hint string
 }
 
+// Hint returns err with the advice to print instead of the usual one.
+func Hint(err error, hint string) error { return &hinted{err, hint} }
+
 func (e *hinted) Error() string { return e.err.Error() }
 func (e *hinted) Unwrap() error { return e.err }
 
-// report prints err as one line and returns the exit code.
-func report(stderr io.Writer, cmd *cobra.Command, err error) int {
+// Report prints err as one line and returns the exit code.
+func Report(stderr io.Writer, cmd *cobra.Command, err error) int {
 	var usage *usageError
-	var exit *exitError
+	var exit *ExitError
 	switch {
 	case err == nil:
-		return exitOK
+		return ExitOK
 	case errors.Is(err, errHelpShown):
-		return exitUsage
+		return ExitUsage
 	case errors.As(err, &exit):
-		return exit.code
+		return exit.Code
 	case errors.As(err, &usage):
-		fmt.Fprintf(stderr, "btrlog: %s; see '%s --help'\n", oneLine(err.Error()), cmd.CommandPath())
-		return exitUsage
+		fmt.Fprintf(stderr, "btrlog: %s; see '%s --help'\n", OneLine(err.Error()), cmd.CommandPath())
+		return ExitUsage
 	}
-	line := oneLine(message(err))
-	hint := advice(err)
+	line := OneLine(Message(err))
+	hint := Advice(err)
 	if h := (*hinted)(nil); !errors.As(err, &h) || h.hint == "" {
-		hint = cmp.Or(adviceOnAccess(cmd, err), hint)
+		hint = cmp.Or(AdviceOnAccess(cmd, err), hint)
 	}
 	if hint == "" {
 		hint = noSuchLog(cmd, err)
@@ -100,25 +107,25 @@ func report(stderr io.Writer, cmd *cobra.Command, err error) int {
 		line += "; " + hint
 	}
 	fmt.Fprintf(stderr, "btrlog: %s\n", input.Escape(line))
-	if c := (*coded)(nil); errors.As(err, &c) {
-		return c.code
+	if c := (*Coded)(nil); errors.As(err, &c) {
+		return c.Code
 	}
 	if errors.Is(err, btrlog.ErrInvalid) {
-		return exitUsage // an invalid name or option
+		return ExitUsage // an invalid name or option
 	}
-	return exitFailure
+	return ExitFailure
 }
 
-// oneLine joins a message into one line. It removes the client's "btrlog: " prefix, because report
+// OneLine joins a message into one line. It removes the client's "btrlog: " prefix, because report
 // already prints the program's name. It also hides tokens and keys.
-func oneLine(s string) string {
+func OneLine(s string) string {
 	s = strings.TrimPrefix(withoutSecrets(s), "btrlog: ")
 	s = strings.ReplaceAll(s, ": btrlog: ", ": ")
 	return input.Escape(strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; "))
 }
 
-// message returns the text of err, without the parts that lower layers repeat.
-func message(err error) string {
+// Message returns the text of err, without the parts that lower layers repeat.
+func Message(err error) string {
 	var e *btrlog.Error
 	if !errors.As(err, &e) {
 		return err.Error()
@@ -150,14 +157,14 @@ func cause(err, kind error) error {
 // plainKinds are the metadata error kinds that the client's error kind already expresses.
 var plainKinds = []error{meta.ErrNotFound, meta.ErrExists, meta.ErrInvalid, meta.ErrFenced, meta.ErrUnavailable}
 
-// advice suggests what the user can do about a client error.
-func advice(err error) string {
+// Advice suggests what the user can do about a client error.
+func Advice(err error) string {
 	var h *hinted
 	if errors.As(err, &h) {
 		return h.hint
 	}
 	if errors.Is(err, btrlog.ErrDenied) {
-		return "" // see adviceOnAccess
+		return "" // see AdviceOnAccess
 	}
 	if errors.Is(err, btrlog.ErrOverloaded) {
 		return "run the command again later; an administrator can check the quota with 'btrlog tenant show'"
@@ -245,4 +252,21 @@ func noSuchLog(cmd *cobra.Command, err error) string {
 		return "'btrlog log list' shows the logs"
 	}
 	return ""
+}
+
+// ErrInterrupted means that a signal arrived before the command finished.
+var ErrInterrupted = errors.New("interrupted")
+
+// outcomeError marks an error that describes the command's full outcome. Such an error is not
+// replaced by a plain "interrupted" after a signal.
+type outcomeError struct{ error }
+
+// AsOutcome marks err as a description of the command's full outcome.
+func AsOutcome(err error) error { return outcomeError{err} }
+
+func (s outcomeError) Unwrap() error { return s.error }
+
+func hasOutcome(err error) bool {
+	var s outcomeError
+	return errors.As(err, &s)
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"errors"
@@ -15,6 +15,9 @@ const exitAbortRecovery = 255
 
 // endOfWAL marks the only error for which restore_command may exit with 1.
 type endOfWAL struct{ error }
+
+// AsEndOfWAL marks err as the end of the WAL.
+func AsEndOfWAL(err error) error { return endOfWAL{err} }
 
 // isRestoreCommand also recognizes a mistyped command, by the paths that PostgreSQL passes.
 func isRestoreCommand(args []string) bool {
@@ -38,9 +41,9 @@ func asRestoreCommand(stderr io.Writer, execute func() error) (code int) {
 	}()
 	switch err := execute(); {
 	case err == nil:
-		return exitOK
+		return ExitOK
 	case errors.As(err, &endOfWAL{}):
-		return exitFailure
+		return ExitFailure
 	}
 	return exitAbortRecovery
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"errors"
@@ -7,15 +7,16 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	_ "time/tzdata" // a container image often has no time zones
+	_ "time/tzdata"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
-// Commands define their flags with pflag's own types. readAsTyped then puts package input in front
+// Commands define their flags with pflag's own types. ReadAsTyped then puts package input in front
 // of each, so that no flag can miss its rules. Paths are settled later, in paths.go.
 
 var (
@@ -56,16 +57,17 @@ func (v *plainValue) Set(s string) (err error) {
 	return v.Value.Set(s)
 }
 
-// readAllAsTyped applies readAsTyped to a command and to all below it.
-func readAllAsTyped(cmd *cobra.Command) {
-	readAsTyped(cmd.Name(), cmd.PersistentFlags())
-	readAsTyped(cmd.Name(), cmd.Flags())
+// ReadAllAsTyped applies ReadAsTyped to a command and to all below it.
+func ReadAllAsTyped(cmd *cobra.Command) {
+	ReadAsTyped(cmd.Name(), cmd.PersistentFlags())
+	ReadAsTyped(cmd.Name(), cmd.Flags())
 	for _, sub := range cmd.Commands() {
-		readAllAsTyped(sub)
+		ReadAllAsTyped(sub)
 	}
 }
 
-func readAsTyped(command string, flags *pflag.FlagSet) {
+// ReadAsTyped makes a command's flags accept values as people type them. It may be repeated.
+func ReadAsTyped(command string, flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		plain := plainFormOf(f)
 		if _, done := f.Value.(*plainValue); done || plain == nil {
@@ -129,7 +131,7 @@ func asText[T any](read func(string) (T, error)) func(string) (string, error) {
 }
 
 func plainAddress(s string) (string, error) {
-	if s = input.Trim(s); printable(s) != s || strings.Contains(s, " ") {
+	if s = input.Trim(s); Printable(s) != s || strings.Contains(s, " ") {
 		return "", errors.New("an address cannot contain spaces or control characters")
 	}
 	return s, nil
@@ -149,58 +151,64 @@ func plainList(flag, s string) (string, error) {
 	return strings.Join(items, ","), nil
 }
 
-// byteSize is a flag such as 4096, 64KiB or 1.5GB.
-type byteSize int64
+// ByteSize is a flag such as 4096, 64KiB or 1.5GB.
+type ByteSize int64
 
-func (b *byteSize) Type() string { return "size" }
+// Type implements pflag.Value.
+func (b *ByteSize) Type() string { return "size" }
 
-func (b *byteSize) String() string {
+func (b *ByteSize) String() string {
 	if *b == 0 {
 		return "" // not given; the help of each flag names its default
 	}
 	return strings.ReplaceAll(input.FormatSize(int64(*b)), " ", "")
 }
 
-func (b *byteSize) Set(s string) error {
+// Set implements pflag.Value.
+func (b *ByteSize) Set(s string) error {
 	n, err := input.Size(s)
 	if err == nil {
-		*b = byteSize(n)
+		*b = ByteSize(n)
 	}
 	return err
 }
 
-// longDuration is a flag for a duration of at least a second. It prints whole days as such.
-type longDuration time.Duration
+// LongDuration is a flag for a duration of at least a second. It prints whole days as such.
+type LongDuration time.Duration
 
-func (d *longDuration) Type() string { return "duration" }
+// Type implements pflag.Value.
+func (d *LongDuration) Type() string { return "duration" }
 
-func (d *longDuration) String() string {
+func (d *LongDuration) String() string {
 	switch v := time.Duration(*d); {
 	case v == 0:
 		return "" // not given; the help of each flag names its default
-	case v%day == 0:
-		return strconv.FormatInt(int64(v/day), 10) + "d"
+	case v%Day == 0:
+		return strconv.FormatInt(int64(v/Day), 10) + "d"
 	}
 	return time.Duration(*d).String()
 }
 
-func (d *longDuration) Set(s string) error {
+// Set implements pflag.Value.
+func (d *LongDuration) Set(s string) error {
 	v, err := input.Duration(s)
 	if err != nil || v < time.Second {
 		return errors.New("a duration of at least 1s is needed, such as 30m, 12h or 90d")
 	}
-	*d = longDuration(v)
+	*d = LongDuration(v)
 	return nil
 }
 
-// moment is a flag that gives a time: directly, as a date in UTC, or as an age.
-type moment struct{ time.Time }
+// Moment is a flag that gives a time: directly, as a date in UTC, or as an age.
+type Moment struct{ time.Time }
 
-func (m *moment) Type() string   { return "time" }
-func (m *moment) String() string { return orElse(m.IsZero(), "", stamp(m.Time)) }
+// Type implements pflag.Value.
+func (m *Moment) Type() string   { return "time" }
+func (m *Moment) String() string { return OrElse(m.IsZero(), "", Stamp(m.Time)) }
 
-func (m *moment) Set(s string) (err error) {
-	var age longDuration
+// Set implements pflag.Value.
+func (m *Moment) Set(s string) (err error) {
+	var age LongDuration
 	if s = input.Trim(s); age.Set(strings.TrimSuffix(s, " ago")) == nil {
 		m.Time = time.Now().Add(-time.Duration(age))
 		return nil
@@ -212,4 +220,67 @@ func (m *moment) Set(s string) (err error) {
 		return errors.New("write for example 2h, 7d, 2030-01-31 or 2030-01-31T14:00:00Z")
 	}
 	return err
+}
+
+// Day ignores daylight saving time.
+const Day = 24 * time.Hour
+
+// ReadPrices reads a price table. If the file's name is empty, it returns the built-in table.
+func ReadPrices(file string) (cost.Prices, error) {
+	p, _ := cost.Default()
+	if file == "" {
+		return p, nil
+	}
+	text, err := input.ReadFile(file)
+	if err != nil {
+		return p, err
+	}
+	if err := input.JSON(text, new(cost.Prices)); err != nil {
+		return p, Usagef("%s: %w", file, err)
+	}
+	if p, err = cost.Parse(text); err != nil {
+		return p, Usagef("%s: %w", file, err)
+	}
+	return p, nil
+}
+
+// Repeated returns a name that is in the list more than once, or "".
+func Repeated(names []string) string {
+	seen := map[string]bool{}
+	for _, n := range names {
+		if seen[n] {
+			return n
+		}
+		seen[n] = true
+	}
+	return ""
+}
+
+// JSONFlag defines --json. The text what says what the flag prints.
+func JSONFlag(cmd *cobra.Command, p *bool, what string) {
+	cmd.Flags().BoolVar(p, "json", false, "print "+what)
+}
+
+// SwapOf parses OLD=NEW pairs.
+func SwapOf(pairs []string) (map[string]string, error) {
+	if len(pairs) == 0 {
+		return nil, errors.New("--node is missing: OLD=NEW, for example n3=n4, or n3=n3 for a replaced disk")
+	}
+	swap := map[string]string{}
+	var taken []string
+	for _, p := range pairs {
+		from, to, ok := strings.Cut(p, "=")
+		if !ok || from == "" || to == "" {
+			return nil, fmt.Errorf("--node %q is not OLD=NEW, for example n3=n4", p)
+		}
+		if _, dup := swap[from]; dup {
+			return nil, fmt.Errorf("--node replaces %s twice", from)
+		}
+		swap[from] = to
+		taken = append(taken, to)
+	}
+	if twice := Repeated(taken); twice != "" {
+		return nil, fmt.Errorf("--node puts %s in two places; a log has each node once", twice)
+	}
+	return swap, nil
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -39,35 +40,35 @@ func isPath(f *pflag.Flag) bool {
 }
 
 // signsOfData lists, by flag, the entries that show that a directory is in use.
-var signsOfData = map[string][]string{"dir": {"node.json", devStore, "n1"}, "ca": {caKeyFile}}
+var signsOfData = map[string][]string{"dir": {"node.json", DevStore, "n1"}, "ca": {CAKeyFile}}
 
-// settlePath chooses between the readings of a path, and warns if it chooses the literal one.
-func settlePath(cmd *cobra.Command, flag string, r reading) (string, error) {
+// SettlePath chooses between the readings of a path, and warns if it chooses the literal one.
+func SettlePath(cmd *cobra.Command, flag string, r reading) (string, error) {
 	meant, err := input.Path(r.meant)
-	if err == nil && meant == r.literal || secretText.MatchString(r.literal) { // checkNoSecrets reports that
+	if err == nil && meant == r.literal || SecretText.MatchString(r.literal) { // checkNoSecrets reports that
 		return r.literal, nil
 	}
-	if err == nil && r.from.rank == fromEnv && input.Unquote(r.literal) != r.meant {
+	if err == nil && r.from.Rank == fromEnv && input.Unquote(r.literal) != r.meant {
 		err = errors.New("a variable cannot have a comment; remove it, or put quotes around a path that has '#' or ';'")
 	}
 	signs := signsOfData[flag]
 	inUse := func(path string) bool {
 		if signs == nil {
-			return exists(path)
+			return Exists(path)
 		}
-		return path != "" && slices.ContainsFunc(signs, func(name string) bool { return exists(path, name) })
+		return path != "" && slices.ContainsFunc(signs, func(name string) bool { return Exists(path, name) })
 	}
 	switch {
 	case !inUse(r.literal) && err != nil:
-		return "", usagef("%s: %s", r.from.place, badValue(r.literal, err))
+		return "", Usagef("%s: %s", r.from.Place, badValue(r.literal, err))
 	case !inUse(r.literal), err == nil && sameFile(r.literal, meant):
 		return meant, nil
 	case err == nil && signs != nil && inUse(meant):
-		return "", usagef("%s: both %q and %q hold data; nothing was changed. Give the full path of the right one, "+
-			"and move the other away", r.from.place, absolute(r.literal), absolute(meant))
+		return "", Usagef("%s: both %q and %q hold data; nothing was changed. Give the full path of the right one, "+
+			"and move the other away", r.from.Place, Absolute(r.literal), Absolute(meant))
 	}
 	warn(cmd, "%s: using %q, which is in use, although the value seems to mean %q; move it there while "+
-		"nothing uses it", r.from.place, absolute(r.literal), orElse(err == nil, meant, r.meant))
+		"nothing uses it", r.from.Place, Absolute(r.literal), OrElse(err == nil, meant, r.meant))
 	return r.literal, nil
 }
 
@@ -78,7 +79,7 @@ func sameFile(a, b string) bool {
 }
 
 func warn(cmd *cobra.Command, format string, args ...any) {
-	_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: %s\n", oneLine(fmt.Sprintf(format, args...)))
+	_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: warning: %s\n", OneLine(fmt.Sprintf(format, args...)))
 }
 
 var pathArgument = regexp.MustCompile(`^\[?(DIR|FILE|PATH)\b`)
@@ -88,7 +89,7 @@ func settleArguments(cmd *cobra.Command, args []string) (err error) {
 	names := slices.DeleteFunc(strings.Fields(cmd.Use)[1:], func(s string) bool { return s == "...]" })
 	for i := 0; i < len(args) && len(names) > 0 && err == nil; i++ {
 		if name := pathArgument.FindStringSubmatch(names[min(i, len(names)-1)]); name != nil {
-			args[i], err = settlePath(cmd, "", reading{args[i], input.Unquote(args[i]), source{fromFlag, name[1]}})
+			args[i], err = SettlePath(cmd, "", reading{args[i], input.Unquote(args[i]), source{FromFlag, name[1]}})
 		}
 	}
 	return err
@@ -102,11 +103,11 @@ type clusterPlace struct{ store, root string }
 func settleCluster(cmd *cobra.Command, store, root reading) (clusterPlace, error) {
 	literal := clusterPlace{store.literal, root.literal}
 	meant := clusterPlace{store.meant, strings.Trim(root.meant, "/")}
-	if literal == meant || checkStoreURL(literal.store) != nil ||
+	if literal == meant || CheckStoreURL(literal.store) != nil ||
 		literal.root != "" && objstore.CheckKey(literal.root) != nil {
 		return meant, nil
 	}
-	where := orElse(literal.store != meant.store, store.from.place, root.from.place)
+	where := OrElse(literal.store != meant.store, store.from.Place, root.from.Place)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	inLiteral, err := literal.holdsCluster(ctx, meant)
@@ -121,7 +122,7 @@ func settleCluster(cmd *cobra.Command, store, root reading) (clusterPlace, error
 	case !inLiteral:
 		return meant, nil
 	case inMeant:
-		return meant, usagef("%s: both %v and %v hold a cluster; nothing was changed. For the second, remove the "+
+		return meant, Usagef("%s: both %v and %v hold a cluster; nothing was changed. For the second, remove the "+
 			"quotes, spaces or comment; for the first, put it in double quotes in the configuration file",
 			where, literal, meant)
 	}
@@ -131,8 +132,8 @@ func settleCluster(cmd *cobra.Command, store, root reading) (clusterPlace, error
 }
 
 func (p clusterPlace) String() string {
-	store := orElse(strings.HasPrefix(p.store, "file:"), p.store, bareURL(p.store))
-	return fmt.Sprintf("store %q", store) + orElse(p.root != "", fmt.Sprintf(", root %q", p.root), "")
+	store := OrElse(strings.HasPrefix(p.store, "file:"), p.store, BareURL(p.store))
+	return fmt.Sprintf("store %q", store) + OrElse(p.root != "", fmt.Sprintf(", root %q", p.root), "")
 }
 
 // holdsCluster changes nothing. If only the directory differs from the other reading, it counts as
@@ -157,18 +158,18 @@ func (p clusterPlace) holdsCluster(ctx context.Context, other clusterPlace) (boo
 // settle chooses the reading of every flag that has two. The configuration may be nil.
 func settle(cmd *cobra.Command, c *config) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if err != nil || f.Name == configName || f.Value.Type() != "string" {
+		if err != nil || f.Name == ConfigName || f.Value.Type() != "string" {
 			return
 		}
 		switch r := c.readingOf(cmd, f); {
 		case isPath(f):
-			if r.meant, err = settlePath(cmd, f.Name, r); err == nil {
+			if r.meant, err = SettlePath(cmd, f.Name, r); err == nil {
 				err = f.Value.Set(r.meant)
 			}
-		case strings.HasSuffix(f.Name, "audience") && r.literal != r.meant && r.from.rank != fromFlag &&
+		case strings.HasSuffix(f.Name, "audience") && r.literal != r.meant && r.from.Rank != FromFlag &&
 			r.literal != f.DefValue && input.Trim(r.literal) != "":
 			// Tokens that are in use may carry the literal name, and nothing here can tell.
-			warn(cmd, "%s: the audience is %q; if you mean %q, write just that", r.from.place, r.literal, r.meant)
+			warn(cmd, "%s: the audience is %q; if you mean %q, write just that", r.from.Place, r.literal, r.meant)
 			err = f.Value.Set(r.literal)
 		}
 	})
@@ -177,7 +178,7 @@ func settle(cmd *cobra.Command, c *config) (err error) {
 		return err
 	}
 	storeReading, rootReading := c.readingOf(cmd, store), c.readingOf(cmd, root)
-	if sourceOf(cmd, "nodes").rank > storeReading.from.rank || storeReading.meant == "" {
+	if SourceOf(cmd, "nodes").Rank > storeReading.from.Rank || storeReading.meant == "" {
 		mark(root, literalMark, rootReading.literal) // only the nodes can tell; see connection.connect
 		return root.Value.Set(strings.Trim(rootReading.meant, "/"))
 	}
@@ -185,11 +186,43 @@ func settle(cmd *cobra.Command, c *config) (err error) {
 	return errors.Join(err, store.Value.Set(p.store), root.Value.Set(p.root))
 }
 
-// readingOf returns both readings of a flag that applySettings has filled in.
+// readingOf returns both readings of a flag that ApplySettings has filled in.
 func (c *config) readingOf(cmd *cobra.Command, f *pflag.Flag) reading {
-	value, from := f.Value.String(), sourceOf(cmd, f.Name)
-	if keyOf(f) == "" || from.rank == fromFlag {
-		return reading{value, input.Unquote(value), source{fromFlag, "--" + f.Name}}
+	value, from := f.Value.String(), SourceOf(cmd, f.Name)
+	if KeyOf(f) == "" || from.Rank == FromFlag {
+		return reading{value, input.Unquote(value), source{FromFlag, "--" + f.Name}}
 	}
-	return c.reading(keyOf(f), f.DefValue)
+	return c.Reading(KeyOf(f), f.DefValue)
+}
+
+// These entries of a CA directory let a flag tell it from a credentials directory.
+const (
+	CAKeyFile = "ca.key"
+	AdminDir  = "admin"
+)
+
+// Exists reports whether the joined path exists.
+func Exists(parts ...string) bool {
+	_, err := os.Stat(filepath.Join(parts...))
+	return err == nil
+}
+
+// FileIn returns path, or the named file inside it if path is a directory.
+func FileIn(path, name string) string {
+	if st, err := os.Stat(path); err == nil && st.IsDir() {
+		return filepath.Join(path, name)
+	}
+	return path
+}
+
+// DevStore is the object store in the directory of a development cluster.
+const DevStore = "store"
+
+// Absolute returns the absolute path of dir for use in messages. On failure, it returns dir
+// unchanged.
+func Absolute(dir string) string {
+	if abs, err := filepath.Abs(dir); err == nil {
+		return abs
+	}
+	return dir
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"fmt"
@@ -11,66 +11,68 @@ import (
 	"unsafe"
 )
 
-// progress shows a count and a rate on a terminal. If the total is known, it also shows the
+// Progress shows a count and a rate on a terminal. If the total is known, it also shows the
 // remaining time. A nil *progress shows nothing.
-type progress struct {
-	w      io.Writer
-	total  int64 // bytes; 0: not known
+type Progress struct {
+	Out    io.Writer
+	Total  int64 // bytes; 0: not known
 	count  int64 // records; 0: not known
-	begin  time.Time
-	next   time.Time
+	Begin  time.Time
+	Next   time.Time
 	drawn  bool
-	clock  func() time.Time
-	prefix string
+	Clock  func() time.Time
+	Prefix string
 }
 
-const progressEvery = 200 * time.Millisecond
+// ProgressEvery is the shortest interval between two updates of the progress line.
+const ProgressEvery = 200 * time.Millisecond
 
-// newProgress returns nil unless w is a terminal.
-func newProgress(w io.Writer, prefix string, totalBytes int64) *progress {
-	if !isTerminal(w) {
+// NewProgress returns nil unless w is a terminal.
+func NewProgress(w io.Writer, prefix string, totalBytes int64) *Progress {
+	if !IsTerminal(w) {
 		return nil
 	}
 	now := time.Now()
-	return &progress{w: w, prefix: prefix, total: totalBytes, begin: now, next: now.Add(progressEvery), clock: time.Now}
+	return &Progress{Out: w, Prefix: prefix, Total: totalBytes, Begin: now, Next: now.Add(ProgressEvery),
+		Clock: time.Now}
 }
 
-// expect sets the total number of records, for callers that do not know the total size.
-func (p *progress) expect(records int64) {
+// Expect sets the total number of records, for callers that do not know the total size.
+func (p *Progress) Expect(records int64) {
 	if p != nil {
 		p.count = records
 	}
 }
 
 // share returns the completed fraction, from 0 to 1. It returns 0 if the total is unknown.
-func (p *progress) share(records, bytes int64) float64 {
+func (p *Progress) share(records, bytes int64) float64 {
 	switch {
-	case p.total > 0 && bytes <= p.total:
-		return float64(bytes) / float64(p.total)
+	case p.Total > 0 && bytes <= p.Total:
+		return float64(bytes) / float64(p.Total)
 	case p.count > 0 && records <= p.count:
 		return float64(records) / float64(p.count)
 	}
 	return 0
 }
 
-// show is cheap enough to be called for every record.
-func (p *progress) show(records, bytes int64) {
+// Show is cheap enough to be called for every record.
+func (p *Progress) Show(records, bytes int64) {
 	if p == nil {
 		return
 	}
-	now := p.clock()
-	if now.Before(p.next) {
+	now := p.Clock()
+	if now.Before(p.Next) {
 		return
 	}
-	p.next = now.Add(progressEvery)
+	p.Next = now.Add(ProgressEvery)
 	p.drawn = true
-	fmt.Fprintf(p.w, "\r%s\x1b[K", progressLine(p.prefix, records, bytes, p.share(records, bytes), now.Sub(p.begin)))
+	fmt.Fprintf(p.Out, "\r%s\x1b[K", progressLine(p.Prefix, records, bytes, p.share(records, bytes), now.Sub(p.Begin)))
 }
 
-// done removes the line.
-func (p *progress) done() {
+// Done removes the line.
+func (p *Progress) Done() {
 	if p != nil && p.drawn {
-		fmt.Fprint(p.w, "\r\x1b[K")
+		fmt.Fprint(p.Out, "\r\x1b[K")
 	}
 }
 
@@ -80,8 +82,8 @@ func progressLine(prefix string, records, bytes int64, share float64, spent time
 		s = 1e-9
 	}
 	line := fmt.Sprintf("%s %s, %s, %.0f records/s, %s/s",
-		prefix, plural(records, "record"), humanBytes(bytes), float64(records)/s,
-		humanBytes(int64(float64(bytes)/s)))
+		prefix, Plural(records, "record"), HumanBytes(bytes), float64(records)/s,
+		HumanBytes(int64(float64(bytes)/s)))
 	if share > 0 {
 		left := time.Duration(float64(spent) * (1 - share) / share).Round(time.Second)
 		line += fmt.Sprintf(", %.0f%%, %v left", math.Floor(100*share), left)
@@ -89,29 +91,30 @@ func progressLine(prefix string, records, bytes int64, share float64, spent time
 	return line
 }
 
-// slowNotice prints a notice on a terminal if an operation takes longer than a second. Call done
+// SlowNotice prints a notice on a terminal if an operation takes longer than a second. Call done
 // when the operation finishes.
-func slowNotice(w io.Writer, what string) (done func()) {
-	if !isTerminal(w) {
+func SlowNotice(w io.Writer, what string) (done func()) {
+	if !IsTerminal(w) {
 		return func() {}
 	}
-	return noticeAfter(w, what, time.Second)
+	return NoticeAfter(w, what, time.Second)
 }
 
-func noticeAfter(w io.Writer, what string, limit time.Duration) (done func()) {
+// NoticeAfter prints what, unless done is called within the limit.
+func NoticeAfter(w io.Writer, what string, limit time.Duration) (done func()) {
 	t := time.AfterFunc(limit, func() { fmt.Fprintf(w, "%s …\n", what) })
 	return func() { t.Stop() } // a notice that is already being printed is harmless
 }
 
-// stopped prints "stopped" on a terminal, so that the user can tell a clean shutdown from a crash.
-func stopped(w io.Writer) {
-	if isTerminal(w) {
+// Stopped prints "stopped" on a terminal, so that the user can tell a clean shutdown from a crash.
+func Stopped(w io.Writer) {
+	if IsTerminal(w) {
 		fmt.Fprintln(w, "stopped")
 	}
 }
 
-// sizeOf returns the number of unread bytes if r is a regular file, and 0 otherwise.
-func sizeOf(r io.Reader) int64 {
+// SizeOf returns the number of unread bytes if r is a regular file, and 0 otherwise.
+func SizeOf(r io.Reader) int64 {
 	f, ok := r.(*os.File)
 	if !ok {
 		return 0
@@ -127,8 +130,8 @@ func sizeOf(r io.Reader) int64 {
 	return max(st.Size()-at, 0)
 }
 
-// isTerminal reports whether w is a terminal. Only terminals support the TCGETS ioctl.
-func isTerminal(w any) bool {
+// IsTerminal reports whether w is a terminal. Only terminals support the TCGETS ioctl.
+func IsTerminal(w any) bool {
 	f, ok := w.(*os.File)
 	if !ok {
 		return false

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -14,16 +14,16 @@ import (
 // last until the next flush, which takes five minutes by default.
 const quotaPatience = 10 * time.Minute
 
-// quotaWait lets a command keep waiting while its tenant's quota is used up. The client waits only
+// QuotaWait lets a command keep waiting while its tenant's quota is used up. The client waits only
 // up to --timeout.
-type quotaWait struct {
-	stderr io.Writer
+type QuotaWait struct {
+	Stderr io.Writer
 	since  time.Time // of the current call's first refusal
 }
 
-// again reports whether to repeat a call that returned err. If so, it has waited as the nodes
+// Again reports whether to repeat a call that returned err. If so, it has waited as the nodes
 // asked. Call it after every attempt, including a successful one.
-func (q *quotaWait) again(ctx context.Context, err error) bool {
+func (q *QuotaWait) Again(ctx context.Context, err error) bool {
 	if err == nil { // checked first, so that an append does not allocate e
 		q.since = time.Time{}
 		return false
@@ -34,10 +34,10 @@ func (q *quotaWait) again(ctx context.Context, err error) bool {
 		return false
 	}
 	if q.since.IsZero() {
-		if q.since = time.Now(); isTerminal(q.stderr) {
-			fmt.Fprintf(q.stderr, "waiting, because %s …\n", oneLine(message(err)))
+		if q.since = time.Now(); IsTerminal(q.Stderr) {
+			fmt.Fprintf(q.Stderr, "waiting, because %s …\n", OneLine(Message(err)))
 		}
 	}
 	wait := max(e.RetryAfter, 50*time.Millisecond)
-	return time.Since(q.since)+wait < quotaPatience && sleepFor(ctx, wait) == nil
+	return time.Since(q.since)+wait < quotaPatience && SleepFor(ctx, wait) == nil
 }

@@ -1,8 +1,12 @@
-package main
+// Package cli holds what all groups of commands share: the root command, flags and settings, the
+// connection to a cluster, output, progress, and the exit code of each error.
+package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 
@@ -26,7 +30,8 @@ const rootExample = `  btrlog dev &    # three nodes in ./btrlog-dev; wait for t
   printf 'one\ntwo\n' | btrlog log append orders
   btrlog log cat --lines orders`
 
-func newRoot() *cobra.Command {
+// BareRoot returns the root command without its subcommands.
+func BareRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "btrlog",
 		Short:         "A quorum-replicated write-ahead log",
@@ -35,16 +40,16 @@ func newRoot() *cobra.Command {
 		SilenceErrors: true, // report prints them, on one line
 		SilenceUsage:  true,
 	}
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef("%s", plainFlagError(err.Error())) })
-	root.CompletionOptions.DisableDefaultCmd = true // completionCommand replaces it
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return Usagef("%s", plainFlagError(err.Error())) })
+	root.CompletionOptions.DisableDefaultCmd = true // CompletionCommand replaces it
 	root.SetHelpCommand(helpCommand())
-	root.Version = readVersions().Version
+	root.Version = ReadVersions().Version
 	root.SetVersionTemplate("btrlog {{.Version}}\n")
 	// Define the flag here, so that cobra does not claim -v for it.
 	root.Flags().Bool("version", false, "print the version; see 'btrlog version' for details")
-	group(root)
+	Group(root)
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		if err := applySettings(cmd); err != nil {
+		if err := ApplySettings(cmd); err != nil {
 			return err
 		}
 		if err := checkNoSecrets(cmd, args); err != nil {
@@ -52,22 +57,11 @@ func newRoot() *cobra.Command {
 		}
 		return settleArguments(cmd, args)
 	}
-	grouped(root, "Getting started", devCommand(), logCommand(), pgCommand(), mountCommand())
-	grouped(root, "Run and monitor a cluster", nodeCommand(), clusterCommand(), nodesCommand(), archiveCommand(),
-		configCommand())
-	grouped(root, "Find a fault", doctorCommand(), debugCommand())
-	grouped(root, "Watch a cluster", dashboardCommand(), topCommand(), eventsCommand())
-	grouped(root, "Control access", certCommand(), tokenCommand(), tenantCommand(), auditCommand())
-	grouped(root, "Encrypt records", keyCommand())
-	grouped(root, "Inspect, estimate and test", lstCommand(), costCommand(), simCommand())
-	grouped(root, "About this program", versionCommand(), completionCommand())
-	root.SetHelpCommandGroupID("About this program")
-	readAllAsTyped(root)
 	return root
 }
 
-// grouped adds subcommands under their own heading in the help.
-func grouped(cmd *cobra.Command, title string, subs ...*cobra.Command) {
+// Grouped adds subcommands under their own heading in the help.
+func Grouped(cmd *cobra.Command, title string, subs ...*cobra.Command) {
 	cmd.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 	for _, sub := range subs {
 		sub.GroupID = title
@@ -75,8 +69,8 @@ func grouped(cmd *cobra.Command, title string, subs ...*cobra.Command) {
 	cmd.AddCommand(subs...)
 }
 
-// group makes a parent command fail if its subcommand is missing or unknown.
-func group(cmd *cobra.Command) {
+// Group makes a parent command fail if its subcommand is missing or unknown.
+func Group(cmd *cobra.Command) {
 	cmd.Args = cobra.ArbitraryArgs
 	cmd.DisableFlagsInUseLine = true
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -112,7 +106,7 @@ func helpCommand() *cobra.Command {
 			case len(rest) > 0 && about.HasSubCommands():
 				return unknownCommand(about, rest[0])
 			case len(rest) > 0:
-				return usagef("%s has no command %q", about.CommandPath(), rest[0])
+				return Usagef("%s has no command %q", about.CommandPath(), rest[0])
 			}
 			about.InitDefaultHelpFlag()
 			return about.Help()
@@ -190,36 +184,39 @@ func editDistance(a, b string) int {
 	return d[len(a)][len(b)]
 }
 
-// noArgs rejects all positional arguments.
-func noArgs(_ *cobra.Command, args []string) error {
+// NoArgs rejects all positional arguments.
+func NoArgs(_ *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return usagef("unexpected argument %q", args[0])
+		return Usagef("unexpected argument %q", args[0])
 	}
 	return nil
 }
 
-func atMostOne(what string) cobra.PositionalArgs {
+// AtMostOne accepts one positional argument or none. Errors call it what.
+func AtMostOne(what string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) > 1 {
-			return usagef("unexpected argument %q after %s %q", args[1], what, args[0])
+			return Usagef("unexpected argument %q after %s %q", args[1], what, args[0])
 		}
 		return nil
 	}
 }
 
-func oneArg(what string) cobra.PositionalArgs {
+// OneArg demands exactly one positional argument. Errors call it what.
+func OneArg(what string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		switch {
 		case len(args) == 0:
-			return usagef("%s is missing", what)
+			return Usagef("%s is missing", what)
 		case len(args) > 1:
-			return usagef("unexpected argument %q after %s %q", args[1], what, args[0])
+			return Usagef("unexpected argument %q after %s %q", args[1], what, args[0])
 		}
 		return nil
 	}
 }
 
-func completionCommand() *cobra.Command {
+// CompletionCommand returns the command 'btrlog completion'.
+func CompletionCommand() *cobra.Command {
 	shells := []string{"bash", "zsh", "fish", "powershell"}
 	return &cobra.Command{
 		Use:   "completion bash|zsh|fish|powershell",
@@ -229,7 +226,7 @@ func completionCommand() *cobra.Command {
   btrlog completion zsh > "${fpath[1]}/_btrlog"
   btrlog completion fish | source`,
 		ValidArgs: shells,
-		Args:      oneArg("the shell's name"),
+		Args:      OneArg("the shell's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root, out := cmd.Root(), cmd.OutOrStdout()
 			switch input.Word(args[0]) {
@@ -242,7 +239,24 @@ func completionCommand() *cobra.Command {
 			case "powershell":
 				return root.GenPowerShellCompletionWithDesc(out)
 			}
-			return usagef("unknown shell %q; use one of %s", args[0], strings.Join(shells, ", "))
+			return Usagef("unknown shell %q; use one of %s", args[0], strings.Join(shells, ", "))
 		},
 	}
+}
+
+// Execute runs one command line, reports its error, and returns the exit code.
+func Execute(ctx context.Context, root *cobra.Command, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	root.SetArgs(args)
+	root.SetIn(stdin)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	if isRestoreCommand(args) {
+		return asRestoreCommand(stderr, func() error {
+			cmd, err := root.ExecuteContextC(ctx)
+			Report(stderr, cmd, err)
+			return err
+		})
+	}
+	cmd, err := root.ExecuteContextC(ctx)
+	return Report(stderr, cmd, err)
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"errors"
@@ -22,9 +22,9 @@ import (
 // BTRLOG_NODE_LISTEN). The order of precedence is flag, environment, file, default.
 
 const (
-	envPrefix  = "BTRLOG_"
-	envConfig  = "BTRLOG_CONFIG"
-	configName = "config"
+	EnvPrefix  = "BTRLOG_"       // begins each setting's variable
+	EnvConfig  = "BTRLOG_CONFIG" // names the configuration file
+	ConfigName = "config"        // the flag that names that file
 
 	// keyMark and sourceMark name the flag annotations that hold a setting's key and source.
 	keyMark    = "btrlog_key"
@@ -37,22 +37,22 @@ const (
 type rank int
 
 const (
-	fromDefault rank = iota
+	FromDefault rank = iota // nothing has set the value
 	fromFile
 	fromEnv
-	fromFlag
+	FromFlag // the command line has set it
 )
 
 // source is where the value of a setting comes from.
 type source struct {
-	rank  rank
-	place string // for messages: --store, BTRLOG_STORE, or file:line
+	Rank  rank
+	Place string // for messages: --store, BTRLOG_STORE, or file:line
 }
 
-// configurable turns all flags defined so far into settings, and adds --config. Each key is
+// Configurable turns all flags defined so far into settings, and adds --config. Each key is
 // prefixed with the section name. The flags listed as shared get no prefix, because they mean the
 // same for every command.
-func configurable(flags *pflag.FlagSet, section string, shared ...string) {
+func Configurable(flags *pflag.FlagSet, section string, shared ...string) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		key := f.Name
 		if section != "" && !slices.Contains(shared, key) {
@@ -60,7 +60,7 @@ func configurable(flags *pflag.FlagSet, section string, shared ...string) {
 		}
 		mark(f, keyMark, key)
 	})
-	flags.String(configName, "", "configuration `file` (environment: "+envConfig+"; default: "+
+	flags.String(ConfigName, "", "configuration `file` (environment: "+EnvConfig+"; default: "+
 		strings.Join(configPlaces(), " if it exists, otherwise ")+")")
 }
 
@@ -71,16 +71,17 @@ func mark(f *pflag.Flag, name string, values ...string) {
 	f.Annotations[name] = values
 }
 
-func keyOf(f *pflag.Flag) string {
+// KeyOf returns the key of a flag in the configuration file, or "" if the flag is no setting.
+func KeyOf(f *pflag.Flag) string {
 	if v := f.Annotations[keyMark]; len(v) == 1 {
 		return v[0]
 	}
 	return ""
 }
 
-// variable returns the name of the environment variable for a key.
-func variable(key string) string {
-	return envPrefix + strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(key))
+// Variable returns the name of the environment variable for a key.
+func Variable(key string) string {
+	return EnvPrefix + strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(key))
 }
 
 // configPlaces returns the default configuration paths as the help shows them.
@@ -90,8 +91,8 @@ func configPlaces() []string {
 
 // configPath returns the file to read, or "" for none. An explicitly named file must exist.
 func configPath(named string) (path string, must bool) {
-	for _, name := range []string{named, os.Getenv(envConfig)} {
-		if meant, err := input.Path(input.Unquote(name)); err != nil || exists(name) {
+	for _, name := range []string{named, os.Getenv(EnvConfig)} {
+		if meant, err := input.Path(input.Unquote(name)); err != nil || Exists(name) {
 			return name, true
 		} else if meant != "" {
 			return meant, true
@@ -166,14 +167,18 @@ func unquoted(value string) (string, error) {
 	return strconv.Unquote(quoted)
 }
 
-// settings returns a flag for every setting, sorted by key. The flags come from a fresh command
+// NewTree returns a fresh tree of all commands. Package main sets it, because only that package
+// knows them all.
+var NewTree func() *cobra.Command
+
+// Settings returns a flag for every setting, sorted by key. The flags come from a fresh command
 // tree, so callers can set them to validate values.
-func settings() []*pflag.Flag {
+func Settings() []*pflag.Flag {
 	found := map[string]*pflag.Flag{}
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {
 		cmd.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
-			if key := keyOf(f); key != "" && found[key] == nil {
+			if key := KeyOf(f); key != "" && found[key] == nil {
 				found[key] = f
 			}
 		})
@@ -181,20 +186,20 @@ func settings() []*pflag.Flag {
 			visit(sub)
 		}
 	}
-	visit(newRoot())
+	visit(NewTree())
 	out := make([]*pflag.Flag, 0, len(found))
 	for _, f := range found {
 		out = append(out, f)
 	}
 	slices.SortFunc(out, func(a, b *pflag.Flag) int {
 		// Sort keys without a section first, as most files do.
-		if as, bs := strings.Contains(keyOf(a), "."), strings.Contains(keyOf(b), "."); as != bs {
+		if as, bs := strings.Contains(KeyOf(a), "."), strings.Contains(KeyOf(b), "."); as != bs {
 			if as {
 				return 1
 			}
 			return -1
 		}
-		return strings.Compare(keyOf(a), keyOf(b))
+		return strings.Compare(KeyOf(a), KeyOf(b))
 	})
 	return out
 }
@@ -208,9 +213,9 @@ type config struct {
 
 func (c *config) place(e entry) string { return fmt.Sprintf("%s:%d", c.path, e.line) }
 
-// readConfig reads the configuration file and validates every key and value. It also checks the
+// ReadConfig reads the configuration file and validates every key and value. It also checks the
 // settings of other commands, so that mistakes show up early.
-func readConfig(named string) (*config, error) {
+func ReadConfig(named string) (*config, error) {
 	path, must := configPath(named)
 	c := &config{path: path, entries: map[string]entry{}}
 	if path == "" {
@@ -219,29 +224,29 @@ func readConfig(named string) (*config, error) {
 	raw, err := input.ReadRaw(path)
 	switch {
 	case errors.Is(err, input.ErrTooLong):
-		return nil, usagef("configuration: %w: it is not a configuration file", err)
+		return nil, Usagef("configuration: %w: it is not a configuration file", err)
 	case errors.Is(err, fs.ErrNotExist) && !must: // removed since configPath saw it
 		return &config{}, nil
 	case err != nil:
-		return nil, usagef("configuration: %w", err)
+		return nil, Usagef("configuration: %w", err)
 	}
 	text, err := input.Text(raw)
 	if err != nil {
-		return nil, usagef("%s: %w", path, err)
+		return nil, Usagef("%s: %w", path, err)
 	}
 	c.raw = string(raw)
 	entries, err := parseConfig(string(text))
 	if err != nil {
-		return nil, usagef("%s:%w", path, err)
+		return nil, Usagef("%s:%w", path, err)
 	}
-	known := settings()
+	known := Settings()
 	for _, e := range entries {
-		i := slices.IndexFunc(known, func(f *pflag.Flag) bool { return keyOf(f) == e.key })
+		i := slices.IndexFunc(known, func(f *pflag.Flag) bool { return KeyOf(f) == e.key })
 		if i < 0 {
-			return nil, usagef("%s: unknown key %q%s", c.place(e), e.key, meant(e.key, known))
+			return nil, Usagef("%s: unknown key %q%s", c.place(e), e.key, meant(e.key, known))
 		}
 		if err := known[i].Value.Set(e.value); err != nil {
-			return nil, usagef("%s: %s: %s", c.place(e), e.key, badValue(e.value, err))
+			return nil, Usagef("%s: %s: %s", c.place(e), e.key, badValue(e.value, err))
 		}
 		c.entries[e.key] = e
 	}
@@ -257,7 +262,7 @@ func badValue(value string, err error) string {
 func meant(typed string, known []*pflag.Flag) string {
 	keys := make([]string, len(known))
 	for i, f := range known {
-		keys[i] = keyOf(f)
+		keys[i] = KeyOf(f)
 	}
 	if near := nearest(typed, keys); len(near) > 0 {
 		return "; did you mean " + strings.Join(near, " or ") + "?"
@@ -265,33 +270,33 @@ func meant(typed string, known []*pflag.Flag) string {
 	return "; 'btrlog config template' prints all keys"
 }
 
-// applySettings fills in flags from the environment and the file, unless the command line sets
+// ApplySettings fills in flags from the environment and the file, unless the command line sets
 // them.
-func applySettings(cmd *cobra.Command) error {
+func ApplySettings(cmd *cobra.Command) error {
 	flags := cmd.Flags()
-	named := flags.Lookup(configName)
+	named := flags.Lookup(ConfigName)
 	if named == nil {
 		return settle(cmd, nil)
 	}
-	c, err := readConfig(named.Value.String())
+	c, err := ReadConfig(named.Value.String())
 	if err != nil {
 		return err
 	}
 	flags.VisitAll(func(f *pflag.Flag) {
-		key := keyOf(f)
+		key := KeyOf(f)
 		if key == "" || err != nil {
 			return
 		}
 		if f.Changed {
-			remember(f, source{fromFlag, "--" + f.Name})
+			remember(f, source{FromFlag, "--" + f.Name})
 			return
 		}
-		value, from := c.lookup(key)
-		if from.rank == fromDefault {
+		value, from := c.Lookup(key)
+		if from.Rank == FromDefault {
 			return
 		}
 		if serr := f.Value.Set(value); serr != nil {
-			err = usagef("%s: %s", from.place, badValue(value, serr))
+			err = Usagef("%s: %s", from.Place, badValue(value, serr))
 			return
 		}
 		f.Changed = true // treat the value as explicit, so that no computed default replaces it
@@ -303,10 +308,10 @@ func applySettings(cmd *cobra.Command) error {
 	return settle(cmd, c)
 }
 
-// lookup returns a key's value from the environment, or else from the file.
-func (c *config) lookup(key string) (string, source) {
-	if v := input.Value(os.Getenv(variable(key))); v != "" {
-		return v, source{fromEnv, variable(key)}
+// Lookup returns a key's value from the environment, or else from the file.
+func (c *config) Lookup(key string) (string, source) {
+	if v := input.Value(os.Getenv(Variable(key))); v != "" {
+		return v, source{fromEnv, Variable(key)}
 	}
 	if e, ok := c.entries[key]; ok {
 		return e.value, source{fromFile, c.place(e)}
@@ -314,16 +319,16 @@ func (c *config) lookup(key string) (string, source) {
 	return "", source{}
 }
 
-// reading returns both readings of a setting that no flag overrides.
-func (c *config) reading(key, byDefault string) reading {
-	meant, from := c.lookup(key)
-	if from.rank == fromDefault {
-		meant, from.place = byDefault, variable(key)
+// Reading returns both readings of a setting that no flag overrides.
+func (c *config) Reading(key, byDefault string) reading {
+	meant, from := c.Lookup(key)
+	if from.Rank == FromDefault {
+		meant, from.Place = byDefault, Variable(key)
 	}
-	if v := os.Getenv(variable(key)); v != "" {
+	if v := os.Getenv(Variable(key)); v != "" {
 		return reading{v, meant, from}
 	}
-	if from.rank == fromDefault || strings.HasPrefix(c.raw, "\ufeff") || strings.Contains(c.raw, "\x00") {
+	if from.Rank == FromDefault || strings.HasPrefix(c.raw, "\ufeff") || strings.Contains(c.raw, "\x00") {
 		return reading{meant, meant, from} // no release has read such a file literally
 	}
 	for line := range strings.SplitSeq(c.raw, "\n") {
@@ -349,11 +354,11 @@ func literalValue(value string) string {
 }
 
 func remember(f *pflag.Flag, s source) {
-	mark(f, sourceMark, strconv.Itoa(int(s.rank)), s.place)
+	mark(f, sourceMark, strconv.Itoa(int(s.Rank)), s.Place)
 }
 
-// sourceOf returns the source of a flag's value. Call applySettings first.
-func sourceOf(cmd *cobra.Command, flag string) source {
+// SourceOf returns the source of a flag's value. Call ApplySettings first.
+func SourceOf(cmd *cobra.Command, flag string) source {
 	f := cmd.Flags().Lookup(flag)
 	if f == nil || len(f.Annotations[sourceMark]) != 2 {
 		return source{}

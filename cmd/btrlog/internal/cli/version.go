@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"fmt"
@@ -16,9 +16,9 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
-// versions is the output of 'btrlog version'. Two programs can communicate if their ranges of wire
+// Versions is the output of 'btrlog version'. Two programs can communicate if their ranges of wire
 // versions overlap. A program reads its own data formats and all older ones.
-type versions struct {
+type Versions struct {
 	Version    string `json:"version"` // the release
 	Revision   string `json:"revision,omitempty"`
 	Go         string `json:"go"`
@@ -34,8 +34,9 @@ type versions struct {
 	Storage  int `json:"lst_format"`
 }
 
-func readVersions() versions {
-	v := versions{Version: release.Version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+// ReadVersions returns the versions of this program.
+func ReadVersions() Versions {
+	v := Versions{Version: release.Version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
 		Level: release.Newest, LevelOldest: release.Oldest, Wire: wire.Version, WireOldest: wire.OldestVersion,
 		Metadata: meta.FormatVersion, Archive: archive.FormatVersion, Storage: lst.FormatVersion}
 	info, ok := debug.ReadBuildInfo()
@@ -58,8 +59,8 @@ func readVersions() versions {
 	return v
 }
 
-func (v versions) print(w io.Writer) error {
-	return table(w, func(w io.Writer) {
+func (v Versions) print(w io.Writer) error {
+	return Table(w, func(w io.Writer) {
 		row := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 		row("btrlog", "%s", v.Version)
 		if v.Revision != "" {
@@ -74,21 +75,22 @@ func (v versions) print(w io.Writer) error {
 	})
 }
 
-func versionCommand() *cobra.Command {
+// VersionCommand returns the command 'btrlog version'.
+func VersionCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version of the program, its protocol and its formats",
 		Example: `  btrlog version
   btrlog version --json | jq .wire_version`,
-		Args: noArgs,
+		Args: NoArgs,
 	}
-	jsonFlag(cmd, &asJSON, "the versions as one JSON object")
+	JSONFlag(cmd, &asJSON, "the versions as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), readVersions())
+			return PrintJSON(cmd.OutOrStdout(), ReadVersions())
 		}
-		return readVersions().print(cmd.OutOrStdout())
+		return ReadVersions().print(cmd.OutOrStdout())
 	}
 	return cmd
 }

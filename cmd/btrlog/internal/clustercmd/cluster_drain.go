@@ -1,4 +1,4 @@
-package main
+package clustercmd
 
 import (
 	"context"
@@ -8,12 +8,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-func clusterDrain(c *connection) *cobra.Command {
-	var wait waitFlags
+func clusterDrain(c *cli.Connection) *cobra.Command {
+	var wait admin.WaitFlags
 	req := heal.Request{Verb: heal.Drain}
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
@@ -29,22 +31,22 @@ this command. Repeat the command to see the progress again, or cancel the drain 
 You do not need to drain a node to restart it; see 'btrlog cluster roll'.`,
 		Example: `  btrlog cluster drain --reason 'new disks' n3
   btrlog cluster drain --to n7 n3    # n7 takes the logs wherever their profiles allow`,
-		Args: oneArg("the node's name"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cli.OneArg("the node's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f := cmd.Flags()
 	f.StringVar((*string)(&req.Successor), "to", "", "the `node` that should take the logs (default: all other nodes)")
 	f.StringVar(&req.Reason, "reason", "", "why the node is drained; it is stored with the node")
 	f.BoolVar(&req.Force, "force", false, "begin even if some logs have nowhere to go yet")
-	wait.flags(cmd)
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	wait.Flags(cmd)
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		req.Node = protocol.NodeID(args[0])
-		return emptyNode(ctx, cmd, &healer{connection: c, client: client}, req, &wait)
+		return emptyNode(ctx, cmd, &admin.Healer{Connection: c, Client: client}, req, &wait)
 	})
 	return cmd
 }
 
-func clusterReplace(c *connection) *cobra.Command {
-	var wait waitFlags
+func clusterReplace(c *cli.Connection) *cobra.Command {
+	var wait admin.WaitFlags
 	req := heal.Request{Verb: heal.Replace}
 	cmd := &cobra.Command{
 		Use:   "replace OLD NEW",
@@ -61,24 +63,25 @@ OLD stays drained afterwards. Remove it with 'btrlog cluster retire', or use it 
   btrlog cluster replace n3 n3    # n3 has a new disk`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 {
-				return usagef("two arguments are needed: the old node and the new one")
+				return cli.Usagef("two arguments are needed: the old node and the new one")
 			}
 			return nil
 		},
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	cmd.Flags().StringVar(&req.Reason, "reason", "", "why the node is replaced; it is stored with the node")
-	wait.flags(cmd)
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	wait.Flags(cmd)
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		req.Node, req.Successor = protocol.NodeID(args[0]), protocol.NodeID(args[1])
-		return emptyNode(ctx, cmd, &healer{connection: c, client: client}, req, &wait)
+		return emptyNode(ctx, cmd, &admin.Healer{Connection: c, Client: client}, req, &wait)
 	})
 	return cmd
 }
 
 // emptyNode sends a drain or a replacement, and waits until the node's logs have moved.
-func emptyNode(ctx context.Context, cmd *cobra.Command, h *healer, req heal.Request, wait *waitFlags) error {
-	reply, err := h.send(ctx, cmd, req)
+func emptyNode(ctx context.Context, cmd *cobra.Command, h *admin.Healer, req heal.Request,
+	wait *admin.WaitFlags) error {
+	reply, err := h.Send(ctx, cmd, req)
 	if err != nil {
 		return err
 	}
@@ -97,11 +100,11 @@ func emptyNode(ctx context.Context, cmd *cobra.Command, h *healer, req heal.Requ
 		}
 		return result.Work, result.Done, nil
 	}
-	_, err = h.await(ctx, cmd, wait, reply.Status, fmt.Sprintf("%s %s", req.Verb, req.Node), left)
+	_, err = h.Await(ctx, cmd, wait, reply.Status, fmt.Sprintf("%s %s", req.Verb, req.Node), left)
 	out := cmd.OutOrStdout()
 	switch {
-	case wait.asJSON:
-		if failed := printJSON(out, result); err == nil {
+	case wait.AsJSON:
+		if failed := cli.PrintJSON(out, result); err == nil {
 			err = failed
 		}
 	case err != nil:
@@ -115,19 +118,19 @@ func emptyNode(ctx context.Context, cmd *cobra.Command, h *healer, req heal.Requ
 	return err
 }
 
-func clusterUndrain(c *connection) *cobra.Command {
+func clusterUndrain(c *cli.Connection) *cobra.Command {
 	return &cobra.Command{
 		Use:   "undrain NODE",
 		Short: "Cancel a drain, and let the node take logs again",
 		Long: `Cancel a drain, or end a finished one. The node takes new logs again. Logs that have moved
 stay where they are; 'btrlog cluster rebalance' gives the node its share back.`,
 		Example: "  btrlog cluster undrain n3",
-		Args:    oneArg("the node's name"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args:    cli.OneArg("the node's name"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: simpleVerb(c, heal.Undrain, "node %s is active\n"),
 	}
 }
 
-func clusterRetire(c *connection) *cobra.Command {
+func clusterRetire(c *cli.Connection) *cobra.Command {
 	return &cobra.Command{
 		Use:   "retire NODE",
 		Short: "Permanently remove a stopped, unused node from the cluster",
@@ -139,16 +142,16 @@ If the node is running or a log uses it, the command changes nothing. Move its l
 --dir.`,
 		Example: `  btrlog cluster drain n3
   btrlog cluster retire n3    # after you have stopped n3`,
-		Args: oneArg("the node's name"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cli.OneArg("the node's name"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: simpleVerb(c, heal.Retire, "node %s is retired\n"),
 	}
 }
 
 // simpleVerb runs a verb that takes a node's name and is complete when the call returns.
-func simpleVerb(c *connection, verb heal.Verb, done string) func(*cobra.Command, []string) error {
-	return c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		h := healer{connection: c, client: client}
-		if _, err := h.send(ctx, cmd, heal.Request{Verb: verb, Node: protocol.NodeID(args[0])}); err != nil {
+func simpleVerb(c *cli.Connection, verb heal.Verb, done string) func(*cobra.Command, []string) error {
+	return c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		h := admin.Healer{Connection: c, Client: client}
+		if _, err := h.Send(ctx, cmd, heal.Request{Verb: verb, Node: protocol.NodeID(args[0])}); err != nil {
 			return err
 		}
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), done, args[0])

@@ -1,9 +1,7 @@
-package main
+package clustercmd
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"strings"
@@ -12,9 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/node"
 )
 
 const finalizeLong = `Finalize an upgrade by allowing nodes and clients to write the new release's formats.
@@ -29,7 +28,7 @@ does not reply, the command names that node and changes nothing. The command can
 clients, so first upgrade all programs that embed the client. If the release has no new
 formats, the command does nothing. It is safe to repeat.`
 
-func clusterFinalize(c *connection) *cobra.Command {
+func clusterFinalize(c *cli.Connection) *cobra.Command {
 	var skip, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "finalize",
@@ -37,22 +36,22 @@ func clusterFinalize(c *connection) *cobra.Command {
 		Long:  finalizeLong,
 		Example: `  btrlog cluster status      # all nodes run the new release
   btrlog cluster finalize`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	cmd.Flags().BoolVar(&skip, "skip-silent", false,
 		"skip nodes that do not reply; upgrade them before you restart them")
-	jsonFlag(cmd, &asJSON, "the format level, before and after, as one JSON object")
-	cmd.RunE = c.withCatalog(func(
+	cli.JSONFlag(cmd, &asJSON, "the format level, before and after, as one JSON object")
+	cmd.RunE = c.WithCatalog(func(
 		ctx context.Context, cmd *cobra.Command, client *btrlog.Client, cat *meta.Catalog,
 	) error {
-		ctx, cancel := context.WithTimeout(ctx, c.timeout)
+		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
-		res, err := finalize(ctx, &c.login, client, cat, min(c.timeout, replyTimeout), skip)
+		res, err := finalize(ctx, &c.Login, client, cat, min(c.Timeout, cli.ReplyTimeout), skip)
 		if err != nil {
 			return err
 		}
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), res)
+			return cli.PrintJSON(cmd.OutOrStdout(), res)
 		}
 		return res.print(cmd.OutOrStdout())
 	})
@@ -79,7 +78,7 @@ func (f *finalized) print(w io.Writer) error {
 
 // finalize raises the cluster's level to the newest that this program knows, if all nodes know it.
 func finalize(
-	ctx context.Context, l *login, client *btrlog.Client, cat *meta.Catalog, limit time.Duration, skip bool,
+	ctx context.Context, l *cli.Login, client *btrlog.Client, cat *meta.Catalog, limit time.Duration, skip bool,
 ) (*finalized, error) {
 	cluster, err := cat.LoadCluster(ctx)
 	if err != nil {
@@ -93,11 +92,11 @@ func finalize(
 	if err != nil {
 		return nil, err
 	}
-	rep := &clusterReport{}
-	if err := rep.ask(ctx, l, nodes, limit); err != nil {
+	rep := &admin.Report{}
+	if err := rep.Ask(ctx, l, nodes, limit); err != nil {
 		return nil, err
 	}
-	if err := rep.allKnow(release.Newest, skip); err != nil {
+	if err := allKnow(rep, release.Newest, skip); err != nil {
 		return nil, err
 	}
 	if cluster, err = cat.RaiseLevel(ctx, release.Newest); err != nil {
@@ -108,7 +107,7 @@ func finalize(
 }
 
 // allKnow returns an error that names the nodes that do not support level l or did not reply.
-func (rep *clusterReport) allKnow(l release.Level, skipSilent bool) error {
+func allKnow(rep *admin.Report, l release.Level, skipSilent bool) error {
 	var old, silent []string
 	for _, n := range rep.Nodes {
 		switch {
@@ -122,49 +121,10 @@ func (rep *clusterReport) allKnow(l release.Level, skipSilent bool) error {
 	switch {
 	case len(old) > 0:
 		err := fmt.Errorf("nothing was changed; too old for format level %d: %s", l, strings.Join(old, ", "))
-		return &hinted{err, "upgrade them first"}
+		return cli.Hint(err, "upgrade them first")
 	case len(silent) > 0 && !skipSilent:
-		return &hinted{fmt.Errorf("nothing was changed; no answer from %s", strings.Join(silent, ", ")),
-			"start them, or retire them; --skip-silent continues without them"}
+		return cli.Hint(fmt.Errorf("nothing was changed; no answer from %s", strings.Join(silent, ", ")),
+			"start them, or retire them; --skip-silent continues without them")
 	}
 	return nil
-}
-
-// beforeVersions is the release shown for nodes that report no version.
-const beforeVersions = "0.1.0"
-
-// setVersion records which release a node runs.
-func (r *nodeReport) setVersion(id *node.Identity) {
-	r.Version, r.NewestLevel, r.clusterLevel = id.Version, id.NewestLevel, id.Level
-	if r.Version == "" {
-		r.Version, r.NewestLevel, r.clusterLevel = beforeVersions, release.Level1, release.Level1
-	}
-}
-
-// compareLevels determines the cluster's format level and flags nodes that do not support it. Such
-// nodes were unreachable when the level was raised.
-func (rep *clusterReport) compareLevels() {
-	for _, n := range rep.Nodes {
-		rep.Level = max(rep.Level, n.clusterLevel)
-	}
-	for _, n := range rep.Nodes {
-		if n.Answers && n.Problem == "" && n.NewestLevel < rep.Level {
-			n.Problem = fmt.Sprintf("btrlog %s knows format level %d, the cluster is at %d: upgrade it",
-				n.Version, n.NewestLevel, rep.Level)
-		}
-	}
-}
-
-// openCatalog returns the cluster's metadata. It is valid until the client is closed.
-func openCatalog(client *btrlog.Client) (*meta.Catalog, error) {
-	store, prefix := client.ObjectStore()
-	return meta.New(store, meta.Config{
-		Root: strings.TrimSuffix(prefix, "/"), Now: time.Now, Random: random64, Sleep: sleepFor, Ahead: 128,
-	})
-}
-
-func random64() uint64 {
-	var b [8]byte
-	rand.Read(b[:]) // never fails: the program ends instead
-	return binary.LittleEndian.Uint64(b[:])
 }

@@ -1,4 +1,4 @@
-package main
+package clustercmd
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 )
 
@@ -42,7 +43,7 @@ other node. It prints the --since value with which you can resume. Run one roll 
 On a secure cluster, your credentials must allow the monitor operation. With the admin
 operation, the roll is faster: it has the records that a node missed archived at once.`
 
-func clusterRoll(c *connection) *cobra.Command {
+func clusterRoll(c *cli.Connection) *cobra.Command {
 	r := &roller{stopChecker: stopChecker{c: c}}
 	var since string
 	cmd := &cobra.Command{
@@ -59,8 +60,8 @@ func clusterRoll(c *connection) *cobra.Command {
 	f.DurationVar(&r.wait, "wait", 10*time.Minute, "maximum wait for each step of each node")
 	f.StringVar(&since, "since", "", "resume a roll: skip the nodes that have started since this `time` (RFC 3339)")
 	r.flags(cmd)
-	jsonFlag(cmd, &r.asJSON, "one line of JSON per step")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, names []string) error {
+	cli.JSONFlag(cmd, &r.asJSON, "one line of JSON per step")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, names []string) error {
 		r.out, r.errs = cmd.OutOrStdout(), cmd.ErrOrStderr()
 		registered, err := r.begin(ctx, client)
 		if err != nil {
@@ -76,7 +77,7 @@ func clusterRoll(c *connection) *cobra.Command {
 				if ctx.Err() != nil {
 					fmt.Fprintln(r.errs, resume)
 				}
-				return &hinted{fmt.Errorf("the roll stopped at node %s: %w", name, err), resume}
+				return cli.Hint(fmt.Errorf("the roll stopped at node %s: %w", name, err), resume)
 			}
 		}
 		return r.failure
@@ -116,17 +117,17 @@ var harmless = regexp.MustCompile(`^[A-Za-z0-9_.:%\[\]-]*$`)
 // parse checks the flags.
 func (r *roller) parse(since string) (err error) {
 	if r.since = time.Now().Truncate(time.Millisecond); since != "" {
-		var m moment
+		var m cli.Moment
 		if err := m.Set(since); err != nil {
-			return usagef("--since is %q; %w", since, err)
+			return cli.Usagef("--since is %q; %w", since, err)
 		}
 		r.since = m.Time
 	}
 	switch {
 	case r.command == "":
-		return usagef("--exec is required, for example --exec 'ssh {host} sudo systemctl restart btrlog'")
+		return cli.Usagef("--exec is required, for example --exec 'ssh {host} sudo systemctl restart btrlog'")
 	case r.wait <= 0:
-		return usagef("--wait is %v; it must be positive", r.wait)
+		return cli.Usagef("--wait is %v; it must be positive", r.wait)
 	}
 	_, err = expand(r.command, &survey.Node{})
 	return err
@@ -149,10 +150,10 @@ func expand(command string, n *survey.Node) (line string, err error) {
 				word, value)
 		}
 		found = found || word != "{zone}"
-		return shellWord(value)
+		return cli.ShellWord(value)
 	})
 	if !found {
-		return "", usagef("--exec does not name the node; use {node}, {host} or {address}")
+		return "", cli.Usagef("--exec does not name the node; use {node}, {host} or {address}")
 	}
 	return line, err
 }
@@ -170,8 +171,8 @@ func rollOrder(registered []btrlog.NodeInfo, names []string) ([]string, error) {
 	}
 	for _, name := range names {
 		if !slices.Contains(all, name) {
-			return nil, &hinted{fmt.Errorf("node %q is retired or not registered; nothing was restarted", name),
-				"'btrlog nodes' lists the nodes"}
+			return nil, cli.Hint(fmt.Errorf("node %q is retired or not registered; nothing was restarted", name),
+				"'btrlog nodes' lists the nodes")
 		}
 	}
 	if len(names) == 0 {
@@ -259,7 +260,7 @@ func stillBelow(before, now *survey.Verdict) string {
 	if len(logs) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s below the profile, such as %s", plural(int64(len(logs)), "log"), logs[0])
+	return fmt.Sprintf("%s below the profile, such as %s", cli.Plural(int64(len(logs)), "log"), logs[0])
 }
 
 // until waits until the function "pending" returns "", and reports its progress as the given step.
@@ -269,7 +270,7 @@ func (r *roller) until(
 	v, why, err := r.await(ctx, []string{r.step.Node}, r.wait, step == "waiting", pending,
 		func(why string) { r.tell(step, why) })
 	if err == nil && why != "" {
-		err = fmt.Errorf("still %s after %v: %s", step, r.wait, printable(why))
+		err = fmt.Errorf("still %s after %v: %s", step, r.wait, cli.Printable(why))
 	}
 	return v, err
 }
@@ -302,10 +303,10 @@ func (r *roller) tell(step, detail string) {
 		return
 	}
 	s := &r.step
-	s.Step, s.Detail, r.printed = step, printable(detail), time.Now()
+	s.Step, s.Detail, r.printed = step, cli.Printable(detail), time.Now()
 	var err error
 	if r.asJSON {
-		err = printJSON(r.out, s)
+		err = cli.PrintJSON(r.out, s)
 	} else {
 		_, err = fmt.Fprintf(r.out, "[%d/%d] %s: %s: %s\n", s.Number, s.Of, s.Node, s.Step, s.Detail)
 	}

@@ -1,10 +1,12 @@
-package main
+package clustercmd
 
 import (
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 )
 
@@ -49,8 +51,15 @@ func TestRollRefusesValuesThatAShellWouldRun(t *testing.T) {
 }
 
 func TestCheckFailsIfLogsAreStuck(t *testing.T) {
-	var rep clusterReport
-	if rep.Healing.Stuck = 2; !strings.Contains(rep.wrong(), "no place for 2 logs") {
-		t.Errorf("the problems are %q", rep.wrong())
+	var rep admin.Report
+	if rep.Healing.Stuck = 2; !strings.Contains(rep.Wrong(), "no place for 2 logs") {
+		t.Errorf("the problems are %q", rep.Wrong())
+	}
+}
+
+func TestRollResumesAtAnyTime(t *testing.T) {
+	r := roller{command: "true {host}", wait: time.Minute}
+	if err := r.parse("2030-01-31T17:30:00+0530"); err != nil || cli.Stamp(r.since) != "2030-01-31T12:00:00Z" {
+		t.Errorf("since %v, %v", r.since, err)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package clustercmd
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/node"
@@ -38,7 +40,7 @@ and the admin operation, the command has those records archived at once.`
 // pollEvery is the pause between two checks of a command that waits.
 const pollEvery = time.Second / 2
 
-func clusterOKToStop(c *connection) *cobra.Command {
+func clusterOKToStop(c *cli.Connection) *cobra.Command {
 	var wait time.Duration
 	var asJSON bool
 	k := &stopChecker{c: c}
@@ -50,7 +52,7 @@ func clusterOKToStop(c *connection) *cobra.Command {
   btrlog cluster ok-to-stop --wait 5m n4 n5 n6    # a whole zone`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return usagef("name at least one node; 'btrlog nodes' lists them")
+				return cli.Usagef("name at least one node; 'btrlog nodes' lists them")
 			}
 			return nil
 		},
@@ -58,28 +60,28 @@ func clusterOKToStop(c *connection) *cobra.Command {
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "repeat the check for at most this long, until the nodes may be stopped")
 	k.flags(cmd)
-	jsonFlag(cmd, &asJSON, "one JSON object, with all logs that forbid the stop")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, names []string) error {
+	cli.JSONFlag(cmd, &asJSON, "one JSON object, with all logs that forbid the stop")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, names []string) error {
 		if wait < 0 {
-			return usagef("--wait is %v; it must not be negative", wait)
+			return cli.Usagef("--wait is %v; it must not be negative", wait)
 		}
 		if _, err := k.begin(ctx, client); err != nil {
 			return err
 		}
-		done := slowNotice(cmd.ErrOrStderr(), "checking the logs of "+strings.Join(names, ", "))
+		done := cli.SlowNotice(cmd.ErrOrStderr(), "checking the logs of "+strings.Join(names, ", "))
 		v, why, err := k.await(ctx, names, wait, wait > 0, blockedBy, func(string) {})
 		done()
 		if err != nil {
 			return err
 		}
 		if asJSON {
-			err = printJSON(cmd.OutOrStdout(), v)
+			err = cli.PrintJSON(cmd.OutOrStdout(), v)
 		} else {
 			err = printVerdict(cmd.OutOrStdout(), names, v)
 		}
 		if err == nil && !v.OK {
-			err = &hinted{fmt.Errorf("not ok to stop %s: %s", strings.Join(names, ", "), why),
-				"'btrlog cluster status' shows the nodes"}
+			err = cli.Hint(fmt.Errorf("not ok to stop %s: %s", strings.Join(names, ", "), why),
+				"'btrlog cluster status' shows the nodes")
 		}
 		return err
 	})
@@ -88,7 +90,7 @@ func clusterOKToStop(c *connection) *cobra.Command {
 
 // stopChecker asks the cluster whether nodes may be stopped.
 type stopChecker struct {
-	c      *connection
+	c      *cli.Connection
 	ignore []string
 
 	client    *btrlog.Client
@@ -105,10 +107,10 @@ func (k *stopChecker) flags(cmd *cobra.Command) {
 func (k *stopChecker) begin(ctx context.Context, client *btrlog.Client) ([]btrlog.NodeInfo, error) {
 	nodes, err := client.Nodes(ctx)
 	// The given addresses come first, because the registered ones may be out of the user's reach.
-	k.client, k.addresses, k.readOnly = client, slices.Clone(k.c.nodes), k.c.lacks(auth.Admin)
+	k.client, k.addresses, k.readOnly = client, slices.Clone(k.c.Nodes), k.c.Lacks(auth.Admin)
 	for _, n := range nodes {
-		if n.State != "retired" && !slices.Contains(k.addresses, httpAddress(n)) {
-			k.addresses = append(k.addresses, httpAddress(n))
+		if n.State != "retired" && !slices.Contains(k.addresses, cli.HTTPAddress(n)) {
+			k.addresses = append(k.addresses, cli.HTTPAddress(n))
 		}
 	}
 	return nodes, err
@@ -122,22 +124,22 @@ func (k *stopChecker) await(
 	pending func(*survey.Verdict) string, tell func(string),
 ) (v *survey.Verdict, why string, err error) {
 	for end := time.Now().Add(wait); ; {
-		var reply *replyError
+		var reply *cli.ReplyError
 		switch v, err = k.check(ctx, names, archive); {
 		case err == nil:
 			why = pending(v)
-		case errors.As(err, &reply) && reply.status == http.StatusBadRequest:
-			return nil, "", &hinted{errors.New(reply.text), "'btrlog nodes' lists the nodes"}
+		case errors.As(err, &reply) && reply.Status == http.StatusBadRequest:
+			return nil, "", cli.Hint(errors.New(reply.Text), "'btrlog nodes' lists the nodes")
 		case errors.Is(err, btrlog.ErrDenied):
 			return nil, "", err
 		default:
-			why = oneLine(err.Error())
+			why = cli.OneLine(err.Error())
 		}
 		if why == "" || !time.Now().Before(end) {
 			return v, why, err
 		}
 		tell(why)
-		if err := sleepFor(ctx, min(pollEvery, time.Until(end))); err != nil {
+		if err := cli.SleepFor(ctx, min(pollEvery, time.Until(end))); err != nil {
 			return nil, "", err
 		}
 	}
@@ -153,13 +155,13 @@ func (k *stopChecker) check(ctx context.Context, names []string, archive bool) (
 			k.readOnly = true
 			v, err = k.ask(ctx, address, names, false)
 		}
-		reply := new(replyError)
+		reply := new(cli.ReplyError)
 		errors.As(err, &reply)
-		if err == nil || reply.status == http.StatusBadRequest || errors.Is(err, btrlog.ErrDenied) {
+		if err == nil || reply.Status == http.StatusBadRequest || errors.Is(err, btrlog.ErrDenied) {
 			k.addresses[0], k.addresses[i], old = address, k.addresses[0], false
 			break
 		}
-		old = old || reply.status == http.StatusNotFound
+		old = old || reply.Status == http.StatusNotFound
 	}
 	if old {
 		v, err = k.checkHere(ctx, names)
@@ -176,14 +178,14 @@ func (k *stopChecker) check(ctx context.Context, names []string, archive bool) (
 // ask lets the node at the address do the check.
 func (k *stopChecker) ask(ctx context.Context, address string, names []string, archive bool) (*survey.Verdict, error) {
 	// A survey of many logs takes long, so first make sure that the node does not hang.
-	glance, cancel := context.WithTimeout(ctx, min(k.c.timeout, replyTimeout))
+	glance, cancel := context.WithTimeout(ctx, min(k.c.Timeout, cli.ReplyTimeout))
 	defer cancel()
-	if err := k.c.getJSON(glance, address, node.IdentityPath, new(node.Identity)); err != nil {
+	if err := k.c.GetJSON(glance, address, node.IdentityPath, new(node.Identity)); err != nil {
 		return nil, err
 	}
-	ctx, cancel = context.WithTimeout(ctx, node.SurveyTimeout+k.c.timeout)
+	ctx, cancel = context.WithTimeout(ctx, node.SurveyTimeout+k.c.Timeout)
 	defer cancel()
-	resp, err := k.c.request(ctx, orElse(archive, http.MethodPost, http.MethodGet), address,
+	resp, err := k.c.Request(ctx, cli.OrElse(archive, http.MethodPost, http.MethodGet), address,
 		node.OKToStopPath+"?"+url.Values{"node": names}.Encode(), nil)
 	if err != nil {
 		return nil, err
@@ -201,7 +203,7 @@ func (k *stopChecker) ask(ctx context.Context, address string, names []string, a
 
 // checkHere does the check in this process, because nodes of release 0.1.0 cannot.
 func (k *stopChecker) checkHere(ctx context.Context, names []string) (*survey.Verdict, error) {
-	s, err := new(clusterReport).take(ctx, k.c, k.client, min(k.c.timeout, replyTimeout), "")
+	s, err := new(admin.Report).Take(ctx, k.c, k.client, min(k.c.Timeout, cli.ReplyTimeout), "")
 	if err != nil {
 		return nil, err
 	}
@@ -220,26 +222,26 @@ func blockedBy(v *survey.Verdict) string {
 	h := v.Blocking[0]
 	why := fmt.Sprintf("log %s: %s (%s)", h.Log, h.Effect, h.Why)
 	if more := int64(len(v.Blocking) - 1); more > 0 {
-		why += ", and " + plural(more, "more log")
+		why += ", and " + cli.Plural(more, "more log")
 	}
-	return printable(why)
+	return cli.Printable(why)
 }
 
 func printVerdict(w io.Writer, names []string, v *survey.Verdict) error {
 	if v.OK {
-		text := fmt.Sprintf("ok to stop %s: %s checked", strings.Join(names, ", "), plural(int64(v.Logs), "log"))
+		text := fmt.Sprintf("ok to stop %s: %s checked", strings.Join(names, ", "), cli.Plural(int64(v.Logs), "log"))
 		if n := len(v.Pausing); n > 0 {
-			text += fmt.Sprintf("; %s with the profile zone+node-cheap will pause", plural(int64(n), "log"))
+			text += fmt.Sprintf("; %s with the profile zone+node-cheap will pause", cli.Plural(int64(n), "log"))
 		}
 		_, err := fmt.Fprintln(w, text)
 		return err
 	}
 	rows := [][]string{{"LOG", "EFFECT", "WHY"}}
-	for _, h := range v.Blocking[:min(len(v.Blocking), firstLogs)] {
-		rows = append(rows, []string{printable(h.Log), printable(string(h.Effect)), printable(h.Why)})
+	for _, h := range v.Blocking[:min(len(v.Blocking), admin.FirstLogs)] {
+		rows = append(rows, []string{cli.Printable(h.Log), cli.Printable(string(h.Effect)), cli.Printable(h.Why)})
 	}
-	err := printRows(w, rows)
-	if rest := len(v.Blocking) - firstLogs; err == nil && rest > 0 {
+	err := cli.PrintRows(w, rows)
+	if rest := len(v.Blocking) - admin.FirstLogs; err == nil && rest > 0 {
 		_, err = fmt.Fprintf(w, "and %d more; --json lists them\n", rest)
 	}
 	return err

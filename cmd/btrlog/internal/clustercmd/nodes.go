@@ -1,18 +1,16 @@
-package main
+package clustercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"sync"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 const nodesLong = `List the registered nodes of a cluster, sorted by name. The list shows each node's zone,
@@ -25,11 +23,8 @@ nodes that admit clients without credentials. If you are allowed the monitor ope
 the warnings also name credentials that expire soon. For the nodes' health, use
 'btrlog cluster status'.
 
-Without --store or --nodes, the command connects to ` + defaultListen + `,
+Without --store or --nodes, the command connects to ` + cli.DefaultListen + `,
 where 'btrlog dev' listens.`
-
-// glanceTimeout is the longest that 'btrlog nodes' waits for a node that is down.
-const glanceTimeout = 2 * time.Second
 
 // nodeJSON is a node as --json prints it.
 type nodeJSON struct {
@@ -40,11 +35,12 @@ type nodeJSON struct {
 	Shards      int    `json:"shards"`
 	State       string `json:"state"`
 	Incarnation string `json:"incarnation"`
-	nodeSecurity
+	admin.NodeSecurity
 }
 
-func nodesCommand() *cobra.Command {
-	var c connection
+// NodesCommand returns the command 'btrlog nodes'.
+func NodesCommand() *cobra.Command {
+	var c cli.Connection
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "nodes",
@@ -52,28 +48,28 @@ func nodesCommand() *cobra.Command {
 		Long:  nodesLong,
 		Example: `  btrlog nodes
   btrlog nodes --json | jq -r 'select(.state == "active") | .udp'`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
-	c.flags(cmd)
-	jsonFlag(cmd, &asJSON, "one line of JSON per node")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+	c.Flags(cmd)
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON per node")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		nodes, err := client.Nodes(ctx)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, min(c.timeout, glanceTimeout))
+		ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, admin.GlanceTimeout))
 		defer cancel()
 		list := make([]nodeJSON, len(nodes))
 		var wg sync.WaitGroup
 		for i, n := range nodes {
 			if n.State == "active" && (n.Failed || n.Stopped) {
-				n.State = orElse(n.Failed, "failed", "stopped")
+				n.State = cli.OrElse(n.Failed, "failed", "stopped")
 			}
 			list[i] = nodeJSON{
-				n.Name, n.Zone, n.UDP, n.HTTP, n.Shards, n.State, incarnation(n.Incarnation), nodeSecurity{},
+				n.Name, n.Zone, n.UDP, n.HTTP, n.Shards, n.State, cli.Incarnation(n.Incarnation), admin.NodeSecurity{},
 			}
 			if n.State != "retired" {
-				wg.Go(func() { list[i].nodeSecurity = c.askSecurity(ctx, n) })
+				wg.Go(func() { list[i].NodeSecurity = admin.AskSecurity(ctx, &c.Login, n) })
 			}
 		}
 		wg.Wait()
@@ -82,25 +78,10 @@ func nodesCommand() *cobra.Command {
 	return cmd
 }
 
-// askSecurity returns as much as the node tells the user, which may be nothing.
-func (l *login) askSecurity(ctx context.Context, n btrlog.NodeInfo) nodeSecurity {
-	s, err := l.askStatus(ctx, httpAddress(n))
-	if errors.Is(err, btrlog.ErrDenied) {
-		err = l.getJSON(ctx, httpAddress(n), node.IdentityPath, &s.Identity)
-	}
-	switch {
-	case errors.Is(err, auth.ErrNoTLS):
-		return nodeSecurity{Warnings: []string{err.Error()}}
-	case err != nil || string(s.Node) != n.Name:
-		return nodeSecurity{}
-	}
-	return securityOf(s)
-}
-
 func printNodes(w io.Writer, asJSON bool, list []nodeJSON) error {
 	if asJSON {
 		for _, n := range list {
-			if err := printJSON(w, n); err != nil {
+			if err := cli.PrintJSON(w, n); err != nil {
 				return err
 			}
 		}
@@ -109,15 +90,15 @@ func printNodes(w io.Writer, asJSON bool, list []nodeJSON) error {
 	rows := [][]string{{"NAME", "ZONE", "ADDRESS", "STATE", "SHARDS", "INCARNATION", "AUTH"}}
 	var notes string
 	for _, n := range list {
-		rows = append(rows, []string{n.Name, orDash(n.Zone), printable(n.UDP), n.State, fmt.Sprint(n.Shards),
-			n.Incarnation, orDash(printable(string(n.Auth)))})
-		for _, note := range n.notes() {
+		rows = append(rows, []string{n.Name, cli.OrDash(n.Zone), cli.Printable(n.UDP), n.State, fmt.Sprint(n.Shards),
+			n.Incarnation, cli.OrDash(cli.Printable(string(n.Auth)))})
+		for _, note := range n.Notes() {
 			notes += n.Name + ": " + note + "\n"
 		}
 	}
-	if err := printRows(w, rows); err != nil {
+	if err := cli.PrintRows(w, rows); err != nil {
 		return err
 	}
-	_, err := io.WriteString(escaping{w}, notes)
+	_, err := io.WriteString(cli.Escaping{Writer: w}, notes)
 	return err
 }

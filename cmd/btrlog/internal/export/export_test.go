@@ -1,10 +1,9 @@
-package main
+package export
 
 import (
 	"bytes"
 	"encoding/hex"
 	"flag"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -13,13 +12,13 @@ import (
 )
 
 func someExport(end bool) []byte {
-	b := exportHead(77, false, false)
+	b := Head(77, false, false)
 	for i := range 5 {
 		data := []byte(strings.Repeat("x", i*10))
-		b = appendExport(b, btrlog.LSN(3+i), 2, uint32(len(data)), data)
+		b = Append(b, btrlog.LSN(3+i), 2, uint32(len(data)), data)
 	}
 	if end {
-		b = appendExport(b, 7, 0, exportEnd, nil)
+		b = Append(b, 7, 0, End, nil)
 	}
 	return b
 }
@@ -29,13 +28,13 @@ func someExport(end bool) []byte {
 func TestExportGolden(t *testing.T) {
 	checkGoldenExport(t, "testdata/export.golden", someExport(true))
 
-	frames := exportEncoder{positions: true}
-	frame := frames.encode(btrlog.Record{LSN: 3, Position: 1 << 60, Data: []byte("x")})
+	frames := Encoder{Positions: true}
+	frame := frames.Encode(btrlog.Record{LSN: 3, Position: 1 << 60, Data: []byte("x")})
 	for file, encrypted := range map[string]bool{"export-v2.golden": false, "export-v3.golden": true} {
-		b := appendExport(append(exportHead(77, true, encrypted), frame...), 3, 0, exportEnd, nil)
+		b := Append(append(Head(77, true, encrypted), frame...), 3, 0, End, nil)
 		checkGoldenExport(t, "testdata/"+file, b)
 		var got btrlog.Record
-		s, err := readExport(bytes.NewReader(b), func(_ *exportScan, r btrlog.Record) error { got = r; return nil })
+		s, err := Read(bytes.NewReader(b), func(_ *Scan, r btrlog.Record) error { got = r; return nil })
 		if err != nil || !s.Whole || s.Bytes != 1 || got.Position != 1<<60 || s.Encrypted != encrypted {
 			t.Errorf("%+v with %+v, %v", s, got, err)
 		}
@@ -66,9 +65,9 @@ func checkGoldenExport(t *testing.T, file string, export []byte) {
 func TestExportFollowedBySomething(t *testing.T) {
 	whole := someExport(true)
 	for _, more := range [][]byte{{0}, whole} {
-		s, err := readExport(bytes.NewReader(append(bytes.Clone(whole), more...)), nil)
+		s, err := Read(bytes.NewReader(append(bytes.Clone(whole), more...)), nil)
 		if err != nil || s.Whole || s.LastGood == nil || s.Records != 5 ||
-			s.Good != int64(len(whole)-exportFrameBytes) {
+			s.Good != int64(len(whole)-frameBytes) {
 			t.Errorf("followed by %d bytes: %+v, %v", len(more), s, err)
 		}
 	}
@@ -77,16 +76,16 @@ func TestExportFollowedBySomething(t *testing.T) {
 // Of every cut the whole records are found; nothing that follows damage is given out.
 func TestExportCutAndDamaged(t *testing.T) {
 	whole := someExport(true)
-	if s, err := readExport(bytes.NewReader(whole), nil); err != nil || !s.Whole || s.Records != 5 || s.Last != 7 ||
+	if s, err := Read(bytes.NewReader(whole), nil); err != nil || !s.Whole || s.Records != 5 || s.Last != 7 ||
 		s.ID != 77 || s.Bytes != 100 {
 		t.Fatalf("%+v, %v", s, err)
 	}
-	for n := exportHeadBytes; n < len(whole); n++ {
-		s, err := readExport(bytes.NewReader(whole[:n]), nil)
+	for n := HeadBytes; n < len(whole); n++ {
+		s, err := Read(bytes.NewReader(whole[:n]), nil)
 		if err != nil || s.Whole || s.Good > int64(n) {
 			t.Fatalf("cut at %d: %+v, %v", n, s, err)
 		}
-		if again, err := readExport(bytes.NewReader(whole[:s.Good]), nil); err != nil || again.Records != s.Records ||
+		if again, err := Read(bytes.NewReader(whole[:s.Good]), nil); err != nil || again.Records != s.Records ||
 			again.LastGood != nil {
 			t.Fatalf("cut at %d, then at %d: %+v, %v", n, s.Good, again, err)
 		}
@@ -94,7 +93,7 @@ func TestExportCutAndDamaged(t *testing.T) {
 	for i := range whole {
 		bent := bytes.Clone(whole)
 		bent[i] ^= 4
-		s, err := readExport(bytes.NewReader(bent), func(_ *exportScan, r btrlog.Record) error {
+		s, err := Read(bytes.NewReader(bent), func(_ *Scan, r btrlog.Record) error {
 			if want := strings.Repeat("x", 10*int(r.LSN-3)); string(r.Data) != want {
 				t.Errorf("byte %d changed: LSN %d is %q", i, r.LSN, r.Data)
 			}
@@ -110,40 +109,11 @@ func TestExportCutAndDamaged(t *testing.T) {
 func FuzzReadExport(f *testing.F) {
 	f.Add(someExport(true))
 	f.Add(someExport(false))
-	f.Add([]byte(exportMagic))
+	f.Add([]byte(Magic))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		s, err := readExport(bytes.NewReader(b), nil)
-		if err == nil && (s.Good > int64(len(b)) || s.Good < exportHeadBytes) {
+		s, err := Read(bytes.NewReader(b), nil)
+		if err == nil && (s.Good > int64(len(b)) || s.Good < HeadBytes) {
 			t.Fatalf("%+v of %d bytes", s, len(b))
 		}
 	})
-}
-
-// To repeat the command is proposed where it helps, and as it helps.
-func TestExportAdvice(t *testing.T) {
-	file, out := &exportFlags{output: "f"}, &exportFlags{}
-	failed := func(kind error, to btrlog.LSN, epoch btrlog.Epoch) error {
-		return fmt.Errorf("more: %w", &btrlog.Error{Kind: kind, Op: "scan", Log: "l", From: 5, To: to, Epoch: epoch})
-	}
-	for _, c := range []struct {
-		o    *exportFlags
-		err  error
-		want string
-	}{
-		{file, failed(btrlog.ErrTrimmed, 9, 0),
-			"they were removed on purpose; rerun with --resume --from 10 to skip them"},
-		{out, failed(btrlog.ErrTrimmed, 9, 0),
-			"they were removed on purpose; rerun with --from 10 to skip them"},
-		{file, failed(btrlog.ErrTrimmed, 20, 0), "they were removed on purpose"},
-		{file, failed(btrlog.ErrDataLoss, 9, 3),
-			"they cannot be recovered; rerun with --resume --from 10 to skip them"},
-		{file, failed(btrlog.ErrUnavailable, 5, 0), "repeat the command with --resume"},
-		{file, errInterrupted, "repeat the command with --resume"},
-		{file, &btrlog.Error{Kind: btrlog.ErrNotFound, Op: "scan", Log: "l"}, ""},
-		{out, errInterrupted, ""},
-	} {
-		if got := c.o.advise(c.err, 20); got != c.want {
-			t.Errorf("%v with --output %q: %q, want %q", c.err, c.o.output, got, c.want)
-		}
-	}
 }

@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"bufio"
@@ -10,6 +10,7 @@ import (
 	"io"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 // splitter cuts an input into records.
@@ -21,7 +22,8 @@ type splitter interface {
 	whole(buf []byte) bool
 }
 
-var errRecordTooLong = fmt.Errorf("the record is longer than %s, the limit of a log", humanBytes(btrlog.MaxRecordBytes))
+var errRecordTooLong = fmt.Errorf("the record is longer than %s, the limit of a log",
+	cli.HumanBytes(btrlog.MaxRecordBytes))
 
 // lines treats each line as a record. It removes the '\n' but keeps a preceding '\r'. An empty line
 // is an empty record. The last line needs no '\n'.

@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 )
 
@@ -20,7 +21,8 @@ can read the records. Nodes never need the file. See docs/SECURITY.md.
 
 Keep a copy of the file. If it is lost, nobody can read the logs.`
 
-func keyCommand() *cobra.Command {
+// KeyCommand returns the command 'btrlog key'.
+func KeyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "key",
 		Short: "Create and rotate the keys that encrypt records",
@@ -29,7 +31,7 @@ func keyCommand() *cobra.Command {
   btrlog log create --key-file team.keys orders
   echo secret | btrlog log append --key-file team.keys orders`,
 	}
-	group(cmd)
+	cli.Group(cmd)
 	cmd.AddCommand(keyNew(), keyRotate(), keyShow())
 	return cmd
 }
@@ -44,8 +46,8 @@ func keyNew() *cobra.Command {
 	}, func(path string) (*encrypt.Keys, string, error) {
 		keys, err := encrypt.CreateFile(path, time.Now())
 		if errors.Is(err, fs.ErrExist) {
-			err = &hinted{fmt.Errorf("file %s exists, and is not replaced", path),
-				"'btrlog key rotate' adds a key to a key file"}
+			err = cli.Hint(fmt.Errorf("file %s exists, and is not replaced", path),
+				"'btrlog key rotate' adds a key to a key file")
 		}
 		return keys, "Keep a copy of the file. If it is lost, nobody can read the logs.", err
 	})
@@ -93,17 +95,17 @@ func keyShow() *cobra.Command {
 // onKeyFile completes a command that applies f to a key file, and then prints the keys and a note.
 func onKeyFile(cmd *cobra.Command, f func(path string) (keys *encrypt.Keys, note string, err error)) *cobra.Command {
 	var asJSON bool
-	jsonFlag(cmd, &asJSON, "the ring's id and its keys as one JSON object, without secrets")
-	cmd.Args = oneArg("the key file")
+	cli.JSONFlag(cmd, &asJSON, "the ring's id and its keys as one JSON object, without secrets")
+	cmd.Args = cli.OneArg("the key file")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		keys, note, err := f(args[0])
 		switch {
 		case err != nil:
 			return err
 		case asJSON:
-			return printJSON(cmd.OutOrStdout(), describeKeys(keys))
+			return cli.PrintJSON(cmd.OutOrStdout(), describeKeys(keys))
 		}
-		return table(cmd.OutOrStdout(), func(w io.Writer) {
+		return cli.Table(cmd.OutOrStdout(), func(w io.Writer) {
 			fmt.Fprintf(w, "%s holds key ring %v\nKEY\tSTATE\tCREATED\n", args[0], keys.Ring)
 			for _, k := range keys.All {
 				fmt.Fprintf(w, "%v\t%s\t%s\n", k.ID, k.State, k.Created.Format(time.RFC3339))

@@ -1,4 +1,5 @@
-package main
+// Package logcmd implements 'btrlog log' and 'btrlog key'.
+package logcmd
 
 import (
 	"context"
@@ -11,30 +12,33 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 )
 
-func logCommand() *cobra.Command {
+// Command returns the command 'btrlog log'.
+func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "log",
 		Short: "Create, list, read and write logs",
 		Long: `Create, list, read and write the logs of a cluster.
 
-Without --store or --nodes, these commands connect to ` + defaultListen + `,
+Without --store or --nodes, these commands connect to ` + cli.DefaultListen + `,
 where 'btrlog dev' listens.`,
 	}
-	group(cmd)
-	var c connection
-	c.flags(cmd)
-	grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c))
-	grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
-	grouped(cmd, "Ownership and placement", logFence(&c), logReplace(&c), logRecover(&c))
+	cli.Group(cmd)
+	var c cli.Connection
+	c.Flags(cmd)
+	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c))
+	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
+	cli.Grouped(cmd, "Ownership and placement", logFence(&c), logReplace(&c), logRecover(&c))
 	return cmd
 }
 
-func logCreate(c *connection) *cobra.Command {
+func logCreate(c *cli.Connection) *cobra.Command {
 	var o btrlog.LogOptions
-	var segment, retain byteSize
+	var segment, retain cli.ByteSize
 	var durability string
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -57,7 +61,7 @@ if the cluster cannot keep that promise, and says what is missing.
 		Example: `  btrlog log create orders
   btrlog log create --survive zone+node payments
   btrlog log create --n 5 --qw 3 --segment 64MiB --retain-age 168h audit`,
-		Args: oneArg("the log's name"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f := cmd.Flags()
 	f.StringVar((*string)(&o.Survive), "survive", "", surviveHelp)
@@ -69,7 +73,7 @@ if the cluster cannot keep that promise, and says what is missing.
 	f.Var(&segment, "segment", "size at which a segment is cut and archived, such as 16MiB (default 16MiB)")
 	f.IntVar(&o.Window, "window", 0, "maximum number of uncommitted records (default 1024)")
 	f.StringVar(&durability, "durability", string(btrlog.Disk),
-		"where a record must be before a node acknowledges it: disk or memory; with memory durability, "+memoryRisk)
+		"where a record must be before a node acknowledges it: disk or memory; with memory durability, "+MemoryRisk)
 	f.DurationVar(&o.FlushAge, "flush-age", 0,
 		"age at which a partial segment is archived; negative means never (default 5m)")
 	f.DurationVar(&o.RetainAge, "retain-age", 0, "keep archived records for this long, such as 168h; "+
@@ -78,18 +82,18 @@ if the cluster cannot keep that promise, and says what is missing.
 		"ten minutes (default: keep everything)")
 	f.BoolVar(&o.Positions, "positions", false,
 		"let the writer give each record a position, such as a byte offset or a timestamp")
-	jsonFlag(cmd, &asJSON, "the new log as one JSON object, as 'log info' prints it")
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	cli.JSONFlag(cmd, &asJSON, "the new log as one JSON object, as 'log info' prints it")
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		o.SegmentBytes, o.RetainBytes, o.Durability = int64(segment), int64(retain), btrlog.Durability(durability)
 		info, err := client.Create(ctx, args[0], o)
 		if err != nil {
 			return err
 		}
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), describe(info))
+			return cli.PrintJSON(cmd.OutOrStdout(), describe(info))
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "created log %s, id %v: %s, %d must have a record, durability %s\n%s\n",
-			info.Name, info.ID, plural(int64(info.Options.Replicas), "node"), info.Options.WriteQuorum,
+			info.Name, info.ID, cli.Plural(int64(info.Options.Replicas), "node"), info.Options.WriteQuorum,
 			info.Options.Durability, survives(info.Options))
 		if err == nil && info.KeyRing != "" {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "its records are encrypted with key ring %s\n", info.KeyRing)
@@ -97,25 +101,25 @@ if the cluster cannot keep that promise, and says what is missing.
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if twice := repeated(o.Nodes); twice != "" { // validate before connecting
-			return usagef("--on names %s twice; a log has each node once", twice)
+		if twice := cli.Repeated(o.Nodes); twice != "" { // validate before connecting
+			return cli.Usagef("--on names %s twice; a log has each node once", twice)
 		}
 		return run(cmd, args)
 	}
 	return cmd
 }
 
-// memoryRisk is the one wording of what memory durability gives up. The docs repeat it.
-const memoryRisk = "a power failure may lose the last ten seconds of acknowledged records"
+// MemoryRisk is the one wording of what memory durability gives up. The docs repeat it.
+const MemoryRisk = "a power failure may lose the last ten seconds of acknowledged records"
 
 // survives describes the failures that a log tolerates. Its data survives the loss of Qw - 1 disks
 // at once, and appends continue with N - Qw nodes down.
 func survives(o btrlog.LogOptions) string {
 	quorum := fmt.Sprintf("%d of %d: ", o.WriteQuorum, o.Replicas)
-	kept := fmt.Sprintf("keeps all acknowledged records when %s is lost", plural(int64(o.WriteQuorum-1), "disk"))
+	kept := fmt.Sprintf("keeps all acknowledged records when %s is lost", cli.Plural(int64(o.WriteQuorum-1), "disk"))
 	switch {
 	case o.Durability == btrlog.Memory:
-		kept = memoryRisk
+		kept = MemoryRisk
 	case o.WriteQuorum == 1:
 		kept = "one lost disk may lose acknowledged records"
 	case o.WriteQuorum > 2:
@@ -136,19 +140,7 @@ func survives(o btrlog.LogOptions) string {
 	}
 }
 
-// repeated returns a name that is in the list more than once, or "".
-func repeated(names []string) string {
-	seen := map[string]bool{}
-	for _, n := range names {
-		if seen[n] {
-			return n
-		}
-		seen[n] = true
-	}
-	return ""
-}
-
-func logList(c *connection) *cobra.Command {
+func logList(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	var prefix string
 	cmd := &cobra.Command{
@@ -156,38 +148,38 @@ func logList(c *connection) *cobra.Command {
 		Short: "List the logs, by name",
 		Example: `  btrlog log list
   btrlog log list --json | jq -r 'select(.epoch == 0) | .name'    # never opened`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only logs whose names begin with this prefix")
-	jsonFlag(cmd, &asJSON, "one line of JSON per log, in the format of 'log info'")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log, in the format of 'log info'")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		// Each request leaves garbage, but the live heap is small. Collect less often.
 		if os.Getenv("GOGC") == "" {
 			defer debug.SetGCPercent(debug.SetGCPercent(500))
 		}
 		// A log with unreadable metadata does not stop the listing.
-		list := newListing(cmd.OutOrStdout(), "NAME", "ID", "EPOCH", "NODES", "QUORUM", "DURABILITY", "CREATED")
+		list := cli.NewListing(cmd.OutOrStdout(), "NAME", "ID", "EPOCH", "NODES", "QUORUM", "DURABILITY", "CREATED")
 		var failed error
 		for info, err := range client.Logs(ctx, prefix) {
 			switch {
 			case err == nil && asJSON:
-				if err := printJSON(list.out, describe(info)); err != nil {
+				if err := cli.PrintJSON(list.Out, describe(info)); err != nil {
 					return err
 				}
 			case err == nil:
-				if err := list.add(logRow(describe(info))...); err != nil {
+				if err := list.Add(logRow(describe(info))...); err != nil {
 					return err
 				}
 			case failed == nil:
 				failed = err
 			}
 		}
-		return errors.Join(list.flush(), failed)
+		return errors.Join(list.Flush(), failed)
 	})
 	return cmd
 }
 
-func logInfo(c *connection) *cobra.Command {
+func logInfo(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "info NAME",
@@ -204,17 +196,17 @@ A node with a replaced disk has a new incarnation. The node does not count towar
 until you adopt it with 'btrlog log replace'.`,
 		Example: `  btrlog log info orders
   btrlog log info --json orders | jq .tail`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
-	jsonFlag(cmd, &asJSON, "one JSON object")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	cli.JSONFlag(cmd, &asJSON, "one JSON object")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		info, err := client.Info(ctx, args[0])
 		if err != nil {
 			return err
 		}
 		d := describe(info)
 		assessed := make(chan *survey.Log, 1) // concurrently, so that a silent node costs one wait
-		go func() { assessed <- c.protectionOf(ctx, client, &info) }()
+		go func() { assessed <- admin.ProtectionOf(ctx, c, client, &info) }()
 		tail, tailErr := tailOf(ctx, client, args[0])
 		d.Protection = <-assessed
 		if tailErr == nil {
@@ -225,7 +217,7 @@ until you adopt it with 'btrlog log replace'.`,
 			d.compare(registered)
 		}
 		if asJSON {
-			err = printJSON(cmd.OutOrStdout(), d)
+			err = cli.PrintJSON(cmd.OutOrStdout(), d)
 		} else {
 			err = printInfo(cmd.OutOrStdout(), d)
 		}
@@ -240,39 +232,6 @@ func tailOf(ctx context.Context, client *btrlog.Client, name string) (btrlog.LSN
 		return 0, err
 	}
 	return r.Tail(ctx)
-}
-
-// completeName completes the name of an existing log. It gives up quickly if the cluster is
-// unreachable. It must read each matching record, because a deleted log leaves a tombstone under
-// the same key. The listing alone would offer the names of deleted logs.
-func (c *connection) completeName(
-	cmd *cobra.Command, args []string, begin string,
-) ([]string, cobra.ShellCompDirective) {
-	const none = cobra.ShellCompDirectiveNoFileComp
-	if len(args) > 0 {
-		return nil, none
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
-	defer cancel()
-	if applySettings(cmd) != nil { // cobra skips the pre-run hook during completion
-		return nil, none
-	}
-	client, err := c.connect(ctx, cmd)
-	if err != nil {
-		return nil, none
-	}
-	defer client.Close() // nothing depends on its error
-	var names []string
-	for info, err := range client.Logs(ctx, begin) {
-		if err == nil {
-			names = append(names, info.Name)
-		}
-	}
-	return names, none
-}
-
-func jsonFlag(cmd *cobra.Command, p *bool, what string) {
-	cmd.Flags().BoolVar(p, "json", false, "print "+what)
 }
 
 // description is the JSON form of a log. A key ends with its unit, if it has one.
@@ -337,15 +296,13 @@ func (d *description) compare(registered []btrlog.NodeInfo) {
 		now := ""
 		for _, n := range registered {
 			if n.Name == m.Name {
-				now = incarnation(n.Incarnation)
+				now = cli.Incarnation(n.Incarnation)
 			}
 		}
 		current := now == m.Incarnation
 		m.Registered, m.Current = &now, &current
 	}
 }
-
-func incarnation(i uint64) string { return fmt.Sprintf("%016x", i) }
 
 type epochStart struct {
 	Epoch btrlog.Epoch `json:"epoch"`
@@ -355,7 +312,7 @@ type epochStart struct {
 func membersOf(nodes []btrlog.NodeInfo) []member {
 	ms := make([]member, len(nodes))
 	for i, n := range nodes {
-		ms[i] = member{Name: n.Name, Incarnation: incarnation(n.Incarnation), Zone: n.Zone}
+		ms[i] = member{Name: n.Name, Incarnation: cli.Incarnation(n.Incarnation), Zone: n.Zone}
 	}
 	return ms
 }

@@ -1,19 +1,19 @@
-package main
+package logcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
 )
 
-func logDelete(c *connection) *cobra.Command {
+func logDelete(c *cli.Connection) *cobra.Command {
 	var sure bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
@@ -25,10 +25,10 @@ background. You can then reuse the name for a new, unrelated log.
 Deletion cannot be undone, so the command requires --yes. If the command fails, the log
 still exists, but its writer may already be fenced. Run the command again.`,
 		Example: "  btrlog log delete --yes orders",
-		Args:    oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args:    cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		if err := client.Delete(ctx, args[0]); err != nil {
 			return err
 		}
@@ -37,7 +37,8 @@ still exists, but its writer may already be fenced. Run the command again.`,
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !sure {
-			return usagef("log %q was not deleted: this cannot be undone; to confirm, repeat the command with --yes",
+			return cli.Usagef(
+				"log %q was not deleted: this cannot be undone; to confirm, repeat the command with --yes",
 				args[0])
 		}
 		return run(cmd, args)
@@ -45,7 +46,7 @@ still exists, but its writer may already be fenced. Run the command again.`,
 	return cmd
 }
 
-func logTrim(c *connection) *cobra.Command {
+func logTrim(c *cli.Connection) *cobra.Command {
 	var before, position uint64
 	cmd := &cobra.Command{
 		Use:   "trim NAME",
@@ -57,11 +58,11 @@ delete the archived objects that end below that LSN.
 In a log with positions, you can use --before-position instead. A position beyond the end
 of the log removes all records.`,
 		Example: "  btrlog log trim --before 1000 orders    # LSN 1000 is the first one left",
-		Args:    oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args:    cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	cmd.Flags().Uint64Var(&before, "before", 0, "LSN of the first record to keep")
 	cmd.Flags().Uint64Var(&position, "before-position", 0, "lowest position to keep, instead of --before")
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		var err error
 		if before != 0 {
 			err = client.Trim(ctx, args[0], btrlog.LSN(before))
@@ -77,7 +78,7 @@ of the log removes all records.`,
 		}
 		gone := "nothing"
 		if info.TrimBefore > 1 {
-			gone = lsnRange(1, info.TrimBefore-1)
+			gone = cli.LSNRange(1, info.TrimBefore-1)
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is trimmed: %s\n", info.Name, gone)
 		return err
@@ -85,19 +86,19 @@ of the log removes all records.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch byLSN, byPosition := cmd.Flags().Changed("before"), cmd.Flags().Changed("before-position"); {
 		case byLSN && byPosition:
-			return usagef("--before and --before-position cannot be combined")
+			return cli.Usagef("--before and --before-position cannot be combined")
 		case !byLSN && !byPosition:
-			return usagef("--before is missing: the LSN of the first record that stays")
+			return cli.Usagef("--before is missing: the LSN of the first record that stays")
 		case byLSN && before == 0:
-			return usagef("LSN 0 is before the first record; the first LSN is 1")
+			return cli.Usagef("LSN 0 is before the first record; the first LSN is 1")
 		}
 		return run(cmd, args)
 	}
 	return cmd
 }
 
-func logSet(c *connection) *cobra.Command {
-	var retain byteSize
+func logSet(c *cli.Connection) *cobra.Command {
+	var retain cli.ByteSize
 	var retainAge, flushAge time.Duration
 	var shape resizeFlags
 	cmd := &cobra.Command{
@@ -118,7 +119,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 		Example: `  btrlog log set --survive zone+node orders
   btrlog log set --retain 100GiB orders
   btrlog log set --retain-age 168h --retain 0 orders    # keep a week, regardless of size`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	f := cmd.Flags()
 	shape.flags(cmd)
@@ -126,7 +127,7 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 	f.DurationVar(&retainAge, "retain-age", 0, "keep archived records for this long, such as 168h; 0 means no limit")
 	f.DurationVar(&flushAge, "flush-age", 0,
 		"age at which a partial segment is archived, such as 5m; negative means never")
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		resize, err := shape.resize(ctx, cmd, client, args[0])
 		if err != nil {
 			return err
@@ -146,32 +147,32 @@ Retention removes records permanently. The nodes trim only whole, archived segme
 			return err
 		}
 		if resize != nil {
-			return shape.await(ctx, cmd, &healer{connection: c, client: client}, info)
+			return shape.await(ctx, cmd, &admin.Healer{Connection: c, Client: client}, info)
 		}
 		o, flush := info.Options, "never"
 		if o.FlushAge > 0 {
 			flush = o.FlushAge.String()
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s retains %s, %s; flush age %s\n", info.Name,
-			orElse(o.RetainAge > 0, o.RetainAge.String(), "any age"),
-			orElse(o.RetainBytes > 0, input.FormatSize(o.RetainBytes), "any size"), flush)
+			cli.OrElse(o.RetainAge > 0, o.RetainAge.String(), "any age"),
+			cli.OrElse(o.RetainBytes > 0, input.FormatSize(o.RetainBytes), "any size"), flush)
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case !f.Changed("retain") && !f.Changed("retain-age") && !f.Changed("flush-age") && !shape.given(cmd):
-			return usagef("nothing to change; give --survive, --n, --retain, --retain-age or --flush-age")
+			return cli.Usagef("nothing to change; give --survive, --n, --retain, --retain-age or --flush-age")
 		case f.Changed("flush-age") && flushAge == 0:
-			return usagef("--flush-age is 0; use a negative value for never, or 5m for the default")
+			return cli.Usagef("--flush-age is 0; use a negative value for never, or 5m for the default")
 		case retainAge < 0:
-			return usagef("--retain-age is %v; use 0 for no limit", retainAge)
+			return cli.Usagef("--retain-age is %v; use 0 for no limit", retainAge)
 		}
 		return run(cmd, args)
 	}
 	return cmd
 }
 
-func logReplace(c *connection) *cobra.Command {
+func logReplace(c *cli.Connection) *cobra.Command {
 	var pairs []string
 	cmd := &cobra.Command{
 		Use:   "replace NAME",
@@ -188,20 +189,20 @@ log stays on its old nodes, but its writer may be fenced. The command is safe to
 		Example: `  btrlog log replace --node n3=n4 orders
   btrlog log replace --node n3=n3 orders    # n3 has a new disk
   btrlog nodes                              # list the available nodes`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	cmd.Flags().StringSliceVar(&pairs, "node", nil, "OLD=NEW: replace node OLD with node NEW; repeatable; required")
 	var swap map[string]string
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		info, err := client.Info(ctx, args[0])
 		if err != nil {
 			return err
 		}
 		if len(info.Nodes) == 0 {
-			return &hinted{
+			return cli.Hint(
 				fmt.Errorf("log %q was never opened, so it has no nodes to replace", args[0]),
 				"its first writer will choose from the available nodes",
-			}
+			)
 		}
 		w, err := client.OpenWriter(ctx, args[0], btrlog.WriterOptions{Replace: swap, NoAppends: true})
 		if err != nil {
@@ -209,7 +210,7 @@ log stays on its old nodes, but its writer may be fenced. The command is safe to
 		}
 		// The open has already recorded the new nodes. A failed Close loses nothing, because the
 		// next open recovers the tail.
-		closing, done := context.WithTimeout(context.Background(), c.timeout)
+		closing, done := context.WithTimeout(context.Background(), c.Timeout)
 		_ = w.Close(closing)
 		done()
 		now := w.Info()
@@ -218,34 +219,10 @@ log stays on its old nodes, but its writer may be fenced. The command is safe to
 		return err
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if swap, err = swapOf(pairs); err != nil { // validate before connecting
-			return &usageError{err}
+		if swap, err = cli.SwapOf(pairs); err != nil { // validate before connecting
+			return cli.AsUsage(err)
 		}
 		return run(cmd, args)
 	}
 	return cmd
-}
-
-// swapOf parses OLD=NEW pairs.
-func swapOf(pairs []string) (map[string]string, error) {
-	if len(pairs) == 0 {
-		return nil, errors.New("--node is missing: OLD=NEW, for example n3=n4, or n3=n3 for a replaced disk")
-	}
-	swap := map[string]string{}
-	var taken []string
-	for _, p := range pairs {
-		from, to, ok := strings.Cut(p, "=")
-		if !ok || from == "" || to == "" {
-			return nil, fmt.Errorf("--node %q is not OLD=NEW, for example n3=n4", p)
-		}
-		if _, dup := swap[from]; dup {
-			return nil, fmt.Errorf("--node replaces %s twice", from)
-		}
-		swap[from] = to
-		taken = append(taken, to)
-	}
-	if twice := repeated(taken); twice != "" {
-		return nil, fmt.Errorf("--node puts %s in two places; a log has each node once", twice)
-	}
-	return swap, nil
 }

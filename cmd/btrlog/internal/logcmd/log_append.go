@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 const appendLong = `Append records from standard input to an existing log. The command opens the log for
@@ -29,12 +30,12 @@ If the tenant's quota is used up, the command slows down. It fails only if the q
 keeps refusing the same record for ten minutes.`
 
 type appendFlags struct {
-	chunk    byteSize
+	chunk    cli.ByteSize
 	prefixed bool
 	json     bool
 }
 
-func logAppend(c *connection) *cobra.Command {
+func logAppend(c *cli.Connection) *cobra.Command {
 	var o appendFlags
 	cmd := &cobra.Command{
 		Use:   "append NAME",
@@ -43,35 +44,35 @@ func logAppend(c *connection) *cobra.Command {
 		Example: `  printf 'one\ntwo\n' | btrlog log append orders
   btrlog log append --chunk 64KiB images < disk.img
   btrlog log cat --length-prefixed orders | btrlog log append --length-prefixed copy`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	f := cmd.Flags()
 	f.Var(&o.chunk, "chunk", "split the input into records of this size (such as 64KiB) instead of at newlines")
 	f.BoolVar(&o.prefixed, "length-prefixed", false, "expect a four-byte big-endian length before each record")
-	jsonFlag(cmd, &o.json, "the result as one JSON object")
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	cli.JSONFlag(cmd, &o.json, "the result as one JSON object")
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		s, err := o.splitter(cmd)
 		if err != nil {
 			return err
 		}
 		// Catch a mistyped name before reading any input or fencing any writer.
-		quota := quotaWait{stderr: cmd.ErrOrStderr()}
-		info, err := infoFor(ctx, client, "append", args[0])
-		for quota.again(ctx, err) {
-			info, err = infoFor(ctx, client, "append", args[0])
+		quota := cli.QuotaWait{Stderr: cmd.ErrOrStderr()}
+		info, err := cli.InfoFor(ctx, client, "append", args[0])
+		for quota.Again(ctx, err) {
+			info, err = cli.InfoFor(ctx, client, "append", args[0])
 		}
 		if err != nil {
 			return err
 		}
 		in := cmd.InOrStdin()
-		if isTerminal(in) {
+		if cli.IsTerminal(in) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "reading %s from the terminal, end with Ctrl-D\n", o.unit())
 		}
 		open := func(ctx context.Context) (*btrlog.Writer, error) {
 			return client.OpenWriter(ctx, args[0], btrlog.WriterOptions{})
 		}
-		a := appender{open: open, log: args[0], durability: info.Options.Durability, timeout: c.timeout,
-			quota: quota, progress: newProgress(cmd.ErrOrStderr(), "appended", sizeOf(in))}
+		a := appender{open: open, log: args[0], durability: info.Options.Durability, timeout: c.Timeout,
+			quota: quota, progress: cli.NewProgress(cmd.ErrOrStderr(), "appended", cli.SizeOf(in))}
 		cause := a.copy(ctx, in, s)
 		return a.finish(ctx, cmd.OutOrStdout(), o.json, cause)
 	})
@@ -95,12 +96,12 @@ func (o *appendFlags) unit() string {
 func (o *appendFlags) splitter(cmd *cobra.Command) (splitter, error) {
 	switch {
 	case o.chunk == 0 && cmd.Flags().Changed("chunk"):
-		return nil, usagef("--chunk is 0; it must be at least one byte")
+		return nil, cli.Usagef("--chunk is 0; it must be at least one byte")
 	case o.chunk != 0 && o.prefixed:
-		return nil, usagef("--chunk and --length-prefixed cannot be combined")
+		return nil, cli.Usagef("--chunk and --length-prefixed cannot be combined")
 	case o.chunk > btrlog.MaxRecordBytes:
-		return nil, usagef("--chunk is %s; a record has at most %s",
-			humanBytes(int64(o.chunk)), humanBytes(btrlog.MaxRecordBytes))
+		return nil, cli.Usagef("--chunk is %s; a record has at most %s",
+			cli.HumanBytes(int64(o.chunk)), cli.HumanBytes(btrlog.MaxRecordBytes))
 	case o.chunk != 0:
 		return chunks{int(o.chunk)}, nil
 	case o.prefixed:
@@ -118,21 +119,18 @@ type appender struct {
 	log        string
 	durability btrlog.Durability
 	timeout    time.Duration
-	progress   *progress
-	quota      quotaWait
+	progress   *cli.Progress
+	quota      cli.QuotaWait
 
 	first, last btrlog.LSN // assigned LSNs; zero if none
 	records     int64
 	bytes       int64
 }
 
-// errInterrupted means that a signal arrived before the command finished.
-var errInterrupted = errors.New("interrupted")
-
 // copy appends records until the input ends, an append fails, or ctx ends. It returns nil at the
 // end of the input. It does not wait for the records to commit.
 func (a *appender) copy(ctx context.Context, in io.Reader, s splitter) error {
-	defer a.progress.done()
+	defer a.progress.Done()
 	full, empty := readBatches(ctx, in, s)
 	for {
 		var b *batch
@@ -141,12 +139,12 @@ func (a *appender) copy(ctx context.Context, in io.Reader, s splitter) error {
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil || b == nil {
-			return errInterrupted
+			return cli.ErrInterrupted
 		}
 		err := b.each(func(rec []byte) error { return a.append(ctx, rec) })
 		switch {
 		case err != nil && ctx.Err() != nil:
-			return errInterrupted
+			return cli.ErrInterrupted
 		case err != nil:
 			return err
 		case errors.Is(b.err, io.EOF):
@@ -161,7 +159,7 @@ func (a *appender) copy(ctx context.Context, in io.Reader, s splitter) error {
 func (a *appender) append(ctx context.Context, rec []byte) error {
 	if a.writer == nil {
 		w, err := a.open(ctx)
-		for a.quota.again(ctx, err) {
+		for a.quota.Again(ctx, err) {
 			w, err = a.open(ctx)
 		}
 		if err != nil {
@@ -170,7 +168,7 @@ func (a *appender) append(ctx context.Context, rec []byte) error {
 		a.writer = w
 	}
 	lsn, err := a.writer.Append(ctx, rec)
-	for a.quota.again(ctx, err) { // a failed append has no LSN, so this cannot duplicate the record
+	for a.quota.Again(ctx, err) { // a failed append has no LSN, so this cannot duplicate the record
 		lsn, err = a.writer.Append(ctx, rec)
 	}
 	if err != nil {
@@ -182,7 +180,7 @@ func (a *appender) append(ctx context.Context, rec []byte) error {
 	a.last = lsn
 	a.records++
 	a.bytes += int64(len(rec))
-	a.progress.show(a.records, a.bytes)
+	a.progress.Show(a.records, a.bytes)
 	return nil
 }
 
@@ -227,21 +225,21 @@ func (a *appender) finish(ctx context.Context, out io.Writer, asJSON bool, cause
 	if cause == nil {
 		var err error
 		if asJSON {
-			err = printJSON(out, res)
+			err = cli.PrintJSON(out, res)
 		} else {
 			_, err = fmt.Fprintf(out, "appended %s\n", a.outcome(committed))
 		}
 		if err != nil {
-			return outcomeError{fmt.Errorf("appended %s; this could not be printed: %w", a.outcome(committed), err)}
+			return cli.AsOutcome(fmt.Errorf("appended %s; this could not be printed: %w", a.outcome(committed), err))
 		}
 		return nil
 	}
-	res.Error = oneLine(cause.Error())
-	err := error(&hinted{fmt.Errorf("%w; %s", cause, a.statement(committed)), advice(cause)})
+	res.Error = cli.OneLine(cause.Error())
+	err := error(cli.Hint(fmt.Errorf("%w; %s", cause, a.statement(committed)), cli.Advice(cause)))
 	if asJSON {
-		err = errors.Join(err, printJSON(out, res))
+		err = errors.Join(err, cli.PrintJSON(out, res))
 	}
-	return outcomeError{err}
+	return cli.AsOutcome(err)
 }
 
 // settle waits for outstanding records, closes the writer, and returns the last committed LSN. If
@@ -260,7 +258,7 @@ func (a *appender) settle(command context.Context, cause *error) btrlog.LSN {
 			return a.writer.Sync(ctx, a.last)
 		}
 		err := sync()
-		for a.quota.again(command, err) {
+		for a.quota.Again(command, err) {
 			err = sync()
 		}
 		if *cause == nil {
@@ -283,7 +281,7 @@ func (a *appender) outcome(committed btrlog.LSN) string {
 	if a.records == 0 {
 		return "0 records"
 	}
-	return fmt.Sprintf("%s, %s, %s", plural(a.records, "record"), lsnRange(a.first, committed), a.committed())
+	return fmt.Sprintf("%s, %s, %s", cli.Plural(a.records, "record"), cli.LSNRange(a.first, committed), a.committed())
 }
 
 // committed returns the phrase that reports a commit. The phrase must not promise more than the
@@ -302,21 +300,11 @@ func (a *appender) statement(committed btrlog.LSN) string {
 	case a.records == 0:
 		return "nothing was appended"
 	case committed == a.last:
-		return a.committed() + ": " + lsnRange(a.first, a.last) + "; nothing else was appended"
+		return a.committed() + ": " + cli.LSNRange(a.first, a.last) + "; nothing else was appended"
 	case committed < a.first:
-		return "outcome unknown: " + lsnRange(a.first, a.last) + "; nothing else was appended"
+		return "outcome unknown: " + cli.LSNRange(a.first, a.last) + "; nothing else was appended"
 	}
-	return a.committed() + ": " + lsnRange(a.first, committed) + "; outcome unknown: " + lsnRange(committed+1, a.last) +
+	return a.committed() + ": " + cli.LSNRange(a.first, committed) + "; outcome unknown: " + cli.LSNRange(committed+1,
+		a.last) +
 		"; nothing else was appended"
-}
-
-// outcomeError marks an error that describes the command's full outcome. Such an error is not
-// replaced by a plain "interrupted" after a signal.
-type outcomeError struct{ error }
-
-func (s outcomeError) Unwrap() error { return s.error }
-
-func hasOutcome(err error) bool {
-	var s outcomeError
-	return errors.As(err, &s)
 }

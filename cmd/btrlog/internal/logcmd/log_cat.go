@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 const catLong = `Print the committed records of a log. Reading does not disturb the writer.
@@ -31,7 +32,7 @@ type catFlags struct {
 	form     recordForm
 }
 
-func logCat(c *connection) *cobra.Command {
+func logCat(c *cli.Connection) *cobra.Command {
 	var o catFlags
 	cmd := &cobra.Command{
 		Use:   "cat NAME",
@@ -40,15 +41,15 @@ func logCat(c *connection) *cobra.Command {
 		Example: `  btrlog log cat --lines orders
   btrlog log cat --from 1000 --to 1999 orders > part
   btrlog log cat --json orders | jq -r '.data | @base64d'`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	f := cmd.Flags()
 	f.Uint64Var(&o.from, "from", 0, "LSN of the first record (default: the first one that is not trimmed)")
 	f.Uint64Var(&o.position, "from-position", 0, "start at the first record whose position is at least this")
 	f.Uint64Var(&o.to, "to", 0, "LSN of the last record (default: the tail)")
 	o.form.flags(cmd)
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		return o.run(ctx, client, args[0], cmd.OutOrStdout(), newProgress(cmd.ErrOrStderr(), "read", 0))
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		return o.run(ctx, client, args[0], cmd.OutOrStdout(), cli.NewProgress(cmd.ErrOrStderr(), "read", 0))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := o.check(cmd); err != nil { // validate before connecting
@@ -67,16 +68,16 @@ func (o *catFlags) check(cmd *cobra.Command) error {
 	o.seek = cmd.Flags().Changed("from-position")
 	switch {
 	case from && o.seek:
-		return usagef("--from and --from-position cannot be combined")
+		return cli.Usagef("--from and --from-position cannot be combined")
 	case from && o.from == 0, to && o.to == 0:
-		return usagef("LSN 0 is before the first record; the first LSN is 1")
+		return cli.Usagef("LSN 0 is before the first record; the first LSN is 1")
 	case from && to && o.from > o.to:
-		return usagef("--from %d is after --to %d", o.from, o.to)
+		return cli.Usagef("--from %d is after --to %d", o.from, o.to)
 	}
 	return nil
 }
 
-func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, w io.Writer, p *progress) error {
+func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, w io.Writer, p *cli.Progress) error {
 	r, err := client.OpenReader(ctx, name)
 	if err != nil {
 		return err
@@ -90,11 +91,11 @@ func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, 
 	if err != nil || to < from {
 		return err
 	}
-	if isTerminal(w) {
+	if cli.IsTerminal(w) {
 		p = nil // the progress line would mix with the records
 	}
-	p.expect(int64(to - from + 1))
-	defer p.done()
+	p.Expect(int64(to - from + 1))
+	defer p.Done()
 	out := newOutput(w, &o.form)
 	var records, bytes int64
 	next := from
@@ -108,7 +109,7 @@ func (o *catFlags) run(ctx context.Context, client *btrlog.Client, name string, 
 		records++
 		bytes += int64(len(rec.Data))
 		next = rec.LSN + 1
-		p.show(records, bytes)
+		p.Show(records, bytes)
 	}
 	if err == nil && next != to+1 {
 		err = fmt.Errorf("log %q: the records ended with LSN %d, but %d was requested", name, next-1, to)
@@ -123,9 +124,9 @@ func (o *catFlags) findPosition(ctx context.Context, r *btrlog.Reader) error {
 	var e *btrlog.Error
 	switch {
 	case errors.As(err, &e) && e.Kind == btrlog.ErrNotFound && e.Retryable:
-		return valueError{fmt.Errorf("log %q: %w", r.Name(), e.Err)}
+		return cli.AsBadValue(fmt.Errorf("log %q: %w", r.Name(), e.Err))
 	case o.to != 0 && o.from > o.to:
-		return valueError{fmt.Errorf("--from-position %d is at LSN %d, after --to %d", o.position, lsn, o.to)}
+		return cli.AsBadValue(fmt.Errorf("--from-position %d is at LSN %d, after --to %d", o.position, lsn, o.to))
 	}
 	return err
 }
@@ -141,16 +142,16 @@ func printed(ctx context.Context, out *output, err error, from btrlog.LSN) error
 		// of the last write reached the output.
 		err, certain = werr, " for certain"
 	case err != nil && ctx.Err() != nil:
-		err = errInterrupted
+		err = cli.ErrInterrupted
 	}
 	if err == nil {
 		return nil
 	}
 	what := "nothing was printed" + certain
 	if last >= from {
-		what = "printed" + certain + ": " + lsnRange(from, last)
+		what = "printed" + certain + ": " + cli.LSNRange(from, last)
 	}
-	return outcomeError{&hinted{fmt.Errorf("%w; %s", err, what), advice(err)}}
+	return cli.AsOutcome(cli.Hint(fmt.Errorf("%w; %s", err, what), cli.Advice(err)))
 }
 
 // bounds checks the requested range against the current log. It returns to < from for an empty log.
@@ -181,9 +182,9 @@ func (o *catFlags) bounds(
 	}
 	switch {
 	case o.from != 0 && from > tail:
-		return 0, 0, valueError{fmt.Errorf("log %q ends at LSN %d; --from %d is beyond it", name, tail, from)}
+		return 0, 0, cli.AsBadValue(fmt.Errorf("log %q ends at LSN %d; --from %d is beyond it", name, tail, from))
 	case o.to != 0 && to > tail:
-		return 0, 0, valueError{fmt.Errorf("log %q ends at LSN %d; --to %d is beyond it", name, tail, to)}
+		return 0, 0, cli.AsBadValue(fmt.Errorf("log %q ends at LSN %d; --to %d is beyond it", name, tail, to))
 	case o.from != 0 && from < first:
 		return 0, 0, belowTrim(name, "--from", from, first)
 	case o.to != 0 && to < first:

@@ -1,12 +1,10 @@
-package main
+package logcmd
 
 import (
 	"bufio"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"os"
 	"strings"
@@ -15,154 +13,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/export"
 	"github.com/btrlog/btrlog/internal/client/encrypt"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
-
-// An export file is a header followed by records; see docs/format/EXPORT.md. It can be read without
-// a cluster. A truncated export can be resumed after its last complete record.
-const (
-	exportMagic      = "BTRLGEXP"
-	exportVersion    = 1
-	exportPositions  = 2 // the version in which each record's data begins with its position
-	exportEncrypted  = 3 // the version with encrypted records; a flag says if they have positions
-	exportHeadBytes  = 24
-	exportFrameBytes = 24
-	exportEnd        = uint32(0xffffffff) // length field of the end marker
-)
-
-var exportCRC = crc32.MakeTable(crc32.Castagnoli)
-
-func exportHead(id btrlog.LogID, positions, encrypted bool) []byte {
-	version, flags := uint16(exportVersion), byte(0)
-	switch {
-	case encrypted && positions:
-		version, flags = exportEncrypted, 1
-	case encrypted:
-		version = exportEncrypted
-	case positions:
-		version = exportPositions
-	}
-	b := append(make([]byte, 0, exportHeadBytes), exportMagic...)
-	b = binary.LittleEndian.AppendUint16(b, version)
-	b = append(b, flags, 0)
-	b = binary.LittleEndian.AppendUint64(b, uint64(id))
-	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, exportCRC))
-}
-
-// appendExport appends a record frame to b. If length is exportEnd, the frame is the end marker and
-// lsn is the last exported LSN.
-func appendExport(b []byte, lsn btrlog.LSN, epoch btrlog.Epoch, length uint32, data []byte) []byte {
-	from := len(b)
-	b = binary.LittleEndian.AppendUint64(b, uint64(lsn))
-	b = binary.LittleEndian.AppendUint64(b, uint64(epoch))
-	b = binary.LittleEndian.AppendUint32(b, length)
-	sum := crc32.Update(crc32.Checksum(b[from:], exportCRC), exportCRC, data)
-	return append(binary.LittleEndian.AppendUint32(b, sum), data...)
-}
-
-// exportEncoder builds record frames in buffers that it reuses.
-type exportEncoder struct {
-	positions   bool
-	frame, data []byte
-}
-
-func (e *exportEncoder) encode(rec btrlog.Record) []byte {
-	if e.positions {
-		e.data = append(binary.LittleEndian.AppendUint64(e.data[:0], uint64(rec.Position)), rec.Data...)
-		rec.Data = e.data
-	}
-	e.frame = appendExport(e.frame[:0], rec.LSN, rec.Epoch, uint32(len(rec.Data)), rec.Data) // at most 8 MiB
-	return e.frame
-}
-
-// exportScan summarizes the contents of an export file.
-type exportScan struct {
-	ID        btrlog.LogID
-	Encrypted bool
-	Records   int64
-	Bytes     int64 // total size of the records
-	Last      btrlog.LSN
-	Whole     bool  // the file ends with the end marker
-	Good      int64 // file offset after the last complete record
-	LastGood  error // why the bytes after Good are invalid; nil if there are none
-}
-
-var errNoExport = errors.New("not a log export")
-
-// readExport reads an export and calls visit for each record, with the summary so far. The
-// record's data is valid only during the call. An incomplete ending is reported in the result and
-// is not an error, because it is normal for an interrupted or running export.
-func readExport(r io.Reader, visit func(*exportScan, btrlog.Record) error) (s exportScan, err error) {
-	in := bufio.NewReaderSize(r, 1<<20)
-	var head [exportHeadBytes]byte
-	if _, err := io.ReadFull(in, head[:]); err != nil || string(head[:8]) != exportMagic ||
-		crc32.Checksum(head[:20], exportCRC) != binary.LittleEndian.Uint32(head[20:]) {
-		return s, errNoExport
-	}
-	v := binary.LittleEndian.Uint16(head[8:])
-	if v < exportVersion || v > exportEncrypted {
-		return s, fmt.Errorf("the export has format version %d, this program reads up to %d", v, exportEncrypted)
-	}
-	s.Encrypted = v == exportEncrypted
-	s.ID, s.Good = btrlog.LogID(binary.LittleEndian.Uint64(head[12:])), exportHeadBytes
-	var frame [exportFrameBytes]byte
-	var data []byte
-	for {
-		if _, err := io.ReadFull(in, frame[:]); err != nil {
-			if err != io.EOF {
-				s.LastGood = errors.New("it ends within a record")
-			}
-			return s, nil
-		}
-		lsn, n := btrlog.LSN(binary.LittleEndian.Uint64(frame[:])), binary.LittleEndian.Uint32(frame[16:])
-		end := n == exportEnd
-		if end {
-			n = 0
-		}
-		if n > btrlog.MaxRecordBytes {
-			s.LastGood = fmt.Errorf("damaged after LSN %d", s.Last)
-			return s, nil
-		}
-		if cap(data) < int(n) {
-			data = make([]byte, n)
-		}
-		data = data[:n]
-		if _, err := io.ReadFull(in, data); err != nil {
-			s.LastGood = errors.New("it ends within a record")
-			return s, nil
-		}
-		sum := crc32.Update(crc32.Checksum(frame[:20], exportCRC), exportCRC, data)
-		if sum != binary.LittleEndian.Uint32(frame[20:]) || s.Records > 0 && !end && lsn <= s.Last {
-			s.LastGood = fmt.Errorf("damaged after LSN %d", s.Last)
-			return s, nil
-		}
-		if end {
-			// The file may hold two concatenated exports. Do not report the first as the whole
-			// file.
-			if _, err := in.ReadByte(); err != io.EOF {
-				s.LastGood = errors.New("extra data follows the end marker")
-				return s, nil
-			}
-			s.Whole = true
-			return s, nil
-		}
-		rec := btrlog.Record{LSN: lsn, Epoch: btrlog.Epoch(binary.LittleEndian.Uint64(frame[8:])), Data: data}
-		if v == exportPositions || s.Encrypted && head[10]&1 != 0 {
-			pos, rest := protocol.SplitPosition(data)
-			rec.Position, rec.Data = btrlog.Position(pos), rest
-		}
-		if visit != nil {
-			if err := visit(&s, rec); err != nil {
-				return s, err
-			}
-		}
-		s.Records++
-		s.Bytes += int64(len(rec.Data))
-		s.Last = lsn
-		s.Good += exportFrameBytes + int64(n)
-	}
-}
 
 const logExportLong = `Copy the committed records of a log, with their LSNs, epochs and positions, into a file.
 You can read the file without the cluster, using --read or your own program (see
@@ -183,7 +38,7 @@ type exportFlags struct {
 	read           string
 }
 
-func logExport(c *connection) *cobra.Command {
+func logExport(c *cli.Connection) *cobra.Command {
 	var o exportFlags
 	cmd := &cobra.Command{
 		Use:   "export NAME",
@@ -193,7 +48,7 @@ func logExport(c *connection) *cobra.Command {
   btrlog log export --output orders.export --resume orders
   btrlog log export --from 1000 --to 1999 orders | gzip > part.gz
   btrlog log export --read orders.export | wc -c`,
-		Args: atMostOne("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.AtMostOne("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	f := cmd.Flags()
 	f.Uint64Var(&o.cat.from, "from", 0, "LSN of the first record (default: the first one that is not trimmed)")
@@ -202,22 +57,22 @@ func logExport(c *connection) *cobra.Command {
 	f.BoolVar(&o.resume, "resume", false, "continue an interrupted export to --output")
 	f.StringVar(&o.read, "read", "",
 		"verify this export file and print its records, or a summary with --json; takes no log name")
-	jsonFlag(cmd, &o.asJSON, "a summary as one JSON object; requires --output or --read")
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	cli.JSONFlag(cmd, &o.asJSON, "a summary as one JSON object; requires --output or --read")
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, cmd, client, args[0])
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case o.read != "" && (len(args) > 0 || o.output != "" || o.resume):
-			return usagef("--read takes neither a log, nor --output, nor --resume")
+			return cli.Usagef("--read takes neither a log, nor --output, nor --resume")
 		case o.read != "":
-			return o.show(cmd, c.keyFile)
+			return o.show(cmd, c.KeyFile)
 		case len(args) == 0:
-			return usagef("the log's name is missing")
+			return cli.Usagef("the log's name is missing")
 		case o.resume && o.output == "":
-			return usagef("--resume needs --output")
+			return cli.Usagef("--resume needs --output")
 		case o.asJSON && o.output == "":
-			return usagef("--json needs --output: standard output is the export")
+			return cli.Usagef("--json needs --output: standard output is the export")
 		}
 		if err := o.cat.check(cmd); err != nil {
 			return err
@@ -242,7 +97,7 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 		return err
 	}
 	if o.output == "" {
-		return o.write(ctx, cmd, client, &info, cmd.OutOrStdout(), &exportScan{})
+		return o.write(ctx, cmd, client, &info, cmd.OutOrStdout(), &export.Scan{})
 	}
 	file, have, err := o.open(info.ID)
 	if err != nil {
@@ -264,18 +119,19 @@ func (o *exportFlags) run(ctx context.Context, cmd *cobra.Command, client *btrlo
 // write sends the rest of an export to w. It updates the argument named have, which describes the
 // export so far.
 func (o *exportFlags) write(
-	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, info *btrlog.LogInfo, w io.Writer, have *exportScan,
+	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, info *btrlog.LogInfo, w io.Writer,
+	have *export.Scan,
 ) error {
 	name := info.Name
 	from := o.cat.from
 	if have.Records > 0 {
 		o.cat.from = max(o.cat.from, uint64(have.Last)+1)
 		if first := uint64(info.TrimBefore); o.cat.from < first && from < first {
-			return &hinted{
+			return cli.Hint(
 				fmt.Errorf("the export in %s ends with LSN %d, and log %q has since been trimmed up to LSN %d",
 					o.output, have.Last, name, first-1),
 				fmt.Sprintf("use --from %d to continue after the trimmed records", first),
-			}
+			)
 		}
 	}
 	r, err := client.OpenReader(ctx, name)
@@ -292,24 +148,24 @@ func (o *exportFlags) write(
 	if err != nil {
 		return err
 	}
-	p := newProgress(cmd.ErrOrStderr(), "exported", 0)
+	p := cli.NewProgress(cmd.ErrOrStderr(), "exported", 0)
 	if last >= first {
-		p.expect(int64(last - first + 1))
+		p.Expect(int64(last - first + 1))
 	}
-	defer p.done()
+	defer p.Done()
 	out := bufio.NewWriterSize(w, 1<<20)
 	if have.Good == 0 {
-		if _, err := out.Write(exportHead(info.ID, info.Options.Positions, info.KeyRing != "")); err != nil {
+		if _, err := out.Write(export.Head(info.ID, info.Options.Positions, info.KeyRing != "")); err != nil {
 			return err
 		}
 		have.ID = info.ID
 	}
 	begun := have.Records
-	frames := exportEncoder{positions: info.Options.Positions}
+	frames := export.Encoder{Positions: info.Options.Positions}
 	if last >= first {
 		for rec, rerr := range r.ScanStored(ctx, first, last) {
 			if err = rerr; err == nil {
-				_, err = out.Write(frames.encode(rec))
+				_, err = out.Write(frames.Encode(rec))
 			}
 			if err != nil {
 				break
@@ -317,26 +173,27 @@ func (o *exportFlags) write(
 			have.Records++
 			have.Bytes += int64(len(rec.Data))
 			have.Last = rec.LSN
-			p.show(have.Records-begun, have.Bytes)
+			p.Show(have.Records-begun, have.Bytes)
 		}
 	}
 	if err == nil {
-		_, err = out.Write(appendExport(nil, have.Last, 0, exportEnd, nil))
+		_, err = out.Write(export.Append(nil, have.Last, 0, export.End, nil))
 	}
 	if ferr := out.Flush(); err == nil {
 		err = ferr
 	}
-	p.done()
+	p.Done()
 	if err != nil {
 		if ctx.Err() != nil {
-			err = errInterrupted
+			err = cli.ErrInterrupted
 		}
 		more := ""
 		var lost *btrlog.Error
 		if errors.Is(err, btrlog.ErrDataLoss) && errors.As(err, &lost) {
 			err, more = lossOf(ctx, r, lost, last, wholeLossLimit)
 		}
-		return &hinted{fmt.Errorf("%w%s; exported %s", err, more, plural(have.Records, "record")), o.advise(err, last)}
+		return cli.Hint(fmt.Errorf("%w%s; exported %s", err, more, cli.Plural(have.Records, "record")), o.advise(err,
+			last))
 	}
 	have.Whole = true
 	return nil
@@ -390,7 +247,7 @@ func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 		case e.Epoch != 0: // an accepted loss
 			parts = append(parts, "they cannot be recovered")
 		default:
-			parts = append(parts, advice(e))
+			parts = append(parts, cli.Advice(e))
 		}
 		if e.To < last {
 			parts = append(parts, "rerun with "+after+" to skip them")
@@ -401,45 +258,45 @@ func (o *exportFlags) advise(err error, last btrlog.LSN) string {
 	case o.output != "":
 		return "repeat the command with --resume"
 	}
-	return advice(err)
+	return cli.Advice(err)
 }
 
 // open creates the output file. With --resume, it scans the existing file and seeks to the end of
 // the last complete record.
-func (o *exportFlags) open(id btrlog.LogID) (*os.File, exportScan, error) {
+func (o *exportFlags) open(id btrlog.LogID) (*os.File, export.Scan, error) {
 	if !o.resume {
 		file, err := os.OpenFile(o.output, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 		if errors.Is(err, os.ErrExist) {
-			return nil, exportScan{}, &hinted{
+			return nil, export.Scan{}, cli.Hint(
 				fmt.Errorf("file %s exists, and is not replaced", o.output),
 				"use --resume to continue that export, or give --output another file name",
-			}
+			)
 		}
-		return file, exportScan{}, err
+		return file, export.Scan{}, err
 	}
 	file, err := os.OpenFile(o.output, os.O_RDWR|os.O_CREATE, 0o666)
 	if err != nil {
-		return nil, exportScan{}, err
+		return nil, export.Scan{}, err
 	}
-	fail := func(err error) (*os.File, exportScan, error) {
-		return nil, exportScan{}, fmt.Errorf("%s: %w", o.output, errors.Join(err, file.Close()))
+	fail := func(err error) (*os.File, export.Scan, error) {
+		return nil, export.Scan{}, fmt.Errorf("%s: %w", o.output, errors.Join(err, file.Close()))
 	}
 	st, err := file.Stat()
 	if err != nil {
 		return fail(err)
 	}
-	if st.Size() < exportHeadBytes { // new, or truncated within the header
+	if st.Size() < export.HeadBytes { // new, or truncated within the header
 		var start [8]byte
 		n, _ := file.ReadAt(start[:], 0) // after a short read, compare fewer bytes
-		if string(start[:n]) != exportMagic[:n] {
-			return fail(errNoExport)
+		if string(start[:n]) != export.Magic[:n] {
+			return fail(export.ErrNoExport)
 		}
 		if err := file.Truncate(0); err != nil {
 			return fail(err)
 		}
-		return file, exportScan{}, nil
+		return file, export.Scan{}, nil
 	}
-	have, err := readExport(file, nil)
+	have, err := export.Read(file, nil)
 	if err != nil {
 		return fail(err)
 	}
@@ -457,26 +314,26 @@ func (o *exportFlags) open(id btrlog.LogID) (*os.File, exportScan, error) {
 	return file, have, nil
 }
 
-func (o *exportFlags) report(cmd *cobra.Command, name string, s exportScan) error {
+func (o *exportFlags) report(cmd *cobra.Command, name string, s export.Scan) error {
 	if o.asJSON {
-		return printJSON(cmd.OutOrStdout(),
+		return cli.PrintJSON(cmd.OutOrStdout(),
 			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s holds %s of log %s, %s\n",
-		o.output, plural(s.Records, "record"), name, humanBytes(s.Bytes))
+		o.output, cli.Plural(s.Records, "record"), name, cli.HumanBytes(s.Bytes))
 	return err
 }
 
-// plainTo returns a visitor for readExport that writes the plain text of each record to w. ring is
+// plainTo returns a visitor for export.Read that writes the plain text of each record to w. ring is
 // nil if there is no key file.
-func plainTo(w io.Writer, ring *encrypt.Ring) func(*exportScan, btrlog.Record) error {
+func plainTo(w io.Writer, ring *encrypt.Ring) func(*export.Scan, btrlog.Record) error {
 	var d *encrypt.Decrypter
-	return func(s *exportScan, rec btrlog.Record) (err error) {
+	return func(s *export.Scan, rec btrlog.Record) (err error) {
 		switch {
 		case s.Encrypted && ring == nil:
-			return &hinted{errors.New("the export is encrypted"), "give the log's key file with --key-file"}
+			return cli.Hint(errors.New("the export is encrypted"), "give the log's key file with --key-file")
 		case !s.Encrypted && ring != nil: // it could be a forgery in place of an encrypted one
-			return &hinted{errors.New("the export is not encrypted"), "use --key-file= to read it anyway"}
+			return cli.Hint(errors.New("the export is not encrypted"), "use --key-file= to read it anyway")
 		case s.Encrypted:
 			if d == nil {
 				d = ring.Decrypter(encrypt.Records(protocol.LogID(s.ID)))
@@ -511,12 +368,12 @@ func (o *exportFlags) show(cmd *cobra.Command, keyFile string) (err error) {
 	case o.asJSON:
 		visit = plainTo(io.Discard, ring) // authenticates the records
 	}
-	s, err := readExport(file, visit)
+	s, err := export.Read(file, visit)
 	if ferr := out.Flush(); err == nil {
 		err = ferr
 	}
 	if err == nil && o.asJSON {
-		err = printJSON(cmd.OutOrStdout(),
+		err = cli.PrintJSON(cmd.OutOrStdout(),
 			exported{fmt.Sprintf("%016x", uint64(s.ID)), s.Records, s.Bytes, s.Last, s.Whole})
 	}
 	if err == nil && !s.Whole {

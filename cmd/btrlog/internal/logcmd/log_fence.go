@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 // fenceJSON is what --json prints.
@@ -22,7 +23,7 @@ type fenceJSON struct {
 	Old    btrlog.Epoch `json:"epoch_before"`
 }
 
-func logFence(c *connection) *cobra.Command {
+func logFence(c *cli.Connection) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "fence NAME",
@@ -38,11 +39,11 @@ opens the log as usual.
 If the command fails, the writer may already be fenced. Run the command again.`,
 		Example: `  btrlog log fence orders
   btrlog log fence --json orders | jq .tail`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
-	jsonFlag(cmd, &asJSON, "the epoch, the tail and the previous writer as one JSON object")
-	cmd.RunE = c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		before, err := infoFor(ctx, client, "fence", args[0])
+	cli.JSONFlag(cmd, &asJSON, "the epoch, the tail and the previous writer as one JSON object")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		before, err := cli.InfoFor(ctx, client, "fence", args[0])
 		if err != nil {
 			return err
 		}
@@ -52,17 +53,18 @@ If the command fails, the writer may already be fenced. Run the command again.`,
 		}
 		// The open has already fenced the writer and determined the tail. A failed Close loses
 		// nothing, because the next open recovers the tail.
-		closing, done := context.WithTimeout(context.Background(), c.timeout)
+		closing, done := context.WithTimeout(context.Background(), c.Timeout)
 		_ = w.Close(closing)
 		done()
 		now := w.Info()
 		res := fenceJSON{now.Log, now.Epoch, now.Recovered, now.Repaired, before.Opener, before.Epoch}
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), res)
+			return cli.PrintJSON(cmd.OutOrStdout(), res)
 		}
 		whose := "nobody had opened it before"
 		if res.Old != 0 {
-			whose = fmt.Sprintf("epoch %d, opened by %s, can no longer append", res.Old, orDash(printable(res.Before)))
+			whose = fmt.Sprintf("epoch %d, opened by %s, can no longer append", res.Old,
+				cli.OrDash(cli.Printable(res.Before)))
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "log %s is fenced since epoch %d, its tail is LSN %d; %s\n",
 			res.Log, res.Epoch, res.Tail, whose)

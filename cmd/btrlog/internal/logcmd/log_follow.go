@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 const followLong = `Print the records of a log as they are committed. The command starts at --from, or by
@@ -29,7 +30,7 @@ type followFlags struct {
 	form        recordForm
 }
 
-func logFollow(c *connection) *cobra.Command {
+func logFollow(c *cli.Connection) *cobra.Command {
 	var o followFlags
 	cmd := &cobra.Command{
 		Use:   "follow NAME",
@@ -38,13 +39,13 @@ func logFollow(c *connection) *cobra.Command {
 		Example: `  btrlog log follow --lines orders
   btrlog log follow --from 1 --json orders | jq -r .lsn
   btrlog log follow --count 1 orders    # wait for the next record`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	f := cmd.Flags()
 	f.Uint64Var(&o.from, "from", 0, "LSN of the first record, at most tail + 1 (default: tail + 1)")
 	f.Uint64Var(&o.count, "count", 0, "stop after this many records (default: no limit)")
 	o.form.flags(cmd)
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, client, args[0], cmd.OutOrStdout(), cmd.ErrOrStderr())
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -59,31 +60,31 @@ func logFollow(c *connection) *cobra.Command {
 func (o *followFlags) check(cmd *cobra.Command) error {
 	switch {
 	case o.from == 0 && cmd.Flags().Changed("from"):
-		return usagef("LSN 0 is before the first record; the first LSN is 1")
+		return cli.Usagef("LSN 0 is before the first record; the first LSN is 1")
 	case o.count == 0 && cmd.Flags().Changed("count"):
-		return usagef("--count is 0; at least one record is needed, or no --count")
+		return cli.Usagef("--count is 0; at least one record is needed, or no --count")
 	}
 	return o.form.check()
 }
 
 func (o *followFlags) run(ctx context.Context, client *btrlog.Client, name string, w, stderr io.Writer) error {
-	ctx, release := whileRead(ctx, w)
+	ctx, release := cli.WhileRead(ctx, w)
 	defer release()
 	r, from, err := o.open(ctx, client, name)
-	for quota := (quotaWait{stderr: stderr}); quota.again(ctx, err); {
+	for quota := (cli.QuotaWait{Stderr: stderr}); quota.Again(ctx, err); {
 		r, from, err = o.open(ctx, client, name)
 	}
 	if err != nil {
 		return err
 	}
-	p := newProgress(stderr, "followed", 0)
-	if isTerminal(w) {
+	p := cli.NewProgress(stderr, "followed", 0)
+	if cli.IsTerminal(w) {
 		p = nil // the progress line would mix with the records
-		if isTerminal(stderr) {
+		if cli.IsTerminal(stderr) {
 			fmt.Fprintf(stderr, "following log %s from LSN %d, end with Ctrl-C\n", name, from)
 		}
 	}
-	defer p.done()
+	defer p.Done()
 	out := newOutput(w, &o.form)
 	var records, bytes int64
 	for rec, rerr := range r.Follow(ctx, from) {
@@ -95,12 +96,12 @@ func (o *followFlags) run(ctx context.Context, client *btrlog.Client, name strin
 		}
 		records++
 		bytes += int64(len(rec.Data))
-		p.show(records, bytes)
+		p.Show(records, bytes)
 		if o.count > 0 && uint64(records) == o.count {
 			break
 		}
 	}
-	if errors.Is(context.Cause(ctx), errReaderGone) {
+	if errors.Is(context.Cause(ctx), cli.ErrReaderGone) {
 		return nil
 	}
 	if ctx.Err() != nil {
@@ -137,8 +138,8 @@ func (o *followFlags) start(ctx context.Context, client *btrlog.Client, r *btrlo
 	case err != nil:
 		return 0, err
 	case from > tail+1:
-		return 0, valueError{fmt.Errorf("log %q ends at LSN %d; --from %d is beyond the next one, LSN %d", r.Name(),
-			tail, from, tail+1)}
+		return 0, cli.AsBadValue(fmt.Errorf("log %q ends at LSN %d; --from %d is beyond the next one, LSN %d", r.Name(),
+			tail, from, tail+1))
 	}
 	return from, nil
 }

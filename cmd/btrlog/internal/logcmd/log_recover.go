@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 const recoverLong = `Recover a log that cannot be opened because nodes or disks are gone, and move it to
@@ -54,7 +55,7 @@ type recoverFlags struct {
 	json   bool
 }
 
-func logRecover(c *connection) *cobra.Command {
+func logRecover(c *cli.Connection) *cobra.Command {
 	var o recoverFlags
 	cmd := &cobra.Command{
 		Use:   "recover NAME",
@@ -63,7 +64,7 @@ func logRecover(c *connection) *cobra.Command {
 		Example: `  btrlog log recover orders                                       # adopts new disks, loses nothing
   btrlog log recover --accept-loss --gone n2,n3 orders            # n2 and n3 have new disks
   btrlog log recover --accept-loss --gone n2,n3 --node n2=n4 --node n3=n5 orders`,
-		Args: oneArg("the log's name"), ValidArgsFunction: c.completeName,
+		Args: cli.OneArg("the log's name"), ValidArgsFunction: c.CompleteName,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.accept, "accept-loss", false, "continue without the records that are lost")
@@ -71,29 +72,29 @@ func logRecover(c *connection) *cobra.Command {
 	f.StringSliceVar(&o.pairs, "node", nil, "OLD=NEW: replace node OLD with node NEW; repeatable")
 	f.DurationVar(&o.wait, "wait", 0, "declare missing records lost if no node makes progress for this long; requires "+
 		"--accept-loss (default: a third of --timeout)")
-	f.DurationVar(&c.lag, "listing-lag", 0, "maximum delay before a new object appears in listings; "+
+	f.DurationVar(&c.Lag, "listing-lag", 0, "maximum delay before a new object appears in listings; "+
 		"the command waits this long before declaring records lost; requires --accept-loss (default: 5m, "+
 		"or none if the store is a directory)")
-	jsonFlag(cmd, &o.json, "the result as one JSON object")
+	cli.JSONFlag(cmd, &o.json, "the result as one JSON object")
 	var swap map[string]string
-	run := c.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 		return o.run(ctx, cmd, c, client, args[0], swap)
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		switch { // validate before connecting
 		case !o.accept && (len(o.gone) > 0 || cmd.Flags().Changed("wait") || cmd.Flags().Changed("listing-lag")):
-			return usagef("--gone, --wait and --listing-lag need --accept-loss: without it no record is given up")
-		case cmd.Flags().Changed("listing-lag") && c.lag <= 0:
-			return usagef("--listing-lag is %v; it must be above 0", c.lag)
+			return cli.Usagef("--gone, --wait and --listing-lag need --accept-loss: without it no record is given up")
+		case cmd.Flags().Changed("listing-lag") && c.Lag <= 0:
+			return cli.Usagef("--listing-lag is %v; it must be above 0", c.Lag)
 		case cmd.Flags().Changed("wait") && o.wait <= 0:
-			return usagef("--wait is %v; it must be above 0", o.wait)
+			return cli.Usagef("--wait is %v; it must be above 0", o.wait)
 		}
-		if twice := repeated(o.gone); twice != "" {
-			return usagef("--gone names %s twice", twice)
+		if twice := cli.Repeated(o.gone); twice != "" {
+			return cli.Usagef("--gone names %s twice", twice)
 		}
 		if len(o.pairs) > 0 {
-			if swap, err = swapOf(o.pairs); err != nil {
-				return &usageError{err}
+			if swap, err = cli.SwapOf(o.pairs); err != nil {
+				return cli.AsUsage(err)
 			}
 		}
 		return run(cmd, args)
@@ -102,17 +103,18 @@ func logRecover(c *connection) *cobra.Command {
 }
 
 func (o *recoverFlags) run(
-	ctx context.Context, cmd *cobra.Command, c *connection, client *btrlog.Client, name string, swap map[string]string,
+	ctx context.Context, cmd *cobra.Command, c *cli.Connection, client *btrlog.Client, name string,
+	swap map[string]string,
 ) error {
 	info, err := client.Info(ctx, name)
 	if err != nil {
 		return err
 	}
 	if len(info.Nodes) == 0 {
-		return &hinted{
+		return cli.Hint(
 			fmt.Errorf("log %q was never opened, so there is nothing to recover", name),
 			"its first writer will choose from the available nodes",
-		}
+		)
 	}
 	options := btrlog.WriterOptions{Replace: map[string]string{}, NoAppends: true}
 	for _, n := range info.Nodes {
@@ -128,7 +130,7 @@ func (o *recoverFlags) run(
 			if options.Replace[gone] == "" && slices.ContainsFunc(info.Nodes, func(n btrlog.NodeInfo) bool {
 				return n.Name == gone
 			}) {
-				return usagef("node %s is listed in --gone but has no replacement: start it on a new, "+
+				return cli.Usagef("node %s is listed in --gone but has no replacement: start it on a new, "+
 					"empty directory, or give another with --node %s=OTHER", gone, gone)
 			}
 		}
@@ -138,7 +140,7 @@ func (o *recoverFlags) run(
 			Waiting: waitNotice(cmd.ErrOrStderr(), time.Now)}
 		// --timeout covers the wait for the nodes. The listing lag is added to it.
 		var done context.CancelFunc
-		ctx, done = context.WithTimeout(ctx, c.timeout+client.ListingLag())
+		ctx, done = context.WithTimeout(ctx, c.Timeout+client.ListingLag())
 		defer done()
 	}
 	w, err := client.OpenWriter(ctx, name, options)
@@ -147,7 +149,7 @@ func (o *recoverFlags) run(
 	}
 	// The open has already recorded the result. A failed Close loses nothing, because the next open
 	// recovers the tail.
-	closing, done := context.WithTimeout(context.Background(), c.timeout)
+	closing, done := context.WithTimeout(context.Background(), c.Timeout)
 	_ = w.Close(closing)
 	done()
 	return o.print(cmd.OutOrStdout(), w.Info())
@@ -188,7 +190,7 @@ func (o *recoverFlags) explain(name string, err error) error {
 	} else {
 		hint += "; nodes that will never answer must be named with --gone"
 	}
-	return &hinted{err, hint}
+	return cli.Hint(err, hint)
 }
 
 // recovered is what --json prints.
@@ -232,11 +234,11 @@ func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
 		Copied: now.Copied,
 	}
 	if o.json {
-		return printJSON(out, res)
+		return cli.PrintJSON(out, res)
 	}
 	if _, err := fmt.Fprintf(out, "log %s is on %s since epoch %d; %s copied, the next LSN is %d\n",
 		res.Log, memberNames(res.Nodes, ", "), res.Epoch,
-		plural(int64(res.Copied), "record"), res.Next); err != nil {
+		cli.Plural(int64(res.Copied), "record"), res.Next); err != nil {
 		return err
 	}
 	if len(res.Lost) == 0 {
@@ -255,7 +257,7 @@ func (o *recoverFlags) print(out io.Writer, now btrlog.WriterInfo) error {
 func lostLine(l lostFields) string {
 	if l.Skipped {
 		return fmt.Sprintf("skipped: %s; records may have been acknowledged there, none was found",
-			lsnRange(l.From, l.To))
+			cli.LSNRange(l.From, l.To))
 	}
-	return fmt.Sprintf("lost: %s; committed, but no copy was found", lsnRange(l.From, l.To))
+	return fmt.Sprintf("lost: %s; committed, but no copy was found", cli.LSNRange(l.From, l.To))
 }

@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"cmp"
@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -43,7 +45,7 @@ func (o *resizeFlags) resize(
 	ctx context.Context, cmd *cobra.Command, client *btrlog.Client, name string,
 ) (*btrlog.Resize, error) {
 	if !o.given(cmd) || o.to.Survive != "" {
-		return orElse(o.given(cmd), &o.to, nil), nil
+		return cli.OrElse(o.given(cmd), &o.to, nil), nil
 	}
 	info, err := client.Info(ctx, name)
 	to, f := o.to, cmd.Flags()
@@ -56,7 +58,7 @@ func (o *resizeFlags) resize(
 		to.Zones = min(info.Options.Zones, to.Replicas)
 	}
 	if err == nil && !o.sure && cmp.Or(to.WriteQuorum, to.Replicas/2+1) == 1 && info.Options.WriteQuorum > 1 {
-		return nil, usagef("log %q was not changed: with a write quorum of 1, one lost disk may lose acknowledged "+
+		return nil, cli.Usagef("log %q was not changed: with a write quorum of 1, one lost disk may lose acknowledged "+
 			"records; to confirm, repeat the command with --yes", name)
 	}
 	return &to, err
@@ -70,26 +72,26 @@ func resized(info *btrlog.LogInfo) bool {
 }
 
 // await waits until a log has its new shape, and prints the result.
-func (o *resizeFlags) await(ctx context.Context, cmd *cobra.Command, h *healer, info btrlog.LogInfo) (err error) {
+func (o *resizeFlags) await(ctx context.Context, cmd *cobra.Command, h *admin.Healer, info btrlog.LogInfo) (err error) {
 	out := cmd.OutOrStdout()
 	if len(info.Nodes) == 0 || o.noWait && info.Resizing != nil {
 		_, err := fmt.Fprintf(out, "log %s gets its new shape %s\n", info.Name,
-			orElse(len(info.Nodes) == 0, "when it is first opened", "in the background"))
+			cli.OrElse(len(info.Nodes) == 0, "when it is first opened", "in the background"))
 		return err
 	}
-	defer slowNotice(cmd.ErrOrStderr(), "moving log "+info.Name)()
+	defer cli.SlowNotice(cmd.ErrOrStderr(), "moving log "+info.Name)()
 	for began := time.Now(); !resized(&info); {
-		if time.Since(began) > max(h.timeout, 30*time.Second) {
-			_, s, _ := h.reachable(ctx) // only for the reason
+		if time.Since(began) > max(h.Timeout, 30*time.Second) {
+			_, s, _ := h.Reachable(ctx) // only for the reason
 			s.Blockers = slices.DeleteFunc(s.Blockers, func(b heal.Blocker) bool { return b.Log != info.Name })
-			return blockedError("the resize", heal.Work{Logs: 1, Blockers: s.Blockers}, &s)
+			return admin.BlockedError("the resize", heal.Work{Logs: 1, Blockers: s.Blockers}, &s)
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(askEvery):
+		case <-time.After(admin.AskEvery):
 		}
-		if info, err = h.client.Info(ctx, info.Name); err != nil {
+		if info, err = h.Client.Info(ctx, info.Name); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"context"
@@ -6,16 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"io/fs"
-	"os"
 	"sync"
-	"syscall"
 	"time"
-	"unsafe"
 
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 // recordForm selects the output format for records.
@@ -24,7 +21,7 @@ type recordForm struct{ lines, prefixed, json bool }
 func (f *recordForm) flags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.lines, "lines", false, "print a newline after each record")
 	cmd.Flags().BoolVar(&f.prefixed, "length-prefixed", false, "print a four-byte big-endian length before each record")
-	jsonFlag(cmd, &f.json,
+	cli.JSONFlag(cmd, &f.json,
 		"one line of JSON per record, with lsn, epoch (if known), position (unless 0), size_bytes and base64 data")
 }
 
@@ -36,7 +33,7 @@ func (f *recordForm) check() error {
 		}
 	}
 	if forms > 1 {
-		return usagef("--lines, --length-prefixed and --json cannot be combined")
+		return cli.Usagef("--lines, --length-prefixed and --json cannot be combined")
 	}
 	return nil
 }
@@ -147,7 +144,7 @@ func (o *output) put(ctx context.Context, rec btrlog.Record) error {
 		select {
 		case <-o.room:
 		case <-ctx.Done():
-			return errInterrupted
+			return cli.ErrInterrupted
 		}
 	}
 	defer o.mu.Unlock()
@@ -187,49 +184,3 @@ func (o *output) finish(ctx context.Context) (btrlog.LSN, error) {
 
 // errNobodyReads means that the output stayed blocked after a signal.
 var errNobodyReads = errors.New("interrupted while nobody reads the output")
-
-// errReaderGone means that the read end of the output pipe was closed.
-var errReaderGone = errors.New("the reader of the output is gone")
-
-// whileRead returns a context that ends with errReaderGone when the read end of the pipe w is
-// closed. The next write would detect that too, but 'log follow' may not write for a long time.
-func whileRead(ctx context.Context, w io.Writer) (context.Context, context.CancelFunc) {
-	f, ok := w.(*os.File)
-	ctx, cancel := context.WithCancelCause(ctx)
-	if !ok || !isPipe(f) {
-		return ctx, func() { cancel(nil) }
-	}
-	fd := f.Fd()
-	go func() {
-		for ctx.Err() == nil {
-			if readerGone(fd, time.Second) {
-				cancel(errReaderGone)
-			}
-		}
-	}()
-	return ctx, func() { cancel(nil) }
-}
-
-func isPipe(f *os.File) bool {
-	st, err := f.Stat()
-	return err == nil && st.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0
-}
-
-const (
-	pollErr = 0x8  // POLLERR: the reader of a pipe is gone
-	pollHup = 0x10 // POLLHUP: the peer of a socket is gone
-)
-
-// readerGone waits up to limit for the other end of fd to close. It requests no events, because
-// ppoll(2) always reports POLLERR and POLLHUP.
-func readerGone(fd uintptr, limit time.Duration) bool {
-	p := struct {
-		fd      int32
-		events  int16
-		revents int16
-	}{fd: int32(fd)}
-	ts := syscall.NsecToTimespec(int64(limit))
-	n, _, errno := syscall.Syscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1,
-		uintptr(unsafe.Pointer(&ts)), 0, 0, 0)
-	return errno == 0 && n == 1 && p.revents&(pollErr|pollHup) != 0
-}

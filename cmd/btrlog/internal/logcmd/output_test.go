@@ -1,4 +1,4 @@
-package main
+package logcmd
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 // gate is an output whose writes wait until they are let through.
@@ -93,7 +94,7 @@ func TestOutputFails(t *testing.T) {
 	for err == nil { // it went in beside the others
 		err = out.put(ctx, big)
 	}
-	if !errors.Is(err, errInterrupted) {
+	if !errors.Is(err, cli.ErrInterrupted) {
 		t.Errorf("put after a signal: %v", err)
 	}
 	if err := printed(ctx, out, nil, 1); !errors.Is(err, errNobodyReads) ||

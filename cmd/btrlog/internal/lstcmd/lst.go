@@ -1,4 +1,5 @@
-package main
+// Package lstcmd implements 'btrlog lst'.
+package lstcmd
 
 import (
 	"context"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
@@ -28,7 +30,8 @@ The inspection commands never modify the store and take no lock. They work on a 
 store, on a copy of the segment files, and on damaged or truncated files. For a live
 store, the output reflects a single point in time.`
 
-func lstCommand() *cobra.Command {
+// Command returns the command 'btrlog lst'.
+func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lst",
 		Short: "Inspect or benchmark the storage engine",
@@ -36,7 +39,7 @@ func lstCommand() *cobra.Command {
 		Example: `  btrlog lst info ./btrlog-node/shard-0
   btrlog lst verify ./btrlog-node/shard-0 && echo sound`,
 	}
-	group(cmd)
+	cli.Group(cmd)
 	cmd.AddCommand(lstInfoCommand(), lstVerifyCommand(), lstDumpCommand(), lstLocateCommand(), lstStatCommand(),
 		lstBenchCommand())
 	return cmd
@@ -50,15 +53,15 @@ func inspect(dir string) (*lst.Inspection, error) {
 		return in, nil
 	case errors.Is(err, lst.ErrNotFound):
 		if shards := shardsBelow(dir); len(shards) > 0 {
-			return nil, &hinted{
-				err, "this is the directory of a log node; its stores are " + strings.Join(shards, ", "),
-			}
+			return nil, cli.Hint(
+				err, "this is the directory of a log node; its stores are "+strings.Join(shards, ", "),
+			)
 		}
-		return nil, &hinted{err, "name the directory that holds the files *.lst"}
+		return nil, cli.Hint(err, "name the directory that holds the files *.lst")
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
-		return nil, &hinted{err, "name the directory that holds the files *.lst"}
+		return nil, cli.Hint(err, "name the directory that holds the files *.lst")
 	case errors.Is(err, fs.ErrPermission):
-		return nil, &hinted{err, "run it as a user who may read the directory and its files"}
+		return nil, cli.Hint(err, "run it as a user who may read the directory and its files")
 	}
 	return nil, err
 }
@@ -90,7 +93,7 @@ const repairAdvice = "do not delete the file or replace it with an older copy. A
 
 // damaged adds repair advice to a corruption error.
 func damaged(err error, dir string) error {
-	return &hinted{err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; %s", dir, repairAdvice)}
+	return cli.Hint(err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; %s", dir, repairAdvice))
 }
 
 // streamNames formats stream IDs. In a log node's store, an ID consists of a log ID and a label.
@@ -137,7 +140,7 @@ func parseStream(s string) (id lst.StreamID, err error) {
 		l, err1 := strconv.ParseUint(log, 16, 64)
 		e, err2 := strconv.ParseUint(label, 10, 64)
 		if err1 != nil || err2 != nil {
-			return id, usagef("%q is not a stream; write LOG/LABEL with the log's id in hexadecimal, "+
+			return id, cli.Usagef("%q is not a stream; write LOG/LABEL with the log's id in hexadecimal, "+
 				"such as 00000000000000a1/3", s)
 		}
 		binary.BigEndian.PutUint64(id[:8], l)
@@ -146,8 +149,9 @@ func parseStream(s string) (id lst.StreamID, err error) {
 	}
 	raw, err := hex.DecodeString(s)
 	if err != nil || len(raw) != len(id) {
-		return id, usagef("%q is not a stream; write its 32 hexadecimal digits, or LOG/LABEL for a store of a log node",
-			s)
+		return id,
+			cli.Usagef("%q is not a stream; write its 32 hexadecimal digits, or LOG/LABEL for a store of a log node",
+				s)
 	}
 	return lst.StreamID(raw), nil
 }
@@ -155,9 +159,9 @@ func parseStream(s string) (id lst.StreamID, err error) {
 // parseSegment parses a segment number or a segment file name.
 func parseSegment(s string) (uint32, error) {
 	base, name := strings.CutSuffix(filepath.Base(input.Trim(s)), ".lst")
-	n, err := input.Uint(orElse(name, "0x", "")+base, 32)
+	n, err := input.Uint(cli.OrElse(name, "0x", "")+base, 32)
 	if err != nil || n == 0 {
-		return 0, usagef("%q is not a segment; write its number, or its file name such as 0000000a.lst", s)
+		return 0, cli.Usagef("%q is not a segment; write its number, or its file name such as 0000000a.lst", s)
 	}
 	return uint32(n), nil
 }
@@ -174,13 +178,13 @@ func place(l lst.Location) string {
 
 // scanStore reads the whole store, with progress on a terminal.
 func scanStore(cmd *cobra.Command, in *lst.Inspection, what string) (*lst.ScanReport, error) {
-	return scanShowing(cmd.Context(), in, newProgress(cmd.ErrOrStderr(), what, in.TotalBytes()))
+	return scanShowing(cmd.Context(), in, cli.NewProgress(cmd.ErrOrStderr(), what, in.TotalBytes()))
 }
 
-func scanShowing(ctx context.Context, in *lst.Inspection, p *progress) (*lst.ScanReport, error) {
-	defer p.done()
+func scanShowing(ctx context.Context, in *lst.Inspection, p *cli.Progress) (*lst.ScanReport, error) {
+	defer p.Done()
 	rep, err := in.Scan(func(records, bytes int64) error {
-		p.show(records, bytes)
+		p.Show(records, bytes)
 		return ctx.Err()
 	})
 	return rep, interruptedScan(ctx, err)
@@ -194,4 +198,6 @@ func interruptedScan(ctx context.Context, err error) error {
 }
 
 // dirArg requires exactly one argument, the store's directory.
-func dirArg(_ *cobra.Command, args []string) error { return oneArg("the store's directory")(nil, args) }
+func dirArg(_ *cobra.Command, args []string) error {
+	return cli.OneArg("the store's directory")(nil, args)
+}

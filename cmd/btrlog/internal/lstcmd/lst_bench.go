@@ -1,4 +1,4 @@
-package main
+package lstcmd
 
 import (
 	"encoding/json"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/lst/lstbench"
 )
 
@@ -36,21 +37,21 @@ The rows are:
 		Example: `  btrlog lst bench --quick
   btrlog lst bench --rows index-dense,append-raw --dir /mnt/nvme
   btrlog lst bench --json > result.json`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
 	f.StringVar(&dir, "dir", "", "run in a subdirectory of this directory (default: the temporary directory)")
 	f.StringSliceVar(&rows, "rows", nil, "comma-separated names of the rows to run")
-	f.BoolVar(&quick, "quick", false, "use less data: up to "+humanBytes(lstbench.Small.DiskBytes())+
-		" on disk at a time instead of "+humanBytes(lstbench.Normal.DiskBytes()))
+	f.BoolVar(&quick, "quick", false, "use less data: up to "+cli.HumanBytes(lstbench.Small.DiskBytes())+
+		" on disk at a time instead of "+cli.HumanBytes(lstbench.Normal.DiskBytes()))
 	f.BoolVar(&large, "large", false,
-		"use the full data sizes: up to "+humanBytes(lstbench.Large.DiskBytes())+" on disk")
+		"use the full data sizes: up to "+cli.HumanBytes(lstbench.Large.DiskBytes())+" on disk")
 	f.Uint64Var(&seed, "seed", 1, "seed for all random choices")
-	jsonFlag(cmd, &asJSON, "the results as one JSON document")
+	cli.JSONFlag(cmd, &asJSON, "the results as one JSON document")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		lstbench.Child() // takes over if a row started this process as its writer
 		if quick && large {
-			return usagef("--quick and --large cannot be combined")
+			return cli.Usagef("--quick and --large cannot be combined")
 		}
 		scale := lstbench.Normal
 		if quick {
@@ -65,7 +66,7 @@ The rows are:
 			}
 		}
 		if !asJSON {
-			fmt.Fprintf(out, "seed %d, up to %s on disk\n", seed, humanBytes(scale.DiskBytes()))
+			fmt.Fprintf(out, "seed %d, up to %s on disk\n", seed, cli.HumanBytes(scale.DiskBytes()))
 		}
 		results, err := lstbench.Run(lstbench.Config{
 			Dir:       dir,
@@ -80,7 +81,7 @@ The rows are:
 		}, report)
 		line.clear()
 		if errors.Is(err, lstbench.ErrRow) {
-			return &usageError{err}
+			return cli.AsUsage(err)
 		}
 		if asJSON {
 			e := json.NewEncoder(out)
@@ -105,9 +106,9 @@ The rows are:
 		}
 		if missed > 0 {
 			if !asJSON {
-				fmt.Fprintf(out, "%s missed the target\n", plural(int64(missed), "value"))
+				fmt.Fprintf(out, "%s missed the target\n", cli.Plural(int64(missed), "value"))
 			}
-			return &exitError{exitFailure}
+			return &cli.ExitError{Code: cli.ExitFailure}
 		}
 		return nil
 	}
@@ -140,7 +141,7 @@ type statusLine struct {
 }
 
 func newStatusLine(w io.Writer) *statusLine {
-	if !isTerminal(w) {
+	if !cli.IsTerminal(w) {
 		return &statusLine{}
 	}
 	return &statusLine{w: w}

@@ -1,4 +1,4 @@
-package main
+package lstcmd
 
 import (
 	"bufio"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
 )
@@ -50,7 +51,7 @@ func lstDumpCommand() *cobra.Command {
 	f.Uint64Var(&o.to, "to", 0, "stop before this offset or sequence number (default: the end)")
 	f.BoolVar(&o.ops, "ops", false, "list the operations of each batch too")
 	f.IntVar(&o.bytes, "bytes", 64, "print this many bytes of each payload, key and value; -1 for all")
-	jsonFlag(cmd, &o.json, "one JSON object per frame or record; bytes are in base64")
+	cli.JSONFlag(cmd, &o.json, "one JSON object per frame or record; bytes are in base64")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return o.run(cmd, args[0]) }
 	return cmd
 }
@@ -58,13 +59,13 @@ func lstDumpCommand() *cobra.Command {
 func (o *dumpFlags) run(cmd *cobra.Command, dir string) error {
 	switch {
 	case (o.segment == "") == (o.stream == ""):
-		return usagef("give one of --segment and --stream")
+		return cli.Usagef("give one of --segment and --stream")
 	case o.to > 0 && o.to < o.from:
-		return usagef("--to %d is below --from %d", o.to, o.from)
+		return cli.Usagef("--to %d is below --from %d", o.to, o.from)
 	case o.segment != "" && max(o.from, o.to) > math.MaxInt64:
-		return usagef("offsets end at 2^63-1")
+		return cli.Usagef("offsets end at 2^63-1")
 	case o.stream != "" && o.ops:
-		return usagef("--ops is for segments")
+		return cli.Usagef("--ops is for segments")
 	}
 	w := bufio.NewWriter(cmd.OutOrStdout())
 	err := o.dump(cmd, w, dir)
@@ -109,7 +110,7 @@ func (o *dumpFlags) dump(cmd *cobra.Command, w io.Writer, dir string) error {
 		return stopped()
 	})
 	if errors.Is(err, lst.ErrNotFound) {
-		return &hinted{err, fmt.Sprintf("'btrlog lst info --quick %s' lists the segments", dir)}
+		return cli.Hint(err, fmt.Sprintf("'btrlog lst info --quick %s' lists the segments", dir))
 	}
 	return err
 }
@@ -144,7 +145,7 @@ func (o *dumpFlags) frame(w io.Writer, f *lst.Frame, names streamNames) error {
 				j.List = append(j.List, o.opJSON(&f.Ops[k], names))
 			}
 		}
-		return printJSON(w, j)
+		return cli.PrintJSON(w, j)
 	}
 	detail := f.Detail
 	if len(f.Ops) > 0 {
@@ -206,7 +207,7 @@ func opCounts(ops []lst.Op) string {
 	}
 	s := ""
 	for i, k := range order {
-		s += orElse(i > 0, ", ", "") + plural(n[k], k)
+		s += cli.OrElse(i > 0, ", ", "") + cli.Plural(n[k], k)
 	}
 	return s
 }
@@ -265,7 +266,7 @@ func (o *dumpFlags) record(w io.Writer, id lst.StreamID, it *lst.Iterator, loc l
 	}
 	j.Bytes, j.Payload = len(payload), o.clip(payload)
 	if o.json {
-		return printJSON(w, j)
+		return cli.PrintJSON(w, j)
 	}
 	_, err := fmt.Fprintf(w, "%12d  %-21s %8d  %s\n", j.Seq, place(loc), j.Bytes, o.quote(payload))
 	return err
@@ -280,5 +281,5 @@ func (o *dumpFlags) clip(b []byte) []byte {
 
 func (o *dumpFlags) quote(b []byte) string {
 	s := strconv.QuoteToGraphic(string(o.clip(b)))
-	return orElse(len(o.clip(b)) < len(b), s+"…", s)
+	return cli.OrElse(len(o.clip(b)) < len(b), s+"…", s)
 }

@@ -1,4 +1,4 @@
-package main
+package lstcmd
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/lst"
 )
 
@@ -29,7 +30,7 @@ func lstInfoCommand() *cobra.Command {
   btrlog lst info --quick --json ./data | jq .segments`,
 		Args: dirArg,
 	}
-	jsonFlag(cmd, &asJSON, "everything as one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "everything as one JSON object")
 	cmd.Flags().BoolVar(&quick, "quick", false, "leave out the figures that need a pass over all files")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		in, err := inspect(args[0])
@@ -49,7 +50,7 @@ func lstInfoCommand() *cobra.Command {
 			return damaged(err, args[0])
 		}
 		if asJSON {
-			err = printJSON(cmd.OutOrStdout(), d)
+			err = cli.PrintJSON(cmd.OutOrStdout(), d)
 		} else {
 			err = d.print(cmd.OutOrStdout())
 		}
@@ -215,35 +216,35 @@ func (d *infoJSON) fill(in *lst.Inspection) error {
 }
 
 func (d *infoJSON) print(w io.Writer) error {
-	err := table(w, func(w io.Writer) {
+	err := cli.Table(w, func(w io.Writer) {
 		row := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
-		row("store", "%s%s", d.Directory, orElse(d.Kind != "", ", a shard of a "+d.Kind, ""))
+		row("store", "%s%s", d.Directory, cli.OrElse(d.Kind != "", ", a shard of a "+d.Kind, ""))
 		row("format", "%d", d.Format)
-		row("files", "%s, %s", plural(int64(len(d.Segments)), "segment"), humanBytes(d.Files))
+		row("files", "%s, %s", cli.Plural(int64(len(d.Segments)), "segment"), cli.HumanBytes(d.Files))
 		for i, f := range d.Foreign {
-			row(orElse(i == 0, "foreign files", ""), "%s", f)
+			row(cli.OrElse(i == 0, "foreign files", ""), "%s", f)
 		}
 		if !d.Opens {
 			row("state", "damaged: it does not open")
 		} else {
 			row("streams", "%d with %s, %s of payload",
-				d.Streams, plural(int64(d.Records), "record"), humanBytes(int64(d.Payload)))
+				d.Streams, cli.Plural(int64(d.Records), "record"), cli.HumanBytes(int64(d.Payload)))
 			row("keys", "%d", d.Keys)
 		}
 		if d.End != nil {
 			row("end", "%s:%d", d.End.File, d.End.Offset)
 		}
 		r := d.Recovery
-		row("recovery", "snapshot %s, %s replayed, %s walked, %v", orElse(r.Snapshot > 0, fmt.Sprint(r.Snapshot),
-			"none"), plural(int64(r.Records), "record"), humanBytes(r.Bytes), millis(r.Millis))
+		row("recovery", "snapshot %s, %s replayed, %s walked, %v", cli.OrElse(r.Snapshot > 0, fmt.Sprint(r.Snapshot),
+			"none"), cli.Plural(int64(r.Records), "record"), cli.HumanBytes(r.Bytes), cli.Millis(r.Millis))
 		if r.CutFile != "" {
 			row("torn tail", "%s at offset %d, %d bytes: %s", r.CutFile, r.CutAt, r.CutBytes, r.Reason)
 		}
 		for i, s := range d.Snapshots {
-			row(orElse(i == 0, "snapshots", ""), "%d, %s, %s in %s, %s, root at %s:%d, taken %s",
-				s.Number, orElse(s.Base, "base", "delta"), humanBytes(s.Bytes),
-				plural(int64(s.Pieces), "piece"), plural(int64(s.Records), "record"), s.Root.File,
-				s.Root.Offset, stamp(s.Taken))
+			row(cli.OrElse(i == 0, "snapshots", ""), "%d, %s, %s in %s, %s, root at %s:%d, taken %s",
+				s.Number, cli.OrElse(s.Base, "base", "delta"), cli.HumanBytes(s.Bytes),
+				cli.Plural(int64(s.Pieces), "piece"), cli.Plural(int64(s.Records), "record"), s.Root.File,
+				s.Root.Offset, cli.Stamp(s.Taken))
 		}
 		if d.Damages != nil {
 			row("damages", "%d", *d.Damages)
@@ -257,22 +258,22 @@ func (d *infoJSON) print(w io.Writer) error {
 		return err
 	}
 	fmt.Fprintln(w)
-	return table(w, func(w io.Writer) {
+	return cli.Table(w, func(w io.Writer) {
 		fmt.Fprintln(w, "SEGMENT\tSTATE\tFILE\tFRAMES\tFORMAT\tBLOCK\tCREATED\tPROBLEM")
 		for _, s := range d.Segments {
 			created := "-"
 			if s.Created != nil {
-				created = stamp(*s.Created)
+				created = cli.Stamp(*s.Created)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", segmentFile(s.Number), s.State, humanBytes(s.Bytes),
-				humanBytes(s.Used), s.Format, s.Block, created, orDash(s.Problem))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", segmentFile(s.Number), s.State, cli.HumanBytes(s.Bytes),
+				cli.HumanBytes(s.Used), s.Format, s.Block, created, cli.OrDash(s.Problem))
 		}
 	})
 }
 
 // print writes the space usage by category, in bytes and as a percentage of the live payload.
 func (s *spaceJSON) print(w io.Writer) error {
-	return table(w, func(w io.Writer) {
+	return cli.Table(w, func(w io.Writer) {
 		fmt.Fprintln(w, "SPACE\tBYTES\t\tOVER PAYLOAD")
 		for _, r := range []struct {
 			what string
@@ -294,7 +295,7 @@ func (s *spaceJSON) print(w io.Writer) error {
 			if s.Live > 0 {
 				over = fmt.Sprintf("%.2f %%", 100*float64(r.n)/float64(s.Live))
 			}
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", r.what, r.n, humanBytes(r.n), over)
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", r.what, r.n, cli.HumanBytes(r.n), over)
 		}
 	})
 }

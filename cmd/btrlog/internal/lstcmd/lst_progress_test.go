@@ -1,4 +1,4 @@
-package main
+package lstcmd
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/lst"
 )
 
@@ -44,10 +45,10 @@ func TestLSTProgress(t *testing.T) {
 	}
 	defer in.Close()
 	var now time.Time
-	shown := func(w writerFunc) *progress {
+	shown := func(w writerFunc) *cli.Progress {
 		now = time.Unix(1, 0)
-		clock := func() time.Time { now = now.Add(progressEvery); return now } // a line is due at each call
-		return &progress{w: w, prefix: "verified", total: in.TotalBytes(), begin: now, next: now, clock: clock}
+		clock := func() time.Time { now = now.Add(cli.ProgressEvery); return now } // a line is due at each call
+		return &cli.Progress{Out: w, Prefix: "verified", Total: in.TotalBytes(), Begin: now, Next: now, Clock: clock}
 	}
 
 	var screen bytes.Buffer

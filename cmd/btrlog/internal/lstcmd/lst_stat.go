@@ -1,4 +1,4 @@
-package main
+package lstcmd
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/lst"
 )
@@ -45,7 +46,7 @@ func lstStatCommand() *cobra.Command {
 	f.StringVar(&o.stream, "stream", "", "only this stream: 32 hexadecimal digits, or LOG/LABEL")
 	f.StringVar(&o.by, "by", "bytes", "sort by bytes, count or eof (largest first), or by id")
 	f.IntVar(&o.top, "top", 0, "show only this many streams (default: all)")
-	jsonFlag(cmd, &o.json, "one JSON object per stream")
+	cli.JSONFlag(cmd, &o.json, "one JSON object per stream")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return o.run(cmd, args[0]) }
 	return cmd
 }
@@ -75,10 +76,10 @@ var statOrders = map[string]func(a, b streamStat) int{
 func (o *statFlags) run(cmd *cobra.Command, dir string) error {
 	order := statOrders[o.by]
 	if order == nil {
-		return usagef("--by is %q; it can be bytes, count, eof or id", o.by)
+		return cli.Usagef("--by is %q; it can be bytes, count, eof or id", o.by)
 	}
 	if o.top < 0 {
-		return usagef("--top is %d; it must be at least 1", o.top)
+		return cli.Usagef("--top is %d; it must be at least 1", o.top)
 	}
 	var only lst.StreamID
 	var err error
@@ -122,7 +123,7 @@ func (o *statFlags) run(cmd *cobra.Command, dir string) error {
 	}
 	if o.json {
 		for _, s := range shown {
-			if err := printJSON(cmd.OutOrStdout(),
+			if err := cli.PrintJSON(cmd.OutOrStdout(),
 				statJSON{names.json(s.id), s.Count, s.Bytes, s.First, s.Contiguous, s.EOF, s.Trim}); err != nil {
 				return err
 			}
@@ -133,14 +134,15 @@ func (o *statFlags) run(cmd *cobra.Command, dir string) error {
 }
 
 func unknownStream(name, dir string) error {
-	return &hinted{
+	return cli.Hint(
 		fmt.Errorf("stream %s: not found in %s", name, dir), fmt.Sprintf("'btrlog lst stat %s' shows the streams", dir),
-	}
+	)
 }
 
 func printStat(w io.Writer, shown, all []streamStat, names streamNames) error {
-	return table(w, func(w io.Writer) {
-		fmt.Fprintf(w, "%s\tCOUNT\tBYTES\tFIRST\tCONTIGUOUS\tEOF\tTRIM\n", orElse(names.node, "LOG/LABEL", "STREAM"))
+	return cli.Table(w, func(w io.Writer) {
+		fmt.Fprintf(w, "%s\tCOUNT\tBYTES\tFIRST\tCONTIGUOUS\tEOF\tTRIM\n", cli.OrElse(names.node, "LOG/LABEL",
+			"STREAM"))
 		for _, s := range shown {
 			fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\n",
 				names.of(s.id), s.Count, s.Bytes, s.First, s.Contiguous, s.EOF, s.Trim)
@@ -149,7 +151,7 @@ func printStat(w io.Writer, shown, all []streamStat, names streamNames) error {
 		for _, s := range all {
 			count, bytes = count+s.Count, bytes+s.Bytes
 		}
-		fmt.Fprintf(w, "%s\t%d\t%d\t\t\t\t\n", plural(int64(len(all)), "stream"), count, bytes)
+		fmt.Fprintf(w, "%s\t%d\t%d\t\t\t\t\n", cli.Plural(int64(len(all)), "stream"), count, bytes)
 	})
 }
 
@@ -169,15 +171,15 @@ func lstLocateCommand() *cobra.Command {
 		Args: func(_ *cobra.Command, args []string) error {
 			switch len(args) {
 			case 0, 1, 2:
-				return usagef("%s is missing",
+				return cli.Usagef("%s is missing",
 					[]string{"the store's directory", "the stream", "the sequence"}[len(args)])
 			case 3:
 				return nil
 			}
-			return usagef("unexpected argument %q after the sequence", args[3])
+			return cli.Usagef("unexpected argument %q after the sequence", args[3])
 		},
 	}
-	jsonFlag(cmd, &asJSON, "file, segment, offset and length as one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "file, segment, offset and length as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		id, err := parseStream(args[1])
 		if err != nil {
@@ -185,7 +187,7 @@ func lstLocateCommand() *cobra.Command {
 		}
 		seq, err := input.Uint(args[2], 63)
 		if err != nil {
-			return usagef("%q is not a sequence; it is a number from 0 to 2^63-1", args[2])
+			return cli.Usagef("%q is not a sequence; it is a number from 0 to 2^63-1", args[2])
 		}
 		in, err := inspect(args[0])
 		if err != nil {
@@ -201,7 +203,7 @@ func lstLocateCommand() *cobra.Command {
 			return absentRecord(v, err, id, seq, args)
 		}
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), placeOf(loc))
+			return cli.PrintJSON(cmd.OutOrStdout(), placeOf(loc))
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s:%d\n", place(loc), loc.Length)
 		return err
@@ -222,5 +224,5 @@ func absentRecord(v lst.View, err error, id lst.StreamID, seq uint64, args []str
 		return fmt.Errorf("record %d of stream %s: trimmed; the stream begins at %d", seq, args[1], s.Trim)
 	}
 	return fmt.Errorf("record %d of stream %s: not found; the stream has %s, the first is %d and EOF is %d",
-		seq, args[1], plural(int64(s.Count), "record"), s.First, s.EOF)
+		seq, args[1], cli.Plural(int64(s.Count), "record"), s.First, s.EOF)
 }

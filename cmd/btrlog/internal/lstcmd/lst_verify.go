@@ -1,4 +1,4 @@
-package main
+package lstcmd
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/lst"
 )
 
@@ -33,7 +34,7 @@ func lstVerifyCommand() *cobra.Command {
   btrlog lst verify --json ./data | jq .damages`,
 		Args: dirArg,
 	}
-	jsonFlag(cmd, &asJSON, "the result as one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "the result as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		in, err := inspect(args[0])
 		if err != nil {
@@ -49,15 +50,15 @@ func lstVerifyCommand() *cobra.Command {
 			names = namesOf(v)
 		}
 		if asJSON {
-			err = printJSON(cmd.OutOrStdout(), verifyOf(in, rep, names))
+			err = cli.PrintJSON(cmd.OutOrStdout(), verifyOf(in, rep, names))
 		} else {
 			err = printVerify(cmd.OutOrStdout(), in, rep, names)
 		}
 		if err != nil || rep.DamageCount == 0 {
 			return err
 		}
-		return &hinted{fmt.Errorf("%s; the first: %w", plural(int64(rep.DamageCount), "damage"), rep.Damages[0]),
-			repairAdvice}
+		return cli.Hint(fmt.Errorf("%s; the first: %w", cli.Plural(int64(rep.DamageCount), "damage"), rep.Damages[0]),
+			repairAdvice)
 	}
 	return cmd
 }
@@ -122,10 +123,11 @@ func verifyOf(in *lst.Inspection, rep *lst.ScanReport, names streamNames) verify
 }
 
 func printVerify(w io.Writer, in *lst.Inspection, rep *lst.ScanReport, names streamNames) error {
-	err := table(w, func(w io.Writer) {
+	err := cli.Table(w, func(w io.Writer) {
 		row := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 		row("read", "%s, %s, %s",
-			plural(int64(len(in.Segments)), "segment"), humanBytes(rep.BytesRead), plural(rep.Records, "record"))
+			cli.Plural(int64(len(in.Segments)), "segment"), cli.HumanBytes(rep.BytesRead), cli.Plural(rep.Records,
+				"record"))
 		row("frames", "%s", frameCounts(rep.Frames))
 		whole := 0
 		for _, s := range rep.Snapshots {
@@ -138,7 +140,7 @@ func printVerify(w io.Writer, in *lst.Inspection, rep *lst.ScanReport, names str
 			row("index", "not compared with the records: %s", rep.NotCompared)
 		} else {
 			row("index", "%s and %s agree with a full scan",
-				plural(int64(rep.Streams), "stream"), plural(int64(rep.KVs), "key"))
+				cli.Plural(int64(rep.Streams), "stream"), cli.Plural(int64(rep.KVs), "key"))
 			if rep.DamageCount > 0 {
 				row("", "except for the damage below")
 			}
@@ -147,7 +149,7 @@ func printVerify(w io.Writer, in *lst.Inspection, rep *lst.ScanReport, names str
 			row("torn tail", "%s at offset %d, %d bytes; the next open for writing cuts it off",
 				r.CutFile, r.CutOffset, r.CutBytes)
 		}
-		row("damages", "%s", orElse(rep.DamageCount == 0, "none", fmt.Sprint(rep.DamageCount)))
+		row("damages", "%s", cli.OrElse(rep.DamageCount == 0, "none", fmt.Sprint(rep.DamageCount)))
 		for _, d := range rep.Damages {
 			row("", "%s:%d: %s", d.File, d.Offset, d.Reason)
 		}
@@ -155,7 +157,7 @@ func printVerify(w io.Writer, in *lst.Inspection, rep *lst.ScanReport, names str
 			row("", "and %d more", more)
 		}
 		if rep.UnreadableCount > 0 {
-			row("unreadable", "%s", plural(int64(rep.UnreadableCount), "record"))
+			row("unreadable", "%s", cli.Plural(int64(rep.UnreadableCount), "record"))
 		}
 		for _, u := range rep.Unreadable {
 			row("", "stream %s, %d to %d", names.of(u.Stream), u.From, u.To-1)
@@ -172,7 +174,7 @@ func frameCounts(m map[string]int64) string {
 	sort.Strings(kinds)
 	s := ""
 	for i, k := range kinds {
-		s += fmt.Sprintf("%s%d %s", orElse(i > 0, ", ", ""), m[k], k)
+		s += fmt.Sprintf("%s%d %s", cli.OrElse(i > 0, ", ", ""), m[k], k)
 	}
-	return orElse(s != "", s, "none")
+	return cli.OrElse(s != "", s, "none")
 }

@@ -1,6 +1,6 @@
 //go:build linux && !nomount
 
-package main
+package mountcmd
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/mount"
 )
 
@@ -55,15 +56,16 @@ var stopSignals = map[string]syscall.Signal{
 }
 
 type mountOptions struct {
-	connection
+	cli.Connection
 	mount                 mount.Config
-	keep, maxSize         byteSize
+	keep, maxSize         cli.ByteSize
 	stopSignal            string
 	replace               []string
 	status, restart, json bool
 }
 
-func mountCommand() *cobra.Command {
+// Command returns the command 'btrlog mount'.
+func Command() *cobra.Command {
 	o := &mountOptions{maxSize: mount.DefaultMaxSize}
 	cmd := &cobra.Command{
 		Use:   "mount LOG DIR",
@@ -76,7 +78,7 @@ func mountCommand() *cobra.Command {
 		Args: o.checkArgs,
 		RunE: o.run,
 	}
-	o.flags(cmd)
+	o.Flags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.mount.CacheDir, "cache", mount.DefaultCacheDir,
 		"local `directory` for a temporary copy of the mounted files")
@@ -96,7 +98,7 @@ func mountCommand() *cobra.Command {
 	f.BoolVar(&o.restart, "restart", false, "restart the daemon of the mount at DIR")
 	f.StringSliceVar(&o.replace, "replace", nil,
 		"OLD=NEW: replace a node of the log that is mounted at DIR; repeatable")
-	jsonFlag(cmd, &o.json, "the status and log messages as JSON")
+	cli.JSONFlag(cmd, &o.json, "the status and log messages as JSON")
 	return cmd
 }
 
@@ -106,23 +108,23 @@ func (o *mountOptions) controls() bool { return o.status || o.restart || o.repla
 func (o *mountOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	switch {
 	case o.status && o.restart, o.replace != nil && (o.status || o.restart):
-		return usagef("use only one of --status, --restart and --replace")
+		return cli.Usagef("use only one of --status, --restart and --replace")
 	case o.controls():
 		for _, name := range []string{
 			"cache", "max-size", "keep", "force", "no-create", "skip-foreign", "exec", "stop-signal", "stop-timeout",
 			"background",
 		} {
 			if cmd.Flag(name).Changed {
-				return usagef("--%s applies only when mounting; a running mount keeps its flags", name)
+				return cli.Usagef("--%s applies only when mounting; a running mount keeps its flags", name)
 			}
 		}
-		return oneArg("the directory")(cmd, args)
+		return cli.OneArg("the directory")(cmd, args)
 	case len(args) == 0:
-		return usagef("the log's name and the directory are missing")
+		return cli.Usagef("the log's name and the directory are missing")
 	case len(args) > 1 && args[1] == "":
-		return usagef("the directory is empty")
+		return cli.Usagef("the directory is empty")
 	}
-	return oneArg("the directory")(cmd, args[1:])
+	return cli.OneArg("the directory")(cmd, args[1:])
 }
 
 func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
@@ -137,15 +139,15 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	cfg.StopSignal = stopSignals[strings.TrimPrefix(strings.ToUpper(o.stopSignal), "SIG")]
 	switch {
 	case cfg.StopSignal == 0:
-		return usagef("--stop-signal is %q; use TERM, INT, QUIT or HUP", o.stopSignal)
+		return cli.Usagef("--stop-signal is %q; use TERM, INT, QUIT or HUP", o.stopSignal)
 	case cfg.MaxSize == 0:
-		return usagef("--max-size must be positive")
+		return cli.Usagef("--max-size must be positive")
 	case cfg.StopTimeout <= 0:
-		return usagef("--stop-timeout is %v; it must be positive", cfg.StopTimeout)
+		return cli.Usagef("--stop-timeout is %v; it must be positive", cfg.StopTimeout)
 	}
-	o.logger = daemonLogger(cmd, o.verbose, o.json, slog.LevelWarn)
-	cfg.Logger, cfg.Version = daemonLogger(cmd, o.verbose, o.json, slog.LevelInfo), readVersions().Version
-	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) { return o.connect(ctx, cmd) }
+	o.Logger = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelWarn)
+	cfg.Logger, cfg.Version = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelInfo), cli.ReadVersions().Version
+	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) { return o.Connect(ctx, cmd) }
 	return mountError(cmd.Context(), mount.Run(cmd.Context(), cfg))
 }
 
@@ -153,28 +155,28 @@ func mountError(ctx context.Context, err error) error {
 	var command *mount.CommandError
 	switch {
 	case errors.As(err, &command):
-		return &coded{err, command.Code}
+		return &cli.Coded{Err: err, Code: command.Code}
 	case errors.Is(err, btrlog.ErrWriterActive):
 		const hint = "check the log's name; then stop that mount first, or take the log over with --force"
-		return &coded{&hinted{err, hint}, exitMountBusy}
+		return &cli.Coded{Err: cli.Hint(err, hint), Code: exitMountBusy}
 	case errors.Is(err, btrlog.ErrFenced), errors.Is(err, btrlog.ErrNotFound):
-		return &coded{&hinted{err, ""}, exitMountLost}
+		return &cli.Coded{Err: cli.Hint(err, ""), Code: exitMountLost}
 	case errors.Is(err, mount.ErrWrongLog):
-		return &coded{err, exitMountWrongLog}
+		return &cli.Coded{Err: err, Code: exitMountWrongLog}
 	case errors.Is(err, context.Canceled):
-		return interrupted(ctx, err)
+		return cli.Interrupted(ctx, err)
 	}
 	return err
 }
 
 func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
-	ask, timeout := mount.ReadStatus, o.timeout
+	ask, timeout := mount.ReadStatus, o.Timeout
 	if o.restart {
 		ask, timeout = mount.Restart, mountControlTimeout
 	} else if o.replace != nil {
-		swap, err := swapOf(o.replace)
+		swap, err := cli.SwapOf(o.replace)
 		if err != nil {
-			return &usageError{errors.New(strings.ReplaceAll(err.Error(), "--node", "--replace"))}
+			return cli.AsUsage(errors.New(strings.ReplaceAll(err.Error(), "--node", "--replace")))
 		}
 		ask = func(ctx context.Context, dir string) (mount.Status, error) { return mount.ReplaceNodes(ctx, dir, swap) }
 		timeout = mountControlTimeout
@@ -183,24 +185,25 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 	defer cancel()
 	s, err := ask(ctx, dir)
 	if errors.Is(err, os.ErrNotExist) {
-		return &hinted{err, "pass the mounted directory, not the log's name"}
+		return cli.Hint(err, "pass the mounted directory, not the log's name")
 	} else if err != nil {
-		return interrupted(cmd.Context(), err)
+		return cli.Interrupted(cmd.Context(), err)
 	}
 	if o.json {
-		return printJSON(cmd.OutOrStdout(), s)
+		return cli.PrintJSON(cmd.OutOrStdout(), s)
 	}
 	state := "serving"
 	if !s.Serving {
 		state = "requests wait for a quorum of nodes, a quota or valid credentials"
 	}
-	return table(cmd.OutOrStdout(), func(w io.Writer) {
+	return cli.Table(cmd.OutOrStdout(), func(w io.Writer) {
 		fmt.Fprintf(w, "log\t%s, epoch %d, on %s\nstate\t%s\n", s.Log, s.Epoch, strings.Join(s.Nodes, ", "), state)
-		fmt.Fprintf(w, "daemon\tprocess %d, version %s, %s\n", s.PID, s.Version, plural(int64(s.Restarts), "restart"))
-		fmt.Fprintf(w, "files\t%s of at most %s\n", humanBytes(s.FileBytes), humanBytes(s.MaxBytes))
-		fmt.Fprintf(w, "kept\t%s (--keep is %s), LSN %d to %d, %s in .history\n", humanBytes(s.LogBytes),
-			humanBytes(s.KeepBytes), s.FirstLSN, s.LastLSN, plural(int64(s.HistoryFiles), "file"))
-		fmt.Fprintf(w, "appended\t%s, of which %s carried forward\n", humanBytes(s.AppendedBytes),
-			humanBytes(s.CarriedBytes))
+		fmt.Fprintf(w, "daemon\tprocess %d, version %s, %s\n", s.PID, s.Version, cli.Plural(int64(s.Restarts),
+			"restart"))
+		fmt.Fprintf(w, "files\t%s of at most %s\n", cli.HumanBytes(s.FileBytes), cli.HumanBytes(s.MaxBytes))
+		fmt.Fprintf(w, "kept\t%s (--keep is %s), LSN %d to %d, %s in .history\n", cli.HumanBytes(s.LogBytes),
+			cli.HumanBytes(s.KeepBytes), s.FirstLSN, s.LastLSN, cli.Plural(int64(s.HistoryFiles), "file"))
+		fmt.Fprintf(w, "appended\t%s, of which %s carried forward\n", cli.HumanBytes(s.AppendedBytes),
+			cli.HumanBytes(s.CarriedBytes))
 	})
 }

@@ -1,6 +1,6 @@
 //go:build nomount || !linux
 
-package main
+package mountcmd
 
 import (
 	"errors"
@@ -8,7 +8,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func mountCommand() *cobra.Command {
+// Command returns a hidden command that explains why this build cannot mount.
+func Command() *cobra.Command {
 	return &cobra.Command{
 		Use: "mount", Hidden: true, DisableFlagParsing: true,
 		RunE: func(*cobra.Command, []string) error {

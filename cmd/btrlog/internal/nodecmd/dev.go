@@ -1,4 +1,4 @@
-package main
+package nodecmd
 
 import (
 	"cmp"
@@ -21,6 +21,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/node/mover"
@@ -47,7 +50,7 @@ type devFlags struct {
 	listen   string
 	shards   int
 	buffered bool
-	segment  byteSize
+	segment  cli.ByteSize
 	collect  time.Duration
 	secure   bool
 	insecure bool
@@ -57,7 +60,8 @@ type devFlags struct {
 
 const devDefaultNodes = 3
 
-func devCommand() *cobra.Command {
+// DevCommand returns the command 'btrlog dev'.
+func DevCommand() *cobra.Command {
 	var o devFlags
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -66,12 +70,12 @@ func devCommand() *cobra.Command {
 		Example: `  btrlog dev
   btrlog dev --nodes 5 --dir /tmp/five --listen 127.0.0.1:0
   btrlog dev --secure`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.nodes, "nodes", 0, "number of log nodes (default 3, or the number already in --dir)")
 	f.StringVar(&o.dir, "dir", "./btrlog-dev", "directory of the cluster; created if missing")
-	f.StringVar(&o.listen, "listen", defaultListen,
+	f.StringVar(&o.listen, "listen", cli.DefaultListen,
 		"host:port of the first node; the other nodes use consecutive ports; port 0 picks free ports")
 	f.IntVar(&o.shards, "shards", 1, "number of shards that each node uses for new logs")
 	f.BoolVar(&o.secure, "secure", false, "create certificates, encrypt all traffic, and require credentials")
@@ -80,8 +84,8 @@ func devCommand() *cobra.Command {
 	f.DurationVar(&o.collect, "collect-every", 10*time.Minute,
 		"interval at which the nodes apply retention and delete garbage from the archive; 0 turns that off")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, in addition to warnings")
-	configurable(f, "dev")
-	jsonFlag(cmd, &o.json, "the connection details as one JSON object")
+	cli.Configurable(f, "dev")
+	cli.JSONFlag(cmd, &o.json, "the connection details as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
 	return cmd
 }
@@ -101,7 +105,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 			return err
 		}
 	}
-	store, err := localdir.Open(filepath.Join(o.dir, devStore), localdir.Options{})
+	store, err := localdir.Open(filepath.Join(o.dir, cli.DevStore), localdir.Options{})
 	if err != nil {
 		return explainStart(err)
 	}
@@ -115,19 +119,19 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		CollectEvery: cmp.Or(o.collect, -1),
 		Logger:       serverLogger(cmd, o.verbose, slog.LevelWarn),
 	}
-	prepared := slowNotice(cmd.ErrOrStderr(),
-		fmt.Sprintf("preparing %s in %s", plural(int64(o.nodes), "node"), absolute(o.dir)))
+	prepared := cli.SlowNotice(cmd.ErrOrStderr(),
+		fmt.Sprintf("preparing %s in %s", cli.Plural(int64(o.nodes), "node"), cli.Absolute(o.dir)))
 	raiseMaxProcs(o.nodes*o.shards + spareProcs)
 	nodes, ready, err := o.start(ctx, base)
 	prepared()
 	if errors.Is(err, node.ErrNoCredentials) {
-		return &hinted{err, "--secure creates credentials; on a trusted network, --insecure runs without"}
+		return cli.Hint(err, "--secure creates credentials; on a trusted network, --insecure runs without")
 	}
 	if err != nil {
-		return interrupted(ctx, explainStart(err))
+		return cli.Interrupted(ctx, explainStart(err))
 	}
 	if o.json {
-		_ = printJSON(cmd.OutOrStdout(), o.connection(ready)) // keep serving even if nobody reads the output
+		_ = cli.PrintJSON(cmd.OutOrStdout(), o.connection(ready)) // keep serving even if nobody reads the output
 	} else {
 		o.print(cmd.OutOrStdout(), ready)
 	}
@@ -140,7 +144,7 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		if err := closeAll(nodes); err != nil {
 			return err
 		}
-		stopped(cmd.ErrOrStderr())
+		cli.Stopped(cmd.ErrOrStderr())
 		return nil
 	case err := <-failed:
 		_ = closeAll(nodes) // report the original failure
@@ -150,47 +154,49 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 
 func (o *devFlags) check(cmd *cobra.Command) error {
 	if o.nodes < 1 && cmd.Flags().Changed("nodes") || o.nodes > protocol.MaxEnsemble {
-		return usagef("--nodes is %d; 1 to %d are allowed", o.nodes, protocol.MaxEnsemble)
+		return cli.Usagef("--nodes is %d; 1 to %d are allowed", o.nodes, protocol.MaxEnsemble)
 	}
-	if err := checkHostPort(o.listen); err != nil {
-		return usagef("--listen: %w", err)
+	if err := cli.CheckHostPort(o.listen); err != nil {
+		return cli.Usagef("--listen: %w", err)
 	}
 	host, port, _ := net.SplitHostPort(o.listen) // it was just checked
 	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
-		return usagef("--listen %s is a wildcard address; give a specific one, because clients connect to it", o.listen)
+		return cli.Usagef("--listen %s is a wildcard address; give a specific one, because clients connect to it",
+			o.listen)
 	}
 	if first, _ := strconv.Atoi(port); first > 0 && first+max(o.nodes, devDefaultNodes)*o.shards > 1<<16 {
-		return usagef("--listen %s leaves no room for the ports of the other nodes", o.listen)
+		return cli.Usagef("--listen %s leaves no room for the ports of the other nodes", o.listen)
 	}
 	if o.secure && o.insecure {
-		return usagef("--secure and --insecure cannot be combined")
+		return cli.Usagef("--secure and --insecure cannot be combined")
 	}
 	return nil
 }
 
-func (o *devFlags) authority() *authority { return &authority{absolute(filepath.Join(o.dir, devCA))} }
+func (o *devFlags) authority() *ca.Authority {
+	return &ca.Authority{Dir: cli.Absolute(filepath.Join(o.dir, devCA))}
+}
 
 // certify creates the CA at the first start. It issues new certificates at every start, so that
 // they do not expire.
 func (o *devFlags) certify() error {
 	a := o.authority()
-	if !exists(a.dir, caKeyFile) {
-		if err := a.create(defaultCALife); err != nil {
+	if !cli.Exists(a.Dir, cli.CAKeyFile) {
+		if err := a.Create(ca.DefaultCALife); err != nil {
 			return err
 		}
 	}
-	_, err := a.issue(a.path(adminDir), adminRequest)
+	_, err := a.Issue(a.Path(cli.AdminDir), ca.AdminRequest)
 	for i := 1; i <= o.nodes && err == nil; i++ {
 		name := "n" + strconv.Itoa(i)
-		_, err = a.issue(a.path(nodesDir, name), auth.Request{Subject: name, Node: true, Life: defaultCertLife})
+		_, err = a.Issue(a.Path(ca.NodesDir, name), auth.Request{Subject: name, Node: true, Life: ca.DefaultCertLife})
 	}
 	return err
 }
 
 const (
-	devLock  = "LOCK"
-	devStore = "store"
-	devCA    = "ca"
+	devLock = "LOCK"
+	devCA   = "ca"
 )
 
 var devNodeDir = regexp.MustCompile(`^n([1-9][0-9]{0,3})$`)
@@ -211,12 +217,12 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 		case m != nil:
 			n, _ := strconv.Atoi(m[1]) // at most four digits
 			have = max(have, n)
-		case e.Name() != devLock && e.Name() != devStore && e.Name() != devCA:
-			return nil, &hinted{
+		case e.Name() != devLock && e.Name() != cli.DevStore && e.Name() != devCA:
+			return nil, cli.Hint(
 				fmt.Errorf("directory %s holds %s, which is not part of a development cluster",
-					absolute(o.dir), e.Name()),
+					cli.Absolute(o.dir), e.Name()),
 				"give the cluster a directory of its own with --dir",
-			}
+			)
 		}
 	}
 	switch {
@@ -228,16 +234,17 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 	case o.nodes < have:
 		// Starting fewer nodes would leave logs under-protected or unavailable. A smaller --nodes
 		// must not do that silently.
-		return nil, &hinted{fmt.Errorf("directory %s holds %d nodes, --nodes is %d", absolute(o.dir), have, o.nodes),
-			"leave --nodes out, or choose another directory with --dir"}
+		return nil, cli.Hint(fmt.Errorf("directory %s holds %d nodes, --nodes is %d", cli.Absolute(o.dir), have,
+			o.nodes),
+			"leave --nodes out, or choose another directory with --dir")
 	}
 	lock, err := vfs.OS.Lock(filepath.Join(o.dir, devLock))
 	if errors.Is(err, vfs.ErrLocked) {
-		return nil, &hinted{fmt.Errorf("directory %s is in use by another 'btrlog dev'", absolute(o.dir)),
-			"use that one, stop it, or choose another directory with --dir and another port with --listen"}
+		return nil, cli.Hint(fmt.Errorf("directory %s is in use by another 'btrlog dev'", cli.Absolute(o.dir)),
+			"use that one, stop it, or choose another directory with --dir and another port with --listen")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("lock of directory %s: %w", absolute(o.dir), err)
+		return nil, fmt.Errorf("lock of directory %s: %w", cli.Absolute(o.dir), err)
 	}
 	return lock, nil
 }
@@ -260,7 +267,7 @@ func (o *devFlags) start(ctx context.Context, base node.Config) ([]*node.Node, [
 		cfg.ID, cfg.Dir = protocol.NodeID(name), filepath.Join(o.dir, name)
 		cfg.Logger = base.Logger.With("node", name)
 		if o.secure {
-			cfg.Credentials = o.authority().path(nodesDir, name)
+			cfg.Credentials = o.authority().Path(ca.NodesDir, name)
 		}
 		cfg.Host = name // each node stands for a machine
 		mover.Enable(&cfg)
@@ -313,14 +320,14 @@ type devConnection struct {
 }
 
 func (o *devFlags) connection(ready []readiness) devConnection {
-	abs := absolute(o.dir)
-	u := url.URL{Scheme: "file", Path: filepath.Join(abs, devStore)}
+	abs := cli.Absolute(o.dir)
+	u := url.URL{Scheme: "file", Path: filepath.Join(abs, cli.DevStore)}
 	c := devConnection{Store: u.String(), Dir: abs, PID: os.Getpid(), Nodes: ready}
 	for _, r := range ready {
 		c.Addresses = append(c.Addresses, r.Address)
 	}
 	if o.secure {
-		c.CA, c.Credentials = o.authority().dir, o.authority().path(adminDir)
+		c.CA, c.Credentials = o.authority().Dir, o.authority().Path(cli.AdminDir)
 	} else {
 		c.Dashboard = "http://" + c.Addresses[0] + dashboard.Path
 	}
@@ -330,12 +337,12 @@ func (o *devFlags) connection(ready []readiness) devConnection {
 func (o *devFlags) print(w io.Writer, ready []readiness) {
 	c := o.connection(ready)
 	fmt.Fprintf(w, "btrlog dev: %s ready in %s; durability %s, file system %s\n",
-		plural(int64(len(ready)), "node"), c.Dir, ready[0].Durability, ready[0].FileSystem)
+		cli.Plural(int64(len(ready)), "node"), c.Dir, ready[0].Durability, ready[0].FileSystem)
 	for _, r := range ready {
 		fmt.Fprintf(w, "  %s at %s, incarnation %s\n", r.Node, r.Address, r.Incarnation)
 	}
 	flag := ""
-	if c.Addresses[0] != defaultListen {
+	if c.Addresses[0] != cli.DefaultListen {
 		flag = " --nodes " + c.Addresses[0]
 	}
 	quoted := make([]string, len(c.Addresses))
@@ -344,12 +351,12 @@ func (o *devFlags) print(w io.Writer, ready []readiness) {
 	}
 	var export, field, tenant string
 	if o.secure {
-		export = fmt.Sprintf("  export %s=%s\n", envCredentials, shellWord(c.Credentials))
+		export = fmt.Sprintf("  export %s=%s\n", cli.EnvCredentials, cli.ShellWord(c.Credentials))
 		field = fmt.Sprintf(",\n    Credentials: btrlog.Credentials{Dir: %q}", c.Credentials)
 		tenant = fmt.Sprintf("Those credentials have all rights. To get a tenant's credentials:\n"+
-			"  btrlog token issue app --ca %s --tenant acme --out ./app\n", shellWord(c.CA))
+			"  btrlog token issue app --ca %s --tenant acme --out ./app\n", cli.ShellWord(c.CA))
 	}
-	if warning := authWarning(ready[0].Auth); warning != "" {
+	if warning := admin.AuthWarning(ready[0].Auth); warning != "" {
 		fmt.Fprintf(w, "WARNING: each node %s\n", warning)
 	}
 	fmt.Fprintf(w, `

@@ -1,4 +1,5 @@
-package main
+// Package nodecmd implements 'btrlog node' and 'btrlog dev'.
+package nodecmd
 
 import (
 	"context"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/cluster/events"
@@ -52,15 +54,16 @@ type nodeFlags struct {
 	store    string
 	compress string
 	pin      string
-	segment  byteSize
-	budget   byteSize
-	memory   byteSize
+	segment  cli.ByteSize
+	budget   cli.ByteSize
+	memory   cli.ByteSize
 	gc       int
 	verbose  bool
 	json     bool
 }
 
-func nodeCommand() *cobra.Command {
+// Command returns the command 'btrlog node'.
+func Command() *cobra.Command {
 	var o nodeFlags
 	cmd := &cobra.Command{
 		Use:   "node",
@@ -69,13 +72,13 @@ func nodeCommand() *cobra.Command {
 		Example: `  btrlog node --id n1 --dir /var/lib/btrlog --listen 10.0.0.1:4460 --store s3://my-bucket/btrlog \
     --credentials /etc/btrlog/node
   btrlog node --id n2 --dir ./n2 --listen 127.0.0.1:4470 --store file:///tmp/btrlog/store --shards 2 --zone b`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.id, "id", "",
 		"name of the node in its cluster; stays the same if the disk is replaced (default: the host name)")
 	f.StringVar(&o.cfg.Dir, "dir", "./btrlog-node", "data directory; created if missing")
-	f.StringVar(&o.cfg.Listen, "listen", defaultListen,
+	f.StringVar(&o.cfg.Listen, "listen", cli.DefaultListen,
 		"host:port for UDP and HTTP; each additional shard uses the next UDP port; port 0 picks free ports")
 	f.StringVar(&o.cfg.Advertise, "advertise", "",
 		"host or host:port at which clients reach the node (default: same as --listen)")
@@ -83,10 +86,10 @@ func nodeCommand() *cobra.Command {
 	f.IntVar(&o.cfg.Shards, "shards", 1,
 		"number of shards that accept new logs; each has its own thread, port and directory")
 	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+
-		"(environment: "+envStore+"); required")
-	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+envRoot+")")
+		"(environment: "+cli.EnvStore+"); required")
+	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+cli.EnvRoot+")")
 	healFlags(f, &o.cfg)
-	engineFlag(f)
+	cli.EngineFlag(f)
 	o.security.flags(cmd, &o.cfg)
 	storageFlags(cmd, &o.cfg.Buffered, &o.segment)
 	f.Var(&o.budget, "disk-budget", "limit on the total size of segment files, such as 100GiB; "+
@@ -109,8 +112,8 @@ func nodeCommand() *cobra.Command {
 		"GOGC overrides the default, and GOMEMLIMIT still applies")
 	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "maximum wait for the object store at startup")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, besides warnings and events")
-	configurable(f, "node", "store", "root")
-	jsonFlag(cmd, &o.json, "the ready message as a JSON object")
+	cli.Configurable(f, "node", "store", "root")
+	cli.JSONFlag(cmd, &o.json, "the ready message as a JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return o.run(cmd.Context(), cmd) }
 	return cmd
 }
@@ -127,7 +130,7 @@ func (o *nodeFlags) setGC(cmd *cobra.Command) {
 	}
 }
 
-func storageFlags(cmd *cobra.Command, buffered *bool, segment *byteSize) {
+func storageFlags(cmd *cobra.Command, buffered *bool, segment *cli.ByteSize) {
 	cmd.Flags().BoolVar(buffered, "buffered", false,
 		"write through the page cache with fdatasync, instead of using direct I/O on preallocated files")
 	cmd.Flags().Var(segment, "segment-file",
@@ -141,9 +144,9 @@ const minSegmentFile = 20 << 20
 // defaultSegmentFile is the storage engine's default file size.
 const defaultSegmentFile = 64 << 20
 
-func checkSegmentFile(n byteSize) error {
+func checkSegmentFile(n cli.ByteSize) error {
 	if n != 0 && n < minSegmentFile {
-		return usagef("--segment-file is %d bytes, at least 20MiB are needed for the largest record", int64(n))
+		return cli.Usagef("--segment-file is %d bytes, at least 20MiB are needed for the largest record", int64(n))
 	}
 	return nil
 }
@@ -162,7 +165,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if err := o.security.apply(cmd, &o.cfg); err != nil {
 		return err
 	}
-	prices, err := readPrices(o.prices)
+	prices, err := cli.ReadPrices(o.prices)
 	if err != nil {
 		return err
 	}
@@ -171,27 +174,27 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	raiseMaxProcs(o.cfg.Shards + spareProcs)
 	// A node of an existing cluster refuses a new store. If it created one first, moving the real
 	// directory back would put that directory inside the new one.
-	if exists(o.cfg.Dir, "node.json") {
-		if err := checkStoreExists(o.store); err != nil {
+	if cli.Exists(o.cfg.Dir, "node.json") {
+		if err := cli.CheckStoreExists(o.store); err != nil {
 			return err
 		}
 	}
 	store, err := objstore.Open(ctx, o.store)
 	if err != nil {
-		return interrupted(ctx, err)
+		return cli.Interrupted(ctx, err)
 	}
 	defer store.Close() // runs after the node has finished its requests, so nothing can be lost
 	o.cfg.Store = store
 	mover.Enable(&o.cfg)
-	prepared := slowNotice(cmd.ErrOrStderr(), fmt.Sprintf("preparing node %s in %s", o.id, absolute(o.cfg.Dir)))
+	prepared := cli.SlowNotice(cmd.ErrOrStderr(), fmt.Sprintf("preparing node %s in %s", o.id, cli.Absolute(o.cfg.Dir)))
 	n, err := node.Start(ctx, o.cfg)
 	prepared()
 	if err != nil {
-		return interrupted(ctx, explainStart(err))
+		return cli.Interrupted(ctx, explainStart(err))
 	}
 	r := readinessOf(n, &o.cfg)
 	if o.json {
-		_ = printJSON(cmd.OutOrStdout(), r) // keep serving even if nobody reads the output
+		_ = cli.PrintJSON(cmd.OutOrStdout(), r) // keep serving even if nobody reads the output
 	} else {
 		fmt.Fprintln(cmd.OutOrStdout(), r.line())
 	}
@@ -206,51 +209,52 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	stopped(cmd.ErrOrStderr())
+	cli.Stopped(cmd.ErrOrStderr())
 	return nil
 }
 
 func (o *nodeFlags) check() error {
 	if o.store == "" {
-		return usagef("--store is missing: all nodes of a cluster share one object store, " +
+		return cli.Usagef("--store is missing: all nodes of a cluster share one object store, " +
 			"for example file:///var/lib/btrlog/store")
 	}
-	if err := checkStoreURL(o.store); err != nil {
+	if err := cli.CheckStoreURL(o.store); err != nil {
 		return err
 	}
-	if err := checkHostPort(o.cfg.Listen); err != nil {
-		return usagef("--listen: %w", err)
+	if err := cli.CheckHostPort(o.cfg.Listen); err != nil {
+		return cli.Usagef("--listen: %w", err)
 	}
 	if o.id == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return usagef("--id is missing, and the host name is unavailable: %w", err)
+			return cli.Usagef("--id is missing, and the host name is unavailable: %w", err)
 		}
 		o.id = host
 	}
 	var err error
 	if o.cfg.Compression, err = archive.ParseCompression(o.compress); err != nil {
-		return usagef("--compress: %w", err)
+		return cli.Usagef("--compress: %w", err)
 	}
 	if o.cfg.Spin < 0 || o.cfg.Spin > 10*time.Millisecond {
-		return usagef("--spin is %v; 0 to 10ms are allowed", o.cfg.Spin)
+		return cli.Usagef("--spin is %v; 0 to 10ms are allowed", o.cfg.Spin)
 	}
 	if o.gc < 10 {
-		return usagef("--gc-percent is %d; at least 10 are needed", o.gc)
+		return cli.Usagef("--gc-percent is %d; at least 10 are needed", o.gc)
 	}
 	if o.cfg.PinCPUs, err = parseCPUs(o.pin); err != nil {
-		return usagef("--pin-cpus: %w", err)
+		return cli.Usagef("--pin-cpus: %w", err)
 	}
 	if o.cfg.StartTimeout <= 0 {
-		return usagef("--start-timeout is %v; it must be positive", o.cfg.StartTimeout)
+		return cli.Usagef("--start-timeout is %v; it must be positive", o.cfg.StartTimeout)
 	}
 	if err := meta.CheckName(o.id); err != nil {
-		return usagef("--id: %w", err)
+		return cli.Usagef("--id: %w", err)
 	}
 	if host, _, _ := net.SplitHostPort(o.cfg.Listen); o.cfg.Advertise == "" { // it was just checked
 		if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
-			return usagef("--listen %s is a wildcard address; --advertise must give the host or host:port at which "+
-				"clients reach the node", o.cfg.Listen)
+			return cli.Usagef(
+				"--listen %s is a wildcard address; --advertise must give the host or host:port at which "+
+					"clients reach the node", o.cfg.Listen)
 		}
 	}
 	file := o.segment
@@ -258,8 +262,8 @@ func (o *nodeFlags) check() error {
 		file = defaultSegmentFile
 	}
 	// An existing directory may have more shards and need a larger budget. node.Start checks that.
-	if least := byteSize(max(o.cfg.Shards, 1)) * 3 * file; o.budget > 0 && o.budget < least {
-		return usagef("--disk-budget is %v; each shard needs three segment files, so at least %v are needed, "+
+	if least := cli.ByteSize(max(o.cfg.Shards, 1)) * 3 * file; o.budget > 0 && o.budget < least {
+		return cli.Usagef("--disk-budget is %v; each shard needs three segment files, so at least %v are needed, "+
 			"or a smaller --segment-file", &o.budget, &least)
 	}
 	o.cfg.ID = protocol.NodeID(o.id)
@@ -297,32 +301,23 @@ func explainStart(err error) error {
 	var damage *lst.Corruption
 	switch {
 	case errors.Is(err, node.ErrNoCredentials):
-		return &hinted{err, "'btrlog cert init' and 'btrlog cert issue --node NAME' create a directory for " +
-			"--credentials; on a trusted network, --insecure runs without"}
+		return cli.Hint(err, "'btrlog cert init' and 'btrlog cert issue --node NAME' create a directory for "+
+			"--credentials; on a trusted network, --insecure runs without")
 	case errors.Is(err, syscall.EADDRINUSE):
-		return &hinted{err, "stop the process that has the port, or choose another with --listen"}
+		return cli.Hint(err, "stop the process that has the port, or choose another with --listen")
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return &hinted{err, "--listen must name an address of this host"}
+		return cli.Hint(err, "--listen must name an address of this host")
 	case errors.Is(err, syscall.EACCES), errors.Is(err, syscall.EPERM), errors.Is(err, syscall.EROFS):
-		return &hinted{err, "run it as the user who owns the directory, or choose another with --dir"}
+		return cli.Hint(err, "run it as the user who owns the directory, or choose another with --dir")
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, lst.ErrNoSpace):
-		return &hinted{err, "free space in the file system of --dir, or choose another"}
+		return cli.Hint(err, "free space in the file system of --dir, or choose another")
 	case errors.As(err, &damage):
-		return &hinted{
+		return cli.Hint(
 			err, fmt.Sprintf("'btrlog lst verify %s' finds all damage; start with a new, empty --dir, "+
 				"and let each log adopt it ('btrlog cluster replace'); keep this directory until "+
 				"'btrlog cluster status --check' succeeds, because it may hold the last copy of a record",
 				filepath.Dir(damage.File)),
-		}
+		)
 	}
 	return err
-}
-
-// absolute returns the absolute path of dir for use in messages. On failure, it returns dir
-// unchanged.
-func absolute(dir string) string {
-	if abs, err := filepath.Abs(dir); err == nil {
-		return abs
-	}
-	return dir
 }

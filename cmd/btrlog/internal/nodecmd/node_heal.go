@@ -1,4 +1,4 @@
-package main
+package nodecmd
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
@@ -37,16 +38,16 @@ func checkHealFlags(cfg *node.Config) error {
 		"replace-after": cfg.Heal.ReplaceAfter, "replace-stopped-after": cfg.Heal.ReplaceStoppedAfter,
 	} {
 		if d >= 0 && d < leastReplaceAfter {
-			return usagef("--%s is %v; give at least %v, or a negative value for never", name, d, leastReplaceAfter)
+			return cli.Usagef("--%s is %v; give at least %v, or a negative value for never", name, d, leastReplaceAfter)
 		}
 	}
 	if cfg.Heal.MaxFailed < 1 || cfg.Heal.SwapsPerSecond < 1 {
-		return usagef("--max-failed is %d and --heal-rate is %d; both must be positive",
+		return cli.Usagef("--max-failed is %d and --heal-rate is %d; both must be positive",
 			cfg.Heal.MaxFailed, cfg.Heal.SwapsPerSecond)
 	}
 	if cfg.Host = cmp.Or(cfg.Host, machineID()); cfg.Host != "" {
 		if err := meta.CheckName(cfg.Host); err != nil {
-			return usagef("--host-id: %w", err)
+			return cli.Usagef("--host-id: %w", err)
 		}
 	}
 	return nil

@@ -1,9 +1,10 @@
-package main
+package nodecmd
 
 import (
 	"context"
 	"math"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"testing"
 )
@@ -34,6 +35,9 @@ func TestMemoryLimit(t *testing.T) {
 	if got := limit(8 << 30); got != 8<<30-programMemory {
 		t.Errorf("limit %d", got)
 	}
+	inUse := make([]byte, 1<<20)
+	defer runtime.KeepAlive(inUse)
+	runtime.GC() // only a collection measures the live heap
 	if got := limit(programMemory + 1); got < 1<<20 {
 		t.Errorf("limit %d, which is less than what is in use", got)
 	}

@@ -1,10 +1,12 @@
-package main
+package nodecmd
 
 import (
 	"fmt"
 	"os"
 	"syscall"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
 )
 
@@ -21,7 +23,7 @@ type readiness struct {
 	Dir         string `json:"dir"`
 	Store       string `json:"store"`
 	PID         int    `json:"pid"`
-	nodeSecurity
+	admin.NodeSecurity
 }
 
 func readinessOf(n *node.Node, cfg *node.Config) readiness {
@@ -35,11 +37,11 @@ func readinessOf(n *node.Node, cfg *node.Config) readiness {
 		Shards:      s.Shards,
 		Durability:  s.Durability,
 		FileSystem:  fileSystemOf(cfg.Dir),
-		Dir:         absolute(cfg.Dir),
+		Dir:         cli.Absolute(cfg.Dir),
 		Store:       s.Flush.Store,
 		PID:         os.Getpid(),
 	}
-	r.nodeSecurity = securityOf(&s)
+	r.NodeSecurity = admin.SecurityOf(&s)
 	for _, shard := range s.Detail {
 		if shard.Problem == "" && !shard.Store.Direct && !cfg.Buffered {
 			r.Durability = "O_DSYNC without direct I/O (" + shard.Store.DirectReason + ")"
@@ -55,8 +57,8 @@ func (r *readiness) line() string {
 	}
 	line := fmt.Sprintf("node %s ready at %s: durability %s, file system %s, directory %s, %s%s, incarnation %s, "+
 		"store %s, auth %s", r.Node, r.Address, r.Durability,
-		r.FileSystem, r.Dir, plural(int64(r.Shards), "shard"), zone, r.Incarnation, r.Store, r.Auth)
-	for _, note := range r.notes() {
+		r.FileSystem, r.Dir, cli.Plural(int64(r.Shards), "shard"), zone, r.Incarnation, r.Store, r.Auth)
+	for _, note := range r.Notes() {
 		line += "; WARNING: " + note
 	}
 	return line

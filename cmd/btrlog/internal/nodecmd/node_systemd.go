@@ -1,4 +1,4 @@
-package main
+package nodecmd
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"os"
 	"strconv"
 	"time"
+
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
 // supervise reports to systemd, as sd_notify(3) describes, until ctx ends. It says that the node
@@ -41,7 +43,7 @@ func feedWatchdog(ctx context.Context, timeout time.Duration, status string, hea
 			return
 		case <-tick:
 			if err := healthy(); err != nil {
-				send("STATUS=" + printable(err.Error()))
+				send("STATUS=" + cli.Printable(err.Error()))
 			} else {
 				send("WATCHDOG=1\n" + status)
 			}

@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"errors"
@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 )
 
@@ -46,18 +47,19 @@ const (
 
 // pgOptions holds the flags that all pg commands share.
 type pgOptions struct {
-	connection
+	cli.Connection
 	log string
 }
 
-func pgCommand() *cobra.Command {
+// Command returns the command 'btrlog pg'.
+func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "pg", Short: "Protect a PostgreSQL server against the loss of commits", Long: pgLong}
-	group(cmd)
+	cli.Group(cmd)
 	var o pgOptions
-	o.flags(cmd)
+	o.Flags(cmd)
 	cmd.PersistentFlags().StringVar(&o.log, "log", "postgres", "`name` of the log that stores the WAL")
-	grouped(cmd, "Protect", pgInit(&o), pgRun(&o), pgDoctor(&o), pgStatus(&o))
-	grouped(cmd, "Back up and restore", pgBackup(&o), pgRestore(&o), pgWALGet(&o))
+	cli.Grouped(cmd, "Protect", pgInit(&o), pgRun(&o), pgDoctor(&o), pgStatus(&o))
+	cli.Grouped(cmd, "Back up and restore", pgBackup(&o), pgRestore(&o), pgWALGet(&o))
 	for _, sub := range cmd.Commands() {
 		run := sub.RunE
 		sub.RunE = func(cmd *cobra.Command, args []string) error { return pgError(run(cmd, args)) }
@@ -78,7 +80,7 @@ func (o *pgOptions) source(cmd *cobra.Command) *postgres.Source {
 	cmd.Args, cmd.ValidArgsFunction = optionalDSN, cobra.NoFileCompletions
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		s.DSN, s.Log = dsnOf(args), o.log
-		return asUsage(s.Check())
+		return cli.AsUsage(s.Check())
 	}
 	return &s
 }
@@ -88,20 +90,20 @@ func pgError(err error) error {
 	var e *btrlog.Error
 	switch {
 	case errors.Is(err, postgres.ErrWrongServer):
-		return &coded{err, exitWrongServer}
+		return &cli.Coded{Err: err, Code: exitWrongServer}
 	case errors.Is(err, postgres.ErrWrongLog), errors.Is(err, btrlog.ErrKey):
-		return &coded{err, exitWrongLog}
+		return &cli.Coded{Err: err, Code: exitWrongLog}
 	case errors.Is(err, postgres.ErrDiverged):
-		return &coded{err, exitDiverged}
+		return &cli.Coded{Err: err, Code: exitDiverged}
 	case errors.Is(err, postgres.ErrGap):
-		return &coded{err, exitGap}
+		return &cli.Coded{Err: err, Code: exitGap}
 	case postgres.IsDenied(err), errors.Is(err, btrlog.ErrDenied):
-		return &coded{err, exitDenied}
+		return &cli.Coded{Err: err, Code: exitDenied}
 	case errors.Is(err, btrlog.ErrUnavailable):
-		return &coded{err, exitUnavailable}
+		return &cli.Coded{Err: err, Code: exitUnavailable}
 	case errors.As(err, &e) && e.Kind == btrlog.ErrNotFound && e.Log != "" && e.From == 0:
 		hint := fmt.Sprintf("'btrlog log list' shows the logs, 'btrlog pg init --log %s' creates it", e.Log)
-		return &coded{&hinted{err, hint}, exitWrongLog}
+		return &cli.Coded{Err: cli.Hint(err, hint), Code: exitWrongLog}
 	}
 	return err
 }
@@ -115,14 +117,14 @@ var dsnPassword = regexp.MustCompile(
 func optionalDSN(_ *cobra.Command, args []string) error {
 	switch {
 	case slices.ContainsFunc(args, dsnPassword.MatchString):
-		return usagef("the DSN contains a password, which other users can see in the process list; " +
+		return cli.Usagef("the DSN contains a password, which other users can see in the process list; " +
 			"use ~/.pgpass, PGPASSFILE or PGPASSWORD")
 	case len(args) > 1:
-		return usagef("the DSN must be one argument; put quotes around it")
+		return cli.Usagef("the DSN must be one argument; put quotes around it")
 	case len(args) == 1 && strings.TrimSpace(args[0]) == "":
-		return usagef("the DSN is empty; check your shell variable, or omit the DSN to use the PG* variables")
+		return cli.Usagef("the DSN is empty; check your shell variable, or omit the DSN to use the PG* variables")
 	}
-	return asUsage(postgres.Source{DSN: dsnOf(args)}.Check())
+	return cli.AsUsage(postgres.Source{DSN: dsnOf(args)}.Check())
 }
 
 // dsnOf returns the argument that optionalDSN accepted, or "".

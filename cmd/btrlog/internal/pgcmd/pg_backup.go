@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 )
 
@@ -34,11 +35,11 @@ func pgBackup(o *pgOptions) *cobra.Command {
 		Example: `  btrlog pg backup 'host=db1 user=btrlog' --keep 2 --keep-for 168h`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if retention.Keep < 0 || retention.KeepFor < 0 || config.Patience <= 0 {
-				return usagef("--keep, --keep-for and --wait must be positive")
+				return cli.Usagef("--keep, --keep-for and --wait must be positive")
 			}
 			return optionalDSN(cmd, args)
 		},
-		RunE: o.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
+		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
 			out, stderr := cmd.OutOrStdout(), cmd.ErrOrStderr()
 			if list {
 				return listPGBackups(ctx, out, client, o.log)
@@ -46,7 +47,7 @@ func pgBackup(o *pgOptions) *cobra.Command {
 			meter := newByteMeter(stderr, "copied")
 			config.DSN, config.Log, config.Progress = dsnOf(args), o.log, meter.show
 			config.Logger = slog.New(slog.NewTextHandler(stderr, nil))
-			if !config.Fast && isTerminal(stderr) {
+			if !config.Fast && cli.IsTerminal(stderr) {
 				fmt.Fprintln(stderr, "waiting for a checkpoint, which can take minutes without --fast")
 			}
 			b, err := postgres.TakeBackup(ctx, client, config)
@@ -54,7 +55,7 @@ func pgBackup(o *pgOptions) *cobra.Command {
 				return err
 			}
 			fmt.Fprintf(out, "backup %s: %s, restorable from %v on timeline %d\n",
-				b.ID, humanBytes(b.Bytes), b.End, b.Timeline)
+				b.ID, cli.HumanBytes(b.Bytes), b.End, b.Timeline)
 			deleted, err := postgres.Prune(ctx, client, o.log, retention)
 			for _, old := range deleted {
 				fmt.Fprintf(out, "deleted backup %s\n", old.ID)
@@ -87,11 +88,11 @@ func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, lo
 	}
 	rows := [][]string{{"ID", "SIZE", "TIMELINE", "FINISHED", "FROM", "TO"}}
 	for _, w := range windows {
-		b, to := w.Backup, fmt.Sprintf("%v (%s)", w.To, orElse(w.Complete, "the last commit", "a gap follows"))
-		rows = append(rows, []string{b.ID, humanBytes(b.Bytes), fmt.Sprint(b.Timeline), stamp(b.Finished),
-			b.End.String(), orElse(w.To != 0, to, fmt.Sprint("unusable for timeline ", latest))})
+		b, to := w.Backup, fmt.Sprintf("%v (%s)", w.To, cli.OrElse(w.Complete, "the last commit", "a gap follows"))
+		rows = append(rows, []string{b.ID, cli.HumanBytes(b.Bytes), fmt.Sprint(b.Timeline), cli.Stamp(b.Finished),
+			b.End.String(), cli.OrElse(w.To != 0, to, fmt.Sprint("unusable for timeline ", latest))})
 	}
-	return printRows(out, rows)
+	return cli.PrintRows(out, rows)
 }
 
 // byteMeter shows the progress of a step that can take hours. Without a terminal, it prints an
@@ -104,21 +105,22 @@ type byteMeter struct {
 }
 
 func newByteMeter(w io.Writer, verb string) *byteMeter {
-	return &byteMeter{w: w, verb: verb, terminal: isTerminal(w)}
+	return &byteMeter{w: w, verb: verb, terminal: cli.IsTerminal(w)}
 }
 
 func (m *byteMeter) show(done, total int64) {
 	now, every, format := time.Now(), 30*time.Second, "%s\n"
 	if m.terminal {
-		every, format = progressEvery, "\r%s\x1b[K"
+		every, format = cli.ProgressEvery, "\r%s\x1b[K"
 	}
 	if m.began.IsZero() {
 		m.began, m.shown = now, now
 	}
 	if now.Sub(m.shown) >= every {
 		m.shown = now
-		fmt.Fprintf(m.w, format, fmt.Sprintf("%s %s of %s (%d%%), %s/s", m.verb, humanBytes(done), humanBytes(total),
-			100*done/max(1, done, total), humanBytes(int64(float64(done)/now.Sub(m.began).Seconds()))))
+		fmt.Fprintf(m.w, format, fmt.Sprintf("%s %s of %s (%d%%), %s/s", m.verb, cli.HumanBytes(done),
+			cli.HumanBytes(total),
+			100*done/max(1, done, total), cli.HumanBytes(int64(float64(done)/now.Sub(m.began).Seconds()))))
 	}
 }
 

@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/internal/base/input"
 )
@@ -32,8 +33,8 @@ A finding has one of four severities:
   btrlog pg doctor --json | jq '.findings[] | select(.severity == "problem")'`,
 	}
 	source := o.source(cmd)
-	jsonFlag(cmd, &asJSON, "one JSON object")
-	cmd.RunE = o.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+	cli.JSONFlag(cmd, &asJSON, "one JSON object")
+	cmd.RunE = o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		findings, err := postgres.Doctor(ctx, client, *source)
 		if err != nil {
 			return err
@@ -44,14 +45,14 @@ A finding has one of four severities:
 		}
 		problems, warnings := count[postgres.Problem], count[postgres.Warning]
 		if asJSON {
-			err = printJSON(cmd.OutOrStdout(),
+			err = cli.PrintJSON(cmd.OutOrStdout(),
 				map[string]any{"problems": problems, "warnings": warnings, "findings": findings})
 		} else {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s, %s\n",
-				findingLines(findings), plural(problems, "problem"), plural(warnings, "warning"))
+				findingLines(findings), cli.Plural(problems, "problem"), cli.Plural(warnings, "warning"))
 		}
 		if err == nil && problems > 0 {
-			return &exitError{exitProblem}
+			return &cli.ExitError{Code: exitProblem}
 		}
 		return err
 	})
@@ -61,7 +62,8 @@ A finding has one of four severities:
 func findingLines(findings []postgres.Finding) string {
 	var b strings.Builder
 	for _, f := range findings {
-		fmt.Fprintf(&b, "%-10s %s%s: %s\n", f.Severity, f.Check, orElse(f.Server != "", " on "+f.Server, ""), f.Message)
+		fmt.Fprintf(&b, "%-10s %s%s: %s\n", f.Severity, f.Check, cli.OrElse(f.Server != "", " on "+f.Server, ""),
+			f.Message)
 		if f.Fix != "" {
 			fmt.Fprintf(&b, "%-10s fix: %s\n", "", f.Fix)
 		}

@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 )
 
@@ -40,23 +41,23 @@ The slot retains WAL on the server from now on. Start 'btrlog pg run' soon after
 	f.StringVar(&config.Role, "role", postgres.DefaultName, "`name` of the role for receivers and backups")
 	f.StringVar(&config.PasswordFile, "passfile", "",
 		"`file` to create for a new role's password (default ~/.config/btrlog/LOG.pgpass)")
-	jsonFlag(cmd, &asJSON, "one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		config.DSN, config.Log = dsnOf(args), o.log
 		if config.PasswordFile != "" {
-			config.PasswordFile = absolute(config.PasswordFile)
+			config.PasswordFile = cli.Absolute(config.PasswordFile)
 		} else if dir, err := os.UserConfigDir(); err == nil {
 			config.PasswordFile = filepath.Join(dir, "btrlog", o.log+".pgpass")
 		}
-		return asUsage(config.Check())
+		return cli.AsUsage(config.Check())
 	}
-	cmd.RunE = o.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+	cmd.RunE = o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		result, err := postgres.Init(ctx, client, config)
 		if err != nil {
 			return err
 		}
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), result)
+			return cli.PrintJSON(cmd.OutOrStdout(), result)
 		}
 		_, err = io.WriteString(cmd.OutOrStdout(), initSummary(config, result)+initSteps(cmd, o, result))
 		return err
@@ -65,10 +66,10 @@ The slot retains WAL on the server from now on. Start 'btrlog pg run' soon after
 }
 
 func initSummary(config postgres.InitConfig, r *postgres.InitResult) string {
-	verb := func(created bool) string { return orElse(created, "created", "kept") }
+	verb := func(created bool) string { return cli.OrElse(created, "created", "kept") }
 	return fmt.Sprintf("%s log %s for %v\n", verb(r.CreatedLog), config.Log, r.Identity) +
 		fmt.Sprintf("%s role %s; its password is %s\n", verb(r.CreatedRole), config.Role,
-			orElse(r.CreatedRole, "in "+r.PasswordFile, "unchanged")) +
+			cli.OrElse(r.CreatedRole, "in "+r.PasswordFile, "unchanged")) +
 		fmt.Sprintf("%s slot %s on %s; it retains WAL until a receiver has stored it\n",
 			verb(r.CreatedSlot), config.Slot, r.Server)
 }
@@ -79,7 +80,7 @@ func initSummary(config postgres.InitConfig, r *postgres.InitResult) string {
 func initSteps(cmd *cobra.Command, o *pgOptions, r *postgres.InitResult) string {
 	command := func(name string, flags ...string) string {
 		return postgres.ShellLine(slices.Concat([]string{"btrlog", "pg", name},
-			o.given(cmd, append([]string{"log"}, flags...)...), []string{r.DSN})...)
+			o.Given(cmd, append([]string{"log"}, flags...)...), []string{r.DSN})...)
 	}
 	var b strings.Builder
 	if r.PasswordFile == "" {

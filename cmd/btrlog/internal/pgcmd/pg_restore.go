@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"cmp"
@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/internal/base/input"
 )
@@ -74,14 +75,14 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 		Long:  pgRestoreLong,
 		Example: `  btrlog pg restore /var/lib/postgresql/restored
   btrlog pg restore /srv/copy --to '2030-01-31 14:05:00+01' --port 5433 --set archive_mode=off`,
-		Args: oneArg("the directory"),
+		Args: cli.OneArg("the directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.restore.Dir = absolute(args[0])
+			o.restore.Dir = cli.Absolute(args[0])
 			err := cmp.Or(o.parseTarget(cmd), o.parseLists(), postgres.CheckEmpty(o.restore.Dir), o.chooseOwner())
 			if err != nil {
-				return &usageError{err}
+				return cli.AsUsage(err)
 			}
-			return o.with(o.run)(cmd, args)
+			return o.With(o.run)(cmd, args)
 		},
 	}
 	o.walSource.flags(cmd)
@@ -106,7 +107,7 @@ func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
 		o.target, err = postgres.ParseTarget(o.to)
 		if err != nil && strings.Contains(o.to, ":") && !strings.HasPrefix(o.to, "name:") {
 			if o.target.Time, err = input.Time(o.to); err != nil {
-				err = usagef("%q is not a time with a zone: %w", o.to, err)
+				err = cli.Usagef("%q is not a time with a zone: %w", o.to, err)
 			}
 		}
 		if err != nil {
@@ -114,11 +115,11 @@ func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
 		}
 	}
 	if o.before && o.target.XID == 0 {
-		return usagef("--before needs a transaction ID in --to")
+		return cli.Usagef("--before needs a transaction ID in --to")
 	}
 	// A wrong zone or year would otherwise replay the very mistake that the user wants to undo.
 	if time.Until(o.target.Time) > time.Minute {
-		return usagef("--to %v is in the future; check the zone, or omit --to to restore everything", o.target)
+		return cli.Usagef("--to %v is in the future; check the zone, or omit --to to restore everything", o.target)
 	}
 	o.target.Before, o.target.Timeline, o.target.Backup = o.before, postgres.Timeline(o.timeline), o.backup
 	return nil
@@ -129,13 +130,13 @@ func (o *pgRestoreOptions) parseLists() error {
 	for _, pair := range o.tablespaces {
 		from, to, _ := strings.Cut(pair, "=")
 		if !filepath.IsAbs(from) || to == "" {
-			return usagef("--tablespace %q is not /old/directory=/new/directory", pair)
+			return cli.Usagef("--tablespace %q is not /old/directory=/new/directory", pair)
 		}
 		o.restore.Tablespaces[filepath.Clean(from)] = to
 	}
 	for _, pair := range o.settings {
 		if !pgSettingForm.MatchString(pair) {
-			return usagef("--set %q is not NAME=VALUE", pair)
+			return cli.Usagef("--set %q is not NAME=VALUE", pair)
 		}
 		name, value, _ := strings.Cut(pair, "=")
 		o.restore.Settings[strings.ToLower(name)] = value
@@ -150,7 +151,7 @@ func (o *pgRestoreOptions) parseLists() error {
 func (o *pgRestoreOptions) chooseOwner() error {
 	if os.Geteuid() != 0 {
 		if o.user != "" {
-			return usagef("only root can use --user")
+			return cli.Usagef("only root can use --user")
 		}
 		return nil
 	}
@@ -165,7 +166,7 @@ func (o *pgRestoreOptions) chooseOwner() error {
 		}
 	}
 	if err != nil || u.Uid == "0" {
-		return usagef("PostgreSQL cannot run as %q; name an existing user other than root with --user",
+		return cli.Usagef("PostgreSQL cannot run as %q; name an existing user other than root with --user",
 			cmp.Or(o.user, "postgres"))
 	}
 	number := func(id string) uint32 {
@@ -184,12 +185,12 @@ func (o *pgRestoreOptions) chooseOwner() error {
 // restoreCommand contains no secret, only the paths of the credentials. The server inherits the
 // store's credentials from the environment.
 func (o *pgRestoreOptions) restoreCommand(cmd *cobra.Command, wal postgres.WALOptions) ([]string, error) {
-	if endpointLogin.MatchString(o.store) {
-		return nil, usagef("the store's URL contains a login, which restore_command would reveal; use --nodes")
+	if endpointLogin.MatchString(o.Store) {
+		return nil, cli.Usagef("the store's URL contains a login, which restore_command would reveal; use --nodes")
 	}
 	program, errProgram := os.Executable()
 	source, errSource := o.arguments(cmd)
-	command := append([]string{program, "pg", "wal-get", "--timeout=" + o.timeout.String()}, source...)
+	command := append([]string{program, "pg", "wal-get", "--timeout=" + o.Timeout.String()}, source...)
 	if wal.PastFork {
 		command = append(command, "--past-fork")
 	}
@@ -208,7 +209,7 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	if err != nil {
 		return err
 	}
-	planned := slowNotice(stderr, "looking for the target in the WAL")
+	planned := cli.SlowNotice(stderr, "looking for the target in the WAL")
 	plan, err := s.PlanRestore(ctx, o.target)
 	if planned(); err != nil {
 		return err
@@ -219,8 +220,8 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	if o.restore.Command, err = o.restoreCommand(cmd, plan.WAL); err != nil {
 		return err
 	}
-	if o.restore.Reads = o.login.paths(); o.keyFile != "" {
-		o.restore.Reads = append(o.restore.Reads, absolute(o.keyFile))
+	if o.restore.Reads = o.Login.Paths(); o.KeyFile != "" {
+		o.restore.Reads = append(o.restore.Reads, cli.Absolute(o.KeyFile))
 	}
 	if err := o.checkHost(ctx, stderr, s); err != nil {
 		return err
@@ -228,12 +229,12 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	o.launcher.Dir, o.launcher.Owner, o.restore.Check = o.restore.Dir, o.restore.Owner, o.checkSettings
 	walBytes := int64(plan.End - plan.Backup.Start)
 	fmt.Fprintf(out, "Restoring backup %s (%s) and %s of WAL, up to %v on timeline %d.\n",
-		plan.Backup.ID, humanBytes(plan.Backup.Bytes), humanBytes(walBytes), plan.End, plan.Timeline)
+		plan.Backup.ID, cli.HumanBytes(plan.Backup.Bytes), cli.HumanBytes(walBytes), plan.End, plan.Timeline)
 	if !plan.LastCommit.IsZero() {
 		fmt.Fprintf(out, "The last included transaction ended at %s.\n", plan.LastCommit.Format(time.RFC3339Nano))
 	}
 	if o.target.Time.After(s.EndTime()) {
-		fmt.Fprintf(out, "The log has no WAL from after %s.\n", stamp(s.EndTime()))
+		fmt.Fprintf(out, "The log has no WAL from after %s.\n", cli.Stamp(s.EndTime()))
 	}
 	meter := newByteMeter(stderr, "downloaded")
 	o.restore.Progress = meter.show
@@ -300,11 +301,11 @@ func (o *pgRestoreOptions) checkSettings(settings map[string]string) error {
 
 func (o *pgRestoreOptions) printNextStep(cmd *cobra.Command, plan postgres.RestorePlan, timeline postgres.Timeline) {
 	out := cmd.OutOrStdout()
-	run := postgres.ShellLine(append([]string{"btrlog", "pg", "run", "DSN", "--log", o.log}, o.given(cmd)...)...)
-	fmt.Fprintln(out, orElse(o.asynchronous,
+	run := postgres.ShellLine(append([]string{"btrlog", "pg", "run", "DSN", "--log", o.log}, o.Given(cmd)...)...)
+	fmt.Fprintln(out, cli.OrElse(o.asynchronous,
 		"\nCommits do not wait for the log, because synchronous_standby_names is empty.",
 		"\nSynchronous commits wait until a receiver connects."))
-	fmt.Fprintln(out, orElse(o.archiveOnly || plan.Abandons,
+	fmt.Fprintln(out, cli.OrElse(o.archiveOnly || plan.Abandons,
 		"If this server replaces the old one, stop any running receivers, and run:",
 		"Running receivers reconnect by themselves if their DSN names this server.\n"+
 			"Otherwise, if this server replaces the old one, run:"))

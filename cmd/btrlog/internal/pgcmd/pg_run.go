@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"errors"
@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/metrics"
@@ -62,7 +63,7 @@ func pgRun(shared *pgOptions) *cobra.Command {
 	receiverFlags(f, &o.receiver)
 	f.StringVar(&o.servers, "servers", "", "`file` that lists logs and their servers, in place of --log and the DSN")
 	f.StringVar(&o.metrics, "metrics", "", "`address` (host:port) on which to serve Prometheus metrics at /metrics")
-	jsonFlag(cmd, &o.json, "log messages as lines of JSON")
+	cli.JSONFlag(cmd, &o.json, "log messages as lines of JSON")
 	return cmd
 }
 
@@ -86,9 +87,9 @@ func receiverFlags(f *pflag.FlagSet, c *postgres.ReceiverConfig) {
 }
 
 func (o *pgRunOptions) run(cmd *cobra.Command, args []string) error {
-	o.logger = daemonLogger(cmd, o.verbose, o.json, slog.LevelWarn)
+	o.Logger = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelWarn)
 	o.receiver.DSN, o.receiver.Log = dsnOf(args), o.log
-	o.receiver.Logger = daemonLogger(cmd, o.verbose, o.json, slog.LevelInfo)
+	o.receiver.Logger = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelInfo)
 	configs, err := o.configs(cmd)
 	if err == nil {
 		err = postgres.CheckGroup(configs)
@@ -97,10 +98,10 @@ func (o *pgRunOptions) run(cmd *cobra.Command, args []string) error {
 		_, _, err = net.SplitHostPort(o.metrics)
 	}
 	if err != nil {
-		return &usageError{err}
+		return cli.AsUsage(err)
 	}
 	ctx := cmd.Context()
-	client, err := o.connect(ctx, cmd)
+	client, err := o.Connect(ctx, cmd)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil
@@ -126,7 +127,7 @@ func (o *pgRunOptions) run(cmd *cobra.Command, args []string) error {
 func (o *pgRunOptions) serveMetrics(collect func() []metrics.Family) (io.Closer, error) {
 	listener, err := net.Listen("tcp", o.metrics)
 	if err != nil {
-		return nil, &hinted{err, "choose another address for --metrics"}
+		return nil, cli.Hint(err, "choose another address for --metrics")
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) {
@@ -137,7 +138,7 @@ func (o *pgRunOptions) serveMetrics(collect func() []metrics.Family) (io.Closer,
 	o.receiver.Logger.Info("serving metrics", "address", listener.Addr().String())
 	go func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			o.logger.Error("no longer serving metrics", "error", err)
+			o.Logger.Error("no longer serving metrics", "error", err)
 		}
 	}()
 	return server, nil
@@ -183,7 +184,7 @@ func parseServerLine(line string, defaults postgres.ReceiverConfig) (config post
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.SetOutput(io.Discard)
 	receiverFlags(f, &config)
-	readAsTyped("run", f)
+	cli.ReadAsTyped("run", f)
 	config = defaults
 	config.Log, config.DSN = parts[1], parts[3]
 	err = f.Parse(strings.Fields(parts[2]))

@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 )
 
@@ -31,8 +32,8 @@ For a health check, use 'btrlog pg doctor'.`,
   btrlog pg status --json | jq .primary.retained_bytes`,
 	}
 	source := o.source(cmd)
-	jsonFlag(cmd, &asJSON, "one JSON object")
-	cmd.RunE = o.with(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+	cli.JSONFlag(cmd, &asJSON, "one JSON object")
+	cmd.RunE = o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 		status, err := postgres.ReadStatus(ctx, client, *source)
 		if err != nil {
 			return err
@@ -41,9 +42,9 @@ For a health check, use 'btrlog pg doctor'.`,
 			status.PrimaryError = "no server was named; pass a DSN or set PGHOST"
 		}
 		if asJSON {
-			return printJSON(cmd.OutOrStdout(), status)
+			return cli.PrintJSON(cmd.OutOrStdout(), status)
 		}
-		return table(cmd.OutOrStdout(), func(w io.Writer) { printPGStatus(w, status) })
+		return cli.Table(cmd.OutOrStdout(), func(w io.Writer) { printPGStatus(w, status) })
 	})
 	return cmd
 }
@@ -55,17 +56,17 @@ func environmentNamesServer() bool {
 
 func printPGStatus(w io.Writer, s *postgres.Status) {
 	row := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
-	seconds := func(s float64) string { return millis(int64(s * 1000)) }
+	seconds := func(s float64) string { return cli.Millis(int64(s * 1000)) }
 	point := func(lsn postgres.LSN, at time.Time) string {
-		return lsn.String() + orElse(at.IsZero(), "", " ("+stamp(at)+")")
+		return lsn.String() + cli.OrElse(at.IsZero(), "", " ("+cli.Stamp(at)+")")
 	}
 	row("log", "%s", s.Log)
-	row("belongs to", "%s", orElse(s.Identity.SystemID != 0, s.Identity.String(), "no server yet"))
+	row("belongs to", "%s", cli.OrElse(s.Identity.SystemID != 0, s.Identity.String(), "no server yet"))
 	if r := s.Receiver; r == nil {
 		row("receiver", "none yet; start 'btrlog pg run'")
 	} else {
 		row("receiver", "%s: %s, epoch %d, last heard %s ago",
-			orElse(r.Active, "active", "SILENT"), orDash(r.Opener), r.Epoch, seconds(r.SilentSeconds))
+			cli.OrElse(r.Active, "active", "SILENT"), cli.OrDash(r.Opener), r.Epoch, seconds(r.SilentSeconds))
 		row("end", "%s on timeline %d", point(s.End, s.EndTime), s.Timeline)
 	}
 	if p := s.Primary; p == nil {
@@ -75,11 +76,11 @@ func printPGStatus(w io.Writer, s *postgres.Status) {
 		if p.Diverged != "" {
 			row("DIVERGED", "%s", p.Diverged)
 		} else {
-			row("behind", "%s, %s", humanBytes(p.BehindBytes), seconds(p.BehindSeconds))
+			row("behind", "%s, %s", cli.HumanBytes(p.BehindBytes), seconds(p.BehindSeconds))
 		}
 		row("sync state", "%s; synchronous_standby_names %s the receiver",
-			p.SyncState, orElse(p.Required, "requires", "does NOT require"))
-		row("slot", "%s, retains %s", p.SlotState, humanBytes(p.RetainedBytes))
+			p.SyncState, cli.OrElse(p.Required, "requires", "does NOT require"))
+		row("slot", "%s, retains %s", p.SlotState, cli.HumanBytes(p.RetainedBytes))
 	}
 	for _, span := range s.Stored {
 		row("stored", "%v", span)

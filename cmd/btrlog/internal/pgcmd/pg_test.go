@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"context"
@@ -11,19 +11,36 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
+	"github.com/btrlog/btrlog/internal/auth"
 )
 
 // The tests that need a server are in integrations/postgres.
 
+func init() {
+	cli.NewTree = func() *cobra.Command {
+		root := cli.BareRoot()
+		root.AddCommand(Command())
+		cli.ReadAllAsTyped(root)
+		return root
+	}
+}
+
+func runPG(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	return cli.Execute(ctx, cli.NewTree(), args, stdin, stdout, stderr)
+}
+
 func wantPGUsageError(t *testing.T, want string, args ...string) {
 	t.Helper()
 	var out strings.Builder
-	code := run(t.Context(), append([]string{"pg", "--nodes=127.0.0.1:1"}, args...), nil, &out, &out)
-	if code != exitUsage || !strings.Contains(out.String(), want) || strings.Contains(out.String(), "secret") {
+	code := runPG(t.Context(), append([]string{"pg", "--nodes=127.0.0.1:1"}, args...), nil, &out, &out)
+	if code != cli.ExitUsage || !strings.Contains(out.String(), want) || strings.Contains(out.String(), "secret") {
 		t.Errorf("%q: exit code %d, %q; want a usage error with %q and no secret", args, code, &out, want)
 	}
 }
@@ -92,37 +109,52 @@ func TestPGServerLineOverridesDefaults(t *testing.T) {
 func TestPGRunStopsCleanlyWhileConnecting(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if code := run(ctx, []string{"pg", "run", "--nodes=127.0.0.1:1"}, nil, io.Discard, t.Output()); code != exitOK {
+	if code := runPG(ctx, []string{"pg", "run", "--nodes=127.0.0.1:1"}, nil, io.Discard,
+		t.Output()); code != cli.ExitOK {
 		t.Errorf("exit code %d", code)
+	}
+}
+
+// writeToken makes dir the credentials directory of a client with a token.
+func writeToken(t *testing.T, dir string) {
+	t.Helper()
+	bundle, _, errCA := auth.NewAuthority("test", time.Now(), time.Hour)
+	_, private, errNew := auth.NewTokenKey()
+	key, errKey := auth.ParseTokenKey(private)
+	if err := errors.Join(errCA, errNew, errKey); err != nil {
+		t.Fatal(err)
+	}
+	token, err := auth.SignToken(key, "pg", auth.DefaultAudience, auth.Grant{Ops: auth.Admin}, time.Now(), time.Hour)
+	if err == nil {
+		err = ca.WriteFiles(dir, ca.Secret(auth.CAFile, bundle), ca.Secret(auth.TokenFile, []byte(token)))
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 
 // The server runs restore_command in its own directory, and without the user's environment.
 func TestPGCommandsCarryCredentials(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for _, line := range []string{"cert init", "token issue pg --tenant acme --out pg"} {
-		if code := run(t.Context(), strings.Fields(line), nil, io.Discard, t.Output()); code != exitOK {
-			t.Fatalf("%s: exit code %d", line, code)
-		}
-	}
-	t.Setenv(envConfig, os.DevNull)
-	t.Setenv(variable("token-file"), "pg/token")
+	writeToken(t, "pg")
+	t.Setenv(cli.EnvConfig, os.DevNull)
+	t.Setenv(cli.Variable("token-file"), "pg/token")
 	o := pgRestoreOptions{walSource: walSource{pgOptions: &pgOptions{log: "acme.wal"}}}
 	cmd := &cobra.Command{}
-	o.connection.flags(cmd)
+	o.Connection.Flags(cmd)
 	for _, name := range []string{"log", "slot", "name"} {
 		cmd.Flags().String(name, "", "")
 	}
-	if err := errors.Join(cmd.ParseFlags([]string{"--credentials=pg"}), applySettings(cmd)); err != nil {
+	if err := errors.Join(cmd.ParseFlags([]string{"--credentials=pg"}), cli.ApplySettings(cmd)); err != nil {
 		t.Fatal(err)
 	}
 	words, err := o.restoreCommand(cmd, postgres.WALOptions{})
-	if want := "--credentials=" + absolute("pg") + " --token-file=" + absolute("pg/token"); err != nil ||
+	if want := "--credentials=" + cli.Absolute("pg") + " --token-file=" + cli.Absolute("pg/token"); err != nil ||
 		!strings.Contains(strings.Join(words, " "), want) {
 		t.Errorf("restore_command is %q, %v; want %s", words, err, want)
 	}
-	if want := []string{absolute("pg/ca.crt"), absolute("pg/token")}; !slices.Equal(o.paths(), want) {
-		t.Errorf("the server must read %q, not %q", want, o.paths())
+	if want := []string{cli.Absolute("pg/ca.crt"), cli.Absolute("pg/token")}; !slices.Equal(o.Paths(), want) {
+		t.Errorf("the server must read %q, not %q", want, o.Paths())
 	}
 	var out strings.Builder
 	cmd.SetOut(&out)

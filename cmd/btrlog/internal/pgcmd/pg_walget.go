@@ -1,6 +1,6 @@
 //go:build !nopg
 
-package main
+package pgcmd
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 )
 
@@ -52,24 +53,24 @@ func (w *walSource) open(ctx context.Context, cmd *cobra.Command, client *btrlog
 	if err == nil && !s.EndTime().IsZero() {
 		timeline, end := s.End()
 		fmt.Fprintf(cmd.ErrOrStderr(), "btrlog: WARNING: the archive ends at %v on timeline %d, sent at %s; "+
-			"--archive-only LOSES ALL LATER COMMITS, even acknowledged ones\n", end, timeline, stamp(s.EndTime()))
+			"--archive-only LOSES ALL LATER COMMITS, even acknowledged ones\n", end, timeline, cli.Stamp(s.EndTime()))
 	}
 	return s, err
 }
 
 // arguments returns flags that select the same source without a configuration file.
 func (w *walSource) arguments(cmd *cobra.Command) ([]string, error) {
-	config, err := w.config(cmd)
+	config, err := w.Config(cmd)
 	args := []string{"--config=" + os.DevNull, "--store=" + config.StoreURL, "--log=" + w.log}
 	if config.StoreURL == "" {
 		args[1] = "--nodes=" + strings.Join(config.Nodes, ",")
 	}
-	args = append(args, w.login.arguments()...)
+	args = append(args, w.Login.Arguments()...)
 	if config.Root != "" {
 		args = append(args, "--root="+config.Root)
 	}
-	if w.keyFile != "" {
-		args = append(args, "--key-file="+absolute(w.keyFile))
+	if w.KeyFile != "" {
+		args = append(args, "--key-file="+cli.Absolute(w.KeyFile))
 	}
 	if w.archiveOnly {
 		args = append(args, "--archive-only")
@@ -82,7 +83,7 @@ type walGetOptions struct {
 	tail, pastFork bool
 	skipRefused    bool
 	until          string
-	prefetch       byteSize
+	prefetch       cli.ByteSize
 }
 
 func pgWALGet(shared *pgOptions) *cobra.Command {
@@ -94,14 +95,14 @@ func pgWALGet(shared *pgOptions) *cobra.Command {
 		Example: `  btrlog pg wal-get --nodes 10.0.0.1:4460,10.0.0.2:4460 %f %p    # as restore_command`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 || args[0] == "" || strings.ContainsAny(args[0], "/%") {
-				return usagef("the arguments must be a file name and a path; write %%f %%p in restore_command")
+				return cli.Usagef("the arguments must be a file name and a path; write %%f %%p in restore_command")
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT, syscall.SIGHUP)
 			defer stop()
-			return interrupted(ctx, o.run(ctx, cmd, args[0], args[1]))
+			return cli.Interrupted(ctx, o.run(ctx, cmd, args[0], args[1]))
 		},
 	}
 	o.walSource.flags(cmd)
@@ -124,7 +125,7 @@ func (o *walGetOptions) run(ctx context.Context, cmd *cobra.Command, name, path 
 	options.NoTail, options.PastFork, options.SkipRefused = options.NoTail && !o.tail, o.pastFork, o.skipRefused
 	if o.until != "" {
 		if options.Until, err = postgres.ParseLSN(o.until); err != nil {
-			return usagef("--until: %w", err)
+			return cli.Usagef("--until: %w", err)
 		}
 	}
 	source, err := o.arguments(cmd)
@@ -136,7 +137,7 @@ func (o *walGetOptions) run(ctx context.Context, cmd *cobra.Command, name, path 
 	if run == "" && prefetch.Take(ctx, name) {
 		return nil
 	}
-	client, err := o.connect(ctx, cmd)
+	client, err := o.Connect(ctx, cmd)
 	if err != nil {
 		return err
 	}
@@ -150,9 +151,9 @@ func (o *walGetOptions) run(ctx context.Context, cmd *cobra.Command, name, path 
 	}
 	switch err := s.GetWAL(ctx, name, path, options); {
 	case errors.Is(err, postgres.ErrNoFile):
-		return endOfWAL{err}
+		return cli.AsEndOfWAL(err)
 	case errors.Is(err, postgres.ErrGap) && !s.EndTime().IsZero():
-		return &hinted{err, "use a newer base backup, or add --until LSN to end the recovery before the gap"}
+		return cli.Hint(err, "use a newer base backup, or add --until LSN to end the recovery before the gap")
 	case err != nil:
 		return err
 	}

@@ -1,4 +1,5 @@
-package main
+// Package simcmd implements 'btrlog sim'.
+package simcmd
 
 import (
 	"context"
@@ -8,11 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/sim"
 )
 
-func simCommand() *cobra.Command {
+// Command returns the command 'btrlog sim'.
+func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sim",
 		Short: "Run the seeded protocol simulator",
@@ -23,7 +26,7 @@ the same run.
 
 The exit code is 1 if an invariant was violated, and 0 otherwise.`,
 	}
-	group(cmd)
+	cli.Group(cmd)
 	cmd.AddCommand(
 		simExplore(),
 		simVerb("run", 200, "Run seeded simulations and check the results", simRunLong, `  btrlog sim run --seeds 1000
@@ -56,7 +59,7 @@ The last line reports the failed seeds, the missing events, and rates per second
 is missing if it was expected in a run of this size but never occurred.`
 
 func simExplore() *cobra.Command {
-	cmd := &cobra.Command{Use: "explore", Short: "Explore every state of a small cluster", Args: noArgs,
+	cmd := &cobra.Command{Use: "explore", Short: "Explore every state of a small cluster", Args: cli.NoArgs,
 		Long: `Explore every reachable state of a small cluster, breadth first. The explorer runs the
 real state machines of nodes, openers and writers. Its network can lose, duplicate and
 reorder any number of messages. The explorer checks the record contents in each state and
@@ -94,7 +97,7 @@ exit code is 0 if the search visited every state and found no violation.`,
 		"enable this mutant and find the shortest path to a violation (needs btrlog-mutants)")
 	verbose := f.BoolP("verbose", "v", false, "show progress on standard error")
 	var asJSON bool
-	jsonFlag(cmd, &asJSON, "the result as one JSON document")
+	cli.JSONFlag(cmd, &asJSON, "the result as one JSON document")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		args := []string{
 			"explore", fmt.Sprintf("-opened=%t", *opened), fmt.Sprintf("-tails=%t", *tails),
@@ -104,8 +107,8 @@ exit code is 0 if the search visited every state and found no violation.`,
 		for _, n := range numbers {
 			args = append(args, fmt.Sprintf("-%s=%s", n, f.Lookup(n).Value))
 		}
-		if code := sim.Main(args, cmd.OutOrStdout(), cmd.ErrOrStderr()); code != exitOK {
-			return &exitError{code}
+		if code := sim.Main(args, cmd.OutOrStdout(), cmd.ErrOrStderr()); code != cli.ExitOK {
+			return &cli.ExitError{Code: code}
 		}
 		return nil
 	}
@@ -116,7 +119,7 @@ func simVerb(verb string, seeds int, short, long, example string) *cobra.Command
 	var from uint64
 	var only string
 	var verbose, asJSON bool
-	cmd := &cobra.Command{Use: verb, Short: short, Long: long, Example: example, Args: noArgs}
+	cmd := &cobra.Command{Use: verb, Short: short, Long: long, Example: example, Args: cli.NoArgs}
 	f := cmd.Flags()
 	f.IntVar(&seeds, "seeds", seeds, "number of seeds to run ('sim mutants' tries up to this many per mutant)")
 	f.Uint64Var(&from, "from", 1, "first seed")
@@ -124,25 +127,25 @@ func simVerb(verb string, seeds int, short, long, example string) *cobra.Command
 		f.StringVar(&only, "only", "", "comma-separated names of the mutants to try (default: all)")
 	}
 	f.BoolVarP(&verbose, "verbose", "v", false, "print the trace of a seed that fails")
-	jsonFlag(cmd, &asJSON, "the result as one JSON document")
+	cli.JSONFlag(cmd, &asJSON, "the result as one JSON document")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if seeds < 1 {
-			return usagef("--seeds is %d; at least 1 is needed", seeds)
+			return cli.Usagef("--seeds is %d; at least 1 is needed", seeds)
 		}
 		if verb == "run" && !asJSON {
 			fmt.Fprintln(cmd.OutOrStdout(), "counts of all seeds together; 'btrlog sim run --help' explains them")
 		}
 		// The simulator ignores clocks and signals and needs no cleanup, so just exit the process.
 		stop := context.AfterFunc(cmd.Context(), func() {
-			os.Exit(report(cmd.ErrOrStderr(), cmd, errInterrupted))
+			os.Exit(cli.Report(cmd.ErrOrStderr(), cmd, cli.ErrInterrupted))
 		})
 		defer stop()
 		args := []string{
 			verb, fmt.Sprintf("-seeds=%d", seeds), fmt.Sprintf("-from=%d", from), fmt.Sprintf("-v=%t", verbose),
 			fmt.Sprintf("-json=%t", asJSON), "-only=" + strings.Join(input.List(only), ","),
 		}
-		if code := sim.Main(args, cmd.OutOrStdout(), cmd.ErrOrStderr()); code != exitOK {
-			return &exitError{code}
+		if code := sim.Main(args, cmd.OutOrStdout(), cmd.ErrOrStderr()); code != cli.ExitOK {
+			return &cli.ExitError{Code: code}
 		}
 		return nil
 	}

@@ -1,4 +1,6 @@
-package main
+// Package watchcmd implements the commands that watch a cluster and find faults: dashboard, top,
+// events, doctor and debug.
+package watchcmd
 
 import (
 	"context"
@@ -22,6 +24,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -50,20 +53,20 @@ type viewer struct {
 // maxViewerWait bounds the wait for one node. A node needs less, even if the other nodes hang.
 const maxViewerWait = 6 * time.Second
 
-func (c *connection) viewer(ctx context.Context, cmd *cobra.Command) (*viewer, error) {
-	cfg, err := c.config(cmd)
+func newViewer(ctx context.Context, c *cli.Connection, cmd *cobra.Command) (*viewer, error) {
+	cfg, err := c.Config(cmd)
 	if err != nil {
 		return nil, err
 	}
-	v := &viewer{addresses: slices.Clone(cfg.Nodes), timeout: min(c.timeout, maxViewerWait)}
+	v := &viewer{addresses: slices.Clone(cfg.Nodes), timeout: min(c.Timeout, maxViewerWait)}
 	base := &http.Transport{DialContext: new(httpstore.Dialer).DialContext, IdleConnTimeout: time.Minute}
-	if v.transport = base; c.files != nil {
-		v.transport = auth.NewTransport(c.files, base)
+	if v.transport = base; c.Files != nil {
+		v.transport = auth.NewTransport(c.Files, base)
 	}
 	if len(v.addresses) > 0 {
 		return v, nil
 	}
-	client, err := c.connect(ctx, cmd)
+	client, err := c.Connect(ctx, cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +74,7 @@ func (c *connection) viewer(ctx context.Context, cmd *cobra.Command) (*viewer, e
 	nodes, err := client.Nodes(ctx)
 	for _, n := range nodes {
 		if n.State != "retired" {
-			v.learn(httpAddress(n))
+			v.learn(cli.HTTPAddress(n))
 		}
 	}
 	if err == nil && len(v.addresses) == 0 {
@@ -132,7 +135,7 @@ func (v *viewer) try(r *http.Request, address string) (*http.Response, error) {
 		return nil, errors.New("it has no such page; the dashboard needs release 0.2.0 or later")
 	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the message
-	return nil, fmt.Errorf("%s: %s", resp.Status, printable(strings.TrimSpace(string(text))))
+	return nil, fmt.Errorf("%s: %s", resp.Status, cli.Printable(strings.TrimSpace(string(text))))
 }
 
 // get decodes the JSON at a path.
@@ -148,13 +151,13 @@ func (v *viewer) get(ctx context.Context, path string, into any) error {
 		return err // the advice on access applies
 	}
 	if err != nil {
-		return &hinted{fmt.Errorf("no node answers: %w", err),
-			"is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another"}
+		return cli.Hint(fmt.Errorf("no node answers: %w", err),
+			"is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another")
 	}
 	defer resp.Body.Close()
 	defer time.AfterFunc(v.timeout, cancel).Stop()
 	if resp.StatusCode == http.StatusForbidden {
-		return &deniedError{resp.Request.URL.Host, httpstore.RefusalOf(resp)}
+		return &cli.DeniedError{Address: resp.Request.URL.Host, Reason: httpstore.RefusalOf(resp)}
 	}
 	const maxReply = 256 << 20
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxReply)).Decode(into); err != nil {
@@ -180,24 +183,25 @@ func (v *viewer) view(ctx context.Context, query string) (*dashboard.View, error
 }
 
 // withViewer returns a cobra run function that calls f with a viewer of the cluster.
-func (c *connection) withViewer(
-	f func(context.Context, *cobra.Command, *viewer) error,
+func withViewer(
+	c *cli.Connection, f func(context.Context, *cobra.Command, *viewer) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
-		v, err := c.viewer(ctx, cmd)
+		v, err := newViewer(ctx, c, cmd)
 		if err == nil {
 			err = f(ctx, cmd, v)
 		}
-		return interrupted(ctx, err)
+		return cli.Interrupted(ctx, err)
 	}
 }
 
 // isFinal reports whether a command that keeps running should give up after an error.
 func isFinal(err error) bool { return errors.Is(err, btrlog.ErrDenied) }
 
-func dashboardCommand() *cobra.Command {
-	var c connection
+// DashboardCommand returns the command 'btrlog dashboard'.
+func DashboardCommand() *cobra.Command {
+	var c cli.Connection
 	var port uint16
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -206,23 +210,23 @@ func dashboardCommand() *cobra.Command {
 		Long:  dashboardLong,
 		Example: `  btrlog dashboard --nodes 10.0.0.1:4460 --credentials ./oncall
   btrlog dashboard --port 8446    # a fixed port, for ssh -L 8446:127.0.0.1:8446`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
-	c.flags(cmd)
+	c.Flags(cmd)
 	cmd.Flags().Uint16Var(&port, "port", 0, "`port` to listen on at 127.0.0.1 (default: a free port)")
-	jsonFlag(cmd, &asJSON, "the URL as a JSON object")
-	cmd.RunE = c.withViewer(func(ctx context.Context, cmd *cobra.Command, v *viewer) error {
+	cli.JSONFlag(cmd, &asJSON, "the URL as a JSON object")
+	cmd.RunE = withViewer(&c, func(ctx context.Context, cmd *cobra.Command, v *viewer) error {
 		if _, err := v.view(ctx, ""); err != nil {
 			return err
 		}
 		listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
 		if err != nil {
-			return &hinted{err, "choose another --port"}
+			return cli.Hint(err, "choose another --port")
 		}
 		secret := strings.ToLower(rand.Text())
 		address := fmt.Sprintf("http://%s/%s/", listener.Addr(), secret)
 		if asJSON {
-			_ = printJSON(cmd.OutOrStdout(), map[string]string{"url": address}) // serve even if nobody reads it
+			_ = cli.PrintJSON(cmd.OutOrStdout(), map[string]string{"url": address}) // serve even if nobody reads it
 		} else {
 			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard is at %s\nCtrl-C closes it.\n", address)
 		}

@@ -1,4 +1,4 @@
-package main
+package watchcmd
 
 import (
 	"archive/tar"
@@ -23,6 +23,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -74,14 +75,15 @@ type missingPart struct {
 type bundleManifest struct {
 	Format  int           `json:"format"`
 	Created time.Time     `json:"created"`
-	Program versions      `json:"program"`
+	Program cli.Versions  `json:"program"`
 	Missing []missingPart `json:"missing"`
 	Files   []string      `json:"files"`
 }
 
-func debugCommand() *cobra.Command {
+// DebugCommand returns the command 'btrlog debug'.
+func DebugCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "debug", Short: "Collect information for a bug report"}
-	group(cmd)
+	cli.Group(cmd)
 	cmd.AddCommand(debugBundle())
 	return cmd
 }
@@ -96,32 +98,32 @@ func debugBundle() *cobra.Command {
 		Long:  bundleLong,
 		Example: `  btrlog debug bundle --nodes 10.0.0.1:4460
   btrlog debug bundle --out - | tar -xzO btrlog-bundle/manifest.json`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	b.flags(cmd)
 	cmd.Flags().StringVar(&out, "out", "",
 		"the `file` to create, or - for standard output (default: btrlog-bundle-TIME.tar.gz)")
 	cmd.Flags().IntVar(&b.maxRecords, "max-metadata", 10000, "copy at most this many metadata records of each kind")
-	jsonFlag(cmd, &asJSON, "the file's name and the missing parts as one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "the file's name and the missing parts as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx, now := cmd.Context(), time.Now().UTC()
 		out = cmp.Or(out, "btrlog-bundle-"+now.Format("20060102T150405Z")+".tar.gz")
 		switch {
 		case b.maxRecords < 0:
-			return usagef("--max-metadata is %d; it cannot be negative", b.maxRecords)
+			return cli.Usagef("--max-metadata is %d; it cannot be negative", b.maxRecords)
 		case out == "-" && asJSON:
-			return usagef("--out - and --json cannot be combined")
-		case out != "-" && exists(out):
-			return usagef("%s exists; choose another file with --out", out)
+			return cli.Usagef("--out - and --json cannot be combined")
+		case out != "-" && cli.Exists(out):
+			return cli.Usagef("%s exists; choose another file with --out", out)
 		}
 		if err := b.open(ctx, cmd); err != nil {
 			return err
 		}
 		defer b.release()
 		if b.collect(ctx, cmd); ctx.Err() != nil {
-			return interrupted(ctx, ctx.Err())
+			return cli.Interrupted(ctx, ctx.Err())
 		}
-		hide := newScrubber(b.connection.store, os.Environ())
+		hide := newScrubber(b.Connection.Store, os.Environ())
 		packed, err := b.pack(now, hide)
 		if err != nil {
 			return err
@@ -143,10 +145,10 @@ func (b *bundle) put(name string, content []byte, err error) {
 	b.filesMu.Lock()
 	defer b.filesMu.Unlock()
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = fmt.Errorf("no answer within %v", b.timeout)
+		err = fmt.Errorf("no answer within %v", b.Timeout)
 	}
 	if err != nil {
-		b.missing = append(b.missing, missingPart{name, printable(oneLine(err.Error()))})
+		b.missing = append(b.missing, missingPart{name, cli.Printable(cli.OneLine(err.Error()))})
 	} else {
 		b.parts[name] = content
 	}
@@ -190,16 +192,16 @@ func (b *bundle) collect(ctx context.Context, cmd *cobra.Command) {
 }
 
 func (b *bundle) fetch(ctx context.Context, address, from string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, b.timeout)
+	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
-	resp, err := b.get(ctx, address, from)
+	resp, err := b.Get(ctx, address, from)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 	content, err := io.ReadAll(io.LimitReader(resp.Body, maxPartBytes+1))
 	if len(content) > maxPartBytes {
-		return nil, fmt.Errorf("it is larger than %s", humanBytes(maxPartBytes))
+		return nil, fmt.Errorf("it is larger than %s", cli.HumanBytes(maxPartBytes))
 	}
 	return content, err
 }
@@ -207,13 +209,13 @@ func (b *bundle) fetch(ctx context.Context, address, from string) ([]byte, error
 // copyMetadata copies one record or a directory of records, byte for byte, so that a damaged record
 // can be examined too. It gives up at the first request that times out.
 func (b *bundle) copyMetadata(ctx context.Context, part string) error {
-	root := orElse(b.store.Root == "", "", b.store.Root+"/")
+	root := cli.OrElse(b.store.Root == "", "", b.store.Root+"/")
 	keys, cut := []string{root + part}, error(nil)
 	if strings.HasSuffix(part, "/") {
 		keys = nil
 		for page, after := (objstore.Page{More: true}), ""; page.More && len(keys) <= b.maxRecords; {
 			var err error
-			page, err = bounded(ctx, b.timeout, func(ctx context.Context) (objstore.Page, error) {
+			page, err = bounded(ctx, b.Timeout, func(ctx context.Context) (objstore.Page, error) {
 				return b.store.List(ctx, root+part, after, 0)
 			})
 			if err != nil {
@@ -234,7 +236,7 @@ func (b *bundle) copyMetadata(ctx context.Context, part string) error {
 		for i, key := range some {
 			wg.Go(func() {
 				var body []byte
-				body, errs[i] = bounded(ctx, b.timeout, func(ctx context.Context) ([]byte, error) {
+				body, errs[i] = bounded(ctx, b.Timeout, func(ctx context.Context) ([]byte, error) {
 					body, _, err := objstore.ReadAll(ctx, b.store.Store, key, maxRecordBytes)
 					return body, err
 				})
@@ -274,25 +276,25 @@ func bounded[T any](ctx context.Context, limit time.Duration, f func(context.Con
 // putSettings adds the settings of this host that differ from the defaults. It omits the values of
 // other commands than node, because a DSN or a command line can hold a password in any form.
 func (b *bundle) putSettings(cmd *cobra.Command) {
-	c, err := readConfig(cmd.Flag(configName).Value.String())
+	c, err := cli.ReadConfig(cmd.Flag(cli.ConfigName).Value.String())
 	if err != nil {
 		b.put("settings.json", nil, err)
 		return
 	}
-	list := []setting{}
-	for _, f := range settings() {
-		key := keyOf(f)
-		value, from := c.lookup(key)
-		if given := cmd.Flag(key); given != nil && sourceOf(cmd, key).rank == fromFlag {
-			value, from = given.Value.String(), sourceOf(cmd, key)
+	list := []cli.Setting{}
+	for _, f := range cli.Settings() {
+		key := cli.KeyOf(f)
+		value, from := c.Lookup(key)
+		if given := cmd.Flag(key); given != nil && cli.SourceOf(cmd, key).Rank == cli.FromFlag {
+			value, from = given.Value.String(), cli.SourceOf(cmd, key)
 		}
 		if section, _, ok := strings.Cut(key, "."); ok && section != "node" {
-			value = hidden
+			value = cli.Hidden
 		} else if key == "store" {
-			value = bareURL(value)
+			value = cli.BareURL(value)
 		}
-		if from.rank != fromDefault {
-			list = append(list, setting{key, value, from.place})
+		if from.Rank != cli.FromDefault {
+			list = append(list, cli.Setting{Key: key, Value: value, From: from.Place})
 		}
 	}
 	b.putJSON("settings.json", list)
@@ -305,7 +307,7 @@ func (b *bundle) pack(now time.Time, hide func([]byte) []byte) ([]byte, error) {
 		b.missing[i].Reason = string(hide([]byte(m.Reason))) // the summary prints them too
 	}
 	names := slices.Sorted(maps.Keys(b.parts))
-	b.putJSON("manifest.json", bundleManifest{1, now, readVersions(), b.missing, names})
+	b.putJSON("manifest.json", bundleManifest{1, now, cli.ReadVersions(), b.missing, names})
 	var packed bytes.Buffer
 	zipped := gzip.NewWriter(&packed)
 	archive := tar.NewWriter(zipped)
@@ -329,7 +331,7 @@ func (b *bundle) pack(now time.Time, hide func([]byte) []byte) ([]byte, error) {
 func createBundleFile(name string, content []byte) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) {
-		return &hinted{err, "choose another file with --out"}
+		return cli.Hint(err, "choose another file with --out")
 	} else if err != nil {
 		return err
 	}
@@ -342,26 +344,15 @@ func createBundleFile(name string, content []byte) error {
 
 func (b *bundle) summarize(w io.Writer, file string, size int, asJSON bool) error {
 	if asJSON {
-		return printJSON(w, map[string]any{"file": file, "size_bytes": size, "missing": b.missing})
+		return cli.PrintJSON(w, map[string]any{"file": file, "size_bytes": size, "missing": b.missing})
 	}
-	text := fmt.Sprintf("wrote %s: %s, %s\n", file, plural(int64(len(b.parts)), "file"), humanBytes(int64(size)))
+	text := fmt.Sprintf("wrote %s: %s, %s\n", file, cli.Plural(int64(len(b.parts)), "file"),
+		cli.HumanBytes(int64(size)))
 	for _, m := range b.missing {
-		text += fmt.Sprintf("missing %s: %s\n", printable(m.File), m.Reason)
+		text += fmt.Sprintf("missing %s: %s\n", cli.Printable(m.File), m.Reason)
 	}
 	_, err := io.WriteString(w, text)
 	return err
-}
-
-// hidden replaces a secret.
-const hidden = "[secret]"
-
-// bareURL returns a URL without its user, password, query and fragment.
-func bareURL(raw string) string {
-	u, err := url.Parse(raw)
-	if err != nil || u.Opaque != "" {
-		return hidden
-	}
-	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String() + orElse(u.RawQuery != "", "?"+hidden, "")
 }
 
 var (
@@ -389,7 +380,7 @@ func newScrubber(storeURL string, environ []string) func([]byte) []byte {
 	for _, e := range environ {
 		// BtrLog's own variables name files, and never hold their content.
 		name, value, _ := strings.Cut(e, "=")
-		if secretName.MatchString(name) && !strings.HasPrefix(name, envPrefix) {
+		if secretName.MatchString(name) && !strings.HasPrefix(name, cli.EnvPrefix) {
 			known = append(known, value)
 			for field := range strings.SplitSeq(value, ";") { // as in Azure's connection strings
 				if name, value, _ := strings.Cut(field, "="); secretName.MatchString(name) {
@@ -402,10 +393,10 @@ func newScrubber(storeURL string, environ []string) func([]byte) []byte {
 	known = slices.DeleteFunc(known, func(s string) bool { return len(s) < 8 || strings.Trim(s, "0123456789") == "" })
 	return func(text []byte) []byte {
 		for _, secret := range known {
-			text = bytes.ReplaceAll(text, []byte(secret), []byte(hidden))
+			text = bytes.ReplaceAll(text, []byte(secret), []byte(cli.Hidden))
 		}
-		text = secretText.ReplaceAll(text, []byte(hidden))
-		text = urlUser.ReplaceAll(text, []byte("${1}"+hidden+"@"))
-		return secretParameter.ReplaceAll(text, []byte("${1}"+hidden))
+		text = cli.SecretText.ReplaceAll(text, []byte(cli.Hidden))
+		text = urlUser.ReplaceAll(text, []byte("${1}"+cli.Hidden+"@"))
+		return secretParameter.ReplaceAll(text, []byte("${1}"+cli.Hidden))
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package watchcmd
 
 import (
 	"cmp"
@@ -18,6 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node"
@@ -47,7 +49,7 @@ const exitDiagnosed = 9
 
 // examination holds the flags that 'doctor' and 'debug bundle' share, and what they select.
 type examination struct {
-	connection
+	cli.Connection
 	dir string
 
 	store   *doctor.Store // nil if there is none, or it cannot be opened
@@ -68,12 +70,13 @@ type diagnosis struct {
 }
 
 func (e *examination) flags(cmd *cobra.Command) {
-	e.connection.flags(cmd)
+	e.Connection.Flags(cmd)
 	cmd.Flags().StringVar(&e.dir, "dir", "",
 		"a data `directory` on this host to examine; it need not exist yet (default: the setting node.dir, if set)")
 }
 
-func doctorCommand() *cobra.Command {
+// DoctorCommand returns the command 'btrlog doctor'.
+func DoctorCommand() *cobra.Command {
 	var e examination
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -83,10 +86,10 @@ func doctorCommand() *cobra.Command {
 		Example: `  btrlog doctor --dir /var/lib/btrlog --store s3://my-bucket/btrlog    # before the first start
   btrlog doctor --nodes 10.0.0.1:4460
   btrlog doctor --json | jq '.findings[] | select(.severity == "problem")'`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	e.flags(cmd)
-	jsonFlag(cmd, &asJSON, "one JSON object")
+	cli.JSONFlag(cmd, &asJSON, "one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
 		if err := e.open(ctx, cmd); err != nil {
@@ -94,14 +97,14 @@ func doctorCommand() *cobra.Command {
 		}
 		defer e.release()
 		d := e.diagnose(ctx)
-		err := interrupted(ctx, ctx.Err())
+		err := cli.Interrupted(ctx, ctx.Err())
 		if err == nil && asJSON {
-			err = printJSON(cmd.OutOrStdout(), d)
+			err = cli.PrintJSON(cmd.OutOrStdout(), d)
 		} else if err == nil {
 			err = d.print(cmd.OutOrStdout())
 		}
 		if err == nil && d.Problems > 0 {
-			return &exitError{exitDiagnosed}
+			return &cli.ExitError{Code: exitDiagnosed}
 		}
 		return err
 	}
@@ -117,20 +120,20 @@ func (e *examination) add(findings ...doctor.Finding) {
 // open finds the store and the nodes. It fails only for an invalid command line; anything else is a
 // finding. After success, the caller calls e.release.
 func (e *examination) open(ctx context.Context, cmd *cobra.Command) error {
-	cfg, err := e.config(cmd)
+	cfg, err := e.Config(cmd)
 	if err != nil {
 		return err
 	}
 	e.release = func() {}
 	if e.dir == "" {
-		c, err := readConfig(cmd.Flag(configName).Value.String())
+		c, err := cli.ReadConfig(cmd.Flag(cli.ConfigName).Value.String())
 		if err != nil {
 			return err
 		}
-		if e.dir, err = settlePath(cmd, "dir", c.reading("node.dir", "")); err != nil {
+		if e.dir, err = cli.SettlePath(cmd, "dir", c.Reading("node.dir", "")); err != nil {
 			return err
 		}
-	} else if e.connection.store == "" && len(e.nodes) == 0 {
+	} else if e.Connection.Store == "" && len(e.Nodes) == 0 {
 		e.add(doctor.Found(doctor.Unchecked, "cluster", "no object store and no node was examined").
 			WithFix("give --store or --nodes"))
 		return nil
@@ -138,7 +141,7 @@ func (e *examination) open(ctx context.Context, cmd *cobra.Command) error {
 	// A hung file system ignores the context, so the search runs on a goroutine that can be left.
 	done := make(chan *clusterSearch, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(ctx, 2*e.timeout) // the client has the better message
+		ctx, cancel := context.WithTimeout(ctx, 2*e.Timeout) // the client has the better message
 		defer cancel()
 		s := &clusterSearch{release: func() {}}
 		s.err = s.run(ctx, cfg, e.dir)
@@ -149,13 +152,14 @@ func (e *examination) open(ctx context.Context, cmd *cobra.Command) error {
 		e.store, e.targets, e.release, err = s.store, s.targets, s.release, s.err
 		e.add(s.findings...)
 	case <-ctx.Done():
-		return interrupted(ctx, ctx.Err())
-	case <-time.After(2*e.timeout + time.Second):
-		err = fmt.Errorf("no answer from the object store within %v", 2*e.timeout)
+		return cli.Interrupted(ctx, ctx.Err())
+	case <-time.After(2*e.Timeout + time.Second):
+		err = fmt.Errorf("no answer from the object store within %v", 2*e.Timeout)
 	}
 	if err != nil {
-		e.add(doctor.Found(doctor.Problem, "cluster", "cannot list the nodes: %s", message(err)).WithFix("%s",
-			cmp.Or(adviceOnAccess(cmd, err), "check --store or --nodes, and that the store and the nodes are running")))
+		e.add(doctor.Found(doctor.Problem, "cluster", "cannot list the nodes: %s", cli.Message(err)).WithFix("%s",
+			cmp.Or(cli.AdviceOnAccess(cmd, err),
+				"check --store or --nodes, and that the store and the nodes are running")))
 		e.targets = nil
 		for _, address := range cfg.Nodes { // they may answer although their store does not
 			e.targets = append(e.targets, doctor.Target{Name: address, UDP: address, HTTP: address})
@@ -186,7 +190,7 @@ func (s *clusterSearch) run(ctx context.Context, cfg btrlog.Config, dir string) 
 		return err
 	}
 	catalog, err := meta.New(s.store.Store,
-		meta.Config{Root: s.store.Root, Now: time.Now, Random: random64, Sleep: sleepFor, Ahead: 16})
+		meta.Config{Root: s.store.Root, Now: time.Now, Random: cli.Random64, Sleep: cli.SleepFor, Ahead: 16})
 	if err != nil {
 		return err
 	}
@@ -229,7 +233,7 @@ func judgeEmptyStore(root, dir string) doctor.Finding {
 func (s *clusterSearch) openStore(ctx context.Context, cfg btrlog.Config) error {
 	var store objstore.Store
 	u, err := url.Parse(cfg.StoreURL)
-	temporary := err == nil && checkStoreExists(cfg.StoreURL) != nil
+	temporary := err == nil && cli.CheckStoreExists(cfg.StoreURL) != nil
 	if temporary {
 		var parent, temp string
 		if parent, err = doctor.Existing(u.Path); err == nil {
@@ -261,16 +265,16 @@ func (e *examination) diagnose(ctx context.Context) *diagnosis {
 	for i, t := range e.targets {
 		wg.Go(func() { identities[i] = e.examineNode(ctx, t) })
 	}
-	wg.Go(func() { e.add(doctor.Host{Dir: e.dir, Limit: e.timeout}.Examine(ctx)...) })
+	wg.Go(func() { e.add(doctor.Host{Dir: e.dir, Limit: e.Timeout}.Examine(ctx)...) })
 	wg.Wait()
 	// The store comes last. It may share a disk with the tests above, and would slow them.
 	if e.store != nil {
-		e.add(e.store.Examine(ctx, e.timeout)...)
+		e.add(e.store.Examine(ctx, e.Timeout)...)
 	}
-	if e.files != nil {
-		dir := e.credentials.Dir
-		e.add(doctor.Credentials(e.files.Current().Expiries(), dir,
-			"btrlog cert renew "+shellWord(dir)+", or for a token: btrlog token issue", time.Now())...)
+	if e.Files != nil {
+		dir := e.Credentials.Dir
+		e.add(doctor.Credentials(e.Files.Current().Expiries(), dir,
+			"btrlog cert renew "+cli.ShellWord(dir)+", or for a token: btrlog token issue", time.Now())...)
 	}
 	e.add(judgeVersions(identities)...)
 	e.judgePaths()
@@ -285,7 +289,7 @@ func (e *examination) diagnose(ctx context.Context) *diagnosis {
 	d := &diagnosis{Findings: e.findings, Paths: append([]doctor.Path{}, e.paths...)}
 	for i := range d.Findings {
 		f := &d.Findings[i]
-		f.Message, f.Fix = printable(oneLine(f.Message)), printable(f.Fix) // nodes wrote some of them
+		f.Message, f.Fix = cli.Printable(cli.OneLine(f.Message)), cli.Printable(f.Fix) // nodes wrote some of them
 		if f.Severity == doctor.Problem {
 			d.Problems++
 		} else if f.Severity == doctor.Warning {
@@ -301,17 +305,17 @@ func (e *examination) diagnose(ctx context.Context) *diagnosis {
 func (e *examination) examineNode(ctx context.Context, t doctor.Target) *node.Identity {
 	var id node.Identity
 	var report doctor.Report
-	limit := min(e.timeout, doctor.MaxLimit)
+	limit := min(e.Timeout, doctor.MaxLimit)
 	ask := func(wait time.Duration, path string, v any) error {
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
-		err := e.getJSON(ctx, t.HTTP, path, v)
+		err := e.GetJSON(ctx, t.HTTP, path, v)
 		if err != nil && ctx.Err() != nil {
 			return fmt.Errorf("no answer from %s within %v", t.HTTP, wait)
 		}
 		return err
 	}
-	err := ask(e.timeout, node.IdentityPath, &id)
+	err := ask(e.Timeout, node.IdentityPath, &id)
 	if t.Name == t.HTTP && err == nil { // only the address was known
 		t.Name, t.Zone = string(id.Node), id.Zone
 	} else if err == nil && string(id.Node) != t.Name {
@@ -325,12 +329,12 @@ func (e *examination) examineNode(ctx context.Context, t doctor.Target) *node.Id
 		e.add(doctor.Found(doctor.Problem, "reach", "%v", err).WithFix("%s", fix).On(t.Name))
 		return nil
 	}
-	if w := authWarning(id.Auth); w != "" {
+	if w := admin.AuthWarning(id.Auth); w != "" {
 		e.add(doctor.Found(doctor.Warning, "auth", "the node %s", w).On(t.Name).
 			WithFix("'btrlog node --help' explains how to secure a running cluster"))
 	}
 	// The node may first have to finish a run for somebody else.
-	if err := ask(2*limit+replyTimeout, doctor.ReportPath+"?limit="+limit.String(), &report); err != nil {
+	if err := ask(2*limit+cli.ReplyTimeout, doctor.ReportPath+"?limit="+limit.String(), &report); err != nil {
 		f := doctor.Found(doctor.Problem, "node", "the node did not examine itself: %v", err).
 			WithFix("see 'btrlog cluster status' and the node's log")
 		if errors.Is(err, btrlog.ErrDenied) {
@@ -344,7 +348,7 @@ func (e *examination) examineNode(ctx context.Context, t doctor.Target) *node.Id
 	for _, f := range report.Findings {
 		e.add(f.On(t.Name))
 	}
-	path := doctor.Measure(ctx, e.getJSON, t, limit)
+	path := doctor.Measure(ctx, e.GetJSON, t, limit)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.paths = append(append(e.paths, path), report.Paths...)
@@ -400,26 +404,27 @@ func (d *diagnosis) print(w io.Writer) error {
 	var lines []line
 	places := map[line][]string{}
 	for _, f := range d.Findings {
-		l := line{printable(string(f.Severity)), printable(f.Check), f.Message, f.Fix}
+		l := line{cli.Printable(string(f.Severity)), cli.Printable(f.Check), f.Message, f.Fix}
 		if places[l] == nil {
 			lines = append(lines, l)
 		}
-		places[l] = append(places[l], cmp.Or(printable(f.Node), "this host"))
+		places[l] = append(places[l], cmp.Or(cli.Printable(f.Node), "this host"))
 	}
 	for _, l := range lines {
 		on := " on " + strings.Join(places[l], ", ")
-		fmt.Fprintf(&b, "%-10s %s%s: %s\n", l.severity, l.check, orElse(on == " on this host", "", on), l.message)
+		fmt.Fprintf(&b, "%-10s %s%s: %s\n", l.severity, l.check, cli.OrElse(on == " on this host", "", on), l.message)
 		if l.fix != "" {
 			fmt.Fprintf(&b, "%-10s fix: %s\n", "", l.fix)
 		}
 	}
 	if len(d.Paths) > 0 {
 		b.WriteString("\nshortest round trip in ms / MTU in bytes\n")
-		if err := printRows(&b, pathMatrix(d.Paths)); err != nil {
+		if err := cli.PrintRows(&b, pathMatrix(d.Paths)); err != nil {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(w, "%s\n%s, %s\n", b.String(), plural(d.Problems, "problem"), plural(d.Warnings, "warning"))
+	_, err := fmt.Fprintf(w, "%s\n%s, %s\n", b.String(), cli.Plural(d.Problems, "problem"), cli.Plural(d.Warnings,
+		"warning"))
 	return err
 }
 
@@ -433,17 +438,17 @@ func pathMatrix(paths []doctor.Path) [][]string {
 	slices.Sort(nodes)
 	nodes = slices.Compact(nodes)
 	for _, n := range nodes {
-		head = append(head, printable(n))
+		head = append(head, cli.Printable(n))
 	}
 	rows := [][]string{head}
 	for i, p := range paths {
 		if i == 0 || p.From != paths[i-1].From {
-			row := []string{cmp.Or(printable(p.From), "this host"), orDash(printable(p.FromZone))}
+			row := []string{cmp.Or(cli.Printable(p.From), "this host"), cli.OrDash(cli.Printable(p.FromZone))}
 			rows = append(rows, append(row, slices.Repeat([]string{"-"}, len(nodes))...))
 		}
 		cell := "no answer"
 		if p.RTT > 0 {
-			cell = fmt.Sprintf("%.3f / %s", p.RTT.Seconds()*1000, orElse(p.MTU > 0, fmt.Sprint(p.MTU), "?"))
+			cell = fmt.Sprintf("%.3f / %s", p.RTT.Seconds()*1000, cli.OrElse(p.MTU > 0, fmt.Sprint(p.MTU), "?"))
 		}
 		rows[len(rows)-1][2+slices.Index(nodes, p.To)] = cell
 	}

@@ -1,4 +1,4 @@
-package main
+package watchcmd
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 )
@@ -30,13 +31,14 @@ and exits with code 1. With --follow, it continues, and prints that node's event
 node is back.`
 
 type eventsFlags struct {
-	connection
-	since        moment
+	cli.Connection
+	since        cli.Moment
 	kind, log    string
 	follow, json bool
 }
 
-func eventsCommand() *cobra.Command {
+// EventsCommand returns the command 'btrlog events'.
+func EventsCommand() *cobra.Command {
 	var o eventsFlags
 	cmd := &cobra.Command{
 		Use:   "events",
@@ -45,20 +47,20 @@ func eventsCommand() *cobra.Command {
 		Example: `  btrlog events --since 12h
   btrlog events --follow --kind takeover
   btrlog events --log orders --json | jq -r .reason`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
-	o.flags(cmd)
+	o.Flags(cmd)
 	f := cmd.Flags()
 	f.BoolVarP(&o.follow, "follow", "f", false, "keep printing new events until interrupted")
 	f.Var(&o.since, "since", "show only events from this time on: an age such as 2h or 7d, a date in UTC, or RFC 3339")
 	f.StringVar(&o.kind, "kind", "", "show only events of this `kind`, such as takeover or node-down")
 	f.StringVar(&o.log, "log", "", "show only events of the log with this `name`")
-	jsonFlag(cmd, &o.json, "one line of JSON per event")
+	cli.JSONFlag(cmd, &o.json, "one line of JSON per event")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.kind != "" && !slices.Contains(events.Kinds, events.Kind(o.kind)) {
-			return usagef("--kind %.40q is not one of %v", o.kind, events.Kinds)
+			return cli.Usagef("--kind %.40q is not one of %v", o.kind, events.Kinds)
 		}
-		return o.withViewer(o.run)(cmd, args)
+		return withViewer(&o.Connection, o.run)(cmd, args)
 	}
 	return cmd
 }
@@ -90,7 +92,7 @@ func (o *eventsFlags) run(ctx context.Context, cmd *cobra.Command, v *viewer) er
 	feed := eventFeed{after: make(map[string]uint64)}
 	if o.follow {
 		var stop context.CancelFunc
-		ctx, stop = whileRead(ctx, cmd.OutOrStdout())
+		ctx, stop = cli.WhileRead(ctx, cmd.OutOrStdout())
 		defer stop()
 	}
 	warned := ""
@@ -107,8 +109,8 @@ func (o *eventsFlags) run(ctx context.Context, cmd *cobra.Command, v *viewer) er
 		}
 		names := slices.Sorted(maps.Keys(silent))
 		if len(names) > 0 {
-			err = fmt.Errorf("the events of %s are missing: %s", printable(strings.Join(names, ", ")),
-				printable(silent[names[0]]))
+			err = fmt.Errorf("the events of %s are missing: %s", cli.Printable(strings.Join(names, ", ")),
+				cli.Printable(silent[names[0]]))
 		}
 		if !o.follow {
 			return err
@@ -135,7 +137,7 @@ func (o *eventsFlags) print(w io.Writer, list []events.Event) (err error) {
 	}
 	for i := 0; i < len(list) && err == nil; i++ {
 		if o.json {
-			err = printJSON(w, list[i])
+			err = cli.PrintJSON(w, list[i])
 		} else {
 			_, err = fmt.Fprintln(w, eventLine(&list[i]))
 		}
@@ -144,12 +146,12 @@ func (o *eventsFlags) print(w io.Writer, list []events.Event) (err error) {
 }
 
 func eventLine(e *events.Event) string {
-	line := fmt.Sprintf("%s  %-12s  ", stamp(e.Time), e.Kind)
+	line := fmt.Sprintf("%s  %-12s  ", cli.Stamp(e.Time), e.Kind)
 	if subject := cmp.Or(e.Log, e.Node); subject != "" {
 		line += subject + ": "
 	}
 	if line += e.Reason; e.Count > 1 {
 		line += fmt.Sprintf(" (%d times)", e.Count)
 	}
-	return printable(line)
+	return cli.Printable(line)
 }

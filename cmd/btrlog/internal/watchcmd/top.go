@@ -1,4 +1,4 @@
-package main
+package watchcmd
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 )
 
@@ -31,12 +32,13 @@ depend on the cluster's state; for a health check, use 'btrlog cluster status'.
 Rates and latencies cover the last 10 seconds. Set NO_COLOR to turn colours off.`
 
 type topFlags struct {
-	connection
+	cli.Connection
 	order, log string
 	once, json bool
 }
 
-func topCommand() *cobra.Command {
+// TopCommand returns the command 'btrlog top'.
+func TopCommand() *cobra.Command {
 	var o topFlags
 	cmd := &cobra.Command{
 		Use:   "top",
@@ -46,19 +48,19 @@ func topCommand() *cobra.Command {
   btrlog top --sort rate
   btrlog top --log orders
   btrlog top --json | jq -r .headline.sentence`,
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
-	o.flags(cmd)
+	o.Flags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&o.once, "once", false, "print the view once, in full")
 	f.StringVar(&o.order, "sort", "risk", "`order` of the logs: risk, lag or rate")
 	f.StringVar(&o.log, "log", "", "show the log with this `name` in detail, instead of the worst logs")
-	jsonFlag(cmd, &o.json, "the view once, as one JSON object")
+	cli.JSONFlag(cmd, &o.json, "the view once, as one JSON object")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if logOrders[o.order] == nil {
-			return usagef("--sort %.40q is not one of risk, lag, rate", o.order)
+			return cli.Usagef("--sort %.40q is not one of risk, lag, rate", o.order)
 		}
-		return o.withViewer(o.run)(cmd, args)
+		return withViewer(&o.Connection, o.run)(cmd, args)
 	}
 	return cmd
 }
@@ -86,7 +88,7 @@ func (o *topFlags) fetch(ctx context.Context, v *viewer) (s screen, err error) {
 	}
 	var reply dashboard.LogReply
 	if err = v.get(ctx, dashboard.LogPath+"?name="+url.QueryEscape(o.log), &reply); err == nil && reply.Log == nil {
-		err = &hinted{&dashboard.NoLog{Name: o.log}, "'btrlog log list' shows the logs"}
+		err = cli.Hint(&dashboard.NoLog{Name: o.log}, "'btrlog log list' shows the logs")
 	}
 	s.Log = reply.Log
 	return s, err
@@ -99,8 +101,8 @@ func (o *topFlags) run(ctx context.Context, cmd *cobra.Command, v *viewer) error
 	case err != nil:
 		return err
 	case o.json:
-		return printJSON(out, s)
-	case o.once || !isTerminal(out) || os.Getenv("TERM") == "dumb":
+		return cli.PrintJSON(out, s)
+	case o.once || !cli.IsTerminal(out) || os.Getenv("TERM") == "dumb":
 		_, err = io.WriteString(out, strings.Join(s.lines(0), "\n")+"\n")
 		return err
 	}
@@ -110,7 +112,7 @@ func (o *topFlags) run(ctx context.Context, cmd *cobra.Command, v *viewer) error
 	last := s.Time
 	lost := func(why string) {
 		paint(out, []string{levelMarks[dashboard.Unknown] + " The state of the cluster is unknown since " +
-			stamp(last) + ".", printable(why)})
+			cli.Stamp(last) + ".", cli.Printable(why)})
 	}
 	for ctx.Err() == nil && !isFinal(err) {
 		if err != nil {
@@ -180,7 +182,7 @@ func terminalSize(w io.Writer) (columns, rows int) {
 
 // lines renders the screen. If height is not zero, it shortens the lists to fit.
 func (s *screen) lines(height int) []string {
-	head := []string{fmt.Sprintf("cluster %s, seen from %s at %s", s.Cluster, s.Server, stamp(s.Time)),
+	head := []string{fmt.Sprintf("cluster %s, seen from %s at %s", s.Cluster, s.Server, cli.Stamp(s.Time)),
 		levelMarks[s.Headline.Level] + " " + s.Headline.Sentence}
 	for _, note := range s.Headline.Notes {
 		head = append(head, "  "+note)
@@ -207,14 +209,14 @@ func (s *screen) lines(height int) []string {
 		}
 	}
 	for i := range head {
-		head[i] = printable(head[i])
+		head[i] = cli.Printable(head[i])
 	}
 	return head
 }
 
 func columns(rows [][]string) []string {
 	var b bytes.Buffer
-	_ = printRows(&b, rows) // a buffer cannot fail
+	_ = cli.PrintRows(&b, rows) // a buffer cannot fail
 	return strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
 }
 
@@ -228,13 +230,13 @@ func micros(us int64) string {
 	return fmt.Sprintf("%.1fms", float64(us)/1000)
 }
 
-func oldest(ms int64) string { return orElse(ms > 0, millis((ms+999)/1000*1000), "-") }
+func oldest(ms int64) string { return cli.OrElse(ms > 0, cli.Millis((ms+999)/1000*1000), "-") }
 
 func (s *screen) figures() []string {
 	p, n, b := &s.Protection, &s.Numbers, &s.Bill
 	spare, risk := "unknown", "unknown"
 	if p.Known {
-		spare, risk = "-", humanBytes(int64(p.AtRiskBytes))
+		spare, risk = "-", cli.HumanBytes(int64(p.AtRiskBytes))
 	}
 	if p.Known && p.Logs > 0 {
 		spare = fmt.Sprintf("%v without losing data, %v without stopping appends", p.Data, p.Appends)
@@ -245,11 +247,12 @@ func (s *screen) figures() []string {
 	}
 	var lines []string
 	for _, l := range b.Lines {
-		lines = append(lines, l.What+" "+orElse(l.Bytes, humanBytes(int64(l.PerHour)), fmt.Sprintf("%.0f", l.PerHour)))
+		lines = append(lines, l.What+" "+cli.OrElse(l.Bytes, cli.HumanBytes(int64(l.PerHour)), fmt.Sprintf("%.0f",
+			l.PerHour)))
 	}
 	return columns([][]string{
 		{"may fail", spare},
-		{"archive", fmt.Sprintf("%s behind, oldest record %s; at risk %s", humanBytes(int64(n.UnarchivedBytes)),
+		{"archive", fmt.Sprintf("%s behind, oldest record %s; at risk %s", cli.HumanBytes(int64(n.UnarchivedBytes)),
 			oldest(n.OldestMS), risk)},
 		{"load", fmt.Sprintf("%.0f appends/s, %.1f refused/s", n.AppendsPerSecond, n.RefusedPerSecond)},
 		{"p50/p99", strings.Join(stages[:dashboard.Shard], "  ")},
@@ -263,9 +266,9 @@ func (s *screen) figures() []string {
 func (s *screen) nodeLines() []string {
 	rows := [][]string{{"NODE", "ZONE", "STATE", "VERSION", "RECORDS/S", "DISK", "QUEUE", "RTT"}}
 	for _, n := range s.Nodes {
-		row := []string{n.Name, orDash(n.Zone), levelMarks[n.Level] + " " + n.State, "-", "-", "-", "-", "-"}
+		row := []string{n.Name, cli.OrDash(n.Zone), levelMarks[n.Level] + " " + n.State, "-", "-", "-", "-", "-"}
 		if n.Answers {
-			row = append(row[:3], n.Version, fmt.Sprintf("%.0f", n.RecordsPerSecond), humanBytes(n.DiskBytes),
+			row = append(row[:3], n.Version, fmt.Sprintf("%.0f", n.RecordsPerSecond), cli.HumanBytes(n.DiskBytes),
 				fmt.Sprint(n.Queue), micros(n.RTTMicros))
 		}
 		rows = append(rows, row)
@@ -286,7 +289,7 @@ func (s *screen) logLines() []string {
 		if l.Risk.Level != "" {
 			risk = levelMarks[l.Risk.Level] + " " + l.Risk.Why
 		}
-		rows = append(rows, []string{l.Name, humanBytes(int64(l.UnarchivedBytes)), oldest(l.OldestMS),
+		rows = append(rows, []string{l.Name, cli.HumanBytes(int64(l.UnarchivedBytes)), oldest(l.OldestMS),
 			fmt.Sprintf("%.0f", l.Rate), risk})
 	}
 	return columns(rows)
@@ -299,7 +302,7 @@ func detailLines(d *dashboard.Detail) []string {
 	}
 	rows := [][]string{{"NODE", "ZONE", "EPOCH", "ARCHIVED", "COMMITTED", "HIGHEST", "LATEST SEGMENT"}}
 	for _, c := range d.Copies {
-		row := []string{c.Node, orDash(c.Zone), "-", "-", "-", "-", orDash(c.Problem)}
+		row := []string{c.Node, cli.OrDash(c.Zone), "-", "-", "-", "-", cli.OrDash(c.Problem)}
 		if c.Problem == "" {
 			copy(row[2:], strings.Fields(fmt.Sprint(c.Activated, c.Archived, c.Committed, c.Highest)))
 		}
@@ -311,6 +314,6 @@ func detailLines(d *dashboard.Detail) []string {
 	return append([]string{
 		fmt.Sprintf("log %s: trimmed through %d, archived %d, committed %d, tail %d", d.Name, max(d.TrimBefore, 1)-1,
 			d.Archived, d.Committed, d.Tail),
-		fmt.Sprintf("quorum %d of %d; epochs: %s", d.Quorum, d.Nodes, orDash(strings.Join(epochs, ", "))),
+		fmt.Sprintf("quorum %d of %d; epochs: %s", d.Quorum, d.Nodes, cli.OrDash(strings.Join(epochs, ", "))),
 	}, columns(rows)...)
 }

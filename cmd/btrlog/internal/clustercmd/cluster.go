@@ -1,0 +1,91 @@
+// Package clustercmd implements 'btrlog cluster' and 'btrlog nodes'.
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+)
+
+const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
+node that does not reply within the timeout is reported as unresponsive. A node whose
+wire version is too old is reported as unhealthy, and its copies do not count.
+
+A summary says how many nodes or zones may fail at once without losing data, and how many
+without stopping appends. The weakest log decides, and nodes of one host count as one.
+--json gives these numbers for each log, and 'btrlog log info' shows them for one log.
+
+A log is under-protected if one of its nodes does not reply or has had its disk replaced.
+It is also under-protected if a node lacks committed records that are not archived yet,
+or if it is below its profile. BELOW says how long it has been below its profile.
+"At risk" is the size of the log's unarchived records, according to the nodes that reply.
+Archived records are never at risk.
+
+A log without a write quorum accepts no appends. A log cannot be opened if too few of its
+nodes reply.
+
+The report also names credentials that expire soon, and nodes that admit clients without
+credentials. On a secure cluster, your credentials must allow the monitor operation.
+
+Without --check, reported problems do not change the exit code.`
+
+// Command returns the command 'btrlog cluster'.
+func Command() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "cluster",
+		Short: "Check cluster health, retire nodes, finalize an upgrade",
+		Long: `Check the health of a cluster, retire nodes, and finalize an upgrade.
+
+Without --store or --nodes, these commands connect to ` + cli.DefaultListen + `,
+where 'btrlog dev' listens.`,
+	}
+	cli.Group(cmd)
+	var c cli.Connection
+	c.Flags(cmd)
+	cmd.AddCommand(clusterStatus(&c), clusterOKToStop(&c), clusterRoll(&c), clusterFinalize(&c))
+	cmd.AddCommand(clusterDrain(&c), clusterUndrain(&c), clusterReplace(&c), clusterRetire(&c), clusterRebalance(&c))
+	return cmd
+}
+
+func clusterStatus(c *cli.Connection) *cobra.Command {
+	var check, all, asJSON bool
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show node health and list under-protected logs",
+		Long:  clusterStatusLong,
+		Example: `  btrlog cluster status
+  btrlog cluster status --check > /dev/null    # exit code 1 when something is wrong
+  btrlog cluster status --json | jq -r '.under_protected[].log'`,
+		Args: cli.NoArgs,
+	}
+	f := cmd.Flags()
+	f.BoolVar(&check, "check", false,
+		"exit with code 1 if a node is unhealthy, its credentials expire soon, or a log is under-protected or stuck")
+	f.BoolVar(&all, "all", false,
+		fmt.Sprintf("list all logs that are under-protected, not only the first %d", admin.FirstLogs))
+	cli.JSONFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
+	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+		done := cli.SlowNotice(cmd.ErrOrStderr(), "asking the nodes")
+		rep, err := admin.SurveyCluster(ctx, c, client)
+		done()
+		if err != nil {
+			return err
+		}
+		if asJSON {
+			err = cli.PrintJSON(cmd.OutOrStdout(), rep)
+		} else {
+			err = rep.Print(cmd.OutOrStdout(), all)
+		}
+		if wrong := rep.Wrong(); err == nil && check && wrong != "" {
+			err = cli.Hint(errors.New(wrong), "see the table for details")
+		}
+		return err
+	})
+	return cmd
+}
