@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // epoch is that of a log, which an open raises.
@@ -34,7 +36,7 @@ func TestAppendOfNothingFencesNobody(t *testing.T) {
 	if _, err := in.Write([]byte("first\n")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first record is committed", func() bool { return tail(t, name) == 1 })
+	wait.For(t, "the first record is committed", func() bool { return tail(t, name) == 1 })
 
 	if got := good(t, "", onShared(t, "append", name)...); got != "appended 0 records\n" {
 		t.Errorf("append of nothing says %q", got)

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // The archive commands work on several logs at once, up to a limit. They print in order, and do not
@@ -29,7 +31,7 @@ func TestArchiveCommandsRunInParallel(t *testing.T) {
 		good(t, strings.Repeat(strings.Repeat("x", 999)+"\n", 80), "log", "append", "--store", s.url, name)
 	}
 	for _, name := range names {
-		eventually(t, "a segment in the archive", func() bool {
+		wait.For(t, "a segment in the archive", func() bool {
 			return archivedOf(t, run(t, "", "archive", "ls", "--json", "--store", s.url, name), 0).beginsWith(1)
 		})
 	}

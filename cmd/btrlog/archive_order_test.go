@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Segments are archived out of order when the store refuses one: what the nodes still have is not
@@ -18,7 +20,7 @@ func TestArchiveVerifyOutOfOrder(t *testing.T) {
 	first := "/0000000000000001-" // of the log's first segment
 	s.forbidden.Store(&first)
 	dir := t.TempDir()
-	procs := make([]*process, 3)
+	procs := make([]*background, 3)
 	for i := range procs {
 		name := fmt.Sprintf("n%d", i+1)
 		procs[i], _ = nodeProcess(t, name, filepath.Join(dir, name), s.url)
@@ -29,7 +31,7 @@ func TestArchiveVerifyOutOfOrder(t *testing.T) {
 	var ls archived
 	// The nodes archive in any order, so the hole shrinks until the second segment is archived.
 	const perSegment = 64 << 10 / 999
-	eventually(t, "the second segment and a later one are archived", func() bool {
+	wait.For(t, "the second segment and a later one are archived", func() bool {
 		ls = archivedOf(t, run(t, "", "archive", "ls", "--store", s.url, "--json", "orders"), 0)
 		return len(ls.Ranges) >= 2 && ls.Ranges[0].First <= perSegment+1
 	})

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -67,7 +68,7 @@ func archivedOf(t *testing.T, res result, code int) (a archived) {
 // node would not look at the archive before the flush age.
 func (c *cluster) awaitArchived(t *testing.T) {
 	t.Helper()
-	eventually(t, "the nodes take all for archived", func() bool {
+	wait.For(t, "the nodes take all for archived", func() bool {
 		for _, n := range statusOf(t, c.Store).Nodes {
 			if n.Unarchived != 0 {
 				return false
@@ -89,7 +90,7 @@ func TestArchiveCommands(t *testing.T) {
 	lines := strings.Repeat(strings.Repeat("x", 999)+"\n", 500)
 	good(t, lines, append([]string{"log", "append", "orders"}, nodes...)...)
 	var ls archived
-	eventually(t, "six segments in the archive", func() bool {
+	wait.For(t, "six segments in the archive", func() bool {
 		ls = archivedOf(t, cmd("archive", "ls", "--json", "orders"), 0)
 		return ls.beginsWith(6)
 	})
@@ -170,7 +171,7 @@ func TestArchiveVerifyBesideATrim(t *testing.T) {
 	good(t, strings.Repeat(strings.Repeat("x", 999)+"\n", 300),
 		append([]string{"log", "append", "orders"}, nodes...)...)
 	var ls archived
-	eventually(t, "three segments in the archive", func() bool {
+	wait.For(t, "three segments in the archive", func() bool {
 		ls = archivedOf(t, run(t, "", append([]string{"archive", "ls", "--json", "orders"}, nodes...)...), 0)
 		return ls.beginsWith(3)
 	})
@@ -221,7 +222,7 @@ func TestArchiveGC(t *testing.T) {
 	}
 	c.awaitArchived(t) // an upload that ends after the deletion would add garbage
 	var ls archived
-	eventually(t, "segments of both logs in the archive", func() bool {
+	wait.For(t, "segments of both logs in the archive", func() bool {
 		gone := archivedOf(t, cmd("archive", "ls", "--json", "gone"), 0)
 		ls = archivedOf(t, cmd("archive", "ls", "--json", "kept"), 0)
 		return ls.beginsWith(4) && gone.beginsWith(4)

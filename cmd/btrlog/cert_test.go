@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // These tests need no cluster. Those with nodes are in security_test.go.
@@ -212,7 +213,7 @@ func TestCertRenew(t *testing.T) {
 
 	ca.good("cert", "issue", "--client", "brief", "--tenant", "acme", "--life", "1s")
 	brief := ca.path("clients/brief")
-	eventually(t, "the certificate expires", func() bool {
+	wait.For(t, "the certificate expires", func() bool {
 		return strings.Contains(ca.run("cert", "show", brief).out, "expired at")
 	})
 	ca.good("cert", "renew", brief, "--life", "1h")

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -100,7 +101,7 @@ func nodesOn(t *testing.T, store string) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	procs, addrs := make([]*process, 3), make([]string, 3)
+	procs, addrs := make([]*background, 3), make([]string, 3)
 	for i := range procs {
 		id := fmt.Sprintf("n%d", i)
 		procs[i], addrs[i] = nodeProcess(t, id, filepath.Join(t.TempDir(), id), store)
@@ -118,7 +119,7 @@ func nodesOn(t *testing.T, store string) {
 		t.Fatalf("the node ended with %+v", res)
 	}
 	good(t, string(data[6<<20:]), log("append", "--chunk", "16KiB", "wal")...)
-	eventually(t, "ten segments are in the store", func() bool {
+	wait.For(t, "ten segments are in the store", func() bool {
 		page, err := s.List(t.Context(), "arch/", "", 0)
 		if err != nil {
 			t.Fatal(err)
@@ -141,7 +142,7 @@ func nodesOn(t *testing.T, store string) {
 	}
 	for _, p := range procs[1:] {
 		if res := p.end(syscall.SIGTERM); res.code != 0 {
-			t.Errorf("%s ended with code %d, stderr %q", p.name, res.code, res.err)
+			t.Errorf("%s ended with code %d, stderr %q", p.name(), res.code, res.err)
 		}
 	}
 }

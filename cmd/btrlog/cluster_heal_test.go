@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // healing is a cluster of node processes. A node's zone is the first letter of its name, and each
@@ -19,13 +20,13 @@ type healing struct {
 	t          *testing.T
 	dir, store string
 	flags      []string
-	nodes      map[string]*process
+	nodes      map[string]*background
 	client     *btrlog.Client
 }
 
 func startHealing(t *testing.T, nodes string, flags ...string) *healing {
 	t.Parallel()
-	h := &healing{t: t, dir: t.TempDir(), store: storeURL(t), flags: flags, nodes: map[string]*process{}}
+	h := &healing{t: t, dir: t.TempDir(), store: storeURL(t), flags: flags, nodes: map[string]*background{}}
 	h.start(nodes)
 	var err error
 	h.client, err = btrlog.Connect(t.Context(), btrlog.Config{StoreURL: h.store, Timeout: patience})
@@ -61,7 +62,7 @@ func (h *healing) do(line string) result {
 // awaitSilence repeats a verb while the node that serves it has not noticed that a node is dead.
 func (h *healing) awaitSilence(line string) (res result) {
 	h.t.Helper()
-	eventually(h.t, "the killed node counts as silent", func() bool {
+	wait.For(h.t, "the killed node counts as silent", func() bool {
 		res = h.try(line)
 		return !strings.Contains(res.err, " answers")
 	})
@@ -192,7 +193,7 @@ func TestDrainIsCancelledOrOutlivesItsLeader(t *testing.T) {
 		h.start(name)
 	}
 	h.start("c2 b2")
-	eventually(t, "the drain goes on by itself", func() bool { return strings.Contains(h.nodesOf("orders"), "b2") })
+	wait.For(t, "the drain goes on by itself", func() bool { return strings.Contains(h.nodesOf("orders"), "b2") })
 	h.wantNodes("orders", "a1 b2 c1") // c2 would have taken over if the first drain had gone on
 	h.wantState("b1", "draining")
 	h.goesOn(w)
@@ -283,8 +284,8 @@ func TestPlannedStopIsNotReplaced(t *testing.T) {
 	// On a busy machine, the healer may have taken a slow node for dead and moved the log before.
 	named := strings.Contains(h.nodesOf("kept"), "c1")
 	h.nodes["c2"].end(syscall.SIGKILL)
-	eventually(t, "the killed node is replaced", func() bool { return !strings.Contains(h.nodesOf("moved"), "c2") })
-	eventually(t, "the killed node is shown as failed", func() bool {
+	wait.For(t, "the killed node is replaced", func() bool { return !strings.Contains(h.nodesOf("moved"), "c2") })
+	wait.For(t, "the killed node is shown as failed", func() bool {
 		return strings.Contains(h.do("cluster status --json").out, `"state":"failed"`)
 	})
 	if named {
@@ -332,7 +333,7 @@ func TestVerbOutlivesAHungLeader(t *testing.T) {
 	h := startHealing(t, "a1", "--replace-after", "8s")
 	h.do("cluster undrain a1") // a1 leads
 	h.start("a2 a3")
-	leader := h.nodes["a1"].cmd.Process
+	leader := h.nodes["a1"].Cmd.Process
 	noError(t, leader.Signal(syscall.SIGSTOP))
 	defer leader.Signal(syscall.SIGCONT)
 	hasAll(t, h.do("cluster undrain a2").out, "node a2 is active")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -15,7 +16,7 @@ import (
 func (h *healing) lease() (r meta.LeaseRecord) {
 	h.t.Helper()
 	store, root := h.client.ObjectStore()
-	eventually(h.t, "a node with a majority leads", func() bool {
+	wait.For(h.t, "a node with a majority leads", func() bool {
 		body, _, err := store.Get(h.t.Context(), root+"healer.json", objstore.Range{})
 		if err != nil {
 			return false
@@ -42,8 +43,8 @@ func TestVerbSaysThatItWaitsForALease(t *testing.T) {
 	h := startHealing(t, "a1 a2")
 	h.nodes[string(h.lease().Holder)].end(syscall.SIGKILL)
 	verb := mustStart(t, command(t.Context(), "cluster", "undrain", "a2", "--store", h.store))
-	eventually(t, "the verb says what it waits for", func() bool {
-		return strings.Contains(verb.errs.String(), "does not answer; if it is down, another node takes over within ")
+	wait.For(t, "the verb says what it waits for", func() bool {
+		return strings.Contains(verb.Stderr(), "does not answer; if it is down, another node takes over within ")
 	})
 	verb.end(syscall.SIGKILL)
 }
@@ -59,10 +60,10 @@ func TestRebalanceOutlivesItsLeader(t *testing.T) {
 		p.end(syscall.SIGKILL)
 	}
 	h.start("a1 a2")
-	eventually(t, "two logs have moved", func() bool {
+	wait.For(t, "two logs have moved", func() bool {
 		return strings.Count(h.nodesOf("log0")+h.nodesOf("log1")+h.nodesOf("log2")+h.nodesOf("log3"), "a2") == 2
 	})
-	eventually(t, "the lease no longer notes the rebalance", func() bool { return !h.lease().Rebalancing })
+	wait.For(t, "the lease no longer notes the rebalance", func() bool { return !h.lease().Rebalancing })
 }
 
 func TestRebalanceIsCancelled(t *testing.T) {
@@ -72,15 +73,15 @@ func TestRebalanceIsCancelled(t *testing.T) {
 	}
 	h.start("a2")
 	verb := mustStart(t, command(t.Context(), "cluster", "rebalance", "--yes", "--store", h.store))
-	eventually(t, "the lease notes the rebalance", func() bool { return h.lease().Rebalancing })
+	wait.For(t, "the lease notes the rebalance", func() bool { return h.lease().Rebalancing })
 	for range 2 {
 		hasAll(t, h.do("cluster rebalance --cancel").out, "no rebalance is under way")
 	}
 	if h.lease().Rebalancing {
 		t.Error("the lease still notes the rebalance")
 	}
-	eventually(t, "the waiting command fails", func() bool {
-		return strings.Contains(verb.errs.String(), "not complete: it was cancelled; the healer dropped ")
+	wait.For(t, "the waiting command fails", func() bool {
+		return strings.Contains(verb.Stderr(), "not complete: it was cancelled; the healer dropped ")
 	})
 }
 
@@ -107,8 +108,8 @@ func TestFirstWriterOnNamedNodesIsNoTakeover(t *testing.T) {
 	h := startHealing(t, "a1")
 	first := h.write("orders", "--n 1 --on a1").Info().Epoch
 	h.do("log fence orders")
-	printed := h.nodes["a1"].errs.String
-	eventually(t, "the node prints the real takeover", func() bool {
+	printed := h.nodes["a1"].Stderr
+	wait.For(t, "the node prints the real takeover", func() bool {
 		return strings.Contains(printed(), fmt.Sprintf("the writer of epoch %d had not closed", first))
 	})
 	if strings.Count(printed(), "kind=takeover") != 1 || strings.Contains(printed(), "kind=move") {

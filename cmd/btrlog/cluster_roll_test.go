@@ -18,13 +18,13 @@ import (
 type supervised struct {
 	t          *testing.T
 	dir, store string
-	nodes      map[string]*process
+	nodes      map[string]*background
 	addresses  map[string]string
 	writers    []*btrlog.Writer
 }
 
 func startSupervised(t *testing.T) *supervised {
-	s := &supervised{t, t.TempDir(), storeURL(t), map[string]*process{}, map[string]string{}, nil}
+	s := &supervised{t, t.TempDir(), storeURL(t), map[string]*background{}, map[string]string{}, nil}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		s.addresses[name] = closedPort(t)
 		s.start(name)
@@ -142,7 +142,7 @@ func TestRoll(t *testing.T) {
 		p := mustStart(t, command(context.Background(), s.cluster(append([]string{"roll"}, args...)...)...))
 		for ended := false; !ended; {
 			select {
-			case <-p.ended:
+			case <-p.Done():
 				ended = true
 			case <-time.After(10 * time.Millisecond): // the pace of the load
 			}

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // clusterStatus is what 'cluster status --json' prints.
@@ -68,7 +70,7 @@ func (s *clusterStatus) under() string {
 func TestClusterStatus(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
-	procs := make([]*process, 3)
+	procs := make([]*background, 3)
 	launch := func(i int) {
 		name := fmt.Sprintf("n%d", i+1)
 		procs[i], _ = nodeProcess(t, name, filepath.Join(dir, name), store, "--disk-budget", "1GiB",
@@ -86,7 +88,7 @@ func TestClusterStatus(t *testing.T) {
 	good(t, "", log("create", "--flush-age", "-1s", "--n", "1", "--on", "n1", "one")...)
 	good(t, "", log("create", "fresh")...)
 	// Writers that stay: at a close the records go to the archive.
-	live := func(name, lines string) (*process, io.Writer) {
+	live := func(name, lines string) (*background, io.Writer) {
 		t.Helper()
 		cmd := command(context.Background(), log("append", name)...)
 		in, err := cmd.StdinPipe()
@@ -101,7 +103,7 @@ func TestClusterStatus(t *testing.T) {
 	}
 	committed := func(name string, lsn int) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("LSN %d of %s is committed", lsn, name), func() bool {
+		wait.For(t, fmt.Sprintf("LSN %d of %s is committed", lsn, name), func() bool {
 			return strings.Contains(good(t, "", log("info", name)...), fmt.Sprintf("tail        %d\n", lsn))
 		})
 	}
@@ -113,7 +115,7 @@ func TestClusterStatus(t *testing.T) {
 	risk := int64(2 * (4 + perRecord))
 
 	var s clusterStatus
-	eventually(t, "no node lacks a record", func() bool { s = statusOf(t, store); return len(s.Under) == 0 })
+	wait.For(t, "no node lacks a record", func() bool { s = statusOf(t, store); return len(s.Under) == 0 })
 	if s.Cluster == "" || len(s.Nodes) != 3 || s.Logs != 3 || len(s.Under) != 0 || s.AtRisk != 0 {
 		t.Errorf("a healthy cluster: %+v", s)
 	}
@@ -134,7 +136,7 @@ func TestClusterStatus(t *testing.T) {
 	}
 
 	// A node that hangs is named, and does not hang the command.
-	if err := procs[2].cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := procs[2].Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	res := timesOut(t, time.Second, "", []string{"cluster", "status", "--store", store, "--check"},
@@ -143,10 +145,10 @@ func TestClusterStatus(t *testing.T) {
 		!strings.Contains(res.out, "  2/3     2       16 B     has 2 of 3 nodes; n3 does not answer\n") {
 		t.Errorf("with a node that hangs:\n%s", res.out)
 	}
-	if err := procs[2].cmd.Process.Signal(syscall.SIGCONT); err != nil {
+	if err := procs[2].Cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the node answers again", func() bool { return check().code == 0 })
+	wait.For(t, "the node answers again", func() bool { return check().code == 0 })
 
 	// One that is down; without --check that is no failure of the command.
 	procs[2].end(syscall.SIGKILL)
@@ -191,7 +193,7 @@ func TestClusterStatus(t *testing.T) {
 		risk); got != want {
 		t.Errorf("without a quorum: %q, want %q", got, want)
 	}
-	eventually(t, "a failure of the archive is told", func() bool {
+	wait.For(t, "a failure of the archive is told", func() bool {
 		return strings.Contains(check().out, "n2: archiving failed ")
 	})
 	res = check()

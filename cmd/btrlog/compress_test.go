@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -26,7 +27,7 @@ type compressed struct {
 func TestCompressedArchive(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
-	procs, addrs := make([]*process, 3), make([]string, 3)
+	procs, addrs := make([]*background, 3), make([]string, 3)
 	launch := func(how string) {
 		for i := range procs {
 			id := fmt.Sprintf("n%d", i)
@@ -36,7 +37,7 @@ func TestCompressedArchive(t *testing.T) {
 	end := func() {
 		for _, p := range procs {
 			if res := p.end(syscall.SIGTERM); res.code != 0 {
-				t.Errorf("%s ended with code %d, stderr %q", p.name, res.code, res.err)
+				t.Errorf("%s ended with code %d, stderr %q", p.name(), res.code, res.err)
 			}
 		}
 	}
@@ -61,7 +62,7 @@ func TestCompressedArchive(t *testing.T) {
 	// Segments are archived several at a time: one may be there before the one before it.
 	through := func(plain int64) (v compressed) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("%d bytes of records are in the archive", plain), func() bool {
+		wait.For(t, fmt.Sprintf("%d bytes of records are in the archive", plain), func() bool {
 			v = verify()
 			return v.Sound && len(v.Pending) == 0 && v.Plain >= plain
 		})

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 func writeFile(t *testing.T, path, text string) string {
@@ -158,11 +160,10 @@ func TestConfigOfNode(t *testing.T) {
 	file := writeFile(t, filepath.Join(dir, "n.conf"),
 		"store = "+store+"\nnode.id = from-file\nnode.dir = \""+filepath.Join(dir, "n # 1")+
 			"\"\nnode.listen = 127.0.0.1:0\nnode.segment-file = 32MiB\nnode.zone = a\n")
-	cmd := command(t.Context(), "node")
-	cmd.Env = append(cmd.Env, "BTRLOG_NODE_ID=from-env", "BTRLOG_CONFIG="+file)
-	p, _ := nodeProcessOf(t, "from-env", cmd)
+	p := mustServe(t, &process.Node{ID: "from-env", Args: []string{"node"},
+		Env: []string{"BTRLOG_NODE_ID=from-env", "BTRLOG_CONFIG=" + file}})
 	for _, want := range []string{"directory " + filepath.Join(dir, "n # 1"), "zone a", "store " + store} {
-		if line := p.out.String(); !strings.Contains(line, want) {
+		if line := p.Stdout(); !strings.Contains(line, want) {
 			t.Errorf("the ready line lacks %q: %s", want, line)
 		}
 	}

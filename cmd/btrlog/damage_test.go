@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func readFile(t *testing.T, path string) []byte {
@@ -28,7 +30,7 @@ func readFile(t *testing.T, path string) []byte {
 func TestDamagedNode(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
-	procs := make([]*process, 3)
+	procs := make([]*background, 3)
 	for i := range procs {
 		name := fmt.Sprintf("n%d", i+1)
 		procs[i], _ = nodeProcess(t, name, filepath.Join(dir, name), store)
@@ -51,7 +53,7 @@ func TestDamagedNode(t *testing.T) {
 	if _, err := io.WriteString(pipe, in.String()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "all is committed", func() bool {
+	wait.For(t, "all is committed", func() bool {
 		return strings.Contains(good(t, "", log("info", "l")...), "tail        1000\n")
 	})
 	// Something must stand behind what is damaged below: damage at the very end is a write that a
@@ -59,14 +61,14 @@ func TestDamagedNode(t *testing.T) {
 	mine := filepath.Join(dir, "n1")
 	segment := filepath.Join(mine, "shard-0", "00000001.lst")
 	has := func(text string) bool { return bytes.Contains(readFile(t, segment), []byte(text)) }
-	eventually(t, "the first node has records 500 and 999", func() bool { // they arrive in any order
+	wait.For(t, "the first node has records 500 and 999", func() bool { // they arrive in any order
 		return has("record 500") && has("record 999")
 	})
 	in.WriteString("the last record\n")
 	if _, err := io.WriteString(pipe, "the last record\n"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first node has the last record", func() bool { return has("the last record") })
+	wait.For(t, "the first node has the last record", func() bool { return has("the last record") })
 	w.end(syscall.SIGKILL)
 	procs[0].end(syscall.SIGKILL)
 
@@ -228,7 +230,7 @@ func fullDisk(t *testing.T, dir string, args ...string) {
 	good(t, in.String()[:fits*chunk], log("--timeout", "1m", "append", "--chunk", "1MiB", "l")...)
 	committed, tries := fits, 0
 	refused := false
-	eventually(t, "the disk is full", func() bool {
+	wait.For(t, "the disk is full", func() bool {
 		res := run(t, in.String()[fits*chunk:], log("--timeout", "2s", "append", "--chunk", "1MiB", "l")...)
 		if res.code == 1 && !strings.Contains(res.err, "LSN") {
 			t.Logf("the open failed: %s", res.err)
@@ -265,7 +267,7 @@ func fullDisk(t *testing.T, dir string, args ...string) {
 	if err := os.Remove(filepath.Join(strings.TrimPrefix(store, "file://"), "arch.d")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the node takes records again", func() bool {
+	wait.For(t, "the node takes records again", func() bool {
 		return run(t, "done\n", log("--timeout", "1s", "append", "l")...).code == 0
 	})
 	after := good(t, "", log("cat", "l")...)

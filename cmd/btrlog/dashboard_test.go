@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func TestEventsAndTopShowTheWholeCluster(t *testing.T) {
@@ -25,11 +26,11 @@ func TestEventsAndTopShowTheWholeCluster(t *testing.T) {
 	for range 3 {
 		good(t, "one\n", "log", "append", "orders", "--nodes", c.nodes())
 	}
-	eventually(t, "the follower prints both takeovers", func() bool {
-		out := follower.out.String()
+	wait.For(t, "the follower prints both takeovers", func() bool {
+		out := follower.Stdout()
 		return strings.Contains(out, "epoch 2 begins") && strings.Contains(out, "epoch 3 begins")
 	})
-	eventually(t, "top counts the log", func() bool {
+	wait.For(t, "top counts the log", func() bool {
 		return strings.Contains(good(t, "", on("top")...), "● Nothing is at risk.\n  The only log")
 	})
 	hasAll(t, good(t, "", on("top", "--log", "orders")...), "n1 ", "n3 ", "committed 3", "3 from LSN 3", "shard-0/")
@@ -45,7 +46,7 @@ func TestEventsAndTopShowTheWholeCluster(t *testing.T) {
 	c = mustCluster(t, dir)
 	kinds := map[events.Kind]int{}
 	var listed result
-	eventually(t, "all nodes list their events", func() bool {
+	wait.For(t, "all nodes list their events", func() bool {
 		listed = run(t, "", "events", "--json", "--store", c.Store)
 		return listed.code == 0
 	})
@@ -80,7 +81,7 @@ func TestTheDashboardOfASecureClusterNeedsTheMonitorRight(t *testing.T) {
 	page := line[strings.Index(line, "http://"):]
 	host := page[:strings.LastIndex(page[:len(page)-1], "/")]
 	// The first view does not wait for a slow object store or a slow node.
-	eventually(t, "the view has the reports of all nodes", func() bool {
+	wait.For(t, "the view has the reports of all nodes", func() bool {
 		resp, err := http.Get(page + "view")
 		noError(t, err)
 		var v dashboard.View

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/ops/doctor"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // These tests create the real conditions, so they need root. 'make test-doctor' runs them.
@@ -131,8 +132,8 @@ func TestRootNarrowPath(t *testing.T) {
 	on("node", "ip route add default via 10.77.3.1")
 	store := storeURL(t)
 	for id, at := range map[string][2]string{"n1": {"node", "10.77.3.2:0"}, "n2": {"client", "10.77.1.1:0"}} {
-		nodeProcessOf(t, id, wrapped(t, in(at[0]), "node", "--id", id, "--dir", t.TempDir(), "--store", store,
-			"--listen", at[1], "--insecure", "--segment-file", "32MiB"))
+		mustServe(t, &process.Node{ID: id, Dir: t.TempDir(), Store: store, Listen: at[1], Wrapper: in(at[0]),
+			Flags: []string{"--insecure", "--segment-file", "32MiB"}})
 	}
 	examine := func(timeout string) *diagnosis {
 		for _, end := range []string{"client", "node"} {

@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/ops/doctor"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
@@ -171,7 +172,7 @@ func TestDoctorBesideNodes(t *testing.T) {
 	doctorUnder(t, nil, "--dir", dir, "--store", "file://"+t.TempDir()).
 		has(doctor.Problem, "cluster", "", "belongs to a node")
 
-	noError(t, n2.cmd.Process.Signal(syscall.SIGSTOP))
+	noError(t, n2.Cmd.Process.Signal(syscall.SIGSTOP))
 	doctorUnder(t, nil, "--store", store, "--timeout", "2s").has(doctor.Problem, "reach", "n2", "within 2s")
 }
 
@@ -196,7 +197,7 @@ func TestDoctorOnSecureCluster(t *testing.T) {
 	doctorUnder(t, nil, "--store", c.store).has(doctor.Problem, "reach", "n1", "--credentials")
 
 	brief := c.token("brief", "--ops", "monitor", "--life", "3s")
-	eventually(t, "the token expires", func() bool { return c.try(brief, "nodes").code != 0 })
+	wait.For(t, "the token expires", func() bool { return c.try(brief, "nodes").code != 0 })
 	as(brief).has(doctor.Problem, "credentials", "", "it has expired")
 }
 

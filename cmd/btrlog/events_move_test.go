@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // A writer's own reopen is a move, and a new writer is a takeover. A node prints both by default.
@@ -17,11 +18,11 @@ func TestANodePrintsMovesAndTakeovers(t *testing.T) {
 	good(t, "x\n", "log", "--store", s.store, "append", "two")
 	printed := func() (text string) {
 		for _, p := range s.nodes {
-			text += p.errs.String()
+			text += p.Stderr()
 		}
 		return text
 	}
-	eventually(t, "the nodes print both events", func() bool {
+	wait.For(t, "the nodes print both events", func() bool {
 		return strings.Contains(printed(), "level=NOTICE msg=event kind=takeover name=two") &&
 			strings.Contains(printed(), `level=NOTICE msg=event kind=move count=1 reason="logs such as one`)
 	})

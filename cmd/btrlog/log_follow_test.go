@@ -11,19 +11,21 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // follower starts 'btrlog log follow' on the shared cluster.
-func follower(t *testing.T, args ...string) *process {
+func follower(t *testing.T, args ...string) *background {
 	t.Helper()
 	return mustStart(t, command(context.Background(), onShared(t, append([]string{"follow"}, args...)...)...))
 }
 
-func (p *process) prints(t *testing.T, want string) {
+func (p *background) prints(t *testing.T, want string) {
 	t.Helper()
-	eventually(t, p.name+" prints "+clip(want), func() bool { return p.out.String() == want || ended(p) })
-	if got := p.out.String(); got != want {
-		t.Fatalf("%s prints %q, want %q; stderr %q", p.name, clip(got), clip(want), p.errs.String())
+	wait.For(t, p.name()+" prints "+clip(want), func() bool { return p.Stdout() == want || p.Exited() })
+	if got := p.Stdout(); got != want {
+		t.Fatalf("%s prints %q, want %q; stderr %q", p.name(), clip(got), clip(want), p.Stderr())
 	}
 }
 
@@ -45,16 +47,17 @@ func TestFollow(t *testing.T) {
 	all.prints(t, "1\n2\n3\n4\n5\n6\n")
 	some.prints(t, "\x00\x00\x00\x013\x00\x00\x00\x014\x00\x00\x00\x015\x00\x00\x00\x016")
 	next.prints(t, "4\n5\n6\n")
-	for sig, p := range map[syscall.Signal]*process{syscall.SIGINT: all, syscall.SIGTERM: some, syscall.SIGHUP: next} {
+	for sig, p := range map[syscall.Signal]*background{syscall.SIGINT: all, syscall.SIGTERM: some,
+		syscall.SIGHUP: next} {
 		res := p.end(sig)
 		if sig == syscall.SIGHUP { // not asked for: the system's default
 			if res.signal != sig {
-				t.Errorf("%s after %v: %+v", p.name, sig, res)
+				t.Errorf("%s after %v: %+v", p.name(), sig, res)
 			}
 			continue
 		}
 		if res.code != 0 || res.err != "" {
-			t.Errorf("%s after %v: code %d, stderr %q", p.name, sig, res.code, res.err)
+			t.Errorf("%s after %v: code %d, stderr %q", p.name(), sig, res.code, res.err)
 		}
 	}
 }
@@ -72,12 +75,12 @@ func TestFollowFromTail(t *testing.T) {
 	}
 	// It is not told when the follower has begun, so records come until it prints one.
 	appended := 1
-	eventually(t, "the follower prints", func() bool {
-		if !ended(w) && w.out.String() == "" {
+	wait.For(t, "the follower prints", func() bool {
+		if !w.Exited() && w.Stdout() == "" {
 			good(t, "new\n", onShared(t, "append", name)...)
 			appended++
 		}
-		return w.out.String() != "" || ended(w)
+		return w.Stdout() != "" || w.Exited()
 	})
 	good(t, "new\n", onShared(t, "append", name)...)
 	res := w.wait()
@@ -232,7 +235,7 @@ func TestFence(t *testing.T) {
 	if _, err := in.Write([]byte("1\n2\n")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "two records are committed", func() bool { return tail(t, name) == 2 })
+	wait.For(t, "two records are committed", func() bool { return tail(t, name) == 2 })
 	var got struct {
 		Log         string
 		Epoch, Tail int

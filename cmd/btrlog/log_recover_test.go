@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Two of three disks are lost. A log cannot be opened, and says so with what to do; it is recovered
@@ -31,8 +33,8 @@ func TestRecover(t *testing.T) {
 	writer := mustStart(t, cmd)
 	_, err = io.WriteString(in, "1\n2\n3\n")
 	noError(t, err)
-	const recordBytes = 1 + 4                                        // with its length
-	eventually(t, "n1 or the archive has the records", func() bool { // a stall causes a failure snapshot
+	const recordBytes = 1 + 4                                      // with its length
+	wait.For(t, "n1 or the archive has the records", func() bool { // a stall causes a failure snapshot
 		return statusOf(t, c.Store).Nodes[0].Unarchived == 3*recordBytes ||
 			archivedOf(t, run(t, "", "archive", "ls", "--store", c.Store, "--json", "orders"), 0).Through == 3
 	})

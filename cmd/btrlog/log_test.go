@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func randomBytes(r *rand.Rand, n int) []byte {
@@ -254,7 +255,7 @@ func TestSlowProducer(t *testing.T) {
 	if _, err := in.Write([]byte("first\nsecond")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first line is committed", func() bool { return tail(t, name) == 1 })
+	wait.For(t, "the first line is committed", func() bool { return tail(t, name) == 1 })
 	if _, err := in.Write([]byte(" half\n")); err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,10 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // The tests run the real binary, built once.
@@ -23,9 +27,7 @@ var (
 	scratch string
 )
 
-// patience bounds every wait of a test. It is what a stuck program costs, not what a slow machine
-// needs.
-const patience = 3 * time.Minute
+const patience = wait.Patience
 
 func TestMain(m *testing.M) { os.Exit(testMain(m)) }
 
@@ -36,14 +38,9 @@ func testMain(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(scratch)
-	program = filepath.Join(scratch, "btrlog")
-	// Without the race detector also when the tests have it: what runs in the binary is tested for
-	// races by the tests of its packages, and a cluster under the detector takes most of the time.
-	// The tag and the cgo setting are those of make build, so its compiled packages are reused.
-	build := exec.Command("go", "build", "-tags=disable_grpc_modules", "-ldflags=-w", "-o", program, ".")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
+	defer build.Cleanup()
+	if program, err = build.Binary(build.Options{Tags: build.Full}); err != nil {
+		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	code := m.Run()
@@ -67,13 +64,7 @@ type result struct {
 // outlive the test.
 func command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
-	for _, e := range os.Environ() {
-		if !strings.HasPrefix(e, "BTRLOG_") {
-			cmd.Env = append(cmd.Env, e)
-		}
-	}
-	cmd.Env = append(cmd.Env, "BTRLOG_CONFIG=/dev/null") // not the file of whoever runs the tests
-	cmd.Dir = scratch
+	cmd.Env, cmd.Dir = process.Environ(), scratch
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
 }
@@ -171,128 +162,47 @@ func clip(s string) string {
 	return s
 }
 
-// lineBuffer collects output and tells when it grows.
-type lineBuffer struct {
-	mu   sync.Mutex
-	buf  bytes.Buffer
-	grew chan struct{}
-}
+// background is a command that runs beside the test.
+type background struct{ *process.Process }
 
-func newLineBuffer() *lineBuffer { return &lineBuffer{grew: make(chan struct{}, 1)} }
-
-func (b *lineBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	select {
-	case b.grew <- struct{}{}:
-	default:
-	}
-	return b.buf.Write(p)
-}
-
-func (b *lineBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
-
-// process is a command that runs beside the test.
-type process struct {
-	name      string
-	cmd       *exec.Cmd
-	out, errs *lineBuffer
-	ended     chan struct{}
-	res       result // valid when ended is closed
-}
-
-// start starts cmd and sees to it that it is gone when the test ends; a nil t leaves that to the
-// caller.
-func start(t *testing.T, cmd *exec.Cmd) (*process, error) {
-	p := &process{
-		name:  strings.Join(cmd.Args[1:], " "),
-		cmd:   cmd,
-		out:   newLineBuffer(),
-		errs:  newLineBuffer(),
-		ended: make(chan struct{}),
-	}
-	if cmd.Stdout == nil {
-		cmd.Stdout = p.out
-	}
-	if cmd.Stderr == nil {
-		cmd.Stderr = p.errs
-	}
-	started := make(chan error, 1)
-	go func() {
-		// The parent-death signal follows the thread that started the child, which waits here: it
-		// lives as long.
-		started <- cmd.Start()
-		err := cmd.Wait()
-		p.res = resultOf(cmd, err, p.out.String(), p.errs.String())
-		close(p.ended)
-	}()
-	if err := <-started; err != nil {
-		return nil, err
-	}
-	if t != nil {
-		t.Cleanup(func() {
-			_ = cmd.Process.Kill() // fails if it is gone, as it should be
-			<-p.ended
-		})
-	}
-	return p, nil
-}
-
-func mustStart(t *testing.T, cmd *exec.Cmd) *process {
+// mustStart starts cmd for the rest of the test.
+func mustStart(t *testing.T, cmd *exec.Cmd) *background {
 	t.Helper()
-	p, err := start(t, cmd)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p
+	return &background{process.MustStart(t, cmd)}
 }
+
+func (p *background) name() string { return strings.Join(p.Cmd.Args[1:], " ") }
 
 // wait waits for the end.
-func (p *process) wait() result {
-	select {
-	case <-p.ended:
-		return p.res
-	case <-time.After(patience):
-		_ = p.cmd.Process.Kill()
-		<-p.ended
-		res := p.res
-		res.code, res.err = -3, fmt.Sprintf("%s did not end within %v; stderr %q", p.name, patience, res.err)
-		return res
+func (p *background) wait() result {
+	err := p.Wait()
+	if errors.Is(err, process.ErrStuck) {
+		return result{code: -3, out: p.Stdout(), err: fmt.Sprintf("%v; stderr %q", err, p.Stderr())}
 	}
+	return resultOf(p.Cmd, err, p.Stdout(), p.Stderr())
 }
 
-func (p *process) end(sig syscall.Signal) result {
-	_ = p.cmd.Process.Signal(sig) // fails if it is gone; wait says how it ended
+func (p *background) end(sig syscall.Signal) result {
+	p.Signal(sig)
 	return p.wait()
 }
 
-// firstLine waits for the first line of the output.
-func (p *process) firstLine() (string, error) {
-	limit := time.After(patience)
-	for {
-		if line, _, ok := strings.Cut(p.out.String(), "\n"); ok {
-			return line, nil
-		}
-		select {
-		case <-p.out.grew:
-		case <-p.ended:
-			if line, _, ok := strings.Cut(p.out.String(), "\n"); ok {
-				return line, nil
-			}
-			return "", fmt.Errorf("%s ended with code %d before it was ready; stderr %q", p.name, p.res.code, p.res.err)
-		case <-limit:
-			return "", fmt.Errorf("%s was not ready within %v; stderr %q", p.name, patience, p.errs.String())
-		}
+func (p *background) firstLine() (string, error) { return p.FirstLine(context.Background()) }
+
+// mustServe starts a node of the program for the rest of the test, and waits until it serves.
+func mustServe(t *testing.T, n *process.Node) *background {
+	t.Helper()
+	n.Program, n.Prepare = program, func(cmd *exec.Cmd) { cmd.Dir = scratch }
+	n.MustStart(t)
+	if !strings.HasPrefix(n.Stdout(), "node "+n.ID+" ready at ") {
+		t.Fatalf("node %s begins its output with %q", n.ID, n.Stdout())
 	}
+	return &background{n.Process}
 }
 
 // cluster is a running 'btrlog dev'.
 type cluster struct {
-	*process
+	*background
 	Addresses []string
 	Store     string
 	Dir       string
@@ -304,18 +214,18 @@ type cluster struct {
 
 func (c *cluster) nodes() string { return strings.Join(c.Addresses, ",") }
 
-func startCluster(t *testing.T, dir string, args ...string) (*cluster, error) {
-	args = append([]string{"dev", "--dir", dir, "--listen", "127.0.0.1:0", "--segment-file", "32MiB", "--json"},
-		args...)
-	p, err := start(t, command(context.Background(), args...))
-	if err != nil {
-		return nil, err
-	}
+func devCommand(dir string, args ...string) *exec.Cmd {
+	return command(context.Background(), append([]string{
+		"dev", "--dir", dir, "--listen", "127.0.0.1:0", "--segment-file", "32MiB", "--json"}, args...)...)
+}
+
+// clusterOf waits until 'btrlog dev' serves.
+func clusterOf(p *background) (*cluster, error) {
 	line, err := p.firstLine()
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{process: p}
+	c := &cluster{background: p}
 	if err := json.Unmarshal([]byte(line), c); err != nil {
 		return nil, fmt.Errorf("%q: %w", line, err)
 	}
@@ -324,7 +234,7 @@ func startCluster(t *testing.T, dir string, args ...string) (*cluster, error) {
 
 func mustCluster(t *testing.T, dir string, args ...string) *cluster {
 	t.Helper()
-	c, err := startCluster(t, dir, args...)
+	c, err := clusterOf(mustStart(t, devCommand(dir, args...)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -340,7 +250,12 @@ var shared struct {
 
 func sharedNodes(t *testing.T) string {
 	t.Helper()
-	shared.once.Do(func() { shared.server, shared.err = startCluster(nil, filepath.Join(scratch, "shared")) })
+	shared.once.Do(func() {
+		var p *process.Process
+		if p, shared.err = process.Start(devCommand(filepath.Join(scratch, "shared"))); shared.err == nil {
+			shared.server, shared.err = clusterOf(&background{p})
+		}
+	})
 	if shared.err != nil {
 		t.Fatal(shared.err)
 	}
@@ -366,16 +281,4 @@ func newLog(t *testing.T) string {
 // repeated.
 func deleteAfter(t *testing.T, name string) {
 	t.Cleanup(func() { good(t, "", onShared(t, "delete", "--yes", name)...) })
-}
-
-// eventually tries until ok. It tries less often as time passes, as most tries start a process.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for began := time.Now(); !ok(); {
-		waited := time.Since(began)
-		if waited > patience {
-			t.Fatalf("not within %v: %s", patience, what)
-		}
-		<-time.After(min(20*time.Millisecond+waited/10, 250*time.Millisecond))
-	}
 }

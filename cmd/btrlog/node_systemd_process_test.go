@@ -1,7 +1,6 @@
 package main_test
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"os"
@@ -9,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 func TestNodeReportsToSystemd(t *testing.T) {
@@ -31,21 +32,18 @@ func TestNodeReportsToSystemd(t *testing.T) {
 		}
 		return string(b[:n])
 	}
-	cmd := command(context.Background(), "node", "--id", "n1", "--dir", t.TempDir(), "--store", storeURL(t),
-		"--listen", "127.0.0.1:0", "--segment-file", "20MiB")
-	cmd.Env = append(cmd.Env, "NOTIFY_SOCKET="+socket, "WATCHDOG_USEC=1000000", "WATCHDOG_PID=")
-	p, address := nodeProcessOf(t, "n1", cmd)
-	if got := next(); got != "READY=1\nSTATUS=serving at "+address {
+	n := &process.Node{ID: "n1", Dir: t.TempDir(), Store: storeURL(t), Flags: []string{"--segment-file", "20MiB"},
+		Env: []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=1000000", "WATCHDOG_PID="}}
+	p := mustServe(t, n)
+	if got := next(); got != "READY=1\nSTATUS=serving at "+n.Address {
 		t.Fatalf("the first report is %q", got)
 	}
 	for !strings.HasPrefix(next(), "WATCHDOG=1\n") {
 	}
-	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
+	p.Signal(syscall.SIGTERM)
 	for !strings.HasPrefix(next(), "STOPPING=1\n") {
 	}
-	if <-p.ended; p.res.code != 0 {
-		t.Errorf("the node ended with %+v", p.res)
+	if res := p.wait(); res.code != 0 {
+		t.Errorf("the node ended with %+v", res)
 	}
 }

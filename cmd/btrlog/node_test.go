@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -19,18 +18,18 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 // nodeProcess starts 'btrlog node' and returns it with its address.
-func nodeProcess(t *testing.T, id, dir, store string, args ...string) (*process, string) {
+func nodeProcess(t *testing.T, id, dir, store string, args ...string) (*background, string) {
 	t.Helper()
 	// The port is reserved, so no node of another test answers there once this one is dead.
-	args = append([]string{
-		"node", "--id", id, "--dir", dir, "--store", store, "--listen", closedPort(t), "--segment-file", "32MiB",
-	}, args...)
-	p, address := nodeProcessOf(t, id, command(context.Background(), args...))
-	line := p.out.String()
+	n := &process.Node{ID: id, Dir: dir, Store: store, Listen: closedPort(t),
+		Flags: append([]string{"--segment-file", "32MiB"}, args...)}
+	p, line := mustServe(t, n), n.ReadyLine
 	for _, want := range []string{
 		"durability ", "file system ", "directory " + dir, "shard",
 		"incarnation ", "store " + strings.Split(store, "?")[0],
@@ -39,22 +38,7 @@ func nodeProcess(t *testing.T, id, dir, store string, args ...string) (*process,
 			t.Errorf("the ready line lacks %q: %s", want, line)
 		}
 	}
-	return p, address
-}
-
-// nodeProcessOf starts a command that is to become a node, and waits until it serves.
-func nodeProcessOf(t *testing.T, id string, cmd *exec.Cmd) (*process, string) {
-	t.Helper()
-	p := mustStart(t, cmd)
-	line, err := p.firstLine()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var address string
-	if _, err := fmt.Sscanf(line, "node "+id+" ready at %s", &address); err != nil {
-		t.Fatalf("the node says %q: %v", line, err)
-	}
-	return p, strings.TrimSuffix(address, ":")
+	return p, n.Address
 }
 
 func storeURL(t *testing.T) string { return "file://" + filepath.Join(t.TempDir(), "store") }
@@ -64,7 +48,7 @@ func storeURL(t *testing.T) string { return "file://" + filepath.Join(t.TempDir(
 func TestNodeProcesses(t *testing.T) {
 	t.Parallel()
 	dir, store := t.TempDir(), storeURL(t)
-	procs := make([]*process, 3)
+	procs := make([]*background, 3)
 	addresses := make([]string, 3)
 	name := func(i int) string { return fmt.Sprintf("node-%d", i) }
 	launch := func(i int) {
@@ -80,9 +64,9 @@ func TestNodeProcesses(t *testing.T) {
 	hasty := func(args ...string) []string { return append(log("--timeout", "3s"), args...) }
 	good(t, "", log("create", "--zones", "3", "orders")...)
 	// A quorum without node-1 includes node-2, which must serve these records alone later.
-	noError(t, procs[1].cmd.Process.Signal(syscall.SIGSTOP))
+	noError(t, procs[1].Cmd.Process.Signal(syscall.SIGSTOP))
 	good(t, "1\n2\n", log("append", "orders")...)
-	noError(t, procs[1].cmd.Process.Signal(syscall.SIGCONT))
+	noError(t, procs[1].Cmd.Process.Signal(syscall.SIGCONT))
 
 	if res := procs[0].end(syscall.SIGKILL); res.signal != syscall.SIGKILL {
 		t.Fatalf("the node ended with %+v", res)
@@ -102,7 +86,7 @@ func TestNodeProcesses(t *testing.T) {
 	if _, err := in.Write([]byte("4\n")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "LSN 4 is committed", func() bool {
+	wait.For(t, "LSN 4 is committed", func() bool {
 		return strings.Contains(run(t, "", log("info", "orders")...).out, "tail        4\n")
 	})
 	if res := procs[1].end(syscall.SIGKILL); res.signal != syscall.SIGKILL {
@@ -136,7 +120,7 @@ func TestNodeProcesses(t *testing.T) {
 	}
 	for _, p := range procs {
 		if res := p.end(syscall.SIGTERM); res.code != 0 || strings.Count(res.out, "\n") != 1 {
-			t.Errorf("%s ended with code %d, stdout %q, stderr %q", p.name, res.code, res.out, res.err)
+			t.Errorf("%s ended with code %d, stdout %q, stderr %q", p.name(), res.code, res.out, res.err)
 		}
 	}
 }
@@ -251,7 +235,7 @@ func TestNodeGarbage(t *testing.T) {
 	if got := good(t, "", "log", "--nodes", address, "cat", "--lines", "l"); got != "kept\nx\n" {
 		t.Errorf("the log holds %q", got)
 	}
-	eventually(t, "all kinds of garbage are counted", func() bool {
+	wait.For(t, "all kinds of garbage are counted", func() bool {
 		nodeStatus(t, address, &s)
 		c := s.Shards[0].Counters
 		return c.BadPackets > 0 && c.OtherCluster > 0 && c.OtherVersion > 0
@@ -274,7 +258,7 @@ func TestNodeKeepsEngineNames(t *testing.T) {
 		"/metrics": {"btrlog_node_ring_submissions_total{", `engine="plain"`, `call="enter"`},
 		"/status":  {`"Enters"`, `"Submissions"`, `"WriteCalls"`},
 	} {
-		eventually(t, fmt.Sprint(path, " has ", names), func() bool {
+		wait.For(t, fmt.Sprint(path, " has ", names), func() bool {
 			resp, err := http.Get("http://" + address + path)
 			if err != nil {
 				t.Fatal(err)

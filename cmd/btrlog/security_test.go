@@ -15,6 +15,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // secureCluster is three node processes that require credentials.
@@ -22,7 +23,7 @@ type secureCluster struct {
 	*testCA
 	store, admin string
 	addresses    []string
-	processes    []*process
+	processes    []*background
 }
 
 // startSecure follows the set-up in 'btrlog cert --help'.
@@ -58,7 +59,7 @@ func (c *secureCluster) try(credentials, line string) result {
 func (c *secureCluster) await(credentials, refusal string) {
 	c.t.Helper()
 	for _, address := range c.addresses {
-		eventually(c.t, fmt.Sprintf("%s answers %s with %q", address, credentials, refusal), func() bool {
+		wait.For(c.t, fmt.Sprintf("%s answers %s with %q", address, credentials, refusal), func() bool {
 			res := run(c.t, "", "log", "list", "--nodes", address, "--credentials", credentials)
 			return (res.code == 0) == (refusal == "") && strings.Contains(res.err, refusal)
 		})
@@ -68,7 +69,7 @@ func (c *secureCluster) await(credentials, refusal string) {
 func TestSecureSetUp(t *testing.T) {
 	t.Parallel()
 	c := startSecure(t)
-	hasAll(t, c.processes[0].out.String(), "auth required")
+	hasAll(t, c.processes[0].Stdout(), "auth required")
 	hasAll(t, c.do(c.admin, "cluster status --check"), "none under-protected")
 	acme, rival := c.token("billing", "--tenant", "acme"), c.token("spy", "--tenant", "rival")
 
@@ -194,11 +195,11 @@ func TestRotationWithOpenClients(t *testing.T) {
 		want += record + "\n"
 		_, err := io.WriteString(input, record+"\n")
 		noError(t, err)
-		eventually(t, record+" arrives", func() bool {
-			return follower.out.String() == want || ended(follower) || ended(appender)
+		wait.For(t, record+" arrives", func() bool {
+			return follower.Stdout() == want || follower.Exited() || appender.Exited()
 		})
-		if follower.out.String() != want {
-			t.Fatalf("at %q: writer %q, follower %q", record, appender.errs, follower.errs)
+		if follower.Stdout() != want {
+			t.Fatalf("at %q: writer %q, follower %q", record, appender.Stderr(), follower.Stderr())
 		}
 	}
 	pass("before")
@@ -376,8 +377,8 @@ func TestWeakNodesAreNamed(t *testing.T) {
 	n1, _ := nodeProcess(t, "n1", t.TempDir(), store, "--insecure")
 	n2, address := nodeProcess(t, "n2", t.TempDir(), store, "--credentials", ca.path("nodes/n2"),
 		"--auth", "transitional", "--token-audience", "prod", "--token-max-life", "1h", "--audit-log", auditLog)
-	hasAll(t, n1.out.String(), "auth insecure; WARNING: runs with --insecure")
-	hasAll(t, n2.out.String(), "auth transitional; WARNING: runs with --auth transitional", "valid only until")
+	hasAll(t, n1.Stdout(), "auth insecure; WARNING: runs with --insecure")
+	hasAll(t, n2.Stdout(), "auth transitional; WARNING: runs with --auth transitional", "valid only until")
 	for _, args := range [][]string{{"nodes"}, {"cluster", "status"}} {
 		args = append(args, "--nodes", address)
 		hasAll(t, good(t, "", args...), "n1: runs with --insecure", "n2: runs with --auth transitional",
@@ -389,7 +390,7 @@ func TestWeakNodesAreNamed(t *testing.T) {
 	check := func() result { return run(t, "", "cluster", "status", "--check", "--nodes", address) }
 	bad(t, check(), 1, "credentials of 1 node need attention")
 	ca.good("cert", "renew", ca.path("nodes/n2"))
-	eventually(t, "n2 uses its new certificate", func() bool { return check().code == 0 })
+	wait.For(t, "n2 uses its new certificate", func() bool { return check().code == 0 })
 
 	create := func(flags ...string) result {
 		dir := ca.token("app", append(flags, "--tenant", "acme")...)
@@ -406,11 +407,11 @@ func TestDevSecure(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dev")
 	p := mustStart(t, command(context.Background(), "dev", "--secure", "--dir", dir, "--nodes", "1",
 		"--listen", "127.0.0.1:0", "--segment-file", "32MiB"))
-	eventually(t, "dev is ready", func() bool { return strings.Contains(p.out.String(), "Ctrl-C") || ended(p) })
-	hasAll(t, p.out.String(), "Credentials: btrlog.Credentials{Dir: ", "token issue app --ca "+dir+"/ca")
-	m := regexp.MustCompile(`export (\S+)\n +btrlog log --nodes (\S+) create`).FindStringSubmatch(p.out.String())
+	wait.For(t, "dev is ready", func() bool { return strings.Contains(p.Stdout(), "Ctrl-C") || p.Exited() })
+	hasAll(t, p.Stdout(), "Credentials: btrlog.Credentials{Dir: ", "token issue app --ca "+dir+"/ca")
+	m := regexp.MustCompile(`export (\S+)\n +btrlog log --nodes (\S+) create`).FindStringSubmatch(p.Stdout())
 	if m == nil {
-		t.Fatalf("dev printed %q, %q", p.out, p.errs)
+		t.Fatalf("dev printed %q, %q", p.Stdout(), p.Stderr())
 	}
 	create := []string{"log", "--nodes", m[2], "create", "--n", "1", "acme.log"}
 	bad(t, run(t, "", create...), 1, "--credentials")

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
@@ -170,7 +171,7 @@ func TestStoreTrouble(t *testing.T) {
 		}
 	}
 	write("3\n")
-	eventually(t, "LSN 3 is committed", func() bool {
+	wait.For(t, "LSN 3 is committed", func() bool {
 		return strings.Contains(good(t, "", log("info", "l")...), "tail        3\n")
 	})
 
@@ -196,7 +197,7 @@ func TestStoreTrouble(t *testing.T) {
 		}
 	}
 	write("5\n")
-	eventually(t, "what was written without the store is read without writing to it", func() bool {
+	wait.For(t, "what was written without the store is read without writing to it", func() bool {
 		return good(t, "", log("cat", "--lines", "l")...) == "1\n2\n3\n4\n5\n"
 	})
 	good(t, "", log("list")...)
@@ -226,7 +227,7 @@ func TestListingsThatNeverEnd(t *testing.T) {
 	p, _ := nodeProcess(t, "n", filepath.Join(t.TempDir(), "n"), s.url, "--pack-every", "100ms")
 	good(t, "", "log", "create", "--store", s.url, "--n", "1", "--flush-age", "1s", "l")
 	good(t, "1\n2\n3\n", "log", "append", "--store", s.url, "l")
-	eventually(t, "the records are archived", func() bool {
+	wait.For(t, "the records are archived", func() bool {
 		return strings.Contains(good(t, "", "archive", "ls", "--store", s.url), "LSN 1..3")
 	})
 	if res := p.end(syscall.SIGTERM); res.code != 0 { // from here on the archive alone has them

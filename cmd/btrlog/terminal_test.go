@@ -10,9 +10,12 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"unsafe"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // openTerminal returns both ends of a pseudo terminal.
@@ -55,7 +58,7 @@ func TestProgressOnTerminal(t *testing.T) {
 	cmd.Stderr = slave
 	p := mustStart(t, cmd)
 	slave.Close()
-	eventually(t, "progress is shown", func() bool {
+	wait.For(t, "progress is shown", func() bool {
 		if _, err := in.Write([]byte("record\n")); err != nil {
 			t.Fatalf("append ended: %v; %+v", err, p.wait())
 		}
@@ -73,9 +76,27 @@ func TestProgressOnTerminal(t *testing.T) {
 	}
 }
 
+// lockedBuffer is a buffer that a test may read while it is written.
+type lockedBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *lockedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *lockedBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}
+
 // watch collects what a terminal shows, until its last user has closed it.
-func watch(master *os.File) (screen *lineBuffer, over chan struct{}) {
-	screen, over = newLineBuffer(), make(chan struct{})
+func watch(master *os.File) (screen *lockedBuffer, over chan struct{}) {
+	screen, over = new(lockedBuffer), make(chan struct{})
 	go func() {
 		defer close(over)
 		buf := make([]byte, 4096)
@@ -105,7 +126,7 @@ func TestAppendFromTerminal(t *testing.T) {
 		cmd.Stdin = slave
 		p := mustStart(t, cmd)
 		slave.Close()
-		eventually(t, "the hint is shown", func() bool { return p.errs.String() != "" })
+		wait.For(t, "the hint is shown", func() bool { return p.Stderr() != "" })
 		if _, err := master.WriteString("abc\n\x04"); err != nil {
 			t.Fatal(err)
 		}

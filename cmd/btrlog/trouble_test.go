@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Every wrong command line: the message, the exit code, and nothing on standard output.
@@ -309,8 +310,8 @@ func TestDevRefusals(t *testing.T) {
 func TestDevSaysHowToConnect(t *testing.T) {
 	p := mustStart(t, command(context.Background(), "dev", "--dir", filepath.Join(t.TempDir(), "dev"), "--nodes", "1",
 		"--listen", "127.0.0.1:0"))
-	eventually(t, "dev is ready", func() bool { return strings.Contains(p.out.String(), "Ctrl-C") || ended(p) })
-	text := p.out.String()
+	wait.For(t, "dev is ready", func() bool { return strings.Contains(p.Stdout(), "Ctrl-C") || p.Exited() })
+	text := p.Stdout()
 	var address string
 	if _, err := fmt.Sscanf(text[strings.Index(text, "n1 at ")+len("n1 at "):], "%s", &address); err != nil {
 		t.Fatalf("%v in %q", err, text)
@@ -327,15 +328,6 @@ func TestDevSaysHowToConnect(t *testing.T) {
 	}
 	if res := p.end(syscall.SIGTERM); res.code != 0 || res.err != "" {
 		t.Errorf("dev ended with code %d, stderr %q", res.code, res.err)
-	}
-}
-
-func ended(p *process) bool {
-	select {
-	case <-p.ended:
-		return true
-	default:
-		return false
 	}
 }
 
@@ -393,7 +385,7 @@ func TestInterruptedAppend(t *testing.T) {
 	if _, err := in.Write([]byte("a\nb\n")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "two records are committed", func() bool { return tail(t, name) == 2 })
+	wait.For(t, "two records are committed", func() bool { return tail(t, name) == 2 })
 	res := p.end(syscall.SIGINT)
 	bad(t, res, 1, "btrlog: interrupted; committed: LSN 1..2; nothing else was appended")
 	if res.out != "" {
@@ -418,7 +410,7 @@ func TestFencedAppend(t *testing.T) {
 	if _, err := in.Write([]byte("mine\n")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the record is committed", func() bool { return tail(t, name) == 1 })
+	wait.For(t, "the record is committed", func() bool { return tail(t, name) == 1 })
 	good(t, "other\n", onShared(t, "append", name)...)
 	go func() { // until the command refuses more
 		for {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -11,6 +12,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 func TestTypedValues(t *testing.T) {
@@ -101,11 +103,13 @@ type typedNode struct {
 // start stops the node once it is ready. The result has its ready line, or its refusal.
 func (n typedNode) start(conf string, env ...string) result {
 	n.Helper()
-	cmd := command(n.Context(), "node", "--id", "n1", "--listen", "127.0.0.1:0", "--segment-file", "20MiB",
-		"--buffered", "--config", writeFile(n.T, filepath.Join(n.dir, "conf"), conf))
-	cmd.Dir, cmd.Env = n.dir, append(append(cmd.Env, "HOME="+n.dir), env...)
-	p := mustStart(n.T, cmd)
-	if _, err := p.firstLine(); err != nil {
+	node := &process.Node{Program: program, ID: "n1", Env: append([]string{"HOME=" + n.dir}, env...),
+		Args: []string{"node", "--id", "n1", "--listen", "127.0.0.1:0", "--segment-file", "20MiB",
+			"--buffered", "--config", writeFile(n.T, filepath.Join(n.dir, "conf"), conf)},
+		Prepare: func(cmd *exec.Cmd) { cmd.Dir = n.dir }}
+	noError(n.T, node.Launch())
+	p := &background{node.Process}
+	if err := node.Ready(n.Context()); err != nil {
 		return p.wait()
 	}
 	return p.end(syscall.SIGTERM)

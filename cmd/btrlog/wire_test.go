@@ -192,7 +192,7 @@ func TestWrongCluster(t *testing.T) {
 	t.Parallel()
 	dir, mine, other := t.TempDir(), storeURL(t), storeURL(t)
 	at := closedPort(t)
-	serve := func(id, store string) *process {
+	serve := func(id, store string) *background {
 		p, _ := nodeProcess(t, id, filepath.Join(dir, id), store, "--listen", at)
 		return p
 	}
