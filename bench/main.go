@@ -33,6 +33,7 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/zones"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/peers"
+	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/lst/lstbench"
 )
@@ -83,7 +84,9 @@ func main() {
 		fmt.Print(usage())
 		return
 	}
-	if err := run(os.Args[1:]); err != nil {
+	err := run(os.Args[1:])
+	build.Cleanup()
+	if err != nil {
 		fmt.Fprintf(os.Stderr, "bench %s: %v\n", os.Args[1], err)
 		os.Exit(1)
 	}

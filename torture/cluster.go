@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,8 +22,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
+	"github.com/btrlog/btrlog/torture/fabric"
 )
 
 const (
@@ -59,21 +62,21 @@ func runStore(args []string) error {
 
 // node is one log node: its host, its directory, and the process that runs on it now.
 type node struct {
-	host    *host
+	host    *fabric.Host
 	dir     string // the data directory
 	ballast string // a file that fills its file system; empty on a large one
 	mu      sync.Mutex
-	proc    *process
+	proc    *child
 	down    bool // stopped on purpose
 }
 
 // clientHost is a client host and the worker that runs on it now.
 type clientHost struct {
-	host *host
+	host *fabric.Host
 	args []string // flags that point a worker to the cluster
 
 	mu       sync.Mutex
-	proc     *process
+	proc     *child
 	next     uint64
 	waiting  map[uint64]chan error
 	stopping bool
@@ -84,7 +87,7 @@ type cluster struct {
 	dir, binary, self string
 	net               *network
 	authority         *authority // nil without --secure
-	store             *process
+	store             *child
 	catalog           *btrlog.Client // reads metadata from the store's directory, so no fault affects it
 	nodes             map[string]*node
 	clients           map[string]*clientHost
@@ -102,18 +105,15 @@ func (c *cluster) start(ctx context.Context) error {
 	if err := syscall.Mount("tmpfs", storeDir, "tmpfs", 0, "size="+strconv.Itoa(storeBytes)); err != nil {
 		return fmt.Errorf("mount tmpfs for the store: %w", err)
 	}
-	h := c.net.byName["store"]
+	h := c.net.Host("store")
 	var err error
-	if c.store, err = h.spawn(c.dir, "store", c.self, "store", "--dir", storeDir, "--listen", h.addr()); err != nil {
-		return err
-	}
-	if _, err := c.store.line(ctx, "the store"); err != nil {
+	if c.store, err = c.spawn(ctx, h, "store", "--dir", storeDir, "--listen", h.Address()); err != nil {
 		return err
 	}
 	c.nodes, c.clients = make(map[string]*node), make(map[string]*clientHost)
 	var addresses string
 	for _, name := range allNodes {
-		n := &node{host: c.net.byName[name], dir: filepath.Join(c.dir, name, "data")}
+		n := &node{host: c.net.Host(name), dir: filepath.Join(c.dir, name, "data")}
 		if err := os.MkdirAll(filepath.Dir(n.dir), 0o755); err != nil {
 			return err
 		}
@@ -128,7 +128,7 @@ func (c *cluster) start(ctx context.Context) error {
 		if addresses != "" {
 			addresses += ","
 		}
-		addresses += n.host.addr()
+		addresses += n.host.Address()
 	}
 	if err := c.each(allNodes, func(name string) error { return c.startNode(ctx, name) }); err != nil {
 		return err
@@ -142,14 +142,14 @@ func (c *cluster) start(ctx context.Context) error {
 	}
 	for i, name := range clients {
 		// One client accesses the store directly. The other reaches it through the nodes.
-		args := []string{"--store", "http://" + c.net.byName["store"].addr()}
+		args := []string{"--store", "http://" + c.net.Host("store").Address()}
 		if i == 0 {
 			args = []string{"--nodes", addresses}
 		}
 		if c.authority != nil {
 			args = append(args, "--credentials", c.authority.holder("clients", name))
 		}
-		c.clients[name] = &clientHost{host: c.net.byName[name], args: args}
+		c.clients[name] = &clientHost{host: c.net.Host(name), args: args}
 	}
 	return c.each(clients, func(name string) error { return c.startClient(ctx, name) })
 }
@@ -172,37 +172,35 @@ func (c *cluster) startNode(ctx context.Context, name string) error {
 	if c.authority != nil {
 		security = "--credentials=" + c.authority.holder("nodes", name)
 	}
-	p, err := n.host.spawn(c.dir, name, c.binary, "node", "--id", name, "--dir", n.dir, "--listen", n.host.addr(),
-		"--store", "http://"+c.net.byName["store"].addr(), "--segment-file", "20MiB",
-		"--zone", zoneOf(name), "--host-id", name, "--replace-after", replaceAfter.String(),
-		"--json", "--start-timeout", startLimit.String(), security)
-	if err != nil {
-		return err
+	p := new(child)
+	node := process.Node{
+		Program: c.binary, ID: name, Dir: n.dir, Listen: n.host.Address(),
+		Store: "http://" + c.net.Host("store").Address(), Options: p.on(n.host, c.dir, name),
+		Flags: []string{"--segment-file", "20MiB", "--zone", zoneOf(name), "--host-id", name,
+			"--replace-after", replaceAfter.String(), "--json", "--start-timeout", startLimit.String(), security},
 	}
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	if _, err := p.line(ctx, "readiness"); err != nil {
-		p.kill()
-		return err
+	if err := node.Start(ctx); err != nil {
+		return fmt.Errorf("%w; see %s.log", err, filepath.Join(c.dir, name))
 	}
+	p.Process = node.Process
 	n.mu.Lock()
 	n.proc, n.down = p, false
 	n.mu.Unlock()
 	go func() {
-		for range p.lines {
-		}
-		<-p.done
+		<-p.Done()
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if n.proc == p && !n.down {
-			c.fatal(fmt.Errorf("node %s ended by itself: %v; see %s.log", name, p.err, filepath.Join(c.dir, name)))
+			c.fatal(fmt.Errorf("node %s ended by itself: %v; see %s.log", name, p.Wait(), filepath.Join(c.dir, name)))
 		}
 	}()
 	return nil
 }
 
 // process returns the node's process.
-func (n *node) process() *process {
+func (n *node) process() *child {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.proc
@@ -213,8 +211,7 @@ func (n *node) kill() {
 	n.down = true
 	p := n.proc
 	n.mu.Unlock()
-	p.signal(syscall.SIGKILL)
-	<-p.done
+	p.Kill()
 }
 
 // fill uses up all free space in the node's file system. free releases the space.
@@ -248,14 +245,8 @@ func (c *cluster) startClient(ctx context.Context, name string) error {
 	c.histories = append(c.histories, file)
 	c.mu.Unlock()
 	args := append([]string{"worker", "--name", name, "--number", strconv.Itoa(number), "--history", file}, ch.args...)
-	p, err := ch.host.spawn(c.dir, name, c.self, args...)
+	p, err := c.spawn(ctx, ch.host, args...)
 	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
-	defer cancel()
-	if _, err := p.line(ctx, "its connection"); err != nil {
-		p.kill()
 		return err
 	}
 	waiting := make(map[uint64]chan error)
@@ -263,7 +254,9 @@ func (c *cluster) startClient(ctx context.Context, name string) error {
 	ch.proc, ch.waiting, ch.stopping = p, waiting, false
 	ch.mu.Unlock()
 	go func() {
-		for line := range p.lines {
+		lines := bufio.NewScanner(p.Out)
+		for lines.Buffer(nil, 1<<20); lines.Scan(); {
+			line := lines.Bytes()
 			var a answer
 			if err := json.Unmarshal(line, &a); err != nil {
 				c.fatal(fmt.Errorf("client %s says %q", name, line))
@@ -280,7 +273,7 @@ func (c *cluster) startClient(ctx context.Context, name string) error {
 				close(w)
 			}
 		}
-		<-p.done
+		<-p.Done()
 		ch.mu.Lock()
 		defer ch.mu.Unlock()
 		for id, w := range waiting {
@@ -290,7 +283,7 @@ func (c *cluster) startClient(ctx context.Context, name string) error {
 		}
 		if !ch.stopping {
 			c.fatal(fmt.Errorf("the worker of %s ended by itself: %v; see %s.log",
-				name, p.err, filepath.Join(c.dir, name)))
+				name, p.Wait(), filepath.Join(c.dir, name)))
 		}
 	}()
 	return nil
@@ -302,11 +295,10 @@ func (ch *clientHost) kill() {
 	ch.stopping = true
 	p := ch.proc
 	ch.mu.Unlock()
-	p.signal(syscall.SIGKILL)
-	<-p.done
+	p.Kill()
 }
 
-func (ch *clientHost) process() *process {
+func (ch *clientHost) process() *child {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	return ch.proc
@@ -325,7 +317,7 @@ func (ch *clientHost) send(limit time.Duration, cmd command) func(ctx context.Co
 	cmd.ID, cmd.LimitSec = ch.next, limit.Seconds()
 	ch.waiting[cmd.ID] = answered
 	line, _ := json.Marshal(cmd) // texts and numbers
-	_, err := ch.proc.stdin.Write(append(line, '\n'))
+	_, err := ch.proc.In.Write(append(line, '\n'))
 	ch.mu.Unlock()
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, limit+10*time.Second,
@@ -339,7 +331,7 @@ func (ch *clientHost) send(limit time.Duration, cmd command) func(ctx context.Co
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("client %s, %s %s: %w", ch.host.name, cmd.Do, cmd.Log, err)
+			return fmt.Errorf("client %s, %s %s: %w", ch.host.Name, cmd.Do, cmd.Log, err)
 		}
 		return nil
 	}
@@ -354,9 +346,7 @@ func (c *cluster) stop() {
 				ch.mu.Lock()
 				ch.stopping = true
 				ch.mu.Unlock()
-				p.signal(syscall.SIGCONT)
-				p.signal(syscall.SIGKILL) // safe, because the history is not buffered
-				<-p.done
+				p.Kill() // safe, because the history is not buffered
 			}
 		})
 	}
@@ -368,7 +358,9 @@ func (c *cluster) stop() {
 			p := n.proc
 			n.mu.Unlock()
 			if p != nil {
-				p.stop()
+				p.Resume()
+				p.Signal(syscall.SIGTERM)
+				_ = p.WaitWithin(10 * time.Second)
 			}
 		})
 	}
@@ -377,6 +369,6 @@ func (c *cluster) stop() {
 		_ = c.catalog.Close() // it has only read
 	}
 	if c.store != nil {
-		c.store.kill()
+		c.store.Kill()
 	}
 }

@@ -61,7 +61,7 @@ func (a *authority) do(ctx context.Context, commands ...[]string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, args := range commands {
-		if err := run(ctx, "", a.binary, append(args, "--ca", a.dir)...); err != nil {
+		if err := run(ctx, a.binary, append(args, "--ca", a.dir)...); err != nil {
 			return err
 		}
 	}

@@ -25,7 +25,7 @@ func (t *trial) inject(ctx context.Context, f fault) (heal func() error, err err
 		return t.injectMove(ctx, f)
 	}
 	c, net := t.cluster, t.cluster.net
-	var hosts []*host
+	var hosts []*fabric.Host
 	for _, n := range f.Nodes {
 		hosts = append(hosts, c.nodes[n].host)
 	}
@@ -59,11 +59,11 @@ func (t *trial) inject(ctx context.Context, f fault) (heal func() error, err err
 		return nothing, c.each(f.Nodes, func(n string) error { return c.startNode(ctx, n) })
 	case nodePause, quorumPause:
 		for _, n := range f.Nodes {
-			c.nodes[n].process().pause()
+			c.nodes[n].process().Pause()
 		}
 		return func() error {
 			for _, n := range f.Nodes {
-				c.nodes[n].process().resume()
+				c.nodes[n].process().Resume()
 			}
 			return nil
 		}, nil
@@ -89,16 +89,16 @@ func (t *trial) inject(ctx context.Context, f fault) (heal func() error, err err
 			return nil
 		}, t.steps(ctx, f)
 	case storeCut:
-		net.set(net.byName["store"], cut)
-		return func() error { net.set(net.byName["store"], fabric.Conditions{}); return nil }, nil
+		net.set(net.Host("store"), cut)
+		return func() error { net.set(net.Host("store"), fabric.Conditions{}); return nil }, nil
 	case clientCut:
-		h := net.byName[f.Client]
+		h := net.Host(f.Client)
 		net.set(h, cut)
 		return func() error { net.set(h, fabric.Conditions{}); return nil }, t.afterClient(ctx, f.Client)
 	case clientPause:
 		p := c.clients[f.Client].process()
-		p.pause()
-		return func() error { p.resume(); return nil }, t.afterClient(ctx, f.Client)
+		p.Pause()
+		return func() error { p.Resume(); return nil }, t.afterClient(ctx, f.Client)
 	case clientKill:
 		c.clients[f.Client].kill()
 		return func() error {
@@ -175,7 +175,7 @@ func (t *trial) steps(ctx context.Context, f fault) error {
 		default:
 			cond := f.Rough
 			cond.Cut = s.Cut
-			t.cluster.net.sw.Set(t.cluster.net.byName[s.From].port, t.cluster.net.byName[s.To].port, cond)
+			t.cluster.net.Set(t.cluster.net.Host(s.From), t.cluster.net.Host(s.To), cond)
 		}
 	}
 	return nil
@@ -217,7 +217,7 @@ func other(client string) string {
 // later sends a command and ignores the reply.
 func (t *trial) later(client string, cmd command) {
 	ch := t.cluster.clients[client]
-	if !ch.process().alive() {
+	if ch.process().Exited() {
 		return
 	}
 	ch.send(time.Minute, cmd)
@@ -237,8 +237,8 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 		// One of three nodes is empty and one is silent. A takeover must wait and must not trust
 		// the empty node.
 		paused := t.cluster.nodes[f.Nodes[1]].process()
-		paused.pause()
-		defer paused.resume()
+		paused.Pause()
+		defer paused.Resume()
 	}
 	if f.Kind == wipeReplace {
 		if err := t.replace(ctx, name, f.To); err != nil {
@@ -254,7 +254,7 @@ func (t *trial) wipe(ctx context.Context, f fault) error {
 		if err := t.wait(ctx, f.For/2); err != nil {
 			return err
 		}
-		t.cluster.nodes[f.Nodes[1]].process().resume()
+		t.cluster.nodes[f.Nodes[1]].process().Resume()
 	}
 	// After a replacement, this concerns only the logs that had the spare already.
 	return t.replace(ctx, name, name)

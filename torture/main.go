@@ -74,7 +74,7 @@ func dispatch(args []string) error {
 	fs.StringVar(&o.binary, "btrlog", "bin/btrlog", "the btrlog binary (make build)")
 	fs.StringVar(&o.dir, "dir", ".cache/torture", "data directory, on the disk to test")
 	fs.StringVar(&o.name, "name", "bt",
-		"name of the run, used in namespace names; concurrent runs need different names")
+		"name of the run and of its directory; concurrent runs need different names")
 	fs.BoolVar(&o.json, "json", false,
 		"print the result as one JSON object on standard output, and the rest on standard error")
 	fs.BoolVar(&o.keep, "keep", false, "keep data, histories and process logs even if the run passes")
@@ -153,15 +153,14 @@ func torture(o *options, p plan) (err error) {
 	p.print(out)
 	fmt.Fprintln(out)
 	hosts := append(append([]string{}, allNodes...), "store")
-	net, err := newNetwork(ctx, "bt-"+o.name+"-", append(hosts, clients...), o.seed)
+	net, err := newNetwork(ctx, append(hosts, clients...), o.seed)
+	if err != nil {
+		return err
+	}
 	c := &cluster{dir: dir, binary: o.binary, net: net, fatal: fatal}
 	defer func() {
 		c.stop()
-		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-		defer cancel()
-		if net != nil {
-			err = errors.Join(err, net.close(clean))
-		}
+		net.Close()
 		if err == nil && !o.keep {
 			err = clearDir(dir)
 		} else {
@@ -169,9 +168,6 @@ func torture(o *options, p plan) (err error) {
 			err = errors.Join(err, unmountBelow(dir))
 		}
 	}()
-	if err != nil {
-		return err
-	}
 	if c.self, err = os.Executable(); err != nil {
 		return err
 	}
@@ -207,7 +203,7 @@ func (t *trial) judge(o *options, runErr error) error {
 		events = append(events, e)
 	}
 	r := evaluate(t.plan, t.windows, t.logs, events, t.stalls)
-	r.Frames, r.Secure = t.cluster.net.sw.Counts(), o.secure
+	r.Frames, r.Secure = t.cluster.net.Counts(), o.secure
 	r.activity = t.tally.sum()
 	r.covers(t.plan)
 	if runErr != nil {

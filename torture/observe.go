@@ -154,7 +154,7 @@ type activity struct {
 type tally struct {
 	mu        sync.Mutex
 	terms     map[string]heal.Status
-	forwarded map[*process]uint64
+	forwarded map[*child]uint64
 	atProfile int
 }
 
@@ -169,11 +169,11 @@ func (t *trial) observe(ctx context.Context) {
 	})
 }
 
-func (y *tally) add(s heal.Status, p *process, forwarded uint64) {
+func (y *tally) add(s heal.Status, p *child, forwarded uint64) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	if y.terms == nil {
-		y.terms, y.forwarded = map[string]heal.Status{}, map[*process]uint64{}
+		y.terms, y.forwarded = map[string]heal.Status{}, map[*child]uint64{}
 	}
 	if s.Moves > y.terms[s.Term].Moves {
 		y.terms[s.Term] = s

@@ -52,14 +52,17 @@ func damageOf(s *btrnode.Status) (out []damage, err error) {
 func (n *node) get(ctx context.Context, a *authority, path string) ([]byte, error) {
 	base := &http.Transport{DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, address string) (conn net.Conn, err error) {
-			n.host.in(func() { conn, err = new(net.Dialer).DialContext(ctx, network, address) })
+			err = n.host.In(func() (err error) {
+				conn, err = new(net.Dialer).DialContext(ctx, network, address)
+				return err
+			})
 			return conn, err
 		}}
 	client := http.Client{Timeout: 5 * time.Second, Transport: base}
 	if a != nil {
 		client.Transport = auth.NewTransport(a.admin, base)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.host.addr()+path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.host.Address()+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +72,7 @@ func (n *node) get(ctx context.Context, a *authority, path string) ([]byte, erro
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s of %s: %s", path, n.host.name, resp.Status)
+		return nil, fmt.Errorf("%s of %s: %s", path, n.host.Name, resp.Status)
 	}
 	return io.ReadAll(resp.Body)
 }

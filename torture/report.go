@@ -13,6 +13,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/torture/fabric"
 	"github.com/btrlog/btrlog/torture/history"
 )
@@ -211,7 +212,7 @@ func (r *result) rows(windows []window, logs map[string]*history.Log, stalls []s
 	for _, kind := range order {
 		if k := byKind[kind]; k != nil {
 			slices.Sort(k.latency)
-			k.P50Us, k.P99Us = percentile(k.latency, 0.5), percentile(k.latency, 0.99)
+			k.P50Us, k.P99Us = stats.AtSorted(k.latency, 0.5)/1000, stats.AtSorted(k.latency, 0.99)/1000
 			r.Rows = append(r.Rows, k)
 		}
 	}
@@ -285,13 +286,6 @@ func longestGap(w *window, acks []int64, stopped int64) (gap time.Duration, n in
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-
-func percentile(sorted []int64, q float64) int64 {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[int(q*float64(len(sorted)-1))] / 1000
-}
 
 // outside computes the share of unknown outcomes that no fault explains.
 func (r *result) outside(windows []window, logs []*history.Log) {

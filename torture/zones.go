@@ -52,12 +52,12 @@ func (t *trial) verb(ctx context.Context, args ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, verbLimit)
 	defer cancel()
 	c := t.cluster
-	store := c.net.byName["store"]
-	args = append(args, "--store", "http://"+store.addr(), "--timeout", "30s")
+	store := c.net.Host("store")
+	args = append(args, "--store", "http://"+store.Address(), "--timeout", "30s")
 	if c.authority != nil {
 		args = append(args, "--credentials", c.authority.holder("admin"))
 	}
-	return run(ctx, "", "ip", append([]string{"netns", "exec", store.ns, c.binary}, args...)...)
+	return store.Run(ctx, "", c.binary, args...)
 }
 
 // cutZone separates a zone's nodes and its client from all other hosts, until the active logs have
@@ -65,7 +65,7 @@ func (t *trial) verb(ctx context.Context, args ...string) error {
 func (t *trial) cutZone(ctx context.Context, zone string) (undo func() error, err error) {
 	c := t.cluster
 	dark := slices.DeleteFunc(slices.Clone(allNodes), func(n string) bool { return zoneOf(n) != zone })
-	var inside []*host
+	var inside []*fabric.Host
 	for _, n := range dark {
 		inside = append(inside, c.nodes[n].host)
 	}
@@ -77,10 +77,10 @@ func (t *trial) cutZone(ctx context.Context, zone string) (undo func() error, er
 			outside = append(outside, client)
 		}
 	}
-	for _, a := range c.net.hosts {
-		for _, b := range c.net.hosts {
+	for _, a := range c.net.Hosts {
+		for _, b := range c.net.Hosts {
 			if slices.Contains(inside, a) != slices.Contains(inside, b) {
-				c.net.sw.Set(a.port, b.port, fabric.Conditions{Cut: true})
+				c.net.Set(a, b, fabric.Conditions{Cut: true})
 			}
 		}
 	}

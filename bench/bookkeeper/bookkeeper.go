@@ -52,7 +52,9 @@ func (o Installation) java(dir, heap string, words ...string) (*load.Process, er
 		return nil, err
 	}
 	defer f.Close()
-	return load.Start(f, dir, nil, "java", o.javaArgs(heap, words...)...)
+	cmd := exec.Command("java", o.javaArgs(heap, words...)...)
+	cmd.Stderr, cmd.Dir = f, dir
+	return load.Start(cmd)
 }
 
 // Fetch downloads the jars and compiles the client, unless that was done before.
@@ -187,21 +189,8 @@ func (o Installation) fill(name, into, dir string, port, zookeeper int) (string,
 
 // listens waits until a process listens on a port.
 func listens(ctx context.Context, p *load.Process, port int) error {
-	again := time.NewTicker(100 * time.Millisecond)
-	defer again.Stop()
-	for {
-		c, err := net.Dial("tcp4", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
-		if err == nil {
-			return c.Close()
-		}
-		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Cmd.Process.Pid)); err != nil ||
-			strings.Contains(string(stat), ") Z ") {
-			return fmt.Errorf("process %d, which was to listen on port %d, has ended", p.Cmd.Process.Pid, port)
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			return fmt.Errorf("%w: nothing listens on port %d", context.Cause(ctx), port)
-		}
-	}
+	return p.Await(ctx, fmt.Sprint("port ", port), func() bool {
+		c, err := net.Dial("tcp4", fmt.Sprint("127.0.0.1:", port))
+		return err == nil && c.Close() == nil
+	})
 }

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"os/exec"
 	"sync"
 	"time"
 
@@ -33,13 +33,13 @@ type target struct {
 
 // Connect starts a client. Pass it Cluster.Client.
 func Connect(_ context.Context, words []string) (load.Target, error) {
-	p, err := load.Start(os.Stderr, "", nil, words[0], words[1:]...)
+	p, err := load.Start(exec.Command(words[0], words[1:]...))
 	if err != nil {
 		return nil, err
 	}
 	t := &target{
 		p:       p,
-		to:      bufio.NewWriterSize(p.In(), 1<<16),
+		to:      bufio.NewWriterSize(p.In, 1<<16),
 		pending: map[uint64]load.Completion{},
 		kick:    make(chan struct{}, 1),
 		opened:  make(chan struct{}),
@@ -81,7 +81,7 @@ func (t *target) send(words ...any) error {
 
 func (t *target) receive() {
 	defer close(t.gone)
-	in := t.p.Out()
+	in := t.p.Out
 	var head [13]byte
 	for {
 		kind, err := in.ReadByte()

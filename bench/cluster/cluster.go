@@ -8,14 +8,15 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -23,6 +24,8 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/lst/vfs"
 	"github.com/btrlog/btrlog/objstore"
 	_ "github.com/btrlog/btrlog/objstore/localdir" // file://
@@ -30,7 +33,7 @@ import (
 
 // Config describes a cluster.
 type Config struct {
-	// Binary is the path of the btrlog binary. Nodes with Jitter do not use it.
+	// Binary is the path of the btrlog binary; empty means that it is built.
 	Binary string
 	// Dir is where the cluster's directory is created. It should be on the device under test.
 	Dir   string
@@ -41,8 +44,13 @@ type Config struct {
 	RTT []time.Duration
 	// Flags are extra arguments for the btrlog binary.
 	Flags []string
-	// NodeFlags, if not nil, returns more arguments for node i. It cannot be combined with Jitter.
-	NodeFlags func(i int) []string
+	// Configure, if not nil, may change node i before its first start.
+	Configure func(i int, n *process.Node)
+	// Store is the URL of the object store. Empty means a directory of the cluster.
+	Store string
+	// Sessions gives each node its own session, like a service. The kernel divides CPU time among
+	// sessions first, so processes in one session compete for a single share.
+	Sessions bool
 	// Secure gives the nodes certificates. Clients then need credentials; see Cluster.Credentials.
 	// Secure cannot be combined with Jitter.
 	Secure bool
@@ -52,27 +60,39 @@ type Config struct {
 
 // Cluster is a set of running nodes.
 type Cluster struct {
+	process.Group
 	// ClientProgram is the program that client processes run. If it is empty, this program is used.
 	ClientProgram string
 	// Credentials is the credentials directory for client processes that are started from now on.
 	Credentials string
 
 	cfg    Config
-	dir    string
-	nodes  []*member
 	relays []*relay
+	spent  time.Duration // CPU time of processes that are gone
 }
 
-type member struct {
-	id      string
-	address string
-	args    []string
-	process *load.Process // nil: killed
-	spent   time.Duration // CPU time of processes that are gone
+// Flag defines the -btrlog flag. Pass the same pointer to Build.
+func Flag(f *flag.FlagSet, binary *string) {
+	f.StringVar(binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+}
+
+// Build builds btrlog if the path is empty. The program must end with build.Cleanup.
+func Build(binary *string) error {
+	if *binary != "" {
+		return nil
+	}
+	fmt.Fprintln(os.Stderr, "building btrlog; -btrlog names a binary instead")
+	return network.Outside(func() (err error) { // modules may have to be fetched
+		*binary, err = build.Program(build.Full)
+		return err
+	})
 }
 
 // Start starts the nodes.
 func Start(cfg Config) (*Cluster, error) {
+	if err := Build(&cfg.Binary); err != nil {
+		return nil, err
+	}
 	dir, err := os.MkdirTemp(cfg.Dir, "btrlog-bench-")
 	if err == nil {
 		dir, err = filepath.Abs(dir) // it becomes part of a URL
@@ -80,7 +100,9 @@ func Start(cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{cfg: cfg, dir: dir}
+	c := &Cluster{cfg: cfg}
+	c.Group = process.Group{Program: cfg.Binary, Dir: dir, Store: cfg.Store,
+		Flags: append([]string{"--json"}, cfg.Flags...), Configure: c.configure}
 	if cfg.Secure {
 		if err := c.issueToNodes(); err != nil {
 			return nil, errors.Join(err, c.Stop())
@@ -94,63 +116,59 @@ func Start(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
+func (c *Cluster) configure(i int, n *process.Node) {
+	n.Prepare = func(cmd *exec.Cmd) {
+		cmd.Stderr = cmp.Or(c.cfg.Stderr, os.Stderr)
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: c.cfg.Sessions, Setpgid: !c.cfg.Sessions}
+	}
+	if c.cfg.Secure {
+		n.Flags = append(n.Flags, "--credentials", c.InCA("nodes", n.ID))
+	}
+	if c.cfg.Configure != nil {
+		c.cfg.Configure(i, n)
+	}
+}
+
 // AddNode starts one more node. A secure cluster has certificates only for its first nodes.
 func (c *Cluster) AddNode() error {
-	cfg, i := &c.cfg, len(c.nodes)
-	m := &member{id: nodeName(i)}
-	number, err := network.FreePort()
+	i := len(c.Nodes)
+	n, err := c.Add()
 	if err != nil {
 		return err
 	}
-	port := strconv.Itoa(number)
-	listen := net.JoinHostPort("127.0.0.1", port)
-	m.address = listen
-	j := cfg.Jitter
-	j.Seed += uint64(i)
-	m.args = []string{
-		"node", "--id", m.id, "--dir", c.DataDir(i),
-		"--store", c.StoreURL(), "--json", "--listen", listen,
+	advertise := ""
+	if i < len(c.cfg.RTT) {
+		advertise = strings.Replace(n.Listen, "127.0.0.1", fmt.Sprint("127.0.1.", i+1), 1)
+		r, err := newRelay(advertise, n.Listen, c.cfg.RTT[i]/2)
+		if err != nil {
+			return err
+		}
+		c.relays, n.Flags = append(c.relays, r), append(n.Flags, "--advertise", advertise)
 	}
-	if cfg.Jitter.Mean > 0 {
+	if j := c.cfg.Jitter; j.Mean > 0 {
+		j.Seed += uint64(i)
 		text, err := json.Marshal(j)
 		if err != nil {
 			return err
 		}
-		m.args = []string{NodeRole, m.id, c.DataDir(i), c.StoreURL(), listen, string(text)}
-	} else {
-		m.args = append(m.args, cfg.Flags...)
-	}
-	if cfg.NodeFlags != nil {
-		m.args = append(m.args, cfg.NodeFlags(i)...)
-	}
-	if cfg.Secure {
-		m.args = append(m.args, "--credentials", c.InCA("nodes", m.id))
-	}
-	if i < len(cfg.RTT) {
-		r, err := newRelay(net.JoinHostPort(fmt.Sprintf("127.0.1.%d", i+1), port), listen, cfg.RTT[i]/2)
-		if err != nil {
+		if n.Program, err = os.Executable(); err != nil {
 			return err
 		}
-		c.relays = append(c.relays, r)
-		m.args = append(m.args, "--advertise", r.front.LocalAddr().String())
+		n.Args = []string{NodeRole, n.ID, n.Dir, n.Store, n.Listen, string(text), advertise}
 	}
-	c.nodes = append(c.nodes, m)
 	return c.StartNode(i)
 }
 
 // NodeName returns the name of node i.
-func (c *Cluster) NodeName(i int) string { return c.nodes[i].id }
+func (c *Cluster) NodeName(i int) string { return c.Nodes[i].ID }
 
 // DataDir returns the data directory of node i.
-func (c *Cluster) DataDir(i int) string { return filepath.Join(c.dir, nodeName(i)) }
-
-// StoreURL returns the URL of the object store.
-func (c *Cluster) StoreURL() string { return "file://" + filepath.Join(c.dir, "store") }
+func (c *Cluster) DataDir(i int) string { return c.Nodes[i].Dir }
 
 // Addresses returns the nodes' own addresses, which bypass any injected round-trip time.
 func (c *Cluster) Addresses() (addresses []string) {
-	for _, m := range c.nodes {
-		addresses = append(addresses, m.address)
+	for _, n := range c.Nodes {
+		addresses = append(addresses, n.Listen)
 	}
 	return addresses
 }
@@ -170,81 +188,48 @@ func (c *Cluster) BatchClient(
 	if c.Credentials != "" {
 		words = append(words, c.Credentials)
 	}
-	if c.ClientProgram != "" {
-		return load.StartClientOf(c.ClientProgram, Kind, cpus, words...)
-	}
-	return load.StartClient(Kind, cpus, words...)
+	return load.StartClientOf(c.ClientProgram, Kind, cpus, words...)
 }
 
 // StartNode starts node i, which must not be running.
-func (c *Cluster) StartNode(i int) error {
-	m, program := c.nodes[i], c.cfg.Binary
-	if m.args[0] == NodeRole {
-		var err error
-		if program, err = os.Executable(); err != nil {
-			return err
-		}
-	}
-	p, err := load.Start(cmp.Or(c.cfg.Stderr, os.Stderr), "", nil, program, m.args...)
-	if err != nil {
-		return err
-	}
-	if _, err := p.Line(); err != nil {
-		p.Kill()
-		return fmt.Errorf("node %s: %w", m.id, err)
-	}
-	m.process = p
-	return nil
-}
+func (c *Cluster) StartNode(i int) error { return c.Nodes[i].Start(context.Background()) }
 
 // KillNode sends SIGKILL to node i.
 func (c *Cluster) KillNode(i int) {
-	m := c.nodes[i]
-	m.spent += m.process.CPUTime()
-	m.process.Kill()
-	m.process = nil
+	c.spent += load.CPUTime(c.Nodes[i].Pid)
+	c.Nodes[i].Kill()
 }
 
 // StopNode shuts node i down in order.
-func (c *Cluster) StopNode(i int) {
-	m := c.nodes[i]
-	m.spent += m.process.CPUTime()
-	m.process.Stop()
-	m.process = nil
+func (c *Cluster) StopNode(i int) error {
+	c.spent += load.CPUTime(c.Nodes[i].Pid)
+	return c.Nodes[i].Stop()
 }
 
 // CPUTime returns the total CPU time of all nodes.
-func (c *Cluster) CPUTime() (sum time.Duration) {
-	for _, m := range c.nodes {
-		sum += m.spent
-		if m.process != nil {
-			sum += m.process.CPUTime()
-		}
+func (c *Cluster) CPUTime() time.Duration {
+	sum := c.spent
+	for _, pid := range c.Pids() {
+		sum += load.CPUTime(pid)
 	}
 	return sum
 }
 
 // Pids returns the process IDs of the running nodes.
 func (c *Cluster) Pids() (pids []int) {
-	for _, m := range c.nodes {
-		if m.process != nil {
-			pids = append(pids, m.process.Cmd.Process.Pid)
-		}
+	for _, n := range c.Running() {
+		pids = append(pids, n.Pid)
 	}
 	return pids
 }
 
-// Stop stops the nodes and removes the directory.
+// Stop kills the nodes and removes the directory.
 func (c *Cluster) Stop() error {
-	for _, m := range c.nodes {
-		if m.process != nil {
-			m.process.Stop()
-		}
-	}
+	c.Close()
 	for _, r := range c.relays {
 		r.close()
 	}
-	return os.RemoveAll(c.dir)
+	return os.RemoveAll(c.Dir)
 }
 
 // NodeRole is the command-line argument that makes a process run as a node with jitter.
@@ -252,7 +237,7 @@ const NodeRole = "jitter-node"
 
 // ServeNode runs a node with jitter if args begins with NodeRole.
 func ServeNode(args []string) (mine bool, err error) {
-	if len(args) < 6 || args[0] != NodeRole {
+	if len(args) != 7 || args[0] != NodeRole {
 		return false, nil
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -266,24 +251,18 @@ func ServeNode(args []string) (mine bool, err error) {
 		return true, err
 	}
 	cfg := node.Config{
-		ID:     protocol.NodeID(args[1]),
-		Dir:    args[2],
-		Store:  store,
-		Listen: args[4],
-		FS:     newJitterFS(vfs.OS, j),
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
-	}
-	if len(args) == 8 {
-		cfg.Advertise = args[7]
+		ID:        protocol.NodeID(args[1]),
+		Dir:       args[2],
+		Store:     store,
+		Listen:    args[4],
+		Advertise: args[6],
+		FS:        newJitterFS(vfs.OS, j),
+		Logger:    slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	}
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return true, errors.Join(err, store.Close())
 	}
-	fmt.Println(n.Address())
-	go func() { // stop when the parent exits
-		_, _ = io.Copy(io.Discard, os.Stdin)
-		stop()
-	}()
+	fmt.Printf("{\"address\":%q}\n", n.Address())
 	return true, errors.Join(n.Wait(ctx), store.Close())
 }

@@ -10,7 +10,7 @@ import (
 
 // InCA returns a path in the CA directory of a secure cluster.
 func (c *Cluster) InCA(path ...string) string {
-	return filepath.Join(c.dir, "ca", filepath.Join(path...))
+	return filepath.Join(c.Dir, "ca", filepath.Join(path...))
 }
 
 // Authority runs a 'btrlog cert' or 'btrlog token' command on the cluster's CA.

@@ -9,9 +9,9 @@ package floor
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -76,38 +76,30 @@ type Floor struct {
 
 // Start starts the nodes, with their files in dir, and a client.
 func Start(dir string, way Transport, nodes, quorum int) (*Floor, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
+	self := func(args ...string) *exec.Cmd {
+		cmd := load.Self(context.Background(), args...)
+		// The goroutine blocks in raw system calls, so the scheduler would keep sending it
+		// preemption signals.
+		cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
+		return cmd
 	}
-	// The goroutine blocks in raw system calls, so the scheduler would keep sending it preemption
-	// signals.
-	env := append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 	f := &Floor{}
 	args := []string{clientRole, string(way), strconv.Itoa(quorum)}
 	for i := range nodes {
 		file := filepath.Join(dir, fmt.Sprintf("%s%d", way, i))
-		p, err := load.Start(os.Stderr, "", env, self, serverRole, string(way), file)
+		p, port, err := load.StartReady(self(serverRole, string(way), file))
 		if err != nil {
 			f.Stop()
 			return nil, err
 		}
-		f.servers, f.Servers = append(f.servers, p), append(f.Servers, p.Cmd.Process.Pid)
-		port, err := p.Line()
-		if err != nil {
-			f.Stop()
-			return nil, err
-		}
+		f.servers, f.Servers = append(f.servers, p), append(f.Servers, p.Pid)
 		args = append(args, port)
 	}
-	return f, f.client(env, self, args...)
+	return f, f.client(self(args...))
 }
 
-func (f *Floor) client(env []string, program string, args ...string) (err error) {
-	if f.Client, err = load.Start(os.Stderr, "", env, program, args...); err == nil {
-		_, err = f.Client.Line()
-	}
-	if err != nil {
+func (f *Floor) client(cmd *exec.Cmd) (err error) {
+	if f.Client, _, err = load.StartReady(cmd); err != nil {
 		f.Stop()
 	}
 	return err
@@ -120,27 +112,24 @@ func Compile(dir string) (program string, err error) {
 	if err != nil {
 		return "", nil
 	}
-	for _, below := range []string{"", "bench"} {
-		source := filepath.Join(below, "floor", "floor.c")
-		if _, err := os.Stat(source); err != nil {
-			continue
-		}
-		program = filepath.Join(dir, "floor")
-		if out, err := exec.Command(compiler, "-O2", "-o", program, source).CombinedOutput(); err != nil {
-			return "", fmt.Errorf("cc: %w\n%s", err, out)
-		}
-		return program, nil
+	source := load.InCheckout("bench/floor/floor.c")
+	if _, err := os.Stat(source); err != nil {
+		return "", nil
 	}
-	return "", nil
+	program = filepath.Join(dir, "floor")
+	if out, err := exec.Command(compiler, "-O2", "-o", program, source).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("cc: %w\n%s", err, out)
+	}
+	return program, nil
 }
 
 // StartC starts the C version, which supports only 128-byte records.
 func StartC(program, dir string, nodes, quorum int) (*Floor, error) {
 	f := &Floor{}
-	if err := f.client(nil, program, strconv.Itoa(nodes), strconv.Itoa(quorum), dir); err != nil {
+	if err := f.client(exec.Command(program, strconv.Itoa(nodes), strconv.Itoa(quorum), dir)); err != nil {
 		return nil, err
 	}
-	pid := f.Client.Cmd.Process.Pid
+	pid := f.Client.Pid
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 	for _, child := range strings.Fields(string(children)) {
 		if id, err := strconv.Atoi(child); err == nil {
@@ -171,18 +160,18 @@ func (f *Floor) CPUTime() (sum time.Duration) {
 // Block measures the latency of appends of the given size. It stops after the given number of
 // appends or at the time limit, whichever comes first.
 func (f *Floor) Block(count, record int, most time.Duration) ([]time.Duration, error) {
-	return Block(f.Client.In(), f.Client.Out(), count, record, int(most))
+	return Block(f.Client, count, record, int(most))
 }
 
 // Block sends one request to a process that is running Rounds, and returns the measured times. See
 // Rounds for the meaning of the numbers.
-func Block(in io.Writer, out *bufio.Reader, numbers ...any) ([]time.Duration, error) {
-	if _, err := fmt.Fprintln(in, numbers...); err != nil {
+func Block(p *load.Process, numbers ...any) ([]time.Duration, error) {
+	if _, err := fmt.Fprintln(p.In, numbers...); err != nil {
 		return nil, err
 	}
-	line, err := out.ReadString('\n')
+	line, err := p.Line()
 	if err != nil {
-		return nil, fmt.Errorf("the client ended: %w", err)
+		return nil, err
 	}
 	words := strings.Fields(line)
 	took := make([]time.Duration, len(words))

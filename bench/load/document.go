@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/build"
 )
 
 // Document replaces the text between <!-- name: begin --> and <!-- name: end --> in a file.
@@ -100,31 +101,6 @@ func Device(dir string) string {
 	return name
 }
 
-// BuildProduct builds the btrlog binary. The current directory must be bench or a subdirectory of
-// it.
-func BuildProduct(work string) (string, error) {
-	for _, up := range []string{"..", filepath.Join("..", "..")} {
-		src := filepath.Join(up, "cmd", "btrlog")
-		if _, err := os.Stat(filepath.Join(src, "go.mod")); err != nil {
-			continue
-		}
-		bin, err := filepath.Abs(filepath.Join(work, "btrlog"))
-		if err != nil {
-			return "", err
-		}
-		build := exec.Command("go", "build", "-o", bin, ".")
-		build.Dir, build.Env = src, append(os.Environ(), "CGO_ENABLED=0")
-		return bin, network.Outside(func() error { // modules may have to be fetched
-			if out, err := build.CombinedOutput(); err != nil {
-				return fmt.Errorf("go build: %w\n%s", err, out)
-			}
-			return nil
-		})
-	}
-	return "", fmt.Errorf("no module cmd/btrlog above this directory: run it in the directory bench, " +
-		"or name the program with -btrlog")
-}
-
 // WriteJSON writes v as indented JSON to a file, or to standard output if the path is "-".
 func WriteJSON(path string, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
@@ -136,4 +112,10 @@ func WriteJSON(path string, v any) error {
 		return err
 	}
 	return os.WriteFile(path, append(text, '\n'), 0o644)
+}
+
+// InCheckout returns the path of a file of the source tree, from any working directory within it.
+func InCheckout(path string) string {
+	root, _ := build.Root() // outside a tree, the path stays relative
+	return filepath.Join(root, path)
 }

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"fmt"
 	"os"
 	"runtime"
 	"strconv"
@@ -11,24 +12,21 @@ import (
 
 const prSetTimerslack = 29
 
-// pace prepares the calling goroutine for precise sleeps. The returned function releases its
-// thread.
-func pace() func() {
+// Pace prepares the calling goroutine for Sleep. The returned function releases its thread.
+func Pace() func() {
 	runtime.LockOSThread()
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0) // wakes in time; without it some 50 µs late
 	return runtime.UnlockOSThread
 }
 
-// until sleeps until the given time, which counts from the start time (began). It sleeps in the
-// kernel, because the runtime's timers are up to a millisecond late.
-func until(began time.Time, due time.Duration) {
-	if wait := due - time.Since(began); wait > 0 {
-		ts := syscall.NsecToTimespec(int64(wait))
-		_ = syscall.Nanosleep(&ts, nil) // an early wake sends early by a little
-	}
+// Sleep sleeps in the kernel, because the runtime's timers are up to a millisecond late.
+func Sleep(d time.Duration) {
+	ts := syscall.NsecToTimespec(int64(d))
+	_ = syscall.Nanosleep(&ts, nil) // an early wake sends early by a little
 }
 
-func ownProcessor() time.Duration {
+// OwnCPUTime returns the CPU time of this process.
+func OwnCPUTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
 		return 0
@@ -36,13 +34,13 @@ func ownProcessor() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// bind pins all current and future threads of this process to the given CPUs.
-func bind(cpus []int) error {
+// Pin binds all current and future threads of a process to the given CPUs.
+func Pin(pid int, cpus ...int) error {
 	var mask [16]uint64
 	for _, c := range cpus {
 		mask[c/64] |= 1 << (c % 64)
 	}
-	tasks, err := os.ReadDir("/proc/self/task")
+	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	if err != nil {
 		return err
 	}
@@ -55,6 +53,14 @@ func bind(cpus []int) error {
 			uintptr(unsafe.Pointer(&mask[0]))); e != 0 && e != syscall.ESRCH {
 			return e
 		}
+	}
+	return nil
+}
+
+// bind pins this process to the given CPUs.
+func bind(cpus []int) error {
+	if err := Pin(os.Getpid(), cpus...); err != nil {
+		return err
 	}
 	// The generator keeps one of Go's processors while it sleeps in the kernel. Without a spare
 	// one, the client's goroutines would wait up to 20 ms for the runtime to preempt it.

@@ -1,7 +1,7 @@
 package load
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,66 +15,101 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
-// Process is a child process. It is killed when its parent exits.
-type Process struct {
-	Cmd *exec.Cmd
-	in  io.WriteCloser
-	out *bufio.Reader
+// Process is a child process that talks through its standard input and output. It is killed when
+// its parent exits.
+type Process struct{ *process.Process }
+
+// Self returns a command that starts this program again. The command is killed when ctx ends.
+func Self(ctx context.Context, args ...string) *exec.Cmd {
+	self, err := os.Executable()
+	cmd := exec.CommandContext(ctx, self, args...)
+	cmd.Err = cmp.Or(err, cmd.Err)
+	return cmd
 }
 
-// Start starts a program and sends its standard error to stderr. If env is nil, the program
-// inherits the environment.
-func Start(stderr *os.File, dir string, env []string, name string, args ...string) (*Process, error) {
-	cmd := exec.Command(name, args...)
-	cmd.Stderr, cmd.Dir, cmd.Env = stderr, dir, env
-	// Pdeathsig fires when the parent thread exits. Our threads live as long as the process.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
-	in, err1 := cmd.StdinPipe()
-	out, err2 := cmd.StdoutPipe()
-	if err := errors.Join(err1, err2); err != nil {
+// Start starts a command. Unless the command says otherwise, it shares this process's standard
+// error, and has its own process group.
+func Start(cmd *exec.Cmd) (*Process, error) { return StartWith(nil, cmd) }
+
+// StartWith is like Start, but calls launch instead of cmd.Start.
+func StartWith(launch func(*exec.Cmd) error, cmd *exec.Cmd) (*Process, error) {
+	if cmd.Stderr == nil {
+		cmd.Stderr = os.Stderr
+	}
+	cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{Setpgid: true})
+	p, err := process.Options{Pipes: true, Launch: launch}.Start(cmd)
+	if err != nil {
 		return nil, err
 	}
-	if err := cmd.Start(); err != nil {
-		return nil, err
+	return &Process{p}, nil
+}
+
+// StartReady is like Start, and waits for the first line of standard output.
+func StartReady(cmd *exec.Cmd) (p *Process, line string, err error) {
+	if p, err = Start(cmd); err != nil {
+		return nil, "", err
 	}
-	return &Process{cmd, in, bufio.NewReaderSize(out, 1<<16)}, nil
+	if line, err = p.Line(); err != nil {
+		p.Kill()
+		return nil, "", err
+	}
+	return p, line, nil
 }
 
 // Line waits for the next line of standard output.
 func (p *Process) Line() (string, error) {
-	line, err := p.out.ReadString('\n')
+	line, err := p.Out.ReadString('\n')
 	if err != nil {
-		return "", fmt.Errorf("%s ended before it was ready: %w", filepath.Base(p.Cmd.Path), err)
+		return "", fmt.Errorf("%.120s has ended: %w", p.Cmd, err)
 	}
 	return strings.TrimSpace(line), nil
 }
 
-// In and Out are the program's standard input and output.
-func (p *Process) In() io.Writer      { return p.in }
-func (p *Process) Out() *bufio.Reader { return p.out }
-
-// stopTime is the grace period after SIGTERM.
-const stopTime = 10 * time.Second
-
-// Stop sends SIGTERM, followed by SIGKILL if the program is still running after ten seconds.
-func (p *Process) Stop() {
-	_ = p.in.Close()
-	_ = p.Cmd.Process.Signal(syscall.SIGTERM)
-	kill := time.AfterFunc(stopTime, func() { _ = p.Cmd.Process.Kill() })
-	_ = p.Cmd.Wait()
-	kill.Stop()
+// Ask sends a request and reads the reply. Each is one line of JSON.
+func (p *Process) Ask(request, reply any) error {
+	if err := json.NewEncoder(p.In).Encode(request); err != nil {
+		return fmt.Errorf("%.120s has ended: %w", p.Cmd, err)
+	}
+	line, err := p.Line()
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(line), reply)
 }
 
-// Kill stops the program with SIGKILL.
-func (p *Process) Kill() {
-	_ = p.Cmd.Process.Kill()
-	_ = p.Cmd.Wait()
+// Answer is the other end of Ask. It serves requests until standard input ends or serve fails.
+func Answer[Request, Reply any](serve func(Request) (Reply, error)) error {
+	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	for {
+		var request Request
+		if err := in.Decode(&request); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		reply, err := serve(request)
+		if err == nil {
+			err = out.Encode(reply)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// Stop closes standard input and sends SIGTERM. It sends SIGKILL after ten seconds.
+func (p *Process) Stop() {
+	_ = p.In.Close()
+	p.Signal(syscall.SIGTERM)
+	_ = p.WaitWithin(10 * time.Second)
 }
 
 // CPUTime returns the program's CPU time.
-func (p *Process) CPUTime() time.Duration { return CPUTime(p.Cmd.Process.Pid) }
+func (p *Process) CPUTime() time.Duration { return CPUTime(p.Pid) }
 
 // CPUTime returns the total CPU time of a process's live threads.
 func CPUTime(pid int) (sum time.Duration) {
@@ -90,6 +125,16 @@ func CPUTime(pid int) (sum time.Duration) {
 		}
 	}
 	return sum
+}
+
+// Memory returns a process's resident memory and its peak, in bytes.
+func Memory(pid int) (resident, peak int64, err error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	for line := range strings.Lines(string(text)) {
+		_, _ = fmt.Sscanf(line, "VmRSS: %d", &resident) // other lines do not match
+		_, _ = fmt.Sscanf(line, "VmHWM: %d", &peak)
+	}
+	return resident << 10, peak << 10, err
 }
 
 // ClientRole is the command-line argument that makes a process run as a client. It is followed by
@@ -140,15 +185,7 @@ func ServeClient(ctx context.Context, args []string, kinds map[string]Connect) (
 		return true, err
 	}
 	fmt.Println("ready")
-	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
-	for {
-		var o order
-		if err := in.Decode(&o); err == io.EOF {
-			return true, nil
-		} else if err != nil {
-			return true, err
-		}
-		var a answer
+	return true, Answer(func(o order) (a answer, err error) {
 		switch {
 		case o.Run != nil:
 			a.Point, err = Run(ctx, t, *o.Run)
@@ -160,10 +197,8 @@ func ServeClient(ctx context.Context, args []string, kinds map[string]Connect) (
 		if err != nil {
 			a = answer{Error: err.Error()}
 		}
-		if err := out.Encode(a); err != nil {
-			return true, err
-		}
-	}
+		return a, nil
+	})
 }
 
 // Client is a client process.
@@ -171,36 +206,23 @@ type Client struct{ *Process }
 
 // StartClient starts this program again as a client.
 func StartClient(kind, cpus string, words ...string) (*Client, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	return StartClientOf(self, kind, cpus, words...)
+	return StartClientOf("", kind, cpus, words...)
 }
 
-// StartClientOf starts a program that calls ServeClient.
+// StartClientOf starts a program that calls ServeClient. An empty path means this program.
 func StartClientOf(program, kind, cpus string, words ...string) (*Client, error) {
-	p, err := Start(os.Stderr, "", nil, program, append([]string{ClientRole, kind, cpus}, words...)...)
+	cmd := Self(context.Background(), append([]string{ClientRole, kind, cpus}, words...)...)
+	cmd.Path = cmp.Or(program, cmd.Path)
+	p, _, err := StartReady(cmd)
 	if err != nil {
 		return nil, err
-	}
-	if _, err := p.Line(); err != nil {
-		p.Kill()
-		return nil, fmt.Errorf("client of %s: %w", kind, err)
 	}
 	return &Client{p}, nil
 }
 
 func (c *Client) do(o order) (*answer, error) {
-	if err := json.NewEncoder(c.in).Encode(o); err != nil {
-		return nil, err
-	}
-	line, err := c.out.ReadBytes('\n')
-	if err != nil {
-		return nil, fmt.Errorf("the client process ended: %w", err)
-	}
 	a := new(answer)
-	if err := json.Unmarshal(line, a); err != nil {
+	if err := c.Ask(o, a); err != nil {
 		return nil, err
 	}
 	if a.Error != "" {

@@ -180,7 +180,7 @@ func Run(ctx context.Context, t Target, p Plan) (*Point, error) {
 	}
 	r.counts = make([]Counts, len(r.parts))
 	runtime.GC()
-	cpu := ownProcessor()
+	cpu := OwnCPUTime()
 	late, err := r.offer(ctx, t)
 	if err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func Run(ctx context.Context, t Target, p Plan) (*Point, error) {
 			return nil, context.Cause(ctx)
 		}
 	}
-	return r.point(late, ownProcessor()-cpu), nil
+	return r.point(late, OwnCPUTime()-cpu), nil
 }
 
 // At high rates, one wake-up per append would cost more than the append and starve the receivers.
@@ -216,63 +216,59 @@ func (r *run) offer(ctx context.Context, t Target) (*hdrhistogram.Histogram, err
 	rng := rand.New(rand.NewPCG(p.Seed, 1))
 	record := make([]byte, p.RecordBytes)
 	late := hdrhistogram.New(lowest, highest, 3)
-	defer pace()()
-	r.began = time.Now().Add(p.Warmup)
-	due, logs := -p.Warmup, p.FirstLogs
-	for n := 0; ; n++ {
-		rate := p.Rate * float64(logs) / float64(p.Logs)
-		gap := time.Duration(rng.ExpFloat64() / rate * 1e9)
-		// nothing arrived before the next log: draw again from there
-		if change := r.change(logs); due+gap > change && logs < p.Logs {
-			due = change
-			logs++
-			continue
-		}
-		if due += gap; due > p.Length {
-			return late, nil
-		}
-		if now := time.Since(r.began); now < due {
-			wake := due
-			if rate >= manyRate {
-				wake = max(wake, now+manyWake)
+	logs := p.FirstLogs
+	rate := func() float64 { return p.Rate * float64(logs) / float64(p.Logs) }
+	arrivals := func(yield func(time.Duration) bool) {
+		for due := -p.Warmup; ; {
+			due += poissonGap(rng, rate())
+			if change := r.change(logs); due > change && logs < p.Logs {
+				due = change // nothing arrived before the next log: draw again from there
+				logs++
+			} else if due > p.Length || !yield(due) {
+				return
 			}
-			until(r.began, wake)
-		}
-		if n%1024 == 0 && ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		}
-		o := r.ops.Get().(*op)
-		o.due = due
-		k := r.interval(due)
-		r.mu.Lock()
-		r.outstanding++
-		r.mu.Unlock()
-		err := t.Append(rng.IntN(logs), record, o)
-		at := time.Since(r.began)
-		r.mu.Lock()
-		if k >= 0 {
-			r.counts[k].Offered++
-			_ = late.RecordValue(min(max(int64(at-due), lowest), highest))
-		}
-		switch {
-		case err == nil:
-			if k >= 0 {
-				r.counts[k].Sent++
-			}
-		case errors.Is(err, ErrRefused):
-			r.outstanding--
-			if k >= 0 {
-				r.counts[k].Refused++
-			}
-		default:
-			r.mu.Unlock()
-			return nil, err
-		}
-		r.mu.Unlock()
-		if err != nil {
-			r.ops.Put(o)
 		}
 	}
+	sleep := func(d time.Duration) {
+		if rate() >= manyRate {
+			d = max(d, manyWake)
+		}
+		Sleep(d)
+	}
+	defer Pace()()
+	r.began = time.Now().Add(p.Warmup)
+	return late, Offer(ctx, r.began, arrivals, sleep, func(due, _ time.Duration) error {
+		return r.send(t, rng.IntN(logs), record, due, late)
+	})
+}
+
+// send starts one append and accounts for it.
+func (r *run) send(t Target, log int, record []byte, due time.Duration, late *hdrhistogram.Histogram) error {
+	o := r.ops.Get().(*op)
+	o.due = due
+	r.mu.Lock()
+	r.outstanding++
+	r.mu.Unlock()
+	err := t.Append(log, record, o)
+	at := time.Since(r.began)
+	if err != nil && !errors.Is(err, ErrRefused) {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil {
+		r.outstanding--
+		r.ops.Put(o)
+	}
+	if k := r.interval(due); k >= 0 {
+		_ = late.RecordValue(min(max(int64(at-due), lowest), highest))
+		if r.counts[k].Offered++; err == nil {
+			r.counts[k].Sent++
+		} else {
+			r.counts[k].Refused++
+		}
+	}
+	return nil
 }
 
 // change returns the time at which the next log is added.

@@ -1,13 +1,17 @@
+// Package zones runs a cluster in several zones on one machine, for benchmarks and outage drills.
+// It needs root, /dev/net/tun and iproute2.
+//
+// Every node, and one client host in each zone, is a host of a fabric.Network. The object store is
+// a directory, which every host can still reach while it is cut off.
 package zones
 
 import (
-	"errors"
+	"context"
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
 	"time"
 
+	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/torture/fabric"
 )
 
@@ -23,130 +27,101 @@ type Config struct {
 	// Between is the round trip between zones, and Inside is the round trip within a zone.
 	Between, Inside time.Duration
 	// Flags, if not nil, returns extra arguments for a node.
-	Flags func(*Host) []string
+	Flags func(*fabric.Host) []string
 }
 
 // Cluster is a set of running nodes and the network between them. It is not safe for concurrent
 // use.
 type Cluster struct {
-	// Nodes lists the hosts of the nodes, ordered by name.
-	Nodes []*Host
+	*cluster.Cluster
+	// Hosts lists the hosts of the nodes, ordered by name.
+	Hosts []*fabric.Host
 	// Clients has one host for clients in each zone.
-	Clients map[string]*Host
+	Clients map[string]*fabric.Host
 
-	cfg   Config
-	dir   string
-	hosts []*Host
-	dark  map[string]bool
-	sw    *fabric.Switch
+	cfg  Config
+	net  *fabric.Network
+	cut  map[*fabric.Host]bool
+	dark map[string]bool // zones
 }
 
 // Start builds the network and starts the nodes. The caller must stop the cluster.
-func Start(cfg Config) (*Cluster, error) {
+func Start(cfg Config) (_ *Cluster, err error) {
 	if min(cfg.Zones, cfg.NodesPerZone) < 1 || max(cfg.Zones, cfg.NodesPerZone) > 9 {
 		return nil, fmt.Errorf("%d zones with %d nodes each; both must be 1 to 9", cfg.Zones, cfg.NodesPerZone)
 	}
-	dir, err := os.MkdirTemp(cfg.Dir, "btrlog-zones-")
-	if err == nil {
-		dir, err = filepath.Abs(dir) // it becomes part of a URL
-	}
-	if err != nil {
-		return nil, err
-	}
-	c := &Cluster{Clients: map[string]*Host{}, cfg: cfg, dir: dir, dark: map[string]bool{}}
+	c := &Cluster{Clients: map[string]*fabric.Host{}, cfg: cfg}
+	var hosts []*fabric.Host
 	for z := range cfg.Zones {
 		for i := range cfg.NodesPerZone + 1 {
 			zone := string(rune('a' + z))
-			h := &Host{Name: fmt.Sprint(zone, i), Zone: zone, IP: fmt.Sprintf("10.214.%d.%d", z+1, 10+i),
-				index: len(c.hosts)}
-			if c.hosts = append(c.hosts, h); i == 0 {
+			h := &fabric.Host{Name: fmt.Sprint(zone, i), Zone: zone, IP: fmt.Sprintf("10.214.%d.%d", z+1, 10+i)}
+			if hosts = append(hosts, h); i == 0 {
 				c.Clients[zone] = h
 			} else {
-				c.Nodes = append(c.Nodes, h)
+				c.Hosts = append(c.Hosts, h)
 			}
 		}
 	}
-	if err := c.start(); err != nil {
-		return nil, errors.Join(err, c.Stop())
+	if c.net, err = fabric.Connect(context.Background(), 1, hosts); err != nil {
+		return nil, err
+	}
+	c.Heal()
+	c.Cluster, err = cluster.Start(cluster.Config{Binary: cfg.Binary, Dir: cfg.Dir, Nodes: len(c.Hosts),
+		Configure: c.place})
+	if err != nil {
+		c.net.Close()
+		return nil, err
 	}
 	return c, nil
 }
 
-func (c *Cluster) start() (err error) {
-	var taps []fabric.Tap
-	for _, h := range c.hosts {
-		if err := h.enter(); err != nil {
-			return err
-		}
-		own, err := h.connect(c.hosts)
-		if err != nil {
-			return err
-		}
-		taps = append(taps, own...)
-	}
-	if c.sw, err = fabric.Start(fabric.New(1, len(taps), fabric.Conditions{}), taps); err != nil {
-		return err
-	}
-	c.setLinks()
-	for _, h := range c.Nodes {
-		if err := c.StartNode(h); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// StoreURL returns the URL of the object store.
-func (c *Cluster) StoreURL() string { return "file://" + filepath.Join(c.dir, "store") }
-
-// Node returns the host of the named node, or nil.
-func (c *Cluster) Node(name string) *Host {
-	if i := slices.IndexFunc(c.Nodes, func(h *Host) bool { return h.Name == name }); i >= 0 {
-		return c.Nodes[i]
-	}
-	return nil
-}
-
-// Address returns the host:port of the host's node.
-func (h *Host) Address() string { return h.IP + ":4460" }
-
-// DataDir returns the data directory of a node.
-func (c *Cluster) DataDir(h *Host) string { return filepath.Join(c.dir, h.Name) }
-
-// StartNode starts a node that is not running, and waits until it serves.
-func (c *Cluster) StartNode(h *Host) error {
-	args := []string{"node", "--id", h.Name, "--zone", h.Zone, "--host-id", h.Name, "--dir", c.DataDir(h),
-		"--store", c.StoreURL(), "--listen", h.Address(), "--insecure", "--json"}
+// place puts node i on its host.
+func (c *Cluster) place(i int, n *process.Node) {
+	h := c.Hosts[i]
+	n.ID, n.Listen, n.Options.Launch = h.Name, h.Address(), h.Launch
+	n.Flags = append(n.Flags, "--zone", h.Zone, "--host-id", h.Name, "--insecure")
 	if c.cfg.Flags != nil {
-		args = append(args, c.cfg.Flags(h)...)
+		n.Flags = append(n.Flags, c.cfg.Flags(h)...)
 	}
-	p, err := h.Start(c.cfg.Binary, args...)
-	if err != nil {
-		return err
-	}
-	if _, err := p.Line(); err != nil {
-		p.Kill()
-		return fmt.Errorf("node %s: %w", h.Name, err)
-	}
-	h.node = p
-	return nil
 }
 
-// KillNode sends SIGKILL to a node, if it is running.
-func (c *Cluster) KillNode(h *Host) {
-	if h.node != nil {
-		h.node.Kill()
-		h.node = nil
-	}
-}
+// Host returns the host with the given name, or nil.
+func (c *Cluster) Host(name string) *fabric.Host { return c.net.Host(name) }
 
 // Stop kills the nodes, stops the switch and removes the directory.
 func (c *Cluster) Stop() error {
-	for _, h := range c.Nodes {
-		c.KillNode(h)
+	defer c.net.Close()
+	return c.Cluster.Stop()
+}
+
+// CutZone drops all frames between a zone and the other zones. The hosts of the zone still reach
+// each other.
+func (c *Cluster) CutZone(zone string) {
+	c.dark[zone] = true
+	c.setLinks()
+}
+
+// CutHost drops all frames to and from a host.
+func (c *Cluster) CutHost(h *fabric.Host) {
+	c.cut[h] = true
+	c.setLinks()
+}
+
+// Heal ends all cuts.
+func (c *Cluster) Heal() {
+	c.cut, c.dark = map[*fabric.Host]bool{}, map[string]bool{}
+	c.setLinks()
+}
+
+func (c *Cluster) setLinks() {
+	for _, from := range c.net.Hosts {
+		for _, to := range c.net.Hosts {
+			link := fabric.Conditions{Delay: c.cfg.Inside / 2, Cut: c.cut[from] || c.cut[to]}
+			if from.Zone != to.Zone {
+				link.Delay, link.Cut = c.cfg.Between/2, link.Cut || c.dark[from.Zone] || c.dark[to.Zone]
+			}
+			c.net.Set(from, to, link)
+		}
 	}
-	if c.sw != nil {
-		c.sw.Close()
-	}
-	return os.RemoveAll(c.dir)
 }

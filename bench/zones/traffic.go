@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/btrlog/btrlog/torture/fabric"
 )
 
 // Traffic is what all hosts have sent on their interfaces to other zones.
@@ -24,11 +26,11 @@ type Traffic struct {
 func (c *Cluster) Count(mark byte, f func() error) (Traffic, error) {
 	var done atomic.Bool
 	var wg sync.WaitGroup
-	counts, errs := make([]Traffic, len(c.hosts)), make([]error, len(c.hosts))
+	counts, errs := make([]Traffic, len(c.net.Hosts)), make([]error, len(c.net.Hosts))
 	var err error
-	for i, h := range c.hosts {
+	for i, h := range c.net.Hosts {
 		var fd int
-		if err = h.in(func() (err error) { fd, err = listen(); return err }); err != nil {
+		if err = h.In(func() (err error) { fd, err = listen(); return err }); err != nil {
 			break
 		}
 		wg.Go(func() { counts[i], errs[i] = capture(fd, mark, &done) })
@@ -48,7 +50,7 @@ func (c *Cluster) Count(mark byte, f func() error) (Traffic, error) {
 // listen opens a packet socket on the interface to other zones.
 func listen() (int, error) {
 	const allProtocols = unix.ETH_P_ALL << 8 // in network byte order
-	device, err := net.InterfaceByName(interfaceNames[between])
+	device, err := net.InterfaceByName(fabric.Between)
 	if err != nil {
 		return 0, err
 	}

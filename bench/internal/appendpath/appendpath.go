@@ -29,7 +29,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/network"
 )
 
@@ -93,7 +93,7 @@ func Main(args []string) error {
 	}
 	var nodeFlags string
 	f := flag.NewFlagSet("appendpath "+args[0], flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.dir, "dir", "/dev/shm",
 		"directory for the nodes' data; tmpfs is not durable, but exposes the software overhead")
 	f.StringVar(&nodeFlags, "node-flags", "", "extra flags for the nodes, such as \"--spin 50us\"")
@@ -154,10 +154,8 @@ func Main(args []string) error {
 		return err
 	}
 	defer os.RemoveAll(o.work)
-	if o.binary == "" {
-		if o.binary, err = load.BuildProduct(o.work); err != nil {
-			return err
-		}
+	if err := cluster.Build(&o.binary); err != nil {
+		return err
 	}
 	if o.json == "-" {
 		o.notes = os.Stderr
@@ -167,16 +165,12 @@ func Main(args []string) error {
 }
 
 // begin starts a cluster and one client with this program.
-func (o *options) begin(ctx context.Context) (*cluster, *process, error) {
-	c, err := startCluster(ctx, o.dir, o.binary, o.nodes, o.flags...)
+func (o *options) begin(ctx context.Context) (*site, *worker, error) {
+	c, err := o.startSite()
 	if err != nil {
 		return nil, nil, err
 	}
-	self, err := os.Executable()
-	if err != nil {
-		return nil, nil, errors.Join(err, c.stop())
-	}
-	p, err := c.client(ctx, self)
+	p, err := c.client(ctx, "")
 	if err != nil {
 		return nil, nil, errors.Join(err, c.stop())
 	}
@@ -190,7 +184,7 @@ func measurePipeline(ctx context.Context, o *options) error {
 		return err
 	}
 	defer c.stop()
-	names, programs := []string{"this"}, []*process{p}
+	names, programs := []string{"this"}, []*worker{p}
 	for _, v := range o.clients {
 		p, err := c.client(ctx, v[1])
 		if err != nil {

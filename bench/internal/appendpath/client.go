@@ -1,9 +1,7 @@
 package appendpath
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,10 +12,11 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // clientRole runs this program as a client. It executes one order per input line and prints one
@@ -122,22 +121,14 @@ func runClient(ctx context.Context, store string) error {
 	if k.c, err = k.connect(ctx, 0); err != nil {
 		return err
 	}
-	in, out := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
 	fmt.Println("ready")
-	for in.Scan() {
-		var o order
-		if err := json.Unmarshal(in.Bytes(), &o); err != nil {
-			return err
-		}
+	return load.Answer(func(o order) (*answer, error) {
 		a, err := k.do(ctx, &o)
 		if err != nil {
 			a = &answer{Error: err.Error()}
 		}
-		if err := out.Encode(a); err != nil {
-			return err
-		}
-	}
-	return in.Err()
+		return a, nil
+	})
 }
 
 func (k *client) do(ctx context.Context, o *order) (*answer, error) {
@@ -340,7 +331,7 @@ func queueOf(all []arrival, window int) *queue {
 			v = append(v, x.of(i))
 		}
 		slices.Sort(v)
-		*x.to = micro(v[min(len(v)-1, len(v)*99/100)])
+		*x.to = micro(stats.AtSorted(v, 0.99))
 	}
 	return &q
 }
@@ -378,25 +369,11 @@ func (k *client) openLoop(
 	least := 50 * time.Microsecond // arrivals within this time share one wake-up
 	if o.Rate < 10_000 {
 		least = 0
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		// wakes in time; without it some 50 µs late
-		_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, prSetTimerslack, 1, 0)
+		defer load.Pace()()
 	}
 	record := make([]byte, recordBytes)
-	due, now := time.Duration(0), time.Duration(0)
-	for {
-		due += time.Duration(rng.ExpFloat64() / o.Rate * 1e9)
-		if due > o.For {
-			break
-		}
-		if now < due {
-			if now = time.Since(began); now < due {
-				ts := syscall.NsecToTimespec(int64(max(due-now, least)))
-				_ = syscall.Nanosleep(&ts, nil) // an early wake sends early by a little
-				now = time.Since(began)
-			}
-		}
+	sleep := func(d time.Duration) { load.Sleep(max(d, least)) }
+	err = load.Offer(ctx, began, load.Poisson(rng, o.Rate, o.For), sleep, func(due, woke time.Duration) error {
 		offered++
 		log := 0
 		if len(ws) > 1 {
@@ -405,27 +382,22 @@ func (k *client) openLoop(
 		lsn, err := ws[log].TryAppend(record)
 		e, _ := err.(*btrlog.Error) // all errors have this type; errors.Is would allocate
 		switch {
-		case err == nil:
-			if len(all) == cap(all) {
-				close(sent)
-				return nil, 0, 0, errors.Join(fmt.Errorf("more than %d arrivals", cap(all)), <-failed)
-			}
-			// never reallocates, so the waiting goroutine sees the entry
-			all = append(all, arrival{log: log, lsn: lsn, due: due, given: max(now, due)})
-			sent <- len(all) - 1
 		case e != nil && e.Kind == btrlog.ErrWindowFull:
 			refused++
+		case err != nil:
+			return err
+		case len(all) == cap(all):
+			return fmt.Errorf("more than %d arrivals", cap(all))
 		default:
-			close(sent)
-			return nil, 0, 0, errors.Join(err, <-failed)
+			// never reallocates, so the waiting goroutine sees the entry
+			all = append(all, arrival{log: log, lsn: lsn, due: due, given: max(woke, due)})
+			sent <- len(all) - 1
 		}
-	}
+		return nil
+	})
 	close(sent)
-	err = <-failed // also waits for the other goroutine
-	return all, offered, refused, err
+	return all, offered, refused, errors.Join(err, <-failed) // also waits for the other goroutine
 }
-
-const prSetTimerslack = 29
 
 // meter contains the counters at the start of a block.
 type meter struct {
@@ -441,14 +413,14 @@ func begin(c *btrlog.Client) *meter {
 	m := &meter{c: c}
 	m.calls, m.sent = calls(c)
 	runtime.ReadMemStats(&m.memory)
-	m.cpu, m.at = ownProcessor(), time.Now()
+	m.cpu, m.at = load.OwnCPUTime(), time.Now()
 	return m
 }
 
 func (m *meter) end(a *answer, took []time.Duration) {
 	n := float64(max(1, len(took)))
 	a.Committed, a.Seconds = len(took), time.Since(m.at).Seconds()
-	a.Processor = micro(ownProcessor()-m.cpu) / n
+	a.Processor = micro(load.OwnCPUTime()-m.cpu) / n
 	before := m.memory
 	runtime.ReadMemStats(&m.memory)
 	a.Mallocs = float64(m.memory.Mallocs-before.Mallocs) / n
@@ -466,11 +438,9 @@ func (m *meter) end(a *answer, took []time.Duration) {
 
 // latencies sets the quantiles of an answer.
 func (a *answer) latencies(took []time.Duration) {
-	if len(took) > 0 {
-		slices.Sort(took)
-		at := func(q float64) float64 { return micro(took[min(len(took)-1, int(q*float64(len(took))))]) }
-		a.P50, a.P99, a.P999, a.Max = at(0.5), at(0.99), at(0.999), at(1)
-	}
+	slices.Sort(took)
+	at := func(q float64) float64 { return micro(stats.AtSorted(took, q)) }
+	a.P50, a.P99, a.P999, a.Max = at(0.5), at(0.99), at(0.999), at(1)
 }
 
 // calls reads the client's counters.
@@ -487,14 +457,6 @@ func calls(c *btrlog.Client) (byKind map[string]uint64, sent uint64) {
 		}
 	}
 	return byKind, sent
-}
-
-func ownProcessor() time.Duration {
-	var u syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
 func micro(d time.Duration) float64 { return float64(d.Nanoseconds()) / 1e3 }

@@ -2,8 +2,6 @@ package appendpath
 
 import (
 	"fmt"
-	"os"
-	"text/tabwriter"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/stats"
@@ -19,7 +17,7 @@ type series struct {
 }
 
 // turns runs the series in alternating blocks. The first block of each is a warm-up.
-func (o *options) turns(c *cluster, ss []*series) error {
+func (o *options) turns(c *site, ss []*series) error {
 	cycles, _, err := c.collections()
 	if err != nil {
 		return err
@@ -40,7 +38,7 @@ func (o *options) turns(c *cluster, ss []*series) error {
 			}
 			spent := s.spent
 			if spent == nil {
-				spent = c.processor
+				spent = c.CPUTime
 			}
 			before := spent()
 			a, err := s.run()
@@ -97,23 +95,17 @@ func (s *series) compare(base *series, value func(*answer) float64) stats.Ratio 
 	return stats.Compare(s.values(value), base.values(value))
 }
 
-func (s *series) over(base *series, value func(*answer) float64) string {
-	r := s.compare(base, value)
-	return fmt.Sprintf("%.2f (%.2f-%.2f)", r.Ratio, r.Low, r.High)
-}
-
 // table prints the results, with ratios relative to the first row.
 func table(what string, ss []*series) {
 	fmt.Printf("%s; %d blocks each\n", what, len(ss[0].blocks))
-	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "\tper s\tp50 µs\tp99\tp99.9\tCPU client\tnodes\tcalls: "+
-		"send\treceive\tpoll\tdatagrams\tmallocs\tGCs\tlongest pause\trate vs first\tp50\tp99\t")
+	t := stats.NewTable("\tper s\tp50 µs\tp99\tp99.9\tCPU client\tnodes\tcalls: " +
+		"send\treceive\tpoll\tdatagrams\tmallocs\tGCs\tlongest pause\trate vs first\tp50\tp99")
 	for i, s := range ss {
 		n := s.sum(func(a *answer) float64 { return float64(a.Committed) })
 		calls := func(kind string) float64 {
 			return s.sum(func(a *answer) float64 { return float64(a.Calls[kind]) }) / n
 		}
-		fmt.Fprintf(w, "%s\t%.0f\t%.0f\t%.0f\t%.0f\t%.1f\t%.1f\t%.3f\t%.3f\t%.3f\t%.3f\t%.4f\t%.0f\t%.0f\t",
+		row := fmt.Sprintf("%s\t%.0f\t%.0f\t%.0f\t%.0f\t%.1f\t%.1f\t%.3f\t%.3f\t%.3f\t%.3f\t%.4f\t%.0f\t%.0f\t",
 			s.name, s.median(rate), s.median(p50), s.median(p99),
 			s.median(func(a *answer) float64 { return a.P999 }),
 			s.median(func(a *answer) float64 { return a.Processor }), s.nodesMedian(),
@@ -122,12 +114,10 @@ func table(what string, ss []*series) {
 				return float64(a.Pauses)
 			}),
 			s.most(func(a *answer) float64 { return a.PauseMax }))
-		if i == 0 {
-			fmt.Fprintln(w, "\t\t\t")
-			continue
+		if i > 0 {
+			row += fmt.Sprintf("%s\t%s\t%s", s.compare(ss[0], rate), s.compare(ss[0], p50), s.compare(ss[0], p99))
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t\n", s.over(ss[0], rate), s.over(ss[0], p50), s.over(ss[0], p99))
+		t.Add("%s", row)
 	}
-	w.Flush() // a failed write to standard output cannot be reported
-	fmt.Println()
+	fmt.Println(t)
 }

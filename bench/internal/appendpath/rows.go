@@ -90,7 +90,7 @@ func (o *options) aloneRun(ctx context.Context, program string) (samples []*samp
 		return nil, 0, err
 	}
 	defer c.stop()
-	w, err := o.startFloors(c.dir)
+	w, err := o.startFloors(c.Dir)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -108,7 +108,7 @@ func (o *options) aloneRun(ctx context.Context, program string) (samples []*samp
 	}
 	var inC *series
 	if program != "" {
-		f, err := floor.StartC(program, c.dir, o.nodes, o.nodes/2+1)
+		f, err := floor.StartC(program, c.Dir, o.nodes, o.nodes/2+1)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -127,7 +127,7 @@ func (o *options) aloneRun(ctx context.Context, program string) (samples []*samp
 
 // fillCaches appends pages one at a time until the nodes' caches are full. Until then, a new node
 // takes a page fault for every 4 KiB, which a node in service does not.
-func fillCaches(p *process) error {
+func fillCaches(p *worker) error {
 	const cacheBytes = 64 << 20 // the default of --memory-budget
 	_, err := p.order(order{Do: "pipeline", Log: "wal", Bytes: 8 << 10, Depth: 1, MostBytes: cacheBytes,
 		For: time.Minute})
@@ -158,7 +158,7 @@ func (o *options) bulk(ctx context.Context, r *sizesReport) error {
 		return err
 	}
 	defer c.stop()
-	files, err := floor.OpenFiles(c.dir, copies)
+	files, err := floor.OpenFiles(c.Dir, copies)
 	if err != nil {
 		return err
 	}
@@ -206,8 +206,8 @@ func (o *options) bulk(ctx context.Context, r *sizesReport) error {
 }
 
 // written returns the bytes that the nodes have written to devices, including the archive.
-func (c *cluster) written() (sum int64) {
-	for _, pid := range c.nodes {
+func (c *site) written() (sum int64) {
+	for _, pid := range c.Pids() {
 		text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "io"))
 		if err != nil {
 			continue // it has ended, which others will notice
@@ -263,15 +263,11 @@ func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, network.Set(network.Conditions{})) }()
-	c, err := startCluster(ctx, o.dir, o.binary, o.nodes, o.flags...)
+	c, err := o.startSite()
 	if err != nil {
 		return err
 	}
 	defer c.stop()
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
 	for i, x := range []struct {
 		what   string
 		before network.Conditions
@@ -280,7 +276,7 @@ func (o *options) holes(ctx context.Context, r *sizesReport) (err error) {
 			if err := network.Set(x.before); err != nil {
 				return err
 			}
-			p, err := c.client(ctx, self) // a fresh client knows nothing about the path
+			p, err := c.client(ctx, "") // a fresh client knows nothing about the path
 			if err != nil {
 				return err
 			}

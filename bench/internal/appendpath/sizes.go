@@ -8,7 +8,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/btrlog/btrlog/bench/floor"
@@ -101,7 +100,7 @@ func pipelined(bytes int) order {
 }
 
 // orders returns a series that repeats one order in each block.
-func orders(p *process, name string, length time.Duration, ord order) *series {
+func orders(p *worker, name string, length time.Duration, ord order) *series {
 	ord.For = length
 	return &series{name: name, run: func() (*answer, error) { return p.order(ord) }}
 }
@@ -136,7 +135,7 @@ type sample struct {
 }
 
 // sample creates the series for one size, and also returns them as a list.
-func (o *options) sample(p *process, w ways, bytes int) (s *sample, all []*series) {
+func (o *options) sample(p *worker, w ways, bytes int) (s *sample, all []*series) {
 	s = &sample{bytes: bytes, floors: map[floor.Transport]*series{}}
 	ord := pipelined(bytes)
 	ord.Depth = 1
@@ -229,7 +228,7 @@ func (o *options) curve(ctx context.Context, r *sizesReport) error {
 		return err
 	}
 	defer c.stop()
-	w, err := o.startFloors(c.dir)
+	w, err := o.startFloors(c.Dir)
 	if err != nil {
 		return err
 	}
@@ -292,19 +291,17 @@ func (o *options) curve(ctx context.Context, r *sizesReport) error {
 func (r *sizesReport) table(o *options) {
 	fmt.Printf("%s; %.1f minutes; %d nodes, quorum %d; medians of alternating blocks of %v\n\n",
 		r.Machine, r.Minutes, o.nodes, o.nodes/2+1, o.length)
-	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
 	if len(r.Curve) > 0 {
 		fmt.Printf("Cost of a record by size, %s. The floor uses datagrams or a stream, whichever is faster. "+
 			"CPU times are in µs per append.\n", load.Device(o.dir))
-		fmt.Fprintln(w, "bytes\talone p50 µs\tfloor\tratio\tvia\tCPU client\tnodes\tfloor's client\tnodes\tpipelined "+
-			"records/s\tMB/s\tCPU client\tnodes\t")
+		t := stats.NewTable("bytes\talone p50 µs\tfloor\tratio\tvia\tCPU client\tnodes\tfloor's client\tnodes\t" +
+			"pipelined records/s\tMB/s\tCPU client\tnodes")
 		for _, p := range r.Curve {
-			fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.2f\t%s\t%.0f\t%.0f\t%.0f\t%.0f\t", p.Bytes, p.P50.A, p.P50.B, p.P50.Ratio,
-				p.Way, p.AloneClient, p.AloneNodes, p.FloorClient, p.FloorNodes)
-			fmt.Fprintf(w, "%.0f\t%.1f\t%.1f\t%.1f\t\n", p.Records, p.BytesPerSecond/1e6, p.Client, p.Nodes)
+			t.Add("%d\t%.0f\t%.0f\t%.2f\t%s\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%.1f\t%.1f\t%.1f",
+				p.Bytes, p.P50.A, p.P50.B, p.P50.Ratio, p.Way, p.AloneClient, p.AloneNodes, p.FloorClient, p.FloorNodes,
+				p.Records, p.BytesPerSecond/1e6, p.Client, p.Nodes)
 		}
-		w.Flush() // a failed write to standard output cannot be reported
-		fmt.Println()
+		fmt.Println(t)
 	}
 	fmt.Println(r.Rows.Table())
 }

@@ -2,17 +2,14 @@ package appendpath
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
-	"os"
 	"slices"
-	"text/tabwriter"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // stages breaks down one append's latency in µs. It follows the node whose ack completed the
@@ -56,8 +53,8 @@ func traced(ctx context.Context, c *btrlog.Client, w *btrlog.Writer, qw int, aft
 		return nil, err
 	}
 	for _, n := range nodes {
-		traces, err := nodeTraces(ctx, n.HTTP)
-		if err != nil {
+		var traces []stagetrace.Node
+		if err := cluster.GetJSON(ctx, "http://"+n.HTTP+node.TracesPath, &traces); err != nil {
 			return nil, err
 		}
 		for i := range traces {
@@ -89,23 +86,6 @@ func traced(ctx context.Context, c *btrlog.Client, w *btrlog.Writer, qw int, aft
 		all = append(all, s)
 	}
 	return all, nil
-}
-
-func nodeTraces(ctx context.Context, address string) (traces []stagetrace.Node, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+node.TracesPath, nil)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("node at %s: %s", address, resp.Status)
-	}
-	err = json.NewDecoder(io.LimitReader(resp.Body, 16<<20)).Decode(&traces)
-	return traces, err
 }
 
 // measureStages measures latency by stage at several depths, and the cost of tracing.
@@ -166,7 +146,7 @@ func measureStages(ctx context.Context, o *options) error {
 			v = "void because the blocks vary too much; use more or longer blocks"
 		}
 		fmt.Printf("tracing may multiply the client's CPU time per append by at most %.2f; measured %s: %s\n\n",
-			most, ss[1].over(ss[0], processor), v)
+			most, ss[1].compare(ss[0], processor), v)
 	}
 	return nil
 }
@@ -174,13 +154,11 @@ func measureStages(ctx context.Context, o *options) error {
 // stageTable prints the median stages of all traces and of the slowest hundredth.
 func stageTable(what string, all []stages) {
 	slices.SortFunc(all, func(a, b stages) int { return int(a.Commit*1e3) - int(b.Commit*1e3) })
-	fmt.Println(what)
-	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(w, "\t")
+	head := ""
 	for _, col := range stageColumns {
-		fmt.Fprintf(w, "%s\t", col.name)
+		head += "\t" + col.name
 	}
-	fmt.Fprintln(w)
+	t := stats.NewTable(head)
 	for _, part := range []struct {
 		name string
 		of   []stages
@@ -188,16 +166,15 @@ func stageTable(what string, all []stages) {
 		{"the middle half", all[len(all)/4 : 3*len(all)/4]},
 		{"the slowest hundredth", all[len(all)-max(1, len(all)/100):]},
 	} {
-		fmt.Fprintf(w, "%s\t", part.name)
+		row := part.name
 		for _, col := range stageColumns {
 			sum := 0.0
 			for i := range part.of {
 				sum += col.of(&part.of[i])
 			}
-			fmt.Fprintf(w, "%.1f\t", sum/float64(len(part.of)))
+			row += fmt.Sprintf("\t%.1f", sum/float64(len(part.of)))
 		}
-		fmt.Fprintln(w)
+		t.Add("%s", row)
 	}
-	w.Flush() // a failed write to standard output cannot be reported
-	fmt.Println()
+	fmt.Printf("%s\n%s\n", what, t)
 }

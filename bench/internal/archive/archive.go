@@ -19,7 +19,6 @@ package archive
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -30,12 +29,13 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // The roles in which this program starts copies of itself.
@@ -126,7 +126,7 @@ func Main(args []string) error {
 	var o options
 	var backends, only string
 	f := flag.NewFlagSet("archive", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.versitygw, "versitygw", "",
 		"the binary of versitygw (default: the one that 'make test-s3' has built)")
 	f.StringVar(&o.dir, "dir", "/dev/shm",
@@ -173,13 +173,11 @@ func Main(args []string) error {
 		defer os.RemoveAll(temp)
 		*d = temp
 	}
-	if o.binary == "" {
-		if o.binary, err = load.BuildProduct(o.disk); err != nil {
-			return err
-		}
+	if err := cluster.Build(&o.binary); err != nil {
+		return err
 	}
 	if o.versitygw == "" {
-		found, _ := filepath.Glob(filepath.Join("..", ".cache", "s3", "versitygw-v*"))
+		found, _ := filepath.Glob(load.InCheckout(".cache/s3/versitygw-v*"))
 		if len(found) == 0 && slices.Contains(o.backends, versitygw) {
 			return errors.New("there is no versitygw: 'make test-s3' builds it; name another with -versitygw, " +
 				"or leave it out with -stores embedded")
@@ -273,19 +271,14 @@ func (o *options) table(ctx context.Context) (rows []row, err error) {
 }
 
 func printTable(rows []row) error {
-	w := tabwriter.NewWriter(os.Stderr, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "WHAT\tSTORE\tMEASURED\tMUST BE\t")
+	t := stats.NewTable("WHAT\tSTORE\tMEASURED\tMUST BE\t")
 	for _, r := range rows {
 		note := ""
 		if !r.Reached {
 			note = "NOT REACHED"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", r.What, r.Store, r.Value, r.Bound, note)
+		t.Add("%s\t%s\t%s\t%s\t%s", r.What, r.Store, r.Value, r.Bound, note)
 	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
-	e := json.NewEncoder(os.Stdout)
-	e.SetIndent("", "  ")
-	return e.Encode(rows)
+	fmt.Fprint(os.Stderr, t)
+	return load.WriteJSON("-", rows)
 }

@@ -1,22 +1,21 @@
 package archive
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // processes tracks the children of one measurement, which are stopped in reverse order.
@@ -29,29 +28,14 @@ func (p *processes) stop() {
 	p.stops = nil
 }
 
-// start starts a program and returns the first line that it prints. The program ends when this
-// process does, either because its standard input closes or because it gets a signal.
-func (p *processes) start(ctx context.Context, out any, name string, args ...string) error {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	in, err1 := cmd.StdinPipe()
-	stdout, err2 := cmd.StdoutPipe()
-	if err := errors.Join(err1, err2, cmd.Start()); err != nil {
+// start starts a command and decodes the first line that it prints.
+func (p *processes) start(cmd *exec.Cmd, out any) error {
+	child, line, err := load.StartReady(cmd)
+	if err != nil {
 		return err
 	}
-	p.stops = append(p.stops, func() {
-		_ = in.Close()
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		_ = cmd.Wait()
-	})
-	lines := bufio.NewReader(stdout)
-	line, err := lines.ReadBytes('\n')
-	if err != nil {
-		return fmt.Errorf("%s %.80s ended before it was ready", filepath.Base(name), strings.Join(args, " "))
-	}
-	go func() { _, _ = io.Copy(io.Discard, lines) }()
-	return json.Unmarshal(line, out)
+	p.stops = append(p.stops, child.Stop)
+	return json.Unmarshal([]byte(line), out)
 }
 
 // backend is an object store under test.
@@ -87,97 +71,59 @@ func (o *options) backend(ctx context.Context, p *processes, name, dir string, a
 	}
 	what := "dir:" + dir
 	if name == versitygw {
-		port, err := freePort()
+		number, err := network.FreePort()
 		if err != nil {
 			return nil, err
 		}
+		port := fmt.Sprint("127.0.0.1:", number)
 		if err := os.MkdirAll(filepath.Join(dir, bucket), 0o777); err != nil { // a bucket is a directory there
 			return nil, err
 		}
 		args := command(o.versitygw, "--quiet", "--port", port, "posix", dir)
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		cmd.Env = append(os.Environ(), "ROOT_ACCESS_KEY="+s3Key, "ROOT_SECRET_KEY="+s3Key)
-		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		if err := cmd.Start(); err != nil {
+		server, err := process.Start(cmd)
+		if err != nil {
 			return nil, fmt.Errorf("versitygw: %w; 'make test-s3' builds it, or name it with -versitygw", err)
 		}
-		p.stops = append(p.stops, func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-		if err := awaitTCP(ctx, port); err != nil {
+		p.stops = append(p.stops, server.Kill)
+		if err := server.Await(ctx, "versitygw to listen", func() bool {
+			c, err := net.Dial("tcp", port)
+			return err == nil && c.Close() == nil
+		}); err != nil {
 			return nil, err
 		}
 		what = "http://" + port
 	}
 	b := &backend{name: name}
 	args := command(o.self, storeRole, what, o.rtt.String(), fmt.Sprint(o.linkBytes()))
-	return b, p.start(ctx, &b.front, args[0], args[1:]...)
-}
-
-func freePort() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
-}
-
-func awaitTCP(ctx context.Context, address string) error {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
-	defer cancel()
-	for {
-		c, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
-		if err == nil {
-			return c.Close()
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waiting for %s to take connections: %w", address, err)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	return b, p.start(exec.CommandContext(ctx, args[0], args[1:]...), &b.front)
 }
 
 // nodes starts three log nodes with their directories below dir.
-func (o *options) nodes(ctx context.Context, p *processes, store, dir string) (addresses []string, err error) {
-	for i := range 3 {
-		var ready struct{ Address string }
-		id := fmt.Sprintf("n%d", i+1)
-		if err := p.start(ctx, &ready, o.binary, "node", "--id", id, "--dir", filepath.Join(dir, id),
-			"--listen", "127.0.0.1:0", "--store", store, "--json"); err != nil {
-			return nil, err
-		}
-		addresses = append(addresses, ready.Address)
+func (o *options) nodes(p *processes, store, dir string) (*cluster.Cluster, error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
 	}
-	return addresses, nil
-}
-
-func getJSON(ctx context.Context, url string, out any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
+	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: dir, Nodes: 3, Store: store})
+	if err == nil {
+		p.stops = append(p.stops, c.Close) // the caller removes dir
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", url, resp.Status)
-	}
-	return json.NewDecoder(resp.Body).Decode(out)
+	return c, err
 }
 
 func (b *backend) counts(ctx context.Context) (counts, error) {
 	c := counts{}
-	return c, getJSON(ctx, b.Node+countsPath, &c)
+	return c, cluster.GetJSON(ctx, b.Node+countsPath, &c)
 }
 
 // awaitArchived waits until every node reports the log as archived up to lsn.
-func awaitArchived(ctx context.Context, nodes []string, log string, lsn btrlog.LSN) error {
+func awaitArchived(ctx context.Context, nodes *cluster.Cluster, log string, lsn btrlog.LSN) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for _, n := range nodes {
+	for _, n := range nodes.Addresses() {
 		for {
 			var s struct {
 				Shards []struct {
@@ -187,7 +133,7 @@ func awaitArchived(ctx context.Context, nodes []string, log string, lsn btrlog.L
 					} `json:"logs"`
 				} `json:"shard_status"`
 			}
-			if err := getJSON(ctx, "http://"+n+"/btrlog/v1/status", &s); err != nil {
+			if err := cluster.GetJSON(ctx, "http://"+n+"/btrlog/v1/status", &s); err != nil {
 				return err
 			}
 			through := btrlog.LSN(0)

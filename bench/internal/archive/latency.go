@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // latencyRow compares append latency with and without concurrent archiving, in alternating blocks.
@@ -31,7 +33,7 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 	if shapedTmpfs {
 		port = b.ShapedNode
 	}
-	nodes, err := o.nodes(ctx, &p, b.url(port), dir)
+	nodes, err := o.nodes(&p, b.url(port), dir)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +71,7 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 		if err != nil {
 			return nil, err
 		}
-		lat, err := o.load(ctx, w)
+		lat, err := cluster.Steady(ctx, w, o.rate, o.block, recordBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -89,20 +91,20 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 			continue // the first of each are for warming up
 		}
 		slices.Sort(lat)
-		p99[kind], p50[kind] = append(p99[kind], lat[len(lat)*99/100].Seconds()*1e6),
-			append(p50[kind], lat[len(lat)/2].Seconds()*1e6)
+		p99[kind], p50[kind] = append(p99[kind], stats.AtSorted(lat, 0.99).Seconds()*1e6),
+			append(p50[kind], stats.AtSorted(lat, 0.5).Seconds()*1e6)
 		worst = max(worst, lat[len(lat)-1].Seconds()*1e3)
 	}
 	after, err := b.counts(ctx)
 	if err != nil {
 		return nil, err
 	}
-	ratio := median(p99[flushing]) / median(p99[still])
+	ratio := stats.Median(p99[flushing]) / stats.Median(p99[still])
 	detail := map[string]any{
-		"p99_us_flushing":           median(p99[flushing]),
-		"p99_us_still":              median(p99[still]),
-		"p50_us_flushing":           median(p50[flushing]),
-		"p50_us_still":              median(p50[still]),
+		"p99_us_flushing":           stats.Median(p99[flushing]),
+		"p99_us_still":              stats.Median(p99[still]),
+		"p50_us_flushing":           stats.Median(p50[flushing]),
+		"p50_us_still":              stats.Median(p50[still]),
 		"p99_us_flushing_quartiles": quartiles(p99[flushing]),
 		"p99_us_still_quartiles":    quartiles(p99[still]),
 		"worst_ms":                  worst,
@@ -122,43 +124,4 @@ func (o *options) latencyRow(ctx context.Context, name, dir string, shapedTmpfs 
 	}, nil
 }
 
-func quartiles(v []float64) [2]float64 {
-	s := slices.Sorted(slices.Values(v))
-	return [2]float64{s[len(s)/4], s[len(s)*3/4]}
-}
-
-// load appends for one block and returns the latencies in the order of the appends.
-func (o *options) load(ctx context.Context, w *btrlog.Writer) ([]time.Duration, error) {
-	n := int(o.rate * o.block.Seconds())
-	gap := time.Duration(float64(time.Second) / o.rate)
-	lat := make([]time.Duration, n)
-	first := w.Info().Recovered + 1
-	began := time.Now().Add(10 * time.Millisecond)
-	due := func(i int) time.Time { return began.Add(time.Duration(i) * gap) }
-	failed := make(chan error, 1)
-	appended := make(chan int, n)
-	go func() {
-		defer close(appended)
-		data := make([]byte, recordBytes)
-		for i := range n {
-			wait(time.Until(due(i)))
-			if _, err := w.Append(ctx, data); err != nil {
-				failed <- err
-				return
-			}
-			appended <- i
-		}
-	}()
-	for i := range appended {
-		if err := w.Sync(ctx, first+btrlog.LSN(i)); err != nil {
-			return nil, err
-		}
-		lat[i] = time.Since(due(i))
-	}
-	select {
-	case err := <-failed:
-		return nil, err
-	default:
-		return lat, nil
-	}
-}
+func quartiles(v []float64) [2]float64 { return [2]float64{stats.At(v, 0.25), stats.At(v, 0.75)} }

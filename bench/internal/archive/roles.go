@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -11,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -20,6 +18,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
@@ -33,22 +32,27 @@ type readResult struct {
 	Bytes   int64   `json:"bytes"` // of records; of streams: of objects
 	Seconds float64 `json:"seconds"`
 	Peak    int64   `json:"peak_bytes"` // VmHWM of the process
-	Cold    uint64  `json:"cold_records,omitempty"`
-	CPU     float64 `json:"processor_seconds"`
+	// Before is the part of Peak that was resident before a scan: mostly this program's own code.
+	Before int64   `json:"resident_before_bytes,omitempty"`
+	Cold   uint64  `json:"cold_records,omitempty"`
+	CPU    float64 `json:"processor_seconds"`
 }
 
 func (r *readResult) finish(began time.Time) error {
 	r.Seconds = time.Since(began).Seconds()
-	_, peak, err := memoryOf(os.Getpid())
+	_, peak, err := load.Memory(os.Getpid())
 	r.Peak = peak
-	cpu, cerr := cpuTime(os.Getpid())
-	r.CPU = cpu.Seconds()
-	return errors.Join(err, cerr, json.NewEncoder(os.Stdout).Encode(r))
+	r.CPU = load.OwnCPUTime().Seconds()
+	return errors.Join(err, json.NewEncoder(os.Stdout).Encode(r))
 }
 
 // scanRole reads a log directly from the object store, with the archive reader that the client
 // uses.
 func scanRole(ctx context.Context, store string, log protocol.LogID, to uint64) error {
+	before, _, err := load.Memory(os.Getpid())
+	if err != nil {
+		return err
+	}
 	began := time.Now()
 	s, err := objstore.Open(ctx, store)
 	if err != nil {
@@ -59,7 +63,7 @@ func scanRole(ctx context.Context, store string, log protocol.LogID, to uint64) 
 	if err != nil {
 		return err
 	}
-	var r readResult
+	r := readResult{Before: before}
 	for rec, err := range a.Reader(log).Scan(ctx, 1, protocol.LSN(to), archive.Watermark{}) {
 		if err != nil {
 			return err
@@ -170,38 +174,4 @@ const s3Key = "btrlogbench"
 // s3URL is the store's URL of an endpoint.
 func s3URL(endpoint string) string {
 	return "s3://" + bucket + "?path-style=true&region=us-east-1&endpoint=" + endpoint
-}
-
-// memoryOf reads a process's resident memory and its peak, in bytes.
-func memoryOf(pid int) (resident, peak int64, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	for line := range strings.Lines(string(text)) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 {
-			continue
-		}
-		kb, _ := strconv.ParseInt(fields[1], 10, 64)
-		switch fields[0] {
-		case "VmRSS:":
-			resident = kb << 10
-		case "VmHWM:":
-			peak = kb << 10
-		}
-	}
-	return resident, peak, err
-}
-
-// cpuTime returns a process's CPU time, with a resolution of 10 ms.
-func cpuTime(pid int) (time.Duration, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	fields := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
-	if len(fields) < 13 {
-		return 0, fmt.Errorf("/proc/%d/stat: %q", pid, text)
-	}
-	user, err1 := strconv.ParseInt(string(fields[11]), 10, 64)
-	system, err2 := strconv.ParseInt(string(fields[12]), 10, 64)
-	return time.Duration(user+system) * 10 * time.Millisecond, errors.Join(err1, err2)
 }

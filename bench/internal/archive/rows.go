@@ -6,13 +6,15 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -27,7 +29,7 @@ const (
 // filled is a cluster with a log that is archived except for its last half segment.
 type filled struct {
 	b        *backend
-	nodes    []string
+	nodes    *cluster.Cluster
 	id       protocol.LogID
 	segments int
 	keys     []string // of the objects, in order
@@ -46,7 +48,7 @@ func (o *options) reading(ctx context.Context, name string) (rows []row, err err
 	if f.b, err = o.backend(ctx, &p, name, filepath.Join(dir, "store"), false); err != nil {
 		return nil, err
 	}
-	if f.nodes, err = o.nodes(ctx, &p, f.b.url(f.b.Node), dir); err != nil {
+	if f.nodes, err = o.nodes(&p, f.b.url(f.b.Node), dir); err != nil {
 		return nil, err
 	}
 	puts, err := o.fill(ctx, f)
@@ -156,14 +158,6 @@ func (o *options) fill(ctx context.Context, f *filled) (row, error) {
 		}), nil
 }
 
-func median(v []float64) float64 {
-	s := slices.Sorted(slices.Values(v))
-	if len(s)%2 == 1 {
-		return s[len(s)/2]
-	}
-	return (s[len(s)/2-1] + s[len(s)/2]) / 2
-}
-
 // coldRows compares the archive reader's total time with plain downloads of the same objects. The
 // reader also lists, verifies and orders them.
 func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err error) {
@@ -195,7 +189,7 @@ func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err erro
 		best, at := 0.0, 0
 		each := map[string]float64{}
 		for i, width := range widths {
-			m := median(streams[i])
+			m := stats.Median(streams[i])
 			each[fmt.Sprint(width)] = m
 			if best == 0 || m < best {
 				best, at = m, width
@@ -206,22 +200,22 @@ func (o *options) coldRows(ctx context.Context, f *filled) (rows []row, err erro
 			return rows, fmt.Errorf("void: the best of the plain streams takes %.2f of the link's bandwidth; "+
 				"it should fill the link and cannot exceed it", got)
 		}
-		ratio := best / median(scans)
+		ratio := best / stats.Median(scans)
 		detail := map[string]any{
-			"scan_seconds":           median(scans),
-			"scan_mb_per_second":     bytes / 1e6 / median(scans),
+			"scan_seconds":           stats.Median(scans),
+			"scan_mb_per_second":     bytes / 1e6 / stats.Median(scans),
 			"best_streams":           at,
 			"best_mb_per_second":     bytes / 1e6 / best,
 			"streams_seconds":        each,
 			"scan_peak_mib":          peak >> 20,
-			"scan_processor_seconds": median(cpu),
+			"scan_processor_seconds": stats.Median(cpu),
 		}
 		what := fmt.Sprintf("cold scan speed relative to the best of 1-64 plain streams, %s", way.name)
 		if way.name == "shaped" {
 			rows = append(rows, atLeast(what, f.b.name, ratio, 0.95, detail))
 		} else {
 			rows = append(rows, printed(what, f.b.name,
-				fmt.Sprintf("%.3f (%.0f of %.0f MB/s)", ratio, bytes/1e6/median(scans), bytes/1e6/best), detail))
+				fmt.Sprintf("%.3f (%.0f of %.0f MB/s)", ratio, bytes/1e6/stats.Median(scans), bytes/1e6/best), detail))
 		}
 	}
 	return rows, nil
@@ -256,14 +250,14 @@ func (o *options) clientRows(ctx context.Context, f *filled) (rows []row, err er
 		}
 		rows = append(rows,
 			atLeast("speed of a fresh client reading the whole log, relative to the cold scan, "+way.name, f.b.name,
-				median(clients)/median(scans), 0.8,
+				stats.Median(clients)/stats.Median(scans), 0.8,
 				map[string]any{
-					"client_mb_per_second":          median(clients),
-					"scan_mb_per_second":            median(scans),
+					"client_mb_per_second":          stats.Median(clients),
+					"scan_mb_per_second":            stats.Median(scans),
 					"peak_mib":                      peak >> 20,
 					"cold_records":                  cold,
 					"records":                       f.segments*perSegment + perSegment/2,
-					"processor_time_over_the_scans": median(cpu),
+					"processor_time_over_the_scans": stats.Median(cpu),
 				}))
 	}
 	return rows, nil
@@ -369,8 +363,8 @@ func (o *options) memoryRow(ctx context.Context) ([]row, error) {
 	defer p.stop()
 	b := &backend{name: embedded}
 	fmt.Fprintf(os.Stderr, "generating a log of %d MiB\n", o.memory>>20)
-	if err := p.start(ctx, &b.front, o.self, storeRole, fmt.Sprintf("made:%d", o.memory), o.rtt.String(),
-		"0"); err != nil {
+	if err := p.start(load.Self(ctx, storeRole, fmt.Sprint("made:", o.memory), o.rtt.String(), "0"),
+		&b.front); err != nil {
 		return nil, err
 	}
 	segments := (o.memory + perSegment*recordBytes - 1) / (perSegment * recordBytes)
@@ -385,6 +379,7 @@ func (o *options) memoryRow(ctx context.Context) ([]row, error) {
 	return []row{
 		atMost(fmt.Sprintf("memory (VmHWM) of a cold scan of %d MiB, in MiB", o.memory>>20), b.name,
 			float64(r.Peak)/(1<<20), 256, "%.0f",
-			map[string]any{"seconds": r.Seconds, "mb_per_second": float64(r.Bytes) / 1e6 / r.Seconds}),
+			map[string]any{"seconds": r.Seconds, "mb_per_second": float64(r.Bytes) / 1e6 / r.Seconds,
+				"mib_before_the_scan": r.Before >> 20}),
 	}, nil
 }

@@ -5,14 +5,12 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -48,13 +46,13 @@ func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err 
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := o.nodes(ctx, &p, b.url(b.Node), dir)
+	nodes, err := o.nodes(&p, b.url(b.Node), dir)
 	if err != nil {
 		return nil, err
 	}
 	for range o.busy {
 		var ready struct{}
-		if err := p.start(ctx, &ready, o.self, busyRoleArg, "-"); err != nil {
+		if err := p.start(load.Self(ctx, busyRoleArg, "-"), &ready); err != nil {
 			return nil, err
 		}
 	}
@@ -75,19 +73,14 @@ func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err 
 	data := make([]byte, steadyRecord)
 	rng := rand.NewChaCha8([32]byte{3})
 	last := btrlog.LSN(0)
-	for began := time.Now(); time.Since(began) < o.steady; {
-		due := int(time.Since(began).Seconds() * o.steadyRate * 1e6 / steadyRecord)
-		for int(last) < due {
-			_, _ = rng.Read(data) // never fails
-			if last, err = w.Append(ctx, data); err != nil {
-				return nil, err
-			}
-		}
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
+	arrivals := load.Even(o.steadyRate*1e6/steadyRecord, o.steady)
+	err = load.Offer(ctx, time.Now(), arrivals, load.Timers(5*time.Millisecond), func(_, _ time.Duration) (err error) {
+		_, _ = rng.Read(data) // never fails
+		last, err = w.Append(ctx, data)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	if err := w.Close(ctx); err != nil { // the tail is archived as well
 		return nil, err
@@ -123,37 +116,14 @@ func (o *options) steadyRows(ctx context.Context, name string) (rows []row, err 
 			"%.3f", detail),
 		atMost("object bytes per record byte, same run", name, float64(bytes)/float64(int64(last)*steadyRecord),
 			1.02, "%.3f", nil))
-	for i, n := range nodes {
-		resident, sum, err := nodeMemory(ctx, n)
+	for i, n := range nodes.Addresses() {
+		m, err := nodes.Metrics(ctx, n)
 		if err != nil {
 			return rows, err
 		}
 		rows = append(rows, atMost(fmt.Sprintf("resident memory of node %d after that run, in MiB", i+1), name,
-			resident/(1<<20), sum/(1<<20), "%.0f", nil))
+			m["process_resident_memory_bytes"].Sum/(1<<20), m["btrlog_node_memory_expected_bytes"].Sum/(1<<20),
+			"%.0f", nil))
 	}
 	return rows, nil
-}
-
-// nodeMemory returns a node's resident memory and the limit documented in docs/OPERATIONS.md.
-func nodeMemory(ctx context.Context, node string) (resident, sum float64, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+node+"/metrics", nil)
-	if err != nil {
-		return 0, 0, err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, 0, err
-	}
-	defer resp.Body.Close()
-	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
-		name, value, _ := strings.Cut(lines.Text(), " ")
-		v, _ := strconv.ParseFloat(value, 64)
-		switch name {
-		case "process_resident_memory_bytes":
-			resident = v
-		case "btrlog_node_memory_expected_bytes":
-			sum = v
-		}
-	}
-	return resident, sum, nil
 }

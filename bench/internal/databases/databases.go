@@ -21,6 +21,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
@@ -54,11 +55,11 @@ var clientCounts = []int{1, 4, 16}
 func Main(args []string) error {
 	var o options
 	f := flag.NewFlagSet("databases", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", filepath.Join("bin", "btrlog"), "path of the btrlog binary")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.disk, "disk", os.TempDir(), "directory on the disk that is measured; every user must reach it")
 	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs; the run needs 4 GB there")
-	f.StringVar(&o.cache, "cache", filepath.Join(".cache", "peers"), "directory for downloads")
-	f.StringVar(&o.document, "doc", filepath.Join("docs", "BENCHMARKS.md"),
+	f.StringVar(&o.cache, "cache", load.InCheckout(".cache/peers"), "directory for downloads")
+	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
 		"document to update, beside the directory of the figures; empty for none")
 	f.IntVar(&o.blocks, "blocks", 7, "blocks for each place and number of clients")
 	f.BoolVar(&o.json, "json", false, "print the results as JSON")
@@ -75,6 +76,9 @@ func Main(args []string) error {
 		return errors.New("-only must be pgbench or ycsb, and -blocks must be at least 1")
 	}
 	if err := network.Enter(*mtu); err != nil {
+		return err
+	}
+	if err := cluster.Build(&o.binary); err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -27,12 +27,12 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/network"
 )
 
@@ -65,7 +65,7 @@ func Main(args []string) error {
 		names = append(names, k.name)
 	}
 	f := flag.NewFlagSet("drill", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", filepath.Join("bin", "btrlog"), "path of the btrlog binary")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.dir, "dir", os.TempDir(), "directory for nodes, hosts and backups; every user must reach it")
 	f.IntVar(&o.rounds, "rounds", 20, "number of times that each database loses its host")
 	f.Uint64Var(&o.seed, "seed", 1, "seed of the faults and the load")
@@ -88,6 +88,9 @@ func Main(args []string) error {
 	}
 	// The namespace also lets etcd use its usual ports.
 	if err := network.Enter(1500); err != nil {
+		return err
+	}
+	if err := cluster.Build(&o.binary); err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

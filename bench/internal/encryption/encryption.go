@@ -31,7 +31,7 @@ func Main(args []string) (err error) {
 	defer stop()
 	cfg := cluster.Config{Nodes: 3}
 	f := flag.NewFlagSet("encryption", flag.ExitOnError)
-	f.StringVar(&cfg.Binary, "btrlog", "../bin/btrlog", "the btrlog binary")
+	cluster.Flag(f, &cfg.Binary)
 	f.StringVar(&cfg.Dir, "dir", "/dev/shm", "directory of the nodes; a disk would hide the cost")
 	blocks := f.Int("blocks", 24, "blocks for each client and row")
 	mtu := network.Flag(f)
@@ -70,19 +70,20 @@ func Main(args []string) (err error) {
 		}
 	}
 	fmt.Printf("%s\n\n", load.Here(cfg.Dir))
-	fmt.Println("| record bytes | appends per Sync | p50 µs, plain | encrypted | ratio |\n|---|---|---|---|---|")
+	t := stats.NewTable("record bytes\tappends per Sync\tp50 µs, plain\tencrypted\tratio")
 	for _, r := range []row{{128, 1, 500}, {8 << 10, 1, 200}, {128, 1000, 20}} {
-		if err := r.measure(ctx, writers, *blocks); err != nil {
+		if err := r.measure(ctx, t, writers, *blocks); err != nil {
 			return err
 		}
 	}
+	fmt.Print(t)
 	return nil
 }
 
 // row is one workload. A block has syncs rounds, each of which appends records and syncs the last.
 type row struct{ bytes, appends, syncs int }
 
-func (r row) measure(ctx context.Context, writers [2]*btrlog.Writer, blocks int) error {
+func (r row) measure(ctx context.Context, t *stats.Table, writers [2]*btrlog.Writer, blocks int) error {
 	record := make([]byte, r.bytes)
 	var p50 [2][]float64
 	for block := range blocks + 1 {
@@ -100,17 +101,12 @@ func (r row) measure(ctx context.Context, writers [2]*btrlog.Writer, blocks int)
 			if err != nil {
 				return err
 			}
-			micros := make([]float64, len(took))
-			for k, d := range took {
-				micros[k] = d.Seconds() * 1e6
-			}
 			if block > 0 { // the first block warms up
-				p50[i] = append(p50[i], stats.Median(micros))
+				p50[i] = append(p50[i], stats.Median(took).Seconds()*1e6)
 			}
 		}
 	}
 	ratio := stats.Compare(p50[1], p50[0])
-	fmt.Printf("| %d | %d | %.0f | %.0f | %.2f (%.2f–%.2f) |\n", r.bytes, r.appends,
-		stats.Median(p50[0]), stats.Median(p50[1]), ratio.Ratio, ratio.Low, ratio.High)
+	t.Add("%d\t%d\t%.0f\t%.0f\t%s", r.bytes, r.appends, ratio.B, ratio.A, ratio)
 	return nil
 }

@@ -26,18 +26,18 @@ import (
 	"log/slog"
 	"math"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
@@ -84,7 +84,7 @@ type row struct {
 func Main(args []string) error {
 	var o options
 	f := flag.NewFlagSet("failover", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.dir, "dir", "",
 		"directory for the nodes, on the device to measure (default: the temporary directory)")
 	f.IntVar(&o.takeovers, "takeovers", 1000, "number of takeovers")
@@ -117,21 +117,12 @@ func (o *options) run(ctx context.Context) (*result, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if o.binary == "" {
-		if o.binary, err = load.BuildProduct(dir); err != nil {
-			return nil, err
-		}
+	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: dir, Nodes: nodes})
+	if err != nil {
+		return nil, err
 	}
-	store := filepath.Join(dir, "store")
-	for i := range nodes {
-		id := fmt.Sprintf("n%d", i+1)
-		_, stop, err := process(ctx, o.binary, "ready at", "node", "--id", id, "--dir", filepath.Join(dir, id),
-			"--listen", "127.0.0.1:0", "--store", "file://"+store)
-		if err != nil {
-			return nil, err
-		}
-		defer stop()
-	}
+	defer c.Close()
+	store := filepath.Join(c.Dir, "store")
 	writes, err := floor.Start(dir, floor.Datagrams, nodes, quorum)
 	if err != nil {
 		return nil, err
@@ -307,7 +298,7 @@ func (m *meter) measure(ctx context.Context, name string, r *row) error {
 
 func summarise(v []float64) summary {
 	slices.Sort(v)
-	at := func(q float64) float64 { return round(v[min(len(v)-1, int(q*float64(len(v))))]) }
+	at := func(q float64) float64 { return round(stats.AtSorted(v, q)) }
 	return summary{at(0.5), at(0.99), at(1)}
 }
 
@@ -338,39 +329,4 @@ func (s *storeSwap) once(ctx context.Context, body []byte) (time.Duration, error
 	info, err := s.store.Put(ctx, "floor/record", body, nil, objstore.IfMatch(s.etag))
 	s.etag = info.ETag
 	return time.Since(began), err
-}
-
-// process starts a program and waits for the line that says it is ready.
-func process(ctx context.Context, name, ready string, args ...string) (line string, stop func(), err error) {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return "", nil, err
-	}
-	if err := cmd.Start(); err != nil {
-		return "", nil, err
-	}
-	stop = func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		_ = cmd.Wait()
-	}
-	var b [1]byte
-	var text strings.Builder
-	for {
-		if _, err := out.Read(b[:]); err != nil {
-			stop()
-			return "", nil, fmt.Errorf("%s ended before it was ready: %q", name, text.String())
-		}
-		if b[0] == '\n' {
-			break
-		}
-		text.WriteByte(b[0])
-	}
-	if line = text.String(); !strings.Contains(line, ready) {
-		stop()
-		return "", nil, fmt.Errorf("%s said %q", name, line)
-	}
-	return line, stop, nil
 }

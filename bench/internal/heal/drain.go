@@ -48,8 +48,8 @@ func (b *bench) drain() error {
 			return err
 		}
 		fmt.Printf("%s was drained in %v\n", s.NodeName(i), ms(time.Since(began)))
-		s.StopNode(i) // in order, or the next drain would first wait a minute for the lease
-		if err := os.RemoveAll(s.DataDir(i)); err != nil {
+		// Stop it in order, or the next drain would first wait a minute for the lease.
+		if err := errors.Join(s.StopNode(i), os.RemoveAll(s.DataDir(i))); err != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/network"
 )
 
@@ -47,7 +48,7 @@ func Main(args []string) error {
 	var b bench
 	f := flag.NewFlagSet("heal", flag.ExitOnError)
 	only := f.String("only", strings.Join(partNames, ","), "the parts to run")
-	f.StringVar(&b.binary, "btrlog", "../bin/btrlog", "the btrlog binary")
+	cluster.Flag(f, &b.binary)
 	f.StringVar(&b.dir, "dir", "/dev/shm", "directory for the nodes and the store; 1,000 logs need about 6 GB")
 	f.IntVar(&b.logs, "logs", 1000, "replace: logs of 1 MiB; half of them have a living writer")
 	f.IntVar(&b.busy, "busy", 20, "replace: living writers that keep appending")
@@ -71,6 +72,9 @@ func Main(args []string) error {
 		}
 	}
 	if err := network.Enter(*mtu); err != nil {
+		return err
+	}
+	if err := cluster.Build(&b.binary); err != nil {
 		return err
 	}
 	parts := map[string][]func() error{

@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/zones"
+	"github.com/btrlog/btrlog/torture/fabric"
 )
 
 // The writers are in zone a. Zone c is cut off first, and then node b1.
@@ -62,7 +63,7 @@ func (b *bench) outage() (err error) {
 	}
 	defer os.RemoveAll(string(paths))
 	c, err := zones.Start(zones.Config{Binary: b.binary, Dir: b.dir, Zones: 3, NodesPerZone: 3,
-		Between: 2 * time.Millisecond, Flags: func(h *zones.Host) []string {
+		Between: 2 * time.Millisecond, Flags: func(h *fabric.Host) []string {
 			return []string{"--host-id", h.Name, "--store", paths.url(h.Name)}
 		}})
 	if err != nil {
@@ -71,7 +72,7 @@ func (b *bench) outage() (err error) {
 	defer func() { err = errors.Join(err, c.Stop()) }()
 	var workers [3]worker
 	for i := range workers {
-		if workers[i], err = startWorker(c.Clients["a"].Start, paths.url("clients"), "a"); err != nil {
+		if workers[i], err = startWorker(c.Clients["a"].Launch, paths.url("clients"), "a"); err != nil {
 			return err
 		}
 		defer workers[i].Kill()
@@ -89,7 +90,7 @@ func (b *bench) outage() (err error) {
 
 	// No disk was lost, so every profile must have all its records when the network is back.
 	c.Heal()
-	for _, h := range c.Nodes {
+	for _, h := range c.Hosts {
 		if err := paths.point(h.Name, "."); err != nil {
 			return err
 		}
@@ -124,7 +125,7 @@ func (b *bench) failTwice(c *zones.Cluster, paths storePaths, on, doomed worker)
 	time.Sleep(baseline)
 	b.requireUnharmed("before the outage", both(report))
 	c.CutZone(darkZone)
-	for _, h := range c.Nodes {
+	for _, h := range c.Hosts {
 		if h.Zone == darkZone {
 			err = errors.Join(err, paths.cut(h.Name))
 		}
@@ -133,7 +134,7 @@ func (b *bench) failTwice(c *zones.Cluster, paths storePaths, on, doomed worker)
 	if first = both(report); err != nil {
 		return nil, nil, err
 	}
-	c.CutHost(c.Node(lostNode))
+	c.CutHost(c.Host(lostNode))
 	err1 := paths.cut(lostNode)
 	second, err2 := doomed.do(report, doomedJobs)
 	doomed.Kill()

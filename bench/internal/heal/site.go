@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
 	"os/exec"
 	"slices"
@@ -14,8 +13,8 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/cluster"
-	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // site is a cluster on the loopback device, with its workers. Node i is in zone i mod 3, and counts
@@ -29,8 +28,8 @@ type site struct {
 func (b *bench) startSite(nodes int, replaceAfter time.Duration) (*site, error) {
 	c, err := cluster.Start(cluster.Config{Binary: b.binary, Dir: b.dir, Nodes: nodes,
 		Flags: []string{"--replace-after", replaceAfter.String()},
-		NodeFlags: func(i int) []string {
-			return []string{"--zone", string(rune('a' + i%3)), "--host-id", fmt.Sprint("host", i)}
+		Configure: func(i int, n *process.Node) {
+			n.Flags = append(n.Flags, "--zone", string(rune('a'+i%3)), "--host-id", fmt.Sprint("host", i))
 		}})
 	return &site{Cluster: c, bench: b}, err
 }
@@ -57,9 +56,7 @@ func (s *site) jobs(prefix string, n int, records btrlog.LSN, nodes ...int) (job
 
 // worker starts a worker and gives it its first order.
 func (s *site) worker(v verb, jobs []job) (worker, tallies, error) {
-	w, err := startWorker(func(program string, args ...string) (*load.Process, error) {
-		return load.Start(os.Stderr, "", nil, program, args...)
-	}, s.StoreURL(), "")
+	w, err := startWorker(nil, s.StoreURL(), "")
 	if err != nil {
 		return w, nil, err
 	}
@@ -144,15 +141,7 @@ func (s *site) awaitProtection(logs int) error {
 
 // get decodes a reply of node i.
 func (s *site) get(i int, path string, out any) error {
-	resp, err := (&http.Client{Timeout: time.Minute}).Get("http://" + s.Addresses()[i] + path)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("node %s, %s: %s", s.NodeName(i), path, resp.Status)
-	}
-	return json.NewDecoder(resp.Body).Decode(out)
+	return cluster.GetJSON(context.Background(), "http://"+s.Addresses()[i]+path, out)
 }
 
 // awaitEmptied waits until the healer reports that no log names node 0. Polling 'cluster status'

@@ -5,20 +5,19 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"slices"
+	"os/exec"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 const (
@@ -89,25 +88,16 @@ func (ts tallies) acked() (jobs []job) {
 // worker controls a worker process.
 type worker struct{ *load.Process }
 
-// launcher starts a program on some host.
-type launcher func(program string, args ...string) (*load.Process, error)
-
-func startWorker(launch launcher, store, zone string) (worker, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return worker{}, err
-	}
-	p, err := launch(self, workerRole, store, zone)
+// startWorker starts a worker on the host to which launch belongs. Nil means this host.
+func startWorker(launch func(*exec.Cmd) error, store, zone string) (worker, error) {
+	p, err := load.StartWith(launch, load.Self(context.Background(), workerRole, store, zone))
 	return worker{p}, err
 }
 
 // do applies a verb to logs. A failure of one log is in its tally, except that create must succeed.
 func (w worker) do(v verb, jobs []job) (out tallies, err error) {
 	defer time.AfterFunc(patience, func() { _ = w.Cmd.Process.Kill() }).Stop()
-	if err = json.NewEncoder(w.In()).Encode(order{v, jobs}); err == nil {
-		err = json.NewDecoder(w.Out()).Decode(&out)
-	}
-	if err != nil {
+	if err := w.Ask(order{v, jobs}, &out); err != nil {
 		return nil, fmt.Errorf("a worker has ended, or did not reply within %v: %w", patience, err)
 	}
 	if text := out.sum().Error; v == create && text != "" {
@@ -145,13 +135,7 @@ func serve(store, zone string) error {
 		return err
 	}
 	logs := map[string]*served{}
-	for in := json.NewDecoder(os.Stdin); ; {
-		var o order
-		if err := in.Decode(&o); err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
+	return load.Answer(func(o order) (tallies, error) {
 		var wg sync.WaitGroup
 		slots := make(chan struct{}, jobsAtOnce)
 		for _, j := range o.Jobs {
@@ -168,10 +152,8 @@ func serve(store, zone string) error {
 		for _, j := range o.Jobs {
 			out[j.Log] = logs[j.Log].report()
 		}
-		if err := json.NewEncoder(os.Stdout).Encode(out); err != nil {
-			return err
-		}
-	}
+		return out, nil
+	})
 }
 
 // do leaves the client's default timeout in force, except while it fills a new log.
@@ -284,10 +266,7 @@ func (l *served) report() tally {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.tally
-	if n := len(l.took); n > 0 {
-		slices.Sort(l.took)
-		t.Pause, t.P99 = l.took[n-1], l.took[n*99/100]
-	}
+	t.Pause, t.P99 = stats.At(l.took, 1), stats.At(l.took, 0.99)
 	if !l.waiting.IsZero() {
 		t.Pause = max(t.Pause, time.Since(l.waiting))
 	}

@@ -24,6 +24,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
@@ -83,7 +84,7 @@ func Main(args []string) error {
 	defer stop()
 	var o options
 	f := flag.NewFlagSet("latency", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs")
 	f.StringVar(&o.disk, "disk", "",
 		"directory on the disk that is measured (default: the directory for temporary files)")
@@ -119,10 +120,8 @@ func Main(args []string) error {
 		return err
 	}
 	defer os.RemoveAll(o.work)
-	if o.binary == "" {
-		if o.binary, err = load.BuildProduct(o.work); err != nil {
-			return err
-		}
+	if err := cluster.Build(&o.binary); err != nil {
+		return err
 	}
 	if o.floorC, err = floor.Compile(o.work); err != nil {
 		return err

@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 const (
@@ -179,19 +179,17 @@ func (o *options) scenario(ctx context.Context, sc scenario, r *result) (*scenar
 
 func summarise(name string, own, floor []*block, product bool) row {
 	quantile := func(q float64) func(*block) float64 {
-		return func(b *block) float64 {
-			sorted := slices.Sorted(slices.Values(b.took))
-			return micro(sorted[min(len(sorted)-1, int(q*float64(len(sorted))))])
-		}
+		return func(b *block) float64 { return micro(stats.At(b.took, q)) }
 	}
+	typical := func(value func(*block) float64) float64 { return round(stats.Median(values(own, value))) }
 	p50, p99, p999 := quantile(0.5), quantile(0.99), quantile(0.999)
 	r := row{
 		Name:       name,
-		P50:        median(own, p50),
-		P99:        median(own, p99),
-		P999:       median(own, p999),
-		ServersCPU: median(own, func(b *block) float64 { return micro(b.servers) }),
-		ClientCPU:  median(own, func(b *block) float64 { return micro(b.client) }),
+		P50:        typical(p50),
+		P99:        typical(p99),
+		P999:       typical(p999),
+		ServersCPU: typical(func(b *block) float64 { return micro(b.servers) }),
+		ClientCPU:  typical(func(b *block) float64 { return micro(b.client) }),
 	}
 	for _, b := range own {
 		r.Max = max(r.Max, micro(slices.Max(b.took)))
@@ -204,23 +202,15 @@ func summarise(name string, own, floor []*block, product bool) row {
 }
 
 func compare(own, floor []*block, value func(*block) float64) *ratio {
-	each := make([]float64, len(own))
-	for i := range own {
-		each[i] = value(own[i]) / value(floor[i])
-	}
-	slices.Sort(each)
-	return &ratio{
-		round(median(own, value) / median(floor, value)), round(each[len(each)/4]), round(each[3*len(each)/4]),
-	}
+	r := stats.Compare(values(own, value), values(floor, value))
+	return &ratio{round(r.Ratio), round(r.Low), round(r.High)}
 }
 
-func median(blocks []*block, value func(*block) float64) float64 {
-	v := make([]float64, len(blocks))
-	for i, b := range blocks {
-		v[i] = value(b)
+func values(blocks []*block, value func(*block) float64) (v []float64) {
+	for _, b := range blocks {
+		v = append(v, value(b))
 	}
-	slices.Sort(v)
-	return round(v[len(v)/2])
+	return v
 }
 
 func micro(d time.Duration) float64 { return float64(d.Nanoseconds()) / 1e3 }
@@ -233,15 +223,13 @@ func (r *result) table(out io.Writer) {
 		fmt.Fprintf(out, "%s: %d of %d nodes, %s, %d bytes, one in flight, MTU %d; %d blocks of at most %d, "+
 			"%d samples\n", s.Scenario, s.Quorum, s.Nodes,
 			s.Device, recordBytes, r.MTU, r.Blocks, s.Rounds, s.Samples)
-		w := tabwriter.NewWriter(out, 0, 8, 2, ' ', tabwriter.AlignRight)
-		fmt.Fprint(w, "\tp50 µs\tp99\tp99.9\tmax\tnodes' CPU\tclient's CPU\tp50/floor\tp99/floor\tp99.9/floor\t\n")
+		t := stats.NewTable("\tp50 µs\tp99\tp99.9\tmax\tnodes' CPU\tclient's CPU\tp50/floor\tp99/floor\tp99.9/floor")
 		for _, row := range s.Rows {
-			fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%.1f\t%.0f\t%.1f\t%.1f\t%v\t%v\t%v\t\n",
+			t.Add("%s\t%.1f\t%.1f\t%.1f\t%.0f\t%.1f\t%.1f\t%v\t%v\t%v",
 				row.Name, row.P50, row.P99, row.P999, row.Max, row.ServersCPU, row.ClientCPU,
 				row.P50Ratio, row.P99Ratio, row.P999Ratio)
 		}
-		w.Flush() // to memory or a terminal
-		fmt.Fprintln(out)
+		fmt.Fprintln(out, t)
 	}
 	if r.Note != "" {
 		fmt.Fprintln(out, r.Note)

@@ -1,21 +1,17 @@
 package latency
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/load"
 )
@@ -64,33 +60,8 @@ func productClient(ctx context.Context, store, nodes, quorum, depth string) erro
 type subject struct {
 	name    string
 	servers []int // process ids
-	client  *exec.Cmd
-	in      io.Writer
-	out     *bufio.Reader
+	client  *load.Process
 	stops   []func()
-}
-
-// process starts a program and returns the line in which it says that it is ready.
-func (s *subject) process(ctx context.Context, name string, args ...string) (*exec.Cmd, string, error) {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	in, err1 := cmd.StdinPipe()
-	out, err2 := cmd.StdoutPipe()
-	if err := errors.Join(err1, err2, cmd.Start()); err != nil {
-		return nil, "", err
-	}
-	s.stops = append(s.stops, func() {
-		_ = in.Close()
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		_ = cmd.Wait()
-	})
-	s.in, s.out = in, bufio.NewReaderSize(out, 1<<20)
-	line, err := s.out.ReadString('\n')
-	if err != nil {
-		return nil, "", fmt.Errorf("%s %s ended before it was ready", name, strings.Join(args, " "))
-	}
-	return cmd, strings.TrimSpace(line), nil
 }
 
 func (s *subject) stop() {
@@ -107,47 +78,31 @@ func floorSubject(name string, f *floor.Floor, err error) (*subject, error) {
 	return &subject{
 		name:    name,
 		servers: f.Servers,
-		client:  f.Client.Cmd,
-		in:      f.Client.In(),
-		out:     f.Client.Out(),
+		client:  f.Client,
 		stops:   []func(){f.Stop},
 	}, nil
 }
 
 func (o *options) product(ctx context.Context, sc scenario, v variant, dir string) (*subject, error) {
 	s := &subject{name: v.name}
-	client, err := os.Executable()
+	binary := cmp.Or(v.binary, o.binary)
+	c, err := cluster.Start(cluster.Config{Binary: binary, Dir: dir, Nodes: sc.nodes, Flags: v.flags})
 	if err != nil {
 		return s, err
 	}
-	binary := o.binary
-	if v.binary != "" {
-		binary = v.binary
+	s.servers, s.stops = c.Pids(), []func(){c.Close} // the caller removes dir
+	cmd := load.Self(ctx, clientRole, c.StoreURL(), fmt.Sprint(sc.nodes), fmt.Sprint(sc.quorum), fmt.Sprint(o.depth))
+	cmd.Path = cmp.Or(v.client, cmd.Path)
+	if s.client, _, err = load.StartReady(cmd); err == nil {
+		s.stops = append(s.stops, s.client.Stop)
 	}
-	if v.client != "" {
-		client = v.client
-	}
-	dir = filepath.Join(dir, "v-"+v.name)
-	store := "file://" + filepath.Join(dir, "store")
-	for i := range sc.nodes {
-		id := fmt.Sprintf("n%d", i+1)
-		cmd, _, err := s.process(ctx, binary, append([]string{
-			"node", "--id", id, "--dir", filepath.Join(dir, id), "--listen", "127.0.0.1:0", "--store", store,
-		}, v.flags...)...)
-		if err != nil {
-			return s, err
-		}
-		s.servers = append(s.servers, cmd.Process.Pid)
-	}
-	s.client, _, err = s.process(ctx, client, clientRole, store, strconv.Itoa(sc.nodes), strconv.Itoa(sc.quorum),
-		strconv.Itoa(o.depth))
 	return s, err
 }
 
 // block makes some rounds and returns their times.
 func (s *subject) block(count int) (*block, error) {
 	servers, client := s.processor()
-	took, err := floor.Block(s.in, s.out, count)
+	took, err := floor.Block(s.client, count)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}
@@ -162,5 +117,5 @@ func (s *subject) processor() (servers, client time.Duration) {
 	for _, pid := range s.servers {
 		servers += load.CPUTime(pid)
 	}
-	return servers, load.CPUTime(s.client.Process.Pid)
+	return servers, s.client.CPUTime()
 }

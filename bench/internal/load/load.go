@@ -33,7 +33,7 @@ func Main(args []string) error {
 	var asJSON bool
 	f := flag.NewFlagSet("load", flag.ExitOnError)
 	f.StringVar(&target, "target", cluster.Kind, "btrlog, or file: a local file with fdatasync")
-	f.StringVar(&cfg.Binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &cfg.Binary)
 	f.StringVar(&cfg.Dir, "dir", os.TempDir(), "directory on the device that is measured")
 	f.IntVar(&cfg.Nodes, "nodes", 3, "log nodes")
 	f.IntVar(&quorum, "quorum", 2, "write quorum")
@@ -110,12 +110,6 @@ func begin(
 	if target != cluster.Kind {
 		remove()
 		return nil, nil, nil, fmt.Errorf("no target %q; btrlog and file are here, the others in peerlogs", target)
-	}
-	if cfg.Binary == "" {
-		if cfg.Binary, err = load.BuildProduct(work); err != nil {
-			remove()
-			return nil, nil, nil, err
-		}
 	}
 	c, err := cluster.Start(cfg)
 	if err != nil {

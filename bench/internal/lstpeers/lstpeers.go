@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/peers"
 	"github.com/btrlog/btrlog/lst/lstbench"
 )
@@ -20,7 +21,7 @@ import (
 // Main runs the subcommand.
 func Main(args []string) error {
 	f := flag.NewFlagSet("lstpeers", flag.ExitOnError)
-	out := f.String("out", "../docs/BENCHMARKS.md", "write the report between the markers of this file; - prints it")
+	out := f.String("out", load.InCheckout("docs/BENCHMARKS.md"), "write the report between the markers of this file; - prints it")
 	dir := f.String("dir", "", "directory on the device to measure (default: the temporary directory)")
 	quick := f.Bool("quick", false, "use less data")
 	large := f.Bool("large", false, "use the full data sizes; needs 14 GB of disk")

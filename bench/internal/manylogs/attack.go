@@ -9,11 +9,11 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
@@ -139,37 +139,14 @@ func (a *attack) ask(ctx context.Context, dialer *net.Dialer, node string, repor
 
 // start begins the attack in a process of its own, and returns once every connection has been
 // attempted. Call the returned function to end the attack.
-func (a *attack) start(ctx context.Context, nodes []*nodeProcess) (end func() (attackReport, error), err error) {
-	self, err := os.Executable()
+func (a *attack) start(ctx context.Context, nodes []string) (end func() (attackReport, error), err error) {
+	p, _, err := load.StartReady(apart(load.Self(ctx, append([]string{attackRole, a.name}, nodes...)...)))
 	if err != nil {
 		return nil, err
 	}
-	args := []string{attackRole, a.name}
-	for _, n := range nodes {
-		args = append(args, n.address)
-	}
-	p := apart(exec.CommandContext(ctx, self, args...))
-	p.Stderr = os.Stderr
-	input, err := p.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
-	output, err := p.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	if err := p.Start(); err != nil {
-		return nil, err
-	}
-	reports := json.NewDecoder(output)
-	end = func() (r attackReport, err error) {
-		input.Close()
-		err = reports.Decode(&r)
+	return func() (r attackReport, err error) {
+		_ = p.In.Close()
+		err = json.NewDecoder(p.Out).Decode(&r)
 		return r, errors.Join(err, p.Wait())
-	}
-	if err := reports.Decode(new(attackReport)); err != nil {
-		_, endErr := end()
-		return nil, errors.Join(err, endErr)
-	}
-	return end, nil
+	}, nil
 }

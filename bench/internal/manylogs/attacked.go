@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // attackedResult compares one writer's appends with and without an attack, in alternating blocks.
@@ -124,14 +126,14 @@ func (o *options) attacked(ctx context.Context) (any, error) {
 }
 
 func (b *besideAttack) sum(blocks int) {
-	b.P50ms, b.P99ms = quantile(b.with.p50, 0.5), quantile(b.with.p99, 0.5)
-	b.QuietP50ms, b.QuietP99ms = quantile(b.without.p50, 0.5), quantile(b.without.p99, 0.5)
-	b.Ratio, b.Spread = quantile(b.ratios, 0.5), [2]float64{quantile(b.ratios, 0.25), quantile(b.ratios, 0.75)}
+	b.P50ms, b.P99ms = stats.At(b.with.p50, 0.5), stats.At(b.with.p99, 0.5)
+	b.QuietP50ms, b.QuietP99ms = stats.At(b.without.p50, 0.5), stats.At(b.without.p99, 0.5)
+	b.Ratio, b.Spread = stats.At(b.ratios, 0.5), [2]float64{stats.At(b.ratios, 0.25), stats.At(b.ratios, 0.75)}
 	b.Passed = b.Ratio <= 2 && b.Opens >= blocks && b.Reads >= blocks && b.Failed == 0
 }
 
 // attackedPair runs the i-th block with the attack, and the i-th without.
-func (o *options) attackedPair(ctx context.Context, c *cluster, w *btrlog.Writer, b *besideAttack, i int) error {
+func (o *options) attackedPair(ctx context.Context, c *site, w *btrlog.Writer, b *besideAttack, i int) error {
 	for _, with := range []bool{i%2 == 0, i%2 != 0} {
 		if err := o.attackedBlock(ctx, c, w, b, with); err != nil {
 			return err
@@ -161,60 +163,32 @@ func (o *options) fill(ctx context.Context, client *btrlog.Client, name string, 
 }
 
 // attackedBlock appends at a fixed rate for the length of a block, with or without the attack.
-func (o *options) attackedBlock(ctx context.Context, c *cluster, w *btrlog.Writer, b *besideAttack, with bool) error {
+func (o *options) attackedBlock(ctx context.Context, c *site, w *btrlog.Writer, b *besideAttack, with bool) error {
 	latencies, seen := &b.without, new(visits)
 	end := func() (attackReport, error) { return attackReport{}, nil }
 	if with {
 		latencies, seen = &b.with, &b.visits
 		var err error
-		if end, err = b.attack.start(ctx, c.nodes); err != nil {
+		if end, err = b.attack.start(ctx, c.Addresses()); err != nil {
 			return err
 		}
 	}
 	stop := make(chan struct{})
 	var visitor sync.WaitGroup
 	visitor.Go(func() { seen.visit(ctx, c, stop) })
-	ms, err := o.steady(ctx, w)
+	took, err := cluster.Steady(ctx, w, o.perSecond, o.block, o.recordBytes)
 	close(stop)
 	visitor.Wait()
 	did, endErr := end()
 	b.Did.Sent += did.Sent
 	b.Did.Held += did.Held
 	b.Did.Answered += did.Answered
-	latencies.p50, latencies.p99 = append(latencies.p50, quantile(ms, 0.5)), append(latencies.p99, quantile(ms, 0.99))
+	latencies.add(took)
 	return errors.Join(err, endErr)
 }
 
-// steady appends at a fixed rate, whether or not earlier records are committed.
-func (o *options) steady(ctx context.Context, w *btrlog.Writer) ([]float64, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	every := time.Duration(float64(time.Second) / o.perSecond)
-	latencies := make([]float64, int(o.block/every))
-	record := make([]byte, o.recordBytes)
-	var wg sync.WaitGroup
-	began := time.Now()
-	for i := range latencies {
-		at := began.Add(time.Duration(i) * every)
-		time.Sleep(time.Until(at))
-		lsn, err := w.Append(ctx, record)
-		if err != nil {
-			cancel(err)
-			break
-		}
-		wg.Go(func() {
-			if err := w.Sync(ctx, lsn); err != nil {
-				cancel(err)
-			}
-			latencies[i] = time.Since(at).Seconds() * 1000
-		})
-	}
-	wg.Wait()
-	return latencies, context.Cause(ctx)
-}
-
 // visit opens and reads a log until stop is closed, at least once.
-func (v *visits) visit(ctx context.Context, c *cluster, stop <-chan struct{}) {
+func (v *visits) visit(ctx context.Context, c *site, stop <-chan struct{}) {
 	for {
 		if err := v.once(ctx, c); err != nil {
 			v.Failed++
@@ -228,11 +202,8 @@ func (v *visits) visit(ctx context.Context, c *cluster, stop <-chan struct{}) {
 	}
 }
 
-func (v *visits) once(ctx context.Context, c *cluster) error {
-	cfg := btrlog.Config{Opener: "visitor", Timeout: visitBound}
-	for _, n := range c.nodes {
-		cfg.Nodes = append(cfg.Nodes, n.address)
-	}
+func (v *visits) once(ctx context.Context, c *site) error {
+	cfg := btrlog.Config{Opener: "visitor", Timeout: visitBound, Nodes: c.Addresses()}
 	began := time.Now()
 	open, cancel := context.WithTimeout(ctx, visitBound)
 	defer cancel()

@@ -1,7 +1,6 @@
 package manylogs
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,6 +19,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/testport"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/memory"
 )
@@ -135,69 +138,34 @@ func (c *counts) since(old *counts) *counts {
 	return out
 }
 
-// cluster holds the processes of a measurement.
-type cluster struct {
-	storeURL  string
+// site holds the processes of a measurement.
+type site struct {
+	*cluster.Cluster
+	store     *load.Process
 	clientURL string
-	nodes     []*nodeProcess
-	stops     []func()
 }
 
-type nodeProcess struct {
-	id, dir, address string
-	cmd              *exec.Cmd
-}
-
-func (o *options) start(ctx context.Context, nodes, shards int) (*cluster, error) {
-	c := &cluster{}
-	self, err := os.Executable()
+func (o *options) start(ctx context.Context, nodes, shards int) (*site, error) {
+	store, line, err := load.StartReady(apart(load.Self(ctx, storeRole, o.storeDelay.String())))
 	if err != nil {
 		return nil, err
 	}
-	store := apart(exec.Command(self, storeRole, o.storeDelay.String()))
-	input, err1 := store.StdinPipe()
-	output, err2 := store.StdoutPipe()
-	if err := errors.Join(err1, err2, store.Start()); err != nil {
+	nodeURL, clientURL, _ := strings.Cut(line, " ")
+	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: o.dir, Nodes: nodes, Store: nodeURL, Sessions: true,
+		Flags: []string{"--shards", strconv.Itoa(shards)},
+		Configure: func(_ int, n *process.Node) {
+			if shards > testport.Run { // too many for a reservation of ports
+				n.Listen = "127.0.0.1:0"
+			}
+		}})
+	if err != nil {
+		store.Stop()
 		return nil, err
 	}
-	c.stops = append(c.stops, func() { input.Close(); _ = store.Wait() })
-	line, err := bufio.NewReader(output).ReadString('\n')
-	if err != nil {
-		return nil, errors.Join(err, c.stop())
-	}
-	if _, err := fmt.Sscan(line, &c.storeURL, &c.clientURL); err != nil {
-		return nil, errors.Join(err, c.stop())
-	}
-	for i := range nodes {
-		n := &nodeProcess{id: fmt.Sprintf("n%d", i+1)}
-		n.dir = filepath.Join(o.dir, n.id)
-		n.cmd = apart(exec.CommandContext(ctx, o.binary, "node", "--id", n.id, "--dir", n.dir,
-			"--listen", "127.0.0.1:0", "--store", c.storeURL,
-			"--shards", strconv.Itoa(shards), "--json"))
-		n.cmd.Stderr = os.Stderr
-		out, err := n.cmd.StdoutPipe()
-		if err == nil {
-			err = n.cmd.Start()
-		}
-		if err != nil {
-			return nil, errors.Join(err, c.stop())
-		}
-		c.stops = append(c.stops, func() {
-			_ = n.cmd.Process.Signal(syscall.SIGTERM)
-			_ = n.cmd.Wait()
-		})
-		var ready struct{ Address string }
-		if err := json.NewDecoder(out).Decode(&ready); err != nil {
-			return nil, errors.Join(fmt.Errorf("node %s: %w", n.id, err), c.stop())
-		}
-		n.address = ready.Address
-		c.nodes = append(c.nodes, n)
-	}
-	return c, nil
+	return &site{c, store, clientURL}, nil
 }
 
-// apart runs a process in its own session, like a service. The kernel divides CPU time among
-// sessions first, so processes in one session would compete for a single share.
+// apart runs a process in its own session, like the nodes. See cluster.Config.Sessions.
 func apart(c *exec.Cmd) *exec.Cmd {
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return c
@@ -205,7 +173,7 @@ func apart(c *exec.Cmd) *exec.Cmd {
 
 // begin starts three nodes and connects a client to them. The caller closes the client, then stops
 // the cluster.
-func (o *options) begin(ctx context.Context) (*cluster, *btrlog.Client, error) {
+func (o *options) begin(ctx context.Context) (*site, *btrlog.Client, error) {
 	c, err := o.start(ctx, 3, o.shards)
 	if err != nil {
 		return nil, nil, err
@@ -217,72 +185,30 @@ func (o *options) begin(ctx context.Context) (*cluster, *btrlog.Client, error) {
 	return c, client, nil
 }
 
-func (c *cluster) stop() error {
-	for i := len(c.stops) - 1; i >= 0; i-- {
-		c.stops[i]()
-	}
-	return nil
+func (c *site) stop() error {
+	defer c.store.Stop()
+	return c.Stop()
 }
 
-func (c *cluster) connect(ctx context.Context) (*btrlog.Client, error) {
+func (c *site) connect(ctx context.Context) (*btrlog.Client, error) {
 	return btrlog.Connect(ctx, btrlog.Config{StoreURL: c.clientURL, Opener: "manylogs", Timeout: time.Minute})
 }
 
-func get(address, path string) ([]byte, error) {
-	resp, err := http.Get("http://" + address + path)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s%s: %s", address, path, resp.Status)
-	}
-	return body, err
-}
-
 // requests fetches the store's request counts.
-func (c *cluster) requests() (*counts, error) {
-	body, err := get(strings.TrimPrefix(c.storeURL, "http://"), countsPath)
-	if err != nil {
-		return nil, err
-	}
+func (c *site) requests() (*counts, error) {
 	out := new(counts)
-	return out, json.Unmarshal(body, out)
+	return out, cluster.GetJSON(context.Background(), c.StoreURL()+countsPath, out)
 }
 
-// metrics returns a node's metrics as a map from "name{labels}" to value.
-func (n *nodeProcess) metrics() (map[string]float64, error) {
-	body, err := get(n.address, "/metrics")
-	if err != nil {
-		return nil, err
-	}
-	out := map[string]float64{}
-	for line := range strings.Lines(string(body)) {
-		if strings.HasPrefix(line, "#") {
-			continue
-		}
-		i := strings.LastIndexByte(strings.TrimSpace(line), ' ')
-		if v, err := strconv.ParseFloat(strings.TrimSpace(line[i+1:]), 64); err == nil {
-			out[line[:i]] = v
-		}
-	}
-	return out, nil
-}
-
-// shards returns the shard of each log.
-func (n *nodeProcess) shards() (map[string]int, error) {
-	body, err := get(n.address, "/btrlog/v1/status")
-	if err != nil {
-		return nil, err
-	}
+// shardsOf returns the shard of each log.
+func shardsOf(ctx context.Context, n *process.Node) (map[string]int, error) {
 	var s struct {
 		Shards []struct {
 			Shard int
 			Logs  []struct{ Name string }
 		} `json:"shard_status"`
 	}
-	if err := json.Unmarshal(body, &s); err != nil {
+	if err := cluster.GetJSON(ctx, "http://"+n.Address+"/btrlog/v1/status", &s); err != nil {
 		return nil, err
 	}
 	out := map[string]int{}
@@ -294,48 +220,10 @@ func (n *nodeProcess) shards() (map[string]int, error) {
 	return out, nil
 }
 
-// memoryOf reads a process's resident memory and its peak, in bytes.
-func memoryOf(pid int) (resident, peak int64, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, 0, err
-	}
-	for line := range strings.Lines(string(text)) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 {
-			continue
-		}
-		kb, _ := strconv.ParseInt(fields[1], 10, 64)
-		switch fields[0] {
-		case "VmRSS:":
-			resident = kb << 10
-		case "VmHWM:":
-			peak = kb << 10
-		}
-	}
-	return resident, peak, nil
-}
-
-// cpuTime returns a process's CPU time, with a resolution of 10 ms.
-func cpuTime(pid int) (time.Duration, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(text), ") ")
-	fields := strings.Fields(rest)
-	if len(fields) < 13 {
-		return 0, fmt.Errorf("/proc/%d/stat: %q", pid, text)
-	}
-	user, err1 := strconv.ParseInt(fields[11], 10, 64)
-	system, err2 := strconv.ParseInt(fields[12], 10, 64)
-	return time.Duration(user+system) * 10 * time.Millisecond, errors.Join(err1, err2)
-}
-
 // segmentFiles counts the files of the engine below a node's directory, by shard.
-func (n *nodeProcess) segmentFiles() (map[string]int, error) {
+func segmentFiles(n *process.Node) (map[string]int, error) {
 	out := map[string]int{}
-	files, err := filepath.Glob(filepath.Join(n.dir, "shard-*", "*.lst"))
+	files, err := filepath.Glob(filepath.Join(n.Dir, "shard-*", "*.lst"))
 	for _, f := range files {
 		out[filepath.Base(filepath.Dir(f))]++
 	}

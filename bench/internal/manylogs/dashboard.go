@@ -105,29 +105,26 @@ func (o *options) dashboard(ctx context.Context) (any, error) {
 // steadyLoad appends to the writers in turn, at a fixed rate.
 func (o *options) steadyLoad(ctx context.Context, writers []*btrlog.Writer, appended *atomic.Int64) error {
 	record := make([]byte, o.recordBytes)
-	for began := time.Now(); ctx.Err() == nil; time.Sleep(200 * time.Microsecond) {
-		for due := int64(time.Since(began).Seconds() * o.perSecond); appended.Load() < due; {
-			if _, err := writers[int(appended.Add(1))%len(writers)].Append(ctx, record); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	arrivals, sleep := load.Even(o.perSecond, load.Forever), load.Timers(200*time.Microsecond)
+	return load.Offer(ctx, time.Now(), arrivals, sleep, func(_, _ time.Duration) error {
+		_, err := writers[int(appended.Add(1))%len(writers)].Append(ctx, record)
+		return err
+	})
 }
 
 // viewBlocks alternates blocks without and with a viewer, and compares each node's CPU time.
 func (o *options) viewBlocks(
-	ctx context.Context, c *cluster, blocks int, res *dashboardResult, failed chan error,
+	ctx context.Context, c *site, blocks int, res *dashboardResult, failed chan error,
 ) (ratios []stats.Ratio, err error) {
-	with, without := make([][]float64, len(c.nodes)), make([][]float64, len(c.nodes))
+	with, without := make([][]float64, len(c.Nodes)), make([][]float64, len(c.Nodes))
 	measure := func(into [][]float64, block func() error) error {
-		before, began := make([]time.Duration, len(c.nodes)), time.Now()
-		for i, n := range c.nodes {
-			before[i] = load.CPUTime(n.cmd.Process.Pid)
+		before, began := make([]time.Duration, len(c.Nodes)), time.Now()
+		for i, n := range c.Nodes {
+			before[i] = load.CPUTime(n.Pid)
 		}
 		err := block()
-		for i, n := range c.nodes {
-			used := load.CPUTime(n.cmd.Process.Pid) - before[i]
+		for i, n := range c.Nodes {
+			used := load.CPUTime(n.Pid) - before[i]
 			into[i] = append(into[i], 1e3*used.Seconds()/time.Since(began).Seconds())
 		}
 		return err
@@ -137,13 +134,13 @@ func (o *options) viewBlocks(
 			err = measure(without, func() error { return pause(ctx, o.block, failed) })
 		}
 		if err == nil {
-			err = measure(with, func() error { return res.watch(ctx, c.nodes[0].address, o.block) })
+			err = measure(with, func() error { return res.watch(ctx, c.Nodes[0].Address, o.block) })
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		ratios = append(ratios, stats.Compare(with[i], without[i]))
 	}
 	return ratios, nil

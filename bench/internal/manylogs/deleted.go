@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -29,19 +28,9 @@ type remains struct {
 	Bytes   float64 `json:"bytes"`   // of records
 }
 
-func (n *nodeProcess) remains() (r remains, err error) {
-	m, err := n.metrics()
-	for name, v := range m {
-		switch family, _, _ := strings.Cut(name, "{"); family {
-		case "btrlog_node_logs":
-			r.Logs += v
-		case "btrlog_node_streams":
-			r.Streams += v
-		case "btrlog_node_payload_bytes":
-			r.Bytes += v
-		}
-	}
-	return r, err
+func (c *site) remains(ctx context.Context, address string) (remains, error) {
+	m, err := c.Metrics(ctx, address)
+	return remains{m["btrlog_node_logs"].Sum, m["btrlog_node_streams"].Sum, m["btrlog_node_payload_bytes"].Sum}, err
 }
 
 func (o *options) deleted(ctx context.Context) (any, error) {
@@ -78,7 +67,7 @@ func (o *options) deleted(ctx context.Context) (any, error) {
 		return nil, err
 	}
 	res := deletedResult{Logs: o.logs, DeleteSeconds: time.Since(began).Seconds(),
-		Nodes: make([]remains, len(c.nodes)), GoneSeconds: make([]float64, len(c.nodes))}
+		Nodes: make([]remains, len(c.Nodes)), GoneSeconds: make([]float64, len(c.Nodes))}
 	began = time.Now()
 	tick := time.NewTicker(30 * time.Second)
 	defer tick.Stop()
@@ -89,8 +78,8 @@ func (o *options) deleted(ctx context.Context) (any, error) {
 			return nil, ctx.Err()
 		}
 		res.Passed = true
-		for i, n := range c.nodes {
-			if res.Nodes[i], err = n.remains(); err != nil {
+		for i, n := range c.Nodes {
+			if res.Nodes[i], err = c.remains(ctx, n.Address); err != nil {
 				return nil, err
 			}
 			if res.Nodes[i] != (remains{}) {

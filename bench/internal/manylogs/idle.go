@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/load"
 )
 
 // idleResult is the cost of many idle logs. Sizes are in bytes.
@@ -56,7 +58,7 @@ type idleProbe struct {
 }
 
 func (p *idleProbe) before() (err error) {
-	p.ResidentBefore, _, err = memoryOf(p.pid)
+	p.ResidentBefore, _, err = load.Memory(p.pid)
 	if err == nil {
 		p.HeapBefore, err = p.heap()
 	}
@@ -64,7 +66,7 @@ func (p *idleProbe) before() (err error) {
 }
 
 func (p *idleProbe) look() error {
-	resident, peak, err := memoryOf(p.pid)
+	resident, peak, err := load.Memory(p.pid)
 	if err != nil {
 		return err
 	}
@@ -112,12 +114,15 @@ func (o *options) idle(ctx context.Context) (any, error) {
 	defer c.stop()
 	defer client.Close()
 	probes := []*idleProbe{{pid: os.Getpid(), heap: ownHeap}}
-	for _, n := range c.nodes {
-		probes = append(probes, &idleProbe{pid: n.cmd.Process.Pid, heap: func() (int64, error) {
-			m, err := n.metrics()
-			return int64(m["go_memstats_heap_inuse_bytes"]), err
+	for _, n := range c.Nodes {
+		probes = append(probes, &idleProbe{pid: n.Pid, heap: func() (int64, error) {
+			m, err := c.Metrics(ctx, n.Address)
+			return int64(m["go_memstats_heap_inuse_bytes"].Sum), err
 		}})
 	}
+	// The other benchmarks' packages leave garbage at startup. The logs would reuse that memory, and
+	// so appear smaller than they are.
+	debug.FreeOSMemory()
 	for _, p := range probes {
 		if err := p.before(); err != nil {
 			return nil, err
@@ -156,9 +161,7 @@ func (o *options) idle(ctx context.Context) (any, error) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for _, p := range probes {
-		if p.cpu, err = cpuTime(p.pid); err != nil {
-			return nil, err
-		}
+		p.cpu = load.CPUTime(p.pid)
 	}
 	idleSince := time.Now()
 	for began := time.Now(); ; {
@@ -177,11 +180,7 @@ func (o *options) idle(ctx context.Context) (any, error) {
 		}
 	}
 	for _, p := range probes {
-		cpu, err := cpuTime(p.pid)
-		if err != nil {
-			return nil, err
-		}
-		p.IdlePercent = 100 * float64(cpu-p.cpu) / float64(time.Since(idleSince))
+		p.IdlePercent = 100 * float64(load.CPUTime(p.pid)-p.cpu) / float64(time.Since(idleSince))
 	}
 	runtime.KeepAlive(writers)
 	res.Client, res.Passed = probes[0].result(o.logs, every), true
@@ -191,8 +190,8 @@ func (o *options) idle(ctx context.Context) (any, error) {
 	for _, u := range append(res.Nodes, res.Client) {
 		res.Passed = res.Passed && u.PerLog <= idleBound && u.ResidentIdle < u.ResidentPeak
 	}
-	for _, n := range c.nodes {
-		files, err := n.segmentFiles()
+	for _, n := range c.Nodes {
+		files, err := segmentFiles(n)
 		if err != nil {
 			return nil, err
 		}

@@ -25,6 +25,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 )
@@ -66,7 +67,7 @@ func Main(args []string) error {
 	}
 	var o options
 	f := flag.NewFlagSet(args[0], flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.dir, "dir", "",
 		"directory for the nodes, on the device to measure (default: the directory for temporary files)")
 	f.IntVar(&o.logs, "logs", 0,
@@ -104,10 +105,8 @@ func Main(args []string) error {
 	}
 	defer os.RemoveAll(temp)
 	o.dir = temp
-	if o.binary == "" {
-		if o.binary, err = load.BuildProduct(temp); err != nil {
-			return err
-		}
+	if err := cluster.Build(&o.binary); err != nil {
+		return err
 	}
 	if o.settle == 0 {
 		o.settle = 4 * time.Minute

@@ -4,11 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // neighbourResult measures quiet logs beside a firehose, which is a log that appends as fast as it
@@ -43,6 +44,11 @@ type side struct {
 	p50, p99, mb []float64
 }
 
+// add records the latencies of a block.
+func (s *side) add(took []time.Duration) {
+	s.p50, s.p99 = append(s.p50, stats.Median(took).Seconds()*1000), append(s.p99, stats.At(took, 0.99).Seconds()*1000)
+}
+
 func (o *options) neighbour(ctx context.Context) (any, error) {
 	set(&o.shards, 2)
 	set(&o.recordBytes, 4096)
@@ -69,7 +75,7 @@ func (o *options) neighbour(ctx context.Context) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		shards, err := c.nodes[0].shards() // ids are the same everywhere, so is the shard
+		shards, err := shardsOf(ctx, c.Nodes[0]) // ids are the same everywhere, so is the shard
 		if err != nil {
 			return nil, err
 		}
@@ -110,9 +116,9 @@ func (o *options) neighbour(ctx context.Context) (any, error) {
 			i+1, res.Same.p99[i], res.Other.p99[i])
 	}
 	for _, s := range []*side{&res.Same, &res.Other, &res.Alone} {
-		s.P50ms, s.P99ms, s.FirehoseMBps = quantile(s.p50, 0.5), quantile(s.p99, 0.5), quantile(s.mb, 0.5)
+		s.P50ms, s.P99ms, s.FirehoseMBps = stats.At(s.p50, 0.5), stats.At(s.p99, 0.5), stats.At(s.mb, 0.5)
 	}
-	res.RatioP99, res.Spread = quantile(ratios, 0.5), [2]float64{quantile(ratios, 0.25), quantile(ratios, 0.75)}
+	res.RatioP99, res.Spread = stats.At(ratios, 0.5), [2]float64{stats.At(ratios, 0.25), stats.At(ratios, 0.75)}
 	res.Passed = res.RatioP99 <= 2
 	return res, nil
 }
@@ -143,29 +149,28 @@ func (o *options) runBlock(ctx context.Context, quiet []*btrlog.Writer, hose *bt
 		})
 	}
 	var mu sync.Mutex
-	var latencies []float64
-	offered := 0
+	var latencies []time.Duration
 	every := time.Duration(float64(time.Second) / o.perSecond)
 	var quietDone sync.WaitGroup
 	for i, w := range quiet {
 		quietDone.Go(func() {
 			rec := make([]byte, o.quietBytes)
 			// Spread the appends over the interval, so that they do not arrive all at once.
-			for at := began.Add(every * time.Duration(i) / time.Duration(len(quiet))); at.Before(
-				began.Add(o.block)); at = at.Add(every) {
-				time.Sleep(time.Until(at))
+			offset := every * time.Duration(i) / time.Duration(len(quiet))
+			first, arrivals := began.Add(offset), load.Even(o.perSecond, o.block-offset)
+			err := load.Offer(ctx, first, arrivals, load.Timers(0), func(due, _ time.Duration) error {
 				lsn, err := w.Append(ctx, rec)
 				if err == nil {
 					err = w.Sync(ctx, lsn)
 				}
-				if err != nil {
-					cancel(fmt.Errorf("quiet log: %w", err))
-					return
-				}
-				d := time.Since(at).Seconds() * 1000
+				took := time.Since(first) - due
 				mu.Lock()
-				latencies, offered = append(latencies, d), offered+1
-				mu.Unlock()
+				defer mu.Unlock()
+				latencies = append(latencies, took)
+				return err
+			})
+			if err != nil {
+				cancel(fmt.Errorf("quiet log: %w", err))
 			}
 		})
 	}
@@ -181,18 +186,9 @@ func (o *options) runBlock(ctx context.Context, quiet []*btrlog.Writer, hose *bt
 			return err
 		}
 	}
-	s.Offered += offered
+	s.Offered += len(latencies)
 	s.Completed += len(latencies)
-	s.p50, s.p99 = append(s.p50, quantile(latencies, 0.5)), append(s.p99, quantile(latencies, 0.99))
+	s.add(latencies)
 	s.mb = append(s.mb, float64(sent)*float64(o.recordBytes)/1e6/seconds)
 	return nil
-}
-
-func quantile(v []float64, q float64) float64 {
-	if len(v) == 0 {
-		return 0
-	}
-	s := slices.Clone(v)
-	slices.Sort(s)
-	return s[min(len(s)-1, int(q*float64(len(s))))]
 }

@@ -26,8 +26,8 @@ func logName(i int) string { return fmt.Sprintf("log-%06d", i) }
 
 // populate creates empty logs that have been opened once. If told is set, it also activates them on
 // the nodes.
-func (c *cluster) populate(ctx context.Context, logs int, told bool) error {
-	url := fmt.Sprintf("%s%s?logs=%d&told=%v", c.storeURL, populatePath, logs, told)
+func (c *site) populate(ctx context.Context, logs int, told bool) error {
+	url := fmt.Sprintf("%s%s?logs=%d&told=%v", c.StoreURL(), populatePath, logs, told)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err

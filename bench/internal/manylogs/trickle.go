@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/load"
 )
 
 // trickleResult is the cost of archiving many logs that are rarely written.
@@ -94,17 +95,11 @@ func (o *options) trickle(ctx context.Context) (any, error) {
 		if err := pause(ctx, time.Second, failed); err != nil {
 			return nil, err
 		}
-		for _, n := range c.nodes {
-			m, err := n.metrics()
-			if err != nil {
-				return nil, err
-			}
-			for name, v := range m {
-				if strings.HasPrefix(name, "btrlog_node_flush_lag_seconds") {
-					res.WorstLag = max(res.WorstLag, v)
-				}
-			}
+		m, err := c.Metrics(ctx, c.Addresses()...)
+		if err != nil {
+			return nil, err
 		}
+		res.WorstLag = max(res.WorstLag, m["btrlog_node_flush_lag_seconds"].Max)
 	}
 	after, err := c.requests()
 	if err != nil {
@@ -135,20 +130,13 @@ func (o *options) feed(ctx context.Context, writers []*btrlog.Writer) (n int, er
 	rng := rand.New(rand.NewPCG(1, 1))
 	order := rng.Perm(len(writers))
 	record := make([]byte, 100)
-	gap := o.every / time.Duration(len(writers))
-	began := time.Now()
-	for ctx.Err() == nil {
-		for due := int(time.Since(began)/gap) + 1; n < due && ctx.Err() == nil; n++ {
-			if _, err := writers[order[n%len(order)]].Append(ctx, record); err != nil && ctx.Err() == nil {
-				return n, err
-			}
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
-	return n, nil
+	arrivals := load.Even(float64(len(writers))/o.every.Seconds(), load.Forever)
+	err = load.Offer(ctx, time.Now(), arrivals, load.Timers(5*time.Millisecond), func(_, _ time.Duration) error {
+		_, err := writers[order[n%len(order)]].Append(ctx, record)
+		n++
+		return err
+	})
+	return n, err
 }
 
 // pause waits, unless the feeder fails.

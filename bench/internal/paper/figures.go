@@ -196,11 +196,8 @@ func (o *options) ssdBlocks(r *report, memory, disk *load.Client) error {
 			if k == 0 {
 				continue // to warm up
 			}
-			us := make([]float64, len(took))
-			for j, t := range took {
-				us[j] = float64(t) / 1e3
-			}
-			p50[i], p99[i] = append(p50[i], stats.Median(us)), append(p99[i], stats.At(us, 0.99))
+			p50[i] = append(p50[i], stats.Median(took).Seconds()*1e6)
+			p99[i] = append(p99[i], stats.At(took, 0.99).Seconds()*1e6)
 		}
 	}
 	r.ratio("ssd",

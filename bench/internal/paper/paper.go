@@ -25,7 +25,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -75,7 +74,7 @@ func Main(args []string) error {
 		names = append(names, p.name)
 	}
 	f := flag.NewFlagSet("paper", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.disk, "disk", os.TempDir(), "directory on the disk that is measured")
 	f.StringVar(&o.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs")
 	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(),
@@ -96,12 +95,12 @@ func Main(args []string) error {
 	f.BoolVar(&o.quick, "quick", false, "run a short smoke test and write no document; the results are not meaningful")
 	f.BoolVar(&o.check, "check", false, "fail if a target is missed")
 	f.StringVar(&o.out, "json", "paper.json", "output file for the JSON results")
-	f.StringVar((*string)(&o.figures), "figures", filepath.Join("..", "docs", "figures"),
+	f.StringVar((*string)(&o.figures), "figures", load.InCheckout("docs/figures"),
 		"directory for the figures")
-	f.StringVar(&o.document, "doc", filepath.Join("..", "docs", "BENCHMARKS.md"),
+	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
 		"document to update if all experiments ran; empty for none")
 	f.StringVar(&o.before, "before", "",
-		"directory with older builds of btrlog and cmd/load, which get a curve in the load figure")
+		"directory with older builds of btrlog and the benchmark program, which get a curve in the load figure")
 	f.StringVar(&o.sizes, "sizes", "", "draw the curve in this JSON file from 'appendpath sizes', and measure nothing")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
@@ -136,10 +135,8 @@ func (o *options) measure(ctx context.Context, chosen []string, all bool) error 
 		return err
 	}
 	defer os.RemoveAll(work)
-	if o.binary == "" {
-		if o.binary, err = load.BuildProduct(work); err != nil {
-			return err
-		}
+	if err := cluster.Build(&o.binary); err != nil {
+		return err
 	}
 	if err := os.MkdirAll(string(o.figures), 0o755); err != nil {
 		return err

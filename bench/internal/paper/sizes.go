@@ -9,7 +9,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
-// sizesFigure plots the cost of a record against its size, from the results of cmd/appendpath.
+// sizesFigure plots the cost of a record against its size, from the results of appendpath.
 func (o *options) sizesFigure() error {
 	text, err := os.ReadFile(o.sizes)
 	if err != nil {

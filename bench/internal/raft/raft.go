@@ -11,15 +11,12 @@
 package raft
 
 import (
-	"cmp"
 	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
-	"text/tabwriter"
 	"time"
 	"unsafe"
 
@@ -29,6 +26,7 @@ import (
 
 	raftlst "github.com/btrlog/btrlog/integrations/raft"
 	"github.com/btrlog/btrlog/integrations/raft/storetest"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -88,14 +86,14 @@ func run(parent string, rounds int) error {
 	if err != nil {
 		return err
 	}
-	out := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(out, "call\tfloor\traftlst\traft-wal\tto raftlst\traft-boltdb\tto raftlst\t")
+	out := stats.NewTable("call\tfloor\traftlst\traft-wal\tto raftlst\traft-boltdb\tto raftlst")
 	for _, c := range calls {
 		if err := c.measure(out, peers, floor, rounds); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
-	return errors.Join(out.Flush(), floor.file.Close())
+	fmt.Print(out)
+	return floor.file.Close()
 }
 
 // append stores n entries with size bytes of data.
@@ -141,7 +139,7 @@ var calls = []call{
 	{"store a vote", 20, nil, func(p *peer) error { return p.store.SetUint64([]byte("CurrentTerm"), p.next) }},
 }
 
-func (c *call) measure(out *tabwriter.Writer, peers []*peer, floor *floor, rounds int) error {
+func (c *call) measure(out *stats.Table, peers []*peer, floor *floor, rounds int) error {
 	times := make([][]time.Duration, len(peers))
 	ratios := make([][]float64, len(peers))
 	var floors []time.Duration
@@ -170,20 +168,17 @@ func (c *call) measure(out *tabwriter.Writer, peers []*peer, floor *floor, round
 			ratios[i] = append(ratios[i], float64(times[i][round])/float64(times[0][round]))
 		}
 	}
-	fmt.Fprintf(out, "%s\t", c.name)
-	if floors == nil {
-		fmt.Fprint(out, "-\t")
-	} else {
-		fmt.Fprintf(out, "%v\t", short(median(floors)))
+	row := c.name + "\t-"
+	if floors != nil {
+		row = fmt.Sprint(c.name, "\t", short(stats.Median(floors)))
 	}
 	for i := range peers {
-		fmt.Fprintf(out, "%v\t", short(median(times[i])))
+		row += fmt.Sprint("\t", short(stats.Median(times[i])))
 		if r := ratios[i]; i > 0 {
-			m := median(r) // sorts
-			fmt.Fprintf(out, "%.2f (%.2f to %.2f)\t", m, r[len(r)/4], r[len(r)*3/4])
+			row += fmt.Sprintf("\t%.2f (%.2f to %.2f)", stats.Median(r), stats.At(r, 0.25), stats.At(r, 0.75))
 		}
 	}
-	fmt.Fprintln(out)
+	out.Add("%s", row)
 	return nil
 }
 
@@ -202,12 +197,7 @@ func block(n int, before, do func() error) (time.Duration, error) {
 		}
 		times[i] = time.Since(start)
 	}
-	return median(times), nil
-}
-
-func median[T cmp.Ordered](v []T) T {
-	slices.Sort(v)
-	return v[len(v)/2]
+	return stats.Median(times), nil
 }
 
 func short(d time.Duration) time.Duration {

@@ -101,11 +101,7 @@ func (b *bench) compareLatency(ctx context.Context, sides [2]side, bytes int) (r
 	err = b.withClients(sides, func(clusters []*cluster.Cluster, clients []*load.Client) error {
 		v, err := b.turns(ctx, len(sides), func(i int) (float64, error) {
 			took, err := clients[i].Closed(blockAppends, bytes)
-			var micros []float64
-			for _, d := range took {
-				micros = append(micros, float64(d)/1e3)
-			}
-			return stats.Median(micros), errors.Join(err, rest(ctx, clusters[i]))
+			return stats.Median(took).Seconds() * 1e6, errors.Join(err, rest(clusters[i]))
 		})
 		if err == nil {
 			r = stats.Compare(v[0], v[1])
@@ -116,16 +112,7 @@ func (b *bench) compareLatency(ctx context.Context, sides [2]side, bytes int) (r
 }
 
 // rest waits until a cluster has finished archiving, so that the work does not slow the other one.
-func rest(ctx context.Context, c *cluster.Cluster) error {
-	const step, idle, limit = 30 * time.Millisecond, 2 * time.Millisecond, 30 * time.Second
-	for end := time.Now().Add(limit); time.Now().Before(end); {
-		before := c.CPUTime()
-		if err := sleep(ctx, step); err != nil || c.CPUTime()-before < idle {
-			return err
-		}
-	}
-	return fmt.Errorf("the nodes are still busy %v after a block", limit)
-}
+func rest(c *cluster.Cluster) error { return c.Rest(30*time.Millisecond, 2*time.Millisecond) }
 
 // latency has a target only for small records. The cost of sealing grows with the size.
 func (b *bench) latency(ctx context.Context) error {
@@ -178,7 +165,7 @@ func (b *bench) rate(ctx context.Context) error {
 			}
 			v, err := b.turns(ctx, len(writers), func(i int) (float64, error) {
 				rate, err := pipeline(ctx, writers[i], bytes)
-				return rate, errors.Join(err, rest(ctx, clusters[i]))
+				return rate, errors.Join(err, rest(clusters[i]))
 			})
 			if err == nil {
 				what := fmt.Sprintf("highest rate, sealed over plain, %d B", bytes)
@@ -243,7 +230,7 @@ func (b *bench) older(ctx context.Context) error {
 				return 0, err
 			}
 			nodes := float64((clusters[i].CPUTime() - before).Microseconds()) / float64(max(1, p.Completed))
-			return p.ClientCPU + nodes, rest(ctx, clusters[i])
+			return p.ClientCPU + nodes, rest(clusters[i])
 		})
 		if err == nil {
 			const what = "CPU time per plain append at 50,000/s, now over before"

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
@@ -55,10 +56,10 @@ func Main(args []string) (err error) {
 		names = append(names, p.name)
 	}
 	f := flag.NewFlagSet("security", flag.ExitOnError)
-	f.StringVar(&b.binary, "btrlog", "../bin/btrlog", "the btrlog binary")
+	cluster.Flag(f, &b.binary)
 	f.StringVar(&b.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs with 6 GB of free space")
 	f.StringVar(&b.disk, "disk", os.TempDir(), "directory on the disk to measure")
-	f.StringVar(&b.before, "before", "", "directory with older builds of btrlog and of cmd/load, under those names")
+	f.StringVar(&b.before, "before", "", "directory with older builds of btrlog and of the benchmark program, under those names")
 	f.StringVar(&b.cpus, "client-cpus", load.LastCPU(), `CPUs for the client processes, such as 1, or "all"`)
 	f.IntVar(&b.blocks, "blocks", 24, "blocks on each side of a comparison")
 	f.DurationVar(&b.capture, "capture", 10*time.Minute, "length of the part traffic")
@@ -89,6 +90,9 @@ func Main(args []string) (err error) {
 		return errors.New("the part traffic captures all packets, so it needs its own namespace; do not use -mtu 0")
 	}
 	if err := network.Enter(*mtu); err != nil {
+		return err
+	}
+	if err := cluster.Build(&b.binary); err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

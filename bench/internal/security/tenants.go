@@ -118,9 +118,9 @@ func (b *bench) beside(ctx context.Context, n noise) (err error) {
 	if !n.flood {
 		b.rows.Printed(what+"its committed rate over its quota", completed/seconds/quota)
 	}
-	counts, err := countersOf(ctx, c)
+	counts, err := c.Metrics(ctx, c.Addresses()...)
 	note("%sp99 %.0f µs and %.0f µs; it offered %.0f/s; the nodes refused %.0f requests for the quota", what,
-		r.A, r.B, offered/seconds, counts["btrlog_node_over_quota_total"])
+		r.A, r.B, offered/seconds, counts["btrlog_node_over_quota_total"].Sum)
 	return err
 }
 

@@ -111,8 +111,8 @@ func (b *bench) phases(ctx context.Context, c *cluster.Cluster, w *workload) err
 	var counted float64
 	// A change of keys can cause a retransmission only if it makes one side drop a packet.
 	endPhase := func(name string, from time.Duration) error {
-		counts, err := countersOf(ctx, c)
-		dropped := counts["btrlog_node_unauthenticated_packets_total"] + w.unauthenticated()
+		counts, err := c.Metrics(ctx, c.Addresses()...)
+		dropped := counts["btrlog_node_unauthenticated_packets_total"].Sum + w.unauthenticated()
 		b.rows.Printed(name+": packets that could not be opened", dropped-counted)
 		b.rows.Printed(name+": longest append, ms", w.longestMS(from, elapsed()))
 		counted = dropped

@@ -4,7 +4,7 @@
 //	go run . sharing
 //
 // Three nodes write durably to one disk. Each client process writes a different number of logs, and
-// the clients take turns. The load is an open loop of 128-byte records, as in cmd/load.
+// the clients take turns. The load is an open loop of 128-byte records, as in the subcommand load.
 //
 // The first table shows latency and CPU time at fixed rates. The second shows the highest rate at
 // which 99% of the appends complete and the p99 stays below 10 ms.
@@ -62,7 +62,7 @@ func Main(args []string) (err error) {
 	cfg := cluster.Config{Nodes: 3}
 	logs, rates := numbers{1, 64, 1000}, numbers{20_000, 40_000}
 	f := flag.NewFlagSet("sharing", flag.ExitOnError)
-	f.StringVar(&cfg.Binary, "btrlog", "../bin/btrlog", "the btrlog binary")
+	cluster.Flag(f, &cfg.Binary)
 	f.StringVar(&cfg.Dir, "dir", os.TempDir(), "directory on the disk to measure")
 	f.Var(&logs, "logs", "numbers of logs; ratios are relative to the first")
 	f.Var(&rates, "rates", "fixed rates, in appends per second for all logs together")
@@ -70,7 +70,7 @@ func Main(args []string) (err error) {
 	f.IntVar(&b.rounds, "rounds", 3, "searches for the highest rate of each client; 0 skips them")
 	f.DurationVar(&b.length, "length", 500*time.Millisecond, "length of a block; a step of a search is twice as long")
 	cpus := f.String("client-cpus", load.LastCPU(), `CPUs for the clients, such as 1, or "all"`)
-	before := f.String("before", "", "an older build of cmd/load, whose client is measured too")
+	before := f.String("before", "", "an older build of the benchmark program, whose client is measured too")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
 		return err
@@ -101,13 +101,13 @@ func Main(args []string) (err error) {
 		}
 	}
 	fmt.Printf("%s; clients on CPU %s\n\n", load.Here(cfg.Dir), *cpus)
-	fmt.Println("| appends/s | logs | p50 µs | p99 µs | CPU µs per append | p50 ratio | CPU ratio |")
-	fmt.Println("|---|---|---|---|---|---|---|")
+	t := stats.NewTable("appends/s\tlogs\tp50 µs\tp99 µs\tCPU µs per append\tp50 ratio\tCPU ratio")
 	for _, rate := range rates {
-		if err := b.fixedRate(rate); err != nil {
+		if err := b.fixedRate(t, rate); err != nil {
 			return err
 		}
 	}
+	fmt.Println(t)
 	return b.highestRates()
 }
 
@@ -128,7 +128,7 @@ func (b *bench) point(c client, rate float64, length time.Duration) (*load.Point
 	return p, err
 }
 
-func (b *bench) fixedRate(rate int) error {
+func (b *bench) fixedRate(t *stats.Table, rate int) error {
 	results := make([]struct{ p50, p99, cpu []float64 }, len(b.clients))
 	for block := range b.blocks + 1 {
 		for i, c := range b.clients {
@@ -142,15 +142,11 @@ func (b *bench) fixedRate(rate int) error {
 		}
 	}
 	for i, r := range results {
-		fmt.Printf("| %d | %s | %.0f | %.0f | %.1f | %s | %s |\n", rate, b.clients[i].name, stats.Median(r.p50),
-			stats.Median(r.p99), stats.Median(r.cpu), ratio(r.p50, results[0].p50), ratio(r.cpu, results[0].cpu))
+		t.Add("%d\t%s\t%.0f\t%.0f\t%.1f\t%s\t%s", rate, b.clients[i].name, stats.Median(r.p50),
+			stats.Median(r.p99), stats.Median(r.cpu),
+			stats.Compare(r.p50, results[0].p50), stats.Compare(r.cpu, results[0].cpu))
 	}
 	return nil
-}
-
-func ratio(values, base []float64) string {
-	r := stats.Compare(values, base)
-	return fmt.Sprintf("%.2f (%.2f–%.2f)", r.Ratio, r.Low, r.High)
 }
 
 func (b *bench) highestRates() error {
@@ -168,10 +164,11 @@ func (b *bench) highestRates() error {
 			rates[i] = append(rates[i], best)
 		}
 	}
-	fmt.Println("\n| logs | highest rate, median | rounds | ratio |\n|---|---|---|---|")
+	t := stats.NewTable("logs\thighest rate, median\trounds\tratio")
 	for i, r := range rates {
 		median := stats.Median(r)
-		fmt.Printf("| %s | %.0f | %.0f | %.2f |\n", b.clients[i].name, median, r, median/stats.Median(rates[0]))
+		t.Add("%s\t%.0f\t%.0f\t%.2f", b.clients[i].name, median, r, median/stats.Median(rates[0]))
 	}
+	fmt.Print(t)
 	return nil
 }

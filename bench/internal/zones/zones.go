@@ -13,20 +13,18 @@ package zones
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"math"
-	"os"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/zones"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 const (
@@ -54,12 +52,7 @@ type writer struct {
 }
 
 func (w *writer) append(o order) (took []time.Duration, err error) {
-	if err = json.NewEncoder(w.process.In()).Encode(o); err == nil {
-		err = json.NewDecoder(w.process.Out()).Decode(&took)
-	}
-	if err != nil {
-		err = fmt.Errorf("the %s writer has ended: %w", w.name, err)
-	}
+	err = w.process.Ask(o, &took)
 	return took, err
 }
 
@@ -75,7 +68,7 @@ func Child(args []string) (mine bool, err error) {
 func Main(args []string) (err error) {
 	cfg := zones.Config{Zones: 3, NodesPerZone: 2}
 	f := flag.NewFlagSet("zones", flag.ExitOnError)
-	f.StringVar(&cfg.Binary, "btrlog", "../bin/btrlog", "the btrlog binary")
+	cluster.Flag(f, &cfg.Binary)
 	f.StringVar(&cfg.Dir, "dir", "/dev/shm", "directory for the nodes; six nodes on one disk would delay each other")
 	f.DurationVar(&cfg.Between, "between", 10*time.Millisecond, "round trip between zones")
 	f.DurationVar(&cfg.Inside, "inside", 2*time.Millisecond, "round trip within a zone")
@@ -88,10 +81,6 @@ func Main(args []string) (err error) {
 	if *records < blockRecords || *depth < 1 {
 		return fmt.Errorf("-records must be at least %d, and -depth at least 1", blockRecords)
 	}
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
 	c, err := zones.Start(cfg)
 	if err != nil {
 		return err
@@ -99,7 +88,8 @@ func Main(args []string) (err error) {
 	defer func() { err = errors.Join(err, c.Stop()) }()
 	writers := []*writer{{name: "forwarded", crossings: 2}, {name: "direct", crossings: 4}}
 	for _, w := range writers {
-		w.process, err = c.Clients["a"].Start(self, writerRole, c.StoreURL(), w.name, strconv.Itoa(*quorum))
+		w.process, err = load.StartWith(c.Clients["a"].Launch,
+			load.Self(context.Background(), writerRole, c.StoreURL(), w.name, strconv.Itoa(*quorum)))
 		if err != nil {
 			return err
 		}
@@ -160,9 +150,7 @@ func latency(writers []*writer, records int) (missed error) {
 				took[i] = append(took[i], block...)
 			}
 		}
-		ms := func(i, percent int) float64 {
-			return slices.Sorted(slices.Values(took[i]))[len(took[i])*percent/100].Seconds() * 1000
-		}
+		ms := func(i int, percent float64) float64 { return stats.At(took[i], percent/100).Seconds() * 1000 }
 		ratio := ms(0, 50) / ms(1, 50)
 		fmt.Printf("%8d  %14.2f %14.2f %14.2f %14.2f %10.3f\n", size, ms(0, 50), ms(1, 50), ms(0, 99), ms(1, 99), ratio)
 		if ratio > mostLatencyRatio {
@@ -192,29 +180,16 @@ func serve(store, name, quorum string) error {
 	if err != nil {
 		return err
 	}
-	for in := json.NewDecoder(os.Stdin); ; {
-		var o order
-		if err := in.Decode(&o); err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		record, took := bytes.Repeat([]byte{mark}, o.Bytes), make([]time.Duration, o.Records)
-		for i := range took {
-			began := time.Now()
+	return load.Answer(func(o order) ([]time.Duration, error) {
+		record, sent := bytes.Repeat([]byte{mark}, o.Bytes), 0
+		return load.ClosedLoop(o.Records, func() error {
 			lsn, err := w.Append(ctx, record)
-			if err == nil && i == len(took)-1 {
+			if sent++; err == nil && sent == o.Records {
 				err = w.Sync(ctx, lsn)
-			} else if err == nil && i >= o.Depth-1 {
+			} else if err == nil && sent >= o.Depth {
 				err = w.Sync(ctx, lsn-btrlog.LSN(o.Depth-1))
 			}
-			if err != nil {
-				return err
-			}
-			took[i] = time.Since(began)
-		}
-		if err := json.NewEncoder(os.Stdout).Encode(took); err != nil {
 			return err
-		}
-	}
+		})
+	})
 }

@@ -35,6 +35,7 @@ import (
 	"github.com/btrlog/btrlog/bench/cluster"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/build"
 )
 
 type options struct {
@@ -49,7 +50,9 @@ type options struct {
 }
 
 func main() {
-	if err := role(os.Args[1:]); err != nil {
+	err := role(os.Args[1:])
+	build.Cleanup()
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "peers:", err)
 		os.Exit(1)
 	}
@@ -85,9 +88,9 @@ func compare(ctx context.Context, args []string) error {
 		names[i] = s.name
 	}
 	f := flag.NewFlagSet("peers", flag.ExitOnError)
-	f.StringVar(&o.binary, "btrlog", "", "path of the btrlog binary (default: build it)")
+	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is measured")
-	f.StringVar(&o.cache, "cache", filepath.Join("..", "..", ".cache", "peers"), "directory for downloads")
+	f.StringVar(&o.cache, "cache", load.InCheckout(".cache/peers"), "directory for downloads")
 	f.StringVar(&o.only, "systems", strings.Join(names, ","), "comma-separated configurations to run")
 	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(),
 		"CPUs to pin open-loop clients to, such as 1; all disables pinning")
@@ -107,7 +110,7 @@ func compare(ctx context.Context, args []string) error {
 	f.BoolVar(&o.quick, "quick", false, "run a short smoke test; the results are not meaningful")
 	f.BoolVar(&o.keep, "keep", false, "keep each system's directory and error output")
 	f.StringVar(&o.out, "json", "peers.json", "output file for the JSON results")
-	f.StringVar(&o.document, "doc", filepath.Join("..", "..", "docs", "BENCHMARKS.md"),
+	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
 		"document to update; empty for none; ignored with -quick or a non-default record size")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {

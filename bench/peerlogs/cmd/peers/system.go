@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -28,7 +29,7 @@ var systems = []*system{
 		name:    product,
 		what:    "3 nodes, quorum 2, direct synced writes",
 		peer:    product,
-		prepare: buildProduct,
+		prepare: func(_ context.Context, o *options) error { return cluster.Build(&o.binary) },
 		start:   startProduct,
 	},
 	{name: "file", what: "prewritten local file, write and fdatasync, not replicated", peer: "local file",
@@ -87,13 +88,6 @@ var notRun = [][2]string{
 		"DRBD and similar systems need kernel modules, which this program does not load"},
 }
 
-func buildProduct(_ context.Context, o *options) (err error) {
-	if o.binary == "" {
-		o.binary, err = load.BuildProduct(o.cache)
-	}
-	return err
-}
-
 func startProduct(_ context.Context, o *options, dir string) (*running, error) {
 	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: dir, Nodes: 3})
 	if err != nil {
@@ -120,7 +114,9 @@ func (r *running) run(dir string, env []string, name string, args ...string) (*l
 		return nil, err
 	}
 	r.files = append(r.files, f)
-	return load.Start(f, dir, env, name, args...)
+	cmd := exec.Command(name, args...)
+	cmd.Stderr, cmd.Dir, cmd.Env = f, dir, env
+	return load.Start(cmd)
 }
 
 func (r *running) node(dir, name string, env []string, args ...string) error {
@@ -151,11 +147,11 @@ func (r *running) pids() (pids []int) {
 		return r.product.Pids()
 	}
 	for _, n := range r.nodes {
-		pids = append(pids, n.Cmd.Process.Pid)
+		pids = append(pids, n.Pid)
 	}
 	if r.own {
 		for _, c := range r.clients {
-			pids = append(pids, c.Cmd.Process.Pid)
+			pids = append(pids, c.Pid)
 		}
 	}
 	return pids

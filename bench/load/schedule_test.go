@@ -1,0 +1,52 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A stall must show in the latency of the arrivals behind it, so none may be dropped or postponed.
+func TestOfferKeepsItsScheduleThroughAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var dues, sent []int64
+		began := time.Now()
+		err := Offer(t.Context(), began, Even(100, 60*time.Millisecond), Timers(0), func(due, _ time.Duration) error {
+			dues, sent = append(dues, due.Milliseconds()), append(sent, time.Since(began).Milliseconds())
+			if len(dues) == 2 {
+				<-time.After(25 * time.Millisecond)
+			}
+			return nil
+		})
+		if err != nil || !slices.Equal(dues, []int64{0, 10, 20, 30, 40, 50}) ||
+			!slices.Equal(sent, []int64{0, 10, 35, 35, 40, 50}) {
+			t.Errorf("due at %v ms, sent at %v ms, %v", dues, sent, err)
+		}
+	})
+}
+
+func TestOfferEndsWithItsContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	sent := 0
+	err := Offer(ctx, time.Now(), Even(1, Forever), func(time.Duration) {}, func(_, _ time.Duration) error {
+		if sent++; sent == 3 {
+			cancel()
+		}
+		return nil
+	})
+	if sent != 3 || !errors.Is(err, context.Canceled) {
+		t.Errorf("%d were sent, %v", sent, err)
+	}
+}
+
+func TestPoissonHasItsRate(t *testing.T) {
+	dues := slices.Collect(Poisson(rand.New(rand.NewPCG(1, 1)), 10_000, time.Second))
+	if n := len(dues); n < 9700 || n > 10_300 || !slices.IsSorted(dues) || dues[n-1] > time.Second {
+		t.Errorf("%d arrivals, the last at %v", n, dues[n-1])
+	}
+}
