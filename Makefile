@@ -246,7 +246,8 @@ BUILD_BENCH := go build -C bench -o ../.cache/bench .
 
 .PHONY: bench-lst
 bench-lst: ## Compare the storage engine with others
-	go run -C bench . lstpeers
+	@mkdir -p .cache
+	go run -C bench . lstpeers -json ../.cache/lstpeers.json
 
 .PHONY: bench-raft
 bench-raft: ## Compare the store for hashicorp/raft with others

@@ -165,14 +165,6 @@ func (c *Cluster) NodeName(i int) string { return c.Nodes[i].ID }
 // DataDir returns the data directory of node i.
 func (c *Cluster) DataDir(i int) string { return c.Nodes[i].Dir }
 
-// Addresses returns the nodes' own addresses, which bypass any injected round-trip time.
-func (c *Cluster) Addresses() (addresses []string) {
-	for _, n := range c.Nodes {
-		addresses = append(addresses, n.Listen)
-	}
-	return addresses
-}
-
 // Client starts a client process. The names of its logs begin with prefix.
 func (c *Cluster) Client(cpus, prefix string, quorum int, durability string) (*load.Client, error) {
 	return c.BatchClient(cpus, prefix, quorum, durability, 0, 1)

@@ -28,7 +28,7 @@ func (l *Line) Add(x, y float64) { l.xys = append(l.xys, plotter.XY{X: x, Y: max
 // Dir is the directory that receives the figures.
 type Dir string
 
-// Draw writes a figure as SVG and PNG. If logY is set, the y axis has a logarithmic scale.
+// Draw writes a figure as SVG. If logY is set, the y axis has a logarithmic scale.
 func (d Dir) Draw(name, title, x, y string, logY bool, lines ...Line) error {
 	return d.save(name, title, x, y, false, logY, lines)
 }
@@ -83,12 +83,7 @@ func (d Dir) save(name, title, x, y string, logX, logY bool, lines []Line) error
 	} else {
 		p.Y.Max *= 1.3
 	}
-	for _, ext := range []string{".svg", ".png"} {
-		if err := p.Save(16*vg.Centimeter, 10*vg.Centimeter, filepath.Join(string(d), name+ext)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return p.Save(16*vg.Centimeter, 10*vg.Centimeter, filepath.Join(string(d), name+".svg"))
 }
 
 // logTicks places ticks at multiples of powers of ten. On a short axis, it also labels the

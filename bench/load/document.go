@@ -2,6 +2,7 @@ package load
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -36,6 +37,7 @@ func Document(path, name, content string) error {
 type Machine struct {
 	Date       string  `json:"date"`
 	Commit     string  `json:"commit"`
+	Processor  string  `json:"processor"`
 	Processors int     `json:"processors"`
 	Kernel     string  `json:"kernel"`
 	Go         string  `json:"go"`
@@ -57,16 +59,26 @@ func Here(dir string) Machine {
 	if out, err := exec.Command("git", "rev-parse", "--short", "HEAD").Output(); err == nil {
 		m.Commit = strings.TrimSpace(string(out))
 	}
+	if text, err := os.ReadFile("/proc/cpuinfo"); err == nil {
+		_, rest, _ := strings.Cut(string(text), "model name")
+		name, _, _ := strings.Cut(rest, "\n")
+		m.Processor = strings.Trim(name, "\t :")
+	}
 	if text, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
 		m.Kernel = strings.TrimSpace(string(text))
 	}
 	return m
 }
 
-// String returns a one-line description for a report.
+// String describes the hardware and the conditions in one line. Only JSON has the date and commit.
 func (m Machine) String() string {
-	return fmt.Sprintf("%s, commit %s, %d CPUs, linux %s, %s, %s, MTU %d, load average %.1f before the run",
-		m.Date, m.Commit, m.Processors, m.Kernel, m.Go, m.Device, m.MTU, m.LoadBefore)
+	kernel, _, _ := strings.Cut(m.Kernel, "-")
+	text := fmt.Sprintf("%d × %s, Linux %s, %s, %s, load average %.1f",
+		m.Processors, cmp.Or(m.Processor, "CPU"), kernel, m.Go, m.Device, m.LoadBefore)
+	if m.MTU > 0 {
+		text += fmt.Sprint(", MTU ", m.MTU)
+	}
+	return text
 }
 
 // LoadAverage returns the one-minute load average.

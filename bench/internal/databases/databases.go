@@ -147,9 +147,9 @@ func (o *options) measure(ctx context.Context, w workload) (_ *report, err error
 }
 
 func (o *options) publish(w workload, r *report) error {
-	text := r.markdown(w)
+	conditions, t := fmt.Sprintf("%s; %d blocks.", r.Machine, o.blocks), r.table(w)
 	if !o.json {
-		fmt.Println(text)
+		fmt.Printf("%s\n\n%s\n%s\n", conditions, t, strings.Join(r.Notes, "\n"))
 	} else if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
 		return err
 	}
@@ -167,30 +167,33 @@ func (o *options) publish(w workload, r *report) error {
 	if err := figures.DrawLog(w.name, w.title+", by where the log is", "clients", w.unit, lines...); err != nil {
 		return err
 	}
-	return load.Document(o.document, w.name, fmt.Sprintf("%s\n![%s](figures/%s.svg)", text, w.title, w.name))
+	return load.Document(o.document, w.name,
+		fmt.Sprintf("%s\n\n%s\n![%s](figures/%s.svg)", conditions, t.Markdown(), w.title, w.name))
 }
 
-func (r *report) markdown(w workload) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s; %d blocks.\n\n| log |", r.Machine, len(r.Rows[0].Rates[0]))
+// table gives the rate with the log on the local disk, and the other rates relative to it.
+func (r *report) table(w workload) *stats.Table {
+	head := "log"
 	for _, clients := range r.Clients {
-		fmt.Fprintf(&b, " %s, %d at a time | relative |", w.unit, clients)
+		head += fmt.Sprintf("\t%d at a time", clients)
 	}
-	fmt.Fprintf(&b, "\n|---|%s\n", strings.Repeat("--:|---|", len(r.Clients)))
+	t := stats.NewTable(head)
 	for i, row := range r.Rows {
-		fmt.Fprintf(&b, "| %s |", row.Place)
+		cells := row.Place
+		switch i {
+		case 0:
+			cells += ", " + w.unit
+		case 1:
+			cells += ", relative to the local disk"
+		}
 		for c := range r.Clients {
 			if v := stats.Compare(row.Rates[c], r.Rows[0].Rates[c]); i == 0 {
-				fmt.Fprintf(&b, " %.0f | 1 |", v.A)
+				cells += fmt.Sprintf("\t%.0f", v.A)
 			} else {
-				fmt.Fprintf(&b, " %.0f | %.2f (%.2f-%.2f) |", v.A, v.Ratio, v.Low, v.High)
+				cells += "\t" + v.String()
 			}
 		}
-		b.WriteString("\n")
+		t.Add("%s", cells)
 	}
-	b.WriteString("\n")
-	for _, note := range r.Notes {
-		fmt.Fprintf(&b, "- %s\n", note)
-	}
-	return b.String()
+	return t
 }

@@ -21,7 +21,9 @@ import (
 // Main runs the subcommand.
 func Main(args []string) error {
 	f := flag.NewFlagSet("lstpeers", flag.ExitOnError)
-	out := f.String("out", load.InCheckout("docs/BENCHMARKS.md"), "write the report between the markers of this file; - prints it")
+	out := f.String("out", load.InCheckout("docs/BENCHMARKS.md"),
+		"write the tables between the markers of this file if everything was measured; - prints them")
+	jsonFile := f.String("json", "", "output file for all results and their methods, as JSON")
 	dir := f.String("dir", "", "directory on the device to measure (default: the temporary directory)")
 	quick := f.Bool("quick", false, "use less data")
 	large := f.Bool("large", false, "use the full data sizes; needs 14 GB of disk")
@@ -52,13 +54,15 @@ func Main(args []string) error {
 	}
 	defer os.RemoveAll(tmp)
 
-	rep := newReport(lstbench.DeviceOf(tmp), *seed, scale)
+	rep := &report{Machine: load.Here(tmp), Scale: [...]string{"small", "normal", "large"}[scale], Seed: *seed,
+		Peers: versions()}
+	rep.MTU = 0 // nothing crosses a network
 	line := statusLine()
 	each := func(r lstbench.Result) {
 		line("")
 		fmt.Printf("%-8s %s: %s %s (%s to %s)\n",
 			r.Verdict, r.What, lstbench.Number(r.Value), r.Unit, lstbench.Number(r.Low), lstbench.Number(r.High))
-		rep.results = append(rep.results, r)
+		rep.Results = append(rep.Results, r)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -66,9 +70,9 @@ func Main(args []string) error {
 		line(fmt.Sprintf("%s %d of %d", row, done, total))
 		return ctx.Err()
 	}
-	fmt.Printf("seed %d, up to %d MB on disk, %s\n", *seed, scale.DiskBytes()>>20, rep.device)
+	fmt.Printf("seed %d, up to %d MB on disk, %s\n", *seed, scale.DiskBytes()>>20, rep.Device)
 
-	b := &peers.Bench{Dir: tmp, Blocks: *blocks, Seed: *seed, Device: rep.device, Progress: show}
+	b := &peers.Bench{Dir: tmp, Blocks: *blocks, Seed: *seed, Device: rep.Device, Progress: show}
 	for _, e := range append([]peers.Engine{peers.LST}, peers.Others...) {
 		if err := show("kill -9 of "+e.Name, 0, *rounds); err != nil {
 			return err
@@ -80,10 +84,10 @@ func Main(args []string) error {
 		line("")
 		fmt.Printf("class    %s (%s): %d acknowledged, %d lost in %d kills\n",
 			p.Engine, p.Config, p.Acked, p.Lost, p.Rounds)
-		rep.proofs = append(rep.proofs, p)
+		rep.Proofs = append(rep.Proofs, p)
 	}
 	comparisons := map[string]func() ([]lstbench.Result, error){
-		"unforced": func() ([]lstbench.Result, error) { return b.Unforced(rep.proofs) },
+		"unforced": func() ([]lstbench.Result, error) { return b.Unforced(rep.Proofs) },
 		"forced":   b.Forced,
 		"tail":     b.Tail,
 		"reopen":   func() ([]lstbench.Result, error) { return b.Reopen() },
@@ -113,11 +117,16 @@ func Main(args []string) error {
 		}
 	}
 	line("")
-	if *out == "-" {
-		fmt.Print(rep.markdown())
+	if *jsonFile != "" {
+		if err := load.WriteJSON(*jsonFile, rep); err != nil {
+			return err
+		}
+	}
+	if *out == "-" || *rows != "" || *with != f.Lookup("peers").DefValue {
+		fmt.Print("\n", rep.markdown())
 		return nil
 	}
-	return rep.writeInto(*out)
+	return load.Document(*out, "lstpeers", rep.markdown())
 }
 
 // statusLine shows the running benchmark, but only on a terminal. An empty text removes the line.

@@ -50,21 +50,25 @@ func (o *options) failureFigure(r *report) error {
 		return err
 	}
 	bad := r.Failure.Failed + r.Failure.Unanswered + r.Failure.Refused
-	r.row("failure", "appends that failed, were refused or got no reply while one node was killed and restarted",
-		float64(bad),
-		"= 0", bad == 0)
+	r.Rows.None("appends that failed, were refused or got no reply while a node was killed and restarted", int64(bad))
+	change := func(of func(load.Interval) float64) float64 {
+		run := thirdsOf(r.Failure, of)
+		return 100 * (run[killed]/run[whole] - 1)
+	}
+	r.summary.Add("one node killed, injected delay; %d appends failed\t%+.0f %%\t%+.0f %%",
+		bad, change(quantiles[0].of), change(quantiles[2].of))
 	var lines []figure.Line
 	for k, q := range quantiles {
 		run, control := thirdsOf(r.Failure, q.of), thirdsOf(r.FailureControl, q.of)
 		if run[whole] == 0 || control[whole] == 0 {
 			return fmt.Errorf("nothing was committed before the node was killed")
 		}
-		r.printed("failure", fmt.Sprintf("change in %s after a node is killed, %% (the paper reports +%.0f %%)",
-			q.name, 100*q.paper), 100*(run[killed]/run[whole]-1))
-		r.printed("failure", "the same for the injected delays alone, %", 100*(o.drawn(2)[k]/o.drawn(3)[k]-1))
-		r.printed("failure", "the same for the control, in which no node is killed, %",
+		r.Rows.Printed(fmt.Sprintf("change in %s after a node is killed, %% (the paper reports +%.0f %%)",
+			q.name, 100*q.paper), change(q.of))
+		r.Rows.Printed("the same for the injected delays alone, %", 100*(o.drawn(2)[k]/o.drawn(3)[k]-1))
+		r.Rows.Printed("the same for the control, in which no node is killed, %",
 			100*(control[killed]/control[whole]-1))
-		r.printed("failure", fmt.Sprintf("change in %s from before the kill to after the restart, %%", q.name),
+		r.Rows.Printed(fmt.Sprintf("change in %s from before the kill to after the restart, %%", q.name),
 			100*(run[back]/run[whole]-1))
 		l, c := figure.Line{Name: q.name}, figure.Line{Name: q.name + ", control", Rule: true}
 		for i, x := range r.Failure.Intervals {

@@ -42,6 +42,9 @@ func (o *options) loadFigure(r *report) error {
 			}
 			pt.NodeCPU = float64(c.CPUTime()-before) / 1e3 / float64(max(1, pt.Completed))
 			*x.point = pt
+			if x.build == "" {
+				r.summarizeLoad(x.durability, pt)
+			}
 			return nil
 		})
 		if err != nil {
@@ -73,9 +76,9 @@ func (o *options) quorumFigure(r *report) error {
 	var lines []figure.Line
 	for _, jitter := range []bool{true, false} {
 		cfg := cluster.Config{Dir: o.tmpfs, Nodes: 3}
-		word := "control"
+		word, p99Most := "no delay", 0.0
 		if jitter {
-			cfg.Jitter, word = o.jitter, "jitter"
+			cfg.Jitter, word, p99Most = o.jitter, "injected delay", 1
 		}
 		err := o.cluster(cfg, func(c *cluster.Cluster) error {
 			two, err := c.Client(o.cpus, "two", 2, "disk")
@@ -98,13 +101,7 @@ func (o *options) quorumFigure(r *report) error {
 					p50[i], p99[i] = append(p50[i], pt.P50), append(p99[i], pt.P99)
 				}
 			}
-			a, b := stats.Compare(p50[0], p50[1]), stats.Compare(p99[0], p99[1])
-			r.ratio("quorum", "p50, 2 of 3 relative to 3 of 3, "+word, a, 0)
-			must := 0.0
-			if jitter {
-				must = 1
-			}
-			r.ratio("quorum", "p99, 2 of 3 relative to 3 of 3, "+word, b, must)
+			r.compare("quorum 2 of 3 relative to 3 of 3, "+word, p50, p99, 0, p99Most)
 			if jitter {
 				for i, name := range []string{"2 of 3", "3 of 3"} {
 					x, y := figure.Line{Name: name + " p50"}, figure.Line{Name: name + " p99"}
@@ -150,11 +147,9 @@ func (o *options) zonesFigure(r *report) error {
 					p50[i], p99[i] = append(p50[i], pt.P50), append(p99[i], pt.P99)
 				}
 			}
-			r.ratio("zones", fmt.Sprintf("p50 with round trips of %v, relative to the same relays without delay",
-				zoneRTT),
-				stats.Compare(p50[0], p50[1]), 0)
-			r.ratio("zones", "p99, the same", stats.Compare(p99[0], p99[1]), 0)
-			r.printed("zones", "p50 minus the control's p50, in round trips to the second-nearest zone",
+			r.compare(fmt.Sprintf("zones with round trips of %v to %v, relative to no delay", zoneRTT[0], zoneRTT[2]),
+				p50, p99, 0, 0)
+			r.Rows.Printed("p50 minus the control's p50, in round trips to the second-nearest zone",
 				(stats.Median(p50[0])-stats.Median(p50[1]))/float64(zoneRTT[1].Microseconds()))
 			x, y := figure.Line{Name: "three zones p50"}, figure.Line{Name: "no delay p50"}
 			for k := range p50[0] {
@@ -200,10 +195,7 @@ func (o *options) ssdBlocks(r *report, memory, disk *load.Client) error {
 			p99[i] = append(p99[i], stats.At(took, 0.99).Seconds()*1e6)
 		}
 	}
-	r.ratio("ssd",
-		"p50 of memory durability (buffered nodes) relative to disk durability (direct nodes), one in flight",
-		stats.Compare(p50[0], p50[1]), 0.5)
-	r.ratio("ssd", "p99, the same", stats.Compare(p99[0], p99[1]), 0)
+	r.compare("memory durability on buffered nodes, relative to disk", p50, p99, 0.5, 0)
 	x, y := figure.Line{Name: "memory p50"}, figure.Line{Name: "disk p50"}
 	for k := range p50[0] {
 		x.Add(float64(k+1), p50[0][k]/1e3)

@@ -34,6 +34,7 @@ import (
 	"github.com/btrlog/btrlog/bench/figure"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 type options struct {
@@ -96,11 +97,11 @@ func Main(args []string) error {
 	f.BoolVar(&o.check, "check", false, "fail if a target is missed")
 	f.StringVar(&o.out, "json", "paper.json", "output file for the JSON results")
 	f.StringVar((*string)(&o.figures), "figures", load.InCheckout("docs/figures"),
-		"directory for the figures")
+		"directory for the figures; with -quick, the default is .cache/figures")
 	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
 		"document to update if all experiments ran; empty for none")
 	f.StringVar(&o.before, "before", "",
-		"directory with older builds of btrlog and the benchmark program, which get a curve in the load figure")
+		"directory with older builds of btrlog and of this program (named load), for a curve in the load figure")
 	f.StringVar(&o.sizes, "sizes", "", "draw the curve in this JSON file from 'appendpath sizes', and measure nothing")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
@@ -114,6 +115,9 @@ func Main(args []string) error {
 	}
 	if o.quick {
 		o.blocks, o.length, o.document = 3, time.Second, ""
+		if string(o.figures) == f.Lookup("figures").DefValue {
+			o.figures = figure.Dir(load.InCheckout(".cache/figures"))
+		}
 	}
 	chosen := strings.Split(o.only, ",")
 	for _, c := range chosen {
@@ -141,7 +145,8 @@ func (o *options) measure(ctx context.Context, chosen []string, all bool) error 
 	if err := os.MkdirAll(string(o.figures), 0o755); err != nil {
 		return err
 	}
-	r := &report{Machine: load.Here(o.disk), Seed: o.seed, Jitter: o.jitter.String(), ClientCPUs: o.cpus}
+	r := &report{Machine: load.Here(o.disk), Seed: o.seed, Jitter: o.jitter.String(), ClientCPUs: o.cpus,
+		summary: stats.NewTable("experiment\tp50\tp99")}
 	for _, p := range parts {
 		if !slices.Contains(chosen, p.name) {
 			continue
@@ -158,17 +163,17 @@ func (o *options) measure(ctx context.Context, chosen []string, all bool) error 
 	if err := load.WriteJSON(o.out, r); err != nil {
 		return err
 	}
-	table := r.markdown()
-	fmt.Println(table)
+	fmt.Printf("%s\n\n%s\n%s\n", r.conditions(), r.summary, r.Rows.Table())
+	if len(r.Cost) > 0 {
+		fmt.Println(r.costs())
+	}
 	if o.document != "" && all {
-		if err := load.Document(o.document, "paper", table); err != nil {
+		if err := load.Document(o.document, "paper", r.markdown()); err != nil {
 			return err
 		}
 	}
-	for _, row := range r.Rows {
-		if o.check && row.Verdict == missed {
-			return fmt.Errorf("missed: %s: %.2f, must be %s", row.What, row.Value, row.Must)
-		}
+	if o.check {
+		return r.Rows.Missed()
 	}
 	return nil
 }

@@ -2,7 +2,7 @@ package paper
 
 import (
 	"fmt"
-	"strings"
+	"slices"
 
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
@@ -14,115 +14,65 @@ type report struct {
 	Seed           uint64       `json:"seed"`
 	Jitter         string       `json:"jitter"`
 	ClientCPUs     string       `json:"client_cpus"`
-	Rows           []row        `json:"rows"`
+	Rows           stats.Rows   `json:"rows"`
 	Load           *load.Point  `json:"load,omitempty"`
 	LoadMemory     *load.Point  `json:"load_memory,omitempty"`
 	Failure        *load.Point  `json:"failure,omitempty"`
 	FailureControl *load.Point  `json:"failure_control,omitempty"`
 	Cost           []*costPoint `json:"cost,omitempty"`
+
+	// summary is the table for the document. Each experiment adds its main results.
+	summary *stats.Table
 }
 
-type row struct {
-	Part    string       `json:"part"`
-	What    string       `json:"what"`
-	Value   float64      `json:"value"`
-	Must    string       `json:"must,omitempty"`
-	Verdict string       `json:"verdict"`
-	Ratio   *stats.Ratio `json:"blocks,omitempty"`
+// compare adds the ratios of two quantiles. Each must be at most its limit, unless that is 0.
+func (r *report) compare(what string, p50, p99 [2][]float64, p50Most, p99Most float64) {
+	a, b := stats.Compare(p50[0], p50[1]), stats.Compare(p99[0], p99[1])
+	r.Rows.AtMost("p50, "+what, a, p50Most, 0)
+	r.Rows.AtMost("p99, "+what, b, p99Most, 0)
+	r.summary.Add("%s\t%s\t%s", what, a, b)
 }
 
-const missed = "**missed**"
-
-func (r *report) row(part, what string, value float64, must string, reached bool) {
-	v := "reached"
-	if !reached {
-		v = missed
-	}
-	r.Rows = append(r.Rows, row{Part: part, What: what, Value: value, Must: must, Verdict: v})
-}
-
-func (r *report) printed(part, what string, value float64) {
-	r.Rows = append(r.Rows, row{Part: part, What: what, Value: value, Verdict: "printed"})
-}
-
-// ratio adds a comparison. The ratio must be below the limit named most, unless that limit is 0.
-func (r *report) ratio(part, what string, v stats.Ratio, most float64) {
-	x := row{Part: part, What: what, Value: v.Ratio, Verdict: "printed", Ratio: &v}
-	if most > 0 {
-		x.Must, x.Verdict = fmt.Sprintf("≤ %g", most), "reached"
-		if v.Ratio > most || v.Ratio == 0 {
-			x.Verdict = missed
+// summarizeLoad adds the first and the last interval in which 99 % of the appends were committed.
+func (r *report) summarizeLoad(durability string, pt *load.Point) {
+	served := slices.DeleteFunc(slices.Clone(pt.Intervals), func(v load.Interval) bool {
+		return v.Offered == 0 || float64(v.Completed) < 0.99*float64(v.Offered)
+	})
+	for i, v := range served {
+		if i == 0 || i == len(served)-1 {
+			r.summary.Add("%.0f appends/s, %s durability\t%.0f µs\t%.0f µs", v.Rate, durability, v.P50, v.P99)
 		}
 	}
-	r.Rows = append(r.Rows, x)
 }
 
-// markdown returns the report's section of the document, with relative links to the figures.
+func (r *report) conditions() string {
+	return fmt.Sprintf("%s; 128-byte records; open-loop clients on CPU %s. The injected delay is %s.",
+		r.Machine, r.ClientCPUs, r.Jitter)
+}
+
+// costs lists all points of the cost experiment. In the rows of batches, only the CPU times are per
+// record.
+func (r *report) costs() *stats.Table {
+	t := stats.NewTable("parameter\tvalue\tcommitted/s\tachieved\tclient CPU µs\tall nodes\tp50 µs\tp99 µs")
+	for _, c := range r.Cost {
+		p := c.Point
+		t.Add("%s\t%.0f\t%.0f\t%.1f %%\t%.1f\t%.1f\t%.0f\t%.0f", c.What, c.X, float64(p.Completed)/p.Seconds,
+			100*p.Achieved, p.ClientCPU, p.NodeCPU, p.P50, p.P99)
+	}
+	return t
+}
+
+const figureLinks = `![Latency against load](figures/load.svg) ![A node fails](figures/failure.svg)
+![Quorums](figures/quorum.svg) ![Zones](figures/zones.svg) ![Memory durability](figures/ssd.svg)
+
+The cost of an append: ![by logs](figures/cost-logs.svg) ![by size](figures/cost-bytes.svg)
+![by batch](figures/cost-batch.svg) ![by window](figures/cost-window.svg) ![by nodes](figures/cost-nodes.svg)`
+
+// markdown returns the report's section of the document. It names every missed target.
 func (r *report) markdown() string {
-	var b strings.Builder
-	p := func(format string, a ...any) { fmt.Fprintf(&b, format, a...) }
-	p("%s; %.0f minutes; seed %d. Records have 128 bytes unless stated otherwise. Open-loop clients are pinned to "+
-		"CPU %s, and nodes are not pinned.\n", r.Machine, r.Minutes, r.Seed, r.ClientCPUs)
-	p("The *failure* and *quorum* experiments run on tmpfs and inject an independent delay into each node's writes. "+
-		"The delay is %s.\n\n", r.Jitter)
-	p("| part | what | value | spread | medians | must | |\n|---|---|---|---|---|---|---|\n")
-	for _, x := range r.Rows {
-		spread, medians := "", ""
-		if x.Ratio != nil {
-			spread = fmt.Sprintf("%.2f – %.2f, %d blocks", x.Ratio.Low, x.Ratio.High, x.Ratio.Blocks)
-			medians = fmt.Sprintf("%.0f µs, %.0f µs", x.Ratio.A, x.Ratio.B)
-		}
-		p("| %s | %s | %.3g | %s | %s | %s | %s |\n", x.Part, x.What, x.Value, spread, medians, x.Must, x.Verdict)
+	text := r.conditions() + "\n\n" + r.summary.Markdown()
+	if failed := r.Rows.Failed(); len(failed) > 0 {
+		text += "\n" + failed.Table().Markdown()
 	}
-	if r.Load != nil && r.LoadMemory != nil {
-		p("\n**Latency against load** (figure 6). Each row is a sampled half-second interval. " +
-			"An interval qualifies only if 99 %% of its appends were committed. ![load](figures/load.svg)\n\n")
-		p("| durability | logs | committed/s | p50 µs | p95 | p99 | p99.9 |\n|---|---|---|---|---|---|---|\n")
-		for _, x := range []struct {
-			name string
-			pt   *load.Point
-		}{{"disk", r.Load}, {"memory", r.LoadMemory}} {
-			step := max(1, len(x.pt.Intervals)/12)
-			for i := 0; i < len(x.pt.Intervals); i += step {
-				if v := x.pt.Intervals[i]; v.Offered > 0 && float64(v.Completed) >= 0.99*float64(v.Offered) {
-					p("| %s | %d | %.0f | %.0f | %.0f | %.0f | %.0f |\n",
-						x.name, v.Logs, v.Rate, v.P50, v.P95, v.P99, v.P999)
-				}
-			}
-		}
-	}
-	for _, f := range []struct {
-		part, title string
-	}{
-		{"failure", "One node killed and restarted (figure 7)"},
-		{"quorum", "Quorum (figure 8)"},
-		{"zones", "Zones"},
-		{"ssd", "SSD off"},
-	} {
-		if r.has(f.part) {
-			p("\n**%s**: ![%s](figures/%s.svg)\n", f.title, f.part, f.part)
-		}
-	}
-	if len(r.Cost) > 0 {
-		p("\n**Cost of an append**: ![logs](figures/cost-logs.svg) ![bytes](figures/cost-bytes.svg) " +
-			"![batch](figures/cost-batch.svg) ![window](figures/cost-window.svg) ![nodes](figures/cost-nodes.svg)\n\n")
-		p("In the *batch* rows, rates and latencies refer to batches, but CPU times are per record.\n\n")
-		p("| parameter | value | committed/s | achieved | client CPU µs | CPU µs of all nodes | p50 µs | p99 µs |\n" +
-			"|---|---|---|---|---|---|---|---|\n")
-		for _, c := range r.Cost {
-			p("| %s | %.0f | %.0f | %.1f %% | %.1f | %.1f | %.0f | %.0f |\n",
-				c.What, c.X, float64(c.Point.Completed)/c.Point.Seconds, 100*c.Point.Achieved, c.Point.ClientCPU,
-				c.Point.NodeCPU, c.Point.P50, c.Point.P99)
-		}
-	}
-	return b.String()
-}
-
-func (r *report) has(part string) bool {
-	for _, x := range r.Rows {
-		if x.Part == part {
-			return true
-		}
-	}
-	return false
+	return text + "\n" + figureLinks
 }

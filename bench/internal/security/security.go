@@ -59,7 +59,8 @@ func Main(args []string) (err error) {
 	cluster.Flag(f, &b.binary)
 	f.StringVar(&b.tmpfs, "tmpfs", "/dev/shm", "directory on a tmpfs with 6 GB of free space")
 	f.StringVar(&b.disk, "disk", os.TempDir(), "directory on the disk to measure")
-	f.StringVar(&b.before, "before", "", "directory with older builds of btrlog and of the benchmark program, under those names")
+	f.StringVar(&b.before, "before", "",
+		"directory with older builds of btrlog and of this program, named btrlog and load")
 	f.StringVar(&b.cpus, "client-cpus", load.LastCPU(), `CPUs for the client processes, such as 1, or "all"`)
 	f.IntVar(&b.blocks, "blocks", 24, "blocks on each side of a comparison")
 	f.DurationVar(&b.capture, "capture", 10*time.Minute, "length of the part traffic")

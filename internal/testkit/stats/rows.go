@@ -3,6 +3,7 @@ package stats
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 )
 
@@ -98,13 +99,16 @@ func (r Rows) Table() *Table {
 	return t
 }
 
+// Failed returns the rows whose target was missed or could not be measured.
+func (r Rows) Failed() Rows {
+	return slices.DeleteFunc(slices.Clone(r), func(x *Row) bool { return x.Verdict != missed && x.Verdict != void })
+}
+
 // Missed returns an error that lists the missed targets, or nil.
 func (r Rows) Missed() error {
 	var errs []error
-	for _, x := range r {
-		if x.Verdict == missed || x.Verdict == void {
-			errs = append(errs, fmt.Errorf("%s: %s: %s, must be %s", x.Verdict, x.What, x.text(), x.Must))
-		}
+	for _, x := range r.Failed() {
+		errs = append(errs, fmt.Errorf("%s: %s: %s, must be %s", x.Verdict, x.What, x.text(), x.Must))
 	}
 	return errors.Join(errs...)
 }

@@ -147,10 +147,10 @@ func compare(ctx context.Context, args []string) error {
 	if err := load.WriteJSON(o.out, r); err != nil {
 		return err
 	}
-	table := r.markdown(&o)
-	fmt.Println(table)
+	conditions, latencies, rates := r.conditions(&o), r.latencies(goalsOf(o.bytes)), r.rates(goalsOf(o.bytes))
+	fmt.Printf("%s\n\n%s\n%s\n%s", conditions, r.details(), latencies, rates)
 	if o.document != "" {
-		return load.Document(o.document, "peers", table)
+		return load.Document(o.document, "peers", conditions+"\n\n"+latencies.Markdown()+"\n"+rates.Markdown())
 	}
 	return nil
 }

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/btrlog/btrlog/bench/load"
@@ -34,98 +36,67 @@ func goalsOf(bytes int) goals {
 
 const clientMost = 0.9 // of its processor
 
-func (r *report) markdown(o *options) string {
-	var b strings.Builder
-	p := func(format string, a ...any) { fmt.Fprintf(&b, format, a...) }
-	g := goalsOf(o.bytes)
-	p("%s; %.0f minutes; seed %d; %d-byte records.\n\n", r.Machine, r.Minutes, r.Seed, o.bytes)
-	p("**Durability class.** With one append in flight, the table shows how often each storage process syncs per " +
-		"append. The class is *proven* if two processes sync each append. In a single-process system, one is enough. " +
-		"A lagging node syncs several appends at once.\n\n")
-	p("| system | set-up | syncs per append | class |\n|---|---|---|---|\n")
+func (r *report) conditions(o *options) string {
+	return fmt.Sprintf("%s; %d-byte records. Rates are for %d logs (%s), with the client on CPU %s.",
+		r.Machine, o.bytes, r.Logs, o.limitOf(), r.ClientCPUs)
+}
+
+// latencies compares one append in flight.
+func (r *report) latencies(g goals) *stats.Table {
+	t := stats.NewTable(fmt.Sprintf("system\tset-up\tBtrLog's relative p50\trelative p99\tp50 ≤ %g", g.p50Most))
 	for _, s := range r.Results {
-		syncs, class := "", "not proven"
-		if s.Class != nil {
-			for i, n := range s.Class.PerNode {
-				if i > 0 {
-					syncs += ", "
-				}
-				syncs += fmt.Sprintf("%.2f", n)
-			}
-			if s.Class.Proven {
-				class = "proven"
-			} else if s.Class.Note != "" {
-				class += ": " + s.Class.Note
-			}
-		}
-		p("| %s | %s | %s | %s |\n", s.Name, s.What, syncs, class)
-	}
-	p("\n**One append in flight**, in %d alternating blocks of %d appends. Each value is BtrLog's latency relative "+
-		"to the peer's, with quartiles in parentheses. The ratio must be ≤ %g, and the aim is %g.\n\n",
-		o.blocks, o.appends,
-		g.p50Most, g.p50Aim)
-	p("| peer | p50 | | p50 µs, BtrLog and peer | p99 | |\n|---|---|---|---|---|---|\n")
-	for _, s := range r.Results {
-		if s.P50 == nil {
-			continue
-		}
-		p("| %s | %.2f (%.2f – %.2f) | %s | %.0f, %.0f | %.2f (%.2f – %.2f) | |\n", s.Name, s.P50.Ratio, s.P50.Low,
-			s.P50.High, g.low(s, s.P50.Ratio), s.P50.A, s.P50.B, s.P99.Ratio, s.P99.Low, s.P99.High)
-	}
-	own := 0.0
-	if len(r.Results) > 0 {
-		own = stats.Median(r.Results[0].Sustained)
-	}
-	best, bestName, bestBusy := 0.0, "", 0.0
-	for _, s := range r.Results {
-		if m := stats.Median(s.Sustained); replicated(s) && m > best {
-			best, bestName, bestBusy = m, s.Name, s.clientBusy()
+		switch {
+		case s.P50 != nil:
+			t.Add("%s\t%s\t%s\t%s\t%s", s.Name, s.What, s.P50, s.P99, g.low(s, s.P50.Ratio))
+		case s.Error != "":
+			t.Add("%s\t%s\tnot run", s.Name, s.What)
+		case s.Name == product && s.Class != nil && !s.Class.Proven:
+			t.Add("%s\t%s\t\t\tvoid: class not proven", s.Name, s.What)
 		}
 	}
-	p("\n**Highest sustained rate** (%s), with %d logs, %d alternating rounds and %v at each rate. "+
-		"The client is pinned to CPU %s, and the nodes are not pinned.\n\n", o.limitOf(), r.Logs, o.rounds,
-		o.length, r.ClientCPUs)
-	p("*Client* is the utilization of the client's CPU at the highest sustained rate. At %.0f %% or more, "+
-		"the client may be the bottleneck. The rate then does not show the peer's limit, so the ratio is void.\n\n",
-		100*clientMost)
-	p("| system | appends/s, median | rounds | client | BtrLog's relative rate |\n|---|---|---|---|---|\n")
+	return t
+}
+
+// rates compares the highest sustained rates. The target refers to the best replicated peer.
+func (r *report) rates(g goals) *stats.Table {
+	own, best := stats.Median(r.Results[0].Sustained), new(result)
+	for _, s := range r.Results {
+		if replicated(s) && stats.Median(s.Sustained) > stats.Median(best.Sustained) {
+			best = s
+		}
+	}
+	t := stats.NewTable(fmt.Sprintf("system\tsustained appends/s (all rounds)\tBtrLog's relative rate\t≥ %g",
+		g.rateLeast))
 	for _, s := range r.Results {
 		if len(s.Sustained) == 0 {
 			continue
 		}
-		m := stats.Median(s.Sustained)
-		ratio := ""
-		if m > 0 && s.Name != product {
-			ratio = fmt.Sprintf("%.1f ×", own/m)
-			if s.clientBusy() >= clientMost {
-				ratio += ", void: limited by its client"
-			}
+		rate, ratio, verdict := stats.Median(s.Sustained), "", ""
+		if rate > 0 && s.Name != product {
+			ratio = fmt.Sprintf("%.1f", own/rate)
 		}
-		var each []string
-		for _, v := range s.Sustained {
-			each = append(each, fmt.Sprintf("%.0f", v))
-		}
-		p("| %s | %.0f | %s | %.0f %% | %s |\n", s.Name, m, strings.Join(each, ", "), 100*s.clientBusy(), ratio)
-	}
-	if best > 0 {
-		verdict := g.high(own / best)
-		if bestBusy >= clientMost {
+		if ratio != "" && s.clientBusy() >= clientMost {
 			verdict = "void: limited by its client"
+		} else if s == best {
+			verdict = g.high(own / rate)
 		}
-		p("\nThe best replicated peer is %s. BtrLog sustains %.1f times its rate (must be ≥ %g, aim %g): **%s**.\n",
-			bestName, own/best, g.rateLeast, g.rateAim, verdict)
+		t.Add("%s\t%.0f (%.0f–%.0f)\t%s\t%s", s.Name, rate, slices.Min(s.Sustained), slices.Max(s.Sustained),
+			ratio, verdict)
 	}
-	p("\n**Not run**\n\n")
+	return t
+}
+
+// details has what the document leaves out. A durability class is proven if two storage processes
+// sync each append, or the only one does.
+func (r *report) details() *stats.Table {
+	t := stats.NewTable("system\tsyncs per append\tclass proven\tp50 µs, BtrLog and peer\tclient's CPU\tproblem")
 	for _, s := range r.Results {
-		if s.Error != "" {
-			first, _, _ := strings.Cut(s.Error, "\n")
-			p("- %s: %s\n", s.Name, first)
-		}
+		c, p50 := cmp.Or(s.Class, new(class)), cmp.Or(s.P50, new(stats.Ratio))
+		problem, _, _ := strings.Cut(cmp.Or(s.Error, c.Note), "\n")
+		t.Add("%s\t%.2f\t%v\t%.0f, %.0f\t%.0f %%\t%s",
+			s.Name, c.PerNode, c.Proven, p50.A, p50.B, 100*s.clientBusy(), problem)
 	}
-	for _, n := range notRun {
-		p("- %s: %s\n", n[0], n[1])
-	}
-	return b.String()
+	return t
 }
 
 // clientBusy returns the utilisation of the client's single CPU at the highest sustained rate.
@@ -149,7 +120,7 @@ func replicated(s *result) bool {
 func (g goals) low(s *result, ratio float64) string {
 	switch {
 	case s.Name == "file" || s.Name == "bookkeeper":
-		return "printed"
+		return "no target"
 	case s.Class == nil || !s.Class.Proven:
 		return "void: class not proven"
 	case ratio <= g.p50Aim:
@@ -167,5 +138,5 @@ func (g goals) high(ratio float64) string {
 	case ratio >= g.rateLeast:
 		return "reached"
 	}
-	return "missed"
+	return "**missed**"
 }

@@ -82,12 +82,6 @@ func startBookKeeper(setup string) func(context.Context, *options, string) (*run
 	}
 }
 
-// notRun lists relevant systems that this program cannot run, with the reason.
-var notRun = [][2]string{
-	{"a replicated network block device",
-		"DRBD and similar systems need kernel modules, which this program does not load"},
-}
-
 func startProduct(_ context.Context, o *options, dir string) (*running, error) {
 	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: dir, Nodes: 3})
 	if err != nil {
