@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // Patience limits every wait. It is long enough for a very busy machine.
@@ -24,13 +26,7 @@ const nobody = 65534
 // Host is one machine. Only Command, Path and Run may be called concurrently.
 type Host struct {
 	dir           string
-	server, mount *process
-}
-
-type process struct {
-	cmd    *exec.Cmd
-	output string // the file that receives its output
-	done   chan struct{}
+	server, mount *process.Process
 }
 
 // New creates the directory of a host. The user "nobody" must be able to reach the parent
@@ -145,35 +141,18 @@ func (h *Host) Mount(ctx context.Context, btrlog, log string, nodes []string, fl
 	})
 }
 
-func (h *Host) start(cmd *exec.Cmd, output string) (*process, error) {
-	p := &process{cmd: cmd, output: h.Path(output), done: make(chan struct{})}
-	f, err := os.Create(p.output)
+func (h *Host) start(cmd *exec.Cmd, output string) (*process.Process, error) {
+	f, err := os.Create(h.Path(output))
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr.Setpgid = f, f, true
-	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-	go func() {
-		_ = cmd.Wait()
-		close(p.done)
-	}()
-	return p, nil
+	return process.Start(cmd)
 }
 
-func (h *Host) processes() []*process {
-	return slices.DeleteFunc([]*process{h.server, h.mount}, func(p *process) bool { return p == nil })
-}
-
-func (p *process) ended() bool {
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
+func (h *Host) processes() []*process.Process {
+	return slices.DeleteFunc([]*process.Process{h.server, h.mount}, func(p *process.Process) bool { return p == nil })
 }
 
 // Await calls try until it returns nil. It gives up if the server or the mount ends.
@@ -185,8 +164,8 @@ func (h *Host) Await(ctx context.Context, what string, try func() error) error {
 		if err == nil {
 			return nil
 		}
-		if i := slices.IndexFunc(h.processes(), (*process).ended); i >= 0 {
-			cmd := h.processes()[i].cmd
+		if i := slices.IndexFunc(h.processes(), (*process.Process).Exited); i >= 0 {
+			cmd := h.processes()[i].Cmd
 			return fmt.Errorf("waiting for %s: %s ended: %v", what, filepath.Base(cmd.Path), cmd.ProcessState)
 		}
 		select {
@@ -201,8 +180,8 @@ func (h *Host) Await(ctx context.Context, what string, try func() error) error {
 func (h *Host) Output() string {
 	var b strings.Builder
 	for _, p := range h.processes() {
-		text, _ := os.ReadFile(p.output)
-		fmt.Fprintf(&b, "--- %s\n%s", filepath.Base(p.cmd.Path), end(text))
+		text, _ := os.ReadFile(p.Cmd.Stdout.(*os.File).Name())
+		fmt.Fprintf(&b, "--- %s\n%s", filepath.Base(p.Cmd.Path), end(text))
 	}
 	return b.String()
 }
@@ -212,8 +191,8 @@ func (h *Host) Destroy() error {
 	// Stop both first. Otherwise one could react to the death of the other.
 	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
 		for _, p := range h.processes() {
-			if !p.ended() {
-				_ = syscall.Kill(-p.cmd.Process.Pid, signal)
+			if !p.Exited() {
+				_ = syscall.Kill(-p.Pid, signal)
 			}
 		}
 	}
@@ -223,9 +202,9 @@ func (h *Host) Destroy() error {
 	}
 	for _, p := range h.processes() {
 		select {
-		case <-p.done:
+		case <-p.Done():
 		case <-time.After(Patience):
-			return fmt.Errorf("%s, process %d, does not end after SIGKILL", p.cmd.Path, p.cmd.Process.Pid)
+			return fmt.Errorf("%s, process %d, does not end after SIGKILL", p.Cmd.Path, p.Pid)
 		}
 	}
 	h.server, h.mount = nil, nil

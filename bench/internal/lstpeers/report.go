@@ -54,7 +54,7 @@ var headlines = []struct{ row, phrase, label string }{
 	{"raft-read", "", "Raft's read, relative to raft-wal: buffered; direct"},
 	{"raft-append", "", "Raft's append, likewise"},
 	{"raft-delete-first", "", "Raft's deletion of the oldest entries, likewise"},
-	{"commit-tail", "", "p99 of a commit during index snapshots, relative to a control: buffered; direct"},
+	{"commit-tail", "", "p99 of a commit during index snapshots, relative to a control: disk; tmpfs"},
 	{"recovery", "", "recovery after a kill, million records/s"},
 	{"open-size", "bytes read", "bytes read to open a store of ten times the size, relative"},
 	{"index-dense", "", "index bytes per record, one stream"},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 const (
@@ -131,11 +132,11 @@ func fsync(r *run) {
 		fmt.Printf("write and fdatasync of %d bytes, %d samples, nodes in %s\n", size, len(times[0]), *nodesDir)
 		for i, name := range names {
 			fmt.Printf("  %-12s  p50 %5d µs  p99 %5d µs\n", name,
-				percentile(times[i], 50).Microseconds(), percentile(times[i], 99).Microseconds())
+				stats.At(times[i], 0.5).Microseconds(), stats.At(times[i], 0.99).Microseconds())
 		}
-		for i, p := range []int{50, 99} {
-			ratio := float64(percentile(times[2], p)) / float64(percentile(times[0], p)+percentile(times[1], p))
-			r.atMost(fmt.Sprintf("%d bytes, p%d, mount over client plus empty FUSE", size, p), ratio,
+		for i, q := range []float64{0.5, 0.99} {
+			ratio := float64(stats.At(times[2], q)) / float64(stats.At(times[0], q)+stats.At(times[1], q))
+			r.atMost(fmt.Sprintf("%d bytes, p%.0f, mount over client plus empty FUSE", size, 100*q), ratio,
 				[]float64{1.2, 1.5}[i])
 		}
 	}

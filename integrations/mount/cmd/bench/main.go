@@ -6,11 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 var (
@@ -26,7 +25,7 @@ var check = testbed.Check
 type run struct {
 	cleanups []func()
 	failed   bool
-	missed   []string
+	rows     stats.Rows
 }
 
 func (r *run) Helper()          {}
@@ -59,14 +58,7 @@ func (r *run) cluster() *testbed.Cluster {
 }
 
 func (r *run) atMost(what string, value, target float64) {
-	line := fmt.Sprintf("%s: %.2f (target: at most %g)", what, value, target)
-	if fmt.Println("  " + line); !(value <= target) {
-		r.missed = append(r.missed, line)
-	}
-}
-
-func percentile(times []time.Duration, p int) time.Duration {
-	return slices.Sorted(slices.Values(times))[(len(times)-1)*p/100]
+	r.rows.AtMost(what, stats.Ratio{Ratio: value}, target, 0)
 }
 
 func main() {
@@ -84,8 +76,9 @@ func main() {
 		r.cleanUp()
 	}
 	testbed.Cleanup()
-	if len(r.missed) > 0 {
-		fmt.Printf("missed:\n  %s\n", strings.Join(r.missed, "\n  "))
+	fmt.Printf("\n%s", r.rows.Table())
+	if err := r.rows.Missed(); err != nil {
+		fmt.Println(err)
 		os.Exit(1)
 	}
 }

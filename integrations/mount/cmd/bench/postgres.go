@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // postgres starts a server under a mount whose log is as short as possible.
@@ -39,7 +40,8 @@ func walBytes(r *run) {
 		wal, s := pg.WALBytes()-walBefore, m.Status()
 		fmt.Printf("%s\n  %d MiB of WAL, %d MiB of files, %d MiB carried; the log was at most %.2f times the files\n",
 			title, wal>>20, s.FileBytes>>20, (s.CarriedBytes-before.CarriedBytes)>>20, largest)
-		r.atMost("bytes to the log per byte of WAL", float64(s.AppendedBytes-before.AppendedBytes)/float64(wal), 1.2)
+		r.atMost(fmt.Sprint("bytes to the log per byte of WAL, clients=", clients),
+			float64(s.AppendedBytes-before.AppendedBytes)/float64(wal), 1.2)
 		r.cleanUp()
 	}
 	measure("pgbench, 1 client, default settings", 1, func(wal, _ int64) bool { return wal >= 4<<20 })
@@ -69,6 +71,6 @@ func restart(r *run) {
 		times = append(times, time.Duration(micros)*time.Microsecond)
 	}
 	fmt.Printf("%d restarts under pgbench, 4 clients\n  %d transactions, none failed, p50 %v\n",
-		restarts, len(times), percentile(times, 50))
-	r.atMost("longest transaction in seconds", percentile(times, 100).Seconds(), 1)
+		restarts, len(times), stats.At(times, 0.5))
+	r.atMost("longest transaction in seconds", stats.At(times, 1).Seconds(), 1)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 const (
@@ -81,7 +82,7 @@ func (b *bench) interleave(
 }
 
 // compare prints a ratio. The ratio is checked against a target only for targetRival.
-func (b *bench) compare(rival *contender, what string, r ratio, met bool, target string) {
+func (b *bench) compare(rival *contender, what string, r stats.Ratio, met bool, target string) {
 	if rival.name == targetRival {
 		b.target(met, "%s over %s: %v; target %s", what, rival.name, r, target)
 	} else {
@@ -104,16 +105,17 @@ func (b *bench) commits(ctx context.Context) error {
 				return err
 			}
 			load := fmt.Sprint("clients=", clients)
-			fmt.Printf("\n%-20s %10s %8s %22s %10s\n",
-				load, "commits/s", "p99 µs", "standby CPU µs/commit", "CPUs busy")
+			t := stats.NewTable(load + "\tcommits/s\tp99 µs\tstandby CPU µs/commit\tCPUs busy")
 			for i, s := range results {
-				fmt.Printf("%-20s %10.0f %8.0f %22.0f %9.0f%%\n",
-					all[i].name, median(s.rate), median(s.p99), median(s.cpu), median(s.busy))
+				t.Add("%s\t%.0f\t%.0f\t%.0f\t%.0f%%",
+					all[i].name, stats.Median(s.rate), stats.Median(s.p99), stats.Median(s.cpu), stats.Median(s.busy))
 			}
+			fmt.Print("\n", t)
 			for i := 1; i < len(all); i++ {
-				rate, p99 := ratioOf(results[0].rate, results[i].rate), ratioOf(results[0].p99, results[i].p99)
-				b.compare(all[i], load+", commits/s", rate, rate.value >= 1, "≥ 1.0")
-				b.compare(all[i], load+", p99", p99, p99.value <= 1.2, "≤ 1.2")
+				rate := stats.Compare(results[0].rate, results[i].rate)
+				p99 := stats.Compare(results[0].p99, results[i].p99)
+				b.compare(all[i], load+", commits/s", rate, rate.Ratio >= 1, "≥ 1.0")
+				b.compare(all[i], load+", p99", p99, p99.Ratio <= 1.2, "≤ 1.2")
 			}
 		}
 		return nil
@@ -149,7 +151,7 @@ func commitBlock(ctx context.Context, server *pgtest.Server, scratch string, cli
 		latencies = append(latencies, float64(latency))
 	}
 	n := float64(len(latencies))
-	return block{n, time.Duration(n / rate * float64(time.Second)), quantile(latencies, 0.99)}, os.Remove(logs[0])
+	return block{n, time.Duration(n / rate * float64(time.Second)), stats.At(latencies, 0.99)}, os.Remove(logs[0])
 }
 
 func (b *bench) bulk(ctx context.Context) error {
@@ -160,15 +162,15 @@ func (b *bench) bulk(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		fmt.Printf("%-20s %10s %18s %10s %19s\n",
-			"", "WAL MB/s", "standby CPU µs/MB", "CPUs busy", "disk MB written/MB")
+		t := stats.NewTable("\tWAL MB/s\tstandby CPU µs/MB\tCPUs busy\tdisk MB written/MB")
 		for i, s := range results {
-			fmt.Printf("%-20s %10.0f %18.0f %9.0f%% %19.1f\n",
-				all[i].name, median(s.rate), median(s.cpu), median(s.busy), median(s.written))
+			t.Add("%s\t%.0f\t%.0f\t%.0f%%\t%.1f",
+				all[i].name, stats.Median(s.rate), stats.Median(s.cpu), stats.Median(s.busy), stats.Median(s.written))
 		}
+		fmt.Print(t)
 		for i := 1; i < len(all); i++ {
-			rate := ratioOf(results[0].rate, results[i].rate)
-			b.compare(all[i], "bulk load", rate, rate.value >= 0.9, "≥ 0.9")
+			rate := stats.Compare(results[0].rate, results[i].rate)
+			b.compare(all[i], "bulk load", rate, rate.Ratio >= 0.9, "≥ 0.9")
 		}
 		return nil
 	})

@@ -21,7 +21,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -154,29 +153,4 @@ func (b *bench) target(met bool, format string, args ...any) {
 		b.missed = append(b.missed, text)
 		fmt.Println("MISSED ", text)
 	}
-}
-
-// quantile interpolates between the two nearest values.
-func quantile(values []float64, q float64) float64 {
-	sorted := slices.Sorted(slices.Values(values))
-	rank := q * float64(len(sorted)-1)
-	low := int(rank)
-	return sorted[low] + (rank-float64(low))*(sorted[min(low+1, len(sorted)-1)]-sorted[low])
-}
-
-func median(values []float64) float64 { return quantile(values, 0.5) }
-
-// ratio is a ratio of medians. Its spread is the quartiles of the ratios of neighbouring blocks.
-type ratio struct{ value, low, high float64 }
-
-func ratioOf(ours, theirs []float64) ratio {
-	pairs := make([]float64, len(ours))
-	for i := range pairs {
-		pairs[i] = ours[i] / theirs[i]
-	}
-	return ratio{median(ours) / median(theirs), quantile(pairs, 0.25), quantile(pairs, 0.75)}
-}
-
-func (r ratio) String() string {
-	return fmt.Sprintf("%.2f (quartiles %.2f to %.2f)", r.value, r.low, r.high)
 }

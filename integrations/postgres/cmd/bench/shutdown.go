@@ -15,6 +15,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 func (b *bench) shutdown(ctx context.Context, site *drill.Site) error {
@@ -43,7 +44,7 @@ func (b *bench) shutdown(ctx context.Context, site *drill.Site) error {
 		}
 	}
 	longest := slices.Max(seconds)
-	b.target(longest < 5, "longest shutdown: %.2f s (median %.2f s); target < 5 s", longest, median(seconds))
+	b.target(longest < 5, "longest shutdown: %.2f s (median %.2f s); target < 5 s", longest, stats.Median(seconds))
 	b.target(complete == b.stops, "the log ended with the shutdown checkpoint %d of %d times", complete, b.stops)
 	return nil
 }

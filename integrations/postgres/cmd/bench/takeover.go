@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 // fault disables a receiver until heal is called.
@@ -80,7 +81,7 @@ func (b *bench) takeover(ctx context.Context, site *drill.Site) error {
 		}
 		longest := slices.Max(waits)
 		b.target(longest <= kind.seconds, "receiver %s: longest commit wait %.2f s (median %.2f s); target ≤ %v s",
-			kind.name, longest, median(waits), kind.seconds)
+			kind.name, longest, stats.Median(waits), kind.seconds)
 	}
 	return nil
 }

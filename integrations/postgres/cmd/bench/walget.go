@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/drill"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/stats"
 )
 
 const segmentBytes = 16 << 20
@@ -69,10 +70,11 @@ func (b *bench) walGet(ctx context.Context, site *drill.Site) error {
 		}
 	}
 	for _, f := range both {
-		fmt.Printf("%-8s %6.0f MB/s, %4.0f µs of the machine's CPU per MB\n", f.name, median(f.rate), median(f.cpu))
+		fmt.Printf("%-8s %6.0f MB/s, %4.0f µs of the machine's CPU per MB\n",
+			f.name, stats.Median(f.rate), stats.Median(f.cpu))
 	}
-	rate := ratioOf(ours.rate, plain.rate)
-	b.target(rate.value >= 0.8, "wal-get over cp: %v; target ≥ 0.8", rate)
+	rate := stats.Compare(ours.rate, plain.rate)
+	b.target(rate.Ratio >= 0.8, "wal-get over cp: %v; target ≥ 0.8", rate)
 	return nil
 }
 
