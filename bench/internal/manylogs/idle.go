@@ -120,8 +120,8 @@ func (o *options) idle(ctx context.Context) (any, error) {
 			return int64(m["go_memstats_heap_inuse_bytes"].Sum), err
 		}})
 	}
-	// The other benchmarks' packages leave garbage at startup. The logs would reuse that memory, and
-	// so appear smaller than they are.
+	// The other benchmarks' packages leave garbage at startup. The logs would reuse that memory,
+	// and so appear smaller than they are.
 	debug.FreeOSMemory()
 	for _, p := range probes {
 		if err := p.before(); err != nil {
