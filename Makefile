@@ -27,69 +27,20 @@ export CGO_ENABLED := 0
 
 STAGE := .ci/stage
 
+# "make help" prints the text behind each "##": first the targets in FIRST, then the others by kind.
+FIRST := build demo test check-lint clean
 .PHONY: help
-help: ## List the targets
-	@echo 'make build                 bin/btrlog, one static binary'
-	@echo 'make build-mutants         bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants'
-	@echo 'make test                  formatting, vet, lint, tests of the main module, the command and zstd, $(SEEDS) simulator seeds'
-	@echo '.ci/run                    make test, then the tests of all other modules; it installs what they need'
-	@echo 'make demo                  start three nodes, kill a writer, take over its log and verify every byte'
-	@echo 'make demo-pg               destroy a PostgreSQL server under load, restore it and find every commit'
-	@echo 'make test-long             5,000 seeds of the models and the simulator, and fuzzing of stored formats; 90 minutes'
-	@echo 'make fuzz FUZZTIME=10m     run each fuzz target for FUZZTIME'
-	@echo 'make check-vulnerabilities scan the shipped modules with govulncheck; VULNDB=pinned needs only a module proxy'
-	@echo 'make sentences SEED=1      print 40 random sentences from godoc, help and docs, for a readability review'
-	@echo 'make torture DURATION=10m  run real processes under seeded faults; needs Linux and root'
-	@echo 'make powercut              cut the power of nodes in a virtual machine and verify the acknowledged records'
-	@echo 'make test-upgrade          build the previous release, upgrade from it under load, and roll back'
-	@echo 'make test-install          go install and go get from a git URL, with empty caches; five minutes'
-	@echo 'make pin                   commit the module versions that go install builds; the last step before a push'
-	@echo 'make test-compat           compare API, commands and stored data with every release; .ci/compat gets PostgreSQL first'
-	@echo 'make check-new-code        run golangci-lint on the files that release 0.2.0 did not have'
-	@echo 'make test-alerts           raise every alert by a real fault; .ci/alerts gets Prometheus and strace first'
-	@echo 'make release               packages, image, Helm chart, SBOM and checksums in dist'
-	@echo 'make test-packages         install, upgrade and remove the packages in booted Debian systems; needs root'
-	@echo 'make test-helm             install and upgrade the Helm chart on a real Kubernetes control plane'
-	@echo 'make test-pg               test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the version'
-	@echo 'make test-pg-versions      the same on PostgreSQL 17 and 18, which micromamba installs from conda-forge'
-	@echo 'make test-mount            test btrlog mount; needs root and FUSE, and .ci/mount installs the rest'
-	@echo 'make test-doctor           test btrlog doctor on bad disks and networks; needs root, ip and nft'
-	@echo 'make test-disks            test the storage engine on disks that fail or have large sectors; needs root'
-	@echo 'make drill-databases       destroy the hosts of PostgreSQL, MariaDB, Redis and etcd 20 times each; needs root'
-	@echo 'make test-pebble-upstream  run the crash tests of Pebble itself with the WAL in a log; a few minutes'
-	@echo 'make test-dashboard        test the dashboard in Chromium, with an accessibility checker; needs Node.js'
-	@echo 'make screenshots           photograph the dashboard of nine nodes under load; writes docs/figures'
-	@echo 'make test-s3               test the S3 backend against third-party servers'
-	@echo 'make test-cloud            the same for Google Cloud Storage (test-gcs) and Azure Blob (test-azure)'
-	@echo 'make test-windows          test the Windows build of the storage engine under Wine; a few minutes'
-	@echo 'make bench-lst             compare the storage engine with others; writes docs/BENCHMARKS.md; a few minutes'
-	@echo 'make bench-manylogs        measure memory, fairness, takeover, listing and attacks with many logs; 30 minutes'
-	@echo 'make bench-dashboard       data size and CPU time of the dashboard with 10,000 logs; 3 minutes'
-	@echo 'make bench-archive         measure archiving cost and read speed; needs versitygw (make test-s3); 20 minutes'
-	@echo 'make bench-raft            compare the store for hashicorp/raft with raft-wal and raft-boltdb; 3 minutes'
-	@echo 'make bench-pg              check the targets of btrlog pg: commits, takeovers, wal-get, shutdown; 20 minutes'
-	@echo 'make bench-mount           check the targets of btrlog mount: fsync, log size, restarts; 5 minutes'
-	@echo 'make bench-databases       pgbench and YCSB-A by where the log is; writes docs/BENCHMARKS.md; 6 minutes'
-	@echo 'make bench-sizes           check the targets for records of 64 bytes to 1 MiB, also on bad networks; 15 minutes'
-	@echo 'make bench-latency         compare append latency with the hardware floor, on tmpfs and on disk; 2 minutes'
-	@echo 'make bench-peers           fetch etcd, NATS and BookKeeper and compare; writes docs/BENCHMARKS.md; 30 minutes'
-	@echo 'make bench-paper           reproduce the paper; writes docs/BENCHMARKS.md and docs/figures; 20 minutes'
-	@echo 'make bench-check           fail if latency is too far above the floor; needs an idle machine; 2 minutes'
-	@echo 'make bench-append          measure pipelining, packet loss, overload, memory durability and many logs'
-	@echo 'make bench-sharing         latency and highest rate of 64 and 1,000 logs, compared with one log; five minutes'
-	@echo 'make bench-encryption      compare appends to an encrypted and an unencrypted log; a minute'
-	@echo 'make bench-security        check the targets for encryption, rotation and quotas; 20 minutes'
-	@echo 'make bench-zones           bytes across zones and latency, forwarded against direct appends; 90 seconds'
-	@echo 'make bench-heal            zone outage, dead node, drains and idle writers, with real nodes; five minutes'
-	@echo 'make bench-failover        time each stage of 1,000 takeovers and compare with the floor'
-	@echo 'make clean                 remove bin, dist and .cache'
-	@echo
-	@echo 'Benchmarks run in a network namespace with an MTU of 1,500, which needs root.'
-	@echo 'Their flag -mtu sets another MTU; -mtu 0 runs without a namespace.'
-	@echo 'The parts of make test also run on their own: check-fmt check-vet check-lint'
-	@echo '$(TESTS)'
-	@echo 'With SECURE=1, make demo and make torture run with certificates, tokens and encryption.'
-	@echo 'More seeds: make check-sim SEEDS=10000 FROM=1'
+help:
+	@awk -F ':.*## ' -v first='$(FIRST)' ' \
+		function show(name) { printf "  %-22s %s\n", name, text[name]; delete text[name] } \
+		function group(title, pattern, i) { \
+			print "\n" title; for (i = 1; i <= n; i++) if (names[i] in text && names[i] ~ pattern) show(names[i]) } \
+		/^[a-z0-9-]+:.*## / { names[++n] = $$1; text[$$1] = $$2 } \
+		END { print "To begin"; k = split(first, f, " "); for (i = 1; i <= k; i++) show(f[i]); \
+			group("Tests; .ci/run runs make test and most of these, and installs what they need", \
+				"^(test|check|demo|drill|fuzz|torture|powercut)"); \
+			group("Benchmarks; they need root, for a network namespace with an MTU of 1,500, unless given -mtu 0", "^bench"); \
+			group("Others", "") }' Makefile
 
 # Google's SDK links gRPC extensions that the backend does not use. They slow down each build and each start.
 LEAN := -tags disable_grpc_modules
@@ -103,7 +54,7 @@ build: ## bin/btrlog, one static binary
 # The cheap stages run first. The limits, in seconds, are for a stage that hangs, not for one that is slow: on two idle
 # cores and with empty caches all of it together takes a little over ten minutes.
 .PHONY: test
-test: ## The checks of the main module, the command and zstd; .ci/run adds the other modules
+test: ## Formatting, vet, lint, the simulator and the tests of the main module, the command and zstd; ten minutes
 	@rm -f .cache/stages
 	@$(STAGE) fmt 60 $(MAKE) check-fmt
 	@$(STAGE) build 600 $(MAKE) build
@@ -132,15 +83,9 @@ check-vet:
 	@cd cmd/btrlog && go vet $(LEAN) ./...
 	@cd compress/zstd && go vet ./...
 
-SEED ?= 1
-ROOT ?= .
-.PHONY: sentences
-sentences: ## 40 random sentences from the tree at ROOT
-	@go run ./internal/lint/sentences -seed $(SEED) $(ROOT)
-
 # The lint reads the whole tree and runs go list, so its result must not come from the test cache.
 .PHONY: check-lint
-check-lint:
+check-lint: ## The project's own rules: imports, widths, names in the docs; seconds
 	@go test -count=1 -timeout 240s ./internal/lint
 
 # Some packages and their tests start no goroutines. The race detector would find nothing in them and take ten times as
@@ -158,7 +103,7 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
 check-race check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 .PHONY: check-race
-check-race:
+check-race: ## Part of test: the main module under the race detector
 	@CGO_ENABLED=1 go test -race -vet=off -p 3 -parallel 4 -timeout 1800s \
 		-skip "^Test($$(tr ' ' '|' <<<'$(SEQUENTIAL_TESTS)'))$$" ./lst \
 		$$(go list ./... | grep -v $(patsubst %,-e '/%$$',$(SEQUENTIAL) $(ELSEWHERE)))
@@ -169,11 +114,11 @@ check-zstd:
 	@cd compress/zstd && CGO_ENABLED=1 go test -race -vet=off -timeout 240s ./...
 
 .PHONY: check-command
-check-command:
+check-command: ## Part of test: the command's tests
 	@cd cmd/btrlog && CGO_ENABLED=1 go test -race -vet=off -tags nogcs,noazure -parallel 4 -timeout 1200s ./...
 
 .PHONY: check-sequential
-check-sequential:
+check-sequential: ## Part of test: the storage engine and the pure packages, without the race detector
 	@go test -vet=off -p 2 -timeout 1800s ./lst $(addprefix ./,$(SEQUENTIAL))
 
 # Outside Linux the client uses a portable socket (internal/network/ring). The build tag selects it on Linux too. This target
@@ -192,7 +137,7 @@ check-secure:
 
 # Code that breaks a rule on purpose exists only under the build tag btrlog_mutants. Never deploy this program.
 .PHONY: build-mutants
-build-mutants: ## bin/btrlog-mutants, for btrlog sim mutants
+build-mutants: ## bin/btrlog-mutants, a test build that can break rules: for btrlog sim mutants
 	@mkdir -p bin
 	go build -C cmd/btrlog -tags btrlog_mutants,nos3,nogcs,noazure,nopg,nomount -o ../../bin/btrlog-mutants .
 
@@ -200,7 +145,7 @@ build-mutants: ## bin/btrlog-mutants, for btrlog sim mutants
 # "sim explore", so the command gets a tiny one here. A test that needs the tag belongs in a file mutants_test.go and
 # has "Mutant" in its name. Only those tests run with the tag.
 .PHONY: check-sim
-check-sim: build build-mutants
+check-sim: build build-mutants ## Part of test: simulator, explorer and mutants; SEEDS=10000 FROM=1 runs more
 	@go test -vet=off -p 2 -timeout 1800s ./internal/sim ./internal/sim/explore
 	@bin/btrlog sim run --seeds $(SEEDS) --from $(FROM)
 	@bin/btrlog sim explore --nodes 2
@@ -209,7 +154,7 @@ check-sim: build build-mutants
 		go test -vet=off -p 2 -timeout 600s -tags btrlog_mutants -run Mutant $(dir $(wildcard ./internal/*/mutants_test.go ./internal/*/*/mutants_test.go))
 
 .PHONY: demo
-demo: ## The story of the README on this machine
+demo: ## Start three nodes, kill a writer, take over its log and verify every byte; SECURE=1 adds credentials
 	@mkdir -p bin
 	@echo 'compiling without the backends for clouds, which the demo does not use; with empty caches it takes a minute'
 	@go build -C cmd/btrlog -tags nos3,nogcs,noazure,nopg,nomount -o ../../bin/btrlog-small .
@@ -218,7 +163,7 @@ demo: ## The story of the README on this machine
 
 # These are the long forms of the seeded tests in make test. Each takes 20 to 50 minutes of one core.
 .PHONY: test-long long-model long-sim long-fuzz
-test-long: long-model long-sim long-fuzz ## 5,000 seeds of the engine's models and of the simulator; fuzz the stored formats
+test-long: long-model long-sim long-fuzz ## 5,000 seeds of the models and the simulator, and fuzzing of stored formats; 90 minutes
 long-model:
 	go test -count=1 -timeout 0 ./lst -run '^TestModel(OfRetention)?$$' -lst.seeds 5000
 long-sim: build
@@ -230,7 +175,7 @@ long-fuzz:
 FUZZ ?= .
 # grep finds the fuzz targets, so a new one is never forgotten. The listed nested modules are searched too.
 .PHONY: fuzz
-fuzz: ## Every fuzz target
+fuzz: ## Run each fuzz target for FUZZTIME, by default ten minutes
 	@found=0; \
 	while IFS=: read -r file _ line; do \
 		name=$$(sed -E 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/' <<<"$$line"); dir=$$(dirname "$$file"); found=$$((found+1)); \
@@ -245,16 +190,16 @@ fuzz: ## Every fuzz target
 BUILD_BENCH := go build -C bench -o ../.cache/bench .
 
 .PHONY: bench-lst
-bench-lst: ## Compare the storage engine with others
+bench-lst: ## Compare the storage engine with others; writes docs/BENCHMARKS.md; a few minutes
 	@mkdir -p .cache
 	go run -C bench . lstpeers -json ../.cache/lstpeers.json
 
 .PHONY: bench-raft
-bench-raft: ## Compare the store for hashicorp/raft with others
+bench-raft: ## Compare the store for hashicorp/raft with raft-wal and raft-boltdb; 3 minutes
 	go run -C bench . raft
 
 .PHONY: bench-manylogs
-bench-manylogs: build ## What many logs cost, as JSON
+bench-manylogs: build ## Measure memory, fairness, takeover, listing and attacks with many logs; 30 minutes
 	$(BUILD_BENCH)
 	.cache/bench manylogs idle -btrlog bin/btrlog
 	.cache/bench manylogs takeover -btrlog bin/btrlog
@@ -265,28 +210,28 @@ bench-manylogs: build ## What many logs cost, as JSON
 # DASHBOARD='-rate 50000 -blocks 20' passes flags.
 DASHBOARD ?=
 .PHONY: bench-dashboard
-bench-dashboard: build ## What a viewer of the dashboard costs, as JSON
+bench-dashboard: build ## Data size and CPU time of the dashboard with 10,000 logs; 3 minutes
 	$(BUILD_BENCH)
 	.cache/bench manylogs dashboard -btrlog bin/btrlog $(DASHBOARD)
 
 .PHONY: test-dashboard screenshots
-test-dashboard: ## The dashboard in a real browser
+test-dashboard: ## Test the dashboard in Chromium, with an accessibility checker; needs Node.js
 	@.ci/browser/run --test-reporter=spec test.js
-screenshots: ## The pictures of docs/MONITORING.md
+screenshots: ## Photograph the dashboard of nine nodes under load; writes docs/figures
 	@.ci/browser/run screenshots.js
 
 # ARCHIVE='-only cold -stores embedded' passes flags.
 ARCHIVE ?=
 .PHONY: bench-archive
-bench-archive: build ## Archiving cost and read speed, as a table and as JSON; fails if a target is missed
+bench-archive: build ## Measure archiving cost and read speed; needs versitygw (make test-s3); 20 minutes
 	go run -C bench . archive -btrlog ../bin/btrlog $(ARCHIVE)
 
 .PHONY: bench-latency
-bench-latency: build ## Append latency against the hardware floor; fails if the Go floor is too slow
+bench-latency: build ## Compare append latency with the hardware floor, on tmpfs and on disk; 2 minutes
 	go run -C bench . latency -btrlog ../bin/btrlog
 
 .PHONY: bench-append
-bench-append: build ## The path of an append under load, loss and overload; some minutes
+bench-append: build ## Measure pipelining, packet loss, overload, memory durability and many logs
 	$(BUILD_BENCH)
 	for what in pipeline loss overload logs callers; do .cache/bench appendpath $$what -btrlog bin/btrlog; done
 	.cache/bench appendpath overload -btrlog bin/btrlog -dir .cache
@@ -296,42 +241,42 @@ bench-append: build ## The path of an append under load, loss and overload; some
 # SIZES='-quick -only curve,hole -mtu 9001' passes flags. The parts with loss need nft.
 SIZES ?=
 .PHONY: bench-sizes
-bench-sizes: build ## Cost of a record by size; fails with a list of the missed targets
+bench-sizes: build ## Check the targets for records of 64 bytes to 1 MiB, also on bad networks; 15 minutes
 	@mkdir -p .cache
 	go run -C bench . appendpath sizes -btrlog ../bin/btrlog -json ../.cache/sizes.json $(SIZES)
 
 # SHARING='-dir /dev/shm -rounds 1' passes flags.
 SHARING ?=
 .PHONY: bench-sharing
-bench-sharing: build ## Many logs of one client compared with a single log
+bench-sharing: build ## Latency and highest rate of 64 and 1,000 logs, compared with one log; five minutes
 	go run -C bench . sharing -btrlog ../bin/btrlog $(SHARING)
 
 .PHONY: bench-encryption
-bench-encryption: build ## The cost of client-side encryption
+bench-encryption: build ## Compare appends to an encrypted and an unencrypted log; a minute
 	go test -run '^$$' -bench . ./internal/client/encrypt
 	go run -C bench . encryption -btrlog ../bin/btrlog
 
 # SECURITY='-only latency,rate' passes flags.
 SECURITY ?=
 .PHONY: bench-security
-bench-security: build ## Cost of encryption, rotation under load, quotas; fails with a list of the missed targets
+bench-security: build ## Check the targets for encryption, rotation and quotas; 20 minutes
 	$(BUILD_BENCH)
 	.cache/bench security -btrlog bin/btrlog -disk .cache $(SECURITY)
 
 # ZONES='-between 2ms -inside 1ms' passes flags.
 ZONES ?=
 .PHONY: bench-zones
-bench-zones: build ## Bytes across zones and latency, with and without forwarding; fails if a target is missed
+bench-zones: build ## Bytes across zones and latency, forwarded against direct appends; 90 seconds
 	go run -C bench . zones -btrlog ../bin/btrlog $(ZONES)
 
 # HEAL='-only replace -logs 100' passes flags.
 HEAL ?=
 .PHONY: bench-heal
-bench-heal: build ## Zone outage, dead node, drains and idle writers; fails if a target is missed
+bench-heal: build ## Zone outage, dead node, drains and idle writers, with real nodes; five minutes
 	go run -C bench . heal -btrlog ../bin/btrlog $(HEAL)
 
 .PHONY: bench-failover
-bench-failover: ## 1,000 takeovers, each stage compared with its floor
+bench-failover: ## Time each stage of 1,000 takeovers and compare with the floor
 	go run -C bench . failover
 
 # Pass flags with PEERS='-quick', PEERS='-bytes 8192 -first 100' or PAPER='-quick -only failure'. The peers are a
@@ -339,18 +284,18 @@ bench-failover: ## 1,000 takeovers, each stage compared with its floor
 # needs strace. The command reports missing tools.
 PEERS ?=
 .PHONY: bench-peers
-bench-peers: build ## Compare BtrLog with its peers, each in its fastest durable configuration
+bench-peers: build ## Fetch etcd, NATS and BookKeeper and compare; writes docs/BENCHMARKS.md; 30 minutes
 	cd bench/peerlogs && go run ./cmd/peers -btrlog ../../bin/btrlog -json ../../.cache/peers.json $(PEERS)
 
 PAPER ?=
 .PHONY: bench-paper
-bench-paper: build ## The paper's figures as tables, JSON, SVG and PNG
+bench-paper: build ## Reproduce the paper; writes docs/BENCHMARKS.md and docs/figures; 20 minutes
 	@mkdir -p .cache
 	go run -C bench . paper -btrlog ../bin/btrlog -json ../.cache/paper.json $(PAPER)
 
 # This checks ratios to the floor of the same run. It needs an idle machine, so it is not part of make test.
 .PHONY: bench-check
-bench-check: build ## Fails if append and sync are too far above the floor
+bench-check: build ## Fail if latency is too far above the floor; needs an idle machine; 2 minutes
 	go run -C bench . latency -btrlog ../bin/btrlog -check
 
 # VULNDB is auto, live (vuln.go.dev), pinned (a Go module with the same reports) or a URL. auto takes the live database
@@ -358,18 +303,18 @@ bench-check: build ## Fails if append and sync are too far above the floor
 VULNDB ?= auto
 MODULES ?=
 .PHONY: check-vulnerabilities
-check-vulnerabilities: ## Fail if a shipped module can reach a known vulnerability in a dependency
+check-vulnerabilities: ## Scan the shipped modules with govulncheck; VULNDB=pinned needs only a module proxy
 	@go run ./internal/lint/vulnerabilities -db '$(VULNDB)' $(LEAN) $(MODULES)
 
 # The Prometheus adapter is a separate module.
 .PHONY: check-prometheus
-check-prometheus:
+check-prometheus: ## Test the Prometheus adapter
 	@cd integrations/prometheus && go vet ./... && go test ./...
 
 # The store for hashicorp/raft is a separate module. It is tested with an older and the newest release of raft.
 # The migration from raft-boltdb is a further module.
 .PHONY: check-raft
-check-raft:
+check-raft: ## Test the store for hashicorp/raft
 	@cd integrations/raft && go vet ./... && go test -timeout 240s ./...
 	@cd integrations/raft && go test -run '^$$' -bench . -benchtime 20x -timeout 120s .
 	@cd integrations/raft && go vet -modfile newest.mod -tags newest . && \
@@ -379,9 +324,9 @@ check-raft:
 # The WAL for Pebble is a separate module. PEBBLE='-seeds 100' passes flags.
 PEBBLE ?=
 .PHONY: check-pebble test-pebble-upstream
-check-pebble:
+check-pebble: ## Test the WAL for Pebble
 	@cd integrations/pebble && go vet ./... && go test -vet=off -timeout 0 . $(PEBBLE)
-test-pebble-upstream: build ## Pebble's own crash tests, with the WAL in a log
+test-pebble-upstream: build ## Run the crash tests of Pebble itself with the WAL in a log; a few minutes
 	@integrations/pebble/testdata/upstream/run
 
 # These two need root, FUSE, and the servers that ".ci/databases install" installs. BookKeeper also needs a JDK and
@@ -390,10 +335,10 @@ DRILL ?=
 DATABASES ?=
 AS_ROOT ?=
 .PHONY: drill-databases bench-databases
-drill-databases: build ## Destroy the hosts of four databases, restore them, and count the lost writes
+drill-databases: build ## Destroy the hosts of PostgreSQL, MariaDB, Redis and etcd 20 times each; needs root
 	@$(BUILD_BENCH)
 	$(AS_ROOT) .cache/bench drill -btrlog bin/btrlog $(DRILL)
-bench-databases: build ## The paper's figure 9: the throughput of databases, by where their log is
+bench-databases: build ## pgbench and YCSB-A by where the log is; writes docs/BENCHMARKS.md; 6 minutes
 	@$(BUILD_BENCH)
 	$(AS_ROOT) .cache/bench databases -btrlog bin/btrlog $(DATABASES)
 
@@ -402,7 +347,7 @@ bench-databases: build ## The paper's figure 9: the throughput of databases, by 
 PG_BIN ?= $(BTRLOG_PG_BIN)
 .PHONY: test-pg
 test-pg: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
-test-pg: ## Test btrlog pg on real PostgreSQL servers
+test-pg: ## Test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the version
 	@cd integrations/postgres && go test -vet=off -count=1 ./internal/pgtest && go vet ./... && \
 		go test -vet=off -count=1 -p 1 -parallel 4 -timeout 1500s $$(go list ./... | grep -v /pgtest)
 	@$(MAKE) demo-pg DEMO_PG='-rounds 2'
@@ -412,14 +357,14 @@ test-pg: ## Test btrlog pg on real PostgreSQL servers
 # PG_DIR=/var/tmp/btrlog-pg installs the servers there instead of in .cache. This target is not part of .ci/run.
 PG_VERSIONS ?= 17 18
 .PHONY: test-pg-versions
-test-pg-versions: ## Run test-pg on each of PG_VERSIONS; needs micromamba
+test-pg-versions: ## Run test-pg on PostgreSQL 17 and 18, which micromamba installs from conda-forge
 	@.ci/postgres-versions $(PG_VERSIONS)
 
 # DEMO_PG='-rounds 100 -seed 7' passes flags.
 DEMO_PG ?=
 .PHONY: demo-pg
 demo-pg bench-pg: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
-demo-pg: ## Destroy a PostgreSQL server under load, restore it, and count the lost commits
+demo-pg: ## Destroy a PostgreSQL server under load, restore it and find every commit
 	@mkdir -p bin
 	@echo 'compiling; with empty caches it takes a minute'
 	@go build -C cmd/btrlog -tags nos3,nogcs,noazure -o ../../bin/btrlog-pg .
@@ -429,7 +374,7 @@ demo-pg: ## Destroy a PostgreSQL server under load, restore it, and count the lo
 # BENCH_PG='-only commits,bulk -rivals three' passes flags. It needs root, ip, ss, nft and 15 GB in /var/tmp.
 BENCH_PG ?=
 .PHONY: bench-pg
-bench-pg: build ## Compare btrlog pg with other standbys; fails with a list of the missed targets
+bench-pg: build ## Check the targets of btrlog pg: commits, takeovers, wal-get, shutdown; 20 minutes
 	go build -C integrations/postgres -o ../../bin/bench-pg ./cmd/bench
 	BTRLOG_BIN=bin/btrlog bin/bench-pg $(BENCH_PG)
 
@@ -443,28 +388,28 @@ check-mount:
 MOUNT ?=
 .PHONY: test-mount
 test-mount bench-mount: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
-test-mount: ## Test btrlog mount on real nodes, under faults
+test-mount: ## Test btrlog mount; needs root and FUSE, and .ci/mount installs the rest
 	@cd integrations/mount && go vet ./... && go test -vet=off -count=1 -parallel 6 -timeout 0 . $(MOUNT)
 
 .PHONY: test-doctor
-test-doctor: ## Test btrlog doctor on bad file systems and narrow network paths
+test-doctor: ## Test btrlog doctor on bad disks and networks; needs root, ip and nft
 	@[ "$$(id -u)" = 0 ] || { echo "make test-doctor needs root: it mounts file systems and makes namespaces"; exit 1; }
 	@cd cmd/btrlog && unshare -m go test -count=1 -tags btrlog_root,nos3,nogcs,noazure -run '^TestRoot' .
 
 .PHONY: test-disks
-test-disks: ## Test the storage engine on loop devices that fail or have large sectors
+test-disks: ## Test the storage engine on disks that fail or have large sectors; needs root
 	@[ "$$(id -u)" = 0 ] || { echo "make test-disks needs root: it mounts file systems"; exit 1; }
 	@unshare -m go test -count=1 -tags disks -run '^TestDisk(Fails|With)' ./lst
 
 # BENCH_MOUNT='-only fsync -nodes-dir /dev/shm' passes flags.
 BENCH_MOUNT ?=
 .PHONY: bench-mount
-bench-mount: ## Cost of btrlog mount; fails with a list of the missed targets
+bench-mount: ## Check the targets of btrlog mount: fsync, log size, restarts; 5 minutes
 	go build -C integrations/mount -o ../../bin/bench-mount ./cmd/bench
 	unshare -n sh -c 'ip link set lo mtu 1500 up && exec bin/bench-mount $(BENCH_MOUNT)'
 
 .PHONY: check-bench
-check-bench:
+check-bench: ## Vet and test the benchmark program
 	@cd bench && go vet ./... && go test -vet=off -timeout 240s ./...
 	@cd bench/peerlogs && go vet ./... && go test -vet=off -timeout 120s ./...
 
@@ -472,7 +417,7 @@ check-bench:
 # nft and ip. Pass flags with ARGS='--seed 7 --json'.
 ARGS ?=
 .PHONY: torture
-torture: ## Real nodes and clients under faults
+torture: ## Run real processes under seeded faults for DURATION; needs root; SECURE=1 adds credentials
 	@[ "$$(uname -s)" = Linux ] || { echo "make torture needs Linux: network namespaces, TAP devices, nft"; exit 1; }
 	@[ "$$(id -u)" = 0 ] || { echo "make torture needs root: it makes network namespaces and mounts tmpfs"; exit 1; }
 	@for tool in ip nft; do command -v $$tool >/dev/null || { echo "make torture needs $$tool: install iproute2 and nftables"; exit 1; }; done
@@ -486,29 +431,29 @@ check-torture:
 
 # Needs a checkout with the commits that .ci/releases names.
 .PHONY: test-upgrade
-test-upgrade: build ## An upgrade from the previous release under load, and back
+test-upgrade: build ## Build the previous release, upgrade from it under load, and roll back
 	@.ci/upgrade
 
 # The comparison is a separate module. COMPAT='-v -run Stored/9683b9b' passes flags.
 COMPAT ?=
 .PHONY: test-compat check-new-code
 test-compat: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
-test-compat: ## Compare this checkout with every release in .ci/releases
+test-compat: ## Compare API, commands and stored data with every release; .ci/compat gets PostgreSQL first
 	@cd test/compat && go test -count=1 -parallel 4 -timeout 1500s . $(COMPAT)
-check-new-code: ## golangci-lint on new files, in every module
+check-new-code: ## Run golangci-lint on the files that release 0.2.0 did not have
 	@.ci/lint-new
 
 .PHONY: pin test-install
-pin: ## Commit module pins that name HEAD; the last step before a push
+pin: ## Commit the module versions that go install builds; the last step before a push
 	@.ci/pin
-test-install: ## Install and use HEAD from a git URL, with empty caches
+test-install: ## go install and go get from a git URL, with empty caches; five minutes
 	@.ci/install
 
 # The test mounts a small file system for each node, in a namespace that ends with it. Its scenarios mostly wait, so all
 # of them run at once. ALERTS='-v -run Faults/scenario/clock' passes flags.
 ALERTS ?=
 .PHONY: test-alerts
-test-alerts: ## Raise every alert by a real fault, and check its waiting time
+test-alerts: ## Raise every alert by a real fault; .ci/alerts gets Prometheus and strace first
 	@type prometheus promtool strace prlimit unshare >/dev/null || { echo "make test-alerts: .ci/alerts installs what is missing"; exit 1; }
 	@go test -tags alerts -count=1 -parallel 32 -timeout 1100s -exec 'unshare --map-root-user --mount' ./test/alerts $(ALERTS)
 
@@ -516,28 +461,28 @@ test-alerts: ## Raise every alert by a real fault, and check its waiting time
 RELEASE ?=
 RELEASE_TEST ?=
 .PHONY: release check-release test-packages test-helm
-release: ## Everything that a release publishes, in dist
+release: ## Packages, image, Helm chart, SBOM and checksums in dist
 	@go build -C deploy/release -o ../../.cache/release .
 	@.cache/release $(RELEASE)
 check-release: ## Build a release twice, and compare
 	@cd deploy/release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart)' . $(RELEASE_TEST)
-test-packages: ## Follow docs/install.md in booted Debian systems
+test-packages: ## Install, upgrade and remove the packages in booted Debian systems; needs root
 	@.ci/packages
-test-helm: ## Follow docs/KUBERNETES.md on a real control plane
+test-helm: ## Install and upgrade the Helm chart on a real Kubernetes control plane
 	@.ci/helm
 
 .PHONY: test-windows
-test-windows: ## The storage engine compiled for Windows, under Wine
+test-windows: ## Test the Windows build of the storage engine under Wine; a few minutes
 	@.ci/windows
 
 # The S3 backend is a separate module. Its test servers are installed under .cache.
 .PHONY: test-s3
-test-s3: ## Test the S3 backend against third-party servers; the first run builds one
+test-s3: ## Test the S3 backend against third-party servers
 	@.ci/s3
 
 # The backends for Google Cloud Storage and Azure Blob are separate modules too. The Azure test needs Node.js.
 .PHONY: test-cloud test-gcs test-azure
-test-cloud: test-gcs test-azure ## Test these backends against third-party servers; the first run builds one
+test-cloud: test-gcs test-azure ## Test the backends for Google Cloud Storage (test-gcs) and Azure Blob (test-azure)
 test-gcs:
 	@.ci/cloud gcs
 test-azure:
@@ -545,7 +490,7 @@ test-azure:
 
 # A separate module, not part of make test. It needs qemu and downloads a kernel into .cache.
 .PHONY: powercut
-powercut: ## Power cuts of real nodes in a virtual machine, half an hour on two busy cores. POWERCUT='-seed 7 -fs xfs' passes flags
+powercut: ## Cut the power of nodes in a virtual machine and verify the acknowledged records
 	@.ci/powercut $(POWERCUT)
 
 .PHONY: check-powercut
@@ -553,6 +498,6 @@ check-powercut:
 	@cd powercut && go vet ./... && go test -timeout 120s ./...
 
 .PHONY: clean
-clean: ## Remove what was built
+clean: ## Remove bin, dist and .cache
 	@chmod -R u+w .cache 2>/dev/null || true
 	rm -rf bin dist .cache btrlog-dev

@@ -6,8 +6,9 @@
 //	make demo             or:  go run ./demo -bin bin/btrlog
 //	make demo SECURE=1    or:  go run ./demo -bin bin/btrlog -secure
 //
-// On success, the last line is "demo: ok …". On failure, the demo prints an error and exits with
-// code 1.
+// On success, the last line is "demo: ok …". In it, p50_us and p99_us are the latency of one synced
+// append with a node down, and failover_ms is the time that the second writer needs to open the log
+// and commit a record. On failure, the demo prints an error and exits with code 1.
 package main
 
 import (

@@ -2,7 +2,6 @@ package lint
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,8 +10,6 @@ import (
 	"testing"
 	"time"
 )
-
-var ratchet = flag.Bool("ratchet", false, "lower the allowances in "+ratchetFile+" to the current counts")
 
 // root returns the nearest enclosing directory that has a go.mod.
 func root(t *testing.T) string {
@@ -44,7 +41,6 @@ var rules = map[string]func(*Tree) []string{
 	"TestManners":   TestManners,
 	"Markers":       Markers,
 	"MachinePaths":  func(t *Tree) []string { return MachinePaths(t, exampleCheckout) },
-	"Format":        Format,
 	"DocComments":   DocComments,
 	"NamedTests":    NamedTests,
 	"Widths":        Widths,
@@ -79,14 +75,6 @@ func TestHouse(t *testing.T) {
 	}
 	if len(tree.Files) < 50 {
 		t.Fatalf("only %d files found below %s: the lint would see nothing", len(tree.Files), dir)
-	}
-	if *ratchet {
-		if err := os.WriteFile(filepath.Join(dir, ratchetFile), Ratchet(tree), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		if tree, err = Load(os.DirFS(dir)); err != nil {
-			t.Fatal(err)
-		}
 	}
 	for name, rule := range rules {
 		t.Run(name, func(t *testing.T) {

@@ -126,22 +126,6 @@ func TestFileLengthCanFail(t *testing.T) {
 	compare(t, "FileLength", FileLength(tr), []string{"a/long.go:901: the file has 901 lines"})
 }
 
-func TestRatchetOnlyShrinks(t *testing.T) {
-	wide := func(n int) string { return "package a\n" + strings.Repeat("// "+strings.Repeat("x", 98)+"\n", n) }
-	files := map[string]string{"go.mod": "module m\n", "better.go": wide(1), "new.go": wide(1), "worse.go": wide(3)}
-	check := func(want string) {
-		t.Helper()
-		if got := string(Ratchet(tree(t, files))); got != ratchetHeader+want {
-			t.Errorf("got:\n%swant:\n%s", got, want)
-		}
-	}
-	check("better.go 1\nnew.go 1\nworse.go 3\n")
-	files[ratchetFile] = "better.go 2\ngone.go 2\nworse.go 2\n"
-	check("better.go 1\nworse.go 2\n")
-	files[ratchetFile] = ratchetHeader
-	check("")
-}
-
 func TestGoModCanFail(t *testing.T) {
 	allowed := []Module{
 		{"good.example/a", "MIT", "reason"},

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"go/ast"
-	"go/format"
 	"path"
 	"regexp"
 	"slices"
@@ -195,30 +194,6 @@ func grep(t *Tree, check func(line []byte) string) []string {
 			if what := check(line); what != "" {
 				problems = append(problems, fmt.Sprintf("%s:%d: %s", f.Path, n, what))
 			}
-		}
-	}
-	return problems
-}
-
-// Format reports files that gofmt would change.
-func Format(t *Tree) []string {
-	var problems []string
-	for _, f := range t.Files {
-		if f.AST == nil {
-			continue
-		}
-		want, err := format.Source(f.Text)
-		if err != nil {
-			problems = append(problems, fmt.Sprintf("%s: %v", f.Path, err))
-			continue
-		}
-		if !bytes.Equal(want, f.Text) {
-			a, b := bytes.Split(f.Text, []byte("\n")), bytes.Split(want, []byte("\n"))
-			line := 0
-			for line < len(a) && line < len(b) && bytes.Equal(a[line], b[line]) {
-				line++
-			}
-			problems = append(problems, fmt.Sprintf("%s:%d: not formatted; run gofmt -w %s", f.Path, line+1, f.Path))
 		}
 	}
 	return problems

@@ -23,7 +23,8 @@ func lowerPriority() {
 }
 
 // yieldCPU yields the CPU to any waiting thread. The kernel reschedules only every few
-// milliseconds, and a shard that has just woken up would otherwise wait that long.
+// milliseconds, and a shard that has just woken up would otherwise wait that long. Shorter time
+// slices for the shard (sched_setattr) do not help, because a slice ends only at a tick.
 func yieldCPU() {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_SCHED_YIELD, 0, 0, 0) // it cannot fail
 }

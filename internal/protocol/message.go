@@ -19,8 +19,6 @@ type Message interface {
 	// of a reply. The boolean result is false for requests that may be sent to an unknown
 	// incarnation.
 	Node() (inc Incarnation, named bool)
-	// split returns the message as either a Request or a Reply. The other result is nil.
-	split() (Request, Reply)
 }
 
 // Request is a message to a log node.
@@ -143,7 +141,6 @@ func (m *Open) LogID() LogID                                 { return m.Log }
 func (*Open) Key() (a, b uint64)                             { return 0, 0 }
 func (*Open) MemoryBytes() int                               { return waitingBytes }
 func (*Open) Cost() (bytes int, reads bool)                  { return waitingBytes, false }
-func (m *Open) split() (Request, Reply)                      { return m, nil }
 func (m *Open) step(s *Shard, now Time, from Peer, out *Out) { s.open(from, m, out) }
 
 // Refusal returns an OpenReply.
@@ -187,7 +184,6 @@ func (*OpenReply) MessageKind() Kind           { return KindOpenReply }
 func (m *OpenReply) Node() (Incarnation, bool) { return m.Incarnation, true }
 func (*OpenReply) Answers() Kind               { return KindOpen }
 func (m *OpenReply) Outcome() Status           { return m.Status }
-func (m *OpenReply) split() (Request, Reply)   { return nil, m }
 func (m *OpenReply) toOpener(o *Opener)        { o.onOpen(m) }
 func (*OpenReply) toWriter(*Writer, Time)      {}
 
@@ -264,7 +260,6 @@ func (m *Append) Node() (Incarnation, bool)                    { return m.Incarn
 func (m *Append) LogID() LogID                                 { return m.Log }
 func (m *Append) MemoryBytes() int                             { return waitingBytes + len(m.Block) }
 func (m *Append) Cost() (bytes int, reads bool)                { return len(m.Block), false }
-func (m *Append) split() (Request, Reply)                      { return m, nil }
 func (m *Append) step(s *Shard, now Time, from Peer, out *Out) { s.append(now, from, m, out) }
 
 // Key combines the first LSN, the label and the kind of append.
@@ -310,7 +305,6 @@ func (*Ack) MessageKind() Kind              { return KindAck }
 func (m *Ack) Node() (Incarnation, bool)    { return m.Incarnation, true }
 func (m *Ack) Answers() Kind                { return m.Kind.request() }
 func (m *Ack) Outcome() Status              { return m.Status }
-func (m *Ack) split() (Request, Reply)      { return nil, m }
 func (m *Ack) toOpener(o *Opener)           { o.onAck(m) }
 func (m *Ack) toWriter(w *Writer, now Time) { w.HandleAck(now, m) }
 
@@ -366,7 +360,6 @@ func (m *Fetch) LogID() LogID                                 { return m.Log }
 func (m *Fetch) Key() (a, b uint64)                           { return m.Req, 0 }
 func (*Fetch) MemoryBytes() int                               { return waitingBytes }
 func (*Fetch) Cost() (bytes int, reads bool)                  { return waitingBytes, true }
-func (m *Fetch) split() (Request, Reply)                      { return m, nil }
 func (m *Fetch) step(s *Shard, now Time, from Peer, out *Out) { s.fetch(from, m, out) }
 
 // Refusal returns a FetchReply.
@@ -408,7 +401,6 @@ func (*FetchReply) MessageKind() Kind           { return KindFetchReply }
 func (m *FetchReply) Node() (Incarnation, bool) { return m.Incarnation, true }
 func (*FetchReply) Answers() Kind               { return KindFetch }
 func (m *FetchReply) Outcome() Status           { return m.Status }
-func (m *FetchReply) split() (Request, Reply)   { return nil, m }
 func (m *FetchReply) toOpener(o *Opener)        { o.onFetch(m) }
 func (*FetchReply) toWriter(*Writer, Time)      {}
 
@@ -446,7 +438,6 @@ func (m *Activate) LogID() LogID                                 { return m.Log 
 func (*Activate) Key() (a, b uint64)                             { return 0, 0 }
 func (m *Activate) MemoryBytes() int                             { return waitingBytes + 16*len(m.History) }
 func (*Activate) Cost() (bytes int, reads bool)                  { return waitingBytes, false }
-func (m *Activate) split() (Request, Reply)                      { return m, nil }
 func (m *Activate) step(s *Shard, now Time, from Peer, out *Out) { s.activate(from, m, out) }
 
 // Refusal returns an Ack.
@@ -494,7 +485,6 @@ func (m *Watermark) LogID() LogID                                 { return m.Log
 func (m *Watermark) Key() (a, b uint64)                           { return uint64(m.CLSN), uint64(m.Sealed) }
 func (*Watermark) MemoryBytes() int                               { return waitingBytes }
 func (*Watermark) Cost() (bytes int, reads bool)                  { return waitingBytes, false }
-func (m *Watermark) split() (Request, Reply)                      { return m, nil }
 func (m *Watermark) step(s *Shard, now Time, from Peer, out *Out) { s.watermark(from, m, out) }
 
 // Refusal returns an Ack.
@@ -527,7 +517,6 @@ func (m *Read) LogID() LogID                                 { return m.Log }
 func (*Read) Key() (a, b uint64)                             { return 0, 0 }
 func (*Read) MemoryBytes() int                               { return waitingBytes }
 func (*Read) Cost() (bytes int, reads bool)                  { return waitingBytes, true }
-func (m *Read) split() (Request, Reply)                      { return m, nil }
 func (m *Read) step(s *Shard, now Time, from Peer, out *Out) { s.read(from, m, out) }
 
 // Refusal returns a ReadReply.
@@ -573,7 +562,6 @@ func (*ReadReply) MessageKind() Kind           { return KindReadReply }
 func (m *ReadReply) Node() (Incarnation, bool) { return m.Incarnation, true }
 func (*ReadReply) Answers() Kind               { return KindRead }
 func (m *ReadReply) Outcome() Status           { return m.Status }
-func (m *ReadReply) split() (Request, Reply)   { return nil, m }
 func (*ReadReply) toOpener(*Opener)            {} // only Merge uses a ReadReply
 func (*ReadReply) toWriter(*Writer, Time)      {}
 
@@ -612,7 +600,6 @@ func (m *Drop) LogID() LogID                                 { return m.Log }
 func (*Drop) Key() (a, b uint64)                             { return 0, 0 }
 func (*Drop) MemoryBytes() int                               { return waitingBytes }
 func (*Drop) Cost() (bytes int, reads bool)                  { return waitingBytes, false }
-func (m *Drop) split() (Request, Reply)                      { return m, nil }
 func (m *Drop) step(s *Shard, now Time, from Peer, out *Out) { s.drop(from, m, out) }
 
 // Refusal returns an Ack.

@@ -23,7 +23,8 @@ package protocol
 // This is Minshall's variant of Nagle's algorithm (RFC 896), with K small sends in flight instead
 // of one. A record waits for at most about 1/K of a round trip, and each round trip has at most K
 // small sends. With K = 1 a record waits for a whole round trip while the nodes may be idle.
-// docs/BENCHMARKS.md, "The append path", has measurements for K = 1, 2 and 4.
+// A smaller K gives higher rates when the CPUs are the limit, but with K = 1 two to four appends in
+// flight wait for each other, and take about half as long again.
 //
 // A held record already has its LSN and its position in a segment, so nothing else depends on when
 // it is sent. It commits in order (P9), its LSN is spent (P10), and it counts against the window.

@@ -35,7 +35,7 @@ const (
 	// still rejects the metadata record of any cluster above Level1.
 	Level1 Level = 1
 	// Level2 (0.2.0) allows encrypted logs and logs with positions, including their metadata and
-	// archived objects. It also allows profiles, host ids and maintenance.
+	// archived objects. It also allows profiles, host ids, maintenance and forwarding.
 	Level2 Level = 2
 
 	// Oldest is the lowest level that this program supports. A cluster below this level must first

@@ -20,11 +20,6 @@ func (f fingerprint) plus(g fingerprint) fingerprint {
 	return fingerprint{f.hi + g.hi + carry, lo}
 }
 
-func (f fingerprint) minus(g fingerprint) fingerprint {
-	lo, borrow := bits.Sub64(f.lo, g.lo, 0)
-	return fingerprint{f.hi - g.hi - borrow, lo}
-}
-
 func (f fingerprint) less(g fingerprint) bool { return f.hi < g.hi || f.hi == g.hi && f.lo < g.lo }
 
 // fingerprintOf hashes b. Among 10^9 states, the chance of a collision is about 1 in 10^20.
