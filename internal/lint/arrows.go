@@ -31,7 +31,7 @@ func belowClient() []string {
 		"objstore"}
 }
 
-// Table mirrors the package table in docs/ARCHITECTURE.md. A package may import only lower layers.
+// Table has a row for each package. A package may import only lower layers.
 var Table = []Row{
 	{
 		Dir: ".",
@@ -253,7 +253,7 @@ func Arrows(t *Tree, table []Row) []string {
 		row := rowOf(table, f.Dir())
 		if row == nil {
 			problems = append(problems, t.at(f.AST.Name,
-				"package %s is not in the table; add it to docs/ARCHITECTURE.md and internal/lint/arrows.go, "+
+				"package %s is not in the table; add it to internal/lint/arrows.go, "+
 					"or put the code into the package of its first user", f.Dir()))
 			continue
 		}

@@ -11,7 +11,7 @@ import (
 //
 // All message-specific behaviour is either a method of the message or an entry in a table of length
 // KindEnd. If you add a message type, the code therefore does not compile until the type is handled
-// everywhere. docs/ARCHITECTURE.md lists the steps for adding one.
+// everywhere. docs/CONTRIBUTING.md lists the steps for adding one.
 type Message interface {
 	// MessageKind returns the constant that stands for the message's type.
 	MessageKind() Kind
