@@ -176,20 +176,20 @@ var Table = []Row{
 			"internal/cluster/protection", "internal/cluster/survey", "internal/testkit/realdata"},
 		Why: "the simulator runs the product's code on simulated parts; a real socket or a real node would escape " +
 			"its seed"},
-	{Dir: "test/acktrace", Tests: true, May: []string{"internal/protocol", "internal/network/wire", "."},
+	{Dir: "test/acktrace", Tests: true,
+		May: []string{"internal/protocol", "internal/network/wire", "internal/testkit", "."},
 		Why: "it observes a built node from outside"},
 	{
 		Dir:   "test/e2e",
 		Tests: true,
 		May: []string{
 			"metrics", "objstore", "internal/node", "internal/archive", "internal/protocol",
-			"internal/testkit/testport", ".",
-			"internal/testkit/recipe",
+			"internal/testkit", ".",
 		},
 		Why: "it runs nodes as processes and observes them and their store from outside",
 	},
 	{Dir: "test/alerts", Tests: true,
-		May: []string{"metrics", "objstore", "internal/protocol", "internal/network/wire", "."},
+		May: []string{"metrics", "objstore", "internal/protocol", "internal/network/wire", "internal/testkit", "."},
 		Why: "it runs nodes as processes and observes them through Prometheus"},
 	{Dir: "internal/lint", Tests: true, Why: "the rules must run while the rest does not compile"},
 	{

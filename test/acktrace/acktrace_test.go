@@ -3,7 +3,6 @@
 package acktrace
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -15,7 +14,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -23,6 +21,8 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 const records = 400
@@ -194,16 +194,9 @@ func (c *checker) note(f func(*call) error) func(*call) error {
 	}
 }
 
-func build(t *testing.T, tags string) string {
-	t.Helper()
-	bin := filepath.Join(t.TempDir(), "btrlog")
-	cmd := exec.Command("go", "build", "-tags", "nos3,nogcs,noazure,nopg,"+tags, "-o", bin, ".")
-	cmd.Dir = filepath.Join("..", "..", "cmd", "btrlog") // a module of its own
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("go build -tags %q: %v\n%s", tags, err, out)
-	}
-	return bin
+func TestMain(m *testing.M) {
+	defer build.Cleanup()
+	m.Run()
 }
 
 // trace runs one node of bin under the checker while a client appends, and returns the checker.
@@ -220,13 +213,6 @@ func trace(t *testing.T, bin string, more ...string) *checker {
 		durable: map[uint64]bool{},
 	}
 	c.t = &tracer{entry: c.note(c.entry), exit: c.note(c.exit)}
-	cmd := exec.Command(bin, append([]string{
-		"node", "--id", "traced", "--dir", data, "--listen", "127.0.0.1:0", "--store", store,
-	}, more...)...)
-	var errout lines
-	cmd.Stderr, cmd.Stdout = &errout, &errout
-	ended := make(chan error, 1)
-	started := make(chan struct{})
 	// The node's identity, and with it the cluster's id, is on disk before the node answers
 	// anybody; the tracer's thread reads it at the first packet that it could not parse otherwise.
 	entry := c.t.entry
@@ -238,29 +224,18 @@ func trace(t *testing.T, bin string, more ...string) *checker {
 		}
 		return entry(k)
 	}
-	go func() { ended <- c.t.run(cmd, func() { close(started) }) }()
+	n := &process.Node{Program: bin, ID: "traced", Dir: data, Store: store, Flags: more,
+		Prepare: func(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Ptrace: true} },
+		Options: process.Options{Trace: c.t.run}}
+	n.MustStart(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	select {
-	case <-started:
-	case err := <-ended:
-		t.Fatalf("the node did not start: %v", err)
-	}
 	err := work(ctx, store)
-	if serr := syscall.Kill(cmd.Process.Pid, syscall.SIGTERM); serr != nil {
-		t.Errorf("SIGTERM to the node: %v", serr)
-	}
-	select {
-	case terr := <-ended:
-		if terr != nil {
-			t.Fatalf("tracer: %v", terr)
-		}
-	case <-ctx.Done():
-		_ = syscall.Kill(cmd.Process.Pid, syscall.SIGKILL) // the test fails either way
-		t.Fatalf("the traced node did not end; it printed:\n%s", errout.String())
+	if terr := n.End(syscall.SIGTERM); terr != nil {
+		t.Fatalf("tracer: %v", terr)
 	}
 	if err != nil {
-		t.Fatalf("client: %v; the node printed:\n%s", err, errout.String())
+		t.Fatalf("client: %v", err)
 	}
 	return c
 }
@@ -281,42 +256,12 @@ func (c *checker) readCluster() error {
 	return err
 }
 
-// lines is a buffer for two streams of a child.
-type lines struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lines) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lines) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
 // work appends marked records, some alone and synced, some pipelined, so that acknowledgements
 // cover one and many.
 func work(ctx context.Context, store string) error {
-	var client *btrlog.Client
-	var err error
-	for { // the node makes the cluster's record and its own when it is up
-		if client, err = btrlog.Connect(ctx, btrlog.Config{StoreURL: store}); err == nil {
-			var nodes []btrlog.NodeInfo
-			if nodes, err = client.Nodes(ctx); err == nil && len(nodes) == 1 {
-				break
-			}
-			client.Close()
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waiting for the node: %w (%v)", ctx.Err(), err)
-		case <-time.After(20 * time.Millisecond):
-		}
+	client, err := btrlog.Connect(ctx, btrlog.Config{StoreURL: store})
+	if err != nil {
+		return err
 	}
 	defer client.Close()
 	if _, err := client.Create(ctx, "traced", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1}); err != nil {
@@ -344,7 +289,7 @@ func work(ctx context.Context, store string) error {
 }
 
 func TestEveryAcknowledgementFollowsItsSyncedWrite(t *testing.T) {
-	bin := build(t, "")
+	bin := build.Must(t, build.Options{Tags: build.Small})
 	for _, mode := range []string{"direct", "buffered"} {
 		t.Run(mode, func(t *testing.T) {
 			var more []string
@@ -366,7 +311,7 @@ func TestEveryAcknowledgementFollowsItsSyncedWrite(t *testing.T) {
 
 // TestTheCheckFailsWithoutTheSync is what makes the test above worth something.
 func TestTheCheckFailsWithoutTheSync(t *testing.T) {
-	bin := build(t, "btrlog_nosync")
+	bin := build.Must(t, build.Options{Tags: build.Small + ",btrlog_nosync"})
 	for _, mode := range []string{"direct", "buffered"} {
 		t.Run(mode, func(t *testing.T) {
 			var more []string

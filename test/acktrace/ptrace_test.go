@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"syscall"
 	"unsafe"
 )
@@ -24,7 +23,6 @@ type call struct {
 // child's thread while the handlers run, so what they read of its memory is what the kernel was
 // given.
 type tracer struct {
-	cmd   *exec.Cmd
 	mem   *os.File
 	entry func(*call) error
 	exit  func(*call) error
@@ -50,16 +48,9 @@ type syscallInfo struct {
 	_    [2]uint64
 }
 
-// run starts the command and follows it to its end. started is called once it runs. All of it
-// happens on this goroutine's thread, because ptrace belongs to a thread.
-func (t *tracer) run(cmd *exec.Cmd, started func()) error {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Ptrace: true, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	t.cmd = cmd
+// run follows a command that was started with Ptrace to its end. It must be called on the thread
+// that started the command, because ptrace belongs to a thread.
+func (t *tracer) run(cmd *exec.Cmd) error {
 	pid := cmd.Process.Pid
 	var ws syscall.WaitStatus
 	if _, err := syscall.Wait4(pid, &ws, syscall.WALL, nil); err != nil || !ws.Stopped() {
@@ -77,7 +68,6 @@ func (t *tracer) run(cmd *exec.Cmd, started func()) error {
 	if err := syscall.PtraceSyscall(pid, 0); err != nil {
 		return err
 	}
-	started()
 	return t.follow(pid)
 }
 

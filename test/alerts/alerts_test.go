@@ -1,6 +1,6 @@
 //go:build alerts && linux
 
-package alerttest
+package alerts
 
 import (
 	"encoding/json"
@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/build"
 )
 
 // scenario is one cluster, and the faults that it suffers one after another.
@@ -36,7 +38,7 @@ func TestWaitingTimes(t *testing.T) {
 
 func TestFaultsRaiseAlerts(t *testing.T) {
 	t.Parallel()
-	w := &world{program: build(t, root, ""), ca: filepath.Join(t.TempDir(), "ca")}
+	w := &world{program: build.Must(t, build.Options{Tags: build.Small}), ca: filepath.Join(t.TempDir(), "ca")}
 	run(t, w.program, "cert", "init", "--ca", w.ca)
 	w.prometheus = startPrometheus(t, w.program, w.ca)
 	began := time.Now()

@@ -1,10 +1,9 @@
 //go:build alerts && linux
 
-package alerttest
+package alerts
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/metrics"
 	"github.com/btrlog/btrlog/objstore/faulty"
 	"github.com/btrlog/btrlog/objstore/httpstore"
@@ -48,8 +48,8 @@ type cluster struct {
 }
 
 type node struct {
-	*process
-	id, zone, dir, address, credentials string
+	process.Node
+	zone, credentials string
 }
 
 // diskBytes is the size of each node's file system.
@@ -94,7 +94,7 @@ var lastHost atomic.Int32
 
 func (c *cluster) addNode(zone, program string) *node {
 	id, host := fmt.Sprintf("n%d", len(c.nodes)+1), fmt.Sprintf("127.0.77.%d", lastHost.Add(1))
-	n := &node{id: id, zone: zone, dir: newDisk(c.t), address: host + ":0"}
+	n := &node{Node: process.Node{ID: id, Dir: newDisk(c.t), Listen: host + ":0", Store: c.storeURL}, zone: zone}
 	if c.secure {
 		n.credentials = filepath.Join(c.t.TempDir(), id)
 		run(c.t, c.program, "cert", "issue", "--ca", c.ca, "--node", id+"="+host, "--out", n.credentials)
@@ -107,31 +107,17 @@ func (c *cluster) addNode(zone, program string) *node {
 // restart stops the node if it runs, and starts the program on the node's directory and address.
 func (c *cluster) restart(n *node, program string, flags ...string) {
 	c.t.Helper()
-	if n.process != nil {
-		n.end(syscall.SIGTERM)
-	}
-	args := append([]string{"node", "--id", n.id, "--zone", n.zone, "--dir", n.dir, "--listen", n.address,
-		"--store", c.storeURL, "--segment-file", "20MiB", "--json"}, c.flags...)
+	_ = n.Stop() // a fault may have ended it
+	args := append([]string{"--zone", n.zone, "--segment-file", "20MiB"}, c.flags...)
 	if program != c.lastRelease { // nodes of one host fail together, so give each a host of its own
-		args = append(args, "--host-id", n.id)
+		args = append(args, "--host-id", n.ID)
 	}
 	if c.secure {
 		args = append(args, "--credentials", n.credentials)
 	}
-	n.process = start(c.t, program, append(args, flags...)...)
-	until(c.t, func() string {
-		line, _, complete := strings.Cut(n.out.String(), "\n")
-		if !complete {
-			if !n.running() {
-				c.t.Fatalf("node %s does not start: %s", n.id, &n.errs)
-			}
-			return "node " + n.id + " is not ready"
-		}
-		var ready struct{ Address string }
-		must(c.t, json.Unmarshal([]byte(line), &ready))
-		n.address = ready.Address
-		return ""
-	})
+	n.Program, n.Flags = program, append(args, flags...)
+	n.MustStart(c.t)
+	n.Listen = n.Address
 }
 
 func (c *cluster) connect(storeURL string) *btrlog.Client {
@@ -186,7 +172,7 @@ func (c *cluster) load() {
 	c.scrape(c.t, c.clientJob(), "http", client.Listener.Addr().String())
 	var addresses []string
 	for _, n := range c.nodes {
-		addresses = append(addresses, n.address)
+		addresses = append(addresses, n.Address)
 	}
 	c.scrape(c.t, c.job, map[bool]string{false: "http", true: "https"}[c.secure], addresses...)
 	c.t.Cleanup(func() { must(c.t, os.Remove(filepath.Join(c.dir, "targets", c.job+".json"))) })

@@ -1,4 +1,4 @@
-// Package alerttest tests the files in deploy/monitoring with a real Prometheus and real nodes.
+// Package alerts tests the files in deploy/monitoring with a real Prometheus and real nodes.
 //
 // Each scenario starts a cluster, checks that no alert is active, and then causes the faults that
 // the alerts are for. An alert passes once Prometheus reports it as pending or firing. The waiting
@@ -6,4 +6,4 @@
 //
 // The tests have the build tag alerts. They need Prometheus, strace and a mount namespace. Run them
 // with 'make test-alerts'.
-package alerttest
+package alerts

@@ -1,6 +1,6 @@
 //go:build alerts && linux
 
-package alerttest
+package alerts
 
 import (
 	"bytes"
@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -92,7 +91,7 @@ func both(first, second func(*cluster)) func(*cluster) {
 func kill(nodes ...int) func(*cluster) {
 	return func(c *cluster) {
 		for _, i := range nodes {
-			c.nodes[i].end(syscall.SIGKILL)
+			c.nodes[i].Kill()
 		}
 	}
 }
@@ -137,9 +136,9 @@ func appendBulk(log string, mebibytes int) func(*cluster) {
 // would.
 func failWrites(c *cluster) {
 	n := c.nodes[0]
-	run(c.t, "prlimit", "--fsize=4096", "--pid", strconv.Itoa(n.cmd.Process.Pid))
+	run(c.t, "prlimit", "--fsize=4096", "--pid", strconv.Itoa(n.Pid))
 	until(c.t, func() string {
-		if n.running() {
+		if n.Running() {
 			return "the node still runs, although its writes fail"
 		}
 		return ""
@@ -156,8 +155,8 @@ func corruptRecord(c *cluster) {
 		lsn, err := w.Append(c.t.Context(), []byte(record))
 		must(c.t, errors.Join(err, w.Sync(c.t.Context(), lsn)))
 	}
-	n.end(syscall.SIGKILL)
-	files, err := filepath.Glob(filepath.Join(n.dir, "shard-0", "*.lst"))
+	n.Kill()
+	files, err := filepath.Glob(filepath.Join(n.Dir, "shard-0", "*.lst"))
 	must(c.t, err)
 	for _, path := range files {
 		data := read(c.t, path)
@@ -174,7 +173,7 @@ func delayWrites(d time.Duration) func(*cluster) {
 	return func(c *cluster) {
 		start(c.t, "strace", "-f", "-qq", "-o", os.DevNull, "-e", "trace=pwrite64",
 			"-e", fmt.Sprintf("inject=pwrite64:delay_enter=%dms", d.Milliseconds()),
-			"-p", strconv.Itoa(c.nodes[0].cmd.Process.Pid))
+			"-p", strconv.Itoa(c.nodes[0].Pid))
 	}
 }
 
@@ -183,7 +182,7 @@ func (c *cluster) frame(w *btrlog.Writer, record []byte) []byte {
 	var ready struct {
 		Cluster string `json:"cluster_id"`
 	}
-	resp, err := http.Get("http://" + c.nodes[0].address + "/btrlog/v1/identity")
+	resp, err := http.Get("http://" + c.nodes[0].Address + "/btrlog/v1/identity")
 	must(c.t, err)
 	defer resp.Body.Close()
 	must(c.t, json.NewDecoder(resp.Body).Decode(&ready))
@@ -201,7 +200,7 @@ func (c *cluster) frame(w *btrlog.Writer, record []byte) []byte {
 
 // post sends a frame to the first node. Only the node's metrics matter, so it ignores the outcome.
 func (c *cluster) post(ctx context.Context, frame []byte) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.nodes[0].address+"/btrlog/v1/message",
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.nodes[0].Address+"/btrlog/v1/message",
 		bytes.NewReader(frame))
 	if err != nil {
 		c.t.Error(err)
@@ -243,7 +242,7 @@ func compete(c *cluster) {
 }
 
 func sendJunk(c *cluster) {
-	conn, err := net.Dial("udp", c.nodes[0].address)
+	conn, err := net.Dial("udp", c.nodes[0].Address)
 	must(c.t, err)
 	c.t.Cleanup(func() { conn.Close() })
 	c.every(50*time.Millisecond, func(context.Context) {
@@ -286,7 +285,7 @@ func skewClock(c *cluster) {
 	n := c.nodes[1]
 	c.restart(n, c.fastClock)
 	c.await(fmt.Sprintf(`btrlog_node_clock_skew_seconds{JOB, instance=%q} > 110 < 130
-		and on () count(abs(btrlog_node_clock_skew_seconds{JOB}) > 1) == 1`, n.address))
+		and on () count(abs(btrlog_node_clock_skew_seconds{JOB}) > 1) == 1`, n.Address))
 }
 
 // upgradeFromLastRelease lets the last release create the cluster, so that a node can roll back.

@@ -1,6 +1,6 @@
 //go:build alerts && linux
 
-package alerttest
+package alerts
 
 import (
 	"encoding/json"
@@ -54,7 +54,7 @@ func startPrometheus(t *testing.T, program, ca string) *prometheus {
 		"--web.listen-address", "127.0.0.1:0")
 	listening := regexp.MustCompile(`"Listening on".* address=(127\.0\.0\.1:\d+)`)
 	until(t, func() string {
-		text := server.errs.String()
+		text := server.Stderr()
 		m := listening.FindStringSubmatch(text)
 		if m == nil || !strings.Contains(text, "Server is ready") {
 			return "Prometheus has not started: " + text

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/exp/apidiff"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 const modulePath = "github.com/btrlog/btrlog"
@@ -41,13 +43,13 @@ func TestGoDefaults(t *testing.T) {
 		d.firstLine()
 		c.down(syscall.SIGKILL)
 		d.send("the nodes are down\n")
-		c.await("the end of the program", d.gone)
+		wait.For(c.t, "the end of the program", d.Exited)
 		found := facts{}
-		for line := range strings.Lines(readFile(t, d.stdout)) {
+		for line := range strings.Lines(d.Stdout()) {
 			name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 			found[name] = value
 		}
-		if !d.cmd.ProcessState.Success() {
+		if d.ExitCode() != 0 {
 			t.Fatalf("the program fails with %s", tr.name)
 		}
 		atLeast(t, 8, len(found), "defaults")

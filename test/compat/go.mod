@@ -2,6 +2,11 @@ module github.com/btrlog/btrlog/test/compat
 
 go 1.26.0
 
-require golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
+replace github.com/btrlog/btrlog => ../..
+
+require (
+	github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea
+	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
+)
 
 require golang.org/x/tools v0.54.0 // indirect

@@ -2,7 +2,7 @@ package compat
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"testing"
 	"time"
-)
 
-// patience limits every wait. It is meant for a hang, not for a busy machine.
-const patience = 3 * time.Minute
+	"github.com/btrlog/btrlog/internal/testkit/process"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
 
 // shell runs programs in a directory of its own, without the user's settings.
 type shell struct {
@@ -49,7 +49,7 @@ type result struct {
 // try runs a program with the given input. Its arguments are the words of line.
 func (s *shell) try(input, program, line string) result {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Patience)
 	defer cancel()
 	var stdout, stderr strings.Builder
 	cmd := s.command(ctx, program, strings.Fields(line)...)
@@ -91,95 +91,47 @@ func (s *shell) prints(want, program, line string) {
 		program, line, len(got), len(want), at, got[at:], want[at:])
 }
 
-// await waits for a condition.
-func (s *shell) await(what string, holds func() bool) {
-	s.t.Helper()
-	poll := time.NewTicker(50 * time.Millisecond)
-	defer poll.Stop()
-	for deadline := time.After(patience); !holds(); {
-		select {
-		case <-poll.C:
-		case <-deadline:
-			s.t.Fatalf("not within %v: %s", patience, what)
-		}
-	}
-}
-
 // daemon is a program that runs in the background until it is stopped, or until the test ends.
 type daemon struct {
-	s              *shell
-	cmd            *exec.Cmd
-	input          io.Writer
-	stdout, stderr string // files
-	ended          chan struct{}
+	*process.Process
+	t     *testing.T
+	input io.Writer
 }
 
 func (s *shell) start(program, line string) *daemon {
 	s.t.Helper()
-	d := &daemon{s: s, ended: make(chan struct{})}
-	d.cmd = s.command(context.Background(), program, strings.Fields(line)...)
-	stdout, err := os.CreateTemp(s.dir, "stdout")
+	cmd := s.command(context.Background(), program, strings.Fields(line)...)
+	input, err := cmd.StdinPipe()
 	check(s.t, err)
-	stderr, err := os.CreateTemp(s.dir, "stderr")
-	check(s.t, err)
-	d.cmd.Stdout, d.cmd.Stderr, d.stdout, d.stderr = stdout, stderr, stdout.Name(), stderr.Name()
-	d.input, err = d.cmd.StdinPipe()
-	check(s.t, err)
-	check(s.t, d.cmd.Start())
-	check(s.t, stdout.Close())
-	check(s.t, stderr.Close())
-	go func() {
-		_ = d.cmd.Wait() // those who care read ProcessState
-		close(d.ended)
-	}()
-	s.t.Cleanup(func() {
-		d.stop(syscall.SIGKILL)
-		if said := readFile(s.t, d.stderr); s.t.Failed() && said != "" {
-			s.t.Logf("%s %s:\n%s", program, line, said[max(0, len(said)-600):])
-		}
-	})
-	return d
+	return &daemon{process.MustStart(s.t, cmd), s.t, input}
 }
 
 func (d *daemon) send(input string) {
-	d.s.t.Helper()
+	d.t.Helper()
 	_, err := io.WriteString(d.input, input)
-	check(d.s.t, err)
+	check(d.t, err)
 }
 
-func (d *daemon) gone() bool {
-	select {
-	case <-d.ended:
-		return true
-	default:
-		return false
-	}
-}
-
-// firstLine waits for the daemon's first line. It returns false if the daemon ends without one.
-func (d *daemon) firstLine() (line string, ok bool) {
-	d.s.t.Helper()
-	d.s.await("the first line of "+d.cmd.String(), func() bool {
-		gone := d.gone()
-		line, _, ok = strings.Cut(readFile(d.s.t, d.stdout), "\n")
-		return ok || gone
-	})
-	return line, ok
+func (d *daemon) firstLine() string {
+	d.t.Helper()
+	line, err := d.FirstLine(d.t.Context())
+	check(d.t, err)
+	return line
 }
 
 // stop sends a signal and returns the exit code.
 func (d *daemon) stop(signal syscall.Signal) int {
-	d.s.t.Helper()
-	_ = d.cmd.Process.Signal(signal) // it may have ended already
-	d.s.await("the end of "+d.cmd.String(), d.gone)
-	return d.cmd.ProcessState.ExitCode()
+	d.t.Helper()
+	if err := d.End(signal); errors.Is(err, process.ErrStuck) {
+		d.t.Fatal(err)
+	}
+	return d.ExitCode()
 }
 
 // cluster is three nodes on loopback. Its shell's commands connect to them.
 type cluster struct {
 	*shell
-	nodes     []*daemon
-	addresses []string
+	nodes *process.Group
 }
 
 func newCluster(t *testing.T) *cluster {
@@ -191,21 +143,16 @@ func newCluster(t *testing.T) *cluster {
 // tryUp starts the nodes n1 to n3 with a tree's command. In flags, NODE stands for a node's name.
 func (c *cluster) tryUp(tr *tree, flags string) error {
 	c.t.Helper()
-	c.nodes, c.addresses = nil, nil
-	for i := 1; i <= 3; i++ {
-		line := fmt.Sprintf("node --json --id NODE --dir NODE --zone z%d --shards %d --listen 127.0.0.1:0 "+
-			"--store file://%s --segment-file 20MiB --pack-every 1s %s", i, 1+i/3, c.path("store"), flags)
-		d := c.start(tr.btrlog, strings.ReplaceAll(line, "NODE", fmt.Sprint("n", i)))
-		c.nodes = append(c.nodes, d)
-		first, ok := d.firstLine()
-		if !ok {
-			return fmt.Errorf("node n%d of %s does not start: %s", i, tr.name, readFile(c.t, d.stderr))
-		}
-		var ready struct{ Address string }
-		check(c.t, json.Unmarshal([]byte(first), &ready))
-		c.addresses = append(c.addresses, ready.Address)
+	c.nodes = &process.Group{Program: tr.btrlog, Dir: c.dir, Configure: func(i int, n *process.Node) {
+		line := fmt.Sprintf("--json --zone z%d --shards %d --segment-file 20MiB --pack-every 1s %s", i+1, 1+i/2, flags)
+		n.Listen, n.Flags = "127.0.0.1:0", strings.Fields(strings.ReplaceAll(line, "NODE", n.ID))
+		n.Prepare = func(cmd *exec.Cmd) { cmd.Dir, cmd.Env = c.dir, c.env }
+	}}
+	c.nodes.CloseAfter(c.t)
+	if err := c.nodes.Start(c.t.Context(), 3); err != nil {
+		return fmt.Errorf("a node of %s does not start: %w", tr.name, err)
 	}
-	c.env = append(c.env, "BTRLOG_NODES="+strings.Join(c.addresses, ","))
+	c.env = append(c.env, "BTRLOG_NODES="+strings.Join(c.nodes.Addresses(), ","))
 	return nil
 }
 
@@ -217,9 +164,9 @@ func (c *cluster) up(tr *tree, flags string) {
 // down stops the nodes. After SIGTERM they must exit with code 0.
 func (c *cluster) down(signal syscall.Signal) {
 	c.t.Helper()
-	for _, d := range c.nodes {
-		if code := d.stop(signal); signal == syscall.SIGTERM && code != 0 {
-			c.t.Fatalf("%s: exit code %d after SIGTERM", d.cmd, code)
+	for _, n := range c.nodes.Nodes {
+		if err := n.End(signal); signal == syscall.SIGTERM && err != nil {
+			c.t.Fatalf("%s: %v after SIGTERM", n.Cmd, err)
 		}
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // TestRunning gives each release and this checkout the same session, each on a cluster of its own.
@@ -90,8 +92,8 @@ var loopbackAddress = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 // serve starts a command that runs nodes, and directs later commands to the first of them.
 func (s *session) serve(line string) (d *daemon, address string) {
 	d = s.start(s.tr.btrlog, line)
-	ready, ok := d.firstLine()
-	if address = loopbackAddress.FindString(ready); !ok || address == "" {
+	ready := d.firstLine()
+	if address = loopbackAddress.FindString(ready); address == "" {
 		s.t.Fatalf("%s does not say where it serves: %q", line, ready)
 	}
 	command, _, _ := strings.Cut(line, " --json")
@@ -110,7 +112,7 @@ func (s *session) play(script string) {
 			continue
 		}
 		var r result
-		s.await(line+" # "+note, func() bool {
+		wait.For(s.t, line+" # "+note, func() bool {
 			r = s.try(input, s.tr.btrlog, s.names.Replace(line))
 			want, waits := strings.CutPrefix(note, "until ")
 			return !waits || r.unknown() || r.code == 0 && regexp.MustCompile(want).MatchString(r.stdout)
@@ -148,10 +150,10 @@ func (s *session) getRoutes(address string) {
 			routes = append(routes, m[1])
 		}
 	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: wait.Patience}
 	for _, route := range slices.Compact(slices.Sorted(slices.Values(routes))) {
 		// 503 says that the node is busy, or has yet to collect what it reports.
-		s.await("an answer to GET "+route, func() bool {
+		wait.For(s.t, "an answer to GET "+route, func() bool {
 			reply, err := client.Get("http://" + address + route)
 			check(s.t, err)
 			body, err := io.ReadAll(reply.Body)

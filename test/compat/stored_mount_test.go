@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // This test needs root and FUSE.
@@ -20,10 +22,10 @@ func TestStoredMount(t *testing.T) {
 		t.Cleanup(func() { _ = syscall.Unmount(mounted, syscall.MNT_DETACH) }) // needed only after a failure
 		session := func(tr *tree, work func()) {
 			d := c.start(tr.btrlog, "mount --cache "+c.dir+" files "+mounted)
-			c.await("the mount", func() bool {
-				return d.gone() || strings.Contains(readFile(t, "/proc/self/mounts"), " "+mounted+" ")
+			wait.For(c.t, "the mount", func() bool {
+				return d.Exited() || strings.Contains(readFile(t, "/proc/self/mounts"), " "+mounted+" ")
 			})
-			if d.gone() {
+			if d.Exited() {
 				t.Fatalf("%s does not mount", tr.name)
 			}
 			work()

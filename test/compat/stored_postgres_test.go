@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // This checkout restores a real server from the base backup and the WAL that a release stored.
@@ -28,7 +30,7 @@ func TestStoredPostgreSQL(t *testing.T) {
 		receiver := c.start(old.btrlog, "pg run "+dsn+"btrlog")
 		pg.query("ALTER SYSTEM SET synchronous_standby_names = 'btrlog'")
 		pg.query("SELECT pg_reload_conf()")
-		c.await("a synchronous receiver", func() bool {
+		wait.For(c.t, "a synchronous receiver", func() bool {
 			return pg.query("SELECT sync_state FROM pg_stat_replication") == "sync\n"
 		})
 		const rows, all = "SELECT i, repeat(md5(i::text), i % 9) AS v FROM generate_series", "TABLE t ORDER BY i"
@@ -46,7 +48,7 @@ func TestStoredPostgreSQL(t *testing.T) {
 		c.run("cp", head.btrlog+" "+command)
 		check(t, os.Chmod(command, 0o755))
 		pg.run(command, "pg", "restore", "restored", "--pg-bin", pg.bin)
-		c.await("the end of recovery", func() bool { return pg.query("SELECT pg_is_in_recovery()") == "f\n" })
+		wait.For(c.t, "the end of recovery", func() bool { return pg.query("SELECT pg_is_in_recovery()") == "f\n" })
 		if got := pg.query(all); got != want {
 			t.Errorf("the restored table differs: it has %d bytes, want %d", len(got), len(want))
 		}
@@ -93,7 +95,7 @@ func (pg *postgres) try(program string, args ...string) ([]byte, error) {
 	if !filepath.IsAbs(program) {
 		program = filepath.Join(pg.bin, program)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Patience)
 	defer cancel()
 	cmd := pg.s.command(ctx, program, args...)
 	cmd.Dir, cmd.SysProcAttr = pg.dir, &syscall.SysProcAttr{Credential: pg.user}

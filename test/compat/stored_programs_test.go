@@ -3,6 +3,8 @@ package compat
 import (
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // handOver runs a program from testdata, built against the release and against this checkout.
@@ -55,7 +57,7 @@ func TestStoredPositions(t *testing.T) {
 		l.up(old, "")
 		l.run(old.btrlog, "log create --positions --segment 64KiB --flush-age -1s positions")
 		handOver(l.shell, old, ".", "positions", func() {
-			l.await("an archived segment", func() bool {
+			wait.For(l.t, "an archived segment", func() bool {
 				return strings.Contains(l.run(old.btrlog, "archive ls --json positions"), `"last"`)
 			})
 			l.upgrade("")

@@ -3,6 +3,8 @@ package compat
 import (
 	"strings"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // The CA, certificates, tokens, revocations, quotas and audit logs of a release stay in force.
@@ -24,7 +26,7 @@ func TestStoredCredentials(t *testing.T) {
 		l.run(old.btrlog, "cert revoke revoked-cert --reason lost")
 		l.run(old.btrlog, "token revoke revoked-token --reason lost")
 		var audit string
-		l.await("both creations in the audit log", func() bool {
+		wait.For(l.t, "both creations in the audit log", func() bool {
 			audit = l.run(old.btrlog, "audit --json --action create")
 			return strings.Count(audit, "\n") >= 2
 		})

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // logs is a cluster with a model of its logs: the bytes that 'log cat' must print.
@@ -64,7 +66,7 @@ func (l *logs) abandon(tr *tree, name string) {
 	writer, input := l.start(tr.btrlog, "log append "+name), lines("abandoned", 300)
 	writer.send(input)
 	l.want[name] += input
-	l.await("the records of the writer", func() bool {
+	wait.For(l.t, "the records of the writer", func() bool {
 		return l.try("", tr.btrlog, "log cat --lines "+name).stdout == l.want[name]
 	})
 	writer.stop(syscall.SIGKILL)
@@ -75,7 +77,7 @@ func (l *logs) awaitArchive(tr *tree, names ...string) {
 	l.t.Helper()
 	for _, name := range names {
 		last := fmt.Sprintf(`"last":%d`, strings.Count(l.want[name], "\n"))
-		l.await("the archive of "+name, func() bool {
+		wait.For(l.t, "the archive of "+name, func() bool {
 			return strings.Contains(l.try("", tr.btrlog, "archive ls --json "+name).stdout, last)
 		})
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/btrlog/btrlog/internal/testkit/build"
 )
 
 // tree is the source of a release or of this checkout, and the command that was built from it.
@@ -26,6 +28,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	defer build.Cleanup()
 	if err := buildTrees(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -38,8 +41,8 @@ func buildTrees() error {
 	if err != nil {
 		return err
 	}
-	head = &tree{name: "this checkout", src: root, btrlog: filepath.Join(root, ".cache/releases/btrlog-head")}
-	if err := head.build("cmd/btrlog", ".", head.btrlog); err != nil {
+	head = &tree{name: "this checkout", src: root}
+	if head.btrlog, err = build.Binary(build.Options{Tags: build.NoClouds}); err != nil {
 		return err
 	}
 	list, err := os.ReadFile(filepath.Join(root, ".ci/releases"))
@@ -68,26 +71,11 @@ func buildTrees() error {
 	return nil
 }
 
-// build compiles a package or a file with the dependencies of one of the tree's modules.
-func (tr *tree) build(module, target, out string) error {
-	cmd := exec.Command("go", "build", "-buildvcs=false", "-tags", "nos3,nogcs,noazure", "-o", out, target)
-	cmd.Dir, cmd.Env = filepath.Join(tr.src, module), append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off")
-	// A release lies inside this checkout, and must use no workspace but its own.
-	if tr.has(filepath.Join(module, "go.work")) {
-		cmd.Env = append(cmd.Env, "GOWORK="+filepath.Join(cmd.Dir, "go.work"))
-	}
-	if said, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build %s against %s: %w\n%s", target, tr.name, err, said)
-	}
-	return nil
-}
-
 // program builds testdata/NAME against one of the tree's modules.
 func (tr *tree) program(t *testing.T, module, name string) string {
 	t.Helper()
-	out := filepath.Join(t.TempDir(), name)
-	check(t, tr.build(module, filepath.Join(head.src, "test/compat/testdata", name, "main.go"), out))
-	return out
+	return build.Must(t, build.Options{Tags: build.NoClouds, Source: tr.src, Module: module,
+		Target: filepath.Join(head.src, "test/compat/testdata", name, "main.go")})
 }
 
 // has reports whether the tree has a file or directory.

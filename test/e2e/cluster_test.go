@@ -9,16 +9,17 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
@@ -30,22 +31,13 @@ func TestMain(m *testing.M) {
 		nodeMain(text)
 		return
 	}
-	dir, err := os.MkdirTemp("", "btrlog-e2e-")
-	if err != nil {
+	defer build.Cleanup()
+	var err error
+	if binary, err = build.Binary(build.Options{Tags: build.Small}); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	binary = filepath.Join(dir, "btrlog")
-	build := exec.Command("go", "build", "-tags", "nos3,nogcs,noazure,nopg", "-o", binary, ".")
-	build.Dir = filepath.Join("..", "..", "cmd", "btrlog") // a module of its own
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
-		os.Exit(1)
-	}
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
+	m.Run()
 }
 
 // request is one request that the store saw.
@@ -127,11 +119,7 @@ func (c *counter) since(mark int, match func(request) bool) []request {
 func segment(q request) bool { return strings.HasPrefix(q.Key, "arch/") }
 
 // nodeProcess is one node as a process of its own.
-type nodeProcess struct {
-	name, dir, addr, store string
-	cmd                    *exec.Cmd
-	out                    *os.File
-}
+type nodeProcess struct{ process.Node }
 
 type cluster struct {
 	t     *testing.T
@@ -144,57 +132,30 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	c := &cluster{t: t, ctx: ctx, store: newCounter(t)}
-	var addresses []string
-	for range names {
-		addresses = append(addresses, testport.Address(t))
+	t.Cleanup(cancel)
+	for _, name := range names {
+		n := c.add(name)
+		n.Program, n.Store = binary, c.store.url
+		n.MustLaunch(t)
 	}
-	t.Cleanup(func() {
-		for _, n := range c.nodes {
-			n.signal(syscall.SIGKILL)
-		}
-		cancel()
-		if t.Failed() {
-			for _, n := range c.nodes {
-				b, _ := os.ReadFile(n.out.Name())
-				t.Logf("node %s printed:\n%s", n.name, b)
-			}
-		}
-	})
-	for i, name := range names {
-		n := &nodeProcess{name: name, dir: filepath.Join(t.TempDir(), name), addr: addresses[i], store: c.store.url}
-		c.nodes = append(c.nodes, n)
-		c.start(n)
-	}
-	for _, n := range c.nodes {
-		c.await("node "+name(n)+" to be ready", func() bool { return n.status(ctx).Ready == "ready" })
-	}
+	c.awaitReady(c.nodes...)
 	return c
 }
 
-func name(n *nodeProcess) string { return n.name }
-
-func (c *cluster) start(n *nodeProcess) {
-	c.t.Helper()
-	out, err := os.Create(filepath.Join(c.t.TempDir(), "out"))
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	n.out = out
-	n.cmd = exec.Command(binary, "node", "--id", n.name, "--dir", n.dir, "--listen", n.addr, "--store", n.store)
-	n.cmd.Stdout, n.cmd.Stderr = out, out
-	if err := n.cmd.Start(); err != nil {
-		c.t.Fatal(err)
-	}
+// add adds a node with a directory and an address, and does not start it.
+func (c *cluster) add(name string) *nodeProcess {
+	n := &nodeProcess{process.Node{ID: name, Dir: filepath.Join(c.t.TempDir(), name), Listen: testport.Address(c.t)}}
+	c.nodes = append(c.nodes, n)
+	return n
 }
 
-// signal sends a signal and, for SIGKILL, waits for the end.
-func (n *nodeProcess) signal(s syscall.Signal) {
-	if n.cmd.ProcessState != nil {
-		return
-	}
-	_ = n.cmd.Process.Signal(s) // it may be gone
-	if s == syscall.SIGKILL {
-		_ = n.cmd.Wait() // killed is what it says
+func (c *cluster) awaitReady(nodes ...*nodeProcess) {
+	c.t.Helper()
+	for _, n := range nodes {
+		err := n.Await(c.ctx, "node "+n.ID+" to be ready", func() bool { return n.status(c.ctx).Ready == "ready" })
+		if err != nil {
+			c.t.Fatal(err)
+		}
 	}
 }
 
@@ -216,7 +177,7 @@ type nodeStatus struct {
 
 func (n *nodeProcess) status(ctx context.Context) nodeStatus {
 	var st nodeStatus
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.addr+"/btrlog/v1/status", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Listen+"/btrlog/v1/status", nil)
 	if err != nil {
 		return st
 	}
@@ -245,14 +206,8 @@ func (n *nodeProcess) archived(ctx context.Context, log string) uint64 {
 
 func (c *cluster) await(what string, ok func() bool) {
 	c.t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-c.ctx.Done():
-			c.t.Fatalf("waiting for %s: %v", what, c.ctx.Err())
-		}
+	if err := wait.Poll(c.ctx, what, func() (bool, error) { return ok(), nil }); err != nil {
+		c.t.Fatal(err)
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -29,7 +28,6 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/testport"
 	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
@@ -188,20 +186,15 @@ type killWorld struct {
 
 func (w *killWorld) launch(i int) {
 	n := w.nodes[i]
-	spec, err := json.Marshal(nodeSpec{n.name, n.dir, n.addr, w.e.urls[i]})
+	spec, err := json.Marshal(nodeSpec{n.ID, n.Dir, n.Listen, w.e.urls[i]})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	self, err := os.Executable()
-	if err != nil {
+	if n.Program, err = os.Executable(); err != nil {
 		w.t.Fatal(err)
 	}
-	n.cmd = exec.Command(self)
-	n.cmd.Env = append(os.Environ(), nodeRole+"="+string(spec))
-	n.cmd.Stdout, n.cmd.Stderr = n.out, n.out
-	if err := n.cmd.Start(); err != nil {
-		w.t.Fatal(err)
-	}
+	n.Args, n.Env = []string{}, []string{nodeRole + "=" + string(spec)}
+	n.MustLaunch(w.t)
 }
 
 const (
@@ -376,32 +369,12 @@ func TestKilledAtStoreRequests(t *testing.T) {
 		records: map[string]int{},
 		trimmed: map[string]btrlog.LSN{},
 	}
-	w.e.strike = func(i int) { w.nodes[i].signal(syscall.SIGKILL) }
+	w.e.strike = func(i int) { w.nodes[i].Kill() }
 	for i := range w.e.urls {
-		out, err := os.Create(filepath.Join(t.TempDir(), "out"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		w.nodes = append(w.nodes, &nodeProcess{
-			name: fmt.Sprintf("n%d", i),
-			dir:  filepath.Join(t.TempDir(), "node"),
-			addr: testport.Address(t),
-			out:  out,
-		})
+		w.add(fmt.Sprintf("n%d", i))
 		w.launch(i)
 	}
-	defer func() {
-		for _, n := range w.nodes {
-			n.signal(syscall.SIGKILL)
-			if t.Failed() {
-				b, _ := os.ReadFile(n.out.Name())
-				t.Logf("node %s printed:\n%s", n.name, b[max(0, len(b)-20000):])
-			}
-		}
-	}()
-	for _, n := range w.nodes {
-		w.await("node "+n.name+" to be ready", func() bool { return n.status(ctx).Ready == "ready" })
-	}
+	w.awaitReady(w.nodes...)
 	var err error
 	if w.client, err = btrlog.Connect(ctx, btrlog.Config{StoreURL: w.e.own, Timeout: time.Minute}); err != nil {
 		t.Fatal(err)

@@ -8,12 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/testkit/recipe"
-	"github.com/btrlog/btrlog/internal/testkit/testport"
 )
 
 // operator types the documentation's recipes. The store is a directory, because an accepted loss
@@ -34,12 +32,7 @@ func newOperator(t *testing.T, flushAge string) *operator {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	o := &operator{dir: t.TempDir()}
 	o.cluster = &cluster{t: t, ctx: ctx, store: &counter{url: "file://" + o.dir + "/store"}}
-	t.Cleanup(func() {
-		for _, n := range o.nodes {
-			n.signal(syscall.SIGKILL)
-		}
-		cancel()
-	})
+	t.Cleanup(cancel)
 	o.up(1, 2, 3)
 	o.run("btrlog log create orders --flush-age " + flushAge + "\nprintf '" + orders + "' | btrlog log append orders")
 	return o
@@ -47,12 +40,16 @@ func newOperator(t *testing.T, flushAge string) *operator {
 
 func (o *operator) command(script string) *exec.Cmd {
 	cmd := exec.CommandContext(o.ctx, "bash", "-ec", script)
+	o.prepare(cmd)
+	return cmd
+}
+
+func (o *operator) prepare(cmd *exec.Cmd) {
 	cmd.Dir, cmd.WaitDelay = o.dir, time.Second
 	cmd.Env = []string{
 		"PATH=" + filepath.Dir(binary) + ":" + os.Getenv("PATH"), "BTRLOG_CONFIG=" + os.DevNull,
 		"BTRLOG_STORE=" + o.store.url, "BTRLOG_TIMEOUT=1m", "BTRLOG_NODE_SEGMENT_FILE=20MiB",
 	}
-	return cmd
 }
 
 // run runs a script, whose last command must succeed too.
@@ -77,9 +74,9 @@ func (o *operator) refused(script, reason string) {
 
 func (o *operator) node(number int) *nodeProcess {
 	name := fmt.Sprint("n", number)
-	i := slices.IndexFunc(o.nodes, func(n *nodeProcess) bool { return n.name == name })
+	i := slices.IndexFunc(o.nodes, func(n *nodeProcess) bool { return n.ID == name })
 	if i < 0 {
-		i, o.nodes = len(o.nodes), append(o.nodes, &nodeProcess{name: name, addr: testport.Address(o.t)})
+		return o.add(name)
 	}
 	return o.nodes[i]
 }
@@ -103,17 +100,14 @@ func (o *operator) disk() string {
 func (o *operator) launch(number int, line string) {
 	o.t.Helper()
 	n := o.node(number)
-	n.cmd = o.command("exec " + line + " --listen " + n.addr)
-	n.cmd.Stderr = o.t.Output()
-	if err := n.cmd.Start(); err != nil {
-		o.t.Fatal(err)
-	}
-	o.await(n.name+" to be ready", func() bool { return n.status(o.ctx).Ready == "ready" })
+	n.Program, n.Args, n.Prepare = "bash", []string{"-ec", "exec " + line + " --listen " + n.Listen}, o.prepare
+	n.MustLaunch(o.t)
+	o.awaitReady(n)
 }
 
 func (o *operator) down(numbers ...int) {
 	for _, number := range numbers {
-		o.node(number).signal(syscall.SIGKILL)
+		o.node(number).Kill()
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -35,7 +34,7 @@ func TestOnePutForEachSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		c.await("node "+n.name+" to know all segments archived", func() bool {
+		c.await("node "+n.ID+" to know all segments archived", func() bool {
 			return n.archived(c.ctx, "full") == segments*perSegment
 		})
 	}
@@ -76,7 +75,7 @@ func TestRequestsOfATakeover(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		c.await("node "+n.name+" to archive something", func() bool { return n.archived(c.ctx, "moved") > 0 })
+		c.await("node "+n.ID+" to archive something", func() bool { return n.archived(c.ctx, "moved") > 0 })
 	}
 
 	// Both a refused watermark and the healer's first scan would read the log's record.
@@ -84,12 +83,12 @@ func TestRequestsOfATakeover(t *testing.T) {
 	c.await("the healer to end its scan", func() bool {
 		return slices.ContainsFunc(c.nodes, func(n *nodeProcess) bool {
 			s := n.status(c.ctx).Heal
-			return s.Leader == n.name && !s.Scanning
+			return s.Leader == n.ID && !s.Scanning
 		})
 	})
 
 	second := c.client()
-	c.nodes[0].signal(syscall.SIGKILL) // two of three are Qr
+	c.nodes[0].Kill() // two of three are Qr
 	mark := c.store.mark()
 	w2 := c.writer(second, "moved")
 	swaps := c.store.since(mark, func(q request) bool {

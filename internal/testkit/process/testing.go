@@ -32,24 +32,36 @@ func (o Options) MustStart(t T, cmd *exec.Cmd) *Process {
 	return p
 }
 
-// MustStart starts the node for the rest of the test, and waits until it serves.
-func (n *Node) MustStart(t T) {
+// MustLaunch launches the node for the rest of the test.
+func (n *Node) MustLaunch(t T) {
 	t.Helper()
-	check(t, n.Start(context.Background()))
+	check(t, n.Launch())
 	p := n.Process
 	t.Cleanup(func() { p.finish(t) })
+}
+
+// MustStart is like MustLaunch, and waits until the node serves.
+func (n *Node) MustStart(t T) {
+	t.Helper()
+	n.MustLaunch(t)
+	check(t, n.Ready(context.Background()))
 }
 
 // MustStart adds count nodes, waits until they serve, and closes the group when the test ends.
 func (g *Group) MustStart(t T, count int) {
 	t.Helper()
+	g.CloseAfter(t)
+	check(t, g.Start(context.Background(), count))
+}
+
+// CloseAfter closes the group when the test ends.
+func (g *Group) CloseAfter(t T) {
 	t.Cleanup(func() {
 		g.Close()
 		for _, n := range g.Nodes {
 			n.finish(t)
 		}
 	})
-	check(t, g.Start(context.Background(), count))
 }
 
 // finish acts only once for a process, although both its node and its group may call it.

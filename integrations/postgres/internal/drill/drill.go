@@ -14,16 +14,18 @@ import (
 	"strings"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // Site is a server whose commits wait for BtrLog.
 type Site struct {
-	Dir       string // contains the nodes, the object store and the output of each program
+	Dir       string // contains the nodes and the object store
 	Server    *pgtest.Server
 	Nodes     []*Program
 	Receivers []*Program
 
 	binary string
+	nodes  process.Group
 }
 
 // Start returns once the server is protected. One receiver streams, and the others stand by.
@@ -64,15 +66,22 @@ func StartServer(ctx context.Context, o pgtest.Options) (*pgtest.Server, error) 
 }
 
 func (s *Site) startNodes(ctx context.Context) error {
-	for _, id := range []string{"a", "b", "c"} {
-		port, err := pgtest.FreePort()
+	s.nodes = process.Group{Program: s.binary, Dir: s.Dir, Configure: func(i int, n *process.Node) {
+		n.ID, n.Options.Merge = string(rune('a'+i)), true
+		n.Prepare = func(cmd *exec.Cmd) {
+			like := s.command(ctx)
+			cmd.Dir, cmd.Env, cmd.SysProcAttr = like.Dir, like.Env, like.SysProcAttr
+		}
+	}}
+	for range 3 {
+		n, err := s.nodes.Add()
 		if err != nil {
 			return err
 		}
-		node := NewProgram(s.Dir, "node "+id, func() *exec.Cmd {
-			return s.command(ctx, "node", "--json", "--id", id, "--dir", filepath.Join(s.Dir, id),
-				"--listen", fmt.Sprint("127.0.0.1:", port))
-		})
+		node := &Program{Name: "node " + n.ID, launch: func() (*process.Process, error) {
+			err := n.Launch()
+			return n.Process, err
+		}}
 		s.Nodes = append(s.Nodes, node)
 		if err := node.Start(); err != nil {
 			return err
@@ -83,8 +92,11 @@ func (s *Site) startNodes(ctx context.Context) error {
 
 // AwaitNodes waits until each node is ready, except for those that were killed.
 func (s *Site) AwaitNodes(ctx context.Context) error {
-	for _, node := range Started(s.Nodes) {
-		if err := node.Await(ctx, `{"`); err != nil {
+	for i, node := range s.Nodes {
+		if node.Process == nil {
+			continue
+		}
+		if err := s.nodes.Nodes[i].Ready(ctx); err != nil {
 			return err
 		}
 	}
@@ -196,6 +208,7 @@ func (s *Site) Close(failure error) error {
 			printEnd(p.Name, p.Output())
 		}
 	}
+	defer s.nodes.Close()
 	return errors.Join(failure, s.Server.Close(), Kill(s.Programs()...), os.RemoveAll(s.Dir))
 }
 

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // Program is a background process that can be killed and started again.
@@ -20,13 +19,15 @@ type Program struct {
 	Name    string
 	Process *pgtest.Process // nil before Start and after Kill
 
-	command func() *exec.Cmd
-	output  string
+	launch func() (*process.Process, error)
+	latest *process.Process // it outlasts Kill, for its output
 }
 
-// NewProgram does not start the program. Its output will go to a file in dir.
-func NewProgram(dir, name string, command func() *exec.Cmd) *Program {
-	return &Program{Name: name, command: command, output: filepath.Join(dir, strings.ReplaceAll(name, " ", "-")+".log")}
+// NewProgram does not start the program.
+func NewProgram(_, name string, command func() *exec.Cmd) *Program {
+	return &Program{Name: name, launch: func() (*process.Process, error) {
+		return process.Options{Merge: true}.Start(command())
+	}}
 }
 
 // Start does nothing if the program was already started.
@@ -34,28 +35,19 @@ func (p *Program) Start() error {
 	if p.Process != nil {
 		return p.Check()
 	}
-	output, err := os.Create(p.output)
-	if err != nil {
-		return err
+	started, err := p.launch()
+	if err == nil {
+		p.Process, p.latest = &pgtest.Process{Process: started}, started
 	}
-	defer output.Close()
-	cmd := p.command()
-	cmd.Stdout, cmd.Stderr = output, output
-	p.Process, err = pgtest.Spawn(cmd)
 	return err
 }
 
 // Output returns what the program has printed since its latest start.
 func (p *Program) Output() string {
-	text, _ := os.ReadFile(p.output) // The file does not exist before the first start.
-	return string(text)
-}
-
-// Await waits until the program has printed the text.
-func (p *Program) Await(ctx context.Context, text string) error {
-	return pgtest.Poll(ctx, fmt.Sprintf("%s to print %q", p.Name, text), func() (bool, error) {
-		return strings.Contains(p.Output(), text), p.Check()
-	})
+	if p.latest == nil {
+		return ""
+	}
+	return p.latest.Output()
 }
 
 // Check returns an error if the program has exited by itself.

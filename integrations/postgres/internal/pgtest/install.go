@@ -24,6 +24,9 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/build"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Patience limits every wait. It is long enough for a very busy machine.
@@ -125,6 +128,7 @@ func MkdirTemp(parent string) (string, error) {
 
 // Cleanup removes all directories of this package. Call it last, after stopping the servers.
 func Cleanup() {
+	build.Cleanup()
 	leftovers.Lock()
 	defer leftovers.Unlock()
 	for _, dir := range leftovers.dirs {
@@ -160,45 +164,12 @@ func FreePort() (int, error) {
 	return 0, errors.New("no port on 127.0.0.1 is free")
 }
 
-// Binary returns a btrlog program that the servers' user can run. The first call copies
-// $BTRLOG_BIN, or builds the program. Building needs a working directory within this module.
-func Binary() (string, error) { return binary() }
-
-var binary = sync.OnceValues(func() (string, error) {
-	dir, err := MkdirTemp(os.TempDir()) // /dev/shm may forbid programs.
-	if err != nil {
-		return "", err
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 5*Patience)
-	defer cancel()
-	path := filepath.Join(dir, "btrlog")
-	cmd := exec.CommandContext(ctx, "cp", os.Getenv("BTRLOG_BIN"), path)
-	if os.Getenv("BTRLOG_BIN") == "" {
-		module, err := output(exec.CommandContext(ctx, "go", "env", "GOMOD"))
-		if err != nil {
-			return "", err
-		}
-		cmd = exec.CommandContext(ctx, "go", "build", "-C", filepath.Join(filepath.Dir(module), "../../cmd/btrlog"),
-			"-tags", "nos3,nogcs,noazure", "-buildvcs=false", "-ldflags", "-w", "-o", path, ".")
-	}
-	if _, err := output(cmd); err != nil {
-		return "", err
-	}
-	return path, Chown(path)
-})
+// Binary returns a btrlog program that the servers' user can run: $BTRLOG_BIN, or a new build.
+func Binary() (string, error) { return build.Program(build.NoClouds) }
 
 // Poll calls done until it returns true or an error, for at most Patience.
 func Poll(ctx context.Context, what string, done func() (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
-	for pause := 2 * time.Millisecond; ; pause = min(pause*3/2, 100*time.Millisecond) {
-		if ok, err := done(); ok || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waiting for %s: %w", what, ctx.Err())
-		case <-time.After(pause):
-		}
-	}
+	return wait.Poll(ctx, what, done)
 }

@@ -6,19 +6,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
+
+	"github.com/btrlog/btrlog/internal/testkit/process"
 )
 
 // Process is a background program. It receives SIGQUIT if the program that spawned it dies.
-type Process struct {
-	*os.Process
-	done chan struct{}
-	err  error
-}
+type Process struct{ *process.Process }
 
 // Spawn starts a command in the background.
 func Spawn(cmd *exec.Cmd) (*Process, error) {
@@ -26,42 +22,15 @@ func Spawn(cmd *exec.Cmd) (*Process, error) {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT
-	p := &Process{done: make(chan struct{})}
-	started := make(chan error)
-	go func() {
-		// The kernel sends the signal when the parent thread exits, so that thread must stay alive.
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		defer close(p.done)
-		started <- cmd.Start()
-		p.err = cmd.Wait()
-	}()
-	if err := <-started; err != nil {
+	p, err := process.Start(cmd)
+	if err != nil {
 		return nil, err
 	}
-	p.Process = cmd.Process
-	return p, nil
+	return &Process{p}, nil
 }
 
-// Exited reports whether the process has ended.
-func (p *Process) Exited() bool {
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
-}
-
-// Wait returns the result of exec.Cmd.Wait. It may be called more than once.
-func (p *Process) Wait() error {
-	select {
-	case <-p.done:
-		return p.err
-	case <-time.After(Patience):
-		return fmt.Errorf("process %d did not exit within %v", p.Pid, Patience)
-	}
-}
+// Signal sends a signal. It fails if the process has exited.
+func (p *Process) Signal(sig os.Signal) error { return p.Cmd.Process.Signal(sig) }
 
 // Kill sends SIGKILL to the process and all its descendants, and waits until they are gone.
 func (p *Process) Kill() error {
