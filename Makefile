@@ -432,7 +432,7 @@ check-torture:
 # Needs a checkout with the commits that .ci/releases names.
 .PHONY: test-upgrade
 test-upgrade: build ## Build the previous release, upgrade from it under load, and roll back
-	@.ci/upgrade
+	@BTRLOG_BIN="$(CURDIR)/bin/btrlog" go test -tags upgrade -count=1 -timeout 800s -v ./test/upgrade
 
 # The comparison is a separate module. COMPAT='-v -run Stored/9683b9b' passes flags.
 COMPAT ?=

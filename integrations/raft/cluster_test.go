@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -177,14 +178,7 @@ func (c *cluster) stop(i int) {
 // until waits for a condition.
 func (c *cluster) until(what string, ok func() bool) {
 	c.t.Helper()
-	deadline := time.After(time.Minute)
-	for !ok() {
-		select {
-		case <-time.After(2 * time.Millisecond):
-		case <-deadline:
-			c.t.Fatalf("after a minute there is still not: %s", what)
-		}
-	}
+	wait.For(c.t, what, ok)
 }
 
 func (c *cluster) leader() (at int) {

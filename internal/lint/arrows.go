@@ -188,6 +188,8 @@ var Table = []Row{
 		},
 		Why: "it runs nodes as processes and observes them and their store from outside",
 	},
+	{Dir: "test/upgrade", Tests: true, May: []string{"internal/testkit"},
+		Why: "it knows each release by its command alone"},
 	{Dir: "test/alerts", Tests: true,
 		May: []string{"metrics", "objstore", "internal/protocol", "internal/network/wire", "internal/testkit", "."},
 		Why: "it runs nodes as processes and observes them through Prometheus"},

@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
@@ -290,6 +291,8 @@ func skewClock(c *cluster) {
 
 // upgradeFromLastRelease lets the last release create the cluster, so that a node can roll back.
 func upgradeFromLastRelease(c *cluster) {
-	c.lastRelease = buildLastRelease(c.t)
+	var err error
+	c.lastRelease, err = build.LastRelease()
+	must(c.t, err)
 	c.restart(c.addNode("a", c.lastRelease), c.program)
 }

@@ -69,18 +69,6 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// buildLastRelease builds the newest release in .ci/releases from its commit.
-func buildLastRelease(t *testing.T) string {
-	t.Helper()
-	words := strings.Fields(string(read(t, root+"/.ci/releases")))
-	source := t.TempDir()
-	archive := filepath.Join(source, "source.tar")
-	run(t, "git", "-C", root, "-c", "safe.directory=*", "archive", "-o", archive, words[len(words)-1])
-	run(t, "tar", "-C", source, "-xf", archive)
-	// With -trimpath, the build cache serves a source tree in any directory.
-	return build.Must(t, build.Options{Tags: build.Small, Source: source, Flags: []string{"-trimpath"}})
-}
-
 // buildWithFastClock builds a command whose wall clock is two minutes ahead. Linux has no namespace
 // for the wall clock, and libfaketime does not affect Go programs. So this build changes time.Now
 // in the standard library, and leaves BtrLog's code as it is.

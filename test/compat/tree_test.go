@@ -1,11 +1,9 @@
 package compat
 
 import (
-	"bytes"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,7 +35,7 @@ func TestMain(m *testing.M) {
 }
 
 func buildTrees() error {
-	root, err := filepath.Abs("../..")
+	root, err := build.Root()
 	if err != nil {
 		return err
 	}
@@ -45,28 +43,16 @@ func buildTrees() error {
 	if head.btrlog, err = build.Binary(build.Options{Tags: build.NoClouds}); err != nil {
 		return err
 	}
-	list, err := os.ReadFile(filepath.Join(root, ".ci/releases"))
+	list, err := build.Releases()
 	if err != nil {
 		return err
 	}
-	for line := range strings.Lines(string(list)) {
-		words := strings.Fields(line)
-		if len(words) == 0 || strings.HasPrefix(line, "#") {
-			continue
+	for _, r := range list {
+		tr := &tree{name: r.Commit[:7]}
+		if tr.src, tr.btrlog, err = r.Build(); err != nil {
+			return err
 		}
-		commit := words[len(words)-1]
-		cmd := exec.Command(filepath.Join(root, ".ci/build-release"), commit)
-		cmd.Stderr = os.Stderr
-		out, err := cmd.Output()
-		if err != nil {
-			return fmt.Errorf("build release %s: %w", commit, err)
-		}
-		dir := string(bytes.TrimSpace(out))
-		releases = append(releases, &tree{name: commit[:7], src: filepath.Join(dir, "src"),
-			btrlog: filepath.Join(dir, "btrlog")})
-	}
-	if len(releases) == 0 {
-		return fmt.Errorf(".ci/releases lists no release")
+		releases = append(releases, tr)
 	}
 	return nil
 }
