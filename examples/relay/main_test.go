@@ -1,15 +1,12 @@
 package main
 
 import (
-	"log/slog"
 	"strings"
 	"testing"
 	"testing/iotest"
-	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/objstore/memory"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 // A second relay resumes where the first one ended, and the log holds the stream exactly once.
@@ -20,16 +17,9 @@ func TestRelayResumes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ctx, store := t.Context(), memory.New(memory.Options{Now: time.Now})
-	n, err := node.Start(ctx, node.Config{ID: "n1", Dir: t.TempDir(), Store: store, Listen: "127.0.0.1:0",
-		Shards: 1, SegmentBytes: 2 << 20, Logger: slog.New(slog.DiscardHandler)})
-	must(err)
-	defer n.Close()
-	client, err := btrlog.Connect(ctx, btrlog.Config{Store: store, Timeout: time.Minute})
-	must(err)
-	defer client.Close()
-	_, err = client.Create(ctx, "stream", btrlog.LogOptions{Replicas: 1, Positions: true})
-	must(err)
+	ctx, c := t.Context(), cluster.New(t, "n1")
+	client := c.Client()
+	c.Create(client, "stream", btrlog.LogOptions{Replicas: 1, Positions: true})
 
 	for _, run := range []struct{ input, first, last string }{
 		{"hello, ", "resume 0\n", "ack 7\n"},

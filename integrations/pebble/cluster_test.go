@@ -13,10 +13,7 @@ import (
 	"github.com/btrlog/btrlog"
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
 	"github.com/btrlog/btrlog/internal/node"
-	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/testkit/testport"
-	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/memory"
+	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 const logName = "wal"
@@ -30,46 +27,27 @@ func check(t testing.TB, err error) {
 
 // cluster is three real log nodes in this process, and a log named logName.
 type cluster struct {
-	t       testing.TB
-	store   objstore.Store
-	nodes   [3]*node.Node // nil while stopped
-	configs [3]node.Config
-	client  *btrlog.Client
+	t      *testing.T
+	rig    *rig.Cluster
+	client *btrlog.Client
 }
 
-func newCluster(t testing.TB) *cluster {
-	c := &cluster{t: t, store: memory.New(memory.Options{Now: time.Now})}
-	for i := range c.nodes {
-		c.configs[i] = node.Config{
-			ID: protocol.NodeID(fmt.Sprint("n", i+1)), Dir: t.TempDir(), Listen: testport.Address(t), Store: c.store,
-			SegmentBytes: 2 << 20, // A node fills its files with zeros when it starts.
-			Logger:       slog.New(slog.DiscardHandler),
-		}
-		t.Cleanup(func() { c.stop(i) })
-		c.start(i)
-	}
+func newCluster(t *testing.T) *cluster {
+	// Shards and archiving have their defaults.
+	defaults := func(cfg *node.Config) { cfg.Shards, cfg.PackEvery, cfg.FlushGrace = 0, 0, 0 }
+	c := &cluster{t: t, rig: rig.NewPlain(t, defaults, rig.Three...)}
 	c.client = c.connect(time.Minute)
 	_, err := c.client.Create(t.Context(), logName, btrlog.LogOptions{SegmentBytes: 256 << 10})
 	check(t, err)
 	return c
 }
 
-func (c *cluster) start(i int) {
-	n, err := node.Start(c.t.Context(), c.configs[i])
-	check(c.t, err)
-	c.nodes[i] = n
-}
-
-func (c *cluster) stop(i int) {
-	if n := c.nodes[i]; n != nil {
-		c.nodes[i] = nil
-		check(c.t, n.Close())
-	}
-}
+func (c *cluster) start(i int) { c.rig.Start(rig.Three[i]) }
+func (c *cluster) stop(i int)  { c.rig.Stop(rig.Three[i]) }
 
 func (c *cluster) connect(timeout time.Duration) *btrlog.Client {
 	client, err := btrlog.Connect(c.context(),
-		btrlog.Config{Store: c.store, Timeout: timeout, Logger: slog.New(slog.DiscardHandler)})
+		btrlog.Config{Store: c.rig.Store, Timeout: timeout, Logger: slog.New(slog.DiscardHandler)})
 	check(c.t, err)
 	c.t.Cleanup(func() { _ = client.Close() })
 	return client

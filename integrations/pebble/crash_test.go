@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/btrlog/btrlog"
+	rig "github.com/btrlog/btrlog/internal/testkit/cluster"
 )
 
 var seeds = flag.Uint64("seeds", 2, "number of seeds for TestCrashes and TestMetamorphic")
@@ -155,8 +156,8 @@ func crashes(t *testing.T, rng *rand.Rand) {
 			backup = checkpoint(t, db, disk)
 			check(t, fs.Trim(c.context(), needed))
 		}
-		down := rng.IntN(2 * len(c.nodes))
-		if down < len(c.nodes) {
+		down := rng.IntN(2 * len(rig.Three))
+		if down < len(rig.Three) {
 			c.stop(down)
 		}
 		f.left.Store(1 + rng.Int64N(200))
@@ -167,7 +168,7 @@ func crashes(t *testing.T, rng *rand.Rand) {
 		}
 		wg.Wait()
 		check(t, errors.Join(c.client.Close(), db.Close()))
-		if down < len(c.nodes) {
+		if down < len(rig.Three) {
 			c.start(down)
 		}
 		if disk = survivor; rng.IntN(2) == 0 {

@@ -11,11 +11,10 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/prometheus"
-	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/metrics"
-	"github.com/btrlog/btrlog/objstore/memory"
 	prom "github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	dto "github.com/prometheus/client_model/go"
@@ -27,39 +26,12 @@ import (
 // some metrics exist only then. The HTTP client may read the node's metrics.
 func start(t *testing.T) (*node.Node, *btrlog.Client, *http.Client) {
 	t.Helper()
-	store, ca := memory.New(memory.Options{}), authtest.New()
-	admin := ca.Client(t.TempDir(), "admin", auth.Grant{Ops: auth.Admin})
-	files, err := auth.OpenFiles(admin, "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	scraper := &http.Client{Transport: auth.NewTransport(files, &http.Transport{})}
-	t.Cleanup(scraper.CloseIdleConnections)
-	n, err := node.Start(t.Context(), node.Config{
-		Dir:          t.TempDir(),
-		ID:           "n1",
-		Listen:       "127.0.0.1:0",
-		Store:        store,
-		Credentials:  ca.Node(t.TempDir(), "n1"),
-		Buffered:     true,
-		SegmentBytes: 32 << 20,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
-	client, err := btrlog.Connect(t.Context(), btrlog.Config{Store: store, Credentials: btrlog.Credentials{Dir: admin}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { client.Close() })
-	if _, err := client.Create(t.Context(), "orders", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1}); err != nil {
-		t.Fatal(err)
-	}
-	w, err := client.OpenWriter(t.Context(), "orders", btrlog.WriterOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := cluster.New(t)
+	c.CA = authtest.New()
+	c.Start("n1")
+	client := c.Client()
+	c.Create(client, "orders", btrlog.LogOptions{Replicas: 1, WriteQuorum: 1})
+	w := c.Writer(client, "orders")
 	_, last, err := w.AppendBatch(t.Context(), [][]byte{[]byte("a"), []byte("b"), []byte("c")})
 	if err == nil {
 		err = w.Sync(t.Context(), last)
@@ -67,7 +39,7 @@ func start(t *testing.T) (*node.Node, *btrlog.Client, *http.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return n, client, scraper
+	return c.Nodes["n1"], client, cluster.HTTPClient(t, c.Admin().Dir)
 }
 
 // The registry accepts the collector and gathers the values that the client reports.
