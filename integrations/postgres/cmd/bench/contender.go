@@ -78,7 +78,7 @@ func (c *contender) startReceiveWAL(ctx context.Context, names string, copies in
 		if err := c.createSlot(ctx, name); err != nil {
 			return err
 		}
-		p := drill.NewProgram(c.primary.Home, "pg_receivewal "+name, func() *exec.Cmd {
+		p := drill.NewProgram("pg_receivewal "+name, func() *exec.Cmd {
 			return pgtest.Command(ctx, "pg_receivewal", "--synchronous", "--no-loop", "--slot", name,
 				"--directory", dir, "--dbname", c.primary.DSN()+" application_name="+name)
 		})

@@ -118,7 +118,7 @@ func survive(ctx context.Context, site *drill.Site, ledger *drill.Ledger, inject
 func (b *bench) calm(ctx context.Context, site *drill.Site) (err error) {
 	fmt.Printf("two receivers; the server is alternately loaded and idle; %d busy loops started here\n", b.busyLoops)
 	for range b.busyLoops {
-		loop := drill.NewProgram(site.Dir, "busy loop", func() *exec.Cmd {
+		loop := drill.NewProgram("busy loop", func() *exec.Cmd {
 			return pgtest.Command(ctx, "/bin/sh", "-c", "while :; do :; done")
 		})
 		if err := loop.Start(); err != nil {

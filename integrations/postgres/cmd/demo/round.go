@@ -33,7 +33,7 @@ func (d *demo) prepare(ctx context.Context) error {
 	d.say("btrlog node        three log nodes are running")
 	d.say("btrlog pg init     created the role, the replication slot and the log")
 	d.say("btrlog pg run      one receiver is the synchronous standby, and a second one stands by")
-	d.pgbench = drill.NewProgram(d.site.Dir, "pgbench", func() *exec.Cmd {
+	d.pgbench = drill.NewProgram("pgbench", func() *exec.Cmd {
 		return pgtest.Command(ctx, "pgbench", "--no-vacuum", "--client=2", "--time=3600", server.DSN())
 	})
 	if _, err := pgtest.Run(ctx, "pgbench", "--initialize", server.DSN()); err != nil {

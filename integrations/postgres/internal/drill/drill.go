@@ -108,7 +108,7 @@ func (s *Site) protect(ctx context.Context, receivers int) error {
 		return err
 	}
 	for i := range receivers {
-		receiver := NewProgram(s.Dir, fmt.Sprint("receiver ", i+1), func() *exec.Cmd {
+		receiver := NewProgram(fmt.Sprint("receiver ", i+1), func() *exec.Cmd {
 			cmd := s.command(ctx, "pg", "run", s.DSN())
 			if user := cmd.SysProcAttr.Credential; user != nil {
 				user.Gid = ReceiverGroup(i)

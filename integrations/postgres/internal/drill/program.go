@@ -24,7 +24,7 @@ type Program struct {
 }
 
 // NewProgram does not start the program.
-func NewProgram(_, name string, command func() *exec.Cmd) *Program {
+func NewProgram(name string, command func() *exec.Cmd) *Program {
 	return &Program{Name: name, launch: func() (*process.Process, error) {
 		return process.Options{Merge: true}.Start(command())
 	}}
