@@ -63,8 +63,8 @@ func TestUpgradeAndRollBackUnderLoad(t *testing.T) {
 	t.Logf("%d records were appended and read back", strings.Count(c.want["steady"]+c.want["turns"], "\n"))
 }
 
-// One writer appends to "steady" while nodes are replaced. The clients take "turns" from each
-// other.
+// logs names a log that keeps its writer while nodes are replaced, and one that the clients take
+// from each other.
 var logs = []string{"steady", "turns"}
 
 // cluster is three nodes, and the lines that their logs must hold.
