@@ -99,7 +99,7 @@ SEQUENTIAL_TESTS := AgeRetentionAndClockJumps BackupBehindATear BackupHoldsTheVi
 	CrashAtEveryWriteOfABackup CrashWhileMakingReady FullDiskOfSmallSegmentsFreesItself \
 	KVsReadOneMoment LargeRootCompletes ReadOnlyChangesNothing RestartFlatInStreams \
 	SegmentsGrowWithTheStore SlotsModel ZerosInPayloads RetainAgeKeepsADay LostBatchDoesNotLookLikePadding \
-	MovedFramesWithLargeBlocks ReaderOutlastsDrops
+	MovedFramesWithLargeBlocks ReaderOutlastsDrops ReaderOutlastsNewFiles
 # By default, the detector sleeps for a second at each exit and remaps its shadow memory for every large allocation.
 check-race check-command check-portable check-zstd: export GORACE := atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 .PHONY: check-race

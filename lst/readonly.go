@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,19 +42,18 @@ func OpenReadOnly(dir string, opt Options) (*Reader, error) {
 const readerTries = 8
 
 // readerAttempts yields once for each attempt to read a directory that a writer may be changing. An
-// attempt during which the writer dropped files does not count towards readerTries. The value says
-// whether the attempt may be the last.
+// attempt during which the writer added or dropped files does not count towards readerTries. The
+// value says whether the attempt may be the last.
 func readerAttempts(fsys vfs.FS, dir string) iter.Seq[bool] {
 	return func(yield func(last bool) bool) {
-		oldest, begin := "", time.Now()
+		var before []string
+		begin := time.Now()
 		for left := readerTries; left > 0 && yield(left == 1); left-- {
 			names, _ := fsys.List(dir) // the next attempt reports an error
-			if len(names) > 0 && names[0] != oldest {
-				if oldest != "" && time.Since(begin) < maxWait {
-					left++
-				}
-				oldest = names[0]
+			if before != nil && !slices.Equal(names, before) && time.Since(begin) < maxWait {
+				left++
 			}
+			before = names
 		}
 	}
 }

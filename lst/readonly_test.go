@@ -45,3 +45,27 @@ func TestReaderOutlastsDrops(t *testing.T) {
 		t.Fatalf("after %d drops: %v", drops, err)
 	}
 }
+
+// The same holds if the writer begins a new file after each listing, and drops none.
+func TestReaderOutlastsNewFiles(t *testing.T) {
+	disk, opt := memStore(62, Buffered)
+	s, seq, listings := mustOpen(t, "/db", opt), uint64(0), 0
+	moveOn := func() {
+		if listings++; listings > 5*readerTries {
+			return
+		}
+		for range 20 {
+			var b Batch
+			b.Append(sid(1), seq, payload(1, 0, 4000))
+			if _, err := s.Commit(&b, Forced); err != nil {
+				t.Fatal(err)
+			}
+			seq++
+		}
+	}
+	moveOn()
+	opt.FS = overtakingFS{disk, moveOn}
+	if _, err := OpenReadOnly("/db", opt); err != nil {
+		t.Fatalf("after %d listings: %v", listings, err)
+	}
+}

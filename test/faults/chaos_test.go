@@ -45,11 +45,11 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 		client := c.Client()
 		wg.Go(func() {
 			pace := rand.New(rand.NewPCG(seed, uint64(id)+2))
-			for n := 0; ctx.Err() == nil; n++ {
+			for n, idle := 0, 0; ctx.Err() == nil; n, idle = n+1, idle+1 {
 				// Two that open again at once fence each other for ever; a person or a failure
-				// detector takes its time.
+				// detector takes its time. The slower the opens, the longer that must be.
 				select {
-				case <-time.After(time.Duration(10+pace.IntN(60)) * time.Millisecond):
+				case <-time.After(time.Duration(10+pace.IntN(60<<min(idle/2, 6))) * time.Millisecond):
 				case <-ctx.Done():
 				}
 				mu.Lock()
@@ -82,7 +82,7 @@ func TestTakeoversUnderNodeFailures(t *testing.T) {
 						t.Errorf("LSN %d was given to %q and to %q", lsn, old, rec)
 					}
 					acked[lsn] = rec
-					appends++
+					appends, idle = appends+1, 0
 					mu.Unlock()
 				}
 				if n%2 == 0 {

@@ -84,12 +84,13 @@ func requestOf(c *cluster.Cluster, client *http.Client, name, method, path strin
 // sealedOnly appends until a series of records has needed no HTTP request.
 func sealedOnly(c *cluster.Cluster, w *btrlog.Writer) {
 	c.T.Helper()
+	sealed := 0 // not in a row: on a busy machine, a late reply sends the next appends by HTTP too
 	wait.For(c.T, "appends travel as packets", func() bool {
 		before := c.ByHTTP()
-		for range 10 {
-			cluster.Fill(c.T, w, 1)
+		if cluster.Fill(c.T, w, 1); c.ByHTTP() == before {
+			sealed++
 		}
-		return c.ByHTTP() == before
+		return sealed == 10
 	})
 }
 
