@@ -10,7 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres"
-	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/metrics"
 )
 
@@ -43,7 +43,7 @@ func writeMetrics(w io.Writer) {
 		"Histograms have two buckets for each power of two from 8 µs to 17 s.\n\n")
 	fmt.Fprint(w, "## Node metrics\n\n"+
 		"A node serves these metrics at `/metrics` on its HTTP port, in the Prometheus text format.\n\n")
-	metricsTable(w, node.Descs)
+	metricsTable(w, report.Descs)
 	fmt.Fprint(w, "\n## Client metrics\n\n"+
 		"`Client.Metrics` returns these metrics, and `metrics.Write` prints them in the Prometheus text format.\n"+
 		"The module `integrations/prometheus` adds them to a Prometheus registry.\n\n")

@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/prometheus"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/metrics"
 	prom "github.com/prometheus/client_golang/prometheus"
@@ -102,7 +103,7 @@ func TestTextFormat(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
-		want := slices.DeleteFunc(slices.Clone(node.Descs), func(d *metrics.Desc) bool {
+		want := slices.DeleteFunc(slices.Clone(report.Descs), func(d *metrics.Desc) bool {
 			// These have series only for refused tenants, for peers, and after a disk error.
 			return slices.Contains([]string{
 				"btrlog_node_over_quota_total", "btrlog_node_peer_down", "btrlog_node_store_latched_age_seconds",

@@ -119,7 +119,7 @@ func (t *thread) screen(now protocol.Time, m protocol.Request, from origin) bool
 		return true
 	}
 	t.hear(m) // a throttled writer is not silent
-	t.metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
+	t.metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
 	reply := m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation())
 	ack, isAck := reply.(*protocol.Ack)
 	if isAck {

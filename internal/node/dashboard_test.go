@@ -14,12 +14,13 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 func eventsOf(n *Node, kind events.Kind) []events.Event {
-	return slices.DeleteFunc(n.recorder.journal.After(0), func(e events.Event) bool { return e.Kind != kind })
+	return slices.DeleteFunc(n.reporter.EventsAfter(0), func(e events.Event) bool { return e.Kind != kind })
 }
 
 func TestTakeoversAndRefusalsBecomeEventsThatSurviveARestart(t *testing.T) {
@@ -50,52 +51,6 @@ func TestTakeoversAndRefusalsBecomeEventsThatSurviveARestart(t *testing.T) {
 	}
 }
 
-func TestAStormOfTakeoversIsOneEvent(t *testing.T) {
-	n := &Node{cfg: testConfig(t, "a", newStore()), dir: &directory{path: t.TempDir()}}
-	if err := n.cfg.fill(); err != nil {
-		t.Fatal(err)
-	}
-	n.openEvents()
-	var s noticer
-	for second := range int64(11) {
-		n.recorder.takeovers.list, n.recorder.takeovers.count = make([]takeover, namedTakeovers), 1000
-		n.noticeTakeovers(&s, time.Unix(second, 0))
-	}
-	if got := eventsOf(n, events.Takeover); len(got) != 2 || got[0].Count != 1000 || got[1].Count != 10_000 {
-		t.Errorf("the events are %+v", got)
-	}
-}
-
-func TestMovesDoNotHideATakeover(t *testing.T) {
-	n := &Node{cfg: testConfig(t, "a", newStore()), dir: &directory{path: t.TempDir()}}
-	if err := n.cfg.fill(); err != nil {
-		t.Fatal(err)
-	}
-	n.openEvents()
-	l := &n.recorder.takeovers
-	l.list, l.count, l.moves = []takeover{{name: "real"}}, 1, 1000
-	n.noticeTakeovers(new(noticer), time.Now())
-	taken, moved := eventsOf(n, events.Takeover), eventsOf(n, events.Move)
-	if len(taken) != 1 || taken[0].Log != "real" || len(moved) != 1 || moved[0].Count != 1000 {
-		t.Errorf("the events are %+v and %+v", taken, moved)
-	}
-}
-
-func TestNoticesAreLimitedPerKind(t *testing.T) {
-	l, now := notices{kinds: map[events.Kind]noticeCount{}}, time.Now()
-	for i := range noticesPerMinute + 3 {
-		if ok, _ := l.admit(events.Takeover, now); ok != (i < noticesPerMinute) {
-			t.Errorf("notice %d: %v", i, ok)
-		}
-	}
-	if ok, _ := l.admit(events.Drain, now); !ok {
-		t.Error("the takeovers hide a drain")
-	}
-	if ok, leftOut := l.admit(events.Takeover, now.Add(time.Minute)); !ok || leftOut != 3 {
-		t.Errorf("after a minute: %v, %d left out", ok, leftOut)
-	}
-}
-
 func TestOKToStopRefusesBrowsers(t *testing.T) {
 	n := startNode(t, testConfig(t, "a", newStore()))
 	for site, want := range map[string]int{"": http.StatusOK, "cross-site": http.StatusForbidden} {
@@ -122,13 +77,18 @@ func collecting() bool {
 // This test is not parallel, because it looks for goroutines.
 func TestTheDashboardRunsOnlyWhileSomebodyLooks(t *testing.T) {
 	n := startNode(t, testConfig(t, "a", newStore()))
-	c, logs := dial(t, n), protocol.LogID(walkSlice+40) // a ranking takes several turns
+	c, logs := dial(t, n), protocol.LogID(report.WalkSlice+40) // a ranking takes several turns
 	for id := range logs {
 		w := newWriter(id + 1)
 		c.begin(w)
 		c.ack(to(n.dir.inc, w.append(1, int(id+1))), protocol.StatusOK)
 	}
-	if collecting() || <-inspect(n.threads[0], func(protocol.Time) bool { return n.threads[0].ranker.due != 0 }) {
+	th, ranks := n.threads[0], make(chan bool, 1)
+	th.Post(report.Query{
+		Answer:  func(protocol.Time) { ranks <- th.reporter.Ranks() },
+		Abandon: func() { t.Error("the shard has stopped"); close(ranks) },
+	})
+	if <-ranks || collecting() {
 		t.Fatal("the dashboard works although nobody looks")
 	}
 	eventually(t, "the logs are ranked", func() bool {

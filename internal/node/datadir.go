@@ -226,3 +226,9 @@ func (d *directory) writeFile(name string, body []byte) error {
 func (d *directory) shardDir(i int) string { return filepath.Join(d.path, shardPrefix+strconv.Itoa(i)) }
 
 func (d *directory) close() error { return d.lock.Close() }
+
+// Claimed reports whether a node has used the data directory. It opens no file.
+func Claimed(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, identityName))
+	return err == nil
+}

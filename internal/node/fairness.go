@@ -245,7 +245,7 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 	if !t.backlog.hasSpace(log, size) {
 		t.hear(m)
 		t.counters.overloaded.Add(1)
-		t.metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
+		t.metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
 		t.outbox.reply(to, m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation()))
 		return
 	}

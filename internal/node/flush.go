@@ -2,12 +2,17 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard/archiver"
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
@@ -39,8 +44,8 @@ type job struct {
 	view   lst.View
 }
 
-// report is a message from a worker, the packer or the collector to a shard.
-type report struct {
+// workReport is a message from a worker, the packer or the collector to a shard.
+type workReport struct {
 	archiver.Report
 	tail         bool            // the tail of the log of Key should be archived now
 	deleted      bool            // the log of Key is deleted
@@ -50,8 +55,6 @@ type report struct {
 	repairResult *repairResult   // if not nil, the data that a damaged log requested
 	silence      *silenceQuery   // if not nil, a client's question about a writer
 	taken        chan<- struct{} // if not nil, closed once the shard has processed the report
-
-	inspect func(protocol.Time) // if not nil, a function that reads the shard's state
 
 	flushAge *uint32 // if not nil, the flush age from the log's metadata, in milliseconds
 	// leave, if not nil, is an installed epoch whose ensemble does not include this node.
@@ -100,7 +103,7 @@ func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers in
 					}
 					r := work.ResultOf(j.Key, objects, err)
 					f.note(n, &r)
-					j.thread.notify(report{Report: r.Report})
+					j.thread.notify(workReport{Report: r.Report})
 				}
 			}
 		})
@@ -200,19 +203,17 @@ func (t *thread) dispatch(j archiver.Job) bool {
 }
 
 // notify sends a report to the thread.
-func (t *thread) notify(r report) {
+func (t *thread) notify(r workReport) {
 	t.inbox.report(r)
 	t.socket.Wake()
 }
 
 // reported adds a report to the shard's batch.
-func (t *thread) reported(now protocol.Time, r *report) {
+func (t *thread) reported(now protocol.Time, r *workReport) {
 	if r.taken != nil {
 		defer close(r.taken)
 	}
 	switch {
-	case r.inspect != nil:
-		r.inspect(now)
 	case r.silence != nil:
 		t.answerSilence(r.silence)
 	case r.found != nil:
@@ -238,4 +239,22 @@ func (t *thread) reported(now protocol.Time, r *report) {
 	default:
 		t.plan.Reported(now, r.Report)
 	}
+}
+
+func (n *Node) serveArchiveTails(w http.ResponseWriter, r *http.Request) {
+	by, _ := r.Context().Value(callerKey{}).(*caller)
+	if by != nil && !by.identity.Node && !by.identity.Has(auth.Admin) {
+		n.deny(w, r, by.identity.Forbid("use "+r.URL.Path))
+		return
+	}
+	const idBytes = 21 // twenty digits and a comma
+	var logs []protocol.LogID
+	if err := json.NewDecoder(io.LimitReader(r.Body, protocol.MaxLogs*idBytes)).Decode(&logs); err != nil {
+		http.Error(w, "the body must be a JSON array of log IDs: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	for _, log := range logs {
+		n.threads[n.owner(log)].notify(workReport{Report: archiver.Report{Key: archiver.Key{Log: log}}, tail: true})
+	}
+	respond.JSON(w, struct{}{})
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
-	ours "github.com/btrlog/btrlog/metrics"
 )
 
 // A node plays two parts in hierarchical replication (docs/AVAILABILITY.md). As a forwarder, it
@@ -151,34 +150,4 @@ func (t *thread) clientOf(now protocol.Time, prefix *wire.Forwarded, body []byte
 		return remote{}, false
 	}
 	return remote{session.host.WithPort(prefix.ReplyPort), &session.caller}, true
-}
-
-var (
-	mCrossed = counter("btrlog_node_cross_zone_received_bytes_total", "bytes",
-		"Bytes of messages from clients in other zones, without IP, UDP and TCP headers. "+
-			"Clients that do not know their zone are not counted.")
-	mRelayed = counter("btrlog_node_forwarded_packets_total", "packets",
-		"Packets that clients asked this node to pass to a peer in its zone, by outcome: "+
-			"sent, unknown_peer, full or unreachable.", "outcome")
-	mForwardedIn = counter("btrlog_node_forwarded_received_total", "packets",
-		"Packets that this node received from a forwarder and accepted.")
-	mForwardRefused = counter("btrlog_node_forwarding_refused_total", "packets",
-		"Forwarded packets and requests to forward that were malformed or not authorized.")
-
-	zoneDescs = []*ours.Desc{mCrossed, mRelayed, mForwardedIn, mForwardRefused}
-)
-
-func (n *Node) addZoneMetrics(l *ours.List) {
-	crossed, accepted, refused := n.crossedByHTTP.Load(), uint64(0), uint64(0)
-	for _, t := range n.threads {
-		crossed += t.zones.crossedBytes.Load()
-		accepted += t.zones.accepted.Load()
-		refused += t.zones.refused.Load()
-	}
-	l.Add(mCrossed, float64(crossed))
-	for o := range transport.RelayEnd {
-		l.Add(mRelayed, float64(n.relay.Count(o)), o.String())
-	}
-	l.Add(mForwardedIn, float64(accepted))
-	l.Add(mForwardRefused, float64(refused))
 }

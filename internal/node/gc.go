@@ -5,12 +5,12 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"math/bits"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -28,19 +28,9 @@ type collector struct {
 	lastTime time.Time
 }
 
-// CollectStatus reports on garbage collection. The counts begin when the node starts.
-type CollectStatus struct {
-	Rounds      uint64     `json:"rounds"`
-	Deleted     uint64     `json:"deleted"` // objects
-	Expired     uint64     `json:"expired"` // trim points that retention moved
-	Failed      uint64     `json:"failed"`  // logs that a round could not finish
-	LastError   string     `json:"last_error,omitempty"`
-	LastErrorAt *time.Time `json:"last_error_at,omitempty"`
-}
-
-func (c *collector) status() CollectStatus {
+func (c *collector) status() report.CollectStatus {
 	n := c.Counts()
-	s := CollectStatus{Rounds: n.Rounds, Deleted: n.Deleted, Expired: n.Expired, Failed: n.Failed}
+	s := report.CollectStatus{Rounds: n.Rounds, Deleted: n.Deleted, Expired: n.Expired, Failed: n.Failed}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.lastErr != "" {
@@ -63,13 +53,13 @@ func (n *Node) newCollector() *collect.Collector {
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, collectTimeout)
 		},
-		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{forget: l.Promised})) },
-		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, report{deleted: true})) },
+		Forget:  func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{forget: l.Promised})) },
+		Deleted: func(l collect.Known) { n.threads[l.Shard].notify(about(l.ID, workReport{deleted: true})) },
 		Leave: func(l collect.Known, installed *protocol.Activate) {
-			n.threads[l.Shard].notify(about(l.ID, report{leave: installed}))
+			n.threads[l.Shard].notify(about(l.ID, workReport{leave: installed}))
 		},
 		FlushAge: func(l collect.Known, ms uint32) {
-			n.threads[l.Shard].notify(about(l.ID, report{flushAge: &ms}))
+			n.threads[l.Shard].notify(about(l.ID, workReport{flushAge: &ms}))
 		},
 		Failed: func(id protocol.LogID, err error) {
 			c := &n.collector
@@ -87,7 +77,7 @@ func (n *Node) newCollector() *collect.Collector {
 }
 
 // about addresses a report to a log.
-func about(log protocol.LogID, r report) report {
+func about(log protocol.LogID, r workReport) workReport {
 	r.Key.Log = log
 	return r
 }
@@ -117,38 +107,9 @@ func (n *Node) collectLoop(ctx context.Context) {
 	}
 }
 
-// knownLogs lists the logs of all shards, including those that the node has left. The list is
-// incomplete if a shard has not replied in time.
-func (n *Node) knownLogs() (known []collect.Known, complete bool) {
-	complete = true
-	for _, s := range n.Status().Detail {
-		complete = complete && s.Problem == ""
-		for i := range s.Logs {
-			l := &s.Logs[i]
-			known = append(known, collect.Known{
-				Shard:      s.Shard,
-				ID:         l.id,
-				Name:       l.Name,
-				Peers:      l.peers,
-				Promised:   l.Promised,
-				Activated:  l.Activated,
-				Unarchived: l.Unarchived,
-				Archived:   l.ArchivedThrough,
-				FlushAgeMS: l.flushAge,
-				Deleted:    l.Deleted,
-				Blank:      l.Activated == 0 && l.Highest == 0 && !l.Deleted,
-			})
-		}
-		for _, id := range slices.Concat(s.left...) {
-			known = append(known, collect.Known{Shard: s.Shard, ID: id, Left: true})
-		}
-	}
-	return known, complete
-}
-
 // collect runs one round of garbage collection.
 func (n *Node) collect(ctx context.Context, round uint64) {
-	known, _ := n.knownLogs() // a later round sees the logs of a shard that has not replied
+	known, _ := n.reporter.KnownLogs() // a later round sees the logs of a shard that has not replied
 	// The collector has already counted and logged any error. The next round tries again.
 	if n.collector.Round(ctx, round, known) == nil && n.packing() {
 		_ = n.collector.Note(ctx, 0, n.mergePacks(ctx))

@@ -16,7 +16,6 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
-	ours "github.com/btrlog/btrlog/metrics"
 )
 
 // healing connects a node to package heal.
@@ -121,7 +120,7 @@ func (h *healing) lastRecord(id protocol.NodeID) (meta.NodeRecord, bool) {
 const fullHeader = "Btrlog-Full"
 
 func (n *Node) full() bool {
-	return slices.ContainsFunc(n.threads, func(t *thread) bool { return t.metrics.full.Load() })
+	return slices.ContainsFunc(n.threads, func(t *thread) bool { return t.metrics.Full.Load() })
 }
 
 func (h *healing) noteFull(id protocol.NodeID, full bool) {
@@ -257,28 +256,4 @@ func (n healHost) Usage(ctx context.Context, address string) (map[protocol.LogID
 		}
 	}
 	return out, nil
-}
-
-var (
-	mHealLeader  = gauge("btrlog_heal_leader", "1", "1 if this node leads the healing of the cluster.")
-	mHealWaiting = gauge("btrlog_heal_waiting", "1",
-		"1 if the healer refuses to act, because too many nodes are silent at once.")
-	mHealPending = gauge("btrlog_heal_logs_pending", "logs",
-		"Logs that are in the wrong place. All nodes report the leader's count.")
-	mHealBlocked = gauge("btrlog_heal_logs_blocked", "logs",
-		"Pending logs that have nowhere to go, or whose last move failed. All nodes report the leader's count.")
-	mHealMoves = counter("btrlog_heal_moves_total", "moves",
-		"Logs that were moved since this node began to lead. It is 0 on the other nodes.")
-
-	healDescs = []*ours.Desc{mHealLeader, mHealWaiting, mHealPending, mHealBlocked, mHealMoves}
-)
-
-func (n *Node) addHealMetrics(l *ours.List) {
-	s := n.HealStatus()
-	leads := truth(s.Leader == n.cfg.ID)
-	l.Add(mHealLeader, leads)
-	l.Add(mHealWaiting, truth(s.Waiting != "" && n.serving() && n.catalog.Level() >= meta.HealingLevel))
-	l.Add(mHealPending, float64(s.Logs))
-	l.Add(mHealBlocked, float64(s.Blocked))
-	l.Add(mHealMoves, leads*float64(s.Moves))
 }

@@ -16,20 +16,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/testport"
 	"github.com/btrlog/btrlog/objstore"
 )
 
 // health asks one of the two paths and returns the answer's code and its report.
-func health(t testing.TB, address, path string) (int, HealthReport) {
+func health(t testing.TB, address, path string) (int, report.HealthReport) {
 	t.Helper()
 	resp, err := http.Get("http://" + address + path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	var r HealthReport
+	var r report.HealthReport
 	if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
 		t.Fatalf("%s: %v", path, err)
 	}
@@ -40,7 +41,7 @@ func health(t testing.TB, address, path string) (int, HealthReport) {
 }
 
 // says waits until a path names exactly one problem, or none with the empty kind.
-func says(t testing.TB, address, path string, kind ProblemKind) {
+func says(t testing.TB, address, path string, kind report.ProblemKind) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s to say %q", path, kind), func() bool {
 		_, r := health(t, address, path)
@@ -120,7 +121,7 @@ func TestHealthWhileStarting(t *testing.T) {
 		}
 		return err == nil
 	})
-	says(t, cfg.Listen, ReadyPath, Starting)
+	says(t, cfg.Listen, ReadyPath, report.Starting)
 	says(t, cfg.Listen, HealthPath, "")
 	if _, r := health(t, cfg.Listen, ReadyPath); r.Status != "starting" ||
 		!strings.Contains(r.Problems[0].Detail, "object store") {
@@ -164,8 +165,8 @@ func TestDeadShardIsUnhealthy(t *testing.T) {
 	if err := <-n.Failed(); !strings.Contains(err.Error(), "shard 1") {
 		t.Fatal(err)
 	}
-	says(t, n.Address(), HealthPath, ShardDead)
-	says(t, n.Address(), ReadyPath, ShardDead)
+	says(t, n.Address(), HealthPath, report.ShardDead)
+	says(t, n.Address(), ReadyPath, report.ShardDead)
 }
 
 func TestSilentObjectStoreIsNotReady(t *testing.T) {
@@ -177,7 +178,7 @@ func TestSilentObjectStoreIsNotReady(t *testing.T) {
 	n := startNode(t, cfg)
 	says(t, n.Address(), ReadyPath, "")
 	store.down.Store(true)
-	says(t, n.Address(), ReadyPath, StoreUnreachable) // nobody asked the store for anything but the node itself
+	says(t, n.Address(), ReadyPath, report.StoreUnreachable) // nobody asked the store for anything but the node itself
 	says(t, n.Address(), HealthPath, "")
 	if got := metric(n, "btrlog_object_store_failing_seconds"); got < 0.05 {
 		t.Errorf("failing for %v s", got)
@@ -235,7 +236,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 	store.refuse.Store(true)
 	x := &trio{t: t, clients: [3]*client{c, c, c}}
 	x.segments(w, 3, func(protocol.LSN) int { return 1 })
-	says(t, n.Address(), ReadyPath, NotArchiving)
+	says(t, n.Address(), ReadyPath, report.NotArchiving)
 	says(t, n.Address(), HealthPath, "")
 	if got := metric(n, "btrlog_object_store_requests_total archive put denied"); got < 1 {
 		t.Errorf("%v refused requests are counted", got)
@@ -278,7 +279,7 @@ func TestDiskReserveIsNotReady(t *testing.T) {
 		}
 		w.cLSN = a.Last
 	}
-	says(t, n.Address(), ReadyPath, DiskReserveOnly)
+	says(t, n.Address(), ReadyPath, report.DiskReserveOnly)
 	says(t, n.Address(), HealthPath, "")
 	if got := metric(n, "btrlog_node_refusals_total 0 append no-space"); got != 1 {
 		t.Errorf("%v refusals for want of space, want 1", got)
@@ -293,14 +294,14 @@ func TestDiskReserveIsNotReady(t *testing.T) {
 
 func TestStoppingIsNotReady(t *testing.T) {
 	n := startNode(t, testConfig(t, "a", newStore()))
-	if ps := n.unready(); len(ps) != 0 {
+	if ps := n.reporter.Unready(); len(ps) != 0 {
 		t.Fatalf("%+v", ps)
 	}
 	stopNode(t, n)
-	if ps := n.unready(); len(ps) != 1 || ps[0].Kind != Stopping {
+	if ps := n.reporter.Unready(); len(ps) != 1 || ps[0].Kind != report.Stopping {
 		t.Errorf("a node that was closed: %+v", ps)
 	}
-	if ps := n.unhealthy(); len(ps) != 0 {
+	if ps := n.reporter.Unhealthy(); len(ps) != 0 {
 		t.Errorf("a node that was closed is not healthy: %+v", ps)
 	}
 }

@@ -33,14 +33,6 @@ const HeartbeatPath = "/v1/heartbeat"
 // registryEvery is the number of heartbeat intervals between reloads of the node list.
 const registryEvery = 60
 
-// PeerStatus is one node's view of another node.
-type PeerStatus struct {
-	Node        string `json:"node"`
-	Incarnation string `json:"incarnation"`
-	Down        bool   `json:"down"`
-	Problem     string `json:"problem,omitempty"` // why the last heartbeat failed
-}
-
 // watcher sends heartbeats and tracks which nodes are down.
 type watcher struct {
 	wg     sync.WaitGroup
@@ -264,7 +256,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 		return protocol.Incarnation(inc), "node " + string(who.Node) + " answers there"
 	}
 	n.healing.noteFull(r.ID, resp.Header.Get(fullHeader) != "")
-	n.alerting.noteClock(r.ID, resp.Header, sent, time.Now())
+	n.reporter.NoteClock(r.ID, resp.Header, sent, time.Now())
 	return protocol.Incarnation(inc), ""
 }
 
@@ -277,17 +269,4 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(fullHeader, "1")
 	}
 	n.serveIdentity(w, r)
-}
-
-func (w *watcher) status() []PeerStatus {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	living := w.living.Load()
-	out := make([]PeerStatus, 0, len(w.nodes))
-	for _, r := range w.nodes {
-		down, _ := living.Down(r.Incarnation)
-		out = append(out,
-			PeerStatus{Node: string(r.ID), Incarnation: r.Incarnation.String(), Down: down, Problem: w.problem[r.ID]})
-	}
-	return out
 }

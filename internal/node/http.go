@@ -1,12 +1,11 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -17,7 +16,10 @@ import (
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/proxy"
+	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/objstore"
@@ -30,10 +32,10 @@ const (
 	// reply.
 	MessagePath = "/btrlog/v1/message"
 	// StatusPath serves Status as JSON. With the query ?log=ID, it lists only that log.
-	StatusPath = "/btrlog/v1/status"
+	StatusPath = report.StatusPath
 	// identityPath serves Identity as JSON.
 	identityPath = "/btrlog/v1/identity"
-	// HealthPath and ReadyPath serve a HealthReport. MetricsPath serves the metrics in Descs.
+	// HealthPath and ReadyPath serve a report.HealthReport. MetricsPath serves report.Descs.
 	HealthPath  = "/healthz"
 	ReadyPath   = "/readyz"
 	MetricsPath = "/metrics"
@@ -43,6 +45,20 @@ const (
 	AuditPath = "/btrlog/v1/audit"
 	// IdentityPath serves the node's Identity as JSON.
 	IdentityPath = identityPath
+	// ProtectionPath serves report.Protection as JSON.
+	ProtectionPath = "/btrlog/v1/protection"
+	// OKToStopPath serves a survey.Verdict as JSON. The query names the nodes: ?node=a&node=b. A
+	// POST, which needs the admin operation, also has the tails of the logs at risk archived, so
+	// that a later verdict can be positive.
+	OKToStopPath = "/btrlog/v1/ok-to-stop"
+)
+
+// These paths serve 'btrlog debug bundle'.
+const (
+	// SettingsPath serves the node's effective settings as JSON.
+	SettingsPath = "/btrlog/v1/settings"
+	// GoroutinesPath serves the stacks of the node's goroutines as text.
+	GoroutinesPath = "/btrlog/v1/goroutines"
 )
 
 // Limits of HTTP.
@@ -59,7 +75,7 @@ const (
 	defaultReplyBytes = 1 << 20
 	// bodyTimeout bounds the time to receive each 64 KiB of a request, and the time to write a
 	// reply.
-	bodyTimeout = 30 * time.Second
+	bodyTimeout = respond.Timeout
 	// headerTimeout bounds the wait for a connection's first byte, its TLS handshake, and the
 	// header of each request.
 	headerTimeout = 10 * time.Second
@@ -90,7 +106,7 @@ func (n *Node) routes() (http.Handler, error) {
 	}
 	anyone, monitor := access{}, access{needs: auth.Monitor}
 	logs := access{needs: auth.AnyOnLog, logs: true}
-	mux := http.NewServeMux()
+	mux, rep := http.NewServeMux(), &n.reporter
 	for _, route := range []struct {
 		pattern string
 		access  access
@@ -101,31 +117,34 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + StreamPath, logs, n.serveStream},
 		{"GET " + wire.SilencePath, access{needs: auth.Read, logs: true}, n.serveSilence},
 		{"GET " + IdentityPath, anyone, n.serveIdentity},
-		{"GET " + StatusPath, monitor, n.serveStatus},
-		{"GET /status", monitor, n.servePage}, // for people
+		{"GET " + StatusPath, monitor, rep.ServeStatus},
+		{"GET /status", monitor, rep.ServePage}, // for people
 		{"GET " + HeartbeatPath, monitor, n.serveHeartbeat},
-		{"GET " + ProtectionPath, monitor, n.serveProtection},
-		{"GET " + OKToStopPath, monitor, n.serveOKToStop},
-		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.serveOKToStop},
-		{"POST " + archiveTailsPath, access{logs: true}, n.serveArchiveTails},
-		{"GET " + dashboard.Path, monitor, n.serveDashboard},
-		{"GET " + reportPath, monitor, n.serveReport},
-		{"GET " + eventsPath, monitor, serveNumbered("after", n.eventsAfter)},
-		{"GET " + copyPath, monitor, serveNumbered("log", n.copyOf)},
+		{"GET " + ProtectionPath, monitor, rep.ServeProtection},
+		{"GET " + OKToStopPath, monitor, n.noBrowser(rep.ServeOKToStop)},
+		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.noBrowser(rep.ServeOKToStop)},
+		{"POST " + report.ArchiveTailsPath, access{logs: true}, n.serveArchiveTails},
+		{"GET " + dashboard.Path, monitor, rep.ServeDashboard},
+		{"GET " + report.DashboardReportPath, monitor, rep.ServeReport},
+		{"GET " + report.EventsPath, monitor, rep.ServeEvents},
+		{"GET " + report.CopyPath, monitor, rep.ServeCopy},
 		{"GET " + TracesPath, monitor, n.serveTraces},
 		{"GET " + AuditPath, access{needs: auth.Admin}, n.serveAudit},
+		{"GET " + doctor.EchoPath, monitor, n.serveTicket},
+		{"GET " + doctor.ReportPath, monitor, n.noBrowser(rep.ServeExamination)},
+		{"GET " + SettingsPath, monitor, n.serveSettings},
 	} {
 		mux.HandleFunc(route.pattern, n.guarded(route.access, n.whenServing(route.serve)))
 	}
-	mux.HandleFunc("GET "+MetricsPath, n.guarded(monitor, n.serveMetrics))
+	mux.HandleFunc("GET "+MetricsPath, n.guarded(monitor, rep.ServeMetrics))
+	mux.HandleFunc("GET "+GoroutinesPath, n.guarded(monitor, report.ServeGoroutines)) // also if the startup hangs
 	// The store proxy needs no shard, so it also runs during startup. If the node refused these
 	// requests itself, the error would leave a client unsure whether its write was applied.
 	mux.HandleFunc(httpstore.Path,
 		n.guarded(access{logs: true}, httpstore.Handler(store, n.cfg.Root, httpstore.HandlerOptions{}).ServeHTTP))
 	mux.HandleFunc("GET /{$}", serveIndex)
-	mux.HandleFunc("GET "+HealthPath, n.serveHealth)
+	mux.HandleFunc("GET "+HealthPath, rep.ServeHealth)
 	mux.HandleFunc("GET "+ReadyPath, n.serveReady)
-	n.doctorRoutes(mux)
 	n.healRoutes(mux)
 	return mux, nil
 }
@@ -191,12 +210,29 @@ func serveIndex(w http.ResponseWriter, _ *http.Request) {
 		HealthPath, ReadyPath, MetricsPath, dashboard.Path)
 }
 
+func (n *Node) serveReady(w http.ResponseWriter, r *http.Request) {
+	_ = n.freshProblem() // orchestrators and operators need the current state
+	n.reporter.ServeReady(w, r)
+}
+
+// noBrowser keeps web pages from costly work. A survey reads the metadata of every log, and an
+// examination writes to the disk.
+func (n *Node) noBrowser(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := refuseBrowser(r); err != nil {
+			n.deny(w, r, err)
+			return
+		}
+		h(w, r)
+	}
+}
+
 // whenServing refuses requests while the node starts.
 func (n *Node) whenServing(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if phase := n.phase.Load(); phase != nil {
 			n.sign(w)
-			busy(w, "the node is starting: "+*phase)
+			respond.Busy(w, "the node is starting: "+*phase)
 			return
 		}
 		h(w, r)
@@ -216,7 +252,7 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 	body, err := n.traffic.bodies.Receive(w, r)
 	if err != nil {
 		n.traffic.refused.Add(1)
-		busy(w, err.Error())
+		respond.Busy(w, err.Error())
 		return
 	}
 	defer body.Close()
@@ -226,7 +262,7 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 	_, got, err := wire.ReadMessage(body, n.cluster, maxRequestBytes)
 	if errors.Is(err, intake.ErrBusy) {
 		n.traffic.refused.Add(1)
-		busy(w, err.Error())
+		respond.Busy(w, err.Error())
 		return
 	}
 	if err != nil {
@@ -246,7 +282,7 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 	body.Arrived()
 	if err := n.traffic.requests.Enter(r.RemoteAddr); err != nil {
 		n.traffic.refused.Add(1)
-		busy(w, err.Error())
+		respond.Busy(w, err.Error())
 		return
 	}
 	defer n.traffic.requests.Leave(r.RemoteAddr)
@@ -271,7 +307,7 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	n.traffic.served.Add(1)
-	beginReply(w, wire.FrameMediaType)
+	respond.Begin(w, wire.FrameMediaType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(frame)))
 	_, _ = w.Write(frame) // on failure, the client has left or sees the error itself
 }
@@ -290,7 +326,7 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 			return m.Refusal(protocol.StatusUnavailable, 0, n.dir.inc), 0
 		}
 		t.counters.overloaded.Add(1)
-		t.metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
+		t.metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
 		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.inc), 0
 	}
 	t.socket.Wake()
@@ -335,7 +371,7 @@ func (n *Node) fill(m protocol.Request, c *call, by *caller) (answer protocol.Re
 	// Charge for the records twice, because the frame holds a copy of them.
 	if held = 2 * int64(max(limit, shard.ReplyBytes(c.view, &c.reply, limit))); !n.traffic.bodies.Charge(held) {
 		n.traffic.refused.Add(1)
-		n.threads[n.owner(c.reply.Log)].metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
+		n.threads[n.owner(c.reply.Log)].metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
 		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.inc), 0
 	}
 	shard.FillReply(c.view, &c.reply, limit)
@@ -347,32 +383,6 @@ func (n *Node) fill(m protocol.Request, c *call, by *caller) (answer protocol.Re
 		by.Charge(proxy.ReadBytes, bytes)
 	}
 	return c.reply.Msg, held
-}
-
-func busy(w http.ResponseWriter, what string) {
-	w.Header().Set("Retry-After", "1")
-	http.Error(w, what, http.StatusServiceUnavailable)
-}
-
-// Identity describes a node. It is served at IdentityPath.
-type Identity struct {
-	Node        protocol.NodeID `json:"node"`
-	Incarnation string          `json:"incarnation"` // 16 hex digits
-	Cluster     string          `json:"cluster_id"`  // 16 hex digits
-	Zone        string          `json:"zone,omitempty"`
-	Root        string          `json:"root"`  // prefix of the cluster's keys in the store that the node serves
-	Ports       []int           `json:"ports"` // UDP port of each shard
-	Shards      int             `json:"shards"`
-	// ListingLagMS is the maximum time by which the object store's listings may lag behind its
-	// writes.
-	ListingLagMS int64 `json:"listing_lag_ms"`
-	// Version is the node's release, and NewestLevel is the highest format level that it supports.
-	// Level is the cluster's format level as last seen by the node. Release 0.1.0 omits all three.
-	Version     string        `json:"version"`
-	NewestLevel release.Level `json:"newest_format_level"`
-	Level       release.Level `json:"format_level"`
-	// Auth says how the node treats callers without credentials. Release 0.1.0 omits it.
-	Auth AuthMode `json:"auth"`
 }
 
 func (n *Node) identity() Identity {
@@ -390,24 +400,33 @@ func (n *Node) identity() Identity {
 
 func (n *Node) serveIdentity(w http.ResponseWriter, r *http.Request) {
 	n.sign(w)
-	writeJSON(w, n.identity())
+	respond.JSON(w, n.identity())
 }
 
-// beginReply sets a reply's media type and its write deadline. Without the deadline, a client that
-// stops reading would keep the reply in memory forever.
-func beginReply(w http.ResponseWriter, mediaType string) {
-	// An error means that the connection has no deadlines, as with a response recorder.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(bodyTimeout))
-	w.Header().Set("Content-Type", mediaType)
+func (n *Node) serveTicket(w http.ResponseWriter, r *http.Request) {
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // a ticket for an invalid address matches no datagram
+	ticket, ok := n.echoes.Issue(from.Addr(), time.Now())
+	if !ok {
+		respond.Busy(w, "too many hosts are testing their paths to this node")
+		return
+	}
+	ticket.Ports = n.identity().Ports
+	respond.JSON(w, ticket)
 }
 
-func writeJSON(w http.ResponseWriter, v any) {
-	beginReply(w, "application/json")
-	printJSON(w, v)
-}
-
-func printJSON(w io.Writer, v any) {
-	e := json.NewEncoder(w)
-	e.SetIndent("", "  ")
-	_ = e.Encode(v) // fails only if the client has left
+// serveSettings names each setting, so that a secret added to Config is not published by accident.
+func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
+	c := &n.cfg
+	respond.JSON(w, map[string]any{
+		"id": c.ID, "dir": c.Dir, "listen": c.Listen, "advertise": n.advertise, "zone": c.Zone, "shards": c.Shards,
+		"store": c.Store.String(), "root": c.Root, "auth": n.security.mode, "credentials_dir": c.Credentials,
+		"audit_log": c.AuditLog, "token_audience": c.Tokens.Audience, "token_max_life": c.Tokens.MaxLife.String(),
+		"buffered": c.Buffered, "segment_file_bytes": c.SegmentBytes, "disk_budget_bytes": c.DiskBudgetBytes,
+		"memory_budget_bytes": c.MemoryBudgetBytes, "pack_every": c.PackEvery.String(), "compress": c.Compression,
+		"spin": c.Spin.String(), "trace_every": c.TraceEvery, "pin_cpus": c.PinCPUs, "mtu": c.MTU,
+		"peer_interval": c.PeerInterval.String(), "peer_timeout": c.PeerTimeout.String(),
+		"host_id": c.Host, "replace_after": c.Heal.ReplaceAfter.String(), "max_failed": c.Heal.MaxFailed,
+		"replace_stopped_after": c.Heal.ReplaceStoppedAfter.String(), "heal_rate": c.Heal.SwapsPerSecond,
+		"start_timeout": c.StartTimeout.String(),
+	})
 }

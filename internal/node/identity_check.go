@@ -7,11 +7,13 @@ import (
 	"log/slog"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/identity"
+	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -128,7 +130,7 @@ func (n *Node) checkIdentity(ctx context.Context, renew bool) error {
 	err := n.guard.keeper.Verify(ctx)
 	n.recordCheck(err)
 	// A renewal is a sign of life, so a node with a hung disk must not give it.
-	if err == nil && renew && len(n.unhealthy()) == 0 {
+	if err == nil && renew && len(n.reporter.Unhealthy()) == 0 {
 		err = n.guard.keeper.Renew(ctx)
 	}
 	if err != nil && !errors.Is(err, identity.ErrStoreLost) && ctx.Err() == nil {
@@ -214,4 +216,44 @@ func (n *Node) whoIs(ctx context.Context, old meta.NodeRecord) identity.Sign {
 // alive reports whether the process registered in the old record still replies.
 func (n *Node) alive(ctx context.Context, old meta.NodeRecord) bool {
 	return n.whoIs(ctx, old) == identity.Alive
+}
+
+// requests counts the node's object store requests by purpose.
+type requests struct {
+	health                          storecount.Health
+	metadata, archive, proxy, probe *storecount.Counter
+
+	startPuts, startGets, startLists atomic.Uint64 // those with which the node tested the store when it started
+}
+
+func (r *requests) init() {
+	r.metadata, r.archive = storecount.New("metadata", &r.health), storecount.New("archive", &r.health)
+	r.proxy, r.probe = storecount.New("proxy", &r.health), storecount.New("probe", &r.health)
+}
+
+// prober probes the object store while it is idle or failing, and logs outages and recoveries.
+func (n *Node) prober(ctx context.Context) {
+	store := n.requests.probe.Wrap(n.cfg.Store)
+	key := "cluster.json"
+	if n.cfg.Root != "" {
+		key = n.cfg.Root + "/" + key
+	}
+	silent := false
+	pause := min(n.cfg.StoreProbe, 5*time.Second)
+	for sleep(ctx, pause) == nil {
+		if d, _ := n.requests.health.Failing(); d > 0 || n.requests.health.Quiet() >= n.cfg.StoreProbe {
+			ask, cancel := context.WithTimeout(ctx, max(n.cfg.StoreProbe, time.Second))
+			_, _ = store.Head(ask, key) // its outcome is in the counters
+			cancel()
+		}
+		switch d, err := n.requests.health.Failing(); {
+		case d > n.cfg.StoreGrace && !silent:
+			silent = true
+			n.cfg.Logger.Warn("object store does not answer; nothing is archived, and the disk is filling up",
+				"store", n.cfg.Store.String(), "for", d.Round(time.Second), "error", err)
+		case d == 0 && silent:
+			silent = false
+			n.cfg.Logger.Warn("object store answers again", "store", n.cfg.Store.String())
+		}
+	}
 }

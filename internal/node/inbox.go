@@ -3,6 +3,7 @@ package node
 import (
 	"sync"
 
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/lst"
@@ -57,16 +58,15 @@ func (c *call) end(k callKind) {
 type inbox struct {
 	maxItems, maxBytes int
 
-	mu             sync.Mutex
-	items          []item
-	queued         int // requests waiting here or in the thread's backlog
-	bytes          int
-	use            map[protocol.LogID]int // queued requests per log
-	reports        []report
-	queries        []statusQuery
-	sampleRequests []chan<- *shardSample
-	closed         bool
-	refused        uint64
+	mu      sync.Mutex
+	items   []item
+	queued  int // requests waiting here or in the thread's backlog
+	bytes   int
+	use     map[protocol.LogID]int // queued requests per log
+	reports []workReport
+	queries []report.Query
+	closed  bool
+	refused uint64
 }
 
 // put queues a request. It returns false if the queue is full or closed. The limits are doubled for
@@ -93,28 +93,17 @@ func (b *inbox) put(it item) bool {
 	return true
 }
 
-func (b *inbox) report(r report) {
+func (b *inbox) report(r workReport) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.reports = append(b.reports, r)
 }
 
-func (b *inbox) ask(q statusQuery) bool {
+func (b *inbox) ask(q report.Query) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.closed {
 		b.queries = append(b.queries, q)
-	}
-	return !b.closed
-}
-
-// requestSample requests a metrics sample on c, which must be buffered. c is closed if the shard
-// stops first.
-func (b *inbox) requestSample(c chan<- *shardSample) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.closed {
-		b.sampleRequests = append(b.sampleRequests, c)
 	}
 	return !b.closed
 }
@@ -128,11 +117,10 @@ func (b *inbox) depth() (items, bytes int) {
 
 // contents holds the messages taken from an inbox. The inbox and the thread swap these slices.
 type contents struct {
-	items          []item
-	reports        []report
-	queries        []statusQuery
-	sampleRequests []chan<- *shardSample
-	done           []done // requests processed since the last take
+	items   []item
+	reports []workReport
+	queries []report.Query
+	done    []done // requests processed since the last take
 }
 
 // done identifies a request that has been processed.
@@ -152,7 +140,6 @@ func (b *inbox) take(in *contents) {
 	in.items, b.items = b.items, in.items[:0]
 	in.reports, b.reports = b.reports, in.reports[:0]
 	in.queries, b.queries = b.queries, in.queries[:0]
-	in.sampleRequests, b.sampleRequests = b.sampleRequests, in.sampleRequests[:0]
 	for _, d := range in.done {
 		b.queued--
 		b.bytes -= d.size
@@ -168,8 +155,8 @@ func (b *inbox) close() contents {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
-	c := contents{items: b.items, reports: b.reports, queries: b.queries, sampleRequests: b.sampleRequests}
-	b.items, b.reports, b.queries, b.sampleRequests, b.use, b.queued, b.bytes = nil, nil, nil, nil, nil, 0, 0
+	c := contents{items: b.items, reports: b.reports, queries: b.queries}
+	b.items, b.reports, b.queries, b.use, b.queued, b.bytes = nil, nil, nil, nil, 0, 0
 	return c
 }
 

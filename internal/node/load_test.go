@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -80,24 +81,24 @@ func TestStuckShardIsNotReady(t *testing.T) {
 	g.mu.Unlock()
 	c.send(&protocol.Read{Log: 3})
 	<-g.in
-	if err := n.ready(); err != nil {
+	if err := n.reporter.Ready(); err != nil {
 		t.Fatal(err)
 	}
-	n.threads[0].beat.Add(-int64(stuckAfter + time.Second))
-	if err := n.ready(); err == nil || !strings.Contains(err.Error(), "disk may hang") {
+	n.threads[0].beat.Add(-int64(report.StuckAfter + time.Second))
+	if err := n.reporter.Ready(); err == nil || !strings.Contains(err.Error(), "disk may hang") {
 		t.Fatalf("ready: %v", err)
 	}
 	if n.Healthy() == nil {
 		t.Error("a node with a stuck shard would feed its watchdog")
 	}
-	says(t, n.Address(), HealthPath, ShardStuck)
-	says(t, n.Address(), ReadyPath, ShardStuck)
-	n.threads[0].beat.Add(-int64(stuckAfter + time.Second))
+	says(t, n.Address(), HealthPath, report.ShardStuck)
+	says(t, n.Address(), ReadyPath, report.ShardStuck)
+	n.threads[0].beat.Add(-int64(report.StuckAfter + time.Second))
 	if s := n.Status(); !strings.Contains(s.Detail[0].Problem, "no answer") {
 		t.Fatalf("status of a shard that hangs: %+v", s.Detail[0])
 	}
 	close(release)
-	eventually(t, "the node to be ready again", func() bool { return n.ready() == nil })
+	eventually(t, "the node to be ready again", func() bool { return n.reporter.Ready() == nil })
 }
 
 // A node traces the append that stores a record. A retransmission joins a later batch, which may

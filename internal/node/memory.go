@@ -15,7 +15,7 @@ const (
 func (n *Node) ExpectedMemory() int64 {
 	logs := int64(0)
 	for _, t := range n.threads {
-		logs += t.metrics.logs.Load()
+		logs += t.metrics.Logs.Load()
 	}
 	sessions := int64(n.security.sessions.count() * len(n.threads))
 	archiving := int64(n.cfg.FlushWorkers) * protocol.DefaultSegmentBytes

@@ -41,7 +41,7 @@ func (t *thread) lookUp() {
 	for _, l := range t.looking {
 		t.node.background.Go(func() {
 			f := t.node.onRecord(l)
-			t.notify(report{Report: archiver.Report{Key: archiver.Key{Log: l.Log}}, found: &f})
+			t.notify(workReport{Report: archiver.Report{Key: archiver.Key{Log: l.Log}}, found: &f})
 		})
 	}
 }
@@ -72,7 +72,7 @@ func (n *Node) onRecord(l protocol.Lookup) (f found) {
 func (t *thread) found(now protocol.Time, log protocol.LogID, f *found) {
 	if f.err == nil {
 		t.core.Begins(log, f.record)
-		t.noteReopen(log, f.record)
+		t.reporter.NoteReopen(log, f.record)
 	}
 	t.gate.Found(log, f.record, f.err != nil, func(k protocol.Kept[origin], v protocol.Verdict) {
 		if !t.authorize(k.Msg, k.From, f.record.Name) {

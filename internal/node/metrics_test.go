@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/authtest"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -106,7 +107,7 @@ func TestNodeMetricsMoveExactly(t *testing.T) {
 			"btrlog_node_unarchived_records 0":    records,
 			"btrlog_node_unarchived_bytes 0":      104 * records,
 		}
-		for _, s := range stageNames {
+		for _, s := range report.StageNames {
 			m["btrlog_node_append_seconds 0 "+s+" disk"] = requests
 		}
 		return m
@@ -120,7 +121,7 @@ func TestNodeMetricsMoveExactly(t *testing.T) {
 
 	// The same again is acknowledged and writes nothing.
 	again := map[string]float64{"btrlog_node_requests_total 0 append": 1}
-	for _, s := range stageNames {
+	for _, s := range report.StageNames {
 		again["btrlog_node_append_seconds 0 "+s+" disk"] = 1
 	}
 	step(t, n, "the same append", func() { c.ack(first, protocol.StatusOK) }, udp(again))
@@ -152,7 +153,7 @@ func TestNodeMetricsMoveExactly(t *testing.T) {
 		"btrlog_node_requests_total 0 append":        1,
 		"btrlog_node_refusals_total 0 append fenced": 1,
 	}
-	for _, s := range stageNames {
+	for _, s := range report.StageNames {
 		refused["btrlog_node_append_seconds 0 "+s+" disk"] = 1
 	}
 	step(t, n, "append of a fenced writer", func() { c.ack(late, protocol.StatusFenced) }, udp(refused))
@@ -201,7 +202,7 @@ func TestMemoryAppendsAreNamed(t *testing.T) {
 	w.set.Memory = true
 	c.begin(w)
 	want := map[string]float64{"btrlog_node_requests_total 0 append": 1, "btrlog_node_commits_total 0 memory": 1}
-	for _, s := range stageNames {
+	for _, s := range report.StageNames {
 		want["btrlog_node_append_seconds 0 "+s+" memory"], want["btrlog_node_append_seconds 0 "+s+" disk"] = 1, 0
 	}
 	before := metricValues(n)
@@ -308,7 +309,8 @@ func TestNodeMetricsAreDescribed(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.Credentials, cfg.Transitional = authtest.New().Node(t.TempDir(), "a"), true
 	// Two metrics appear only after trouble: a disk error, and a peer that is down.
-	if err := errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.WriteFile(filepath.Join(cfg.Dir, latchedName), nil, 0o600),
+	if err := errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.WriteFile(filepath.Join(cfg.Dir, report.LatchedName), nil,
+		0o600),
 		startNode(t, testConfig(t, "b", cfg.Store)).Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -322,7 +324,7 @@ func TestNodeMetricsAreDescribed(t *testing.T) {
 		have[f.Desc] = true
 	}
 	names := map[string]bool{}
-	for _, d := range Descs {
+	for _, d := range report.Descs {
 		if !have[d] {
 			t.Errorf("%s is described and not there", d.Name)
 		}

@@ -1,5 +1,6 @@
 // Package node runs a log node. It surrounds internal/shard with threads, sockets, an HTTP server
 // and background workers. Each shard has one goroutine, which processes requests in batches.
+// Package report describes the node to the outside; reporting.go is all that it sees.
 //
 //	UDP, streams ────────────► shard thread: receive, step, commit ──► outbox ──► replies
 //	                             ▲    │
@@ -45,6 +46,8 @@ import (
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/lst"
@@ -70,10 +73,8 @@ type Node struct {
 	server    *http.Server
 	traffic   traffic
 	streams   *intake.Slots
-	pages     pages
-	encoded   encodedStatus
-	recorder  recorder
-	board     board
+	reporter  report.Reporter
+	echoes    doctor.Responder
 	security  *security
 
 	log      *sparselog.Logger
@@ -88,15 +89,12 @@ type Node struct {
 	collector  collector
 	packer     packer
 	watcher    watcher
-	below      belowSince
-	surveying  chan struct{} // holds a token while a survey runs
 	lookups    lookups
 	guard      guard
 	process    uint64 // random number of this process
 	repairer   repairer
 	healing    healing
 	reviewer   reviewer
-	alerting   alerting
 
 	relay         *transport.Relay
 	crossedByHTTP atomic.Uint64 // bytes of messages from other zones
@@ -108,8 +106,6 @@ type Node struct {
 	closing    sync.Once
 	closed     error
 	done       chan struct{} // closed when Close has begun
-
-	examination examination
 }
 
 // Run runs a node until ctx ends or a component fails. It returns nil after a clean shutdown. After
@@ -136,7 +132,7 @@ func (n *Node) Wait(ctx context.Context) error {
 		closed := make(chan struct{})
 		go func() {
 			defer close(closed)
-			n.markLatched()
+			n.reporter.MarkLatched()
 			_ = n.Close()
 		}()
 		timer := time.NewTimer(2 * closeTimeout)
@@ -173,13 +169,11 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	background, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.log = sparselog.New(cfg.Logger)
-	n.openEvents()
+	n.reporter.Init(n.reportConfig(), host{n})
 	n.requests.init()
-	n.alerting.readLatched(cfg.Dir)
 	n.traffic.limit()
 	n.streams = intake.NewSlots("streams", maxStreams, maxStreams/2)
 	n.packer.init()
-	n.surveying = make(chan struct{}, 1)
 	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
 	n.reviewer.wake = make(chan struct{}, 1)
 	n.makeThreads()
@@ -226,7 +220,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		return err
 	}
 	n.lookups.init(background)
-	n.background.Go(func() { n.keepEvents(background) })
+	n.background.Go(func() { n.reporter.KeepEvents(background) })
 	n.startRelay()
 	n.startWatcher(background) // before the threads, which need to know which nodes are down
 	for _, t := range n.threads {
@@ -251,15 +245,13 @@ func (n *Node) start(ctx, background context.Context) error {
 		n.flusher.wg.Go(func() { n.packLoop(background, worker) })
 	}
 	n.background.Go(func() { n.prober(background) })
-	n.background.Go(func() { n.watchProtection(background) })
 	n.background.Go(func() { n.watchIdentity(background) })
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })
 		n.background.Go(func() { n.keepSecure(background) })
 	}
 	n.startHealing(background)
-	n.startDashboard(background)
-	n.background.Go(func() { n.noticeEvents(background) })
+	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.watcher.client)
 	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),
 		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.inc.String()})
 	n.phase.Store(nil)
@@ -336,7 +328,7 @@ func (n *Node) Close() error {
 		n.watcher.wg.Wait()
 		n.relay.Close()
 		n.Record(events.Event{Kind: events.NodeStopped, Node: string(n.cfg.ID), Reason: "it was shut down"})
-		n.saveEvents()
+		n.reporter.SaveEvents()
 		errs := []error{err, n.security.close()}
 		for _, t := range n.threads {
 			errs = append(errs, t.core.Close())
@@ -417,6 +409,7 @@ func (n *Node) makeThreads() {
 		t.hearing.logs = make(map[protocol.LogID]*heard)
 		t.tracer.every = stagetrace.Interval(n.cfg.TraceEvery)
 		t.inbox.maxItems, t.inbox.maxBytes = n.cfg.InboxMessages, n.cfg.InboxBytes
+		t.reporter = n.reporter.AddShard(t, &t.metrics)
 		n.threads = append(n.threads, t)
 	}
 }
@@ -451,7 +444,7 @@ func (n *Node) openShards() error {
 	where := make(map[protocol.LogID]int)
 	for i, t := range n.threads {
 		t.makePlanner()
-		t.makeWalks()
+		t.walks = t.reporter.Open(t.core, n.dir.shardDir(i), &n.reports[i])
 		for _, s := range t.core.Logs() {
 			n.reviewer.all = true // the log may have moved while the node was down
 			if j, twice := where[s.Log]; twice {
@@ -599,5 +592,14 @@ func sleep(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	case <-timer.C:
 		return nil
+	}
+}
+
+func (n *Node) stopping() bool {
+	select {
+	case <-n.done:
+		return true
+	default:
+		return false
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst/vfs"
 	"github.com/btrlog/btrlog/objstore"
@@ -199,7 +200,7 @@ func TestFailedShardIsNotReady(t *testing.T) {
 		t.Fatalf("readyz: %d %s", code, text)
 	}
 	if code, text := httpGet(t, n, "/healthz"); code != http.StatusServiceUnavailable ||
-		!strings.Contains(text, string(StoreLatched)) {
+		!strings.Contains(text, string(report.StoreLatched)) {
 		t.Fatalf("healthz: %d %s", code, text)
 	}
 	if s := n.Status(); s.Ready == "ready" || s.Detail[0].Problem == "" {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard/archiver"
 	"github.com/btrlog/btrlog/internal/shard/archiver/work"
@@ -30,16 +31,9 @@ func (p *packer) full() {
 	}
 }
 
-// PackStatus reports on packing. The counts begin when the node starts.
-type PackStatus struct {
-	Packs   uint64 `json:"packs"`   // written
-	Packed  uint64 `json:"packed"`  // ranges in the packs written
-	Merged  uint64 `json:"merged"`  // packs merged into new objects
-	Deleted uint64 `json:"deleted"` // packs, after merging
-}
-
-func (p *packer) status() PackStatus {
-	return PackStatus{p.packs.Load(), p.packed.Load(), p.merged.Load(), p.deleted.Load()}
+func (p *packer) status() report.PackStatus {
+	return report.PackStatus{Packs: p.packs.Load(), Packed: p.packed.Load(), Merged: p.merged.Load(),
+		Deleted: p.deleted.Load()}
 }
 
 func (p *packer) init() { p.wake, p.hurry = make(chan struct{}, 1), make(chan struct{}, 1) }
@@ -106,7 +100,7 @@ func (s packedShard) Report(ctx context.Context, results []work.Result) {
 	for portion := range slices.Chunk(results, archiver.PackSlice) {
 		taken := make(chan struct{})
 		for i := range portion {
-			r := report{Report: portion[i].Report}
+			r := workReport{Report: portion[i].Report}
 			if r.Outcome != archiver.Learned && r.Outcome != archiver.Untried {
 				s.thread.node.flusher.note(s.thread.node, &portion[i])
 			}
@@ -127,7 +121,7 @@ func (s packedShard) Report(ctx context.Context, results []work.Result) {
 // Gather asks the shard for the ranges that may be packed.
 func (s packedShard) Gather(ctx context.Context) work.Gathered {
 	answer := make(gathering, 1)
-	s.thread.notify(report{gather: answer})
+	s.thread.notify(workReport{gather: answer})
 	select {
 	case has := <-answer:
 		return has

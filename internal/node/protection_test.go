@@ -4,12 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -40,19 +39,21 @@ func TestProtection(t *testing.T) {
 		w.cLSN = 3
 		c.ack(w.watermark(c.inc, 0), protocol.StatusOK)
 	}
-	var p Protection
+	var p report.Protection
 	expect := func(below, withoutQuorum, bytes int, sentence string) {
 		t.Helper()
 		want := fmt.Sprintf("%[1]d %[2]d %[1]d %[3]d", below, withoutQuorum, bytes)
 		eventually(t, "the metrics are "+want+" and the sentence is: "+sentence, func() bool {
 			_, text := httpGet(t, a, MetricsPath)
 			var got []string
-			for _, d := range protectionDescs {
-				_, rest, _ := strings.Cut(text, "\n"+d.Name+" ")
+			for _, name := range []string{
+				"logs_below_profile", "logs_without_quorum", "logs_blocked_by_zone_loss", "bytes_at_risk",
+			} {
+				_, rest, _ := strings.Cut(text, "\nbtrlog_node_"+name+" ")
 				got = append(got, strings.Fields(rest)[0])
 			}
 			code, text := httpGet(t, a, ProtectionPath)
-			if p = (Protection{}); code != http.StatusOK || json.Unmarshal([]byte(text), &p) != nil {
+			if p = (report.Protection{}); code != http.StatusOK || json.Unmarshal([]byte(text), &p) != nil {
 				t.Fatalf("%d: %s", code, text)
 			}
 			return strings.Join(got, " ") == want && p.Sentence == sentence
@@ -88,24 +89,10 @@ func TestArchiveTails(t *testing.T) {
 		w.cLSN += 2
 		c.ack(w.watermark(c.inc, 0), protocol.StatusOK)
 		eventually(t, "the tail is archived", func() bool {
-			self := &meta.NodeRecord{HTTP: n.advertise}
-			err := n.callPeer(t.Context(), self, archiveTailsPath, []byte("[7,8]"), new(any))
+			resp, err := http.Post("http://"+n.Address()+report.ArchiveTailsPath, "", strings.NewReader("[7,8]"))
 			l, _ := logAt(n, 7)
-			return err == nil && l.ArchivedThrough == w.cLSN
+			return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK &&
+				l.ArchivedThrough == w.cLSN
 		})
-	}
-}
-
-// The holes that release 0.1.0 reports give the same copies as the extents of later releases.
-func TestReportFromHoles(t *testing.T) {
-	l := LogStatus{Activated: 4, Committed: 30, ArchivedThrough: 5, Highest: 20,
-		Missing: []protocol.Range{{From: 6, To: 7}, {From: 10, To: 11}, {From: 21, To: 30}}}
-	want := []protocol.Extent{{From: 8, To: 9, Label: 4}, {From: 12, To: 20, Label: 4}}
-	if got := l.report(false); !slices.Equal(got.Held, want) || got.Partial {
-		t.Errorf("with a hole at the end: %+v", got)
-	}
-	l.Missing = l.Missing[:2]
-	if got := l.report(false); !slices.Equal(got.Held, want) {
-		t.Errorf("without: %+v", got)
 	}
 }

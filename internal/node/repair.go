@@ -13,6 +13,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -39,24 +40,16 @@ type repairer struct {
 	wants chan repairJob
 
 	mu   sync.Mutex
-	done []Repair // oldest first
-}
-
-// Repair describes the records that another node supplied to repair a damaged log.
-type Repair struct {
-	Log     string          `json:"log"` // its name
-	Records int             `json:"records"`
-	From    protocol.NodeID `json:"from"`
-	At      time.Time       `json:"at"` // of the last record
+	done []report.Repair // oldest first
 }
 
 // maxRepairs is how many repairs the status shows.
 const maxRepairs = 20
 
-func (m *repairer) note(r Repair) {
+func (m *repairer) note(r report.Repair) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if i := slices.IndexFunc(m.done, func(o Repair) bool { return o.Log == r.Log && o.From == r.From }); i >= 0 {
+	if i := slices.IndexFunc(m.done, func(o report.Repair) bool { return o.Log == r.Log && o.From == r.From }); i >= 0 {
 		r.Records += m.done[i].Records
 		m.done = slices.Delete(m.done, i, i+1)
 	}
@@ -65,7 +58,7 @@ func (m *repairer) note(r Repair) {
 	}
 }
 
-func (m *repairer) status() []Repair {
+func (m *repairer) status() []report.Repair {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.done)
@@ -111,7 +104,8 @@ func (n *Node) recall(ctx context.Context) {
 	for pause := time.Second; ; pause = min(2*pause, time.Hour) {
 		err := n.catalog.EachRecorded(ctx, func(log protocol.LogID, r protocol.Recorded) {
 			if r.Installed != nil && slices.Contains(r.Installed.Settings.Peers, n.dir.inc) {
-				n.threads[n.owner(log)].notify(about(log, report{repairResult: &repairResult{log: log, recorded: &r}}))
+				n.threads[n.owner(log)].notify(about(log, workReport{repairResult: &repairResult{log: log,
+					recorded: &r}}))
 			}
 		})
 		if err == nil || ctx.Err() != nil {
@@ -173,7 +167,7 @@ func (n *Node) repair(ctx context.Context, j *repairJob) {
 			"error", err)
 		return
 	}
-	j.thread.notify(report{repairResult: got})
+	j.thread.notify(workReport{repairResult: got})
 	if got.reply != nil && len(got.reply.Records) > 0 {
 		_ = sleep(ctx, repairPause) // ends early if the node stops or the request took too long
 	}
@@ -249,7 +243,7 @@ func (t *thread) applyRepair(now protocol.Time, m *repairResult) {
 	if l, ok := t.core.Log(m.log); ok && l.Settings.Name != "" {
 		name = l.Settings.Name
 	}
-	t.node.repairer.note(Repair{Log: name, Records: stored, From: m.peer, At: time.Now()})
+	t.node.repairer.note(report.Repair{Log: name, Records: stored, From: m.peer, At: time.Now()})
 	t.node.log.Repeat(slog.LevelInfo, m.log.String(), "damaged records repaired", "log", name,
 		"records", stored, "from",
 		string(m.peer))

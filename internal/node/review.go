@@ -95,7 +95,7 @@ func (n *Node) reviewLoop(ctx context.Context) {
 // logsToReview lists the logs that the node holds. Those with the most unarchived bytes come first.
 func (n *Node) logsToReview(ctx context.Context) []collect.Known {
 	for {
-		logs, complete := n.knownLogs()
+		logs, complete := n.reporter.KnownLogs()
 		if complete || sleep(ctx, reviewRetry) != nil {
 			logs = slices.DeleteFunc(logs, func(l collect.Known) bool { return l.Left || l.Deleted })
 			slices.SortStableFunc(logs, func(a, b collect.Known) int { return cmp.Compare(b.Unarchived, a.Unarchived) })

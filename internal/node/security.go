@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/audit"
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 )
 
 // docs/SECURITY.md describes the model. On a node it has these parts:
@@ -27,22 +28,6 @@ import (
 //	authorize.go      what a sender may do to a log, on the shard's thread
 //	tenants.go        quotas
 //	package proxy     what a sender may do to the object store
-
-// AuthMode says how a node treats callers without credentials.
-type AuthMode string
-
-// The modes of a node.
-const (
-	// AuthRequired means that a caller without credentials sees only the node's health.
-	AuthRequired AuthMode = "required"
-	// AuthTransitional means that the node checks credentials, but allows a caller without
-	// credentials to do anything.
-	AuthTransitional AuthMode = "transitional"
-	// AuthInsecure means that the node has no credentials and is reachable from other hosts.
-	AuthInsecure AuthMode = "insecure"
-	// AuthLoopback means that the node has no credentials and is reachable only from its own host.
-	AuthLoopback AuthMode = "loopback"
-)
 
 // ErrNoCredentials means that a node refused to start because it has no credentials.
 var ErrNoCredentials = errors.New("anyone who can reach the node would own every log; " +
@@ -365,31 +350,10 @@ func (p peerTransport) CloseIdleConnections() {
 	}
 }
 
-// SecurityStatus describes a node's credentials, and counts what the node has refused since it
-// started.
-type SecurityStatus struct {
-	// Warnings lists what an operator must fix, such as a certificate that expires soon.
-	Warnings []string `json:"warnings,omitempty"`
-	// Expires holds the expiry times of the node's certificate (key "certificate") and of its
-	// longest-lived CA (key "ca").
-	Expires        map[string]time.Time `json:"expires,omitempty"`
-	PolicyRevision int64                `json:"policy_revision"`
-	PolicyAgeMS    int64                `json:"policy_age_ms"`
-	Sessions       int                  `json:"sessions"`
-	// Anonymous counts the requests and packets that had no credentials but were accepted in
-	// transitional mode.
-	Anonymous uint64 `json:"anonymous"`
-	// Denied counts refused requests and Dropped counts dropped packets, each by reason. Both omit
-	// reasons that never occurred.
-	Denied        map[string]uint64 `json:"denied,omitempty"`
-	Dropped       map[string]uint64 `json:"dropped,omitempty"`
-	AuditFailures uint64            `json:"audit_failures"`
-}
-
 // securityStatus may be called only after startup.
-func (n *Node) securityStatus() SecurityStatus {
+func (n *Node) securityStatus() report.SecurityStatus {
 	s := n.security
-	out := SecurityStatus{
+	out := report.SecurityStatus{
 		Anonymous: s.anonymous.Load(), AuditFailures: s.auditFailures.Load(),
 		Denied: map[string]uint64{}, Dropped: map[string]uint64{},
 	}

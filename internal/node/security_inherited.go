@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 )
 
 // Release 0.1.0 has no authentication, so its nodes have neither credentials nor Config.Insecure.
@@ -35,7 +36,8 @@ func mayInherit(dir string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	return has(identityName) && !has(securedName) && !has("audit.log") && (has(inheritedName) || !has(eventsName))
+	return has(identityName) && !has(securedName) && !has("audit.log") && (has(inheritedName) ||
+		!has(report.EventsName))
 }
 
 // checkInherited must succeed before the node listens, because the store proxy serves at once.

@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -198,7 +199,7 @@ func (n *Node) serveSession(w http.ResponseWriter, r *http.Request) {
 		table.mu.Unlock()
 	}
 	reply.ID = s.id
-	writeJSON(w, reply)
+	respond.JSON(w, reply)
 }
 
 // unseal authenticates a packet and returns its plain form and its sender. The sender is nil for an

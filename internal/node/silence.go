@@ -8,6 +8,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -186,19 +187,19 @@ func (n *Node) serveSilence(w http.ResponseWriter, r *http.Request) {
 	t := n.threads[n.owner(q.log)]
 	if t.hearing.queries.Add(1) > maxSilenceQueries || t.stopping.Load() {
 		t.hearing.queries.Add(-1)
-		busy(w, "the log's shard is overloaded or stopping")
+		respond.Busy(w, "the log's shard is overloaded or stopping")
 		return
 	}
-	t.notify(report{silence: q})
+	t.notify(workReport{silence: q})
 	select {
 	case s, ok := <-q.answer:
 		if !ok {
 			n.deny(w, r, q.by.identity.Forbid("watch log "+q.log.String()))
 			return
 		}
-		writeJSON(w, s)
+		respond.JSON(w, s)
 	case <-r.Context().Done():
 	case <-time.After(silenceTimeout):
-		busy(w, "the log's shard did not answer; its disk may hang")
+		respond.Busy(w, "the log's shard did not answer; its disk may hang")
 	}
 }

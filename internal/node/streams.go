@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/base/intake"
 	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/node/respond"
 )
 
 // StreamPath upgrades a GET request to a stream, which carries messages too large for a datagram.
@@ -63,7 +64,7 @@ func (n *Node) serveStream(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := n.streams.Enter(r.RemoteAddr); err != nil {
-		busy(w, err.Error())
+		respond.Busy(w, err.Error())
 		return
 	}
 	a, err := t.attach(w)

@@ -126,18 +126,13 @@ func (n *Node) measureTenants() {
 	if !t.capped.Load() {
 		return
 	}
-	samples := n.sampleShards()
+	shards := n.reporter.UnarchivedByTenant()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, one := range t.tenants {
 		var bytes uint64
-		for i, s := range samples {
-			if s == nil {
-				s = n.threads[i].metrics.last.Load()
-			}
-			if s != nil {
-				bytes += s.unarchived[name]
-			}
+		for _, byTenant := range shards {
+			bytes += byTenant[name]
 		}
 		one.unarchived.Store(int64(bytes))
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -49,13 +50,12 @@ type thread struct {
 	socket   *ring.Socket
 	inbox    inbox
 	hearing  hearing
+	reporter *report.Shard
 
 	reclaim  chan struct{} // wakes the reclaimer
 	stopping atomic.Bool
 	alive    atomic.Bool  // the loop is running and the store has not failed
 	beat     atomic.Int64 // protocol.Time of the last turn
-
-	inspections atomic.Int32 // calls of inspect that wait for the thread
 
 	// The shard's thread owns the remaining fields.
 	reader   wire.Reader
@@ -67,11 +67,7 @@ type thread struct {
 	backlog  backlog
 
 	attached attached
-	statuses logWalk[ShardStatus]
-	ids      logWalk[ShardStatus]
-	samples  logWalk[*shardSample]
-	ranker   ranker
-	reopens  map[protocol.LogID]protocol.Epoch // see noteReopen
+	walks    []report.Walk
 
 	origins     []origin
 	gate        *protocol.Gate[origin]
@@ -87,7 +83,7 @@ type thread struct {
 	stepped               uint64 // the message count at the last shrink
 	counters              counters
 	zones                 zoneCounters
-	metrics               shardMetrics
+	metrics               report.Meter
 	tracer                tracer
 }
 
@@ -164,16 +160,14 @@ func (t *thread) turn() error {
 	if now >= t.nextTick {
 		t.tick(now)
 	}
-	t.statuses.advance(now)
-	t.ids.advance(now)
-	t.ranker.walk.advance(now)
-	t.samples.advance(now)
-	more = more || t.ranker.walk.inProgress()
+	for _, w := range t.walks {
+		more = w.Advance(now) || more
+	}
 	if now, err = t.commit(now, int(t.counters.messages.Load()-before)); err != nil {
 		return err
 	}
 	// The replies are sent by Wait, or else by the next turn's Recv.
-	if !more && t.backlog.empty() && !t.statuses.inProgress() && !t.ids.inProgress() && !t.samples.inProgress() {
+	if !more && t.backlog.empty() {
 		if now-t.yielded > protocol.Time(yieldEvery) {
 			t.yielded = now
 			_ = t.socket.Flush() // the replies must not wait for the yield; Wait reports any error
@@ -329,13 +323,13 @@ func (t *thread) forward(owner int, to remote) {
 		return
 	}
 	t.counters.overloaded.Add(1)
-	t.node.threads[owner].metrics.countReply(m.MessageKind(), protocol.StatusOverloaded)
+	t.node.threads[owner].metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
 	t.outbox.message(to, m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation()))
 }
 
 func (t *thread) step(now protocol.Time, m protocol.Request, from origin) {
 	t.counters.messages.Add(1)
-	t.metrics.stepped(m)
+	t.metrics.Stepped(m)
 	traced := t.trace(m)
 	switch t.hold(t.gate, t.core.Machine(), from, m) {
 	case protocol.HeldNot:
@@ -356,7 +350,7 @@ func (t *thread) apply(now protocol.Time, m protocol.Request, from origin) {
 		defer t.notePromise(m, from.by, before)
 	}
 	if a, ok := m.(*protocol.Activate); ok {
-		defer t.noteActivation(now, a)()
+		defer t.reporter.NoteActivation(now, a)()
 	}
 	t.core.Step(now, protocol.Peer(len(t.origins)), m)
 	t.hear(m) // after the step, which may have promised the epoch of m
@@ -379,11 +373,8 @@ func (t *thread) drain(now protocol.Time) {
 	for i := range t.in.reports {
 		t.reported(now, &t.in.reports[i])
 	}
-	for i := range t.in.queries {
-		t.answer(now, &t.in.queries[i])
-	}
-	for _, c := range t.in.sampleRequests {
-		t.samples.ask(now, t, c)
+	for _, q := range t.in.queries {
+		q.Answer(now)
 	}
 }
 
@@ -410,11 +401,10 @@ func (t *thread) tick(now protocol.Time) {
 		t.socket.Reap(time.Now())
 		t.leave(t.node.streams)
 		t.shrink()
-		t.statuses.forget(now)
-		t.ids.forget(now)
-		t.ranker.forget(now)
-		t.samples.forget(now)
-		t.metrics.logs.Store(int64(t.core.Count()))
+		for _, w := range t.walks {
+			w.Forget(now)
+		}
+		t.metrics.Logs.Store(int64(t.core.Count()))
 		select {
 		case t.reclaim <- struct{}{}:
 		default:
@@ -461,7 +451,7 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 	}
 	for i := range answers.Acks {
 		a := &answers.Acks[i]
-		t.metrics.countReply(a.Ack.Answers(), a.Ack.Status)
+		t.metrics.CountReply(a.Ack.Answers(), a.Ack.Status)
 		if a.Ack.Status == protocol.StatusConflict {
 			t.conflict(&a.Ack)
 		}
@@ -492,24 +482,24 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 	t.origins = t.origins[:0]
 	err = t.outbox.queue()
 	end := t.node.now()
-	if t.metrics.appends > 0 {
+	if t.metrics.Appends > 0 {
 		// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
 		forced := after.Commits == before.Commits || after.ForcedCommits > before.ForcedCommits
 		apply, reply := time.Duration(now-turn), time.Duration(end-now)-written
 		if t.tracer.lsn != 0 {
-			t.tracer.done(t.metrics.appends, now, written, reply)
+			t.tracer.done(t.metrics.Appends, now, written, reply)
 		}
-		t.metrics.times(forced, apply, written, reply)
+		t.metrics.Times(forced, apply, written, reply)
 	}
 	return end, err
 }
 
 // noteFull publishes whether appends are refused for lack of space, and logs each change.
 func (t *thread) noteFull(full bool) {
-	if full == t.metrics.full.Load() {
+	if full == t.metrics.Full.Load() {
 		return
 	}
-	t.metrics.full.Store(full)
+	t.metrics.Full.Store(full)
 	if full {
 		t.node.cfg.Logger.Warn("disk budget used up, or disk full: appends are refused until space stays available",
 			"shard", t.index)
@@ -520,7 +510,7 @@ func (t *thread) noteFull(full bool) {
 
 // reply sends one reply, or parks it.
 func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut) {
-	t.metrics.countReply(r.Msg.Answers(), r.Msg.Outcome())
+	t.metrics.CountReply(r.Msg.Answers(), r.Msg.Outcome())
 	o := &t.origins[r.To-1]
 	if o.call == nil {
 		limit := t.outbox.limit(o.to)
@@ -603,7 +593,6 @@ func (t *thread) finish() {
 	if err := t.socket.Close(); err != nil {
 		t.node.cfg.Logger.Warn("closing a socket", "shard", t.index, "error", err)
 	}
-	t.ranker.walk.abandon()
 	left := t.inbox.close()
 	for _, it := range append(left.items, t.backlog.all()...) {
 		if c := it.from.call; c != nil {
@@ -625,14 +614,22 @@ func (t *thread) finish() {
 			p.call.end(callStop)
 		}
 	}
-	for _, c := range append(left.sampleRequests, t.samples.abandon()...) {
-		close(c)
-	}
-	stopped := ShardStatus{Shard: t.index, Problem: "the shard has stopped"}
 	for _, q := range left.queries {
-		q.answer <- stopped
+		q.Abandon()
 	}
-	for _, c := range append(t.statuses.abandon(), t.ids.abandon()...) {
-		c <- stopped
+	for _, w := range t.walks {
+		w.Abandon()
 	}
+}
+
+// echo answers a datagram that tests the path, and reports whether it has done so.
+func (t *thread) echo(p *ring.Packet) bool {
+	if p.From.IsStream() {
+		return false
+	}
+	reply := t.node.echoes.Answer(p.Data, p.From.AddrPort().Addr(), time.Now())
+	if reply != nil {
+		t.outbox.raw(remote{to: p.From}, reply)
+	}
+	return reply != nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -63,7 +64,7 @@ func (n *Node) Traces() (all []stagetrace.Node) {
 }
 
 func (n *Node) serveTraces(w http.ResponseWriter, _ *http.Request) {
-	beginReply(w, "application/json")
+	respond.Begin(w, "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = json.NewEncoder(w).Encode(n.Traces()) // fails only if the client has left
 }

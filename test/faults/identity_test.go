@@ -11,6 +11,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/meta/identity"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore"
@@ -82,7 +83,7 @@ func TestEmptiedStore(t *testing.T) {
 	kept := copyStore(t, c.NodeStore.Store)
 	moveStore(t, c.NodeStore.Store, nil)
 	for _, n := range []string{"n1", "n2", "n3"} {
-		wait.For(t, n+" to notice", func() bool { return strings.Contains(readiness(c, n), string(node.StoreLost)) })
+		wait.For(t, n+" to notice", func() bool { return strings.Contains(readiness(c, n), string(report.StoreLost)) })
 	}
 	last := cluster.Fill(t, w, 10)
 	c.Stop("n1")

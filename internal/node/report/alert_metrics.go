@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"cmp"
@@ -36,9 +36,9 @@ var (
 const (
 	// maxPeerSeries bounds the series of mPeerDown.
 	maxPeerSeries = 100
-	// latchedName is an empty file in the data directory. Its modification time is the time of the
+	// LatchedName is an empty file in the data directory. Its modification time is the time of the
 	// last disk error that stopped the node.
-	latchedName = "latched"
+	LatchedName = "latched"
 	// freeSpaceTimeout bounds a scrape's wait for the file system.
 	freeSpaceTimeout = 200 * time.Millisecond
 )
@@ -54,23 +54,22 @@ type alerting struct {
 	pending chan struct{}                     // not nil while the file system is being asked
 }
 
-func (n *Node) addAlertMetrics(l *ours.List) {
-	down, skew := n.peerView()
+func (rep *Reporter) addAlertMetrics(l *ours.List, v *Snapshot) {
+	down, skew := rep.peerView(v.Peers)
 	for _, id := range down[:min(len(down), maxPeerSeries)] {
 		l.Add(mPeerDown, 1, string(id))
 	}
 	l.Add(mSkew, skew.Seconds())
-	if at := n.alerting.latched; !at.IsZero() {
+	if at := rep.alerting.latched; !at.IsZero() {
 		l.Add(mLatchedAge, max(0, time.Since(at).Seconds()))
 	}
-	failing, _ := n.flusher.failing()
-	l.Add(mArchiveFailing, failing.Seconds())
-	free, known := n.alerting.freeSpace(n.cfg.Dir)
-	budget := n.cfg.storeOptions(len(n.threads)).DiskBudgetBytes
-	for i, t := range n.threads {
-		l.Add(mOverloaded, float64(t.counters.overloaded.Load()), strconv.Itoa(i))
+	l.Add(mArchiveFailing, v.ArchiveFailing.Seconds())
+	free, known := rep.alerting.freeSpace(rep.host.FreeBytes)
+	budget := v.ShardDiskBudget
+	for i, t := range rep.shards {
+		l.Add(mOverloaded, float64(v.Shards[i].Counts.Overloaded), strconv.Itoa(i))
 		if p := t.metrics.last.Load(); p != nil && known {
-			available := free / int64(len(n.threads))
+			available := free / int64(len(rep.shards))
 			if budget > 0 {
 				available = min(available, max(0, budget-int64(p.store.SegmentBytes)))
 			}
@@ -80,25 +79,21 @@ func (n *Node) addAlertMetrics(l *ours.List) {
 }
 
 // peerView returns the peers that are down, and the skew of this node's clock against the others.
-func (n *Node) peerView() (down []protocol.NodeID, skew time.Duration) {
+func (rep *Reporter) peerView(peers []Peer) (down []protocol.NodeID, skew time.Duration) {
 	var up []protocol.NodeID
-	w := &n.watcher
-	w.mu.Lock()
-	living := w.living.Load()
-	for _, r := range w.nodes {
-		if isDown, _ := living.Down(r.Incarnation); !isDown {
-			up = append(up, r.ID)
-		} else if r.State != meta.Retired {
-			down = append(down, r.ID)
+	for _, p := range peers {
+		if !p.Down {
+			up = append(up, p.ID)
+		} else if p.State != meta.Retired {
+			down = append(down, p.ID)
 		}
 	}
-	w.mu.Unlock()
 
 	var offsets []time.Duration
-	n.alerting.mu.Lock()
-	defer n.alerting.mu.Unlock()
+	rep.alerting.mu.Lock()
+	defer rep.alerting.mu.Unlock()
 	for _, id := range up {
-		if d, ok := n.alerting.ahead[id]; ok {
+		if d, ok := rep.alerting.ahead[id]; ok {
 			offsets = append(offsets, d)
 		}
 	}
@@ -115,12 +110,13 @@ func medianSkew(offsets []time.Duration) time.Duration {
 	return slices.MaxFunc(middle, func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
 }
 
-// noteClock records a peer's clock from the Date header of its reply, which every release sends.
-func (a *alerting) noteClock(peer protocol.NodeID, reply http.Header, sent, received time.Time) {
+// NoteClock records a peer's clock from the Date header of its reply, which every release sends.
+func (rep *Reporter) NoteClock(peer protocol.NodeID, reply http.Header, sent, received time.Time) {
 	date, err := http.ParseTime(reply.Get("Date"))
 	if err != nil {
 		return
 	}
+	a := &rep.alerting
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.ahead == nil {
@@ -136,14 +132,14 @@ func leastOffset(date, sent, received time.Time) time.Duration {
 	return max(0, sent.Sub(date.Add(time.Second))) + min(0, received.Sub(date))
 }
 
-// freeSpace returns the free bytes in dir's file system. If the file system hangs, it returns the
+// freeSpace returns the free bytes that ask reports. If the file system hangs, it returns the
 // last answer, and at most one goroutine stays blocked.
-func (a *alerting) freeSpace(dir string) (free int64, known bool) {
+func (a *alerting) freeSpace(ask func() (int64, bool)) (free int64, known bool) {
 	a.mu.Lock()
 	if a.pending == nil {
 		a.pending = make(chan struct{})
 		go func() {
-			free, known := freeBytes(dir)
+			free, known := ask()
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			close(a.pending)
@@ -163,17 +159,17 @@ func (a *alerting) freeSpace(dir string) (free int64, known bool) {
 
 // readLatched finds out when a disk error last stopped the node.
 func (a *alerting) readLatched(dir string) {
-	if info, err := os.Stat(filepath.Join(dir, latchedName)); err == nil {
+	if info, err := os.Stat(filepath.Join(dir, LatchedName)); err == nil {
 		a.latched = info.ModTime()
 	}
 }
 
-// markLatched leaves a note for the next start if a shard's store has failed. The process exits
+// MarkLatched leaves a note for the next start if a shard's store has failed. The process exits
 // before any scrape can see the failure, and a supervisor restarts it within seconds. Without the
 // note, a disk that fails now and then would go unnoticed.
-func (n *Node) markLatched() {
-	if slices.ContainsFunc(n.threads, func(t *thread) bool { return t.core.Store().Err() != nil }) {
+func (rep *Reporter) MarkLatched() {
+	if slices.ContainsFunc(rep.shards, func(t *Shard) bool { return t.core.Store().Err() != nil }) {
 		// If the disk refuses this too, the node is unlikely to start again, which is noticed.
-		_ = os.WriteFile(filepath.Join(n.cfg.Dir, latchedName), nil, 0o600)
+		_ = os.WriteFile(filepath.Join(rep.cfg.Dir, LatchedName), nil, 0o600)
 	}
 }

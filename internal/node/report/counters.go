@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"sync/atomic"
@@ -20,45 +20,47 @@ const (
 	stages
 )
 
-var stageNames = [stages]string{"apply", "write", "reply"}
+// StageNames holds the values of the label stage.
+var StageNames = [stages]string{"apply", "write", "reply"}
 
 // durabilities labels a batch as forced to the device or acknowledged from memory. A batch is
 // acknowledged from memory only if all its logs use memory durability (P14).
 var durabilities = [2]string{"disk", "memory"}
 
-// shardMetrics holds a shard's metrics. They are atomic, so reading them never blocks the shard.
-type shardMetrics struct {
+// Meter holds a shard's metrics. They are atomic, so reading them never blocks the shard.
+type Meter struct {
 	requests [protocol.KindEnd]atomic.Uint64
 	refused  [protocol.KindEnd][protocol.StatusEnd]atomic.Uint64 // by the kind of the request
 	stages   [2][stages]metrics.Histogram
 	total    metrics.Histogram // the sum of the stages
 	records  atomic.Uint64     // records written, as of the last report
-	full     atomic.Bool       // appends are refused for lack of space
-	logs     atomic.Int64      // number of logs, updated periodically
+	Full     atomic.Bool       // appends are refused for lack of space
+	Logs     atomic.Int64      // number of logs, updated periodically
 	last     atomic.Pointer[shardSample]
 
-	appends int // appends in the current batch; used only by the shard's thread
+	Appends int // appends in the current batch; used only by the shard's thread
 }
 
-func (t *shardMetrics) stepped(m protocol.Request) {
+// Stepped counts a request that the shard processes.
+func (t *Meter) Stepped(m protocol.Request) {
 	k := m.MessageKind()
 	t.requests[k].Add(1)
 	if k == protocol.KindAppend {
-		t.appends++
+		t.Appends++
 	}
 }
 
-// countReply counts the reply to a request of kind k if it is a refusal.
-func (t *shardMetrics) countReply(k protocol.Kind, s protocol.Status) {
+// CountReply counts the reply to a request of kind k if it is a refusal.
+func (t *Meter) CountReply(k protocol.Kind, s protocol.Status) {
 	if s != protocol.StatusOK && s < protocol.StatusEnd {
 		t.refused[k][s].Add(1)
 	}
 }
 
-// times records the stage latencies of the batch's appends.
-func (t *shardMetrics) times(forced bool, apply, write, reply time.Duration) {
-	n := uint64(t.appends)
-	t.appends = 0
+// Times records the stage latencies of the batch's appends.
+func (t *Meter) Times(forced bool, apply, write, reply time.Duration) {
+	n := uint64(t.Appends)
+	t.Appends = 0
 	if n == 0 {
 		return
 	}
@@ -88,15 +90,16 @@ type shardSample struct {
 }
 
 // sample captures the shard's statistics. It runs on the shard's thread.
-func (t *thread) sample(totals protocol.Totals, unarchived map[string]uint64, x exposures) *shardSample {
+func (t *Shard) sample(totals protocol.Totals, unarchived map[string]uint64, x exposures) *shardSample {
+	local := t.thread.Local()
 	p := &shardSample{
 		core:    t.core.Stats(),
 		totals:  totals,
 		store:   t.core.Store().Stats(),
-		socket:  t.socket.Stats(),
-		parked:  t.parkedCount,
-		waiting: t.backlog.items,
-		unsent:  t.outbox.unsent,
+		socket:  local.Socket,
+		parked:  local.Parked,
+		waiting: local.Waiting,
+		unsent:  local.Unsent,
 
 		unarchived: unarchived,
 		exposures:  x,

@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"context"
@@ -18,6 +18,8 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -25,12 +27,12 @@ import (
 
 // The node that serves the dashboard asks the others at these paths.
 const (
-	// reportPath serves a dashboard.Report, and eventsPath the node's events. Both leave out the
-	// events up to the Seq in the parameter after.
-	reportPath = "/btrlog/v1/report"
-	eventsPath = "/btrlog/v1/events"
-	// copyPath serves the dashboard.Copy of the log whose decimal id is in the parameter log.
-	copyPath = "/btrlog/v1/copy"
+	// DashboardReportPath serves a dashboard.Report, and EventsPath the node's events. Both leave
+	// out the events up to the Seq in the parameter after.
+	DashboardReportPath = "/btrlog/v1/report"
+	EventsPath          = "/btrlog/v1/events"
+	// CopyPath serves the dashboard.Copy of the log whose decimal id is in the parameter log.
+	CopyPath = "/btrlog/v1/copy"
 )
 
 const (
@@ -46,7 +48,7 @@ const (
 
 // board is the dashboard.Source of a node.
 type board struct {
-	node      *Node
+	rep       *Reporter
 	ctx       context.Context
 	server    *dashboard.Server
 	transport http.RoundTripper
@@ -58,42 +60,47 @@ type board struct {
 }
 
 // startDashboard prepares the dashboard, which stays idle until somebody looks.
-func (n *Node) startDashboard(ctx context.Context) {
+func (rep *Reporter) startDashboard(ctx context.Context, cluster wire.ClusterID) {
 	prices, _ := cost.Default()
-	if n.cfg.Prices != nil {
-		prices = *n.cfg.Prices
+	if rep.cfg.Prices != nil {
+		prices = *rep.cfg.Prices
 	}
-	transport := n.peerTransport(&http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: 30 * time.Second})
-	b := &n.board
-	b.node, b.ctx, b.transport = n, ctx, transport
-	b.server = dashboard.NewServer(dashboard.Config{Source: b, Cluster: n.cluster.String(), Node: string(n.cfg.ID),
+	transport := rep.host.Transport(&http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: 30 * time.Second})
+	b := &rep.board
+	b.rep, b.ctx, b.transport = rep, ctx, transport
+	b.server = dashboard.NewServer(dashboard.Config{Source: b, Cluster: cluster.String(), Node: string(rep.cfg.ID),
 		Prices: prices, Allowed: func(r *http.Request) bool {
-			_, err := n.authenticate(r)
-			return err == nil
+			known, _ := rep.host.Access(r)
+			return known
 		}})
-	n.background.Go(func() {
+	rep.background.Go(func() {
 		<-ctx.Done()
 		b.server.Close()
 		transport.CloseIdleConnections()
 	})
 }
 
-func (n *Node) serveDashboard(w http.ResponseWriter, r *http.Request) { n.board.server.ServeHTTP(w, r) }
+// ServeDashboard serves the paths below dashboard.Path.
+func (rep *Reporter) ServeDashboard(w http.ResponseWriter, r *http.Request) {
+	rep.board.server.ServeHTTP(w, r)
+}
 
 // Members implements dashboard.Source.
 func (b *board) Members(ctx context.Context) (members []dashboard.Member) {
-	n, w := b.node, &b.node.watcher
-	records := b.nodeRecords(ctx)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	self := meta.NodeRecord{ID: n.cfg.ID, Incarnation: n.dir.inc, HTTP: n.advertise, Zone: n.cfg.Zone}
-	living, seen := w.living.Load(), make(map[protocol.NodeID]bool)
-	for _, r := range slices.Concat(records, w.nodes, []meta.NodeRecord{self}) {
+	rep, records := b.rep, b.nodeRecords(ctx)
+	v := rep.host.Snapshot(Watch)
+	records, rtt := slices.Clone(records), make(map[protocol.NodeID]time.Duration)
+	for _, p := range v.Peers {
+		records, rtt[p.ID] = append(records, p.NodeRecord), p.RTT
+	}
+	self := meta.NodeRecord{ID: rep.cfg.ID, Incarnation: v.Incarnation, HTTP: v.Address, Zone: rep.cfg.Zone}
+	seen := make(map[protocol.NodeID]bool)
+	for _, r := range append(records, self) {
 		if !seen[r.ID] && r.State != meta.Retired {
-			down, _ := living.Down(r.Incarnation)
+			down, _ := v.Living.Down(r.Incarnation)
 			members = append(members, dashboard.Member{Name: string(r.ID), Zone: r.Zone, Address: r.HTTP,
 				Incarnation: r.Incarnation.String(), Draining: r.State == meta.Draining, Stopped: r.Stopped,
-				Failed: r.Failed, Down: down, RTT: w.rtt[r.ID]})
+				Failed: r.Failed, Down: down, RTT: rtt[r.ID]})
 		}
 		seen[r.ID] = true
 	}
@@ -107,7 +114,7 @@ func (b *board) nodeRecords(ctx context.Context) []meta.NodeRecord {
 	defer b.mu.Unlock()
 	if b.reading == nil && time.Since(b.readAt) > membersAge && b.ctx.Err() == nil {
 		b.reading, b.readAt = make(chan struct{}), time.Now()
-		b.node.background.Go(b.readNodes)
+		b.rep.background.Go(b.readNodes)
 	}
 	if reading := b.reading; reading != nil {
 		ctx, cancel := context.WithDeadline(ctx, b.readAt.Add(membersWait))
@@ -126,17 +133,14 @@ func (b *board) readNodes() {
 	ctx, cancel := context.WithTimeout(b.ctx, membersAge)
 	defer cancel()
 	var records []meta.NodeRecord
-	for r, err := range b.node.catalog.Nodes(ctx) {
+	for r, err := range b.rep.catalog.Nodes(ctx) {
 		if err != nil {
 			records = nil // use the watcher's list
 			break
 		}
 		records = append(records, r.Record)
 	}
-	w := &b.node.watcher
-	w.mu.Lock()
-	w.stale = w.stale || len(records) > len(w.nodes)+1
-	w.mu.Unlock()
+	b.rep.host.SawNodes(len(records))
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	close(b.reading)
@@ -147,7 +151,7 @@ func (b *board) readNodes() {
 func askMember[T any](
 	ctx context.Context, b *board, m dashboard.Member, path string, local func() (T, error),
 ) (answer T, err error) {
-	if m.Name == string(b.node.cfg.ID) {
+	if m.Name == string(b.rep.cfg.ID) {
 		return local()
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.Address+path, nil)
@@ -181,21 +185,21 @@ func askMember[T any](
 
 // Report implements dashboard.Source.
 func (b *board) Report(ctx context.Context, m dashboard.Member, have dashboard.Have) (*dashboard.Report, error) {
-	path := fmt.Sprint(reportPath, "?after=", have.Seq, "&ranked=", have.Stamp)
-	r, err := askMember(ctx, b, m, path, func() (dashboard.Report, error) { return b.node.report(ctx, have), nil })
+	path := fmt.Sprint(DashboardReportPath, "?after=", have.Seq, "&ranked=", have.Stamp)
+	r, err := askMember(ctx, b, m, path, func() (dashboard.Report, error) { return b.rep.report(ctx, have), nil })
 	return &r, err
 }
 
 // Events implements dashboard.Source.
 func (b *board) Events(ctx context.Context, m dashboard.Member, after uint64) ([]events.Event, error) {
-	return askMember(ctx, b, m, fmt.Sprint(eventsPath, "?after=", after), func() ([]events.Event, error) {
-		return b.node.eventsAfter(ctx, after), nil
+	return askMember(ctx, b, m, fmt.Sprint(EventsPath, "?after=", after), func() ([]events.Event, error) {
+		return b.rep.eventsAfter(ctx, after), nil
 	})
 }
 
 // Detail implements dashboard.Source.
 func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, error) {
-	catalog := b.node.catalog
+	catalog := b.rep.catalog
 	l, err := catalog.Load(ctx, name)
 	if errors.Is(err, meta.ErrNotFound) || errors.Is(err, meta.ErrInvalid) || errors.Is(err, meta.ErrDeleted) {
 		return nil, b.similar(ctx, name)
@@ -235,7 +239,7 @@ func (b *board) Detail(ctx context.Context, name string) (*dashboard.Detail, err
 // similar returns the error for an unknown name, with the first logs whose names begin with it.
 func (b *board) similar(ctx context.Context, name string) error {
 	missing := &dashboard.NoLog{Name: name, Similar: []string{}}
-	for l, err := range b.node.catalog.Logs(ctx, name) {
+	for l, err := range b.rep.catalog.Logs(ctx, name) {
 		if err != nil || len(missing.Similar) == detailRows {
 			break
 		}
@@ -252,8 +256,8 @@ func (b *board) copyAt(
 	err := errors.New("it is retired, or its disk was replaced")
 	for _, m := range members {
 		if m.Incarnation == e.Incarnation.String() {
-			c, err = askMember(ctx, b, m, fmt.Sprint(copyPath, "?log=", uint64(log)),
-				func() (dashboard.Copy, error) { return b.node.copyOf(ctx, uint64(log)), nil })
+			c, err = askMember(ctx, b, m, fmt.Sprint(CopyPath, "?log=", uint64(log)),
+				func() (dashboard.Copy, error) { return b.rep.copyOf(ctx, uint64(log)), nil })
 		}
 	}
 	if err != nil {
@@ -272,15 +276,26 @@ func serveNumbered[T any](name string, answer func(context.Context, uint64) T) h
 			return
 		}
 		reply := answer(r.Context(), number)
-		beginReply(w, "application/json")
+		respond.Begin(w, "application/json")
 		_ = json.NewEncoder(w).Encode(&reply) // fails only if the client has left
 	}
 }
 
-func (n *Node) serveReport(w http.ResponseWriter, r *http.Request) {
+// ServeEvents serves EventsPath.
+func (rep *Reporter) ServeEvents(w http.ResponseWriter, r *http.Request) {
+	serveNumbered("after", rep.eventsAfter)(w, r)
+}
+
+// ServeCopy serves CopyPath.
+func (rep *Reporter) ServeCopy(w http.ResponseWriter, r *http.Request) {
+	serveNumbered("log", rep.copyOf)(w, r)
+}
+
+// ServeReport serves DashboardReportPath.
+func (rep *Reporter) ServeReport(w http.ResponseWriter, r *http.Request) {
 	stamp, _ := decimal(r.URL.Query(), "ranked") // a wrong stamp only makes the report longer
 	serveNumbered("after", func(ctx context.Context, seq uint64) dashboard.Report {
-		return n.report(ctx, dashboard.Have{Seq: seq, Stamp: stamp})
+		return rep.report(ctx, dashboard.Have{Seq: seq, Stamp: stamp})
 	})(w, r)
 }
 
@@ -292,6 +307,6 @@ func decimal(query url.Values, name string) (uint64, error) {
 	return strconv.ParseUint(query.Get(name), 10, 64)
 }
 
-func (n *Node) eventsAfter(_ context.Context, seq uint64) []events.Event {
-	return n.recorder.journal.After(seq)
+func (rep *Reporter) eventsAfter(_ context.Context, seq uint64) []events.Event {
+	return rep.EventsAfter(seq)
 }

@@ -1,16 +1,16 @@
-package node
+package report
 
 import (
 	"context"
 	"fmt"
 	"maps"
 	"math"
+	"path/filepath"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/events"
 	"github.com/btrlog/btrlog/internal/meta"
-	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -39,8 +39,9 @@ type ranker struct {
 
 	next        *dashboard.Ranking
 	row         dashboard.LogRow
-	verdicts    verdicts      // those of the latest walk
-	began, span protocol.Time // the start of the latest walk, and the time since the one before
+	verdicts    verdicts         // those of the latest walk
+	living      *protocol.Living // as of its start
+	began, span protocol.Time    // the start of the latest walk, and the time since the one before
 	// before and highest hold the highest LSN of each recently written log, as of the previous and
 	// the latest walk.
 	before, highest map[protocol.LogID]protocol.LSN
@@ -48,7 +49,7 @@ type ranker struct {
 
 // ranking returns the latest ranking, which is immutable and may be nil. It starts a walk if one is
 // due, or if the logs at risk have changed.
-func (t *thread) ranking(now protocol.Time, v verdicts) *dashboard.Ranking {
+func (t *Shard) ranking(now protocol.Time, v verdicts, living *protocol.Living) *dashboard.Ranking {
 	r := &t.ranker
 	if r.walk.inProgress() || now < r.due && (now-r.began < rankEvery || maps.Equal(v, r.verdicts)) {
 		return r.last
@@ -57,18 +58,21 @@ func (t *thread) ranking(now protocol.Time, v verdicts) *dashboard.Ranking {
 	if r.due == 0 {
 		wait = rankEvery / 2 // rates need a second walk
 	}
-	r.due, r.began, r.span, r.verdicts = now+wait, now, now-r.began, v
+	r.due, r.began, r.span, r.verdicts, r.living = now+wait, now, now-r.began, v, living
 	r.next = &dashboard.Ranking{Stamp: uint64(now)}
 	r.before, r.highest = r.highest, make(map[protocol.LogID]protocol.LSN, len(r.highest))
 	r.walk = logWalk[struct{}]{begin: func() {}, visit: t.rank, end: func(protocol.Time) struct{} {
 		r.last, r.before = r.next, nil
 		return struct{}{}
-	}}
+	}, fail: func(chan<- struct{}) {}}
 	r.walk.ask(now, t, make(chan struct{}, 1))
 	return r.last
 }
 
-func (t *thread) rank(id protocol.LogID, now protocol.Time) {
+// Ranks reports whether the shard ranks its logs, which it does only while somebody looks.
+func (t *Shard) Ranks() bool { return t.ranker.due != 0 }
+
+func (t *Shard) rank(id protocol.LogID, now protocol.Time) {
 	r := &t.ranker
 	g, ok := t.core.Machine().Glance(id, now)
 	if !ok {
@@ -88,7 +92,7 @@ func (t *thread) rank(id protocol.LogID, now protocol.Time) {
 	} else if g.UnarchivedBytes == 0 && r.row.Rate == 0 {
 		return
 	}
-	living, up := t.node.watcher.living.Load(), 0
+	living, up := r.living, 0
 	for _, p := range g.Peers {
 		if down, _ := living.Down(p); !down {
 			up++
@@ -99,8 +103,14 @@ func (t *thread) rank(id protocol.LogID, now protocol.Time) {
 	r.next.Rank(&r.row)
 }
 
-// forget frees the ranker's memory once nobody looks.
-func (r *ranker) forget(now protocol.Time) {
+// Advance implements Walk.
+func (r *ranker) Advance(now protocol.Time) bool { return r.walk.Advance(now) }
+
+// Abandon implements Walk.
+func (r *ranker) Abandon() { r.walk.Abandon() }
+
+// Forget frees the ranker's memory once nobody looks.
+func (r *ranker) Forget(now protocol.Time) {
 	if r.due != 0 && now > r.due+rankGrace && !r.walk.inProgress() {
 		*r = ranker{}
 	}
@@ -108,16 +118,16 @@ func (r *ranker) forget(now protocol.Time) {
 
 // inspect runs f on the shard's thread and delivers the result. If the shard has stopped or hangs,
 // nothing is delivered.
-func inspect[T any](t *thread, f func(now protocol.Time) T) <-chan T {
+func inspect[T any](t *Shard, f func(now protocol.Time) T) <-chan T {
 	answer := make(chan T, 1)
-	if t.inspections.Add(1) > maxInspections || t.stopping.Load() {
+	if t.inspections.Add(1) > maxInspections {
 		t.inspections.Add(-1)
 		return answer
 	}
-	t.notify(report{inspect: func(now protocol.Time) {
+	t.thread.Post(Query{Answer: func(now protocol.Time) {
 		t.inspections.Add(-1)
 		answer <- f(now)
-	}})
+	}, Abandon: func() { t.inspections.Add(-1) }})
 	return answer
 }
 
@@ -133,43 +143,45 @@ type shardReport struct {
 }
 
 // report returns the node's part of the dashboard, without what the caller has.
-func (n *Node) report(ctx context.Context, have dashboard.Have) dashboard.Report {
-	r := dashboard.Report{Node: string(n.cfg.ID), Cluster: n.cluster.String(), Incarnation: n.dir.inc.String(),
-		Version: release.Version, Process: n.process, DiskBudget: n.cfg.DiskBudgetBytes}
-	if err := n.ready(); err != nil {
+func (rep *Reporter) report(ctx context.Context, have dashboard.Have) dashboard.Report {
+	snap := rep.host.Snapshot(Readiness)
+	r := dashboard.Report{Node: string(rep.cfg.ID), Cluster: snap.Cluster.String(),
+		Incarnation: snap.Incarnation.String(),
+		Version:     release.Version, Process: rep.cfg.Process, DiskBudget: rep.cfg.DiskBudget}
+	if err := firstOf(rep.unready(snap)); err != nil {
 		r.Problem = fmt.Sprintf("%.300s", err)
 	}
 	var v verdicts
-	r.Protection, v = n.protectionReport()
-	n.addShardReports(ctx, &r, v)
-	r.UptimeMS = time.Since(n.started).Milliseconds()
+	r.Protection, v = rep.protectionReport()
+	rep.addShardReports(ctx, &r, v, snap.Living)
+	snap = rep.host.Snapshot(Everything) // the shards may have taken long, and rates need counts of one moment
+	r.UptimeMS = snap.Uptime.Milliseconds()
 	for s, why := range refusalReasons {
 		if why != "" {
-			r.Refused += n.refusals(protocol.Status(s))
+			r.Refused += rep.refusals(protocol.Status(s))
 		}
 	}
-	for i := range n.security.denied {
-		r.Refused += n.security.denied[i].Load()
+	for _, denied := range snap.Denied {
+		r.Refused += denied
 	}
-	// Read these first, so that they cannot exceed the totals.
-	r.StartPuts, r.StartGets = n.requests.startPuts.Load(), n.requests.startGets.Load()
-	r.StartLists = n.requests.startLists.Load()
-	for _, c := range []*storecount.Counter{
-		n.requests.metadata, n.requests.archive, n.requests.proxy, n.requests.probe,
-	} {
+	for _, s := range snap.Shards {
+		r.Queue += s.Inbox
+	}
+	// The snapshot has read these first, so they cannot exceed the totals.
+	r.StartPuts, r.StartGets, r.StartLists = snap.StartPuts, snap.StartGets, snap.StartLists
+	for _, c := range snap.Requests {
 		r.Puts, r.Gets, r.Lists = r.Puts+c.Sent("put"), r.Gets+c.Sent("get")+c.Sent("head"), r.Lists+c.Sent("list")
 	}
-	r.CrossBytes += n.crossedByHTTP.Load()
-	r.Stages[dashboard.Network].Add(&n.watcher.roundTrips)
+	r.CrossBytes = snap.Zones.CrossedBytes
+	r.Stages[dashboard.Network].Add(snap.RoundTrips)
 	r.Omit(have)
-	r.Healing = n.healingReport()
-	r.Events = events.Latest(n.recorder.journal.After(have.Seq), dashboard.LatestEvents)
+	r.Healing = healingReport(snap)
+	r.Events = events.Latest(rep.recorder.journal.After(have.Seq), dashboard.LatestEvents)
 	return r
 }
 
-func (n *Node) healingReport() dashboard.Healing {
-	off := n.catalog.Level() < meta.HealingLevel // read first, or a finalize could cause a false warning
-	s := n.HealStatus()
+func healingReport(snap *Snapshot) dashboard.Healing {
+	off, s := snap.Identity.Level < meta.HealingLevel, &snap.Heal
 	h := dashboard.Healing{Leader: string(s.Leader), Waiting: s.Waiting, Off: off, Logs: s.Logs, Blocked: s.Blocked}
 	if len(s.Blockers) > 0 {
 		h.Blocker = fmt.Sprintf("%s: %.300s", s.Blockers[0].Log, s.Blockers[0].Why)
@@ -177,17 +189,17 @@ func (n *Node) healingReport() dashboard.Healing {
 	return h
 }
 
-func (n *Node) addShardReports(ctx context.Context, r *dashboard.Report, v verdicts) {
+func (rep *Reporter) addShardReports(ctx context.Context, r *dashboard.Report, v verdicts, living *protocol.Living) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	answers := make([]<-chan shardReport, len(n.threads))
-	for i, t := range n.threads {
+	answers := make([]<-chan shardReport, len(rep.shards))
+	for i, t := range rep.shards {
 		answers[i] = inspect(t, func(now protocol.Time) shardReport {
 			return shardReport{t.core.Stats().Records, int64(t.core.Store().Stats().SegmentBytes), t.core.Count(),
-				t.backlog.items, t.ranking(now, v)}
+				t.thread.Local().Waiting, t.ranking(now, v, living)}
 		})
 	}
-	for i, t := range n.threads {
+	for i, t := range rep.shards {
 		select {
 		case s := <-answers[i]:
 			t.metrics.records.Store(s.records)
@@ -200,9 +212,7 @@ func (n *Node) addShardReports(ctx context.Context, r *dashboard.Report, v verdi
 				r.Problem = fmt.Sprintf("shard %d did not answer within %v; its disk may hang", i, reportTimeout)
 			}
 		}
-		r.CrossBytes += t.zones.crossedBytes.Load()
-		queued, _ := t.inbox.depth()
-		r.Records, r.Queue = r.Records+t.metrics.records.Load(), r.Queue+queued
+		r.Records += t.metrics.records.Load()
 		r.Stages[dashboard.Total].Add(&t.metrics.total)
 		for d := range t.metrics.stages {
 			r.Stages[dashboard.Shard].Add(&t.metrics.stages[d][stageApply])
@@ -213,7 +223,7 @@ func (n *Node) addShardReports(ctx context.Context, r *dashboard.Report, v verdi
 }
 
 // copyOf describes this node's copy of a log.
-func (n *Node) copyOf(ctx context.Context, id uint64) dashboard.Copy {
+func (rep *Reporter) copyOf(ctx context.Context, id uint64) dashboard.Copy {
 	type state struct {
 		protocol.LogStatus
 		known bool
@@ -221,7 +231,7 @@ func (n *Node) copyOf(ctx context.Context, id uint64) dashboard.Copy {
 		view  lst.View
 	}
 	log := protocol.LogID(id)
-	t := n.threads[n.owner(log)]
+	t := rep.shards[rep.host.Owner(log)]
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	var s state
@@ -242,7 +252,7 @@ func (n *Node) copyOf(ctx context.Context, id uint64) dashboard.Copy {
 		// A run has no place if it is not written yet, or has just been dropped.
 		if at, err := shard.Locate(s.view, log, run.Label, run.From); err == nil {
 			c.Segments = append(c.Segments, dashboard.Segment{Epoch: uint64(run.Label), First: uint64(run.From),
-				Last: uint64(run.To), File: fmt.Sprintf("%s%d/%08x.lst", shardPrefix, t.index, at.Segment),
+				Last: uint64(run.To), File: fmt.Sprintf("%s/%08x.lst", filepath.Base(t.dir), at.Segment),
 				Offset: at.Offset})
 		}
 	}

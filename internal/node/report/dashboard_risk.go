@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"slices"
@@ -25,11 +25,11 @@ func (v verdicts) note(k exposureKey, r *protection.Result) {
 }
 
 // riskOf returns the risk of a log. It returns false if the log meets its profile.
-func (t *thread) riskOf(log protocol.LogID, v verdicts) (dashboard.Risk, bool) {
+func (t *Shard) riskOf(log protocol.LogID, v verdicts) (dashboard.Risk, bool) {
 	if len(v) == 0 {
 		return dashboard.Risk{}, false
 	}
-	k, x, _ := exposureOf(t.core.Machine(), log, t.metrics.full.Load())
+	k, x, _ := exposureOf(t.core.Machine(), log, t.metrics.Full.Load())
 	found, ok := v[k]
 	risk := dashboard.Risk{Level: dashboard.Warning, Why: found.why, Bytes: x.atRisk(found.answering, int(k.qw))}
 	if found.grave {
@@ -39,20 +39,20 @@ func (t *thread) riskOf(log protocol.LogID, v verdicts) (dashboard.Risk, bool) {
 }
 
 // protectionReport condenses the node's view of its logs to a size that does not depend on them.
-func (n *Node) protectionReport() (dashboard.NodeProtection, verdicts) {
+func (rep *Reporter) protectionReport() (dashboard.NodeProtection, verdicts) {
 	var p Protection
 	// A new sample is cheap if one slice of a walk covers all logs. Otherwise watchProtection's
 	// samples must do.
-	if slices.ContainsFunc(n.threads, func(t *thread) bool { return t.metrics.logs.Load() > walkSlice }) {
-		p = n.sampledProtection()
+	if slices.ContainsFunc(rep.shards, func(t *Shard) bool { return t.metrics.Logs.Load() > WalkSlice }) {
+		p = rep.sampledProtection()
 	} else {
-		p = n.Protection()
+		p = rep.Protection()
 	}
 	out := dashboard.NodeProtection{All: p.Summary, Partial: p.partial}
 	for i := range p.Ensembles {
 		e := &p.Ensembles[i]
 		living := slices.DeleteFunc(e.Nodes, func(name string) bool { return slices.Contains(e.Down, name) })
-		if len(living) > 0 && living[0] == string(n.cfg.ID) {
+		if len(living) > 0 && living[0] == string(rep.cfg.ID) {
 			dashboard.JoinCounts(&out.Led, &e.Summary, dashboard.Sum)
 		}
 		out.Relied, out.BelowForMS = append(out.Relied, living...), max(out.BelowForMS, e.BelowForMS)

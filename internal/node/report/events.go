@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"context"
@@ -10,13 +10,13 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/events"
 )
 
-// eventsName is the file in the data directory that keeps the node's events.
-const eventsName = "events.jsonl"
+// EventsName is the file in the data directory that keeps the node's events.
+const EventsName = "events.jsonl"
 
 // recorder keeps the node's events.
 type recorder struct {
 	journal   *events.Journal
-	unsaved   chan struct{} // wakes keepEvents
+	unsaved   chan struct{} // wakes KeepEvents
 	takeovers takeovers
 	notices   notices
 }
@@ -54,48 +54,53 @@ func (l *notices) admit(kind events.Kind, now time.Time) (ok bool, leftOut int) 
 }
 
 // openEvents loads the events of earlier runs. A node serves even if it cannot read them.
-func (n *Node) openEvents() {
+func (rep *Reporter) openEvents() {
 	var err error
-	n.recorder.unsaved = make(chan struct{}, 1)
-	n.recorder.notices.kinds = make(map[events.Kind]noticeCount)
-	if n.recorder.journal, err = events.Open(filepath.Join(n.dir.path, eventsName), string(n.cfg.ID)); err != nil {
-		n.cfg.Logger.Warn("cannot read the node's earlier events", "error", err)
+	rep.recorder.unsaved = make(chan struct{}, 1)
+	rep.recorder.notices.kinds = make(map[events.Kind]noticeCount)
+	if rep.recorder.journal, err = events.Open(filepath.Join(rep.cfg.Dir, EventsName), string(rep.cfg.ID)); err != nil {
+		rep.cfg.Logger.Warn("cannot read the node's earlier events", "error", err)
 	}
 }
 
 // Record adds an event to the node's history and writes it as a log line. It does not wait for the
 // disk. Any goroutine may call it, except a shard's thread, because the logger may block.
-func (n *Node) Record(e events.Event) {
-	e = n.recorder.journal.Add(e)
+func (rep *Reporter) Record(e events.Event) {
+	e = rep.recorder.journal.Add(e)
 	level, attrs := e.Level(), e.Attrs()
 	if level == events.LevelNotice {
-		if ok, leftOut := n.recorder.notices.admit(e.Kind, time.Now()); !ok {
+		if ok, leftOut := rep.recorder.notices.admit(e.Kind, time.Now()); !ok {
 			level = slog.LevelInfo
 		} else if leftOut > 0 {
 			attrs = append(attrs, slog.Int("left_out", leftOut))
 		}
 	}
-	n.cfg.Logger.LogAttrs(context.Background(), level, "event", attrs...)
+	rep.cfg.Logger.LogAttrs(context.Background(), level, "event", attrs...)
 	select {
-	case n.recorder.unsaved <- struct{}{}:
+	case rep.recorder.unsaved <- struct{}{}:
 	default:
 	}
 }
 
-// keepEvents saves new events until ctx ends.
-func (n *Node) keepEvents(ctx context.Context) {
+// KeepEvents saves new events until ctx ends.
+func (rep *Reporter) KeepEvents(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.recorder.unsaved:
-			n.saveEvents()
+		case <-rep.recorder.unsaved:
+			rep.SaveEvents()
 		}
 	}
 }
 
-func (n *Node) saveEvents() {
-	if err := n.recorder.journal.Save(); err != nil {
-		n.log.Repeat(slog.LevelWarn, "", "cannot save the node's events; a restart would lose the latest", "error", err)
+// SaveEvents writes the events to the data directory, and logs a failure.
+func (rep *Reporter) SaveEvents() {
+	if err := rep.recorder.journal.Save(); err != nil {
+		rep.cfg.Sparse.Repeat(slog.LevelWarn, "", "cannot save the node's events; a restart would lose the latest",
+			"error", err)
 	}
 }
+
+// EventsAfter returns the node's events whose Seq is above seq.
+func (rep *Reporter) EventsAfter(seq uint64) []events.Event { return rep.recorder.journal.After(seq) }

@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"context"
@@ -51,9 +51,9 @@ type takeovers struct {
 	moved string // the name of the latest such log
 }
 
-// noteReopen remembers that an epoch belongs to the log's previous writer. Only the metadata, which
+// NoteReopen remembers that an epoch belongs to the log's previous writer. Only the metadata, which
 // the gate reads for each new epoch, says so.
-func (t *thread) noteReopen(log protocol.LogID, r protocol.OnRecord) {
+func (t *Shard) NoteReopen(log protocol.LogID, r protocol.OnRecord) {
 	if !r.Reopen {
 		return
 	}
@@ -63,8 +63,8 @@ func (t *thread) noteReopen(log protocol.LogID, r protocol.OnRecord) {
 	t.reopens[log] = r.Epoch
 }
 
-// noteActivation runs before the shard processes an Activate. Call the result afterwards.
-func (t *thread) noteActivation(now protocol.Time, m *protocol.Activate) func() {
+// NoteActivation runs before the shard processes an Activate. Call the result afterwards.
+func (t *Shard) NoteActivation(now protocol.Time, m *protocol.Activate) func() {
 	before, known := t.core.Machine().Glance(m.Log, now)
 	moved := known && !slices.Equal(before.Peers, m.Settings.Peers)
 	return func() {
@@ -80,7 +80,7 @@ func (t *thread) noteActivation(now protocol.Time, m *protocol.Activate) func() 
 		if unwritten && !move {
 			return // the first writer of a log that was created on named nodes
 		}
-		l := &t.node.recorder.takeovers
+		l := &t.rep.recorder.takeovers
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if move {
@@ -148,8 +148,8 @@ var refusalReasons = [protocol.StatusEnd]string{
 }
 
 // refusals returns how many requests the node has refused with a status.
-func (n *Node) refusals(s protocol.Status) (total uint64) {
-	for _, t := range n.threads {
+func (rep *Reporter) refusals(s protocol.Status) (total uint64) {
+	for _, t := range rep.shards {
 		for k := range protocol.KindEnd {
 			total += t.metrics.refused[k][s].Load()
 		}
@@ -158,52 +158,56 @@ func (n *Node) refusals(s protocol.Status) (total uint64) {
 }
 
 // noticeEvents records the shards' events until ctx ends.
-func (n *Node) noticeEvents(ctx context.Context) {
+func (rep *Reporter) noticeEvents(ctx context.Context) {
 	var s noticer
 	for sleep(ctx, noticeEvery) == nil {
-		n.notice(&s, time.Now())
+		rep.notice(&s, time.Now())
 	}
-	n.notice(&s, time.Now().Add(refusalsEvery)) // report what was held back
+	rep.notice(&s, time.Now().Add(refusalsEvery)) // report what was held back
 }
 
-func (n *Node) notice(s *noticer, now time.Time) {
-	n.noticeTakeovers(s, now)
+func (rep *Reporter) notice(s *noticer, now time.Time) {
+	rep.noticeTakeovers(s, now)
+	v := rep.host.Snapshot(Watch)
+	if !v.Serving() {
+		return
+	}
 	refused := func(count uint64, why string) {
-		e := events.Event{Kind: events.Refusal, Node: string(n.cfg.ID), Count: count,
+		e := events.Event{Kind: events.Refusal, Node: string(rep.cfg.ID), Count: count,
 			Reason: "refused requests: " + why}
 		if why == refusalReasons[protocol.StatusFenced] { // all nodes of a log refuse the same writer
 			e.Node, e.Key = "", "fenced"
 		}
 		if count > 0 {
-			n.Record(e)
+			rep.Record(e)
 		}
 	}
 	for status, why := range refusalReasons {
 		if why != "" {
-			refused(s.refused[status].due(n.refusals(protocol.Status(status)), now, refusalsEvery), why)
+			refused(s.refused[status].due(rep.refusals(protocol.Status(status)), now, refusalsEvery), why)
 		}
 	}
 	for r := range auth.ReasonEnd {
-		refused(s.denied[r].due(n.security.denied[r].Load(), now, refusalsEvery), "access denied ("+r.String()+")")
+		refused(s.denied[r].due(v.Denied[r], now, refusalsEvery), "access denied ("+r.String()+")")
 	}
-	if count := s.snapshots.due(n.flusher.snapshots.Load(), now, stormEvery); count > 0 {
+	if count := s.snapshots.due(v.FailureSnapshots, now, stormEvery); count > 0 {
 		why := "a node was down"
 		var down []string
-		for _, p := range n.watcher.status() {
+		for _, p := range v.Peers {
 			if p.Down {
-				down = append(down, p.Node)
+				down = append(down, string(p.ID))
 			}
 		}
 		if len(down) > 0 {
 			why = "there is no reply from " + strings.Join(down, ", ")
 		}
-		n.Record(events.Event{Kind: events.Snapshot, Key: why, Count: count,
+		rep.Record(events.Event{Kind: events.Snapshot, Key: why, Count: count,
 			Reason: "log tails were archived early, because " + why})
 	}
 }
 
-func (n *Node) noticeTakeovers(s *noticer, now time.Time) {
-	l := &n.recorder.takeovers
+func (rep *Reporter) noticeTakeovers(s *noticer, now time.Time) {
+	l := &rep.recorder.takeovers
 	l.mu.Lock()
 	list, count, moves, moved := l.list, l.count, l.moves, l.moved
 	l.list, l.count = nil, 0
@@ -212,14 +216,14 @@ func (n *Node) noticeTakeovers(s *noticer, now time.Time) {
 		s.stormTotal, s.stormExample, list = s.stormTotal+count, list[0].name, nil
 	}
 	for i := range list {
-		n.Record(list[i].event())
+		rep.Record(list[i].event())
 	}
 	if count := s.storm.due(s.stormTotal, now, stormEvery); count > 0 {
-		n.Record(events.Event{Kind: events.Takeover, Count: count, Key: "many",
+		rep.Record(events.Event{Kind: events.Takeover, Count: count, Key: "many",
 			Reason: "many logs were taken over at once, such as " + s.stormExample})
 	}
 	if count := s.moves.due(moves, now, stormEvery); count > 0 {
-		n.Record(events.Event{Kind: events.Move, Count: count, Key: "moves",
+		rep.Record(events.Event{Kind: events.Move, Count: count, Key: "moves",
 			Reason: "logs such as " + moved + " were moved or reopened, with no change of writer"})
 	}
 }

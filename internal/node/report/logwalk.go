@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"iter"
@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// walkSlice is how many logs a shard visits without a break. The shard's appends have to wait
+	// WalkSlice is how many logs a shard visits without a break. The shard's appends have to wait
 	// while it visits them.
-	walkSlice = 256
-	// walkAge is how long a result is cached if the shard has more than walkSlice logs.
+	WalkSlice = 256
+	// walkAge is how long a result is cached if the shard has more than WalkSlice logs.
 	walkAge = protocol.Time(1000 * protocol.Millisecond)
 )
 
@@ -23,6 +23,7 @@ type logWalk[A any] struct {
 	begin func()
 	visit func(protocol.LogID, protocol.Time)
 	end   func(protocol.Time) A
+	fail  func(chan<- A) // tells a reader that the shard has stopped
 
 	waiting []chan<- A
 	next    func() (protocol.LogID, bool) // a cursor, because even copying all IDs takes too long
@@ -36,33 +37,35 @@ type logWalk[A any] struct {
 func (w *logWalk[A]) inProgress() bool { return len(w.waiting) > 0 }
 
 // ask sends the result on c, either now or at the end of a walk. c must be buffered.
-func (w *logWalk[A]) ask(now protocol.Time, t *thread, c chan<- A) {
+func (w *logWalk[A]) ask(now protocol.Time, t *Shard, c chan<- A) {
 	if !w.inProgress() {
 		if w.kept && now-w.ended < walkAge {
 			c <- w.last
 			return
 		}
 		w.next, w.stop = iter.Pull(t.core.Machine().LogIDs())
-		w.kept = t.core.Count() > walkSlice
+		w.kept = t.core.Count() > WalkSlice
 		w.begin()
 	}
 	w.waiting = append(w.waiting, c)
-	w.advance(now)
+	w.Advance(now)
 }
 
-// advance visits the next few logs, and sends the result after the last one.
-func (w *logWalk[A]) advance(now protocol.Time) {
+// Advance visits the next few logs, and sends the result after the last one. It reports whether
+// logs remain.
+func (w *logWalk[A]) Advance(now protocol.Time) bool {
 	if !w.inProgress() {
-		return
+		return false
 	}
-	for range walkSlice {
+	for range WalkSlice {
 		id, ok := w.next()
 		if !ok {
 			w.complete(now)
-			return
+			return false
 		}
 		w.visit(id, now)
 	}
+	return true
 }
 
 // complete sends the result of a walk that has visited all logs.
@@ -77,39 +80,43 @@ func (w *logWalk[A]) complete(now protocol.Time) {
 	}
 }
 
-// abandon ends any walk in progress for good, and returns the channels that wait for its result.
-func (w *logWalk[A]) abandon() []chan<- A {
+// Abandon ends any walk in progress for good, and fails those who wait for its result.
+func (w *logWalk[A]) Abandon() {
 	if w.inProgress() {
 		w.stop()
 	}
-	return w.waiting
+	for _, c := range w.waiting {
+		w.fail(c)
+	}
+	w.waiting = nil
 }
 
-// chunks is a list in pieces of walkSlice elements. Unlike a slice, it never copies all its
+// chunks is a list in pieces of WalkSlice elements. Unlike a slice, it never copies all its
 // elements to grow.
 type chunks[E any] [][]E
 
 func (c *chunks[E]) add(e E) {
-	if len(*c) == 0 || len((*c)[len(*c)-1]) == walkSlice {
+	if len(*c) == 0 || len((*c)[len(*c)-1]) == WalkSlice {
 		*c = append(*c, nil)
 	}
 	last := &(*c)[len(*c)-1]
 	*last = append(*last, e)
 }
 
-// forget drops an expired result.
-func (w *logWalk[A]) forget(now protocol.Time) {
+// Forget drops an expired result.
+func (w *logWalk[A]) Forget(now protocol.Time) {
 	if !w.inProgress() && w.kept && now-w.ended > walkAge {
-		*w = logWalk[A]{begin: w.begin, visit: w.visit, end: w.end}
+		*w = logWalk[A]{begin: w.begin, visit: w.visit, end: w.end, fail: w.fail}
 	}
 }
 
 // makeWalks makes the thread's walks.
-func (t *thread) makeWalks() {
+func (t *Shard) makeWalks() {
 	var logs chunks[LogStatus]
 	var left chunks[protocol.LogID]
 	t.statuses = logWalk[ShardStatus]{
 		begin: func() { logs, left = nil, nil },
+		fail:  t.failStatus,
 		visit: func(id protocol.LogID, now protocol.Time) {
 			if l, ok := t.core.Log(id); l.Left {
 				left.add(id)
@@ -126,6 +133,7 @@ func (t *thread) makeWalks() {
 	var ids chunks[protocol.LogID]
 	t.ids = logWalk[ShardStatus]{
 		begin: func() { ids = nil },
+		fail:  t.failStatus,
 		visit: func(id protocol.LogID, _ protocol.Time) {
 			if !t.core.Machine().HasLeft(id) {
 				ids.add(id)
@@ -143,29 +151,30 @@ func (t *thread) makeWalks() {
 	t.samples = logWalk[*shardSample]{
 		begin: func() {
 			exposed = exposures{}
-			if totals, byTenant = (protocol.Totals{}), nil; t.node.security.tenants.capped.Load() {
+			if totals, byTenant = (protocol.Totals{}), nil; t.rep.host.CapsTenants() {
 				byTenant = map[string]uint64{}
 			}
 		},
 		visit: func(id protocol.LogID, now protocol.Time) {
-			exposed.add(t.core.Machine(), id, t.metrics.full.Load())
+			exposed.add(t.core.Machine(), id, t.metrics.Full.Load())
 			before := totals.UnarchivedBytes
 			if t.core.AddTotals(&totals, id, now); byTenant != nil && totals.UnarchivedBytes > before {
 				name, _ := t.core.Machine().Name(id)
 				byTenant[auth.TenantOf(name)] += totals.UnarchivedBytes - before
 			}
 		},
-		end: func(protocol.Time) *shardSample { return t.sample(totals, byTenant, exposed) },
+		end:  func(protocol.Time) *shardSample { return t.sample(totals, byTenant, exposed) },
+		fail: func(c chan<- *shardSample) { close(c) },
 	}
 }
 
-func (t *thread) describeLog(l *protocol.LogStatus, now protocol.Time) LogStatus {
+func (t *Shard) describeLog(l *protocol.LogStatus, now protocol.Time) LogStatus {
 	durability := "disk"
 	if l.Settings.Memory {
 		durability = "memory: acknowledged before it is on disk"
 	}
 	var below int64
-	if since := t.node.below.get()[keyOf(&l.Settings)]; since != 0 {
+	if since := t.rep.below.get()[keyOf(&l.Settings)]; since != 0 {
 		below = max(1, int64((now-since)/protocol.Millisecond))
 	}
 	held, more := t.core.Machine().Held(l.Log)

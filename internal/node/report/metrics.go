@@ -1,6 +1,7 @@
-package node
+package report
 
 import (
+	"cmp"
 	"net/http"
 	"os"
 	"runtime"
@@ -12,7 +13,10 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/release"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/storecount"
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	ours "github.com/btrlog/btrlog/metrics"
 )
@@ -167,58 +171,38 @@ func counter(name, unit, help string, labels ...string) *ours.Desc {
 const scrapeTimeout = 500 * time.Millisecond
 
 // Metrics returns the node's current metrics.
-func (n *Node) Metrics() []ours.Family {
+func (rep *Reporter) Metrics() []ours.Family {
 	var l ours.List
-	l.Add(mUp, time.Since(n.started).Seconds())
-	l.Add(mLive, truth(len(n.unhealthy()) == 0))
-	l.Add(mRdy, truth(len(n.unready()) == 0))
-	l.Add(mStoreLost, truth(n.guard.problem() != nil))
-	n.addProcessMetrics(&l)
-	for _, c := range []*storecount.Counter{
-		n.requests.metadata, n.requests.archive, n.requests.proxy, n.requests.probe,
-	} {
+	// Sample first, so that the node's counts are no older than the shards'.
+	var samples []*shardSample
+	serving := rep.host.Snapshot(Vitals).Serving()
+	if serving {
+		samples = rep.sampleShards()
+	}
+	v := rep.host.Snapshot(Everything)
+	l.Add(mUp, v.Uptime.Seconds())
+	l.Add(mLive, truth(len(unhealthy(v)) == 0))
+	l.Add(mRdy, truth(len(rep.unready(v)) == 0))
+	l.Add(mStoreLost, truth(v.StoreLost != nil))
+	addProcessMetrics(&l, v)
+	for _, c := range v.Requests {
 		c.Collect(&l)
 	}
-	failing, _ := n.requests.health.Failing()
-	l.Add(storecount.Failing, failing.Seconds())
-	if !n.serving() {
+	l.Add(storecount.Failing, v.StoreFailing.Seconds())
+	if !serving {
 		return l.Families()
 	}
-	l.Add(mInfo, 1, string(n.cfg.ID), n.dir.inc.String(), n.cluster.String(), n.cfg.Zone, n.cfg.durability(),
+	l.Add(mInfo, 1, string(rep.cfg.ID), v.Identity.Incarnation, v.Identity.Cluster, rep.cfg.Zone, rep.cfg.Durability,
 		release.Version, plainEngine)
-	n.addFlushMetrics(&l)
-	g := n.collector.status()
-	l.Add(mCollected, float64(g.Deleted), "deleted")
-	l.Add(mCollected, float64(g.Expired), "expired")
-	l.Add(mCollected, float64(g.Failed), "failed")
-	l.Add(mCollected, float64(n.collector.Counts().Forgotten), "forgotten")
-	p := n.packer.status()
-	l.Add(mPacks, float64(p.Packs), "written")
-	l.Add(mPacks, float64(p.Packed), "stretches")
-	l.Add(mPacks, float64(p.Merged), "merged")
-	l.Add(mPacks, float64(p.Deleted), "deleted")
-	t := &n.traffic
-	l.Add(mHTTP, float64(t.requests.Used()))
-	l.Add(mHTTPBytes, float64(t.bodies.Bytes()))
-	for _, o := range []struct {
-		name string
-		n    uint64
-	}{
-		{"served", t.served.Load()},
-		{"refused", t.refused.Load()},
-		{"malformed", t.malformed.Load()},
-		{"timeout", t.timeouts.Load()},
-	} {
-		l.Add(mHTTPTotal, float64(o.n), o.name)
+	addWorkMetrics(&l, v)
+	rep.addSecurityMetrics(&l, v)
+	addZoneMetrics(&l, &v.Zones)
+	rep.addHealMetrics(&l, v)
+	for i, p := range samples {
+		rep.shards[i].addMetrics(&l, v, p)
 	}
-	n.addSecurityMetrics(&l)
-	n.addZoneMetrics(&l)
-	n.addHealMetrics(&l)
-	for i, p := range n.sampleShards() {
-		n.threads[i].addMetrics(&l, p)
-	}
-	n.addAlertMetrics(&l)
-	n.addProtectionMetrics(&l)
+	rep.addAlertMetrics(&l, v)
+	rep.addProtectionMetrics(&l)
 	return l.Families()
 }
 
@@ -229,33 +213,53 @@ func truth(b bool) float64 {
 	return 0
 }
 
-func (n *Node) addFlushMetrics(l *ours.List) {
-	c := n.archive.Counters()
-	l.Add(mFlushQueue, float64(int64(len(n.jobs))+n.flusher.running.Load()))
-	pending := int64(0)
-	for _, t := range n.threads {
-		pending += t.plan.pending.Load()
+// addWorkMetrics adds the metrics of the flusher, the collector, the packer and the HTTP server.
+func addWorkMetrics(l *ours.List, v *Snapshot) {
+	l.Add(mFlushQueue, float64(v.FlushWaiting+v.Flush.Running))
+	l.Add(mFlushDue, float64(v.Flush.Pending))
+	l.Add(mFlushes, float64(v.Flush.Archive.Flushed), "written")
+	l.Add(mFlushes, float64(v.Flush.Archive.Found), "found")
+	l.Add(mFlushes, float64(v.Flush.Failed), "failed")
+	l.Add(mCollected, float64(v.Collect.Deleted), "deleted")
+	l.Add(mCollected, float64(v.Collect.Expired), "expired")
+	l.Add(mCollected, float64(v.Collect.Failed), "failed")
+	l.Add(mCollected, float64(v.Forgotten), "forgotten")
+	l.Add(mPacks, float64(v.Pack.Packs), "written")
+	l.Add(mPacks, float64(v.Pack.Packed), "stretches")
+	l.Add(mPacks, float64(v.Pack.Merged), "merged")
+	l.Add(mPacks, float64(v.Pack.Deleted), "deleted")
+	l.Add(mHTTP, float64(v.HTTP.Running))
+	l.Add(mHTTPBytes, float64(v.HTTP.Bytes))
+	l.Add(mHTTPTotal, float64(v.HTTP.Served), "served")
+	l.Add(mHTTPTotal, float64(v.HTTP.Refused), "refused")
+	l.Add(mHTTPTotal, float64(v.HTTP.Malformed), "malformed")
+	l.Add(mHTTPTotal, float64(v.HTTP.Timeouts), "timeout")
+}
+
+// UnarchivedByTenant returns the unarchived bytes of each tenant in each shard, if
+// Host.CapsTenants. A shard that does not reply in time counts with its last sample. The maps must
+// not be changed.
+func (rep *Reporter) UnarchivedByTenant() (shards []map[string]uint64) {
+	for i, s := range rep.sampleShards() {
+		if s = cmp.Or(s, rep.shards[i].metrics.last.Load()); s != nil {
+			shards = append(shards, s.unarchived)
+		}
 	}
-	l.Add(mFlushDue, float64(pending))
-	l.Add(mFlushes, float64(c.Flushed), "written")
-	l.Add(mFlushes, float64(c.Found), "found")
-	l.Add(mFlushes, float64(n.flusher.failed.Load()), "failed")
+	return shards
 }
 
 // sampleShards samples all shards concurrently. A sample is nil if its shard did not reply in time.
-func (n *Node) sampleShards() (samples []*shardSample) {
-	answers := make([]chan *shardSample, len(n.threads))
-	for i, t := range n.threads {
-		answers[i] = make(chan *shardSample, 1) // the shard never waits for the reader
-		if !t.inbox.requestSample(answers[i]) {
-			close(answers[i])
-		}
-		t.socket.Wake()
+func (rep *Reporter) sampleShards() (samples []*shardSample) {
+	answers := make([]chan *shardSample, len(rep.shards))
+	for i, t := range rep.shards {
+		c := make(chan *shardSample, 1) // the shard never waits for the reader
+		answers[i] = c
+		t.thread.Post(Query{Answer: func(now protocol.Time) { t.samples.ask(now, t, c) }, Abandon: func() { close(c) }})
 	}
 	timeout := time.NewTimer(scrapeTimeout)
 	defer timeout.Stop()
 	expired := false
-	for i := range n.threads {
+	for i := range rep.shards {
 		var p *shardSample
 		if !expired {
 			select {
@@ -276,7 +280,7 @@ func (n *Node) sampleShards() (samples []*shardSample) {
 }
 
 // addMetrics adds one shard's metrics to l. p is nil if the shard did not reply.
-func (t *thread) addMetrics(l *ours.List, p *shardSample) {
+func (t *Shard) addMetrics(l *ours.List, v *Snapshot, p *shardSample) {
 	name := strconv.Itoa(t.index)
 	l.Add(mShrd, truth(p != nil), name)
 	for k := range protocol.KindEnd {
@@ -294,22 +298,22 @@ func (t *thread) addMetrics(l *ours.List, p *shardSample) {
 		}
 	}
 	for d, durability := range durabilities {
-		for s, stage := range stageNames {
+		for s, stage := range StageNames {
 			l.AddHistogram(mAppend, t.metrics.stages[d][s].Snapshot(), name, stage, durability)
 		}
 	}
-	items, bytes := t.inbox.depth()
-	l.Add(mInboxBytes, float64(bytes), name)
-	l.Add(mFull, truth(t.metrics.full.Load()), name)
-	l.Add(mBudget, float64(t.node.cfg.storeOptions(len(t.node.threads)).DiskBudgetBytes), name)
-	l.Add(mMemory, float64(t.node.cfg.storeOptions(len(t.node.threads)).TailCacheBytes), name)
-	c := &t.counters
-	l.Add(mForwarded, float64(c.forwarded.Load()), name)
+	own := &v.Shards[t.index]
+	l.Add(mInboxBytes, float64(own.InboxBytes), name)
+	l.Add(mFull, truth(t.metrics.Full.Load()), name)
+	l.Add(mBudget, float64(v.ShardDiskBudget), name)
+	l.Add(mMemory, float64(v.ShardCache), name)
+	c := &own.Counts
+	l.Add(mForwarded, float64(c.Forwarded), name)
 	events := map[string]uint64{
-		"bad":           c.badPackets.Load(),
-		"other_cluster": c.otherCluster.Load(),
-		"other_version": c.otherVersion.Load(),
-		"unexpected":    c.unexpected.Load(),
+		"bad":           c.BadPackets,
+		"other_cluster": c.OtherCluster,
+		"other_version": c.OtherVersion,
+		"unexpected":    c.Unexpected,
 	}
 	if p == nil {
 		p = t.metrics.last.Load()
@@ -322,9 +326,9 @@ func (t *thread) addMetrics(l *ours.List, p *shardSample) {
 		k := &p.socket
 		l.Add(mPerAppend, float64(k.PollCalls+k.ReceiveCalls+k.SendCalls+
 			p.core.Commits)/float64(max(1, t.metrics.requests[protocol.KindAppend].Load())), name)
-		l.Add(mLost, float64(c.lost.Load()+p.unsent), name)
+		l.Add(mLost, float64(c.Unanswered+p.unsent), name)
 	}
-	l.Add(mInbox, float64(items), name)
+	l.Add(mInbox, float64(own.Inbox), name)
 	for _, e := range []string{
 		"received", "sent", "bad", "other_cluster", "other_version", "unexpected", "truncated",
 		"send_dropped", "send_failed",
@@ -373,7 +377,7 @@ func (p *shardSample) addMetrics(l *ours.List, name string) {
 	l.Add(mLogs, float64(m.Deleted), name, "deleted")
 }
 
-func (n *Node) addProcessMetrics(l *ours.List) {
+func addProcessMetrics(l *ours.List, v *Snapshot) {
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	metrics.Read(heap)
 	l.Add(mHeap, float64(heap[0].Value.Uint64()))
@@ -388,7 +392,7 @@ func (n *Node) addProcessMetrics(l *ours.List) {
 	l.Add(mGCLongest, longest.Seconds())
 	l.Add(mGoroutines, float64(runtime.NumGoroutine()))
 	l.Add(mRSS, float64(residentBytes()))
-	l.Add(mExpected, float64(n.ExpectedMemory()))
+	l.Add(mExpected, float64(v.ExpectedMemory))
 }
 
 // residentBytes returns the process's resident memory, or zero if the system does not report it.
@@ -408,9 +412,58 @@ func residentBytes() int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-func (n *Node) serveMetrics(w http.ResponseWriter, r *http.Request) {
-	all := n.Metrics()
-	beginReply(w, ours.ContentType)
+// ServeMetrics serves the metrics in the text format of Prometheus.
+func (rep *Reporter) ServeMetrics(w http.ResponseWriter, r *http.Request) {
+	all := rep.Metrics()
+	respond.Begin(w, ours.ContentType)
 	w.Header().Set("Cache-Control", "no-store")
 	_ = ours.Write(w, all) // fails only if the client has left
+}
+
+var (
+	mCrossed = counter("btrlog_node_cross_zone_received_bytes_total", "bytes",
+		"Bytes of messages from clients in other zones, without IP, UDP and TCP headers. "+
+			"Clients that do not know their zone are not counted.")
+	mRelayed = counter("btrlog_node_forwarded_packets_total", "packets",
+		"Packets that clients asked this node to pass to a peer in its zone, by outcome: "+
+			"sent, unknown_peer, full or unreachable.", "outcome")
+	mForwardedIn = counter("btrlog_node_forwarded_received_total", "packets",
+		"Packets that this node received from a forwarder and accepted.")
+	mForwardRefused = counter("btrlog_node_forwarding_refused_total", "packets",
+		"Forwarded packets and requests to forward that were malformed or not authorized.")
+
+	zoneDescs = []*ours.Desc{mCrossed, mRelayed, mForwardedIn, mForwardRefused}
+)
+
+func addZoneMetrics(l *ours.List, z *Zones) {
+	l.Add(mCrossed, float64(z.CrossedBytes))
+	for o := range transport.RelayEnd {
+		l.Add(mRelayed, float64(z.Relayed[o]), o.String())
+	}
+	l.Add(mForwardedIn, float64(z.Accepted))
+	l.Add(mForwardRefused, float64(z.Refused))
+}
+
+var (
+	mHealLeader  = gauge("btrlog_heal_leader", "1", "1 if this node leads the healing of the cluster.")
+	mHealWaiting = gauge("btrlog_heal_waiting", "1",
+		"1 if the healer refuses to act, because too many nodes are silent at once.")
+	mHealPending = gauge("btrlog_heal_logs_pending", "logs",
+		"Logs that are in the wrong place. All nodes report the leader's count.")
+	mHealBlocked = gauge("btrlog_heal_logs_blocked", "logs",
+		"Pending logs that have nowhere to go, or whose last move failed. All nodes report the leader's count.")
+	mHealMoves = counter("btrlog_heal_moves_total", "moves",
+		"Logs that were moved since this node began to lead. It is 0 on the other nodes.")
+
+	healDescs = []*ours.Desc{mHealLeader, mHealWaiting, mHealPending, mHealBlocked, mHealMoves}
+)
+
+func (rep *Reporter) addHealMetrics(l *ours.List, v *Snapshot) {
+	s := &v.Heal
+	leads := truth(s.Leader == rep.cfg.ID)
+	l.Add(mHealLeader, leads)
+	l.Add(mHealWaiting, truth(s.Waiting != "" && v.Identity.Level >= meta.HealingLevel))
+	l.Add(mHealPending, float64(s.Logs))
+	l.Add(mHealBlocked, float64(s.Blocked))
+	l.Add(mHealMoves, leads*float64(s.Moves))
 }

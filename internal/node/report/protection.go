@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	ours "github.com/btrlog/btrlog/metrics"
 )
@@ -21,9 +22,6 @@ import (
 // to another node. The node knows its own holes, and knows from heartbeats which peers are down. It
 // assumes that a running peer stores every committed record. A peer that does not shows this in its
 // own view. A survey (internal/cluster/survey) compares the nodes' records and is exact.
-
-// ProtectionPath serves Protection as JSON.
-const ProtectionPath = "/btrlog/v1/protection"
 
 // protectionEvery is the number of heartbeat intervals after which a node renews its view, even if
 // no peer has failed or returned.
@@ -138,37 +136,42 @@ func (b *belowSince) get() map[ensembleKey]protocol.Time {
 
 // watchProtection renews the view regularly, so that the node knows since when a log has been below
 // its profile even if nobody asks.
-func (n *Node) watchProtection(ctx context.Context) {
+func (rep *Reporter) watchProtection(ctx context.Context) {
 	var seen *protocol.Living
-	for i := 0; sleep(ctx, n.cfg.PeerInterval) == nil; i++ {
-		if living := n.watcher.living.Load(); living != seen || i%protectionEvery == 0 {
-			seen = living
-			n.Protection()
+	for i := 0; sleep(ctx, rep.cfg.PeerInterval) == nil; i++ {
+		if v := rep.host.Snapshot(Vitals); v.Serving() && (v.Living != seen || i%protectionEvery == 0) {
+			seen = v.Living
+			rep.Protection()
 		}
 	}
 }
 
 // Protection returns the node's current view of its logs. The node must be serving.
-func (n *Node) Protection() Protection {
-	n.sampleShards()
-	return n.sampledProtection()
+func (rep *Reporter) Protection() Protection {
+	rep.sampleShards()
+	return rep.sampledProtection()
 }
 
 // sampledProtection computes the view from each shard's latest sample.
-func (n *Node) sampledProtection() Protection {
-	n.below.mu.Lock()
-	defer n.below.mu.Unlock()
-	p, registry, now := Protection{Ensembles: []EnsembleProtection{}}, n.watcher.registry(), n.now()
+func (rep *Reporter) sampledProtection() Protection {
+	rep.below.mu.Lock()
+	defer rep.below.mu.Unlock()
+	v := rep.host.Snapshot(Watch)
+	p, now := Protection{Ensembles: []EnsembleProtection{}}, v.Now
+	registry := map[protocol.Incarnation]meta.NodeRecord{v.Self.Incarnation: v.Self}
+	for _, peer := range v.Peers {
+		registry[peer.Incarnation] = peer.NodeRecord
+	}
 	ensembles := map[ensembleKey]*EnsembleProtection{}
 	p.verdicts = verdicts{}
-	for _, t := range n.threads {
+	for _, t := range rep.shards {
 		sample := t.metrics.last.Load()
 		if sample == nil {
 			p.partial = true
 			continue
 		}
 		for k, x := range sample.exposures {
-			l, ok := n.model(k, registry)
+			l, ok := rep.model(k, v, registry)
 			if !ok {
 				p.partial = true
 				continue
@@ -189,7 +192,7 @@ func (n *Node) sampledProtection() Protection {
 	times := map[ensembleKey]protocol.Time{}
 	for k, e := range ensembles {
 		if e.Why != "" {
-			times[k] = cmp.Or(n.below.get()[k], now)
+			times[k] = cmp.Or(rep.below.get()[k], now)
 			e.BelowForMS = max(1, time.Duration(now-times[k]).Milliseconds())
 		}
 		p.Ensembles = append(p.Ensembles, *e)
@@ -198,7 +201,7 @@ func (n *Node) sampledProtection() Protection {
 		return cmp.Or(cmp.Compare(b.Below, a.Below), cmp.Compare(a.Appends.Nodes, b.Appends.Nodes),
 			cmp.Compare(a.Key, b.Key))
 	})
-	n.below.times.Store(&times)
+	rep.below.times.Store(&times)
 	p.Sentence = p.Summary.Sentence()
 	return p
 }
@@ -206,7 +209,9 @@ func (n *Node) sampledProtection() Protection {
 // model returns a log that stands for all logs with the key k. Its first record stands for those
 // that this node stores, and its second for those that it lacks. The result is false while the node
 // knows nothing about one of the peers.
-func (n *Node) model(k exposureKey, registry map[protocol.Incarnation]meta.NodeRecord) (protection.Log, bool) {
+func (rep *Reporter) model(
+	k exposureKey, v *Snapshot, registry map[protocol.Incarnation]meta.NodeRecord,
+) (protection.Log, bool) {
 	l := protection.Log{Goal: placement.GoalOf(k.profile), Qw: int(k.qw)}
 	var top protocol.LSN
 	if k.lacks {
@@ -222,9 +227,9 @@ func (n *Node) model(k exposureKey, registry map[protocol.Incarnation]meta.NodeR
 		r, registered := registry[inc]
 		m := protection.Member{Node: cmp.Or(string(r.ID), inc.String()), Zone: r.Zone, Host: r.Host}
 		m.Committed, m.Held = top, []protocol.Extent{{From: 1, To: top}}
-		switch down, _ := n.watcher.living.Load().Down(inc); {
-		case inc == n.dir.inc:
-			m.Node, m.Zone, m.Held[0].To, m.Full = string(n.cfg.ID), n.cfg.Zone, min(top, 1), k.full
+		switch down, _ := v.Living.Down(inc); {
+		case inc == v.Incarnation:
+			m.Node, m.Zone, m.Held[0].To, m.Full = string(rep.cfg.ID), rep.cfg.Zone, min(top, 1), k.full
 		case down:
 			m.Absent = "is down"
 		case !registered:
@@ -255,22 +260,14 @@ func describeEnsemble(k ensembleKey, members []protection.Member) *EnsembleProte
 	return e
 }
 
-// registry returns the records of all nodes, including this one, as last read.
-func (w *watcher) registry() map[protocol.Incarnation]meta.NodeRecord {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	all := map[protocol.Incarnation]meta.NodeRecord{w.self.Incarnation: w.self}
-	for _, r := range w.nodes {
-		all[r.Incarnation] = r
-	}
-	return all
+// ServeProtection serves Protection as JSON.
+func (rep *Reporter) ServeProtection(w http.ResponseWriter, _ *http.Request) {
+	respond.JSON(w, rep.Protection())
 }
 
-func (n *Node) serveProtection(w http.ResponseWriter, _ *http.Request) { writeJSON(w, n.Protection()) }
-
 // addProtectionMetrics uses the samples that the scrape has just taken.
-func (n *Node) addProtectionMetrics(l *ours.List) {
-	p := n.sampledProtection()
+func (rep *Reporter) addProtectionMetrics(l *ours.List) {
+	p := rep.sampledProtection()
 	l.Add(mBelowProfile, float64(p.Below))
 	l.Add(mWithoutQuorum, float64(p.WithoutQuorum))
 	l.Add(mBlockedByZone, float64(p.BlockedByZoneLoss))

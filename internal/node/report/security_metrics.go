@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"cmp"
@@ -40,13 +40,13 @@ var (
 // maxQuotaSeries bounds the series of mOverQuota, which has a label for the tenant.
 const maxQuotaSeries = 100
 
-func (n *Node) addSecurityMetrics(l *ours.List) {
-	s := n.securityStatus()
-	l.Add(mAuth, 1, string(n.security.mode))
+func (rep *Reporter) addSecurityMetrics(l *ours.List, v *Snapshot) {
+	s := &v.Security
+	l.Add(mAuth, 1, string(v.Identity.Auth))
 	for r := range auth.ReasonEnd {
 		l.Add(mDenied, float64(s.Denied[r.String()]), r.String())
 	}
-	if n.security.files == nil {
+	if rep.cfg.Credentials == nil {
 		return
 	}
 	for d := seal.OK + 1; d < seal.DropEnd; d++ {
@@ -65,7 +65,7 @@ func (n *Node) addSecurityMetrics(l *ours.List) {
 		refused       uint64
 	}
 	var all []series
-	n.security.tenants.eachRefusal(func(tenant, limit string, n uint64) { all = append(all, series{tenant, limit, n}) })
+	rep.host.EachRefusal(func(tenant, limit string, n uint64) { all = append(all, series{tenant, limit, n}) })
 	slices.SortFunc(all, func(a, b series) int { return cmp.Compare(b.refused, a.refused) })
 	for _, one := range all[:min(len(all), maxQuotaSeries)] {
 		l.Add(mOverQuota, float64(one.refused), one.tenant, one.limit)

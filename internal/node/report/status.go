@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"bytes"
@@ -11,12 +11,18 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/archive/collect"
+	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/lst"
 )
+
+// StatusPath serves Status as JSON. With the query ?log=ID, it lists only that log.
+const StatusPath = "/btrlog/v1/status"
 
 // Status describes a node for operators and monitoring tools. It is served at StatusPath. More
 // fields may be added.
@@ -147,22 +153,15 @@ type LogStatus struct {
 
 // status returns the shard's status without the logs, which logWalk adds. It runs on the shard's
 // thread. The result shares no memory with the state machine.
-func (t *thread) status(now protocol.Time) ShardStatus {
-	c := &t.counters
+func (t *Shard) status(now protocol.Time) ShardStatus {
+	local := t.thread.Local()
 	s := ShardStatus{
-		Shard: t.index, Port: t.port, Core: t.core.Stats(), Socket: socketOf(t.socket.Stats()), Parked: t.parkedCount,
+		Shard: t.index, Port: local.Port, Core: t.core.Stats(), Socket: socketOf(local.Socket), Parked: local.Parked,
 		Forgetful: t.core.Forgetful(),
-		Counters: ShardCounts{
-			c.messages.Load(), c.batches.Load(), c.badPackets.Load(), c.otherCluster.Load(), c.otherVersion.Load(),
-			c.unexpected.Load(), c.forwarded.Load(), c.overloaded.Load(), t.inbox.refusals(),
-			c.lost.Load() + t.outbox.unsent,
-		},
-		Store: StoreStatus{
-			Directory: t.node.dir.shardDir(t.index),
-			Stats:     t.core.Store().Stats(),
-			Start:     startOf(&t.node.reports[t.index]),
-		},
+		Counters:  local.Counts,
+		Store:     StoreStatus{Directory: t.dir, Stats: t.core.Store().Stats(), Start: startOf(t.recovery)},
 	}
+	s.Counters.Unanswered += local.Unsent
 	if err := s.Store.Stats.NoSpace; err != nil {
 		s.Store.NoSpace, s.Store.Stats.NoSpace = err.Error(), nil
 	}
@@ -199,7 +198,7 @@ type statusQuery struct {
 	answer chan<- ShardStatus // buffered, so the shard never waits for the reader
 }
 
-func (t *thread) answer(now protocol.Time, q *statusQuery) {
+func (t *Shard) answer(now protocol.Time, q *statusQuery) {
 	if q.all {
 		t.statuses.ask(now, t, q.answer)
 		return
@@ -219,8 +218,8 @@ func (t *thread) answer(now protocol.Time, q *statusQuery) {
 
 // Status returns the status of the node and all its shards. If a shard does not reply in time, its
 // Problem field says so.
-func (n *Node) Status() Status {
-	s := n.status(statusQuery{all: true})
+func (rep *Reporter) Status() Status {
+	s := rep.status(statusQuery{all: true})
 	for i := range s.Detail {
 		d := &s.Detail[i]
 		d.Logs, d.logs = slices.Concat(d.logs...), nil
@@ -231,40 +230,23 @@ func (n *Node) Status() Status {
 }
 
 // status sends the same query to every shard.
-func (n *Node) status(q statusQuery) Status {
+func (rep *Reporter) status(q statusQuery) Status {
+	v := rep.host.Snapshot(Everything)
 	s := Status{
-		Identity:   n.identity(),
-		Address:    n.advertise,
-		Process:    fmt.Sprintf("%016x", n.process),
-		UptimeMS:   time.Since(n.started).Milliseconds(),
-		Durability: n.cfg.durability(),
-		Ready:      "ready",
-		Security:   n.securityStatus(),
-		Heal:       n.HealStatus(),
-		DiskBudget: n.cfg.DiskBudgetBytes,
-		Flush: FlushStatus{
-			Done:      n.flusher.flushed.Load(),
-			Failed:    n.flusher.failed.Load(),
-			Running:   n.flusher.running.Load(),
-			Snapshots: n.flusher.snapshots.Load(),
-			Store:     n.cfg.Store.String(),
-			Archive:   n.archive.Counters(),
-		},
-		HTTP: HTTPStatus{int64(n.traffic.requests.Used()), n.traffic.bodies.Bytes(), n.traffic.served.Load(),
-			n.traffic.refused.Load(),
-			n.traffic.malformed.Load(), n.traffic.timeouts.Load()},
+		Identity: v.Identity, Address: v.Address, Process: fmt.Sprintf("%016x", rep.cfg.Process),
+		UptimeMS: v.Uptime.Milliseconds(), Durability: rep.cfg.Durability, Ready: "ready",
+		DiskBudget: rep.cfg.DiskBudget,
+		Flush:      v.Flush, Pack: v.Pack, Collect: v.Collect, HTTP: v.HTTP, Security: v.Security, Heal: v.Heal,
+		Repairs: v.Repairs, Peers: make([]PeerStatus, 0, len(v.Peers)),
 	}
-	s.Pack, s.Collect, s.Peers, s.Repairs = n.packer.status(), n.collector.status(), n.watcher.status(),
-		n.repairer.status()
-	if err := n.ready(); err != nil {
+	for _, p := range v.Peers {
+		s.Peers = append(s.Peers, PeerStatus{string(p.ID), p.Incarnation.String(), p.Down, p.Problem})
+	}
+	if err := firstOf(rep.unready(v)); err != nil {
 		s.Ready = err.Error()
 	}
-	if text, at := n.flusher.last(); text != "" {
-		s.Flush.LastError, s.Flush.LastErrorAt = text, &at
-	}
-	answers := make([]chan ShardStatus, len(n.threads))
-	for i, t := range n.threads {
-		s.Flush.Pending += t.plan.pending.Load()
+	answers := make([]chan ShardStatus, len(rep.shards))
+	for i, t := range rep.shards {
 		answers[i] = t.ask(q)
 	}
 	timeout := time.After(statusTimeout)
@@ -291,7 +273,7 @@ func (n *Node) status(q statusQuery) Status {
 }
 
 // wait sends a query and waits for the reply.
-func (t *thread) wait(q statusQuery) ShardStatus {
+func (t *Shard) wait(q statusQuery) ShardStatus {
 	select {
 	case s := <-t.ask(q):
 		return s
@@ -301,14 +283,15 @@ func (t *thread) wait(q statusQuery) ShardStatus {
 }
 
 // ask sends a query and returns the channel for the reply.
-func (t *thread) ask(q statusQuery) chan ShardStatus {
+func (t *Shard) ask(q statusQuery) chan ShardStatus {
 	c := make(chan ShardStatus, 1)
 	q.answer = c
-	if !t.inbox.ask(q) {
-		c <- ShardStatus{Shard: t.index, Problem: "the shard has stopped"}
-	}
-	t.socket.Wake()
+	t.thread.Post(Query{Answer: func(now protocol.Time) { t.answer(now, &q) }, Abandon: func() { t.failStatus(c) }})
 	return c
+}
+
+func (t *Shard) failStatus(c chan<- ShardStatus) {
+	c <- ShardStatus{Shard: t.index, Problem: "the shard has stopped"}
 }
 
 // encodedStatus briefly caches the reply of StatusPath if a shard has many logs. The shard's own
@@ -318,29 +301,30 @@ type encodedStatus struct {
 	text []byte // nil if nothing is cached; never modified
 }
 
-func (n *Node) serveStatus(w http.ResponseWriter, r *http.Request) {
+// ServeStatus serves StatusPath.
+func (rep *Reporter) ServeStatus(w http.ResponseWriter, r *http.Request) {
 	if id := r.URL.Query().Get("log"); id != "" {
-		n.serveLogStatus(w, id)
+		rep.serveLogStatus(w, id)
 		return
 	}
-	text := n.encodeStatus()
-	beginReply(w, "application/json")
+	text := rep.encodeStatus()
+	respond.Begin(w, "application/json")
 	_, _ = w.Write(text) // fails only if the client has left
 }
 
 // encodeStatus returns Status as JSON. Other callers may share the result.
-func (n *Node) encodeStatus() []byte {
-	e := &n.encoded
+func (rep *Reporter) encodeStatus() []byte {
+	e := &rep.encoded
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.text != nil {
 		return e.text
 	}
-	s := n.Status()
+	s := rep.Status()
 	var b bytes.Buffer
-	printJSON(&b, s)
+	respond.Print(&b, s)
 	// Cache an incomplete status too, or every request would wait for a hung shard in turn.
-	if slices.ContainsFunc(s.Detail, func(d ShardStatus) bool { return len(d.Logs) > walkSlice || d.Problem != "" }) {
+	if slices.ContainsFunc(s.Detail, func(d ShardStatus) bool { return len(d.Logs) > WalkSlice || d.Problem != "" }) {
 		e.text = b.Bytes()
 		time.AfterFunc(pageAge, func() {
 			e.mu.Lock()
@@ -351,8 +335,8 @@ func (n *Node) encodeStatus() []byte {
 	return b.Bytes()
 }
 
-// pageLogs is how many logs a page of /status shows.
-const pageLogs = 1000
+// PageLogs is how many logs a page of /status shows.
+const PageLogs = 1000
 
 // pages briefly caches the log IDs and the latest page of /status if there are many logs. A shard
 // then describes at most one page of logs, however often the page is requested.
@@ -367,27 +351,27 @@ type pages struct {
 // pageAge is how long pages and the encoded status are kept.
 const pageAge = time.Second
 
-// servePage serves one page of logs for human readers, starting after the log named in the query.
+// ServePage serves one page of logs for human readers, starting after the log named in the query.
 // Programs use StatusPath, which lists all logs.
-func (n *Node) servePage(w http.ResponseWriter, r *http.Request) {
-	p, after := &n.pages, r.URL.Query().Get("after")
+func (rep *Reporter) ServePage(w http.ResponseWriter, r *http.Request) {
+	p, after := &rep.pages, r.URL.Query().Get("after")
 	p.mu.Lock()
 	if kept := time.Now().Before(p.until); !kept || after != p.after {
-		s := n.page(after, !kept)
+		s := rep.page(after, !kept)
 		var b bytes.Buffer
-		printJSON(&b, s)
+		respond.Print(&b, s)
 		p.after, p.text = after, b.Bytes()
 	}
 	text := p.text
 	p.mu.Unlock()
-	beginReply(w, "application/json")
+	respond.Begin(w, "application/json")
 	_, _ = w.Write(text) // fails only if the client has left
 }
 
 // page builds a page, and reloads the log IDs if the flag fresh is set. The caller must lock
-// n.pages.
-func (n *Node) page(after string, fresh bool) Status {
-	p, s := &n.pages, n.status(statusQuery{ids: fresh})
+// rep.pages.
+func (rep *Reporter) page(after string, fresh bool) Status {
+	p, s := &rep.pages, rep.status(statusQuery{ids: fresh})
 	if fresh {
 		p.ids = make([][]protocol.LogID, len(s.Detail))
 	}
@@ -402,21 +386,142 @@ func (n *Node) page(after string, fresh bool) Status {
 		ids := p.ids[i]
 		logs += len(ids)
 		ids = ids[sort.Search(len(ids), func(i int) bool { return ids[i].String() > after }):]
-		if len(ids) > pageLogs {
-			ids = ids[:pageLogs]
-			d.MoreLogs = "/status?after=" + ids[pageLogs-1].String()
+		if len(ids) > PageLogs {
+			ids = ids[:PageLogs]
+			d.MoreLogs = "/status?after=" + ids[PageLogs-1].String()
 		}
-		for some := range slices.Chunk(ids, walkSlice) {
+		for some := range slices.Chunk(ids, WalkSlice) {
 			if d.Problem == "" {
-				got := n.threads[i].wait(statusQuery{logs: some})
+				got := rep.shards[i].wait(statusQuery{logs: some})
 				d.Logs, d.Problem = append(d.Logs, got.Logs...), got.Problem
 			}
 		}
 		incomplete = incomplete || d.Problem != ""
 	}
 	// Cache an incomplete page too, or every request would wait for a hung shard in turn.
-	if fresh && (logs > walkSlice || incomplete) {
+	if fresh && (logs > WalkSlice || incomplete) {
 		p.until = time.Now().Add(pageAge)
 	}
 	return s
+}
+
+// Identity describes a node. It is the reply to a heartbeat too.
+type Identity struct {
+	Node        protocol.NodeID `json:"node"`
+	Incarnation string          `json:"incarnation"` // 16 hex digits
+	Cluster     string          `json:"cluster_id"`  // 16 hex digits
+	Zone        string          `json:"zone,omitempty"`
+	Root        string          `json:"root"`  // prefix of the cluster's keys in the store that the node serves
+	Ports       []int           `json:"ports"` // UDP port of each shard
+	Shards      int             `json:"shards"`
+	// ListingLagMS is the maximum time by which the object store's listings may lag behind its
+	// writes.
+	ListingLagMS int64 `json:"listing_lag_ms"`
+	// Version is the node's release, and NewestLevel is the highest format level that it supports.
+	// Level is the cluster's format level as last seen by the node. Release 0.1.0 omits all three.
+	Version     string        `json:"version"`
+	NewestLevel release.Level `json:"newest_format_level"`
+	Level       release.Level `json:"format_level"`
+	// Auth says how the node treats callers without credentials. Release 0.1.0 omits it.
+	Auth AuthMode `json:"auth"`
+}
+
+// AuthMode says how a node treats callers without credentials.
+type AuthMode string
+
+// The modes of a node.
+const (
+	// AuthRequired means that a caller without credentials sees only the node's health.
+	AuthRequired AuthMode = "required"
+	// AuthTransitional means that the node checks credentials, but allows a caller without
+	// credentials to do anything.
+	AuthTransitional AuthMode = "transitional"
+	// AuthInsecure means that the node has no credentials and is reachable from other hosts.
+	AuthInsecure AuthMode = "insecure"
+	// AuthLoopback means that the node has no credentials and is reachable only from its own host.
+	AuthLoopback AuthMode = "loopback"
+)
+
+// SecurityStatus describes a node's credentials, and counts what the node has refused since it
+// started.
+type SecurityStatus struct {
+	// Warnings lists what an operator must fix, such as a certificate that expires soon.
+	Warnings []string `json:"warnings,omitempty"`
+	// Expires holds the expiry times of the node's certificate (key "certificate") and of its
+	// longest-lived CA (key "ca").
+	Expires        map[string]time.Time `json:"expires,omitempty"`
+	PolicyRevision int64                `json:"policy_revision"`
+	PolicyAgeMS    int64                `json:"policy_age_ms"`
+	Sessions       int                  `json:"sessions"`
+	// Anonymous counts the requests and packets that had no credentials but were accepted in
+	// transitional mode.
+	Anonymous uint64 `json:"anonymous"`
+	// Denied counts refused requests and Dropped counts dropped packets, each by reason. Both omit
+	// reasons that never occurred.
+	Denied        map[string]uint64 `json:"denied,omitempty"`
+	Dropped       map[string]uint64 `json:"dropped,omitempty"`
+	AuditFailures uint64            `json:"audit_failures"`
+}
+
+// CollectStatus reports on garbage collection. The counts begin when the node starts.
+type CollectStatus struct {
+	Rounds      uint64     `json:"rounds"`
+	Deleted     uint64     `json:"deleted"` // objects
+	Expired     uint64     `json:"expired"` // trim points that retention moved
+	Failed      uint64     `json:"failed"`  // logs that a round could not finish
+	LastError   string     `json:"last_error,omitempty"`
+	LastErrorAt *time.Time `json:"last_error_at,omitempty"`
+}
+
+// PackStatus reports on packing. The counts begin when the node starts.
+type PackStatus struct {
+	Packs   uint64 `json:"packs"`   // written
+	Packed  uint64 `json:"packed"`  // ranges in the packs written
+	Merged  uint64 `json:"merged"`  // packs merged into new objects
+	Deleted uint64 `json:"deleted"` // packs, after merging
+}
+
+// Repair describes the records that another node supplied to repair a damaged log.
+type Repair struct {
+	Log     string          `json:"log"` // its name
+	Records int             `json:"records"`
+	From    protocol.NodeID `json:"from"`
+	At      time.Time       `json:"at"` // of the last record
+}
+
+// PeerStatus is one node's view of another node.
+type PeerStatus struct {
+	Node        string `json:"node"`
+	Incarnation string `json:"incarnation"`
+	Down        bool   `json:"down"`
+	Problem     string `json:"problem,omitempty"` // why the last heartbeat failed
+}
+
+// KnownLogs lists the logs of all shards, including those that the node has left. The list is
+// incomplete if a shard has not replied in time.
+func (rep *Reporter) KnownLogs() (known []collect.Known, complete bool) {
+	complete = true
+	for _, s := range rep.Status().Detail {
+		complete = complete && s.Problem == ""
+		for i := range s.Logs {
+			l := &s.Logs[i]
+			known = append(known, collect.Known{
+				Shard:      s.Shard,
+				ID:         l.id,
+				Name:       l.Name,
+				Peers:      l.peers,
+				Promised:   l.Promised,
+				Activated:  l.Activated,
+				Unarchived: l.Unarchived,
+				Archived:   l.ArchivedThrough,
+				FlushAgeMS: l.flushAge,
+				Deleted:    l.Deleted,
+				Blank:      l.Activated == 0 && l.Highest == 0 && !l.Deleted,
+			})
+		}
+		for _, id := range slices.Concat(s.left...) {
+			known = append(known, collect.Known{Shard: s.Shard, ID: id, Left: true})
+		}
+	}
+	return known, complete
 }

@@ -1,4 +1,4 @@
-package node
+package report
 
 import (
 	"bytes"
@@ -18,17 +18,13 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/shard/archiver"
 )
 
 const (
-	// OKToStopPath serves a survey.Verdict as JSON. The query names the nodes: ?node=a&node=b. A
-	// POST, which needs the admin operation, also has the tails of the logs at risk archived, so
-	// that a later verdict can be positive.
-	OKToStopPath = "/btrlog/v1/ok-to-stop"
-	// archiveTailsPath accepts a POST with a JSON array of log IDs, from a node or an admin.
-	archiveTailsPath = "/btrlog/v1/archive-tails"
+	// ArchiveTailsPath accepts a POST with a JSON array of log IDs, from a node or an admin.
+	ArchiveTailsPath = "/btrlog/v1/archive-tails"
 
 	// MaxStatusBytes limits the size of a Status in JSON. Ten thousand logs need a few MiB.
 	MaxStatusBytes = 1 << 30
@@ -51,7 +47,7 @@ func (s *Status) Answer() *survey.Answer {
 		if d.Forgetful {
 			a.Other.DoubtFrom = 1
 		}
-		if len(d.Logs) > walkSlice || d.Problem != "" {
+		if len(d.Logs) > WalkSlice || d.Problem != "" {
 			a.Cached = time.Duration(walkAge) + pageAge
 		}
 		for j := range d.Logs {
@@ -89,28 +85,29 @@ func (l *LogStatus) report(full bool) protection.Report {
 
 // Survey surveys the whole cluster. It reads the metadata of every log, so a node runs only one
 // survey at a time. The node must be serving.
-func (n *Node) Survey(ctx context.Context) (*survey.Survey, error) {
+func (rep *Reporter) Survey(ctx context.Context) (*survey.Survey, error) {
 	ctx, cancel := context.WithTimeout(ctx, SurveyTimeout)
 	defer cancel()
 	select {
-	case n.surveying <- struct{}{}:
-		defer func() { <-n.surveying }()
+	case rep.surveying <- struct{}{}:
+		defer func() { <-rep.surveying }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("waiting for an earlier survey: %w", ctx.Err())
 	}
 	go func() {
 		select {
-		case <-n.done:
+		case <-rep.cfg.Stopping:
 			cancel()
 		case <-ctx.Done():
 		}
 	}()
-	return survey.Take(ctx, survey.Config{Catalog: n.catalog, Ask: n.askAll, Sleep: sleep, Timeout: SurveyTimeout / 4})
+	return survey.Take(ctx, survey.Config{Catalog: rep.catalog, Ask: rep.askAll, Sleep: sleep,
+		Timeout: SurveyTimeout / 4})
 }
 
 // askAll requests the status of the given nodes.
-func (n *Node) askAll(ctx context.Context, nodes []meta.NodeRecord) (survey.Answers, error) {
-	answers := survey.Answers{}
+func (rep *Reporter) askAll(ctx context.Context, nodes []meta.NodeRecord) (survey.Answers, error) {
+	answers, own := survey.Answers{}, rep.host.Snapshot(Vitals).Incarnation
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, r := range nodes {
@@ -119,9 +116,9 @@ func (n *Node) askAll(ctx context.Context, nodes []meta.NodeRecord) (survey.Answ
 		}
 		wg.Go(func() {
 			var s Status
-			if r.Incarnation == n.dir.inc {
-				s = n.Status()
-			} else if n.callPeer(ctx, &r, StatusPath, nil, &s) != nil {
+			if r.Incarnation == own {
+				s = rep.Status()
+			} else if rep.callPeer(ctx, &r, StatusPath, nil, &s) != nil {
 				return
 			}
 			if s.Node == r.ID && s.Incarnation == r.Incarnation.String() {
@@ -137,7 +134,7 @@ func (n *Node) askAll(ctx context.Context, nodes []meta.NodeRecord) (survey.Answ
 }
 
 // callPeer sends a GET to a node, or a POST if there is a body. It decodes the reply into v.
-func (n *Node) callPeer(ctx context.Context, r *meta.NodeRecord, path string, body []byte, v any) error {
+func (rep *Reporter) callPeer(ctx context.Context, r *meta.NodeRecord, path string, body []byte, v any) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	method := http.MethodGet
@@ -148,7 +145,7 @@ func (n *Node) callPeer(ctx context.Context, r *meta.NodeRecord, path string, bo
 	if err != nil {
 		return err
 	}
-	resp, err := n.watcher.client.Do(req)
+	resp, err := rep.client.Do(req)
 	if err != nil {
 		return err
 	}
@@ -164,11 +161,9 @@ func (n *Node) callPeer(ctx context.Context, r *meta.NodeRecord, path string, bo
 	return json.NewDecoder(io.LimitReader(resp.Body, MaxStatusBytes)).Decode(v)
 }
 
-func (n *Node) serveOKToStop(w http.ResponseWriter, r *http.Request) {
-	if err := refuseBrowser(r); err != nil {
-		n.deny(w, r, err) // a survey reads the metadata of every log
-		return
-	}
+// ServeOKToStop serves the verdict on stopping the nodes in the query. A POST also has the tails of
+// the logs at risk archived.
+func (rep *Reporter) ServeOKToStop(w http.ResponseWriter, r *http.Request) {
 	var names []protocol.NodeID
 	for _, name := range r.URL.Query()["node"] {
 		names = append(names, protocol.NodeID(name))
@@ -177,9 +172,9 @@ func (n *Node) serveOKToStop(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "name the nodes to stop: ?node=NAME", http.StatusBadRequest)
 		return
 	}
-	s, err := n.Survey(r.Context())
+	s, err := rep.Survey(r.Context())
 	if err != nil {
-		busy(w, err.Error())
+		respond.Busy(w, err.Error())
 		return
 	}
 	v, err := s.OKToStop(names)
@@ -188,15 +183,15 @@ func (n *Node) serveOKToStop(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r.Method == http.MethodPost {
-		n.requestTails(r.Context(), s.Nodes, v.Blocking)
+		rep.requestTails(r.Context(), s.Nodes, v.Blocking)
 	}
-	writeJSON(w, v)
+	respond.JSON(w, v)
 }
 
 // requestTails asks nodes to archive the tails of the logs at risk. A node that was down never gets
 // the records that it missed. Without this request, they would stay at risk until their segment is
 // full or old, which may be never.
-func (n *Node) requestTails(ctx context.Context, nodes []meta.NodeRecord, harms []survey.Harm) {
+func (rep *Reporter) requestTails(ctx context.Context, nodes []meta.NodeRecord, harms []survey.Harm) {
 	logs := map[protocol.NodeID][]protocol.LogID{}
 	for _, h := range harms {
 		for _, source := range h.Sources {
@@ -210,8 +205,8 @@ func (n *Node) requestTails(ctx context.Context, nodes []meta.NodeRecord, harms 
 		}
 		wg.Go(func() {
 			body, _ := json.Marshal(logs[r.ID]) // numbers always encode
-			if err := n.callPeer(ctx, &r, archiveTailsPath, body, new(struct{})); err != nil {
-				n.log.Repeat(slog.LevelWarn, string(r.ID), "cannot ask a node to archive the logs at risk",
+			if err := rep.callPeer(ctx, &r, ArchiveTailsPath, body, new(struct{})); err != nil {
+				rep.cfg.Sparse.Repeat(slog.LevelWarn, string(r.ID), "cannot ask a node to archive the logs at risk",
 					"node", string(r.ID), "error", err)
 			}
 		})
@@ -219,30 +214,12 @@ func (n *Node) requestTails(ctx context.Context, nodes []meta.NodeRecord, harms 
 	wg.Wait()
 }
 
-func (n *Node) serveArchiveTails(w http.ResponseWriter, r *http.Request) {
-	by, _ := r.Context().Value(callerKey{}).(*caller)
-	if by != nil && !by.identity.Node && !by.identity.Has(auth.Admin) {
-		n.deny(w, r, by.identity.Forbid("use "+r.URL.Path))
-		return
-	}
-	const idBytes = 21 // twenty digits and a comma
-	var logs []protocol.LogID
-	if err := json.NewDecoder(io.LimitReader(r.Body, protocol.MaxLogs*idBytes)).Decode(&logs); err != nil {
-		http.Error(w, "the body must be a JSON array of log IDs: "+err.Error(), http.StatusBadRequest)
-		return
-	}
-	for _, log := range logs {
-		n.threads[n.owner(log)].notify(report{Report: archiver.Report{Key: archiver.Key{Log: log}}, tail: true})
-	}
-	writeJSON(w, struct{}{})
-}
-
 // serveLogStatus serves a Status that lists at most the log with the given ID.
-func (n *Node) serveLogStatus(w http.ResponseWriter, id string) {
+func (rep *Reporter) serveLogStatus(w http.ResponseWriter, id string) {
 	log, err := strconv.ParseUint(id, 16, 64)
 	if err != nil {
 		http.Error(w, "a log's ID has 16 hexadecimal digits", http.StatusBadRequest)
 		return
 	}
-	writeJSON(w, n.status(statusQuery{logs: []protocol.LogID{protocol.LogID(log)}}))
+	respond.JSON(w, rep.status(statusQuery{logs: []protocol.LogID{protocol.LogID(log)}}))
 }

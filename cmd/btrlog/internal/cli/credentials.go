@@ -22,6 +22,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
@@ -229,7 +230,7 @@ func (l *Login) GetJSON(ctx context.Context, address, path string, v any) error 
 		return err
 	}
 	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, node.MaxStatusBytes)).Decode(v); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, report.MaxStatusBytes)).Decode(v); err != nil {
 		return fmt.Errorf("%s sent an invalid status: %w", address, err)
 	}
 	return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -183,7 +184,7 @@ func (k *stopChecker) ask(ctx context.Context, address string, names []string, a
 	if err := k.c.GetJSON(glance, address, node.IdentityPath, new(node.Identity)); err != nil {
 		return nil, err
 	}
-	ctx, cancel = context.WithTimeout(ctx, node.SurveyTimeout+k.c.Timeout)
+	ctx, cancel = context.WithTimeout(ctx, report.SurveyTimeout+k.c.Timeout)
 	defer cancel()
 	resp, err := k.c.Request(ctx, cli.OrElse(archive, http.MethodPost, http.MethodGet), address,
 		node.OKToStopPath+"?"+url.Values{"node": names}.Encode(), nil)
@@ -192,7 +193,7 @@ func (k *stopChecker) ask(ctx context.Context, address string, names []string, a
 	}
 	defer resp.Body.Close()
 	v := new(survey.Verdict)
-	if err := json.NewDecoder(io.LimitReader(resp.Body, node.MaxStatusBytes)).Decode(v); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, report.MaxStatusBytes)).Decode(v); err != nil {
 		return nil, fmt.Errorf("%s sent an invalid verdict: %w", address, err)
 	}
 	if len(v.Nodes) != len(names) {

@@ -1,0 +1,121 @@
+package report
+
+import (
+	"time"
+
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/network/storecount"
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/metrics"
+)
+
+// Depth says how much of a Snapshot is filled. Each depth includes those before it, and takes more
+// of the node's locks. A health check must not wait for a lock whose holder waits for the logger.
+type Depth int
+
+// The depths of a snapshot.
+const (
+	Vitals     Depth = iota // the process and its shards
+	Readiness               // the object store
+	Watch                   // the peers, and the counts that become events
+	Everything              // all other counts
+)
+
+// Snapshot is the state of a node at about one moment, without its logs. While the node starts,
+// only the fields marked "always" are filled.
+type Snapshot struct {
+	// Vitals
+
+	Phase       string        // always: what the startup is doing; empty once the node serves
+	Stopping    bool          // always
+	Uptime      time.Duration // always
+	Now         protocol.Time // always: the shards' clock
+	Incarnation protocol.Incarnation
+	Cluster     wire.ClusterID
+	Address     string
+	Living      *protocol.Living
+	Shards      []ShardSnapshot
+
+	// Readiness; always
+
+	StoreLost      error         // why the object store is not the cluster's
+	StoreFailing   time.Duration // how long it has not answered
+	StoreError     error
+	ArchiveFailing time.Duration // how long nothing could be archived
+	ArchiveError   string
+
+	// Watch
+
+	Self             meta.NodeRecord // as last read
+	Peers            []Peer
+	Denied           [auth.ReasonEnd]uint64
+	FailureSnapshots uint64
+
+	// Everything
+
+	ExpectedMemory int64                 // always: in bytes
+	Requests       []*storecount.Counter // always: to the object store; they go on counting
+	// These count the requests with which the node tested the store when it started.
+	StartPuts, StartGets, StartLists uint64
+
+	Identity                    Identity
+	ShardDiskBudget, ShardCache int64 // in bytes, for each shard
+	Flush                       FlushStatus
+	FlushWaiting                int64 // jobs that wait for a worker
+	Pack                        PackStatus
+	Collect                     CollectStatus
+	Forgotten                   uint64 // logs that the collector has dropped
+	Repairs                     []Repair
+	HTTP                        HTTPStatus
+	Security                    SecurityStatus
+	Heal                        heal.Status
+	Zones                       Zones
+	RoundTrips                  *metrics.Histogram // of heartbeats; it goes on counting
+}
+
+// Serving reports whether the node's startup was complete.
+func (v *Snapshot) Serving() bool { return v.Phase == "" }
+
+// ShardSnapshot is what any goroutine can tell about a shard.
+type ShardSnapshot struct {
+	// Vitals
+
+	Latched error         // why its store has failed for good
+	Alive   bool          // its goroutine runs
+	Silent  time.Duration // the time since its last turn began
+
+	// Everything
+
+	Counts            ShardCounts // Unanswered lacks Local.Unsent
+	Inbox, InboxBytes int
+}
+
+// Local is the state that only a shard's goroutine may read.
+type Local struct {
+	Port    uint16
+	Counts  ShardCounts // Unanswered lacks Unsent
+	Unsent  uint64      // replies that could not be sent
+	Socket  ring.Stats
+	Parked  int // reads that wait for the watermark
+	Waiting int // requests that exceeded their log's share of a batch
+}
+
+// Peer is another node, as the heartbeats see it.
+type Peer struct {
+	meta.NodeRecord
+	Down    bool
+	Problem string        // why the last heartbeat failed
+	RTT     time.Duration // smoothed
+}
+
+// Zones counts the traffic between and within zones.
+type Zones struct {
+	CrossedBytes      uint64                     // from clients in other zones
+	Relayed           [transport.RelayEnd]uint64 // packets for peers, by outcome
+	Accepted, Refused uint64                     // packets from forwarders
+}

@@ -1,0 +1,197 @@
+package node
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/network/storecount"
+	"github.com/btrlog/btrlog/internal/network/transport"
+	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/metrics"
+)
+
+// This file is the border to package report: the only code that reads the node on its behalf.
+
+// The types that a node's methods return, and that its clients decode.
+type (
+	Status      = report.Status      // see Node.Status
+	ShardStatus = report.ShardStatus // part of Status
+	LogStatus   = report.LogStatus   // part of ShardStatus
+	Identity    = report.Identity    // served at IdentityPath
+	AuthMode    = report.AuthMode    // part of Identity
+)
+
+// The values of AuthMode.
+const (
+	AuthRequired     = report.AuthRequired
+	AuthTransitional = report.AuthTransitional
+	AuthInsecure     = report.AuthInsecure
+	AuthLoopback     = report.AuthLoopback
+)
+
+// Status returns the status of the node and all its shards. If a shard does not reply in time, its
+// Problem field says so.
+func (n *Node) Status() Status { return n.reporter.Status() }
+
+// Metrics returns the node's current metrics.
+func (n *Node) Metrics() []metrics.Family { return n.reporter.Metrics() }
+
+// Protection returns the node's current view of its logs. The node must be serving.
+func (n *Node) Protection() report.Protection { return n.reporter.Protection() }
+
+// Healthy returns an error if the node is stopping or needs a restart. It never waits for a shard.
+func (n *Node) Healthy() error { return n.reporter.Healthy() }
+
+// Record adds an event to the node's history and writes it as a log line. Any goroutine may call
+// it, except a shard's thread, because the logger may block.
+func (n *Node) Record(e events.Event) { n.reporter.Record(e) }
+
+func (n *Node) reportConfig() report.Config {
+	c := &n.cfg
+	return report.Config{
+		ID: c.ID, Process: n.process, Zone: c.Zone, Dir: c.Dir, Store: c.Store.String(), Durability: c.durability(),
+		Buffered: c.Buffered, DiskBudget: c.DiskBudgetBytes, Prices: c.Prices, StoreGrace: c.StoreGrace,
+		PeerInterval: c.PeerInterval, Credentials: n.security.files, Logger: c.Logger, Sparse: n.log, Stopping: n.done,
+	}
+}
+
+// host implements report.Host.
+type host struct{ n *Node }
+
+func (h host) Snapshot(depth report.Depth) *report.Snapshot {
+	n := h.n
+	v := &report.Snapshot{Uptime: time.Since(n.started), Now: n.now()}
+	if phase := n.phase.Load(); phase != nil {
+		v.Phase = *phase
+	} else {
+		n.addVitals(v)
+	}
+	v.Stopping = n.stopping() // after the shards, or one that has just been stopped would look dead
+	if depth >= report.Readiness {
+		v.StoreLost = n.guard.problem()
+		v.StoreFailing, v.StoreError = n.requests.health.Failing()
+		v.ArchiveFailing, v.ArchiveError = n.flusher.failing()
+	}
+	if depth >= report.Watch && v.Serving() {
+		n.addWatch(v)
+	}
+	if depth >= report.Everything {
+		r := &n.requests
+		v.ExpectedMemory, v.Requests = n.ExpectedMemory(), []*storecount.Counter{r.metadata, r.archive, r.proxy,
+			r.probe}
+		if v.Serving() {
+			v.StartPuts, v.StartGets, v.StartLists = r.startPuts.Load(), r.startGets.Load(), r.startLists.Load()
+			n.addWork(v)
+			n.addShardCounts(v)
+		}
+	}
+	return v
+}
+
+func (n *Node) addVitals(v *report.Snapshot) {
+	v.Incarnation, v.Cluster, v.Address, v.Living = n.dir.inc, n.cluster, n.advertise, n.watcher.living.Load()
+	v.Shards = make([]report.ShardSnapshot, len(n.threads))
+	for i, t := range n.threads {
+		silent := time.Duration(v.Now - protocol.Time(t.beat.Load()))
+		v.Shards[i] = report.ShardSnapshot{Latched: t.core.Store().Err(), Alive: t.alive.Load(), Silent: silent}
+	}
+}
+
+func (n *Node) addWatch(v *report.Snapshot) {
+	for r := range v.Denied {
+		v.Denied[r] = n.security.denied[r].Load()
+	}
+	v.FailureSnapshots = n.flusher.snapshots.Load()
+	w := &n.watcher
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	v.Self, v.Living, v.Peers = w.self, w.living.Load(), make([]report.Peer, len(w.nodes))
+	for i, r := range w.nodes {
+		down, _ := v.Living.Down(r.Incarnation)
+		v.Peers[i] = report.Peer{NodeRecord: r, Down: down, Problem: w.problem[r.ID], RTT: w.rtt[r.ID]}
+	}
+}
+
+func (n *Node) addWork(v *report.Snapshot) {
+	v.Identity = n.identity() // its level before the healer's status, or a finalize could cause a false warning
+	v.Heal, v.Security, v.RoundTrips = n.HealStatus(), n.securityStatus(), &n.watcher.roundTrips
+	v.Pack, v.Collect, v.Repairs = n.packer.status(), n.collector.status(), n.repairer.status()
+	v.Forgotten, v.FlushWaiting = n.collector.Counts().Forgotten, int64(len(n.jobs))
+	f, t := &n.flusher, &n.traffic
+	v.Flush = report.FlushStatus{Done: f.flushed.Load(), Failed: f.failed.Load(), Running: f.running.Load(),
+		Snapshots: v.FailureSnapshots, Store: n.cfg.Store.String(), Archive: n.archive.Counters()}
+	if text, at := f.last(); text != "" {
+		v.Flush.LastError, v.Flush.LastErrorAt = text, &at
+	}
+	v.HTTP = report.HTTPStatus{Running: int64(t.requests.Used()), Bytes: t.bodies.Bytes(), Served: t.served.Load(),
+		Refused: t.refused.Load(), Malformed: t.malformed.Load(), Timeouts: t.timeouts.Load()}
+	v.Zones.CrossedBytes = n.crossedByHTTP.Load()
+	for o := range transport.RelayEnd {
+		v.Zones.Relayed[o] = n.relay.Count(o)
+	}
+}
+
+func (n *Node) addShardCounts(v *report.Snapshot) {
+	options := n.cfg.storeOptions(len(n.threads))
+	v.ShardDiskBudget, v.ShardCache = options.DiskBudgetBytes, int64(options.TailCacheBytes)
+	for i, t := range n.threads {
+		s := &v.Shards[i]
+		s.Counts = t.counts()
+		s.Inbox, s.InboxBytes = t.inbox.depth()
+		v.Flush.Pending += t.plan.pending.Load()
+		v.Zones.CrossedBytes += t.zones.crossedBytes.Load()
+		v.Zones.Accepted += t.zones.accepted.Load()
+		v.Zones.Refused += t.zones.refused.Load()
+	}
+}
+
+func (h host) Owner(log protocol.LogID) int { return h.n.owner(log) }
+
+func (h host) Access(r *http.Request) (known, monitor bool) {
+	by, err := h.n.authenticate(r)
+	return err == nil, err == nil && (by == nil || by.identity.Has(auth.Monitor))
+}
+
+func (h host) Transport(base *http.Transport) report.Transport { return h.n.peerTransport(base) }
+
+func (h host) SawNodes(count int) {
+	w := &h.n.watcher
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stale = w.stale || count > len(w.nodes)+1
+}
+
+func (h host) CapsTenants() bool { return h.n.security.tenants.capped.Load() }
+
+func (h host) EachRefusal(visit func(tenant, limit string, refused uint64)) {
+	h.n.security.tenants.eachRefusal(visit)
+}
+
+func (h host) FreeBytes() (int64, bool) { return freeBytes(h.n.cfg.Dir) }
+
+// Post implements report.Thread.
+func (t *thread) Post(q report.Query) {
+	if !t.inbox.ask(q) {
+		q.Abandon()
+	}
+	t.socket.Wake()
+}
+
+// Local implements report.Thread.
+func (t *thread) Local() report.Local {
+	return report.Local{Port: t.port, Counts: t.counts(), Unsent: t.outbox.unsent, Socket: t.socket.Stats(),
+		Parked: t.parkedCount, Waiting: t.backlog.items}
+}
+
+func (t *thread) counts() report.ShardCounts {
+	c := &t.counters
+	return report.ShardCounts{
+		Messages: c.messages.Load(), Batches: c.batches.Load(), BadPackets: c.badPackets.Load(),
+		OtherCluster: c.otherCluster.Load(), OtherVersion: c.otherVersion.Load(), Unexpected: c.unexpected.Load(),
+		Forwarded: c.forwarded.Load(), Overloaded: c.overloaded.Load(), InboxRefused: t.inbox.refusals(),
+		Unanswered: c.lost.Load(),
+	}
+}
