@@ -5,7 +5,9 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -44,10 +46,35 @@ func writeDocs(w io.Writer, root *cobra.Command) {
 	fmt.Fprintf(w, "# The command line\n\n")
 	fmt.Fprintf(w, "This page is generated from the help texts. To update it, run `go test ./cmd/btrlog -run "+
 		"TestDocs -rewrite`.\n\n")
-	writeCommand(w, root)
+	shared := sharedFlags(root)
+	writeCommand(w, root, shared)
+	fmt.Fprintf(w, "## Shared flags\n\n")
+	writeTable(w, "These flags mean the same for each command that refers to this list",
+		slices.Sorted(maps.Keys(shared)))
 }
 
-func writeCommand(w io.Writer, cmd *cobra.Command) {
+// sharedBy is how many commands must define a flag alike for the page to describe it only once.
+const sharedBy = 8
+
+// sharedFlags returns the rows of such flags. Each command describes its own --json.
+func sharedFlags(root *cobra.Command) map[string]bool {
+	counts, shared := map[string]int{}, map[string]bool{}
+	var visit func(cmd *cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		for name, row := range flagRows(cmd.NonInheritedFlags()) {
+			if counts[row]++; counts[row] >= sharedBy && name != "json" {
+				shared[row] = true
+			}
+		}
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit(root)
+	return shared
+}
+
+func writeCommand(w io.Writer, cmd *cobra.Command, shared map[string]bool) {
 	fmt.Fprintf(w, "## %s\n\n", cmd.CommandPath())
 	text := cmd.Long
 	if text == "" {
@@ -82,7 +109,7 @@ func writeCommand(w io.Writer, cmd *cobra.Command) {
 	if cmd.Example != "" {
 		fmt.Fprintf(w, "Examples:\n\n```sh\n%s\n```\n\n", strings.ReplaceAll("\n"+cmd.Example, "\n  ", "\n")[1:])
 	}
-	writeFlags(w, flagTitle(cmd), cmd.NonInheritedFlags())
+	writeFlags(w, flagTitle(cmd), cmd.NonInheritedFlags(), shared)
 	if cmd.HasAvailableInheritedFlags() {
 		path := cmd.Parent().CommandPath()
 		fmt.Fprintf(w, "The [flags of `%s`](#%s) also apply.\n\n", path, strings.ReplaceAll(path, " ", "-"))
@@ -92,7 +119,7 @@ func writeCommand(w io.Writer, cmd *cobra.Command) {
 	}
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() {
-			writeCommand(w, sub)
+			writeCommand(w, sub, shared)
 		}
 	}
 }
@@ -116,7 +143,7 @@ func inGroups(cmd *cobra.Command) (subs []*cobra.Command) {
 
 func flagTitle(cmd *cobra.Command) string {
 	if cmd.HasAvailableSubCommands() && cmd.HasParent() {
-		return "Flags shared by the `" + cmd.CommandPath() + "` commands"
+		return "Flags of all `" + cmd.CommandPath() + "` commands"
 	}
 	return "Flags"
 }
@@ -138,8 +165,26 @@ func writeKeys(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-func writeFlags(w io.Writer, title string, flags *pflag.FlagSet) {
-	var rows []string
+// writeFlags describes a command's own flags, and only names the shared ones.
+func writeFlags(w io.Writer, title string, flags *pflag.FlagSet, shared map[string]bool) {
+	var own, names []string
+	rows := flagRows(flags)
+	for _, name := range slices.Sorted(maps.Keys(rows)) {
+		if shared[rows[name]] {
+			names = append(names, "`--"+name+"`")
+		} else {
+			own = append(own, rows[name])
+		}
+	}
+	writeTable(w, title, own)
+	if len(names) > 0 {
+		fmt.Fprintf(w, "[Shared flags](#shared-flags): %s.\n\n", strings.Join(names, ", "))
+	}
+}
+
+// flagRows returns the table row of each visible flag, by its name.
+func flagRows(flags *pflag.FlagSet) map[string]string {
+	rows := map[string]string{}
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Name == "help" || f.Hidden {
 			return
@@ -152,8 +197,12 @@ func writeFlags(w io.Writer, title string, flags *pflag.FlagSet) {
 		if kind != "" {
 			name += " " + kind
 		}
-		rows = append(rows, fmt.Sprintf("| %s` | %s |", name, strings.ReplaceAll(usage, "|", `\|`)))
+		rows[f.Name] = fmt.Sprintf("| %s` | %s |", name, strings.ReplaceAll(usage, "|", `\|`))
 	})
+	return rows
+}
+
+func writeTable(w io.Writer, title string, rows []string) {
 	if len(rows) > 0 {
 		fmt.Fprintf(w, "%s:\n\n| flag | meaning |\n|---|---|\n%s\n\n", title, strings.Join(rows, "\n"))
 	}
