@@ -275,6 +275,12 @@ HEAL ?=
 bench-heal: build ## Zone outage, dead node, drains and idle writers, with real nodes; five minutes
 	go run -C bench . heal -btrlog ../bin/btrlog $(HEAL)
 
+# FULL='-length 1m' passes flags.
+FULL ?=
+.PHONY: bench-full
+bench-full: build ## How long busy and quiet logs wait on nodes with the smallest disk budget; 6 minutes
+	go run -C bench . full -btrlog ../bin/btrlog $(FULL)
+
 .PHONY: bench-failover
 bench-failover: ## Time each stage of 1,000 takeovers and compare with the floor
 	go run -C bench . failover

@@ -21,6 +21,7 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/drill"
 	"github.com/btrlog/btrlog/bench/internal/encryption"
 	"github.com/btrlog/btrlog/bench/internal/failover"
+	"github.com/btrlog/btrlog/bench/internal/full"
 	"github.com/btrlog/btrlog/bench/internal/heal"
 	"github.com/btrlog/btrlog/bench/internal/latency"
 	loadcmd "github.com/btrlog/btrlog/bench/internal/load"
@@ -50,6 +51,7 @@ var commands = []command{
 	{"drill", "destroy the hosts of four databases, restore them, and count the lost writes", drill.Main},
 	{"encryption", "an encrypted log compared with an unencrypted one", encryption.Main},
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
+	{"full", "how long logs wait on nodes with the smallest disk budget", full.Main},
 	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
 	{"latency", "one append compared with the hardware floor", latency.Main},
 	{"load", "throughput and latency at fixed rates", loadcmd.Main},

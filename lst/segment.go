@@ -373,7 +373,7 @@ func (s *Store) ensureSpare() {
 	}
 
 	s.mu.Lock()
-	s.creatingSpare = false
+	s.creatingSpare, s.diskFull = false, err != nil
 	switch {
 	case err == nil:
 		// If a few commits fill the active segment quickly, open the spare right away. Waking the

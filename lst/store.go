@@ -49,6 +49,7 @@ type Store struct {
 	successorNamed bool // the last frame of the active segment names the next file
 	spare          *writeSegment
 	spareErr       error
+	diskFull       bool  // the last attempt to create a segment has failed; see Room
 	needRoom       int64 // size that the next segment needs for a waiting batch
 	creatingSpare  bool
 	adoptingSpare  bool // the spare file exists and is being scanned for leftover data

@@ -74,6 +74,13 @@ func (a *Archive) Flush(
 	return append(found, own), nil
 }
 
+// Look is like Flush for a node of a later rank, but writes nothing.
+func (a *Archive) Look(
+	ctx context.Context, plan protocol.Segment, source RecordSource,
+) ([]protocol.ArchivedObject, error) {
+	return a.listOverlapping(ctx, plan, a.matches(plan, source))
+}
+
 // create writes an object unless it exists, and describes the stored object.
 func (a *Archive) create(
 	ctx context.Context, plan protocol.Segment, k Key, body []byte, s shape,

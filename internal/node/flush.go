@@ -67,6 +67,7 @@ type flusher struct {
 	flushed atomic.Uint64 // jobs carried out
 	failed  atomic.Uint64 // jobs that ended with an error
 	running atomic.Int64
+	lacking chan protocol.LogID // see askForTails
 	// snapshots counts completed failure snapshots.
 	snapshots atomic.Uint64
 	mu        sync.Mutex
@@ -87,6 +88,7 @@ func (n *Node) newWorker() *work.Worker {
 }
 
 func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers int) {
+	f.wg.Go(func() { n.askForTails(ctx) })
 	for range workers {
 		f.wg.Go(func() {
 			lowerPriority()
@@ -101,7 +103,7 @@ func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers in
 					if j.HashOnly {
 						continue // the range's real job runs into any error again, and reports it
 					}
-					r := work.ResultOf(j.Key, objects, err)
+					r := work.ResultOfJob(&j.Job, objects, err)
 					f.note(n, &r)
 					j.thread.notify(workReport{Report: r.Report})
 				}
@@ -122,7 +124,7 @@ func (f *flusher) note(n *Node, r *work.Result) {
 		}
 		f.mu.Unlock()
 		return
-	case r.Outcome == archiver.Stale:
+	case r.Outcome == archiver.Stale, r.Outcome == archiver.Untried:
 		return // planned again
 	case errors.Is(r.Err, context.Canceled):
 		return // the node stops
@@ -161,16 +163,18 @@ type planning struct {
 	*archiver.Planner
 	dispatch  func(archiver.Job) bool // thread.dispatch
 	monitor   func(protocol.Incarnation, protocol.Time)
-	pending   atomic.Int64 // ranges that are or will be due
-	snapshots uint64       // the count already added to flusher.snapshots
-	gather    gathering    // not nil while the packer waits for ranges to pack
+	lacks     func(protocol.LogID)
+	nextHurry protocol.Time // see hurryEvery
+	pending   atomic.Int64  // ranges that are or will be due
+	snapshots uint64        // the count already added to flusher.snapshots
+	gather    gathering     // not nil while the packer waits for ranges to pack
 	gathered  work.Gathered
 }
 
 // makePlanner makes the thread's planner. The thread must already have its core.
 func (t *thread) makePlanner() {
 	n := t.node
-	t.plan.dispatch, t.plan.monitor = t.dispatch, n.watcher.seek
+	t.plan.dispatch, t.plan.monitor, t.plan.lacks = t.dispatch, n.watcher.seek, n.flusher.lacks
 	t.plan.Planner = archiver.New(archiver.Config{
 		Grace: protocol.Time(n.cfg.FlushGrace), PackEvery: protocol.Time(max(n.cfg.PackEvery, 0)),
 		WatchEvery: min(protocol.Time(n.cfg.PeerInterval), watchEvery), Retry: protocol.Time(tickEvery),
@@ -180,7 +184,8 @@ func (t *thread) makePlanner() {
 // archive passes the jobs that are due to the workers, and wakes the packer if it is needed.
 func (t *thread) archive(now protocol.Time) {
 	w := &t.node.watcher
-	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Monitor: t.plan.monitor}
+	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Monitor: t.plan.monitor,
+		Short: t.relieve(now), Lacks: t.plan.lacks}
 	if t.plan.Tick(now, world, t.plan.dispatch) {
 		t.node.packer.want()
 	}

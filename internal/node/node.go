@@ -165,7 +165,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg, dir: dir, process: random64(), active: cfg.Shards, udp: *udp, base: time.Now(),
 		security: secure, started: time.Now(), jobs: make(chan job, maxJobs),
-		failed: make(chan error, 1), done: make(chan struct{}), elsewhere: make(map[protocol.LogID]int)}
+		flusher: flusher{lacking: make(chan protocol.LogID, maxLacking)},
+		failed:  make(chan error, 1), done: make(chan struct{}), elsewhere: make(map[protocol.LogID]int)}
 	background, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.log = sparselog.New(cfg.Logger)

@@ -136,7 +136,7 @@ type gathering chan work.Gathered
 
 func (t *thread) beginGathering(answer gathering) {
 	t.plan.gather, t.plan.gathered = answer, work.Gathered{}
-	t.plan.Gather(t.core.Stats().Full)
+	t.plan.Gather()
 	t.nextTick = 0
 }
 

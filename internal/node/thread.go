@@ -378,9 +378,6 @@ func (t *thread) drain(now protocol.Time) {
 	}
 }
 
-// fullRelease caps Config.IdleRelease while a shard is out of disk space.
-const fullRelease = 2 * time.Second
-
 // tick does the periodic work.
 func (t *thread) tick(now protocol.Time) {
 	began := time.Now()
@@ -389,15 +386,7 @@ func (t *thread) tick(now protocol.Time) {
 	t.repair(now)
 	if now >= t.nextRelease {
 		t.nextRelease = now + protocol.Time(releaseEvery)
-		idle := t.node.cfg.IdleRelease
-		if t.core.Stats().Full {
-			idle = min(idle, fullRelease) // active logs need the space more than idle ones
-			if !t.plan.Gathering() && !t.plan.Idle() {
-				t.node.packer.full()
-			}
-		}
-		t.core.Release(now, protocol.Time(idle))
-		t.core.RecheckSpace(now)
+		t.core.Release(now, protocol.Time(t.node.cfg.IdleRelease))
 		t.socket.Reap(time.Now())
 		t.leave(t.node.streams)
 		t.shrink()
@@ -405,10 +394,7 @@ func (t *thread) tick(now protocol.Time) {
 			w.Forget(now)
 		}
 		t.metrics.Logs.Store(int64(t.core.Count()))
-		select {
-		case t.reclaim <- struct{}{}:
-		default:
-		}
+		t.wakeReclaimer()
 	}
 	// With many logs a tick is slow, so scale the interval to keep ticks a small part of the
 	// thread's time. Cap the interval, because a tick also looks slow if the process was suspended.

@@ -155,6 +155,9 @@ type Rules struct {
 	LeaveDespitePromise bool
 	// LeaveSilently breaks P17: a node drops a log's copies but stays at its old epoch.
 	LeaveSilently bool
+	// NoCarry breaks L4: a shard that is short of space leaves uncommitted records in its oldest
+	// file.
+	NoCarry bool
 }
 
 // owner returns the newest epoch that starts at or below lsn. Only the mutant LabelIsOwner uses it

@@ -121,6 +121,7 @@ type Shard struct {
 	blank       int // number of logs that were never activated
 	dirty       []*nodeLog
 	space       Space
+	short       bool // see SetShort
 	// touched lists the logs that the next call of Touched will visit.
 	touched []LogID
 	// peers is the set of other nodes that the logs depend on. It may have stale entries until

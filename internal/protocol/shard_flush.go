@@ -319,7 +319,7 @@ func (s *Shard) Archived(now Time, log LogID, objects []ArchivedObject, out *Out
 		}
 		s.markDirty(l, out)
 	}
-	s.release(l, false, out)
+	s.release(l, s.short, out)
 }
 
 // SetFlushAge applies the flush age from the log's metadata, which may have changed since the open.

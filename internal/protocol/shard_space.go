@@ -40,3 +40,23 @@ func (s *Shard) FillsGap(m *Append) bool {
 	}
 	return false
 }
+
+// SetShort sets whether the shard is short of disk space. If it is, Archived also drops the copies
+// within the window.
+func (s *Shard) SetShort(short bool) { s.short = short }
+
+// IsNext reports whether m is an append that a full shard should find room for. It must not lie
+// behind a hole that keeps it from committing, and the log must have at most "share" bytes before
+// it that are not archived. Records after m do not count, because they wait for m. A log that has
+// stored nothing since the time "idle" may exceed its share.
+func (s *Shard) IsNext(m *Append, share uint64, idle Time) bool {
+	l := s.logs[m.Log]
+	if m.Kind != AppendNormal || l == nil || m.First == 0 {
+		return false
+	}
+	if _, held := l.stored.best(m.First - 1); !held && m.First > max(m.CLSN, l.committed())+1 {
+		return false
+	}
+	return l.lastAppend < idle ||
+		l.stored.bytesAbove(l.archived) <= share+l.stored.bytesAbove(max(m.First-1, l.archived))
+}

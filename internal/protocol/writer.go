@@ -74,6 +74,7 @@ const (
 	pushDelay       = 2 * Millisecond    // idle time after which the watermark is sent without an append
 	sharedPushDelay = 100 * Millisecond  // the same after Flush
 	resendBurst     = 64                 // maximum number of appends resent to one node per tick
+	resendBytes     = 1 << 20            // a burst ends once it has this size
 	maxResendPerAck = 256                // maximum number of appends resent in response to one ack
 )
 
@@ -101,6 +102,7 @@ type follower struct {
 	probes        uint8  // probes since the last round-trip sample; each doubles the next wait
 	resent        LSN    // highest LSN resent since the timeout; acks trigger further resends
 	lossChecked   LSN    // highest LSN that fastRetransmit has examined
+	full          bool   // the member's last reply to an append was StatusNoSpace
 	activated     bool   // true unless the member reported that it has not activated this epoch
 	refusal       Status // the member's permanent refusal, or StatusOK
 	promised      Epoch
@@ -570,6 +572,7 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 		const _ = AckDrop + 1 - AckEnd // a new AckKind fails to compile here, so that this switch is reviewed
 		switch a.Kind {
 		case AckAppend:
+			n.full = false
 			w.ackAppend(now, i, a, silent)
 		case AckActivate:
 			n.resendAt = now // resend the missed records at the next tick
@@ -588,8 +591,10 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 		}
 	case StatusFenced, StatusDeleted, StatusConflict, StatusWrongIncarnation, StatusBad, StatusNotOnRecord:
 		w.refusedBy(i, a)
+	case StatusNoSpace:
+		n.full = true
 	default:
-		// The node is overloaded, out of space or starting. The resend timer tries again.
+		// The node is overloaded or starting. The resend timer tries again.
 	}
 }
 

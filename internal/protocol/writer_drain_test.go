@@ -233,3 +233,23 @@ func TestSlightReorderingIsNoLoss(t *testing.T) {
 		t.Errorf("21 was passed by a record that was sent a round trip later; sent again: %+v", s)
 	}
 }
+
+// A full node refuses whatever it is sent, so a timeout resends one append and not the window.
+func TestFullNodeGetsOnlyProbes(t *testing.T) {
+	w := testWriter(t, 3, 2, func(*WriterConfig) {})
+	l := &linkWorld{t: t, w: w, rtt: Millisecond}
+	l.deaf = func(node int, from LSN, now Time) bool {
+		l.acks = append(l.acks, linkAck{now + l.rtt, &Ack{Log: testLog, Epoch: 3, Kind: AckAppend, Label: 3,
+			Incarnation: w.cfg.Ensemble[node].Incarnation, Status: StatusNoSpace, First: from, Last: from}})
+		return true
+	}
+	l.append(4)
+	for l.turn(5000 * Millisecond) {
+	}
+	l.sent = 0
+	for l.turn(5000*Millisecond + 10*maxRTO) {
+	}
+	if l.sent == 0 || l.sent > 3*11 {
+		t.Errorf("%d records were sent to three full nodes in ten timeouts", l.sent)
+	}
+}

@@ -155,13 +155,13 @@ func (w *Writer) backoff(n *follower, now Time) {
 	n.resendAt = now + n.rto
 }
 
-// resend handles a timeout of node i by resending its overdue records. A node that has long been
-// silent gets only one append, as a probe.
+// resend handles a timeout of node i by resending its overdue records. A node that is full or has
+// long been silent gets only one append, as a probe.
 func (w *Writer) resend(now Time, i int) {
 	n := &w.nodes[i]
 	w.sendHeld(now) // FL4
 	burst := resendBurst
-	if now-n.lastHeard > downAfter {
+	if n.full || now-n.lastHeard > downAfter {
 		burst = 1
 	}
 	n.resent = 0
@@ -200,7 +200,7 @@ func (w *Writer) probe(i int) {
 // number. Between two timeouts x only increases, so no record is resent twice.
 func (w *Writer) sendAgain(now Time, i int, x LSN, burst int) {
 	n, bit := &w.nodes[i], uint16(1)<<i
-	for ; x <= w.inFlight.lastSent && burst > 0; x++ {
+	for bytes := 0; x <= w.inFlight.lastSent && burst > 0 && bytes < resendBytes; x++ {
 		s := w.slot(x)
 		if s.acks&bit != 0 {
 			continue
@@ -211,7 +211,7 @@ func (w *Writer) sendAgain(now Time, i int, x LSN, burst int) {
 		last, sent := w.sendUnit(i, x)
 		if sent {
 			n.resent = last
-			burst--
+			burst, bytes = burst-1, bytes+len(s.data)
 		}
 		x = last
 	}

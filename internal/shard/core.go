@@ -57,8 +57,9 @@ type Core struct {
 	batchEnded bool                   // the last batch has ended, so the next call begins a new one
 	space      protocol.Space         // which kinds of append there is space for
 
-	full fullness
-	err  error // the error that stopped this core
+	full   fullness
+	relief relief
+	err    error // the error that stopped this core
 
 	last  lastRecord
 	stats Stats
@@ -92,6 +93,8 @@ type Stats struct {
 	Compared       uint64 // retransmitted records compared with the stored copy
 	Conflicts      uint64 // compared records that differed and were refused
 	Repaired       uint64 `json:"Mended"` // damaged records restored from other nodes
+	// CarriedBytes counts the records that were moved out of the oldest file; see relief.go.
+	CarriedBytes uint64
 	// Full means that appends of any size are being refused. The flag is cleared only after space
 	// has been available for a while. FullChanges counts the transitions in both directions.
 	Full        bool
@@ -143,7 +146,8 @@ func openCore(
 		return nil, report, err
 	}
 	c := &Core{dir: dir, rules: rules, store: store, batchEnded: true, trims: map[lst.StreamID]uint64{},
-		full: fullness{half: halfOf(opt.SegmentBytes), gapQuota: opt.ReserveBytes / 2}}
+		full:   fullness{half: halfOf(opt.SegmentBytes), gapQuota: opt.ReserveBytes / 2},
+		relief: relief{budget: opt.DiskBudgetBytes}}
 	c.copies = newCopies(c)
 	if err = c.own(inc, &report, again, opt.Random); err == nil {
 		err = c.restoreDamaged(inc, now, &report, opt.Random)
@@ -179,10 +183,13 @@ func (c *Core) Step(now protocol.Time, from protocol.Peer, m protocol.Request) {
 	if a, ok := m.(*protocol.Append); ok {
 		c.checkSpace(now, a)
 		gap := c.space != protocol.SpaceFree && c.machine.FillsGap(a) && c.admitGap(now, c.bytesWith(a))
+		ration := c.space != protocol.SpaceFree && c.admitRation(now, a)
 		n := len(c.out.Acks)
 		c.machine.Step(now, from, m, &c.out)
 		if gap {
-			c.chargeGap()
+			c.full.gapBytes += c.useReserve()
+		} else if ration {
+			c.relief.rationLeft -= c.useReserve()
 		}
 		c.machine.SetSpace(c.space)
 		if len(c.out.Acks) > n && c.out.Acks[n].Ack.Status == protocol.StatusNoSpace {
@@ -421,6 +428,11 @@ func (c *Core) Commit(now protocol.Time) (Answers, error) {
 	c.stats.Promises += uint64(c.out.Promises)
 	c.stats.Fencings += uint64(c.out.Fencings)
 	c.stats.Activations += uint64(c.out.Activations)
+	if c.relief.carry {
+		if err := c.carry(); err != nil {
+			return Answers{}, c.failed(now, err)
+		}
+	}
 	// Only now is it safe to reply. Before the commit, a power cut could still erase the data
 	// (SH1).
 	return Answers{Acks: c.out.Acks, Replies: c.out.Replies}, nil
@@ -610,7 +622,7 @@ func (c *Core) Log(id protocol.LogID) (protocol.LogStatus, bool) { return c.mach
 // Stats returns the counters.
 func (c *Core) Stats() Stats {
 	s := c.stats
-	s.Full, s.ReserveUsed = c.space != protocol.SpaceFree, c.space == protocol.SpaceNone
+	s.Full, s.ReserveUsed = c.full.refuses, c.full.refuses && c.space == protocol.SpaceNone
 	return s
 }
 

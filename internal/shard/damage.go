@@ -193,7 +193,8 @@ func (c *Core) Repair(now protocol.Time, r *protocol.ReadReply) int {
 	gap := c.space != protocol.SpaceFree && len(r.Records) > 0 && c.admitGap(now, need)
 	stored := c.machine.Repair(now, r, &c.out)
 	if gap {
-		c.chargeGap()
+		c.machine.SetSpace(c.space)
+		c.full.gapBytes += c.useReserve()
 	}
 	c.drain()
 	c.stats.Repaired += uint64(stored)

@@ -4,7 +4,7 @@ import "github.com/btrlog/btrlog/internal/protocol"
 
 // fullness tracks a shard that is out of disk space (O3). The shard becomes full when an append
 // does not fit. It then refuses appends of every size, because accepting small ones would make the
-// shard switch between full and not full with every batch.
+// shard switch between full and not full with every batch. The exception is rationing (relief.go).
 //
 // The shard recovers automatically (LC11). It does so once there has been room for the largest
 // refused append plus recoveryMargin for the whole of recoveryDelay. Without this delay, the state
@@ -15,6 +15,9 @@ type fullness struct {
 	since          protocol.Time
 	tried          protocol.Time // time of the last space check while full
 	reserveChecked protocol.Time // time of the last check of the repair reserve
+
+	refuses bool          // see Stats.Full
+	differs protocol.Time // since when refuses has been out of date; 0 if it is not
 
 	gapQuota int64         // bytes of the reserve that may fill gaps; see admitGap
 	gapBytes int64         // bytes that have filled gaps since the shard became full
@@ -92,7 +95,7 @@ func (c *Core) bytesWith(a *protocol.Append) int64 {
 // messages may use only a quota of the reserve, so that the rest remains for takeovers. The last
 // message may exceed the quota; otherwise a large record could never be replaced.
 //
-// If admitGap returns true, the caller must apply the message and call chargeGap before drain.
+// If admitGap returns true, the caller must apply the message and call useReserve before drain.
 func (c *Core) admitGap(now protocol.Time, need int64) bool {
 	f := &c.full
 	if f.gapBytes >= f.gapQuota || now < f.gapRetry {
@@ -106,17 +109,17 @@ func (c *Core) admitGap(now protocol.Time, need int64) bool {
 	return true
 }
 
-// chargeGap ends the exception that admitGap made and counts the new records against the quota.
-func (c *Core) chargeGap() {
-	c.machine.SetSpace(c.space)
+// useReserve lets the batch use the reserve for the records that the last step has added, if any.
+// It returns the space that they take.
+func (c *Core) useReserve() (bytes int64) {
 	if len(c.out.Records) == 0 {
-		return
+		return 0
 	}
 	c.batch.UseReserve()
-	c.full.gapBytes += commitPadding
 	for i := range c.out.Records {
-		c.full.gapBytes += int64(len(c.out.Records[i].Data)) + recordOverhead
+		bytes += int64(len(c.out.Records[i].Data)) + recordOverhead
 	}
+	return bytes + commitPadding
 }
 
 // RecheckSpace tells a full shard to check for free space, even though no append has arrived.
@@ -137,19 +140,33 @@ func (c *Core) recheckSpace(now protocol.Time) {
 	switch {
 	case !c.store.HasRoom(int64(c.batch.Bytes()) + f.wanted()):
 		f.since = 0
+	case !f.refuses || f.since != 0 && now-f.since >= recoveryDelay:
+		c.setSpace(now, protocol.SpaceFree)
 	case f.since == 0:
 		f.since = now
-	case now-f.since >= recoveryDelay:
-		c.setSpace(now, protocol.SpaceFree)
+	}
+	c.noteRefusing(now)
+}
+
+// noteRefusing updates Stats.Full. A shard that rations refuses no log for long, so it does not
+// count as full, even if its ration is used up for a moment.
+func (c *Core) noteRefusing(now protocol.Time) {
+	f := &c.full
+	refuses := c.space != protocol.SpaceFree && !c.rations()
+	switch {
+	case refuses == f.refuses:
+		f.differs = 0
+	case !refuses || !c.relief.archiving || f.differs != 0 && now-f.differs >= recoveryDelay:
+		f.refuses, f.differs = refuses, 0
+		c.stats.FullChanges++
+	case f.differs == 0:
+		f.differs = now
 	}
 }
 
 func (c *Core) setSpace(now protocol.Time, space protocol.Space) {
 	if space == c.space {
 		return
-	}
-	if space == protocol.SpaceFree || c.space == protocol.SpaceFree {
-		c.stats.FullChanges++
 	}
 	if space == protocol.SpaceFree {
 		c.full.largest, c.full.gapBytes = 0, 0
@@ -160,4 +177,5 @@ func (c *Core) setSpace(now protocol.Time, space protocol.Space) {
 	c.full.since = 0
 	c.space = space
 	c.machine.SetSpace(space)
+	c.noteRefusing(now)
 }

@@ -25,11 +25,8 @@ const (
 	workers = 2
 	maxJobs = 16
 	// silent is how long a node may be silent before it counts as down.
-	silent = 700 * millisecond
-	// fullRelease is how long a log must be idle before a full node drops the log's window, as a
-	// real node does.
-	fullRelease = 2 * second
-	forever     = 3600 * second
+	silent  = 700 * millisecond
+	forever = 3600 * second
 )
 
 // archiving is the part of a simulated process that archives its shard.
@@ -133,7 +130,9 @@ func (n *node) planLater() {
 // tick does the periodic work of the shard's thread, as in a real node.
 func (n *node) tick() {
 	w := n.world
-	world := archiver.World{Answered: n.answered, Living: n.listen()}
+	short := n.core.Relieve(w.now, n.plan.Works(w.now) && !w.mutant.NoRations)
+	world := archiver.World{Answered: n.answered, Living: n.listen(), Short: short && !w.mutant.NoHurry,
+		Lacks: n.askForTail}
 	world.Monitor = func(inc protocol.Incarnation, now protocol.Time) { n.detector.Monitor(inc, now) }
 	if n.plan.Tick(w.now, world, n.accept) && n.packer != nil {
 		n.rounds.Want()
@@ -145,16 +144,11 @@ func (n *node) tick() {
 	}
 	w.counters.Snapshots += int(n.plan.Snapshots() - n.snaps)
 	n.snaps = n.plan.Snapshots()
-	idle := w.params.releaseIdle
-	if n.core.Stats().Full {
-		idle = min(idle, fullRelease)
-		if n.packer != nil && !n.plan.Idle() {
-			n.rounds.Hurry()
-			n.packer.wake()
-		}
+	if short && n.packer != nil && !n.plan.Idle() {
+		n.rounds.Hurry()
+		n.packer.wake()
 	}
-	n.core.Release(w.now, idle)
-	n.core.RecheckSpace(w.now)
+	n.core.Release(w.now, w.params.releaseIdle)
 	n.reclaimDue = true // reclaim space after this batch commits
 }
 
@@ -199,7 +193,7 @@ func (n *node) work(p *proc, wk *work.Worker) {
 func (n *node) carryOut(p *proc, wk *work.Worker, j *job) work.Result {
 	w, s := n.world, &j.Segment
 	switch {
-	case j.Key.IsListing():
+	case j.Key.IsListing(), j.LookOnly:
 		w.counters.add(&w.counters.Looks)
 	default:
 		w.counters.add(&w.counters.Flushes)
@@ -228,7 +222,7 @@ func (n *node) carryOut(p *proc, wk *work.Worker, j *job) work.Result {
 	}
 	objects, err := wk.Do(p.context(w.now+forever), j.Job, j.view)
 	w.tracef("%s: job %+v: %v, %v", n.id, j.Job, objects, err)
-	return work.ResultOf(j.Key, objects, err)
+	return work.ResultOfJob(&j.Job, objects, err)
 }
 
 // note counts the outcome of a job.
@@ -304,7 +298,7 @@ func (s packedShard) on(f func()) {
 func (s packedShard) Gather(context.Context) (g work.Gathered) {
 	s.on(func() {
 		plan := s.node.plan
-		plan.Gather(s.node.core.Stats().Full)
+		plan.Gather()
 		for plan.Gathering() {
 			offers, more := plan.GatherSome(s.node.world.now)
 			g.More = g.More || more

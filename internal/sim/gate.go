@@ -2,10 +2,14 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/btrlog/btrlog/internal/archive/collect"
+	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/memory"
 )
 
 // lookupTimeout is how long a simulated node tries to read a log's metadata record.
@@ -73,4 +77,71 @@ func (n *node) lookUp() {
 func (n *node) conflict(a *protocol.Ack) {
 	n.world.fail("P10", "%s received conflicting bytes for LSNs %d to %d of label %d of log %s", n.id,
 		a.First, a.Last, a.Label, a.Log)
+}
+
+// A stray is a client that uses a copy of the bucket but reaches the original cluster's nodes.
+// Strays appear in a quarter of the worlds and have their own random stream.
+
+// copied returns a copy of the store's current metadata.
+func (w *world) copied() objstore.Store {
+	ctx := context.Background()
+	to := memory.New(memory.Options{Name: "copy", Now: w.wall})
+	for _, prefix := range []string{"sim/logs/", "sim/ensembles/", "sim/nodes/", "sim/ids/", "sim/cluster.json"} {
+		for o, err := range objstore.All(ctx, w.store.inner, prefix) {
+			if err == nil {
+				var body []byte
+				if body, _, err = objstore.ReadAll(ctx, w.store.inner, o.Key, 8<<20); err == nil {
+					_, err = to.Put(ctx, o.Key, body, nil, objstore.Always())
+				}
+			}
+			if err != nil {
+				panic(err)
+			}
+		}
+	}
+	return to
+}
+
+// strays schedules clients of a copied bucket.
+func (w *world) strays() {
+	r := derive(w.params.seed, "strays")
+	if r.IntN(4) != 0 || w.params.calm {
+		return
+	}
+	for range 1 + r.IntN(3) {
+		w.at(between(r, w.params.chaos/8, w.params.chaos), func() {
+			if l := w.logs[r.IntN(len(w.logs))]; !w.healed && !l.deleted {
+				w.stray(l, 1+r.IntN(3))
+			}
+		})
+	}
+}
+
+// stray tries the given number of times to open a log through a copy of the store. The nodes must
+// refuse these opens. Otherwise the stray would write to the same LSNs as the real writers.
+func (w *world) stray(l *simLog, opens int) {
+	store := w.copied()
+	w.newClient("stray", func(c *client) {
+		c.catalog = w.catalogOn(store)
+		w.counters.add(&w.counters.Strays)
+		for range opens {
+			raised, err := c.catalog.RaiseEpoch(c.context(2*second), l.name,
+				meta.Raise{Nonce: c.catalog.Nonce(), Opener: c.name})
+			if err != nil || raised.Record.ID != l.id {
+				return // in the copy, the log is deleted or does not exist yet
+			}
+			stage := protocol.StageFence
+			_, err = c.drive(l, raised.Record, openOptions{}, nil, w.now+2*second, &stage)
+			delete(w.targets, c)
+			delete(w.openers, c)
+			if errors.Is(err, protocol.ErrNotOnRecord) {
+				w.counters.add(&w.counters.StraysRefused)
+			}
+			if err == nil {
+				w.fail("P2", "log %s: %s has opened it at epoch %d, using another store's metadata", l.name, c.name,
+					raised.Record.Epoch)
+				return
+			}
+		}
+	})
 }

@@ -20,6 +20,8 @@ type Mutant struct {
 	// World is set if random simulation rarely exposes the mutant. In that case the explorer
 	// searches for a violation in the world that these options describe.
 	World *explore.Options
+	// NoHurry and NoRations each leave out a part of what a node does when it is short of space.
+	NoHurry, NoRations bool
 	// focus, if not nil, replaces the general worlds of the seeds.
 	focus *focus
 	// ReplyBeforeCommit sends a batch's replies too early, while the batch is still being written
@@ -237,6 +239,12 @@ func mutants() []Mutant {
 		late,
 		{Name: "archive-out-of-turn", Breaks: "A2: every node archives a complete segment at once",
 			Archiver: archiver.Rules{NoRanks: true}, focus: calmWorld},
+		{Name: "no-hurry", Breaks: "L4: a node that is short of space waits for the flush age", NoHurry: true,
+			focus: crowdedWorld},
+		{Name: "no-rations", Breaks: "L4: a full node refuses the appends that would let it free space",
+			NoRations: true, focus: crowdedWorld},
+		in(crowdedWorld, r("no-carry", "L4: a record that does not commit pins its file",
+			func(r *protocol.Rules) { r.NoCarry = true })),
 		{Name: "delete-unchecked", Breaks: "A5: a log is deleted with an outdated token", DeleteUnchecked: true,
 			focus: contestedDeletions},
 		{

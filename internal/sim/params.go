@@ -69,6 +69,7 @@ type params struct {
 	collectEvery protocol.Time
 	releaseIdle  protocol.Time // idle time after which a node also drops a log's window
 	calm         bool          // there are no faults (calm.go)
+	crowded      bool          // many logs share small disks (crowd.go)
 	slowStore    bool          // the object store of a calm world is slow
 	disasters    int           // how often a log may lose more disks than it tolerates
 	entries      int           // length above which an epoch history is shortened
@@ -130,6 +131,9 @@ var faultNames = []string{
 
 // draw derives the parameters of a seed. Changing the order of the draws changes every seed.
 func draw(seed uint64) *params {
+	if seed%37 == 34 && seed > 60 {
+		return crowdedWorld.draw(seed)
+	}
 	r := derive(seed, "params")
 	p := &params{seed: seed}
 	shape := pick(r, [2]int{3, 2}, [2]int{3, 2}, [2]int{3, 2}, [2]int{5, 3}, [2]int{4, 3}, [2]int{3, 3}, [2]int{2, 2})
@@ -381,6 +385,7 @@ type counters struct {
 	AppliedButUnknown, StoreConflicts, HiddenRetries int
 	Batches, Appends, AppendBatches, Commits         int
 	Moves, NodesFoundAgain                           int // address changes
+	CarriedBytes                                     int // in crowded worlds
 	WindowFull                                       int
 	Opens, OpensDone, OpensFailed, OpensKilled       int
 	Takeovers, OverlappingTakeovers                  int
@@ -442,7 +447,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
 	"Maintained", "Reclaims", "Resizes",
 	"RecordLookups", "StraysRefused", "Clones", "TwinsRefused", "TwinsEnded", "BucketsEmptied",
-	"Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
+	"CarriedBytes", "Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
 
 // table returns the counters by name.
 func (c *counters) table() map[string]int {

@@ -13,7 +13,7 @@ import (
 // Failure is the first violation of a run.
 type Failure struct {
 	Seed    uint64        `json:"seed"`
-	Rule    string        `json:"rule"` // S1–S6, L1–L3, or the name of another check
+	Rule    string        `json:"rule"` // S1–S6, L1–L4, or the name of another check
 	Message string        `json:"message"`
 	At      time.Duration `json:"at"` // virtual time
 	Params  string        `json:"params"`
@@ -76,6 +76,9 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 	if m.focus != nil && m.focus.plot != nil {
 		w.stage(m.focus.plot)
 	}
+	if w.params.crowded {
+		w.startCrowd()
+	}
 	w.nemesis()
 	w.strays()
 	w.twins()
@@ -92,7 +95,7 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 		w.checkStatus()
 		return w.failure != nil
 	}
-	if w.run(w.params.chaos, failed) {
+	if w.run(w.params.chaos, func() bool { return failed() || w.crowdGone }); w.failure != nil {
 		return
 	}
 	if w.params.calm {

@@ -42,6 +42,7 @@ type world struct {
 	ids       *rand.Rand // ids, nonces, salts
 	clients   endpoint   // the last endpoint assigned to a client
 	actors    []*client  // live clients that the nemesis may kill or pause
+	crowdGone bool       // the writers of a crowded world have finished
 	healed    bool
 	opening   map[protocol.LogID]int // number of unfinished opens that hold a token
 	targets   map[*client]protocol.Ensemble

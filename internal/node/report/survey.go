@@ -198,6 +198,13 @@ func (rep *Reporter) requestTails(ctx context.Context, nodes []meta.NodeRecord, 
 			logs[source] = append(logs[source], h.ID)
 		}
 	}
+	rep.AskToArchive(ctx, nodes, logs)
+}
+
+// AskToArchive asks each node to archive the tails of its logs now, and logs any failure.
+func (rep *Reporter) AskToArchive(
+	ctx context.Context, nodes []meta.NodeRecord, logs map[protocol.NodeID][]protocol.LogID,
+) {
 	var wg sync.WaitGroup
 	for _, r := range nodes {
 		if len(logs[r.ID]) == 0 {

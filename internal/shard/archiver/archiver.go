@@ -148,6 +148,8 @@ type Job struct {
 	// HashOnly means that the job only prepares a later job for the same range (archive.HashAhead).
 	// Its outcome must not be reported.
 	HashOnly bool
+	// LookOnly means that the job writes nothing. Unless it finds the whole range, it is Untried.
+	LookOnly bool
 }
 
 // Outcome says how a job ended.
@@ -188,4 +190,9 @@ type World struct {
 	// know.
 	Living  *protocol.Living
 	Monitor func(inc protocol.Incarnation, now protocol.Time)
+	// Short means that the shard is short of disk space; see short.go. Lacks is then called for a
+	// log whose next committed record is neither here nor in the archive. The log's other nodes
+	// should be asked to archive it (ArchiveTail).
+	Short bool
+	Lacks func(protocol.LogID)
 }

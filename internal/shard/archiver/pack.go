@@ -50,13 +50,11 @@ type packing struct {
 	logs  []protocol.LogID // still to be visited
 	count int
 	bytes uint64
-	full  bool // the shard has no space: also offer ranges that are not due
 }
 
-// Gather starts a search for ranges to pack. GatherSome then returns the ranges. Set the "full"
-// flag if the shard is out of disk space.
-func (p *Planner) Gather(full bool) {
-	p.packing = &packing{full: full, logs: make([]protocol.LogID, len(p.order))}
+// Gather starts a search for ranges to pack. GatherSome then returns the ranges.
+func (p *Planner) Gather() {
+	p.packing = &packing{logs: make([]protocol.LogID, len(p.order))}
 	for i, l := range p.order {
 		p.packing.logs[i] = l.log
 	}
@@ -106,7 +104,9 @@ func (p *Planner) offer(now protocol.Time, l *logPlan, offers []Offer) []Offer {
 		turn := PackIt
 		switch {
 		case due(protocol.Time(s.Rank) * (p.cfg.Grace + p.cfg.PackEvery)):
-		case g.full && (s.Rank == 0 || due(protocol.Time(s.Rank)*p.cfg.Grace)):
+		case p.shortSince != 0 && (s.Rank == 0 || now >= p.hurried(e, 2*s.Rank)):
+		case p.shortSince != 0:
+			turn = CheckArchive
 		case s.Rank == 0 && s.FlushAge > 0 && s.Age >= s.FlushAge/packEarly:
 			turn = TakeAlong
 		case due(protocol.Time(s.Rank) * p.cfg.Grace):
@@ -121,6 +121,7 @@ func (p *Planner) offer(now protocol.Time, l *logPlan, offers []Offer) []Offer {
 		g.bytes += bytes
 		g.count++
 		e.busy = true
+		p.health.began(now)
 		offers = append(offers, Offer{Key: key, Segment: s, Turn: turn})
 	})
 	return offers
@@ -134,7 +135,10 @@ func packable(s *protocol.Segment) bool { return !s.Holed && s.CLSN >= s.Last }
 // already packed the beginning. They see a long segment and write it one grace period after it
 // ends. If this node also packed the short remainder, that remainder would be archived twice.
 func (p *Planner) short(s *protocol.Segment) (bool, error) {
-	_, end, err := p.shard.RangeBytes(*s)
+	bytes, end, err := p.shard.RangeBytes(*s)
+	if p.shortSince != 0 && !s.Complete {
+		end = bytes // one pack for all logs frees the disk soonest
+	}
 	return end <= min(s.Limit/p.cfg.PackShare, packLimit), err
 }
 

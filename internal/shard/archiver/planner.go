@@ -13,15 +13,17 @@ type Planner struct {
 	cfg   Config
 	shard Shard
 
-	logs     map[protocol.LogID]*logPlan
-	order    []*logPlan // the values of logs, in an order that depends only on the inputs
-	queue    dueQueue
-	outages  map[protocol.LogID]bool // logs with a range that waits for the store to reply
-	pending  int                     // ranges of all logs
-	visits   uint64                  // visits to logs so far
-	answered uint64                  // World.Answered of the last tick
-	others   backoff
-	union    []protocol.ArchivedObject // buffer for archived
+	logs       map[protocol.LogID]*logPlan
+	order      []*logPlan // the values of logs, in an order that depends only on the inputs
+	queue      dueQueue
+	outages    map[protocol.LogID]bool // logs with a range that waits for the store to reply
+	pending    int                     // ranges of all logs
+	visits     uint64                  // visits to logs so far
+	answered   uint64                  // World.Answered of the last tick
+	others     backoff
+	union      []protocol.ArchivedObject // buffer for archived
+	health     health
+	shortSince protocol.Time // 0 unless the shard is short of space
 
 	// State of the call in progress.
 	now      protocol.Time
@@ -52,10 +54,12 @@ type rangeState struct {
 	seen     protocol.Time // when it was first seen
 	complete protocol.Time // when it was first seen complete; 0: not yet
 	next     protocol.Time // not before
+	lookedAt protocol.Time // when a job last ended with Untried
 	rank     int           // of this node among those that may archive it
 	packed   bool          // it is left to the packer
 	hashed   bool          // it has had a job with HashOnly
 	failures int
+	asked    int  // of a listing: World.Lacks is called again after this many failures
 	outage   bool // the last job failed because the store did not reply
 	busy     bool // a job is in progress
 	// objects lists the archive objects that hold records of this range. The list is kept until all
@@ -154,6 +158,7 @@ func (p *Planner) Tick(now protocol.Time, w World, dispatch func(Job) bool) (wan
 		p.answered = w.Answered
 		p.endOutages()
 	}
+	p.setShort(w.Short)
 	p.shard.Touched(p.onTouched)
 	for len(p.queue) > 0 && p.queue[0].due <= now {
 		l := heap.Pop(&p.queue).(*logPlan)
@@ -251,6 +256,9 @@ func (p *Planner) segment(s protocol.Segment) {
 		// node has not read yet.
 		due = max(now-s.Age, e.seen) + s.FlushAge + grace + wait
 	}
+	if !s.Complete || s.Holed { // short nodes refuse appends, so often all copies have holes
+		due = min(due, p.hurried(e, min(s.Rank, 2)))
+	}
 	short := false
 	if p.cfg.PackEvery > 0 && due <= now && e.next <= now && !e.busy && len(e.objects) == 0 {
 		var err error
@@ -266,7 +274,7 @@ func (p *Planner) segment(s protocol.Segment) {
 		p.leaveToPacker()
 		return
 	}
-	if s.Holed && due <= now {
+	if s.Holed && due <= now && p.shortSince == 0 {
 		// Another node may have the whole segment and will write it, even if slowly. If this node
 		// wrote the pieces between its holes, those objects would be redundant. The other node may
 		// also have left the segment to its packer, whose rounds are far apart. This node learns
@@ -294,6 +302,10 @@ func (p *Planner) segment(s protocol.Segment) {
 			p.dispatch(ahead) // if the workers refuse it, the later job reads the disk
 		}
 	}
+	if p.shortSince != 0 {
+		j.Within = 1 // do not pace the reading
+	}
+	p.look(e, due, j)
 	p.plan(e, due, j)
 }
 
@@ -326,6 +338,13 @@ func (p *Planner) behind(log protocol.LogID, archived protocol.LSN, blank bool) 
 	key := Key{Log: log, First: archived}
 	e := p.seen(key)
 	due := e.seen + patience*p.cfg.Grace
+	if p.shortSince != 0 {
+		due = e.seen + p.lookEvery()
+		if e.failures > max(1, e.asked) && !e.outage && !e.busy {
+			e.asked = 2 * e.failures // ever less often
+			p.world.Lacks(log)
+		}
+	}
 	if blank {
 		due = p.now
 	}
@@ -357,6 +376,7 @@ func (p *Planner) plan(e *rangeState, due protocol.Time, j Job) {
 		p.visit.next = min(p.visit.next, due)
 	case p.dispatch(j):
 		e.busy = true
+		p.health.began(p.now)
 	default:
 		p.visit.refused = true
 	}
@@ -398,16 +418,21 @@ func (p *Planner) Reported(now protocol.Time, r Report) {
 // ended notes the outcome of a range's job, and when the next job may start.
 func (p *Planner) ended(now protocol.Time, e *rangeState, r *Report) {
 	e.busy = false
+	p.health.ended(now, r)
 	first := len(e.objects) == 0
 	if len(r.Objects) > 0 {
 		e.objects = r.Objects
 	}
 	switch {
 	case r.Outcome == Untried: // the packer asks again
+		e.lookedAt = now
 	case r.Outcome == Done && r.Key.IsListing():
 		// If a gap remains, another node may be about to close it: look again, at growing
 		// intervals.
 		e.next = now + min(p.cfg.Recheck, patience*p.cfg.Grace<<min(e.failures, 16))
+		if p.shortSince != 0 {
+			e.next = now + min(patience*p.cfg.Grace, p.lookEvery()<<min(e.failures, 16))
+		}
 		e.failures++
 	case r.Outcome == Done:
 		// A packed range has waited for the packer's round, so it says nothing about the store's
@@ -420,6 +445,9 @@ func (p *Planner) ended(now protocol.Time, e *rangeState, r *Report) {
 		e.next = now // replan immediately
 	default:
 		e.next = now + p.cfg.pause(e.failures)
+		if p.shortSince != 0 {
+			e.next = now + p.cfg.FirstPause
+		}
 		e.failures++
 	}
 	if e.outage = r.Outcome == Unreachable; e.outage {

@@ -94,13 +94,13 @@ type list struct {
 	keys  []archiver.Key
 }
 
-// report passes the results to the shards. If the "back" flag is set, an empty result is reported
-// as Untried.
+// report passes the results to the shards. If the "back" flag is set, a result that does not cover
+// its range is reported as Untried.
 func (p *Packer) report(ctx context.Context, l *list, results []archive.PackResult, back bool) {
 	each := make([][]Result, len(p.Shards))
 	for i := range results {
 		r := ResultOf(l.keys[i], results[i].Objects, results[i].Err)
-		if back && r.Err == nil && len(r.Objects) == 0 {
+		if back && r.Err == nil && !archive.Covers(r.Objects, l.plans[i].Plan) {
 			r.Outcome = archiver.Untried
 		}
 		each[l.of[i]] = append(each[l.of[i]], r)

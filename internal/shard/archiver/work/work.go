@@ -48,6 +48,9 @@ func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol
 	if !j.Key.Snapshot { // failure snapshots are urgent, because another disk may fail
 		src = w.paced(ctx, j, src)
 	}
+	if j.LookOnly {
+		return w.Archive.Look(ctx, j.Segment, src)
+	}
 	if j.HashOnly {
 		return nil, w.Archive.HashAhead(j.Segment, src)
 	}
@@ -62,7 +65,16 @@ type Result struct {
 	Err error
 }
 
-// ResultOf converts the return values of Do to a Result.
+// ResultOfJob is ResultOf for the return values of Do.
+func ResultOfJob(j *archiver.Job, objects []protocol.ArchivedObject, err error) Result {
+	r := ResultOf(j.Key, objects, err)
+	if j.LookOnly && err == nil && !archive.Covers(objects, j.Segment) {
+		r.Outcome = archiver.Untried
+	}
+	return r
+}
+
+// ResultOf converts objects and an error to a Result.
 func ResultOf(key archiver.Key, objects []protocol.ArchivedObject, err error) Result {
 	r := Result{Report: archiver.Report{Key: key, Objects: objects}, Err: err}
 	switch {

@@ -1,8 +1,11 @@
 package node
 
 import (
+	"fmt"
+	"os"
 	"runtime"
 	"syscall"
+	"unsafe"
 )
 
 // backgroundNice is added to the nice value of background threads.
@@ -27,4 +30,21 @@ func lowerPriority() {
 // slices for the shard (sched_setattr) do not help, because a slice ends only at a tick.
 func yieldCPU() {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_SCHED_YIELD, 0, 0, 0) // it cannot fail
+}
+
+// maxCPUs is the size of the affinity mask, in bits.
+const maxCPUs = 1024
+
+// pin restricts the calling thread to one CPU.
+func pin(cpu int) error {
+	if cpu < 0 || cpu >= maxCPUs {
+		return fmt.Errorf("there is no processor %d", cpu)
+	}
+	var mask [maxCPUs / 64]uint64
+	mask[cpu/64] = 1 << (cpu % 64)
+	if _, _, e := syscall.RawSyscall(syscall.SYS_SCHED_SETAFFINITY, 0, unsafe.Sizeof(mask),
+		uintptr(unsafe.Pointer(&mask))); e != 0 {
+		return fmt.Errorf("pin to processor %d: %w", cpu, os.NewSyscallError("sched_setaffinity", e))
+	}
+	return nil
 }

@@ -1,0 +1,127 @@
+package shard
+
+import (
+	"errors"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/lst"
+)
+
+// While the object store works, no mix of logs keeps a shard full (L4). Files are freed oldest
+// first, so the shard must get rid of everything in the oldest one:
+//
+//	what pins the file                        what the shard does while it is short of space
+//	archived records, kept for slow nodes     drops them at once
+//	committed records                         has them archived now (archiver.World.Short)
+//	records that no quorum has yet            carries them forward to the newest file
+//
+// That fails if all files are filled with uncommitted records, as when each node has taken the
+// windows of other logs. And a log with little to write would compete for each freed file with the
+// logs that fill it. A full shard therefore rations: from a third of its reserve, it admits the
+// next append of each log that has next to nothing unarchived. That append commits, is archived,
+// and so earns the log its next one.
+//
+// Rationing stops while the object store fails. It would use up the reserve and free nothing.
+
+const (
+	// shortFor is how long a shard counts as short of space after it last was.
+	shortFor = 1000 * protocol.Millisecond
+	// carryAfter is how long a file of live records may be the oldest before they are carried. Most
+	// are archived sooner, which costs the disk nothing. A file with fewer waits in proportion.
+	carryAfter = 4000 * protocol.Millisecond
+	// carryBytes bounds one commit of carried records, because appends wait for it. A larger record
+	// is carried alone.
+	carryBytes = 4 << 20
+	// rationBytes is how much a log may have unarchived and still get its next append admitted.
+	rationBytes = 256 << 10
+	// rationEvery is how often a log with more gets an append admitted, in case archiving is slow.
+	rationEvery = 2000 * protocol.Millisecond
+)
+
+// relief is the state of a shard that frees itself.
+type relief struct {
+	budget     int64         // of the store; 0: none
+	shortUntil protocol.Time // see shortFor
+	archiving  bool          // the object store works
+	rationLeft int64         // bytes of the reserve that rationing may still use
+
+	oldest uint32        // the oldest file with records
+	since  protocol.Time // since when it has been the oldest
+	carry  bool          // carry records of that file after the next batch
+	batch  lst.Batch
+	record []byte
+}
+
+// Relieve is called at every tick, within a batch. The flag "archiving" says whether the object
+// store works; see archiver.Planner.Works. Relieve reports whether the shard is short of space.
+// The driver must then tell the planner, and reclaim the store after each such tick.
+func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
+	if c.err != nil {
+		return false
+	}
+	r, s, file := &c.relief, c.store.Room(), 2*c.full.half
+	r.archiving, r.rationLeft = archiving, s.FreeBytes+s.ReserveBytes/3
+	wasShort := now < r.shortUntil
+	if c.space != protocol.SpaceFree || s.FreeBytes < max(file, r.budget/8) {
+		r.shortUntil = now + shortFor
+	}
+	short = now < r.shortUntil
+	c.machine.SetShort(short)
+	if short && !wasShort {
+		c.Release(now, 0)
+	}
+	if !short || s.Oldest != r.oldest {
+		r.oldest, r.since = s.Oldest, now
+	}
+	patience := protocol.Time(float64(carryAfter) * float64(s.OldestBytes) / float64(file))
+	// Carrying must free more than it writes, or a store full of live records would never rest.
+	gains := s.FinishedBytes-s.LiveBytes >= max(file/2, s.FinishedBytes/4)
+	r.carry = short && s.Oldest != 0 && gains && now-r.since >= patience && !protocol.Mutated(c.rules.NoCarry)
+	c.RecheckSpace(now)
+	return short
+}
+
+// rations reports whether a full shard admits the appends that protocol.Shard.IsNext selects.
+func (c *Core) rations() bool { return c.relief.archiving && c.relief.rationLeft > 0 }
+
+// admitRation is like admitGap for the next append of a log.
+func (c *Core) admitRation(now protocol.Time, a *protocol.Append) bool {
+	share := min(rationBytes, uint64(c.full.half/8))
+	if !c.rations() || !c.machine.IsNext(a, share, now-rationEvery) || !c.store.HasReserve(c.bytesWith(a)) {
+		return false
+	}
+	c.machine.SetSpace(protocol.SpaceFree)
+	return true
+}
+
+// carry moves some records from the oldest file to the newest. No batch may be in progress, or a
+// record that the batch has trimmed could return. The contents of the store do not change, so a
+// crash at any point loses nothing.
+func (c *Core) carry() error {
+	r, v := &c.relief, c.store.View()
+	r.batch.Reset()
+	limit := min(carryBytes, int(c.full.half/2))
+	err := c.store.Pins(r.oldest, func(id lst.StreamID, seq uint64) bool {
+		data, err := v.Get(id, seq, r.record[:0])
+		if err != nil {
+			return true // a damaged record must be repaired instead; see admitGap
+		}
+		if r.record = data; r.batch.Len() > 0 && r.batch.Bytes()+len(data) > limit {
+			return false
+		}
+		r.batch.Replace(id, seq, data)
+		return true
+	})
+	if err == nil && r.batch.Len() > 0 && c.store.HasReserve(int64(r.batch.Bytes())) {
+		r.batch.UseReserve()
+		if _, err = c.store.Commit(&r.batch, lst.Forced); err == nil {
+			c.stats.CarriedBytes += uint64(r.batch.Bytes())
+			return nil
+		}
+	}
+	r.carry, r.batch, r.record = false, lst.Batch{}, nil // the next tick decides again
+	if errors.Is(err, lst.ErrNoSpace) {
+		return nil
+	}
+	return err
+}
