@@ -21,7 +21,7 @@ import (
 )
 
 const certLong = `Create a certificate authority (CA), and issue certificates to nodes and clients. Only
-'revoke' connects to the cluster. The other commands work on files.
+'revoke' needs the cluster. The other commands work on files.
 
 Each node and client needs a credentials directory. Name it with --credentials, or with
 BTRLOG_CREDENTIALS (for a node, BTRLOG_NODE_CREDENTIALS). It has these files:
@@ -268,6 +268,7 @@ func certRenew() *cobra.Command {
 	var a ca.Authority
 	var life cli.LongDuration
 	var all, asJSON bool
+	var cluster cli.Connection
 	cmd := &cobra.Command{
 		Use:   "renew [DIR ...]",
 		Short: "Renew the certificates in credentials directories",
@@ -276,12 +277,16 @@ rights and the hosts stay the same. The old certificate must come from this CA, 
 have expired. Running programs switch to the new certificate without a restart.
 
 The old certificate stays valid until it expires or is revoked. The new one has a new id,
-so renewing a revoked certificate restores the holder's access.`,
+so renewing a revoked certificate restores the holder's access. For that reason, --all
+leaves out revoked certificates.
+
+` + revokedHelp,
 		Example: `  btrlog cert renew btrlog-ca/nodes/n1
   btrlog cert renew --all --life 90d`,
 	}
 	caFlag(cmd, &a)
 	cli.Configurable(cmd.Flags(), "")
+	cluster.Flags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "renew all certificates inside the CA directory")
 	cmd.Flags().Var(&life, "life", "time until the new certificate expires (default: the life of the old one)")
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per certificate, as 'cert show' does")
@@ -297,9 +302,16 @@ so renewing a revoked certificate restores the holder's access.`,
 			if err != nil {
 				return err
 			}
+			policy, err := clusterPolicy(cmd, &cluster, &a)
+			if err != nil {
+				return err
+			}
 			dirs = append(dirs, slices.DeleteFunc(inside, func(d string) bool {
-				return !cli.Exists(d,
-					auth.CertFile)
+				if c, _, err := ca.ReadCertificate(d); err == nil && a.Revoked(c, policy) {
+					_, _ = fmt.Fprintln(cmd.ErrOrStderr(), c.LeftOutLine())
+					return true
+				}
+				return !cli.Exists(d, auth.CertFile)
 			})...)
 		}
 		var errs []error // one bad directory must not let the other certificates expire

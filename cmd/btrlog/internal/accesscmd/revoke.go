@@ -43,7 +43,8 @@ type revokeFlags struct {
 	reason                         string
 	undo, prune, list, force, json bool
 
-	targets []*ca.Credential
+	authority ca.Authority
+	targets   []*ca.Credential
 }
 
 // revocation is one entry of the list, as the command prints it.
@@ -69,6 +70,10 @@ func revokeCommand(kind auth.Kind) *cobra.Command {
   btrlog %[1]s revoke --list
   btrlog %[1]s revoke --undo --id %[2]s
   btrlog %[1]s revoke --prune`, group, id),
+	}
+	if kind == auth.Certificate {
+		caFlag(cmd, &o.authority)
+		cli.Configurable(cmd.Flags(), "")
 	}
 	o.Flags(cmd)
 	f := cmd.Flags()
@@ -178,6 +183,7 @@ func (o *revokeFlags) run(ctx context.Context, cmd *cobra.Command, _ *btrlog.Cli
 	}); err != nil {
 		return err
 	}
+	o.note(cmd)
 	return o.print(cmd.OutOrStdout(), done)
 }
 

@@ -21,7 +21,19 @@ holders will be refused.`
 
 func certRotate() *cobra.Command {
 	life := cli.LongDuration(ca.DefaultCALife)
-	cmd := rotateCommand(ca.CertRotation((*time.Duration)(&life)))
+	r := ca.CertRotation((*time.Duration)(&life))
+	cmd := rotateCommand(r)
+	var cluster cli.Connection
+	cluster.Flags(cmd)
+	rotate := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if input.Word(args[0]) != ca.StepAdd {
+			if r.Policy, err = clusterPolicy(cmd, &cluster, &r.Authority); err != nil {
+				return err
+			}
+		}
+		return rotate(cmd, args)
+	}
 	cmd.Short = "Replace the CA without an interruption"
 	cmd.Long = `Replace the CA in three steps, while the cluster keeps running:
   add     Create a new CA, and trust both. Copy ca.crt to every node and client.
@@ -30,9 +42,10 @@ func certRotate() *cobra.Command {
 
 ` + rotateSteps + `
 
-The second step also renews revoked certificates, which restores their holders' access. To
-prevent that, first delete those holders' directories. The last step fails if a directory
-still needs the old CA.`
+The second step leaves out revoked certificates, and names them. The last step fails if
+another directory still needs the old CA.
+
+` + revokedHelp
 	cmd.Example = `  btrlog cert rotate add
   btrlog cert rotate switch /etc/btrlog/node    # also renews this directory
   btrlog cert rotate drop`

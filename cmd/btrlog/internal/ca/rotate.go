@@ -109,6 +109,7 @@ type Rotation struct {
 	Next   map[string]string // what the user must do after each step
 
 	Force  bool
+	Policy *auth.Policy // the cluster's revocations, or nil
 	bundle []*pem.Block
 	dirs   []string
 	Result rotated
@@ -119,6 +120,7 @@ type rotated struct {
 	Step    string        `json:"step"`
 	Updated []string      `json:"updated"` // the directories that have the current bundle
 	Renewed []*Credential `json:"renewed"`
+	LeftOut []*Credential `json:"left_out,omitempty"` // revoked, and so not renewed
 	Next    string        `json:"next"`
 }
 
@@ -229,7 +231,12 @@ func (r *Rotation) change(next *pem.Block) error {
 		return err
 	}
 	for _, dir := range r.dirs {
-		if r.signed(old, dir) != nil {
+		if was := r.signed(old, dir); was != nil && r.Revoked(was, r.Policy) {
+			r.Result.LeftOut = append(r.Result.LeftOut, was)
+			if err := r.NoteRevoked(was.ID, true); err != nil { // the last step may not reach the cluster
+				return cli.Hint(err, "the new CA already signs; fix this, then repeat the step")
+			}
+		} else if was != nil {
 			c, err := r.Renew(dir, 0)
 			if err != nil {
 				return cli.Hint(err, "the new CA already signs; fix this, then repeat the step")
@@ -248,7 +255,8 @@ func (r *Rotation) drop(old *pem.Block) error {
 				r.Path(r.keyFile), r.bundleFile))
 		}
 		for _, dir := range r.dirs {
-			if c := r.signed(old, dir); c != nil && time.Now().Before(c.Expires) && !r.Force {
+			c := r.signed(old, dir)
+			if c != nil && time.Now().Before(c.Expires) && !r.Force && (!r.renews || !r.Revoked(c, r.Policy)) {
 				return cli.Hint(fmt.Errorf("%s still needs the old %s; nothing was changed", c.Path, r.Noun),
 					"renew it first, or give --force")
 			}
@@ -299,6 +307,9 @@ func (r *Rotation) Print(w io.Writer) error {
 	}
 	for _, c := range r.Result.Renewed {
 		fmt.Fprintln(&b, c.IssuedLine())
+	}
+	for _, c := range r.Result.LeftOut {
+		fmt.Fprintln(&b, c.LeftOutLine())
 	}
 	_, err := fmt.Fprintf(w, "%s\nNext, %s.\n", &b, r.Result.Next)
 	return err
