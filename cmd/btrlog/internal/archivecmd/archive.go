@@ -24,8 +24,9 @@ func Command() *cobra.Command {
 		Use:   "archive",
 		Short: "Inspect the archived logs in the object store",
 		Long: `Inspect the archived logs in the object store. Only 'gc --yes' changes anything. On a
-secure cluster, your credentials must allow the read operation on all logs. The verify
-command also needs the monitor operation, even with --store.
+secure cluster, ls and verify need the read operation, and show only the logs that your
+credentials cover. With credentials for all logs, verify also needs the monitor operation,
+even with --store. The gc command needs the read operation on all logs.
 
 Without --store or --nodes, these commands connect to ` + cli.DefaultListen + `,
 where 'btrlog dev' listens.`,
@@ -105,10 +106,7 @@ too. For other ranges, use 'archive verify --deep' to get the uncompressed size.
 	}
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		a, err := openArchive(client)
-		if err != nil {
-			return err
-		}
+		open := openArchives(cmd, c, client)
 		done := cli.SlowNotice(cmd.ErrOrStderr(), "listing the archive")
 		defer done()
 		out, named := cmd.OutOrStdout(), len(args) > 0
@@ -116,13 +114,17 @@ too. For other ranges, use 'archive verify --deep' to get the uncompressed size.
 		var failed failures
 		logs := 0
 		read := func(ctx context.Context, info *btrlog.LogInfo) (archivedLog, error) {
+			a, err := open(protocol.LogID(info.ID))
+			if err != nil {
+				return archivedLog{}, err
+			}
 			contents, err := a.Contents(ctx, protocol.LogID(info.ID))
 			if err != nil {
 				return archivedLog{}, err
 			}
 			return describeArchived(info, contents, named), nil
 		}
-		err = eachLog(ctx, c, client, args, parallelListings, read, func(l *namedLog, d archivedLog) error {
+		err := eachLog(ctx, c, client, args, parallelListings, read, func(l *namedLog, d archivedLog) error {
 			done() // the notice must not appear between rows
 			if logs++; l.err != nil {
 				failed.add(l.err)

@@ -18,6 +18,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/archive"
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/timelimit"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
@@ -70,6 +71,9 @@ Segments may be archived out of order, so a gap is not always an error:
                      log reply and none stores them
   unknown            the records may be on a node that does not reply
 
+A tenant's credentials cannot ask the nodes. Every gap is then unknown, and the check does
+not notice if the newest objects are missing.
+
 The exit code is 1 if records are missing, damaged or unknown, or if a log could not be
 checked. A failure in one log does not stop the checks of the others.`
 
@@ -87,14 +91,15 @@ func archiveVerify(c *cli.Connection) *cobra.Command {
 	cmd.Flags().BoolVar(&deep, "deep", false, "read every byte and compare every checksum")
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per log")
 	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		a, err := openArchive(client)
-		if err != nil {
-			return err
-		}
 		p := &sharedProgress{line: cli.NewProgress(cmd.ErrOrStderr(), "verified", 0), out: cmd.OutOrStdout()}
 		defer p.line.Done()
-		x := verifier{client: client, archive: a, deep: deep, progress: p.add}
+		x := verifier{client: client, open: openArchives(cmd, c, client), deep: deep, progress: p.add}
+		grant, limited := scope(c)
+		x.unasked = limited && grant != nil && grant.Ops&(auth.Monitor|auth.Admin) == 0
 		x.ask = func(ctx context.Context, rep *admin.Report) error {
+			if x.unasked {
+				return nil
+			}
 			registered, err := client.Nodes(ctx)
 			if err != nil {
 				return err
@@ -102,16 +107,20 @@ func archiveVerify(c *cli.Connection) *cobra.Command {
 			return rep.Ask(ctx, &c.Login, registered, min(c.Timeout, cli.ReplyTimeout))
 		}
 		// Query the nodes first, so that every record they report as archived predates the listing.
-		if err := x.refresh(ctx); err != nil {
+		if err := x.refresh(ctx); limited && grant == nil && c.Files.Current().Token != "" &&
+			errors.Is(err, btrlog.ErrDenied) {
+			x.unasked = true
+			x.cluster.Store(new(admin.Report))
+		} else if err != nil {
 			return err
 		}
 		list := cli.NewListing(p, "LOG", "RECORDS", "COPIES", "BYTES", "DUPLICATES", "FOUND")
-		sum := verified{lag: client.ListingLag()}
+		sum := verified{lag: client.ListingLag(), unasked: x.unasked}
 		limit := parallelListings
 		if deep {
 			limit = parallelReads
 		}
-		err = eachLog(ctx, c, client, args, limit, x.log, func(l *namedLog, v *verdict) error {
+		err := eachLog(ctx, c, client, args, limit, x.log, func(l *namedLog, v *verdict) error {
 			if l.err != nil {
 				v = &verdict{Log: l.info.Name, Error: cli.OneLine(cli.Message(l.err))}
 				if l.info.ID != 0 {
@@ -167,6 +176,7 @@ type verified struct {
 	logs, bad, unknown int
 	failed             failures
 	lag                time.Duration // maximum listing lag
+	unasked            bool          // as in verifier
 }
 
 func (s *verified) add(v *verdict, err error) {
@@ -195,7 +205,11 @@ func (s *verified) err() error {
 		}
 		hints = append(hints, "restore the objects; nodes will archive again any records that they still store")
 	}
-	if s.unknown > 0 {
+	if s.unknown > 0 && s.unasked {
+		found = append(found, fmt.Sprintf("%s of %d with records that are missing or not archived yet",
+			cli.Plural(int64(s.unknown), "log"), s.logs))
+		hints = append(hints, "run the command again later; if the gap stays, ask the cluster's operator to run it")
+	} else if s.unknown > 0 {
 		found = append(found, fmt.Sprintf("%s of %d with records that are missing or not archived yet, "+
 			"depending on nodes that do not answer",
 			cli.Plural(int64(s.unknown), "log"), s.logs))
@@ -216,7 +230,8 @@ func (s *verified) err() error {
 // verifier checks the archive against the nodes' reports. It can check several logs at once.
 type verifier struct {
 	client   *btrlog.Client
-	archive  *archive.Archive
+	open     archives
+	unasked  bool                                       // the credentials do not allow asking the nodes
 	ask      func(context.Context, *admin.Report) error // queries the nodes
 	deep     bool
 	progress func(records, bytes int64)
@@ -296,7 +311,11 @@ func (x *verifier) listed(
 ) (v *verdict, l staleness, err error) {
 	// Take the report before the listing. A later one could name records that the listing lacks.
 	cluster := x.cluster.Load()
-	c, err := x.archive.Contents(ctx, protocol.LogID(info.ID))
+	a, err := x.open(protocol.LogID(info.ID))
+	if err != nil {
+		return nil, l, err
+	}
+	c, err := a.Contents(ctx, protocol.LogID(info.ID))
 	if err != nil {
 		return nil, l, err
 	}
@@ -317,6 +336,9 @@ func (x *verifier) listed(
 		*info = now
 		h = explain(cluster, info, missingOf(c, info, through))
 		l.young = h.young
+		if x.unasked {
+			h.silent = []string{"asking the nodes needs the monitor operation"}
+		}
 	}
 	v = &verdict{
 		Log:     info.Name,
@@ -351,7 +373,7 @@ func (x *verifier) listed(
 		at := fmt.Sprintf("%s at %d", s.Name, s.Offset)
 		r, ok := read[at]
 		if !ok || errors.Is(r.found, objstore.ErrNotFound) {
-			r.found = x.archive.Verify(ctx, s)
+			r.found = a.Verify(ctx, s)
 			r.plain = s.Content
 			read[at] = r
 			x.progress(int64(s.Key.Last-s.Key.First)+1, s.Size)
