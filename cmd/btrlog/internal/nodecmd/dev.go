@@ -46,6 +46,7 @@ to connect. You can issue more credentials from that CA.`
 
 type devFlags struct {
 	nodes    int
+	zones    int
 	dir      string
 	listen   string
 	shards   int
@@ -69,11 +70,14 @@ func DevCommand() *cobra.Command {
 		Long:  devLong,
 		Example: `  btrlog dev
   btrlog dev --nodes 5 --dir /tmp/five --listen 127.0.0.1:0
+  btrlog dev --nodes 6 --zones 3
   btrlog dev --secure`,
 		Args: cli.NoArgs,
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.nodes, "nodes", 0, "number of log nodes (default 3, or the number already in --dir)")
+	f.IntVar(&o.zones, "zones", 0,
+		"spread the nodes over this many zones, named a, b, … (default none, or the number already in --dir)")
 	f.StringVar(&o.dir, "dir", "./btrlog-dev", "directory of the cluster; created if missing")
 	f.StringVar(&o.listen, "listen", cli.DefaultListen,
 		"host:port of the first node; the other nodes use consecutive ports; port 0 picks free ports")
@@ -100,6 +104,9 @@ func (o *devFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		return explainStart(err)
 	}
 	defer lock.Close()
+	if err := o.keepZones(cmd.Flags().Changed("zones")); err != nil {
+		return err
+	}
 	if o.secure {
 		if err := o.certify(); err != nil {
 			return err
@@ -156,6 +163,10 @@ func (o *devFlags) check(cmd *cobra.Command) error {
 	if o.nodes < 1 && cmd.Flags().Changed("nodes") || o.nodes > protocol.MaxEnsemble {
 		return cli.Usagef("--nodes is %d; 1 to %d are allowed", o.nodes, protocol.MaxEnsemble)
 	}
+	if o.zones < 0 || o.zones > protocol.MaxEnsemble || o.nodes > 0 && o.zones > o.nodes {
+		return cli.Usagef("--zones is %d; 0 to %d are allowed, because each zone needs a node", o.zones,
+			cmp.Or(o.nodes, protocol.MaxEnsemble))
+	}
 	if err := cli.CheckHostPort(o.listen); err != nil {
 		return cli.Usagef("--listen: %w", err)
 	}
@@ -164,7 +175,7 @@ func (o *devFlags) check(cmd *cobra.Command) error {
 		return cli.Usagef("--listen %s is a wildcard address; give a specific one, because clients connect to it",
 			o.listen)
 	}
-	if first, _ := strconv.Atoi(port); first > 0 && first+max(o.nodes, devDefaultNodes)*o.shards > 1<<16 {
+	if first, _ := strconv.Atoi(port); first > 0 && first+max(o.nodes, o.zones, devDefaultNodes)*o.shards > 1<<16 {
 		return cli.Usagef("--listen %s leaves no room for the ports of the other nodes", o.listen)
 	}
 	if o.secure && o.insecure {
@@ -217,7 +228,7 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 		case m != nil:
 			n, _ := strconv.Atoi(m[1]) // at most four digits
 			have = max(have, n)
-		case e.Name() != devLock && e.Name() != cli.DevStore && e.Name() != devCA:
+		case e.Name() != devLock && e.Name() != cli.DevStore && e.Name() != devCA && e.Name() != devZones:
 			return nil, cli.Hint(
 				fmt.Errorf("directory %s holds %s, which is not part of a development cluster",
 					cli.Absolute(o.dir), e.Name()),
@@ -229,7 +240,7 @@ func (o *devFlags) claim(chosen bool) (io.Closer, error) {
 	case !chosen:
 		o.nodes = have
 		if have == 0 {
-			o.nodes = devDefaultNodes
+			o.nodes = max(devDefaultNodes, o.zones)
 		}
 	case o.nodes < have:
 		// Starting fewer nodes would leave logs under-protected or unavailable. A smaller --nodes
@@ -270,6 +281,9 @@ func (o *devFlags) start(ctx context.Context, base node.Config) ([]*node.Node, [
 			cfg.Credentials = o.authority().Path(ca.NodesDir, name)
 		}
 		cfg.Host = name // each node stands for a machine
+		if o.zones > 0 {
+			cfg.Zone = string(rune('a' + i%o.zones))
+		}
 		mover.Enable(&cfg)
 		at := 0
 		if first != 0 {
@@ -339,7 +353,8 @@ func (o *devFlags) print(w io.Writer, ready []readiness) {
 	fmt.Fprintf(w, "btrlog dev: %s ready in %s; durability %s, file system %s\n",
 		cli.Plural(int64(len(ready)), "node"), c.Dir, ready[0].Durability, ready[0].FileSystem)
 	for _, r := range ready {
-		fmt.Fprintf(w, "  %s at %s, incarnation %s\n", r.Node, r.Address, r.Incarnation)
+		_, _ = fmt.Fprintf(w, "  %s at %s%s, incarnation %s\n", r.Node, r.Address,
+			cli.OrElse(r.Zone != "", ", zone "+r.Zone, ""), r.Incarnation)
 	}
 	flag := ""
 	if c.Addresses[0] != cli.DefaultListen {
