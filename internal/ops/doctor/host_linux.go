@@ -21,7 +21,10 @@ const (
 // the data directory, except a small one of its own that has no name.
 func (h Host) Examine(ctx context.Context) []Finding {
 	filtered := strings.Contains(readText("/proc/self/status"), "Seccomp:\t2")
-	findings := []Finding{h.clock(filtered), openFiles(), memoryLock(), h.sockets(wantSocketBytes), ioUring(filtered)}
+	findings := []Finding{
+		h.clock(filtered), openFiles(), memoryLock(), h.sockets(wantSocketBytes), ioUring(filtered),
+		cpuThrottling(readText),
+	}
 	if h.Dir == "" {
 		return findings
 	}
