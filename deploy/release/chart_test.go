@@ -54,6 +54,36 @@ func TestChartRefusesBadValues(t *testing.T) {
 	}
 }
 
+func TestChartOptions(t *testing.T) {
+	lab := chartLab(t)
+	const azure = ` --set 'serviceAccount.annotations.azure\.workload\.identity/client-id=id'`
+	const monitor, label = "--set podMonitor.enabled=true", `azure.workload.identity/use: "true"`
+	for _, c := range []struct {
+		flags, text string
+		times       int
+	}{
+		{"", "PodMonitor", 0},
+		{monitor, "kind: PodMonitor", 1},
+		{monitor, "serverName: logs.prod.svc", 1},
+		{monitor, "name: logs-monitor-credentials", 3},
+		{monitor, `targetLabel: job, replacement: "btrlog/prod/logs"`, 1},
+		{monitor + ",podMonitor.labels.release=stack", "release: stack", 1},
+		{monitor + ",credentials.insecure=true", "https", 0},
+		{"--kube-version 1.27.0", "unhealthyPodEvictionPolicy: IfHealthyBudget", 1},
+		{"--set unhealthyPodEvictionPolicy=AlwaysAllow", "unhealthyPodEvictionPolicy: AlwaysAllow", 1},
+		{"--kube-version 1.26.0", "unhealthyPodEvictionPolicy", 0},
+		{"", label, 0},
+		{azure, label, 3},
+		{azure + ` --set-string 'podLabels.azure\.workload\.identity/use=true'`, label, 3},
+	} {
+		out := lab.run("helm template logs -n prod -f values.yaml " + must(filepath.Abs("../helm/btrlog")) + " " +
+			c.flags)
+		if n := strings.Count(out, c.text); n != c.times {
+			t.Errorf("with %q, %q appears %d times, want %d", c.flags, c.text, n, c.times)
+		}
+	}
+}
+
 // controlPlane starts Kubernetes without kubelets, and returns the test's own kubelet.
 func controlPlane(lab shell) *kubelet {
 	ports, token := freePorts(lab.t, 3), rand.Text()
@@ -186,6 +216,7 @@ func TestChart(t *testing.T) {
 	checkScaling(lab)
 
 	lab.await(`[ "$(kubectl get pdb btrlog -o jsonpath='{.status.disruptionsAllowed}')" = 1 ]`)
+	lab.prints("kubectl get pdb btrlog -o jsonpath='{.spec.unhealthyPodEvictionPolicy}'", "IfHealthyBudget")
 	const evict = `evict() { echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "'$1'"}}' |
 		kubectl create --raw /api/v1/namespaces/btrlog/pods/$1/eviction -f -; }; `
 	lab.refuses(evict+"kubectl cordon a1; evict btrlog-a-0; evict btrlog-b-0",

@@ -75,8 +75,21 @@ networkPolicy:
     - podSelector: {}
 
 serviceAccount:
-  # For workload identity, such as eks.amazonaws.com/role-arn.
+  # For workload identity, such as eks.amazonaws.com/role-arn. With azure.workload.identity/client-id, the pods also get
+  # the label azure.workload.identity/use.
   annotations: {}
+
+# A PodMonitor for the Prometheus Operator. It needs a certificate that allows "monitor" in a Secret, whose name is
+# RELEASE-monitor plus credentials.secretSuffix. networkPolicy.from must admit Prometheus.
+podMonitor:
+  enabled: false
+  # The labels that Prometheus' podMonitorSelector asks for.
+  labels: {}
+
+# When a drain may evict a pod that is not ready, from Kubernetes 1.27 on. IfHealthyBudget allows it if all other pods
+# are ready. With AlwaysAllow, broken pods never block a drain. But a node with a full disk is not ready either, and
+# still serves reads and takeovers; a drain could then evict all such nodes at once.
+unhealthyPodEvictionPolicy: IfHealthyBudget
 
 podSecurityContext:
   runAsNonRoot: true

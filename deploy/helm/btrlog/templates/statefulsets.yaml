@@ -29,7 +29,12 @@ spec:
       labels:
         {{- include "btrlog.selector" . | nindent 8 }}
         btrlog/set: {{ $zone.name | quote }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- $labels := deepCopy (.Values.podLabels | default dict) }}
+        {{- /* AKS gives the account's identity only to pods with this label. */}}
+        {{- if hasKey ((.Values.serviceAccount).annotations | default dict) "azure.workload.identity/client-id" }}
+        {{- $labels = merge $labels (dict "azure.workload.identity/use" "true") }}
+        {{- end }}
+        {{- with $labels }}{{ toYaml . | nindent 8 }}{{ end }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
