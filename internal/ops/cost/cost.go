@@ -162,6 +162,13 @@ const gb = 1e9
 // recordOverhead is the number of framing and index bytes per record, on disk and in the archive.
 const recordOverhead = 8
 
+// The bytes that an append, without its record, and an acknowledgement take in a sealed packet of
+// their own, with the headers of IPv4 and UDP.
+const (
+	appendPacketBytes = 104 + 32 + 28
+	ackPacketBytes    = 112 + 32 + 28
+)
+
 // maxWorkload limits each workload parameter. It is far above any real value, but low enough to
 // keep the figures in a bill readable.
 const maxWorkload = 1e15
@@ -261,20 +268,38 @@ func btrlog(p Prices, w Workload, month, appends float64) Bill {
 		b.Gets += bytes * month * w.ReadShare / (4 << 20)
 	}
 	b.add(b.Gets*p.Objects.Get/1000, "GET", "%s", amount(b.Gets))
+	if w.Exclusive { // a larger cluster sends them anyway
+		b.idle(p.Objects, float64(w.N), month)
+	}
 	b.storage(p.Objects.GBMonth, bytes, w.Retain)
 	if w.Zones > 1 {
 		// The client is in one of the zones; each byte that leaves that zone is billed in both the
 		// sending and the receiving zone.
 		remote := float64(w.N) * float64(w.Zones-1) / float64(w.Zones)
+		acks := remote // every node answers for itself, also with forwarding
 		if w.Forward {
 			remote = float64(w.Zones - 1)
 		}
 		out := w.Rate * w.Size * remote * month / gb
 		b.add(out*(p.Transfer.Out+p.Transfer.In), "transfer", "%s GB between zones, to %s nodes of another zone%s",
 			amount(out), amount(remote), map[bool]string{true: ", which forward the data"}[w.Forward])
+		extra := w.Rate * (remote*appendPacketBytes + acks*ackPacketBytes) * month / gb
+		b.add(extra*(p.Transfer.Out+p.Transfer.In), "headers and acks",
+			"%s GB between zones; less if appends share packets", amount(extra))
 	}
 	b.finish(appends)
 	return b
+}
+
+// idle adds the requests that a cluster sends even without appends: the nodes check their identity,
+// renew their records, read the policy and each other's records, and keep the healer's lease. The
+// rates were counted on idle clusters of three and six nodes with credentials and default settings.
+func (b *Bill) idle(k ObjectPrices, nodes, month float64) {
+	minutes := month / 60
+	puts, gets, lists := (3+1.5*nodes)*minutes, nodes*(35+nodes)*minutes, 2*nodes*minutes
+	b.Puts, b.Gets, b.Lists = b.Puts+puts, b.Gets+gets, b.Lists+lists
+	b.add((puts*k.Put+gets*k.Get+lists*k.List)/1000, "idle requests",
+		"%s PUT, %s GET and %s LIST, even without appends", amount(puts), amount(gets), amount(lists))
 }
 
 // storage adds the line for retained data.

@@ -82,17 +82,16 @@ func TestPaperFigures(t *testing.T) {
 func TestIdleLogs(t *testing.T) {
 	p, _ := Default()
 	w := Workload{
-		Rate:      10000.0 / 60,
-		Size:      100,
-		Logs:      10000,
-		N:         3,
-		Zones:     1,
-		PerIO:     1,
-		Segment:   16 << 20,
-		FlushAge:  time.Minute,
-		Instance:  "c6id.large",
-		Use:       0.5,
-		Exclusive: true,
+		Rate:     10000.0 / 60,
+		Size:     100,
+		Logs:     10000,
+		N:        3,
+		Zones:    1,
+		PerIO:    1,
+		Segment:  16 << 20,
+		FlushAge: time.Minute,
+		Instance: "c6id.large",
+		Use:      0.5,
 	}
 	minutes := p.Hours * 60
 	near(t, "an object for each", Estimate(p, w)[0].Puts/minutes, 10000, 0.001)
@@ -103,6 +102,36 @@ func TestIdleLogs(t *testing.T) {
 	}
 	w.Logs, w.Rate = 1000, 1000.0/60
 	near(t, "a tenth of the logs", Estimate(p, w)[0].Puts, packed.Puts, 0.001)
+}
+
+// The counts are those of two minutes on idle clusters.
+func TestIdleRequests(t *testing.T) {
+	p, _ := Default()
+	for nodes, m := range map[int]Measured{3: {Puts: 15, Gets: 228, Lists: 12}, 6: {Puts: 24, Gets: 498, Lists: 24}} {
+		m.Took = 2 * time.Minute
+		w := paper(p)
+		w.N, w.Rate = nodes, 0
+		_, rows := Compare(p, w, m)
+		price := 0.0
+		for _, r := range rows {
+			near(t, r.What, r.Predicted, r.Measured, 0.05)
+			price += r.MeasuredPrice
+		}
+		w.Rate = 1
+		near(t, "the bill's line", line(Estimate(p, w)[0], "idle requests"), price, 0.05)
+	}
+}
+
+// Even empty records cost money between zones, and forwarding saves no acknowledgement.
+func TestHeadersAndAcks(t *testing.T) {
+	p, _ := Default()
+	w := paper(p)
+	w.Rate, w.Size, w.N = 1e9/(p.Hours*3600), 0, 6
+	near(t, "one zone", line(Estimate(p, w)[0], "headers and acks"), 0, 0)
+	w.Zones = 3
+	near(t, "three zones", line(Estimate(p, w)[0], "headers and acks"), 0.02*(4*164+4*172), 0.001)
+	w.Forward = true
+	near(t, "forwarded", line(Estimate(p, w)[0], "headers and acks"), 0.02*(2*164+4*172), 0.001)
 }
 
 // Every line adds up, and more of anything never costs less.

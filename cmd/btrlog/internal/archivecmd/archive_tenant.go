@@ -39,7 +39,7 @@ func scope(c *cli.Connection) (grant *auth.Grant, limited bool) {
 type archives func(protocol.LogID) (*archive.Archive, error)
 
 // openArchives gives limited credentials the nodes' view of the packs for each log, because a node
-// refuses them the packs themselves. Others share one archive, and so its cache of pack directories.
+// refuses them the packs themselves. Others share one archive, and with it the cache.
 func openArchives(cmd *cobra.Command, c *cli.Connection, client *btrlog.Client) archives {
 	if _, limited := scope(c); !limited || cli.UsesStore(cmd) {
 		a, err := openArchive(client)
