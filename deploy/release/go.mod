@@ -2,7 +2,7 @@ module github.com/btrlog/btrlog/deploy/release
 
 go 1.26.0
 
-replace github.com/btrlog/btrlog => ..
+replace github.com/btrlog/btrlog => ../..
 
 require (
 	github.com/CycloneDX/cyclonedx-go v0.11.0
