@@ -279,48 +279,6 @@ func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error]
 	}
 }
 
-// maxNames guards against an endless listing. No cluster has this many logs.
-const maxNames = 20_000_000
-
-// names iterates over the names of the records in a directory.
-func (c *Catalog) names(ctx context.Context, w operation, dir, prefix string) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		base := c.cfg.Root + dir
-		after, seen := "", 0
-		for try := 1; ; {
-			c.lists.Add(1)
-			page, err := c.store.List(ctx, base+prefix, after, 0)
-			if err != nil {
-				if objstore.Retryable(err) && ctx.Err() == nil && try < maxAttempts && c.pause(ctx, try) == nil {
-					try++
-					continue
-				}
-				yield("", w.err(ErrUnavailable, err))
-				return
-			}
-			try = 1
-			if seen += len(page.Objects); seen > maxNames {
-				yield("", w.err(ErrCorrupt, fmt.Errorf("the listing of %s has more than %d objects and does not end",
-					base, maxNames)))
-				return
-			}
-			for _, o := range page.Objects {
-				after = o.Key
-				name, isRecord := RecordName(strings.TrimPrefix(o.Key, base))
-				if !isRecord || !strings.HasPrefix(name, prefix) {
-					continue // not a record, or the prefix matched part of ".json"
-				}
-				if !yield(name, nil) {
-					return
-				}
-			}
-			if !page.More || len(page.Objects) == 0 {
-				return
-			}
-		}
-	}
-}
-
 // Delete replaces the log's metadata record with a tombstone.
 //
 // If o.ID is non-zero, it must match the log's id, so that a newer log of the same name is not

@@ -183,6 +183,9 @@ func Possible(g Goal, nodes []Node) error {
 	case g.Survive != protocol.NoProfile:
 		return fmt.Errorf("%s needs %s, but the cluster has %s%s: start more nodes, each with its --zone, and "+
 			"with its own --host-id if they only appear to share a machine", g, g.needs(), supply(active), notes)
+	case len(active) < g.N && len(zoneless) > 0:
+		return fmt.Errorf("%d nodes with a zone are needed, but only %d of the %d active nodes have one%s: "+
+			"start nodes with --zone, or ask for no zones", g.N, len(active), len(active)+len(zoneless), notes)
 	case len(active) < g.N:
 		return fmt.Errorf("%d nodes are needed, %d are registered and active [%s]%s: start more nodes, "+
 			"or ask for fewer replicas", g.N, len(active), strings.Join(names, " "), notes)

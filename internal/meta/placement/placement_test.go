@@ -94,6 +94,8 @@ func TestChooseSaysWhatIsMissing(t *testing.T) {
 		{plain, "a1 a2:leaving b1",
 			"3 nodes are needed, 2 are registered and active [a1 b1]; not active: a2 (draining)"},
 		{Goal{N: 3, Qw: 2, Zones: 3}, "a1 a2 b1", "3 zones are needed, the active nodes are in 2"},
+		{Goal{N: 3, Qw: 2, Zones: 2}, "x1 x2 x3",
+			"only 0 of the 3 active nodes have one; without a zone: x1 x2 x3: start nodes with --zone"},
 		{zone, "a1 b1 x1", "needs 1 host in each of 3 zones, but the cluster has 1 host in zone a, 1 host in zone b; " +
 			"without a zone: x1"},
 		{node, "a1@h a2@h a3", "needs 3 hosts, but the cluster has 2 hosts in zone a; nodes that share a host " +
