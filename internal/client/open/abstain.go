@@ -3,6 +3,8 @@ package open
 import (
 	"context"
 	"errors"
+	"math/bits"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -39,19 +41,39 @@ func (c *Client) Takeover(
 	}
 }
 
+// abstainPatience is how long an open waits for silent nodes that could stand in for those that
+// abstain.
+const abstainPatience = protocol.Time(time.Second)
+
 // abstentions counts the nodes of the new ensemble that abstain.
 type abstentions struct {
 	target protocol.Ensemble // nil if the open waits for them anyway
-	spare  int               // how many of the nodes the open can do without
+	quorum int
 	nodes  protocol.Members
+	joined protocol.Members // the nodes that take part
+	since  protocol.Time    // of the first abstention
 }
 
 // note recognizes an abstention: the node has promised the open's epoch, but refuses the open.
-func (a *abstentions) note(r *protocol.OpenReply) {
-	i := a.target.Index(r.Incarnation)
-	if i >= 0 && r.Status == protocol.StatusUnavailable && r.Promised == r.Epoch && !a.nodes.Has(i) {
-		a.nodes, a.spare = a.nodes|1<<i, a.spare-1
+func (a *abstentions) note(now protocol.Time, r *protocol.OpenReply) {
+	switch i := a.target.Index(r.Incarnation); {
+	case i < 0:
+	case r.Status == protocol.StatusOK:
+		a.joined |= 1 << i
+	case r.Status == protocol.StatusUnavailable && r.Promised == r.Epoch:
+		if a.nodes == 0 {
+			a.since = now
+		}
+		a.nodes |= 1 << i
 	}
 }
 
-func (a *abstentions) tooMany() bool { return a.spare < 0 }
+// tooMany reports whether the open needs a node that abstains, because the others are too few or
+// stay silent.
+func (a *abstentions) tooMany(now protocol.Time) bool {
+	if a.nodes == 0 {
+		return false
+	}
+	return len(a.target)-bits.OnesCount(uint(a.nodes)) < a.quorum ||
+		bits.OnesCount(uint(a.joined)) < a.quorum && now-a.since > abstainPatience
+}

@@ -170,7 +170,7 @@ func (c *Client) takeoverOnce(
 		return nil, err
 	}
 	if call.consent = o.AcceptLoss; mayRetry {
-		call.abstained = abstentions{target: target, spare: len(target) - qw}
+		call.abstained = abstentions{target: target, quorum: qw}
 	}
 	call.clock.since = time.Now()
 	call.clock.times.Token = call.clock.since.Sub(began)
@@ -422,7 +422,7 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 		call.mu.Lock()
 		install, result, err := call.install, call.opener.Result(), call.opener.Err()
 		listAfter, read, check := call.listAfter, call.read, call.check
-		if err == nil && result == nil && install == nil && call.abstained.tooMany() {
+		if err == nil && result == nil && install == nil && call.abstained.tooMany(c.Now()) {
 			err = errAbstained
 		}
 		call.install, call.listAfter, call.read, call.check = nil, nil, nil, false
@@ -580,7 +580,7 @@ func (call *openCall) OnReply(now protocol.Time, h wire.Header, m protocol.Reply
 	call.client.Counters.Refusal(m.Outcome())
 	r, ok := m.(*protocol.OpenReply)
 	if ok = ok && r.Log == call.id && r.Epoch == call.epoch; ok {
-		call.abstained.note(r)
+		call.abstained.note(now, r)
 	}
 	if ok && !whole && r.Status == protocol.StatusOK && r.Through < protocol.MaxLSN {
 		// The reply was truncated to fit a datagram. The opener accepts only one reply per node, so
@@ -632,7 +632,7 @@ func (call *openCall) Advance(now protocol.Time, out *transport.Outbox) {
 		call.read = r
 	}
 	call.check = call.opener.NeedsRecordCheck() || call.check
-	over := call.opener.Result() != nil || call.opener.Err() != nil || call.abstained.tooMany()
+	over := call.opener.Result() != nil || call.opener.Err() != nil || call.abstained.tooMany(now)
 	wake := call.install != nil || call.listAfter != nil || call.read != nil || call.check || over
 	next := call.opener.NextTick()
 	for sends := call.sends; len(sends) > 0; {
