@@ -243,7 +243,7 @@ func (c *Conn) openStore(ctx context.Context) error {
 		c.Store, c.ownsStore = s, err == nil
 		return err
 	}
-	urls := c.givenNodes()
+	urls := c.withAddresses(ctx, c.givenNodes())
 	for i := range urls {
 		urls[i] = "http://" + urls[i]
 	}

@@ -18,6 +18,7 @@ func (r *Reader) decryptAgain(
 ) ([]byte, protocol.Position, error) {
 	ctx, done := r.client.CallContext(ctx)
 	defer done()
+	ctx = context.WithValue(ctx, insistKey{}, true)
 	x, n := lsn, len(r.View().Ensemble)
 	first := r.preferred(max(n, 1))
 	for i := 0; i < n && !r.archiveOnly; i++ {

@@ -25,8 +25,6 @@ const (
 	chunkBytes = 1 << 20
 	// chunkRecords limits the number of records in one request.
 	chunkRecords = 4096
-	// preferTimeout is how long a read waits for the preferred node before it asks the others.
-	preferTimeout = time.Second
 	// retryPause is the delay after an unsuccessful round of requests.
 	retryPause = 25 * time.Millisecond
 )
@@ -57,7 +55,11 @@ type Reader struct {
 	trimMark   protocol.Mark // from the same metadata as the trim point in merge
 	archiveEnd protocol.LSN  // the highest result of archiveTail
 
+	refreshing *refresh // the one that is under way
+	unseen     *refresh // one whose result tryReload did not wait for
+
 	hotRecords, coldRecords atomic.Uint64
+	latency                 atomic.Int64 // duration of the last successful read from a node
 
 	metadata *meta.LogRecord // the metadata that merge uses; guarded by mu, and never modified
 }
@@ -203,7 +205,9 @@ func (r *Reader) Counted(x protocol.LSN) {
 // AskArchived asks the nodes how far the log is archived. Trimmed records count as archived.
 func (r *Reader) AskArchived(ctx context.Context) protocol.LSN {
 	v := r.View()
-	r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)), protocol.Read{Log: r.id})
+	q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, conn.AskTimeout)
+	defer q.close()
+	q.askAll(func() bool { return false })
 	return max(r.archived(), v.TrimBefore-1)
 }
 
@@ -325,6 +329,7 @@ func (r *Reader) fetch(
 ) (fetchResult, error) {
 	to = min(to, from+chunkRecords-1)
 	var before []protocol.NodeID
+	limit := conn.AskTimeout
 	for quota := (conn.Pacer{Left: r.client.Config.Timeout}); ; {
 		if before := r.client.TrimmedBefore(r.id); from < before {
 			return fetchResult{}, r.trimmed(op, from, before)
@@ -335,7 +340,9 @@ func (r *Reader) fetch(
 		if r.archiveOnly {
 			return r.archiveRound(ctx, op, from, miss)
 		}
-		f, silent, err := r.round(ctx, op, from, r.IntactThrough(from, to), maxBytes, miss)
+		began := time.Now()
+		f, silent, err := r.round(ctx, op, from, r.IntactThrough(from, to), maxBytes, miss, limit)
+		limit = grown(limit, began)
 		if errors.Is(err, errUnlisted) {
 			return fetchResult{cold: min(to, r.archived())}, r.awaitListing(ctx, op, from, miss)
 		}
@@ -370,7 +377,7 @@ func (r *Reader) fetch(
 // round makes one attempt for fetch. If the caller should retry, round returns a non-nil list of
 // the nodes that did not reply.
 func (r *Reader) round(
-	ctx context.Context, op string, from, to protocol.LSN, maxBytes uint32, miss *coldMiss,
+	ctx context.Context, op string, from, to protocol.LSN, maxBytes uint32, miss *coldMiss, limit time.Duration,
 ) (fetchResult, []protocol.NodeID, error) {
 	v := r.View()
 	n := len(v.Ensemble)
@@ -380,27 +387,22 @@ func (r *Reader) round(
 		}
 		return fetchResult{}, nil, nil
 	}
-	replies := make([]*protocol.ReadReply, n)
-	first := r.preferred(n)
-	ask := protocol.Read{Log: r.id, From: from, To: to, MaxBytes: maxBytes}
-	if f, ok := r.acceptReply(r.ask(ctx, v.Ensemble, first, ask, preferTimeout), from, miss, replies, first); ok {
+	q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id, From: from, To: to, MaxBytes: maxBytes}, limit)
+	var f fetchResult
+	accept := func(reply *protocol.ReadReply) (ok bool) {
+		f, ok = r.acceptReply(reply, from, miss)
+		return ok
+	}
+	// The other nodes must confirm or deny a watermark that came without its record.
+	claims := func(reply *protocol.ReadReply) bool { return reply != nil && reply.CLSN >= from }
+	ok := q.hedge(v.Qr(), accept, func() bool {
+		return r.Committed() >= from || !slices.ContainsFunc(q.replies,
+			claims)
+	})
+	if q.close(); ok {
 		return f, nil, nil
 	}
-	for i, reply := range r.askOthers(ctx, v.Ensemble, replies, ask) {
-		if reply == nil || i == first {
-			continue
-		}
-		if f, ok := r.acceptReply(reply, from, miss, replies, i); ok {
-			r.SetPreferred(i)
-			return f, nil, nil
-		}
-	}
-	replied := 0
-	for _, reply := range replies {
-		if reply != nil {
-			replied++
-		}
-	}
+	replies, replied := q.replies, q.replied()
 	if r.Committed() < from {
 		if replied >= v.Qr() {
 			return fetchResult{}, nil, nil
@@ -411,12 +413,12 @@ func (r *Reader) round(
 			return fetchResult{cold: protocol.MaxLSN}, nil, nil
 		}
 		// The log may have moved to other nodes.
-		if err := r.reload(ctx); err != nil {
+		if err := r.tryReload(ctx); err != nil {
 			return fetchResult{}, nil, err
 		}
 		return fetchResult{}, missing(v.Ensemble, replies), nil
 	}
-	return r.searchCopies(ctx, op, from, to, miss)
+	return r.searchCopies(ctx, op, from, to, miss, limit)
 }
 
 func missing(e protocol.Ensemble, replies []*protocol.ReadReply) []protocol.NodeID {
@@ -429,15 +431,12 @@ func missing(e protocol.Ensemble, replies []*protocol.ReadReply) []protocol.Node
 	return out
 }
 
-// acceptReply stores a reply in replies[i]. It reports whether the reply contains the requested
-// records or shows that they are archived.
-func (r *Reader) acceptReply(
-	reply *protocol.ReadReply, from protocol.LSN, miss *coldMiss, replies []*protocol.ReadReply, i int,
-) (fetchResult, bool) {
+// acceptReply reports whether a reply contains the requested records or shows that they are
+// archived.
+func (r *Reader) acceptReply(reply *protocol.ReadReply, from protocol.LSN, miss *coldMiss) (fetchResult, bool) {
 	if reply == nil {
 		return fetchResult{}, false
 	}
-	replies[i] = reply
 	r.mu.Lock()
 	at, n := r.merge.Prefix(reply, from)
 	r.mu.Unlock()
@@ -456,12 +455,16 @@ func (r *Reader) acceptReply(
 // the raw copies on every node, and finally directs the caller to the archive. If the archive also
 // lacks the record, searchCopies reports data loss, unless a silent node could still have a copy.
 func (r *Reader) searchCopies(
-	ctx context.Context, op string, from, to protocol.LSN, miss *coldMiss,
+	ctx context.Context, op string, from, to protocol.LSN, miss *coldMiss, limit time.Duration,
 ) (fetchResult, []protocol.NodeID, error) {
 	before := r.View().Ensemble
 	// Read the metadata after learning the watermark, so that the history covers the watermark's
 	// epoch (P8).
-	if err := r.reload(ctx); err != nil {
+	reload := r.reload
+	if r.coldWatermark().LSN >= from && miss == nil {
+		reload = r.tryReload // the history does already, and this attempt declares nothing lost
+	}
+	if err := reload(ctx); err != nil {
 		return fetchResult{}, nil, err
 	}
 	v := r.View()
@@ -474,8 +477,15 @@ func (r *Reader) searchCopies(
 	if _, ok := r.LostAt(from); ok {
 		return fetchResult{}, []protocol.NodeID{}, nil // the retry reports the recorded loss
 	}
-	replies := r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)),
-		protocol.Read{Log: r.id, From: from, To: to, MaxBytes: chunkBytes, Raw: true})
+	q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id, From: from, To: to, MaxBytes: chunkBytes, Raw: true},
+		limit)
+	q.askAll(func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return q.replied() >= v.Qr() && r.merge.Raw(from, q.replies) != nil
+	})
+	q.close()
+	replies := q.replies
 	r.mu.Lock()
 	if !r.merge.View().Ensemble.Equal(v.Ensemble) {
 		r.mu.Unlock()
@@ -532,7 +542,9 @@ func (r *Reader) served(x protocol.LSN) {
 func (r *Reader) ask(
 	ctx context.Context, e protocol.Ensemble, i int, ask protocol.Read, limit time.Duration,
 ) *protocol.ReadReply {
-	n := r.client.Transport.Locate(ctx, e[i].Node)
+	lookup, done := context.WithTimeout(ctx, limit) // the object store may hang
+	n := r.client.Transport.Locate(lookup, e[i].Node)
+	done()
 	m, err := r.client.Transport.Call(ctx, n, &ask, limit)
 	if wait := failure.RetryAfter(err); wait > 0 {
 		r.mu.Lock()
@@ -553,27 +565,6 @@ func (r *Reader) ask(
 		return nil
 	}
 	return reply
-}
-
-// askOthers concurrently queries all members that have not replied, and accepts each watermark that
-// the replies support. It fills in the replies slice and returns it.
-func (r *Reader) askOthers(
-	ctx context.Context, e protocol.Ensemble, replies []*protocol.ReadReply, ask protocol.Read,
-) []*protocol.ReadReply {
-	var wg sync.WaitGroup
-	for i := range e {
-		if replies[i] == nil {
-			wg.Go(func() { replies[i] = r.ask(ctx, e, i, ask, conn.AskTimeout) })
-		}
-	}
-	wg.Wait()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	// If ctx cut the round short, the other nodes had no chance to deny a false watermark.
-	if ctx.Err() == nil && r.merge.View().Ensemble.Equal(e) {
-		r.merge.Settle(replies)
-	}
-	return replies
 }
 
 // takeRefusal returns the quota refusal that asked for the shortest wait, and clears it. It returns

@@ -353,6 +353,8 @@ type pollState struct {
 	reader   *Reader
 	pause    time.Duration // delay before the next poll if the node replies immediately
 	inOutage bool
+	refresh  *refresh  // nil once its result has been seen
+	failedAt time.Time // when the last refresh failed; zero if it succeeded
 }
 
 func (p *pollState) progress() {
@@ -379,37 +381,32 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 		_ = conn.Sleep(ctx, reloadInterval) // the caller checks ctx
 		return next, nil
 	}
-	r.mu.Lock()
-	stale := time.Since(r.loadedAt) > reloadInterval || r.merge.NeedsRecord()
-	r.mu.Unlock()
+	if err := p.watchMetadata(); err != nil {
+		return next, err
+	}
 	v := r.View()
-	if stale || len(v.Ensemble) == 0 {
-		step, done := r.client.CallContext(ctx)
-		err := r.reload(step)
-		done()
-		switch {
-		case err != nil && followerOutlasts(err):
-			p.outage(ctx, err)
-			return next, nil
-		case err != nil:
-			return next, err
-		}
-		if v = r.View(); len(v.Ensemble) == 0 {
-			_ = conn.Sleep(ctx, maxPoll) // the caller checks ctx
-			return next, nil
-		}
+	if len(v.Ensemble) == 0 {
+		_ = conn.Sleep(ctx, maxPoll) // the caller checks ctx, and rereads the metadata
+		return next, nil
+	}
+	poll, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if p.refresh != nil {
+		defer context.AfterFunc(p.refresh.news, cancel)()
 	}
 	i := r.preferred(len(v.Ensemble))
 	begin := time.Now()
-	reply := r.ask(ctx, v.Ensemble, i, protocol.Read{
+	reply := r.ask(poll, v.Ensemble, i, protocol.Read{
 		Log:       r.id,
 		From:      next,
 		To:        next + chunkRecords - 1,
 		MaxBytes:  chunkBytes,
 		WaitAbove: next - 1,
 	}, holdTimeout)
-	replies := make([]*protocol.ReadReply, len(v.Ensemble))
-	f, ok := r.acceptReply(reply, next, nil, replies, i)
+	if poll.Err() != nil && ctx.Err() == nil && reply == nil {
+		return next, p.watchMetadata()
+	}
+	f, ok := r.acceptReply(reply, next, nil)
 	if ok && len(f.records) > 0 {
 		p.progress()
 		if !out.put(chunk{records: r.records(f.records)}) {

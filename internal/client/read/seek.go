@@ -93,12 +93,10 @@ func (s *search) run(ctx context.Context, pos protocol.Position) error {
 	if s.found = b.Found; s.found != 0 {
 		return s.bisect(ctx, s.found-1) // reads nothing if the bounds are exact
 	}
-	for range v.Ensemble {
-		i := r.preferred(len(v.Ensemble))
-		if r.archiveOnly || r.ask(ctx, v.Ensemble, i, protocol.Read{Log: r.id}, preferTimeout) != nil {
-			break
-		}
-		r.SetPreferred(i + 1)
+	if len(v.Ensemble) > 0 && !r.archiveOnly {
+		q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, conn.AskTimeout)
+		q.hedge(1, func(*protocol.ReadReply) bool { return true }, func() bool { return true })
+		q.close()
 	}
 	if err := s.bisect(ctx, r.Committed()); err != nil || s.found != 0 {
 		return err

@@ -3,7 +3,9 @@ package read
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/client/failure"
@@ -31,15 +33,28 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 	if r.archiveOnly {
 		return r.archiveTail(ctx)
 	}
-	highest := protocol.LSN(0)
-	asked := false
+	var bound tailBound
+	limit := conn.AskTimeout
 	var last *failure.Error // the reason for the latest retry
 	for {
 		v := r.View()
 		if len(v.Ensemble) == 0 {
 			return 0, nil // the log was never opened, so it is empty
 		}
-		replies := r.askOthers(ctx, v.Ensemble, make([]*protocol.ReadReply, len(v.Ensemble)), protocol.Read{Log: r.id})
+		began := time.Now()
+		q := r.inquire(ctx, v.Ensemble, protocol.Read{Log: r.id}, limit)
+		tail, decided, why := r.countTail(q, v.Qr(), &bound)
+		q.close()
+		replies := q.replies
+		if limit = grown(limit, began); decided {
+			if moved, err := r.movedAway(ctx, v.Ensemble, replies); err != nil {
+				return 0, err
+			} else if !moved {
+				return tail, nil
+			}
+			bound = tailBound{} // it came from the former nodes
+			continue
+		}
 		if last != nil && ctx.Err() != nil {
 			return 0, last // this round was cut short, so report the previous one
 		}
@@ -54,32 +69,9 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 		for _, n := range silent {
 			last.Missing = append(last.Missing, string(n))
 		}
-		r.mu.Lock()
-		// The replies are stale if a concurrent call has found a new ensemble.
-		if len(v.Ensemble)-len(silent) >= v.Qr() && r.merge.View().Ensemble.Equal(v.Ensemble) {
-			if !asked {
-				// Fix the upper bound now. Tail need not wait for records appended after the call
-				// began.
-				highest, asked = r.merge.Highest(replies), true
-			}
-			tail, decided, why := r.merge.Tail(highest, replies)
-			if decided {
-				// The replies prove that tail is committed, even if no node knows it yet. Remember
-				// it, so that a later Tail cannot return less.
-				r.merge.Counted(tail)
-				tail = r.merge.Known()
-				r.mu.Unlock()
-				if moved, err := r.movedAway(ctx, v.Ensemble, replies); err != nil {
-					return 0, err
-				} else if !moved {
-					return tail, nil
-				}
-				asked = false // the bound came from the former nodes
-				continue
-			}
-			last.From, last.To, last.Err = tail+1, highest, errors.New(why)
+		if why != "" {
+			last.From, last.To, last.Err = tail+1, bound.highest, errors.New(why)
 		}
-		r.mu.Unlock()
 		if conn.Sleep(ctx, retryPause) != nil {
 			return 0, last
 		}
@@ -91,6 +83,59 @@ func (r *Reader) tail(ctx context.Context, op string) (protocol.LSN, error) {
 			return 0, err
 		}
 	}
+}
+
+// tailBound is the highest LSN that a call of Tail must decide. The first read quorum fixes it,
+// because Tail need not wait for records appended after the call began.
+type tailBound struct {
+	highest protocol.LSN
+	fixed   bool
+}
+
+// countTail makes one attempt for tail. It ends as soon as the replies decide the tail. While they
+// do not and a member keeps it waiting, it asks the others again, because they may have received
+// more since.
+func (r *Reader) countTail(q *inquiry, quorum int, bound *tailBound) (tail protocol.LSN, decided bool, why string) {
+	q.sendRest()
+	for patience := time.Duration(0); !decided && !q.complete(); {
+		if q.next(patience) < 0 {
+			q.refresh()
+			patience = min(2*patience, maxPoll)
+		} else if q.replied() >= quorum {
+			tail, decided, why = r.decideTail(q, bound)
+			patience = max(patience, stragglerWait)
+		}
+	}
+	if q.replied() < quorum {
+		q.settle()
+	}
+	return tail, decided, why
+}
+
+// decideTail examines the replies of at least a read quorum. The tail is decided if it is the same
+// whether the members that may still reply store everything or nothing.
+func (r *Reader) decideTail(q *inquiry, bound *tailBound) (tail protocol.LSN, decided bool, why string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.merge.View().Ensemble.Equal(q.members) {
+		return 0, false, "" // a concurrent call has found a new ensemble
+	}
+	if !bound.fixed {
+		*bound = tailBound{r.merge.Highest(q.replies), true}
+	}
+	trial := r.merge // a copy, because it believes watermarks that a late reply could deny
+	most, decided, why := trial.Tail(bound.highest, q.replies)
+	least, _, _ := r.merge.Tail(bound.highest, q.cautious())
+	if !decided {
+		return most, false, why
+	}
+	if least < min(most, bound.highest) {
+		return least, false, fmt.Sprintf("too few nodes confirm that LSN %d is committed", most)
+	}
+	// The replies prove that this is committed, even if no node knows it yet. Remember it, so that
+	// a later Tail cannot return less.
+	r.merge.Counted(least)
+	return r.merge.Known(), true, ""
 }
 
 // movedAway reports whether the log has left the nodes that sent the replies. It fails if the log

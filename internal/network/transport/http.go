@@ -235,7 +235,8 @@ func (t *Transport) Call(
 		return nil, err
 	}
 	_, reply, err := t.roundTrip(ctx, n, m, limit)
-	if err != nil && ctx.Err() == nil && !isRefusal(err) {
+	// A caller that needed only the quicker nodes may have cut the first lookup short.
+	if err != nil && (ctx.Err() == nil || n.location.Load() == nil) && !isRefusal(err) {
 		t.suspect(n)
 	}
 	return reply, err

@@ -1,0 +1,104 @@
+package read
+
+import (
+	"context"
+	"time"
+)
+
+// storePatience is how long a read waits for metadata that it may be able to do without.
+const storePatience = 100 * time.Millisecond
+
+// refresh is a reload in the background. It keeps the object store out of the path of records that
+// the nodes have.
+type refresh struct {
+	done chan struct{}
+	err  error // valid once done is closed
+	// news ends if the reload has found other nodes, or an error that is not an outage.
+	news context.Context
+}
+
+// startRefresh returns the refresh that is under way, or starts one.
+func (r *Reader) startRefresh() *refresh {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.refreshing != nil {
+		return r.refreshing
+	}
+	news, announce := context.WithCancel(context.Background())
+	f, before := &refresh{done: make(chan struct{}), news: news}, r.merge.View().Ensemble
+	run := func() {
+		ctx, done := r.client.CallContext(context.Background())
+		defer done()
+		f.err = r.reload(ctx)
+		r.mu.Lock()
+		r.refreshing = nil
+		moved := !r.merge.View().Ensemble.Equal(before)
+		r.mu.Unlock()
+		close(f.done)
+		if moved || f.err != nil && !followerOutlasts(f.err) {
+			announce()
+		}
+	}
+	r.refreshing = f
+	if !r.client.Transport.Go(run) {
+		go run() // the client is closed, so it ends at once
+	}
+	return f
+}
+
+// tryReload is like reload, but leaves the old metadata in place if the object store is slow or
+// unavailable.
+func (r *Reader) tryReload(ctx context.Context) error {
+	r.mu.Lock()
+	f := r.unseen
+	r.mu.Unlock()
+	if f == nil {
+		f = r.startRefresh()
+	}
+	ctx, cancel := context.WithTimeout(ctx, storePatience)
+	defer cancel()
+	var err error
+	select {
+	case <-f.done:
+		if f.err != nil && !followerOutlasts(f.err) {
+			err = f.err
+		}
+		f = nil
+	case <-ctx.Done():
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unseen = f
+	return err
+}
+
+// watchMetadata starts a refresh if one is due, and never waits for it. It returns the error of an
+// earlier refresh, unless that was an outage.
+func (p *pollState) watchMetadata() error {
+	r := p.reader
+	if p.refresh != nil {
+		select {
+		case <-p.refresh.done:
+		default:
+			return nil
+		}
+		err := p.refresh.err
+		if p.refresh = nil; err != nil && !followerOutlasts(err) {
+			return err
+		}
+		if err != nil && p.failedAt.IsZero() {
+			r.client.Log.Warn("btrlog: follower cannot read the log's metadata; it stays with the known nodes",
+				"log", r.name, "error", err)
+		}
+		if p.failedAt = (time.Time{}); err != nil {
+			p.failedAt = time.Now()
+		}
+	}
+	r.mu.Lock()
+	due := time.Since(r.loadedAt) > reloadInterval || r.merge.NeedsRecord()
+	r.mu.Unlock()
+	if due && time.Since(p.failedAt) > maxPoll {
+		p.refresh = r.startRefresh()
+	}
+	return nil
+}
