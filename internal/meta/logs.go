@@ -256,7 +256,7 @@ func (r *LogRecord) onRecord() protocol.OnRecord {
 		New: r.History.Last().Epoch == 0, Reopen: strings.HasPrefix(r.OpenNonce, ReopenNonce), Name: r.Name}
 }
 
-// Logs iterates, in key order, over the live logs whose names start with prefix. It reads each
+// Logs iterates, in name order, over the live logs whose names start with prefix. It reads each
 // log's metadata record. For an unreadable record, it yields ErrCorrupt or ErrNewer with only
 // Record.Name set, and continues. The iteration stops after ErrUnavailable.
 func (c *Catalog) Logs(ctx context.Context, prefix string) iter.Seq2[Log, error] {

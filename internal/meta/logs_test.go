@@ -478,7 +478,7 @@ func TestLogs(t *testing.T) {
 		}
 		return out
 	}
-	if got, want := strings.Join(list(""), " "), "a-2 a.1 a b broken!"; got != want {
+	if got, want := strings.Join(list(""), " "), "a a-2 a.1 b broken!"; got != want {
 		t.Fatalf("logs %s, want %s", got, want)
 	}
 	if got, want := strings.Join(list("a."), " "), "a.1"; got != want {

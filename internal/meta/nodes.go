@@ -489,7 +489,7 @@ func (c *Catalog) LoadNode(ctx context.Context, id protocol.NodeID) (Node, error
 	return v, nil
 }
 
-// Nodes iterates over all nodes in key order. It handles errors as Logs does.
+// Nodes iterates over all nodes in name order. It handles errors as Logs does.
 func (c *Catalog) Nodes(ctx context.Context) iter.Seq2[Node, error] {
 	return func(yield func(Node, error) bool) {
 		w := operation{op: "list", object: "nodes"}
