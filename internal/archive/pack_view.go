@@ -130,3 +130,41 @@ func (v *packView) Read(b []byte) (int, error) {
 	v.at += int64(n)
 	return n, err
 }
+
+// Views returns the store as the tenant of a log reads it through a node. The root is empty or ends
+// in a slash.
+func Views(store objstore.Store, root string, log protocol.LogID) objstore.Store {
+	return packViews{store, root, log}
+}
+
+// packViews replaces each pack with a view that contains only one log's records, because a node
+// never shows one tenant the records of another.
+type packViews struct {
+	objstore.Store
+	root string
+	log  protocol.LogID
+}
+
+func (s packViews) view(key string) string {
+	if path, ok := strings.CutPrefix(key, s.root); ok {
+		return s.root + ViewOf(path, s.log)
+	}
+	return key
+}
+
+func (s packViews) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
+	return s.Store.Get(ctx, s.view(key), r)
+}
+
+func (s packViews) Head(ctx context.Context, key string) (objstore.Info, error) {
+	return s.Store.Head(ctx, s.view(key))
+}
+
+func (s packViews) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
+	view := s.view(prefix)
+	page, err := s.Store.List(ctx, view, s.view(after), limit)
+	for i := range page.Objects {
+		page.Objects[i].Key = prefix + strings.TrimPrefix(page.Objects[i].Key, view)
+	}
+	return page, err
+}

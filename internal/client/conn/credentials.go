@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
@@ -136,39 +135,7 @@ func (s nodeStore) Delete(ctx context.Context, key string) error {
 func (c *Conn) ArchiveOf(store objstore.Store, log protocol.LogID) (*archive.Archive, error) {
 	if c.Credentials != nil && len(c.Config.Nodes) > 0 {
 		_, root := c.ObjectStore()
-		store = packViews{store, root, log}
+		store = archive.Views(store, root, log)
 	}
 	return archive.New(store, archive.Options{Root: c.Config.Root})
-}
-
-// packViews replaces each pack with a view that contains only one log's records, because a node
-// never shows one tenant the records of another.
-type packViews struct {
-	objstore.Store
-	root string
-	log  protocol.LogID
-}
-
-func (s packViews) view(key string) string {
-	if path, ok := strings.CutPrefix(key, s.root); ok {
-		return s.root + archive.ViewOf(path, s.log)
-	}
-	return key
-}
-
-func (s packViews) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
-	return s.Store.Get(ctx, s.view(key), r)
-}
-
-func (s packViews) Head(ctx context.Context, key string) (objstore.Info, error) {
-	return s.Store.Head(ctx, s.view(key))
-}
-
-func (s packViews) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
-	view := s.view(prefix)
-	page, err := s.Store.List(ctx, view, s.view(after), limit)
-	for i := range page.Objects {
-		page.Objects[i].Key = prefix + strings.TrimPrefix(page.Objects[i].Key, view)
-	}
-	return page, err
 }

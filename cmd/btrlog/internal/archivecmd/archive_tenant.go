@@ -1,8 +1,6 @@
 package archivecmd
 
 import (
-	"context"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,7 +11,6 @@ import (
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/objstore"
 )
 
 // scope describes the credentials of a connected command. They are limited if they may cover only
@@ -47,37 +44,6 @@ func openArchives(cmd *cobra.Command, c *cli.Connection, client *btrlog.Client) 
 	}
 	store, root := client.ObjectStore()
 	return func(log protocol.LogID) (*archive.Archive, error) {
-		return archive.New(packViews{store, root, log}, archive.Options{Root: strings.TrimSuffix(root, "/")})
+		return archive.New(archive.Views(store, root, log), archive.Options{Root: strings.TrimSuffix(root, "/")})
 	}
-}
-
-// packViews reads one log's view in place of each pack.
-type packViews struct {
-	objstore.Store
-	root string
-	log  protocol.LogID
-}
-
-func (s packViews) view(key string) string {
-	if path, ok := strings.CutPrefix(key, s.root); ok {
-		return s.root + archive.ViewOf(path, s.log)
-	}
-	return key
-}
-
-func (s packViews) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, objstore.Info, error) {
-	return s.Store.Get(ctx, s.view(key), r)
-}
-
-func (s packViews) Head(ctx context.Context, key string) (objstore.Info, error) {
-	return s.Store.Head(ctx, s.view(key))
-}
-
-func (s packViews) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
-	view := s.view(prefix)
-	page, err := s.Store.List(ctx, view, s.view(after), limit)
-	for i := range page.Objects {
-		page.Objects[i].Key = prefix + strings.TrimPrefix(page.Objects[i].Key, view)
-	}
-	return page, err
 }
