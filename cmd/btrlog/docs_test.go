@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -19,9 +20,16 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write docs/CLI.md and docs/btrlog.1 anew")
 
-// docs/CLI.md and the manual page are what the command tree says. 'go test ./cmd/btrlog -run
+// docs/CLI.md and the manual page are what the command tree says. 'go test -C cmd/btrlog -run
 // TestDocs -rewrite' writes them.
 func TestDocs(t *testing.T) {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			if s.Key == "-tags" && (strings.Contains(s.Value, "nopg") || strings.Contains(s.Value, "nomount")) {
+				t.Fatal("the reference needs all commands; run this test without the tags nopg and nomount")
+			}
+		}
+	}
 	for path, write := range map[string]func(io.Writer, *cobra.Command){
 		"../../docs/CLI.md": writeDocs, "../../docs/btrlog.1": writeManual,
 	} {
@@ -37,14 +45,14 @@ func TestDocs(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(have, b.Bytes()) {
-			t.Errorf("%s is not what the commands say; run: go test ./cmd/btrlog -run TestDocs -rewrite", path)
+			t.Errorf("%s is not what the commands say; run: go test -C cmd/btrlog -run TestDocs -rewrite", path)
 		}
 	}
 }
 
 func writeDocs(w io.Writer, root *cobra.Command) {
 	fmt.Fprintf(w, "# The command line\n\n")
-	fmt.Fprintf(w, "This page is generated from the help texts. To update it, run `go test ./cmd/btrlog -run "+
+	fmt.Fprintf(w, "This page is generated from the help texts. To update it, run `go test -C cmd/btrlog -run "+
 		"TestDocs -rewrite`.\n\n")
 	shared := sharedFlags(root)
 	writeCommand(w, root, shared)

@@ -15,7 +15,7 @@ import (
 // writeManual writes the manual page, in the macros of man(7), from the same tree as the help.
 func writeManual(w io.Writer, root *cobra.Command) {
 	m := &manual{w: w}
-	m.line(`.\" Generated from the command tree: do not edit, run go test ./cmd/btrlog -run TestDocs -rewrite.`)
+	m.line(`.\" Generated from the command tree: do not edit, run go test -C cmd/btrlog -run TestDocs -rewrite.`)
 	m.line(`.TH BTRLOG 1 "" "BtrLog" "BtrLog"`)
 	m.line(".SH NAME")
 	m.line(`btrlog \- ` + roff(strings.ToLower(root.Short[:1])+root.Short[1:]))

@@ -16,7 +16,7 @@ import (
 
 const metricsPath = "../../docs/METRICS.md"
 
-// docs/METRICS.md is what the tables of metrics say. 'go test ./cmd/btrlog -run TestMetricsDocs
+// docs/METRICS.md is what the tables of metrics say. 'go test -C cmd/btrlog -run TestMetricsDocs
 // -rewrite' writes it.
 func TestMetricsDocs(t *testing.T) {
 	var b bytes.Buffer
@@ -31,13 +31,14 @@ func TestMetricsDocs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(have, b.Bytes()) {
-		t.Errorf("%s is not what the metrics say; run: go test ./cmd/btrlog -run TestMetricsDocs -rewrite", metricsPath)
+		t.Errorf("%s is not what the metrics say; run: go test -C cmd/btrlog -run TestMetricsDocs -rewrite",
+			metricsPath)
 	}
 }
 
 func writeMetrics(w io.Writer) {
 	fmt.Fprint(w, "# Metrics\n\nThis file is generated from the code. Do not edit it.\n"+
-		"To update it, run `go test ./cmd/btrlog -run TestMetricsDocs -rewrite`.\n"+
+		"To update it, run `go test -C cmd/btrlog -run TestMetricsDocs -rewrite`.\n"+
 		"[MONITORING.md](MONITORING.md) explains which metrics to watch and how to respond.\n\n"+
 		"Counters are zero when the process or client starts.\n"+
 		"Histograms have two buckets for each power of two from 8 µs to 17 s.\n\n")

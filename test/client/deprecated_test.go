@@ -1,5 +1,4 @@
-//lint:file-ignore SA1019 These tests use the deprecated names on purpose.
-
+//nolint:staticcheck // These tests use the deprecated names on purpose.
 package client_test
 
 import (

@@ -81,7 +81,7 @@ those.`,
 					return err
 				}
 			}
-			if isDir && !(everything && hasOwn) {
+			if isDir && (!everything || !hasOwn) {
 				cas, err := ca.ReadAuthorities(path)
 				if err != nil {
 					return err

@@ -21,7 +21,7 @@ func logRow(d description) []string {
 
 func printInfo(w io.Writer, d description) error {
 	return cli.Table(w, func(w io.Writer) {
-		row := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
+		row := func(key, format string, args ...any) { _, _ = fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 		row("log", "%s", d.Name)
 		row("id", "%s", d.ID)
 		if d.Epoch == 0 {
