@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea
+	github.com/btrlog/btrlog v0.0.0-20261226145945-2d9fc5be9990
 	golang.org/x/sys v0.47.0
 )

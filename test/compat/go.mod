@@ -5,7 +5,7 @@ go 1.26.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226115613-4c017f6c80ea
+	github.com/btrlog/btrlog v0.0.0-20261226145945-2d9fc5be9990
 	golang.org/x/exp v0.0.0-20261211212107-2c960c75c82f
 )
 
