@@ -11,8 +11,9 @@ const storePatience = 100 * time.Millisecond
 // refresh is a reload in the background. It keeps the object store out of the path of records that
 // the nodes have.
 type refresh struct {
-	done chan struct{}
-	err  error // valid once done is closed
+	done  chan struct{}
+	err   error     // valid once done is closed
+	ended time.Time // guarded by the reader's mu; zero while it runs
 	// news ends if the reload has found other nodes, or an error that is not an outage.
 	news context.Context
 }
@@ -31,7 +32,7 @@ func (r *Reader) startRefresh() *refresh {
 		defer done()
 		f.err = r.reload(ctx)
 		r.mu.Lock()
-		r.refreshing = nil
+		r.refreshing, f.ended = nil, time.Now()
 		moved := !r.merge.View().Ensemble.Equal(before)
 		r.mu.Unlock()
 		close(f.done)
@@ -46,12 +47,20 @@ func (r *Reader) startRefresh() *refresh {
 	return f
 }
 
+// unseenAt returns the refresh that an earlier tryReload has not waited for, unless it is outdated.
+func (r *Reader) unseenAt(now time.Time) *refresh {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if f := r.unseen; f != nil && (f.ended.IsZero() || now.Sub(f.ended) < reloadInterval) {
+		return f
+	}
+	return nil
+}
+
 // tryReload is like reload, but leaves the old metadata in place if the object store is slow or
 // unavailable.
 func (r *Reader) tryReload(ctx context.Context) error {
-	r.mu.Lock()
-	f := r.unseen
-	r.mu.Unlock()
+	f := r.unseenAt(time.Now())
 	if f == nil {
 		f = r.startRefresh()
 	}
