@@ -101,7 +101,7 @@ func (s packedShard) Report(ctx context.Context, results []work.Result) {
 		taken := make(chan struct{})
 		for i := range portion {
 			r := workReport{Report: portion[i].Report}
-			if r.Outcome != archiver.Learned && r.Outcome != archiver.Untried {
+			if r.Outcome != archiver.Learned && r.Outcome != archiver.Untried && r.Outcome != archiver.NoRound {
 				s.thread.node.flusher.note(s.thread.node, &portion[i])
 			}
 			if i == len(portion)-1 {

@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
 // ageless is a log without a flush age. A node that waits for one stays full for good (L4).
@@ -132,4 +134,29 @@ func TestShortNodeHasItsHolesArchived(t *testing.T) {
 		}
 		return c.ArchivedThrough("n1") > 5
 	})
+}
+
+// With many small logs, only the packer meets the store. A node must notice the outage all the
+// same, or it would spend its reserve on rations and call itself healthy.
+func TestOutageEndsRationsOfSmallLogs(t *testing.T) {
+	t.Parallel()
+	var store *faulty.Store
+	c := smallDisks(t, func(cfg *node.Config) {
+		if cfg.ID == "n1" {
+			store = faulty.New(cfg.Store, faulty.Config{})
+			cfg.Store = store
+		}
+	})
+	client := c.Client()
+	var writers []*btrlog.Writer
+	for i := range 40 {
+		c.Create(client, fmt.Sprint("small", i), btrlog.LogOptions{FlushAge: -1, Nodes: []string{"n1"}})
+		writers = append(writers, c.Writer(client, fmt.Sprint("small", i)))
+	}
+	store.Add(faulty.Rule{Prefix: archive.PackDir, Fault: faulty.Unavailable})
+	for _, w := range writers {
+		_, err := w.Append(t.Context(), make([]byte, 80<<10))
+		cluster.Must(t, err)
+	}
+	wait.For(t, "n1 says that it is full", func() bool { return c.Nodes["n1"].Status().Detail[0].Core.Full })
 }

@@ -171,6 +171,9 @@ const (
 	// Learned marks a report that does not come from a job. Report.Objects lists the log's ranges
 	// that were found in another node's pack.
 	Learned
+	// NoRound marks a report that the packer could not begin a round, because the object store
+	// failed. It concerns no log.
+	NoRound
 )
 
 // Report describes how a job ended and which objects are now known to exist. Even a failed job may

@@ -388,6 +388,9 @@ func (p *Planner) Reported(now protocol.Time, r Report) {
 	case r.Outcome == Learned:
 		p.learned(now, &r)
 		return
+	case r.Outcome == NoRound:
+		p.health.failedAt = now
+		return
 	case r.Key.Snapshot:
 		p.snapshotReported(now, &r)
 		return

@@ -2,6 +2,7 @@ package work
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/archive"
@@ -57,6 +58,9 @@ type Packer struct {
 // round.
 func (p *Packer) Round(ctx context.Context) (more bool, err error) {
 	if err := p.learn(ctx); err != nil {
+		// A shard whose ranges are all short has no job that would tell it.
+		p.reportAll(ctx, slices.Repeat([][]Result{{{Report: archiver.Report{Outcome: archiver.NoRound}}}},
+			len(p.Shards)))
 		return false, err
 	}
 	var lists [3]list
