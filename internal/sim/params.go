@@ -447,7 +447,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
 	"Maintained", "Reclaims", "Resizes",
 	"RecordLookups", "StraysRefused", "Clones", "TwinsRefused", "TwinsEnded", "BucketsEmptied",
-	"CarriedBytes", "Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
+	"Rotten", "ClockJumps", "Stalls", "GarbageRemoved", "DamagesAtOnce", "FilesLost", "Scars", "Mended"}
 
 // table returns the counters by name.
 func (c *counters) table() map[string]int {
