@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226145945-2d9fc5be9990
+	github.com/btrlog/btrlog v0.0.0-20261226151525-303b899d476e
 	golang.org/x/sys v0.47.0
 )

@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226145945-2d9fc5be9990
+	github.com/btrlog/btrlog v0.0.0-20261226151525-303b899d476e
 	github.com/klauspost/compress v1.20.4
 )

@@ -8,8 +8,8 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226145945-2d9fc5be9990
-	github.com/btrlog/btrlog/integrations/raft v0.0.0-20261226145945-2d9fc5be9990
+	github.com/btrlog/btrlog v0.0.0-20261226151525-303b899d476e
+	github.com/btrlog/btrlog/integrations/raft v0.0.0-20261226151525-303b899d476e
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	go.etcd.io/bbolt v1.5.0
