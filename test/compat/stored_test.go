@@ -102,7 +102,9 @@ func TestStoredLogs(t *testing.T) {
 		for _, name := range []string{"segments", "trimmed", "packed1", "nodes-only"} {
 			records[name] = l.run(old.btrlog, "log cat --json "+name)
 		}
-		settings := l.run(old.btrlog, "log list --json")
+		// The list promises the order of the names, which the releases got wrong. Each line begins
+		// with the name.
+		settings := strings.Join(slices.Sorted(strings.Lines(l.run(old.btrlog, "log list --json"))), "")
 		l.down(syscall.SIGKILL)
 
 		shards, err := filepath.Glob(l.path("n?/shard-*"))
