@@ -9,8 +9,8 @@ replace (
 )
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226151525-303b899d476e
-	github.com/btrlog/btrlog/bench v0.0.0-20261226151525-303b899d476e
+	github.com/btrlog/btrlog v0.0.0-20261226152213-7a690d29bc8f
+	github.com/btrlog/btrlog/bench v0.0.0-20261226152213-7a690d29bc8f
 	github.com/nats-io/nats-server/v2 v2.15.2
 	github.com/nats-io/nats.go v1.55.0
 	go.etcd.io/etcd/client/v3 v3.7.3

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226151525-303b899d476e
+	github.com/btrlog/btrlog v0.0.0-20261226152213-7a690d29bc8f
 	github.com/hashicorp/raft v1.8.0
 )
 
