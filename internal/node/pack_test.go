@@ -232,16 +232,18 @@ func TestFullNodePacksAtOnce(t *testing.T) {
 		l, _ := logAt(n, first.log)
 		return l.ArchivedThrough == 1
 	})
-	full := false
-	for i := 0; i < 400 && !full; i++ {
-		_, status := one(3600_000)
-		full = status == protocol.StatusNoSpace
+	// Twice the budget goes in. The node may refuse for a moment, or make room before it is full.
+	for range 400 {
+		eventually(t, "an append to be taken", func() bool {
+			_, status := one(3600_000)
+			return status == protocol.StatusOK
+		})
 	}
-	if !full {
-		t.Fatal("8 MB went into a budget of 4 MiB")
-	}
-	eventually(t, "appends to be taken again", func() bool {
-		_, status := one(3600_000)
-		return status == protocol.StatusOK
+	eventually(t, "the logs that made room to be archived", func() bool {
+		l, _ := logAt(n, first.log+1)
+		return l.ArchivedThrough == 1
 	})
+	if s := n.Status().Pack; s.Packs < 2 {
+		t.Fatalf("room was made without a second pack: %+v", s)
+	}
 }
