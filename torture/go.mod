@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226152213-7a690d29bc8f
+	github.com/btrlog/btrlog v0.0.0-20261226160346-c8256bc0244a
 	golang.org/x/sys v0.47.0
 )
