@@ -263,8 +263,9 @@ func TestDiskBudget(t *testing.T) {
 	if _, err := s.Commit(&b, Acknowledged); err != nil {
 		t.Fatalf("trim over budget: %v", err)
 	}
-	if n, err := s.Reclaim(); err != nil || n < 2 {
-		t.Fatalf("reclaim: %d %v", n, err)
+	// The store may have dropped the files by itself before this call.
+	if _, err := s.Reclaim(); err != nil || s.Stats().Dropped < 2 {
+		t.Fatalf("reclaim: %d files are dropped: %v", s.Stats().Dropped, err)
 	}
 	for end := seq + 300; seq < end; seq++ {
 		b.Reset()
