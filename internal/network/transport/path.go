@@ -56,7 +56,20 @@ func (p *path) limit(at *location) int {
 }
 
 // largeDatagrams counts one peer's datagrams above wire.SafeDatagramBytes.
-type largeDatagrams struct{ sent, resent int }
+type largeDatagrams struct {
+	sent, resent int
+
+	trials  int           // how many more must be lost before the path is blamed
+	trial   protocol.LSN  // the append that went both by TCP and in a datagram, or 0
+	ackedAt protocol.Time // of its first copy, or 0
+}
+
+// A node that is dead, slow or flooded causes retransmissions too. So the path is blamed only after
+// narrowTrials appends that were sent both ways, and had no second ack within trialPatience.
+const (
+	narrowTrials  = 3
+	trialPatience = protocol.Time(time.Second)
+)
 
 // countLarge records a large datagram. If most large datagrams have to be retransmitted, it lowers
 // the path's size limit.
@@ -75,10 +88,40 @@ func (p *Peer) countLarge(now protocol.Time, again bool) {
 		return
 	}
 	if d.resent++; d.resent >= 4 && 2*d.resent > d.sent {
-		*d = largeDatagrams{}
+		*d = largeDatagrams{trials: narrowTrials}
 		path.narrowUntil.Store(int64(now + narrowFor))
+		p.endpoint.transport.cfg.Log.Debug("btrlog: a node needs many retransmissions; large appends go by TCP",
+			"node", string(p.Node.ID))
+	}
+}
+
+// beginTrial reports whether a large append that goes by TCP should also go in a datagram. It first
+// judges the previous trial.
+func (p *Peer) beginTrial(now protocol.Time, lsn protocol.LSN) bool {
+	d := &p.large
+	if d.trials == 0 || d.trial != 0 && (d.ackedAt == 0 || now-d.ackedAt < trialPatience) {
+		return false
+	}
+	if d.trial != 0 {
+		d.trials--
+	}
+	if d.trials == 0 {
 		p.endpoint.transport.cfg.Log.Repeat(slog.LevelWarn, string(p.Node.ID),
-			"btrlog: large datagrams to a node go unanswered; using TCP for them for a minute",
-			"node", string(p.Node.ID), "limit", wire.SafeDatagramBytes)
+			"btrlog: a node answers by TCP, but large datagrams do not reach it; using TCP for them; "+
+				"'btrlog doctor' measures the path's MTU", "node", string(p.Node.ID), "limit", wire.SafeDatagramBytes)
+		return false
+	}
+	d.trial, d.ackedAt = lsn, 0
+	return true
+}
+
+// onAck ends the trials if both copies of an append have arrived.
+func (d *largeDatagrams) onAck(now protocol.Time, first protocol.LSN) {
+	switch {
+	case first != d.trial:
+	case d.ackedAt == 0:
+		d.ackedAt = now
+	default:
+		d.trials = 0
 	}
 }

@@ -59,6 +59,9 @@ func (e *Endpoint) Connect(ctx, lifetime context.Context, members protocol.Ensem
 // Silent reports whether the node has been silent since the last message was sent to it.
 func (p *Peer) Silent() bool { return p.unansweredSince != 0 }
 
+// Gone reports whether the node has been silent for so long that its last reply may be outdated.
+func (p *Peer) Gone(now protocol.Time) bool { return p.Silent() && now-p.unansweredSince > lookupAfter }
+
 // OnReply records a reply from the node, and the shard that sent it.
 func (p *Peer) OnReply(h wire.Header) {
 	p.unansweredSince = 0
@@ -80,6 +83,7 @@ func (p *Peer) OnAck(now protocol.Time, h wire.Header, a *protocol.Ack) {
 	p.OnReply(h)
 	if a.Kind == protocol.AckAppend {
 		p.onStreamedAck(now, a)
+		p.large.onAck(now, a.First)
 	}
 }
 
@@ -203,6 +207,8 @@ func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream 
 			}
 			return false
 		}
+	} else if !blocked && m.Len() <= at.limit && p.beginTrial(now, m.run.From) {
+		out.add(p, at, p.target(at, keys, true), m)
 	}
 	return p.sendByTCP(now, out, at, keys, m)
 }
