@@ -273,7 +273,8 @@ func (w *Writer) addNodeStatus(e *failure.Error) *failure.Error {
 	byStatus := map[protocol.Status][]string{}
 	for i, p := range w.peers {
 		switch status := w.statuses[i]; {
-		case p.Silent():
+		// A node that refuses gets retransmissions, so it often owes a reply for a moment.
+		case p.Silent() && status == protocol.StatusOK, p.Gone(w.client.Now()):
 			e.Missing = append(e.Missing, string(p.Node.ID))
 		case status != protocol.StatusOK:
 			byStatus[status] = append(byStatus[status], string(p.Node.ID))
