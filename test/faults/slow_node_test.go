@@ -1,6 +1,7 @@
 package faults_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -16,7 +17,9 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
@@ -50,7 +53,7 @@ func resolvesTo(addresses ...string) func(*btrlog.Config) {
 }
 
 // gate forwards HTTP requests from one address to another, each after hold has returned.
-func gate(t *testing.T, at, behind string, hold func(context.Context)) {
+func gate(t *testing.T, at, behind string, hold func(*http.Request)) {
 	l, err := net.Listen("tcp", at)
 	cluster.Must(t, err)
 	var h2 http.Protocols
@@ -59,7 +62,7 @@ func gate(t *testing.T, at, behind string, hold func(context.Context)) {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: behind})
 	proxy.Transport, proxy.ErrorLog = back, log.New(io.Discard, "", 0)
 	s := &http.Server{Protocols: &h2, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		hold(r.Context())
+		hold(r)
 		proxy.ServeHTTP(w, r)
 	})}
 	go func() { _ = s.Serve(l) }() // it ends with Close
@@ -72,7 +75,7 @@ func gate(t *testing.T, at, behind string, hold func(context.Context)) {
 // gatedClient returns a client whose requests to the nodes of a namedCluster each wait for hold.
 func gatedClient(c *cluster.Cluster, hold func(ctx context.Context, node string)) *btrlog.Client {
 	for name, port := range c.Ports {
-		gate(c.T, fmt.Sprintf("127.0.0.12:%d", port), c.Address(name), func(ctx context.Context) { hold(ctx, name) })
+		gate(c.T, fmt.Sprintf("127.0.0.12:%d", port), c.Address(name), func(r *http.Request) { hold(r.Context(), name) })
 	}
 	return c.Client(resolvesTo("127.0.0.12"))
 }
@@ -118,6 +121,43 @@ func TestReadsPassAHungNode(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A follower leaves the node that it waits for if that node hangs. The new record must come before
+// the poll's own limit, and the attempt may be repeated on a busy machine.
+func TestFollowerLeavesAHungNode(t *testing.T) {
+	t.Parallel()
+	c, w := namedCluster(t)
+	var hung atomic.Value
+	for name, port := range c.Ports {
+		id := c.Nodes[name].Cluster()
+		gate(t, fmt.Sprintf("127.0.0.12:%d", port), c.Address(name), func(r *http.Request) {
+			body, _ := io.ReadAll(r.Body) // a part of a body is no poll
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			_, m, _ := wire.ReadMessage(bytes.NewReader(body), id, 1<<20)
+			if read, ok := m.(*protocol.Read); ok && read.From != 0 && read.WaitAbove != 0 {
+				hung.CompareAndSwap("", name)
+			}
+			if hung.Load() == name {
+				<-r.Context().Done()
+			}
+		})
+	}
+	client := c.Client(resolvesTo("127.0.0.12"))
+	wait.For(t, "the follower does without its node", func() bool {
+		hung.Store("")
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		from := w.Committed()
+		for rec, err := range c.Reader(client, "orders").Follow(ctx, from) {
+			if err != nil || rec.LSN > from {
+				return err == nil
+			}
+			wait.For(t, "a node hangs", func() bool { return hung.Load() != "" || ctx.Err() != nil })
+			cluster.Fill(t, w, 1)
+		}
+		return false
+	})
 }
 
 // A lying node and an honest one are a read quorum. That the third is slower does not make the lie
@@ -171,7 +211,7 @@ func TestNameLeadsToAFrozenNode(t *testing.T) {
 	cluster.Must(t, err)
 	defer func() { _ = frozen.Close() }()
 	_, port, _ := net.SplitHostPort(frozen.Addr().String())
-	gate(t, "127.0.0.12:"+port, c.Address("n1"), func(context.Context) {})
+	gate(t, "127.0.0.12:"+port, c.Address("n1"), func(*http.Request) {})
 	client := c.Client(resolvesTo("127.0.0.1", "127.0.0.12"), func(cfg *btrlog.Config) {
 		cfg.Store, cfg.Nodes = nil, []string{"localhost:" + port}
 	})

@@ -147,7 +147,7 @@ func (q *inquiry) askAll(enough func() bool) {
 func (q *inquiry) hedge(quorum int, accept func(*protocol.ReadReply) bool, needless func() bool) bool {
 	r := q.reader
 	first, began := r.preferred(len(q.members)), time.Now()
-	patience := min(max(3*time.Duration(r.latency.Load()), minHedge), maxHedge)
+	patience := r.patience()
 	if q.ctx.Value(insistKey{}) != nil {
 		patience = 0
 	}
@@ -175,6 +175,11 @@ func (q *inquiry) hedge(quorum int, accept func(*protocol.ReadReply) bool, needl
 	}
 	q.settle()
 	return false
+}
+
+// patience returns how long a read waits for the preferred node alone.
+func (r *Reader) patience() time.Duration {
+	return min(max(3*time.Duration(r.latency.Load()), minHedge), maxHedge)
 }
 
 // insistKey marks the context of a read that wants the preferred node's copy, not the quickest.

@@ -396,6 +396,7 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 	}
 	i := r.preferred(len(v.Ensemble))
 	begin := time.Now()
+	defer r.callWitness(poll, v.Ensemble, i, next, cancel).Stop()
 	reply := r.ask(poll, v.Ensemble, i, protocol.Read{
 		Log:       r.id,
 		From:      next,
@@ -406,6 +407,7 @@ func (p *pollState) wait(ctx context.Context, next protocol.LSN, out *sink) (pro
 	if poll.Err() != nil && ctx.Err() == nil && reply == nil {
 		return next, p.watchMetadata()
 	}
+	cancel() // the witness is not needed while the consumer is slow
 	f, ok := r.acceptReply(reply, next, nil)
 	if ok && len(f.records) > 0 {
 		p.progress()
