@@ -277,7 +277,7 @@ func (w *Writer) TrimPosition(ctx context.Context, before Position) error {
 
 // Reopen moves an open writer to another set of nodes (P11). It acquires a new epoch, copies
 // missing records to the new nodes, and resends uncommitted records with their original LSNs.
-// Appends wait during the move. Pending Sync calls complete in the new epoch.
+// Appends wait while it copies. Pending Sync calls complete in the new epoch.
 //
 // Most programs never call Reopen. A writer moves its log by itself when a node fails or is
 // drained, and when the log is resized.
@@ -286,7 +286,8 @@ func (w *Writer) TrimPosition(ctx context.Context, before Position) error {
 //
 //   - [ErrInvalid], or [ErrUnavailable] without Error.Unknown: the writer continues unchanged.
 //   - [ErrUnavailable] with Error.Unknown: the writer still owns the log, but appends may wait
-//     until another Reopen succeeds. That Reopen may repeat the options or name different nodes.
+//     until another Reopen succeeds. That Reopen may repeat the options or name different nodes. If
+//     the object store was the cause, the writer reopens the log by itself when the store returns.
 //   - [ErrFenced], [ErrNotFound] or [ErrClosed]: the writer has ended. See [Writer.Err].
 func (w *Writer) Reopen(ctx context.Context, to ReopenOptions) error {
 	return public(w.inner.Reopen(ctx, to.inner()))

@@ -249,8 +249,11 @@ func (s *gatedStore) holdInstall(t *testing.T) (reached chan struct{}, release f
 	release = sync.OnceFunc(func() { close(released) })
 	t.Cleanup(release)
 	arrive := sync.OnceFunc(func() { close(reached) })
+	var stored atomic.Bool
 	hold := func(key string) {
 		if strings.HasPrefix(key, "ensembles/") {
+			stored.Store(true)
+		} else if stored.Load() {
 			arrive()
 			<-released
 		}

@@ -42,7 +42,20 @@ type Live interface {
 	TokenTaken(meta.Owner) error
 	// Committed returns the writer's watermark.
 	Committed() protocol.LSN
+	// Reached tells the writer how far the open of an epoch has come. Any goroutine may call it.
+	Reached(step Step, epoch protocol.Epoch, target protocol.Ensemble)
 }
+
+// Step is how far an open has come.
+type Step uint8
+
+// The steps of an open, in order.
+const (
+	Acquiring  Step = iota // it writes to the object store, and no node knows of it
+	Fencing                // it asks the nodes for their promises
+	Fenced                 // no earlier epoch can commit any more
+	Installing             // it writes to the object store again
+)
 
 // Options is the inner form of btrlog.WriterOptions, which documents the exported fields.
 type Options struct {
@@ -161,6 +174,12 @@ func (c *Client) takeoverOnce(
 	if err != nil {
 		return nil, err
 	}
+	if !target.Equal(recorded) {
+		// Store the ensemble before the fence. If the store has begun to fail, the old epoch goes on.
+		if _, _, err := c.Catalog.PutEnsemble(ctx, target); err != nil {
+			return nil, err
+		}
+	}
 	committed := protocol.LSN(0)
 	if live != nil {
 		committed = live.Committed()
@@ -172,6 +191,8 @@ func (c *Client) takeoverOnce(
 	if call.consent = o.AcceptLoss; mayRetry {
 		call.abstained = abstentions{target: target, quorum: qw}
 	}
+	call.live, call.target = live, target
+	call.reached(Fencing)
 	call.clock.since = time.Now()
 	call.clock.times.Token = call.clock.since.Sub(began)
 	call.endpoint.Register()
@@ -332,6 +353,8 @@ type openCall struct {
 	limit    int
 	nodes    map[protocol.NodeID]*transport.Peer
 	notify   chan struct{} // wakes drive
+	live     Live          // nil unless the open is a reopen
+	target   protocol.Ensemble
 
 	mu        sync.Mutex
 	opener    *protocol.Opener
@@ -441,6 +464,7 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 		}
 		switch {
 		case install != nil:
+			call.reached(Installing)
 			c.Transport.ExpectWait()
 			log, err := c.install(ctx, call.name, raised, install, qw)
 			if err == nil {
@@ -529,6 +553,12 @@ func (call *openCall) explain(ctx context.Context, err error) error {
 		}
 	}
 	return e
+}
+
+func (call *openCall) reached(step Step) {
+	if call.live != nil {
+		call.live.Reached(step, call.epoch, call.target)
+	}
 }
 
 func (call *openCall) release() {
@@ -620,7 +650,8 @@ func (call *openCall) Advance(now protocol.Time, out *transport.Outbox) {
 		call.mu.Unlock()
 		return
 	}
-	call.clock.enter(call.opener.Stage())
+	stage := call.opener.Stage()
+	call.clock.enter(stage)
 	call.sends = call.opener.Sends(call.sends[:0])
 	if i := call.opener.PendingInstall(); i != nil {
 		call.install = i
@@ -653,6 +684,9 @@ func (call *openCall) Advance(now protocol.Time, out *transport.Outbox) {
 		call.endpoint.Arm(next)
 	}
 	call.mu.Unlock()
+	if stage == protocol.StageFetch || stage == protocol.StageRepair {
+		call.reached(Fenced)
+	}
 	if wake {
 		select {
 		case call.notify <- struct{}{}:

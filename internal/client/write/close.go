@@ -83,7 +83,8 @@ func (w *Writer) undrained(op string, ctx context.Context) *failure.Error {
 // drain seals a closing writer's segment once all records are committed. It closes w.drained when a
 // quorum has confirmed the watermark. Callers hold mu.
 func (w *Writer) drain() {
-	if w.machine.Committed() != w.machine.Next()-1 || w.reopening {
+	moving := w.progress.fenced || w.reopening && w.progress.err == nil // a move that cannot begin is not awaited
+	if w.machine.Committed() != w.machine.Next()-1 || moving {
 		return
 	}
 	if !w.sealed {

@@ -29,8 +29,8 @@ const longestLook = 16 * time.Second
 type mending struct {
 	running bool // the goroutine is at work
 	due     bool // the metadata must be read again
-	// unfinished means that a move which the writer began by itself has failed. No caller will
-	// repeat that move, so the goroutine must.
+	// unfinished means that a move has failed which the writer began by itself, or which the object
+	// store has held up. No caller need repeat that move, so the goroutine must.
 	unfinished bool
 	// blind means that the metadata has been unreadable for Config.Timeout since the nodes refused
 	// the writer. The writer then takes their word that it has lost the log.
@@ -114,7 +114,9 @@ func (w *Writer) look() (rec *meta.LogRecord, refused bool, err error) {
 	w.mu.Unlock()
 	rec, err = w.readRecord(ctx)
 	w.mu.Lock()
-	w.mending.cancelLook = nil
+	if w.mending.cancelLook = nil; err != nil && !errors.Is(err, context.Canceled) {
+		w.progress.err = err
+	}
 	w.mu.Unlock()
 	return rec, refused, err
 }
@@ -193,16 +195,21 @@ func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRe
 	}
 }
 
+// mendSoon has the goroutine read the metadata, and finish a reopen that has begun. Callers hold mu.
+func (w *Writer) mendSoon() {
+	w.mending.due, w.mending.unfinished = true, w.reopening
+	if !w.mending.running {
+		w.mending.running = w.client.Transport.Go(w.mend)
+	}
+}
+
 // displaced reads the metadata and reports whether only maintenance stands in the writer's way.
 func (w *Writer) displaced(ctx context.Context) (bool, error) {
 	rec, err := w.readRecord(ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
-		w.mending.due, w.mending.unfinished = true, w.reopening
-		if !w.mending.running {
-			w.mending.running = w.client.Transport.Go(w.mend)
-		}
+		w.mendSoon()
 		return false, err
 	}
 	w.recordSeen(rec, false)

@@ -71,6 +71,10 @@ func (w *Writer) move(ctx context.Context, op string, o *open.Options) error {
 	if w.err == nil && (kind == failure.ErrFenced || kind == failure.ErrNotFound) {
 		w.fail(err)
 	}
+	w.progress.step, w.progress.err = open.Acquiring, err
+	if w.reopening && needsStore(err) {
+		w.mendSoon() // the writer goes on when the store does, even if no caller repeats the move
+	}
 	err = w.client.Finish(op, w.name, err)
 	if e, ok := err.(*failure.Error); ok && w.reopening {
 		e.Unknown, e.Retryable = true, w.err == nil && e.Kind != failure.ErrInvalid
@@ -103,6 +107,9 @@ func (w *Writer) Raise(r meta.Raise) meta.Raise {
 			w.nonce = meta.ReopenNonce + r.Nonce
 		}
 	}
+	if !w.reopening && !w.machine.Displaced() {
+		w.progress.err = nil // it is from an earlier outage
+	}
 	r.Nonce, r.From = w.nonce, w.owner
 	r.Known = nil // it may predate the previous attempt
 	return r
@@ -123,7 +130,7 @@ func (w *Writer) tokenTakenLocked(owner meta.Owner) error {
 	if w.nonce != owner.Nonce {
 		return nil // a read of the metadata has found the token first
 	}
-	w.nonce, w.owner, w.reopening = "", owner, true
+	w.nonce, w.owner, w.reopening, w.progress.step = "", owner, true, open.Acquiring
 	w.mending.tokenUntil = w.client.Now() + protocol.Time(moveTimeout)
 	return w.machine.TokenTaken(owner.Epoch)
 }
@@ -143,7 +150,7 @@ func (w *Writer) resume(ctx context.Context, res *open.Result) error {
 	}
 	w.setPeers(peers, res.Result.Config.Qw)
 	w.metadata, w.result, w.times, w.reopening = res.Metadata, res.Result, res.Times, false
-	w.sealed, w.mending.unfinished, w.firstEpoch = false, false, 0
+	w.sealed, w.mending.unfinished, w.firstEpoch, w.progress = false, false, 0, progress{}
 	w.machine.SetFlushAge(res.Metadata.Settings().FlushAgeMS)
 	w.optionsAt = now
 	w.tracer.current.lsn = 0

@@ -221,7 +221,7 @@ func (w *Writer) Heartbeat() {
 	w.mu.Lock()
 	if w.err == nil {
 		now, epoch := w.client.Now(), w.machine.Epoch()
-		if w.reopening && now < w.mending.tokenUntil && !w.machine.Displaced() {
+		if w.progress.fenced && now < w.mending.tokenUntil && !w.machine.Displaced() {
 			epoch = w.owner.Epoch // the nodes count only the epoch that they have promised
 		}
 		for i, p := range w.peers {

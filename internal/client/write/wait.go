@@ -283,7 +283,7 @@ func (w *Writer) addNodeStatus(e *failure.Error) *failure.Error {
 	for _, s := range slices.Sorted(maps.Keys(byStatus)) {
 		e.Err = fmt.Errorf("%w; %s: %s", e.Err, strings.Join(byStatus[s], ", "), s.Explain())
 	}
-	if w.paused() {
+	if e.Err = w.explainMove(e.Err); w.paused() {
 		e.RetryAfter, e.Err = w.pause(), fmt.Errorf("%w; %w", e.Err, errPaused)
 	}
 	return w.client.ExplainMissing(e)

@@ -73,6 +73,7 @@ type Writer struct {
 	closeErr    *failure.Error // the result of the first Close
 	sealed      bool
 	reopening   bool // Reopen has acquired an epoch but not yet activated it
+	progress    progress
 	mending     mending
 	optionsAt   protocol.Time // when the log's options were read; see refreshOptions
 	waiters     waiterPool
@@ -197,7 +198,7 @@ func (w *Writer) appendLocked(
 		return 0, 0, failure.Invalid("append", w.name, "the writer was opened with NoAppends")
 	case since == 0 && w.paused(): // a queued append has waited already
 		return 0, 0, errPaused
-	case w.reopening || w.machine.Unconfirmed() || (since == 0 && !w.space.empty()):
+	case w.progress.fenced || w.machine.Unconfirmed() || (since == 0 && !w.space.empty()):
 		return 0, 0, errNoSpace
 	}
 	now := w.client.Now()
@@ -281,6 +282,10 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 // hold mu.
 func (w *Writer) fail(err error) {
 	kind, _, retryable := failure.KindOf(err)
+	if w.mending.blind && kind == failure.ErrFenced && w.machine.Unconfirmed() {
+		err = fmt.Errorf("%w; a move of the log may be the cause, but the object store %s cannot be read (%v); "+
+			"open the log again when it can", err, w.client.Store, w.progress.err)
+	}
 	e := &failure.Error{Kind: kind, Op: "write", Log: w.name, Epoch: w.machine.Epoch(),
 		Retryable: retryable, Err: err}
 	if next := w.machine.Next(); next-1 > w.machine.Committed() {

@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,7 +140,7 @@ func (l *leader) awaitWriter(ctx context.Context, t *task, epoch protocol.Epoch)
 	began := time.Now()
 	for pause := 4 * busyTick; ; pause = min(pause+pause/2, time.Second) {
 		if !sleep(ctx, pause) {
-			return false, l.ctx.Err() // the writer may have died, which maintenance finds out
+			return false, cmp.Or(l.ctx.Err(), l.stillClaimed(t, epoch))
 		}
 		l.mu.Lock()
 		claimed := t.claimed
@@ -162,6 +163,19 @@ func (l *leader) awaitWriter(ctx context.Context, t *task, epoch protocol.Epoch)
 			return opened, nil
 		}
 	}
+}
+
+// stillClaimed returns an error if the writer has claimed each order until the deadline, and has
+// not begun its move. It is alive then, and may lack the object store, without which it could not
+// go on after maintenance. A writer that has begun may have died, which maintenance finds out.
+func (l *leader) stillClaimed(t *task, epoch protocol.Epoch) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t.epoch != epoch {
+		return nil
+	}
+	return fmt.Errorf("its writer, %s, takes the order but does not move it; check that it can write to the object "+
+		"store", t.opener)
 }
 
 // maintain moves a log by a maintenance open (P16).

@@ -1,0 +1,68 @@
+package write
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/btrlog/btrlog/internal/client/open"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// A move needs the object store three times: to acquire its epoch, for the nodes to confirm that
+// epoch, and to install it. The old epoch works until the nodes are fenced, so the writer appends
+// until then. To the opener, such an append is a message that was delayed. Only a store that fails
+// between the fence and the install stops the writer, and its errors then say so.
+
+// progress is how far the writer's reopen has come. The writer's mu guards it.
+type progress struct {
+	to     protocol.Ensemble // of the latest attempt that got as far as the nodes
+	step   open.Step         // of the running attempt
+	fenced bool              // some attempt has ended the old epoch
+	err    error             // why the latest attempt, or read of the metadata, has failed
+}
+
+// Reached implements open.Live.
+func (w *Writer) Reached(step open.Step, epoch protocol.Epoch, to protocol.Ensemble) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p := &w.progress; w.reopening && epoch == w.owner.Epoch && step > p.step { // calls may overtake each other
+		if p.to, p.step = to, step; step >= open.Fenced {
+			p.fenced, p.err = true, nil
+		}
+	}
+}
+
+// needsStore reports whether the object store has caused err.
+func needsStore(err error) bool {
+	return errors.Is(err, meta.ErrUnavailable) || errors.Is(err, meta.ErrUnknown)
+}
+
+// explainMove adds the move to err, if one stands in the writer's way. Callers hold mu.
+func (w *Writer) explainMove(err error) error {
+	var what string
+	p := &w.progress
+	switch {
+	case w.machine.Unconfirmed() && errors.Is(w.machine.Err(), protocol.ErrFenced):
+		what = "a move of the log or a new writer has fenced this one; telling which"
+	case w.machine.Displaced():
+		what = "a move of the log has displaced the writer; reopening the log"
+	case w.reopening && p.to != nil:
+		what = fmt.Sprintf("the log's move to %s is unfinished; it", strings.Join(p.to.Names(), ", "))
+	case w.reopening:
+		what = "a move of the log is unfinished; it"
+	default:
+		return err
+	}
+	store := fmt.Sprintf("waits for the object store %s", w.client.Store)
+	switch {
+	case needsStore(p.err):
+		return fmt.Errorf("%w; %s %s (%v)", err, what, store, p.err)
+	case p.step == open.Fencing || p.step == open.Fenced:
+		return fmt.Errorf("%w; %s waits for the nodes, which need the object store too", err, what)
+	case p.err != nil && p.step != open.Installing:
+		return fmt.Errorf("%w; %s has failed (%v)", err, what, p.err)
+	}
+	return fmt.Errorf("%w; %s %s", err, what, store)
+}
