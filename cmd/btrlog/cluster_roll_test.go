@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // supervised is three nodes in three zones, with writers that append all the time.
@@ -187,4 +188,38 @@ func TestRoll(t *testing.T) {
 		t.Errorf("restarted %q", restarted)
 	}
 	bad(t, run(t, "", s.cluster("roll", "--exec", "reboot")...), 2, "--exec does not name the node")
+}
+
+// The node's credentials are gone from its disk, and later its data directory.
+func TestRollMindsTheNodesReturn(t *testing.T) {
+	t.Parallel()
+	c := &secureCluster{testCA: initCA(t), store: storeURL(t)}
+	c.good("cert", "issue", "--node", "n1")
+	flags := []string{"--credentials", c.path("nodes/n1"), "--listen", closedPort(t)}
+	old, address := nodeProcess(t, "n1", t.TempDir(), c.store, flags...)
+	c.admin, c.addresses = c.path("admin"), []string{address}
+	requests := t.TempDir()
+	roll := append(c.as(c.admin, "cluster roll"), "--exec", "touch "+requests+"/{node}")
+	asked := func() bool {
+		_, err := os.Stat(filepath.Join(requests, "n1"))
+		return err == nil
+	}
+
+	key := c.path("nodes/n1/tls.key")
+	noError(t, os.Rename(key, key+".away"))
+	bad(t, c.try(c.admin, "cluster ok-to-stop n1"), 1, "node n1 could not start again", "credentials")
+	c.do(c.admin, "cluster ok-to-stop --ignore-start n1")
+	if bad(t, run(t, "", append(roll, "--wait", "1ms")...), 1, "node n1 could not start again"); asked() {
+		t.Fatal("the roll has restarted the node")
+	}
+	noError(t, os.Rename(key+".away", key))
+
+	p := mustStart(t, command(context.Background(), roll...))
+	wait.For(t, "the roll restarts the node", asked)
+	old.end(syscall.SIGTERM)
+	nodeProcess(t, "n1", t.TempDir(), c.store, flags...)
+	res := p.wait()
+	if bad(t, res, 1, "came back empty", "cluster replace n1 n1"); strings.Contains(res.out, "done") {
+		t.Errorf("the roll says:\n%s", res.out)
+	}
 }

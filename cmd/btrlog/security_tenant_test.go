@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -93,4 +94,25 @@ func TestTenantSeesItsOwnArchive(t *testing.T) {
 			bad(t, c.try(acme, line+" rival.plans"), 1, "may not")
 		}
 	}
+}
+
+func TestTenantSeesItsOwnQuota(t *testing.T) {
+	t.Parallel()
+	c := &secureCluster{testCA: initCA(t), store: storeURL(t)}
+	c.good("cert", "issue", "--node", "n1")
+	dir := t.TempDir()
+	first, _ := nodeProcess(t, "n1", dir, c.store, "--credentials", c.path("nodes/n1"))
+	good(t, "", "tenant", "set", "--store", c.store, "acme", "--appends", "1234")
+	good(t, "", "tenant", "set", "--store", c.store, "rival", "--appends", "5678")
+	first.end(syscall.SIGTERM) // a start reads the policy at once
+	_, address := nodeProcess(t, "n1", dir, c.store, "--credentials", c.path("nodes/n1"))
+	c.addresses = []string{address}
+	acme := c.token("billing", "--tenant", "acme", "--ops", "read")
+	for _, line := range []string{"tenant show", "tenant show acme", "tenant show --json"} {
+		if out := c.do(acme, line); !strings.Contains(out, "1234") || strings.Contains(out, "rival") {
+			t.Errorf("%s:\n%s", line, out)
+		}
+	}
+	bad(t, c.try(acme, "tenant show rival"), 1, "may not")
+	hasAll(t, c.do(c.token("new", "--tenant", "newcomer"), "tenant show"), "newcomer", "no settings")
 }

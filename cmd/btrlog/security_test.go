@@ -104,7 +104,7 @@ func TestSecureSetUp(t *testing.T) {
 	bad(t, c.try(c.dir, "log list"), 2, "is a CA directory")
 	for _, line := range []string{
 		"log cat acme.orders", "log delete --yes acme.orders", "log create acme.x", "cluster status", "audit",
-		"tenant show", "tenant set rival --appends 0", "token revoke --force --id x",
+		"tenant show acme", "tenant set rival --appends 0", "token revoke --force --id x",
 	} {
 		res := c.try(rival, line)
 		bad(t, res, 1, `"spy" may not`, "'btrlog token inspect "+rival+"' shows your rights")

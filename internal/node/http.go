@@ -45,6 +45,8 @@ const (
 	AuditPath = "/btrlog/v1/audit"
 	// IdentityPath serves the node's Identity as JSON.
 	IdentityPath = identityPath
+	// QuotaPath serves the caller's Quota as JSON.
+	QuotaPath = "/btrlog/v1/quota"
 	// ProtectionPath serves report.Protection as JSON.
 	ProtectionPath = "/btrlog/v1/protection"
 	// OKToStopPath serves a survey.Verdict as JSON. The query names the nodes: ?node=a&node=b. A
@@ -123,6 +125,8 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET " + ProtectionPath, monitor, rep.ServeProtection},
 		{"GET " + OKToStopPath, monitor, n.noBrowser(rep.ServeOKToStop)},
 		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.noBrowser(rep.ServeOKToStop)},
+		{"GET " + report.StartCheckPath, monitor, n.noBrowser(rep.ServeStartCheck)},
+		{"GET " + QuotaPath, anyone, n.serveQuota},
 		{"POST " + report.ArchiveTailsPath, access{logs: true}, n.serveArchiveTails},
 		{"GET " + dashboard.Path, monitor, rep.ServeDashboard},
 		{"GET " + report.DashboardReportPath, monitor, rep.ServeReport},

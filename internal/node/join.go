@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/objstore"
 )
 
@@ -74,3 +77,54 @@ func (n *Node) register(ctx context.Context) error {
 
 // aliveTimeout bounds the check for another process running under this node's name.
 const aliveTimeout = 2 * time.Second
+
+// checkStart tries what a start needs from outside the data directory: an object store that is the
+// cluster's and takes writes, and credentials, as they are on disk now, that the cluster accepts.
+func (n *Node) checkStart(ctx context.Context) (c report.StartCheck) {
+	var policy meta.PolicyRecord
+	err := n.writeScratch(ctx)
+	if err == nil {
+		policy, err = n.catalog.LoadPolicy(ctx)
+	}
+	if err == nil {
+		err = n.freshProblem()
+	}
+	if err != nil {
+		c.Store = fmt.Sprintf("a start must write to the object store %s: %v", n.cfg.Store, err)
+	}
+	if n.security.files == nil {
+		return c
+	}
+	var id *auth.Identity
+	files, err := auth.OpenNodeFiles(n.security.files.Dir(), string(n.cfg.ID))
+	if err == nil {
+		err = n.security.checkOwnCertificate(files.Current())
+	}
+	if err == nil {
+		id, err = auth.IdentityOf(files.Current().Certificate.Leaf)
+	}
+	if err == nil {
+		err = policy.Admits(id, time.Now())
+	}
+	if err != nil {
+		c.Credentials = fmt.Sprintf("a start needs valid credentials: %v", err)
+	}
+	return c
+}
+
+// writeScratch creates and deletes an object. It is the least that the self-test of a start does.
+func (n *Node) writeScratch(ctx context.Context) error {
+	const tries = 3
+	store := n.requests.probe.Wrap(n.cfg.Store)
+	for try := 1; ; try++ {
+		key := path.Join(n.cfg.Root, fmt.Sprintf("probe-%016x", random64()))
+		_, err := store.Put(ctx, key, []byte("start"), nil, objstore.IfAbsent())
+		unknown := errors.Is(err, objstore.ErrUnknown)
+		if err == nil || unknown {
+			_ = store.Delete(ctx, key) // a node also starts on a store that does not delete
+		}
+		if !unknown && !objstore.Retryable(err) || try == tries || sleep(ctx, 100*time.Millisecond) != nil {
+			return err
+		}
+	}
+}

@@ -55,6 +55,7 @@ func (n *Node) reportConfig() report.Config {
 		ID: c.ID, Process: n.process, Zone: c.Zone, Dir: c.Dir, Store: c.Store.String(), Durability: c.durability(),
 		Buffered: c.Buffered, DiskBudget: c.DiskBudgetBytes, Prices: c.Prices, StoreGrace: c.StoreGrace,
 		PeerInterval: c.PeerInterval, Credentials: n.security.files, Logger: c.Logger, Sparse: n.log, Stopping: n.done,
+		CheckStart: n.checkStart,
 	}
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/quota"
 	"github.com/btrlog/btrlog/internal/node/proxy"
+	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -258,4 +260,21 @@ func (t *tenantTable) eachRefusal(visit func(tenant, limit string, refused uint6
 			}
 		}
 	}
+}
+
+// Quota is what a tenant may know of the policy. It is empty for a caller without a tenant.
+type Quota struct {
+	Tenant   string       `json:"tenant,omitempty"`
+	Settings *auth.Tenant `json:"settings,omitempty"` // nil if the tenant has none
+}
+
+func (n *Node) serveQuota(w http.ResponseWriter, r *http.Request) {
+	var q Quota
+	if by := callerOf(r); by != nil {
+		q.Tenant = by.identity.Tenant
+		if t, ok := n.security.policy.Load().Tenants[q.Tenant]; ok {
+			q.Settings = &t
+		}
+	}
+	respond.JSON(w, q)
 }

@@ -16,7 +16,7 @@ type Verdict struct {
 	OK bool `json:"ok"`
 	// Logs counts the logs that use one of the nodes.
 	Logs int `json:"logs"`
-	// Blocking lists the logs that forbid the stop.
+	// Blocking lists the logs that forbid the stop, and then the nodes that could not start again.
 	Blocking []Harm `json:"blocking"`
 	// Pausing lists the logs whose writers will have to reopen on fewer nodes, as their profile
 	// intends.
@@ -35,11 +35,14 @@ const (
 	WouldStop Effect = "would stop" // the log would accept no appends, or could not be opened
 	AtRisk    Effect = "at risk"    // a committed, unarchived record would have too few copies
 	Unknown   Effect = "unknown"    // the log's metadata is unreadable
+	// NoStart concerns a node, not a log.
+	NoStart Effect = "could not start again"
 )
 
-// Harm is one log that forbids a stop.
+// Harm is one log or node that forbids a stop.
 type Harm struct {
 	Log    string `json:"log"`
+	Node   string `json:"node,omitempty"` // set instead of Log if the effect is NoStart
 	Effect Effect `json:"effect"`
 	Why    string `json:"why"`
 
@@ -61,6 +64,8 @@ type Node struct {
 	// NotReady says why the node is not ready. It is empty if the node answers and is ready.
 	NotReady string `json:"not_ready,omitempty"`
 	UptimeMS int64  `json:"uptime_ms"` // zero if the node does not answer
+	// LostData means that the node's disk has lost data, perhaps whole logs.
+	LostData bool `json:"lost_data,omitempty"`
 }
 
 // OKToStop decides whether the named nodes may be stopped together. They may if each of their logs
@@ -97,12 +102,18 @@ func (s *Survey) OKToStop(names []protocol.NodeID) (*Verdict, error) {
 	return v, nil
 }
 
+// ForbidNode refuses the stop, because the node could not start again.
+func (v *Verdict) ForbidNode(name, why string) {
+	v.OK, v.Blocking = false, append(v.Blocking, Harm{Node: name, Effect: NoStart, Why: why})
+}
+
 func (s *Survey) describe(r *meta.NodeRecord) Node {
 	a := s.Answers[r.ID]
 	n := Node{Name: string(r.ID), Zone: r.Zone, Address: cmp.Or(r.HTTP, r.UDP), State: StateOf(r, a != nil),
 		NotReady: "it does not answer"}
 	if a != nil {
 		n.Process, n.NotReady, n.UptimeMS = a.Process, a.NotReady, max(1, a.Uptime.Milliseconds())
+		n.LostData = a.Other.DoubtFrom != 0
 	}
 	return n
 }

@@ -38,6 +38,9 @@ type Config struct {
 
 	StoreGrace, PeerInterval time.Duration // as in the node's configuration
 
+	// CheckStart tries what a start of the node would need, until its context ends.
+	CheckStart func(context.Context) StartCheck
+
 	Credentials *auth.Files // nil if the node has none
 	Logger      *slog.Logger
 	Sparse      *sparselog.Logger

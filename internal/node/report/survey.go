@@ -135,7 +135,13 @@ func (rep *Reporter) askAll(ctx context.Context, nodes []meta.NodeRecord) (surve
 
 // callPeer sends a GET to a node, or a POST if there is a body. It decodes the reply into v.
 func (rep *Reporter) callPeer(ctx context.Context, r *meta.NodeRecord, path string, body []byte, v any) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	return rep.callPeerWithin(ctx, askTimeout, r, path, body, v)
+}
+
+func (rep *Reporter) callPeerWithin(
+	ctx context.Context, limit time.Duration, r *meta.NodeRecord, path string, body []byte, v any,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	method := http.MethodGet
 	if body != nil {
@@ -182,6 +188,7 @@ func (rep *Reporter) ServeOKToStop(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+	rep.forbidLastStops(r.Context(), s, v)
 	if r.Method == http.MethodPost {
 		rep.requestTails(r.Context(), s.Nodes, v.Blocking)
 	}

@@ -3,6 +3,7 @@ package accesscmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -18,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node"
 )
 
 // TenantCommand returns the command 'btrlog tenant'.
@@ -27,7 +29,7 @@ func TenantCommand() *cobra.Command {
 		Short: "Set and show the quotas of tenants",
 		Long: `Set and show the quotas of tenants. These commands need --store or credentials. The
 credentials must allow the admin operation for 'set', and the monitor operation for
-'show'.
+'show', except that a tenant sees its own settings.
 
 A tenant owns the logs whose names start with its name and a dot, such as acme.orders. You
 do not have to create a tenant: issue a certificate or a token with --tenant. A tenant
@@ -211,7 +213,7 @@ func tenantShow(c *cli.Connection) *cobra.Command {
 		Use:   "show [NAME]",
 		Short: "Show the settings of one tenant, or of all that have settings",
 		Long: `Show the settings of one tenant, or of all tenants that have settings. Each class has its
-own row. A dash means no limit.`,
+own row. A dash means no limit. With a tenant's credentials, it shows that tenant alone.`,
 		Example: `  btrlog tenant show
   btrlog tenant show acme --json | jq .appends_per_second`,
 		Args: cli.AtMostOne("the tenant's name"), ValidArgsFunction: cobra.NoFileCompletions,
@@ -226,7 +228,20 @@ own row. A dash means no limit.`,
 		return c.WithCatalog(func(ctx context.Context, cmd *cobra.Command, _ *btrlog.Client, cat *meta.Catalog) error {
 			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
-			p, err := cat.LoadPolicy(ctx)
+			var p meta.PolicyRecord
+			var err error
+			lacks := c.Lacks(auth.Monitor) // a refusal would end up in the audit log
+			if !lacks {
+				p, err = cat.LoadPolicy(ctx)
+			}
+			if lacks || errors.Is(err, btrlog.ErrDenied) {
+				if own, name := ownPolicy(ctx, c); name != "" && (len(names) == 0 || names[0] == name) {
+					return printTenants(cmd.OutOrStdout(), asJSON, own, []string{name})
+				}
+			}
+			if lacks {
+				p, err = cat.LoadPolicy(ctx)
+			}
 			if err != nil {
 				return err
 			}
@@ -237,6 +252,24 @@ own row. A dash means no limit.`,
 		})(cmd, nil)
 	}
 	return cmd
+}
+
+// ownPolicy asks the nodes for the user's tenant and its settings. The name is empty if the user
+// has no tenant, or if no node tells.
+func ownPolicy(ctx context.Context, c *cli.Connection) (p *auth.Policy, tenant string) {
+	for _, address := range c.Nodes {
+		var q node.Quota
+		ask, cancel := context.WithTimeout(ctx, cli.ReplyTimeout)
+		err := c.GetJSON(ask, address, node.QuotaPath, &q)
+		if cancel(); err != nil {
+			continue
+		}
+		if p = new(auth.Policy); q.Settings != nil {
+			p.Tenants = map[string]auth.Tenant{q.Tenant: *q.Settings}
+		}
+		return p, q.Tenant
+	}
+	return nil, ""
 }
 
 func printTenants(w io.Writer, asJSON bool, p *auth.Policy, names []string) error {

@@ -3,6 +3,7 @@ package clustercmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -24,7 +25,7 @@ command restarts all nodes that are not retired or failed, zone by zone. For eac
 
   1. waits until 'btrlog cluster ok-to-stop' allows the stop,
   2. runs the --exec command with 'sh -c',
-  3. waits until the node runs as a new process and is ready, and
+  3. waits until the node runs as a new process, is ready and still has its data, and
   4. waits until each log of the node that met its profile before meets it again.
 
 The --exec command must restart the node, or stop it if a supervisor starts it again. Its
@@ -233,14 +234,28 @@ func (r *roller) roll(ctx context.Context) error {
 		r.tell("skipped", t.skip)
 		return nil
 	}
+	disk, err := r.incarnation(ctx)
+	if err != nil {
+		return err
+	}
 	began := time.Now()
 	if err := r.restart(ctx, &before.Nodes[0]); err != nil {
 		return err
 	}
-	if _, err = r.until(ctx, "starting", func(v *survey.Verdict) string {
+	after, err := r.until(ctx, "starting", func(v *survey.Verdict) string {
 		return stillStarting(&before.Nodes[0], &v.Nodes[0], time.Since(began))
-	}); err != nil {
+	})
+	if err != nil {
 		return err
+	}
+	switch now, err := r.incarnation(ctx); {
+	case err != nil:
+		return err
+	case now != disk:
+		return fmt.Errorf("it came back empty, on a new data directory; restart it on its former one, or, if that "+
+			"is lost, run 'btrlog cluster replace %[1]s %[1]s'", r.step.Node)
+	case after.Nodes[0].LostData && !before.Nodes[0].LostData && before.Nodes[0].UptimeMS > 0:
+		return errors.New("it came back without some of its data; check its disk, and 'btrlog cluster status'")
 	}
 	_, err = r.until(ctx, "recovering", func(v *survey.Verdict) string { return stillBelow(before, v) })
 	if err != nil {
@@ -248,6 +263,15 @@ func (r *roller) roll(ctx context.Context) error {
 	}
 	r.tell("done", "back after "+time.Since(began).Round(100*time.Millisecond).String())
 	return nil
+}
+
+// incarnation returns the identity of the data directory with which the node of r.step is registered.
+func (r *roller) incarnation(ctx context.Context) (uint64, error) {
+	nodes, err := r.client.Nodes(ctx)
+	if i := slices.IndexFunc(nodes, func(n btrlog.NodeInfo) bool { return n.Name == r.step.Node }); i >= 0 {
+		return nodes[i].Incarnation, nil
+	}
+	return 0, cmp.Or(err, errors.New("it is no longer registered"))
 }
 
 // stillBelow names the logs that are below their profile now and were not before, or returns "".

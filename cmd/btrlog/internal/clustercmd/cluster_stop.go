@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,6 +32,10 @@ The nodes may be stopped if each of their logs would still accept appends and co
 be opened. Each committed record that is not archived must also keep a write quorum of
 copies. Otherwise the command names the logs that would stop or be at risk. A log with the
 profile zone+node-cheap only pauses until its writer has reopened it, so it allows the stop.
+
+Each node must also be able to start again: it must write a scratch object to the object
+store, and the credentials on its disk must be valid and not revoked. If the restart is
+itself the repair, or the node will not return, give --ignore-start.
 
 One node of the cluster does the check. On a secure cluster, your credentials must allow
 the monitor operation. The answer reserves nothing, so do not stop nodes from two places.
@@ -91,8 +96,9 @@ func clusterOKToStop(c *cli.Connection) *cobra.Command {
 
 // stopChecker asks the cluster whether nodes may be stopped.
 type stopChecker struct {
-	c      *cli.Connection
-	ignore []string
+	c           *cli.Connection
+	ignore      []string
+	ignoreStart bool
 
 	client    *btrlog.Client
 	addresses []string // of the nodes to ask, in order
@@ -102,6 +108,7 @@ type stopChecker struct {
 func (k *stopChecker) flags(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&k.ignore, "ignore", nil,
 		"comma-separated `logs` that may stop or be at risk, such as logs with a single node")
+	cmd.Flags().BoolVar(&k.ignoreStart, "ignore-start", false, "allow the stop of a node that could not start again")
 }
 
 // begin reads the list of nodes and returns it.
@@ -170,7 +177,12 @@ func (k *stopChecker) check(ctx context.Context, names []string, archive bool) (
 	if err != nil {
 		return nil, fmt.Errorf("no node could check the logs: %w", err)
 	}
-	v.Blocking = slices.DeleteFunc(v.Blocking, func(h survey.Harm) bool { return slices.Contains(k.ignore, h.Log) })
+	v.Blocking = slices.DeleteFunc(v.Blocking, func(h survey.Harm) bool {
+		if h.Effect == survey.NoStart {
+			return k.ignoreStart
+		}
+		return slices.Contains(k.ignore, h.Log)
+	})
 	v.Below = slices.DeleteFunc(v.Below, func(log string) bool { return slices.Contains(k.ignore, log) })
 	v.OK = len(v.Blocking) == 0
 	return v, nil
@@ -215,14 +227,18 @@ func (k *stopChecker) checkHere(ctx context.Context, names []string) (*survey.Ve
 	return s.OKToStop(ids)
 }
 
-// blockedBy summarizes the logs that forbid a stop. It returns "" if there are none.
+// blockedBy summarizes what forbids a stop. It returns "" if nothing does.
 func blockedBy(v *survey.Verdict) string {
 	if v.OK {
 		return ""
 	}
 	h := v.Blocking[0]
 	why := fmt.Sprintf("log %s: %s (%s)", h.Log, h.Effect, h.Why)
-	if more := int64(len(v.Blocking) - 1); more > 0 {
+	if h.Effect == survey.NoStart {
+		return cli.Printable(fmt.Sprintf("node %s %s (%s)", h.Node, h.Effect, h.Why))
+	}
+	logs := slices.DeleteFunc(slices.Clone(v.Blocking), func(h survey.Harm) bool { return h.Effect == survey.NoStart })
+	if more := int64(len(logs) - 1); more > 0 {
 		why += ", and " + cli.Plural(more, "more log")
 	}
 	return cli.Printable(why)
@@ -239,7 +255,8 @@ func printVerdict(w io.Writer, names []string, v *survey.Verdict) error {
 	}
 	rows := [][]string{{"LOG", "EFFECT", "WHY"}}
 	for _, h := range v.Blocking[:min(len(v.Blocking), admin.FirstLogs)] {
-		rows = append(rows, []string{cli.Printable(h.Log), cli.Printable(string(h.Effect)), cli.Printable(h.Why)})
+		what := cmp.Or(h.Log, "(node "+h.Node+")")
+		rows = append(rows, []string{cli.Printable(what), cli.Printable(string(h.Effect)), cli.Printable(h.Why)})
 	}
 	err := cli.PrintRows(w, rows)
 	if rest := len(v.Blocking) - admin.FirstLogs; err == nil && rest > 0 {

@@ -1,0 +1,70 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/cluster/survey"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/respond"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+const (
+	// StartCheckPath serves a StartCheck as JSON.
+	StartCheckPath = "/btrlog/v1/start-check"
+	// startCheckTimeout bounds a StartCheck, unless Config.StoreGrace is shorter.
+	startCheckTimeout = 15 * time.Second
+)
+
+// StartCheck says why a running node could not start again. Its fields are empty if it could.
+type StartCheck struct {
+	Store       string `json:"store,omitempty"`
+	Credentials string `json:"credentials,omitempty"`
+}
+
+// ServeStartCheck checks whether the node could start again.
+func (rep *Reporter) ServeStartCheck(w http.ResponseWriter, r *http.Request) {
+	respond.JSON(w, rep.checkStart(r.Context()))
+}
+
+func (rep *Reporter) checkStart(ctx context.Context) StartCheck {
+	ctx, cancel := context.WithTimeout(ctx, min(startCheckTimeout, rep.cfg.StoreGrace))
+	defer cancel()
+	return rep.cfg.CheckStart(ctx)
+}
+
+// forbidLastStops adds the named nodes that could not start again to the verdict. Each checks for
+// itself, because it has its own credentials and its own way to the store. This node's view of the
+// store stands in for a node that is silent or of an earlier release.
+func (rep *Reporter) forbidLastStops(ctx context.Context, s *survey.Survey, v *survey.Verdict) {
+	own := sync.OnceValue(func() StartCheck { return rep.checkStart(ctx) })
+	checks := make([]StartCheck, len(v.Nodes))
+	var wg sync.WaitGroup
+	for i, n := range v.Nodes {
+		if n.State == "retired" || n.State == "failed" {
+			continue // nobody expects it back
+		}
+		id := protocol.NodeID(n.Name)
+		r := &s.Nodes[slices.IndexFunc(s.Nodes, func(r meta.NodeRecord) bool { return r.ID == id })]
+		wg.Go(func() {
+			switch c := &checks[i]; {
+			case id == rep.cfg.ID:
+				*c = own()
+			case s.Answers[id] == nil ||
+				rep.callPeerWithin(ctx, startCheckTimeout+askTimeout, r, StartCheckPath, nil, c) != nil:
+				*c = StartCheck{Store: own().Store}
+			}
+		})
+	}
+	wg.Wait()
+	for i, c := range checks {
+		if why := cmp.Or(c.Store, c.Credentials); why != "" {
+			v.ForbidNode(v.Nodes[i].Name, why)
+		}
+	}
+}
