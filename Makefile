@@ -281,6 +281,12 @@ FULL ?=
 bench-full: build ## How long busy and quiet logs wait on nodes with the smallest disk budget; 6 minutes
 	go run -C bench . full -btrlog ../bin/btrlog $(FULL)
 
+# READS='-rounds 20' passes flags.
+READS ?=
+.PHONY: bench-reads
+bench-reads: build ## A follower while the object store fails, and Tail while a node hangs; 2 minutes
+	go run -C bench . reads -btrlog ../bin/btrlog $(READS)
+
 .PHONY: bench-failover
 bench-failover: ## Time each stage of 1,000 takeovers and compare with the floor
 	go run -C bench . failover

@@ -29,6 +29,7 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/manylogs"
 	"github.com/btrlog/btrlog/bench/internal/paper"
 	"github.com/btrlog/btrlog/bench/internal/raft"
+	"github.com/btrlog/btrlog/bench/internal/reads"
 	"github.com/btrlog/btrlog/bench/internal/security"
 	"github.com/btrlog/btrlog/bench/internal/sharing"
 	"github.com/btrlog/btrlog/bench/internal/zones"
@@ -59,6 +60,7 @@ var commands = []command{
 	{"manylogs", "memory, fairness, takeover, listing and the dashboard with many logs", manylogs.Main},
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
+	{"reads", "a follower while the object store fails, and Tail while a node hangs", reads.Main},
 	{"security", "the cost of sealed traffic, rotation under load, and quotas", security.Main},
 	{"sharing", "many logs of one client compared with a single log", sharing.Main},
 	{"zones", "bytes across zones and latency, with and without forwarding", zones.Main},

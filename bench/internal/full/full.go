@@ -16,8 +16,6 @@ import (
 	"log/slog"
 	"math"
 	"math/rand/v2"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/signal"
 	"sync"
@@ -31,8 +29,6 @@ import (
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/testkit/realdata"
 	"github.com/btrlog/btrlog/internal/testkit/stats"
-	"github.com/btrlog/btrlog/objstore"
-	"github.com/btrlog/btrlog/objstore/httpstore"
 )
 
 const (
@@ -60,12 +56,12 @@ func Main(args []string) (err error) {
 	if err := network.Enter(*mtu); err != nil {
 		return err
 	}
-	store, err := serveStore(ctx, cfg.Dir)
+	store, err := cluster.ServeStore(ctx, cfg.Dir)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, store.close()) }()
-	cfg.Store = store.server.URL
+	defer func() { err = errors.Join(err, store.Close()) }()
+	cfg.Store = store.URL()
 	nodes, err := cluster.Start(cfg)
 	if err != nil {
 		return err
@@ -78,38 +74,6 @@ func Main(args []string) (err error) {
 	}
 	fmt.Printf("%s\n\n", load.Here(cfg.Dir))
 	return c.measure(ctx, store, *length)
-}
-
-// store is a directory behind HTTP that can be switched off.
-type store struct {
-	dir    string
-	inner  objstore.Store
-	server *httptest.Server
-	down   atomic.Bool
-}
-
-func serveStore(ctx context.Context, parent string) (s *store, err error) {
-	s = &store{}
-	if s.dir, err = os.MkdirTemp(parent, "btrlog-store-"); err != nil {
-		return nil, err
-	}
-	if s.inner, err = objstore.Open(ctx, "file://"+s.dir); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(s.dir))
-	}
-	serve := httpstore.Handler(s.inner, "", httpstore.HandlerOptions{})
-	s.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if s.down.Load() {
-			http.Error(w, "the store is down", http.StatusServiceUnavailable)
-			return
-		}
-		serve.ServeHTTP(w, r)
-	}))
-	return s, nil
-}
-
-func (s *store) close() error {
-	s.server.Close()
-	return errors.Join(s.inner.Close(), os.RemoveAll(s.dir))
 }
 
 // crowd is the logs with their writers.
@@ -155,7 +119,7 @@ func (c *crowd) close() {
 	}
 }
 
-func (c *crowd) measure(ctx context.Context, s *store, length time.Duration) error {
+func (c *crowd) measure(ctx context.Context, s *cluster.Store, length time.Duration) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -167,11 +131,11 @@ func (c *crowd) measure(ctx context.Context, s *store, length time.Duration) err
 	}
 	waits := c.watch(ctx, length)
 	rate := float64(c.bytes.Load()) / 1e6 / length.Seconds()
-	s.down.Store(true)
+	s.Set(cluster.Down)
 	if stalled := c.watch(ctx, outage); ctx.Err() == nil && stalled[1] < outage/4 {
 		return fmt.Errorf("the nodes did not fill up while the store was down for %v", outage)
 	}
-	s.down.Store(false)
+	s.Set(cluster.NoOutage)
 	for _, l := range c.logs {
 		l.since = time.Now()
 	}
