@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog/internal/client/conn"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/mover"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -218,4 +219,24 @@ func TestNameLeadsToAFrozenNode(t *testing.T) {
 	if nodes, err := client.Nodes(cluster.Patient(t)); len(nodes) != 1 {
 		t.Errorf("%d nodes: %v", len(nodes), err)
 	}
+}
+
+// A client that has opened no log learns of other nodes too. Its only address then serves nothing
+// but the request that tells it of them.
+func TestIdleClientOutlivesItsFirstNode(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewPlain(t, mover.Enable, "n1")
+	var gone atomic.Bool
+	first := fmt.Sprintf("127.0.0.12:%d", c.Ports["n1"])
+	gate(t, first, c.Address("n1"), func(r *http.Request) {
+		if gone.Load() && r.URL.Path != wire.OrdersPath {
+			panic(http.ErrAbortHandler)
+		}
+	})
+	client := c.Client(func(cfg *btrlog.Config) { cfg.Store, cfg.Nodes = nil, []string{first} })
+	gone.Store(true)
+	wait.For(t, "the client uses another address", func() bool {
+		_, err := client.Nodes(t.Context())
+		return err == nil
+	})
 }

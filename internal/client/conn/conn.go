@@ -151,6 +151,9 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 		return fail(failure.ErrUnavailable, err)
 	}
 	c.watchKeys()
+	if len(cfg.Nodes) > 0 && c.usesLogs() {
+		c.FollowOrders() // the replies name the nodes that replace the given ones
+	}
 	return c, nil
 }
 

@@ -54,6 +54,23 @@ func (c *Conn) IsNode() bool {
 	return err == nil && id.Node
 }
 
+// usesLogs reports whether the credentials are known to allow anything on a log. The nodes refuse
+// orders to all others, and note that in their audit logs.
+func (c *Conn) usesLogs() bool {
+	if c.Credentials == nil {
+		return true
+	}
+	switch m := c.Credentials.Current(); {
+	case m.Token != "":
+		t, err := auth.ParseToken(m.Token)
+		return err == nil && t.Claims.Grant != nil && t.Claims.Grant.Has(auth.AnyOnLog)
+	case m.Certificate != nil && m.Certificate.Leaf != nil:
+		id, err := auth.IdentityOf(m.Certificate.Leaf)
+		return err == nil && id.Has(auth.AnyOnLog)
+	}
+	return false
+}
+
 // Pacer makes one call wait until the tenant's quota allows it to continue.
 type Pacer struct{ Left time.Duration } // of Config.Timeout
 
