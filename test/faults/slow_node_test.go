@@ -76,7 +76,8 @@ func gate(t *testing.T, at, behind string, hold func(*http.Request)) {
 // gatedClient returns a client whose requests to the nodes of a namedCluster each wait for hold.
 func gatedClient(c *cluster.Cluster, hold func(ctx context.Context, node string)) *btrlog.Client {
 	for name, port := range c.Ports {
-		gate(c.T, fmt.Sprintf("127.0.0.12:%d", port), c.Address(name), func(r *http.Request) { hold(r.Context(), name) })
+		gate(c.T, fmt.Sprintf("127.0.0.12:%d", port), c.Address(name),
+			func(r *http.Request) { hold(r.Context(), name) })
 	}
 	return c.Client(resolvesTo("127.0.0.12"))
 }

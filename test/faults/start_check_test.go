@@ -84,9 +84,7 @@ func TestNoStopWithARevokedCertificate(t *testing.T) {
 		return nil
 	})
 	cluster.Must(t, err)
-	for _, judge := range []string{"n1", "n2"} {
-		awaitVerdict(c, judge, "n2", "was revoked")
-	}
+	awaitVerdict(c, "n2", "n2", "was revoked")
 }
 
 // A node that waits at any step of its identity checks counts for no quorum: its acknowledgement

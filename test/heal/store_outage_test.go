@@ -10,8 +10,9 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog"
-	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
 	"github.com/btrlog/btrlog/objstore/faulty"
@@ -23,6 +24,8 @@ type outage struct {
 	writes atomic.Int64 // how many still succeed
 	began  atomic.Bool
 	over   chan struct{}
+	client *btrlog.Client
+	log    protocol.LogID
 }
 
 // eachOutage runs a test with a store that is down, one that hangs and one that is read-only. The
@@ -33,7 +36,7 @@ func eachOutage(t *testing.T, test func(*testing.T, *cluster.Cluster, *outage, *
 	for _, kind := range []string{"down", "hanging", "read-only"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			c := newHealingCluster(t, time.Hour, "n1", "n2", "n3", "n4")
+			c := cluster.New(t, "n1", "n2", "n3", "n4")
 			o := &outage{over: make(chan struct{})}
 			o.writes.Store(1 << 30)
 			o.Store = faulty.New(c.Store, faulty.Config{Delay: func(ctx context.Context, op faulty.Op, _ string) error {
@@ -55,7 +58,8 @@ func eachOutage(t *testing.T, test func(*testing.T, *cluster.Cluster, *outage, *
 				return ctx.Err()
 			}})
 			client := c.Client(func(cfg *btrlog.Config) { cfg.Store = o })
-			c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+			info := c.Create(client, "log", btrlog.LogOptions{Nodes: []string{"n1", "n2", "n3"}})
+			o.client, o.log = client, protocol.LogID(info.ID)
 			w := c.Writer(client, "log")
 			cluster.Fill(t, w, 3)
 			test(t, c, o, w)
@@ -68,13 +72,15 @@ func (o *outage) end() {
 	close(o.over)
 }
 
-// drainInto drains n1, and lets the store fail after the given number of the writer's writes.
-func drainInto(c *cluster.Cluster, o *outage, writes int64) {
+// moveInto has the writer obey an order to leave n1, and lets the store fail after the given number
+// of its writes.
+func moveInto(t *testing.T, o *outage, w *btrlog.Writer, writes int64) {
 	o.writes.Store(writes)
-	if r := verb(c, heal.Request{Verb: heal.Drain, Node: "n1", Force: true}); r.Refused != "" {
-		c.T.Fatal(r.Refused)
+	order := wire.Order{Log: o.log, Epoch: protocol.Epoch(w.Info().Epoch), Nodes: []string{"n2", "n3", "n4"}, Qw: 2}
+	if !cluster.Inner(o.client).Obey(order) {
+		t.Fatal("the writer does not claim the order")
 	}
-	wait.For(c.T, "the move meets the outage", o.began.Load)
+	wait.For(t, "the move meets the outage", o.began.Load)
 }
 
 // goesOn checks that the writer commits again, and that the log is whole.
@@ -104,7 +110,7 @@ func isStopped(t *testing.T, w *btrlog.Writer, words ...string) {
 
 func TestStoreFailsBeforeAMoveHasFenced(t *testing.T) {
 	eachOutage(t, func(t *testing.T, c *cluster.Cluster, o *outage, w *btrlog.Writer) {
-		drainInto(c, o, 1) // the move has acquired its epoch
+		moveInto(t, o, w, 1) // the move has acquired its epoch
 		cluster.Fill(t, w, 20)
 		o.end()
 		goesOn(t, c, w)
@@ -113,7 +119,7 @@ func TestStoreFailsBeforeAMoveHasFenced(t *testing.T) {
 
 func TestStoreFailsBeforeTheInstall(t *testing.T) {
 	eachOutage(t, func(t *testing.T, c *cluster.Cluster, o *outage, w *btrlog.Writer) {
-		drainInto(c, o, 2)
+		moveInto(t, o, w, 2)
 		isStopped(t, w, "move to n2, n3, n4", "waits for the object store "+o.String())
 		o.end()
 		goesOn(t, c, w)

@@ -175,7 +175,7 @@ func (c *Client) takeoverOnce(
 		return nil, err
 	}
 	if !target.Equal(recorded) {
-		// Store the ensemble before the fence. If the store has begun to fail, the old epoch goes on.
+		// This write precedes the fence, so that the old epoch goes on if the store fails here.
 		if _, _, err := c.Catalog.PutEnsemble(ctx, target); err != nil {
 			return nil, err
 		}

@@ -195,7 +195,7 @@ func (w *Writer) watchTarget(ctx context.Context, giveUp func(), rec *meta.LogRe
 	}
 }
 
-// mendSoon has the goroutine read the metadata, and finish a reopen that has begun. Callers hold mu.
+// mendSoon has the goroutine read the metadata and finish any reopen. Callers hold mu.
 func (w *Writer) mendSoon() {
 	w.mending.due, w.mending.unfinished = true, w.reopening
 	if !w.mending.running {

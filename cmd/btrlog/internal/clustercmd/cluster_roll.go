@@ -265,7 +265,7 @@ func (r *roller) roll(ctx context.Context) error {
 	return nil
 }
 
-// incarnation returns the identity of the data directory with which the node of r.step is registered.
+// incarnation identifies the data directory with which the node of r.step is registered.
 func (r *roller) incarnation(ctx context.Context) (uint64, error) {
 	nodes, err := r.client.Nodes(ctx)
 	if i := slices.IndexFunc(nodes, func(n btrlog.NodeInfo) bool { return n.Name == r.step.Node }); i >= 0 {
