@@ -249,8 +249,9 @@ func (w *Writer) Read(ctx context.Context, lsn LSN, dst []byte) ([]byte, error) 
 // If the writer was fenced, it learns this from the nodes' replies and ends, which closes
 // [Writer.Done]. After the writer has ended, Heartbeat does nothing.
 //
-// While a record is waiting to be committed, Heartbeat skips the nodes that have not replied for
-// two seconds. A writer that can send but not receive therefore appears silent to standbys.
+// While a record is waiting to be committed, Heartbeat skips the nodes that have neither stored nor
+// refused an append for two seconds. A writer whose appends or replies get lost therefore appears
+// silent to standbys. A writer whose nodes are full does not.
 func (w *Writer) Heartbeat() { w.inner.Heartbeat() }
 
 // Trim permanently removes all records below the given LSN. Reading them then returns [ErrTrimmed].

@@ -97,6 +97,7 @@ type follower struct {
 	watermark     LSN // watermark that the member has confirmed as durable
 	watermarkSent LSN // watermark last sent, by append or push
 	lastHeard     Time
+	lastAnswered  Time // like lastHeard, but without the acks of watermarks and heartbeats
 	resendAt      Time
 	rto           Time
 	probes        uint8  // probes since the last round-trip sample; each doubles the next wait
@@ -260,6 +261,7 @@ func (w *Writer) resetNodes(now Time) {
 			firstUnacked: w.committed + 1,
 			sent:         w.committed,
 			lastHeard:    now,
+			lastAnswered: now,
 			rto:          initialRTO,
 			activated:    true,
 		}
@@ -563,6 +565,9 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 	}
 	silent := now-n.lastHeard > downAfter
 	n.lastHeard = now
+	if a.Kind != AckWatermark || a.Status != StatusOK {
+		n.lastAnswered = now
+	}
 	switch a.Status {
 	case StatusOK:
 		n.activated = true

@@ -133,7 +133,7 @@ func (w *Writer) sendNew(now Time, from, to LSN) {
 		n.watermarkSent = w.committed
 		if n.firstUnacked == from {
 			n.resendAt = now + n.rto
-			n.lastHeard = now // silence counts from the first unacknowledged append
+			n.lastHeard, n.lastAnswered = now, now // silence counts from the first unacknowledged append
 		}
 	}
 }

@@ -143,11 +143,12 @@ func (w *Writer) tickNode(now Time, i int) {
 	}
 }
 
-// StuckOn reports whether a commit is waiting for member i and that member has not replied for a
-// long time.
+// StuckOn reports whether a commit is waiting for member i and that member has neither stored nor
+// refused an append for a long time. Its other replies prove nothing, because large appends take
+// another path.
 func (w *Writer) StuckOn(now Time, i int) bool {
 	n, last := &w.nodes[i], w.inFlight.lastSent
-	return w.committed < last && n.firstUnacked <= last && now-n.lastHeard > downAfter
+	return w.committed < last && n.firstUnacked <= last && now-n.lastAnswered > downAfter
 }
 
 func (w *Writer) backoff(n *follower, now Time) {

@@ -68,3 +68,26 @@ func TestWriterTakesAFlushAge(t *testing.T) {
 		t.Error("a segment is cut by age although the log has none")
 	}
 }
+
+func TestOnlyAnswersToAppendsKeepAWriterFromBeingStuck(t *testing.T) {
+	w := testWriter(t, 4, 3, nil)
+	const began, later = 10 * downAfter, 11*downAfter + 1
+	if _, err := w.Append(began, []byte("x")); err != nil {
+		t.Fatal(err)
+	}
+	if w.StuckOn(later-1, 0) {
+		t.Error("the idle time before the append counts")
+	}
+	for i, a := range []Ack{
+		{Kind: AckWatermark},
+		{Kind: AckAppend, First: 1, Last: 1, Label: 3},
+		{Kind: AckAppend, Status: StatusNoSpace},
+		{Kind: AckAppend, Status: StatusOverloaded},
+	} {
+		a.Log, a.Epoch, a.Incarnation = testLog, 3, w.cfg.Ensemble[i].Incarnation
+		w.HandleAck(later, &a)
+		if got := w.StuckOn(later, i); got != (i == 0) {
+			t.Errorf("after %+v, StuckOn is %v", a, got)
+		}
+	}
+}
