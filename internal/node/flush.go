@@ -63,11 +63,12 @@ type workReport struct {
 
 // flusher holds the archiving workers and their counters.
 type flusher struct {
-	wg      sync.WaitGroup
-	flushed atomic.Uint64 // jobs carried out
-	failed  atomic.Uint64 // jobs that ended with an error
-	running atomic.Int64
-	lacking chan protocol.LogID // see askForTails
+	wg          sync.WaitGroup
+	flushed     atomic.Uint64 // jobs carried out
+	failed      atomic.Uint64 // jobs that ended with an error
+	running     atomic.Int64
+	lacking     chan protocol.LogID // see askForTails
+	urgentUntil atomic.Int64        // a protocol.Time; see Node.urgent
 	// snapshots counts completed failure snapshots.
 	snapshots atomic.Uint64
 	mu        sync.Mutex
@@ -80,7 +81,7 @@ type flusher struct {
 // newWorker returns the worker that carries out the node's jobs. The node must already have its
 // catalog and its archive.
 func (n *Node) newWorker() *work.Worker {
-	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep, Yield: yieldCPU,
+	return &work.Worker{Archive: n.archive, Catalog: n.catalog, Now: n.now, Sleep: sleep, Yield: n.yieldUnlessUrgent,
 		Bound: func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, flushTimeout)
 		},
@@ -98,12 +99,15 @@ func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers in
 					return
 				case j := <-n.jobs:
 					f.running.Add(1)
-					objects, err := w.Do(ctx, j.Job, j.view)
+					var r work.Result
+					n.atFittingPriority(func() {
+						objects, err := w.Do(ctx, j.Job, j.view)
+						r = work.ResultOfJob(&j.Job, objects, err)
+					})
 					f.running.Add(-1)
 					if j.HashOnly {
 						continue // the range's real job runs into any error again, and reports it
 					}
-					r := work.ResultOfJob(&j.Job, objects, err)
 					f.note(n, &r)
 					j.thread.notify(workReport{Report: r.Report})
 				}

@@ -83,7 +83,8 @@ func (n *Node) packLoop(ctx context.Context, w *work.Worker) {
 func (n *Node) packRound(ctx context.Context, p *work.Packer) (now protocol.Time, more bool, pause protocol.Time) {
 	n.flusher.running.Add(1)
 	defer n.flusher.running.Add(-1)
-	more, err := p.Round(ctx)
+	var err error
+	n.atFittingPriority(func() { more, err = p.Round(ctx) })
 	if err != nil && ctx.Err() == nil {
 		n.log.Repeat(slog.LevelWarn, "", "short ranges of records not archived, will be tried again", "error", err)
 		pause = protocol.Time(packRetry)

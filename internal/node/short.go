@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/meta"
@@ -15,6 +16,8 @@ const (
 	// hurryEvery is how often such a shard asks for a round of the packer. Each round costs a
 	// listing.
 	hurryEvery = protocol.Time(500 * time.Millisecond)
+	// urgentFor is how long archiving stays urgent after a shard last was short of space.
+	urgentFor = protocol.Time(time.Second)
 	// maxLacking bounds the logs that wait to be named to the other nodes. The planner names a log
 	// again if it has been left out.
 	maxLacking = 1024
@@ -25,12 +28,35 @@ func (t *thread) relieve(now protocol.Time) (short bool) {
 	if !t.core.Relieve(now, t.plan.Works(now)) {
 		return false
 	}
+	t.node.flusher.urgentUntil.Store(int64(now + urgentFor))
 	if now >= t.plan.nextHurry && !t.plan.Gathering() && !t.plan.Idle() {
 		t.plan.nextHurry = now + hurryEvery
 		t.node.packer.full()
 	}
 	t.wakeReclaimer()
 	return true
+}
+
+// urgent reports whether appends wait for archiving, or soon will. Archiving must then get its full
+// share of the CPU. In the background, on a busy host, it takes many seconds to free a file.
+func (n *Node) urgent() bool { return n.now() < protocol.Time(n.flusher.urgentUntil.Load()) }
+
+func (n *Node) yieldUnlessUrgent() {
+	if !n.urgent() {
+		yieldCPU()
+	}
+}
+
+// atFittingPriority calls archive for a background thread. Only a privileged thread can regain its
+// priority, so urgent work moves to another one.
+func (n *Node) atFittingPriority(archive func()) {
+	if !n.urgent() {
+		archive()
+		return
+	}
+	var wg sync.WaitGroup
+	wg.Go(archive)
+	wg.Wait()
 }
 
 func (t *thread) wakeReclaimer() {
