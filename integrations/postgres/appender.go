@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -35,18 +34,25 @@ type appender struct {
 }
 
 // newAppender reads the end of a log that was just opened.
-func newAppender(ctx context.Context, client *btrlog.Client, w *btrlog.Writer) (_ *appender, err error) {
-	a := &appender{Snapshot: Snapshot{client: client, tail: w.Committed()}, writer: w}
-	if a.reader, err = client.OpenReader(ctx, w.Info().Log); err != nil {
-		return nil, err
+func newAppender(ctx context.Context, client *btrlog.Client, w *btrlog.Writer) (*appender, error) {
+	a := &appender{Snapshot: Snapshot{client: client}, writer: w}
+	return a, a.findEnd(ctx)
+}
+
+// findEnd fills the Snapshot, or leaves it without a reader. It must precede the first append.
+func (a *appender) findEnd(ctx context.Context) (err error) {
+	s := Snapshot{client: a.client, tail: a.writer.Committed()}
+	if s.reader, err = s.client.OpenReader(ctx, a.writer.Info().Log); err != nil {
+		return err
 	}
-	if a.info, err = logInfo(ctx, client, a.reader.Name()); err != nil {
-		return nil, err
+	if s.info, err = logInfo(ctx, s.client, s.reader.Name()); err != nil {
+		return err
 	}
-	if _, err := a.load(ctx); err != nil {
-		return nil, err
+	if _, err := s.load(ctx); err != nil {
+		return err
 	}
-	return a, nil
+	a.Snapshot = s
+	return nil
 }
 
 // quotaPause is the pause after a quota has refused an append. It is short, so that a raised quota
@@ -153,33 +159,6 @@ func trimZeros(wal []byte) []byte {
 		if b != 0 {
 			return wal[:i+1]
 		}
-	}
-	return nil
-}
-
-// bind reserves a log for a database cluster, unless it already belongs to that cluster.
-func bind(ctx context.Context, client *btrlog.Client, log string, id Identity) error {
-	s, err := OpenSnapshot(ctx, client, log)
-	if err != nil {
-		return err
-	}
-	if s.Identity() != (Identity{}) {
-		return s.Identity().Admits(id)
-	}
-	// The log is empty, so this open cannot interrupt a stream for long.
-	w, err := client.OpenWriter(ctx, log, btrlog.WriterOptions{})
-	if err != nil {
-		return err
-	}
-	a, err := newAppender(ctx, client, w)
-	if err == nil {
-		err = a.Identity().Admits(id)
-	}
-	if err == nil && a.Identity() != id {
-		err = a.appendCatalog(ctx, catalog{Identity: id})
-	}
-	if err := errors.Join(err, w.Close(ctx)); err != nil {
-		return fmt.Errorf("reserve log %q: %w", log, err)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -119,6 +120,13 @@ func TestCommandRunServesManyServers(t *testing.T) {
 			body, err := io.ReadAll(response.Body)
 			return err == nil && strings.Contains(string(body), sample)
 		})
+	}
+	ready, err := (&http.Client{Timeout: pgtest.Patience}).Get("http://" + address + "/readyz")
+	pgtest.Check(t, err)
+	body, err := io.ReadAll(ready.Body)
+	pgtest.Check(t, errors.Join(err, ready.Body.Close()))
+	if ready.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), `log "foreign"`) {
+		t.Errorf("with a stopped receiver, /readyz says %s: %s", ready.Status, body)
 	}
 	s.db.SQL("CREATE TABLE t ()")
 	second.SQL("CREATE TABLE t ()")

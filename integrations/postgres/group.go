@@ -69,6 +69,24 @@ func (g *Group) Run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// Problems returns a line for each receiver that has stopped or has a ReceiverStats.Problem. It may
+// be called concurrently with Run.
+func (g *Group) Problems() (lines []string) {
+	for _, r := range g.receivers {
+		if trouble := r.Stats().trouble(); trouble != "" {
+			lines = append(lines, fmt.Sprintf("log %q: %s", r.config.Log, trouble))
+		}
+	}
+	return lines
+}
+
+func (s ReceiverStats) trouble() string {
+	if s.State == Stopped {
+		return "the receiver is not running; its messages say why"
+	}
+	return s.Problem
+}
+
 func receiverDesc(name string, kind metrics.Kind, unit, help string, labels ...string) *metrics.Desc {
 	return &metrics.Desc{
 		Name: "btrlog_pg_" + name, Kind: kind, Unit: unit, Help: help, Labels: append([]string{"log"}, labels...),
@@ -79,7 +97,7 @@ var (
 	stateDesc = receiverDesc("state", metrics.Gauge, "boolean",
 		"1 for the receiver's current state: standby, connecting, streaming or stopped.", "state")
 	problemDesc = receiverDesc("problem", metrics.Gauge, "boolean",
-		"1 if the receiver has stopped, or has not recovered from its latest failure.")
+		"1 if the receiver has stopped, has not recovered from a failure, or has waited 2 s for the nodes.")
 	timelineDesc = receiverDesc("timeline", metrics.Gauge, "number", "Timeline of the latest stream.")
 	receivedDesc = receiverDesc("received_lsn_bytes", metrics.Gauge, "bytes", "End of the WAL that was received.")
 	flushedDesc  = receiverDesc("flushed_lsn_bytes", metrics.Gauge, "bytes",
@@ -103,7 +121,7 @@ func (g *Group) Metrics() []metrics.Family {
 		for _, state := range []ReceiverState{StandingBy, Connecting, Streaming, Stopped} {
 			list.Add(stateDesc, oneIf[stats.State == state], log, string(state))
 		}
-		list.Add(problemDesc, oneIf[stats.Problem != "" || stats.State == Stopped], log)
+		list.Add(problemDesc, oneIf[stats.trouble() != ""], log)
 		list.Add(timelineDesc, float64(stats.Timeline), log)
 		list.Add(receivedDesc, float64(stats.Received), log)
 		list.Add(flushedDesc, float64(stats.Flushed), log)

@@ -52,7 +52,7 @@ type InitResult struct {
 // no setting. It is safe to call again, also after a failure.
 //
 // If the log does not suit the server, Init changes nothing and returns ErrWrongServer or
-// ErrWrongLog.
+// ErrWrongLog. That includes an empty log that was opened before, because Init fences no writer.
 func Init(ctx context.Context, client *btrlog.Client, config InitConfig) (*InitResult, error) {
 	if err := config.Check(); err != nil {
 		return nil, err

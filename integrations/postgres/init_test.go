@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/integrations/postgres/internal/pgtest"
@@ -85,6 +86,39 @@ func TestInitChangesNothingIfItRefuses(t *testing.T) {
 			t.Fatalf("%+v: something was created", c)
 		}
 	}
+}
+
+// Another program has opened the log, but has neither appended nor sent a heartbeat.
+func TestInitDoesNotFenceTheWriterOfAnEmptyLog(t *testing.T) {
+	s := newSite(t)
+	s.createLog(s.source.Log, btrlog.LogOptions{Positions: true})
+	ctx, other := pgtest.Context(t), s.cluster.Client(func(c *btrlog.Config) { c.Opener = "billing" })
+	w, err := other.OpenWriter(ctx, s.source.Log, btrlog.WriterOptions{})
+	pgtest.Check(t, err)
+	_, err = Init(ctx, s.client, s.admin)
+	if !errors.Is(err, ErrWrongLog) || !strings.Contains(err.Error(), "billing") {
+		t.Fatalf("got %v; want a refusal that names the writer", err)
+	}
+	lsn, err := w.AppendAt(ctx, 1, []byte("mine"))
+	pgtest.Check(t, errors.Join(err, w.Sync(ctx, lsn)))
+}
+
+func TestInitResumesAfterItsOpenFailed(t *testing.T) {
+	s := newSite(t)
+	s.createLog(s.source.Log, btrlog.LogOptions{Positions: true})
+	s.cluster.StopNode(0)
+	s.cluster.StopNode(1)
+	hasty := s.cluster.Client(func(c *btrlog.Config) { c.Timeout = 500 * time.Millisecond })
+	pgtest.Eventually(t, "an unfinished open", func() bool {
+		if _, err := Init(t.Context(), hasty, s.admin); err == nil {
+			t.Fatal("Init succeeded without a quorum")
+		}
+		info, err := s.client.Info(pgtest.Context(t), s.source.Log)
+		return err == nil && info.Epoch > 0
+	})
+	s.cluster.StartNode(0)
+	s.cluster.StartNode(1)
+	s.init()
 }
 
 func (s *site) createLog(name string, options btrlog.LogOptions) {

@@ -27,6 +27,9 @@ const (
 	// suspectAfter is how long the log must be silent before a standby receiver asks the server
 	// about the slot.
 	suspectAfter = 3 * tickEvery
+	// stalledAfter is how long WAL may wait for the nodes before that is a problem. After the same
+	// time, the writer stops its heartbeats to nodes that do not answer its appends.
+	stalledAfter = 2 * time.Second
 	// retryAfter is the first pause after a failure. Commits wait during a pause, so it is short.
 	retryAfter = 20 * time.Millisecond
 	// maxPause is long enough for another receiver to replace one that keeps failing.
@@ -86,12 +89,14 @@ type ReceiverStats struct {
 	Takeovers int `json:"takeovers"`
 	// Streams counts the streams that this receiver started.
 	Streams int `json:"streams"`
-	// Problem is the latest failure. It is empty if the receiver has recovered since.
+	// Problem is the latest failure, or says that WAL is waiting for the nodes. It is empty if the
+	// receiver has recovered since.
 	Problem string `json:"problem,omitempty"`
 }
 
 // Receiver is a synchronous standby that stores WAL in a log. Several receivers may run for one
-// log. One of them streams, and the others take over only if it falls silent.
+// log. One of them streams, and the others take over only if it falls silent. A receiver that
+// cannot get its WAL to the nodes falls silent too, but not one whose WAL the nodes refuse.
 //
 // Safety does not depend on the takeover timeouts. A receiver confirms only WAL that is committed
 // in the log, and the log fences all writers but the latest.
@@ -108,6 +113,10 @@ type Receiver struct {
 	wasted   time.Duration      // time spent on failed starts since the last stream or long pause
 	owned    *appender          // nil unless this receiver believes that it owns the log
 	refused  map[string]refusal // by address
+	backoff  backoff
+
+	// failing means that WAL is stalled, or that the latest start of a stream failed.
+	failing atomic.Bool
 
 	received, flushed atomic.Uint64
 	mu                sync.Mutex
@@ -220,8 +229,7 @@ func (r *Receiver) Run(ctx context.Context) error {
 func (r *Receiver) explain(err error) (expected bool) {
 	switch {
 	case r.owned != nil && r.owned.writer.Err() != nil:
-		r.logger.Warn("this receiver no longer owns the log", "reason", r.owned.writer.Err())
-		r.release()
+		r.lose(r.owned.writer.Err())
 	case errors.Is(err, btrlog.ErrWriterActive), errors.Is(err, btrlog.ErrFenced), errors.Is(err, errSlotFreed):
 	case errors.Is(err, errTimelineEnded), errors.Is(err, errShutdown):
 		r.logger.Info(err.Error(), "flushed", LSN(r.flushed.Load()))

@@ -18,6 +18,8 @@ const (
 	serverTimeout = 5 * time.Second
 	// standbySlotsEvery is how often the slots on standbys advance.
 	standbySlotsEvery = 10 * time.Second
+
+	stalledProblem = "WAL is waiting for the log's nodes"
 )
 
 // stream checks the server and then relays its WAL until something fails.
@@ -30,9 +32,13 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 	stream, err := r.resume(ctx, c)
 	if err != nil {
 		r.wasted += time.Since(began)
+		if r.owned.writer.Err() == nil && !isRefusal(err) && !errors.Is(err, errSlotFreed) {
+			r.failing.Store(true)
+		}
 		return err
 	}
 	r.wasted = 0
+	r.failing.Store(false)
 	defer stream.close()
 
 	last, id := r.owned.end.last(), r.owned.Identity()
@@ -66,6 +72,12 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 // resume starts a stream that continues the log.
 func (r *Receiver) resume(ctx context.Context, c *conn) (*walStream, error) {
 	defer everyTick(r.owned.writer.Heartbeat)()
+	// If the end cannot be read, the receiver keeps the log. Another open would not help.
+	if r.owned.reader == nil {
+		if err := r.owned.findEnd(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if err := r.owned.sync(ctx); err != nil {
 		return nil, err
 	}
@@ -127,9 +139,10 @@ type relay struct {
 	steps atomic.Uint64
 	// Only tick uses these fields. It counts ticks instead of time, so that a stall of this process
 	// is not blamed on the server.
-	lastSteps   uint64
-	lastFlushed uint64
-	silentTicks int
+	lastSteps    uint64
+	lastFlushed  uint64
+	silentTicks  int
+	stalledTicks int
 
 	sending sync.Mutex // keeps status updates whole and in order
 }
@@ -212,13 +225,29 @@ func (r *relay) tick() error {
 	if time.Duration(r.silentTicks)*tickEvery >= serverTimeout {
 		return fmt.Errorf("the server has not responded for %v", serverTimeout)
 	}
-	if flushed := r.flushed.Load(); flushed != r.lastFlushed {
-		r.lastFlushed = flushed
-		r.update(func(s *ReceiverStats) { s.Problem = "" })
-	}
+	r.watchProgress()
 	// This deadline also covers the writes of run, which therefore needs no timer of its own.
 	if err := r.stream.socket.SetWriteDeadline(time.Now().Add(serverTimeout)); err != nil {
 		return err
 	}
 	return r.confirm(reply)
+}
+
+// watchProgress reports WAL that the nodes have not confirmed for stalledAfter. The appender
+// reports the cause when its own wait times out.
+func (r *relay) watchProgress() {
+	switch flushed := r.flushed.Load(); {
+	case flushed != r.lastFlushed:
+		r.lastFlushed, r.stalledTicks = flushed, 0
+		r.failing.Store(false)
+		r.update(func(s *ReceiverStats) { s.Problem = "" })
+	case r.received.Load() <= flushed || r.silentTicks > 0:
+		r.stalledTicks = 0
+	default:
+		if r.stalledTicks++; time.Duration(r.stalledTicks)*tickEvery == stalledAfter {
+			r.failing.Store(true)
+			r.update(func(s *ReceiverStats) { s.Problem = cmp.Or(s.Problem, stalledProblem) })
+			r.warn(stalledProblem, "for", stalledAfter)
+		}
+	}
 }

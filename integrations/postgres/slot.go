@@ -39,13 +39,20 @@ func (c *conn) dropSlot(ctx context.Context, slot string) error {
 	return err
 }
 
-// slotUser returns the process that streams from a slot, or "" if there is none.
-func (c *conn) slotUser(ctx context.Context, slot string) (pid string, err error) {
-	rows, err := c.query(ctx, "SELECT active_pid FROM pg_catalog.pg_replication_slots WHERE slot_name = '"+slot+"'")
+// slotUse is zero for a slot that does not exist.
+type slotUse struct {
+	pid       string // the process that streams from the slot, or "" if there is none
+	confirmed LSN
+}
+
+func (c *conn) slotUse(ctx context.Context, slot string) (slotUse, error) {
+	rows, err := c.query(ctx, "SELECT active_pid, coalesce(restart_lsn, '0/0') "+
+		"FROM pg_catalog.pg_replication_slots WHERE slot_name = '"+slot+"'")
 	if err != nil || len(rows) == 0 {
-		return "", err
+		return slotUse{}, err
 	}
-	return rows[0][0], nil
+	confirmed, err := ParseLSN(rows[0][1])
+	return slotUse{rows[0][0], confirmed}, err
 }
 
 // terminateSlotUser signals the given process if it still uses the slot. PostgreSQL lets a role

@@ -78,22 +78,21 @@ func (r *Receiver) takeOver(ctx context.Context, c *conn) error {
 	w, err := r.client.OpenWriter(ctx, r.config.Log,
 		btrlog.WriterOptions{IfSilentFor: silentFor, WindowBytes: windowBytes})
 	if err != nil {
+		if errors.Is(err, btrlog.ErrUnavailable) { // Even a failed open may have fenced the log.
+			r.backoff.begin(time.Now(), afterFailedOpen, err)
+		}
 		return err
 	}
-	defer everyTick(w.Heartbeat)()
 	r.update(func(s *ReceiverStats) { s.Takeovers++ })
 	r.logger.Info("took over the log", "epoch", w.Info().Epoch)
-	if r.owned, err = newAppender(ctx, r.client, w); err != nil {
-		closeWriter(w)
-		return err
-	}
+	r.owned = &appender{Snapshot: Snapshot{client: r.client}, writer: w}
 	r.owned.waiting = func(err error) { r.problem("", "commits are waiting for the log's nodes", err) }
 	return nil
 }
 
 // awaitSilence waits until the writer has been silent long enough to justify a takeover, and
 // returns that required duration. A writer that still holds the slot may only be slow, so it gets
-// more time.
+// more time. It also waits for the end of a backoff.
 func (r *Receiver) awaitSilence(ctx context.Context, h host) (time.Duration, error) {
 	// The writer is also silent while the server is down. Give it the chance to reconnect.
 	earliest := time.Now()
@@ -108,12 +107,13 @@ func (r *Receiver) awaitSilence(ctx context.Context, h host) (time.Duration, err
 	}
 	for {
 		required := r.config.TakeoverAfter
+		var slot slotUse
 		if control != nil {
-			pid, err := control.slotUser(ctx, r.config.Slot)
+			slot, err = control.slotUse(ctx, r.config.Slot)
 			if err != nil && control.IsClosed() {
 				return 0, err
 			}
-			if err == nil && pid == "" {
+			if err == nil && slot.pid == "" {
 				required = suspectAfter
 			}
 		}
@@ -123,9 +123,14 @@ func (r *Receiver) awaitSilence(ctx context.Context, h host) (time.Duration, err
 			return 0, err
 		case silence < suspectAfter:
 			return 0, btrlog.ErrWriterActive
-		case silence >= required && time.Now().After(earliest):
+		case silence < required || time.Now().Before(earliest):
+		case r.backoff.holds(time.Now(), slot):
+			r.problem("", "backing off", r.backoff.reason)
+		default:
+			r.backoff.confirmed = slot.confirmed
 			return required, nil
-		case !sleep(ctx, pollEvery):
+		}
+		if !sleep(ctx, pollEvery) {
 			return 0, ctx.Err()
 		}
 	}
@@ -139,7 +144,8 @@ func (r *Receiver) freeSlot(ctx context.Context, h host) error {
 		return err
 	}
 	defer control.close()
-	pid, err := control.slotUser(ctx, r.config.Slot)
+	slot, err := control.slotUse(ctx, r.config.Slot)
+	pid := slot.pid
 	if err != nil || pid == "" {
 		return err
 	}
@@ -160,6 +166,16 @@ func (r *Receiver) freeSlot(ctx context.Context, h host) error {
 			return fmt.Errorf("server process %s did not exit: %w", pid, ctx.Err())
 		}
 	}
+}
+
+// lose gives up a log whose writer has ended.
+func (r *Receiver) lose(reason error) {
+	r.logger.Warn("this receiver no longer owns the log", "reason", reason)
+	if r.failing.Swap(false) && errors.Is(reason, btrlog.ErrFenced) {
+		r.backoff.confirmed = max(r.backoff.confirmed, LSN(r.flushed.Load()))
+		r.backoff.begin(time.Now(), afterReplacement, errReplaced)
+	}
+	r.release()
 }
 
 // release gives up the log.

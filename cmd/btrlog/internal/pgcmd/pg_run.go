@@ -62,7 +62,7 @@ func pgRun(shared *pgOptions) *cobra.Command {
 	f := cmd.Flags()
 	receiverFlags(f, &o.receiver)
 	f.StringVar(&o.servers, "servers", "", "`file` that lists logs and their servers, in place of --log and the DSN")
-	f.StringVar(&o.metrics, "metrics", "", "`address` (host:port) on which to serve Prometheus metrics at /metrics")
+	f.StringVar(&o.metrics, "metrics", "", "`address` (host:port) that serves /readyz and Prometheus metrics at /metrics")
 	cli.JSONFlag(cmd, &o.json, "log messages as lines of JSON")
 	return cmd
 }
@@ -115,7 +115,7 @@ func (o *pgRunOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	if o.metrics != "" {
 		collect := func() []metrics.Family { return append(receivers.Metrics(), client.Metrics()...) }
-		server, err := o.serveMetrics(collect)
+		server, err := o.serveMetrics(collect, receivers.Problems)
 		if err != nil {
 			return err
 		}
@@ -124,7 +124,7 @@ func (o *pgRunOptions) run(cmd *cobra.Command, args []string) error {
 	return receivers.Run(ctx)
 }
 
-func (o *pgRunOptions) serveMetrics(collect func() []metrics.Family) (io.Closer, error) {
+func (o *pgRunOptions) serveMetrics(collect func() []metrics.Family, problems func() []string) (io.Closer, error) {
 	listener, err := net.Listen("tcp", o.metrics)
 	if err != nil {
 		return nil, cli.Hint(err, "choose another address for --metrics")
@@ -133,6 +133,13 @@ func (o *pgRunOptions) serveMetrics(collect func() []metrics.Family) (io.Closer,
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", metrics.ContentType)
 		_ = metrics.Write(w, collect()) // fails only if the scraper has gone
+	})
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if lines := problems(); len(lines) > 0 {
+			http.Error(w, strings.Join(lines, "\n"), http.StatusServiceUnavailable)
+		} else {
+			_, _ = io.WriteString(w, "ready\n")
+		}
 	})
 	server := &http.Server{Handler: mux, ReadTimeout: time.Minute, WriteTimeout: time.Minute}
 	o.receiver.Logger.Info("serving metrics", "address", listener.Addr().String())

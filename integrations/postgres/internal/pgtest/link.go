@@ -25,6 +25,7 @@ type Link struct {
 	target string
 	budget atomic.Int64 // the TCP bytes that remain until the link is cut
 	oneWay atomic.Bool
+	noTCP  atomic.Bool
 	work   sync.WaitGroup
 }
 
@@ -66,10 +67,14 @@ func (l *Link) CutAfter(n int64) { l.budget.Store(n) }
 // CutReplies interrupts only the traffic that comes back from the target port.
 func (l *Link) CutReplies() { l.oneWay.Store(true) }
 
+// CutTCP interrupts TCP, but lets datagrams pass.
+func (l *Link) CutTCP() { l.noTCP.Store(true) }
+
 // Mend restores the link. TCP data that was sent while the link was cut now arrives late, but
 // datagrams sent during that time are lost.
 func (l *Link) Mend() {
 	l.oneWay.Store(false)
+	l.noTCP.Store(false)
 	l.CutAfter(math.MaxInt64)
 }
 
@@ -98,7 +103,7 @@ func (l *Link) copy(ctx context.Context, to, from net.Conn, isCut func() bool) {
 	defer context.AfterFunc(ctx, func() { _, _ = to.Close(), from.Close() })()
 	for buffer := make([]byte, 32<<10); ; {
 		n, err := from.Read(buffer)
-		for isCut() && ctx.Err() == nil {
+		for (isCut() || l.noTCP.Load()) && ctx.Err() == nil {
 			<-time.After(20 * time.Millisecond)
 		}
 		l.budget.Add(-int64(n))
