@@ -58,24 +58,44 @@ func (e *examiner) sorted() []Finding {
 	order := []Severity{Problem, Warning, Note, Unchecked}
 	findings := append([]Finding{}, e.findings...)
 	slices.SortStableFunc(findings, func(a, b Finding) int {
-		return cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity))
+		return cmp.Or(cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity)),
+			cmp.Compare(urgency(b), urgency(a)))
 	})
 	return findings
 }
 
+// urgency puts what is happening now before the risks of the same severity.
+func urgency(f Finding) int {
+	if strings.HasPrefix(f.Message, commitsBlocked) {
+		return 1
+	}
+	return 0
+}
+
 // Doctor checks the log and every host in the DSN for anything that could lose or block commits. It
 // returns the most severe findings first. It needs only the database role that the receivers use,
-// and changes nothing on the servers.
+// and changes nothing on the servers. If commits are waiting, it watches them for four seconds.
 //
 // Doctor reports an unreachable log or server as a finding. It returns an error only if source is
 // invalid or ctx ends.
 func Doctor(ctx context.Context, client *btrlog.Client, source Source) ([]Finding, error) {
+	return DoctorWith(ctx, client, source, nil)
+}
+
+// DoctorWith is like Doctor, but includes the caller's findings about the log's nodes and object
+// store. If a receiver confirms no WAL, the first Problem among them is named as the cause. Only a
+// fault that stops appends should therefore be a Problem.
+func DoctorWith(ctx context.Context, client *btrlog.Client, source Source, cluster []Finding) ([]Finding, error) {
 	hosts, err := parseHosts(source.DSN)
 	if err := cmp.Or(err, source.Check()); err != nil {
 		return nil, err
 	}
-	e := examiner{Source: source.withDefaults()}
-	log := e.checkLog(ctx, client)
+	e := examiner{Source: source.withDefaults(), findings: slices.Clone(cluster)}
+	log := logState{Snapshot: e.checkLog(ctx, client)}
+	if log.reader == nil {
+		cluster = e.findings // They include the reason.
+	}
+	log.problems = slices.DeleteFunc(slices.Clone(cluster), func(f Finding) bool { return f.Severity != Problem })
 	var primaries []string
 	for _, h := range hosts {
 		exam := serverExam{examiner: examiner{Source: e.Source, server: h.address}}

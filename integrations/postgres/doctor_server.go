@@ -28,7 +28,7 @@ type serverExam struct {
 	diverged bool
 }
 
-func (e *serverExam) run(ctx context.Context, h host, log *Snapshot) {
+func (e *serverExam) run(ctx context.Context, h host, log logState) {
 	failures := map[connMode]error{}
 	for _, mode := range []connMode{modePhysical, modeControl, modeSQL} {
 		if e.view == nil {
@@ -65,7 +65,7 @@ func (e *serverExam) run(ctx context.Context, h host, log *Snapshot) {
 }
 
 // probe learns what it can from one kind of connection.
-func (e *serverExam) probe(ctx context.Context, h host, mode connMode, log *Snapshot) error {
+func (e *serverExam) probe(ctx context.Context, h host, mode connMode, log logState) error {
 	c, err := h.connect(ctx, mode, toolName)
 	if err != nil {
 		return err
@@ -79,9 +79,21 @@ func (e *serverExam) probe(ctx context.Context, h host, mode connMode, log *Snap
 		e.view, err = c.view(ctx, e.Slot)
 	}
 	if err == nil && mode == modePhysical && e.primary {
-		e.checkTimeline(ctx, c, log)
+		e.checkTimeline(ctx, c, log.Snapshot)
+	}
+	if e.view != nil && e.primary {
+		e.checkProgress(ctx, c, log)
 	}
 	return err
+}
+
+func (e *serverExam) checkProgress(ctx context.Context, c *conn, log logState) {
+	if delay, err := c.watchCommits(ctx, e.view, e.Slot); err != nil {
+		e.add(Unchecked, "commits", "%v", err)
+	} else if delay != nil {
+		f := delay.explain(ctx, e.view, e.Name, log)
+		e.add(f.Severity, f.Check, "%s", f.Message).Fix = f.Fix
+	}
 }
 
 func (e *serverExam) checkTimeline(ctx context.Context, c *conn, log *Snapshot) {
@@ -321,7 +333,7 @@ func (e *serverExam) checkStandbys(names syncNames) {
 		remedy = e.receiverFix()
 	}
 	if connected < names.count {
-		e.add(Problem, "standbys", "commits are blocked: %d of %d required standbys are connected",
+		e.add(Problem, "standbys", commitsBlocked+": %d of %d required standbys are connected",
 			connected, names.count).fix("%s", remedy)
 	}
 }

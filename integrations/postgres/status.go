@@ -61,6 +61,8 @@ type PrimaryStatus struct {
 	// Diverged says why receivers refuse the primary's timeline, and what to do. If it is set,
 	// BehindBytes and BehindSeconds have no meaning.
 	Diverged string `json:"diverged,omitempty"`
+	// Blocked says why commits do not finish, and what to do. It is empty if they do.
+	Blocked string `json:"blocked,omitempty"`
 	// BehindBytes is the WAL that the primary has flushed beyond the end of the log.
 	BehindBytes int64 `json:"behind_bytes"`
 	// BehindSeconds is zero if BehindBytes is zero. Otherwise it is an estimate: the time since the
@@ -77,7 +79,7 @@ type PrimaryStatus struct {
 }
 
 // ReadStatus needs the object store and a quorum of the log's nodes. It works even if the
-// PostgreSQL server is unreachable.
+// PostgreSQL server is unreachable. If commits are waiting, it watches them for four seconds.
 func ReadStatus(ctx context.Context, client *btrlog.Client, source Source) (*Status, error) {
 	if err := source.Check(); err != nil {
 		return nil, err
@@ -105,6 +107,7 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, source Source) (*Sta
 	if err != nil {
 		status.Primary.Diverged = err.Error()
 	}
+	status.Primary.Blocked = primary.blocked(ctx, status, source.Name)
 	return status, nil
 }
 
@@ -177,6 +180,7 @@ type observedPrimary struct {
 	address string
 	state   serverState
 	view    *serverView
+	delay   *delay
 }
 
 func observePrimary(ctx context.Context, c *conn, slot string) (p observedPrimary, err error) {
@@ -184,7 +188,22 @@ func observePrimary(ctx context.Context, c *conn, slot string) (p observedPrimar
 	if p.state, err = c.identify(ctx); err == nil {
 		p.view, err = c.view(ctx, slot)
 	}
+	if err == nil {
+		p.delay, err = c.watchCommits(ctx, p.view, slot)
+	}
 	return p, err
+}
+
+// blocked returns the value of PrimaryStatus.Blocked.
+func (p observedPrimary) blocked(ctx context.Context, status *Status, name string) string {
+	if p.delay != nil {
+		if f := p.delay.explain(ctx, p.view, name, logState{Snapshot: status.snapshot}); urgency(f) > 0 {
+			return f.Message + "; " + f.Fix
+		}
+	} else if status.Primary.Required && p.view.slotSender().PID == 0 {
+		return commitsBlocked + ": no receiver is streaming; run 'btrlog pg doctor'"
+	}
+	return ""
 }
 
 func (p observedPrimary) compare(log *Status, name string) *PrimaryStatus {

@@ -60,6 +60,9 @@ func printPGStatus(w io.Writer, s *postgres.Status) {
 	point := func(lsn postgres.LSN, at time.Time) string {
 		return lsn.String() + cli.OrElse(at.IsZero(), "", " ("+cli.Stamp(at)+")")
 	}
+	if s.Primary != nil && s.Primary.Blocked != "" {
+		row("BLOCKED", "%s", s.Primary.Blocked)
+	}
 	row("log", "%s", s.Log)
 	row("belongs to", "%s", cli.OrElse(s.Identity.SystemID != 0, s.Identity.String(), "no server yet"))
 	if r := s.Receiver; r == nil {
