@@ -62,7 +62,8 @@ func pgRun(shared *pgOptions) *cobra.Command {
 	f := cmd.Flags()
 	receiverFlags(f, &o.receiver)
 	f.StringVar(&o.servers, "servers", "", "`file` that lists logs and their servers, in place of --log and the DSN")
-	f.StringVar(&o.metrics, "metrics", "", "`address` (host:port) that serves /readyz and Prometheus metrics at /metrics")
+	f.StringVar(&o.metrics, "metrics", "",
+		"`address` (host:port) that serves /readyz and Prometheus metrics at /metrics")
 	cli.JSONFlag(cmd, &o.json, "log messages as lines of JSON")
 	return cmd
 }
