@@ -152,6 +152,7 @@ func TestDisplacedWriterNamesTheStore(t *testing.T) {
 			return healer.MoveLog(cluster.Patient(t), "log", btrlog.MoveOptions{IfSilentFor: time.Millisecond}) == nil
 		})
 		isStopped(t, w, "a move of the log has displaced", "waits for the object store "+o.String())
+		wait.For(t, "the reopen meets the outage", o.began.Load) // or it would begin after its end
 		o.end()
 		goesOn(t, c, w)
 	})
