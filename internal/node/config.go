@@ -134,7 +134,8 @@ type Config struct {
 	InboxMessages int
 	InboxBytes    int
 	// MTU is the MTU of the network between the node and its clients, in bytes. Clients must use
-	// HTTP to fetch replies that exceed the MTU. Default 1500.
+	// HTTP to fetch replies that exceed the MTU. The default is 1500, or the MTU of the node's
+	// interface if that is smaller.
 	MTU int
 
 	// Spin is how long an idle shard polls for datagrams before it sleeps. Spinning keeps one CPU
@@ -176,7 +177,6 @@ func (c *Config) fill() error {
 	setInt(&c.FlushWorkers, 2)
 	setInt(&c.InboxMessages, 4096)
 	setInt(&c.InboxBytes, 64<<20)
-	setInt(&c.MTU, 1500)
 	setDuration(&c.FlushGrace, 2*time.Second)
 	setDuration(&c.PackEvery, 40*time.Second)
 	setDuration(&c.PackSettled, 5*time.Minute)
@@ -210,7 +210,7 @@ func (c *Config) fill() error {
 		return fmt.Errorf("node: %d flush workers; 1 to 256 are allowed", c.FlushWorkers)
 	case c.Spin < 0 || c.Spin > maxSpin:
 		return fmt.Errorf("node: %v of spinning; 0 to %v are allowed", c.Spin, maxSpin)
-	case c.MTU < 576 || c.MTU > 65536:
+	case c.MTU != 0 && (c.MTU < 576 || c.MTU > 65536):
 		return fmt.Errorf("node: MTU of %d bytes; 576 to 65536 are allowed", c.MTU)
 	case c.SegmentBytes < 1<<20:
 		return fmt.Errorf("node: segment files of %d bytes; at least 1 MiB is needed", c.SegmentBytes)
@@ -296,6 +296,21 @@ func (c *Config) durability() string {
 		return "buffered, fdatasync"
 	}
 	return "direct, O_DSYNC"
+}
+
+// replyMTU returns the MTU for replies, given that of the interface, or zero if that is unknown. A
+// large one is no reason to exceed Ethernet's, because the path may narrow behind the interface.
+func (c *Config) replyMTU(ofInterface int) int {
+	switch {
+	case c.MTU == 0 && ofInterface != 0:
+		return max(576, min(ofInterface, 1500))
+	case c.MTU == 0:
+		return 1500
+	case ofInterface != 0 && c.MTU > ofInterface:
+		c.Logger.Warn("the MTU exceeds that of an interface, where large replies will be fragmented",
+			"mtu", c.MTU, "interface_mtu", ofInterface)
+	}
+	return c.MTU
 }
 
 // advertised returns the host:port to publish in the node's metadata record.

@@ -114,7 +114,7 @@ func (t *thread) forwarded(now protocol.Time, from remote, data []byte) (remote,
 	packet := prefix.Cut(data)
 	if packet != nil && from.to.IsStream() && (from.by == nil || from.by.identity.Node) &&
 		t.reader.Reset(packet, t.node.cluster) == nil && t.reader.Forwardable(t.core.Incarnation()) {
-		if client, ok := t.clientOf(now, &prefix, packet[wire.HeaderBytes:]); ok {
+		if client, ok := t.clientOf(now, from.to, &prefix, packet[wire.HeaderBytes:]); ok {
 			t.zones.accepted.Add(1)
 			return client, true
 		}
@@ -125,7 +125,7 @@ func (t *thread) forwarded(now protocol.Time, from remote, data []byte) (remote,
 
 // clientOf returns the sender of forwarded messages, if the prefix proves who that is or if the
 // node accepts anonymous senders.
-func (t *thread) clientOf(now protocol.Time, prefix *wire.Forwarded, body []byte) (remote, bool) {
+func (t *thread) clientOf(now protocol.Time, stream ring.Addr, prefix *wire.Forwarded, body []byte) (remote, bool) {
 	s := t.node.security
 	if len(prefix.Voucher) == 0 {
 		if s.files != nil && s.mode != AuthTransitional {
@@ -135,7 +135,10 @@ func (t *thread) clientOf(now protocol.Time, prefix *wire.Forwarded, body []byte
 			t.counters.anonymous.Add(1)
 		}
 		to := ring.AddrFrom(netip.AddrPortFrom(netip.AddrFrom16(prefix.Host), prefix.ReplyPort))
-		return remote{to: to}, true
+		t.attached.mu.Lock()
+		defer t.attached.mu.Unlock()
+		// The forwarder and the client have this node's address from the same record.
+		return remote{to: to, asked: t.attached.from[stream].asked}, true
 	}
 	id, _, sealed := seal.Peek(prefix.Voucher)
 	if !sealed || s.files == nil {
@@ -149,5 +152,5 @@ func (t *thread) clientOf(now protocol.Time, prefix *wire.Forwarded, body []byte
 	if drop != seal.OK || wire.Claim(claim) != wire.ClaimOf(prefix.ReplyPort, body) {
 		return remote{}, false
 	}
-	return remote{session.host.WithPort(prefix.ReplyPort), &session.caller}, true
+	return remote{session.host.WithPort(prefix.ReplyPort), &session.caller, session.asked}, true
 }

@@ -414,7 +414,7 @@ func (n *Node) serveTicket(w http.ResponseWriter, r *http.Request) {
 		respond.Busy(w, "too many hosts are testing their paths to this node")
 		return
 	}
-	ticket.Ports = n.identity().Ports
+	ticket.Ports, ticket.MTU = n.identity().Ports, n.mtu
 	respond.JSON(w, ticket)
 }
 
@@ -427,7 +427,7 @@ func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
 		"audit_log": c.AuditLog, "token_audience": c.Tokens.Audience, "token_max_life": c.Tokens.MaxLife.String(),
 		"buffered": c.Buffered, "segment_file_bytes": c.SegmentBytes, "disk_budget_bytes": c.DiskBudgetBytes,
 		"memory_budget_bytes": c.MemoryBudgetBytes, "pack_every": c.PackEvery.String(), "compress": c.Compression,
-		"spin": c.Spin.String(), "trace_every": c.TraceEvery, "pin_cpus": c.PinCPUs, "mtu": c.MTU,
+		"spin": c.Spin.String(), "trace_every": c.TraceEvery, "pin_cpus": c.PinCPUs, "mtu": n.mtu,
 		"peer_interval": c.PeerInterval.String(), "peer_timeout": c.PeerTimeout.String(),
 		"host_id": c.Host, "replace_after": c.Heal.ReplaceAfter.String(), "max_failed": c.Heal.MaxFailed,
 		"replace_stopped_after": c.Heal.ReplaceStoppedAfter.String(), "heal_rate": c.Heal.SwapsPerSecond,

@@ -70,6 +70,7 @@ type Node struct {
 	port      int
 	advertise string
 	listener  net.Listener
+	mtu       int // see Config.MTU
 	server    *http.Server
 	traffic   traffic
 	streams   *intake.Slots
@@ -500,6 +501,8 @@ func (n *Node) listenOnce() error {
 		ip = netip.IPv6Unspecified()
 	}
 	ip = ip.Unmap()
+	n.mtu = n.cfg.replyMTU(ring.InterfaceMTU(ip))
+	sockets := make(map[uint16]*ring.Socket)
 	for i, t := range n.threads {
 		port := n.port
 		if i > 0 {
@@ -508,7 +511,8 @@ func (n *Node) listenOnce() error {
 				port = n.port + i
 			}
 		}
-		cfg := ring.Config{Batch: ringBatch, BacklogBytes: streamBacklog, Spin: n.cfg.Spin, BusyPoll: n.cfg.Spin}
+		cfg := ring.Config{Batch: ringBatch, BacklogBytes: streamBacklog, Spin: n.cfg.Spin, BusyPoll: n.cfg.Spin,
+			Destinations: true}
 		socket, err := ring.Listen(netip.AddrPortFrom(ip, uint16(port)), cfg)
 		if errors.Is(err, syscall.EAFNOSUPPORT) && ip == netip.IPv6Unspecified() {
 			ip = netip.IPv4Unspecified() // a host without IPv6
@@ -518,7 +522,9 @@ func (n *Node) listenOnce() error {
 			return fmt.Errorf("shard %d: %w", i, err)
 		}
 		t.socket, t.port = socket, socket.LocalAddr().Port()
-		t.outbox = outbox{socket: socket, shard: i, port: t.port, mtu: n.cfg.MTU, open: make(map[remote]int)}
+		t.outbox = outbox{socket: socket, shard: i, port: t.port, mtu: n.mtu, open: make(map[remote]int),
+			sockets: sockets, detour: socket.NewBatch(1)}
+		sockets[t.port] = socket
 	}
 	return nil
 }

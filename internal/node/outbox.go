@@ -22,6 +22,9 @@ type outbox struct {
 	shard   int
 	now     time.Duration // when the turn began
 
+	sockets map[uint16]*ring.Socket // of all shards, by port
+	detour  *ring.Batch             // for a reply through another shard's socket
+
 	// last is the packet that got the latest ack, as an index in packets plus one. The map has the
 	// unfinished packets of the other peers, so a batch with one peer never hashes an address.
 	last    int
@@ -140,7 +143,12 @@ func (o *outbox) queue() error {
 			k.sealed = by.channels[o.shard].Seal(k.sealed[:0], nil, data, k.to.to.IsStream(), o.now)
 			data = k.sealed
 		}
-		o.socket.Send(k.to.to, data)
+		if port := k.to.asked.Port(); port == 0 || port == o.port {
+			o.socket.SendFrom(k.to.asked, k.to.to, data)
+		} else {
+			o.detour.AddFrom(k.to.asked, k.to.to, data)
+			_, _ = o.sockets[port].SendBatch(o.detour) // it fails only while the node stops
+		}
 	}
 	if len(o.open) > 0 {
 		clear(o.open)

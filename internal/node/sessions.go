@@ -37,6 +37,8 @@ type session struct {
 	caller
 	id   uint32
 	host ring.Addr // with port 0
+	// asked is the address at which the client reaches this node, for replies to forwarded messages.
+	asked ring.Addr
 
 	// The table's lock guards these fields.
 	expires time.Duration
@@ -186,6 +188,7 @@ func (n *Node) serveSession(w http.ResponseWriter, r *http.Request) {
 	}
 	table := &n.security.sessions
 	s := &session{caller: *by, host: ring.AddrFrom(from).Host(), expires: n.clock() + reply.Life, checked: by.proof}
+	s.asked = askedBy(r)
 	if err := table.add(s, func() (err error) {
 		s.channels, err = seal.Export(r.TLS, reply.KeyContext(n.cluster), seal.Node, s.id, len(n.threads))
 		return err

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -43,6 +44,7 @@ type streamClient struct {
 	address string
 	host    [16]byte // the IP address in its 16-byte form
 	by      *caller  // nil if it is anonymous
+	asked   ring.Addr
 }
 
 // serveStream hands a connection to the thread of a shard.
@@ -79,7 +81,13 @@ func (n *Node) serveStream(w http.ResponseWriter, r *http.Request) {
 		t.attached.from = make(map[ring.Addr]streamClient)
 	}
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // of a TCP connection
-	t.attached.from[a] = streamClient{r.RemoteAddr, from.Addr().As16(), callerOf(r)}
+	t.attached.from[a] = streamClient{r.RemoteAddr, from.Addr().As16(), callerOf(r), askedBy(r)}
+}
+
+// askedBy returns the local address of a request's connection, without the port.
+func askedBy(r *http.Request) ring.Addr {
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	return ring.AddrFrom(local.AddrPort()).Host()
 }
 
 func (t *thread) attach(w http.ResponseWriter) (ring.Addr, error) {

@@ -98,6 +98,9 @@ type origin struct {
 type remote struct {
 	to ring.Addr
 	by *caller // nil if the sender is anonymous
+	// asked is where the request arrived. A stateful firewall passes only replies from there. It
+	// has a host only if the node listens on a wildcard, and a port only if that is another shard's.
+	asked ring.Addr
 }
 
 // parkedRead is a long poll that waits for the watermark of its log to rise.
@@ -227,7 +230,7 @@ func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 	if !ok {
 		return
 	}
-	r, to := &t.reader, remote{p.From, by}
+	r, to := &t.reader, remote{p.From, by, p.To}
 	if wire.IsForwarded(data) {
 		if client, ok := t.forwarded(now, to, data); ok {
 			t.messages(now, client)
@@ -304,8 +307,8 @@ func (t *thread) messages(now protocol.Time, to remote) {
 	}
 }
 
-// forward passes the current message to the shard that owns its log. That shard replies from its
-// own socket and includes its port, so the client sends the next message there.
+// forward passes the current message to the shard that owns its log. That shard replies through
+// this one's socket but includes its own port, so the client sends the next message there.
 func (t *thread) forward(owner int, to remote) {
 	got, err := t.reader.Message() // a copy: the datagram's memory is ours only for this batch
 	if err != nil {
@@ -318,6 +321,7 @@ func (t *thread) forward(owner int, to remote) {
 		return
 	}
 	t.counters.forwarded.Add(1)
+	to.asked = to.asked.WithPort(t.port)
 	if o := t.node.threads[owner]; o.inbox.put(item{msg: m, size: m.MemoryBytes(), from: origin{remote: to}}) {
 		o.socket.Wake()
 		return
@@ -615,7 +619,7 @@ func (t *thread) echo(p *ring.Packet) bool {
 	}
 	reply := t.node.echoes.Answer(p.Data, p.From.AddrPort().Addr(), time.Now())
 	if reply != nil {
-		t.outbox.raw(remote{to: p.From}, reply)
+		t.outbox.raw(remote{to: p.From, asked: p.To}, reply)
 	}
 	return reply != nil
 }

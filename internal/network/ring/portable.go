@@ -30,6 +30,8 @@ type Socket struct {
 	local Addr
 	size  int // the buffer size that the system granted
 
+	destinations bool // Config.Destinations has an effect
+
 	arrived chan arrival  // from the readers to the owner
 	free    chan []byte   // memory for datagrams
 	wake    chan struct{} // holds a value from a Wake until the owner has seen it
@@ -84,6 +86,12 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ring: listen on %v: %w", addr, err)
 	}
+	cfg.Destinations = cfg.Destinations && addr.Addr().Unmap().IsUnspecified()
+	if cfg.Destinations {
+		if err := askForDestinations(conn); err != nil {
+			return nil, errors.Join(fmt.Errorf("ring: listen on %v: %w", addr, err), conn.Close())
+		}
+	}
 	n := cfg.Batch
 	local := numbered(conn.LocalAddr().(*net.UDPAddr).AddrPort(), map[string]string{})
 	s := &Socket{
@@ -98,6 +106,7 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 		timer:   time.NewTimer(0),
 		out:     newBatch(n),
 	}
+	s.destinations = cfg.Destinations
 	s.streams.init(cfg.StreamBytes, cfg.BacklogBytes)
 	size := cfg.MaxDatagram + 1 // the extra byte reveals an oversized datagram
 	memory := make([]byte, n*size)
@@ -106,6 +115,16 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 	}
 	s.readers.Go(s.readDatagrams)
 	return s, nil
+}
+
+func askForDestinations(conn *net.UDPConn) error {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	v6 := conn.LocalAddr().(*net.UDPAddr).IP.To4() == nil
+	closed := raw.Control(func(fd uintptr) { err = reportDestinations(fd, v6) })
+	return errors.Join(closed, err)
 }
 
 // buffers sets the size of the socket's buffers, halving it until the system accepts it. It returns
@@ -134,6 +153,7 @@ func (s *Socket) LocalAddr() Addr { return s.local }
 // readDatagrams hands datagrams to the owner until Close.
 func (s *Socket) readDatagrams() {
 	zones := map[string]string{}
+	var to control
 	for {
 		var memory []byte
 		select {
@@ -141,7 +161,14 @@ func (s *Socket) readDatagrams() {
 		case <-s.done:
 			return
 		}
-		n, from, err := s.conn.ReadFromUDPAddrPort(memory)
+		var n, controlBytes int
+		var from netip.AddrPort
+		var err error
+		if s.destinations {
+			n, controlBytes, _, from, err = s.conn.ReadMsgUDPAddrPort(memory, to.bytes())
+		} else {
+			n, from, err = s.conn.ReadFromUDPAddrPort(memory)
+		}
 		s.recvCalls.Add(1)
 		switch {
 		case err != nil:
@@ -158,7 +185,7 @@ func (s *Socket) readDatagrams() {
 			s.free <- memory
 			continue
 		}
-		p := Packet{From: AddrFrom(numbered(from, zones)), Data: memory[:n:n]}
+		p := Packet{From: AddrFrom(numbered(from, zones)), To: to.destination(controlBytes), Data: memory[:n:n]}
 		if !s.deliver(arrival{Packet: p, datagram: memory}) {
 			return
 		}
@@ -348,10 +375,12 @@ func (s *Socket) Close() error {
 type Batch struct {
 	queue  []queued
 	packet []byte // scratch space for joining a head and a body
+	source control
 }
 
 // queued is a packet in a Batch.
 type queued struct {
+	from Addr
 	to   Addr
 	head [MaxHead]byte
 	n    int // bytes in head
@@ -371,6 +400,16 @@ func (b *Batch) Len() int { return len(b.queue) }
 // full.
 func (b *Batch) Add(to Addr, data []byte) bool { return b.AddParts(to, nil, data) }
 
+// AddFrom is like Add, but the datagram leaves from the given Packet.To. If that is zero or cannot
+// reach the peer, the system chooses the source.
+func (b *Batch) AddFrom(from, to Addr, data []byte) bool {
+	ok := b.Add(to, data)
+	if ok {
+		b.queue[len(b.queue)-1].from = from
+	}
+	return ok
+}
+
 // AddParts adds a packet made of head and body, so that one body can go to many nodes with
 // different headers. It copies head and borrows body until SendBatch. It panics if head is longer
 // than MaxHead.
@@ -389,6 +428,14 @@ func (b *Batch) AddParts(to Addr, head, body []byte) bool {
 // Send queues a packet. It borrows the data slice until the next Flush, Wait or Recv sends the
 // packet. If the queue is full, Send flushes it.
 func (s *Socket) Send(to Addr, data []byte) { s.SendParts(to, nil, data) }
+
+// SendFrom is like Send, with a source as for Batch.AddFrom.
+func (s *Socket) SendFrom(from, to Addr, data []byte) {
+	if !s.out.AddFrom(from, to, data) {
+		_ = s.Flush() // the caller's own Flush reports ErrClosed
+		s.out.AddFrom(from, to, data)
+	}
+}
 
 // SendParts is like Send for a packet made of head and body. It borrows body and copies head, which
 // must not exceed MaxHead bytes.
@@ -457,6 +504,10 @@ func (s *Socket) send(b *Batch, m *queued) error {
 		data = b.packet
 	}
 	s.sendCalls.Add(1)
+	if s.destinations && m.from.canReach(m.to) {
+		_, _, err := s.conn.WriteMsgUDPAddrPort(data, b.source.setSource(m.from, !s.local.Is4()), m.to.AddrPort())
+		return err
+	}
 	_, err := s.conn.WriteToUDPAddrPort(data, m.to.AddrPort())
 	return err
 }
@@ -469,21 +520,8 @@ func PathMTU(addr netip.AddrPort) int {
 		return defaultMTU
 	}
 	defer conn.Close()
-	local := conn.LocalAddr().(*net.UDPAddr).IP
-	interfaces, err := net.Interfaces()
-	if err != nil {
-		return defaultMTU
-	}
-	for _, i := range interfaces {
-		addrs, err := i.Addrs()
-		if err != nil {
-			continue
-		}
-		for _, a := range addrs {
-			if n, ok := a.(*net.IPNet); ok && n.IP.Equal(local) && i.MTU >= 576 {
-				return i.MTU
-			}
-		}
+	if mtu := InterfaceMTU(conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr()); mtu >= 576 {
+		return mtu
 	}
 	return defaultMTU
 }

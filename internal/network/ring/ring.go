@@ -63,6 +63,9 @@ var ErrClosed = errors.New("ring: closed")
 // Packet is one received datagram.
 type Packet struct {
 	From Addr
+	// To is the local address, without a port, at which a datagram arrived. It is zero unless
+	// Config.Destinations has an effect.
+	To   Addr
 	Data []byte
 }
 
@@ -89,6 +92,9 @@ type Config struct {
 	// (SO_BUSY_POLL). It is rounded to microseconds. It requires privileges and driver support, and
 	// has no effect on loopback.
 	BusyPoll time.Duration
+	// Destinations makes a socket on a wildcard address set Packet.To, and honor the source given
+	// to SendFrom and AddFrom. It has no effect on other addresses, or outside Linux.
+	Destinations bool
 }
 
 const (

@@ -25,6 +25,8 @@ type Batch struct {
 	heads [][MaxHead]byte
 	skip  uint64 // datagrams whose address this socket cannot express
 
+	sources []control // nil unless Config.Destinations has an effect
+
 	streams []streamed // packets for streams
 }
 
@@ -50,6 +52,9 @@ func (s *Socket) NewBatch(n int) *Batch {
 	for i := range n {
 		b.hdrs[i].hdr.Name = (*byte)(unsafe.Pointer(&b.names[i]))
 	}
+	if s.recvControl != nil {
+		b.sources = make([]control, n)
+	}
 	return b
 }
 
@@ -61,6 +66,17 @@ func (b *Batch) empty() bool { return b.Len() == 0 && b.skip == 0 }
 // Add adds a datagram and borrows the data slice until SendBatch. It returns false when the batch
 // is full.
 func (b *Batch) Add(to Addr, data []byte) bool { return b.AddParts(to, nil, data) }
+
+// AddFrom is like Add, but the datagram leaves from the given Packet.To. If that is zero or cannot
+// reach the peer, the system chooses the source.
+func (b *Batch) AddFrom(from, to Addr, data []byte) bool {
+	i := b.n
+	ok := b.Add(to, data)
+	if b.sources != nil && b.n > i && from.canReach(to) {
+		setControl(&b.hdrs[i].hdr, b.sources[i].setSource(from, b.v6))
+	}
+	return ok
+}
 
 // AddParts adds a datagram made of head and body, so that one body can go to many nodes with
 // different headers. It copies head and borrows body until SendBatch. It panics if head is longer
@@ -103,6 +119,9 @@ func (b *Batch) AddParts(to Addr, head, body []byte) bool {
 // reset empties the batch and lets go of the caller's memory.
 func (b *Batch) reset() {
 	clear(b.iovs[:2*b.n])
+	for i := range min(b.n, len(b.sources)) {
+		setControl(&b.hdrs[i].hdr, nil)
+	}
 	clear(b.streams)
 	b.n, b.skip, b.streams = 0, 0, b.streams[:0]
 }
@@ -110,6 +129,14 @@ func (b *Batch) reset() {
 // Send queues a datagram. It borrows the data slice until the next Flush, Wait or Recv sends the
 // datagram. If the queue is full, Send flushes it.
 func (s *Socket) Send(to Addr, data []byte) { s.SendParts(to, nil, data) }
+
+// SendFrom is like Send, with a source as for Batch.AddFrom.
+func (s *Socket) SendFrom(from, to Addr, data []byte) {
+	if !s.out.AddFrom(from, to, data) {
+		_ = s.Flush() // the caller's own Flush reports ErrClosed
+		s.out.AddFrom(from, to, data)
+	}
+}
 
 // SendParts is like Send for a datagram made of head and body. It borrows body and copies head,
 // which must not exceed MaxHead bytes.

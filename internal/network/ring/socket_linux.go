@@ -58,6 +58,7 @@ type Socket struct {
 	recvHeaders []mmsghdr
 	recvIovecs  []syscall.Iovec
 	recvNames   []syscall.RawSockaddrInet6
+	recvControl []control // nil unless Config.Destinations has an effect
 	recvBuffers []byte
 	packets     []Packet
 	used        int // headers that the last Recv used, which need resetting
@@ -101,6 +102,13 @@ func Listen(addr netip.AddrPort, cfg Config) (*Socket, error) {
 		h := &s.recvHeaders[i].hdr
 		h.Iov, h.Iovlen = &s.recvIovecs[i], 1
 		h.Name = (*byte)(unsafe.Pointer(&s.recvNames[i]))
+	}
+	if cfg.Destinations && addr.Addr().Unmap().IsUnspecified() {
+		if err := reportDestinations(uintptr(s.fd), s.v6); err != nil {
+			s.closeFDs()
+			return nil, fmt.Errorf("ring: listen on %v: %w", addr, err)
+		}
+		s.recvControl = make([]control, n)
 	}
 	s.used = n
 	s.streams.maxBytes, s.streams.backlog = cfg.StreamBytes, cfg.BacklogBytes
@@ -321,7 +329,11 @@ func (s *Socket) datagrams(wait bool) ([]Packet, error) {
 		return s.packets[:0], nil
 	}
 	for i := range s.used { // the kernel shortened these
-		s.recvHeaders[i].hdr.Namelen = syscall.SizeofSockaddrInet6
+		h := &s.recvHeaders[i].hdr
+		h.Namelen = syscall.SizeofSockaddrInet6
+		if s.recvControl != nil {
+			setControl(h, s.recvControl[i].bytes())
+		}
 	}
 	s.used = 0
 	var got int
@@ -369,6 +381,9 @@ func (s *Socket) datagrams(wait bool) ([]Packet, error) {
 		}
 		end := i*size + int(h.n)
 		s.packets[kept] = Packet{From: from, Data: s.recvBuffers[i*size : end : end]}
+		if s.recvControl != nil {
+			s.packets[kept].To = s.recvControl[i].destination(int(h.hdr.Controllen))
+		}
 		kept++
 		total += uint64(h.n)
 	}
@@ -429,6 +444,10 @@ func (s *Socket) closeFDs() {
 			_ = syscall.Close(fd) // closing a socket or an event counter cannot lose data
 		}
 	}
+}
+
+func setControl(h *syscall.Msghdr, message []byte) {
+	h.Control, h.Controllen = unsafe.SliceData(message), uint64(len(message))
 }
 
 // putName encodes a as a kernel socket address and returns its length. It returns false if the

@@ -36,8 +36,9 @@ const EchoPath = "/btrlog/v1/echo"
 // Ticket entitles one host to have its echoes answered for a minute.
 type Ticket struct {
 	Key   []byte    `json:"key"`
-	Ports []int     `json:"ports"` // UDP port of each shard
-	Time  time.Time `json:"time"`  // the node's wall clock
+	Ports []int     `json:"ports"`         // UDP port of each shard
+	Time  time.Time `json:"time"`          // the node's wall clock
+	MTU   int       `json:"mtu,omitempty"` // that the node assumes for its replies
 }
 
 type ticketKey [sequenceAt - ticketAt]byte

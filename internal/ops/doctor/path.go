@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -30,7 +31,7 @@ const (
 	// small datagram that overtakes a large one.
 	sizeTries   = 4
 	reorderWait = 5 * time.Millisecond
-	// replyMTU is the MTU that nodes assume for their replies.
+	// replyMTU is the MTU of the replies of a node whose Ticket names none.
 	replyMTU = 1500
 	// maxPacket is the size of the largest IPv4 packet.
 	maxPacket = 65535
@@ -109,6 +110,7 @@ func Measure(ctx context.Context, get GetJSON, to Target, limit time.Duration) P
 				return
 			}
 			defer e.conn.Close()
+			e.replyMTU = ticket.MTU
 			if errs[i] = e.reach(ctx, limit/2); errs[i] == nil && i == 0 {
 				errs[i] = p.measure(ctx, e)
 			}
@@ -198,8 +200,9 @@ func (p *Path) measure(ctx context.Context, e *echoer) error {
 		return err
 	}
 	p.MTU, p.Reported = mtu, mtu < p.RouteMTU && ring.PathMTU(e.to) <= mtu
-	back, err := e.largest(ctx, askFull, min(mtu, replyMTU))
-	if err == nil && back < min(mtu, replyMTU) {
+	replies := min(mtu, cmp.Or(e.replyMTU, replyMTU))
+	back, err := e.largest(ctx, askFull, replies)
+	if err == nil && back < replies {
 		p.ReturnMTU = back
 	}
 	return err
@@ -211,6 +214,7 @@ type echoer struct {
 	to        netip.AddrPort
 	key       []byte
 	headers   int    // bytes of the IP and UDP headers
+	replyMTU  int    // Ticket.MTU
 	fragments error  // why fragmentation could not be forbidden
 	echoes    []echo // by sequence number
 	buf       []byte

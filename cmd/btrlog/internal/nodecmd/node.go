@@ -82,6 +82,8 @@ func Command() *cobra.Command {
 		"host:port for UDP and HTTP; each additional shard uses the next UDP port; port 0 picks free ports")
 	f.StringVar(&o.cfg.Advertise, "advertise", "",
 		"host or host:port at which clients reach the node (default: same as --listen)")
+	f.IntVar(&o.cfg.MTU, "mtu", 0, "largest IP packet for replies by UDP, in `bytes`; raise it only if every path to "+
+		"the clients carries it (default: 1500, or the interface's MTU if that is smaller)")
 	f.StringVar(&o.cfg.Zone, "zone", "", "the node's failure domain, used when placing logs")
 	f.IntVar(&o.cfg.Shards, "shards", 1,
 		"number of shards that accept new logs; each has its own thread, port and directory")
@@ -237,6 +239,9 @@ func (o *nodeFlags) check() error {
 	}
 	if o.cfg.Spin < 0 || o.cfg.Spin > 10*time.Millisecond {
 		return cli.Usagef("--spin is %v; 0 to 10ms are allowed", o.cfg.Spin)
+	}
+	if o.cfg.MTU != 0 && (o.cfg.MTU < 576 || o.cfg.MTU > 65536) {
+		return cli.Usagef("--mtu is %d; 576 to 65536 are allowed", o.cfg.MTU)
 	}
 	if o.gc < 10 {
 		return cli.Usagef("--gc-percent is %d; at least 10 are needed", o.gc)
