@@ -11,6 +11,7 @@ require (
 	github.com/btrlog/btrlog/objstore/azure v0.0.0-20261226160346-c8256bc0244a
 	github.com/btrlog/btrlog/objstore/gcs v0.0.0-20261226160346-c8256bc0244a
 	github.com/btrlog/btrlog/objstore/s3 v0.0.0-20261226160346-c8256bc0244a
+	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.9
 )
@@ -55,7 +56,7 @@ require (
 	github.com/envoyproxy/go-control-plane/envoy v1.37.0 // indirect
 	github.com/envoyproxy/protoc-gen-validate v1.3.3 // indirect
 	github.com/felixge/httpsnoop v1.0.4 // indirect
-	github.com/go-jose/go-jose/v4 v4.1.4 // indirect
+	github.com/go-jose/go-jose/v4 v4.1.8 // indirect
 	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect
 	github.com/golang-jwt/jwt/v5 v5.3.1 // indirect

@@ -25,8 +25,9 @@ const (
 	KeyFile   = "tls.key"
 	TokenFile = "token" // a client's token, which takes precedence over a certificate
 
-	TokenKeysFile = "token.pub"    // for nodes: the public keys of the cluster's own tokens
-	IssuersFile   = "issuers.json" // for nodes: other trusted issuers
+	TokenKeysFile = "token.pub"      // for nodes: the public keys of the cluster's own tokens
+	IssuersFile   = "issuers.json"   // for nodes: other trusted issuers
+	DiscoveryFile = "discovery.json" // for nodes: the issuers whose keys are fetched
 )
 
 // reloadEvery is how often Files.Current looks for changes.
@@ -40,6 +41,8 @@ type Material struct {
 	Certificate *tls.Certificate
 	// Token is empty if there is none.
 	Token string
+	// Discovery lists the issuers whose keys are fetched.
+	Discovery []Discovery
 
 	roots   *x509.CertPool
 	issuers []Issuer
@@ -54,7 +57,8 @@ type Files struct {
 	accept         func(*Material) error // may be nil
 
 	reloading sync.Mutex
-	checked   time.Time // guarded by reloading
+	checked   time.Time         // guarded by reloading
+	fetched   map[string][]byte // JWK sets by issuer; guarded by reloading
 
 	mu      sync.Mutex
 	problem error
@@ -86,7 +90,7 @@ func OpenNodeFiles(dir, node string) (*Files, error) {
 
 func openFiles(dir, tokenFile string, accept func(*Material) error) (*Files, error) {
 	var err error
-	f := &Files{checked: time.Now(), accept: accept}
+	f := &Files{checked: time.Now(), accept: accept, fetched: map[string][]byte{}}
 	if f.dir, err = filepath.Abs(dir); err == nil && tokenFile != "" { // the process may change its directory
 		f.tokenFile, err = filepath.Abs(tokenFile)
 	}
@@ -234,6 +238,10 @@ func (f *Files) load() (*Material, error) {
 			m.issuers = append(m.issuers, more...)
 			return err
 		}},
+		{DiscoveryFile, false, func(text []byte) (err error) {
+			m.Discovery, err = parseDiscovery(text, f.dir)
+			return err
+		}},
 	} {
 		text, err := read(file.name)
 		if errors.Is(err, fs.ErrNotExist) && !file.required {
@@ -247,6 +255,14 @@ func (f *Files) load() (*Material, error) {
 			return nil, fmt.Errorf("credentials in %s: %s: %v", f.dir, file.name, err)
 		}
 	}
+	return f.complete(m, tokenFile)
+}
+
+// complete checks a newly read version as a whole, and adds the fetched keys.
+func (f *Files) complete(m *Material, tokenFile string) (*Material, error) {
+	if err := m.checkDiscovery(); err != nil {
+		return nil, fmt.Errorf("credentials in %s: %v", f.dir, err)
+	}
 	// A rotation may remove a file for a moment. Without this check, the holder would then present
 	// no credential, or one with a different identity.
 	if old := f.current.Load(); old != nil &&
@@ -256,6 +272,11 @@ func (f *Files) load() (*Material, error) {
 	if f.accept != nil {
 		if err := f.accept(m); err != nil {
 			return nil, fmt.Errorf("credentials in %s: %v", f.dir, err)
+		}
+	}
+	for issuer, set := range f.fetched {
+		if next, err := m.WithKeys(issuer, set); err == nil { // or the issuer is not listed any more
+			m = next
 		}
 	}
 	return m, nil

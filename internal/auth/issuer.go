@@ -26,12 +26,13 @@ type Issuer struct {
 	// Algorithm is RS256, ES256 or EdDSA.
 	Algorithm string `json:"algorithm"`
 	// Keys is the path of the issuer's public keys, as a JWK set or in PEM form. A relative path is
-	// resolved against the credentials directory.
+	// resolved against the credentials directory. It may be empty if DiscoveryFile lists the issuer.
 	Keys string `json:"keys"`
 	// Rules maps subjects to grants. The first match wins.
 	Rules []Rule `json:"rules"`
 
-	keys []crypto.PublicKey
+	keys   []crypto.PublicKey
+	keyIDs []string // of fetched keys
 }
 
 // Rule gives a grant to the tokens of some subjects.
@@ -80,6 +81,9 @@ func parseIssuers(text []byte, read func(name string) ([]byte, error)) ([]Issuer
 				return nil, fmt.Errorf("issuer %q, subject %q: %w", s.Issuer, r.Subject, err)
 			}
 		}
+		if s.Keys == "" {
+			continue // see Material.checkDiscovery
+		}
 		keys, err := read(s.Keys)
 		if err == nil {
 			s.keys, err = parsePublicKeys(keys)
@@ -98,22 +102,37 @@ func parsePublicKeys(text []byte) (keys []crypto.PublicKey, err error) {
 			return x509.ParsePKIXPublicKey(der)
 		})
 	}
+	keys, _, err = parseKeySet(text)
+	return keys, err
+}
+
+// parseKeySet returns the usable keys of a JWK set, and their ids.
+func parseKeySet(text []byte) (keys []crypto.PublicKey, ids []string, err error) {
 	var set struct{ Keys []webKey }
 	if err := json.Unmarshal(text, &set); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for _, k := range set.Keys {
 		if key := k.public(); key != nil {
-			keys = append(keys, key)
+			keys, ids = append(keys, key), append(ids, keyID(k.Kid))
 		}
 	}
 	if len(keys) == 0 {
-		return nil, errors.New("it holds no RSA, P-256 or Ed25519 signing key")
+		return nil, nil, errors.New("it holds no RSA, P-256 or Ed25519 signing key")
 	}
-	return keys, nil
+	return keys, ids, nil
 }
 
-type webKey struct{ Kty, Crv, Use, N, E, X, Y string }
+// keyID returns the member "kid". One that is not a string counts as missing.
+func keyID(member any) string {
+	id, _ := member.(string)
+	return id
+}
+
+type webKey struct {
+	Kty, Crv, Use, N, E, X, Y string
+	Kid                       any
+}
 
 // public returns nil for a key that is malformed or unsupported. RFC 7517 says to ignore such keys.
 func (k *webKey) public() crypto.PublicKey {

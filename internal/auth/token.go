@@ -45,6 +45,7 @@ type header struct {
 	Algorithm string          `json:"alg"`
 	Type      string          `json:"typ,omitempty"`
 	Critical  json.RawMessage `json:"crit,omitempty"`
+	KeyID     any             `json:"kid,omitempty"`
 }
 
 // Claims is the payload of a token. Times are in Unix seconds.
@@ -80,7 +81,8 @@ func (c *Claims) UnmarshalJSON(text []byte) error {
 
 // UnmarshalJSON compares names exactly.
 func (h *header) UnmarshalJSON(text []byte) error {
-	return decodeMembers(text, map[string]any{"alg": &h.Algorithm, "typ": &h.Type, "crit": &h.Critical})
+	return decodeMembers(text, map[string]any{"alg": &h.Algorithm, "typ": &h.Type, "crit": &h.Critical,
+		"kid": &h.KeyID})
 }
 
 // decodeMembers decodes the named members of an object. Decoding into a struct would ignore case,
@@ -149,6 +151,7 @@ type ParsedToken struct {
 	Algorithm string
 	Claims    Claims
 
+	keyID     string
 	signed    string
 	signature []byte
 }
@@ -174,7 +177,7 @@ func ParseToken(token string) (*ParsedToken, error) {
 	if t.signature, err = base64URL.DecodeString(parts[2]); err != nil || h.Critical != nil {
 		return nil, Refuse(Malformed, "the token has a malformed signature or an unknown critical extension")
 	}
-	t.Algorithm = h.Algorithm
+	t.Algorithm, t.keyID = h.Algorithm, keyID(h.KeyID)
 	return t, nil
 }
 
@@ -218,7 +221,7 @@ type TokenRules struct {
 	MaxLife time.Duration
 }
 
-// VerifyToken checks a token's signature, audience and times. Errors are of type *Refusal.
+// VerifyToken checks a token's signature, audience and times. Errors are or wrap a *Refusal.
 // Verification takes about 0.1 ms, so callers cache the result.
 func (m *Material) VerifyToken(token string, want TokenRules, now time.Time) (*Identity, error) {
 	t, err := ParseToken(token)
@@ -226,14 +229,17 @@ func (m *Material) VerifyToken(token string, want TokenRules, now time.Time) (*I
 		return nil, err
 	}
 	c := &t.Claims
-	i := slices.IndexFunc(m.issuers, func(s Issuer) bool { return s.Issuer == c.Issuer })
-	if i < 0 {
+	issuer := m.issuer(c.Issuer)
+	if issuer == nil {
 		return nil, Refuse(Untrusted, "the node does not trust tokens of issuer %.100q", c.Issuer)
 	}
-	issuer := &m.issuers[i]
 	if t.Algorithm != issuer.Algorithm || !slices.ContainsFunc(issuer.keys, func(k crypto.PublicKey) bool {
 		return algorithms[issuer.Algorithm](k, []byte(t.signed), t.signature)
 	}) {
+		if t.Algorithm == issuer.Algorithm && m.discovers(c.Issuer) &&
+			(t.keyID == "" || !slices.Contains(issuer.keyIDs, t.keyID)) {
+			return nil, &UnknownKey{c.Issuer, t.keyID}
+		}
 		return nil, Refuse(Untrusted, "the token is not signed with a key that the node trusts")
 	}
 	if want.Audience == "" {

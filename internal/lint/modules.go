@@ -27,6 +27,7 @@ var ProgramModules = []Module{
 	{"github.com/btrlog/btrlog/objstore/azure", "Apache-2.0", "az:// stores; it brings the official SDK"},
 	{"github.com/btrlog/btrlog/objstore/gcs", "Apache-2.0", "gs:// stores; it brings the official SDK"},
 	{"github.com/btrlog/btrlog/objstore/s3", "Apache-2.0", "s3:// stores; it brings the official SDK"},
+	{"github.com/coreos/go-oidc/v3", "Apache-2.0", "OpenID Connect Discovery; it brings go-jose and x/oauth2"},
 	{"github.com/spf13/cobra", "Apache-2.0", "command tree, help and completion from one source"},
 	{"github.com/spf13/pflag", "BSD-3-Clause", "flags of cobra's commands"},
 }

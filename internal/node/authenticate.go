@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/proxy"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
@@ -45,6 +46,25 @@ func (n *Node) verify(p *proof) (*proof, error) {
 		next.identity, err = m.VerifyChain(p.chain, x509.ExtKeyUsageClientAuth, time.Now())
 	}
 	return next, err
+}
+
+// verifyOrFetch is like verify, but asks the issuer before it refuses a token with an unknown key.
+func (n *Node) verifyOrFetch(ctx context.Context, p *proof) (*proof, error) {
+	next, err := n.verify(p)
+	if err == nil {
+		return next, nil
+	}
+	var unknown *auth.UnknownKey
+	if !errors.As(err, &unknown) {
+		return nil, err
+	}
+	if err := n.security.keys.Await(ctx, unknown, func() bool {
+		_, err := n.verify(p)
+		return !errors.As(err, new(*auth.UnknownKey))
+	}); err != nil {
+		return nil, err
+	}
+	return n.verify(p)
 }
 
 // Context keys. A connection remembers its last proof, because verification takes 0.1 ms.
@@ -88,7 +108,7 @@ func (n *Node) authenticate(r *http.Request) (*caller, error) {
 	if p == nil || p.token != token {
 		p = &proof{token: token, chain: r.TLS.PeerCertificates}
 	}
-	p, err := n.verify(p)
+	p, err := n.verifyOrFetch(r.Context(), p)
 	if err != nil {
 		return nil, err
 	}
@@ -205,7 +225,7 @@ func (n *Node) deny(w http.ResponseWriter, r *http.Request, err error) {
 // one way to read a refusal.
 func (n *Node) explain(w http.ResponseWriter, err error) {
 	kind := objstore.ErrDenied
-	if err == errNoPolicy {
+	if err == errNoPolicy || err == renew.ErrPending {
 		kind = objstore.ErrUnavailable
 	}
 	httpstore.Refuse(w, proxy.Refusal(kind, err))

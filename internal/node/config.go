@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
@@ -57,6 +58,8 @@ type Config struct {
 	Transitional, Insecure bool
 	// Tokens holds the conditions under which the node accepts a client's token.
 	Tokens auth.TokenRules
+	// FetchKeys fetches the keys of the issuers in auth.DiscoveryFile. If it is nil, every fetch fails.
+	FetchKeys renew.Fetch
 	// AuditLog is the path of the audit log. The default is audit.log in Dir. A node without
 	// credentials keeps none.
 	AuditLog string

@@ -171,6 +171,9 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	background, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.log = sparselog.New(cfg.Logger)
+	if secure.files != nil {
+		secure.keys = n.newKeeper()
+	}
 	n.reporter.Init(n.reportConfig(), host{n})
 	n.requests.init()
 	n.traffic.limit()
@@ -251,6 +254,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	if n.security.files != nil {
 		n.background.Go(func() { n.watchPolicy(background) })
 		n.background.Go(func() { n.keepSecure(background) })
+		n.background.Go(func() { n.security.keys.Run(background) })
 	}
 	n.startHealing(background)
 	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.watcher.client)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/auth/audit"
+	"github.com/btrlog/btrlog/internal/auth/renew"
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/report"
@@ -50,6 +51,7 @@ type security struct {
 	inherited bool        // the mode is AuthInsecure without Config.Insecure; see security_inherited.go
 	files     *auth.Files // nil without credentials; all fields below are then unused
 	audit     *audit.Log
+	keys      *renew.Keeper
 	verified  atomic.Pointer[auth.Material] // the last version that passed checkOwnCertificate
 
 	policy   atomic.Pointer[meta.PolicyRecord] // nil until the node has joined its cluster
@@ -99,6 +101,20 @@ func (s *security) loadCredentials(cfg *Config, listen *net.UDPAddr) (err error)
 	s.sessions.init()
 	s.promises = make(chan audit.Event, 4096)
 	return nil
+}
+
+// issuerKeysName is the file in the data directory that holds the last fetched keys, so that the
+// node can restart while an issuer is down.
+const issuerKeysName = "issuer-keys.json"
+
+func (n *Node) newKeeper() *renew.Keeper {
+	fetch := n.cfg.FetchKeys
+	if fetch == nil {
+		fetch = func(context.Context, auth.Discovery) ([]byte, error) { return nil, errors.ErrUnsupported }
+	}
+	saved, _ := os.ReadFile(filepath.Join(n.dir.path, issuerKeysName)) // without it, the issuers must answer
+	return renew.New(renew.Config{Files: n.security.files, Fetch: fetch, Saved: saved, Logger: n.cfg.Logger,
+		Save: func(text []byte) error { return n.dir.writeFile(issuerKeysName, text) }})
 }
 
 // checkOwnCertificate returns an error unless the node's own CA bundle accepts its certificate.
@@ -372,6 +388,9 @@ func (n *Node) securityStatus() report.SecurityStatus {
 	}
 	if s.files != nil {
 		out.Warnings, out.Sessions, out.Expires = n.credentialWarnings(), s.sessions.count(), map[string]time.Time{}
+		var stale []string
+		stale, out.KeyFetchFailures = s.keys.Status()
+		out.Warnings = append(out.Warnings, stale...)
 		out.PolicyRevision, out.PolicyAgeMS = s.policy.Load().Revision, n.policyAge().Milliseconds()
 		for _, e := range s.files.Current().Expiries() {
 			out.Expires[e.What] = e.Until

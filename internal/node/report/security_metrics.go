@@ -2,6 +2,7 @@ package report
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -24,16 +25,20 @@ var (
 	mExpiry   = gauge("btrlog_node_credential_expiry_seconds", "seconds",
 		"Time until the node's certificate expires, or the longest-lived CA that it trusts.", "credential")
 	mWarnings = gauge("btrlog_node_credential_warnings", "warnings",
-		"Problems with the node's credentials: they expire soon, or changed files cannot be loaded.")
+		"Problems with the node's credentials: they expire soon, changed files cannot be loaded, "+
+			"or an issuer's keys cannot be fetched.")
 	mPolicyAge = gauge("btrlog_node_policy_age_seconds", "seconds",
 		"Time since the node last read the tenants and revocations.")
 	mOverQuota = counter("btrlog_node_over_quota_total", "requests",
 		"Requests that were refused because of a tenant's quota. Only the 100 highest counts are shown.",
 		"tenant", "limit")
 	mAuditFailures = counter("btrlog_node_audit_failures_total", "failures", "Failed writes to the audit log.")
+	mKeyFailures   = counter("btrlog_node_issuer_fetch_failures_total", "failures",
+		"Failed attempts to fetch the keys of an issuer of tokens.", "issuer")
 
 	securityDescs = []*ours.Desc{
 		mAuth, mDenied, mUnopened, mAnonymous, mSessions, mExpiry, mWarnings, mPolicyAge, mOverQuota, mAuditFailures,
+		mKeyFailures,
 	}
 )
 
@@ -60,6 +65,9 @@ func (rep *Reporter) addSecurityMetrics(l *ours.List, v *Snapshot) {
 	l.Add(mWarnings, float64(len(s.Warnings)))
 	l.Add(mPolicyAge, float64(s.PolicyAgeMS)/1000)
 	l.Add(mAuditFailures, float64(s.AuditFailures))
+	for _, issuer := range slices.Sorted(maps.Keys(s.KeyFetchFailures)) {
+		l.Add(mKeyFailures, float64(s.KeyFetchFailures[issuer]), issuer)
+	}
 	type series struct {
 		tenant, limit string
 		refused       uint64

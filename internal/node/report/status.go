@@ -461,6 +461,8 @@ type SecurityStatus struct {
 	Denied        map[string]uint64 `json:"denied,omitempty"`
 	Dropped       map[string]uint64 `json:"dropped,omitempty"`
 	AuditFailures uint64            `json:"audit_failures"`
+	// KeyFetchFailures counts, for each issuer whose keys the node fetches, the fetches that failed.
+	KeyFetchFailures map[string]uint64 `json:"key_fetch_failures,omitempty"`
 }
 
 // CollectStatus reports on garbage collection. The counts begin when the node starts.

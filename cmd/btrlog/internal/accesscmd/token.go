@@ -1,14 +1,17 @@
 package accesscmd
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/ca"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/discover"
 	"github.com/btrlog/btrlog/internal/auth"
 )
 
@@ -166,7 +169,7 @@ those.`,
 				return err
 			}
 			want.MaxLife = time.Duration(maxLife)
-			id, err := trust.VerifyToken(token, want, time.Now())
+			id, err := verifyToken(cmd.Context(), trust, token, want)
 			if c.SetVerified(err); id != nil {
 				c.Grant = &id.Grant // for another issuer, the node's rules supply it
 			}
@@ -176,4 +179,24 @@ those.`,
 		return printCredentials(cmd.OutOrStdout(), asJSON, []*ca.Credential{c})
 	}
 	return cmd
+}
+
+// verifyToken checks a token as a node would, so it fetches the issuer's keys if the node does.
+func verifyToken(ctx context.Context, m *auth.Material, token string, want auth.TokenRules) (*auth.Identity, error) {
+	t, err := auth.ParseToken(token)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(m.Discovery, func(d auth.Discovery) bool { return d.Issuer == t.Claims.Issuer }); i >= 0 {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		set, err := discover.Keys(ctx, m.Discovery[i])
+		if err == nil {
+			m, err = m.WithKeys(t.Claims.Issuer, set)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot fetch the issuer's keys: %w", err)
+		}
+	}
+	return m.VerifyToken(token, want, time.Now())
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/discover"
 	"github.com/btrlog/btrlog/internal/archive"
 	"github.com/btrlog/btrlog/internal/base/input"
 	"github.com/btrlog/btrlog/internal/cluster/events"
@@ -186,7 +187,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 		return cli.Interrupted(ctx, err)
 	}
 	defer store.Close() // runs after the node has finished its requests, so nothing can be lost
-	o.cfg.Store = store
+	o.cfg.Store, o.cfg.FetchKeys = store, discover.Keys
 	mover.Enable(&o.cfg)
 	prepared := cli.SlowNotice(cmd.ErrOrStderr(), fmt.Sprintf("preparing node %s in %s", o.id, cli.Absolute(o.cfg.Dir)))
 	n, err := node.Start(ctx, o.cfg)
