@@ -32,7 +32,7 @@ credentials:
   # Each node has a Secret. Its name is the pod's name plus this suffix.
   secretSuffix: -credentials
   # The keys that are mounted, if the Secret has them.
-  files: [ca.crt, tls.crt, tls.key, token.pub, issuers.json, kubernetes.jwks]
+  files: [ca.crt, tls.crt, tls.key, token.pub, issuers.json, discovery.json, kubernetes.jwks]
   # Run without credentials. Whoever reaches a pod can then read, change and delete every log.
   insecure: false
 
