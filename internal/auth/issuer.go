@@ -26,7 +26,7 @@ type Issuer struct {
 	// Algorithm is RS256, ES256 or EdDSA.
 	Algorithm string `json:"algorithm"`
 	// Keys is the path of the issuer's public keys, as a JWK set or in PEM form. A relative path is
-	// resolved against the credentials directory. It may be empty if DiscoveryFile lists the issuer.
+	// resolved against the credentials directory. It is optional with a Discovery.
 	Keys string `json:"keys"`
 	// Rules maps subjects to grants. The first match wins.
 	Rules []Rule `json:"rules"`

@@ -58,7 +58,7 @@ type Config struct {
 	Transitional, Insecure bool
 	// Tokens holds the conditions under which the node accepts a client's token.
 	Tokens auth.TokenRules
-	// FetchKeys fetches the keys of the issuers in auth.DiscoveryFile. If it is nil, every fetch fails.
+	// FetchKeys fetches the keys of the issuers in auth.DiscoveryFile. It may be nil.
 	FetchKeys renew.Fetch
 	// AuditLog is the path of the audit log. The default is audit.log in Dir. A node without
 	// credentials keeps none.

@@ -308,6 +308,8 @@ func TestQueueMetrics(t *testing.T) {
 func TestNodeMetricsAreDescribed(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
 	cfg.Credentials, cfg.Transitional = authtest.New().Node(t.TempDir(), "a"), true
+	authtest.Trust(cfg.Credentials, "http://127.0.0.1", "") // the node has nothing to fetch with
+	authtest.Write(cfg.Credentials, auth.DiscoveryFile, []byte(`[{"issuer": "http://127.0.0.1"}]`))
 	// Two metrics appear only after trouble: a disk error, and a peer that is down.
 	if err := errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.WriteFile(filepath.Join(cfg.Dir, report.LatchedName), nil,
 		0o600),

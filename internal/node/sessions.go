@@ -37,7 +37,7 @@ type session struct {
 	caller
 	id   uint32
 	host ring.Addr // with port 0
-	// asked is the address at which the client reaches this node, for replies to forwarded messages.
+	// asked is where the client reaches this node, for replies to forwarded messages.
 	asked ring.Addr
 
 	// The table's lock guards these fields.

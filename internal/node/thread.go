@@ -99,7 +99,7 @@ type remote struct {
 	to ring.Addr
 	by *caller // nil if the sender is anonymous
 	// asked is where the request arrived. A stateful firewall passes only replies from there. It
-	// has a host only if the node listens on a wildcard, and a port only if that is another shard's.
+	// has a host only if the node listens on a wildcard, and a port only if it is another shard's.
 	asked ring.Addr
 }
 

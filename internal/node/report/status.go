@@ -461,7 +461,7 @@ type SecurityStatus struct {
 	Denied        map[string]uint64 `json:"denied,omitempty"`
 	Dropped       map[string]uint64 `json:"dropped,omitempty"`
 	AuditFailures uint64            `json:"audit_failures"`
-	// KeyFetchFailures counts, for each issuer whose keys the node fetches, the fetches that failed.
+	// KeyFetchFailures counts the failed fetches of keys, by issuer.
 	KeyFetchFailures map[string]uint64 `json:"key_fetch_failures,omitempty"`
 }
 
