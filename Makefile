@@ -276,6 +276,11 @@ bench-heal: build ## Zone outage, dead node, drains and idle writers, with real 
 	go run -C bench . heal -btrlog ../bin/btrlog $(HEAL)
 
 # FULL='-length 1m' passes flags.
+BUSY ?=
+.PHONY: bench-busy
+bench-busy: build ## Rate and memory of up to 512 logs that append as fast as they may; 4 minutes
+	go run -C bench . busy -btrlog ../bin/btrlog $(BUSY)
+
 FULL ?=
 .PHONY: bench-full
 bench-full: build ## How long busy and quiet logs wait on nodes with the smallest disk budget; 6 minutes
@@ -307,8 +312,9 @@ bench-paper: build ## Reproduce the paper; writes docs/BENCHMARKS.md and docs/fi
 
 # This checks ratios to the floor of the same run. It needs an idle machine, so it is not part of make test.
 .PHONY: bench-check
-bench-check: build ## Fail if latency is too far above the floor; needs an idle machine; 2 minutes
+bench-check: build ## Fail if latency is far above the floor, or many logs are slow; needs an idle machine; 3 minutes
 	go run -C bench . latency -btrlog ../bin/btrlog -check
+	go run -C bench . busy -btrlog ../bin/btrlog -quick
 
 # VULNDB is auto, live (vuln.go.dev), pinned (a Go module with the same reports) or a URL. auto takes the live database
 # if it answers. MODULES='objstore/s3' limits the scan.

@@ -203,12 +203,15 @@ type WriterOptions struct {
 	//
 	// Deprecated: Use WriteQuorum.
 	Qw int
-	// WindowBytes limits the total size of uncommitted records. Zero means 16 MiB.
+	// WindowBytes limits the total size of uncommitted records. Zero means 16 MiB. The window is
+	// also full while the log has its share in flight: a client's busy logs share 8 MiB for each
+	// node, and less if the node takes more than half a second to commit.
 	WindowBytes int
 	// RetainRecords and RetainBytes limit the writer's cache of committed records. The cache serves
-	// local reads and lets slow nodes catch up. The defaults are LogOptions.Window and 8 MiB. After
-	// 30 seconds without an append, the cache shrinks to at most 16 records and 16 KiB. If a node
-	// has not caught up, the writer waits ten minutes instead of 30 seconds.
+	// local reads and lets slow nodes catch up. The defaults are LogOptions.Window and 8 MiB, or
+	// less if the client has more than a few busy logs. After 30 seconds without an append, the
+	// cache shrinks to at most 16 records and 16 KiB. If a node has not caught up, the writer waits
+	// ten minutes instead of 30 seconds.
 	RetainRecords, RetainBytes int
 	// AcceptLoss, if not nil, lets the open continue without records that are permanently lost.
 	// Read the documentation of the AcceptLoss type before you set this field.

@@ -17,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog/bench/floor"
 	"github.com/btrlog/btrlog/bench/internal/appendpath"
 	"github.com/btrlog/btrlog/bench/internal/archive"
+	"github.com/btrlog/btrlog/bench/internal/busy"
 	"github.com/btrlog/btrlog/bench/internal/databases"
 	"github.com/btrlog/btrlog/bench/internal/drill"
 	"github.com/btrlog/btrlog/bench/internal/encryption"
@@ -52,6 +53,7 @@ var commands = []command{
 	{"drill", "destroy the hosts of four databases, restore them, and count the lost writes", drill.Main},
 	{"encryption", "an encrypted log compared with an unencrypted one", encryption.Main},
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
+	{"busy", "rate and memory of many logs that append as fast as they may", busy.Main},
 	{"full", "how long logs wait on nodes with the smallest disk budget", full.Main},
 	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
 	{"latency", "one append compared with the hardware floor", latency.Main},

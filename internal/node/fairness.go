@@ -17,7 +17,8 @@ import (
 //     lone log may fill the batch, because it delays no other log and larger writes are cheaper.
 //   - The queues are bounded (FA3, P15). Queued datagrams use at most deferredBytes, and no log may
 //     use more of that space than remains free. The inbox has its own limits. A log that has
-//     nothing queued in the inbox may exceed them.
+//     nothing queued in the inbox may exceed them. A stream is not refused but paused, so that its
+//     client sends nothing twice; see streamQueues.
 const (
 	fairBytes     = 256 << 10
 	minQuantum    = 32 << 10
@@ -141,7 +142,7 @@ func (b *backlog) push(log protocol.LogID, it item) {
 	}
 	q.items = append(q.items, it)
 	b.items++
-	if it.copied {
+	if it.copied && !it.from.to.IsStream() {
 		q.bytes += it.size
 		b.bytes += it.size
 	}
@@ -161,7 +162,7 @@ func (b *backlog) pop(q *queue) item {
 	q.items[q.first] = item{}
 	q.first++
 	b.items--
-	if it.copied {
+	if it.copied && !it.from.to.IsStream() {
 		q.bytes -= it.size
 		b.bytes -= it.size
 	}
@@ -242,7 +243,8 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 		return
 	}
 	size := m.MemoryBytes()
-	if !t.backlog.hasSpace(log, size) {
+	if stream := to.to.IsStream(); stream && !t.queued.add(t.socket, to.to, size) ||
+		!stream && !t.backlog.hasSpace(log, size) {
 		t.hear(m)
 		t.counters.overloaded.Add(1)
 		t.metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
@@ -281,6 +283,9 @@ func (t *thread) serve(now protocol.Time) {
 			}
 			if next.inbox {
 				t.in.done = append(t.in.done, done{q.log, next.size})
+			}
+			if next.copied && next.from.to.IsStream() {
+				t.queued.remove(t.socket, next.from.to, next.size)
 			}
 			b.recycle(&next)
 		}

@@ -133,3 +133,54 @@ func (t *thread) leave(slots *intake.Slots) {
 		}
 	}
 }
+
+// streamQueues counts what each stream has in the backlog. It pauses a stream that has more than
+// its share, so that TCP slows the client. Only the shard's thread uses it.
+type streamQueues struct {
+	byStream map[ring.Addr]streamQueue
+	bytes    int
+}
+
+type streamQueue struct {
+	bytes  int
+	paused bool
+}
+
+const (
+	// streamedBytes is what the streams share. Each may exceed its share by what one receive reads.
+	streamedBytes = 8 << 20
+	// maxStreamedBytes bounds the sum of those excesses. Further messages are refused.
+	maxStreamedBytes = 64 << 20
+)
+
+func (s *streamQueues) share() int { return streamedBytes / max(1, len(s.byStream)) }
+
+// add counts a message, unless it must be refused.
+func (s *streamQueues) add(socket *ring.Socket, from ring.Addr, size int) bool {
+	q := s.byStream[from]
+	if q.bytes > 0 && q.bytes+size > maxStreamedBytes-s.bytes || s.bytes > maxStreamedBytes {
+		return false
+	}
+	if s.byStream == nil {
+		s.byStream = make(map[ring.Addr]streamQueue)
+	}
+	q.bytes, s.bytes = q.bytes+size, s.bytes+size
+	if !q.paused && q.bytes > s.share() {
+		q.paused = true
+		socket.Pause(from, true)
+	}
+	s.byStream[from] = q
+	return true
+}
+
+func (s *streamQueues) remove(socket *ring.Socket, from ring.Addr, size int) {
+	q := s.byStream[from]
+	q.bytes, s.bytes = q.bytes-size, s.bytes-size
+	if q.paused && q.bytes <= s.share()/2 {
+		q.paused = false
+		socket.Pause(from, false)
+	}
+	if s.byStream[from] = q; q.bytes == 0 {
+		delete(s.byStream, from)
+	}
+}

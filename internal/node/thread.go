@@ -65,6 +65,7 @@ type thread struct {
 	in       contents
 	shares   shares
 	backlog  backlog
+	queued   streamQueues
 
 	attached attached
 	walks    []report.Walk

@@ -41,13 +41,13 @@ type WriterConfig struct {
 	SegStart LSN      // the segment that the next record continues
 	SegOff   uint64   // the length of that segment so far
 	Position Position // the position at Tail, if the log has positions
-	// WindowBytes bounds the payload bytes not yet acknowledged by a quorum; 0 means 64 MiB.
+	// WindowBytes bounds the payload bytes not yet acknowledged by a quorum; 0 means 16 MiB.
 	WindowBytes int
 	// Retain is the number of committed LSNs kept for slow nodes, in addition to the window. The
 	// writer drops older records even if a slow node lacks them (P15); the node's peers or the
 	// archive then cover the gap. If Retain is 0, it defaults to the size of the window.
 	Retain int
-	// RetainBytes bounds the payload of the retained records; 0 means 8 MiB.
+	// RetainBytes bounds the payload of the retained records; 0 means 8 MiB, or less after Ration.
 	RetainBytes int
 	// BlockBytes is the size limit for an append that combines several records. It is normally the
 	// payload size of a datagram. A larger record or batch is sent in a message of its own.
@@ -81,6 +81,7 @@ const (
 // slot holds the record of one assigned LSN.
 type slot struct {
 	data     []byte // owned by the writer; reused
+	small    []byte // the slot's own buffer, while data is above maxSlotBuffer
 	segStart LSN
 	segOff   uint64
 	sentAt   Time
@@ -99,6 +100,7 @@ type follower struct {
 	lastHeard     Time
 	lastAnswered  Time // like lastHeard, but without the acks of watermarks and heartbeats
 	resendAt      Time
+	probeFrom     Time // see InTransit
 	rto           Time
 	probes        uint8  // probes since the last round-trip sample; each doubles the next wait
 	resent        LSN    // highest LSN resent since the timeout; acks trigger further resends
@@ -183,11 +185,14 @@ type Writer struct {
 	shared bool   // Flush was called after the last append
 	slab   []byte // memory for slots that have no buffer yet
 	spare  spareBuffers
+	ration int // limit of the spare buffers, and of the retained records; see Ration
 }
 
 // defaultWindowBytes keeps the disks busy. A larger window would only lengthen the queues, until
 // they overflow and records must be sent again.
 const defaultWindowBytes = 16 << 20
+
+const defaultRetainBytes = 8 << 20
 
 // NewWriter starts the append path after a completed open.
 func NewWriter(cfg WriterConfig, now Time) (*Writer, error) {
@@ -205,6 +210,7 @@ func NewWriter(cfg WriterConfig, now Time) (*Writer, error) {
 		lastAppend: now,
 		ring:       make([]slot, idleRecords),
 		idle:       true,
+		ration:     defaultRetainBytes,
 	}
 	w.inFlight.lastSent = cfg.Tail
 	if cfg.Settings.Positions {
@@ -233,9 +239,6 @@ func checkWriterConfig(cfg *WriterConfig) error {
 	}
 	if cfg.Retain == 0 {
 		cfg.Retain = int(cfg.Settings.Window)
-	}
-	if cfg.RetainBytes == 0 {
-		cfg.RetainBytes = 8 << 20
 	}
 	if cfg.BlockBytes == 0 {
 		cfg.BlockBytes = 1200
@@ -308,6 +311,14 @@ func (w *Writer) Widen(n int) { w.wideBlockBytes = n }
 // Retained returns the number and the total size of the records that the writer keeps in memory.
 func (w *Writer) Retained() (records, bytes int) {
 	return int(w.next - w.low), w.uncommittedBytes + w.retainedBytes
+}
+
+// UncommittedBytes returns the size of the records that have an LSN and are not committed.
+func (w *Writer) UncommittedBytes() int { return w.uncommittedBytes }
+
+// WaitsFor reports whether member i may still acknowledge a record that it lacks.
+func (w *Writer) WaitsFor(i int) bool {
+	return w.nodes[i].refusal == StatusOK && w.nodes[i].firstUnacked < w.next
 }
 
 // NeedsRecordCheck reports whether, since the last call, a node has reported a higher epoch or a
@@ -397,7 +408,7 @@ func (w *Writer) push(now Time, data []byte, more, inBatch bool) LSN {
 	w.idle, w.shared = false, false
 	s := w.slot(x)
 	if size := w.addedBytes + len(data); size > maxSlotBuffer {
-		s.data = w.spare.take()
+		s.small, s.data = s.data, w.spare.take(size)
 	} else if s.data == nil {
 		s.data = w.newBuffer(size)
 	}
@@ -457,9 +468,9 @@ func (w *Writer) growOrEvict() {
 func (w *Writer) evictOldest() {
 	s := w.slot(w.low)
 	w.retainedBytes -= len(s.data)
-	if cap(s.data) > maxSlotBuffer {
-		w.spare.keep(s.data, w.cfg.RetainBytes)
-		s.data = nil // one large record must not pin its buffer forever
+	if len(s.data) > maxSlotBuffer {
+		w.spare.keep(s.data, max(w.ration, cap(s.data)))
+		s.data, s.small = s.small, nil
 	}
 	w.low++
 	for i := range w.nodes {
@@ -695,7 +706,7 @@ func (w *Writer) advance() {
 		w.committed = x
 	}
 	w.notePosition()
-	for w.retainedBytes > w.cfg.RetainBytes && w.low <= w.committed {
+	for limit := w.retainLimit(); w.retainedBytes > limit && w.low <= w.committed; {
 		w.evictOldest()
 	}
 }

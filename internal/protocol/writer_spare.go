@@ -1,35 +1,94 @@
 package protocol
 
+import "math/bits"
+
 const (
-	// maxSlotBuffer is the largest buffer that a slot keeps after its record is evicted.
-	maxSlotBuffer = 64 << 10
-	// maxSpareBuffer limits the memory that is wasted when a smaller record reuses a buffer.
-	maxSpareBuffer = 4 * maxSlotBuffer
+	// maxSlotBuffer is the size of the largest record that uses its slot's own buffer. A ring has
+	// thousands of slots, and each keeps that buffer.
+	maxSlotBuffer = 1 << 10
+	// maxSpareBuffer is the size of the largest buffer that is reused.
+	maxSpareBuffer = 256 << 10
+	// spareClasses is the number of buffer sizes above maxSlotBuffer: four for each doubling.
+	spareClasses = 4 * 8
+	// leastRetained is what a writer may retain whatever its ration is, in bytes.
+	leastRetained = 64 << 10
 )
 
-// spareBuffers holds the buffers of evicted large records, so that a stream of such records does
-// not allocate.
+// spareBuffers holds the buffers of evicted records, so that a stream of records does not allocate.
 type spareBuffers struct {
-	free  [][]byte
+	free  [][][]byte // by class; nil until a buffer is kept
 	bytes int
 }
 
-// keep stores buf unless the total capacity would exceed limit.
+// spareClass returns the class and the capacity of the buffer for a record above maxSlotBuffer.
+func spareClass(size int) (class, capacity int) {
+	shift := bits.Len(uint(size-1)) - 3
+	quarters := (size-1)>>shift + 1 // 5 to 8
+	return 4*(shift-8) + quarters - 5, quarters << shift
+}
+
+// keep stores buf, unless the total capacity would exceed limit. It then drops a buffer of another
+// size too, so that the stock follows a lower limit and a new mix of sizes.
 func (s *spareBuffers) keep(buf []byte, limit int) {
-	if cap(buf) <= maxSpareBuffer && s.bytes+cap(buf) <= limit {
-		s.free = append(s.free, buf)
-		s.bytes += cap(buf)
+	class, capacity := spareClass(cap(buf))
+	if capacity != cap(buf) || capacity > maxSpareBuffer {
+		return
+	}
+	if s.free == nil {
+		s.free = make([][][]byte, spareClasses)
+	}
+	if s.bytes+capacity <= limit {
+		s.free[class] = append(s.free[class], buf)
+		s.bytes += capacity
+		return
+	}
+	for other := spareClasses - 1; other >= 0; other-- {
+		if len(s.free[other]) > 0 && (other != class || s.bytes > limit) {
+			s.pop(other)
+			return
+		}
 	}
 }
 
-// take removes and returns the newest buffer, or nil.
-func (s *spareBuffers) take() []byte {
-	last := len(s.free) - 1
-	if last < 0 {
+// take returns a buffer for a record above maxSlotBuffer, or nil if the record is too large for
+// one.
+func (s *spareBuffers) take(size int) []byte {
+	class, capacity := spareClass(size)
+	switch {
+	case capacity > maxSpareBuffer:
 		return nil
+	case s.free == nil || len(s.free[class]) == 0:
+		return make([]byte, 0, capacity)
 	}
-	buf := s.free[last]
-	s.free[last], s.free = nil, s.free[:last]
+	return s.pop(class)
+}
+
+func (s *spareBuffers) pop(class int) []byte {
+	list := s.free[class]
+	last := len(list) - 1
+	buf := list[last]
+	list[last], s.free[class] = nil, list[:last]
 	s.bytes -= cap(buf)
 	return buf
+}
+
+// Ration limits the memory that the writer keeps beyond its uncommitted records, so that the logs
+// of a client can share a fixed amount. Half of it is for spare buffers. The other half is for
+// committed records, unless WriterConfig.RetainBytes is set. The limit applies from the next
+// commit.
+func (w *Writer) Ration(bytes int) { w.ration = max(bytes/2, leastRetained) }
+
+// Kept returns the size of the memory that Ration limits.
+func (w *Writer) Kept() int {
+	if w.cfg.RetainBytes != 0 {
+		return w.spare.bytes
+	}
+	return w.spare.bytes + w.retainedBytes
+}
+
+func (w *Writer) retainLimit() int {
+	if w.cfg.RetainBytes != 0 {
+		return w.cfg.RetainBytes
+	}
+	return min(w.ration, defaultRetainBytes)
 }

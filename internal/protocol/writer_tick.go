@@ -151,6 +151,20 @@ func (w *Writer) StuckOn(now Time, i int) bool {
 	return w.committed < last && n.firstUnacked <= last && now-n.lastAnswered > downAfter
 }
 
+// Overdue returns the oldest LSN that member i lacks, if the next Tick would resend to that member.
+func (w *Writer) Overdue(now Time, i int) (LSN, bool) {
+	n := &w.nodes[i]
+	return n.firstUnacked, n.activated && n.firstUnacked <= w.inFlight.lastSent && now >= min(n.resendAt, w.probeAt(i))
+}
+
+// InTransit restarts the timers of member i. The driver calls it if it knows that a reliable
+// connection still carries the overdue record.
+func (w *Writer) InTransit(now Time, i int) {
+	n := &w.nodes[i]
+	n.resendAt = now + n.rto
+	n.probeFrom = n.resendAt
+}
+
 func (w *Writer) backoff(n *follower, now Time) {
 	n.rto = min(maxRTO, n.rto+n.rto/2)
 	n.resendAt = now + n.rto
@@ -186,7 +200,7 @@ func (w *Writer) probeAt(i int) Time {
 	if (s.acks|s.again)>>i&1 != 0 || w.smoothedRTT == 0 || wait >= n.rto {
 		return never
 	}
-	return s.sentAt + wait
+	return max(s.sentAt+wait, n.probeFrom)
 }
 
 // probe resends the oldest uncommitted record to node i. If the node is merely slow, the probe is a

@@ -18,6 +18,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
@@ -90,6 +91,8 @@ type Conn struct {
 
 	Counters counters
 	Requests requests
+
+	KeptBytes atomic.Int64 // what the writers keep beyond their uncommitted records
 
 	// OptionsTTL is how long a writer caches its log's options.
 	OptionsTTL time.Duration

@@ -66,6 +66,11 @@ func (w writerHandler) Tick(now protocol.Time, out *transport.Outbox) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.armed = open.Never
+	for i, p := range w.peers {
+		if x, overdue := w.machine.Overdue(now, i); overdue && p.InTransit(now, x) {
+			w.machine.InTransit(now, i)
+		}
+	}
 	w.machine.Tick(now)
 	w.noteStall(now)
 	if w.machine.Resting() {
@@ -97,6 +102,9 @@ func (w writerHandler) Closed() { w.clientClosed() }
 
 // setPeers installs the nodes of a new epoch.
 func (w *Writer) setPeers(peers []*transport.Peer, writeQuorum int) {
+	for _, p := range w.peers {
+		p.Charge(0)
+	}
 	w.peers, w.quorum = peers, writeQuorum
 	clear(w.statuses[:])
 	clear(w.pauses[:])
@@ -137,6 +145,7 @@ func (w *Writer) send(now protocol.Time, out *transport.Outbox) {
 		var err error
 		switch s := w.sends[i]; {
 		case s.Node < 0: // sendRun has sent it
+		case s.Again && s.Also == 0 && w.peers[s.Node].InTransit(now, s.From):
 		case s.Kind == protocol.SendAppend:
 			err = w.sendRun(now, out, w.sends[i:])
 		case s.Also != 0:
@@ -173,6 +182,7 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 		w.wide = true
 		w.machine.Widen(wideBlock)
 	}
+	var ask protocol.Members
 	for i := range sends {
 		s := &sends[i]
 		if s.Node < 0 || s.Kind != run.Kind || s.From != run.From || s.To != run.To || s.Again != run.Again {
@@ -182,9 +192,16 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 			if noStream := w.peers[node].SendAppend(now, out, m); noStream {
 				w.wide = false
 				w.machine.Widen(0)
+				ask |= 1 << node
 			}
 		}
 		s.Node = -1
+	}
+	for node := range ask.All() {
+		if p := w.peers[node]; p.AsksForShard(now) {
+			w.push = protocol.Watermark{Log: w.id, Epoch: w.machine.Epoch(), Incarnation: p.Incarnation}
+			_ = p.SendDatagram(out, &w.push, nil) // without a session, no stream is of use either
+		}
 	}
 	return nil
 }

@@ -75,6 +75,7 @@ type Writer struct {
 	reopening   bool // Reopen has acquired an epoch but not yet activated it
 	progress    progress
 	mending     mending
+	account     account
 	optionsAt   protocol.Time // when the log's options were read; see refreshOptions
 	waiters     waiterPool
 	syncs       waitHeap
@@ -174,7 +175,7 @@ var errNoSpace = protocol.ErrWindowFull
 func (w *Writer) append(pos *protocol.Position, rec []byte, recs [][]byte) (first, last protocol.LSN, err error) {
 	var out transport.Outbox
 	w.mu.Lock()
-	first, last, err = w.appendLocked(&out, pos, rec, recs, 0)
+	first, last, err = w.appendLocked(&out, pos, rec, recs, 0, false)
 	if err == errNoSpace && w.machine.Full() {
 		w.windowFull.Store(true)
 	}
@@ -185,9 +186,10 @@ func (w *Writer) append(pos *protocol.Position, rec []byte, recs [][]byte) (firs
 
 // appendLocked appends the batch recs, or the single record rec if recs is nil. The "since"
 // argument is zero on the first attempt. For a caller at the front of the wait queue, it is the
-// time at which the caller began to wait. A nil pos repeats the last position.
+// time at which the caller began to wait. A nil pos repeats the last position. A caller that
+// "waits" joins the queue after errNoSpace, before it unlocks.
 func (w *Writer) appendLocked(
-	out *transport.Outbox, pos *protocol.Position, rec []byte, recs [][]byte, since protocol.Time,
+	out *transport.Outbox, pos *protocol.Position, rec []byte, recs [][]byte, since protocol.Time, waits bool,
 ) (first, last protocol.LSN, err error) {
 	switch {
 	case w.err != nil:
@@ -199,6 +201,13 @@ func (w *Writer) appendLocked(
 	case since == 0 && w.paused(): // a queued append has waited already
 		return 0, 0, errPaused
 	case w.progress.fenced || w.machine.Unconfirmed() || (since == 0 && !w.space.empty()):
+		return 0, 0, errNoSpace
+	}
+	size := sizeOf(rec, recs)
+	if size <= protocol.MaxRecordBytes && !w.hasRoom(size) {
+		if waits {
+			w.awaitRoom(size)
+		}
 		return 0, 0, errNoSpace
 	}
 	now := w.client.Now()
@@ -221,10 +230,9 @@ func (w *Writer) appendLocked(
 	w.stamps.add(w.machine.Committed(), first, last, stamp)
 	w.tracer.begin(w.id, w.machine.Epoch(), first, last, now, stamp.queued)
 	w.client.Counters.Appended[w.mode].Add(uint64(last - first + 1))
-	w.unsentBytes += len(rec)
-	for _, rec := range recs {
-		w.unsentBytes += len(rec)
-	}
+	w.unsentBytes += size
+	w.account.granted = 0
+	w.settle()
 	w.sendOrDefer(now, out)
 	return first, last, nil
 }
@@ -249,6 +257,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	}
 	if c := uint64(w.machine.Committed()); c > w.committed.Load() {
 		w.countCommit(now, protocol.LSN(w.committed.Load()), protocol.LSN(c))
+		w.pace(now, protocol.LSN(c))
 		w.tracer.commit(protocol.LSN(c), now)
 		if pos := w.machine.CommittedPosition(); pos != 0 {
 			// Publish the position first. Otherwise Sync could return before CommittedPosition
@@ -268,6 +277,8 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.nextExpiry <= now {
 		w.expireWaiters(now)
 	}
+	w.settle()
+	w.shareMemory()
 	if w.needsMending() && !w.mending.running {
 		w.mending.running = w.client.Transport.Go(w.mend)
 	}
@@ -307,6 +318,8 @@ func (w *Writer) end(e *failure.Error) {
 	w.stamps = stamps{}
 	w.syncs.fail()
 	w.space.fail()
+	w.settle()
+	w.shareMemory()
 	w.endpoint.Unregister()
 	w.cancel()
 	close(w.done)

@@ -21,10 +21,16 @@ func TestBacklogReusesItsMemory(t *testing.T) {
 			if added++; added <= depth {
 				continue
 			}
-			if bytes.Count(b.unsent()[:packet], []byte{byte(taken)}) != packet {
-				t.Fatalf("packet %d is damaged", taken)
+			for left := packet; left > 0; {
+				part := b.oldest()
+				n := min(left, len(part))
+				if bytes.Count(part[:n], []byte{byte(taken)}) != n {
+					t.Fatalf("packet %d is damaged", taken)
+				}
+				b.drop(n)
+				left -= n
 			}
-			b.sent, taken = b.sent+packet, taken+1
+			taken++
 		}
 	}
 	run()

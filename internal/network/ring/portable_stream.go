@@ -22,6 +22,7 @@ type stream struct {
 	addr     Addr
 	maxBytes int          // largest packet accepted
 	since    atomic.Int64 // Unix nanoseconds of an incomplete packet's latest byte; 0 if none
+	paused   atomic.Bool  // see Pause
 	used     atomic.Int64 // Unix nanoseconds of the latest packet, or else of Attach
 
 	mu      sync.Mutex
@@ -205,6 +206,7 @@ const keepWritten = 256 << 10
 func (s *Socket) readStream(st *stream) {
 	in := bufio.NewReaderSize(st.conn, streamStart)
 	for {
+		s.streams.awaitResume(st)
 		if _, err := in.Peek(1); err != nil {
 			return
 		}
@@ -285,4 +287,26 @@ func (t *streams) release(large *reservation) {
 		t.beyond = nil
 	}
 	t.changed.Broadcast()
+}
+
+// Pause stops or resumes the reading of a stream, so that TCP slows its sender.
+func (s *Socket) Pause(a Addr, paused bool) {
+	t := &s.streams
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if st := t.byAddr[a]; st != nil {
+		st.paused.Store(paused)
+		t.changed.Broadcast()
+	}
+}
+
+func (t *streams) awaitResume(st *stream) {
+	if !st.paused.Load() {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for st.paused.Load() && t.byAddr[st.addr] != nil {
+		t.changed.Wait()
+	}
 }

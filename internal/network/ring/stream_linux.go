@@ -54,35 +54,14 @@ type stream struct {
 	in       []byte
 	n        int           // bytes buffered
 	start    int           // offset of the first packet not yet returned
+	paused   bool          // see Pause
 	full     bool          // the last Recv stopped because the buffer was full
 	progress time.Duration // the uptime when the last byte came, or else when the stream was attached
 
 	mu     sync.Mutex // guards sending
-	out    *backlog   // nil if the kernel has accepted all bytes
+	out    backlog    // empty if the kernel has accepted all bytes
 	closed bool
 	dead   atomic.Bool
-}
-
-// backlog holds the bytes of a stream that the kernel has not accepted yet.
-type backlog struct {
-	buf  []byte
-	sent int // bytes at the start of buf
-}
-
-// backlogs lets a stream that is often full reuse its memory, and lets an idle one return it.
-var backlogs = sync.Pool{New: func() any { return new(backlog) }}
-
-func (b *backlog) unsent() []byte { return b.buf[b.sent:] }
-
-func (b *backlog) add(p []byte) {
-	// Slide only when half of the buffer is free, so that each byte moves about once.
-	if len(b.buf)+len(p) > cap(b.buf) && b.sent >= len(b.buf)/2 {
-		b.buf, b.sent = b.buf[:copy(b.buf, b.unsent())], 0
-	}
-	if len(b.buf)+len(p) > cap(b.buf) {
-		b.buf, b.sent = append(make([]byte, 0, 2*(len(b.unsent())+len(p))), b.unsent()...), 0
-	}
-	b.buf = append(b.buf, p...)
 }
 
 // streams holds the streams of a socket.
@@ -232,6 +211,14 @@ func (s *Socket) Alive(a Addr) bool {
 	return st != nil && !st.dead.Load()
 }
 
+// Pause stops or resumes the reading of a stream, so that TCP slows its sender. Wait does not sleep
+// while a paused stream has data. Only the owner may call Pause.
+func (s *Socket) Pause(a Addr, paused bool) {
+	if st := s.streams.get(a.stream()); st != nil {
+		st.paused = paused
+	}
+}
+
 // Detach ends a stream. Any goroutine may call it, any number of times.
 func (s *Socket) Detach(a Addr) {
 	if !s.enter() {
@@ -249,7 +236,7 @@ func (s *Socket) Detach(a Addr) {
 // be reading from it. The caller must hold mu.
 func (st *stream) end() {
 	st.dead.Store(true)
-	st.out = nil
+	st.out = backlog{}
 	if !st.closed {
 		_ = syscall.Shutdown(st.fd, syscall.SHUT_RDWR) // the owner's next poll finds it readable
 	}
@@ -264,7 +251,7 @@ func (t *streams) remove(st *stream) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.dead.Store(true)
-	st.closed, st.out = true, nil
+	st.closed, st.out = true, backlog{}
 	_ = syscall.Close(st.fd) // the peer detects any missing data
 }
 
@@ -290,11 +277,11 @@ func (s *Socket) sendOn(to Addr, head, body []byte) bool {
 	binary.LittleEndian.PutUint32(length[:], uint32(size))
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if st.dead.Load() || st.out != nil && len(st.out.unsent())+size > s.streams.backlog {
+	if st.dead.Load() || st.out.bytes > 0 && st.out.bytes+size > s.streams.backlog {
 		return false
 	}
 	sent := 0
-	if st.out == nil {
+	if st.out.bytes == 0 {
 		var e syscall.Errno
 		sent, e = sendParts(st.fd, length[:], head, body)
 		s.sendCalls.Add(1)
@@ -309,7 +296,6 @@ func (s *Socket) sendOn(to Addr, head, body []byte) bool {
 			st.end()
 			return false
 		}
-		st.out = backlogs.Get().(*backlog)
 	}
 	for _, part := range [][]byte{length[:], head, body} {
 		if sent >= len(part) {
@@ -354,16 +340,21 @@ func sendParts(fd int, parts ...[]byte) (sent int, e syscall.Errno) {
 func (t *streams) flush(st *stream) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if st.dead.Load() || st.out == nil {
+	if st.dead.Load() || st.out.bytes == 0 {
 		return
 	}
-	sent, e := sendParts(st.fd, st.out.unsent())
-	if st.out.sent += sent; len(st.out.unsent()) == 0 {
-		*st.out = backlog{buf: st.out.buf[:0]}
-		backlogs.Put(st.out)
-		st.out = nil
+	for st.out.bytes > 0 {
+		part := st.out.oldest()
+		sent, e := sendParts(st.fd, part)
+		if e != 0 && e != syscall.EAGAIN {
+			st.end()
+			return
+		}
+		if st.out.drop(sent); sent < len(part) {
+			return
+		}
 	}
-	if e != 0 && e != syscall.EAGAIN || st.out == nil && t.watch(syscall.EPOLL_CTL_MOD, st, false) != nil {
+	if t.watch(syscall.EPOLL_CTL_MOD, st, false) != nil {
 		st.end()
 	}
 }
@@ -417,7 +408,7 @@ func (s *Socket) recvStreams(packets []Packet, wait bool) []Packet {
 		if e.Events&epollout != 0 {
 			t.flush(st)
 		}
-		if e.Events&^epollout != 0 || st.dead.Load() {
+		if e.Events&^epollout != 0 && !st.paused || st.dead.Load() {
 			packets = s.read(st, packets)
 		}
 	}

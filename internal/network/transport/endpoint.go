@@ -41,6 +41,7 @@ type Endpoint struct {
 	quorum       atomic.Pointer[quorum]
 	isDeferred   atomic.Bool // it is in the transport's deferredSet
 	nextDeferred *Endpoint
+	claimant     Claimant // not nil while it is in the transport's roomQueue, whose lock guards it
 }
 
 // NewEndpoint returns an endpoint for h. The endpoint receives nothing until Register is called.

@@ -20,8 +20,8 @@ import (
 
 const messagePath = "/btrlog/v1/message"
 
-// Limits of one peer's HTTP queue (P15). A message that would exceed these limits is dropped like a
-// datagram.
+// Limits of one peer's HTTP queue (P15). All peers of a node share queueBytes. A message that would
+// exceed these limits is dropped like a datagram.
 const (
 	queueWorkers  = 4
 	queueMessages = 1024
@@ -152,7 +152,7 @@ func (p *Peer) enqueue(m httpMessage) {
 	if _, duplicate := q.pending[m.key]; duplicate || q.ctx.Err() != nil {
 		return
 	}
-	if len(q.waiting) >= queueMessages || (q.bytes > 0 && q.bytes+len(m.body) > queueBytes) {
+	if len(q.waiting) >= queueMessages || (q.bytes > 0 && p.Node.postedBytes.Load()+int64(len(m.body)) > queueBytes) {
 		return
 	}
 	if q.pending == nil {
@@ -161,6 +161,7 @@ func (p *Peer) enqueue(m httpMessage) {
 	q.pending[m.key] = struct{}{}
 	q.waiting = append(q.waiting, m)
 	q.bytes += len(m.body)
+	p.Node.postedBytes.Add(int64(len(m.body)))
 	if q.workers < queueWorkers && p.endpoint.transport.Go(p.drainQueue) {
 		q.workers++
 	}
@@ -171,6 +172,9 @@ func (p *Peer) drainQueue() {
 	for {
 		q.mu.Lock()
 		if len(q.waiting) == 0 || q.ctx.Err() != nil {
+			for _, m := range q.waiting {
+				p.Node.postedBytes.Add(-int64(len(m.body)))
+			}
 			q.waiting = nil
 			q.workers--
 			q.mu.Unlock()
@@ -186,10 +190,14 @@ func (p *Peer) drainQueue() {
 		q.mu.Lock()
 		delete(q.pending, m.key)
 		q.bytes -= len(m.body)
+		p.Node.postedBytes.Add(-int64(len(m.body)))
 		q.mu.Unlock()
 		switch {
 		case err == nil:
 			p.Node.path.httpSucceeded()
+			if m.key.kind == protocol.KindAppend {
+				p.Node.postAckedAt.Store(int64(t.Now()))
+			}
 			t.deliver(p.endpoint.handler, h, reply)
 		case q.ctx.Err() == nil:
 			p.Node.path.httpFailed()

@@ -31,6 +31,10 @@ type Node struct {
 	mismatch atomic.Pointer[mismatch] // nil unless the node's replies are unusable
 	path     path
 	session  nodeSession
+	budget   budget
+
+	postedBytes atomic.Int64 // in the HTTP queues of all peers
+	postAckedAt atomic.Int64 // when an append by HTTP was last answered
 
 	downUntil atomic.Int64  // see SeemsDown
 	sentBytes atomic.Uint64 // see Transport.ZoneBytes

@@ -32,6 +32,9 @@ type Peer struct {
 
 	endpoint *Endpoint
 	lane     atomic.Pointer[lane] // nil until a reply names the port of the log's shard
+	// lastLane outlasts a silence. A slow shard is where it was, and a restart ends its streams
+	// anyway.
+	lastLane *lane
 	http     httpQueue
 
 	unansweredSince           protocol.Time // first send since the last reply, or 0
@@ -41,6 +44,9 @@ type Peer struct {
 	light, bulk               flow
 	relayedLight, relayedBulk flow // the appends that a forwarder's streams carry for this peer
 	large                     largeDatagrams
+	carried                   protocol.Send // the streamed run that InTransit found last
+	askedAt                   protocol.Time // see AsksForShard
+	charged                   int64         // see Charge
 }
 
 // Connect returns a peer for each member, in order. The first context, ctx, limits the address
@@ -67,8 +73,20 @@ func (p *Peer) OnReply(h wire.Header) {
 	p.unansweredSince = 0
 	key := laneKey{h.Incarnation, h.ReplyTo}
 	if l := p.lane.Load(); h.ReplyTo != 0 && (l == nil || l.laneKey != key) {
-		p.lane.Store(p.endpoint.transport.lanes.findOrAdd(key, p.Node))
+		p.lastLane = p.endpoint.transport.lanes.findOrAdd(key, p.Node)
+		p.lane.Store(p.lastLane)
 	}
+}
+
+// AsksForShard reports whether the caller should send a datagram, so that its reply names the log's
+// shard. A reply by HTTP does not, so a log with only large appends would never get a stream.
+func (p *Peer) AsksForShard(now protocol.Time) bool {
+	if p.lastLane != nil && p.lastLane.light.redialAt.Load() <= int64(now) &&
+		p.lastLane.bulk.redialAt.Load() <= int64(now) || p.askedAt != 0 && now-p.askedAt < fallbackAfter {
+		return false
+	}
+	p.askedAt = now
+	return true
 }
 
 // OnAck records an acknowledgement whose header names the peer's incarnation.

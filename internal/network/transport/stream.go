@@ -27,6 +27,8 @@ type stream struct {
 	dialing  atomic.Bool
 	redialAt atomic.Int64
 	heardAt  atomic.Int64 // when a packet last arrived on it
+	readTo   atomic.Int64 // when the newest append that the node has answered on it was sent
+	probedAt atomic.Int64 // when its silence last made an append go by HTTP
 }
 
 type connection struct {

@@ -16,12 +16,15 @@ import (
 // log's import.
 //
 // The writer retransmits after a timeout, but TCP is usually still delivering the first copy. A
-// second copy would only add to the queue of a slow link. It is sent only in two cases:
+// second copy would only add to the queue of a slow link. It is sent only in these cases:
 //
 //   - The node has acknowledged a later append from the same stream. The first copy was then
 //     dropped because the stream's backlog was full. The second copy also goes on a stream.
-//   - The stream has closed, or has long delivered no reply to this log. The second copy goes by
-//     HTTP.
+//   - The stream has closed, or the node has answered much later appends of other logs. The second
+//     copy goes by HTTP.
+//   - The stream has long delivered no reply to any log. Either the node or the connection stands
+//     still, so one append goes by HTTP to find out. The others follow only if HTTP is answered
+//     and the stream is not.
 //
 // The same rules hold for an append on a forwarder's stream, but each peer of the forwarder keeps
 // its own record and flow. The forwarder's acks say nothing about the peer, so they must not make
@@ -56,6 +59,7 @@ func (f *flow) unanswered() int64 { return f.sent - f.answered }
 type streamedAppend struct {
 	on       ring.Addr
 	flow     *flow
+	last     protocol.LSN
 	end      int64 // flow.sent, including this append
 	sentAt   protocol.Time
 	patience protocol.Time
@@ -65,8 +69,39 @@ func (s *streamedAppend) relayed() bool { return s.flow.stream == nil }
 
 func (s *streamedAppend) overtaken() bool { return s.end <= s.flow.answered }
 
-func (s *streamedAppend) expired(now protocol.Time) bool {
-	return now >= max(s.sentAt, s.flow.lastAck)+s.patience
+// deadline returns when the log has waited long enough for a reply.
+func (s *streamedAppend) deadline() protocol.Time { return max(s.sentAt, s.flow.lastAck) + s.patience }
+
+// bypassed reports whether HTTP has reached the node while the stream stayed silent.
+func (s *stream) bypassed(n *Node) bool {
+	probed := s.probedAt.Load()
+	return s.heardAt.Load() < probed && probed <= n.postAckedAt.Load()
+}
+
+// lost reports whether an append that was not overtaken needs a second copy.
+func (p *Peer) lost(now protocol.Time, s *streamedAppend) bool {
+	switch on := s.flow.stream; {
+	case !p.endpoint.transport.socket.Alive(s.on):
+		return true
+	case now < s.deadline():
+		return false
+	case s.relayed() || on.bypassed(p.Node) || protocol.Time(on.readTo.Load()) >= s.deadline():
+		return true
+	default:
+		return now >= protocol.Time(max(on.heardAt.Load(), on.probedAt.Load()))+s.patience
+	}
+}
+
+// InTransit reports whether a stream still carries record x, so that a second copy would be wasted.
+// It finds a record in the middle of a message only if it was last asked about that message.
+func (p *Peer) InTransit(now protocol.Time, x protocol.LSN) bool {
+	s, ok := p.streamed[x]
+	if ok {
+		p.carried.From, p.carried.To = x, s.last
+	} else if p.carried.From < x && x <= p.carried.To {
+		s, ok = p.streamed[p.carried.From]
+	}
+	return ok && !s.overtaken() && !p.lost(now, &s)
 }
 
 // onStreamedAck notes the reply to an append, if that append went on a stream.
@@ -80,6 +115,9 @@ func (p *Peer) onStreamedAck(now protocol.Time, a *protocol.Ack) {
 	// Nor does the ack of a copy that went by another path, because the stream may have stalled.
 	if a.Status == protocol.StatusOK && (s.relayed() || s.flow.stream.heardAt.Load() >= int64(now)) {
 		s.flow.answered, s.flow.lastAck = max(s.flow.answered, s.end), now
+		if on := s.flow.stream; on != nil && int64(s.sentAt) > on.readTo.Load() {
+			on.readTo.Store(int64(s.sentAt))
+		}
 	}
 	if len(p.streamed) == 0 {
 		p.light.answered, p.bulk.answered = p.light.sent, p.bulk.sent
@@ -90,11 +128,14 @@ func (p *Peer) sendByTCP(
 	now protocol.Time, out *Outbox, at *location, keys *seal.Channels, m *Message,
 ) (noStream bool) {
 	if s, ok := p.streamed[m.run.From]; ok && !s.overtaken() {
-		if !s.expired(now) && p.endpoint.transport.socket.Alive(s.on) {
+		if !p.lost(now, &s) {
 			return false
 		}
 		delete(p.streamed, m.run.From)
-		if !s.relayed() {
+		if on := s.flow.stream; on != nil {
+			if !on.bypassed(p.Node) {
+				on.probedAt.Store(int64(now))
+			}
 			p.postAppend(m)
 			return false
 		}
@@ -133,19 +174,19 @@ func (p *Peer) noteStreamed(now protocol.Time, on ring.Addr, f *flow, m *Message
 	}
 	if len(p.streamed) > maxStreamed+2*p.keptStreamed { // the node may have died
 		maps.DeleteFunc(p.streamed, func(_ protocol.LSN, s streamedAppend) bool {
-			return s.overtaken() || s.expired(now)
+			return s.overtaken() || now >= s.deadline()
 		})
 		p.keptStreamed = len(p.streamed)
 	}
 	f.sent, f.lastSend = f.sent+int64(m.Len()), now
 	transfer := protocol.Time(m.Len()) * 1000 * protocol.Millisecond / streamRate
-	p.streamed[m.run.From] = streamedAppend{on, f, f.sent, now, streamPatience + transfer}
+	p.streamed[m.run.From] = streamedAppend{on, f, m.run.To, f.sent, now, streamPatience + transfer}
 }
 
 // chooseStream returns the stream for an append of the given size. The flow is nil if no stream is
 // open. The light stream stands in while the bulk stream is being opened.
 func (p *Peer) chooseStream(now protocol.Time, size int) (ring.Addr, *flow) {
-	l, t := p.lane.Load(), p.endpoint.transport
+	l, t := p.lastLane, p.endpoint.transport
 	if l == nil {
 		return ring.Addr{}, nil
 	}
@@ -169,7 +210,7 @@ func (p *Peer) chooseStream(now protocol.Time, size int) (ring.Addr, *flow) {
 
 // HasStream reports whether a stream to the log's shard is open. If not, it starts to open one.
 func (p *Peer) HasStream() bool {
-	l := p.lane.Load()
+	l := p.lastLane
 	if l == nil {
 		return false
 	}

@@ -145,3 +145,43 @@ func TestDatagramsDoNotHideAStalledStream(t *testing.T) {
 	s.answerFrom(s.addr(0), 2*streamPatience, 2, protocol.StatusOK)
 	s.expect(2*streamPatience, 1, 200_000, viaHTTP)
 }
+
+// The node works through a long queue, and has not reached this log's append yet.
+func TestAppendBehindOtherLogsGetsNoSecondCopy(t *testing.T) {
+	r := newRig(t)
+	other, last := r.streaming(1), r.streaming(2)
+	const records, size, each = 20, 200_000, streamPatience / 2
+	for lsn := protocol.LSN(1); lsn <= records; lsn++ {
+		other.expect(0, lsn, size, viaBulk)
+	}
+	last.expect(0, 1, size, viaBulk)
+	now := protocol.Time(0)
+	for lsn := protocol.LSN(1); lsn <= records; lsn++ {
+		now += each
+		other.answer(now, lsn, protocol.StatusOK)
+		last.expect(now, 1, size, notSent)
+	}
+	other.expect(now, records+1, size, viaBulk)
+	other.answer(now, records+1, protocol.StatusOK)
+	last.expect(now, 1, size, viaHTTP) // the node has read it and stays silent
+}
+
+func TestSilentStreamIsProbedWithOneAppend(t *testing.T) {
+	s := newRig(t).streaming(1)
+	for lsn := protocol.LSN(1); lsn <= 3; lsn++ {
+		s.expect(0, lsn, 200_000, viaBulk)
+	}
+	const now = 2 * streamPatience
+	s.expect(now, 1, 200_000, viaHTTP)
+	s.expect(now, 2, 200_000, notSent) // the node's disk may stand still
+	s.Node.postAckedAt.Store(int64(testNow + now))
+	s.expect(now, 2, 200_000, viaHTTP) // the connection does
+	s.expect(now, 3, 200_000, viaHTTP)
+}
+
+func TestSlowShardKeepsItsStreams(t *testing.T) {
+	s := newRig(t).streaming(1)
+	s.locate(testNow)
+	s.locate(testNow + 2*fallbackAfter)
+	s.expect(2*fallbackAfter, 1, 200_000, viaBulk)
+}

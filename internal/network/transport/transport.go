@@ -75,6 +75,7 @@ type Transport struct {
 	timers   timerQueue
 	outboxes outboxPool
 	deferred deferredSet
+	queue    roomQueue
 	receiver receiver
 	forwards forwardCounts
 }
@@ -85,6 +86,7 @@ func New(ctx context.Context, cfg Config) *Transport {
 	t := &Transport{cfg: cfg, ctx: ctx, began: time.Now()}
 	t.receiver.wake = make(chan struct{}, 1)
 	t.deferred.timer = timer{index: -1, fire: t.flushAll}
+	t.queue.timer = timer{index: -1, fire: t.serveQueue}
 	t.http = newHTTPClient(&t.dialer, cfg.Credentials)
 	var id [8]byte
 	rand.Read(id[:]) // never fails: the program ends instead

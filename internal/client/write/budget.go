@@ -1,0 +1,96 @@
+package write
+
+import "github.com/btrlog/btrlog/internal/protocol"
+
+// This file keeps a writer within what it shares with the client's other logs: the bytes in flight
+// to each node (see the transport's budget.go), and the memory for committed records.
+
+const (
+	// sharedMemory is the memory of all writers for committed records and spare buffers. A writer
+	// may keep as much as is still free, so n busy writers get a part in n + 1 each.
+	sharedMemory = 96 << 20
+	// keptUnit is the step in which that memory is counted.
+	keptUnit = 32 << 10
+)
+
+// account is a writer's part of the shared limits.
+type account struct {
+	uncommitted int // bytes at the last call of settle
+	wanted      int // size of the append that last found no room
+	granted     int // bytes that are reserved for the first waiting append
+	kept        int // counted in the client's sum
+}
+
+func sizeOf(rec []byte, recs [][]byte) int {
+	size := len(rec)
+	for _, rec := range recs {
+		size += len(rec)
+	}
+	return size
+}
+
+// hasRoom reports whether the nodes' budgets admit an append of the given size. Callers hold mu.
+func (w *Writer) hasRoom(size int) bool {
+	return w.account.granted > 0 || w.endpoint.HasRoom(w.machine.UncommittedBytes(), size)
+}
+
+// awaitRoom has the first waiting append woken, if no commit of this log will wake it. Callers hold
+// mu.
+func (w *Writer) awaitRoom(size int) {
+	if w.machine.Committed() == w.machine.Next()-1 {
+		w.account.wanted = size
+		w.endpoint.Await(writerHandler{w})
+	}
+}
+
+// Grant implements transport.Claimant.
+func (w writerHandler) Grant() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err == nil && !w.space.empty() {
+		w.account.granted = w.account.wanted
+		w.settle()
+		w.space.wakeFirst()
+	}
+}
+
+// settle charges each node for what it has yet to acknowledge. Callers hold mu.
+func (w *Writer) settle() {
+	w.account.uncommitted = w.machine.UncommittedBytes()
+	if w.space.empty() {
+		w.account.granted = 0 // the append has given up
+	}
+	for i, p := range w.peers {
+		bytes := 0
+		if w.err == nil {
+			if bytes = w.account.granted; w.machine.WaitsFor(i) {
+				bytes += w.account.uncommitted
+			}
+		}
+		p.Charge(bytes)
+	}
+}
+
+// pace tells the nodes' budgets how long the commit of the given LSN took. Callers hold mu.
+func (w *Writer) pace(now protocol.Time, committed protocol.LSN) {
+	if len(w.stamps.ring) == 0 {
+		return
+	}
+	bytes, took := max(0, w.account.uncommitted-w.machine.UncommittedBytes()), now-w.stamps.at(committed).assigned
+	for _, p := range w.peers {
+		p.Committed(bytes, took)
+	}
+}
+
+// shareMemory counts the memory that the writer keeps, and renews its ration. Callers hold mu.
+func (w *Writer) shareMemory() {
+	kept := 0
+	if w.err == nil {
+		kept = w.machine.Kept() &^ (keptUnit - 1)
+	}
+	if kept != w.account.kept {
+		w.client.KeptBytes.Add(int64(kept - w.account.kept))
+		w.account.kept = kept
+	}
+	w.machine.Ration(sharedMemory - int(w.client.KeptBytes.Load()))
+}

@@ -1,0 +1,192 @@
+package transport
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// This file bounds the bytes that a client has in flight to each node (FL6).
+//
+// A node is charged for a log's uncommitted records until it has acknowledged them all. A log may
+// append if a write quorum of its nodes has room, so a slow or dead node blocks no log that can
+// commit without it. A node's budget is shared equally by the logs that it is charged for. A log
+// that has used its share waits for its own next commit. A log with nothing in flight has no such
+// commit to wait for, and joins a queue instead.
+
+const (
+	// fullBudget keeps a node's disk busy. It is lowered while commits take longer than slowCommit,
+	// but never below leastBudget.
+	fullBudget  = 8 << 20
+	leastBudget = 256 << 10
+	slowCommit  = 500 * protocol.Millisecond
+	// chargeUnit is the step of a charge. A log with less in flight touches no shared memory.
+	chargeUnit = 4 << 10
+	// quietBytes is how much a log may have in flight, within its share, whatever the others have.
+	quietBytes = 16 << 10
+	// queueStall is how long the queue may stand still. Then its first log goes ahead, because the
+	// logs that hold the budget may never commit.
+	queueStall = 250 * protocol.Millisecond
+)
+
+// budget is the account of one node.
+type budget struct {
+	load    atomic.Int64 // the sum of the charges
+	logs    atomic.Int64 // the number of charges
+	lowered atomic.Int64 // the limit, or 0 if it is fullBudget
+}
+
+func (b *budget) limit() int64 {
+	if lowered := b.lowered.Load(); lowered != 0 {
+		return lowered
+	}
+	return fullBudget
+}
+
+// Charge sets how many of the log's bytes the node has yet to acknowledge.
+func (p *Peer) Charge(bytes int) {
+	charge := int64(min(bytes, fullBudget) &^ (chargeUnit - 1))
+	before, b := p.charged, &p.Node.budget
+	if charge == before {
+		return
+	}
+	p.charged = charge
+	b.load.Add(charge - before)
+	switch {
+	case before == 0:
+		b.logs.Add(1)
+	case charge == 0:
+		b.logs.Add(-1)
+	}
+	if t := p.endpoint.transport; charge < before && t.queue.length.Load() > 0 {
+		t.serveQueueSoon()
+	}
+}
+
+// Committed matches the node's budget to what it drains. The log has just committed the given
+// number of bytes, and the last of them took the given time. Call it before Charge.
+func (p *Peer) Committed(bytes int, took protocol.Time) {
+	b := &p.Node.budget
+	switch lowered := b.lowered.Load(); {
+	case took > slowCommit && p.charged > 0:
+		drains := int64(float64(b.load.Load()) * float64(slowCommit) / float64(took))
+		b.lowered.Store(max(leastBudget, min(b.limit(), drains)))
+	case lowered == 0 || took > slowCommit/2:
+	case lowered+int64(bytes) < fullBudget:
+		b.lowered.Store(lowered + int64(bytes)) // it doubles with each round trip
+	default:
+		b.lowered.Store(0)
+	}
+}
+
+// hasRoom reports whether a log with "own" bytes in flight may send the node "size" more.
+func (p *Peer) hasRoom(own, size int64) bool {
+	b := &p.Node.budget
+	load, logs, limit := b.load.Load(), b.logs.Load(), b.limit()
+	if load == p.charged && limit == fullBudget {
+		return true // a lone log on a healthy node has its whole window
+	}
+	if p.charged == 0 {
+		logs++
+	}
+	share := limit / max(1, logs)
+	// Shares shrink as logs arrive, and one record may exceed a share, so the sum needs a limit
+	// too. The queue's limit is higher, so that nobody overtakes the queue.
+	return own+size <= min(share, quietBytes) || (own == 0 || own+size <= share) && load < limit+limit/2
+}
+
+// HasRoom reports whether a log with "own" bytes uncommitted may append "size" more. SetQuorum must
+// have been called. The handler must not call a Peer's methods concurrently.
+func (e *Endpoint) HasRoom(own, size int) bool {
+	return own+size <= chargeUnit || e.inQuorum(func(p *Peer) bool { return p.hasRoom(int64(own), int64(size)) })
+}
+
+func (e *Endpoint) inQuorum(holds func(*Peer) bool) bool {
+	q, count := e.quorum.Load(), 0
+	for _, p := range q.peers {
+		if holds(p) {
+			count++
+		}
+	}
+	return count >= q.size
+}
+
+// A Claimant is a log that waits for room.
+type Claimant interface {
+	// Grant lets the log append once, whatever HasRoom says. The log must charge its nodes for that
+	// append before it returns. Grant must not block.
+	Grant()
+}
+
+// roomQueue holds the logs that wait for room, oldest first.
+type roomQueue struct {
+	length atomic.Int32
+	due    atomic.Bool // the timer is about to fire
+	timer  timer
+
+	mu      sync.Mutex
+	waiting []*Endpoint
+
+	serving sync.Mutex // guards the fields below
+	copied  []*Endpoint
+	moved   protocol.Time // when the queue last granted, or 0 if it was empty
+}
+
+// Await queues a log that has no room and nothing in flight. The log keeps its place if it is
+// queued already.
+func (e *Endpoint) Await(c Claimant) {
+	q := &e.transport.queue
+	q.mu.Lock()
+	if e.claimant == nil {
+		e.claimant, q.waiting = c, append(q.waiting, e)
+		q.length.Add(1)
+	}
+	q.mu.Unlock()
+	e.transport.serveQueueSoon() // the room may have come since the caller looked
+}
+
+// serveQueueSoon has the receiver serve the queue. The caller cannot, because it holds its log's
+// lock.
+func (t *Transport) serveQueueSoon() {
+	if q := &t.queue; !q.due.Load() && !q.due.Swap(true) {
+		t.arm(&q.timer, 0)
+	}
+}
+
+func (t *Transport) serveQueue(now protocol.Time, _ *Outbox) {
+	q := &t.queue
+	q.serving.Lock()
+	defer q.serving.Unlock()
+	q.due.Store(false)
+	q.mu.Lock()
+	q.copied = append(q.copied[:0], q.waiting...)
+	q.mu.Unlock()
+	if q.moved == 0 {
+		q.moved = now
+	}
+	for _, e := range q.copied {
+		room := e.inQuorum(func(p *Peer) bool { return p.Node.budget.load.Load() < 2*p.Node.budget.limit() })
+		if room || now-q.moved >= queueStall {
+			q.moved = now
+			q.remove(e).Grant()
+		}
+	}
+	clear(q.copied)
+	if q.length.Load() == 0 {
+		q.moved = 0
+		return
+	}
+	t.arm(&q.timer, q.moved+queueStall)
+}
+
+func (q *roomQueue) remove(e *Endpoint) (c Claimant) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	i := slices.Index(q.waiting, e)
+	q.waiting = slices.Delete(q.waiting, i, i+1)
+	q.length.Add(-1)
+	c, e.claimant = e.claimant, nil
+	return c
+}

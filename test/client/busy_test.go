@@ -1,0 +1,82 @@
+package client_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+)
+
+func openLogs(c *cluster.Cluster, client *btrlog.Client, prefix string, count int) (writers []*btrlog.Writer) {
+	for i := range count {
+		name := fmt.Sprint(prefix, i)
+		c.Create(client, name, btrlog.LogOptions{})
+		writers = append(writers, c.Writer(client, name))
+	}
+	return writers
+}
+
+// What the logs take while the nodes are away is bounded in sum, and commits when they return.
+func TestLogsOfAClientShareOneBudget(t *testing.T) {
+	c := cluster.New(t, "a", "b", "c")
+	client := c.Client()
+	writers := openLogs(c, client, "log", 16)
+	c.Stop("a")
+	c.Stop("b")
+	last, record := make([]btrlog.LSN, len(writers)), make([]byte, 8192)
+	for taken := true; taken; {
+		taken = false
+		for i, w := range writers {
+			if lsn, err := w.TryAppend(record); !errors.Is(err, btrlog.ErrWindowFull) {
+				cluster.Must(t, err)
+				last[i], taken = lsn, true
+			}
+		}
+		if kept := client.Stats().RetainedBytes; kept > 16<<20 {
+			t.Fatalf("the writers hold %d bytes", kept)
+		}
+	}
+	c.Start("a")
+	for i, w := range writers {
+		cluster.Must(t, w.Sync(cluster.Patient(t), last[i]))
+	}
+}
+
+// Some records exceed a log's share, so their logs queue. A node that is down changes nothing.
+func TestBusyLogsOfMixedSizesAllCommit(t *testing.T) {
+	c := cluster.NewForLargeRecords(t)
+	ctx, client := cluster.Patient(t), c.Client()
+	writers := openLogs(c, client, "log", 24)
+	c.Stop("n3")
+	sizes := []int{1 << 20, 100, 8192, 1500, 200_000, 0, 8192}
+	var wg sync.WaitGroup
+	for _, w := range writers {
+		wg.Go(func() {
+			for i, size := range sizes {
+				if _, err := w.Append(ctx, cluster.Record(btrlog.LSN(i+1), size)); err != nil {
+					t.Error(err)
+				}
+			}
+			if err := w.Sync(ctx, btrlog.LSN(len(sizes))); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	for _, w := range writers {
+		cluster.Must(t, w.Close(ctx))
+	}
+	for log := range writers {
+		r := c.Reader(client, fmt.Sprint("log", log))
+		for i, size := range sizes {
+			lsn := btrlog.LSN(i + 1)
+			if got, err := r.Read(ctx, lsn, nil); err != nil || !bytes.Equal(got, cluster.Record(lsn, size)) {
+				t.Fatalf("log %d, LSN %d: %d bytes, %v", log, lsn, len(got), err)
+			}
+		}
+	}
+}
