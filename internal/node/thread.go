@@ -448,6 +448,7 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 		}
 		o := &t.origins[a.To-1]
 		a.Ack.RetryAfter = o.by.pause(t.index, now+protocol.Time(written))
+		a.Ack.Followed = t.parkedCount > 0 && len(t.parked[a.Ack.Log]) > 0
 		if o.call != nil {
 			o.call.ack = a.Ack
 			o.call.end(callAck)

@@ -298,6 +298,9 @@ type Ack struct {
 	// field is sent with StatusOverloaded. It is also sent with StatusOK, so that a writer can
 	// pause before anything is refused.
 	RetryAfter Time
+	// Followed means that a reader waits at the node for the next commit. It is sent only with an
+	// append's StatusOK, in place of Promised, which equals Epoch there.
+	Followed bool
 }
 
 // MessageKind and the methods below make Ack a Reply.

@@ -73,6 +73,7 @@ const (
 	downAfter       = 2000 * Millisecond // a node that is silent for this long gets only probes
 	pushDelay       = 2 * Millisecond    // idle time after which the watermark is sent without an append
 	sharedPushDelay = 100 * Millisecond  // the same after Flush
+	followedFor     = 1000 * Millisecond // a follower is not waiting at every ack
 	resendBurst     = 64                 // maximum number of appends resent to one node per tick
 	resendBytes     = 1 << 20            // a burst ends once it has this size
 	maxResendPerAck = 256                // maximum number of appends resent in response to one ack
@@ -100,6 +101,7 @@ type follower struct {
 	lastHeard     Time
 	lastAnswered  Time // like lastHeard, but without the acks of watermarks and heartbeats
 	resendAt      Time
+	followedUntil Time // see TellFollowers
 	probeFrom     Time // see InTransit
 	rto           Time
 	probes        uint8  // probes since the last round-trip sample; each doubles the next wait
@@ -589,6 +591,9 @@ func (w *Writer) HandleAck(now Time, a *Ack) {
 		switch a.Kind {
 		case AckAppend:
 			n.full = false
+			if a.Followed {
+				n.followedUntil = now + followedFor
+			}
 			w.ackAppend(now, i, a, silent)
 		case AckActivate:
 			n.resendAt = now // resend the missed records at the next tick

@@ -91,3 +91,32 @@ func TestOnlyAnswersToAppendsKeepAWriterFromBeingStuck(t *testing.T) {
 		}
 	}
 }
+
+func TestFollowedMemberGetsEachWatermarkAtOnce(t *testing.T) {
+	w := testWriter(t, 3, 2, nil)
+	commit := func(now Time, followed bool) []Send {
+		x, err := w.Append(now, []byte("x"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.TakeSends(nil)
+		for inc := Incarnation(1); inc <= 3; inc++ { // the followed member answers after the commit
+			a := okAck(inc, x, x)
+			a.Followed = followed && inc == 3
+			w.HandleAck(now, a)
+			w.TellFollowers(now)
+		}
+		w.TellFollowers(now)
+		return w.TakeSends(nil)
+	}
+	for i, c := range []struct {
+		now            Time
+		followed, told bool
+	}{{1, false, false}, {2, true, true}, {3, false, true}, {2 + followedFor, false, false}} {
+		sends := commit(c.now, c.followed)
+		if told := len(sends) == 1 && sends[0] == (Send{Node: 2, Kind: SendWatermark}); told != c.told ||
+			!told && len(sends) > 0 {
+			t.Errorf("commit %d is followed by %+v", i+1, sends)
+		}
+	}
+}

@@ -4,6 +4,7 @@
 //
 // Each run has fresh nodes and a fresh client process with the default options. Runs with one log
 // and with many take turns. A rate counts the records that commit after a second of warming up.
+// The last rows time a follower, alone and beside busy logs.
 package busy
 
 import (
@@ -77,6 +78,9 @@ func Main(args []string) error {
 	rows.None("failed calls", failed)
 	rows.AtMost("peak memory of the client process, MiB", stats.Ratio{Ratio: float64(peak >> 20)},
 		float64(512**clients), float64(256**clients))
+	if err := followRows(ctx, cfg, *length, &rows); err != nil {
+		return err
+	}
 	fmt.Printf("%s\n\n%s", load.Here(cfg.Dir), rows.Table())
 	return rows.Missed()
 }

@@ -286,6 +286,7 @@ func (w *Writer) advance(now protocol.Time, out *transport.Outbox) {
 	if w.closing {
 		w.drain()
 	}
+	w.machine.TellFollowers(now)
 	w.sendOrDefer(now, out)
 }
 

@@ -169,6 +169,9 @@ func (r *Reader) Ack(a *protocol.Ack) error {
 	if a.Status == protocol.StatusWrongIncarnation {
 		a.By, a.Promised = protocol.Incarnation(a.Promised), 0
 	}
+	if uint64(a.Promised) == followedMark && acceptsAppend(a) {
+		a.Followed, a.Promised = true, a.Epoch
+	}
 	return checkAck(a)
 }
 

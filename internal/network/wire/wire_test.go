@@ -164,8 +164,9 @@ func TestSamplesAreComplete(t *testing.T) {
 		seen[m.MessageKind()] = true
 		v := reflect.ValueOf(m).Elem()
 		for i := range v.NumField() {
-			if name := v.Type().Field(i).Name; m.MessageKind() == protocol.KindAck && name == "By" {
-				continue // it takes the place of Promised in one refusal, which TestGolden has
+			if name := v.Type().Field(i).Name; m.MessageKind() == protocol.KindAck &&
+				(name == "By" || name == "Followed") {
+				continue // they take the place of Promised; see TestGolden and TestFollowedMark
 			}
 			if v.Field(i).IsZero() {
 				t.Errorf("%v: field %s of the sample is zero, so nothing shows that it is encoded",
@@ -223,6 +224,16 @@ func check(t *testing.T, name string, got []byte) {
 	}
 	if text != string(want) {
 		t.Errorf("%s: the bytes changed, which needs a new version\n got\n%s\nwant\n%s", path, text, want)
+	}
+}
+
+func TestFollowedMark(t *testing.T) {
+	for status, followed := range map[protocol.Status]bool{protocol.StatusOK: true, protocol.StatusFenced: false} {
+		a := protocol.Ack{Log: 4, Epoch: 7, Promised: 7, Status: status, Followed: true}
+		got, _, err := decode(encode(t, &a))
+		if a.Followed = followed; err != nil || *got[0].(*protocol.Ack) != a {
+			t.Errorf("%+v arrives as %+v: %v", a, got, err)
+		}
 	}
 }
 

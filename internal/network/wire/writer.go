@@ -199,6 +199,14 @@ func checkAck(a *protocol.Ack) error {
 // microsecond is the unit of an Ack's RetryAfter on the wire.
 const microsecond = protocol.Millisecond / 1000
 
+// followedMark stands in an Ack's promised epoch if the log is followed. Clients that do not know
+// it read that field only in refusals.
+const followedMark uint64 = math.MaxUint64
+
+func acceptsAppend(a *protocol.Ack) bool {
+	return a.Kind == protocol.AckAppend && a.Status == protocol.StatusOK
+}
+
 func encodeAck(b []byte, a *protocol.Ack) []byte {
 	n := len(b)
 	pause := uint32(min(max(a.RetryAfter+microsecond-1, 0)/microsecond, math.MaxUint32))
@@ -206,9 +214,12 @@ func encodeAck(b []byte, a *protocol.Ack) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.First))
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.Last))
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.Label))
-	if a.Status == protocol.StatusWrongIncarnation {
+	switch {
+	case a.Status == protocol.StatusWrongIncarnation:
 		b = binary.LittleEndian.AppendUint64(b, uint64(a.By))
-	} else {
+	case a.Followed && acceptsAppend(a):
+		b = binary.LittleEndian.AppendUint64(b, followedMark)
+	default:
 		b = binary.LittleEndian.AppendUint64(b, uint64(a.Promised))
 	}
 	b = binary.LittleEndian.AppendUint64(b, uint64(a.Activated))
