@@ -256,6 +256,7 @@ func (n *Node) heartbeat(ctx context.Context, r *meta.NodeRecord) (protocol.Inca
 		return protocol.Incarnation(inc), "node " + string(who.Node) + " answers there"
 	}
 	n.healing.noteFull(r.ID, resp.Header.Get(fullHeader) != "")
+	n.reporter.NoteSigns(r.ID, resp.Header)
 	n.reporter.NoteClock(r.ID, resp.Header, sent, time.Now())
 	return protocol.Incarnation(inc), ""
 }
@@ -268,5 +269,6 @@ func (n *Node) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	if n.full() {
 		w.Header().Set(fullHeader, "1")
 	}
+	n.reporter.AddSigns(w.Header())
 	n.serveIdentity(w, r)
 }

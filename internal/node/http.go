@@ -123,6 +123,7 @@ func (n *Node) routes() (http.Handler, error) {
 		{"GET /status", monitor, rep.ServePage}, // for people
 		{"GET " + HeartbeatPath, monitor, n.serveHeartbeat},
 		{"GET " + ProtectionPath, monitor, rep.ServeProtection},
+		{"GET " + report.AssessmentPath, monitor, rep.ServeAssessment},
 		{"GET " + OKToStopPath, monitor, n.noBrowser(rep.ServeOKToStop)},
 		{"POST " + OKToStopPath, access{needs: auth.Admin, logs: true}, n.noBrowser(rep.ServeOKToStop)},
 		{"GET " + report.StartCheckPath, monitor, n.noBrowser(rep.ServeStartCheck)},

@@ -111,7 +111,8 @@ func (n *Node) freshProblem() error {
 func (n *Node) watchIdentity(ctx context.Context) {
 	renewed := time.Now()
 	for sleep(ctx, n.cfg.IdentityCheckEvery) == nil {
-		err := n.checkIdentity(ctx, time.Since(renewed) >= renewEvery)
+		_, refusal := n.requests.health.Refusing() // a renewal shows whether writes still fail
+		err := n.checkIdentity(ctx, time.Since(renewed) >= renewEvery || refusal != nil)
 		if errors.Is(err, identity.ErrTwin) {
 			n.fail(fmt.Errorf("node: %w", err))
 			return
@@ -229,6 +230,8 @@ type requests struct {
 func (r *requests) init() {
 	r.metadata, r.archive = storecount.New("metadata", &r.health), storecount.New("archive", &r.health)
 	r.proxy, r.probe = storecount.New("proxy", &r.health), storecount.New("probe", &r.health)
+	r.metadata.WatchWrites()
+	r.proxy.WatchWrites()
 }
 
 // prober probes the object store while it is idle or failing, and logs outages and recoveries.

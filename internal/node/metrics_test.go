@@ -319,6 +319,10 @@ func TestNodeMetricsAreDescribed(t *testing.T) {
 	cfg.PeerInterval, cfg.PeerTimeout = 50*time.Millisecond, 500*time.Millisecond
 	n := startNode(t, cfg)
 	eventually(t, "b is down", func() bool { return metric(n, "btrlog_node_peer_down b") == 1 })
+	eventually(t, "a scrape has the assessment", func() bool {
+		_, text := httpGet(t, n, MetricsPath)
+		return strings.Contains(text, `btrlog_cluster_findings{kind="node_absent"} 1`)
+	})
 	acme := n.security.tenants.account(&auth.Grant{Tenant: "acme"}, 1, 0)
 	acme.full.Add(1) // a tenant appears only once it was refused
 	have := map[*metrics.Desc]bool{}

@@ -12,7 +12,8 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// A node knows from its own records and from heartbeats how well its logs are protected.
+// A node knows from its own records and from heartbeats how well its logs are protected. Its
+// metrics say so while no scrape has asked for the cluster's assessment.
 func TestProtection(t *testing.T) {
 	t.Parallel()
 	store := newStore()
@@ -44,13 +45,11 @@ func TestProtection(t *testing.T) {
 		t.Helper()
 		want := fmt.Sprintf("%[1]d %[2]d %[1]d %[3]d", below, withoutQuorum, bytes)
 		eventually(t, "the metrics are "+want+" and the sentence is: "+sentence, func() bool {
-			_, text := httpGet(t, a, MetricsPath)
 			var got []string
 			for _, name := range []string{
 				"logs_below_profile", "logs_without_quorum", "logs_blocked_by_zone_loss", "bytes_at_risk",
 			} {
-				_, rest, _ := strings.Cut(text, "\nbtrlog_node_"+name+" ")
-				got = append(got, strings.Fields(rest)[0])
+				got = append(got, fmt.Sprint(metric(a, "btrlog_node_"+name)))
 			}
 			code, text := httpGet(t, a, ProtectionPath)
 			if p = (report.Protection{}); code != http.StatusOK || json.Unmarshal([]byte(text), &p) != nil {

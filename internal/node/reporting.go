@@ -74,7 +74,9 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 	if depth >= report.Readiness {
 		v.StoreLost = n.guard.problem()
 		v.StoreFailing, v.StoreError = n.requests.health.Failing()
+		v.StoreRefusing, v.StoreRefusal = n.requests.health.Refusing()
 		v.ArchiveFailing, v.ArchiveError = n.flusher.failing()
+		v.Credentials = n.security.invalid()
 	}
 	if depth >= report.Watch && v.Serving() {
 		n.addWatch(v)
@@ -119,6 +121,9 @@ func (n *Node) addWatch(v *report.Snapshot) {
 func (n *Node) addWork(v *report.Snapshot) {
 	v.Identity = n.identity() // its level before the healer's status, or a finalize could cause a false warning
 	v.Heal, v.Security, v.RoundTrips = n.HealStatus(), n.securityStatus(), &n.watcher.roundTrips
+	if h := n.healing.healer; h != nil {
+		v.ReplaceIn = h.Countdowns()
+	}
 	v.Pack, v.Collect, v.Repairs = n.packer.status(), n.collector.status(), n.repairer.status()
 	v.Forgotten, v.FlushWaiting = n.collector.Counts().Forgotten, int64(len(n.jobs))
 	f, t := &n.flusher, &n.traffic
@@ -164,6 +169,8 @@ func (h host) SawNodes(count int) {
 	defer w.mu.Unlock()
 	w.stale = w.stale || count > len(w.nodes)+1
 }
+
+func (h host) ReviewLogs(ids ...protocol.LogID) { h.n.ReviewLogs(ids...) }
 
 func (h host) CapsTenants() bool { return h.n.security.tenants.capped.Load() }
 

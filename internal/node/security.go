@@ -287,6 +287,26 @@ func (n *Node) credentialWarnings() (warnings []string) {
 	return warnings
 }
 
+// invalid returns why others must refuse the node's credentials, or nil. It takes no lock of the
+// node.
+func (s *security) invalid() error {
+	if s.files == nil {
+		return nil
+	}
+	m, now := s.files.Current(), time.Now()
+	for _, e := range m.Expiries() {
+		if e.What != string(auth.Token) && now.After(e.Until) {
+			return auth.Refuse(auth.Expired, "the %s in %s expired at %s; replace it", e.What, s.files.Dir(),
+				e.Until.UTC().Format(time.RFC3339))
+		}
+	}
+	id, err := auth.IdentityOf(m.Certificate.Leaf)
+	if policy := s.policy.Load(); err == nil && policy != nil {
+		err = policy.Admits(id, now)
+	}
+	return err
+}
+
 // record writes an audit event. If the write fails, the audited action still proceeds, because a
 // takeover must work on a full disk (R15). The event then goes to the node's log instead.
 func (n *Node) record(e audit.Event) {

@@ -14,6 +14,16 @@ func (s *Shard) Held(log LogID) (held []Extent, partial bool) {
 	return held, through < MaxLSN
 }
 
+// Fenced returns a log's activated epoch, and whether the shard has promised a newer one since. The
+// shard then stores no appends until an open has finished.
+func (s *Shard) Fenced(log LogID) (activated Epoch, fenced bool) {
+	l := s.logs[log]
+	if l == nil || l.deleted || l.activated == 0 || s.HasLeft(log) {
+		return 0, false
+	}
+	return l.activated, l.promised > l.activated
+}
+
 // Exposure describes the committed records of a log that are not archived, as one node sees them.
 type Exposure struct {
 	// Settings belongs to the shard. It is valid until the next step.

@@ -12,6 +12,7 @@ package protection
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/btrlog/btrlog/internal/meta/placement"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -31,6 +32,8 @@ type Log struct {
 	TrimBefore protocol.LSN
 	Lost       []protocol.Range // accepted losses, which no node is expected to store
 	Memory     bool             // nodes acknowledge records before they are on disk
+	// Stalled, if not empty, says why the log commits nothing although its members may be well.
+	Stalled string
 	// Through, if not nil, excludes the records above it. Reports of a busy log come from different
 	// moments. To compare them, ask twice and pass the first Result.Top with the second reports.
 	Through *protocol.LSN
@@ -104,6 +107,20 @@ type Result struct {
 	Problems []Problem `json:"nodes"`
 	// Top is the highest LSN that a member stores or knows to be committed.
 	Top protocol.LSN `json:"-"`
+	// Zoned means that a member is in a zone.
+	Zoned bool `json:"-"`
+}
+
+// Why says why the log is below its goal, and what is wrong with its members. It may be empty.
+func (r *Result) Why() string {
+	var parts []string
+	if r.Below != "" {
+		parts = append(parts, r.Below)
+	}
+	for _, p := range r.Problems {
+		parts = append(parts, p.Node+" "+p.Why)
+	}
+	return strings.Join(parts, "; ")
 }
 
 // Problem explains why a member is not a complete, writable copy of a log.
@@ -142,6 +159,10 @@ func Assess(l *Log) Result {
 		AtRiskBytes: c.atRiskBytes,
 		Problems:    []Problem{},
 		Top:         c.top,
+		Zoned:       len(d.named) > 0,
+	}
+	if l.Stalled != "" {
+		r.Appends = Margin{Gone, Gone}
 	}
 	for _, h := range c.holders {
 		r.Data, r.Fewest = r.Data.Min(d.margin(h, 1)), min(r.Fewest, h.size())
@@ -189,6 +210,8 @@ func below(l *Log, r *Result, d *domains, accepting set, holders []set) string {
 		return fmt.Sprintf("cannot be opened, %s must answer", count(len(l.Members)-l.Qw+1, "node"))
 	case r.Data.Nodes == Gone:
 		return "has committed records on no node that answers"
+	case l.Stalled != "":
+		return "accepts no appends: " + l.Stalled
 	case r.Appends.Nodes == Gone:
 		return "accepts no appends"
 	}
@@ -234,5 +257,13 @@ func count(n int, noun string) string {
 	if n != 1 {
 		noun += "s"
 	}
-	return fmt.Sprintf("%d %s", n, noun)
+	return Grouped(n) + " " + noun
+}
+
+// Grouped formats a count with thousands separators.
+func Grouped(n int) string {
+	if n < 1000 {
+		return fmt.Sprint(n)
+	}
+	return fmt.Sprintf("%s,%03d", Grouped(n/1000), n%1000)
 }

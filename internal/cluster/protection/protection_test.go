@@ -237,7 +237,7 @@ func TestSentence(t *testing.T) {
 		{"a b c", "The only log can lose 2 nodes or 2 zones without losing data, " +
 			"and 1 node or 1 zone without stopping appends."},
 		{"a a c-", "1 of 2 logs is below its profile. " +
-			"Every log can still lose 1 node but no zone without losing data. " +
+			"Every log can still lose 1 node (but not a whole zone) without losing data. " +
 			"If one more node fails, appends may stop."},
 		{"a b- c-", "1 of 3 logs accepts no appends. Some committed records may be on no node that answers."},
 	} {

@@ -24,6 +24,8 @@ type Summary struct {
 	// one zone, and would not.
 	BlockedByZoneLoss int    `json:"logs_blocked_by_zone_loss"`
 	AtRiskBytes       uint64 `json:"bytes_below_quorum"`
+	// Zoned means that some log has a node in a zone. Otherwise the margins in zones mean nothing.
+	Zoned bool `json:"zoned,omitempty"`
 }
 
 // Add adds n logs that have the same goal and result. r.AtRiskBytes is their total.
@@ -47,9 +49,16 @@ func (s *Summary) Add(g placement.Goal, r *Result, n int) {
 	if r.Appends.Nodes == Gone {
 		s.WithoutQuorum += n
 	}
-	if appendsWithoutZone(g) && r.Appends.Zones < 1 {
+	if r.BlockedByZoneLoss(g) {
 		s.BlockedByZoneLoss += n
 	}
+	s.Zoned = s.Zoned || r.Zoned
+}
+
+// BlockedByZoneLoss reports whether a log with this goal should keep accepting appends after the
+// loss of any one zone, and would not.
+func (r *Result) BlockedByZoneLoss(g placement.Goal) bool {
+	return appendsWithoutZone(g) && r.Appends.Zones < 1
 }
 
 // appendsWithoutZone reports whether a log with this goal should accept appends while a zone is
@@ -62,66 +71,86 @@ func appendsWithoutZone(g placement.Goal) bool {
 }
 
 // Sentence describes the summary in plain words. If some logs are in trouble, it counts them first.
-// It then gives each margin a sentence of its own, because the two may stem from different logs.
 func (s *Summary) Sentence() string {
-	some := func(n int, one, many string) string {
-		if n == 1 {
-			many = one
-		}
-		return fmt.Sprintf("%d of %s %s.", n, count(s.Logs, "log"), many)
+	n, one, many := s.WithoutQuorum, "accepts no appends", "accept no appends"
+	if n == 0 {
+		n, one, many = s.Below, "is below its profile", "are below their profile"
+	}
+	if n == 1 {
+		many = one
 	}
 	var parts []string
+	if n > 0 {
+		parts = append(parts, fmt.Sprintf("%s of %s %s.", Grouped(n), count(s.Logs, "log"), many))
+	}
+	if s.Logs > 0 && s.Data.Nodes == Gone {
+		return strings.Join(append(parts, "Some committed records may be on no node that answers."), " ")
+	}
+	return strings.Join(append(parts, s.Margins()), " ")
+}
+
+const allArchived = "All records are archived, so no failure of nodes can lose data."
+
+// Margins says what further failures would do, or returns "" if records may be lost already. While
+// logs are in trouble, each margin has a sentence of its own, because the two may stem from
+// different logs.
+func (s *Summary) Margins() string {
+	var data string
 	switch {
 	case s.Logs == 0:
 		return "No log has been written yet."
-	case s.WithoutQuorum > 0:
-		parts = append(parts, some(s.WithoutQuorum, "accepts no appends", "accept no appends"))
-	case s.Below > 0:
-		parts = append(parts, some(s.Below, "is below its profile", "are below their profile"))
-	case s.Data.Nodes != Gone:
-		return s.allWell()
-	}
-	switch {
 	case s.Data.Nodes == Gone:
-		return strings.Join(append(parts, "Some committed records may be on no node that answers."), " ")
+		return ""
+	case s.WithoutQuorum == 0 && s.Below == 0:
+		return s.allWell()
 	case s.Unarchived == 0:
-		parts = append(parts, "All records are archived, so no failure of nodes can lose data.")
+		data = allArchived
 	case s.Data.Nodes == 0 && s.Appends.Nodes == 0:
-		return parts[0] + " If one more node fails, data may be lost and appends may stop."
+		return "If one more node fails, data may be lost and appends may stop."
 	case s.Data.Nodes == 0:
-		parts = append(parts, "If one more node fails, data may be lost.")
+		data = "If one more node fails, data may be lost."
 	default:
-		parts = append(parts, "Every log can still lose "+s.Data.String()+" without losing data.")
+		data = "Every log can still lose " + s.Data.Words(s.Zoned) + " without losing data."
 	}
 	switch {
 	case s.WithoutQuorum > 0:
+		return data
 	case s.Appends.Nodes == 0:
-		parts = append(parts, "If one more node fails, appends may stop.")
-	default:
-		parts = append(parts, "Every log can still lose "+s.Appends.String()+" without stopping appends.")
+		return data + " If one more node fails, appends may stop."
 	}
-	return strings.Join(parts, " ")
+	return data + " Every log can still lose " + s.Appends.Words(s.Zoned) + " without stopping appends."
 }
 
 // allWell is the sentence for logs that all meet their profile.
 func (s *Summary) allWell() string {
-	all, data := fmt.Sprintf("All %d logs", s.Logs), s.Data.String()+" without losing data"
+	all, appends := "All "+count(s.Logs, "log"), s.Appends.Words(false)+" without stopping appends."
 	if s.Logs == 1 {
 		all = "The only log"
 	}
-	if s.Unarchived == 0 {
-		data = "any nodes without losing data (all records are archived)"
+	switch {
+	case s.Zoned && s.Unarchived > 0 && s.Data.Nodes > 0 && s.Data.Zones == 0:
+		appends += " If a whole zone fails, data may be lost and appends may stop."
+	case s.Zoned && s.Appends.Nodes > 0 && s.Appends.Zones == 0:
+		appends += " If a whole zone fails, appends may stop."
 	}
-	return fmt.Sprintf("%s can lose %s, and %v without stopping appends.", all, data, s.Appends)
+	if s.Unarchived == 0 {
+		return fmt.Sprintf("%s can lose %s %s", all, appends, allArchived)
+	}
+	return fmt.Sprintf("%s can lose %s without losing data, and %s", all, s.Data.Words(false), appends)
 }
 
 // String returns, for example, "2 nodes or 1 zone".
-func (m Margin) String() string {
+func (m Margin) String() string { return m.Words(true) }
+
+// Words is like String, but speaks of zones only if the nodes have any.
+func (m Margin) Words(zoned bool) string {
 	switch {
 	case m.Nodes <= 0:
 		return "no node"
-	case m.Zones <= 0:
-		return count(m.Nodes, "node") + " but no zone"
+	case m.Zones > 0:
+		return count(m.Nodes, "node") + " or " + count(m.Zones, "zone")
+	case zoned:
+		return count(m.Nodes, "node") + " (but not a whole zone)"
 	}
-	return count(m.Nodes, "node") + " or " + count(m.Zones, "zone")
+	return count(m.Nodes, "node")
 }

@@ -128,6 +128,8 @@ func (v *Verdict) add(l *Log, after protection.Result) {
 	case l.Profile == protocol.SurviveZoneAndNodeCheap && l.Below == "" && after.CanOpen && after.Fewest >= 2:
 		v.Pausing = append(v.Pausing, l.Name)
 		return
+	case l.input.Stalled != "":
+		h.Why = "it " + l.Below
 	case after.Appends.Nodes == protection.Gone:
 		h.Why = fmt.Sprintf("appends need %d of its %d nodes", l.Qw, l.N)
 	case !after.CanOpen:

@@ -8,9 +8,11 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/base/timelimit"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
@@ -31,6 +33,22 @@ type Answer struct {
 	Uptime   time.Duration
 	// Process changes only when the node starts. Release 0.1.0 does not report it.
 	Process string
+
+	// Unfit, if not empty, says why the node's copies do not count although it answers.
+	Unfit string
+	// Refuses names the peers whose credentials the node refuses, with the reason Revoked or
+	// Expired.
+	Refuses map[protocol.NodeID]string
+	// Store is the object store as the node sees it. OnlyStore means that NotReady says the same.
+	Store     health.Store
+	OnlyStore bool
+	// Warnings and Expires are as in health.Node.
+	Warnings []string
+	Expires  time.Time
+	// Healer is the node's copy of the healer's status, or the original if the node leads.
+	Healer  health.Healer
+	Leads   bool
+	Deleted []protocol.LogID // the logs that the node knows to be deleted
 }
 
 // Copy is what a node says about one log.
@@ -39,6 +57,19 @@ type Copy struct {
 	Activated protocol.Epoch
 	// BelowFor is how long the node has seen the log's ensemble below its profile, or zero.
 	BelowFor time.Duration
+	// Promised exceeds Activated during an open, and FencedFor is how long it has. Estimated means
+	// that the node is too old to know, and FencedFor is the time since the last append.
+	Promised  protocol.Epoch
+	FencedFor time.Duration
+	Estimated bool
+
+	// The activated epoch's settings stand in for the metadata in FromNodes. Older nodes report
+	// only Name and Start.
+	Name    string
+	Start   protocol.LSN
+	Peers   []protocol.Incarnation
+	Qw      int
+	Profile protocol.Profile
 }
 
 // Answers holds the replies by node. A node that did not reply with its registered incarnation has
@@ -56,6 +87,17 @@ type Config struct {
 	Timeout time.Duration
 	// Only, if not empty, limits the survey to the log with this name and to the nodes of that log.
 	Only string
+	// Memory, if not nil, makes repeated surveys cheap. Only one survey may use it at a time.
+	Memory *Memory
+	// Now may be nil. It is needed only to tell how long an open has lasted on older nodes.
+	Now func() time.Time
+}
+
+// Memory holds the metadata of earlier surveys. A survey then costs one listing, and a read of each
+// record that has changed. The zero Memory is empty.
+type Memory struct {
+	list meta.LogList
+	logs []*Log // of the last complete survey
 }
 
 // Survey is the state of a cluster.
@@ -68,8 +110,17 @@ type Survey struct {
 	// Unreadable maps the name of each log whose metadata is unreadable to the reason.
 	Unreadable map[string]error
 	Summary    protection.Summary
+	// Store and Unjudged are as in health.Cluster. Only FromNodes sets them.
+	Store    health.Store
+	Unjudged int
 
-	byID map[protocol.NodeID]*meta.NodeRecord
+	byID    map[protocol.NodeID]*meta.NodeRecord
+	refused map[protocol.NodeID]string // see noteRefusals
+	now     func() time.Time
+}
+
+func newSurvey(cfg *Config) *Survey {
+	return &Survey{Unreadable: map[string]error{}, byID: map[protocol.NodeID]*meta.NodeRecord{}, now: cfg.Now}
 }
 
 // Log is the protection of one log.
@@ -90,6 +141,9 @@ type Log struct {
 	id       protocol.LogID
 	ensemble protocol.Ensemble
 	input    protection.Log
+	updated  time.Time // of the metadata
+	moving   bool      // the latest open is a move
+	opening  bool      // see health.Log
 }
 
 // recheckDelay is the wait before lagging nodes are queried again. It is longer than the client's
@@ -117,11 +171,12 @@ func (s *Survey) ask(ctx context.Context, cfg *Config, delay time.Duration) (err
 		}
 	}
 	s.Answers, err = cfg.Ask(ctx, s.Nodes)
+	s.noteRefusals()
 	return cmp.Or(err, ctx.Err()) // after a cancellation, all nodes look silent
 }
 
 func take(ctx context.Context, cfg Config) (*Survey, error) {
-	s := &Survey{Unreadable: map[string]error{}, byID: map[protocol.NodeID]*meta.NodeRecord{}}
+	s := newSurvey(&cfg)
 	if err := s.readNodes(ctx, &cfg); err != nil {
 		return nil, err
 	}
@@ -132,27 +187,37 @@ func take(ctx context.Context, cfg Config) (*Survey, error) {
 	if err := s.readLogs(ctx, &cfg); err != nil {
 		return nil, err
 	}
-	lagging := false
+	if s.assessAll(ctx) {
+		if err := s.recheck(ctx, &cfg); err != nil {
+			return nil, err
+		}
+	}
+	if s.summarize(); cfg.remembers() {
+		cfg.Memory.logs = s.Logs
+	}
+	return s, nil
+}
+
+// assessAll assesses every log, and reports whether a member lags.
+func (s *Survey) assessAll(ctx context.Context) (lagging bool) {
 	for _, l := range s.Logs {
 		s.assess(l)
 		timelimit.Progress(ctx)
 		lagging = lagging || slices.ContainsFunc(l.Problems, func(p protection.Problem) bool { return p.Lags })
 	}
-	if lagging {
-		if err := s.recheck(ctx, &cfg); err != nil {
-			return nil, err
-		}
-	}
+	return lagging
+}
+
+func (s *Survey) summarize() {
 	for _, l := range s.Logs {
 		s.Summary.Add(l.Goal, &l.Result, 1)
 	}
-	return s, nil
 }
 
 func (s *Survey) readNodes(ctx context.Context, cfg *Config) error {
 	var only Log
 	if cfg.Only != "" {
-		if err := only.reload(ctx, cfg.Catalog, cfg.Only); err != nil {
+		if err := only.reload(ctx, cfg, cfg.Only); err != nil {
 			return err
 		}
 	}
@@ -171,6 +236,11 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 	logs := cfg.Catalog.Logs(ctx, "")
 	if cfg.Only != "" {
 		logs = func(yield func(meta.Log, error) bool) { yield(cfg.Catalog.Load(ctx, cfg.Only)) }
+	} else if cfg.Memory != nil {
+		if err := cfg.refresh(ctx); err != nil {
+			return err
+		}
+		logs = cfg.Memory.list.All()
 	}
 	for m, err := range logs {
 		l := new(Log)
@@ -195,18 +265,19 @@ func (s *Survey) readLogs(ctx context.Context, cfg *Config) error {
 // recheck queries the nodes again. An active log advances between the replies of its nodes, so a
 // healthy node can appear to lag. Only the records that existed at the first query count.
 func (s *Survey) recheck(ctx context.Context, cfg *Config) error {
-	delay := recheckDelay
-	for _, a := range s.Answers {
-		delay = max(delay, recheckDelay+a.Cached)
-	}
-	if err := s.ask(ctx, cfg, delay); err != nil {
+	if err := s.askAgain(ctx, cfg); err != nil {
 		return err
+	}
+	if cfg.remembers() && slices.ContainsFunc(s.Logs, s.outdated) {
+		if err := cfg.refresh(ctx); err != nil {
+			return err
+		}
 	}
 	for _, l := range s.Logs {
 		timelimit.Progress(ctx)
 		top := l.Top
 		if s.outdated(l) {
-			if err := l.reload(ctx, cfg.Catalog, l.Name); errors.Is(err, meta.ErrNotFound) {
+			if err := l.reload(ctx, cfg, l.Name); errors.Is(err, meta.ErrNotFound) {
 				l.N = 0
 			} else if err != nil {
 				return err
@@ -218,6 +289,21 @@ func (s *Survey) recheck(ctx context.Context, cfg *Config) error {
 	}
 	s.Logs = slices.DeleteFunc(s.Logs, func(l *Log) bool { return l.N == 0 }) // deleted meanwhile
 	return nil
+}
+
+// askAgain queries the nodes once their answers can be new.
+func (s *Survey) askAgain(ctx context.Context, cfg *Config) error {
+	delay := recheckDelay
+	for _, a := range s.Answers {
+		delay = max(delay, recheckDelay+a.Cached)
+	}
+	return s.ask(ctx, cfg, delay)
+}
+
+func (cfg *Config) remembers() bool { return cfg.Memory != nil && cfg.Only == "" }
+
+func (cfg *Config) refresh(ctx context.Context) error {
+	return cfg.Memory.list.Refresh(ctx, cfg.Catalog, func() { timelimit.Progress(ctx) })
 }
 
 // outdated reports whether l's metadata may have changed. That is so if a member has activated a
@@ -233,12 +319,17 @@ func (s *Survey) outdated(l *Log) bool {
 	})
 }
 
-func (l *Log) reload(ctx context.Context, c *meta.Catalog, name string) error {
-	m, err := c.Load(ctx, name)
+func (l *Log) reload(ctx context.Context, cfg *Config, name string) (err error) {
+	var m meta.Log
+	if cfg.remembers() {
+		m, err = cfg.Memory.list.Load(name)
+	} else {
+		m, err = cfg.Catalog.Load(ctx, name)
+	}
 	if err != nil {
 		return err
 	}
-	return l.set(ctx, c, &m.Record)
+	return l.set(ctx, cfg.Catalog, &m.Record)
 }
 
 // set replaces l with the facts of a metadata record.
@@ -253,7 +344,9 @@ func (l *Log) set(ctx context.Context, c *meta.Catalog, r *meta.LogRecord) (err 
 	goal := r.Goal()
 	*l = Log{
 		Name: r.Name, ID: r.ID.String(), N: len(e), Qw: r.Options.Qw, Profile: goal.Survive, Goal: goal,
-		Takeovers: len(r.History), id: r.ID, ensemble: e, input: Input(r),
+		Takeovers: len(r.History), id: r.ID, ensemble: e, input: Input(r), updated: r.Updated,
+		moving: strings.HasPrefix(r.OpenNonce, meta.MaintenanceNonce) || strings.HasPrefix(r.OpenNonce,
+			meta.ReopenNonce),
 	}
 	return nil
 }
@@ -295,6 +388,7 @@ func (s *Survey) assess(l *Log) {
 			l.Unarchived, newest = &m.Bytes, c.Archived
 		}
 	}
+	s.judgeOpen(l)
 	if l.Result, l.BelowForMS = protection.Assess(&l.input), 0; l.Below != "" {
 		l.BelowForMS = below.Milliseconds()
 	}
@@ -311,14 +405,9 @@ func (s *Survey) absence(m protocol.Member, log protocol.LogID) string {
 		return "is not registered"
 	case n.Incarnation != m.Incarnation:
 		return "has a replaced disk"
-	case n.State == meta.Retired:
-		return "is retired"
-	case a == nil && n.Failed:
-		return "has failed"
-	case a == nil && n.Stopped:
-		return "is stopped"
-	case a == nil:
-		return "does not answer"
+	}
+	if why := s.nodeAbsence(n); why != "" {
+		return why
 	}
 	if _, ok := a.Logs[log]; !ok && a.Incomplete {
 		return "sent an incomplete report"

@@ -100,6 +100,37 @@ type Health struct {
 	latest time.Time // last answer
 	since  time.Time // first failure after the last answer; zero while it answers
 	err    error     // the latest failure
+
+	// These describe the failed writes since the last one that succeeded.
+	firstRefusal, lastRefusal time.Time
+	refusal                   error
+}
+
+func (h *Health) noteWrite(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch outcome := outcomes[outcomeOf(err)].err; {
+	case err == nil:
+		h.refusal = nil
+	case errors.Is(err, context.Canceled):
+	case outcome == objstore.ErrDenied, outcome == objstore.ErrUnavailable, outcome == objstore.ErrUnknown:
+		if h.lastRefusal = time.Now(); h.refusal == nil {
+			h.firstRefusal = h.lastRefusal
+		}
+		h.refusal = err
+	}
+}
+
+// Refusing returns the time between the first and the last write that have failed since one
+// succeeded, and the last error. It returns 0 and nil while writes succeed. Only the counters for
+// which WatchWrites was called contribute.
+func (h *Health) Refusing() (time.Duration, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.refusal == nil {
+		return 0, nil
+	}
+	return h.lastRefusal.Sub(h.firstRefusal), h.refusal
 }
 
 func (h *Health) note(err error) {
@@ -146,6 +177,7 @@ func (h *Health) Quiet() time.Duration {
 type Counter struct {
 	user    string
 	health  *Health
+	writes  bool // see WatchWrites
 	byOp    [ops][maxOutcomes]atomic.Uint64
 	bytes   [ops]atomic.Uint64
 	seconds [ops]metrics.Histogram
@@ -153,6 +185,9 @@ type Counter struct {
 
 // New returns a counter for the named user. The Health may be shared and must not be nil.
 func New(user string, health *Health) *Counter { return &Counter{user: user, health: health} }
+
+// WatchWrites makes the counter's writes count for Health.Refusing. Call it before Wrap.
+func (c *Counter) WatchWrites() { c.writes = true }
 
 // Wrap returns a store that counts its requests and forwards them to s. Closing the returned store
 // closes s.
@@ -197,7 +232,9 @@ func (c *Counter) Sent(kind string) (n uint64) {
 func (c *Counter) note(o op, began time.Time, err error) {
 	c.byOp[o][outcomeOf(err)].Add(1)
 	c.seconds[o].Observe(time.Since(began), 1)
-	c.health.note(err)
+	if c.health.note(err); o == opPut && c.writes {
+		c.health.noteWrite(err)
+	}
 }
 
 type store struct {

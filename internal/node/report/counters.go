@@ -87,10 +87,11 @@ type shardSample struct {
 	// bytes.
 	unarchived map[string]uint64
 	exposures  exposures
+	stuck      int // logs that have waited too long for an open to finish
 }
 
 // sample captures the shard's statistics. It runs on the shard's thread.
-func (t *Shard) sample(totals protocol.Totals, unarchived map[string]uint64, x exposures) *shardSample {
+func (t *Shard) sample(totals protocol.Totals, unarchived map[string]uint64, x exposures, stuck int) *shardSample {
 	local := t.thread.Local()
 	p := &shardSample{
 		core:    t.core.Stats(),
@@ -103,6 +104,7 @@ func (t *Shard) sample(totals protocol.Totals, unarchived map[string]uint64, x e
 
 		unarchived: unarchived,
 		exposures:  x,
+		stuck:      stuck,
 	}
 	t.metrics.last.Store(p)
 	return p

@@ -17,6 +17,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/auth"
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/respond"
@@ -88,7 +89,7 @@ func (rep *Reporter) ServeDashboard(w http.ResponseWriter, r *http.Request) {
 // Members implements dashboard.Source.
 func (b *board) Members(ctx context.Context) (members []dashboard.Member) {
 	rep, records := b.rep, b.nodeRecords(ctx)
-	v := rep.host.Snapshot(Watch)
+	v := rep.host.Snapshot(Everything)
 	records, rtt := slices.Clone(records), make(map[protocol.NodeID]time.Duration)
 	for _, p := range v.Peers {
 		records, rtt[p.ID] = append(records, p.NodeRecord), p.RTT
@@ -100,11 +101,19 @@ func (b *board) Members(ctx context.Context) (members []dashboard.Member) {
 			down, _ := v.Living.Down(r.Incarnation)
 			members = append(members, dashboard.Member{Name: string(r.ID), Zone: r.Zone, Address: r.HTTP,
 				Incarnation: r.Incarnation.String(), Draining: r.State == meta.Draining, Stopped: r.Stopped,
-				Failed: r.Failed, Down: down, RTT: rtt[r.ID]})
+				Failed: r.Failed, Down: down, RTT: rtt[r.ID], ReplaceIn: v.ReplaceIn[r.ID]})
 		}
 		seen[r.ID] = true
 	}
 	return members
+}
+
+// Assessment implements dashboard.Source.
+func (b *board) Assessment(ctx context.Context, wait time.Duration) *health.Assessment {
+	if a := b.rep.assessment(ctx, true, wait); a != nil {
+		return a.Assessment
+	}
+	return nil
 }
 
 // nodeRecords returns the nodes' records. The watcher's list is not enough: it may be a minute old,

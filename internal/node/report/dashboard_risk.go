@@ -38,12 +38,19 @@ func (t *Shard) riskOf(log protocol.LogID, v verdicts) (dashboard.Risk, bool) {
 	return risk, ok
 }
 
+// addCounts adds the counts of o to those of s. It leaves the margins alone.
+func addCounts(s, o *protection.Summary) {
+	s.Logs, s.Unarchived, s.Below = s.Logs+o.Logs, s.Unarchived+o.Unarchived, s.Below+o.Below
+	s.WithoutQuorum, s.BlockedByZoneLoss = s.WithoutQuorum+o.WithoutQuorum, s.BlockedByZoneLoss+o.BlockedByZoneLoss
+	s.AtRiskBytes += o.AtRiskBytes
+}
+
 // protectionReport condenses the node's view of its logs to a size that does not depend on them.
 func (rep *Reporter) protectionReport() (dashboard.NodeProtection, verdicts) {
 	var p Protection
 	// A new sample is cheap if one slice of a walk covers all logs. Otherwise watchProtection's
 	// samples must do.
-	if slices.ContainsFunc(rep.shards, func(t *Shard) bool { return t.metrics.Logs.Load() > WalkSlice }) {
+	if rep.hasManyLogs() {
 		p = rep.sampledProtection()
 	} else {
 		p = rep.Protection()
@@ -53,7 +60,7 @@ func (rep *Reporter) protectionReport() (dashboard.NodeProtection, verdicts) {
 		e := &p.Ensembles[i]
 		living := slices.DeleteFunc(e.Nodes, func(name string) bool { return slices.Contains(e.Down, name) })
 		if len(living) > 0 && living[0] == string(rep.cfg.ID) {
-			dashboard.JoinCounts(&out.Led, &e.Summary, dashboard.Sum)
+			addCounts(&out.Led, &e.Summary)
 		}
 		out.Relied, out.BelowForMS = append(out.Relied, living...), max(out.BelowForMS, e.BelowForMS)
 	}

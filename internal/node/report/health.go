@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/node/respond"
 )
 
@@ -42,6 +44,10 @@ const (
 	// NotArchiving means that archiving has been failing for as long as Config.StoreGrace, although
 	// the store is reachable. The node is therefore not ready.
 	NotArchiving ProblemKind = "not_archiving"
+	// CredentialsExpired and CredentialsRevoked mean that the node is not ready, because its
+	// certificate or its CA is no longer valid.
+	CredentialsExpired ProblemKind = "credentials_expired"
+	CredentialsRevoked ProblemKind = "credentials_revoked"
 )
 
 // StuckAfter is how long one turn may take before the shard counts as stuck.
@@ -79,6 +85,13 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 		ps = append(ps, Problem{"node", Stopping, "the node is stopping"})
 	}
 	ps = append(ps, unhealthy(v)...)
+	if err := v.Credentials; err != nil {
+		kind := CredentialsExpired
+		if r := (*auth.Refusal)(nil); errors.As(err, &r) && r.Reason == auth.Revoked {
+			kind = CredentialsRevoked
+		}
+		ps = append(ps, Problem{"credentials", kind, err.Error()})
+	}
 	if v.Serving() {
 		for _, t := range rep.shards {
 			if t.metrics.Full.Load() {
@@ -103,6 +116,25 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 		})
 	}
 	return ps
+}
+
+// storeNoticed is how long the store must fail before the assessment says so. It outlasts a few
+// retries.
+const storeNoticed = 3 * time.Second
+
+// storeOf returns the object store's state, as the node sees it.
+func (rep *Reporter) storeOf(v *Snapshot) health.Store {
+	switch {
+	case v.StoreLost != nil:
+		return health.Store{Fault: health.StoreLost, Why: v.StoreLost.Error()}
+	case v.StoreRefusing > storeNoticed && v.StoreFailing < v.StoreRefusing: // reads have succeeded meanwhile
+		return health.Store{Fault: health.StoreReadOnly, Why: v.StoreRefusal.Error()}
+	case v.StoreFailing > min(2*storeNoticed, rep.cfg.StoreGrace):
+		return health.Store{Fault: health.StoreDown, Why: v.StoreError.Error()}
+	case v.ArchiveFailing > rep.cfg.StoreGrace:
+		return health.Store{Fault: health.NotArchiving, Why: v.ArchiveError}
+	}
+	return health.Store{}
 }
 
 // Ready returns the first reason why the node should get no work, or nil.

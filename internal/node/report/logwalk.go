@@ -2,9 +2,12 @@ package report
 
 import (
 	"iter"
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -148,22 +151,27 @@ func (t *Shard) makeWalks() {
 	var totals protocol.Totals
 	var byTenant map[string]uint64
 	var exposed exposures
+	var stuck int
 	t.samples = logWalk[*shardSample]{
 		begin: func() {
-			exposed = exposures{}
+			exposed, stuck = exposures{}, 0
+			t.forgetFences()
 			if totals, byTenant = (protocol.Totals{}), nil; t.rep.host.CapsTenants() {
 				byTenant = map[string]uint64{}
 			}
 		},
 		visit: func(id protocol.LogID, now protocol.Time) {
 			exposed.add(t.core.Machine(), id, t.metrics.Full.Load())
+			if t.fencedFor(id, now) >= survey.OpenGrace {
+				stuck++
+			}
 			before := totals.UnarchivedBytes
 			if t.core.AddTotals(&totals, id, now); byTenant != nil && totals.UnarchivedBytes > before {
 				name, _ := t.core.Machine().Name(id)
 				byTenant[auth.TenantOf(name)] += totals.UnarchivedBytes - before
 			}
 		},
-		end:  func(protocol.Time) *shardSample { return t.sample(totals, byTenant, exposed) },
+		end:  func(protocol.Time) *shardSample { return t.sample(totals, byTenant, exposed, stuck) },
 		fail: func(c chan<- *shardSample) { close(c) },
 	}
 }
@@ -186,5 +194,38 @@ func (t *Shard) describeLog(l *protocol.LogStatus, now protocol.Time) LogStatus 
 		IdleMS:     int64(now-l.LastAppend) / int64(protocol.Millisecond),
 		Unarchived: l.Unarchived, Missing: l.Missing, id: l.Log, peers: slices.Clone(l.Settings.Peers),
 		flushAge: l.Settings.FlushAgeMS, Held: held, MoreHeld: more, BelowForMS: below,
+		FencedForMS: t.fencedFor(l.Log, now).Milliseconds(), Peers: joinPeers(l.Settings.Peers),
+		Qw: int(l.Settings.Qw), Profile: l.Settings.Survive,
 	}
+}
+
+// fence says since when a log has been waiting for an open to finish.
+type fence struct {
+	activated protocol.Epoch // the epoch that can no longer commit
+	since     protocol.Time
+}
+
+// fencedFor returns how long the shard has seen the log with a promise that no activation has
+// followed. Further promises do not restart the time.
+func (t *Shard) fencedFor(log protocol.LogID, now protocol.Time) time.Duration {
+	activated, fenced := t.core.Machine().Fenced(log)
+	if !fenced {
+		return 0
+	}
+	f, ok := t.fences[log]
+	if !ok || f.activated != activated {
+		if f = (fence{activated, now}); t.fences == nil {
+			t.fences = map[protocol.LogID]fence{}
+		}
+		t.fences[log] = f
+	}
+	return time.Duration(now - f.since)
+}
+
+// forgetFences drops the entries of the logs whose open has finished.
+func (t *Shard) forgetFences() {
+	maps.DeleteFunc(t.fences, func(log protocol.LogID, _ fence) bool {
+		_, fenced := t.core.Machine().Fenced(log)
+		return !fenced
+	})
 }

@@ -156,7 +156,7 @@ var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShr
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
 	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mSubmitted, mPerAppend, mForwarded, mLost,
 	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs,
-	healDescs, zoneDescs, protectionDescs)
+	healDescs, zoneDescs, protectionDescs, []*ours.Desc{mFindings})
 
 func gauge(name, unit, help string, labels ...string) *ours.Desc {
 	return &ours.Desc{Name: name, Kind: ours.Gauge, Unit: unit, Help: help, Labels: labels}
@@ -414,6 +414,7 @@ func residentBytes() int64 {
 
 // ServeMetrics serves the metrics in the text format of Prometheus.
 func (rep *Reporter) ServeMetrics(w http.ResponseWriter, r *http.Request) {
+	rep.noteScrape(r.Context())
 	all := rep.Metrics()
 	respond.Begin(w, ours.ContentType)
 	w.Header().Set("Cache-Control", "no-store")

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/meta/placement"
@@ -21,21 +22,24 @@ import (
 // A node's own view of the protection of its logs. It needs neither the object store nor a request
 // to another node. The node knows its own holes, and knows from heartbeats which peers are down. It
 // assumes that a running peer stores every committed record. A peer that does not shows this in its
-// own view. A survey (internal/cluster/survey) compares the nodes' records and is exact.
+// own view. The view tells when the cluster needs a new assessment (assessor.go), and stands in
+// while there is none.
 
 // protectionEvery is the number of heartbeat intervals after which a node renews its view, even if
-// no peer has failed or returned.
-const protectionEvery = 10
+// no peer has failed or returned. With few logs, it does so every quickProtectionEvery intervals.
+const protectionEvery, quickProtectionEvery = 4, 2
 
 var (
 	mBelowProfile = gauge("btrlog_node_logs_below_profile", "logs",
 		"Logs of this node that are below their profile, or below their N and Qw if they have no profile.")
 	mWithoutQuorum = gauge("btrlog_node_logs_without_quorum", "logs",
-		"Logs of this node that accept no appends, because fewer than Qw of their nodes are up.")
+		"Logs of this node that cannot commit, and logs that have no node left to report them.")
 	mBlockedByZone = gauge("btrlog_node_logs_blocked_by_zone_loss", "logs",
 		"Logs of this node that should keep accepting appends after the loss of any one zone, and would not.")
 	mBytesAtRisk = gauge("btrlog_node_bytes_at_risk", "bytes",
 		"Committed, unarchived bytes in this node's logs that are on fewer than Qw living nodes.")
+	mFindings = gauge("btrlog_cluster_findings", "1", "Logs or nodes of the whole cluster with each kind of finding "+
+		"in 'btrlog cluster status'. Every node reports it; take the minimum, because a node may be cut off.", "kind")
 
 	protectionDescs = []*ours.Desc{mBelowProfile, mWithoutQuorum, mBlockedByZone, mBytesAtRisk}
 )
@@ -139,11 +143,21 @@ func (b *belowSince) get() map[ensembleKey]protocol.Time {
 func (rep *Reporter) watchProtection(ctx context.Context) {
 	var seen *protocol.Living
 	for i := 0; sleep(ctx, rep.cfg.PeerInterval) == nil; i++ {
-		if v := rep.host.Snapshot(Vitals); v.Serving() && (v.Living != seen || i%protectionEvery == 0) {
+		every := quickProtectionEvery
+		if rep.hasManyLogs() {
+			every = protectionEvery
+		}
+		if v := rep.host.Snapshot(Vitals); v.Serving() && (v.Living != seen || i%every == 0) {
 			seen = v.Living
 			rep.Protection()
 		}
+		rep.renewSigns()
 	}
+}
+
+// hasManyLogs reports whether a walk over some shard takes several slices.
+func (rep *Reporter) hasManyLogs() bool {
+	return slices.ContainsFunc(rep.shards, func(t *Shard) bool { return t.metrics.Logs.Load() > WalkSlice })
 }
 
 // Protection returns the node's current view of its logs. The node must be serving.
@@ -164,12 +178,14 @@ func (rep *Reporter) sampledProtection() Protection {
 	}
 	ensembles := map[ensembleKey]*EnsembleProtection{}
 	p.verdicts = verdicts{}
+	stuck, doubtful := 0, false
 	for _, t := range rep.shards {
 		sample := t.metrics.last.Load()
 		if sample == nil {
 			p.partial = true
 			continue
 		}
+		stuck, doubtful = stuck+sample.stuck, doubtful || sample.totals.Damaged > 0
 		for k, x := range sample.exposures {
 			l, ok := rep.model(k, v, registry)
 			if !ok {
@@ -202,6 +218,7 @@ func (rep *Reporter) sampledProtection() Protection {
 			cmp.Compare(a.Key, b.Key))
 	})
 	rep.below.times.Store(&times)
+	rep.assessor.noteLogs(logSigns{p.Below, p.WithoutQuorum, stuck, p.AtRiskBytes > 0, doubtful})
 	p.Sentence = p.Summary.Sentence()
 	return p
 }
@@ -265,9 +282,19 @@ func (rep *Reporter) ServeProtection(w http.ResponseWriter, _ *http.Request) {
 	respond.JSON(w, rep.Protection())
 }
 
-// addProtectionMetrics uses the samples that the scrape has just taken.
+// addProtectionMetrics adds the cluster's assessment. Without one, it falls back on the node's own
+// view, from the samples that the scrape has just taken.
 func (rep *Reporter) addProtectionMetrics(l *ours.List) {
-	p := rep.sampledProtection()
+	var p *protection.Summary
+	if a := rep.assessor.current(); a != nil {
+		p = a.ByNode[string(rep.cfg.ID)]
+		for _, k := range health.Kinds {
+			l.Add(mFindings, float64(a.Count(k)), string(k))
+		}
+	}
+	if own := rep.sampledProtection(); p == nil {
+		p = &own.Summary
+	}
 	l.Add(mBelowProfile, float64(p.Below))
 	l.Add(mWithoutQuorum, float64(p.WithoutQuorum))
 	l.Add(mBlockedByZone, float64(p.BlockedByZoneLoss))

@@ -60,6 +60,8 @@ type Host interface {
 	Transport(*http.Transport) Transport
 	// SawNodes tells the node how many nodes are registered, so that it can look for new ones.
 	SawNodes(count int)
+	// ReviewLogs has the node check whether the logs have moved to other nodes.
+	ReviewLogs(...protocol.LogID)
 	// CapsTenants reports whether any tenant has a limit on its unarchived bytes.
 	CapsTenants() bool
 	// EachRefusal visits the nonzero counts of requests that exceeded a tenant's limit.
@@ -115,6 +117,7 @@ type Reporter struct {
 	recorder    recorder
 	board       board
 	below       belowSince
+	assessor    assessor
 	alerting    alerting
 	examination examination
 	surveying   chan struct{} // holds a token while a survey runs
@@ -123,6 +126,7 @@ type Reporter struct {
 // Init reads what earlier runs have left in the data directory.
 func (rep *Reporter) Init(cfg Config, host Host) {
 	rep.cfg, rep.host, rep.surveying = cfg, host, make(chan struct{}, 1)
+	rep.assessor.wake, rep.assessor.renewed = make(chan struct{}, 1), make(chan struct{})
 	rep.openEvents()
 	rep.alerting.readLatched(cfg.Dir)
 }
@@ -135,6 +139,7 @@ func (rep *Reporter) Start(
 	rep.background, rep.catalog, rep.client = wg, catalog, peers
 	rep.startDashboard(ctx, cluster)
 	wg.Go(func() { rep.watchProtection(ctx) })
+	wg.Go(func() { rep.keepAssessing(ctx) })
 	wg.Go(func() { rep.noticeEvents(ctx) })
 }
 
@@ -156,6 +161,7 @@ type Shard struct {
 	samples  logWalk[*shardSample]
 	ranker   ranker
 	reopens  map[protocol.LogID]protocol.Epoch // see NoteReopen
+	fences   map[protocol.LogID]fence          // see fencedFor
 }
 
 // AddShard adds the next shard, whose goroutine counts in meter.

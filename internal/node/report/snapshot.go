@@ -46,6 +46,9 @@ type Snapshot struct {
 	StoreLost      error         // why the object store is not the cluster's
 	StoreFailing   time.Duration // how long it has not answered
 	StoreError     error
+	StoreRefusing  time.Duration // how long writes of metadata have been failing
+	StoreRefusal   error
+	Credentials    error         // why others must refuse the node's credentials
 	ArchiveFailing time.Duration // how long nothing could be archived
 	ArchiveError   string
 
@@ -74,6 +77,7 @@ type Snapshot struct {
 	HTTP                        HTTPStatus
 	Security                    SecurityStatus
 	Heal                        heal.Status
+	ReplaceIn                   map[protocol.NodeID]time.Duration // see heal.Healer.Countdowns
 	Zones                       Zones
 	RoundTrips                  *metrics.Histogram // of heartbeats; it goes on counting
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/btrlog/btrlog/internal/archive/collect"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -41,6 +42,11 @@ type Status struct {
 	HTTP       HTTPStatus     `json:"http"`
 	Security   SecurityStatus `json:"security"`
 	Heal       heal.Status    `json:"heal,omitzero"`
+	// Problems lists all reasons why the node is not ready. Store is the object store as the node
+	// sees it; release 0.2.0 omits it. Record has the rest of the node's record in the metadata.
+	Problems []Problem     `json:"problems,omitempty"`
+	Store    *health.Store `json:"object_store,omitempty"`
+	Record   NodeRecord    `json:"record,omitzero"`
 	// Repairs lists the latest repairs, in which other nodes supplied records for damaged logs.
 	Repairs []Repair      `json:"repairs,omitempty"`
 	Detail  []ShardStatus `json:"shard_status"`
@@ -145,6 +151,13 @@ type LogStatus struct {
 	MoreHeld bool              `json:"more_held,omitempty"`
 	// BelowForMS is how long the node has seen logs of this ensemble below their profile.
 	BelowForMS int64 `json:"below_profile_for_ms,omitempty"`
+	// FencedForMS is how long the node has known Promised to exceed Activated.
+	FencedForMS int64 `json:"fenced_for_ms,omitempty"`
+	// Peers holds the incarnations of the activated epoch's nodes, separated by spaces. Qw and
+	// Profile are of that epoch too.
+	Peers   string           `json:"peers,omitempty"`
+	Qw      int              `json:"qw,omitempty"`
+	Profile protocol.Profile `json:"profile,omitempty"`
 
 	id       protocol.LogID
 	peers    []protocol.Incarnation
@@ -240,9 +253,12 @@ func (rep *Reporter) status(q statusQuery) Status {
 		Repairs: v.Repairs, Peers: make([]PeerStatus, 0, len(v.Peers)),
 	}
 	for _, p := range v.Peers {
-		s.Peers = append(s.Peers, PeerStatus{string(p.ID), p.Incarnation.String(), p.Down, p.Problem})
+		s.Peers = append(s.Peers, PeerStatus{string(p.ID), p.Incarnation.String(), p.Down, p.Problem,
+			recordOf(&p.NodeRecord)})
 	}
-	if err := firstOf(rep.unready(v)); err != nil {
+	store := rep.storeOf(v)
+	s.Problems, s.Store, s.Record = rep.unready(v), &store, recordOf(&v.Self)
+	if err := firstOf(s.Problems); err != nil {
 		s.Ready = err.Error()
 	}
 	answers := make([]chan ShardStatus, len(rep.shards))
@@ -493,10 +509,11 @@ type Repair struct {
 
 // PeerStatus is one node's view of another node.
 type PeerStatus struct {
-	Node        string `json:"node"`
-	Incarnation string `json:"incarnation"`
-	Down        bool   `json:"down"`
-	Problem     string `json:"problem,omitempty"` // why the last heartbeat failed
+	Node        string     `json:"node"`
+	Incarnation string     `json:"incarnation"`
+	Down        bool       `json:"down"`
+	Problem     string     `json:"problem,omitempty"` // why the last heartbeat failed
+	Record      NodeRecord `json:"record,omitzero"`
 }
 
 // KnownLogs lists the logs of all shards, including those that the node has left. The list is

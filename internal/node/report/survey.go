@@ -9,13 +9,11 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/auth"
-	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/node/respond"
@@ -33,55 +31,6 @@ const (
 	// askTimeout bounds a survey's wait for one node.
 	askTimeout = 5 * time.Second
 )
-
-// Answer converts a status into the input of a survey.
-func (s *Status) Answer() *survey.Answer {
-	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond,
-		Process: s.Process}
-	if s.Ready != "ready" {
-		a.NotReady = s.Ready
-	}
-	for i := range s.Detail {
-		d := &s.Detail[i]
-		a.Incomplete, a.Other.Full = a.Incomplete || d.Problem != "", a.Other.Full || d.Core.Full
-		if d.Forgetful {
-			a.Other.DoubtFrom = 1
-		}
-		if len(d.Logs) > WalkSlice || d.Problem != "" {
-			a.Cached = time.Duration(walkAge) + pageAge
-		}
-		for j := range d.Logs {
-			l := &d.Logs[j]
-			if id, err := strconv.ParseUint(l.Log, 16, 64); err == nil && !l.Deleted {
-				a.Logs[protocol.LogID(id)] = survey.Copy{Report: l.report(d.Core.Full), Activated: l.Activated,
-					BelowFor: time.Duration(l.BelowForMS) * time.Millisecond}
-			}
-		}
-	}
-	return a
-}
-
-func (l *LogStatus) report(full bool) protection.Report {
-	r := protection.Report{
-		Committed: l.Committed, Archived: l.ArchivedThrough, Held: l.Held, Partial: l.MoreHeld, Bytes: l.Unarchived,
-		Damaged: l.Damaged, DoubtFrom: l.DoubtFrom, Unsure: l.Unsure, Full: full,
-	}
-	if l.Held != nil {
-		return r
-	}
-	// Release 0.1.0 lists only its holes. Its copies are valid as far as those of its epoch are.
-	from, holes := l.ArchivedThrough+1, l.Missing
-	if r.Partial = len(holes) >= protocol.MaxMissing; !r.Partial {
-		holes = append(slices.Clip(holes), protocol.Range{From: l.Highest + 1})
-	}
-	for _, h := range holes {
-		if from != 0 && from < h.From {
-			r.Held = append(r.Held, protocol.Extent{From: from, To: h.From - 1, Label: l.Activated})
-		}
-		from = h.To + 1
-	}
-	return r
-}
 
 // Survey surveys the whole cluster. It reads the metadata of every log, so a node runs only one
 // survey at a time. The node must be serving.
@@ -101,7 +50,7 @@ func (rep *Reporter) Survey(ctx context.Context) (*survey.Survey, error) {
 		case <-ctx.Done():
 		}
 	}()
-	return survey.Take(ctx, survey.Config{Catalog: rep.catalog, Ask: rep.askAll, Sleep: sleep,
+	return survey.Take(ctx, survey.Config{Catalog: rep.catalog, Ask: rep.askAll, Sleep: sleep, Now: time.Now,
 		Timeout: SurveyTimeout / 4})
 }
 

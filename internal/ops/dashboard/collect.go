@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
@@ -74,6 +75,7 @@ func (c *collector) view(ctx context.Context) *View {
 	c.mu.Unlock()
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
+	a := c.cfg.Source.Assessment(ctx, patience/2)
 	for ; asked > 0; asked-- {
 		select {
 		case <-answered:
@@ -83,7 +85,7 @@ func (c *collector) view(ctx context.Context) *View {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.assemble(time.Now())
+	return c.assemble(time.Now(), a)
 }
 
 func (c *collector) ask(ctx context.Context, p *peer, m Member, have Have) {
@@ -125,7 +127,7 @@ func (p *peer) current(now time.Time) *Report {
 }
 
 // assemble builds the view. The caller holds c.mu.
-func (c *collector) assemble(now time.Time) *View {
+func (c *collector) assemble(now time.Time, a *health.Assessment) *View {
 	v := &View{Schema: Schema, Time: now.UTC(), Cluster: c.cfg.Cluster, Server: c.cfg.Node}
 	peers := slices.SortedFunc(maps.Values(c.peers), func(a, b *peer) int {
 		return cmp.Or(cmp.Compare(a.Zone, b.Zone), cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name))
@@ -152,8 +154,8 @@ func (c *collector) assemble(now time.Time) *View {
 	}
 	v.History, v.Events = c.history, events.Latest(events.Merge(history...), LatestEvents)
 	v.Bill = billOf(peers, &c.cfg.Prices)
-	v.Protection, v.Healing, v.Logs = protectionOf(reports), healingOf(reports), worstLogs(reports)
-	v.Headline = headlineOf(v)
+	v.Healing, v.Logs = healingOf(reports), worstLogs(reports, a)
+	v.present(a)
 	return v
 }
 
@@ -162,6 +164,7 @@ func (p *peer) describe(r *Report) NodeView {
 	n := NodeView{Name: p.Name, Zone: p.Zone, Address: p.Address, Incarnation: p.Incarnation}
 	if r == nil {
 		n.Since, n.Problem = p.heard.UTC(), "it does not answer"
+		n.ReplaceInMS = p.ReplaceIn.Milliseconds()
 		if p.err != nil {
 			n.Problem = p.err.Error()
 		}
@@ -212,8 +215,9 @@ func (n *Numbers) add(first, last *Report, stages *[Stages]Counts) float64 {
 	return math.Round(records*10) / 10
 }
 
-// worstLogs joins the nodes' rankings. For each log it takes the highest figures of any node.
-func worstLogs(reports []*Report) []LogRow {
+// worstLogs joins the nodes' rankings. For each log it takes the highest figures of any node, and
+// the risk from the assessment, which may be nil.
+func worstLogs(reports []*Report, a *health.Assessment) []LogRow {
 	rows := make(map[string]*LogRow)
 	join := func(list []LogRow) {
 		for _, l := range list {
@@ -224,15 +228,18 @@ func worstLogs(reports []*Report) []LogRow {
 			}
 			o.Epoch, o.UnarchivedBytes = max(o.Epoch, l.Epoch), max(o.UnarchivedBytes, l.UnarchivedBytes)
 			o.OldestMS, o.Rate = max(o.OldestMS, l.OldestMS), max(o.Rate, l.Rate)
-			if compareRisk(&l.Risk, &o.Risk) < 0 {
-				o.Risk = l.Risk
-			}
 		}
 	}
 	for _, r := range reports {
 		join(r.Ranking.ByRisk)
 		join(r.Ranking.ByLag)
 		join(r.Ranking.ByRate)
+	}
+	if a != nil {
+		for _, t := range a.Worst {
+			join([]LogRow{{Name: t.Log}})
+			rows[t.Log].Risk = Risk{cmp.Or(levels[t.Severity], Warning), t.Down, t.Why, t.AtRiskBytes}
+		}
 	}
 	var worst Ranking
 	for _, l := range rows {

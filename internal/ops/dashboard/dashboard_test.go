@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 	"github.com/btrlog/btrlog/metrics"
@@ -17,17 +18,12 @@ import (
 
 var epoch = time.Unix(1e9, 0)
 
-// three returns a collector that has heard once from three healthy nodes with 1,200 logs.
+// three returns a collector that has heard once from three healthy nodes.
 func three() *collector {
 	prices, _ := cost.Default()
 	c := newCollector(&Config{Prices: prices})
 	for _, name := range []string{"a", "b", "c"} {
-		all := protection.Summary{Logs: 1200, Unarchived: 5, Data: protection.Margin{Nodes: 2, Zones: 2},
-			Appends: protection.Margin{Nodes: 1, Zones: 1}}
-		r := &Report{Node: name, UptimeMS: 1000, Protection: NodeProtection{All: all, Relied: []string{"a", "b", "c"}}}
-		if name == "a" {
-			r.Protection.Led = all
-		}
+		r := &Report{Node: name, UptimeMS: 1000}
 		c.peers[name] = &peer{Member: Member{Name: name, Zone: "z" + name}}
 		c.peers[name].add(r, epoch)
 	}
@@ -35,46 +31,72 @@ func three() *collector {
 }
 
 func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
-	of := func(c *collector, name string) *Report { return c.peers[name].reports[0] }
-	kill := func(c *collector) { c.peers["c"].err = errors.New("refused") }
+	kill := func(c *collector, _ *health.Cluster) { c.peers["c"].err = errors.New("refused") }
 	for _, test := range []struct {
-		change func(*collector)
+		change func(*collector, *health.Cluster)
 		level  Level
 		text   string
 	}{
-		{func(*collector) {}, Good, "Nothing is at risk. All 1,200 logs can lose 2 nodes or 2 zones"},
+		{func(*collector, *health.Cluster) {}, Good, "Nothing is at risk. All 1,200 logs can lose 2 nodes or 2 zones"},
+		// The assessment still counts on the node.
 		{kill, Unknown, "not yet known whether anything is at risk. Node c does not answer."},
-		{func(c *collector) { c.peers["c"].heard = epoch.Add(-4 * time.Second) }, Unknown, "Node c does not answer"},
-		{func(c *collector) { of(c, "b").Protection.Partial = true }, Unknown, "not yet known"},
-		{func(c *collector) {
-			kill(c)
-			c.peers["c"].Down = true
-			for _, p := range []*NodeProtection{&of(c, "a").Protection, &of(c, "b").Protection} {
-				p.Relied, p.All.Below = []string{"a", "b"}, 1200
-			}
-			of(c, "a").Protection.Led.Below = 1200
-		}, Warning, "1,200 of 1,200 logs are below their profile. Node c is down."},
-		// Only b knows this, and b leads no log.
-		{func(c *collector) { of(c, "b").Protection.All.WithoutQuorum = 1 }, Bad, "1 of 1,200 logs accepts no appends"},
-		{func(c *collector) { of(c, "b").Protection.All.Data.Nodes = protection.Gone }, Bad, "on no node that answers"},
-		{func(c *collector) { of(c, "b").Protection.All.Data.Nodes = 0 }, Warning, "would lose data with one node"},
-		{func(c *collector) { of(c, "b").Protection.All.AtRiskBytes = 1 }, Warning, "less than a quorum"},
-		{func(c *collector) { of(c, "b").Problem = "full" }, Warning, "Node b is not ready."},
-		{func(c *collector) { of(c, "b").Healing.Waiting = "why" }, Warning, "The healer waits: why."},
-		{func(c *collector) { of(c, "b").Healing = Healing{Waiting: "level", Off: true} }, Good, "waits: level."},
-		{func(c *collector) { of(c, "b").Healing.Logs = 2 }, Good, "2 logs have yet to move."},
-		{func(c *collector) {
-			of(c, "a").Healing = Healing{Leader: "c"} // an older copy
-			of(c, "c").Healing = Healing{Leader: "c", Logs: 1, Blocked: 1, Blocker: "x: no room"}
-		}, Warning, "1 log is blocked (x: no room)."},
+		{func(c *collector, _ *health.Cluster) { c.peers["c"].heard = epoch.Add(-4 * time.Second) }, Unknown,
+			"Node c does not answer"},
+		{func(c *collector, h *health.Cluster) {
+			kill(c, h)
+			c.peers["c"].ReplaceIn, h.Nodes[2].Absent, h.Logs[7].Below = 89500*time.Millisecond, "does not answer",
+				"why"
+		}, Warning, "1 of 1,200 logs is below its profile: log7. Node c does not answer."},
+		{func(c *collector, h *health.Cluster) {
+			kill(c, h)
+			c.peers["c"].ReplaceIn, h.Nodes[2].Absent = 89500*time.Millisecond, "does not answer"
+		}, Warning, "Unless node c returns, the healer replaces it in 1m30s."},
+		{func(c *collector, h *health.Cluster) {
+			kill(c, h)
+			h.Logs[7].Appends.Nodes = protection.Gone
+		}, Bad, "1 of 1,200 logs accepts no appends: log7."},
+		{func(_ *collector, h *health.Cluster) { h.Logs[7].Data.Nodes = 0 }, Warning, "would lose data with one node"},
+		{func(c *collector, _ *health.Cluster) {
+			c.peers["b"].reports[0].Healing = Healing{Waiting: "level", Off: true}
+		},
+			Good, "waits: level."},
+		{func(c *collector, _ *health.Cluster) { c.peers["b"].reports[0].Healing.Logs = 2 }, Good,
+			"2 logs have yet to move."},
 	} {
-		c := three()
-		test.change(c)
-		h := c.assemble(epoch).Headline
+		c, cluster := three(), healthy()
+		test.change(c, cluster)
+		h := c.assemble(epoch, health.Assess(cluster)).Headline
 		if got := h.Sentence + " " + strings.Join(h.Notes, " "); h.Level != test.level ||
 			!strings.Contains(got, test.text) {
 			t.Errorf("%s: %s\nwant %s: %s", h.Level, got, test.level, test.text)
 		}
+	}
+	if h := three().assemble(epoch, nil).Headline; h.Level != Unknown {
+		t.Errorf("without an assessment: %+v", h)
+	}
+}
+
+// healthy returns the nodes of three with 1,200 logs.
+func healthy() *health.Cluster {
+	c := &health.Cluster{Nodes: []health.Node{{Name: "a"}, {Name: "b"}, {Name: "c"}}}
+	for i := range 1200 {
+		c.Logs = append(c.Logs, health.Log{Name: fmt.Sprint("log", i), Result: &protection.Result{CanOpen: true,
+			Data: protection.Margin{Nodes: 2, Zones: 2}, Appends: protection.Margin{Nodes: 1, Zones: 1}}})
+	}
+	return c
+}
+
+// No node ranks a log whose nodes are all dark, and a node's own opinion of a log does not count.
+func TestALogThatIsDownComesFirst(t *testing.T) {
+	c, cluster := three(), healthy()
+	cluster.Logs[1].AtRiskBytes, cluster.Logs[9].Appends.Nodes = 100, protection.Gone
+	c.peers["a"].reports[0].Ranking.Rank(&LogRow{Name: "moved", Rate: 1, Risk: Risk{Level: Bad, Bytes: 1e9}})
+	var got []string
+	for _, l := range c.assemble(epoch, health.Assess(cluster)).Logs {
+		got = append(got, l.Name+":"+string(l.Risk.Level))
+	}
+	if fmt.Sprint(got) != "[log9:bad log1:warning moved:]" {
+		t.Error(got)
 	}
 }
 
@@ -82,7 +104,7 @@ func TestTheHeadlineStatesTheWorstFact(t *testing.T) {
 func TestBillDoesNotExtrapolateTheStart(t *testing.T) {
 	c := three()
 	c.peers["a"].add(&Report{Node: "a", UptimeMS: 60_000, Puts: 102, StartPuts: 100}, epoch)
-	if l := c.assemble(epoch).Bill.Lines[0]; l.Count != 102 || l.PerHour != 120 {
+	if l := c.assemble(epoch, nil).Bill.Lines[0]; l.Count != 102 || l.PerHour != 120 {
 		t.Errorf("%+v; want 102 PUTs so far and 120 an hour", l)
 	}
 }
@@ -94,7 +116,7 @@ func TestRatesAndTheBillCountEachAppendOnce(t *testing.T) {
 		r.Ranking.Past.Add(1e6, 3)
 		p.add(r, epoch)
 	}
-	v := c.assemble(epoch)
+	v := c.assemble(epoch, nil)
 	want := 3 * (0.005 + 0.02)
 	if b := v.Bill; math.Round(v.Numbers.AppendsPerSecond) != 5e5 || b.Appends != 1e6 || len(b.Lines) != 6 ||
 		math.Abs(b.PerMillion-want) > 1e-9 {
@@ -102,7 +124,7 @@ func TestRatesAndTheBillCountEachAppendOnce(t *testing.T) {
 	}
 	// The counters of a restarted node must not be compared with those of its last process.
 	c.peers["a"].add(&Report{Node: "a", Process: 2, UptimeMS: 5000, Records: 7}, epoch)
-	if got := c.assemble(epoch).Nodes[0].RecordsPerSecond; got != 0 {
+	if got := c.assemble(epoch, nil).Nodes[0].RecordsPerSecond; got != 0 {
 		t.Errorf("the restarted node writes %v records per second", got)
 	}
 }
@@ -114,7 +136,7 @@ func TestAnUnchangedRankingIsSentOnceAndStaysInTheView(t *testing.T) {
 		if r.Omit(c.peers["a"].have); (r.Ranking.ByLag != nil) != (i == 0) {
 			t.Errorf("report %d has %v", i, r.Ranking.ByLag)
 		}
-		if c.peers["a"].add(r, epoch); len(c.assemble(epoch).Logs) != 1 {
+		if c.peers["a"].add(r, epoch); len(c.assemble(epoch, nil).Logs) != 1 {
 			t.Errorf("view %d lacks the log", i)
 		}
 	}
@@ -139,9 +161,6 @@ func TestTheViewKeepsTheWorstLogsAndStaysSmall(t *testing.T) {
 		r := &Report{Node: node, UptimeMS: 2000}
 		for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(10_000) {
 			row := LogRow{Name: name(i), UnarchivedBytes: uint64(i + 1), Rate: float64(10_000 - i)}
-			if i/100 == 50 {
-				row.Risk = Risk{Warning, "would stop with one more node", uint64(i)}
-			}
 			r.Ranking.Rank(&row)
 			r.Events = append(r.Events, events.Event{Kind: events.Refusal, Log: name(i), Reason: name(i) + name(i)})
 		}
@@ -150,9 +169,15 @@ func TestTheViewKeepsTheWorstLogsAndStaysSmall(t *testing.T) {
 		}
 		p.add(r, epoch)
 	}
+	cluster := healthy()
+	for i := range 100 {
+		l := &cluster.Logs[i]
+		l.Name, l.Below, l.AtRiskBytes = name(5000+i), "would stop with one more node", uint64(5000+i)
+	}
+	a := health.Assess(cluster)
 	var v *View
 	for range 2 * historyPoints {
-		v = c.assemble(epoch)
+		v = c.assemble(epoch, a)
 	}
 	if len(v.Logs) != 3*WorstLogs || v.Logs[0].Name != name(5099) || v.Logs[WorstLogs].Name != name(9999) ||
 		v.Logs[3*WorstLogs-1].Name != name(0) {
@@ -172,7 +197,7 @@ func TestNoKindOfEventPushesOutTheOthers(t *testing.T) {
 		}
 		p.add(r, epoch)
 	}
-	got := c.assemble(epoch).Events
+	got := c.assemble(epoch, nil).Events
 	if len(got) != LatestEvents || got[2].Kind != events.Takeover || got[LatestEvents-1].Seq != 101 {
 		t.Errorf("the events are %+v", got)
 	}

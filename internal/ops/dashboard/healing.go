@@ -1,6 +1,6 @@
 package dashboard
 
-import "fmt"
+import "github.com/btrlog/btrlog/internal/cluster/protection"
 
 // Healing is what the healer does, as far as a node knows.
 type Healing struct {
@@ -29,24 +29,15 @@ func healingOf(reports []*Report) (h Healing) {
 	return h
 }
 
-func (h *Healing) troubled() bool { return h.Waiting != "" && !h.Off || h.Blocked > 0 }
-
-// notes returns the healer's sentences for the headline. An idle healer has none.
+// notes returns the healer's sentences that are no findings. An idle healer has none.
 func (h *Healing) notes() (notes []string) {
-	if h.Waiting != "" {
+	if h.Off && h.Waiting != "" {
 		notes = append(notes, "The healer waits: "+h.Waiting+".")
 	}
-	logs := func(n int, one, many string) string {
-		if n == 1 {
-			return "1 log " + one
-		}
-		return grouped(n) + " logs " + many
-	}
-	if h.Logs > 0 {
-		notes = append(notes, logs(h.Logs, "has", "have")+" yet to move.")
-	}
-	if h.Blocked > 0 {
-		notes = append(notes, fmt.Sprintf("%s blocked (%s).", logs(h.Blocked, "is", "are"), h.Blocker))
+	if h.Logs == 1 {
+		notes = append(notes, "1 log has yet to move.")
+	} else if h.Logs > 1 {
+		notes = append(notes, protection.Grouped(h.Logs)+" logs have yet to move.")
 	}
 	return notes
 }

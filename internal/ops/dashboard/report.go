@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/metrics"
 )
 
@@ -23,6 +24,7 @@ type Member struct {
 	Draining, Stopped, Failed        bool
 	Down                             bool          // it has not replied to heartbeats for some seconds
 	RTT                              time.Duration // of the latest heartbeats; 0 if unknown
+	ReplaceIn                        time.Duration // until the healer gives it up; 0 if it will not
 }
 
 // Report is what one node contributes to a View. Counters begin when the node starts.
@@ -45,6 +47,17 @@ type Report struct {
 	Protection NodeProtection
 	Healing    Healing        `json:",omitzero"`
 	Events     []events.Event `json:",omitempty"`
+}
+
+// NodeProtection is a node's own view of the protection of its logs. Only a dashboard that release
+// 0.2.0 serves reads it.
+type NodeProtection struct {
+	// All covers every log of the node. Led covers the logs whose first living node is this one, so
+	// that a sum over all nodes counts each log once.
+	All, Led   protection.Summary
+	BelowForMS int64
+	Relied     []string // the nodes that the view takes to be running
+	Partial    bool     // some logs are left out, because a shard or a peer is not known yet
 }
 
 // Have says what the collector already has from a node, so that the next report can leave it out.

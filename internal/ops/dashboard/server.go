@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 )
 
@@ -25,7 +26,8 @@ import (
 const (
 	// Path serves the page.
 	Path = "/dashboard/"
-	// ViewPath serves a View as JSON. With the parameter measured, it waits until rates are known.
+	// ViewPath serves a View as JSON. With the parameter measured, it waits until rates and the
+	// assessment are known.
 	ViewPath = Path + "view"
 	// StreamPath serves server-sent events: a View, and then each second the fields that changed.
 	StreamPath = Path + "stream"
@@ -59,6 +61,9 @@ var page embed.FS
 type Source interface {
 	// Members lists the nodes that are not retired, including this one. It waits briefly at most.
 	Members(ctx context.Context) []Member
+	// Assessment returns the cluster's assessment, or nil if there is none yet. It may wait as
+	// long as given for a newer one. The caller must not modify it.
+	Assessment(ctx context.Context, wait time.Duration) *health.Assessment
 	// Report returns a node's report, without the events and lists that the caller has.
 	Report(ctx context.Context, m Member, have Have) (*Report, error)
 	// Events returns all events of a node whose Seq is above after.
@@ -256,7 +261,7 @@ type encoder struct {
 
 func (e *encoder) encode(v *View) *frame {
 	// Ids follow the clock, so that a page cannot resume with the id of another process.
-	f := &frame{id: max(e.id+1, v.Time.UnixMicro()), previous: e.id, measured: v.Numbers.Measured,
+	f := &frame{id: max(e.id+1, v.Time.UnixMicro()), previous: e.id, measured: v.Numbers.Measured && v.Health != nil,
 		whole: sync.OnceValue(func() []byte { return marshal(v) })}
 	if e.id = f.id; e.sent == nil {
 		e.sent = make(map[string][]byte)
@@ -264,7 +269,7 @@ func (e *encoder) encode(v *View) *frame {
 	f.delta = fmt.Appendf(nil, `{"time":%s`, marshal(v.Time))
 	for name, value := range map[string]any{"headline": v.Headline, "protection": v.Protection, "numbers": v.Numbers,
 		"nodes": v.Nodes, "latency": v.Latency, "logs": v.Logs, "bill": v.Bill, "events": v.Events,
-		"points": v.History[max(0, len(v.History)-1):]} {
+		"health": v.Health, "points": v.History[max(0, len(v.History)-1):]} {
 		if text := marshal(value); !bytes.Equal(text, e.sent[name]) {
 			e.sent[name], f.delta = text, fmt.Appendf(f.delta, `,%q:%s`, name, text)
 		}

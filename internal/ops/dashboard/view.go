@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 )
 
 // Schema is the version of View. It rises if a field is removed or changes its meaning.
@@ -32,18 +33,21 @@ const (
 
 // View is the cluster at one moment. Rates and latencies cover the last Window.
 type View struct {
-	Schema     int        `json:"schema"`
-	Time       time.Time  `json:"time"`
-	Cluster    string     `json:"cluster_id"`
-	Server     string     `json:"served_by"`
-	Headline   Headline   `json:"headline"`
-	Protection Protection `json:"protection"`
-	Healing    Healing    `json:"healing"`
-	Numbers    Numbers    `json:"numbers"`
-	Nodes      []NodeView `json:"nodes"` // by zone and name
-	Latency    Latency    `json:"latency"`
-	Logs       []LogRow   `json:"logs"` // the worst WorstLogs by risk, by lag and by rate, in order of risk
-	Bill       Bill       `json:"bill"`
+	Schema   int       `json:"schema"`
+	Time     time.Time `json:"time"`
+	Cluster  string    `json:"cluster_id"`
+	Server   string    `json:"served_by"`
+	Headline Headline  `json:"headline"`
+	// Health is the assessment that Headline, Protection and the risks in Logs present. It is nil
+	// until there is one.
+	Health     *health.Assessment `json:"health,omitempty"`
+	Protection Protection         `json:"protection"`
+	Healing    Healing            `json:"healing"`
+	Numbers    Numbers            `json:"numbers"`
+	Nodes      []NodeView         `json:"nodes"` // by zone and name
+	Latency    Latency            `json:"latency"`
+	Logs       []LogRow           `json:"logs"` // the worst WorstLogs by risk, by lag and by rate, in order of risk
+	Bill       Bill               `json:"bill"`
 	// Events holds the cluster's latest events, oldest first.
 	Events []events.Event `json:"events"`
 	// History holds one point for each second in which somebody looked, oldest first.
@@ -78,6 +82,8 @@ type NodeView struct {
 	State   string    `json:"state"`
 	Problem string    `json:"problem,omitempty"`
 	Since   time.Time `json:"since,omitzero"` // if it does not answer: its last answer, if known
+	// ReplaceInMS, if not zero, is the time until the healer gives up a node that does not answer.
+	ReplaceInMS int64 `json:"replace_in_ms,omitempty"`
 	// The remaining fields are set only if the node answers.
 	Answers          bool    `json:"answers"`
 	Version          string  `json:"version,omitempty"`

@@ -21,19 +21,34 @@ import (
 
 // SurveyCluster queries the nodes and reads the metadata of all logs.
 func SurveyCluster(ctx context.Context, c *cli.Connection, client *btrlog.Client) (*Report, error) {
-	rep := &Report{Under: []*survey.Log{}, Each: []*survey.Log{}, Unreadable: []string{}, Own: c.Warnings()}
+	rep := newReport(c)
 	s, err := rep.Take(ctx, c, client, min(c.Timeout, cli.ReplyTimeout), "")
 	if err != nil {
 		return nil, err
 	}
+	rep.fill(s)
+	return rep, nil
+}
+
+func newReport(c *cli.Connection) *Report {
+	return &Report{Under: []*survey.Log{}, Each: []*survey.Log{}, Unreadable: []string{}, Own: c.Warnings()}
+}
+
+// fill adds the results of a survey of all logs.
+func (rep *Report) fill(s *survey.Survey) {
 	for _, name := range slices.Sorted(maps.Keys(s.Unreadable)) {
 		rep.Unreadable = append(rep.Unreadable, cli.OneLine(s.Unreadable[name].Error()))
 	}
-	rep.Logs, rep.Each = len(s.Logs)+s.Unopened+len(s.Unreadable), append(rep.Each, s.Logs...)
-	rep.Protection = s.Summary
+	rep.Logs, rep.Each = len(s.Logs)+s.Unopened+len(s.Unreadable)+s.Unjudged, append(rep.Each, s.Logs...)
+	rep.Protection, rep.Health = s.Summary, s.Health()
 	for _, l := range s.Logs {
 		if w := cli.Crowded(l.Takeovers); w != "" {
 			rep.Crowded = append(rep.Crowded, fmt.Sprintf("log %s: %s", l.Name, w))
+		}
+		for _, n := range rep.Nodes { // a node learns only later that another has archived the records
+			if held := n.LogsByID[l.ID]; held != nil && l.Archived {
+				n.Unarchived -= held.Unarchived
+			}
 		}
 		if l.Copies < l.N || l.Below != "" {
 			if rep.Under = append(rep.Under, l); l.Unarchived != nil {
@@ -41,12 +56,16 @@ func SurveyCluster(ctx context.Context, c *cli.Connection, client *btrlog.Client
 			}
 		}
 	}
-	rep.Sentence = s.Summary.Sentence() + otherCounts(s, len(rep.Under))
+	rep.Sentence = s.Summary.Sentence() + otherCounts(s, len(rep.Under)) + unopened(s)
+	if rep.Health.FromNodes && len(s.Logs) == 0 {
+		rep.Sentence = "The nodes can assess no log without the object store."
+	}
+	rep.margins = strings.TrimSpace(rep.Health.Margins + unopened(s))
 	// Compare copies relative to the quorum, because ensembles differ in size.
 	slices.SortStableFunc(rep.Under, func(a, b *survey.Log) int {
-		return cmp.Or(cmp.Compare(a.Copies-a.Qw, b.Copies-b.Qw), cmp.Compare(riskOf(b), riskOf(a)))
+		return cmp.Or(cmp.Compare(min(a.Appends.Nodes, 0), min(b.Appends.Nodes, 0)), // those that are down
+			cmp.Compare(a.Copies-a.Qw, b.Copies-b.Qw), cmp.Compare(riskOf(b), riskOf(a)))
 	})
-	return rep, nil
 }
 
 // otherCounts explains why the totals of 'cluster status' exceed the counts in its first sentence.
@@ -61,12 +80,16 @@ func otherCounts(s *survey.Survey, under int) (text string) {
 	} else {
 		add(under-s.Summary.Below, "log meets its profile but lacks a copy", "logs meet their profile but lack a copy")
 	}
-	if len(s.Logs) > 0 {
-		add(s.Unopened, "more log was never opened, and has no nodes yet",
-			"more logs were never opened, and have no nodes yet")
-	}
 	add(len(s.Unreadable), "more log cannot be read", "more logs cannot be read")
 	return text
+}
+
+func unopened(s *survey.Survey) string {
+	if len(s.Logs) == 0 || s.Unopened == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" %d more %s no nodes yet.", s.Unopened,
+		cli.OrElse(s.Unopened == 1, "log was never opened, and has", "logs were never opened, and have"))
 }
 
 // Take runs a survey of one log, or of all logs if only is empty. It fills in rep.Nodes.
@@ -82,13 +105,24 @@ func (rep *Report) Take(
 	if err != nil {
 		return nil, err
 	}
-	ask := func(ctx context.Context, records []meta.NodeRecord) (survey.Answers, error) {
-		nodes := make([]btrlog.NodeInfo, len(records))
-		for i, r := range records {
-			nodes[i] = btrlog.NodeInfo{Name: string(r.ID), Zone: r.Zone, UDP: r.UDP, HTTP: r.HTTP, Shards: r.Shards,
-				State: string(r.State), Incarnation: uint64(r.Incarnation)}
+	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: rep.asker(c, limit), Sleep: cli.SleepFor,
+		Timeout: c.Timeout, Only: only, Now: time.Now})
+	if e := (*meta.Error)(nil); errors.Is(err, meta.ErrUnavailable) && errors.As(err, &e) {
+		failure := &btrlog.Error{Op: e.Op + " " + e.Object, Kind: btrlog.ErrUnavailable, Retryable: true, Err: e.Err}
+		if errors.Is(err, btrlog.ErrDenied) {
+			failure.Kind, failure.Retryable = btrlog.ErrDenied, false
 		}
-		err := rep.Ask(ctx, &c.Login, nodes, limit)
+		return nil, failure
+	}
+	return s, err
+}
+
+// asker returns a survey.Config.Ask that fills in rep.Nodes.
+func (rep *Report) asker(
+	c *cli.Connection, limit time.Duration,
+) func(context.Context, []meta.NodeRecord) (survey.Answers, error) {
+	return func(ctx context.Context, records []meta.NodeRecord) (survey.Answers, error) {
+		err := rep.Ask(ctx, &c.Login, NodeInfos(records), limit)
 		answers := survey.Answers{}
 		for i, n := range rep.Nodes {
 			r := &records[i]
@@ -99,16 +133,6 @@ func (rep *Report) Take(
 		}
 		return answers, err
 	}
-	s, err := survey.Take(ctx, survey.Config{Catalog: cat, Ask: ask, Sleep: cli.SleepFor, Timeout: c.Timeout,
-		Only: only})
-	if e := (*meta.Error)(nil); errors.Is(err, meta.ErrUnavailable) && errors.As(err, &e) {
-		failure := &btrlog.Error{Op: e.Op + " " + e.Object, Kind: btrlog.ErrUnavailable, Retryable: true, Err: e.Err}
-		if errors.Is(err, btrlog.ErrDenied) {
-			failure.Kind, failure.Retryable = btrlog.ErrDenied, false
-		}
-		return nil, failure
-	}
-	return s, err
 }
 
 // ProtectionOf returns the protection of one log. It returns nil if the log has no nodes yet, or if
@@ -135,18 +159,18 @@ func PrintProtection(row func(key, format string, args ...any), l *survey.Log) {
 	case l.Data.Nodes == protection.Gone:
 		row("may lose", "no node: some committed records may be on no node that answers")
 	case l.Archived:
-		row("may lose", "any nodes without losing data: all records are archived")
+		row("may lose", "all nodes without losing data: every record is archived")
 	default:
-		row("may lose", "%v without losing data", l.Data)
+		row("may lose", "%s without losing data", l.Data.Words(l.Zoned))
 	}
 	if l.Appends.Nodes != protection.Gone {
-		row("", "%v without stopping appends", l.Appends)
+		row("", "%s without stopping appends", l.Appends.Words(l.Zoned))
 	}
 	switch {
 	case l.BelowForMS > 0:
-		row("warning", "below its profile for %s: %s", belowFor(l), whyUnder(l))
+		row("warning", "below its profile for %s: %s", belowFor(l), l.Why())
 	case l.Below != "":
-		row("warning", "below its profile: %s", whyUnder(l))
+		row("warning", "below its profile: %s", l.Why())
 	}
 }
 
@@ -161,17 +185,6 @@ func belowFor(l *survey.Log) string {
 		return cli.OrElse(l.Below == "", "no", "yes")
 	}
 	return max(time.Second, (time.Duration(l.BelowForMS) * time.Millisecond).Round(time.Second)).String()
-}
-
-func whyUnder(l *survey.Log) string {
-	var parts []string
-	if l.Below != "" {
-		parts = append(parts, l.Below)
-	}
-	for _, p := range l.Problems {
-		parts = append(parts, p.Node+" "+p.Why)
-	}
-	return strings.Join(parts, "; ")
 }
 
 // riskOf returns the sort key for bytes at risk. An unknown risk counts as the highest.

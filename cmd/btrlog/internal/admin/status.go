@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
 	"github.com/btrlog/btrlog/internal/node"
@@ -27,6 +28,8 @@ type Report struct {
 	Level   release.Level `json:"format_level,omitempty"` // highest level that a node reported
 	Nodes   []*NodeReport `json:"nodes"`
 	Logs    int           `json:"logs"`
+	// Health is the cluster's assessment.
+	Health *health.Assessment `json:"health,omitempty"`
 	// Sentence says in plain words what Protection says in numbers.
 	Sentence   string             `json:"sentence"`
 	Protection protection.Summary `json:"protection"`
@@ -45,7 +48,8 @@ type Report struct {
 	// Healing is the healer's status. It is omitted if no node knows it.
 	Healing heal.Status `json:"healing,omitzero"`
 
-	query string // for the nodes' status; empty means all logs
+	margins string // follows the table of nodes
+	query   string // for the nodes' status; empty means all logs
 }
 
 // NodeReport is one registered node.
@@ -237,8 +241,7 @@ func (rep *Report) Wrong() string {
 		parts = append(parts, "the credentials of "+cli.Plural(expiring, "node")+" need attention")
 	}
 	if n := int64(len(rep.Under)); n > 0 {
-		parts = append(parts,
-			fmt.Sprintf("%s under-protected, %s at risk", cli.Plural(n, "log"), cli.HumanBytes(int64(rep.AtRisk))))
+		parts = append(parts, fmt.Sprintf("%s under-protected, %s", cli.Plural(n, "log"), rep.risk()))
 	}
 	if n := int64(len(rep.Unreadable)); n > 0 {
 		parts = append(parts, cli.Plural(n, "log")+" cannot be read")
@@ -249,7 +252,22 @@ func (rep *Report) Wrong() string {
 	if n := int64(rep.Healing.Stuck); n > 0 {
 		parts = append(parts, "the healer has no place for "+cli.Plural(n, "log"))
 	}
+	if a := rep.Health; a != nil && (a.Severity == health.Critical || a.Severity.Fails() && len(parts) == 0) {
+		parts = slices.Insert(parts, 0, strings.TrimSuffix(a.Headline(), "."))
+	}
 	return strings.Join(parts, "; ")
+}
+
+// risk says how many bytes are at risk. Nobody knows that for a log whose nodes are all silent.
+func (rep *Report) risk() string {
+	known := cli.HumanBytes(int64(rep.AtRisk))
+	switch {
+	case !slices.ContainsFunc(rep.Under, func(l *survey.Log) bool { return l.Unarchived == nil }):
+		return known + " at risk"
+	case rep.AtRisk == 0:
+		return "an unknown amount at risk"
+	}
+	return "at least " + known + " at risk"
 }
 
 // FirstLogs is the number of under-protected logs shown without --all.
@@ -257,6 +275,11 @@ const FirstLogs = 20
 
 // Print writes the tables for people. Unless all is set, it lists only the worst logs.
 func (rep *Report) Print(w io.Writer, all bool) error {
+	if wrong := findingLines(rep.Health, true); wrong != "" {
+		if _, err := io.WriteString(cli.Escaping{Writer: w}, wrong+"\n"); err != nil {
+			return err
+		}
+	}
 	rows := [][]string{{"NODE", "ZONE", "ADDRESS", "STATE", "ANSWERS", "VERSION", "SHARDS", "LOGS", "DISK", "BUDGET",
 		"UNARCHIVED"}}
 	for _, n := range rep.Nodes {
@@ -289,16 +312,20 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 	for _, u := range slices.Concat(rep.Unreadable, rep.Crowded, rep.Own) {
 		fmt.Fprintln(&b, u)
 	}
-	fmt.Fprintf(&b, "\n%s\n\n", rep.Sentence)
+	if b.WriteString(findingLines(rep.Health, false) + "\n"); rep.margins != "" {
+		b.WriteString(rep.margins + "\n\n")
+	}
 	printHealing(&b, &rep.Healing)
 	if rep.Level != 0 {
 		fmt.Fprintf(&b, "format level %d\n", rep.Level)
 	}
+	if rep.Health.FromNodes {
+		b.WriteString("known to the nodes: ")
+	}
 	if len(rep.Under) == 0 {
 		fmt.Fprintf(&b, "%s, none under-protected\n", cli.Plural(int64(rep.Logs), "log"))
 	} else {
-		fmt.Fprintf(&b, "%s, %d under-protected, %s at risk\n", cli.Plural(int64(rep.Logs), "log"), len(rep.Under),
-			cli.HumanBytes(int64(rep.AtRisk)))
+		fmt.Fprintf(&b, "%s, %d under-protected, %s\n", cli.Plural(int64(rep.Logs), "log"), len(rep.Under), rep.risk())
 	}
 	if _, err := io.WriteString(cli.Escaping{Writer: w}, b.String()); err != nil || len(rep.Under) == 0 {
 		return err
@@ -318,7 +345,7 @@ func (rep *Report) printUnder(w io.Writer, all bool) error {
 		}
 		rows = append(rows, []string{l.Name, cli.OrElse(l.Archived, "archived", shortMargin(l.Data)),
 			shortMargin(l.Appends), belowFor(l), fmt.Sprintf("%d/%d", l.Copies, l.N), fmt.Sprint(l.Qw), risk,
-			whyUnder(l)})
+			l.Why()})
 	}
 	err := cli.PrintRows(w, rows)
 	if err == nil {

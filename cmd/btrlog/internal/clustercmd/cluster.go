@@ -2,7 +2,6 @@
 package clustercmd
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -13,8 +12,11 @@ import (
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
 
-const clusterStatusLong = `Query all registered nodes concurrently, and report the logs that have too few copies. A
-node that does not reply within the timeout is reported as unresponsive. A node whose
+const clusterStatusLong = `Query all registered nodes, and assess every log. The findings come first, in the same words
+as in 'btrlog top' and the doctors. While the object store is down, the command shows what
+the nodes know; that needs --nodes.
+
+A node that does not reply within the timeout is reported as unresponsive. A node whose
 wire version is too old is reported as unhealthy, and its copies do not count.
 
 A summary says how many nodes or zones may fail at once without losing data, and how many
@@ -27,7 +29,8 @@ or if it is below its profile. BELOW says how long it has been below its profile
 "At risk" is the size of the log's unarchived records, according to the nodes that reply.
 Archived records are never at risk.
 
-A log without a write quorum accepts no appends. A log cannot be opened if too few of its
+A log accepts no appends without a write quorum,
+	or while its move is stuck halfway. A log cannot be opened if too few of its
 nodes reply.
 
 The report also names credentials that expire soon, and nodes that admit clients without
@@ -66,13 +69,20 @@ func clusterStatus(c *cli.Connection) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.BoolVar(&check, "check", false,
-		"exit with code 1 if a node is unhealthy, its credentials expire soon, or a log is under-protected or stuck")
+		"exit with code 1 on a warning or a critical finding about a node, a log, credentials or the store")
 	f.BoolVar(&all, "all", false,
 		fmt.Sprintf("list all logs that are under-protected, not only the first %d", admin.FirstLogs))
 	cli.JSONFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
-	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		var rep *admin.Report
 		done := cli.SlowNotice(cmd.ErrOrStderr(), "asking the nodes")
-		rep, err := admin.SurveyCluster(ctx, c, client)
+		err := admin.WithOrWithoutStore(cmd, c, func(client *btrlog.Client) (err error) {
+			rep, err = admin.SurveyCluster(cmd.Context(), c, client)
+			return err
+		}, func(o *admin.Outage) (err error) {
+			rep, err = o.Survey(cmd.Context(), c)
+			return err
+		})
 		done()
 		if err != nil {
 			return err
@@ -86,6 +96,6 @@ func clusterStatus(c *cli.Connection) *cobra.Command {
 			err = cli.Hint(errors.New(wrong), "see the table for details")
 		}
 		return err
-	})
+	}
 	return cmd
 }

@@ -16,6 +16,7 @@ import (
 const nodesLong = `List the registered nodes of a cluster, sorted by name. The list shows each node's zone,
 address, state and incarnation. The incarnation changes when a node's disk is replaced.
 These details come from the metadata, so the command also works while nodes are down.
+While the object store is down, they come from one of the --nodes.
 
 The command also asks each node how it authenticates clients, and waits two seconds at
 most. A dash means that the node did not report its method. Warnings below the list name
@@ -52,12 +53,21 @@ func NodesCommand() *cobra.Command {
 	}
 	c.Flags(cmd)
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per node")
-	cmd.RunE = c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
-		nodes, err := client.Nodes(ctx)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		var nodes []btrlog.NodeInfo
+		err := admin.WithOrWithoutStore(cmd, &c, func(client *btrlog.Client) (err error) {
+			nodes, err = client.Nodes(cmd.Context())
+			return err
+		}, func(o *admin.Outage) error {
+			nodes = admin.NodeInfos(o.Nodes)
+			_, err := fmt.Fprintln(cmd.ErrOrStderr(), cli.Printable(o.Store.Sentence()),
+				"This is the list that a node last read.")
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, admin.GlanceTimeout))
+		ctx, cancel := context.WithTimeout(cmd.Context(), min(c.Timeout, admin.GlanceTimeout))
 		defer cancel()
 		list := make([]nodeJSON, len(nodes))
 		var wg sync.WaitGroup
@@ -74,7 +84,7 @@ func NodesCommand() *cobra.Command {
 		}
 		wg.Wait()
 		return printNodes(cmd.OutOrStdout(), asJSON, list)
-	})
+	}
 	return cmd
 }
 

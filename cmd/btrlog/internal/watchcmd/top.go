@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 )
 
@@ -239,7 +240,11 @@ func (s *screen) figures() []string {
 		spare, risk = "-", cli.HumanBytes(int64(p.AtRiskBytes))
 	}
 	if p.Known && p.Logs > 0 {
-		spare = fmt.Sprintf("%v without losing data, %v without stopping appends", p.Data, p.Appends)
+		spare = fmt.Sprintf("%s without losing data, %s without stopping appends", p.Data.Words(p.Zoned),
+			p.Appends.Words(p.Zoned))
+	}
+	if p.Logs > 0 && p.Data.Nodes == protection.Gone {
+		risk = "unknown"
 	}
 	var stages []string
 	for i, q := range s.Latency.Stages {

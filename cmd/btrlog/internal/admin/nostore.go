@@ -1,0 +1,114 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/internal/cluster/health"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/ops/dashboard"
+)
+
+// Outage is what the nodes know while a command cannot read the metadata.
+type Outage struct {
+	Store health.Store
+	Nodes []meta.NodeRecord // as a node last read them
+}
+
+// WithOrWithoutStore connects and calls with. If that fails for want of the object store, and one
+// of the given nodes answers, it calls without instead.
+func WithOrWithoutStore(
+	cmd *cobra.Command, c *cli.Connection, with func(*btrlog.Client) error, without func(*Outage) error,
+) error {
+	ctx := cmd.Context()
+	err := c.With(func(_ context.Context, _ *cobra.Command, client *btrlog.Client, _ []string) error {
+		return with(client)
+	})(cmd, nil)
+	if err == nil || ctx.Err() != nil || errors.Is(err, btrlog.ErrDenied) {
+		return err
+	}
+	cfg, invalid := c.Config(cmd)
+	if invalid != nil {
+		return err
+	}
+	if o := findOutage(ctx, c, cfg.Nodes, err); o != nil {
+		return cli.Interrupted(ctx, without(o))
+	}
+	return err
+}
+
+// findOutage asks the given nodes for the others. It returns nil if none answers, or if the store
+// is not the cause of the error.
+func findOutage(ctx context.Context, c *cli.Connection, addresses []string, cause error) *Outage {
+	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, cli.ReplyTimeout))
+	defer cancel()
+	outages := make(chan *Outage, len(addresses))
+	for _, address := range addresses {
+		go func() { outages <- outageAt(ctx, c, address, cause) }()
+	}
+	for range addresses {
+		if o := <-outages; o != nil {
+			return o
+		}
+	}
+	return nil
+}
+
+func outageAt(ctx context.Context, c *cli.Connection, address string, cause error) *Outage {
+	var s node.Status
+	if c.GetJSON(ctx, address, node.StatusPath+"?log=0", &s) != nil { // no log has that ID
+		return nil
+	}
+	o := &Outage{Store: s.Answer().Store, Nodes: s.Registry()}
+	if o.Store.Fault != health.StoreLost {
+		if !errors.Is(cause, btrlog.ErrUnavailable) {
+			return nil
+		}
+		o.Store = health.Store{Fault: health.StoreDown, Why: cli.Message(cause)}
+	}
+	if s.Store != nil {
+		return o
+	}
+	// Release 0.2.0 tells its peers' addresses only on the dashboard.
+	var view dashboard.View
+	if c.GetJSON(ctx, address, dashboard.ViewPath, &view) != nil {
+		return nil
+	}
+	for _, n := range view.Nodes {
+		if i := slices.IndexFunc(o.Nodes, func(r meta.NodeRecord) bool { return string(r.ID) == n.Name }); i >= 0 {
+			o.Nodes[i].Zone, o.Nodes[i].UDP, o.Nodes[i].HTTP = n.Zone, n.Address, n.Address
+		}
+	}
+	o.Nodes = slices.DeleteFunc(o.Nodes, func(r meta.NodeRecord) bool { return r.HTTP == "" }) // retired
+	return o
+}
+
+// Survey is like SurveyCluster, with what the nodes know.
+func (o *Outage) Survey(ctx context.Context, c *cli.Connection) (*Report, error) {
+	rep := newReport(c)
+	s, err := survey.FromNodes(ctx, survey.Config{Ask: rep.asker(c, min(c.Timeout, cli.ReplyTimeout)),
+		Sleep: cli.SleepFor, Now: time.Now}, o.Nodes, o.Store)
+	if err != nil {
+		return nil, err
+	}
+	rep.fill(s)
+	return rep, nil
+}
+
+// NodeInfos converts the records of nodes.
+func NodeInfos(records []meta.NodeRecord) []btrlog.NodeInfo {
+	nodes := make([]btrlog.NodeInfo, len(records))
+	for i, r := range records {
+		nodes[i] = btrlog.NodeInfo{Name: string(r.ID), Zone: r.Zone, UDP: r.UDP, HTTP: r.HTTP, Shards: r.Shards,
+			State: string(r.State), Incarnation: uint64(r.Incarnation), Failed: r.Failed, Stopped: r.Stopped}
+	}
+	return nodes
+}

@@ -1,0 +1,255 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+)
+
+// logRule is a finding about logs.
+type logRule struct {
+	kind      Kind
+	severity  Severity
+	one, many string // the predicates for one log and for several
+	applies   func(*Log) bool
+}
+
+// logRules is ordered by severity, so the first rule that applies to a log is its worst.
+var logRules = []logRule{
+	{LogDown, Critical, "accepts no appends", "accept no appends", (*Log).Down},
+	{DataUnreachable, Critical, "may have committed records on no node that answers", "",
+		func(l *Log) bool { return l.Data.Nodes == protection.Gone && !l.Archived }},
+	{DataAtRisk, Warning, "has committed records on less than a quorum of nodes",
+		"have committed records on less than a quorum of nodes", func(l *Log) bool { return l.AtRiskBytes > 0 }},
+	{CannotOpen, Warning, "cannot be opened by a new writer", "", func(l *Log) bool { return !l.CanOpen && !l.Down() }},
+	{OpenUnfinished, Warning, "has no writer, because an open has not finished",
+		"have no writer, because an open has not finished", func(l *Log) bool { return l.Opening && !l.Down() }},
+	{BelowProfile, Warning, "is below its profile", "are below their profile",
+		func(l *Log) bool { return l.Below != "" && !l.Down() }},
+	{LacksCopy, Warning, "meets its profile but lacks a copy", "meet their profile but lack a copy",
+		func(l *Log) bool { return l.Below == "" && l.Copies < len(l.Members) }},
+	{ZoneLossBlocks, Warning, "would stop with a zone", "",
+		func(l *Log) bool { return l.BlockedByZoneLoss(l.Goal) && !l.Down() }},
+	{SingleCopy, Notice, "would lose data with one node", "",
+		func(l *Log) bool { return l.Below == "" && !l.Archived && l.Data.Nodes == 0 }},
+}
+
+func (a *Assessment) add(s Severity, k Kind, count int, format string, args ...any) {
+	a.Findings = append(a.Findings, Finding{s, k, count, fmt.Sprintf(format, args...)})
+}
+
+// addLogs needs the entries of a.ByNode.
+func (a *Assessment) addLogs(c *Cluster) {
+	names := make([][]string, len(logRules))
+	for i := range c.Logs {
+		l := &c.Logs[i]
+		a.summarize(l)
+		var worst *logRule
+		for r := range logRules {
+			if rule := &logRules[r]; rule.applies(l) {
+				names[r], worst = append(names[r], l.Name), cmp.Or(worst, rule)
+			}
+		}
+		if worst != nil && worst.severity.Fails() {
+			why := l.Why()
+			if l.Below == "" && worst.kind != LacksCopy {
+				why = strings.TrimSuffix(worst.one+"; "+why, "; ")
+			}
+			a.Worst = append(a.Worst, Trouble{l.Name, worst.severity, l.Down(), why, l.AtRiskBytes})
+		}
+	}
+	slices.SortFunc(a.Worst, func(x, y Trouble) int {
+		if x.Down != y.Down {
+			return map[bool]int{true: -1, false: 1}[x.Down]
+		}
+		return cmp.Or(cmp.Compare(x.Severity.rank(), y.Severity.rank()), cmp.Compare(y.AtRiskBytes, x.AtRiskBytes),
+			cmp.Compare(x.Log, y.Log))
+	})
+	a.Worst = slices.Clone(a.Worst[:min(len(a.Worst), WorstLogs)])
+	for r, rule := range logRules {
+		switch n := len(names[r]); {
+		case n == 0:
+		case len(c.Logs) == 1:
+			a.add(rule.severity, rule.kind, n, "The only log, %s, %s.", names[r][0], rule.one)
+		default:
+			a.add(rule.severity, rule.kind, n, "%s of %s logs %s: %s.", protection.Grouped(n),
+				protection.Grouped(len(c.Logs)), agree(n, rule.one, cmp.Or(rule.many, rule.one)), some(names[r], 3))
+		}
+	}
+	if n := len(c.Unreadable); n > 0 {
+		a.add(Warning, LogUnknown, n, "The metadata of %s cannot be read: %s.", logs(n), some(c.Unreadable, 3))
+	}
+	if n := c.Unjudged; n > 0 {
+		a.add(Warning, LogUnknown, n, "The state of %s is unknown, because older nodes need the store to tell it.",
+			logs(n))
+	}
+}
+
+func (a *Assessment) summarize(l *Log) {
+	a.Protection.Add(l.Goal, l.Result, 1)
+	a.BelowForMS = max(a.BelowForMS, l.BelowFor.Milliseconds())
+	if l.Answering == 0 {
+		for _, s := range a.ByNode {
+			s.Add(l.Goal, l.Result, 1)
+		}
+		return
+	}
+	for _, name := range l.Members {
+		if s := a.ByNode[name]; s != nil {
+			s.Add(l.Goal, l.Result, 1)
+		}
+	}
+}
+
+func (a *Assessment) addNodes(nodes []Node) {
+	absent := map[string][]string{}
+	var unready, warned, draining []string
+	var whyUnready, warning string // of the first node
+	for i := range nodes {
+		n := &nodes[i]
+		if n.Absent != "" {
+			absent[n.Absent] = append(absent[n.Absent], n.Name)
+			continue
+		}
+		a.ByNode[n.Name] = new(protection.Summary)
+		if n.NotReady != "" {
+			unready, whyUnready = append(unready, n.Name), cmp.Or(whyUnready, n.NotReady)
+		}
+		if len(n.Warnings) > 0 {
+			warned, warning = append(warned, n.Name), cmp.Or(warning, n.Warnings[0])
+		}
+		if n.Draining {
+			draining = append(draining, n.Name)
+		}
+		if !n.Expires.IsZero() && (a.CredentialsExpire.IsZero() || n.Expires.Before(a.CredentialsExpire)) {
+			a.CredentialsExpire = n.Expires
+		}
+	}
+	for _, why := range slices.Sorted(maps.Keys(absent)) {
+		a.add(Warning, NodeAbsent, len(absent[why]), "%s.", nodesThat(absent[why], why))
+	}
+	if len(unready) > 0 {
+		a.add(Warning, NodeNotReady, len(unready), "%s%s.", nodesThat(unready, "is not ready"),
+			because(unready, whyUnready))
+	}
+	if len(warned) > 0 {
+		a.add(Warning, Credentials, len(warned), "%s%s.", nodesThat(warned, "has credentials that need attention"),
+			because(warned, warning))
+	}
+	if len(draining) > 0 {
+		a.add(Notice, NodeDraining, len(draining), "%s.", nodesThat(draining, "is draining"))
+	}
+}
+
+// storeWords holds each fault's predicate and consequence, the worst first.
+var storeWords = []struct {
+	fault      StoreFault
+	is, effect string
+}{
+	{StoreLost, "does not hold this cluster", noOpens},
+	{StoreDown, "is down", noOpens},
+	{StoreDamaged, "has unreadable metadata", ""},
+	{StoreReadOnly, "refuses writes", noOpens},
+	{NotArchiving, "takes no archives", " The nodes' disks are filling up."},
+}
+
+const noOpens = " Open writers continue, but no log can be opened, and nothing is archived."
+
+// Sentence names the fault and its cause.
+func (s Store) Sentence() string {
+	for _, w := range storeWords {
+		if w.fault == s.Fault {
+			return fmt.Sprintf("The object store %s: %s.", w.is, brief(s.Why))
+		}
+	}
+	return "The object store works."
+}
+
+// addStore reports the worst fault. Nodes write seldom, so one that cannot write speaks for all.
+func (a *Assessment) addStore(c *Cluster) {
+	for _, w := range storeWords {
+		var seenBy []string
+		found := Store{}
+		for i := range c.Nodes {
+			if n := &c.Nodes[i]; n.Absent == "" && n.Store.Fault == w.fault {
+				seenBy, found = append(seenBy, n.Name), cmp.Or(found, n.Store)
+			}
+		}
+		if c.Store.Fault == w.fault {
+			found = cmp.Or(found, c.Store)
+		}
+		if found.Fault == "" {
+			continue
+		}
+		severity, where, effect := Critical, "", w.effect
+		if c.Store.Fault == "" && len(seenBy) < len(a.ByNode) {
+			where = " for " + agree(len(seenBy), "node ", "nodes ") + some(seenBy, 6)
+		}
+		if w.fault == NotArchiving {
+			severity = Warning
+		} else if where != "" && w.fault != StoreReadOnly {
+			severity, effect = Warning, ""
+		}
+		if a.FromNodes {
+			effect += " This is what the nodes know; a log may be missing if none of its nodes answers."
+		}
+		a.Store = Store{found.Fault, brief(found.Why)}
+		a.add(severity, StoreFailing, max(1, len(seenBy)), "The object store %s%s.%s The cause: %s.", w.is, where,
+			effect, a.Store.Why)
+		return
+	}
+}
+
+func (a *Assessment) addHealer(h *Healer) {
+	if h.Waiting != "" {
+		a.add(Warning, HealerWaiting, 1, "The healer waits: %s.", h.Waiting)
+	}
+	if h.Stuck > 0 {
+		a.add(Warning, HealerBlocked, h.Blocked, "The healer has no place for %s (%s).", logs(h.Stuck),
+			brief(h.Blocker))
+	} else if h.Blocked > 0 {
+		a.add(Notice, HealerBlocked, h.Blocked, "The healer has failed to move %s (%s).", logs(h.Blocked),
+			brief(h.Blocker))
+	}
+}
+
+func agree(n int, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
+
+func logs(n int) string { return protection.Grouped(n) + agree(n, " log", " logs") }
+
+// some lists the first few names.
+func some(names []string, most int) string {
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %s more", strings.Join(names[:most], ", "), protection.Grouped(len(names)-most))
+}
+
+// plurals holds the verbs with which a predicate about a node begins.
+var plurals = map[string]string{"is": "are", "has": "have", "does": "do"}
+
+// nodesThat joins names and a predicate in the singular, such as "does not answer".
+func nodesThat(names []string, predicate string) string {
+	if len(names) == 1 {
+		return "Node " + names[0] + " " + predicate
+	}
+	verb, rest, _ := strings.Cut(predicate, " ")
+	return fmt.Sprintf("Nodes %s %s %s", some(names, 6), cmp.Or(plurals[verb], verb), rest)
+}
+
+// because gives the reason of the first of some nodes.
+func because(names []string, why string) string {
+	return agree(len(names), ": ", ". On "+names[0]+": ") + brief(why)
+}
+
+// brief makes one bounded line of an error's text.
+func brief(text string) string { return fmt.Sprintf("%.300s", strings.Join(strings.Fields(text), " ")) }

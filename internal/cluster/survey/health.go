@@ -1,0 +1,161 @@
+package survey
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/cluster/health"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// OpenGrace is how long an open or a move may keep a log from committing before it counts as stuck.
+const OpenGrace = 5 * time.Second
+
+// Health returns the assessment of the cluster. It is pure.
+func (s *Survey) Health() *health.Assessment {
+	c := health.Cluster{Store: s.Store, Unjudged: s.Unjudged, Unreadable: slices.Sorted(maps.Keys(s.Unreadable))}
+	led := false
+	for i := range s.Nodes {
+		r := &s.Nodes[i]
+		if r.State == meta.Retired {
+			continue
+		}
+		n := health.Node{Name: string(r.ID), Absent: s.nodeAbsence(r), Draining: r.State == meta.Draining}
+		if a := s.Answers[r.ID]; a != nil {
+			n.Store, n.Warnings, n.Expires = a.Store, a.Warnings, a.Expires
+			if !a.OnlyStore {
+				n.NotReady = a.NotReady
+			}
+			if a.Leads || !led && c.Healer == (health.Healer{}) {
+				c.Healer, led = a.Healer, a.Leads
+			}
+		}
+		c.Nodes = append(c.Nodes, n)
+	}
+	for _, l := range s.Logs {
+		c.Logs = append(c.Logs, l.Health())
+	}
+	return health.Assess(&c)
+}
+
+// Health returns the log as package health sees it.
+func (l *Log) Health() health.Log {
+	h := health.Log{Name: l.Name, Goal: l.Goal, Result: &l.Result, Opening: l.opening,
+		BelowFor: time.Duration(l.BelowForMS) * time.Millisecond}
+	for _, m := range l.ensemble {
+		h.Members = append(h.Members, string(m.Node))
+	}
+	return h
+}
+
+// nodeAbsence says why a node serves no log, or returns "".
+func (s *Survey) nodeAbsence(n *meta.NodeRecord) string {
+	a, revoked := s.Answers[n.ID], ""
+	if s.refused[n.ID] == Revoked {
+		revoked = Revoked
+	}
+	switch {
+	case n.State == meta.Retired:
+		return "is retired"
+	case a != nil:
+		return cmp.Or(a.Unfit, revoked)
+	case n.Stopped && !n.Failed:
+		return "is stopped"
+	}
+	why := "does not answer"
+	if n.Failed {
+		why = "has failed"
+	}
+	return cmp.Or(s.refused[n.ID], why)
+}
+
+// The reasons why a node's credentials keep it from serving.
+const (
+	Revoked = "has a revoked certificate"
+	Expired = "has expired credentials"
+)
+
+// noteRefusals collects what the nodes say about each other's credentials. A revocation counts even
+// if the node answers, because older nodes do not notice their own. An expiry is the node's own to
+// report if it answers, because the peer's clock may be the wrong one.
+func (s *Survey) noteRefusals() {
+	s.refused = map[protocol.NodeID]string{}
+	for _, a := range s.Answers {
+		for id, why := range a.Refuses {
+			if s.refused[id] != Revoked {
+				s.refused[id] = why
+			}
+		}
+	}
+}
+
+// storeFails reports whether the survey or a node has found that the metadata cannot be written.
+func (s *Survey) storeFails() bool {
+	for _, a := range s.Answers {
+		if a.Store.Fault != "" && a.Store.Fault != health.NotArchiving {
+			return true
+		}
+	}
+	return s.Store.Fault != ""
+}
+
+// judgeOpen finds out whether an unfinished open keeps the log from committing. A member that has
+// promised a newer epoch refuses the writer's appends, and takes others only once it is activated.
+// It needs l.input.Members.
+func (s *Survey) judgeOpen(l *Log) {
+	l.input.Stalled, l.opening = "", false
+	var active protocol.Epoch
+	for i, m := range l.ensemble {
+		if l.input.Members[i].Absent == "" {
+			active = max(active, s.Answers[m.Node].Logs[l.id].Activated)
+		}
+	}
+	free, stuck := 0, false
+	for i, m := range l.ensemble {
+		if l.input.Members[i].Absent != "" {
+			continue
+		}
+		c := s.Answers[m.Node].Logs[l.id]
+		if c.Promised <= active {
+			free++
+			continue
+		}
+		waited := c.FencedFor
+		if c.Estimated && s.now != nil && !l.updated.IsZero() {
+			waited = min(waited, s.now().Sub(l.updated))
+		}
+		stuck = stuck || waited >= OpenGrace
+	}
+	if !stuck || free >= l.Qw {
+		return
+	}
+	what := "an open"
+	if l.moving {
+		what = "a move"
+	}
+	switch {
+	case s.storeFails():
+		l.input.Stalled = what + " is stuck halfway, because it needs the object store"
+	case l.moving:
+		l.input.Stalled = what + " is stuck halfway"
+	default:
+		l.opening = true
+	}
+}
+
+// Former returns some of the logs of which each node keeps a copy although it is no member any
+// more.
+func (s *Survey) Former(most int) map[protocol.NodeID][]protocol.LogID {
+	former := map[protocol.NodeID][]protocol.LogID{}
+	for id, a := range s.Answers {
+		for _, l := range s.Logs {
+			if c := a.Logs[l.id]; c.Activated != 0 && !l.names(id) && len(former[id]) < most {
+				former[id] = append(former[id], l.id)
+			}
+		}
+	}
+	return former
+}

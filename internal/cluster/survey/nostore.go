@@ -1,0 +1,109 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/btrlog/btrlog/internal/cluster/health"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/meta/placement"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// FromNodes surveys the given nodes without the object store, which has the given fault. It finds
+// the logs that the nodes know, and those of the last survey that used cfg.Memory. For each log,
+// the newest epoch names the members. FromNodes fails only if cfg.Ask does.
+func FromNodes(ctx context.Context, cfg Config, nodes []meta.NodeRecord, fault health.Store) (*Survey, error) {
+	s := newSurvey(&cfg)
+	s.Nodes, s.Store = nodes, fault
+	for i := range nodes {
+		s.byID[nodes[i].ID] = &nodes[i]
+	}
+	if err := s.ask(ctx, &cfg, 0); err != nil {
+		return nil, err
+	}
+	var known []*Log
+	if cfg.Memory != nil {
+		known = cfg.Memory.logs
+	}
+	if s.gather(known); s.assessAll(ctx) {
+		tops := map[protocol.LogID]protocol.LSN{}
+		for _, l := range s.Logs {
+			tops[l.id] = l.Top
+		}
+		if err := s.askAgain(ctx, &cfg); err != nil {
+			return nil, err
+		}
+		s.gather(known)
+		for _, l := range s.Logs {
+			top := tops[l.id]
+			l.input.Through = &top
+		}
+		s.assessAll(ctx)
+	}
+	s.summarize()
+	return s, nil
+}
+
+// gather sets s.Logs from the answers, and from logs whose metadata was read earlier.
+func (s *Survey) gather(known []*Log) {
+	logs, newest := map[protocol.LogID]*Log{}, map[protocol.LogID]Copy{}
+	for _, l := range known {
+		copied := *l
+		copied.input.Through, copied.moving = nil, false // the open that was under way may be long over
+		logs[l.id] = &copied
+	}
+	for _, a := range s.Answers {
+		for id, c := range a.Logs {
+			if o := newest[id]; c.Activated > o.Activated || c.Activated == o.Activated && len(c.Peers) > 0 {
+				newest[id] = c
+			}
+		}
+	}
+	for _, a := range s.Answers {
+		for _, id := range a.Deleted {
+			delete(logs, id)
+			delete(newest, id)
+		}
+	}
+	s.Unjudged = 0
+	for id, c := range newest {
+		switch l := logs[id]; {
+		case l != nil && l.input.History.Last().Epoch >= c.Activated:
+		case len(c.Peers) == 0 || len(c.Peers) > protocol.MaxEnsemble:
+			delete(logs, id)
+			s.Unjudged++
+		default:
+			logs[id] = s.claimed(id, &c)
+		}
+	}
+	s.Logs = slices.SortedFunc(maps.Values(logs), func(a, b *Log) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.id, b.id))
+	})
+}
+
+// claimed returns a log as a node describes it.
+func (s *Survey) claimed(id protocol.LogID, c *Copy) *Log {
+	l := &Log{Name: c.Name, ID: id.String(), N: len(c.Peers), Qw: c.Qw, Profile: c.Profile, id: id,
+		Goal: placement.Goal{N: len(c.Peers), Qw: c.Qw}}
+	if c.Profile != protocol.NoProfile {
+		l.Goal = placement.GoalOf(c.Profile)
+	}
+	for _, inc := range c.Peers {
+		m := protocol.Member{Node: protocol.NodeID(inc.String()), Incarnation: inc}
+		if i := slices.IndexFunc(s.Nodes, func(r meta.NodeRecord) bool { return r.Incarnation == inc }); i >= 0 {
+			m.Node, m.Zone = s.Nodes[i].ID, s.Nodes[i].Zone
+		}
+		l.ensemble = append(l.ensemble, m)
+	}
+	// A history that began with the newest epoch would declare all earlier records archived.
+	history := protocol.History{{Epoch: 1, Start: 1}}
+	if c.Activated > 1 {
+		history = append(history, protocol.History{{Epoch: c.Activated, Start: max(c.Start, 1)}}...)
+	}
+	l.input = protection.Log{Goal: l.Goal, Qw: c.Qw, History: history}
+	return l
+}

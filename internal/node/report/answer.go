@@ -1,0 +1,188 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/cluster/health"
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+	"github.com/btrlog/btrlog/internal/cluster/survey"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+)
+
+// Answer converts a status into the input of a survey.
+func (s *Status) Answer() *survey.Answer {
+	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond,
+		Process: s.Process}
+	s.addReadiness(a)
+	s.addCredentials(a)
+	s.addHealer(a)
+	for i := range s.Detail {
+		d := &s.Detail[i]
+		a.Incomplete, a.Other.Full = a.Incomplete || d.Problem != "", a.Other.Full || d.Core.Full
+		if d.Forgetful {
+			a.Other.DoubtFrom = 1
+		}
+		if len(d.Logs) > WalkSlice || d.Problem != "" {
+			a.Cached = time.Duration(walkAge) + pageAge
+		}
+		if a.NotReady == "" && d.Problem != "" {
+			a.NotReady = fmt.Sprintf("shard %d: %s", d.Shard, d.Problem)
+		}
+		for j := range d.Logs {
+			l := &d.Logs[j]
+			if id, err := strconv.ParseUint(l.Log, 16, 64); err == nil && l.Deleted {
+				a.Deleted = append(a.Deleted, protocol.LogID(id))
+			} else if err == nil {
+				a.Logs[protocol.LogID(id)] = l.copy(d.Core.Full, s.Store == nil)
+			}
+		}
+	}
+	return a
+}
+
+func (s *Status) addReadiness(a *survey.Answer) {
+	if s.Ready != "ready" {
+		a.NotReady = s.Ready
+	}
+	part, why, _ := strings.Cut(s.Ready, ": ")
+	a.OnlyStore = part == "object store" || part == "archive" // these come last
+	switch {
+	case s.Store != nil:
+		a.Store = *s.Store
+	case part == "object store":
+		a.Store = health.Store{Fault: health.StoreDown, Why: why}
+	case part == "archive":
+		a.Store = health.Store{Fault: health.NotArchiving, Why: why}
+	}
+	for _, p := range s.Problems {
+		switch p.Kind {
+		case StoreLatched:
+			a.Unfit = "has a disk that has failed"
+		case CredentialsExpired:
+			a.Unfit = survey.Expired
+		case CredentialsRevoked:
+			a.Unfit = survey.Revoked
+		}
+	}
+}
+
+func (s *Status) addCredentials(a *survey.Answer) {
+	a.Warnings, a.Refuses = s.Security.Warnings, map[protocol.NodeID]string{}
+	for _, at := range s.Security.Expires {
+		if a.Expires.IsZero() || at.Before(a.Expires) {
+			a.Expires = at
+		}
+	}
+	// Every release tells why a heartbeat failed, but only as text. It may be about this node's own
+	// credentials, so the peer's name must be in it.
+	for _, p := range s.Peers {
+		switch subject := fmt.Sprintf("of %q ", p.Node); {
+		case strings.Contains(p.Problem, subject+"was revoked"):
+			a.Refuses[protocol.NodeID(p.Node)] = survey.Revoked
+		case strings.Contains(p.Problem, subject+"expired"), strings.Contains(p.Problem,
+			"x509: certificate has expired"):
+			a.Refuses[protocol.NodeID(p.Node)] = survey.Expired
+		}
+	}
+}
+
+func (s *Status) addHealer(a *survey.Answer) {
+	if s.Level < meta.HealingLevel { // the healer is off, which is no fault
+		return
+	}
+	h := &s.Heal
+	a.Leads, a.Healer = h.Leader == s.Node, health.Healer{Waiting: h.Waiting, Blocked: h.Blocked, Stuck: h.Stuck}
+	if len(h.Blockers) > 0 {
+		a.Healer.Blocker = h.Blockers[0].Log + ": " + h.Blockers[0].Why
+	}
+}
+
+// copy converts the status of a log. An old node is of release 0.2.0 or earlier.
+func (l *LogStatus) copy(full, old bool) survey.Copy {
+	c := survey.Copy{Report: l.report(full), Activated: l.Activated, Promised: l.Promised,
+		BelowFor:  time.Duration(l.BelowForMS) * time.Millisecond,
+		FencedFor: time.Duration(l.FencedForMS) * time.Millisecond, Estimated: old,
+		Name: l.Name, Start: l.Start, Qw: l.Qw, Profile: l.Profile}
+	if old {
+		c.FencedFor = time.Duration(l.IdleMS) * time.Millisecond
+	}
+	for text := range strings.FieldsSeq(l.Peers) {
+		c.Peers = append(c.Peers, parseIncarnation(text))
+	}
+	return c
+}
+
+func (l *LogStatus) report(full bool) protection.Report {
+	r := protection.Report{
+		Committed: l.Committed, Archived: l.ArchivedThrough, Held: l.Held, Partial: l.MoreHeld, Bytes: l.Unarchived,
+		Damaged: l.Damaged, DoubtFrom: l.DoubtFrom, Unsure: l.Unsure, Full: full,
+	}
+	if l.Held != nil {
+		return r
+	}
+	// Release 0.1.0 lists only its holes. Its copies are valid as far as those of its epoch are.
+	from, holes := l.ArchivedThrough+1, l.Missing
+	if r.Partial = len(holes) >= protocol.MaxMissing; !r.Partial {
+		holes = append(slices.Clip(holes), protocol.Range{From: l.Highest + 1})
+	}
+	for _, h := range holes {
+		if from != 0 && from < h.From {
+			r.Held = append(r.Held, protocol.Extent{From: from, To: h.From - 1, Label: l.Activated})
+		}
+		from = h.To + 1
+	}
+	return r
+}
+
+func joinPeers(peers []protocol.Incarnation) string {
+	text := make([]byte, 0, 17*len(peers))
+	for _, p := range peers {
+		text = append(strconv.AppendUint(text, uint64(p), 16), ' ')
+	}
+	return string(text[:max(len(text), 1)-1])
+}
+
+// parseIncarnation returns zero, which no node has, for a malformed text.
+func parseIncarnation(text string) protocol.Incarnation {
+	inc, err := strconv.ParseUint(text, 16, 64)
+	if err != nil {
+		return 0
+	}
+	return protocol.Incarnation(inc)
+}
+
+// NodeRecord is the part of a node's record that a command needs while it cannot read the metadata.
+type NodeRecord struct {
+	Zone   string         `json:"zone,omitempty"`
+	UDP    string         `json:"udp"`
+	HTTP   string         `json:"http"`
+	Shards int            `json:"shards"`
+	State  meta.NodeState `json:"state"`
+	meta.NodeNotes
+}
+
+func recordOf(r *meta.NodeRecord) NodeRecord {
+	return NodeRecord{r.Zone, r.UDP, r.HTTP, r.Shards, r.State, r.NodeNotes}
+}
+
+// Registry returns the nodes' records as the node last read them, sorted by name. With release
+// 0.2.0 or earlier, the peers have only a name and an incarnation.
+func (s *Status) Registry() []meta.NodeRecord {
+	record := func(name, incarnation string, r NodeRecord) meta.NodeRecord {
+		return meta.NodeRecord{ID: protocol.NodeID(name), Incarnation: parseIncarnation(incarnation), Zone: r.Zone,
+			UDP: r.UDP, HTTP: r.HTTP, Shards: r.Shards, State: cmp.Or(r.State, meta.Active), NodeNotes: r.NodeNotes}
+	}
+	all := []meta.NodeRecord{record(string(s.Node), s.Incarnation,
+		cmp.Or(s.Record, NodeRecord{Zone: s.Zone, UDP: s.Address, HTTP: s.Address, Shards: s.Shards}))}
+	for _, p := range s.Peers {
+		all = append(all, record(p.Node, p.Incarnation, p.Record))
+	}
+	slices.SortFunc(all, func(a, b meta.NodeRecord) int { return cmp.Compare(a.ID, b.ID) })
+	return all
+}
