@@ -29,7 +29,7 @@ func TenantCommand() *cobra.Command {
 		Short: "Set and show the quotas of tenants",
 		Long: `Set and show the quotas of tenants. These commands need --store or credentials. The
 credentials must allow the admin operation for 'set', and the monitor operation for
-'show', except that a tenant sees its own settings.
+'show', except for one's own tenant.
 
 A tenant owns the logs whose names start with its name and a dot, such as acme.orders. You
 do not have to create a tenant: issue a certificate or a token with --tenant. A tenant
@@ -213,7 +213,7 @@ func tenantShow(c *cli.Connection) *cobra.Command {
 		Use:   "show [NAME]",
 		Short: "Show the settings of one tenant, or of all that have settings",
 		Long: `Show the settings of one tenant, or of all tenants that have settings. Each class has its
-own row. A dash means no limit. With a tenant's credentials, it shows that tenant alone.`,
+own row. A dash means no limit.`,
 		Example: `  btrlog tenant show
   btrlog tenant show acme --json | jq .appends_per_second`,
 		Args: cli.AtMostOne("the tenant's name"), ValidArgsFunction: cobra.NoFileCompletions,

@@ -33,9 +33,7 @@ be opened. Each committed record that is not archived must also keep a write quo
 copies. Otherwise the command names the logs that would stop or be at risk. A log with the
 profile zone+node-cheap only pauses until its writer has reopened it, so it allows the stop.
 
-Each node must also be able to start again: it must write a scratch object to the object
-store, and the credentials on its disk must be valid and not revoked. If the restart is
-itself the repair, or the node will not return, give --ignore-start.
+To start again, each node also needs a writable object store and valid credentials.
 
 One node of the cluster does the check. On a secure cluster, your credentials must allow
 the monitor operation. The answer reserves nothing, so do not stop nodes from two places.
@@ -108,7 +106,7 @@ type stopChecker struct {
 func (k *stopChecker) flags(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&k.ignore, "ignore", nil,
 		"comma-separated `logs` that may stop or be at risk, such as logs with a single node")
-	cmd.Flags().BoolVar(&k.ignoreStart, "ignore-start", false, "allow the stop of a node that could not start again")
+	cmd.Flags().BoolVar(&k.ignoreStart, "ignore-start", false, "allow nodes that could not start again")
 }
 
 // begin reads the list of nodes and returns it.
