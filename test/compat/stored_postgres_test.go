@@ -19,23 +19,10 @@ func TestStoredPostgreSQL(t *testing.T) {
 		c := newCluster(t)
 		pg := newPostgres(c.shell)
 		c.up(old, "")
-		pg.run("initdb", "-D", "primary", "-U", "postgres", "-A", "trust", "--no-locale", "-N", "--wal-segsize=1")
-		settings := readFile(t, pg.dir, "primary/postgresql.conf") +
-			"listen_addresses = ''\nunix_socket_directories = '" + pg.dir + "'\nfsync = off\n"
-		check(t, os.WriteFile(filepath.Join(pg.dir, "primary/postgresql.conf"), []byte(settings), 0o600))
-		pg.run("pg_ctl", "start", "-D", "primary", "-l", "primary.log", "-t", "180")
-
-		dsn := "postgres:///postgres?host=" + pg.dir + "&user="
-		c.run(old.btrlog, "pg init --passfile pgpass "+dsn+"postgres")
-		receiver := c.start(old.btrlog, "pg run "+dsn+"btrlog")
-		pg.query("ALTER SYSTEM SET synchronous_standby_names = 'btrlog'")
-		pg.query("SELECT pg_reload_conf()")
-		wait.For(c.t, "a synchronous receiver", func() bool {
-			return pg.query("SELECT sync_state FROM pg_stat_replication") == "sync\n"
-		})
+		dsn, receiver := pg.protect(c, old)
 		const rows, all = "SELECT i, repeat(md5(i::text), i % 9) AS v FROM generate_series", "TABLE t ORDER BY i"
 		pg.query("CREATE TABLE t AS " + rows + "(1, 5000) i")
-		c.run(old.btrlog, "pg backup --fast "+dsn+"btrlog")
+		c.run(old.btrlog, "pg backup --fast "+dsn)
 		pg.query("INSERT INTO t " + rows + "(5001, 20000) i; DELETE FROM t WHERE i % 7 = 0")
 		want := pg.query(all)
 		atLeast(t, 17000, strings.Count(want, "\n"), "rows")
@@ -53,6 +40,23 @@ func TestStoredPostgreSQL(t *testing.T) {
 			t.Errorf("the restored table differs: it has %d bytes, want %d", len(got), len(want))
 		}
 	})
+}
+
+// Receivers of the last release and of this checkout take over from each other.
+func TestMixedPostgreSQLReceivers(t *testing.T) {
+	t.Parallel()
+	old, c := releases[len(releases)-1], newCluster(t)
+	pg := newPostgres(c.shell)
+	c.up(old, "")
+	dsn, active := pg.protect(c, old)
+	pg.query("CREATE TABLE t (i int)")
+	for _, next := range []*tree{head, old} {
+		standby := c.start(next.btrlog, "pg run "+dsn)
+		pg.query("INSERT INTO t SELECT generate_series(1, 5000)")
+		active.stop(syscall.SIGKILL)
+		pg.query("INSERT INTO t SELECT generate_series(1, 5000)") // This waits for the standby.
+		active = standby
+	}
 }
 
 // postgres runs programs as the servers' user, in a directory of theirs.
@@ -89,6 +93,26 @@ func newPostgres(s *shell) *postgres {
 		}
 	})
 	return pg
+}
+
+// protect starts the server "primary" and a release's receiver, for which commits then wait. It
+// returns the receivers' DSN.
+func (pg *postgres) protect(c *cluster, old *tree) (string, *daemon) {
+	pg.run("initdb", "-D", "primary", "-U", "postgres", "-A", "trust", "--no-locale", "-N", "--wal-segsize=1")
+	settings := readFile(c.t, pg.dir, "primary/postgresql.conf") +
+		"listen_addresses = ''\nunix_socket_directories = '" + pg.dir + "'\nfsync = off\n"
+	check(c.t, os.WriteFile(filepath.Join(pg.dir, "primary/postgresql.conf"), []byte(settings), 0o600))
+	pg.run("pg_ctl", "start", "-D", "primary", "-l", "primary.log", "-t", "180")
+
+	dsn := "postgres:///postgres?host=" + pg.dir + "&user="
+	c.run(old.btrlog, "pg init --passfile pgpass "+dsn+"postgres")
+	receiver := c.start(old.btrlog, "pg run "+dsn+"btrlog")
+	pg.query("ALTER SYSTEM SET synchronous_standby_names = 'btrlog'")
+	pg.query("SELECT pg_reload_conf()")
+	wait.For(c.t, "a synchronous receiver", func() bool {
+		return pg.query("SELECT sync_state FROM pg_stat_replication") == "sync\n"
+	})
+	return dsn + "btrlog", receiver
 }
 
 func (pg *postgres) try(program string, args ...string) ([]byte, error) {
