@@ -51,8 +51,16 @@ type guard struct {
 
 func (n *Node) makeKeeper() {
 	d := n.dir
-	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.state(), Save: d.save, Ask: n.whoIs, Sleep: sleep,
+	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.state(), Save: d.save, Ask: n.whoIs, Sleep: n.settle,
 		Settle: settleChecks * n.cfg.IdentityCheckEvery}
+}
+
+// settle announces the wait for the previous process, and waits. Most pods meet it at every
+// restart, because nothing answers at a deleted pod's address.
+func (n *Node) settle(ctx context.Context, d time.Duration) error {
+	n.cfg.Logger.Warn("the node's previous address does not answer; waiting before serving, in case a process "+
+		"still runs there", "address", n.guard.keeper.Former.HTTP, "wait", d)
+	return sleep(ctx, d)
 }
 
 // problem returns why the object store is not the cluster's, or nil.

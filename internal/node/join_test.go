@@ -1,6 +1,7 @@
 package node
 
 import (
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -28,6 +29,8 @@ func TestStartTimeoutExcludesWaitForOldProcess(t *testing.T) {
 	go silent.Serve(listener)
 	defer silent.Close()
 
+	var out lockedBuffer
+	cfg.Logger = slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	cfg.StartTimeout, cfg.IdentityCheckEvery = 2*time.Second, 700*time.Millisecond
 	begin := time.Now()
 	n, err := Start(t.Context(), cfg)
@@ -42,6 +45,9 @@ func TestStartTimeoutExcludesWaitForOldProcess(t *testing.T) {
 	}
 	if took := time.Since(begin); took < cfg.StartTimeout {
 		t.Errorf("the node waited only %v for the old process", took)
+	}
+	if !strings.Contains(out.String(), `still runs there" address=`+old.advertise) {
+		t.Errorf("the log does not explain the wait:\n%s", out.String())
 	}
 	stopNode(t, n)
 }
