@@ -478,16 +478,18 @@ test-alerts: ## Raise every alert by a real fault; .ci/alerts gets Prometheus an
 # The release tools are a separate module. RELEASE='-arch amd64 -tags nogcs' passes flags; see docs/CONTRIBUTING.md.
 RELEASE ?=
 RELEASE_TEST ?=
-.PHONY: release check-release test-packages test-helm
+.PHONY: release check-release test-packages test-helm test-pods
 release: ## Packages, image, Helm chart, SBOM and checksums in dist
 	@go build -C deploy/release -o ../../.cache/release .
 	@.cache/release $(RELEASE)
 check-release: ## Build a release twice, and compare
-	@cd deploy/release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart)' . $(RELEASE_TEST)
+	@cd deploy/release && go vet . && go test -vet=off -count=1 -timeout 30m -skip '^Test(Packages|Chart|Pods)' . $(RELEASE_TEST)
 test-packages: ## Install, upgrade and remove the packages in booted Debian systems; needs root
 	@.ci/packages
 test-helm: ## Install and upgrade the Helm chart on a real Kubernetes control plane
 	@.ci/helm
+test-pods: ## Run the Helm chart's pods under real kubelets, and roll them under load; needs root
+	@.ci/pods
 
 .PHONY: test-windows
 test-windows: ## Test the Windows build of the storage engine under Wine; a few minutes

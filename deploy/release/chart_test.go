@@ -34,8 +34,7 @@ func chartLab(t *testing.T) shell {
 	dir := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(dir, "values.yaml"),
 		[]byte(block(t, "KUBERNETES.md", "Installing", "yaml")), 0o644))
-	return shell{t: t, dir: dir, setup: "export HOME=$PWD KUBECONFIG=$PWD/kubeconfig PATH=$PWD/bin:$PATH\n" +
-		kubectlExec}
+	return shell{t: t, dir: dir, setup: "export HOME=$PWD KUBECONFIG=$PWD/kubeconfig PATH=$PWD/bin:$PATH"}
 }
 
 func TestChartRefusesBadValues(t *testing.T) {
@@ -84,15 +83,16 @@ func TestChartOptions(t *testing.T) {
 	}
 }
 
-// controlPlane starts Kubernetes without kubelets, and returns the test's own kubelet.
-func controlPlane(lab shell) *kubelet {
+// controlPlane starts Kubernetes at an address, without kubelets, and returns the test's own
+// kubelet.
+func controlPlane(lab shell, address string) *kubelet {
 	ports, token := freePorts(lab.t, 3), rand.Text()
-	lab.setup += fmt.Sprintf("\nETCD=http://127.0.0.1:%d PEER=http://127.0.0.1:%d PORT=%d TOKEN=%s",
-		ports[0], ports[1], ports[2], token)
-	lab.run(`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 \
+	lab.setup += fmt.Sprintf("\nETCD=http://127.0.0.1:%d PEER=http://127.0.0.1:%d API=%s PORT=%d TOKEN=%s",
+		ports[0], ports[1], address, ports[2], token)
+	lab.run(`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:$API \
 			-keyout api.key -out api.crt
 		echo "$TOKEN,admin,admin,system:masters" >tokens
-		kubectl config set-cluster test --server https://127.0.0.1:$PORT --certificate-authority api.crt --embed-certs
+		kubectl config set-cluster test --server https://$API:$PORT --certificate-authority api.crt --embed-certs
 		kubectl config set-credentials admin --token $TOKEN
 		kubectl config set-context test --cluster test --user admin --namespace btrlog
 		kubectl config use-context test`)
@@ -100,21 +100,22 @@ func controlPlane(lab shell) *kubelet {
 		--listen-peer-urls $PEER --initial-advertise-peer-urls $PEER --initial-cluster default=$PEER`, syscall.SIGKILL)
 	lab.await("(: </dev/tcp/127.0.0.1/${ETCD##*:})")
 	// Without kubelets, no machine would ever lose the taint "not ready".
-	lab.serve("kube-apiserver", `exec kube-apiserver --etcd-servers $ETCD --bind-address 127.0.0.1 --secure-port $PORT \
-		--advertise-address 127.0.0.1 --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/24 \
+	lab.serve("kube-apiserver", `exec kube-apiserver --etcd-servers $ETCD --bind-address $API --secure-port $PORT \
+		--advertise-address $API --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/24 \
 		--tls-cert-file api.crt --tls-private-key-file api.key --token-auth-file tokens --authorization-mode RBAC \
+		--kubelet-preferred-address-types InternalIP \
 		--service-account-issuer https://test --service-account-key-file api.key \
 		--service-account-signing-key-file api.key --disable-admission-plugins TaintNodesByCondition`, syscall.SIGKILL)
 	lab.await("kubectl get --raw /readyz")
 	const common = " --kubeconfig kubeconfig --leader-elect=false --secure-port 0"
 	lab.serve("kube-scheduler", "exec kube-scheduler"+common, syscall.SIGKILL)
 	lab.serve("kube-controller-manager", "exec kube-controller-manager"+common+" --controllers statefulset,disruption,"+
-		"deployment,replicaset,persistentvolume-binder,pvc-protection,serviceaccount,garbagecollector "+
+		"deployment,replicaset,persistentvolume-binder,pvc-protection,serviceaccount,garbagecollector,endpointslice "+
 		"--flex-volume-plugin-dir plugins", syscall.SIGKILL)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(read(lab.t, lab.dir, "api.crt"))
 	return &kubelet{
-		lab: lab, api: fmt.Sprintf("https://127.0.0.1:%d/api/v1/namespaces/btrlog", ports[2]), token: token,
+		lab: lab, api: fmt.Sprintf("https://%s:%d/api/v1/namespaces/btrlog", address, ports[2]), token: token,
 		client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}},
 	}
 }
@@ -187,7 +188,8 @@ func awaitReady(lab shell, n int) {
 // TestChart follows docs/KUBERNETES.md on a real control plane.
 func TestChart(t *testing.T) {
 	lab := chartLab(t)
-	k := controlPlane(lab)
+	lab.setup += "\n" + kubectlExec
+	k := controlPlane(lab, "127.0.0.1")
 	unpackRelease(lab, k)
 	port := freePorts(t, 1)[0]
 	lab.run(addMachines + "\n" + fmt.Sprintf(testValues, port))
@@ -208,9 +210,7 @@ func TestChart(t *testing.T) {
 	lab.run("kubectl -n btrlog exec btrlog-a-0 -- btrlog cluster status")
 	// Prometheus checks the name in a node's certificate.
 	lab.run("openssl x509 -in btrlog-ca/nodes/btrlog-a-0/tls.crt -noout -checkhost " + service + " | grep 'does match'")
-	commands := block(t, "KUBERNETES.md", "Running commands", "sh")
-	lab.run(commands)
-	lab.setup += "\n" + regexp.MustCompile(`admin\(\).*`).FindString(commands)
+	lab = addAdminPod(lab)
 	checkUpgrade(lab, admin)
 	checkReplacement(lab)
 	checkScaling(lab)
@@ -227,6 +227,15 @@ func TestChart(t *testing.T) {
 	lab.await(`[ -z "$(kubectl get pods -o name)" ]`)
 	lab.prints("kubectl get pvc -o name | grep -c data-btrlog-.-0", "3")
 	checkOptions(lab)
+}
+
+// addAdminPod adds the admin pod, and returns a shell that has the function "admin".
+func addAdminPod(lab shell) shell {
+	commands := block(lab.t, "KUBERNETES.md", "Running commands", "sh")
+	lab.run(commands)
+	lab.setup += "\n" + regexp.MustCompile(`admin\(\).*`).FindString(commands)
+	lab.prints("admin log cat --lines hello", "first")
+	return lab
 }
 
 // checkUpgrade upgrades the release and rolls its pods while a writer appends.

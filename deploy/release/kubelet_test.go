@@ -127,11 +127,14 @@ func (k *kubelet) killExcept(pods []pod) {
 	}
 }
 
-// kubectlExec takes the place of "kubectl -n btrlog exec TARGET -- COMMAND", which needs a real
-// kubelet. It runs the command with the pod's files, user and environment.
+// kubectlExec takes the place of "kubectl -n btrlog exec [-i] TARGET -- COMMAND", which needs a
+// real kubelet. It runs the command with the pod's files, user and environment.
 const kubectlExec = `kubectl() {
 	if [ "${3-}" != exec ]; then command kubectl "$@"; return; fi
-	local options; mapfile -t options <"exec-${4#deploy/}"; bwrap "${options[@]}" "${@:6}"
+	local options stdin=
+	if [ "$4" = -i ]; then stdin=yes; shift; fi
+	mapfile -t options <"exec-${4#deploy/}"
+	if [ -n "$stdin" ]; then bwrap "${options[@]}" "${@:6}"; else bwrap "${options[@]}" "${@:6}" </dev/null; fi
 }`
 
 // service is the name of the chart's Service.
