@@ -89,10 +89,10 @@ test('a screen reader gets the outline, and no announcement without a change', a
 
 test('the keyboard reaches everything', async () => {
   const focused = () => page.evaluate(() => document.activeElement.id || document.activeElement.textContent);
-  const tabTo = async what => {
+  const tabTo = async (what, key = 'Tab') => {
     for (let i = 0; await focused() !== what; i++) {
       assert.ok(i < 30, `Tab does not reach ${what}`);
-      await page.keyboard.press('Tab');
+      await page.keyboard.press(key);
     }
     assert.equal(await page.evaluate(() => getComputedStyle(document.activeElement).outlineStyle), 'solid');
   };
@@ -107,7 +107,7 @@ test('the keyboard reaches everything', async () => {
   await page.getByRole('table', {name: 'Latency by stage'}).waitFor();
   await accessible('light');
   await page.keyboard.press('Space');
-  await tabTo('filter');
+  await tabTo('filter', 'Shift+Tab');
   await page.keyboard.type('qui');
   await page.keyboard.press('Enter');
   await page.locator('#detail a', {hasText: 'quiet'}).waitFor();
@@ -159,7 +159,18 @@ test('a killed node is shown within 5 seconds', async t => {
   await says('2 of 2 logs are below their profile');
   await page.locator('#logs .state.warning').first().waitFor();
   await page.locator('#events li', {hasText: 'Node down n3'}).waitFor();
+  await page.locator('[data-node=n3] .countdown', {hasText: /replaces it in \d+ min/}).waitFor();
   await accessible('light', 'dark');
+});
+
+test('a log that is down is red and first', async () => {
+  nodes[1].kill('SIGSTOP');
+  await page.locator('#headline.bad', {hasText: '2 of 2 logs accept no appends'}).waitFor();
+  await page.locator('#headline + #down li', {hasText: /orders.*n2 does not answer/}).waitFor();
+  await page.locator('#numbers div', {hasText: /Object store\s*works/}).waitFor();
+  await accessible('light', 'dark');
+  nodes[1].kill('SIGCONT');
+  await page.locator('#down').waitFor({state: 'hidden'});
 });
 
 test('the console has no errors', () => assert.deepEqual(errors, []));

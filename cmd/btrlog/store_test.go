@@ -30,6 +30,7 @@ type storeServer struct {
 	endless   atomic.Pointer[string]              // the prefix of the listings that never end
 	pages     atomic.Int64                        // of such listings
 	onList    atomic.Pointer[func(prefix string)] // called before each listing
+	onPut     atomic.Pointer[func(key string)]    // called after each write
 }
 
 const (
@@ -106,6 +107,9 @@ func (g *guarded) Put(
 ) (objstore.Info, error) {
 	if err := g.denied("put", key); err != nil {
 		return objstore.Info{}, err
+	}
+	if f := g.s.onPut.Load(); f != nil {
+		defer (*f)(key)
 	}
 	return g.Store.Put(ctx, key, body, meta, cond)
 }

@@ -3,40 +3,49 @@
 # Scrape the nodes of each cluster in a job of their own, with a name that begins with "btrlog".
 # An alert with severity "page" needs a person now. One with severity "ticket" can wait for working hours.
 groups:
-  # Every node of a log reports it, so a sum would count the log several times.
+  # Every node reports the findings of 'btrlog cluster status'. A node that is cut off takes the others for dead, so the
+  # minimum counts. The nodes' own views stand in while no node has findings, as in release 0.2.0.
   - name: btrlog-protection
     rules:
       - alert: BtrlogDataAtRisk
-        expr: max by (job) (btrlog_node_bytes_at_risk) > 0
+        expr: |
+          (min by (job) (btrlog_cluster_findings{kind="data_at_risk"})
+            or max by (job) (btrlog_node_bytes_at_risk)) > 0
         for: 1m
         labels:
           severity: page
         annotations:
-          summary: "Committed records in {{ $labels.job }} are not archived and have too few copies."
+          summary: "Logs in {{ $labels.job }} have committed records on less than a quorum of nodes."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/data-at-risk.md
       - alert: BtrlogQuorumLost
-        expr: max by (job) (btrlog_node_logs_without_quorum) > 0
+        expr: |
+          (min by (job) (btrlog_cluster_findings{kind="log_down"})
+            or max by (job) (btrlog_node_logs_without_quorum)) > 0
         for: 1m
         labels:
           severity: page
         annotations:
-          summary: "Logs in {{ $labels.job }} cannot commit, because too few of their nodes are up."
+          summary: "Logs in {{ $labels.job }} accept no appends."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/quorum-lost.md
       - alert: BtrlogZoneLossWouldBlock
-        expr: max by (job) (btrlog_node_logs_blocked_by_zone_loss) > 0
+        expr: |
+          (min by (job) (btrlog_cluster_findings{kind="zone_loss_would_block"})
+            or max by (job) (btrlog_node_logs_blocked_by_zone_loss)) > 0
         for: 30m
         labels:
           severity: ticket
         annotations:
-          summary: "Logs in {{ $labels.job }} would stop if one more zone failed."
+          summary: "Logs in {{ $labels.job }} would stop with a zone."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/zone-lost.md
       - alert: BtrlogBelowProfile
-        expr: max by (job) (btrlog_node_logs_below_profile) > 0
+        expr: |
+          (min by (job) (btrlog_cluster_findings{kind="below_profile"})
+            or max by (job) (btrlog_node_logs_below_profile)) > 0
         for: 1h
         labels:
           severity: ticket
         annotations:
-          summary: "Logs in {{ $labels.job }} survive fewer failures than their profile promises."
+          summary: "Logs in {{ $labels.job }} are below their profile."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/below-profile.md
       - alert: BtrlogHealerWaiting
         expr: max by (job) (btrlog_heal_waiting) == 1

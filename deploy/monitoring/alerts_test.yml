@@ -32,6 +32,22 @@ tests:
       - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogQuorumLost"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  # n1 is cut off, and n3 is an older node with a log that has moved away. Only n2's findings are true.
+  - name: BtrlogQuorumLost follows the assessment
+    interval: 1m
+    input_series:
+      - series: 'btrlog_cluster_findings{job="btrlog",instance="n1",kind="log_down"}'
+        values: 1x12
+      - series: 'btrlog_cluster_findings{job="btrlog",instance="n2",kind="log_down"}'
+        values: 0x9 1x2
+      - series: 'btrlog_node_logs_without_quorum{job="btrlog",instance="n3"}'
+        values: 1x12
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogQuorumLost"})',
+         exp_samples: []}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogQuorumLost"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogZoneLossWouldBlock
     interval: 1m
     input_series:

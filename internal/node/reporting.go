@@ -76,7 +76,7 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 		v.StoreFailing, v.StoreError = n.requests.health.Failing()
 		v.StoreRefusing, v.StoreRefusal = n.requests.health.Refusing()
 		v.ArchiveFailing, v.ArchiveError = n.flusher.failing()
-		v.Credentials = n.security.invalid()
+		v.Credentials = n.security.invalid(time.Now())
 	}
 	if depth >= report.Watch && v.Serving() {
 		n.addWatch(v)

@@ -289,11 +289,11 @@ func (n *Node) credentialWarnings() (warnings []string) {
 
 // invalid returns why others must refuse the node's credentials, or nil. It takes no lock of the
 // node.
-func (s *security) invalid() error {
+func (s *security) invalid(now time.Time) error {
 	if s.files == nil {
 		return nil
 	}
-	m, now := s.files.Current(), time.Now()
+	m := s.files.Current()
 	for _, e := range m.Expiries() {
 		if e.What != string(auth.Token) && now.After(e.Until) {
 			return auth.Refuse(auth.Expired, "the %s in %s expired at %s; replace it", e.What, s.files.Dir(),

@@ -186,12 +186,12 @@ func (a *Assessment) addStore(c *Cluster) {
 			continue
 		}
 		severity, where, effect := Critical, "", w.effect
-		if c.Store.Fault == "" && len(seenBy) < len(a.ByNode) {
+		if c.Store.Fault == "" && w.fault != StoreReadOnly && len(seenBy) < len(a.ByNode) {
 			where = " for " + agree(len(seenBy), "node ", "nodes ") + some(seenBy, 6)
 		}
 		if w.fault == NotArchiving {
 			severity = Warning
-		} else if where != "" && w.fault != StoreReadOnly {
+		} else if where != "" {
 			severity, effect = Warning, ""
 		}
 		if a.FromNodes {

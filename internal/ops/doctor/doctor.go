@@ -66,11 +66,16 @@ func (f Finding) raised(severity Severity, why string) Finding {
 	return f
 }
 
-// Sort orders findings by severity, then by check, then by node.
+// Health is the check under which a doctor shows the cluster's assessment.
+const Health = "health"
+
+// Sort orders findings by severity, then by check, then by node. Health is the first check, because
+// it says what the others mean for the logs.
 func Sort(findings []Finding) {
-	order := []Severity{Problem, Warning, Unchecked, Note, OK}
+	order, first := []Severity{Problem, Warning, Unchecked, Note, OK}, []string{Health}
 	slices.SortStableFunc(findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity)),
+			cmp.Compare(slices.Index(first, b.Check), slices.Index(first, a.Check)),
 			cmp.Compare(a.Check, b.Check), cmp.Compare(a.Node, b.Node))
 	})
 }

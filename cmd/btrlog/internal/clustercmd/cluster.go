@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 )
@@ -74,15 +73,8 @@ func clusterStatus(c *cli.Connection) *cobra.Command {
 		fmt.Sprintf("list all logs that are under-protected, not only the first %d", admin.FirstLogs))
 	cli.JSONFlag(cmd, &asJSON, "one JSON object, with the protection of all logs")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var rep *admin.Report
 		done := cli.SlowNotice(cmd.ErrOrStderr(), "asking the nodes")
-		err := admin.WithOrWithoutStore(cmd, c, func(client *btrlog.Client) (err error) {
-			rep, err = admin.SurveyCluster(cmd.Context(), c, client)
-			return err
-		}, func(o *admin.Outage) (err error) {
-			rep, err = o.Survey(cmd.Context(), c)
-			return err
-		})
+		rep, err := admin.Assess(cmd, c)
 		done()
 		if err != nil {
 			return err

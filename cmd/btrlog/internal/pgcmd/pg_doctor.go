@@ -5,11 +5,13 @@ package pgcmd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/integrations/postgres"
 	"github.com/btrlog/btrlog/internal/base/input"
@@ -39,6 +41,13 @@ A finding has one of four severities:
 		if err != nil {
 			return err
 		}
+		var cluster []postgres.Finding
+		for _, f := range admin.Diagnose(ctx, &o.Connection, client, source.Log) {
+			cluster = append(cluster,
+				postgres.Finding{Severity: postgres.Severity(f.Severity), Check: f.Check, Message: f.Message,
+					Fix: f.Fix})
+		}
+		findings = slices.Insert(findings, 0, cluster...)
 		count := map[postgres.Severity]int64{}
 		for _, f := range findings {
 			count[f.Severity]++

@@ -28,7 +28,8 @@ import (
 )
 
 const doctorLong = `Check this host, a data directory, the object store and every node of the cluster. Each
-finding says what was measured, what is wrong, and how to fix it.
+finding says what was measured, what is wrong, and how to fix it. What is wrong comes
+first, beginning with the findings of 'btrlog cluster status'.
 
 Before a node is installed, give --dir, --store or both. With --dir alone, the command
 contacts no cluster. It is safe beside a running node: it opens none of the node's files.
@@ -51,6 +52,7 @@ const exitDiagnosed = 9
 type examination struct {
 	cli.Connection
 	dir string
+	cmd *cobra.Command // set by open
 
 	store   *doctor.Store // nil if there is none, or it cannot be opened
 	targets []doctor.Target
@@ -124,7 +126,7 @@ func (e *examination) open(ctx context.Context, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	e.release = func() {}
+	e.cmd, e.release = cmd, func() {}
 	if e.dir == "" {
 		c, err := cli.ReadConfig(cmd.Flag(cli.ConfigName).Value.String())
 		if err != nil {
@@ -260,6 +262,9 @@ func (s *clusterSearch) openStore(ctx context.Context, cfg btrlog.Config) error 
 
 // diagnose runs all checks.
 func (e *examination) diagnose(ctx context.Context) *diagnosis {
+	if len(e.targets) > 0 {
+		e.add(admin.DoctorFindings(admin.Assess(e.cmd, &e.Connection))...)
+	}
 	var wg sync.WaitGroup
 	identities := make([]*node.Identity, len(e.targets))
 	for i, t := range e.targets {
@@ -410,7 +415,16 @@ func (d *diagnosis) print(w io.Writer) error {
 		}
 		places[l] = append(places[l], cmp.Or(cli.Printable(f.Node), "this host"))
 	}
+	total := cli.Plural(d.Problems, "problem") + ", " + cli.Plural(d.Warnings, "warning")
+	wrong := d.Problems+d.Warnings > 0
+	if wrong {
+		b.WriteString(total + ":\n")
+	}
 	for _, l := range lines {
+		if wrong && l.severity != string(doctor.Problem) && l.severity != string(doctor.Warning) {
+			b.WriteString("\nthe other checks:\n")
+			wrong = false
+		}
 		on := " on " + strings.Join(places[l], ", ")
 		fmt.Fprintf(&b, "%-10s %s%s: %s\n", l.severity, l.check, cli.OrElse(on == " on this host", "", on), l.message)
 		if l.fix != "" {
@@ -423,8 +437,7 @@ func (d *diagnosis) print(w io.Writer) error {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(w, "%s\n%s, %s\n", b.String(), cli.Plural(d.Problems, "problem"), cli.Plural(d.Warnings,
-		"warning"))
+	_, err := fmt.Fprintf(w, "%s\n%s\n", b.String(), total)
 	return err
 }
 

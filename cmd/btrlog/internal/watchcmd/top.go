@@ -257,6 +257,7 @@ func (s *screen) figures() []string {
 	}
 	return columns([][]string{
 		{"may fail", spare},
+		{"store", s.store()},
 		{"archive", fmt.Sprintf("%s behind, oldest record %s; at risk %s", cli.HumanBytes(int64(n.UnarchivedBytes)),
 			oldest(n.OldestMS), risk)},
 		{"load", fmt.Sprintf("%.0f appends/s, %.1f refused/s", n.AppendsPerSecond, n.RefusedPerSecond)},
@@ -266,6 +267,13 @@ func (s *screen) figures() []string {
 			b.PerHour, b.PerMillion)},
 		{"per hour", strings.Join(lines, ", ")},
 	})
+}
+
+func (s *screen) store() string {
+	if s.Health == nil {
+		return "unknown"
+	}
+	return cmp.Or(string(s.Health.Store.Fault), "works")
 }
 
 func (s *screen) nodeLines() []string {

@@ -118,6 +118,7 @@ function draw() {
   if (!view) return;
   patch($('where'), `cluster ${view.cluster_id}, seen from ${view.served_by}`);
   patch($('clock'), `${trouble ? 'Disconnected' : 'Live'}, ${clock(view.time, true)}`);
+  drawDown();
   patch($('numbers'), numbers());
   patch($('zones'), zones());
   patch($('latency'), latency());
@@ -125,6 +126,45 @@ function draw() {
   patch($('bill'), bill());
   patch($('events'), events());
   drawDetail();
+}
+
+function drawDown() {
+  const down = view.logs.filter(l => l.risk?.down), rest = view.protection.logs_without_quorum - fewRows;
+  $('down').hidden = !down.length;
+  patch($('down-logs'), down.slice(0, fewRows).map(l => h('li', null, link(l.name), h('p.soft', null, l.risk.why))),
+    rest > 0 && h('li', null, `and ${count(rest)} more`));
+}
+
+const tile = (name, value, unit, note, level) => item(name,
+  h('dd.big', null, level && icon(live(level)), value, unit && h('small', null, unit)), h('dd.soft', null, note));
+const finding = kind => view.health?.findings.find(f => f.kind === kind);
+const span = ms => ms < 2 * 86400e3 ? age(ms) : `${count(Math.floor(ms / 86400e3))} days`;
+
+function storeTile() {
+  const name = 'Object store', f = finding('store_failing');
+  return !view.health ? tile(name, 'unknown', '', 'waiting for the assessment')
+    : f ? tile(name, view.health.store.fault, '', 'the summary has the cause',
+      f.severity === 'critical' ? 'bad' : 'warning')
+      : tile(name, 'works', '', 'no node reports a failure');
+}
+
+function diskTile() {
+  const name = 'Disk budget', share = n => n.disk_bytes / n.disk_budget_bytes;
+  const [n] = view.nodes.filter(n => n.answers && n.disk_budget_bytes).sort((a, b) => share(b) - share(a));
+  const full = view.nodes.find(n => n.problem?.includes('disk budget is used up'));
+  return full ? tile(name, 'used up', '', `${full.name} refuses appends`, 'bad')
+    : n ? tile(name, `${count(100 * share(n))} %`, `of ${bytes(n.disk_budget_bytes)}`, `on ${n.name}, the fullest node`)
+      : tile(name, 'no limit', '', 'the nodes may fill their disks');
+}
+
+function credentialsTile() {
+  const name = 'Credentials', end = view.health?.credentials_expire, left = new Date(end) - new Date(view.time);
+  const invalid = view.health?.findings.some(f => f.kind === 'node_absent' && /revoked|expired/.test(f.text));
+  return !view.health ? tile(name, 'unknown', '', 'waiting for the assessment')
+    : invalid || left <= 0 ? tile(name, 'invalid', '', 'expired or revoked on some node', 'bad')
+      : end ? tile(name, span(left), 'left', 'until the first certificate or CA expires',
+        finding('credentials') && 'warning')
+        : tile(name, 'none', '', 'the nodes run without credentials');
 }
 
 function margin(m) {
@@ -135,8 +175,7 @@ function margin(m) {
 
 function numbers() {
   const {protection: p, numbers: n} = view, [total, , , device] = view.latency.stages_us;
-  const tile = (name, value, unit, note, level) => item(name,
-    h('dd.big', null, level && icon(live(level)), value, unit && h('small', null, unit)), h('dd.soft', null, note));
+  const dark = p.logs > 0 && p.without_losing_data.nodes < 0; // nobody knows what the silent nodes hold
   const spare = (name, m, gone, note) => !p.known ? tile(name, 'unknown', '', 'waiting for news from every node')
     : !p.logs ? tile(name, '–', '', 'no log has been opened')
       : m.nodes < 0 ? tile(name, 'no node', '', gone, 'bad')
@@ -146,8 +185,9 @@ function numbers() {
       p.logs_with_unarchived_records ? 'at once, for the weakest log' : 'all records are archived'),
     spare('May fail without stopping appends', p.without_stopping_appends, 'some logs accept no appends',
       'at once, for the weakest log'),
-    tile('Bytes at risk', p.known || p.bytes_below_quorum ? bytes(p.bytes_below_quorum) : 'unknown', '',
+    tile('Bytes at risk', p.known && !dark || p.bytes_below_quorum ? bytes(p.bytes_below_quorum) : 'unknown', '',
       'not archived, and on less than a quorum', p.bytes_below_quorum > 0 && 'warning'),
+    storeTile(), diskTile(), credentialsTile(),
     tile('Append on a node, p50', micros(total[0]), total[0] ? `p99 ${micros(total[1])}` : '',
       !n.measured ? 'measuring' : !device[0] ? 'no appends in the last 10 seconds'
         : `${(total[0] / device[0]).toFixed(2)} × the floor, which is the device's write`),
@@ -178,7 +218,8 @@ function node(n) {
     h('div.mono', null, `${n.address}  ${n.incarnation}`),
     n.answers && h('dl', null, plain('Records/s', view.numbers.measured ? rate(n.records_per_second) : '–'),
       plain('Disk', disk), plain('Queue', count(n.queue)), plain('Round trip', micros(n.rtt_us))),
-    n.problem && h('p.soft', null, n.problem));
+    n.problem && h('p.soft', null, n.problem),
+    n.replace_in_ms && !trouble && h('p.countdown', null, `The healer replaces it in ${age(n.replace_in_ms)}.`));
 }
 
 const stages = [

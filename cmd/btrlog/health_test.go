@@ -1,0 +1,147 @@
+package main_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/btrlog/btrlog/internal/cluster/health"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+)
+
+// healthNodes starts the nodes n1, n2, … on hosts of their own.
+func healthNodes(t *testing.T, store string, count int) (procs []*background, addresses []string) {
+	t.Helper()
+	for i := range count {
+		name := fmt.Sprint("n", i+1)
+		p, address := nodeProcess(t, name, filepath.Join(t.TempDir(), name), store, "--host-id", name)
+		procs, addresses = append(procs, p), append(addresses, address)
+	}
+	return procs, addresses
+}
+
+// shownHealth returns the assessment in a command's JSON, or an empty one if the command fails.
+func shownHealth(t *testing.T, args ...string) *health.Assessment {
+	t.Helper()
+	var out struct{ Health health.Assessment }
+	if res := run(t, "", append(args, "--json")...); res.code == 0 {
+		noError(t, json.Unmarshal([]byte(res.out), &out))
+	}
+	return &out.Health
+}
+
+func awaitHeadline(t *testing.T, want string, args ...string) {
+	t.Helper()
+	wait.Until(t, wait.Patience, func() string {
+		if a := shownHealth(t, args...); !strings.HasPrefix(a.Headline(), want) || a.Severity == "" {
+			return fmt.Sprintf("%v finds %+v, want %q first", args, a.Findings, want)
+		}
+		return ""
+	})
+}
+
+func awaitMetrics(t *testing.T, address string, want ...string) {
+	t.Helper()
+	wait.For(t, fmt.Sprintf("%s has the metrics %q", address, want), func() bool {
+		resp, err := http.Get("http://" + address + "/metrics")
+		noError(t, err)
+		defer func() { _ = resp.Body.Close() }()
+		text, err := io.ReadAll(resp.Body)
+		noError(t, err)
+		return !slices.ContainsFunc(want, func(line string) bool { return !strings.Contains(string(text), line+"\n") })
+	})
+}
+
+// The survivor holds no copy of the log, and the node that was assessing is among the dead.
+func TestALogWhoseNodesAreAllDarkIsDownEverywhere(t *testing.T) {
+	t.Parallel()
+	store := storeURL(t)
+	procs, addresses := healthNodes(t, store, 3)
+	on := func(args ...string) []string { return append(args, "--nodes", addresses[2]) }
+	good(t, "", on("log", "create", "dark", "--n", "1", "--on", "n1")...)
+	good(t, "", on("log", "create", "well", "--n", "1", "--on", "n2")...)
+	awaitMetrics(t, addresses[2], `btrlog_cluster_findings{kind="log_down"} 0`)
+	procs[0].end(syscall.SIGKILL)
+
+	const down = "1 of 2 logs accepts no appends: dark."
+	awaitMetrics(t, addresses[2], `btrlog_cluster_findings{kind="log_down"} 1`, "btrlog_node_logs_without_quorum 1")
+	awaitHeadline(t, down, on("cluster", "status")...)
+	awaitHeadline(t, down, on("top")...)
+	wait.For(t, "top counts down to the replacement", func() bool {
+		out := good(t, "", on("top")...)
+		return strings.Contains(out, "■ "+down) && strings.Contains(out, "Unless node n1 returns, the healer replaces")
+	})
+	bad(t, run(t, "", on("cluster", "status", "--check")...), 1, "accepts no appends", "an unknown amount at risk")
+	res := run(t, "", on("doctor", "--timeout", "1m")...)
+	if lines := strings.Split(res.out, "\n"); res.code != 9 || !strings.HasSuffix(lines[1], "health: "+down) {
+		t.Errorf("the doctor ends with %d, and does not lead with the log:\n%s", res.code, res.out)
+	}
+}
+
+func TestAFormerMemberDoesNotPage(t *testing.T) {
+	t.Parallel()
+	store := storeURL(t)
+	procs, addresses := healthNodes(t, store, 4)
+	on := func(args ...string) []string { return append(args, "--nodes", addresses[2]) }
+	good(t, "", on("log", "create", "orders", "--n", "2", "--qw", "2", "--on", "n1,n2")...)
+	good(t, "x\n", on("log", "append", "orders")...)
+	good(t, "", on("log", "replace", "orders", "--node", "n1=n3", "--node", "n2=n4")...)
+	procs[1].end(syscall.SIGKILL)
+	awaitMetrics(t, addresses[0], `btrlog_node_peer_down{peer="n2"} 1`, `btrlog_cluster_findings{kind="node_absent"} 1`,
+		`btrlog_cluster_findings{kind="log_down"} 0`, "btrlog_node_logs_without_quorum 0")
+	wait.For(t, "top counts the log once", func() bool {
+		a := shownHealth(t, on("top")...)
+		return a.Protection.Logs == 1 && a.Headline() == "Node n2 does not answer."
+	})
+}
+
+func TestStatusAndNodesWithoutTheStore(t *testing.T) {
+	t.Parallel()
+	s := newStoreServer(t)
+	_, addresses := healthNodes(t, s.url, 2)
+	on := func(args ...string) []string { return append(args, "--nodes", addresses[1]) }
+	good(t, "", on("log", "create", "orders", "--n", "2", "--on", "n1,n2")...)
+	awaitHeadline(t, "Nothing is at risk.", on("top")...)
+
+	s.mode.Store(storeDown)
+	quick := func(args ...string) []string { return on(append(args, "--timeout", "2s")...) }
+	wait.For(t, "status shows what the nodes know", func() bool {
+		res := run(t, "", quick("cluster", "status", "--check")...)
+		return res.code == 1 && strings.HasPrefix(res.out, "critical  The object store is down.") &&
+			strings.Contains(res.out, "\nn1 ") && strings.Contains(res.out, "\nn2 ") &&
+			strings.Contains(res.out, "known to the nodes: 1 log, none under-protected")
+	})
+	wait.For(t, "nodes lists the nodes", func() bool {
+		res := run(t, "", quick("nodes")...)
+		return res.code == 0 && strings.Contains(res.out, addresses[0]) && strings.Contains(res.err, "store is down")
+	})
+	awaitHeadline(t, "The object store is down.", on("top")...)
+}
+
+// The store stops taking writes after a move has fenced the log's nodes.
+func TestAMoveThatIsStuckHalfwayIsDown(t *testing.T) {
+	t.Parallel()
+	s := newStoreServer(t)
+	_, addresses := healthNodes(t, s.url, 2)
+	on := func(args ...string) []string { return append(args, "--nodes", addresses[0]) }
+	good(t, "", on("log", "create", "orders", "--n", "1", "--on", "n1")...)
+	good(t, "x\n", on("log", "append", "orders")...)
+	s.onPut.Store(ptr(func(key string) {
+		if strings.HasPrefix(key, "ensembles/") { // the last write before the nodes are fenced
+			s.mode.Store(storeReadOnly)
+		}
+	}))
+	if res := run(t, "", on("log", "replace", "orders", "--node", "n1=n2")...); res.code == 0 {
+		t.Fatalf("the move has finished: %+v", res)
+	}
+	awaitHeadline(t, "The only log, orders, accepts no appends.", on("cluster", "status")...)
+	awaitMetrics(t, addresses[1], `btrlog_cluster_findings{kind="log_down"} 1`,
+		`btrlog_cluster_findings{kind="store_failing"} 1`)
+	hasAll(t, good(t, "", on("cluster", "status")...), "The object store refuses writes.", "is stuck halfway")
+}
