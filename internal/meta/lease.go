@@ -80,7 +80,7 @@ func (c *Catalog) SwapLease(ctx context.Context, seen Lease, next LeaseRecord) (
 	if seen.Record.Revision == 0 {
 		known = nil
 	}
-	w, tried := operation{op: "write", object: "healer's lease"}, false
+	w, tried := operation{op: "write", object: "healer's lease", urgent: true}, false
 	return swap(ctx, c, w, c.cfg.Root+leaseName, known, func(old *LeaseRecord) (*LeaseRecord, error) {
 		if old != nil && old.Write != seen.Record.Write && (old.Process != next.Process || tried && old.Holder == "") {
 			return nil, nil

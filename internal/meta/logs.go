@@ -357,7 +357,7 @@ func (c *Catalog) RaiseEpoch(ctx context.Context, name string, r Raise) (Log, er
 			return Log{}, err
 		}
 	}
-	w.replaces = true
+	w.replaces, w.urgent = true, true
 	return swap(ctx, c, w, c.logKey(name), r.Known, func(old *LogRecord) (*LogRecord, error) {
 		switch {
 		case old == nil || old.State == Deleted:
@@ -432,6 +432,7 @@ func (c *Catalog) Install(ctx context.Context, name string, in Install) (Log, er
 	if in.Owner.Epoch == 0 || in.Owner.Nonce == "" || !isEnsembleID(in.Ensemble) {
 		return Log{}, w.err(ErrInvalid, fmt.Errorf("owner %+v, ensemble %q", in.Owner, in.Ensemble))
 	}
+	w.urgent = true
 	return swap(ctx, c, w, c.logKey(name), in.Known, func(old *LogRecord) (*LogRecord, error) {
 		switch {
 		case old == nil || old.State == Deleted || old.ID != in.Owner.ID:

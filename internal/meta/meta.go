@@ -155,6 +155,9 @@ type Config struct {
 	// Ahead is the number of records that Logs and Nodes read concurrently. With 0 or 1, they read
 	// sequentially on the caller's goroutine.
 	Ahead int
+	// Polls makes takeovers and the lease retry a refused write often at first. Stores that limit
+	// the writes to one object need it.
+	Polls bool
 }
 
 // Catalog reads and writes the metadata of one cluster. It is safe for concurrent use.

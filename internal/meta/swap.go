@@ -31,6 +31,8 @@ type operation struct {
 	op, object string
 	// replaces is set if the call almost always replaces the version that it reads first.
 	replaces bool
+	// urgent is set if appends or the healer wait for the call; see pace.
+	urgent bool
 }
 
 func (w operation) err(kind, cause error) *Error {
@@ -98,7 +100,7 @@ func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w operation, ke
 		old = *cur
 	}
 	peek := w.replaces && !given
-	for try := 1; ; try++ {
+	for attempts := (pace{urgent: w.urgent && c.cfg.Polls}); ; {
 		if !have {
 			var err error
 			read := ctx
@@ -155,15 +157,12 @@ func swap[T any, P recordOf[T]](ctx context.Context, c *Catalog, w operation, ke
 		if ctx.Err() != nil {
 			return fail(err)
 		}
-		if try == maxAttempts {
+		step := attempts.failed(err)
+		if attempts.tries == maxAttempts {
 			return fail(errors.Join(errGivenUp, err))
 		}
-		// Do not back off after the first conflict. Its usual cause is a single trim or a lost
-		// reply.
-		if try > 1 || objstore.Retryable(err) {
-			if c.pause(ctx, try) != nil {
-				return fail(err)
-			}
+		if step > 0 && c.pause(ctx, step) != nil {
+			return fail(err)
 		}
 	}
 }

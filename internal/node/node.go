@@ -398,7 +398,8 @@ func (n *Node) joinCluster(ctx context.Context) error {
 }
 
 func (n *Node) newCatalog(store objstore.Store) (*meta.Catalog, error) {
-	c, err := meta.New(store, meta.Config{Root: n.cfg.Root, Random: random64, Now: time.Now, Sleep: sleep, Ahead: 16})
+	c, err := meta.New(store,
+		meta.Config{Root: n.cfg.Root, Random: random64, Now: time.Now, Sleep: sleep, Ahead: 16, Polls: true})
 	if err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}

@@ -12,9 +12,8 @@
 // An object's ETag is its generation, a number that the service never reuses. A conditional Put is
 // one upload with ifGenerationMatch, where 0 means that the object must not exist.
 //
-// Google allows about one write per object per second and rejects further writes with 429. BtrLog
-// rarely replaces objects, so the limit mainly affects start-up, where objstore.Probe takes a few
-// seconds.
+// Google allows about one write per object per second and rejects further writes with 429. A
+// takeover therefore takes an extra second, and objstore.Probe several.
 //
 // The package is a separate module, so only programs that use it depend on the Google Cloud SDK.
 package gcs

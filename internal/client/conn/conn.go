@@ -136,7 +136,7 @@ func Connect(ctx context.Context, cfg Config) (*Conn, error) {
 		return fail(failure.ErrUnavailable, err)
 	}
 	catalog, err := meta.New(c.Requests.Metadata.Wrap(c.Store),
-		meta.Config{Root: c.Config.Root, Random: random64, Now: time.Now, Sleep: Sleep, Ahead: ReadAhead})
+		meta.Config{Root: c.Config.Root, Random: random64, Now: time.Now, Sleep: Sleep, Ahead: ReadAhead, Polls: true})
 	if err != nil {
 		return fail(failure.ErrInvalid, err)
 	}

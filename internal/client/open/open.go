@@ -466,7 +466,9 @@ func (c *Client) drive(ctx context.Context, call *openCall, raised *meta.Log, qw
 		case install != nil:
 			call.reached(Installing)
 			c.Transport.ExpectWait()
+			stop := call.stayPresent(ctx)
 			log, err := c.install(ctx, call.name, raised, install, qw)
+			stop()
 			if err == nil {
 				rec = log.Record
 			}

@@ -193,7 +193,7 @@ func (h *Healer) Run() {
 	defer h.leasing.Unlock()
 	h.leading.Wait()
 	if lease, leader := h.current(); leader != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // a renewal may delay it by one
 		defer cancel()
 		free := meta.LeaseRecord{Process: h.self.Process, Rebalancing: leader.rebalancing()}
 		free.Replans = leader.replanCount()

@@ -24,9 +24,14 @@ type LimitedStore struct {
 	written map[string]time.Time
 }
 
+// NewLimitedStore wraps a store.
+func NewLimitedStore(s objstore.Store) *LimitedStore {
+	return &LimitedStore{Store: s, written: map[string]time.Time{}}
+}
+
 // LimitWrites puts a LimitedStore below the stores of a cluster that has no nodes or clients yet.
 func (c *Cluster) LimitWrites() *LimitedStore {
-	s := &LimitedStore{Store: c.Store.Store, written: map[string]time.Time{}}
+	s := NewLimitedStore(c.Store.Store)
 	c.Store.Store, c.NodeStore.Store = s, s
 	return s
 }

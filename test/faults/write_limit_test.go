@@ -1,0 +1,104 @@
+package faults_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/internal/client/conn"
+	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
+	"github.com/btrlog/btrlog/objstore/memory"
+)
+
+// The store allows one write a second to an object. The clock is that of package synctest.
+func TestTakeoversGetTheirTurnUnderAWriteLimit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := cluster.NewLimitedStore(memory.New(memory.Options{}))
+		catalog := func(seed uint64) *meta.Catalog {
+			c, err := meta.New(store, meta.Config{Random: rand.New(rand.NewPCG(seed, 0)).Uint64, Now: time.Now,
+				Sleep: conn.Sleep, Polls: true})
+			cluster.Must(t, err)
+			return c
+		}
+		opener, trimmer := catalog(1), catalog(2)
+		_, err := opener.Create(t.Context(), "orders", meta.DefaultOptions())
+		cluster.Must(t, err)
+		ensemble, _, err := opener.PutEnsemble(t.Context(), protocol.Ensemble{
+			{Node: "n1", Incarnation: 1}, {Node: "n2", Incarnation: 2}, {Node: "n3", Incarnation: 3}})
+		cluster.Must(t, err)
+		takeOver := func(limit time.Duration) {
+			for range 30 {
+				ctx, cancel := context.WithTimeout(t.Context(), limit)
+				log, err := opener.RaiseEpoch(ctx, "orders", meta.Raise{Nonce: opener.Nonce()})
+				if err == nil {
+					_, err = opener.Install(ctx, "orders",
+						meta.Install{Owner: log.Record.Owner(), Ensemble: ensemble, Start: 1 << 20, Known: &log})
+				}
+				cancel()
+				cluster.Must(t, err)
+			}
+		}
+		takeOver(2200 * time.Millisecond) // each of the two writes follows another at once
+
+		ctx, stop := context.WithCancel(t.Context())
+		var trims sync.WaitGroup
+		defer trims.Wait()
+		defer stop()
+		trims.Go(func() {
+			for before := protocol.LSN(2); ctx.Err() == nil; before++ {
+				_, _ = trimmer.Trim(ctx, "orders", 0, before) // it may lose every turn
+			}
+		})
+		takeOver(6 * time.Second)
+	})
+}
+
+// lateInstall holds back every second write of a log's metadata.
+type lateInstall struct {
+	objstore.Store
+	writes int
+	during func()
+}
+
+func (s *lateInstall) Put(
+	ctx context.Context, key string, body []byte, m map[string]string, cond objstore.Condition,
+) (objstore.Info, error) {
+	if strings.HasPrefix(key, "logs/") {
+		if s.writes++; s.writes%2 == 0 {
+			s.during()
+		}
+	}
+	return s.Store.Put(ctx, key, body, m, cond)
+}
+
+func TestAnOpenerThatWaitsForItsTurnIsNotSilent(t *testing.T) {
+	t.Parallel()
+	c, store := cluster.New(t, cluster.Three...), new(lateInstall)
+	_, r := watched(c)
+	opener := c.Client(func(cfg *btrlog.Config) { store.Store, cfg.Store = cfg.Store, store })
+	heard := false
+	store.during = func() {
+		<-time.After(time.Second)
+		heard = silenceOf(t, r) < quiet
+	}
+	wait.For(t, "the nodes to hear an opener a second after its fence", func() bool {
+		c.Writer(opener, "orders")
+		return heard
+	})
+
+	store.during = func() {
+		wait.For(t, "a standby to replace an opener whose store hangs", func() bool { return silenceOf(t, r) > quiet })
+	}
+	_, err := opener.OpenWriter(cluster.Patient(t), "orders", btrlog.WriterOptions{})
+	cluster.Must(t, err)
+}
