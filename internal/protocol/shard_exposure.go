@@ -15,10 +15,11 @@ func (s *Shard) Held(log LogID) (held []Extent, partial bool) {
 }
 
 // Fenced returns a log's activated epoch, and whether the shard has promised a newer one since. The
-// shard then stores no appends until an open has finished.
+// shard then stores no appends until an open has finished. The epoch is zero for a log that an
+// open is bringing to this shard.
 func (s *Shard) Fenced(log LogID) (activated Epoch, fenced bool) {
 	l := s.logs[log]
-	if l == nil || l.deleted || l.activated == 0 || s.HasLeft(log) {
+	if l == nil || l.deleted || s.HasLeft(log) {
 		return 0, false
 	}
 	return l.activated, l.promised > l.activated

@@ -5,7 +5,8 @@
 // # Invariants
 //
 //  1. It starts from the list of logs, so a log counts even if none of its nodes answers.
-//  2. Only the recorded members of a log count for it. A former member's copy changes nothing.
+//  2. Only the recorded members of a log count for it. A former member can only tell how far
+//     the log is archived.
 //  3. A log is down if it cannot commit, whether its members are silent, full, unsure, without
 //     valid credentials, or waiting for a move.
 //  4. The size of an Assessment does not depend on the number of logs.

@@ -114,7 +114,7 @@ func (c *copies) add(run protocol.Range, have set, qw int, recordBytes float64) 
 
 // extentOf returns how far the log is known to be archived or trimmed, and committed.
 func extentOf(l *Log) (archived, committed protocol.LSN) {
-	archived = max(l.TrimBefore, l.History.Floor(), 1) - 1
+	archived = max(max(l.TrimBefore, l.History.Floor(), 1)-1, l.Archived)
 	committed = max(l.History.Last().Start, 1) - 1
 	for i := range l.Members {
 		if m := &l.Members[i]; m.Absent == "" {

@@ -30,8 +30,10 @@ type Log struct {
 	Members    []Member
 	History    protocol.History
 	TrimBefore protocol.LSN
-	Lost       []protocol.Range // accepted losses, which no node is expected to store
-	Memory     bool             // nodes acknowledge records before they are on disk
+	// Archived is an archived-through that a node outside Members reports. It may be zero.
+	Archived protocol.LSN
+	Lost     []protocol.Range // accepted losses, which no node is expected to store
+	Memory   bool             // nodes acknowledge records before they are on disk
 	// Stalled, if not empty, says why the log commits nothing although its members may be well.
 	Stalled string
 	// Through, if not nil, excludes the records above it. Reports of a busy log come from different

@@ -389,7 +389,14 @@ func (s *Survey) assess(l *Log) {
 		}
 	}
 	s.judgeOpen(l)
-	if l.Result, l.BelowForMS = protection.Assess(&l.input), 0; l.Below != "" {
+	if l.Result, l.BelowForMS = protection.Assess(&l.input), 0; l.AtRiskBytes > 0 || l.Data.Nodes == protection.Gone {
+		// A move copies no archived records, and the new members need the store to learn of them.
+		for _, a := range s.Answers {
+			l.input.Archived = max(l.input.Archived, a.Logs[l.id].Archived)
+		}
+		l.Result = protection.Assess(&l.input)
+	}
+	if l.Below != "" {
 		l.BelowForMS = below.Milliseconds()
 	}
 	if l.Archived {
