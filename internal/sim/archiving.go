@@ -152,12 +152,12 @@ func (n *node) tick() {
 	n.reclaimDue = true // reclaim space after this batch commits
 }
 
-// listen updates the failure detector from the state of the world. A node is silent if it is down
-// or its link is blocked in either direction.
+// listen updates the failure detector from the state of the world. A node is silent if it is down,
+// hangs, or its link is blocked in either direction.
 func (n *node) listen() *protocol.Living {
 	w := n.world
 	for _, o := range w.nodes {
-		if o != n && o.state == nodeUp && !w.net.isBlocked(n.endpoint, o.endpoint) &&
+		if o != n && o.state == nodeUp && !o.hung && !w.net.isBlocked(n.endpoint, o.endpoint) &&
 			!w.net.isBlocked(o.endpoint, n.endpoint) {
 			n.detector.Heard(o.inc, w.now)
 		}

@@ -76,7 +76,7 @@ func (a *writerActor) awaitRoom() {
 		}
 		w.counters.CarriedBytes += int(n.core.Stats().CarriedBytes)
 	}
-	w.crowdGone = true
+	w.over = true
 }
 
 // jostle appends in bursts, or now and then, and checks that the log keeps committing.

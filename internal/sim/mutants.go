@@ -63,6 +63,12 @@ type Mutant struct {
 	// StatusByHighest counts a node as a copy of every record up to its highest, even if it has
 	// holes or void copies.
 	StatusByHighest bool
+	// FromSurvivors assesses only the logs of which a member answers. FormerMembers assesses each
+	// log by the members that it had at first.
+	FromSurvivors, FormerMembers bool
+	// IgnoreFull and IgnoreFences hide from the assessment that a node is full, and that it has
+	// promised an epoch which is not active.
+	IgnoreFull, IgnoreFences bool
 	// RefuseDamage refuses to open a store that has lost data, instead of salvaging it.
 	RefuseDamage bool
 	// ForgetLoss installs an epoch without recording the ranges that the open declared lost (P5).
@@ -97,6 +103,14 @@ func mutants() []Mutant {
 	return []Mutant{
 		{Name: "status-by-highest", Breaks: "status: a node counts as a copy of all records up to its highest",
 			StatusByHighest: true},
+		{Name: "health-from-survivors", Breaks: "health: a log vanishes with its last node",
+			FromSurvivors: true, focus: nightWorld},
+		{Name: "health-by-former-members", Breaks: "health: a log is judged by nodes that it has left",
+			FormerMembers: true, focus: nightWorld},
+		{Name: "health-ignores-full", Breaks: "health: a full node counts as one that accepts appends",
+			IgnoreFull: true, focus: nightWorld},
+		{Name: "health-ignores-moves", Breaks: "health: a log counts as well while its move is stuck",
+			IgnoreFences: true, focus: nightWorld},
 		{Name: "lost-race-412", Breaks: "P1, X3: a 412 after a time-out is treated as a lost race", LostRace: true},
 		r("read-without-fence", "P2: recovery reads without the fence", func(r *protocol.Rules) {
 			r.ReadWithoutFence = true

@@ -51,6 +51,9 @@ type node struct {
 	outbox      []outgoing   // waiting for the batch's write to complete
 	slow        protocol.Time
 	noStore     protocol.Time                 // the object store is unreachable until this time
+	refusedAt   protocol.Time                 // when the read-only store first refused a write; 0: it has not
+	hungAt      protocol.Time                 // when it last began to hang
+	hung        bool                          // the shard's thread stands still
 	formatted   bool                          // the disk contains a store
 	damaged     bool                          // the disk was damaged on purpose, so "unknown" is a valid reply
 	savedDamage map[protocol.LogID]diskDamage // damage while the node is down; key 0 applies to all logs
@@ -191,6 +194,7 @@ func (n *node) stop() {
 	}
 	delete(n.world.net.hosts, n.endpoint)
 	n.life++
+	n.hung, n.refusedAt = false, 0
 	n.core, n.inbox, n.tasks, n.outbox, n.parked, n.busy, n.doomed = nil, nil, nil, nil, nil, false, false
 	if n.state == nodeUp {
 		n.state = nodeDown
@@ -278,6 +282,10 @@ func (n *node) schedule() {
 // may fail. The replies are sent only after that, by the "completed" method.
 func (n *node) batch() {
 	w, life := n.world, n.life
+	if n.hung {
+		n.busy = false
+		return
+	}
 	w.counters.add(&w.counters.Batches)
 	inbox, tasks := n.inbox, n.tasks
 	n.inbox, n.tasks = nil, nil

@@ -70,6 +70,7 @@ type params struct {
 	releaseIdle  protocol.Time // idle time after which a node also drops a log's window
 	calm         bool          // there are no faults (calm.go)
 	crowded      bool          // many logs share small disks (crowd.go)
+	night        bool          // faults last, and the health assessment is judged (night.go)
 	slowStore    bool          // the object store of a calm world is slow
 	disasters    int           // how often a log may lose more disks than it tolerates
 	entries      int           // length above which an epoch history is shortened
@@ -133,6 +134,9 @@ var faultNames = []string{
 func draw(seed uint64) *params {
 	if seed%37 == 34 && seed > 60 {
 		return crowdedWorld.draw(seed)
+	}
+	if seed%17 == 13 && seed > 60 {
+		return nightWorld.draw(seed)
 	}
 	r := derive(seed, "params")
 	p := &params{seed: seed}
@@ -347,6 +351,9 @@ func (p *params) String() string {
 	if p.maintainers > 0 {
 		f += fmt.Sprintf("; %d maintainers, every %s, resizes=%v", p.maintainers, ms(p.maintainEvery), p.resizes)
 	}
+	if p.night {
+		f += "; a night of lasting faults"
+	}
 	if p.moveLoss > 0 {
 		f += fmt.Sprintf("; logs move under %.0f %% loss", 100*p.moveLoss)
 	}
@@ -407,6 +414,11 @@ type counters struct {
 	HotReads, HotRecords, ColdReads, ColdRecords     int
 	Polls, FinalRecords, Tails, MergedRecords        int
 	StatusChecks, StatusEqual                        int // comparisons with the truth: all, and calm ones
+	JudgedDown,
+	JudgedWell int // logs whose assessment was compared with the truth; see pager.go
+	DownDark, DownHung, DownWiped, DownFull          int // JudgedDown, by what was wrong
+	DownMoving, DownUnopened                         int
+	WellDegraded, WellMoved, WellStoreless           int // JudgedWell, by what was wrong
 	LostThenFound                                    int
 	Trims, NoSpace, Restarts, OpenersKilled          int
 	RepairsCutShort, LeftBehind                      int
@@ -442,7 +454,7 @@ var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCu
 	"StoreConflicts", "HiddenRetries", "StaleLists", "HotRecords", "ColdRecords", "MergedRecords", "Tails", "Repaired",
 	"Copied", "ArchivedRaised", "Snapshots", "UnprovenObjects", "Packs", "PacksMerged", "PacksDeleted", "Reclaimed",
 	"Trims", "Restarts", "OpenersKilled", "RepairsCutShort", "LeftBehind", "StoreRefusals", "StoreDenials", "Polls",
-	"LiveReopens", "ManyLogs", "StatusEqual",
+	"LiveReopens", "ManyLogs", "StatusEqual", "JudgedDown", "JudgedWell",
 	"Expired", "Collected", "TrimmedReads", "BroughtBack", "LogsDeleted", "Disasters", "LossesAccepted", "Skips",
 	"LossReads", "HistoriesShortened", "Unlisted", "MovesUnderLoss", "LogsLeft",
 	"Maintained", "Reclaims", "Resizes",

@@ -79,6 +79,9 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 	if w.params.crowded {
 		w.startCrowd()
 	}
+	if w.params.night {
+		w.startNight()
+	}
 	w.nemesis()
 	w.strays()
 	w.twins()
@@ -95,7 +98,7 @@ func runSeed(seed uint64, m Mutant, verbose bool) (o outcome) {
 		w.checkStatus()
 		return w.failure != nil
 	}
-	if w.run(w.params.chaos, func() bool { return failed() || w.crowdGone }); w.failure != nil {
+	if w.run(w.params.chaos, func() bool { return failed() || w.over }); w.failure != nil {
 		return
 	}
 	if w.params.calm {

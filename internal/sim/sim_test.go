@@ -59,8 +59,9 @@ func TestSeeds(t *testing.T) {
 	c := sum.table()
 	for _, name := range required {
 		if slices.Contains([]string{"DamagedSeen", "PartialActivations", "AppliedButUnknown", "TornWrites",
-			"ManyLogs", "LogsDeleted", "KillsInPacking", "Scars", "Forwarded", "Fallbacks"}, name) {
-			continue // rare; see also TestForwarders
+			"ManyLogs", "LogsDeleted", "KillsInPacking", "Scars", "Forwarded", "Fallbacks", "JudgedDown",
+			"JudgedWell"}, name) {
+			continue // rare; see also TestForwarders and TestAssessmentTellsTheTruth
 		}
 		if c[name] == 0 {
 			t.Errorf("%s did not happen in 30 seeds", name)

@@ -28,6 +28,7 @@ type store struct {
 	down     protocol.Time // end of the current outage
 	slow     protocol.Time // end of the current slow phase
 	late     protocol.Time // every listing lags until this time
+	readOnly bool          // writes are refused
 	healed   bool
 
 	clock  func() time.Time // provides the modification times of objects
@@ -39,6 +40,8 @@ type store struct {
 	kills    *rand.Rand
 	// cutOff reports whether the store is currently unreachable for a proc.
 	cutOff func(*proc) bool
+	// refused is called when the read-only store refuses a write of a proc.
+	refused func(*proc)
 
 	created []creation // recent objects, oldest first; a lagging listing omits them
 }
@@ -132,6 +135,9 @@ func (t *store) request(ctx context.Context, op, key string, apply func(context.
 		if t.sched.now < t.down || t.cutOff(p) {
 			t.counters.add(&t.counters.StoreOutages)
 			err = &objstore.Error{Store: t.String(), Op: op, Key: key, Kind: objstore.ErrUnavailable}
+		} else if t.readOnly && (op == "put" || op == "delete") {
+			t.refused(p)
+			err = &objstore.Error{Store: t.String(), Op: op, Key: key, Kind: objstore.ErrDenied}
 		} else {
 			kill := !t.healed && t.params.storeKill > 0 && t.kills.Float64() < t.params.storeKill
 			if kill && t.kills.IntN(2) == 0 {

@@ -42,7 +42,7 @@ type world struct {
 	ids       *rand.Rand // ids, nonces, salts
 	clients   endpoint   // the last endpoint assigned to a client
 	actors    []*client  // live clients that the nemesis may kill or pause
-	crowdGone bool       // the writers of a crowded world have finished
+	over      bool       // a crowded world or a night is ready to heal
 	healed    bool
 	opening   map[protocol.LogID]int // number of unfinished opens that hold a token
 	targets   map[*client]protocol.Ensemble
@@ -71,6 +71,11 @@ type simLog struct {
 	id   protocol.LogID
 	// deleted is set once the log's tombstone is stored. Another log may then reuse the name.
 	deleted bool
+
+	// Only a night sets these (night.go).
+	commits []protocol.Time // when a writer was told of a commit
+	held    bool            // a writer keeps the log open
+	former  []*node         // the members that the latest move has left behind
 }
 
 func newWorld(seed uint64, m Mutant, verbose bool) *world {
@@ -118,12 +123,19 @@ func newWorld(seed uint64, m Mutant, verbose bool) *world {
 	w.store.cutOff = func(p *proc) bool {
 		return slices.ContainsFunc(w.nodes, func(n *node) bool { return w.now < n.noStore && n.runs(p) })
 	}
+	w.store.refused = func(p *proc) {
+		for _, n := range w.nodes {
+			if n.refusedAt == 0 && n.runs(p) {
+				n.refusedAt = w.now
+			}
+		}
+	}
 	w.store.clock = w.storeClock
 	w.check = newChecker(&w.counters, w.fail)
 	w.catalog = w.newCatalog()
 	w.store.puts.stored, w.store.puts.wrote, w.store.puts.removed = w.stored, w.wrote, w.removed
 	w.check.record = w.onRecord
-	if p.maintainers > 0 { // maintenance checks the cluster's format level
+	if p.maintainers > 0 || p.night { // maintenance checks the cluster's format level
 		if _, err := w.newBareCatalog().Cluster(context.Background()); err != nil {
 			panic(fmt.Sprintf("founding a cluster on a healthy store: %v", err))
 		}

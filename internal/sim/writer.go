@@ -1,10 +1,13 @@
 package sim
 
 import (
+	"encoding/binary"
 	"errors"
+	"fmt"
 
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/realdata"
 )
 
 // writerActor is a process that opens a log and appends for a while. It then closes the log,
@@ -226,6 +229,7 @@ func (a *writerActor) acknowledge() {
 		if data, ok := a.sent[a.reported]; ok {
 			a.world.check.acked(a.log.id, a.writer.Epoch(), a.reported, data, a.name)
 			delete(a.sent, a.reported)
+			a.log.noteCommit(a.world)
 			a.world.reach(afterAck)
 		}
 	}
@@ -281,7 +285,9 @@ func (a *writerActor) reopen() {
 		return
 	}
 	if a.nonce == "" {
-		a.nonce = a.catalog.Nonce()
+		if a.nonce = a.catalog.Nonce(); w.params.night { // the assessment tells reopens by their nonce
+			a.nonce = meta.ReopenNonce + a.nonce
+		}
 	}
 	// The old epoch can commit records until Qr nodes have promised the new one (X5).
 	a.duringOpen = func(m protocol.Reply) {
@@ -292,8 +298,9 @@ func (a *writerActor) reopen() {
 		}
 	}
 	defer func() { a.duringOpen = nil }()
-	op, err := a.open(a.log, openOptions{from: a.owner, change: a.rng.IntN(3) > 0, survey: true, timeout: 4 * second,
-		committed: a.writer.Committed(), nonce: a.nonce, taken: a.tokenTaken})
+	roams := !w.params.night // there, only the faults move a log
+	op, err := a.open(a.log, openOptions{from: a.owner, change: roams && a.rng.IntN(3) > 0, survey: roams,
+		timeout: 4 * second, committed: a.writer.Committed(), nonce: a.nonce, taken: a.tokenTaken})
 	if err != nil {
 		if lostTheRace(err) {
 			w.counters.add(&w.counters.Fenced)
@@ -314,4 +321,40 @@ func (a *writerActor) reopen() {
 	for x := a.writer.Committed() + 1; x < a.writer.Next(); x++ {
 		w.check.assigned(a.log.id, a.writer.Epoch(), x, a.sent[x])
 	}
+}
+
+// payload is the header of every simulated record. It identifies the append and the record's
+// position in the batch.
+type payload struct {
+	id         uint64
+	pos, count uint32
+}
+
+const payloadHead = 16
+
+// makePayload returns a record of at least payloadHead bytes. All its bytes derive from the header.
+func makePayload(id uint64, pos, count uint32, size int) []byte {
+	b := make([]byte, max(size, payloadHead))
+	binary.LittleEndian.PutUint64(b, id)
+	binary.LittleEndian.PutUint32(b[8:], pos)
+	binary.LittleEndian.PutUint32(b[12:], count)
+	realdata.Fill(b[payloadHead:], realdata.Kind(id%uint64(realdata.Kinds)), id+uint64(pos))
+	return b
+}
+
+func parsePayload(b []byte) (payload, bool) {
+	if len(b) < payloadHead {
+		return payload{}, false
+	}
+	return payload{
+		binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:]), binary.LittleEndian.Uint32(b[12:]),
+	}, true
+}
+
+func describe(b []byte) string {
+	p, ok := parsePayload(b)
+	if !ok {
+		return fmt.Sprintf("%d bytes", len(b))
+	}
+	return fmt.Sprintf("record %016x.%d/%d", p.id, p.pos, p.count)
 }
