@@ -100,7 +100,7 @@ func TestStatusAccountsForEveryLog(t *testing.T) {
 	h.write("orders", "--survive zone")
 	h.do("log create unused")
 	h.nodes["c1"].end(syscall.SIGKILL)
-	hasAll(t, h.do("cluster status").out, "1 of 1 log is below its profile. ", "appends may stop. ",
+	hasAll(t, h.do("cluster status").out, "The only log, orders, is below its profile.", "appends may stop. ",
 		"1 more log was never opened", "2 logs, 1 under-protected")
 }
 

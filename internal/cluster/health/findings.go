@@ -32,7 +32,7 @@ var logRules = []logRule{
 		func(l *Log) bool { return l.Below != "" && !l.Down() }},
 	{LacksCopy, Warning, "meets its profile but lacks a copy", "meet their profile but lack a copy",
 		func(l *Log) bool { return l.Below == "" && l.Copies < len(l.Members) }},
-	{ZoneLossBlocks, Warning, "would stop with a zone", "",
+	{ZoneLossBlocks, Notice, "would stop with a zone", "",
 		func(l *Log) bool { return l.BlockedByZoneLoss(l.Goal) && !l.Down() }},
 	{SingleCopy, Notice, "would lose data with one node", "",
 		func(l *Log) bool { return l.Below == "" && !l.Archived && l.Data.Nodes == 0 }},

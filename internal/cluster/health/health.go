@@ -190,7 +190,7 @@ func Assess(c *Cluster) *Assessment {
 	if len(a.Findings) > 0 {
 		a.Severity = a.Findings[0].Severity
 	}
-	if a.Protection.Logs > 0 || !a.FromNodes {
+	if c.Unjudged == 0 && (a.Protection.Logs > 0 || !a.FromNodes) {
 		a.Margins = a.Protection.Margins()
 	}
 	return a

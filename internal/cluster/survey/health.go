@@ -45,8 +45,14 @@ func (s *Survey) Health() *health.Assessment {
 func (l *Log) Health() health.Log {
 	h := health.Log{Name: l.Name, Goal: l.Goal, Result: &l.Result, Opening: l.opening,
 		BelowFor: time.Duration(l.BelowForMS) * time.Millisecond}
-	for _, m := range l.ensemble {
-		h.Members = append(h.Members, string(m.Node))
+	var zones []string
+	for _, m := range l.input.Members {
+		if h.Members = append(h.Members, m.Node); m.Zone != "" && !slices.Contains(zones, m.Zone) {
+			zones = append(zones, m.Zone)
+		}
+	}
+	if h.Goal.Survive == protocol.NoProfile { // its owner may count on the zones that it has
+		h.Goal.Zones = max(h.Goal.Zones, len(zones))
 	}
 	return h
 }

@@ -61,6 +61,11 @@ func TestHealthAsksWhetherALogCanCommit(t *testing.T) {
 			two(func(_ *Answer, c *Copy) { c.Estimated = true })(s)
 			s.now = func() time.Time { return s.Logs[0].updated.Add(time.Second) }
 		}, "ok: "},
+		{"two of its three zones on one host, without a profile", func(s *Survey) {
+			for i, name := range []protocol.NodeID{"a", "b", "c"} {
+				s.byID[name].Zone, s.byID[name].Host = string(name), fmt.Sprint("h", i/2)
+			}
+		}, "notice: The only log, log, would stop with a zone."},
 		{"expiring", two(func(a *Answer, _ *Copy) { a.Warnings = []string{"soon"} }),
 			"warning: Nodes a, b have credentials that need attention. On a: soon."},
 		{"one node without the store", func(s *Survey) {

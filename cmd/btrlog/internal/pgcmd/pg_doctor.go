@@ -47,7 +47,12 @@ A finding has one of four severities:
 				postgres.Finding{Severity: postgres.Severity(f.Severity), Check: f.Check, Message: f.Message,
 					Fix: f.Fix})
 		}
-		findings = slices.Insert(findings, 0, cluster...)
+		at := 0 // a log that is down explains the other problems, and comes before them
+		for len(cluster) > 0 && cluster[0].Severity != postgres.Problem && at < len(findings) &&
+			findings[at].Severity == postgres.Problem {
+			at++
+		}
+		findings = slices.Insert(findings, at, cluster...)
 		count := map[postgres.Severity]int64{}
 		for _, f := range findings {
 			count[f.Severity]++
