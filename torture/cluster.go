@@ -91,7 +91,9 @@ type cluster struct {
 	catalog           *btrlog.Client // reads metadata from the store's directory, so no fault affects it
 	nodes             map[string]*node
 	clients           map[string]*clientHost
+	addresses         string // of all nodes, for --nodes
 	histories         []string
+	historyHosts      []string                // the client that has recorded each history
 	fatal             context.CancelCauseFunc // aborts the run when a process exits unexpectedly
 	mu                sync.Mutex
 }
@@ -111,7 +113,6 @@ func (c *cluster) start(ctx context.Context) error {
 		return err
 	}
 	c.nodes, c.clients = make(map[string]*node), make(map[string]*clientHost)
-	var addresses string
 	for _, name := range allNodes {
 		n := &node{host: c.net.Host(name), dir: filepath.Join(c.dir, name, "data")}
 		if err := os.MkdirAll(filepath.Dir(n.dir), 0o755); err != nil {
@@ -125,10 +126,10 @@ func (c *cluster) start(ctx context.Context) error {
 			n.ballast = filepath.Join(c.dir, name, "ballast")
 		}
 		c.nodes[name] = n
-		if addresses != "" {
-			addresses += ","
+		if c.addresses != "" {
+			c.addresses += ","
 		}
-		addresses += n.host.Address()
+		c.addresses += n.host.Address()
 	}
 	if err := c.each(allNodes, func(name string) error { return c.startNode(ctx, name) }); err != nil {
 		return err
@@ -144,7 +145,7 @@ func (c *cluster) start(ctx context.Context) error {
 		// One client accesses the store directly. The other reaches it through the nodes.
 		args := []string{"--store", "http://" + c.net.Host("store").Address()}
 		if i == 0 {
-			args = []string{"--nodes", addresses}
+			args = []string{"--nodes", c.addresses}
 		}
 		if c.authority != nil {
 			args = append(args, "--credentials", c.authority.holder("clients", name))
@@ -242,7 +243,7 @@ func (c *cluster) startClient(ctx context.Context, name string) error {
 	c.mu.Lock()
 	number := len(c.histories) + 1
 	file := filepath.Join(c.dir, fmt.Sprintf("history-%03d-%s.jsonl", number, name))
-	c.histories = append(c.histories, file)
+	c.histories, c.historyHosts = append(c.histories, file), append(c.historyHosts, name)
 	c.mu.Unlock()
 	args := append([]string{"worker", "--name", name, "--number", strconv.Itoa(number), "--history", file}, ch.args...)
 	p, err := c.spawn(ctx, ch.host, args...)

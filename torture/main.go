@@ -5,7 +5,7 @@
 // and a user-space switch connects them.
 //
 // A seed determines the faults, which alternate with fault-free periods. At the end, the command
-// checks the clients' histories. See docs/TESTING.md for details.
+// checks the clients' histories, and the cluster's assessment against them. See docs/TESTING.md.
 //
 //	make torture DURATION=10m
 //
@@ -152,7 +152,7 @@ func torture(o *options, p plan) (err error) {
 	}
 	p.print(out)
 	fmt.Fprintln(out)
-	hosts := append(append([]string{}, allNodes...), "store")
+	hosts := append(append([]string{}, allNodes...), "store", operator)
 	net, err := newNetwork(ctx, append(hosts, clients...), o.seed)
 	if err != nil {
 		return err
@@ -205,6 +205,7 @@ func (t *trial) judge(o *options, runErr error) error {
 	r := evaluate(t.plan, t.windows, t.logs, events, t.stalls)
 	r.Frames, r.Secure = t.cluster.net.Counts(), o.secure
 	r.activity = t.tally.sum()
+	r.assessments(&t.watch, t.windows, progressOf(t.logs, events, t.cluster.historyHosts), t.began)
 	r.covers(t.plan)
 	if runErr != nil {
 		r.violate("the run did not go through: %v", runErr)

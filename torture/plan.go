@@ -52,6 +52,12 @@ const (
 	deadReplace      kind = "dead+replace"
 	leaderKill       kind = "leader-kill"
 	resize           kind = "resize"
+	quorumDead       kind = "quorum-dead"
+	quorumHung       kind = "quorum-hung"
+	membersDark      kind = "members-dark"
+	zonesDark        kind = "zones-dark"
+	moveNoStore      kind = "move+store-cut"
+	fullAndDead      kind = "full+dead"
 )
 
 // kinds lists and describes all faults.
@@ -92,6 +98,12 @@ var kinds = []struct {
 	{deadReplace, "kill -9 of one node and 'btrlog cluster replace'; it returns and is undrained"},
 	{leaderKill, "kill -9 of the healer's leader during a drain"},
 	{resize, "active and idle logs get another profile"},
+	{quorumDead, "an outage: kill -9 of two nodes of three"},
+	{quorumHung, "an outage: SIGSTOP of two nodes of three"},
+	{membersDark, "an outage: all three nodes behind cut links, so that none is left to report their logs"},
+	{zonesDark, "an outage: the nodes of all zones but one behind cut links"},
+	{moveNoStore, "an outage: the store behind cut links, and kill -9 of a node, so that the cheap log must move"},
+	{fullAndDead, "an outage: the store behind cut links, one node of three full, and kill -9 of another"},
 	{renewal, "all certificates and tokens are replaced, again and again"},
 	{caRotation, "the CA and the token key are replaced, with two of each in between"},
 }
@@ -106,10 +118,15 @@ func (k kind) losesData() bool {
 
 // moves reports whether the fault makes the healer move logs.
 func (k kind) moves() bool {
-	return k.outlasts() || slices.Contains([]kind{drain, deadReplace, leaderKill, resize}, k)
+	return k.outlasts() || k.outage() || slices.Contains([]kind{drain, deadReplace, leaderKill, resize}, k)
 }
 
-// outlasts reports whether the fault lasts for longer than replaceAfter.
+// outage reports whether the fault takes logs down until the assessment must have noticed.
+func (k kind) outage() bool {
+	return slices.Contains([]kind{quorumDead, quorumHung, membersDark, zonesDark, moveNoStore, fullAndDead}, k)
+}
+
+// outlasts reports whether the fault lasts until the healer has replaced nodes.
 func (k kind) outlasts() bool { return k == zoneCut || k == deadReturn || k == deadWipe }
 
 // fault is one window of the schedule.
@@ -128,6 +145,14 @@ type fault struct {
 	Steps  []step            `json:"steps,omitempty"`
 	// Rotate makes the workload switch to new logs after this fault.
 	Rotate bool `json:"rotate,omitempty"`
+}
+
+// cutOff returns the client that the fault separates from healthy nodes or stops, if any.
+func (f *fault) cutOff() string {
+	if i := slices.IndexFunc(clients, func(c string) bool { return f.Kind == zoneCut && zoneOf(c) == f.Zone }); i >= 0 {
+		return clients[i]
+	}
+	return f.Client
 }
 
 // step is one timed action of a compound fault. It either cuts or restores a link, or starts a
@@ -222,11 +247,13 @@ func makePlan(seed uint64, duration time.Duration, from []kind) plan {
 		f.aim(r, members, spares)
 		if f.Kind.outlasts() {
 			f.For += replaceAfter
+		} else if f.Kind.outage() {
+			f.For = noticeTime
 		}
 		f.Steps = drawSteps(r, f.Kind, f.For, members)
 		f.Rotate = len(p.Faults)%2 == 1
 		at += f.For + settleTime
-		if at > duration {
+		if at > duration && (duration < longRun || len(p.Faults) >= len(from)) {
 			return p
 		}
 		p.Faults = append(p.Faults, f)
@@ -243,7 +270,7 @@ func (f *fault) aim(r *rand.Rand, members, spares []string) {
 		f.Nodes = []string{members[i]}
 	case deadReplace:
 		f.Nodes, f.To = []string{members[i]}, spares[i]
-	case zoneCut:
+	case zoneCut, zonesDark:
 		f.Zone = zones[i]
 	case clockJump:
 		f.Nodes = []string{members[i]}
@@ -254,8 +281,13 @@ func (f *fault) aim(r *rand.Rand, members, spares []string) {
 		if r.IntN(2) == 0 {
 			f.Jump = -f.Jump
 		}
-	case quorumPause, wipePause, addressSwap, bitFlip:
+	case quorumPause, wipePause, addressSwap, bitFlip, quorumDead, quorumHung:
 		f.Nodes = []string{members[i], members[(i+1)%3]}
+	case membersDark:
+		f.Nodes = slices.Clone(members)
+	case fullAndDead:
+		small := slices.IndexFunc(members, func(n string) bool { return slices.Contains(smallFS, n) })
+		f.Nodes = []string{members[small], members[(small+1+i%2)%3]}
 	case allKill:
 		f.Nodes = slices.Clone(allNodes)
 	case wipeReplace:

@@ -81,6 +81,8 @@ func TestPlanIsWithinTheFailureModel(t *testing.T) {
 			holds := f.For
 			if f.Kind.outlasts() {
 				holds -= replaceAfter
+			} else if f.Kind.outage() {
+				holds -= noticeTime - leastWindow
 			}
 			if f.At < last+controlTime || holds < leastWindow || holds > mostWindow ||
 				f.At+f.For+settleTime > p.Duration {
@@ -101,7 +103,7 @@ func TestPlanIsWithinTheFailureModel(t *testing.T) {
 				if len(f.Nodes) != 2 || f.Nodes[0] == f.Nodes[1] {
 					t.Fatalf("%s hits %v", where, f.Nodes)
 				}
-			case diskFull:
+			case diskFull, fullAndDead:
 				if !slices.Contains(smallFS, f.Nodes[0]) {
 					t.Fatalf("%s would fill a large disk", where)
 				}

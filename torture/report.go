@@ -68,6 +68,7 @@ type result struct {
 	Scanned    int           `json:"records_in_the_end"`
 	Ended      int           `json:"writers_ended"`
 	activity
+	Judged judged `json:"assessments_judged"`
 	// UnknownOutside is the share of appends with an unknown outcome that began in no fault window.
 	UnknownOutside float64       `json:"unknown_outside_windows"`
 	Frames         fabric.Counts `json:"frames"`
@@ -359,6 +360,7 @@ func (r *result) covers(p plan) {
 	if r.Forwarded == 0 {
 		r.violate("no message was ever forwarded")
 	}
+	r.coversAssessment(p)
 }
 
 func (r *result) print(w io.Writer) {
@@ -380,6 +382,9 @@ func (r *result) print(w io.Writer) {
 		r.ByWriters, r.ByMaintenance, r.Forwarded)
 	fmt.Fprintf(w, "%d writers ended; %d of %d logs were found at their profile in the end\n",
 		r.Ended, r.AtProfile, r.Logs)
+	fmt.Fprintf(w, "assessments judged with a log down: %d statuses (%d more could not tell), %d scrapes; "+
+		"with a log committing: %d statuses, %d scrapes\n", r.Judged.DownByCommand, r.Judged.CannotTell,
+		r.Judged.DownByMetric, r.Judged.UpByCommand, r.Judged.UpByMetric)
 	fmt.Fprintf(w, "frames: %d, lost %d, cut %d, duplicated %d, reordered %d, overflow %d\n",
 		r.Frames.Sent, r.Frames.Lost, r.Frames.Cut, r.Frames.Duplicated,
 		r.Frames.Reordered, r.Frames.Overflow)

@@ -45,6 +45,7 @@ type trial struct {
 	stalls  []stall
 	damaged []string // nodes whose disk was damaged at some time
 	tally   tally
+	watch   watch
 }
 
 const (
@@ -77,6 +78,8 @@ func (t *trial) run(ctx context.Context) error {
 	}
 	defer func() { t.stalls = pr.close() }()
 	defer t.observe(ctx)
+	defer t.keepScraping(ctx)()
+	t.watch.hold("")
 	if err := t.rotate(ctx); err != nil {
 		return err
 	}
@@ -95,18 +98,27 @@ func (t *trial) run(ctx context.Context) error {
 		err := t.window(f.Kind, i+1, func() error {
 			over := time.Now().Add(f.For)
 			began := time.Now()
+			t.watch.change()
 			heal, err := t.inject(ctx, f)
 			if err != nil {
 				return err
 			}
 			hit := time.Since(began)
+			if t.watch.hold(f.cutOff()); f.Kind.outage() {
+				over = time.Now().Add(f.For)
+			}
 			if err := t.wait(ctx, time.Until(over)); err != nil {
 				return err
 			}
+			if err := t.look(ctx); err != nil {
+				return err
+			}
 			began = time.Now()
+			t.watch.change()
 			if err := heal(); err != nil {
 				return err
 			}
+			t.watch.hold("")
 			// After all nodes were killed or a disk was wiped, the first duration is the recovery
 			// time. For other faults, the second duration is the recovery time.
 			t.say("fault %d: took %v to inject, %v to heal",

@@ -20,9 +20,12 @@ const verbLimit = 2 * time.Minute
 // waits until every log is back at its profile, and every writer commits again.
 func (t *trial) injectMove(ctx context.Context, f fault) (heal func() error, err error) {
 	undo := nothing
+	if f.Kind.outage() {
+		undo, err = t.takeDown(ctx, f)
+	}
 	switch f.Kind {
 	case zoneCut:
-		undo, err = t.cutZone(ctx, f.Zone)
+		undo, err = t.cutZone(ctx, f)
 	case drain:
 		undo = func() error { return t.verb(ctx, "cluster", "undrain", f.Nodes[0]) }
 		if err = t.verb(ctx, "cluster", "drain", f.Nodes[0]); err == nil {
@@ -62,8 +65,8 @@ func (t *trial) verb(ctx context.Context, args ...string) error {
 
 // cutZone separates a zone's nodes and its client from all other hosts, until the active logs have
 // left the zone. Nobody takes the client's logs over, so its writers must survive being displaced.
-func (t *trial) cutZone(ctx context.Context, zone string) (undo func() error, err error) {
-	c := t.cluster
+func (t *trial) cutZone(ctx context.Context, f fault) (undo func() error, err error) {
+	c, zone := t.cluster, f.Zone
 	dark := slices.DeleteFunc(slices.Clone(allNodes), func(n string) bool { return zoneOf(n) != zone })
 	var inside []*fabric.Host
 	for _, n := range dark {
@@ -85,6 +88,7 @@ func (t *trial) cutZone(ctx context.Context, zone string) (undo func() error, er
 		}
 	}
 	undo = func() error { c.net.set(nil, fabric.Conditions{}); return nil }
+	t.watch.hold(f.cutOff())
 	// Older logs without a profile may have two nodes in the zone, so they cannot move now.
 	if err := t.emptied(ctx, t.active, dark, healLimit); err != nil {
 		return undo, err
@@ -112,6 +116,7 @@ func (t *trial) giveUp(ctx context.Context, f fault) (undo func() error, err err
 		}
 	}
 	if err == nil {
+		t.watch.hold("")
 		err = t.emptied(ctx, t.logs, f.Nodes, limit)
 	}
 	if err != nil {

@@ -54,8 +54,10 @@ func TestLongRunMustCoverEverything(t *testing.T) {
 		"no writer ever moved its log":   func(r *result) { r.ByWriters = 0 },
 		"maintenance never moved a log":  func(r *result) { r.ByMaintenance = 0 },
 		"no message was ever forwarded":  func(r *result) { r.Forwarded = 0 },
+		"no scrape was judged while a log was committing": func(r *result) { r.Judged = judged{} },
 	} {
-		r := &result{Rows: []*row{{Kind: nodeKill}, {Kind: drain}}, activity: activity{1, 1, 1, 1}}
+		r := &result{Rows: []*row{{Kind: nodeKill}, {Kind: drain}}, activity: activity{1, 1, 1, 1},
+			Judged: judged{UpByMetric: 1}}
 		change(r)
 		r.covers(plan{Duration: time.Minute, Kinds: []kind{nodeKill, drain}}) // a short run demands nothing
 		r.covers(plan{Duration: longRun, Kinds: []kind{nodeKill, drain}})
@@ -67,7 +69,7 @@ func TestLongRunMustCoverEverything(t *testing.T) {
 
 func TestEveryLongPlanHasEveryKind(t *testing.T) {
 	for seed := range uint64(200) {
-		r := &result{activity: activity{1, 1, 1, 1}}
+		r := &result{activity: activity{1, 1, 1, 1}, Judged: judged{1, 1, 1, 1, 1}}
 		p := makePlan(seed, longRun, all(t))
 		for _, f := range p.Faults {
 			r.Rows = append(r.Rows, &row{Kind: f.Kind})
