@@ -31,8 +31,12 @@ const (
 	steadyGap = 2 * time.Second
 )
 
-// pagingKinds lists the findings about logs for which an alert pages.
-var pagingKinds = []health.Kind{health.LogDown, health.DataAtRisk}
+// pagingRules lists the alerts that page for logs. Each takes the minimum of a finding over the
+// nodes, or the maximum of its fallback if no node has an assessment.
+var pagingRules = []struct {
+	kind     health.Kind
+	fallback string
+}{{health.LogDown, "btrlog_node_logs_without_quorum"}, {health.DataAtRisk, "btrlog_node_bytes_at_risk"}}
 
 // judged counts the samples to which each rule has applied.
 type judged struct {
@@ -219,7 +223,8 @@ func (r *result) judgePages(scrapes []scrape, windows []window, logs []*progress
 		return
 	}
 	r.Judged.UpByMetric++
-	for _, k := range pagingKinds {
+	for _, rule := range pagingRules {
+		k := rule.kind
 		least := slices.MinFunc(scrapes[after-1:], func(a, b scrape) int {
 			return cmp.Compare(a.Counts[k], b.Counts[k])
 		}).Counts[k]

@@ -146,8 +146,9 @@ func TestLongRunMustJudgeAssessments(t *testing.T) {
 
 func TestPagingCountsTakeTheMinimum(t *testing.T) {
 	node := func(down int) string { return fmt.Sprintf("other 1\n%s %d\n", series(health.LogDown), down) }
-	got := pagingCounts([]string{node(7), "", node(2), "other 0\n"})
-	if want := (map[health.Kind]int{health.LogDown: 2}); !maps.Equal(got, want) {
+	got := pagingCounts([]string{node(7), "", node(2), "btrlog_node_logs_without_quorum 9\n",
+		"btrlog_node_bytes_at_risk 4096\n"})
+	if want := (map[health.Kind]int{health.LogDown: 2, health.DataAtRisk: 1}); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

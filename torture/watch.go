@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -104,17 +105,23 @@ func (t *trial) scrape(ctx context.Context) {
 	}
 }
 
-// pagingCounts evaluates the paging rules: the minimum over the nodes that have the series.
+// pagingCounts evaluates the paging rules on the metrics of all nodes.
 func pagingCounts(texts []string) map[health.Kind]int {
 	counts := map[health.Kind]int{}
-	for _, k := range pagingKinds {
+	for _, rule := range pagingRules {
+		var assessed []int
+		own := 0
 		for _, text := range texts {
-			if name := series(k); strings.Contains(text, name+" ") {
-				n := int(counter(text, name))
-				if least, ok := counts[k]; !ok || n < least {
-					counts[k] = n
-				}
+			if name := series(rule.kind); strings.Contains(text, name+" ") {
+				assessed = append(assessed, int(counter(text, name)))
 			}
+			own = max(own, int(counter(text, rule.fallback)))
+		}
+		if rule.kind == health.DataAtRisk {
+			own = min(own, 1) // bytes, of at least one log
+		}
+		if counts[rule.kind] = own; len(assessed) > 0 {
+			counts[rule.kind] = slices.Min(assessed)
 		}
 	}
 	return counts
@@ -127,19 +134,19 @@ func (t *trial) look(ctx context.Context) error {
 	if history.Now()-t.watch.Phases[len(t.watch.Phases)-1].From < int64(noticeTime) {
 		return nil
 	}
-	for round := range statusRounds {
-		if err := t.wait(ctx, time.Duration(round)*time.Second); err != nil {
-			return err
-		}
-		var wg sync.WaitGroup
+	var wg sync.WaitGroup
+	seen, errs := make([]status, statusRounds), make([]error, statusRounds)
+	for round := range statusRounds { // they overlap, because the command waits for silent nodes
+		pause(ctx, time.Duration(round)*time.Second)
 		wg.Go(func() { t.scrape(ctx) })
-		s, err := t.status(ctx)
-		if wg.Wait(); err != nil {
-			return err
-		}
-		t.watch.Statuses = append(t.watch.Statuses, s)
-		t.say("cluster status, in %v: %s", time.Duration(s.To-s.From).Round(time.Millisecond), s.Headline)
+		wg.Go(func() { seen[round], errs[round] = t.status(ctx) })
 	}
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	t.watch.Statuses = append(t.watch.Statuses, seen...)
+	t.say("cluster status, in %v: %s", time.Duration(seen[0].To-seen[0].From).Round(time.Millisecond), seen[0].Headline)
 	return nil
 }
 
