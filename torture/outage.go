@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 
 	"github.com/btrlog/btrlog"
@@ -59,6 +60,8 @@ func (t *trial) takeDown(ctx context.Context, f fault) (undo func() error, err e
 	}, nil
 }
 
+var fullShard = regexp.MustCompile(`(?m)^btrlog_node_disk_reserve_only\{.*\} 1$`)
+
 // fillUp fills a node's file system, and has large records appended until the node refuses them.
 func (t *trial) fillUp(ctx context.Context, name string) error {
 	n := t.cluster.nodes[name]
@@ -67,7 +70,7 @@ func (t *trial) fillUp(ctx context.Context, name string) error {
 	}
 	err := t.await(ctx, healLimit, func() error {
 		text, err := n.get(ctx, t.cluster.authority, "/metrics")
-		if err == nil && counter(string(text), "btrlog_node_disk_reserve_only") == 0 {
+		if err == nil && !fullShard.Match(text) {
 			err = fmt.Errorf("%s does not say that it is full", name)
 		}
 		return err
