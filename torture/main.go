@@ -194,6 +194,9 @@ func torture(o *options, p plan) (err error) {
 // judge checks the histories and prints the result. runErr is the error that ended the run early.
 func (t *trial) judge(o *options, runErr error) error {
 	t.say("the histories are judged")
+	for _, ch := range t.cluster.clients {
+		ch.kill() // after an error they still run, and one history would end before the other
+	}
 	var events [][]history.Event
 	for _, path := range t.cluster.histories {
 		e, err := history.Load(path)

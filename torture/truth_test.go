@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -150,6 +151,20 @@ func TestPagingCountsTakeTheMinimum(t *testing.T) {
 		"btrlog_node_bytes_at_risk 4096\n"})
 	if want := (map[health.Kind]int{health.LogDown: 2, health.DataAtRisk: 1}); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestPagingRulesAreThoseOfTheAlerts(t *testing.T) {
+	file, err := os.ReadFile("../deploy/monitoring/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, rule := range pagingRules {
+		want := fmt.Sprintf("(min by (job) (%s) or max by (job) (%s)) > 0 for: %.0fm labels: severity: page",
+			series(rule.kind), rule.fallback, pageAfter.Minutes())
+		if !strings.Contains(strings.Join(strings.Fields(string(file)), " "), want) {
+			t.Errorf("no alert has the rule %s", want)
+		}
 	}
 }
 
