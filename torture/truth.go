@@ -16,9 +16,9 @@ import (
 //  1. Never better than the truth. If the faults have not changed for noticeTime, and a log has had
 //     an append waiting but has committed nothing in that time, then 'cluster status --check' fails
 //     and calls the log down, or says that it cannot tell. The metric counts the log.
-//  2. No page for a log that has committed throughout the last minute. An alert waits for pageAfter,
-//     which few faults outlast. So 'cluster status' must also not call a log down that has committed
-//     throughout noticeTime of unchanged faults.
+//  2. No page for a log that has committed throughout the last minute. An alert waits for
+//     pageAfter, which few faults outlast. So 'cluster status' must also not call a log down that
+//     has committed throughout noticeTime of unchanged faults.
 //
 // The assessment cannot see a fault that lies only between a client and healthy nodes. The first
 // rule therefore ignores the appends of a client that is cut off or stopped, and no others.

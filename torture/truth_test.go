@@ -111,7 +111,8 @@ func TestAssessmentIsJudgedByCommits(t *testing.T) {
 	} {
 		n := newNight()
 		c.change(n, &n.watch.Statuses[0])
-		if got := strings.Join(n.judge().Violations, "\n"); c.want == "" && got != "" || !strings.Contains(got, c.want) {
+		got := strings.Join(n.judge().Violations, "\n")
+		if c.want == "" && got != "" || !strings.Contains(got, c.want) {
 			t.Errorf("%s: violations %q, want %q", name, got, c.want)
 		}
 	}
