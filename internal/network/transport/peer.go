@@ -81,8 +81,7 @@ func (p *Peer) OnReply(h wire.Header) {
 // AsksForShard reports whether the caller should send a datagram, so that its reply names the log's
 // shard. A reply by HTTP does not, so a log with only large appends would never get a stream.
 func (p *Peer) AsksForShard(now protocol.Time) bool {
-	if p.lastLane != nil && p.lastLane.light.redialAt.Load() <= int64(now) &&
-		p.lastLane.bulk.redialAt.Load() <= int64(now) || p.askedAt != 0 && now-p.askedAt < fallbackAfter {
+	if p.lastLane != nil && !p.dialFailed(now) || p.askedAt != 0 && now-p.askedAt < fallbackAfter {
 		return false
 	}
 	p.askedAt = now
@@ -213,6 +212,10 @@ func (p *Peer) SendAppend(now protocol.Time, out *Outbox, m *Message) (noStream 
 	}
 	path, again := &p.Node.path, m.run.Again
 	large, blocked := m.Len() > wire.SafeDatagramBytes, path.blocksUDP()
+	if large && !again && p.Node.budget.load.Load() > crowdedBytes &&
+		p.stream(now, out, at, p.target(at, keys, false), m) {
+		return false
+	}
 	if large && m.Len() <= at.limit {
 		p.countLarge(now, again)
 	}

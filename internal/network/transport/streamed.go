@@ -33,6 +33,10 @@ import (
 const (
 	// lightBytes is how much of one log may be unanswered on the light stream.
 	lightBytes = 128 << 10
+	// bridgedBytes is how much may go to a node by HTTP while a stream is being opened.
+	bridgedBytes = 256 << 10
+	// crowdedBytes is the load of a node above which large datagrams could overflow its socket.
+	crowdedBytes = 1 << 20
 	// streamPatience is how long a stream may take to deliver a reply. An append gets more time for
 	// its size at streamRate, in bytes per second.
 	streamPatience = 400 * protocol.Millisecond
@@ -141,10 +145,19 @@ func (p *Peer) sendByTCP(
 		}
 	}
 	if !p.stream(now, out, at, p.target(at, keys, false), m) {
-		p.postAppend(m)
+		// HTTP is many times slower, so a burst does better to wait for its retransmission.
+		if p.Node.postedBytes.Load() < bridgedBytes || p.Node.path.blocksUDP() || p.dialFailed(now) {
+			p.postAppend(m)
+		}
 		return true
 	}
 	return false
+}
+
+// dialFailed reports whether a stream to the log's shard has just failed to open.
+func (p *Peer) dialFailed(now protocol.Time) bool {
+	l := p.lastLane
+	return l != nil && int64(now) < max(l.light.redialAt.Load(), l.bulk.redialAt.Load())
 }
 
 // stream queues an append on one of the peer's streams. It returns false if none is open.

@@ -185,3 +185,17 @@ func TestSlowShardKeepsItsStreams(t *testing.T) {
 	s.locate(testNow + 2*fallbackAfter)
 	s.expect(2*fallbackAfter, 1, 200_000, viaBulk)
 }
+
+func TestBurstWaitsForItsStream(t *testing.T) {
+	s := newRig(t).streaming(1)
+	l := s.lastLane
+	s.lastLane = nil
+	s.expect(0, 1, 200_000, viaHTTP)
+	s.Node.postedBytes.Store(bridgedBytes)
+	s.expect(0, 2, 200_000, notSent)
+	if !s.AsksForShard(testNow) || s.AsksForShard(testNow+1) {
+		t.Error("a peer that knows no shard must ask for it, once")
+	}
+	s.lastLane = l
+	s.expect(0, 2, 200_000, viaBulk)
+}
