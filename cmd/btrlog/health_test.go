@@ -46,7 +46,7 @@ func awaitHeadline(t *testing.T, want string, args ...string) {
 	})
 }
 
-func awaitMetrics(t *testing.T, address string, want ...string) {
+func awaitMetrics(t *testing.T, address string, want ...string) (last string) {
 	t.Helper()
 	wait.For(t, fmt.Sprintf("%s has the metrics %q", address, want), func() bool {
 		resp, err := http.Get("http://" + address + "/metrics")
@@ -54,8 +54,10 @@ func awaitMetrics(t *testing.T, address string, want ...string) {
 		defer func() { _ = resp.Body.Close() }()
 		text, err := io.ReadAll(resp.Body)
 		noError(t, err)
-		return !slices.ContainsFunc(want, func(line string) bool { return !strings.Contains(string(text), line+"\n") })
+		last = string(text)
+		return !slices.ContainsFunc(want, func(line string) bool { return !strings.Contains(last, line+"\n") })
 	})
+	return last
 }
 
 // The survivor holds no copy of the log, and the node that was assessing is among the dead.
@@ -81,6 +83,23 @@ func TestALogWhoseNodesAreAllDarkIsDownEverywhere(t *testing.T) {
 	res := run(t, "", on("doctor", "--timeout", "1m")...)
 	if lines := strings.Split(res.out, "\n"); res.code != 9 || !strings.HasSuffix(lines[1], "health: "+down) {
 		t.Errorf("the doctor ends with %d, and does not lead with the log:\n%s", res.code, res.out)
+	}
+}
+
+// The alerts take the minimum over the nodes, so one node's zero would silence all others.
+func TestANodeThatIsCutOffDoesNotSayThatNoLogIsDown(t *testing.T) {
+	t.Parallel()
+	s := newStoreServer(t)
+	procs, addresses := healthNodes(t, s.url, 2)
+	good(t, "", "log", "create", "dark", "--n", "1", "--on", "n1", "--nodes", addresses[1])
+	procs[0].end(syscall.SIGKILL)
+	s.mode.Store(storeDown)
+	wait.For(t, "n2 assesses without the store", func() bool {
+		return shownHealth(t, "top", "--nodes", addresses[1]).FromNodes
+	})
+	if text := awaitMetrics(t, addresses[1], `btrlog_node_peer_down{peer="n1"} 1`); strings.Contains(text,
+		`btrlog_cluster_findings{kind="log_down"} 0`) {
+		t.Error("n2 reaches neither the store nor the log's node, and reports that no log is down")
 	}
 }
 

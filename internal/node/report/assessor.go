@@ -68,6 +68,21 @@ type Assessed struct {
 	Outdated bool `json:"outdated,omitempty"`
 }
 
+// blind reports whether this node is cut off from most others, and the assessment may miss logs
+// that are down: it was made without the list of logs, or before the node was cut off. The alerts
+// take the minimum over the nodes, so such a node must report no findings.
+func (a *Assessed) blind(v *Snapshot) bool {
+	nodes, heard := 1, 1
+	for i := range v.Peers {
+		if p := &v.Peers[i]; p.State != meta.Retired {
+			if nodes++; !p.Down {
+				heard++
+			}
+		}
+	}
+	return 2*heard <= nodes && (a.FromNodes || 2*len(a.ByNode) > nodes)
+}
+
 // logSigns is what a node's own view says against its logs.
 type logSigns struct {
 	below, withoutQuorum, stuck int

@@ -202,7 +202,7 @@ func (rep *Reporter) Metrics() []ours.Family {
 		rep.shards[i].addMetrics(&l, v, p)
 	}
 	rep.addAlertMetrics(&l, v)
-	rep.addProtectionMetrics(&l)
+	rep.addProtectionMetrics(&l, v)
 	return l.Families()
 }
 

@@ -39,7 +39,7 @@ var (
 	mBytesAtRisk = gauge("btrlog_node_bytes_at_risk", "bytes",
 		"Committed, unarchived bytes in this node's logs that are on fewer than Qw living nodes.")
 	mFindings = gauge("btrlog_cluster_findings", "1", "Logs or nodes of the whole cluster with each kind of finding "+
-		"in 'btrlog cluster status'. Every node reports it; take the minimum, because a node may be cut off.", "kind")
+		"in 'btrlog cluster status'. Take the minimum, because a node that is cut off overstates or omits it.", "kind")
 
 	protectionDescs = []*ours.Desc{mBelowProfile, mWithoutQuorum, mBlockedByZone, mBytesAtRisk}
 )
@@ -284,12 +284,16 @@ func (rep *Reporter) ServeProtection(w http.ResponseWriter, _ *http.Request) {
 
 // addProtectionMetrics adds the cluster's assessment. Without one, it falls back on the node's own
 // view, from the samples that the scrape has just taken.
-func (rep *Reporter) addProtectionMetrics(l *ours.List) {
+func (rep *Reporter) addProtectionMetrics(l *ours.List, v *Snapshot) {
 	var p *protection.Summary
 	if a := rep.assessor.current(); a != nil {
 		p = a.ByNode[string(rep.cfg.ID)]
-		for _, k := range health.Kinds {
-			l.Add(mFindings, float64(a.Count(k)), string(k))
+		if !a.blind(v) {
+			for _, k := range health.Kinds {
+				l.Add(mFindings, float64(a.Count(k)), string(k))
+			}
+		} else if !a.FromNodes {
+			p = nil // it is out of date
 		}
 	}
 	if own := rep.sampledProtection(); p == nil {
