@@ -46,18 +46,31 @@ func TestFullNodesAreNotCalledSilent(t *testing.T) {
 	c.NodeStore.ArchiveDown.Store(true)
 	w := c.Writer(client, "orders")
 	var last btrlog.LSN
-	for range 150 { // 7.5 MB: more than the nodes take, and less than the window
-		var err error
-		last, err = w.Append(cluster.Patient(t), make([]byte, 50_000))
-		cluster.Must(t, err)
+	fill := func() { // until the window is full
+		for range 150 {
+			lsn, err := w.TryAppend(make([]byte, 50_000))
+			if err != nil {
+				return
+			}
+			last = lsn
+		}
 	}
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
 	says := func() string { return fmt.Sprint(w.Sync(cancelled, last)) }
+	wait.For(t, "the nodes to be full", func() bool {
+		fill()
+		return strings.Contains(says(), "n3: no-space")
+	})
 	wait.Until(t, wait.Patience, func() string {
 		for range 3 {
+			fill()
 			resume := make(chan struct{})
-			slow <- resume // n3 owes a reply now
+			select {
+			case slow <- resume: // n3 owes a reply now
+			case <-time.After(5 * time.Second):
+				return "a message to n3"
+			}
 			e := says()
 			close(resume)
 			if !strings.Contains(e, "n3: no-space") || strings.Contains(e, "no answer") {
@@ -69,6 +82,7 @@ func TestFullNodesAreNotCalledSilent(t *testing.T) {
 
 	c.Stop("n3")
 	wait.For(t, "a stopped node to be called silent", func() bool {
+		fill()
 		return strings.Contains(says(), "no answer from n3")
 	})
 }
