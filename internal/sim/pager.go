@@ -17,13 +17,15 @@ import (
 //  1. Never better than the truth. From noticeWithin after the last change and the last commit, the
 //     log is reported as down. For a log without a writer, the failure of the store will also do.
 //  2. No false page. A log that has committed for wellFor, is neither critical nor at risk, unless
-//     it stops within wellGap. A node that has just become full still takes a few records.
+//     it is about to stop. A node that has just become full still takes a few records.
 
 const (
 	noticeWithin = 15 * second
 	wellFor      = 60 * second
 	// wellGap is the longest pause between two commits of a log that counts as committing.
-	wellGap = 4 * second
+	wellGap = 2500 * millisecond
+	// stopsWithin is how long after a true page a log may still commit a few records.
+	stopsWithin = 5 * second
 
 	// surveyPause separates two surveys. The other times are those of a real node.
 	surveyPause   = 3 * second
@@ -188,7 +190,7 @@ func (g *pager) judge(changed protocol.Time) {
 						l.name, ms(since), ms(until), ms(s.at), s.Headline())
 				}
 			}
-			if l.committedAround(s.at-wellFor, s.at+wellGap) {
+			if l.committedAround(s.at-wellFor, s.at+stopsWithin) {
 				if well = true; said.Severity == health.Critical || said.AtRiskBytes > 0 {
 					g.fail("health", "log %s has committed for a minute, but the assessment of %s pages for it: %+v",
 						l.name, ms(s.at), said)
@@ -197,7 +199,7 @@ func (g *pager) judge(changed protocol.Time) {
 		}
 		g.count(l, down, well)
 	}
-	for len(g.shown) > 1 && g.shown[1].at+2*wellGap < g.now { // the later ones may be judged well yet
+	for len(g.shown) > 1 && g.shown[1].at+stopsWithin+wellGap < g.now { // the later ones may be judged well yet
 		g.shown = g.shown[1:]
 	}
 }

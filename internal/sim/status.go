@@ -56,7 +56,8 @@ func (w *world) checkStatus() {
 		}
 		p.Host = fmt.Sprint(p.Zone, "/", s.rng.IntN(4))
 		if n := w.byID[m.Node]; n.core != nil && n.inc == m.Incarnation {
-			p.Absent, p.Report = "", n.report(l.id, in.History)
+			st, _ := n.core.Log(l.id)
+			p.Absent, p.Report, p.Current = "", n.report(l.id, in.History), st.Activated == in.History.Last().Epoch
 		}
 		in.Members = append(in.Members, p)
 	}
@@ -82,7 +83,7 @@ func (w *world) compareStatus(l *simLog, in *protection.Log, lost protocol.LostR
 	archived := w.archivedThrough(l)
 	committed := max(w.check.log(l.id).acked, in.History.Last().Start-1, archived)
 	holders := map[protocol.LSN]uint{}
-	var living, accepting uint
+	var living, accepting, intact uint
 	var knownArchived, knownCommitted protocol.LSN
 	unknown, damaged := 0, false
 	for i, m := range in.Members {
@@ -97,13 +98,20 @@ func (w *world) compareStatus(l *simLog, in *protection.Log, lost protocol.LostR
 		}
 		knownArchived, knownCommitted = max(knownArchived, m.Archived), max(knownCommitted, m.Committed)
 		damaged = damaged || m.Unsure || len(m.Damaged) > 0
+		if m.Current && !m.Unsure && m.DoubtFrom == 0 && len(m.Damaged) == 0 {
+			intact |= 1 << i
+		}
 		n := w.byID[protocol.NodeID(m.Node)]
 		n.eachCopy(l.id, archived, in.History, func(x protocol.LSN) { holders[x] |= 1 << i })
 	}
 	sets := map[uint]bool{}
 	for _, r := range kept(archived+1, committed, lost) {
 		for x := r.From; x <= r.To && !sets[0]; x++ {
-			sets[holders[x]] = true
+			// A move also leaves out the archived records that follow a gap in the archive.
+			leftOut := x < in.History.Last().Start && bits.OnesCount(intact&^holders[x]) > len(in.Members)-in.Qw
+			if !leftOut || !w.inArchive(l, x) {
+				sets[holders[x]] = true
+			}
 		}
 	}
 	data := marginOf(in.Members, living, func(left uint) bool {
@@ -125,6 +133,12 @@ func (w *world) compareStatus(l *simLog, in *protection.Log, lost protocol.LostR
 			"%#v and %#v, but the disks say %#v and %#v; %+v", l.name, archived, committed, got.Data, got.Appends,
 			data, appends, *in)
 	}
+}
+
+// inArchive reports whether an object proves that a record is committed.
+func (w *world) inArchive(l *simLog, x protocol.LSN) bool {
+	objects, err := w.newArchive(true, w.ids).ListObjects(context.Background(), l.id, 0)
+	return err == nil && provenThrough(x-1, objects, nil) >= x
 }
 
 // eachCopy visits the LSNs above floor of which the node's disk has a readable copy that is not

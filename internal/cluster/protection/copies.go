@@ -41,7 +41,7 @@ func countCopies(l *Log, answering set) (c copies) {
 	c.top = committed
 	valid := make([][]protocol.Range, len(l.Members))
 	damaged := make([][]protocol.Range, len(l.Members))
-	cuts := []protocol.LSN{archived + 1, committed + 1, protocol.MaxLSN + 1}
+	cuts := []protocol.LSN{archived + 1, committed + 1, protocol.MaxLSN + 1, l.History.Last().Start}
 	cutAt := func(ranges []protocol.Range) {
 		for _, r := range ranges {
 			cuts = append(cuts, r.From, r.To+1)
@@ -66,7 +66,7 @@ func countCopies(l *Log, answering set) (c copies) {
 	cuts = append(cuts, through+1, c.top+1)
 	slices.Sort(cuts)
 	cuts = slices.Compact(cuts)
-	size := recordSize(l)
+	size, whole := recordSize(l), intact(l)
 	for k := 0; k+1 < len(cuts); k++ {
 		run := protocol.Range{From: cuts[k], To: cuts[k+1] - 1}
 		if run.From <= archived || covers(l.Lost, run.From) || run.From > through && run.From <= c.top {
@@ -85,6 +85,12 @@ func countCopies(l *Log, answering set) (c copies) {
 		}
 		if run.From > committed && (have|may).size() < l.Qw {
 			break // records commit in order, so no later one is committed either
+		}
+		// An open leaves each committed record in the archive or on a write quorum (P6). So a
+		// record that a read quorum lacks is archived, even if no node has listed the archive
+		// since.
+		if run.From < l.History.Last().Start && (whole&^have).size() > len(l.Members)-l.Qw {
+			continue
 		}
 		c.add(run, have&answering, l.Qw, size)
 	}
@@ -122,6 +128,18 @@ func extentOf(l *Log) (archived, committed protocol.LSN) {
 		}
 	}
 	return archived, max(committed, archived)
+}
+
+// intact returns the members that still have every copy that they had when the last open ended.
+func intact(l *Log) (s set) {
+	for i := range l.Members {
+		m := &l.Members[i]
+		if !l.Memory && m.Current && m.Absent == "" && !m.Unsure && !m.Partial && m.DoubtFrom == 0 &&
+			len(m.Damaged) == 0 {
+			s |= 1 << i
+		}
+	}
+	return s
 }
 
 // recordSize returns the mean size of the stored records in bytes.

@@ -51,6 +51,8 @@ type Member struct {
 	Absent string
 	// Leaving asks what would hold if the node were stopped.
 	Leaving bool
+	// Current means that the node had activated the last epoch of History when it reported.
+	Current bool
 	Report
 }
 

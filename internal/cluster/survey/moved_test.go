@@ -11,14 +11,23 @@ import (
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
-// A log has moved from node a to node b, which cannot list the archive.
-func TestFormerMemberTellsWhatIsArchived(t *testing.T) {
+// A log has moved from node a to node b, which cannot list the archive. The move has left out the
+// records up to LSN 8.
+func TestRecordsThatAMoveLeftInTheArchive(t *testing.T) {
 	nodes := []meta.NodeRecord{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 2}}
-	for archived, unreachable := range map[protocol.LSN]int{8: 0, 7: 1} {
-		former := Copy{Activated: 1, Report: protection.Report{Committed: 10, Archived: archived,
-			Held: []protocol.Extent{{From: archived + 1, To: 10, Label: 1}}}}
-		member := Copy{Activated: 2, Start: 11, Peers: []protocol.Incarnation{2}, Qw: 1,
-			Report: protection.Report{Committed: 10, Bytes: 200,
+	for name, c := range map[string]struct {
+		formerKnows, doubtFrom protocol.LSN
+		memory                 bool
+		atRisk                 int
+	}{
+		"intact":                    {},
+		"in doubt":                  {formerKnows: 7, doubtFrom: 1, atRisk: 1},
+		"in memory":                 {formerKnows: 7, memory: true, atRisk: 1},
+		"in memory, but it is told": {formerKnows: 8, memory: true},
+	} {
+		former := Copy{Activated: 1, Report: protection.Report{Committed: 10, Archived: c.formerKnows}}
+		member := Copy{Activated: 2, Start: 11, Peers: []protocol.Incarnation{2}, Qw: 1, Memory: c.memory,
+			Report: protection.Report{Committed: 10, Bytes: 200, DoubtFrom: c.doubtFrom,
 				Held: []protocol.Extent{{From: 9, To: 10, Label: 2}}}}
 		s, err := FromNodes(t.Context(), Config{
 			Sleep: func(context.Context, time.Duration) error { return nil },
@@ -32,9 +41,8 @@ func TestFormerMemberTellsWhatIsArchived(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a := s.Health(); a.Count(health.DataUnreachable) != unreachable ||
-			a.Count(health.DataAtRisk) != unreachable {
-			t.Errorf("archived through %d: %+v", archived, a.Findings)
+		if a := s.Health(); a.Count(health.DataUnreachable) != c.atRisk || a.Count(health.DataAtRisk) != c.atRisk {
+			t.Errorf("%s: %+v", name, a.Findings)
 		}
 	}
 }

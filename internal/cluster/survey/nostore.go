@@ -104,6 +104,6 @@ func (s *Survey) claimed(id protocol.LogID, c *Copy) *Log {
 	if c.Activated > 1 {
 		history = append(history, protocol.History{{Epoch: c.Activated, Start: max(c.Start, 1)}}...)
 	}
-	l.input = protection.Log{Goal: l.Goal, Qw: c.Qw, History: history}
+	l.input = protection.Log{Goal: l.Goal, Qw: c.Qw, History: history, Memory: c.Memory}
 	return l
 }

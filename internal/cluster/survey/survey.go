@@ -70,6 +70,7 @@ type Copy struct {
 	Peers   []protocol.Incarnation
 	Qw      int
 	Profile protocol.Profile
+	Memory  bool
 }
 
 // Answers holds the replies by node. A node that did not reply with its registered incarnation has
@@ -382,6 +383,7 @@ func (s *Survey) assess(l *Log) {
 			c.Report = s.Answers[e.Node].Other
 		}
 		m.Zone, m.Host, m.Report = s.byID[e.Node].Zone, s.byID[e.Node].Host, c.Report
+		m.Current = c.Activated == l.input.History.Last().Epoch
 		below = max(below, c.BelowFor)
 		// The node with the newest view of the archive has the best figure.
 		if l.Unarchived == nil || c.Archived > newest || c.Archived == newest && c.Bytes > *l.Unarchived {

@@ -108,7 +108,8 @@ func (l *LogStatus) copy(full, old bool) survey.Copy {
 	c := survey.Copy{Report: l.report(full), Activated: l.Activated, Promised: l.Promised,
 		BelowFor:  time.Duration(l.BelowForMS) * time.Millisecond,
 		FencedFor: time.Duration(l.FencedForMS) * time.Millisecond, Estimated: old,
-		Name: l.Name, Start: l.Start, Qw: l.Qw, Profile: l.Profile}
+		Name: l.Name, Start: l.Start, Qw: l.Qw, Profile: l.Profile,
+		Memory: strings.HasPrefix(l.Durability, "memory")}
 	if old {
 		c.FencedFor = time.Duration(l.IdleMS) * time.Millisecond
 	}
