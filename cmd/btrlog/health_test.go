@@ -26,11 +26,12 @@ func healthNodes(t *testing.T, store string, count int) (procs []*background, ad
 	return procs, addresses
 }
 
-// shownHealth returns the assessment in a command's JSON, or an empty one if the command fails.
+// shownHealth returns the assessment in a command's JSON, or an empty one if the command prints
+// none.
 func shownHealth(t *testing.T, args ...string) *health.Assessment {
 	t.Helper()
 	var out struct{ Health health.Assessment }
-	if res := run(t, "", append(args, "--json")...); res.code == 0 {
+	if res := run(t, "", append(args, "--json")...); res.out != "" {
 		noError(t, json.Unmarshal([]byte(res.out), &out))
 	}
 	return &out.Health
@@ -80,10 +81,13 @@ func TestALogWhoseNodesAreAllDarkIsDownEverywhere(t *testing.T) {
 		return strings.Contains(out, "■ "+down) && strings.Contains(out, "Unless node n1 returns, the healer replaces")
 	})
 	bad(t, run(t, "", on("cluster", "status", "--check")...), 1, "accepts no appends", "an unknown amount at risk")
-	res := run(t, "", on("doctor", "--timeout", "1m")...)
-	if lines := strings.Split(res.out, "\n"); res.code != 9 || !strings.HasSuffix(lines[1], "health: "+down) {
-		t.Errorf("the doctor ends with %d, and does not lead with the log:\n%s", res.code, res.out)
-	}
+	wait.Until(t, wait.Patience, func() string {
+		res := run(t, "", on("doctor", "--timeout", "1m")...)
+		if lines := strings.Split(res.out, "\n"); res.code != 9 || !strings.HasSuffix(lines[1], "health: "+down) {
+			return fmt.Sprintf("the doctor ends with %d, and does not lead with the log:\n%s", res.code, res.out)
+		}
+		return ""
+	})
 }
 
 // The alerts take the minimum over the nodes, so one node's zero would silence all others.
@@ -138,7 +142,8 @@ func TestStatusAndNodesWithoutTheStore(t *testing.T) {
 	})
 	wait.For(t, "nodes lists the nodes", func() bool {
 		res := run(t, "", quick("nodes")...)
-		return res.code == 0 && strings.Contains(res.out, addresses[0]) && strings.Contains(res.err, "store is down")
+		return res.code == 1 && strings.Contains(res.out, addresses[0]) &&
+			strings.Contains(res.err, "store is down")
 	})
 	awaitHeadline(t, "The object store is down.", on("top")...)
 }
@@ -162,5 +167,8 @@ func TestAMoveThatIsStuckHalfwayIsDown(t *testing.T) {
 	awaitHeadline(t, "The only log, orders, accepts no appends.", on("cluster", "status")...)
 	awaitMetrics(t, addresses[1], `btrlog_cluster_findings{kind="log_down"} 1`,
 		`btrlog_cluster_findings{kind="store_failing"} 1`)
-	hasAll(t, good(t, "", on("cluster", "status")...), "The object store refuses writes.", "is stuck halfway")
+	wait.For(t, "the status to name the store and the move", func() bool {
+		out := run(t, "", on("cluster", "status")...).out
+		return strings.Contains(out, "The object store refuses writes.") && strings.Contains(out, "is stuck halfway")
+	})
 }

@@ -121,7 +121,9 @@ func (n *Node) writeScratch(ctx context.Context) error {
 		_, err := store.Put(ctx, key, []byte("start"), nil, objstore.IfAbsent())
 		unknown := errors.Is(err, objstore.ErrUnknown)
 		if err == nil || unknown {
-			_ = store.Delete(ctx, key) // a node also starts on a store that does not delete
+			cleanup, done := context.WithTimeout(context.WithoutCancel(ctx), aliveTimeout)
+			_ = store.Delete(cleanup, key) // a node also starts on a store that does not delete
+			done()
 		}
 		if !unknown && !objstore.Retryable(err) || try == tries || sleep(ctx, 100*time.Millisecond) != nil {
 			return err

@@ -25,24 +25,32 @@ func TestLogsOfAClientShareOneBudget(t *testing.T) {
 	c := cluster.New(t, "a", "b", "c")
 	client := c.Client()
 	writers := openLogs(c, client, "log", 16)
+	idle := openLogs(c, client, "idle", 1)[0]
 	c.Stop("a")
 	c.Stop("b")
-	last, record := make([]btrlog.LSN, len(writers)), make([]byte, 8192)
+	record := make([]byte, 8192)
+	for range 190 { // a lone log may take its whole window
+		_, err := writers[0].TryAppend(make([]byte, 64<<10))
+		cluster.Must(t, err)
+	}
 	for taken := true; taken; {
 		taken = false
-		for i, w := range writers {
-			if lsn, err := w.TryAppend(record); !errors.Is(err, btrlog.ErrWindowFull) {
+		for _, w := range writers {
+			if _, err := w.TryAppend(record); !errors.Is(err, btrlog.ErrWindowFull) {
 				cluster.Must(t, err)
-				last[i], taken = lsn, true
+				taken = true
 			}
 		}
-		if kept := client.Stats().RetainedBytes; kept > 16<<20 {
+		if kept := client.Stats().RetainedBytes; kept > 20<<20 {
 			t.Fatalf("the writers hold %d bytes", kept)
 		}
 	}
+	if _, err := idle.TryAppend(make([]byte, 1<<20)); err != nil {
+		t.Errorf("a log with nothing to wait for is refused: %v", err)
+	}
 	c.Start("a")
-	for i, w := range writers {
-		cluster.Must(t, w.Sync(cluster.Patient(t), last[i]))
+	for _, w := range writers {
+		cluster.Must(t, w.Sync(cluster.Patient(t), w.Info().Next-1))
 	}
 }
 

@@ -3,9 +3,12 @@ package faults_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +17,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/node"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // Records too large for a datagram arrive intact over a stream, without HTTP requests. A restarted
@@ -65,6 +69,7 @@ func TestLargeRecordsGoOnStreams(t *testing.T) {
 type pathFaults struct {
 	most    atomic.Int64 // larger datagrams are dropped
 	tcpDead atomic.Bool  // connections stay open but deliver nothing
+	tcpShut atomic.Bool  // connections end at once
 }
 
 type faultyWriter struct {
@@ -73,6 +78,9 @@ type faultyWriter struct {
 }
 
 func (w faultyWriter) Write(p []byte) (int, error) {
+	if w.faults.tcpShut.Load() {
+		return 0, net.ErrClosed
+	}
 	if w.faults.tcpDead.Load() {
 		return len(p), nil
 	}
@@ -224,4 +232,44 @@ func TestPathThatStallsTCP(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A busy log prefers a stream even for records that fit a datagram.
+func TestPathThatStallsTCPUnderABurst(t *testing.T) {
+	t.Parallel()
+	c, faults := newClusterWithFaultyPaths(t)
+	client, ctx := c.Client(), cluster.Patient(t)
+	c.Create(client, "log", btrlog.LogOptions{})
+	w := c.Writer(client, "log")
+	cluster.AppendSizes(ctx, t, w, 100, 100_000, 200_000, 100, 100_000, 200_000)
+	faults.tcpDead.Store(true)
+	for range 1000 {
+		_, err := w.Append(ctx, make([]byte, 4000))
+		cluster.Must(t, err)
+	}
+	cluster.Must(t, w.Sync(ctx, w.Info().Next-1))
+}
+
+// The writer keeps asking for its shard, which must not pass for a sign of life.
+func TestWriterThatIsRefusedTCPFallsSilent(t *testing.T) {
+	t.Parallel()
+	c, faults := newClusterWithFaultyPaths(t)
+	client := c.Client()
+	info := c.Create(client, "log", btrlog.LogOptions{})
+	w := c.Writer(client, "log")
+	cluster.Fill(t, w, 3)
+	faults.tcpShut.Store(true)
+	_, err := w.Append(t.Context(), make([]byte, 100_000))
+	cluster.Must(t, err)
+	url := fmt.Sprintf("http://%s/btrlog/v1/silence?log=%d&epoch=%d", c.Address("n1"), uint64(info.ID), w.Info().Epoch)
+	wait.For(t, "n1 to hear nothing from the writer", func() bool {
+		w.Heartbeat()
+		resp, err := http.Get(url)
+		cluster.Must(t, err)
+		var reply struct {
+			Silent time.Duration `json:"silent_ns,string"`
+		}
+		cluster.Must(t, errors.Join(json.NewDecoder(resp.Body).Decode(&reply), resp.Body.Close()))
+		return reply.Silent > 3*time.Second
+	})
 }

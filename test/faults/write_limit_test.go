@@ -92,6 +92,7 @@ func TestAnOpenerThatWaitsForItsTurnIsNotSilent(t *testing.T) {
 		heard = silenceOf(t, r) < quiet
 	}
 	wait.For(t, "the nodes to hear an opener a second after its fence", func() bool {
+		store.writes = 0
 		c.Writer(opener, "orders")
 		return heard
 	})
@@ -99,6 +100,7 @@ func TestAnOpenerThatWaitsForItsTurnIsNotSilent(t *testing.T) {
 	store.during = func() {
 		wait.For(t, "a standby to replace an opener whose store hangs", func() bool { return silenceOf(t, r) > quiet })
 	}
+	store.writes = 0
 	_, err := opener.OpenWriter(cluster.Patient(t), "orders", btrlog.WriterOptions{})
 	cluster.Must(t, err)
 }

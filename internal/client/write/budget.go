@@ -29,18 +29,28 @@ func sizeOf(rec []byte, recs [][]byte) int {
 	return size
 }
 
-// hasRoom reports whether the nodes' budgets admit an append of the given size. Callers hold mu.
-func (w *Writer) hasRoom(size int) bool {
-	return w.account.granted > 0 || w.endpoint.HasRoom(w.machine.UncommittedBytes(), size)
-}
+// caller says what an append does if it finds no room.
+type caller uint8
 
-// awaitRoom has the first waiting append woken, if no commit of this log will wake it. Callers hold
-// mu.
-func (w *Writer) awaitRoom(size int) {
-	if w.machine.Committed() == w.machine.Next()-1 {
+const (
+	tries   caller = iota // it gives up
+	mayWait               // it tries again, as one that waits
+	waits                 // it joins the writer's queue before it unlocks
+)
+
+// hasRoom reports whether the nodes' budgets admit an append of the given size. Callers hold mu.
+func (w *Writer) hasRoom(size int, by caller) bool {
+	if w.account.granted > 0 || w.endpoint.HasRoom(w.machine.UncommittedBytes(), size) {
+		return true
+	}
+	if w.machine.Committed() < w.machine.Next()-1 {
+		return false // the log's next commit wakes the caller
+	}
+	if by == waits {
 		w.account.wanted = size
 		w.endpoint.Await(writerHandler{w})
 	}
+	return by == tries // nothing would tell it when to try again
 }
 
 // Grant implements transport.Claimant.

@@ -198,7 +198,7 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 		s.Node = -1
 	}
 	for node := range ask.All() {
-		if p := w.peers[node]; p.AsksForShard(now) {
+		if p := w.peers[node]; !w.machine.StuckOn(now, node) && p.AsksForShard(now) { // it counts as a heartbeat
 			w.push = protocol.Watermark{Log: w.id, Epoch: w.machine.Epoch(), Incarnation: p.Incarnation}
 			_ = p.SendDatagram(out, &w.push, nil) // without a session, no stream is of use either
 		}

@@ -311,7 +311,7 @@ func (w *Writer) waitAndAppend(
 	for since := protocol.Time(0); ; since = began {
 		w.mu.Lock()
 		var out transport.Outbox
-		if first, last, err = w.appendLocked(&out, pos, rec, recs, since, true); err != errNoSpace {
+		if first, last, err = w.appendLocked(&out, pos, rec, recs, since, waits); err != errNoSpace {
 			w.wakeNext(wt)
 			w.mu.Unlock()
 			w.client.Transport.Send(&out)

@@ -122,7 +122,7 @@ func (w *Writer) TryAppend(rec []byte) (protocol.LSN, error) {
 	if w.windowFull.Load() && !w.paused() {
 		return 0, w.ErrFull
 	}
-	_, last, err := w.append(nil, rec, nil)
+	_, last, err := w.append(nil, rec, nil, tries)
 	switch {
 	case err == errNoSpace:
 		return 0, w.ErrFull
@@ -150,12 +150,12 @@ func (w *Writer) appendBatch(ctx context.Context, pos *protocol.Position, recs [
 func (w *Writer) appendOrWait(
 	ctx context.Context, op string, pos *protocol.Position, rec []byte, recs [][]byte,
 ) (first, last protocol.LSN, err error) {
-	f, l, err := w.append(pos, rec, recs)
+	f, l, err := w.append(pos, rec, recs, mayWait)
 	for quota := (conn.Pacer{Left: w.client.Config.Timeout}); err == errNoSpace || err == errPaused; {
 		if err == errNoSpace {
 			f, l, err = w.waitAndAppend(ctx, op, pos, rec, recs)
 		} else if w.waitForQuota(ctx, &quota) {
-			f, l, err = w.append(pos, rec, recs)
+			f, l, err = w.append(pos, rec, recs, mayWait)
 		} else {
 			return 0, 0, w.overloaded(op)
 		}
@@ -172,10 +172,12 @@ var errNoSpace = protocol.ErrWindowFull
 // append is the hot path. It runs one step of the state machine under the lock, and sends after
 // unlocking. An immediate send takes one encoding and one system call for all nodes. A queued
 // record is sent later, usually by the goroutine that receives the next ack.
-func (w *Writer) append(pos *protocol.Position, rec []byte, recs [][]byte) (first, last protocol.LSN, err error) {
+func (w *Writer) append(
+	pos *protocol.Position, rec []byte, recs [][]byte, by caller,
+) (first, last protocol.LSN, err error) {
 	var out transport.Outbox
 	w.mu.Lock()
-	first, last, err = w.appendLocked(&out, pos, rec, recs, 0, false)
+	first, last, err = w.appendLocked(&out, pos, rec, recs, 0, by)
 	if err == errNoSpace && w.machine.Full() {
 		w.windowFull.Store(true)
 	}
@@ -186,10 +188,9 @@ func (w *Writer) append(pos *protocol.Position, rec []byte, recs [][]byte) (firs
 
 // appendLocked appends the batch recs, or the single record rec if recs is nil. The "since"
 // argument is zero on the first attempt. For a caller at the front of the wait queue, it is the
-// time at which the caller began to wait. A nil pos repeats the last position. A caller that
-// "waits" joins the queue after errNoSpace, before it unlocks.
+// time at which the caller began to wait. A nil pos repeats the last position.
 func (w *Writer) appendLocked(
-	out *transport.Outbox, pos *protocol.Position, rec []byte, recs [][]byte, since protocol.Time, waits bool,
+	out *transport.Outbox, pos *protocol.Position, rec []byte, recs [][]byte, since protocol.Time, by caller,
 ) (first, last protocol.LSN, err error) {
 	switch {
 	case w.err != nil:
@@ -204,10 +205,7 @@ func (w *Writer) appendLocked(
 		return 0, 0, errNoSpace
 	}
 	size := sizeOf(rec, recs)
-	if size <= protocol.MaxRecordBytes && !w.hasRoom(size) {
-		if waits {
-			w.awaitRoom(size)
-		}
+	if size <= protocol.MaxRecordBytes && !w.hasRoom(size, by) {
 		return 0, 0, errNoSpace
 	}
 	now := w.client.Now()

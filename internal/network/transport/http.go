@@ -195,9 +195,6 @@ func (p *Peer) drainQueue() {
 		switch {
 		case err == nil:
 			p.Node.path.httpSucceeded()
-			if m.key.kind == protocol.KindAppend {
-				p.Node.postAckedAt.Store(int64(t.Now()))
-			}
 			t.deliver(p.endpoint.handler, h, reply)
 		case q.ctx.Err() == nil:
 			p.Node.path.httpFailed()

@@ -34,7 +34,6 @@ type Node struct {
 	budget   budget
 
 	postedBytes atomic.Int64 // in the HTTP queues of all peers
-	postAckedAt atomic.Int64 // when an append by HTTP was last answered
 
 	downUntil atomic.Int64  // see SeemsDown
 	sentBytes atomic.Uint64 // see Transport.ZoneBytes

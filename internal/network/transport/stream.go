@@ -29,6 +29,7 @@ type stream struct {
 	heardAt  atomic.Int64 // when a packet last arrived on it
 	readTo   atomic.Int64 // when the newest append that the node has answered on it was sent
 	probedAt atomic.Int64 // when its silence last made an append go by HTTP
+	passedAt atomic.Int64 // when the node last answered an append by another path after that
 }
 
 type connection struct {

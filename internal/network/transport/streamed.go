@@ -23,8 +23,8 @@ import (
 //   - The stream has closed, or the node has answered much later appends of other logs. The second
 //     copy goes by HTTP.
 //   - The stream has long delivered no reply to any log. Either the node or the connection stands
-//     still, so one append goes by HTTP to find out. The others follow only if HTTP is answered
-//     and the stream is not.
+//     still, so one append goes by HTTP to find out. The others follow only if the node answers
+//     by another path, and the stream stays silent.
 //
 // The same rules hold for an append on a forwarder's stream, but each peer of the forwarder keeps
 // its own record and flow. The forwarder's acks say nothing about the peer, so they must not make
@@ -76,10 +76,20 @@ func (s *streamedAppend) overtaken() bool { return s.end <= s.flow.answered }
 // deadline returns when the log has waited long enough for a reply.
 func (s *streamedAppend) deadline() protocol.Time { return max(s.sentAt, s.flow.lastAck) + s.patience }
 
-// bypassed reports whether HTTP has reached the node while the stream stayed silent.
-func (s *stream) bypassed(n *Node) bool {
-	probed := s.probedAt.Load()
-	return s.heardAt.Load() < probed && probed <= n.postAckedAt.Load()
+// bypassed reports whether the node has answered by another path while the stream stayed silent.
+func (s *stream) bypassed() bool { return s.heardAt.Load() < s.passedAt.Load() }
+
+// nodeAnswered notes that the node has answered an append, by any path.
+func (s *stream) nodeAnswered(now protocol.Time) {
+	if s.heardAt.Load() < s.probedAt.Load() {
+		s.passedAt.Store(int64(now))
+	}
+}
+
+// prefersStream reports whether even an append that fits a large datagram should go on a stream.
+func (p *Peer) prefersStream() bool {
+	l := p.lastLane
+	return p.Node.budget.load.Load() > crowdedBytes && l != nil && !l.light.bypassed() && !l.bulk.bypassed()
 }
 
 // lost reports whether an append that was not overtaken needs a second copy.
@@ -89,7 +99,7 @@ func (p *Peer) lost(now protocol.Time, s *streamedAppend) bool {
 		return true
 	case now < s.deadline():
 		return false
-	case s.relayed() || on.bypassed(p.Node) || protocol.Time(on.readTo.Load()) >= s.deadline():
+	case s.relayed() || on.bypassed() || protocol.Time(on.readTo.Load()) >= s.deadline():
 		return true
 	default:
 		return now >= protocol.Time(max(on.heardAt.Load(), on.probedAt.Load()))+s.patience
@@ -110,6 +120,10 @@ func (p *Peer) InTransit(now protocol.Time, x protocol.LSN) bool {
 
 // onStreamedAck notes the reply to an append, if that append went on a stream.
 func (p *Peer) onStreamedAck(now protocol.Time, a *protocol.Ack) {
+	if l := p.lastLane; l != nil {
+		l.light.nodeAnswered(now)
+		l.bulk.nodeAnswered(now)
+	}
 	s, ok := p.streamed[a.First]
 	if !ok {
 		return
@@ -137,9 +151,7 @@ func (p *Peer) sendByTCP(
 		}
 		delete(p.streamed, m.run.From)
 		if on := s.flow.stream; on != nil {
-			if !on.bypassed(p.Node) {
-				on.probedAt.Store(int64(now))
-			}
+			on.probedAt.Store(int64(now))
 			p.postAppend(m)
 			return false
 		}

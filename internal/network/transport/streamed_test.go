@@ -174,7 +174,7 @@ func TestSilentStreamIsProbedWithOneAppend(t *testing.T) {
 	const now = 2 * streamPatience
 	s.expect(now, 1, 200_000, viaHTTP)
 	s.expect(now, 2, 200_000, notSent) // the node's disk may stand still
-	s.Node.postAckedAt.Store(int64(testNow + now))
+	s.answerFrom(s.addr(0), now, 1, protocol.StatusOK)
 	s.expect(now, 2, 200_000, viaHTTP) // the connection does
 	s.expect(now, 3, 200_000, viaHTTP)
 }

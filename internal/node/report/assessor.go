@@ -318,7 +318,12 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 	})
 	a.mu.Unlock()
 	for _, p := range earlier {
-		if copied := new(Assessed); rep.callPeer(ctx, &p.NodeRecord, path, nil, copied) == nil {
+		copied := new(Assessed)
+		if rep.callPeer(ctx, &p.NodeRecord, path, nil, copied) != nil {
+			continue
+		}
+		// A peer that alone lacks the object store must not blind this node too.
+		if copied.Assessment == nil || !copied.FromNodes || rep.storeOf(v).Fault != "" {
 			return copied
 		}
 	}

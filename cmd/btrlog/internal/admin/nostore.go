@@ -21,6 +21,8 @@ import (
 type Outage struct {
 	Store health.Store
 	Nodes []meta.NodeRecord // as a node last read them
+	// Err is why the metadata cannot be read. A command ends with it, after it has shown the rest.
+	Err error
 }
 
 // WithOrWithoutStore connects and calls with. If that fails for want of the object store, and one
@@ -67,7 +69,7 @@ func outageAt(ctx context.Context, c *cli.Connection, address string, cause erro
 	if c.GetJSON(ctx, address, node.StatusPath+"?log=0", &s) != nil { // no log has that ID
 		return nil
 	}
-	o := &Outage{Store: s.Answer().Store, Nodes: s.Registry()}
+	o := &Outage{Store: s.Answer().Store, Nodes: s.Registry(), Err: cause}
 	if o.Store.Fault != health.StoreLost {
 		if !errors.Is(cause, btrlog.ErrUnavailable) {
 			return nil
@@ -100,6 +102,7 @@ func (o *Outage) Survey(ctx context.Context, c *cli.Connection) (*Report, error)
 		return nil, err
 	}
 	rep.fill(s)
+	rep.Outage = o.Err
 	return rep, nil
 }
 

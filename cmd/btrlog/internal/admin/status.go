@@ -28,6 +28,7 @@ type Report struct {
 	Level   release.Level `json:"format_level,omitempty"` // highest level that a node reported
 	Nodes   []*NodeReport `json:"nodes"`
 	Logs    int           `json:"logs"`
+	Outage  error         `json:"-"` // see Outage.Err
 	// Health is the cluster's assessment.
 	Health *health.Assessment `json:"health,omitempty"`
 	// Sentence says in plain words what Protection says in numbers.

@@ -2,6 +2,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -28,9 +29,8 @@ or if it is below its profile. BELOW says how long it has been below its profile
 "At risk" is the size of the log's unarchived records, according to the nodes that reply.
 Archived records are never at risk.
 
-A log accepts no appends without a write quorum,
-	or while its move is stuck halfway. A log cannot be opened if too few of its
-nodes reply.
+A log accepts no appends without a write quorum, or while its move is stuck halfway. A
+log cannot be opened if too few of its nodes reply.
 
 The report also names credentials that expire soon, and nodes that admit clients without
 credentials. On a secure cluster, your credentials must allow the monitor operation.
@@ -84,6 +84,7 @@ func clusterStatus(c *cli.Connection) *cobra.Command {
 		} else {
 			err = rep.Print(cmd.OutOrStdout(), all)
 		}
+		err = cmp.Or(err, rep.Outage)
 		if wrong := rep.Wrong(); err == nil && check && wrong != "" {
 			err = cli.Hint(errors.New(wrong), "see the table for details")
 		}

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -55,11 +56,12 @@ func NodesCommand() *cobra.Command {
 	cli.JSONFlag(cmd, &asJSON, "one line of JSON per node")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var nodes []btrlog.NodeInfo
+		var outage error
 		err := admin.WithOrWithoutStore(cmd, &c, func(client *btrlog.Client) (err error) {
 			nodes, err = client.Nodes(cmd.Context())
 			return err
 		}, func(o *admin.Outage) error {
-			nodes = admin.NodeInfos(o.Nodes)
+			nodes, outage = admin.NodeInfos(o.Nodes), o.Err
 			_, err := fmt.Fprintln(cmd.ErrOrStderr(), cli.Printable(o.Store.Sentence()),
 				"This is the list that a node last read.")
 			return err
@@ -83,7 +85,7 @@ func NodesCommand() *cobra.Command {
 			}
 		}
 		wg.Wait()
-		return printNodes(cmd.OutOrStdout(), asJSON, list)
+		return cmp.Or(printNodes(cmd.OutOrStdout(), asJSON, list), outage)
 	}
 	return cmd
 }
