@@ -70,6 +70,7 @@ type params struct {
 	releaseIdle  protocol.Time // idle time after which a node also drops a log's window
 	calm         bool          // there are no faults (calm.go)
 	crowded      bool          // many logs share small disks (crowd.go)
+	eagerMoves   bool          // a writer appends while it moves its log
 	night        bool          // faults last, and the health assessment is judged (night.go)
 	slowStore    bool          // the object store of a calm world is slow
 	disasters    int           // how often a log may lose more disks than it tolerates
@@ -139,7 +140,7 @@ func draw(seed uint64) *params {
 		return nightWorld.draw(seed)
 	}
 	r := derive(seed, "params")
-	p := &params{seed: seed}
+	p := &params{seed: seed, eagerMoves: seed%2 == 0 && seed > 60}
 	shape := pick(r, [2]int{3, 2}, [2]int{3, 2}, [2]int{3, 2}, [2]int{5, 3}, [2]int{4, 3}, [2]int{3, 3}, [2]int{2, 2})
 	p.n, p.qw = shape[0], shape[1]
 	p.nodes = p.n + r.IntN(3)

@@ -296,6 +296,10 @@ func (a *writerActor) reopen() {
 			a.noteRefusal(ack)
 			a.acknowledge()
 		}
+		if w.params.eagerMoves && a.writer.Err() == nil && a.rng.IntN(3) == 0 {
+			a.appendOne()
+			a.flush()
+		}
 	}
 	defer func() { a.duringOpen = nil }()
 	roams := !w.params.night // there, only the faults move a log
