@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226160346-c8256bc0244a
+	github.com/btrlog/btrlog v0.0.0-20261226174453-7ba49de405a7
 	golang.org/x/sys v0.47.0
 )

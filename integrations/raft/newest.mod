@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226160346-c8256bc0244a
+	github.com/btrlog/btrlog v0.0.0-20261226174453-7ba49de405a7
 	github.com/hashicorp/raft v1.8.0
 )
 
