@@ -140,9 +140,9 @@ func TestClusterStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	res := timesOut(t, time.Second, "", []string{"cluster", "status", "--store", store, "--check"},
-		"1 of 3 nodes unhealthy; 1 log under-protected, 16 B at risk")
+		"1 of 3 nodes unhealthy; 1 log under-protected, with 16 B not archived")
 	if !strings.Contains(res.out, "\nn3: no answer from ") ||
-		!strings.Contains(res.out, "  2/3     2       16 B     has 2 of 3 nodes; n3 does not answer\n") {
+		!strings.Contains(res.out, "  2/3     2       16 B        has 2 of 3 nodes; n3 does not answer\n") {
 		t.Errorf("with a node that hangs:\n%s", res.out)
 	}
 	if err := procs[2].Cmd.Process.Signal(syscall.SIGCONT); err != nil {
@@ -198,10 +198,10 @@ func TestClusterStatus(t *testing.T) {
 	})
 	res = check()
 	bad(t, res, 1, "2 of 2 logs accept no appends: all, one",
-		"1 of 3 nodes unhealthy; 2 logs under-protected, at least 29 B at risk")
+		"1 of 3 nodes unhealthy; 2 logs under-protected, with at least 29 B not archived")
 	if !strings.Contains(res.out,
-		"  0/1     1       unknown  cannot be opened, 1 node must answer; n1 does not answer\n") ||
-		!strings.Contains(res.out, "  1/3     2       29 B     cannot be opened, 2 nodes must answer; n1 ") {
+		"  0/1     1       unknown     cannot be opened, 1 node must answer; n1 does not answer\n") ||
+		!strings.Contains(res.out, "  1/3     2       29 B        cannot be opened, 2 nodes must answer; n1 ") {
 		t.Errorf("without a quorum:\n%s", res.out)
 	}
 	timesOut(t, time.Second, "", []string{"cluster", "status", "--nodes", closedPort(t)}, "connect: unavailable",

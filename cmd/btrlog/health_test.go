@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
@@ -80,7 +81,7 @@ func TestALogWhoseNodesAreAllDarkIsDownEverywhere(t *testing.T) {
 		out := good(t, "", on("top")...)
 		return strings.Contains(out, "■ "+down) && strings.Contains(out, "Unless node n1 returns, the healer replaces")
 	})
-	bad(t, run(t, "", on("cluster", "status", "--check")...), 1, "accepts no appends", "an unknown amount at risk")
+	bad(t, run(t, "", on("cluster", "status", "--check")...), 1, "accepts no appends", "unknown amount not archived")
 	wait.Until(t, wait.Patience, func() string {
 		res := run(t, "", on("doctor", "--timeout", "1m")...)
 		if lines := strings.Split(res.out, "\n"); res.code != 9 || !strings.HasSuffix(lines[1], "health: "+down) {
@@ -171,4 +172,22 @@ func TestAMoveThatIsStuckHalfwayIsDown(t *testing.T) {
 		out := run(t, "", on("cluster", "status")...).out
 		return strings.Contains(out, "The object store refuses writes.") && strings.Contains(out, "is stuck halfway")
 	})
+}
+
+// Both let a request time out, but only the store's outage forbids a restart.
+func TestAdviceTellsAHungStoreFromAHungNode(t *testing.T) {
+	t.Parallel()
+	s := newStoreServer(t)
+	procs, addresses := healthNodes(t, s.url, 1)
+	on := func(args ...string) []string { return append(args, "--nodes", addresses[0]) }
+	s.mode.Store(storeHung)
+	for _, args := range [][]string{on("log", "info", "orders"), on("cluster", "ok-to-stop", "n1")} {
+		timesOut(t, time.Second/2, "", args, "the object store is down or slow", "do not restart nodes")
+	}
+	s.mode.Store(storeWell)
+	noError(t, procs[0].Cmd.Process.Signal(syscall.SIGSTOP))
+	defer procs[0].end(syscall.SIGKILL)
+	for _, args := range [][]string{on("cluster", "status"), on("top", "--once")} {
+		timesOut(t, time.Second/4, "", args, "the node does not answer", "'btrlog cluster status --store URL'")
+	}
 }

@@ -39,6 +39,7 @@ const (
 	storeReadOnly // what would change something is forbidden
 	storeEndless  // some listings never end, and have only keys that nobody knows
 	storeSilent   // some listings get no answer
+	storeHung     // no request gets an answer
 )
 
 func newStoreServer(t *testing.T) *storeServer {
@@ -56,6 +57,10 @@ func newStoreServer(t *testing.T) *storeServer {
 	srv := &http.Server{
 		Protocols: new(http.Protocols),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if s.mode.Load() == storeHung {
+				<-r.Context().Done()
+				panic(http.ErrAbortHandler)
+			}
 			if s.mode.Load() == storeDown {
 				panic(http.ErrAbortHandler)
 			}

@@ -73,6 +73,7 @@ type flusher struct {
 	snapshots atomic.Uint64
 	mu        sync.Mutex
 	lastErr   string
+	lastLog   protocol.LogID // whose job had lastErr
 	lastTime  time.Time
 	since     time.Time // first failure since the last successful job; zero if none
 	unwritten bool      // one of those failures was a write
@@ -125,6 +126,9 @@ func (f *flusher) note(n *Node, r *work.Result) {
 		// A store that refuses writes may still list, so an empty listing proves nothing.
 		if !f.unwritten || !r.Key.IsListing() || len(r.Objects) > 0 {
 			f.since, f.unwritten = time.Time{}, false
+			if r.Key.Log == f.lastLog {
+				f.lastErr = ""
+			}
 		}
 		f.mu.Unlock()
 		return
@@ -135,7 +139,7 @@ func (f *flusher) note(n *Node, r *work.Result) {
 	}
 	f.failed.Add(1)
 	f.mu.Lock()
-	f.lastErr, f.lastTime = r.Err.Error(), time.Now()
+	f.lastErr, f.lastLog, f.lastTime = r.Err.Error(), r.Key.Log, time.Now()
 	f.unwritten = f.unwritten || !r.Key.IsListing()
 	if f.since.IsZero() {
 		f.since = f.lastTime
@@ -156,9 +160,17 @@ func (f *flusher) failing() (time.Duration, string) {
 	return time.Since(f.since), f.lastErr
 }
 
+// errorLingers is how long the success of other logs leaves an error standing. A job that still
+// fails is tried again sooner.
+const errorLingers = time.Minute
+
+// last returns the latest error and its time, or "" if archiving has recovered from it.
 func (f *flusher) last() (string, time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.since.IsZero() && time.Since(f.lastTime) > errorLingers {
+		return "", time.Time{}
+	}
 	return f.lastErr, f.lastTime
 }
 

@@ -210,7 +210,8 @@ func TestStoreOutage(t *testing.T) {
 	store.down.Store(0)
 	eventually(t, "the segments to be archived", func() bool {
 		l, _ := logAt(n, 31)
-		return l.ArchivedThrough == 12 && n.Status().Flush.Pending == 0
+		f := n.Status().Flush
+		return l.ArchivedThrough == 12 && f.Pending == 0 && f.LastError == ""
 	})
 }
 

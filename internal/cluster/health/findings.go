@@ -130,7 +130,7 @@ func (a *Assessment) addNodes(nodes []Node) {
 		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(absent)) {
-		a.add(Warning, NodeAbsent, len(absent[why]), "%s.", nodesThat(absent[why], why))
+		a.add(Warning, NodeAbsent, len(absent[why]), "%s.%s", nodesThat(absent[why], why), darkZones(nodes, why))
 	}
 	if len(unready) > 0 {
 		a.add(Warning, NodeNotReady, len(unready), "%s%s.", nodesThat(unready, "is not ready"),
@@ -145,6 +145,27 @@ func (a *Assessment) addNodes(nodes []Node) {
 	}
 }
 
+// darkZones names the zones in which all nodes are absent, and one of them for the given reason. It
+// returns a sentence with a leading space, or "".
+func darkZones(nodes []Node, why string) string {
+	dark := map[string]bool{}
+	for i := range nodes {
+		if n := &nodes[i]; n.Absent == why && n.Zone != "" {
+			dark[n.Zone] = true
+		}
+	}
+	for i := range nodes {
+		if nodes[i].Absent == "" {
+			delete(dark, nodes[i].Zone)
+		}
+	}
+	if len(dark) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" %s %s %s no working node.", agree(len(dark), "Zone", "Zones"),
+		some(slices.Sorted(maps.Keys(dark)), 6), agree(len(dark), "has", "have"))
+}
+
 // storeWords holds each fault's predicate and consequence, the worst first.
 var storeWords = []struct {
 	fault      StoreFault
@@ -157,19 +178,24 @@ var storeWords = []struct {
 	{NotArchiving, "takes no archives", " The nodes' disks are filling up."},
 }
 
-const noOpens = " Open writers continue, but no log can be opened, and nothing is archived."
+const (
+	noOpens   = " No log can be opened, and nothing is archived."
+	writersGo = " Open writers continue until the disks are full."
+	noRestart = " Restore access to the store, and do not restart nodes or writers: they cannot start without it."
+)
 
 // Sentence names the fault and its cause.
 func (s Store) Sentence() string {
 	for _, w := range storeWords {
 		if w.fault == s.Fault {
-			return fmt.Sprintf("The object store %s: %s.", w.is, brief(s.Why))
+			return fmt.Sprintf("The object store %s: %s.", w.is, Brief(s.Why))
 		}
 	}
 	return "The object store works."
 }
 
 // addStore reports the worst fault. Nodes write seldom, so one that cannot write speaks for all.
+// It needs the findings about logs.
 func (a *Assessment) addStore(c *Cluster) {
 	for _, w := range storeWords {
 		var seenBy []string
@@ -194,12 +220,19 @@ func (a *Assessment) addStore(c *Cluster) {
 		} else if where != "" {
 			severity, effect = Warning, ""
 		}
+		if effect == noOpens && a.Count(LogDown) == 0 {
+			effect += writersGo
+		}
+		next := ""
+		if w.effect == noOpens {
+			next = noRestart
+		}
 		if a.FromNodes {
 			effect += " This is what the nodes know; a log may be missing if none of its nodes answers."
 		}
-		a.Store = Store{found.Fault, brief(found.Why)}
-		a.add(severity, StoreFailing, max(1, len(seenBy)), "The object store %s%s.%s The cause: %s.", w.is, where,
-			effect, a.Store.Why)
+		a.Store = Store{found.Fault, Brief(found.Why)}
+		a.add(severity, StoreFailing, max(1, len(seenBy)), "The object store %s%s.%s The cause: %s.%s", w.is, where,
+			effect, a.Store.Why, next)
 		return
 	}
 }
@@ -210,10 +243,10 @@ func (a *Assessment) addHealer(h *Healer) {
 	}
 	if h.Stuck > 0 {
 		a.add(Warning, HealerBlocked, h.Blocked, "The healer has no place for %s (%s).", logs(h.Stuck),
-			brief(h.Blocker))
+			Brief(h.Blocker))
 	} else if h.Blocked > 0 {
 		a.add(Notice, HealerBlocked, h.Blocked, "The healer has failed to move %s (%s).", logs(h.Blocked),
-			brief(h.Blocker))
+			Brief(h.Blocker))
 	}
 }
 
@@ -248,8 +281,16 @@ func nodesThat(names []string, predicate string) string {
 
 // because gives the reason of the first of some nodes.
 func because(names []string, why string) string {
-	return agree(len(names), ": ", ". On "+names[0]+": ") + brief(why)
+	return agree(len(names), ": ", ". On "+names[0]+": ") + Brief(why)
 }
 
-// brief makes one bounded line of an error's text.
-func brief(text string) string { return fmt.Sprintf("%.300s", strings.Join(strings.Fields(text), " ")) }
+// Brief makes one bounded line of an error's text. It shortens the middle, because the text begins
+// with what was tried and ends with the cause.
+func Brief(text string) string {
+	const head, tail = 100, 197
+	r := []rune(strings.Join(strings.Fields(text), " "))
+	if len(r) <= head+tail+3 {
+		return string(r)
+	}
+	return string(r[:head]) + " … " + string(r[len(r)-tail:])
+}

@@ -38,6 +38,7 @@ type Cluster struct {
 // Node is the state of one node.
 type Node struct {
 	Name string
+	Zone string // empty: in no zone
 	// Absent, if not empty, says why the node serves no log, for example "does not answer".
 	Absent   string
 	Draining bool

@@ -199,6 +199,9 @@ func problemOf(m *Member, l lack) Problem {
 		if l.ranges > 1 {
 			p.Why += " and others"
 		}
+		if m.Full {
+			p.Why = "is full and " + p.Why
+		}
 	case m.Full:
 		p.Why = "is full"
 	case m.DoubtFrom != 0:

@@ -230,6 +230,14 @@ func TestExcludedRecords(t *testing.T) {
 	}
 }
 
+func TestAFullNodeThatLacksRecordsIsCalledFull(t *testing.T) {
+	l := logOf(placement.Goal{N: 3, Qw: 2}, 2, "a b c<")
+	l.Members[2].Full = true
+	if r := Assess(l); r.Problems[0] != (Problem{"n2", "is full and lacks LSN 6..10", true}) {
+		t.Errorf("%+v", r)
+	}
+}
+
 func TestSentence(t *testing.T) {
 	var s Summary
 	g := placement.Goal{N: 3, Qw: 2, Zones: 3}

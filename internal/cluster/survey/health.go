@@ -23,7 +23,8 @@ func (s *Survey) Health() *health.Assessment {
 		if r.State == meta.Retired {
 			continue
 		}
-		n := health.Node{Name: string(r.ID), Absent: s.nodeAbsence(r), Draining: r.State == meta.Draining}
+		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r),
+			Draining: r.State == meta.Draining}
 		if a := s.Answers[r.ID]; a != nil {
 			n.Store, n.Warnings, n.Expires = a.Store, a.Warnings, a.Expires
 			if !a.OnlyStore {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/base/release"
 	"github.com/btrlog/btrlog/internal/cluster/events"
+	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/meta"
 	"github.com/btrlog/btrlog/internal/ops/dashboard"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -42,9 +43,9 @@ type ranker struct {
 	verdicts    verdicts         // those of the latest walk
 	living      *protocol.Living // as of its start
 	began, span protocol.Time    // the start of the latest walk, and the time since the one before
-	// before and highest hold the highest LSN of each recently written log, as of the previous and
-	// the latest walk.
-	before, highest map[protocol.LogID]protocol.LSN
+	// before and committed hold the committed LSN of each recently written log, as of the previous
+	// and the latest walk. Records that only a minority stores make no rate.
+	before, committed map[protocol.LogID]protocol.LSN
 }
 
 // ranking returns the latest ranking, which is immutable and may be nil. It starts a walk if one is
@@ -60,7 +61,7 @@ func (t *Shard) ranking(now protocol.Time, v verdicts, living *protocol.Living) 
 	}
 	r.due, r.began, r.span, r.verdicts, r.living = now+wait, now, now-r.began, v, living
 	r.next = &dashboard.Ranking{Stamp: uint64(now)}
-	r.before, r.highest = r.highest, make(map[protocol.LogID]protocol.LSN, len(r.highest))
+	r.before, r.committed = r.committed, make(map[protocol.LogID]protocol.LSN, len(r.committed))
 	r.walk = logWalk[struct{}]{begin: func() {}, visit: t.rank, end: func(protocol.Time) struct{} {
 		r.last, r.before = r.next, nil
 		return struct{}{}
@@ -81,10 +82,10 @@ func (t *Shard) rank(id protocol.LogID, now protocol.Time) {
 	r.row = dashboard.LogRow{Name: g.Name, Epoch: uint64(g.Activated), UnarchivedBytes: g.UnarchivedBytes,
 		OldestMS: int64(g.OldestAge / protocol.Time(time.Millisecond))}
 	if g.LastAppend != 0 && now-g.LastAppend < r.due-r.began+rankGrace {
-		if before, ok := r.before[id]; ok && g.Highest > before {
-			r.row.Rate = math.Ceil(float64(g.Highest-before)/time.Duration(r.span).Seconds()*10) / 10
+		if before, ok := r.before[id]; ok && g.Watermark > before {
+			r.row.Rate = math.Ceil(float64(g.Watermark-before)/time.Duration(r.span).Seconds()*10) / 10
 		}
-		r.highest[id] = g.Highest
+		r.committed[id] = g.Watermark
 	}
 	r.next.Past.Add(float64(g.Highest), len(g.Peers))
 	if risk, ok := t.riskOf(id, r.verdicts); ok {
@@ -149,7 +150,7 @@ func (rep *Reporter) report(ctx context.Context, have dashboard.Have) dashboard.
 		Incarnation: snap.Incarnation.String(),
 		Version:     release.Version, Process: rep.cfg.Process, DiskBudget: rep.cfg.DiskBudget}
 	if err := firstOf(rep.unready(snap)); err != nil {
-		r.Problem = fmt.Sprintf("%.300s", err)
+		r.Problem = health.Brief(err.Error())
 	}
 	var v verdicts
 	r.Protection, v = rep.protectionReport()
@@ -184,7 +185,7 @@ func healingReport(snap *Snapshot) dashboard.Healing {
 	off, s := snap.Identity.Level < meta.HealingLevel, &snap.Heal
 	h := dashboard.Healing{Leader: string(s.Leader), Waiting: s.Waiting, Off: off, Logs: s.Logs, Blocked: s.Blocked}
 	if len(s.Blockers) > 0 {
-		h.Blocker = fmt.Sprintf("%s: %.300s", s.Blockers[0].Log, s.Blockers[0].Why)
+		h.Blocker = fmt.Sprintf("%s: %s", s.Blockers[0].Log, health.Brief(s.Blockers[0].Why))
 	}
 	return h
 }

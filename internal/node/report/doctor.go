@@ -94,9 +94,9 @@ func (rep *Reporter) examine(ctx context.Context, limit time.Duration) doctor.Re
 		})
 	}
 	report.Findings = host.Examine(ctx)
-	if err := rep.Ready(); err != nil {
+	if ps := rep.Unready(); len(ps) > 0 {
 		report.Findings = append(report.Findings, doctor.Found(doctor.Problem, "ready",
-			"the node is not ready: %v", err).WithFix("see 'btrlog cluster status' and the node's log"))
+			"the node is not ready: %v", firstOf(ps)).WithFix("%s", fixOf(ps)))
 	}
 	if files := rep.cfg.Credentials; files != nil {
 		report.Findings = append(report.Findings, doctor.Credentials(files.Current().Expiries(), files.Dir(),
@@ -151,4 +151,26 @@ func (rep *Reporter) getFromPeer(ctx context.Context, address, path string, v an
 func ServeGoroutines(w http.ResponseWriter, _ *http.Request) {
 	respond.Begin(w, "text/plain; charset=utf-8")
 	_ = pprof.Lookup("goroutine").WriteTo(w, 1) // fails only if the client has left
+}
+
+// fixOf returns the next step for a node that is not ready. The object store comes first, because
+// its outage also fills the disk, and forbids a restart.
+func fixOf(ps []Problem) string {
+	for _, r := range []struct {
+		kind ProblemKind
+		fix  string
+	}{
+		{StoreLost, "do not restart the node; follow docs/runbooks/bucket-lost.md"},
+		{StoreUnreachable, "do not restart the node; follow docs/runbooks/object-store-down.md"},
+		{NotArchiving, "follow docs/runbooks/archive-stopped.md"},
+		{DiskReserveOnly, "follow docs/runbooks/disk-full.md"},
+		{StoreLatched, "follow docs/runbooks/disk-failing.md"},
+		{ShardStuck, "follow docs/runbooks/disk-failing.md"},
+		{CredentialsExpired, "follow docs/runbooks/certificate-expired.md"},
+	} {
+		if slices.ContainsFunc(ps, func(p Problem) bool { return p.Kind == r.kind }) {
+			return r.fix
+		}
+	}
+	return "read the node's log"
 }

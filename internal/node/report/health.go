@@ -102,8 +102,8 @@ func (rep *Reporter) unready(v *Snapshot) (ps []Problem) {
 		}
 	}
 	if err := v.StoreLost; err != nil {
-		ps = append(ps, Problem{"object store", StoreLost, fmt.Sprintf("%s: %v. Open writers continue; no log can be "+
-			"opened, and nothing is archived", rep.cfg.Store, err)})
+		ps = append(ps, Problem{"object store", StoreLost, fmt.Sprintf("%s: %v. No log can be opened, "+
+			"and nothing is archived", rep.cfg.Store, err)})
 	} else if d, err := v.StoreFailing, v.StoreError; d > rep.cfg.StoreGrace {
 		ps = append(ps, Problem{
 			"object store", StoreUnreachable,

@@ -155,6 +155,9 @@ func (c *collector) assemble(now time.Time, a *health.Assessment) *View {
 	v.History, v.Events = c.history, events.Latest(events.Merge(history...), LatestEvents)
 	v.Bill = billOf(peers, &c.cfg.Prices)
 	v.Healing, v.Logs = healingOf(reports), worstLogs(reports, a)
+	if a != nil && a.Protection.Logs > 0 && a.Protection.WithoutQuorum == a.Protection.Logs {
+		v.Numbers.AppendsPerSecond = 0 // whatever the nodes store, nothing commits
+	}
 	v.present(a)
 	return v
 }
@@ -239,6 +242,9 @@ func worstLogs(reports []*Report, a *health.Assessment) []LogRow {
 		for _, t := range a.Worst {
 			join([]LogRow{{Name: t.Log}})
 			rows[t.Log].Risk = Risk{cmp.Or(levels[t.Severity], Warning), t.Down, t.Why, t.AtRiskBytes}
+			if t.Down { // a ranking may be older than the assessment
+				rows[t.Log].Rate = 0
+			}
 		}
 	}
 	var worst Ranking

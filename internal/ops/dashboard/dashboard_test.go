@@ -100,6 +100,19 @@ func TestALogThatIsDownComesFirst(t *testing.T) {
 	}
 }
 
+func TestALogThatIsDownHasNoRate(t *testing.T) {
+	c, cluster := three(), healthy()
+	cluster.Logs = cluster.Logs[:1]
+	cluster.Logs[0].Appends.Nodes = protection.Gone
+	r := &Report{Node: "a", UptimeMS: 2000, Records: 10}
+	r.Ranking.Rank(&LogRow{Name: "log0", Rate: 10})
+	r.Ranking.Present.Add(10, 1)
+	c.peers["a"].add(r, epoch)
+	if v := c.assemble(epoch, health.Assess(cluster)); v.Logs[0].Rate != 0 || v.Numbers.AppendsPerSecond != 0 {
+		t.Errorf("%+v, %+v", v.Logs, v.Numbers)
+	}
+}
+
 // A node tests the store with a hundred PUTs when it starts. They cost money, but only once.
 func TestBillDoesNotExtrapolateTheStart(t *testing.T) {
 	c := three()

@@ -53,22 +53,55 @@ func Diagnose(ctx context.Context, c *cli.Connection, client *btrlog.Client, log
 
 // DoctorFindings converts the result of a survey.
 func DoctorFindings(rep *Report, err error) (findings []doctor.Finding) {
-	const check, details = doctor.Health, "see 'btrlog cluster status'"
+	const check = doctor.Health
 	if err != nil {
 		return []doctor.Finding{doctor.Found(doctor.Unchecked, check, "the logs were not assessed: %s",
 			cli.Message(err)).WithFix("%s", cli.OrElse(errors.Is(err, btrlog.ErrDenied),
-			"give --credentials that allow the monitor operation", details))}
+			"give --credentials that allow the monitor operation",
+			"run 'btrlog cluster status' when the store answers"))}
 	}
 	severities := map[health.Severity]doctor.Severity{
 		health.Critical: doctor.Problem, health.Warning: doctor.Warning, health.Notice: doctor.Note,
 	}
 	for _, f := range rep.Health.Findings {
-		findings = append(findings, doctor.Found(severities[f.Severity], check, "%s", f.Text).WithFix(details))
+		findings = append(findings,
+			doctor.Found(severities[f.Severity], check, "%s", f.Text).WithFix("%s", fixOf(f.Kind, rep.Health)))
 	}
 	if len(findings) == 0 {
 		findings = append(findings, doctor.Found(doctor.OK, check, "%s %s", rep.Health.Headline(), rep.Health.Margins))
 	}
 	return findings
+}
+
+// fixes holds the next step for each kind of finding.
+var fixes = map[health.Kind]string{
+	health.LogDown:         "follow docs/runbooks/quorum-lost.md, or docs/runbooks/disk-full.md if nodes are full",
+	health.DataUnreachable: "bring the log's nodes back with their disks; follow docs/runbooks/data-at-risk.md",
+	health.StoreFailing:    cli.AdviceOnStore,
+	health.DataAtRisk:      "follow docs/runbooks/data-at-risk.md",
+	health.CannotOpen:      "keep the log's writer running; follow docs/runbooks/quorum-lost.md",
+	health.OpenUnfinished:  "start the log's writer again",
+	health.LogUnknown:      "run 'btrlog log info' on the log, which names the cause",
+	health.BelowProfile:    "follow docs/runbooks/below-profile.md",
+	health.LacksCopy:       "follow docs/runbooks/below-profile.md",
+	health.NodeAbsent:      "follow docs/runbooks/node-lost.md, or docs/runbooks/zone-lost.md for a whole zone",
+	health.NodeNotReady:    "read the node's log; if its disk is full, follow docs/runbooks/disk-full.md",
+	health.Credentials:     "follow docs/runbooks/certificate-expired.md",
+	health.ZoneLossBlocks:  "spread the log over more zones; follow docs/runbooks/below-profile.md",
+	health.HealerWaiting:   "follow docs/runbooks/healer-waiting.md",
+	health.HealerBlocked:   "follow docs/runbooks/below-profile.md",
+	health.SingleCopy:      "give the log more nodes, unless it may lose its unarchived records",
+	health.NodeDraining:    "wait until the node has no logs; 'btrlog cluster status' shows the progress",
+}
+
+func fixOf(k health.Kind, a *health.Assessment) string {
+	switch {
+	case k == health.StoreFailing && a.Store.Fault == health.StoreLost:
+		return "do not restart nodes or writers; follow docs/runbooks/bucket-lost.md"
+	case k == health.StoreFailing && a.Store.Fault == health.NotArchiving:
+		return "follow docs/runbooks/archive-stopped.md"
+	}
+	return fixes[k]
 }
 
 // findingLines returns one line for each finding that fails a health check, or for each other one.

@@ -74,8 +74,8 @@ type NodeReport struct {
 	Disk       int64  `json:"disk_bytes"`
 	Budget     int64  `json:"disk_budget_bytes"` // 0: limited only by the disk
 	Unarchived uint64 `json:"unarchived_bytes"`
-	// FlushError is the last archiving error, and FlushAgo is its age. Archiving may have recovered
-	// since.
+	// FlushError is the last archiving error, and FlushAgo is its age. Older nodes report it even
+	// after archiving has recovered.
 	FlushError string `json:"flush_error,omitempty"`
 	FlushAgo   int64  `json:"flush_error_ago_ms,omitempty"`
 	// Damage lists the damaged and the repaired records on the node. Repair is automatic.
@@ -242,7 +242,7 @@ func (rep *Report) Wrong() string {
 		parts = append(parts, "the credentials of "+cli.Plural(expiring, "node")+" need attention")
 	}
 	if n := int64(len(rep.Under)); n > 0 {
-		parts = append(parts, fmt.Sprintf("%s under-protected, %s", cli.Plural(n, "log"), rep.risk()))
+		parts = append(parts, fmt.Sprintf("%s under-protected, %s", cli.Plural(n, "log"), rep.unarchived()))
 	}
 	if n := int64(len(rep.Unreadable)); n > 0 {
 		parts = append(parts, cli.Plural(n, "log")+" cannot be read")
@@ -259,16 +259,17 @@ func (rep *Report) Wrong() string {
 	return strings.Join(parts, "; ")
 }
 
-// risk says how many bytes are at risk. Nobody knows that for a log whose nodes are all silent.
-func (rep *Report) risk() string {
+// unarchived says how many bytes of the under-protected logs are not archived. Nobody knows that
+// for a log whose nodes are all silent.
+func (rep *Report) unarchived() string {
 	known := cli.HumanBytes(int64(rep.AtRisk))
 	switch {
 	case !slices.ContainsFunc(rep.Under, func(l *survey.Log) bool { return l.Unarchived == nil }):
-		return known + " at risk"
+		return "with " + known + " not archived"
 	case rep.AtRisk == 0:
-		return "an unknown amount at risk"
+		return "with an unknown amount not archived"
 	}
-	return "at least " + known + " at risk"
+	return "with at least " + known + " not archived"
 }
 
 // FirstLogs is the number of under-protected logs shown without --all.
@@ -300,14 +301,14 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 	var b strings.Builder
 	for _, n := range rep.Nodes {
 		if n.Problem != "" {
-			fmt.Fprintf(&b, "%s: %s\n", n.Name, n.Problem)
+			fmt.Fprintf(&b, "%s: %s\n", n.Name, cli.OneLine(n.Problem))
 		}
 		for _, d := range slices.Concat(n.Damage, n.Notes()) {
 			fmt.Fprintf(&b, "%s: %s\n", n.Name, d)
 		}
-		if n.FlushError != "" {
-			fmt.Fprintf(&b, "%s: archiving failed %v ago, and may have succeeded since: %s\n",
-				n.Name, (time.Duration(n.FlushAgo) * time.Millisecond).Round(time.Second), n.FlushError)
+		if n.FlushError != "" && n.Unarchived > 0 {
+			fmt.Fprintf(&b, "%s: archiving failed %v ago: %s\n",
+				n.Name, (time.Duration(n.FlushAgo) * time.Millisecond).Round(time.Second), cli.OneLine(n.FlushError))
 		}
 	}
 	for _, u := range slices.Concat(rep.Unreadable, rep.Crowded, rep.Own) {
@@ -326,7 +327,8 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 	if len(rep.Under) == 0 {
 		fmt.Fprintf(&b, "%s, none under-protected\n", cli.Plural(int64(rep.Logs), "log"))
 	} else {
-		fmt.Fprintf(&b, "%s, %d under-protected, %s\n", cli.Plural(int64(rep.Logs), "log"), len(rep.Under), rep.risk())
+		fmt.Fprintf(&b, "%s, %d under-protected, %s\n", cli.Plural(int64(rep.Logs), "log"), len(rep.Under),
+			rep.unarchived())
 	}
 	if _, err := io.WriteString(cli.Escaping{Writer: w}, b.String()); err != nil || len(rep.Under) == 0 {
 		return err
@@ -335,7 +337,7 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 }
 
 func (rep *Report) printUnder(w io.Writer, all bool) error {
-	rows := [][]string{{"LOG", "DATA", "APPENDS", "BELOW", "COPIES", "QUORUM", "AT RISK", "WHY"}}
+	rows := [][]string{{"LOG", "DATA", "APPENDS", "BELOW", "COPIES", "QUORUM", "UNARCHIVED", "WHY"}}
 	for i, l := range rep.Under {
 		if i == FirstLogs && !all {
 			break

@@ -185,12 +185,8 @@ func (c *Connection) Connect(ctx context.Context, cmd *cobra.Command) (*btrlog.C
 			return other, nil
 		}
 	}
-	if len(cfg.Nodes) > 0 && errors.Is(err, btrlog.ErrUnavailable) {
-		hint := "is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another"
-		if strings.Contains(err.Error(), "http2: ") {
-			hint = "the server at that address is not a log node; --nodes or --store selects the cluster"
-		}
-		err = &hinted{err, hint}
+	if len(cfg.Nodes) > 0 && errors.Is(err, btrlog.ErrUnavailable) && ctx.Err() == nil {
+		err = &hinted{err, c.adviceOnNodes(ctx, cfg.Nodes, err)}
 	}
 	return client, err
 }

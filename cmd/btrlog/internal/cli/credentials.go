@@ -223,6 +223,8 @@ func (l *Login) AskStatus(ctx context.Context, address string) (*node.Status, er
 	return s, l.GetJSON(ctx, address, node.StatusPath, s)
 }
 
+var errInvalidReply = errors.New("sent an invalid status")
+
 // GetJSON decodes a node's reply into v.
 func (l *Login) GetJSON(ctx context.Context, address, path string, v any) error {
 	resp, err := l.Get(ctx, address, path)
@@ -231,7 +233,7 @@ func (l *Login) GetJSON(ctx context.Context, address, path string, v any) error 
 	}
 	defer resp.Body.Close()
 	if err := json.NewDecoder(io.LimitReader(resp.Body, report.MaxStatusBytes)).Decode(v); err != nil {
-		return fmt.Errorf("%s sent an invalid status: %w", address, err)
+		return fmt.Errorf("%s %w: %w", address, errInvalidReply, err)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 const clusterStatusLong = `Query all registered nodes, and assess every log. The findings come first, in the same words
 as in 'btrlog top' and the doctors. While the object store is down, the command shows what
-the nodes know; that needs --nodes.
+the nodes know; that needs --nodes. While no node answers, it needs --store.
 
 A node that does not reply within the timeout is reported as unresponsive. A node whose
 wire version is too old is reported as unhealthy, and its copies do not count.
@@ -26,8 +26,8 @@ without stopping appends. The weakest log decides, and nodes of one host count a
 A log is under-protected if one of its nodes does not reply or has had its disk replaced.
 It is also under-protected if a node lacks committed records that are not archived yet,
 or if it is below its profile. BELOW says how long it has been below its profile.
-"At risk" is the size of the log's unarchived records, according to the nodes that reply.
-Archived records are never at risk.
+UNARCHIVED is the size of its unarchived records, according to the nodes that reply.
+Of those, 'btrlog top' counts as "at risk" the committed ones on less than a write quorum.
 
 A log accepts no appends without a write quorum, or while its move is stuck halfway. A
 log cannot be opened if too few of its nodes reply.

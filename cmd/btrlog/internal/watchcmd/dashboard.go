@@ -105,7 +105,7 @@ func (v *viewer) RoundTrip(r *http.Request) (resp *http.Response, first error) {
 		if err == nil || r.Context().Err() != nil {
 			return resp, err
 		}
-		if first == nil {
+		if first == nil || errors.Is(err, errSilent) && !errors.Is(first, errSilent) {
 			first = fmt.Errorf("%s: %w", address, err)
 		}
 		v.mu.Lock()
@@ -114,6 +114,8 @@ func (v *viewer) RoundTrip(r *http.Request) (resp *http.Response, first error) {
 	}
 	return nil, first
 }
+
+var errSilent = errors.New("no answer")
 
 func (v *viewer) try(r *http.Request, address string) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(r.Context()) // it also ends with the request
@@ -125,7 +127,7 @@ func (v *viewer) try(r *http.Request, address string) (*http.Response, error) {
 		if err == nil {
 			resp.Body.Close()
 		}
-		return nil, fmt.Errorf("no answer within %v", v.timeout)
+		return nil, fmt.Errorf("%w within %v", errSilent, v.timeout)
 	}
 	if err != nil || resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusForbidden {
 		return resp, err
@@ -152,7 +154,7 @@ func (v *viewer) get(ctx context.Context, path string, into any) error {
 	}
 	if err != nil {
 		return cli.Hint(fmt.Errorf("no node answers: %w", err),
-			"is the cluster running? 'btrlog dev' starts one; --nodes or --store selects another")
+			cli.OrElse(errors.Is(err, errSilent), cli.AdviceOnSilence, cli.AdviceOnNoServer))
 	}
 	defer resp.Body.Close()
 	defer time.AfterFunc(v.timeout, cancel).Stop()

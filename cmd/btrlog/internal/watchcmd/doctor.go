@@ -341,7 +341,7 @@ func (e *examination) examineNode(ctx context.Context, t doctor.Target) *node.Id
 	// The node may first have to finish a run for somebody else.
 	if err := ask(2*limit+cli.ReplyTimeout, doctor.ReportPath+"?limit="+limit.String(), &report); err != nil {
 		f := doctor.Found(doctor.Problem, "node", "the node did not examine itself: %v", err).
-			WithFix("see 'btrlog cluster status' and the node's log")
+			WithFix("read the node's log, and follow docs/runbooks/node-lost.md")
 		if errors.Is(err, btrlog.ErrDenied) {
 			f.Severity, f.Fix = doctor.Unchecked, "give --credentials that allow the monitor operation"
 		} else if strings.Contains(err.Error(), "404 Not Found") {

@@ -1,0 +1,46 @@
+package health
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/btrlog/btrlog/internal/cluster/protection"
+)
+
+func TestTheStoreFindingHasTheCauseTheEffectAndTheNextStep(t *testing.T) {
+	why := "operation error S3:\n" + strings.Repeat("ü ", 400) + "connect: connection refused"
+	for _, appends := range []int{1, protection.Gone} {
+		a := Assess(&Cluster{Nodes: []Node{{Name: "n1", Store: Store{StoreDown, why}}},
+			Logs: []Log{{Name: "orders", Result: &protection.Result{Appends: protection.Margin{Nodes: appends}}}}})
+		var text string
+		for _, f := range a.Findings {
+			if f.Kind == StoreFailing {
+				text = f.Text
+			}
+		}
+		if !strings.Contains(text, "operation error S3: ü") || !strings.Contains(text, "connection refused.") ||
+			!strings.Contains(text, "do not restart nodes") || len([]rune(a.Store.Why)) > 300 ||
+			strings.Contains(text, "Open writers continue") != (appends > 0) {
+			t.Errorf("with a margin of %d: %s", appends, text)
+		}
+	}
+}
+
+func TestADarkZoneIsNamed(t *testing.T) {
+	const silent = "does not answer"
+	for want, absent := range map[string][5]string{
+		"Node n1 does not answer.":                                         {silent},
+		"Node n5 does not answer.":                                         {4: silent},
+		"Nodes n1, n2 do not answer. Zone a has no working node.":          {silent, silent},
+		"Node n2 does not answer. Zone a has no working node.":             {"has failed", silent},
+		"Nodes n1, n2, n3 do not answer. Zones a, b have no working node.": {silent, silent, silent},
+	} {
+		var c Cluster
+		for i, zone := range []string{"a", "a", "b", "c", ""} {
+			c.Nodes = append(c.Nodes, Node{Name: "n" + string(rune('1'+i)), Zone: zone, Absent: absent[i]})
+		}
+		if got := Assess(&c).Headline(); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
