@@ -47,7 +47,7 @@ func (rep *Report) fill(s *survey.Survey) {
 		}
 		for _, n := range rep.Nodes { // a node learns only later that another has archived the records
 			if held := n.LogsByID[l.ID]; held != nil && l.Archived {
-				n.Unarchived -= held.Unarchived
+				n.archivedByOthers += held.Unarchived
 			}
 		}
 		if l.Copies < l.N || l.Below != "" {

@@ -74,6 +74,8 @@ type NodeReport struct {
 	Disk       int64  `json:"disk_bytes"`
 	Budget     int64  `json:"disk_budget_bytes"` // 0: limited only by the disk
 	Unarchived uint64 `json:"unarchived_bytes"`
+	// archivedByOthers is the part of Unarchived that the table leaves out.
+	archivedByOthers uint64
 	// FlushError is the last archiving error, and FlushAgo is its age. Older nodes report it even
 	// after archiving has recovered.
 	FlushError string `json:"flush_error,omitempty"`
@@ -291,7 +293,8 @@ func (rep *Report) Print(w io.Writer, all bool) error {
 		if n.Answers {
 			row = []string{n.Name, cli.OrDash(n.Zone), address, n.State, "yes", n.Version, fmt.Sprint(n.Shards),
 				fmt.Sprint(n.Logs), cli.HumanBytes(n.Disk),
-				cli.OrElse(n.Budget > 0, cli.HumanBytes(n.Budget), "the disk"), cli.HumanBytes(int64(n.Unarchived))}
+				cli.OrElse(n.Budget > 0, cli.HumanBytes(n.Budget), "the disk"),
+				cli.HumanBytes(int64(n.Unarchived - n.archivedByOthers))}
 		}
 		rows = append(rows, row)
 	}
