@@ -218,7 +218,8 @@ func trace(t *testing.T, bin string, more ...string) *checker {
 	entry := c.t.entry
 	c.t.entry = func(k *call) error {
 		if c.cluster == 0 && (k.NR == sysSendmmsg || k.NR == syscall.SYS_SENDTO) {
-			if err := c.readCluster(); err != nil && c.firstBad == nil {
+			// Before that, the node asks the kernel for its interfaces.
+			if err := c.readCluster(); err != nil && !errors.Is(err, os.ErrNotExist) && c.firstBad == nil {
 				c.firstBad = err
 			}
 		}
