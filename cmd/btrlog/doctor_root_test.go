@@ -105,8 +105,8 @@ func TestRootBlockDevice(t *testing.T) {
 	line, err := p.firstLine()
 	shell(t, "fsfreeze -u %s", dir)
 	noError(t, err)
-	hasAll(t, line, "problem disk_latency", "within 500ms")
-	p.wait()
+	hasAll(t, line, "1 problem")
+	hasAll(t, p.wait().out, "problem disk_latency", "within 500ms")
 }
 
 // TestRootNarrowPath puts a narrow link between two routers, so that neither end can see it:
