@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226174453-7ba49de405a7
+	github.com/btrlog/btrlog v0.0.0-20261226182335-9ccf97e63df9
 	golang.org/x/sys v0.47.0
 )
