@@ -296,7 +296,7 @@ func (a *writerActor) reopen() {
 			a.noteRefusal(ack)
 			a.acknowledge()
 		}
-		if w.params.eagerMoves && a.writer.Err() == nil && a.rng.IntN(3) == 0 {
+		if w.params.eagerMoves && !w.healed && a.writer.Err() == nil && a.rng.IntN(3) == 0 {
 			a.appendOne()
 			a.flush()
 		}
