@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226182335-9ccf97e63df9
+	github.com/btrlog/btrlog v0.0.0-20261226182429-36ceb3144759
 	golang.org/x/sys v0.47.0
 )

@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226182335-9ccf97e63df9
+	github.com/btrlog/btrlog v0.0.0-20261226182429-36ceb3144759
 	github.com/hashicorp/raft v1.8.0
 )
 
