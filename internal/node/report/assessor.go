@@ -322,8 +322,8 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 		if rep.callPeer(ctx, &p.NodeRecord, path, nil, copied) != nil {
 			continue
 		}
-		// A peer that alone lacks the object store must not blind this node too. But a page must not
-		// wait for this node's own try of the store.
+		// A peer that alone lacks the object store must not blind this node too. But a page must
+		// not wait for this node's own try of the store.
 		if copied.Assessment == nil || !copied.FromNodes || copied.Count(health.LogDown) > 0 ||
 			rep.storeOf(v).Fault != "" {
 			return copied
