@@ -104,10 +104,12 @@ func TestTextFormat(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 		want := slices.DeleteFunc(slices.Clone(report.Descs), func(d *metrics.Desc) bool {
-			// These have series only for refused tenants, for peers, and after a disk error.
+			// These have series only for refused tenants, for peers, for issuers, and after a disk
+			// error. The findings are missing if the first assessment is late.
 			return slices.Contains([]string{
 				"btrlog_node_over_quota_total", "btrlog_node_peer_down", "btrlog_node_store_latched_age_seconds",
-			}, d.Name)
+				"btrlog_node_issuer_fetch_failures_total",
+			}, d.Name) || d.Name == "btrlog_cluster_findings" && families[d.Name] == nil
 		})
 		if what == "client" {
 			want = btrlog.MetricDescs()
