@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226182429-36ceb3144759
+	github.com/btrlog/btrlog v0.0.0-20261226183418-fb095566a06b
 	github.com/klauspost/compress v1.20.4
 )
