@@ -85,8 +85,8 @@ func (p *Peer) Committed(bytes int, took protocol.Time) {
 func (p *Peer) hasRoom(own, size int64) bool {
 	b := &p.Node.budget
 	load, logs, limit := b.load.Load(), b.logs.Load(), b.limit()
-	if load == p.charged && limit == fullBudget {
-		return true // a lone log on a healthy node has its whole window
+	if load == p.charged {
+		return true // a lone log has the window that its options promise
 	}
 	if p.charged == 0 {
 		logs++

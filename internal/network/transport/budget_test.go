@@ -72,24 +72,29 @@ func TestLogsShareANodesBudgetEqually(t *testing.T) {
 }
 
 func TestBudgetFollowsWhatANodeDrains(t *testing.T) {
-	l := newRig(t).claimants(1, 8192, nil, &Node{}, &Node{}, &Node{})[0]
-	round := func(bytesPerSecond int) (took protocol.Time) {
-		l.fill()
-		took = protocol.Time(l.own) * 1000 * protocol.Millisecond / protocol.Time(bytesPerSecond)
-		l.commit(took)
+	node := &Node{}
+	logs := newRig(t).claimants(4, 8192, nil, node, &Node{}, &Node{})
+	run := func(bytesPerSecond int64) (took protocol.Time) {
+		for range 20 {
+			for _, l := range logs {
+				took = protocol.Time(node.budget.load.Load() * int64(1000*protocol.Millisecond) / bytesPerSecond)
+				l.commit(took)
+				l.fill()
+			}
+		}
 		return took
 	}
-	for range 3 {
-		round(1 << 20)
-	}
-	if took := round(1 << 20); took > slowCommit || took < slowCommit/4 {
+	if took := run(1 << 20); took > slowCommit || took < slowCommit/4 {
 		t.Errorf("a commit on a slow node takes %v ns, want about %v", took, slowCommit)
 	}
-	for range 6 {
-		round(200 << 20)
+	if run(200 << 20); node.budget.load.Load() != fullBudget {
+		t.Errorf("%d bytes are in flight after the node has recovered", node.budget.load.Load())
 	}
-	if l.fill(); l.own != 16<<20 {
-		t.Errorf("%d bytes are in flight after the node has recovered, want the window", l.own)
+	for _, l := range logs {
+		l.commit(10 * slowCommit)
+	}
+	if logs[0].fill(); logs[0].own != 16<<20 {
+		t.Errorf("a lone log has %d bytes in flight after a slow commit, want its window", logs[0].own)
 	}
 }
 
