@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226183418-fb095566a06b
+	github.com/btrlog/btrlog v0.0.0-20261226184652-839ddbf7a414
 	github.com/klauspost/compress v1.20.4
 )
