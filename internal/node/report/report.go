@@ -120,6 +120,7 @@ type Reporter struct {
 	assessor    assessor
 	alerting    alerting
 	examination examination
+	startChecks startChecks
 	surveying   chan struct{} // holds a token while a survey runs
 }
 

@@ -19,6 +19,9 @@ const (
 	StartCheckPath = "/btrlog/v1/start-check"
 	// startCheckTimeout bounds a StartCheck, unless Config.StoreGrace is shorter.
 	startCheckTimeout = 15 * time.Second
+	// startCheckPause separates two checks. Each writes to the object store, and a credential that
+	// may only monitor can ask for one.
+	startCheckPause = 250 * time.Millisecond
 )
 
 // StartCheck says why a running node could not start again. Its fields are empty if it could.
@@ -28,21 +31,43 @@ type StartCheck struct {
 }
 
 // ServeStartCheck checks whether the node could start again.
-func (rep *Reporter) ServeStartCheck(w http.ResponseWriter, r *http.Request) {
-	respond.JSON(w, rep.checkStart(r.Context()))
+func (rep *Reporter) ServeStartCheck(w http.ResponseWriter, _ *http.Request) {
+	respond.JSON(w, rep.checkStart())
 }
 
-func (rep *Reporter) checkStart(ctx context.Context) StartCheck {
-	ctx, cancel := context.WithTimeout(ctx, min(startCheckTimeout, rep.cfg.StoreGrace))
-	defer cancel()
-	return rep.cfg.CheckStart(ctx)
+// startChecks lets all callers that arrive before a check begins share it.
+type startChecks struct {
+	mu    sync.Mutex
+	next  func() StartCheck // nil once that check has begun
+	began time.Time         // of the latest check
+}
+
+// checkStart returns the result of a check that began after the call.
+func (rep *Reporter) checkStart() StartCheck {
+	c := &rep.startChecks
+	c.mu.Lock()
+	if c.next == nil {
+		due := c.began.Add(startCheckPause)
+		c.next = sync.OnceValue(func() StartCheck {
+			time.Sleep(time.Until(due))
+			c.mu.Lock()
+			c.next, c.began = nil, time.Now()
+			c.mu.Unlock()
+			ctx, cancel := context.WithTimeout(context.Background(), min(startCheckTimeout, rep.cfg.StoreGrace))
+			defer cancel()
+			return rep.cfg.CheckStart(ctx)
+		})
+	}
+	check := c.next
+	c.mu.Unlock()
+	return check()
 }
 
 // forbidLastStops adds the named nodes that could not start again to the verdict. Each checks for
 // itself, because it has its own credentials and its own way to the store. This node's view of the
 // store stands in for a node that is silent or of an earlier release.
 func (rep *Reporter) forbidLastStops(ctx context.Context, s *survey.Survey, v *survey.Verdict) {
-	own := sync.OnceValue(func() StartCheck { return rep.checkStart(ctx) })
+	own := sync.OnceValue(rep.checkStart)
 	checks := make([]StartCheck, len(v.Nodes))
 	var wg sync.WaitGroup
 	for i, n := range v.Nodes {
