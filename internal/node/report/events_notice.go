@@ -191,7 +191,7 @@ func (rep *Reporter) notice(s *noticer, now time.Time) {
 		refused(s.denied[r].due(v.Denied[r], now, refusalsEvery), "access denied ("+r.String()+")")
 	}
 	if count := s.snapshots.due(v.FailureSnapshots, now, stormEvery); count > 0 {
-		why := "a node was down"
+		why := "a node asked for it, or was down" // a node that is short of space asks
 		var down []string
 		for _, p := range v.Peers {
 			if p.Down {
