@@ -275,12 +275,19 @@ HEAL ?=
 bench-heal: build ## Zone outage, dead node, drains and idle writers, with real nodes; five minutes
 	go run -C bench . heal -btrlog ../bin/btrlog $(HEAL)
 
-# FULL='-length 1m' passes flags.
+# AGAINST='-only small' passes flags.
+AGAINST ?=
+.PHONY: bench-release
+bench-release: build ## Latency, rate and CPU time of one log, compared with the last release; 3 minutes
+	go run -C bench . release -btrlog ../bin/btrlog $(AGAINST)
+
+# BUSY='-rounds 1' passes flags.
 BUSY ?=
 .PHONY: bench-busy
 bench-busy: build ## Rate and memory of up to 512 logs that append as fast as they may; 4 minutes
 	go run -C bench . busy -btrlog ../bin/btrlog $(BUSY)
 
+# FULL='-length 1m' passes flags.
 FULL ?=
 .PHONY: bench-full
 bench-full: build ## How long busy and quiet logs wait on nodes with the smallest disk budget; 6 minutes
