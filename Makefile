@@ -25,6 +25,12 @@ endif
 # With cgo off, all stages except the race detector's share one set of compiled packages.
 export CGO_ENABLED := 0
 
+# cmd/btrlog/default.pgo guides the compiler, which then compiles every package a second time. Only "make build", the
+# benchmarks, the release and "go install" pay for that. .ci/stage does without it too.
+ifeq ($(filter build bench-%,$(MAKECMDGOALS)),)
+export GOFLAGS := $(GOFLAGS) -pgo=off
+endif
+
 STAGE := .ci/stage
 
 # "make help" prints the text behind each "##": first the targets in FIRST, then the others by kind.
@@ -280,6 +286,10 @@ AGAINST ?=
 .PHONY: bench-release
 bench-release: build ## Latency, rate and CPU time of one log, compared with the last release; 3 minutes
 	go run -C bench . release -btrlog ../bin/btrlog $(AGAINST)
+
+.PHONY: profile
+profile: ## Renew cmd/btrlog/default.pgo, the CPU profile that guides the compiler; needs root; 2 minutes
+	go run -C bench . profile
 
 # BUSY='-rounds 1' passes flags.
 BUSY ?=

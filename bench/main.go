@@ -62,6 +62,7 @@ var commands = []command{
 	{"lstpeers", "the storage engine against its targets and against other engines", lstpeers.Main},
 	{"manylogs", "memory, fairness, takeover, listing and the dashboard with many logs", manylogs.Main},
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
+	{"profile", "the nodes' CPU profile, which guides the compiler", release.Profile},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},
 	{"reads", "a follower while the object store fails, and Tail while a node hangs", reads.Main},
 	{"release", "one log's latency, rate and CPU time compared with the last release", release.Main},

@@ -64,7 +64,8 @@ func Binary(o Options) (string, error) {
 		if _, err := os.Stat(workspace); err != nil {
 			workspace = "off"
 		}
-		args := append([]string{"build", "-C", dir, "-buildvcs=false", "-ldflags=-w", "-tags=" + o.Tags}, o.Flags...)
+		args := append([]string{"build", "-C", dir, "-buildvcs=false", "-ldflags=-w", "-pgo=off", "-tags=" + o.Tags},
+			o.Flags...)
 		cmd := exec.Command("go", append(args, "-o", path, cmp.Or(o.Target, "."))...)
 		cmd.Env = append(append(os.Environ(), "CGO_ENABLED=0", "GOWORK="+workspace), o.Env...)
 		return run(cmd)

@@ -49,6 +49,7 @@ With either exit code, acknowledged records are on disk.`
 
 type nodeFlags struct {
 	prices   string
+	profile  string
 	cfg      node.Config
 	security securityFlags
 	id       string
@@ -113,6 +114,8 @@ func Command() *cobra.Command {
 		"CPUs to pin the shard threads to, in shard order, such as 2,3 (default: not pinned)")
 	f.IntVar(&o.gc, "gc-percent", defaultGCPercent, "heap growth, in percent, that triggers garbage collection; "+
 		"GOGC overrides the default, and GOMEMLIMIT still applies")
+	f.StringVar(&o.profile, "cpu-profile", "",
+		"new `file` for a CPU profile of the whole run, for 'go tool pprof'; it is complete when the node has stopped")
 	f.DurationVar(&o.cfg.StartTimeout, "start-timeout", 30*time.Second, "maximum wait for the object store at startup")
 	f.BoolVarP(&o.verbose, "verbose", "v", false, "log routine activity to standard error, besides warnings and events")
 	cli.Configurable(f, "node", "store", "root")
@@ -174,6 +177,15 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	o.cfg.Prices = &prices
 	o.setGC(cmd)
+	endProfile, err := profileCPU(o.profile)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := endProfile(); err != nil {
+			o.cfg.Logger.Warn("the CPU profile may be incomplete", "error", err)
+		}
+	}()
 	raiseMaxProcs(o.cfg.Shards + spareProcs)
 	// A node of an existing cluster refuses a new store. If it created one first, moving the real
 	// directory back would put that directory inside the new one.
@@ -204,6 +216,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	limited, stop := context.WithCancel(ctx)
 	defer stop()
 	go limitMemory(limited, n.ExpectedMemory)
+	go useHugePages(n)
 	var reports sync.WaitGroup
 	reports.Go(func() { supervise(limited, r.Address, n.Healthy, o.cfg.Logger) })
 	err = n.Wait(ctx)
