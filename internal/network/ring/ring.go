@@ -266,3 +266,11 @@ func streamAddr(id uint64) (a Addr) {
 func (a Addr) IsStream() bool { return a.scope == streamScope }
 
 func (a Addr) stream() uint64 { return binary.BigEndian.Uint64(a.ip[8:]) }
+
+// SendFrom is like Send, with a source as for Batch.AddFrom.
+func (s *Socket) SendFrom(from, to Addr, data []byte) {
+	if !s.out.AddFrom(from, to, data) {
+		_ = s.Flush() // the caller's own Flush reports ErrClosed
+		s.out.AddFrom(from, to, data)
+	}
+}

@@ -130,14 +130,6 @@ func (b *Batch) reset() {
 // datagram. If the queue is full, Send flushes it.
 func (s *Socket) Send(to Addr, data []byte) { s.SendParts(to, nil, data) }
 
-// SendFrom is like Send, with a source as for Batch.AddFrom.
-func (s *Socket) SendFrom(from, to Addr, data []byte) {
-	if !s.out.AddFrom(from, to, data) {
-		_ = s.Flush() // the caller's own Flush reports ErrClosed
-		s.out.AddFrom(from, to, data)
-	}
-}
-
 // SendParts is like Send for a datagram made of head and body. It borrows body and copies head,
 // which must not exceed MaxHead bytes.
 func (s *Socket) SendParts(to Addr, head, body []byte) {
