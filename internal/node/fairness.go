@@ -9,7 +9,8 @@ import (
 // The logs of a shard share one batch, one commit and one socket. A very busy log would delay the
 // others in two ways: it would enlarge every commit, and it would fill the socket and the inbox. So
 // each log gets a share of a batch, and its excess messages wait in a per-log queue. Traffic is
-// called mixed while more than one log is sending.
+// called mixed while more than one log is sending, unless each has more than fairBytes in flight.
+// Such logs wait for their own earlier records anyway, and gain more from large writes.
 //
 //   - A message is processed immediately if its log's queue is empty and the log has not used up
 //     its share (FA1). So a quiet log waits only for the batch that is being written.
@@ -38,6 +39,7 @@ type shares struct {
 	fair     int // the quantum while traffic is mixed
 	last     protocol.LogID
 	mixed    protocol.Time // when two consecutive messages last belonged to different logs
+	quiet    protocol.Time // when a log with little in flight last sent a message
 	remember protocol.Time // lets tests extend mixedFor
 	table    [slots]share
 }
@@ -46,6 +48,7 @@ type share struct {
 	log  protocol.LogID
 	turn uint32
 	used int
+	deep protocol.Time // when the log last had more than fairBytes in flight
 }
 
 // begin starts a turn. The argument waiting is the number of logs with a queue, and the argument
@@ -59,27 +62,49 @@ func (s *shares) begin(now protocol.Time, waiting, most int) {
 	}
 }
 
-func (s *shares) isMixed(now protocol.Time) bool {
-	return s.mixed != 0 && now-s.mixed < max(s.remember, protocol.Time(mixedFor))
+func (s *shares) isMixed(now protocol.Time) bool { return s.lately(now, min(s.mixed, s.quiet)) }
+
+func (s *shares) lately(now, at protocol.Time) bool {
+	return at != 0 && now-at < max(s.remember, protocol.Time(mixedFor))
 }
 
-// saw notes that a message of a log has arrived.
-func (s *shares) saw(now protocol.Time, log protocol.LogID) {
-	if s.last != log {
-		if s.last != 0 {
-			s.mixed, s.quantum = now, s.fair
-		}
-		s.last = log
+// saw notes that a message has arrived.
+func (s *shares) saw(now protocol.Time, m protocol.Request) {
+	log := m.LogID()
+	if s.last != log && s.last != 0 {
+		s.mixed = now
+	}
+	s.last = log
+	e := s.of(log)
+	// The records in flight are taken to be like those of this message.
+	if a, ok := m.(*protocol.Append); ok && a.First > a.CLSN && a.Count > 0 &&
+		min(uint64(a.First-a.CLSN-1), fairBytes)*uint64(len(a.Block))/uint64(a.Count) > fairBytes {
+		e.deep = now
+	}
+	if !s.lately(now, e.deep) {
+		s.quiet = now
+	}
+	if s.isMixed(now) {
+		s.quantum = s.fair
 	}
 }
 
-// charge deducts the given cost, in bytes, from a log's share and reports whether it fits. The
-// first message always fits. Two logs that hash to the same slot reset each other's usage, which at
-// worst gives a log two shares.
-func (s *shares) charge(log protocol.LogID, cost int) bool {
+// of returns a log's entry. Two logs that hash to the same slot reset each other's, which at worst
+// gives a log two shares.
+func (s *shares) of(log protocol.LogID) *share {
 	e := &s.table[uint64(log)*0x9e3779b97f4a7c15>>(64-10)]
-	if e.turn != s.turn || e.log != log {
-		*e = share{log: log, turn: s.turn}
+	if e.log != log {
+		*e = share{log: log}
+	}
+	return e
+}
+
+// charge deducts the given cost, in bytes, from a log's share and reports whether it fits. The
+// first message always fits.
+func (s *shares) charge(log protocol.LogID, cost int) bool {
+	e := s.of(log)
+	if e.turn != s.turn {
+		e.turn, e.used = s.turn, 0
 	}
 	if e.used > 0 && e.used+cost > s.quantum {
 		return false
@@ -235,7 +260,7 @@ func (t *thread) admit(now protocol.Time, m protocol.Request, to remote) {
 		return
 	}
 	log := m.LogID()
-	t.shares.saw(now, log)
+	t.shares.saw(now, m)
 	cost := t.shares.costOf(m, false, now)
 	if !t.backlog.waits(log) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages &&
 		t.shares.charge(log, cost) {

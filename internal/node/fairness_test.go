@@ -11,6 +11,7 @@ import (
 
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // batches is an Observer that holds the thread once, and then notes how many messages each batch
@@ -110,41 +111,48 @@ func TestLoneLogFillsTheBatch(t *testing.T) {
 	}
 }
 
+// streamOf attaches a stream to a thread, and returns it with the bytes of w's next appends.
+func streamOf(c *client, th *thread, w *writer, appends, size int) (conn net.Conn, data []byte) {
+	check := func(err error) {
+		c.t.Helper()
+		if err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	check(err)
+	defer func() { _ = listener.Close() }()
+	conn, err = net.DialTimeout("tcp", listener.Addr().String(), waitFor)
+	check(err)
+	c.t.Cleanup(func() { _ = conn.Close() })
+	check(conn.SetDeadline(time.Now().Add(wait.Patience)))
+	accepted, err := listener.Accept()
+	check(err)
+	_, err = th.socket.Attach(accepted, maxRequestBytes)
+	check(err)
+	for range appends {
+		var p wire.Writer
+		p.Reset(nil, wire.MaxFrameBytes, c.cluster, 0)
+		check(p.Message(to(c.inc, w.append(1, size))))
+		data = append(binary.LittleEndian.AppendUint32(data, uint32(p.Len())), p.Finish()...)
+	}
+	return conn, data
+}
+
 // A lone log also fills the batch from a stream, whose buffer holds only part of what has arrived.
 func TestLoneStreamFillsTheBatch(t *testing.T) {
 	c, g, w, release := held(t)
 	release = sync.OnceFunc(release)
 	defer release()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+	conn, data := streamOf(c, g.thread, w[0], 3, 16<<10)
+	if _, err := conn.Write(data); err != nil {
+		t.Fatal(err)
 	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	check(err)
-	defer listener.Close()
-	conn, err := net.DialTimeout("tcp", listener.Addr().String(), waitFor)
-	check(err)
-	defer conn.Close()
-	check(conn.SetDeadline(time.Now().Add(waitFor)))
-	accepted, err := listener.Accept()
-	check(err)
-	_, err = g.thread.socket.Attach(accepted, maxRequestBytes)
-	check(err)
-	var data []byte
-	for range 3 {
-		var p wire.Writer
-		p.Reset(nil, wire.MaxFrameBytes, c.cluster, 0)
-		check(p.Message(to(c.inc, w[0].append(1, 16<<10))))
-		data = append(binary.LittleEndian.AppendUint32(data, uint32(p.Len())), p.Finish()...)
-	}
-	_, err = conn.Write(data)
-	check(err)
 	g.thread.shares.mixed = 0 // see TestLoneLogFillsTheBatch
 	release()
-	_, err = conn.Read(data) // the first acknowledgement follows the first batch
-	check(err)
+	if _, err := conn.Read(data); err != nil { // the first acknowledgement follows the first batch
+		t.Fatal(err)
+	}
 	c.call(&protocol.Read{Log: 4}) // the observer has seen that batch before this reply
 	g.mu2.Lock()
 	defer g.mu2.Unlock()
@@ -168,6 +176,61 @@ func TestTwoFirehosesShareEachBatch(t *testing.T) {
 	// In the first turn nobody waits yet: each has a share of 256 KiB, then of 128 KiB.
 	if want := []int{30, 14, 14, 14, 14, 14}; !slices.Equal(g.seen, want) {
 		t.Errorf("batches of %v messages, want %v", g.seen, want)
+	}
+}
+
+func TestLogsWithMuchInFlightFillTheBatch(t *testing.T) {
+	const most = 2 << 20
+	var s shares
+	now := protocol.Time(time.Second)
+	quantum := func(log protocol.LogID, inFlight protocol.LSN) int {
+		now += protocol.Millisecond
+		s.begin(now, 0, most)
+		s.saw(now, &protocol.Append{Log: log, CLSN: 1000, First: 1001 + inFlight, Count: 1, Block: make([]byte, 8<<10)})
+		return s.quantum
+	}
+	for _, inFlight := range []protocol.LSN{100, 100, 0} { // a window may commit all at once
+		for log := range protocol.LogID(8) {
+			if got := quantum(log+1, inFlight); got != most {
+				t.Fatalf("log %d of 8 imports may add %d bytes to a batch", log+1, got)
+			}
+		}
+	}
+	if got := quantum(9, 4); got != fairBytes {
+		t.Errorf("a quiet log arrives, and the share is %d bytes", got)
+	}
+	if got := quantum(1, 100); got != fairBytes {
+		t.Errorf("after a quiet log, an import may add %d bytes", got)
+	}
+	now += protocol.Time(mixedFor)
+	if got := quantum(2, 100); got != most {
+		t.Errorf("the quiet log has left, and the share is %d bytes", got)
+	}
+}
+
+// Three clients send far more than the backlog may hold, beside a quiet log. TCP slows them, so the
+// node refuses nothing.
+func TestBusyStreamsArePausedAndNotRefused(t *testing.T) {
+	c, g, _, release := held(t)
+	release()
+	const clients, appends, size = 3, 500, 64 << 10
+	c.receive() // the reply to the read that held the thread
+	writers := make([]*writer, clients)
+	for i := range writers {
+		writers[i] = newWriter(protocol.LogID(10 + i))
+		c.begin(writers[i])
+	}
+	before := g.thread.counters.messages.Load()
+	for _, w := range writers {
+		conn, data := streamOf(c, g.thread, w, appends, size)
+		go func() { _, _ = conn.Write(data) }() // a failure shows below
+	}
+	counted := &g.thread.counters
+	wait.For(t, "the appends to be processed or refused", func() bool {
+		return counted.messages.Load()-before+counted.overloaded.Load() >= clients*appends
+	})
+	if refused := counted.overloaded.Load(); refused > 0 {
+		t.Errorf("%d of %d appends were refused", refused, clients*appends)
 	}
 }
 

@@ -372,7 +372,7 @@ func (t *thread) drain(now protocol.Time) {
 			continue
 		}
 		it.inbox = true
-		t.shares.saw(now, log)
+		t.shares.saw(now, it.msg)
 		t.backlog.push(log, it)
 	}
 	for i := range t.in.reports {
