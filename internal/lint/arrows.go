@@ -160,6 +160,8 @@ var Table = []Row{
 		Std: []string{"context", "math/rand", "net", "os", "sync", "time"},
 		Why: "the planner is a pure machine that the node and the simulator drive alike; return a job, " +
 			"and carry it out in internal/shard/archiver/work"},
+	{Dir: "internal/node/balance", May: []string{"internal/protocol", "internal/shard", "internal/cluster/events"},
+		Why: "it reaches the shards' threads only through balance.Host"},
 	{Dir: "internal/node/mover", May: []string{".", "internal/cluster/heal", "internal/node"},
 		Why: "it only joins the client to the node"},
 	{Dir: "internal/cluster/heal",

@@ -110,6 +110,13 @@ type Config struct {
 	// records even if they are archived. Default 1 min.
 	IdleRelease time.Duration
 
+	// BalanceEvery is the interval at which the shards' loads are compared, to hand a busy log over
+	// to a less busy shard. Default 1 s; a negative value disables handovers.
+	BalanceEvery time.Duration
+	// BalanceAbove is the load below which a shard keeps its logs, in bytes per second. An append
+	// counts as its size plus protocol.AppendLoad. Default 4 MiB.
+	BalanceAbove int64
+
 	// PeerInterval is the interval between heartbeats to the other nodes. A node that does not
 	// reply for PeerTimeout is considered down, which triggers failure snapshots (P12). The
 	// defaults are 1 s and 5 s.
@@ -193,6 +200,10 @@ func (c *Config) fill() error {
 	setDuration(&c.SessionLife, 10*time.Minute)
 	setDuration(&c.PeerInterval, time.Second)
 	setDuration(&c.PeerTimeout, 5*time.Second)
+	setDuration(&c.BalanceEvery, time.Second)
+	if c.BalanceAbove == 0 {
+		c.BalanceAbove = 4 << 20
+	}
 	if c.MemoryBudgetBytes == 0 {
 		c.MemoryBudgetBytes = 64 << 20
 	}
@@ -227,11 +238,13 @@ func (c *Config) fill() error {
 			"the timeout at least two intervals", c.PeerInterval, c.PeerTimeout)
 	case c.CollectEvery > 0 && c.CollectEvery < time.Millisecond:
 		return fmt.Errorf("node: collection every %v; at least 1 ms", c.CollectEvery)
+	case c.BalanceEvery > 0 && c.BalanceEvery < time.Millisecond:
+		return fmt.Errorf("node: balancing every %v; at least 1 ms", c.BalanceEvery)
 	case c.PackEvery > 0 && c.PackEvery < time.Millisecond:
 		return fmt.Errorf("node: packs every %v; at least 1 ms", c.PackEvery)
 	case c.FlushGrace < 0 || c.IdleRelease < 0 || c.StoreGrace < 0 || c.StoreProbe < 0 || c.IdentityCheckEvery < 0 ||
 		c.StartTimeout < 0 || c.InboxMessages < 1 || c.InboxBytes < 1 || c.PolicyEvery < 0 || c.SessionLife < 0 ||
-		c.Tokens.MaxLife < 0:
+		c.Tokens.MaxLife < 0 || c.BalanceAbove < 0:
 		return errors.New("node: limits and intervals must not be negative")
 	}
 	if err := meta.CheckName(string(c.ID)); err != nil {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -127,6 +128,7 @@ func (s *shares) costOf(m protocol.Request, http bool, now protocol.Time) int {
 type backlog struct {
 	queues map[protocol.LogID]*queue
 	order  []*queue // the non-empty queues, in serving order
+	frozen *queue   // is not in order; see handover.go
 	idle   []*queue
 	spare  []*protocol.Append
 	items  int
@@ -146,11 +148,13 @@ const (
 	keepBlock   = 64 << 10 // a larger block is not kept
 )
 
-func (b *backlog) empty() bool { return b.items == 0 }
+// empty reports whether no request could be served.
+func (b *backlog) empty() bool { return len(b.order) == 0 }
 
-func (b *backlog) waits(log protocol.LogID) bool { return b.items > 0 && b.queues[log] != nil }
+func (b *backlog) waits(log protocol.LogID) bool { return len(b.queues) > 0 && b.queues[log] != nil }
 
-func (b *backlog) push(log protocol.LogID, it item) {
+// queueOf returns a log's queue, and creates it if necessary.
+func (b *backlog) queueOf(log protocol.LogID) *queue {
 	q := b.queues[log]
 	if q == nil {
 		if n := len(b.idle); n > 0 {
@@ -165,6 +169,19 @@ func (b *backlog) push(log protocol.LogID, it item) {
 		b.queues[log] = q
 		b.order = append(b.order, q)
 	}
+	return q
+}
+
+// freeze makes all requests of a log wait until thaw.
+func (b *backlog) freeze(log protocol.LogID) {
+	b.frozen = b.queueOf(log)
+	b.order = slices.DeleteFunc(b.order, func(q *queue) bool { return q == b.frozen })
+}
+
+func (b *backlog) thaw() { b.order, b.frozen = append(b.order, b.frozen), nil }
+
+func (b *backlog) push(log protocol.LogID, it item) {
+	q := b.queueOf(log)
 	q.items = append(q.items, it)
 	b.items++
 	if it.copied && !it.from.to.IsStream() {
@@ -238,7 +255,7 @@ func (b *backlog) drop() {
 
 // all removes and returns every queued request.
 func (b *backlog) all() (out []item) {
-	for _, q := range b.order {
+	for _, q := range b.queues {
 		out = append(out, q.items[q.first:]...)
 	}
 	*b = backlog{}
@@ -247,7 +264,7 @@ func (b *backlog) all() (out []item) {
 
 // shrink releases the memory left over from a burst.
 func (b *backlog) shrink() {
-	if b.empty() {
+	if len(b.queues) == 0 {
 		*b = backlog{}
 	}
 }
@@ -294,6 +311,9 @@ func (t *thread) serve(now protocol.Time) {
 		return
 	}
 	for _, q := range b.order {
+		if owner := t.node.owner(q.log); owner != t.index {
+			t.passQueue(q, owner)
+		}
 		for q.first < len(q.items) && t.core.BatchBytes() < t.maxBatch && len(t.origins) < maxBatchMessages {
 			it := &q.items[q.first]
 			if !t.shares.charge(q.log, t.shares.costOf(it.msg, it.from.call != nil, now)) {
@@ -306,14 +326,19 @@ func (t *thread) serve(now protocol.Time) {
 			if t.authorize(next.msg, next.from, "") { // the shard may have learned the log's name meanwhile
 				t.step(now, next.msg, next.from)
 			}
-			if next.inbox {
-				t.in.done = append(t.in.done, done{q.log, next.size})
-			}
-			if next.copied && next.from.to.IsStream() {
-				t.queued.remove(t.socket, next.from.to, next.size)
-			}
+			t.dequeued(q.log, &next)
 			b.recycle(&next)
 		}
 	}
 	b.drop()
+}
+
+// dequeued frees the room that a request has taken in the inbox or in its stream's share.
+func (t *thread) dequeued(log protocol.LogID, it *item) {
+	if it.inbox {
+		t.in.done = append(t.in.done, done{log, it.size})
+	}
+	if it.copied && it.from.to.IsStream() {
+		t.queued.remove(t.socket, it.from.to, it.size)
+	}
 }

@@ -231,6 +231,9 @@ func (t *thread) notify(r workReport) {
 
 // reported adds a report to the shard's batch.
 func (t *thread) reported(now protocol.Time, r *workReport) {
+	if t.passReport(r) {
+		return
+	}
 	if r.taken != nil {
 		defer close(r.taken)
 	}

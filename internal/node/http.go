@@ -322,7 +322,7 @@ func (n *Node) serveMessage(w http.ResponseWriter, r *http.Request) {
 // the traffic budget.
 func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (answer protocol.Reply, held int64) {
 	t := n.threads[n.owner(m.LogID())]
-	c, by := newCall(), callerOf(r)
+	c, by, ceded := newCall(), callerOf(r), n.balancing.ceded.Load()
 	if read, ok := m.(*protocol.Read); ok && read.WaitAbove != 0 {
 		c.waitAbove, c.until = read.WaitAbove, n.now()+protocol.Time(longPoll)
 	}
@@ -351,7 +351,12 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 	case callAck:
 		return &c.ack, 0
 	case callReply:
-		return n.fill(m, c, by)
+		if answer, held = n.fill(m, c, by); len(c.reply.Refs) == 0 || n.balancing.ceded.Load() == ceded {
+			return answer, held
+		}
+		// A handover may have taken the records from under the view. They would seem damaged.
+		n.traffic.bodies.Charge(-held)
+		return n.ask(w, r, m)
 	case callRefused:
 		n.explain(w, c.refusal)
 		return nil, 0
@@ -432,6 +437,7 @@ func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
 		"peer_interval": c.PeerInterval.String(), "peer_timeout": c.PeerTimeout.String(),
 		"host_id": c.Host, "replace_after": c.Heal.ReplaceAfter.String(), "max_failed": c.Heal.MaxFailed,
 		"replace_stopped_after": c.Heal.ReplaceStoppedAfter.String(), "heal_rate": c.Heal.SwapsPerSecond,
-		"start_timeout": c.StartTimeout.String(),
+		"start_timeout": c.StartTimeout.String(), "balance_every": c.BalanceEvery.String(),
+		"balance_above_bytes": c.BalanceAbove,
 	})
 }

@@ -15,8 +15,9 @@ type item struct {
 	size int
 	from origin
 
-	copied bool // msg was copied from a datagram into reusable memory
-	inbox  bool // counts against the inbox's limits until it is processed
+	copied   bool // msg was copied from a datagram into reusable memory
+	inbox    bool // counts against the inbox's limits until it is processed
+	screened bool // by the shard that owned its log before
 }
 
 // call is an HTTP request that waits for a shard. The shard sets the fields and closes the done

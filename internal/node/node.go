@@ -13,7 +13,7 @@
 //   - A data directory belongs to one process, one node and one cluster (ND1). See datadir.go.
 //   - A log belongs to the shard that already stores the log's state value (ND2). A hash chooses
 //     the shard only for logs that no shard stores yet. Otherwise a restart with a different shard
-//     count would lose the log's promise.
+//     count would lose the log's promise. A busy log may be handed over to another shard; see handover.go.
 //   - If a shard fails, the whole node stops and Run returns the error (ND3, P14). A partly working
 //     node would leave its clients hanging.
 //   - Queues are bounded, and a request that does not fit is refused immediately (ND4, P15).
@@ -46,6 +46,7 @@ import (
 	"github.com/btrlog/btrlog/internal/network/stagetrace"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/balance"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -56,15 +57,15 @@ import (
 
 // Node is a running log node.
 type Node struct {
-	cfg       Config
-	dir       *directory
-	cluster   wire.ClusterID
-	catalog   *meta.Catalog
-	archive   *archive.Archive
-	threads   []*thread
-	active    int                    // number of shards, from shard 0, that accept new logs
-	elsewhere map[protocol.LogID]int // logs stored in a shard other than their hash shard (ND2)
-	reports   []lst.RecoveryReport
+	cfg     Config
+	dir     *directory
+	cluster wire.ClusterID
+	catalog *meta.Catalog
+	archive *archive.Archive
+	threads []*thread
+	active  int // number of shards, from shard 0, that accept new logs
+	owners  balance.Owners
+	reports []lst.RecoveryReport
 
 	udp       net.UDPAddr
 	port      int
@@ -96,6 +97,7 @@ type Node struct {
 	repairer   repairer
 	healing    healing
 	reviewer   reviewer
+	balancing  balancing
 
 	relay         *transport.Relay
 	crossedByHTTP atomic.Uint64 // bytes of messages from other zones
@@ -167,7 +169,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, dir: dir, process: random64(), active: cfg.Shards, udp: *udp, base: time.Now(),
 		security: secure, started: time.Now(), jobs: make(chan job, maxJobs),
 		flusher: flusher{lacking: make(chan protocol.LogID, maxLacking)},
-		failed:  make(chan error, 1), done: make(chan struct{}), elsewhere: make(map[protocol.LogID]int)}
+		failed:  make(chan error, 1), done: make(chan struct{})}
 	background, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	n.log = sparselog.New(cfg.Logger)
@@ -181,6 +183,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.packer.init()
 	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
 	n.reviewer.wake = make(chan struct{}, 1)
+	n.owners.Init(n.active, nil)
 	n.makeThreads()
 	if err := n.start(ctx, background); err != nil {
 		n.abandon()
@@ -257,6 +260,7 @@ func (n *Node) start(ctx, background context.Context) error {
 		n.background.Go(func() { n.security.keys.Run(background) })
 	}
 	n.startHealing(background)
+	n.startBalancing()
 	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.watcher.client)
 	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),
 		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.inc.String()})
@@ -316,6 +320,7 @@ func (n *Node) Failed() <-chan error { return n.failed }
 func (n *Node) Close() error {
 	n.closing.Do(func() {
 		close(n.done)
+		n.stopBalancing()
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
 		for _, t := range n.threads {
@@ -359,19 +364,7 @@ func (n *Node) elapsed() time.Duration {
 }
 
 // owner returns the shard that stores a log, or that will store it if the log is new (ND2).
-func (n *Node) owner(log protocol.LogID) int {
-	if i, ok := n.elsewhere[log]; ok {
-		return i
-	}
-	return home(log, n.active)
-}
-
-// home returns the shard for a new log.
-func home(log protocol.LogID, shards int) int {
-	h := uint64(log) * 0x9e3779b97f4a7c15
-	h ^= h >> 32
-	return int(h % uint64(shards))
-}
+func (n *Node) owner(log protocol.LogID) int { return n.owners.Of(log) }
 
 // joinCluster learns the cluster's ID. It rejects a store that ignores write conditions (A6) and a
 // directory from another cluster. It retries an unreachable store until the startup deadline.
@@ -448,22 +441,12 @@ func (n *Node) openShards() error {
 		return fmt.Errorf("node: %w", err)
 	}
 	n.logLosses()
-	where := make(map[protocol.LogID]int)
+	if err := n.settleOwners(); err != nil {
+		return err
+	}
 	for i, t := range n.threads {
 		t.makePlanner()
 		t.walks = t.reporter.Open(t.core, n.dir.shardDir(i), &n.reports[i])
-		for _, s := range t.core.Logs() {
-			n.reviewer.all = true // the log may have moved while the node was down
-			if j, twice := where[s.Log]; twice {
-				return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; "+
-					"move that one out of the data directory, and keep it, because it may hold other logs too",
-					s.Log, n.dir.shardDir(j), n.dir.shardDir(i))
-			}
-			where[s.Log] = i
-			if home(s.Log, n.active) != i {
-				n.elsewhere[s.Log] = i
-			}
-		}
 	}
 	losses := make([]uint32, total)
 	for i, t := range n.threads {

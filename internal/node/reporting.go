@@ -49,6 +49,26 @@ func (n *Node) Healthy() error { return n.reporter.Healthy() }
 // it, except a shard's thread, because the logger may block.
 func (n *Node) Record(e events.Event) { n.reporter.Record(e) }
 
+// The parts of ExpectedMemory, in bytes. docs/OPERATIONS.md lists them for the operator.
+const (
+	baseMemory = 160 << 20 // the program, its buffers, and garbage that is not collected yet
+	logMemory  = 8 << 10   // an idle log
+)
+
+// ExpectedMemory returns the expected upper bound on the process's resident memory, in bytes. It
+// adds up the memory budget, the segments being archived, a fixed base, and an amount per log and
+// per session. It excludes large requests and requests queued during overload. These two kinds of
+// request have separate limits. ExpectedMemory may be called at any time.
+func (n *Node) ExpectedMemory() int64 {
+	logs := int64(0)
+	for _, t := range n.threads {
+		logs += t.metrics.Logs.Load()
+	}
+	sessions := int64(n.security.sessions.count() * len(n.threads))
+	archiving := int64(n.cfg.FlushWorkers) * protocol.DefaultSegmentBytes
+	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory + sessions*sessionMemory
+}
+
 func (n *Node) reportConfig() report.Config {
 	c := &n.cfg
 	return report.Config{
@@ -125,6 +145,7 @@ func (n *Node) addWork(v *report.Snapshot) {
 		v.ReplaceIn = h.Countdowns()
 	}
 	v.Pack, v.Collect, v.Repairs = n.packer.status(), n.collector.status(), n.repairer.status()
+	v.HandedOver, v.HandoversAborted, v.HandoverBytes = n.balancing.Counts()
 	v.Forgotten, v.FlushWaiting = n.collector.Counts().Forgotten, int64(len(n.jobs))
 	f, t := &n.flusher, &n.traffic
 	v.Flush = report.FlushStatus{Done: f.flushed.Load(), Failed: f.failed.Load(), Running: f.running.Load(),

@@ -261,15 +261,9 @@ func (t *thread) packet(now protocol.Time, p *ring.Packet) {
 
 // messages processes the messages in the thread's reader.
 func (t *thread) messages(now protocol.Time, to remote) {
-	r, stream := &t.reader, to.to.IsStream()
+	r := &t.reader
 	for r.Next() {
 		if owner := t.node.owner(r.Log()); owner != t.index {
-			if stream {
-				// The owning thread cannot reply on this stream. The client retries over HTTP and
-				// learns the right port.
-				t.counters.unexpected.Add(1)
-				continue
-			}
 			t.forward(owner, to)
 			continue
 		}
@@ -321,15 +315,21 @@ func (t *thread) forward(owner int, to remote) {
 		t.counters.unexpected.Add(1)
 		return
 	}
+	t.pass(owner, item{msg: m, size: m.MemoryBytes(), from: origin{remote: to}})
+}
+
+// pass puts a request into another shard's inbox, or refuses it.
+func (t *thread) pass(owner int, it item) {
 	t.counters.forwarded.Add(1)
-	to.asked = to.asked.WithPort(t.port)
-	if o := t.node.threads[owner]; o.inbox.put(item{msg: m, size: m.MemoryBytes(), from: origin{remote: to}}) {
+	if it.from.call == nil && it.from.asked.Port() == 0 {
+		it.from.asked = it.from.asked.WithPort(t.port)
+	}
+	if o := t.node.threads[owner]; o.inbox.put(it) {
 		o.socket.Wake()
 		return
 	}
 	t.counters.overloaded.Add(1)
-	t.node.threads[owner].metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
-	t.outbox.message(to, m.Refusal(protocol.StatusOverloaded, 0, t.core.Incarnation()))
+	t.refuse(it.msg, it.from, protocol.Verdict{Status: protocol.StatusOverloaded})
 }
 
 func (t *thread) step(now protocol.Time, m protocol.Request, from origin) {
@@ -367,7 +367,7 @@ func (t *thread) drain(now protocol.Time) {
 	for i := range t.in.items {
 		it := t.in.items[i]
 		log := it.msg.LogID()
-		if !t.screen(now, it.msg, it.from) {
+		if !it.screened && !t.screen(now, it.msg, it.from) {
 			t.in.done = append(t.in.done, done{log, it.size})
 			continue
 		}

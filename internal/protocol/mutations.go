@@ -158,6 +158,12 @@ type Rules struct {
 	// NoCarry breaks L4: a shard that is short of space leaves uncommitted records in its oldest
 	// file.
 	NoCarry bool
+	// KeepEarlierCopy breaks SH5: if a restart finds a log in two shards, it keeps the copy of the
+	// lower generation, such as the part that was copied ahead.
+	KeepEarlierCopy bool
+	// HandOverPart breaks SH4: a log changes shards without the records that it stored after the
+	// last round of copying ahead.
+	HandOverPart bool
 }
 
 // owner returns the newest epoch that starts at or below lsn. Only the mutant LabelIsOwner uses it

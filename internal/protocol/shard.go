@@ -122,6 +122,8 @@ type Shard struct {
 	dirty       []*nodeLog
 	space       Space
 	short       bool // see SetShort
+	weighs      bool // see Loads
+	loaded      []*nodeLog
 	// touched lists the logs that the next call of Touched will visit.
 	touched []LogID
 	// peers is the set of other nodes that the logs depend on. It may have stale entries until
@@ -579,6 +581,7 @@ func (s *Shard) store(now Time, l *nodeLog, m *Append, stamp LSN, out *Out) (las
 	if last != 0 {
 		s.touch(l)
 		s.noteRepaired(l)
+		s.weigh(l, m)
 		l.lastAppend = now
 		if l.oldest == 0 {
 			l.oldest = now

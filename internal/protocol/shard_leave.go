@@ -1,6 +1,12 @@
 package protocol
 
-import "slices"
+import (
+	"math"
+	"slices"
+)
+
+// A log leaves a shard in two ways: it moves to other nodes, or it is handed over to another shard
+// of this node.
 
 // Leave drops all copies of a log that has moved to other nodes (P17), and reports whether it did
 // so. The argument is the last installed activation according to the log's metadata. The metadata
@@ -63,4 +69,113 @@ func (l *nodeLog) dropAll(out *Out) {
 		out.Trims = append(out.Trims, Trim{Log: l.id, Label: l.stored[i].label, Whole: true})
 	}
 	l.stored, l.damaged, l.oldest, l.doubt = nil, nil, 0, 0
+}
+
+// Portable is a copy of a log's state and index, on its way to another shard of the same node. It
+// lists what a restart would find: the copies above Dropped.
+type Portable struct {
+	log     nodeLog
+	Epoch   Epoch // promised and activated
+	Dropped LSN
+	Held    []Extent
+}
+
+// Copied lists, by label, the LSNs that were copied to another shard.
+type Copied map[Epoch][]Range
+
+// Add notes one copy.
+func (c Copied) Add(label Epoch, lsn LSN) {
+	rs := c[label]
+	if n := len(rs); n > 0 && rs[n-1].To+1 == lsn {
+		rs[n-1].To = lsn
+		return
+	}
+	c[label] = withRange(rs, Range{lsn, lsn})
+}
+
+// Lacks returns the copies of p that c does not list.
+func (c Copied) Lacks(p *Portable) (lacking []Extent) {
+	for _, e := range p.Held {
+		for _, r := range without([]Range{{e.From, e.To}}, c[e.Label]) {
+			lacking = append(lacking, Extent{r.From, r.To, e.Label})
+		}
+	}
+	return lacking
+}
+
+// Exportable reports whether a log may change shards now. A damaged log may not, because its doubt
+// refers to the losses of this shard. Nor may one in the middle of a takeover, which is about to
+// void copies.
+func (s *Shard) Exportable(log LogID) bool {
+	l := s.logs[log]
+	return l != nil && !l.deleted && !l.left && l.activated != 0 && l.promised == l.activated && !l.isDamaged()
+}
+
+// Export returns a Portable, or nil if the log is not Exportable.
+func (s *Shard) Export(log LogID) *Portable {
+	if !s.Exportable(log) {
+		return nil
+	}
+	l := s.logs[log]
+	p := &Portable{log: *l, Epoch: l.activated, Dropped: l.dropped}
+	c := &p.log
+	c.dirty, c.touched, c.load, c.damaged, c.stored = false, false, 0, nil, slices.Clone(l.stored)
+	for i := range c.stored {
+		c.stored[i].runs = slices.Clone(c.stored[i].runs)
+	}
+	c.stored.dropThrough(c.dropped)
+	p.Held, _ = c.stored.extents(0, math.MaxInt)
+	return p
+}
+
+// StateOf returns the state value that this shard must store before it imports a log. The value
+// names this shard's last loss, which the log was not part of. A restart would otherwise put the
+// log in doubt.
+func (s *Shard) StateOf(p *Portable) []byte {
+	p.log.loss = s.loss
+	return p.log.encodeState(nil)
+}
+
+// Import adds a log whose records and state value the driver has stored.
+func (s *Shard) Import(p *Portable) {
+	l := &p.log
+	s.logs[l.id] = l
+	s.addPeers(l)
+	s.touch(l)
+}
+
+// Cede forgets a log that another shard of the node stores durably. The driver deletes its records
+// in the same commit, and passes no further request for it to this shard.
+func (s *Shard) Cede(log LogID, out *Out) {
+	if l := s.logs[log]; l != nil {
+		s.dirty = slices.DeleteFunc(s.dirty, func(d *nodeLog) bool { return d == l })
+		s.forget(l, out)
+		out.NeedForce = true
+	}
+}
+
+// AppendLoad is what an append adds to its log's load besides its bytes: a block of the disk.
+const AppendLoad = 4 << 10
+
+// Loads visits the logs that have stored records since the last call, with the load that these have
+// caused, in bytes. The first call starts the counting.
+func (s *Shard) Loads(visit func(log LogID, load uint64)) {
+	for _, l := range s.loaded {
+		if s.logs[l.id] == l {
+			visit(l.id, l.load)
+		}
+		l.load = 0
+	}
+	clear(s.loaded)
+	s.loaded, s.weighs = s.loaded[:0], true
+}
+
+func (s *Shard) weigh(l *nodeLog, m *Append) {
+	if !s.weighs {
+		return
+	}
+	if l.load == 0 {
+		s.loaded = append(s.loaded, l)
+	}
+	l.load += AppendLoad + uint64(len(m.Block))
 }

@@ -35,10 +35,11 @@ type nodeLog struct {
 	// peerArchived is the highest archived-through that a peer has reported during repair.
 	peerArchived LSN
 
-	dirty      bool // state value must be written in this step's batch
-	touched    bool // something changed since Touched
-	lastAppend Time // when the last record was stored
-	oldest     Time // arrival of the oldest record that is not archived yet; 0 when there is none
+	dirty      bool   // state value must be written in this step's batch
+	touched    bool   // something changed since Touched
+	load       uint64 // see Shard.Loads
+	lastAppend Time   // when the last record was stored
+	oldest     Time   // arrival of the oldest record that is not archived yet; 0 when there is none
 }
 
 // State values are kept under one key per log and rewritten whole. Integers are little-endian.

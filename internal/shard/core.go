@@ -13,6 +13,7 @@
 //	stream  log ID (8) ‖ label (8)           records (stored head, payload), numbered by LSN
 //	key     's' ‖ log ID (8)                 first piece of the log's state value
 //	key     's' ‖ log ID (8) ‖ piece (1)     further pieces, numbered from 1
+//	key     'g' ‖ log ID (8)                 generation of a log that was handed over; see generation.go
 //	key     'i'                              the incarnation (8) that owns the store
 //	key     'd'                              two loss IDs (4 each); see damage.go
 //
@@ -49,6 +50,7 @@ type Core struct {
 	value      []byte
 	pieces     map[protocol.LogID]int // number of pieces of state values that have more than one
 	copies     *copies                // compares retransmitted records with stored ones
+	arriving   protocol.LogID         // stored in part or whole, but another shard's; see handover.go
 	unread     []unread               // stored records that the machine does not track
 	loss       uint32                 // ID of the latest loss of unknown extent; 0 if none
 	lastLoss   uint32                 // ID of the latest loss of any kind
@@ -473,6 +475,7 @@ func (c *Core) addStates() error {
 			c.batch.Delete(c.stateKey(log, i))
 		}
 		delete(c.pieces, log)
+		c.dropGeneration(log)
 	}
 	total := 0
 	for _, s := range c.out.State {

@@ -62,7 +62,7 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	r, s, file := &c.relief, c.store.Room(), 2*c.full.half
 	r.archiving, r.rationLeft = archiving, s.FreeBytes+s.ReserveBytes/3
 	wasShort := now < r.shortUntil
-	if c.space != protocol.SpaceFree || s.FreeBytes < max(file, r.budget/8) {
+	if c.space != protocol.SpaceFree || s.FreeBytes < c.shortBelow() {
 		r.shortUntil = now + shortFor
 	}
 	short = now < r.shortUntil
@@ -80,6 +80,9 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	c.RecheckSpace(now)
 	return short
 }
+
+// shortBelow returns the free bytes below which the shard is short of space.
+func (c *Core) shortBelow() int64 { return max(2*c.full.half, c.relief.budget/8) }
 
 // rations reports whether a full shard admits the appends that protocol.Shard.IsNext selects.
 func (c *Core) rations() bool { return c.relief.archiving && c.relief.rationLeft > 0 }

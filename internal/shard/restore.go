@@ -27,12 +27,15 @@ func (c *Core) restore(inc protocol.Incarnation, now protocol.Time, losses []lst
 	if err := c.restoreStates(v, m, damaged); err != nil {
 		return err
 	}
+	c.restoreStrays(v, m)
 	for i := range losses {
 		restoreLoss(m, &losses[i])
 	}
 	var streams []lst.StreamID
 	v.Streams(nil, func(id lst.StreamID) bool {
-		streams = append(streams, id)
+		if log, _ := logOf(id); log != c.arriving || log == 0 {
+			streams = append(streams, id)
+		}
 		return true
 	})
 	// Streams are sorted by ID, so the streams of one log are adjacent.
@@ -164,6 +167,9 @@ func (c *Core) restoreStates(v lst.View, m *protocol.Shard, damaged bool) error 
 		}
 		if seen > 1 {
 			c.pieces[log] = seen
+		}
+		if log == c.arriving && log != 0 {
+			return
 		}
 		if got != want || got != seen {
 			err = fmt.Errorf("state of log %v has %d of %d pieces", log, got, want)

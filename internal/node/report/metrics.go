@@ -94,9 +94,12 @@ var (
 	mPacks = counter("btrlog_node_packs_total", "events", "Packs that this node has written, merged, "+
 		"or deleted after a merge. A pack is an object with short record ranges from many logs. "+
 		"The series with event=stretches counts those ranges.", "event")
-	mHTTP      = gauge("btrlog_node_http_requests", "requests", "HTTP messages currently being served.")
-	mHTTPBytes = gauge("btrlog_node_http_bytes", "bytes", "Memory used by the bodies of HTTP messages in progress.")
-	mHTTPTotal = counter("btrlog_node_http_requests_total", "requests", "Messages over HTTP, by outcome.", "outcome")
+	mHandovers = counter("btrlog_node_handovers_total", "events", "Attempts to hand a busy log over to a less "+
+		"busy shard of this node, by outcome: done, or aborted with the log still in its shard.", "outcome")
+	mHandoverBytes = counter("btrlog_node_handover_bytes_total", "bytes", "Records that handovers have copied.")
+	mHTTP          = gauge("btrlog_node_http_requests", "requests", "HTTP messages currently being served.")
+	mHTTPBytes     = gauge("btrlog_node_http_bytes", "bytes", "Memory used by the bodies of HTTP messages in progress.")
+	mHTTPTotal     = counter("btrlog_node_http_requests_total", "requests", "Messages over HTTP, by outcome.", "outcome")
 
 	mBudget = gauge("btrlog_node_disk_budget_bytes", "bytes",
 		"The shard's share of the disk budget; 0 means no limit.", "shard")
@@ -224,6 +227,9 @@ func addWorkMetrics(l *ours.List, v *Snapshot) {
 	l.Add(mCollected, float64(v.Collect.Expired), "expired")
 	l.Add(mCollected, float64(v.Collect.Failed), "failed")
 	l.Add(mCollected, float64(v.Forgotten), "forgotten")
+	l.Add(mHandovers, float64(v.HandedOver), "done")
+	l.Add(mHandovers, float64(v.HandoversAborted), "aborted")
+	l.Add(mHandoverBytes, float64(v.HandoverBytes))
 	l.Add(mPacks, float64(v.Pack.Packs), "written")
 	l.Add(mPacks, float64(v.Pack.Packed), "stretches")
 	l.Add(mPacks, float64(v.Pack.Merged), "merged")

@@ -66,20 +66,21 @@ type Snapshot struct {
 	// These count the requests with which the node tested the store when it started.
 	StartPuts, StartGets, StartLists uint64
 
-	Identity                    Identity
-	ShardDiskBudget, ShardCache int64 // in bytes, for each shard
-	Flush                       FlushStatus
-	FlushWaiting                int64 // jobs that wait for a worker
-	Pack                        PackStatus
-	Collect                     CollectStatus
-	Forgotten                   uint64 // logs that the collector has dropped
-	Repairs                     []Repair
-	HTTP                        HTTPStatus
-	Security                    SecurityStatus
-	Heal                        heal.Status
-	ReplaceIn                   map[protocol.NodeID]time.Duration // see heal.Healer.Countdowns
-	Zones                       Zones
-	RoundTrips                  *metrics.Histogram // of heartbeats; it goes on counting
+	Identity                                    Identity
+	ShardDiskBudget, ShardCache                 int64 // in bytes, for each shard
+	Flush                                       FlushStatus
+	FlushWaiting                                int64 // jobs that wait for a worker
+	Pack                                        PackStatus
+	Collect                                     CollectStatus
+	Forgotten                                   uint64 // logs that the collector has dropped
+	HandedOver, HandoversAborted, HandoverBytes uint64 // between shards
+	Repairs                                     []Repair
+	HTTP                                        HTTPStatus
+	Security                                    SecurityStatus
+	Heal                                        heal.Status
+	ReplaceIn                                   map[protocol.NodeID]time.Duration // see heal.Healer.Countdowns
+	Zones                                       Zones
+	RoundTrips                                  *metrics.Histogram // of heartbeats; it goes on counting
 }
 
 // Serving reports whether the node's startup was complete.

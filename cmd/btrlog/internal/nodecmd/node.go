@@ -102,6 +102,10 @@ func Command() *cobra.Command {
 		"total memory for caching recent records; older records are read from disk (default 64MiB)")
 	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second,
 		"minimum interval between packs (objects that combine the short tails of many logs); negative disables packs")
+	f.DurationVar(&o.cfg.BalanceEvery, "balance-every", time.Second,
+		"how often the shards' loads are compared, to hand busy logs over to less busy shards; negative disables that")
+	f.Var((*cli.ByteSize)(&o.cfg.BalanceAbove), "balance-above",
+		"load per second below which a shard keeps its logs; an append counts as its size plus 4KiB (default 4MiB)")
 	f.StringVar(&o.compress, "compress", "none", "compression of archived records: none or zstd. "+
 		"To read zstd archives, your programs must import github.com/btrlog/btrlog/compress/zstd")
 	f.DurationVar(&o.cfg.Spin, "spin", 0,

@@ -1,0 +1,179 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/btrlog/btrlog/internal/node/balance"
+	"github.com/btrlog/btrlog/internal/node/report"
+	"github.com/btrlog/btrlog/internal/protocol"
+	"github.com/btrlog/btrlog/internal/shard"
+)
+
+// This file is the border to package balance: what the threads do while a log changes shards.
+//
+// A frozen log's requests wait in the source's backlog. Only the source's thread changes the log's
+// owner, and only after the target has adopted the log. A thread that finds itself the owner
+// therefore has the log, or holds its requests. Whatever still reaches the source is passed on.
+
+// balancing is a node's balancer and its goroutine.
+type balancing struct {
+	balance.Balancer
+	ceded   atomic.Uint64 // rises before a source deletes a log's records
+	stop    context.CancelFunc
+	stopped chan struct{} // nil if the balancer does not run
+}
+
+// settleOwners finds the shard of each stored log, and finishes a handover that was interrupted.
+func (n *Node) settleOwners() error {
+	cores := make([]*shard.Core, len(n.threads))
+	for i, t := range n.threads {
+		cores[i] = t.core
+	}
+	stored, dropped, err := shard.Settle(cores, n.now())
+	if twice := (*shard.Twice)(nil); errors.As(err, &twice) {
+		return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; "+
+			"move that one out of the data directory, and keep it, because it may hold other logs too",
+			twice.Log, n.dir.shardDir(twice.Shards[0]), n.dir.shardDir(twice.Shards[1]))
+	}
+	if err != nil {
+		return fmt.Errorf("node: %w", err)
+	}
+	for _, d := range dropped {
+		n.cfg.Logger.Info("a log was in two shards; one copy is dropped", "log", d.Log.String(), "kept", d.Kept,
+			"dropped", d.Dropped, "needs_repair", d.Doubtful)
+	}
+	n.owners.Init(n.active, stored)
+	n.reviewer.all = len(stored) > 0 // a log may have moved while the node was down
+	return nil
+}
+
+func (n *Node) startBalancing() {
+	b, every := &n.balancing, n.cfg.BalanceEvery
+	b.Host, b.Owners, b.Logger = shardHost{n}, &n.owners, n.cfg.Logger
+	if every < 0 || len(n.threads) < 2 {
+		return
+	}
+	var ctx context.Context
+	ctx, b.stop = context.WithCancel(context.Background())
+	b.stopped = make(chan struct{})
+	go func() {
+		defer close(b.stopped)
+		b.Run(ctx, len(n.threads), every,
+			balance.Policy{Floor: uint64(float64(n.cfg.BalanceAbove) * every.Seconds()), Targets: n.active})
+	}()
+}
+
+// stopBalancing lets a handover end while the threads still run. Releases that know no handovers
+// refuse a directory with an unfinished one.
+func (n *Node) stopBalancing() {
+	if b := &n.balancing; b.stopped != nil {
+		b.stop()
+		select {
+		case <-b.stopped:
+		case <-time.After(closeTimeout):
+			n.cfg.Logger.Warn("a handover between shards has not ended; the next start finishes it")
+		}
+	}
+}
+
+// shardHost implements balance.Host.
+type shardHost struct{ n *Node }
+
+func (s shardHost) Core(index int) *shard.Core { return s.n.threads[index].core }
+
+func (s shardHost) Load(index int) (shard.Load, error) {
+	t, answer := s.n.threads[index], make(chan shard.Load, 1)
+	t.Post(report.Query{Answer: func(protocol.Time) { answer <- t.core.Load() }, Abandon: func() { close(answer) }})
+	load, ok := <-answer
+	if !ok {
+		return load, balance.ErrStopped
+	}
+	return load, nil
+}
+
+func (s shardHost) Run(c balance.Choice, h *shard.Handover, route func()) (durable bool, err error) {
+	t, ended := s.n.threads[c.From], newCall()
+	if h.Next().InTarget() {
+		t = s.n.threads[c.To]
+	}
+	t.Post(report.Query{Abandon: func() { ended.end(callStop) }, Answer: func(protocol.Time) {
+		if t.handOver(c.Log, h, route) {
+			// A reply leaves only when its batch is durable (SH1).
+			t.refuse(&protocol.Watermark{Log: c.Log}, origin{call: ended}, protocol.Verdict{})
+		} else {
+			ended.end(callAck)
+		}
+	}})
+	if <-ended.done; ended.kind == callStop {
+		return false, balance.ErrStopped
+	}
+	return ended.kind == callAck, nil
+}
+
+// handOver runs one step of a handover. It reports whether the next must wait for the batch.
+func (t *thread) handOver(log protocol.LogID, h *shard.Handover, route func()) (waits bool) {
+	step := h.Next()
+	switch step {
+	case shard.StepFreeze:
+		if t.gate.Holds(log) {
+			h.Abort(shard.ErrUnsettled)
+		}
+		t.backlog.freeze(log)
+	case shard.StepDrop:
+		t.node.balancing.ceded.Add(1)
+	}
+	h.Run()
+	switch step {
+	case shard.StepAdopt:
+		// Without an entry, the writer would count as silent since the node's start.
+		promised, _ := t.core.Machine().Promised(log)
+		*t.heardOf(log) = heard{at: t.hearing.clock, epoch: promised, newest: promised}
+	case shard.StepResume:
+		route()
+		t.resume(log, func(*parkedRead) bool { return true })
+		t.backlog.thaw()
+		t.dropHeard(log)
+	default:
+		return true
+	}
+	return false
+}
+
+// passQueue passes the requests that wait for a log to the shard that now owns it.
+func (t *thread) passQueue(q *queue, owner int) {
+	for q.first < len(q.items) {
+		it := t.backlog.pop(q)
+		t.dequeued(q.log, &it)
+		t.pass(owner, item{msg: it.msg, size: it.size, from: it.from, screened: true})
+	}
+}
+
+// passReport keeps a report about a log from a shard that does not own the log. The shard would
+// ignore most kinds, but would restore the log from its metadata as if it had lost it (D5).
+func (t *thread) passReport(r *workReport) (passed bool) {
+	log := r.Key.Log
+	switch {
+	case r.silence != nil:
+		log = r.silence.log
+	case r.repairResult != nil:
+		if log = r.repairResult.log; t.backlog.frozen != nil && t.backlog.frozen.log == log {
+			return true // a frozen log needs no repair
+		}
+	case !r.tail && !r.deleted && r.forget == 0 && r.leave == nil && r.flushAge == nil:
+		return false // it answers something that this shard has begun
+	}
+	owner := t.node.threads[t.node.owner(log)]
+	if owner == t {
+		return false
+	}
+	if r.silence != nil {
+		t.hearing.queries.Add(-1)
+		owner.hearing.queries.Add(1)
+	}
+	owner.notify(*r)
+	return true
+}
