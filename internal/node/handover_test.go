@@ -27,7 +27,8 @@ func (s stepHost) Run(c balance.Choice, h *shard.Handover, route func()) (bool, 
 	return s.Host.Run(c, h, route)
 }
 
-// handing is a node of two shards that hands a log over only when told to. The log's home is shard 0.
+// handing is a node of two shards that hands a log over only when told to. The log's home is shard
+// 0.
 type handing struct {
 	*Node
 	t   *testing.T
@@ -110,7 +111,8 @@ func (h *handing) stream() (net.Conn, *bufio.Reader) {
 
 // A request may come at any step, on any path, to the shard that had the log.
 func TestRequestsFollowALogToItsNewShard(t *testing.T) {
-	for _, at := range []shard.Step{shard.StepFreeze, shard.StepDrop, shard.StepAdopt, shard.StepResume, shard.StepDone} {
+	for _, at := range []shard.Step{shard.StepFreeze, shard.StepDrop, shard.StepAdopt, shard.StepResume,
+		shard.StepDone} {
 		h := startHanding(t)
 		conn, in := h.stream()
 		posted := make(chan error, 1)
@@ -230,7 +232,8 @@ func TestAFrozenLogResumesIfItsHandoverFails(t *testing.T) {
 			h.c.send(h.next())
 		}
 	})
-	if ms, _ := h.c.receive(); !errors.Is(err, shard.ErrUnsettled) || ms[0].(*protocol.Ack).Status != protocol.StatusOK {
+	if ms, _ := h.c.receive(); !errors.Is(err, shard.ErrUnsettled) ||
+		ms[0].(*protocol.Ack).Status != protocol.StatusOK {
 		t.Fatalf("%v; the append gets %+v", err, ms[0])
 	}
 	h.wantIn(0)

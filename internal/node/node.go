@@ -13,7 +13,7 @@
 //   - A data directory belongs to one process, one node and one cluster (ND1). See datadir.go.
 //   - A log belongs to the shard that already stores the log's state value (ND2). A hash chooses
 //     the shard only for logs that no shard stores yet. Otherwise a restart with a different shard
-//     count would lose the log's promise. A busy log may be handed over to another shard; see handover.go.
+//     count would lose the log's promise. Busy logs change shards; see handover.go.
 //   - If a shard fails, the whole node stops and Run returns the error (ND3, P14). A partly working
 //     node would leave its clients hanging.
 //   - Queues are bounded, and a request that does not fit is refused immediately (ND4, P15).

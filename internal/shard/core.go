@@ -13,7 +13,7 @@
 //	stream  log ID (8) ‖ label (8)           records (stored head, payload), numbered by LSN
 //	key     's' ‖ log ID (8)                 first piece of the log's state value
 //	key     's' ‖ log ID (8) ‖ piece (1)     further pieces, numbered from 1
-//	key     'g' ‖ log ID (8)                 generation of a log that was handed over; see generation.go
+//	key     'g' ‖ log ID (8)                 the log's generation (8); see generation.go
 //	key     'i'                              the incarnation (8) that owns the store
 //	key     'd'                              two loss IDs (4 each); see damage.go
 //

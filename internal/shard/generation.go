@@ -9,6 +9,8 @@ import (
 	"github.com/btrlog/btrlog/lst"
 )
 
+// generation ranks the copies of a log in the shards of a node.
+//
 // Two stores cannot commit together, so a crash during a handover leaves a log in two shards. So
 // does a disk that loses the commit in which the source dropped the log. Each copy therefore has a
 // generation, and a node that starts keeps the copy with the highest (SH5):

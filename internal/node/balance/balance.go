@@ -32,8 +32,8 @@ type Host interface {
 	Core(index int) *shard.Core
 	// Load returns shard.Core.Load.
 	Load(index int) (shard.Load, error)
-	// Run runs the next step of h in a batch of the step's shard, and reports whether that batch has
-	// become durable. At shard.StepResume it calls "route" on that thread, before it resumes.
+	// Run runs the next step of h in a batch of the step's shard, and reports whether that batch
+	// has become durable. At shard.StepResume it calls "route" on that thread, before it resumes.
 	Run(c Choice, h *shard.Handover, route func()) (durable bool, err error)
 }
 

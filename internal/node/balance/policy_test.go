@@ -27,7 +27,8 @@ func play(p Policy, room int64, noise float64, shards ...[]uint64) (handovers in
 		}
 		for log, rate := range rates {
 			l, load := &loads[owners[log]], uint64(float64(rate)*(1+noise*(2*r.Float64()-1)))
-			l.Total, l.Logs = l.Total+load, append(l.Logs, shard.Weight{Log: protocol.LogID(log), Load: load, Bytes: 10})
+			l.Total, l.Logs = l.Total+load, append(l.Logs, shard.Weight{Log: protocol.LogID(log), Load: load,
+				Bytes: 10})
 		}
 		if c, ok := p.Choose(loads); ok {
 			owners[c.Log] = c.To

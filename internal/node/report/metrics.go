@@ -97,9 +97,10 @@ var (
 	mHandovers = counter("btrlog_node_handovers_total", "events", "Attempts to hand a busy log over to a less "+
 		"busy shard of this node, by outcome: done, or aborted with the log still in its shard.", "outcome")
 	mHandoverBytes = counter("btrlog_node_handover_bytes_total", "bytes", "Records that handovers have copied.")
-	mHTTP          = gauge("btrlog_node_http_requests", "requests", "HTTP messages currently being served.")
-	mHTTPBytes     = gauge("btrlog_node_http_bytes", "bytes", "Memory used by the bodies of HTTP messages in progress.")
-	mHTTPTotal     = counter("btrlog_node_http_requests_total", "requests", "Messages over HTTP, by outcome.", "outcome")
+
+	mHTTP      = gauge("btrlog_node_http_requests", "requests", "HTTP messages currently being served.")
+	mHTTPBytes = gauge("btrlog_node_http_bytes", "bytes", "Memory used by the bodies of HTTP messages in progress.")
+	mHTTPTotal = counter("btrlog_node_http_requests_total", "requests", "Messages over HTTP, by outcome.", "outcome")
 
 	mBudget = gauge("btrlog_node_disk_budget_bytes", "bytes",
 		"The shard's share of the disk budget; 0 means no limit.", "shard")
@@ -155,7 +156,8 @@ var (
 var Descs = slices.Concat([]*ours.Desc{mInfo, mUp, mLive, mRdy, mStoreLost, mShrd, mRequests, mRefusals, mAppend,
 	mRecords, mRecordBytes, mCommits, mPromises, mFencings, mActivations,
 	mLogs, mDamaged, mRepaired, mHeld, mUncommitted, mLag, mUnarchived, mUnarchBytes, mFlushLag, mInbox, mInboxBytes,
-	mWaiting, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHTTP, mHTTPBytes,
+	mWaiting, mParked, mFlushQueue, mFlushDue, mFlushes, mCollected, mPacks, mHandovers,
+	mHandoverBytes, mHTTP, mHTTPBytes,
 	mHTTPTotal, mBudget, mMemory, mUsed, mFiles, mReclaimable, mPayload, mStreams, mSpare, mFull, mFullChanges,
 	mWritten, mSyncs, mSnapshots, mDropped, mDatagrams, mCalls, mSubmitted, mPerAppend, mForwarded, mLost,
 	mRSS, mExpected, mHeap, mGCs, mGCPauses, mGCLongest, mGoroutines}, alertDescs, securityDescs, storecount.Descs,
