@@ -281,14 +281,14 @@ func (w *world) unarchived(l *simLog, tail protocol.LSN) string {
 		if n.inc != m.Incarnation || n.core == nil {
 			continue
 		}
-		st, ok := n.core.Log(l.id)
+		st, ok := n.of(l.id).core.Log(l.id)
 		if ok && st.Activated == h.Last().Epoch && st.DroppedThrough < tail {
 			return fmt.Sprintf("archived, but %s has dropped through %d only (archived through %d there, "+
 				"watermark %d, highest %d)",
 				n.id, st.DroppedThrough, st.ArchivedThrough, st.CLSN, st.Highest)
 		}
 		if ok && st.Activated == h.Last().Epoch {
-			if why := n.leftover(l.id, st.DroppedThrough); why != "" {
+			if why := n.of(l.id).leftover(l.id, st.DroppedThrough); why != "" {
 				return why
 			}
 		}

@@ -112,6 +112,7 @@ func (a *writerActor) jostle(busy bool, storeBack *protocol.Time) {
 func (n *node) askForTail(log protocol.LogID) {
 	for _, o := range n.world.nodes {
 		if o != n && o.state == nodeUp && !n.world.net.isBlocked(n.endpoint, o.endpoint) {
+			o := o.of(log)
 			o.enqueue(func() { o.plan.ArchiveTail(log, o.core.Machine().Highest(log)) })
 		}
 	}

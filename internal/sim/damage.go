@@ -42,7 +42,7 @@ func (n *node) damageOf(log protocol.LogID) diskDamage {
 	if n.core == nil {
 		return diskDamage{n.savedDamage[0].any || n.savedDamage[log].any, n.savedDamage[log].records}
 	}
-	st, ok := n.core.Log(log)
+	st, ok := n.of(log).core.Log(log)
 	return diskDamage{any: !ok && n.core.Forgetful() || st.Unsure || st.Doubt != 0, records: st.Damaged}
 }
 
@@ -289,7 +289,7 @@ func (n *node) repair(p *proc) {
 	cat := n.world.newCatalog()
 	for n.core.Forgetful() {
 		err := cat.EachRecorded(p.context(n.world.now+30*second), func(log protocol.LogID, r protocol.Recorded) {
-			n.enqueue(func() { n.core.Recorded(log, r) })
+			n.recorded(log, r)
 		})
 		if err == nil {
 			break
@@ -308,7 +308,7 @@ func (n *node) repair(p *proc) {
 			continue
 		}
 		if r, err := cat.Recorded(p.context(n.world.now+3*second), want.Log); err == nil {
-			n.enqueue(func() { n.core.Recorded(want.Log, r) })
+			n.recorded(want.Log, r)
 		}
 	}
 }

@@ -217,7 +217,7 @@ func (n *node) holds(
 ) (x protocol.LSN, label protocol.Epoch) {
 	var prefix [8]byte
 	binary.BigEndian.PutUint64(prefix[:], uint64(log))
-	v := n.core.View()
+	v := n.of(log).core.View()
 	v.Streams(prefix[:], func(id lst.StreamID) bool {
 		e := protocol.Epoch(binary.BigEndian.Uint64(id[8:]))
 		for _, have := range v.Extents(id, nil) {

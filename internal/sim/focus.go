@@ -81,6 +81,20 @@ var (
 		p.logs, p.readers, p.think = 4, 0, 100*millisecond
 		p.packs, p.rot, p.operators = 1, 0.4, 1
 	}}
+	handoverWorld = &focus{name: "handovers", adjust: func(p *params) {
+		r := derive(p.seed, "handovers")
+		p.handovers, p.logs, p.nodes, p.writers = true, 2, 3+r.IntN(2), 1+r.IntN(2)
+		p.steady, p.deletes, p.think, p.chaos = r.IntN(2) == 0, r.IntN(4) == 0, 10*millisecond, 3*second
+		p.netLoss, p.packs, p.maxRecord = pick(r, 0, 0.05), pick(r, 0, 0.5), pick(r, 400, 7000)
+		if r.IntN(3) == 0 {
+			p.budget, p.reserve = 6*p.lstSegment, 3*p.lstSegment
+		}
+		if r.IntN(3) == 0 {
+			p.drawMaintenance(r)
+		}
+		p.faults = []weighted{{"power", 1}, {"tear", 2}, {"restart", 1}, {"powerAll", 1}, {"isolate", 2},
+			{"killOpener", 1}, {"wipe", 1}, {"damage", 1}, {"loseFile", 1}, {"scar", 1}, {"storeDown", 1}}
+	}}
 	missedEpochs = &focus{name: "missed-epochs", plot: (*writerActor).missEpochs, adjust: func(p *params) {
 		p.writers, p.entries = 0, 1
 	}}

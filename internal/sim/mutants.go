@@ -259,6 +259,10 @@ func mutants() []Mutant {
 			NoRations: true, focus: crowdedWorld},
 		in(crowdedWorld, r("no-carry", "L4: a record that does not commit pins its file",
 			func(r *protocol.Rules) { r.NoCarry = true })),
+		in(handoverWorld, r("hand-over-part", "SH4: a log changes shards without its last records",
+			func(r *protocol.Rules) { r.HandOverPart = true })),
+		in(handoverWorld, r("keep-earlier-copy", "SH5: a restart prefers the part of a log that was copied ahead",
+			func(r *protocol.Rules) { r.KeepEarlierCopy = true })),
 		{Name: "delete-unchecked", Breaks: "A5: a log is deleted with an outdated token", DeleteUnchecked: true,
 			focus: contestedDeletions},
 		{

@@ -38,6 +38,8 @@ func TestMutantsAreKilled(t *testing.T) {
 		"after-maintenance":          30,
 		"maintenance-appends":        30,
 		"maintenance-fences":         30,
+		"hand-over-part":             10,
+		"keep-earlier-copy":          10,
 		"delete-first":               60,
 	}
 	if raced {

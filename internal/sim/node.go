@@ -60,6 +60,7 @@ type node struct {
 	loss        uint32                        // the store's loss counter, as saved in the data directory
 	repairer    *proc
 	wants       []protocol.Want // the repairer's queue
+	sharding
 }
 
 type packet struct {
@@ -86,6 +87,7 @@ func newNode(w *world, i int) *node {
 	n := &node{world: w, id: protocol.NodeID(fmt.Sprintf("n%d", i)), endpoint: endpoint(i), address: i,
 		rng: derive(w.params.seed, fmt.Sprintf("node%d", i))}
 	n.format()
+	n.makeShards()
 	return n
 }
 
@@ -137,6 +139,9 @@ func (n *node) boot() {
 	} else {
 		core, report, err = shard.Open(shardDir, opt, n.inc, w.mutant.Rules, w.now)
 	}
+	if err == nil && n.second != nil {
+		err = n.openSecond(core, opt)
+	}
 	if err == nil {
 		err = n.disk.settle()
 	}
@@ -153,8 +158,20 @@ func (n *node) boot() {
 		n.id, n.inc, report.ReplayedRecords, report.CutBytes, report.CutReason)
 	n.core, n.state, n.busy, n.formatted, n.loss = core, nodeUp, false, true, core.Loss()
 	n.checkDamage(&report)
-	n.catalog, n.gate, n.lookups = w.newCatalog(), protocol.NewGate[endpoint](w.mutant.Rules), nil
 	w.net.hosts[n.endpoint] = n.receive
+	n.serve()
+	if n.second != nil {
+		n.second.state = nodeUp
+		n.second.checkDamage(&lst.RecoveryReport{})
+		n.second.serve()
+		n.balancer = w.spawn(string(n.id)+" balancer", n.balance)
+	}
+}
+
+// serve starts the procs of a shard.
+func (n *node) serve() {
+	w := n.world
+	n.catalog, n.gate, n.lookups = w.newCatalog(), protocol.NewGate[endpoint](w.mutant.Rules), nil
 	life := n.life
 	n.startArchiving()
 	n.collector = w.spawn(string(n.id)+" collector", func(p *proc) { n.collect(p, life) })
@@ -180,7 +197,14 @@ func (n *node) bootFailed(err error) {
 // stop ends the node's process and discards its memory.
 func (n *node) stop() {
 	n.stopArchiving()
-	n.saveDamage()
+	if n.first == n {
+		n.saveDamage()
+	}
+	if n.balancer != nil {
+		n.balancer.kill()
+		n.second.stop()
+	}
+	n.balancer, n.frozen, n.held, n.written = nil, 0, nil, nil
 	if n.repairer != nil {
 		n.repairer.kill()
 		n.repairer, n.wants = nil, nil
@@ -234,9 +258,15 @@ func (n *node) kill() {
 func (n *node) restart() {
 	n.world.tracef("%s: stopped in order", n.id)
 	n.world.counters.add(&n.world.counters.Restarts)
-	core := n.core
+	var cores []*shard.Core
+	for _, s := range n.shards() {
+		cores = append(cores, s.core)
+	}
 	n.stop()
-	err := core.Close()
+	var err error
+	for _, core := range cores {
+		err = errors.Join(err, core.Close())
+	}
 	if err == nil {
 		err = n.disk.settle()
 	}
@@ -349,6 +379,7 @@ func (n *node) batch() {
 
 // died ends a process whose commit failed. Such a process must never reply again (P14).
 func (n *node) died(err error) {
+	n = n.first
 	if errors.Is(err, vfs.ErrCrashed) {
 		n.world.tracef("%s: power cut inside a commit", n.id)
 		n.world.counters.add(&n.world.counters.PowerCuts)
@@ -379,6 +410,10 @@ func (n *node) completed() {
 	}
 	// Reply only now. Before this point, a power cut could lose the data that the replies confirm.
 	n.reply()
+	if f := n.written; f != nil {
+		n.written = nil
+		f()
+	}
 	n.busy = false
 	if n.reclaimDue {
 		life := n.life
@@ -400,7 +435,12 @@ func (n *node) reply() {
 
 func (n *node) step(from endpoint, m protocol.Message) {
 	if r, ok := m.(*protocol.ReadReply); ok { // another node's reply to a repair read
-		n.world.counters.Mended += n.core.Repair(n.world.now, r)
+		if !n.passesOn(from, r.Log, m) {
+			n.world.counters.Mended += n.core.Repair(n.world.now, r)
+		}
+		return
+	}
+	if r, ok := m.(protocol.Request); ok && n.passesOn(from, r.LogID(), m) {
 		return
 	}
 	if r, ok := m.(*protocol.Read); ok && r.WaitAbove != 0 {
@@ -438,6 +478,9 @@ func (n *node) ready(p parkedRead) bool {
 func (n *node) polls() {
 	kept := n.parked[:0]
 	for _, p := range n.parked {
+		if n.passesOn(p.from, p.read.Log, p.read) {
+			continue
+		}
 		if n.ready(p) {
 			n.world.counters.add(&n.world.counters.Polls)
 			n.core.Step(n.world.now, protocol.Peer(p.from), p.read)
@@ -490,6 +533,188 @@ func (n *node) encode(a shard.Answers) []outgoing {
 
 // runs reports whether p belongs to this node.
 func (n *node) runs(p *proc) bool {
-	return slices.Contains(n.lookups, p) || p != nil &&
+	return n.second != nil && n.second.runs(p) || slices.Contains(n.lookups, p) || p != nil &&
 		(p == n.collector || p == n.repairer || p == n.packer || slices.Contains(n.workers, p))
+}
+
+// sharding is the part of a node that matters in worlds with handovers. There, a second node value
+// is the other shard of the same process, on the same disk. Faults hit the first, which takes the
+// second with it. Only the first one's store is ever damaged.
+type sharding struct {
+	first, second *node // second is nil in other worlds, and in the second shard itself
+	owners        map[protocol.LogID]int
+	balancer      *proc
+	frozen        protocol.LogID // this shard holds its requests
+	held          []packet
+	written       func() // runs when the current batch is durable
+}
+
+func (n *node) makeShards() {
+	if n.first = n; n.world.params.handovers {
+		n.second = &node{world: n.world, id: n.id, endpoint: n.endpoint, sharding: sharding{first: n},
+			rng: derive(n.world.params.seed, string(n.id)+" second")}
+	}
+}
+
+func (n *node) shards() []*node {
+	if n.first.second == nil {
+		return []*node{n}
+	}
+	return []*node{n.first, n.first.second}
+}
+
+// of returns the shard that owns a log.
+func (n *node) of(log protocol.LogID) *node {
+	if n.first.second == nil {
+		return n
+	}
+	i, stored := n.first.owners[log]
+	if !stored {
+		i = int(log >> 1 & 1)
+	}
+	return n.shards()[i]
+}
+
+// openSecond opens the second shard, and settles the owners as a real node does.
+func (n *node) openSecond(first *shard.Core, opt lst.Options) error {
+	w, s := n.world, n.second
+	core, _, err := shard.Open("/data/shard-1", opt, n.inc, w.mutant.Rules, w.now)
+	if err != nil {
+		return err
+	}
+	owners, dropped, err := shard.Settle([]*shard.Core{first, core}, w.now)
+	if err != nil {
+		return err
+	}
+	for _, d := range dropped {
+		w.counters.add(&w.counters.CopiesSettled)
+		w.tracef("%s: %+v", n.id, d)
+	}
+	if first.Forgetful() {
+		core.Forgot()
+	}
+	n.owners, s.core, s.disk, s.inc, s.damaged = owners, core, n.disk, n.inc, n.damaged
+	return nil
+}
+
+// passesOn holds a message for a frozen log, or passes it to the log's shard if that is another.
+func (n *node) passesOn(from endpoint, log protocol.LogID, m protocol.Message) bool {
+	owner := n.of(log)
+	if owner == n && (n.frozen == 0 || n.frozen != log) {
+		return false
+	}
+	var w wire.Writer
+	w.Reset(nil, wire.MaxFrameBytes, cluster, 0)
+	if err := w.Message(m); err != nil {
+		n.world.fail("wire", "%s cannot encode a message for its other shard: %v", n.id, err)
+	} else if owner == n {
+		n.held = append(n.held, packet{from, w.Finish()})
+	} else {
+		owner.receive(from, w.Finish())
+	}
+	return true
+}
+
+// recorded passes a log's metadata to its shard. A frozen log needs no repair.
+func (n *node) recorded(log protocol.LogID, r protocol.Recorded) {
+	n.enqueue(func() {
+		if owner := n.of(log); owner != n {
+			owner.recorded(log, r)
+		} else if n.frozen != log {
+			n.core.Recorded(log, r)
+		}
+	})
+}
+
+// balance hands random logs over, whatever their load and state, until the world heals. One
+// handover in eight is aborted, and as many are hit by a crash.
+func (n *node) balance(p *proc) {
+	w, r := n.world, n.second.rng
+	for {
+		if p.sleep(between(r, 5*millisecond, 200*millisecond)); w.healed {
+			return
+		}
+		log := w.logs[r.IntN(len(w.logs))].id
+		from := n.of(log)
+		target := 1 - slices.Index(n.shards(), from)
+		h := shard.NewHandover(log, from.core, n.shards()[target].core)
+		abortAt, crashAt := r.IntN(64), r.IntN(64)
+		for i := 0; h.Next() != shard.StepDone; i++ {
+			if i == abortAt {
+				h.Abort(context.Canceled)
+			}
+			if i == crashAt {
+				n.crashSoon()
+			}
+			s := from
+			if h.Next().InTarget() {
+				s = n.shards()[target]
+			}
+			h.Ended(s.handOver(p, h, log, target))
+		}
+		if w.tracef("%s: handover of log %s to shard %d: %v", n.id, log, target, h.Err()); h.Err() == nil {
+			w.counters.add(&w.counters.Handovers)
+		} else {
+			w.counters.add(&w.counters.HandoversAborted)
+		}
+	}
+}
+
+// crashSoon cuts the power or kills the process within about one write.
+func (n *node) crashSoon() {
+	w, r, life := n.world, n.second.rng, n.life
+	w.after(between(r, 0, 2*w.params.diskWrite), func() {
+		switch {
+		case n.life != life || w.healed:
+		case r.IntN(2) == 0:
+			n.powerCut()
+		default:
+			n.kill()
+			n.restartIn(between(r, millisecond, 200*millisecond))
+		}
+	})
+}
+
+// handOver runs one step in the shard's next batch, and waits for that batch.
+func (n *node) handOver(p *proc, h *shard.Handover, log protocol.LogID, target int) (durable bool) {
+	done := false
+	n.enqueue(func() {
+		switch h.Next() {
+		case shard.StepFreeze:
+			if n.frozen = log; n.gate.Holds(log) {
+				h.Abort(shard.ErrUnsettled)
+			}
+		case shard.StepResume:
+			if h.Err() == nil {
+				n.first.owners[log] = target
+			}
+			n.inbox, n.frozen, n.held = append(n.held, n.inbox...), 0, nil
+		}
+		h.Run()
+		if h.Next() == shard.StepAdopt {
+			n.checkAdopted(log)
+		}
+		rebuilds := n.core.Stats().Rebuilds
+		n.written = func() {
+			done, durable = true, n.core.Stats().Rebuilds == rebuilds
+			p.wake()
+		}
+	})
+	for !done {
+		p.wait(n.world.now + forever)
+	}
+	return durable
+}
+
+// checkAdopted verifies that a shard stores every record that it vouches for after a handover.
+func (n *node) checkAdopted(log protocol.LogID) {
+	held, _ := n.core.Machine().Held(log)
+	for _, e := range held {
+		for x := e.From; x <= e.To; x++ {
+			if _, err := shard.Locate(n.core.View(), log, e.Label, x); err != nil {
+				n.world.fail("SH4", "%s has handed log %s over without LSN %d: %v", n.id, log, x, err)
+				return
+			}
+		}
+	}
 }

@@ -95,6 +95,7 @@ type params struct {
 	zones int
 
 	// Only a focus sets these (focus.go).
+	handovers    bool // nodes have two shards, and keep handing logs from one to the other
 	steady       bool // writers neither pause for long nor reopen their logs unasked
 	listedCovers bool // check that every listing shows the records of a deleted object elsewhere
 }
@@ -394,6 +395,7 @@ type counters struct {
 	Batches, Appends, AppendBatches, Commits         int
 	Moves, NodesFoundAgain                           int // address changes
 	CarriedBytes                                     int // in crowded worlds
+	Handovers, HandoversAborted, CopiesSettled       int // in worlds with handovers
 	WindowFull                                       int
 	Opens, OpensDone, OpensFailed, OpensKilled       int
 	Takeovers, OverlappingTakeovers                  int

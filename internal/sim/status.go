@@ -56,7 +56,7 @@ func (w *world) checkStatus() {
 		}
 		p.Host = fmt.Sprint(p.Zone, "/", s.rng.IntN(4))
 		if n := w.byID[m.Node]; n.core != nil && n.inc == m.Incarnation {
-			st, _ := n.core.Log(l.id)
+			st, _ := n.of(l.id).core.Log(l.id)
 			p.Absent, p.Report, p.Current = "", n.report(l.id, in.History), st.Activated == in.History.Last().Epoch
 		}
 		in.Members = append(in.Members, p)
@@ -66,10 +66,11 @@ func (w *world) checkStatus() {
 
 // report returns what the node's status says about a log.
 func (n *node) report(log protocol.LogID, h protocol.History) protection.Report {
-	s, ok := n.core.Log(log)
+	core := n.of(log).core
+	s, ok := core.Log(log)
 	r := protection.Report{Committed: s.CLSN, Archived: s.ArchivedThrough, Damaged: s.Damaged, DoubtFrom: s.Doubt,
-		Unsure: s.Unsure, Full: n.core.Stats().Full}
-	if r.Held, r.Partial = n.core.Machine().Held(log); !ok && n.core.Forgetful() {
+		Unsure: s.Unsure, Full: core.Stats().Full}
+	if r.Held, r.Partial = core.Machine().Held(log); !ok && n.core.Forgetful() {
 		r.DoubtFrom = 1
 	}
 	if n.world.mutant.StatusByHighest && s.Highest > s.ArchivedThrough {
@@ -144,7 +145,7 @@ func (w *world) inArchive(l *simLog, x protocol.LSN) bool {
 // eachCopy visits the LSNs above floor of which the node's disk has a readable copy that is not
 // void.
 func (n *node) eachCopy(log protocol.LogID, floor protocol.LSN, h protocol.History, visit func(protocol.LSN)) {
-	v := n.core.View()
+	v := n.of(log).core.View()
 	v.Streams(binary.BigEndian.AppendUint64(nil, uint64(log)), func(id lst.StreamID) bool {
 		void := uint64(h.VoidFrom(protocol.Epoch(binary.BigEndian.Uint64(id[8:]))))
 		for _, have := range v.Extents(id, nil) {

@@ -377,7 +377,11 @@ func (n *node) leave(_ collect.Known, installed *protocol.Activate) {
 
 // notLeft describes a node outside the log's ensemble that still holds the log, or returns "".
 func (w *world) notLeft(l *simLog, e protocol.Ensemble) (why string) {
+	var shards []*node
 	for _, n := range w.nodes {
+		shards = append(shards, n.shards()...)
+	}
+	for _, n := range shards {
 		if n.core == nil || e.Index(n.inc) >= 0 {
 			continue
 		}
