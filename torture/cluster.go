@@ -87,6 +87,7 @@ type cluster struct {
 	dir, binary, self string
 	net               *network
 	authority         *authority // nil without --secure
+	handovers         bool
 	store             *child
 	catalog           *btrlog.Client // reads metadata from the store's directory, so no fault affects it
 	nodes             map[string]*node
@@ -179,6 +180,9 @@ func (c *cluster) startNode(ctx context.Context, name string) error {
 		Store: "http://" + c.net.Host("store").Address(), Options: p.on(n.host, c.dir, name),
 		Flags: []string{"--segment-file", "20MiB", "--zone", zoneOf(name), "--host-id", name,
 			"--replace-after", replaceAfter.String(), "--json", "--start-timeout", startLimit.String(), security},
+	}
+	if c.handovers {
+		node.Flags = append(node.Flags, "--shards", "2", "--balance-every", "40ms", "--balance-above", "1KiB")
 	}
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()

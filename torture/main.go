@@ -32,12 +32,12 @@ import (
 )
 
 type options struct {
-	duration        time.Duration
-	seed            uint64
-	binary          string
-	dir, name       string
-	json, keep, dry bool
-	secure          bool
+	duration          time.Duration
+	seed              uint64
+	binary            string
+	dir, name         string
+	json, keep, dry   bool
+	secure, handovers bool
 }
 
 var errUsage = errors.New("wrong command line")
@@ -79,6 +79,7 @@ func dispatch(args []string) error {
 		"print the result as one JSON object on standard output, and the rest on standard error")
 	fs.BoolVar(&o.keep, "keep", false, "keep data, histories and process logs even if the run passes")
 	fs.BoolVar(&o.secure, "secure", false, "run with short-lived certificates and tokens, and rotate the CA")
+	fs.BoolVar(&o.handovers, "handovers", false, "give each node two shards, which hand logs over at any load")
 	only := fs.String("only", "", "comma-separated kinds of faults to inject (default: all)")
 	fs.BoolVar(&o.dry, "plan", false, "print the schedule and exit; needs neither root nor nodes")
 	if err := fs.Parse(args); err != nil {
@@ -157,7 +158,7 @@ func torture(o *options, p plan) (err error) {
 	if err != nil {
 		return err
 	}
-	c := &cluster{dir: dir, binary: o.binary, net: net, fatal: fatal}
+	c := &cluster{dir: dir, binary: o.binary, net: net, fatal: fatal, handovers: o.handovers}
 	defer func() {
 		c.stop()
 		net.Close()
@@ -210,6 +211,9 @@ func (t *trial) judge(o *options, runErr error) error {
 	r.activity = t.tally.sum()
 	r.assessments(&t.watch, t.windows, progressOf(t.logs, events, t.cluster.historyHosts), t.began)
 	r.covers(t.plan)
+	if o.handovers && r.Handovers == 0 {
+		r.violate("no log was ever handed over to another shard")
+	}
 	if runErr != nil {
 		r.violate("the run did not go through: %v", runErr)
 	}

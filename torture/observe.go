@@ -147,6 +147,7 @@ type activity struct {
 	ByWriters     uint64 `json:"moves_by_writers"`
 	ByMaintenance uint64 `json:"moves_by_maintenance"`
 	Forwarded     uint64 `json:"forwarded_packets"` // that a node accepted from a forwarder
+	Handovers     uint64 `json:"handovers_between_shards"`
 	AtProfile     int    `json:"logs_at_their_profile_in_the_end"`
 }
 
@@ -155,6 +156,7 @@ type tally struct {
 	mu        sync.Mutex
 	terms     map[string]heal.Status
 	forwarded map[*child]uint64
+	handovers map[*child]uint64
 	atProfile int
 }
 
@@ -164,21 +166,22 @@ func (t *trial) observe(ctx context.Context) {
 		n := t.cluster.nodes[name]
 		s, _ := t.healStatus(ctx, name)
 		text, _ := n.get(ctx, t.cluster.authority, "/metrics")
-		t.tally.add(s, n.process(), counter(string(text), "btrlog_node_forwarded_received_total"))
+		t.tally.add(s, n.process(), string(text))
 		return nil
 	})
 }
 
-func (y *tally) add(s heal.Status, p *child, forwarded uint64) {
+func (y *tally) add(s heal.Status, p *child, metrics string) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	if y.terms == nil {
-		y.terms, y.forwarded = map[string]heal.Status{}, map[*child]uint64{}
+		y.terms, y.forwarded, y.handovers = map[string]heal.Status{}, map[*child]uint64{}, map[*child]uint64{}
 	}
 	if s.Moves > y.terms[s.Term].Moves {
 		y.terms[s.Term] = s
 	}
-	y.forwarded[p] = max(y.forwarded[p], forwarded)
+	y.forwarded[p] = max(y.forwarded[p], counter(metrics, "btrlog_node_forwarded_received_total"))
+	y.handovers[p] = max(y.handovers[p], counter(metrics, `btrlog_node_handovers_total{outcome="done"}`))
 }
 
 func (y *tally) sum() activity {
@@ -186,13 +189,13 @@ func (y *tally) sum() activity {
 	for s := range maps.Values(y.terms) {
 		a.ByWriters, a.ByMaintenance = a.ByWriters+s.ByWriters, a.ByMaintenance+s.Moves-s.ByWriters
 	}
-	for n := range maps.Values(y.forwarded) {
-		a.Forwarded += n
+	for p, n := range y.forwarded {
+		a.Forwarded, a.Handovers = a.Forwarded+n, a.Handovers+y.handovers[p]
 	}
 	return a
 }
 
-// counter returns the value of a metric without labels, or 0 if the text lacks it.
+// counter returns the value of a series, or 0 if the text lacks it.
 func counter(text, name string) uint64 {
 	for line := range strings.Lines(text) {
 		if value, ok := strings.CutPrefix(line, name+" "); ok {

@@ -378,8 +378,8 @@ func (r *result) print(w io.Writer) {
 	fmt.Fprintf(w, "%d appends: %d acknowledged, %d unknown, %d failed\n", r.Appends, r.Acked, r.Unknown, r.Failed)
 	fmt.Fprintf(w, "%d records followed, %d read in the end; unknown outside of fault windows: %.2f %%\n",
 		r.Followed, r.Scanned, 100*r.UnknownOutside)
-	fmt.Fprintf(w, "moves: %d by writers, %d by maintenance; %d forwarded packets\n",
-		r.ByWriters, r.ByMaintenance, r.Forwarded)
+	fmt.Fprintf(w, "moves: %d by writers, %d by maintenance; %d forwarded packets; %d handovers between shards\n",
+		r.ByWriters, r.ByMaintenance, r.Forwarded, r.Handovers)
 	fmt.Fprintf(w, "%d writers ended; %d of %d logs were found at their profile in the end\n",
 		r.Ended, r.AtProfile, r.Logs)
 	fmt.Fprintf(w, "assessments judged with a log down: %d statuses (%d more could not tell), %d scrapes; "+
