@@ -297,6 +297,11 @@ BUSY ?=
 bench-busy: build ## Rate and memory of up to 512 logs that append as fast as they may; 4 minutes
 	go run -C bench . busy -btrlog ../bin/btrlog $(BUSY)
 
+HANDOVER ?=
+.PHONY: bench-handover
+bench-handover: build ## How soon two busy logs get a shard each, and how long they pause; a minute
+	go run -C bench . handover -btrlog ../bin/btrlog $(HANDOVER)
+
 # FULL='-length 1m' passes flags.
 FULL ?=
 .PHONY: bench-full

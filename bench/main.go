@@ -23,6 +23,7 @@ import (
 	"github.com/btrlog/btrlog/bench/internal/encryption"
 	"github.com/btrlog/btrlog/bench/internal/failover"
 	"github.com/btrlog/btrlog/bench/internal/full"
+	"github.com/btrlog/btrlog/bench/internal/handover"
 	"github.com/btrlog/btrlog/bench/internal/heal"
 	"github.com/btrlog/btrlog/bench/internal/latency"
 	loadcmd "github.com/btrlog/btrlog/bench/internal/load"
@@ -56,6 +57,7 @@ var commands = []command{
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},
 	{"busy", "rate and memory of many logs that append as fast as they may", busy.Main},
 	{"full", "how long logs wait on nodes with the smallest disk budget", full.Main},
+	{"handover", "how soon two busy logs get a shard each, and how long they pause", handover.Main},
 	{"heal", "a zone outage, a dead node, drains and idle writers", heal.Main},
 	{"latency", "one append compared with the hardware floor", latency.Main},
 	{"load", "throughput and latency at fixed rates", loadcmd.Main},
