@@ -56,7 +56,7 @@ func TestLongRunMustCoverEverything(t *testing.T) {
 		"no message was ever forwarded":  func(r *result) { r.Forwarded = 0 },
 		"no scrape was judged while a log was committing": func(r *result) { r.Judged = judged{} },
 	} {
-		r := &result{Rows: []*row{{Kind: nodeKill}, {Kind: drain}}, activity: activity{1, 1, 1, 1},
+		r := &result{Rows: []*row{{Kind: nodeKill}, {Kind: drain}}, activity: activity{1, 1, 1, 0, 1},
 			Judged: judged{UpByMetric: 1}}
 		change(r)
 		r.covers(plan{Duration: time.Minute, Kinds: []kind{nodeKill, drain}}) // a short run demands nothing
