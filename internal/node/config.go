@@ -114,7 +114,7 @@ type Config struct {
 	// to a less busy shard. Default 1 s; a negative value disables handovers.
 	BalanceEvery time.Duration
 	// BalanceAbove is the load below which a shard keeps its logs, in bytes per second. An append
-	// counts as its size plus protocol.AppendLoad. Default 4 MiB.
+	// counts as its size plus protocol.AppendLoad. Default 1 MiB.
 	BalanceAbove int64
 
 	// PeerInterval is the interval between heartbeats to the other nodes. A node that does not
@@ -202,7 +202,7 @@ func (c *Config) fill() error {
 	setDuration(&c.PeerTimeout, 5*time.Second)
 	setDuration(&c.BalanceEvery, time.Second)
 	if c.BalanceAbove == 0 {
-		c.BalanceAbove = 4 << 20
+		c.BalanceAbove = 1 << 20
 	}
 	if c.MemoryBudgetBytes == 0 {
 		c.MemoryBudgetBytes = 64 << 20

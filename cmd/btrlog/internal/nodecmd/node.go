@@ -105,7 +105,7 @@ func Command() *cobra.Command {
 	f.DurationVar(&o.cfg.BalanceEvery, "balance-every", time.Second,
 		"how often the shards' loads are compared, to hand busy logs over to less busy shards; negative disables that")
 	f.Var((*cli.ByteSize)(&o.cfg.BalanceAbove), "balance-above",
-		"load per second below which a shard keeps its logs; an append counts as its size plus 4KiB (default 4MiB)")
+		"load per second below which a shard keeps its logs; an append counts as its size plus 4KiB (default 1MiB)")
 	f.StringVar(&o.compress, "compress", "none", "compression of archived records: none or zstd. "+
 		"To read zstd archives, your programs must import github.com/btrlog/btrlog/compress/zstd")
 	f.DurationVar(&o.cfg.Spin, "spin", 0,
