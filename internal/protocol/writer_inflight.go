@@ -18,7 +18,8 @@ package protocol
 //     assigned LSN (FL4).
 //   - After a call of Widen, rule FL3 uses a larger size limit while more than widenAbove full
 //     datagrams are uncommitted. A busy writer then makes a few large sends. With less data in
-//     flight, records would wait too long for such a send to fill (FL5).
+//     flight, records would wait too long for such a send to fill. With far more, the limit doubles
+//     (FL5).
 //
 // This is Minshall's variant of Nagle's algorithm (RFC 896), with K small sends in flight instead
 // of one. A record waits for at most about 1/K of a round trip, and each round trip has at most K
@@ -70,7 +71,7 @@ func (w *Writer) Held() int { return int(w.next - 1 - w.inFlight.lastSent) }
 func (w *Writer) fits(count, size int) bool {
 	limit := w.cfg.BlockBytes
 	if w.wideBlockBytes > limit && w.uncommittedBytes > widenAbove*limit {
-		limit = w.wideBlockBytes
+		limit = min(max(w.wideBlockBytes, w.uncommittedBytes/8), 2*w.wideBlockBytes)
 	}
 	return w.inFlight.heldBytes+size <= limit && w.Held()+count <= MaxBatchRecords
 }

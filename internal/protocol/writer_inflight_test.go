@@ -147,3 +147,24 @@ func TestFlightsAcrossACutAndAReopen(t *testing.T) {
 	}
 	flightSends(t, w, Range{last + 1, last + 1})
 }
+
+// This test covers FL5.
+func TestWideSendsGrowWithTheBytesInFlight(t *testing.T) {
+	const size = 1000
+	w := testWriter(t, 3, 2, func(c *WriterConfig) {
+		c.Flights, c.BlockBytes, c.Settings.Window, c.Settings.SegmentBytes = 1, EncodedSize(size), 1000, 1<<20
+	})
+	w.Widen(4 * EncodedSize(size))
+	var runs []LSN
+	for range 200 {
+		appendN(t, w, Millisecond, 1, size)
+		for _, s := range w.TakeSends(nil) {
+			if s.Node == 0 {
+				runs = append(runs, s.To-s.From+1)
+			}
+		}
+	}
+	if runs[widenAbove-1] != 1 || runs[widenAbove] != 4 || runs[len(runs)-1] != 8 {
+		t.Errorf("the sends have %v records", runs)
+	}
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 func openLogs(c *cluster.Cluster, client *btrlog.Client, prefix string, count int) (writers []*btrlog.Writer) {
@@ -87,4 +88,25 @@ func TestBusyLogsOfMixedSizesAllCommit(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Pages are too large to share a datagram. On a stream, each would cost a system call and an ack.
+func TestABusyLogSendsItsPagesTogether(t *testing.T) {
+	c := cluster.NewForLargeRecords(t)
+	client := c.Client(func(cfg *btrlog.Config) { cfg.MaxDatagramBytes = 1400 })
+	w := openLogs(c, client, "log", 1)[0]
+	const pages = 200
+	// The first rounds may end before the streams are open.
+	wait.For(t, "three nodes to get fewer appends than there are pages", func() bool {
+		before := c.Total("btrlog_node_requests_total", "append")
+		var last btrlog.LSN
+		var err error
+		for range pages {
+			last, err = w.Append(cluster.Patient(t), make([]byte, 8192))
+			cluster.Must(t, err)
+		}
+		cluster.Must(t, w.Sync(cluster.Patient(t), last))
+		got := c.Total("btrlog_node_requests_total", "append") - before
+		return 0 < got && got < pages
+	})
 }

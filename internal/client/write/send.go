@@ -178,7 +178,7 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 		return err
 	}
 	w.tracer.send(run.From, run.To, now)
-	if !w.wide && run.From != run.To && !run.Again && w.worthWidening(m.Len()) {
+	if !w.wide && !run.Again && w.worthWidening(run, m.Len()) {
 		w.wide = true
 		w.machine.Widen(wideBlock)
 	}
@@ -207,8 +207,12 @@ func (w *Writer) sendRun(now protocol.Time, out *transport.Outbox, sends []proto
 }
 
 // worthWidening reports whether runs of this size fill datagrams, and all nodes have a stream. Such
-// a busy writer gains nothing from many small packets.
-func (w *Writer) worthWidening(size int) bool {
+// a busy writer gains nothing from many small packets. A run of one record shows a busy writer only
+// if much is in flight before it.
+func (w *Writer) worthWidening(run protocol.Send, size int) bool {
+	if run.From == run.To && w.machine.UncommittedBytes() < size+2*wideBlock {
+		return false
+	}
 	all := true
 	for _, p := range w.peers {
 		if size < p.Node.DatagramLimit()/2 {
