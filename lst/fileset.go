@@ -387,7 +387,7 @@ func (c *loadedLeaves) keep(s *sealedLeaf, d *openSlots) {
 	}
 }
 
-// readRecord verifies the payload in slot s and appends it to dst.
+// readRecord verifies the record in slot s, and appends its checksum and payload to dst.
 func (x *index) readRecord(id StreamID, seq uint64, s slot, dst []byte) ([]byte, error) {
 	f := x.files.get(s.at.seg())
 	if f == nil {
@@ -395,7 +395,6 @@ func (x *index) readRecord(id StreamID, seq uint64, s slot, dst []byte) ([]byte,
 	}
 	n := int(s.n)
 	start := len(dst)
-	// Leave space for the checksum before the payload. It is removed below.
 	dst = grow(dst, n+recordCRCBytes)
 	raw := dst[start : start+n+recordCRCBytes]
 	// The salt is in the header. If the header is unknown, reading from the file loads it.
@@ -408,8 +407,7 @@ func (x *index) readRecord(id StreamID, seq uint64, s slot, dst []byte) ([]byte,
 		return dst[:start], &Corruption{File: f.path, Offset: s.at.off(),
 			Reason: fmt.Sprintf("record %d of stream %v fails its checksum", seq, id)}
 	}
-	copy(raw, raw[recordCRCBytes:])
-	return dst[:start+n], nil
+	return dst, nil
 }
 
 // recordOK verifies a stored record, which consists of a checksum followed by the payload.

@@ -184,7 +184,7 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 func (s *Store) newIndex() *index {
 	files := newFileSet(s.options.FS, s.dir, s.options.MaxOpenFiles)
 	files.assumedSize = s.options.SegmentBytes
-	x := newIndex(files, newTailCache(s.options.TailCacheBytes, s.options.SegmentBytes))
+	x := newIndex(files, newTailCache(s.options.TailCacheBytes, s.options.MaxTailCacheBytes, s.options.SegmentBytes))
 	if s.options.grows() {
 		x.cache.begins = new([cacheBegins]atomic.Uint32)
 	}

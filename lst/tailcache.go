@@ -23,6 +23,10 @@ type tailCache struct {
 	slots  []atomic.Pointer[cacheSlot]
 	cur    *cacheSlot // the chunk written last
 
+	// chunks is a ring of the chunks in use, in the order of their writing. Only the writer uses it.
+	chunks               []*cacheSlot
+	oldest, count, limit int
+
 	// begins holds the slot of each segment's first chunk. That chunk follows the last used chunk
 	// of the previous segment. The field is nil if all segments have the same size.
 	begins *[cacheBegins]atomic.Uint32
@@ -43,6 +47,7 @@ type cacheSlot struct {
 	key     uint64
 	from    int // earlier bytes were written by a previous process and are not cached
 	buf     []byte
+	slot    *atomic.Pointer[cacheSlot]
 	readers [8]cacheReaders
 }
 
@@ -62,16 +67,58 @@ func (e *cacheSlot) unread() bool {
 	return true
 }
 
-func newTailCache(bytes int, segmentBytes int64) *tailCache {
+// newTailCache returns a cache of the given size, which resize may raise up to most.
+func newTailCache(bytes, most int, segmentBytes int64) *tailCache {
 	c := &tailCache{perSeg: uint64((segmentBytes + cacheChunk - 1) / cacheChunk)}
 	if bytes > 0 {
-		n := max(2, bytes/cacheChunk)
-		c.slots = make([]atomic.Pointer[cacheSlot], n)
+		n := max(2, bytes/cacheChunk, most/cacheChunk)
+		c.slots, c.chunks = make([]atomic.Pointer[cacheSlot], n), make([]*cacheSlot, n)
 		if n&(n-1) == 0 {
 			c.mask = uint64(n - 1)
 		}
+		c.resize(bytes)
 	}
 	return c
+}
+
+// ResizeTailCache sets the size of the tail cache, between Options.TailCacheBytes and
+// Options.MaxTailCacheBytes. The cache grows as data is written, and shrinks at once.
+func (s *Store) ResizeTailCache(bytes int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.index.cache.resize(max(bytes, s.options.TailCacheBytes))
+}
+
+func (c *tailCache) resize(bytes int) {
+	c.limit = min(max(2, bytes/cacheChunk), len(c.slots))
+	for c.count > c.limit {
+		c.evict()
+	}
+}
+
+// evict removes the oldest chunk and returns it.
+func (c *tailCache) evict() *cacheSlot {
+	e := c.chunks[c.oldest]
+	c.chunks[c.oldest] = nil
+	c.oldest, c.count = (c.oldest+1)%len(c.chunks), c.count-1
+	e.slot.CompareAndSwap(e, nil) // a newer chunk may have taken the slot
+	return e
+}
+
+// add publishes a chunk for the given key, whose cached bytes begin at offset from.
+func (c *tailCache) add(key uint64, from int) *cacheSlot {
+	var e *cacheSlot
+	if c.count == c.limit {
+		e = c.evict()
+	}
+	if e == nil || !e.unread() {
+		e = &cacheSlot{buf: make([]byte, cacheChunk)}
+	}
+	e.key, e.from, e.slot = key, from, c.slot(key)
+	c.chunks[(c.oldest+c.count)%len(c.chunks)] = e
+	c.count++
+	e.slot.Store(e)
+	return e
 }
 
 // place returns the chunk that contains a position, and the offset within that chunk.
@@ -102,15 +149,7 @@ func (c *tailCache) write(p []byte, at pos) {
 		key, off := c.place(at)
 		e := c.cur
 		if e == nil || e.key != key {
-			s := c.slot(key)
-			if e = s.Load(); e == nil || e.key != key {
-				s.Store(nil)
-				if e == nil || !e.unread() {
-					e = &cacheSlot{buf: make([]byte, cacheChunk)}
-				}
-				e.key, e.from = key, off
-				s.Store(e)
-			}
+			e = c.add(key, off)
 			c.cur = e
 		}
 		n := copy(e.buf[off:], p)

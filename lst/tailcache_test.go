@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/btrlog/btrlog/lst/vfs"
@@ -24,7 +25,7 @@ func patterned(p []byte, at pos) {
 func TestTailCacheReaders(t *testing.T) {
 	const segment, chunks = 1 << 20, 40
 	for _, slots := range []int{2, 3, 4} { // a mask, and none
-		c := newTailCache(slots*cacheChunk, segment)
+		c := newTailCache(slots*cacheChunk, slots%2*5*cacheChunk, segment)
 		var end atomic.Uint64
 		end.Store(uint64(mkpos(1, 0)))
 		var hits, misses atomic.Int64
@@ -89,7 +90,7 @@ func TestTailCacheReaders(t *testing.T) {
 
 // A chunk is reused only if it has no reader.
 func TestTailCacheReuse(t *testing.T) {
-	c := newTailCache(2*cacheChunk, 64<<20)
+	c := newTailCache(2*cacheChunk, 0, 64<<20)
 	page := make([]byte, 64)
 	put := func(chunk int64) *cacheSlot {
 		at := mkpos(1, chunk*cacheChunk)
@@ -140,6 +141,48 @@ func TestTailCacheWithSmallerSegments(t *testing.T) {
 			t.Fatalf("record %d of %d: %d bytes, %v", k, seq, len(got), err)
 		}
 	}
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestResizeTailCache(t *testing.T) {
+	const record, least, most = 64 << 10, 1 << 20, 4 << 20
+	d := vfs.NewMem(vfs.MemOptions{Seed: 5})
+	s := mustOpen(t, "/db", Options{FS: d, Inline: true, TailCacheBytes: least, MaxTailCacheBytes: most})
+	seq := uint64(0)
+	write := func(n int) {
+		for range n / record {
+			appendOne(t, s, sid(1), seq, bytes.Repeat([]byte{byte(seq)}, record), Acknowledged)
+			seq++
+		}
+	}
+	holds := func(want int) {
+		t.Helper()
+		d.Inject(vfs.Fault{Ops: vfs.OpRead, Err: syscall.EIO})
+		defer d.ClearFaults()
+		cached := 0
+		for k := range seq {
+			if got, err := s.View().Get(sid(1), k, nil); err == nil && bytes.Count(got, []byte{byte(k)}) == record {
+				cached += record
+			}
+		}
+		if cached > want || cached < want*5/8 { // the ends of segments leave chunks half empty
+			t.Fatalf("%d bytes are cached, want about %d", cached, want)
+		}
+	}
+	write(2 * least)
+	holds(least)
+	s.ResizeTailCache(2 * least)
+	write(3 * least)
+	holds(2 * least)
+	s.ResizeTailCache(10 * most)
+	write(2 * most)
+	holds(most)
+	s.ResizeTailCache(0)
+	holds(least)
+	write(2 * least)
+	holds(least)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

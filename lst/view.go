@@ -151,6 +151,15 @@ func (v View) Get(id StreamID, seq uint64, dst []byte) ([]byte, error) {
 
 // record appends the payload of record seq of st to dst.
 func (x *index) record(st *stream, seq uint64, dst []byte) ([]byte, error) {
+	out, err := x.summedRecord(st, seq, dst)
+	if err != nil {
+		return dst, err
+	}
+	return append(out[:len(dst)], out[len(dst)+recordCRCBytes:]...), nil
+}
+
+// summedRecord is like record, but leaves the checksum before the payload, which saves moving it.
+func (x *index) summedRecord(st *stream, seq uint64, dst []byte) ([]byte, error) {
 	for try := 0; ; try++ {
 		s, err := x.slotOf(st, seq)
 		if err != nil {
@@ -452,8 +461,8 @@ func (it *Iterator) read(seq uint64, ver uint32) bool {
 			}
 		}
 	}
-	it.buf, err = x.record(it.stream, seq, it.buf[:0])
-	it.value = it.buf
+	it.buf, err = x.summedRecord(it.stream, seq, it.buf[:0])
+	it.value = it.buf[min(recordCRCBytes, len(it.buf)):]
 	// Only the index can show that a record was trimmed or truncated. Treating a missing file as a
 	// trim would silently skip records. If a record was absent and is now present, it was truncated
 	// and appended again, and ver has changed.
