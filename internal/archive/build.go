@@ -27,6 +27,10 @@ func checkPlan(p protocol.Segment) error {
 	return nil
 }
 
+func headOf(p protocol.Segment) head {
+	return head{log: p.Log, label: p.Label, segStart: p.SegStart, first: p.First, last: p.Last}
+}
+
 func newHash(h head) hash.Hash {
 	var b [40]byte
 	for i, v := range [...]uint64{uint64(h.log), uint64(h.label), uint64(h.segStart), uint64(h.first), uint64(h.last)} {
@@ -73,18 +77,19 @@ func build(
 		small = getBuffer()
 		defer buffers.Put(small)
 	}
-	h := head{log: plan.Log, label: plan.Label, segStart: plan.SegStart, first: plan.First, last: plan.Last}
-	bad := func(lsn protocol.LSN, what string) error {
-		return fmt.Errorf("%w: log %v label %d LSNs %d to %d: at LSN %d: %s",
-			ErrSource, plan.Log, plan.Label, plan.First, plan.Last, lsn, what)
-	}
+	h := headOf(plan)
 	sum := newHash(h)
 	var space [headBytes]byte // filled in at the end, when the length of the block is known
 	start := len(b)
+	if plan.Complete && !plan.Holed && plan.First == plan.SegStart && codec == nil {
+		content := int(min(plan.Filled, MaxContentBytes))
+		groups := 1 + content/groupBytes + int(plan.Last-plan.First)/groupRecords
+		b = slices.Grow(b, headBytes+content+groups*(entryBytes+protocol.PositionBytes)+tailBytes)
+	}
 	body = append(b, space[:]...)
 	blockAt := start + headBytes
 	var t tail
-	next, inGroup, groupAt := plan.First, 0, blockAt
+	groupAt := blockAt
 	saved := 0 // bytes that compression saved in the finished groups
 	closeGroup := func() {
 		n := len(t.groups)
@@ -102,24 +107,10 @@ func build(
 			body = append(body[:groupAt], *small...)
 		}
 	}
-	for r, err := range source {
-		if err != nil {
-			return body, Key{}, shape{}, fmt.Errorf("archive: log %v label %d: reading LSN %d to flush it: %w",
-				plan.Log, plan.Label, next, err)
-		}
-		switch {
-		case r.LSN != next || r.LSN > plan.Last:
-			return body, Key{}, shape{}, bad(next, fmt.Sprintf("the source gave LSN %d", r.LSN))
-		case r.Label != plan.Label:
-			return body, Key{}, shape{}, bad(next, fmt.Sprintf("the source gave a copy labelled %d", r.Label))
-		case len(r.Data) > protocol.MaxRecordBytes:
-			return body, Key{}, shape{}, bad(next, fmt.Sprintf("record of %d bytes", len(r.Data)))
-		case len(body)+saved-blockAt+protocol.EncodedSize(len(r.Data)) > MaxContentBytes:
-			return body, Key{}, shape{}, bad(next, fmt.Sprintf("more than %d bytes in one object", MaxContentBytes))
-		}
-		if len(t.groups) == 0 || inGroup == groupRecords || len(body)-groupAt >= groupBytes {
+	err = eachRecord(plan, source, func(r Record, beginsGroup bool) {
+		if beginsGroup {
 			closeGroup()
-			groupAt, inGroup = len(body), 0
+			groupAt = len(body)
 			t.groups = append(t.groups, group{
 				delta:  uint32(r.LSN - plan.First),
 				offset: uint32(len(body) + saved - blockAt),
@@ -138,11 +129,9 @@ func build(
 			pos, _ := protocol.SplitPosition(r.Data)
 			t.positions = append(t.positions[:len(t.groups)-1], pos) // the group's last record wins
 		}
-		inGroup++
-		next++
-	}
-	if next != plan.Last+1 {
-		return body, Key{}, shape{}, bad(next, "the source ended")
+	})
+	if err != nil {
+		return body, Key{}, shape{}, err
 	}
 	closeGroup()
 	h.stored, h.positions = uint64(len(body)-blockAt), plan.Positions
@@ -161,6 +150,41 @@ func build(
 	return body, key, shape{
 		h.compression, int64(h.content), headBytes + int64(h.content) + int64(len(t.groups))*entryBytes + tailBytes,
 	}, nil
+}
+
+// eachRecord checks the records of source against the plan, and divides them into groups.
+func eachRecord(plan protocol.Segment, source RecordSource, visit func(r Record, beginsGroup bool)) error {
+	next, content, groupAt, inGroup := plan.First, 0, 0, groupRecords
+	bad := func(what string) error {
+		return fmt.Errorf("%w: log %v label %d LSNs %d to %d: at LSN %d: %s",
+			ErrSource, plan.Log, plan.Label, plan.First, plan.Last, next, what)
+	}
+	for r, err := range source {
+		size := protocol.EncodedSize(len(r.Data))
+		switch {
+		case err != nil:
+			return fmt.Errorf("archive: log %v label %d: reading LSN %d to flush it: %w",
+				plan.Log, plan.Label, next, err)
+		case r.LSN != next || r.LSN > plan.Last:
+			return bad(fmt.Sprintf("the source gave LSN %d", r.LSN))
+		case r.Label != plan.Label:
+			return bad(fmt.Sprintf("the source gave a copy labelled %d", r.Label))
+		case len(r.Data) > protocol.MaxRecordBytes:
+			return bad(fmt.Sprintf("record of %d bytes", len(r.Data)))
+		case content+size > MaxContentBytes:
+			return bad(fmt.Sprintf("more than %d bytes in one object", MaxContentBytes))
+		}
+		begins := inGroup == groupRecords || content-groupAt >= groupBytes
+		if begins {
+			groupAt, inGroup = content, 0
+		}
+		visit(r, begins)
+		next, content, inGroup = next+1, content+size, inGroup+1
+	}
+	if next != plan.Last+1 {
+		return bad("the source ended")
+	}
+	return nil
 }
 
 // Decode verifies a complete body against its key, including all checksums and the hash. It then

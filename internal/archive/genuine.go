@@ -59,7 +59,7 @@ func (a *Archive) judgeTrailer(ctx context.Context, o listed) (bool, error) {
 // the plan's range, the check compares the object with the node's records. This needs no request to
 // the store unless the object is compressed.
 func (a *Archive) matches(plan protocol.Segment, source RecordSource) check {
-	var own listed
+	var own digest
 	return func(ctx context.Context, o listed) (bool, error) {
 		if o.key.First != plan.First || o.key.Last != plan.Last {
 			return a.endsAsNamed(ctx, o)
@@ -69,12 +69,12 @@ func (a *Archive) matches(plan protocol.Segment, source RecordSource) check {
 		}
 		if own.size == 0 {
 			var err error
-			if own, err = a.expected(plan, source); err != nil {
+			if own, err = expected(plan, source); err != nil {
 				return false, err
 			}
 		}
-		if o.key.Hash != own.key.Hash || o.size == own.size {
-			return o.key.Hash == own.key.Hash, nil
+		if o.key.Hash != own.hash || o.size == own.size {
+			return o.key.Hash == own.hash, nil
 		}
 		return a.endsAsNamed(ctx, o)
 	}

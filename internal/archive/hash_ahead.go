@@ -10,30 +10,49 @@ import (
 // of the same range. That Flush then need not read the records to check another node's object.
 // HashAhead sends no request to the store. It returns the same errors as Build.
 func (a *Archive) HashAhead(plan protocol.Segment, source RecordSource) error {
-	own, err := a.expected(plan, source)
+	own, err := expected(plan, source)
 	if err == nil {
 		a.hashed.put(plan, own)
 	}
 	return err
 }
 
-// expected returns the key and size of the uncompressed object that a plan's records make.
-func (a *Archive) expected(plan protocol.Segment, source RecordSource) (listed, error) {
-	buf := a.bodies.get()
-	defer a.bodies.put(buf)
-	body, key, err := Build(*buf, plan, source)
-	if err != nil {
-		return listed{}, err
+// digest identifies an uncompressed object.
+type digest struct {
+	hash [HashBytes]byte
+	size int64
+}
+
+// expected returns the digest of the object that a plan's records make, without building it.
+func expected(plan protocol.Segment, source RecordSource) (d digest, err error) {
+	if err := checkPlan(plan); err != nil {
+		return d, err
 	}
-	*buf = body[:0]
-	return listed{key, int64(len(body))}, nil
+	entry := int64(entryBytes)
+	if plan.Positions {
+		entry += protocol.PositionBytes
+	}
+	sum, size := newHash(headOf(plan)), int64(headBytes+tailBytes)
+	head := make([]byte, 0, protocol.RecordOverhead)
+	err = eachRecord(plan, source, func(r Record, beginsGroup bool) {
+		if beginsGroup {
+			size += entry
+		}
+		size += int64(protocol.EncodedSize(len(r.Data)))
+		sum.Write(protocol.AppendRecordHead(head, len(r.Data), r.More))
+		sum.Write(r.Data)
+	})
+	if err != nil {
+		return d, err
+	}
+	return digest{[HashBytes]byte(sum.Sum(nil)), size}, nil
 }
 
 // hashedRanges holds the results of HashAhead. An entry cannot become wrong, because one label
 // never has two different records at the same LSN.
 type hashedRanges struct {
 	mu      sync.Mutex
-	byRange map[hashedRange]listed
+	byRange map[hashedRange]digest
 }
 
 type hashedRange struct {
@@ -49,17 +68,17 @@ func rangeOf(p protocol.Segment) hashedRange {
 // maxHashedRanges bounds the entries that no Flush has used, such as those of deleted logs.
 const maxHashedRanges = 1024
 
-func (h *hashedRanges) put(plan protocol.Segment, own listed) {
+func (h *hashedRanges) put(plan protocol.Segment, own digest) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.byRange == nil || len(h.byRange) >= maxHashedRanges {
-		h.byRange = map[hashedRange]listed{}
+		h.byRange = map[hashedRange]digest{}
 	}
 	h.byRange[rangeOf(plan)] = own
 }
 
 // take removes and returns a plan's entry. Its size is 0 if there is none.
-func (h *hashedRanges) take(plan protocol.Segment) listed {
+func (h *hashedRanges) take(plan protocol.Segment) digest {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	own := h.byRange[rangeOf(plan)]

@@ -1,9 +1,11 @@
 package archive
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 
+	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore/faulty"
 )
 
@@ -47,5 +49,25 @@ func TestHashAheadRejectsOtherRecords(t *testing.T) {
 	}
 	if flush(t, a, p); s.Requests(faulty.Puts) != 2 {
 		t.Errorf("the node did not write its own object: %v", s.Counts())
+	}
+}
+
+func TestExpectedAgreesWithBuild(t *testing.T) {
+	for _, size := range []int{8, 1020, 8192, groupBytes - protocol.RecordOverhead, 100_000} {
+		p := plan(1, 1, 3, 200, 200, 1)
+		source := func(yield func(Record, error) bool) {
+			for r := range sourceOf(p) {
+				if r.Data = bytes.Repeat([]byte{byte(r.LSN)}, size); !yield(r, nil) {
+					return
+				}
+			}
+		}
+		for _, p.Positions = range []bool{false, true} {
+			body, key, err := Build(nil, p, source)
+			got, gotErr := expected(p, source)
+			if want := (digest{key.Hash, int64(len(body))}); err != nil || gotErr != nil || got != want {
+				t.Errorf("%d bytes, positions %v: %v, %v; want %v, %v", size, p.Positions, got, gotErr, want, err)
+			}
+		}
 	}
 }

@@ -26,12 +26,16 @@ func EncodedSize(n int) int { return RecordOverhead + n }
 
 // AppendRecord appends one record to a block and returns the extended block.
 func AppendRecord(block, data []byte, more bool) []byte {
-	n := uint32(len(data))
+	return append(AppendRecordHead(block, len(data), more), data...)
+}
+
+// AppendRecordHead appends what precedes a payload of the given size in a block.
+func AppendRecordHead(block []byte, size int, more bool) []byte {
+	n := uint32(size)
 	if more {
 		n |= moreBit
 	}
-	block = binary.LittleEndian.AppendUint32(block, n)
-	return append(block, data...)
+	return binary.LittleEndian.AppendUint32(block, n)
 }
 
 // NextRecord splits the first record off a block. The payload aliases the block.

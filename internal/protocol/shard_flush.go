@@ -31,6 +31,9 @@ type Segment struct {
 	FlushAge Time
 	// Limit is the size of a full segment of the log, in bytes.
 	Limit uint64
+	// Filled is how many bytes of the segment this node has up to its next hole, committed or not. It
+	// is 0 if that is unknown.
+	Filled uint64
 	// Holed means that this node's copy of the segment has holes, and this range is one piece of
 	// it.
 	Holed bool
@@ -119,6 +122,9 @@ func (l *nodeLog) flushable(inc Incarnation, now Time, from, limit LSN, rules Ru
 			FlushAge:  Time(l.settings.FlushAgeMS) * Millisecond,
 			Limit:     l.settings.SegmentBytes,
 			Positions: l.settings.Positions,
+		}
+		if r.Next != unknownOff {
+			seg.Filled = r.Next
 		}
 		// A newer label inside the run ends the range permanently, just like the end of a segment.
 		ended := last < min(r.To, limit) || (last == r.To && l.segmentEnds(label, r))
