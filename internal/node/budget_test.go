@@ -39,3 +39,39 @@ func TestMemoryBudget(t *testing.T) {
 	disk.ClearFaults()
 	checkRecords(t, 5, read(1, records).Records, 1, records, size)
 }
+
+// The open segments of eight logs take twice the memory budget, yet archiving never needs the disk.
+func TestBusyLogsAreArchivedFromMemory(t *testing.T) {
+	disk := vfs.NewMem(vfs.MemOptions{Seed: 5})
+	cfg := testConfig(t, "a", newStore())
+	cfg.FS, cfg.SegmentBytes, cfg.MemoryBudgetBytes, cfg.ArchiveCacheBytes = disk, 32<<20, 4<<20, 16<<20
+	n := startNode(t, cfg)
+	c := dial(t, n)
+	var writers []*writer
+	for log := range protocol.LogID(8) {
+		writers = append(writers, newWriter(log+1))
+		c.begin(writers[log])
+	}
+	disk.Inject(vfs.Fault{Ops: vfs.OpRead, Err: syscall.EIO})
+	for range 2 {
+		for range 8 {
+			for _, w := range writers {
+				w.cLSN = c.mustPost(to(c.inc, w.append(15, 8<<10))).(*protocol.Ack).Last
+				c.ack(w.watermark(c.inc, 0), protocol.StatusOK)
+			}
+			pending := &n.threads[0].plan.pending
+			pending.Store(-1)
+			eventually(t, "the next tick", func() bool { return pending.Load() >= 0 })
+		}
+		for _, w := range writers {
+			c.ack(w.watermark(c.inc, w.cLSN), protocol.StatusOK)
+			w.cut()
+		}
+		for _, w := range writers {
+			eventually(t, "archiving without disk reads", func() bool {
+				l, _ := logAt(n, w.log)
+				return l.ArchivedThrough == w.cLSN
+			})
+		}
+	}
+}

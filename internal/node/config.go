@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -83,6 +84,9 @@ type Config struct {
 	// MemoryBudgetBytes bounds the total size of the shards' tail caches. The caches serve recent
 	// records without disk reads. Default 64 MiB; the minimum is 1 MiB per shard.
 	MemoryBudgetBytes int64
+	// ArchiveCacheBytes is how far the caches may exceed that budget while busy logs fill segments,
+	// so that those are archived from memory. Default 256 MiB, or none if MemoryBudgetBytes is set.
+	ArchiveCacheBytes int64
 	// FS is the storage engine's file system; nil means the real one. The identity file and the
 	// lock file are always real files.
 	FS vfs.FS
@@ -205,7 +209,7 @@ func (c *Config) fill() error {
 		c.BalanceAbove = 1 << 20
 	}
 	if c.MemoryBudgetBytes == 0 {
-		c.MemoryBudgetBytes = 64 << 20
+		c.MemoryBudgetBytes, c.ArchiveCacheBytes = 64<<20, cmp.Or(c.ArchiveCacheBytes, 256<<20)
 	}
 	if c.SegmentBytes == 0 {
 		c.SegmentBytes = 64 << 20
@@ -231,6 +235,8 @@ func (c *Config) fill() error {
 	case c.MemoryBudgetBytes < int64(c.Shards)<<20:
 		return fmt.Errorf("node: memory budget of %d bytes for %d shards; at least 1 MiB is needed for each",
 			c.MemoryBudgetBytes, c.Shards)
+	case c.ArchiveCacheBytes < 0:
+		return fmt.Errorf("node: archive cache of %d bytes", c.ArchiveCacheBytes)
 	case c.DiskBudgetBytes < 0:
 		return fmt.Errorf("node: disk budget of %d bytes", c.DiskBudgetBytes)
 	case c.PeerInterval < time.Millisecond || c.PeerTimeout < 2*c.PeerInterval:
@@ -300,6 +306,7 @@ func (c *Config) storeOptions(n int) lst.Options {
 		// The tail cache serves recent records, and most records are never read from a node.
 		NoPageCache:  true,
 		ReserveBytes: reserveFiles * c.SegmentBytes, TailCacheBytes: int(max(c.MemoryBudgetBytes/int64(n), 512<<10))}
+	o.MaxTailCacheBytes = o.TailCacheBytes + int(c.ArchiveCacheBytes/int64(n))
 	if c.Buffered {
 		o.Mode = lst.Buffered
 	}

@@ -106,9 +106,6 @@ func (f *flusher) start(ctx context.Context, n *Node, w *work.Worker, workers in
 						r = work.ResultOfJob(&j.Job, objects, err)
 					})
 					f.running.Add(-1)
-					if j.HashOnly {
-						continue // the range's real job runs into any error again, and reports it
-					}
 					f.note(n, &r)
 					j.thread.notify(workReport{Report: r.Report})
 				}
@@ -132,7 +129,7 @@ func (f *flusher) note(n *Node, r *work.Result) {
 		}
 		f.mu.Unlock()
 		return
-	case r.Outcome == archiver.Stale, r.Outcome == archiver.Untried:
+	case r.Outcome == archiver.Stale, r.Outcome == archiver.Untried, r.Outcome == archiver.Hashed:
 		return // planned again
 	case errors.Is(r.Err, context.Canceled):
 		return // the node stops
@@ -191,19 +188,24 @@ type planning struct {
 func (t *thread) makePlanner() {
 	n := t.node
 	t.plan.dispatch, t.plan.monitor, t.plan.lacks = t.dispatch, n.watcher.seek, n.flusher.lacks
+	store := n.cfg.storeOptions(len(n.threads))
 	t.plan.Planner = archiver.New(archiver.Config{
 		Grace: protocol.Time(n.cfg.FlushGrace), PackEvery: protocol.Time(max(n.cfg.PackEvery, 0)),
 		WatchEvery: min(protocol.Time(n.cfg.PeerInterval), watchEvery), Retry: protocol.Time(tickEvery),
-		CacheBytes: uint64(n.cfg.storeOptions(len(n.threads)).TailCacheBytes)}, t.core)
+		CacheBytes: uint64(store.TailCacheBytes), MaxCacheBytes: uint64(store.MaxTailCacheBytes)}, t.core)
 }
 
 // archive passes the jobs that are due to the workers, and wakes the packer if it is needed.
 func (t *thread) archive(now protocol.Time) {
 	w := &t.node.watcher
 	world := archiver.World{Answered: t.node.flusher.flushed.Load(), Living: w.living.Load(), Monitor: t.plan.monitor,
-		Short: t.relieve(now), Lacks: t.plan.lacks}
+		Short: t.relieve(now), Lacks: t.plan.lacks, Written: uint64(t.core.Store().Stats().WrittenBytes)}
 	if t.plan.Tick(now, world, t.plan.dispatch) {
 		t.node.packer.want()
+	}
+	t.core.Store().ResizeTailCache(int(t.plan.CacheBytes()))
+	if t.plan.CacheTight() {
+		t.node.flusher.urgentUntil.Store(int64(now + urgentFor))
 	}
 	t.gatherSome(now)
 	t.plan.pending.Store(int64(t.plan.Pending()))

@@ -65,7 +65,7 @@ func (n *Node) ExpectedMemory() int64 {
 		logs += t.metrics.Logs.Load()
 	}
 	sessions := int64(n.security.sessions.count() * len(n.threads))
-	archiving := int64(n.cfg.FlushWorkers) * protocol.DefaultSegmentBytes
+	archiving := int64(n.cfg.FlushWorkers)*protocol.DefaultSegmentBytes + n.cfg.ArchiveCacheBytes
 	return n.cfg.MemoryBudgetBytes + archiving + baseMemory + logs*logMemory + sessions*sessionMemory
 }
 

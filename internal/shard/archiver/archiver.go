@@ -54,6 +54,8 @@ type Config struct {
 	// CacheBytes is the size of the shard's cache of recent records. The segments of a fast log
 	// are read before they leave that cache. Zero disables this.
 	CacheBytes uint64
+	// MaxCacheBytes is the size up to which that cache may grow; see cache.go. Default CacheBytes.
+	MaxCacheBytes uint64
 	// Rules enables deliberate bugs. Only the simulator sets it.
 	Rules Rules
 }
@@ -86,6 +88,7 @@ func (c Config) filled() Config {
 	set(&c.FirstPause, second)
 	set(&c.LastPause, 30*second)
 	set(&c.Recheck, 60*second)
+	c.MaxCacheBytes = max(c.MaxCacheBytes, c.CacheBytes)
 	if c.PackShare == 0 {
 		c.PackShare = 16
 	}
@@ -146,7 +149,7 @@ type Job struct {
 	// Within, if not zero, limits the time over which a worker may spread reading the records.
 	Within protocol.Time
 	// HashOnly means that the job only prepares a later job for the same range (archive.HashAhead).
-	// Its outcome must not be reported.
+	// Its outcome is always Hashed.
 	HashOnly bool
 	// LookOnly means that the job writes nothing. Unless it finds the whole range, it is Untried.
 	LookOnly bool
@@ -174,6 +177,9 @@ const (
 	// NoRound marks a report that the packer could not begin a round, because the object store
 	// failed. It concerns no log.
 	NoRound
+	// Hashed means that a job with HashOnly has ended. If it failed, the range's next job runs into
+	// the same error.
+	Hashed
 )
 
 // Report describes how a job ended and which objects are now known to exist. Even a failed job may
@@ -189,6 +195,8 @@ type World struct {
 	// Answered counts the node's jobs that the object store has carried out. When the count rises,
 	// the planner retries the ranges that were waiting for the store.
 	Answered uint64
+	// Written counts the bytes that the shard has written to its store.
+	Written uint64
 	// Living says which nodes are alive. Monitor is called for incarnations that Living does not
 	// know.
 	Living  *protocol.Living

@@ -39,7 +39,8 @@ func newFixture(t *testing.T, cfg Config) *fixture {
 
 // tick lets the planner plan, in a world in which all nodes live.
 func (f *fixture) tick(now protocol.Time) {
-	world := World{Monitor: func(protocol.Incarnation, protocol.Time) {}}
+	world := World{Monitor: func(protocol.Incarnation, protocol.Time) {},
+		Written: uint64(f.core.Store().Stats().WrittenBytes)}
 	f.pack = f.Tick(now, world, func(j Job) bool {
 		if len(f.jobs) == f.room {
 			return false

@@ -23,6 +23,7 @@ type Planner struct {
 	others     backoff
 	union      []protocol.ArchivedObject // buffer for archived
 	health     health
+	cache      cachePlan
 	shortSince protocol.Time // 0 unless the shard is short of space
 
 	// State of the call in progress.
@@ -55,9 +56,10 @@ type rangeState struct {
 	complete protocol.Time // when it was first seen complete; 0: not yet
 	next     protocol.Time // not before
 	lookedAt protocol.Time // when a job last ended with Untried
+	written  uint64        // World.Written of the tick before it was first seen
 	rank     int           // of this node among those that may archive it
 	packed   bool          // it is left to the packer
-	hashed   bool          // it has had a job with HashOnly
+	hashed   bool          // a job with HashOnly has ended
 	failures int
 	asked    int  // of a listing: World.Lacks is called again after this many failures
 	outage   bool // the last job failed because the store did not reply
@@ -159,6 +161,7 @@ func (p *Planner) Tick(now protocol.Time, w World, dispatch func(Job) bool) (wan
 		p.endOutages()
 	}
 	p.setShort(w.Short)
+	p.cache.longest = 0
 	p.shard.Touched(p.onTouched)
 	for len(p.queue) > 0 && p.queue[0].due <= now {
 		l := heap.Pop(&p.queue).(*logPlan)
@@ -171,6 +174,7 @@ func (p *Planner) Tick(now protocol.Time, w World, dispatch func(Job) bool) (wan
 		}
 	}
 	p.planSnapshots()
+	p.planCache()
 	return p.wantPack
 }
 
@@ -294,33 +298,12 @@ func (p *Planner) segment(s protocol.Segment) {
 	// Give the job a Late time. The next node takes over a complete segment after a grace period,
 	// and a worker may need a while to start the job and read the records.
 	j := Job{Key: key, Segment: s, Late: due + grace/2}
-	if p.outrunsCache(&s, e, max(wait, grace/2)) {
-		j.Within = e.complete - e.seen // as fast as the records arrived
-		if due > now && s.Rank != 0 && !e.hashed && !e.busy {
-			ahead := j
-			ahead.HashOnly, e.hashed = true, true
-			p.dispatch(ahead) // if the workers refuse it, the later job reads the disk
-		}
-	}
+	p.readFromCache(e, &j, due, wait)
 	if p.shortSince != 0 {
 		j.Within = 1 // do not pace the reading
 	}
 	p.look(e, due, j)
 	p.plan(e, due, j)
-}
-
-// outrunsCache reports whether a log is so fast that a segment, which has just become complete,
-// will leave the cache within the given time. Every node checks the archived object against its own
-// records. Reading them back from disk would take as much bandwidth as writing them did.
-//
-// Slower logs are not hashed early. Their nodes then work at different times, and the quorum hides
-// the delay that this causes.
-func (p *Planner) outrunsCache(s *protocol.Segment, e *rangeState, within protocol.Time) bool {
-	if !s.Complete || s.Holed || e.complete == e.seen || s.Limit >= p.cfg.CacheBytes {
-		return false
-	}
-	segments := 1 + float64(within)/float64(e.complete-e.seen)
-	return segments*float64(s.Limit) > float64(p.cfg.CacheBytes)
 }
 
 // leaveToPacker requests a round of the packer. The shard then learns what other nodes have packed,
@@ -356,7 +339,7 @@ func (p *Planner) seen(k Key) *rangeState {
 	l := p.visit.log
 	e := l.ranges[k]
 	if e == nil {
-		e = &rangeState{seen: p.now}
+		e = &rangeState{seen: p.now, written: p.cache.written}
 		if l.ranges == nil {
 			l.ranges = make(map[Key]*rangeState)
 		}
@@ -402,7 +385,11 @@ func (p *Planner) Reported(now protocol.Time, r Report) {
 	if e == nil {
 		e = &rangeState{}
 	}
-	p.ended(now, e, &r)
+	if r.Outcome == Hashed {
+		e.busy, e.hashed = false, true
+	} else {
+		p.ended(now, e, &r)
+	}
 	p.scheduleVisit(r.Key.Log, now)
 	if len(r.Objects) == 0 {
 		return

@@ -158,6 +158,8 @@ func TestFastLogsAreHashedAhead(t *testing.T) {
 			for _, j := range f.drain() {
 				if jobs = append(jobs, j); !j.HashOnly {
 					f.Reported(now, done(j.Key))
+				} else {
+					f.Reported(now, Report{Key: j.Key, Outcome: Hashed})
 				}
 			}
 			f.commit(now)

@@ -62,6 +62,8 @@ type nodeFlags struct {
 	gc       int
 	verbose  bool
 	json     bool
+
+	archiveCache cli.ByteSize
 }
 
 // Command returns the command 'btrlog node'.
@@ -100,6 +102,8 @@ func Command() *cobra.Command {
 		"takeovers may exceed it by three files per shard (default: the whole disk)")
 	f.Var(&o.memory, "memory-budget",
 		"total memory for caching recent records; older records are read from disk (default 64MiB)")
+	f.Var(&o.archiveCache, "archive-cache", "memory that the cache may add while busy logs fill segments, to archive "+
+		"them without disk reads; 32MiB for each such log (default 256MiB, or none if --memory-budget is set)")
 	f.DurationVar(&o.cfg.PackEvery, "pack-every", 40*time.Second,
 		"minimum interval between packs (objects that combine the short tails of many logs); negative disables packs")
 	f.DurationVar(&o.cfg.BalanceEvery, "balance-every", time.Second,
@@ -165,6 +169,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	signal.Ignore(syscall.SIGPIPE) // keep running if the output pipe is closed
 	o.cfg.SegmentBytes, o.cfg.DiskBudgetBytes, o.cfg.MemoryBudgetBytes =
 		int64(o.segment), int64(o.budget), int64(o.memory)
+	o.cfg.ArchiveCacheBytes = int64(o.archiveCache)
 	o.cfg.Logger = serverLogger(cmd, o.verbose, events.LevelNotice)
 	if err := checkSegmentFile(o.segment); err != nil {
 		return err

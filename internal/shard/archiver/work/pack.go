@@ -73,7 +73,8 @@ func (p *Packer) Round(ctx context.Context) (more bool, err error) {
 		for _, part := range has.Parts {
 			for _, o := range part.Offers {
 				l := &lists[o.Turn]
-				l.plans = append(l.plans, archive.PackPlan{Plan: o.Segment, Source: p.records(part.View, o.Segment)})
+				l.plans = append(l.plans, archive.PackPlan{Plan: o.Segment, Source: p.records(part.View, o.Segment,
+					yieldBytes)})
 				l.of, l.keys = append(l.of, i), append(l.keys, o.Key)
 			}
 		}

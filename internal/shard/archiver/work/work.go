@@ -44,7 +44,11 @@ func (w *Worker) Do(ctx context.Context, j archiver.Job, v lst.View) ([]protocol
 	if j.Key.IsListing() {
 		return collect.ListArchived(ctx, w.Archive, w.Catalog, j.Key.Log, j.Key.First)
 	}
-	src := w.records(v, j.Segment)
+	every := yieldBytes
+	if j.Within != 0 {
+		every = hurriedYieldBytes
+	}
+	src := w.records(v, j.Segment, every)
 	if !j.Key.Snapshot { // failure snapshots are urgent, because another disk may fail
 		src = w.paced(ctx, j, src)
 	}
@@ -67,6 +71,9 @@ type Result struct {
 
 // ResultOfJob is ResultOf for the return values of Do.
 func ResultOfJob(j *archiver.Job, objects []protocol.ArchivedObject, err error) Result {
+	if j.HashOnly {
+		return Result{Report: archiver.Report{Key: j.Key, Outcome: archiver.Hashed}}
+	}
 	r := ResultOf(j.Key, objects, err)
 	if j.LookOnly && err == nil && !archive.Covers(objects, j.Segment) {
 		r.Outcome = archiver.Untried
@@ -90,18 +97,19 @@ func ResultOf(key archiver.Key, objects []protocol.ArchivedObject, err error) Re
 }
 
 // yieldBytes is how many bytes of records are read between two calls of Yield: that takes some tens
-// of microseconds.
-const yieldBytes = 16 << 10
+// of microseconds. A job for a fast log yields less often, because the shard's own commits then take
+// longer than that, and the yields would cost a fifth as much as the job.
+const yieldBytes, hurriedYieldBytes = 16 << 10, 256 << 10
 
 // records yields the records of a range for the archive. The sequence may be iterated more than
 // once.
-func (w *Worker) records(v lst.View, seg protocol.Segment) iter.Seq2[archive.Record, error] {
+func (w *Worker) records(v lst.View, seg protocol.Segment, yieldEvery int) iter.Seq2[archive.Record, error] {
 	return func(yield func(archive.Record, error) bool) {
 		src := shard.NewSource(v, seg)
 		since := 0
 		for src.Next() {
 			r := src.Record()
-			if since += protocol.EncodedSize(len(r.Data)); since >= yieldBytes && w.Yield != nil {
+			if since += protocol.EncodedSize(len(r.Data)); since >= yieldEvery && w.Yield != nil {
 				since = 0
 				w.Yield()
 			}
