@@ -303,6 +303,11 @@ bench-handover: build ## How soon two busy logs get a shard each, and how long t
 	go run -C bench . handover -btrlog ../bin/btrlog $(HANDOVER)
 
 # FULL='-length 1m' passes flags.
+
+.PHONY: bench-readback
+bench-readback: build ## What a node reads back from its disk, and its CPU time, for each byte appended; 90 seconds
+	go run -C bench . busy -btrlog ../bin/btrlog -readback /dev/shm $(BUSY)
+
 FULL ?=
 .PHONY: bench-full
 bench-full: build ## How long busy and quiet logs wait on nodes with the smallest disk budget; 6 minutes

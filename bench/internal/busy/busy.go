@@ -35,6 +35,7 @@ func Main(args []string) error {
 	rounds := f.Int("rounds", 3, "runs of each kind")
 	clients := f.Int("clients", 1, "clients over which the logs are spread, at most")
 	quick := f.Bool("quick", false, "only 1 and 64 logs, with records of 8 KiB")
+	readBack := f.String("readback", "", "measure only what archiving costs the nodes, with the store in this `directory`")
 	child := f.Bool("child", false, "serve as the client process")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
@@ -48,6 +49,9 @@ func Main(args []string) error {
 	}
 	if err := network.Enter(*mtu); err != nil {
 		return err
+	}
+	if *readBack != "" {
+		return readBackRows(ctx, cfg, *readBack, *length, *rounds)
 	}
 	sizes, counts := []int{2 << 10, 8 << 10, 128 << 10}, []int{1, 8, 64, 512}
 	if *quick {
@@ -91,6 +95,11 @@ func measure(ctx context.Context, cfg cluster.Config, p plan) (o outcome, err er
 		return o, err
 	}
 	defer func() { err = errors.Join(err, nodes.Stop()) }()
+	return drive(ctx, nodes, p)
+}
+
+// drive carries out a plan in a new client process.
+func drive(ctx context.Context, nodes *cluster.Cluster, p plan) (o outcome, err error) {
 	client, err := load.Start(load.Self(ctx, "busy", "-child"))
 	if err != nil {
 		return o, err

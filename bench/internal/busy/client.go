@@ -28,6 +28,7 @@ type plan struct {
 
 type outcome struct {
 	Rate              float64 // MB/s
+	Appended          int64   // bytes, with those of the warm-up
 	PeakBytes, Failed int64
 	FirstError        string
 }
@@ -63,6 +64,8 @@ func (p plan) run(ctx context.Context) (o outcome, err error) {
 	to, ended := committed(p.Length)
 	stop.Store(true)
 	wg.Wait()
+	all, _ := committed(0)
+	o.Appended = int64(all) * int64(p.Bytes)
 	o.Rate = float64(to-from) * float64(p.Bytes) / 1e6 / ended.Sub(began).Seconds()
 	for _, err := range errs {
 		if err != nil {
