@@ -77,6 +77,15 @@ func (b *Batch) Len() int { return len(b.ops) }
 // Bytes returns the size of the batch on disk.
 func (b *Batch) Bytes() int { return max(len(b.frame), frameHeadBytes) }
 
+// Payload returns the payload of operation i, counted from 0, or nil if that is not a record. The
+// caller must not change the bytes, which are valid until the batch changes.
+func (b *Batch) Payload(i int) []byte {
+	if i < 0 || i >= len(b.ops) || !b.ops[i].isRecord() {
+		return nil
+	}
+	return b.body()[b.ops[i].off:][:b.ops[i].n:b.ops[i].n]
+}
+
 // body returns the frame body.
 func (b *Batch) body() []byte { return b.frame[frameHeadBytes:] }
 

@@ -2,22 +2,20 @@ package shard
 
 import (
 	"bytes"
-	"hash/maphash"
 
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
 // copies compares retransmitted records with the stored ones (protocol.Copies). It reads records of
 // earlier batches back from the store. Records of the current batch are not in the store yet, so it
-// keeps their hashes instead.
+// finds them in the batch.
 type copies struct {
 	core  *Core
 	value []byte // buffer for the record that was read last
 	added []addedRecord
-	// sums indexes the first len(sums) entries of added. It is filled only when a record is
+	// ops indexes the first len(ops) entries of added. It is filled only when a record is
 	// compared.
-	sums map[recordKey]uint64
-	seed maphash.Seed
+	ops map[recordKey]int
 }
 
 type recordKey struct {
@@ -28,32 +26,37 @@ type recordKey struct {
 
 type addedRecord struct {
 	recordKey
-	sum uint64
+	op int // its place in the batch
 }
 
 func newCopies(c *Core) *copies {
-	return &copies{core: c, sums: make(map[recordKey]uint64), seed: maphash.MakeSeed()}
+	return &copies{core: c, ops: make(map[recordKey]int)}
 }
 
 func (c *copies) begin() {
 	c.added = c.added[:0]
-	if len(c.sums) > 0 {
-		clear(c.sums)
+	if len(c.ops) > 0 {
+		clear(c.ops)
 	}
 }
 
+// add notes the record that was just added to the batch.
 func (c *copies) add(r *protocol.RecordWrite) {
-	c.added = append(c.added, addedRecord{recordKey{r.Log, r.Label, r.LSN}, maphash.Bytes(c.seed, r.Data)})
+	c.added = append(c.added, addedRecord{recordKey{r.Log, r.Label, r.LSN}, c.core.batch.Len() - 1})
 }
 
 // Compare implements protocol.Copies.
 func (c *copies) Compare(log protocol.LogID, label protocol.Epoch, lsn protocol.LSN, data []byte) protocol.Status {
-	for _, a := range c.added[len(c.sums):] {
-		c.sums[a.recordKey] = a.sum
+	for _, a := range c.added[len(c.ops):] {
+		c.ops[a.recordKey] = a.op
 	}
 	status := protocol.StatusOK
-	if sum, ok := c.sums[recordKey{log, label, lsn}]; ok {
-		if sum != maphash.Bytes(c.seed, data) {
+	if op, ok := c.ops[recordKey{log, label, lsn}]; ok {
+		added, err := protocol.DecodeStored(lsn, label, c.core.batch.Payload(op))
+		if err != nil {
+			return protocol.StatusUnavailable
+		}
+		if !bytes.Equal(added.Data, data) {
 			status = protocol.StatusConflict
 		}
 	} else {
