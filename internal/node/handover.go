@@ -83,34 +83,41 @@ func (n *Node) stopBalancing() {
 // shardHost implements balance.Host.
 type shardHost struct{ n *Node }
 
-func (s shardHost) Core(index int) *shard.Core { return s.n.threads[index].core }
-
-func (s shardHost) Load(index int) (shard.Load, error) {
-	t, answer := s.n.threads[index], make(chan shard.Load, 1)
-	t.Post(report.Query{Answer: func(protocol.Time) { answer <- t.core.Load() }, Abandon: func() { close(answer) }})
-	load, ok := <-answer
-	if !ok {
-		return load, balance.ErrStopped
+// on calls f on a shard's thread, and waits for that. It returns false if the thread has stopped.
+func (s shardHost) on(index int, f func(*thread)) bool {
+	t, called := s.n.threads[index], make(chan bool, 1)
+	q := report.Query{Answer: func(protocol.Time) { f(t); called <- true }, Abandon: func() { called <- false }}
+	for t.inbox.ask(q) {
+		if t.socket.Wake(); <-called {
+			return true
+		}
 	}
-	return load, nil
+	return false
+}
+
+func (s shardHost) Load(index int) (load shard.Load, err error) {
+	if !s.on(index, func(t *thread) { load = t.core.Load() }) {
+		err = balance.ErrStopped
+	}
+	return load, err
 }
 
 func (s shardHost) Run(c balance.Choice, h *shard.Handover, route func()) (durable bool, err error) {
-	t, ended := s.n.threads[c.From], newCall()
+	index, ended := c.From, newCall()
 	if h.Next().InTarget() {
-		t = s.n.threads[c.To]
+		index = c.To
 	}
-	t.Post(report.Query{Abandon: func() { ended.end(callStop) }, Answer: func(protocol.Time) {
+	if !s.on(index, func(t *thread) {
 		if t.handOver(c.Log, h, route) {
 			// A reply leaves only when its batch is durable (SH1).
 			t.refuse(&protocol.Watermark{Log: c.Log}, origin{call: ended}, protocol.Verdict{})
 		} else {
 			ended.end(callAck)
 		}
-	}})
-	if <-ended.done; ended.kind == callStop {
+	}) {
 		return false, balance.ErrStopped
 	}
+	<-ended.done
 	return ended.kind == callAck, nil
 }
 
@@ -126,7 +133,7 @@ func (t *thread) handOver(log protocol.LogID, h *shard.Handover, route func()) (
 	case shard.StepDrop:
 		t.node.balancing.ceded.Add(1)
 	}
-	h.Run()
+	h.Run(t.core)
 	switch step {
 	case shard.StepAdopt:
 		// Without an entry, the writer would count as silent since the node's start.
@@ -137,6 +144,10 @@ func (t *thread) handOver(log protocol.LogID, h *shard.Handover, route func()) (
 		t.resume(log, func(*parkedRead) bool { return true })
 		t.backlog.thaw()
 		t.dropHeard(log)
+		for _, r := range t.postponed {
+			t.notify(r)
+		}
+		t.postponed = nil
 	default:
 		return true
 	}
@@ -161,7 +172,8 @@ func (t *thread) passReport(r *workReport) (passed bool) {
 		log = r.silence.log
 	case r.repairResult != nil:
 		if log = r.repairResult.log; t.backlog.frozen != nil && t.backlog.frozen.log == log {
-			return true // a frozen log needs no repair
+			t.postponed = append(t.postponed, *r)
+			return true
 		}
 	case !r.tail && !r.deleted && r.forget == 0 && r.leave == nil && r.flushAge == nil:
 		return false // it answers something that this shard has begun

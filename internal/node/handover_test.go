@@ -11,7 +11,6 @@ import (
 
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/balance"
-	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
 )
@@ -86,10 +85,8 @@ func (h *handing) wantIn(index int) {
 }
 
 // onThread returns what f finds on the thread of shard 0.
-func (h *handing) onThread(f func(*thread) bool) bool {
-	t, answer := h.threads[0], make(chan bool, 1)
-	t.Post(report.Query{Answer: func(protocol.Time) { answer <- f(t) }, Abandon: func() { close(answer) }})
-	return <-answer
+func (h *handing) onThread(f func(*thread) bool) (found bool) {
+	return shardHost{h.Node}.on(0, func(t *thread) { found = f(t) }) && found
 }
 
 // stream opens a stream to shard 0.

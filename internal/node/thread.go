@@ -78,6 +78,7 @@ type thread struct {
 	plan        planning
 	parked      map[protocol.LogID][]parkedRead
 	parkedCount int
+	postponed   []workReport // about the frozen log; see passReport
 
 	nextTick, nextRelease protocol.Time
 	yielded               protocol.Time

@@ -45,9 +45,11 @@ func (s Step) InTarget() bool { return s == StepStore || s == StepAdopt || s == 
 
 // Why a handover is aborted. The log then stays in the source, unharmed.
 var (
-	ErrUnsettled = errors.New("the log is damaged, deleted, or being taken over")
-	ErrNoRoom    = errors.New("a shard is short of disk space")
-	ErrOutrun    = errors.New("the log grows faster than it can be copied")
+	ErrUnsettled  = errors.New("the log is damaged, deleted, or being taken over")
+	ErrNoRoom     = errors.New("the target is short of disk space")
+	ErrNotWritten = errors.New("a shard could not write")
+	ErrStoreLost  = errors.New("a shard has lost its store")
+	ErrOutrun     = errors.New("the log grows faster than it can be copied")
 )
 
 const (
@@ -62,8 +64,8 @@ const (
 // Handover passes a log from one shard of a node to another while it is written. A node runs one at
 // a time. Its driver repeats, until Next returns StepDone:
 //
-//	h.Run()            on the thread of the step's shard, within a batch
-//	h.Ended(durable)   on any goroutine, once that batch is durable or rolled back
+//	h.Run(core)        on the thread of the step's shard, within a batch
+//	h.Ended(durable)   on any goroutine, once that batch is durable or has failed
 //
 // From StepFreeze until StepResume, no request for the log may reach either shard. The source's
 // Gate must hold none at StepFreeze.
@@ -101,10 +103,8 @@ type parcelRecord struct {
 
 func (p *parcel) size() int { return len(p.data) + len(p.records)*recordOverhead }
 
-// NewHandover returns a handover of a log that "from" owns. It touches neither core.
-func NewHandover(log protocol.LogID, from, to *Core) *Handover {
-	return &Handover{log: log, from: from, to: to, copied: protocol.Copied{}}
-}
+// NewHandover returns a handover of a log.
+func NewHandover(log protocol.LogID) *Handover { return &Handover{log: log, copied: protocol.Copied{}} }
 
 // Next returns the step that Run performs.
 func (h *Handover) Next() Step { return h.step }
@@ -123,14 +123,20 @@ func (h *Handover) Abort(why error) {
 	}
 }
 
-// Run adds the next step to its shard's batch.
-func (h *Handover) Run() {
-	c := h.from
+// Run adds the next step to the batch of its shard, whose current core is c.
+//
+// If that shard has lost its store and got a new one, Run leaves the step out. The new store doubts
+// every log that it does not know (D1), so the log is safe wherever it ends up.
+func (h *Handover) Run(c *Core) {
+	side := &h.from
 	if h.step.InTarget() {
-		c = h.to
+		side = &h.to
+	}
+	if *side = cmp.Or(*side, c); *side != c {
+		h.Abort(ErrStoreLost)
 	}
 	h.frozen = h.frozen || h.step == StepFreeze
-	if c.err != nil || h.err != nil && h.step != StepDiscard {
+	if *side != c || c.err != nil || h.err != nil && h.step != StepDiscard {
 		return
 	}
 	c.begin()
@@ -167,7 +173,7 @@ func (h *Handover) Ended(durable bool) {
 	case h.step == StepDiscard:
 		h.begun, h.offered = false, false
 	case !durable:
-		h.Abort(ErrNoRoom)
+		h.Abort(ErrNotWritten)
 	case h.err == nil:
 		h.proceed()
 		if h.err == nil {
@@ -223,7 +229,7 @@ func (h *Handover) list() error {
 // read fills the parcel. The source may have archived and dropped listed records meanwhile. That is
 // an error only in the last round, whose list the target is going to vouch for.
 func (h *Handover) read() error {
-	p, limit := &h.parcel, min(maxParcelBytes, int(h.to.full.half/2))
+	p, limit := &h.parcel, min(maxParcelBytes, int(h.from.full.half/2))
 	p.records, p.data = p.records[:0], p.data[:0]
 	for ; len(h.todo) > 0; h.todo = h.todo[1:] {
 		e := &h.todo[0]

@@ -107,18 +107,19 @@ func (p *pair) archive(through protocol.LSN) error {
 // handOver drives a handover to the other shard, and calls "before" ahead of each step.
 func (p *pair) handOver(before func(n int, s Step) error) (*Handover, error) {
 	from := p.owner
-	h := NewHandover(testLog, p.cores[from], p.cores[1-from])
+	h := NewHandover(testLog)
 	for n := 0; h.Next() != StepDone; n++ {
-		step, c := h.Next(), p.cores[from]
-		if step.InTarget() {
-			c = p.cores[1-from]
-		}
+		step := h.Next()
 		if err := before(n, step); err != nil {
 			return h, err
 		}
+		c := p.cores[from]
+		if step.InTarget() {
+			c = p.cores[1-from]
+		}
 		p.frozen = step == StepFreeze || p.frozen && step != StepResume
 		rebuilds := c.Stats().Rebuilds
-		h.Run()
+		h.Run(c)
 		if _, err := c.Commit(1); err != nil {
 			return h, err
 		}
@@ -348,15 +349,18 @@ func TestAHandoverGivesWayToWhatChangesTheLog(t *testing.T) {
 func TestAHandoverCanBeAbortedUntilTheCopyIsWhole(t *testing.T) {
 	for at, aborted := 0, true; aborted; at++ {
 		p := newPair(t, lst.Direct, 1)
-		h, why := NewHandover(testLog, p.cores[0], p.cores[1]), errors.New("enough")
+		h, why := NewHandover(testLog), errors.New("enough")
 		for n := 0; h.Next() != StepDone; n++ {
 			if n == at {
 				aborted = h.Next() != StepDrop
 				h.Abort(why)
 			}
-			h.Run()
-			commit(t, p.cores[0])
-			commit(t, p.cores[1])
+			c := p.cores[0]
+			if h.Next().InTarget() {
+				c = p.cores[1]
+			}
+			h.Run(c)
+			commit(t, c)
 			h.Ended(true)
 		}
 		if aborted != errors.Is(h.Err(), why) {
@@ -428,4 +432,32 @@ func TestAHandoverThatCannotCatchUpEnds(t *testing.T) {
 		t.Fatalf("%v, %v", err, h.Err())
 	}
 	p.wantNothing(1)
+}
+
+// A shard whose disk fails goes on with an empty store. The log is then whole, or unknown.
+func TestAHandoverEndsIfAShardGetsANewStore(t *testing.T) {
+	for lost := range 2 {
+		for at, reached := 0, true; reached; at++ {
+			p := newPair(t, lst.Direct, 1)
+			reached = false
+			_, err := p.handOver(func(n int, _ Step) (err error) {
+				if n == at {
+					reached = true
+					p.must(p.cores[lost].Close())
+					opt := options(vfs.NewMem(vfs.MemOptions{}), p.mode)
+					opt.Salvage = true
+					p.cores[lost], _, err = Reopen(testDir, opt, testInc, 0, protocol.Rules{}, 1)
+				}
+				return err
+			})
+			if err != nil || p.frozen {
+				t.Fatalf("shard %d is lost before step %d: %v, frozen: %v", lost, at, err, p.frozen)
+			}
+			if _, known := p.cores[p.owner].Log(testLog); known {
+				p.wantWhole()
+			} else if p.wantNothing(1 - p.owner); p.owner != lost || !p.cores[lost].Forgetful() {
+				t.Fatalf("shard %d is lost before step %d, and shard %d lacks the log", lost, at, p.owner)
+			}
+		}
+	}
 }

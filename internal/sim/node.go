@@ -637,7 +637,7 @@ func (n *node) balance(p *proc) {
 		log := w.logs[r.IntN(len(w.logs))].id
 		from := n.of(log)
 		target := 1 - slices.Index(n.shards(), from)
-		h := shard.NewHandover(log, from.core, n.shards()[target].core)
+		h := shard.NewHandover(log)
 		abortAt, crashAt := r.IntN(64), r.IntN(64)
 		for i := 0; h.Next() != shard.StepDone; i++ {
 			if i == abortAt {
@@ -690,7 +690,7 @@ func (n *node) handOver(p *proc, h *shard.Handover, log protocol.LogID, target i
 			}
 			n.inbox, n.frozen, n.held = append(n.held, n.inbox...), 0, nil
 		}
-		h.Run()
+		h.Run(n.core)
 		if h.Next() == shard.StepAdopt {
 			n.checkAdopted(log)
 		}

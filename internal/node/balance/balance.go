@@ -28,8 +28,6 @@ var ErrStopped = errors.New("the node stops")
 // Host is a node's shards. Its methods wait for a shard's thread. They have no deadline, because
 // the outcome of a step must be known, and a hung shard makes the whole node unhealthy anyway.
 type Host interface {
-	// Core returns a shard's core, which only its thread may use.
-	Core(index int) *shard.Core
 	// Load returns shard.Core.Load.
 	Load(index int) (shard.Load, error)
 	// Run runs the next step of h in a batch of the step's shard, and reports whether that batch
@@ -84,7 +82,7 @@ func (b *Balancer) Run(ctx context.Context, shards int, every time.Duration, pol
 func (b *Balancer) HandOver(ctx context.Context, c Choice) error {
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	h := shard.NewHandover(c.Log, b.Host.Core(c.From), b.Host.Core(c.To))
+	h := shard.NewHandover(c.Log)
 	publish := b.Owners.prepare(c.Log, c.To)
 	route := func() {
 		if h.Err() == nil {
