@@ -324,12 +324,14 @@ bench-failover: ## Time each stage of 1,000 takeovers and compare with the floor
 	go run -C bench . failover
 
 # Pass flags with PEERS='-quick', PEERS='-bytes 8192 -first 100' or PAPER='-quick -only failure'. The peers are a
-# separate module because their dependencies are large. BookKeeper needs a JDK and Maven, and the durability check
-# needs strace. The command reports missing tools.
+# separate module because their dependencies are large. BookKeeper, Kafka and Aeron need a JDK and Maven, and the
+# durability check needs strace. The command reports missing tools.
 PEERS ?=
-.PHONY: bench-peers
-bench-peers: build ## Fetch etcd, NATS and BookKeeper and compare; writes docs/BENCHMARKS.md; 30 minutes
+.PHONY: bench-peers bench-peer-targets
+bench-peers: build ## Compare with etcd, NATS, BookKeeper, Kafka and Aeron; writes docs/BENCHMARKS.md; 50 minutes
 	cd bench/peerlogs && go run ./cmd/peers -btrlog ../../bin/btrlog -json ../../.cache/peers.json $(PEERS)
+bench-peer-targets: ## Only the highest rate and the lone append, against the best of those peers; 5 minutes
+	@$(MAKE) bench-peers PEERS='-targets $(PEERS)'
 
 PAPER ?=
 .PHONY: bench-paper

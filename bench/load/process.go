@@ -145,16 +145,20 @@ const ClientRole = "load-client"
 type Connect func(ctx context.Context, words []string) (Target, error)
 
 type order struct {
-	Run    *Plan
-	Closed int // so many appends, one at a time
-	Bytes  int
-	Logs   int // open so many
+	Run      *Plan
+	Flood    *Flood
+	ReadBack bool
+	Closed   int // so many appends, one at a time
+	Bytes    int
+	Logs     int // open so many
 }
 
 type answer struct {
-	Error string
-	Point *Point
-	Took  []time.Duration
+	Error   string
+	Point   *Point
+	Took    []time.Duration
+	Rate    float64
+	Records int64
 }
 
 // ServeClient runs a client process if args begins with ClientRole. The parent controls that
@@ -189,6 +193,12 @@ func ServeClient(ctx context.Context, args []string, kinds map[string]Connect) (
 		switch {
 		case o.Run != nil:
 			a.Point, err = Run(ctx, t, *o.Run)
+		case o.Flood != nil:
+			a.Rate, err = o.Flood.Run(ctx, t)
+		case o.ReadBack:
+			if v, ok := t.(Verifier); ok {
+				a.Records, err = v.ReadBack(ctx)
+			}
 		case o.Closed > 0:
 			a.Took, err = t.Closed(ctx, o.Closed, make([]byte, o.Bytes))
 		default:
@@ -247,6 +257,25 @@ func (c *Client) Closed(count, bytes int) ([]time.Duration, error) {
 		return nil, err
 	}
 	return a.Took, nil
+}
+
+// Flood runs f in the client process, and returns the appends per second.
+func (c *Client) Flood(f Flood) (float64, error) {
+	a, err := c.do(order{Flood: &f})
+	if err != nil {
+		return 0, err
+	}
+	return a.Rate, nil
+}
+
+// ReadBack calls Verifier.ReadBack in the client process. It returns 0 if the target is no
+// Verifier.
+func (c *Client) ReadBack() (records int64, err error) {
+	a, err := c.do(order{ReadBack: true})
+	if err != nil {
+		return 0, err
+	}
+	return a.Records, nil
 }
 
 // Open calls Target.Open in the client process.

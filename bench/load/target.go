@@ -31,6 +31,13 @@ type Target interface {
 	Close() error
 }
 
+// Verifier is a Target that can check what the service has stored.
+type Verifier interface {
+	// ReadBack reads all records that this target has appended, and returns their number. It fails
+	// if they differ from what was sent. No append may be in flight.
+	ReadBack(ctx context.Context) (records int64, err error)
+}
+
 // ErrRefused means that an append would block because a window or queue is full, or a quota is
 // used up.
 var ErrRefused = errors.New("refused: too many appends are in flight")

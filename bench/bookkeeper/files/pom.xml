@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What the peer Apache BookKeeper needs: its server, with ZooKeeper, and its client. Fetch in ../bookkeeper.go downloads it. -->
+<!-- What the peer Apache BookKeeper needs: its server, with ZooKeeper, and its client. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.btrlog</groupId>

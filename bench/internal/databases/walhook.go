@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/btrlog/btrlog/bench/bookkeeper"
+	"github.com/btrlog/btrlog/bench/jvm"
 	"github.com/btrlog/btrlog/bench/load"
 )
 
@@ -47,13 +48,13 @@ func (f slowFile) SyncData() error {
 
 // ledgerFS starts a tuned BookKeeper in dir, and returns a file system that sends Pebble's WAL to
 // one ledger. It has only the write path, so a database cannot recover from it.
-func (t *testbed) ledgerFS(ctx context.Context, installation bookkeeper.Installation, dir string) (vfs.FS, error) {
-	c, err := installation.Start(ctx, dir, "tuned")
+func (t *testbed) ledgerFS(ctx context.Context, installation jvm.Installation, dir string) (vfs.FS, error) {
+	c, err := bookkeeper.Start(ctx, installation, dir, "tuned")
 	if err != nil {
 		return nil, err
 	}
 	t.atEnd(func() error { c.Stop(); return nil })
-	target, err := bookkeeper.Connect(ctx, c.Client)
+	target, err := jvm.Connect(ctx, c.Client)
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/btrlog/btrlog"
 	"github.com/btrlog/btrlog/bench/bookkeeper"
 	"github.com/btrlog/btrlog/bench/dbhost"
+	"github.com/btrlog/btrlog/bench/jvm"
 	pebblewal "github.com/btrlog/btrlog/integrations/pebble"
 )
 
@@ -133,8 +134,8 @@ func (t *testbed) pebbleFS(ctx context.Context, p place, h *dbhost.Host, wal str
 		if err != nil {
 			return nil, err
 		}
-		installation := bookkeeper.Installation(cache)
-		if err := installation.Fetch(ctx); err != nil {
+		installation := jvm.Installation(cache)
+		if err := installation.Fetch(ctx, bookkeeper.Files); err != nil {
 			t.notes = append(t.notes, fmt.Sprintf("BookKeeper was not run: %v.", err))
 			return nil, nil
 		}

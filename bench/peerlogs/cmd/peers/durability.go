@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/btrlog/btrlog/bench/load"
 )
 
 // class records a system's syncs during sequential appends. A durable node must sync before it
@@ -27,19 +29,15 @@ type class struct {
 const tracedCalls = "trace=fsync,fdatasync,pwrite64,pwritev,pwritev2,write,writev"
 
 // prove counts syncs with strace. Each append needs a sync on any two nodes, or on the only node.
-func prove(r *running, appends, bytes int, dir string) (*class, error) {
+func prove(r *running, client *load.Client, appends, bytes int) (*class, error) {
 	strace, err := exec.LookPath("strace")
 	if err != nil {
 		return &class{Note: "strace is not installed"}, nil
 	}
-	client, err := r.client("all")
-	if err != nil {
-		return nil, err
-	}
 	if _, err := client.Closed(20, bytes); err != nil { // files are open
 		return nil, err
 	}
-	pids, file := r.pids(), filepath.Join(dir, "strace")
+	pids, file := r.pids(), filepath.Join(r.dir, "strace")
 	args := []string{"-f", "-q", "-y", "-s", "0", "-e", tracedCalls, "-o", file}
 	sync := map[string]bool{}
 	threads := map[int]int{}

@@ -1,19 +1,23 @@
-// Command peers compares BtrLog with etcd, NATS and BookKeeper. All nodes run as separate processes
-// on one machine and share one disk. Run it in the bench/peerlogs directory:
+// Command peers compares BtrLog with etcd, NATS, BookKeeper, Kafka and Aeron Cluster. All nodes run
+// as separate processes on one machine and share one disk. Run it in the bench/peerlogs directory:
 //
 //	# writes docs/BENCHMARKS.md and peers.json
 //	go run ./cmd/peers
+//	# only the targets against the best peer; writes no document
+//	go run ./cmd/peers -targets
 //	# a smoke test of a few seconds per system
 //	go run ./cmd/peers -quick
 //	# another record size, with its own targets; writes no document
 //	go run ./cmd/peers -bytes 8192 -json pages.json
 //
 // The command downloads the other systems through the Go module proxy and Maven. If it cannot run a
-// system, it reports why. There are three measurements:
+// system, it reports why. There are four measurements:
 //   - The durability check uses strace to count each node's syncs during sequential appends.
 //   - The latency test alternates between BtrLog and one peer, with one append in flight. No
-//     process is pinned to a CPU. Each client uses its fastest API, which for BookKeeper means a
-//     loop in Java.
+//     process is pinned to a CPU. Each client uses its fastest API, which for a peer in Java means
+//     a loop in Java. Nodes that wait busily are frozen during BtrLog's turns.
+//   - The flood test alternates in the same way, while every log appends random records of 8 KiB as
+//     fast as it may. Afterwards, a peer in Java reads back all that it has acknowledged.
 //   - The throughput test runs one system at a time, in alternating rounds. It raises the rate
 //     until the p99 reaches the value of -limit or fewer than 99 % of appends complete. A failed
 //     rate is retried once. Only the client is pinned, to the last CPU.
@@ -31,8 +35,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/btrlog/btrlog/bench/bookkeeper"
 	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/bench/jvm"
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/testkit/build"
@@ -40,12 +44,12 @@ import (
 
 type options struct {
 	binary, dir, cache, cpus, out, document, only string
-	self                                          string
-	blocks, appends, bytes, traced, warm          int
-	logs, refine, rounds                          int
+	self, memory                                  string
+	blocks, appends, bytes, traced                int
+	logs, refine, rounds, floods, window          int
 	first, factor                                 float64
-	length, limit                                 time.Duration
-	quick, keep                                   bool
+	length, limit, warm, floodLength              time.Duration
+	quick, keep, brief                            bool
 	seed                                          uint64
 }
 
@@ -67,7 +71,7 @@ func role(args []string) error {
 		load.FileKind: load.ConnectFile,
 		"etcd":        connectEtcd,
 		"nats":        connectNATS,
-		"bookkeeper":  bookkeeper.Connect,
+		javaKind:      jvm.Connect,
 	}
 	if mine, err := load.ServeClient(ctx, args, kinds); mine {
 		return err
@@ -90,17 +94,21 @@ func compare(ctx context.Context, args []string) error {
 	f := flag.NewFlagSet("peers", flag.ExitOnError)
 	cluster.Flag(f, &o.binary)
 	f.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is measured")
+	f.StringVar(&o.memory, "tmpfs", "/dev/shm", "directory on tmpfs, for BtrLog's archive and Aeron's buffers")
 	f.StringVar(&o.cache, "cache", load.InCheckout(".cache/peers"), "directory for downloads")
 	f.StringVar(&o.only, "systems", strings.Join(names, ","), "comma-separated configurations to run")
 	f.StringVar(&o.cpus, "client-cpus", load.LastCPU(),
 		"CPUs to pin open-loop clients to, such as 1; all disables pinning")
 	f.IntVar(&o.blocks, "blocks", 24, "blocks per system in the latency test; 0 skips the test")
 	f.IntVar(&o.appends, "appends", 300, "appends per block")
-	f.IntVar(&o.warm, "warm", 3000, "sequential warm-up appends per system, for the JVM's compiler")
+	f.DurationVar(&o.warm, "warm", 8*time.Second, "length of the warm-up of a peer in Java; others get a tenth")
 	f.IntVar(&o.traced, "traced", 200, "appends under strace")
 	f.IntVar(&o.bytes, "bytes", smallBytes, "size of a record")
+	f.IntVar(&o.floods, "floods", 3, "turns per system in the flood test; 0 skips the test")
+	f.IntVar(&o.window, "window", 2048, "appends in flight in the flood test, over all logs")
+	f.DurationVar(&o.floodLength, "flood-length", 1500*time.Millisecond, "length of a turn in the flood test")
 	f.IntVar(&o.rounds, "rounds", 2, "rate sweeps per system; 0 skips them")
-	f.IntVar(&o.logs, "logs", 8, "number of logs in a sweep")
+	f.IntVar(&o.logs, "logs", 8, "number of logs in a sweep or a flood")
 	f.IntVar(&o.refine, "refine", 2, "number of rates to try between the last sustained rate and the first failed one")
 	f.Float64Var(&o.first, "first", 500, "first rate of a sweep, appends per second")
 	f.Float64Var(&o.factor, "factor", 1.6, "factor between successive rates")
@@ -108,6 +116,7 @@ func compare(ctx context.Context, args []string) error {
 	f.DurationVar(&o.limit, "limit", 10*time.Millisecond, "highest p99 at which a rate counts as sustained")
 	f.Uint64Var(&o.seed, "seed", 1, "seed of the arrivals")
 	f.BoolVar(&o.quick, "quick", false, "run a short smoke test; the results are not meaningful")
+	f.BoolVar(&o.brief, "targets", false, "skip the sweeps and the configurations that are never the best")
 	f.BoolVar(&o.keep, "keep", false, "keep each system's directory and error output")
 	f.StringVar(&o.out, "json", "peers.json", "output file for the JSON results")
 	f.StringVar(&o.document, "doc", load.InCheckout("docs/BENCHMARKS.md"),
@@ -121,7 +130,14 @@ func compare(ctx context.Context, args []string) error {
 	}
 	if o.quick {
 		o.blocks, o.appends, o.traced, o.rounds, o.length, o.factor, o.refine, o.limit, o.warm, o.document =
-			3, 50, 50, 1, time.Second, 4, 0, time.Second, 50, ""
+			3, 50, 50, 1, time.Second, 4, 0, time.Second, time.Second, ""
+		o.floods, o.floodLength = 1, 300*time.Millisecond
+	}
+	if o.brief {
+		o.rounds, o.document, o.appends = 0, "", min(o.appends, 100)
+		if o.only == f.Lookup("systems").DefValue {
+			o.only = contenders
+		}
 	}
 	if o.bytes != smallBytes {
 		o.document = ""
@@ -134,8 +150,10 @@ func compare(ctx context.Context, args []string) error {
 	if o.self, err = os.Executable(); err != nil {
 		return err
 	}
-	if o.cache, err = filepath.Abs(o.cache); err != nil {
-		return err
+	for _, dir := range []*string{&o.cache, &o.dir, &o.memory} {
+		if *dir, err = filepath.Abs(*dir); err != nil {
+			return err
+		}
 	}
 	if err := os.MkdirAll(o.cache, 0o755); err != nil {
 		return err
@@ -144,11 +162,16 @@ func compare(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	r.Targets = r.targets(&o)
 	if err := load.WriteJSON(o.out, r); err != nil {
 		return err
 	}
+	if o.brief {
+		fmt.Printf("%s; a lone append has %d bytes.\n\n%s\n%s", r.Machine, o.bytes, r.details(), r.Targets.Table())
+		return r.Targets.Missed()
+	}
 	conditions, latencies, rates := r.conditions(&o), r.latencies(goalsOf(o.bytes)), r.rates(goalsOf(o.bytes))
-	fmt.Printf("%s\n\n%s\n%s\n%s", conditions, r.details(), latencies, rates)
+	fmt.Printf("%s\n\n%s\n%s\n%s\n%s", conditions, r.details(), latencies, rates, r.Targets.Table())
 	if o.document != "" {
 		return load.Document(o.document, "peers", conditions+"\n\n"+latencies.Markdown()+"\n"+rates.Markdown())
 	}
@@ -181,7 +204,7 @@ func (o *options) measure(ctx context.Context) (*report, error) {
 			}
 		}
 		if o.blocks > 0 {
-			say("%s: durability, one in flight", s.name)
+			say("%s: durability, one in flight, flood", s.name)
 			if err := o.pair(ctx, chosen[0], s, out); err != nil {
 				out.Error = err.Error()
 			}

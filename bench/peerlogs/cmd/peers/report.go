@@ -12,11 +12,12 @@ import (
 
 type report struct {
 	load.Machine
-	Minutes    float64   `json:"minutes"`
-	Seed       uint64    `json:"seed"`
-	Logs       int       `json:"logs_of_a_sweep"`
-	ClientCPUs string    `json:"client_cpus_of_a_sweep"`
-	Results    []*result `json:"results"`
+	Minutes    float64    `json:"minutes"`
+	Seed       uint64     `json:"seed"`
+	Logs       int        `json:"logs_of_a_sweep"`
+	ClientCPUs string     `json:"client_cpus_of_a_sweep"`
+	Results    []*result  `json:"results"`
+	Targets    stats.Rows `json:"targets"`
 }
 
 // goals contains the required and desired ratios to the peers, for median latency and for peak
@@ -89,12 +90,13 @@ func (r *report) rates(g goals) *stats.Table {
 // details has what the document leaves out. A durability class is proven if two storage processes
 // sync each append, or the only one does.
 func (r *report) details() *stats.Table {
-	t := stats.NewTable("system\tsyncs per append\tclass proven\tp50 µs, BtrLog and peer\tclient's CPU\tproblem")
+	t := stats.NewTable("system\tsyncs per append\tclass proven\trecords read back\tp50 µs, BtrLog and peer\t" +
+		"MB/s in a flood, BtrLog and peer\tclient's CPU\tproblem")
 	for _, s := range r.Results {
-		c, p50 := cmp.Or(s.Class, new(class)), cmp.Or(s.P50, new(stats.Ratio))
+		c, p50, flood := cmp.Or(s.Class, new(class)), cmp.Or(s.P50, new(stats.Ratio)), cmp.Or(s.Flood, new(stats.Ratio))
 		problem, _, _ := strings.Cut(cmp.Or(s.Error, c.Note), "\n")
-		t.Add("%s\t%.2f\t%v\t%.0f, %.0f\t%.0f %%\t%s",
-			s.Name, c.PerNode, c.Proven, p50.A, p50.B, 100*s.clientBusy(), problem)
+		t.Add("%s\t%.2f\t%v\t%d\t%.0f, %.0f\t%.0f, %.0f\t%.0f %%\t%s",
+			s.Name, c.PerNode, c.Proven, s.ReadBack, p50.A, p50.B, flood.A, flood.B, 100*s.clientBusy(), problem)
 	}
 	return t
 }
@@ -121,6 +123,8 @@ func (g goals) low(s *result, ratio float64) string {
 	switch {
 	case s.Name == "file" || s.Name == "bookkeeper":
 		return "no target"
+	case s.Peer == aeronPeer:
+		return "has its own target"
 	case s.Class == nil || !s.Class.Proven:
 		return "void: class not proven"
 	case ratio <= g.p50Aim:

@@ -22,34 +22,41 @@ type result struct {
 	// P50 and P99 divide BtrLog's latency by this system's, with one append in flight.
 	P50 *stats.Ratio `json:"p50_product_over_peer,omitempty"`
 	P99 *stats.Ratio `json:"p99_product_over_peer,omitempty"`
+	// Flood divides BtrLog's MB/s by this system's, when all logs append as fast as they may.
+	Flood *stats.Ratio `json:"flood_product_over_peer,omitempty"`
+	// ReadBack counts the acknowledged records, which were all read back. It is 0 if the client
+	// cannot read.
+	ReadBack int64 `json:"records_read_back,omitempty"`
 	// Sustained holds, for each round, the highest rate with a p99 below the limit.
 	Sustained []float64       `json:"sustained_per_s,omitempty"`
 	Sweeps    [][]*load.Point `json:"sweeps,omitempty"`
 }
 
-func (o *options) begin(ctx context.Context, s *system) (*running, string, error) {
-	dir, err := os.MkdirTemp(o.dir, "peers-"+s.name+"-")
+// begin starts a system in directories of its own. Pass the result to end.
+func (o *options) begin(ctx context.Context, s *system) (*running, error) {
+	var p place
+	var err error
+	if p.dir, err = os.MkdirTemp(o.dir, "peers-"+s.name+"-"); err != nil {
+		return nil, err
+	}
+	if p.memory, err = os.MkdirTemp(o.memory, "peers-"+s.name+"-"); err != nil {
+		return nil, errors.Join(err, o.remove(p))
+	}
+	r, err := s.start(ctx, o, p)
 	if err != nil {
-		return nil, "", err
+		return nil, errors.Join(fmt.Errorf("%s: %w%s", s.name, err, lastWords(p.dir)), o.remove(p))
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, "", err
-	}
-	abs, err := filepath.Abs(dir)
-	if err != nil {
-		return nil, "", err
-	}
-	r, err := s.start(ctx, o, abs)
-	if err != nil {
-		return nil, "", errors.Join(fmt.Errorf("%s: %w%s", s.name, err, lastWords(abs)), o.remove(abs))
-	}
-	return r, abs, nil
+	r.place, r.spins = p, s.spins
+	return r, nil
 }
+
+func (o *options) end(r *running) error { return errors.Join(r.stop(), o.remove(r.place)) }
 
 // lastWords returns the first error from each stderr file under dir.
 func lastWords(dir string) (words string) {
 	files, _ := filepath.Glob(filepath.Join(dir, "stderr*"))
-	for _, f := range files {
+	deeper, _ := filepath.Glob(filepath.Join(dir, "*", "stderr"))
+	for _, f := range append(files, deeper...) {
 		text, err := os.ReadFile(f)
 		if err != nil {
 			continue
@@ -64,74 +71,26 @@ func lastWords(dir string) (words string) {
 	return words
 }
 
-func (o *options) remove(dir string) error {
+func (o *options) remove(p place) error {
 	if o.keep {
-		return nil
+		return os.RemoveAll(p.memory)
 	}
-	return os.RemoveAll(dir)
-}
-
-// pair checks a peer's durability and then compares its latency with BtrLog's in alternating
-// blocks.
-func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err error) {
-	peer, peerDir, err := o.begin(ctx, s)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, peer.stop(), o.remove(peerDir)) }()
-	if out.Class, err = prove(peer, o.traced, o.bytes, peerDir); err != nil {
-		return err
-	}
-	if s == ours {
-		return nil
-	}
-	own, ownDir, err := o.begin(ctx, ours)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, own.stop(), o.remove(ownDir)) }()
-	a, err1 := own.client("all")
-	b, err2 := peer.client("all")
-	if err := errors.Join(err1, err2); err != nil {
-		return err
-	}
-	var p50, p99 [2][]float64
-	for _, c := range []*load.Client{a, b} {
-		if _, err := c.Closed(o.warm, o.bytes); err != nil {
-			return err
-		}
-	}
-	for range o.blocks {
-		for i, c := range []*load.Client{a, b} {
-			took, err := c.Closed(o.appends, o.bytes)
-			if err != nil {
-				return err
-			}
-			p50[i] = append(p50[i], stats.Median(took).Seconds()*1e6)
-			p99[i] = append(p99[i], stats.At(took, 0.99).Seconds()*1e6)
-		}
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-	}
-	r50, r99 := stats.Compare(p50[0], p50[1]), stats.Compare(p99[0], p99[1])
-	out.P50, out.P99 = &r50, &r99
-	return nil
+	return errors.Join(os.RemoveAll(p.dir), os.RemoveAll(p.memory))
 }
 
 // sweep raises the rate until the p99 reaches the limit or less than 99 % of the appends complete.
 // It then searches between the last two rates.
 func (o *options) sweep(ctx context.Context, s *system, seed uint64) (points []*load.Point, best float64, err error) {
-	r, dir, err := o.begin(ctx, s)
+	r, err := o.begin(ctx, s)
 	if err != nil {
 		return nil, 0, err
 	}
-	defer func() { err = errors.Join(err, r.stop(), o.remove(dir)) }()
+	defer func() { err = errors.Join(err, o.end(r)) }()
 	c, err := r.client(o.cpus)
 	if err != nil {
 		return nil, 0, err
 	}
-	if _, err := c.Closed(o.warm, o.bytes); err != nil {
+	if err := o.warmUp(side{r, c}); err != nil {
 		return nil, 0, err
 	}
 	search := load.Search{First: o.first, Factor: o.factor, Failures: 3, Refine: o.refine, Limit: o.limit}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,7 +12,10 @@ import (
 
 	"github.com/btrlog/btrlog/bench/bookkeeper"
 	"github.com/btrlog/btrlog/bench/cluster"
+	"github.com/btrlog/btrlog/bench/jvm"
 	"github.com/btrlog/btrlog/bench/load"
+	"github.com/btrlog/btrlog/bench/peerlogs/aeron"
+	"github.com/btrlog/btrlog/bench/peerlogs/kafka"
 )
 
 // system is one set-up of a peer, or the product.
@@ -19,10 +23,19 @@ type system struct {
 	name, what string
 	peer       string // groups the configurations of one peer; the best one counts
 	prepare    func(ctx context.Context, o *options) error
-	start      func(ctx context.Context, o *options, dir string) (*running, error)
+	start      starter
+	spins      bool // its threads use the CPUs even when it is idle
 }
 
-const product = "btrlog"
+type starter func(ctx context.Context, o *options, p place) (*running, error)
+
+// place is a system's directory on the disk that is measured, and its directory on tmpfs.
+type place struct{ dir, memory string }
+
+const product, aeronPeer = "btrlog", "Aeron Cluster"
+
+// contenders names the configurations that may be a peer's best.
+const contenders = "btrlog,etcd,nats,nats-one,bookkeeper-tuned,kafka,kafka-one,aeron"
 
 var systems = []*system{
 	{
@@ -33,57 +46,92 @@ var systems = []*system{
 		start:   startProduct,
 	},
 	{name: "file", what: "prewritten local file, write and fdatasync, not replicated", peer: "local file",
-		start: func(_ context.Context, o *options, dir string) (*running, error) {
-			return &running{kind: load.FileKind, words: []string{dir}, own: true}, nil
+		start: func(_ context.Context, o *options, p place) (*running, error) {
+			return &running{kind: load.FileKind, words: []string{p.dir}, own: true}, nil
 		}},
 	{name: "etcd", what: "v3, 3 members, put", peer: "etcd",
-		start: func(_ context.Context, o *options, dir string) (*running, error) { return startEtcd(o, dir) }},
+		start: func(_ context.Context, o *options, p place) (*running, error) { return startEtcd(o, p.dir) }},
 	{name: "nats", what: "JetStream R3, sync always, a stream for each log", peer: "NATS R3",
-		start: func(_ context.Context, o *options, dir string) (*running, error) { return startNATS(o, dir, false) }},
+		start: func(_ context.Context, o *options, p place) (*running, error) { return startNATS(o, p.dir, false) }},
 	{name: "nats-one", what: "JetStream R3, sync always, one stream for all logs", peer: "NATS R3",
-		start: func(_ context.Context, o *options, dir string) (*running, error) { return startNATS(o, dir, true) }},
+		start: func(_ context.Context, o *options, p place) (*running, error) { return startNATS(o, p.dir, true) }},
 	{
 		name:    "bookkeeper",
 		what:    "3 bookies, acknowledgement quorum 2, default",
 		peer:    "BookKeeper default",
-		prepare: fetchBookKeeper,
-		start:   startBookKeeper("default"),
+		prepare: fetch("bookkeeper", bookkeeper.Files),
+		start:   startJava("bookkeeper", bookkeeper.Start, "default"),
 	},
 	{
 		name:    "bookkeeper-tuned",
 		what:    "no group wait, flush when the queue is empty, two journals",
 		peer:    "BookKeeper tuned",
-		prepare: fetchBookKeeper,
-		start:   startBookKeeper("tuned"),
+		prepare: fetch("bookkeeper", bookkeeper.Files),
+		start:   startJava("bookkeeper", bookkeeper.Start, "tuned"),
 	},
 	{
 		name:    "bookkeeper-busy",
 		what:    "the same with busy-waiting threads",
 		peer:    "BookKeeper tuned",
-		prepare: fetchBookKeeper,
-		start:   startBookKeeper("busy"),
+		prepare: fetch("bookkeeper", bookkeeper.Files),
+		start:   startJava("bookkeeper", bookkeeper.Start, "busy"),
+		spins:   true,
+	},
+	{
+		name:    "kafka",
+		what:    "3 brokers, acks=all, flush.messages=1, a partition for each log",
+		peer:    "Kafka",
+		prepare: fetch("kafka", kafka.Files),
+		start:   startJava("kafka", kafka.Start, "each"),
+	},
+	{
+		name:    "kafka-one",
+		what:    "the same with one partition for all logs, and linger.ms=5",
+		peer:    "Kafka",
+		prepare: fetch("kafka", kafka.Files),
+		start:   startJava("kafka", kafka.Start, "one"),
+	},
+	{
+		name:    "aeron",
+		what:    "Aeron Cluster, 3 members, file sync, yielding threads",
+		peer:    aeronPeer,
+		prepare: fetch("aeron", aeron.Files),
+		start: func(ctx context.Context, o *options, p place) (*running, error) {
+			return inJava(aeron.Start(ctx, o.installation("aeron"), p.dir, p.memory))
+		},
+		spins: true,
 	},
 }
 
-func (o *options) bookkeeper() bookkeeper.Installation {
-	return bookkeeper.Installation(filepath.Join(o.cache, "bookkeeper"))
+// javaKind is the kind of the clients that are written in Java.
+const javaKind = "java"
+
+func (o *options) installation(name string) jvm.Installation {
+	return jvm.Installation(filepath.Join(o.cache, name))
 }
 
-func fetchBookKeeper(ctx context.Context, o *options) error { return o.bookkeeper().Fetch(ctx) }
+func fetch(name string, files fs.FS) func(context.Context, *options) error {
+	return func(ctx context.Context, o *options) error { return o.installation(name).Fetch(ctx, files) }
+}
 
-func startBookKeeper(setup string) func(context.Context, *options, string) (*running, error) {
-	return func(ctx context.Context, o *options, dir string) (*running, error) {
-		c, err := o.bookkeeper().Start(ctx, dir, setup)
-		if err != nil {
-			return nil, err
-		}
-		helpers := []*load.Process{c.ZooKeeper}
-		return &running{nodes: c.Bookies, helpers: helpers, kind: "bookkeeper", words: c.Client}, nil
+type javaStarter func(ctx context.Context, o jvm.Installation, dir, setup string) (*jvm.Cluster, error)
+
+func startJava(name string, start javaStarter, setup string) starter {
+	return func(ctx context.Context, o *options, p place) (*running, error) {
+		return inJava(start(ctx, o.installation(name), p.dir, setup))
 	}
 }
 
-func startProduct(_ context.Context, o *options, dir string) (*running, error) {
-	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: dir, Nodes: 3})
+func inJava(c *jvm.Cluster, err error) (*running, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &running{nodes: c.Nodes, helpers: c.Helpers, kind: javaKind, words: c.Client}, nil
+}
+
+// startProduct puts the archive on tmpfs, because no peer writes one to the disk.
+func startProduct(_ context.Context, o *options, p place) (*running, error) {
+	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: p.dir, Nodes: 3, Store: "file://" + p.memory})
 	if err != nil {
 		return nil, err
 	}
@@ -92,6 +140,8 @@ func startProduct(_ context.Context, o *options, dir string) (*running, error) {
 
 // running is a system that has been started.
 type running struct {
+	place
+	spins   bool
 	product *cluster.Cluster
 	nodes   []*load.Process // those that hold data
 	helpers []*load.Process

@@ -1,4 +1,4 @@
-package bookkeeper
+package jvm
 
 import (
 	"bufio"
@@ -17,7 +17,10 @@ import (
 // inFlight limits the appends in flight. Further appends are refused.
 const inFlight = 8192
 
-// target talks to the Java client; see files/Peer.java.
+// askTime is the timeout for opening logs, and for reading them back.
+const askTime = 2 * time.Minute
+
+// target talks to the Java client; see files/Driver.java.
 type target struct {
 	p  *load.Process
 	to *bufio.Writer
@@ -26,8 +29,7 @@ type target struct {
 	pending map[uint64]load.Completion
 	next    uint64
 	kick    chan struct{} // there is something to flush
-	opened  chan struct{}
-	took    chan []time.Duration
+	answers chan []int64
 	gone    chan struct{} // the client ended
 }
 
@@ -42,8 +44,7 @@ func Connect(_ context.Context, words []string) (load.Target, error) {
 		to:      bufio.NewWriterSize(p.In, 1<<16),
 		pending: map[uint64]load.Completion{},
 		kick:    make(chan struct{}, 1),
-		opened:  make(chan struct{}),
-		took:    make(chan []time.Duration),
+		answers: make(chan []int64, 1),
 		gone:    make(chan struct{}),
 	}
 	go t.receive()
@@ -82,17 +83,15 @@ func (t *target) send(words ...any) error {
 func (t *target) receive() {
 	defer close(t.gone)
 	in := t.p.Out
-	var head [13]byte
+	var head [9]byte
 	for {
 		kind, err := in.ReadByte()
 		if err != nil {
 			return
 		}
 		switch kind {
-		case 'O':
-			t.opened <- struct{}{}
 		case 'D':
-			if _, err := io.ReadFull(in, head[:12]); err != nil {
+			if _, err := io.ReadFull(in, head[:]); err != nil {
 				return
 			}
 			id := binary.BigEndian.Uint64(head[:])
@@ -101,11 +100,11 @@ func (t *target) receive() {
 			delete(t.pending, id)
 			t.mu.Unlock()
 			var failed error
-			if rc := int32(binary.BigEndian.Uint32(head[8:])); rc != 0 {
-				failed = fmt.Errorf("BookKeeper's result %d", rc)
+			if head[8] != 0 {
+				failed = errors.New("the peer failed an append")
 			}
 			c.Done(failed)
-		case 'C':
+		case 'R':
 			if _, err := io.ReadFull(in, head[:4]); err != nil {
 				return
 			}
@@ -113,29 +112,31 @@ func (t *target) receive() {
 			if err := binary.Read(in, binary.BigEndian, all); err != nil {
 				return
 			}
-			took := make([]time.Duration, len(all))
-			for i, ns := range all {
-				took[i] = time.Duration(ns)
-			}
-			t.took <- took
+			t.answers <- all
 		}
 	}
 }
 
-var errGone = errors.New("BookKeeper's client ended")
-
-func (t *target) Open(ctx context.Context, logs int) error {
-	if err := t.send([]byte{'O'}, uint32(logs)); err != nil {
-		return err
+// ask sends an order and waits for its answer.
+func (t *target) ask(ctx context.Context, order byte, words ...any) ([]int64, error) {
+	if err := t.send(append([]any{order}, words...)...); err != nil {
+		return nil, err
 	}
 	select {
-	case <-t.opened:
-		return nil
+	case values := <-t.answers:
+		return values, nil
 	case <-t.gone:
-		return errGone
+		return nil, errors.New("the Java client ended")
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	}
+}
+
+func (t *target) Open(ctx context.Context, logs int) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, askTime, errors.New("the logs were not opened in time"))
+	defer cancel()
+	_, err := t.ask(ctx, 'O', uint32(logs))
+	return err
 }
 
 func (t *target) Append(log int, record []byte, c load.Completion) error {
@@ -162,17 +163,34 @@ func (t *target) Append(log int, record []byte, c load.Completion) error {
 }
 
 func (t *target) Closed(ctx context.Context, count int, record []byte) ([]time.Duration, error) {
-	if err := t.send([]byte{'C'}, uint32(count), uint32(len(record))); err != nil {
-		return nil, err
+	values, err := t.ask(ctx, 'C', uint32(count), uint32(len(record)))
+	took := make([]time.Duration, len(values))
+	for i, ns := range values {
+		took[i] = time.Duration(ns)
 	}
-	select {
-	case took := <-t.took:
-		return took, nil
-	case <-t.gone:
-		return nil, errGone
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+	return took, err
+}
+
+func (t *target) Flood(ctx context.Context, f load.Flood) (float64, error) {
+	v, err := t.ask(ctx, 'F', uint32(f.Logs), uint32(f.RecordBytes), uint32(f.Window), f.Length)
+	if err != nil {
+		return 0, err
 	}
+	return float64(v[0]) / time.Duration(v[1]).Seconds(), nil
+}
+
+func (t *target) ReadBack(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, askTime, errors.New("the records were not read back in time"))
+	defer cancel()
+	v, err := t.ask(ctx, 'V')
+	if err != nil {
+		return 0, err
+	}
+	if v[0] != v[2] || v[1] != v[3] {
+		return 0, fmt.Errorf("%d records with the checksum %x were acknowledged, but %d with %x were read back",
+			v[0], v[1], v[2], v[3])
+	}
+	return v[2], nil
 }
 
 func (t *target) Close() error { t.p.Stop(); return nil }
