@@ -329,6 +329,7 @@ bench-failover: ## Time each stage of 1,000 takeovers and compare with the floor
 PEERS ?=
 .PHONY: bench-peers bench-peer-targets
 bench-peers: build ## Compare with etcd, NATS, BookKeeper, Kafka and Aeron; writes docs/BENCHMARKS.md; 50 minutes
+	@mkdir -p .cache
 	cd bench/peerlogs && go run ./cmd/peers -btrlog ../../bin/btrlog -json ../../.cache/peers.json $(PEERS)
 bench-peer-targets: ## Only the highest rate and the lone append, against the best of those peers; 5 minutes
 	@$(MAKE) bench-peers PEERS='-targets $(PEERS)'

@@ -134,7 +134,7 @@ func compare(ctx context.Context, args []string) error {
 		o.floods, o.floodLength = 1, 300*time.Millisecond
 	}
 	if o.brief {
-		o.rounds, o.document, o.appends = 0, "", min(o.appends, 100)
+		o.rounds, o.document, o.appends = 0, "", min(o.appends, 50)
 		if o.only == f.Lookup("systems").DefValue {
 			o.only = contenders
 		}
