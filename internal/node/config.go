@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -27,6 +28,9 @@ type Config struct {
 	// Dir is the data directory, which is created if necessary. It belongs to one node of one
 	// cluster, and to one process at a time.
 	Dir string
+	// ExtraDirs are further data directories, each on a disk of its own. The shards are spread over
+	// all, in whatever order they are given. A lost disk costs only its own shards' data.
+	ExtraDirs []string
 	// ID is the name of the node. Unlike the incarnation, it stays the same when the node's disk is
 	// wiped.
 	ID protocol.NodeID
@@ -43,7 +47,7 @@ type Config struct {
 	// Heal configures the node's part in healing. Without Heal.Connect, the node takes no part; see
 	// package mover.
 	Heal heal.Config
-	// Shards is the number of shards that accept new logs. Default 1.
+	// Shards is the number of shards that accept new logs. The default is one for each directory.
 	Shards int
 
 	// Store is the object store for the metadata and the archive. The caller closes it. Root is the
@@ -76,10 +80,10 @@ type Config struct {
 	// SegmentBytes is the size of each storage engine file. The node may refuse appends larger than
 	// half a file. Default 64 MiB.
 	SegmentBytes int64
-	// DiskBudgetBytes bounds the total size of all shards' files; 0 means no limit. The node
-	// refuses appends when the budget is used up. So that takeovers can proceed, each shard may
-	// exceed its share of the budget by a few files (reserveFiles). A shard may use one more file
-	// for the writes needed to reclaim space. Leave room on the disk for all these extra files.
+	// DiskBudgetBytes bounds the total size of all shards' files; 0 means no limit. Each shard
+	// has an equal share, on whichever disk it is, and refuses appends when that is used up. So
+	// that takeovers can proceed, it may exceed its share by a few files (reserveFiles). It may use
+	// one more file for the writes needed to reclaim space. Leave room for all these extra files.
 	DiskBudgetBytes int64
 	// MemoryBudgetBytes bounds the total size of the shards' tail caches. The caches serve recent
 	// records without disk reads. Default 64 MiB; the minimum is 1 MiB per shard.
@@ -187,7 +191,7 @@ type Observer interface {
 }
 
 func (c *Config) fill() error {
-	setInt(&c.Shards, 1)
+	setInt(&c.Shards, 1+len(c.ExtraDirs))
 	setInt(&c.FlushWorkers, 2)
 	setInt(&c.InboxMessages, 4096)
 	setInt(&c.InboxBytes, 64<<20)
@@ -218,7 +222,7 @@ func (c *Config) fill() error {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	switch {
-	case c.Dir == "":
+	case c.Dir == "" || slices.Contains(c.ExtraDirs, ""):
 		return errors.New("node: no data directory given")
 	case c.Store == nil:
 		return errors.New("node: no object store given")

@@ -28,10 +28,10 @@ func TestTakeoversAndRefusalsBecomeEventsThatSurviveARestart(t *testing.T) {
 	n := startNode(t, cfg)
 	c, w := dial(t, n), newWriter(7)
 	c.begin(w)
-	stale := to(n.dir.inc, w.append(1, 10))
+	stale := to(n.dir.Inc, w.append(1, 10))
 	c.call(w.open(2))
 	for range 2 { // the second is a retransmission
-		c.ack(w.activate(n.dir.inc, 2, 1), protocol.StatusOK)
+		c.ack(w.activate(n.dir.Inc, 2, 1), protocol.StatusOK)
 	}
 	for range 50 {
 		c.ack(stale, protocol.StatusFenced)
@@ -81,7 +81,7 @@ func TestTheDashboardRunsOnlyWhileSomebodyLooks(t *testing.T) {
 	for id := range logs {
 		w := newWriter(id + 1)
 		c.begin(w)
-		c.ack(to(n.dir.inc, w.append(1, int(id+1))), protocol.StatusOK)
+		c.ack(to(n.dir.Inc, w.append(1, int(id+1))), protocol.StatusOK)
 	}
 	th, ranks := n.threads[0], make(chan bool, 1)
 	th.Post(report.Query{

@@ -44,7 +44,7 @@ func (c *collector) status() report.CollectStatus {
 // catalog and its archive.
 func (n *Node) newCollector() *collect.Collector {
 	return collect.New(collect.Config{
-		Incarnation: n.dir.inc,
+		Incarnation: n.dir.Inc,
 		Catalog:     n.catalog,
 		Archive:     n.archive,
 		Elapsed:     n.elapsed,

@@ -37,7 +37,7 @@ func (n *Node) settleOwners() error {
 	if twice := (*shard.Twice)(nil); errors.As(err, &twice) {
 		return fmt.Errorf("node: log %v is in %s and in %s: one of them is a copy from elsewhere; "+
 			"move that one out of the data directory, and keep it, because it may hold other logs too",
-			twice.Log, n.dir.shardDir(twice.Shards[0]), n.dir.shardDir(twice.Shards[1]))
+			twice.Log, n.threads[twice.Shards[0]].store.Load().Dir, n.threads[twice.Shards[1]].store.Load().Dir)
 	}
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
@@ -108,7 +108,10 @@ func (s shardHost) Run(c balance.Choice, h *shard.Handover, route func()) (durab
 		index = c.To
 	}
 	if !s.on(index, func(t *thread) {
-		if t.handOver(c.Log, h, route) {
+		if step := h.Next(); (step == shard.StepDrop || step == shard.StepDiscard) &&
+			t.change > s.n.changes.announced.Load() {
+			ended.end(callLost) // the copy on a lost disk is gone only once that loss is on record (DK3)
+		} else if t.handOver(c.Log, h, route) {
 			// A reply leaves only when its batch is durable (SH1).
 			t.refuse(&protocol.Watermark{Log: c.Log}, origin{call: ended}, protocol.Verdict{})
 		} else {

@@ -188,7 +188,7 @@ func TestALogWhoseNewShardIsLostIsUnknownAndNotAbsent(t *testing.T) {
 	h := startHanding(t)
 	h.mustHandOver(func(shard.Step) {})
 	stopNode(t, h.Node)
-	if err := os.RemoveAll(h.dir.shardDir(1)); err != nil {
+	if err := os.RemoveAll(h.threads[1].store.Load().Dir); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {

@@ -177,7 +177,7 @@ func (n healHost) Peers() []heal.Peer {
 }
 
 func (n healHost) Silence(inc protocol.Incarnation) (time.Duration, bool) {
-	if inc == n.dir.inc {
+	if inc == n.dir.Inc {
 		return 0, true
 	}
 	n.watcher.mu.Lock()

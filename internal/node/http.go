@@ -328,11 +328,11 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 	}
 	if !t.inbox.put(item{msg: m, size: m.MemoryBytes(), from: origin{remote{by: by}, c}}) {
 		if t.stopping.Load() {
-			return m.Refusal(protocol.StatusUnavailable, 0, n.dir.inc), 0
+			return m.Refusal(protocol.StatusUnavailable, 0, n.dir.Inc), 0
 		}
 		t.counters.overloaded.Add(1)
 		t.metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
-		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.inc), 0
+		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.Inc), 0
 	}
 	t.socket.Wake()
 	timer := time.NewTimer(replyTimeout)
@@ -361,7 +361,7 @@ func (n *Node) ask(w http.ResponseWriter, r *http.Request, m protocol.Request) (
 		n.explain(w, c.refusal)
 		return nil, 0
 	case callStop:
-		return m.Refusal(protocol.StatusUnavailable, 0, n.dir.inc), 0
+		return m.Refusal(protocol.StatusUnavailable, 0, n.dir.Inc), 0
 	}
 	http.Error(w, "the shard did not reply: the request is malformed, or was rolled back for lack of disk space",
 		http.StatusServiceUnavailable)
@@ -382,7 +382,7 @@ func (n *Node) fill(m protocol.Request, c *call, by *caller) (answer protocol.Re
 	if held = 2 * int64(max(limit, shard.ReplyBytes(c.view, &c.reply, limit))); !n.traffic.bodies.Charge(held) {
 		n.traffic.refused.Add(1)
 		n.threads[n.owner(c.reply.Log)].metrics.CountReply(m.MessageKind(), protocol.StatusOverloaded)
-		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.inc), 0
+		return m.Refusal(protocol.StatusOverloaded, 0, n.dir.Inc), 0
 	}
 	shard.FillReply(c.view, &c.reply, limit)
 	if reply, ok := c.reply.Msg.(*protocol.ReadReply); ok {
@@ -396,7 +396,7 @@ func (n *Node) fill(m protocol.Request, c *call, by *caller) (answer protocol.Re
 }
 
 func (n *Node) identity() Identity {
-	id := Identity{Node: n.cfg.ID, Incarnation: n.dir.inc.String(), Cluster: n.cluster.String(), Zone: n.cfg.Zone,
+	id := Identity{Node: n.cfg.ID, Incarnation: n.dir.Inc.String(), Cluster: n.cluster.String(), Zone: n.cfg.Zone,
 		Root: n.cfg.Root, Shards: n.active, Auth: n.security.mode,
 		Version: release.Version, NewestLevel: release.Newest, Level: n.catalog.Level()}
 	if _, prompt := n.cfg.Store.(objstore.PromptLister); !prompt {
@@ -438,6 +438,6 @@ func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
 		"host_id": c.Host, "replace_after": c.Heal.ReplaceAfter.String(), "max_failed": c.Heal.MaxFailed,
 		"replace_stopped_after": c.Heal.ReplaceStoppedAfter.String(), "heal_rate": c.Heal.SwapsPerSecond,
 		"start_timeout": c.StartTimeout.String(), "balance_every": c.BalanceEvery.String(),
-		"balance_above_bytes": c.BalanceAbove,
+		"balance_above_bytes": c.BalanceAbove, "extra_dirs": c.ExtraDirs,
 	})
 }

@@ -51,8 +51,8 @@ type guard struct {
 
 func (n *Node) makeKeeper() {
 	d := n.dir
-	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.state(), Save: d.save, Ask: n.whoIs, Sleep: n.settle,
-		Settle: settleChecks * n.cfg.IdentityCheckEvery}
+	n.guard.keeper = identity.Keeper{Catalog: n.catalog, Dir: d.Identity(), Save: d.Save, Ask: n.whoIs,
+		Sleep: n.settle, Settle: settleChecks * n.cfg.IdentityCheckEvery}
 }
 
 // settle announces the wait for the previous process, and waits. Most pods meet it at every
@@ -188,7 +188,7 @@ func (s ownStore) Delete(ctx context.Context, key string) error {
 const processHeader = "Btrlog-Process"
 
 func (n *Node) sign(w http.ResponseWriter) {
-	w.Header().Set(processHeader, fmt.Sprintf("%s %v %016x", n.cfg.ID, n.dir.inc, n.process))
+	w.Header().Set(processHeader, fmt.Sprintf("%s %v %016x", n.cfg.ID, n.dir.Inc, n.process))
 }
 
 // whoIs contacts the address in a node's metadata record to find out whether the registered process

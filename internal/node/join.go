@@ -44,7 +44,7 @@ func (n *Node) probe(ctx context.Context) error {
 // served before always does, because it may hold records that exist nowhere else.
 func (n *Node) tolerate(lacks []*objstore.Lack) error {
 	for _, l := range lacks {
-		if l.Needed && n.dir.fresh {
+		if l.Needed && n.dir.Cluster == 0 {
 			return fmt.Errorf("objstore %s: start-up self-test: %w", n.cfg.Store, l)
 		}
 	}
@@ -61,7 +61,7 @@ func (n *Node) tolerate(lacks []*objstore.Lack) error {
 func (n *Node) register(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.StartTimeout+aliveTimeout+n.guard.keeper.Settle)
 	defer cancel()
-	err := n.guard.keeper.Register(ctx, meta.NodeRecord{ID: n.cfg.ID, Incarnation: n.dir.inc, UDP: n.advertise,
+	err := n.guard.keeper.Register(ctx, meta.NodeRecord{ID: n.cfg.ID, Incarnation: n.dir.Inc, UDP: n.advertise,
 		HTTP: n.advertise, Zone: n.cfg.Zone, NodeNotes: meta.NodeNotes{Host: n.cfg.Host},
 		Shards: len(n.threads)}, n.alive)
 	if err != nil {

@@ -25,6 +25,7 @@ const (
 type found struct {
 	record protocol.OnRecord
 	err    error
+	asOf   uint64 // see diskChanges
 }
 
 // lookups reads log metadata for the shards' gates.
@@ -40,7 +41,9 @@ func (t *thread) lookUp() {
 	t.looking = t.gate.Lookups(t.looking[:0])
 	for _, l := range t.looking {
 		t.node.background.Go(func() {
+			asOf := t.node.changes.announced.Load()
 			f := t.node.onRecord(l)
+			f.asOf = asOf
 			t.notify(workReport{Report: archiver.Report{Key: archiver.Key{Log: l.Log}}, found: &f})
 		})
 	}
@@ -70,6 +73,9 @@ func (n *Node) onRecord(l protocol.Lookup) (f found) {
 
 // found processes or refuses the requests that were waiting for a log's metadata.
 func (t *thread) found(now protocol.Time, log protocol.LogID, f *found) {
+	if f.asOf < t.change {
+		*f = found{err: errBeforeLoss}
+	}
 	if f.err == nil {
 		t.core.Begins(log, f.record)
 		t.reporter.NoteReopen(log, f.record)

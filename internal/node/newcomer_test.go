@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
 
@@ -72,18 +73,18 @@ func TestCrashBetweenStartAndItsRecord(t *testing.T) {
 	store := newStore()
 	cfg := testConfig(t, "a", store)
 	n := startNode(t, cfg)
-	recorded := n.dir.id.Start
+	recorded := n.dir.Identity().Start
 	stopNode(t, n)
-	dir, err := openDirectory(cfg.Dir, cfg.ID)
+	dir, err := datadir.Open([]string{cfg.Dir}, cfg.ID)
 	if err != nil {
 		t.Fatal(err)
 	}
-	died := dir.state()
+	died := dir.Identity()
 	died.Start, died.Previous = "a start that died", recorded
-	if err := dir.save(died); err != nil {
+	if err := dir.Save(died); err != nil {
 		t.Fatal(err)
 	}
-	if err := dir.close(); err != nil {
+	if err := dir.Close(); err != nil {
 		t.Fatal(err)
 	}
 	stopNode(t, startNode(t, cfg))

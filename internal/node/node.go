@@ -10,12 +10,13 @@
 //
 // # Invariants
 //
-//   - A data directory belongs to one process, one node and one cluster (ND1). See datadir.go.
+//   - A data directory belongs to one process, one node and one cluster (ND1). See package datadir.
 //   - A log belongs to the shard that already stores the log's state value (ND2). A hash chooses
 //     the shard only for logs that no shard stores yet. Otherwise a restart with a different shard
 //     count would lose the log's promise. Busy logs change shards; see handover.go.
 //   - If a shard fails, the whole node stops and Run returns the error (ND3, P14). A partly working
-//     node would leave its clients hanging.
+//     node would leave its clients hanging. Only if its disk has failed, and another one works,
+//     does the shard go on there with an empty store. See disks.go.
 //   - Queues are bounded, and a request that does not fit is refused immediately (ND4, P15).
 package node
 
@@ -47,10 +48,10 @@ import (
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
 	"github.com/btrlog/btrlog/internal/node/balance"
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
-	"github.com/btrlog/btrlog/internal/shard"
 	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -58,14 +59,14 @@ import (
 // Node is a running log node.
 type Node struct {
 	cfg     Config
-	dir     *directory
+	dir     *datadir.Set
 	cluster wire.ClusterID
 	catalog *meta.Catalog
 	archive *archive.Archive
 	threads []*thread
 	active  int // number of shards, from shard 0, that accept new logs
 	owners  balance.Owners
-	reports []lst.RecoveryReport
+	changes diskChanges
 
 	udp       net.UDPAddr
 	port      int
@@ -162,7 +163,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := secure.loadCredentials(&cfg, udp); err != nil {
 		return nil, err
 	}
-	dir, err := openDirectory(cfg.Dir, cfg.ID)
+	dir, err := datadir.Open(append([]string{cfg.Dir}, cfg.ExtraDirs...), cfg.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -184,6 +185,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n.repairer.wants = make(chan repairJob, 4*repairWorkers)
 	n.reviewer.wake = make(chan struct{}, 1)
 	n.owners.Init(n.active, nil)
+	n.changes.wake = make(chan struct{}, 1)
 	n.makeThreads()
 	if err := n.start(ctx, background); err != nil {
 		n.abandon()
@@ -219,7 +221,6 @@ func (n *Node) start(ctx, background context.Context) error {
 	if err := n.startSecurity(joining); err != nil {
 		return err
 	}
-	n.enter("recovering the shards' stores")
 	if err := n.openShards(); err != nil {
 		return err
 	}
@@ -246,6 +247,7 @@ func (n *Node) start(ctx, background context.Context) error {
 	worker := n.newWorker()
 	n.flusher.start(background, n, worker, n.cfg.FlushWorkers)
 	n.repairer.start(background, n)
+	n.repairer.wg.Go(func() { n.announceChanges(background) })
 	n.collector.Collector = n.newCollector()
 	n.collector.wg.Go(func() { n.collectLoop(background) })
 	n.collector.wg.Go(func() { n.reviewLoop(background) })
@@ -263,9 +265,9 @@ func (n *Node) start(ctx, background context.Context) error {
 	n.startBalancing()
 	n.reporter.Start(background, &n.background, n.cluster, n.catalog, n.watcher.client)
 	n.Record(events.Event{Kind: events.NodeStarted, Node: string(n.cfg.ID),
-		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.inc.String()})
+		Reason: "it runs release " + release.Version + " as incarnation " + n.dir.Inc.String()})
 	n.phase.Store(nil)
-	n.cfg.Logger.Info("node serves", "node", n.cfg.ID, "incarnation", n.dir.inc.String(), "cluster", n.cluster.String(),
+	n.cfg.Logger.Info("node serves", "node", n.cfg.ID, "incarnation", n.dir.Inc.String(), "cluster", n.cluster.String(),
 		"address", n.advertise, "auth", string(n.security.mode),
 		"shards", len(n.threads), "durability", n.cfg.durability())
 	return nil
@@ -292,7 +294,7 @@ func (n *Node) abandon() {
 		}
 	}
 	_ = n.security.close() // the start's error is the one that counts
-	n.dir.close()
+	_ = n.dir.Close()
 }
 
 // enter publishes the current startup phase.
@@ -342,9 +344,11 @@ func (n *Node) Close() error {
 		n.reporter.SaveEvents()
 		errs := []error{err, n.security.close()}
 		for _, t := range n.threads {
-			errs = append(errs, t.core.Close())
+			if err := t.core.Close(); t.store.Load().Disk.Lost() == nil {
+				errs = append(errs, err)
+			}
 		}
-		n.closed = errors.Join(append(errs, n.dir.close())...)
+		n.closed = errors.Join(append(errs, n.dir.Close())...)
 	})
 	return n.closed
 }
@@ -386,7 +390,7 @@ func (n *Node) joinCluster(ctx context.Context) error {
 	if err := n.guard.keeper.Join(ctx); err != nil {
 		return fmt.Errorf("node: object store %s: %w", n.cfg.Store, err)
 	}
-	n.cluster = n.dir.cluster
+	n.cluster = n.dir.Cluster
 	return nil
 }
 
@@ -401,7 +405,7 @@ func (n *Node) newCatalog(store objstore.Store) (*meta.Catalog, error) {
 
 // makeThreads creates a thread for every existing or configured shard.
 func (n *Node) makeThreads() {
-	for i := range max(n.cfg.Shards, n.dir.id.Shards) {
+	for i := range max(n.cfg.Shards, n.dir.Shards()) {
 		t := &thread{node: n, index: i, parked: make(map[protocol.LogID][]parkedRead),
 			gate:     protocol.NewGate[origin](protocol.Rules{}),
 			hold:     n.cfg.holdFunc(),
@@ -414,49 +418,49 @@ func (n *Node) makeThreads() {
 	}
 }
 
-// openShards opens the store of every shard (steps 2 and 3 in datadir.go).
+// openShards opens the store of every shard (steps 2 and 3 in package datadir).
 func (n *Node) openShards() error {
 	total := len(n.threads)
 	if b := n.cfg.DiskBudgetBytes; b > 0 && b/int64(total) < minFiles*n.cfg.SegmentBytes {
 		return fmt.Errorf("node: disk budget of %d bytes: %s has %d shard(s), and each needs at least %d files of %d "+
 			"bytes; give it %d bytes or more, or smaller segment files",
-			b, n.dir.path, total, minFiles, n.cfg.SegmentBytes, int64(total)*minFiles*n.cfg.SegmentBytes)
+			b, n.dir.Home, total, minFiles, n.cfg.SegmentBytes, int64(total)*minFiles*n.cfg.SegmentBytes)
 	}
-	n.reports = make([]lst.RecoveryReport, total)
+	if err := n.arrangeDisks(); err != nil {
+		return err
+	}
+	n.enter("recovering the shards' stores")
 	errs := make([]error, total)
 	var wg sync.WaitGroup
-	for i := range total {
-		wg.Go(func() {
-			dir, opt, t := n.dir.shardDir(i), n.cfg.storeOptions(total), n.threads[i]
-			if i < n.dir.id.Shards {
-				t.core, n.reports[i], errs[i] = shard.Reopen(dir, opt, n.dir.inc, n.dir.loss(i), protocol.Rules{},
-					n.now())
-			} else {
-				t.core, n.reports[i], errs[i] = shard.Open(dir, opt, n.dir.inc, protocol.Rules{}, n.now())
-			}
-		})
+	for i, t := range n.threads {
+		wg.Go(func() { errs[i] = t.openStore() })
 	}
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
+	err := errors.Join(errs...)
+	if err == nil {
+		err = n.dropOvertaken()
+	}
+	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
+	n.logDisks("")
 	n.logLosses()
 	if err := n.settleOwners(); err != nil {
 		return err
 	}
-	for i, t := range n.threads {
-		t.makePlanner()
-		t.walks = t.reporter.Open(t.core, n.dir.shardDir(i), &n.reports[i])
+	for _, t := range n.threads {
+		t.useStore()
 	}
 	losses := make([]uint32, total)
 	for i, t := range n.threads {
 		if losses[i] = t.core.Loss(); t.core.Forgetful() {
+			n.repairer.forgetful = true
 			for _, other := range n.threads {
 				other.core.Forgot()
 			}
 		}
 	}
-	return n.dir.setShards(losses)
+	return n.dir.SetShards(losses)
 }
 
 // listen binds TCP and shard 0's UDP socket to one port, and the other shards' sockets.
@@ -541,17 +545,17 @@ func (n *Node) reclaimer(ctx context.Context, t *thread) {
 			return
 		case <-t.reclaim:
 		}
-		err := t.core.Store().Sync() // does nothing if every commit was forced
+		store := t.store.Load()
+		err := store.core.Store().Sync() // does nothing if every commit was forced
 		dropped := 0
 		if err == nil {
-			dropped, err = t.core.Store().Reclaim()
+			dropped, err = store.core.Store().Reclaim()
 		}
 		switch {
 		case errors.Is(err, lst.ErrNoSpace):
 			n.log.Repeat(slog.LevelWarn, strconv.Itoa(t.index), "no space to reclaim files",
 				"shard", t.index, "error", err)
-		case errors.Is(err, lst.ErrClosed):
-			return
+		case errors.Is(err, lst.ErrClosed), err != nil && n.dir.Lose(store.Disk, err): // the thread replaces the store
 		case err != nil:
 			n.fail(fmt.Errorf("node: shard %d: %w", t.index, err))
 			return
@@ -562,7 +566,7 @@ func (n *Node) reclaimer(ctx context.Context, t *thread) {
 }
 
 // Incarnation returns the identity of the node's data directory.
-func (n *Node) Incarnation() protocol.Incarnation { return n.dir.inc }
+func (n *Node) Incarnation() protocol.Incarnation { return n.dir.Inc }
 
 // Cluster returns the ID of the node's cluster.
 func (n *Node) Cluster() wire.ClusterID { return n.cluster }

@@ -23,7 +23,7 @@ func TestProtection(t *testing.T) {
 		cfg := testConfig(t, id, store)
 		cfg.Zone, cfg.PeerInterval, cfg.PeerTimeout = "zone-"+id, 20*time.Millisecond, 500*time.Millisecond
 		nodes = append(nodes, startNode(t, cfg))
-		peers = append(peers, nodes[len(nodes)-1].dir.inc)
+		peers = append(peers, nodes[len(nodes)-1].dir.Inc)
 	}
 	a, c := nodes[0], dial(t, nodes[0])
 	const logs = 40

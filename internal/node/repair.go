@@ -38,6 +38,8 @@ const (
 type repairer struct {
 	wg    sync.WaitGroup
 	wants chan repairJob
+	// forgetful means that a store may have lost whole logs before the node started.
+	forgetful bool
 
 	mu   sync.Mutex
 	done []report.Repair // oldest first
@@ -75,10 +77,11 @@ type repairResult struct {
 	recorded *protocol.Recorded
 	reply    *protocol.ReadReply
 	peer     protocol.NodeID
+	asOf     uint64 // see diskChanges
 }
 
 func (m *repairer) start(ctx context.Context, n *Node) {
-	if slices.ContainsFunc(n.threads, func(t *thread) bool { return t.core.Forgetful() }) {
+	if m.forgetful {
 		m.wg.Go(func() { n.recall(ctx) })
 	}
 	for range repairWorkers {
@@ -102,10 +105,11 @@ func (m *repairer) start(ctx context.Context, n *Node) {
 func (n *Node) recall(ctx context.Context) {
 	lowerPriority()
 	for pause := time.Second; ; pause = min(2*pause, time.Hour) {
+		asOf := n.changes.announced.Load()
 		err := n.catalog.EachRecorded(ctx, func(log protocol.LogID, r protocol.Recorded) {
-			if r.Installed != nil && slices.Contains(r.Installed.Settings.Peers, n.dir.inc) {
+			if r.Installed != nil && slices.Contains(r.Installed.Settings.Peers, n.dir.Inc) {
 				n.threads[n.owner(log)].notify(about(log, workReport{repairResult: &repairResult{log: log,
-					recorded: &r}}))
+					recorded: &r, asOf: asOf}}))
 			}
 		})
 		if err == nil || ctx.Err() != nil {
@@ -120,9 +124,10 @@ func (n *Node) recall(ctx context.Context) {
 
 // logLosses logs what the disks have lost. The operator does not have to do anything about it.
 func (n *Node) logLosses() {
-	for i := range n.reports {
-		losses := n.reports[i].Losses
-		if len(losses) == 0 && n.threads[i].core.Loss() != n.dir.loss(i) {
+	for i, t := range n.threads {
+		store := t.store.Load()
+		losses := store.recovery.Losses
+		if len(losses) == 0 && t.core.Loss() != store.Loss {
 			n.cfg.Logger.Warn("damaged disk: the shard's store is gone, or is an older copy; its records are repaired "+
 				"from the other nodes", "shard", i)
 		}
@@ -153,7 +158,7 @@ func (t *thread) repair(now protocol.Time) {
 func (n *Node) repair(ctx context.Context, j *repairJob) {
 	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
-	got := &repairResult{log: j.want.Log}
+	got := &repairResult{log: j.want.Log, asOf: n.changes.announced.Load()}
 	var err error
 	if j.want.Record {
 		var r protocol.Recorded
@@ -231,6 +236,9 @@ func (w *watcher) address(inc protocol.Incarnation) (protocol.NodeID, string) {
 
 // applyRepair adds the result of a repair request to the shard's batch.
 func (t *thread) applyRepair(now protocol.Time, m *repairResult) {
+	if m.asOf < t.change {
+		return // the shard asks again
+	}
 	if m.recorded != nil {
 		t.core.Recorded(m.log, *m.recorded)
 		return

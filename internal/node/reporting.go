@@ -72,8 +72,8 @@ func (n *Node) ExpectedMemory() int64 {
 func (n *Node) reportConfig() report.Config {
 	c := &n.cfg
 	return report.Config{
-		ID: c.ID, Process: n.process, Zone: c.Zone, Dir: c.Dir, Store: c.Store.String(), Durability: c.durability(),
-		Buffered: c.Buffered, DiskBudget: c.DiskBudgetBytes, Prices: c.Prices, StoreGrace: c.StoreGrace,
+		ID: c.ID, Process: n.process, Zone: c.Zone, Dir: n.dir.Home, Store: c.Store.String(), Prices: c.Prices,
+		Durability: c.durability(), Buffered: c.Buffered, DiskBudget: c.DiskBudgetBytes, StoreGrace: c.StoreGrace,
 		PeerInterval: c.PeerInterval, Credentials: n.security.files, Logger: c.Logger, Sparse: n.log, Stopping: n.done,
 		CheckStart: n.checkStart,
 	}
@@ -115,11 +115,12 @@ func (h host) Snapshot(depth report.Depth) *report.Snapshot {
 }
 
 func (n *Node) addVitals(v *report.Snapshot) {
-	v.Incarnation, v.Cluster, v.Address, v.Living = n.dir.inc, n.cluster, n.advertise, n.watcher.living.Load()
+	v.Incarnation, v.Cluster, v.Address, v.Living = n.dir.Inc, n.cluster, n.advertise, n.watcher.living.Load()
 	v.Shards = make([]report.ShardSnapshot, len(n.threads))
 	for i, t := range n.threads {
 		silent := time.Duration(v.Now - protocol.Time(t.beat.Load()))
-		v.Shards[i] = report.ShardSnapshot{Latched: t.core.Store().Err(), Alive: t.alive.Load(), Silent: silent}
+		latched := t.store.Load().core.Store().Err()
+		v.Shards[i] = report.ShardSnapshot{Latched: latched, Alive: t.alive.Load(), Silent: silent}
 	}
 }
 
@@ -144,6 +145,7 @@ func (n *Node) addWork(v *report.Snapshot) {
 	if h := n.healing.healer; h != nil {
 		v.ReplaceIn = h.Countdowns()
 	}
+	v.Disks = n.dir.States()
 	v.Pack, v.Collect, v.Repairs = n.packer.status(), n.collector.status(), n.repairer.status()
 	v.HandedOver, v.HandoversAborted, v.HandoverBytes = n.balancing.Counts()
 	v.Forgotten, v.FlushWaiting = n.collector.Counts().Forgotten, int64(len(n.jobs))
@@ -199,7 +201,23 @@ func (h host) EachRefusal(visit func(tenant, limit string, refused uint64)) {
 	h.n.security.tenants.eachRefusal(visit)
 }
 
-func (h host) FreeBytes() (int64, bool) { return freeBytes(h.n.cfg.Dir) }
+func (h host) FreeBytes() map[int]int64 {
+	shares, disks, sharing := map[int]int64{}, h.n.dir.States(), map[string]int64{}
+	for _, d := range disks {
+		sharing[d.Mount] += int64(len(d.Shards))
+	}
+	for _, d := range disks {
+		if len(d.Shards) == 0 { // a lost disk may hang
+			continue
+		}
+		if free, known := freeBytes(d.Dir); known {
+			for _, i := range d.Shards {
+				shares[i] = free / sharing[d.Mount]
+			}
+		}
+	}
+	return shares
+}
 
 // Post implements report.Thread.
 func (t *thread) Post(q report.Query) {

@@ -79,7 +79,7 @@ func (s *security) loadCredentials(cfg *Config, listen *net.UDPAddr) (err error)
 			s.mode = AuthInsecure
 		case listen.IP.IsLoopback():
 			s.mode = AuthLoopback
-		case mayInherit(cfg.Dir):
+		case len(cfg.ExtraDirs) == 0 && mayInherit(cfg.Dir):
 			s.mode, s.inherited = AuthInsecure, true
 		default:
 			return fmt.Errorf("node: refusing to listen on %s: %w", cfg.Listen, ErrNoCredentials)
@@ -112,9 +112,9 @@ func (n *Node) newKeeper() *renew.Keeper {
 	if fetch == nil {
 		fetch = func(context.Context, auth.Discovery) ([]byte, error) { return nil, errors.ErrUnsupported }
 	}
-	saved, _ := os.ReadFile(filepath.Join(n.dir.path, issuerKeysName)) // without it, the issuers must answer
+	saved, _ := os.ReadFile(filepath.Join(n.dir.Home, issuerKeysName)) // without it, the issuers must answer
 	return renew.New(renew.Config{Files: n.security.files, Fetch: fetch, Saved: saved, Logger: n.cfg.Logger,
-		Save: func(text []byte) error { return n.dir.writeFile(issuerKeysName, text) }})
+		Save: func(text []byte) error { return n.dir.WriteFile(issuerKeysName, text) }})
 }
 
 // checkOwnCertificate returns an error unless the node's own CA bundle accepts its certificate.
@@ -153,7 +153,7 @@ func (n *Node) startSecurity(ctx context.Context) (err error) {
 	}
 	path := n.cfg.AuditLog
 	if path == "" {
-		path = filepath.Join(n.dir.path, "audit.log")
+		path = filepath.Join(n.dir.Home, "audit.log")
 	}
 	if s.audit, err = audit.Open(path, audit.FileBytes); err == nil {
 		err = n.readPolicy(ctx)
@@ -173,16 +173,23 @@ const securedName = "secured"
 // rememberMode keeps a node that has run with credentials from accidentally starting without them.
 // Even on loopback, such a node would give every local user control of a secured cluster.
 func (n *Node) rememberMode() error {
-	path := filepath.Join(n.dir.path, securedName)
-	_, err := os.Stat(path)
-	switch secured := err == nil; {
-	case n.security.files != nil && !secured:
-		return os.WriteFile(path, nil, 0o644)
-	case secured && n.security.mode == AuthLoopback:
-		return fmt.Errorf("%s was last used with credentials, so the node refuses to start without: %w",
-			n.dir.path, ErrNoCredentials)
-	case secured && n.security.mode == AuthInsecure:
-		return os.Remove(path)
+	for _, dir := range n.dir.Working() { // any of them may be the only one left
+		path := filepath.Join(dir, securedName)
+		_, err := os.Stat(path)
+		switch secured := err == nil; {
+		case n.security.files != nil && !secured:
+			err = os.WriteFile(path, nil, 0o644)
+		case secured && n.security.mode == AuthLoopback:
+			err = fmt.Errorf("%s was last used with credentials, so the node refuses to start without: %w",
+				dir, ErrNoCredentials)
+		case secured && n.security.mode == AuthInsecure:
+			err = os.Remove(path)
+		default:
+			continue
+		}
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/report"
 )
 
@@ -36,7 +37,7 @@ func mayInherit(dir string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	return has(identityName) && !has(securedName) && !has("audit.log") && (has(inheritedName) ||
+	return has(datadir.IdentityName) && !has(securedName) && !has("audit.log") && (has(inheritedName) ||
 		!has(report.EventsName))
 }
 
@@ -61,7 +62,7 @@ func (n *Node) checkInherited(ctx context.Context) error {
 		return fmt.Errorf("node: refusing to listen on %s, because %s: %w", n.cfg.Listen, why, ErrNoCredentials)
 	}
 	// The file is durable before the first event is. Otherwise a crash would end the right.
-	if err := n.dir.writeFile(inheritedName, []byte(address)); err != nil {
+	if err := n.dir.WriteFile(inheritedName, []byte(address)); err != nil {
 		return err
 	}
 	n.cfg.Logger.Warn("the node runs without credentials only because release 0.1.0 did, at this address; "+
@@ -80,14 +81,14 @@ func (n *Node) whyNotInherited(ctx context.Context, catalog *meta.Catalog, addre
 	} else if err != nil {
 		return "", err
 	}
-	inherited, err := os.ReadFile(filepath.Join(n.dir.path, inheritedName))
+	inherited, err := os.ReadFile(filepath.Join(n.dir.Home, inheritedName))
 	first := errors.Is(err, fs.ErrNotExist)
 	switch {
 	case err != nil && !first:
 		return "", err
-	case !mayInherit(n.dir.path), first && own.Record.Host != "":
+	case n.dir.Several(), !mayInherit(n.dir.Home), first && own.Record.Host != "":
 		return "a release with authentication has run it", nil
-	case cluster.ID != uint64(n.dir.cluster), own.Record.Incarnation != n.dir.inc:
+	case cluster.ID != uint64(n.dir.Cluster), own.Record.Incarnation != n.dir.Inc:
 		return "the object store has no record of this directory", nil
 	case own.Record.UDP != address:
 		return fmt.Sprintf("it is recorded at %q, not at %s", own.Record.UDP, address), nil
@@ -106,7 +107,7 @@ func (n *Node) whyNotInherited(ctx context.Context, catalog *meta.Catalog, addre
 		}
 		peer := listed.Record
 		wg.Go(func() {
-			if peer.ID != n.cfg.ID && hasCredentials(ctx, peer, n.dir.cluster.String()) {
+			if peer.ID != n.cfg.ID && hasCredentials(ctx, peer, n.dir.Cluster.String()) {
 				mu.Lock()
 				defer mu.Unlock()
 				why = fmt.Sprintf("node %s of its cluster has credentials", peer.ID)
@@ -133,13 +134,13 @@ func hasCredentials(ctx context.Context, peer meta.NodeRecord, cluster string) b
 	defer func() { _ = resp.Body.Close() }() // it was only read
 	var id Identity
 	return resp.StatusCode == http.StatusForbidden ||
-		json.NewDecoder(io.LimitReader(resp.Body, maxIdentity)).Decode(&id) == nil && id.Cluster == cluster &&
+		json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&id) == nil && id.Cluster == cluster &&
 			(id.Auth == AuthRequired || id.Auth == AuthTransitional)
 }
 
 // endInheritance records that the node and its cluster have credentials (3 and 4).
 func (n *Node) endInheritance(ctx context.Context) error {
-	if err := os.Remove(filepath.Join(n.dir.path, inheritedName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(n.dir.Home, inheritedName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if n.security.policy.Load().Revision > 0 {

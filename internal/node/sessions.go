@@ -180,7 +180,7 @@ func (n *Node) serveSession(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	reply := wire.Session{
-		Incarnation: n.dir.inc, Nonce: []byte(rand.Text()),
+		Incarnation: n.dir.Inc, Nonce: []byte(rand.Text()),
 		Life: min(n.cfg.SessionLife, time.Until(by.identity.Expires)),
 	}
 	for _, t := range n.threads {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/objstore"
 )
@@ -61,15 +62,15 @@ func TestDirectoryRefusals(t *testing.T) {
 		t.Fatal("a store that was away for a while takes itself for whole")
 	}
 	stopNode(t, n)
-	if err := os.Rename(filepath.Join(cfg.Dir, identityName), aside); err != nil {
+	if err := os.Rename(filepath.Join(cfg.Dir, datadir.IdentityName), aside); err != nil {
 		t.Fatal(err)
 	}
 	refused(cfg, "incomplete")
-	if err := os.WriteFile(filepath.Join(cfg.Dir, identityName), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(cfg.Dir, datadir.IdentityName), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	refused(cfg, "damaged")
-	if err := os.Rename(aside, filepath.Join(cfg.Dir, identityName)); err != nil {
+	if err := os.Rename(aside, filepath.Join(cfg.Dir, datadir.IdentityName)); err != nil {
 		t.Fatal(err)
 	}
 	n = startNode(t, cfg)
@@ -201,52 +202,4 @@ func (s brokenStore) Put(
 	ctx context.Context, key string, body []byte, m map[string]string, _ objstore.Condition,
 ) (objstore.Info, error) {
 	return s.Store.Put(ctx, key, body, m, objstore.Always())
-}
-
-// What node.json of this version holds must stay readable.
-func TestIdentityFile(t *testing.T) {
-	dir := t.TempDir()
-	const golden = `{
- "format": 1,
- "cluster_id": "00000000000c1001",
- "node": "a",
- "incarnation": "00000000000abc01",
- "shards": 2
-}
-`
-	d := &directory{path: dir, id: identityFile{Format: identityFormat, Cluster: "00000000000c1001", Node: "a",
-		Incarnation: "00000000000abc01", Shards: 1}}
-	if err := d.setShards(make([]uint32, 2)); err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(dir, identityName)
-	if got, err := os.ReadFile(path); err != nil || string(got) != golden {
-		t.Fatalf("%s, %v", got, err)
-	}
-	open := func() (*directory, error) { return openDirectory(dir, "a") }
-	d, err := open()
-	if err != nil || d.inc != 0xabc01 || d.cluster != 0xc1001 || d.id.Shards != 2 || d.fresh {
-		t.Fatalf("%+v, %v", d, err)
-	}
-	if err := d.close(); err != nil {
-		t.Fatal(err)
-	}
-	for name, bad := range map[string]string{
-		"newer":  strings.Replace(golden, `"format": 1`, `"format": 2`, 1),
-		"zero":   strings.Replace(golden, "abc01", "00000", 1),
-		"hex":    strings.Replace(golden, "abc01", "abcxy", 1),
-		"shards": strings.Replace(golden, ": 2", ": 2000", 1),
-		"cut":    golden[:len(golden)/2],
-		"empty":  "",
-	} {
-		if err := os.WriteFile(path, []byte(bad), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if d, err := open(); err == nil {
-			d.close()
-			t.Errorf("%s: opened", name)
-		} else if !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: %v does not name the file", name, err)
-		}
-	}
 }

@@ -46,7 +46,8 @@ type thread struct {
 	// maxBatch is maxBatchBytes, or less if the store's files are small. A batch must fit in one
 	// file.
 	maxBatch int
-	core     *shard.Core
+	core     *shard.Core // replaced if the disk is lost, so other goroutines use store
+	store    atomic.Pointer[shardStore]
 	socket   *ring.Socket
 	inbox    inbox
 	hearing  hearing
@@ -68,6 +69,7 @@ type thread struct {
 	queued   streamQueues
 
 	attached attached
+	change   uint64 // the number of the latest replacement of the store; see diskChanges
 	walks    []report.Walk
 
 	origins     []origin
@@ -131,7 +133,7 @@ func (t *thread) run() error {
 		}
 	}
 	for !t.stopping.Load() {
-		if err := t.turn(); err != nil {
+		if err := t.surviveDisk(t.turn()); err != nil {
 			return fmt.Errorf("node: shard %d: %w", t.index, err)
 		}
 	}

@@ -22,8 +22,8 @@
 //   - No reply is released before its commit has returned (SH1, P14). Otherwise a power cut could
 //     erase a record, promise or activation that a client has already counted toward a quorum.
 //   - A failed commit stops the Core for good, unless it is certain that nothing was written (SH2,
-//     P14). The process must exit, because the disk's contents are unknown until recovery reads
-//     them.
+//     P14). The process must exit or give up the store, because the disk's contents are unknown
+//     until recovery reads them.
 //   - The store applies operations in the order in which the state machine issued them (SH3). Disk
 //     and memory therefore agree even if one batch drops a voided label and then writes records.
 package shard

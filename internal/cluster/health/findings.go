@@ -107,7 +107,7 @@ func (a *Assessment) summarize(l *Log) {
 
 func (a *Assessment) addNodes(nodes []Node) {
 	absent := map[string][]string{}
-	var unready, warned, draining []string
+	var unready, warned, draining, lost []string
 	var whyUnready, warning string // of the first node
 	for i := range nodes {
 		n := &nodes[i]
@@ -122,6 +122,9 @@ func (a *Assessment) addNodes(nodes []Node) {
 		if len(n.Warnings) > 0 {
 			warned, warning = append(warned, n.Name), cmp.Or(warning, n.Warnings[0])
 		}
+		for _, disk := range n.LostDisks {
+			lost = append(lost, disk+" of "+n.Name)
+		}
 		if n.Draining {
 			draining = append(draining, n.Name)
 		}
@@ -135,6 +138,9 @@ func (a *Assessment) addNodes(nodes []Node) {
 	if len(unready) > 0 {
 		a.add(Warning, NodeNotReady, len(unready), "%s%s.", nodesThat(unready, "is not ready"),
 			because(unready, whyUnready))
+	}
+	if len(lost) > 0 {
+		a.add(Warning, DiskLost, len(lost), "%s lost: %s.", agree(len(lost), "A disk is", "Disks are"), some(lost, 3))
 	}
 	if len(warned) > 0 {
 		a.add(Warning, Credentials, len(warned), "%s%s.", nodesThat(warned, "has credentials that need attention"),

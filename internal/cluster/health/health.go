@@ -49,6 +49,8 @@ type Node struct {
 	// ends, or zero.
 	Warnings []string
 	Expires  time.Time
+	// LostDisks names the data directories that the node goes on without, each with the reason.
+	LostDisks []string
 }
 
 // Log is the state of one log.
@@ -122,6 +124,7 @@ const (
 	LacksCopy       Kind = "lacks_copy"
 	NodeAbsent      Kind = "node_absent"
 	NodeNotReady    Kind = "node_not_ready"
+	DiskLost        Kind = "disk_lost"
 	Credentials     Kind = "credentials"
 	ZoneLossBlocks  Kind = "zone_loss_would_block"
 	HealerWaiting   Kind = "healer_waiting"
@@ -132,8 +135,8 @@ const (
 
 // Kinds lists all kinds. Findings of one severity have this order.
 var Kinds = []Kind{LogDown, DataUnreachable, StoreFailing, DataAtRisk, CannotOpen, OpenUnfinished, LogUnknown,
-	BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, Credentials, ZoneLossBlocks, HealerWaiting, HealerBlocked,
-	SingleCopy, NodeDraining}
+	BelowProfile, LacksCopy, NodeAbsent, NodeNotReady, DiskLost, Credentials, ZoneLossBlocks, HealerWaiting,
+	HealerBlocked, SingleCopy, NodeDraining}
 
 // Finding is one thing that is wrong.
 type Finding struct {

@@ -26,7 +26,7 @@ func (s *Survey) Health() *health.Assessment {
 		n := health.Node{Name: string(r.ID), Zone: r.Zone, Absent: s.nodeAbsence(r),
 			Draining: r.State == meta.Draining}
 		if a := s.Answers[r.ID]; a != nil {
-			n.Store, n.Warnings, n.Expires = a.Store, a.Warnings, a.Expires
+			n.Store, n.Warnings, n.Expires, n.LostDisks = a.Store, a.Warnings, a.Expires, a.LostDisks
 			if !a.OnlyStore {
 				n.NotReady = a.NotReady
 			}

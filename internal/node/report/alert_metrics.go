@@ -30,7 +30,7 @@ var (
 	mOverloaded = counter("btrlog_node_overloaded_total", "requests",
 		"Requests that were refused because a queue was full. Refusals because of a quota are not counted.", "shard")
 
-	alertDescs = []*ours.Desc{mPeerDown, mSkew, mLatchedAge, mArchiveFailing, mAvailable, mOverloaded}
+	alertDescs = []*ours.Desc{mPeerDown, mSkew, mLatchedAge, mArchiveFailing, mAvailable, mOverloaded, mDiskLost}
 )
 
 const (
@@ -49,8 +49,7 @@ type alerting struct {
 
 	mu      sync.Mutex
 	ahead   map[protocol.NodeID]time.Duration // how far this node's clock is ahead of each peer's
-	free    int64                             // bytes in the file system at the last answer
-	known   bool                              // free is valid
+	free    map[int]int64                     // the last answer of Host.FreeBytes
 	pending chan struct{}                     // not nil while the file system is being asked
 }
 
@@ -64,12 +63,13 @@ func (rep *Reporter) addAlertMetrics(l *ours.List, v *Snapshot) {
 		l.Add(mLatchedAge, max(0, time.Since(at).Seconds()))
 	}
 	l.Add(mArchiveFailing, v.ArchiveFailing.Seconds())
-	free, known := rep.alerting.freeSpace(rep.host.FreeBytes)
+	addDiskMetrics(l, v.Disks)
+	free := rep.alerting.freeSpace(rep.host.FreeBytes)
 	budget := v.ShardDiskBudget
 	for i, t := range rep.shards {
 		l.Add(mOverloaded, float64(v.Shards[i].Counts.Overloaded), strconv.Itoa(i))
+		available, known := free[i]
 		if p := t.metrics.last.Load(); p != nil && known {
-			available := free / int64(len(rep.shards))
 			if budget > 0 {
 				available = min(available, max(0, budget-int64(p.store.SegmentBytes)))
 			}
@@ -134,16 +134,16 @@ func leastOffset(date, sent, received time.Time) time.Duration {
 
 // freeSpace returns the free bytes that ask reports. If the file system hangs, it returns the
 // last answer, and at most one goroutine stays blocked.
-func (a *alerting) freeSpace(ask func() (int64, bool)) (free int64, known bool) {
+func (a *alerting) freeSpace(ask func() map[int]int64) map[int]int64 {
 	a.mu.Lock()
 	if a.pending == nil {
 		a.pending = make(chan struct{})
 		go func() {
-			free, known := ask()
+			free := ask()
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			close(a.pending)
-			a.free, a.known, a.pending = free, known, nil
+			a.free, a.pending = free, nil
 		}()
 	}
 	answered := a.pending
@@ -154,7 +154,7 @@ func (a *alerting) freeSpace(ask func() (int64, bool)) (free int64, known bool) 
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.free, a.known
+	return a.free
 }
 
 // readLatched finds out when a disk error last stopped the node.
@@ -168,7 +168,7 @@ func (a *alerting) readLatched(dir string) {
 // before any scrape can see the failure, and a supervisor restarts it within seconds. Without the
 // note, a disk that fails now and then would go unnoticed.
 func (rep *Reporter) MarkLatched() {
-	if slices.ContainsFunc(rep.shards, func(t *Shard) bool { return t.core.Store().Err() != nil }) {
+	if slices.ContainsFunc(rep.host.Snapshot(Vitals).Shards, func(s ShardSnapshot) bool { return s.Latched != nil }) {
 		// If the disk refuses this too, the node is unlikely to start again, which is noticed.
 		_ = os.WriteFile(filepath.Join(rep.cfg.Dir, LatchedName), nil, 0o600)
 	}

@@ -18,7 +18,7 @@ import (
 // Answer converts a status into the input of a survey.
 func (s *Status) Answer() *survey.Answer {
 	a := &survey.Answer{Logs: map[protocol.LogID]survey.Copy{}, Uptime: time.Duration(s.UptimeMS) * time.Millisecond,
-		Process: s.Process}
+		Process: s.Process, LostDisks: lostDisks(s.Disks)}
 	s.addReadiness(a)
 	s.addCredentials(a)
 	s.addHealer(a)

@@ -196,8 +196,8 @@ func (rep *Reporter) addShardReports(ctx context.Context, r *dashboard.Report, v
 	answers := make([]<-chan shardReport, len(rep.shards))
 	for i, t := range rep.shards {
 		answers[i] = inspect(t, func(now protocol.Time) shardReport {
-			return shardReport{t.core.Stats().Records, int64(t.core.Store().Stats().SegmentBytes), t.core.Count(),
-				t.thread.Local().Waiting, t.ranking(now, v, living)}
+			return shardReport{t.earlierRecords + t.core.Stats().Records, int64(t.core.Store().Stats().SegmentBytes),
+				t.core.Count(), t.thread.Local().Waiting, t.ranking(now, v, living)}
 		})
 	}
 	for i, t := range rep.shards {

@@ -76,8 +76,14 @@ func (rep *Reporter) joinExamination(ctx context.Context, limit time.Duration) *
 // examine checks the node's host and its paths to the other nodes. It takes at most one and a half
 // times the limit, plus statusTimeout.
 func (rep *Reporter) examine(ctx context.Context, limit time.Duration) doctor.Report {
-	host := doctor.Host{Dir: rep.cfg.Dir, InNode: true, Buffered: rep.cfg.Buffered, Limit: limit}
-	for _, s := range rep.status(statusQuery{}).Detail {
+	host := doctor.Host{InNode: true, Buffered: rep.cfg.Buffered, Limit: limit}
+	status := rep.status(statusQuery{})
+	for _, d := range status.Disks {
+		if works(d) {
+			host.ExtraDirs = append(host.ExtraDirs, d.Dir)
+		}
+	}
+	for _, s := range status.Detail {
 		if size := min(s.Socket.RecvBuffer, s.Socket.SendBuffer); size > 0 {
 			host.SocketBytes = size // all shards request the same size
 		}
@@ -93,7 +99,7 @@ func (rep *Reporter) examine(ctx context.Context, limit time.Duration) doctor.Re
 			report.Paths[i] = p
 		})
 	}
-	report.Findings = host.Examine(ctx)
+	report.Findings = append(host.Examine(ctx), JudgeDisks(status.Disks)...)
 	if ps := rep.Unready(); len(ps) > 0 {
 		report.Findings = append(report.Findings, doctor.Found(doctor.Problem, "ready",
 			"the node is not ready: %v", firstOf(ps)).WithFix("%s", fixOf(ps)))

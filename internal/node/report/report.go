@@ -29,7 +29,7 @@ type Config struct {
 	ID         protocol.NodeID
 	Process    uint64 // a random number of this process
 	Zone       string
-	Dir        string // the data directory
+	Dir        string // the data directory for the node's own files
 	Store      string // the object store, for messages
 	Durability string // the disk write mode, in words
 	Buffered   bool
@@ -66,8 +66,9 @@ type Host interface {
 	CapsTenants() bool
 	// EachRefusal visits the nonzero counts of requests that exceeded a tenant's limit.
 	EachRefusal(visit func(tenant, limit string, refused uint64))
-	// FreeBytes returns the free space in the data directory. It hangs if the file system does.
-	FreeBytes() (free int64, known bool)
+	// FreeBytes returns each shard's share of the free space on its disk, where that is known. It
+	// hangs if a file system does.
+	FreeBytes() map[int]int64
 }
 
 // Transport carries requests to other nodes.
@@ -163,6 +164,8 @@ type Shard struct {
 	ranker   ranker
 	reopens  map[protocol.LogID]protocol.Epoch // see NoteReopen
 	fences   map[protocol.LogID]fence          // see fencedFor
+
+	earlierRecords uint64 // written to stores that were replaced
 }
 
 // AddShard adds the next shard, whose goroutine counts in meter.
@@ -173,8 +176,11 @@ func (rep *Reporter) AddShard(thread Thread, meter *Meter) *Shard {
 }
 
 // Open returns the walks over a shard that was recovered from dir. The node calls it before the
-// shard's goroutine runs.
+// shard's goroutine runs, and that goroutine calls it when it replaces the store.
 func (t *Shard) Open(core *shard.Core, dir string, recovery *lst.RecoveryReport) []Walk {
+	if t.core != nil {
+		t.earlierRecords += t.core.Stats().Records
+	}
 	t.core, t.dir, t.recovery = core, dir, recovery
 	t.makeWalks()
 	return []Walk{&t.statuses, &t.ids, &t.ranker, &t.samples}

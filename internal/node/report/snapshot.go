@@ -10,6 +10,7 @@ import (
 	"github.com/btrlog/btrlog/internal/network/storecount"
 	"github.com/btrlog/btrlog/internal/network/transport"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/metrics"
 )
@@ -68,6 +69,7 @@ type Snapshot struct {
 
 	Identity                                    Identity
 	ShardDiskBudget, ShardCache                 int64 // in bytes, for each shard
+	Disks                                       []datadir.State
 	Flush                                       FlushStatus
 	FlushWaiting                                int64 // jobs that wait for a worker
 	Pack                                        PackStatus

@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/cluster/health"
 	"github.com/btrlog/btrlog/internal/network/ring"
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/node/respond"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/shard"
@@ -50,6 +51,8 @@ type Status struct {
 	// Repairs lists the latest repairs, in which other nodes supplied records for damaged logs.
 	Repairs []Repair      `json:"repairs,omitempty"`
 	Detail  []ShardStatus `json:"shard_status"`
+	// Disks describes the data directories. Release 0.2.0 omits it.
+	Disks []datadir.State `json:"disks,omitempty"`
 }
 
 // FlushStatus reports on archiving.
@@ -250,7 +253,7 @@ func (rep *Reporter) status(q statusQuery) Status {
 		UptimeMS: v.Uptime.Milliseconds(), Durability: rep.cfg.Durability, Ready: "ready",
 		DiskBudget: rep.cfg.DiskBudget,
 		Flush:      v.Flush, Pack: v.Pack, Collect: v.Collect, HTTP: v.HTTP, Security: v.Security, Heal: v.Heal,
-		Repairs: v.Repairs, Peers: make([]PeerStatus, 0, len(v.Peers)),
+		Repairs: v.Repairs, Disks: v.Disks, Peers: make([]PeerStatus, 0, len(v.Peers)),
 	}
 	for _, p := range v.Peers {
 		s.Peers = append(s.Peers, PeerStatus{string(p.ID), p.Incarnation.String(), p.Down, p.Problem,

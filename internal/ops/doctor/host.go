@@ -23,6 +23,8 @@ type Report struct {
 type Host struct {
 	// Dir is a data directory, which need not exist yet. If it is empty, no disk is examined.
 	Dir string
+	// ExtraDirs are further data directories. All are examined at the same time.
+	ExtraDirs []string
 	// InNode means that the calling process is a node. The next two fields apply only then.
 	InNode bool
 	// Buffered means that the node was told not to use direct I/O.

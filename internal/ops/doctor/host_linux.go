@@ -5,7 +5,9 @@ import (
 	"errors"
 	"net"
 	"os"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -25,10 +27,17 @@ func (h Host) Examine(ctx context.Context) []Finding {
 		h.clock(filtered), openFiles(), memoryLock(), h.sockets(wantSocketBytes), ioUring(filtered),
 		cpuThrottling(readText),
 	}
-	if h.Dir == "" {
-		return findings
+	dirs := append([]string{h.Dir}, h.ExtraDirs...)
+	disks := make([][]Finding, len(dirs))
+	var wg sync.WaitGroup
+	for i, dir := range dirs {
+		one := h
+		if one.Dir = dir; dir != "" {
+			wg.Go(func() { disks[i] = one.disk(ctx) })
+		}
 	}
-	return append(findings, h.disk(ctx)...)
+	wg.Wait()
+	return append(findings, slices.Concat(disks...)...)
 }
 
 // readText returns the content of a file in /proc or /sys, or "" if it cannot be read.

@@ -28,13 +28,17 @@ var (
 	sizeFlags = []string{"bytes", "size"}
 )
 
-// spoken maps the words that commands print for a missing limit to the flag's value for it. A key
-// is a flag's name, after the command's name if the commands differ.
+// Auto is the value of a numeric flag that was given as "auto". No flag accepts that number.
+const Auto = -1 << 31
+
+// spoken maps words, such as those that commands print for a missing limit, to the flag's value for
+// them. A key is a flag's name, after the command's name if the commands differ.
 var spoken = map[string]map[string]string{
 	"flush-age":             {"never": "-1s"},
 	"cost flush-age":        {"never": "0"},
 	"replace-after":         {"never": "-1s"},
 	"replace-stopped-after": {"never": "-1s"},
+	"node shards":           {"auto": fmt.Sprint(Auto)},
 	"retain-age":            {"any age": "0", "any": "0"},
 	"create retain":         {"any size": "0", "any": "0"},
 	"set retain":            {"any size": "0", "any": "0"},

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,13 +19,15 @@ import (
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/base/input"
+	"github.com/btrlog/btrlog/internal/node/datadir"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
 )
 
 const lstLong = `Inspect the files of the storage engine. A store belongs either to a program that embeds
 the engine or to one shard of a log node. A node keeps its shards in DIR/shard-0,
-DIR/shard-1, and so on.
+DIR/shard-1, and so on, spread over its data directories. Given one of those, a command
+lists the stores in all.
 
 The inspection commands never modify the store and take no lock. They work on a live
 store, on a copy of the segment files, and on damaged or truncated files. For a live
@@ -66,10 +69,13 @@ func inspect(dir string) (*lst.Inspection, error) {
 	return nil, err
 }
 
+// shardsBelow lists the stores in a node's directory, and those on the node's other disks.
 func shardsBelow(dir string) []string {
 	found, _ := filepath.Glob(filepath.Join(dir, "shard-*")) // the pattern is valid
 	var out []string
-	for _, d := range found {
+	found = append(found, datadir.Stores(dir)...)
+	slices.Sort(found)
+	for _, d := range slices.Compact(found) {
 		if st, err := os.Stat(d); err == nil && st.IsDir() {
 			out = append(out, d)
 		}

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -36,6 +37,8 @@ The node keeps its data in a dedicated directory. Metadata and the archive are i
 cluster's object store. Give all nodes of a cluster the same store. The first node to
 start creates the cluster. The --store flag has no default, because nodes with separate
 stores would silently form separate clusters.
+
+` + nodeDisksHelp + `
 
 ` + nodeSecurityHelp + `
 
@@ -82,6 +85,8 @@ func Command() *cobra.Command {
 	f.StringVar(&o.id, "id", "",
 		"name of the node in its cluster; stays the same if the disk is replaced (default: the host name)")
 	f.StringVar(&o.cfg.Dir, "dir", "./btrlog-node", "data directory; created if missing")
+	f.StringArrayVar(&o.cfg.ExtraDirs, "extra-dir", nil, "data `directory` on a further disk; repeat the flag for "+
+		"each, or separate them with colons in the environment and the configuration file")
 	f.StringVar(&o.cfg.Listen, "listen", cli.DefaultListen,
 		"host:port for UDP and HTTP; each additional shard uses the next UDP port; port 0 picks free ports")
 	f.StringVar(&o.cfg.Advertise, "advertise", "",
@@ -89,8 +94,8 @@ func Command() *cobra.Command {
 	f.IntVar(&o.cfg.MTU, "mtu", 0, "largest IP packet for replies by UDP, in `bytes`; raise it only if every path to "+
 		"the clients carries it (default: 1500, or the interface's MTU if that is smaller)")
 	f.StringVar(&o.cfg.Zone, "zone", "", "the node's failure domain, used when placing logs")
-	f.IntVar(&o.cfg.Shards, "shards", 1,
-		"number of shards that accept new logs; each has its own thread, port and directory")
+	f.IntVar(&o.cfg.Shards, "shards", 1, "number of shards that accept new logs; each has its own thread, port and "+
+		"directory. Each --extra-dir adds one to the default; auto picks one for every two cores, 1 to 4 for each disk")
 	f.StringVar(&o.store, "store", "", "the cluster's object store, as a URL such as file:///var/lib/btrlog/store "+
 		"(environment: "+cli.EnvStore+"); required")
 	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+cli.EnvRoot+")")
@@ -98,8 +103,8 @@ func Command() *cobra.Command {
 	cli.EngineFlag(f)
 	o.security.flags(cmd, &o.cfg)
 	storageFlags(cmd, &o.cfg.Buffered, &o.segment)
-	f.Var(&o.budget, "disk-budget", "limit on the total size of segment files, such as 100GiB; "+
-		"takeovers may exceed it by three files per shard (default: the whole disk)")
+	f.Var(&o.budget, "disk-budget", "limit on the total size of segment files, such as 100GiB, on all disks "+
+		"together; shards get equal shares, and takeovers may exceed each by three files (default: the whole disk)")
 	f.Var(&o.memory, "memory-budget",
 		"total memory for caching recent records; older records are read from disk (default 64MiB)")
 	f.Var(&o.archiveCache, "archive-cache", "memory that the cache may add while busy logs fill segments, to archive "+
@@ -174,6 +179,9 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if err := checkSegmentFile(o.segment); err != nil {
 		return err
 	}
+	if err := o.settleDisks(cmd); err != nil {
+		return err
+	}
 	if err := o.check(); err != nil {
 		return err
 	}
@@ -198,7 +206,7 @@ func (o *nodeFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	raiseMaxProcs(o.cfg.Shards + spareProcs)
 	// A node of an existing cluster refuses a new store. If it created one first, moving the real
 	// directory back would put that directory inside the new one.
-	if cli.Exists(o.cfg.Dir, "node.json") {
+	if node.Claimed(o.cfg.Dir) || slices.ContainsFunc(o.cfg.ExtraDirs, node.Claimed) {
 		if err := cli.CheckStoreExists(o.store); err != nil {
 			return err
 		}

@@ -3,11 +3,13 @@ package nodecmd
 import (
 	"fmt"
 	"os"
+	"strings"
 	"syscall"
 
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/admin"
 	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/datadir"
 )
 
 // readiness is the message that a node prints when it starts serving.
@@ -24,6 +26,7 @@ type readiness struct {
 	Store       string `json:"store"`
 	PID         int    `json:"pid"`
 	admin.NodeSecurity
+	Disks []datadir.State `json:"disks,omitempty"` // only if there are several
 }
 
 func readinessOf(n *node.Node, cfg *node.Config) readiness {
@@ -40,6 +43,9 @@ func readinessOf(n *node.Node, cfg *node.Config) readiness {
 		Dir:         cli.Absolute(cfg.Dir),
 		Store:       s.Flush.Store,
 		PID:         os.Getpid(),
+	}
+	if len(s.Disks) > 1 {
+		r.Disks = s.Disks
 	}
 	r.NodeSecurity = admin.SecurityOf(&s)
 	for _, shard := range s.Detail {
@@ -58,6 +64,9 @@ func (r *readiness) line() string {
 	line := fmt.Sprintf("node %s ready at %s: durability %s, file system %s, directory %s, %s%s, incarnation %s, "+
 		"store %s, auth %s", r.Node, r.Address, r.Durability,
 		r.FileSystem, r.Dir, cli.Plural(int64(r.Shards), "shard"), zone, r.Incarnation, r.Store, r.Auth)
+	for _, d := range r.Disks {
+		line += fmt.Sprintf("; disk %s %s", d.Dir, strings.ReplaceAll(string(d.Condition), "_", " "))
+	}
 	for _, note := range r.Notes() {
 		line += "; WARNING: " + note
 	}

@@ -1,0 +1,77 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/btrlog/btrlog/internal/node/datadir"
+	"github.com/btrlog/btrlog/internal/ops/doctor"
+	ours "github.com/btrlog/btrlog/metrics"
+)
+
+var mDiskLost = gauge("btrlog_node_disk_lost", "1", "1 if the data directory has failed or is not mounted, "+
+	"and the node goes on without it; otherwise 0.", "dir")
+
+func addDiskMetrics(l *ours.List, disks []datadir.State) {
+	for _, d := range disks {
+		if works(d) {
+			l.Add(mDiskLost, 0, d.Dir)
+		} else if d.Condition == datadir.Lost {
+			l.Add(mDiskLost, 1, d.Dir)
+		}
+	}
+}
+
+func works(d datadir.State) bool {
+	return d.Condition == datadir.InUse || d.Condition == datadir.Replaced
+}
+
+// lostDisks names the lost disks, each with the reason.
+func lostDisks(disks []datadir.State) (lost []string) {
+	for _, d := range disks {
+		if d.Condition == datadir.Lost {
+			lost = append(lost, fmt.Sprintf("%s (%s)", d.Dir, d.Why))
+		}
+	}
+	return lost
+}
+
+// JudgeDisks returns what an operator must know about a node's data directories.
+func JudgeDisks(disks []datadir.State) (findings []doctor.Finding) {
+	const (
+		repaired = "its logs are repaired from the other nodes"
+		runbook  = "follow docs/runbooks/disk-failing.md"
+	)
+	add := func(s doctor.Severity, fix, format string, args ...any) {
+		findings = append(findings, doctor.Found(s, "disks", format, args...).WithFix("%s", fix))
+	}
+	for i, d := range disks {
+		switch d.Condition {
+		case datadir.Lost:
+			add(doctor.Problem, runbook, "the disk of %s is lost, and %s: %s", d.Dir, repaired, d.Why)
+		case datadir.Replaced:
+			add(doctor.Warning, "unless you have replaced the disk, "+runbook,
+				"%s was empty, or another disk, when the node started; %s", d.Dir, repaired)
+		case datadir.LeftOut:
+			add(doctor.Warning, "unless you meant to remove the disk, restart the node with it",
+				"%s is no longer among the node's directories; %s", d.Dir, repaired)
+		}
+		if !works(d) {
+			continue
+		}
+		if len(d.Shards) == 0 {
+			add(doctor.Warning, "give the node at least one shard for each disk", "%s holds no shard", d.Dir)
+		}
+		at := slices.IndexFunc(disks[:i], func(o datadir.State) bool { return works(o) && o.Mount == d.Mount })
+		if at >= 0 {
+			add(doctor.Warning, "mount a disk of its own for each directory",
+				"%s and %s are in one file system, so they share its speed and its failures", disks[at].Dir, d.Dir)
+		}
+		if len(d.Kept) > 0 {
+			add(doctor.Warning, "delete them once 'btrlog cluster status --check' succeeds",
+				"the node has gone on without these stores, and does not use them: %s", strings.Join(d.Kept, ", "))
+		}
+	}
+	return findings
+}
