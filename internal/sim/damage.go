@@ -258,6 +258,22 @@ func (w *world) loseFile(n *node) {
 	n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
 }
 
+// loseStore takes a shard's disk from a node that keeps its incarnation, as one with several disks
+// does. The shard goes on with an empty disk, or with the one that it lost before.
+func (w *world) loseStore(n *node) {
+	n.kill()
+	next := n.lostStore
+	if next == nil || w.faultRand.IntN(2) == 0 {
+		next = vfs.NewMem(vfs.MemOptions{Seed: n.rng.Uint64()})
+	}
+	n.lostStore, n.lastWrite = n.disk.Clone(), lst.Location{}
+	n.disk = &disk{Mem: next, lie: n.disk.lie, early: n.disk.early}
+	n.addDamage(0, diskDamage{any: true})
+	w.counters.add(&w.counters.FilesLost)
+	w.tracef("%s: its store is lost", n.id)
+	n.restartIn(between(w.faultRand, millisecond, 500*millisecond))
+}
+
 // scar overwrites a synced part of a segment file with garbage.
 func (w *world) scar(n *node) {
 	n.kill()

@@ -63,6 +63,10 @@ var (
 		p.faults = []weighted{{"loseFile", 2}, {"isolate", 1}, {"cutOff", 1}}
 		p.faultEvery = 200 * millisecond
 	}}
+	lostStores = &focus{name: "lost-stores", adjust: func(p *params) {
+		lostFiles.adjust(p)
+		p.logs, p.faults = 2, []weighted{{"loseStore", 2}, {"isolate", 1}, {"cutOff", 1}}
+	}}
 	lossyMoves = &focus{name: "lossy-moves", adjust: func(p *params) {
 		p.nodes, p.moveLoss, p.chaos, p.blockBytes = 5, 0.1, second, 1200
 		p.flushAge, p.segmentAge = 0, 0 // so that the nodes, not the archive, have the records to move

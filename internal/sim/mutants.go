@@ -71,6 +71,8 @@ type Mutant struct {
 	IgnoreFull, IgnoreFences bool
 	// RefuseDamage refuses to open a store that has lost data, instead of salvaging it.
 	RefuseDamage bool
+	// TrustStore takes whatever store a node finds, even none, for the one that it had.
+	TrustStore bool
 	// ForgetLoss installs an epoch without recording the ranges that the open declared lost (P5).
 	ForgetLoss bool
 	// AckNeighbour credits all acks in a shared packet to the log named in the packet's first
@@ -131,6 +133,8 @@ func mutants() []Mutant {
 		in(lostFiles, r("doubt-ends-at-once",
 			"P3, H17: any activation ends the doubt that a loss has left",
 			func(r *protocol.Rules) { r.DoubtEndsAtOnce = true })),
+		in(lostStores, Mutant{Name: "lost-store-is-whole", TrustStore: true,
+			Breaks: "P3, DK2: an empty or older store takes the place of a lost one, and causes no doubt"}),
 		{Name: "refuse-damage", Breaks: "P3: a node with a damaged disk does not start", RefuseDamage: true},
 		r("trust-foreign-archive",
 			"P3, H4: archived-through counts above an object's own cLSN", func(r *protocol.Rules) {

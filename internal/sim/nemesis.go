@@ -133,6 +133,10 @@ func (w *world) fault(name string) {
 		if n.state == nodeUp && w.mayLose(n) {
 			w.loseFile(n)
 		}
+	case "loseStore":
+		if n.state == nodeUp && w.mayLose(n) {
+			w.loseStore(n)
+		}
 	case "scar":
 		if n.state == nodeUp && w.mayLose(n) {
 			w.scar(n)

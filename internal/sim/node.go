@@ -58,6 +58,7 @@ type node struct {
 	damaged     bool                          // the disk was damaged on purpose, so "unknown" is a valid reply
 	savedDamage map[protocol.LogID]diskDamage // damage while the node is down; key 0 applies to all logs
 	loss        uint32                        // the store's loss counter, as saved in the data directory
+	lostStore   *vfs.Mem                      // the disk that loseStore took last; it may return
 	repairer    *proc
 	wants       []protocol.Want // the repairer's queue
 	sharding
@@ -100,6 +101,7 @@ func (n *node) format() {
 		early: n.world.mutant.UnlinkBeforeSync,
 	}
 	n.damaged, n.savedDamage, n.loss, n.formatted, n.lastWrite = false, nil, 0, false, lst.Location{}
+	n.lostStore = nil
 }
 
 // register writes the node's metadata record, as a node does before it serves. It takes no time.
@@ -134,7 +136,7 @@ func (n *node) boot() {
 	var core *shard.Core
 	var report lst.RecoveryReport
 	var err error
-	if n.formatted {
+	if n.formatted && !w.mutant.TrustStore {
 		core, report, err = shard.Reopen(shardDir, opt, n.inc, n.loss, w.mutant.Rules, w.now)
 	} else {
 		core, report, err = shard.Open(shardDir, opt, n.inc, w.mutant.Rules, w.now)
