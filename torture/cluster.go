@@ -60,10 +60,13 @@ func runStore(args []string) error {
 	return srv.Serve(l)
 }
 
+// diskNames names the data directories of each node.
+var diskNames = [2]string{"disk-a", "disk-b"}
+
 // node is one log node: its host, its directory, and the process that runs on it now.
 type node struct {
 	host    *fabric.Host
-	dir     string // the data directory
+	dir     string // holds the data directories, which diskNames lists
 	ballast string // a file that fills its file system; empty on a large one
 	mu      sync.Mutex
 	proc    *child
@@ -176,10 +179,11 @@ func (c *cluster) startNode(ctx context.Context, name string) error {
 	}
 	p := new(child)
 	node := process.Node{
-		Program: c.binary, ID: name, Dir: n.dir, Listen: n.host.Address(),
+		Program: c.binary, ID: name, Dir: filepath.Join(n.dir, diskNames[0]), Listen: n.host.Address(),
 		Store: "http://" + c.net.Host("store").Address(), Options: p.on(n.host, c.dir, name),
 		Flags: []string{"--segment-file", "20MiB", "--zone", zoneOf(name), "--host-id", name,
-			"--replace-after", replaceAfter.String(), "--json", "--start-timeout", startLimit.String(), security},
+			"--replace-after", replaceAfter.String(), "--json", "--start-timeout", startLimit.String(), security,
+			"--extra-dir", filepath.Join(n.dir, diskNames[1])},
 	}
 	if c.handovers {
 		node.Flags = append(node.Flags, "--shards", "2", "--balance-every", "40ms", "--balance-above", "1KiB")

@@ -19,9 +19,9 @@ type place struct {
 	number uint64
 }
 
-// segmentFiles lists the segment files in a data directory, oldest first within each store.
+// segmentFiles lists the segment files in a node's directories, oldest first within each store.
 func segmentFiles(dir string) ([]string, error) {
-	files, err := filepath.Glob(filepath.Join(dir, "shard-*", "*.lst"))
+	files, err := filepath.Glob(filepath.Join(dir, "*", "shard-*", "*.lst"))
 	if err == nil && len(files) == 0 {
 		err = fmt.Errorf("no segment file below %s", dir)
 	}
@@ -67,24 +67,9 @@ const (
 func flipBits(r *rand.Rand, dirs []string) error {
 	var taken []uint64
 	for _, dir := range dirs {
-		files, err := segmentFiles(dir)
+		all, err := recentRecords(dir)
 		if err != nil {
 			return err
-		}
-		var all []place
-		for _, f := range slices.Backward(files) {
-			if len(all) >= notArchived+farApart {
-				break
-			}
-			b, err := os.ReadFile(f)
-			if err != nil {
-				return err
-			}
-			found := findRecords(b)
-			for i := range found {
-				found[i].file = f
-			}
-			all = append(found, all...)
 		}
 		at, ok := place{}, false
 		for apart := farApart; !ok && apart >= leastApart; apart /= 2 {
@@ -100,6 +85,33 @@ func flipBits(r *rand.Rand, dirs []string) error {
 		}
 	}
 	return nil
+}
+
+// recentRecords returns the newest records of the store that has most, oldest first.
+func recentRecords(dir string) (most []place, err error) {
+	files, err := segmentFiles(dir)
+	if err != nil {
+		return nil, err
+	}
+	byStore := map[string][]place{}
+	for _, f := range slices.Backward(files) {
+		store := filepath.Dir(f)
+		if len(byStore[store]) >= notArchived+farApart {
+			continue
+		}
+		b, err := os.ReadFile(f)
+		if err != nil {
+			return nil, err
+		}
+		found := findRecords(b)
+		for i := range found {
+			found[i].file = f
+		}
+		if byStore[store] = append(found, byStore[store]...); len(byStore[store]) > len(most) {
+			most = byStore[store]
+		}
+	}
+	return most, nil
 }
 
 // pickFar picks a record that is at least the given distance (apart) from every record that is

@@ -29,10 +29,10 @@ func testFlips(t *testing.T, records, apart int) {
 		for n := range uint64(records) {
 			b = append(append(b, makeRecord(n, 20+int(n%300))...), 0xff, 1, 2, 3)
 		}
-		if err := os.MkdirAll(filepath.Join(dir, "shard-0"), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Join(dir, "a/shard-0"), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(dir, "shard-0", "00000001.lst"), b, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "a/shard-0", "00000001.lst"), b, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -41,7 +41,7 @@ func testFlips(t *testing.T, records, apart int) {
 	}
 	var damaged []int
 	for _, dir := range dirs {
-		b, err := os.ReadFile(filepath.Join(dir, "shard-0", "00000001.lst"))
+		b, err := os.ReadFile(filepath.Join(dir, "a/shard-0", "00000001.lst"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -62,9 +62,9 @@ func testFlips(t *testing.T, records, apart int) {
 
 func TestTheNewestFileGoes(t *testing.T) {
 	dir := t.TempDir()
-	for f, content := range map[string][]byte{"shard-0/00000001.lst": makeRecord(1, 100),
-		"shard-0/00000002.lst": makeRecord(2, 100),
-		"shard-0/00000003.lst": make([]byte, 100)} {
+	for f, content := range map[string][]byte{"a/shard-0/00000001.lst": makeRecord(1, 100),
+		"a/shard-0/00000002.lst": makeRecord(2, 100),
+		"a/shard-0/00000003.lst": make([]byte, 100)} {
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, f)), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +72,7 @@ func TestTheNewestFileGoes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i, f := range []string{"shard-0/00000001.lst", "shard-0/00000002.lst", "shard-0/00000003.lst"} {
+	for i, f := range []string{"a/shard-0/00000001.lst", "a/shard-0/00000002.lst", "a/shard-0/00000003.lst"} {
 		at := time.Unix(1000+int64(i), 0)
 		if err := os.Chtimes(filepath.Join(dir, f), at, at); err != nil {
 			t.Fatal(err)

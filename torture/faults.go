@@ -4,9 +4,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -57,6 +59,8 @@ func (t *trial) inject(ctx context.Context, f fault) (heal func() error, err err
 			return nil, err
 		}
 		return nothing, c.each(f.Nodes, func(n string) error { return c.startNode(ctx, n) })
+	case diskLost:
+		return t.loseDisk(ctx, f)
 	case nodePause, quorumPause:
 		for _, n := range f.Nodes {
 			c.nodes[n].process().Pause()
@@ -154,6 +158,34 @@ func (t *trial) harm(f fault) error {
 	}
 	t.damages(f.Nodes)
 	return removeNewest(dirs[0])
+}
+
+// loseDisk restarts a node without one of its disks, and has the logs taken over. The result brings
+// the disk back, with promises that are outdated by then. Half of the time, an empty disk stands in
+// meanwhile. Otherwise the lost one is unreadable, and its shard goes on on the other.
+func (t *trial) loseDisk(ctx context.Context, f fault) (undo func() error, err error) {
+	name, r := f.Nodes[0], rand.New(rand.NewPCG(t.plan.Seed, uint64(f.At)))
+	n := t.cluster.nodes[name]
+	disk, away := filepath.Join(n.dir, diskNames[r.IntN(len(diskNames))]), n.dir+"-away"
+	n.kill()
+	t.damages(f.Nodes)
+	if err = errors.Join(os.Rename(disk, away), os.Mkdir(disk, 0o755)); err == nil && r.IntN(2) == 0 {
+		err = os.WriteFile(filepath.Join(disk, "node.json"), nil, 0o644)
+	}
+	if err == nil {
+		err = t.cluster.startNode(ctx, name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.takeAll("")
+	return func() error {
+		n.kill()
+		if err := errors.Join(os.RemoveAll(disk), os.Rename(away, disk)); err != nil {
+			return err
+		}
+		return t.cluster.startNode(ctx, name)
+	}, nil
 }
 
 // steps executes the steps of a fault.

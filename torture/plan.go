@@ -43,6 +43,7 @@ const (
 	addressSwap      kind = "address-swap"
 	bitFlip          kind = "bit-flip"
 	fileMissing      kind = "file-missing"
+	diskLost         kind = "disk-lost"
 	renewal          kind = "renewal"
 	caRotation       kind = "ca-rotation"
 	zoneCut          kind = "zone-cut"
@@ -91,6 +92,7 @@ var kinds = []struct {
 	{addressSwap, "kill -9 of two nodes; they start again at each other's address"},
 	{bitFlip, "kill -9 of two nodes; one bit flips on each disk, in different records, and they start again"},
 	{fileMissing, "kill -9 of one node; its newest segment file is gone when it starts again"},
+	{diskLost, "kill -9 of one node; it starts without one of its two disks, which returns after takeovers"},
 	{zoneCut, "a zone's nodes and its client are cut off until the logs have left the zone, and come back"},
 	{drain, "one node is drained, and then undrained"},
 	{deadReturn, "kill -9 of one node; it returns with its disk after the healer has replaced it"},
@@ -113,7 +115,7 @@ func (k kind) rotates() bool { return k == renewal || k == caRotation }
 
 // losesData reports whether the fault makes a node lose data.
 func (k kind) losesData() bool {
-	return slices.Contains([]kind{wipeAdopt, wipeReplace, wipePause, bitFlip, fileMissing, deadWipe}, k)
+	return slices.Contains([]kind{wipeAdopt, wipeReplace, wipePause, bitFlip, fileMissing, diskLost, deadWipe}, k)
 }
 
 // moves reports whether the fault makes the healer move logs.
@@ -265,7 +267,7 @@ func makePlan(seed uint64, duration time.Duration, from []kind) plan {
 func (f *fault) aim(r *rand.Rand, members, spares []string) {
 	i := r.IntN(3)
 	switch f.Kind {
-	case nodeKill, nodeKillTakeover, nodePause, nodeCut, nodeDeaf, nodeMute, wipeAdopt, fileMissing,
+	case nodeKill, nodeKillTakeover, nodePause, nodeCut, nodeDeaf, nodeMute, wipeAdopt, fileMissing, diskLost,
 		drain, deadReturn, deadWipe, leaderKill:
 		f.Nodes = []string{members[i]}
 	case deadReplace:
