@@ -302,6 +302,11 @@ HANDOVER ?=
 bench-handover: build ## How soon two busy logs get a shard each, and how long they pause; a minute
 	go run -C bench . handover -btrlog ../bin/btrlog $(HANDOVER)
 
+DISKS ?=
+.PHONY: bench-disks
+bench-disks: build ## Nodes with two loop devices of 20 MB/s over nodes with one; 2 minutes
+	go run -C bench . disks -btrlog ../bin/btrlog $(DISKS)
+
 # FULL='-length 1m' passes flags.
 
 .PHONY: bench-readback

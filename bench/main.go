@@ -52,6 +52,7 @@ var commands = []command{
 	{"appendpath", "appends under pipelining, loss and overload, and by record size", appendpath.Main},
 	{"archive", "the cost of archiving, and the speed of reading the archive", archive.Main},
 	{"databases", "pgbench and YCSB-A, by where the database's log is", databases.Main},
+	{"disks", "nodes with two slow disks compared with nodes with one", busy.Disks},
 	{"drill", "destroy the hosts of four databases, restore them, and count the lost writes", drill.Main},
 	{"encryption", "an encrypted log compared with an unencrypted one", encryption.Main},
 	{"failover", "each stage of a takeover, compared with its floor", failover.Main},

@@ -24,6 +24,7 @@ type plan struct {
 	Node                 string
 	Logs, Clients, Bytes int
 	Length               time.Duration
+	Settle               time.Duration // more time for warming up
 }
 
 type outcome struct {
@@ -60,7 +61,7 @@ func (p plan) run(ctx context.Context) (o outcome, err error) {
 		}
 		return sum, time.Now()
 	}
-	from, began := committed(warmUp)
+	from, began := committed(warmUp + p.Settle)
 	to, ended := committed(p.Length)
 	stop.Store(true)
 	wg.Wait()
