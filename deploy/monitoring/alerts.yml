@@ -134,6 +134,14 @@ groups:
         annotations:
           summary: "A disk error stopped {{ $labels.instance }} {{ $value | humanizeDuration }} ago."
           runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-failing.md
+      - alert: BtrlogDiskLost
+        expr: btrlog_node_disk_lost == 1
+        for: 1m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} runs without the disk of {{ $labels.dir }}."
+          runbook_url: https://github.com/btrlog/btrlog/blob/main/docs/runbooks/disk-failing.md
       - alert: BtrlogNodeUnhealthy
         expr: btrlog_node_healthy == 0
         for: 2m

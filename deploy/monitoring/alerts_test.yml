@@ -236,6 +236,19 @@ tests:
       - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogStoreLatched"})',
          exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
 
+  - name: BtrlogDiskLost
+    interval: 1m
+    input_series:
+      - series: 'btrlog_node_disk_lost{job="btrlog",instance="n1",dir="/mnt/b"}'
+        values: 0x9 1x2
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskLost"})',
+         exp_samples: []}
+      - {eval_time: 10m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskLost"})',
+         exp_samples: [{labels: '{alertstate="pending"}', value: 1}]}
+      - {eval_time: 11m, expr: 'count by (alertstate) (ALERTS{alertname="BtrlogDiskLost"})',
+         exp_samples: [{labels: '{alertstate="firing"}', value: 1}]}
+
   - name: BtrlogNodeUnhealthy
     interval: 1m
     input_series:

@@ -39,6 +39,7 @@ var scenarios = []scenario{
 	{name: "failing-disk", zones: "a", steps: []step{
 		{failWrites, []string{"BtrlogStoreLatched"}},
 		{corruptRecord, []string{"BtrlogDamageNotRepaired"}},
+		{addBrokenDisk, []string{"BtrlogDiskLost"}},
 	}},
 	{name: "crash-loop", zones: "a", steps: []step{
 		{crashRepeatedly, []string{"BtrlogNodeRestarting"}},
@@ -295,4 +296,13 @@ func upgradeFromLastRelease(c *cluster) {
 	c.lastRelease, err = build.LastRelease()
 	must(c.t, err)
 	c.restart(c.addNode("a", c.lastRelease), c.program)
+}
+
+// addBrokenDisk gives the first node a second directory, whose identity is damaged.
+func addBrokenDisk(c *cluster) {
+	dir := c.t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "node.json"), nil, 0o600); err != nil {
+		c.t.Fatal(err)
+	}
+	c.restart(c.nodes[0], c.program, "--extra-dir", dir)
 }

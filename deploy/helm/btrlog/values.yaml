@@ -11,8 +11,10 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Each node claims one volume. Kubernetes does not allow changing className or size later.
+# Each node claims one volume for each disk. Kubernetes does not allow changing disks, className or size later.
 storage:
+  # Set shards to a multiple of this number.
+  disks: 1
   # A class of local disks with volumeBindingMode: WaitForFirstConsumer.
   className: ""
   size: 100Gi

@@ -1,3 +1,4 @@
+{{- $extraDisks := untilStep 1 (int (default 1 .Values.storage.disks)) 1 }}
 {{- range $zone := .Values.zones }}
 {{- with $ }}
 {{- $name := printf "%s-%s" .Release.Name $zone.name }}
@@ -79,6 +80,9 @@ spec:
             # The brackets are for IPv6. This flag also accepts them around an IPv4 address, but --nodes does not.
             - "--listen=[$(POD_IP)]:{{ .Values.port }}"
             - --dir=/var/lib/btrlog/node
+            {{- range $extraDisks }}
+            - --extra-dir=/var/lib/btrlog-{{ . }}/node
+            {{- end }}
             - {{ print "--store=" .Values.store | quote }}
             - --shards={{ .Values.shards }}
             {{- if .Values.credentials.insecure }}
@@ -145,6 +149,9 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/btrlog}
+            {{- range $extraDisks }}
+            - {name: data-disk{{ . }}, mountPath: /var/lib/btrlog-{{ . }}}
+            {{- end }}
             {{- if not .Values.credentials.insecure }}
             - {name: credentials, mountPath: /etc/btrlog/nodes, readOnly: true}
             {{- end }}
@@ -171,15 +178,17 @@ spec:
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   # Kubernetes keeps these claims when a pod, a zone or the whole release is removed.
   volumeClaimTemplates:
+    {{- range prepend $extraDisks 0 }}
     - apiVersion: v1
       kind: PersistentVolumeClaim
       metadata:
-        name: data
+        name: data{{ if . }}-disk{{ . }}{{ end }}
       spec:
         accessModes: [ReadWriteOnce]
-        storageClassName: {{ .Values.storage.className | quote }}
+        storageClassName: {{ $.Values.storage.className | quote }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ $.Values.storage.size }}
+    {{- end }}
 {{- end }}
 {{- end }}
