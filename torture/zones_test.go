@@ -69,7 +69,7 @@ func TestLongRunMustCoverEverything(t *testing.T) {
 
 func TestEveryLongPlanHasEveryKind(t *testing.T) {
 	for seed := range uint64(200) {
-		r := &result{activity: activity{1, 1, 1, 1}, Judged: judged{1, 1, 1, 1, 1}}
+		r := &result{activity: activity{1, 1, 1, 1, 1}, Judged: judged{1, 1, 1, 1, 1}}
 		p := makePlan(seed, longRun, all(t))
 		for _, f := range p.Faults {
 			r.Rows = append(r.Rows, &row{Kind: f.Kind})
