@@ -38,7 +38,7 @@ func TestMutantsAreKilled(t *testing.T) {
 		"after-maintenance":          30,
 		"maintenance-appends":        30,
 		"maintenance-fences":         30,
-		"hand-over-part":             10,
+		"hand-over-part":             60,
 		"keep-earlier-copy":          10,
 		"delete-first":               60,
 	}
