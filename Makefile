@@ -307,6 +307,11 @@ DISKS ?=
 bench-disks: build ## Nodes with two loop devices of 20 MB/s over nodes with one; 2 minutes
 	go run -C bench . disks -btrlog ../bin/btrlog $(DISKS)
 
+OVERLAP ?=
+.PHONY: bench-overlap
+bench-overlap: build ## Latency with several writes in flight, for each engine; 90 seconds
+	go run -C bench . overlap -btrlog ../bin/btrlog $(OVERLAP)
+
 # FULL='-length 1m' passes flags.
 
 .PHONY: bench-readback

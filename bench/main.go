@@ -29,6 +29,7 @@ import (
 	loadcmd "github.com/btrlog/btrlog/bench/internal/load"
 	"github.com/btrlog/btrlog/bench/internal/lstpeers"
 	"github.com/btrlog/btrlog/bench/internal/manylogs"
+	"github.com/btrlog/btrlog/bench/internal/overlap"
 	"github.com/btrlog/btrlog/bench/internal/paper"
 	"github.com/btrlog/btrlog/bench/internal/raft"
 	"github.com/btrlog/btrlog/bench/internal/reads"
@@ -64,6 +65,7 @@ var commands = []command{
 	{"load", "throughput and latency at fixed rates", loadcmd.Main},
 	{"lstpeers", "the storage engine against its targets and against other engines", lstpeers.Main},
 	{"manylogs", "memory, fairness, takeover, listing and the dashboard with many logs", manylogs.Main},
+	{"overlap", "latency with several writes in flight, for each engine", overlap.Main},
 	{"paper", "the experiments of the BtrLog paper", paper.Main},
 	{"profile", "the nodes' CPU profile, which guides the compiler", release.Profile},
 	{"raft", "the store for hashicorp/raft compared with raft-wal and raft-boltdb", raft.Main},

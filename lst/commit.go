@@ -80,6 +80,7 @@ type pending struct {
 	writeThrough bool // the data is durable when the write returns
 	owned        bool // the caller of Prepare performs and completes the write
 	done         bool
+	kept         Batch // see keepBatch
 }
 
 func (p *pending) pos() pos { return mkpos(p.seg.head.number, p.off+int64(len(p.buf))) }
@@ -280,7 +281,7 @@ func (s *Store) newPending(room int) *pending {
 	}
 	*p = pending{
 		seg: s.active, off: s.nextOffset, stamp: s.stamp(),
-		buf: buf[:0], batches: p.batches[:0], seals: p.seals[:0],
+		buf: buf[:0], batches: p.batches[:0], seals: p.seals[:0], kept: Batch{ops: p.kept.ops},
 	}
 	return p
 }
@@ -571,7 +572,8 @@ func (s *Store) applyWrite(p *pending) {
 		s.snapDone(p.root)
 	}
 	s.written += int64(len(p.buf))
-	if p != &s.alone && len(s.pool) < 4 && cap(p.buf) <= 4<<20 {
+	if p != &s.alone && (len(s.pool) < 4 && cap(p.buf) <= 4<<20 ||
+		len(s.pool) <= vfs.QueueDepth && cap(p.buf) <= overlapSpan) {
 		clear(p.batches)
 		clear(p.seals)
 		p.root = nil

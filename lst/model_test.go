@@ -384,6 +384,8 @@ func (m *modelRun) one() {
 		m.stopSoon()
 	case k < 800:
 		m.moveToAnotherDisk()
+	case k < 830:
+		m.commitOverlapped()
 	case k < 860:
 		m.commitSplit()
 	case k < 875:

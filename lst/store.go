@@ -149,6 +149,9 @@ func Open(dir string, opt Options) (*Store, RecoveryReport, error) {
 		}
 		return nil, rep, fmt.Errorf("lst: open %s: %w", dir, err)
 	}
+	if err := awaitStrayWrites(opt.FS, dir, names); err != nil {
+		return nil, rep, errors.Join(fmt.Errorf("lst: open %s: %w", dir, err), lock.Close())
+	}
 	s := &Store{
 		dir: dir, options: opt, lock: lock, spins: lockSpins(),
 		startWall: start, expiry: expiry{lastRecord: map[uint32]int64{}},

@@ -18,7 +18,7 @@ import (
 // the scan.
 
 // zeroWindow is the number of bytes that recovery checks after the end of the log if it may defer
-// the rest of the check. It is far more than the writes in flight can cover.
+// the rest of the check. It is more than overlapped writes can span (OV3).
 const zeroWindow = 4 << 20
 
 // cleanWindow replaces zeroWindow after a clean Close. If a later process crashed during its first

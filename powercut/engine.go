@@ -37,6 +37,8 @@ func (e *engineCut) control() bool { return e.lying || e.style == guest.StyleCla
 
 var engineKinds = []engineCut{
 	{mode: "direct", style: guest.StylePipeline, device: "cache", roll: true},
+	{mode: "direct", style: guest.StyleURing, device: "cache"},
+	{mode: "direct", style: guest.StyleThreads, device: "cache", roll: true},
 	{mode: "buffered", style: guest.StyleCommit, device: "cache"},
 	{mode: "direct", style: guest.StyleCommit, device: "cache", roll: true},
 	{mode: "buffered", style: guest.StylePipeline, device: "cache", roll: true},
@@ -45,6 +47,7 @@ var engineKinds = []engineCut{
 	{mode: "buffered", style: guest.StyleSoft, device: "cache"},
 	{mode: "direct", style: guest.StyleSoft, device: "cache"},
 	{mode: "direct", style: guest.StylePipeline, device: "flakey"},
+	{mode: "direct", style: guest.StyleURing, device: "flakey"},
 }
 
 // engineControls must lose data. Otherwise the cuts are ineffective.

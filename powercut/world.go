@@ -206,7 +206,7 @@ func (w *world) startNodes(nodes ...int) error {
 	return nil
 }
 
-// launch starts a node, randomly in buffered or direct mode.
+// launch starts a node, randomly in buffered mode or with one of the engines of direct mode.
 func (w *world) launch(i int) error {
 	args := []string{guest.BtrlogPath, "node", "--id", nodeName(i), "--dir", mountPoint(nodeDevices[i]) + "/node",
 		"--listen", fmt.Sprintf("0.0.0.0:%d", w.ports[i]), "--advertise", fmt.Sprintf("127.0.0.1:%d", w.ports[i]),
@@ -215,8 +215,10 @@ func (w *world) launch(i int) error {
 	if i > 0 { // the first node keeps the layout of a single directory
 		args = append(args, "--extra-dir", mountPoint(nodeDevices[i])+"/extra")
 	}
-	if w.buffered || w.rng.IntN(2) == 0 {
+	if w.buffered || w.rng.IntN(3) == 0 {
 		args = append(args, "--buffered")
+	} else {
+		args = append(args, "--engine", [...]string{"auto", "uring", "uring", "threads"}[w.rng.IntN(4)])
 	}
 	return w.do(guest.Order{Do: guest.DoStart, Name: nodeName(i), Args: args})
 }

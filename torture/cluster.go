@@ -170,6 +170,9 @@ func (c *cluster) each(names []string, f func(name string) error) error {
 	return errors.Join(errs...)
 }
 
+// engines are spread over the nodes, so that every trial has overlapped writes of each kind.
+var engines = []string{"auto", "uring", "threads"}
+
 // startNode starts a node's process and waits until it serves.
 func (c *cluster) startNode(ctx context.Context, name string) error {
 	n := c.nodes[name]
@@ -183,7 +186,8 @@ func (c *cluster) startNode(ctx context.Context, name string) error {
 		Store: "http://" + c.net.Host("store").Address(), Options: p.on(n.host, c.dir, name),
 		Flags: []string{"--segment-file", "20MiB", "--zone", zoneOf(name), "--host-id", name,
 			"--replace-after", replaceAfter.String(), "--json", "--start-timeout", startLimit.String(), security,
-			"--extra-dir", filepath.Join(n.dir, diskNames[1])},
+			"--extra-dir", filepath.Join(n.dir, diskNames[1]),
+			"--engine", engines[int(name[len(name)-1])%len(engines)]},
 	}
 	if c.handovers {
 		node.Flags = append(node.Flags, "--shards", "2", "--balance-every", "40ms", "--balance-above", "1KiB")

@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -23,6 +24,7 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/network"
 	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
@@ -40,6 +42,11 @@ type Config struct {
 	Nodes int
 	// Jitter applies to all nodes. Node i uses the seed Seed + i.
 	Jitter Jitter
+	// Delay is added to each synced write (vfs.Delayed). It cannot be combined with Jitter or
+	// Secure.
+	Delay time.Duration
+	// Engine is the nodes' --engine; empty means the default.
+	Engine engine.Kind
 	// RTT, if not empty, is the injected round-trip time between the client and each node.
 	RTT []time.Duration
 	// Flags are extra arguments for the btrlog binary.
@@ -124,6 +131,9 @@ func (c *Cluster) configure(i int, n *process.Node) {
 	if c.cfg.Secure {
 		n.Flags = append(n.Flags, "--credentials", c.InCA("nodes", n.ID))
 	}
+	if c.cfg.Engine != "" {
+		n.Flags = append(n.Flags, "--engine", string(c.cfg.Engine))
+	}
 	if c.cfg.Configure != nil {
 		c.cfg.Configure(i, n)
 	}
@@ -145,7 +155,7 @@ func (c *Cluster) AddNode() error {
 		}
 		c.relays, n.Flags = append(c.relays, r), append(n.Flags, "--advertise", advertise)
 	}
-	if j := c.cfg.Jitter; j.Mean > 0 {
+	if j := (slowDisk{c.cfg.Jitter, c.cfg.Delay, c.cfg.Engine}); j.Mean > 0 || j.Delay > 0 {
 		j.Seed += uint64(i)
 		text, err := json.Marshal(j)
 		if err != nil {
@@ -227,6 +237,13 @@ func (c *Cluster) Stop() error {
 // NodeRole is the command-line argument that makes a process run as a node with jitter.
 const NodeRole = "jitter-node"
 
+// slowDisk is the argument of NodeRole.
+type slowDisk struct {
+	Jitter
+	Delay  time.Duration
+	Engine engine.Kind
+}
+
 // ServeNode runs a node with jitter if args begins with NodeRole.
 func ServeNode(args []string) (mine bool, err error) {
 	if len(args) != 7 || args[0] != NodeRole {
@@ -234,7 +251,7 @@ func ServeNode(args []string) (mine bool, err error) {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	var j Jitter
+	var j slowDisk
 	if err := json.Unmarshal([]byte(args[5]), &j); err != nil {
 		return true, err
 	}
@@ -248,8 +265,13 @@ func ServeNode(args []string) (mine bool, err error) {
 		Store:     store,
 		Listen:    args[4],
 		Advertise: args[6],
-		FS:        newJitterFS(vfs.OS, j),
+		FS:        newJitterFS(vfs.OS, j.Jitter),
+		Engine:    j.Engine,
 		Logger:    slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
+	}
+	if j.Delay > 0 {
+		cfg.FS = vfs.Delayed(j.Delay)
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 4) // as 'btrlog node' does for one shard
 	}
 	n, err := node.Start(ctx, cfg)
 	if err != nil {

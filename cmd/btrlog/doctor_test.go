@@ -81,7 +81,7 @@ func TestDoctorBeforeInstallation(t *testing.T) {
 		"--dir", dir+"/new/n1", "--store", "file://"+dir+"/store")
 	d.has(doctor.Warning, "open_files", "", "may open 200 files")
 	d.has(doctor.Note, "memory_lock", "", "16384 bytes")
-	d.has(doctor.Note, "io_uring", "", "does not use it")
+	d.has(doctor.Note, "io_uring", "", "by threads")
 	d.has(doctor.Unchecked, "cluster", "", "no cluster")
 	d.has(doctor.OK, "store_conditions", "", "")
 	d.has(doctor.Unchecked, "power_cut", "", "")

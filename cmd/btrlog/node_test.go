@@ -245,14 +245,14 @@ func TestNodeGarbage(t *testing.T) {
 	}
 }
 
-// The deprecated flag, key, metrics and status keys of the engine.
+// The flag and key of the engine, and its deprecated metrics and status keys.
 func TestNodeKeepsEngineNames(t *testing.T) {
 	t.Parallel()
 	conf := writeFile(t, filepath.Join(t.TempDir(), "conf"), "node.engine = uring\n")
 	if value, _ := shown(t, nil, "node.engine", "--config", conf); value != "uring" {
 		t.Errorf("node.engine is %q", value)
 	}
-	bad(t, run(t, "", "node", "--engine", "steam"), 2, "auto, plain or uring")
+	bad(t, run(t, "", "node", "--engine", "steam"), 2, "auto, plain, uring or threads")
 	_, address := nodeProcess(t, "n1", t.TempDir(), storeURL(t), "--config", conf, "--engine", "auto")
 	for path, names := range map[string][]string{
 		"/metrics": {"btrlog_node_ring_submissions_total{", `engine="plain"`, `call="enter"`},

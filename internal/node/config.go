@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/cluster/heal"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/ops/cost"
 	"github.com/btrlog/btrlog/internal/protocol"
 	"github.com/btrlog/btrlog/lst"
@@ -77,6 +78,8 @@ type Config struct {
 	// Buffered makes the node write through the page cache and call fdatasync. The default is
 	// direct I/O (lst.Direct).
 	Buffered bool
+	// Engine says whether and how a shard overlaps its writes. The default is engine.Auto.
+	Engine engine.Kind
 	// SegmentBytes is the size of each storage engine file. The node may refuse appends larger than
 	// half a file. Default 64 MiB.
 	SegmentBytes int64
@@ -218,6 +221,9 @@ func (c *Config) fill() error {
 	if c.SegmentBytes == 0 {
 		c.SegmentBytes = 64 << 20
 	}
+	if c.Engine == "" {
+		c.Engine = engine.Auto
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -259,6 +265,9 @@ func (c *Config) fill() error {
 	}
 	if err := meta.CheckName(string(c.ID)); err != nil {
 		return fmt.Errorf("node: id: %w", err)
+	}
+	if err := c.Engine.Check(); err != nil {
+		return fmt.Errorf("node: engine %q: %w", c.Engine, err)
 	}
 	if err := c.Heal.Fill(); err != nil {
 		return fmt.Errorf("node: %w", err)

@@ -138,6 +138,7 @@ func (t *thread) surviveDisk(err error) error {
 		return err
 	}
 	t.useStore()
+	t.startEngine()
 	t.alive.Store(true)
 	for _, o := range n.threads {
 		o.Post(report.Query{Answer: func(protocol.Time) { o.core.Forgot() }, Abandon: func() {}})
@@ -152,6 +153,7 @@ func (t *thread) surviveDisk(err error) error {
 
 // abandonStore ends the work that depends on the thread's core. Requests that wait stay queued.
 func (t *thread) abandonStore() {
+	t.stopEngine()
 	for i := range t.origins {
 		if c := t.origins[i].call; c != nil {
 			c.end(callLost)

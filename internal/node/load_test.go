@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/protocol"
 )
@@ -224,6 +225,13 @@ func TestMemoryLog(t *testing.T) {
 // goroutines.
 func TestThreadAllocatesNothingPerAppend(t *testing.T) {
 	cfg := testConfig(t, "a", newStore())
+	t.Run("plain", func(t *testing.T) { checkNoAllocations(t, cfg) })
+	cfg = testConfig(t, "a", newStore())
+	cfg.Buffered, cfg.Engine = false, engine.URing
+	t.Run("overlapped", func(t *testing.T) { checkNoAllocations(t, cfg) })
+}
+
+func checkNoAllocations(t *testing.T, cfg Config) {
 	cfg.SegmentBytes, cfg.MemoryBudgetBytes = 64<<20, 1<<20
 	n := startNode(t, cfg)
 	c, w := dial(t, n), newWriter(3)

@@ -1,8 +1,10 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"sync/atomic"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/btrlog/btrlog/internal/auth/seal"
 	"github.com/btrlog/btrlog/internal/network/ring"
 	"github.com/btrlog/btrlog/internal/network/wire"
+	"github.com/btrlog/btrlog/internal/node/engine"
 	"github.com/btrlog/btrlog/internal/node/report"
 	"github.com/btrlog/btrlog/internal/ops/doctor"
 	"github.com/btrlog/btrlog/internal/protocol"
@@ -72,6 +75,12 @@ type thread struct {
 	change   uint64 // the number of the latest replacement of the store; see diskChanges
 	walks    []report.Walk
 
+	policy   engine.Policy
+	flights  [shard.MaxInFlight]batch // a ring of the core's batches in flight
+	oldest   int                      // index in flights
+	recorded uint64                   // the core's count of records when the last batch ended
+	walking  bool                     // a walk is in progress
+
 	origins     []origin
 	gate        *protocol.Gate[origin]
 	hold        holdFunc
@@ -96,6 +105,17 @@ type thread struct {
 type origin struct {
 	remote
 	call *call
+}
+
+// batch is what the thread keeps of a batch from its end until its replies.
+type batch struct {
+	origins                          []origin
+	began, ended                     protocol.Time
+	messages, appends, records, load int
+	sampled                          sampled
+	// forced is false if the batch is acknowledged from memory. wrote is set if it has a forced
+	// write, and beside if another batch was in flight when it ended.
+	forced, wrote, beside bool
 }
 
 // remote is a socket address, together with the session that seals its packets.
@@ -132,12 +152,45 @@ func (t *thread) run() error {
 			return fmt.Errorf("node: shard %d: %w", t.index, err)
 		}
 	}
+	t.startEngine()
 	for !t.stopping.Load() {
 		if err := t.surviveDisk(t.turn()); err != nil {
 			return fmt.Errorf("node: shard %d: %w", t.index, err)
 		}
 	}
+	if err := t.land(0); err != nil {
+		return fmt.Errorf("node: shard %d: %w", t.index, err)
+	}
 	return t.socket.Flush() // sends the replies of the last batch
+}
+
+// startEngine gives the core its queue for overlapped writes, which belongs to this goroutine.
+func (t *thread) startEngine() {
+	cfg := &t.node.cfg
+	t.policy = engine.NewPolicy(cfg.Engine)
+	queue, why := cfg.Engine.Open(cfg.FS, t.socket)
+	if queue != nil {
+		t.core.Overlap(queue)
+	}
+	if why != nil {
+		level := slog.LevelDebug
+		if cfg.Engine == engine.URing {
+			level = slog.LevelWarn
+		}
+		cfg.Logger.Log(context.Background(), level, "no io_uring, so writes overlap by threads", "shard", t.index,
+			"reason", why)
+	}
+}
+
+// stopEngine waits for the writes in flight, which remain only after a failure. Their requests get
+// no reply from the core, and join those of the current batch.
+func (t *thread) stopEngine() {
+	_ = t.core.EndOverlap() // that failure is the one that counts
+	for i := range t.flights {
+		t.origins = append(t.origins, t.flights[i].origins...)
+	}
+	clear(t.flights[:])
+	t.oldest, t.recorded, t.walking = 0, 0, false
 }
 
 // stop makes run return after the current batch. Any goroutine may call it.
@@ -148,9 +201,13 @@ func (t *thread) stop() {
 
 // turn processes one batch. It steps the state machine with new datagrams, then with requests from
 // the inbox and the backlog. Next it does any periodic work that is due. A single commit then
-// covers all these changes and releases their replies. If no work remains, turn sleeps until a
-// message arrives or the next tick is due.
+// covers all these changes. Their replies leave at once, or in a later turn if the write overlaps.
+// If no work remains, turn sleeps until a message arrives, a write finishes or the next tick is
+// due.
 func (t *thread) turn() error {
+	if err := t.land(shard.MaxInFlight - 1); err != nil {
+		return err
+	}
 	now := t.node.now()
 	t.beat.Store(int64(now))
 	t.hearing.advance(now)
@@ -161,20 +218,26 @@ func (t *thread) turn() error {
 	if err != nil {
 		return err
 	}
-	t.drain(now)
+	if err := t.drain(now); err != nil {
+		return err
+	}
 	t.serve(now)
 	t.lookUp()
 	if now >= t.nextTick {
+		if err := t.land(0); err != nil { // archiving must see nothing of a write in flight (SH7)
+			return err
+		}
 		t.tick(now)
 	}
+	t.walking = false
 	for _, w := range t.walks {
-		more = w.Advance(now) || more
+		t.walking = w.Advance(now) || t.walking
 	}
 	if now, err = t.commit(now, int(t.counters.messages.Load()-before)); err != nil {
 		return err
 	}
 	// The replies are sent by Wait, or else by the next turn's Recv.
-	if !more && t.backlog.empty() {
+	if !more && !t.walking && t.backlog.empty() && t.core.InFlight() < shard.MaxInFlight {
 		if now-t.yielded > protocol.Time(yieldEvery) {
 			t.yielded = now
 			_ = t.socket.Flush() // the replies must not wait for the yield; Wait reports any error
@@ -365,7 +428,7 @@ func (t *thread) apply(now protocol.Time, m protocol.Request, from origin) {
 }
 
 // drain empties the inbox. It moves requests to the backlog and handles reports and queries.
-func (t *thread) drain(now protocol.Time) {
+func (t *thread) drain(now protocol.Time) error {
 	t.inbox.take(&t.in)
 	for i := range t.in.items {
 		it := t.in.items[i]
@@ -378,12 +441,22 @@ func (t *thread) drain(now protocol.Time) {
 		t.shares.saw(now, it.msg)
 		t.backlog.push(log, it)
 	}
+	if len(t.in.reports) == 0 && len(t.in.queries) == 0 {
+		return nil
+	}
+	if err := t.land(0); err != nil { // they must see nothing of a write in flight (SH7)
+		for _, q := range t.in.queries {
+			q.Abandon()
+		}
+		return err
+	}
 	for i := range t.in.reports {
 		t.reported(now, &t.in.reports[i])
 	}
 	for _, q := range t.in.queries {
 		q.Answer(now)
 	}
+	return nil
 }
 
 // tick does the periodic work.
@@ -413,6 +486,11 @@ func (t *thread) tick(now protocol.Time) {
 func (t *thread) shrink() {
 	n := t.counters.messages.Load()
 	if n == t.stepped && len(t.origins) == 0 && t.outbox.used == 0 {
+		for i := range t.flights { // a tick has nothing in flight
+			if cap(t.flights[i].origins) > ringBatch {
+				t.flights[i].origins = nil
+			}
+		}
 		t.backlog.shrink()
 		t.outbox.packets, t.origins, t.in.items = nil, nil, nil
 		if len(t.in.done) == 0 { // otherwise the inbox has yet to count requests that screen refused
@@ -422,25 +500,92 @@ func (t *thread) shrink() {
 	t.stepped = n
 }
 
-// commit ends the batch that began at the given time. Core.Commit returns the replies only after it
-// has written the batch, so clients cannot observe the batch earlier. commit routes each reply to
-// its HTTP call or to the outbox, and wakes the long polls whose watermark has risen. Finally it
-// records the batch's latencies, and returns the time at which it ended.
+// commit ends the batch that began at the given time, and returns the current time. If it can, it
+// only starts the batch's write, and leaves the replies to land. Otherwise it waits for the earlier
+// writes and for this one. The core returns replies only for a written batch, so clients cannot
+// observe the batch earlier.
 func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error) {
-	before := t.core.Stats()
-	now := t.node.now()
-	answers, err := t.core.Commit(now)
-	if err != nil {
-		t.alive.Store(false)
-		return now, err
+	flying := t.core.InFlight()
+	if flying > 0 && t.core.Idle() && len(t.origins) == 0 {
+		return turn, t.outbox.queue()
 	}
-	written := time.Duration(t.node.now() - now)
+	before := t.core.Stats()
+	b := batch{began: turn, ended: t.node.now(), messages: messages, appends: t.metrics.Appends,
+		records: int(before.Records - t.recorded), sampled: t.tracer.sampled, beside: flying > 0}
+	t.metrics.Appends, t.recorded, t.tracer.lsn = 0, before.Records, 0
+	if b.records > 0 {
+		b.load = engine.Load(b.records, t.core.BatchBytes())
+		appends, load := b.appends, b.load
+		for i := range flying {
+			f := &t.flights[(t.oldest+i)%len(t.flights)]
+			appends, load = appends+f.appends, load+f.load
+		}
+		t.policy.Batch(appends, load)
+	}
+	if !t.walking && t.policy.Overlaps() && t.core.Start() {
+		f := &t.flights[(t.oldest+flying)%len(t.flights)]
+		b.origins, t.origins, b.forced, b.wrote = t.origins, f.origins[:0], true, b.records > 0
+		*f = b
+		return b.ended, t.outbox.queue()
+	}
+	began := b.ended
+	if flying > 0 {
+		if err := t.land(0); err != nil {
+			return turn, err
+		}
+		before, began, b.beside = t.core.Stats(), t.node.now(), false
+	}
+	answers, err := t.core.Commit(began)
+	if err != nil {
+		return turn, err
+	}
 	after := t.core.Stats()
 	t.noteFull(after.Full)
-	if len(t.origins) > 0 {
+	// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
+	b.wrote = after.ForcedCommits > before.ForcedCommits
+	b.forced, b.origins = b.wrote || after.Commits == before.Commits, t.origins
+	t.origins = t.origins[:0]
+	return t.answer(&b, answers, began)
+}
+
+// land sends the replies of the batches whose writes have finished. It waits for the oldest ones
+// until at most the given number remain in flight.
+func (t *thread) land(most int) error {
+	for t.core.InFlight() > 0 {
+		// Earlier replies must not wait for this write, and the outbox is about to reuse their
+		// memory.
+		if err := t.socket.Flush(); err != nil {
+			return err
+		}
+		answers, ok, err := t.core.Landed(t.core.InFlight() > most)
+		if !ok {
+			return err
+		}
+		b := &t.flights[t.oldest]
+		t.oldest = (t.oldest + 1) % len(t.flights)
+		if _, err := t.answer(b, answers, b.ended); err != nil {
+			return err
+		}
+		if t.core.InFlight() == 0 {
+			return t.socket.Flush()
+		}
+	}
+	return t.core.Err()
+}
+
+// answer routes each reply of a written batch to its HTTP call or to the outbox, and wakes the long
+// polls whose watermark has risen. It records the latencies of the batch, whose write began at the
+// given time, and returns the current time.
+func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (protocol.Time, error) {
+	now := t.node.now()
+	written := time.Duration(now - b.ended)
+	if b.wrote {
+		t.policy.Wrote(time.Duration(now-began), b.load, b.beside)
+	}
+	if len(b.origins) > 0 {
 		t.counters.batches.Add(1)
 		if t.node.cfg.Observer != nil {
-			t.node.cfg.Observer.Batch(t.index, messages, int(after.Records-before.Records), written)
+			t.node.cfg.Observer.Batch(t.index, b.messages, b.records, written)
 		}
 	}
 	for i := range answers.Acks {
@@ -449,8 +594,8 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 		if a.Ack.Status == protocol.StatusConflict {
 			t.conflict(&a.Ack)
 		}
-		o := &t.origins[a.To-1]
-		a.Ack.RetryAfter = o.by.pause(t.index, now+protocol.Time(written))
+		o := &b.origins[a.To-1]
+		a.Ack.RetryAfter = o.by.pause(t.index, now)
 		a.Ack.Followed = t.parkedCount > 0 && len(t.parked[a.Ack.Log]) > 0
 		if o.call != nil {
 			o.call.ack = a.Ack
@@ -464,27 +609,25 @@ func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error)
 		}
 	}
 	for i := range answers.Replies {
-		t.reply(now, &answers.Replies[i])
+		r := &answers.Replies[i]
+		t.reply(b.ended, r, &b.origins[r.To-1])
 	}
 	// End the HTTP calls that got no reply. Their requests were malformed or rolled back.
-	for i := range t.origins {
-		if c := t.origins[i].call; c != nil {
+	for i := range b.origins {
+		if c := b.origins[i].call; c != nil {
 			t.counters.lost.Add(1)
 			c.end(callLost)
 		}
 	}
-	clear(t.origins)
-	t.origins = t.origins[:0]
-	err = t.outbox.queue()
+	clear(b.origins)
+	b.origins = b.origins[:0]
+	err := t.outbox.queue()
 	end := t.node.now()
-	if t.metrics.Appends > 0 {
-		// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
-		forced := after.Commits == before.Commits || after.ForcedCommits > before.ForcedCommits
-		apply, reply := time.Duration(now-turn), time.Duration(end-now)-written
-		if t.tracer.lsn != 0 {
-			t.tracer.done(t.metrics.Appends, now, written, reply)
+	if b.appends > 0 {
+		if b.sampled.lsn != 0 {
+			t.tracer.done(b, written, time.Duration(end-now))
 		}
-		t.metrics.Times(forced, apply, written, reply)
+		t.metrics.Times(b.appends, b.forced, time.Duration(b.ended-b.began), written, time.Duration(end-now))
 	}
 	return end, err
 }
@@ -504,9 +647,8 @@ func (t *thread) noteFull(full bool) {
 }
 
 // reply sends one reply, or parks it.
-func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut) {
+func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut, o *origin) {
 	t.metrics.CountReply(r.Msg.Answers(), r.Msg.Outcome())
-	o := &t.origins[r.To-1]
 	if o.call == nil {
 		limit := t.outbox.limit(o.to)
 		if len(r.Refs) > 0 {
@@ -585,6 +727,7 @@ func (t *thread) resume(log protocol.LogID, due func(*parkedRead) bool) {
 // write. It runs on the shard's thread because only the socket's owner may close the socket.
 func (t *thread) finish() {
 	t.alive.Store(false)
+	t.stopEngine()
 	if err := t.socket.Close(); err != nil {
 		t.node.cfg.Logger.Warn("closing a socket", "shard", t.index, "error", err)
 	}

@@ -17,12 +17,17 @@ type tracer struct {
 
 	// The shard's thread owns the sampling interval and the current batch's sampled append.
 	every uint64
+	sampled
+	// stored is the shard's count of records once it has stored that append.
+	stored uint64
+}
+
+// sampled is the traced append of a batch.
+type sampled struct {
 	log   protocol.LogID
 	epoch protocol.Epoch
 	lsn   protocol.LSN // 0: none
 	since protocol.Time
-	// stored is the shard's count of records once it has stored that append.
-	stored uint64
 }
 
 // trace starts a trace if the request is a sampled append, and reports whether it did.
@@ -49,10 +54,10 @@ func (t *thread) confirmTrace() {
 }
 
 // done notes the trace of a batch.
-func (t *tracer) done(appends int, committed protocol.Time, write, reply time.Duration) {
-	t.ring.Add(&stagetrace.Node{Log: t.log.String(), Epoch: uint64(t.epoch), LSN: t.lsn, Appends: appends,
-		Apply: int64(committed - t.since), Write: int64(write), Reply: int64(reply)})
-	t.lsn = 0
+func (t *tracer) done(b *batch, write, reply time.Duration) {
+	s := &b.sampled
+	t.ring.Add(&stagetrace.Node{Log: s.log.String(), Epoch: uint64(s.epoch), LSN: s.lsn, Appends: b.appends,
+		Apply: int64(b.ended - s.since), Write: int64(write), Reply: int64(reply)})
 }
 
 // Traces returns the latest traces of all shards, in no particular order.

@@ -60,6 +60,9 @@ func (c *copies) Compare(log protocol.LogID, label protocol.Epoch, lsn protocol.
 			status = protocol.StatusConflict
 		}
 	} else {
+		if !c.core.store.View().Has(streamID(log, label), uint64(lsn)) {
+			_ = c.core.Await() // the record may be in flight; Commit returns the error
+		}
 		value, err := c.core.store.View().Get(streamID(log, label), uint64(lsn), c.value[:0])
 		if cap(value) <= maxPieceBytes {
 			c.value = value // do not keep larger buffers

@@ -4,6 +4,7 @@
 //
 //	core.Step(now, peer, m)            any number of Step, Archived or Release calls form a batch
 //	answers, err := core.Commit(now)   commits the batch atomically, then returns its replies
+//	core.Start(), core.Landed(wait)    the same in two steps, for overlapped writes
 //	shard.FillReply(view, reply, max)  loads a reply's records, on any goroutine
 //
 // # Store layout
@@ -59,9 +60,10 @@ type Core struct {
 	batchEnded bool                   // the last batch has ended, so the next call begins a new one
 	space      protocol.Space         // which kinds of append there is space for
 
-	full   fullness
-	relief relief
-	err    error // the error that stopped this core
+	overlap overlap
+	full    fullness
+	relief  relief
+	err     error // the error that stopped this core
 
 	last  lastRecord
 	stats Stats
@@ -85,6 +87,7 @@ type lastRecord struct {
 type Stats struct {
 	Commits        uint64 // store commits
 	ForcedCommits  uint64 // commits that were durable before their replies were released
+	Overlapped     uint64 // forced commits that began while another was in flight
 	Records        uint64 // records written
 	RefusedNoSpace uint64 // appends and repairs refused for lack of space
 	Rebuilds       uint64 // state machine reloads after a commit ran out of space
@@ -163,15 +166,22 @@ func openCore(
 	return c, report, nil
 }
 
-// begin starts a new batch if the previous one has ended.
+// begin prepares a change that must not overlap with writes in flight (SH7).
 func (c *Core) begin() {
+	c.open()
+	c.overlap.alone = true
+	_ = c.Await() // Commit returns the error
+}
+
+// open starts a new batch if the previous one has ended.
+func (c *Core) open() {
 	if c.batchEnded {
 		c.out.Reset()
 		c.batch.Reset()
 		c.copies.begin()
 		clear(c.trims)
 		c.last, c.activations, c.voided = lastRecord{}, 0, false
-		c.batchEnded = false
+		c.batchEnded, c.overlap.alone = false, false
 	}
 }
 
@@ -181,7 +191,11 @@ func (c *Core) Step(now protocol.Time, from protocol.Peer, m protocol.Request) {
 	if c.err != nil {
 		return
 	}
-	c.begin()
+	if c.mayOverlap(m) {
+		c.open()
+	} else {
+		c.begin()
+	}
 	if a, ok := m.(*protocol.Append); ok {
 		c.checkSpace(now, a)
 		gap := c.space != protocol.SpaceFree && c.machine.FillsGap(a) && c.admitGap(now, c.bytesWith(a))
@@ -405,10 +419,9 @@ func (c *Core) place(id lst.StreamID, lsn protocol.LSN) place {
 // If the store unexpectedly runs out of space, Commit returns no replies and no error. Instead it
 // reloads the state machine from the store, and the clients retransmit their requests.
 func (c *Core) Commit(now protocol.Time) (Answers, error) {
-	if c.err != nil {
+	if c.begin(); c.err != nil {
 		return Answers{}, c.err
 	}
-	c.begin()
 	c.machine.Finish(&c.out)
 	c.batchEnded = true
 	if err := c.addStates(); err != nil {
@@ -452,9 +465,11 @@ func (c *Core) failed(now protocol.Time, err error) error {
 			return nil
 		}
 	}
-	c.err = fmt.Errorf("shard %s: %w: %w", c.dir, ErrStopped, err)
+	c.stop(err)
 	return c.err
 }
+
+func (c *Core) stop(err error) { c.err = fmt.Errorf("shard %s: %w: %w", c.dir, ErrStopped, err) }
 
 const (
 	// maxPieceBytes is the size of a piece of a state value: the store's limit for values.
@@ -477,21 +492,14 @@ func (c *Core) addStates() error {
 		delete(c.pieces, log)
 		c.dropGeneration(log)
 	}
-	total := 0
-	for _, s := range c.out.State {
-		total += len(s.Value)
-	}
-	limit := min(maxStateBytes, int(c.full.half/2)) // files may be as small as 1 MiB
-	if total <= limit && c.batch.Bytes()+total <= int(c.full.half) {
-		for _, s := range c.out.State {
-			c.addState(&c.batch, s)
-		}
+	if c.statesFit() {
+		c.addStatesToBatch()
 		return nil
 	}
 	c.early.Reset()
 	for i, s := range c.out.State {
 		c.addState(&c.early, s)
-		if c.early.Bytes() >= limit || i == len(c.out.State)-1 {
+		if c.early.Bytes() >= c.stateLimit() || i == len(c.out.State)-1 {
 			if _, err := c.store.Commit(&c.early, lst.Forced); err != nil {
 				return err
 			}
@@ -499,6 +507,25 @@ func (c *Core) addStates() error {
 		}
 	}
 	return nil
+}
+
+// stateLimit bounds the state values in one commit. Files may be as small as 1 MiB.
+func (c *Core) stateLimit() int { return min(maxStateBytes, int(c.full.half/2)) }
+
+// statesFit reports whether the state values can go into the same commit as the batch.
+func (c *Core) statesFit() bool {
+	total := 0
+	for _, s := range c.out.State {
+		total += len(s.Value)
+	}
+	return total <= c.stateLimit() && c.batch.Bytes()+total <= int(c.full.half)
+}
+
+func (c *Core) addStatesToBatch() {
+	for _, s := range c.out.State {
+		c.addState(&c.batch, s)
+	}
+	c.out.State = c.out.State[:0]
 }
 
 // addState adds one state value to b. The first piece begins with the piece count, so that leftover

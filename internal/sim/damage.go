@@ -152,6 +152,9 @@ func (w *world) recordPlaces(n *node) (places []recordPlace) {
 	if w.faultRand.IntN(2) == 0 {
 		// If the store writes a snapshot after the record, the next startup does not read the
 		// record. Without a snapshot, the startup does read it.
+		if !n.land(0) {
+			return nil
+		}
 		if err := n.core.Store().Snapshot(); err != nil {
 			n.died(err)
 			return nil

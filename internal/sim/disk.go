@@ -2,6 +2,7 @@ package sim
 
 import (
 	"io"
+	"slices"
 
 	"github.com/btrlog/btrlog/lst/vfs"
 )
@@ -112,4 +113,77 @@ func (f *diskFile) Sync() error { return f.disk.hold(f.File.Sync) }
 func (f *diskFile) Allocate(size int64) error {
 	f.disk.ops++
 	return f.File.Allocate(size)
+}
+
+// writeQueue is a node's vfs.Queue. Each write takes its own time, so they finish in any order. A
+// write reaches the disk only when it finishes, or in part when the power fails.
+type writeQueue struct {
+	node     *node
+	flying   []*queuedWrite
+	finished []vfs.Result
+	slots    []int // of the writes without a result, oldest first
+}
+
+type queuedWrite struct {
+	slot int
+	file vfs.File
+	data []byte
+	off  int64
+}
+
+func (q *writeQueue) Start(slot int, f vfs.File, p []byte, off int64) {
+	n, life := q.node, q.node.life
+	_ = n.disk.settle() // if the power has failed, the write fails too
+	w := &queuedWrite{slot, f.(*diskFile).File, slices.Clone(p), off}
+	q.flying, q.slots = append(q.flying, w), append(q.slots, slot)
+	n.world.after(n.writeTime(), func() {
+		if i := slices.Index(q.flying, w); i >= 0 && n.life == life {
+			q.finish(i)
+			n.schedule()
+		}
+	})
+}
+
+func (q *writeQueue) finish(i int) {
+	n, w := q.node, q.flying[i]
+	if q.flying = slices.Delete(q.flying, i, i+1); i > 0 {
+		n.world.counters.add(&n.world.counters.ReorderedWrites)
+	}
+	_, err := w.file.WriteAt(w.data, w.off)
+	if err == nil && !n.disk.lie {
+		err = w.file.Sync()
+	}
+	if n.world.mutant.AckOutOfOrder {
+		w.slot = q.slots[0]
+	}
+	q.slots = slices.DeleteFunc(q.slots, func(slot int) bool { return slot == w.slot })
+	q.finished = append(q.finished, vfs.Result{Slot: w.slot, Err: err})
+}
+
+// Next cannot let time pass, so a wait finishes some write at once.
+func (q *writeQueue) Next(wait bool) (r vfs.Result, ok bool) {
+	if len(q.finished) == 0 && wait {
+		q.finish(q.node.rng.IntN(len(q.flying)))
+	}
+	if ok = len(q.finished) > 0; ok {
+		r, q.finished = q.finished[0], q.finished[1:]
+	}
+	return r, ok
+}
+
+func (q *writeQueue) Close() error { return nil }
+
+// abandonWrites ends the writes of a dead process. Some never start, and the others are not synced.
+func (n *node) abandonWrites() {
+	for _, s := range n.shards() {
+		if s.writes == nil {
+			continue
+		}
+		for _, w := range s.writes.flying {
+			if s.rng.IntN(3) > 0 {
+				_, _ = w.file.WriteAt(w.data, w.off) // fails if the power is already gone
+			}
+		}
+		s.writes = nil
+	}
 }

@@ -34,12 +34,18 @@ func (f *focus) draw(seed uint64) *params {
 		entries: protocol.DefaultHistoryLimit,
 	}
 	f.adjust(p)
+	p.overlap = p.overlap || p.handovers && p.direct && seed > 60
 	return p
 }
 
 var (
 	cutsAfterAcks = &focus{name: "cuts-after-acks", adjust: func(p *params) {
 		p.diskWrite, p.life, p.faultEvery = 10*millisecond, 500*millisecond, 200*millisecond
+		p.faults = []weighted{{"powerAfterAck", 1}}
+	}}
+	cutsInOverlap = &focus{name: "cuts-in-overlap", adjust: func(p *params) {
+		p.direct, p.overlap, p.logs, p.writers, p.readers, p.think = true, true, 3, 1, 0, 4*millisecond
+		p.diskWrite, p.life, p.faultEvery, p.chaos = 10*millisecond, 500*millisecond, 100*millisecond, 8*second
 		p.faults = []weighted{{"powerAfterAck", 1}}
 	}}
 	cutsAfterPromises = &focus{name: "cuts-after-promises", adjust: func(p *params) {

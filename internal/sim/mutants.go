@@ -27,6 +27,8 @@ type Mutant struct {
 	// ReplyBeforeCommit sends a batch's replies too early, while the batch is still being written
 	// (P14).
 	ReplyBeforeCommit bool
+	// AckOutOfOrder takes any finished write for the oldest one in flight (P14).
+	AckOutOfOrder bool
 	// SyncLeftOut makes every sync report success and do nothing (P14).
 	SyncLeftOut bool
 	// UnlinkBeforeSync removes files too early, while the preceding write is still in flight (T6).
@@ -230,6 +232,8 @@ func mutants() []Mutant {
 			ReplyBeforeCommit: true,
 			focus:             cutsAfterAcks,
 		},
+		{Name: "ack-out-of-order", Breaks: "P14: a write is acknowledged before an earlier one has finished",
+			AckOutOfOrder: true, focus: cutsInOverlap},
 		{Name: "sync-left-out", Breaks: "P14: nothing is ever forced", SyncLeftOut: true},
 		in(cutsAfterPromises, r("promise-not-durable", "P14: a promise is sent but not written to disk",
 			func(r *protocol.Rules) { r.PromiseNotDurable = true })),

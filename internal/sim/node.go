@@ -49,6 +49,7 @@ type node struct {
 	doomed      bool         // power fails in the middle of the next write
 	lastWrite   lst.Location // where the last commit began
 	outbox      []outgoing   // waiting for the batch's write to complete
+	writes      *writeQueue  // nil unless the node overlaps its writes
 	slow        protocol.Time
 	noStore     protocol.Time                 // the object store is unreachable until this time
 	refusedAt   protocol.Time                 // when the read-only store first refused a write; 0: it has not
@@ -173,6 +174,10 @@ func (n *node) boot() {
 // serve starts the procs of a shard.
 func (n *node) serve() {
 	w := n.world
+	if w.params.overlap {
+		n.writes = &writeQueue{node: n}
+		n.core.Overlap(n.writes)
+	}
 	n.catalog, n.gate, n.lookups = w.newCatalog(), protocol.NewGate[endpoint](w.mutant.Rules), nil
 	life := n.life
 	n.startArchiving()
@@ -230,6 +235,7 @@ func (n *node) stop() {
 // crashDisk applies a power cut to the disk. All synced data survives, along with a random part of
 // the unsynced data.
 func (n *node) crashDisk() {
+	n.abandonWrites()
 	n.disk = &disk{Mem: n.disk.Mem.Crash(), lie: n.disk.lie, early: n.disk.early}
 }
 
@@ -251,6 +257,7 @@ func (n *node) kill() {
 		if err := n.disk.settle(); err != nil && !errors.Is(err, vfs.ErrCrashed) {
 			panic(err)
 		}
+		n.abandonWrites()
 	}
 	n.stop()
 	n.disk.Kill()
@@ -267,7 +274,7 @@ func (n *node) restart() {
 	n.stop()
 	var err error
 	for _, core := range cores {
-		err = errors.Join(err, core.Close())
+		err = errors.Join(err, core.EndOverlap(), core.Close())
 	}
 	if err == nil {
 		err = n.disk.settle()
@@ -311,11 +318,19 @@ func (n *node) schedule() {
 
 // batch runs one cycle of the node. It passes the queued packets and tasks to the shard and commits
 // the result. The commit's last sync then stays in flight for a random time, during which the power
-// may fail. The replies are sent only after that, by the "completed" method.
+// may fail. The replies are sent only after that, by the "completed" method. If the write overlaps,
+// the next cycle begins at once, and a later one sends the replies.
 func (n *node) batch() {
 	w, life := n.world, n.life
 	if n.hung {
 		n.busy = false
+		return
+	}
+	if !n.land(shard.MaxInFlight) {
+		return
+	}
+	if n.core.InFlight() == shard.MaxInFlight {
+		n.busy = false // the next finished write schedules a cycle
 		return
 	}
 	w.counters.add(&w.counters.Batches)
@@ -339,11 +354,17 @@ func (n *node) batch() {
 			n.step(p.from, m)
 		}
 	}
+	if len(tasks) > 0 && !n.land(0) {
+		return
+	}
 	for _, f := range tasks {
 		f()
 	}
 	n.polls()
 	n.lookUp()
+	if n.writes != nil && n.overlap() || !n.land(0) {
+		return
+	}
 	n.disk.ops = 0
 	st := n.core.Store().Stats()
 	answers, err := n.core.Commit(w.now)
@@ -360,23 +381,65 @@ func (n *node) batch() {
 	}
 	took := protocol.Time(5_000)
 	if n.disk.ops > 0 {
-		took += w.params.diskWrite + protocol.Time(n.rng.ExpFloat64()*float64(w.params.diskWrite)/2)
-		if w.now < n.slow {
-			took *= 20
-		}
-		if n.doomed {
-			w.after(between(n.rng, 0, took), func() {
-				if n.life == life {
-					n.powerCut()
-				}
-			})
-		}
+		took = n.writeTime()
 	}
 	w.after(took, func() {
 		if n.life == life {
 			n.completed()
 		}
 	})
+}
+
+// writeTime returns how long a write takes that begins now. If the node is doomed, the power fails
+// during that time.
+func (n *node) writeTime() protocol.Time {
+	w, life := n.world, n.life
+	took := 5_000 + w.params.diskWrite + protocol.Time(n.rng.ExpFloat64()*float64(w.params.diskWrite)/2)
+	if w.now < n.slow {
+		took *= 20
+	}
+	if n.doomed {
+		w.after(between(n.rng, 0, took), func() {
+			if n.life == life {
+				n.powerCut()
+			}
+		})
+	}
+	return took
+}
+
+// overlap ends the cycle without waiting for the batch's write, and reports whether it could.
+func (n *node) overlap() bool {
+	idle, before, st := n.core.Idle() && n.core.InFlight() > 0, n.core.Stats().Overlapped, n.core.Store().Stats()
+	if !idle && (n.reclaimDue || n.written != nil || !n.core.Start()) {
+		return false
+	}
+	if !idle && st.InFlight == 0 && n.core.Store().Stats().InFlight > 0 {
+		// Damage from here on may look like a torn tail, until a write begins with none in flight.
+		n.lastWrite = lst.Location{Segment: st.Active, Offset: st.ActiveOffset}
+	}
+	n.world.counters.OverlappedWrites += int(n.core.Stats().Overlapped - before)
+	if n.busy = false; n.land(shard.MaxInFlight) && (len(n.inbox) > 0 || len(n.tasks) > 0 || n.due()) {
+		n.schedule()
+	}
+	return true
+}
+
+// land sends the replies of the overlapped batches that are durable, and waits until at most the
+// given number are in flight. It reports whether the process still lives.
+func (n *node) land(most int) bool {
+	for life := n.life; n.life == life; {
+		answers, ok, err := n.core.Landed(n.core.InFlight() > most)
+		if err != nil {
+			n.died(err)
+		} else if !ok {
+			return true
+		} else {
+			n.outbox = n.encode(answers)
+			n.reply()
+		}
+	}
+	return false
 }
 
 // died ends a process whose commit failed. Such a process must never reply again (P14).

@@ -32,7 +32,7 @@ type params struct {
 	netLoss, netDup, netStall float64
 	netStallMax               protocol.Time
 	diskWrite                 protocol.Time
-	direct                    bool
+	direct, overlap           bool
 	lstSegment                int64
 	snapshotRecords           int
 	storeDelay                protocol.Time
@@ -163,6 +163,7 @@ func draw(seed uint64) *params {
 	}
 	p.diskWrite = between(r, 30*1000, 3*millisecond)
 	p.direct = r.IntN(2) == 0
+	p.overlap = p.direct && seed%3 != 0 && seed > 60
 	p.lstSegment = pick(r, int64(128<<10), int64(256<<10), int64(512<<10))
 	p.snapshotRecords = pick(r, 10, 40, 200, 1000)
 	p.storeDelay = between(r, 200*1000, 20*millisecond)
@@ -361,7 +362,7 @@ func (p *params) String() string {
 	}
 	return fmt.Sprintf("seed=%d nodes=%d ensemble=%d/%d logs=%d writers=%d readers=%d chaos=%s\n"+
 		"  net: delay=%s jitter=%s loss=%.3f dup=%.3f stall=%.3f up to %s\n"+
-		"  disk: write=%s direct=%v segment=%d snapshot=%d records\n"+
+		"  disk: write=%s direct=%v overlap=%v segment=%d snapshot=%d records\n"+
 		"  store: delay=%s unavailable=%.3f conflict=%.3f lost=%.3f late=%.3f stale lists=%.3f by %s kills=%.3f\n"+
 		"  log: window=%d segment=%d flush age=%s segment age=%s record<=%d block=%d flights=%d\n"+
 		"  writers: think=%s life=%s\n  archive: looks every %s, drops idle windows after %s; retain %d, %d bytes; "+
@@ -369,7 +370,7 @@ func (p *params) String() string {
 		"disasters=%d; history of %d entries\n  faults: every %s:%s; power cut at end=%v",
 		p.seed, p.nodes, p.n, p.qw, p.logs, p.writers, p.readers, ms(p.chaos),
 		ms(p.netDelay), ms(p.netJitter), p.netLoss, p.netDup, p.netStall, ms(p.netStallMax),
-		ms(p.diskWrite), p.direct, p.lstSegment, p.snapshotRecords,
+		ms(p.diskWrite), p.direct, p.overlap, p.lstSegment, p.snapshotRecords,
 		ms(p.storeDelay), p.storeUnavailable, p.storeConflict, p.storeLost, p.storeLate, p.storeStale, ms(p.listLag),
 		p.storeKill,
 		p.window, p.segment, ms(p.flushAge), ms(p.segmentAge), p.maxRecord, p.blockBytes, p.flights,
@@ -403,6 +404,7 @@ type counters struct {
 	PartialActivations, StaleReturners               int
 	Fenced, Zombies, ClientCrashes                   int
 	PowerCuts, TornWrites, Kills, PowerCutsOfAll     int
+	OverlappedWrites, ReorderedWrites                int
 	KillsAtStore                                     int // nodes killed during a store request
 	KillsInPacking                                   int // nodes killed during a round of packing
 	Boots, Replayed, RefusedStarts                   int
@@ -450,7 +452,7 @@ func (c *counters) add(n *int) { *n++ }
 // few seeds fill a disk. The tests of internal/shard and internal/node cover full disks.
 var required = []string{"Commits", "Takeovers", "OverlappingTakeovers", "PowerCuts", "TornWrites", "Kills",
 	"KillsAtStore", "KillsInPacking", "CalmPuts", "PowerCutsOfAll", "Wipes", "DamagedSeen",
-	"Moves", "NodesFoundAgain",
+	"Moves", "NodesFoundAgain", "OverlappedWrites", "ReorderedWrites",
 	"AppliedButUnknown", "StaleReturners", "PartialActivations", "HoledSegments", "EnsembleChanges", "Zombies",
 	"Fenced", "Duplicated", "SharedPackets", "Forwarded", "Fallbacks",
 	"Lost", "Delayed", "Partitioned", "OneWayPartitions", "Starved", "WipesInTakeover", "StoreOutages",

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/bits"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/btrlog/btrlog/internal/cluster/protection"
 	"github.com/btrlog/btrlog/internal/cluster/survey"
@@ -33,6 +34,10 @@ func (w *world) checkStatus() {
 	s := &w.status
 	if w.steps < s.next || w.failure != nil || w.mutant.Name != "" && !w.mutant.StatusByHighest {
 		return
+	}
+	flying := func(s *node) bool { return s.core != nil && s.core.InFlight() > 0 }
+	if slices.ContainsFunc(w.nodes, func(n *node) bool { return slices.ContainsFunc(n.shards(), flying) }) {
+		return // a node reports its status only with no write in flight
 	}
 	if s.rng == nil {
 		s.rng = derive(w.params.seed, "status")

@@ -7,12 +7,25 @@ import (
 	"os"
 	"path/filepath"
 	"sort"
+	"time"
 )
 
 // OS is the operating system's file system.
 var OS FS = osFS{}
 
-type osFS struct{}
+// Delayed returns OS with a delay before each write to a file with DSync. It stands in for a slower
+// device in benchmarks, and has an effect only on Linux.
+func Delayed(d time.Duration) FS { return osFS{delay: d} }
+
+type osFS struct{ delay time.Duration }
+
+func (o osFS) open(name string, mode int, flag Flag) (File, error) {
+	f, err := openOS(name, mode, flag)
+	if file, ok := f.(*osFile); ok && flag&DSync != 0 {
+		file.delay = o.delay
+	}
+	return f, err
+}
 
 func (osFS) MkdirAll(dir string) error {
 	dir = filepath.Clean(dir)
@@ -34,16 +47,16 @@ func (osFS) MkdirAll(dir string) error {
 	return (osFS{}).SyncDir(filepath.Dir(dir))
 }
 
-func (osFS) Create(name string, flag Flag) (File, error) {
-	return openOS(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, flag)
+func (o osFS) Create(name string, flag Flag) (File, error) {
+	return o.open(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, flag)
 }
 
-func (osFS) Open(name string, flag Flag) (File, error) {
+func (o osFS) Open(name string, flag Flag) (File, error) {
 	mode := os.O_RDWR
 	if flag&ReadOnly != 0 {
 		mode = os.O_RDONLY
 	}
-	return openOS(name, mode, flag)
+	return o.open(name, mode, flag)
 }
 
 func (osFS) Remove(name string) error { return classify(os.Remove(name)) }
@@ -83,6 +96,9 @@ type osFile struct {
 	dsync  bool // sync after each write; unused on Linux
 	small  mappedFile
 	window appendWindow
+
+	delay     time.Duration // see Delayed
+	announced bool          // see announceWrites
 }
 
 // readyUnits contains the results of ReadyBytes.

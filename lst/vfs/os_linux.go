@@ -163,6 +163,10 @@ func (o *osFile) WriteAt(p []byte, off int64) (int, error) {
 	if o.window.write(p, off) {
 		return len(p), nil
 	}
+	// Unlike time.Sleep, this blocks the thread as a slow write does, and is not rounded to 1 ms.
+	for left := syscall.NsecToTimespec(int64(o.delay)); o.delay > 0 && syscall.Nanosleep(&left,
+		&left) == syscall.EINTR; {
+	}
 	put := 0
 	for {
 		n, err := syscall.Pwrite(o.fd, p[put:], off+int64(put))

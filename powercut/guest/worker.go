@@ -43,6 +43,8 @@ const (
 	StyleCommit = "commit"
 	// StylePipeline keeps several prepared writes in flight from a single owner.
 	StylePipeline = "pipeline"
+	// StyleURing and StyleThreads overlap writes through an lst.Pipeline with that kind of queue.
+	StyleURing, StyleThreads = "uring", "threads"
 	// StyleSoft is like StyleCommit, but no commit is forced.
 	StyleSoft = "soft"
 	// StyleClaim is like StyleSoft, but falsely reports every commit as forced. Control experiments
@@ -103,6 +105,8 @@ func Worker(args []string) error {
 		return nil // without Close, which would write
 	case StylePipeline:
 		return w.pipeline()
+	case StyleURing, StyleThreads:
+		return w.overlap()
 	}
 	failed := make(chan error, WorkerStreams)
 	for stream := 1; stream <= WorkerStreams; stream++ {
@@ -247,7 +251,7 @@ type prepared struct {
 	err   error
 }
 
-// pipeline keeps several writes in flight and acknowledges them in order, like a log node. In
+// pipeline keeps several writes in flight and acknowledges them in order. In
 // direct mode a completed write is durable. In buffered mode it calls Sync after every tenth batch.
 func (w *worker) pipeline() error {
 	var next [WorkerStreams + 1]uint64

@@ -70,7 +70,7 @@ func tell(t *testing.T, dir, mode, style string, run, acks int) (seen []Event) {
 func TestWorkerTellsWhatIsThere(t *testing.T) {
 	for _, mode := range []string{"direct", "buffered"} {
 		dir := t.TempDir()
-		for run, style := range []string{StylePipeline, StyleCommit, StyleSoft, ""} {
+		for run, style := range []string{StylePipeline, StyleThreads, StyleCommit, StyleSoft, ""} {
 			acked := make(map[int]uint64) // end by stream
 			for _, e := range tell(t, dir, mode, style, run+1, 300) {
 				if e.Kind == "failed" {

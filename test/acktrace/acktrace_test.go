@@ -289,15 +289,14 @@ func work(ctx context.Context, store string) error {
 	return w.Close(ctx)
 }
 
+// modes are the ways to write that a tracer can follow. It cannot see the writes of an io_uring.
+var modes = map[string]string{"direct": "--engine=plain", "overlapped": "--engine=threads", "buffered": "--buffered"}
+
 func TestEveryAcknowledgementFollowsItsSyncedWrite(t *testing.T) {
 	bin := build.Must(t, build.Options{Tags: build.Small})
-	for _, mode := range []string{"direct", "buffered"} {
+	for mode, flag := range modes {
 		t.Run(mode, func(t *testing.T) {
-			var more []string
-			if mode == "buffered" {
-				more = append(more, "--buffered")
-			}
-			c := trace(t, bin, more...)
+			c := trace(t, bin, flag)
 			if c.firstBad != nil {
 				t.Fatal(c.firstBad)
 			}
@@ -313,13 +312,9 @@ func TestEveryAcknowledgementFollowsItsSyncedWrite(t *testing.T) {
 // TestTheCheckFailsWithoutTheSync is what makes the test above worth something.
 func TestTheCheckFailsWithoutTheSync(t *testing.T) {
 	bin := build.Must(t, build.Options{Tags: build.Small + ",btrlog_nosync"})
-	for _, mode := range []string{"direct", "buffered"} {
+	for mode, flag := range modes {
 		t.Run(mode, func(t *testing.T) {
-			var more []string
-			if mode == "buffered" {
-				more = append(more, "--buffered")
-			}
-			c := trace(t, bin, more...)
+			c := trace(t, bin, flag)
 			if c.firstBad == nil {
 				t.Fatalf("a build without the sync passed the check: %d acknowledged LSNs, %d promises",
 					c.acked, c.promises)

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -30,6 +31,21 @@ func TestStoredEngine(t *testing.T) {
 			atLeast(t, 1000, strings.Count(want, "\n"), "entries")
 			s.run(head.btrlog, "lst verify "+store)
 			for _, verb := range []string{"read-only", "read", "churn", "read"} {
+				s.prints(want, reader, verb+" "+store)
+			}
+		}
+	})
+}
+
+// A release with the same format recovers what a power failure leaves of overlapped writes.
+func TestStoredOverlappedWrites(t *testing.T) {
+	eachReleaseWith(t, "lst/segment_successor.go", func(t *testing.T, old *tree) {
+		writer, reader := head.program(t, ".", "overlap"), old.program(t, ".", "engine")
+		s := newShell(t)
+		for seed := range 6 {
+			store := fmt.Sprint("direct-", seed)
+			want := s.run(writer, fmt.Sprint(store, " ", seed))
+			for _, verb := range []string{"read-only", "churn", "read"} {
 				s.prints(want, reader, verb+" "+store)
 			}
 		}

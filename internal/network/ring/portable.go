@@ -270,6 +270,9 @@ func (s *Socket) events() (ev Event) {
 	return ev
 }
 
+// WakeFD returns -1, because this implementation has no event counter.
+func (s *Socket) WakeFD() int { return -1 }
+
 // Wake makes the current or the next Wait return. Any goroutine may call it, and repeated calls are
 // coalesced. Memory writes made before Wake are visible to the owner once that Wait has returned.
 func (s *Socket) Wake() {

@@ -280,6 +280,10 @@ func (s *Socket) Wake() {
 	s.leave()
 }
 
+// WakeFD returns an event counter (eventfd) by which the kernel can have the effect of Wake, or -1
+// if there is none. It is valid until Close.
+func (s *Socket) WakeFD() int { return s.wakefd }
+
 func (s *Socket) signal() {
 	var one [8]byte
 	binary.NativeEndian.PutUint64(one[:], 1)

@@ -57,13 +57,9 @@ func (t *Meter) CountReply(k protocol.Kind, s protocol.Status) {
 	}
 }
 
-// Times records the stage latencies of the batch's appends.
-func (t *Meter) Times(forced bool, apply, write, reply time.Duration) {
-	n := uint64(t.Appends)
-	t.Appends = 0
-	if n == 0 {
-		return
-	}
+// Times records the stage latencies of a batch's appends.
+func (t *Meter) Times(appends int, forced bool, apply, write, reply time.Duration) {
+	n := uint64(appends)
 	h := &t.stages[0]
 	if !forced {
 		h = &t.stages[1]

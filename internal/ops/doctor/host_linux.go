@@ -103,7 +103,7 @@ func ioUring(filtered bool) Finding {
 	if filtered {
 		state += ", and a system call filter may block it"
 	}
-	return Found(Note, "io_uring", "%s; BtrLog does not use it", state)
+	return Found(Note, "io_uring", "%s; without it, a node overlaps its writes by threads", state)
 }
 
 func (h Host) sockets(want int) Finding {

@@ -100,7 +100,7 @@ func Command() *cobra.Command {
 		"(environment: "+cli.EnvStore+"); required")
 	f.StringVar(&o.cfg.Root, "root", "", "prefix of the cluster's keys in the store (environment: "+cli.EnvRoot+")")
 	healFlags(f, &o.cfg)
-	cli.EngineFlag(f)
+	engineFlag(f, &o.cfg.Engine)
 	o.security.flags(cmd, &o.cfg)
 	storageFlags(cmd, &o.cfg.Buffered, &o.segment)
 	f.Var(&o.budget, "disk-budget", "limit on the total size of segment files, such as 100GiB, on all disks "+
