@@ -52,6 +52,8 @@ type Batch struct {
 	summed   int // number of operations whose checksums are computed
 	unsummed int // payload bytes of the remaining operations
 
+	table *tableMem // of the store that took the batch last; only for prefetching
+
 	reserve       bool           // see UseReserve
 	detachedState *atomic.Uint32 // see detachedCommit; nil if the caller waits for the result
 }
@@ -131,6 +133,9 @@ func (b *Batch) Replace(stream StreamID, seq uint64, parts ...[]byte) {
 }
 
 func (b *Batch) record(code uint8, stream StreamID, seq uint64, parts [][]byte) {
+	if b.table != nil {
+		b.table.prefetch(&stream) // overlaps with the copy and the checksum
+	}
 	n := 0
 	for _, p := range parts {
 		n += len(p)

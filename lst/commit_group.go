@@ -120,9 +120,7 @@ func lockSpins() int {
 // writes directly from the batch's memory. If the fast path does not apply, commitAlone writes
 // nothing and ok is false.
 func (s *Store) commitAlone(b *Batch) (ok bool, err error) {
-	if len(b.ops) > 0 {
-		s.index.byID.prefetch(&b.ops[0].stream) // overlaps with acquiring the lock
-	}
+	b.table = s.index.byID.mem.Load()
 	s.spinLock()
 	need := int64(len(b.frame))
 	switch {
@@ -135,13 +133,17 @@ func (s *Store) commitAlone(b *Batch) (ok bool, err error) {
 		return false, nil
 	}
 	at := mkpos(s.active.head.number, s.nextOffset)
+	var hint *tableSlot
 	if len(b.ops) > 0 {
-		s.index.byID.prefetchStream(&b.ops[0].stream) // overlaps with the checksums
+		hint = s.index.byID.prefetchStream(&b.ops[0].stream, b.ops[0].seq) // overlaps with the checksums
 		b.bind(b.frame, s.stamp(), s.durable, at, s.active.head.salt)
 	}
 	if err := s.check(b); err != nil {
 		s.mu.Unlock()
 		return true, err
+	}
+	if hint != nil && b.ops[0].isRecord() {
+		hint.noteCells(b.ops[0].st)
 	}
 	if s.snapDue() {
 		s.mu.Unlock()

@@ -176,8 +176,8 @@ func (x *index) leafFor(st *stream, seq uint64, seg uint32) *leaf {
 // add makes a record visible. A record below the trim point is ignored; a record that is already
 // present is kept unless the replace flag is set.
 func (x *index) add(st *stream, seq uint64, s slot, replace bool) {
-	if st.run != nil && seq == st.eof.Load() && s.at.seg()-st.runSeg <= cellReach {
-		st.run[seq&(leafSlots-1)].Store(cellOf(s, s.at.seg()-st.runSeg))
+	if run := st.run; run != nil && seq == st.eof.Load() && s.at.seg()-st.runSeg <= cellReach {
+		run[seq&(leafSlots-1)].Store(cellOf(s, s.at.seg()-st.runSeg))
 		x.grew(st, seq, 1, s.at.seg(), uint64(s.n))
 		return
 	}
@@ -272,8 +272,13 @@ func (x *index) applyBatch(ops []batchOp, body []byte, at pos) {
 			op.st = ops[i-1].st // created by the previous operation
 		}
 		st := op.st
-		if op.code > opAppendNext || st == nil || st.run == nil || op.seq != st.eof.Load() ||
-			at.seg()-st.runSeg > cellReach {
+		// Use a slice, because the nil check of an array pointer reads the first cell, which is one
+		// more cache miss.
+		var run []atomic.Uint64
+		if op.code <= opAppendNext && st != nil && st.run != nil {
+			run = st.run[:]
+		}
+		if run == nil || op.seq != st.eof.Load() || at.seg()-st.runSeg > cellReach {
 			x.apply(op, body, at)
 			i++
 			continue
@@ -281,7 +286,7 @@ func (x *index) applyBatch(ops []batchOp, body []byte, at pos) {
 		delta, first, bytes := at.seg()-st.runSeg, i, uint64(0)
 		k := int(op.seq & (leafSlots - 1))
 		for {
-			st.run[k].Store(cellOf(slot{at + pos(op.off), uint32(op.n)}, delta))
+			run[k].Store(cellOf(slot{at + pos(op.off), uint32(op.n)}, delta))
 			bytes += uint64(op.n)
 			i, k = i+1, k+1
 			if i == len(ops) || ops[i].code != opAppendNext || k == leafSlots {

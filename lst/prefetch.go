@@ -11,5 +11,10 @@ import "unsafe"
 //go:noescape
 func prefetch(p unsafe.Pointer)
 
+// prefetchBoth is like prefetch for two addresses. The second need not be valid.
+//
+//go:noescape
+func prefetchBoth(p unsafe.Pointer, q uintptr)
+
 // pause waits for a few tens of nanoseconds, for use in spin loops.
 func pause()

@@ -6,6 +6,14 @@ TEXT ·prefetch(SB), NOSPLIT, $0-8
 	PRFM (R0), PLDL1KEEP
 	RET
 
+// func prefetchBoth(p unsafe.Pointer, q uintptr)
+TEXT ·prefetchBoth(SB), NOSPLIT, $0-16
+	MOVD p+0(FP), R0
+	MOVD q+8(FP), R1
+	PRFM (R0), PLDL1KEEP
+	PRFM (R1), PLDL1KEEP
+	RET
+
 // func pause()
 TEXT ·pause(SB), NOSPLIT, $0-0
 	MOVD $8, R0

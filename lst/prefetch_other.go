@@ -6,4 +6,6 @@ import "unsafe"
 
 func prefetch(unsafe.Pointer) {}
 
+func prefetchBoth(unsafe.Pointer, uintptr) {}
+
 func pause() {}

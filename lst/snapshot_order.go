@@ -45,8 +45,8 @@ func (n *snapState) fetchAhead() {
 			prefetch(unsafe.Pointer(st.tail))
 			prefetch(unsafe.Pointer(&st.tail.clean))
 		}
-		if st.run != nil {
-			prefetch(unsafe.Pointer(&st.run[(st.eof.Load()-1)&(leafSlots-1)]))
+		if run := st.run; run != nil {
+			prefetch(unsafe.Pointer(&run[(st.eof.Load()-1)&(leafSlots-1)]))
 		}
 	}
 }

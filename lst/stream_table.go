@@ -23,19 +23,22 @@ type streamTable struct {
 
 type tableMem struct {
 	seed  uint64
-	mask  uint64
+	mask  uint32
 	slots []tableSlot
 }
 
 type tableSlot struct {
-	hash atomic.Uint64 // 0: free
-	st   atomic.Pointer[stream]
+	hash atomic.Uint32 // 0: free
+	// cells is the distance from st to st.run, in cache lines. It lets the writer prefetch both at
+	// once, instead of waiting for one cache miss after the other. It may be out of date.
+	cells int32
+	st    atomic.Pointer[stream]
 }
 
-func (m *tableMem) hash(id *StreamID) uint64 {
+func (m *tableMem) hash(id *StreamID) uint32 {
 	hi, lo := bits.Mul64(binary.LittleEndian.Uint64(id[:8])^m.seed,
 		binary.LittleEndian.Uint64(id[8:])^0x9e3779b97f4a7c15^m.seed>>32)
-	return max(hi^lo, 1)
+	return max(uint32(hi^lo), 1)
 }
 
 func (t *streamTable) get(id *StreamID) *stream {
@@ -60,25 +63,40 @@ func (t *streamTable) get(id *StreamID) *stream {
 // prefetch prefetches the first slot that get will probe.
 func (t *streamTable) prefetch(id *StreamID) {
 	if m := t.mem.Load(); m != nil {
-		prefetch(unsafe.Pointer(&m.slots[m.hash(id)&m.mask]))
+		m.prefetch(id)
 	}
 }
 
-// prefetchStream prefetches the stream that get will most likely find.
-func (t *streamTable) prefetchStream(id *StreamID) {
+func (m *tableMem) prefetch(id *StreamID) { prefetch(unsafe.Pointer(&m.slots[m.hash(id)&m.mask])) }
+
+// prefetchStream prefetches the stream that get will most likely find, and the cell that its record
+// seq will most likely fill. Writer only.
+func (t *streamTable) prefetchStream(id *StreamID, seq uint64) (found *tableSlot) {
 	m := t.mem.Load()
 	if m == nil {
-		return
+		return nil
 	}
 	h := m.hash(id)
 	for i := h & m.mask; ; i = (i + 1) & m.mask {
 		switch s := &m.slots[i]; s.hash.Load() {
 		case h:
-			prefetch(unsafe.Pointer(s.st.Load()))
-			return
+			st := unsafe.Pointer(s.st.Load())
+			prefetchBoth(st, uintptr(st)+uintptr(s.cells)*cacheLine+uintptr(seq&(leafSlots-1))*8)
+			return s
 		case 0:
-			return
+			return nil
 		}
+	}
+}
+
+// noteCells updates the slot's hint. Writer only.
+func (s *tableSlot) noteCells(st *stream) {
+	if st == nil || st.run == nil {
+		return
+	}
+	// Store only a change, because readers share the cache line.
+	if d := int32(int(uintptr(unsafe.Pointer(st.run))-uintptr(unsafe.Pointer(st))) / cacheLine); d != s.cells {
+		s.cells = d
 	}
 }
 
@@ -141,7 +159,7 @@ func (t *streamTable) grow(old *tableMem) *tableMem {
 	for n < 4*(t.live+1) {
 		n *= 2
 	}
-	m := &tableMem{seed: rand.Uint64(), mask: uint64(n - 1), slots: make([]tableSlot, n)}
+	m := &tableMem{seed: rand.Uint64(), mask: uint32(n - 1), slots: make([]tableSlot, n)}
 	t.used = 0
 	if old != nil {
 		m.seed = old.seed

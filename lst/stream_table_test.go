@@ -105,7 +105,7 @@ func TestTableReaders(t *testing.T) {
 				n := rnd.Uint64N(2 * stay)
 				id := plainID(n)
 				x.prefetch(&id)
-				x.prefetchStream(&id)
+				x.prefetchStream(&id, 0)
 				st := x.get(&id)
 				if st == nil && n < stay {
 					t.Errorf("stream %d is not found", n)
