@@ -35,7 +35,7 @@ func Main(args []string) error {
 	rounds := f.Int("rounds", 3, "runs of each kind")
 	clients := f.Int("clients", 1, "clients over which the logs are spread, at most")
 	quick := f.Bool("quick", false, "only 1 and 64 logs, with records of 8 KiB")
-	readBack := f.String("readback", "", "measure only what archiving costs the nodes, with the store in this `directory`")
+	readBack := f.String("readback", "", "measure only the cost of archiving, with the store in this `directory`")
 	child := f.Bool("child", false, "serve as the client process")
 	mtu := network.Flag(f)
 	if err := f.Parse(args); err != nil {
