@@ -312,12 +312,11 @@ OVERLAP ?=
 bench-overlap: build ## Latency with several writes in flight, for each engine; 90 seconds
 	go run -C bench . overlap -btrlog ../bin/btrlog $(OVERLAP)
 
-# FULL='-length 1m' passes flags.
-
 .PHONY: bench-readback
 bench-readback: build ## What a node reads back from its disk, and its CPU time, for each byte appended; 90 seconds
 	go run -C bench . busy -btrlog ../bin/btrlog -readback /dev/shm $(BUSY)
 
+# FULL='-length 1m' passes flags.
 FULL ?=
 .PHONY: bench-full
 bench-full: build ## How long busy and quiet logs wait on nodes with the smallest disk budget; 6 minutes

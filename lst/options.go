@@ -108,8 +108,8 @@ type Options struct {
 	// TailCacheBytes is the size of the in-memory cache for recently written data. Reads that hit
 	// this cache need no I/O. 0 means 16 MiB, and a negative value disables the cache.
 	TailCacheBytes int
-	// MaxTailCacheBytes is the size up to which Store.ResizeTailCache may enlarge that cache. 0 means
-	// TailCacheBytes.
+	// MaxTailCacheBytes is the size up to which Store.ResizeTailCache may enlarge that cache.
+	// 0 means TailCacheBytes.
 	MaxTailCacheBytes int
 	// NoPageCache stops the store from filling the page cache in Direct mode. By default, the store
 	// reads new data back in the background so that later reads are fast. As a result, every byte

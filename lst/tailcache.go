@@ -23,7 +23,7 @@ type tailCache struct {
 	slots  []atomic.Pointer[cacheSlot]
 	cur    *cacheSlot // the chunk written last
 
-	// chunks is a ring of the chunks in use, in the order of their writing. Only the writer uses it.
+	// chunks is a ring of the chunks in use, oldest first. Only the writer uses it.
 	chunks               []*cacheSlot
 	oldest, count, limit int
 

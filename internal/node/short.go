@@ -38,8 +38,8 @@ func (t *thread) relieve(now protocol.Time) (short bool) {
 }
 
 // urgent reports whether appends wait for archiving or soon will, or whether unread records are
-// about to leave a cache. Archiving must then get its full share of the CPU. In the background, on a
-// busy host, it takes many seconds to free a file.
+// about to leave a cache. Archiving must then get its full share of the CPU. In the background, on
+// a busy host, it takes many seconds to free a file.
 func (n *Node) urgent() bool { return n.now() < protocol.Time(n.flusher.urgentUntil.Load()) }
 
 func (n *Node) yieldUnlessUrgent() {

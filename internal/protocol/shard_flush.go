@@ -31,8 +31,8 @@ type Segment struct {
 	FlushAge Time
 	// Limit is the size of a full segment of the log, in bytes.
 	Limit uint64
-	// Filled is how many bytes of the segment this node has up to its next hole, committed or not. It
-	// is 0 if that is unknown.
+	// Filled is how many bytes of the segment this node has up to its next hole, committed or not.
+	// It is 0 if that is unknown.
 	Filled uint64
 	// Holed means that this node's copy of the segment has holes, and this range is one piece of
 	// it.

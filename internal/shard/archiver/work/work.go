@@ -97,8 +97,8 @@ func ResultOf(key archiver.Key, objects []protocol.ArchivedObject, err error) Re
 }
 
 // yieldBytes is how many bytes of records are read between two calls of Yield: that takes some tens
-// of microseconds. A job for a fast log yields less often, because the shard's own commits then take
-// longer than that, and the yields would cost a fifth as much as the job.
+// of microseconds. A job for a fast log yields less often, because the shard's own commits then
+// take longer than that, and the yields would cost a fifth as much as the job.
 const yieldBytes, hurriedYieldBytes = 16 << 10, 256 << 10
 
 // records yields the records of a range for the archive. The sequence may be iterated more than
