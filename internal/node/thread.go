@@ -1,10 +1,8 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"runtime"
 	"sync/atomic"
 	"time"
@@ -107,17 +105,6 @@ type origin struct {
 	call *call
 }
 
-// batch is what the thread keeps of a batch from its end until its replies.
-type batch struct {
-	origins                          []origin
-	began, ended                     protocol.Time
-	messages, appends, records, load int
-	sampled                          sampled
-	// forced is false if the batch is acknowledged from memory. wrote is set if it has a forced
-	// write, and beside if another batch was in flight when it ended.
-	forced, wrote, beside bool
-}
-
 // remote is a socket address, together with the session that seals its packets.
 type remote struct {
 	to ring.Addr
@@ -162,35 +149,6 @@ func (t *thread) run() error {
 		return fmt.Errorf("node: shard %d: %w", t.index, err)
 	}
 	return t.socket.Flush() // sends the replies of the last batch
-}
-
-// startEngine gives the core its queue for overlapped writes, which belongs to this goroutine.
-func (t *thread) startEngine() {
-	cfg := &t.node.cfg
-	t.policy = engine.NewPolicy(cfg.Engine)
-	queue, why := cfg.Engine.Open(cfg.FS, t.socket)
-	if queue != nil {
-		t.core.Overlap(queue)
-	}
-	if why != nil {
-		level := slog.LevelDebug
-		if cfg.Engine == engine.URing {
-			level = slog.LevelWarn
-		}
-		cfg.Logger.Log(context.Background(), level, "no io_uring, so writes overlap by threads", "shard", t.index,
-			"reason", why)
-	}
-}
-
-// stopEngine waits for the writes in flight, which remain only after a failure. Their requests get
-// no reply from the core, and join those of the current batch.
-func (t *thread) stopEngine() {
-	_ = t.core.EndOverlap() // that failure is the one that counts
-	for i := range t.flights {
-		t.origins = append(t.origins, t.flights[i].origins...)
-	}
-	clear(t.flights[:])
-	t.oldest, t.recorded, t.walking = 0, 0, false
 }
 
 // stop makes run return after the current batch. Any goroutine may call it.
@@ -499,181 +457,6 @@ func (t *thread) shrink() {
 	}
 	t.stepped = n
 }
-
-// commit ends the batch that began at the given time, and returns the current time. If it can, it
-// only starts the batch's write, and leaves the replies to land. Otherwise it waits for the earlier
-// writes and for this one. The core returns replies only for a written batch, so clients cannot
-// observe the batch earlier.
-func (t *thread) commit(turn protocol.Time, messages int) (protocol.Time, error) {
-	flying := t.core.InFlight()
-	if flying > 0 && t.core.Idle() && len(t.origins) == 0 {
-		return turn, t.outbox.queue()
-	}
-	before := t.core.Stats()
-	b := batch{began: turn, ended: t.node.now(), messages: messages, appends: t.metrics.Appends,
-		records: int(before.Records - t.recorded), sampled: t.tracer.sampled, beside: flying > 0}
-	t.metrics.Appends, t.recorded, t.tracer.lsn = 0, before.Records, 0
-	if b.records > 0 {
-		b.load = engine.Load(b.records, t.core.BatchBytes())
-		appends, load := b.appends, b.load
-		for i := range flying {
-			f := &t.flights[(t.oldest+i)%len(t.flights)]
-			appends, load = appends+f.appends, load+f.load
-		}
-		t.policy.Batch(appends, load)
-	}
-	if !t.walking && t.policy.Overlaps() && t.core.Start() {
-		f := &t.flights[(t.oldest+flying)%len(t.flights)]
-		b.origins, t.origins, b.forced, b.wrote = t.origins, f.origins[:0], true, b.records > 0
-		*f = b
-		return b.ended, t.outbox.queue()
-	}
-	began := b.ended
-	if flying > 0 {
-		if err := t.land(0); err != nil {
-			return turn, err
-		}
-		before, began, b.beside = t.core.Stats(), t.node.now(), false
-	}
-	answers, err := t.core.Commit(began)
-	if err != nil {
-		return turn, err
-	}
-	after := t.core.Stats()
-	t.noteFull(after.Full)
-	// A batch that wrote nothing, such as a batch of duplicates, counts as forced.
-	b.wrote = after.ForcedCommits > before.ForcedCommits
-	b.forced, b.origins = b.wrote || after.Commits == before.Commits, t.origins
-	t.origins = t.origins[:0]
-	return t.answer(&b, answers, began)
-}
-
-// land sends the replies of the batches whose writes have finished. It waits for the oldest ones
-// until at most the given number remain in flight.
-func (t *thread) land(most int) error {
-	for t.core.InFlight() > 0 {
-		// Earlier replies must not wait for this write, and the outbox is about to reuse their
-		// memory.
-		if err := t.socket.Flush(); err != nil {
-			return err
-		}
-		answers, ok, err := t.core.Landed(t.core.InFlight() > most)
-		if !ok {
-			return err
-		}
-		b := &t.flights[t.oldest]
-		t.oldest = (t.oldest + 1) % len(t.flights)
-		if _, err := t.answer(b, answers, b.ended); err != nil {
-			return err
-		}
-		if t.core.InFlight() == 0 {
-			return t.socket.Flush()
-		}
-	}
-	return t.core.Err()
-}
-
-// answer routes each reply of a written batch to its HTTP call or to the outbox, and wakes the long
-// polls whose watermark has risen. It records the latencies of the batch, whose write began at the
-// given time, and returns the current time.
-func (t *thread) answer(b *batch, answers shard.Answers, began protocol.Time) (protocol.Time, error) {
-	now := t.node.now()
-	written := time.Duration(now - b.ended)
-	if b.wrote {
-		t.policy.Wrote(time.Duration(now-began), b.load, b.beside)
-	}
-	if len(b.origins) > 0 {
-		t.counters.batches.Add(1)
-		if t.node.cfg.Observer != nil {
-			t.node.cfg.Observer.Batch(t.index, b.messages, b.records, written)
-		}
-	}
-	for i := range answers.Acks {
-		a := &answers.Acks[i]
-		t.metrics.CountReply(a.Ack.Answers(), a.Ack.Status)
-		if a.Ack.Status == protocol.StatusConflict {
-			t.conflict(&a.Ack)
-		}
-		o := &b.origins[a.To-1]
-		a.Ack.RetryAfter = o.by.pause(t.index, now)
-		a.Ack.Followed = t.parkedCount > 0 && len(t.parked[a.Ack.Log]) > 0
-		if o.call != nil {
-			o.call.ack = a.Ack
-			o.call.end(callAck)
-			o.call = nil
-		} else {
-			t.outbox.ack(o.remote, &a.Ack)
-		}
-		if t.parkedCount > 0 {
-			t.unpark(a.Ack.Log, a.Ack.CLSN)
-		}
-	}
-	for i := range answers.Replies {
-		r := &answers.Replies[i]
-		t.reply(b.ended, r, &b.origins[r.To-1])
-	}
-	// End the HTTP calls that got no reply. Their requests were malformed or rolled back.
-	for i := range b.origins {
-		if c := b.origins[i].call; c != nil {
-			t.counters.lost.Add(1)
-			c.end(callLost)
-		}
-	}
-	clear(b.origins)
-	b.origins = b.origins[:0]
-	err := t.outbox.queue()
-	end := t.node.now()
-	if b.appends > 0 {
-		if b.sampled.lsn != 0 {
-			t.tracer.done(b, written, time.Duration(end-now))
-		}
-		t.metrics.Times(b.appends, b.forced, time.Duration(b.ended-b.began), written, time.Duration(end-now))
-	}
-	return end, err
-}
-
-// noteFull publishes whether appends are refused for lack of space, and logs each change.
-func (t *thread) noteFull(full bool) {
-	if full == t.metrics.Full.Load() {
-		return
-	}
-	t.metrics.Full.Store(full)
-	if full {
-		t.node.cfg.Logger.Warn("disk budget used up, or disk full: appends are refused until space stays available",
-			"shard", t.index)
-	} else {
-		t.node.cfg.Logger.Warn("appends are accepted again", "shard", t.index)
-	}
-}
-
-// reply sends one reply, or parks it.
-func (t *thread) reply(now protocol.Time, r *protocol.ReplyOut, o *origin) {
-	t.metrics.CountReply(r.Msg.Answers(), r.Msg.Outcome())
-	if o.call == nil {
-		limit := t.outbox.limit(o.to)
-		if len(r.Refs) > 0 {
-			limit = min(limit, maxDatagramReply)
-		}
-		fillDatagram(t.core.View(), r, limit)
-		t.outbox.message(o.remote, r.Msg)
-		return
-	}
-	c := o.call
-	o.call = nil
-	if m, ok := r.Msg.(*protocol.ReadReply); ok && c.waitAbove != 0 && m.Status == protocol.StatusOK &&
-		m.CLSN <= c.waitAbove && now < c.until {
-		if t.parkedCount < maxParked {
-			t.park(m.Log, origin{o.remote, c})
-			return
-		}
-	}
-	c.reply, c.view = *r, t.core.View()
-	c.end(callReply)
-}
-
-// maxDatagramReply bounds the bytes that a thread reads from its store for one reply, even if the
-// network allows larger datagrams.
-const maxDatagramReply = 16 << 10
 
 // maxParked bounds the long polls of one shard. Further reads get an immediate reply.
 const maxParked = 4096
