@@ -34,7 +34,7 @@ func (f *focus) draw(seed uint64) *params {
 		entries: protocol.DefaultHistoryLimit,
 	}
 	f.adjust(p)
-	p.overlap = p.overlap || p.handovers && p.direct && seed > 60
+	p.overlap = p.overlap || p.handovers && p.direct && seed > plainSeeds
 	return p
 }
 

@@ -132,6 +132,9 @@ var faultNames = []string{
 	"killOpener", "noStore", "restart", "starve", "starve", "wipeOpening", "cutOff",
 }
 
+// plainSeeds is the last of the first seeds, whose writes never overlap. Tests rely on their runs.
+const plainSeeds = 60
+
 // draw derives the parameters of a seed. Changing the order of the draws changes every seed.
 func draw(seed uint64) *params {
 	if seed%37 == 34 && seed > 60 {
@@ -163,7 +166,7 @@ func draw(seed uint64) *params {
 	}
 	p.diskWrite = between(r, 30*1000, 3*millisecond)
 	p.direct = r.IntN(2) == 0
-	p.overlap = p.direct && seed%3 != 0 && seed > 60
+	p.overlap = p.direct && seed%3 != 0 && seed > plainSeeds
 	p.lstSegment = pick(r, int64(128<<10), int64(256<<10), int64(512<<10))
 	p.snapshotRecords = pick(r, 10, 40, 200, 1000)
 	p.storeDelay = between(r, 200*1000, 20*millisecond)

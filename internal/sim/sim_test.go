@@ -50,7 +50,9 @@ func TestSeeds(t *testing.T) {
 		seeds = 5
 	}
 	for seed := uint64(1); seed <= seeds; seed++ {
-		check(t, seed, &sum)
+		if check(t, seed, &sum); seed <= seeds/3 {
+			check(t, plainSeeds+seed, &sum)
+		}
 	}
 	t.Log(sum.text())
 	if raced {
