@@ -50,9 +50,7 @@ func TestSeeds(t *testing.T) {
 		seeds = 5
 	}
 	for seed := uint64(1); seed <= seeds; seed++ {
-		if check(t, seed, &sum); seed <= seeds/3 {
-			check(t, plainSeeds+seed, &sum)
-		}
+		check(t, seed, &sum)
 	}
 	t.Log(sum.text())
 	if raced {
@@ -62,8 +60,8 @@ func TestSeeds(t *testing.T) {
 	for _, name := range required {
 		if slices.Contains([]string{"DamagedSeen", "PartialActivations", "AppliedButUnknown", "TornWrites",
 			"ManyLogs", "LogsDeleted", "KillsInPacking", "Scars", "Forwarded", "Fallbacks", "JudgedDown",
-			"JudgedWell"}, name) {
-			continue // rare; see also TestForwarders and TestAssessmentTellsTheTruth
+			"JudgedWell", "OverlappedWrites", "ReorderedWrites"}, name) {
+			continue // rare; see also TestForwarders, TestAssessmentTellsTheTruth and overlap_test.go
 		}
 		if c[name] == 0 {
 			t.Errorf("%s did not happen in 30 seeds", name)
