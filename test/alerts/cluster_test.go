@@ -109,9 +109,9 @@ func (c *cluster) restart(n *node, program string, flags ...string) {
 	c.t.Helper()
 	_ = n.Stop() // a fault may have ended it
 	args := append([]string{"--zone", n.zone, "--segment-file", "20MiB"}, c.flags...)
-	args = append(args, "--engine", "plain") // delayWrites cannot hold the writes of an io_uring
-	if program != c.lastRelease {            // nodes of one host fail together, so give each a host of its own
+	if program != c.lastRelease { // nodes of one host fail together, so give each a host of its own
 		args = append(args, "--host-id", n.ID)
+		args = append(args, "--engine", "plain") // delayWrites cannot hold the writes of an io_uring
 	}
 	if c.secure {
 		args = append(args, "--credentials", n.credentials)
