@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226184652-839ddbf7a414
+	github.com/btrlog/btrlog v0.0.0-20261226225857-846f016cb6f4
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	golang.org/x/sys v0.47.0
 )
