@@ -26,8 +26,7 @@ const diskRate = 20_000_000
 
 // Disks runs the subcommand that compares nodes with two disks and with one. Each of three nodes
 // has loop devices of its own, whose writes a cgroup limits. Their images and the object store are
-// in
-// -dir. The nodes get no flag but their directories.
+// in -dir. The nodes get no flag but their directories.
 func Disks(args []string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
