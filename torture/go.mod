@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261226225857-846f016cb6f4
+	github.com/btrlog/btrlog v0.0.0-20261226230221-f59e401b085d
 	golang.org/x/sys v0.47.0
 )

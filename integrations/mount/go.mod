@@ -5,7 +5,7 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261226225857-846f016cb6f4
+	github.com/btrlog/btrlog v0.0.0-20261226230221-f59e401b085d
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	golang.org/x/sys v0.47.0
 )
