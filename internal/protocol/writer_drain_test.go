@@ -1,6 +1,9 @@
 package protocol
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // linkWorld is a writer and its nodes over links of one round trip, in simulated time. A deaf node
 // loses what is sent to it.
@@ -251,5 +254,34 @@ func TestFullNodeGetsOnlyProbes(t *testing.T) {
 	}
 	if l.sent == 0 || l.sent > 3*11 {
 		t.Errorf("%d records were sent to three full nodes in ten timeouts", l.sent)
+	}
+}
+
+// A full node finds room only for the record that the next commit needs (L4). It must be offered
+// that record, even if it also lacks earlier ones.
+func TestFullNodeIsOfferedTheRecordThatCommits(t *testing.T) {
+	w := testWriter(t, 3, 2, func(*WriterConfig) {})
+	appendN(t, w, 0, 1, 100)
+	w.HandleAck(Millisecond, okAck(1, 1, 1))
+	w.HandleAck(Millisecond, okAck(2, 1, 1))
+	appendN(t, w, Millisecond, 1, 100)
+	w.HandleAck(2*Millisecond, okAck(1, 2, 2))
+	for inc := Incarnation(2); inc <= 3; inc++ {
+		refusal := okAck(inc, 2, 2)
+		refusal.Status = StatusNoSpace
+		w.HandleAck(2*Millisecond, refusal)
+	}
+	for now := maxRTO; now <= 3*maxRTO; now += maxRTO {
+		w.TakeSends(nil)
+		w.Tick(now)
+		var offered []LSN
+		for _, s := range w.TakeSends(nil) {
+			for x := s.From; s.Node == 2 && s.Kind == SendAppend && x <= s.To; x++ {
+				offered = append(offered, x)
+			}
+		}
+		if !slices.Equal(offered, []LSN{1, 2}) {
+			t.Fatalf("at %d the node that lacks LSNs 1 and 2 was offered %v", now, offered)
+		}
 	}
 }

@@ -182,7 +182,8 @@ func (w *Writer) backoff(n *follower, now Time) {
 }
 
 // resend handles a timeout of node i by resending its overdue records. A node that is full or has
-// long been silent gets only one append, as a probe.
+// long been silent gets only one append, as a probe. A full node also gets the first uncommitted
+// append that it lacks, because it may have room for nothing else (L4).
 func (w *Writer) resend(now Time, i int) {
 	n := &w.nodes[i]
 	w.sendHeld(now) // FL4
@@ -192,6 +193,10 @@ func (w *Writer) resend(now Time, i int) {
 	}
 	n.resent = 0
 	w.sendAgain(now, i, n.firstUnacked, burst)
+	if oldest := n.resent; n.full && oldest <= w.committed {
+		w.sendAgain(now, i, max(n.firstUnacked, w.committed+1), 1)
+		n.resent = oldest // the records in between are still owed
+	}
 	w.backoff(n, now)
 }
 

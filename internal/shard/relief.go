@@ -29,6 +29,8 @@ const (
 	// carryAfter is how long a file of live records may be the oldest before they are carried. Most
 	// are archived sooner, which costs the disk nothing. A file with fewer waits in proportion.
 	carryAfter = 4000 * protocol.Millisecond
+	// carryWhenFull replaces carryAfter once the budget is used up, because then every log waits.
+	carryWhenFull = carryAfter / 4
 	// carryBytes bounds one commit of carried records, because appends wait for it. A larger record
 	// is carried alone.
 	carryBytes = 4 << 20
@@ -73,7 +75,11 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	if !short || s.Oldest != r.oldest {
 		r.oldest, r.since = s.Oldest, now
 	}
-	patience := protocol.Time(float64(carryAfter) * float64(s.OldestBytes) / float64(file))
+	patience := carryAfter
+	if s.FreeBytes <= 0 {
+		patience = carryWhenFull
+	}
+	patience = protocol.Time(float64(patience) * float64(s.OldestBytes) / float64(file))
 	// Carrying must free more than it writes, or a store full of live records would never rest.
 	gains := s.FinishedBytes-s.LiveBytes >= max(file/2, s.FinishedBytes/4)
 	r.carry = short && s.Oldest != 0 && gains && now-r.since >= patience && !protocol.Mutated(c.rules.NoCarry)

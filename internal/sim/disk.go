@@ -4,6 +4,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/btrlog/btrlog/lst"
 	"github.com/btrlog/btrlog/lst/vfs"
 )
 
@@ -125,16 +126,17 @@ type writeQueue struct {
 }
 
 type queuedWrite struct {
-	slot int
-	file vfs.File
-	data []byte
-	off  int64
+	slot   int
+	file   vfs.File
+	data   []byte
+	off    int64
+	proves *lst.Location // if not nil, the node's lastWrite once this write has finished
 }
 
 func (q *writeQueue) Start(slot int, f vfs.File, p []byte, off int64) {
 	n, life := q.node, q.node.life
 	_ = n.disk.settle() // if the power has failed, the write fails too
-	w := &queuedWrite{slot, f.(*diskFile).File, slices.Clone(p), off}
+	w := &queuedWrite{slot: slot, file: f.(*diskFile).File, data: slices.Clone(p), off: off}
 	q.flying, q.slots = append(q.flying, w), append(q.slots, slot)
 	n.world.after(n.writeTime(), func() {
 		if i := slices.Index(q.flying, w); i >= 0 && n.life == life {
@@ -152,6 +154,9 @@ func (q *writeQueue) finish(i int) {
 	_, err := w.file.WriteAt(w.data, w.off)
 	if err == nil && !n.disk.lie {
 		err = w.file.Sync()
+	}
+	if err == nil && w.proves != nil {
+		n.lastWrite = *w.proves
 	}
 	if n.world.mutant.AckOutOfOrder {
 		w.slot = q.slots[0]

@@ -414,9 +414,10 @@ func (n *node) overlap() bool {
 	if !idle && (n.reclaimDue || n.written != nil || !n.core.Start()) {
 		return false
 	}
-	if !idle && st.InFlight == 0 && n.core.Store().Stats().InFlight > 0 {
-		// Damage from here on may look like a torn tail, until a write begins with none in flight.
-		n.lastWrite = lst.Location{Segment: st.Active, Offset: st.ActiveOffset}
+	if !idle && st.InFlight == 0 && len(n.writes.flying) > 0 {
+		// A write that begins with none in flight proves all earlier ones, once it is on the disk.
+		// Damage from here on may look like a torn tail.
+		n.writes.flying[0].proves = &lst.Location{Segment: st.Active, Offset: st.ActiveOffset}
 	}
 	n.world.counters.OverlappedWrites += int(n.core.Stats().Overlapped - before)
 	if n.busy = false; n.land(shard.MaxInFlight) && (len(n.inbox) > 0 || len(n.tasks) > 0 || n.due()) {
