@@ -319,7 +319,7 @@ func (rep *Reporter) assess(ctx context.Context) *Assessed {
 	a.mu.Unlock()
 	for _, p := range earlier {
 		copied := new(Assessed)
-		if rep.callPeer(ctx, &p.NodeRecord, path, nil, copied) != nil {
+		if rep.callLiving(ctx, &p.NodeRecord, path, copied) != nil {
 			continue
 		}
 		// A peer that alone lacks the object store must not blind this node too. But a page must
@@ -361,13 +361,34 @@ func (rep *Reporter) surveyAnyhow(ctx context.Context, v *Snapshot) (*survey.Sur
 	return survey.FromNodes(ctx, cfg, nodes, fault)
 }
 
-// askLiving is like askAll, but does not wait for the nodes that ignore heartbeats. A node that
-// fails them with an error status can still tell what is wrong.
+// askLiving is like askAll, but does not wait for the nodes that ignore heartbeats.
 func (rep *Reporter) askLiving(ctx context.Context, nodes []meta.NodeRecord) (survey.Answers, error) {
-	peers := rep.host.Snapshot(Watch).Peers
-	return rep.askAll(ctx, slices.DeleteFunc(slices.Clone(nodes), func(r meta.NodeRecord) bool {
-		return slices.ContainsFunc(peers, func(p Peer) bool {
-			return p.Incarnation == r.Incarnation && p.HTTP == r.HTTP && p.Down && !strings.HasPrefix(p.Problem, "503")
-		})
-	}))
+	return rep.ask(ctx, nodes, rep.callLiving)
+}
+
+// callLiving is like getFrom, but gives up as soon as the node counts as silent. Otherwise each
+// node that has just gone dark would delay the page by askTimeout.
+func (rep *Reporter) callLiving(ctx context.Context, r *meta.NodeRecord, path string, v any) error {
+	if rep.silent(r) {
+		return fmt.Errorf("node %s does not reply to heartbeats", r.ID)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		for sleep(ctx, rep.cfg.PeerInterval/4) == nil {
+			if rep.silent(r) {
+				return
+			}
+		}
+	}()
+	return rep.getFrom(ctx, r, path, v)
+}
+
+// silent reports whether a node ignores heartbeats. One that fails them with an error status can
+// still tell what is wrong.
+func (rep *Reporter) silent(r *meta.NodeRecord) bool {
+	return slices.ContainsFunc(rep.host.Snapshot(Watch).Peers, func(p Peer) bool {
+		return p.Incarnation == r.Incarnation && p.HTTP == r.HTTP && p.Down && !strings.HasPrefix(p.Problem, "503")
+	})
 }

@@ -56,6 +56,17 @@ func (rep *Reporter) Survey(ctx context.Context) (*survey.Survey, error) {
 
 // askAll requests the status of the given nodes.
 func (rep *Reporter) askAll(ctx context.Context, nodes []meta.NodeRecord) (survey.Answers, error) {
+	return rep.ask(ctx, nodes, rep.getFrom)
+}
+
+// getter sends a GET to a node and decodes the reply into v.
+type getter func(ctx context.Context, r *meta.NodeRecord, path string, v any) error
+
+func (rep *Reporter) getFrom(ctx context.Context, r *meta.NodeRecord, path string, v any) error {
+	return rep.callPeer(ctx, r, path, nil, v)
+}
+
+func (rep *Reporter) ask(ctx context.Context, nodes []meta.NodeRecord, get getter) (survey.Answers, error) {
 	answers, own := survey.Answers{}, rep.host.Snapshot(Vitals).Incarnation
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -67,7 +78,7 @@ func (rep *Reporter) askAll(ctx context.Context, nodes []meta.NodeRecord) (surve
 			var s Status
 			if r.Incarnation == own {
 				s = rep.Status()
-			} else if rep.callPeer(ctx, &r, StatusPath, nil, &s) != nil {
+			} else if get(ctx, &r, StatusPath, &s) != nil {
 				return
 			}
 			if s.Node == r.ID && s.Incarnation == r.Incarnation.String() {
