@@ -21,7 +21,11 @@ type side struct {
 
 // pair checks a peer's durability and then compares it with BtrLog in alternating blocks.
 func (o *options) pair(ctx context.Context, ours, s *system, out *result) (err error) {
-	peer, err := o.begin(ctx, s)
+	traced := *s
+	if s == ours {
+		traced.start = startTraceable
+	}
+	peer, err := o.begin(ctx, &traced)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/btrlog/btrlog/bench/load"
 	"github.com/btrlog/btrlog/bench/peerlogs/aeron"
 	"github.com/btrlog/btrlog/bench/peerlogs/kafka"
+	"github.com/btrlog/btrlog/internal/node/engine"
 )
 
 // system is one set-up of a peer, or the product.
@@ -131,7 +132,18 @@ func inJava(c *jvm.Cluster, err error) (*running, error) {
 
 // startProduct puts the archive on tmpfs, because no peer writes one to the disk.
 func startProduct(_ context.Context, o *options, p place) (*running, error) {
-	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: p.dir, Nodes: 3, Store: "file://" + p.memory})
+	return startNodes(o, p, "")
+}
+
+// startTraceable makes the same writes as startProduct, but never through io_uring, where strace
+// cannot see them.
+func startTraceable(_ context.Context, o *options, p place) (*running, error) {
+	return startNodes(o, p, engine.Threads)
+}
+
+func startNodes(o *options, p place, kind engine.Kind) (*running, error) {
+	c, err := cluster.Start(cluster.Config{Binary: o.binary, Dir: p.dir, Nodes: 3, Store: "file://" + p.memory,
+		Engine: kind})
 	if err != nil {
 		return nil, err
 	}
