@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -48,8 +49,8 @@ func (a *appender) findEnd(ctx context.Context) (err error) {
 	if s.info, err = logInfo(ctx, s.client, s.reader.Name()); err != nil {
 		return err
 	}
-	if _, err := s.load(ctx); err != nil {
-		return err
+	if _, err := s.load(ctx); err != nil || s.end.cut != nil {
+		return cmp.Or(err, s.end.cut)
 	}
 	a.Snapshot = s
 	return nil

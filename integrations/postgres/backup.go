@@ -25,9 +25,14 @@ const (
 	// its lease to complete.
 	leaseFor   = time.Hour
 	renewEvery = 5 * time.Minute
+	// A resumable backup renews its lease more often, so that the next one soon knows if it is dead.
+	resumableRenewEvery = 10 * time.Second
+	resumableAfter      = 3 * resumableRenewEvery
 	// checkpointSilence is PostgreSQL's highest checkpoint_timeout.
 	checkpointSilence = 24 * time.Hour
 	copySilence       = 10 * time.Minute
+
+	stateBadPage = "XX001"
 )
 
 // savedSettings are the settings that a backup records in case the server keeps its configuration
@@ -35,10 +40,11 @@ const (
 var savedSettings = []string{
 	"port", "max_connections", "max_prepared_transactions", "max_locks_per_transaction", "max_worker_processes",
 	"max_wal_senders", "max_replication_slots", "wal_level", "wal_log_hints", "track_commit_timestamp",
-	"synchronous_standby_names", "shared_preload_libraries", "timezone",
+	"synchronous_standby_names", "shared_preload_libraries", "timezone", "wal_keep_size",
 }
 
-// BackupConfig configures TakeBackup. Log is required.
+// BackupConfig configures TakeBackup. Log is required. Each of Standby, Compress, Incremental, Resume
+// and AllowBadPages selects format version 2, which release 0.2.0 cannot restore or prune.
 type BackupConfig struct {
 	// DSN is a libpq connection string or URL. The backup is taken from whichever of its hosts is
 	// the primary.
@@ -46,6 +52,21 @@ type BackupConfig struct {
 	Log string
 	// Fast requests an immediate checkpoint instead of a spread one.
 	Fast bool
+	// Standby takes the backup from the first host that is a standby instead.
+	Standby bool
+	// Compress stores the backup compressed with zstd.
+	Compress bool
+	// Incremental copies only the blocks that have changed since the last backup, if there is one.
+	// It needs PostgreSQL 17 or later, with summarize_wal on.
+	Incremental bool
+	// Resume keeps the upload of a backup that fails, and uploads only what such a backup lacks.
+	// The server still sends everything.
+	Resume bool
+	// AllowBadPages completes a backup in which pages have wrong checksums, and marks it Damaged.
+	AllowBadPages bool
+	// Jobs is how many parts of 16 MiB are compressed and uploaded at once. The default is
+	// DefaultJobs.
+	Jobs int
 	// Patience defaults to DefaultPatience.
 	Patience time.Duration
 	// Progress, if not nil, is called often with the bytes copied and the server's estimate of the
@@ -64,6 +85,7 @@ type backupJob struct {
 	conn     *conn
 	server   serverState
 	estimate int64
+	contents backupContents
 }
 
 // TakeBackup copies a running server to the cluster's object store. The backup contains no WAL, so
@@ -71,12 +93,12 @@ type backupJob struct {
 // to restore it.
 func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig) (_ Backup, err error) {
 	j := &backupJob{BackupConfig: config}
-	j.Logger = cmp.Or(j.Logger, slog.Default())
+	j.Logger, j.Jobs = cmp.Or(j.Logger, slog.Default()), max(1, cmp.Or(j.Jobs, DefaultJobs))
 	j.ID = time.Now().UTC().Format("20060102T150405Z-") + strings.ToLower(rand.Text()[:6])
 	if j.log, err = OpenSnapshot(ctx, client, j.Log); err != nil {
 		return Backup{}, err
 	}
-	if j.conn, err = connectPrimary(ctx, j.DSN, modePhysical); err != nil {
+	if j.conn, err = connectAs(ctx, j.DSN, modePhysical, config.Standby); err != nil {
 		return Backup{}, err
 	}
 	defer j.conn.close()
@@ -86,14 +108,12 @@ func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig)
 	if err := j.log.Identity().Admits(j.server.Identity); err != nil {
 		return Backup{}, err
 	}
-	// The lease comes first. Otherwise a faster backup could trim the WAL that this one needs. The
-	// server starts a new segment for a backup, so none of that WAL is in the log yet.
-	j.store = j.log.backupStore(j.Patience)
-	err = j.store.update(ctx, func(x *backupIndex) error {
-		x.Running[j.ID] = backupLease{j.log.end.endPosition(), time.Now().UTC()}
-		return nil
-	})
-	if err != nil {
+	if j.Incremental && j.server.Major < minIncrementalMajor {
+		return Backup{}, fmt.Errorf("%w: incremental backups need PostgreSQL %d or later, but %s runs %d",
+			ErrWrongServer, minIncrementalMajor, j.conn.host.address, j.server.Major)
+	}
+	j.store, j.Backup.Standby = j.log.backupStore(j.Patience), config.Standby
+	if err := j.takeLease(ctx); err != nil {
 		return Backup{}, err
 	}
 	if err := j.run(ctx); err != nil {
@@ -103,23 +123,102 @@ func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig)
 	return j.Backup, nil
 }
 
+// takeLease comes first. Otherwise a faster backup could trim the WAL that this one needs, or delete
+// its parent.
+func (j *backupJob) takeLease(ctx context.Context) error {
+	// A primary starts a new segment for a backup, so none of that WAL is in the log yet. A standby
+	// starts at its last restartpoint, which may be of any age.
+	lease := backupLease{Position: j.log.end.endPosition(), Resumable: j.Resume}
+	if j.Backup.Standby {
+		lease.Position = 0
+	}
+	file, err := j.conn.history(ctx, j.server.timeline)
+	if err != nil {
+		return err
+	}
+	lineage, err := parseLineage(j.server.timeline, file)
+	if err != nil {
+		return err
+	}
+	interrupted, err := j.findInterrupted(ctx)
+	if err != nil {
+		return err
+	}
+	return j.store.update(ctx, func(x *backupIndex) error {
+		if _, repeated := x.Running[j.ID]; repeated {
+			return nil
+		}
+		if j.Backup.Standby || j.Compress || j.Incremental || j.Resume || j.AllowBadPages {
+			j.Home = j.ID
+		}
+		if old, ok := x.Running[interrupted]; ok {
+			j.Home = old.Home
+			delete(x.Running, interrupted)
+		}
+		if j.Incremental {
+			j.Parent = x.parentFor(lineage, j.server.flushed).ID
+			j.contents.Ancestors = x.ancestors(j.Parent)
+		}
+		lease.Renewed, lease.Home, lease.Parent = time.Now().UTC(), j.Home, j.Parent
+		x.Running[j.ID] = lease
+		return nil
+	})
+}
+
+// findInterrupted returns the ID of a backup to resume, or "". It waits to see whether the latest
+// resumable backup is still alive.
+func (j *backupJob) findInterrupted(ctx context.Context) (latest string, err error) {
+	var first backupLease
+	for began := time.Now(); j.Resume; {
+		var x backupIndex
+		if err := j.store.retry(ctx, func(ctx context.Context) (err error) {
+			x, _, err = j.store.readIndex(ctx)
+			return err
+		}); err != nil {
+			return "", err
+		}
+		if latest == "" {
+			for id, lease := range x.Running {
+				if lease.Resumable && id > latest {
+					latest, first = id, lease
+				}
+			}
+		}
+		switch lease, ok := x.Running[latest]; {
+		case ok && (lease.Stopped || max(time.Since(lease.Renewed), time.Since(began)) > resumableAfter):
+			return latest, nil
+		case !ok || !lease.Renewed.Equal(first.Renewed):
+			return "", nil
+		case time.Since(began) < time.Second:
+			j.Logger.Info("waiting to see whether the last backup is still running", "backup", latest)
+		}
+		if !sleep(ctx, time.Second) {
+			return "", ctx.Err()
+		}
+	}
+	return "", nil
+}
+
 func (j *backupJob) run(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	background.Go(func() {
-		for sleep(ctx, renewEvery) {
+		every := renewEvery
+		if j.Resume {
+			every = resumableRenewEvery
+		}
+		for sleep(ctx, every) {
 			if err := j.store.update(ctx, j.renew); err != nil {
 				fail(err)
 			}
 		}
 	})
-	settings, err := j.readSettings(ctx)
+	u, err := j.prepare(ctx, fail)
 	if err != nil {
 		return err
 	}
-	u := newUploader(j.store, j.ID, fail)
 	if err := j.copy(ctx, u); err != nil {
 		fail(err)
 	}
@@ -131,16 +230,16 @@ func (j *backupJob) run(ctx context.Context) error {
 		return err
 	}
 	j.Finished = j.log.EndTime()
-	contents, err := seal(backupContents{j.Backup, settings, u.streams})
-	if err != nil {
-		return err
+	if j.Home != "" {
+		j.StoredBytes = u.stored
 	}
-	if err := j.store.put(ctx, j.ID+contentsKey, contents); err != nil {
+	j.contents.Backup = j.Backup
+	if err := j.store.putSealed(ctx, j.contentsKey(), j.contents); err != nil {
 		return err
 	}
 	// The descriptor comes last. Otherwise retention could delete a good backup in favor of one
 	// that cannot be restored.
-	return j.store.update(ctx, func(x *backupIndex) error {
+	err = j.store.update(ctx, func(x *backupIndex) error {
 		if err := j.renew(x); err != nil || x.has(j.ID) {
 			return err
 		}
@@ -148,14 +247,42 @@ func (j *backupJob) run(ctx context.Context) error {
 		x.Backups = append(x.Backups, j.Backup)
 		return nil
 	})
+	if err == nil && j.Home != j.ID && j.Resume {
+		j.Logger.Info("resumed an interrupted backup", "reused_bytes", u.reused)
+		if err := u.dropUnused(ctx); err != nil {
+			j.Logger.Warn("some unused objects stay until this backup is deleted", "error", err)
+		}
+	}
+	return err
+}
+
+// prepare does everything that precedes BASE_BACKUP.
+func (j *backupJob) prepare(ctx context.Context, fail context.CancelCauseFunc) (*uploader, error) {
+	if err := j.readSettings(ctx); err != nil {
+		return nil, err
+	}
+	if j.contents.Backup = j.Backup; j.Compress {
+		j.contents.Compression = zstdName
+	}
+	u, err := newUploader(j.store, &j.contents, j.Jobs, fail)
+	if err == nil && j.Resume {
+		err = u.resume(ctx)
+	}
+	if chain := j.contents.Ancestors; err == nil && len(chain) > 0 {
+		if j.contents.BlockBytes, err = j.conn.showBytes(ctx, "block_size"); err == nil {
+			err = j.uploadManifest(ctx, chain[len(chain)-1])
+		}
+	}
+	return u, err
 }
 
 func (j *backupJob) renew(x *backupIndex) error {
 	if lease, ok := x.Running[j.ID]; ok {
-		x.Running[j.ID] = backupLease{lease.Position, time.Now().UTC()}
+		lease.Renewed = time.Now().UTC()
+		x.Running[j.ID] = lease
 	} else if !x.has(j.ID) {
-		return fmt.Errorf("another backup discarded this one, because it seemed silent for %v; "+
-			"check the clocks, and try again", leaseFor)
+		return errors.New("another backup discarded this one, because it seemed silent for too long; " +
+			"check the clocks, and try again")
 	}
 	return nil
 }
@@ -168,25 +295,33 @@ func (j *backupJob) abandon(ctx context.Context) {
 		if x.has(j.ID) {
 			return errors.New("the backup is complete, although the store's reply was lost")
 		}
-		delete(x.Running, j.ID)
-		x.Garbage[j.ID] = time.Now().UTC()
+		if !j.Resume {
+			delete(x.Running, j.ID)
+			x.Garbage[j.ID] = time.Now().UTC()
+		} else if lease, ok := x.Running[j.ID]; ok {
+			lease.Stopped = true
+			x.Running[j.ID] = lease
+		}
 		return nil
 	})
-	if err == nil {
+	if err == nil && !j.Resume {
 		_ = j.store.deleteObjects(ctx, j.ID)
 	}
 }
 
-func (j *backupJob) readSettings(ctx context.Context) (map[string]string, error) {
+func (j *backupJob) readSettings(ctx context.Context) error {
+	const dataDir = "data_directory"
 	settings := map[string]string{}
-	for _, name := range savedSettings {
+	for _, name := range append([]string{dataDir}, savedSettings...) {
 		if row, err := j.conn.queryRow(ctx, 1, "SHOW "+name); err == nil {
 			settings[name] = row[0]
 		} else if sqlState(err) != stateNoPrivilege {
-			return nil, err
+			return err
 		}
 	}
-	return settings, nil
+	j.contents.Settings, j.contents.DataDir = settings, settings[dataDir]
+	delete(settings, dataDir)
+	return nil
 }
 
 // copy runs BASE_BACKUP. The server sends a row with the start, a row for each tablespace, the
@@ -196,8 +331,11 @@ func (j *backupJob) copy(ctx context.Context, u *uploader) error {
 	if j.Fast {
 		checkpoint = "fast"
 	}
-	j.conn.Frontend().Send(&pgproto3.Query{String: fmt.Sprintf(
-		"BASE_BACKUP (LABEL 'btrlog %s', CHECKPOINT '%s', WAIT false, MANIFEST 'yes', PROGRESS)", j.ID, checkpoint)})
+	options := fmt.Sprintf("LABEL 'btrlog %s', CHECKPOINT '%s', WAIT false, MANIFEST 'yes', PROGRESS", j.ID, checkpoint)
+	if j.Parent != "" {
+		options += ", INCREMENTAL"
+	}
+	j.conn.Frontend().Send(&pgproto3.Query{String: "BASE_BACKUP (" + options + ")"})
 	if err := j.conn.Frontend().Flush(); err != nil {
 		return err
 	}
@@ -208,7 +346,7 @@ func (j *backupJob) copy(ctx context.Context, u *uploader) error {
 		message, err := j.conn.ReceiveMessage(ctx)
 		switch m := message.(type) {
 		case *pgproto3.ErrorResponse:
-			err = pgconn.ErrorResponseToPgError(m)
+			err = j.judge(pgconn.ErrorResponseToPgError(m))
 		case *pgproto3.NoticeResponse:
 			j.Logger.Warn("message from the server", "text", m.Message)
 		case *pgproto3.DataRow:
@@ -229,14 +367,29 @@ func (j *backupJob) copy(ctx context.Context, u *uploader) error {
 	}
 }
 
+// judge returns nil for an error of the server that the backup may pass.
+func (j *backupJob) judge(err *pgconn.PgError) error {
+	switch badPages := err.Code == stateBadPage && j.End != 0; {
+	case badPages && j.AllowBadPages:
+		j.Damaged = true
+		return nil
+	case badPages:
+		return fmt.Errorf("%w; repair the pages that the warnings name, or add --allow-bad-pages", err)
+	case j.Parent != "" && j.Bytes == 0:
+		return fmt.Errorf("%w; an incremental backup needs summarize_wal = on since its parent %s began, "+
+			"so check that setting and take a full backup", err, j.Parent)
+	}
+	return err
+}
+
 func (j *backupJob) readRow(row [][]byte) (err error) {
 	switch {
 	case len(row) == 3:
 		kibibytes, _ := strconv.ParseInt(string(row[2]), 10, 64)
 		j.estimate += kibibytes << 10
-	case len(row) != 2 || string(row[1]) != fmt.Sprint(j.server.timeline):
+	case len(row) != 2 || string(row[1]) != fmt.Sprint(j.server.timeline) && (j.Start != 0 || !j.Backup.Standby):
 		err = fmt.Errorf("the server sent the unexpected row %q", row)
-	case j.Start == 0:
+	case j.Start == 0: // A standby's last restartpoint may be on an ancestor of its timeline.
 		j.Timeline = j.server.timeline
 		err = j.Start.UnmarshalText(row[0])
 	default:
@@ -252,7 +405,7 @@ func (j *backupJob) readData(ctx context.Context, u *uploader, data []byte) erro
 		u.begin(ctx, backupStream{Name: name, Location: location})
 	case kind == "m":
 		u.begin(ctx, backupStream{Name: manifestStream})
-	case kind == "d" && len(u.streams) > 0:
+	case kind == "d" && len(j.contents.Streams) > 0:
 		u.write(ctx, data[1:])
 		if j.Bytes += int64(len(data) - 1); j.Progress != nil {
 			j.Progress(j.Bytes, max(j.Bytes, j.estimate))

@@ -221,7 +221,7 @@ func TestRetentionRules(t *testing.T) {
 // Later releases must still read these objects. Change them only with a new format version.
 func TestBackupFormatIsStable(t *testing.T) {
 	when := time.Date(2030, 1, 31, 12, 0, 0, 0, time.UTC)
-	b := Backup{"a", 2, 0x700028, 0x700100, when, 9}
+	b := Backup{ID: "a", Timeline: 2, Start: 0x700028, End: 0x700100, Finished: when, Bytes: 9}
 	const descriptor = `{"id":"a","timeline":2,"start":"0/700028","end":"0/700100",` +
 		`"finished":"2030-01-31T12:00:00Z","bytes":9}`
 	const index = `{"version":1,"nonce":"n","backups":[` + descriptor + `],` +
@@ -230,9 +230,9 @@ func TestBackupFormatIsStable(t *testing.T) {
 		`"streams":[{"name":"7.tar","location":"/far","parts":["ab"]}]}`
 	for text, value := range map[string]any{
 		index: backupIndex{backupVersion, "n", []Backup{b},
-			map[string]backupLease{"b": {5, when}}, map[string]time.Time{"c": when}},
-		contents: backupContents{b, map[string]string{"port": "5432"},
-			[]backupStream{{"7.tar", "/far", []string{"ab"}}}},
+			map[string]backupLease{"b": {Position: 5, Renewed: when}}, map[string]time.Time{"c": when}},
+		contents: backupContents{Backup: b, Settings: map[string]string{"port": "5432"},
+			Streams: []backupStream{{"7.tar", "/far", []string{"ab"}}}},
 	} {
 		want := fmt.Sprintf(`{"sha256":"%x","value":%s}`, sha256.Sum256([]byte(text)), text)
 		if got, err := seal(value); string(got) != want {

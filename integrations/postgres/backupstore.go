@@ -8,9 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -22,11 +20,11 @@ import (
 // listing may lag, and retention would then miss a backup and trim the WAL that the backup needs.
 const (
 	backupVersion = 1
-	indexKey      = "backups.json"
-	contentsKey   = "/contents.json"
+	// homeVersion is the version of an index that has a backup or a lease with a home.
+	homeVersion = 2
+	indexKey    = "backups.json"
+	contentsKey = "/contents.json"
 
-	partBytes     = 16 << 20
-	partsInFlight = 4
 	// requestTimeout limits one request to the object store.
 	requestTimeout = 5 * time.Minute
 
@@ -46,6 +44,29 @@ type Backup struct {
 	// before this time.
 	Finished time.Time `json:"finished"`
 	Bytes    int64     `json:"bytes"`
+
+	// Home is the directory of the backup's objects, if it has format version 2. Only such a backup
+	// can have the following fields.
+	Home string `json:"home,omitempty"`
+	// StoredBytes is the size in the object store.
+	StoredBytes int64 `json:"stored_bytes,omitempty"`
+	// Parent is the ID of the backup on which this incremental one builds.
+	Parent string `json:"parent,omitempty"`
+	// Standby means that the backup is the copy of a standby.
+	Standby bool `json:"standby,omitempty"`
+	// Damaged means that the server found pages with wrong checksums.
+	Damaged bool `json:"damaged,omitempty"`
+}
+
+// dir returns the directory of the backup's objects.
+func (b Backup) dir() string { return cmp.Or(b.Home, b.ID) }
+
+// contentsKey has the ID in it, because an attempt that was given up may still write to the home.
+func (b Backup) contentsKey() string {
+	if b.Home == "" {
+		return b.ID + contentsKey
+	}
+	return b.Home + "/" + b.ID + ".json"
 }
 
 func (b Backup) leadsTo(lineage Lineage) bool {
@@ -66,10 +87,30 @@ type backupIndex struct {
 type backupLease struct {
 	Position btrlog.Position `json:"position"`
 	Renewed  time.Time       `json:"renewed"`
+	// Home and Parent are those of the Backup.
+	Home   string `json:"home,omitempty"`
+	Parent string `json:"parent,omitempty"`
+	// Resumable means that another backup may take over the home, once this one is Stopped or silent.
+	Resumable bool `json:"resumable,omitempty"`
+	Stopped   bool `json:"stopped,omitempty"`
 }
 
 func (x *backupIndex) has(id string) bool {
 	return slices.ContainsFunc(x.Backups, func(b Backup) bool { return b.ID == id })
+}
+
+// version returns the lowest version that describes the index, so that older programs can read it
+// whenever they understand it.
+func (x *backupIndex) version() int {
+	for _, lease := range x.Running {
+		if lease.Home != "" {
+			return homeVersion
+		}
+	}
+	if slices.ContainsFunc(x.Backups, func(b Backup) bool { return b.Home != "" }) {
+		return homeVersion
+	}
+	return backupVersion
 }
 
 // backupContents lists what a backup consists of.
@@ -77,6 +118,12 @@ type backupContents struct {
 	Backup   Backup            `json:"backup"` // a copy, in case the index is lost
 	Settings map[string]string `json:"settings"`
 	Streams  []backupStream    `json:"streams"`
+	// DataDir is empty if the backup's role could not read it.
+	DataDir     string   `json:"data_directory,omitempty"`
+	Salt        string   `json:"salt,omitempty"`
+	Compression string   `json:"compression,omitempty"`
+	Ancestors   []Backup `json:"ancestors,omitempty"` // oldest first
+	BlockBytes  int64    `json:"block_bytes,omitempty"`
 }
 
 // The names of the streams that every backup has. The stream of a tablespace is named "<OID>.tar".
@@ -89,10 +136,6 @@ type backupStream struct {
 	Name     string   `json:"name"`
 	Location string   `json:"location,omitempty"` // of a tablespace
 	Parts    []string `json:"parts"`              // the SHA-256 of each
-}
-
-func partKey(id, stream string, index int) string {
-	return fmt.Sprintf("%s/%s.%08d", id, stream, index)
 }
 
 func checksum(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
@@ -159,9 +202,21 @@ func (b backupStore) damaged(key string) error {
 	return fmt.Errorf("%w: %s in %v has the wrong checksum", objstore.ErrDamaged, b.prefix+key, b.store)
 }
 
+// isPlain reports whether an object is never encrypted. It holds no data, and must not depend on
+// old keys.
+func isPlain(key string) bool { return key == indexKey || key == verificationsKey }
+
+func (b backupStore) readContents(ctx context.Context, backup Backup) (*backupContents, error) {
+	c := new(backupContents)
+	return c, b.retry(ctx, func(ctx context.Context) error {
+		_, err := b.readSealed(ctx, backup.contentsKey(), c)
+		return err
+	})
+}
+
 func (b backupStore) readSealed(ctx context.Context, key string, value any) (etag string, err error) {
 	body, info, err := objstore.ReadAll(ctx, b.store, b.prefix+key, objstore.MaxBodyBytes)
-	if err == nil && key != indexKey { // the index holds no data, and must not depend on old keys
+	if err == nil && !isPlain(key) {
 		body, err = b.log.DecryptObject(key, body)
 	}
 	if err != nil {
@@ -195,7 +250,7 @@ func (b backupStore) readIndex(ctx context.Context) (backupIndex, objstore.Condi
 	if errors.Is(err, objstore.ErrNotFound) {
 		return index, objstore.IfAbsent(), nil
 	}
-	if index.Version != backupVersion {
+	if index.Version != backupVersion && index.Version != homeVersion {
 		err = fmt.Errorf("%s has format version %d; use a newer release of btrlog", b.prefix+indexKey, index.Version)
 	}
 	return index, objstore.IfMatch(etag), err
@@ -212,7 +267,7 @@ func (b backupStore) update(ctx context.Context, change func(*backupIndex) error
 		if err := change(&index); err != nil {
 			return err
 		}
-		index.Nonce = rand.Text()
+		index.Version, index.Nonce = index.version(), rand.Text()
 		body, err := seal(index)
 		if err == nil {
 			_, err = b.store.Put(ctx, b.prefix+indexKey, body, nil, unchanged)
@@ -222,10 +277,11 @@ func (b backupStore) update(ctx context.Context, change func(*backupIndex) error
 }
 
 // put stores an object of a backup. If the log is encrypted, so is the object.
-func (b backupStore) put(ctx context.Context, key string, body []byte) error {
-	body, err := b.log.EncryptObject(key, body)
-	if err != nil {
-		return err
+func (b backupStore) put(ctx context.Context, key string, body []byte) (err error) {
+	if !isPlain(key) {
+		if body, err = b.log.EncryptObject(key, body); err != nil {
+			return err
+		}
 	}
 	return b.retry(ctx, func(ctx context.Context) error {
 		_, err := b.store.Put(ctx, b.prefix+key, body, nil, objstore.Always())
@@ -233,113 +289,37 @@ func (b backupStore) put(ctx context.Context, key string, body []byte) error {
 	})
 }
 
-// deleteObjects deletes everything of a backup that the index lists as garbage.
-func (b backupStore) deleteObjects(ctx context.Context, id string) error {
+func (b backupStore) putSealed(ctx context.Context, key string, value any) error {
+	body, err := seal(value)
+	if err != nil {
+		return err
+	}
+	return b.put(ctx, key, body)
+}
+
+// deleteObjects deletes everything in a directory that the index lists as garbage.
+func (b backupStore) deleteObjects(ctx context.Context, dir string) error {
+	return b.eachObject(ctx, dir, func(object objstore.Info) error { return b.remove(ctx, object.Key) })
+}
+
+// remove takes a key with its prefix.
+func (b backupStore) remove(ctx context.Context, key string) error {
+	return b.retry(ctx, func(ctx context.Context) error { return b.store.Delete(ctx, key) })
+}
+
+func (b backupStore) eachObject(ctx context.Context, dir string, visit func(objstore.Info) error) error {
 	page := objstore.Page{More: true}
 	for after := ""; page.More; {
 		err := b.retry(ctx, func(ctx context.Context) (err error) {
-			page, err = b.store.List(ctx, b.prefix+id+"/", after, 0)
+			page, err = b.store.List(ctx, b.prefix+dir+"/", after, 0)
 			return err
 		})
 		for i := 0; err == nil && i < len(page.Objects); i++ {
-			after = page.Objects[i].Key
-			err = b.retry(ctx, func(ctx context.Context) error { return b.store.Delete(ctx, after) })
+			after, err = page.Objects[i].Key, visit(page.Objects[i])
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// download writes a stream to w. It verifies each part before it writes any of it.
-func (b backupStore) download(ctx context.Context, id string, stream backupStream, w io.Writer) error {
-	var wg sync.WaitGroup
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	slots, turn := make(chan struct{}, partsInFlight), make(chan struct{})
-	close(turn)
-	for i := 0; i < len(stream.Parts) && ctx.Err() == nil; i++ {
-		slots <- struct{}{}
-		mine, next := turn, make(chan struct{})
-		turn = next
-		wg.Go(func() {
-			part, err := b.readPart(ctx, partKey(id, stream.Name, i), stream.Parts[i])
-			if <-mine; err == nil && ctx.Err() == nil {
-				_, err = w.Write(part)
-			}
-			if err != nil {
-				fail(err)
-			}
-			close(next)
-			<-slots
-		})
-	}
-	wg.Wait()
-	return context.Cause(ctx)
-}
-
-func (b backupStore) readPart(ctx context.Context, key, sum string) (part []byte, err error) {
-	err = b.retry(ctx, func(ctx context.Context) (err error) {
-		part, _, err = objstore.ReadAll(ctx, b.store, b.prefix+key, partBytes+btrlog.EncryptionOverhead)
-		return err
-	})
-	if err == nil {
-		part, err = b.log.DecryptObject(key, part)
-	}
-	if err == nil && checksum(part) != sum {
-		err = b.damaged(key)
-	}
-	return part, err
-}
-
-// uploader cuts streams into parts and stores them in the background.
-type uploader struct {
-	store   backupStore
-	id      string
-	fail    context.CancelCauseFunc
-	streams []backupStream
-	part    []byte      // is being filled
-	free    chan []byte // bounds the memory
-	uploads sync.WaitGroup
-}
-
-func newUploader(store backupStore, id string, fail context.CancelCauseFunc) *uploader {
-	u := &uploader{store: store, id: id, fail: fail, free: make(chan []byte, partsInFlight)}
-	for range partsInFlight {
-		u.free <- nil
-	}
-	return u
-}
-
-func (u *uploader) begin(ctx context.Context, stream backupStream) {
-	u.flush(ctx)
-	u.streams = append(u.streams, stream)
-}
-
-func (u *uploader) write(ctx context.Context, data []byte) {
-	for len(data) > 0 {
-		if u.part == nil {
-			u.part = slices.Grow(<-u.free, partBytes)
-		}
-		n := min(len(data), partBytes-len(u.part))
-		if u.part, data = append(u.part, data[:n]...), data[n:]; len(u.part) == partBytes {
-			u.flush(ctx)
-		}
-	}
-}
-
-func (u *uploader) flush(ctx context.Context) {
-	if u.part == nil {
-		return
-	}
-	part, stream := u.part, &u.streams[len(u.streams)-1]
-	key := partKey(u.id, stream.Name, len(stream.Parts))
-	u.part, stream.Parts = nil, append(stream.Parts, checksum(part))
-	u.uploads.Go(func() {
-		if err := u.store.put(ctx, key, part); err != nil {
-			u.fail(err)
-		}
-		u.free <- part[:0]
-	})
 }

@@ -22,6 +22,7 @@ import (
 // it, and a promotion would have to wait for the store.
 const (
 	kindCatalog = 'C'
+	kindSeal    = 'S' // a catalog with a seal
 	kindChunk   = 'W'
 
 	formatVersion    = 1
@@ -98,16 +99,21 @@ type catalog struct {
 	// Refused maps each timeline that a receiver has refused, and that is above all stored ones, to
 	// the LSN at which it began.
 	Refused map[Timeline]LSN `json:"refused,omitempty"`
+	Seal    Seal             `json:"seal,omitzero"`
 }
 
 func (c *catalog) encode() ([]byte, error) {
 	text, err := json.Marshal(c)
 	p := prefix(kindCatalog)
+	if c.Seal != (Seal{}) {
+		p = prefix(kindSeal)
+	}
 	return append(p[:], text...), err
 }
 
 func parseCatalog(record []byte) (c catalog, ok bool) {
-	if !isKind(record, kindCatalog) || json.Unmarshal(record[prefixBytes:], &c) != nil || !c.Identity.valid() {
+	if !isKind(record, kindCatalog) && !isKind(record, kindSeal) ||
+		json.Unmarshal(record[prefixBytes:], &c) != nil || !c.Identity.valid() {
 		return catalog{}, false
 	}
 	for timeline, h := range c.Histories {
@@ -177,6 +183,9 @@ func (c *catalog) along(lineage Lineage) []extent {
 type logEnd struct {
 	catalog
 	catalogAt btrlog.LSN
+	// cut, if not nil, says why later records cannot be understood. The state is then that before
+	// them, which is good only for restoring an earlier point.
+	cut error
 }
 
 // readEnd reads the state of a log whose last committed record is tail.
@@ -213,7 +222,7 @@ func readEnd(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo, ta
 	if isChunk {
 		c.extend(&recent)
 	}
-	return logEnd{c, at}, nil
+	return logEnd{catalog: c, catalogAt: at}, nil
 }
 
 // bridgeLostCatalog is readEnd for a last chunk whose catalog was declared lost. Most catalogs only
@@ -230,9 +239,16 @@ func bridgeLostCatalog(ctx context.Context, r *btrlog.Reader, info btrlog.LogInf
 	}
 	if last := end.last(); last.Timeline == 0 || last.Timeline != recent.timeline ||
 		last.End > recent.start || last.position(recent.end()) != position {
-		return logEnd{}, fmt.Errorf("%w: log %q has lost its latest catalog (record %d), and no earlier one "+
+		end.cut = fmt.Errorf("%w: log %q has lost its latest catalog (record %d), and no earlier one "+
 			"describes the WAL at %v on timeline %d; protect the server with a new log and a new base backup",
 			btrlog.ErrDataLoss, info.Name, recent.catalog, recent.start, recent.timeline)
+		if last.Timeline == 0 {
+			return logEnd{}, end.cut
+		}
+		if recent.timeline > last.Timeline { // A restored server must not take that number again.
+			end.Refused = map[Timeline]LSN{recent.timeline: recent.start}
+		}
+		return end, nil
 	}
 	end.extend(&recent)
 	return end, nil

@@ -176,7 +176,7 @@ func (s *Snapshot) RestoreWindows(ctx context.Context, timeline Timeline) ([]Res
 		if !b.leadsTo(lineage) || to < b.End {
 			continue
 		}
-		w.To, w.Complete = to, to >= s.end.written(lineage)
+		w.To, w.Complete = to, to >= s.end.written(lineage) && s.end.cut == nil
 		if w.ToTime, err = s.sentBefore(ctx, lineage, to); err != nil {
 			return nil, err
 		}

@@ -7,6 +7,7 @@
 //
 // A [Receiver] acts as a synchronous standby. It reports WAL as flushed once a quorum of log nodes
 // has it on disk. A [Snapshot] turns the log back into the files that PostgreSQL expects.
+// [Promote] brings a standby to the end of the log, and a [Sender] streams the log to standbys.
 //
 // # Three kinds of number
 //
@@ -30,6 +31,10 @@ var (
 	ErrDiverged = errors.New("the server has diverged from the log")
 	// ErrGap means that a range of WAL is missing. Recovery cannot cross it, so take a new backup.
 	ErrGap = errors.New("WAL is missing")
+	// ErrSealed means that another standby is being promoted. Leave this one a standby.
+	ErrSealed = errors.New("the log is sealed for another standby")
+	// ErrUnprotected means that the primary may have acknowledged commits that the log lacks.
+	ErrUnprotected = errors.New("commits do not have to wait for the log")
 	// ErrNoFile means that a WAL file was never written. This is the normal end of a recovery.
 	ErrNoFile = errors.New("no such WAL file")
 )

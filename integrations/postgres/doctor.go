@@ -132,6 +132,15 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 	}
 	e.checkOptions(status.snapshot.info.Options)
 	e.checkRestorable(status)
+	e.checkFreshness(status.Freshness)
+	if cut := status.snapshot.end.cut; cut != nil {
+		reason, remedy, _ := strings.Cut(cut.Error(), "; ")
+		e.add(Problem, "log", "%s", reason).fix("%s", remedy)
+	}
+	if seal, ok := status.snapshot.Seal(); ok {
+		e.add(Problem, "seal", "%s: %v, and no receiver has followed it yet", commitsBlocked, seal).
+			fix("promote that standby, or run 'btrlog pg promote --replace %s' on another one", ShellLine(seal.Candidate))
+	}
 	if r := status.Receiver; r == nil {
 		e.add(Problem, "receiver", "no receiver has written to log %q", e.Log).fix(startReceiver)
 	} else if !r.Active {

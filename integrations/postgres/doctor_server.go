@@ -81,6 +81,9 @@ func (e *serverExam) probe(ctx context.Context, h host, mode connMode, log logSt
 	if err == nil && mode == modePhysical && e.primary {
 		e.checkTimeline(ctx, c, log.Snapshot)
 	}
+	if err == nil && mode == modeControl && !e.primary && len(log.end.Extents) > 0 {
+		e.checkStandbyHistory(ctx, c, log.Snapshot)
+	}
 	if e.view != nil && e.primary {
 		e.checkProgress(ctx, c, log)
 	}
@@ -102,6 +105,21 @@ func (e *serverExam) checkTimeline(ctx context.Context, c *conn, log *Snapshot) 
 		err = log.checkTimeline(ctx, c, server)
 	}
 	if e.diverged = errors.Is(err, ErrDiverged); e.diverged {
+		reason, remedy, _ := strings.Cut(err.Error(), "; ")
+		e.add(Problem, "timeline", "%s", reason).fix("%s", remedy)
+	} else if err != nil {
+		e.add(Unchecked, "timeline", "%v", err)
+	}
+}
+
+// checkStandbyHistory finds a standby that could not be promoted.
+func (e *serverExam) checkStandbyHistory(ctx context.Context, c *conn, log *Snapshot) {
+	m := member{conn: c}
+	err := m.look(ctx)
+	if err == nil {
+		err = m.checkHistory(ctx, log)
+	}
+	if errors.Is(err, ErrDiverged) {
 		reason, remedy, _ := strings.Cut(err.Error(), "; ")
 		e.add(Problem, "timeline", "%s", reason).fix("%s", remedy)
 	} else if err != nil {

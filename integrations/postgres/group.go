@@ -54,8 +54,12 @@ func NewGroup(client *btrlog.Client, configs []ReceiverConfig) (*Group, error) {
 // stays stopped. If all have failed, Run returns their errors. Call it only once.
 func (g *Group) Run(ctx context.Context) error {
 	errs := make([]error, len(g.receivers))
-	var wg sync.WaitGroup
+	var wg, watches sync.WaitGroup
+	defer watches.Wait()
+	watching, stop := context.WithCancel(ctx)
+	defer stop()
 	for i, r := range g.receivers {
+		watches.Go(func() { r.watchFreshness(watching) })
 		wg.Go(func() {
 			if errs[i] = r.Run(ctx); errs[i] != nil && len(g.receivers) > 1 {
 				r.logger.Error("this receiver has stopped; fix the cause and restart the process", "error", errs[i])
@@ -109,7 +113,8 @@ var (
 
 // MetricDescs describes the metrics of a Group.
 func MetricDescs() []*metrics.Desc {
-	return []*metrics.Desc{stateDesc, problemDesc, timelineDesc, receivedDesc, flushedDesc, takeoversDesc, streamsDesc}
+	return []*metrics.Desc{stateDesc, problemDesc, timelineDesc, receivedDesc, flushedDesc, takeoversDesc, streamsDesc,
+		backupAgeDesc, verificationAgeDesc, verificationFailedDesc}
 }
 
 // Metrics returns the statistics of all receivers. It may be called concurrently with Run.
@@ -127,6 +132,7 @@ func (g *Group) Metrics() []metrics.Family {
 		list.Add(flushedDesc, float64(stats.Flushed), log)
 		list.Add(takeoversDesc, float64(stats.Takeovers), log)
 		list.Add(streamsDesc, float64(stats.Streams), log)
+		r.fresh.addMetrics(&list, log)
 	}
 	return list.Families()
 }

@@ -158,8 +158,8 @@ func (in *initializer) createRole(ctx context.Context) error {
 	if _, err := in.conn.query(ctx, "SET synchronous_commit = local"); err != nil {
 		return err
 	}
-	_, err = in.conn.query(ctx, fmt.Sprintf("CREATE ROLE %q LOGIN REPLICATION PASSWORD '%s' IN ROLE pg_read_all_stats",
-		in.config.Role, verifier))
+	_, err = in.conn.query(ctx, fmt.Sprintf("CREATE ROLE %q LOGIN REPLICATION PASSWORD '%s' "+
+		"IN ROLE pg_read_all_stats, pg_read_all_settings", in.config.Role, verifier))
 	return err
 }
 

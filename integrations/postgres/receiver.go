@@ -113,10 +113,13 @@ type Receiver struct {
 	wasted   time.Duration      // time spent on failed starts since the last stream or long pause
 	owned    *appender          // nil unless this receiver believes that it owns the log
 	refused  map[string]refusal // by address
+	suspect  map[string]bool    // the addresses that were refused since the last stream
 	backoff  backoff
 
 	// failing means that WAL is stalled, or that the latest start of a stream failed.
 	failing atomic.Bool
+
+	fresh freshnessWatch
 
 	received, flushed atomic.Uint64
 	mu                sync.Mutex
@@ -146,6 +149,8 @@ func NewReceiver(client *btrlog.Client, config ReceiverConfig) (*Receiver, error
 		client: client, config: config, hosts: hosts,
 		logger:  sparselog.New(cmp.Or(config.Logger, slog.Default()).With("log", config.Log)),
 		refused: map[string]refusal{},
+		suspect: map[string]bool{},
+		fresh:   freshnessWatch{scraped: make(chan struct{}, 1)},
 		stats:   ReceiverStats{State: Stopped},
 	}, nil
 }
@@ -249,6 +254,7 @@ func isRefusal(err error) bool {
 func (r *Receiver) refuse(h host, reason error) {
 	reason = fmt.Errorf("log %q, server %s: %w", r.config.Log, h.address, reason)
 	r.refused[h.address] = refusal{reason, time.Now().Add(refusedFor)}
+	r.suspect[h.address] = true
 }
 
 func (r *Receiver) allRefused() error {

@@ -43,6 +43,7 @@ func (r *Receiver) stream(ctx context.Context, c *conn) error {
 
 	last, id := r.owned.end.last(), r.owned.Identity()
 	r.identity = id
+	clear(r.suspect)
 	clear(r.refused) // By the end of this stream, those hosts may have been repaired.
 	r.received.Store(uint64(last.End))
 	r.flushed.Store(uint64(last.End))

@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"archive/tar"
 	"bytes"
 	"cmp"
 	"context"
@@ -39,6 +38,15 @@ type RestoreConfig struct {
 	Tablespaces map[string]string
 	// Settings are added to postgresql.auto.conf.
 	Settings map[string]string
+	// Standby makes the server a standby, which replays the log's complete segments for ever. The
+	// plan must have no target, and Command none of its WAL options. Primary, if not empty, is the
+	// standby's primary_conninfo.
+	Standby bool
+	Primary string
+	// Jobs is how many parts are downloaded at once. The default is DefaultJobs.
+	Jobs int
+	// Notify, if not nil, receives what the user should check after the restore.
+	Notify func(message string)
 	// Owner, if not nil, becomes the owner of all files. Only root can use this option.
 	Owner *syscall.Credential
 	// Check, if not nil, can refuse the restore before anything is written. It receives the new
@@ -59,8 +67,8 @@ type restoreJob struct {
 	store    backupStore
 	contents backupContents
 	// roots are the claimed directories, the data directory first. Nothing is written outside them.
-	roots []*os.Root
-	done  int64
+	roots       []*os.Root
+	done, total int64
 }
 
 // Restore fills a data directory, so that a server started there recovers according to the plan.
@@ -78,13 +86,11 @@ func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfi
 			_ = root.Close()
 		}
 	}()
-	err = j.store.retry(ctx, func(ctx context.Context) error {
-		_, err := j.store.readSealed(ctx, plan.Backup.ID+contentsKey, &j.contents)
-		return err
-	})
+	contents, err := j.store.readContents(ctx, plan.Backup)
 	if err != nil {
 		return nil, err
 	}
+	j.contents = *contents
 	if c.Check != nil {
 		settings := map[string]string{}
 		maps.Copy(settings, j.contents.Settings)
@@ -104,10 +110,8 @@ func (s *Snapshot) Restore(ctx context.Context, plan RestorePlan, c RestoreConfi
 	if err != nil {
 		return nil, err
 	}
-	for i, stream := range j.contents.Streams {
-		if err := j.unpack(ctx, stream, places[i]); err != nil {
-			return nil, err
-		}
+	if err := j.unpackAll(ctx, places); err != nil {
+		return nil, err
 	}
 	if generated, err = j.configure(); err != nil {
 		return nil, err
@@ -261,55 +265,6 @@ func (j *restoreJob) undo() (err error) {
 		}
 	}
 	return err
-}
-
-// Write counts the progress.
-func (j *restoreJob) Write(data []byte) (int, error) {
-	if j.done += int64(len(data)); j.Progress != nil {
-		j.Progress(j.done, j.plan.Backup.Bytes)
-	}
-	return len(data), nil
-}
-
-func (j *restoreJob) unpack(ctx context.Context, stream backupStream, root *os.Root) error {
-	download := func(ctx context.Context, w io.Writer) error {
-		return j.store.download(ctx, j.plan.Backup.ID, stream, w)
-	}
-	return piped(ctx, download, func(r io.Reader) error {
-		if r = io.TeeReader(r, j); stream.Name == manifestStream {
-			return createIn(root, manifestStream, r)
-		}
-		return untar(root, r)
-	})
-}
-
-// untar extracts directories and regular files. It ignores the archive's owners and modes.
-func untar(root *os.Root, r io.Reader) error {
-	for archive := tar.NewReader(r); ; {
-		header, err := archive.Next()
-		if err == io.EOF { // A failed download may wrap io.EOF, so errors.Is would be wrong.
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		switch name := filepath.Clean(header.Name); {
-		case !filepath.IsLocal(name):
-			err = fmt.Errorf("the backup contains the unsafe path %q", header.Name)
-		case header.Typeflag == tar.TypeDir:
-			err = root.MkdirAll(name, 0o700)
-		case header.Typeflag == tar.TypeSymlink && filepath.Dir(name) == "pg_tblspc": // claimAll made it.
-		case header.Typeflag != tar.TypeReg:
-			err = fmt.Errorf("the backup contains the unsafe link or special file %q", header.Name)
-		case name == controlFile:
-			err = createIn(root, pendingControlFile, archive)
-		default:
-			err = createIn(root, name, archive)
-		}
-		if err != nil {
-			return err
-		}
-	}
 }
 
 func createIn(root *os.Root, name string, content io.Reader) error {

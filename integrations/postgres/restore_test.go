@@ -331,7 +331,7 @@ func TestRestoreRefusesUnsafePaths(t *testing.T) {
 		var archive bytes.Buffer
 		w := tar.NewWriter(&archive)
 		pgtest.Check(t, errors.Join(w.WriteHeader(&header), w.Close()))
-		if untar(root, &archive) == nil || len(namesIn(outside)) > 0 {
+		if (&tree{root: root}).untar(&archive, false) == nil || len(namesIn(outside)) > 0 {
 			t.Errorf("%s was accepted", header.Name)
 		}
 	}

@@ -32,9 +32,9 @@ host  replication all samehost  scram-sha-256
 
 var (
 	temporaryLines = regexp.MustCompile(`(?m)^.*` + temporaryMark + `\n`)
-	// originalPaths matches the settings that would send the server to the original's files.
-	originalPaths = regexp.MustCompile(`(?mi)^[ \t]*(data_directory|external_pid_file)\b`)
-	plainWord     = regexp.MustCompile(`^[\w./:,=-]+$`)
+	// enoughKept matches a value of wal_keep_size, as the server shows it, of about 1 GB or more.
+	enoughKept = regexp.MustCompile(`^(\d+[GT]B|\d{4,}MB)$`)
+	plainWord  = regexp.MustCompile(`^[\w./:,=-]+$`)
 )
 
 // configure writes the settings for recovery, and returns the files that it had to generate.
@@ -50,17 +50,49 @@ func (j *restoreJob) configure() (generated []string, err error) {
 			return nil, err
 		}
 	}
+	signal, recovery := "recovery.signal", j.recoverySettings()
+	if j.Standby {
+		signal, recovery = "standby.signal", j.standbySettings()
+	}
 	return generated, cmp.Or(
-		editIn(data, "postgresql.conf", func(old []byte) []byte {
-			return originalPaths.ReplaceAll(old, []byte("#$0"))
-		}),
+		j.movePaths(),
 		editIn(data, autoConf, func(old []byte) []byte {
-			return fmt.Append(temporaryLines.ReplaceAll(old, nil), "\n", confLines(j.Settings), j.recoverySettings())
+			return fmt.Append(temporaryLines.ReplaceAll(old, nil), "\n", j.keptWAL(), confLines(j.Settings), recovery)
 		}),
 		data.RemoveAll("standby.signal"),
 		data.RemoveAll(RecoveryLog),
-		data.WriteFile("recovery.signal", nil, 0o600),
+		data.WriteFile(signal, nil, 0o600),
 	)
+}
+
+// keptWAL makes the server retain new WAL until a receiver creates a slot, because a backup has
+// none. The setting must outlast the recovery, and any restart before a receiver comes.
+func (j *restoreJob) keptWAL() string {
+	if old := j.contents.Settings["wal_keep_size"]; j.Standby || enoughKept.MatchString(old) {
+		return ""
+	}
+	return confLines(map[string]string{"wal_keep_size": "1GB"})
+}
+
+// restoreCommand returns the value of restore_command.
+func (j *restoreJob) restoreCommand() string {
+	return strings.ReplaceAll(ShellLine(j.Command...), "%", "%%") + " %f %p"
+}
+
+// standbySettings are permanent. A standby must outlast an outage of the log, so a failure to fetch
+// WAL does not stop it. Promote checks that it has everything.
+func (j *restoreJob) standbySettings() string {
+	return confLines(map[string]string{
+		"restore_command":          j.restoreCommand() + " || exit 1",
+		"primary_conninfo":         cmp.Or(j.Primary, j.Settings["primary_conninfo"]),
+		"primary_slot_name":        j.Settings["primary_slot_name"],
+		"recovery_target":          "",
+		"recovery_target_lsn":      "",
+		"recovery_target_name":     "",
+		"recovery_target_time":     "",
+		"recovery_target_xid":      "",
+		"recovery_target_timeline": "latest",
+	})
 }
 
 // recoverySettings overrides whatever an earlier recovery has left in the backup's configuration.
@@ -70,7 +102,7 @@ func (j *restoreJob) recoverySettings() string {
 		lsn = j.plan.Last.String()
 	}
 	lines := confLines(map[string]string{
-		"restore_command":           strings.ReplaceAll(ShellLine(j.Command...), "%", "%%") + " %f %p",
+		"restore_command":           j.restoreCommand(),
 		"recovery_end_command":      removeTemporary,
 		"archive_cleanup_command":   "",
 		"recovery_min_apply_delay":  "0",
@@ -84,8 +116,6 @@ func (j *restoreJob) recoverySettings() string {
 		// With hot standby off, no client sees an old state, and limits such as max_connections
 		// need not match the WAL.
 		"hot_standby": "off",
-		// A backup has no slots. This setting retains new WAL until a receiver creates a slot.
-		"wal_keep_size": "1GB",
 	})
 	// PostgreSQL rejects an empty target after a real one.
 	lines += confLines(map[string]string{"recovery_target_lsn": lsn})

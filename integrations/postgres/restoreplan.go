@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Target is the state to restore. Set at most one of Time, LSN, XID and Name. The zero Target is
-// the end of the latest timeline.
+// Target is the state to restore. Set at most one of Time, LSN, XID, Name and Immediate. The zero
+// Target is the end of the latest timeline.
 type Target struct {
 	// Time selects the transactions that ended at or before this time, by the server's clock.
 	Time time.Time
@@ -23,6 +23,8 @@ type Target struct {
 	Before bool
 	// Name is a restore point, made with pg_create_restore_point.
 	Name string
+	// Immediate stops recovery as soon as the backup is consistent.
+	Immediate bool
 	// Timeline defaults to the latest one.
 	Timeline Timeline
 	// Backup is the ID of the backup to use. The default is the newest one that reaches the target.
@@ -34,9 +36,12 @@ var (
 	numberPattern = regexp.MustCompile(`^\d+$`)
 )
 
-// ParseTarget parses a time (with a zone), an LSN, a transaction ID or the name of a restore point.
-// A name that looks like one of the other forms needs the prefix "name:".
+// ParseTarget parses "latest", "immediate", a time (with a zone), an LSN, a transaction ID or the
+// name of a restore point. A name that looks like one of the other forms needs the prefix "name:".
 func ParseTarget(text string) (Target, error) {
+	if text == "latest" || text == "immediate" {
+		return Target{Immediate: text == "immediate"}, nil
+	}
 	if lsn, err := ParseLSN(text); err == nil && lsn != 0 {
 		return Target{LSN: lsn}, nil
 	}
@@ -76,6 +81,8 @@ func (t Target) String() string {
 		return fmt.Sprint("transaction ", t.XID)
 	case t.Name != "":
 		return fmt.Sprintf("restore point %q", t.Name)
+	case t.Immediate:
+		return "the end of the backup"
 	}
 	return "the last commit"
 }
@@ -125,7 +132,8 @@ type RestorePlan struct {
 	tablespaces *[]newTablespace
 }
 
-// PlanRestore chooses the newest backup that reaches the target without a gap.
+// PlanRestore chooses the newest backup that reaches the target without a gap. It takes a damaged
+// one only if no other precedes the target.
 //
 // It finds the target by reading the WAL. PostgreSQL could find the target too, but cannot choose
 // the backup, and reports a wrong target only after everything has been downloaded and replayed.
@@ -188,6 +196,10 @@ func (s *Snapshot) candidates(ctx context.Context, t Target) ([]RestoreWindow, e
 	if len(windows) == 0 {
 		return none(" that ended before %v", t)
 	}
+	damaged := func(w RestoreWindow) bool { return w.Backup.Damaged }
+	if intact := slices.DeleteFunc(slices.Clone(windows), damaged); len(intact) > 0 {
+		windows = intact
+	}
 	slices.SortFunc(windows, func(a, b RestoreWindow) int { return cmp.Compare(b.Backup.End, a.Backup.End) })
 	return windows, nil
 }
@@ -206,6 +218,9 @@ func (s *Snapshot) choose(ctx context.Context, windows []RestoreWindow, t Target
 			"check the target and the timeline", t, t.Timeline, searched)
 	}
 	w := windows[0] // An older backup cannot reach further.
+	if t.Immediate {
+		t.LSN = w.Backup.End
+	}
 	plan, reached := RestorePlan{Backup: w.Backup, Timeline: t.Timeline, End: w.To}, false
 	switch {
 	case t.LSN > w.To && w.Complete:

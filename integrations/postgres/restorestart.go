@@ -43,7 +43,7 @@ func FindPgCtl(ctx context.Context, dir string, major int) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("the backup needs PostgreSQL %d, but found no such version at %s; "+
-		"install it, name its directory with --pg-bin, or use --no-start", major, strings.Join(places, ", "))
+		"install it, name its directory with --pg-bin, or restore with --no-start", major, strings.Join(places, ", "))
 }
 
 // CheckAccess returns an error if Owner cannot run Command, read the files in Reads, or reach Dir
@@ -147,8 +147,8 @@ type Promoted struct {
 	Port     string
 }
 
-// Start returns when the server has become a primary. It does not log in. If ctx ends first, the
-// server keeps running.
+// Start returns when the server has become a primary, or when a standby has started. It does not
+// log in. If ctx ends first, the server keeps running.
 func (l Launcher) Start(ctx context.Context, id Identity) (Promoted, error) {
 	// An included file might set data_directory, and so start the original server.
 	cmd := l.command(ctx, "start", "--silent", "-D", l.Dir, "-l", filepath.Join(l.Dir, RecoveryLog),
@@ -166,7 +166,9 @@ func (l Launcher) Start(ctx context.Context, id Identity) (Promoted, error) {
 			return Promoted{}, l.failure("the server stopped during recovery")
 		}
 		timeline, lsn := l.newestFiles(id)
-		if strings.TrimSpace(lines[7]) == "ready" { // Without hot_standby, only a primary is ready.
+		// Without hot_standby, only a primary is ready.
+		status := strings.TrimSpace(lines[7])
+		if status == "ready" || status == "standby" && pathExists(filepath.Join(l.Dir, "standby.signal")) {
 			_ = os.RemoveAll(filepath.Join(l.Dir, "pg_wal", prefetchDir)) // The prefetcher also does this.
 			return Promoted{timeline, lines[3]}, nil
 		}

@@ -17,7 +17,7 @@ const maxInspectBytes = 64 << 20
 //
 //  1. The server has the log's identity.
 //  2. Its timeline is not an outdated one, and its history agrees with the log's.
-//  3. Its timeline does not abandon a commit that is in the log.
+//  3. No seal excludes its timeline, and that timeline abandons no commit that is in the log.
 //  4. It has written at least as far as the log, and the last bytes are equal.
 //  5. It still has the next byte.
 type resumption struct {
@@ -34,10 +34,7 @@ func (r *resumption) plan(ctx context.Context) (catalog, error) {
 	if err := r.log.Identity().Admits(r.server.Identity); err != nil {
 		return catalog{}, err
 	}
-	if err := r.checkHistory(ctx); err != nil {
-		return catalog{}, err
-	}
-	if err := r.checkFork(ctx); err != nil {
+	if err := r.checkTimeline(ctx); err != nil {
 		return catalog{}, err
 	}
 	from, err := r.startingPoint(ctx)
@@ -54,6 +51,9 @@ func (r *resumption) plan(ctx context.Context) (catalog, error) {
 	// commits.
 	next.Extents = append(slices.Clone(next.Extents), extent{from, next.endPosition()})
 	next.Histories = maps.Clone(next.Histories)
+	if from.Timeline == r.server.timeline {
+		next.Seal = Seal{}
+	}
 	if start, ok := next.Refused[from.Timeline]; ok {
 		if span, _ := r.lineage.Find(from.Timeline); span.Start != start {
 			r.warn("a refused server has the same timeline number, so pg_rewind cannot repair that server; "+
@@ -83,7 +83,14 @@ func (r *resumption) refusal() catalog {
 // primary's timeline. It changes nothing.
 func (s *Snapshot) checkTimeline(ctx context.Context, c *conn, server serverState) error {
 	r := resumption{Receiver: &Receiver{}, log: &appender{Snapshot: *s}, conn: c, server: server}
+	return r.checkTimeline(ctx)
+}
+
+func (r *resumption) checkTimeline(ctx context.Context) error {
 	if err := r.checkHistory(ctx); err != nil {
+		return err
+	}
+	if err := r.checkSeal(); err != nil {
 		return err
 	}
 	return r.checkFork(ctx)
@@ -218,10 +225,8 @@ func (r *resumption) slotStart(ctx context.Context) (Span, error) {
 	return Span{r.fileTimeline(start), start, start}, err
 }
 
-// fileTimeline returns the latest timeline within the segment that contains lsn. Only that timeline
-// is sure to have a file for the segment, because a promotion renames the parent timeline's file.
 func (r *resumption) fileTimeline(lsn LSN) Timeline {
-	return r.lineage.At(r.server.SegmentStart(lsn) + LSN(r.server.SegmentBytes) - 1).Timeline
+	return r.lineage.fileTimeline(r.server.Identity, lsn)
 }
 
 // open streams a range of the server's WAL. If a later segment has no file for the requested

@@ -1,8 +1,8 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,8 +10,8 @@ import (
 	"github.com/btrlog/btrlog"
 )
 
-// Retention says which backups to keep. A backup stays if either Keep or KeepFor requires it. The
-// zero Retention keeps all backups and all WAL.
+// Retention says which backups to keep. A backup stays if either Keep or KeepFor requires it, or if
+// such a backup builds on it. The zero Retention keeps all backups and all WAL.
 type Retention struct {
 	// Keep is the number of newest backups to keep.
 	Keep int
@@ -21,14 +21,14 @@ type Retention struct {
 }
 
 // expired returns the backups that no rule keeps. Only backups that can restore the latest timeline
-// count, so a backup on an abandoned branch never displaces a useful one.
+// count, so a backup that is damaged or on an abandoned branch never displaces a useful one.
 func (r Retention) expired(windows []RestoreWindow, now time.Time) (expired []Backup) {
 	var kept int
 	var complete, oldEnough bool
 	for _, w := range slices.Backward(windows) {
 		if r != (Retention{}) && complete && oldEnough && kept >= r.Keep {
 			expired = append(expired, w.Backup)
-		} else if w.To != 0 {
+		} else if w.To != 0 && !w.Backup.Damaged {
 			kept++
 			complete = complete || w.Complete
 			oldEnough = r.KeepFor == 0 || now.Sub(w.Backup.Finished) >= r.KeepFor
@@ -56,12 +56,9 @@ func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention
 	if err != nil {
 		return nil, err
 	}
-	// The backups' times are on the server's clock. If this host's clock were ahead, they would all
-	// look old. So use the earlier of the two clocks, which errs towards keeping backups.
-	present := slices.MinFunc([]time.Time{now, s.EndTime()}, time.Time.Compare)
 	// Delete the descriptors first, then the parts, and then the WAL. If the descriptors were
 	// deleted later, a crash would leave a listed backup that cannot be restored.
-	expired, store := r.expired(windows, present), s.backupStore(DefaultPatience)
+	expired, store := r.expired(windows, s.present(now)), s.backupStore(DefaultPatience)
 	var index *backupIndex
 	err = store.update(ctx, func(x *backupIndex) error {
 		index = x
@@ -71,21 +68,30 @@ func pruneAt(ctx context.Context, client *btrlog.Client, log string, r Retention
 	if err != nil {
 		return nil, err
 	}
-	if err := store.collect(ctx, index, now); err != nil || r == (Retention{}) {
+	expired = slices.DeleteFunc(expired, func(b Backup) bool { return index.has(b.ID) })
+	err = store.collect(ctx, index, now)
+	if err != nil || r == (Retention{}) || len(index.Backups) == 0 || s.end.endPosition() == 0 {
 		return expired, err
 	}
-	return expired, s.trimFor(ctx, index)
+	return expired, s.trimBefore(ctx, s.neededBy(index))
 }
 
+// discard spares the expired backups on which a kept or a running one builds.
 func (x *backupIndex) discard(expired []Backup, now time.Time) {
-	for _, b := range expired {
-		x.Backups = slices.DeleteFunc(x.Backups, func(other Backup) bool { return other.ID == b.ID })
-		x.Garbage[b.ID] = now
-	}
+	needed := map[string]bool{}
 	for id, lease := range x.Running {
 		if now.Sub(lease.Renewed) > leaseFor {
 			delete(x.Running, id)
-			x.Garbage[id] = now
+			x.Garbage[cmp.Or(lease.Home, id)] = now
+		} else {
+			needed[lease.Parent] = true
+		}
+	}
+	for i, b := range slices.Backward(x.Backups) { // A parent was complete before its child.
+		if !needed[b.ID] && slices.ContainsFunc(expired, func(e Backup) bool { return e.ID == b.ID }) {
+			x.Backups, x.Garbage[b.dir()] = slices.Delete(x.Backups, i, i+1), now
+		} else {
+			needed[b.Parent] = true
 		}
 	}
 }
@@ -108,36 +114,4 @@ func (b backupStore) collect(ctx context.Context, index *backupIndex, now time.T
 		}
 	}
 	return nil
-}
-
-// trimFor trims the log below everything that the index needs. The snapshot must have been taken
-// before the index was read. A backup that is not in the index yet then needs only WAL that is
-// newer than the snapshot.
-func (s *Snapshot) trimFor(ctx context.Context, index *backupIndex) error {
-	if len(index.Backups) == 0 || s.end.endPosition() == 0 {
-		return nil
-	}
-	needed := s.end.endPosition() - 1
-	for _, lease := range index.Running {
-		needed = min(needed, lease.Position)
-	}
-	for _, b := range index.Backups {
-		// Every timeline that descends from the backup comes later in the log.
-		from := s.Identity().SegmentStart(b.Start)
-		for _, e := range s.end.Extents {
-			if e.Timeline == b.Timeline && e.End > from {
-				needed = min(needed, e.position(max(from, e.Start)))
-			}
-		}
-	}
-	// Keep the catalog of the first kept chunk, not just the latest one. If the nodes are lost, any
-	// chunk may become the end of the log.
-	first, err := s.chunkAt(ctx, needed)
-	if errors.Is(err, btrlog.ErrTrimmed) {
-		return nil
-	}
-	if err != nil || first.catalog <= s.info.TrimBefore {
-		return err
-	}
-	return s.client.Trim(ctx, s.info.Name, min(first.catalog, s.end.catalogAt))
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
@@ -14,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/btrlog/btrlog/integrations/postgres/internal/libpq"
 )
 
 const (
@@ -68,53 +69,16 @@ type host struct {
 // The driver implements target_session_attrs with SQL, which a replication connection rejects. This
 // package checks the server's role itself. It always selects the primary.
 func parseHosts(dsn string) ([]host, error) {
-	all, err := pgconn.ParseConfig(dsn)
+	configs, err := libpq.Hosts(dsn)
 	if err != nil {
 		return nil, err
 	}
-	all.ValidateConnect = nil
-	if all.ConnectTimeout == 0 {
-		all.ConnectTimeout = connectTimeout
-	}
-	if all.Database == "" {
-		all.Database = "postgres"
-	}
-	attempts := func(c *pgconn.Config) []*pgconn.FallbackConfig {
-		return append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
-	}
 	var hosts []host
-	for _, a := range attempts(all) {
-		address := net.JoinHostPort(a.Host, strconv.Itoa(int(a.Port)))
-		if slices.ContainsFunc(hosts, func(h host) bool { return h.address == address }) {
-			continue
-		}
-		// A host has two attempts if TLS is optional.
-		c := all.Copy()
-		own := slices.DeleteFunc(attempts(c), func(b *pgconn.FallbackConfig) bool {
-			return b.Host != a.Host || b.Port != a.Port
-		})
-		c.Host, c.Port, c.TLSConfig, c.Fallbacks = a.Host, a.Port, own[0].TLSConfig, own[1:]
-		c.Password = cmp.Or(passwordFor(dsn, c, c.Database), passwordFor(dsn, c, "replication"))
-		hosts = append(hosts, host{address, c})
+	for _, c := range configs {
+		c.ValidateConnect, c.ConnectTimeout = nil, cmp.Or(c.ConnectTimeout, connectTimeout)
+		hosts = append(hosts, host{net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port))), c})
 	}
 	return hosts, nil
-}
-
-// passwordFor returns the password for one host and database. The driver searches the password file
-// only for the first host, and ignores the entries for "replication" that libpq would use.
-func passwordFor(dsn string, c *pgconn.Config, database string) string {
-	format, escape := "%s host='%s' port=%d dbname='%s'", strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace
-	if strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://") {
-		format, escape = "%s?host=%s&port=%d&dbname=%s", url.PathEscape
-		if strings.Contains(dsn, "?") {
-			format = strings.Replace(format, "?", "&", 1)
-		}
-	}
-	own, err := pgconn.ParseConfig(fmt.Sprintf(format, dsn, escape(c.Host), c.Port, escape(database)))
-	if err != nil || strings.HasSuffix(strings.TrimSpace(dsn), "=") { // An empty value swallows the next word.
-		return c.Password
-	}
-	return own.Password
 }
 
 // connMode is a value of the connection parameter "replication".
@@ -138,7 +102,14 @@ func (h host) connect(ctx context.Context, mode connMode, name string) (*conn, e
 	config := h.config.Copy()
 	config.RuntimeParams["replication"] = string(mode)
 	config.RuntimeParams["application_name"] = name
+	// These sessions may rest for as long as a takeover, a replay or the object store takes.
+	config.RuntimeParams["idle_session_timeout"], config.RuntimeParams["statement_timeout"] = "0", "0"
+	config.Password = libpq.ForSCRAM(config.Password)
 	c, err := pgconn.ConnectConfig(ctx, config)
+	if isLoginError(err) && config.Password != h.config.Password {
+		config.Password = h.config.Password
+		c, err = pgconn.ConnectConfig(ctx, config)
+	}
 	if err != nil {
 		return nil, &connectError{h, err}
 	}
@@ -177,13 +148,23 @@ var attemptPrefix = regexp.MustCompile(`^\S+ \(\S+\): (dial error: |server error
 
 // connectPrimary tries each host of a connection string once.
 func connectPrimary(ctx context.Context, dsn string, mode connMode) (*conn, error) {
+	const standby = false
+	return connectAs(ctx, dsn, mode, standby)
+}
+
+// connectAs returns a connection to the first host that has the wanted role.
+func connectAs(ctx context.Context, dsn string, mode connMode, standby bool) (*conn, error) {
 	hosts, err := parseHosts(dsn)
 	if err != nil {
 		return nil, err
 	}
 	var errs []error
 	for _, h := range hosts {
-		c, err := h.connectIfPrimary(ctx, mode, toolName)
+		connect := h.connectIfPrimary
+		if standby {
+			connect = h.connectIfStandby
+		}
+		c, err := connect(ctx, mode, toolName)
 		if err == nil {
 			return c, nil
 		}
@@ -199,6 +180,15 @@ func (h host) connectIfPrimary(ctx context.Context, mode connMode, name string) 
 	if err == nil && c.isStandby() {
 		c.close()
 		return nil, fmt.Errorf("%s: %w", h.address, errStandby)
+	}
+	return c, err
+}
+
+func (h host) connectIfStandby(ctx context.Context, mode connMode, name string) (*conn, error) {
+	c, err := h.connect(ctx, mode, name)
+	if err == nil && !c.isStandby() {
+		c.close()
+		return nil, fmt.Errorf("%s: the server is the primary, not a standby", h.address)
 	}
 	return c, err
 }

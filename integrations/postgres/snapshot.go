@@ -162,13 +162,21 @@ func (s *Snapshot) Timelines() []Timeline {
 }
 
 // NextTimeline returns the timeline that a restored server starts. It is above every timeline that
-// the log has received or a receiver has refused.
+// the log has received, a receiver has refused, or a seal has promised.
 func (s *Snapshot) NextTimeline() Timeline {
-	return slices.Max(slices.AppendSeq(append(s.Timelines(), 0), maps.Keys(s.end.Refused))) + 1
+	return slices.Max(slices.AppendSeq(append(s.Timelines(), s.end.Seal.Next), maps.Keys(s.end.Refused))) + 1
 }
 
 // History returns the history file of a timeline, if the log has it. The caller owns the slice.
 func (s *Snapshot) History(timeline Timeline) ([]byte, bool) { return s.end.history(timeline) }
+
+// historyOrPlaceholder is like History for a timeline that the log may have skipped.
+func (s *Snapshot) historyOrPlaceholder(timeline Timeline) []byte {
+	if file, ok := s.History(timeline); ok {
+		return file
+	}
+	return []byte(placeholderHistory)
+}
 
 // Lineage returns a timeline's ancestry. It returns ErrNoFile for an unknown timeline.
 func (s *Snapshot) Lineage(timeline Timeline) (Lineage, error) { return s.end.lineage(timeline) }

@@ -27,6 +27,9 @@ type Status struct {
 	Abandoned []Span `json:"abandoned"`
 	// Backups counts the base backups of all timelines, whether or not they are usable.
 	Backups int `json:"backups"`
+	Freshness
+	// Seal is set while the log waits for the promotion of a standby.
+	Seal Seal `json:"seal,omitzero"`
 	// Receiver is nil if no receiver has ever streamed.
 	Receiver *WriterStatus `json:"receiver"`
 	// Primary is nil if the primary could not be queried. PrimaryError then says why.
@@ -117,7 +120,7 @@ func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Sta
 		return nil, err
 	}
 	status := &Status{
-		Log: log, Identity: s.Identity(), EndTime: s.EndTime(), snapshot: s,
+		Log: log, Seal: s.end.Seal, Identity: s.Identity(), EndTime: s.EndTime(), snapshot: s,
 		Stored: []Span{}, Missing: []Span{}, Restorable: []RestorableRange{}, Abandoned: []Span{},
 	}
 	if status.Timeline, status.End = s.End(); status.Timeline == 0 {
@@ -141,6 +144,9 @@ func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Sta
 		return nil, err
 	}
 	status.Backups = len(windows)
+	if status.Freshness, err = s.freshness(ctx); err != nil {
+		return nil, err
+	}
 	// Of the windows that end at the same LSN, the earliest contains the others.
 	slices.SortFunc(windows, func(a, b RestoreWindow) int { return cmp.Compare(a.Backup.End, b.Backup.End) })
 	var covered LSN

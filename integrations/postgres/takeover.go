@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -71,6 +72,11 @@ func (r *Receiver) takeOver(ctx context.Context, c *conn) error {
 	if err := c.belongsTo(ctx, r.identity); err != nil {
 		return err
 	}
+	if r.suspect[c.host.address] {
+		if err := r.judgeAgain(ctx, c); err != nil {
+			return err
+		}
+	}
 	silentFor, err := r.awaitSilence(ctx, c.host)
 	if err != nil {
 		return err
@@ -88,6 +94,25 @@ func (r *Receiver) takeOver(ctx context.Context, c *conn) error {
 	r.owned = &appender{Snapshot: Snapshot{client: r.client}, writer: w}
 	r.owned.waiting = func(err error) { r.problem("", "commits are waiting for the log's nodes", err) }
 	return nil
+}
+
+// judgeAgain returns the refusal of a server that was refused before, without opening the log. A
+// receiver that refuses its server is silent, so two of them would otherwise fence each other until
+// an operator acts.
+func (r *Receiver) judgeAgain(ctx context.Context, c *conn) error {
+	s, err := OpenSnapshot(ctx, r.client, r.config.Log)
+	if err != nil {
+		return err
+	}
+	server, err := c.identify(ctx)
+	if err != nil {
+		return err
+	}
+	again := resumption{Receiver: r, log: &appender{Snapshot: *s}, conn: c, server: server}
+	if _, err = again.plan(ctx); isRefusal(err) && !maps.Equal(again.refusal().Refused, s.end.Refused) {
+		return nil // The log must remember this timeline.
+	}
+	return err
 }
 
 // awaitSilence waits until the writer has been silent long enough to justify a takeover, and

@@ -90,6 +90,12 @@ func (l Lineage) At(lsn LSN) Span {
 	return l[len(l)-1]
 }
 
+// fileTimeline returns the latest timeline within the segment that contains lsn. Only that timeline
+// is sure to have a file for the segment, because a promotion renames the parent timeline's file.
+func (l Lineage) fileTimeline(id Identity, lsn LSN) Timeline {
+	return l.At(id.SegmentStart(lsn) + LSN(id.SegmentBytes) - 1).Timeline
+}
+
 // Find returns the span of a timeline, if the timeline is part of the lineage.
 func (l Lineage) Find(timeline Timeline) (Span, bool) {
 	for _, span := range l {

@@ -31,6 +31,9 @@ type vault struct {
 
 const vaultLog, vaultRoot = "postgres", "some/root"
 
+// vaultWindow is small, so that the nodes soon drop their copies of archived records.
+const vaultWindow = 32
+
 func newVault(t *testing.T, o pgtest.Options) *vault {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*pgtest.Patience)
@@ -38,7 +41,7 @@ func newVault(t *testing.T, o pgtest.Options) *vault {
 	v := &vault{t: t, ctx: ctx, unfollow: func() {}}
 	v.Cluster = pgtest.NewCluster(t, func(c *node.Config) { c.Root = vaultRoot })
 	v.client = v.Client(func(c *btrlog.Config) { c.Root = vaultRoot })
-	_, err := v.client.Create(ctx, vaultLog, btrlog.LogOptions{Positions: true, SegmentBytes: 1 << 20})
+	_, err := v.client.Create(ctx, vaultLog, btrlog.LogOptions{Positions: true, SegmentBytes: 1 << 20, Window: vaultWindow})
 	v.check(err)
 	o.Settings = append([]string{
 		"synchronous_standby_names = 'btrlog'", "wal_keep_size = 1GB", "unix_socket_directories = ''",

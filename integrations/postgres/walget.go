@@ -18,6 +18,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/btrlog/btrlog/integrations/postgres/internal/pgdata"
 )
 
 // WALOptions selects the WAL that GetWAL serves. The zero value suits a recovery to the end of the
@@ -113,15 +115,21 @@ func (s *Snapshot) GetWAL(ctx context.Context, name, path string, o WALOptions) 
 		return fmt.Errorf("%w: log %q belongs to %v, but the data directory belongs to system %d; "+
 			"check the log's name", ErrWrongServer, s.info.Name, id, o.SystemID)
 	case historyNamePattern.MatchString(name):
+		if err := pgdata.DropReservations(filepath.Dir(filepath.Dir(path))); err != nil {
+			return err
+		}
 		return s.getHistory(name, path, o)
 	case !segmentNamePattern.MatchString(name):
 		return fmt.Errorf("%w: %q is neither a segment nor a history file", ErrNoFile, name)
 	}
 	span, err := s.servedFrom(name, o)
+	whole := span.Start + LSN(id.SegmentBytes)
+	if end := s.end.last().End; s.end.cut != nil && whole > end && (o.Until == 0 || o.Until > end) {
+		return fmt.Errorf("%w after %v: %w", ErrGap, end, s.end.cut)
+	}
 	if err != nil {
 		return err
 	}
-	whole := span.Start + LSN(id.SegmentBytes)
 	if span.End = min(span.End, whole); span.End < whole && o.NoTail {
 		return fmt.Errorf("%w: %s is incomplete, and a standby gets it only with --tail", ErrNoFile, name)
 	}

@@ -42,6 +42,9 @@ var CompressModules = []Module{
 var PostgresModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the log that stores the WAL"},
 	{"github.com/jackc/pgx/v5", "MIT", "connection strings, TLS, SCRAM and the framing of PostgreSQL's protocol"},
+	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd for backups"},
+	{"github.com/xdg-go/scram", "Apache-2.0", "the server's side of SCRAM, which pgx lacks"},
+	{"github.com/xdg-go/stringprep", "Apache-2.0", "SASLprep, with which PostgreSQL normalizes passwords"},
 }
 
 // MountModules lists the allowed direct dependencies of the file system.

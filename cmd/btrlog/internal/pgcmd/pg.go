@@ -32,7 +32,8 @@ Additional exit codes of these commands, except wal-get:
   6  a range of WAL is missing
   7  the server or the log's nodes rejected the login, or a privilege is missing
   8  the log's nodes or the object store are unavailable; try again
-  9  doctor found a problem`
+  9  doctor found a problem, promote found unsafe settings, or verify found damage
+ 10  the log is sealed for another standby`
 
 // The exit codes in pgLong.
 const (
@@ -43,6 +44,7 @@ const (
 	exitDenied      = 7
 	exitUnavailable = 8
 	exitProblem     = 9
+	exitSealed      = 10
 )
 
 // pgOptions holds the flags that all pg commands share.
@@ -59,7 +61,8 @@ func Command() *cobra.Command {
 	o.Flags(cmd)
 	cmd.PersistentFlags().StringVar(&o.log, "log", "postgres", "`name` of the log that stores the WAL")
 	cli.Grouped(cmd, "Protect", pgInit(&o), pgRun(&o), pgDoctor(&o), pgStatus(&o))
-	cli.Grouped(cmd, "Back up and restore", pgBackup(&o), pgRestore(&o), pgWALGet(&o))
+	cli.Grouped(cmd, "Fail over and replicate", pgPromote(&o), pgServe(&o))
+	cli.Grouped(cmd, "Back up and restore", pgBackup(&o), pgVerify(&o), pgRestore(&o), pgWALGet(&o), pgTrim(&o))
 	for _, sub := range cmd.Commands() {
 		run := sub.RunE
 		sub.RunE = func(cmd *cobra.Command, args []string) error { return pgError(run(cmd, args)) }
@@ -97,6 +100,10 @@ func pgError(err error) error {
 		return &cli.Coded{Err: err, Code: exitDiverged}
 	case errors.Is(err, postgres.ErrGap):
 		return &cli.Coded{Err: err, Code: exitGap}
+	case errors.Is(err, postgres.ErrUnprotected), errors.Is(err, postgres.ErrCorrupt):
+		return &cli.Coded{Err: err, Code: exitProblem}
+	case errors.Is(err, postgres.ErrSealed):
+		return &cli.Coded{Err: err, Code: exitSealed}
 	case postgres.IsDenied(err), errors.Is(err, btrlog.ErrDenied):
 		return &cli.Coded{Err: err, Code: exitDenied}
 	case errors.Is(err, btrlog.ErrUnavailable):

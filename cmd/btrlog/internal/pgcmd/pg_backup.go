@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,7 +24,10 @@ backup's WAL stays in the log, so 'btrlog pg run' must be running.
 Without --keep or --keep-for, all backups and all WAL are kept. With either flag, the
 command cleans up after a successful backup. It deletes the backups that neither flag
 keeps, and trims the WAL before the oldest remaining backup. Backups from other tools do
-not protect WAL from this trim.`
+not protect WAL from this trim.
+
+Each of --compress, --incremental, --resume, --standby and --allow-bad-pages stores a format
+that release 0.2.0 cannot read. Upgrade every host that runs 'btrlog pg' first.`
 
 func pgBackup(o *pgOptions) *cobra.Command {
 	var config postgres.BackupConfig
@@ -32,10 +37,11 @@ func pgBackup(o *pgOptions) *cobra.Command {
 		Use:     "backup [DSN]",
 		Short:   "Take a base backup, and delete old backups and WAL",
 		Long:    pgBackupLong,
-		Example: `  btrlog pg backup 'host=db1 user=btrlog' --keep 2 --keep-for 168h`,
+		Example: `  btrlog pg backup 'host=db1 user=btrlog' --keep 2 --keep-for 168h
+  btrlog pg backup 'host=db1,db2 user=btrlog' --standby --compress --resume --jobs 8`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if retention.Keep < 0 || retention.KeepFor < 0 || config.Patience <= 0 {
-				return cli.Usagef("--keep, --keep-for and --wait must be positive")
+			if retention.Keep < 0 || retention.KeepFor < 0 || config.Patience <= 0 || config.Jobs <= 0 {
+				return cli.Usagef("--keep, --keep-for, --wait and --jobs must be positive")
 			}
 			return optionalDSN(cmd, args)
 		},
@@ -56,6 +62,9 @@ func pgBackup(o *pgOptions) *cobra.Command {
 			}
 			fmt.Fprintf(out, "backup %s: %s, restorable from %v on timeline %d\n",
 				b.ID, cli.HumanBytes(b.Bytes), b.End, b.Timeline)
+			if notes := backupNotes(b); notes != "" {
+				fmt.Fprintf(out, "it is %s\n", notes)
+			}
 			deleted, err := postgres.Prune(ctx, client, o.log, retention)
 			for _, old := range deleted {
 				fmt.Fprintf(out, "deleted backup %s\n", old.ID)
@@ -70,6 +79,14 @@ func pgBackup(o *pgOptions) *cobra.Command {
 	f.IntVar(&retention.Keep, "keep", 0, "keep this `number` of backups")
 	f.DurationVar(&retention.KeepFor, "keep-for", 0, "keep enough to restore to any time this far back, such as 168h")
 	f.BoolVar(&config.Fast, "fast", false, "start with an immediate checkpoint, which adds load to the server")
+	f.BoolVar(&config.Compress, "compress", false, "compress the backup with zstd")
+	f.IntVar(&config.Jobs, "jobs", postgres.DefaultJobs, "`number` of parts, of 16 MiB each, to compress and upload at once")
+	f.BoolVar(&config.Resume, "resume", false, "keep the upload if the backup fails, and reuse the upload of such a backup")
+	f.BoolVar(&config.Standby, "standby", false, "copy the first standby among the DSN's hosts instead of the primary")
+	f.BoolVar(&config.Incremental, "incremental", false,
+		"copy only what has changed since the last backup; needs PostgreSQL 17 and summarize_wal = on")
+	f.BoolVar(&config.AllowBadPages, "allow-bad-pages", false,
+		"finish although pages have wrong checksums; such a backup is marked, and displaces no other")
 	f.DurationVar(&config.Patience, "wait", postgres.DefaultPatience,
 		"maximum wait for an absent receiver or a failing object store")
 	f.BoolVar(&list, "list", false, "only list the backups, with the point each can restore to on the latest timeline")
@@ -87,12 +104,37 @@ func listPGBackups(ctx context.Context, out io.Writer, client *btrlog.Client, lo
 		return err
 	}
 	rows := [][]string{{"ID", "SIZE", "TIMELINE", "FINISHED", "FROM", "TO"}}
+	annotated := slices.ContainsFunc(windows, func(w postgres.RestoreWindow) bool { return w.Backup.Home != "" })
+	if annotated {
+		rows[0] = append(rows[0], "NOTES")
+	}
 	for _, w := range windows {
 		b, to := w.Backup, fmt.Sprintf("%v (%s)", w.To, cli.OrElse(w.Complete, "the last commit", "a gap follows"))
 		rows = append(rows, []string{b.ID, cli.HumanBytes(b.Bytes), fmt.Sprint(b.Timeline), cli.Stamp(b.Finished),
 			b.End.String(), cli.OrElse(w.To != 0, to, fmt.Sprint("unusable for timeline ", latest))})
+		if annotated {
+			rows[len(rows)-1] = append(rows[len(rows)-1], cli.OrDash(backupNotes(b)))
+		}
 	}
 	return cli.PrintRows(out, rows)
+}
+
+// backupNotes says how a backup differs from a plain one.
+func backupNotes(b postgres.Backup) string {
+	var notes []string
+	if b.Damaged {
+		notes = append(notes, "DAMAGED by bad pages")
+	}
+	if b.Parent != "" {
+		notes = append(notes, "incremental on "+b.Parent)
+	}
+	if b.Standby {
+		notes = append(notes, "from a standby")
+	}
+	if b.StoredBytes != 0 {
+		notes = append(notes, "stored in "+cli.HumanBytes(b.StoredBytes))
+	}
+	return strings.Join(notes, ", ")
 }
 
 // byteMeter shows the progress of a step that can take hours. Without a terminal, it prints an

@@ -30,7 +30,12 @@ backup that reaches the target, downloads it, starts PostgreSQL, and waits for t
 recovery. Without --to, it restores every acknowledged commit. Make sure first that the
 old primary has stopped.
 
+With --standby, the directory becomes a standby instead. It replays the log's complete
+segments, and streams from --primary, which may be 'btrlog pg serve'.
+
 The forms of --to are:
+  latest                    every acknowledged commit, which is the default
+  immediate                 the end of the backup
   '2030-01-31 14:05:00+01'  the transactions that ended by this time; the zone is required
   16/B374D848               the WAL records that start before this LSN
   7351                      everything through this transaction; see --before
@@ -74,7 +79,8 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 		Short: "Restore a server to its last commit, or to an earlier point",
 		Long:  pgRestoreLong,
 		Example: `  btrlog pg restore /var/lib/postgresql/restored
-  btrlog pg restore /srv/copy --to '2030-01-31 14:05:00+01' --port 5433 --set archive_mode=off`,
+  btrlog pg restore /srv/copy --to '2030-01-31 14:05:00+01' --port 5433 --set archive_mode=off
+  btrlog pg restore /srv/replica --standby --primary 'host=log1 port=5440 user=replica'`,
 		Args: cli.OneArg("the directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.restore.Dir = cli.Absolute(args[0])
@@ -92,14 +98,23 @@ func pgRestore(shared *pgOptions) *cobra.Command {
 	f.Uint32Var(&o.timeline, "timeline", 0, "`number` of the timeline to follow (default: the latest)")
 	f.StringVar(&o.backup, "backup", "", "`ID` of the backup to use (default: the newest that reaches the target)")
 	f.StringArrayVar(&o.tablespaces, "tablespace", nil, "move a tablespace, as `OLDDIR=NEWDIR`; may be repeated")
-	f.StringArrayVar(&o.settings, "set", nil, "add `NAME=VALUE` to postgresql.auto.conf; may be repeated")
 	f.Uint16Var(&o.port, "port", 0, "`port` of the restored server (default: that of the original)")
+	f.BoolVar(&o.noStart, "no-start", false, "only write the files; the server recovers when you start it")
+	f.BoolVar(&o.restore.Standby, "standby", false, "make the server a standby")
+	f.StringVar(&o.restore.Primary, "primary", "", "the standby's primary_conninfo, a `DSN` without a password")
+	o.serverFlags(cmd)
+	return cmd
+}
+
+// serverFlags defines the flags that verify shares.
+func (o *pgRestoreOptions) serverFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringArrayVar(&o.settings, "set", nil, "add `NAME=VALUE` to postgresql.auto.conf; may be repeated")
 	f.StringVar(&o.pgBin, "pg-bin", "", "`directory` that contains pg_ctl (default: PATH, then the usual places)")
 	f.StringVar(&o.user, "user", "", "`name` of the system user who owns the restored server; only for root")
-	f.BoolVar(&o.noStart, "no-start", false, "only write the files; the server recovers when you start it")
+	f.IntVar(&o.restore.Jobs, "jobs", postgres.DefaultJobs, "`number` of parts, of 16 MiB each, to download at once")
 	f.DurationVar(&o.restore.Patience, "wait", postgres.DefaultPatience,
 		"maximum wait for a failing object store during the download")
-	return cmd
 }
 
 func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
@@ -117,6 +132,14 @@ func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
 	if o.before && o.target.XID == 0 {
 		return cli.Usagef("--before needs a transaction ID in --to")
 	}
+	switch {
+	case o.restore.Standby && (o.target != postgres.Target{} || o.timeline != 0 || o.archiveOnly):
+		return cli.Usagef("a standby follows the log, so --standby excludes --to, --timeline and --archive-only")
+	case o.restore.Primary != "" && !o.restore.Standby:
+		return cli.Usagef("--primary needs --standby")
+	case dsnPassword.MatchString(o.restore.Primary):
+		return cli.Usagef("--primary contains a password; name a password file with passfile=FILE")
+	}
 	// A wrong zone or year would otherwise replay the very mistake that the user wants to undo.
 	if time.Until(o.target.Time) > time.Minute {
 		return cli.Usagef("--to %v is in the future; check the zone, or omit --to to restore everything", o.target)
@@ -126,6 +149,9 @@ func (o *pgRestoreOptions) parseTarget(cmd *cobra.Command) (err error) {
 }
 
 func (o *pgRestoreOptions) parseLists() error {
+	if o.restore.Jobs <= 0 {
+		return cli.Usagef("--jobs must be positive")
+	}
 	o.restore.Tablespaces, o.restore.Settings = map[string]string{}, map[string]string{}
 	for _, pair := range o.tablespaces {
 		from, to, _ := strings.Cut(pair, "=")
@@ -217,6 +243,9 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	if o.launcher.PgCtl, err = postgres.FindPgCtl(ctx, o.pgBin, s.Identity().Major); err != nil && !o.noStart {
 		return err
 	}
+	if o.restore.Standby {
+		plan.WAL = postgres.WALOptions{}
+	}
 	if o.restore.Command, err = o.restoreCommand(cmd, plan.WAL); err != nil {
 		return err
 	}
@@ -235,6 +264,10 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	}
 	if o.target.Time.After(s.EndTime()) {
 		fmt.Fprintf(out, "The log has no WAL from after %s.\n", cli.Stamp(s.EndTime()))
+	}
+	o.restore.Notify = func(message string) { fmt.Fprintf(stderr, "Warning: %s.\n", message) }
+	if plan.Backup.Damaged {
+		o.restore.Notify("this backup has pages with wrong checksums")
 	}
 	meter := newByteMeter(stderr, "downloaded")
 	o.restore.Progress = meter.show
@@ -264,6 +297,10 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 		}
 		return err
 	}
+	if o.restore.Standby {
+		fmt.Fprintf(out, "The server is running on port %s, as a standby.\n", server.Port)
+		return nil
+	}
 	if err := o.launcher.Verify(ctx, s, plan, server); err != nil {
 		return err
 	}
@@ -280,7 +317,7 @@ func (o *pgRestoreOptions) checkHost(ctx context.Context, stderr io.Writer, s *p
 		}
 		fmt.Fprintf(stderr, "Warning: %v.\n", err) // The server may run elsewhere, as in a container.
 	}
-	if o.archiveOnly {
+	if o.archiveOnly || o.restore.Standby {
 		return nil
 	}
 	if receiving, _ := s.Receiving(ctx); receiving { // A warning is no reason to fail a restore.
@@ -300,6 +337,9 @@ func (o *pgRestoreOptions) checkSettings(settings map[string]string) error {
 }
 
 func (o *pgRestoreOptions) printNextStep(cmd *cobra.Command, plan postgres.RestorePlan, timeline postgres.Timeline) {
+	if o.restore.Standby {
+		return
+	}
 	out := cmd.OutOrStdout()
 	run := postgres.ShellLine(append([]string{"btrlog", "pg", "run", "DSN", "--log", o.log}, o.Given(cmd)...)...)
 	fmt.Fprintln(out, cli.OrElse(o.asynchronous,

@@ -63,6 +63,9 @@ func printPGStatus(w io.Writer, s *postgres.Status) {
 	if s.Primary != nil && s.Primary.Blocked != "" {
 		row("BLOCKED", "%s", s.Primary.Blocked)
 	}
+	if s.Seal != (postgres.Seal{}) {
+		row("SEALED", "%v", s.Seal)
+	}
 	row("log", "%s", s.Log)
 	row("belongs to", "%s", cli.OrElse(s.Identity.SystemID != 0, s.Identity.String(), "no server yet"))
 	if r := s.Receiver; r == nil {
@@ -98,6 +101,9 @@ func printPGStatus(w io.Writer, s *postgres.Status) {
 		row("abandoned", "%v", span)
 	}
 	row("backups", "%d", s.Backups)
+	if v := s.Verifications.Latest; !v.Time.IsZero() {
+		row("verified", "%s, at %s", cli.OrElse(v.Failed == "", "passed", "FAILED"), cli.Stamp(v.Time))
+	}
 	for _, r := range s.Restorable {
 		row("restorable", "%s to %s", point(r.Start, r.StartTime), point(r.End, r.EndTime))
 	}

@@ -1,0 +1,85 @@
+//go:build !nopg
+
+package pgcmd
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/postgres"
+)
+
+const pgPromoteLong = `Prepare the running standby in DIR to become the primary, without losing a commit. Run
+the command on the standby's host as the server's user, or as Patroni's pre_promote hook.
+If it succeeds, promote the standby with 'pg_ctl promote'. The receivers then follow it.
+
+The command first seals the log. From then on, the old primary cannot acknowledge a commit,
+even if it is alive. It then writes the WAL that the standby lacks into pg_wal, and waits
+until the standby has replayed it. You may repeat the command.
+
+The DSN names the standby first, with the receivers' role. The command refuses if commits
+do not have to wait for the log, by the standby's settings or by those of a primary among
+the DSN's other hosts. It changes nothing if it refuses the settings or the standby.
+
+Only one standby can hold the seal. If it dies before its promotion, run the command on
+another one with --replace. The replaced standby can no longer become the primary.`
+
+func pgPromote(o *pgOptions) *cobra.Command {
+	var config postgres.PromoteConfig
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "promote DIR [DSN]",
+		Short: "Seal the log, and bring a standby to its end",
+		Long:  pgPromoteLong,
+		Example: `  btrlog pg promote /srv/db 'host=localhost user=btrlog' && pg_ctl promote -D /srv/db
+  btrlog pg promote /srv/db 'host=localhost user=btrlog' --replace db2:5432`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 || args[0] == "" {
+				return cli.Usagef("name the standby's data directory")
+			}
+			if config.ReplaceAfter < 0 || config.Patience <= 0 {
+				return cli.Usagef("--replace-after and --wait must be positive")
+			}
+			if err := optionalDSN(cmd, args[1:]); err != nil {
+				return err
+			}
+			config.Dir, config.DSN, config.Log = args[0], dsnOf(args[1:]), o.log
+			return cli.AsUsage(config.Check())
+		},
+		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+			out, stderr := cmd.OutOrStdout(), cmd.ErrOrStderr()
+			meter := newByteMeter(stderr, "replayed")
+			config.Progress, config.Logger = meter.show, slog.New(slog.NewTextHandler(stderr, nil))
+			p, err := postgres.Promote(ctx, client, config)
+			switch meter.done(); {
+			case err != nil:
+			case asJSON:
+				err = cli.PrintJSON(out, p)
+			case p.Primary:
+				_, err = fmt.Fprintln(out, "This server is already the log's primary.")
+			default:
+				_, err = fmt.Fprintf(out, "Timeline %d is sealed for %s, which has replayed %s more, up to %v.\n"+
+					"Commits wait until it starts timeline %d:\n  %s\n", p.Seal.Timeline, p.Seal.Candidate,
+					cli.HumanBytes(int64(p.Replayed-p.From)), p.Replayed, p.Seal.Next,
+					postgres.ShellLine("pg_ctl", "promote", "-D", config.Dir))
+			}
+			return err
+		}),
+	}
+	f := cmd.Flags()
+	slotFlags(f, &config.Slot, &config.Name)
+	f.StringVar(&config.Candidate, "candidate", "", "the standby's `name` in the seal (default: host name and port)")
+	f.StringVar(&config.Replace, "replace", "", "take the seal from the candidate with this `name`")
+	f.DurationVar(&config.ReplaceAfter, "replace-after", 0,
+		"take the seal from any candidate that has held it this long without becoming the primary")
+	f.BoolVar(&config.AcceptUnprotected, "accept-unprotected", false,
+		"go on although commits did not have to wait for the log; such commits may be lost")
+	f.DurationVar(&config.Patience, "wait", postgres.DefaultPatience, "how long the standby's replay may stand still")
+	cli.JSONFlag(cmd, &asJSON, "one JSON object")
+	return cmd
+}

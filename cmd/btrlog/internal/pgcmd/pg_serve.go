@@ -1,0 +1,65 @@
+//go:build !nopg
+
+package pgcmd
+
+import (
+	"context"
+	"log/slog"
+	"net"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/postgres"
+)
+
+const pgServeLong = `Stream the log's WAL to standbys and to pg_receivewal, as a primary would. Point a
+standby's primary_conninfo at --listen. It gets committed WAL only, from the archive and
+then live, and follows every new timeline. It costs the primary nothing and needs no slot.
+The command keeps no state, so you may run it on several hosts.
+
+Clients log in with SCRAM. Each line of the file --users has the form NAME:PASSWORD. In
+place of the password, it may have a SCRAM verifier from pg_authid. With --ssl-cert and
+--ssl-key, TLS is required. All three files are read again for each connection.`
+
+func pgServe(o *pgOptions) *cobra.Command {
+	var config postgres.SenderConfig
+	var listen string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:     "serve",
+		Short:   "Stream WAL from the log to standbys",
+		Long:    pgServeLong,
+		Example: `  btrlog pg serve --listen :5440 --users /etc/btrlog/pg-users --ssl-cert tls.crt --ssl-key tls.key`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.Logger = cli.DaemonLogger(cmd, o.Verbose, asJSON, slog.LevelWarn)
+			config.Log, config.Logger = o.log, cli.DaemonLogger(cmd, o.Verbose, asJSON, slog.LevelInfo)
+			sender, err := postgres.NewSender(config)
+			if err != nil {
+				return cli.AsUsage(err)
+			}
+			return o.With(func(ctx context.Context, _ *cobra.Command, client *btrlog.Client, _ []string) error {
+				if _, err := client.Info(ctx, o.log); err != nil {
+					return err
+				}
+				listener, err := net.Listen("tcp", listen)
+				if err != nil {
+					return cli.Hint(err, "choose another address for --listen")
+				}
+				config.Logger.Info("serving WAL", "address", listener.Addr().String(), "tls", config.CertFile != "")
+				return sender.Serve(ctx, client, listener)
+			})(cmd, args)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&listen, "listen", "127.0.0.1:5440", "`address` (host:port) to which standbys connect")
+	f.StringVar(&config.UsersFile, "users", "", "`file` with a line NAME:PASSWORD for each user")
+	f.BoolVar(&config.Insecure, "no-login", false, "let everybody who reaches --listen read the whole database")
+	f.StringVar(&config.CertFile, "ssl-cert", "", "`file` with the server's certificate and its chain, as PEM")
+	f.StringVar(&config.KeyFile, "ssl-key", "", "`file` with the certificate's key, as PEM")
+	f.IntVar(&config.MaxClients, "max-clients", postgres.DefaultMaxClients, "highest `number` of sessions at once")
+	cli.JSONFlag(cmd, &asJSON, "log messages as lines of JSON")
+	return cmd
+}

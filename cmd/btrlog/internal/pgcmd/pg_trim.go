@@ -1,0 +1,68 @@
+//go:build !nopg
+
+package pgcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
+	"github.com/btrlog/btrlog/integrations/postgres"
+)
+
+const pgTrimLong = `Remove old WAL for good, if another tool takes your base backups. Give --before the start
+LSN of the oldest backup that you keep, or give --older-than more than that backup's age.
+The command never removes WAL that a backup of 'btrlog pg backup' needs.`
+
+func pgTrim(o *pgOptions) *cobra.Command {
+	var limit postgres.TrimLimit
+	var before string
+	cmd := &cobra.Command{
+		Use:   "trim",
+		Short: "Remove the WAL before an LSN or an age",
+		Long:  pgTrimLong,
+		Example: `  btrlog pg trim --before 16/B3000028
+  btrlog pg trim --older-than 360h`,
+		Args: cobra.NoArgs,
+		PreRunE: func(*cobra.Command, []string) (err error) {
+			if before != "" {
+				if limit.Before, err = postgres.ParseLSN(before); err != nil {
+					return cli.Usagef("--before: %w", err)
+				}
+			}
+			if (limit.Before == 0) == (limit.OlderThan == 0) || limit.OlderThan < 0 {
+				return cli.Usagef("give either --before or a positive --older-than")
+			}
+			return nil
+		},
+		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
+			heldBack, err := postgres.Trim(ctx, client, o.log, limit)
+			if err != nil {
+				return err
+			}
+			s, err := postgres.OpenSnapshot(ctx, client, o.log)
+			if err != nil {
+				return err
+			}
+			text := "The log has no WAL."
+			if latest, _ := s.End(); latest != 0 {
+				stored, _, err := s.Coverage(ctx, latest)
+				if err != nil {
+					return err
+				} else if len(stored) > 0 {
+					text = fmt.Sprintf("The log keeps the WAL from %v.", stored[0].Start)
+				}
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(),
+				text+cli.OrElse(heldBack, " A backup needs it; see 'btrlog pg backup --list'.", ""))
+			return err
+		}),
+	}
+	f := cmd.Flags()
+	f.StringVar(&before, "before", "", "keep the WAL from the segment of this `LSN` on")
+	f.DurationVar(&limit.OlderThan, "older-than", 0, "keep the WAL of this much time, such as 360h")
+	return cmd
+}

@@ -1,0 +1,76 @@
+package login
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/xdg-go/scram"
+)
+
+// iterations is PostgreSQL's default.
+const iterations = 4096
+
+// Users maps each name to what is needed to check its password.
+type Users map[string]scram.StoredCredentials
+
+var verifierForm = regexp.MustCompile(`^SCRAM-SHA-256\$(\d+):([^$]+)\$([^:]+):(.+)$`)
+
+// ParseUsers reads lines of the form NAME:SECRET. A secret is a password, or a SCRAM verifier as in
+// pg_authid. Empty lines and lines that start with '#' are skipped. No error quotes a secret.
+func ParseUsers(text string) (Users, error) {
+	users := Users{}
+	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+		if line = strings.TrimSuffix(line, "\r"); strings.TrimSpace(line) == "" || line[0] == '#' {
+			continue
+		}
+		name, secret, _ := strings.Cut(line, ":")
+		if _, twice := users[name]; name == "" || secret == "" || twice {
+			return nil, fmt.Errorf("line %d must have the form NAME:PASSWORD, with a name of its own", i+1)
+		}
+		credentials, err := parseSecret(name, secret)
+		if err != nil {
+			return nil, fmt.Errorf("line %d: %w", i+1, err)
+		}
+		users[name] = credentials
+	}
+	if len(users) == 0 {
+		return nil, errors.New("there is no line of the form NAME:PASSWORD")
+	}
+	return users, nil
+}
+
+func parseSecret(name, secret string) (c scram.StoredCredentials, err error) {
+	if !strings.HasPrefix(secret, mechanism+"$") {
+		client, err := scram.SHA256.NewClient("", secret, "")
+		if err != nil { // PostgreSQL uses a password that SASLprep rejects as it is.
+			client, err = scram.SHA256.NewClientUnprepped("", secret, "")
+		}
+		if err != nil {
+			return c, err
+		}
+		return client.GetStoredCredentialsWithError(factorsFor(name))
+	}
+	if parts := verifierForm.FindStringSubmatch(secret); parts != nil {
+		decode := func(text string) []byte {
+			data, bad := base64.StdEncoding.DecodeString(text)
+			err = errors.Join(err, bad)
+			return data
+		}
+		c.Iters, err = strconv.Atoi(parts[1])
+		c.Salt, c.StoredKey, c.ServerKey = string(decode(parts[2])), decode(parts[3]), decode(parts[4])
+	}
+	if err != nil || c.Iters < 1 || len(c.StoredKey) != sha256.Size || len(c.ServerKey) != sha256.Size {
+		return c, errors.New("the SCRAM verifier is incomplete; copy all of rolpassword from pg_authid")
+	}
+	return c, nil
+}
+
+func factorsFor(name string) scram.KeyFactors {
+	salt := sha256.Sum256([]byte(decoy + name))
+	return scram.KeyFactors{Salt: string(salt[:16]), Iters: iterations}
+}

@@ -1,0 +1,222 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+// peerPatience is how long Promote waits for the servers other than the candidate. After a failure
+// the old primary rarely answers, and the failover waits meanwhile.
+const peerPatience = 300 * time.Millisecond
+
+// PromoteConfig configures Promote. Log and Dir are required.
+type PromoteConfig struct {
+	// Source's DSN names the candidate first. It may go on to list the other servers, whose
+	// settings are then checked too if they answer at once.
+	Source
+	// Dir is the candidate's data directory. The caller must be its owner, or root.
+	Dir string
+	// Candidate is the name in the seal. The default is this host's name and the server's port.
+	Candidate string
+	// Replace names a candidate whose seal may be replaced. ReplaceAfter, if not zero, allows that
+	// for any seal of at least this age. A replaced candidate can no longer become the primary.
+	Replace      string
+	ReplaceAfter time.Duration
+	// AcceptUnprotected skips the check of the settings, and so accepts that commits may be lost.
+	AcceptUnprotected bool
+	// Patience is how long the candidate's replay may stand still. The default is DefaultPatience.
+	Patience time.Duration
+	// Progress, if not nil, is called with the bytes that the candidate has replayed, and the
+	// total.
+	Progress func(done, total int64)
+	// Logger receives warnings. Nil means slog.Default().
+	Logger *slog.Logger
+}
+
+// Promotion is the result of Promote.
+type Promotion struct {
+	// Primary means that the server was the log's primary already, so nothing was changed.
+	Primary bool `json:"already_primary"`
+	Seal    Seal `json:"seal,omitzero"`
+	// From and Replayed say how far the candidate had replayed before and after the call.
+	From     LSN `json:"from"`
+	Replayed LSN `json:"replayed"`
+}
+
+// Promote prepares a running standby for its promotion, so that it loses no acknowledged commit. It
+// seals the log against the old primary, and then makes the standby replay the log's last complete
+// record. The caller promotes the standby afterwards, and the receivers follow it. Promote may be
+// repeated, and works only on Linux.
+//
+// It refuses a standby that cannot reach the end of the log with ErrDiverged or ErrGap, and unsafe
+// settings with ErrUnprotected. These checks also run before the seal, so such a call leaves a
+// working primary alone. ErrSealed means that another candidate was faster.
+func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (Promotion, error) {
+	hosts, err := parseHosts(config.DSN)
+	if err := cmp.Or(err, config.Check()); err != nil {
+		return Promotion{}, err
+	}
+	config.Source, config.Logger = config.withDefaults(), cmp.Or(config.Logger, slog.Default())
+	peerProblems := make(chan []Finding, 1)
+	go func() { peerProblems <- examinePeers(ctx, hosts[1:], config.Source) }()
+	c, err := openCandidate(ctx, hosts[0], config.Dir)
+	if err != nil {
+		return Promotion{}, err
+	}
+	defer c.close()
+	if config.Candidate == "" {
+		name, _ := os.Hostname() // The port alone is a name too.
+		config.Candidate = name + ":" + c.dir.Port()
+	}
+	p := promoter{PromoteConfig: config, candidate: c}
+	s, err := OpenSnapshot(ctx, client, config.Log)
+	if err != nil {
+		return Promotion{}, err
+	}
+	if p.timeline, _ = s.End(); p.timeline == 0 {
+		return Promotion{}, fmt.Errorf("%w: log %q is empty; check the log's name", ErrGap, config.Log)
+	}
+	if err := s.Identity().Admits(c.state.Identity); err != nil {
+		return Promotion{}, err
+	}
+	if !c.isStandby() {
+		return Promotion{Primary: true}, s.checkTimeline(ctx, c.conn, c.state)
+	}
+	if err := p.checkSettings(ctx, peerProblems); err != nil {
+		return Promotion{}, err
+	}
+	return p.run(ctx, s)
+}
+
+type promoter struct {
+	PromoteConfig
+	candidate *candidate
+	timeline  Timeline // the log's, at the first look
+}
+
+func (p *promoter) run(ctx context.Context, s *Snapshot) (result Promotion, err error) {
+	c := p.candidate
+	decide := func(s *Snapshot) (Seal, error) { return p.decide(ctx, s) }
+	if result.Seal, err = decide(s); err != nil {
+		return Promotion{}, err
+	}
+	// Without a slot, the checkpoint after the promotion could remove WAL that the log lacks.
+	if _, _, err := c.ensureSlot(ctx, p.Slot); err != nil {
+		return Promotion{}, err
+	}
+	if result.Seal != s.end.Seal {
+		if s, err = commitSeal(ctx, s.client, p.Log, decide); err != nil {
+			return Promotion{}, err
+		}
+	}
+	result.Seal, result.From = s.end.Seal, c.replayed
+	err = c.catchUp(ctx, s, cmp.Or(p.Patience, DefaultPatience), p.Progress)
+	if err == nil {
+		err = c.reserve(s, result.Seal.Next)
+	}
+	if err != nil {
+		return Promotion{}, fmt.Errorf("%w; the log is sealed, so commits wait until you repeat this command, "+
+			"or run it on another standby with --replace %s", err, ShellLine(p.Candidate))
+	}
+	result.Replayed = c.replayed
+	return result, nil
+}
+
+// decide returns the seal that the log should have. That is its present one after a repeated call.
+func (p *promoter) decide(ctx context.Context, s *Snapshot) (Seal, error) {
+	old, sealed := s.Seal()
+	timeline, end := s.End()
+	mine := old.Candidate == p.Candidate
+	switch {
+	case timeline != p.timeline:
+		return Seal{}, fmt.Errorf("%w: another server has just become the primary, on timeline %d; "+
+			"leave this one a standby", ErrSealed, timeline)
+	case sealed && !mine && old.Candidate != p.Replace && (p.ReplaceAfter == 0 || time.Since(old.Time) < p.ReplaceAfter):
+		return Seal{}, fmt.Errorf("%w: %v; if that standby cannot be promoted, add --replace %s",
+			ErrSealed, old, ShellLine(old.Candidate))
+	}
+	if err := p.candidate.check(ctx, s); err != nil {
+		return Seal{}, err
+	}
+	next := p.candidate.nextTimeline(s)
+	if mine && next <= old.Next {
+		return old, nil
+	}
+	return Seal{timeline, end, p.Candidate, max(next, s.NextTimeline()), time.Now().UTC().Truncate(time.Second)}, nil
+}
+
+// checkSettings looks for ways in which commits do not wait for the log. The old primary is usually
+// gone, so the candidate's settings stand in for its own.
+func (p *promoter) checkSettings(ctx context.Context, peers <-chan []Finding) error {
+	view, err := p.candidate.view(ctx, p.Slot)
+	if err != nil {
+		return err
+	}
+	if view.number("recovery_min_apply_delay") > 0 {
+		return errors.New("the standby delays its replay; set recovery_min_apply_delay = 0, reload, and try again")
+	}
+	var reasons []string
+	for _, f := range append(commitProblems(view, p.candidate.host, p.Source), <-peers...) {
+		reasons = append(reasons, fmt.Sprintf("%s on %s: %s", f.Check, f.Server, f.Message))
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	if p.AcceptUnprotected {
+		p.Logger.Warn("commits that did not wait for the log may be lost", "settings", strings.Join(reasons, "; "))
+		return nil
+	}
+	return fmt.Errorf("%w: %s; give every server the settings that 'btrlog pg doctor' asks for, "+
+		"or make sure that the old primary has stopped and add --accept-unprotected",
+		ErrUnprotected, strings.Join(reasons, "; "))
+}
+
+// examinePeers returns the commitProblems of the hosts that answer as primaries.
+func examinePeers(ctx context.Context, hosts []host, source Source) (problems []Finding) {
+	ctx, cancel := context.WithTimeout(ctx, peerPatience)
+	defer cancel()
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, h := range hosts {
+		wg.Go(func() {
+			c, err := h.connectIfPrimary(ctx, modeControl, toolName)
+			if err != nil {
+				return
+			}
+			defer c.close()
+			if view, err := c.view(ctx, source.Slot); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				problems = append(problems, commitProblems(view, h, source)...)
+			}
+		})
+	}
+	wg.Wait()
+	return problems
+}
+
+// commitProblems returns the settings under which a server commits without the log.
+func commitProblems(view *serverView, h host, source Source) (problems []Finding) {
+	e := serverExam{examiner: examiner{Source: source, server: h.address}, view: view}
+	e.checkCommits()
+	if names, err := view.syncNames(); err != nil {
+		e.add(Problem, "synchronous_standby_names", "%v", err)
+	} else {
+		e.checkNames(names)
+	}
+	for _, f := range e.findings {
+		if f.Severity == Problem {
+			problems = append(problems, f)
+		}
+	}
+	return problems
+}

@@ -1,0 +1,122 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+// TrimLimit says which WAL Trim may remove. Set exactly one field.
+type TrimLimit struct {
+	// Before keeps the segment that contains this LSN, and all later WAL.
+	Before LSN
+	// OlderThan keeps the WAL of this much time, from the start of a segment. It counts back from
+	// the local time or the time of the log's last WAL, whichever is earlier.
+	OlderThan time.Duration
+}
+
+// Trim removes old WAL, for users whose base backups come from another tool. It never removes WAL
+// that a backup of TakeBackup needs, and reports whether such a backup has held it back.
+func Trim(ctx context.Context, client *btrlog.Client, log string, limit TrimLimit) (heldBack bool, err error) {
+	if (limit.Before == 0) == (limit.OlderThan == 0) || limit.OlderThan < 0 {
+		return false, errors.New("a trim needs either an LSN or a positive age")
+	}
+	s, err := OpenSnapshot(ctx, client, log)
+	if err != nil || s.end.endPosition() == 0 {
+		return false, err
+	}
+	last := s.end.last()
+	if limit.Before > last.End {
+		return false, fmt.Errorf("log %q ends at %v, before %v; check that the LSN is from this server",
+			log, last.End, limit.Before)
+	}
+	if limit.OlderThan != 0 {
+		if limit.Before, err = s.sentAfter(ctx, s.present(time.Now()).Add(-limit.OlderThan)); err != nil {
+			return false, err
+		}
+	}
+	store := s.backupStore(DefaultPatience)
+	var index backupIndex
+	if err := store.retry(ctx, func(ctx context.Context) (err error) {
+		index, _, err = store.readIndex(ctx)
+		return err
+	}); err != nil {
+		return false, err
+	}
+	// The caller's backup may be on any timeline that has WAL from that LSN.
+	wanted := s.firstPosition(s.end.Extents, limit.Before)
+	needed := s.neededBy(&index)
+	return needed < wanted, s.trimBefore(ctx, min(wanted, needed))
+}
+
+// present returns the time from which ages count. Times in the log are on the server's clock. If
+// this host's clock were ahead, everything would look old. The earlier clock errs towards keeping.
+func (s *Snapshot) present(now time.Time) time.Time {
+	if s.EndTime().Before(now) {
+		return s.EndTime()
+	}
+	return now
+}
+
+// sentAfter returns the start of the first untrimmed chunk that the server sent after a time.
+func (s *Snapshot) sentAfter(ctx context.Context, t time.Time) (LSN, error) {
+	found := s.end.last().End
+	for low, high := btrlog.Position(0), s.end.endPosition(); low < high; {
+		middle := low + (high-low)/2
+		switch c, err := s.chunkAt(ctx, middle); {
+		case errors.Is(err, btrlog.ErrTrimmed), err == nil && !serverTime(c.sent).After(t):
+			low = middle + 1
+		case err != nil:
+			return 0, err
+		default:
+			found, high = c.start, middle
+		}
+	}
+	return found, nil
+}
+
+// firstPosition returns where the given extents begin to hold the segment of an LSN, or later WAL.
+// It is at most the position of the log's last byte.
+func (s *Snapshot) firstPosition(extents []extent, lsn LSN) btrlog.Position {
+	first, from := s.end.endPosition()-1, s.Identity().SegmentStart(lsn)
+	for _, e := range extents {
+		if e.End > from {
+			first = min(first, e.position(max(from, e.Start)))
+		}
+	}
+	return first
+}
+
+// neededBy returns the first position that the index needs. The snapshot must have been taken
+// before the index was read. A backup that is not in the index yet then needs only WAL that is
+// newer than the snapshot, or checks that its WAL is there.
+func (s *Snapshot) neededBy(index *backupIndex) btrlog.Position {
+	needed := s.end.endPosition() - 1
+	for _, lease := range index.Running {
+		needed = min(needed, lease.Position)
+	}
+	for _, b := range index.Backups {
+		// Every timeline that descends from the backup comes later in the log. A timeline that the
+		// snapshot does not know is later than all of it.
+		if lineage, err := s.Lineage(b.Timeline); err == nil {
+			needed = min(needed, s.firstPosition(s.end.along(lineage), b.Start))
+		}
+	}
+	return needed
+}
+
+func (s *Snapshot) trimBefore(ctx context.Context, position btrlog.Position) error {
+	// Keep the catalog of the first kept chunk, not just the latest one. If the nodes are lost, any
+	// chunk may become the end of the log.
+	first, err := s.chunkAt(ctx, position)
+	if errors.Is(err, btrlog.ErrTrimmed) {
+		return nil
+	}
+	if err != nil || first.catalog <= s.info.TrimBefore {
+		return err
+	}
+	return s.client.Trim(ctx, s.info.Name, min(first.catalog, s.end.catalogAt))
+}

@@ -1,0 +1,262 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/btrlog/btrlog/objstore"
+)
+
+const verificationsKey = "verifications.json"
+
+// ErrCorrupt means that pg_amcheck has found damage in a restored database.
+var ErrCorrupt = errors.New("the restored database is damaged")
+
+// The steps of a verification.
+const (
+	StepPlan    = "plan"
+	StepRestore = "restore"
+	StepReplay  = "replay"
+	StepCheck   = "check"
+)
+
+// Verification is the result of Verify.
+type Verification struct {
+	Time     time.Time `json:"time"`
+	Backup   string    `json:"backup,omitempty"`
+	Timeline Timeline  `json:"timeline,omitempty"`
+	End      LSN       `json:"end,omitempty"`
+	// Failed is the step that failed, or empty. The error is not stored, because it may quote data.
+	Failed string `json:"failed,omitempty"`
+}
+
+// Verifications is what the object store remembers about the verifications of a log.
+type Verifications struct {
+	Latest Verification `json:"latest,omitzero"`
+	Passed Verification `json:"passed,omitzero"`
+}
+
+// VerifyConfig configures Verify. PgCtl and Command are required.
+type VerifyConfig struct {
+	// Scratch is where Verify creates a directory for the whole database. It is removed afterwards.
+	Scratch string
+	// Backup is the ID of the backup. The default is the one that a restore would take.
+	Backup string
+	// Superuser is a superuser of the database, by default "postgres". It needs no password.
+	Superuser string
+	// Command returns RestoreConfig.Command for the given options.
+	Command func(WALOptions) ([]string, error)
+	// PgCtl, Owner and Env are those of Launcher. pg_amcheck must lie beside pg_ctl.
+	PgCtl string
+	Owner *syscall.Credential
+	Env   []string
+	// Settings, Jobs and Patience are those of RestoreConfig.
+	Settings map[string]string
+	Jobs     int
+	Patience time.Duration
+	// Progress, if not nil, is called at the start of each step, and with its bytes where known.
+	Progress func(step string, done, total int64)
+}
+
+// isolation keeps a restored server from acting on the outside world as the original would, and
+// from needing the original's files and resources.
+var isolation = map[string]string{
+	"listen_addresses": "", "port": "5432", "ssl": "off", "unix_socket_group": "", "bonjour": "off",
+	"archive_mode": "off", "synchronous_standby_names": "", "max_worker_processes": "0",
+	"max_logical_replication_workers": "0", "autovacuum": "off", "logging_collector": "off",
+	"log_destination": "stderr", "fsync": "off", "shared_buffers": "128MB", "huge_pages": "off",
+}
+
+// Verify proves that the log can be restored. It restores a backup into a scratch directory, replays
+// all WAL of the snapshot, and runs pg_amcheck on every database. It records the result in the
+// object store, unless ctx has ended. The scratch server is reachable only by its own user.
+func (s *Snapshot) Verify(ctx context.Context, config VerifyConfig) (Verification, error) {
+	v := verifier{VerifyConfig: config, log: s}
+	if v.Progress == nil {
+		v.Progress = func(string, int64, int64) {}
+	}
+	var err error
+	if v.home, err = v.makeDir(config.Scratch); err != nil {
+		return Verification{}, err
+	}
+	// The path of a socket must be short.
+	if v.socket, err = v.makeDir(""); err == nil {
+		err = v.run(ctx)
+	}
+	v.result.Time = time.Now().UTC()
+	if ctx.Err() == nil && v.socket != "" {
+		err = errors.Join(err, s.recordVerification(ctx, v.result))
+	}
+	return v.result, errors.Join(err, v.cleanUp(ctx))
+}
+
+type verifier struct {
+	VerifyConfig
+	log          *Snapshot
+	home, socket string
+	launcher     Launcher
+	result       Verification
+}
+
+func (v *verifier) makeDir(parent string) (dir string, err error) {
+	if dir, err = os.MkdirTemp(parent, "btrlog-verify-"); err == nil && v.Owner != nil {
+		err = os.Chown(dir, int(v.Owner.Uid), int(v.Owner.Gid))
+	}
+	if err != nil {
+		return "", fmt.Errorf("create a scratch directory: %w", err)
+	}
+	return filepath.Abs(dir)
+}
+
+func (v *verifier) begin(step string) {
+	v.result.Failed = step
+	v.Progress(step, 0, 0)
+}
+
+func (v *verifier) run(ctx context.Context) error {
+	v.begin(StepPlan)
+	plan, err := v.log.PlanRestore(ctx, Target{Backup: v.Backup})
+	if err != nil {
+		return err
+	}
+	plan.WAL.Until = plan.End // A busy primary could keep the replay going for ever.
+	v.result.Backup, v.result.Timeline, v.result.End = plan.Backup.ID, plan.Timeline, plan.End
+	v.begin(StepRestore)
+	if err := v.restore(ctx, plan); err != nil {
+		return err
+	}
+	v.begin(StepReplay)
+	v.launcher = Launcher{PgCtl: v.PgCtl, Dir: filepath.Join(v.home, "data"), Owner: v.Owner, Env: v.Env,
+		Progress: func(lsn LSN) {
+			v.Progress(StepReplay, max(0, int64(lsn-plan.Backup.Start)), int64(plan.End-plan.Backup.Start))
+		}}
+	server, err := v.launcher.Start(ctx, v.log.Identity())
+	if e := (*StartError)(nil); errors.As(err, &e) { // Its advice is about files that are about to go.
+		return fmt.Errorf("the server did not recover from backup %s; its log says: %s",
+			plan.Backup.ID, strings.Join(e.Excerpt, "\n"))
+	} else if err != nil {
+		return err
+	}
+	if rest, err := v.launcher.unreplayed(ctx, v.log, plan, server.Timeline); err != nil {
+		return err
+	} else if rest != (Span{}) {
+		return fmt.Errorf("%w: recovery ended early, without %v; take a new backup", ErrGap, rest)
+	}
+	v.begin(StepCheck)
+	if err := v.check(ctx, server.Port); err != nil {
+		return err
+	}
+	v.result.Failed = ""
+	return nil
+}
+
+func (v *verifier) restore(ctx context.Context, plan RestorePlan) (err error) {
+	c := RestoreConfig{Dir: filepath.Join(v.home, "data"), Owner: v.Owner, Jobs: v.Jobs, Patience: v.Patience,
+		Tablespaces: map[string]string{}, Settings: maps.Clone(isolation),
+		Progress: func(done, total int64) { v.Progress(StepRestore, done, total) }}
+	hba, ident := filepath.Join(v.socket, "pg_hba.conf"), filepath.Join(v.socket, "pg_ident.conf")
+	c.Settings["unix_socket_directories"], c.Settings["hba_file"], c.Settings["ident_file"] = v.socket, hba, ident
+	maps.Copy(c.Settings, v.Settings)
+	if c.Command, err = v.Command(plan.WAL); err != nil {
+		return err
+	}
+	contents, err := v.log.backupStore(v.Patience).readContents(ctx, plan.Backup)
+	if err != nil {
+		return err
+	}
+	for i, stream := range contents.Streams {
+		if filepath.IsAbs(stream.Location) {
+			c.Tablespaces[stream.Location] = filepath.Join(v.home, fmt.Sprint("tablespace", i))
+		}
+	}
+	// Only the server's user can enter the directory of the socket.
+	root, err := os.OpenRoot(v.socket)
+	if err != nil {
+		return err
+	}
+	for name, content := range map[string]string{hba: "local all all trust\n", ident: ""} {
+		name = filepath.Base(name)
+		err = cmp.Or(err, createIn(root, name, strings.NewReader(content)), root.Chmod(name, 0o644))
+	}
+	if err := cmp.Or(err, root.Close(), c.CheckAccess(ctx)); err != nil {
+		return err
+	}
+	_, err = v.log.Restore(ctx, plan, c)
+	return err
+}
+
+// amcheckLines limits how much of pg_amcheck's output an error quotes.
+const amcheckLines = 20
+
+func (v *verifier) check(ctx context.Context, port string) error {
+	cmd := v.launcher.command(ctx, "--all", "--install-missing", "--heapallindexed", "--parent-check",
+		fmt.Sprint("--jobs=", cmp.Or(v.Jobs, DefaultJobs)), "--no-password", "--host", v.socket, "--port", port,
+		"--username", cmp.Or(v.Superuser, "postgres"))
+	cmd.Path = filepath.Join(filepath.Dir(v.PgCtl), "pg_amcheck")
+	if real, err := filepath.EvalSymlinks(v.PgCtl); err == nil {
+		cmd.Path = filepath.Join(filepath.Dir(real), "pg_amcheck")
+	}
+	cmd.Args[0] = cmd.Path
+	cmd.Env = []string{"PGOPTIONS=-c statement_timeout=0 -c default_transaction_read_only=off"}
+	for _, variable := range (&exec.Cmd{Env: v.Env}).Environ() {
+		if !strings.HasPrefix(variable, "PG") { // Those would name another server.
+			cmd.Env = append(cmd.Env, variable)
+		}
+	}
+	output, err := cmd.CombinedOutput()
+	lines := strings.Split(strings.TrimSpace(string(output)), "\n")
+	text := strings.Join(lines[:min(len(lines), amcheckLines)], "\n")
+	switch {
+	case err == nil, ctx.Err() != nil:
+		return ctx.Err()
+	case cmd.ProcessState.ExitCode() == 2:
+		return fmt.Errorf("%w, so check the primary too; pg_amcheck says: %s", ErrCorrupt, text)
+	}
+	return fmt.Errorf("cannot run pg_amcheck, which needs the extension amcheck and --superuser: %w: %s", err, text)
+}
+
+func (v *verifier) cleanUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), DefaultPatience)
+	defer cancel()
+	if v.launcher.Dir != "" {
+		_ = v.launcher.command(ctx, "stop", "--silent", "-D", v.launcher.Dir, "-m", "immediate").Run() // It may be gone.
+	}
+	return errors.Join(os.RemoveAll(v.home), os.RemoveAll(v.socket))
+}
+
+// Verifications returns the recorded results of Verify.
+func (s *Snapshot) Verifications(ctx context.Context) (v Verifications, err error) {
+	b := s.backupStore(queryTimeout)
+	err = b.retry(ctx, func(ctx context.Context) error {
+		_, err := b.readSealed(ctx, verificationsKey, &v)
+		return err
+	})
+	if errors.Is(err, objstore.ErrNotFound) {
+		err = nil
+	}
+	return v, err
+}
+
+// recordVerification needs no condition: if two verifications end together, either may stand.
+func (s *Snapshot) recordVerification(ctx context.Context, result Verification) error {
+	v, err := s.Verifications(ctx)
+	if v.Latest = result; result.Failed == "" {
+		v.Passed = result
+	}
+	if err == nil || errors.Is(err, objstore.ErrDamaged) {
+		err = s.backupStore(0).putSealed(ctx, verificationsKey, v)
+	}
+	if err != nil {
+		return fmt.Errorf("the result could not be recorded: %w", err)
+	}
+	return nil
+}
