@@ -408,6 +408,7 @@ test-pg: ## Test btrlog pg on real PostgreSQL servers; PG_BIN=DIR selects the ve
 	@cd integrations/postgres && go test -vet=off -count=1 ./internal/pgtest && go vet ./... && \
 		go test -vet=off -count=1 -p 1 -parallel 4 -timeout 1500s $$(go list ./... | grep -v /pgtest)
 	@$(MAKE) demo-pg DEMO_PG='-rounds 2'
+	@$(MAKE) demo-pg-failover FAILOVER='-rounds 6'
 	@echo 'the control run must lose commits:'
 	@{ BTRLOG_BIN=bin/btrlog-pg bin/demo-pg -control || true; } | grep '^demo-pg: failed .* lost=[1-9]'
 
@@ -420,7 +421,7 @@ test-pg-versions: ## Run test-pg on PostgreSQL 17 and 18, which micromamba insta
 # DEMO_PG='-rounds 100 -seed 7' passes flags.
 DEMO_PG ?=
 .PHONY: demo-pg
-demo-pg bench-pg: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
+demo-pg demo-pg-failover bench-pg: export BTRLOG_PG_BIN := $(abspath $(PG_BIN))
 demo-pg: ## Destroy a PostgreSQL server under load, restore it and find every commit
 	@mkdir -p bin
 	@echo 'compiling; with empty caches it takes a minute'
@@ -428,10 +429,20 @@ demo-pg: ## Destroy a PostgreSQL server under load, restore it and find every co
 	@go build -C integrations/postgres -o ../../bin/demo-pg ./cmd/demo
 	@BTRLOG_BIN=bin/btrlog-pg bin/demo-pg $(DEMO_PG)
 
-# BENCH_PG='-only commits,bulk -rivals three' passes flags. It needs root, ip, ss, nft and 15 GB in /var/tmp.
+# FAILOVER='-rounds 50 -seed 7' passes flags. Without -rounds, .ci/patroni installs Patroni and etcd if need be.
+FAILOVER ?=
+.PHONY: demo-pg-failover
+demo-pg-failover: ## Kill the primary of a Patroni cluster while its replica lags, and find every commit
+	@mkdir -p bin
+	@go build -C cmd/btrlog -tags nos3,nogcs,noazure -o ../../bin/btrlog-pg .
+	@go build -C integrations/postgres -o ../../bin/demo-pg-failover ./cmd/failover
+	@tools=$$($(if $(filter -rounds%,$(FAILOVER)),true,.ci/patroni)) && \
+		BTRLOG_BIN=bin/btrlog-pg bin/demo-pg-failover $$tools $(FAILOVER)
+
+# BENCH_PG='-only commits,bulk -rivals three' passes flags. It needs root, ip, ss, nft, pgbackrest and 15 GB.
 BENCH_PG ?=
 .PHONY: bench-pg
-bench-pg: build ## Check the targets of btrlog pg: commits, takeovers, wal-get, shutdown; 20 minutes
+bench-pg: build ## Check the targets of btrlog pg: commits, takeovers, promote, serve, backups; 25 minutes
 	go build -C integrations/postgres -o ../../bin/bench-pg ./cmd/bench
 	BTRLOG_BIN=bin/btrlog bin/bench-pg $(BENCH_PG)
 

@@ -1,6 +1,8 @@
 package postgres
 
 import (
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -266,4 +268,28 @@ func TestTrimStopsAtItsLimitAndAtBackups(t *testing.T) {
 		t.Fatalf("the log starts at %v, the first limit was %v, and the backup starts at %v", got, lsn, b.Start)
 	}
 	v.restores("0 0 0")
+}
+
+func TestSealsAndBackupsOfVersion2AreStable(t *testing.T) {
+	when := time.Date(2030, 1, 31, 12, 0, 0, 0, time.UTC)
+	c := catalog{Identity: Identity{7, 17, 1 << 20, 8 << 10}, Seal: Seal{1, 0x28, "db2:5432", 3, when}}
+	const record = "PG\x01S" + `{"identity":{"system_id":"7","major":17,"segment_bytes":1048576,"page_bytes":8192},` +
+		`"seal":{"timeline":1,"end":"0/28","candidate":"db2:5432","next":3,"time":"2030-01-31T12:00:00Z"}}`
+	if got, err := c.encode(); string(got) != record {
+		t.Errorf("got %q, %v\nwant %q", got, err, record)
+	}
+	contents := backupContents{Salt: "s", Compression: zstdName, BlockBytes: 8192, DataDir: "/d",
+		Backup: Backup{ID: "b", Finished: when, Home: "h", StoredBytes: 1, Parent: "a", Standby: true, Damaged: true}}
+	lease := backupLease{Renewed: when, Home: "h", Parent: "a", Resumable: true, Stopped: true}
+	const want = `[{"backup":{"id":"b","timeline":0,"start":"0/0","end":"0/0","finished":"2030-01-31T12:00:00Z",` +
+		`"bytes":0,"home":"h","stored_bytes":1,"parent":"a","standby":true,"damaged":true},"settings":null,` +
+		`"streams":null,"data_directory":"/d","salt":"s","compression":"zstd","block_bytes":8192},` +
+		`{"position":0,"renewed":"2030-01-31T12:00:00Z","home":"h","parent":"a","resumable":true,"stopped":true}]`
+	if got, err := json.Marshal([]any{contents, lease}); string(got) != want {
+		t.Errorf("got %s, %v\nwant %s", got, err, want)
+	}
+	if part, key := contents.key(baseStream, 3, "ab"), contents.Backup.contentsKey(); key != "h/b.json" ||
+		part != fmt.Sprintf("h/%x", sha256.Sum256([]byte("szstdab"))) {
+		t.Errorf("a part has the key %s, and the contents have %s", part, key)
+	}
 }

@@ -33,7 +33,7 @@ type step struct {
 
 func TestWaitingTimes(t *testing.T) {
 	t.Parallel()
-	run(t, "promtool", "test", "rules", monitoring+"alerts_test.yml")
+	run(t, "promtool", "test", "rules", monitoring+"alerts_test.yml", monitoring+"postgres-alerts_test.yml")
 }
 
 func TestFaultsRaiseAlerts(t *testing.T) {

@@ -34,9 +34,9 @@ func pgBackup(o *pgOptions) *cobra.Command {
 	var retention postgres.Retention
 	var list bool
 	cmd := &cobra.Command{
-		Use:     "backup [DSN]",
-		Short:   "Take a base backup, and delete old backups and WAL",
-		Long:    pgBackupLong,
+		Use:   "backup [DSN]",
+		Short: "Take a base backup, and delete old backups and WAL",
+		Long:  pgBackupLong,
 		Example: `  btrlog pg backup 'host=db1 user=btrlog' --keep 2 --keep-for 168h
   btrlog pg backup 'host=db1,db2 user=btrlog' --standby --compress --resume --jobs 8`,
 		Args: func(cmd *cobra.Command, args []string) error {

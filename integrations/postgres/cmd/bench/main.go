@@ -11,6 +11,9 @@
 //	walget    the rate of wal-get from a cold cache, compared with cp
 //	shutdown  fast shutdowns under load
 //	calm      needless takeovers on a busy machine
+//	promote   the time of promote for a standby that is 16 MiB behind
+//	serve     the lag of a standby behind serve, compared with a direct one
+//	backup    the time and size of a backup and the time of a restore, compared with pgBackRest
 package main
 
 import (
@@ -36,13 +39,16 @@ var parts = map[string]func(*bench, context.Context) error{
 	"walget":   withSite(1, (*bench).walGet),
 	"shutdown": withSite(2, (*bench).shutdown),
 	"calm":     withSite(2, (*bench).calm),
+	"promote":  (*bench).promote,
+	"serve":    withSite(1, (*bench).serve),
+	"backup":   (*bench).backup,
 }
 
 type bench struct {
 	dir, only, rivals             string
 	mtu, busyLoops                int
 	blocks, faults, passes, stops int
-	bulkMiB, walMiB               int
+	bulkMiB, walMiB, backupMB     int
 	calmFor                       time.Duration
 
 	met    int
@@ -51,16 +57,18 @@ type bench struct {
 
 func main() {
 	var b bench
-	flag.StringVar(&b.only, "only", "commits,bulk,takeover,walget,shutdown,calm", "the parts to run")
+	flag.StringVar(&b.only, "only", "commits,bulk,takeover,walget,shutdown,calm,promote,serve,backup",
+		"the parts to run")
 	flag.StringVar(&b.dir, "dir", "/var/tmp", "a directory on the disk to measure; the user nobody must reach it")
 	flag.IntVar(&b.mtu, "mtu", 1500, "the MTU in the network namespace; 0 runs without a namespace")
 	flag.StringVar(&b.rivals, "rivals", "three,one,standby",
 		"commits, bulk: three pg_receivewal with ANY 2 (for the targets), one pg_receivewal, or a standby server")
 	flag.IntVar(&b.blocks, "blocks", 20, "commits, bulk: blocks for each contender")
 	flag.IntVar(&b.bulkMiB, "bulk-mib", 32, "bulk: the size of a block")
-	flag.IntVar(&b.faults, "faults", 5, "takeover: faults of each kind")
+	flag.IntVar(&b.faults, "faults", 5, "takeover, promote: faults of each kind")
 	flag.IntVar(&b.walMiB, "wal-mib", 2048, "walget: the amount of WAL")
-	flag.IntVar(&b.passes, "passes", 5, "walget: passes over the WAL")
+	flag.IntVar(&b.passes, "passes", 5, "walget, backup: passes over the data")
+	flag.IntVar(&b.backupMB, "backup-mb", 2000, "backup: the size of the database")
 	flag.IntVar(&b.stops, "stops", 20, "shutdown: the number of shutdowns")
 	flag.DurationVar(&b.calmFor, "calm-for", 10*time.Minute, "calm: how long to watch")
 	flag.IntVar(&b.busyLoops, "busy-loops", 2, "calm: busy loops to start; use 0 if yours are already running")
@@ -90,7 +98,7 @@ func (b *bench) checkFlags() error {
 			return fmt.Errorf("there is no rival %q; choose from %s", name, flag.Lookup("rivals").DefValue)
 		}
 	}
-	if flag.NArg() > 0 || min(b.blocks, b.bulkMiB, b.faults, b.walMiB, b.passes, b.stops) < 1 {
+	if flag.NArg() > 0 || min(b.blocks, b.bulkMiB, b.faults, b.walMiB, b.passes, b.stops, b.backupMB/15) < 1 {
 		return errors.New("counts and sizes must be positive, and there are no arguments; see -help")
 	}
 	return nil

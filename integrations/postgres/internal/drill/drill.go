@@ -23,28 +23,44 @@ type Site struct {
 	Server    *pgtest.Server
 	Nodes     []*Program
 	Receivers []*Program
+	// Ports, if not empty, are those of all servers that may become the primary.
+	Ports []int
+	// Env lets btrlog find the nodes.
+	Env []string
 
 	binary string
 	nodes  process.Group
 }
 
 // Start returns once the server is protected. One receiver streams, and the others stand by.
-func Start(ctx context.Context, server pgtest.Options, receivers int) (_ *Site, err error) {
+func Start(ctx context.Context, server pgtest.Options, receivers int) (*Site, error) {
+	s, err := StartNodes(ctx, server.Parent)
+	if err != nil {
+		return nil, err
+	}
+	if s.Server, err = StartServer(ctx, server); err == nil {
+		err = s.Protect(ctx, receivers)
+	}
+	if err != nil {
+		return nil, s.Close(err)
+	}
+	return s, nil
+}
+
+// StartNodes returns a site without a server. Set Server, and then call Protect or Receive.
+func StartNodes(ctx context.Context, parent string) (_ *Site, err error) {
 	s := &Site{}
 	if s.binary, err = pgtest.Binary(); err != nil {
 		return nil, err
 	}
-	if s.Dir, err = pgtest.MkdirTemp(server.Parent); err != nil {
+	if s.Dir, err = pgtest.MkdirTemp(parent); err != nil {
 		return nil, err
 	}
-	if s.Server, err = StartServer(ctx, server); err != nil {
-		return nil, err
+	s.Env = []string{"BTRLOG_STORE=file://" + s.Store(), "HOME=" + s.Dir}
+	if err = os.Symlink(s.binary, filepath.Join(s.Dir, "btrlog")); err == nil {
+		err = s.startNodes(ctx)
 	}
-	s.Server.Env = []string{"BTRLOG_STORE=file://" + s.Store(), "HOME=" + s.Dir}
-	if err := s.startNodes(ctx); err != nil {
-		return nil, s.Close(err)
-	}
-	if err := s.protect(ctx, receivers); err != nil {
+	if err != nil {
 		return nil, s.Close(err)
 	}
 	return s, nil
@@ -69,7 +85,7 @@ func (s *Site) startNodes(ctx context.Context) error {
 	s.nodes = process.Group{Program: s.binary, Dir: s.Dir, Configure: func(i int, n *process.Node) {
 		n.ID, n.Options.Merge = string(rune('a'+i)), true
 		n.Prepare = func(cmd *exec.Cmd) {
-			like := s.command(ctx)
+			like := s.Btrlog(ctx)
 			cmd.Dir, cmd.Env, cmd.SysProcAttr = like.Dir, like.Env, like.SysProcAttr
 		}
 	}}
@@ -103,13 +119,23 @@ func (s *Site) AwaitNodes(ctx context.Context) error {
 	return nil
 }
 
-func (s *Site) protect(ctx context.Context, receivers int) error {
-	if _, err := s.Run(ctx, "pg", "init", s.Server.DSN()); err != nil {
+// Protect starts receivers, and makes the server's commits wait for them.
+func (s *Site) Protect(ctx context.Context, receivers int) error {
+	if err := s.Receive(ctx, receivers); err != nil {
+		return err
+	}
+	return Synchronize(ctx, s.Server, "btrlog", 1)
+}
+
+// Receive runs "btrlog pg init", and starts receivers.
+func (s *Site) Receive(ctx context.Context, receivers int) error {
+	s.Server.Env = s.Env
+	if _, err := s.Run(ctx, "pg", "init", "--passfile", s.passfile(), s.Server.DSN()); err != nil {
 		return err
 	}
 	for i := range receivers {
 		receiver := NewProgram(fmt.Sprint("receiver ", i+1), func() *exec.Cmd {
-			cmd := s.command(ctx, "pg", "run", s.DSN())
+			cmd := s.Btrlog(ctx, "pg", "run", s.DSN())
 			if user := cmd.SysProcAttr.Credential; user != nil {
 				user.Gid = ReceiverGroup(i)
 			}
@@ -123,7 +149,7 @@ func (s *Site) protect(ctx context.Context, receivers int) error {
 			return err
 		}
 	}
-	return Synchronize(ctx, s.Server, "btrlog", 1)
+	return nil
 }
 
 // ReceiverGroup returns the group ID that a receiver runs with when the drill runs as root. A
@@ -167,7 +193,15 @@ func (s *Site) Active(ctx context.Context) (active int, err error) {
 func (s *Site) Store() string { return filepath.Join(s.Dir, "store") }
 
 // DSN returns the connection string for the role that "btrlog pg init" created.
-func (s *Site) DSN() string { return s.Server.DSN() + " user=btrlog" }
+func (s *Site) DSN() string {
+	ports := s.Ports
+	if len(ports) == 0 {
+		ports = []int{s.Server.Port}
+	}
+	return pgtest.DSN(ports...) + " user=btrlog passfile=" + s.passfile()
+}
+
+func (s *Site) passfile() string { return filepath.Join(s.Dir, "btrlog.pgpass") }
 
 // Programs returns the receivers and the nodes.
 func (s *Site) Programs() []*Program { return slices.Concat(s.Receivers, s.Nodes) }
@@ -180,11 +214,24 @@ func (s *Site) Check() (err error) {
 	return err
 }
 
-func (s *Site) command(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := pgtest.Command(ctx, s.binary, args...)
+// Btrlog prepares btrlog to run as the servers' user.
+func (s *Site) Btrlog(ctx context.Context, args ...string) *exec.Cmd {
+	return s.Command(ctx, s.binary, args...)
+}
+
+// Command is like pgtest.Command for a program that may call btrlog.
+func (s *Site) Command(ctx context.Context, program string, args ...string) *exec.Cmd {
+	cmd := pgtest.Command(ctx, program, args...)
 	// The caller's settings could point to a real cluster.
-	cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, "BTRLOG_") })
-	cmd.Env = append(cmd.Env, s.Server.Env...)
+	cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool {
+		return strings.HasPrefix(v, "BTRLOG_") || strings.HasPrefix(v, "PATRONI_") || strings.HasPrefix(v, "ETCD_")
+	})
+	for i, v := range cmd.Env {
+		if path, ok := strings.CutPrefix(v, "PATH="); ok {
+			cmd.Env[i] = "PATH=" + s.Dir + ":" + path
+		}
+	}
+	cmd.Env = append(cmd.Env, s.Env...)
 	return cmd
 }
 
@@ -192,7 +239,7 @@ func (s *Site) command(ctx context.Context, args ...string) *exec.Cmd {
 func (s *Site) Run(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, pgtest.Patience)
 	defer cancel()
-	out, err := s.command(ctx, args...).CombinedOutput()
+	out, err := s.Btrlog(ctx, args...).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("btrlog %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))
 	}
@@ -203,16 +250,22 @@ func (s *Site) Run(ctx context.Context, args ...string) (string, error) {
 // first prints what the processes logged last. The returned error includes that failure.
 func (s *Site) Close(failure error) error {
 	if failure != nil && !errors.Is(failure, context.Canceled) {
-		printEnd("the server", s.Server.Log())
+		if s.Server != nil {
+			PrintEnd("the server", s.Server.Log())
+		}
 		for _, p := range s.Programs() {
-			printEnd(p.Name, p.Output())
+			PrintEnd(p.Name, p.Output())
 		}
 	}
 	defer s.nodes.Close()
-	return errors.Join(failure, s.Server.Close(), Kill(s.Programs()...), os.RemoveAll(s.Dir))
+	if s.Server != nil {
+		failure = errors.Join(failure, s.Server.Close())
+	}
+	return errors.Join(failure, Kill(s.Programs()...), os.RemoveAll(s.Dir))
 }
 
-func printEnd(name, output string) {
+// PrintEnd prints the last lines of a program's output.
+func PrintEnd(name, output string) {
 	lines := slices.Collect(strings.Lines(output))
 	fmt.Fprintf(os.Stderr, "--- %s\n%s", name, strings.Join(lines[max(0, len(lines)-20):], ""))
 }

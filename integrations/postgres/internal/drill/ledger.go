@@ -26,20 +26,27 @@ type Ledger struct {
 	mu           sync.Mutex
 	acknowledged []int64
 	longest      time.Duration
-	failure      error // of a client, since the latest Start
+	starts       int
+	failure      error // of a client of the latest Start
 }
 
 // Start runs clients that commit until their connection fails or stop is called.
 func (l *Ledger) Start(ctx context.Context, server *pgtest.Server, clients int) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
+	l.mu.Lock()
+	l.starts++
+	start := l.starts
 	l.failure = nil
+	l.mu.Unlock()
 	var wg sync.WaitGroup
 	for range clients {
 		wg.Go(func() {
 			err := l.client(ctx, server.DSN())
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			l.failure = fmt.Errorf("a client failed: %w", err)
+			if l.starts == start {
+				l.failure = fmt.Errorf("a client failed: %w", err)
+			}
 		})
 	}
 	return func() {

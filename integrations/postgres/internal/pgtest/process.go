@@ -37,7 +37,11 @@ func (p *Process) Kill() error {
 	if p.Exited() {
 		return nil
 	}
-	family := freeze(p.Pid)
+	return killFamily(p.Pid, p.Exited)
+}
+
+func killFamily(pid int, reaped func() bool) error {
+	family := freeze(pid)
 	for _, pid := range family {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // It may have exited by itself.
 	}
@@ -47,7 +51,7 @@ func (p *Process) Kill() error {
 				return false, nil
 			}
 		}
-		return p.Exited(), nil
+		return reaped(), nil
 	})
 }
 

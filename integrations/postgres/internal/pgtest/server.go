@@ -226,12 +226,43 @@ func (s *Server) Kill() error {
 	if !s.Running() {
 		return nil
 	}
+	return s.killWith(s.process.Kill)
+}
+
+// KillDetached is like Kill for a server that another program has started in Dir.
+func (s *Server) KillDetached() error {
+	if dir, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", s.PID())); dir != s.Dir {
+		return nil
+	}
+	return s.killWith(func() error { return killFamily(s.PID(), func() bool { return true }) })
+}
+
+func (s *Server) killWith(kill func() error) error {
 	memory := strings.Fields(s.pidFile()[6])
-	err := s.process.Kill()
+	err := kill()
 	if len(memory) == 2 { // The kernel would keep the server's shared memory segment forever.
 		_ = exec.Command("ipcrm", "-m", memory[1]).Run()
 	}
 	return err
+}
+
+// PID returns the main process in the server's lock file, or zero.
+func (s *Server) PID() int {
+	pid, _ := strconv.Atoi(s.pidFile()[0])
+	return pid
+}
+
+// Freeze stops all processes of a running server with SIGSTOP, and returns them.
+func (s *Server) Freeze() []int { return freeze(s.process.Pid) }
+
+// Senders returns the processes that stream to clients whose names match a pattern of LIKE.
+func (s *Server) Senders(ctx context.Context, pattern string) (pids []int, err error) {
+	rows, err := s.Query(ctx, "SELECT pid FROM pg_stat_replication WHERE application_name LIKE '"+pattern+"'")
+	for row := range strings.FieldsSeq(rows) {
+		pid, _ := strconv.Atoi(row) // The column is an integer.
+		pids = append(pids, pid)
+	}
+	return pids, err
 }
 
 // Close kills the server and deletes Home.
