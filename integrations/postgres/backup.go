@@ -25,7 +25,8 @@ const (
 	// its lease to complete.
 	leaseFor   = time.Hour
 	renewEvery = 5 * time.Minute
-	// A resumable backup renews its lease more often, so that the next one soon knows if it is dead.
+	// A resumable backup renews its lease more often, so that the next one soon knows if it is
+	// dead.
 	resumableRenewEvery = 10 * time.Second
 	resumableAfter      = 3 * resumableRenewEvery
 	// checkpointSilence is PostgreSQL's highest checkpoint_timeout.
@@ -43,8 +44,8 @@ var savedSettings = []string{
 	"synchronous_standby_names", "shared_preload_libraries", "timezone", "wal_keep_size",
 }
 
-// BackupConfig configures TakeBackup. Log is required. Each of Standby, Compress, Incremental, Resume
-// and AllowBadPages selects format version 2, which release 0.2.0 cannot restore or prune.
+// BackupConfig configures TakeBackup. Log is required. Each of Standby, Compress, Incremental,
+// Resume and AllowBadPages selects format version 2, which release 0.2.0 cannot restore or prune.
 type BackupConfig struct {
 	// DSN is a libpq connection string or URL. The backup is taken from whichever of its hosts is
 	// the primary.
@@ -123,8 +124,8 @@ func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig)
 	return j.Backup, nil
 }
 
-// takeLease comes first. Otherwise a faster backup could trim the WAL that this one needs, or delete
-// its parent.
+// takeLease comes first. Otherwise a faster backup could trim the WAL that this one needs, or
+// delete its parent.
 func (j *backupJob) takeLease(ctx context.Context) error {
 	// A primary starts a new segment for a backup, so none of that WAL is in the log yet. A standby
 	// starts at its last restartpoint, which may be of any age.

@@ -64,7 +64,8 @@ func TestCompressedBackupResumesAndLeavesOldReadersAnIndexTheyKnow(t *testing.T)
 	var puts, limit atomic.Int64
 	limit.Store(9)
 	v.Store.Fail(func(op, key string) bool {
-		return op == "put" && strings.Contains(key, "/pg/") && !strings.HasSuffix(key, ".json") && puts.Add(1) > limit.Load()
+		return op == "put" && strings.Contains(key, "/pg/") && !strings.HasSuffix(key, ".json") &&
+			puts.Add(1) > limit.Load()
 	})
 	resumable := func(c *BackupConfig) { c.Compress, c.Resume, c.Jobs, c.Patience = true, true, 1, time.Millisecond }
 	_, err := v.backupWith(resumable)
@@ -161,7 +162,8 @@ func TestIncrementalBackupsRestoreAndKeepTheirAncestors(t *testing.T) {
 	}
 	space := pgtest.TempDir(t)
 	v.db.SQL("CREATE TABLESPACE far LOCATION '" + space + "'")
-	for table, options := range map[string]string{"changed": "", "cut": "", "dropped": "", "distant": "TABLESPACE far"} {
+	for table, options := range map[string]string{"changed": "", "cut": "", "dropped": "",
+		"distant": "TABLESPACE far"} {
 		v.fill(table, options)
 	}
 	v.backup()
@@ -192,7 +194,8 @@ func TestIncrementalBackupsRestoreAndKeepTheirAncestors(t *testing.T) {
 	}
 	query := "SELECT " + strings.Join(sums, ", ")
 	db, _ := v.unpack("--to", "immediate", "--tablespace", space+"="+pgtest.TempDir(t))
-	if got, want := v.recovers(db, "1 2").SQL(query), v.db.SQL(query); got != want || pathExists(filepath.Join(db.Dir, dropped)) {
+	got, want := v.recovers(db, "1 2").SQL(query), v.db.SQL(query)
+	if got != want || pathExists(filepath.Join(db.Dir, dropped)) {
 		t.Errorf("the restored tables are %s, want %s, and without %s", got, want, dropped)
 	}
 	v.exits(0, "/", "pg", "verify", "--scratch", pgtest.TempDir(t))

@@ -48,7 +48,9 @@ func (c *backupContents) key(stream string, index int, sum string) string {
 }
 
 // download writes a stream to w. It verifies each part before it writes any of it.
-func (b backupStore) download(ctx context.Context, c *backupContents, stream backupStream, jobs int, w io.Writer) error {
+func (b backupStore) download(
+	ctx context.Context, c *backupContents, stream backupStream, jobs int, w io.Writer,
+) error {
 	if c.Compression != "" && c.Compression != zstdName {
 		return fmt.Errorf("backup %s is compressed with %q; use a newer release of btrlog", c.Backup.ID, c.Compression)
 	}

@@ -90,7 +90,8 @@ type backupLease struct {
 	// Home and Parent are those of the Backup.
 	Home   string `json:"home,omitempty"`
 	Parent string `json:"parent,omitempty"`
-	// Resumable means that another backup may take over the home, once this one is Stopped or silent.
+	// Resumable means that another backup may take over the home, once this one is Stopped or
+	// silent.
 	Resumable bool `json:"resumable,omitempty"`
 	Stopped   bool `json:"stopped,omitempty"`
 }

@@ -139,7 +139,8 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 	}
 	if seal, ok := status.snapshot.Seal(); ok {
 		e.add(Problem, "seal", "%s: %v, and no receiver has followed it yet", commitsBlocked, seal).
-			fix("promote that standby, or run 'btrlog pg promote --replace %s' on another one", ShellLine(seal.Candidate))
+			fix("promote that standby, or run 'btrlog pg promote --replace %s' on another one",
+				ShellLine(seal.Candidate))
 	}
 	if r := status.Receiver; r == nil {
 		e.add(Problem, "receiver", "no receiver has written to log %q", e.Log).fix(startReceiver)

@@ -46,10 +46,11 @@ func TestDSNsWorkAsInPsql(t *testing.T) {
 	certificate, _ := writeCertificate(t, db.Dir, "db.example")
 	pgtest.Check(t, db.WriteFile("pg_hba.conf", "host all postgres all trust\nhost all old all password\n"+
 		"host all all all scram-sha-256\n"))
-	db.Start().SQL(`CREATE ROLE spaced LOGIN PASSWORD ' a:b\ '`, "CREATE ROLE wide LOGIN PASSWORD 'Ⅸ­ﬁ'",
+	db.Start().SQL(`CREATE ROLE spaced LOGIN PASSWORD ' a:b\ '`, "CREATE ROLE wide LOGIN PASSWORD 'Ⅸ\u00adﬁ'",
 		"SET password_encryption = md5", "CREATE ROLE old LOGIN PASSWORD 'Ⅸ'",
 		"ALTER ROLE ALL SET idle_session_timeout = '1h'")
-	pgtest.Check(t, db.WriteFile("pass words", "# comment\r\n*:*:*:spaced: a\\:b\\\\ :ignored\r\n*:*:*:wide:Ⅸ­ﬁ\n*:*:*:old:Ⅸ"))
+	pgtest.Check(t, db.WriteFile("pass words",
+		"# comment\r\n*:*:*:spaced: a\\:b\\\\ :ignored\r\n*:*:*:wide:Ⅸ\u00adﬁ\n*:*:*:old:Ⅸ"))
 	passfile := filepath.Join(db.Dir, "pass words")
 	plain := fmt.Sprintf("%s passfile = '%s' ", db.DSN(), passfile)
 	secure := plain + "hostaddr=127.0.0.1 sslmode=verify-full sslrootcert=" + certificate

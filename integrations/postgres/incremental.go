@@ -13,8 +13,8 @@ import (
 )
 
 // An incremental backup lists every file, but has only the changed blocks of most. A restore writes
-// the full backup, and then each incremental one over it. pg_combinebackup would need all of them on
-// disk beside the result.
+// the full backup, and then each incremental one over it. pg_combinebackup would need all of them
+// on disk beside the result.
 
 const (
 	// minIncrementalMajor is the first version of PostgreSQL with incremental backups.

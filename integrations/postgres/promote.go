@@ -136,11 +136,12 @@ func (p *promoter) decide(ctx context.Context, s *Snapshot) (Seal, error) {
 	old, sealed := s.Seal()
 	timeline, end := s.End()
 	mine := old.Candidate == p.Candidate
+	replaces := old.Candidate == p.Replace || p.ReplaceAfter > 0 && time.Since(old.Time) >= p.ReplaceAfter
 	switch {
 	case timeline != p.timeline:
 		return Seal{}, fmt.Errorf("%w: another server has just become the primary, on timeline %d; "+
 			"leave this one a standby", ErrSealed, timeline)
-	case sealed && !mine && old.Candidate != p.Replace && (p.ReplaceAfter == 0 || time.Since(old.Time) < p.ReplaceAfter):
+	case sealed && !mine && !replaces:
 		return Seal{}, fmt.Errorf("%w: %v; if that standby cannot be promoted, add --replace %s",
 			ErrSealed, old, ShellLine(old.Candidate))
 	}

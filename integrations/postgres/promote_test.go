@@ -309,7 +309,9 @@ func TestReceiversDoNotFenceEachOtherOverARefusedServer(t *testing.T) {
 	}
 	// Each attempt asks the server for its history.
 	fork.Set("log_replication_commands", "on")
-	pgtest.Eventually(t, "three rounds of refusals", func() bool { return strings.Count(fork.Log(), "TIMELINE_HISTORY") >= 7 })
+	pgtest.Eventually(t, "three rounds of refusals", func() bool {
+		return strings.Count(fork.Log(), "TIMELINE_HISTORY") >= 7
+	})
 	for _, r := range receivers {
 		if n := r.Stats().Takeovers; n > 1 {
 			t.Errorf("a receiver took the log %d times", n)

@@ -144,7 +144,8 @@ func TestLostCatalogIsBridgedOnlyWithinAnExtent(t *testing.T) {
 		a.info.Lost = []btrlog.LostRange{{From: 3, To: 5}} // the second catalog and its neighbors
 		end, err := readEnd(ctx, a.reader, a.info, a.tail)
 		bridged := err == nil && end.cut == nil && end.catalogAt == 1 && end.last().Span == Span{1, 100, 120}
-		if added == nil && !bridged || added != nil && (!errors.Is(end.cut, btrlog.ErrDataLoss) || end.last().End != 105) {
+		cut := errors.Is(end.cut, btrlog.ErrDataLoss) && end.last().End == 105
+		if added == nil && !bridged || added != nil && !cut {
 			t.Errorf("%s: got %+v, %v", log, end, err)
 		}
 	}

@@ -48,7 +48,8 @@ func (r *resumption) checkSeal() error {
 		return nil
 	case timeline > seal.Timeline:
 		return fmt.Errorf("%w: it is on timeline %d, but %v, which starts timeline %d; "+
-			"stop this server, and make it a standby of that one with pg_rewind", ErrDiverged, timeline, seal, seal.Next)
+			"stop this server, and make it a standby of that one with pg_rewind", ErrDiverged, timeline, seal,
+			seal.Next)
 	}
 	return fmt.Errorf("%w: %v; promote that standby, or if it is gone, run 'btrlog pg promote --replace %s' on "+
 		"another standby, which may be this server after a restart with standby.signal",

@@ -158,7 +158,8 @@ func (s *Sender) serve(ctx context.Context, client *btrlog.Client, socket net.Co
 		defer func() { <-s.sessions }()
 		err = (&session{Sender: s, Conn: c, client: client}).run(ctx)
 	default:
-		err = login.Fatal(stateTooManyConnections, "btrlog pg serve has %d clients; raise --max-clients", cap(s.sessions))
+		err = login.Fatal(stateTooManyConnections, "btrlog pg serve has %d clients; raise --max-clients",
+			cap(s.sessions))
 	}
 	c.Refuse(err)
 	return err
@@ -265,11 +266,13 @@ func (s *session) execute(ctx context.Context, command string) error {
 		if err != nil || n < 2 || Timeline(n) > s.log.end.last().Timeline {
 			return commandError(stateFileRemoved, "log %q has no history file for timeline %s", s.config.Log, argument)
 		}
-		s.sendRow("filename", fmt.Sprintf("%08X.history", n), "content", string(s.log.historyOrPlaceholder(Timeline(n))))
+		s.sendRow("filename", fmt.Sprintf("%08X.history", n), "content",
+			string(s.log.historyOrPlaceholder(Timeline(n))))
 	case "START_REPLICATION":
 		parts := startCommand.FindStringSubmatch(command)
 		if parts == nil {
-			return commandError(stateUnsupported, "btrlog pg serve knows only START_REPLICATION PHYSICAL LSN [TIMELINE N]")
+			return commandError(stateUnsupported,
+				"btrlog pg serve knows only START_REPLICATION PHYSICAL LSN [TIMELINE N]")
 		}
 		from, errLSN := ParseLSN(parts[1])
 		timeline, err := strconv.ParseUint(cmp.Or(parts[2], fmt.Sprint(s.log.end.last().Timeline)), 10, 32)

@@ -56,7 +56,8 @@ func TestSenderServesThePrimarysBytesAcrossTimelinesAndARestart(t *testing.T) {
 
 	live := pgtest.TempDir(t)
 	receiveWAL := func(dir string, flags ...string) *pgtest.Process {
-		cmd := pgtest.Command(b.ctx(), "pg_receivewal", append(flags, "--synchronous", "-D", dir, "-d", pgtest.DSN(port))...)
+		cmd := pgtest.Command(b.ctx(), "pg_receivewal", append(flags, "--synchronous", "-D", dir, "-d",
+			pgtest.DSN(port))...)
 		cmd.Stderr = t.Output()
 		p, err := pgtest.Spawn(cmd)
 		b.check(err)

@@ -41,7 +41,8 @@ func newVault(t *testing.T, o pgtest.Options) *vault {
 	v := &vault{t: t, ctx: ctx, unfollow: func() {}}
 	v.Cluster = pgtest.NewCluster(t, func(c *node.Config) { c.Root = vaultRoot })
 	v.client = v.Client(func(c *btrlog.Config) { c.Root = vaultRoot })
-	_, err := v.client.Create(ctx, vaultLog, btrlog.LogOptions{Positions: true, SegmentBytes: 1 << 20, Window: vaultWindow})
+	_, err := v.client.Create(ctx, vaultLog, btrlog.LogOptions{Positions: true, SegmentBytes: 1 << 20,
+		Window: vaultWindow})
 	v.check(err)
 	o.Settings = append([]string{
 		"synchronous_standby_names = 'btrlog'", "wal_keep_size = 1GB", "unix_socket_directories = ''",

@@ -76,9 +76,9 @@ var isolation = map[string]string{
 	"log_destination": "stderr", "fsync": "off", "shared_buffers": "128MB", "huge_pages": "off",
 }
 
-// Verify proves that the log can be restored. It restores a backup into a scratch directory, replays
-// all WAL of the snapshot, and runs pg_amcheck on every database. It records the result in the
-// object store, unless ctx has ended. The scratch server is reachable only by its own user.
+// Verify proves that the log can be restored. It restores a backup into a scratch directory,
+// replays all WAL of the snapshot, and runs pg_amcheck on every database. It records the result in
+// the object store, unless ctx has ended. The scratch server is reachable only by its own user.
 func (s *Snapshot) Verify(ctx context.Context, config VerifyConfig) (Verification, error) {
 	v := verifier{VerifyConfig: config, log: s}
 	if v.Progress == nil {
@@ -228,7 +228,8 @@ func (v *verifier) cleanUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), DefaultPatience)
 	defer cancel()
 	if v.launcher.Dir != "" {
-		_ = v.launcher.command(ctx, "stop", "--silent", "-D", v.launcher.Dir, "-m", "immediate").Run() // It may be gone.
+		stop := v.launcher.command(ctx, "stop", "--silent", "-D", v.launcher.Dir, "-m", "immediate")
+		_ = stop.Run() // The server may be gone.
 	}
 	return errors.Join(os.RemoveAll(v.home), os.RemoveAll(v.socket))
 }

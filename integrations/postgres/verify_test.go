@@ -22,7 +22,8 @@ func (v *vault) verifies(code int, failed, message string) {
 	v.says(v.exits(code, "/", "pg", "verify", "--scratch", scratch), message)
 	v.check(CheckEmpty(scratch))
 	got, err := v.snapshot().Verifications(v.ctx)
-	if v.check(err); got.Latest.Failed != failed || got.Latest.Time.IsZero() || failed == "" && got.Passed != got.Latest {
+	v.check(err)
+	if got.Latest.Failed != failed || got.Latest.Time.IsZero() || (failed == "") != (got.Passed == got.Latest) {
 		v.t.Fatalf("the record is %+v, want the failed step %q", got, failed)
 	}
 }

@@ -80,8 +80,10 @@ func pgBackup(o *pgOptions) *cobra.Command {
 	f.DurationVar(&retention.KeepFor, "keep-for", 0, "keep enough to restore to any time this far back, such as 168h")
 	f.BoolVar(&config.Fast, "fast", false, "start with an immediate checkpoint, which adds load to the server")
 	f.BoolVar(&config.Compress, "compress", false, "compress the backup with zstd")
-	f.IntVar(&config.Jobs, "jobs", postgres.DefaultJobs, "`number` of parts, of 16 MiB each, to compress and upload at once")
-	f.BoolVar(&config.Resume, "resume", false, "keep the upload if the backup fails, and reuse the upload of such a backup")
+	f.IntVar(&config.Jobs, "jobs", postgres.DefaultJobs,
+		"`number` of parts, of 16 MiB each, to compress and upload at once")
+	f.BoolVar(&config.Resume, "resume", false,
+		"keep the upload if the backup fails, and reuse the upload of such a backup")
 	f.BoolVar(&config.Standby, "standby", false, "copy the first standby among the DSN's hosts instead of the primary")
 	f.BoolVar(&config.Incremental, "incremental", false,
 		"copy only what has changed since the last backup; needs PostgreSQL 17 and summarize_wal = on")

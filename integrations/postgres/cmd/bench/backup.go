@@ -39,7 +39,8 @@ func (b *bench) backup(ctx context.Context) (err error) {
 	if site.Server, err = drill.StartServer(ctx, b.server()); err != nil {
 		return err
 	}
-	fill := pgtest.Command(ctx, "pgbench", "--initialize", "--quiet", fmt.Sprint("--scale=", b.backupMB/15), site.Server.DSN())
+	fill := pgtest.Command(ctx, "pgbench", "--initialize", "--quiet", fmt.Sprint("--scale=", b.backupMB/15),
+		site.Server.DSN())
 	if _, err := timed(fill); err != nil {
 		return err
 	}
@@ -103,7 +104,7 @@ func (t *backupTool) measure(ctx context.Context, dir string) error {
 	}
 	restore, err := timed(t.restore(dir))
 	var size int64
-	err = errors.Join(err, os.RemoveAll(dir), filepath.WalkDir(t.repository, func(_ string, e fs.DirEntry, err error) error {
+	errSize := filepath.WalkDir(t.repository, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
 			return err
 		}
@@ -112,8 +113,9 @@ func (t *backupTool) measure(ctx context.Context, dir string) error {
 			size += info.Size()
 		}
 		return err
-	}))
-	t.backups, t.restores, t.sizes = append(t.backups, backup), append(t.restores, restore), append(t.sizes, float64(size)/1e6)
+	})
+	t.backups, t.restores = append(t.backups, backup), append(t.restores, restore)
+	t.sizes, err = append(t.sizes, float64(size)/1e6), errors.Join(err, errSize, os.RemoveAll(dir))
 	_, errSync := tool(ctx, "sync", "--file-system", t.repository)
 	return errors.Join(err, errSync)
 }

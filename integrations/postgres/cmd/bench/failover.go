@@ -50,7 +50,8 @@ func (b *bench) promote(ctx context.Context) error {
 				return err
 			}
 			began := time.Now()
-			_, err = site.Run(ctx, "pg", "promote", standby.Dir, pgtest.DSN(standby.Port, site.Server.Port)+" user=btrlog")
+			_, err = site.Run(ctx, "pg", "promote", standby.Dir,
+				pgtest.DSN(standby.Port, site.Server.Port)+" user=btrlog")
 			seconds = append(seconds, time.Since(began).Seconds())
 			if rows, _ := standby.Query(ctx, "SELECT count(*) FROM load"); err == nil && rows != "16384" {
 				err = fmt.Errorf("the standby has %q rows", rows)
@@ -122,7 +123,8 @@ func measureLags(ctx context.Context, primary *pgconn.PgConn, standbys []*pgconn
 	defer cancel()
 	lags, errs := make([][]float64, len(standbys)), make([]error, len(standbys))
 	for range n {
-		lsn, err := pgtest.Exec(ctx, primary, "SET synchronous_commit = local; SELECT pg_logical_emit_message(true, '', '')")
+		lsn, err := pgtest.Exec(ctx, primary,
+			"SET synchronous_commit = local; SELECT pg_logical_emit_message(true, '', '')")
 		if err := errors.Join(append(errs, err)...); err != nil {
 			return nil, err
 		}

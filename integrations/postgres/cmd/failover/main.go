@@ -1,11 +1,11 @@
 // Command failover fails PostgreSQL over under load. It then asks the new primary for every commit
 // that a client saw acknowledged.
 //
-//	make demo-pg-failover                                 Patroni and etcd do it, with deploy/patroni
+//	make demo-pg-failover                                 with Patroni and etcd
 //	make demo-pg-failover FAILOVER='-rounds 50 -seed 7'   random faults, without Patroni
 //
-// The last line begins with "demo-pg-failover: ok" or "demo-pg-failover: failed". A failure exits with
-// code 1.
+// The last line begins with "demo-pg-failover: ok" or "demo-pg-failover: failed". A failure exits
+// with code 1.
 package main
 
 import (

@@ -74,7 +74,8 @@ func (c *cluster) newMember(ctx context.Context, name string, port int, changes 
 	m := &member{Server: server, config: filepath.Join(server.Home, "patroni.yml")}
 	text := strings.NewReplacer(append(changes,
 		"name: db1", "name: "+name, "10.0.0.11:8008", api, "10.0.0.5:2379", c.etcdAddress,
-		"10.0.0.11:5432", fmt.Sprint("127.0.0.1:", m.Port), "10.0.0.11 port=5432", fmt.Sprint("127.0.0.1 port=", m.Port),
+		"10.0.0.11:5432", fmt.Sprint("127.0.0.1:", m.Port),
+		"10.0.0.11 port=5432", fmt.Sprint("127.0.0.1 port=", m.Port),
 		"/var/lib/postgresql/orders", m.Dir, "/var/lib/postgresql/patroni", m.Home+"/patroni",
 		"/var/lib/postgresql/btrlog", c.site.Dir+"/btrlog",
 		"host all all 10.0.0.0/24", "host all postgres 127.0.0.1/32 trust\n        - host all all 127.0.0.1/32",

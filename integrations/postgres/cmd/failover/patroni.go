@@ -94,7 +94,8 @@ func (c *cluster) failOver(ctx context.Context, old, replica *member) error {
 	if err != nil || missing == 0 {
 		return errors.Join(errors.New("the replica does not lag"), err)
 	}
-	c.say("kill -9 db1 and its Patroni, while db2 lacks %d of %d acknowledged commits", missing, c.ledger.Acknowledged())
+	c.say("kill -9 db1 and its Patroni, while db2 lacks %d of %d acknowledged commits", missing,
+		c.ledger.Acknowledged())
 	if err := replica.awaitPrimary(ctx); err != nil {
 		return err
 	}

@@ -30,7 +30,8 @@ func (d *demo) draw(random *rand.Rand) *round {
 	pick := func(options ...string) string { return options[random.IntN(len(options))] }
 	r := &round{demo: d, old: d.site.Server, victim: random.IntN(6),
 		replica: pick("behind", "behind", "ahead"), primaryFault: pick("killed", "frozen", "cut off", "alive"),
-		alsoKilled: pick("nothing", "receiver", "node"), winnerFault: pick("lives", "lives", "killed", "promoted and killed")}
+		alsoKilled:  pick("nothing", "receiver", "node"),
+		winnerFault: pick("lives", "lives", "killed", "promoted and killed")}
 	for i := range r.pauses {
 		r.pauses[i] = time.Duration(random.Int64N(int64(time.Second)))
 	}

@@ -50,7 +50,8 @@ func password(dsn string, c *pgconn.Config) string {
 			return found
 		}
 		// A service file may name another password file.
-		own, err := pgconn.ParseConfig(with(with(with(dsn, "host", c.Host), "port", fmt.Sprint(c.Port)), "dbname", database))
+		one := with(with(dsn, "host", c.Host), "port", fmt.Sprint(c.Port))
+		own, err := pgconn.ParseConfig(with(one, "dbname", database))
 		if err == nil && own.Password != "" {
 			return own.Password
 		}

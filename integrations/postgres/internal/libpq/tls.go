@@ -59,7 +59,8 @@ func verify(chain [][]byte, roots *x509.CertPool, host string) error {
 func constrained(chains [][]*x509.Certificate) bool {
 	for _, chain := range chains {
 		for _, c := range chain {
-			if len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains)+len(c.PermittedIPRanges)+len(c.ExcludedIPRanges) > 0 {
+			if len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains) > 0 ||
+				len(c.PermittedIPRanges)+len(c.ExcludedIPRanges) > 0 {
 				return true
 			}
 		}

@@ -38,8 +38,8 @@ func readLock(dir string) ([]string, error) {
 	return strings.Split(string(text)+strings.Repeat("\n", linePort), "\n"), err
 }
 
-// Open fails unless the directory has a server's lock file, and belongs to the caller. Root may open
-// any directory.
+// Open fails unless the directory has a server's lock file, and belongs to the caller. Root may
+// open any directory.
 func Open(path string) (_ *Dir, err error) {
 	d := new(Dir)
 	if d.info, err = os.Stat(path); err != nil {
@@ -77,7 +77,8 @@ func (d *Dir) Runs(pid int) bool {
 }
 
 // receiverTitle matches the command line of a WAL receiver, after the optional cluster_name.
-var receiverTitle = regexp.MustCompile(`^postgres: (.*: )?walreceiver *(streaming \S+|restarting at \S+|idle)?[ \x00]*$`)
+var receiverTitle = regexp.MustCompile(
+	`^postgres: (.*: )?walreceiver *(streaming \S+|restarting at \S+|idle)?[ \x00]*$`)
 
 // Wake makes the standby look into pg_wal. It ends the WAL receiver, which may be waiting for a
 // frozen primary, and has the server reload, which cuts its next pause short. The server starts a
@@ -175,7 +176,8 @@ func (d *Dir) WriteHistory(timeline uint32, content []byte) error {
 const reservationPrefix = "# btrlog pg promote skips this timeline for the server process "
 
 // Reservation returns a history file that makes a promotion skip its timeline. The running standby
-// ignores such a file. But if it is the latest one, a standby refuses to start; see DropReservations.
+// ignores such a file. But if it is the latest one, a standby refuses to start; see
+// DropReservations.
 func (d *Dir) Reservation() []byte { return reservation(d.lock) }
 
 func reservation(lock []string) []byte {
@@ -191,7 +193,8 @@ func DropReservations(dir string) error {
 	files, _ := filepath.Glob(filepath.Join(dir, "pg_wal", "????????.history"))
 	for i := len(files) - 1; i >= 0; i-- {
 		content, err := os.ReadFile(files[i])
-		if err != nil || !bytes.HasPrefix(content, []byte(reservationPrefix)) || bytes.Equal(content, reservation(lock)) {
+		stale := bytes.HasPrefix(content, []byte(reservationPrefix)) && !bytes.Equal(content, reservation(lock))
+		if err != nil || !stale {
 			return err
 		}
 		if err := os.Remove(files[i]); err != nil {
