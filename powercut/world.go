@@ -212,8 +212,9 @@ func (w *world) launch(i int) error {
 		"--listen", fmt.Sprintf("0.0.0.0:%d", w.ports[i]), "--advertise", fmt.Sprintf("127.0.0.1:%d", w.ports[i]),
 		"--store", "file://" + mountPoint(storeDevice) + "/store", "--segment-file", "20MiB", "--start-timeout", "150s",
 		"--insecure"} // qemu forwards ports to the guest's interface, not to its loopback
-	if i > 0 { // the first node keeps the layout of a single directory
-		args = append(args, "--extra-dir", mountPoint(nodeDevices[i])+"/extra")
+	if i > 0 { // the first node keeps the layout of a single directory, and hands no log over
+		args = append(args, "--extra-dir", mountPoint(nodeDevices[i])+"/extra",
+			"--balance-every", "40ms", "--balance-above", "1KiB")
 	}
 	if w.buffered || w.rng.IntN(3) == 0 {
 		args = append(args, "--buffered")

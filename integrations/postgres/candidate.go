@@ -179,8 +179,9 @@ func (c *candidate) compare(ctx context.Context, s *Snapshot) error {
 func (c *candidate) catchUp(
 	ctx context.Context, s *Snapshot, patience time.Duration, progress func(done, total int64),
 ) error {
-	from := c.replayed
-	if err := c.supply(ctx, s); err != nil {
+	// Each byte counts twice, once when it is written and once when it is replayed.
+	from, missing := c.replayed, int64(max(s.end.last().End, c.replayed)-c.replayed)
+	if err := c.supply(ctx, s, func(at LSN) { progress(int64(at-from), 2*missing) }); err != nil {
 		return err
 	}
 	c.dir.Wake()
@@ -198,16 +199,15 @@ func (c *candidate) catchUp(
 		}
 		switch {
 		case c.replayed > before:
-			if advanced, woken, pause = time.Now(), time.Now(), retryAfter; progress != nil {
-				progress(int64(min(c.replayed, goal)-from), int64(goal-from))
-			}
+			advanced, woken, pause = time.Now(), time.Now(), retryAfter
+			progress(missing+int64(min(c.replayed, goal)-from), 2*missing)
 		case time.Since(advanced) > patience:
 			return fmt.Errorf("the standby has stood at %v for %v, but must reach %v; "+
 				"its log says why, and a query that blocks the replay is a common cause", c.replayed, patience, goal)
 		case time.Since(woken) > pause:
 			// The server may have put a recycled file in the place of a supplied one.
 			if pause == maxPause {
-				if err := c.supply(ctx, s); err != nil {
+				if err := c.supply(ctx, s, func(LSN) {}); err != nil {
 					return err
 				}
 			}
@@ -223,7 +223,7 @@ func (c *candidate) catchUp(
 }
 
 // supply writes the log's history files, and its WAL from the candidate's position on.
-func (c *candidate) supply(ctx context.Context, s *Snapshot) error {
+func (c *candidate) supply(ctx context.Context, s *Snapshot, written func(LSN)) error {
 	id, last := s.Identity(), s.end.last()
 	lineage, err := s.Lineage(last.Timeline)
 	if err != nil {
@@ -236,6 +236,7 @@ func (c *candidate) supply(ctx context.Context, s *Snapshot) error {
 		if err != nil {
 			return err
 		}
+		written(span.End)
 	}
 	// The highest comes first, so that the server cannot turn to an abandoned timeline meanwhile.
 	for timeline := last.Timeline; timeline > c.state.timeline; timeline-- {

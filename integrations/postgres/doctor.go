@@ -133,8 +133,8 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 	e.checkOptions(status.snapshot.info.Options)
 	e.checkRestorable(status)
 	e.checkFreshness(status.Freshness)
-	if cut := status.snapshot.end.cut; cut != nil {
-		reason, remedy, _ := strings.Cut(cut.Error(), "; ")
+	if status.Cut != "" {
+		reason, remedy, _ := strings.Cut(status.Cut, "; ")
 		e.add(Problem, "log", "%s", reason).fix("%s", remedy)
 	}
 	if seal, ok := status.snapshot.Seal(); ok {

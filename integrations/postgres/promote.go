@@ -35,8 +35,8 @@ type PromoteConfig struct {
 	AcceptUnprotected bool
 	// Patience is how long the candidate's replay may stand still. The default is DefaultPatience.
 	Patience time.Duration
-	// Progress, if not nil, is called with the bytes that the candidate has replayed, and the
-	// total.
+	// Progress, if not nil, is called with the bytes that were written plus those that were
+	// replayed, and their total.
 	Progress func(done, total int64)
 	// Logger receives warnings. Nil means slog.Default().
 	Logger *slog.Logger
@@ -66,6 +66,9 @@ func Promote(ctx context.Context, client *btrlog.Client, config PromoteConfig) (
 		return Promotion{}, err
 	}
 	config.Source, config.Logger = config.withDefaults(), cmp.Or(config.Logger, slog.Default())
+	if config.Progress == nil {
+		config.Progress = func(int64, int64) {}
+	}
 	peerProblems := make(chan []Finding, 1)
 	go func() { peerProblems <- examinePeers(ctx, hosts[1:], config.Source) }()
 	c, err := openCandidate(ctx, hosts[0], config.Dir)

@@ -151,6 +151,10 @@ func (s *Snapshot) Receiving(ctx context.Context) (bool, error) {
 	return err == nil && silence < DefaultTakeoverAfter, err
 }
 
+// Cut returns an error if the log has lost the description of its last WAL. The snapshot then ends
+// before that WAL, and no receiver can continue the log.
+func (s *Snapshot) Cut() error { return s.end.cut }
+
 // Timelines returns the timelines that were received, in ascending order.
 func (s *Snapshot) Timelines() []Timeline {
 	var timelines []Timeline

@@ -28,6 +28,8 @@ type Status struct {
 	// Backups counts the base backups of all timelines, whether or not they are usable.
 	Backups int `json:"backups"`
 	Freshness
+	// Cut is the message of Snapshot.Cut, if there is one.
+	Cut string `json:"cut,omitempty"`
 	// Seal is set while the log waits for the promotion of a standby.
 	Seal Seal `json:"seal,omitzero"`
 	// Receiver is nil if no receiver has ever streamed.
@@ -125,6 +127,9 @@ func readLogStatus(ctx context.Context, client *btrlog.Client, log string) (*Sta
 	}
 	if status.Timeline, status.End = s.End(); status.Timeline == 0 {
 		return status, nil
+	}
+	if s.Cut() != nil {
+		status.Cut = s.Cut().Error()
 	}
 	silence, err := s.reader.WriterSilence(ctx)
 	if err != nil {

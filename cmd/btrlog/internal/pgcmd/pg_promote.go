@@ -53,7 +53,7 @@ func pgPromote(o *pgOptions) *cobra.Command {
 		},
 		RunE: o.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, _ []string) error {
 			out, stderr := cmd.OutOrStdout(), cmd.ErrOrStderr()
-			meter := newByteMeter(stderr, "replayed")
+			meter := newByteMeter(stderr, "written and replayed")
 			config.Progress, config.Logger = meter.show, slog.New(slog.NewTextHandler(stderr, nil))
 			p, err := postgres.Promote(ctx, client, config)
 			switch meter.done(); {

@@ -69,6 +69,7 @@ type pgRestoreOptions struct {
 	restore  postgres.RestoreConfig
 	launcher postgres.Launcher
 
+	needsNewLog  bool // no receiver can continue the log
 	asynchronous bool // the new server's synchronous_standby_names is known to be empty
 }
 
@@ -235,6 +236,7 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	if err != nil {
 		return err
 	}
+	o.needsNewLog = s.Cut() != nil
 	planned := cli.SlowNotice(stderr, "looking for the target in the WAL")
 	plan, err := s.PlanRestore(ctx, o.target)
 	if planned(); err != nil {
@@ -345,13 +347,15 @@ func (o *pgRestoreOptions) printNextStep(cmd *cobra.Command, plan postgres.Resto
 	fmt.Fprintln(out, cli.OrElse(o.asynchronous,
 		"\nCommits do not wait for the log, because synchronous_standby_names is empty.",
 		"\nSynchronous commits wait until a receiver connects."))
-	fmt.Fprintln(out, cli.OrElse(o.archiveOnly || plan.Abandons,
+	fmt.Fprintln(out, cli.OrElse(o.archiveOnly || o.needsNewLog || plan.Abandons,
 		"If this server replaces the old one, stop any running receivers, and run:",
 		"Running receivers reconnect by themselves if their DSN names this server.\n"+
 			"Otherwise, if this server replaces the old one, run:"))
 	switch {
 	case o.archiveOnly:
 		fmt.Fprintln(out, "  btrlog pg init DSN --log NEW    # with new nodes")
+	case o.needsNewLog:
+		fmt.Fprintln(out, "  btrlog pg init DSN --log NEW    # this log has lost records, and cannot go on")
 	case plan.Abandons:
 		fmt.Fprintf(out, "  %s --accept-timeline %d\n", run, timeline)
 	default:

@@ -94,7 +94,9 @@ func printPGStatus(w io.Writer, s *postgres.Status) {
 	for _, span := range s.Missing {
 		row("missing", "%v", span)
 	}
-	if len(s.Missing) == 0 {
+	if s.Cut != "" {
+		row("missing", "everything after the end: %s", s.Cut)
+	} else if len(s.Missing) == 0 {
 		row("missing", "nothing")
 	}
 	for _, span := range s.Abandoned {
