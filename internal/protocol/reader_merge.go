@@ -386,7 +386,7 @@ func (m *Merge) Tail(highest LSN, replies []*ReadReply) (tail LSN, decided bool,
 		case most+silent < m.view.Qw:
 			return x - 1, true, ""
 		default:
-			return x - 1, false, fmt.Sprintf("LSN %d: %d equal copies, %d nodes silent, need %d copies",
+			return x - 1, false, fmt.Sprintf("LSN %d: %d equal copies, %d nodes silent or in doubt, need %d copies",
 				x, most, silent, m.view.Qw)
 		}
 	}

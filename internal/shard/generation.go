@@ -124,6 +124,9 @@ func Settle(cores []*Core, now protocol.Time) (owners map[protocol.LogID]int, dr
 
 // choose decides between the copies of a log in shards a and b. Equal generations are explained if
 // one copy is in doubt: its shard has lost data, and perhaps the generation.
+//
+// A copy that is in doubt and holds no record knows nothing that the metadata cannot tell. It gives
+// way to an older store that an operator has put back, which may have the last copies.
 func choose(cores []*Core, log protocol.LogID, a, b int) (keep, lose int, err error) {
 	ga, gb := cores[a].generationOf(log), cores[b].generationOf(log)
 	if protocol.Mutated(cores[a].rules.KeepEarlierCopy) {
@@ -131,7 +134,15 @@ func choose(cores []*Core, log protocol.LogID, a, b int) (keep, lose int, err er
 	}
 	sa, _ := cores[a].Log(log)
 	sb, _ := cores[b].Log(log)
+	holds := func(i int) bool {
+		held, _ := cores[i].machine.Held(log)
+		return len(held) > 0
+	}
 	switch {
+	case sa.Unsure && holds(a) && (sb.Unsure || sb.Doubt != 0) && !holds(b):
+		return a, b, nil
+	case sb.Unsure && holds(b) && (sa.Unsure || sa.Doubt != 0) && !holds(a):
+		return b, a, nil
 	case ga > gb, ga == gb && sb.Unsure:
 		return a, b, nil
 	case ga < gb, sa.Unsure:

@@ -151,6 +151,27 @@ func (d *disks) restart(dirs ...string) {
 	d.Start("n1")
 }
 
+func (d *disks) restartWithoutB() {
+	d.Stop("n1")
+	d.dirs = []string{d.a}
+	unmounted(d.T, func() { d.Start("n1") }, d.b)
+}
+
+// unmounted calls start while the directories are not in their places.
+func unmounted(t *testing.T, start func(), dirs ...string) {
+	t.Helper()
+	rename := func(from, to string) {
+		for _, dir := range dirs {
+			if err := os.Rename(dir+from, dir+to); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	rename("", ".away")
+	start()
+	rename(".away", "")
+}
+
 // expectAbstention needs n1 and n3 running, and the last records of shard 1's log only on n2. The
 // log must not open without n2, while the log of shard 0 does.
 func (d *disks) expectAbstention(tails []btrlog.LSN) {
@@ -185,7 +206,7 @@ func (d *disks) writeWithoutN3() (tails []btrlog.LSN) {
 
 func TestDiskLostAtStartCostsOnlyItsLogs(t *testing.T) {
 	for name, harm := range map[string]func(d *disks, olderCopy string) error{
-		"left out": func(d *disks, _ string) error { d.dirs = d.dirs[:1]; return nil },
+		"left out": func(d *disks, _ string) error { d.dirs = d.dirs[:1]; return os.RemoveAll(d.b) },
 		"empty":    func(d *disks, _ string) error { return os.RemoveAll(d.b) },
 		"failing":  func(d *disks, _ string) error { d.fs.below.Store(&d.b); return os.RemoveAll(d.b + "/shard-1") },
 		"older copy": func(d *disks, olderCopy string) error {
@@ -213,7 +234,7 @@ func TestDiskLostAtStartCostsOnlyItsLogs(t *testing.T) {
 // The disk returns after the node has acknowledged more records without it.
 func TestReturningDiskRevivesNothing(t *testing.T) {
 	d := newDisks(t, 2)
-	d.restart(d.a)
+	d.restartWithoutB()
 	d.awaitRepair(d.logs[1], 10)
 	d.writers[1] = d.Writer(d.Client(), d.logs[1])
 	tails := d.writeWithoutN3()
@@ -280,11 +301,13 @@ func TestDiskFailsWhileTheNodeRuns(t *testing.T) {
 	d.Stop("n1")
 	d.fs.below.Store(nil)
 	d.dirs = []string{d.a}
-	if n, err := node.Start(t.Context(), d.NodeConfig("n1")); err == nil {
-		t.Fatal("started on the lost disk alone;", n.Close())
-	} else if !strings.Contains(err.Error(), "older copy") {
-		t.Fatal(err)
-	}
+	unmounted(t, func() {
+		if n, err := node.Start(t.Context(), d.NodeConfig("n1")); err == nil {
+			t.Fatal("started on the lost disk alone;", n.Close())
+		} else if !strings.Contains(err.Error(), "older copy") {
+			t.Fatal(err)
+		}
+	}, d.b)
 	d.dirs = []string{d.a, d.b}
 	d.Start("n1")
 	d.awaitRepair(d.logs[0], 21)
@@ -320,7 +343,7 @@ func TestShardAbstainsAfterItsDiskFails(t *testing.T) {
 
 func TestLastDiskStopsTheNode(t *testing.T) {
 	d := newDisks(t, 2)
-	d.restart(d.a)
+	d.restartWithoutB()
 	d.fs.below.Store(&d.a)
 	cluster.Fill(t, d.writers[0], 1)
 	n := d.Nodes["n1"]
@@ -331,50 +354,74 @@ func TestLastDiskStopsTheNode(t *testing.T) {
 }
 
 // All nodes start without a disk that is intact. The stores that they set aside when it returns
-// hold the only copies, and the runbook's steps bring every record back.
+// hold the only copies, and the runbook's steps bring every record back. With fewer shards in
+// between, the log has gone on in another shard.
 func TestStoresThatWereSetAsideHoldTheLastCopies(t *testing.T) {
+	for _, between := range []int{1, 2} {
+		t.Run(fmt.Sprint(between, " shards"), func(t *testing.T) { putStoresBack(t, between) })
+	}
+}
+
+func putStoresBack(t *testing.T, between int) {
 	t.Parallel()
 	c, names := cluster.New(t), []string{"n1", "n2", "n3"}
-	extra, both := map[string]string{}, false
+	extra, both := map[string]string{}, true
 	c.Configure = func(cfg *node.Config) {
-		if cluster.OneShard(cfg); both {
-			cfg.ExtraDirs = []string{extra[string(cfg.ID)]}
+		if cfg.Shards = between; both {
+			cfg.Shards, cfg.ExtraDirs = 2, []string{extra[string(cfg.ID)]}
 		}
 	}
-	restartAll := func(change func(name string)) {
+	restartAll := func(start func(name string)) {
 		for _, name := range names {
 			if c.Nodes[name] != nil {
 				c.Stop(name)
 			}
 		}
 		for _, name := range names {
-			change(name)
-			c.Start(name)
+			start(name)
 		}
 	}
-	restartAll(func(name string) { extra[name], both = t.TempDir(), true })
-	client := c.Client(func(cfg *btrlog.Config) { cfg.ListingLag = time.Millisecond })
-	c.Create(client, "orders", btrlog.LogOptions{FlushAge: -time.Second})
-	tail := (&disks{Cluster: c}).fillAll(c.Writer(client, "orders"), "orders", 20)
-	restartAll(func(name string) { c.Dirs[name], extra[name], both = extra[name], c.Dirs[name], false })
-	restartAll(func(string) { both = true })
+	restartAll(func(name string) { extra[name] = t.TempDir(); c.Start(name) })
+	client, d := c.Client(func(cfg *btrlog.Config) { cfg.ListingLag = time.Millisecond }), &disks{Cluster: c}
+	var log string
+	var tail btrlog.LSN
+	for i, shard := 0, 0; shard != 1; i++ { // all nodes put a log on the same shard
+		log = fmt.Sprint("log", i)
+		c.Create(client, log, btrlog.LogOptions{FlushAge: -time.Second})
+		tail = d.fillAll(c.Writer(client, log), log, 20)
+		_, shard = d.state(log)
+	}
+	// A node that reads the metadata only during an open abstains from it (D6).
+	start := func(name string) {
+		c.Start(name)
+		wait.For(t, name+" to read the log's metadata", func() bool {
+			return slices.ContainsFunc(c.Nodes[name].Status().Detail, func(s node.ShardStatus) bool {
+				return slices.ContainsFunc(s.Logs, func(l node.LogStatus) bool { return l.Name == log && !l.Unsure })
+			})
+		})
+	}
+	both = false
+	restartAll(func(name string) { unmounted(t, func() { start(name) }, extra[name]) })
+	both = true
+	restartAll(start)
 	restartAll(func(name string) {
-		kept, _ := filepath.Glob(filepath.Join(extra[name], "old-shard-0-*"))
-		store := filepath.Join(c.Dirs[name], "shard-0")
+		kept, _ := filepath.Glob(filepath.Join(extra[name], "old-shard-1-*"))
+		store := filepath.Join(extra[name], "shard-1")
 		if len(kept) != 1 {
 			t.Fatalf("%s has kept %v", name, kept)
 		}
 		if err := errors.Join(os.Rename(store, store+".new"), os.Rename(kept[0], store)); err != nil {
 			t.Fatal(err)
 		}
+		start(name)
 	})
-	info, err := client.Info(cluster.Patient(t), "orders")
+	info, err := client.Info(cluster.Patient(t), log)
 	if err == nil {
-		_, err = client.OpenWriter(cluster.Patient(t), "orders", btrlog.WriterOptions{
+		_, err = client.OpenWriter(cluster.Patient(t), log, btrlog.WriterOptions{
 			AcceptLoss: &btrlog.AcceptLoss{Log: info.ID, Epoch: info.Epoch, Wait: 100 * time.Millisecond}})
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	cluster.Check(t, c.Reader(client, "orders"), 1, tail)
+	cluster.Check(t, c.Reader(client, log), 1, tail)
 }

@@ -76,14 +76,30 @@ func Open(paths []string, node protocol.NodeID) (*Set, error) {
 		s.disks = append(s.disks, &Disk{given: p, member: member{Path: abs, Mount: mountOf(abs)},
 			unlock: func() error { return nil }})
 	}
-	if err := s.open(node); err != nil {
+	err := s.open(node)
+	if err == nil {
+		s.resolve()
+		err = s.checkNoneForgotten()
+	}
+	if err != nil {
 		_ = s.Close() // the first error is the one that counts
 		return nil, err
 	}
 	s.Inc, s.Cluster = protocol.Incarnation(hexID(s.rec.Incarnation)), wire.ClusterID(hexID(s.rec.Cluster))
-	s.resolve()
 	s.Home = s.working()[0].given
 	return s, nil
+}
+
+// checkNoneForgotten refuses to go on without a disk that has shards and is still in its place. A
+// mistake in the configuration reaches all nodes, and would make them all give up their copies.
+func (s *Set) checkNoneForgotten() error {
+	for _, m := range s.absent {
+		if r, err := readRecord(m.Path); err == nil && r.Layout.Disk == m.ID {
+			return fmt.Errorf("node: data directory %s holds shards of this node, but is not given: add it with "+
+				"--extra-dir. To remove that disk, unmount it first, on one node at a time", m.Path)
+		}
+	}
+	return nil
 }
 
 func (s *Set) open(node protocol.NodeID) error {

@@ -160,9 +160,13 @@ func TestOrderAndPathsDoNotMatter(t *testing.T) {
 func TestDiskLeftOutAndBack(t *testing.T) {
 	a, b, _ := newDirs(t)
 	run(t, "a b", 2, a, b)
+	refused(t, a+" holds shards of this node, but is not given", b)
+	run(t, "a b", 2, a, b)
+	check(t, os.Rename(a, a+".away"))
 	if st := run(t, "b! b", 2, b); st[a].Condition != LeftOut {
 		t.Errorf("%+v", st)
 	}
+	check(t, os.Rename(a+".away", a))
 	// Its old store stays unused. The disk gets a shard again, and that costs no data.
 	st := run(t, "b a", 2, a, b)
 	if len(st[a].Kept) != 1 || !exists(filepath.Join(st[a].Kept[0], "store")) || len(st[b].Kept) != 0 {
@@ -221,6 +225,7 @@ func TestCopyFromBeforeTheSecondDisk(t *testing.T) {
 	run(t, "a", 1, a)
 	check(t, os.CopyFS(c, os.DirFS(a)))
 	run(t, "a b", 2, a, b)
+	check(t, os.RemoveAll(a))
 	run(t, "c! b", 2, c, b)
 }
 

@@ -299,8 +299,8 @@ func (o *nodeFlags) check() error {
 	}
 	// An existing directory may have more shards and need a larger budget. node.Start checks that.
 	if least := cli.ByteSize(max(o.cfg.Shards, 1)) * 3 * file; o.budget > 0 && o.budget < least {
-		return cli.Usagef("--disk-budget is %v; each shard needs three segment files, so at least %v are needed, "+
-			"or a smaller --segment-file", &o.budget, &least)
+		return cli.Usagef("--disk-budget is %v; each shard needs three segment files, so at least %v are needed%s",
+			&o.budget, &least, cli.OrElse(file > minSegmentFile, ", or a smaller --segment-file", ""))
 	}
 	o.cfg.ID = protocol.NodeID(o.id)
 	return checkHealFlags(&o.cfg)
