@@ -99,7 +99,11 @@ func TakeBackup(ctx context.Context, client *btrlog.Client, config BackupConfig)
 	if j.log, err = OpenSnapshot(ctx, client, j.Log); err != nil {
 		return Backup{}, err
 	}
-	if j.conn, err = connectAs(ctx, j.DSN, modePhysical, config.Standby); err != nil {
+	connect, latest := host.connectIfPrimary, func() Timeline { return j.log.end.last().Timeline }
+	if config.Standby {
+		connect = host.connectIfStandby
+	}
+	if j.conn, err = connectBest(ctx, j.DSN, modePhysical, connect, latest); err != nil {
 		return Backup{}, err
 	}
 	defer j.conn.close()
@@ -376,7 +380,10 @@ func (j *backupJob) judge(err *pgconn.PgError) error {
 		return nil
 	case badPages:
 		return fmt.Errorf("%w; repair the pages that the warnings name, or add --allow-bad-pages", err)
-	case j.Parent != "" && j.Bytes == 0:
+	case j.Parent != "" && j.Bytes == 0 && j.Backup.Standby && strings.HasPrefix(err.Message, "manifest requires"):
+		return fmt.Errorf("%w; the standby needs a restartpoint after the parent %s, so run CHECKPOINT on the "+
+			"primary and then on the standby", err, j.Parent)
+	case j.Parent != "" && j.Bytes == 0 && strings.Contains(err.Message, "summar"):
 		return fmt.Errorf("%w; an incremental backup needs summarize_wal = on since its parent %s began, "+
 			"so check that setting and take a full backup", err, j.Parent)
 	}

@@ -28,7 +28,7 @@ type PromoteConfig struct {
 	// Candidate is the name in the seal. The default is this host's name and the server's port.
 	Candidate string
 	// Replace names a candidate whose seal may be replaced. ReplaceAfter, if not zero, allows that
-	// for any seal of at least this age. A replaced candidate can no longer become the primary.
+	// for any seal of at least this age. Receivers refuse a replaced candidate that is promoted.
 	Replace      string
 	ReplaceAfter time.Duration
 	// AcceptUnprotected skips the check of the settings, and so accepts that commits may be lost.
@@ -117,6 +117,10 @@ func (p *promoter) run(ctx context.Context, s *Snapshot) (result Promotion, err 
 		return Promotion{}, err
 	}
 	if result.Seal != s.end.Seal {
+		if receiving, _ := s.Receiving(ctx); receiving { // A warning is no reason to fail.
+			p.Logger.Warn("a receiver has just heard from the primary, which the seal will stop", "timeline",
+				p.timeline)
+		}
 		if s, err = commitSeal(ctx, s.client, p.Log, decide); err != nil {
 			return Promotion{}, err
 		}

@@ -95,6 +95,15 @@ func TestPromotedStandbyHasEveryCommitOfALivingPrimary(t *testing.T) {
 	b.equal("the seal", b.snapshot().end.Seal, Seal{})
 	b.equal("a repeat on the new primary", b.mustPromote(standby).Primary, true)
 	b.refusesPromotion(b.db, ErrDiverged, "former primary")
+
+	// Both are primaries now, and the former one comes first.
+	both := pgtest.DSN(b.db.Port, standby.Port)
+	status, err := ReadStatus(b.ctx(), b.client, Source{DSN: both, Log: testbedLog})
+	b.check(err)
+	b.equal("the primary in the status", status.Primary.Timeline, Timeline(2))
+	backup, err := TakeBackup(b.ctx(), b.client, BackupConfig{DSN: both, Log: testbedLog, Fast: true})
+	b.check(err)
+	b.equal("the backup's timeline", backup.Timeline, Timeline(2))
 }
 
 func TestSealOutlastsTheWALOfACandidateThatWasAhead(t *testing.T) {

@@ -100,3 +100,35 @@ func TestLostCatalogLeavesEarlierPointsRestorable(t *testing.T) {
 		v.fails(s.GetWAL(v.ctx, s.Identity().SegmentName(1, lsn), path, WALOptions{}), ErrGap)
 	}
 }
+
+func TestRestoredStandbyCrossesSeveralTimelinesInOneSegment(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	v.backup()
+	rows := "0"
+	v.insert(0)
+	for n := 1; n <= 3; n++ {
+		v.db.Kill()
+		db, _ := v.unpack()
+		v.follow(v.recovers(db, rows))
+		v.insert(n)
+		rows += fmt.Sprint(" ", n)
+	}
+	standby, _ := v.unpack("--standby", "--primary", v.db.DSN())
+	standby.Start()
+	v.insert(4)
+	standby.Await(vaultRows, rows+" 4")
+}
+
+func TestRestoreNamesDebiansWayToStart(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	v.backup()
+	root, db := pgtest.TempDir(t), pgtest.BlankDB(t)
+	conf := filepath.Join(root, fmt.Sprint(v.snapshot().Identity().Major), "shop")
+	v.check(os.MkdirAll(conf, 0o755))
+	v.check(os.WriteFile(filepath.Join(conf, "postgresql.conf"), []byte("data_directory = '"+db.Dir+"'\t# x\n"), 0o644))
+	cmd := v.Command("pg", "restore", "--no-start", db.Dir)
+	cmd.Env = append(cmd.Env, "PG_CLUSTER_CONF_ROOT="+root)
+	output, err := cmd.CombinedOutput()
+	v.check(err)
+	v.says(string(output), fmt.Sprintf("pg_ctlcluster %d shop start", v.snapshot().Identity().Major))
+}

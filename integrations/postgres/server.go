@@ -148,27 +148,44 @@ var attemptPrefix = regexp.MustCompile(`^\S+ \(\S+\): (dial error: |server error
 
 // connectPrimary tries each host of a connection string once.
 func connectPrimary(ctx context.Context, dsn string, mode connMode) (*conn, error) {
-	const standby = false
-	return connectAs(ctx, dsn, mode, standby)
+	return connectBest(ctx, dsn, mode, host.connectIfPrimary, nil)
 }
 
-// connectAs returns a connection to the first host that has the wanted role.
-func connectAs(ctx context.Context, dsn string, mode connMode, standby bool) (*conn, error) {
+// connectBest returns the first host that connect accepts and that is on the wanted timeline, or
+// else the first that connect accepts. A former primary may still be running. The function wanted
+// may be nil, and is called only if there is a choice.
+func connectBest(
+	ctx context.Context, dsn string, mode connMode,
+	connect func(host, context.Context, connMode, string) (*conn, error), wanted func() Timeline,
+) (first *conn, err error) {
 	hosts, err := parseHosts(dsn)
 	if err != nil {
 		return nil, err
 	}
 	var errs []error
-	for _, h := range hosts {
-		connect := h.connectIfPrimary
-		if standby {
-			connect = h.connectIfStandby
+	for i, h := range hosts {
+		c, err := connect(h, ctx, mode, toolName)
+		if err != nil {
+			errs = append(errs, err)
+			continue
 		}
-		c, err := connect(ctx, mode, toolName)
-		if err == nil {
+		if wanted == nil || first == nil && i == len(hosts)-1 {
 			return c, nil
 		}
-		errs = append(errs, err)
+		if server, err := c.identify(ctx); err == nil && server.timeline == wanted() {
+			if first != nil {
+				first.close()
+			}
+			return c, nil
+		}
+		if first == nil {
+			first = c
+		} else {
+			c.close()
+		}
+	}
+	if first != nil {
+		return first, nil
 	}
 	return nil, errors.Join(errs...)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -92,7 +93,13 @@ func ReadStatus(ctx context.Context, client *btrlog.Client, source Source) (*Sta
 	source = source.withDefaults()
 	// Ask the server first, so that the time spent on reading the log does not appear as lag.
 	var primary observedPrimary
-	c, primaryErr := connectPrimary(ctx, source.DSN, modeControl)
+	c, primaryErr := connectBest(ctx, source.DSN, modeControl, host.connectIfPrimary, sync.OnceValue(func() Timeline {
+		s, err := OpenSnapshot(ctx, client, source.Log)
+		if err != nil {
+			return 0 // readLogStatus reports it.
+		}
+		return s.end.last().Timeline
+	}))
 	if primaryErr == nil {
 		defer c.close()
 		primary, primaryErr = observePrimary(ctx, c, source.Slot)

@@ -28,7 +28,7 @@ type WALOptions struct {
 	// SystemID, if not zero, must match the log's.
 	SystemID uint64
 	// NoTail withholds a timeline's incomplete last segment. It suits a standby, which streams that
-	// segment from its primary.
+	// segment from its primary. A segment with several timeline switches is served all the same.
 	NoTail bool
 	// PastFork serves all WAL of the latest timeline's ancestors. Without it, each ancestor ends
 	// where the next timeline forks off, so that a standby cannot replay abandoned WAL.
@@ -130,7 +130,7 @@ func (s *Snapshot) GetWAL(ctx context.Context, name, path string, o WALOptions) 
 	if err != nil {
 		return err
 	}
-	if span.End = min(span.End, whole); span.End < whole && o.NoTail {
+	if span.End = min(span.End, whole); span.End < whole && o.NoTail && !s.hasTwoSwitches(span) {
 		return fmt.Errorf("%w: %s is incomplete, and a standby gets it only with --tail", ErrNoFile, name)
 	}
 	return writeWhole(path, func(f *os.File) error {
@@ -147,6 +147,15 @@ func (s *Snapshot) GetWAL(ctx context.Context, name, path string, o WALOptions) 
 		}
 		return checkSegment(name, f.Name(), path)
 	})
+}
+
+// hasTwoSwitches reports whether a segment of the latest timeline holds the WAL of three timelines
+// or more. A standby cannot stream that: for an old timeline, a primary looks only in the files of
+// that timeline and the next, and may have neither.
+func (s *Snapshot) hasTwoSwitches(segment Span) bool {
+	lineage, _ := s.Lineage(segment.Timeline) // servedFrom has checked it.
+	return segment.Timeline == s.end.last().Timeline && len(lineage) > 2 &&
+		lineage[len(lineage)-2].Start > segment.Start
 }
 
 // continueFrom appends the rest of the server's own copy of a segment to the first bytes in f, if

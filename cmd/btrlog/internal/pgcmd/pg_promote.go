@@ -19,15 +19,16 @@ the command on the standby's host as the server's user, or as Patroni's pre_prom
 If it succeeds, promote the standby with 'pg_ctl promote'. The receivers then follow it.
 
 The command first seals the log. From then on, the old primary cannot acknowledge a commit,
-even if it is alive. It then writes the WAL that the standby lacks into pg_wal, and waits
-until the standby has replayed it. You may repeat the command.
+even if it is alive and well. It then writes the WAL that the standby lacks into pg_wal,
+and waits until the standby has replayed it. You may repeat the command. But once another
+server has become the primary, the command begins a new failover.
 
 The DSN names the standby first, with the receivers' role. The command refuses if commits
 do not have to wait for the log, by the standby's settings or by those of a primary among
 the DSN's other hosts. It changes nothing if it refuses the settings or the standby.
 
 Only one standby can hold the seal. If it dies before its promotion, run the command on
-another one with --replace. The replaced standby can no longer become the primary.`
+another one with --replace. Receivers then refuse the replaced standby if it is promoted.`
 
 func pgPromote(o *pgOptions) *cobra.Command {
 	var config postgres.PromoteConfig

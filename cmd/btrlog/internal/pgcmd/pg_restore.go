@@ -277,13 +277,16 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	if meter.done(); err != nil {
 		return err
 	}
-	if len(generated) > 0 {
+	debian := debianStartLine(o.restore.Dir, s.Identity().Major)
+	if debian != "" && !o.noStart {
+		fmt.Fprintf(out, "To use this cluster's own configuration, stop the server afterwards and run: %s\n", debian)
+	} else if debian == "" && len(generated) > 0 {
 		fmt.Fprintf(out, "The backup has no %s.\nThe substitutes admit only local users; replace them.\n",
 			strings.Join(generated, ", "))
 	}
 	if o.noStart {
 		fmt.Fprintf(out, "The files are ready. The server recovers when its owner starts it:\n  %s\n",
-			o.launcher.StartLine())
+			cmp.Or(debian, o.launcher.StartLine()))
 		o.printNextStep(cmd, plan, s.NextTimeline())
 		return nil
 	}
