@@ -71,8 +71,9 @@ func (m terminal) awaits(sql, want string) {
 func TestRecipesToBackUpAndRestore(t *testing.T) {
 	v := newVault(t, pgtest.Options{})
 	v.db.SQL("CHECKPOINT") // The recipes wait for a slow checkpoint.
-	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "--keep 2", "host=db1 user=btrlog", v.db.DSN()))
-	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "--keep 7"))
+	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "--keep 2", "host=db1,db2 user=btrlog", v.db.DSN(),
+		"/var/tmp", pgtest.TempDir(t)))
+	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "backup --fast"))
 	v.hasBackups(2)
 	v.insert(1)
 	xid := v.db.SQL("INSERT INTO t VALUES (2) RETURNING pg_current_xact_id()")
@@ -86,9 +87,8 @@ func TestRecipesToBackUpAndRestore(t *testing.T) {
 
 	// The disaster drill. The receiver reconnects by itself.
 	drill := v.terminal(v.db)
-	drill.run(recipe.Take(t, "docs/POSTGRESQL.md", "CREATE TABLE drill"))
-	drill.run(recipe.Take(t, "docs/POSTGRESQL.md", "rm -r", "/srv/test-db", v.db.Dir))
-	output := drill.run(recipe.Take(t, "docs/POSTGRESQL.md", "restore /srv/test-db", "/srv/test-db", v.db.Dir))
+	output := drill.run(recipe.Take(t, "docs/POSTGRESQL.md", "CREATE TABLE drill", "/srv/test-db", v.db.Dir,
+		`doctor "$DSN"`, `doctor "$DSN" || [ $? = 9 ]`)) // This server does not sync.
 	v.says(output, "survived")
 	v.db.SQL("INSERT INTO t VALUES (4)")
 	drill.run("pg_ctl stop -m immediate -D " + v.db.Dir)
@@ -196,7 +196,7 @@ func TestRecipeToPromoteAStandby(t *testing.T) {
 			}
 			v.db.Kill()
 			v.terminal(standby).run(recipe.Take(t, "docs/POSTGRESQL.md", "pg_ctl promote",
-				"/srv/standby", standby.Dir))
+				"/srv/db", standby.Dir, "host=localhost,db1 user=btrlog", pgtest.DSN(standby.Port, v.db.Port)))
 			v.says(standby.SQL("SELECT pg_is_in_recovery()"), "f")
 			v.hasRows(standby, "1 2")
 		})

@@ -55,7 +55,7 @@ func TestStatusEndsTheRestorableRangeAtAGap(t *testing.T) {
 	s.finds("problem gap", "problem backup")
 	s.backUp()
 	s.backUp()
-	s.finds("note gap", `!\w+ backup`)
+	s.finds("note gap", `!\w+ backup:`)
 	got := s.status()
 	if len(got.Missing) != 1 || got.Missing[0].Start != end || got.Backups != 3 || len(got.Restorable) != 2 ||
 		got.Restorable[0].End != end || got.Restorable[1].Start < got.Missing[0].End ||
