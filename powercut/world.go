@@ -242,7 +242,8 @@ func (w *world) ready(node int) error {
 		return r.StatusCode == http.StatusOK
 	})
 	switch {
-	case ended != nil && strings.Contains(ended.Error(), "damaged data"):
+	case ended != nil && (strings.Contains(ended.Error(), "damaged data") ||
+		strings.Contains(ended.Error(), "is an older copy")): // a device has lost node.json's last write
 		return fmt.Errorf("%w: node %s does not start: %w", errRefused, nodeName(node), ended)
 	case ended != nil:
 		return fmt.Errorf("node %s does not start: %w", nodeName(node), ended)
