@@ -4,4 +4,4 @@ go 1.25.0
 
 replace github.com/btrlog/btrlog => ..
 
-require github.com/btrlog/btrlog v0.0.0-20261227011258-452119697f97
+require github.com/btrlog/btrlog v0.0.0-20261227041356-31bfd438f5d3
