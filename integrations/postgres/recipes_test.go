@@ -202,3 +202,26 @@ func TestRecipeToPromoteAStandby(t *testing.T) {
 		})
 	}
 }
+
+func TestRecipeToStreamFromTheLog(t *testing.T) {
+	v := newVault(t, pgtest.Options{})
+	v.terminal(v.db).run(recipe.Take(t, "docs/POSTGRESQL.md", "backup --fast"))
+	replica := v.terminal(pgtest.BlankDB(t))
+	certificate, key := writeCertificate(t, replica.db.Home, "localhost")
+	users := filepath.Join(replica.db.Home, "users")
+	pgtest.Check(t, os.WriteFile(users, []byte("replica:secret\n"), 0o600))
+	pgtest.Check(t, pgtest.Chown(replica.db.Home))
+	port, err := pgtest.FreePort()
+	pgtest.Check(t, err)
+	serve, restore, _ := strings.Cut(recipe.Take(t, "docs/POSTGRESQL.md", "serve --listen",
+		":5440", fmt.Sprint("127.0.0.1:", port), "/etc/btrlog/pg-users", users, "tls.crt", certificate, "tls.key", key,
+		"/srv/replica", fmt.Sprint(replica.db.Dir, " --port ", replica.db.Port),
+		"host=log1 port=5440", fmt.Sprint("host=localhost port=", port, " sslrootcert=", certificate)), "\n")
+	p, err := pgtest.Spawn(replica.command("exec " + serve))
+	pgtest.Check(t, err)
+	t.Cleanup(func() { pgtest.Check(t, p.Kill()) })
+	replica.run("PGPASSWORD=secret " + restore)
+	v.insert(1)
+	replica.awaits("SELECT sender_port FROM pg_stat_wal_receiver WHERE status = 'streaming'", fmt.Sprint(port))
+	replica.awaits("SELECT count(*) FROM t", "1")
+}
