@@ -21,7 +21,9 @@ import (
 // next append of each log that has next to nothing unarchived. That append commits, is archived,
 // and so earns the log its next one.
 //
-// Rationing stops while the object store fails. It would use up the reserve and free nothing.
+// Rationing stops while the object store fails. It would use up the reserve and free nothing. Only
+// small remainders are carried then: compacting whole files would occupy the reserve that takeovers
+// need, and the shard would switch between full and not full with every file.
 
 const (
 	// shortFor is how long a shard counts as short of space after it last was.
@@ -82,6 +84,7 @@ func (c *Core) Relieve(now protocol.Time, archiving bool) (short bool) {
 	patience = protocol.Time(float64(patience) * float64(s.OldestBytes) / float64(file))
 	// Carrying must free more than it writes, or a store full of live records would never rest.
 	gains := s.FinishedBytes-s.LiveBytes >= max(file/2, s.FinishedBytes/4)
+	gains = gains && (archiving || s.OldestBytes <= file/8)
 	r.carry = short && s.Oldest != 0 && gains && now-r.since >= patience && !protocol.Mutated(c.rules.NoCarry)
 	c.RecheckSpace(now)
 	return short

@@ -75,5 +75,6 @@ func (h *health) ended(now protocol.Time, r *Report) {
 // ones do not hang. A shard that is short of space retries often, which keeps this up to date.
 func (p *Planner) Works(now protocol.Time) bool {
 	h, lately := &p.health, patience*p.cfg.Grace
-	return (h.failedAt == 0 || now-h.failedAt > lately) && (h.running == 0 || now-h.since < lately)
+	failing := h.failedAt != 0 && now-h.failedAt <= max(lately, 3*p.cfg.FirstPause) // until the next try has ended
+	return !failing && (h.running == 0 || now-h.since < lately)
 }
