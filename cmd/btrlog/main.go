@@ -48,7 +48,8 @@ func init() { cli.NewTree = newRoot }
 // newRoot returns the tree of all commands.
 func newRoot() *cobra.Command {
 	root := cli.BareRoot()
-	cli.Grouped(root, "Getting started", nodecmd.DevCommand(), logcmd.Command(), pgcmd.Command(), mountcmd.Command())
+	cli.Grouped(root, "Getting started", nodecmd.DevCommand(), logcmd.Command(mountcmd.DeleteLog), pgcmd.Command(),
+		mountcmd.Command())
 	cli.Grouped(root, "Run and monitor a cluster", nodecmd.Command(), clustercmd.Command(), clustercmd.NodesCommand(),
 		archivecmd.Command(),
 		cli.ConfigCommand())

@@ -24,16 +24,39 @@ const (
 // extent maps a part of a file to the cache.
 type extent struct {
 	Slot uint32
+	// Vacant means that the extent has no slot. Absent has a bit for each block that only Frame
+	// holds.
+	Vacant bool
+	Absent uint16
+	Frame  frameRef
+	// Changed is the LSN of the last change.
+	Changed uint64
 	// Needs holds, for each block, the LSN of the oldest record that its content depends on. Zero
 	// means that the block is all zeros, whatever the slot holds.
 	Needs [blocksPerExtent]uint64
 }
 
-// cache holds the contents of all files in one local file. Space is reserved for the whole size of
-// each file, so only a change of size can run out of space.
+// missing returns the blocks that must be fetched.
+func (e *extent) missing() uint16 {
+	if e.Frame.Chunk == 0 {
+		return 0
+	}
+	return e.Absent
+}
+
+// cache holds the contents of files in one local file. Unless it is partial, space is reserved for
+// the whole size of each file, so only a change of size can run out of space.
 type cache struct {
 	Slots uint32   // the size of the file, in extents
 	Free  []uint32 // unused slots; the last one is taken first
+	// Partial means that the log has checkpoints. Only then do the next fields count; see evict.go.
+	Partial bool
+	owners  []owner
+	extents int // of all files
+	pinned  int
+	hand    int  // where the search for a victim has stopped
+	limit   int  // on Slots; 0 for none
+	tight   bool // the disk has no space to spare
 
 	file  *os.File
 	block [blockSize]byte
@@ -54,12 +77,23 @@ func unnamedFile(dir string) (*os.File, error) {
 func extentsFor(size uint64) int { return int((size + extentSize - 1) / extentSize) }
 
 // used returns the bytes that files occupy.
-func (c *cache) used() int64 { return (int64(c.Slots) - int64(len(c.Free))) * extentSize }
+func (c *cache) used() int64 {
+	if c.Partial {
+		return int64(c.extents) * extentSize
+	}
+	return c.held()
+}
+
+// held returns the size of the slots that are in use.
+func (c *cache) held() int64 { return (int64(c.Slots) - int64(len(c.Free))) * extentSize }
 
 // reserve makes sure that n slots are free and have space on the disk.
 func (c *cache) reserve(n int) error {
+	if c.Partial && n > 0 && c.extents+n > LargestSize/extentSize {
+		return syscall.EFBIG
+	}
 	missing := n - len(c.Free)
-	if missing <= 0 {
+	if missing <= 0 || c.Partial {
 		return nil
 	}
 	if missing < growExtents && c.grow(growExtents) == nil {
@@ -90,7 +124,9 @@ func (c *cache) grow(n int) error {
 	for i := range uint32(n) {
 		c.Free = append(c.Free, c.Slots+uint32(n)-1-i)
 	}
-	c.Slots += uint32(n)
+	if c.Slots += uint32(n); c.Partial {
+		c.owners = append(c.owners, make([]owner, n)...)
+	}
 	return nil
 }
 
@@ -102,14 +138,15 @@ func (c *cache) resize(f *inode, size, lsn uint64) error {
 		if err := c.zero(f, size, uint64(count)*extentSize-size, lsn); err != nil {
 			return err
 		}
-		for _, e := range slices.Backward(f.Extents[count:]) {
-			c.Free = append(c.Free, e.Slot)
-		}
+		c.release(f.Extents[count:])
 		f.Extents = slices.Clone(f.Extents[:count])
 	}
-	for len(f.Extents) < count {
-		last := len(c.Free) - 1
-		f.Extents, c.Free = append(f.Extents, extent{Slot: c.Free[last]}), c.Free[:last]
+	for f.Extents = slices.Grow(f.Extents, count-len(f.Extents)); len(f.Extents) < count; c.extents++ {
+		e := extent{Vacant: c.Partial, Changed: lsn}
+		if last := len(c.Free) - 1; !c.Partial {
+			e.Slot, c.Free = c.Free[last], c.Free[:last]
+		}
+		f.Extents = append(f.Extents, e)
 	}
 	f.Size = size
 	return nil
@@ -121,23 +158,41 @@ func (f *inode) locate(offset uint64) (needs *uint64, position int64) {
 	return &e.Needs[offset%extentSize/blockSize], int64(e.Slot)*extentSize + int64(offset%extentSize)
 }
 
+// cached reports whether the cache has bytes for the block at offset.
+func (f *inode) cached(offset uint64) bool {
+	e, block := &f.Extents[offset/extentSize], offset%extentSize/blockSize
+	return e.Needs[block] != 0 && e.Absent>>block&1 == 0
+}
+
+// change returns the Needs entry of a block that the record at lsn changes. An absent block counts
+// as zeros: if it were not, the log would have held it whole before a partial change.
+func (f *inode) change(offset, lsn uint64) (needs *uint64) {
+	e, block := &f.Extents[offset/extentSize], offset%extentSize/blockSize
+	if e.Changed = lsn; e.Absent>>block&1 != 0 {
+		e.Needs[block], e.Absent = 0, e.Absent&^(1<<block)
+	}
+	return &e.Needs[block]
+}
+
 // inBlock returns how many of n bytes at offset lie in the first block.
 func inBlock(offset uint64, n int) int { return min(n, blockSize-int(offset%blockSize)) }
 
-// read fills dst with the content at offset. Bytes beyond the end of the file are zeros.
+// read fills dst with the content at offset. Absent blocks and bytes beyond the end are zeros.
 func (c *cache) read(f *inode, offset uint64, dst []byte) error {
 	for len(dst) > 0 && offset < f.Size {
-		needs, position := f.locate(offset)
-		n := inBlock(offset, len(dst))
+		_, position := f.locate(offset)
+		n, cached := inBlock(offset, len(dst)), f.cached(offset)
 		for ; n < len(dst) && (offset+uint64(n))%extentSize != 0; n = min(n+blockSize, len(dst)) {
-			if next, _ := f.locate(offset + uint64(n)); (*next == 0) != (*needs == 0) {
+			if f.cached(offset+uint64(n)) != cached {
 				break
 			}
 		}
-		if *needs == 0 {
+		if !cached {
 			clear(dst[:n])
 		} else if _, err := c.file.ReadAt(dst[:n], position); err != nil {
 			return fmt.Errorf("reading the cache: %w", err)
+		} else if c.Partial {
+			c.owners[position/extentSize].used = true
 		}
 		offset, dst = offset+uint64(n), dst[n:]
 	}
@@ -149,7 +204,7 @@ func (c *cache) read(f *inode, offset uint64, dst []byte) error {
 // records. It never depends on the cached bytes, because those are incomplete early in a replay.
 func (c *cache) write(f *inode, offset uint64, data []byte, lsn uint64) error {
 	for len(data) > 0 {
-		needs, position := f.locate(offset)
+		needs, start := f.change(offset, lsn), offset
 		n := inBlock(offset, len(data))
 		out := data[:n]
 		switch empty := usedLength(out) == 0; {
@@ -159,15 +214,21 @@ func (c *cache) write(f *inode, offset uint64, data []byte, lsn uint64) error {
 			*needs = lsn
 			for n+blockSize <= len(data) && (offset+uint64(n))%extentSize != 0 &&
 				usedLength(data[n:n+blockSize]) > 0 {
-				needs, _ = f.locate(offset + uint64(n))
+				needs = f.change(offset+uint64(n), lsn)
 				*needs, n = lsn, n+blockSize
 			}
 			out = data[:n]
 		case *needs == 0:
 			clear(c.block[:])
 			copy(c.block[offset%blockSize:], out)
-			*needs, out, position = lsn, c.block[:], position-int64(offset%blockSize)
+			*needs, out, start = lsn, c.block[:], offset-offset%blockSize
 		}
+		if out != nil {
+			if err := c.claim(f, int(offset/extentSize)); err != nil {
+				return err
+			}
+		}
+		_, position := f.locate(start)
 		if _, err := c.file.WriteAt(out, position); err != nil {
 			return fmt.Errorf("writing the cache: %w", err)
 		}
@@ -180,8 +241,8 @@ func (c *cache) write(f *inode, offset uint64, data []byte, lsn uint64) error {
 func (c *cache) zero(f *inode, offset, length, lsn uint64) error {
 	for end := offset + length; offset < end; {
 		n := inBlock(offset, int(min(end-offset, blockSize)))
-		if needs, _ := f.locate(offset); n == blockSize {
-			*needs = 0
+		if n == blockSize {
+			*f.change(offset, lsn) = 0
 		} else if err := c.write(f, offset, zeros[:n], lsn); err != nil {
 			return err
 		}

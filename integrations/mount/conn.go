@@ -22,6 +22,7 @@ import (
 const (
 	opForget      = 2
 	opGetattr     = 3
+	opRead        = 15
 	opWrite       = 16
 	opStatfs      = 17
 	opRelease     = 18
@@ -51,8 +52,8 @@ const (
 // conn reads requests from the FUSE device and answers them.
 //
 // The server loop of go-fuse is not used, because it can neither stop between two requests nor
-// continue a connection that another process began. The library still decodes most requests. Writes
-// and syncs bypass it, so that they allocate nothing.
+// continue a connection that another process began. The library still decodes most requests. Reads,
+// writes and syncs bypass it, so that they allocate nothing.
 type conn struct {
 	device  int
 	fs      *fileSystem
@@ -80,6 +81,7 @@ func newConn(device int, v *volume, control func(*fuse.IoctlIn, []byte)) *conn {
 	}
 	c.decoder = fuse.NewProtocolServer(c.fs, &fuse.MountOptions{
 		MaxWrite: maxPiece, MaxBackground: 64, Logger: log.New(io.Discard, "", 0),
+		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP, MaxReadAhead: kernelReadAhead(),
 		DisabledCapabilities: fuse.CAP_READDIRPLUS | fuse.CAP_PASSTHROUGH | fuse.CAP_ALLOW_IDMAP |
 			fuse.CAP_AUTO_INVAL_DATA,
 		// The tree may be half changed, so the mount must not continue.
@@ -103,7 +105,9 @@ func (c *conn) handshake(init []byte) error {
 	if err != nil {
 		return fmt.Errorf("reading the kernel's first FUSE request: %w", err)
 	}
-	c.init = slices.Clone(b.in[:n])
+	if c.init = slices.Clone(b.in[:n]); !allowsMappings(c.init) {
+		c.fs.logger.Warn(noMappings)
+	}
 	c.handle(b, n)
 	return nil
 }
@@ -204,6 +208,10 @@ func (c *conn) handle(b *buffers, n int) {
 		}
 	}
 	switch h.Opcode {
+	case opRead:
+		in := (*fuse.ReadIn)(unsafe.Pointer(h))
+		n, errno := c.fs.read(h.Pid, h.NodeId, in.Offset, b.out[outHeaderSize:][:in.Size])
+		c.reply(b.out[:outHeaderSize+n], h.Unique, errno)
 	case opWrite:
 		in := (*fuse.WriteIn)(unsafe.Pointer(h))
 		errno := c.fs.writeData(in, b.in[unsafe.Sizeof(*in):n])

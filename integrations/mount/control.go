@@ -19,12 +19,13 @@ import (
 // Commands reach the daemon as ioctls on the mounted directory. They therefore need no socket, and
 // work wherever the mount is visible. The reply is a controlReply in JSON.
 const (
-	controlSize    = 4096
-	controlStatus  = 2<<30 | controlSize<<16 | 0xb7<<8 | 1 // _IOR(0xb7, 1, char[4096])
-	controlRestart = controlStatus + 1
-	controlReplace = controlStatus + 2 | 1<<30 // _IOWR; the argument is a JSON object
+	controlSize       = 4096
+	controlStatus     = 2<<30 | controlSize<<16 | 0xb7<<8 | 1 // _IOR(0xb7, 1, char[4096])
+	controlRestart    = controlStatus + 1
+	controlReplace    = controlStatus + 2 | 1<<30 // _IOWR; the argument is a JSON object
+	controlCheckpoint = controlStatus + 3
 
-	// replaceTimeout limits the copying of records to new nodes.
+	// replaceTimeout limits the copying of records to new nodes, and the wait for a checkpoint.
 	replaceTimeout = 5 * time.Minute
 )
 
@@ -48,7 +49,33 @@ type Status struct {
 	LastLSN      uint64 `json:"last_lsn"`
 	CommittedLSN uint64 `json:"committed_lsn"`
 	HistoryFiles int    `json:"history_files"`
+	// HistorySince is a time after which every removed file is under .history. Zero means always.
+	HistorySince time.Time `json:"history_since,omitzero"`
+	ReadOnly     bool      `json:"read_only"`
+	SyncWrites   bool      `json:"sync_writes"`
+	// Mappings is false if the kernel refuses shared mappings.
+	Mappings bool `json:"mappings"`
+	// Stored is nil for a log without checkpoints.
+	Stored *StoredStatus `json:"stored,omitempty"`
 	Counters
+}
+
+// StoredStatus describes the checkpoints of a mount, and its cache.
+type StoredStatus struct {
+	// Last is the time of the last checkpoint, and ChunkBytes the size of its chunks.
+	Last       time.Time `json:"last,omitzero"`
+	ChunkBytes int64     `json:"chunk_bytes"`
+	// TailBytes is what a new host would replay. Running means that a checkpoint is being written.
+	TailBytes int64 `json:"tail_bytes"`
+	Running   bool  `json:"running"`
+	// Oldest is the earliest time for Config.At. It is zero until a checkpoint begins the log.
+	Oldest    time.Time `json:"oldest,omitzero"`
+	KeepForMS int64     `json:"keep_for_ms"`
+	// CachedBytes of the files are in the cache, and DirtyBytes of those in no checkpoint.
+	// CacheBytes is the limit, or 0.
+	CachedBytes int64 `json:"cached_bytes"`
+	DirtyBytes  int64 `json:"dirty_bytes"`
+	CacheBytes  int64 `json:"cache_bytes"`
 }
 
 // Counters holds totals since the directory was mounted. A restart of the daemon does not reset
@@ -59,6 +86,11 @@ type Counters struct {
 	AppendedBytes int64 `json:"appended_bytes"`
 	CarriedBytes  int64 `json:"carried_bytes"`
 	Restarts      int   `json:"restarts"`
+	// UploadedBytes is the size of the objects of all Checkpoints, and FetchedBytes what was read
+	// of them.
+	Checkpoints   int   `json:"checkpoints"`
+	UploadedBytes int64 `json:"uploaded_bytes"`
+	FetchedBytes  int64 `json:"fetched_bytes"`
 }
 
 type controlReply struct {
@@ -85,6 +117,12 @@ func Restart(ctx context.Context, dir string) (Status, error) {
 func ReplaceNodes(ctx context.Context, dir string, nodes map[string]string) (Status, error) {
 	argument, _ := json.Marshal(nodes) // Strings always encode.
 	return ask(ctx, dir, controlReplace, argument)
+}
+
+// Checkpoint makes the daemon that serves dir take a checkpoint, and waits for it at most five
+// minutes. The rules of [Restart] apply.
+func Checkpoint(ctx context.Context, dir string) (Status, error) {
+	return ask(ctx, dir, controlCheckpoint, nil)
 }
 
 func ask(ctx context.Context, dir string, command uintptr, argument []byte) (Status, error) {
@@ -128,12 +166,17 @@ func decodeControl(message []byte, v any) error {
 
 func (d *daemon) control(in *fuse.IoctlIn, argument []byte) {
 	switch {
-	case in.NodeId != rootIno || in.Cmd != controlStatus && in.Cmd != controlRestart && in.Cmd != controlReplace:
+	case in.NodeId != rootIno || in.Cmd != controlStatus && in.Cmd != controlRestart && in.Cmd != controlReplace &&
+		in.Cmd != controlCheckpoint:
 		d.conn.reply(make([]byte, outHeaderSize), in.Unique, syscall.ENOTTY)
 	case in.Cmd == controlStatus:
 		d.replyControl(in.Unique, nil)
 	case in.Uid != 0 && int(in.Uid) != os.Geteuid():
 		d.replyControl(in.Unique, errors.New("only root and the daemon's user may control it"))
+	case d.volume.writer == nil:
+		d.replyControl(in.Unique, errors.New("the mount is read-only"))
+	case in.Cmd == controlCheckpoint:
+		d.replyControl(in.Unique, d.volume.checkpointNow(in.Pid))
 	case in.Cmd == controlReplace:
 		d.replyControl(in.Unique, d.replaceNodes(argument))
 	default:
@@ -171,7 +214,10 @@ func (d *daemon) replyControl(unique uint64, err error) {
 
 func (d *daemon) status() Status {
 	v := d.volume
-	info := v.writer.Info()
+	info := btrlog.WriterInfo{Log: d.cfg.Log, Committed: v.reader.Committed()}
+	if v.writer != nil {
+		info = v.writer.Info()
+	}
 	var nodes []string
 	for _, n := range info.Nodes {
 		nodes = append(nodes, n.Name)
@@ -181,8 +227,34 @@ func (d *daemon) status() Status {
 	t := v.tree
 	return Status{
 		Log: info.Log, Epoch: uint64(info.Epoch), Nodes: nodes, PID: os.Getpid(), Version: d.cfg.Version,
-		Serving: v.hasLease() && v.ctx.Err() == nil, FileBytes: t.Cache.used(), MaxBytes: v.maxSize,
+		Serving: v.hasLease() && v.ctx.Err() == nil, FileBytes: t.Cache.used(), MaxBytes: v.settings.MaxSize,
 		LogBytes: t.Position - t.Marks[0].Position, FirstLSN: t.Marks[0].LSN, LastLSN: t.Last,
 		CommittedLSN: uint64(info.Committed), HistoryFiles: t.History.Count, KeepBytes: v.keep, Counters: v.counters,
+		HistorySince: timeOf(t.History.Since), ReadOnly: v.writer == nil, SyncWrites: v.settings.SyncWrites,
+		Mappings: allowsMappings(d.conn.init), Stored: v.storedStatus(),
 	}
+}
+
+func timeOf(nanos int64) time.Time {
+	if nanos == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, nanos).UTC()
+}
+
+// storedStatus is called under mu.
+func (v *volume) storedStatus() *StoredStatus {
+	if !v.checkpoints {
+		return nil
+	}
+	t, last := v.tree, v.tree.lastCheckpoint()
+	s := &StoredStatus{
+		Last: timeOf(last.Checkpoint.Time), TailBytes: t.Position - last.Position, Running: v.uploading.Load(),
+		Oldest: timeOf(t.Marks[0].Checkpoint.Time), KeepForMS: v.settings.KeepFor.Milliseconds(),
+		CachedBytes: t.Cache.held(), DirtyBytes: int64(t.Cache.pinned) * extentSize, CacheBytes: v.settings.CacheSize,
+	}
+	for _, k := range t.Chunks {
+		s.ChunkBytes += int64(k.Size)
+	}
+	return s
 }

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"strings"
 	"syscall"
 	"time"
@@ -61,15 +62,40 @@ type Config struct {
 	Dir string
 	// Connect opens the client, which Run closes. Run may call Connect again after a failure.
 	Connect func(context.Context) (*btrlog.Client, error)
-	// CacheDir is the local directory for the cache. The cache is an unnamed file, as large as all
-	// mounted files together. Empty means DefaultCacheDir.
+	// CacheDir is the local directory for the cache. The cache is an unnamed file, at most as large
+	// as all mounted files together. Empty means DefaultCacheDir.
 	CacheDir string
-	// MaxSize limits the total size of the files, in bytes. Zero means DefaultMaxSize.
+	// MaxSize limits the total size of the files, in bytes. Zero means the stored value, or
+	// DefaultMaxSize.
 	MaxSize int64
 	// Keep is the minimum number of recent bytes that the log retains, so that old files stay
 	// readable under .history. The setting is stored in the log. Nil means the stored value, or
-	// DefaultKeep for a new log.
+	// DefaultKeep for a new log without checkpoints.
 	Keep *int64
+	// Checkpoints makes the log keep its files in the object store, from now on. Release 0.2.0
+	// refuses such a log. It stores MaxSize and the next four fields, and nil or zero means the
+	// stored value. For a new log, KeepFor, CacheSize and CheckpointEvery imply Checkpoints.
+	Checkpoints bool
+	// KeepFor is how long past states stay available, counting only the time while the log is
+	// mounted. The default is DefaultKeepFor.
+	KeepFor *time.Duration
+	// CacheSize limits the cache, in bytes. The default of zero means no limit but the disk's.
+	CacheSize *int64
+	// CheckpointEvery is the longest time for which a change stays out of a checkpoint. The default
+	// is DefaultCheckpointEvery.
+	CheckpointEvery time.Duration
+	// SyncWrites makes every change wait for its commit, for programs that never sync.
+	SyncWrites *bool
+	// ReadOnly mounts the present state, which then stays as it is. It fences nobody.
+	ReadOnly bool
+	// At is like ReadOnly for the state at that time, by the clock of the host that wrote it.
+	At time.Time
+	// Standby follows the log while another mount is alive, and mounts it when that one falls
+	// silent. With Background, Run returns once the standby has caught up.
+	Standby bool
+	// BackupTime is the start of a backup that is to be restored with the log. Run returns
+	// [ErrWrongLog] if .history may lack a file that was removed since then.
+	BackupTime time.Time
 	// Force takes the log over without waiting for another mount to fall silent.
 	Force bool
 	// Background serves the mount from a copy of the program. Run returns once the directory is
@@ -92,6 +118,13 @@ type Config struct {
 	Version string
 	// Logger receives messages for operators. Nil means slog.Default().
 	Logger *slog.Logger
+}
+
+func (cfg *Config) setDefaults() {
+	cfg.CacheDir = cmp.Or(cfg.CacheDir, DefaultCacheDir)
+	cfg.StopSignal = cmp.Or(cfg.StopSignal, syscall.SIGTERM)
+	cfg.StopTimeout = cmp.Or(cfg.StopTimeout, DefaultStopTimeout)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 }
 
 // daemon is a running mount.
@@ -118,10 +151,10 @@ type daemon struct {
 // btrlog.ErrWriterActive if another mount is alive, and btrlog.ErrFenced or btrlog.ErrNotFound if
 // the log was taken over or deleted.
 func Run(ctx context.Context, cfg Config) error {
-	cfg.CacheDir, cfg.MaxSize = cmp.Or(cfg.CacheDir, DefaultCacheDir), cmp.Or(cfg.MaxSize, DefaultMaxSize)
-	cfg.StopSignal = cmp.Or(cfg.StopSignal, syscall.SIGTERM)
-	cfg.StopTimeout = cmp.Or(cfg.StopTimeout, DefaultStopTimeout)
-	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	cfg.setDefaults()
+	if err := cfg.Check(); err != nil {
+		return err
+	}
 	role, state, _ := strings.Cut(os.Getenv(envRole), ":")
 	if err := os.Unsetenv(envRole); err != nil {
 		return err
@@ -133,16 +166,16 @@ func Run(ctx context.Context, cfg Config) error {
 	// The client queues up to 64 MiB for each slow node. Uncollected garbage could double that
 	// memory use.
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(192<<20 + cfg.MaxSize/100)
+		go limitMemory(192<<20 + cmp.Or(cfg.MaxSize, DefaultMaxSize)/100)
 	}
-	// A closed standard error must not end the mount.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	// A closed standard error or terminal must not end the mount.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE, syscall.SIGHUP)
 	var err error
 	switch role {
 	case roleGuard:
 		return runGuard(&cfg)
 	case roleCheck:
-		return checkAsSuccessor(ctx, &cfg)
+		return checkAsSuccessor(ctx, &cfg, state)
 	case roleResume:
 		err = d.resume(ctx, state)
 	case roleDaemon:
@@ -157,10 +190,21 @@ func Run(ctx context.Context, cfg Config) error {
 	if d.client != nil {
 		defer d.client.Close() // Only closing the store can fail, which does not affect the log.
 	}
-	if err != nil {
+	if cfg.Standby && d.volume == nil && ctx.Err() != nil {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	return d.run(ctx)
+}
+
+// limitMemory sets a soft limit, and raises it if a large tree would keep the collector busy.
+func limitMemory(least int64) {
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	for tick := time.Tick(beatInterval); ; <-tick {
+		metrics.Read(live)
+		debug.SetMemoryLimit(max(least, int64(live[0].Value.Uint64())*4/3))
+	}
 }
 
 func (d *daemon) start(ctx context.Context) (err error) {
@@ -191,16 +235,29 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	if err := os.MkdirAll(cfg.CacheDir, 0o700); err != nil {
 		return fmt.Errorf("creating the cache: %w", err)
 	}
+	if cfg.Standby {
+		if err := d.standBy(ctx, root); err != nil {
+			return err
+		}
+	}
+	return d.mount(ctx, root)
+}
+
+// mount attaches the directory, opens the log unless a standby has, and starts the command.
+func (d *daemon) mount(ctx context.Context, root attrs) error {
+	cfg := d.cfg
 	// The directory is attached first, and the kernel holds all requests until the handshake. In
 	// the other order, a database that starts meanwhile would find no files, and sync to the local
 	// disk.
 	began, blocked := time.Now(), isMounted(cfg.Dir)
-	device, err := attachMount(cfg.Dir, cfg.Log)
+	device, err := attachMount(cfg.Dir, cfg.Log, cfg.readOnly())
 	if err != nil {
 		return err
 	}
-	if d.client, err = cfg.Connect(ctx); err == nil {
-		d.volume, err = openVolume(ctx, d.client, cfg, root)
+	if d.volume == nil {
+		if d.client, err = cfg.Connect(ctx); err == nil {
+			d.volume, err = openVolume(ctx, d.client, cfg, root)
+		}
 	}
 	if err != nil {
 		// The unmount fails if a program is waiting for the directory.
@@ -241,8 +298,18 @@ func (d *daemon) run(ctx context.Context) error {
 	if _, _, errno := syscall.AllThreadsSyscall6(syscall.SYS_PRCTL, unix.PR_SET_IO_FLUSHER, 1, 0, 0, 0, 0); errno != 0 {
 		d.cfg.Logger.Debug("cannot become an I/O flusher", "error", errno)
 	}
-	go v.keepLease(d.guard.send)
-	go v.keepTrimmed()
+	switch {
+	case v.writer == nil:
+		d.guard.send(time.Duration(v.leaseEnd.Load()))
+	case v.checkpoints:
+		go v.keepLease(d.guard.send)
+		go v.keepCheckpointed()
+		go v.keepRetained(d.client)
+	default:
+		go v.keepLease(d.guard.send)
+		go v.keepTrimmed()
+	}
+	go v.fill(v.ctx)
 	d.conn.serve()
 	var sent syscall.Signal
 	for stop, restarts := ctx.Done(), d.restarts; ; {

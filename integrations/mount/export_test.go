@@ -13,8 +13,8 @@ import (
 )
 
 // WriteAndSync returns a function that handles the two requests of a commit, without the kernel.
-func WriteAndSync(t *testing.T, client *btrlog.Client) func() {
-	cfg := &Config{Log: "log", CacheDir: t.TempDir(), MaxSize: DefaultMaxSize, Logger: slog.Default()}
+func WriteAndSync(t *testing.T, client *btrlog.Client, cfg *Config) func() {
+	cfg.Log, cfg.CacheDir, cfg.Logger = "log", t.TempDir(), slog.Default()
 	v, err := openVolume(t.Context(), client, cfg, attrs{Mode: syscall.S_IFDIR})
 	if err != nil {
 		t.Fatal(err)

@@ -220,6 +220,7 @@ func TestEverySyncWaitsForTheQuorum(t *testing.T) {
 		write("O_DIRECT", unix.O_DSYNC|unix.O_DIRECT, 0, nil),
 		write("RWF_DSYNC", 0, unix.RWF_DSYNC, nil), write("RWF_SYNC", 0, unix.RWF_SYNC, nil),
 		write("fsync", 0, 0, unix.Fsync), write("fdatasync", 0, 0, unix.Fdatasync),
+		write("msync", 0, 0, func(fd int) error { return writeMapped(fd, 0, []byte("x"), msync) }),
 		write("directory", 0, 0, func(int) error { return dir.Sync() }),
 	}
 	for _, n := range c.Nodes[1:] {
@@ -357,12 +358,15 @@ func limitedCgroup(t *testing.T, bytes int) (procs string, reached func() bool) 
 
 // The daemon and a writer share a cgroup that is smaller than the files. It has the size that
 // the documentation asks for.
-func TestMemoryPressure(t *testing.T) {
+func TestMemoryPressure(t *testing.T) { memoryPressure(t) }
+
+func memoryPressure(t *testing.T, flags ...string) {
 	t.Parallel()
 	c, dir, local := testbed.NewCluster(t, testbed.TempDir(t)), testbed.Mountpoint(t), testbed.TempDir(t)
 	procs, reached := limitedCgroup(t, 260<<20)
 	limited := func(args ...string) *testbed.Process {
 		cmd := c.Command(append([]string{"mount", "log", dir, "--max-size", "400MiB", "--exec"}, args...)...)
+		cmd.Args = append(cmd.Args, flags...)
 		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", `echo $$ >"$0" && exec "$@"`, procs}, cmd.Args...)
 		return testbed.Start(t, cmd)
 	}
@@ -428,6 +432,14 @@ func TestBadArguments(t *testing.T) {
 		{[]string{"log", dir, "--max-size", "0"}, 2, "must be positive"},
 		{[]string{"log", dir, "--stop-signal", "STOP"}, 2, "use TERM"},
 		{[]string{"--restart", dir, "--keep", "1GiB"}, 2, "keeps its flags"},
+		{[]string{"log", dir, "--cache-size", "1MiB"}, 2, "at least 2MiB"},
+		{[]string{"log", dir, "--checkpoints", "--max-size", "2TiB"}, 2, "at most 1TiB"},
+		{[]string{"log", dir, "--at", "2200-01-01"}, 2, "in the future"},
+		{[]string{"log", dir, "--standby", "--force"}, 2, "only one of"},
+		{[]string{"log", dir, "--read-only", "--force"}, 2, "changes nothing"},
+		{[]string{"log", dir, "--read-only"}, 4, "check the name"},
+		{[]string{"fork", "log", "new"}, 4, "check the name"},
+		{[]string{"fork", "log", "new", "--exec", "true"}, 2, "make the fork first"},
 		{[]string{"log", full}, 1, "is not empty"},
 		{[]string{"log", full + "/f"}, 1, "not a directory"},
 		{[]string{"log", dir, "--cache", dir + "/cache"}, 1, "outside the mount"},
@@ -529,17 +541,21 @@ func TestReplaceNodes(t *testing.T) {
 	}
 }
 
-func TestAcceptedLoss(t *testing.T) {
+func TestAcceptedLoss(t *testing.T) { acceptedLoss(t, func(*testbed.Mount) {}) }
+
+func acceptedLoss(t *testing.T, afterWrite func(*testbed.Mount), flags ...string) {
 	t.Parallel()
 	c := testbed.NewCluster(t, testbed.TempDir(t))
 	// Only the first node keeps its disk, so it must be in the quorum of the log's first records.
 	c.Nodes[2].Kill()
-	m := c.Mount("log", testbed.Mountpoint(t))
+	m := c.Mount("log", testbed.Mountpoint(t), flags...)
 	check(t, put(m.Path("before"), noise(1, 100_000)))
+	afterWrite(m)
 	c.StartNode(2)
 	c.Nodes[0].Signal(syscall.SIGSTOP)
 	awaitState(t, c.Nodes[0].Pid, "T")
 	check(t, put(m.Path("lost"), noise(2, 100_000)))
+	afterWrite(m)
 	m.Kill()
 	c.Nodes[0].Kill()
 	c.StartNode(0)

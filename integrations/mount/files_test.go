@@ -170,11 +170,9 @@ func TestRefusedOperations(t *testing.T) {
 	check(t, put(m.Path("f"), noise(1, 8192)))
 	check(t, put(m.Path("g"), nil))
 	fd := int(open(t, m.Path("f"), 0).Fd())
-	_, err := unix.Mmap(fd, 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	wantError(t, "a shared mapping", err, syscall.ENODEV)
 	wantError(t, "a FIFO", unix.Mkfifo(m.Path("fifo"), 0o600), syscall.EPERM)
 	wantError(t, "an extended attribute", unix.Fsetxattr(fd, "user.a", nil, 0), syscall.EOPNOTSUPP)
-	_, err = unix.Open(m.Dir, unix.O_TMPFILE|unix.O_RDWR, 0o600)
+	_, err := unix.Open(m.Dir, unix.O_TMPFILE|unix.O_RDWR, 0o600)
 	wantError(t, "O_TMPFILE", err, syscall.EOPNOTSUPP)
 	wantError(t, "collapsing", unix.Fallocate(fd, unix.FALLOC_FL_COLLAPSE_RANGE, 0, 4096), syscall.EOPNOTSUPP)
 	wantError(t, "an exchange", unix.Renameat2(0, m.Path("f"), 0, m.Path("g"), unix.RENAME_EXCHANGE), syscall.EINVAL)
@@ -335,8 +333,10 @@ func TestKeepIsRemembered(t *testing.T) {
 	}
 }
 
-func TestCommitAllocatesNothing(t *testing.T) {
-	commit := mount.WriteAndSync(t, testbed.NewCluster(t, testbed.TempDir(t)).Client())
+func TestCommitAllocatesNothing(t *testing.T) { commitAllocatesNothing(t, mount.Config{}) }
+
+func commitAllocatesNothing(t *testing.T, cfg mount.Config) {
+	commit := mount.WriteAndSync(t, testbed.NewCluster(t, testbed.TempDir(t)).Client(), &cfg)
 	for range 2500 { // The writer fills its cache first.
 		commit()
 	}

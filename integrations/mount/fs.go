@@ -14,7 +14,7 @@ import (
 const attrTimeout = time.Second
 
 // openFlags keeps file contents out of the page cache. The kernel then leaves O_SYNC and O_DSYNC to
-// the daemon, and refuses shared mappings.
+// the daemon. Mappings still use the page cache, which the kernel writes back before an fsync.
 const openFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_NOFLUSH
 
 // fileSystem translates FUSE requests. The kernel checks permissions and keeps file locks. A
@@ -37,7 +37,10 @@ func (fs *fileSystem) with(ino uint64, f func(*inode) syscall.Errno) fuse.Status
 }
 
 func (fs *fileSystem) modify(in *fuse.InHeader, build func(*record) syscall.Errno) fuse.Status {
-	_, errno := fs.change(in.Pid, build)
+	lsn, errno := fs.change(in.Pid, build)
+	if errno == 0 && fs.settings.SyncWrites {
+		errno = fs.sync(in.Pid, lsn)
+	}
 	return fuse.Status(errno)
 }
 
@@ -257,11 +260,6 @@ func (fs *fileSystem) ReleaseDir(in *fuse.ReleaseIn) {
 	})
 }
 
-func (fs *fileSystem) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	n, errno := fs.read(in.Pid, in.NodeId, in.Offset, buf[:in.Size])
-	return fuse.ReadResultData(buf[:n]), fuse.Status(errno)
-}
-
 // writeData handles a write request. No fsync request follows a synchronous write, so returning
 // before the commit would lose acknowledged data.
 func (fs *fileSystem) writeData(in *fuse.WriteIn, data []byte) syscall.Errno {
@@ -271,7 +269,7 @@ func (fs *fileSystem) writeData(in *fuse.WriteIn, data []byte) syscall.Errno {
 		}
 	}
 	lsn, errno := fs.write(in.Pid, in.NodeId, in.Offset, data)
-	if errno == 0 && in.Flags&syscall.O_DSYNC != 0 { // O_SYNC includes this bit
+	if errno == 0 && (fs.settings.SyncWrites || in.Flags&syscall.O_DSYNC != 0) { // O_SYNC includes this bit
 		return fs.sync(in.Pid, lsn)
 	}
 	return errno
@@ -343,16 +341,17 @@ func (fs *fileSystem) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirE
 func (fs *fileSystem) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	return fs.with(rootIno, func(*inode) syscall.Errno {
 		c := &fs.tree.Cache
-		free := max(fs.maxSize-c.used(), 0)
+		free := max(fs.settings.MaxSize-c.used(), 0)
 		var disk syscall.Statfs_t
-		if syscall.Fstatfs(int(c.file.Fd()), &disk) == nil && disk.Blocks > 0 {
+		if !c.Partial && syscall.Fstatfs(int(c.file.Fd()), &disk) == nil && disk.Blocks > 0 {
 			free = min(free, int64(len(c.Free))*extentSize+int64(disk.Bavail)*int64(disk.Bsize))
 		}
 		*out = fuse.StatfsOut{
 			Bsize: blockSize, Frsize: blockSize, NameLen: maxName,
 			Blocks: uint64(c.used()+free) / blockSize,
 			Bfree:  uint64(free) / blockSize, Bavail: uint64(free) / blockSize,
-			Files: maxTreeBytes / entryBytes, Ffree: uint64(max(maxTreeBytes-fs.tree.Bytes, 0)) / entryBytes,
+			Files: uint64(fs.tree.maxBytes()) / entryBytes,
+			Ffree: uint64(max(fs.tree.maxBytes()-fs.tree.Bytes, 0)) / entryBytes,
 		}
 		return 0
 	})

@@ -28,10 +28,12 @@ type history struct {
 	NextIno uint64
 	Files   []uint64 // oldest first; includes files that were replaced since
 	Count   int
+	// Since is the latest time at which a file was removed that has expired.
+	Since int64
 }
 
 // past says how to rebuild a file under .history: replay the records of inode Ino whose LSNs lie
-// between the fields From and To.
+// between the fields From and To. If From is a cut, begin with the file in that checkpoint.
 type past struct {
 	Ino, From, To uint64
 	content       *rebuilt // nil unless the file is open
@@ -48,6 +50,7 @@ type rebuilt struct {
 
 // remember adds the present content of f to the history, in place of an earlier file of that path.
 func (t *tree) remember(dir *inode, name string, f *inode, from uint64) {
+	from = max(from, t.lastCheckpoint().LSN)
 	// Even an expired file replaces the earlier one. Otherwise a reader would mistake the earlier
 	// file for the latest.
 	old := t.addToHistory(t.historyDir(dir), name, f)
@@ -120,6 +123,7 @@ func (t *tree) forgetAll(dir *inode, name string) {
 
 // forget removes a file under .history, and the directories that become empty.
 func (t *tree) forget(f *inode) {
+	t.History.Since = max(t.History.Since, f.Ctime)
 	for f.Ino != historyIno && len(f.Entries) == 0 {
 		dir := t.Inodes[f.Parent]
 		t.forgetAll(dir, f.Name)
@@ -144,34 +148,35 @@ func (t *tree) expireHistory() {
 func (v *volume) historyFile(caller uint32, f *inode) (*os.File, syscall.Errno) {
 	v.mu.Lock()
 	c := f.Past.content
+	if c == nil && f.Past.From < v.tree.historyStart() { // It has expired since it was opened.
+		v.mu.Unlock()
+		return nil, syscall.EIO
+	}
 	if c == nil {
 		ctx, cancel := context.WithCancel(v.ctx)
 		c = &rebuilt{done: make(chan struct{}), cancel: cancel}
 		f.Past.content = c
+		var base manifestName
+		if m := v.tree.markAt(f.Past.From); m != nil {
+			base = m.Checkpoint.Manifest
+		}
 		go func(p past, size uint64, name string) {
 			defer close(c.done)
-			if c.file, c.err = v.rebuild(ctx, p, size); c.err != nil && ctx.Err() == nil {
+			if c.file, c.err = v.rebuild(ctx, p, base, size); c.err != nil && ctx.Err() == nil {
 				v.logger.Error("cannot read a file under "+historyName, "name", name, "error", c.err)
 			}
 		}(*f.Past, f.Size, f.Name)
 	}
 	v.mu.Unlock()
-	for {
-		select {
-		case <-c.done:
-			switch {
-			case errors.Is(c.err, syscall.ENOSPC):
-				return nil, syscall.ENOSPC
-			case c.err != nil:
-				return nil, syscall.EIO
-			}
-			return c.file, 0
-		case <-v.beat().Done():
-			if errno := v.giveUp(caller); errno != 0 {
-				return nil, errno
-			}
-		}
+	switch errno := v.waitFor(caller, c.done); {
+	case errno != 0:
+		return nil, errno
+	case errors.Is(c.err, syscall.ENOSPC):
+		return nil, syscall.ENOSPC
+	case c.err != nil:
+		return nil, syscall.EIO
 	}
+	return c.file, 0
 }
 
 // release ends the rebuilding and frees the space.
@@ -183,7 +188,7 @@ func (c *rebuilt) release() {
 }
 
 // rebuild replays the records of one file into a new local file.
-func (v *volume) rebuild(ctx context.Context, p past, size uint64) (*os.File, error) {
+func (v *volume) rebuild(ctx context.Context, p past, base manifestName, size uint64) (*os.File, error) {
 	select {
 	case v.rebuilds <- struct{}{}:
 		defer func() { <-v.rebuilds }()
@@ -194,6 +199,11 @@ func (v *volume) rebuild(ctx context.Context, p past, size uint64) (*os.File, er
 	out, err := unnamedFile(v.cacheDir)
 	if err != nil {
 		return nil, err
+	}
+	if base.Cut != 0 {
+		if err := v.objects.copyFile(ctx, out, base, p.Ino); err != nil {
+			return nil, errors.Join(err, out.Close())
+		}
 	}
 	scratch := make([]byte, maxPiece)
 	for next := p.From; next <= p.To; {

@@ -148,21 +148,25 @@ func mayMount() bool {
 }
 
 // attachMount mounts dir and returns the FUSE device. It replaces a dead mount.
-func attachMount(dir, log string) (device int, err error) {
+func attachMount(dir, log string, readOnly bool) (device int, err error) {
 	if isMounted(dir) && isDead(dir) {
 		if err := unmount(dir, unix.MNT_DETACH); err != nil {
 			return -1, err
 		}
 	}
+	flags, access := uintptr(unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOATIME), "rw"
+	if readOnly {
+		flags, access = flags|unix.MS_RDONLY, "ro"
+	}
 	if !mayMount() {
-		return mountAsUser(dir, log)
+		return mountAsUser(dir, log, access)
 	}
 	if device, err = syscall.Open("/dev/fuse", syscall.O_RDWR|syscall.O_CLOEXEC, 0); err != nil {
 		return -1, &os.PathError{Op: "open", Path: "/dev/fuse", Err: err}
 	}
 	options := fmt.Sprintf("fd=%d,rootmode=%o,user_id=%d,group_id=%d,default_permissions,allow_other",
 		device, syscall.S_IFDIR, os.Geteuid(), os.Getegid())
-	if err := syscall.Mount(log, dir, fsType, unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOATIME, options); err != nil {
+	if err := syscall.Mount(log, dir, fsType, flags, options); err != nil {
 		_ = syscall.Close(device)
 		return -1, &os.PathError{Op: "mount", Path: dir, Err: err}
 	}
@@ -171,7 +175,7 @@ func attachMount(dir, log string) (device int, err error) {
 
 // mountAsUser lets fusermount mount dir and pass the device over a socket. Only this user can then
 // use the directory.
-func mountAsUser(dir, log string) (int, error) {
+func mountAsUser(dir, log, access string) (int, error) {
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return -1, os.NewSyscallError("socketpair", err)
@@ -179,7 +183,7 @@ func mountAsUser(dir, log string) (int, error) {
 	defer syscall.Close(pair[0])
 	theirs := os.NewFile(uintptr(pair[1]), "socket")
 	defer theirs.Close()
-	cmd := exec.Command(fusermount, "-o", "default_permissions,noatime,subtype=btrlog,fsname="+log, "--", dir)
+	cmd := exec.Command(fusermount, "-o", access+",default_permissions,noatime,subtype=btrlog,fsname="+log, "--", dir)
 	cmd.Env, cmd.ExtraFiles = []string{"_FUSE_COMMFD=3"}, []*os.File{theirs}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return -1, fmt.Errorf("mounting %s: %w: %s", dir, err, out)

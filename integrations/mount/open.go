@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -16,21 +17,41 @@ const afterUnmount = 5 * beatInterval
 // openVolume creates the log if necessary, takes it over and replays it. root gives the attributes
 // of the top directory in a new log.
 func openVolume(ctx context.Context, client *btrlog.Client, cfg *Config, root attrs) (*volume, error) {
-	cacheFile, err := unnamedFile(cfg.CacheDir)
+	p, err := newReplayer(ctx, client, cfg, root)
 	if err != nil {
-		return nil, fmt.Errorf("creating the cache: %w", err)
+		return nil, err
 	}
-	p := &replayer{cfg: cfg, cache: cacheFile, root: root, tree: newTree(cacheFile, root)}
-	writer, err := takeOver(ctx, client, cfg, p)
+	var v *volume
+	var writer *btrlog.Writer
+	if cfg.readOnly() {
+		if err = p.view(ctx); err == nil {
+			v = newVolume(cfg, p.files, nil)
+			v.configure(cfg)
+			v.leaseEnd.Store(math.MaxInt64)
+		}
+	} else if writer, err = takeOver(ctx, client, cfg, p); err == nil {
+		v, err = p.own(ctx, writer)
+	}
 	if err != nil {
-		return nil, errors.Join(err, cacheFile.Close())
+		p.close()
+		return nil, err
 	}
-	v := newVolume(cfg, writer, p.reader)
+	return v, nil
+}
+
+// own replays the rest of a log that writer has taken over, and gets the lease.
+func (p *replayer) own(ctx context.Context, writer *btrlog.Writer) (*volume, error) {
+	cfg, v := p.cfg, newVolume(p.cfg, p.files, writer)
 	stop := context.AfterFunc(ctx, func() { v.fail(context.Cause(ctx)) })
-	err = p.finish(ctx, writer.Info().Recovered)
-	v.tree = p.tree
-	if v.keep = v.tree.KeepBytes; cfg.Keep != nil {
+	err := p.finish(ctx, writer.Info().Recovered)
+	v.configure(cfg)
+	if v.checkpoints = v.checkpoints || cfg.Checkpoints || cfg.tunesCheckpoints(); cfg.Keep != nil {
 		v.keep = min(*cfg.Keep, maxKeepBytes)
+	} else if v.checkpoints && len(v.tree.Marks) == 0 {
+		v.keep = 0
+	}
+	if err == nil && v.checkpoints {
+		err = p.ensureCache()
 	}
 	// The first record also tells a restarting daemon that the log has had another owner.
 	if err == nil && !v.renewLease() {
@@ -39,18 +60,38 @@ func openVolume(ctx context.Context, client *btrlog.Client, cfg *Config, root at
 	if !stop() {
 		err = context.Cause(ctx)
 	}
-	if err != nil {
-		v.fail(err)
-		return nil, errors.Join(err, cacheFile.Close())
-	}
-	return v, nil
+	return v, err
 }
 
-// takeOver opens the log for writing. It checks that this host can mount the log before it fences
-// the previous writer.
-func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config, p *replayer) (*btrlog.Writer, error) {
+func (p *replayer) close() {
+	p.fail(btrlog.ErrClosed)
+	_ = p.cache.Close() // The file has no name, and nothing in it must be kept.
+}
+
+// newReplayer creates the log if necessary, and checks that it is a mount's.
+func newReplayer(ctx context.Context, client *btrlog.Client, cfg *Config, root attrs) (*replayer, error) {
+	cacheFile, err := unnamedFile(cfg.CacheDir)
+	if err != nil {
+		return nil, fmt.Errorf("creating the cache: %w", err)
+	}
+	p := &replayer{cfg: cfg, cache: cacheFile, root: root}
+	if p.info, err = findLog(ctx, client, cfg); err == nil {
+		p.reader, err = client.OpenReader(ctx, cfg.Log)
+	}
+	if err != nil {
+		return nil, errors.Join(err, cacheFile.Close())
+	}
+	p.files = newFiles(objectsOf(client, p.info, p.reader), cfg.Logger, newTree(cacheFile, root))
+	if p.unmounted, err = inspect(ctx, p.objects, p.info); err != nil {
+		p.close()
+		return nil, err
+	}
+	return p, nil
+}
+
+func findLog(ctx context.Context, client *btrlog.Client, cfg *Config) (btrlog.LogInfo, error) {
 	info, err := client.Info(ctx, cfg.Log)
-	if errors.Is(err, btrlog.ErrNotFound) && !cfg.NoCreate {
+	if errors.Is(err, btrlog.ErrNotFound) && !cfg.NoCreate && !cfg.readOnly() {
 		if info, err = client.Create(ctx, cfg.Log, btrlog.LogOptions{}); err == nil {
 			cfg.Logger.Info("created the log", "log", cfg.Log)
 		} else if errors.Is(err, btrlog.ErrExists) {
@@ -59,20 +100,20 @@ func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config, p *replay
 	}
 	switch {
 	case errors.Is(err, btrlog.ErrNotFound):
-		return nil, fmt.Errorf("%w; check the name with 'btrlog log list'", err)
+		return info, fmt.Errorf("%w; check the name with 'btrlog log list'", err)
 	case err != nil:
-		return nil, err
+		return info, err
 	case info.Options.RetainAge != 0 || info.Options.RetainBytes != 0:
-		return nil, fmt.Errorf("%w: log %s has a retention limit, which would delete parts of files; "+
+		return info, fmt.Errorf("%w: log %s has a retention limit, which would delete parts of files; "+
 			"remove the limit, because a mount trims its log itself", ErrWrongLog, cfg.Log)
 	}
-	if p.reader, err = client.OpenReader(ctx, cfg.Log); err != nil {
-		return nil, err
-	}
-	unmounted, err := inspect(ctx, p.reader, info)
-	if err != nil {
-		return nil, err
-	}
+	return info, nil
+}
+
+// takeOver opens the log for writing. It checks that this host can mount the log before it fences
+// the previous writer.
+func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config, p *replayer) (*btrlog.Writer, error) {
+	info, unmounted := p.info, p.unmounted
 	options := btrlog.WriterOptions{WindowBytes: windowBytes}
 	if cfg.Force {
 		if err := p.rehearse(ctx); err != nil {
@@ -108,30 +149,20 @@ func takeOver(ctx context.Context, client *btrlog.Client, cfg *Config, p *replay
 // inspectTimeout limits the wait for the end of a log whose writer died during an append.
 const inspectTimeout = time.Second
 
-// inspect checks that the log is empty or begins with a snapshot. It reports whether the last owner
-// unmounted cleanly.
-func inspect(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo) (unmounted bool, err error) {
+// inspect checks that the log is empty, has a checkpoint or begins with a snapshot. It reports
+// whether the last owner unmounted cleanly.
+func inspect(ctx context.Context, o objects, info btrlog.LogInfo) (unmounted bool, err error) {
 	if info.Epoch == 0 {
 		return false, nil
 	}
-	first := info.TrimBefore
-	data, err := reader.Read(ctx, first, nil)
-	for e := (*btrlog.Error)(nil); errors.Is(err, btrlog.ErrTrimmed) && errors.As(err, &e) && e.To >= first; {
-		first = e.To + 1
-		data, err = reader.Read(ctx, first, nil)
-	}
 	var r record
-	switch {
-	case errors.Is(err, btrlog.ErrNotFound) && first == 1:
-		return false, nil
-	case err != nil && !errors.Is(err, btrlog.ErrNotFound):
+	reader := o.keys
+	if x, err := o.readIndex(ctx); err != nil {
 		return false, err
-	case len(data) < 2 || data[0] != byte(kindSnapshot) || errors.Is(r.decode(data), errMalformed):
-		return false, fmt.Errorf("%w: log %s was not written by a mount, or something else has trimmed it; "+
-			"choose another name", ErrWrongLog, info.Name)
-	}
-	if err := r.decode(data); err != nil {
-		return false, fmt.Errorf("%w: log %s: %w", ErrWrongLog, info.Name, err)
+	} else if x.Latest == 0 {
+		if err := inspectFirst(ctx, reader, info); err != nil {
+			return false, err
+		}
 	}
 	// An error from here on only means that the mount waits longer.
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
@@ -143,6 +174,29 @@ func inspect(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo) (u
 		}
 	}
 	return unmounted, nil
+}
+
+func inspectFirst(ctx context.Context, reader *btrlog.Reader, info btrlog.LogInfo) error {
+	first := info.TrimBefore
+	data, err := reader.Read(ctx, first, nil)
+	for e := (*btrlog.Error)(nil); errors.Is(err, btrlog.ErrTrimmed) && errors.As(err, &e) && e.To >= first; {
+		first = e.To + 1
+		data, err = reader.Read(ctx, first, nil)
+	}
+	var r record
+	switch {
+	case errors.Is(err, btrlog.ErrNotFound) && first == 1:
+		return nil
+	case err != nil && !errors.Is(err, btrlog.ErrNotFound):
+		return err
+	case len(data) < 2 || data[0] != byte(kindSnapshot) || errors.Is(r.decode(data), errMalformed):
+		return fmt.Errorf("%w: log %s was not written by a mount, or something else has trimmed it; "+
+			"choose another name", ErrWrongLog, info.Name)
+	}
+	if err := r.decode(data); err != nil {
+		return fmt.Errorf("%w: log %s: %w", ErrWrongLog, info.Name, err)
+	}
+	return nil
 }
 
 // awaitSilence waits until the log's writer has been silent for long enough. It returns false when

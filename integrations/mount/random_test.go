@@ -84,6 +84,16 @@ func contentOperation(r *rand.Rand, name string) operation {
 			do: func(root string) (string, error) { return withFile(root+name, flags, f) }}
 	}
 	switch n := r.IntN(100); {
+	case n < 3: // One page is one change.
+		data := randomData(r, offset, min(length, 4096-offset%4096))
+		return on("write/mapped", unix.O_RDWR, func(fd int) error { return writeMapped(fd, offset, data, msync) })
+	case n >= 95:
+		return operation{text: fmt.Sprint("read/mapped ", name, " ", offset, length),
+			do: func(root string) (string, error) {
+				buf := make([]byte, length)
+				_, err := withFile(root+name, unix.O_RDONLY, func(fd int) error { return readMapped(fd, offset, buf) })
+				return string(buf), err
+			}}
 	case n < 55:
 		data, how := randomData(r, offset, length), r.IntN(40)
 		flags := map[int]int{0: unix.O_DSYNC, 3: unix.O_APPEND}[how]
@@ -205,6 +215,8 @@ type trial struct {
 	cluster *testbed.Cluster
 	mount   *testbed.Mount
 	random  *rand.Rand
+	log     string
+	between func() // runs between some operations, if set
 	// current has all operations. confirmed lacks the pending ones.
 	current, confirmed string
 	pending            []operation
@@ -219,7 +231,8 @@ type trial struct {
 func TestRandomOperations(t *testing.T) {
 	c, m := mounted(t, "--keep", "0")
 	t.Logf("-seed %d -operations %d", *seed, *operations)
-	r := &trial{T: t, cluster: c, mount: m, random: rand.New(rand.NewPCG(*seed, 0)), left: map[string]bool{},
+	r := &trial{T: t, cluster: c, mount: m, log: "log", random: rand.New(rand.NewPCG(*seed, 0)),
+		left:    map[string]bool{},
 		current: testbed.TempDir(t), confirmed: testbed.TempDir(t)}
 	for _, root := range []string{m.Dir, r.current, r.confirmed} {
 		check(t, put(root+"/constant", noise(1, 300_000))) // Only carrying keeps this file.
@@ -238,7 +251,10 @@ func TestRandomOperations(t *testing.T) {
 
 func (r *trial) round() {
 	var dying atomic.Bool
-	for range r.random.IntN(4000) {
+	for i := range r.random.IntN(4000) {
+		if r.between != nil && i%200 == 0 {
+			r.between()
+		}
 		r.apply(randomOperation(r.random, r.current), &dying)
 	}
 	if r.random.IntN(3) == 0 {
@@ -263,7 +279,7 @@ func (r *trial) round() {
 	r.mount.Wait()
 	r.cluster.SignalNodes(syscall.SIGCONT)
 	r.kills++
-	r.mount = r.cluster.Mount("log", r.mount.Dir, "--keep", "0", "--force")
+	r.mount = r.cluster.Mount(r.log, r.mount.Dir, "--keep", "0", "--force")
 	r.findPrefix()
 	r.checkHistory()
 }

@@ -23,11 +23,13 @@ const (
 	kindLease
 	kindKeep
 	kindUnmount
+	kindCheckpoint kind = 14
 )
 
 const (
 	snapshotMagic = "btrlog-mount"
-	formatVersion = 1
+	// formatVersion is that of a log with checkpoints. Any other log has version 1.
+	formatVersion = 2
 
 	// maxPiece limits the decoded size of a piece, and the size of one FUSE read or write.
 	maxPiece = 1 << 20
@@ -64,14 +66,20 @@ type record struct {
 	keep uint64
 	// A snapshot has the LSN of the last record that it includes, and the setting Config.Keep.
 	follows, keepBytes uint64
-	body               []byte // pieces, or the entries of a snapshot
+	body               []byte    // pieces, or the entries of a snapshot
+	settings           *settings // of a snapshot, if the log has checkpoints
+	checkpoint         checkpoint
+
+	// These are not encoded. Nor are the offset and length of a write.
+	manifest *manifest // the one that checkpoint names
+	applied  func()    // called under the lock that the record was applied under
 }
 
 // fields encodes or decodes everything after the kind.
 func (r *record) fields(c *codec) {
 	switch r.kind {
 	case kindSnapshot:
-		c.header()
+		c.header(&r.settings)
 		c.uints(&r.follows, &r.keep, &r.keepBytes, &r.ino)
 		c.rest(&r.body)
 	case kindWrite:
@@ -109,6 +117,8 @@ func (r *record) fields(c *codec) {
 		c.string(&r.newName)
 	case kindKeep:
 		c.uints(&r.keep)
+	case kindCheckpoint:
+		r.checkpoint.fields(c)
 	case kindLease, kindUnmount:
 	default:
 		c.fail(fmt.Errorf("%w %d; a newer release may have written it", errUnknownKind, r.kind))
@@ -207,15 +217,41 @@ func (c *codec) rest(b *[]byte) {
 	}
 }
 
-func (c *codec) header() {
-	magic, version := snapshotMagic, uint64(formatVersion)
+func (c *codec) bytes(b *[]byte) {
+	n := uint64(len(*b))
+	if c.uints(&n); c.decoding {
+		*b = c.take(n)
+	} else {
+		c.buf = append(c.buf, *b...)
+	}
+}
+
+func (c *codec) bool(b *bool) {
+	var u uint64
+	if *b {
+		u = 1
+	}
+	c.uints(&u)
+	*b = u != 0
+}
+
+func (c *codec) header(s **settings) {
+	magic, version := snapshotMagic, uint64(1)
+	if *s != nil {
+		version = formatVersion
+	}
 	c.string(&magic)
 	c.uints(&version)
 	switch {
 	case magic != snapshotMagic:
 		c.fail(errMalformed)
-	case version != formatVersion:
-		c.fail(fmt.Errorf("the log has mount format %d, and this release knows only %d", version, formatVersion))
+	case version == formatVersion:
+		if c.decoding {
+			*s = new(settings)
+		}
+		(*s).fields(c)
+	case version != 1:
+		c.fail(fmt.Errorf("the log has mount format %d, and this release knows only up to %d", version, formatVersion))
 	}
 }
 

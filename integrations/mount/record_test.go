@@ -38,6 +38,14 @@ func emptyTree(t testing.TB) *tree {
 	return newTree(file, attrs{Mode: syscall.S_IFDIR | 0o755, Atime: 1, Mtime: 2})
 }
 
+func (t *tree) replay(lsn uint64, data []byte, reserve func(extents int) error) error {
+	var r record
+	if err := r.decode(data); err != nil {
+		return err
+	}
+	return t.replayRecord(lsn, r, len(data), reserve)
+}
+
 // sampleLog returns a valid log that has every kind of record, and its tree.
 func sampleLog(t testing.TB) (log [][]byte, result *tree) {
 	result = emptyTree(t)
@@ -148,8 +156,8 @@ func TestGoldenHandover(t *testing.T) {
 
 func TestNewerFormatsAreRefused(t *testing.T) {
 	log, _ := sampleLog(t)
-	log[0][len(snapshotMagic)+2]++
-	for want, data := range map[string][]byte{"mount format 2": log[0], "unknown kind 13": {13}} {
+	log[0][len(snapshotMagic)+2] = formatVersion + 1
+	for want, data := range map[string][]byte{"mount format 3": log[0], "unknown kind 13": {13}} {
 		if err := new(record).decode(data); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"runtime/debug"
 	"syscall"
@@ -26,18 +27,27 @@ func collectEagerly() (restore func()) {
 // Foreign records leave a gap like lost ones. The snapshot that closes the gap shows that an
 // operator has accepted them.
 type replayer struct {
+	*files
 	cfg    *Config
+	info   btrlog.LogInfo
 	reader *btrlog.Reader
 	cache  *os.File
 	root   attrs
 
-	tree        *tree
+	unmounted bool // the last owner has unmounted cleanly
+
+	from        mark       // the checkpoint at which the replay has started, if any
+	loaded      *manifest  // of that checkpoint, until its record
+	before      uint64     // if set, search for a checkpoint before this LSN
+	damage      error      // about the last manifest that was unreadable
 	start, next btrlog.LSN // the first record, and the one to read next; zero before the first
 	foreign     error      // about the first foreign record in the open gap
 }
 
 func (p *replayer) reset() error {
-	p.tree, p.start, p.next, p.foreign = newTree(p.cache, p.root), 0, 0, nil
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.tree, p.start, p.next, p.foreign, p.from = newTree(p.cache, p.root), 0, 0, nil, mark{}
 	return p.cache.Truncate(0)
 }
 
@@ -57,7 +67,7 @@ func (p *replayer) rehearse(ctx context.Context) error {
 			return p.reset()
 		case err != nil:
 			return err
-		case start != 0 && start == p.start:
+		case start != 0 && start == p.start, p.from.Done != 0:
 			// Only a tail from after the first read includes the record that allowed the trim.
 			return p.verdict()
 		}
@@ -110,24 +120,39 @@ func (p *replayer) verdict() error {
 	if p.foreign != nil && !p.cfg.SkipForeign {
 		return fmt.Errorf("%w; if so, mount once with --skip-foreign, which gives those records up", p.foreign)
 	}
-	if p.start == 0 || p.tree.Keep < uint64(p.start) {
+	if !p.isWhole() {
 		return fmt.Errorf("%w: something else has trimmed log %s, so parts of its files are lost",
 			ErrWrongLog, p.cfg.Log)
 	}
-	return nil
+	if err := p.cfg.fits(p.tree); err != nil || !p.tree.Cache.Partial {
+		return err
+	}
+	return p.ensureCache()
 }
 
 // advance replays the records through last. It starts again if a trim of the previous mount
 // overtakes it.
 func (p *replayer) advance(ctx context.Context, last btrlog.LSN) error {
-	defer collectEagerly()()
-	for attempt := 1; ; attempt++ {
+	for overtaken := 0; ; {
 		err := p.scan(ctx, last)
-		if errors.Is(err, syscall.ENOSPC) {
+		switch {
+		case errors.Is(err, syscall.ENOSPC) && p.tree.Cache.Partial:
+			return fmt.Errorf("%w; the cache must hold the changes since the last checkpoint, "+
+				"so choose a larger disk with --cache", err)
+		case errors.Is(err, syscall.ENOSPC):
 			return fmt.Errorf("%w; the cache must hold the files at their largest since the start of the kept log, "+
 				"so choose a larger disk with --cache", err)
-		}
-		if !errors.Is(err, btrlog.ErrTrimmed) || attempt == 3 {
+		case errors.Is(err, errStepBack):
+			p.before = p.from.Done
+		case errors.Is(err, errNoTree) && p.before == 0:
+			p.before = math.MaxUint64
+		case (errors.Is(err, btrlog.ErrTrimmed) || errors.Is(err, errNoTree)) && overtaken < 2:
+			p.before = 0
+			overtaken++
+		case errors.Is(err, errNoTree):
+			return fmt.Errorf("%w: log %s has no usable checkpoint: %w", ErrWrongLog, p.cfg.Log,
+				cmp.Or(p.damage, errors.New("it is an unfinished fork, or something else has trimmed it")))
+		default:
 			return err
 		}
 		if err := p.reset(); err != nil {
@@ -137,21 +162,35 @@ func (p *replayer) advance(ctx context.Context, last btrlog.LSN) error {
 }
 
 func (p *replayer) scan(ctx context.Context, last btrlog.LSN) error {
+	if last != 0 && p.next == 0 {
+		if err := p.begin(ctx); err != nil {
+			return err
+		}
+	}
+	if last = max(last, btrlog.LSN(p.from.Done)); last != following {
+		defer collectEagerly()()
+	}
 	told := time.Now()
 	for last != 0 && p.next <= last {
-		for rec, err := range p.reader.Scan(ctx, p.next, last) {
-			// The error carries an epoch only if an operator has accepted the loss.
-			if lost := (*btrlog.Error)(nil); err != nil {
-				if !errors.As(err, &lost) || lost.Kind != btrlog.ErrDataLoss || lost.Epoch == 0 || p.start == 0 {
+		records := p.reader.Scan(ctx, p.next, last)
+		if last == following {
+			records = p.reader.Follow(ctx, p.next)
+		}
+		for rec, err := range records {
+			if err != nil {
+				next, accepted := afterLoss(err)
+				if !accepted || p.start == 0 {
 					return err
+				} else if uint64(p.next) <= p.from.Done {
+					return errStepBack
 				}
-				p.next, p.tree.broken = lost.To+1, true
+				p.next, p.tree.broken = next, true
 				break
 			}
-			if err := p.apply(rec.LSN, rec.Data); err != nil {
+			if err := p.apply(ctx, rec.LSN, rec.Data); err != nil {
 				return err
 			}
-			if rec.LSN%256 == 0 && time.Since(told) > warnInterval {
+			if rec.LSN%256 == 0 && last != following && time.Since(told) > warnInterval {
 				told = time.Now()
 				p.cfg.Logger.Info("replaying the log", "lsn", rec.LSN, "last", last, "bytes", p.tree.Position)
 			}
@@ -163,10 +202,21 @@ func (p *replayer) scan(ctx context.Context, last btrlog.LSN) error {
 	return nil
 }
 
-func (p *replayer) apply(lsn btrlog.LSN, data []byte) error {
-	t := p.tree
+func (p *replayer) apply(ctx context.Context, lsn btrlog.LSN, data []byte) error {
+	var r record
+	t, err := p.tree, r.decode(data)
+	if err == nil {
+		if err := p.admit(ctx, lsn, &r); err != nil {
+			return err
+		}
+		p.mu.Lock()
+		if err = t.replayRecord(uint64(lsn), r, len(data), t.Cache.reserve); r.kind == kindSnapshot {
+			p.limitCache()
+		}
+		p.mu.Unlock()
+	}
 	p.start, p.next = cmp.Or(p.start, lsn), lsn+1
-	switch err := t.replay(uint64(lsn), data, t.Cache.reserve); {
+	switch {
 	case isForeign(err) && len(t.Marks) > 0 && !decodes(data):
 		t.broken, p.foreign = true, cmp.Or(p.foreign, replayError(p.cfg.Log, lsn, err))
 	case err != nil:

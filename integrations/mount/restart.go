@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strconv"
 	"strings"
 	"syscall"
@@ -27,6 +28,9 @@ const (
 	// handoverVersion must change when an exported field of handover or its parts changes its name
 	// or meaning, or when the guard's messages change.
 	handoverVersion = "btrlog mount handover 1"
+	// withCheckpoints extends handoverVersion for a log with checkpoints. A daemon asks for it, so
+	// that any other log can pass between this release and 0.2.0.
+	withCheckpoints = "+checkpoints"
 	// pauseTimeout limits each wait in the part of a restart when the daemon answers no requests.
 	pauseTimeout = time.Second
 	checkTimeout = 20 * time.Second
@@ -49,7 +53,7 @@ type handover struct {
 
 // checkAsSuccessor runs in a trial copy of the new program. It shows that the program starts with
 // these arguments, reaches the log, has its keys and understands the handover.
-func checkAsSuccessor(ctx context.Context, cfg *Config) error {
+func checkAsSuccessor(ctx context.Context, cfg *Config, asked string) error {
 	client, err := cfg.Connect(ctx)
 	if err != nil {
 		return err
@@ -67,19 +71,26 @@ func checkAsSuccessor(ctx context.Context, cfg *Config) error {
 	if _, err := reader.Read(ctx, 0, nil); errors.Is(err, btrlog.ErrKey) {
 		return err
 	}
-	_, err = fmt.Println(handoverVersion, info.ID)
+	if asked != withCheckpoints {
+		asked = ""
+	}
+	_, err = fmt.Println(handoverVersion+asked, info.ID)
 	return err
 }
 
 func (d *daemon) checkSuccessor(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, d.program, os.Args[1:]...)
 	var problem strings.Builder
-	cmd.Env, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), envRole+"="+roleCheck), &problem, time.Second
+	var asked string
+	if d.volume.checkpoints {
+		asked = withCheckpoints
+	}
+	cmd.Env, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), envRole+"="+roleCheck+":"+asked), &problem, time.Second
 	out, err := cmd.Output()
 	if err != nil {
 		return fmt.Errorf("a trial run of %s failed: %w: %s", d.program, err, strings.TrimSpace(problem.String()))
 	}
-	if string(out) != fmt.Sprintln(handoverVersion, d.volume.writer.Info().ID) {
+	if string(out) != fmt.Sprintln(handoverVersion+asked, d.volume.writer.Info().ID) {
 		return fmt.Errorf("%s cannot continue this mount, or its settings name another cluster; "+
 			"stop the database and mount again", d.program)
 	}
@@ -147,6 +158,7 @@ func (h *handover) exec() error {
 			return os.NewSyscallError("fcntl", err)
 		}
 	}
+	signal.Ignore(syscall.SIGHUP) // until the new program handles it
 	err = syscall.Exec(h.Program, os.Args, append(os.Environ(), fmt.Sprintf("%s=%s:%d", envRole, roleResume, fd)))
 	return &os.PathError{Op: "execute", Path: h.Program, Err: err}
 }
@@ -189,7 +201,10 @@ func (d *daemon) resume(ctx context.Context, descriptor string) error {
 	v := d.volume
 	h.Tree.Cache.file, h.Tree.scratch = os.NewFile(uintptr(h.Cache), "cache"), make([]byte, maxPiece)
 	h.Counters.Restarts++
-	v.tree, v.counters, v.keep = h.Tree, h.Counters, h.Tree.KeepBytes
+	if v.counters = h.Counters; h.Tree.Cache.Partial {
+		h.Tree.findOwners()
+	}
+	v.configure(d.cfg)
 	defer context.AfterFunc(ctx, func() { v.fail(context.Cause(ctx)) })()
 	if !v.renewLease() {
 		return context.Cause(v.ctx)
@@ -238,6 +253,6 @@ func (d *daemon) reopen(ctx context.Context, h *handover) (err error) {
 	if own := writer.Info(); own.ID != h.LogID || uint64(own.Recovered) != h.Tree.Last {
 		return taken
 	}
-	d.volume = newVolume(d.cfg, writer, reader)
+	d.volume = newVolume(d.cfg, newFiles(objectsOf(d.client, info, reader), d.cfg.Logger, h.Tree), writer)
 	return nil
 }

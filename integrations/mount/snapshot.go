@@ -1,7 +1,6 @@
 package mount
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"syscall"
@@ -40,21 +39,35 @@ func (t *tree) snapshot() record {
 			c.uints(&dirs[0].Ino, &f.Ino)
 			c.string(&name)
 			if !seen[f.Ino] {
-				seen[f.Ino] = true
 				f.fields(&c)
+			}
+			if f.Nlink > 1 {
+				seen[f.Ino] = true
 			}
 			if f.isDir() {
 				dirs = append(dirs, f)
 			}
 		}
 	}
-	return record{
-		kind: kindSnapshot, follows: t.Last, keep: t.Keep, keepBytes: uint64(t.KeepBytes), ino: t.NextIno, body: c.buf,
+	r := t.bareSnapshot()
+	r.body = c.buf
+	return r
+}
+
+// bareSnapshot is a snapshot without the tree.
+func (t *tree) bareSnapshot() record {
+	r := record{kind: kindSnapshot, follows: t.Last, keep: t.Keep, keepBytes: uint64(t.KeepBytes), ino: t.NextIno}
+	if t.Cache.Partial {
+		r.settings = &t.Settings
 	}
+	return r
 }
 
 // load fills a new tree from a snapshot. All files contain zeros afterwards.
 func (t *tree) load(r *record, reserve func(extents int) error) error {
+	if t.configure(r); r.settings != nil && len(r.body) == 0 {
+		return errNoTree
+	}
 	c := codec{buf: r.body, decoding: true}
 	root := t.Inodes[rootIno]
 	if root.fields(&c); !root.isDir() || root.Size != 0 || r.ino <= rootIno || r.ino >= historyIno {
@@ -87,22 +100,23 @@ func (t *tree) load(r *record, reserve func(extents int) error) error {
 	return c.err
 }
 
-// replay applies a record that was read from the log. The first one must be a snapshot. The
+// replayRecord applies a record that was read from the log. The first one must be a snapshot. The
 // function reserve must provide free slots in the cache.
-func (t *tree) replay(lsn uint64, data []byte, reserve func(extents int) error) error {
-	var r record
-	if err := r.decode(data); err != nil {
-		return err
-	}
+func (t *tree) replayRecord(lsn uint64, r record, length int, reserve func(extents int) error) error {
 	if t.broken && (r.kind != kindSnapshot || r.follows != t.Last) {
 		return nil // The record may build on a lost one.
 	}
 	if len(t.Marks) == 0 {
 		if r.kind != kindSnapshot {
-			return errors.New("the log does not begin with a snapshot")
+			return errNoTree
 		}
 		if err := t.load(&r, reserve); err != nil {
 			return err
+		}
+		for _, f := range t.Inodes {
+			if f.isDir() && lsn > 1 { // Its last change may have removed a file.
+				t.History.Since = max(t.History.Since, f.Ctime)
+			}
 		}
 	}
 	switch errno := t.check(&r); {
@@ -115,5 +129,5 @@ func (t *tree) replay(lsn uint64, data []byte, reserve func(extents int) error) 
 	if err := reserve(extents); err != nil {
 		return err
 	}
-	return t.apply(lsn, &r, len(data))
+	return t.apply(lsn, &r, length)
 }

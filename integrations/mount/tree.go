@@ -13,6 +13,9 @@ const (
 	maxTarget = 4095
 	// maxTreeBytes limits the tree, so that a snapshot fits in one record.
 	maxTreeBytes = 7 << 20
+	// maxManifestTree replaces it in a log with checkpoints, whose cuts pause requests in
+	// proportion.
+	maxManifestTree = 64 << 20
 	// entryBytes is the most that an entry and its inode take in a snapshot, without the strings.
 	entryBytes = 96
 )
@@ -27,6 +30,7 @@ type inode struct {
 	Nlink   uint32
 	Target  string
 	Extents []extent
+	stream  stream
 
 	// Only directories use these.
 	Entries map[string]entry
@@ -51,12 +55,18 @@ func (f *inode) isFile() bool { return f.Attrs.Mode&syscall.S_IFMT == syscall.S_
 // names returns the names in a directory, oldest first. The caller must not modify the result.
 func (f *inode) names() []string {
 	if f.listing == nil {
-		for name := range f.Entries {
-			f.listing = append(f.listing, name)
+		type named struct {
+			cookie uint64
+			name   string
 		}
-		slices.SortFunc(f.listing, func(a, b string) int {
-			return cmp.Compare(f.Entries[a].Cookie, f.Entries[b].Cookie)
-		})
+		all := make([]named, 0, len(f.Entries))
+		for name, e := range f.Entries {
+			all = append(all, named{e.Cookie, name})
+		}
+		slices.SortFunc(all, func(a, b named) int { return cmp.Compare(a.cookie, b.cookie) })
+		for _, e := range all {
+			f.listing = append(f.listing, e.name)
+		}
 	}
 	return f.listing
 }
@@ -65,6 +75,9 @@ func (f *inode) names() []string {
 type mark struct {
 	LSN      uint64
 	Position int64
+	// Done is the LSN of the record that has completed a checkpoint from here, or 0.
+	Done       uint64
+	Checkpoint checkpoint
 }
 
 // tree is the state that the records describe. It is not safe for concurrent use.
@@ -87,7 +100,21 @@ type tree struct {
 
 	History history
 
+	// Only a log with checkpoints uses these.
+	Settings settings
+	Base     uint64  // the cut of the checkpoint that the extents point at
+	Chunks   []chunk // of that checkpoint
+	Changed  uint64  // the LSN of the last change that a program made
+
 	scratch []byte
+}
+
+// maxBytes returns the limit on Bytes.
+func (t *tree) maxBytes() int {
+	if t.Cache.Partial {
+		return maxManifestTree
+	}
+	return maxTreeBytes
 }
 
 func (t *tree) child(dir *inode, name string) *inode { return t.Inodes[dir.Entries[name].Ino] }
@@ -121,6 +148,11 @@ func (t *tree) check(r *record) syscall.Errno {
 		return t.checkMove(r)
 	case kindKeep:
 		if r.keep > t.Marks[len(t.Marks)-1].LSN {
+			return syscall.EINVAL
+		}
+	case kindCheckpoint:
+		if cut := r.checkpoint.Manifest.Cut; !t.Cache.Partial || r.manifest == nil || r.manifest.cut() != cut ||
+			cut < t.Base || t.markAt(cut) == nil {
 			return syscall.EINVAL
 		}
 	}
@@ -222,8 +254,13 @@ func (t *tree) growth(r *record) (extents, treeBytes int) {
 func (t *tree) apply(lsn uint64, r *record, length int) (err error) {
 	switch r.kind {
 	case kindSnapshot:
-		t.Marks = append(t.Marks, mark{lsn, t.Position})
-		t.KeepBytes, t.broken = int64(min(r.keepBytes, maxKeepBytes)), false
+		t.Marks = append(t.Marks, mark{LSN: lsn, Position: t.Position})
+		t.configure(r)
+		t.broken = false
+	case kindCheckpoint:
+		m := t.markAt(r.manifest.cut())
+		m.Done, m.Checkpoint = lsn, r.checkpoint
+		t.adopt(r.manifest)
 	case kindWrite, kindCarry, kindZero, kindAttr:
 		err = t.applyContent(lsn, r)
 	case kindCreate, kindLink:
@@ -235,8 +272,21 @@ func (t *tree) apply(lsn uint64, r *record, length int) (err error) {
 	case kindKeep:
 		t.keepFrom(r.keep)
 	}
+	if r.kind >= kindWrite && r.kind <= kindRename {
+		t.Changed = lsn
+	}
 	t.Last, t.Position = lsn, t.Position+int64(length)
 	return err
+}
+
+// configure takes the settings of a snapshot.
+func (t *tree) configure(r *record) {
+	if t.KeepBytes = int64(min(r.keepBytes, maxKeepBytes)); r.settings == nil {
+		return
+	}
+	if t.Settings = *r.settings; !t.Cache.Partial {
+		t.findOwners()
+	}
 }
 
 func (t *tree) keepFrom(lsn uint64) {
@@ -297,7 +347,9 @@ func (t *tree) attach(dir *inode, name string, f *inode) {
 		dir.Entries = map[string]entry{}
 	}
 	t.Cookie++
-	dir.Entries[name], dir.listing = entry{f.Ino, t.Cookie}, nil
+	if dir.Entries[name] = (entry{f.Ino, t.Cookie}); len(dir.listing) == len(dir.Entries)-1 {
+		dir.listing = append(dir.listing, name)
+	}
 	if f.Nlink++; f.isDir() {
 		f.Parent, f.Name = dir.Ino, name
 		f.Nlink++
@@ -352,9 +404,7 @@ func (t *tree) rename(lsn uint64, r *record) {
 
 func (t *tree) dropIfUnused(f *inode) {
 	if f.Nlink == 0 && f.Opens == 0 {
-		for _, e := range slices.Backward(f.Extents) {
-			t.Cache.Free = append(t.Cache.Free, e.Slot)
-		}
+		t.Cache.release(f.Extents)
 		f.Extents, f.Size = nil, 0
 		delete(t.Inodes, f.Ino)
 	}

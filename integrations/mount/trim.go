@@ -31,16 +31,29 @@ func (v *volume) step() int64 { return max(v.target()/trimSteps, minStep, 8*int6
 
 func (v *volume) snapshotDue() bool {
 	t := v.tree
-	return len(t.Marks) == 0 || t.broken || t.KeepBytes != v.keep ||
-		t.Position-t.Marks[len(t.Marks)-1].Position >= v.step()
+	if len(t.Marks) == 0 || t.broken || t.KeepBytes != v.keep {
+		return true
+	}
+	if v.checkpoints {
+		return t.Settings != v.settings
+	}
+	return t.Position-t.Marks[len(t.Marks)-1].Position >= v.step()
 }
 
-func (v *volume) wakeTrimmer() {
-	select {
-	case v.trimDue <- struct{}{}:
-	default:
+// snapshot returns the next snapshot record. With checkpoints, only the log's first has a tree.
+// Callers hold mu.
+func (v *volume) snapshot() record {
+	r := v.tree.bareSnapshot()
+	if !v.checkpoints || len(v.tree.Marks) == 0 {
+		r = v.tree.snapshot()
 	}
+	if r.keepBytes = uint64(v.keep); v.checkpoints {
+		r.settings = &v.settings
+	}
+	return r
 }
+
+func (v *volume) wakeTrimmer() { signalOnce(v.trimDue) }
 
 // keepTrimmed bounds the log until the volume ends. Writes never wait for it.
 func (v *volume) keepTrimmed() {

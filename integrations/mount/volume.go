@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -41,44 +39,54 @@ const noCaller = 0
 
 // volume connects a tree to its log. It is safe for concurrent use.
 type volume struct {
-	writer   *btrlog.Writer
-	reader   *btrlog.Reader
-	logger   *slog.Logger
-	cacheDir string
-	keep     int64
-	maxSize  int64
+	*files
+	writer      *btrlog.Writer // nil if the mount is read-only
+	reader      *btrlog.Reader
+	cacheDir    string
+	keep        int64
+	settings    settings
+	checkpoints bool
+	uptimeZero  time.Duration // by bootClock
 
-	// ctx ends when the volume fails or is closed. Its cause is the reason.
-	ctx  context.Context
-	fail context.CancelCauseFunc
 	// beatCtx ends at the next heartbeat. All waits share it, so that none has to allocate a timer.
-	beatCtx  atomic.Pointer[context.Context]
-	leaseEnd atomic.Int64  // by bootClock
-	trimDue  chan struct{} // signalled after each snapshot
-	rebuilds chan struct{} // a semaphore
-	warned   sync.Map      // the last time.Time of each warning
+	beatCtx         atomic.Pointer[context.Context]
+	leaseEnd        atomic.Int64  // by bootClock
+	trimDue         chan struct{} // signalled after each snapshot
+	rebuilds        chan struct{} // a semaphore
+	uploading       atomic.Bool
+	checkpointDue   chan struct{}
+	checkpointAsked chan chan<- error
 
-	mu       sync.Mutex
-	tree     *tree
-	ended    bool   // the unmount record was appended
-	changed  uint64 // the LSN of the last change that a caller made
-	counters Counters
-	pending  record // reused by every change, like the buffers
-	encoded  []byte
-	body     []byte
-	old      []byte
+	// mu guards the rest.
+	ended         bool          // the unmount record was appended
+	changed       uint64        // the LSN of the last change that a caller made
+	starved       time.Duration // since when a write waits for a checkpoint, by bootClock
+	manifestBytes int64         // of this process's last checkpoint
+	pending       record        // reused by every change, like the buffers
+	encoded       []byte
+	body          []byte
+	old           []byte
 }
 
-// newVolume starts the heartbeats. The caller must set the tree before any other use, and must call
-// fail in the end.
-func newVolume(cfg *Config, writer *btrlog.Writer, reader *btrlog.Reader) *volume {
+// newVolume starts the heartbeats. The caller must call configure before any other use, and must
+// call fail in the end.
+func newVolume(cfg *Config, s *files, writer *btrlog.Writer) *volume {
 	v := &volume{
-		writer: writer, reader: reader, logger: cfg.Logger, cacheDir: cfg.CacheDir, maxSize: cfg.MaxSize,
+		files: s, writer: writer, reader: s.objects.keys, cacheDir: cfg.CacheDir,
 		trimDue: make(chan struct{}, 1), rebuilds: make(chan struct{}, maxRebuilds), old: make([]byte, maxPiece),
+		checkpointDue: make(chan struct{}, 1), checkpointAsked: make(chan chan<- error),
 	}
-	v.ctx, v.fail = context.WithCancelCause(context.Background())
 	go v.sendHeartbeats(v.nextBeat())
 	return v
+}
+
+// configure takes the settings from cfg and from the complete tree.
+func (v *volume) configure(cfg *Config) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	t := v.tree
+	v.keep, v.settings, v.checkpoints = t.KeepBytes, cfg.settings(t), t.Cache.Partial
+	v.uptimeZero, t.Cache.limit = bootClock()-t.lastCheckpoint().Checkpoint.Uptime, int(v.settings.CacheSize/extentSize)
 }
 
 func (v *volume) beat() context.Context { return *v.beatCtx.Load() }
@@ -92,14 +100,20 @@ func (v *volume) nextBeat() context.CancelFunc {
 func (v *volume) sendHeartbeats(endBeat context.CancelFunc) {
 	ticker := time.NewTicker(beatInterval)
 	defer ticker.Stop()
+	var writerDone <-chan struct{}
+	if v.writer != nil {
+		writerDone = v.writer.Done()
+	}
 	for {
 		select {
 		case <-v.ctx.Done():
 			return
-		case <-v.writer.Done():
+		case <-writerDone:
 			v.fail(v.writer.Err())
 		case <-ticker.C:
-			v.writer.Heartbeat()
+			if v.writer != nil {
+				v.writer.Heartbeat()
+			}
 			endNext := v.nextBeat()
 			endBeat()
 			endBeat = endNext
@@ -127,17 +141,16 @@ func (v *volume) renewLease() bool {
 	if errno != 0 || v.sync(noCaller, lsn) != 0 {
 		return false
 	}
-	v.leaseEnd.Store(int64(began + Lease))
+	v.extendLease(began)
 	return true
 }
 
 // keepLease renews the lease until the volume ends, and reports each new expiry time to the
 // callback renewed.
 func (v *volume) keepLease(renewed func(end time.Duration)) {
+	go v.followCommits(renewed)
 	for v.renewLease() {
-		end := time.Duration(v.leaseEnd.Load())
-		renewed(end)
-		if sleep(v.ctx, end-Lease+renewInterval-bootClock()) != nil {
+		if sleep(v.ctx, time.Duration(v.leaseEnd.Load())-Lease+renewInterval-bootClock()) != nil {
 			return
 		}
 	}
@@ -207,14 +220,25 @@ func (v *volume) sync(caller uint32, lsn uint64) syscall.Errno {
 // append window is full, it waits without the lock and calls build again. If build leaves the kind
 // unset, nothing is appended and the LSN is 0.
 func (v *volume) change(caller uint32, build func(*record) syscall.Errno) (uint64, syscall.Errno) {
+	if v.writer == nil {
+		return 0, syscall.EROFS
+	}
+	var held want
 	for idleAt := uint64(0); ; {
-		lsn, errno := v.tryChange(build)
-		if errno != syscall.EAGAIN {
+		fetched := held.fetch
+		lsn, errno := v.tryChange(build, &held)
+		if errno == syscall.ERESTART {
+			continue
+		} else if errno != syscall.EAGAIN {
 			return lsn, errno
 		}
-		if lsn > uint64(v.writer.Committed()) {
+		if held.fetch != fetched {
+			if errno = v.await(caller, &held); errno == syscall.ERESTART {
+				held, errno = want{}, 0
+			}
+		} else if lsn > uint64(v.writer.Committed()) {
 			errno = v.sync(caller, lsn)
-		} else if errno = 0; lsn == idleAt { // No commit will help: a quota applies, or the log moves.
+		} else if errno = 0; lsn == idleAt { // No commit will help: a quota, a move or a full cache.
 			time.Sleep(retryInterval)
 			errno = v.giveUp(caller)
 		}
@@ -224,8 +248,9 @@ func (v *volume) change(caller uint32, build func(*record) syscall.Errno) (uint6
 	}
 }
 
-// tryChange returns EAGAIN and an LSN to wait for if the writer takes no record now.
-func (v *volume) tryChange(build func(*record) syscall.Errno) (uint64, syscall.Errno) {
+// tryChange returns EAGAIN and an LSN to wait for if the writer takes no record now, and ERESTART
+// if it has appended a record that must come first.
+func (v *volume) tryChange(build func(*record) syscall.Errno, held *want) (uint64, syscall.Errno) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.ended || v.ctx.Err() != nil {
@@ -233,8 +258,7 @@ func (v *volume) tryChange(build func(*record) syscall.Errno) (uint64, syscall.E
 	}
 	r := &v.pending
 	if v.snapshotDue() {
-		*r = v.tree.snapshot()
-		r.keepBytes = uint64(v.keep)
+		*r = v.snapshot()
 		if lsn, errno := v.commit(r); errno != 0 {
 			return lsn, errno
 		}
@@ -251,16 +275,22 @@ func (v *volume) tryChange(build func(*record) syscall.Errno) (uint64, syscall.E
 		v.warn("a program got ENOSPC", err)
 		return 0, syscall.ENOSPC
 	}
+	if v.checkpoints {
+		if lsn, errno := v.prepare(r, held); errno != 0 {
+			return lsn, errno
+		}
+	}
 	return v.commit(r)
 }
 
 func (v *volume) reserve(r *record) error {
 	extents, treeBytes := v.tree.growth(r)
 	switch {
-	case extents > 0 && v.tree.Cache.used()+int64(extents)*extentSize > v.maxSize:
-		return fmt.Errorf("the files would exceed the maximum size of %d bytes", v.maxSize)
-	case treeBytes > 0 && v.tree.Bytes+treeBytes > maxTreeBytes:
-		return errors.New("the directory has too many files")
+	case extents > 0 && v.tree.Cache.used()+int64(extents)*extentSize > v.settings.MaxSize:
+		return fmt.Errorf("the files would exceed the maximum size of %d bytes; see --max-size", v.settings.MaxSize)
+	case treeBytes > 0 && v.tree.Bytes+treeBytes > v.tree.maxBytes():
+		return fmt.Errorf("the directory has too many files: the limit is %d bytes, and each name takes %d "+
+			"and its length", v.tree.maxBytes(), entryBytes)
 	}
 	return v.tree.Cache.reserve(extents)
 }
@@ -283,13 +313,15 @@ func (v *volume) commit(r *record) (uint64, syscall.Errno) {
 	if err != nil {
 		return 0, v.failed(err)
 	}
-	v.counters.AppendedBytes += int64(len(v.encoded))
+	if v.counters.AppendedBytes += int64(len(v.encoded)); r.applied != nil {
+		r.applied()
+	}
 	switch r.kind {
 	case kindCarry:
 		v.counters.CarriedBytes += int64(len(v.encoded))
 	case kindUnmount:
 		v.ended = true
-	case kindSnapshot, kindLease, kindKeep:
+	case kindSnapshot, kindLease, kindKeep, kindCheckpoint:
 	default:
 		v.changed = uint64(lsn)
 	}
@@ -315,47 +347,19 @@ func (v *volume) write(caller uint32, ino, offset uint64, data []byte) (uint64, 
 		}
 		// A recycled file must not depend on its former content, or it would expire from the
 		// history too early.
-		stale := max(f.Moved, v.tree.Marks[len(v.tree.Marks)-1].LSN)
+		stale := max(f.Moved, v.tree.Marks[len(v.tree.Marks)-1].LSN) + 1
 		v.body = f.appendDifference(v.body[:0], offset, old, data, stale)
-		r.size, r.body = max(r.size, f.Size), v.body
+		r.size, r.body, r.offset, r.length = max(r.size, f.Size), v.body, offset, uint64(len(data))
 		return 0
 	})
-}
-
-// read fills dst from a file, and returns the number of bytes before its end.
-func (v *volume) read(caller uint32, ino, offset uint64, dst []byte) (int, syscall.Errno) {
-	v.mu.Lock()
-	f := v.tree.Inodes[ino]
-	if f == nil {
-		v.mu.Unlock()
-		return 0, syscall.ESTALE
-	}
-	dst = dst[:min(uint64(len(dst)), f.Size-min(offset, f.Size))]
-	if f.Past == nil {
-		defer v.mu.Unlock()
-		if v.ctx.Err() != nil { // A failed change may have left the cache incomplete.
-			return 0, syscall.EIO
-		}
-		if err := v.tree.Cache.read(f, offset, dst); err != nil {
-			return 0, v.failed(err)
-		}
-		return len(dst), 0
-	}
-	v.mu.Unlock()
-	file, errno := v.historyFile(caller, f)
-	if errno != 0 {
-		return 0, errno
-	}
-	if _, err := file.ReadAt(dst, int64(offset)); err != nil {
-		v.warn("cannot read a file under "+historyName, err)
-		return 0, syscall.EIO
-	}
-	return len(dst), 0
 }
 
 // fsync waits until the last change of a file is committed, and with it all earlier changes. For a
 // directory, it waits for all changes.
 func (v *volume) fsync(caller uint32, ino uint64) syscall.Errno {
+	if v.writer == nil {
+		return 0
+	}
 	v.mu.Lock()
 	lsn := v.changed
 	if f := v.tree.Inodes[ino]; f != nil && !f.isDir() {
@@ -368,6 +372,9 @@ func (v *volume) fsync(caller uint32, ino uint64) syscall.Errno {
 // close commits all changes and an unmount record, which lets the next mount start without a wait.
 func (v *volume) close(timeout time.Duration) error {
 	defer v.fail(btrlog.ErrClosed)
+	if v.writer == nil {
+		return nil
+	}
 	timer := time.AfterFunc(timeout, func() {
 		v.fail(fmt.Errorf("%w: no quorum of nodes answered within %v; changes after the last fsync may be lost",
 			btrlog.ErrUnavailable, timeout))
@@ -382,13 +389,6 @@ func (v *volume) close(timeout time.Duration) error {
 	}
 	_ = v.writer.Close(context.Background()) // Everything is committed; this only speeds up the next open.
 	return nil
-}
-
-func (v *volume) warn(message string, err error) {
-	if last, ok := v.warned.Load(message); !ok || time.Since(last.(time.Time)) >= warnInterval {
-		v.warned.Store(message, time.Now())
-		v.logger.Warn(message, "reason", err)
-	}
 }
 
 // isPassing reports whether a later attempt may succeed. That includes refused credentials, because

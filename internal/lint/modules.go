@@ -51,6 +51,7 @@ var PostgresModules = []Module{
 var MountModules = []Module{
 	{"github.com/btrlog/btrlog", "Apache-2.0", "the log that stores the files"},
 	{"github.com/hanwen/go-fuse/v2", "BSD-3-Clause", "the messages of the kernel's FUSE protocol"},
+	{"github.com/klauspost/compress", "BSD-3-Clause", "zstd for checkpoints"},
 	{"golang.org/x/sys", "BSD-3-Clause", "system calls and constants that package syscall lacks"},
 }
 

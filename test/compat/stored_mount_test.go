@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -20,8 +21,9 @@ func TestStoredMount(t *testing.T) {
 		check(t, os.Mkdir(mounted, 0o755))
 		check(t, os.Mkdir(model, 0o755))
 		t.Cleanup(func() { _ = syscall.Unmount(mounted, syscall.MNT_DETACH) }) // needed only after a failure
-		session := func(tr *tree, work func()) {
-			d := c.start(tr.btrlog, "mount --cache "+c.dir+" files "+mounted)
+		command := "mount --cache " + c.dir + " files " + mounted
+		session := func(tr *tree, work func(), flags ...string) {
+			d := c.start(tr.btrlog, strings.Join(append([]string{command}, flags...), " "))
 			wait.For(c.t, "the mount", func() bool {
 				return d.Exited() || strings.Contains(readFile(t, "/proc/self/mounts"), " "+mounted+" ")
 			})
@@ -49,6 +51,40 @@ func TestStoredMount(t *testing.T) {
 		session(old, change("second"))
 		c.upgrade("")
 		session(head, func() { compare(); change("third")() })
+		session(head, compare)
+		session(old, compare)
+
+		// A running daemon passes from one release to the other, unless its log has checkpoints.
+		link := &tree{name: "a link", btrlog: c.path("btrlog")}
+		install := func(tr *tree) {
+			check(t, os.RemoveAll(link.btrlog))
+			check(t, os.Symlink(tr.btrlog, link.btrlog))
+		}
+		says := func(tr *tree, line, want string) {
+			wait.For(t, line+" to say "+want, func() bool { // A busy machine can cause a refusal.
+				d := c.start(tr.btrlog, line)
+				wait.For(t, line, d.Exited)
+				return strings.Contains(d.Output(), want)
+			})
+		}
+		install(old)
+		session(link, func() {
+			for i, tr := range []*tree{head, old} {
+				compare()
+				install(tr)
+				says(head, "mount --restart "+mounted, fmt.Sprint(i+1, " restart"))
+				change(fmt.Sprint("restart", i))()
+			}
+		})
+		install(head)
+		session(link, func() {
+			compare()
+			says(head, "mount --checkpoint-now "+mounted, "in chunks")
+			install(old)
+			says(head, "mount --restart "+mounted, "cannot continue")
+			change("fourth")()
+		}, "--checkpoints")
+		says(old, command, "mount format 2")
 		session(head, compare)
 	})
 }

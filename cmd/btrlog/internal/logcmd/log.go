@@ -18,7 +18,7 @@ import (
 )
 
 // Command returns the command 'btrlog log'.
-func Command() *cobra.Command {
+func Command(remove Remover) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "log",
 		Short: "Create, list, read and write logs",
@@ -30,7 +30,7 @@ where 'btrlog dev' listens.`,
 	cli.Group(cmd)
 	var c cli.Connection
 	c.Flags(cmd)
-	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c))
+	cli.Grouped(cmd, "Logs", logCreate(&c), logList(&c), logInfo(&c), logDelete(&c, remove))
 	cli.Grouped(cmd, "Records", logAppend(&c), logCat(&c), logExport(&c), logFollow(&c), logTrim(&c), logSet(&c))
 	cli.Grouped(cmd, "Ownership and placement", logFence(&c), logReplace(&c), logRecover(&c))
 	return cmd

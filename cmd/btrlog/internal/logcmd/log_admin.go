@@ -13,14 +13,18 @@ import (
 	"github.com/btrlog/btrlog/internal/base/input"
 )
 
-func logDelete(c *cli.Connection) *cobra.Command {
+// Remover deletes a log, and what other commands have stored beside it.
+type Remover func(ctx context.Context, client *btrlog.Client, name string) error
+
+func logDelete(c *cli.Connection, remove Remover) *cobra.Command {
 	var sure bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Permanently delete a log and all its records",
 		Long: `Permanently delete a log and all its records. The command first fences the log's writer,
 so no further appends are acknowledged. The nodes delete the archived objects in the
-background. You can then reuse the name for a new, unrelated log.
+background. You can then reuse the name for a new, unrelated log. On Linux, the command
+also deletes a mount's checkpoints, and refuses while a fork shares them.
 
 Deletion cannot be undone, so the command requires --yes. If the command fails, the log
 still exists, but its writer may already be fenced. Run the command again.`,
@@ -29,7 +33,7 @@ still exists, but its writer may already be fenced. Run the command again.`,
 	}
 	cmd.Flags().BoolVar(&sure, "yes", false, "confirm the deletion; required")
 	run := c.With(func(ctx context.Context, cmd *cobra.Command, client *btrlog.Client, args []string) error {
-		if err := client.Delete(ctx, args[0]); err != nil {
+		if err := remove(ctx, client, args[0]); err != nil {
 			return err
 		}
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), "deleted log %s\n", args[0])

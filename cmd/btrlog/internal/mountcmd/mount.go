@@ -20,7 +20,7 @@ import (
 	"github.com/btrlog/btrlog/integrations/mount"
 )
 
-const mountLong = `Serve a log as a directory, for the write-ahead log of an unmodified database. An fsync
+const mountLong = `Serve a log as a directory, for an unmodified database or its write-ahead log. An fsync
 returns when a quorum of nodes has the data. The command creates the log if it does not
 exist, and runs until Ctrl-C or SIGTERM. It needs Linux and FUSE. Run it as root if other
 users need the directory. In a script, use --exec or --background, so that the database
@@ -32,13 +32,19 @@ answering file requests within four seconds. With --exec, the database stops ans
 too. While no quorum of nodes answers, requests wait. Deleted and renamed files stay
 readable under DIR/.history until the log is trimmed.
 
-With --status, --restart or --replace, the only argument is DIR. A restart executes the
-program file again, so it also upgrades the daemon. Open files stay valid.
+For a whole database, use --checkpoints. A new host then serves at once, and fetches blocks
+on demand. Such a log remembers its sizes, times and --sync-writes.
+
+'btrlog mount fork LOG NEW' creates the log NEW as a writable copy of LOG, as it is now or
+was at the time of --at. It shares the stored data, and fences nobody.
+
+With --status, --restart, --replace or --checkpoint-now, the only argument is DIR. A restart
+executes the program file again, so it also upgrades the daemon. Open files stay valid.
 
 If the --exec command fails, mount exits with that command's code. Additional exit codes:
   3  the log is mounted elsewhere, or another writer is active
   4  the log was taken over or deleted while it was mounted, or is missing with --no-create
-  5  the log is not a mount's log, or something else has trimmed it`
+  5  the log is not a mount's log, something else has trimmed it, or it lacks the asked history`
 
 // The exit codes in mountLong.
 const (
@@ -57,11 +63,14 @@ var stopSignals = map[string]syscall.Signal{
 
 type mountOptions struct {
 	cli.Connection
-	mount                 mount.Config
-	keep, maxSize         cli.ByteSize
-	stopSignal            string
-	replace               []string
-	status, restart, json bool
+	mount                    mount.Config
+	keepFor                  cli.LongDuration
+	at, backupTime           cli.Moment
+	checkpoint, syncWrites   bool
+	cacheSize, keep, maxSize cli.ByteSize
+	stopSignal               string
+	replace                  []string
+	status, restart, json    bool
 }
 
 // Command returns the command 'btrlog mount'.
@@ -69,9 +78,11 @@ func Command() *cobra.Command {
 	o := &mountOptions{maxSize: mount.DefaultMaxSize}
 	cmd := &cobra.Command{
 		Use:   "mount LOG DIR",
-		Short: "Serve a log as a directory, for the log files of any database",
+		Short: "Serve a log as a directory, for any database",
 		Long:  mountLong,
-		Example: `  btrlog mount orders /mnt/wal
+		Example: `  btrlog mount orders /mnt/db --checkpoints --background
+  btrlog mount orders /mnt/before --at 10m --background
+  btrlog mount fork orders orders-test
   btrlog mount etcd /mnt/wal --exec 'etcd --wal-dir /mnt/wal/etcd'
   btrlog mount --status /mnt/wal
   btrlog mount --restart /mnt/wal`,
@@ -82,9 +93,11 @@ func Command() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&o.mount.CacheDir, "cache", mount.DefaultCacheDir,
 		"local `directory` for a temporary copy of the mounted files")
-	f.Var(&o.maxSize, "max-size", "limit on the total size of the files; beyond it, writes fail with ENOSPC")
-	f.Var(&o.keep, "keep", "how much of the log to keep for .history; at least three times the size "+
-		"of the files is always kept (default: as in the previous mount, or 1GiB)")
+	f.Var(&o.maxSize, "max-size", "limit on the total size of the files; beyond it, writes fail with ENOSPC; "+
+		"a log with checkpoints remembers it")
+	f.Var(&o.keep, "keep", "how much of the log to keep for .history; without checkpoints, at least three times "+
+		"the size of the files is always kept (default: as in the previous mount, or 1GiB; 0 with checkpoints)")
+	o.checkpointFlags(cmd)
 	f.BoolVar(&o.mount.Force, "force", false, "take the log over even if another mount is alive")
 	f.BoolVar(&o.mount.Background, "background", false, "return once DIR is mounted, and leave the daemon running")
 	f.BoolVar(&o.mount.NoCreate, "no-create", false, "fail if the log does not exist; use this flag for a failover")
@@ -103,22 +116,25 @@ func Command() *cobra.Command {
 }
 
 // controls reports whether the command addresses a running mount.
-func (o *mountOptions) controls() bool { return o.status || o.restart || o.replace != nil }
+func (o *mountOptions) controls() bool {
+	return o.status || o.restart || o.checkpoint || o.replace != nil
+}
 
 func (o *mountOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	switch {
 	case o.status && o.restart, o.replace != nil && (o.status || o.restart):
 		return cli.Usagef("use only one of --status, --restart and --replace")
+	case o.checkpoint && (o.status || o.restart || o.replace != nil):
+		return cli.Usagef("--checkpoint-now goes with none of --status, --restart and --replace")
 	case o.controls():
-		for _, name := range []string{
-			"cache", "max-size", "keep", "force", "no-create", "skip-foreign", "exec", "stop-signal", "stop-timeout",
-			"background",
-		} {
+		for _, name := range mountFlags {
 			if cmd.Flag(name).Changed {
 				return cli.Usagef("--%s applies only when mounting; a running mount keeps its flags", name)
 			}
 		}
 		return cli.OneArg("the directory")(cmd, args)
+	case isFork(args):
+		return nil
 	case len(args) == 0:
 		return cli.Usagef("the log's name and the directory are missing")
 	case len(args) > 1 && args[1] == "":
@@ -131,16 +147,13 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	if o.controls() {
 		return o.control(cmd, args[0])
 	}
-	cfg := o.mount
-	cfg.Log, cfg.Dir, cfg.MaxSize = args[0], args[1], int64(o.maxSize)
-	if cmd.Flag("keep").Changed {
-		cfg.Keep = (*int64)(&o.keep)
-	}
+	cfg := o.config(cmd)
+	cfg.Log, cfg.Dir = args[0], args[1]
 	cfg.StopSignal = stopSignals[strings.TrimPrefix(strings.ToUpper(o.stopSignal), "SIG")]
 	switch {
 	case cfg.StopSignal == 0:
 		return cli.Usagef("--stop-signal is %q; use TERM, INT, QUIT or HUP", o.stopSignal)
-	case cfg.MaxSize == 0:
+	case o.maxSize == 0:
 		return cli.Usagef("--max-size must be positive")
 	case cfg.StopTimeout <= 0:
 		return cli.Usagef("--stop-timeout is %v; it must be positive", cfg.StopTimeout)
@@ -148,6 +161,12 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	o.Logger = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelWarn)
 	cfg.Logger, cfg.Version = cli.DaemonLogger(cmd, o.Verbose, o.json, slog.LevelInfo), cli.ReadVersions().Version
 	cfg.Connect = func(ctx context.Context) (*btrlog.Client, error) { return o.Connect(ctx, cmd) }
+	if isFork(args) {
+		return o.fork(cmd, cfg, args)
+	}
+	if err := cfg.Check(); err != nil {
+		return cli.AsUsage(err)
+	}
 	return mountError(cmd.Context(), mount.Run(cmd.Context(), cfg))
 }
 
@@ -173,6 +192,8 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 	ask, timeout := mount.ReadStatus, o.Timeout
 	if o.restart {
 		ask, timeout = mount.Restart, mountControlTimeout
+	} else if o.checkpoint {
+		ask, timeout = mount.Checkpoint, mountControlTimeout
 	} else if o.replace != nil {
 		swap, err := cli.SwapOf(o.replace)
 		if err != nil {
@@ -193,11 +214,14 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 		return cli.PrintJSON(cmd.OutOrStdout(), s)
 	}
 	state := "serving"
-	if !s.Serving {
+	if s.ReadOnly {
+		state = "serving a fixed state, read-only"
+	} else if !s.Serving {
 		state = "requests wait for a quorum of nodes, a quota or valid credentials"
 	}
 	return cli.Table(cmd.OutOrStdout(), func(w io.Writer) {
-		fmt.Fprintf(w, "log\t%s, epoch %d, on %s\nstate\t%s\n", s.Log, s.Epoch, strings.Join(s.Nodes, ", "), state)
+		owner := fmt.Sprintf(", epoch %d, on %s", s.Epoch, strings.Join(s.Nodes, ", "))
+		fmt.Fprintf(w, "log\t%s%s\nstate\t%s\n", s.Log, cli.OrElse(s.ReadOnly, "", owner), state)
 		fmt.Fprintf(w, "daemon\tprocess %d, version %s, %s\n", s.PID, s.Version, cli.Plural(int64(s.Restarts),
 			"restart"))
 		fmt.Fprintf(w, "files\t%s of at most %s\n", cli.HumanBytes(s.FileBytes), cli.HumanBytes(s.MaxBytes))
@@ -205,5 +229,6 @@ func (o *mountOptions) control(cmd *cobra.Command, dir string) error {
 			cli.HumanBytes(s.KeepBytes), s.FirstLSN, s.LastLSN, cli.Plural(int64(s.HistoryFiles), "file"))
 		fmt.Fprintf(w, "appended\t%s, of which %s carried forward\n", cli.HumanBytes(s.AppendedBytes),
 			cli.HumanBytes(s.CarriedBytes))
+		printStored(w, s)
 	})
 }

@@ -3,9 +3,12 @@
 package mountcmd
 
 import (
+	"context"
 	"errors"
 
 	"github.com/spf13/cobra"
+
+	"github.com/btrlog/btrlog"
 )
 
 // Command returns a hidden command that explains why this build cannot mount.
@@ -16,4 +19,9 @@ func Command() *cobra.Command {
 			return errors.New("this program cannot mount; that needs Linux and a build without the tag nomount")
 		},
 	}
+}
+
+// DeleteLog deletes a log. This build leaves a mount's checkpoints in the object store.
+func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
+	return client.Delete(ctx, name)
 }

@@ -16,10 +16,11 @@ const Nobody = 65534
 
 // Postgres is a server whose WAL is in the directory pg of a mount.
 type Postgres struct {
-	// Data is the data directory. The socket is in its parent.
+	// Data is the data directory.
 	Data string
 
-	t T
+	home string // has the socket
+	t    T
 }
 
 // PostgresProgram returns the path of one of PostgreSQL's programs. It prefers $BTRLOG_PG_BIN, and
@@ -40,18 +41,26 @@ func PostgresProgram(t T, name string) string {
 
 // InitPostgres creates a database cluster.
 func InitPostgres(t T, m *Mount) *Postgres {
-	t.Helper()
-	pg := &Postgres{Data: filepath.Join(TempDir(t), "data"), t: t}
-	Check(t, os.Chown(filepath.Dir(pg.Data), Nobody, Nobody))
-	Check(t, os.Chown(m.Dir, Nobody, Nobody))
-	pg.Start("initdb", "--no-sync", "-U", "postgres", "-D", pg.Data, "-X", m.Path("pg")).Succeed()
+	home := TempDir(t)
+	return initPostgres(&Postgres{filepath.Join(home, "data"), home, t}, m, "-X", m.Path("pg"))
+}
+
+// InitWholePostgres creates a database cluster whose data directory is in the mount too.
+func InitWholePostgres(t T, m *Mount) *Postgres {
+	return initPostgres(&Postgres{m.Path("pg"), TempDir(t), t}, m)
+}
+
+func initPostgres(pg *Postgres, m *Mount, flags ...string) *Postgres {
+	Check(pg.t, os.Chown(pg.home, Nobody, Nobody))
+	Check(pg.t, os.Chown(m.Dir, Nobody, Nobody))
+	pg.Start("initdb", append(flags, "--no-sync", "-U", "postgres", "-D", pg.Data)...).Succeed()
 	return pg
 }
 
 // ServerFlags returns the flags of 'btrlog mount' that run the server with the given settings.
 func (pg *Postgres) ServerFlags(settings ...string) []string {
 	command := fmt.Sprintf("exec setpriv --reuid %d --regid %[1]d --clear-groups %s -D %s -k %s -c listen_addresses=",
-		Nobody, PostgresProgram(pg.t, "postgres"), pg.Data, filepath.Dir(pg.Data))
+		Nobody, PostgresProgram(pg.t, "postgres"), pg.Data, pg.home)
 	for _, s := range settings {
 		command += " -c " + s
 	}
@@ -65,7 +74,7 @@ func (pg *Postgres) Start(program string, args ...string) *Process {
 
 func (pg *Postgres) command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(PostgresProgram(pg.t, program), args...)
-	cmd.Dir = filepath.Dir(pg.Data)
+	cmd.Dir = pg.home
 	cmd.Env = []string{"LC_ALL=C", "PGUSER=postgres", "PGHOST=" + cmd.Dir, "PATH=" + os.Getenv("PATH")}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: Nobody, Gid: Nobody}}
 	return cmd

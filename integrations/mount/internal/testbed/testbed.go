@@ -21,6 +21,7 @@ import (
 	"github.com/btrlog/btrlog/internal/testkit/build"
 	"github.com/btrlog/btrlog/internal/testkit/process"
 	"github.com/btrlog/btrlog/internal/testkit/wait"
+	"github.com/btrlog/btrlog/objstore"
 	"github.com/btrlog/btrlog/objstore/httpstore"
 	"github.com/btrlog/btrlog/objstore/localdir"
 )
@@ -101,6 +102,12 @@ type Cluster struct {
 	Nodes []*process.Node
 	// StoreAway makes every request to the object store fail.
 	StoreAway atomic.Bool
+	// Store is the object store itself, which StoreAway and Intercept do not affect.
+	Store objstore.Store
+	// StoreURL reaches the object store without a node.
+	StoreURL string
+
+	intercept atomic.Pointer[func(*http.Request)]
 
 	t     T
 	group *process.Group
@@ -118,12 +125,16 @@ func NewCluster(t T, dir string) *Cluster {
 			http.Error(w, "away", http.StatusServiceUnavailable)
 			return
 		}
+		if f := c.intercept.Load(); f != nil && *f != nil {
+			(*f)(r)
+		}
 		handler.ServeHTTP(w, r)
 	}))
 	server.Config.Protocols = new(http.Protocols)
 	server.Config.Protocols.SetHTTP1(true)
 	server.Config.Protocols.SetUnencryptedHTTP2(true)
 	server.Start()
+	c.Store, c.StoreURL = store, server.URL
 	t.Cleanup(func() {
 		server.Close()
 		Check(t, store.Close())
@@ -134,6 +145,9 @@ func NewCluster(t T, dir string) *Cluster {
 	c.Nodes = c.group.Nodes
 	return c
 }
+
+// Intercept calls f before each request to the object store, until it is called with nil.
+func (c *Cluster) Intercept(f func(*http.Request)) { c.intercept.Store(&f) }
 
 // StartNode starts a node. If the node was killed earlier, it gets its previous directory and
 // address.
@@ -213,6 +227,16 @@ func (m *Mount) Status() mount.Status {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	status, err := mount.ReadStatus(ctx, m.Dir)
+	Check(m.t, err)
+	return status
+}
+
+// Checkpoint takes a checkpoint, and returns the status after it.
+func (m *Mount) Checkpoint() mount.Status {
+	m.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	defer cancel()
+	status, err := mount.Checkpoint(ctx, m.Dir)
 	Check(m.t, err)
 	return status
 }

@@ -1,0 +1,268 @@
+package mount
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// A checkpoint takes these steps, while programs keep writing:
+//
+//  1. A snapshot record, the cut, is appended, and the tree of that moment is noted.
+//  2. The extents that changed before the cut are stored, each as it is when its turn comes.
+//  3. The manifest is stored, and then named in a checkpoint record.
+//
+// The stored content is thus of no single moment. A replay from the cut mends that, because the
+// first change of a block after a cut holds the whole block (see staleEdge). For the same reason, a
+// replay never fetches a chunk.
+//
+// Copying each extent before its next write would give a true state at the cut. But writes would
+// then wait for copies, and the cache would need room for them.
+
+const (
+	// checkpointBytes is how much a mount appends between checkpoints, and so what a replay reads.
+	checkpointBytes = 64 << 20
+	// idleRecords is the number of lease records after which even an idle mount takes a checkpoint.
+	idleRecords = 20_000
+	// restPerExtent paces a checkpoint that is in no hurry.
+	restPerExtent = 2 * time.Millisecond
+)
+
+// checkpoint is the content of a checkpoint record.
+type checkpoint struct {
+	Time int64
+	// Uptime is how long the log has been mounted, by monotonic clocks. Retention uses it, so that
+	// a wrong clock cannot expire the history.
+	Uptime   time.Duration
+	Manifest manifestName
+}
+
+func (k *checkpoint) fields(c *codec) {
+	c.int(&k.Time)
+	c.int((*int64)(&k.Uptime))
+	k.Manifest.fields(c)
+}
+
+// markAt returns the snapshot with an LSN, or nil.
+func (t *tree) markAt(lsn uint64) *mark {
+	for i, m := range slices.Backward(t.Marks) {
+		if m.LSN == lsn {
+			return &t.Marks[i]
+		}
+	}
+	return nil
+}
+
+// lastCheckpoint returns the newest mark that has a checkpoint, or the zero mark.
+func (t *tree) lastCheckpoint() mark {
+	for _, m := range slices.Backward(t.Marks) {
+		if m.Done != 0 {
+			return m
+		}
+	}
+	return mark{}
+}
+
+// staleEdge finds a block that r changes in part, and that no record since the last cut holds
+// whole.
+func (t *tree) staleEdge(r *record) (block uint64, found bool) {
+	f, edges := t.Inodes[r.ino], [2]uint64{}
+	switch {
+	case r.kind == kindAttr && r.size < f.Size:
+		edges[0] = r.size
+	case (r.kind == kindWrite || r.kind == kindZero) && r.length > 0:
+		edges = [2]uint64{r.offset, r.offset + r.length}
+	}
+	for _, edge := range edges {
+		if block = edge &^ (blockSize - 1); block != edge {
+			if needs := f.needsAt(block); needs != 0 && needs <= t.Marks[len(t.Marks)-1].LSN {
+				return block, true
+			}
+		}
+	}
+	return 0, false
+}
+
+var errCacheFull = errors.New("it is full of changes that no checkpoint has yet")
+
+// prepare makes sure that the cache can take r, and that a replay from the last cut can apply it.
+// EAGAIN means that the caller must wait, for *held if that is set, and then build r again. Callers
+// hold mu.
+func (v *volume) prepare(r *record, held *want) (uint64, syscall.Errno) {
+	t := v.tree
+	block, stale := t.staleEdge(r)
+	slots := 0
+	if stale {
+		slots = 1
+	} else if r.kind == kindWrite && len(r.body) > 0 {
+		slots = extentsFor(r.offset+r.length) - int(r.offset/extentSize)
+	}
+	if !t.Cache.admit(slots) {
+		if v.starved == 0 {
+			v.starved = bootClock()
+		} else if bootClock()-v.starved > Lease {
+			v.warn("writes wait for room in the cache", errCacheFull)
+		}
+		signalOnce(v.checkpointDue)
+		return 0, syscall.EAGAIN
+	}
+	if !stale {
+		return 0, 0
+	}
+	content := v.old[:blockSize]
+	wants, err := v.gather(nil, t.Inodes[r.ino], block, content)
+	switch {
+	case err != nil:
+		return 0, syscall.EIO
+	case len(wants) == 0:
+	case held.at == wants[0].at:
+		wants[0].fetch = held.fetch
+		_ = wants[0].finish() // The caller has seen it succeed.
+	default:
+		v.request(wants)
+		*held = wants[0]
+		held.dst = nil
+		return 0, syscall.EAGAIN
+	}
+	v.body = appendPiece(v.body[:0], block, content)
+	*r = record{kind: kindCarry, ino: r.ino, body: v.body}
+	if lsn, errno := v.commit(r); errno != 0 {
+		return lsn, errno
+	}
+	return 0, syscall.ERESTART
+}
+
+func signalOnce(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// backlog returns 1 when the log or the cache call for a checkpoint, and more when it is overdue.
+// Callers hold mu.
+func (v *volume) backlog() float64 {
+	t := v.tree
+	if v.starved != 0 {
+		return 2
+	}
+	return max(float64(t.Position-t.lastCheckpoint().Position)/float64(max(checkpointBytes, 8*v.manifestBytes)),
+		2*float64(t.Cache.pinned)/float64(t.Cache.capacity()))
+}
+
+// keepCheckpointed takes checkpoints until the volume ends.
+func (v *volume) keepCheckpointed() {
+	ticker := time.NewTicker(beatInterval)
+	defer ticker.Stop()
+	last, pause := time.Now(), time.Duration(0)
+	for {
+		var reply chan<- error
+		select {
+		case <-v.ctx.Done():
+			return
+		case reply = <-v.checkpointAsked:
+		case <-v.checkpointDue:
+		case <-ticker.C:
+		}
+		v.mu.Lock()
+		t := v.tree
+		due := v.backlog() >= 1 ||
+			time.Since(last) >= v.settings.Every && (t.Changed > t.Base || t.Last-t.Base >= idleRecords)
+		v.mu.Unlock()
+		if reply == nil && (!due || time.Since(last) < pause) {
+			continue
+		}
+		err := v.takeCheckpoint(reply != nil)
+		if last = time.Now(); err == nil {
+			pause = 0
+		} else if pause = min(2*pause+time.Second, time.Minute); v.ctx.Err() == nil {
+			v.warn("cannot take a checkpoint; the log grows until one succeeds", err)
+		}
+		if reply != nil {
+			reply <- err
+		}
+	}
+}
+
+func (v *volume) takeCheckpoint(hurry bool) error {
+	v.uploading.Store(true)
+	defer v.uploading.Store(false)
+	// The index exists before the first checkpoint does, so that its loss can be noticed.
+	if v.manifestBytes == 0 {
+		if _, err := v.publish(nil); err != nil {
+			return err
+		}
+	}
+	u := &upload{from: v.files, to: v.objects, calm: func() bool {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		return !hurry && v.backlog() < 1.75
+	}}
+	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
+		*r = v.snapshot()
+		r.applied = func() { u.draft = v.tree.draft() }
+		return 0
+	}); errno != 0 {
+		return errno
+	}
+	name, err := u.run(v.ctx)
+	if err != nil {
+		return err
+	}
+	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
+		r.kind, r.checkpoint, r.manifest = kindCheckpoint, checkpoint{r.time, v.uptime(), name}, &u.manifest
+		r.applied = func() {
+			v.counters.Checkpoints++
+			v.counters.UploadedBytes += u.chunkTotal + u.manifestBytes
+			v.manifestBytes, v.starved = u.manifestBytes, 0
+		}
+		return 0
+	}); errno != 0 {
+		return errno
+	}
+	defer v.wakeTrimmer()
+	_, err = v.publish(nil)
+	return err
+}
+
+func (v *volume) uptime() time.Duration { return bootClock() - v.uptimeZero }
+
+// publish notes the last checkpoint in the index, once its record is committed.
+func (v *volume) publish(change func(*index)) (index, error) {
+	v.mu.Lock()
+	latest, last := v.tree.lastCheckpoint(), v.tree.Last
+	v.mu.Unlock()
+	if errno := v.sync(noCaller, last); errno != 0 {
+		return index{}, errno
+	}
+	return v.objects.updateIndex(v.ctx, func(x *index) error {
+		if x.Version == 0 && latest.Done != 0 {
+			x.Spare = latest.LSN
+			v.logger.Warn("the list of forks is lost, so no object that exists now will be collected",
+				"object", v.objects.key(indexName))
+		}
+		if x.Latest = max(x.Latest, latest.Done); change != nil {
+			change(x)
+		}
+		return nil
+	})
+}
+
+// checkpointNow takes a checkpoint at full speed.
+func (v *volume) checkpointNow(caller uint32) error {
+	if !v.checkpoints {
+		return errors.New("the log has no checkpoints; mount it with --checkpoints")
+	}
+	reply := make(chan error, 1)
+	for ask, began := v.checkpointAsked, time.Now(); time.Since(began) < replaceTimeout && v.giveUp(caller) == 0; {
+		select {
+		case ask <- reply:
+			ask = nil
+		case err := <-reply:
+			return err
+		case <-v.beat().Done():
+		}
+	}
+	return errors.New("the checkpoint has not finished yet; the daemon's messages show its progress")
+}

@@ -1,0 +1,144 @@
+package mount
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// A keep record that names a checkpoint declares dead every object of an earlier cut that this
+// checkpoint does not use. No later checkpoint can use one, because each takes its old chunks from
+// the one before. The verdict never changes and names are never used again, so a delete does no
+// harm however late it arrives, even from a fenced host.
+
+const (
+	// restPerObject spaces the collections in proportion to the cost of their listing.
+	restPerObject = 10 * time.Millisecond
+	// collectEvery is how often a mount looks for deleted forks and late uploads.
+	collectEvery = time.Hour
+	maxDeletes   = 8
+)
+
+// keepRetained bounds the log and the objects of a log with checkpoints, until the volume ends.
+func (v *volume) keepRetained(client *btrlog.Client) {
+	var collected uint64
+	for last := time.Now(); v.ctx.Err() == nil; {
+		if floor := v.expire(); floor.Done != 0 && (floor.LSN > collected || time.Since(last) > collectEvery) {
+			listed, err := v.collect(client, floor)
+			rest := time.Duration(listed) * restPerObject
+			if err == nil {
+				collected, last = floor.LSN, time.Now()
+			} else if rest += warnInterval; v.ctx.Err() == nil {
+				v.warn("cannot trim the log or delete old checkpoints; they stay until that succeeds", err)
+			}
+			_ = sleep(v.ctx, rest) // The loop checks the context.
+		}
+		select {
+		case <-v.ctx.Done():
+		case <-v.trimDue:
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+// expire appends a keep record if retention allows one, and returns the oldest kept snapshot.
+func (v *volume) expire() (floor mark) {
+	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
+		t, horizon := v.tree, v.uptime()-v.settings.KeepFor
+		floor = t.Marks[0]
+		for _, m := range t.Marks {
+			if m.Done != 0 && m.Checkpoint.Uptime <= horizon && t.Position-m.Position >= v.keep {
+				floor = m
+			}
+		}
+		if floor.LSN > t.Keep {
+			r.kind, r.keep = kindKeep, floor.LSN
+		}
+		return 0
+	}); errno != 0 {
+		return mark{}
+	}
+	return floor
+}
+
+// collect removes what lies before floor. It first commits the keep record, or a crash could leave
+// a state whose chunks are gone. It then raises the index's floor, or a fork could pin a checkpoint
+// while that is being deleted.
+func (v *volume) collect(client *btrlog.Client, floor mark) (listed int, err error) {
+	x, err := v.publish(func(x *index) {
+		x.Floor = max(x.Floor, floor.LSN)
+		x.dropDeadPins(v.ctx, client)
+	})
+	if err != nil {
+		return 0, err
+	}
+	if err := v.writer.Trim(v.ctx, btrlog.LSN(floor.LSN)); err != nil {
+		return 0, err
+	}
+	live := map[string]bool{}
+	for _, p := range append(x.Pins, pin{Manifest: floor.Checkpoint.Manifest}) {
+		if live[p.Manifest.part(0)] {
+			continue
+		}
+		m, err := v.objects.readManifest(v.ctx, p.Manifest)
+		if err != nil {
+			return 0, err
+		}
+		for i := range p.Manifest.Parts {
+			live[p.Manifest.part(i)] = true
+		}
+		for _, k := range m.chunks {
+			live[k.name()] = true
+		}
+	}
+	return v.objects.sweep(v.ctx, func(name string) bool {
+		prefix, _, _ := strings.Cut(name, "-")
+		cut, err := strconv.ParseUint(prefix, 16, 64)
+		return err == nil && cut > x.Spare && cut < floor.LSN && !live[name]
+	})
+}
+
+// sweep deletes the dead objects. A listing that lags only delays that.
+func (o objects) sweep(ctx context.Context, dead func(name string) bool) (listed int, err error) {
+	for after := ""; ; {
+		var page objstore.Page
+		brief, cancel := context.WithTimeout(ctx, 5*storePatience)
+		if err = o.retry(brief, func(ctx context.Context) (err error) {
+			page, err = o.store.List(ctx, o.key(""), after, 0)
+			return err
+		}); err == nil {
+			err = o.deleteDead(brief, page.Objects, dead)
+		}
+		cancel()
+		if listed += len(page.Objects); err != nil || !page.More {
+			return listed, err
+		}
+		after = page.Objects[len(page.Objects)-1].Key
+	}
+}
+
+func (o objects) deleteDead(ctx context.Context, page []objstore.Info, dead func(name string) bool) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var workers sync.WaitGroup
+	for first := range maxDeletes {
+		workers.Go(func() {
+			for i := first; i < len(page) && ctx.Err() == nil; i += maxDeletes {
+				if key := page[i].Key; dead(strings.TrimPrefix(key, o.key(""))) {
+					err := o.retry(ctx, func(ctx context.Context) error { return o.store.Delete(ctx, key) })
+					if err != nil {
+						fail(err)
+					}
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return context.Cause(ctx)
+}

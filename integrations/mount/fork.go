@@ -1,0 +1,192 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/objstore"
+)
+
+// ErrHasForks means that a log was not deleted, because other logs share its chunks.
+var ErrHasForks = errors.New("it has forks")
+
+var errExpired = errors.New("retention has removed that state meanwhile; try again, or raise the mount's --keep-for")
+
+// Fork creates the log name as a writable copy of the files in cfg.Log, as they are now or were at
+// cfg.At. It fences nobody. The copy shares the chunks of the checkpoint before that time, so only
+// later changes are stored again. It inherits the settings that cfg does not give.
+func Fork(ctx context.Context, client *btrlog.Client, cfg Config, name string) error {
+	cfg.setDefaults()
+	cfg.NoCreate, cfg.Checkpoints = true, true
+	if err := cfg.checkRanges(); err != nil {
+		return err
+	}
+	p, err := newReplayer(ctx, client, &cfg, attrs{Mode: syscall.S_IFDIR})
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	defer context.AfterFunc(ctx, func() { p.fail(context.Cause(ctx)) })()
+	if err := p.view(ctx); err != nil {
+		return err
+	}
+	like := p.info.Options
+	options := btrlog.LogOptions{Survive: like.Survive, SegmentBytes: like.SegmentBytes, FlushAge: like.FlushAge}
+	if like.Survive == "" {
+		options.Replicas, options.WriteQuorum, options.Zones = like.Replicas, like.WriteQuorum, like.Zones
+	}
+	info, err := client.Create(ctx, name, options)
+	if err != nil {
+		return err
+	}
+	// Whoever has opened the new log in the meantime owns it, so a failure here deletes nothing.
+	writer, err := client.OpenWriter(ctx, name, btrlog.WriterOptions{IfSilentFor: TakeoverAfter})
+	if err == nil {
+		err = errors.Join(p.forkInto(ctx, client, info, writer), writer.Close(ctx))
+	}
+	if err != nil {
+		return fmt.Errorf("%w; the fork is unfinished, so delete log %s before you repeat the command", err, name)
+	}
+	return nil
+}
+
+// forkInto writes the fork's first checkpoint. Until its record is committed, no mount accepts the
+// log. The pins come before that record, or the parent could collect chunks of a usable fork.
+func (p *replayer) forkInto(ctx context.Context, client *btrlog.Client, info btrlog.LogInfo, w *btrlog.Writer) error {
+	commit := func(r record) error {
+		lsn, err := w.Append(ctx, r.encode(nil))
+		if err != nil {
+			return err
+		}
+		return w.Sync(ctx, lsn)
+	}
+	s := p.cfg.settings(p.tree)
+	if w.Info().Recovered != 0 {
+		return fmt.Errorf("another program has appended to log %s", info.Name)
+	}
+	if err := commit(record{kind: kindSnapshot, settings: &s}); err != nil {
+		return err
+	}
+	err := p.pinFor(ctx, info)
+	for try := 0; errors.Is(err, errExpired) && try < 5; try++ {
+		if err = p.view(ctx); err == nil {
+			err = p.pinFor(ctx, info)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	keys, err := client.OpenReader(ctx, info.Name)
+	if err != nil {
+		return err
+	}
+	t, now := p.tree, time.Now().UnixNano()
+	for name := range t.Inodes[historyIno].Entries {
+		t.forgetAll(t.Inodes[historyIno], name)
+	}
+	if t.findOwners(); p.cfg.Keep != nil {
+		t.KeepBytes = *p.cfg.Keep
+	}
+	t.Marks, t.Keep, t.Settings, t.History.Since = []mark{{LSN: 1}}, 1, s, now
+	u := &upload{draft: t.draft(), from: p.files, to: objectsOf(client, info, keys), calm: func() bool { return false }}
+	u.to.waiting = p.objects.waiting
+	name, err := u.run(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := u.to.updateIndex(ctx, func(x *index) error {
+		x.Latest = 2
+		return nil
+	}); err != nil {
+		return err
+	}
+	if err := commit(record{kind: kindCheckpoint, checkpoint: checkpoint{Time: now, Manifest: name}}); err != nil {
+		return err
+	}
+	return commit(record{kind: kindUnmount})
+}
+
+// pinFor records a fork with every log whose chunks it shares. With a more distant ancestor, the
+// fork gets a copy of its parent's pin, so that it outlives the parent.
+func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
+	ctx, cancel := context.WithTimeout(ctx, storePatience)
+	defer cancel()
+	owners, base := map[uint64]bool{}, p.tree.lastCheckpoint()
+	for _, k := range p.tree.Chunks {
+		owners[k.Owner] = true
+	}
+	for owner := range owners {
+		if _, err := p.objects.of(owner).updateIndex(ctx, func(x *index) error {
+			own := pin{fork.Name, uint64(fork.ID), base.Checkpoint.Manifest}
+			inherited := slices.IndexFunc(x.Pins, func(q pin) bool { return q.ID == p.objects.log })
+			switch {
+			case x.Version == 0:
+				return fmt.Errorf("%s is missing or damaged; its mount writes it again with the next checkpoint",
+					p.objects.of(owner).key(indexName))
+			case inherited >= 0:
+				own.Manifest = x.Pins[inherited].Manifest
+			case owner != p.objects.log && x.Spare != 0:
+				return nil // The parent's pin was lost, and the chunks stay for good.
+			case owner != p.objects.log, base.LSN < x.Floor:
+				return errExpired
+			}
+			x.Pins = append(slices.DeleteFunc(x.Pins, func(q pin) bool { return q.ID == own.ID }), own)
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// DeleteLog is like [btrlog.Client.Delete], and also deletes the log's checkpoints, if it has any.
+// It returns [ErrHasForks] and changes nothing while a fork needs them.
+func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
+	info, err := client.Info(ctx, name)
+	if err != nil {
+		return client.Delete(ctx, name)
+	}
+	brief, cancel := context.WithTimeout(ctx, storePatience)
+	defer cancel()
+	o := objectsOf(client, info, nil)
+	x, _, err := o.loadIndex(brief)
+	if errors.Is(err, objstore.ErrDenied) { // The right to delete does not include the right to read.
+		return client.Delete(ctx, name)
+	} else if err != nil {
+		if x, err = o.readIndex(brief); err != nil {
+			return err
+		}
+	}
+	if x.dropDeadPins(ctx, client); len(x.Pins) > 0 {
+		var names []string
+		for _, p := range x.Pins {
+			names = append(names, p.Fork)
+		}
+		return fmt.Errorf("log %s was not deleted: %w, which share its data: %s", name, ErrHasForks,
+			strings.Join(names, ", "))
+	}
+	if err := client.Delete(ctx, name); err != nil || x.Version == 0 {
+		return err
+	}
+	x, err = o.updateIndex(brief, func(x *index) error {
+		x.Floor = math.MaxInt64
+		x.dropDeadPins(ctx, client)
+		return nil
+	})
+	if err == nil && (len(x.Pins) > 0 || x.Spare != 0) {
+		err = errors.New("a fork may need them")
+	} else if err == nil {
+		_, err = o.sweep(ctx, func(string) bool { return true })
+	}
+	if err != nil {
+		return fmt.Errorf("log %s is deleted, but its checkpoints remain under %s: %w", name, o.key(""), err)
+	}
+	return nil
+}

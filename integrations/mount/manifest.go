@@ -1,0 +1,213 @@
+package mount
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// manifestName identifies the objects of a manifest.
+type manifestName struct {
+	Cut   uint64 `json:"cut"` // the LSN of the snapshot at which the checkpoint began
+	Nonce uint64 `json:"nonce"`
+	Parts uint64 `json:"parts"`
+	Sum   uint64 `json:"sum"`
+}
+
+func (n *manifestName) fields(c *codec) { c.uints(&n.Cut, &n.Nonce, &n.Parts, &n.Sum) }
+
+func (n manifestName) part(i uint64) string { return fmt.Sprintf("%016x-%016x-m%d", n.Cut, n.Nonce, i) }
+
+// manifest holds the tree at a cut, and says where the content of its files is. That content may
+// include later changes, so only a replay through the checkpoint's record gives a true state.
+type manifest struct {
+	snapshot []byte // a record, with its tree
+	history  []byte
+	marks    []mark // the last one is the cut
+	chunks   []chunk
+	frames   map[uint64][]frameRef // by inode and extent
+}
+
+func (m *mark) fields(c *codec) {
+	c.uints(&m.LSN, &m.Done)
+	if c.int(&m.Position); m.Done != 0 {
+		m.Checkpoint.fields(c)
+	}
+}
+
+// list encodes or decodes a count and that many elements.
+func list[T any](c *codec, elements *[]T, each func(*T, *codec)) {
+	n := uint64(len(*elements))
+	if c.uints(&n); n > uint64(len(c.buf)) && c.decoding {
+		c.fail(errMalformed)
+		return
+	} else if c.decoding {
+		*elements = make([]T, n)
+	}
+	for i := range *elements {
+		each(&(*elements)[i], c)
+	}
+}
+
+func (m *manifest) fields(c *codec) {
+	c.bytes(&m.snapshot)
+	c.bytes(&m.history)
+	if list(c, &m.marks, (*mark).fields); len(m.marks) == 0 {
+		c.fail(errMalformed)
+	}
+	list(c, &m.chunks, (*chunk).fields)
+	var before frameRef
+	inodes := slices.Sorted(maps.Keys(m.frames))
+	list(c, &inodes, func(ino *uint64, c *codec) {
+		c.uints(ino)
+		frames := m.frames[*ino]
+		list(c, &frames, func(r *frameRef, c *codec) {
+			// Most frames follow the one before. These fields are then zero, which compresses well.
+			length, end := uint64(r.Length), before.Offset+before.Length
+			index, offset := uint64(r.Chunk^before.Chunk), uint64(r.Offset^end)
+			if c.uints(&length); length == 0 {
+				return
+			}
+			c.uints(&index, &offset)
+			*r = frameRef{uint32(index) ^ before.Chunk, uint32(offset) ^ end, uint32(length)}
+			if before = *r; length > maxFrame || r.Chunk == 0 || int(r.Chunk) > len(m.chunks) ||
+				r.Offset > 2*chunkBytes {
+				c.fail(errMalformed)
+			}
+		})
+		m.frames[*ino] = frames
+	})
+}
+
+func decodeManifest(data []byte) (*manifest, error) {
+	m, c := &manifest{frames: map[uint64][]frameRef{}}, codec{buf: data, decoding: true}
+	if m.fields(&c); len(c.buf) > 0 {
+		c.fail(errMalformed)
+	}
+	return m, c.err
+}
+
+func (m *manifest) cut() uint64 { return m.marks[len(m.marks)-1].LSN }
+
+// liveBytes returns how much of each chunk the files use.
+func (m *manifest) liveBytes() []uint64 {
+	live := make([]uint64, 1+len(m.chunks))
+	for _, frames := range m.frames {
+		for _, r := range frames {
+			live[r.Chunk] += uint64(r.Length)
+		}
+	}
+	return live[1:]
+}
+
+// dropUnused removes the chunks that no file uses.
+func (m *manifest) dropUnused() {
+	var kept []chunk
+	renumbered := make([]uint32, 1+len(m.chunks))
+	for i, live := range m.liveBytes() {
+		if live > 0 {
+			kept = append(kept, m.chunks[i])
+			renumbered[i+1] = uint32(len(kept))
+		}
+	}
+	for _, frames := range m.frames {
+		for i := range frames {
+			frames[i].Chunk = renumbered[frames[i].Chunk]
+		}
+	}
+	m.chunks = kept
+}
+
+// storedOnly stands for the LSN that a block needs if a manifest is all that is known of it.
+const storedOnly = 1
+
+// restore fills a new tree from a manifest. The replay continues after the cut.
+func (t *tree) restore(m *manifest, reserve func(extents int) error) error {
+	var r record
+	if err := r.decode(m.snapshot); err != nil || r.kind != kindSnapshot || r.settings == nil {
+		return errMalformed
+	}
+	if err := t.load(&r, reserve); err != nil {
+		return err
+	}
+	t.Marks, t.Last, t.Position = m.marks, m.cut(), m.marks[len(m.marks)-1].Position
+	t.adopt(m)
+	for _, f := range t.Inodes {
+		for i := range f.Extents {
+			if e := &f.Extents[i]; e.Frame.Chunk != 0 {
+				for block := range (bytesIn(f.Size, i) + blockSize - 1) / blockSize {
+					e.Needs[block], e.Absent = storedOnly, e.Absent|1<<block
+				}
+			}
+		}
+	}
+	return t.loadHistory(m.history)
+}
+
+// bytesIn returns how much of an extent lies within a file's size.
+func bytesIn(size uint64, index int) int { return int(min(size-uint64(index)*extentSize, extentSize)) }
+
+// adopt points all extents at the frames of a checkpoint. An absent block has not changed since
+// an earlier cut, so the new frame has the same bytes for it.
+func (t *tree) adopt(m *manifest) {
+	t.Base, t.Chunks = m.cut(), m.chunks
+	for ino, f := range t.Inodes {
+		frames := m.frames[ino]
+		for i := range f.Extents {
+			e := &f.Extents[i]
+			if e.Frame = (frameRef{}); i < len(frames) {
+				e.Frame = frames[i]
+			}
+			if !e.Vacant && e.Changed < t.Base {
+				t.Cache.pin(e.Slot, false)
+			}
+		}
+	}
+}
+
+func (f *inode) historyFields(c *codec) {
+	c.uints(&f.Ino, &f.Parent)
+	c.string(&f.Name)
+	if f.fields(c); f.isDir() {
+		return
+	}
+	if c.decoding {
+		f.Past = new(past)
+	}
+	c.uints(&f.Past.Ino, &f.Past.From, &f.Past.To)
+}
+
+// saveHistory encodes everything under .history, oldest first, and thus parents first.
+func (t *tree) saveHistory() []byte {
+	var c codec
+	var all []uint64
+	for ino, f := range t.Inodes {
+		if ino > historyIno && f.Nlink > 0 {
+			all = append(all, ino)
+		}
+	}
+	slices.Sort(all)
+	c.int(&t.History.Since)
+	for _, ino := range all {
+		t.Inodes[ino].historyFields(&c)
+	}
+	return c.buf
+}
+
+func (t *tree) loadHistory(data []byte) error {
+	c, h := codec{buf: data, decoding: true}, &t.History
+	for c.int(&h.Since); len(c.buf) > 0; {
+		f := new(inode)
+		f.historyFields(&c)
+		dir := t.Inodes[f.Parent]
+		if f.Ino < h.NextIno || f.Ino >= 2*historyIno || f.Parent < historyIno || dir == nil || !dir.isDir() ||
+			t.child(dir, f.Name) != nil {
+			return errMalformed
+		}
+		t.Inodes[f.Ino], h.NextIno = f, f.Ino+1
+		if t.attach(dir, f.Name, f); f.Past != nil {
+			h.Files, h.Count = append(h.Files, f.Ino), h.Count+1
+		}
+	}
+	return c.err
+}

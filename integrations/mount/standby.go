@@ -1,0 +1,100 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"math"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/btrlog/btrlog"
+)
+
+// following is the last LSN of a replay that waits for new records.
+const following btrlog.LSN = math.MaxInt64
+
+// standBy follows the log until its writer falls silent, and then takes it over. It calls ready
+// once it has caught up, and check before it fences anybody. If another host is faster, it stands
+// by again.
+func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready func(), check func() error,
+) (*btrlog.Writer, error) {
+	for {
+		var writer *btrlog.Writer
+		err := p.rehearse(ctx)
+		if err == nil {
+			ready()
+			err = p.followUntilSilent(ctx)
+		}
+		if err == nil {
+			err = check()
+		}
+		if err == nil {
+			p.logger.Info("taking over, because the active mount is silent", "log", p.cfg.Log)
+			writer, err = client.OpenWriter(ctx, p.cfg.Log,
+				btrlog.WriterOptions{WindowBytes: windowBytes, IfSilentFor: TakeoverAfter})
+		}
+		if ctx.Err() != nil || !isPassing(err) && !errors.Is(err, btrlog.ErrWriterActive) &&
+			!errors.Is(err, btrlog.ErrFenced) && !errors.Is(err, btrlog.ErrTrimmed) {
+			return writer, err
+		}
+		p.warn("the standby tries again", err)
+		if err := sleep(ctx, renewInterval); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// followUntilSilent keeps the cache up to date, and fills it.
+func (p *replayer) followUntilSilent(parent context.Context) error {
+	errSilent := errors.New("the writer is silent")
+	ctx, stop := context.WithCancelCause(parent)
+	var follower sync.WaitGroup
+	follower.Go(func() { stop(p.advance(ctx, following)) })
+	go func() {
+		for ; ctx.Err() == nil; _ = sleep(ctx, time.Minute) { // A replay that starts anew empties the cache.
+			p.fill(ctx)
+		}
+	}()
+	for ; ctx.Err() == nil; _ = sleep(ctx, 2*beatInterval) {
+		switch silence, err := p.reader.WriterSilence(ctx); {
+		case p.ctx.Err() != nil:
+			stop(context.Cause(p.ctx))
+		case isPassing(err) && ctx.Err() == nil:
+			p.warn("the standby cannot take over until a quorum of nodes answers", err)
+		case err != nil:
+			stop(err)
+		case silence >= TakeoverAfter+beatInterval:
+			stop(errSilent)
+		}
+	}
+	if follower.Wait(); errors.Is(context.Cause(ctx), errSilent) {
+		return nil
+	}
+	return context.Cause(ctx)
+}
+
+// standBy attaches the directory only when it has won the log. An attached directory that waits for
+// days would hang every program that looks at all file systems.
+func (d *daemon) standBy(ctx context.Context, root attrs) (err error) {
+	cfg := d.cfg
+	if d.client, err = cfg.Connect(ctx); err != nil {
+		return err
+	}
+	p, err := newReplayer(ctx, d.client, cfg, root)
+	if err != nil {
+		return err
+	}
+	writer, err := p.standBy(ctx, d.client, sync.OnceFunc(func() {
+		cfg.Logger.Info("standing by", "log", cfg.Log, "dir", cfg.Dir, "pid", os.Getpid())
+		notifyReady()
+		d.starter.release()
+	}), func() error {
+		_, err := checkMountpoint(cfg.Dir)
+		return err
+	})
+	if err == nil {
+		d.volume, err = p.own(ctx, writer)
+	}
+	return err
+}

@@ -1,0 +1,204 @@
+package mount
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"slices"
+	"sync"
+	"time"
+)
+
+// maxUploads limits the chunks in flight, and with them the memory of a checkpoint.
+const maxUploads = 4
+
+// draft is a manifest whose changed extents are not stored yet.
+type draft struct {
+	manifest
+	sizes   map[uint64]uint64
+	changed map[uint64][]int // the extents of each inode, in order
+}
+
+// draft describes the tree at its last snapshot, which must be the last record. The frames include
+// removed files that are still open, so that their chunks stay.
+func (t *tree) draft() *draft {
+	r := t.snapshot()
+	d := &draft{
+		manifest: manifest{
+			snapshot: r.encode(nil), history: t.saveHistory(), marks: slices.Clone(t.Marks),
+			chunks: slices.Clone(t.Chunks), frames: make(map[uint64][]frameRef, len(t.Inodes)),
+		},
+		sizes: make(map[uint64]uint64, len(t.Inodes)), changed: map[uint64][]int{},
+	}
+	for ino, f := range t.Inodes {
+		if len(f.Extents) == 0 {
+			continue
+		}
+		frames := make([]frameRef, len(f.Extents))
+		for i := range f.Extents {
+			if e := &f.Extents[i]; e.Changed <= t.Base {
+				frames[i] = e.Frame
+			} else if e.Needs != [blocksPerExtent]uint64{} {
+				d.changed[ino] = append(d.changed[ino], i)
+			}
+		}
+		d.frames[ino], d.sizes[ino] = frames, f.Size
+	}
+	return d
+}
+
+// item is an extent that a checkpoint stores.
+type item struct {
+	ino     uint64
+	index   int
+	length  int
+	content []byte // nil leaves the frame as it is
+}
+
+// items returns the changed extents, and the rest of some chunks that are mostly dead. Without
+// that, one live frame could keep a whole chunk. Another log's chunks are left alone, because a pin
+// holds them anyway.
+func (d *draft) items(log uint64) (all []item) {
+	budget, sparse := int64(4*chunkBytes), make([]bool, 1+len(d.chunks))
+	for _, changed := range d.changed {
+		budget += int64(len(changed)) * extentSize / 2
+	}
+	for i, live := range d.liveBytes() {
+		if k := d.chunks[i]; k.Owner == log && live < k.Size/2 && budget > 0 {
+			sparse[i+1], budget = true, budget-int64(live)
+		}
+	}
+	for _, ino := range smallFirst(d.frames, func(frames []frameRef) int { return len(frames) }) {
+		changed := d.changed[ino]
+		for i, r := range d.frames[ino] {
+			if len(changed) > 0 && changed[0] == i {
+				changed = changed[1:]
+			} else if !sparse[r.Chunk] {
+				continue
+			}
+			all = append(all, item{ino: ino, index: i, length: bytesIn(d.sizes[ino], i)})
+		}
+	}
+	return all
+}
+
+// upload writes one checkpoint.
+type upload struct {
+	*draft
+	from *files
+	to   objects
+	// calm reports whether there is time to rest between frames, which spares the commits.
+	calm func() bool
+
+	next          chunk
+	chunkTotal    int64
+	manifestBytes int64
+}
+
+// run stores the chunks and the manifest, which counts only once a committed record names it.
+func (u *upload) run(ctx context.Context) (name manifestName, err error) {
+	var random [8 + keyBytes]byte
+	_, _ = rand.Read(random[:]) // It never fails.
+	if u.next = (chunk{Owner: u.to.log, Cut: u.cut(), Nonce: binary.LittleEndian.Uint64(random[:])}); u.to.encrypted {
+		u.next.Key = string(random[8:])
+	}
+	if err := u.storeChunks(ctx); err != nil {
+		return name, err
+	}
+	u.dropUnused()
+	name, u.manifestBytes, err = u.to.writeManifest(ctx, &u.manifest, u.next.Nonce)
+	return name, err
+}
+
+func (u *upload) storeChunks(ctx context.Context) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var puts sync.WaitGroup
+	var plain []byte
+	bodies := make(chan []byte, maxUploads)
+	for range maxUploads {
+		bodies <- nil
+	}
+	for items, told := u.items(u.to.log), time.Now(); len(items) > 0 && ctx.Err() == nil; {
+		n, size := 0, 0
+		for ; n < min(len(items), chunkFrames) && size+items[n].length <= chunkBytes; n++ {
+			size += items[n].length
+		}
+		plain = slices.Grow(plain[:0], size)[:size]
+		if err := u.read(items[:n], plain); err != nil {
+			fail(err)
+			break
+		}
+		name := u.next.name()
+		body := u.pack(slices.Grow(<-bodies, size+n*(maxFrame-extentSize)), items[:n])
+		puts.Go(func() {
+			defer func() { bodies <- body[:0] }()
+			if len(body) > 0 {
+				if err := u.to.put(ctx, name, body); err != nil {
+					fail(err)
+				}
+			}
+		})
+		if items = items[n:]; time.Since(told) > warnInterval {
+			told = time.Now()
+			u.from.logger.Info("writing a checkpoint", "stored_bytes", u.chunkTotal, "extents_left", len(items))
+		}
+	}
+	puts.Wait()
+	return context.Cause(ctx)
+}
+
+// read sets the content of the items, as parts of plain. An extent that was removed since the cut
+// may get any content, because a replay removes it too.
+func (u *upload) read(items []item, plain []byte) (err error) {
+	var wants []want
+	s := u.from
+	for i := 0; i < len(items) && err == nil; i++ {
+		it := &items[i]
+		s.mu.Lock()
+		if f := s.tree.Inodes[it.ino]; f != nil {
+			it.content, plain = plain[:it.length], plain[it.length:]
+			wants, err = s.gather(wants, f, uint64(it.index)*extentSize, it.content)
+		}
+		s.mu.Unlock()
+	}
+	s.mu.Lock()
+	s.request(wants)
+	s.mu.Unlock()
+	for _, w := range wants {
+		if w.finish() == nil || err != nil {
+			continue
+		}
+		// An extent that was only to be moved stays where it is.
+		i := slices.IndexFunc(items, func(it item) bool { return it.ino == w.file.Ino && it.index == w.index })
+		items[i].content = nil
+		if u.frames[w.file.Ino][w.index].Chunk == 0 {
+			err = s.explain(&w)
+		}
+	}
+	return err
+}
+
+// pack encodes the next chunk, and enters it in the manifest.
+func (u *upload) pack(body []byte, items []item) []byte {
+	framer, calm, worked := u.next.framer(), u.calm(), 0
+	for _, it := range items {
+		if it.content == nil {
+			continue
+		}
+		var r frameRef
+		if used, start := usedLength(it.content), len(body); used > 0 {
+			body = framer.append(body, it.content[:used])
+			r = frameRef{uint32(len(u.chunks) + 1), uint32(start), uint32(len(body) - start)}
+			worked += used
+		}
+		if u.frames[it.ino][it.index] = r; calm && worked >= extentSize/2 {
+			worked = 0
+			time.Sleep(restPerExtent)
+		}
+	}
+	u.next.Size, u.chunkTotal = uint64(len(body)), u.chunkTotal+int64(len(body))
+	u.chunks = append(u.chunks, u.next)
+	u.next.Number++
+	return body
+}
