@@ -392,7 +392,7 @@ DRILL ?=
 DATABASES ?=
 AS_ROOT ?=
 .PHONY: drill-databases bench-databases
-drill-databases: build ## Destroy the hosts of PostgreSQL, MariaDB, Redis and etcd 20 times each; needs root
+drill-databases: build ## Destroy the hosts of nine databases 20 times each; needs root
 	@$(BUILD_BENCH)
 	$(AS_ROOT) .cache/bench drill -btrlog bin/btrlog $(DRILL)
 bench-databases: build ## pgbench and YCSB-A by where the log is; writes docs/BENCHMARKS.md; 6 minutes
@@ -472,7 +472,7 @@ test-disks: ## Test the storage engine on disks that fail or have large sectors;
 # BENCH_MOUNT='-only fsync -nodes-dir /dev/shm' passes flags.
 BENCH_MOUNT ?=
 .PHONY: bench-mount
-bench-mount: ## Check the targets of btrlog mount: fsync, log size, restarts; 5 minutes
+bench-mount: ## Check the targets of btrlog mount: fsync, checkpoints, cold starts, restarts; 15 minutes, 30 GB
 	go build -C integrations/mount -o ../../bin/bench-mount ./cmd/bench
 	unshare -n sh -c 'ip link set lo mtu 1500 up && exec bin/bench-mount $(BENCH_MOUNT)'
 

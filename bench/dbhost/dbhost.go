@@ -21,6 +21,9 @@ import (
 // Patience limits every wait. It is long enough for a very busy machine.
 const Patience = 3 * time.Minute
 
+// Extras is where .ci/databases puts the programs that Debian lacks.
+const Extras = "/var/tmp/btrlog-databases/bin"
+
 const nobody = 65534
 
 // Host is one machine. Only Command, Path and Run may be called concurrently.
@@ -64,7 +67,7 @@ func Find(program string) (string, error) {
 	if found, _ := filepath.Glob("/usr/lib/postgresql/??/bin/" + program); len(found) > 0 {
 		return slices.Max(found), nil
 	}
-	for _, name := range []string{program, "/usr/sbin/" + program} {
+	for _, name := range []string{program, "/usr/sbin/" + program, Extras + "/" + program} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path, nil
 		}
@@ -79,7 +82,7 @@ func (h *Host) Command(ctx context.Context, program string, args ...string) *exe
 	cmd.Err, cmd.Dir, cmd.WaitDelay = err, h.dir, 5*time.Second
 	// A starting MariaDB deletes the temporary tables of every other server that shares TMPDIR.
 	cmd.Env = []string{
-		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C", "HOME=" + h.dir, "TMPDIR=" + h.dir,
+		"PATH=/usr/sbin:/usr/bin:/sbin:/bin:" + Extras, "LC_ALL=C", "HOME=" + h.dir, "TMPDIR=" + h.dir,
 		"PGHOST=" + h.dir, "PGUSER=postgres", "ETCDCTL_API=3",
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{

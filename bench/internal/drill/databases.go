@@ -29,20 +29,26 @@ type database interface {
 }
 
 type kind struct {
-	name, server string
-	largeBytes   int
-	// keep is the mount's flag --keep. It is small, so that the mount trims its log.
-	keep string
-	new  func(*site) database
+	name       string
+	version    []string // the command that prints it
+	largeBytes int
+	clients    int    // 0 for a random number
+	flags      string // of the mount
+	new        func(*site) database
 }
 
-var kinds = []kind{
-	{"postgresql", "postgres", 20 << 10, "32MiB", func(s *site) database { return postgres{s} }},
-	{"mariadb", "mariadbd", 20 << 10, "12MiB", func(s *site) database { return mariadb{s} }},
-	{"redis", "redis-server", 20 << 10, "1MiB", func(s *site) database { return redis{s} }},
-	// Larger values make etcd fill a WAL file of 64 MB within twenty rounds.
-	{"etcd", "etcd", 100 << 10, "1MiB", func(s *site) database { return etcd{s} }},
+// walOnly takes a small value for --keep, so that the mount trims its log.
+func walOnly(name, server string, largeBytes int, keep string, new func(*site) database) kind {
+	return kind{name, []string{server, "--version"}, largeBytes, 0, "--keep=" + keep, new}
 }
+
+var kinds = append([]kind{
+	walOnly("postgresql", "postgres", 20<<10, "32MiB", func(s *site) database { return postgres{s} }),
+	walOnly("mariadb", "mariadbd", 20<<10, "12MiB", func(s *site) database { return mariadb{s} }),
+	walOnly("redis", "redis-server", 20<<10, "1MiB", func(s *site) database { return redis{s} }),
+	// Larger values make etcd fill a WAL file of 64 MB within twenty rounds.
+	walOnly("etcd", "etcd", 100<<10, "1MiB", func(s *site) database { return etcd{s} }),
+}, wholeKinds...)
 
 // shell is a session that uses a database's own command-line client.
 type shell struct {

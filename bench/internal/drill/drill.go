@@ -12,6 +12,8 @@
 //     is still down during the restore.
 //  6. The drill reads all values from the restored server, which is the next round's victim.
 //
+// A database whose whole directory is on the mount takes no backup, and just starts again.
+//
 // A control experiment repeats these steps with the database's log syncs turned off. That
 // experiment passes only if writes are lost.
 //
@@ -55,6 +57,8 @@ type result struct {
 	// TrimmedRecords counts the records that the mount has trimmed from its log.
 	TrimmedRecords uint64 `json:"trimmed_records"`
 	ControlLost    int    `json:"control_lost"`
+	// DuringCheckpoint counts the hosts that died while their mount was writing a checkpoint.
+	DuringCheckpoint int `json:"during_checkpoint"`
 }
 
 // Main runs the subcommand.
@@ -123,8 +127,8 @@ func (o *options) drill(ctx context.Context, k kind) error {
 		err = json.NewEncoder(os.Stdout).Encode(r)
 	} else {
 		_, err = fmt.Printf("drill: %s %s rounds=%d acknowledged=%d lost=%d from_history=%d trimmed_records=%d "+
-			"control_lost=%d seconds=%.0f\n", r.Database, r.Version, r.Rounds, r.Acknowledged, r.Lost, r.FromHistory,
-			r.TrimmedRecords, r.ControlLost, time.Since(began).Seconds())
+			"during_checkpoint=%d control_lost=%d seconds=%.0f\n", r.Database, r.Version, r.Rounds, r.Acknowledged,
+			r.Lost, r.FromHistory, r.TrimmedRecords, r.DuringCheckpoint, r.ControlLost, time.Since(began).Seconds())
 	}
 	switch {
 	case r.Lost > 0:

@@ -38,11 +38,15 @@ func (d mariadb) page(position string, files ...string) page {
 			--max-binlog-size=1M ` + smallRedoLog + d.mode.pick("", " --sync-binlog=0") + "; }"}
 }
 
+func (d mariadb) install(ctx context.Context, dir string) error {
+	_, err := d.Run(ctx, "mariadb-install-db", "--no-defaults", "--datadir="+dir, "--skip-test-db",
+		"--auth-root-authentication-method=normal", smallRedoLog, "--debug-no-sync")
+	return err
+}
+
 // start starts a server with an empty data directory.
 func (d mariadb) start(ctx context.Context) error {
-	_, err := d.Run(ctx, "mariadb-install-db", "--no-defaults", "--datadir="+d.Path("data"), "--skip-test-db",
-		"--auth-root-authentication-method=normal", smallRedoLog, "--debug-no-sync")
-	if err != nil {
+	if err := d.install(ctx, d.Path("data")); err != nil {
 		return err
 	}
 	return d.page("").serve(ctx, "run", func() error {
@@ -55,6 +59,10 @@ func (d mariadb) create(ctx context.Context) error {
 	if err := d.start(ctx); err != nil {
 		return err
 	}
+	return d.createLedger(ctx)
+}
+
+func (d mariadb) createLedger(ctx context.Context) error {
 	_, err := d.query(ctx, "CREATE DATABASE drill; CREATE TABLE drill.ledger (id bigint PRIMARY KEY, value text)")
 	return err
 }

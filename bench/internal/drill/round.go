@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -38,10 +40,11 @@ type site struct {
 	mode   mode
 	backup string // a directory that outlives the hosts
 	// fromHistory counts the files that restores have read from the mount's history.
-	fromHistory int
+	fromHistory      int
+	duringCheckpoint int // see noteCheckpoint
 
 	binary, dir string
-	keep        string
+	kind        kind
 	oldBackup   bool // the previous round did not take a backup
 	nodes       *cluster.Cluster
 	messages    *os.File // of the nodes
@@ -58,7 +61,7 @@ func (o *options) series(ctx context.Context, k kind, m mode, rounds int) (r res
 	}
 	defer os.RemoveAll(dir)
 	s := &site{
-		mode: m, backup: filepath.Join(dir, "backup"), binary: o.binary, dir: dir, keep: k.keep,
+		mode: m, backup: filepath.Join(dir, "backup"), binary: o.binary, dir: dir, kind: k,
 		ledger: &ledger{largeBytes: k.largeBytes}, rng: rand.New(rand.NewPCG(o.seed, uint64(m))),
 	}
 	s.db = k.new(s)
@@ -77,7 +80,7 @@ func (o *options) series(ctx context.Context, k kind, m mode, rounds int) (r res
 	if err := s.newHost(ctx); err != nil {
 		return r, err
 	}
-	version, err := s.Run(ctx, k.server, "--version")
+	version, err := s.Run(ctx, k.version[0], k.version[1:]...)
 	if err != nil {
 		return r, err
 	}
@@ -91,7 +94,7 @@ func (o *options) series(ctx context.Context, k kind, m mode, rounds int) (r res
 		if r.Lost, err = s.round(ctx, p); err != nil {
 			return r, fmt.Errorf("round %d (%v): %w", r.Rounds, p, err)
 		}
-		r.Acknowledged, r.FromHistory = s.ledger.count(), s.fromHistory
+		r.Acknowledged, r.FromHistory, r.DuringCheckpoint = s.ledger.count(), s.fromHistory, s.duringCheckpoint
 		fmt.Fprintf(os.Stderr, "%s %s: %v: acknowledged=%d lost=%d\n",
 			k.name, m.pick(fmt.Sprint("round ", r.Rounds), "control"), p, r.Acknowledged, r.Lost)
 	}
@@ -130,7 +133,7 @@ func (s *site) newHost(ctx context.Context) (err error) {
 	if s.Host, err = dbhost.New(filepath.Join(s.dir, "host")); err != nil {
 		return err
 	}
-	return s.Mount(ctx, s.binary, logName, s.nodes.Addresses(), "--keep", s.keep)
+	return s.Mount(ctx, s.binary, logName, s.nodes.Addresses(), strings.Fields(s.kind.flags)...)
 }
 
 // plan holds the random choices of a round.
@@ -144,11 +147,12 @@ type plan struct {
 
 func (s *site) plan(round int) plan {
 	p := plan{
-		clients:   1 + s.rng.IntN(8),
+		clients:   cmp.Or(s.kind.clients, 1+s.rng.IntN(8)),
 		newBackup: s.rng.IntN(2) == 0 || round == 0 || s.oldBackup,
 		victims:   s.rng.Perm(nodeCount)[:nodeCount-round%(nodeCount+1)],
 		outage:    time.Duration(s.rng.IntN(300)) * time.Millisecond,
 	}
+	p.newBackup = p.newBackup && s.kind.flags != wholeFlags
 	if s.oldBackup = !p.newBackup; s.mode == unsynced {
 		p.victims, p.outage = s.rng.Perm(nodeCount), 2*time.Second
 	}
@@ -159,11 +163,7 @@ func (s *site) plan(round int) plan {
 }
 
 func (p plan) String() string {
-	backup := "earlier"
-	if p.newBackup {
-		backup = "new"
-	}
-	return fmt.Sprintf("clients=%d backup=%s nodes_killed=%d", p.clients, backup, len(p.victims))
+	return fmt.Sprintf("clients=%d new_backup=%v nodes_killed=%d", p.clients, p.newBackup, len(p.victims))
 }
 
 // round returns the number of acknowledged writes that the restored server lacks.
@@ -235,6 +235,9 @@ func (s *site) disaster(ctx context.Context, p plan) error {
 		}
 		// Nothing can become durable now. Whatever the server still acknowledges will be lost.
 		_ = load.awaitWithin(50, p.outage)
+	}
+	if err := s.noteCheckpoint(ctx); err != nil {
+		return err
 	}
 	// The clients stop after the host is gone, so they count every acknowledgement that it sent.
 	return s.Destroy()

@@ -111,7 +111,6 @@ func fsync(r *run) {
 		return w.Sync(ctx, lsn)
 	}
 	m, empty, local := c.Mount("log", testbed.Mountpoint(r), "--keep", "0"), r.mountEmpty(), testbed.TempDir(r)
-	random := rand.NewChaCha8([32]byte{})
 	for _, size := range []int{512, 8192} {
 		name := fmt.Sprint("/", size)
 		names := []string{"client alone", "empty FUSE", "mount", "local disk"}
@@ -148,7 +147,7 @@ func replay(r *run) {
 	m := c.Mount("log", testbed.Mountpoint(r))
 	f, err := os.Create(m.Path("f"))
 	check(r, err)
-	data, random := make([]byte, 2048), rand.NewChaCha8([32]byte{})
+	data := make([]byte, 2048)
 	for offset := int64(0); offset < 512<<20; offset += int64(len(data)) {
 		_, _ = random.Read(data) // It never fails.
 		_, err := f.WriteAt(data, offset%(128<<20))
@@ -159,9 +158,6 @@ func replay(r *run) {
 	began := time.Now()
 	m = c.Mount("log", m.Dir, "--force")
 	took, s := time.Since(began), m.Status()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid))
-	check(r, err)
-	_, peak, _ := strings.Cut(string(status), "VmHWM:")
-	fmt.Printf("mount of a log of %d MiB in %d records, with %d MiB of files\n  %v, peak memory %s KiB\n",
-		s.LogBytes>>20, s.LastLSN-s.FirstLSN+1, s.FileBytes>>20, took.Round(time.Millisecond), strings.Fields(peak)[0])
+	fmt.Printf("mount of a log of %d MiB in %d records, with %d MiB of files\n  %v, peak memory %.0f MiB\n",
+		s.LogBytes>>20, s.LastLSN-s.FirstLSN+1, s.FileBytes>>20, took.Round(time.Millisecond), r.peakMiB(m))
 }
