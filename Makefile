@@ -351,9 +351,10 @@ bench-paper: build ## Reproduce the paper; writes docs/BENCHMARKS.md and docs/fi
 
 # This checks ratios to the floor of the same run. It needs an idle machine, so it is not part of make test.
 .PHONY: bench-check
-bench-check: build ## Fail if latency is far above the floor, or many logs are slow; needs an idle machine; 3 minutes
+bench-check: build ## Fail if latency is far above the floor, or busy logs are slow; needs an idle machine; 5 minutes
 	go run -C bench . latency -btrlog ../bin/btrlog -check
 	go run -C bench . busy -btrlog ../bin/btrlog -quick
+	go run -C bench . release -btrlog ../bin/btrlog -only large -rounds 3
 
 # VULNDB is auto, live (vuln.go.dev), pinned (a Go module with the same reports) or a URL. auto takes the live database
 # if it answers. MODULES='objstore/s3' limits the scan.
