@@ -98,7 +98,8 @@ func (v *volume) prepare(r *record, held *want) (uint64, syscall.Errno) {
 	} else if r.kind == kindWrite && len(r.body) > 0 {
 		slots = extentsFor(r.offset+r.length) - int(r.offset/extentSize)
 	}
-	if !t.Cache.admit(slots) {
+	// Once one write waits, all do. Rewrites of pinned slots could otherwise keep it out for good.
+	if slots > 0 && v.starved != 0 || !t.Cache.admit(slots) {
 		if v.starved == 0 {
 			v.starved = bootClock()
 		} else if bootClock()-v.starved > Lease {
@@ -147,8 +148,9 @@ func (v *volume) backlog() float64 {
 	if v.starved != 0 {
 		return 2
 	}
-	return max(float64(t.Position-t.lastCheckpoint().Position)/float64(max(checkpointBytes, 8*v.manifestBytes)),
-		2*float64(t.Cache.pinned)/float64(t.Cache.capacity()))
+	tail := float64(t.Position - t.lastCheckpoint().Position)
+	urge := max(tail/checkpointBytes, 2*float64(t.Cache.pinned)/float64(t.Cache.capacity()))
+	return min(urge, tail/float64(8*v.manifestBytes+1)) // Manifests must stay small beside the log.
 }
 
 // keepCheckpointed takes checkpoints until the volume ends.

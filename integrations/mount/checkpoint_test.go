@@ -3,19 +3,16 @@ package mount_test
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/btrlog/btrlog/integrations/mount"
 	"github.com/btrlog/btrlog/integrations/mount/internal/testbed"
@@ -46,6 +43,15 @@ func hold(t *testing.T, c *testbed.Cluster, method, text string) (arrived func()
 	release = sync.OnceFunc(func() { close(gate) })
 	t.Cleanup(release)
 	return seen.Load, release
+}
+
+// refuseArchiving keeps the nodes from saving the records that a test wants to lose.
+func refuseArchiving(c *testbed.Cluster) {
+	c.Intercept(func(r *http.Request) {
+		if r.Method == "PUT" && (strings.Contains(r.URL.Path, "arch/") || strings.Contains(r.URL.Path, "pack/")) {
+			panic(http.ErrAbortHandler)
+		}
+	})
 }
 
 // expire waits until a mount with a short --keep-for has only its present state.
@@ -304,45 +310,78 @@ func TestLargestTreeWithCheckpoints(t *testing.T) {
 	}
 }
 
-var bulk = flag.Int("bulk", 200, "MiB that TestStandby writes at full speed")
+// Without the index, the replay meets the loss first.
+func TestCheckpointCoversAnAcceptedLoss(t *testing.T) {
+	t.Parallel()
+	c := testbed.NewCluster(t, testbed.TempDir(t))
+	c.Nodes[2].Kill()
+	m := c.Mount("log", testbed.Mountpoint(t), "--checkpoints")
+	c.StartNode(2)
+	refuseArchiving(c)
+	c.Nodes[0].Kill()
+	f := open(t, m.Path("f"), 0)
+	for range 5000 { // more than the writer keeps for a node
+		_, err := f.WriteString("x")
+		check(t, err)
+	}
+	check(t, f.Sync())
+	c.StartNode(0)
+	c.Nodes[1].Kill()
+	m.Checkpoint()
+	check(t, put(m.Path("g"), nil))
+	m.Kill()
+	loseTwoDisks(t, c)
+	keys, _ := stored(t, c, ".json")
+	check(t, c.Store.Delete(t.Context(), keys[0]))
+	m = c.Mount("log", m.Dir, "--force")
+	if wantContent(t, m.Path("f"), bytes.Repeat([]byte("x"), 5000)); !strings.Contains(m.Output(), "searching") {
+		t.Errorf("the replay has met no loss:\n%s", m.Output())
+	}
+}
 
-func TestStandby(t *testing.T) {
-	c, active := mounted(t, "--standby", "--keep-for", "10s") // It finds no log, so it begins.
-	check(t, put(active.Path("cold"), noise(0, 1<<20)))
-	active.Checkpoint()
-	var standbys []*testbed.Mount
-	for range 2 {
-		dir := testbed.Mountpoint(t)
-		m := &testbed.Mount{Dir: dir, Process: testbed.Start(t,
-			c.Command("mount", "log", dir, "--standby", "--exec", "cat "+dir+"/last; exec sleep 600"))}
-		await(t, "the standby", func() bool { return strings.Contains(m.Output(), "standing by") })
-		standbys = append(standbys, m)
+func TestNothingIsTrimmedForALostManifest(t *testing.T) {
+	c, m := mounted(t, "--keep-for", "1s")
+	check(t, put(m.Path("f"), noise(1, 100_000)))
+	arrived, release := hold(t, c, "GET", "-m0")
+	m.Checkpoint()
+	await(t, "the collector", arrived)
+	keys, _ := stored(t, c, "-m")
+	if check(t, c.Store.Delete(t.Context(), keys[0])); m.Status().FirstLSN != 1 {
+		t.Error("the log was given up before its checkpoint was read")
 	}
-	f, data, began := open(t, active.Path("bulk"), 0), noise(1, 1<<20), time.Now()
-	for range *bulk {
-		_, err := f.Write(data)
-		if check(t, err); !active.Status().Serving {
-			t.Fatal("the lease has lapsed")
+	release()
+	await(t, "another checkpoint to replace the log", func() bool { return m.Status().FirstLSN > 1 })
+	m.Kill()
+	wantContent(t, c.Mount("log", m.Dir, "--force").Path("f"), noise(1, 100_000))
+}
+
+func TestHotBlocksStarveNoLargeWrite(t *testing.T) {
+	c, m := mounted(t, "--cache-size", "2MiB")
+	f := open(t, m.Path("hot"), 0)
+	var rounds atomic.Int64
+	var stop atomic.Bool
+	hot := background(func() (err error) {
+		for i := uint64(0); err == nil && !stop.Load(); i++ {
+			_, err = f.WriteAt(noise(i, 100), int64(i%24)<<16)
+			rounds.Store(int64(i / 24))
 		}
+		return err
+	})
+	await(t, "the hot blocks", func() bool { return rounds.Load() > 0 })
+	check(t, result(t, background(func() error { return put(m.Path("large"), noise(1, 4<<20)) })))
+	stop.Store(true)
+	check(t, result(t, hot))
+	m.Kill()
+	wantContent(t, c.Mount("log", m.Dir, "--force").Path("large"), noise(1, 4<<20))
+}
+
+func TestCacheShrinksAfterALargeReplay(t *testing.T) {
+	c, m := mounted(t, "--checkpoints")
+	check(t, put(m.Path("f"), noise(1, 10<<20)))
+	m.Kill()
+	m = c.Mount("log", m.Dir, "--force", "--cache-size", "2MiB")
+	m.Checkpoint()
+	if wantContent(t, m.Path("f"), noise(1, 10<<20)); m.Status().Stored.CachedBytes > 2<<20 {
+		t.Errorf("%+v", m.Status().Stored)
 	}
-	check(t, errors.Join(f.Close(), put(active.Path("last"), []byte("acknowledged"))))
-	t.Logf("%d MiB in %v", *bulk, time.Since(began))
-	serves := func(m *testbed.Mount) bool { return strings.Contains(m.Output(), "acknowledged") }
-	want := describe(t, active.Dir)
-	if strings.Contains(active.Output(), "lease") || slices.ContainsFunc(standbys, serves) {
-		t.Fatal("the bulk write has cost the lease")
-	}
-	active.Kill()
-	await(t, "a takeover", func() bool { return slices.ContainsFunc(standbys, serves) })
-	if !serves(standbys[0]) {
-		slices.Reverse(standbys)
-	}
-	if describe(t, standbys[0].Dir) != want || serves(standbys[1]) {
-		t.Fatal("the winner has other files, or is not alone")
-	}
-	if s := standbys[0].Status(); s.FetchedBytes < 1<<20 {
-		t.Errorf("the standby has fetched only %d bytes", s.FetchedBytes)
-	}
-	standbys[0].Stop()
-	await(t, "the second takeover", func() bool { return serves(standbys[1]) })
 }

@@ -2,6 +2,7 @@ package mount
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 	"sync"
@@ -29,13 +30,17 @@ const (
 func (v *volume) keepRetained(client *btrlog.Client) {
 	var collected uint64
 	for last := time.Now(); v.ctx.Err() == nil; {
-		if floor := v.expire(); floor.Done != 0 && (floor.LSN > collected || time.Since(last) > collectEvery) {
+		floor, latest := v.floor()
+		if floor.Done != 0 && (floor.LSN > collected || time.Since(last) > collectEvery) {
 			listed, err := v.collect(client, floor)
 			rest := time.Duration(listed) * restPerObject
 			if err == nil {
 				collected, last = floor.LSN, time.Now()
 			} else if rest += warnInterval; v.ctx.Err() == nil {
 				v.warn("cannot trim the log or delete old checkpoints; they stay until that succeeds", err)
+			}
+			if latest && errors.Is(err, errManifest) && v.checkpointNow(noCaller) == nil {
+				rest = renewInterval
 			}
 			_ = sleep(v.ctx, rest) // The loop checks the context.
 		}
@@ -47,30 +52,38 @@ func (v *volume) keepRetained(client *btrlog.Client) {
 	}
 }
 
-// expire appends a keep record if retention allows one, and returns the oldest kept snapshot.
-func (v *volume) expire() (floor mark) {
-	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
-		t, horizon := v.tree, v.uptime()-v.settings.KeepFor
-		floor = t.Marks[0]
-		for _, m := range t.Marks {
-			if m.Done != 0 && m.Checkpoint.Uptime <= horizon && t.Position-m.Position >= v.keep {
-				floor = m
-			}
+// floor returns the oldest snapshot that retention needs, and whether it has the last checkpoint.
+func (v *volume) floor() (floor mark, latest bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	t, horizon := v.tree, v.uptime()-v.settings.KeepFor
+	floor = t.Marks[0]
+	for _, m := range t.Marks {
+		if m.Done != 0 && m.Checkpoint.Uptime <= horizon && t.Position-m.Position >= v.keep {
+			floor = m
 		}
-		if floor.LSN > t.Keep {
+	}
+	return floor, floor.LSN == t.Base
+}
+
+// collect removes what lies before floor, in this order:
+//
+//  1. It reads the floor's manifest, or it could give up the last checkpoint that works.
+//  2. It commits the keep record, or a crash could leave a state whose chunks are gone.
+//  3. It raises the index's floor, or a fork could pin a checkpoint that is being deleted.
+func (v *volume) collect(client *btrlog.Client, floor mark) (listed int, err error) {
+	live := map[string]bool{}
+	if err := v.objects.usedBy(v.ctx, floor.Checkpoint.Manifest, live); err != nil {
+		return 0, err
+	}
+	if _, errno := v.change(noCaller, func(r *record) syscall.Errno {
+		if floor.LSN > v.tree.Keep {
 			r.kind, r.keep = kindKeep, floor.LSN
 		}
 		return 0
 	}); errno != 0 {
-		return mark{}
+		return 0, errno
 	}
-	return floor
-}
-
-// collect removes what lies before floor. It first commits the keep record, or a crash could leave
-// a state whose chunks are gone. It then raises the index's floor, or a fork could pin a checkpoint
-// while that is being deleted.
-func (v *volume) collect(client *btrlog.Client, floor mark) (listed int, err error) {
 	x, err := v.publish(func(x *index) {
 		x.Floor = max(x.Floor, floor.LSN)
 		x.dropDeadPins(v.ctx, client)
@@ -81,20 +94,10 @@ func (v *volume) collect(client *btrlog.Client, floor mark) (listed int, err err
 	if err := v.writer.Trim(v.ctx, btrlog.LSN(floor.LSN)); err != nil {
 		return 0, err
 	}
-	live := map[string]bool{}
-	for _, p := range append(x.Pins, pin{Manifest: floor.Checkpoint.Manifest}) {
-		if live[p.Manifest.part(0)] {
-			continue
-		}
-		m, err := v.objects.readManifest(v.ctx, p.Manifest)
-		if err != nil {
-			return 0, err
-		}
-		for i := range p.Manifest.Parts {
-			live[p.Manifest.part(i)] = true
-		}
-		for _, k := range m.chunks {
-			live[k.name()] = true
+	for _, p := range x.Pins {
+		if err := v.objects.usedBy(v.ctx, p.Manifest, live); err != nil {
+			v.warn("keeping all objects from before the fork "+p.Fork, err)
+			x.Spare = max(x.Spare, p.Manifest.Cut)
 		}
 	}
 	return v.objects.sweep(v.ctx, func(name string) bool {
@@ -102,6 +105,21 @@ func (v *volume) collect(client *btrlog.Client, floor mark) (listed int, err err
 		cut, err := strconv.ParseUint(prefix, 16, 64)
 		return err == nil && cut > x.Spare && cut < floor.LSN && !live[name]
 	})
+}
+
+// usedBy adds the names of a checkpoint's objects to a set.
+func (o objects) usedBy(ctx context.Context, name manifestName, names map[string]bool) error {
+	m, err := o.readManifest(ctx, name)
+	if err != nil {
+		return err
+	}
+	for i := range name.Parts {
+		names[name.part(i)] = true
+	}
+	for _, k := range m.chunks {
+		names[k.name()] = true
+	}
+	return nil
 }
 
 // sweep deletes the dead objects. A listing that lags only delays that.

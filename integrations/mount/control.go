@@ -137,7 +137,7 @@ func ask(ctx context.Context, dir string, command uintptr, argument []byte) (Sta
 		case isDisconnected(err):
 			return Status{}, fmt.Errorf("the daemon of %s has ended; mount the log again", dir)
 		case errors.Is(err, syscall.ENOTTY), errors.Is(err, syscall.ENOSYS):
-			return Status{}, fmt.Errorf("no log is mounted at %s", dir)
+			return Status{}, fmt.Errorf("no log is mounted at %s; a standby mounts only when it takes over", dir)
 		case err == nil && reply.Error != "":
 			err = errors.New(reply.Error)
 		}

@@ -91,7 +91,7 @@ type Config struct {
 	// At is like ReadOnly for the state at that time, by the clock of the host that wrote it.
 	At time.Time
 	// Standby follows the log while another mount is alive, and mounts it when that one falls
-	// silent. With Background, Run returns once the standby has caught up.
+	// silent. It implies NoCreate. With Background, Run returns once the standby has caught up.
 	Standby bool
 	// BackupTime is the start of a backup that is to be restored with the log. Run returns
 	// [ErrWrongLog] if .history may lack a file that was removed since then.

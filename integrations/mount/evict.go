@@ -3,6 +3,7 @@ package mount
 import (
 	"fmt"
 	"math"
+	"slices"
 	"syscall"
 )
 
@@ -145,17 +146,22 @@ func (c *cache) evict() bool {
 			o.used = false
 			continue
 		}
-		e := &o.file.Extents[o.index]
-		for block, needs := range &e.Needs {
-			if needs != 0 {
-				e.Absent |= 1 << block
-			}
-		}
-		e.Vacant = true
-		c.free(e.Slot)
+		c.vacate(uint32(c.hand))
 		return true
 	}
 	return false
+}
+
+func (c *cache) vacate(slot uint32) {
+	o := c.owners[slot]
+	e := &o.file.Extents[o.index]
+	for block, needs := range &e.Needs {
+		if needs != 0 {
+			e.Absent |= 1 << block
+		}
+	}
+	e.Vacant = true
+	c.free(e.Slot)
 }
 
 // install copies the absent blocks of an extent from its stored content, if there is room.
@@ -177,4 +183,20 @@ func (c *cache) install(f *inode, index int, content *[extentSize]byte) error {
 	}
 	e.Absent = 0
 	return nil
+}
+
+// shrink gives up the slots beyond the limit, from the end to the last pinned one. A replay or an
+// earlier setting may have made them.
+func (c *cache) shrink() {
+	before := c.Slots
+	for ; c.limit != 0 && int(c.Slots) > c.limit && !c.owners[c.Slots-1].pinned; c.Slots-- {
+		if c.owners[c.Slots-1].file != nil {
+			c.vacate(c.Slots - 1)
+		}
+	}
+	if c.Slots < before {
+		c.owners, c.Free = c.owners[:c.Slots], slices.DeleteFunc(c.Free,
+			func(slot uint32) bool { return slot >= c.Slots })
+		_ = c.file.Truncate(int64(c.Slots) * extentSize) // A failure only wastes space.
+	}
 }

@@ -438,6 +438,7 @@ func TestBadArguments(t *testing.T) {
 		{[]string{"log", dir, "--standby", "--force"}, 2, "only one of"},
 		{[]string{"log", dir, "--read-only", "--force"}, 2, "changes nothing"},
 		{[]string{"log", dir, "--read-only"}, 4, "check the name"},
+		{[]string{"log", dir, "--standby"}, 4, "check the name"},
 		{[]string{"fork", "log", "new"}, 4, "check the name"},
 		{[]string{"fork", "log", "new", "--exec", "true"}, 2, "make the fork first"},
 		{[]string{"log", full}, 1, "is not empty"},
@@ -541,6 +542,15 @@ func TestReplaceNodes(t *testing.T) {
 	}
 }
 
+func loseTwoDisks(t *testing.T, c *testbed.Cluster) {
+	c.Nodes[0].Kill()
+	c.StartNode(0)
+	c.WipeNode(1)
+	c.WipeNode(2)
+	testbed.Start(t, c.Command("log", "recover", "log", "--accept-loss", "--gone", "n2,n3", "--listing-lag", "1s",
+		"--wait", "1s")).Succeed()
+}
+
 func TestAcceptedLoss(t *testing.T) { acceptedLoss(t, func(*testbed.Mount) {}) }
 
 func acceptedLoss(t *testing.T, afterWrite func(*testbed.Mount), flags ...string) {
@@ -552,17 +562,13 @@ func acceptedLoss(t *testing.T, afterWrite func(*testbed.Mount), flags ...string
 	check(t, put(m.Path("before"), noise(1, 100_000)))
 	afterWrite(m)
 	c.StartNode(2)
+	refuseArchiving(c)
 	c.Nodes[0].Signal(syscall.SIGSTOP)
 	awaitState(t, c.Nodes[0].Pid, "T")
 	check(t, put(m.Path("lost"), noise(2, 100_000)))
 	afterWrite(m)
 	m.Kill()
-	c.Nodes[0].Kill()
-	c.StartNode(0)
-	c.WipeNode(1)
-	c.WipeNode(2)
-	testbed.Start(t, c.Command("log", "recover", "log", "--accept-loss", "--gone", "n2,n3", "--listing-lag", "1s",
-		"--wait", "1s")).Succeed()
+	loseTwoDisks(t, c)
 
 	m = c.Mount("log", m.Dir, "--force")
 	if !strings.Contains(m.Output(), "declared lost") || syscall.Access(m.Path("lost"), 0) != syscall.ENOENT {

@@ -133,6 +133,7 @@ func (t *tree) restore(m *manifest, reserve func(extents int) error) error {
 	t.Marks, t.Last, t.Position = m.marks, m.cut(), m.marks[len(m.marks)-1].Position
 	t.adopt(m)
 	for _, f := range t.Inodes {
+		f.Written = t.Last // It may have changed since the checkpoint before, from which .history may start.
 		for i := range f.Extents {
 			if e := &f.Extents[i]; e.Frame.Chunk != 0 {
 				for block := range (bytesIn(f.Size, i) + blockSize - 1) / blockSize {
@@ -163,6 +164,7 @@ func (t *tree) adopt(m *manifest) {
 			}
 		}
 	}
+	t.Cache.shrink()
 }
 
 func (f *inode) historyFields(c *codec) {

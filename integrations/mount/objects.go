@@ -25,6 +25,8 @@ const (
 	maxGap = 256 << 10
 )
 
+var errManifest = errors.New("cannot read the manifest")
+
 // objects is the part of the object store that holds the checkpoints of one log.
 type objects struct {
 	store objstore.Store
@@ -120,7 +122,7 @@ func (o objects) readManifest(ctx context.Context, name manifestName) (m *manife
 		m, err = decodeManifest(whole)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("reading the manifest %s: %w", o.key(name.part(0)), err)
+		return nil, fmt.Errorf("%w %s: %w", errManifest, o.key(name.part(0)), err)
 	}
 	return m, nil
 }

@@ -91,7 +91,7 @@ func newReplayer(ctx context.Context, client *btrlog.Client, cfg *Config, root a
 
 func findLog(ctx context.Context, client *btrlog.Client, cfg *Config) (btrlog.LogInfo, error) {
 	info, err := client.Info(ctx, cfg.Log)
-	if errors.Is(err, btrlog.ErrNotFound) && !cfg.NoCreate && !cfg.readOnly() {
+	if errors.Is(err, btrlog.ErrNotFound) && !cfg.NoCreate && !cfg.readOnly() && !cfg.Standby {
 		if info, err = client.Create(ctx, cfg.Log, btrlog.LogOptions{}); err == nil {
 			cfg.Logger.Info("created the log", "log", cfg.Log)
 		} else if errors.Is(err, btrlog.ErrExists) {

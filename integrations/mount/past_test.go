@@ -200,3 +200,19 @@ func TestEncryptedCheckpointsOfATenant(t *testing.T) {
 		t.Errorf("found %d objects", objects)
 	}
 }
+
+func TestFileRemovedDuringACheckpoint(t *testing.T) {
+	c, m := mounted(t, "--checkpoints")
+	want := noise(1, 200_000)
+	check(t, put(m.Path("f"), want))
+	m.Checkpoint()
+	check(t, put(m.Path("f"), want[:copy(want, "changed")]))
+	arrived, release := hold(t, c, "PUT", "-m0")
+	checkpoint := testbed.Start(t, c.Command("mount", "--checkpoint-now", m.Dir))
+	await(t, "the manifest", arrived)
+	check(t, os.Remove(m.Path("f")))
+	release()
+	checkpoint.Succeed()
+	m.Kill()
+	wantContent(t, c.Mount("log", m.Dir, "--force").Path(".history/f"), want)
+}

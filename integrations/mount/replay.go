@@ -36,12 +36,15 @@ type replayer struct {
 
 	unmounted bool // the last owner has unmounted cleanly
 
-	from        mark       // the checkpoint at which the replay has started, if any
-	loaded      *manifest  // of that checkpoint, until its record
-	before      uint64     // if set, search for a checkpoint before this LSN
-	damage      error      // about the last manifest that was unreadable
-	start, next btrlog.LSN // the first record, and the one to read next; zero before the first
-	foreign     error      // about the first foreign record in the open gap
+	from   mark      // the checkpoint at which the replay has started, if any
+	loaded *manifest // of that checkpoint, until its record
+	before uint64    // if set, search for a checkpoint before this LSN
+	damage error     // about the last manifest that was unreadable
+	// ahead is a checkpoint record that this replay could not apply, and tried the last such record
+	// at which it has started again.
+	ahead, tried uint64
+	start, next  btrlog.LSN // the first record, and the one to read next; zero before the first
+	foreign      error      // about the first foreign record in the open gap
 }
 
 func (p *replayer) reset() error {
@@ -93,6 +96,8 @@ func isUndecided(err error) bool {
 	return errors.As(err, &e) && e.Kind == btrlog.ErrUnavailable && e.Op == "tail" && e.To != 0
 }
 
+const declaredLost = "records were declared lost; the files are as they were before the first of them"
+
 // finish replays the rest of a log that ends with last.
 func (p *replayer) finish(ctx context.Context, last btrlog.LSN) error {
 	if btrlog.LSN(p.tree.Last) > last { // A log with memory durability can lose committed records.
@@ -109,8 +114,7 @@ func (p *replayer) finish(ctx context.Context, last btrlog.LSN) error {
 	if p.foreign != nil {
 		p.cfg.Logger.Warn("skipping the records of another program", "from_lsn", p.tree.Last+1, "to_lsn", last)
 	} else if p.tree.broken {
-		p.cfg.Logger.Warn("records were declared lost; the files are as they were before the first of them",
-			"last_lsn", p.tree.Last)
+		p.cfg.Logger.Warn(declaredLost, "last_lsn", p.tree.Last)
 	}
 	return nil
 }
@@ -142,6 +146,9 @@ func (p *replayer) advance(ctx context.Context, last btrlog.LSN) error {
 		case errors.Is(err, syscall.ENOSPC):
 			return fmt.Errorf("%w; the cache must hold the files at their largest since the start of the kept log, "+
 				"so choose a larger disk with --cache", err)
+		case p.ahead > p.tried && p.ahead > p.tree.Last &&
+			(err == nil || errors.Is(err, errReached) || errors.Is(err, errSkipAhead)):
+			p.before, p.tried = p.ahead+1, p.ahead
 		case errors.Is(err, errStepBack):
 			p.before = p.from.Done
 		case errors.Is(err, errNoTree) && p.before == 0:

@@ -35,6 +35,8 @@ func (s *settings) fields(c *codec) {
 	c.bool(&s.SyncWrites)
 }
 
+func (s settings) cacheSlots() int { return int(s.CacheSize / extentSize) }
+
 // settings returns the configured values, and for the rest those of the log.
 func (cfg *Config) settings(t *tree) settings {
 	s := cmp.Or(t.Settings, defaultSettings)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,8 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 		if err == nil {
 			ready()
 			err = p.followUntilSilent(ctx)
+		} else if silence, _ := p.reader.WriterSilence(ctx); isPassing(err) && silence > TakeoverAfter {
+			err = nil // A takeover may make the log readable.
 		}
 		if err == nil {
 			err = check()
@@ -33,6 +36,13 @@ func (p *replayer) standBy(ctx context.Context, client *btrlog.Client, ready fun
 			p.logger.Info("taking over, because the active mount is silent", "log", p.cfg.Log)
 			writer, err = client.OpenWriter(ctx, p.cfg.Log,
 				btrlog.WriterOptions{WindowBytes: windowBytes, IfSilentFor: TakeoverAfter})
+		}
+		if err == nil {
+			// Building on records that were declared lost would hide all changes from the next
+			// replay.
+			if now, failure := client.Info(ctx, p.cfg.Log); failure != nil || !slices.Equal(now.Lost, p.info.Lost) {
+				err = p.reset()
+			}
 		}
 		if ctx.Err() != nil || !isPassing(err) && !errors.Is(err, btrlog.ErrWriterActive) &&
 			!errors.Is(err, btrlog.ErrFenced) && !errors.Is(err, btrlog.ErrTrimmed) {

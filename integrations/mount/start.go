@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/btrlog/btrlog"
@@ -18,6 +19,8 @@ var (
 	errNoTree = errors.New("the log has no usable checkpoint")
 	// errStepBack means that the replay must start at an earlier checkpoint.
 	errStepBack = errors.New("a checkpoint is unusable")
+	// errSkipAhead means that the replay must start at the checkpoint in replayer.ahead.
+	errSkipAhead = errors.New("a later checkpoint has another history")
 	// errReached ends a replay at Config.At.
 	errReached = errors.New("the time is reached")
 )
@@ -150,9 +153,13 @@ func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) (err er
 	switch t := p.tree; {
 	case uint64(lsn) > p.from.Done && r.time > p.until():
 		return errReached
+	case t.broken && r.kind == kindCheckpoint:
+		p.ahead = uint64(lsn) // It may hold what was lost.
 	case t.broken || len(t.Marks) == 0:
 	case r.kind == kindSnapshot && p.from.Done != 0 && r.follows != t.Last:
 		return errStepBack // A mount has gone on from a loss before this checkpoint.
+	case r.kind == kindSnapshot && p.cfg.Standby && r.follows != t.Last:
+		return fmt.Errorf("%w of records that the standby has applied", btrlog.ErrTrimmed)
 	case r.kind == kindKeep && t.Base != 0 && r.keep > t.Base:
 		return fmt.Errorf("%w past the last readable checkpoint", btrlog.ErrTrimmed)
 	case r.kind != kindCheckpoint:
@@ -161,6 +168,12 @@ func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) (err er
 	default:
 		if r.manifest, err = p.manifest(ctx, r.checkpoint.Manifest); errors.Is(err, errStepBack) {
 			*r, err = record{kind: kindLease}, nil
+		} else if err == nil && slices.ContainsFunc(r.manifest.marks, func(m mark) bool {
+			return m.LSN == t.Base && m.Done == 0
+		}) {
+			// Its writer has passed over the checkpoint before, which must never decide what is
+			// dead.
+			p.ahead, err = uint64(lsn), errSkipAhead
 		}
 	}
 	return err
@@ -168,7 +181,7 @@ func (p *replayer) admit(ctx context.Context, lsn btrlog.LSN, r *record) (err er
 
 // limitCache applies Config.CacheSize or the log's setting. Callers hold mu.
 func (p *replayer) limitCache() {
-	p.tree.Cache.limit = int(p.cfg.settings(p.tree).CacheSize / extentSize)
+	p.tree.Cache.limit = p.cfg.settings(p.tree).cacheSlots()
 }
 
 // view replays the committed records up to Config.At, for a caller that will not take the log over.
@@ -192,6 +205,9 @@ func (p *replayer) view(ctx context.Context) error {
 		case p.start == 1 && p.from.Done == 0 && t.Inodes[rootIno].Ctime > p.until():
 			return p.tooEarly("it was created at " + stamp(t.Inodes[rootIno].Ctime))
 		case p.isWhole():
+			if t.broken {
+				p.logger.Warn(declaredLost, "last_lsn", t.Last)
+			}
 			return p.verdict()
 		case err != nil:
 			return p.tooEarly("records that it needs are trimmed; choose a later time")

@@ -48,7 +48,8 @@ func (v *volume) snapshot() record {
 		r = v.tree.snapshot()
 	}
 	if r.keepBytes = uint64(v.keep); v.checkpoints {
-		r.settings = &v.settings
+		own := v.settings // The codec writes to it.
+		r.settings = &own
 	}
 	return r
 }

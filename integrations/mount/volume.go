@@ -86,7 +86,7 @@ func (v *volume) configure(cfg *Config) {
 	defer v.mu.Unlock()
 	t := v.tree
 	v.keep, v.settings, v.checkpoints = t.KeepBytes, cfg.settings(t), t.Cache.Partial
-	v.uptimeZero, t.Cache.limit = bootClock()-t.lastCheckpoint().Checkpoint.Uptime, int(v.settings.CacheSize/extentSize)
+	v.uptimeZero, t.Cache.limit = bootClock()-t.lastCheckpoint().Checkpoint.Uptime, v.settings.cacheSlots()
 }
 
 func (v *volume) beat() context.Context { return *v.beatCtx.Load() }

@@ -164,6 +164,9 @@ func (o *mountOptions) run(cmd *cobra.Command, args []string) error {
 	if isFork(args) {
 		return o.fork(cmd, cfg, args)
 	}
+	if cfg.Log == "fork" {
+		cfg.Logger.Warn("mounting the log named fork; to make a fork, name two logs: btrlog mount fork LOG NEW")
+	}
 	if err := cfg.Check(); err != nil {
 		return cli.AsUsage(err)
 	}

@@ -35,7 +35,7 @@ func (o *mountOptions) checkpointFlags(cmd *cobra.Command) {
 		"keep the files in the object store, from now on; release 0.2.0 then refuses the log")
 	f.Var(&o.keepFor, "keep-for", "how long past states stay available (default: as in the previous mount, or 1d)")
 	f.Var(&o.cacheSize, "cache-size",
-		"limit on the cache, which may be smaller than the files (default: as in the previous mount, or 0 for none)")
+		"limit on the cache, at least 2MiB; the files may be larger (default: as in the previous mount, or 0 for none)")
 	f.DurationVar(&o.mount.CheckpointEvery, "checkpoint-every", 0,
 		"longest time between a change and the next checkpoint (default: as in the previous mount, or 5m)")
 	f.BoolVar(&o.checkpoint, "checkpoint-now", false, "take a checkpoint of the mount at DIR")
