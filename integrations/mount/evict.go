@@ -195,8 +195,8 @@ func (c *cache) shrink() {
 		}
 	}
 	if c.Slots < before {
-		c.owners, c.Free = c.owners[:c.Slots], slices.DeleteFunc(c.Free,
-			func(slot uint32) bool { return slot >= c.Slots })
+		c.owners = c.owners[:c.Slots]
+		c.Free = slices.DeleteFunc(c.Free, func(slot uint32) bool { return slot >= c.Slots })
 		_ = c.file.Truncate(int64(c.Slots) * extentSize) // A failure only wastes space.
 	}
 }

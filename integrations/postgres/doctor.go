@@ -141,6 +141,7 @@ func (e *examiner) checkLog(ctx context.Context, client *btrlog.Client) *Snapsho
 		e.add(Problem, "seal", "%s: %v, and no receiver has followed it yet", commitsBlocked, seal).
 			fix("promote that standby, or run 'btrlog pg promote --replace %s' on another one",
 				ShellLine(seal.Candidate))
+		return status.snapshot // The last writer was promote, not a receiver.
 	}
 	if r := status.Receiver; r == nil {
 		e.add(Problem, "receiver", "no receiver has written to log %q", e.Log).fix(startReceiver)

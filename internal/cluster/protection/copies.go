@@ -179,6 +179,11 @@ func (r *Report) unknownFrom() protocol.LSN {
 	return from
 }
 
+// abstainsOn reports whether the node can neither deliver x nor call it absent (P3).
+func (r *Report) abstainsOn(x protocol.LSN) bool {
+	return slices.ContainsFunc(r.Damaged, func(d protocol.Range) bool { return d.From <= x && x <= d.To })
+}
+
 // merged sorts ranges in place and joins those that touch.
 func merged(ranges []protocol.Range) []protocol.Range {
 	sort.Slice(ranges, func(i, j int) bool { return ranges[i].From < ranges[j].From })

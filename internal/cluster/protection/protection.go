@@ -153,6 +153,11 @@ func Assess(l *Log) Result {
 		}
 	}
 	c := countCopies(l, answering)
+	for i := range l.Members {
+		if l.Members[i].abstainsOn(c.top + 1) {
+			knowing &^= 1 << i
+		}
+	}
 	r := Result{
 		Data:        Margin{d.hosts.touched(answering), d.zones.touched(answering)},
 		Appends:     d.margin(accepting, l.Qw),
@@ -175,7 +180,7 @@ func Assess(l *Log) Result {
 		if answering.has(i) && c.lacks[i].ranges == 0 {
 			r.Copies++
 		}
-		if p := problemOf(&l.Members[i], c.lacks[i]); p.Why != "" {
+		if p := problemOf(&l.Members[i], c.lacks[i], c.top); p.Why != "" {
 			r.Problems = append(r.Problems, p)
 		}
 	}
@@ -183,7 +188,10 @@ func Assess(l *Log) Result {
 	return r
 }
 
-func problemOf(m *Member, l lack) Problem {
+// UnknownEnd describes a member that has lost data, and has nothing left to repair.
+const UnknownEnd = "cannot tell where the log ends, until its writer goes on; without a writer, run 'btrlog log fence'"
+
+func problemOf(m *Member, l lack, top protocol.LSN) Problem {
 	p := Problem{Node: m.Node}
 	switch {
 	case m.Absent != "":
@@ -206,6 +214,8 @@ func problemOf(m *Member, l lack) Problem {
 		p.Why = "is full"
 	case m.DoubtFrom != 0:
 		p.Why = fmt.Sprintf("may have lost records from LSN %d on", m.DoubtFrom)
+	case m.abstainsOn(top + 1):
+		p.Why = UnknownEnd
 	}
 	return p
 }

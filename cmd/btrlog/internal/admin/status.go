@@ -209,6 +209,8 @@ func damageOf(s *node.Status) (lines []string) {
 			case l.DoubtFrom != 0 || l.Unsure:
 				lines = append(lines, fmt.Sprintf("log %s may lack records from LSN %d on here; "+
 					"they are being repaired", cli.OrElse(l.Name != "", l.Name, l.Log), max(l.DoubtFrom, 1)))
+			case l.Damaged[0].From > max(l.Highest, l.Committed):
+				lines = append(lines, fmt.Sprintf("log %s: this node %s", l.Name, protection.UnknownEnd))
 			default:
 				lines = append(lines, fmt.Sprintf("%s of log %s damaged, being repaired",
 					cli.Plural(int64(records), "record"), l.Name))

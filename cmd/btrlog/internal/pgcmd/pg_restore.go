@@ -304,6 +304,7 @@ func (o *pgRestoreOptions) run(ctx context.Context, cmd *cobra.Command, client *
 	}
 	if o.restore.Standby {
 		fmt.Fprintf(out, "The server is running on port %s, as a standby.\n", server.Port)
+		fmt.Fprintln(out, "If it should stream, check pg_stat_wal_receiver; a failed login shows only in its log.")
 		return nil
 	}
 	if err := o.launcher.Verify(ctx, s, plan, server); err != nil {
