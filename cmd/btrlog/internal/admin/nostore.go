@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -56,12 +57,23 @@ func findOutage(ctx context.Context, c *cli.Connection, addresses []string, caus
 	for _, address := range addresses {
 		go func() { outages <- outageAt(ctx, c, address, cause) }()
 	}
+	var all *Outage
 	for range addresses {
-		if o := <-outages; o != nil {
-			return o
-		}
+		all = all.join(<-outages)
 	}
-	return nil
+	return all
+}
+
+// join adds the nodes that only other knows, because each node has read the list at another time.
+// Either outage may be nil.
+func (o *Outage) join(other *Outage) *Outage {
+	if o == nil || other == nil {
+		return cmp.Or(o, other)
+	}
+	o.Nodes = append(o.Nodes, other.Nodes...)
+	slices.SortStableFunc(o.Nodes, func(a, b meta.NodeRecord) int { return cmp.Compare(a.ID, b.ID) })
+	o.Nodes = slices.CompactFunc(o.Nodes, func(a, b meta.NodeRecord) bool { return a.ID == b.ID })
+	return o
 }
 
 func outageAt(ctx context.Context, c *cli.Connection, address string, cause error) *Outage {
