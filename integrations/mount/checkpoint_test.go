@@ -385,3 +385,19 @@ func TestCacheShrinksAfterALargeReplay(t *testing.T) {
 		t.Errorf("%+v", m.Status().Stored)
 	}
 }
+
+func TestRetentionDuringACheckpoint(t *testing.T) {
+	c, m := mounted(t, "--keep-for", "1s")
+	_, collect := hold(t, c, "GET", "-m0")
+	check(t, put(m.Path("f"), noise(1, 100_000)))
+	m.Checkpoint()
+	arrived, finish := hold(t, c, "PUT", "-m0")
+	checkpoint := testbed.Start(t, c.Command("mount", "--checkpoint-now", m.Dir))
+	await(t, "the manifest", arrived)
+	collect()
+	await(t, "the keep record", func() bool { return m.Status().FirstLSN > 1 })
+	finish()
+	checkpoint.Succeed()
+	m.Kill()
+	wantContent(t, c.Mount("log", m.Dir, "--force").Path("f"), noise(1, 100_000))
+}

@@ -130,7 +130,7 @@ func (t *tree) restore(m *manifest, reserve func(extents int) error) error {
 	if err := t.load(&r, reserve); err != nil {
 		return err
 	}
-	t.Marks, t.Last, t.Position = m.marks, m.cut(), m.marks[len(m.marks)-1].Position
+	t.Marks, t.Last, t.Position = slices.Clone(m.marks), m.cut(), m.marks[len(m.marks)-1].Position
 	t.adopt(m)
 	for _, f := range t.Inodes {
 		f.Written = t.Last // It may have changed since the checkpoint before, from which .history may start.
