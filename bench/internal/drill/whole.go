@@ -187,8 +187,12 @@ func (d valkey) restore(ctx context.Context) error {
 	})
 }
 
+// rows checks each file by itself. Given the manifest, the checker of Valkey 9.1 rejects every
+// snapshot, on any file system.
 func (d valkey) rows(ctx context.Context) (string, error) {
-	if _, err := d.Run(ctx, "valkey-check-aof", d.Path("log", "appendonlydir", "appendonly.aof.manifest")); err != nil {
+	const check = `cd log/appendonlydir
+		while read -r _ f _; do valkey-check-${f##*.} $f >&2; done <appendonly.aof.manifest`
+	if _, err := d.Run(ctx, "bash", "-ec", check); err != nil {
 		return "", err
 	}
 	return d.redis.rows(ctx)
