@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // copyBufferBytes is the size of the writes to a restored file.
@@ -131,6 +132,34 @@ func (t *tree) create(name string, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.CopyBuffer(struct{ io.Writer }{f}, content, t.buffer) // The file would bring a small buffer.
-	return cmp.Or(err, f.Close())
+	out := &earlySyncer{file: f}
+	_, err = io.CopyBuffer(out, content, t.buffer)
+	return cmp.Or(err, out.wait(), f.Close())
+}
+
+// syncEveryBytes is how much of a restored file is written before a sync of it begins.
+const syncEveryBytes = 64 << 20
+
+// earlySyncer lets the disk work while the next parts are unpacked, instead of only at the end.
+type earlySyncer struct {
+	file     *os.File
+	unsynced int
+	running  sync.WaitGroup
+	err      error // A later sync would not report it again.
+}
+
+func (s *earlySyncer) Write(data []byte) (int, error) {
+	if s.unsynced += len(data); s.unsynced > syncEveryBytes {
+		if err := s.wait(); err != nil {
+			return 0, err
+		}
+		s.unsynced = 0
+		s.running.Go(func() { s.err = s.file.Sync() })
+	}
+	return s.file.Write(data)
+}
+
+func (s *earlySyncer) wait() error {
+	s.running.Wait()
+	return s.err
 }

@@ -77,6 +77,7 @@ func main() {
 		}
 		parts[name](&r)
 		r.cleanUp()
+		fmt.Println("finished", name)
 	}
 	testbed.Cleanup()
 	fmt.Printf("\n%s", r.rows.Table())

@@ -71,7 +71,9 @@ func (b *bench) backup(ctx context.Context) (err error) {
 			return pgBackRest(site.Server.Dir, "backup", port, "--type=full", "--start-fast", "--compress-type=zst",
 				"--compress-level=1", "--process-max=2", "--archive-check=n", "--repo1-retention-full=1")
 		},
-		restore: func(dir string) *exec.Cmd { return pgBackRest(dir, "restore", "--process-max=2") },
+		restore: func(dir string) *exec.Cmd {
+			return pgBackRest(dir, "restore", "--process-max=2", "--spool-path="+site.Server.Home)
+		},
 	}}
 	for turn := range 2 * b.passes {
 		if err := tools[(turn+turn/2)%2].measure(ctx, filepath.Join(site.Server.Home, "restored")); err != nil {

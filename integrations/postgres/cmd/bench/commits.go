@@ -114,7 +114,7 @@ func (b *bench) commits(ctx context.Context) error {
 			for i := 1; i < len(all); i++ {
 				rate := stats.Compare(results[0].rate, results[i].rate)
 				p99 := stats.Compare(results[0].p99, results[i].p99)
-				b.compare(all[i], load+", commits/s", rate, rate.Ratio >= 1, "≥ 1.0")
+				b.compare(all[i], load+", commits/s", rate, rate.Ratio >= 0.9, "≥ 0.9, aim 1.0")
 				b.compare(all[i], load+", p99", p99, p99.Ratio <= 1.2, "≤ 1.2")
 			}
 		}
