@@ -150,7 +150,9 @@ func (p *replayer) pinFor(ctx context.Context, fork btrlog.LogInfo) error {
 // It returns [ErrHasForks] and changes nothing while a fork needs them.
 func DeleteLog(ctx context.Context, client *btrlog.Client, name string) error {
 	info, err := client.Info(ctx, name)
-	if err != nil {
+	if errors.Is(err, btrlog.ErrUnavailable) || errors.Is(err, btrlog.ErrOverloaded) {
+		return err
+	} else if err != nil {
 		return client.Delete(ctx, name)
 	}
 	brief, cancel := context.WithTimeout(ctx, storePatience)

@@ -21,8 +21,10 @@ func standby(t *testing.T, c *testbed.Cluster) *testbed.Mount {
 
 var bulk = flag.Int("bulk", 200, "MiB that TestStandby writes at full speed")
 
+// It runs alone, because other tests' load could end the lease too.
 func TestStandby(t *testing.T) {
-	c, active := mounted(t, "--keep-for", "10s")
+	c := testbed.NewCluster(t, testbed.TempDir(t))
+	active := c.Mount("log", testbed.Mountpoint(t), "--keep-for", "10s")
 	check(t, put(active.Path("cold"), noise(0, 1<<20)))
 	active.Checkpoint()
 	standbys := []*testbed.Mount{standby(t, c), standby(t, c)}

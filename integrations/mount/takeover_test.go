@@ -139,7 +139,7 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 		return pid
 	}
 	old, next := testbed.Mountpoint(t), testbed.Mountpoint(t)
-	failover := recipe.Take(t, "docs/DATABASES.md", "--no-create", "/mnt/log", next) + "\ncat " + next + "/f"
+	failover := recipe.Take(t, "docs/DATABASES.md", "--no-create --backup-time", "/mnt/log", next) + "\ncat " + next + "/f"
 	wantExit(t, shell(failover), 4, "check the name")
 
 	shell(recipe.Take(t, "docs/DATABASES.md", "--keep 50GiB", "/mnt/log", old, "postgres", "nobody") +
@@ -157,4 +157,17 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 	wantExit(t, p, 0, "acknowledged")
 	check(t, syscall.Kill(pid, syscall.SIGTERM))
 	await(t, "the unmount", func() bool { return !isAttached(next) })
+
+	before, undo := testbed.Mountpoint(t), testbed.Mountpoint(t)
+	shell(recipe.Take(t, "docs/DATABASES.md", "--max-size 100GiB", "/mnt/db", next, "postgres", "nobody")).Succeed()
+	daemon(next)
+	check(t, put(next+"/f", []byte("right")))
+	at := now()
+	check(t, put(next+"/f", []byte("wrong")))
+	shell(recipe.Take(t, "docs/DATABASES.md", "mount fork shop", "10m", at, "/mnt/before", before,
+		"/mnt/undo", undo)).Succeed()
+	for _, dir := range []string{before, undo} {
+		daemon(dir)
+		wantContent(t, dir+"/f", []byte("right"))
+	}
 }
