@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,11 +33,7 @@ func TestRandomOperationsWithCheckpoints(t *testing.T) {
 	for _, root := range []string{m.Dir, r.current, r.confirmed} {
 		check(t, put(root+"/constant", noise(1, 3<<20)))
 	}
-	c.Intercept(func(request *http.Request) { // Many operations then fall into a checkpoint.
-		if request.Method == "PUT" && strings.Contains(request.URL.Path, "mount/") {
-			time.Sleep(rand.N(60 * time.Millisecond))
-		}
-	})
+	c.Intercept(testbed.Distant) // Many operations then fall into a checkpoint.
 	var points []point
 	forks, view, client := 0, testbed.Mountpoint(t), c.Client()
 	r.between = func() {

@@ -20,9 +20,6 @@ import (
 
 const rounds = 5
 
-// distant gives each request to the object store the latency of a cloud's.
-func distant(*http.Request) { time.Sleep(20 * time.Millisecond) }
-
 var random = rand.NewChaCha8([32]byte{})
 
 // overwrite writes incompressible data to the start of a file, and syncs it.
@@ -54,7 +51,7 @@ func large(r *run) {
 		fmt.Printf("%s: %d MB of files\n", logs[i], m.Checkpoint().FileBytes/1e6)
 		m.Kill()
 	}
-	c.Intercept(distant)
+	c.Intercept(testbed.Distant)
 	var seconds [2][]float64
 	for i := range 2 * rounds {
 		began, db := time.Now(), pg[i%2]
@@ -98,7 +95,7 @@ func coldRead(r *run) {
 	}
 	store, err := objstore.Open(ctx, c.StoreURL)
 	check(r, err)
-	c.Intercept(distant)
+	c.Intercept(testbed.Distant)
 	var mounted, plain []float64
 	for range 1 + rounds {
 		m = c.Mount("log", dir, "--force", "--store", c.StoreURL)

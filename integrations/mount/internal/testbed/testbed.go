@@ -149,6 +149,9 @@ func NewCluster(t T, dir string) *Cluster {
 // Intercept calls f before each request to the object store, until it is called with nil.
 func (c *Cluster) Intercept(f func(*http.Request)) { c.intercept.Store(&f) }
 
+// Distant is an argument for Intercept that gives the object store the latency of a cloud's.
+func Distant(*http.Request) { time.Sleep(20 * time.Millisecond) }
+
 // StartNode starts a node. If the node was killed earlier, it gets its previous directory and
 // address.
 func (c *Cluster) StartNode(i int) {
