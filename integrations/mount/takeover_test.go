@@ -139,7 +139,8 @@ func TestRecipesToMountAndFailOver(t *testing.T) {
 		return pid
 	}
 	old, next := testbed.Mountpoint(t), testbed.Mountpoint(t)
-	failover := recipe.Take(t, "docs/DATABASES.md", "--no-create --backup-time", "/mnt/log", next) + "\ncat " + next + "/f"
+	failover := recipe.Take(t, "docs/DATABASES.md", "--no-create --backup-time", "/mnt/log", next) +
+		"\ncat " + next + "/f"
 	wantExit(t, shell(failover), 4, "check the name")
 
 	shell(recipe.Take(t, "docs/DATABASES.md", "--keep 50GiB", "/mnt/log", old, "postgres", "nobody") +

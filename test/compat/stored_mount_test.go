@@ -76,6 +76,7 @@ func TestStoredMount(t *testing.T) {
 				change(fmt.Sprint("restart", i))()
 			}
 		})
+		session(head, compare, "--checkpoints")
 		install(head)
 		session(link, func() {
 			compare()
@@ -83,7 +84,7 @@ func TestStoredMount(t *testing.T) {
 			install(old)
 			says(head, "mount --restart "+mounted, "cannot continue")
 			change("fourth")()
-		}, "--checkpoints")
+		})
 		says(old, command, "mount format 2")
 		session(head, compare)
 	})
