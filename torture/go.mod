@@ -6,6 +6,6 @@ replace github.com/btrlog/btrlog => ..
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
-	github.com/btrlog/btrlog v0.0.0-20261227064345-99f605114a6d
+	github.com/btrlog/btrlog v0.0.0-20261227075019-ca744168e190
 	golang.org/x/sys v0.47.0
 )
