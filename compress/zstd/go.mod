@@ -5,6 +5,6 @@ go 1.25.0
 replace github.com/btrlog/btrlog => ../..
 
 require (
-	github.com/btrlog/btrlog v0.0.0-20261227075019-ca744168e190
+	github.com/btrlog/btrlog v0.0.0-20261227075135-005f37228ad1
 	github.com/klauspost/compress v1.20.4
 )
