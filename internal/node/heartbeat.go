@@ -213,8 +213,8 @@ func (n *Node) askPeer(ctx context.Context, r meta.NodeRecord) {
 	if inc != 0 {
 		w.detector.Heard(inc, n.now())
 	}
-	if problem != "" && w.finder.Unexpected(n.now()) {
-		w.stale = true // it may have moved
+	if (problem != "" || inc != r.Incarnation) && w.finder.Unexpected(n.now()) {
+		w.stale = true // it may have moved, or have a new disk
 	}
 }
 

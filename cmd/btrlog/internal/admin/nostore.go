@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,6 +25,8 @@ type Outage struct {
 	Nodes []meta.NodeRecord // as a node last read them
 	// Err is why the metadata cannot be read. A command ends with it, after it has shown the rest.
 	Err error
+
+	cluster string
 }
 
 // WithOrWithoutStore connects and calls with. If that fails for want of the object store, and one
@@ -51,17 +54,40 @@ func WithOrWithoutStore(
 // findOutage asks the given nodes for the others. It returns nil if none answers, or if the store
 // is not the cause of the error.
 func findOutage(ctx context.Context, c *cli.Connection, addresses []string, cause error) *Outage {
-	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, cli.ReplyTimeout))
+	limited, cancel := context.WithTimeout(ctx, min(c.Timeout, cli.ReplyTimeout))
 	defer cancel()
 	outages := make(chan *Outage, len(addresses))
 	for _, address := range addresses {
-		go func() { outages <- outageAt(ctx, c, address, cause) }()
+		go func() { outages <- outageAt(limited, c, address, cause) }()
 	}
 	var all *Outage
 	for range addresses {
 		all = all.join(<-outages)
 	}
+	if all != nil {
+		all.refresh(ctx, c)
+	}
 	return all
+}
+
+// refresh lets each node speak for itself. Its peers may have read the list before it got a new
+// disk, and it would then count as absent from all its logs.
+func (o *Outage) refresh(ctx context.Context, c *cli.Connection) {
+	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, GlanceTimeout))
+	defer cancel()
+	var wg sync.WaitGroup
+	for i, r := range o.Nodes {
+		wg.Go(func() {
+			var s node.Status
+			if r.State == meta.Retired || c.GetJSON(ctx, r.HTTP, node.StatusPath+"?log=0", &s) != nil {
+				return
+			}
+			if s.Peers = nil; s.Node == r.ID && s.Cluster == o.cluster && s.Incarnation != r.Incarnation.String() {
+				o.Nodes[i] = s.Registry()[0]
+			}
+		})
+	}
+	wg.Wait()
 }
 
 // join adds the nodes that only other knows, because each node has read the list at another time.
@@ -81,7 +107,7 @@ func outageAt(ctx context.Context, c *cli.Connection, address string, cause erro
 	if c.GetJSON(ctx, address, node.StatusPath+"?log=0", &s) != nil { // no log has that ID
 		return nil
 	}
-	o := &Outage{Store: s.Answer().Store, Nodes: s.Registry(), Err: cause}
+	o := &Outage{Store: s.Answer().Store, Nodes: s.Registry(), Err: cause, cluster: s.Cluster}
 	if o.Store.Fault != health.StoreLost {
 		if !errors.Is(cause, btrlog.ErrUnavailable) {
 			return nil

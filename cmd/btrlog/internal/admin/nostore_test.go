@@ -3,8 +3,14 @@ package admin
 import (
 	"reflect"
 	"testing"
+	"time"
 
+	"github.com/btrlog/btrlog"
+	"github.com/btrlog/btrlog/cmd/btrlog/internal/cli"
 	"github.com/btrlog/btrlog/internal/meta"
+	"github.com/btrlog/btrlog/internal/node"
+	"github.com/btrlog/btrlog/internal/testkit/cluster"
+	"github.com/btrlog/btrlog/internal/testkit/wait"
 )
 
 // The store fails before the first node to answer has learned of n2.
@@ -17,4 +23,27 @@ func TestOutageHasTheNodesThatAnyNodeKnows(t *testing.T) {
 	if !reflect.DeepEqual(all.Nodes, want) {
 		t.Errorf("got %+v", all.Nodes)
 	}
+}
+
+// n1 never reads the list again, so it remembers n2's old disk.
+func TestOutageKnowsOfANewDisk(t *testing.T) {
+	c := cluster.NewPlain(t, func(cfg *node.Config) { cfg.PeerInterval, cfg.PeerTimeout = time.Hour, 5*time.Hour },
+		"n2", "n1")
+	nodes := func() []meta.NodeRecord {
+		o := findOutage(t.Context(), &cli.Connection{Timeout: time.Minute}, []string{c.Address("n1")},
+			btrlog.ErrUnavailable)
+		if o == nil {
+			return nil
+		}
+		return o.Nodes
+	}
+	var before []meta.NodeRecord
+	wait.For(t, "n1 knows n2", func() bool { before = nodes(); return len(before) == 2 })
+	c.Stop("n2")
+	c.Wipe("n2")
+	c.Start("n2")
+	wait.Within(t, 20*time.Second, "n2 is listed with its new disk", func() bool {
+		after := nodes()
+		return len(after) == 2 && after[1].Incarnation != before[1].Incarnation
+	})
 }
