@@ -160,6 +160,23 @@ func (w *Writer) AppendBatchAt(ctx context.Context, pos Position, recs [][]byte)
 	return rangeOf(w.inner.AppendBatchAt(ctx, protocol.Position(pos), recs))
 }
 
+// TryAppendBatch is like [Writer.AppendBatch], but never blocks. It fails like [Writer.TryAppend].
+func (w *Writer) TryAppendBatch(recs [][]byte) (first, last LSN, err error) {
+	return w.tried(w.inner.TryAppendBatch(nil, recs))
+}
+
+// TryAppendBatchAt is like [Writer.TryAppendBatch], but gives all the records the position pos.
+func (w *Writer) TryAppendBatchAt(pos Position, recs [][]byte) (first, last LSN, err error) {
+	return w.tried(w.inner.TryAppendBatch((*protocol.Position)(&pos), recs))
+}
+
+func (w *Writer) tried(first, last protocol.LSN, err error) (LSN, LSN, error) {
+	if err == w.inner.ErrFull {
+		return 0, 0, w.full.public(err)
+	}
+	return rangeOf(first, last, err)
+}
+
 func lsnOf(x protocol.LSN, err error) (LSN, error) { return LSN(x), public(err) }
 
 func rangeOf(first, last protocol.LSN, err error) (LSN, LSN, error) {

@@ -119,19 +119,32 @@ func (w *Writer) Append(ctx context.Context, rec []byte) (protocol.LSN, error) {
 
 // TryAppend implements btrlog.Writer.TryAppend.
 func (w *Writer) TryAppend(rec []byte) (protocol.LSN, error) {
-	if w.windowFull.Load() && !w.paused() {
-		return 0, w.ErrFull
+	_, last, err := w.try("append", nil, rec, nil)
+	return last, err
+}
+
+// TryAppendBatch implements btrlog.Writer.TryAppendBatch, and with a position TryAppendBatchAt.
+func (w *Writer) TryAppendBatch(pos *protocol.Position, recs [][]byte) (first, last protocol.LSN, err error) {
+	if len(recs) == 0 {
+		return 0, 0, failure.Invalid("append batch", w.name, "the batch is empty")
 	}
-	_, last, err := w.append(nil, rec, nil, tries)
+	return w.try("append batch", pos, nil, recs)
+}
+
+func (w *Writer) try(op string, pos *protocol.Position, rec []byte, recs [][]byte) (_, _ protocol.LSN, _ error) {
+	if w.windowFull.Load() && !w.paused() {
+		return 0, 0, w.ErrFull
+	}
+	first, last, err := w.append(pos, rec, recs, tries)
 	switch {
 	case err == errNoSpace:
-		return 0, w.ErrFull
+		return 0, 0, w.ErrFull
 	case err == errPaused:
-		return 0, w.overloaded("append")
+		return 0, 0, w.overloaded(op)
 	case err != nil:
-		return 0, w.refused("append", err)
+		return 0, 0, w.refused(op, err)
 	}
-	return last, nil
+	return first, last, nil
 }
 
 // AppendBatch implements btrlog.Writer.AppendBatch.
