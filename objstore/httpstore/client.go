@@ -139,6 +139,10 @@ const (
 func (s *Store) transport(set func(*http.Protocols)) *http.Transport {
 	p := new(http.Protocols)
 	set(p)
+	idle := time.Minute
+	if !p.HTTP1() {
+		idle = 0 // the server ends the connection; this timer would keep a closed one in memory
+	}
 	return &http.Transport{
 		DialContext:            s.dialer.DialContext,
 		TLSHandshakeTimeout:    s.options.DialTimeout,
@@ -146,7 +150,7 @@ func (s *Store) transport(set func(*http.Protocols)) *http.Transport {
 		Protocols:              p,
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    16,
-		IdleConnTimeout:        time.Minute,
+		IdleConnTimeout:        idle,
 		ExpectContinueTimeout:  time.Second,
 		MaxResponseHeaderBytes: 2 * maxMetadataBytes,
 		// Many requests share a connection, so detect a dead one before they all time out.

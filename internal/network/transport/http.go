@@ -28,7 +28,8 @@ const (
 	queueBytes    = 64 << 20
 )
 
-// newHTTPClient returns a client that speaks only HTTP/2, so one connection carries all logs.
+// newHTTPClient returns a client that speaks only HTTP/2, so one connection carries all logs. The
+// node ends an idle connection. With IdleConnTimeout, a closed one would stay in memory that long.
 func newHTTPClient(dialer *httpstore.Dialer, credentials *auth.Files) *http.Client {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
@@ -36,7 +37,6 @@ func newHTTPClient(dialer *httpstore.Dialer, credentials *auth.Files) *http.Clie
 		DialContext:         dialer.DialContext,
 		Protocols:           &protocols,
 		MaxIdleConnsPerHost: 2,
-		IdleConnTimeout:     90 * time.Second,
 		HTTP2: &http.HTTP2Config{
 			MaxReadFrameSize: 1 << 20,
 			SendPingTimeout:  2 * time.Second,

@@ -59,8 +59,8 @@ type Transport struct {
 	catalog *meta.Catalog
 
 	socket *ring.Socket
-	port   uint16 // of the socket
-	dialer httpstore.Dialer
+	port   uint16            // of the socket
+	dialer *httpstore.Dialer // apart, so that the timers of net/http keep no closed client alive
 	http   *http.Client
 	client string // see wire.ClientHeader
 
@@ -87,7 +87,8 @@ func New(ctx context.Context, cfg Config) *Transport {
 	t.receiver.wake = make(chan struct{}, 1)
 	t.deferred.timer = timer{index: -1, fire: t.flushAll}
 	t.queue.timer = timer{index: -1, fire: t.serveQueue}
-	t.http = newHTTPClient(&t.dialer, cfg.Credentials)
+	t.dialer = new(httpstore.Dialer)
+	t.http = newHTTPClient(t.dialer, cfg.Credentials)
 	var id [8]byte
 	rand.Read(id[:]) // never fails: the program ends instead
 	t.client = hex.EncodeToString(id[:])
